@@ -194,13 +194,6 @@ $(B)/bench/%: $(B)/obj/bench/%.o $(call libs_for,store)
 	$(call say,LINK,$@)
 	$(Q)$(CC) -o $@ $< $(call libs_for,store) $(ALL_LDFLAGS) $(LIBS) $(BENCH_LIBS_$*) -lm
 
-# What measures a higher layer links it too.
-BENCH_LIBS_encodebench = $(call libs_for,sink) $(LIBS)
-BENCH_LIBS_drainbench = $(call libs_for,sink) $(LIBS)
-$(B)/bench/encodebench $(B)/bench/drainbench: $(call libs_for,sink)
-BENCH_LIBS_headcost = $(call libs_for,door) $(LIBS)
-$(B)/bench/headcost: $(call libs_for,door)
-
 # ---- power cuts: the recording block device, a plugin of nbdkit ----
 $(B)/power/recorder.so: tests/power/recorder.c $(B)/flags
 	@mkdir -p $(@D)

@@ -1,7 +1,7 @@
 /* hash: SHA-256, SHA-1, MD5, CRC32C, hexadecimal, constant-time comparison.
  *
  * SHA-256 is OpenSSL's low-level interface on purpose: the provider interface of OpenSSL 3.0 costs
- * more than hashing a 200-byte envelope does (measure: build/bench/hashcost). */
+ * more than hashing a 200-byte envelope does. */
 #ifndef BASE_HASH_H
 #define BASE_HASH_H
 
