@@ -58,15 +58,15 @@ LIBS := $(BLAKE3_LIBS) -lcrypto -lhttp_parser -lcurl -lsqlite3 -lzstd -lz -ldl
 
 # One short line a step; VERBOSE=1 shows the commands.
 Q := $(if $(VERBOSE),,@)
-say = $(if $(VERBOSE),,@printf '  %-5s %s\n' $(1) $(2))
+say = $(if $(VERBOSE)$(findstring s,$(firstword -$(MAKEFLAGS))),,@printf '  %-5s %s\n' $(1) $(2))
 
 # Layers, lowest first. A layer may include only itself and those before it (tests/tidy checks).
-LAYERS := base os json journal store net http engine sink door main
+LAYERS := base os json net http journal destination store artifact engine sink deliverer ingest api term config client backup server cli
 TEST_LAYERS := $(LAYERS)
 
-layer_src = $(filter-out src/main/tallyman.c src/engine/tallyman_engine.c,$(sort $(shell find src/$(1) -name '*.c' 2>/dev/null)))
+layer_src = $(filter-out src/cli/tallyman.c src/engine/tallyman_engine.c,$(sort $(shell find src/$(1) -name '*.c' 2>/dev/null)))
 layer_obj = $(patsubst src/%.c,$(B)/obj/%.o,$(call layer_src,$(1)))
-upto = $(if $(filter $(1),$(firstword $(2))),$(firstword $(2)),$(firstword $(2)) $(call upto,$(1),$(wordlist 2,99,$(2))))
+upto = $(if $(2),,$(error $(1) is not in LAYERS))$(if $(filter $(1),$(firstword $(2))),$(firstword $(2)),$(firstword $(2)) $(call upto,$(1),$(wordlist 2,99,$(2))))
 reverse = $(if $(1),$(call reverse,$(wordlist 2,99,$(1))) $(firstword $(1)))
 # Archives of a layer and everything below it, highest first, as the linker wants them.
 libs_for = $(foreach l,$(call reverse,$(call upto,$(1),$(LAYERS))),$(if $(call layer_src,$(l)),$(B)/lib/$(l).a))
@@ -114,12 +114,12 @@ FORCE:
 $(B)/revision: FORCE
 	@mkdir -p $(@D)
 	@echo '$(VERSION) $(REVISION)' | cmp -s - $@ || echo '$(VERSION) $(REVISION)' >$@
-$(B)/obj/main/version.o: $(B)/revision
-$(B)/obj/main/version.o: ALL_CFLAGS += -DTALLYMAN_VERSION='"$(VERSION)"' -DTALLYMAN_REVISION='"$(REVISION)"'
+$(B)/obj/term/version.o: $(B)/revision
+$(B)/obj/term/version.o: ALL_CFLAGS += -DTALLYMAN_VERSION='"$(VERSION)"' -DTALLYMAN_REVISION='"$(REVISION)"'
 
-$(B)/tallyman: $(B)/obj/main/tallyman.o $(call libs_for,main)
+$(B)/tallyman: $(B)/obj/cli/tallyman.o $(call libs_for,cli)
 	$(call say,LINK,$@)
-	$(Q)$(CC) -o $@ $(B)/obj/main/tallyman.o $(call libs_for,main) $(ALL_LDFLAGS) $(LIBS)
+	$(Q)$(CC) -o $@ $(B)/obj/cli/tallyman.o $(call libs_for,cli) $(ALL_LDFLAGS) $(LIBS)
 
 # The analytics engine's process. It loads libchdb at run time: nothing of it is needed to build.
 # libchdb brings an allocator of its own and dies under a sanitizer, so that the sanitizers' variants
@@ -172,27 +172,27 @@ unit: $(UNIT_BIN)
 
 # ---- crash tests and fuzz targets: whole-program C tests over the model disk ----
 CRASH_BIN := $(patsubst tests/crash/%.c,$(B)/crash/%,$(sort $(wildcard tests/crash/crash_*.c)))
-$(B)/crash/%: $(B)/obj/tests/crash/%.o $(TESTLIB) $(call libs_for,store)
+$(B)/crash/%: $(B)/obj/tests/crash/%.o $(TESTLIB) $(call libs_for,artifact)
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)
-	$(Q)$(CC) -o $@ $< $(TESTLIB) $(call libs_for,store) $(ALL_LDFLAGS) $(LIBS) -lm
+	$(Q)$(CC) -o $@ $< $(TESTLIB) $(call libs_for,artifact) $(ALL_LDFLAGS) $(LIBS) -lm
 
 FUZZ_BIN := $(patsubst tests/fuzz/fuzz_%.c,$(B)/fuzz/%,$(sort $(wildcard tests/fuzz/fuzz_*.c)))
-$(B)/fuzz/%: $(B)/obj/tests/fuzz/fuzz_%.o $(call libs_for,main)
+$(B)/fuzz/%: $(B)/obj/tests/fuzz/fuzz_%.o $(call libs_for,cli)
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)
-	$(Q)$(CC) -o $@ $< $(call libs_for,main) $(ALL_LDFLAGS) $(LIBS)
+	$(Q)$(CC) -o $@ $< $(call libs_for,cli) $(ALL_LDFLAGS) $(LIBS)
 
 # ---- benchmarks' own programs ----
-BENCH_BIN := $(patsubst bench/%.c,$(B)/bench/%,$(sort $(wildcard bench/*.c)))
-$(B)/obj/bench/%.o: bench/%.c $(B)/flags
+vpath %.c bench/tools bench/peers
+$(B)/obj/bench/%.o: %.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
 	$(Q)$(CC) $(ALL_CFLAGS) -I. -MMD -MP -c $< -o $@
-$(B)/bench/%: $(B)/obj/bench/%.o $(call libs_for,store)
+$(B)/bench/%: $(B)/obj/bench/%.o $(call libs_for,artifact)
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)
-	$(Q)$(CC) -o $@ $< $(call libs_for,store) $(ALL_LDFLAGS) $(LIBS) $(BENCH_LIBS_$*) -lm
+	$(Q)$(CC) -o $@ $< $(call libs_for,artifact) $(ALL_LDFLAGS) $(LIBS) $(BENCH_LIBS_$*) -lm
 
 # ---- power cuts: the recording block device, a plugin of nbdkit ----
 $(B)/power/recorder.so: tests/power/recorder.c $(B)/flags

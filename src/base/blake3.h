@@ -2,7 +2,7 @@
  * package; 32-byte output, no key).
  *
  * The state is plain memory without pointers: it may be copied, kept in a file and gone on with by
- * the same build (store/artifact/upload.h keeps it beside synced offsets, with a checksum and the
+ * the same build (artifact/upload/upload.h keeps it beside synced offsets, with a checksum and the
  * library's version). Blocks: no. Threads: one owner at a time. */
 #ifndef BASE_BLAKE3_H
 #define BASE_BLAKE3_H

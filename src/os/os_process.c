@@ -2,7 +2,7 @@
  *
  * spawn is posix_spawn. spawn_sibling is made of clone(CLONE_PARENT) and execve, since posix_spawn
  * cannot give a child to its caller's parent: between the two only plain system calls are made. It
- * is for a process of one thread (main/spawner.c). What fails behind the clone is told through a
+ * is for a process of one thread (server/spawner.c). What fails behind the clone is told through a
  * pipe that execve closes. */
 #include <errno.h>
 #include <sched.h>

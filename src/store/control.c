@@ -14,7 +14,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
-#include "store/artifact/settings.h"
+#include "destination/settings.h"
 #include "store/control_memory.h"
 #include "store/internal.h"
 

@@ -10,8 +10,8 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
+#include "destination/settings.h"
 #include "os/os.h"
-#include "store/artifact/settings.h"
 #include "store/control_memory.h"
 #include "store/internal.h"
 #include "json/write.h"

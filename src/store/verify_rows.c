@@ -8,7 +8,7 @@
 
 #include "base/ensure.h"
 #include "base/hash.h"
-#include "store/artifact/settings.h"
+#include "destination/settings.h"
 #include "store/verify_internal.h"
 
 #define SLICE_ROWS   5000

@@ -11,9 +11,9 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "deliverer/target/internet_archive_internal.h"
 #include "net/reply.h"
 #include "os/os.h"
-#include "sink/internet_archive_internal.h"
 #include "json/write.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

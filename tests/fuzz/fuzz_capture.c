@@ -13,7 +13,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "door/capture/internal.h"
+#include "ingest/capture/internal.h"
 #include "json/read.h"
 #include "json/tolerant.h"
 #include "json/write.h"

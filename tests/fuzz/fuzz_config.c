@@ -7,7 +7,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "main/config.h"
+#include "config/config.h"
 #include "json/canon.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

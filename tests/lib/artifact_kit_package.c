@@ -11,10 +11,10 @@
 
 #include <zstd.h>
 
+#include "artifact/package/package_build.h"
+#include "artifact/package/purge.h"
 #include "base/ensure.h"
 #include "os/os.h"
-#include "store/artifact/package_build.h"
-#include "store/artifact/purge.h"
 #include "tests/lib/artifact_kit_internal.h"
 #include "tests/lib/journal_kit.h"
 

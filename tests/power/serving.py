@@ -9,7 +9,7 @@ import sys
 
 from device import ROOT, STEP_S, wait_for
 
-sys.path.insert(0, str(ROOT / "tests" / "blackbox"))
+sys.path.insert(0, str(ROOT / "tests" / "blackbox" / "support"))
 
 from ledger import NDJSON, Wire  # noqa: E402
 

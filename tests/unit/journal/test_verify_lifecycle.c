@@ -1,5 +1,5 @@
 /* Retirement and lineage in log order: each rule broken once, with any number of sources at a time.
- * Whole directories are in tests/blackbox/test_retire.py and test_groundhog.py. */
+ * Whole directories are in tests/blackbox/history/test_retire.py and test_groundhog.py. */
 #include "tests/unit/journal/journal_fixture.h"
 
 #include "journal/event_id.h"
