@@ -7,6 +7,7 @@
 
 #include "base/ensure.h"
 #include "json/write.h"
+#include "base/base64.h"
 
 #define LIMIT_DEFAULT 100
 #define LIMIT_MAX     1000
@@ -21,23 +22,6 @@ struct page {
     int code;
     struct err e;
 };
-
-static void put_base64(struct buf *b, struct slice s)
-{
-    static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-
-    for (size_t i = 0; i < s.len; i += 3) {
-        size_t left = s.len - i;
-        uint32_t v = (uint32_t)(unsigned char)s.ptr[i] << 16;
-
-        v |= left > 1 ? (uint32_t)(unsigned char)s.ptr[i + 1] << 8 : 0;
-        v |= left > 2 ? (uint32_t)(unsigned char)s.ptr[i + 2] : 0;
-        buf_put_char(b, digits[v >> 18]);
-        buf_put_char(b, digits[v >> 12 & 63]);
-        buf_put_char(b, left > 1 ? digits[v >> 6 & 63] : '=');
-        buf_put_char(b, left > 2 ? digits[v & 63] : '=');
-    }
-}
 
 /* One more row than is shown is asked for, to know whether there are more. */
 static int add_row(void *ctx, const struct queue_rejected_row *row)
@@ -59,7 +43,7 @@ static int add_row(void *ctx, const struct queue_rejected_row *row)
     if (!utf8_valid(row->r.text, NULL)) {
         json_put_name(b, "text_base64");
         buf_put_char(b, '"');
-        put_base64(b, row->r.text);
+        base64_put(b, row->r.text, BASE64_STANDARD_PADDED);
         buf_put_char(b, '"');
     }
     buf_put_char(b, '}');

@@ -14,6 +14,7 @@
 #include <openssl/pem.h>
 
 #include "base/ensure.h"
+#include "base/base64.h"
 
 static EVP_PKEY *pkey_of(const struct ed25519_key *key)
 {
@@ -116,13 +117,12 @@ static const uint8_t spki[] = {0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0
 void ed25519_put_public_pem(struct buf *out, const uint8_t key[ED25519_PUBLIC_LEN])
 {
     uint8_t der[sizeof spki + ED25519_PUBLIC_LEN];
-    unsigned char text[(sizeof der + 2) / 3 * 4 + 1];
 
     memcpy(der, spki, sizeof spki);
     memcpy(der + sizeof spki, key, ED25519_PUBLIC_LEN);
-    (void)EVP_EncodeBlock(text, der, sizeof der);
-    buf_printf(out, "-----BEGIN PUBLIC KEY-----\n%s\n-----END PUBLIC KEY-----\n",
-               (const char *)text);
+buf_put_cstr(out, "-----BEGIN PUBLIC KEY-----\n");
+base64_put(out, slice_of((const char *)der, sizeof der), BASE64_STANDARD_PADDED);
+buf_put_cstr(out, "\n-----END PUBLIC KEY-----\n");
 }
 
 bool ed25519_public_from_pem(struct slice pem, uint8_t out[ED25519_PUBLIC_LEN])

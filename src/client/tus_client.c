@@ -29,6 +29,7 @@
 #include "os/os.h"
 #include "term/interrupt.h"
 #include "term/output.h"
+#include "base/base64.h"
 
 #define NOTE_MS 1500 /* longer waits are announced */
 
@@ -151,7 +152,7 @@ static enum step take_receipt_header(struct tus_upload *u, const struct tus_answ
     struct buf json;
     buf_init(&json, TUS_RECEIPT_MAX);
     enum step step = FAILED;
-    if (tus_base64_decode(buf_slice(&a->receipt), &json)) {
+    if (base64_put_decoded(&json, buf_slice(&a->receipt), BASE64_ANY_ALPHABET | BASE64_ZERO_BITS)) {
         step = take_receipt(u, buf_slice(&json));
     } else {
         (void)err_set(&u->err, ERR_REFUSED, "the header Artifact-Receipt cannot be read");
@@ -356,12 +357,12 @@ enum tus_end tus_send(struct tus_upload *u)
 static void put_metadata(struct buf *out, const struct tus_session *s)
 {
     buf_put_cstr(out, "Upload-Metadata: project ");
-    tus_put_base64(out, slice_cstr(s->project));
+    base64_put(out, slice_cstr(s->project), BASE64_STANDARD_PADDED);
     buf_put_cstr(out, ",checksum ");
-    tus_put_base64(out, slice_cstr(s->checksum));
+    base64_put(out, slice_cstr(s->checksum), BASE64_STANDARD_PADDED);
     if (s->filename[0] != '\0') {
         buf_put_cstr(out, ",filename ");
-        tus_put_base64(out, slice_cstr(s->filename));
+        base64_put(out, slice_cstr(s->filename), BASE64_STANDARD_PADDED);
     }
     buf_put_char(out, '\0');
 }

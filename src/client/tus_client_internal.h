@@ -9,11 +9,6 @@
 
 /* ---- pure functions on what travels: tus_client_wire.c ---- */
 
-/* Standard base64 with padding, appended. */
-void tus_put_base64(struct buf *out, struct slice bytes);
-/* Either alphabet, with or without padding; appended. False for anything else. */
-bool tus_base64_decode(struct slice text, struct buf *out);
-
 /* Resolves a Location against the URL of the request and checks it: http or https, the same scheme,
  * host and port (a default port may be spelled or not), no user name. With `socket` the origin does
  * not matter, since every path leads to the one server: of another origin only the id counts.

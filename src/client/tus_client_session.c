@@ -23,6 +23,7 @@
 #include "os/os.h"
 #include "json/read.h"
 #include "json/write.h"
+#include "base/base64.h"
 
 #define SESSION_BYTES_MAX 65536
 #define SUBDIRECTORY      "tallyman/uploads"
@@ -101,7 +102,7 @@ static void put_session(struct buf *b, const struct tus_session *s)
     if (!utf8_valid(slice_cstr(s->file), NULL)) {
         json_put_name(b, "file_base64");
         buf_put_char(b, '"');
-        tus_put_base64(b, slice_cstr(s->file));
+        base64_put(b, slice_cstr(s->file), BASE64_STANDARD_PADDED);
         buf_put_char(b, '"');
     }
     buf_put_cstr(b, "}\n");
@@ -180,7 +181,7 @@ static bool take_file(struct slice object, char *out, size_t size)
         return take_text(object, SLICE("file"), out, size);
     }
     buf_init(&text, size);
-    bool ok = tus_base64_decode(slice_cstr(encoded), &text);
+    bool ok = base64_put_decoded(&text, slice_cstr(encoded), BASE64_ANY_ALPHABET | BASE64_ZERO_BITS);
     buf_put_char(&text, '\0');
     ok = ok && !text.failed && strlen(text.ptr) + 1 == text.len;
     if (ok) {

@@ -21,61 +21,6 @@
 #define WAIT_FIRST_LOST_MS 100
 #define WAIT_MAX_MS        30000
 
-void tus_put_base64(struct buf *out, struct slice bytes)
-{
-    static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    for (size_t i = 0; i < bytes.len; i += 3) {
-        size_t n = bytes.len - i < 3 ? bytes.len - i : 3;
-        uint32_t v = 0;
-        for (size_t k = 0; k < 3; k++) {
-            v = v << 8 | (k < n ? (unsigned char)bytes.ptr[i + k] : 0u);
-        }
-        for (size_t k = 0; k < 4; k++) {
-            buf_put_char(out, k <= n ? digits[v >> (18 - 6 * k) & 63] : '=');
-        }
-    }
-}
-
-static int base64_digit(char c)
-{
-    if (c >= 'A' && c <= 'Z') {
-        return c - 'A';
-    }
-    if (c >= 'a' && c <= 'z') {
-        return c - 'a' + 26;
-    }
-    if (c >= '0' && c <= '9') {
-        return c - '0' + 52;
-    }
-    return c == '+' || c == '-' ? 62 : c == '/' || c == '_' ? 63 : -1;
-}
-
-bool tus_base64_decode(struct slice text, struct buf *out)
-{
-    size_t len = text.len;
-    while (len > 0 && text.len - len < 2 && text.ptr[len - 1] == '=') {
-        len--;
-    }
-    if (len % 4 == 1 || (len != text.len && text.len % 4 != 0)) {
-        return false;
-    }
-    uint32_t bits = 0;
-    unsigned held = 0;
-    for (size_t i = 0; i < len; i++) {
-        int digit = base64_digit(text.ptr[i]);
-        if (digit < 0) {
-            return false;
-        }
-        bits = bits << 6 | (uint32_t)digit;
-        held += 6;
-        if (held >= 8) {
-            held -= 8;
-            buf_put_char(out, (char)(unsigned char)(bits >> held & 0xff));
-        }
-    }
-    return (bits & ((1u << held) - 1)) == 0 && !out->failed;
-}
-
 /* The text is curl_free's; NULL when the URL has no such part. */
 static char *part_of(CURLU *u, CURLUPart part, unsigned flags)
 {

@@ -18,6 +18,7 @@
 #include "engine/inflate.h"
 #include "engine/run.h"
 #include "os/os.h"
+#include "base/base64.h"
 
 #define DECODED_BYTES_MAX ((size_t)256 << 20)
 #define AT_ONCE_BYTES     ((size_t)64 << 10)
@@ -166,35 +167,6 @@ static void work(void *ctx)
 
 /* ---- the owner on TCP ---- */
 
-static bool base64_decode(struct slice in, char *out, size_t cap, size_t *len)
-{
-    static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    unsigned bits = 0;
-    uint32_t held = 0;
-
-    *len = 0;
-    while (in.len != 0 && in.ptr[in.len - 1] == '=') {
-        in.len--;
-    }
-    for (size_t i = 0; i < in.len; i++) {
-        const char *at = memchr(digits, in.ptr[i], sizeof digits - 1);
-
-        if (at == NULL) {
-            return false;
-        }
-        held = (held << 6 | (uint32_t)(at - digits)) & 0xffffff;
-        bits += 6;
-        if (bits >= 8) {
-            bits -= 8;
-            if (*len == cap) {
-                return false;
-            }
-            out[(*len)++] = (char)(held >> bits & 0xff);
-        }
-    }
-    return true;
-}
-
 /* User and password of the request; false when there are none. */
 static bool credentials(const struct http_request *req, char plain[SECRET_BYTES_MAX],
                         struct slice *user, struct slice *key)
@@ -210,7 +182,7 @@ static bool credentials(const struct http_request *req, char plain[SECRET_BYTES_
         (!slice_starts(value, SLICE("Basic ")) && !slice_starts(value, SLICE("basic ")))) {
         return false;
     }
-    if (!base64_decode(slice_from(value, 6), plain, SECRET_BYTES_MAX, &len)) {
+    if (!base64_decode(slice_from(value, 6), BASE64_STANDARD | BASE64_LOOSE_END, plain, SECRET_BYTES_MAX, &len)) {
         return false;
     }
     colon = len != 0 ? memchr(plain, ':', len) : NULL;

@@ -11,6 +11,7 @@
 #include "ingest/capture/identity.h"
 #include "ingest/capture/internal.h"
 #include "ingest/capture/times.h"
+#include "base/base64.h"
 
 /* Query times that mean a year up to 2020 are seconds, not milliseconds (spec/capture.md A2). */
 #define QUERY_MS_MIN INT64_C(1609459200000)
@@ -58,49 +59,18 @@ static bool credentials(const struct http_request *req, const char *scheme, stru
     return out->len > 0;
 }
 
-static int base64_value(char c)
-{
-    if (c >= 'A' && c <= 'Z') {
-        return c - 'A';
-    }
-    if (c >= 'a' && c <= 'z') {
-        return c - 'a' + 26;
-    }
-    if (c >= '0' && c <= '9') {
-        return c - '0' + 52;
-    }
-    return c == '+' || c == '-' ? 62 : c == '/' || c == '_' ? 63 : -1;
-}
-
 /* The user name of Basic credentials: all of the text when there is no colon. */
 static bool basic_user(struct http_request *req, struct slice *user)
 {
     struct slice in;
-    uint32_t bits = 0;
-    unsigned have = 0;
     size_t n = 0;
     if (!credentials(req, "basic", &in) || in.len > BASIC_MAX) {
         return false;
     }
     char *out = arena_alloc(http_arena(req), BASIC_MAX);
-    if (out == NULL) {
-        return false;
-    }
-    while (in.len > 0 && in.ptr[in.len - 1] == '=') {
-        in.len--;
-    }
-    for (size_t i = 0; i < in.len; i++) {
-        int v = base64_value(in.ptr[i]);
-        if (v < 0) {
-            return false;
-        }
-        bits = (bits << 6 | (uint32_t)v) & 0xFFFFFF;
-        have += 6;
-        if (have >= 8) {
-            have -= 8;
-            out[n++] = (char)(bits >> have & 0xFF);
-        }
-    }
+if (out == NULL || !base64_decode(in, BASE64_ANY_ALPHABET | BASE64_LOOSE_END, out, BASIC_MAX, &n)) {
+return false;
+}
     const char *colon = memchr(out, ':', n);
     *user = slice_of(out, colon == NULL ? n : (size_t)(colon - out));
     return user->len > 0;

@@ -12,6 +12,7 @@
 #include "base/metrics.h"
 #include "ingest/tus/internal.h"
 #include "os/os.h"
+#include "base/base64.h"
 
 void outcome_fail(struct outcome *out, int code, const char *text)
 {
@@ -95,20 +96,9 @@ static void add_number(struct http_request *req, const char *name, uint64_t v)
 /* Artifact-Receipt: base64url without padding (artifacts.md 5.11). */
 static void add_receipt(struct http_request *req, const struct receipt *r)
 {
-    static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    char out[RECEIPT_BYTES_MAX / 3 * 4 + 8];
-    size_t n = 0;
-    ensure(r->json_len <= RECEIPT_BYTES_MAX);
-    for (size_t i = 0; i < r->json_len; i += 3) {
-        size_t have = r->json_len - i < 3 ? r->json_len - i : 3;
-        uint32_t bits = (uint32_t)(unsigned char)r->json[i] << 16;
-        bits |= have > 1 ? (uint32_t)(unsigned char)r->json[i + 1] << 8 : 0;
-        bits |= have > 2 ? (uint32_t)(unsigned char)r->json[i + 2] : 0;
-        for (size_t k = 0; k <= have; k++) {
-            out[n++] = digits[bits >> (18 - 6 * k) & 63];
-        }
-    }
-    ensure(n <= sizeof out);
+char out[BASE64_LEN(RECEIPT_BYTES_MAX)];
+ensure(r->json_len <= RECEIPT_BYTES_MAX);
+size_t n = base64_encode(slice_of(r->json, r->json_len), BASE64_URL, out);
     http_add_header(req, "Artifact-Receipt", slice_of(out, n));
 }
 

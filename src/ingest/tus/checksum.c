@@ -10,6 +10,7 @@
 
 #include "base/ensure.h"
 #include "ingest/tus/head.h"
+#include "base/base64.h"
 
 static const struct {
     const char *name;
@@ -57,7 +58,7 @@ int checksum_parse(struct slice value, struct checksum *out, struct err *e)
                        "Upload-Checksum: the algorithm must be one of %s", checksum_names());
     }
     struct slice text = slice_from(value, space == NULL ? n : n + 1);
-    if (!metadata_base64(text, digest, sizeof digest, &len) ||
+    if (!base64_decode(text, BASE64_STANDARD_PADDED, digest, sizeof digest, &len) ||
         len != algorithms[out->algorithm].len) {
         return err_set(e, ERR_INVALID_UPLOAD_CHECKSUM,
                        "Upload-Checksum: behind %s and a space must be its %zu bytes in base64",

@@ -101,8 +101,6 @@ struct metadata {
  * Keys are visible ASCII without a comma and stand once; values are base64 with its padding. A
  * value that is empty may go without its space (cases T10, T11). */
 int metadata_parse(struct slice list, struct metadata *out, struct err *e) MUST_CHECK;
-/* Standard base64 with its padding, at most cap bytes of it. False: it is none, or more. */
-bool metadata_base64(struct slice text, char *out, size_t cap, size_t *len) MUST_CHECK;
 /* ERR_INVALID_PROJECT: none, or no possible name of one. */
 int metadata_project(const struct metadata *m, struct err *e) MUST_CHECK;
 /* ERR_INVALID_CHECKSUM: none, or not `blake3:` and 64 lower-case hexadecimal digits. */

@@ -10,9 +10,9 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "base/ensure.h"
 #include "ingest/tus/head.h"
 #include "json/write.h"
+#include "base/base64.h"
 
 #define KEY_SHOWN_MAX 64
 
@@ -32,104 +32,38 @@ static struct slice trim(struct slice s)
     return s;
 }
 
-static int base64_value(char c)
-{
-    if (c >= 'A' && c <= 'Z') {
-        return c - 'A';
-    }
-    if (c >= 'a' && c <= 'z') {
-        return c - 'a' + 26;
-    }
-    if (c >= '0' && c <= '9') {
-        return c - '0' + 52;
-    }
-    return c == '+' ? 62 : c == '/' ? 63 : -1;
-}
-
-/* Characters in front of the padding; false when the form is wrong. */
-static bool base64_check(struct slice text, size_t *characters)
-{
-    size_t n = text.len;
-    if (n % 4 != 0) {
-        return false;
-    }
-    while (n > 0 && text.len - n < 2 && text.ptr[n - 1] == '=') {
-        n--;
-    }
-    for (size_t i = 0; i < n; i++) {
-        if (base64_value(text.ptr[i]) < 0) {
-            return false;
-        }
-    }
-    *characters = n;
-    return true;
-}
-
-/* Decodes n checked characters; the length, or SIZE_MAX when it is more than cap. */
-static size_t base64_decode(const char *text, size_t n, char *out, size_t cap)
-{
-    uint32_t bits = 0;
-    unsigned have = 0;
-    size_t len = 0;
-    if (n / 4 * 3 + (n % 4 == 0 ? 0 : n % 4 - 1) > cap) {
-        return SIZE_MAX;
-    }
-    for (size_t i = 0; i < n; i++) {
-        int v = base64_value(text[i]);
-        ensure(v >= 0);
-        bits = (bits << 6 | (uint32_t)v) & 0xFFFF;
-        have += 6;
-        if (have >= 8) {
-            have -= 8;
-            out[len++] = (char)(bits >> have & 0xFF);
-        }
-    }
-    ensure(len <= cap);
-    return len;
-}
-
-bool metadata_base64(struct slice text, char *out, size_t cap, size_t *len)
-{
-    size_t n = 0;
-    if (!base64_check(text, &n)) {
-        return false;
-    }
-    *len = base64_decode(text.ptr, n, out, cap);
-    return *len != SIZE_MAX;
-}
-
 /* The text of a value of at most cap - 1 bytes, or an empty one. */
-static void take_text(const char *text, size_t n, char *out, size_t cap)
+static void take_text(struct slice text, char *out, size_t cap)
 {
-    size_t len = base64_decode(text, n, out, cap - 1);
-    if (len == SIZE_MAX || memchr(out, '\0', len) != NULL ||
+    size_t len = 0;
+ if (!base64_decode(text, BASE64_STANDARD_PADDED, out, cap - 1, &len) || memchr(out, '\0', len) != NULL ||
         !utf8_valid(slice_of(out, len), NULL)) {
         len = 0;
     }
     out[len] = '\0';
 }
 
-static void take_checksum(const char *text, size_t n, char out[BLAKE3_HEX_LEN + 1])
+static void take_checksum(struct slice text, char out[BLAKE3_HEX_LEN + 1])
 {
     static const char prefix[] = "blake3:";
     char value[sizeof prefix + BLAKE3_HEX_LEN];
-    take_text(text, n, value, sizeof value);
+    take_text(text, value, sizeof value);
     out[0] = '\0';
     if (slice_starts(slice_cstr(value), slice_cstr(prefix)) && strlen(value) == sizeof value - 1) {
         memcpy(out, value + sizeof prefix - 1, BLAKE3_HEX_LEN + 1);
     }
 }
 
-static void take(struct slice key, const char *text, size_t n, struct metadata *out)
+static void take(struct slice key, struct slice text, struct metadata *out)
 {
     if (slice_eq(key, SLICE("project"))) {
         out->has_project = true;
-        take_text(text, n, out->project, sizeof out->project);
+        take_text(text, out->project, sizeof out->project);
     } else if (slice_eq(key, SLICE("checksum"))) {
         out->has_checksum = true;
-        take_checksum(text, n, out->checksum);
+        take_checksum(text, out->checksum);
     } else if (slice_eq(key, SLICE("filename"))) {
-        take_text(text, n, out->filename, sizeof out->filename);
+        take_text(text, out->filename, sizeof out->filename);
     }
 }
 
@@ -156,10 +90,10 @@ static int take_pair(struct slice pair, struct slice *key, struct metadata *out,
         return bad(e, *key, "is empty");
     }
     struct slice value = trim(slice_from(pair, n));
-    if (!base64_check(value, &n)) {
+    if (!base64_valid(value, BASE64_STANDARD_PADDED)) {
         return bad(e, *key, "has a value that is not base64");
     }
-    take(*key, value.ptr, n, out);
+    take(*key, value, out);
     return 0;
 }
 

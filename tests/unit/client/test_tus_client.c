@@ -43,44 +43,6 @@ static void write_file(const char *path, const void *p, size_t n)
     assert_int_equal(os_close(fd), 0);
 }
 
-/* ---- base64 ---- */
-
-static void test_base64(void **state)
-{
-    (void)state;
-    static const struct {
-        const char *plain, *text;
-    } rows[] = {{"", ""},         {"f", "Zg=="},         {"fo", "Zm8="},
-                {"foo", "Zm9v"},  {"foob", "Zm9vYg=="},  {"\xff\xfe\xfd", "//79"},
-                {"\xfb", "+w=="}, {"fooba", "Zm9vYmE="}, {"foobar", "Zm9vYmFy"}};
-    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
-        struct buf out = {0};
-        struct buf back = {0};
-        tus_put_base64(&out, slice_cstr(rows[i].plain));
-        assert_true(slice_eq(buf_slice(&out), slice_cstr(rows[i].text)));
-        assert_true(tus_base64_decode(buf_slice(&out), &back));
-        assert_true(slice_eq(buf_slice(&back), slice_cstr(rows[i].plain)));
-        buf_clear(&back); /* and without its padding */
-        size_t len = strcspn(rows[i].text, "=");
-        assert_true(tus_base64_decode(slice_of(rows[i].text, len), &back));
-        assert_true(slice_eq(buf_slice(&back), slice_cstr(rows[i].plain)));
-        buf_free(&out);
-        buf_free(&back);
-    }
-    struct buf out = {0};
-    assert_true(tus_base64_decode(SLICE("__79"), &out)); /* the alphabet for URLs */
-    assert_true(slice_eq(buf_slice(&out), SLICE("\xff\xfe\xfd")));
-    static const char *const bad[] = {
-        "Z", "Zg=", "Zg===", "Zh==", "Zg==Zg==", "Zm9v\n", "Z g=", "=", "====", "Zm9vY"};
-    for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
-        assert_false(tus_base64_decode(slice_cstr(bad[i]), &out));
-    }
-    buf_free(&out);
-    buf_init(&out, 2);
-    assert_false(tus_base64_decode(SLICE("Zm9v"), &out)); /* more than the buffer takes */
-    buf_free(&out);
-}
-
 /* ---- URLs ---- */
 
 static void test_resolve(void **state)
@@ -688,7 +650,6 @@ static int remove_dir(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_base64),
         cmocka_unit_test(test_resolve),
         cmocka_unit_test(test_resolve_of_long_ones),
         cmocka_unit_test(test_object_id),
