@@ -5,9 +5,9 @@
  * replaced, and then once more, exactly, in base64. */
 #include "api/api.h"
 
+#include "base/base64.h"
 #include "base/ensure.h"
 #include "json/write.h"
-#include "base/base64.h"
 
 #define LIMIT_DEFAULT 100
 #define LIMIT_MAX     1000

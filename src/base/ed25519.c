@@ -13,8 +13,8 @@
 #include <openssl/evp.h>
 #include <openssl/pem.h>
 
-#include "base/ensure.h"
 #include "base/base64.h"
+#include "base/ensure.h"
 
 static EVP_PKEY *pkey_of(const struct ed25519_key *key)
 {
@@ -120,9 +120,9 @@ void ed25519_put_public_pem(struct buf *out, const uint8_t key[ED25519_PUBLIC_LE
 
     memcpy(der, spki, sizeof spki);
     memcpy(der + sizeof spki, key, ED25519_PUBLIC_LEN);
-buf_put_cstr(out, "-----BEGIN PUBLIC KEY-----\n");
-base64_put(out, slice_of((const char *)der, sizeof der), BASE64_STANDARD_PADDED);
-buf_put_cstr(out, "\n-----END PUBLIC KEY-----\n");
+    buf_put_cstr(out, "-----BEGIN PUBLIC KEY-----\n");
+    base64_put(out, slice_of((const char *)der, sizeof der), BASE64_STANDARD_PADDED);
+    buf_put_cstr(out, "\n-----END PUBLIC KEY-----\n");
 }
 
 bool ed25519_public_from_pem(struct slice pem, uint8_t out[ED25519_PUBLIC_LEN])

@@ -23,13 +23,13 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/base64.h"
 #include "base/ensure.h"
 #include "client/client_internal.h"
 #include "client/tus_client_internal.h"
 #include "os/os.h"
 #include "term/interrupt.h"
 #include "term/output.h"
-#include "base/base64.h"
 
 #define NOTE_MS 1500 /* longer waits are announced */
 

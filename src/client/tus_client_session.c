@@ -18,12 +18,12 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/base64.h"
 #include "base/ensure.h"
 #include "client/tus_client_internal.h"
 #include "os/os.h"
 #include "json/read.h"
 #include "json/write.h"
-#include "base/base64.h"
 
 #define SESSION_BYTES_MAX 65536
 #define SUBDIRECTORY      "tallyman/uploads"
@@ -181,7 +181,8 @@ static bool take_file(struct slice object, char *out, size_t size)
         return take_text(object, SLICE("file"), out, size);
     }
     buf_init(&text, size);
-    bool ok = base64_put_decoded(&text, slice_cstr(encoded), BASE64_ANY_ALPHABET | BASE64_ZERO_BITS);
+    bool ok =
+        base64_put_decoded(&text, slice_cstr(encoded), BASE64_ANY_ALPHABET | BASE64_ZERO_BITS);
     buf_put_char(&text, '\0');
     ok = ok && !text.failed && strlen(text.ptr) + 1 == text.len;
     if (ok) {

@@ -11,6 +11,7 @@
 
 #include <stdio.h>
 
+#include "base/base64.h"
 #include "base/ensure.h"
 #include "base/hash.h"
 #include "engine/code.h"
@@ -18,7 +19,6 @@
 #include "engine/inflate.h"
 #include "engine/run.h"
 #include "os/os.h"
-#include "base/base64.h"
 
 #define DECODED_BYTES_MAX ((size_t)256 << 20)
 #define AT_ONCE_BYTES     ((size_t)64 << 10)
@@ -182,7 +182,8 @@ static bool credentials(const struct http_request *req, char plain[SECRET_BYTES_
         (!slice_starts(value, SLICE("Basic ")) && !slice_starts(value, SLICE("basic ")))) {
         return false;
     }
-    if (!base64_decode(slice_from(value, 6), BASE64_STANDARD | BASE64_LOOSE_END, plain, SECRET_BYTES_MAX, &len)) {
+    if (!base64_decode(slice_from(value, 6), BASE64_STANDARD | BASE64_LOOSE_END, plain,
+                       SECRET_BYTES_MAX, &len)) {
         return false;
     }
     colon = len != 0 ? memchr(plain, ':', len) : NULL;

@@ -8,10 +8,10 @@
  * Everything here is an answer to a client. No token gets into an error text. */
 #include <strings.h>
 
+#include "base/base64.h"
 #include "ingest/capture/identity.h"
 #include "ingest/capture/internal.h"
 #include "ingest/capture/times.h"
-#include "base/base64.h"
 
 /* Query times that mean a year up to 2020 are seconds, not milliseconds (spec/capture.md A2). */
 #define QUERY_MS_MIN INT64_C(1609459200000)
@@ -68,9 +68,10 @@ static bool basic_user(struct http_request *req, struct slice *user)
         return false;
     }
     char *out = arena_alloc(http_arena(req), BASIC_MAX);
-if (out == NULL || !base64_decode(in, BASE64_ANY_ALPHABET | BASE64_LOOSE_END, out, BASIC_MAX, &n)) {
-return false;
-}
+    if (out == NULL ||
+        !base64_decode(in, BASE64_ANY_ALPHABET | BASE64_LOOSE_END, out, BASIC_MAX, &n)) {
+        return false;
+    }
     const char *colon = memchr(out, ':', n);
     *user = slice_of(out, colon == NULL ? n : (size_t)(colon - out));
     return user->len > 0;

@@ -7,12 +7,12 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/base64.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
 #include "ingest/tus/internal.h"
 #include "os/os.h"
-#include "base/base64.h"
 
 void outcome_fail(struct outcome *out, int code, const char *text)
 {
@@ -96,9 +96,9 @@ static void add_number(struct http_request *req, const char *name, uint64_t v)
 /* Artifact-Receipt: base64url without padding (artifacts.md 5.11). */
 static void add_receipt(struct http_request *req, const struct receipt *r)
 {
-char out[BASE64_LEN(RECEIPT_BYTES_MAX)];
-ensure(r->json_len <= RECEIPT_BYTES_MAX);
-size_t n = base64_encode(slice_of(r->json, r->json_len), BASE64_URL, out);
+    char out[BASE64_LEN(RECEIPT_BYTES_MAX)];
+    ensure(r->json_len <= RECEIPT_BYTES_MAX);
+    size_t n = base64_encode(slice_of(r->json, r->json_len), BASE64_URL, out);
     http_add_header(req, "Artifact-Receipt", slice_of(out, n));
 }
 

@@ -8,9 +8,9 @@
 
 #include <string.h>
 
+#include "base/base64.h"
 #include "base/ensure.h"
 #include "ingest/tus/head.h"
-#include "base/base64.h"
 
 static const struct {
     const char *name;

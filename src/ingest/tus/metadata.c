@@ -10,9 +10,9 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/base64.h"
 #include "ingest/tus/head.h"
 #include "json/write.h"
-#include "base/base64.h"
 
 #define KEY_SHOWN_MAX 64
 
@@ -36,8 +36,8 @@ static struct slice trim(struct slice s)
 static void take_text(struct slice text, char *out, size_t cap)
 {
     size_t len = 0;
- if (!base64_decode(text, BASE64_STANDARD_PADDED, out, cap - 1, &len) || memchr(out, '\0', len) != NULL ||
-        !utf8_valid(slice_of(out, len), NULL)) {
+    if (!base64_decode(text, BASE64_STANDARD_PADDED, out, cap - 1, &len) ||
+        memchr(out, '\0', len) != NULL || !utf8_valid(slice_of(out, len), NULL)) {
         len = 0;
     }
     out[len] = '\0';

@@ -25,9 +25,15 @@ static void expect_round_trip(const char *plain, const char *text, unsigned flag
 static void test_known_values(void **state)
 {
     static const char *const rows[][3] = {
-        {"", "", ""}, {"f", "Zg==", "Zg"}, {"fo", "Zm8=", "Zm8"}, {"foo", "Zm9v", "Zm9v"},
-        {"foob", "Zm9vYg==", "Zm9vYg"}, {"fooba", "Zm9vYmE=", "Zm9vYmE"},
-        {"foobar", "Zm9vYmFy", "Zm9vYmFy"}, {"\xff\xfe\xfd", "//79", "__79"}, {"\xfb", "+w==", "-w"},
+        {"", "", ""},
+        {"f", "Zg==", "Zg"},
+        {"fo", "Zm8=", "Zm8"},
+        {"foo", "Zm9v", "Zm9v"},
+        {"foob", "Zm9vYg==", "Zm9vYg"},
+        {"fooba", "Zm9vYmE=", "Zm9vYmE"},
+        {"foobar", "Zm9vYmFy", "Zm9vYmFy"},
+        {"\xff\xfe\xfd", "//79", "__79"},
+        {"\xfb", "+w==", "-w"},
     };
     (void)state;
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
@@ -39,16 +45,20 @@ static void test_known_values(void **state)
 static void test_strictness(void **state)
 {
     static const unsigned modes[] = {BASE64_STANDARD_PADDED, BASE64_URL,
-        BASE64_ANY_ALPHABET | BASE64_ZERO_BITS, BASE64_STANDARD | BASE64_LOOSE_END};
+                                     BASE64_ANY_ALPHABET | BASE64_ZERO_BITS,
+                                     BASE64_STANDARD | BASE64_LOOSE_END};
     static const struct {
         const char *text, *plain, *accepted; /* 'y' for each mode that accepts the text */
     } rows[] = {
-        {"Zg==", "f", "yyyy"}, {"Zg", "f", "-yyy"}, {"Zg=", "f", "---y"}, {"Zg===", "f", "---y"},
-        {"Zh==", "f", "yy-y"}, {"Zm9=", "fo", "yy-y"}, {"Z", "", "---y"}, {"Z===", "", "---y"},
-        {"Zm9vY", "foo", "---y"}, {"=", "", "---y"}, {"====", "", "---y"},
-        {"+w==", "\xfb", "y-yy"}, {"-w==", "\xfb", "-yy-"}, {"/_79", "\xff\xfe\xfd", "--y-"},
-        {"Zg==Zg==", "", "----"}, {"Zm9v\n", "", "----"}, {"Z g=", "", "----"},
-        {"Zm\xc3\xbc", "", "----"},
+        {"Zg==", "f", "yyyy"},    {"Zg", "f", "-yyy"},
+        {"Zg=", "f", "---y"},     {"Zg===", "f", "---y"},
+        {"Zh==", "f", "yy-y"},    {"Zm9=", "fo", "yy-y"},
+        {"Z", "", "---y"},        {"Z===", "", "---y"},
+        {"Zm9vY", "foo", "---y"}, {"=", "", "---y"},
+        {"====", "", "---y"},     {"+w==", "\xfb", "y-yy"},
+        {"-w==", "\xfb", "-yy-"}, {"/_79", "\xff\xfe\xfd", "--y-"},
+        {"Zg==Zg==", "", "----"}, {"Zm9v\n", "", "----"},
+        {"Z g=", "", "----"},     {"Zm\xc3\xbc", "", "----"},
     };
     (void)state;
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {

@@ -650,22 +650,14 @@ static int remove_dir(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_resolve),
-        cmocka_unit_test(test_resolve_of_long_ones),
-        cmocka_unit_test(test_object_id),
-        cmocka_unit_test(test_number),
-        cmocka_unit_test(test_retry_after),
-        cmocka_unit_test(test_wait),
-        cmocka_unit_test(test_first_line),
-        cmocka_unit_test(test_receipt),
-        cmocka_unit_test(test_hash),
-        cmocka_unit_test(test_hash_of_what_is_none),
-        cmocka_unit_test(test_session),
-        cmocka_unit_test(test_session_name),
-        cmocka_unit_test(test_session_faults),
-        cmocka_unit_test(test_session_directory),
-        cmocka_unit_test(test_time_left),
-        cmocka_unit_test(test_interrupt),
+        cmocka_unit_test(test_resolve),        cmocka_unit_test(test_resolve_of_long_ones),
+        cmocka_unit_test(test_object_id),      cmocka_unit_test(test_number),
+        cmocka_unit_test(test_retry_after),    cmocka_unit_test(test_wait),
+        cmocka_unit_test(test_first_line),     cmocka_unit_test(test_receipt),
+        cmocka_unit_test(test_hash),           cmocka_unit_test(test_hash_of_what_is_none),
+        cmocka_unit_test(test_session),        cmocka_unit_test(test_session_name),
+        cmocka_unit_test(test_session_faults), cmocka_unit_test(test_session_directory),
+        cmocka_unit_test(test_time_left),      cmocka_unit_test(test_interrupt),
     };
     return cmocka_run_group_tests_name("tus_client", tests, make_dir, remove_dir);
 }
