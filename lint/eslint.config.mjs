@@ -1,0 +1,20 @@
+// scripts/lint copies this file next to its npm packages. Patterns are relative to the repository.
+import js from '@eslint/js';
+import globals from 'globals';
+
+export default [
+  js.configs.recommended,
+  {
+    rules: {
+      eqeqeq: ['error', 'smart'],
+      'no-eval': 'error',
+      'no-implied-eval': 'error',
+      'no-unused-vars': ['error', { argsIgnorePattern: '^_', ignoreRestSiblings: true }],
+      'no-var': 'error',
+      'prefer-const': 'error',
+    },
+  },
+  { ignores: ['src/**'], languageOptions: { globals: globals.node } },
+  // Tests and benchmarks contain functions that run in a page.
+  { files: ['src/**', 'tests/**', 'bench/**'], languageOptions: { globals: globals.browser } },
+];
