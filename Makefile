@@ -2,7 +2,9 @@
 #
 #   make            release binary build/tallyman
 #   make run        set up the machine, build, start the server, load real data
-#   make test       set up the machine, build every variant, run every suite
+#   make test       set up the machine, build, run the quick tests (docs/internals/testing.md)
+#   make test-integration                  sanitizers, linters, real SDKs and servers
+#   make test-full  both, then exhaustive fault sweeps, power cuts, mutants and benchmark checks
 #   make unit       unit tests only        make V=asan unit    the same under ASan+UBSan
 #   make test-clients                      real SDKs and a browser against the server
 #   make bench W=W1 one workload against its peers
@@ -10,6 +12,7 @@
 #   make sabotage   builds with one protection removed each; all must be killed
 #
 # V picks the variant (release, asan, tsan, cov), CC the compiler, B the build folder.
+# WERROR=1 makes warnings errors, as the test tiers do.
 
 V ?= release
 B ?= build$(if $(filter-out release,$(V)),/$(V))
@@ -20,7 +23,7 @@ PREFIX ?= /usr/local
 VERSION := 0.1.0
 REVISION := $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 
-WARN := -Wall -Wextra -Werror -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
+WARN := -Wall -Wextra $(if $(filter 1,$(WERROR)),-Werror) -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
         -Wvla -Wcast-qual -Wswitch-enum -Wformat=2 -Wundef -Wpointer-arith
 CFLAGS_release := -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong
 CFLAGS_asan := -O1 -g -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer
@@ -42,6 +45,8 @@ ALL_LDFLAGS := -pthread $(LDFLAGS_$(V)) $(LDFLAGS)
 # ships in librust-blake3-dev. The assembly picks its instructions at run time.
 BLAKE3_DIR ?= $(lastword $(sort $(wildcard /usr/share/cargo/registry/blake3-*/c)))
 BLAKE3_LIBS := $(shell pkg-config --libs libblake3 2>/dev/null)
+BLAKE3_MISSING := BLAKE3 was not found. Install librust-blake3-dev (scripts/setup build does) or \
+                  libblake3, or set BLAKE3_DIR to the folder of its C source
 ifeq ($(BLAKE3_LIBS),)
 BLAKE3_NAMES := blake3 blake3_dispatch blake3_portable
 ifeq ($(shell uname -m),x86_64)
@@ -103,10 +108,12 @@ $(B)/obj/tests/%.o: tests/%.c $(B)/flags
 	$(call say,CC,$@)
 	$(Q)$(CC) $(ALL_CFLAGS) -I. -MMD -MP -c $< -o $@
 
-# A changed compiler or flag rebuilds everything.
+# A changed compiler or flag rebuilds everything, except -Werror, which does not affect the output.
+RECORDED_FLAGS := $(CC) $(filter-out -Werror,$(ALL_CFLAGS))
 $(B)/flags: FORCE
+	$(if $(BLAKE3_LIBS)$(wildcard $(BLAKE3_DIR)/blake3.c),,$(error $(BLAKE3_MISSING)))
 	@mkdir -p $(@D)
-	@printf '%s\n' '$(CC) $(ALL_CFLAGS)' | cmp -s - $@ || printf '%s\n' '$(CC) $(ALL_CFLAGS)' >$@
+	@printf '%s\n' '$(RECORDED_FLAGS)' | cmp -s - $@ || printf '%s\n' '$(RECORDED_FLAGS)' >$@
 .PHONY: FORCE
 FORCE:
 
@@ -159,7 +166,7 @@ $(B)/unit/$(1)/%: $(B)/obj/tests/unit/$(1)/%.o $(TESTLIB) $(call libs_for,$(1))
 endef
 $(foreach l,$(TEST_LAYERS),$(eval $(call unit_rules,$(l))))
 
-$(foreach t,$(UNIT_BIN),$(if $(findstring told,$(notdir $(t))),$(t))): $(TOLD_OBJ)
+$(patsubst tests/%.c,$(B)/%,$(shell grep -ls 'tests/lib/told\.h"' tests/unit/*/test_*.c)): $(TOLD_OBJ)
 
 # This one is its own libchdb: the library's calls are looked up in the program.
 $(B)/unit/engine/test_front: ALL_LDFLAGS += -rdynamic
@@ -182,6 +189,12 @@ $(B)/fuzz/%: $(B)/obj/tests/fuzz/fuzz_%.o $(call libs_for,cli)
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)
 	$(Q)$(CC) -o $@ $< $(call libs_for,cli) $(ALL_LDFLAGS) $(LIBS)
+
+# A fuzz target without libFuzzer, to replay its corpus in any variant.
+$(B)/replay/%: $(B)/obj/tests/fuzz/fuzz_%.o $(B)/obj/tests/fuzz/replay.o $(call libs_for,cli)
+	@mkdir -p $(@D)
+	$(call say,LINK,$@)
+	$(Q)$(CC) -o $@ $^ $(ALL_LDFLAGS) $(LIBS) -lm
 
 # ---- benchmarks' own programs ----
 vpath %.c bench/tools bench/peers
@@ -210,11 +223,15 @@ install: $(B)/tallyman $(B)/tallyman-engine
 	    install -D -m 0644 $(ENGINE_LIBRARY) $(DESTDIR)$(PREFIX)/lib/tallyman/libchdb.so; \
 	fi
 
-.PHONY: run test test-clients bench sabotage power tidy clean format
+.PHONY: run test test-integration test-full test-clients bench sabotage power tidy clean format
 run:
 	@scripts/run
 test:
 	@scripts/test
+test-integration:
+	@scripts/test --tier integration
+test-full:
+	@scripts/test --tier full
 test-clients:
 	@scripts/test-clients
 bench:

@@ -19,6 +19,9 @@ import pytest
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = os.environ.get("TALLYMAN", str(ROOT / "build" / "tallyman"))
+# Test data belongs on a real disk. A Unix socket path is limited to 107 bytes, so a deep clone cannot hold it.
+SCRATCH = ROOT / "build" / "tmp" if len(bytes(ROOT)) <= 35 else pathlib.Path("/var/tmp")
+SCRATCH.mkdir(parents=True, exist_ok=True)
 
 
 class UnixConnection(http.client.HTTPConnection):
@@ -167,9 +170,11 @@ def tallyman(*args, timeout=120, **kw):
 
 def free_port():
     """A port that nobody listens on, below those that the kernel gives to connections: between here and the server's bind no
-    client, of this process or of another, is given it."""
+    client, of this process or of another, is given it. Parallel workers choose from disjoint sets."""
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:])
+    workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
     while True:
-        port = random.randrange(20000, 32000)
+        port = random.randrange(20000 + worker, 32000, workers)
         with socket.socket() as s:
             try:
                 s.bind(("127.0.0.1", port))
@@ -209,10 +214,8 @@ def verify(data):
 
 @pytest.fixture
 def workdir():
-    """A temporary directory on the build's disk (a memory file system would hide what syncs cost)."""
-    base = ROOT / "build" / "tmp"
-    base.mkdir(parents=True, exist_ok=True)
-    path = tempfile.mkdtemp(prefix="t-", dir=base)
+    """A temporary directory on a real disk (a memory file system would hide what syncs cost)."""
+    path = tempfile.mkdtemp(prefix="t-", dir=SCRATCH)
     yield pathlib.Path(path)
     shutil.rmtree(path, ignore_errors=True)
 
@@ -223,15 +226,15 @@ def pytest_runtest_makereport(item, call):
     setattr(item, "report_" + outcome.get_result().when, outcome.get_result())
 
 
-# Suites of the journal and of the front: an engine beside each of their servers would only cost time and memory, and live a
-# moment longer than a server that is killed.
-WITHOUT_ENGINE = {"test_archive_tls", "test_artifact_kill", "test_artifact_strace", "test_artifact_tus", "test_artifact_verify",
-                  "test_backup", "test_cli", "test_deliver_threads", "test_deliveries",
-                  "test_disk_script", "test_dpkg_history", "test_follow", "test_full_disk", "test_groundhog", "test_head",
-                  "test_history", "test_history_cases", "test_history_load", "test_http_front", "test_kill", "test_merge_index",
-                  "test_merged_packages", "test_project_settings", "test_put", "test_purge",
-                  "test_reindex", "test_retire", "test_seal", "test_start", "test_strace",
-                  "test_tus_clients"}
+def pytest_configure():
+    # A shell's background job ignores SIGINT, and so would the programs that the tests interrupt.
+    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_itemcollected(item):
+    if "small_disk" in item.fixturenames:
+        item.add_marker("privileged")
 
 
 @pytest.fixture
@@ -240,7 +243,7 @@ def make_server(workdir, request):
     servers = []
 
     def make(*args, name="data", start=True, **kw):
-        if request.module.__name__ in WITHOUT_ENGINE:
+        if request.node.get_closest_marker("no_engine"):
             kw["env"] = {"TALLYMAN_ENGINE": "off", **(kw.get("env") or {})}
         server = Server(workdir / name, *args, **kw)
         servers.append(server)

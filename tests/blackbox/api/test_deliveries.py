@@ -5,6 +5,8 @@ import random
 import pytest
 from artifact_world import ENV, Artifacts, content_of
 
+pytestmark = pytest.mark.no_engine
+
 
 @pytest.fixture
 def world(make_server, workdir):

@@ -12,6 +12,8 @@ import pytest
 from conftest import tallyman
 from test_artifact_verify import Door
 
+pytestmark = [pytest.mark.no_engine, pytest.mark.no_asan]
+
 ITEM = "{{PROJECT}}-{{PACKAGE_ID_SHORT}}"
 
 

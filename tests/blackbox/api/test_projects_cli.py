@@ -15,7 +15,7 @@ import uuid
 import pytest
 
 from capture_kit import Door, assert_sound, environment, serving, wait
-from conftest import BINARY, ROOT, Server, tallyman
+from conftest import BINARY, SCRATCH, Server, tallyman
 from fake_clickhouse import Error
 
 ALL_SCOPES = ["artifacts:read", "artifacts:release", "events:edit", "events:read", "events:write", "projects:admin", "query:read"]
@@ -30,8 +30,7 @@ def door():
 @pytest.fixture(scope="module")
 def engine():
     """A server with the embedded engine and small limits."""
-    (ROOT / "build" / "tmp").mkdir(parents=True, exist_ok=True)
-    path = pathlib.Path(tempfile.mkdtemp(prefix="t-", dir=ROOT / "build" / "tmp"))
+    path = pathlib.Path(tempfile.mkdtemp(prefix="t-", dir=SCRATCH))
     server = Server(path / "data", "--query-rows-max", "5000", "--query-bytes-max", "256KiB", "--query-time-ms", "3s",
                     env=environment())
     try:
@@ -441,6 +440,7 @@ def test_query_sees_one_project(engine, asked):
     assert got.json["data"] == [{"n": 0}]
 
 
+@pytest.mark.integration
 def test_large_answers(make_server):
     """Proves: an answer up to the server's own limit is printed whole, as it comes; a reader that has enough ends the verb quietly."""
     server = make_server(env=environment())

@@ -24,6 +24,8 @@ from test_artifact_kill import end
 from test_merged_packages import check_payload, warc_files
 from world import SANITIZED
 
+pytestmark = pytest.mark.integration
+
 MIB = 1 << 20
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
 ROUNDS = int(os.environ.get("ROUNDS") or (6 if os.environ.get("QUICK") or SANITIZED else 15))
@@ -366,6 +368,7 @@ def test_T29_wrong_keys_pause_all_that_is_sent_with_them(far, trouble):
         far.is_there(each)
 
 
+@pytest.mark.no_asan
 def test_T29_a_refusal_in_words_that_nobody_knows_ends(far):
     """Proves: it holds its project, not what else goes with the same keys; at the third time it is parked with the words, the project
     goes on, and whoever asks for it has it sent."""
@@ -388,6 +391,7 @@ def test_T29_a_refusal_in_words_that_nobody_knows_ends(far):
     far.wait_state(file, "verified")
 
 
+@pytest.mark.no_asan
 def test_an_item_that_cannot_be_looked_at_holds_itself_and_several_hold_all(far):
     """Proves: a 500 to the look at one item is of this item, at the third item in a row it is of the Archive; 429 is at once."""
     files = [far.made(far.project(next(names))) for _ in range(4)]
@@ -547,6 +551,7 @@ def test_T34_an_archive_that_is_not_well_is_waited_for(far, status):
     far.wait_state(file, "verified")
 
 
+@pytest.mark.no_asan
 def test_T34_every_silence_and_every_cut_ends(own):
     """Proves: a 100-continue that comes late or never, a silence behind the last byte, one within the body, and connections that end
     without a word end by the settings; what was stored is not sent again, what was not is; none holds up the others."""
@@ -658,6 +663,7 @@ def test_hole_11_hole_12_the_upload_is_the_only_copy_and_stays_until_it_is_verif
 
 # ---- kill -9 ----
 
+@pytest.mark.no_asan
 @pytest.mark.parametrize("which", ["manifest", "payload"])
 def test_a_kill_between_the_last_byte_and_its_answer_sends_nothing_twice(own, which):
     """Proves: what was taken by the Archive when the deliverer was killed, and does not show yet, is looked for by the next one until it
@@ -705,6 +711,7 @@ def kill_round(world, rng, project, victim):
         world.server.start()
 
 
+@pytest.mark.no_asan
 def test_kill_of_server_and_deliverer_delivers_nothing_twice(own, capsys):
     """Proves: whatever is killed while files go out, none comes under two names, none is replaced, all are verified in the end."""
     rng = random.Random(SEED)

@@ -14,6 +14,8 @@ import pytest
 from artifact_world import BODY, TUS, blake3
 from fake_archive import FakeArchive
 
+pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
+
 ACCESS, SECRET = "TheAccessKey", "TheSecretOfIt"
 
 

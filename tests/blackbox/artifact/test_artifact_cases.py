@@ -46,6 +46,8 @@ from conftest import ROOT, free_port
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
 from world import wait_ready
 
+pytestmark = pytest.mark.integration
+
 
 # ---- takeover and concurrency ----
 
@@ -191,6 +193,7 @@ def test_T05_the_offset_never_goes_down(own):
     assert world.stored(file) == file.content
 
 
+@pytest.mark.no_asan
 def test_T07_a_thousand_small_uploads_at_once(own):
     """Proves: each that is answered with a receipt has its bytes, none is empty, and none is lost; what finds no place is told to come
     again, and has left nothing behind."""
@@ -516,6 +519,7 @@ def test_T20_the_shipped_configuration(door, nginx):
     door.receipt_is(file)
 
 
+@pytest.mark.no_asan
 def test_T20_a_proxy_that_holds_requests_back_is_noticed(door, nginx):
     """Proves: where nginx buffers, a number and a line in the log tell the operator; they do not without a proxy's traces."""
     name = "tallyman_artifact_proxy_bursts_total"

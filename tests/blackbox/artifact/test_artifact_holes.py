@@ -10,6 +10,8 @@ from artifact_raw import ALONE, MIB, UNKNOWN, Raw, attached, chunked, head_of, r
 from artifact_world import BODY, TUS
 from conftest import free_port, tallyman
 
+pytestmark = pytest.mark.integration
+
 
 def complete(world, file):
     """As an acceptance leaves it that was cut off behind the last sync of the bytes: all are there, and no receipt."""
@@ -58,6 +60,7 @@ def test_hole_1_a_start_finishes_what_was_cut_off(own):
     world.verify()
 
 
+@pytest.mark.no_asan
 def test_hole_2_a_long_finish(door):
     """Proves: while an acceptance takes long HEAD is 200 and tells less than the length, the receipt is 409, and the request that brought
     the last byte gets its 204 and the receipt, however late."""

@@ -26,6 +26,8 @@ from capture_world import is_alive, wait_gone
 from conftest import ROOT
 from world import SANITIZED
 
+pytestmark = pytest.mark.no_engine
+
 ROUNDS = int(os.environ.get("ROUNDS") or (6 if os.environ.get("QUICK") else 10 if SANITIZED else 75))
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
 CLIENTS = 4
@@ -219,6 +221,7 @@ def keep_evidence(workdir, number):
 VICTIMS = ("server", "both", "deliver", "stopping", "both", "server", "deliver", "server", "both", "deliver")
 
 
+@pytest.mark.no_asan
 @pytest.mark.parametrize("number", range((ROUNDS + ROUNDS_A_DIRECTORY - 1) // ROUNDS_A_DIRECTORY))
 def test_kill_of_server_and_deliverer_takes_nothing_back(number, make_server, workdir, capsys):
     """Proves: whatever is killed while files come in and go out, offsets and receipts that were told hold, receipts have their bytes,

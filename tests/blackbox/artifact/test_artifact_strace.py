@@ -13,8 +13,10 @@ import time
 import pytest
 from artifact_world import BODY, ENV, PROJECT, TUS, Artifacts, Reply, blake3, check_receipt, seeded
 from capture_world import traced
-from conftest import BINARY, ROOT, Server
+from conftest import BINARY, Server
 from tracer import Attached, parse, wrapper
+
+pytestmark = pytest.mark.no_engine
 
 CALLS = ("openat,pread64,fadvise64,pwrite64,fdatasync,fsync,ftruncate,rename,renameat2,unlink,sync_file_range,sendmsg,sendto,write,"
          "writev")
@@ -100,7 +102,6 @@ def check_receipt_order(trace, id, answer):
 @pytest.fixture(scope="module")
 def door(tmp_path_factory):
     """One server for all that leaves it as it was; without a deliverer."""
-    (ROOT / "build" / "tmp").mkdir(parents=True, exist_ok=True)
     path = tmp_path_factory.mktemp("door")
     server = Server(path / "data", "--no-deliver", "--min-free-bytes", "1", env={**ENV, **(traced() or {})}).start()
     world = Artifacts(server, path)
@@ -173,6 +174,7 @@ def test_what_is_told_is_durable_first(make_server, workdir):
     world.check_disk()
 
 
+@pytest.mark.integration
 def test_an_open_believes_only_the_device(make_server, workdir):
     """Proves: after a crash the saved state is synced and its cache dropped before it is read, and what is behind it is cut, and the
     cut synced, before a byte is added."""
@@ -201,6 +203,7 @@ def test_an_open_believes_only_the_device(make_server, workdir):
     world.check_disk()
 
 
+@pytest.mark.integration
 def test_a_slow_sync_delays_the_answer(door):
     """Proves: no offset is told before the sync it rests on has returned, to nobody."""
     file = door.new(content(6))
@@ -237,6 +240,7 @@ KILLED = {("fdatasync", "uploads/{}"), ("fdatasync", "uploads/{}.state"), ("fsyn
 CASES = [(*f, killed) for f in FAULTS for killed in (False, True) if not killed or f[1:3] in KILLED]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("piece, call, where, k, killed", CASES, ids=["-".join(map(str, f)).replace("/", ".") for f in CASES])
 def test_a_failed_call_is_no_receipt_and_takes_its_bytes_along(door, piece, call, where, k, killed):
     """Proves: when any write, sync or rename of an append fails no receipt is told, nor one later for bytes that may be lost: the upload
@@ -265,6 +269,7 @@ def test_a_failed_call_is_no_receipt_and_takes_its_bytes_along(door, piece, call
     door.receipt_is(file)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("end, status", [(2000, 410), (SIZE, 500)], ids=["middle", "last"])
 def test_no_way_back_is_gone(door, end, status):
     """Proves: an upload whose failed sync cannot be rolled back has no future: no receipt, 410, also when calls work again; others go
@@ -286,6 +291,7 @@ def test_no_way_back_is_gone(door, end, status):
     door.finish(again)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("fault, name", [("fsync:error=EIO:when=1", "uploads"), ("fdatasync:error=EIO:when=1", None)], ids=["names", "info"])
 @pytest.mark.parametrize("whole", [False, True], ids=["empty", "whole"])
 def test_a_creation_that_cannot_be_synced_is_told_to_nobody(door, fault, name, whole):
@@ -303,6 +309,7 @@ def test_a_creation_that_cannot_be_synced_is_told_to_nobody(door, fault, name, w
     door.finish(file)
 
 
+@pytest.mark.integration
 def test_no_space_keeps_what_was_written(door):
     """Proves: ENOSPC is told with the exact offset and a time to wait, nothing is lost, and the upload goes on from there."""
     file = door.new(content(9, 4 * MIB))
@@ -340,6 +347,7 @@ def delivering(make_server, workdir):
     return world
 
 
+@pytest.mark.integration
 def test_a_failing_destination_is_not_a_delivery(delivering):
     """Proves: EIO from the destination's write, sync, rename, or the syncs of its folders is text and a retry, never `verified`; it is
     verified later, by itself."""
@@ -364,6 +372,7 @@ def test_a_failing_destination_is_not_a_delivery(delivering):
     world.verify()
 
 
+@pytest.mark.integration
 def test_verified_is_what_was_read_back(make_server, workdir):
     """Proves: plan and manifest are durable before the package is sealed; the copy is whole and synced before it has its name, its name
     before the row says `sent`; and `verified` is written after all of it was read from the device. Other bytes read there: parked."""
@@ -430,6 +439,7 @@ def test_verified_is_what_was_read_back(make_server, workdir):
     check_receipt((server.data / "receipts" / f"{file.id}.json").read_bytes(), file.id, file.size, file.blake3)
 
 
+@pytest.mark.integration
 def test_what_must_not_be_delivered_is_parked(make_server, workdir):
     """Proves: rotten local bytes never arrive, another file under the name stays as it is, whatever its size, and a second deliverer
     is turned away."""

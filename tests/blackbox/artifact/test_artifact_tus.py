@@ -12,6 +12,8 @@ from artifact_raw import door  # noqa: F401 (a fixture)
 from artifact_raw import UNKNOWN, Raw, b64, chunked, head_of, read_all, usual
 from artifact_world import BODY, TUS, blake3
 
+pytestmark = pytest.mark.no_engine
+
 TYPE = ("Content-Type", BODY["Content-Type"])
 SUMS = {"sha1": hashlib.sha1, "md5": hashlib.md5, "sha256": hashlib.sha256, "blake3": None}
 

@@ -13,6 +13,8 @@ import pytest
 from conftest import BINARY, Server, tallyman
 from world import SANITIZED
 
+pytestmark = pytest.mark.no_engine
+
 ID = "0123456789abcdef0123456789abcdef"
 
 

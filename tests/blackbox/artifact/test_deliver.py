@@ -403,6 +403,8 @@ def test_wrong_usage(world):
         assert not (world.data / "delivery.sqlite").exists()
 
 
+@pytest.mark.integration
+@pytest.mark.no_asan
 def test_kill_at_random_points(world):
     """Proves: after kill -9 anywhere, with and without the index, each file arrives whole, once, under its one name."""
     print(f"SEED={SEED}")

@@ -8,7 +8,11 @@ import os
 import pathlib
 import signal
 
+import pytest
+
 from test_deliver import World, arrived, control, tree, wait, world  # noqa: F401 (fixtures)
+
+pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 PTRACE_SEIZE, PTRACE_INTERRUPT, WALL = 0x4206, 0x4207, 0x40000000

@@ -17,6 +17,8 @@ from archive_items import COLLECTION, OWNER, REASONS, Refused, Showing, decode_m
 from conftest import ROOT
 from fake_archive import Fault, FakeArchive, bad_gateway, cut, lost_answer, slow_down
 
+pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
+
 ID = "test-item-1"
 LOW = ("Authorization", "LOW ACCESSKEY:SECRETKEY")
 MAKE = ("x-archive-auto-make-bucket", "1")

@@ -9,6 +9,8 @@ import pytest
 from artifact_world import ENV, PROJECT, Artifacts
 from conftest import BINARY
 
+pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
+
 SIZE = 300  # of each file
 
 
@@ -139,6 +141,7 @@ def test_hole_6_7_a_bad_file_stops_no_other_and_is_sent_as_it_is_when_asked_for(
     assert packages(world) == before and places(world) == there
 
 
+@pytest.mark.no_asan
 def test_a_project_that_merges_no_more_sends_what_waits_one_by_one(world):
     merging(world, 1 << 20, 1 << 20, "1h")
     files = accepted(world, [warc(0), warc(1)])

@@ -14,6 +14,8 @@ from artifact_world import ENV, Artifacts
 from conftest import BINARY, tallyman
 from world import SANITIZED
 
+pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
+
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
 ROUNDS = int(os.environ.get("ROUNDS") or (2 if SANITIZED else 6))
 
@@ -200,6 +202,7 @@ def deliverer(world):
         process.wait(30)
 
 
+@pytest.mark.no_asan
 def test_kills_and_a_lost_index_leave_each_file_in_one_package(make_server, workdir):
     rng = random.Random(SEED)
     print(f"SEED={SEED}")

@@ -18,6 +18,8 @@ from capture_world import wait_gone
 from conftest import BINARY, tallyman
 from world import SANITIZED
 
+pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
+
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
 ROUNDS = int(os.environ.get("ROUNDS") or (4 if SANITIZED else 8))
 
@@ -152,6 +154,7 @@ def test_hole_19_20_the_index_is_lost_before_and_after_the_purge(world):
     world.verify()
 
 
+@pytest.mark.no_asan
 def test_kill_while_bytes_go(world, capsys):
     with capsys.disabled():
         print(f" SEED={SEED}", end="")

@@ -20,6 +20,8 @@ import pytest
 from fake_tus import Cut, FakeTus, Instead, Lost, Raw, Slow, Stall, Tweak, encode, text, without
 from test_cli import TALLYMAN, clean_environment, on_terminal
 
+pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
+
 SANITIZED = any(name in pathlib.Path(TALLYMAN).read_bytes() for name in (b"__asan_init", b"__tsan_init"))
 SOON = [("Retry-After", "0")]
 # BLAKE3 of "abc", from the test vectors that every implementation shares.

@@ -21,6 +21,8 @@ from tusclient.exceptions import TusCommunicationError, TusUploadFailed
 from tusclient.fingerprint.fingerprint import Fingerprint
 from tusclient.storage.filestorage import FileStorage
 
+pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
+
 MIB = 1 << 20
 FULL = ("--min-free-bytes", "1000000GiB")  # no disk has as much
 ROOMY = ("--min-free-bytes", "1")

@@ -23,6 +23,8 @@ from conftest import tallyman, verify
 from fake_clickhouse import DROP_AFTER_COMMIT, Answer, Error, FakeClickHouse, Hang, first, script
 from world import SANITIZED
 
+pytestmark = pytest.mark.integration
+
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
 
@@ -300,6 +302,7 @@ def test_c16_first_payload_wins(project):
 
 # ---- deliveries ----
 
+@pytest.mark.no_asan
 def test_c17_unknown_table_is_waited_for(make_server):
     """Proves: without its table nothing is skipped: the queue holds, the status names the cause, and all arrive once it is there."""
     with FakeClickHouse(tables=False) as far:
@@ -406,8 +409,8 @@ def engine():
     import shutil
     import tempfile
 
-    from conftest import ROOT, Server
-    path = pathlib.Path(tempfile.mkdtemp(prefix="t-", dir=ROOT / "build" / "tmp"))
+    from conftest import SCRATCH, Server
+    path = pathlib.Path(tempfile.mkdtemp(prefix="t-", dir=SCRATCH))
     server = Server(path / "data", env=environment())
     try:
         server.start()
@@ -844,6 +847,7 @@ def test_c53_bad_events_are_kept_as_they_came(project):
         assert int(kept[0]["id"]) < int(kept[1]["id"])
 
 
+@pytest.mark.no_asan
 def test_c55_memory_limit(make_server):
     """Proves: code 241, told as plain text, every third time and for what is large, is passed by waiting and by smaller batches: each
     event is one row."""

@@ -163,6 +163,7 @@ def test_a_lost_acknowledgement_makes_two_physical_rows_and_one_logical(make_wor
     compare_rows(world, 1)
 
 
+@pytest.mark.no_asan
 def test_killed_between_insert_and_record(make_world):
     """Proves: the server dies when the engine has the rows and the queue does not know: they are sent again, and are one logical row
     each; what users see never counts them twice."""
@@ -197,6 +198,7 @@ def test_killed_between_insert_and_record(make_world):
 
 # ---- engines that die, or are not there ----
 
+@pytest.mark.integration
 def test_a_killed_engine_is_an_outage_and_no_loss(make_world):
     """Proves: without its engine the server goes on taking events, says what is wrong to those whose events wait and to nobody else,
     starts the engine again, and delivers everything."""
@@ -227,6 +229,7 @@ def test_a_killed_engine_is_an_outage_and_no_loss(make_world):
     world.check_rows()
 
 
+@pytest.mark.integration
 def test_an_engine_that_hangs_delays_and_loses_nothing(make_world):
     """Proves: a stopped engine holds up deliveries, not intake; when it goes on, so do they."""
     world = make_world()
@@ -248,6 +251,7 @@ def test_an_engine_that_hangs_delays_and_loses_nothing(make_world):
     world.check_rows()
 
 
+@pytest.mark.integration
 def test_without_a_library_events_wait_until_it_arrives(make_world, workdir):
     """Proves: with no engine to be had events are taken and kept over restarts, status says so; and once the library is there,
     everything is delivered without a restart."""
@@ -272,6 +276,7 @@ def test_without_a_library_events_wait_until_it_arrives(make_world, workdir):
     world.check_rows()
 
 
+@pytest.mark.integration
 def test_a_library_that_is_none_is_told_and_stops_nobody(make_world, workdir):
     """Proves: an engine that cannot start is tried again ever more rarely, its end is named, and intake does not care."""
     library = workdir / "libchdb.so"
@@ -305,6 +310,7 @@ def test_engine_off_keeps_events(make_world):
 
 # ---- the engine's end ----
 
+@pytest.mark.integration
 @pytest.mark.parametrize("busy", [False, True], ids=["idle", "in-a-statement"])
 def test_the_engine_ends_with_a_killed_server(make_world, busy):
     """Proves: kill -9 of the server leaves no engine behind, also when it is in the middle of a statement."""
@@ -340,6 +346,7 @@ def test_the_engine_ends_with_a_killed_server(make_world, busy):
     world.check_rows()
 
 
+@pytest.mark.integration
 def test_the_engine_ends_with_a_stopped_server(make_world):
     """Proves: a clean stop ends the engine first, and what it had taken is recorded."""
     world = make_world()

@@ -107,6 +107,7 @@ def test_a_full_disk_refuses_and_keeps_everything(full):
     assert full.server.append(batch("b")).status == 200
 
 
+@pytest.mark.no_asan
 def test_deliveries_of_a_full_disk_wait_for_their_records(full):
     """Proves: on a disk that stays full what is delivered and cannot be recorded is not sent over and over, status says so, nothing is
     lost; and a little space lets the records, the deliveries and intake go on by themselves."""

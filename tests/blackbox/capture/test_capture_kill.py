@@ -195,6 +195,7 @@ def keep_evidence(workdir, number):
 VICTIMS = ("server", "engine", "both", "server", "stopping", "engine", "both", "server", "engine", "both")
 
 
+@pytest.mark.no_asan
 @pytest.mark.parametrize("number", range((ROUNDS + ROUNDS_A_DIRECTORY - 1) // ROUNDS_A_DIRECTORY))
 def test_kill_of_server_and_engine_loses_and_doubles_nothing(number, make_server, workdir, capsys):
     """Proves: whatever is killed in intake, insert or merge, each acknowledged event is one logical row with its first bytes and the id

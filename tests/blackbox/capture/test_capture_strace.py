@@ -148,6 +148,7 @@ def test_an_answer_leaves_after_its_sync_returned_many_at_once(make_world, workd
     assert 0 < syncs < answers
 
 
+@pytest.mark.integration
 def test_a_repeat_waits_for_the_sync_of_its_original(make_world):
     """Proves: of one event that several clients send at once none is told anything before the sync that makes it durable, and nobody is
     told of success when that sync fails."""
@@ -175,6 +176,7 @@ def test_a_repeat_waits_for_the_sync_of_its_original(make_world):
     restart(world)
 
 
+@pytest.mark.integration
 def test_a_start_believes_only_the_device(make_world, workdir):
     """Proves: what the last process left in the page cache of database and log is synced, and the cache dropped, before any of it is
     read (a failed sync leaves bytes there that the disk does not hold)."""
@@ -195,6 +197,7 @@ def test_a_start_believes_only_the_device(make_world, workdir):
         assert steps[name][:3] == ["fsync", "fadvise64", "pread64"], (name, steps[name][:5])
 
 
+@pytest.mark.integration
 def test_a_slow_sync_delays_every_answer(make_world):
     """Proves: no answer is quicker than the sync it needs; reads and the history's appends are not held up for good."""
     world = make_world()
@@ -233,6 +236,7 @@ def assert_poisoned(world):
     assert server.append(batch(f"history {world.count}", event(world.count))).status == 200
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("inject", ["fdatasync:error=EIO", "fdatasync:error=ENOSPC", "fdatasync:error=EDQUOT", "pwrite64:error=EIO",
                                     "pwrite64:error=EROFS"])
 def test_a_failed_log_ends_acknowledgements(make_world, inject):
@@ -253,6 +257,7 @@ def test_a_failed_log_ends_acknowledgements(make_world, inject):
     restart(world)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("k", [1, 2, 9])
 def test_one_failed_sync_of_the_log_is_not_tried_again(make_world, k):
     """Proves: after the k-th sync alone fails, all before it stays, nothing after it is acknowledged, though syncs would work."""
@@ -269,6 +274,7 @@ def test_one_failed_sync_of_the_log_is_not_tried_again(make_world, k):
     restart(world, stop="kill")
 
 
+@pytest.mark.integration
 def test_a_failed_checkpoint_ends_acknowledgements(make_world):
     """Proves: when a sync of the database fails in a checkpoint, that is the end of acknowledging too: what the log held may be lost
     from the database."""
@@ -289,6 +295,7 @@ def test_a_failed_checkpoint_ends_acknowledgements(make_world):
 
 # ---- no space ----
 
+@pytest.mark.integration
 @pytest.mark.parametrize("error", ["ENOSPC", "EDQUOT"])
 def test_no_space_for_the_log_is_told_undone_and_passes(make_world, error):
     """Proves: out of space is a retryable refusal of the whole turn, nothing of it is stored or counted, earlier events stay, other
@@ -332,6 +339,7 @@ def test_no_space_for_the_log_is_told_undone_and_passes(make_world, error):
     restart(world, stop="kill")
 
 
+@pytest.mark.integration
 def test_no_space_for_a_while_by_count(make_world):
     """Proves: whichever write of a commit finds no space, the commit is there whole or not at all, and the counters are right."""
     world = make_world()
@@ -418,6 +426,7 @@ def synced_between(steps, folder, after, before):
                and (before is None or call.end < before.begin) for what, name, call in steps)
 
 
+@pytest.mark.integration
 def test_an_insert_is_on_the_disk_before_its_answer(traced_engine, workdir):
     """Proves: the files of a new part, its folder, and the folder that holds its name are synced before the insert is answered."""
     engine = traced_engine
@@ -438,6 +447,7 @@ def test_an_insert_is_on_the_disk_before_its_answer(traced_engine, workdir):
         assert synced_between(steps, os.path.basename(folder), rename, answer), f"the name of {part} is not synced before the answer"
 
 
+@pytest.mark.integration
 def test_a_merged_part_is_on_the_disk_before_its_sources_go(traced_engine, workdir):
     """Proves: a merge syncs all files of the new part before it takes its name, and the folder before any source of it is removed."""
     engine = traced_engine
@@ -470,6 +480,7 @@ def test_a_merged_part_is_on_the_disk_before_its_sources_go(traced_engine, workd
         assert synced_between(steps, name, steps[renamed][2], steps[min(sources)][2]), f"the folder of {part} is not synced"
 
 
+@pytest.mark.integration
 def test_the_servers_engine_takes_faults_of_its_disk_for_an_unknown_outcome(make_server, workdir):
     """Proves: when the engine cannot sync a part, the insert is not taken for delivered: the events stay queued and come again."""
     world = Capture(make_server(env=traced()), workdir)

@@ -14,6 +14,8 @@ import pytest
 from engine_world import ENGINE, LIBCHDB, TABLE, Engine, row
 from tracer import Attached
 
+pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
+
 OWNER, PASSWORD = "owner", "correct horse battery"
 
 
@@ -595,6 +597,7 @@ def test_it_ends_though_a_query_runs(fresh):
     fresh.process = None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("many", [1, 3])
 def test_a_query_that_does_not_end(fresh, many):
     """Some functions take hours for one block, and the time is looked at between blocks: no worker may be lost to that."""

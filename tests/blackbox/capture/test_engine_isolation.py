@@ -18,6 +18,8 @@ import threading
 import pytest
 from engine_world import LIBCHDB, TABLE, Engine, row
 
+pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
+
 MARK = "FOREIGNMARK"
 MINE, FOREIGN = "mine", "zz-other"
 THREADS = 4
@@ -131,6 +133,7 @@ def test_every_table_function(world, outside):
     try_all(world, [f"SELECT 'x' IN {f}({a})" for f in functions for a in arguments[1:7] + arguments[-4:-2]])
 
 
+@pytest.mark.slow
 def test_every_function(world, outside):
     functions = names(world, "SELECT name FROM system.functions WHERE NOT is_aggregate")
     assert len(functions) > 1000

@@ -9,6 +9,8 @@ import pytest
 from fake_clickhouse import (BODY_200, CUT, DROP, DROP_AFTER_COMMIT, EXCEPTION_200, PROXY_503, TOO_LARGE, Error,
                              FakeClickHouse, Hang, first, script)
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def far():
@@ -81,6 +83,7 @@ def test_delivers(world):
     assert any(s.startswith("CREATE VIEW") for s in world.far.statements)
 
 
+@pytest.mark.no_asan
 @pytest.mark.parametrize("fault", [DROP, DROP_AFTER_COMMIT, EXCEPTION_200, BODY_200, CUT, PROXY_503,
                                    Error(241), Error(202), Error(252), Error(319), Error(159)],
                          ids=["drop", "drop-after-commit", "200-exception", "200-body", "cut", "503",
@@ -109,6 +112,7 @@ def test_c20_dropped_in_the_middle_of_the_body(world, part):
     assert len(world.far.rows) == 300
 
 
+@pytest.mark.no_asan
 def test_c17_unknown_table(make_server):
     with FakeClickHouse(tables=False) as far:
         world = World(make_server("--clickhouse-url", far.url), far)
@@ -122,6 +126,7 @@ def test_c17_unknown_table(make_server):
         world.check()
 
 
+@pytest.mark.no_asan
 def test_c17_a_table_that_goes_away(world):
     world.far.faults = [first(3, Error(60, "Table does not exist"))]
     world.put("demo", 100)
@@ -184,6 +189,7 @@ def test_c25_a_trickle_makes_few_inserts(world):
     assert len(world.far.inserts) <= took / 0.15 + 3
 
 
+@pytest.mark.no_asan
 def test_c55_smaller_batches_pass(world):
     world.far.faults = [lambda i: Error(241, "Memory limit") if len(i.body) > 200_000 else None]
     for _ in range(4):
@@ -219,6 +225,7 @@ def test_c49_a_table_without_uuid_in_its_key_is_refused(make_server):
         assert "fsync_after_insert" in world.sink()["error"]  # a warning stays
 
 
+@pytest.mark.no_asan
 @pytest.mark.parametrize("fault", [None, DROP_AFTER_COMMIT, DROP], ids=["well", "lost", "dropped"])
 def test_killed_in_the_middle(world, fault):
     """kill -9 between insert and record, again and again: one logical row each."""

@@ -13,6 +13,8 @@ import time
 
 import pytest
 
+pytestmark = pytest.mark.no_engine
+
 TOP = pathlib.Path(__file__).resolve().parents[3]
 CONNECTOR = TOP / "examples" / "dpkg-history"
 TALLYMAN = os.environ.get("TALLYMAN", str(TOP / "build" / "tallyman"))

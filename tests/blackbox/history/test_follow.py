@@ -15,9 +15,11 @@ import time
 import types
 
 import pytest
-from conftest import BINARY, ROOT, Server, batch, event, free_port, replay_all
+from conftest import BINARY, SCRATCH, Server, batch, event, free_port, replay_all
 from follower import Follower
 from world import SANITIZED, SMALL, World
+
+pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
 BOTH = pytest.mark.parametrize("sse", [False, True], ids=["ndjson", "sse"])
@@ -40,8 +42,7 @@ def append(server, name, *events, **more):
 @pytest.fixture(scope="module", autouse=True)
 def silence():
     """A server on which little happens for as long as this module runs, with followers that wait for a sign of life."""
-    base = ROOT / "build" / "tmp"
-    base.mkdir(parents=True, exist_ok=True)
+    base = SCRATCH
     place = tempfile.mkdtemp(prefix="t-", dir=base)
     quiet = Silence(Server(pathlib.Path(place) / "data", env={"TALLYMAN_ENGINE": "off"}).start())
     yield quiet
@@ -523,6 +524,7 @@ def test_a_client_that_has_gone_leaves_nothing(server):
     wait(lambda: server.metric("tallyman_history_followers") == 0)
 
 
+@pytest.mark.no_asan
 @BOTH
 def test_kill_9_and_going_on(make_server, workdir, sse):
     """Acknowledged events arrive once each, over a server that is killed and started again."""

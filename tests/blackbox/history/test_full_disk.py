@@ -8,6 +8,8 @@ import pytest
 from conftest import replay_all, verify
 from world import World, wait_ready
 
+pytestmark = pytest.mark.no_engine
+
 DISK_MIB = 24
 GENERATION = ("--generation-bytes", "1MiB")
 

@@ -6,6 +6,8 @@ import pytest
 from conftest import batch, event, replay_all, tallyman, verify
 from groundhog_dir import Broken, Ids, check, head_of, lines, make
 
+pytestmark = pytest.mark.no_engine
+
 SEED = int(os.environ.get("SEED", random.SystemRandom().randrange(1 << 32)))
 
 

@@ -16,6 +16,8 @@ import pytest
 from conftest import ROOT, batch, event, tallyman, verify
 from tracer import parse, wrapper
 
+pytestmark = pytest.mark.no_engine
+
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
 SCRIPT = ROOT / "examples" / "verify.py"
 GENESIS = hashlib.sha256(b"groundhog/genesis/v1").hexdigest()

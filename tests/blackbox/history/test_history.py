@@ -11,6 +11,8 @@ import urllib.parse
 import pytest
 from conftest import batch, event, replay_all, tallyman, verify
 
+pytestmark = pytest.mark.no_engine
+
 UUID7 = re.compile(r"^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$")
 
 

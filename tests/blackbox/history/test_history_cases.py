@@ -10,6 +10,8 @@ import pytest
 from conftest import batch, event, replay_all, tallyman, verify
 from world import wait_ready
 
+pytestmark = pytest.mark.no_engine
+
 
 def test_L02_one_copy_whoever_sends_it_and_whenever(make_server):
     """The key is a guarantee without a window: one client twice, two clients at once, and after a restart."""

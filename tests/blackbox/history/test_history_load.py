@@ -14,6 +14,8 @@ import time
 import pytest
 from conftest import batch, event, replay_all, verify
 
+pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
+
 NDJSON = {"Accept": "application/x-ndjson"}
 REPLAYS_MAX = 56  # on TCP; eight more are kept for the Unix socket
 SEED = int(os.environ.get("SEED", "20261130"))

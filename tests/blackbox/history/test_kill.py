@@ -27,6 +27,8 @@ from conftest import ROOT, event, verify
 from ledger import History, Ledger, Sent, Wire, retry_unknown
 from world import SANITIZED
 
+pytestmark = [pytest.mark.no_engine, pytest.mark.no_asan]
+
 ROUNDS = int(os.environ.get("ROUNDS") or (6 if os.environ.get("QUICK") else 12 if SANITIZED else 200))
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
 CLIENTS = 6

@@ -7,6 +7,8 @@ from conftest import batch, event, replay_all, tallyman
 from tracer import wrapper
 from world import wait_ready
 
+pytestmark = pytest.mark.no_engine
+
 BIG = {"text": "x" * 30000}
 MIB = 24  # more than is indexed before the server listens
 
@@ -49,6 +51,7 @@ def check_waiting(server, ids):
     return seen
 
 
+@pytest.mark.no_asan
 def test_a_generation_that_cannot_be_read_is_told(large, workdir):
     """Proves: when the index cannot be made /v1/head says so, with the cause, and not that it is being made; a restart heals."""
     server, ids = large

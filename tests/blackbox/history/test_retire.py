@@ -14,6 +14,8 @@ import pytest
 from conftest import BINARY, batch, event, replay_all, tallyman, verify
 from tracer import Attached
 
+pytestmark = pytest.mark.no_engine
+
 JSON = {"Content-Type": "application/json"}
 
 
@@ -429,6 +431,7 @@ def test_fifty_who_retire_and_fifty_who_succeed(server):
 
 # ---- kill -9 ----
 
+@pytest.mark.no_asan
 def test_killed_while_sources_are_retired(make_server):
     """What was answered is so after the start; what was not is retired or not, and then has one answer."""
     server = make_server("--generation-bytes", "64KiB")

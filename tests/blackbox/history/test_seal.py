@@ -12,12 +12,16 @@ import sys
 import threading
 import time
 
+import pytest
+
 from conftest import ROOT, batch, event, replay_all, tallyman, verify
 from follower import Follower
 from ledger import GENESIS, History, Ledger, retry_unknown
 from test_kill import Load, start_again
 from tracer import Attached
 from world import SANITIZED, SMALL, wait_ready
+
+pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
 ROUNDS = int(os.environ.get("ROUNDS") or (6 if os.environ.get("QUICK") or SANITIZED else 20))
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
@@ -169,6 +173,7 @@ def one_round(server, ledger, history, rng, number, report):
         history.ancestor(snapshot)
 
 
+@pytest.mark.no_asan
 def test_kill_during_sealing(make_server, workdir, capsys):
     """Proves: whenever the process is killed while it seals, everything acknowledged is there, once, and sealing goes on."""
     rng = random.Random(SEED + 1)

@@ -18,6 +18,8 @@ from ledger import NDJSON, Wire
 from tracer import Attached, parse, wrapper
 from world import SMALL, World, assert_not_done, wait_ready
 
+pytestmark = pytest.mark.no_engine
+
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
 UUID = r"[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}"
 
@@ -67,6 +69,7 @@ def test_R7_L47_when_every_sync_fails_no_answer_says_success(world, error):
     world.restart()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("k", [1, 2, 12])
 def test_L47_one_failed_sync_is_never_tried_again(world, k):
     """Proves: after the k-th sync alone fails, all before it stays, nothing after it is acknowledged, though syncs would work."""
@@ -88,6 +91,7 @@ def test_L47_one_failed_sync_is_never_tried_again(world, k):
     assert again == 5
 
 
+@pytest.mark.integration
 def test_L47_a_failed_write_is_no_answer(world):
     """Proves: EIO from the write itself is neither success nor a definite refusal, and the retry after a restart settles it."""
     server = world.make()
@@ -205,6 +209,7 @@ def test_L08_refusals_of_the_writer_wait_for_the_sync_too(world):
         wire.close()
 
 
+@pytest.mark.integration
 def test_a_slow_sync_makes_answers_wait_and_groups_grow(world):
     """Proves: while a sync takes 2 s nobody is answered, and all that arrives meanwhile shares the next sync."""
     server = world.make()
@@ -235,6 +240,7 @@ def test_a_slow_sync_makes_answers_wait_and_groups_grow(world):
 
 # ---- short and lying writes ----
 
+@pytest.mark.integration
 def test_a_short_write_is_completed(world):
     """Proves: when the kernel says it took fewer bytes, the rest is written behind them before the sync; and since strace's short
     write is a lie (those bytes never reached the file), that the missing bytes are seen: never a wrong event, never ok."""
@@ -273,6 +279,7 @@ def test_a_short_write_is_completed(world):
     assert_not_done(server.append(batch("more")))
 
 
+@pytest.mark.integration
 def test_a_write_without_progress_is_an_error(world):
     """Proves: a write that takes nothing and gives no reason is not tried for ever; it stops the writer."""
     server = world.make()
@@ -285,6 +292,7 @@ def test_a_write_without_progress_is_an_error(world):
 
 # ---- no space ----
 
+@pytest.mark.integration
 @pytest.mark.parametrize("error", ["ENOSPC", "EDQUOT"])
 def test_L14_no_space_in_the_commit_is_told_undone_and_passes(world, error):
     """Proves: out of space in the commit is a definite 429 with nothing stored, reads go on, and intake comes back by itself."""
@@ -319,6 +327,7 @@ def test_L14_no_space_in_the_commit_is_told_undone_and_passes(world, error):
     world.restart()
 
 
+@pytest.mark.integration
 def test_L14_no_space_for_a_while_by_count(world):
     """Proves: with a few writes failing for want of space and all others working, each batch is either a receipt or a 429."""
     server = world.make(injects=["pwrite64:error=ENOSPC:when=400..403"], *SMALL)
@@ -338,6 +347,7 @@ def test_L14_no_space_for_a_while_by_count(world):
     world.restart()
 
 
+@pytest.mark.integration
 def test_L14_no_space_for_the_next_generation(world):
     """Proves: when the next file cannot be made for want of space, appends get 429 when the present one is full, and come back."""
     server = world.make(*SMALL)
@@ -376,6 +386,7 @@ def fill_until_it_fails(world, limit=150):
     raise AssertionError("the fault was never met")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("path, inject", [
     ("journal/pending", "fsync:error=EIO"),
     ("journal", "fsync:error=EIO:when=1"),
@@ -443,6 +454,7 @@ def steps_of(calls, journal):
 DISK_CALLS = ("openat", "rename", "fsync", "fdatasync", "ftruncate", "pwrite64", "pread64", "fadvise64")
 
 
+@pytest.mark.integration
 def test_syncs_of_a_rotation_are_in_their_order(world):
     """Proves: the next tail is durable before it is taken, and nothing is acknowledged from it before the close of the old one and its
     own name are durable."""
@@ -469,6 +481,7 @@ def test_syncs_of_a_rotation_are_in_their_order(world):
         assert spares[i:i + 4] == ["open tail.next", "write tail.next", "sync tail.next", "sync journal"], spares[i:i + 5]
 
 
+@pytest.mark.integration
 def test_a_start_believes_only_the_device(world):
     """Proves: what the last process left in the page cache is synced, and the cache dropped, before a byte of the tail is believed."""
     server = world.make(*SMALL)
@@ -489,6 +502,7 @@ def server_thread(trace):
 
 # ---- descriptors ----
 
+@pytest.mark.integration
 @pytest.mark.parametrize("error", ["EMFILE", "ENFILE", "ENOBUFS"])
 def test_L14_out_of_descriptors_in_accept(world, error):
     """Proves: when accept fails for want of descriptors, open connections go on, the loop does not spin, and new ones come later."""
@@ -515,6 +529,7 @@ def test_L14_out_of_descriptors_in_accept(world, error):
 
 # ---- reads ----
 
+@pytest.mark.integration
 def test_a_read_that_fails_is_told_and_passes(world):
     """Proves: EIO from a closed generation is an error to its readers and never the end of the history, appends go on beside it, and
     when the fault has gone so has the error."""
@@ -589,6 +604,8 @@ def any_injected(trace):
     return any(call.injected for call in parse(trace))
 
 
+@pytest.mark.slow
+@pytest.mark.no_asan
 @pytest.mark.parametrize("call, error", [
     ("fsync", "EIO"), ("pread64", "EIO"), ("pwrite64", "EIO"), ("pwrite64", "ENOSPC"), ("ftruncate", "EIO"),
     ("openat", "EIO"), ("openat", "EMFILE"), ("openat", "ENOSPC"), ("unlink", "EIO"), ("mkdir", "EIO"), ("mkdir", "ENOSPC"),
@@ -624,6 +641,7 @@ def test_L23_a_failure_at_start_up_is_told_and_harms_nothing(world, call, error)
     print(f"{call} {error}: {met} places")
 
 
+@pytest.mark.integration
 def test_L16_L23_a_torn_tail_is_recovered_without_any_space(world):
     """Proves: opening existing data never needs new space: with every write of the start refused it starts, cuts the half record,
     shows everything acknowledged, and answers appends that do not fit with 429 until there is space."""
@@ -659,6 +677,8 @@ def kill_points(world, kept, calls, drive, step):
     return points
 
 
+@pytest.mark.integration
+@pytest.mark.no_asan
 def test_kill_at_each_call_of_recovery(world):
     """Proves: recovery may itself be killed at any of its changes and syncs; the next one comes to the same history."""
     kept = torn_directory(world)
@@ -672,6 +692,8 @@ def test_kill_at_each_call_of_recovery(world):
     print(f"{points} points")
 
 
+@pytest.mark.integration
+@pytest.mark.no_asan
 def test_kill_at_each_call_of_a_clean_stop(world):
     """Proves: a clean stop may be killed at any of its changes and syncs."""
     points = 0
@@ -706,6 +728,8 @@ def wait_for_spare(server):
         time.sleep(0.01)
 
 
+@pytest.mark.integration
+@pytest.mark.no_asan
 @pytest.mark.parametrize("call, most", [("fsync", 60), ("rename", 16), ("ftruncate", 8), ("openat", 40), ("fdatasync", 60)])
 def test_kill_at_each_call_of_appends_and_rotations(world, call, most):
     """Proves: while generations are closed under load, the process may be killed at any sync, rename, truncation or open."""

@@ -24,6 +24,8 @@ from fake_clickhouse import FakeClickHouse
 from ledger import History, Ledger, Sent
 from tracer import parse, wrapper
 
+pytestmark = pytest.mark.no_engine
+
 SMALL = ("--generation-bytes", "64KiB")
 WATCH_S = 1.5  # how long it is watched that nothing leaves
 
@@ -464,6 +466,7 @@ def test_L53_a_killed_backup_leaves_the_last_one_and_is_taken_up_again(filled, w
     assert 0 < committed < len(KILLS), "kills on both sides of the commit"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("inject, words", [
     ("pwrite64:error=ENOSPC:when=1+", "No space left"), ("pwrite64:error=ENOSPC:when=3+", "disk is full"), ("fsync:error=EIO:when=3", "Input/output error"),
     ("rename:error=EROFS:when=1", "Read-only file system"), ("mkdir:error=EACCES:when=2", "Permission denied"),

@@ -6,9 +6,13 @@ import threading
 import time
 import uuid as uuids
 
+import pytest
+
 from artifact_world import Artifacts
 from capture_world import Capture, Far
 from conftest import BINARY, tallyman
+
+pytestmark = pytest.mark.integration
 
 wait = Artifacts.wait
 

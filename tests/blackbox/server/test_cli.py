@@ -16,6 +16,8 @@ import pytest
 
 from fake_server import Cut, Drip, Fake, Hang, Journal, Reply, Reset, error, event_id
 
+pytestmark = pytest.mark.no_engine
+
 TOP = pathlib.Path(__file__).resolve().parents[3]
 TALLYMAN = os.environ.get("TALLYMAN", str(TOP / "build" / "tallyman"))
 VERBS = ["serve", "append", "replay", "streams", "verify", "status", "version"]

@@ -6,7 +6,11 @@ import subprocess
 import threading
 import time
 
+import pytest
+
 from conftest import BINARY, ROOT
+
+pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
 SCRIPT = ROOT / "examples" / "test-disk"
 

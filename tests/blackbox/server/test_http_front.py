@@ -23,6 +23,8 @@ import pytest
 
 from smuggling_cases import CASES, GET, HOST, POST, SMUGGLED
 
+pytestmark = pytest.mark.no_engine
+
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)))))
 SEED = int(os.environ.get("SEED", "0")) or random.SystemRandom().randrange(1, 1 << 32)
 PATIENCE = 20.0

@@ -16,6 +16,8 @@ from conftest import BINARY, batch, event, verify
 from tracer import Attached, parse, wrapper
 from world import SANITIZED, wait_ready
 
+pytestmark = pytest.mark.integration
+
 ENV = {"TALLYMAN_ENGINE": "off", "TALLYMAN_DELIVERY_BACKOFF_MS": "100"}
 
 

@@ -10,6 +10,8 @@ import pytest
 from conftest import batch, event, replay_all, tallyman, verify
 from ledger import NDJSON
 
+pytestmark = pytest.mark.no_engine
+
 SMALL = ("--generation-bytes", "64KiB")
 
 

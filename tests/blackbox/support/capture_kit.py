@@ -14,7 +14,7 @@ import tempfile
 import time
 import urllib.parse
 
-from conftest import ROOT, Server, verify
+from conftest import ROOT, SCRATCH, Server, verify
 from fake_clickhouse import FakeClickHouse
 
 JSON = {"Content-Type": "application/json"}
@@ -31,8 +31,7 @@ def environment():
 @contextlib.contextmanager
 def serving(*args, clean=True, **kw):
     """A Door of a server of its own, that delivers to a fake ClickHouse; afterwards it must stop cleanly and its files be sound."""
-    base = ROOT / "build" / "tmp"
-    base.mkdir(parents=True, exist_ok=True)
+    base = SCRATCH
     path = pathlib.Path(tempfile.mkdtemp(prefix="t-", dir=base))
     try:
         with FakeClickHouse() as far:

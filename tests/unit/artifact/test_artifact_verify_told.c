@@ -1,6 +1,7 @@
 /* test_artifact_verify_told: while `verify` looks at the artifact door's files, every file call,
  * every call of SQLite and every allocation fails once (tests/lib/told.h). It then ends with that
  * error, or tells of what it could not read; it never says less without a word. */
+/* test-marks: no-tsan */
 #include "tests/unit/artifact/artifact_verify_kit.h"
 
 #include "artifact/package/proof.h"

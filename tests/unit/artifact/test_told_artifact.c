@@ -1,6 +1,7 @@
 /* test_told_artifact: every call that the upload store, the requests and the settings of projects
  * make fails once (tests/lib/told.h), on the model disk: whoever asked is told, and what was told
  * before is still there, after a power cut too. */
+/* test-marks: no-tsan */
 #include <errno.h>
 #include <fcntl.h>
 #include <setjmp.h>

@@ -2,6 +2,7 @@
  * earlier build left, every file call and every allocation fails once (tests/lib/told.h), on a disk
  * in memory. Whoever asked is told; a plan that was told is the plan after a power cut; the next
  * build goes through, and leaves no temporary names. */
+/* test-marks: no-tsan */
 #include <errno.h>
 #include <fcntl.h>
 #include <setjmp.h>

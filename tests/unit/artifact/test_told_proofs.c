@@ -2,6 +2,7 @@
  * file call and every allocation fails once (tests/lib/told.h), on a disk in memory. Whoever asked
  * is told; what was told is still so after a power cut; a purge that failed goes through when it is
  * asked for again, there or after the cut; proof and receipt never go. */
+/* test-marks: no-tsan */
 #include <errno.h>
 #include <fcntl.h>
 #include <setjmp.h>

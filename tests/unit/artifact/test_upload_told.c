@@ -2,6 +2,7 @@
  * (tests/lib/told.h), on a disk in memory. Whoever asked is told; no name of ours is left over; and
  * both after a power cut that loses all that was not synced and after the process alone has ended,
  * what had been told is true and the upload can be finished (tests/lib/artifact_kit.h). */
+/* test-marks: no-tsan */
 #include "tests/unit/artifact/upload_told_kit.h"
 
 #include "tests/lib/told.h"

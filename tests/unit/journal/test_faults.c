@@ -1,5 +1,6 @@
 /* Failing disks: no space and its return (L14, L16, L23), syncs that fail (L47, R5, R6), opens that
  * fail, reads that fail while a batch is decided. */
+/* test-marks: no-tsan */
 #include "tests/unit/journal/journal_fixture.h"
 
 #include "journal/event_id.h"

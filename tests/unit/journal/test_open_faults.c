@@ -2,6 +2,7 @@
  * what it is, and nothing is begun that a failed start should not have begun. What test_told sweeps
  * is not repeated here, but for the calls that it lets pass because another part may make them in
  * vain. At the end, failures while the index is made in the background. */
+/* test-marks: no-tsan */
 #include "tests/unit/journal/journal_fixture.h"
 
 #include <pthread.h>

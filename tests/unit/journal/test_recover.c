@@ -1,5 +1,6 @@
 /* Recovery of a directory that a crash, a full disk or damage has left: what is torn is set aside,
  * what is damaged is refused and served read-only up to it, and the same again changes nothing. */
+/* test-marks: no-tsan */
 #include "tests/unit/journal/journal_fixture.h"
 
 #include "journal/event_id.h"

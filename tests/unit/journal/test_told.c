@@ -2,6 +2,7 @@
  * the operating system, for memory. Whoever asked is told, and the next open finds what was
  * promised. What may fail silently stands beside each operation: the index, which is made again;
  * the spare tail, which the next rotation makes. */
+/* test-marks: no-tsan */
 #include "tests/unit/journal/journal_fixture.h"
 
 #include "journal/cut.h"

@@ -3,6 +3,7 @@
  * asked is told ERR_IO or ERR_NO_MEMORY, never that something is damaged, and nothing half is left
  * in the directory. The index as a whole, which tells nobody but the log, is tested in
  * test_index_faults and test_index_memory. */
+/* test-marks: no-tsan */
 #include "tests/unit/journal/index_kit.h"
 
 #include <errno.h>
