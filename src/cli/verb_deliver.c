@@ -81,6 +81,7 @@ static int run(void)
     }
     if (restore_check(given.data, &e) != 0) {
         output_error("deliver", "%s", e.text);
+        output_disk_remedy("deliver", e.os_errno);
         return EXIT_FAILED;
     }
     if (os_set_nice(DELIVER_NICE) != 0) {
@@ -92,6 +93,7 @@ static int run(void)
     r = deliver_run(&given, &left_behind, &e);
     if (r != 0) {
         output_error("deliver", "%s", e.text);
+        output_disk_remedy("deliver", e.os_errno);
     }
     if (left_behind) {
         _exit(output_close("deliver", r != 0 ? EXIT_FAILED : EXIT_DONE)); /* see deliver.h */

@@ -470,6 +470,7 @@ int verb_serve(int argc, char **argv)
     int r = serve(&sv, &c, &e);
     if (r != 0) {
         output_error("serve", "%s", e.text);
+        output_disk_remedy("serve", e.os_errno);
         code = r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
     }
     spawner_stop(&sv.spawner);

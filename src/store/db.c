@@ -9,6 +9,7 @@
 
 #include <errno.h>
 #include <pthread.h>
+#include <string.h>
 #include <sys/types.h>
 
 #include "base/ensure.h"
@@ -89,10 +90,9 @@ int db_exec(struct sqlite3 *db, const char *sql, struct err *e)
     return 0;
 }
 
-static int settings(struct sqlite3 *db, int cache_kib, struct err *e)
+static int settings(struct sqlite3 *db, const char *name, int cache_kib, struct err *e)
 {
     char cache[64];
-    int r;
 
     sqlite3_extended_result_codes(db, 1);
     /* A foreign process that writes for a moment is waited for, but not long: this is the loop. */
@@ -103,16 +103,20 @@ static int settings(struct sqlite3 *db, int cache_kib, struct err *e)
         return store_err(e, db, "set up the connection");
     }
     sqlite3_snprintf((int)sizeof cache, cache, "PRAGMA cache_size=-%d", cache_kib);
-    r = db_exec(db, cache, e);
+    /* The first statement reads the schema and recovers the WAL, so unreadable files fail here. */
+    if (sqlite3_exec(db, cache, NULL, NULL, NULL) != SQLITE_OK) {
+        char what[128];
+        sqlite3_snprintf((int)sizeof what, what, "read %s and its write-ahead log", name);
+        return store_err(e, db, what);
+    }
     /* secure_delete=FAST: Debian's default zeroes every freed page and so writes it once more;
      * docs and seed promise logical deletion, not erasure. */
-    return r < 0 ? r
-                 : db_exec(db,
-                           "PRAGMA mmap_size=0; PRAGMA temp_store=MEMORY;"
-                           "PRAGMA synchronous=FULL; PRAGMA secure_delete=FAST;"
-                           "PRAGMA foreign_keys=OFF; PRAGMA recursive_triggers=OFF;"
-                           "PRAGMA cell_size_check=ON",
-                           e);
+    return db_exec(db,
+                   "PRAGMA mmap_size=0; PRAGMA temp_store=MEMORY;"
+                   "PRAGMA synchronous=FULL; PRAGMA secure_delete=FAST;"
+                   "PRAGMA foreign_keys=OFF; PRAGMA recursive_triggers=OFF;"
+                   "PRAGMA cell_size_check=ON",
+                   e);
 }
 
 /* ---- the WAL's index on a full disk ---- */
@@ -178,7 +182,8 @@ int db_open(const char *path, int flags, int cache_kib, struct sqlite3 **out, st
                        : store_err(e, db, "open the database");
     }
     if (r == 0) {
-        r = settings(db, cache_kib, e);
+        const char *slash = strrchr(path, '/');
+        r = settings(db, slash != NULL ? slash + 1 : path, cache_kib, e);
     }
     if (r < 0) {
         sqlite3_close(db);

@@ -152,6 +152,16 @@ void output_error(const char *verb, const char *fmt, ...)
     write_stderr(slice_of(line, len + 1));
 }
 
+void output_disk_remedy(const char *verb, int os_errno)
+{
+    if (os_errno == EIO || os_errno == EROFS || os_errno == EUCLEAN || os_errno == EBADMSG) {
+        output_error(verb, "after a disk error, a file system can stay unreadable or read-only. "
+                           "If the kernel log shows one, fix the disk, unmount the file system, "
+                           "check it and mount it again. Do not delete any file: -wal files hold "
+                           "acknowledged data");
+    }
+}
+
 bool output_is_terminal(int fd)
 {
     return isatty(fd) == 1;

@@ -35,6 +35,8 @@ int output_close(const char *verb, int code);
 /* One line on standard error, `tallyman VERB: text`. Control characters become '?'; at most 2 KiB.
  * Standard output is flushed first, so that lines of both keep their order on a terminal. */
 void output_error(const char *verb, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
+/* Follows a fatal error with the operator's remedy, if its errno points to a failed file system. */
+void output_disk_remedy(const char *verb, int os_errno);
 /* Draws a line on the terminal at standard error in place of the one drawn before; an empty one
  * erases. The next output_error erases it first. */
 void output_progress(struct slice line);

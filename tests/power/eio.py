@@ -8,16 +8,20 @@ new server on the same mount, whose page cache still lies, must see what it will
 mounted: what was not acknowledged is there whole or not at all, and never there now and gone later. What was acknowledged before
 stays, and what was turned away can be sent again.
 
-Where the file system itself has given up (read-only, or shut down), the new server cannot start on that mount; then the first look
-is the one after mounting again, and the second one the one after that. The line of a case says so.
+The file system may stay broken after the device works again: read-only, shut down, or unable to read the blocks whose write failed.
+Only then may the new server refuse to start, and it must print the remedy. The test applies that remedy and goes on.
+
+Each case runs twice: the client retries after a fresh mount, or on the mount that saw the errors. Either way, what the retry
+acknowledges must survive the next mount.
 """
+import errno
 import json
 import mmap
 import os
 import pathlib
 
 import device
-from serving import JSON, TUS, Answer, Connection, Server
+from serving import JSON, TUS, Answer, Connection, Exited, Server
 from workload import BODY, PROJECT, Upload, creation, queue_rows
 
 BLOCK = 4096
@@ -53,16 +57,33 @@ class Trouble:
         assert ready.status == 503 and store in ready.body.decode(), ready.body
         assert self.server.get("/healthz").status == 200
 
-    def start_again(self):
-        """On the mount as it is; on a new one when the file system has given up."""
-        self.server.kill()
+    def file_system_fault(self):
+        """What still fails on this mount, found without the server; None if it works."""
+        action = "write"
         try:
             (self.disk.point / "alive").touch()
             (self.disk.point / "alive").unlink()
+            for path in filter(pathlib.Path.is_file, self.server.data.rglob("*")):
+                action = f"read {path.name}"
+                path.read_bytes()
         except OSError as error:
-            self.notes.append(f"the file system gave up ({os.strerror(error.errno)})")
-            return self.mount_again()
-        return self.server.start()
+            assert error.errno in (errno.EIO, errno.EROFS), error
+            return f"cannot {action}: {error.strerror}"
+        return None
+
+    def start_again(self):
+        """On the mount as it is; on a new one if the server rightly asks for that."""
+        self.server.kill()
+        logged = len(self.server.log)
+        try:
+            return self.server.start()
+        except Exited:
+            message, fault = self.server.log[logged:], self.file_system_fault()
+            assert fault, "the server refused to start on a working file system"
+            assert self.server.process.returncode == 1 and "unmount the file system" in message, message
+            assert "tallyman.sqlite" in message or "tallyman.sqlite" not in fault, message
+        self.notes.append(f"needed a fresh mount ({fault})")
+        return self.mount_again()
 
     def mount_again(self):
         self.server.kill()
@@ -102,7 +123,7 @@ def on_device(path):
 FITS = 1000  # a batch of twelve such events goes into the first generation; one of five times as large ones needs a rotation
 
 
-def history(trouble, what, size=FITS):
+def history(trouble, what, remount, size=FITS):
     server = trouble.server.start()
     for i in range(8):
         answer = server.append(lines(f"before {i}", 3, 500))
@@ -129,17 +150,21 @@ def history(trouble, what, size=FITS):
     assert server.append(batch).status == 503, "poisoned is for ever"
     first = trouble.start_again().history()
     assert first[:len(before)] == before and first[len(before):].count(b"\n") in (0, 12), "the batch is half there"
-    second = trouble.mount_again().history()
-    assert first == second, f"{len(first)} bytes were there, and {len(second)} are there after the file system was mounted again"
+    if remount:
+        second = trouble.mount_again().history()
+        assert first == second, f"{len(first)} bytes were there, and {len(second)} are there after the file system was mounted again"
     answer = trouble.server.append(batch)
     assert answer.status == 200, answer.body
     assert answer.json["status"] == ("committed" if first == before else "duplicate"), answer.body
+    acknowledged = server.history()
+    assert acknowledged.startswith(before) and acknowledged[len(before):].count(b"\n") == 12
+    assert trouble.mount_again().history() == acknowledged, "acknowledged events were lost"
     trouble.notes.append(f"after the restart it was {'not ' if first == before else ''}there")
     return trouble.ends_well()
 
 
-def rotation(trouble, what):
-    return history(trouble, what, 5 * FITS)
+def rotation(trouble, what, remount):
+    return history(trouble, what, remount, 5 * FITS)
 
 
 def capture_request(name, count, size):
@@ -153,13 +178,14 @@ def make_project(trouble):
     assert answer.status == 201, answer.body
 
 
-def queue(trouble, what):
+def queue(trouble, what, remount):
     server = trouble.server.start()
     make_project(trouble)
     send = lambda body: server.request("POST", f"/api/v1/projects/{PROJECT}/events", body, JSON)
     for i in range(8):
         assert send(capture_request(f"before {i}", 3, 500)).status == 200
     before = queue_rows(server.data)[0]
+    assert len(before) == 24
     batch = capture_request("meanwhile", 12, 3000)
     trouble.breaks(what)
     for body in (batch, capture_request("later", 1, 10)):
@@ -171,11 +197,15 @@ def queue(trouble, what):
     trouble.start_again()
     first = queue_rows(server.data)[0]
     assert first.items() >= before.items() and len(first) - len(before) in (0, 12), "the request is half there"
-    trouble.mount_again()
-    assert queue_rows(server.data)[0] == first, "the queue is another one after the file system was mounted again"
+    if remount:
+        trouble.mount_again()
+        assert queue_rows(server.data)[0] == first, "the queue is another one after the file system was mounted again"
     answer = send(batch)
     assert answer.status == 200 and {e["status"] for e in answer.json["events"]} == {
         "accepted" if first == before else "duplicate"}, answer.body
+    trouble.mount_again()
+    last = queue_rows(server.data)[0]
+    assert last.items() >= first.items() and len(last) == len(before) + 12, "acknowledged events were lost"
     trouble.notes.append(f"after the restart the request was {'not ' if first == before else ''}there")
     return trouble.ends_well()
 
@@ -217,7 +247,7 @@ class File(Upload):
         return offset, receipt.read_bytes() if receipt.exists() else None
 
 
-def upload(trouble, what):
+def upload(trouble, what, remount):
     """The last piece, whose answer would have brought the receipt."""
     server = trouble.server.start()
     make_project(trouble)
@@ -230,34 +260,39 @@ def upload(trouble, what):
     trouble.breaks(what)
     answer = file.patch(100000, 300000)
     assert answer.status >= 500 and "artifact-receipt" not in answer.headers, (answer.status, answer.headers)
-    fresh = File(server, os.urandom(5000))
-    answer = fresh.create(fresh.content)
-    assert answer.status >= 400 and "artifact-receipt" not in answer.headers, (answer.status, answer.headers)
+    if remount:  # a new upload syncs metadata, which is likely to take the whole mount down
+        fresh = File(server, os.urandom(5000))
+        answer = fresh.create(fresh.content)
+        assert answer.status >= 400 and "artifact-receipt" not in answer.headers, (answer.status, answer.headers)
     trouble.mends(what)
     trouble.start_again()
     first = file.state()
     assert first[0] is None or first[0] >= 100000, first
     names = sorted(p.name for p in (server.data / "receipts").iterdir())
-    trouble.mount_again()
-    assert file.state() == first, "the upload is another one after the file system was mounted again"
-    assert sorted(p.name for p in (server.data / "receipts").iterdir()) == names, "receipts came or went"
+    if remount:
+        trouble.mount_again()
+        assert file.state() == first, "the upload is another one after the file system was mounted again"
+        assert sorted(p.name for p in (server.data / "receipts").iterdir()) == names, "receipts came or went"
     assert done.state() == accepted
     trouble.notes.append("after the restart the upload " + (f"stood at {first[0]} of 300000" if first[0] is not None else "was gone"))
     if first[0] is not None and first[0] < len(file.content):
         assert "artifact-receipt" in file.patch(first[0], 300000).headers
         assert file.state()[0] == 300000
+    last = file.state()
+    trouble.mount_again()
+    assert (file.state(), done.state()) == (last, accepted), "an acknowledged upload was lost"
     return trouble.ends_well()
 
 
-CASES = {f"{function.__name__}, failing {what}": (function, what)
-         for function in (history, rotation, queue, upload) for what in ("writes", "flushes")}
+CASES = {f"{function.__name__}, failing {what}{'' if remount else ', immediate retry'}": (function, what, remount)
+         for function in (history, rotation, queue, upload) for what in ("writes", "flushes") for remount in (True, False)}
 
 
 def run(kind, case, place, recorder, binary):
-    function, what = case
+    function, what, remount = case
     trouble = Trouble(kind, pathlib.Path(place), recorder, binary)
     try:
-        return function(trouble, what)
+        return function(trouble, what, remount)
     except BaseException:
         print(trouble.server.log[-3000:])
         raise

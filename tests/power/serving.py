@@ -52,6 +52,10 @@ class Answer:
         return json.loads(self.body)
 
 
+class Exited(AssertionError):
+    """The server exited before it was ready."""
+
+
 class Server:
     def __init__(self, data, log_path, binary=BINARY):
         self.data, self.log_path, self.binary = pathlib.Path(data), pathlib.Path(log_path), binary
@@ -74,7 +78,8 @@ class Server:
         return self
 
     def is_ready(self):
-        assert self.process.poll() is None, f"the server ended with {self.process.returncode}:\n{self.log[-3000:]}"
+        if self.process.poll() is not None:
+            raise Exited(f"the server ended with {self.process.returncode}:\n{self.log[-3000:]}")
         try:
             answer = self.request("GET", "/readyz", timeout=5)
         except OSError:
