@@ -283,7 +283,7 @@ int verify_integrity(struct verify_run *v)
     verify_limit_begin(v);
     int r = verify_tell_rows(v,
                              "SELECT CASE WHEN integrity_check <> 'ok' THEN integrity_check END"
-                             " FROM pragma_integrity_check(101)",
+                             " FROM pragma_integrity_check",
                              VERIFY_KIND_DAMAGE, "integrity check");
     verify_limit_end(v);
     return r;

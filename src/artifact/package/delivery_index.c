@@ -62,7 +62,7 @@ static int check_whole(struct sqlite3 *db, struct err *e)
 {
     int64_t bad = 0;
     int r = db_number(
-        db, "SELECT count(*) FROM pragma_quick_check(1) WHERE quick_check IS NOT 'ok'", 0, &bad, e);
+        db, "SELECT count(*) FROM pragma_quick_check WHERE quick_check IS NOT 'ok'", 0, &bad, e);
 
     return r == 0 && bad != 0 ? err_set(e, ERR_CORRUPT, "%s is damaged", DELIVERY_FILE) : r;
 }
