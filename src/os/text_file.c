@@ -1,0 +1,329 @@
+/* text_file: each chunk passes through three buffers: `raw` as read, `plain` after decompression
+ * and `text` after decoding. Bytes that cannot be handled yet, such as half a surrogate pair, stay
+ * at the start of their buffer, so the result does not depend on where a read ends. */
+#include "os/text_file.h"
+
+#include <stdlib.h>
+#include <zlib.h>
+
+#include "os/os.h"
+
+#define CHUNK_BYTES  65536
+#define DETECT_BYTES 4
+
+struct stage {
+    size_t len;
+    bool ended; /* no more bytes will be added */
+    unsigned char bytes[CHUNK_BYTES];
+};
+
+struct text_file {
+    const char *name;
+    int fd; /* -1 when reading from `memory` */
+    struct slice memory;
+    uint64_t offset;
+    enum { COMPRESSION_UNKNOWN, COMPRESSION_NONE, COMPRESSION_GZIP } compression;
+    enum { ENCODING_UNKNOWN, ENCODING_UTF8, ENCODING_UTF16LE, ENCODING_UTF16BE } encoding;
+    z_stream gzip;
+    bool in_member; /* a gzip file is a sequence of members */
+    bool buffered;  /* there may be more output without more input */
+    bool held_cr;   /* the last chunk ended in CR, which was held back */
+    struct err error;
+    struct stage raw, plain;
+    size_t text_len;
+    char text[CHUNK_BYTES / 2 * 3 + 1];
+};
+
+static void fail(struct text_file *f, int code, const char *reason)
+{
+    if (f->error.code == 0) {
+        (void)err_set(&f->error, code, "%.200s: %s", f->name, reason);
+    }
+}
+
+static bool starts_with(const struct stage *s, struct slice prefix)
+{
+    return slice_starts(slice_of((const char *)s->bytes, s->len), prefix);
+}
+
+static void consume(struct stage *s, size_t n)
+{
+    s->len -= n;
+    memmove(s->bytes, s->bytes + n, s->len);
+}
+
+static void read_input(struct text_file *f)
+{
+    size_t n = CHUNK_BYTES - f->raw.len;
+    if (f->fd >= 0) {
+        int64_t got = os_read(f->fd, f->raw.bytes + f->raw.len, n);
+        if (got < 0) {
+            (void)err_os(&f->error, (int)got, "read", f->name);
+            return;
+        }
+        n = (size_t)got;
+    } else {
+        size_t left = f->memory.len - (size_t)f->offset;
+        n = n < left ? n : left;
+        if (n > 0) {
+            memcpy(f->raw.bytes + f->raw.len, f->memory.ptr + f->offset, n);
+        }
+    }
+    f->raw.len += n;
+    f->raw.ended = n == 0;
+    f->offset += n;
+}
+
+static void inflate_chunk(struct text_file *f)
+{
+    z_stream *z = &f->gzip;
+    f->in_member = f->in_member || f->raw.len > 0;
+    z->next_in = f->raw.bytes;
+    z->avail_in = (unsigned)f->raw.len;
+    z->next_out = f->plain.bytes + f->plain.len;
+    z->avail_out = (unsigned)(CHUNK_BYTES - f->plain.len);
+    int status = inflate(z, Z_SYNC_FLUSH);
+    consume(&f->raw, f->raw.len - z->avail_in);
+    f->plain.len = CHUNK_BYTES - z->avail_out;
+    if (status == Z_STREAM_END) {
+        f->in_member = false;
+        status = inflateReset(z);
+    }
+    if (status == Z_MEM_ERROR) {
+        fail(f, ERR_NO_MEMORY, "out of memory");
+    } else if (status != Z_OK && status != Z_BUF_ERROR) {
+        fail(f, ERR_INVALID_ENCODING, "the gzip data is damaged");
+    }
+}
+
+static void decompress(struct text_file *f)
+{
+    if (f->compression == COMPRESSION_UNKNOWN) {
+        if (f->raw.len < 2 && !f->raw.ended) {
+            return;
+        }
+        bool gzip = starts_with(&f->raw, SLICE("\x1f\x8b"));
+        if (gzip && inflateInit2(&f->gzip, MAX_WBITS + 16) != Z_OK) {
+            fail(f, ERR_NO_MEMORY, "out of memory");
+            return;
+        }
+        f->compression = gzip ? COMPRESSION_GZIP : COMPRESSION_NONE;
+    }
+    if (f->compression == COMPRESSION_GZIP) {
+        inflate_chunk(f);
+    } else {
+        size_t space = CHUNK_BYTES - f->plain.len;
+        size_t n = f->raw.len < space ? f->raw.len : space;
+        memcpy(f->plain.bytes + f->plain.len, f->raw.bytes, n);
+        f->plain.len += n;
+        consume(&f->raw, n);
+    }
+    f->buffered = f->raw.len > 0 || (f->in_member && f->plain.len == CHUNK_BYTES);
+    f->plain.ended = f->raw.ended && !f->buffered;
+    if (f->plain.ended && f->in_member) {
+        fail(f, ERR_INVALID_ENCODING, "the gzip data is truncated");
+    }
+}
+
+static void detect_encoding(struct text_file *f)
+{
+    static const struct {
+        const char *magic, *reason;
+    } unsupported[] = {
+        {"\xff\xfe\0\0", "UTF-32 is not supported; save the file as UTF-8"},
+        {"\0\0\xfe\xff", "UTF-32 is not supported; save the file as UTF-8"},
+        {"PK\x03\x04", "this is a zip archive or an office document, not a text file"},
+        {"\x28\xb5\x2f\xfd", "zstd compression is not supported; decompress the file first"},
+        {"\3757zX", "xz compression is not supported; decompress the file first"},
+    };
+    struct stage *s = &f->plain;
+    const unsigned char *p = s->bytes;
+    for (size_t i = 0; i < sizeof unsupported / sizeof *unsupported; i++) {
+        if (starts_with(s, slice_of(unsupported[i].magic, DETECT_BYTES))) {
+            fail(f, ERR_INVALID_ENCODING, unsupported[i].reason);
+            return;
+        }
+    }
+    f->encoding = ENCODING_UTF8;
+    if (starts_with(s, SLICE("\xef\xbb\xbf"))) {
+        consume(s, 3);
+    } else if (starts_with(s, SLICE("\xff\xfe")) || starts_with(s, SLICE("\xfe\xff"))) {
+        f->encoding = p[0] == 0xff ? ENCODING_UTF16LE : ENCODING_UTF16BE;
+        consume(s, 2);
+    } else if (s->len >= DETECT_BYTES && !p[0] != !p[1] && !p[0] == !p[2] && !p[1] == !p[3]) {
+        /* Every other byte is zero: ASCII characters in UTF-16 without a byte order mark. */
+        f->encoding = p[1] == 0 ? ENCODING_UTF16LE : ENCODING_UTF16BE;
+    }
+}
+
+static uint32_t utf16_unit(const struct text_file *f, size_t at)
+{
+    uint32_t first = f->plain.bytes[at];
+    uint32_t second = f->plain.bytes[at + 1];
+    return f->encoding == ENCODING_UTF16LE ? second << 8 | first : first << 8 | second;
+}
+
+static void put_utf8(struct text_file *f, uint32_t c)
+{
+    static const unsigned char lead[] = {0x00, 0xc0, 0xe0, 0xf0};
+    unsigned more = c < 0x80 ? 0 : c < 0x800 ? 1 : c < 0x10000 ? 2 : 3;
+    f->text[f->text_len++] = (char)(lead[more] | c >> (6 * more));
+    for (; more > 0; more--) {
+        f->text[f->text_len++] = (char)(0x80 | (c >> (6 * (more - 1)) & 0x3f));
+    }
+}
+
+static void decode_utf16(struct text_file *f)
+{
+    size_t at = 0;
+    for (; at + 2 <= f->plain.len; at += 2) {
+        uint32_t c = utf16_unit(f, at);
+        bool high = (c & 0xfc00) == 0xd800;
+        if (high && at + 4 > f->plain.len) {
+            break;
+        }
+        if (high && (utf16_unit(f, at + 2) & 0xfc00) == 0xdc00) {
+            at += 2;
+            c = 0x10000 + ((c & 0x3ff) << 10 | (utf16_unit(f, at) & 0x3ff));
+        } else if ((c & 0xf800) == 0xd800) {
+            fail(f, ERR_INVALID_ENCODING, "the UTF-16 text has an unpaired surrogate");
+            break;
+        }
+        put_utf8(f, c);
+    }
+    consume(&f->plain, at);
+    if (f->plain.ended && f->plain.len > 0) {
+        fail(f, ERR_INVALID_ENCODING, "the UTF-16 text ends in the middle of a character");
+    }
+}
+
+static void convert_line_endings(struct text_file *f)
+{
+    size_t len = 0;
+    f->held_cr = false;
+    if (memchr(f->text, '\r', f->text_len) == NULL) {
+        return;
+    }
+    for (size_t i = 0; i < f->text_len; i++) {
+        if (f->text[i] != '\r' || i + 1 == f->text_len || f->text[i + 1] != '\n') {
+            f->text[len++] = f->text[i];
+        }
+    }
+    f->held_cr = f->text[len - 1] == '\r' && !f->plain.ended;
+    f->text_len = f->held_cr ? len - 1 : len;
+}
+
+static void decode(struct text_file *f)
+{
+    f->text[0] = '\r';
+    f->text_len = f->held_cr ? 1 : 0;
+    if (f->encoding == ENCODING_UNKNOWN && (f->plain.len >= DETECT_BYTES || f->plain.ended)) {
+        detect_encoding(f);
+    }
+    if (f->encoding == ENCODING_UTF8) {
+        memcpy(f->text + f->text_len, f->plain.bytes, f->plain.len);
+        f->text_len += f->plain.len;
+        f->plain.len = 0;
+    } else if (f->encoding != ENCODING_UNKNOWN) {
+        decode_utf16(f);
+    }
+    convert_line_endings(f);
+}
+
+int text_file_open(struct text_file **out, int fd, const char *name, struct err *e)
+{
+    *out = calloc(1, sizeof **out);
+    if (*out == NULL) {
+        return err_set(e, ERR_NO_MEMORY, "%.200s: out of memory", name);
+    }
+    (*out)->fd = fd;
+    (*out)->name = name;
+    return 0;
+}
+
+void text_file_close(struct text_file *f)
+{
+    if (f == NULL) {
+        return;
+    }
+    if (f->compression == COMPRESSION_GZIP) {
+        (void)inflateEnd(&f->gzip);
+    }
+    explicit_bzero(f, sizeof *f);
+    free(f);
+}
+
+bool text_file_needs_input(const struct text_file *f)
+{
+    return f->error.code == 0 && !f->buffered && !f->raw.ended;
+}
+
+uint64_t text_file_offset(const struct text_file *f)
+{
+    return f->offset;
+}
+
+int text_file_next(struct text_file *f, struct slice *chunk, struct err *e)
+{
+    *chunk = SLICE("");
+    if (text_file_needs_input(f)) {
+        read_input(f);
+    }
+    if (f->error.code == 0 && !f->plain.ended) {
+        decompress(f);
+        decode(f);
+        *chunk = slice_of(f->text, f->text_len);
+        return 1;
+    }
+    if (f->error.code != 0 && e != NULL) {
+        *e = f->error;
+    }
+    return f->error.code;
+}
+
+static int load(int fd, struct slice memory, const char *name, size_t bytes_max, struct buf *out,
+                struct err *e)
+{
+    struct text_file *f;
+    struct slice chunk;
+    size_t total = 0;
+    int r = text_file_open(&f, fd, name, e);
+    if (f == NULL) {
+        return r;
+    }
+    f->memory = memory;
+    do {
+        r = text_file_next(f, &chunk, e);
+        total += chunk.len;
+        if (total > bytes_max) {
+            r = err_set(e, ERR_BODY_TOO_LARGE, "%.200s is larger than %zu bytes", name, bytes_max);
+        } else {
+            buf_put_slice(out, chunk);
+            r = out->failed ? err_set(e, ERR_NO_MEMORY, "%.200s: out of memory", name) : r;
+        }
+    } while (r == 1);
+    text_file_close(f);
+    return r;
+}
+
+int text_file_decode(struct slice bytes, const char *name, size_t bytes_max, struct buf *out,
+                     struct err *e)
+{
+    return load(-1, bytes, name, bytes_max, out, e);
+}
+
+int text_file_load_fd(int fd, const char *name, size_t bytes_max, struct buf *out, struct err *e)
+{
+    return load(fd, SLICE(""), name, bytes_max, out, e);
+}
+
+int text_file_load(const char *path, size_t bytes_max, struct buf *out, struct err *e)
+{
+    int fd = os_open(path, O_RDONLY, 0);
+    if (fd < 0) {
+        return err_os(e, fd, "open", path);
+    }
+    int r = text_file_load_fd(fd, path, bytes_max, out, e);
+    (void)os_close(fd);
+    return r;
+}
