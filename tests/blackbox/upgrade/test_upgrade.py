@@ -1,0 +1,136 @@
+"""The current build opens the data of release 9e08048 and keeps that release's interface.
+
+make_fixture.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
+"""
+import json
+
+import pytest
+
+import upgrade_support as support
+from conftest import ROOT, tallyman
+from upgrade_support import PARTIAL_CONTENT, PARTIAL_OFFSET, TUS, send
+
+RELEASED = json.loads(support.RECORDING.read_text())
+
+
+def assert_contains(actual, expected, where):
+    """Assert equality, except that objects may have gained fields."""
+    if isinstance(expected, dict):
+        for key, value in expected.items():
+            assert key in actual, f"{where}.{key} is missing"
+            assert_contains(actual[key], value, f"{where}.{key}")
+    elif isinstance(expected, list):
+        assert len(actual) == len(expected), where
+        for index, value in enumerate(expected):
+            assert_contains(actual[index], value, f"{where}[{index}]")
+    else:
+        assert actual == expected, where
+
+
+@pytest.fixture
+def upgraded(workdir, request):
+    """A server, not yet started, on the released data directory or on its restored backup."""
+    support.unpack(workdir)
+    name = getattr(request, "param", "data")
+    server = support.FixtureServer(workdir, name)
+    if name == "restored":
+        server.cli("restore", "backup", "--verify", check=0)
+    yield server
+    server.stop()
+    print(server.log[-8000:])
+
+
+def verify(server):
+    directory = server.data.parent
+    server.cli("verify", "--chain", "--head", directory / "head.json", "--public-key", directory / "head.pem", check=0)
+
+
+def check_stored_data(server):
+    for path, expected in RELEASED["reads"].items():
+        assert_contains(send(server, "GET", path).json, expected, path)
+    for request, status in RELEASED["rights"]:
+        assert send(server, *request).status == status, request
+    assert server.cli("head", "--public-key", check=0).stdout == (server.data.parent / "head.pem").read_text()
+    assert [row["event"] for row in support.delivered_events(server)] == ["delivered posthog", "delivered segment"]
+    assert server.metric("tallyman_queue_events") == 2
+
+
+def check_retries_are_duplicates(server):
+    for body, receipt in RELEASED["batches"]:
+        assert_contains(server.append(body).json, {**receipt, "status": "duplicate"}, body["batch_id"])
+        assert (server.append({**body, "batch_id": "new"}).status == 200) == (body["source"] != "retired")
+    for request in RELEASED["captures"]:
+        assert send(server, *request).status == 200
+    assert server.metric("tallyman_queue_events") == 2
+
+
+def check_delivery_resumes(server):
+    assert "pending\n" not in support.delivered_files(server.data.parent).values()
+    server.cli("sinks", "resume", check=0)
+    support.wait_for_delivery(server, RELEASED["receipts"])
+    assert_contains(support.delivered_events(server), RELEASED["events"], "events")
+    assert support.delivered_files(server.data.parent) == RELEASED["files"]
+
+
+def check_upload_resumes(server):
+    path = RELEASED["upload"]
+    assert send(server, "HEAD", path, None, TUS).headers["upload-offset"] == str(PARTIAL_OFFSET)
+    response = send(server, "PATCH", path, PARTIAL_CONTENT[PARTIAL_OFFSET:], {**TUS, "Upload-Offset": PARTIAL_OFFSET})
+    assert response.status == 204
+    file_id = path.split("/")[-1]
+    server.cli("artifact", file_id, "--wait", "90", check=0)
+    assert support.delivered_files(server.data.parent)[f"{file_id}/partial.txt"] == PARTIAL_CONTENT
+
+
+@pytest.mark.parametrize("upgraded", ["data", "restored"], indirect=True)
+def test_released_data_is_complete_and_unfinished_work_resumes(upgraded, workdir):
+    verify(upgraded)
+    support.wait_for_engine(upgraded.start())
+    check_stored_data(upgraded)
+    check_retries_are_duplicates(upgraded)
+    check_delivery_resumes(upgraded)
+    check_upload_resumes(upgraded)
+    upgraded.cli("seal", check=0)
+    assert upgraded.stop() == 0
+    upgraded.cli("reindex", check=0)
+    verify(upgraded)
+    upgraded.cli("backup", "backup", check=0)
+
+
+def test_released_routes_commands_and_metrics_exist(upgraded):
+    support.wait_for_engine(upgraded.start())
+    check_delivery_resumes(upgraded)
+    assert_contains(support.metric_types(upgraded), RELEASED["metrics"], "metrics")
+    for request, status, fields in RELEASED["routes"]:
+        response = send(upgraded, *request)
+        assert response.status == status, (request, response.body)
+        assert set(fields) - support.response_shape(response) == set(), request
+    for line, exit_code in RELEASED["commands"].items():
+        result = upgraded.cli(*line.split())
+        assert result.returncode == exit_code, (line, result.stderr)
+
+
+def test_released_flags_are_accepted():
+    for commands, flags in RELEASED["flags"]:
+        for command in commands:
+            assert tallyman(*command.split(), "--help").returncode == 0, command
+            assert not support.accepts(command, "--never-released"), f"cannot detect a removed flag of {command}"
+        for flag in flags:
+            assert any(support.accepts(command, flag) for command in commands), (commands, flag)
+
+
+def test_released_settings_are_read_from_file_flags_and_environment(workdir):
+    settings = {**RELEASED["settings"], "data": str(workdir)}
+    (workdir / "config.json").write_text(json.dumps(settings))
+    results = {
+        "file": support.print_config("--config", workdir / "config.json"),
+        "flag": support.print_config(*(f"--{name.replace('_', '-')}={value}" for name, value in settings.items())),
+        "env": support.print_config(env={"TALLYMAN_" + name.upper(): str(value) for name, value in settings.items()}),
+    }
+    for source, actual in results.items():
+        assert_contains(actual, {name: {"value": value, "from": source} for name, value in settings.items()}, source)
+
+
+def test_released_error_codes_keep_their_status_and_retry_advice():
+    current = support.error_codes(ROOT)
+    assert [row for row in RELEASED["errors"] if row not in current] == []

@@ -1,0 +1,128 @@
+"""Code shared by the upgrade test and the script that writes its fixture."""
+import contextlib
+import json
+import os
+import pathlib
+import re
+import subprocess
+import time
+
+from conftest import BINARY, Server, UnixConnection, tallyman
+
+PROGRAM = os.path.abspath(BINARY)
+ARCHIVE = pathlib.Path(__file__).with_name("released.tar.xz")
+RECORDING = pathlib.Path(__file__).with_name("released.json")
+UNKNOWN_FLAG = "--no-such-flag"
+TUS = {"Tus-Resumable": "1.0.0", "Content-Type": "application/offset+octet-stream"}
+PARTIAL_CONTENT = "0123456789" * 500
+PARTIAL_OFFSET = 3000
+
+
+def unpack(directory):
+    # Old modification times would make the partial upload expire.
+    subprocess.run(["tar", "-xf", ARCHIVE, "-C", directory, "--touch", "--no-same-owner"], check=True)
+
+
+class FixtureServer(Server):
+    """Runs inside the unpacked fixture and uses relative paths, so the fixture works in any location.
+
+    A destination must be an absolute path, so the fixture's is /proc/self/cwd/destination.
+    """
+
+    def __init__(self, directory, name="data"):
+        super().__init__(directory / name)
+
+    def command(self):
+        return ["env", "-C", self.data.parent, PROGRAM, "serve", "--data", self.data.name,
+                "--listen", f"{self.host}:{self.port}", "--issuer", "https://tallyman.example",
+                "--generation-bytes", "1MiB", "--min-free-bytes", "1MiB"]
+
+    def connection(self, unix=False, timeout=30):
+        if not unix:
+            return super().connection(unix, timeout)
+        connection = UnixConnection("tallyman.sock", timeout)
+        with contextlib.chdir(self.data):
+            connection.connect()
+        return connection
+
+    def cli(self, *args, check=None):
+        result = tallyman(*args, "--data", self.data.name, executable=PROGRAM, cwd=self.data.parent,
+                          env={**os.environ, "XDG_STATE_HOME": str(self.data.parent / "state")})
+        assert check in (None, result.returncode), (args, result.stdout, result.stderr)
+        return result
+
+
+def wait_for(condition, what):
+    deadline = time.monotonic() + 90
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.05)
+
+
+def send(server, method, path, body=None, headers=None):
+    """Use TCP for a request with a key, and the Unix socket otherwise."""
+    headers = {"Content-Type": "application/json", **(headers or {})}
+    text = json.dumps(body) if isinstance(body, dict) else body
+    return server.request(method, path, text, headers, unix="Authorization" not in headers)
+
+
+def wait_for_engine(server):
+    wait_for(lambda: send(server, "POST", "/api/v1/projects/shop/query", {"sql": "select count() from events"})
+             .status == 200, "the engine")
+
+
+def wait_for_delivery(server, receipts):
+    wait_for(lambda: server.metric("tallyman_queue_events") == 0, "an empty queue")
+    for receipt in receipts:
+        server.cli("artifact", receipt["object_id"], "--wait", "90", check=0)
+
+
+def delivered_events(server):
+    result = server.cli("query", "select * from events order by event", "--project", "shop", check=0)
+    return [json.loads(line) for line in result.stdout.splitlines()]
+
+
+def delivered_files(directory):
+    root = directory / "destination"
+    return {str(path.relative_to(root)): path.read_bytes().decode("latin-1")
+            for path in sorted(root.rglob("*")) if path.is_file()}
+
+
+def field_names(value, prefix=""):
+    if isinstance(value, list):
+        return {name for item in value for name in field_names(item, prefix)}
+    if isinstance(value, dict):
+        return {name for key, item in value.items() for name in (prefix + key, *field_names(item, f"{prefix}{key}."))}
+    return set()
+
+
+def response_shape(response):
+    """The field names of a JSON body, or the media type of any other."""
+    if not response.body:
+        return set()
+    media_type = response.headers["content-type"].split(";")[0]
+    return field_names(response.json) if media_type == "application/json" else {media_type}
+
+
+def metric_types(server):
+    lines = server.get("/metrics").body.decode().splitlines()
+    return dict(line.split()[2:] for line in lines if line.startswith("# TYPE "))
+
+
+def accepts(command, flag):
+    """The parser stops at the first bad argument, so it names a final unknown flag only if the rest is valid."""
+    result = tallyman(*command.split(), *flag.split(), UNKNOWN_FLAG)
+    return result.returncode == 2 and UNKNOWN_FLAG in result.stderr
+
+
+def print_config(*arguments, env=None):
+    result = tallyman("serve", "--print-config", *arguments, env=env or {})
+    assert result.returncode == 0, result.stderr
+    return json.loads(result.stdout)
+
+
+def error_codes(checkout):
+    """Read the HTTP error codes from the source, since many occur only after a disk or engine fault."""
+    source = (checkout / "src/base/err.h").read_text().replace("\\\n", " ")
+    rows = re.findall(r'X\(\w+,\s*"(\w+)",\s*(\d{3}),\s*(true|false)', source)
+    return [[code, int(status), retryable == "true"] for code, status, retryable in rows]
