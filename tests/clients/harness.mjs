@@ -20,12 +20,7 @@ const tests = []
 
 // Registers a test: run(t) sends. t: project, token, proxy, url (of the proxy), server. heavy: few of its kind at once.
 export function intake(name, run, heavy = false) {
-  intakeOf({ name, run, heavy })
-}
-
-// The same with more of a test's own: checkStore, checkColumns, seconds for a part, direct (no proxy of ours).
-export function intakeOf(entry) {
-  tests.push({ seconds: 120, ...entry, wanted: [], refused: 0, later: [] })
+  tests.push({ seconds: 120, name, run, heavy, wanted: [], refused: 0, rejected: 0, later: [] })
 }
 
 class Test {
@@ -35,10 +30,8 @@ class Test {
 
   async open() {
     this.token = await this.server.project(this.project)
-    if (!this.direct) {
-      this.proxy = await Proxy.start(this.server.url)
-      this.url = this.proxy.url
-    }
+    this.proxy = await Proxy.start(this.server.url)
+    this.url = this.proxy.url
   }
 
   rules(...rules) {
@@ -51,7 +44,8 @@ class Test {
   }
 
   // Events which the server must have refused, alone.
-  refuses(count) {
+  refuses(count, { kept = true } = {}) {
+    if (kept) this.rejected += count
     this.refused += count
   }
 
@@ -148,7 +142,7 @@ class Test {
     const names = [...events.values()].map((e) => e.name)
     assert.deepEqual(names.sort(), this.wanted.sort(), 'events the server answered for')
     assert.equal(refused.size, this.refused, 'events refused by the answer')
-    assert.equal(rejected, this.refused, 'events kept as rejected')
+    assert.equal(rejected, this.rejected, 'events kept as rejected')
     assert.equal(rows.length, events.size, 'rows in the store')
     assert.equal(receipts, events.size, 'receipts in the store')
     for (const row of rows) {

@@ -18,11 +18,11 @@ import './full_queue.mjs'
 import './clickhouse.mjs'
 import './tus_node.mjs'
 import './tus_browser.mjs'
-import { notes } from './shared_drivers.mjs'
+import './sdk_options.mjs'
 
 const dir = process.env.WORK
 const started = Date.now()
-const world = { dir, closing: [], notes }
+const world = { dir, closing: [] }
 const trouble = [] // what belongs to no single test
 const FAILURE_MAX = 4000 // characters shown of one
 
@@ -88,7 +88,6 @@ function report() {
       console.log(`${log}:\n${text.join('\n').replace(/^/gm, '     ')}`)
     }
   }
-  for (const text of world.notes) console.log(`clients: ${text}`)
   const bad = failed.length + trouble.length
   console.log(`${all.length - failed.length} passed, ${bad} failed`)
   return bad
