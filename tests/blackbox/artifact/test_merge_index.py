@@ -175,7 +175,7 @@ def test_a_member_without_its_receipt_keeps_no_other(world):
 
 def test_hole_19_a_plan_that_cannot_be_read_now_is_not_packed_around(world):
     """Hole 19: without delivery.sqlite, a plan whose manifest gives an error of the disk ends the start, and is taken when it can be read."""
-    merging(world, 1 << 20, 1 << 20, "1s")
+    merging(world, 3 * SIZE, 3 * SIZE, "1h")
     files = accepted(world, [warc(i) for i in range(3)])
     wait_all(world, files)
     before, there = packages(world), places(world)

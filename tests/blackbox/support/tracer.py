@@ -108,7 +108,7 @@ def parse(trace, *names):
             call = Call(pid, time_s, begun[1], "", number)
             rest = text[begun.end():]
             if rest.endswith("<unfinished ...>"):
-                call.args = rest[:-len("<unfinished ...>")]
+                call.args = rest.removesuffix("<unfinished ...>").removesuffix(" ")
                 unfinished[pid] = call
             else:
                 call.close(rest, number)
