@@ -6,7 +6,7 @@
  *
  *   STEP=N      every N-th call only (default 19; scripts/crash: 1)
  *   REPRO=NAME,WAY,STICKY,CALL   one run, loudly */
-/* test-marks: no-tsan */
+/* test-marks: slow no-tsan */
 #include <errno.h>
 #include <inttypes.h>
 #include <setjmp.h>
