@@ -95,8 +95,6 @@ static int settings(struct sqlite3 *db, const char *name, int cache_kib, struct 
     char cache[64];
 
     sqlite3_extended_result_codes(db, 1);
-    /* A foreign process that writes for a moment is waited for, but not long: this is the loop. */
-    sqlite3_busy_timeout(db, 50);
     if (sqlite3_db_config(db, SQLITE_DBCONFIG_TRUSTED_SCHEMA, 0, NULL) != SQLITE_OK ||
         sqlite3_db_config(db, SQLITE_DBCONFIG_DEFENSIVE, 1, NULL) != SQLITE_OK ||
         sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, NULL) != SQLITE_OK) {
@@ -170,6 +168,13 @@ static void configure(void)
 
 int db_open(const char *path, int flags, int cache_kib, struct sqlite3 **out, struct err *e)
 {
+    /* A foreign process that writes for a moment is waited for, but not long: this is the loop. */
+    return db_open_waiting(path, flags, cache_kib, 50, out, e);
+}
+
+int db_open_waiting(const char *path, int flags, int cache_kib, int busy_ms, struct sqlite3 **out,
+                    struct err *e)
+{
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     struct sqlite3 *db = NULL;
     int r = 0;
@@ -183,6 +188,7 @@ int db_open(const char *path, int flags, int cache_kib, struct sqlite3 **out, st
     }
     if (r == 0) {
         const char *slash = strrchr(path, '/');
+        sqlite3_busy_timeout(db, busy_ms);
         r = settings(db, slash != NULL ? slash + 1 : path, cache_kib, e);
     }
     if (r < 0) {

@@ -12,6 +12,9 @@
  * temporary things in memory, nothing of the file's own schema trusted. */
 int db_open(const char *path, int flags, int cache_kib, struct sqlite3 **out,
             struct err *e) MUST_CHECK;
+/* The same, waiting busy_ms for a lock instead of 50 ms, both while opening and afterwards. */
+int db_open_waiting(const char *path, int flags, int cache_kib, int busy_ms, struct sqlite3 **out,
+                    struct err *e) MUST_CHECK;
 /* Runs statements without results. */
 int db_exec(struct sqlite3 *db, const char *sql, struct err *e) MUST_CHECK;
 /* A statement that is kept for as long as its connection. */

@@ -49,7 +49,7 @@
 #include "os/os.h"
 
 #define INDEX_CACHE_KIB 4096
-#define INDEX_BUSY_MS   5000
+#define INDEX_BUSY_MS   5000 /* readers end soon, and nobody waits here */
 #define PATH_BYTES      4200
 
 static const char *const texts[INDEX_STATEMENT_COUNT] = {
@@ -61,8 +61,8 @@ static const char *const texts[INDEX_STATEMENT_COUNT] = {
 static int check_whole(struct sqlite3 *db, struct err *e)
 {
     int64_t bad = 0;
-    int r = db_number(
-        db, "SELECT count(*) FROM pragma_quick_check WHERE quick_check IS NOT 'ok'", 0, &bad, e);
+    int r = db_number(db, "SELECT count(*) FROM pragma_quick_check WHERE quick_check IS NOT 'ok'",
+                      0, &bad, e);
 
     return r == 0 && bad != 0 ? err_set(e, ERR_CORRUPT, "%s is damaged", DELIVERY_FILE) : r;
 }
@@ -72,7 +72,6 @@ static int set_up(struct delivery_index *ix, struct err *e)
     int64_t version = 0;
     int r;
 
-    (void)sqlite3_busy_timeout(ix->db, INDEX_BUSY_MS); /* readers end soon, and nobody waits here */
     r = delivery_schema_check(ix->db, &version, e);
     if (r == 0) {
         r = check_whole(ix->db, e);
@@ -98,7 +97,8 @@ static int open_path(const char *path, struct delivery_index **out, struct err *
     if (ix == NULL) {
         return err_set(e, ERR_NO_MEMORY, "no memory for the index of deliveries");
     }
-    r = db_open(path, SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE, INDEX_CACHE_KIB, &ix->db, e);
+    r = db_open_waiting(path, SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE, INDEX_CACHE_KIB,
+                        INDEX_BUSY_MS, &ix->db, e);
     if (r == 0) {
         r = set_up(ix, e);
     }

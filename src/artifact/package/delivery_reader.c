@@ -33,11 +33,7 @@ int delivery_reader_open(const char *data, const char *file, struct sqlite3 **db
     if (r < 0) {
         return err_os(e, r, "stat", path);
     }
-    r = db_open(path, SQLITE_OPEN_READONLY, READER_CACHE_KIB, db, e);
-    if (r == 0) {
-        (void)sqlite3_busy_timeout(*db, READER_BUSY_MS);
-    }
-    return r;
+    return db_open_waiting(path, SQLITE_OPEN_READONLY, READER_CACHE_KIB, READER_BUSY_MS, db, e);
 }
 
 int delivery_reader_begin(const char *data, struct sqlite3 **db, int64_t *version, struct err *e)
