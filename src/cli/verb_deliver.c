@@ -11,6 +11,7 @@
 #include "cli/verbs.h"
 #include "config/config.h"
 #include "deliverer/deliver.h"
+#include "net/outbound.h"
 #include "net/transfer.h"
 #include "os/os.h"
 #include "os/sandbox.h"
@@ -26,6 +27,8 @@
 /* What the command line says. */
 static char agent[AGENT_MAX];
 static const char *contact = "";
+static const char *proxy = "";
+static const char *proxy_bypass = OUTBOUND_BYPASS_DEFAULT;
 static uint64_t parent_fd = UINT64_MAX;
 static uint64_t concurrency = DELIVER_CONCURRENCY;
 static bool bare;
@@ -66,6 +69,9 @@ static void confine(const struct artifact_endpoints *to)
     s.connect[s.connects++] = PORT_HTTPS;
     s.connect[s.connects++] = net_url_port(to->archive_s3);
     s.connect[s.connects++] = net_url_port(to->archive_metadata);
+    if (proxy[0] != '\0') {
+        s.connect[s.connects++] = net_url_port(proxy);
+    }
     sandbox_enter(&s, &state);
 }
 
@@ -79,6 +85,11 @@ static int run(void)
         output_error("deliver", "the value of %s is no number of milliseconds", ENV_BACKOFF);
         return EXIT_USAGE;
     }
+    if (outbound_check_proxy(proxy, &e) != 0) {
+        output_error("deliver", "%s", e.text);
+        return EXIT_USAGE;
+    }
+    outbound_set_proxy(proxy, proxy_bypass);
     if (restore_check(given.data, &e) != 0) {
         output_error("deliver", "%s", e.text);
         output_disk_remedy("deliver", e.os_errno);
@@ -196,6 +207,16 @@ static const struct arg_option options[] = {
      .target = &contact,
      .value = "URL",
      .help = "where the Archive's people can reach us, for User-Agent"},
+    {.name = "outbound-proxy",
+     .type = ARG_TEXT,
+     .target = &proxy,
+     .value = "URL",
+     .help = "http://HOST:PORT of a proxy that tunnels all deliveries"},
+    {.name = "outbound-proxy-bypass",
+     .type = ARG_TEXT,
+     .target = &proxy_bypass,
+     .value = "LIST",
+     .help = "hosts, domains and networks reached directly"},
     {.name = "no-sandbox",
      .type = ARG_SWITCH,
      .target = &bare,

@@ -20,6 +20,7 @@
 #include "base/ensure.h"
 #include "client/client_internal.h"
 #include "config/config.h"
+#include "net/outbound.h"
 #include "os/os.h"
 #include "term/output.h"
 #include "term/pause.h"
@@ -129,7 +130,7 @@ CURLcode client_set_common(struct client *c, char error[CURL_ERROR_SIZE], const 
         SET(CURLOPT_UNIX_SOCKET_PATH, c->socket_path);
     }
     SET(CURLOPT_PROTOCOLS_STR, "http,https");
-    SET(CURLOPT_PROXY, "");
+    r = r == CURLE_OK ? outbound_configure(c->curl, c->socket_path != NULL) : r;
     SET(CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
     SET(CURLOPT_NOSIGNAL, 1L);
     SET(CURLOPT_HTTPHEADER, headers);

@@ -12,6 +12,7 @@
 #include "config/config_internal.h"
 #include "config/token.h"
 #include "http/forwarded.h"
+#include "net/outbound.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "json/write.h"
@@ -139,6 +140,9 @@ static int check_together(struct config *c, struct err *e)
             origin_names[c->origin[CONFIG_DATA]], SOCKET_PATH_MAX);
     }
     int r = check_clickhouse(c, e);
+    if (r == 0) {
+        r = outbound_check_proxy(c->outbound_proxy, e);
+    }
     if (r == 0) {
         r = check_proxies(c, e);
     }

@@ -79,6 +79,11 @@
     X(CLICKHOUSE_PASSWORD_FILE, clickhouse_password_file, TEXT, "", 0, 4000,                       \
       "clickhouse-password-file", "TALLYMAN_CLICKHOUSE_PASSWORD_FILE",                             \
       "file with the password of that user")                                                       \
+    X(OUTBOUND_PROXY, outbound_proxy, TEXT, "", 0, 1000, "outbound-proxy",                         \
+      "TALLYMAN_OUTBOUND_PROXY", "http://HOST:PORT of a proxy that tunnels all deliveries")        \
+    X(OUTBOUND_PROXY_BYPASS, outbound_proxy_bypass, TEXT, "localhost,127.0.0.0/8,::1", 0, 4000,    \
+      "outbound-proxy-bypass", "TALLYMAN_OUTBOUND_PROXY_BYPASS",                                   \
+      "hosts, domains and networks reached directly")                                              \
     X(DELIVERY_BATCH_EVENTS, delivery_batch_events_max, UINT, "10000", 1, 100000,                  \
       "delivery-batch-events-max", "TALLYMAN_DELIVERY_BATCH_EVENTS_MAX", "rows of one insert")     \
     X(DELIVERY_BATCH_BYTES, delivery_batch_bytes_soft, BYTES, "16MiB", UINT64_C(65536),            \

@@ -20,6 +20,7 @@
 
 #include "base/ensure.h"
 #include "net/net_internal.h"
+#include "net/outbound.h"
 #include "net/reply.h"
 #include "os/os.h"
 
@@ -79,23 +80,19 @@ static int on_progress(void *ctx, curl_off_t a, curl_off_t b, curl_off_t c, curl
 static bool set_options(struct talk *k)
 {
     CURL *c = k->curl;
-    const char *authorities = getenv("CURL_CA_BUNDLE");
 
     return curl_easy_setopt(c, CURLOPT_URL, k->place) == CURLE_OK &&
            curl_easy_setopt(c, CURLOPT_CONNECT_ONLY, 1L) == CURLE_OK &&
            curl_easy_setopt(c, CURLOPT_NOSIGNAL, 1L) == CURLE_OK &&
            curl_easy_setopt(c, CURLOPT_PROTOCOLS_STR, "http,https") == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_PROXY, "") == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_NOPROXY, "*") == CURLE_OK &&
+           outbound_configure(c, false) == CURLE_OK &&
            curl_easy_setopt(c, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1) == CURLE_OK &&
            curl_easy_setopt(c, CURLOPT_TCP_KEEPALIVE, 1L) == CURLE_OK &&
            curl_easy_setopt(c, CURLOPT_CONNECTTIMEOUT_MS, (long)k->t->connect_ms) == CURLE_OK &&
            curl_easy_setopt(c, CURLOPT_ERRORBUFFER, k->detail) == CURLE_OK &&
            curl_easy_setopt(c, CURLOPT_NOPROGRESS, 0L) == CURLE_OK &&
            curl_easy_setopt(c, CURLOPT_XFERINFOFUNCTION, on_progress) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_XFERINFODATA, k->t) == CURLE_OK &&
-           (authorities == NULL || authorities[0] == '\0' ||
-            curl_easy_setopt(c, CURLOPT_CAINFO, authorities) == CURLE_OK);
+           curl_easy_setopt(c, CURLOPT_XFERINFODATA, k->t) == CURLE_OK;
 }
 
 static enum transfer_end connect_to(struct talk *k, struct err *e)

@@ -3,7 +3,7 @@
  * For far sides that refuse early: a write that fails is no verdict, the answer is read first.
  * Content-Length always, never chunks. No total time: a transfer may take days, but without a byte
  * moved for stall_ms it is dead. libcurl resolves, connects and speaks TLS; the HTTP is ours. No
- * redirect is followed, no proxy or netrc of the environment used (CURL_CA_BUNDLE is). Blocking;
+ * redirect is followed, no proxy or netrc of the environment used (see outbound.h). Blocking;
  * any thread, no state is shared. */
 #ifndef NET_TRANSFER_H
 #define NET_TRANSFER_H

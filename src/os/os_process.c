@@ -71,6 +71,8 @@ static const char *const environment[] = {
     "UBSAN_OPTIONS=",
     "LLVM_PROFILE_FILE=",
     "CURL_CA_BUNDLE=", /* a path */
+    "SSL_CERT_FILE=",
+    "SSL_CERT_DIR=",
     "TALLYMAN_DELIVERY_BACKOFF_MS=",
 };
 

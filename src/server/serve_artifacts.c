@@ -105,6 +105,10 @@ static int make_command(struct artifacts *a, struct err *e)
     }
     add_option(a, "--concurrency", a->concurrency);
     add_option(a, "--unseen-ms", a->unseen_ms);
+    if (c->outbound_proxy[0] != '\0') {
+        add_option(a, "--outbound-proxy", c->outbound_proxy);
+        add_option(a, "--outbound-proxy-bypass", c->outbound_proxy_bypass);
+    }
     if (!c->sandbox) {
         add_word(a, "--no-sandbox");
     }

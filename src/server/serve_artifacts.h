@@ -14,7 +14,7 @@
 
 #define ARTIFACTS_PATH_MAX   4300
 #define ARTIFACTS_ISSUER_MAX 513
-#define ARTIFACTS_ARGS_MAX   24
+#define ARTIFACTS_ARGS_MAX   40
 #define ARTIFACTS_NUMBER_MAX 24
 
 struct artifacts {

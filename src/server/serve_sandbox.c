@@ -14,6 +14,7 @@
 
 #include "base/ensure.h"
 #include "net/net.h"
+#include "net/outbound.h"
 #include "os/os.h"
 #include "server/serve_artifacts.h"
 #include "server/serve_delivery.h"
@@ -60,6 +61,9 @@ static void fill(struct sandbox *s, const struct config *c, char parent[PATH_BYT
         s->connect[s->connects++] = net_url_port(c->clickhouse_url);
         s->connect[s->connects++] = PORT_DNS; /* long answers of a resolver come by TCP */
     }
+    if (c->outbound_proxy[0] != '\0') {
+        s->connect[s->connects++] = net_url_port(c->outbound_proxy);
+    }
 }
 
 int serve_sandbox(const struct config *c, struct spawner *spawner, struct sandbox_state *state,
@@ -69,6 +73,7 @@ int serve_sandbox(const struct config *c, struct spawner *spawner, struct sandbo
     char parent[PATH_BYTES];
     int r;
 
+    outbound_set_proxy(c->outbound_proxy, c->outbound_proxy_bypass);
     spawner_init(spawner);
     if (!c->sandbox) {
         return 0;
