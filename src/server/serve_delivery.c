@@ -123,6 +123,7 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
     struct paused paused;
     paused_read(c->data, &paused);
     struct clickhouse_options co = {
+        .data = c->data,
         .url = d->embedded ? "http://engine" : c->clickhouse_url,
         .unix_socket = d->embedded ? d->socket : NULL,
         .user = c->clickhouse_user,
@@ -136,6 +137,7 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
         .backoff_min_ms = 1000,
         .backoff_max_ms = 30000,
         .paused = paused.on,
+        .starting = d->started,
     };
     int r = clickhouse_new(&co, &d->clickhouse, e);
     if (r == 0) {
@@ -183,6 +185,9 @@ void delivery_tick(struct delivery *d)
     if (d->child.starts != d->starts_seen) {
         d->starts_seen = d->child.starts;
         d->wakes_left = WAKES;
+    }
+    if (d->sink != NULL && (d->wakes_left == 0 || d->child.last_exit[0] != '\0')) {
+        sink_end_startup(d->sink);
     }
     if (d->wakes_left > 0 && d->sink != NULL) {
         d->wakes_left--;

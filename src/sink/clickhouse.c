@@ -60,6 +60,8 @@ int clickhouse_new(const struct clickhouse_options *options, struct clickhouse *
     if (c == NULL) {
         return err_set(e, ERR_NO_MEMORY, "no memory for a sink");
     }
+    c->url = options->url;
+    c->data = options->data;
     c->embedded = options->embedded;
     c->user = strdup(options->user);
     buf_put_slice(&c->password, options->password);
@@ -112,7 +114,49 @@ int clickhouse_post(struct clickhouse *c, const char *query, struct slice body,
         headers[req.header_count].value = buf_slice(&c->password);
         req.header_count++;
     }
-    return net_do(c->net, &req, a, e);
+    uint64_t written;
+    int r = net_do(c->net, &req, a, e);
+    c->saw_summary = r == 0 && clickhouse_written_rows(a, &written);
+    return r;
+}
+
+static void execute_once(struct clickhouse *c, const char *query, struct slice body, size_t count,
+                         const atomic_bool *cancel, struct buf *output, struct sink_result *r)
+{
+    struct buf full = {0};
+    struct net_answer a = {0};
+    struct err e = {.text = "out of memory"};
+    uint64_t written;
+    buf_put_cstr(&full, query);
+    if (c->session[0] != '\0') {
+        net_put_query(&full, "session_id", slice_cstr(c->session));
+        net_put_query(&full, "session_check", SLICE("1"));
+    }
+    buf_put_char(&full, '\0');
+    int outcome = full.failed ? ERR_NO_MEMORY : clickhouse_post(c, full.ptr, body, cancel, &a, &e);
+    clickhouse_take_output(&a, output);
+    clickhouse_judge(outcome, &a, &e, count, r);
+    if (r->verdict == SINK_DELIVERED && !c->saw_summary) {
+        *r = (struct sink_result){.verdict = SINK_UNKNOWN, .prepare = true, .text = NO_SUMMARY};
+    } else if (outcome == 0 && count != 0 && a.status == 200 && r->code == 0 &&
+               clickhouse_written_rows(&a, &written) && written == 0) {
+        /* Before 26.4, ClickHouse reports this for a table that sets async_insert. */
+        c->wrote_nothing = true;
+        r->prepare = true;
+    }
+    net_answer_free(&a);
+    buf_free(&full);
+}
+
+void clickhouse_execute(struct clickhouse *c, const char *query, struct slice body, size_t count,
+                        const atomic_bool *cancel, struct buf *output, struct sink_result *r)
+{
+    execute_once(c, query, body, count, cancel, output, r);
+    /* Sessions also end after an idle minute and at a restart, which are not failures. */
+    if ((r->code == CODE_SESSION_NOT_FOUND || r->code == CODE_SESSION_IS_LOCKED) &&
+        clickhouse_recheck_table(c, cancel, r)) {
+        execute_once(c, query, body, count, cancel, output, r);
+    }
 }
 
 static int encode(void *ctx, const struct queue_rows *rows, size_t first, size_t count,
@@ -151,13 +195,9 @@ static void send_rows(void *ctx, struct slice body, size_t count, const atomic_b
                       struct sink_result *result)
 {
     struct clickhouse *c = ctx;
-    struct net_answer a;
-    struct err e = {0};
     ensure(count != 0);
     ensure(body.len != 0);
-    int outcome = clickhouse_post(c, c->insert.ptr, body, cancel, &a, &e);
-    clickhouse_judge(outcome, &a, &e, count, result);
-    net_answer_free(&a);
+    clickhouse_execute(c, c->insert.ptr, body, count, cancel, NULL, result);
 }
 
 const struct sink_adapter clickhouse_adapter = {

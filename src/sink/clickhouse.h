@@ -7,7 +7,8 @@
 #include "sink/sink.h"
 
 struct clickhouse_options {
-    const char *url;         /* http://HOST:PORT; for the engine http://engine */
+    const char *data;        /* borrowed; where the table's identity is kept, or NULL */
+    const char *url;         /* borrowed; http://HOST:PORT; for the engine http://engine */
     const char *unix_socket; /* the engine's socket, or NULL */
     const char *user;        /* "" : none */
     struct slice password;   /* borrowed; empty: none */
@@ -18,6 +19,8 @@ struct clickhouse;
 int clickhouse_new(const struct clickhouse_options *options, struct clickhouse **out,
                    struct err *e) MUST_CHECK;
 void clickhouse_free(struct clickhouse *c);
+/* Makes the next check accept, or create, the table it finds. Any thread; blocks. ERR_IO. */
+int clickhouse_forget_table(const char *data, struct err *e) MUST_CHECK;
 extern const struct sink_adapter clickhouse_adapter; /* its ctx is a struct clickhouse */
 
 /* One JSONEachRow line (with '\n') of events_v2 for a row of the queue, at revision 0. properties

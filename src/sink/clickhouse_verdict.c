@@ -1,7 +1,7 @@
 /* clickhouse_verdict: what an answer of ClickHouse means for a batch (spec/clickhouse.md C3, C4).
  *
  * Delivered is what is proven: status 200, no exception header, an empty body, whole by its
- * framing, and a summary that, where there is one, does not speak of fewer rows. (More rows are
+ * framing, and a summary (clickhouse_execute requires one) without fewer rows. (More rows are
  * fine: rows that materialized views made are counted too.) Everything else is one of:
  *
  *   rejected  these rows are refused: codes 321 and 469 and the parse family, with status 400 or
@@ -10,7 +10,8 @@
  *   unknown   may have been taken, wholly or not: the same bytes again
  *
  * Texts are ours and name code and status only: an error message of ClickHouse holds values of
- * rows. */
+ * rows. Errors about settings and of DDL statements hold none, and are quoted. */
+#include <stdarg.h>
 #include <stdio.h>
 
 #include "base/ensure.h"
@@ -20,6 +21,7 @@
 enum {
     PREPARE = 1, /* look at the table again before the next send */
     SMALLER = 2, /* fewer rows at a time may pass */
+    QUOTE = 8,   /* the message names a setting and holds no event data */
     SLOW = 4     /* wait longer than the first steps of the backoff */
 };
 
@@ -46,14 +48,20 @@ static const struct known {
     {16, SINK_RETRY, PREPARE, "blocked: the table lacks a column"},
     {47, SINK_RETRY, PREPARE, "blocked: unknown identifier"},
     {62, SINK_RETRY, PREPARE, "blocked: the statement is not understood"},
-    {115, SINK_RETRY, PREPARE, "blocked: a setting is unknown"},
+    {115, SINK_RETRY, PREPARE | QUOTE, "blocked: a setting is unknown"},
+    {452, SINK_RETRY, PREPARE | QUOTE, "blocked: a setting is constrained"},
+    {472, SINK_RETRY, PREPARE | QUOTE, "blocked: a setting is read-only"},
+    {CODE_SESSION_NOT_FOUND, SINK_RETRY, PREPARE,
+     "blocked: consecutive requests reached different servers. Several servers need a replicated "
+     "table"},
+    {CODE_SESSION_IS_LOCKED, SINK_RETRY, PREPARE, "an earlier request is still running"},
     /* rights */
     {192, SINK_RETRY, PREPARE, "refused: unknown user"},
     {193, SINK_RETRY, PREPARE, "refused: wrong password"},
     {194, SINK_RETRY, PREPARE, "refused: a password is required"},
     {497, SINK_RETRY, PREPARE, "refused: the user lacks a right"},
     {516, SINK_RETRY, PREPARE, "refused: authentication failed"},
-    {164, SINK_RETRY, PREPARE, "refused: the user may only read"},
+    {164, SINK_RETRY, PREPARE | QUOTE, "refused: the user may only read"},
     {242, SINK_RETRY, 0, "the table is read-only"},
     /* busy or full */
     {252, SINK_RETRY, SLOW, "too many parts: slowing down"},
@@ -113,6 +121,54 @@ static bool summary_number(struct slice summary, const char *name, uint64_t *out
         return false;
     }
     return json_u64(json_string_raw(v, &inner) ? inner : v, out);
+}
+
+bool clickhouse_written_rows(const struct net_answer *a, uint64_t *out)
+{
+    struct slice summary;
+    return net_header(a, "x-clickhouse-summary", &summary) &&
+           summary_number(summary, "written_rows", out);
+}
+
+void clickhouse_take_output(struct net_answer *a, struct buf *output)
+{
+    struct slice code;
+    if (output != NULL && a->status == 200 && a->complete &&
+        !net_header(a, "x-clickhouse-exception-code", &code)) {
+        buf_free(output);
+        *output = a->body;
+        a->body = (struct buf){0};
+    }
+}
+
+void clickhouse_quote_error(const struct net_answer *a, const char *label, struct sink_result *r)
+{
+    const struct slice prefix = SLICE("DB::Exception: ");
+    struct slice body = buf_slice(&a->body);
+    const char *at = body.len == 0 ? NULL : memmem(body.ptr, body.len, prefix.ptr, prefix.len);
+    size_t used = strlen(r->text);
+    (void)snprintf(r->text + used, sizeof r->text - used, " in %s%s", label,
+                   at == NULL ? "" : ": ");
+    used = strlen(r->text);
+    struct slice rest =
+        slice_from(body, at == NULL ? body.len : (size_t)(at - body.ptr) + prefix.len);
+    while (rest.len != 0 && used + 1 < sizeof r->text && rest.ptr[0] != '\n' &&
+           !slice_starts(rest, SLICE(" (version "))) {
+        r->text[used++] = rest.ptr[0] >= ' ' && rest.ptr[0] <= '~' ? rest.ptr[0] : '?';
+        rest = slice_from(rest, 1);
+    }
+    r->text[used] = '\0';
+}
+
+void clickhouse_block(struct sink_result *r, const char *format, ...)
+{
+    va_list args;
+    *r = (struct sink_result){
+        .verdict = SINK_RETRY, .prepare = true, .text = "blocked: " TABLE_NAME " "};
+    size_t used = strlen(r->text);
+    va_start(args, format);
+    (void)vsnprintf(r->text + used, sizeof r->text - used, format, args);
+    va_end(args);
 }
 
 static void set(struct sink_result *r, enum sink_verdict verdict, int code, unsigned flags)
@@ -199,7 +255,6 @@ static void judge_status(const struct net_answer *a, struct sink_result *r)
 void clickhouse_judge(int outcome, const struct net_answer *a, const struct err *e, size_t count,
                       struct sink_result *r)
 {
-    struct slice summary;
     uint64_t written = 0;
     *r = (struct sink_result){.verdict = SINK_UNKNOWN};
     if (outcome != 0) {
@@ -209,6 +264,10 @@ void clickhouse_judge(int outcome, const struct net_answer *a, const struct err 
     int code = clickhouse_code(a);
     if (code != 0) {
         judge_code(a, code, r);
+        const struct known *k = find_code(code);
+        if (count != 0 && k != NULL && (k->flags & QUOTE) != 0) {
+            clickhouse_quote_error(a, "INSERT", r);
+        }
     } else if (a->status != 200) {
         judge_status(a, r);
     } else if (a->body.len != 0) {
@@ -217,8 +276,7 @@ void clickhouse_judge(int outcome, const struct net_answer *a, const struct err 
     } else if (!a->complete) {
         set(r, SINK_UNKNOWN, 0, 0);
         (void)snprintf(r->text, sizeof r->text, "the answer is cut");
-    } else if (net_header(a, "x-clickhouse-summary", &summary) &&
-               summary_number(summary, "written_rows", &written) && written < count) {
+    } else if (clickhouse_written_rows(a, &written) && written < count) {
         set(r, SINK_UNKNOWN, 0, 0);
         (void)snprintf(r->text, sizeof r->text, "%llu of %zu rows written",
                        (unsigned long long)written, count);

@@ -174,6 +174,11 @@ static void prepare(struct sink *k)
     if (sink_stopping(k)) {
         return;
     }
+    if (r.verdict != SINK_DELIVERED && atomic_load(&k->starting)) {
+        k->due_ns = os_clock_mono_ns() + STARTUP_POLL_MS * NS_PER_MS;
+        return;
+    }
+    sink_end_startup(k);
     if (r.verdict != SINK_DELIVERED) {
         sink_note_failure(k, &r);
         return;
@@ -362,6 +367,7 @@ int sink_start(const struct sink_options *options, const struct sink_adapter *ad
     k->limit_max = options->batch_events_max;
     k->last_full = true;
     k->paused = options->paused;
+    atomic_init(&k->starting, options->starting);
     TAILQ_INIT(&k->records);
     init_locks(k);
     int r = store_reader_open(options->data, &k->reader, e);
@@ -413,6 +419,11 @@ void sink_retry_now(struct sink *k)
     k->retry_now = true;
     sink_unlock(k);
     signal_thread(k);
+}
+
+void sink_end_startup(struct sink *k)
+{
+    atomic_store(&k->starting, false);
 }
 
 void sink_pause(struct sink *k, bool paused)

@@ -16,6 +16,7 @@
 #define PIPELINE_MAX    64  /* batches, before one waits for all records: then old rows are seen */
 #define RECORDS_MAX     4   /* batches that are delivered but not yet recorded */
 #define GATHER_MS       150
+#define STARTUP_POLL_MS 100
 #define IDLE_MS         30000
 #define RECORD_RETRY_MS 1000
 
@@ -81,6 +82,7 @@ struct sink {
     pthread_cond_t cond;
     atomic_bool stop;
     atomic_bool woken;
+    atomic_bool starting;
 
     /* under lock */
     bool retry_now;

@@ -56,6 +56,7 @@ struct sink_options {
     uint64_t backoff_min_ms, backoff_max_ms; /* 1 s, 30 s */
     uint64_t gather_ms; /* how long a batch that is not full waits for more (0: 150 ms) */
     bool paused;        /* from the start, until sink_pause says otherwise */
+    bool starting;      /* the destination is starting: wait for it without reporting an error */
 };
 
 struct sink;
@@ -69,6 +70,8 @@ void sink_stop(struct sink *k);
 void sink_wake(struct sink *k);
 /* The destination came back (the engine was started): the next try is now, whatever the backoff. */
 void sink_retry_now(struct sink *k);
+/* Ends `starting`: from now on, a destination that is not ready is an error. */
+void sink_end_startup(struct sink *k);
 
 /* While paused nothing is begun towards the destination, preparations neither; a send that is under
  * way ends, and is recorded. Nothing durable: who starts the sink knows (store/paused.h). */

@@ -259,6 +259,20 @@ def make_server(workdir, request):
             print(f"--- log of {server.data.name}\n{server.log[-8000:]}")
 
 
+@pytest.fixture(scope="session")
+def shared_clickhouse():
+    from real_clickhouse import RealClickHouse
+    with tempfile.TemporaryDirectory(prefix="t-", dir=SCRATCH) as path, RealClickHouse(path, free_port()) as started:
+        yield started
+
+
+@pytest.fixture
+def clickhouse(shared_clickhouse):
+    """ClickHouse's own HTTP server, without our databases. Pass its `url` as --clickhouse-url."""
+    shared_clickhouse.reset()
+    return shared_clickhouse
+
+
 @pytest.fixture
 def server(make_server):
     return make_server()

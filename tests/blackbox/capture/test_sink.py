@@ -6,15 +6,16 @@ import uuid
 
 import pytest
 
+from clickhouse_relay import Relay
 from fake_clickhouse import (BODY_200, CUT, DROP, DROP_AFTER_COMMIT, EXCEPTION_200, PROXY_503, TOO_LARGE, Error,
                              FakeClickHouse, Hang, first, script)
 
 pytestmark = pytest.mark.integration
 
 
-@pytest.fixture
-def far():
-    with FakeClickHouse() as fake:
+@pytest.fixture(params=["fake", pytest.param("real", marks=pytest.mark.slow)])
+def far(request):
+    with FakeClickHouse() if request.param == "fake" else Relay(request.getfixturevalue("clickhouse")) as fake:
         yield fake
 
 

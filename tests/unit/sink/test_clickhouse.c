@@ -4,6 +4,8 @@
 #include "sink/clickhouse.h"
 #include "tests/unit/net/peer_kit.h"
 
+#define SUMMARY "X-ClickHouse-Summary: {\"written_rows\":\"3\"}\r\n"
+
 enum { INSERT, DATABASE, TABLE, CHECK, VIEW_DATABASE, VIEW, SELECT, OTHER };
 
 struct far {
@@ -115,7 +117,7 @@ static int setup(void **state)
     f->peer = (struct peer){.answer = answer, .cut_at = cut_at, .ctx = f};
     f->cut = SIZE_MAX;
     f->status = 200;
-    f->head = "";
+    f->head = SUMMARY;
     f->body = "";
     f->table = ROW("ReplacingMergeTree", FULL, "project, uuid", COLUMNS);
     peer_start(&f->peer);
@@ -162,21 +164,32 @@ static void test_delivered(void **state)
 {
     struct far *f = *state;
     static const char *const heads[] = {
-        "",
         "X-ClickHouse-Summary: {\"read_rows\":\"3\",\"written_rows\":\"3\",\"written_bytes\":\"9\"}"
         "\r\n",
         /* rows of materialized views count too */
         "X-ClickHouse-Summary: {\"written_rows\":\"6\"}\r\n",
-        "X-ClickHouse-Summary: {\"written_rows\":3}\r\n", "X-ClickHouse-Summary: {}\r\n",
-        "X-ClickHouse-Summary: nonsense\r\n"};
+        "X-ClickHouse-Summary: {\"written_rows\":3}\r\n"};
     for (size_t i = 0; i < sizeof heads / sizeof heads[0]; i++) {
         struct sink_result r = judge(f, 200, heads[i], "");
         assert_int_equal(r.verdict, SINK_DELIVERED);
         assert_string_equal(r.text, "");
     }
     f->raw = true;
-    f->head = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n0\r\n\r\n";
+    f->head = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n" SUMMARY
+              "Connection: close\r\n\r\n0\r\n\r\n";
     assert_int_equal(send_rows(f, 3).verdict, SINK_DELIVERED);
+}
+
+static void test_200_without_a_row_count_is_not_a_delivery(void **state)
+{
+    static const char *const heads[] = {"", "X-ClickHouse-Summary: {}\r\n",
+                                        "X-ClickHouse-Summary: nonsense\r\n"};
+    for (size_t i = 0; i < sizeof heads / sizeof heads[0]; i++) {
+        struct sink_result r = judge(*state, 200, heads[i], "");
+        assert_int_equal(r.verdict, SINK_UNKNOWN);
+        assert_true(r.prepare);
+        assert_non_null(strstr(r.text, "X-ClickHouse-Summary"));
+    }
 }
 
 static void test_the_request(void **state)
@@ -191,7 +204,7 @@ static void test_the_request(void **state)
                                            "&input_format_null_as_default=0",
                                            "&input_format_parallel_parsing=0",
                                            "&date_time_input_format=basic"};
-    assert_int_equal(judge(f, 200, "", "").verdict, SINK_DELIVERED);
+    assert_int_equal(judge(f, 200, SUMMARY, "").verdict, SINK_DELIVERED);
     for (size_t i = 0; i < sizeof settings / sizeof settings[0]; i++) {
         assert_non_null(strstr(f->insert_head, settings[i]));
     }
@@ -217,7 +230,7 @@ static void test_c26_columns_match_the_encoder(void **state)
     struct err e = {0};
     struct queue_row row = {.id = 1, .project = SLICE("p")};
     char name[64];
-    assert_int_equal(judge(f, 200, "", "").verdict, SINK_DELIVERED);
+    assert_int_equal(judge(f, 200, SUMMARY, "").verdict, SINK_DELIVERED);
     assert_int_equal(clickhouse_encode_row(&row, &line, &e), 0);
     buf_put_char(&line, '\0');
     const char *at = strstr(f->insert_head, "%28") + 3;
@@ -525,6 +538,7 @@ int main(void)
 {
 #define T(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
     const struct CMUnitTest tests[] = {T(test_delivered),
+                                       T(test_200_without_a_row_count_is_not_a_delivery),
                                        T(test_the_request),
                                        T(test_c26_columns_match_the_encoder),
                                        T(test_not_delivered),

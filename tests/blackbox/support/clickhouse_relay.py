@@ -1,0 +1,55 @@
+"""A reverse proxy in front of real ClickHouse servers that injects the faults of FakeClickHouse."""
+import http.client
+import json
+import urllib.parse
+
+from fake_clickhouse import Error, FakeClickHouse, Insert
+
+
+class Relay(FakeClickHouse):
+    """`route(sql)` chooses the server for each request. If it returns None, the response is an empty 200."""
+
+    def __init__(self, backend):
+        super().__init__()
+        self.backend = backend
+        self.route = lambda sql: self.backend
+
+    def logical(self, project=None):
+        return self.backend.logical(project)
+
+    def _answer(self, conn, line, headers, body):
+        target = line.split(" ")[1]
+        sql = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(target).query)).get("query", "")
+        backend, insert, fault = self.route(sql), None, None
+        if backend is None:
+            return self._send(conn, 200)
+        with self.lock:
+            if sql.startswith("INSERT") and sql.endswith("JSONEachRow"):
+                insert = Insert(body, [json.loads(row) for row in body.splitlines()])
+                self.inserts.append(insert)
+                fault = next(filter(None, (choose(insert) for choose in self.faults)), None)
+            else:
+                self.statements.append(sql)
+        if isinstance(fault, Error):
+            return self._send(conn, fault.status, f"Code: {fault.code}. DB::Exception: {fault.text}\n",
+                              [("X-ClickHouse-Exception-Code", fault.code)])
+        if fault is None or fault.committed:
+            status, text, response_headers = forward(backend, target, headers, body)
+            if insert and status == 200:
+                insert.committed = True
+                self.rows += insert.rows
+            if fault is None:
+                return self._send(conn, status, text, response_headers)
+        conn.sendall(fault.data)
+        return fault.keep
+
+
+def forward(backend, target, headers, body):
+    connection = http.client.HTTPConnection("127.0.0.1", backend.port, timeout=60)
+    try:
+        connection.request("POST", target, body, headers)
+        response = connection.getresponse()
+        return (response.status, response.read().decode(errors="replace"),
+                [(name, value) for name, value in response.getheaders() if name.startswith("X-")])
+    finally:
+        connection.close()

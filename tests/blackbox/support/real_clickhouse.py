@@ -1,0 +1,114 @@
+"""ClickHouse's own HTTP server on a loopback port, for tests of an external `clickhouse_url`.
+
+The engine library contains that server. This file, run as a program, starts it; `RealClickHouse` manages the process.
+Tests usually take the `clickhouse` fixture, which shares one server and empties it before each test.
+"""
+import ctypes
+import http.client
+import json
+import os
+import pathlib
+import subprocess
+import sys
+import threading
+import time
+
+ROOT = pathlib.Path(__file__).resolve().parents[3]
+LIBCHDB = os.environ.get("LIBCHDB", str(ROOT / "build/engine/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so"))
+TABLE = "tallyman.events_v2"
+CONFIG = """<clickhouse><users_config>{path}/users.xml</users_config></clickhouse>"""
+USERS = """<clickhouse><profiles><default/>{profiles}</profiles><quotas><default/></quotas><users>{users}</users>
+</clickhouse>"""
+USER = """<{name}><password/><networks><ip>127.0.0.1</ip></networks><profile>{name}</profile></{name}>"""
+
+
+class RealClickHouse:
+    """A context manager. `profiles` maps additional user names to the XML of their settings profiles."""
+
+    def __init__(self, path, port, profiles=None):
+        self.path, self.port, self.process = pathlib.Path(path), port, None
+        self.url = f"http://127.0.0.1:{port}"
+        profiles = profiles or {}
+        self.path.mkdir(parents=True, exist_ok=True)
+        (self.path / "config.xml").write_text(CONFIG.format(path=self.path))
+        (self.path / "users.xml").write_text(USERS.format(
+            profiles="".join(f"<{name}>{xml}</{name}>" for name, xml in profiles.items()),
+            users="".join(USER.format(name=name) for name in ["default", *profiles])))
+
+    def __enter__(self):
+        return self.start()
+
+    def __exit__(self, *_):
+        self.kill()
+
+    def start(self):
+        log_path = self.path / "server.log"
+        with open(log_path, "ab") as log:
+            self.process = subprocess.Popen([sys.executable, __file__, str(self.path), str(self.port)],
+                                            stdin=subprocess.PIPE, stdout=log, stderr=log)
+        deadline = time.monotonic() + 60
+        while self.process.poll() is None and time.monotonic() < deadline:
+            try:
+                self.sql("SELECT 1")
+                return self
+            except OSError:
+                time.sleep(0.05)
+        self.kill()
+        raise AssertionError(f"ClickHouse did not start:\n{log_path.read_text()}")
+
+    def kill(self):
+        """Ends the server with SIGKILL. `start` brings it back with its data."""
+        self.process.kill()
+        self.process.wait(30)
+        self.process.stdin.close()
+
+    def sql(self, statement):
+        """The output of a statement that must succeed, without its final newline."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
+        try:
+            connection.request("POST", "/?wait_end_of_query=1", statement.encode())
+            response = connection.getresponse()
+            body = response.read().decode()
+        finally:
+            connection.close()
+        assert response.status == 200, (statement, body)
+        return body.removesuffix("\n")
+
+    def reset(self):
+        for database in ("q", "tallyman"):
+            self.sql(f"DROP DATABASE IF EXISTS {database} SYNC")
+
+    def logical(self, project=None):
+        """The current rows, as FakeClickHouse.logical returns them."""
+        text = self.sql(f"SELECT * FROM {TABLE} FINAL WHERE is_deleted = 0 "
+                        "SETTINGS output_format_json_quote_64bit_integers = 0 FORMAT JSONEachRow")
+        rows = [json.loads(line) for line in text.split("\n") if line]
+        return [row for row in rows if project in (None, row["project"])]
+
+    def physical(self):
+        """The number of stored rows, including duplicates that are not merged yet."""
+        return int(self.sql(f"SELECT count() FROM {TABLE}")) if self.sql(f"EXISTS {TABLE}") == "1" else 0
+
+
+def serve(path, port):
+    parent = os.dup(0)
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+
+    def exit_with_parent():
+        os.read(parent, 1)
+        os._exit(0)
+
+    threading.Thread(target=exit_with_parent, daemon=True).start()
+    # The server listens for as long as the query runs.
+    args = ["clickhouse", f"--path={path}/data", f"--config-file={path}/config.xml", "--listen_host=127.0.0.1",
+            f"--http_port={port}", "--query=SYSTEM START LISTEN HTTP; "
+            "SELECT sleepEachRow(1) FROM numbers(86400) SETTINGS max_block_size = 1 FORMAT Null"]
+    library = ctypes.CDLL(LIBCHDB)
+    library.chdb_query_cmdline.restype = ctypes.c_void_p
+    library.chdb_result_error.restype = ctypes.c_char_p
+    result = library.chdb_query_cmdline(len(args), (ctypes.c_char_p * len(args))(*(a.encode() for a in args)))
+    sys.exit(library.chdb_result_error(ctypes.c_void_p(result)))
+
+
+if __name__ == "__main__":
+    serve(*sys.argv[1:])
