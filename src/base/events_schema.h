@@ -48,6 +48,8 @@
     "time_note, type, event, distinct_id, anonymous_id, session_id, source, message_id, "  \
     "library, library_version, properties, context, corrected_at"
 
+#define RAW_EVENTS_VIEW_COLUMNS EVENTS_VIEW_COLUMNS ", raw"
+
 #define EVENTS_DATABASE "tallyman"
 #define EVENTS_TABLE    "events_v2"
 

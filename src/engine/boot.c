@@ -36,10 +36,21 @@ static const char *const tables[] = {
     "CREATE DATABASE IF NOT EXISTS q ENGINE = Atomic",
 };
 
-static const char view[] =
-    "CREATE OR REPLACE VIEW q.events DEFINER = viewer SQL SECURITY DEFINER AS "
-    "SELECT " EVENTS_VIEW_COLUMNS " FROM " EVENTS_DATABASE "." EVENTS_TABLE " FINAL "
-    "WHERE is_deleted = 0 AND project = getSetting('log_comment') COMMENT '" VIEW_VERSION "'";
+#define VIEW(name, columns)                                                                       \
+    {                                                                                             \
+        "SELECT comment FROM system.tables WHERE database = 'q' AND name = '" name "'",           \
+            "CREATE OR REPLACE VIEW q." name " DEFINER = viewer SQL SECURITY DEFINER AS "         \
+            "SELECT " columns " FROM " EVENTS_DATABASE "." EVENTS_TABLE " FINAL "                 \
+            "WHERE is_deleted = 0 AND project = getSetting('log_comment') COMMENT '" VIEW_VERSION \
+            "'"                                                                                   \
+    }
+
+static const struct {
+    const char *read_version, *create;
+} views[] = {
+    VIEW("events", EVENTS_VIEW_COLUMNS),
+    VIEW("raw_events", RAW_EVENTS_VIEW_COLUMNS),
+};
 
 /* What stays of the system tables: nothing in them is about rows or other queries. */
 static const char drop_list[] =
@@ -71,13 +82,12 @@ static int make_tables(struct engine *engine, struct err *e)
     for (size_t i = 0; r == 0 && i < sizeof tables / sizeof *tables; i++) {
         r = statement(engine, tables[i], NULL, e);
     }
-    if (r == 0) {
-        r = statement(engine,
-                      "SELECT comment FROM system.tables WHERE database = 'q' AND name = 'events'",
-                      &comment, e);
-    }
-    if (r == 0 && !slice_eq(buf_slice(&comment), SLICE(VIEW_VERSION "\n"))) {
-        r = statement(engine, view, NULL, e);
+    for (size_t i = 0; r == 0 && i < sizeof views / sizeof *views; i++) {
+        buf_clear(&comment);
+        r = statement(engine, views[i].read_version, &comment, e);
+        if (r == 0 && !slice_eq(buf_slice(&comment), SLICE(VIEW_VERSION "\n"))) {
+            r = statement(engine, views[i].create, NULL, e);
+        }
     }
     buf_free(&comment);
     return r;
@@ -173,6 +183,7 @@ static const struct {
     {"SELECT * FROM information_schema.tables LIMIT 1", NULL},
     {"SELECT * FROM INFORMATION_SCHEMA.COLUMNS LIMIT 1", NULL},
     {"SELECT count() FROM events", "0\n"},
+    {"SELECT count() FROM raw_events", "0\n"},
     {"SELECT count() FROM q.events", "0\n"},
     {"SELECT count() FROM merge('q', 'events')", "0\n"},
     {"SELECT count() FROM system.tables WHERE database NOT IN ('q', 'system')", "0\n"},

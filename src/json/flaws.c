@@ -98,7 +98,11 @@ unsigned flaws_number(const char *at, const char *end, const char **behind, bool
     const char *digits = at + (*at == '-');
     const char *p = skip_digits(digits, end);
     bool integer = p == end || (*p != '.' && *p != 'e' && *p != 'E');
-    *too_large = false;
+    *too_large = p == digits;
+    if (*too_large) {
+        *behind = scan_non_finite(at, end);
+        return JSON_FLAW_NUMBER;
+    }
     if (integer && p - digits <= DIGITS_EXACT) {
         *behind = p;
         return 0;
@@ -164,6 +168,8 @@ static void walk(struct flaws *f)
             ensure(depth > 0);
             flaws_close_object(f, first[--depth]);
             break;
+        case 'N':
+        case 'I':
         case '-':
         case '0':
         case '1':
@@ -226,7 +232,7 @@ int flaws_find(struct flaws *f, struct slice text, struct err *e)
     f->failed = false;
     list_init(&f->names);
     list_init(&f->dropped);
-    int r = json_tolerant_check(text, &f->value, e);
+    int r = json_event_check(text, &f->value, e);
     if (r != 0) {
         return r;
     }

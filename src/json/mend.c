@@ -115,7 +115,7 @@ static void mend_value(struct mend *m, const char *start, const struct flaws_lis
             } else {
                 at = mend_string(m, at + 1);
             }
-        } else if (*at == '-' || scan_is_digit(*at)) {
+        } else if (*at == '-' || *at == 'N' || *at == 'I' || scan_is_digit(*at)) {
             at = mend_number(m, at);
         } else {
             at++;

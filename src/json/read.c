@@ -32,7 +32,8 @@ enum json_type json_type_of(struct slice v)
     case 'n':
         return JSON_NULL;
     default:
-        return *at == '-' || scan_is_digit(*at) ? JSON_NUMBER : JSON_BAD;
+        return *at == '-' || scan_is_digit(*at) || scan_non_finite(at, end) != at ? JSON_NUMBER
+                                                                                  : JSON_BAD;
     }
 }
 

@@ -242,4 +242,14 @@ static inline unsigned scan_put_escape(char *out, uint32_t cp)
     return 6;
 }
 
+/* The end of NaN, Infinity or -Infinity at `at`; `at` itself if something else is there. */
+static inline const char *scan_non_finite(const char *at, const char *end)
+{
+    const char *word = at < end && *at == '-' ? at + 1 : at;
+    if (end - word >= 8 && memcmp(word, "Infinity", 8) == 0) {
+        return word + 8;
+    }
+    return end - at >= 3 && memcmp(at, "NaN", 3) == 0 ? at + 3 : at;
+}
+
 #endif

@@ -17,6 +17,7 @@ struct check {
     const char *bad;   /* where the fault is; with `expected` */
     const char *words; /* what was expected there */
     int code;          /* 0 until there is a fault */
+    bool non_finite;   /* NaN, Infinity and -Infinity are values */
     size_t depth;
     char closing[JSON_TOLERANT_DEPTH];
 };
@@ -161,6 +162,9 @@ static const char *check_scalar(struct check *c, const char *at)
     case 'n':
         return check_word(c, at, SLICE("null"));
     default:
+        if (c->non_finite && scan_non_finite(at, c->end) != at) {
+            return scan_non_finite(at, c->end);
+        }
         return *at == '-' || scan_is_digit(*at) ? check_number(c, at) : fault(c, at, "a value");
     }
 }
@@ -230,13 +234,14 @@ static const char *check_document(struct check *c, const char *at)
     return at;
 }
 
-int json_tolerant_check(struct slice text, struct slice *value, struct err *e)
+static int check_text(struct slice text, bool non_finite, struct slice *value, struct err *e)
 {
     static const char nothing[1];
     const char *start = text.len == 0 ? nothing : text.ptr;
     struct check c;
     c.end = start + text.len;
     c.code = 0;
+    c.non_finite = non_finite;
     c.depth = 0;
     const char *first = slice_starts(text, SLICE("\xEF\xBB\xBF")) ? start + 3 : start;
     first = scan_space(first, c.end);
@@ -259,4 +264,14 @@ int json_tolerant_check(struct slice text, struct slice *value, struct err *e)
     }
     *value = (struct slice){.ptr = first, .len = (size_t)(behind - first)};
     return 0;
+}
+
+int json_tolerant_check(struct slice text, struct slice *value, struct err *e)
+{
+    return check_text(text, false, value, e);
+}
+
+int json_event_check(struct slice text, struct slice *value, struct err *e)
+{
+    return check_text(text, true, value, e);
 }

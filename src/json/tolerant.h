@@ -31,9 +31,12 @@ enum json_flaw {
 /* *value is the trimmed value in text. ERR_INVALID_JSON with the byte offset and what was expected
  * there; ERR_JSON_DEPTH. */
 int json_tolerant_check(struct slice text, struct slice *value, struct err *e) MUST_CHECK;
+/* The same for analytics events, where NaN, Infinity and -Infinity also count as numbers: Python
+ * and Java write them. json_mend turns them into strings. */
+int json_event_check(struct slice text, struct slice *value, struct err *e) MUST_CHECK;
 
 /* Which flaws a value has; it is checked once more, so that text from a damaged disk is an answer
- * (as json_tolerant_check) and no crash. Duplicate names are looked for in every object, by their
+ * (as json_event_check) and no crash. Duplicate names are looked for in every object, by their
  * mended texts (hash based; memory of its own up to 16 bytes a member and as much a repeated one;
  * ERR_NO_MEMORY, also above 4 GiB of text). *flaws is 0 then. */
 int json_flaws(struct slice value, unsigned *flaws, struct err *e) MUST_CHECK;

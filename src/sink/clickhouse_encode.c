@@ -1,34 +1,18 @@
 /* clickhouse_encode: one row of the queue as a JSONEachRow line of tallyman.events_v2.
  *
  * properties and context are String columns that hold JSON text, so integers of any size and
- * floats keep their digits, and nothing is inferred or wrapped by the far side. What goes into
- * them:
- *
- *   type             properties                                        context
- *   capture          `properties`, with $set, $set_once, $unset of     `context`
- *                    the event's top level and $window_id (from
- *                    window_id) where it has none of that name
- *   identify, group  `traits` (where absent: `properties`), group      the item's `context` over
- *                    also with the event's groupId                     its batch's, name by name
- *   others           `properties`, with category (page, screen) and    the same
- *                    previousId (alias) where it has none
- *
- * A part that is absent or no object is {}. The event's text is mended first (json/tolerant.h):
- * where that changed anything, the parts come from the mended text, and `raw` carries the text as
- * it came, byte for byte; otherwise `raw` is empty. Should the stored text be no JSON at all (which
- * the door does not let in), the row still goes out, with empty parts and the text in `raw`: bad
- * bytes on our disk must not hold up the queue.
+ * floats keep their digits, and nothing is inferred or wrapped by the far side. event_parts.c
+ * derives them and `raw`. A row whose stored text is damaged still goes out, with the text in
+ * `raw`, so that it does not hold up the queue.
  *
  * Times are 'YYYY-MM-DD hh:mm:ss' in UTC with 3 or 6 digits behind the point. The door checks their
  * range; here a time outside 1900 to 2299, which DateTime64 would wrap, becomes the nearer end.
  *
  * Only running out of memory is an error. */
-#include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
 #include "sink/clickhouse.h"
-#include "json/read.h"
-#include "json/tolerant.h"
+#include "sink/event_parts.h"
 #include "json/write.h"
 
 #define US_PER_SECOND INT64_C(1000000)
@@ -108,239 +92,7 @@ static void put_bytes(struct buf *out, struct slice s)
     buf_put_char(out, '"');
 }
 
-/* ---- the parts of an event ---- */
-
-/* Top-level members of an event that are looked at. */
-#define MEMBERS(X)               \
-    X(PROPERTIES, "properties")  \
-    X(TRAITS, "traits")          \
-    X(CONTEXT, "context")        \
-    X(SET, "$set")               \
-    X(SET_ONCE, "$set_once")     \
-    X(UNSET, "$unset")           \
-    X(WINDOW_ID, "window_id")    \
-    X(GROUP_ID, "groupId")       \
-    X(PREVIOUS_ID, "previousId") \
-    X(CATEGORY, "category")
-
-enum member {
-#define X(sym, name) MEMBER_##sym,
-    MEMBERS(X)
-#undef X
-        MEMBER_COUNT
-};
-
-static const struct slice member_name[MEMBER_COUNT] = {
-#define X(sym, name) SLICE(name),
-    MEMBERS(X)
-#undef X
-};
-
-/* One walk over the event; absent members have length 0. Names are unique after mending. */
-static void find_members(struct slice event, struct slice found[MEMBER_COUNT])
-{
-    struct json_iter it = json_iter_object(event);
-    struct slice name;
-    struct slice value;
-    while (json_next_member(&it, &name, &value)) {
-        for (int i = 0; i < MEMBER_COUNT; i++) {
-            bool plain = name.len == member_name[i].len;
-            /* An escaped spelling is longer than the plain one. */
-            if ((plain && memcmp(name.ptr, member_name[i].ptr, name.len) == 0) ||
-                (name.len > member_name[i].len && memchr(name.ptr, '\\', name.len) != NULL &&
-                 json_string_is(name, member_name[i]))) {
-                found[i] = value;
-                break;
-            }
-        }
-    }
-}
-
-static bool is_object(struct slice v)
-{
-    return v.len != 0 && json_type_of(v) == JSON_OBJECT;
-}
-
-/* Whether the object has no member at all. */
-static bool is_empty(struct slice object)
-{
-    struct slice name;
-    struct slice value;
-    struct json_iter it = json_iter_object(object);
-    return !json_next_member(&it, &name, &value);
-}
-
-/* Appends `base` (an object, or nothing) to out, without its last brace. */
-static void open_object(struct buf *out, struct slice base)
-{
-    if (is_object(base)) {
-        size_t n = base.len;
-        while (n != 0 && base.ptr[n - 1] != '}') {
-            n--;
-        }
-        ensure(n != 0);
-        buf_put(out, base.ptr, n - 1);
-    } else {
-        buf_put_char(out, '{');
-    }
-}
-
-struct extra {
-    enum member member;
-    struct slice as; /* its name in the properties */
-};
-
-static const struct extra extras_capture[] = {{MEMBER_SET, SLICE("$set")},
-                                              {MEMBER_SET_ONCE, SLICE("$set_once")},
-                                              {MEMBER_UNSET, SLICE("$unset")},
-                                              {MEMBER_WINDOW_ID, SLICE("$window_id")}};
-static const struct extra extras_group[] = {{MEMBER_GROUP_ID, SLICE("groupId")}};
-static const struct extra extras_alias[] = {{MEMBER_PREVIOUS_ID, SLICE("previousId")}};
-static const struct extra extras_page[] = {{MEMBER_CATEGORY, SLICE("category")}};
-
-static bool is_extra(const struct extra *x, struct slice base,
-                     const struct slice found[MEMBER_COUNT])
-{
-    struct slice value;
-    struct slice given = found[x->member];
-    return given.len != 0 && json_type_of(given) != JSON_NULL &&
-           (!is_object(base) || !json_member(base, x->as, &value));
-}
-
-/* The properties as one slice: of the event itself where nothing is added, else made in scratch. */
-static struct slice properties_of(struct buf *scratch, struct slice type,
-                                  const struct slice found[MEMBER_COUNT])
-{
-    const struct extra *extra = NULL;
-    size_t count = 0;
-    bool traits = slice_eq(type, SLICE("identify")) || slice_eq(type, SLICE("group"));
-    struct slice base =
-        traits && found[MEMBER_TRAITS].len != 0 ? found[MEMBER_TRAITS] : found[MEMBER_PROPERTIES];
-    bool added = false;
-    if (slice_eq(type, SLICE("capture"))) {
-        extra = extras_capture;
-        count = sizeof extras_capture / sizeof extras_capture[0];
-    } else if (slice_eq(type, SLICE("group"))) {
-        extra = extras_group;
-        count = 1;
-    } else if (slice_eq(type, SLICE("alias"))) {
-        extra = extras_alias;
-        count = 1;
-    } else if (slice_eq(type, SLICE("page")) || slice_eq(type, SLICE("screen"))) {
-        extra = extras_page;
-        count = 1;
-    }
-    bool first = !is_object(base) || is_empty(base);
-    for (size_t i = 0; i < count; i++) {
-        if (is_extra(&extra[i], base, found)) {
-            if (!added) {
-                buf_clear(scratch);
-                open_object(scratch, base);
-            }
-            buf_put_cstr(scratch, added || !first ? ",\"" : "\"");
-            buf_put_slice(scratch, extra[i].as);
-            buf_put_cstr(scratch, "\":");
-            buf_put_slice(scratch, found[extra[i].member]);
-            added = true;
-        }
-    }
-    if (added) {
-        buf_put_char(scratch, '}');
-        return buf_slice(scratch);
-    }
-    return is_object(base) ? base : SLICE("{}");
-}
-
-/* Whether the item's context has the (raw) name of a member of the batch's context. Spellings may
- * differ by escapes, so both are unescaped where one has any. */
-static bool has_member(struct slice object, struct slice raw_name, struct buf *plain)
-{
-    struct slice name;
-    struct slice value;
-    struct json_iter it = json_iter_object(object);
-    buf_clear(plain);
-    json_unescape(raw_name, plain);
-    while (json_next_member(&it, &name, &value)) {
-        if (slice_eq(name, raw_name) || json_string_is(name, buf_slice(plain))) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* Bytes of one context times bytes of the other, above which names are not compared in pairs: a
- * megabyte of them would take a minute. */
-#define PAIRS_MAX (UINT64_C(1) << 24)
-
-/* The same for large ones: of repeated names, mending keeps the last. */
-static int merge_large(struct buf *scratch, struct buf *both, struct slice outer, struct slice item,
-                       struct err *e)
-{
-    buf_clear(both);
-    buf_clear(scratch);
-    open_object(both, outer);
-    buf_put_cstr(both, is_empty(outer) || is_empty(item) ? " " : ",");
-    buf_put_slice(both, slice_from(item, 1)); /* behind its opening brace */
-    return both->failed ? err_set(e, ERR_NO_MEMORY, "no memory to encode an event")
-                        : json_mend(buf_slice(both), scratch, e);
-}
-
-/* The batch's context under the item's, in scratch. */
-static int merge_context(struct buf *scratch, struct buf *plain, struct slice outer,
-                         struct slice item, struct err *e)
-{
-    struct slice name;
-    struct slice value;
-    struct json_iter it = json_iter_object(outer);
-    if (is_object(item) && (uint64_t)outer.len * item.len > PAIRS_MAX) {
-        return merge_large(scratch, plain, outer, item, e);
-    }
-    buf_clear(scratch);
-    open_object(scratch, item);
-    bool first = !is_object(item) || is_empty(item);
-    while (json_next_member(&it, &name, &value)) {
-        if (is_object(item) && has_member(item, name, plain)) {
-            continue;
-        }
-        buf_put_cstr(scratch, first ? "\"" : ",\"");
-        buf_put_slice(scratch, name);
-        buf_put_cstr(scratch, "\":");
-        buf_put_slice(scratch, value);
-        first = false;
-    }
-    buf_put_char(scratch, '}');
-    return 0;
-}
-
 /* ---- the row ---- */
-
-/* Buffers of one thread's encoding, kept from row to row: a row needs no allocation. */
-struct scratch {
-    struct buf text, envelope, properties, context, name;
-};
-
-/* *event is the text without flaws, in s->text where it had any (then *mended). False: the text is
- * no JSON object. */
-static int read_text(struct buf *into, struct slice text, struct slice *value, bool *mended,
-                     struct err *e)
-{
-    struct slice whole;
-    struct err ignored;
-    *value = (struct slice){0};
-    *mended = false;
-    if (text.len == 0 || json_tolerant_check(text, &whole, &ignored) != 0) {
-        *mended = text.len != 0;
-        return 0;
-    }
-    buf_clear(into);
-    int r = json_mend(whole, into, e);
-    if (r != 0 || into->failed) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to encode an event");
-    }
-    *mended = !slice_eq(whole, buf_slice(into));
-    *value = *mended ? buf_slice(into) : whole;
-    return 0;
-}
 
 static void put_named(struct buf *out, const char *name_and_colon, struct slice text)
 {
@@ -386,17 +138,14 @@ static void put_columns(struct buf *out, const struct queue_row *row)
     put_named(out, ",\"library_version\":", ev->library_version);
 }
 
-static int encode(struct scratch *s, const struct queue_row *row, struct buf *out, struct err *e)
+static int encode(struct event_parts *parts, const struct queue_row *row, struct buf *out,
+                  struct err *e)
 {
-    const struct queue_event *ev = &row->ev;
-    struct slice found[MEMBER_COUNT] = {{0}};
-    struct slice event;
-    struct slice envelope;
-    struct slice outer = {0};
-    bool mended;
-    bool envelope_mended;
-    int r = read_text(&s->text, ev->text, &event, &mended, e);
-    if (r == 0 && mended && event.len == 0) {
+    int r = event_parts_read(parts, &row->ev, e);
+    if (r != 0) {
+        return r;
+    }
+    if (parts->damaged) {
         /* What the doors take is JSON. The rest of the row is good, and so are the others: they go
          * out, but not in silence (cases C31). */
         metric_add(METRIC_SINK_DAMAGED, 1);
@@ -404,30 +153,13 @@ static int encode(struct scratch *s, const struct queue_row *row, struct buf *ou
                  "event %lld: its text in the queue is damaged; it is delivered as it is, in raw",
                  (long long)row->id);
     }
-    if (r == 0) {
-        r = read_text(&s->envelope, ev->envelope, &envelope, &envelope_mended, e);
-    }
-    if (r != 0) {
-        return r;
-    }
-    find_members(event, found);
-    struct slice properties = properties_of(&s->properties, ev->type, found);
-    struct slice context = is_object(found[MEMBER_CONTEXT]) ? found[MEMBER_CONTEXT] : SLICE("{}");
-    if (is_object(envelope) && json_member(envelope, SLICE("context"), &outer) &&
-        is_object(outer)) {
-        r = merge_context(&s->context, &s->name, outer, found[MEMBER_CONTEXT], e);
-        if (r != 0) {
-            return r;
-        }
-        context = buf_slice(&s->context);
-    }
     put_columns(out, row);
-    put_named(out, ",\"properties\":", properties);
-    put_named(out, ",\"context\":", context);
+    put_named(out, ",\"properties\":", parts->properties);
+    put_named(out, ",\"context\":", parts->context);
     buf_put_cstr(out, ",\"raw\":");
-    put_bytes(out, mended ? ev->text : SLICE(""));
+    put_bytes(out, parts->raw);
     buf_put_cstr(out, "}\n");
-    if (out->failed || s->properties.failed || s->context.failed || s->name.failed) {
+    if (out->failed) {
         return err_set(e, ERR_NO_MEMORY, "no memory to encode an event");
     }
     return 0;
@@ -436,16 +168,12 @@ static int encode(struct scratch *s, const struct queue_row *row, struct buf *ou
 int clickhouse_encode_rows(const struct queue_row *row, size_t count, struct buf *out,
                            struct err *e)
 {
-    struct scratch s = {0};
+    struct event_parts parts = {0};
     int r = 0;
     for (size_t i = 0; r == 0 && i < count; i++) {
-        r = encode(&s, &row[i], out, e);
+        r = encode(&parts, &row[i], out, e);
     }
-    buf_free(&s.text);
-    buf_free(&s.envelope);
-    buf_free(&s.properties);
-    buf_free(&s.context);
-    buf_free(&s.name);
+    event_parts_free(&parts);
     return r;
 }
 

@@ -77,9 +77,13 @@ static void create_view(struct clickhouse *c, const atomic_bool *cancel)
         !run(c, "CREATE VIEW",
              "CREATE VIEW IF NOT EXISTS q.events AS SELECT " EVENTS_VIEW_COLUMNS " FROM " TABLE_NAME
              " FINAL WHERE is_deleted = 0",
+             cancel, NULL, &r) ||
+        !run(c, "CREATE VIEW",
+             "CREATE VIEW IF NOT EXISTS q.raw_events AS SELECT " RAW_EVENTS_VIEW_COLUMNS
+             " FROM " TABLE_NAME " FINAL WHERE is_deleted = 0",
              cancel, NULL, &r)) {
         if (!c->view_warned) {
-            log_line(LOG_WARN, "clickhouse", "cannot create the view q.events: %s", r.text);
+            log_line(LOG_WARN, "clickhouse", "cannot create the views in database q: %s", r.text);
         }
         c->view_warned = true;
     }

@@ -118,7 +118,7 @@ static void check_stored(const struct capture_batch *b, const struct queue_event
         ensure(!uuid_is_zero(&q->uuid));
     }
     struct slice whole;
-    ensure(q->envelope.len == 0 || json_tolerant_check(q->envelope, &whole, NULL) == 0);
+    ensure(q->envelope.len == 0 || json_event_check(q->envelope, &whole, NULL) == 0);
 }
 
 static void check_event(const struct capture_batch *b, struct slice json,
@@ -128,7 +128,7 @@ static void check_event(const struct capture_batch *b, struct slice json,
     struct slice whole;
     ensure(q->text.ptr >= json.ptr);
     ensure(q->text.ptr + q->text.len <= json.ptr + json.len);
-    ensure(json_tolerant_check(q->text, &whole, NULL) == 0);
+    ensure(json_event_check(q->text, &whole, NULL) == 0);
     ensure(slice_eq(whole, q->text));
     check_column(q->event);
     check_column(q->distinct_id);
@@ -212,7 +212,7 @@ static void check_shape(const struct capture_batch *b, size_t way, struct slice 
     json_put_string(&body, b->token);
     buf_put_char(&body, '}');
     ensure(!body.failed);
-    if (json_tolerant_check(buf_slice(&body), &value, NULL) != 0) {
+    if (json_event_check(buf_slice(&body), &value, NULL) != 0) {
         return; /* one level deeper than the deepest */
     }
     ensure(json_member(value, SLICE("batch"), &batch));
@@ -257,7 +257,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     char *copy = malloc(size - 1);
     ensure(copy != NULL);
     memcpy(copy, data + 1, size - 1);
-    if (json_tolerant_check(slice_of(copy, size - 1), &json, NULL) == 0) {
+    if (json_event_check(slice_of(copy, size - 1), &json, NULL) == 0) {
         check(data[0] % WAYS, json);
     }
     free(copy);

@@ -1,4 +1,4 @@
-/* fuzz_tolerant: json_tolerant_check, json_flaws and json_mend on any bytes, and the walkers of
+/* fuzz_tolerant: json_event_check, json_flaws and json_mend on any bytes, and the walkers of
  * read.h on what passed.
  *
  * Broken is: disagreement with canon (which takes exactly the texts without flaws, \u0000 aside,
@@ -89,7 +89,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     buf_clear(&once);
     buf_clear(&twice);
     buf_clear(&form);
-    int r = json_tolerant_check(in, &value, &e);
+    int r = json_event_check(in, &value, &e);
     if (r != 0) {
         ensure(r == ERR_INVALID_JSON || r == ERR_JSON_DEPTH);
         ensure(e.has_offset);

@@ -6,7 +6,7 @@
 
 #define SUMMARY "X-ClickHouse-Summary: {\"written_rows\":\"3\"}\r\n"
 
-enum { INSERT, DATABASE, TABLE, CHECK, VIEW_DATABASE, VIEW, SELECT, OTHER };
+enum { INSERT, DATABASE, TABLE, CHECK, VIEW_DATABASE, RAW_VIEW, VIEW, SELECT, OTHER };
 
 struct far {
     struct peer peer;
@@ -36,6 +36,7 @@ static int kind_of(const char *head)
                  {"query=SELECT%20engine", CHECK},
                  {"query=CREATE%20DATABASE%20IF%20NOT%20EXISTS%20q", VIEW_DATABASE},
                  {"query=CREATE%20VIEW%20IF%20NOT%20EXISTS%20q.events", VIEW},
+                 {"query=CREATE%20VIEW%20IF%20NOT%20EXISTS%20q.raw_events", RAW_VIEW},
                  {"query=SELECT%201", SELECT}};
     for (size_t i = 0; i < sizeof kinds / sizeof kinds[0]; i++) {
         if (strstr(head, kinds[i].text) != NULL) {

@@ -56,15 +56,28 @@ static const char *member(const struct buf *line, const char *name)
     return text.ptr;
 }
 
-static void expect(const char *type, const char *text, const char *properties, const char *context)
+static void expect_parts(const char *type, const char *text, const char *properties,
+                         const char *context, const char *raw)
 {
     struct buf out = {0};
     struct queue_row row = row_of(type, text);
     encode(&row, &out);
     assert_string_equal(member(&out, "properties"), properties);
     assert_string_equal(member(&out, "context"), context);
-    assert_string_equal(member(&out, "raw"), "");
+    assert_string_equal(member(&out, "raw"), raw);
     buf_free(&out);
+}
+
+static void expect(const char *type, const char *text, const char *properties, const char *context)
+{
+    expect_parts(type, text, properties, context, "");
+}
+
+/* The columns do not hold every value, so `raw` has the event. */
+static void expect_raw(const char *type, const char *text, const char *properties,
+                       const char *context)
+{
+    expect_parts(type, text, properties, context, text);
 }
 
 static void test_columns(void **state)
@@ -134,42 +147,44 @@ static void test_posthog(void **state)
 {
     (void)state;
     expect("capture", "{}", "{}", "{}");
-    expect("capture", "{\"event\":\"x\",\"properties\":{ \"a\" : [1, 2] }}", "{ \"a\" : [1, 2] }",
-           "{}");
+    expect("capture", "{\"event\":\"signed up\",\"properties\":{ \"a\" : [1, 2] }}",
+           "{ \"a\" : [1, 2] }", "{}");
     expect("capture", "{\"properties\":{\"a\":1},\"$set\":{\"b\":2},\"$unset\":[\"c\"]}",
            "{\"a\":1,\"$set\":{\"b\":2},\"$unset\":[\"c\"]}", "{}");
     expect("capture", "{\"$set_once\":{\"d\":1},\"properties\":{}}", "{\"$set_once\":{\"d\":1}}",
            "{}");
     expect("capture", "{\"$set\":{\"d\":1}}", "{\"$set\":{\"d\":1}}", "{}");
     /* the event's own member wins */
-    expect("capture", "{\"properties\":{\"$set\":{\"a\":1}},\"$set\":{\"a\":2},\"$set_once\":{}}",
-           "{\"$set\":{\"a\":1},\"$set_once\":{}}", "{}");
+    expect_raw("capture",
+               "{\"properties\":{\"$set\":{\"a\":1}},\"$set\":{\"a\":2},\"$set_once\":{}}",
+               "{\"$set\":{\"a\":2},\"$set_once\":{}}", "{}");
     expect("capture", "{\"properties\":{\"a\":1},\"$set\":null}", "{\"a\":1}", "{}");
     expect("capture", "{\"properties\":{\"a\":1},\"window_id\":\"w\"}",
            "{\"a\":1,\"$window_id\":\"w\"}", "{}");
     /* escaped spellings of the names are the same names */
     expect("capture", "{\"prop\\u0065rties\":{\"a\":1}}", "{\"a\":1}", "{}");
     /* not objects */
-    expect("capture", "{\"properties\":[1],\"context\":\"x\"}", "{}", "{}");
+    expect_raw("capture", "{\"properties\":[1],\"context\":\"x\"}", "{}", "{}");
     expect("capture", "{\"properties\":null}", "{}", "{}");
 }
 
 static void test_segment_and_native(void **state)
 {
     (void)state;
-    expect("track", "{\"properties\":{\"a\":1},\"traits\":{\"b\":1},\"context\":{\"ip\":\"x\"}}",
-           "{\"a\":1}", "{\"ip\":\"x\"}");
-    expect("identify", "{\"traits\":{\"b\":1},\"properties\":{\"a\":1}}", "{\"b\":1}", "{}");
+    expect_raw("track",
+               "{\"properties\":{\"a\":1},\"traits\":{\"b\":1},\"context\":{\"ip\":\"x\"}}",
+               "{\"a\":1}", "{\"ip\":\"x\"}");
+    expect_raw("identify", "{\"traits\":{\"b\":1},\"properties\":{\"a\":1}}", "{\"b\":1}", "{}");
     expect("identify", "{\"properties\":{\"a\":1}}", "{\"a\":1}", "{}");
     expect("group", "{\"traits\":{\"b\":1},\"groupId\":\"g\"}", "{\"b\":1,\"groupId\":\"g\"}",
            "{}");
-    expect("alias", "{\"previousId\":\"old\",\"userId\":\"new\"}", "{\"previousId\":\"old\"}",
+    expect("alias", "{\"previousId\":\"old\",\"userId\":\"kim\"}", "{\"previousId\":\"old\"}",
            "{}");
-    expect("page", "{\"name\":\"Home\",\"category\":\"Docs\",\"properties\":{\"url\":\"/\"}}",
+    expect("page", "{\"name\":\"signed up\",\"category\":\"Docs\",\"properties\":{\"url\":\"/\"}}",
            "{\"url\":\"/\",\"category\":\"Docs\"}", "{}");
     expect("screen", "{\"category\":null,\"properties\":{\"a\":1}}", "{\"a\":1}", "{}");
-    expect("native", "{\"properties\":{\"$set\":1},\"$set\":2,\"context\":{\"a\":{}}}",
-           "{\"$set\":1}", "{\"a\":{}}");
+    expect_raw("native", "{\"properties\":{\"$set\":1},\"$set\":2,\"context\":{\"a\":{}}}",
+               "{\"$set\":1}", "{\"a\":{}}");
 }
 
 static void expect_context(const char *text, const char *envelope, const char *context)
@@ -288,6 +303,8 @@ static void test_mended(void **state)
         {SLICE("{\"properties\":{\"a\":1e999}}"), "{\"a\":\"1e999\"}"},
         {SLICE("{\"properties\":{\"a\":18446744073709551616}}"),
          "{\"a\":\"18446744073709551616\"}"},
+        {SLICE("{\"properties\":{\"a\":[NaN,Infinity,-Infinity]}}"),
+         "{\"a\":[\"NaN\",\"Infinity\",\"-Infinity\"]}"},
         {SLICE("{\"event\":\"\\udc00\",\"properties\":{}}"), "{}"},
     };
     struct buf out = {0};
