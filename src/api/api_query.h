@@ -20,12 +20,10 @@ enum manage_query_format {
         MANAGE_QUERY_FORMAT_COUNT
 };
 
-#define MANAGE_QUERY_PIECES 7
-
 struct manage_query {
     struct manage_query *next; /* of the running, or of those behind them */
     struct manage *m;
-    struct http_request *req;   /* loop thread only */
+    struct call *call;          /* loop thread only */
     struct http_server *server; /* to come back to the loop */
     struct http_job back;
     pthread_t thread;
@@ -39,17 +37,13 @@ struct manage_query {
     int code;        /* 0, or the ERR_ of the answer */
     int clickhouse;  /* ClickHouse's own number; 0: none */
     struct buf text; /* why, for people; ends in a NUL when it is not empty */
-    /* The answer: pieces of `body` and of `tail`, in order; at: how far it was sent. */
-    struct slice piece[MANAGE_QUERY_PIECES];
-    unsigned piece_count, piece_at;
-    struct buf tail;
 };
 
 /* The query's own thread: reads the delivery state, asks the engine, and makes code, text and
- * pieces of what comes. Blocks, at most as long as a query may take and a second. */
+ * body of what comes. Blocks, at most as long as a query may take and a second. */
 void manage_query_run(struct manage_query *q);
 
-/* Makes pieces of a whole body of the right format, or says why not. */
+/* Makes the result of a whole body of the right format, or says why not. */
 void manage_query_shape(struct manage_query *q);
 /* What an error text of ClickHouse means: sets code, clickhouse and text. number 0: as the text
  * says. */

@@ -15,7 +15,6 @@
 #include "net/net.h"
 #include "os/os.h"
 #include "json/tolerant.h"
-#include "json/write.h"
 
 #define GRACE_MS        1000u /* in which the engine ends a query by itself */
 #define ERROR_BYTES_MAX (64u << 10)
@@ -164,15 +163,6 @@ static void mend_utf8(struct manage_query *q)
     q->body = mended;
 }
 
-static void add_piece(struct manage_query *q, struct slice s)
-{
-    ensure(q->piece_count < MANAGE_QUERY_PIECES);
-    if (s.len != 0) {
-        q->piece[q->piece_count] = s;
-        q->piece_count++;
-    }
-}
-
 static void wrong_format(struct manage_query *q)
 {
     manage_query_fail(
@@ -215,16 +205,16 @@ static void shape_json(struct manage_query *q)
         too_many_rows(q);
         return;
     }
-    buf_put_cstr(&q->tail, ",\"delivery\":");
-    manage_put_delivery(&q->tail, &q->delivery);
-    buf_put_char(&q->tail, '}');
-    add_piece(q, SLICE("{\"meta\":"));
-    add_piece(q, meta);
-    add_piece(q, SLICE(",\"data\":"));
-    add_piece(q, data);
-    add_piece(q, SLICE(",\"rows\":"));
-    add_piece(q, rows);
-    add_piece(q, buf_slice(&q->tail));
+    struct buf result = {0};
+    jw_object(&result, NULL);
+    jw_raw(&result, "meta", meta);
+    jw_raw(&result, "data", data);
+    jw_raw(&result, "rows", rows);
+    json_put_name(&result, "delivery");
+    manage_put_delivery(&result, &q->delivery);
+    jw_end_object(&result);
+    buf_free(&q->body);
+    q->body = result;
 }
 
 void manage_query_shape(struct manage_query *q)
@@ -236,10 +226,8 @@ void manage_query_shape(struct manage_query *q)
         shape_json(q);
     } else if (count_rows(q) > q->m->query.rows_max) {
         too_many_rows(q);
-    } else {
-        add_piece(q, buf_slice(&q->body));
     }
-    if (q->code == 0 && q->tail.failed) {
+    if (q->code == 0 && q->body.failed) {
         manage_query_fail(q, ERR_NO_MEMORY, "no memory for the answer");
     }
 }
@@ -271,7 +259,7 @@ static void judge(struct manage_query *q, const struct net_answer *a)
     struct slice text = {0};
     uint64_t n = 0;
 
-    (void)(net_header(a, "x-clickhouse-exception-code", &number) && manage_number(number, &n));
+    (void)(net_header(a, "x-clickhouse-exception-code", &number) && json_u64(number, &n));
     if (a->status != 200 || n != 0) {
         text = a->status == 200 ? buf_slice(&q->body) : buf_slice(&a->body);
         manage_query_refused(q, a->status, n < 100000 ? (int)n : 0, text);

@@ -17,8 +17,8 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "destination/settings.h"
 #include "os/os.h"
-#include "json/write.h"
 
 /* ---- where a path is ---- */
 
@@ -122,29 +122,19 @@ static int check_credentials(const char *data, const char *path, struct err *e)
 
 /* ---- reading, showing, telling ---- */
 
-int manage_settings_read(struct manage *m, struct http_request *req,
-                         const struct manage_caller *who, struct slice object,
-                         struct manage_settings **out, struct err *e)
+int manage_settings_check(struct call *call, struct err *e)
 {
-    struct manage_settings *s = arena_calloc(http_arena(req), 1, sizeof *s);
+    const struct input *artifacts = call_input(call, "artifacts");
+    struct artifact_sink *given = call->state;
 
-    if (s == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the request");
+    given->retention_ms = -1;
+    int r = artifacts->given ? settings_apply(given, artifacts->text, e) : 0;
+    bool names_host_path = given->directory[0] != '\0' || given->credentials_file[0] != '\0';
+    if (r == 0 && names_host_path && !caller_has(call->caller, SCOPE_PROJECTS_ADMIN)) {
+        r = err_set(e, ERR_FORBIDDEN, "project:manage cannot set a path on the server's host");
     }
-    s->m = m;
-    s->key = who->key != NULL ? who->key->id : 0;
-    s->object = object;
-    s->given.retention_ms = -1;
-    *out = s;
-    return settings_apply(&s->given, object, e);
-}
-
-void manage_settings_look(struct manage_settings *s)
-{
-    s->code = check_directory(s->m->data, s->given.directory, &s->e);
-    if (s->code == 0) {
-        s->code = check_credentials(s->m->data, s->given.credentials_file, &s->e);
-    }
+    r = r != 0 ? r : check_directory(call->m->data, given->directory, e);
+    return r != 0 ? r : check_credentials(call->m->data, given->credentials_file, e);
 }
 
 void manage_put_artifacts(struct buf *b, const struct artifact_destination *d)
@@ -158,131 +148,30 @@ void manage_put_artifacts(struct buf *b, const struct artifact_destination *d)
         settings_put_all(b, &to);
     } else { /* of a newer program, or damage, of which the log tells */
         buf_put_char(b, '{');
-        manage_put_text(b, "sink", d->sink);
-        manage_put_text(b, "directory", d->directory);
-        manage_put_text(b, "unreadable", slice_cstr(why.text));
-        buf_put_char(b, '}');
+        jw_text(b, "sink", d->sink);
+        jw_text(b, "directory", d->directory);
+        jw_cstr(b, "unreadable", why.text);
+        jw_end_object(b);
     }
 }
 
 /* Which members, not what they hold: a line of the log has to stay one. */
-void manage_settings_log(const struct manage_settings *s, const struct project *p, const char *what)
+void manage_settings_log(const struct call *call, const char *what)
 {
-    struct json_iter it = json_iter_object(s->object);
+    struct json_iter it = json_iter_object(call_input(call, "artifacts")->text);
     struct slice name, value;
     struct buf names = {0};
     char by[40] = "the administrator";
 
-    if (s->key != 0) {
-        (void)snprintf(by, sizeof by, "key %lld", (long long)s->key);
+    if (call->caller->kind != CALLER_SOCKET) {
+        (void)snprintf(by, sizeof by, "key %lld", (long long)call->caller->id);
     }
     while (json_next_member(&it, &name, &value)) {
         buf_put_cstr(&names, names.len > 0 ? ", " : "");
         buf_put_slice(&names, name); /* known ones: settings_apply has passed */
     }
-    log_line(LOG_INFO, "manage", "project %s: artifacts %s by %s: %.*s", p->name, what, by,
-             (int)names.len, names.len > 0 ? names.ptr : "");
+    log_line(LOG_INFO, "manage", "project %s: artifacts %s by %s: %.*s",
+             call_input(call, "id")->text.ptr, what, by, (int)names.len,
+             names.len > 0 ? names.ptr : "");
     buf_free(&names);
-}
-
-/* ---- change ---- */
-
-struct change {
-    struct store_job job;
-    struct manage_settings *settings;
-    struct http_request *req;
-    int64_t project;
-};
-
-static int change_run(struct store_job *job, struct store *s, struct err *e)
-{
-    struct change *c = (struct change *)job;
-
-    return control_set_artifacts(s, c->project, c->settings->object, e);
-}
-
-static void change_done(struct store_job *job, int code, const struct err *e)
-{
-    struct change *c = (struct change *)job;
-    struct store *store = c->settings->m->store;
-    struct err reading = {0};
-    struct buf b = {0};
-
-    if (code != 0) {
-        manage_answer_job(c->req, code, e);
-        return;
-    }
-    if (control_committed(store, &reading) != 0) {
-        http_answer_error(c->req, ERR_INTERNAL_ERROR,
-                          "the project was changed; ask for it again in a second",
-                          (struct slice){0});
-        return;
-    }
-    const struct project *p = control_project_by_id(store_control(store), c->project);
-    ensure(p != NULL);
-    manage_settings_log(c->settings, p, "changed");
-    buf_put_char(&b, '{');
-    manage_put_project(&b, store_control(store), p);
-    buf_put_char(&b, '}');
-    manage_answer(c->req, 200, &b);
-}
-
-static void change_work(void *ctx)
-{
-    struct change *c = ctx;
-
-    manage_settings_look(c->settings);
-}
-
-static void change_looked(void *ctx, struct http_request *req)
-{
-    struct change *c = ctx;
-
-    if (c->settings->code != 0) {
-        manage_answer_err(req, &c->settings->e);
-        return;
-    }
-    store_submit(c->settings->m->store, &c->job);
-}
-
-void manage_project_change_head(void *ctx, struct http_request *req)
-{
-    struct manage_caller who;
-
-    if (manage_may_project(ctx, req, SCOPE_PROJECTS_ADMIN, &who)) {
-        (void)manage_json_head(req);
-    }
-}
-
-void manage_project_change(void *ctx, struct http_request *req)
-{
-    struct manage *m = ctx;
-    struct manage_caller who;
-    struct manage_settings *settings;
-    struct err e = {0};
-    struct manage_member members[] = {{.name = "artifacts", .type = JSON_OBJECT, .required = true}};
-
-    if (!manage_may_project(m, req, SCOPE_PROJECTS_ADMIN, &who)) {
-        return;
-    }
-    int r = manage_read_body(req, members, 1, &e);
-    if (r == 0) {
-        r = manage_settings_read(m, req, &who, members[0].value, &settings, &e);
-    }
-    if (r != 0) {
-        manage_answer_err(req, &e);
-        return;
-    }
-    struct change *c = arena_calloc(http_arena(req), 1, sizeof *c);
-    if (c == NULL) {
-        manage_overloaded(req, "no memory for the request");
-        return;
-    }
-    *c = (struct change){.job = {.run = change_run, .done = change_done, .weight = STORE_SMALL},
-                         .settings = settings,
-                         .req = req,
-                         .project = who.project->id};
-    if (!http_work(req, change_work, change_looked, c)) {
-        manage_overloaded(req, "too much work is waiting");
-    }
 }

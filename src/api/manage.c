@@ -1,4 +1,4 @@
-/* The small answers made on the spot, and the table of the management API's routes. /readyz says
+/* The health and metrics endpoints, and the list of all management routes. /readyz says
  * whether events would be taken now, and if not, which store is in the way and why. */
 #include "api/manage.h"
 
@@ -7,7 +7,6 @@
 #include "api/api.h"
 #include "base/ensure.h"
 #include "base/metrics.h"
-#include "json/write.h"
 
 static void healthz(void *ctx, struct http_request *req)
 {
@@ -21,13 +20,15 @@ static void not_ready(struct http_request *req, const char *cause, const char *s
     struct buf b = {0};
 
     buf_put_cstr(&b, "{\"status\":\"not_ready\"");
-    manage_put_text(&b, "cause", slice_cstr(cause));
+    jw_cstr(&b, "cause", cause);
     if (store != NULL) {
-        manage_put_text(&b, "store", slice_cstr(store));
+        jw_cstr(&b, "store", store);
     }
-    manage_put_text(&b, "detail", slice_cstr(detail));
+    jw_cstr(&b, "detail", detail);
     buf_put_char(&b, '}');
-    manage_answer(req, 503, &b);
+    http_answer(req, 503, "application/json",
+                b.failed ? SLICE("{\"status\":\"not_ready\"}") : buf_slice(&b));
+    buf_free(&b);
 }
 
 static void readyz(void *ctx, struct http_request *req)
@@ -81,89 +82,22 @@ static void metrics(void *ctx, struct http_request *req)
     buf_free(&b);
 }
 
-#define P "/api/v1/projects"
-
-/* X(path, method, largest body, on_head, on_request) */
-#define API_ROUTES(X)                                                                         \
-    X("/api/v1/status", HTTP_GET, 0, manage_status_head, manage_status)                       \
-    X("/api/v1/deliveries", HTTP_GET, 0, manage_deliveries_head, manage_deliveries_list)      \
-    X("/api/v1/artifacts/query", HTTP_POST, MANAGE_BODY_MAX, manage_artifacts_query_head,     \
-      manage_artifacts_query)                                                                 \
-    X("/api/v1/artifacts/*/retry", HTTP_POST, MANAGE_BODY_MAX, manage_artifact_retry_head,    \
-      manage_artifact_retry)                                                                  \
-    X("/api/v1/artifacts/*/identity", HTTP_POST, MANAGE_BODY_MAX, manage_artifact_retry_head, \
-      manage_artifact_identity)                                                               \
-    X(P, HTTP_GET, 0, manage_projects_head, manage_projects_list)                             \
-    X(P, HTTP_POST, MANAGE_BODY_MAX, manage_projects_create_head, manage_projects_create)     \
-    X(P "/*", HTTP_GET, 0, manage_project_head, manage_project_show)                          \
-    X(P "/*", HTTP_PATCH, MANAGE_BODY_MAX, manage_project_change_head, manage_project_change) \
-    X(P "/*/keys", HTTP_GET, 0, manage_keys_head, manage_keys_list)                           \
-    X(P "/*/keys", HTTP_POST, MANAGE_BODY_MAX, manage_keys_create_head, manage_keys_create)   \
-    X(P "/*/keys/*", HTTP_DELETE, 0, manage_keys_head, manage_keys_revoke)                    \
-    X(P "/*/status", HTTP_GET, 0, manage_project_status_head, manage_project_status)          \
-    X(P "/*/rejected", HTTP_GET, 0, manage_rejected_head, manage_rejected_list)               \
-    X(P "/*/query", HTTP_POST, MANAGE_QUERY_BODY_MAX, manage_query_head, manage_query_request)
-
-/* The same on the Unix socket only. */
-#define LOCAL_ROUTES(X)                                                                         \
-    X("/api/v1/seal", HTTP_POST, MANAGE_BODY_MAX, NULL, manage_seal)                            \
-    X("/api/v1/seal", HTTP_GET, 0, NULL, manage_seal_show)                                      \
-    X("/api/v1/sinks", HTTP_GET, 0, NULL, manage_sinks_show)                                    \
-    X("/api/v1/sinks/pause", HTTP_POST, MANAGE_BODY_MAX, manage_sinks_head, manage_sinks_pause) \
-    X("/api/v1/sinks/resume", HTTP_POST, MANAGE_BODY_MAX, manage_sinks_head, manage_sinks_resume)
-
-void manage_routes(struct manage *m, struct http_route *out)
+size_t manage_routes(struct manage *m, struct http_route *out)
 {
-    const struct http_route table[] = {
-        {.path = "/healthz",
-         .methods = HTTP_GET,
-         .auth = HTTP_AUTH_OPEN,
-         .shape = HTTP_SHAPE_API,
-         .on_request = healthz,
-         .ctx = m},
-        {.path = "/readyz",
-         .methods = HTTP_GET,
-         .auth = HTTP_AUTH_OPEN,
-         .shape = HTTP_SHAPE_API,
-         .on_request = readyz,
-         .ctx = m},
-        {.path = "/metrics",
-         .methods = HTTP_GET,
-         .auth = HTTP_AUTH_TOKEN,
-         .shape = HTTP_SHAPE_API,
-         .on_request = metrics,
-         .ctx = m},
-#define X(path_, method_, body_, head_, request_) \
-    {.path = path_,                               \
-     .methods = method_,                          \
-     .auth = HTTP_AUTH_OPEN,                      \
-     .shape = HTTP_SHAPE_API,                     \
-     .body_max_bytes = body_,                     \
-     .on_head = head_,                            \
-     .on_request = request_,                      \
-     .ctx = m},
-        API_ROUTES(X)
-#undef X
-#define X(path_, method_, body_, head_, request_) \
-    {.path = path_,                               \
-     .methods = method_,                          \
-     .auth = HTTP_AUTH_LOCAL,                     \
-     .shape = HTTP_SHAPE_API,                     \
-     .body_max_bytes = body_,                     \
-     .on_head = head_,                            \
-     .on_request = request_,                      \
-     .ctx = m},
-            LOCAL_ROUTES(X)
-#undef X
-                {.path = "/api/v1/artifacts/*",
-                 .methods = HTTP_GET,
-                 .auth = HTTP_AUTH_OPEN,
-                 .shape = HTTP_SHAPE_API,
-                 .on_request = manage_artifact_show,
-                 .ctx = m,
-                 .cors = true},
-    };
+    size_t count = 0;
 
-    static_assert(sizeof table / sizeof *table == MANAGE_ROUTES, "the table has its size");
-    memcpy(out, table, sizeof table);
+    out[count++] = (struct http_route){"/healthz", .auth = HTTP_AUTH_OPEN, .on_request = healthz};
+    out[count++] = (struct http_route){"/readyz", .auth = HTTP_AUTH_OPEN, .on_request = readyz};
+    out[count++] = (struct http_route){"/metrics", .auth = HTTP_AUTH_TOKEN, .on_request = metrics};
+    for (size_t i = 0; i < count; i++) {
+        out[i].methods = HTTP_GET;
+        out[i].shape = HTTP_SHAPE_API;
+        out[i].ctx = m;
+    }
+    for (size_t i = 0; operation_at(i) != NULL; i++) {
+        ensure(count < MANAGE_ROUTES_MAX);
+        m->routes[i] = (struct operation_route){.m = m, .op = operation_at(i)};
+        out[count++] = operation_http_route(&m->routes[i]);
+    }
+    return count;
 }

@@ -1,11 +1,7 @@
 /* manage: what operators and machines ask about the server (/healthz, /readyz, /metrics) and the
  * management API under /api/v1/: projects, keys, status, rejected events, queries.
  *
- * The Unix socket is the administrator. On TCP every request under /api/v1/ needs a service key
- * (`Authorization: Bearer tms_...`) with the scope that its route names: 401 without one, 403 for
- * what the key may not do, which includes projects that do not exist. The exception is what is
- * known of one artifact: whoever has its id may ask, pages too. Loop thread, but for reads of
- * the store (workers) and queries (threads of their own). */
+ * The management routes come from the operation table (operation.h). */
 #ifndef API_MANAGE_H
 #define API_MANAGE_H
 
@@ -17,7 +13,7 @@
 #include "sink/sink.h"
 #include "store/store.h"
 
-#define MANAGE_ROUTES 24
+#define MANAGE_ROUTES_MAX 128
 /* Queries under way, each on a thread of its own, and those behind them; more are answered 429. Of
  * both a part is for the others when one project asks for everything. */
 #define MANAGE_QUERIES_MAX              4u
@@ -54,6 +50,12 @@ struct manage_query_options {
 struct manage_query;
 struct uploads;
 
+struct operation_route {
+    struct manage *m;
+    const struct operation *op;
+    char path[96];
+};
+
 /* Filled by serve, borrowed for the server's life; zero what is not there. */
 struct manage {
     struct journal *journal;
@@ -81,10 +83,11 @@ struct manage {
     struct manage_query *running, *waiting;
     unsigned running_count, waiting_count;
     atomic_bool cancel;
+    struct operation_route routes[MANAGE_ROUTES_MAX];
 };
 
-/* Fills MANAGE_ROUTES routes. */
-void manage_routes(struct manage *m, struct http_route *out);
+/* Fills at most MANAGE_ROUTES_MAX routes and returns their number. */
+size_t manage_routes(struct manage *m, struct http_route *out);
 /* The server is stopping: queries under way end soon, those behind them at once. */
 void manage_stopping(struct manage *m);
 /* Joins the threads of queries. After http_run, before http_free. */

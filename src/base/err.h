@@ -51,6 +51,12 @@
     X(INVALID_QUERY, "invalid_query", 400, false, LOG_DEBUG)                                   \
     X(FORBIDDEN, "forbidden", 403, false, LOG_DEBUG)                                           \
     X(PROJECT_EXISTS, "project_exists", 409, false, LOG_DEBUG)                                 \
+    X(INSUFFICIENT_SCOPE, "insufficient_scope", 403, false, LOG_DEBUG)                         \
+    X(CONFLICT, "conflict", 409, false, LOG_DEBUG)                                             \
+    X(REVISION_CONFLICT, "revision_conflict", 409, false, LOG_DEBUG)                           \
+    X(MUTATION_PENDING, "mutation_pending", 409, true, LOG_DEBUG)                              \
+    X(EVENT_DELETED, "event_deleted", 409, false, LOG_DEBUG)                                   \
+    X(OUTBOX_FULL, "outbox_full", 429, true, LOG_DEBUG)                                        \
     X(TOO_MANY_EVENTS, "too_many_events", 413, false, LOG_DEBUG)                               \
     X(QUERY_LIMIT, "query_limit", 422, false, LOG_DEBUG)                                       \
     X(QUEUE_FULL, "queue_full", 503, true, LOG_WARN)                                           \

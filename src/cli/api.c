@@ -2,6 +2,7 @@
  * that a server or the way to it says. */
 #include "cli/api.h"
 
+#include <stdio.h>
 #include <string.h>
 
 #include "base/ensure.h"
@@ -69,9 +70,9 @@ void api_put_shown(struct buf *out, struct slice value)
     size_t start = out->len;
     if (!json_string_raw(value, &inner)) {
         buf_put_slice(out, value);
-        return;
+    } else {
+        json_unescape(inner, out);
     }
-    json_unescape(inner, out);
     for (size_t i = start; i < out->len; i++) {
         unsigned char c = (unsigned char)out->ptr[i];
         /* U+0080 to U+009F, two bytes in UTF-8, are control characters too. */
@@ -94,6 +95,25 @@ void api_print_member(struct slice object, const char *name)
     }
     output_put(shown.failed ? SLICE("(out of memory)") : buf_slice(&shown));
     buf_free(&shown);
+}
+
+void api_print(struct slice object, const char *template)
+{
+    char name[64];
+
+    for (const char *at = strchr(template, '{'); at != NULL; at = strchr(template, '{')) {
+        output_put(slice_of(template, (size_t)(at - template)));
+        template = at + 2 + snprintf(name, sizeof name, "%.*s", (int)strcspn(at + 1, "}"), at + 1);
+        api_print_member(object, name);
+    }
+    output_put(slice_cstr(template));
+}
+
+void api_print_json(void *ctx, struct slice row)
+{
+    (void)ctx;
+    output_put(row);
+    output_put(SLICE("\n"));
 }
 
 void table_begin(struct table *t, size_t columns)

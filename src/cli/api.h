@@ -21,6 +21,10 @@ struct slice api_text(struct slice object, const char *name);
 void api_put_shown(struct buf *out, struct slice value);
 /* The same for a member, nothing when it is absent or null; printed, not appended. */
 void api_print_member(struct slice object, const char *name);
+/* Prints a template in which each {name} stands for that member. */
+void api_print(struct slice object, const char *template);
+typedef void api_row_fn(void *ctx, struct slice row);
+api_row_fn api_print_json; /* on a line of its own */
 
 /* ---- a table on standard output ----
  * Columns are as wide as their widest cell, at most 60 characters; longer cells are cut with "...".

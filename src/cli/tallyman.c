@@ -3,8 +3,8 @@
 #include <stddef.h>
 #include <string.h>
 
+#include "cli/command.h"
 #include "cli/verbs.h"
-#include "term/output.h"
 
 struct verb {
     const char *name;
@@ -27,6 +27,8 @@ static void print_usage(void)
     for (size_t i = 0; i < sizeof verbs / sizeof *verbs; i++) {
         output_printf("  %-8s  %s\n", verbs[i].name, verbs[i].help);
     }
+    output_printf("\nManagement:\n");
+    command_print_summaries();
     output_printf(
         "\n`tallyman VERB --help` prints the options of a verb.\n"
         "Exit codes: 0 done, 1 failed, 2 wrong usage or configuration, 3 violation found.\n");
@@ -49,9 +51,12 @@ int main(int argc, char **argv)
         argc = 2;
     }
     for (size_t i = 0; i < sizeof verbs / sizeof *verbs; i++) {
-        if (strcmp(name, verbs[i].name) == 0) {
+        if (strcmp(name, verbs[i].name) == 0 && !(argc > 2 && command_exists(name, argv[2]))) {
             return verbs[i].run(argc - 1, argv + 1);
         }
+    }
+    if (command_exists(name, NULL)) {
+        return command_main(argc - 1, argv + 1);
     }
     output_error("", "there is no verb \"%.60s\" (see tallyman --help)", name);
     return EXIT_USAGE;

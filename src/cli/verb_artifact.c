@@ -2,24 +2,15 @@
  * verified, with times and places. With --wait it asks until the file is verified at its
  * destination, until it is parked (a person must look), or until the time is over; the exit code is
  * 1 unless it is verified. */
-#include "cli/api.h"
-#include "cli/verbs.h"
+#include "cli/command.h"
 #include "os/os.h"
-#include "term/args.h"
-#include "term/output.h"
 #include "term/pause.h"
-#include "json/read.h"
 
-#define VERB       "artifact"
 #define NAME_WIDTH 10
 #define PAUSE_MS   250
 
-struct artifact_verb {
-    struct client_target target;
-    const char *id;
-    uint64_t wait_s; /* 0 with wait: for as long as it takes */
-    bool wait, json;
-};
+static bool waits;
+static uint64_t wait_s; /* 0: for as long as it takes */
 
 static void print_name(const char *name)
 {
@@ -43,28 +34,15 @@ static void print_accepted(struct slice artifact)
     struct slice upload;
     print_name("accepted");
     if (object_member(artifact, "accepted", &accepted)) {
-        api_print_member(accepted, "at");
-        output_put(SLICE("  "));
-        api_print_member(accepted, "size_bytes");
-        output_put(SLICE(" bytes, "));
-        api_print_member(accepted, "checksum");
-        output_put(SLICE("\n"));
+        api_print(accepted, "{at}  {size_bytes} bytes, {checksum}\n");
         print_name("");
-        api_print_member(accepted, "receipt_id");
-        output_put(SLICE(" of "));
-        api_print_member(accepted, "issuer");
-        output_put(SLICE("\n"));
+        api_print(accepted, "{receipt_id} of {issuer}\n");
         return;
     }
     output_put(SLICE("no\n"));
     if (object_member(artifact, "upload", &upload)) {
         print_name("upload");
-        api_print_member(upload, "offset");
-        output_put(SLICE(" of "));
-        api_print_member(upload, "length");
-        output_put(SLICE(" bytes, kept until "));
-        api_print_member(upload, "expires_at");
-        output_put(SLICE("\n"));
+        api_print(upload, "{offset} of {length} bytes, kept until {expires_at}\n");
     }
 }
 
@@ -94,12 +72,9 @@ static void print_files(struct slice delivery)
 /* How far a delivery has come that is not done. */
 static void print_state(struct slice delivery)
 {
-    api_print_member(delivery, "state");
-    output_put(SLICE(", attempts "));
-    api_print_member(delivery, "attempts");
+    api_print(delivery, "{state}, attempts {attempts}");
     if (has(delivery, "next_attempt_at")) {
-        output_put(SLICE(", next at "));
-        api_print_member(delivery, "next_attempt_at");
+        api_print(delivery, ", next at {next_attempt_at}");
     }
     output_put(SLICE("\n"));
     static const char *const reasons[] = {"error", "way_out"};
@@ -120,23 +95,20 @@ static void print_delivery(struct slice artifact)
         output_put(SLICE("no\n"));
         if (has(artifact, "delivery_error")) {
             print_name("");
-            api_print_member(artifact, "delivery_error");
-            output_put(SLICE("\n"));
+            api_print(artifact, "{delivery_error}\n");
         }
         return;
     }
     print_name("delivered");
     if (has(delivery, "sent_at")) {
-        api_print_member(delivery, "sent_at");
-        output_put(SLICE("\n"));
+        api_print(delivery, "{sent_at}\n");
     } else {
         print_state(delivery);
     }
     print_files(delivery);
     print_name("verified");
     if (has(delivery, "verified_at")) {
-        api_print_member(delivery, "verified_at");
-        output_put(SLICE("\n"));
+        api_print(delivery, "{verified_at}\n");
     } else if (has(delivery, "sent_at")) {
         print_state(delivery);
     } else {
@@ -147,11 +119,9 @@ static void print_delivery(struct slice artifact)
 static void print_purge(struct slice local)
 {
     if (has(local, "purged_at")) {
-        output_put(SLICE(", gone since "));
-        api_print_member(local, "purged_at");
+        api_print(local, ", gone since {purged_at}");
     } else if (has(local, "purge_after")) {
-        output_put(SLICE(", kept until "));
-        api_print_member(local, "purge_after");
+        api_print(local, ", kept until {purge_after}");
     }
     if (has(local, "purge_error")) {
         output_put(SLICE("\n"));
@@ -160,17 +130,13 @@ static void print_purge(struct slice local)
     }
 }
 
-static void print_lines(struct slice artifact)
+static bool print_lines(struct slice artifact)
 {
     struct slice local;
     print_name("artifact");
-    api_print_member(artifact, "object_id");
-    output_put(SLICE("\n"));
+    api_print(artifact, "{object_id}\n");
     print_name("file");
-    api_print_member(artifact, "filename");
-    output_put(SLICE(" (project "));
-    api_print_member(artifact, "project");
-    output_put(SLICE(")\n"));
+    api_print(artifact, "{filename} (project {project})\n");
     print_accepted(artifact);
     print_delivery(artifact);
     if (object_member(artifact, "local", &local)) {
@@ -183,6 +149,7 @@ static void print_lines(struct slice artifact)
         print_purge(local);
         output_put(SLICE("\n"));
     }
+    return true;
 }
 
 /* Is it as far as it will get by itself? */
@@ -197,87 +164,32 @@ static bool settled(struct slice artifact, bool *verified)
     return *verified || slice_eq(state, SLICE("parked"));
 }
 
-/* Asks until it need not ask again; the last answer is the caller's. False: *code says it. */
-static bool ask(const struct artifact_verb *v, const struct client_request *req,
-                struct client_answer *answer, bool *verified, int *code)
+static int run(struct command *c)
 {
     uint64_t start = os_clock_mono_ns();
-    for (;;) {
-        if (!api_call(&v->target, req, answer, code)) {
-            return false;
-        }
-        uint64_t waited_ms = (os_clock_mono_ns() - start) / 1000000;
-        bool over = v->wait_s != 0 && waited_ms >= v->wait_s * 1000;
-        if (settled(buf_slice(&answer->body), verified) || !v->wait || over) {
-            return true;
-        }
-        client_answer_free(answer);
-        pause_ms(PAUSE_MS);
-    }
-}
-
-static int run(const struct artifact_verb *v)
-{
     struct client_answer answer;
-    struct buf path = {0};
     bool verified = false;
-    int code = EXIT_FAILED;
-    api_put_path(&path, "/api/v1/artifacts/", slice_cstr(v->id));
-    buf_put_char(&path, '\0');
-    const struct client_request req = {.path = path.ptr, .repeatable = true};
-    if (path.failed) {
-        output_error(VERB, "out of memory");
-    } else if (ask(v, &req, &answer, &verified, &code)) {
-        struct slice body = buf_slice(&answer.body);
-        if (v->json) {
-            output_put(body);
-            output_put(SLICE("\n"));
-        } else {
-            print_lines(body);
-        }
-        code = !v->wait || verified ? EXIT_DONE : EXIT_FAILED;
-        if (code != EXIT_DONE) {
-            output_error(VERB, "%s is not verified at its destination", v->id);
-        }
+    int code = command_send(c, &answer);
+
+    while (code == EXIT_DONE && waits && !settled(buf_slice(&answer.body), &verified) &&
+           (wait_s == 0 || (os_clock_mono_ns() - start) / 1000000000 < wait_s)) {
         client_answer_free(&answer);
+        pause_ms(PAUSE_MS);
+        code = command_send(c, &answer);
     }
-    buf_free(&path);
+    code = code == EXIT_DONE ? command_print(c, buf_slice(&answer.body)) : code;
+    client_answer_free(&answer);
+    if (code == EXIT_DONE && waits && !verified) {
+        return command_fail(c, EXIT_FAILED, "%s is not verified at its destination",
+                            *command_value(c, "object_id"));
+    }
     return code;
 }
 
-int verb_artifact(int argc, char **argv)
-{
-    struct artifact_verb v = {
-        .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S}};
-    const struct arg_option options[] = {
-        {.name = "wait",
-         .type = ARG_U64_MAYBE,
-         .target = &v.wait_s,
-         .value = "[SECONDS]",
-         .min = 1,
-         .max = 999999999,
-         .given = &v.wait,
-         .help = "wait until it is verified or parked; exit code 1 unless it is verified"},
-        CLIENT_OPTION_DATA(v.target),
-        CLIENT_OPTIONS_URL(v.target),
-        CLIENT_OPTION_TIMEOUT(v.target),
-        CLIENT_OPTION_RETRY(v.target),
-        {.name = "json", .type = ARG_SWITCH, .target = &v.json, .help = "print the JSON answer"},
-    };
-    const struct arg_verb verb = {
-        .name = VERB,
-        .operands = "ID",
-        .about = "Shows what is known of an uploaded file: accepted, delivered, verified, and what "
-                 "is kept here.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
-        .operands_min = 1,
-        .operands_max = 1};
-    struct args args;
-    int code = EXIT_USAGE;
-    if (!args_begin(&verb, argc, argv, &args, &code)) {
-        return code;
-    }
-    v.id = args.operand[0];
-    return output_close(VERB, run(&v));
-}
+static const struct arg_option options[] = {
+    {"wait", ARG_U64_MAYBE, &wait_s, "[SECONDS]", .min = 1, .max = 999999999, .given = &waits,
+     .help = "wait until it is verified or parked; exit code 1 unless it is verified"},
+    {0}};
+
+const struct command_style artifact_styles[] = {
+    {"get-artifact", .options = options, .run = run, .print = print_lines}, {0}};

@@ -8,12 +8,9 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "cli/api.h"
+#include "cli/command.h"
 #include "cli/deliveries.h"
 #include "cli/verbs.h"
-#include "term/args.h"
-#include "term/output.h"
-#include "json/read.h"
 
 #define VERB    "park"
 #define ID_LEN  32
@@ -23,54 +20,37 @@ struct park_verb {
     struct client_target target;
     struct deliveries_list list;
     bool all, json;
-    struct buf ids; /* of ID_LEN bytes each */
+    struct buf ids; /* of ID_LEN bytes and a NUL each */
     bool failed;
 };
-
-static void print_json(void *ctx, struct slice item)
-{
-    (void)ctx;
-    output_put(item);
-    output_put(SLICE("\n"));
-}
 
 static void collect(void *ctx, struct slice item)
 {
     struct park_verb *v = ctx;
     struct slice id = api_text(item, "object_id");
 
-    if (id.len != ID_LEN || v->ids.len >= (size_t)IDS_MAX * ID_LEN) {
+    if (id.len != ID_LEN || v->ids.len >= (size_t)IDS_MAX * (ID_LEN + 1)) {
         v->failed = true;
         return;
     }
     buf_put_slice(&v->ids, id);
+    buf_put_char(&v->ids, '\0');
 }
 
 /* action: retry or identity. */
-static bool ask_one(struct park_verb *v, const char *action, struct slice id, int *code)
+static bool ask_one(struct park_verb *v, const char *action, const char *id, int *code)
 {
+    bool retry = strcmp(action, "retry") == 0;
+    struct command c = {operation_find(retry ? "retry-artifact" : "send-artifact-alone"),
+                        .target = v->target, .values = {id}};
     struct client_answer answer;
-    struct buf path = {0};
-    bool ok = false;
 
-    api_put_path(&path, "/api/v1/artifacts/", id);
-    buf_put_char(&path, '/');
-    buf_put_cstr(&path, action);
-    buf_put_char(&path, '\0');
-    if (path.failed) {
-        output_error(VERB, "out of memory");
-    } else {
-        const struct client_request req = {
-            .path = path.ptr, .post = true, .body = SLICE("{}"), .repeatable = true};
-        ok = api_call(&v->target, &req, &answer, code);
-        if (ok) {
-            output_printf("%.*s: %s is asked for\n", (int)id.len, id.ptr,
-                          strcmp(action, "retry") == 0 ? "another try" : "an identity package");
-            client_answer_free(&answer);
-        }
+    *code = command_send(&c, &answer);
+    if (*code == EXIT_DONE) {
+        output_printf("%s: %s is asked for\n", id, retry ? "another try" : "an identity package");
+        client_answer_free(&answer);
     }
-    buf_free(&path);
-    return ok;
+    return *code == EXIT_DONE;
 }
 
 static int retry_all(struct park_verb *v)
@@ -82,9 +62,9 @@ static int retry_all(struct park_verb *v)
         output_error(VERB, "too much is parked to be taken at once, or no memory; name the ids");
         return EXIT_FAILED;
     }
-    for (size_t at = 0; code == EXIT_DONE && at < v->ids.len; at += ID_LEN) {
+    for (size_t at = 0; code == EXIT_DONE && at < v->ids.len; at += ID_LEN + 1) {
         int one = EXIT_FAILED;
-        if (!ask_one(v, "retry", slice_of(v->ids.ptr + at, ID_LEN), &one)) {
+        if (!ask_one(v, "retry", v->ids.ptr + at, &one)) {
             result = one;
         }
     }
@@ -100,7 +80,7 @@ static int ask_named(struct park_verb *v, const struct args *args)
 
     for (unsigned i = 1; i < args->operand_count; i++) {
         int one = EXIT_FAILED;
-        if (!ask_one(v, args->operand[0], slice_cstr(args->operand[i]), &one)) {
+        if (!ask_one(v, args->operand[0], args->operand[i], &one)) {
             result = one;
         }
     }
@@ -113,7 +93,7 @@ static int run(struct park_verb *v, const struct args *args)
     unsigned ids = args->operand_count - 1;
 
     if (strcmp(what, "list") == 0 && ids == 0 && !v->all) {
-        return deliveries_each(&v->list, v->json ? print_json : deliveries_print_row, NULL);
+        return deliveries_each(&v->list, v->json ? api_print_json : deliveries_print_row, NULL);
     }
     if (strcmp(what, "retry") == 0 && !v->json && v->all && ids == 0) {
         return retry_all(v);

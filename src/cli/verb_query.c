@@ -6,19 +6,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "cli/api.h"
-#include "cli/verbs.h"
-#include "term/args.h"
-#include "term/output.h"
-#include "json/read.h"
-#include "json/write.h"
-
-#define VERB "query"
-
-struct query_verb {
-    struct client_target target;
-    const char *project, *format;
-};
+#include "cli/command.h"
 
 static const char *const formats[] = {"table", "json", "ndjson", "csv"};
 
@@ -89,93 +77,35 @@ static bool pass(void *ctx, struct slice bytes)
     return output_flush();
 }
 
-static int run(const struct query_verb *q, const char *sql)
+static int run(struct command *c)
 {
+    const char **format = command_value(c, "format");
     struct passing passing = {.last = '\n'};
     struct client_answer answer;
-    struct buf path = {0};
-    struct buf body = {0};
-    int code = EXIT_DONE;
-    bool table = strcmp(q->format, "table") == 0;
-    api_put_path(&path, "/api/v1/projects/", slice_cstr(q->project));
-    buf_put_cstr(&path, "/query");
-    buf_put_char(&path, '\0');
-    buf_put_cstr(&body, "{\"sql\":");
-    json_put_string(&body, slice_cstr(sql));
-    buf_put_cstr(&body, ",\"format\":");
-    json_put_string(&body, slice_cstr(table ? "json" : q->format));
-    buf_put_char(&body, '}');
-    if (path.failed || body.failed) {
-        output_error(VERB, "out of memory");
-        code = EXIT_FAILED;
-    } else {
-        const struct client_request req = {.path = path.ptr,
-                                           .post = true,
-                                           .body = buf_slice(&body),
-                                           .repeatable = true,
-                                           .sink = table ? NULL : pass,
-                                           .sink_ctx = &passing};
-        if (api_call(&q->target, &req, &answer, &code)) {
-            if (!table) {
-                output_put(passing.last == '\n' ? SLICE("") : SLICE("\n"));
-            } else if (!print_table(buf_slice(&answer.body))) {
-                output_error(VERB, "the answer is not what this program understands");
-                code = EXIT_FAILED;
-            }
-            client_answer_free(&answer);
-        }
+
+    if (*format == NULL) {
+        *format = c->json ? "json" : output_is_terminal(STDOUT_FILENO) ? "table" : "ndjson";
     }
-    buf_free(&path);
-    buf_free(&body);
+    if (!format_known(*format)) {
+        return command_fail(c, EXIT_USAGE, "--format: must be table, json, ndjson or csv");
+    }
+    if (strcmp(*format, "table") == 0) {
+        *format = "json";
+        return command_run(c);
+    }
+    c->request = (struct client_request){.sink = pass, .sink_ctx = &passing};
+    int code = command_send(c, &answer);
+    output_put(code != EXIT_DONE || passing.last == '\n' ? SLICE("") : SLICE("\n"));
+    client_answer_free(&answer);
     return code;
 }
 
-int verb_query(int argc, char **argv)
-{
-    struct query_verb q = {.target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = 0}};
-    const struct arg_option options[] = {
-        {.name = "project",
-         .type = ARG_TEXT,
-         .target = &q.project,
-         .value = "ID",
-         .help = "the project whose events are asked"},
-        {.name = "format",
-         .type = ARG_TEXT,
-         .target = &q.format,
-         .value = "FORMAT",
-         .help = "table, json, ndjson or csv (default: table on a terminal, else ndjson)"},
-        CLIENT_OPTION_DATA(q.target),
-        CLIENT_OPTIONS_URL(q.target),
-        CLIENT_OPTION_TIMEOUT(q.target),
-        CLIENT_OPTION_RETRY(q.target),
-    };
-    const struct arg_verb verb = {
-        .name = VERB,
-        .operands = "SQL",
-        .about =
-            "Asks the delivered events of a project, one read-only statement over the view "
-            "`events`:\n\n"
-            "    tallyman query \"select event, count() from events group by event\" --project "
-            "demo\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
-        .operands_min = 1,
-        .operands_max = 1};
-    struct args args;
-    int code = EXIT_USAGE;
-    if (!args_begin(&verb, argc, argv, &args, &code)) {
-        return code;
-    }
-    if (q.project == NULL) {
-        output_error(VERB, "--project: must be given");
-        return EXIT_USAGE;
-    }
-    if (q.format == NULL) {
-        q.format = output_is_terminal(STDOUT_FILENO) ? "table" : "ndjson";
-    }
-    if (!format_known(q.format)) {
-        output_error(VERB, "--format: must be table, json, ndjson or csv");
-        return EXIT_USAGE;
-    }
-    return output_close(VERB, run(&q, args.operand[0]));
-}
+static const struct arg_option options[] = {
+    {"format", ARG_TEXT, .value = "FORMAT",
+     .help = "table, json, ndjson or csv (default: table on a terminal, else ndjson)"},
+    {0}};
+
+const struct command_style query_styles[] = {
+    {"query-events", .options = options, .run = run, .print = print_table, .no_retry = true,
+     .help = "Example: tallyman query \"select count() from events\" --project demo\n"},
+    {0}};

@@ -13,6 +13,7 @@
 #include <stdlib.h>
 
 #include "api/manage.h"
+#include "auth/caller.h"
 #include "backup/backup.h"
 #include "base/ensure.h"
 #include "base/log.h"
@@ -178,16 +179,16 @@ static void set_wake(struct serve *sv, struct http_server *server)
 
 static int make_routes(struct serve *sv, struct err *e)
 {
-    size_t events = HISTORY_ROUTES + MANAGE_ROUTES + capture_route_count();
+    size_t events = HISTORY_ROUTES + capture_route_count();
     sv->route_count = events + artifact_route_count();
-    sv->routes = calloc(sv->route_count, sizeof *sv->routes);
+    sv->routes = calloc(sv->route_count + MANAGE_ROUTES_MAX, sizeof *sv->routes);
     if (sv->routes == NULL) {
         return err_set(e, ERR_NO_MEMORY, "no memory for the routes");
     }
     history_routes(sv->history, sv->routes);
-    manage_routes(&sv->manage, sv->routes + HISTORY_ROUTES);
-    capture_routes(sv->capture, sv->routes + HISTORY_ROUTES + MANAGE_ROUTES);
+    capture_routes(sv->capture, sv->routes + HISTORY_ROUTES);
     artifact_routes(sv->artifacts.door, sv->routes + events);
+    sv->route_count += manage_routes(&sv->manage, sv->routes + sv->route_count);
     return 0;
 }
 
@@ -202,6 +203,8 @@ static int make_server(struct serve *sv, const struct config *c, struct err *e)
                              .routes = sv->routes,
                              .route_count = sv->route_count,
                              .hooks = {on_turn, on_tick, on_stopping, sv},
+                             .authorize = auth_opens_route,
+                             .authorize_ctx = &sv->store,
                              .handle_signals = true};
     sv->server = http_new(&hc, e);
     set_wake(sv, sv->server);

@@ -8,12 +8,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "cli/api.h"
-#include "cli/verbs.h"
-#include "client/client.h"
-#include "term/args.h"
-#include "term/output.h"
-#include "json/read.h"
+#include "cli/command.h"
 
 #define VERB       "status"
 #define NAME_WIDTH 30
@@ -183,69 +178,24 @@ static int show(const struct client *client, struct slice status, bool json)
     return judge(client, status);
 }
 
-static int run(const struct client_target *target, const char *project, bool json)
+static int run(struct command *c)
 {
     struct err e = {0};
-    struct client *client = NULL;
-    struct client_answer answer = {0};
-    int code = EXIT_FAILED;
-    int r = client_open(&client, target, &e);
-    if (r != 0) {
-        output_error(VERB, "%s", e.text);
-        return r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
-    }
-    struct buf path = {0};
-    if (project != NULL) {
-        api_put_path(&path, "/api/v1/projects/", slice_cstr(project));
-        buf_put_cstr(&path, "/status");
-    } else {
-        buf_put_cstr(&path, "/api/v1/status");
-    }
-    buf_put_char(&path, '\0');
-    const struct client_request req = {.path = path.ptr, .repeatable = true};
-    r = path.failed ? err_set(&e, ERR_NO_MEMORY, "out of memory")
-                    : client_do(client, &req, &answer, &e);
-    buf_free(&path);
-    if (r == 0 && answer.status != 200) {
-        r = client_refusal(client, &answer, &e);
-    }
-    if (r != 0) {
-        output_error(VERB, "%s", e.text);
-    } else {
-        code = show(client, buf_slice(&answer.body), json);
+    struct client *client = NULL; /* names the server in the output */
+    struct client_answer answer;
+    int code = command_send(c, &answer);
+    if (code == EXIT_DONE) {
+        code = client_open(&client, &c->target, &e) == 0
+                   ? show(client, buf_slice(&answer.body), c->json)
+                   : command_fail(c, EXIT_FAILED, "%s", e.text);
     }
     client_answer_free(&answer);
     client_close(client);
-    return output_close(VERB, code);
+    return code;
 }
 
-int verb_status(int argc, char **argv)
-{
-    bool json = false;
-    const char *project = NULL;
-    struct client_target target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = 0};
-    const struct arg_option options[] = {
-        {.name = "project",
-         .type = ARG_TEXT,
-         .target = &project,
-         .value = "ID",
-         .help = "how the delivery of this project stands"},
-        CLIENT_OPTION_DATA(target),
-        CLIENT_OPTIONS_URL(target),
-        CLIENT_OPTION_TIMEOUT(target),
-        {.name = "json",
-         .type = ARG_SWITCH,
-         .target = &json,
-         .help = "print the server's JSON object"},
-    };
-    const struct arg_verb verb = {.name = VERB,
-                                  .operands = "",
-                                  .about = "Prints how the server of a data directory is. Exit "
-                                           "code 1 when it does not answer or has stopped\n"
-                                           "acknowledging.\n",
-                                  .options = options,
-                                  .option_count = sizeof options / sizeof *options};
-    struct args args;
-    int code = EXIT_USAGE;
-    return args_begin(&verb, argc, argv, &args, &code) ? run(&target, project, json) : code;
-}
+const struct command_style status_styles[] = {
+    {"get-status", .run = run, .no_retry = true,
+     .help = "Exits with 1 if the server does not respond or has stopped accepting writes.\n"},
+    {"get-project-status", .run = run, .no_retry = true},
+    {0}};

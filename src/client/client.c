@@ -159,12 +159,7 @@ static bool set_request(struct client *c, struct attempt *t, const char *url,
         SET(CURLOPT_POSTFIELDS, req->body.ptr); /* borrowed, not copied */
         SET(CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)req->body.len);
     }
-    if (req->patch) {
-        SET(CURLOPT_CUSTOMREQUEST, "PATCH");
-    }
-    if (req->remove) {
-        SET(CURLOPT_CUSTOMREQUEST, "DELETE");
-    }
+    SET(CURLOPT_CUSTOMREQUEST, req->method);
 #undef SET
     return r == CURLE_OK;
 }

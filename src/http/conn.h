@@ -232,6 +232,7 @@ void http_cors_preflight(struct http_request *req, unsigned methods);
  * of methods of the path for ERR_METHOD_NOT_ALLOWED and for a preflight (a route with cors and
  * OPTIONS). */
 int http_route_find(struct http_request *req, unsigned *allow) MUST_CHECK;
+bool http_may_ask(const struct http_request *req, enum http_auth auth);
 enum http_method http_method_of(struct slice token);
 void http_allow_text(unsigned methods, struct buf *out);
 bool http_host_is_loopback(struct slice host);

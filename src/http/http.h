@@ -40,8 +40,9 @@ enum http_method {
 /* Who may ask. TOKEN: the rules of spec/history.md "Security on TCP" (token checked in constant
  * time where configured; else no Origin header and a loopback Host); always allowed on the Unix
  * socket. OPEN: anybody who reaches the port. LOCAL: the Unix socket only; on TCP the path does not
- * exist (404 after the TOKEN rules). Paths without a route are TOKEN. */
-enum http_auth { HTTP_AUTH_TOKEN, HTTP_AUTH_OPEN, HTTP_AUTH_LOCAL };
+ * exist (404 after the TOKEN rules). Paths without a route are TOKEN. HISTORY: as TOKEN, but
+ * http_config.authorize can tell the two apart. */
+enum http_auth { HTTP_AUTH_TOKEN, HTTP_AUTH_OPEN, HTTP_AUTH_LOCAL, HTTP_AUTH_HISTORY };
 
 /* Form of error bodies. HISTORY and API: {"error":code,"message":text,...}; TEXT: "message\n" as
  * text/plain. POSTHOG: as TEXT; POSTHOG_V1: {"error":code,"error_description":text,"error_uri":""};
@@ -133,6 +134,10 @@ struct http_config {
     const struct http_route *routes;
     size_t route_count;
     struct http_hooks hooks;
+    /* Optional. True if the request's credential opens a route that the rules of its class would
+     * refuse. Called after the headers and again after the body. */
+    bool (*authorize)(void *ctx, const struct http_request *req, enum http_auth auth);
+    void *authorize_ctx;
     bool handle_signals; /* SIGINT, SIGTERM, SIGHUP stop the server; SIGPIPE is ignored always */
 };
 

@@ -127,7 +127,7 @@ static bool token_is_right(const struct http_request *req, struct slice token)
     return http_bearer(req, &given) && equal_constant_time(given, token);
 }
 
-static bool may_ask(const struct http_request *req, enum http_auth auth)
+static bool meets_token_rules(const struct http_request *req, enum http_auth auth)
 {
     struct slice token = req->server->config.token;
 
@@ -139,6 +139,19 @@ static bool may_ask(const struct http_request *req, enum http_auth auth)
     }
     return !http_head_find(&req->head, SLICE("origin"), NULL, NULL) &&
            (!req->head.has_host || http_host_is_loopback(req->head.host));
+}
+
+static bool is_authorized(const struct http_request *req, enum http_auth auth)
+{
+    const struct http_config *config = &req->server->config;
+
+    return req->unix_socket ||
+           (config->authorize != NULL && config->authorize(config->authorize_ctx, req, auth));
+}
+
+bool http_may_ask(const struct http_request *req, enum http_auth auth)
+{
+    return (auth != HTTP_AUTH_LOCAL && meets_token_rules(req, auth)) || is_authorized(req, auth);
 }
 
 /* What a path has. */
@@ -171,8 +184,8 @@ static void look(struct http_request *req, bool literal, struct found *f)
         const struct http_pattern *p = &req->server->patterns[i];
         const struct http_route *r = &config->routes[i];
 
-        if ((p->parts == 0) != literal || (r->auth == HTTP_AUTH_LOCAL && !req->unix_socket) ||
-            !fits(p, req)) {
+        if ((p->parts == 0) != literal || !fits(p, req) ||
+            (r->auth == HTTP_AUTH_LOCAL && !is_authorized(req, r->auth))) {
             continue;
         }
         f->of_path = f->of_path == NULL ? r : f->of_path;
@@ -202,7 +215,7 @@ int http_route_find(struct http_request *req, unsigned *allow)
     if (f.of_method != NULL) {
         f.of_path = f.of_method;
     }
-    if (!may_ask(req, f.of_path != NULL ? f.of_path->auth : HTTP_AUTH_TOKEN)) {
+    if (!http_may_ask(req, f.of_path != NULL ? f.of_path->auth : HTTP_AUTH_TOKEN)) {
         return ERR_UNAUTHORIZED;
     }
     if (f.of_path == NULL) {

@@ -38,10 +38,22 @@ int scope_parse(struct slice text, unsigned *scopes, struct err *e)
             return 0;
         }
     }
-    return err_set(e, ERR_INVALID_KEY,
-                   "unknown scope; there are events:write, events:read, "
-                   "events:edit, query:read, artifacts:read, "
-                   "artifacts:release and projects:admin");
+    char names[SCOPES_TEXT_SIZE];
+    return err_set(e, ERR_INVALID_KEY, "unknown scope; there are %s",
+                   scopes_text(SCOPES_ALL, ", ", names));
+}
+
+const char *scopes_text(unsigned scopes, const char *separator, char out[SCOPES_TEXT_SIZE])
+{
+    out[0] = '\0';
+    for (unsigned i = 0; i < SCOPE_COUNT; i++) {
+        if ((scopes >> i & 1) != 0) {
+            size_t n = strlen(out);
+            sqlite3_snprintf((int)(SCOPES_TEXT_SIZE - n), out + n, "%s%s", n == 0 ? "" : separator,
+                             scope_names[i]);
+        }
+    }
+    return out;
 }
 
 const char *key_kind_name(enum key_kind k)
@@ -433,4 +445,14 @@ const struct key *control_key_at(const struct control *c, int64_t project, size_
         return NULL;
     }
     return &c->now.key[low + i].key;
+}
+
+const struct key *control_key_by_id(const struct control *c, int64_t project, int64_t id)
+{
+    const struct key *k = control_key_at(c, project, 0);
+
+    for (size_t i = 1; k != NULL && k->id != id; i++) {
+        k = control_key_at(c, project, i);
+    }
+    return k;
 }

@@ -24,7 +24,12 @@
     X(QUERY_READ, "query:read")               \
     X(ARTIFACTS_READ, "artifacts:read")       \
     X(ARTIFACTS_RELEASE, "artifacts:release") \
-    X(PROJECTS_ADMIN, "projects:admin")
+    X(PROJECTS_ADMIN, "projects:admin")       \
+    X(PROJECT_MANAGE, "project:manage")       \
+    X(DELIVERIES_READ, "deliveries:read")     \
+    X(HISTORY_READ, "history:read")           \
+    X(HISTORY_WRITE, "history:write")         \
+    X(INSTANCE_ADMIN, "instance:admin")
 
 enum scope_index {
 #define X(sym, text) SCOPE_INDEX_##sym,
@@ -37,6 +42,13 @@ enum scope {
     SCOPES(X)
 #undef X
 };
+#define SCOPES_ALL ((1u << SCOPE_COUNT) - 1)
+/* Scopes that reach beyond one project: those of the instance, and two that span all projects. */
+#define SCOPES_INSTANCE      (SCOPE_INSTANCE_ADMIN | SCOPE_HISTORY_READ | SCOPE_HISTORY_WRITE)
+#define SCOPES_CROSS_PROJECT (SCOPE_PROJECTS_ADMIN | SCOPE_ARTIFACTS_READ)
+#define SCOPES_TEXT_SIZE     256
+/* Joins the names of the scopes in out, and returns out. */
+const char *scopes_text(unsigned scopes, const char *separator, char out[SCOPES_TEXT_SIZE]);
 const char *scope_name(enum scope_index i);
 /* 0, or ERR_INVALID_KEY for an unknown name. */
 int scope_parse(struct slice text, unsigned *scopes, struct err *e) MUST_CHECK;
@@ -44,6 +56,7 @@ int scope_parse(struct slice text, unsigned *scopes, struct err *e) MUST_CHECK;
 enum key_kind { KEY_CAPTURE, KEY_SEGMENT, KEY_SERVICE };
 const char *key_kind_name(enum key_kind k); /* "capture", "segment", "service" */
 
+#define PROJECT_NONE      0 /* the project of an instance key */
 #define PROJECT_NAME_MAX  63
 #define PROJECT_TITLE_MAX 200
 #define KEY_NAME_MAX      64
@@ -95,8 +108,11 @@ const struct key *control_key(const struct control *c, struct slice text, const 
 /* All in order of creation: at(0), at(1), ... NULL at the end. */
 const struct project *control_project_at(const struct control *c, size_t i);
 const struct key *control_key_at(const struct control *c, int64_t project, size_t i);
+const struct key *control_key_by_id(const struct control *c, int64_t project, int64_t id);
 
 /* ---- inside a job's run; the memory copy follows by control_committed ---- */
+/* ERR_NOT_FOUND unless the project exists in this transaction. */
+int control_check_project(struct store *s, int64_t project, struct err *e) MUST_CHECK;
 /* Makes a project with a capture token of its own. artifacts may be NULL; whether its directory is
  * there, and where its key file is, is the caller's to see. ERR_INVALID_PROJECT (e->text: which
  * rule), ERR_PROJECT_EXISTS, or a store error. */

@@ -69,7 +69,8 @@ static int check_destination(const struct artifact_destination *d, struct slice 
     return r == 0 ? settings_check(&to, project, e) : r;
 }
 
-static int check_key(enum key_kind kind, struct slice name, unsigned scopes, struct err *e)
+static int check_key(int64_t project, enum key_kind kind, struct slice name, unsigned scopes,
+                     struct err *e)
 {
     if (kind != KEY_CAPTURE && kind != KEY_SEGMENT && kind != KEY_SERVICE) {
         return err_set(e, ERR_INVALID_KEY, "a key's kind is capture, segment or service");
@@ -87,6 +88,13 @@ static int check_key(enum key_kind kind, struct slice name, unsigned scopes, str
     }
     if ((scopes >> SCOPE_COUNT) != 0) {
         return err_set(e, ERR_INVALID_KEY, "an unknown scope");
+    }
+    if (project == PROJECT_NONE && (scopes == 0 || (scopes & SCOPES_INSTANCE) != scopes)) {
+        return err_set(e, ERR_INVALID_KEY,
+                       "an instance key takes instance:admin, history:read and history:write");
+    }
+    if (project != PROJECT_NONE && (scopes & SCOPE_INSTANCE_ADMIN) != 0) {
+        return err_set(e, ERR_INVALID_KEY, "instance:admin needs a key made with --instance");
     }
     return 0;
 }
@@ -142,22 +150,10 @@ static int number_of(struct store *s, const char *sql, int64_t a, int64_t b, int
     return r;
 }
 
-static void scope_text(unsigned scopes, char *out, size_t size)
-{
-    out[0] = '\0';
-    for (unsigned i = 0; i < SCOPE_COUNT; i++) {
-        if ((scopes >> i & 1) != 0) {
-            size_t n = strlen(out);
-            sqlite3_snprintf((int)(size - n), out + n, "%s%s", n == 0 ? "" : " ",
-                             scope_name((enum scope_index)i));
-        }
-    }
-}
-
 static int insert_key(struct store *s, const struct key *k, int64_t *id, struct err *e)
 {
     struct sqlite3_stmt *st = NULL;
-    char scopes[256];
+    char scopes[SCOPES_TEXT_SIZE];
     uint8_t hash[SHA256_LEN];
     int r = db_prepare(s->db,
                        "INSERT INTO keys(project, kind, name, hash, text, scopes, created_ms)"
@@ -166,7 +162,6 @@ static int insert_key(struct store *s, const struct key *k, int64_t *id, struct 
 
     if (r == 0) {
         sha256_once(slice_cstr(k->text), hash);
-        scope_text(k->scopes, scopes, sizeof scopes);
         db_bind_int(st, 1, k->project);
         db_bind_text(st, 2, slice_cstr(key_kind_name(k->kind)));
         db_bind_text(st, 3, slice_cstr(k->name));
@@ -174,7 +169,7 @@ static int insert_key(struct store *s, const struct key *k, int64_t *id, struct 
         if (k->kind != KEY_SERVICE) {
             db_bind_text(st, 5, slice_cstr(k->text));
         }
-        db_bind_text(st, 6, slice_cstr(scopes));
+        db_bind_text(st, 6, slice_cstr(scopes_text(k->scopes, " ", scopes)));
         db_bind_int(st, 7, k->created_ms);
         r = db_run(st, "store a key", e);
     }
@@ -192,15 +187,12 @@ int control_create_key(struct store *s, int64_t project, enum key_kind kind, str
                        struct err *e)
 {
     struct key k = {.project = project, .kind = kind, .scopes = scopes, .created_ms = now_ms};
-    int64_t there, keys;
-    int r = check_key(kind, name, scopes, e);
+    int64_t keys;
+    int r = check_key(project, kind, name, scopes, e);
 
     ensure(s->in_job);
-    if (r == 0) {
-        r = number_of(s, "SELECT 1 FROM projects WHERE id = ?1", project, 0, 0, &there, e);
-    }
-    if (r == 0 && there == 0) {
-        r = err_set(e, ERR_NOT_FOUND, "no such project");
+    if (r == 0 && project != PROJECT_NONE) {
+        r = control_check_project(s, project, e);
     }
     if (r == 0) {
         r = number_of(s, "SELECT count(*) FROM keys WHERE project = ?1", project, 0, 0, &keys, e);
@@ -364,6 +356,13 @@ static int project_name(struct store *s, int64_t project, char out[PROJECT_NAME_
     }
     sqlite3_finalize(st);
     return r;
+}
+
+int control_check_project(struct store *s, int64_t project, struct err *e)
+{
+    char name[PROJECT_NAME_MAX + 1];
+
+    return project_name(s, project, name, e);
 }
 
 int control_set_artifacts(struct store *s, int64_t project, struct slice changes, struct err *e)

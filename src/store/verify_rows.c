@@ -134,22 +134,19 @@ struct walk {
 
 #define PROJECTS "SELECT p.id, 1 FROM projects p WHERE p.id > ?1 ORDER BY p.id LIMIT ?3"
 
-#define KEYS                                                                                      \
-    "SELECT k.id, 1, " NO_PROJECT(                                                                \
-        "k",                                                                                      \
-        "'key ' || k.id") ","                                                                     \
-                          " CASE WHEN length(k.hash) <> 32 THEN 'key ' || k.id || ': its hash "   \
-                          "has ' ||"                                                              \
-                          " length(k.hash) || ' bytes'"                                           \
-                          " WHEN k.kind NOT IN ('capture', 'segment', 'service') THEN 'key ' || " \
-                          "k.id ||"                                                               \
-                          " ': no such kind'"                                                     \
-                          " WHEN (k.text IS NULL) <> (k.kind = 'service') THEN 'key ' || k.id ||" \
-                          " ': only public keys are kept in clear'"                               \
-                          " WHEN k.text IS NOT NULL AND sha256(k.text) <> k.hash THEN 'key ' || " \
-                          "k.id ||"                                                               \
-                          " ': its hash is not that of its text' END"                             \
-                          " FROM keys k WHERE k.id > ?1 ORDER BY k.id LIMIT ?3"
+/* Instance keys belong to no project. */
+#define KEY_PROJECT \
+    "iif(k.project = 0 AND k.kind = 'service', NULL, " NO_PROJECT("k", "'key ' || k.id") ")"
+#define KEYS                                                                  \
+    "SELECT k.id, 1, " KEY_PROJECT ", CASE WHEN length(k.hash) <> 32"         \
+    " THEN 'key ' || k.id || ': its hash has ' || length(k.hash) || ' bytes'" \
+    " WHEN k.kind NOT IN ('capture', 'segment', 'service')"                   \
+    " THEN 'key ' || k.id || ': no such kind'"                                \
+    " WHEN (k.text IS NULL) <> (k.kind = 'service')"                          \
+    " THEN 'key ' || k.id || ': only public keys are kept in clear'"          \
+    " WHEN k.text IS NOT NULL AND sha256(k.text) <> k.hash"                   \
+    " THEN 'key ' || k.id || ': its hash is not that of its text' END"        \
+    " FROM keys k WHERE k.id > ?1 ORDER BY k.id LIMIT ?3"
 
 #define K(kind) VERIFY_KIND_##kind
 

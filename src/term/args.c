@@ -27,7 +27,7 @@ bool args_u64(const char *text, uint64_t *out)
     return true;
 }
 
-static bool asks_for_help(int argc, char **argv)
+bool args_ask_for_help(int argc, char **argv)
 {
     for (int i = 1; i < argc && strcmp(argv[i], "--") != 0; i++) {
         if (strcmp(argv[i], "--help") == 0 || strcmp(argv[i], "-h") == 0) {
@@ -140,7 +140,7 @@ int args_parse(const struct arg_verb *verb, int argc, char **argv, struct args *
     ensure(verb->option_count <= ARGS_OPTIONS_MAX);
     ensure(verb->operands_max <= ARGS_OPERANDS_MAX);
     bool seen[ARGS_OPTIONS_MAX] = {false};
-    *out = (struct args){.help = asks_for_help(argc, argv)};
+    *out = (struct args){.help = args_ask_for_help(argc, argv)};
     if (out->help) {
         return 0;
     }

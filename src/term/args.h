@@ -61,6 +61,7 @@ struct args {
 /* argv[0] is the verb's name and is skipped. 0 or ERR_USAGE. */
 int args_parse(const struct arg_verb *verb, int argc, char **argv, struct args *out,
                struct err *e) MUST_CHECK;
+bool args_ask_for_help(int argc, char **argv);
 /* Prints usage, text and option table to standard output. */
 void args_help(const struct arg_verb *verb);
 /* What every verb begins with: parses; on a mistake prints it and gives exit code 2, for --help

@@ -505,10 +505,10 @@ MUTANTS = [
      [(HEAD, "    return k == NULL || k->kind == KEY_SERVICE ? NULL : k;", "    return k;")],
      ["capture", "dialects"]),
     ("capture-key-of-another-project", "a service key writes into any project",
-     [(HEAD, "    if (named == NULL || of_key->id != named->id) {", "    if (named == NULL) {")],
+     [("src/auth/caller.c", "project == NULL || project->id != caller->project", "project == NULL")],
      ["dialects"]),
     ("capture-scope-not-checked", "a key without events:write writes events",
-     [(HEAD, "(k->scopes & SCOPE_EVENTS_WRITE) == 0", "k->scopes == 0")],
+     [(HEAD, "*project, SCOPE_EVENTS_WRITE, e)", "*project, SCOPES_ALL, e)")],
      ["dialects"]),
     ("capture-no-key-at-all", "events without a key of ours go to the first project",
      [("src/ingest/capture/finish.c", "    if (k == NULL) {\n        return err_set(e, ERR_UNAUTHORIZED, \"the key is not one of a project here\");\n    }\n"
@@ -523,7 +523,7 @@ MUTANTS = [
      [("src/http/answer.c", "    if (req->route != NULL && req->route->cors) {", "    if (req->route != NULL && req->route->cors && status < 400) {")],
      ["cors"]),
     ("status-tells-errors-of-others", "a project whose events are delivered sees the trouble of another one",
-     [("src/api/api_status.c", "    if (st->pending != 0 && d->error[0] != '\\0') {", "    if (d->error[0] != '\\0') {")],
+     [("src/api/operations/status.c", "    if (st->pending != 0 && d->error[0] != '\\0') {", "    if (d->error[0] != '\\0') {")],
      ["api status"]),
     # ---- delivery ----
     ("delivery-recorded-before-the-answer", "payloads are deleted before the far side has them",

@@ -8,6 +8,7 @@
  * Everything here is an answer to a client. No token gets into an error text. */
 #include <strings.h>
 
+#include "auth/caller.h"
 #include "base/base64.h"
 #include "ingest/capture/identity.h"
 #include "ingest/capture/internal.h"
@@ -79,33 +80,12 @@ static bool basic_user(struct http_request *req, struct slice *user)
 
 /* ---- the native route ---- */
 
-/* The administrator on the Unix socket; else a service key of this project that may write. A
- * project that does not exist looks like one of somebody else. */
 static int native_access(const struct capture *c, struct http_request *req,
-                         const struct project **project, struct slice *source, struct err *e)
+                         const struct project **project, struct caller *caller, struct err *e)
 {
-    const struct project *named = control_project(c->control, http_path_part(req, 0));
-    const struct project *of_key = NULL;
-    struct slice token;
-    const struct key *k =
-        credentials(req, "bearer", &token) ? control_key(c->control, token, &of_key) : NULL;
-    *project = named;
-    *source = SLICE("native");
-    if (http_on_unix_socket(req)) {
-        return named != NULL ? 0 : err_set(e, ERR_NOT_FOUND, "there is no such project");
-    }
-    if (k == NULL || k->kind != KEY_SERVICE) {
-        return err_set(e, ERR_UNAUTHORIZED,
-                       "a service key is needed: Authorization: Bearer tms_...");
-    }
-    if (named == NULL || of_key->id != named->id) {
-        return err_set(e, ERR_FORBIDDEN, "this key is not for this project");
-    }
-    if ((k->scopes & SCOPE_EVENTS_WRITE) == 0) {
-        return err_set(e, ERR_FORBIDDEN, "this key has no scope events:write");
-    }
-    *source = slice_cstr(k->name);
-    return 0;
+    int r = auth_caller(c->store, req, caller, e);
+    *project = control_project(c->control, http_path_part(req, 0));
+    return r != 0 ? r : auth_check_project(caller, *project, SCOPE_EVENTS_WRITE, e);
 }
 
 /* ---- PostHog v1 ---- */
@@ -188,6 +168,7 @@ static int check(const struct capture *c, struct http_request *req, enum capture
                  struct err *e)
 {
     const struct project *project;
+    struct caller caller;
     struct slice s;
     struct v1_head v1;
     int r = 0;
@@ -198,7 +179,7 @@ static int check(const struct capture *c, struct http_request *req, enum capture
     case CAPTURE_SEGMENT:
         return basic_user(req, &s) ? check_public(c, s, e) : 0;
     case CAPTURE_NATIVE:
-        return native_access(c, req, &project, &s, e);
+        return native_access(c, req, &project, &caller, e);
     case CAPTURE_POSTHOG:
     default:
         return 0;
@@ -318,6 +299,7 @@ static int keep_native(struct capture_batch *b, const struct project *project, s
 static int read_key(struct capture_batch *b, struct err *e)
 {
     const struct project *project = NULL;
+    struct caller caller;
     struct slice source;
     struct v1_head v1 = {0};
     int r = 0;
@@ -335,7 +317,8 @@ static int read_key(struct capture_batch *b, struct err *e)
         }
         return 0;
     case CAPTURE_NATIVE:
-        r = native_access(b->c, b->req, &project, &source, e);
+        r = native_access(b->c, b->req, &project, &caller, e);
+        source = caller.kind == CALLER_SOCKET ? SLICE("native") : slice_cstr(caller.name);
         return r != 0 ? r : keep_native(b, project, source, e);
     case CAPTURE_POSTHOG:
     default:

@@ -95,7 +95,7 @@ def test_general_help_names_every_verb():
     (["status", "--url", "h"], b"--url: must begin with http:// or https://"),
     (["project"], b"create ID | set ID | list | show ID is missing"), (["project", "make", "demo"], b"create ID, set ID, list, or show ID"),
     (["project", "create"], b"create ID, set ID, list, or show ID"), (["project", "list", "demo"], b"create ID, set ID, list, or show ID"),
-    (["key", "list"], b"revoke PROJECT KEY is missing"), (["key", "revoke", "demo"], b"revoke PROJECT KEY"),
+    (["key", "list"], b"must be followed by: create PROJECT, list PROJECT"), (["key", "revoke", "demo"], b"revoke PROJECT KEY"),
     (["key", "list", "demo", "1"], b"revoke PROJECT KEY"),
     (["query", "select 1"], b"--project: must be given"),
     (["query", "select 1", "--project", "demo", "--format", "xml"], b"--format: must be table, json, ndjson or csv"),

@@ -40,7 +40,7 @@ struct kit {
     struct journal *journal;
     struct store *store;
     struct manage manage;
-    struct http_route routes[MANAGE_ROUTES];
+    struct http_route routes[MANAGE_ROUTES_MAX];
     struct http_server *server;
     pthread_t thread;
     int result; /* of http_run */
@@ -137,11 +137,10 @@ static void kit_run(struct kit *k)
 {
     struct http_config config = {.limits = http_limits_default,
                                  .routes = k->routes,
-                                 .route_count = MANAGE_ROUTES,
+                                 .route_count = manage_routes(&k->manage, k->routes),
                                  .hooks = {kit_turn, kit_tick, kit_stopping, k}};
     struct err e = {0};
 
-    manage_routes(&k->manage, k->routes);
     config.limits.grace_ms = 500;
     k->server = http_new(&config, &e);
     assert_non_null(k->server);

@@ -66,7 +66,7 @@ static void test_bad_bodies(void **state)
         unsigned status;
         const char *text;
     } table[] = {
-        {"", 400, "the body is not acceptable JSON"},
+        {"", 400, "id is missing"},
         {"[]", 400, "the body must be a JSON object"},
         {"{", 400, "at byte 1"},
         {"{}", 400, "id is missing"},
@@ -192,7 +192,8 @@ static void test_bad_keys(void **state)
         {"{\"kind\":\"service\",\"name\":\"x\"}", "a service key needs scopes"},
         {"{\"kind\":\"service\",\"name\":\"x\",\"scopes\":[]}", "a service key needs scopes"},
         {"{\"kind\":\"service\",\"name\":\"x\",\"scopes\":[\"all\"]}", "\"error\":\"invalid_key\""},
-        {"{\"kind\":\"service\",\"name\":\"x\",\"scopes\":[1]}", "scopes must hold strings"},
+        {"{\"kind\":\"service\",\"name\":\"x\",\"scopes\":[1]}",
+         "scopes must be an array of strings"},
         {"{\"kind\":\"service\",\"name\":\"x\",\"scopes\":\"query:read\"}",
          "scopes must be an array"},
         {"{\"kind\":\"capture\",\"scopes\":[\"query:read\"]}", "only service keys have scopes"},

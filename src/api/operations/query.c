@@ -14,51 +14,15 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
-#include "json/write.h"
 
-static const struct {
-    const char *name;
-    const char *content_type;
-} formats[] = {
-#define X(sym, name, clickhouse, type) {name, type},
-    MANAGE_QUERY_FORMATS(X)
-#undef X
-};
+#define NAME(sym, name, clickhouse, type) name,
+#define TYPE(sym, name, clickhouse, type) type,
+static const char *const format_names[] = {MANAGE_QUERY_FORMATS(NAME) NULL};
+static const char *const media_types[] = {MANAGE_QUERY_FORMATS(TYPE) NULL};
 
 static void start(struct manage_query *q);
 
-static void query_free(struct manage_query *q)
-{
-    buf_free(&q->sql);
-    buf_free(&q->body);
-    buf_free(&q->text);
-    buf_free(&q->tail);
-    free(q);
-}
-
 /* ---- answers ---- */
-
-static int64_t read_pieces(void *ctx, char *p, size_t cap)
-{
-    struct manage_query *q = ctx;
-    size_t n = 0;
-
-    while (n < cap && q->piece_at < q->piece_count) {
-        struct slice *s = &q->piece[q->piece_at];
-        size_t take = s->len < cap - n ? s->len : cap - n;
-
-        memcpy(p + n, s->ptr, take);
-        *s = slice_from(*s, take);
-        n += take;
-        q->piece_at += s->len == 0 ? 1 : 0;
-    }
-    return (int64_t)n;
-}
-
-static void close_pieces(void *ctx)
-{
-    query_free(ctx);
-}
 
 /* The state of the engine behind a message, in brackets. */
 static void add_engine_state(struct manage_query *q)
@@ -77,29 +41,19 @@ static void add_engine_state(struct manage_query *q)
     buf_put_char(&q->text, '\0');
 }
 
-static void answer_failure(struct manage_query *q)
+static void describe_failure(struct manage_query *q, struct err *e)
 {
-    struct buf extra = {0};
-
     if (q->code == ERR_ENGINE_UNAVAILABLE && !atomic_load(&q->m->cancel)) {
         add_engine_state(q);
     }
     if (q->clickhouse != 0) {
-        buf_printf(&extra, "\"code\":%d", q->clickhouse);
+        jw_uint(q->call->details, "code", (uint64_t)q->clickhouse);
     }
+    const char *text = q->text.failed || q->text.len == 0 ? "the query failed" : q->text.ptr;
+    err_set(e, q->code, "query: %.200s", text);
     if (err_status(q->code) < 500 || q->code == ERR_ENGINE_UNAVAILABLE) {
-        bool lost = q->text.failed || q->text.len == 0 || extra.failed;
-
-        http_answer_error(q->req, q->code, lost ? "the query failed" : q->text.ptr,
-                          lost ? (struct slice){0} : buf_slice(&extra));
-    } else {
-        struct err e = {.code = q->code};
-
-        (void)err_set(&e, q->code, "query: %.200s", q->text.len != 0 ? q->text.ptr : "");
-        manage_answer_err(q->req, &e);
+        q->call->result.message = arena_copy(q->call->arena, slice_cstr(text)); /* in full */
     }
-    buf_free(&extra);
-    query_free(q);
 }
 
 /* Header values are ASCII. */
@@ -112,23 +66,28 @@ static void add_delivery_header(struct manage_query *q)
         b.ptr[i] = (unsigned char)b.ptr[i] < 0x7f ? b.ptr[i] : '?';
     }
     if (!b.failed) {
-        http_add_header(q->req, "Tallyman-Delivery", buf_slice(&b));
+        q->call->result.header = "Tallyman-Delivery";
+        q->call->result.header_value = arena_copy(q->call->arena, buf_slice(&b));
     }
     buf_free(&b);
 }
 
+/* Hands the result to the call and frees the query. */
 static void answer(struct manage_query *q)
 {
-    static const struct http_source source = {.read = read_pieces, .close = close_pieces};
+    struct err e = {0};
 
     if (q->code != 0) {
-        answer_failure(q);
-        return;
-    }
-    if (q->format != MANAGE_QUERY_JSON) {
+        describe_failure(q, &e);
+    } else if (q->format != MANAGE_QUERY_JSON) {
         add_delivery_header(q);
     }
-    http_answer_stream(q->req, 200, formats[q->format].content_type, &source, q);
+    buf_free(&q->call->scratch);
+    q->call->scratch = q->body;
+    call_resume(q->call, q->code, &e);
+    buf_free(&q->sql);
+    buf_free(&q->text);
+    free(q);
 }
 
 /* ---- threads ---- */
@@ -208,8 +167,8 @@ static void start(struct manage_query *q)
     struct manage *m = q->m;
 
     if (pthread_create(&q->thread, NULL, thread_main, q) != 0) {
-        manage_overloaded(q->req, "no thread for the query");
-        query_free(q);
+        manage_query_fail(q, ERR_OVERLOADED, "no thread for the query");
+        answer(q);
         return;
     }
     q->next = m->running;
@@ -228,8 +187,8 @@ static void enter(struct manage_query *q)
     }
     if (m->waiting_count == MANAGE_QUERIES_WAIT_MAX ||
         count_of(m->waiting, q->project) == MANAGE_QUERIES_WAIT_PROJECT_MAX) {
-        manage_overloaded(q->req, "too many queries are under way");
-        query_free(q);
+        manage_query_fail(q, ERR_OVERLOADED, "too many queries are under way");
+        answer(q);
         return;
     }
     while (*end != NULL) {
@@ -269,41 +228,6 @@ void manage_end(struct manage *m)
 
 /* ---- the request ---- */
 
-void manage_query_head(void *ctx, struct http_request *req)
-{
-    struct manage_caller who;
-
-    if (manage_may_project(ctx, req, SCOPE_QUERY_READ, &who)) {
-        (void)manage_json_head(req);
-    }
-}
-
-/* The members of the body; the query itself is copied. */
-static int read_query(struct manage_query *q, struct err *e)
-{
-    struct manage_member members[] = {{.name = "sql", .type = JSON_STRING, .required = true},
-                                      {.name = "format", .type = JSON_STRING}};
-    int r = manage_read_body(q->req, members, 2, e);
-
-    if (r != 0) {
-        return r;
-    }
-    if (members[0].value.len == 0) {
-        return err_set(e, ERR_INVALID_QUERY, "sql is empty");
-    }
-    q->format = members[1].given ? MANAGE_QUERY_FORMAT_COUNT : MANAGE_QUERY_JSON;
-    for (unsigned i = 0; members[1].given && i < MANAGE_QUERY_FORMAT_COUNT; i++) {
-        if (slice_eq(members[1].value, slice_cstr(formats[i].name))) {
-            q->format = (enum manage_query_format)i;
-        }
-    }
-    if (q->format == MANAGE_QUERY_FORMAT_COUNT) {
-        return err_set(e, ERR_INVALID_REQUEST, "format must be json, ndjson or csv");
-    }
-    buf_put_slice(&q->sql, members[0].value);
-    return q->sql.failed ? err_set(e, ERR_NO_MEMORY, "no memory for the query") : 0;
-}
-
 /* Why no query can be answered here; NULL when one can. */
 static const char *nowhere(const struct manage *m)
 {
@@ -314,39 +238,74 @@ static const char *nowhere(const struct manage *m)
     return m->query.engine_socket == NULL ? "there is no analytics engine here" : NULL;
 }
 
-void manage_query_request(void *ctx, struct http_request *req)
+static int submit(struct call *call, struct slice sql, enum manage_query_format format,
+                  struct err *e)
 {
-    struct manage *m = ctx;
-    struct manage_caller who;
-    struct err e = {0};
-    struct manage_query *q;
-    const char *why;
+    const char *why = atomic_load(&call->m->cancel) ? "the server is stopping" : nowhere(call->m);
+    struct manage_query *q = malloc(sizeof *q);
 
-    if (!manage_may_project(m, req, SCOPE_QUERY_READ, &who)) {
-        return;
-    }
-    q = calloc(1, sizeof *q);
     if (q == NULL) {
-        manage_overloaded(req, "no memory for the query");
-        return;
+        return err_set(e, ERR_NO_MEMORY, "no memory for the query");
     }
-    q->m = m;
-    q->req = req;
-    q->server = http_server_of(req);
-    if (read_query(q, &e) != 0) {
-        manage_answer_err(req, &e);
-        query_free(q);
-        return;
-    }
-    why = atomic_load(&m->cancel) ? "the server is stopping" : nowhere(m);
-    if (why != NULL) {
-        manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, why);
-        answer(q);
-        return;
-    }
-    static_assert(sizeof q->project == sizeof who.project->name, "a name fits");
-    memcpy(q->project, who.project->name, sizeof q->project);
+    *q = (struct manage_query){.m = call->m, .call = call, .format = format};
+    q->server = http_server_of(call->request.carrier);
+    buf_put_slice(&q->sql, sql);
+    memcpy(q->project, call_project(call)->name, sizeof q->project);
     ensure(q->project[0] != '\0'); /* without one the engine would answer as to its owner */
-    manage_delivery_begin(m, req, who.project->id, &q->delivery);
-    enter(q);
+    manage_delivery_begin(call, &q->delivery);
+    if (why != NULL || q->sql.failed) {
+        manage_query_fail(q, why != NULL ? ERR_ENGINE_UNAVAILABLE : ERR_NO_MEMORY,
+                          why != NULL ? why : "no memory for the query");
+        answer(q);
+    } else {
+        enter(q);
+    }
+    return CALL_PENDING;
 }
+
+int call_query(struct call *call, struct slice sql, struct err *e)
+{
+    return submit(call, sql, MANAGE_QUERY_JSON, e);
+}
+
+static int start_query(struct call *call, struct err *e)
+{
+    struct slice sql = call_input(call, "sql")->text;
+
+    if (sql.len == 0) {
+        return err_set(e, ERR_INVALID_QUERY, "sql is empty");
+    }
+    return submit(call, sql, (enum manage_query_format)call_input(call, "format")->number, e);
+}
+
+static int send_result(struct call *call, struct err *e)
+{
+    (void)e;
+    buf_free(call->out);
+    *call->out = call->scratch;
+    call->scratch = (struct buf){0};
+    call->result.media_type = media_types[call_input(call, "format")->number];
+    return 0;
+}
+
+static const struct field input[] = {
+    FIELD(TEXT, "sql", "One read-only ClickHouse statement over the view events", .operand = true),
+    FIELD(TEXT, "format", "The result's format", .choices = format_names, .fallback = "json"),
+    {0}};
+
+static const struct field output[] = {FIELD(OBJECTS, "meta", "Name and type of each column"),
+                                      FIELD(OBJECTS, "data", "The rows"),
+                                      FIELD(INT, "rows", "The number of rows"),
+                                      DELIVERY_FIELD,
+                                      {0}};
+
+const struct operation query_operations[] = {
+    // clang-format off
+    {.id = "query-events", .summary = "Query a project's delivered events with SQL",
+     .method = HTTP_POST, .path = PROJECT_PATH "/query", .status = 200, .command = "query",
+     .access = ACCESS_PROJECT, .scopes = SCOPE_QUERY_READ, .effect = EFFECT_READ,
+     .input = input, .output = output, .media_types = &media_types[MANAGE_QUERY_NDJSON],
+     .body_bytes_max = 512u << 10, /* ClickHouse takes statements of 256 KiB */
+     .prepare = start_query, .reply = send_result},
+    // clang-format on
+    {0}};

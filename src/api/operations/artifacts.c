@@ -9,17 +9,16 @@
 
 #include <errno.h>
 #include <stdio.h>
-#include <stdlib.h>
 
 #include "artifact/package/delivery.h"
 #include "artifact/upload/upload.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "os/os.h"
-#include "json/write.h"
 
 #define PATH_MAX_BYTES 4200
 #define SHOWN_ID       8
+#define QUERY_NS       800000000u /* a query stops reading after this long */
 
 struct look {
     struct manage *m;
@@ -34,9 +33,7 @@ struct look {
     struct receipt receipt;
     struct delivery_view delivery;
     char reason[UPLOAD_REASON_MAX];
-    int code;
     struct err e;
-    struct buf answer;
 };
 
 /* ---- reading, on a worker ---- */
@@ -129,12 +126,7 @@ static int read_all(struct look *l, struct delivery_look *views)
 
 static void put_text_or_null(struct buf *b, const char *name, const char *text)
 {
-    json_put_name(b, name);
-    if (text[0] == '\0') {
-        buf_put_cstr(b, "null");
-    } else {
-        json_put_string(b, slice_cstr(text));
-    }
+    jw_cstr(b, name, text[0] != '\0' ? text : NULL);
 }
 
 static void put_accepted(struct buf *b, const struct look *l)
@@ -145,11 +137,11 @@ static void put_accepted(struct buf *b, const struct look *l)
         return;
     }
     buf_put_char(b, '{');
-    manage_put_time(b, "at", l->receipt.accepted_at * 1000);
-    manage_put_number(b, "size_bytes", l->receipt.size_bytes);
+    jw_time(b, "at", l->receipt.accepted_at * 1000);
+    jw_uint(b, "size_bytes", l->receipt.size_bytes);
     json_put_name(b, "checksum");
     buf_printf(b, "\"blake3:%s\"", l->receipt.checksum);
-    manage_put_text(b, "issuer", slice_cstr(l->receipt.issuer));
+    jw_cstr(b, "issuer", l->receipt.issuer);
     json_put_name(b, "receipt_id");
     buf_printf(b, "\"receipt:%s\"}", l->id);
 }
@@ -162,48 +154,46 @@ static void put_upload(struct buf *b, const struct look *l)
         return;
     }
     buf_put_char(b, '{');
-    manage_put_number(b, "offset", l->offset);
-    manage_put_number(b, "length", l->info.size);
-    manage_put_time(b, "expires_at", l->expires_ms);
-    buf_put_char(b, '}');
+    jw_uint(b, "offset", l->offset);
+    jw_uint(b, "length", l->info.size);
+    jw_time(b, "expires_at", l->expires_ms);
+    jw_end_object(b);
 }
 
-static void put_delivery_files(struct buf *b, const struct delivery_view *d)
+void manage_put_files(struct buf *b, const struct delivery_view *d)
 {
-    json_put_name(b, "files");
-    buf_put_char(b, '[');
+    jw_array(b, "files");
     for (unsigned i = 0; i < d->file_count; i++) {
         buf_put_cstr(b, i == 0 ? "{" : ",{");
-        manage_put_text(b, "name", slice_cstr(d->file[i].name));
-        manage_put_number(b, "size", d->file[i].size);
-        manage_put_text(b, "md5", slice_cstr(d->file[i].md5));
-        buf_put_char(b, '}');
+        jw_cstr(b, "name", d->file[i].name);
+        jw_uint(b, "size", d->file[i].size);
+        jw_cstr(b, "md5", d->file[i].md5);
+        jw_end_object(b);
     }
-    buf_put_char(b, ']');
+    jw_end_array(b);
 }
 
 /* The package, and where in it the artifact is; or what it waits for. */
 static void put_package(struct buf *b, const struct delivery_view *d)
 {
-    json_put_name(b, "package");
-    buf_put_char(b, '{');
-    manage_put_text(b, "state", slice_cstr(d->package_state));
+    jw_object(b, "package");
+    jw_cstr(b, "state", d->package_state);
     if (strcmp(d->package_state, "waiting") == 0) {
-        manage_put_time(b, "since", d->accepted_at * 1000);
-        manage_put_number(b, "artifacts", d->waiting_artifacts);
-        manage_put_number(b, "bytes", d->waiting_bytes);
+        jw_time(b, "since", d->accepted_at * 1000);
+        jw_uint(b, "artifacts", d->waiting_artifacts);
+        jw_uint(b, "bytes", d->waiting_bytes);
         if (d->waiting_until != 0) {
-            manage_put_number(b, "trigger_bytes", d->trigger_bytes);
-            manage_put_time(b, "until", d->waiting_until * 1000);
+            jw_uint(b, "trigger_bytes", d->trigger_bytes);
+            jw_time(b, "until", d->waiting_until * 1000);
         }
     } else {
-        manage_put_text(b, "package_id", slice_cstr(d->package_id));
-        manage_put_text(b, "packager", slice_cstr(d->packager));
-        manage_put_number(b, "members", d->members);
-        manage_put_number(b, "offset", d->offset);
-        manage_put_number(b, "size", d->size_bytes);
+        jw_cstr(b, "package_id", d->package_id);
+        jw_cstr(b, "packager", d->packager);
+        jw_uint(b, "members", d->members);
+        jw_uint(b, "offset", d->offset);
+        jw_uint(b, "size", d->size_bytes);
     }
-    buf_put_char(b, '}');
+    jw_end_object(b);
 }
 
 static void put_delivery(struct buf *b, const struct look *l)
@@ -216,40 +206,40 @@ static void put_delivery(struct buf *b, const struct look *l)
         return;
     }
     buf_put_char(b, '{');
-    manage_put_text(b, "state", slice_cstr(delivery_state_name(d->state)));
+    jw_cstr(b, "state", delivery_state_name(d->state));
     put_text_or_null(b, "sink", d->sink);
     put_text_or_null(b, "identifier", d->identifier);
-    manage_put_number(b, "attempts", d->attempts);
+    jw_uint(b, "attempts", d->attempts);
     if (d->next_attempt_at != 0) {
-        manage_put_time(b, "next_attempt_at", d->next_attempt_at * 1000);
+        jw_time(b, "next_attempt_at", d->next_attempt_at * 1000);
     }
     if (d->error[0] != '\0') {
-        manage_put_text(b, "error", slice_cstr(d->error));
+        jw_cstr(b, "error", d->error);
     }
     if (d->way_out[0] != '\0') {
-        manage_put_text(b, "way_out", slice_cstr(d->way_out));
+        jw_cstr(b, "way_out", d->way_out);
     }
     if (d->sent_at != 0) {
-        manage_put_time(b, "sent_at", d->sent_at * 1000);
+        jw_time(b, "sent_at", d->sent_at * 1000);
     }
     if (d->verified_at != 0) {
-        manage_put_time(b, "verified_at", d->verified_at * 1000);
+        jw_time(b, "verified_at", d->verified_at * 1000);
     }
-    put_delivery_files(b, d);
+    manage_put_files(b, d);
     put_package(b, d);
-    buf_put_char(b, '}');
+    jw_end_object(b);
 }
 
 /* When local bytes went, or are due to go; nothing where they stay. */
 static void put_purge(struct buf *b, const struct delivery_view *d)
 {
     if (d->purged_at != 0) {
-        manage_put_time(b, "purged_at", d->purged_at * 1000);
+        jw_time(b, "purged_at", d->purged_at * 1000);
     } else if (d->purge_at != 0) {
-        manage_put_time(b, "purge_after", d->purge_at * 1000);
+        jw_time(b, "purge_after", d->purge_at * 1000);
     }
     if (d->purge_error[0] != '\0') {
-        manage_put_text(b, "purge_error", slice_cstr(d->purge_error));
+        jw_cstr(b, "purge_error", d->purge_error);
     }
 }
 
@@ -265,8 +255,7 @@ static void shorten_id(char *text, const char *id)
 
 static void put_artifact(struct buf *b, const struct look *l)
 {
-    buf_put_char(b, '{');
-    manage_put_text(b, "object_id", slice_cstr(l->id));
+    jw_cstr(b, "object_id", l->id);
     put_accepted(b, l);
     put_upload(b, l);
     /* Of one whose local bytes are gone, delivery knows. */
@@ -274,82 +263,122 @@ static void put_artifact(struct buf *b, const struct look *l)
     put_text_or_null(b, "filename", l->declared ? l->info.filename : l->delivery.filename);
     put_delivery(b, l);
     if (l->delivery_unread) {
-        manage_put_text(b, "delivery_error", SLICE(DELIVERY_FILE " cannot be read now"));
+        jw_text(b, "delivery_error", SLICE(DELIVERY_FILE " cannot be read now"));
     }
-    json_put_name(b, "local");
-    buf_put_char(b, '{');
-    manage_put_flag(b, "present", l->local);
-    manage_put_number(b, "size_bytes", l->local_bytes);
+    jw_object(b, "local");
+    jw_bool(b, "present", l->local);
+    jw_uint(b, "size_bytes", l->local_bytes);
     put_purge(b, &l->delivery);
-    buf_put_cstr(b, "},\"release\":null,\"archive\":null}");
+    buf_put_cstr(b, "},\"release\":null,\"archive\":null");
 }
 
-static void look_work(void *ctx)
+/* Appends an artifact's members. With only_project, any other artifact is ERR_NOT_FOUND. */
+static int describe(struct call *call, struct slice id, const char *only_project,
+                    struct delivery_look *views, struct err *e)
 {
-    struct look *l = ctx;
+    struct look *l = call->state;
 
-    l->code = read_all(l, NULL);
-    if (l->code == 0) {
-        put_artifact(&l->answer, l);
-    } else {
-        shorten_id(l->e.text, l->id);
+    if (call->m->uploads == NULL || !upload_id_ok(id)) {
+        return err_set(e, ERR_NOT_FOUND, "there is no such artifact");
     }
-}
-
-static void look_done(void *ctx, struct http_request *req)
-{
-    struct look *l = ctx;
-
-    if (l->code != 0) {
-        manage_answer_err(req, &l->e);
-        return;
-    }
-    manage_answer(req, 200, &l->answer);
-}
-
-int manage_artifact_put(struct manage *m, struct slice id, struct delivery_look *views,
-                        struct buf *out, struct err *e)
-{
-    struct look *l;
-    int r;
-
-    ensure(upload_id_ok(id));
-    l = calloc(1, sizeof *l);
-    if (l == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for an artifact");
-    }
-    l->m = m;
+    *l = (struct look){.m = call->m};
     memcpy(l->id, id.ptr, UPLOAD_ID_LEN);
-    r = read_all(l, views);
+    int r = read_all(l, views);
+    const char *project = l->declared ? l->info.project : l->delivery.project;
+    if ((r == 0 || r == ERR_GONE) && only_project != NULL && strcmp(project, only_project) != 0) {
+        return err_set(e, ERR_NOT_FOUND, "there is no such artifact");
+    }
     if (r == 0) {
-        put_artifact(out, l);
+        put_artifact(call->out, l);
     } else {
         shorten_id(l->e.text, l->id);
         *e = l->e;
     }
-    free(l);
     return r;
 }
 
-void manage_artifact_show(void *ctx, struct http_request *req)
+static int get_artifact(struct call *call, struct err *e)
 {
-    struct manage *m = ctx;
-    struct slice id = http_path_part(req, 0);
-    struct look *l;
-
-    http_add_header(req, "Cache-Control", SLICE("no-store")); /* it goes on */
-    if (m->uploads == NULL || !upload_id_ok(id)) {
-        http_answer_error(req, ERR_NOT_FOUND, "there is no such artifact", (struct slice){0});
-        return;
-    }
-    l = arena_calloc(http_arena(req), 1, sizeof *l);
-    if (l == NULL) {
-        manage_overloaded(req, "no memory for the request");
-        return;
-    }
-    l->m = m;
-    memcpy(l->id, id.ptr, UPLOAD_ID_LEN);
-    if (!http_work(req, look_work, look_done, l)) {
-        manage_overloaded(req, "too much work is waiting");
-    }
+    return describe(call, call_input(call, "object_id")->text, NULL, NULL, e);
 }
+
+/* An artifact that cannot be read does not hide the others. */
+static void put_result(struct call *call, struct slice json_id, struct delivery_look *views)
+{
+    struct slice id = slice_of(json_id.ptr + 1, json_id.len - 2); /* a valid id has no escapes */
+    bool all = caller_has(call->caller, SCOPES_CROSS_PROJECT);
+    struct err e = {0};
+
+    jw_object(call->out, NULL);
+    int r = describe(call, id, all ? NULL : call->caller->project_name, views, &e);
+    if (r != 0 && r != ERR_NOT_FOUND && r != ERR_GONE) {
+        log_line(LOG_ERROR, "manage", "read an artifact: %s", e.text);
+        r = err_set(&e, ERR_INTERNAL_ERROR, "it could not be read");
+    }
+    if (r != 0) {
+        jw_raw(call->out, "object_id", json_id);
+        jw_cstr(call->out, "error", err_name(r));
+        jw_cstr(call->out, "message", e.text);
+    }
+    jw_end_object(call->out);
+}
+
+static int query_artifacts(struct call *call, struct err *e)
+{
+    struct json_iter ids = json_iter_array(call_input(call, "object_ids")->text);
+    uint64_t end_ns = os_clock_mono_ns() + QUERY_NS;
+    struct delivery_look *views = NULL;
+    struct slice id;
+
+    /* Without it, each result reports that its delivery could not be read. */
+    if (delivery_look_open(call->m->data, &views, e) != 0) {
+        log_line(LOG_WARN, "manage", "read deliveries: %s", e->text);
+    }
+    jw_array(call->out, "artifacts");
+    for (bool room = true; room && json_next_element(&ids, &id);) {
+        put_result(call, id, views);
+        room = call->out->len < CALL_PAGE_BYTES && os_clock_mono_ns() <= end_ns;
+    }
+    delivery_look_close(views);
+    jw_end_array(call->out);
+    jw_array(call->out, "not_read");
+    while (json_next_element(&ids, &id)) {
+        jw_raw(call->out, NULL, id);
+    }
+    jw_end_array(call->out);
+    return 0;
+}
+
+static const struct field artifact[] = {
+    FIELD(TEXT, "object_id", "The file's id"),
+    FIELD(OBJECT, "accepted", "Time, size and checksum from its receipt", .nullable = true),
+    FIELD(OBJECT, "upload", "Progress of an unfinished upload", .nullable = true),
+    FIELD(TEXT, "project", "Its project", .nullable = true),
+    FIELD(TEXT, "filename", "Its declared name", .nullable = true),
+    FIELD(OBJECT, "delivery", "State, destination and package", .nullable = true),
+    FIELD(TEXT, "delivery_error", "Why the delivery cannot be shown", .optional = true),
+    FIELD(OBJECT, "local", "The copy on this server"),
+    FIELD(OBJECT, "release", "Reserved", .nullable = true),
+    FIELD(OBJECT, "archive", "Reserved", .nullable = true),
+    {0}};
+
+static const struct field query_output[] = {
+    FIELD(OBJECTS, "artifacts", "As get-artifact, or object_id with error and message"),
+    FIELD(TEXTS, "not_read", "Ids left out at the time or size limit; ask for them again"),
+    {0}};
+
+const struct operation artifacts_operations[] = {
+    // clang-format off
+    {.id = "get-artifact", .summary = "Show the state of an uploaded file", .command = "artifact",
+     .method = HTTP_GET, .path = "/api/v1/artifacts/{object_id}", .status = 200,
+     .access = ACCESS_PUBLIC, .effect = EFFECT_READ, .flags = OPERATION_CORS,
+     .input = FIELDS(PATH_FIELD(TEXT, "object_id", "The file's id")), .output = artifact,
+     .state_size = sizeof(struct look), .work = get_artifact},
+    {.id = "query-artifacts", .summary = "Show the state of up to 1,000 files",
+     .method = HTTP_POST, .path = "/api/v1/artifacts/query", .status = 200,
+     .access = ACCESS_FILTERED, .scopes = SCOPE_DELIVERIES_READ, .effect = EFFECT_READ,
+     .flags = OPERATION_WITHOUT_STORE,
+     .input = FIELDS(FIELD(TEXTS, "object_ids", "The files' ids", .max = 1000)),
+     .output = query_output, .state_size = sizeof(struct look), .work = query_artifacts},
+    // clang-format on
+    {0}};

@@ -1,0 +1,271 @@
+/* The dispatcher: authorizes a call, runs its phases, and reports one result.
+ *
+ * A success is reported only after the commit of the write phase. The credential and the project
+ * are checked again before each write, because either may have gone while the call waited. A
+ * failure discards the output; internal causes go to the log, not to the caller. */
+#include "api/call.h"
+
+#include <stdio.h>
+
+#include "base/ensure.h"
+#include "base/log.h"
+
+#define NO_SPACE_MESSAGE "the server has no space left; nothing was stored"
+
+static const struct project *find_project(struct manage *m, struct slice name)
+{
+    return m->store == NULL ? NULL : control_project(store_control(m->store), name);
+}
+
+int call_authorize(struct manage *m, const struct operation *op, const struct caller *caller,
+                   struct slice project, struct err *e)
+{
+    bool local = caller->kind == CALLER_SOCKET;
+
+    if (op->access == ACCESS_PUBLIC) {
+        return 0;
+    }
+    /* Keys cannot be checked without the store. The cause names files, so it stays local. */
+    if (m->store == NULL && m->store_cause != NULL &&
+        !(local && (op->flags & OPERATION_WITHOUT_STORE) != 0)) {
+        return err_set(e, ERR_NO_SPACE, "%s", local ? m->store_cause : NO_SPACE_MESSAGE);
+    }
+    if (op->access == ACCESS_PROJECT) {
+        return auth_check_project(caller, find_project(m, project), op->scopes, e);
+    }
+    return auth_check_scopes(caller, op->scopes, e);
+}
+
+static const char *public_message(struct call_result *result, const struct err *e)
+{
+    switch (result->code) {
+    case ERR_NO_SPACE:
+        result->header = "Retry-After";
+        result->header_value = "60";
+        return NO_SPACE_MESSAGE;
+    case ERR_STORE_POISONED:
+        return "the store takes no writes until a restart; the outcome is not known";
+    case ERR_NO_MEMORY:
+        result->code = ERR_OVERLOADED;
+        return "no memory for the request; nothing was stored";
+    case ERR_STORE_BUSY:
+        return "the store is catching up; nothing was stored";
+    default:
+        break;
+    }
+    if (err_status(result->code) < 500 || result->code == ERR_ENGINE_UNAVAILABLE) {
+        return e->text;
+    }
+    log_line(LOG_ERROR, "manage", "a request failed: %s (%s)", e->text, err_name(result->code));
+    result->code = ERR_INTERNAL_ERROR;
+    return "the store could not be read or written";
+}
+
+static void finish(struct call *call, int code, const struct err *e)
+{
+    struct call_result result = call->result; /* done may free the arena that holds the call */
+
+    result.code = code;
+    result.status = call->status;
+    if (code == 0 && result.media_type == NULL) {
+        jw_end_object(&result.body);
+    }
+    if (code == 0 && result.body.failed) {
+        result.code = ERR_INTERNAL_ERROR;
+        result.message = "no memory for the response";
+    }
+    if (result.code != 0) {
+        result.message = result.message != NULL ? result.message : public_message(&result, e);
+        result.status = result.code == ERR_NO_SPACE ? 503 : err_status(result.code);
+        buf_clear(&result.body);
+        buf_put(&result.body, call->error_members.ptr,
+                call->error_members.failed ? 0 : call->error_members.len);
+    } else if (result.status == 204) {
+        buf_clear(&result.body);
+    }
+    buf_free(&call->error_members);
+    buf_free(&call->scratch);
+    call->request.done(call->request.ctx, &result);
+    buf_free(&result.body);
+}
+
+static void run_reply(struct call *call)
+{
+    struct err e = {0};
+    int r = 0;
+
+    if (call->op->reply != NULL) {
+        bool gone = call->project != PROJECT_NONE && call_project(call) == NULL;
+
+        r = gone ? err_set(&e, ERR_NOT_FOUND, "there is no such project")
+                 : call->op->reply(call, &e);
+    }
+    finish(call, r, &e);
+}
+
+static int run_write(struct store_job *job, struct store *store, struct err *e)
+{
+    struct call *call = (struct call *)job;
+
+    if (!auth_is_current(store, call->caller)) {
+        return err_set(e, ERR_UNAUTHORIZED, "the credential was revoked");
+    }
+    int r = call->project == PROJECT_NONE ? 0 : control_check_project(store, call->project, e);
+    return r != 0 ? r : call->op->write(call, e);
+}
+
+static void after_write(struct store_job *job, int code, const struct err *e)
+{
+    struct call *call = (struct call *)job;
+    struct err reload = {0};
+
+    if (code == STORE_AGAIN) {
+        return;
+    }
+    if (code != 0) {
+        finish(call, code, e != NULL ? e : &reload);
+    } else if ((call->op->flags & OPERATION_CHANGES_CONTROL) != 0 &&
+               control_committed(call->m->store, &reload) != 0) {
+        call->result.message = "the change was stored but cannot be shown; it applies in a second";
+        finish(call, ERR_INTERNAL_ERROR, &reload);
+    } else {
+        run_reply(call);
+    }
+}
+
+static void after_work(void *ctx, struct http_request *carrier)
+{
+    struct call *call = ctx;
+    struct err e = call->work_error;
+
+    (void)carrier;
+    if (e.code != 0) {
+        finish(call, e.code, &e);
+    } else if (call->op->write == NULL) {
+        run_reply(call);
+    } else if (call->m->store == NULL) {
+        finish(call, err_set(&e, ERR_NOT_FOUND, "there is no queue here"), &e);
+    } else {
+        bool sliced = (call->op->flags & OPERATION_BACKGROUND) != 0;
+
+        call->job = (struct store_job){.run = run_write,
+                                       .done = after_write,
+                                       .weight = sliced ? STORE_BACKGROUND : STORE_SMALL};
+        store_submit(call->m->store, &call->job);
+    }
+}
+
+static void run_work(void *ctx)
+{
+    struct call *call = ctx;
+
+    call->work_error.code = call->op->work(call, &call->work_error);
+    ensure(call->work_error.code <= 0);
+    if (call->reader != NULL) {
+        store_reader_close(call->reader);
+    }
+}
+
+static void run_slow_work(void *ctx, struct http_body *body)
+{
+    (void)body;
+    run_work(ctx);
+}
+
+void call_resume(struct call *call, int code, const struct err *e)
+{
+    struct http_request *carrier = call->request.carrier;
+    unsigned flags = call->op->flags;
+
+    if (code != 0) {
+        finish(call, code, e);
+        return;
+    }
+    if (call->op->work != NULL) {
+        if ((flags & OPERATION_SLOW_WORK) != 0
+                ? http_thread(carrier, run_slow_work, after_work, call)
+                : http_work(carrier, run_work, after_work, call)) {
+            return;
+        }
+        if ((flags & OPERATION_OPTIONAL_WORK) == 0) {
+            err_set(&call->work_error, ERR_OVERLOADED, "too much work is waiting");
+        }
+    }
+    after_work(call, carrier);
+}
+
+void call_start(struct manage *m, const struct operation *op, const struct call_request *request)
+{
+    struct arena *arena = http_arena(request->carrier);
+    struct call *call = arena_alloc(arena, sizeof *call);
+    void *state = arena_calloc(arena, 1, op->state_size + 1);
+    char project[PROJECT_NAME_MAX + 1];
+    struct err e = {0};
+
+    if (call == NULL || state == NULL) {
+        finish(&(struct call){.request = *request}, ERR_NO_MEMORY, &e);
+        return;
+    }
+    *call = (struct call){.m = m, .op = op, .request = *request, .arena = arena, .state = state};
+    call->caller = &call->request.caller;
+    call->out = &call->result.body;
+    call->details = &call->error_members;
+    call->status = op->status;
+    if (request->path.len == 0 ||
+        !json_member_text(request->path, SLICE("id"), project, sizeof project)) {
+        project[0] = '\0';
+    }
+    if (call_authorize(m, op, call->caller, slice_cstr(project), &e) != 0) {
+        call->result.message = e.text;
+        finish(call, e.code, &e);
+        return;
+    }
+    if (op->access == ACCESS_PROJECT) {
+        call->project = control_project(store_control(m->store), slice_cstr(project))->id;
+    }
+    jw_object(call->out, NULL);
+    int r = call_read_inputs(call, &e);
+    if (r == 0 && op->prepare != NULL) {
+        r = op->prepare(call, &e);
+    }
+    if (r != CALL_PENDING) {
+        call_resume(call, r, &e);
+    }
+}
+
+const struct project *call_project(const struct call *call)
+{
+    return control_project_by_id(store_control(call->m->store), call->project);
+}
+
+int call_reader(struct call *call, struct store_reader **out, struct err *e)
+{
+    int r = call->reader != NULL ? 0 : store_reader_open(call->m->data, &call->reader, e);
+
+    *out = call->reader;
+    return r;
+}
+
+bool call_page_add(struct call *call, int64_t id)
+{
+    call->page_full =
+        call->page_rows == call_input(call, "limit")->number || call->out->len >= CALL_PAGE_BYTES;
+    if (!call->page_full) {
+        call->page_rows++;
+        call->page_last = id;
+    }
+    return !call->page_full;
+}
+
+void call_page_end(struct call *call)
+{
+    char name[64];
+
+    (void)snprintf(name, sizeof name, "next_%s", call->op->cursor);
+    jw_end_array(call->out);
+    if (call->page_full) {
+        jw_id(call->out, name, call->page_last);
+    } else {
+        jw_cstr(call->out, name, NULL);
+    }
+}

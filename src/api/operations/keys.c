@@ -1,0 +1,203 @@
+/* Keys of a project or of the instance: list, make, revoke.
+ *
+ * Public keys (capture, segment) are shown whenever they are listed; a service key's text is in the
+ * answer that makes it and nowhere else, because the store keeps only its hash. Making and revoking
+ * are small jobs of the store, answered after their commit: a revoked key is refused from the
+ * moment of that answer. */
+#include "api/api.h"
+
+#include "base/ensure.h"
+#include "os/os.h"
+
+struct new_key {
+    enum key_kind kind;
+    unsigned scopes;
+    int64_t id;
+    char token[KEY_TEXT_MAX + 1];
+};
+
+static void put_key(struct buf *b, const struct key *k, const char *token)
+{
+    char scopes[SCOPES_TEXT_SIZE];
+
+    jw_id(b, "id", k->id);
+    jw_cstr(b, "kind", key_kind_name(k->kind));
+    jw_cstr(b, "name", k->name);
+    jw_words(b, "scopes", scopes_text(k->scopes, " ", scopes));
+    jw_time(b, "created_at", k->created_ms);
+    jw_time(b, "revoked_at", k->revoked_ms);
+    if (token != NULL) {
+        jw_cstr(b, "token", token);
+    }
+}
+
+void manage_put_keys(struct call *call)
+{
+    const struct control *c = store_control(call->m->store);
+
+    jw_array(call->out, "keys");
+    for (size_t i = 0; control_key_at(c, call->project, i) != NULL; i++) {
+        const struct key *k = control_key_at(c, call->project, i);
+
+        jw_object(call->out, NULL);
+        put_key(call->out, k, k->kind != KEY_SERVICE ? k->text : NULL);
+        jw_end_object(call->out);
+    }
+    jw_end_array(call->out);
+}
+
+static int list_keys(struct call *call, struct err *e)
+{
+    (void)e;
+    manage_put_keys(call);
+    return 0;
+}
+
+/* Only a caller whose own rights reach beyond the project may hand such rights out. */
+static int check_grantable(const struct caller *caller, unsigned scopes, struct err *e)
+{
+    char names[SCOPES_TEXT_SIZE];
+    unsigned denied = caller_has(caller, SCOPE_INSTANCE_ADMIN) ? 0 : SCOPES_INSTANCE;
+
+    denied |= caller_has(caller, SCOPE_PROJECTS_ADMIN) ? 0 : SCOPES_CROSS_PROJECT;
+    if ((scopes & denied) != 0) {
+        return err_set(e, ERR_FORBIDDEN, "this key cannot grant scopes beyond its project: %s",
+                       scopes_text(scopes & denied, ", ", names));
+    }
+    return 0;
+}
+
+static int prepare_service_key(struct call *call, struct err *e)
+{
+    const struct input *scopes = call_input(call, "scopes");
+    struct json_iter it = json_iter_array(scopes->given ? scopes->text : SLICE("[]"));
+    struct new_key *key = call->state;
+
+    key->kind = KEY_SERVICE;
+    key->scopes = call->project == PROJECT_NONE && !scopes->given ? SCOPE_INSTANCE_ADMIN : 0;
+    for (struct slice name; json_next_element(&it, &name);) {
+        if (call_unescape(call, name, &name, e) != 0 || scope_parse(name, &key->scopes, e) != 0) {
+            return e->code;
+        }
+    }
+    return key->scopes == 0 ? err_set(e, ERR_INVALID_KEY, "a service key needs scopes")
+                            : check_grantable(call->caller, key->scopes, e);
+}
+
+static int prepare_key(struct call *call, struct err *e)
+{
+    struct new_key *key = call->state;
+
+    key->kind = (enum key_kind)call_input(call, "kind")->number;
+    if (key->kind != KEY_SERVICE && call_input(call, "scopes")->given) {
+        return err_set(e, ERR_INVALID_KEY, "only service keys have scopes");
+    }
+    if (key->kind != KEY_CAPTURE && !call_input(call, "name")->given) {
+        return err_set(e, ERR_INVALID_KEY, "name is missing");
+    }
+    return key->kind == KEY_SERVICE ? prepare_service_key(call, e) : 0;
+}
+
+static int create_key(struct call *call, struct err *e)
+{
+    const struct input *name = call_input(call, "name");
+    struct new_key *key = call->state;
+
+    return control_create_key(call->m->store, call->project, key->kind,
+                              name->given ? name->text : SLICE("default"), key->scopes,
+                              (int64_t)os_clock_real_ms(), &key->id, key->token, e);
+}
+
+static int show_new_key(struct call *call, struct err *e)
+{
+    struct new_key *key = call->state;
+    const struct key *made =
+        control_key_by_id(store_control(call->m->store), call->project, key->id);
+
+    (void)e;
+    ensure(made != NULL);
+    put_key(call->out, made, key->token);
+    explicit_bzero(key->token, sizeof key->token);
+    if ((key->scopes & SCOPES_CROSS_PROJECT) != 0) {
+        jw_cstr(call->out, "warning",
+                "projects:admin and artifacts:read reach beyond this project; prefer "
+                "project:manage and deliveries:read");
+    }
+    return 0;
+}
+
+static int revoke_key(struct call *call, struct err *e)
+{
+    return control_revoke_key(call->m->store, call->project, call_input(call, "key_id")->number,
+                              (int64_t)os_clock_real_ms(), e);
+}
+
+static const char *const kinds[] = {"capture", "segment", "service", NULL}; /* as enum key_kind */
+
+#define KEY_FIELDS                                                                               \
+    FIELD(ID, "id", "The key's id", .column = "KEY"),                                            \
+        FIELD(TEXT, "kind", "What the key is for", .choices = kinds),                            \
+        FIELD(TEXT, "name", "The source of its events"),                                         \
+        FIELD(TEXTS, "scopes", "The rights of a service key"),                                   \
+        FIELD(TIME, "created_at", "When it was created", .column = "CREATED"),                   \
+        FIELD(TIME, "revoked_at", "When it was revoked", .nullable = true, .column = "REVOKED"), \
+        FIELD(TEXT, "token", "A service key's token is shown only once", .optional = true)
+
+const struct field manage_key_fields[] = {KEY_FIELDS, {0}};
+static const struct field list_output[] = {
+    FIELD(OBJECTS, "keys", "Including revoked keys", .members = manage_key_fields), {0}};
+
+static const struct field create_input[] = {
+    FIELD(TEXT, "kind", "capture, segment or service", .choices = kinds, .error = ERR_INVALID_KEY),
+    FIELD(TEXT, "name", "The key's name, recorded as the source of its events", .optional = true),
+    FIELD(TEXTS, "scopes", "The rights of a service key, such as query:read", .optional = true),
+    {0}};
+
+static const struct field create_instance_input[] = {
+    FIELD(TEXT, "name", "The key's name", .optional = true),
+    FIELD(TEXTS, "scopes", "instance:admin (the default), history:read or history:write",
+          .optional = true),
+    {0}};
+
+static const struct field create_output[] = {
+    KEY_FIELDS,
+    FIELD(TEXT, "warning", "Present if a scope spans all projects", .optional = true),
+    {0}};
+
+static const struct field revoke_input[] = {PATH_FIELD(ID, "key_id", "The key's id", .min = 1),
+                                            {0}};
+
+const struct operation keys_operations[] = {
+    // clang-format off
+    {.id = "create-key", .summary = "Create a key for a project", .command = "key create",
+     .method = HTTP_POST, .path = PROJECT_PATH "/keys", .status = 201,
+     .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_WRITE,
+     .flags = OPERATION_CHANGES_CONTROL | OPERATION_NO_MCP,
+     .input = create_input, .output = create_output, .state_size = sizeof(struct new_key),
+     .prepare = prepare_key, .write = create_key, .reply = show_new_key},
+    {.id = "list-keys", .summary = "List a project's keys", .command = "key list",
+     .method = HTTP_GET, .path = PROJECT_PATH "/keys", .status = 200,
+     .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_READ,
+     .output = list_output, .reply = list_keys},
+    {.id = "revoke-key", .summary = "Revoke a project's key", .command = "key revoke",
+     .method = HTTP_DELETE, .path = PROJECT_PATH "/keys/{key_id}", .status = 204,
+     .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_DESTRUCTIVE,
+     .flags = OPERATION_CHANGES_CONTROL | OPERATION_IDEMPOTENT,
+     .input = revoke_input, .write = revoke_key},
+    {.id = "create-instance-key", .summary = "Create a key that belongs to no project",
+     .method = HTTP_POST, .path = "/api/v1/keys", .status = 201, .command = "key create --instance",
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
+     .flags = OPERATION_CHANGES_CONTROL | OPERATION_NO_MCP,
+     .input = create_instance_input, .output = create_output, .state_size = sizeof(struct new_key),
+     .prepare = prepare_service_key, .write = create_key, .reply = show_new_key},
+    {.id = "list-instance-keys", .summary = "List the instance keys",
+     .method = HTTP_GET, .path = "/api/v1/keys", .status = 200, .command = "key list --instance",
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
+     .output = list_output, .reply = list_keys},
+    {.id = "revoke-instance-key", .summary = "Revoke an instance key",
+     .method = HTTP_DELETE, .path = "/api/v1/keys/{key_id}", .status = 204,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_DESTRUCTIVE,
+     .flags = OPERATION_CHANGES_CONTROL | OPERATION_IDEMPOTENT, .command = "key revoke --instance",
+     .input = revoke_input, .write = revoke_key},
+    // clang-format on
+    {0}};

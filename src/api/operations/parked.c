@@ -1,0 +1,86 @@
+/* POST /api/v1/artifacts/ID/retry: a person says that what stood in the way of a delivery is gone;
+ * and /identity: that an artifact which cannot be in a merged package is to be sent as it is.
+ *
+ * The deliverer owns its database, so a request is left for it (package/request.h), durably,
+ * and answered 202; it acts within moments, or when it runs again. Asking twice is asking once. For
+ * the administrator on the Unix socket, and service keys with projects:admin.
+ *
+ * Answers: no such artifact, or none that is accepted, is 404 or 409; too many requests that wait
+ * are 429; a disk that fails is 500, and nothing was promised. */
+#include "api/api.h"
+
+#include "artifact/package/delivery.h"
+#include "artifact/package/request.h"
+#include "base/log.h"
+
+#define SHOWN_ID 8
+
+/* If the delivery cannot be read now, the request is left and the deliverer decides. */
+static bool is_sent_alone(const char *data, struct slice id)
+{
+    struct delivery_view v;
+    struct err ignored;
+
+    return delivery_view_read(data, id, &v, &ignored) >= 0 && strcmp(v.packager, "identity") == 0;
+}
+
+static int leave_request(struct call *call, enum request_kind kind, struct err *e)
+{
+    struct slice id = call_input(call, "object_id")->text;
+    struct request request = {.kind = kind};
+    struct manage *m = call->m;
+    struct receipt receipt;
+    struct upload_info info;
+    bool possible = m->uploads != NULL && upload_id_ok(id);
+    int r = possible ? receipt_load(m->uploads, id, &receipt, e) : ERR_NOT_FOUND;
+
+    if (r == ERR_NOT_FOUND) {
+        return possible && upload_load(m->uploads, id, &info, e) == 0
+                   ? err_set(e, ERR_NOT_ACCEPTED, "it is not accepted yet")
+                   : err_set(e, ERR_NOT_FOUND, "there is no such artifact");
+    }
+    if (r == 0 && kind == REQUEST_IDENTITY && is_sent_alone(m->data, id)) {
+        return err_set(
+            e, ERR_INVALID_REQUEST,
+            "it is packed by the identity packager already; see its delivery, and retry");
+    }
+    memcpy(request.object_id, id.ptr, UPLOAD_ID_LEN);
+    r = r != 0 ? r : request_put(m->data, &request, e);
+    if (r == 0) {
+        log_line(LOG_INFO, "manage", "%s of %.*s was asked for",
+                 kind == REQUEST_RETRY ? "another try" : "an identity package", SHOWN_ID, id.ptr);
+        jw_text(call->out, "object_id", id);
+        jw_cstr(call->out, "asked_for", kind == REQUEST_RETRY ? "retry" : "identity");
+    }
+    return r;
+}
+
+static int retry(struct call *call, struct err *e)
+{
+    return leave_request(call, REQUEST_RETRY, e);
+}
+
+static int send_alone(struct call *call, struct err *e)
+{
+    return leave_request(call, REQUEST_IDENTITY, e);
+}
+
+static const struct field input[] = {PATH_FIELD(TEXT, "object_id", "The file's id"), {0}};
+
+static const struct field output[] = {
+    FIELD(TEXT, "object_id", "The file's id"), FIELD(TEXT, "asked_for", "retry or identity"), {0}};
+
+const struct operation parked_operations[] = {
+    // clang-format off
+    {.id = "retry-artifact", .summary = "Retry a file's delivery now",
+     .method = HTTP_POST, .path = "/api/v1/artifacts/{object_id}/retry", .status = 202,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_WRITE,
+     .flags = OPERATION_IDEMPOTENT | OPERATION_WITHOUT_STORE,
+     .input = input, .output = output, .work = retry},
+    {.id = "send-artifact-alone", .summary = "Deliver a file that cannot be merged by itself",
+     .method = HTTP_POST, .path = "/api/v1/artifacts/{object_id}/identity", .status = 202,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_WRITE,
+     .flags = OPERATION_IDEMPOTENT | OPERATION_WITHOUT_STORE,
+     .input = input, .output = output, .work = send_alone},
+    // clang-format on
+    {0}};

@@ -1,0 +1,170 @@
+/* Projects: list, make, change, show.
+ *
+ * A project is made by one small job of the store, in a transaction with its first capture key; the
+ * answer leaves after that commit, from the memory copy that control_committed has brought up to
+ * date. If the copy could not be read, the project is there all the same, and the answer says so.
+ * What it may say of its artifacts: api_settings.c. */
+#include "api/api.h"
+
+#include "base/ensure.h"
+#include "destination/settings.h"
+#include "os/os.h"
+
+static const struct key *capture_key(const struct control *c, int64_t project)
+{
+    const struct key *k = NULL;
+    size_t i = 0;
+
+    do {
+        k = control_key_at(c, project, i);
+        i++;
+    } while (k != NULL && (k->kind != KEY_CAPTURE || k->revoked_ms != 0));
+    return k;
+}
+
+static void put_project(struct call *call, const struct project *p)
+{
+    const struct key *k = capture_key(store_control(call->m->store), p->id);
+    struct buf *b = call->out;
+
+    jw_cstr(b, "id", p->name);
+    jw_cstr(b, "name", p->title);
+    jw_time(b, "created_at", p->created_ms);
+    jw_cstr(b, "capture_token", k != NULL ? k->text : NULL);
+    json_put_name(b, "artifacts");
+    manage_put_artifacts(b, &p->artifacts);
+}
+
+static int list_projects(struct call *call, struct err *e)
+{
+    const struct control *c = call->m->store == NULL ? NULL : store_control(call->m->store);
+
+    (void)e;
+    jw_array(call->out, "projects");
+    for (size_t i = 0; c != NULL && control_project_at(c, i) != NULL; i++) {
+        const struct project *p = control_project_at(c, i);
+
+        if (caller_has(call->caller, SCOPE_PROJECTS_ADMIN) || p->id == call->caller->project) {
+            jw_object(call->out, NULL);
+            put_project(call, p);
+            jw_end_object(call->out);
+        }
+    }
+    jw_end_array(call->out);
+    return 0;
+}
+
+static int create_project(struct call *call, struct err *e)
+{
+    const struct artifact_sink *given = call->state;
+    const struct input *name = call_input(call, "name");
+    struct slice id = call_input(call, "id")->text;
+
+    buf_init(&call->scratch, SETTINGS_TEXT_MAX);
+    settings_put(&call->scratch, given);
+    if (call->scratch.failed) {
+        return err_set(e, ERR_NO_MEMORY, "no memory for a project's settings");
+    }
+    const struct artifact_destination to = {.sink = slice_cstr(given->sink),
+                                            .directory = slice_cstr(given->directory),
+                                            .settings = buf_slice(&call->scratch)};
+    return control_create_project(call->m->store, id, name->given ? name->text : id,
+                                  call_input(call, "artifacts")->given ? &to : NULL,
+                                  (int64_t)os_clock_real_ms(), e);
+}
+
+static int update_project(struct call *call, struct err *e)
+{
+    return control_set_artifacts(call->m->store, call->project, call_input(call, "artifacts")->text,
+                                 e);
+}
+
+static int show_saved_project(struct call *call, struct err *e)
+{
+    const struct project *p =
+        control_project(store_control(call->m->store), call_input(call, "id")->text);
+
+    (void)e;
+    ensure(p != NULL);
+    if (call_input(call, "artifacts")->given) {
+        manage_settings_log(call, call->status == 201 ? "made" : "changed");
+    }
+    put_project(call, p);
+    return 0;
+}
+
+static int show_project(struct call *call, struct err *e)
+{
+    (void)e;
+    put_project(call, call_project(call));
+    manage_put_keys(call);
+    json_put_name(call->out, "delivery");
+    manage_put_delivery(call->out, call->state);
+    return 0;
+}
+
+#define SETTING(...) FIELD(__VA_ARGS__, .optional = true, .nullable = true)
+static const struct field settings[] = {
+    SETTING(TEXT, "sink", "The kind of destination: directory or internet_archive"),
+    SETTING(TEXT, "directory", "An existing directory on the server's host"),
+    SETTING(TEXT, "credentials_file", "A file on the server's host with the destination's keys"),
+    SETTING(TEXT, "identifier", "Template for the folder or item"),
+    SETTING(TEXT, "remote_name", "Template for the file's name at the destination"),
+    SETTING(OBJECT, "metadata", "Templates for the item's metadata, by name"),
+    SETTING(TEXT, "packager", "identity sends each file alone; mergewarc joins .warc.zst files"),
+    SETTING(INT, "package_target", "The size of a merged package in bytes"),
+    SETTING(INT, "package_trigger", "Merge once this many bytes are waiting"),
+    SETTING(TEXT, "package_max_wait", "Merge once the oldest file has waited this long"),
+    SETTING(TEXT, "retention", "How long to keep local copies after verification, such as 30d"),
+    SETTING(BOOL, "require_checksum", "Whether uploads must declare a checksum"),
+    {0}};
+
+#define PROJECT_FIELDS                                                               \
+    FIELD(TEXT, "id", "The project's id"), FIELD(TEXT, "name", "The display name"),  \
+        FIELD(TIME, "created_at", "When it was created"),                            \
+        FIELD(TEXT, "capture_token", "The public token for SDKs", .nullable = true), \
+        FIELD(OBJECT, "artifacts", "File delivery", .members = settings, .nullable = true)
+
+static const struct field project[] = {PROJECT_FIELDS, {0}};
+static const struct field show_output[] = {
+    PROJECT_FIELDS,
+    FIELD(OBJECTS, "keys", "Its keys", .members = manage_key_fields),
+    DELIVERY_FIELD,
+    {0}};
+
+static const struct field create_input[] = {
+    FIELD(TEXT, "id", "1 to 63 lower-case letters, digits, _ and -", .operand = true),
+    FIELD(TEXT, "name", "The display name; the id by default", .optional = true),
+    FIELD(OBJECT, "artifacts", "File delivery settings", .members = settings, .optional = true),
+    {0}};
+
+static const struct field update_input[] = {
+    FIELD(OBJECT, "artifacts", "Settings to change; null restores a default", .members = settings),
+    {0}};
+
+const struct operation projects_operations[] = {
+    // clang-format off
+    {.id = "create-project", .summary = "Create a project and its capture token",
+     .method = HTTP_POST, .path = "/api/v1/projects", .status = 201, .command = "project create",
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_WRITE,
+     .flags = OPERATION_CHANGES_CONTROL,
+     .input = create_input, .output = project, .state_size = sizeof(struct artifact_sink),
+     .work = manage_settings_check, .write = create_project, .reply = show_saved_project},
+    {.id = "update-project", .summary = "Change a project's settings", .command = "project set",
+     .method = HTTP_PATCH, .path = PROJECT_PATH, .status = 200,
+     .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_WRITE,
+     .flags = OPERATION_CHANGES_CONTROL | OPERATION_IDEMPOTENT,
+     .input = update_input, .output = project, .state_size = sizeof(struct artifact_sink),
+     .work = manage_settings_check, .write = update_project, .reply = show_saved_project},
+    {.id = "list-projects", .summary = "List the projects you can access",
+     .method = HTTP_GET, .path = "/api/v1/projects", .status = 200, .command = "project list",
+     .access = ACCESS_FILTERED, .scopes = SCOPES_ALL, .effect = EFFECT_READ,
+     .output = FIELDS(FIELD(OBJECTS, "projects", "Oldest first", .members = project)),
+     .reply = list_projects},
+    {.id = "get-project", .summary = "Show a project with its keys and delivery progress",
+     .method = HTTP_GET, .path = PROJECT_PATH, .status = 200, .command = "project show",
+     .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_READ,
+     .output = show_output, .state_size = sizeof(struct manage_delivery),
+     .prepare = manage_delivery_prepare, .work = manage_delivery_work, .reply = show_project},
+    // clang-format on
+    {0}};

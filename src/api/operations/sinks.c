@@ -1,0 +1,95 @@
+/* Pausing and resuming all destinations, and whether they are.
+ *
+ * What counts is the file DATA/paused (store/paused.h); a worker makes or removes it, durably, and
+ * only then the sink is told, by what the file says at that moment, so that of two requests at once
+ * the last word on the disk is also the one in memory. The process that delivers artifacts reads
+ * the file before each piece of work. Everything here is an answer. */
+#include "api/api.h"
+
+#include <pthread.h>
+
+#include "base/ensure.h"
+#include "base/log.h"
+#include "store/paused.h"
+
+#define REASON_DEFAULT "paused by an administrator"
+
+static int show_state(struct call *call, struct err *e)
+{
+    struct paused p;
+
+    (void)e;
+    paused_read(call->m->data, &p);
+    jw_bool(call->out, "paused", p.on);
+    if (p.on) {
+        jw_cstr(call->out, "reason", p.reason);
+        jw_time(call->out, "since", (int64_t)p.since_ms);
+    }
+    return 0;
+}
+
+/* Two at once would write the same temporary file. */
+static pthread_mutex_t file_lock = PTHREAD_MUTEX_INITIALIZER;
+
+/* A failure waits in the call's state, because the file may have changed despite it. */
+static int change_file(struct call *call, struct err *e)
+{
+    struct err *failure = call->state;
+    int r = pthread_mutex_lock(&file_lock);
+
+    (void)e;
+    ensure(r == 0);
+    if (strcmp(call->op->id, "pause-sinks") == 0) {
+        struct slice reason = call_input(call, "reason")->text;
+
+        failure->code = paused_write(call->m->data, reason.len > 0 ? reason : SLICE(REASON_DEFAULT),
+                                     NULL, failure);
+    } else {
+        failure->code = paused_remove(call->m->data, failure);
+    }
+    r = pthread_mutex_unlock(&file_lock);
+    ensure(r == 0);
+    return 0;
+}
+
+static int apply_change(struct call *call, struct err *e)
+{
+    struct paused p;
+
+    paused_read(call->m->data, &p);
+    if (call->m->sink != NULL) {
+        sink_pause(call->m->sink, p.on);
+    }
+    *e = *(struct err *)call->state;
+    if (e->code != 0) {
+        return e->code;
+    }
+    log_line(LOG_INFO, "sinks", p.on ? "paused: %s" : "resumed%s", p.on ? p.reason : "");
+    return show_state(call, e);
+}
+
+static const struct field output[] = {
+    FIELD(BOOL, "paused", "Whether all deliveries are paused"),
+    FIELD(TEXT, "reason", "Why they are paused", .optional = true),
+    FIELD(TIME, "since", "When they were paused", .optional = true, .nullable = true),
+    {0}};
+
+const struct operation sinks_operations[] = {
+    // clang-format off
+    {.id = "get-sinks", .summary = "Show whether deliveries are paused",
+     .method = HTTP_GET, .path = "/api/v1/sinks", .status = 200, .command = "sinks show",
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
+     .flags = OPERATION_HIDDEN | OPERATION_WITHOUT_STORE, .output = output, .reply = show_state},
+    {.id = "pause-sinks", .summary = "Pause the delivery of events and files",
+     .method = HTTP_POST, .path = "/api/v1/sinks/pause", .status = 200, .command = "sinks pause",
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
+     .flags = OPERATION_HIDDEN | OPERATION_WITHOUT_STORE | OPERATION_IDEMPOTENT, .output = output,
+     .input = FIELDS(FIELD(TEXT, "reason", "A note shown in the status", .optional = true)),
+     .state_size = sizeof(struct err), .work = change_file, .reply = apply_change},
+    {.id = "resume-sinks", .summary = "Resume the delivery of events and files",
+     .method = HTTP_POST, .path = "/api/v1/sinks/resume", .status = 200, .command = "sinks resume",
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
+     .flags = OPERATION_HIDDEN | OPERATION_WITHOUT_STORE | OPERATION_IDEMPOTENT, .output = output,
+     .state_size = sizeof(struct err), .work = change_file, .reply = apply_change},
+    // clang-format on
+    {0}};

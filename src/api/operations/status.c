@@ -1,0 +1,440 @@
+/* Status: of the instance from memory, but for the delivery of artifacts, which another process's
+ * database tells on a worker; of a project's delivery from memory and, on a worker, from
+ * the store.
+ *
+ * What a delivery object says is as old as the read behind it, and a query's is read before the
+ * query is sent: when it says that nothing is pending, the query saw every event that had been
+ * acknowledged by then. */
+#include "api/api.h"
+
+#include "artifact/package/delivery.h"
+#include "base/ensure.h"
+#include "base/metrics.h"
+#include "journal/seal.h"
+#include "os/os.h"
+#include "store/paused.h"
+
+#define REPAIR                                                                             \
+    "the destination refuses these events; they are kept and count as pending until they " \
+    "are corrected or deleted"
+
+/* ---- delivery of a project ---- */
+
+/* What ails the destination as a whole names paths and URLs: that is for the administrator. */
+void manage_delivery_begin(const struct call *call, struct manage_delivery *d)
+{
+    static const char fixed[] =
+        "the destination does not take events at present; the instance's status says why";
+    const struct manage *m = call->m;
+    struct sink_status st = {0};
+
+    *d = (struct manage_delivery){.project = call->project, .enabled = m->sink != NULL};
+    if (m->sink == NULL) {
+        static const char off[] = "delivery is off: there is no destination";
+
+        static_assert(sizeof off <= sizeof d->error, "a text fits");
+        memcpy(d->error, off, sizeof off);
+        return;
+    }
+    sink_project_error(m->sink, call->project, d->error);
+    sink_get_status(m->sink, &st);
+    if (st.paused) {
+        static const char paused[] = "deliveries are paused until tallyman sinks resume";
+
+        static_assert(sizeof paused <= sizeof d->error, "a text fits");
+        memcpy(d->error, paused, sizeof paused);
+    } else if (d->error[0] == '\0') {
+        static_assert(sizeof st.error <= sizeof d->error, "an error fits");
+        static_assert(sizeof fixed <= sizeof d->error, "a text fits");
+        if (caller_has(call->caller, SCOPE_INSTANCE_ADMIN)) {
+            memcpy(d->error, st.error, sizeof st.error);
+        } else if (st.error[0] != '\0') {
+            memcpy(d->error, fixed, sizeof fixed);
+        }
+    }
+    d->error[sizeof d->error - 1] = '\0';
+}
+
+int manage_delivery_read(const char *data, struct manage_delivery *d, struct err *e)
+{
+    struct store_reader *reader = NULL;
+    int r = store_reader_open(data, &reader, e);
+
+    if (r == 0) {
+        r = queue_project_status(reader, d->project, &d->status, e);
+        store_reader_close(reader);
+    }
+    return r;
+}
+
+void manage_put_delivery(struct buf *b, const struct manage_delivery *d)
+{
+    const struct queue_project_status *st = &d->status;
+
+    buf_put_char(b, '{');
+    jw_bool(b, "enabled", d->enabled);
+    jw_uint(b, "pending", st->pending);
+    jw_uint(b, "pending_bytes", st->pending_bytes);
+    jw_uint(b, "quarantined", st->quarantined);
+    jw_uint(b, "pending_mutations", 0);
+    jw_uint(b, "rejected", st->rejected);
+    if (st->oldest_pending_received_ms != 0) {
+        jw_time(b, "oldest_pending_received_at", st->oldest_pending_received_ms);
+    }
+    if (st->last_success_ms != 0) {
+        jw_time(b, "last_success", st->last_success_ms);
+    }
+    if (st->pending != 0 && d->error[0] != '\0') {
+        jw_cstr(b, "error", d->error);
+    }
+    if (st->quarantined != 0) {
+        jw_text(b, "repair", SLICE(REPAIR));
+    }
+    jw_end_object(b);
+}
+
+int manage_delivery_prepare(struct call *call, struct err *e)
+{
+    (void)e;
+    manage_delivery_begin(call, call->state);
+    return 0;
+}
+
+int manage_delivery_work(struct call *call, struct err *e)
+{
+    return manage_delivery_read(call->m->data, call->state, e);
+}
+
+static int show_project_status(struct call *call, struct err *e)
+{
+    (void)e;
+    jw_text(call->out, "project", call_input(call, "id")->text);
+    json_put_name(call->out, "delivery");
+    manage_put_delivery(call->out, call->state);
+    return 0;
+}
+
+/* ---- the instance ---- */
+
+/* On the disk, of lines and segments. Behind damage there may be segments whose lines are not
+ * counted any more. */
+static uint64_t stored_bytes(const struct journal_status *st)
+{
+    uint64_t plain = st->bytes > st->sealed_bytes ? st->bytes - st->sealed_bytes : 0;
+
+    return plain + st->stored_bytes;
+}
+
+/* One digit. */
+static void put_bytes_per_event(struct buf *b, const struct journal_status *st)
+{
+    uint64_t stored = stored_bytes(st);
+    uint64_t tenths = st->frontier.events > 0 ? stored * 10 / st->frontier.events : 0;
+
+    json_put_name(b, "stored_bytes_per_event");
+    buf_printf(b, "%llu.%llu", (unsigned long long)(tenths / 10),
+               (unsigned long long)(tenths % 10));
+}
+
+static void put_seal_failure(struct buf *b, struct journal *j)
+{
+    struct journal_seal_status st;
+
+    journal_get_seal_status(j, &st);
+    jw_bool(b, "sealing", st.active);
+    jw_bool(b, "sealing_stopped", st.stopped);
+    jw_cstr(b, "seal_failure", st.code != 0 ? st.cause : "");
+}
+
+static void put_journal(struct buf *b, struct journal *j)
+{
+    struct journal_status st;
+    char hex[SHA256_HEX_LEN];
+    char id[UUID_TEXT_LEN];
+
+    journal_get_status(j, &st);
+    hex_encode(hex, st.frontier.head, SHA256_LEN);
+    uuid_text(id, &st.frontier.last_id);
+    jw_object(b, "frontier");
+    json_put_name(b, "event_id");
+    if (st.frontier.empty) {
+        buf_put_cstr(b, "null");
+    } else {
+        json_put_string(b, slice_of(id, sizeof id));
+    }
+    if (st.frontier.complete) {
+        jw_uint(b, "events", st.frontier.events);
+        jw_text(b, "chain_head", slice_of(hex, sizeof hex));
+    }
+    jw_end_object(b);
+    jw_object(b, "journal");
+    jw_uint(b, "bytes", st.bytes);
+    jw_uint(b, "generations", st.generations);
+    jw_uint(b, "segments", st.segments);
+    jw_uint(b, "sealed_bytes", st.sealed_bytes);
+    jw_uint(b, "segment_bytes", st.stored_bytes);
+    jw_uint(b, "stored_bytes", stored_bytes(&st));
+    put_bytes_per_event(b, &st);
+    put_seal_failure(b, j);
+    jw_bool(b, "poisoned", st.poisoned);
+    jw_bool(b, "damaged", st.damaged);
+    jw_bool(b, "no_space", st.no_space);
+    jw_cstr(b, "cause", st.cause);
+    jw_bool(b, "indexing", st.indexing);
+    jw_bool(b, "index_full", st.index_full);
+    jw_uint(b, "generations_indexed", st.indexed);
+    jw_uint(b, "generations_to_index", st.index_total);
+    jw_uint(b, "clock_ahead_ms", st.clock_ahead_ms);
+    jw_uint(b, "syncs", metric_get(METRIC_JOURNAL_SYNCS));
+    jw_uint(b, "batches", metric_get(METRIC_JOURNAL_BATCHES));
+    jw_uint(b, "duplicates", metric_get(METRIC_JOURNAL_DUPLICATES));
+    jw_uint(b, "conflicts", metric_get(METRIC_JOURNAL_CONFLICTS));
+    jw_end_object(b);
+}
+
+static void put_queue(struct buf *b, const struct store *s)
+{
+    struct store_status st;
+
+    store_get_status(s, &st);
+    jw_object(b, "queue");
+    jw_uint(b, "pending", st.pending_events);
+    jw_uint(b, "pending_bytes", st.pending_bytes);
+    jw_uint(b, "quarantined", st.quarantined);
+    jw_uint(b, "rejected", st.rejected);
+    jw_uint(b, "receipts", st.receipts);
+    jw_uint(b, "wal_bytes", st.wal_bytes);
+    jw_bool(b, "poisoned", st.poisoned);
+    jw_bool(b, "no_space", st.no_space);
+    jw_cstr(b, "cause", st.cause);
+    jw_end_object(b);
+}
+
+static void put_sink(struct buf *b, const struct manage *m)
+{
+    struct sink_status st = {0};
+
+    json_put_name(b, "sink");
+    if (m->sink == NULL) {
+        buf_put_cstr(b, "null");
+        return;
+    }
+    sink_get_status(m->sink, &st);
+    buf_put_char(b, '{');
+    jw_cstr(b, "name", m->sink_name);
+    jw_bool(b, "connected", st.connected);
+    jw_uint(b, "delivered", st.delivered);
+    jw_uint(b, "batches", st.batches);
+    jw_uint(b, "failures", st.failures);
+    jw_uint(b, "retry_in_ms", st.retry_in_ms);
+    jw_cstr(b, "error", st.error);
+    jw_end_object(b);
+}
+
+/* From the file, which the delivering process reads too. */
+static void put_sinks(struct buf *b, const struct manage *m)
+{
+    struct paused p = {0};
+
+    if (m->data != NULL) {
+        paused_read(m->data, &p);
+    }
+    json_put_name(b, "sinks");
+    paused_put_json(b, &p);
+}
+
+static void put_engine(struct buf *b, const struct manage *m)
+{
+    struct manage_engine st = {.state = "off"};
+
+    if (m->engine_status != NULL) {
+        m->engine_status(m->engine_ctx, &st);
+    }
+    jw_object(b, "engine");
+    jw_cstr(b, "state", st.state);
+    jw_uint(b, "restarts", st.restarts);
+    jw_cstr(b, "detail", st.detail);
+    jw_end_object(b);
+}
+
+#define ACTIVITY_BYTES 65536u
+
+struct instance {
+    struct manage *m;
+    bool read; /* the counts are there; else e says why not */
+    struct delivery_counts counts;
+    struct buf totals; /* likewise, on the heap; failed: see totals_e */
+    int totals_code;
+    struct err totals_e;
+    struct buf activity; /* '{' and the members; in the arena, so it has a limit */
+    char activity_bytes[ACTIVITY_BYTES];
+    struct err e;
+};
+
+static void put_delivery_counts(struct buf *b, const struct instance *i)
+{
+    jw_object(b, "delivery");
+    if (!i->read) {
+        jw_cstr(b, "error", i->e.code != 0 ? i->e.text : "not read: too much work is waiting");
+        jw_end_object(b);
+        return;
+    }
+    jw_uint(b, "artifacts", i->counts.artifacts);
+    for (int s = 0; s < DELIVERY_STATE_COUNT; s++) {
+        jw_uint(b, delivery_state_name((enum delivery_state)s), i->counts.by_state[s]);
+    }
+    jw_uint(b, "late", i->counts.late);
+    jw_cstr(b, "error", i->counts.error);
+    if (i->activity.failed) {
+        jw_text(b, "activity_error", SLICE("too much is running to be told here"));
+    } else {
+        buf_put_char(b, ',');
+        buf_put(b, i->activity.ptr + 1, i->activity.len - 1);
+    }
+    if (i->totals_code != 0 || i->totals.failed) {
+        jw_text(b, "totals_error",
+                i->totals_code != 0 ? slice_cstr(i->totals_e.text) : SLICE("no memory"));
+    } else if (i->totals.len > 1) {
+        buf_put_char(b, ',');
+        buf_put(b, i->totals.ptr + 1, i->totals.len - 1);
+    }
+    jw_end_object(b);
+}
+
+static void put_artifacts(struct buf *b, const struct instance *i)
+{
+    struct manage_artifacts st = {0};
+
+    i->m->artifact_status(i->m->artifact_ctx, &st);
+    jw_object(b, "artifacts");
+    jw_uint(b, "writers", st.writers);
+    if (st.scanned) {
+        jw_uint(b, "partial_uploads", st.partial_uploads);
+        jw_uint(b, "partial_bytes", st.partial_bytes);
+    } else {
+        buf_put_cstr(b, ",\"partial_uploads\":null,\"partial_bytes\":null");
+    }
+    if (st.scanned && i->m->artifact_partials != NULL) {
+        i->m->artifact_partials(i->m->artifact_ctx, b);
+    }
+    jw_time(b, "scanned_at", st.scanned ? st.scanned_ms : 0);
+    jw_uint(b, "reserved_bytes", st.reserved_bytes);
+    jw_bool(b, "low_space", st.low_space);
+    jw_object(b, "deliver");
+    jw_cstr(b, "state", st.deliver_state);
+    jw_uint(b, "restarts", st.deliver_restarts);
+    jw_cstr(b, "detail", st.deliver_detail);
+    jw_end_object(b);
+    put_delivery_counts(b, i);
+    jw_end_object(b);
+}
+
+static void put_sandbox(struct buf *b, const struct sandbox_state *st)
+{
+    jw_object(b, "sandbox");
+    jw_bool(b, "wanted", st->wanted);
+    jw_uint(b, "landlock", (uint64_t)st->landlock);
+    jw_bool(b, "seccomp", st->seccomp);
+    jw_cstr(b, "detail", st->detail);
+    jw_end_object(b);
+}
+
+static int show_status(struct call *call, struct err *e)
+{
+    struct instance *i = call->state;
+    struct manage *m = call->m;
+    struct buf *b = call->out;
+
+    (void)e;
+    i->m = m;
+    jw_cstr(b, "version", m->version);
+    jw_cstr(b, "revision", m->revision);
+    jw_uint(b, "uptime_ms", (os_clock_mono_ns() - m->started_ns) / 1000000);
+    put_journal(b, m->journal);
+    if (m->store != NULL) {
+        put_queue(b, m->store);
+    } else if (m->store_cause != NULL) {
+        jw_object(b, "queue");
+        jw_bool(b, "no_space", true);
+        jw_cstr(b, "cause", m->store_cause);
+        jw_end_object(b);
+    }
+    put_sink(b, m);
+    put_engine(b, m);
+    put_sinks(b, m);
+    if (m->artifact_status != NULL) {
+        put_artifacts(b, i);
+    }
+    if (m->sandbox != NULL) {
+        put_sandbox(b, m->sandbox);
+    }
+    jw_object(b, "http");
+    jw_uint(b, "connections", metric_get(METRIC_HTTP_CONNECTIONS));
+    jw_uint(b, "requests", metric_get(METRIC_HTTP_REQUESTS));
+    jw_uint(b, "overloaded", metric_get(METRIC_HTTP_OVERLOADED));
+    jw_end_object(b);
+    buf_free(&i->totals);
+    return 0;
+}
+
+static int read_file_deliveries(struct call *call, struct err *e)
+{
+    struct instance *i = call->state;
+    const char *data = call->m->data;
+
+    (void)e;
+    i->activity = (struct buf){i->activity_bytes, .cap = ACTIVITY_BYTES, .limit = ACTIVITY_BYTES};
+    buf_put_char(&i->activity, '{');
+    i->read = call->m->artifact_status != NULL &&
+              delivery_counts_read(data, &i->counts, &i->e) == 0 &&
+              delivery_activity_put(data, &i->activity, &i->e) == 0;
+    if (i->read) {
+        buf_put_char(&i->totals, '{');
+        i->totals_code = delivery_totals_put(data, &i->totals, &i->totals_e);
+    }
+    return 0;
+}
+
+const struct field manage_delivery_fields[] = {
+    FIELD(BOOL, "enabled", "Whether there is a destination"),
+    FIELD(INT, "pending", "Events not yet delivered, including quarantined ones"),
+    FIELD(INT, "pending_bytes", "Their size"),
+    FIELD(INT, "quarantined", "Events that the destination refused"),
+    FIELD(INT, "pending_mutations", "Corrections and deletions not yet applied"),
+    FIELD(INT, "rejected", "Invalid events received"),
+    FIELD(TIME, "oldest_pending_received_at", "Arrival of the oldest one", .optional = true),
+    FIELD(TIME, "last_success", "The last successful delivery", .optional = true),
+    FIELD(TEXT, "error", "Why events are waiting", .optional = true),
+    FIELD(TEXT, "repair", "What to do about quarantined events", .optional = true),
+    {0}};
+
+static const struct field status_output[] = {
+    FIELD(TEXT, "version", "The server's version"),
+    FIELD(TEXT, "revision", "Its source revision"),
+    FIELD(INT, "uptime_ms", "Time since it started"),
+    FIELD(OBJECT, "frontier", "The last event of the history"),
+    FIELD(OBJECT, "journal", "Size and health of the history"),
+    FIELD(OBJECT, "queue", "Size and health of the event queue", .optional = true),
+    FIELD(OBJECT, "sink", "Delivery to ClickHouse", .nullable = true),
+    FIELD(OBJECT, "engine", "The embedded engine"),
+    FIELD(OBJECT, "sinks", "Whether deliveries are paused"),
+    FIELD(OBJECT, "artifacts", "Uploads and file delivery", .optional = true),
+    FIELD(OBJECT, "sandbox", "The sandbox in force", .optional = true),
+    FIELD(OBJECT, "http", "Connection and request counts"),
+    {0}};
+
+const struct operation status_operations[] = {
+    // clang-format off
+    {.id = "get-status", .summary = "Show the server's status",
+     .method = HTTP_GET, .path = "/api/v1/status", .status = 200, .command = "status",
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_READ,
+     .flags = OPERATION_WITHOUT_STORE | OPERATION_OPTIONAL_WORK, .output = status_output,
+     .state_size = sizeof(struct instance), .work = read_file_deliveries, .reply = show_status},
+    {.id = "get-project-status", .summary = "Show the progress of a project's event delivery",
+     .method = HTTP_GET, .path = PROJECT_PATH "/status", .status = 200, .effect = EFFECT_READ,
+     .access = ACCESS_PROJECT, .scopes = SCOPE_EVENTS_READ | SCOPE_QUERY_READ,
+     .output = FIELDS(FIELD(TEXT, "project", "The project's id"), DELIVERY_FIELD),
+     .state_size = sizeof(struct manage_delivery), .prepare = manage_delivery_prepare,
+     .work = manage_delivery_work, .reply = show_project_status, .command = "status --project"},
+    // clang-format on
+    {0}};

@@ -1,0 +1,57 @@
+/* command: the commands generated from the operation table.
+ *
+ * Path fields become operands and other inputs become options. A style is optional: it gives one
+ * operation's command extra options, its own steps or its own output. */
+#ifndef CLI_COMMAND_H
+#define CLI_COMMAND_H
+
+#include "api/operation.h"
+#include "cli/api.h"
+#include "term/args.h"
+#include "term/output.h"
+#include "json/read.h"
+
+struct command {
+    const struct operation *op;
+    const struct command_style *style; /* only command_send works without one */
+    struct client_target target;
+    struct client_request request;        /* a style may set its sink */
+    const char *values[INPUT_FIELDS_MAX]; /* of the inputs, as typed; NULL if not given */
+    void *row_ctx;                        /* for print_row */
+    bool json;
+};
+
+struct command_style {
+    const char *operation; /* its id */
+    const char *help;      /* printed after the options */
+    const struct arg_option
+        *options;                  /* end with {0}; each replaces an input's option of its name */
+    int (*run)(struct command *c); /* instead of command_run */
+    bool (*print)(struct slice body); /* false if the response is malformed */
+    api_row_fn *print_row;            /* of a paged list */
+    bool no_retry, no_confirmation;
+    bool ignores_other_options; /* of the verb's other commands, which are otherwise an error */
+};
+
+/* True if the table has this verb and, unless it is NULL, this subcommand. */
+bool command_exists(const char *verb, const char *subcommand);
+void command_print_summaries(void);
+/* argv[0] is the verb. This and the functions below report errors and return an exit code. */
+int command_main(int argc, char **argv);
+/* Sends the request, or one for each page, and prints the response. */
+int command_run(struct command *c);
+/* Its two halves. After EXIT_DONE from command_send, free *response. */
+int command_send(struct command *c, struct client_answer *response);
+int command_print(const struct command *c, struct slice body);
+#define command_fail(c, exit_code, ...) (output_error((c)->target.verb, __VA_ARGS__), exit_code)
+
+/* Prints a JSON array of objects. False if it is malformed. */
+bool command_print_table(const struct field *columns, struct slice rows);
+/* Where the value of the named input is kept. */
+const char **command_value(struct command *c, const char *name);
+#define COMMAND_NAME_SIZE 48
+/* Writes a field's option name without the leading dashes, and returns out. */
+const char *command_option_name(const struct field *f, char out[COMMAND_NAME_SIZE]);
+const char *command_upper_name(const struct field *f, char out[COMMAND_NAME_SIZE]);
+
+#endif

@@ -1,0 +1,215 @@
+/* Turns a parsed command into a request, and prints the response. The server validates values. */
+#include <ctype.h>
+#include <stdio.h>
+
+#include "base/ensure.h"
+#include "cli/command.h"
+#include "os/text_file.h"
+#include "json/tolerant.h"
+#include "json/writer.h"
+
+#define FILE_BYTES_MAX (4u << 20)
+
+const char **command_value(struct command *c, const char *name)
+{
+    for (size_t i = 0;; i++) {
+        ensure(operation_input(c->op, i) != NULL);
+        if (strcmp(operation_input(c->op, i)->name, name) == 0) {
+            return &c->values[i];
+        }
+    }
+}
+
+const char *command_option_name(const struct field *f, char out[COMMAND_NAME_SIZE])
+{
+    (void)snprintf(out, COMMAND_NAME_SIZE, "%s%s", f == &project_field ? "project" : f->name,
+                   f->secret ? "-file" : "");
+    for (char *at = strchr(out, '_'); at != NULL; at = strchr(at, '_')) {
+        *at = '-';
+    }
+    return out;
+}
+
+const char *command_upper_name(const struct field *f, char out[COMMAND_NAME_SIZE])
+{
+    (void)snprintf(out, COMMAND_NAME_SIZE, "%s", f->column != NULL ? f->column : f->name);
+    for (char *at = out; *at != '\0'; at++) {
+        *at = (char)toupper(*at);
+    }
+    return out;
+}
+
+static int put_member(struct buf *body, const struct field *f, const char *value, struct err *e)
+{
+    bool nested = f->type == FIELD_OBJECT || f->type == FIELD_OBJECTS;
+    struct slice text = slice_cstr(value);
+    struct buf file = {0};
+    uint64_t number;
+    int r = 0;
+
+    if (f->secret || (nested && value[0] == '@')) {
+        r = text_file_load(f->secret ? value : value + 1, FILE_BYTES_MAX, &file, e);
+        text = file.len > 0 ? buf_slice(&file) : SLICE("");
+        while (text.len > 0 && isspace((unsigned char)text.ptr[text.len - 1])) {
+            text.len--;
+        }
+    }
+    if (f->nullable && value[0] == '\0') {
+        jw_cstr(body, f->name, NULL);
+    } else if (nested || f->type == FIELD_BOOL) {
+        r = r != 0 ? r : json_tolerant_check(text, &text, e);
+        jw_raw(body, f->name, text);
+    } else if (f->type == FIELD_INT && args_u64(value, &number)) {
+        jw_uint(body, f->name, number);
+    } else if (f->type == FIELD_TEXTS) {
+        jw_words(body, f->name, value);
+    } else {
+        jw_text(body, f->name, text);
+    }
+    buf_free(&file);
+    return r;
+}
+
+/* Fills parts[IN_PATH], parts[IN_QUERY] and parts[IN_BODY]. */
+static int build_request(const struct command *c, struct buf parts[3])
+{
+    const char *path = c->op->path;
+    char name[COMMAND_NAME_SIZE];
+    struct err e = {0};
+
+    jw_object(&parts[IN_BODY], NULL);
+    for (size_t i = 0; operation_input(c->op, i) != NULL; i++) {
+        const struct field *f = operation_input(c->op, i);
+        int r = 0;
+
+        if (c->values[i] == NULL) {
+            r = field_is_required(f) ? err_set(&e, ERR_USAGE, "must be given") : 0;
+        } else if (f->in == IN_PATH) {
+            buf_put(&parts[IN_PATH], path, strcspn(path, "{"));
+            api_put_path(&parts[IN_PATH], "", slice_cstr(c->values[i]));
+            path += strcspn(path, "}") + 1;
+        } else if (f->in == IN_QUERY) {
+            client_put_query(&parts[IN_QUERY], f->name, slice_cstr(c->values[i]));
+        } else {
+            r = put_member(&parts[IN_BODY], f, c->values[i], &e);
+        }
+        if (r != 0) {
+            return command_fail(c, EXIT_USAGE, "--%s: %s", command_option_name(f, name), e.text);
+        }
+    }
+    buf_put(&parts[IN_PATH], path, strlen(path) + 1);
+    buf_put_char(&parts[IN_QUERY], '\0');
+    jw_end_object(&parts[IN_BODY]);
+    bool failed = parts[IN_PATH].failed || parts[IN_QUERY].failed || parts[IN_BODY].failed;
+    return failed ? command_fail(c, EXIT_FAILED, "out of memory") : EXIT_DONE;
+}
+
+int command_send(struct command *c, struct client_answer *response)
+{
+    struct client_request req = c->request;
+    struct buf parts[3] = {0};
+    int code = build_request(c, parts);
+
+    req.method = operation_method_name(c->op);
+    req.path = parts[IN_PATH].ptr;
+    req.query = parts[IN_QUERY].ptr;
+    req.body = buf_slice(&parts[IN_BODY]);
+    req.post = operation_has_body(c->op);
+    req.repeatable = c->op->effect == EFFECT_READ || (c->op->flags & OPERATION_IDEMPOTENT) != 0;
+    *response = (struct client_answer){0};
+    if (code == EXIT_DONE) {
+        (void)api_call(&c->target, &req, response, &code);
+    }
+    for (size_t i = 0; i < 3; i++) {
+        buf_free(&parts[i]);
+    }
+    return code;
+}
+
+bool command_print_table(const struct field *columns, struct slice rows)
+{
+    struct json_iter it = json_iter_array(rows);
+    char name[COMMAND_NAME_SIZE];
+    struct table t;
+
+    for (table_begin(&t, 0); columns[t.columns].name != NULL; t.columns++) {
+        table_cell(&t, slice_cstr(command_upper_name(&columns[t.columns], name)));
+    }
+    for (struct slice row; json_next_element(&it, &row);) {
+        for (size_t i = 0; i < t.columns; i++) {
+            table_cell_member(&t, row, columns[i].name);
+        }
+    }
+    return table_end(&t) && !it.bad;
+}
+
+/* Prints a table for each list and a line for each other field. A page shows only its list. */
+static bool print_fields(const struct operation *op, struct slice body)
+{
+    bool ok = json_type_of(body) == JSON_OBJECT;
+
+    for (const struct field *f = op->output; ok && f != NULL && f->name != NULL; f++) {
+        struct slice value = api_text(body, f->name);
+
+        if (f->type == FIELD_OBJECTS && f->members != NULL && value.len > 0) {
+            ok = command_print_table(f->members, value);
+        } else if (op->cursor == NULL && value.len > 0 && strcmp(f->name, "warning") != 0) {
+            output_printf("%-20s ", f->name);
+            api_print_member(body, f->name);
+            output_put(SLICE("\n"));
+        }
+    }
+    return ok;
+}
+
+int command_print(const struct command *c, struct slice body)
+{
+    struct slice warning = api_text(body, "warning");
+    api_row_fn *print_row = c->json ? api_print_json : c->style->print_row;
+    bool ok = true;
+
+    if (c->op->cursor != NULL && print_row != NULL) {
+        struct json_iter it = json_iter_array(api_text(body, c->op->output[0].name));
+
+        for (struct slice row; json_next_element(&it, &row);) {
+            print_row(c->row_ctx, row);
+        }
+        ok = !it.bad;
+    } else if (c->json) {
+        api_print_json(NULL, body);
+    } else {
+        ok = c->style->print != NULL ? c->style->print(body) : print_fields(c->op, body);
+    }
+    if (warning.len > 0) {
+        output_error(c->target.verb, "warning: %.*s", (int)warning.len, warning.ptr);
+    }
+    return ok ? EXIT_DONE : command_fail(c, EXIT_FAILED, "the server's response is malformed");
+}
+
+int command_run(struct command *c)
+{
+    char next[COMMAND_NAME_SIZE];
+    struct command page = *c;
+    char cursor[1024];
+    int code = EXIT_DONE;
+
+    if (c->op->cursor != NULL) {
+        *command_value(&page, "limit") = "500";
+        (void)snprintf(next, sizeof next, "next_%s", c->op->cursor);
+    }
+    for (bool more = true; more && output_flush();) {
+        struct client_answer response;
+
+        code = command_send(&page, &response);
+        struct slice body = response.body.len > 0 ? buf_slice(&response.body) : SLICE("");
+        code = code == EXIT_DONE && response.status != 204 ? command_print(c, body) : code;
+        more = code == EXIT_DONE && c->op->cursor != NULL &&
+               json_member_text(body, slice_cstr(next), cursor, sizeof cursor) &&
+               !slice_eq(api_text(body, "more"), SLICE("false"));
+        if (more) {
+            *command_value(&page, c->op->cursor) = cursor;
+        }
+        client_answer_free(&response);
+    }
+    return code;
+}
