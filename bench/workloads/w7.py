@@ -46,6 +46,7 @@ class Run(r.Run):
         self.into = r.setting("INTO", 20000 if smoke else 10**6, int)
         self.quarantined = r.setting("QUARANTINED", 10000 if smoke else 10**6, int)
         self.kind = r.setting("UUIDS", "v7", str)
+        self.quarantine_only = r.setting("STEPS", "", str) == "quarantine"
         self.rate = 0
         self.done = {}  # (mode, quarantined): results
 
@@ -248,6 +249,8 @@ STEPS = [("alone", 0, drained, False), ("intake", 0, intake_alone, True),
 
 def one_round(run, number):
     steps = [STEPS[1], STEPS[4]] if run.smoke else STEPS
+    if run.quarantine_only:
+        steps = [STEPS[0], STEPS[3]]
     steps = steps if number % 2 == 0 else list(reversed(steps))
     for mode, aside, work, intake in steps:
         quarantined = run.quarantined if aside else 0
@@ -311,9 +314,10 @@ def print_lines(run):
 
 
 def measure_all(run):
-    best = peak(run)
-    run.rate = best / 4
-    r.say(f"# W7 intake peak {best:.0f}/s, offered {run.rate:.0f}/s")
+    if not run.quarantine_only:
+        best = peak(run)
+        run.rate = best / 4
+        r.say(f"# W7 intake peak {best:.0f}/s, offered {run.rate:.0f}/s")
     for number in range(run.rounds):
         one_round(run, number)
     print_lines(run)

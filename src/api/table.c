@@ -8,6 +8,7 @@
     X(keys) \
     X(query) \
     X(rejected) \
+    X(quarantine) \
     X(artifacts) \
     X(deliveries) \
     X(parked) \

@@ -20,6 +20,12 @@ static bool print_state(struct slice state)
     return true;
 }
 
+static bool print_adopted(struct slice state)
+{
+    output_printf("the next check accepts the table it finds; tallyman status shows the result\n");
+    return !slice_eq(api_text(state, "paused"), SLICE("true")) || print_state(state);
+}
+
 /* reason: NULL unless the command pauses. */
 static int by_hand(const struct command *c, const char *data, const char *reason)
 {
@@ -87,4 +93,7 @@ const struct command_style sinks_styles[] = {
     {"pause-sinks", .run = run, .print = print_state,
      .help = "A pause lasts across restarts. Ingestion and transfers in progress continue.\n"},
     {"resume-sinks", .run = run, .print = print_state},
+    {"adopt-clickhouse-table", .print = print_adopted,
+     .help =
+         "A missing table is created. Events that were already delivered are not sent again.\n"},
     {0}};

@@ -54,7 +54,7 @@ void clickhouse_execute(struct clickhouse *c, const char *query, struct slice bo
 void clickhouse_take_output(struct net_answer *a, struct buf *output);
 /* The row count of the summary header. False if there is none. */
 bool clickhouse_written_rows(const struct net_answer *a, uint64_t *out);
-/* Adds the statement's label and ClickHouse's message, which must hold no event data, to r->text. */
+/* Adds the label and ClickHouse's message, which must hold no event data, to r->text. */
 void clickhouse_quote_error(const struct net_answer *a, const char *label, struct sink_result *r);
 /* Stops delivery until the table passes a check. The text continues the table's name. */
 void clickhouse_block(struct sink_result *r, const char *format, ...)

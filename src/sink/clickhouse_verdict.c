@@ -19,10 +19,11 @@
 #include "json/read.h"
 
 enum {
-    PREPARE = 1, /* look at the table again before the next send */
-    SMALLER = 2, /* fewer rows at a time may pass */
-    QUOTE = 8,   /* the message names a setting and holds no event data */
-    SLOW = 4     /* wait longer than the first steps of the backoff */
+    PREPARE = 1,    /* look at the table again before the next send */
+    SMALLER = 2,    /* fewer rows at a time may pass */
+    QUOTE = 8,      /* the message names a setting and holds no event data */
+    AMBIGUOUS = 16, /* a damaged request or a changed table gives this code too */
+    SLOW = 4        /* wait longer than the first steps of the backoff */
 };
 
 #define SLOW_MS 5000
@@ -36,12 +37,12 @@ static const struct known {
     /* row faults */
     {321, SINK_REJECTED, 0, "rows refused: a value is out of range"},
     {469, SINK_REJECTED, 0, "rows refused: a constraint is violated"},
-    {25, SINK_REJECTED, 0, "rows refused: a quoted text cannot be parsed"},
-    {26, SINK_REJECTED, 0, "rows refused: a quoted text cannot be parsed"},
-    {27, SINK_REJECTED, 0, "rows refused: input cannot be parsed"},
-    {33, SINK_REJECTED, 0, "rows refused: not all data could be read"},
-    {117, SINK_REJECTED, 0, "rows refused: a field is unknown or wrong"},
-    {376, SINK_REJECTED, 0, "rows refused: a UUID cannot be parsed"},
+    {25, SINK_REJECTED, AMBIGUOUS, "rows refused: a quoted text cannot be parsed"},
+    {26, SINK_REJECTED, AMBIGUOUS, "rows refused: a quoted text cannot be parsed"},
+    {27, SINK_REJECTED, AMBIGUOUS, "rows refused: input cannot be parsed"},
+    {33, SINK_REJECTED, AMBIGUOUS, "rows refused: not all data could be read"},
+    {117, SINK_REJECTED, AMBIGUOUS, "rows refused: a field is unknown or wrong"},
+    {376, SINK_REJECTED, AMBIGUOUS, "rows refused: a UUID cannot be parsed"},
     /* the table or the schema */
     {60, SINK_RETRY, PREPARE, "blocked: unknown table"},
     {81, SINK_RETRY, PREPARE, "blocked: unknown database"},
@@ -176,6 +177,7 @@ static void set(struct sink_result *r, enum sink_verdict verdict, int code, unsi
     r->verdict = verdict;
     r->code = code;
     r->prepare = (flags & PREPARE) != 0;
+    r->ambiguous = (flags & AMBIGUOUS) != 0;
     r->smaller = (flags & SMALLER) != 0;
     r->retry_ms = (flags & SLOW) != 0 ? SLOW_MS : 0;
 }

@@ -7,8 +7,9 @@
  *   delivered   proven; a record is on its way to the loop (at most RECORDS_MAX of them, so that
  *               the next batch is selected and sent meanwhile). Selections pass it over
  *   gone        recorded: the payload is deleted, the receipt stays
+ *   quarantined rejected alone (runner_isolate.c); not selected until an operator retries it
  *
- * Power failure or kill -9: only `gone` is remembered. Frozen and delivered rows are ready again
+ * Power failure or kill -9: only the last two persist. Frozen and delivered rows are ready again
  * after a restart and are sent again, which the far side's replacing key makes harmless. The stored
  * position only decides where the next selection begins, so that a batch that fails at every start
  * does not hold up the others.
@@ -148,6 +149,7 @@ void sink_wait_least(struct sink *k)
 void sink_note_success(struct sink *k, size_t rows)
 {
     bool news;
+    k->outlasted_id = rows != 0 ? k->doubted_id : k->outlasted_id;
     k->failures = 0;
     k->due_ns = 0;
     sink_lock(k);
@@ -260,7 +262,7 @@ static bool next_batch(struct sink *k)
     return false;
 }
 
-static bool is_paused(struct sink *k)
+bool sink_is_paused(struct sink *k)
 {
     sink_lock(k);
     bool paused = k->paused;
@@ -279,19 +281,22 @@ static void step(struct sink *k)
     retry_now = k->retry_now;
     k->retry_now = false;
     sink_unlock(k);
+    if (atomic_exchange(&k->recheck, false)) {
+        k->prepared = false;
+    }
     if (retry_now) {
         k->due_ns = 0;
         k->failures = 0;
     }
     if (poisoned) {
         sink_wait_until(k, now + IDLE_MS * NS_PER_MS, WAIT_PLAIN);
-    } else if (is_paused(k)) {
+    } else if (sink_is_paused(k)) {
         sink_wait_until(k, now + IDLE_MS * NS_PER_MS, WAIT_RETRY | WAIT_RECORDS);
     } else if (now < k->due_ns) {
         sink_wait_until(k, k->due_ns, WAIT_RETRY | WAIT_RECORDS);
     } else if (!k->prepared) {
         prepare(k);
-    } else if ((k->batch.frozen || next_batch(k)) && !is_paused(k)) {
+    } else if ((k->batch.frozen || next_batch(k)) && !sink_is_paused(k)) {
         batch_send(k);
     }
 }
@@ -419,6 +424,13 @@ void sink_retry_now(struct sink *k)
     k->retry_now = true;
     sink_unlock(k);
     signal_thread(k);
+}
+
+void sink_recheck(struct sink *k)
+{
+    atomic_store(&k->recheck, true);
+    sink_retry_now(k);
+    sink_wake(k);
 }
 
 void sink_end_startup(struct sink *k)

@@ -39,6 +39,8 @@ struct record {
     uint64_t retry_ns;       /* under lock */
     size_t at, slice;        /* loop thread: committed, and in the slice under way */
     bool has_cursor;
+    bool quarantine; /* its one event was rejected with `code`, not delivered */
+    int code;
     struct queue_cursor cursor;
     size_t count;
     int64_t ids[]; /* ascending */
@@ -82,7 +84,7 @@ struct sink {
     pthread_cond_t cond;
     atomic_bool stop;
     atomic_bool woken;
-    atomic_bool starting;
+    atomic_bool starting, recheck;
 
     /* under lock */
     bool retry_now;
@@ -107,6 +109,8 @@ struct sink {
     unsigned failures;  /* of the destination, in a row */
     uint64_t due_ns;    /* no try before */
     uint64_t selected_ns;
+    int64_t doubted_id;   /* the highest id in a batch that failed with an ambiguous code */
+    int64_t outlasted_id; /* doubted_id at the last successful insert */
     bool prepared, last_full, solo_turn;
     struct batch batch;
 };
@@ -115,6 +119,7 @@ struct sink {
 void sink_lock(struct sink *k);
 void sink_unlock(struct sink *k);
 bool sink_stopping(struct sink *k);
+bool sink_is_paused(struct sink *k);
 /* What ends a wait early, besides the end of the sink. */
 enum sink_wait { WAIT_PLAIN = 0, WAIT_WAKE = 1, WAIT_RECORDS = 2, WAIT_RETRY = 4 };
 void sink_wait_until(struct sink *k, uint64_t until_ns, unsigned what);
@@ -149,6 +154,10 @@ void batch_thaw(struct sink *k);
 /* ---- runner_send.c ---- */
 /* One try of the frozen batch, and what follows from it. */
 void batch_send(struct sink *k);
+
+/* ---- runner_isolate.c ---- */
+/* Delivers or quarantines as much of the rejected batch as its budget allows. */
+void batch_isolate(struct sink *k, const struct sink_result *rejection);
 
 /* ---- runner_solo.c ---- */
 /* Index of the project, or where it would be; *found. */

@@ -17,6 +17,7 @@
 #include "base/log.h"
 #include "os/os.h"
 #include "sink/runner_internal.h"
+#include "store/quarantine.h"
 
 #define NS_PER_MS UINT64_C(1000000)
 
@@ -28,7 +29,9 @@ static int run(struct store_job *job, struct store *s, struct err *e)
     size_t left = rec->count - rec->at;
     rec->slice = left < QUEUE_SLICE ? left : QUEUE_SLICE;
     int r = 0;
-    if (rec->slice != 0) {
+    if (rec->quarantine) {
+        r = quarantine_add(s, rec->ids[0], rec->code, (int64_t)os_clock_real_ms(), e);
+    } else if (rec->slice != 0) {
         r = queue_delivered(s, rec->ids + rec->at, rec->slice, (int64_t)os_clock_real_ms(), e);
     }
     if (r == 0 && rec->slice < left) {

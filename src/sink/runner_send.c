@@ -7,7 +7,7 @@
  *                     sent alone, so that one row that always fails holds up nobody else's. One
  *                     that is sent alone already has one try, where the far side gave a reason
  *   retry, smaller    let go after a few tries; the next batches have half the rows
- *   rejected          each project's rows alone; refused ones wait for their own schedule
+ *   rejected          the position is stored, and the batch is split (runner_isolate.c)
  *
  * The room for the record is made before the send: what was taken there can always be written down
  * here. */
@@ -16,8 +16,6 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
-#include "base/metrics.h"
-#include "os/os.h"
 #include "sink/runner_internal.h"
 
 /* After so many batches that passed, a lowered bound is doubled. */
@@ -126,83 +124,12 @@ static void on_failed(struct sink *k, const struct sink_result *r)
     }
 }
 
-/* A part of a rejected batch that is one project's. False: the destination failed. */
-static bool send_part(struct sink *k, size_t first, size_t count)
-{
-    struct batch *b = &k->batch;
-    struct sink_result r = {.verdict = SINK_UNKNOWN};
-    struct err e = {0};
-    int64_t project = b->rows.row[first].ev.project;
-    if (!records_wait_room(k)) {
-        return false;
-    }
-    struct record *rec = record_new(k, b->rows.row + first, count);
-    buf_clear(&b->body);
-    if (rec == NULL || k->adapter->encode(k->ctx, &b->rows, first, count, &b->body, &e) != 0) {
-        free(rec);
-        out_of_memory(k);
-        return false;
-    }
-    k->adapter->send(k->ctx, buf_slice(&b->body), count, &k->stop, &r);
-    if (r.verdict == SINK_DELIVERED) {
-        flight_add(&k->flight, b->rows.row + first, count);
-        record_take(k, rec, NULL);
-        sink_note_success(k, count);
-        return true;
-    }
-    free(rec);
-    if (sink_stopping(k)) {
-        return false;
-    }
-    if (r.verdict == SINK_REJECTED) {
-        sink_note_success(k, 0); /* it answers */
-        if (solo_refused(k, project, b->rows.row[first + count - 1].id, r.text)) {
-            return true;
-        }
-        out_of_memory(k);
-        return false;
-    }
-    sink_note_failure(k, &r);
-    return false;
-}
-
-static void send_parts(struct sink *k)
-{
-    struct batch *b = &k->batch;
-    size_t first = 0;
-    bool ok = true;
-    while (ok && first < b->rows.count) {
-        size_t end = first + 1;
-        while (end < b->rows.count &&
-               b->rows.row[end].ev.project == b->rows.row[first].ev.project) {
-            end++;
-        }
-        ok = send_part(k, first, end - first);
-        first = end;
-    }
-}
-
 static void on_rejected(struct sink *k, const struct sink_result *r)
 {
-    struct batch *b = &k->batch;
-    size_t n = b->rows.count;
-    int64_t project = b->rows.row[0].ev.project;
-    bool single = b->rows.row[n - 1].ev.project == project;
-    sink_lock(k);
-    k->status.failures++;
-    sink_unlock(k);
-    metric_add(METRIC_SINK_FAILURES, 1);
-    if (b->solo == 0) {
-        k->limit = k->limit < BATCH_SMALL ? k->limit : BATCH_SMALL;
+    if (k->batch.solo == 0) {
         store_position(k);
     }
-    if (!single) {
-        send_parts(k);
-    } else if (solo_refused(k, project, b->rows.row[n - 1].id, r->text)) {
-        sink_note_success(k, 0);
-    } else {
-        out_of_memory(k);
-    }
+    batch_isolate(k, r);
     batch_thaw(k);
 }
 

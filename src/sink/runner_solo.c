@@ -1,4 +1,5 @@
-/* runner_solo: projects whose rows were refused, or may be what made batches fail.
+/* runner_solo: projects with more rejected rows than one batch could isolate, or whose rows may be
+ * what made batches fail with an error that is no reason for quarantine.
  *
  * Such a project is left out of the common batches and sent alone: a batch of at most BATCH_SMALL
  * rows at first, each refusal followed by the project's own backoff, each success by the next batch

@@ -3,11 +3,10 @@
  * The runner selects a batch from the queue, freezes it (the same rows, in the same order, as the
  * same bytes, for every try), gives it to the adapter, and acts on the verdict: DELIVERED is
  * recorded by jobs on the loop's connection (slices of QUEUE_SLICE), RETRY and UNKNOWN send the
- * same bytes again after 1 s, 2 s, ... 30 s, REJECTED sends each project's rows alone, so that a
- * project whose rows are refused waits for its own retry and nobody else's. The selection's
- * position is stored and moves on after a failed batch. Restart at any point: what was not
- * recorded is sent again, with the same revision, id and receipt time; the far side's replacing key
- * makes that harmless.
+ * same bytes again after 1 s, 2 s, ... 30 s, REJECTED splits the batch until the rows at fault are
+ * quarantined. The selection's position is stored and moves on after a failed batch. Restart at any
+ * point: what was not recorded is sent again, with the same revision, id and receipt time; the far
+ * side's replacing key makes that harmless.
  *
  * Threads: sink_start, sink_stop, sink_wake, sink_retry_now, sink_get_status and
  * sink_project_error from the loop thread; the adapter is called on the sink's thread only. */
@@ -32,6 +31,7 @@ struct sink_result {
     int code;          /* the far side's own number, 0: none */
     bool prepare;      /* the destination may have changed: prepare before the next send */
     bool smaller;      /* RETRY: fewer rows at a time may pass */
+    bool ambiguous;    /* REJECTED: the request or the table may be at fault instead of a row */
     char text[200];    /* for status and log; no payloads, no secrets. With DELIVERED of prepare: a
                           warning */
 };
@@ -54,9 +54,10 @@ struct sink_options {
     uint32_t batch_events_max;               /* 10,000 */
     uint64_t batch_bytes_soft;               /* 16 MiB */
     uint64_t backoff_min_ms, backoff_max_ms; /* 1 s, 30 s */
-    uint64_t gather_ms; /* how long a batch that is not full waits for more (0: 150 ms) */
-    bool paused;        /* from the start, until sink_pause says otherwise */
-    bool starting;      /* the destination is starting: wait for it without reporting an error */
+    uint64_t gather_ms;    /* how long a batch that is not full waits for more (0: 150 ms) */
+    uint64_t isolation_ms; /* time limit for splitting one rejected batch (0: 10 s) */
+    bool paused;           /* from the start, until sink_pause says otherwise */
+    bool starting;         /* the destination is starting: wait for it without reporting an error */
 };
 
 struct sink;
@@ -70,6 +71,8 @@ void sink_stop(struct sink *k);
 void sink_wake(struct sink *k);
 /* The destination came back (the engine was started): the next try is now, whatever the backoff. */
 void sink_retry_now(struct sink *k);
+/* Like sink_retry_now, but prepares the destination again even if it works. */
+void sink_recheck(struct sink *k);
 /* Ends `starting`: from now on, a destination that is not ready is an error. */
 void sink_end_startup(struct sink *k);
 

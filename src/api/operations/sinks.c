@@ -10,6 +10,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "sink/clickhouse.h"
 #include "store/paused.h"
 
 #define REASON_DEFAULT "paused by an administrator"
@@ -68,6 +69,20 @@ static int apply_change(struct call *call, struct err *e)
     return show_state(call, e);
 }
 
+static int forget_table(struct call *call, struct err *e)
+{
+    return clickhouse_forget_table(call->m->data, e);
+}
+
+static int adopt_table(struct call *call, struct err *e)
+{
+    log_line(LOG_INFO, "sinks", "the ClickHouse table will be adopted at the next check");
+    if (call->m->sink != NULL) {
+        sink_recheck(call->m->sink);
+    }
+    return show_state(call, e);
+}
+
 static const struct field output[] = {
     FIELD(BOOL, "paused", "Whether all deliveries are paused"),
     FIELD(TEXT, "reason", "Why they are paused", .optional = true),
@@ -91,5 +106,10 @@ const struct operation sinks_operations[] = {
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_HIDDEN | OPERATION_WITHOUT_STORE | OPERATION_IDEMPOTENT, .output = output,
      .state_size = sizeof(struct err), .work = change_file, .reply = apply_change},
+    {.id = "adopt-clickhouse-table", .summary = "Deliver to a replaced ClickHouse server or table",
+     .method = HTTP_POST, .path = "/api/v1/sinks/adopt", .status = 202, .command = "sinks adopt",
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
+     .flags = OPERATION_HIDDEN | OPERATION_IDEMPOTENT, .output = output,
+     .work = forget_table, .reply = adopt_table},
     // clang-format on
     {0}};

@@ -14,9 +14,9 @@
 #include "os/os.h"
 #include "store/paused.h"
 
-#define REPAIR                                                                             \
-    "the destination refuses these events; they are kept and count as pending until they " \
-    "are corrected or deleted"
+#define REPAIR                                                                           \
+    "ClickHouse rejected these events; they count as pending until they are corrected, " \
+    "deleted, or delivered after tallyman quarantine retry"
 
 /* ---- delivery of a project ---- */
 

@@ -53,10 +53,6 @@ def finish(world):
     world.check()
 
 
-def adopt(world):
-    (world.server.data / "clickhouse-identity").unlink(missing_ok=True)
-
-
 @pytest.mark.parametrize("fault", [DROP_AFTER_COMMIT, CUT], ids=["lost", "cut"])
 def test_a_repeated_insert_is_one_logical_row(world, clickhouse, fault):
     clickhouse.sql(f"SYSTEM STOP MERGES {TABLE}")
@@ -95,8 +91,12 @@ def test_a_replaced_server_blocks_delivery_until_it_is_adopted(world, second):
     world.put("demo", 50)
     wait_error(world, "tallyman sinks adopt")
     assert second.sql(f"EXISTS {TABLE}") == "0"
-    adopt(world)
-    finish(world)
+    world.server.cli("sinks", "adopt", check=0)
+    world.drained()
+    world.check()
+    second.reset()
+    world.put("demo", 1)
+    wait_error(world, "is missing now")
 
 
 def test_a_new_url_is_accepted_and_so_is_a_restart_of_clickhouse(world, second):

@@ -148,12 +148,13 @@ def test_refused_project_waits_alone(world):
     world.drained("other")
     world.check("other")
     assert world.delivery("demo")["pending"] == 60
-    world.wait(lambda: "error" in world.delivery("demo"), what="an error")
+    world.wait(lambda: world.delivery("demo")["quarantined"] == 60, what="the quarantine")
     assert "secret-value" not in json.dumps(world.delivery("demo")) + world.server.log
     assert "error" not in world.delivery("other")
     world.put("other", 300)
     world.drained("other")
     bad[0] = False
+    world.server.cli("quarantine", "retry", "demo", "--all", check=0)
     world.drained()
     world.check()
 
