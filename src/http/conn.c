@@ -21,6 +21,7 @@
 #include "base/ensure.h"
 #include "base/metrics.h"
 #include "http/conn.h"
+#include "http/large_head.h"
 #include "os/os.h"
 
 #define READS_PER_TURN  8
@@ -100,6 +101,10 @@ static bool step_head(struct http_conn *c, const char *p, size_t n, size_t *used
             c->head_start_ms = c->server->now_ms;
         }
         return false;
+    }
+    if (got == ERR_HEADERS_TOO_LARGE) {
+        http_conn_refuse_large_head(c, slice_of(p, n));
+        return true;
     }
     if (got < 0) {
         http_conn_refuse_head(c, (int)got, NULL);
