@@ -34,7 +34,7 @@ struct tus_content {
 };
 
 /* Opens and reads all of the file, with a progress bar. ERR_IO and ERR_NO_MEMORY as the system
- * says; ERR_USAGE: no regular file, empty, or changed while it was read; ERR_REFUSED: a signal
+ * says; ERR_USAGE: no regular file, or changed while it was read; ERR_REFUSED: a signal
  * came. name is borrowed. tus_content_close in any case. */
 int tus_content_open(struct tus_content *c, const char *name, struct err *e) MUST_CHECK;
 void tus_content_close(struct tus_content *c);

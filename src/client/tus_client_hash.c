@@ -16,9 +16,6 @@ static int check_file(const struct tus_content *c, const struct os_stat *st, str
     if (!S_ISREG(st->mode)) {
         return err_set(e, ERR_USAGE, "%.200s: is no regular file", c->name);
     }
-    if (st->size == 0) {
-        return err_set(e, ERR_USAGE, "%.200s: is empty; there is nothing to hand over", c->name);
-    }
     return 0;
 }
 

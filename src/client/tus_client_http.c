@@ -16,6 +16,7 @@
 #include "base/ensure.h"
 #include "client/client_internal.h"
 #include "client/tus_client_internal.h"
+#include "net/retry_after.h"
 #include "os/os.h"
 #include "term/interrupt.h"
 
@@ -84,7 +85,7 @@ static void take_header(struct tus_answer *a, struct slice name, struct slice va
     } else if (IS("Upload-Length")) {
         a->has_length = tus_client_number(value, &a->length);
     } else if (IS("Retry-After")) {
-        a->has_retry_after = tus_retry_after_ms(value, os_clock_real_ms(), &a->retry_after_ms);
+        a->has_retry_after = retry_after_parse_ms(value, os_clock_real_ms(), &a->retry_after_ms);
     } else if (IS("Location")) {
         copy_value(value, a->location, sizeof a->location);
     } else if (IS("Upload-Expires")) {

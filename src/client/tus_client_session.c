@@ -212,7 +212,7 @@ static bool parse_session(struct slice object, struct tus_session *s)
            slice_starts(slice_cstr(s->checksum), prefix) &&
            hex_decode(digest, slice_from(slice_cstr(s->checksum), prefix.len), BLAKE3_LEN) &&
            json_member(object, SLICE("size_bytes"), &value) && json_u64(value, &s->size_bytes) &&
-           s->size_bytes >= 1 && s->size_bytes <= INT64_MAX && tus_object_id(s->upload_url, id) &&
+           s->size_bytes <= INT64_MAX && tus_object_id(s->upload_url, id) &&
            strcmp(id, s->object_id) == 0;
 }
 

@@ -159,29 +159,6 @@ bool tus_client_number(struct slice value, uint64_t *out)
     return v <= INT64_MAX;
 }
 
-bool tus_retry_after_ms(struct slice value, uint64_t now_ms, uint64_t *out)
-{
-    char text[40]; /* the longest spelling of a date has 33 */
-    uint64_t seconds = client_retry_after_s(value, UINT64_MAX);
-    if (seconds != UINT64_MAX) {
-        *out = seconds * 1000; /* nine digits at most */
-        return true;
-    }
-    if (value.len == 0 || value.len >= sizeof text) {
-        return false;
-    }
-    memcpy(text, value.ptr, value.len);
-    text[value.len] = '\0';
-    /* libcurl's reader of dates takes plain numbers too, which were decided above. */
-    bool number = text[strspn(text, " \t0123456789+-.")] == '\0';
-    time_t at = number ? -1 : curl_getdate(text, NULL);
-    if (at < 0 || (uint64_t)at * 1000 <= now_ms) {
-        return false;
-    }
-    *out = (uint64_t)at * 1000 - now_ms;
-    return true;
-}
-
 uint64_t tus_wait_ms(unsigned tries, bool lost, uint32_t random)
 {
     uint64_t ms = lost ? WAIT_FIRST_LOST_MS : WAIT_FIRST_MS;

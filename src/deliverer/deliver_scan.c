@@ -124,7 +124,7 @@ static int take(struct scan *s, const char *name, struct slice id)
     if (r < 0) {
         return later(s, name, &why);
     }
-    if (receipt.size_bytes == 0 || receipt.size_bytes > INT64_MAX) {
+    if (receipt.size_bytes > INT64_MAX) {
         return skip(s, name, "its size is none");
     }
     memset(&a, 0, sizeof a);

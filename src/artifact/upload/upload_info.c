@@ -137,7 +137,7 @@ int upload_create(struct uploads *us, struct upload_info *info, bool sync_now, s
 {
     uint8_t chance[UPLOAD_ID_LEN / 2];
     struct buf json;
-    ensure(info->size >= 1 && info->size <= INT64_MAX);
+    ensure(info->size <= INT64_MAX);
     int r = os_random(chance, sizeof chance);
     if (r < 0) {
         return err_os(e, r, "random", "an id");
@@ -242,7 +242,7 @@ int upload_info_parse(struct slice json, struct upload_info *out, struct err *e)
         return err_set(e, ERR_CORRUPT, "the upload's .info has no id");
     }
     if (!json_member(object, SLICE("Size"), &size) || !json_u64(size, &out->size) ||
-        out->size == 0 || out->size > INT64_MAX || is_true(object, SLICE("SizeIsDeferred"))) {
+        out->size > INT64_MAX || is_true(object, SLICE("SizeIsDeferred"))) {
         return err_set(e, ERR_CORRUPT, "the upload's .info has no size");
     }
     if (is_true(object, SLICE("IsPartial")) || is_true(object, SLICE("IsFinal"))) {

@@ -266,6 +266,9 @@ static int settle(struct upload *u, struct err *e)
     if (r < 0) {
         return err_os(e, r, "stat", "an upload");
     }
+    if (u->info.size == 0) { /* complete from the start, so there is no state to save */
+        return st.size > 0 ? cut_sync(u, 0, e) : 0;
+    }
     bool declared = u->info.checksum[0] != '\0';
     if (saved.kind == UPLOAD_SAVED_NONE || saved.kind == UPLOAD_SAVED_LOST) {
         return declared ? read_again(u, st.size, e) : begin_again(u, st.size, e);

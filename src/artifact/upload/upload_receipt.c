@@ -81,8 +81,7 @@ static bool take_member(unsigned index, struct slice name, struct slice value, s
         return take_after(value, SLICE(CHECKSUM_PREFIX), out->checksum, sizeof out->checksum) &&
                hex_decode(digest, slice_cstr(out->checksum), BLAKE3_LEN);
     case 4:
-        return json_u64(value, &out->size_bytes) && out->size_bytes >= 1 &&
-               out->size_bytes <= INT64_MAX;
+        return json_u64(value, &out->size_bytes) && out->size_bytes <= INT64_MAX;
     default:
         if (!json_u64(value, &at) || at < 1 || at > INT64_MAX) {
             return false;

@@ -128,11 +128,11 @@ static void create_work(void *ctx, struct http_body *body)
 {
     struct op *op = ctx;
     struct err e = {0};
-    bool whole = op->body_bytes == op->info.size;
+    bool whole = op->body_bytes == op->info.size || op->info.size == 0;
     const struct room_owner owner = {.project = op->info.project, .address = op->address};
     op->holder.body = body;
     op->holder.address = op->address;
-    op->holder.writer = op->body_bytes != 0;
+    op->holder.writer = op->body_bytes != 0 || whole;
     if (op->holder.writer && registry_enter(&op->a->registry, &op->holder) != 0) {
         outcome_fail(&op->out, ERR_UPLOADS_BUSY, "too many uploads are receiving now");
         op->out.retry_after_s = 1;

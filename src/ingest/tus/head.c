@@ -85,6 +85,10 @@ int tus_method(const struct tus_head *h, enum http_method *out, struct err *e)
 
 int tus_version(const struct tus_head *h, enum http_method method, struct err *e)
 {
+    if (!has(h, TUS_RESUMABLE) && has(h, TUS_IETF_DRAFT)) {
+        return err_set(e, ERR_UNSUPPORTED_VERSION,
+                       "the IETF resumable upload draft is not supported; use tus " TUS_VERSION);
+    }
     if (!has(h, TUS_RESUMABLE)) {
         return method == HTTP_HEAD || method == HTTP_GET
                    ? 0
@@ -185,9 +189,6 @@ int tus_creation_length(const struct tus_creation *c, struct err *e)
 {
     if (c->deferred) {
         return err_set(e, ERR_INVALID_SIZE, "the length must be given when the upload is made");
-    }
-    if (c->length == 0) {
-        return err_set(e, ERR_INVALID_SIZE, "an upload has one byte at least");
     }
     return 0;
 }

@@ -17,17 +17,18 @@
 #include "ingest/tus/checksum.h"
 
 /* X(symbol, header in lower case): those that stand once, or not at all. */
-#define TUS_FIELDS(X)                     \
-    X(RESUMABLE, "tus-resumable")         \
-    X(OVERRIDE, "x-http-method-override") \
-    X(CONCAT, "upload-concat")            \
-    X(LENGTH, "upload-length")            \
-    X(DEFER, "upload-defer-length")       \
-    X(OFFSET, "upload-offset")            \
-    X(TYPE, "content-type")               \
-    X(CONTENT_LENGTH, "content-length")   \
-    X(CODING, "transfer-encoding")        \
-    X(CHECKSUM, "upload-checksum")        \
+#define TUS_FIELDS(X)                             \
+    X(RESUMABLE, "tus-resumable")                 \
+    X(IETF_DRAFT, "upload-draft-interop-version") \
+    X(OVERRIDE, "x-http-method-override")         \
+    X(CONCAT, "upload-concat")                    \
+    X(LENGTH, "upload-length")                    \
+    X(DEFER, "upload-defer-length")               \
+    X(OFFSET, "upload-offset")                    \
+    X(TYPE, "content-type")                       \
+    X(CONTENT_LENGTH, "content-length")           \
+    X(CODING, "transfer-encoding")                \
+    X(CHECKSUM, "upload-checksum")                \
     X(TRAILER, "trailer")
 
 enum tus_field {

@@ -243,13 +243,13 @@ int artifact_receive(struct op *op, struct upload *u, struct http_body *body)
     struct err e = {0};
     struct receive rx = {.op = op, .u = u, .body = body, .at = atomic_load(&u->synced)};
     int wrote = 0;
-    ensure(rx.at < u->info.size);
+    ensure(rx.at < u->info.size || u->info.size == 0);
     checksum_start(&rx.sum, &op->sum);
     if (op->sum.algorithm != CHECKSUM_NONE) {
         rx.held = true;
         upload_hold(u);
     }
-    if (http_body_left(body) != 0) {
+    if (u->info.size > 0 && http_body_left(body) != 0) {
         rx.buffer = aligned_alloc(BUFFER_ALIGN, buffer_bytes(u->info.size - rx.at));
         if (rx.buffer == NULL) {
             outcome_fail(&op->out, ERR_UPLOADS_BUSY, OUT_OF_MEMORY_TEXT);

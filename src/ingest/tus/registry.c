@@ -300,7 +300,7 @@ void registry_opened(struct registry *g, struct holder *h, const struct upload_i
     take_lock(g);
     ensure(h->listed);
     h->info = info;
-    ensure(promised < info->size);
+    ensure(promised < info->size || info->size == 0);
     atomic_store_explicit(&h->told, promised, memory_order_relaxed);
     give_lock(g);
 }

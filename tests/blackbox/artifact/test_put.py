@@ -111,19 +111,18 @@ def test_one_file(sender, tmp_path):
 
 def test_json_and_several_files(sender, tmp_path):
     good, other = sender.file("good"), sender.file("other", b"x" * 3_000_000)
-    empty = sender.file("empty", b"")
     os.mkfifo(tmp_path / "pipe")
     with FakeTus() as fake:
-        done = sender.put(fake, "--json", good, empty, tmp_path, tmp_path / "pipe", tmp_path / "missing", other)
+        done = sender.put(fake, "--json", good, tmp_path, tmp_path / "pipe", tmp_path / "missing", other)
     assert done.returncode == 1
     lines = receipts(done)
     assert [lines[0], lines[-1]] == [{"file": str(f), "receipt": u.receipt} for f, u in zip([good, other], fake.accepted, strict=True)]
-    assert [line["file"] for line in lines[1:-1]] == [str(tmp_path / name).rstrip("/.") for name in ("empty", ".", "pipe", "missing")]
+    assert [line["file"] for line in lines[1:-1]] == [str(tmp_path / name).rstrip("/.") for name in (".", "pipe", "missing")]
     assert {line["error"]["code"] for line in lines[1:-1]} == {"file"}
     assert fake.log() == ["POST", "PATCH"] * 2
     said = done.stderr.decode().splitlines()
     assert [s.split(": ", 1)[1] for s in said] == [
-        f"{empty}: is empty; there is nothing to hand over", f"{tmp_path}: is no regular file",
+        f"{tmp_path}: is no regular file",
         f"{tmp_path}/pipe: is no regular file", f"open {tmp_path}/missing: No such file or directory"]
     assert sender.left() == []
 

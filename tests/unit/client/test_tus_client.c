@@ -17,6 +17,7 @@
 
 #include "client/tus_client_internal.h"
 #include "client/tus_job.h"
+#include "net/retry_after.h"
 #include "os/os.h"
 #include "term/interrupt.h"
 #include "term/progress.h"
@@ -150,16 +151,16 @@ static void test_retry_after(void **state)
     (void)state;
     const uint64_t now = UINT64_C(784111777000); /* Sun, 06 Nov 1994 08:49:37 GMT */
     uint64_t ms = 7;
-    assert_true(tus_retry_after_ms(SLICE(" 60 "), now, &ms));
+    assert_true(retry_after_parse_ms(SLICE(" 60 "), now, &ms));
     assert_int_equal(ms, 60000);
-    assert_true(tus_retry_after_ms(SLICE("0"), now, &ms));
+    assert_true(retry_after_parse_ms(SLICE("0"), now, &ms));
     assert_int_equal(ms, 0);
     /* The three spellings of HTTP. */
     static const char *const dates[] = {"Sun, 06 Nov 1994 08:49:47 GMT",
                                         "Sunday, 06-Nov-94 08:49:47 GMT",
                                         "Sun Nov  6 08:49:47 1994"};
     for (size_t i = 0; i < sizeof dates / sizeof *dates; i++) {
-        assert_true(tus_retry_after_ms(slice_cstr(dates[i]), now, &ms));
+        assert_true(retry_after_parse_ms(slice_cstr(dates[i]), now, &ms));
         assert_int_equal(ms, 10000);
     }
     static const char *const bad[] = {
@@ -171,7 +172,7 @@ static void test_retry_after(void **state)
         "Sun, 06 Nov 1994 08:49:37 GMT",
         "Sun, 06 Nov 1994 08:49:47 GMT and then a very long tail of it"};
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
-        assert_false(tus_retry_after_ms(slice_cstr(bad[i]), now, &ms));
+        assert_false(retry_after_parse_ms(slice_cstr(bad[i]), now, &ms));
     }
 }
 
@@ -345,7 +346,7 @@ static void test_hash_of_what_is_none(void **state)
     assert_int_equal(hash(dir, &c, &e), ERR_USAGE);
     tus_content_close(&c);
     write_file(in_dir("empty"), "", 0);
-    assert_int_equal(hash(in_dir("empty"), &c, &e), ERR_USAGE);
+    assert_int_equal(hash(in_dir("empty"), &c, &e), 0);
     tus_content_close(&c);
     os_install(&table);
     fault.error = -EIO;

@@ -197,7 +197,7 @@ static void test_creations_are_checked_in_their_order(void **state)
         {TUS LENGTH "Upload-Metadata: project ZGVtbw==,checksum " SUM64 "\r\n", 400,
          "INVALID_PROJECT"},
         {TUS "Upload-Length: 0\r\nUpload-Metadata: project ZGVtby1maWxlcw==\r\n", 400,
-         "INVALID_SIZE"},
+         "INVALID_CHECKSUM"},
         {TUS "Upload-Defer-Length: 1\r\n" META, 400, "INVALID_SIZE"},
         {TUS LENGTH "Upload-Metadata: project ZGVtby1maWxlcw==\r\n", 400, "INVALID_CHECKSUM"},
         {TUS LENGTH META "X-HTTP-Method-Override: DELETE\r\n", 405, "METHOD_NOT_ALLOWED"},

@@ -193,8 +193,7 @@ static void test_creation_lengths(void **state)
     struct err e = {0};
     (void)state;
     assert_int_equal(tus_creation_length(&(struct tus_creation){.length = 1}, &e), 0);
-    assert_int_equal(tus_creation_length(&(struct tus_creation){.length = 0}, &e),
-                     ERR_INVALID_SIZE);
+    assert_int_equal(tus_creation_length(&(struct tus_creation){.length = 0}, &e), 0);
     assert_int_equal(tus_creation_length(&(struct tus_creation){.deferred = true}, &e),
                      ERR_INVALID_SIZE);
 }
