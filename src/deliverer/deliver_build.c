@@ -185,6 +185,7 @@ static int build_done(struct deliver_slot *s, bool *again, struct err *e)
     } else if (s->result < 0) {
         r = failed(s, e);
     } else {
+        deliver_release_outdated_hold(s->d, s->work.plan.project);
         r = delivery_index_seal(s->d->index, &s->work.plan, now_ms / 1000,
                                 s->work.due_ms < now_ms ? s->work.due_ms : now_ms, e);
     }

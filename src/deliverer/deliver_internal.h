@@ -161,6 +161,19 @@ int deliver_merge_rule(const struct deliver *d, const char *project,
 /* deliver_request.c: does what the files in requests/ ask for, and removes them. */
 int deliver_requests(struct deliver *d, struct err *e) MUST_CHECK;
 
+/* deliver_replan.c */
+enum deliver_replan_result {
+    DELIVER_REPLAN_DONE,  /* replaced, or there was nothing to replace */
+    DELIVER_REPLAN_WAIT,  /* an attempt with the old plan may still succeed: call again soon */
+    DELIVER_REPLAN_FAILED /* logged: call again later */
+};
+/* Gives the artifact's package the project's current settings, unless it has been sent. */
+enum deliver_replan_result deliver_replan(struct deliver *d, const char *object_id);
+/* True if the project's current settings would give the package another plan. */
+bool deliver_plan_outdated(struct deliver *d, const struct delivery_work *work);
+/* Ends the project's hold if an outdated plan caused it. */
+void deliver_release_outdated_hold(struct deliver *d, const char *project);
+
 /* deliver_build.c */
 extern const struct deliver_step deliver_build_step;
 

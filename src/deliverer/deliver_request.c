@@ -19,6 +19,7 @@
 
 #define EVERY_NS           (UINT64_C(60) * 1000000000) /* in case an event was lost */
 #define EVERY_UNWATCHED_NS (UINT64_C(5) * 1000000000)
+#define SOON_NS            UINT64_C(1000000000)
 #define TEMP_MS            UINT64_C(3600000)
 
 struct asking {
@@ -82,6 +83,16 @@ static int act(struct asking *a, const struct request *request)
     return r;
 }
 
+static bool ready_to_retry(struct deliver *d, const char *object_id)
+{
+    enum deliver_replan_result result = deliver_replan(d, object_id);
+
+    if (result == DELIVER_REPLAN_WAIT) {
+        d->request_due_ns = os_clock_mono_ns() + SOON_NS;
+    }
+    return result == DELIVER_REPLAN_DONE;
+}
+
 static int each(void *ctx, const char *name)
 {
     struct asking *a = ctx;
@@ -93,6 +104,9 @@ static int each(void *ctx, const char *name)
         return 0;
     }
     if (request_parse(name, &request)) {
+        if (request.kind == REQUEST_RETRY && !ready_to_retry(a->d, request.object_id)) {
+            return 0; /* the file stays for a later pass */
+        }
         a->r = act(a, &request);
     } else {
         deliver_shown(shown, name);

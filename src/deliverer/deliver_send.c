@@ -22,6 +22,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "artifact/package/request.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "deliverer/deliver_internal.h"
@@ -131,7 +132,9 @@ static enum delivery_scope scope_of(struct deliver_slot *s)
     case ARTIFACT_DOUBT:
         return doubted(s);
     case ARTIFACT_PLACE:
-        return DELIVERY_SCOPE_PROJECT;
+        /* An outdated plan says nothing about packages that have the current settings. */
+        return deliver_plan_outdated(s->d, &s->work) ? DELIVERY_SCOPE_COUNT
+                                                     : DELIVERY_SCOPE_PROJECT;
     case ARTIFACT_KEYS:
         return DELIVERY_SCOPE_KEYS;
     case ARTIFACT_FAR_END:
@@ -188,11 +191,29 @@ static int note_retry(struct deliver_slot *s, struct err *e)
                                 deliver_now_ms() + (int64_t)wait_ms, s->verdict.text, e);
 }
 
+/* The destination refused a project setting that has been changed since. Without this, packages
+ * that were queued behind the first refusal would each be parked for a corrected mistake. */
+static void request_retry_if_corrected(struct deliver_slot *s)
+{
+    struct request request = {.kind = REQUEST_RETRY};
+    struct err why = {0};
+
+    if (s->verdict.scope != ARTIFACT_PLACE || !deliver_plan_outdated(s->d, &s->work)) {
+        return;
+    }
+    memcpy(request.object_id, s->work.artifact.object_id, sizeof request.object_id);
+    if (request_put(s->d->options->data, &request, &why) < 0) {
+        log_line(LOG_WARN, "deliver", "%.*s cannot be retried automatically", DELIVER_SHORT_ID,
+                 request.object_id);
+    }
+}
+
 static int note_parked(struct deliver_slot *s, struct err *e)
 {
     char shown[DELIVER_SHOWN_MAX];
 
     hold(s, DELIVER_BACKOFF_MS_MAX);
+    request_retry_if_corrected(s);
     deliver_shown(shown, s->verdict.text);
     log_line(LOG_ERROR, "deliver", "%.*s is parked: %s; way out: %s", DELIVER_SHORT_ID,
              delivery_plan_label(&s->work.plan), shown, s->verdict.way_out);
@@ -236,9 +257,10 @@ static int note_unseen(struct deliver_slot *s, struct err *e)
         return delivery_index_put_off(s->d->index, &s->work.plan, now_ms / 1000,
                                       now_ms + (int64_t)wait_ms, s->verdict.text, e);
     }
+    hold(s, s->d->options->backoff_ms);
     late = now_ms - s->work.sent_at * 1000 >= (int64_t)s->d->options->unseen_ms;
     r = delivery_index_unseen(s->d->index, &s->work.plan, now_ms / 1000, now_ms + (int64_t)wait_ms,
-                              late, s->verdict.text, e);
+                              late || s->verdict.halted, s->verdict.text, e);
     return r == 0 && late ? alarm_of_late(s, e) : r;
 }
 

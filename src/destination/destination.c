@@ -15,6 +15,7 @@
  * Power failure: nothing is stored here. Answers only. */
 #include "destination/destination.h"
 
+#include "destination/filename.h"
 #include "json/write.h"
 
 static bool is_archive(const char *sink)
@@ -35,10 +36,8 @@ static bool plain(char c)
 /* The rule that one file name breaks, or NULL. */
 static const char *plain_name(struct slice s)
 {
-    for (size_t i = 0; i < s.len; i++) {
-        if (!plain(s.ptr[i])) {
-            return "is made of A-Z, a-z, 0-9, '.', '_' and '-'";
-        }
+    if (!filename_characters_allowed(s)) {
+        return "is made of A-Z, a-z, 0-9, '.', '_', '-' and printable non-ASCII characters";
     }
     if (s.len == 0 || s.len > DESTINATION_NAME_MAX) {
         return "has 1 to 200 characters";

@@ -3,7 +3,6 @@
 // Everything it reads of an answer, it reads because CORS exposes it. URLs of uploads are kept in localStorage, by the
 // file's name, type, size and time and the endpoint.
 import assert from 'node:assert/strict'
-import fs from 'node:fs'
 import { withPage } from './browser.mjs'
 import { request, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
@@ -91,7 +90,7 @@ inPage('create, one PATCH, and the receipt by fetch', [], async (t) => {
   assert.match(post.Location, /^\/files\/[0-9a-f]{32}$/)
   assert.ok(Date.parse(post['Upload-Expires']) > Date.now())
   assert.deepEqual([patch['Upload-Offset'], patch['Tus-Resumable']], ['300000', '1.0.0'])
-  await whole(t, r, file, { name: '__.bin' })
+  await whole(t, r, file, { name: 'ü.bin' })
   const id = idOf(r.url)
   for (const what of ['receipts', 'artifacts']) {
     const got = await t.page.evaluate(`fetch('${t.proxy.url}/api/v1/${what}/${id}').then((x) => x.text())`)
@@ -204,9 +203,7 @@ inPage('refused: the page reads why', [], async (t) => {
   await refused(400, 'ERR_INVALID_PROJECT', { metadata: metadata(file, { project: 'nowhere' }) })
   await refused(400, 'ERR_INVALID_CHECKSUM', { metadata: metadata(file, { checksum: 'sha256:00' }) })
   await refused(422, 'ERR_CHECKSUM_MISMATCH', { metadata: metadata(file, { checksum: `blake3:${'0'.repeat(64)}` }) })
-  fs.writeFileSync(file.path, '')
-  await t.page.setInputFiles('#file', file.path)
-  await refused(400, 'ERR_INVALID_SIZE', {})
+  await refused(431, 'ERR_HEADERS_TOO_LARGE', { metadata: metadata(file, { caption: 'x'.repeat(30000) }) })
 })
 
 // While the page sends 50 MB, straight to the server: the status arrives, and can be read.

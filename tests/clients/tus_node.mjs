@@ -66,6 +66,13 @@ function faulty(what, rules, run) {
   standalone(name(what), (world) => throughProxy(world, rules, run), { pool: POOL })
 }
 
+direct('an empty file', async (t) => {
+  const file = await newFile(t, 0)
+  const r = await put(file.bytes, { endpoint: t.endpoint, metadata: metadata(file) })
+  assert.deepEqual(steps(r.log), ['POST 201'])
+  await whole(t, r, file)
+})
+
 direct('create, one PATCH', async (t) => {
   const file = await newFile(t, 300000)
   const extra = { filename: 'naïve 日本.txt', filetype: 'text/plain', empty: '' }
@@ -77,7 +84,7 @@ direct('create, one PATCH', async (t) => {
   assert.match(post.Location, /^\/files\/[0-9a-f]{32}$/)
   assert.ok(Date.parse(post['Upload-Expires']) > Date.now(), 'it says when it expires')
   assert.equal(patch['Upload-Offset'], '300000')
-  await whole(t, r, file, { name: 'na__ve_______.txt' })
+  await whole(t, r, file, { name: 'naïve_日本.txt' })
   const head = await request(r.url, { method: 'HEAD', headers: TUS })
   assert.equal(head.status, 200)
   assert.equal(head.headers['upload-metadata'], r.log[0].sent('Upload-Metadata').trimEnd())
@@ -342,8 +349,6 @@ function refused(what, status, text, options, data) {
   })
 }
 
-const none = () => ({})
-refused('zero bytes', 400, 'ERR_INVALID_SIZE', none, () => Buffer.alloc(0))
 refused('a length that is not known yet', 400, 'ERR_INVALID_SIZE',
   () => ({ uploadLengthDeferred: true, chunkSize: 64 * 1024 }), (file) => Readable.from([file.bytes]))
 refused('two parts at the same time', 400, 'ERR_CONCATENATION_UNSUPPORTED', () => ({ parallelUploads: 2 }))

@@ -13,7 +13,6 @@
 #include "base/ensure.h"
 #include "deliverer/target/internet_archive_internal.h"
 #include "net/reply.h"
-#include "os/os.h"
 #include "json/write.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -107,63 +106,14 @@ static void is_key(const char *key)
     ensure(strpbrk(key, ": \t\r\n") == NULL);
 }
 
-/* The key file is this input. */
-static struct slice file;
-
-static int file_open(const char *path, int flags, unsigned mode)
-{
-    (void)path;
-    (void)flags;
-    (void)mode;
-    return 1000;
-}
-
-static int file_close(int fd)
-{
-    (void)fd;
-    return 0;
-}
-
-static int file_stat(int fd, struct os_stat *st)
-{
-    (void)fd;
-    *st = (struct os_stat){.size = file.len, .mode = 0100600};
-    return 0;
-}
-
-static int64_t file_pread(int fd, void *p, size_t n, uint64_t offset)
-{
-    struct slice rest = slice_from(file, (size_t)offset);
-
-    (void)fd;
-    n = n < rest.len ? n : rest.len;
-    if (n > 0) {
-        memcpy(p, rest.ptr, n);
-    }
-    return (int64_t)n;
-}
-
 static void keys(struct slice in)
 {
-    struct os_table table = os_real;
     struct archive_keys k;
-    bool open_to_others;
-    struct err e = {0};
 
-    file = in;
-    table.open = file_open;
-    table.close = file_close;
-    table.fstat = file_stat;
-    table.pread = file_pread;
-    os_install(&table);
-    if (archive_keys_read("keys", &k, &open_to_others, &e) == 0) {
+    if (archive_keys_parse(in, &k)) {
         is_key(k.access);
         is_key(k.secret);
-        ensure(!open_to_others);
-    } else {
-        ensure(e.code == ERR_USAGE);
     }
-    os_install(NULL);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

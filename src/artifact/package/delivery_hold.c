@@ -24,6 +24,11 @@ static struct index_run *run_of(struct delivery_index *ix, const char *package_i
     return NULL;
 }
 
+bool index_in_progress(struct delivery_index *ix, const char *package_id)
+{
+    return run_of(ix, package_id) != NULL;
+}
+
 void delivery_index_over(struct delivery_index *ix, const char *package_id)
 {
     struct index_run *run = run_of(ix, package_id);
@@ -82,11 +87,15 @@ void delivery_index_hold(struct delivery_index *ix, enum delivery_scope scope,
     for (size_t i = 0; i < DELIVERY_HOLDS_MAX; i++) {
         struct index_hold *h = &ix->hold[i];
         if (h->until_ms != 0 && is_hold_of(h, scope, p)) {
+            if (scope == DELIVERY_SCOPE_FAR_END && in_force(h, until_ms)) {
+                return; /* another worker's failure must not cut a Retry-After short */
+            }
             at = h;
             break;
         }
         at = h->until_ms < at->until_ms ? h : at;
     }
+    memcpy(at->package_id, p->package_id, sizeof at->package_id);
     at->scope = scope;
     at->until_ms = until_ms;
     (void)snprintf(at->sink, sizeof at->sink, "%s",
@@ -105,6 +114,37 @@ void index_unhold(struct delivery_index *ix, const struct delivery_plan *p)
     }
 }
 
+static const struct index_hold *project_hold(const struct delivery_index *ix, const char *project,
+                                             int64_t now_ms)
+{
+    for (size_t i = 0; i < DELIVERY_HOLDS_MAX; i++) {
+        const struct index_hold *h = &ix->hold[i];
+        if (h->scope == DELIVERY_SCOPE_PROJECT && in_force(h, now_ms) &&
+            strcmp(h->key, project) == 0) {
+            return h;
+        }
+    }
+    return NULL;
+}
+
+const char *delivery_index_project_hold_cause(const struct delivery_index *ix, const char *project,
+                                              int64_t now_ms)
+{
+    const struct index_hold *h = project_hold(ix, project, now_ms);
+
+    return h != NULL ? h->package_id : NULL;
+}
+
+void delivery_index_release_project(struct delivery_index *ix, const char *project)
+{
+    for (size_t i = 0; i < DELIVERY_HOLDS_MAX; i++) {
+        struct index_hold *h = &ix->hold[i];
+        if (h->scope == DELIVERY_SCOPE_PROJECT && strcmp(h->key, project) == 0) {
+            h->until_ms = 0;
+        }
+    }
+}
+
 int64_t index_held_project_ms(const struct delivery_index *ix, const char *project, int64_t now_ms)
 {
     for (size_t i = 0; i < DELIVERY_UNDER_WAY_MAX; i++) {
@@ -113,14 +153,8 @@ int64_t index_held_project_ms(const struct delivery_index *ix, const char *proje
             return INT64_MAX; /* until it is over */
         }
     }
-    for (size_t i = 0; i < DELIVERY_HOLDS_MAX; i++) {
-        const struct index_hold *h = &ix->hold[i];
-        if (h->scope == DELIVERY_SCOPE_PROJECT && in_force(h, now_ms) &&
-            strcmp(h->key, project) == 0) {
-            return h->until_ms;
-        }
-    }
-    return 0;
+    const struct index_hold *h = project_hold(ix, project, now_ms);
+    return h != NULL ? h->until_ms : 0;
 }
 
 static bool holds(const struct index_hold *h, struct slice sink, struct slice identifier,

@@ -31,7 +31,7 @@
  *
  * Power failure or kill -9 between any two: sending is taken up again and finds what is at the
  * destination already; sent is verified again; a verification that was not noted is made again.
- * Nothing is ever sent under a second name, because the plan is fixed.
+ * Nothing is sent under a second name unless a retry replaces the plan (replan.c).
  *
  * A damaged file is put aside with its WAL removed: the WAL belongs to it. If power fails between
  * the two, SQLite drops a WAL that it finds without a database.

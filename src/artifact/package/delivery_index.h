@@ -149,6 +149,11 @@ enum delivery_scope {
 /* What shares this with the package of the plan, until then; text says why. */
 void delivery_index_hold(struct delivery_index *ix, enum delivery_scope scope,
                          const struct delivery_plan *p, int64_t until_ms, const char *text);
+/* The id of the package whose failure holds the whole project, or NULL. */
+const char *delivery_index_project_hold_cause(const struct delivery_index *ix, const char *project,
+                                              int64_t now_ms);
+/* Ends that hold, and no other. */
+void delivery_index_release_project(struct delivery_index *ix, const char *project);
 
 /* ---- for whoever looks ---- */
 struct delivery_running {

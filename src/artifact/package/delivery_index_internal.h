@@ -170,6 +170,7 @@ struct index_hold {
     char key[HOLD_KEY_MAX]; /* identifier, project, path of the credentials, or "" */
     int64_t until_ms;       /* 0: none */
     char text[DELIVERY_ERROR_MAX];
+    char package_id[DELIVERY_PACKAGE_LEN + 1]; /* whose failure caused it */
 };
 
 /* Work that was given and is not over. */
@@ -197,6 +198,8 @@ int64_t index_held_project_ms(const struct delivery_index *ix, const char *proje
 /* The hold of a delivery by item, credentials or far end that ends last, or NULL. */
 const struct index_hold *index_held(const struct delivery_index *ix, struct slice sink,
                                     struct slice identifier, struct slice keys, int64_t now_ms);
+/* True while a worker has the package. */
+bool index_in_progress(struct delivery_index *ix, const char *package_id);
 /* Ends all holds of this package. */
 void index_unhold(struct delivery_index *ix, const struct delivery_plan *p);
 

@@ -16,6 +16,7 @@
 
 #include "base/ensure.h"
 #include "destination/destination.h"
+#include "destination/filename.h"
 #include "destination/settings.h"
 #include "destination/template.h"
 #include "json/write.h"
@@ -79,7 +80,7 @@ static bool name_byte(char c)
            c == '_' || c == '-';
 }
 
-void delivery_remote_name(const struct delivery_artifact *a, char out[DELIVERY_NAME_MAX])
+void delivery_legacy_name(const struct delivery_artifact *a, char out[DELIVERY_NAME_MAX])
 {
     size_t n = 0;
 
@@ -100,18 +101,28 @@ void delivery_remote_name(const struct delivery_artifact *a, char out[DELIVERY_N
 
 /* ---- the place ---- */
 
+enum naming { NAMING_CURRENT, NAMING_LEGACY };
+
 struct expansion {
+    struct slice declared; /* empty for merged packages and with NAMING_LEGACY */
     struct template_values values;
     char filename[DELIVERY_NAME_MAX];
     char date[TEMPLATE_DATE_LEN + 1];
 };
 
 static void values_of(struct expansion *x, const struct delivery_plan *p,
-                      const struct delivery_artifact *a)
+                      const struct delivery_artifact *a, enum naming naming)
 {
     struct slice *v = x->values.value;
+    bool ascii = strcmp(p->to.sink, DESTINATION_ARCHIVE) == 0;
 
-    delivery_remote_name(a, x->filename);
+    x->declared = SLICE("");
+    if (naming == NAMING_LEGACY) {
+        delivery_legacy_name(a, x->filename);
+    } else if (p->members == 0) {
+        x->declared = slice_cstr(a->filename);
+        filename_clean(x->declared, a->object_id, ascii ? FILENAME_ASCII : 0, x->filename);
+    }
     if (!template_date(a->accepted_at, x->date)) {
         (void)snprintf(x->date, sizeof x->date, "00000000000000"); /* no server gives such a time */
     }
@@ -155,8 +166,8 @@ static int refuse(const char *what, const char *value, const struct err *why, st
                    why->text);
 }
 
-/* A declared name that would complete one that the sink keeps for itself is replaced by the object
- * id: a file's name is never a reason to refuse it. */
+/* A declared name that would complete one that the sink keeps for itself is marked, or else
+ * replaced by the object id: a file's name is never a reason to refuse it. */
 static int place_files(struct delivery_plan *p, struct expansion *x, const char *template,
                        struct err *e)
 {
@@ -165,6 +176,12 @@ static int place_files(struct delivery_plan *p, struct expansion *x, const char 
     int r = expand(template, x, "remote_name", p->file[0].name, e);
     int n;
 
+    if (r == 0 && x->declared.len > 0 &&
+        destination_reserved(p->to.sink, slice_cstr(p->file[0].name))) {
+        filename_clean(x->declared, p->object_id, FILENAME_ASCII | FILENAME_MARK_STEM, x->filename);
+        v[TEMPLATE_FILENAME] = v[TEMPLATE_PACKAGE_FILENAME] = slice_cstr(x->filename);
+        r = expand(template, x, "remote_name", p->file[0].name, e);
+    }
     if (r == 0 && destination_reserved(p->to.sink, slice_cstr(p->file[0].name))) {
         v[TEMPLATE_FILENAME] = v[TEMPLATE_PACKAGE_FILENAME] = v[TEMPLATE_OBJECT_ID];
         r = expand(template, x, "remote_name", p->file[0].name, e);
@@ -186,15 +203,15 @@ static int place_files(struct delivery_plan *p, struct expansion *x, const char 
     return r;
 }
 
-static int place_metadata(struct delivery_plan *p, const struct expansion *x, const char *metadata,
-                          struct err *e)
+static int expand_metadata(struct delivery_plan *p, const struct template_values *values,
+                           const char *metadata, struct err *e)
 {
     struct err why = {0};
     struct buf b;
     int r;
 
     buf_init(&b, DELIVERY_METADATA_MAX);
-    r = settings_metadata_expand(slice_cstr(metadata), &x->values, &b, NULL, &why);
+    r = settings_metadata_expand(slice_cstr(metadata), values, &b, NULL, &why);
     if (r < 0) {
         r = err_set(e, why.code, "the project's metadata: %.250s", why.text);
     } else {
@@ -205,8 +222,22 @@ static int place_metadata(struct delivery_plan *p, const struct expansion *x, co
     return r;
 }
 
+/* {{FILENAME}} is the declared name here, unless metadata cannot hold that. */
+static int place_metadata(struct delivery_plan *p, const struct expansion *x, const char *metadata,
+                          struct err *e)
+{
+    struct template_values values = x->values;
+
+    if (x->declared.len > 0) {
+        values.value[TEMPLATE_FILENAME] = x->declared;
+    }
+    int r = expand_metadata(p, &values, metadata, e);
+    return r == ERR_INVALID_PROJECT ? expand_metadata(p, &x->values, metadata, e) : r;
+}
+
+/* m: of a merged package, with a as its first member; else NULL. */
 static void place_begin(struct delivery_plan *p, const struct delivery_artifact *a,
-                        const struct delivery_members *m, const struct artifact_sink *to)
+                        const struct delivery_members *m)
 {
     int n;
 
@@ -222,10 +253,6 @@ static void place_begin(struct delivery_plan *p, const struct delivery_artifact 
     memcpy(p->project, a->project, sizeof p->project);
     (void)snprintf(p->packager, sizeof p->packager, "%s",
                    m == NULL ? DELIVERY_PACKAGER : DELIVERY_MERGEWARC);
-    memcpy(p->to.sink, to->sink, sizeof p->to.sink);
-    memcpy(p->to.directory, to->directory, sizeof p->to.directory);
-    memcpy(p->to.credentials_file, to->credentials_file, sizeof p->to.credentials_file);
-    p->retention_ms = to->retention_ms > 0 ? to->retention_ms : -1;
     n = m == NULL ? snprintf(p->file[0].source, DELIVERY_SOURCE_MAX, "uploads/%s", a->object_id)
                   : snprintf(p->file[0].source, DELIVERY_SOURCE_MAX,
                              DELIVERY_PACKAGES "/%s" DELIVERY_PAYLOAD_TAIL, p->package_id);
@@ -235,9 +262,9 @@ static void place_begin(struct delivery_plan *p, const struct delivery_artifact 
     ensure(n > 0 && n < DELIVERY_SOURCE_MAX);
 }
 
-/* m: of a merged package, with a as its first member; else NULL. */
-static int begin(struct delivery_plan *p, const struct delivery_artifact *a,
-                 const struct delivery_members *m, const struct artifact_sink *to, struct err *e)
+/* Fills in everything that depends on the project's settings. */
+static int apply_settings(struct delivery_plan *p, const struct delivery_artifact *a,
+                          enum naming naming, const struct artifact_sink *to, struct err *e)
 {
     const char *identifier = to->identifier[0] != '\0' ? to->identifier : SETTINGS_IDENTIFIER;
     const char *remote_name = to->remote_name[0] != '\0' ? to->remote_name : SETTINGS_REMOTE_NAME;
@@ -245,8 +272,11 @@ static int begin(struct delivery_plan *p, const struct delivery_artifact *a,
     struct err why = {0};
     int r;
 
-    place_begin(p, a, m, to);
-    values_of(&x, p, a);
+    memcpy(p->to.sink, to->sink, sizeof p->to.sink);
+    memcpy(p->to.directory, to->directory, sizeof p->to.directory);
+    memcpy(p->to.credentials_file, to->credentials_file, sizeof p->to.credentials_file);
+    p->retention_ms = to->retention_ms > 0 ? to->retention_ms : -1;
+    values_of(&x, p, a, naming);
     if (to->packager[0] != '\0' && strcmp(to->packager, DELIVERY_PACKAGER) != 0 &&
         strcmp(to->packager, DELIVERY_MERGEWARC) != 0) {
         return err_set(e, ERR_INVALID_PROJECT, "the project's packager is not known here: \"%s\"",
@@ -269,14 +299,52 @@ static int begin(struct delivery_plan *p, const struct delivery_artifact *a,
 int delivery_plan_begin(struct delivery_plan *p, const struct delivery_artifact *a,
                         const struct artifact_sink *to, struct err *e)
 {
-    return begin(p, a, NULL, to, e);
+    place_begin(p, a, NULL);
+    return apply_settings(p, a, NAMING_CURRENT, to, e);
 }
 
 int delivery_plan_begin_merged(struct delivery_plan *p, const struct delivery_members *m,
                                const struct artifact_sink *to, struct err *e)
 {
     ensure(m->count > 0);
-    return begin(p, m->item, m, to, e);
+    place_begin(p, m->item, m);
+    return apply_settings(p, m->item, NAMING_CURRENT, to, e);
+}
+
+static bool same_settings(const struct delivery_plan *a, const struct delivery_plan *b)
+{
+    return strcmp(a->to.sink, b->to.sink) == 0 && strcmp(a->to.directory, b->to.directory) == 0 &&
+           strcmp(a->to.credentials_file, b->to.credentials_file) == 0 &&
+           strcmp(a->identifier, b->identifier) == 0 &&
+           strcmp(a->file[0].name, b->file[0].name) == 0 && strcmp(a->metadata, b->metadata) == 0 &&
+           a->retention_ms == b->retention_ms;
+}
+
+int delivery_plan_revise(const struct delivery_plan *old, const struct delivery_artifact *a,
+                         const struct artifact_sink *to, struct delivery_plan *out, struct err *e)
+{
+    *out = *old;
+    out->version = old->members > 0 ? 3 : 2;
+
+    /* A name planned under the legacy rule changes only when its template does. */
+    int r = apply_settings(out, a, NAMING_LEGACY, to, e);
+    if (r < 0 || same_settings(old, out)) {
+        return r;
+    }
+    bool keep_identifier = strcmp(old->identifier, out->identifier) == 0;
+    bool keep_names = strcmp(old->file[0].name, out->file[0].name) == 0;
+
+    r = apply_settings(out, a, NAMING_CURRENT, to, e);
+    if (r < 0) {
+        return r;
+    }
+    if (keep_identifier) {
+        memcpy(out->identifier, old->identifier, sizeof out->identifier);
+    }
+    if (keep_names) {
+        memcpy(out->file, old->file, sizeof out->file);
+    }
+    return same_settings(old, out) ? 0 : 1;
 }
 
 /* ---- the manifest ---- */

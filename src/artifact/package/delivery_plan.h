@@ -3,8 +3,8 @@
  * merged one is the bytes of 1 to DELIVERY_MEMBERS_MAX artifacts, end to end.
  *
  * The plan is packages/PACKAGE.plan.json, and the same bytes are in delivery.sqlite. It says where
- * the package goes and is never computed again: later settings of the project change nothing for
- * what is sealed. Manifest and plan depend on the receipt, the declared name and the
+ * the package goes; later settings of the project apply only through a retry
+ * (replan.h). Manifest and plan depend on the receipt, the declared name and the
  * project's settings only, so building twice gives the same bytes. Pure: no file is touched. */
 #ifndef ARTIFACT_PACKAGE_DELIVERY_PLAN_H
 #define ARTIFACT_PACKAGE_DELIVERY_PLAN_H
@@ -92,10 +92,10 @@ void delivery_merged_id(const struct delivery_artifact *a, unsigned count,
                         char out[DELIVERY_PACKAGE_LEN + 1]);
 /* What logs call the package: the object id of an identity package, else the package id. */
 const char *delivery_plan_label(const struct delivery_plan *p);
-/* The artifact's name at the destination: [A-Za-z0-9._-], at most DELIVERY_FILENAME_MAX bytes; the
- * object id when the declared name gives none. Never "" and never with a leading dot. */
-void delivery_remote_name(const struct delivery_artifact *a, char out[DELIVERY_NAME_MAX]);
-/* Fills everything but the files' sizes and digests: templates are expanded here and never again.
+/* The naming rule of version 0.1.0, needed to recognize its plans. New plans use
+ * destination/filename.h. */
+void delivery_legacy_name(const struct delivery_artifact *a, char out[DELIVERY_NAME_MAX]);
+/* Fills everything but the files' sizes and digests: templates are expanded here.
  * ERR_INVALID_PROJECT: the project's settings give no place that is allowed (e->text: which rule);
  * only a person can help. ERR_NO_MEMORY. */
 int delivery_plan_begin(struct delivery_plan *p, const struct delivery_artifact *a,
@@ -106,6 +106,12 @@ int delivery_plan_begin(struct delivery_plan *p, const struct delivery_artifact 
  * packages/PACKAGE.warc.zst. */
 int delivery_plan_begin_merged(struct delivery_plan *p, const struct delivery_members *m,
                                const struct artifact_sink *to, struct err *e) MUST_CHECK;
+
+/* Applies the settings `to` to an existing plan, whose only or first member is `a`. Returns 1 and
+ * the new plan, 0 if nothing would change, or an error of delivery_plan_begin. */
+int delivery_plan_revise(const struct delivery_plan *old, const struct delivery_artifact *a,
+                         const struct artifact_sink *to, struct delivery_plan *out,
+                         struct err *e) MUST_CHECK;
 
 /* Three lines: package, input, output. b->failed: no memory. */
 void delivery_manifest_put(struct buf *b, const struct delivery_artifact *a,

@@ -278,7 +278,7 @@ static bool names_of_old(const struct delivery_plan *p, const struct delivery_ar
 {
     char name[DELIVERY_NAME_MAX];
 
-    delivery_remote_name(a, name);
+    delivery_legacy_name(a, name);
     return strcmp(p->identifier, a->object_id) == 0 && strcmp(p->file[0].name, name) == 0;
 }
 

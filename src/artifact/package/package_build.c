@@ -34,7 +34,7 @@
 #include "base/log.h"
 #include "os/os.h"
 
-#define WAY_OUT_SET "change the project (tallyman project set) and restart tallyman deliver"
+#define WAY_OUT_SET "change the project (tallyman project set), then: tallyman park retry"
 #define SHORT_ID    8 /* of an object id, in logs */
 
 static bool merged(const struct package_job *job)

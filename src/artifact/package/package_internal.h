@@ -1,4 +1,4 @@
-/* package_internal: what the files of package_build share. Nobody else includes it. */
+/* package_internal: what the files of package_build and replan share. Nobody else includes it. */
 #ifndef ARTIFACT_PACKAGE_PACKAGE_INTERNAL_H
 #define ARTIFACT_PACKAGE_PACKAGE_INTERNAL_H
 
@@ -6,7 +6,7 @@
 
 #define PACKAGE_PATH_BYTES  4400
 #define PACKAGE_OPEN_SOURCE (O_RDONLY | O_NOFOLLOW | O_NONBLOCK)
-#define PACKAGE_WAY_OUT     "put the original bytes back and restart tallyman deliver"
+#define PACKAGE_WAY_OUT     "put the original bytes back, then: tallyman park retry"
 
 struct package_hashes {
     struct blake3 blake3;

@@ -55,8 +55,8 @@ bool package_identity_planned(const char *data, const struct delivery_artifact *
     return package_planned(data, id);
 }
 
-static int read_plan(const char *data, const char *package_id, struct delivery_plan *out,
-                     struct err *e)
+int package_read_plan(const char *data, const char *package_id, struct delivery_plan *out,
+                      struct err *e)
 {
     char path[PATH_BYTES];
     struct buf text = {0};
@@ -113,7 +113,7 @@ static int read_members(const char *data, const struct delivery_plan *plan,
 int package_load(const char *data, const char *package_id, struct delivery_plan *plan,
                  struct delivery_members *members, struct err *e)
 {
-    int r = read_plan(data, package_id, plan, e);
+    int r = package_read_plan(data, package_id, plan, e);
 
     *members = (struct delivery_members){0};
     if (r == 0 && plan->members == 0) {

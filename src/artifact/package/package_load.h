@@ -19,4 +19,8 @@ bool package_identity_planned(const char *data, const struct delivery_artifact *
 int package_load(const char *data, const char *package_id, struct delivery_plan *plan,
                  struct delivery_members *members, struct err *e) MUST_CHECK;
 
+/* The plan file of any package. ERR_NOT_FOUND, ERR_CORRUPT, ERR_IO, ERR_NO_MEMORY. */
+int package_read_plan(const char *data, const char *package_id, struct delivery_plan *out,
+                      struct err *e) MUST_CHECK;
+
 #endif

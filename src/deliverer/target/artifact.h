@@ -93,7 +93,8 @@ struct artifact_verdict {
     enum artifact_outcome outcome;
     uint64_t bytes;       /* that were brought to the destination by this call */
     uint64_t maybe_files; /* send: those that this call has brought, or may have; of SENT: any */
-    enum artifact_scope scope; /* with RETRY and PARKED */
+    enum artifact_scope scope; /* with RETRY, PARKED and a verification's UNSEEN */
+    bool halted;               /* UNSEEN: the destination has stopped processing it */
     /* RETRY: not before (the runner's own backoff may be longer); UNSEEN: ask again in; 0: the
      * runner decides. */
     uint64_t wait_ms;

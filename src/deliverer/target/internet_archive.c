@@ -70,8 +70,7 @@ static bool keys_are_there(struct archive *a)
 
     if (path[0] == '\0') {
         return archive_say(a, ARTIFACT_PARKED, ARTIFACT_PLACE, 0,
-                           "set the project's credentials_file; packages keep what they were "
-                           "built with",
+                           "set the project's credentials_file, then: tallyman park retry",
                            "the project names no key file");
     }
     if (archive_keys_read(path, &a->keys, &open_to_others, &e) != 0) {
@@ -100,12 +99,22 @@ static void warn_of_limits(const struct archive *a, uint64_t after)
     }
 }
 
+static const char *task_note(const struct archive_item *item)
+{
+    if (item->halted) {
+        return "; a task of the item has halted: see its history at archive.org, or write to "
+               "info@archive.org";
+    }
+    return item->tasks > 0 ? "; the item has tasks that are pending" : "";
+}
+
 static bool say_other(struct archive *a, const struct artifact_file *f)
 {
     return archive_say(a, ARTIFACT_PARKED, ARTIFACT_THIS, 0,
                        "look at both files; ours is still here and is sent nowhere",
-                       "the item %s%s%s has another file named %s", a->job->identifier,
-                       a->item.uploader[0] != '\0' ? " of " : "", a->item.uploader, f->name);
+                       "the item %s%s%s has another file named %s%s", a->job->identifier,
+                       a->item.uploader[0] != '\0' ? " of " : "", a->item.uploader, f->name,
+                       task_note(&a->item));
 }
 
 /* A file of our name that is not ours. While the item has tasks it may be one whose description is
@@ -113,7 +122,7 @@ static bool say_other(struct archive *a, const struct artifact_file *f)
 static bool meet_other(struct archive *a, const struct artifact_file *f)
 {
     (void)say_other(a, f);
-    if (a->item.tasks > 0) {
+    if (a->item.tasks > 0 && !a->item.halted) {
         a->out->outcome = ARTIFACT_RETRY;
         a->out->wait_ms = 10 * MINUTE_MS;
     }
@@ -148,7 +157,8 @@ static bool find_missing(struct archive *a, unsigned *missing)
             return meet_other(a, f);
         case ARCHIVE_UNDESCRIBED:
             return archive_say(a, ARTIFACT_RETRY, ARTIFACT_THIS, 10 * MINUTE_MS, "",
-                               "the Archive has %s, and has not said yet what is in it", f->name);
+                               "the Archive has %s, and has not said yet what is in it%s", f->name,
+                               task_note(&a->item));
         case ARCHIVE_SAME:
             a->base_bytes += f->size;
             break;
@@ -207,6 +217,9 @@ static void begin(struct archive *a, const struct artifact_job *job, struct arti
 
 static void end(struct archive *a)
 {
+    if (a->out->wait_ms < a->pause_ms) {
+        a->out->wait_ms = a->pause_ms;
+    }
     if (a->authorization.ptr != NULL) {
         explicit_bzero(a->authorization.ptr, a->authorization.len);
     }
@@ -239,11 +252,11 @@ static void say_unseen(struct archive *a, unsigned i)
     bool other = a->item.seen[i] == ARCHIVE_OTHER;
 
     if (job->sent_ago_ms < ARCHIVE_UNSEEN_MS) {
-        (void)archive_say(a, ARTIFACT_UNSEEN, ARTIFACT_THIS,
-                          archive_ask_ms(job->endpoints, job->sent_ago_ms), "",
-                          "%s is accepted and %s%s", name,
-                          other ? "shows with another size or digest" : "not visible yet",
-                          a->item.tasks > 0 ? "; the item has tasks that are pending" : "");
+        (void)archive_say(
+            a, ARTIFACT_UNSEEN, ARTIFACT_THIS, archive_ask_ms(job->endpoints, job->sent_ago_ms), "",
+            "%s is accepted and %s%s", name,
+            other ? "shows with another size or digest" : "not visible yet", task_note(&a->item));
+        a->out->halted = a->item.halted;
     } else if (other) {
         (void)say_other(a, &job->file[i]);
     } else {
@@ -278,6 +291,9 @@ static void archive_verify(const struct artifact_job *job, struct artifact_verdi
         out->outcome = ARTIFACT_UNSEEN;
         out->scope = ARTIFACT_THIS;
         out->wait_ms = archive_ask_ms(job->endpoints, MINUTE_MS + job->sent_ago_ms);
+        if (a.pause_ms > 0) {
+            out->scope = ARTIFACT_FAR_END; /* a rate limit applies to every package */
+        }
     }
     end(&a);
 }

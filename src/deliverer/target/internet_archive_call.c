@@ -9,6 +9,8 @@
 
 #include "base/log.h"
 #include "deliverer/target/internet_archive_internal.h"
+#include "net/retry_after.h"
+#include "os/os.h"
 
 #define ARCHIVE_HOPS   5
 #define ARCHIVE_DOMAIN "archive.org"
@@ -41,20 +43,33 @@ static bool redirect(struct archive *a, const struct net_answer *answer, unsigne
 
     if (!ok || !is_allowed(url->ptr, to.ptr)) {
         buf_free(&to);
-        return archive_say(a, ARTIFACT_RETRY, ARTIFACT_FAR_END, 10 * MINUTE_MS,
+        return archive_say(a, ARTIFACT_RETRY, ARTIFACT_ITEM, 10 * MINUTE_MS,
                            "the keys were not sent there; if it is right, a newer tallyman may "
                            "know the place",
                            "the Archive sends us to %s, which is not followed", place);
     }
     if (hop >= ARCHIVE_HOPS) {
         buf_free(&to);
-        return archive_say(a, ARTIFACT_RETRY, ARTIFACT_FAR_END, 10 * MINUTE_MS, "",
+        return archive_say(a, ARTIFACT_RETRY, ARTIFACT_ITEM, 10 * MINUTE_MS, "",
                            "the Archive sends us on without end, at last to %s", place);
     }
     log_line(LOG_INFO, "deliver", "the Archive sends us on to %s (%u)", place, answer->status);
     buf_free(url);
     *url = to;
     return true;
+}
+
+/* How long the response asks us to pause, or 0. */
+static uint64_t requested_pause_ms(const struct net_answer *answer)
+{
+    struct slice value;
+    uint64_t pause_ms = 0;
+
+    if ((answer->status == 429 || answer->status == 503) &&
+        net_header(answer, "retry-after", &value)) {
+        (void)retry_after_parse_ms(value, os_clock_real_ms(), &pause_ms);
+    }
+    return answer->status == 429 && pause_ms < MINUTE_MS ? MINUTE_MS : pause_ms;
 }
 
 bool archive_call(struct archive *a, struct transfer *t, struct buf *url, struct net_answer *answer,
@@ -82,6 +97,7 @@ bool archive_call(struct archive *a, struct transfer *t, struct buf *url, struct
                    archive_say(a, ARTIFACT_STOPPED, ARTIFACT_THIS, 0, "", "the process ends");
         }
         if (*end != TRANSFER_ANSWERED || !is_redirect(t, answer->status)) {
+            a->pause_ms = requested_pause_ms(answer);
             return true;
         }
         if (!redirect(a, answer, hop, url)) {

@@ -17,9 +17,8 @@
 
 #define MINUTE_MS UINT64_C(60000)
 
-#define ARCHIVE_WAY_OUT_PLAN                                                                   \
-    "correct the project's identifier, remote name or metadata; packages keep what they were " \
-    "built with"
+#define ARCHIVE_WAY_OUT_PLAN \
+    "correct the project's identifier, remote name or metadata, then: tallyman park retry"
 
 struct archive_keys {
     char access[ARCHIVE_KEY_MAX + 1];
@@ -36,6 +35,7 @@ enum archive_seen {
 
 struct archive_item {
     bool exists, dark;
+    bool halted;         /* a task has failed and waits for the Archive's staff */
     unsigned tasks;      /* that are pending */
     uint64_t size_bytes; /* of all its files */
     uint64_t files;
@@ -61,6 +61,7 @@ struct archive {
     uint64_t total_bytes; /* of the package */
     uint64_t base_bytes;  /* of the files that are done, for progress */
     bool put;             /* this call has brought a file */
+    uint64_t pause_ms;    /* asked for by a 429, or a 503 with Retry-After; else 0 */
 };
 
 /* ---- internet_archive_say.c ---- */
@@ -76,7 +77,9 @@ bool archive_going_on(struct archive *a);
 uint64_t archive_ask_ms(const struct artifact_endpoints *to, uint64_t waited_ms);
 
 /* ---- internet_archive_keys.c ---- */
-/* ERR_NOT_FOUND, ERR_IO: it cannot be read; ERR_USAGE: other than two lines of one word each.
+/* False unless the text is two lines of one word each, or an ia.ini with both keys. */
+bool archive_keys_parse(struct slice text, struct archive_keys *out);
+/* ERR_NOT_FOUND and the errors of os/text_file.h: it cannot be read; ERR_USAGE: it does not parse.
  * e->text names the file and no keys. *open_to_others: its group or everybody may read it. */
 int archive_keys_read(const char *path, struct archive_keys *out, bool *open_to_others,
                       struct err *e) MUST_CHECK;

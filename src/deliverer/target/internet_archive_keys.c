@@ -1,6 +1,7 @@
-/* internet_archive_keys: the key file. Two lines: the access key, the secret. Blanks around them
- * and CRs are not part of them, nor are empty lines at the end; anything else is refused, because a
- * key that is read wrongly looks like a revoked one, and stops everything that is sent with it.
+/* internet_archive_keys: the key file. It is an ia.ini with `access` and `secret` in its [s3]
+ * section, or two lines: the access key, the secret. Surrounding blanks and trailing empty lines
+ * are ignored. Anything else is refused, because a misread key looks like a revoked one and stops
+ * every delivery that uses it.
  *
  * The keys never leave the process but in the Archive's requests: no text of ours has them. */
 #include <errno.h>
@@ -8,13 +9,25 @@
 
 #include "deliverer/target/internet_archive_internal.h"
 #include "os/os.h"
+#include "os/text_file.h"
 
-#define FILE_BYTES_MAX 1024
+#define FILE_BYTES_MAX 16384 /* an ia.ini also holds cookies */
 #define OTHERS         077
 
 static bool is_blank(char c)
 {
     return c == ' ' || c == '\t' || c == '\r';
+}
+
+static struct slice trim(struct slice text)
+{
+    while (text.len > 0 && is_blank(text.ptr[0])) {
+        text = slice_from(text, 1);
+    }
+    while (text.len > 0 && is_blank(text.ptr[text.len - 1])) {
+        text.len--;
+    }
+    return text;
 }
 
 /* The next line without its blanks. */
@@ -25,13 +38,7 @@ static struct slice next_line(struct slice *text)
     struct slice line = slice_of(text->ptr, n);
 
     *text = slice_from(*text, n + (end == NULL ? 0 : 1));
-    while (line.len > 0 && is_blank(line.ptr[0])) {
-        line = slice_from(line, 1);
-    }
-    while (line.len > 0 && is_blank(line.ptr[line.len - 1])) {
-        line.len--;
-    }
-    return line;
+    return trim(line);
 }
 
 /* One word of printable ASCII without a colon, which ends the access key in the header. */
@@ -50,7 +57,7 @@ static bool take_key(struct slice line, char out[ARCHIVE_KEY_MAX + 1])
     return true;
 }
 
-static bool parse(struct slice text, struct archive_keys *out)
+static bool parse_two_lines(struct slice text, struct archive_keys *out)
 {
     bool ok = take_key(next_line(&text), out->access) && take_key(next_line(&text), out->secret);
 
@@ -60,12 +67,40 @@ static bool parse(struct slice text, struct archive_keys *out)
     return ok;
 }
 
+/* Sets *value if the line is "name = value" or "name: value". */
+static void match_option(struct slice line, struct slice name, struct slice *value)
+{
+    if (slice_starts(line, name)) {
+        struct slice rest = trim(slice_from(line, name.len));
+        if (slice_starts(rest, SLICE("=")) || slice_starts(rest, SLICE(":"))) {
+            *value = trim(slice_from(rest, 1));
+        }
+    }
+}
+
+bool archive_keys_parse(struct slice text, struct archive_keys *out)
+{
+    struct slice section = {0}, access = {0}, secret = {0};
+
+    for (struct slice rest = text; rest.len > 0;) {
+        struct slice line = next_line(&rest);
+        if (line.len > 0 && line.ptr[0] == '[' && line.ptr[line.len - 1] == ']') {
+            section = line;
+        } else if (slice_eq(section, SLICE("[s3]"))) {
+            match_option(line, SLICE("access"), &access);
+            match_option(line, SLICE("secret"), &secret);
+        }
+    }
+    return section.len == 0 ? parse_two_lines(text, out)
+                            : take_key(access, out->access) && take_key(secret, out->secret);
+}
+
 int archive_keys_read(const char *path, struct archive_keys *out, bool *open_to_others,
                       struct err *e)
 {
-    char text[FILE_BYTES_MAX + 1];
+    char bytes[FILE_BYTES_MAX];
+    struct buf text = {.ptr = bytes, .cap = sizeof bytes, .limit = sizeof bytes};
     struct os_stat st = {0};
-    int64_t n;
     int r;
     int fd = os_open(path, O_RDONLY | O_NONBLOCK, 0);
 
@@ -76,19 +111,16 @@ int archive_keys_read(const char *path, struct archive_keys *out, bool *open_to_
         return fd == -ENOENT ? ERR_NOT_FOUND : r;
     }
     r = os_fstat(fd, &st);
-    n = r < 0 ? r : os_pread_full(fd, text, sizeof text, 0);
+    r = r < 0 ? err_os(e, r, "read the key file", path)
+              : text_file_load_fd(fd, path, sizeof bytes, &text, e);
     (void)os_close(fd);
-    if (n < 0) {
-        return err_os(e, (int)n, "read the key file", path);
-    }
     *open_to_others = (st.mode & OTHERS) != 0;
-    r = n <= FILE_BYTES_MAX && parse(slice_of(text, (size_t)n), out)
-            ? 0
-            : err_set(
-                  e, ERR_USAGE,
-                  "the key file %s must hold two lines, the access key and the secret, one word "
-                  "each",
-                  path);
-    explicit_bzero(text, sizeof text);
+    if (r == ERR_BODY_TOO_LARGE || (r == 0 && !archive_keys_parse(buf_slice(&text), out))) {
+        r = err_set(e, ERR_USAGE,
+                    "the key file %s must hold two lines (the access key and the secret), or be an "
+                    "ia.ini with access and secret in its [s3] section",
+                    path);
+    }
+    explicit_bzero(bytes, sizeof bytes);
     return r;
 }

@@ -157,6 +157,7 @@ int archive_item_read(struct slice text, const struct artifact_job *job, struct 
     if (json_member(all, SLICE("tasks"), &v)) {
         out->tasks = count_tasks(v);
     }
+    out->halted = json_member(all, SLICE("has_redrow"), &v) && is_true(v);
     out->size_bytes = member_number(all, SLICE("item_size"));
     out->exists = out->exists || out->dark;
     return 0;
@@ -177,8 +178,8 @@ bool archive_look(struct archive *a)
                      "the item cannot be looked at", &answer);
     if (ok && answer.status == 200 && !answer.complete && answer.body.len >= ARCHIVE_LOOK_BYTES) {
         ok = archive_say(a, ARTIFACT_PARKED, ARTIFACT_ITEM, 0,
-                         "choose an identifier that gives fewer files to an item; packages keep "
-                         "the one they were built with",
+                         "choose an identifier that gives fewer files to an item, then: "
+                         "tallyman park retry",
                          "the item %s has so many files that what is there cannot be read",
                          a->job->identifier);
     } else if (ok && (answer.status != 200 || !answer.complete)) {

@@ -30,16 +30,16 @@ enum does {
 
 #define W_SPAM \
     "write to info@archive.org with the whole text; when they have answered: tallyman park retry"
-#define W_KEYS "check the two lines of the key file against https://archive.org/account/s3.php"
-#define W_PLAN ARCHIVE_WAY_OUT_PLAN
-#define W_TAKEN                                                                                 \
-    "the identifier is taken: give the project another; packages keep the one they were built " \
-    "with"
+#define W_KEYS  "check the key file against https://archive.org/account/s3.php"
+#define W_PLAN  ARCHIVE_WAY_OUT_PLAN
+#define W_TAKEN "the identifier is taken: give the project another, then: tallyman park retry"
 #define W_DARK  "ask info@archive.org why; or give the project another identifier"
-#define W_RIGHT "get the right to add to the collection, or set another for the project"
-#define W_SIZE  "send what is left to another item: an identifier with the date or object in it"
-#define W_BUG   "a fault of tallyman or of a proxy between: report the text"
-#define W_ODD   "read the text; when the cause is gone: tallyman park retry"
+#define W_RIGHT                                                                                    \
+    "get the right to add to the collection, or set another for the project, then: tallyman park " \
+    "retry"
+#define W_SIZE "send what is left to another item: an identifier with the date or object in it"
+#define W_BUG  "a fault of tallyman or of a proxy between: report the text"
+#define W_ODD  "read the text; when the cause is gone: tallyman park retry"
 
 /* X(status, code, words, does, outcome, scope, wait_ms, what, way_out) */
 #define ANSWERS(X)                                                                                 \
@@ -78,6 +78,8 @@ enum does {
       "something is wrong with the account at the Archive", W_KEYS)                                \
     X(403, "", "appears to be spam", SAYS, PARKED, ITEM, 0, "the Archive takes the item for spam", \
       W_SPAM)                                                                                      \
+    X(403, "", "taken offline", SAYS, PARKED, ITEM, 0, "the Archive has taken the item offline",   \
+      W_DARK)                                                                                      \
     X(403, "", "collection", SAYS, PARKED, PLACE, 0, "the account may not add to the collection",  \
       W_RIGHT)                                                                                     \
     X(403, "", "write to this item", OWNER, PARKED, ITEM, 0, "the item is somebody else's",        \
@@ -97,6 +99,7 @@ enum does {
     X(409, "", "", SAYS, RETRY, THIS, SOON, "the item is being changed", "")                       \
     X(411, "", "", SAYS, PARKED, THIS, 0, "the Archive misses the length", W_BUG)                  \
     X(413, "", "", SAYS, PARKED, THIS, 0, "the file is too large", W_SIZE)                         \
+    X(429, "", "", SAYS, RETRY, FAR_END, MINUTE_MS, "the Archive asks for fewer requests", "")     \
     X(0, "", "", SAYS, RETRY, THIS, SOON, "the Archive did not take the file", "")
 
 struct answer {

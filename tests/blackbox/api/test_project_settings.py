@@ -106,7 +106,7 @@ def test_names_at_the_destination(door):
     one = door.put(b"one", name="ä one.txt", project="named")
     door.cli("artifact", one["object_id"], "--wait", "60")
     date = time.strftime("%Y%m%d%H%M%S", time.gmtime(one["accepted_at"]))
-    first = f"named-{date}/{one['object_id']}____one.txt"
+    first = f"named-{date}/{one['object_id']}_ä_one.txt"
     assert names(place) == [first, first + ".manifest.jsonl"] and (place / first).read_bytes() == b"one"
     door.cli("project", "set", "named", "--identifier", "all-of-{{PROJECT}}", "--remote-name", "{{PACKAGE_ID_SHORT}}")
     two = door.put(b"two", project="named")

@@ -94,7 +94,7 @@ def test_an_artifact_becomes_an_item(far):
     delivery = far.wait_state(file, "verified")
     manifest, payload = far.is_there(file)
     accepted_at = json.loads(file.receipt)["accepted_at"]
-    values = {"{{FILENAME}}": file.remote, "{{DATE}}": time.strftime("%Y%m%d%H%M%S", time.gmtime(accepted_at)),
+    values = {"{{FILENAME}}": file.name, "{{DATE}}": time.strftime("%Y%m%d%H%M%S", time.gmtime(accepted_at)),
               "{{PROJECT}}": project.name, "{{OBJECT_ID}}": file.id}
     meant = {}
     for key, texts in META.items():

@@ -217,7 +217,7 @@ def test_T07_hole_10_13_delivered_and_verified(world):
               for p in (world.data / d).iterdir()}
     world.start()
     world.all_verified()
-    names = [files[0].id, files[1].id, files[2].id, "n" * 120]  # the first two begin with a dot
+    names = ["_grüße_an__alle_.txt", "hidden", files[2].id, "n" * 120]  # the first two begin with a dot
     want = {}
     for a, name in zip(files, names):
         want |= arrived(a, name)
@@ -233,7 +233,7 @@ def test_T07_hole_10_13_delivered_and_verified(world):
                  "sha1": a.checksums()[2][5:], "blake3": a.blake3},
                 {"name": name + ".manifest.jsonl", "source": f"packages/{a.package}.manifest.jsonl", "size": len(a.manifest),
                  "md5": manifest_sums[0], "sha1": manifest_sums[1], "blake3": blake3}]}
-        assert plan == json.dumps(parsed, separators=(",", ":")).encode() + b"\n"
+        assert plan == json.dumps(parsed, separators=(",", ":"), ensure_ascii=False).encode() + b"\n"
         assert (world.data / "packages" / f"{a.package}.manifest.jsonl").read_bytes() == a.manifest
     assert tree(place) == want
     assert len(list((world.data / "packages").iterdir())) == 2 * len(files)
@@ -248,7 +248,7 @@ def test_T07_hole_10_13_delivered_and_verified(world):
     ordinary = world.accept(b"y", filename="Grüße (1).txt")[0]
     world.start()
     world.until(ordinary, "verified")
-    assert tree(place / ordinary.id).keys() == {"Gr____e__1_.txt", "Gr____e__1_.txt.manifest.jsonl"}
+    assert tree(place / ordinary.id).keys() == {"Grüße__1_.txt", "Grüße__1_.txt.manifest.jsonl"}
     assert world.end() == 0
 
 

@@ -90,7 +90,7 @@ static void check_name(const char *filename, const char *want)
     struct delivery_artifact a = artifact(filename);
     char name[DELIVERY_NAME_MAX];
 
-    delivery_remote_name(&a, name);
+    delivery_legacy_name(&a, name);
     assert_string_equal(name, want);
 }
 

@@ -686,7 +686,7 @@ static void test_plan(void **state)
     assert_string_equal(p.identifier, "demo-" SHORT);
     assert_string_equal(p.file[0].name, "20261130000000/a_b.warc");
     assert_string_equal(p.file[1].name, "20261130000000/a_b.warc.manifest.jsonl");
-    assert_string_equal(p.metadata, "{\"title\":[\"a_b.warc \xc3\xa9 " SHORT "\"]}");
+    assert_string_equal(p.metadata, "{\"title\":[\"a b.warc \xc3\xa9 " SHORT "\"]}");
     assert_string_equal(p.to.sink, "internet_archive");
     assert_string_equal(p.to.credentials_file, "/etc/keys");
     assert_true(p.retention_ms == 86400000);
@@ -725,11 +725,12 @@ static void test_names_that_give_way(void **state)
     struct err e = {0};
     static const char *const names[] = {"x_meta.xml", "_a", "\xc3\xa9.txt", "__ia_thumb.jpg",
                                         "history"};
+    static const char *const expected[] = {"x_meta_.xml", "a", "e.txt", "ia_thumb.jpg", "history_"};
 
     (void)state;
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
         assert_int_equal(plan(&p, "{" ARCHIVE "}", names[i], &e), 0);
-        assert_string_equal(p.file[0].name, HEX32);
+        assert_string_equal(p.file[0].name, expected[i]);
     }
     assert_int_equal(plan(&p, "{" ARCHIVE ",\"remote_name\":\"a/{{FILENAME}}\"}", "x_meta.xml", &e),
                      0);

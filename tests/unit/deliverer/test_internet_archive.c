@@ -664,6 +664,7 @@ static void test_redirects(void **state)
     w->fake->redirect = "http://s3.us.archive.org"; /* the right place, in clear */
     do_send(w, ARTIFACT_RETRY);
     assert_non_null(strstr(w->v.text, "not followed"));
+    assert_int_equal(w->v.scope, ARTIFACT_ITEM);
     w->fake->redirect_limit = false;
     w->fake->redirect = w->fake->raw.url;
     unsigned before = w->fake->puts;
@@ -687,6 +688,8 @@ static void test_the_key_file(void **state)
                                       ACCESS "\n\n" SECRET "\n",
                                       ACCESS " x\n" SECRET "\n",
                                       ACCESS "\n" SECRET "\nmore\n",
+                                      "[s3]\naccess=" ACCESS "\n",
+                                      "[other]\naccess = " ACCESS "\nsecret = " SECRET "\n",
                                       "a:b\n" SECRET "\n"};
     struct world *w = world_new();
     struct archive_keys keys;
