@@ -103,7 +103,11 @@ int clickhouse_post(struct clickhouse *c, const char *query, struct slice body,
                               .headers = headers,
                               .connect_ms = CONNECT_MS,
                               .total_ms = body.len == 0 ? ASK_MS : SEND_MS,
+                              .answer_bytes_max = c->response_bytes_max,
                               .cancel = cancel};
+    if (c->timeout_ms != 0) {
+        req.total_ms = c->timeout_ms;
+    }
     if (c->user[0] != '\0') {
         headers[req.header_count].name = "X-ClickHouse-User";
         headers[req.header_count].value = slice_cstr(c->user);

@@ -7,6 +7,7 @@
  *
  * The file is synced under a temporary name and renamed, so it is never partial. */
 #include <errno.h>
+#include <pthread.h>
 #include <stdio.h>
 
 #include "os/os.h"
@@ -45,7 +46,7 @@ int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX],
     return 0;
 }
 
-int clickhouse_identity_commit(const struct clickhouse *c, const char *identity, struct err *e)
+static int commit_file(const struct clickhouse *c, const char *identity, struct err *e)
 {
     char path[PATH_BYTES];
     char temporary[PATH_BYTES];
@@ -66,6 +67,16 @@ int clickhouse_identity_commit(const struct clickhouse *c, const char *identity,
     r = r == 0 ? os_rename(temporary, path) : r;
     r = r == 0 ? os_sync_dir(c->data) : r;
     return r == 0 ? 0 : err_os(e, r, "write", path);
+}
+
+int clickhouse_identity_commit(const struct clickhouse *c, const char *identity, struct err *e)
+{
+    /* Connections on several threads share the temporary name. */
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    (void)pthread_mutex_lock(&lock);
+    int r = commit_file(c, identity, e);
+    (void)pthread_mutex_unlock(&lock);
+    return r;
 }
 
 int clickhouse_forget_table(const char *data, struct err *e)

@@ -24,10 +24,12 @@ struct clickhouse {
     struct buf password;
     bool embedded;
     bool view_warned;
-    bool saw_summary;   /* the last response had ClickHouse's summary header */
-    bool wrote_nothing; /* an insert succeeded but reported no rows */
-    char session[48];   /* of the server that was checked; "" if any server will do */
-    struct buf insert;  /* the query part of an insert's URL, NUL behind; made once */
+    unsigned timeout_ms;         /* 0: the default */
+    uint64_t response_bytes_max; /* 0: the default */
+    bool saw_summary;            /* the last response had ClickHouse's summary header */
+    bool wrote_nothing;          /* an insert succeeded but reported no rows */
+    char session[48];            /* of the server that was checked; "" if any server will do */
+    struct buf insert;           /* the query part of an insert's URL, NUL behind; made once */
 };
 
 /* ClickHouse's exception code of an answer, from its header or its text; 0: none, -1: a header that
