@@ -148,9 +148,9 @@ static void after_work(void *ctx, struct http_request *carrier)
     } else {
         bool sliced = (call->op->flags & OPERATION_BACKGROUND) != 0;
 
-        call->job = (struct store_job){.run = run_write,
-                                       .done = after_write,
-                                       .weight = sliced ? STORE_BACKGROUND : STORE_SMALL};
+        call->job.run = run_write;
+        call->job.done = after_write;
+        call->job.weight = sliced ? STORE_BACKGROUND : STORE_SMALL;
         store_submit(call->m->store, &call->job);
     }
 }

@@ -292,8 +292,13 @@ static int run(struct parser *p, const struct args *args)
         const struct slot *slot = &p->slots[i];
 
         if (*p->options[i].given && (slot->ops & bit) == 0) {
-            return command_fail(c, EXIT_USAGE, "--%s goes with %s", slot->name,
-                                words_of(p->ops[__builtin_ctz(slot->ops)]).subcommand);
+            struct buf form = {0};
+
+            put_synopsis(&form, p->ops[__builtin_ctz(slot->ops)]);
+            output_error(c->target.verb, "--%s goes with%.*s", slot->name, (int)form.len,
+                         form.len > 0 ? form.ptr : "");
+            buf_free(&form);
+            return EXIT_USAGE;
         }
     }
     if (c->op->effect == EFFECT_DESTRUCTIVE && !c->style->no_confirmation &&

@@ -100,7 +100,7 @@ void http_conn_hand_out(struct http_conn *c, struct http_request *req)
     }
     req->handed = true;
     http_request_count_bytes(req);
-    if (!http_may_ask(req, req->route->auth)) { /* revoked while the body arrived */
+    if (http_is_revoked(req)) { /* while the body arrived */
         http_add_header(req, "WWW-Authenticate", SLICE("Bearer"));
         http_answer_error(req, ERR_UNAUTHORIZED, message_of(ERR_UNAUTHORIZED), (struct slice){0});
         return;

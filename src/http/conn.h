@@ -71,6 +71,7 @@ struct http_request {
     bool reading;     /* a stream's read is under way */
     bool streaming;   /* a stream that has not ended */
     bool queued;      /* a live source's read waits for its turn */
+    bool revocable;   /* admitted by config.authorize, which may later refuse it */
     bool waits;       /* a live source has nothing now */
     bool pulled;      /* a first piece was asked for */
     bool chunked_out;
@@ -232,7 +233,8 @@ void http_cors_preflight(struct http_request *req, unsigned methods);
  * of methods of the path for ERR_METHOD_NOT_ALLOWED and for a preflight (a route with cors and
  * OPTIONS). */
 int http_route_find(struct http_request *req, unsigned *allow) MUST_CHECK;
-bool http_may_ask(const struct http_request *req, enum http_auth auth);
+/* True if the credential that opened the route no longer does. */
+bool http_is_revoked(const struct http_request *req);
 enum http_method http_method_of(struct slice token);
 void http_allow_text(unsigned methods, struct buf *out);
 bool http_host_is_loopback(struct slice host);

@@ -3,6 +3,7 @@
  * Order: authentication by the path's class, then path, method, Expect. A path that exists for
  * nobody and one that exists for others look alike until the TOKEN rules are met: 401 before 404,
  * with one body for every path. A LOCAL path asked for on TCP is a path that does not exist.
+ * config.authorize can open TOKEN and LOCAL paths to other credentials.
  *
  * TOKEN on TCP (spec/history.md, decisions): with a configured token exactly one Authorization
  * header that says `Bearer TOKEN`, compared in constant time; without one, no Origin header and,
@@ -127,7 +128,7 @@ static bool token_is_right(const struct http_request *req, struct slice token)
     return http_bearer(req, &given) && equal_constant_time(given, token);
 }
 
-static bool meets_token_rules(const struct http_request *req, enum http_auth auth)
+static bool may_ask(const struct http_request *req, enum http_auth auth)
 {
     struct slice token = req->server->config.token;
 
@@ -149,9 +150,9 @@ static bool is_authorized(const struct http_request *req, enum http_auth auth)
            (config->authorize != NULL && config->authorize(config->authorize_ctx, req, auth));
 }
 
-bool http_may_ask(const struct http_request *req, enum http_auth auth)
+bool http_is_revoked(const struct http_request *req)
 {
-    return (auth != HTTP_AUTH_LOCAL && meets_token_rules(req, auth)) || is_authorized(req, auth);
+    return req->revocable && !is_authorized(req, req->route->auth);
 }
 
 /* What a path has. */
@@ -215,7 +216,9 @@ int http_route_find(struct http_request *req, unsigned *allow)
     if (f.of_method != NULL) {
         f.of_path = f.of_method;
     }
-    if (!http_may_ask(req, f.of_path != NULL ? f.of_path->auth : HTTP_AUTH_TOKEN)) {
+    enum http_auth auth = f.of_path != NULL ? f.of_path->auth : HTTP_AUTH_TOKEN;
+    req->revocable = auth == HTTP_AUTH_LOCAL || !may_ask(req, auth);
+    if (req->revocable && !is_authorized(req, auth)) {
         return ERR_UNAUTHORIZED;
     }
     if (f.of_path == NULL) {

@@ -170,7 +170,7 @@ static void wait_empty(struct http_request *req)
         return; /* what is there has yet to leave: this time nothing is saved */
     }
     buf_free(&req->out);
-    if (req->fields != NULL) {
+    if (req->fields != NULL && !req->revocable) { /* its credential is checked before each piece */
         req->head = (struct http_head){.version_minor = req->head.version_minor};
         free(req->fields);
         req->fields = NULL;
@@ -193,7 +193,7 @@ static bool ask(struct http_request *req)
     }
     req->piece_at = before + (req->chunked_out ? FRAME_BYTES : 0);
     req->out.len = req->piece_at;
-    next = req->source.next(req->source_ctx, &req->out);
+    next = http_is_revoked(req) ? HTTP_NEXT_CUT : req->source.next(req->source_ctx, &req->out);
     if (next == HTTP_NEXT_SEND) {
         size_t n = req->out.len - req->piece_at;
 

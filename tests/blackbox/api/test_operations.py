@@ -1,0 +1,195 @@
+"""The operation table: authorization of every operation, scopes, the OpenAPI document and generated commands."""
+import json
+import os
+import pathlib
+import pty
+import re
+import subprocess
+import tempfile
+
+import jsonschema
+import pytest
+
+from artifact_world import Artifacts
+from capture_kit import Door, environment, wait
+from conftest import ROOT, SCRATCH, Server, tallyman, verify
+from contract import Contract
+
+PROJECT_SCOPES = {"events:write", "events:read", "events:edit", "query:read", "artifacts:release", "project:manage",
+                  "deliveries:read"}
+IMPLIED = {"projects:admin": {"project:manage", "deliveries:read"}, "artifacts:read": {"deliveries:read"}}
+SCOPES = PROJECT_SCOPES | set(IMPLIED) | {"history:read", "history:write"}
+
+# The exceptions to "a key opens only its own project". Each filtered operation needs its own isolation test.
+PUBLIC = {"get-openapi", "get-artifact"}
+FILTERED = {"list-projects", "list-deliveries", "query-artifacts"}
+CROSS_PROJECT = {"create-project", "get-status", "retry-artifact", "send-artifact-alone"}
+
+
+def bearer(token):
+    return {"Authorization": f"Bearer {token}"} if token else {}
+
+
+class Api:
+    """Calls operations over TCP and checks every response against the document."""
+
+    def __init__(self, server, directory):
+        self.server, self.door, self.contract = server, Door(server), Contract(server)
+        self.files = Artifacts(server, directory)
+        self.file = self.files.new(b"content")
+        self.files.create(self.file)
+        self.files.finish(self.file)
+        self.other = self.door.project("other")
+        self.admin = server.cli("key", "create", "--instance", check=0).stdout.split()[-1]
+
+    def __call__(self, name, token, body=None, query="", **path):
+        operation = self.contract.operations[name]
+        target = re.sub(r"{(\w+)}", lambda m: {"id": "files", **path}.get(m[1], "999999"), operation["path"])
+        response = self.door.call(operation["method"], target + query, body, bearer(token), unix=False)
+        return self.contract.check(name, response)
+
+    def create_key(self, token, scopes, project="files"):
+        return self("create-key", token, {"kind": "service", "name": "test", "scopes": list(scopes)}, id=project)
+
+    def key(self, *scopes, project="files"):
+        return self.create_key(self.admin, scopes, project).json["token"]
+
+
+@pytest.fixture(scope="module")
+def api():
+    with tempfile.TemporaryDirectory(dir=SCRATCH) as name:
+        directory = pathlib.Path(name)
+        (directory / "token").touch(0o600)
+        (directory / "token").write_text("history-token")
+        server = Server(directory / "data", "--token-file", str(directory / "token"), env=environment())
+        try:
+            yield Api(server.start(), directory)
+        finally:
+            server.stop()
+
+
+def test_every_operation_refuses_missing_and_wrong_keys(api):
+    keys = {scope: api.key(scope) for scope in SCOPES}
+    foreign = api.key(*SCOPES, project="other")
+    for name, operation in api.contract.operations.items():
+        assert (operation["x-access"] == "public") == (name in PUBLIC), name
+        assert (operation["x-access"] == "filtered") == (name in FILTERED), name
+        if name in PUBLIC:
+            continue
+        for token in (None, "tms_" + "0" * 40, api.other.token):
+            assert api(name, token).status == 401, name
+        assert api(name, "history-token").status == (404 if operation["x-hidden"] else 401), name
+        refused = 401 if operation["x-hidden"] else 403
+        for scope, token in keys.items():
+            if not {scope, *IMPLIED.get(scope, ())} & set(operation["x-scopes"]):
+                assert api(name, token).status == refused, (name, scope)
+            elif operation["x-effect"] == "read":
+                assert api(name, token).status not in (401, 403, 500), (name, scope)
+        if name not in FILTERED | CROSS_PROJECT:
+            for project in ("files", "missing"):
+                assert api(name, foreign, id=project).status == refused, (name, project)
+
+
+def test_an_instance_key_gets_documented_responses(api):
+    api.other.batch([api.other.event(), {"event": "no distinct_id"}])
+    wait(lambda: api("list-deliveries", api.admin, query="?state=verified").json["deliveries"], "the delivery")
+    wait(lambda: api("query-events", api.admin, {"sql": "select 1"}).status == 200, "the engine")
+    assert api("list-rejected-events", api.admin, id="other").json["rejected"]
+    bodies = {"create-project": {"id": "new"}, "update-project": {"artifacts": {"retention": "9d"}},
+              "query-events": {"sql": "select 1", "format": "csv"}, "query-artifacts": {"object_ids": [api.file.id]}}
+    for name in (*bodies, "list-projects", "get-project", "list-keys", "create-instance-key", "list-instance-keys",
+                 "get-artifact", "retry-artifact", "seal-history", "get-seal-status", "pause-sinks", "get-sinks",
+                 "resume-sinks", "get-status", "get-project-status"):
+        response = api(name, api.admin, bodies.get(name), object_id=api.file.id)
+        assert response.status < 300, (name, response.body)
+    assert api.door.post(api.other.api + "/events", {"events": [{"event": "e"}]}, bearer(api.admin)).status == 200
+    assert verify(api.server.data)["ok"]
+
+
+def test_keys_cannot_widen_their_reach(api):
+    for creator, grantable in (("project:manage", PROJECT_SCOPES), ("projects:admin", PROJECT_SCOPES | set(IMPLIED))):
+        token = api.key(creator)
+        for scope in SCOPES | {"instance:admin"}:
+            assert api.create_key(token, ["query:read", scope]).status == (201 if scope in grantable else 403), scope
+        instance_key = api("list-instance-keys", api.admin).json["keys"][0]
+        assert api("revoke-key", token, key_id=instance_key["id"]).status == 404
+    assert api.create_key(api.admin, ["instance:admin"]).json["error"] == "invalid_key"
+    assert api("create-instance-key", api.admin, {"scopes": ["query:read"]}).json["error"] == "invalid_key"
+
+
+def test_project_manage_sets_no_host_path(api):
+    token = api.key("project:manage")
+    assert api("update-project", token, {"artifacts": {"retention": "8d"}}).json["artifacts"]["retention"] == "8d"
+    for setting in ("directory", "credentials_file"):
+        for path in (api.files.place, api.files.place / "missing"):
+            assert api("update-project", token, {"artifacts": {setting: str(path)}}).status == 403
+    assert [project["id"] for project in api("list-projects", token).json["projects"]] == ["files"]
+
+
+@pytest.mark.parametrize("scope, project, sees", [("deliveries:read", "files", True), ("artifacts:read", "other", True),
+                                                  ("deliveries:read", "other", False)])
+def test_deliveries_read_keeps_to_its_project(api, scope, project, sees):
+    wait(lambda: api("list-deliveries", api.admin, query="?state=verified").json["deliveries"], "the delivery")
+    token = api.key(scope, project=project)
+    for query in ("", "?state=verified"):
+        assert bool(api("list-deliveries", token, query=query).json["deliveries"]) == sees
+    assert api("list-deliveries", token, query="?project=files").status == (200 if sees else 403)
+    [result] = api("query-artifacts", token, {"object_ids": [api.file.id]}).json["artifacts"]
+    assert (result.get("project"), result.get("error")) == (("files", None) if sees else (None, "not_found"))
+
+
+def test_wide_scopes_print_a_warning(api):
+    for scope in ("projects:admin", "artifacts:read", "project:manage"):
+        result = api.server.cli("key", "create", "--project", "files", "--scopes", scope, check=0)
+        assert ("warning" in result.stderr) == (scope in IMPLIED)
+
+
+@pytest.mark.parametrize("flags, typed, revoked", [((), None, False), (("--yes",), None, True),
+                                                   ((), b"no\n", False), ((), b"yes\n", True)])
+def test_destructive_commands_need_confirmation(api, flags, typed, revoked):
+    key = api("create-instance-key", api.admin).json
+    keyboard, terminal = pty.openpty()
+    try:
+        os.write(keyboard, typed or b"")
+        api.server.cli("key", "revoke", "--instance", key["id"], *flags, check=0 if revoked else 2,
+                       stdin=terminal if typed else subprocess.DEVNULL)
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+    assert api("get-status", key["token"]).status == (401 if revoked else 200)
+
+
+def test_json_options(api, workdir):
+    command = ("project", "set", "files", "--json", "--artifacts")
+    for days, encoding in enumerate(("utf-8", "utf-8-sig", "utf-16"), 2):
+        (workdir / "settings").write_text(f'{{"retention":\r\n"{days}d"}}\r\n', encoding)
+        result = api.server.cli(*command, f"@{workdir}/settings", check=0)
+        assert json.loads(result.stdout)["artifacts"]["retention"] == f"{days}d"
+    for value in ("", "{", '{},"name":"x"', f"@{workdir}/missing"):
+        assert "--artifacts" in api.server.cli(*command, value, check=2).stderr
+
+
+def test_every_command_has_help(api):
+    overview = tallyman("--help").stdout
+    for operation in api.contract.operations.values():
+        if operation["x-command"]:
+            assert operation["x-command"] in overview
+            assert operation["summary"] in tallyman(*operation["x-command"].split(), "--help").stdout
+
+
+@pytest.mark.integration
+def test_the_document_is_valid_openapi(api):
+    def validate(document):
+        return json.loads(subprocess.check_output(["node", ROOT / "build/openapi/validate.mjs"],
+                                                  input=json.dumps(document).encode(), timeout=60))
+
+    def check_object(pairs):
+        assert len(dict(pairs)) == len(pairs), "a name occurs twice"
+        jsonschema.Draft202012Validator.check_schema(dict(pairs).get("schema", {}))
+        return dict(pairs)
+
+    subprocess.run([ROOT / "scripts/npm-install", "build/openapi", "tests/openapi"], check=True, timeout=300)
+    document = json.loads(api("get-openapi", None).body, object_pairs_hook=check_object)
+    assert len(api.contract.operations) == sum(map(len, document["paths"].values())), "an id occurs twice"
+    assert validate(document) == {"valid": True, "version": "3.1"}
+    assert not validate({**document, "info": {}})["valid"]
