@@ -18,6 +18,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "destination/settings.h"
+#include "os/access.h"
 #include "os/os.h"
 
 /* ---- where a path is ---- */
@@ -86,6 +87,25 @@ static int check_directory(const char *data, const char *path, struct err *e)
                      path);
 }
 
+/* Only a warning, because `tallyman deliver` may run as another user. */
+static void put_access_warning(struct buf *out, const struct artifact_sink *given)
+{
+    bool directory = given->directory[0] != '\0';
+    const char *path = directory ? given->directory : given->credentials_file;
+    char text[TREE_PATH_MAX + 200];
+
+    if (path[0] != '/') {
+        return;
+    }
+    int r = directory ? os_check_writable_directory(path) : os_check_readable(path);
+    if (r < 0) {
+        (void)snprintf(text, sizeof text,
+                       "the server cannot %s %s: %s; files will wait until this is fixed",
+                       directory ? "write to" : "read", path, strerror(-r));
+        jw_cstr(out, "warning", text);
+    }
+}
+
 /* Each directory that the path names on its way, as far as this process can see; the last of them
  * by its real parents too, for a link to a place inside. */
 static int check_credentials(const char *data, const char *path, struct err *e)
@@ -134,7 +154,11 @@ int manage_settings_check(struct call *call, struct err *e)
         r = err_set(e, ERR_FORBIDDEN, "project:manage cannot set a path on the server's host");
     }
     r = r != 0 ? r : check_directory(call->m->data, given->directory, e);
-    return r != 0 ? r : check_credentials(call->m->data, given->credentials_file, e);
+    r = r != 0 ? r : check_credentials(call->m->data, given->credentials_file, e);
+    if (r == 0) {
+        put_access_warning(call->out, given);
+    }
+    return r;
 }
 
 void manage_put_artifacts(struct buf *b, const struct artifact_destination *d)

@@ -1,12 +1,12 @@
-/* The health and metrics endpoints, and the list of all management routes. /readyz says
+/* The health endpoints, and the list of all management routes. /readyz says
  * whether events would be taken now, and if not, which store is in the way and why. */
 #include "api/manage.h"
 
 #include <stdio.h>
 
 #include "api/api.h"
+#include "api/metrics_endpoint.h"
 #include "base/ensure.h"
-#include "base/metrics.h"
 
 static void healthz(void *ctx, struct http_request *req)
 {
@@ -69,26 +69,14 @@ static void readyz(void *ctx, struct http_request *req)
     }
 }
 
-static void metrics(void *ctx, struct http_request *req)
-{
-    struct buf b = {0};
-    (void)ctx;
-    metrics_text(&b);
-    if (b.failed) {
-        http_answer_error(req, ERR_INTERNAL_ERROR, "no memory for the answer", (struct slice){0});
-    } else {
-        http_answer(req, 200, "text/plain; version=0.0.4; charset=utf-8", buf_slice(&b));
-    }
-    buf_free(&b);
-}
-
 size_t manage_routes(struct manage *m, struct http_route *out)
 {
     size_t count = 0;
 
     out[count++] = (struct http_route){"/healthz", .auth = HTTP_AUTH_OPEN, .on_request = healthz};
     out[count++] = (struct http_route){"/readyz", .auth = HTTP_AUTH_OPEN, .on_request = readyz};
-    out[count++] = (struct http_route){"/metrics", .auth = HTTP_AUTH_TOKEN, .on_request = metrics};
+    out[count++] =
+        (struct http_route){"/metrics", .auth = HTTP_AUTH_TOKEN, .on_request = metrics_endpoint};
     for (size_t i = 0; i < count; i++) {
         out[i].methods = HTTP_GET;
         out[i].shape = HTTP_SHAPE_API;

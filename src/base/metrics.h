@@ -56,6 +56,8 @@
     X(JOURNAL_POISONED, "tallyman_journal_poisoned", "gauge",                                      \
       "1 when a write or sync failed: no acknowledgement until a restart.")                        \
     X(JOURNAL_NO_SPACE, "tallyman_journal_no_space", "gauge", "1 while intake waits for space.")   \
+    X(JOURNAL_CLOCK_AHEAD_SECONDS, "tallyman_journal_clock_ahead_seconds", "gauge",                \
+      "Whole seconds by which the last event id was ahead of the clock at the last commit.")       \
     X(JOURNAL_CLOCK_AHEAD_MS, "tallyman_journal_clock_ahead_ms", "gauge",                          \
       "How far the last event id's time is ahead of the clock.")                                   \
     X(JOURNAL_SEGMENTS, "tallyman_journal_segments", "gauge", "Sealed generations.")               \
@@ -83,6 +85,8 @@
     X(STORE_QUEUE_EVENTS, "tallyman_queue_events", "gauge",                                        \
       "Accepted events that wait for delivery, quarantined ones too.")                             \
     X(STORE_QUEUE_BYTES, "tallyman_queue_bytes", "gauge", "Bytes of their texts.")                 \
+    X(QUEUE_OLDEST_AGE, "tallyman_queue_oldest_age_seconds", "gauge",                              \
+      "Age of the oldest event that waits for delivery and is not quarantined, or 0.")             \
     X(STORE_QUARANTINED, "tallyman_queue_quarantined", "gauge",                                    \
       "Events set aside until somebody repairs or retries them.")                                  \
     X(STORE_RECEIPTS, "tallyman_store_receipts", "gauge", "Known (project, uuid) pairs.")          \
@@ -94,6 +98,7 @@
     X(STORE_POISONED, "tallyman_store_poisoned", "gauge",                                          \
       "1 when a write or sync failed: no acknowledgement until a restart.")                        \
     X(STORE_NO_SPACE, "tallyman_store_no_space", "gauge", "1 while intake waits for space.")       \
+    X(SINKS_PAUSED, "tallyman_sinks_paused", "gauge", "1 while deliveries are paused.")            \
     X(SINK_CONNECTED, "tallyman_sink_connected", "gauge",                                          \
       "1 when the last try of the destination succeeded.")                                         \
     X(SINK_DELIVERED, "tallyman_sink_delivered_total", "counter", "Events delivered, proven.")     \
@@ -108,6 +113,20 @@
       "Uploads without a receipt, at the last look.")                                              \
     X(ARTIFACT_PARTIAL_BYTES, "tallyman_artifact_uploads_partial_bytes", "gauge",                  \
       "Bytes of those.")                                                                           \
+    X(FILES_WAITING, "tallyman_files_waiting", "gauge",                                            \
+      "Accepted files that are neither verified at their destination nor parked.")                 \
+    X(FILES_WAITING_BYTES, "tallyman_files_waiting_bytes", "gauge", "Size of the waiting files.")  \
+    X(FILES_RETRYING, "tallyman_files_retrying", "gauge",                                          \
+      "Waiting files whose last attempt failed.")                                                  \
+    X(FILES_LATE, "tallyman_files_late", "gauge",                                                  \
+      "Sent files that are overdue at their destination, or behind a halted task there.")          \
+    X(FILES_PARKED, "tallyman_files_parked", "gauge", "Files whose delivery needs an operator.")   \
+    X(FILES_OLDEST_AGE, "tallyman_files_oldest_age_seconds", "gauge",                              \
+      "Time since the oldest waiting file was accepted, or 0.")                                    \
+    X(DELIVERER_RESTARTS, "tallyman_deliverer_restarts_total", "counter",                          \
+      "Restarts of the file delivery process.")                                                    \
+    X(BACKLOG_SAMPLED, "tallyman_backlog_sampled_timestamp_seconds", "gauge",                      \
+      "Unix time at which the file gauges and the queue age were last read successfully.")         \
     X(ARTIFACT_CREATED, "tallyman_artifact_created_total", "counter", "Uploads created.")          \
     X(ARTIFACT_RESUMED, "tallyman_artifact_resumed_total", "counter",                              \
       "Bodies taken from an offset above 0.")                                                      \

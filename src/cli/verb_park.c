@@ -19,7 +19,7 @@
 struct park_verb {
     struct client_target target;
     struct deliveries_list list;
-    bool all, json;
+    bool all, waiting, json;
     struct buf ids; /* of ID_LEN bytes and a NUL each */
     bool failed;
 };
@@ -53,9 +53,24 @@ static bool ask_one(struct park_verb *v, const char *action, const char *id, int
     return *code == EXIT_DONE;
 }
 
+static int collect_all(struct park_verb *v)
+{
+    /* In the order in which a failing file passes through them. */
+    static const char *const waiting[] = {"pending", "sending", "retry_wait"};
+    struct deliveries_list list = v->list;
+    int code = EXIT_DONE;
+
+    for (size_t i = 0; v->waiting && code == EXIT_DONE && i < sizeof waiting / sizeof *waiting;
+         i++) {
+        list.state = waiting[i];
+        code = deliveries_each(&list, collect, v);
+    }
+    return code == EXIT_DONE ? deliveries_each(&v->list, collect, v) : code;
+}
+
 static int retry_all(struct park_verb *v)
 {
-    int code = deliveries_each(&v->list, collect, v);
+    int code = collect_all(v);
     int result = code;
 
     if (code == EXIT_DONE && (v->failed || v->ids.failed)) {
@@ -92,6 +107,10 @@ static int run(struct park_verb *v, const struct args *args)
     const char *what = args->operand[0];
     unsigned ids = args->operand_count - 1;
 
+    if (v->waiting && !v->all) {
+        output_error(VERB, "--waiting goes with retry --all");
+        return EXIT_USAGE;
+    }
     if (strcmp(what, "list") == 0 && ids == 0 && !v->all) {
         return deliveries_each(&v->list, v->json ? api_print_json : deliveries_print_row, NULL);
     }
@@ -119,6 +138,10 @@ int verb_park(int argc, char **argv)
          .value = "ID",
          .help = "those of this project only"},
         {.name = "all", .type = ARG_SWITCH, .target = &v.all, .help = "retry: all that is parked"},
+        {.name = "waiting",
+         .type = ARG_SWITCH,
+         .target = &v.waiting,
+         .help = "retry --all: also files that are queued or wait for a retry"},
         CLIENT_OPTION_DATA(v.target),
         CLIENT_OPTIONS_URL(v.target),
         CLIENT_OPTION_TIMEOUT(v.target),
@@ -132,8 +155,8 @@ int verb_park(int argc, char **argv)
         .name = VERB,
         .operands = "list|retry|identity [ID...]",
         .about = "Artifacts whose delivery waits for a person. list says why, and what can be "
-                 "done;\nretry asks for another try; identity sends one as it is that cannot be "
-                 "joined with\nothers.\n",
+                 "done;\nretry asks for another try, with the project's current settings;\n"
+                 "identity sends one as it is that cannot be joined with others.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options,
         .operands_min = 1,

@@ -22,10 +22,25 @@ static void print_destination(const char *name, struct slice project)
     buf_free(&b);
 }
 
+static void print_warning(struct slice project)
+{
+    struct slice warning;
+    struct buf text = {0};
+
+    if (json_member(project, SLICE("warning"), &warning)) {
+        api_put_shown(&text, warning);
+    }
+    if (text.len > 0) {
+        output_error("project", "warning: %.*s", (int)text.len, text.ptr);
+    }
+    buf_free(&text);
+}
+
 static bool print_created(struct slice project)
 {
     api_print(project, "project {id}\ncapture token {capture_token}\n");
     print_destination("artifacts ", project);
+    print_warning(project);
     return true;
 }
 
@@ -34,6 +49,7 @@ static bool print_changed(struct slice project)
     api_print(project, "project {id}\n");
     print_destination("artifacts ", project);
     project_settings_print(project, 26); /* artifacts.credentials_file */
+    print_warning(project);
     return true;
 }
 
@@ -134,7 +150,8 @@ const struct command_style project_styles[] = {
     {"create-project", .options = options, .run = run, .print = print_created,
      .help = "An ID has 1 to 63 lower-case letters, digits, '_' and '-'.\n"},
     {"update-project", .options = options, .run = run, .print = print_changed,
-     .help = "Changes apply from the next file on. An empty value restores the default.\n"},
+     .help = "Changes apply to new files, and to undelivered ones after `tallyman park retry`.\n"
+             "An empty value restores the default.\n"},
     {"list-projects", .run = run, .print = list_table, .ignores_other_options = true},
     {"get-project", .run = run, .print = show_one, .ignores_other_options = true},
     {0}};

@@ -278,6 +278,7 @@ static int describe(struct call *call, struct slice id, const char *only_project
 {
     struct look *l = call->state;
 
+    id = upload_id_from_receipt_id(id);
     if (call->m->uploads == NULL || !upload_id_ok(id)) {
         return err_set(e, ERR_NOT_FOUND, "there is no such artifact");
     }

@@ -26,7 +26,7 @@ static bool is_sent_alone(const char *data, struct slice id)
 
 static int leave_request(struct call *call, enum request_kind kind, struct err *e)
 {
-    struct slice id = call_input(call, "object_id")->text;
+    struct slice id = upload_id_from_receipt_id(call_input(call, "object_id")->text);
     struct request request = {.kind = kind};
     struct manage *m = call->m;
     struct receipt receipt;
@@ -72,7 +72,7 @@ static const struct field output[] = {
 
 const struct operation parked_operations[] = {
     // clang-format off
-    {.id = "retry-artifact", .summary = "Retry a file's delivery now",
+    {.id = "retry-artifact", .summary = "Retry a file's delivery with the current settings",
      .method = HTTP_POST, .path = "/api/v1/artifacts/{object_id}/retry", .status = 202,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_IDEMPOTENT | OPERATION_WITHOUT_STORE,

@@ -126,6 +126,10 @@ static const struct field settings[] = {
         FIELD(OBJECT, "artifacts", "File delivery", .members = settings, .nullable = true)
 
 static const struct field project[] = {PROJECT_FIELDS, {0}};
+static const struct field saved[] = {
+    PROJECT_FIELDS,
+    FIELD(TEXT, "warning", "Why delivery is likely to fail with these settings", .optional = true),
+    {0}};
 static const struct field show_output[] = {
     PROJECT_FIELDS,
     FIELD(OBJECTS, "keys", "Its keys", .members = manage_key_fields),
@@ -148,13 +152,13 @@ const struct operation projects_operations[] = {
      .method = HTTP_POST, .path = "/api/v1/projects", .status = 201, .command = "project create",
      .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_CHANGES_CONTROL,
-     .input = create_input, .output = project, .state_size = sizeof(struct artifact_sink),
+     .input = create_input, .output = saved, .state_size = sizeof(struct artifact_sink),
      .work = manage_settings_check, .write = create_project, .reply = show_saved_project},
     {.id = "update-project", .summary = "Change a project's settings", .command = "project set",
      .method = HTTP_PATCH, .path = PROJECT_PATH, .status = 200,
      .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_WRITE,
      .flags = OPERATION_CHANGES_CONTROL | OPERATION_IDEMPOTENT,
-     .input = update_input, .output = project, .state_size = sizeof(struct artifact_sink),
+     .input = update_input, .output = saved, .state_size = sizeof(struct artifact_sink),
      .work = manage_settings_check, .write = update_project, .reply = show_saved_project},
     {.id = "list-projects", .summary = "List the projects you can access",
      .method = HTTP_GET, .path = "/api/v1/projects", .status = 200, .command = "project list",

@@ -77,6 +77,8 @@ void uploads_trail(struct uploads *us);
 void uploads_set_stopping(struct uploads *us, bool stopping);
 
 bool upload_id_ok(struct slice id);
+/* Turns a receipt's id ("receipt:ID", also URL-encoded) into ID. Other text is returned as is. */
+struct slice upload_id_from_receipt_id(struct slice id);
 
 /* What was declared. */
 struct upload_info {

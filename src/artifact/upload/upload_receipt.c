@@ -219,3 +219,15 @@ int receipt_commit(struct upload *u, struct err *e)
     }
     return e->code;
 }
+
+struct slice upload_id_from_receipt_id(struct slice id)
+{
+    static const char *const prefixes[] = {"receipt:", "receipt%3A", "receipt%3a"};
+
+    for (size_t i = 0; i < sizeof prefixes / sizeof *prefixes; i++) {
+        if (slice_starts(id, slice_cstr(prefixes[i]))) {
+            return slice_from(id, strlen(prefixes[i]));
+        }
+    }
+    return id;
+}

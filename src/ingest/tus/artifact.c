@@ -175,9 +175,8 @@ static void on_files(void *ctx, struct http_request *req)
 }
 
 /* The id of the path; false when it is none. */
-static bool path_id(const struct http_request *req, char id[UPLOAD_ID_LEN + 1])
+static bool path_id(struct slice part, char id[UPLOAD_ID_LEN + 1])
 {
-    struct slice part = http_path_part(req, 0);
     if (!upload_id_ok(part)) {
         return false;
     }
@@ -193,7 +192,7 @@ static void on_upload(void *ctx, struct http_request *req)
     struct tus_head h;
     enum http_method method;
     char id[UPLOAD_ID_LEN + 1];
-    bool is_id = path_id(req, id);
+    bool is_id = path_id(http_path_part(req, 0), id);
     int r = admit(a, req, &h, &method);
     if (r != 0) {
         if (r == ERR_LOW_SPACE && is_id && method == HTTP_PATCH) {
@@ -231,7 +230,7 @@ static void on_files_options(void *ctx, struct http_request *req)
 static void on_receipt(void *ctx, struct http_request *req)
 {
     char id[UPLOAD_ID_LEN + 1];
-    if (!path_id(req, id)) {
+    if (!path_id(upload_id_from_receipt_id(http_path_part(req, 0)), id)) {
         http_add_header(req, "Cache-Control", SLICE("no-store"));
         http_answer_error(req, ERR_NOT_FOUND, "there is no such upload", (struct slice){0});
         return;

@@ -137,6 +137,7 @@ def test_a_halted_task_is_shown_at_once(world):
     file = world.accept(world.archive_project())
     world.wait(lambda: "has halted" in (world.delivery(file).get("error") or ""))
     assert world.server.get("/api/v1/status", unix=True).json["artifacts"]["delivery"]["late"] == 1
+    world.wait(lambda: world.metrics()["tallyman_files_late"] == 1)
     world.archive.faults.clear()
     world.wait_state(file, "verified")
 

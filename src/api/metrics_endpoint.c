@@ -1,0 +1,107 @@
+/* metrics_endpoint: most metrics live in memory. The backlog gauges are read from disk by a worker,
+ * at most once a second and by one scrape at a time. Any other scrape gets the last values at once,
+ * so monitoring keeps working when the disk or the workers are stuck. */
+#include "api/metrics_endpoint.h"
+
+#include "api/api.h"
+#include "artifact/package/backlog.h"
+#include "base/metrics.h"
+#include "os/os.h"
+#include "store/db.h"
+#include "store/paused.h"
+
+#define SAMPLE_INTERVAL_NS UINT64_C(1000000000)
+
+static _Atomic uint64_t next_sample_ns; /* UINT64_MAX while a sample is being taken */
+
+static uint64_t age_seconds(int64_t since_ms)
+{
+    int64_t now_ms = (int64_t)os_clock_real_ms();
+
+    return since_ms > 0 && since_ms < now_ms ? (uint64_t)(now_ms - since_ms) / 1000 : 0;
+}
+
+static bool sample_files(const char *data)
+{
+    struct backlog files;
+    struct err e = {0};
+
+    if (backlog_read(data, &files, &e) < 0) {
+        return false;
+    }
+    metric_set(METRIC_FILES_WAITING, files.waiting);
+    metric_set(METRIC_FILES_WAITING_BYTES, files.waiting_bytes);
+    metric_set(METRIC_FILES_RETRYING, files.retrying);
+    metric_set(METRIC_FILES_LATE, files.late);
+    metric_set(METRIC_FILES_PARKED, files.parked);
+    metric_set(METRIC_FILES_OLDEST_AGE, age_seconds(files.oldest_accepted_at * 1000));
+    return true;
+}
+
+static bool sample_events(const char *data)
+{
+    static const char oldest[] =
+        "SELECT ifnull(min(received_ms), 0) FROM events WHERE id IN"
+        " (SELECT (SELECT min(id) FROM delivery_ready WHERE project = p.id) FROM projects p)";
+    struct store_reader *reader = NULL;
+    struct err e = {0};
+    int64_t oldest_ms = 0;
+    bool ok = store_reader_open(data, &reader, &e) == 0 &&
+              db_number(store_reader_db(reader), oldest, 0, &oldest_ms, &e) == 0;
+
+    store_reader_close(reader);
+    if (ok) {
+        metric_set(METRIC_QUEUE_OLDEST_AGE, age_seconds(oldest_ms));
+    }
+    return ok;
+}
+
+static void sample(void *ctx)
+{
+    const struct manage *m = ctx;
+    struct paused paused;
+    bool files_read = sample_files(m->data);
+    bool events_read = sample_events(m->data);
+
+    paused_read(m->data, &paused);
+    metric_set(METRIC_SINKS_PAUSED, paused.on);
+    if (files_read && events_read) {
+        metric_set(METRIC_BACKLOG_SAMPLED, os_clock_real_ms() / 1000);
+    }
+    atomic_store(&next_sample_ns, os_clock_mono_ns() + SAMPLE_INTERVAL_NS);
+}
+
+static void respond(void *ctx, struct http_request *req)
+{
+    const struct manage *m = ctx;
+    struct manage_artifacts files = {0};
+    struct buf text = {0};
+
+    if (m->artifact_status != NULL) {
+        m->artifact_status(m->artifact_ctx, &files);
+    }
+    metric_set(METRIC_DELIVERER_RESTARTS, files.deliver_restarts);
+    metric_set(METRIC_JOURNAL_CLOCK_AHEAD_SECONDS,
+               metric_get(METRIC_JOURNAL_CLOCK_AHEAD_MS) / 1000);
+    metrics_text(&text);
+    if (text.failed) {
+        http_answer_error(req, ERR_INTERNAL_ERROR, "no memory for the answer", (struct slice){0});
+    } else {
+        http_answer(req, 200, "text/plain; version=0.0.4; charset=utf-8", buf_slice(&text));
+    }
+    buf_free(&text);
+}
+
+void metrics_endpoint(void *ctx, struct http_request *req)
+{
+    const struct manage *m = ctx;
+
+    if (m->data != NULL && os_clock_mono_ns() >= atomic_load(&next_sample_ns)) {
+        atomic_store(&next_sample_ns, UINT64_MAX);
+        if (http_work(req, sample, respond, ctx)) {
+            return;
+        }
+        atomic_store(&next_sample_ns, 0);
+    }
+    respond(ctx, req);
+}
