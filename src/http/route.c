@@ -162,10 +162,14 @@ struct found {
     unsigned methods;
 };
 
-static bool fits(const struct http_pattern *p, struct http_request *req)
+static bool fits(const struct http_pattern *p, bool cors, struct http_request *req)
 {
     struct slice path = req->head.path;
 
+    /* An SDK whose host setting ends in a slash requests "//batch". */
+    while (cors && p->slash_too && slice_starts(path, SLICE("//"))) {
+        path = slice_from(path, 1);
+    }
     if (p->parts != 0) {
         return http_pattern_match(p, path, req->part);
     }
@@ -185,7 +189,7 @@ static void look(struct http_request *req, bool literal, struct found *f)
         const struct http_pattern *p = &req->server->patterns[i];
         const struct http_route *r = &config->routes[i];
 
-        if ((p->parts == 0) != literal || !fits(p, req) ||
+        if ((p->parts == 0) != literal || !fits(p, r->cors, req) ||
             (r->auth == HTTP_AUTH_LOCAL && !is_authorized(req, r->auth))) {
             continue;
         }

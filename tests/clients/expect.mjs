@@ -17,13 +17,15 @@ export function decode(r) {
   return body
 }
 
+const quoteNaN = (text) => text.toString().replace(/"(?:[^"\\]+|\\.)*"|NaN/gs, (x) => (x === 'NaN' ? '"NaN"' : x))
+
 // As JSON.parse, and control characters may stand in strings as they are.
 function parse(text) {
   const escaped = (c) => `\\u${c.charCodeAt(0).toString(16).padStart(4, '0')}`
   try {
     return JSON.parse(text.toString())
   } catch {
-    return JSON.parse(text.toString().replace(/"(?:[^"\\]|\\.)*"/gs, (x) => x.replace(/[\0-\x1f]/g, escaped)))
+    return JSON.parse(quoteNaN(text).replace(/"(?:[^"\\]|\\.)*"/gs, (x) => x.replace(/[\0-\x1f]/g, escaped)))
   }
 }
 
@@ -44,7 +46,8 @@ const column = (v) => {
 // As ClickHouse writes a DateTime64 of 3 or 6 digits.
 const time = (text, digits) => {
   if (text === undefined) return null
-  return new Date(text).toISOString().replace('T', ' ').replace('Z', '') + '0'.repeat(digits - 3)
+  const micros = /\.\d{3}(\d+)/.exec(text)?.[1] ?? ''
+  return new Date(text).toISOString().replace('T', ' ').replace('Z', '') + micros.padEnd(3, '0').slice(0, digits - 3)
 }
 
 // UUIDv8 out of SHA-256 of project, source and message id (docs/PROTOCOL.md, identity).
@@ -59,10 +62,14 @@ function posthog(e, outer, r) {
   const p = e.properties ?? {}
   const v1 = r.path.includes('/i/v1/')
   const [library, version] = v1 ? r.headers['posthog-sdk-info'].split('/') : [p.$lib, p.$lib_version]
-  const extra = Object.fromEntries(['$set', '$set_once', '$unset'].filter((k) => e[k] !== undefined && !(k in p))
-    .map((k) => [k, e[k]]))
+  const extra = {}
+  for (const k of ['$set', '$set_once']) if (e[k]) extra[k] = { ...p[k], ...e[k] }
+  if (e.$unset) extra.$unset = [...p.$unset ?? [], ...e.$unset]
+  for (const [k, v] of Object.entries(e.options ?? {})) {
+    extra[k === 'disable_skew_correction' ? '$ignore_sent_at' : `$${k}`] = v
+  }
   if (e.window_id !== undefined && !('$window_id' in p)) extra.$window_id = e.window_id
-  const sentAt = v1 ? r.headers['posthog-request-timestamp'] : outer.sent_at ?? e.sent_at
+  const sentAt = v1 ? r.headers['posthog-request-timestamp'] : outer.sent_at ?? outer.sentAt ?? e.sent_at
   return {
     uuid: e.uuid.toLowerCase(),
     extra: Object.keys(extra).length > 0,
@@ -82,13 +89,13 @@ function segment(e, outer, r, project, source) {
   const call = r.path.split('/').pop()
   const type = e.type ?? CALLS[call] ?? call
   const traits = (type === 'identify' || type === 'group') && e.traits !== undefined
-  const base = (traits ? e.traits : e.properties) ?? {}
+  const base = (traits ? e.traits : e.properties) ?? (type === 'identify' ? e.context?.traits : undefined) ?? {}
   const extra = {}
   if (type === 'group' && !('groupId' in base)) extra.groupId = e.groupId
   if (type === 'alias' && !('previousId' in base)) extra.previousId = e.previousId
   if ((type === 'page' || type === 'screen') && e.category && !('category' in base)) extra.category = e.category
   const context = { ...outer.context, ...e.context }
-  const stamp = e.originalTimestamp ?? e.timestamp
+  const stamp = e.timestamp ?? e.originalTimestamp
   const named = type === 'track' ? e.event : type === 'page' || type === 'screen' ? e.name : ''
   return {
     uuid: UUID.test(e.messageId) ? e.messageId.toLowerCase() : derived(project, source, e.messageId),
@@ -104,8 +111,24 @@ function segment(e, outer, r, project, source) {
   }
 }
 
+const ALWAYS_STORED = ['uuid', 'properties', 'traits', 'context', 'options', '$unset', 'window_id', 'groupId',
+  'previousId', 'category', 'api_key', 'token', 'writeKey']
+const COLUMN_OF = { name: 'event', userId: 'distinct_id', anonymousId: 'anonymous_id', messageId: 'message_id' }
+
+// Whether a top-level member of the event needs no `raw`.
+function isInColumns(name, value, event, columns) {
+  if (['null', '{}', '[]'].includes(JSON.stringify(value)) || ALWAYS_STORED.includes(name)) return true
+  if (name === '$set' || name === '$set_once') {
+    const other = event.properties?.[name] ?? {}
+    return JSON.stringify(other) === JSON.stringify(value) || Object.keys(value).every((k) => !(k in other))
+  }
+  if (name === 'timestamp' || name === 'originalTimestamp') return time(value, 6) === columns.timestamp_sent
+  if (name === 'sentAt' || name === 'sent_at') return time(value, 3) === columns.sent_at
+  return String(value) === columns[COLUMN_OF[name] ?? name]
+}
+
 // The events of a request, in order: { index, text, id, uuid, columns, raw, exact }. text is what the store must hold;
-// raw what ClickHouse's column `raw` must (nothing, unless the text had to be mended); exact the very text of the
+// raw what ClickHouse's column `raw` must (nothing, if the columns hold every value); exact the very text of the
 // column `properties`, where nothing was added to what came and nothing had to be mended.
 export function eventsOf(r, project, source = 'default') {
   const body = decode(r)
@@ -117,14 +140,14 @@ export function eventsOf(r, project, source = 'default') {
     const e = parse(text)
     const isSegment = /\/v1\//.test(r.path) && !r.path.includes('/i/v1/')
     const made = isSegment ? segment(e, outer, r, project, source) : posthog(e, outer, r)
-    const sound = JSON.stringify(mended(e)) === JSON.stringify(e)
+    const sound = JSON.stringify(mended(e)) === JSON.stringify(e) && quoteNaN(text) === text.toString()
     const span = members(text).get(made.properties)
     const columns = { ...made.columns, project, source, revision: 0 }
     columns.properties = mended(columns.properties)
     columns.context = mended(columns.context)
     return {
       index, text, name: e.event ?? e.type ?? columns.type, id: e.uuid ?? e.messageId, uuid: made.uuid, columns,
-      raw: sound ? Buffer.alloc(0) : text,
+      raw: sound && Object.entries(e).every(([k, v]) => isInColumns(k, v, e, columns)) ? Buffer.alloc(0) : text,
       exact: sound && !made.extra && span ? span.toString() : undefined,
     }
   })

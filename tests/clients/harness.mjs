@@ -20,7 +20,12 @@ const tests = []
 
 // Registers a test: run(t) sends. t: project, token, proxy, url (of the proxy), server. heavy: few of its kind at once.
 export function intake(name, run, heavy = false) {
-  tests.push({ seconds: 120, name, run, heavy, wanted: [], refused: 0, rejected: 0, later: [] })
+  intakeOf({ name, run, heavy })
+}
+
+// The same with more of a test's own: checkStore, checkColumns, seconds for a part, direct (no proxy of ours).
+export function intakeOf(entry) {
+  tests.push({ seconds: 120, ...entry, wanted: [], refused: 0, later: [] })
 }
 
 class Test {
@@ -30,8 +35,10 @@ class Test {
 
   async open() {
     this.token = await this.server.project(this.project)
-    this.proxy = await Proxy.start(this.server.url)
-    this.url = this.proxy.url
+    if (!this.direct) {
+      this.proxy = await Proxy.start(this.server.url)
+      this.url = this.proxy.url
+    }
   }
 
   rules(...rules) {
@@ -44,8 +51,7 @@ class Test {
   }
 
   // Events which the server must have refused, alone.
-  refuses(count, { kept = true } = {}) {
-    if (kept) this.rejected += count
+  refuses(count) {
     this.refused += count
   }
 
@@ -142,7 +148,7 @@ class Test {
     const names = [...events.values()].map((e) => e.name)
     assert.deepEqual(names.sort(), this.wanted.sort(), 'events the server answered for')
     assert.equal(refused.size, this.refused, 'events refused by the answer')
-    assert.equal(rejected, this.rejected, 'events kept as rejected')
+    assert.equal(rejected, this.refused, 'events kept as rejected')
     assert.equal(rows.length, events.size, 'rows in the store')
     assert.equal(receipts, events.size, 'receipts in the store')
     for (const row of rows) {

@@ -13,16 +13,18 @@ import './posthog_js.mjs'
 import './segment_node.mjs'
 import './segment_next.mjs'
 import './rudder_node.mjs'
+import './rudder_js.mjs'
+import './posthog_python.mjs'
 import './raw_http.mjs'
 import './full_queue.mjs'
 import './clickhouse.mjs'
 import './tus_node.mjs'
 import './tus_browser.mjs'
-import './sdk_options.mjs'
+import { notes } from './shared_drivers.mjs'
 
 const dir = process.env.WORK
 const started = Date.now()
-const world = { dir, closing: [] }
+const world = { dir, closing: [], notes }
 const trouble = [] // what belongs to no single test
 const FAILURE_MAX = 4000 // characters shown of one
 
@@ -88,6 +90,7 @@ function report() {
       console.log(`${log}:\n${text.join('\n').replace(/^/gm, '     ')}`)
     }
   }
+  for (const text of world.notes) console.log(`clients: ${text}`)
   const bad = failed.length + trouble.length
   console.log(`${all.length - failed.length} passed, ${bad} failed`)
   return bad

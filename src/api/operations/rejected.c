@@ -1,4 +1,4 @@
-/* GET /api/v1/projects/{id}/rejected: bad events of batches that were otherwise taken, oldest
+/* GET /api/v1/projects/{id}/rejected: invalid events and refused requests, oldest
  * first, paged by id. A worker reads them; a page ends after `limit` entries or 8 MiB.
  *
  * The text of such an event may be any bytes. It is shown as a string with what is no UTF-8
@@ -53,7 +53,7 @@ static const struct field event[] = {
     FIELD(INT, "index", "Its position in the batch"),
     FIELD(TEXT, "door", "The protocol it was sent with"),
     FIELD(TEXT, "reason", "Why it was rejected"),
-    FIELD(TEXT, "text", "The event as it was sent"),
+    FIELD(TEXT, "text", "The event as it was sent, or the body of a refused request"),
     FIELD(TEXT, "text_base64", "Its exact bytes, if they are not UTF-8", .optional = true),
     {0}};
 
@@ -67,7 +67,7 @@ static const struct field output[] = {
 
 const struct operation rejected_operations[] = {
     // clang-format off
-    {.id = "list-rejected-events", .summary = "List the invalid events of accepted batches",
+    {.id = "list-rejected-events", .summary = "List invalid events and refused requests",
      .method = HTTP_GET, .path = PROJECT_PATH "/rejected", .status = 200, .command = "rejected",
      .access = ACCESS_PROJECT, .scopes = SCOPE_EVENTS_READ, .effect = EFFECT_READ,
      .input = input, .output = output, .cursor = "after_id", .work = list_rejected},

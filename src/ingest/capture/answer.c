@@ -124,6 +124,7 @@ static void refuse(const struct capture_batch *b, int code, const struct err *e)
     if (b->has_bad_index) {
         buf_printf(&extra, "\"index\":%u", b->bad_index);
     }
+    capture_record_refusal(b, code, text);
     capture_refuse(b->req, b->dialect, code, text, buf_slice(&extra));
 }
 
@@ -172,7 +173,7 @@ static void put_counts(const struct capture_batch *b, const char *head, struct b
 {
     struct tally t = count(b);
     buf_put_cstr(out, head);
-    if (t.duplicates != 0 || t.rejected != 0) {
+    if (t.duplicates != 0 || t.rejected != 0 || b->count == 0) {
         buf_put_cstr(out, ",\"accepted\":");
         buf_put_u64(out, t.accepted);
         buf_put_cstr(out, ",\"duplicates\":");

@@ -35,6 +35,7 @@
     X("/v1/import", WRITE, SEGMENT, SEGMENT, "", segment_parse, false)              \
     X("/v1/b", WRITE, SEGMENT, SEGMENT, "", segment_parse, false)                   \
     X("/v1/batch/v1/batch", WRITE, SEGMENT, SEGMENT, "", segment_parse, false)      \
+    X("/beacon/v1/batch", WRITE, SEGMENT, SEGMENT, "", segment_parse, false)        \
     X("/v1/track", WRITE, SEGMENT, SEGMENT, "track", segment_parse, true)           \
     X("/v1/t", WRITE, SEGMENT, SEGMENT, "track", segment_parse, true)               \
     X("/v1/identify", WRITE, SEGMENT, SEGMENT, "identify", segment_parse, true)     \
@@ -57,6 +58,7 @@
     X("/array/*/config.js", READ, POSTHOG, static_config_js) \
     X("/static/*", READ, POSTHOG, static_none)               \
     X("/static/*/*", READ, POSTHOG, static_none)             \
+    X("/sourceConfig", READ, SEGMENT, static_source_config)  \
     X("/v1/projects/*/settings", READ, SEGMENT, static_settings)
 
 #define X(...) +1
@@ -129,7 +131,7 @@ void capture_free(struct capture *c)
 static void on_events_head(void *ctx, struct http_request *req)
 {
     const struct capture_at *at = ctx;
-    capture_check_head(at->c, req, at->row->kind.dialect);
+    capture_check_head(at->c, req, &at->row->kind);
 }
 
 static void on_events(void *ctx, struct http_request *req)

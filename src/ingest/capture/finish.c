@@ -106,8 +106,7 @@ static int put_rejected(struct capture_batch *b, struct store *s, const struct c
     struct queue_rejected r = {.project = b->project->id,
                                .received_ms = b->received_ms,
                                .index = ev->index,
-                               .door = b->dialect == CAPTURE_SEGMENT ? SLICE("segment")
-                                                                     : SLICE("posthog"),
+                               .door = capture_protocol_name(b->dialect),
                                .reason = slice_cstr(ev->reason),
                                .text = ev->ev.text};
     return queue_put_rejected(s, &r, e);
@@ -121,7 +120,7 @@ static int run(struct store_job *job, struct store *s, struct err *e)
         int r = 0;
         if (ev->outcome == CAPTURE_STORED) {
             r = queue_put(s, &ev->ev, &ev->receipt, e);
-        } else if (ev->outcome == CAPTURE_REJECTED) {
+        } else {
             r = put_rejected(b, s, ev, e);
         }
         if (r != 0) {
@@ -164,14 +163,10 @@ static void done(struct store_job *job, int code, const struct err *e)
 static void submit(struct capture_batch *b)
 {
     uint64_t bytes = 0;
-    size_t count = 0;
     for (size_t i = 0; i < b->count; i++) {
-        if (b->event[i].outcome != CAPTURE_DROPPED) {
-            bytes += b->event[i].ev.text.len + b->event[i].ev.envelope.len;
-            count++;
-        }
+        bytes += b->event[i].ev.text.len + b->event[i].ev.envelope.len;
     }
-    if (count == 0) {
+    if (b->count == 0) {
         committed(b);
         capture_answer(b, 0, NULL);
         return;
@@ -179,7 +174,7 @@ static void submit(struct capture_batch *b)
     b->job = (struct store_job){
         .run = run,
         .done = done,
-        .weight = count > LARGE_EVENTS || bytes > LARGE_BYTES ? STORE_LARGE : STORE_SMALL};
+        .weight = b->count > LARGE_EVENTS || bytes > LARGE_BYTES ? STORE_LARGE : STORE_SMALL};
     store_submit(b->c->store, &b->job);
 }
 

@@ -13,6 +13,8 @@
 #include "ingest/capture/identity.h"
 #include "ingest/capture/internal.h"
 #include "ingest/capture/times.h"
+#include "os/os.h"
+#include "json/read.h"
 
 /* Query times that mean a year up to 2020 are seconds, not milliseconds (spec/capture.md A2). */
 #define QUERY_MS_MIN INT64_C(1609459200000)
@@ -186,17 +188,6 @@ static int check(const struct capture *c, struct http_request *req, enum capture
     }
 }
 
-void capture_check_head(struct capture *c, struct http_request *req, enum capture_dialect dialect)
-{
-    struct err e = {0};
-    int r = c->store == NULL
-                ? err_set(&e, ERR_NO_SPACE, "the queue waits for space; nothing was stored")
-                : check(c, req, dialect, &e);
-    if (r != 0) {
-        capture_refuse(req, dialect, r, e.text, (struct slice){0});
-    }
-}
-
 /* ---- the whole head of a request ---- */
 
 static bool parse_ms(struct slice s, int64_t *ms)
@@ -218,7 +209,10 @@ static bool parse_ms(struct slice s, int64_t *ms)
 static void take_pair(struct capture_batch *b, struct slice name, struct slice value)
 {
     int64_t ms;
-    if (slice_eq(name, SLICE("data"))) {
+    if (b->dialect == CAPTURE_SEGMENT) {
+        /* A beacon cannot set headers. A key in the body replaces this one. */
+        b->token = slice_eq(name, SLICE("writeKey")) ? value : b->token;
+    } else if (slice_eq(name, SLICE("data"))) {
         b->how.query_data = value;
     } else if (slice_eq(name, SLICE("compression"))) {
         b->how.query_compression = value;
@@ -247,7 +241,7 @@ static int read_query(struct capture_batch *b, struct err *e)
             take_pair(b, name, value);
         } else if (r == ERR_NO_MEMORY) {
             return err_set(e, r, "no memory for the query string");
-        } else if (r != 0 && slice_starts(pair, SLICE("data="))) {
+        } else if (r != 0 && b->dialect == CAPTURE_POSTHOG && slice_starts(pair, SLICE("data="))) {
             return err_set(e, ERR_INVALID_ENCODING,
                            "the query parameter data is not percent-encoded UTF-8");
         }
@@ -332,8 +326,43 @@ int capture_read_head(struct capture_batch *b, struct err *e)
     if (r == 0) {
         r = read_encoding(b, e);
     }
-    if (r == 0 && b->dialect == CAPTURE_POSTHOG) {
+    struct slice retries;
+    b->retried = b->dialect == CAPTURE_SEGMENT && one_header(b->req, "x-retry-count", &retries) &&
+                 is_attempt(retries);
+    if (r == 0 && (b->dialect == CAPTURE_POSTHOG || b->dialect == CAPTURE_SEGMENT)) {
         r = read_query(b, e);
     }
     return r;
+}
+
+static void record_without_body(struct capture *c, struct http_request *req,
+                                enum capture_dialect dialect, const struct err *why)
+{
+    struct capture_batch b = {
+        .c = c, .req = req, .dialect = dialect, .received_ms = (int64_t)os_clock_real_ms()};
+    b.code = capture_read_head(&b, &b.e); /* finds the key even if another header is wrong */
+    capture_record_refusal(&b, why->code, why->text);
+}
+
+void capture_check_head(struct capture *c, struct http_request *req,
+                        const struct capture_kind *kind)
+{
+    uint64_t limit = kind->single ? c->options.single_bytes_max : c->options.request_bytes_max;
+    uint64_t length;
+    struct slice v;
+    struct err e = {0};
+    int r = c->store == NULL
+                ? err_set(&e, ERR_NO_SPACE, "the queue waits for space; nothing was stored")
+                : check(c, req, kind->dialect, &e);
+    if (r != 0) {
+        if (c->store != NULL) {
+            record_without_body(c, req, kind->dialect, &e);
+        }
+        capture_refuse(req, kind->dialect, r, e.text, (struct slice){0});
+    } else if (one_header(req, "content-length", &v) && json_u64(v, &length) && length > limit) {
+        /* The HTTP server responds with 413 next. */
+        (void)err_set(&e, ERR_BODY_TOO_LARGE, "the body has %llu bytes, more than %llu",
+                      (unsigned long long)length, (unsigned long long)limit);
+        record_without_body(c, req, kind->dialect, &e);
+    }
 }

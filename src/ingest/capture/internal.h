@@ -21,7 +21,7 @@ enum capture_dialect { CAPTURE_POSTHOG, CAPTURE_POSTHOG_V1, CAPTURE_SEGMENT, CAP
 enum capture_outcome {
     CAPTURE_STORED,   /* put, or known before (receipt.repeat) */
     CAPTURE_REJECTED, /* bad: kept as rejected with its reason (v0, Segment batches) */
-    CAPTURE_DROPPED   /* v1: answered `drop` for its uuid */
+    CAPTURE_DROPPED   /* v1: the same, and answered `drop` for its uuid */
 };
 
 /* What a parser fills of `ev`: everything but project, received_ms and, where the client gave no
@@ -59,10 +59,13 @@ struct capture_batch {
     int64_t received_ms;
     int64_t head_sent_at_ms; /* v0: `_` or `sent_at` of the query string; v1: of
                                  PostHog-Request-Timestamp; 0: none */
+    bool retried;            /* Segment: X-Retry-Count is above 0 */
+    bool historical;         /* PostHog: the batch says historical_migration */
     bool beacon;             /* v0: 204 without a body */
     bool single;             /* the request is one event, not a batch: a bad one is a 400 */
     bool has_bad_index;      /* native: the answer's "index", of the event that is refused */
     uint32_t bad_index;
+    char salvaged_key[KEY_TEXT_MAX]; /* memory for `token` if the body could not be parsed */
     struct arena arena;
     struct decoded decoded; /* owns the decoded bytes that slices point into */
     int code;               /* of parsing: 0 or the ERR_ of the answer, e says the place */
@@ -72,7 +75,7 @@ struct capture_batch {
     uint64_t reserved_bytes; /* of the budget of bodies, beyond the body itself */
 };
 
-/* The parsers. json is the one value of the body, already checked by json_tolerant_check, so the
+/* The parsers. json is the one value of the body, already checked by json_event_check, so the
  * walkers of json/read.h can be used on it. 0, or the code of the answer to the whole request
  * (ERR_INVALID_JSON, ERR_INVALID_EVENT, ERR_UNAUTHORIZED, ERR_TOO_MANY_EVENTS, ERR_BODY_TOO_LARGE,
  * ERR_NO_MEMORY) and its reason in *e. A bad event of a batch is no error: its outcome says so. Any
@@ -91,7 +94,8 @@ struct capture_kind {
 
 /* head.c: on_head of the routes for events. A key that a header carries is looked up before the
  * body is asked for (cases C41): 401 (native: 401, 403). */
-void capture_check_head(struct capture *c, struct http_request *req, enum capture_dialect dialect);
+void capture_check_head(struct capture *c, struct http_request *req,
+                        const struct capture_kind *kind);
 /* The same again for the request, and the rest of the head: fills how, beacon, head_sent_at_ms,
  * sdk, head_token (native: project and source). 0, or the code of the answer and its reason. */
 int capture_read_head(struct capture_batch *b, struct err *e) MUST_CHECK;
@@ -121,6 +125,16 @@ bool capture_plain(struct capture_batch *b, struct slice text, size_t chars_max,
 
 /* Without the blanks and control characters around it. */
 struct slice capture_trim(struct slice s);
+
+/* Whether the value is absent, an object, or [], which is how PHP writes an empty map. */
+bool capture_is_map(struct slice value);
+
+/* refusal.c: searches an unparsed body for the key unless one is known. Any thread. */
+void capture_salvage_key(struct capture_batch *b);
+/* Adds the request to the rejected list if the refusal is permanent and the key is valid. */
+void capture_record_refusal(const struct capture_batch *b, int code, const char *reason);
+/* The name shown in the rejected list. */
+struct slice capture_protocol_name(enum capture_dialect dialect);
 
 /* finish.c: on the loop, when parsing is done: key, identity, the job. */
 void capture_finish(struct capture_batch *b);

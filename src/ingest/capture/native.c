@@ -371,5 +371,5 @@ int native_parse(struct capture_batch *b, struct slice json, struct err *e)
         r = add_event(b, source, value, index, e);
         index++;
     }
-    return r == 0 && index == 0 ? err_set(e, ERR_INVALID_REQUEST, "events must not be empty") : r;
+    return r;
 }

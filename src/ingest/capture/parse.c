@@ -1,6 +1,6 @@
 /* parse: from a request to a batch of parsed events, the same for every dialect.
  *
- *   head (query, Content-Encoding) -> decode.c -> json_tolerant_check -> the dialect's parser
+ *   head (query, Content-Encoding) -> decode.c -> json_event_check -> the dialect's parser
  *   -> finish.c
  *
  * A small plain JSON body is parsed where it arrived. What is large, or may grow by being decoded,
@@ -12,6 +12,7 @@
  * A body that ended early never gets here (the front: cases C52). */
 #include "base/ensure.h"
 #include "ingest/capture/internal.h"
+#include "ingest/capture/salvage.h"
 #include "os/os.h"
 #include "json/tolerant.h"
 
@@ -21,6 +22,37 @@
 #define ARENA_SLACK  (64u << 10)
 #define ARENA_GROWTH 4
 
+/* SDKs drop a refused batch, so surplus commas between their events are forgiven. */
+static int check_json(struct capture_batch *b, struct slice *json)
+{
+    struct slice text = b->decoded.json;
+    int r = json_event_check(text, json, &b->e);
+    if (r != ERR_INVALID_JSON || b->dialect == CAPTURE_NATIVE) {
+        return r;
+    }
+    struct buf copy = {0};
+    buf_put_slice(&copy, text);
+    if (copy.failed) {
+        r = err_set(&b->e, ERR_NO_MEMORY, "no memory for a batch");
+    } else if (salvage_commas(copy.ptr, copy.len) &&
+               json_event_check(buf_slice(&copy), json, NULL) == 0) {
+        decoded_free(&b->decoded);
+        b->decoded = (struct decoded){.json = buf_slice(&copy), .owned = copy};
+        return 0;
+    }
+    buf_free(&copy);
+    return r;
+}
+
+static void name_wide_encoding(struct capture_batch *b)
+{
+    const char *name =
+        salvage_wide_encoding(b->decoded.json.len > 0 ? b->decoded.json : b->how.body);
+    if (name != NULL) {
+        (void)err_set(&b->e, b->code, "the body is encoded as %s; send it as UTF-8", name);
+    }
+}
+
 static void decode_and_parse(void *ctx)
 {
     struct capture_batch *b = ctx;
@@ -28,13 +60,19 @@ static void decode_and_parse(void *ctx)
     b->code = decode_body(&b->how, &b->decoded, &b->e);
     if (b->code == 0) {
         arena_init(&b->arena, b->decoded.json.len * ARENA_GROWTH + ARENA_SLACK);
-        b->code = json_tolerant_check(b->decoded.json, &json, &b->e);
+        b->code = check_json(b, &json);
     }
     if (b->code == ERR_JSON_DEPTH) {
         b->code = ERR_INVALID_JSON;
     }
     if (b->code == 0) {
         b->code = b->parse(b, json, &b->e);
+    }
+    if (b->code == ERR_INVALID_JSON || b->code == ERR_INVALID_ENCODING) {
+        name_wide_encoding(b);
+    }
+    if (b->code != 0) {
+        capture_salvage_key(b);
     }
 }
 

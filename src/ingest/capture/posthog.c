@@ -10,6 +10,8 @@
 #include "ingest/capture/posthog_fields.h"
 
 #include "ingest/capture/identity.h"
+#include "ingest/capture/segment_fields.h"
+#include "ingest/capture/times.h"
 #include "json/read.h"
 
 /* What the batch says about all its events. */
@@ -140,7 +142,7 @@ static const char *take_uuid(struct capture_batch *b, struct slice value, struct
                              bool *memory)
 {
     struct slice text;
-    if (value.len == 0) {
+    if (value.len == 0 || json_type_of(value) == JSON_FALSE) {
         return NULL;
     }
     if (json_type_of(value) != JSON_STRING) {
@@ -159,7 +161,7 @@ static const char *take_fields(struct capture_batch *b, const struct posthog_obj
 {
     struct slice properties = o->member[MEMBER_PROPERTIES];
     const char *bad = take_name(b, o->member[MEMBER_EVENT], q, memory);
-    if (bad == NULL && properties.len > 0 && json_type_of(properties) != JSON_OBJECT) {
+    if (bad == NULL && !capture_is_map(properties)) {
         bad = "properties must be an object";
     }
     if (bad == NULL && *memory) {
@@ -167,6 +169,11 @@ static const char *take_fields(struct capture_batch *b, const struct posthog_obj
     }
     if (bad == NULL && *memory) {
         bad = take_id(b, o, q, memory);
+    }
+    /* SDKs derived from Segment's send a messageId. An unusable one does not cost the event. */
+    if (bad == NULL && *memory &&
+        segment_message_id(b, o->member[MEMBER_MESSAGE_ID], &q->message_id, memory) != NULL) {
+        q->message_id = (struct slice){0};
     }
     return bad;
 }
@@ -181,6 +188,8 @@ static void take_times(const struct capture_batch *b, const struct batch_head *h
                                       ignore.len > 0 && json_type_of(ignore) == JSON_TRUE};
     if (!clock.has_sent_at) {
         clock.has_sent_at = posthog_time(o->member[MEMBER_SENT_AT], &clock.sent_at_us);
+        clock.ignore_sent_at |=
+            times_clocks_agree(b->head_sent_at_ms * 1000, b->received_ms * 1000);
     }
     if (!clock.has_sent_at && b->head_sent_at_ms != 0) {
         clock.has_sent_at = true;
@@ -205,14 +214,19 @@ static int add_event(struct capture_batch *b, const struct batch_head *head, boo
     }
     posthog_read(value, &o);
     int r = has_key ? 0 : agree(b, &o, e);
-    if (r != 0 || posthog_is(o.member[MEMBER_EVENT], "$performance_event")) {
-        return r; /* nobody wants these any more (spec/capture.md A2 step 8) */
+    if (r != 0) {
+        return r;
     }
     struct capture_event *ev = capture_add(b, index, e);
     if (ev == NULL) {
         return e->code;
     }
     ev->ev.text = value;
+    if (posthog_is(o.member[MEMBER_EVENT], "$performance_event")) {
+        b->single = false; /* PostHog discards these with a 200 */
+        capture_reject(b, ev, "$performance_event is not supported");
+        return 0;
+    }
     const char *bad = take_fields(b, &o, &ev->ev, &memory);
     memory = memory && posthog_columns(b, &o, &ev->ev);
     if (!memory) {
@@ -242,7 +256,9 @@ static int add_events(struct capture_batch *b, const struct batch_head *head, bo
         r = add_event(b, head, has_key, value, index, e);
         index++;
     }
-    return r == 0 && index == 0 ? err_set(e, ERR_INVALID_EVENT, "the batch has no events") : r;
+    return r == 0 && index == 0 && !has_key
+               ? err_set(e, ERR_INVALID_EVENT, "the batch has no events and no token")
+               : r;
 }
 
 static int read_batch(struct capture_batch *b, const struct posthog_object *o, struct err *e)
@@ -256,6 +272,7 @@ static int read_batch(struct capture_batch *b, const struct posthog_object *o, s
     if (r != 0) {
         return r;
     }
+    b->historical = slice_eq(o->member[MEMBER_HISTORICAL], SLICE("true"));
     head.has_sent_at = posthog_time(o->member[MEMBER_SENT_AT], &head.sent_at_us);
     /* Every event of the batch gets these: without a bound a long one would be stored 50,000 times
      * over, beside the queue's budget. */

@@ -42,6 +42,9 @@ void posthog_read(struct slice object, struct posthog_object *out)
 {
     *out = (struct posthog_object){0};
     take(object, member_names, MEMBER_COUNT, out->member);
+    if (out->member[MEMBER_SENT_AT].len == 0) {
+        out->member[MEMBER_SENT_AT] = out->member[MEMBER_SENT_AT_CAMEL];
+    }
     struct slice properties = out->member[MEMBER_PROPERTIES];
     struct slice options = out->member[MEMBER_OPTIONS];
     if (properties.len > 0 && json_type_of(properties) == JSON_OBJECT) {
@@ -111,7 +114,7 @@ void posthog_times(const struct capture_batch *b, const struct posthog_clock *cl
     struct times_input in = {.now_us = b->received_ms * 1000,
                              .has_sent_at = clock->has_sent_at,
                              .sent_at_us = clock->sent_at_us,
-                             .ignore_sent_at = clock->ignore_sent_at};
+                             .ignore_sent_at = clock->ignore_sent_at || b->historical};
     const char *note = "";
     if (timestamp.len > 0) {
         in.has_timestamp = posthog_time(timestamp, &in.timestamp_us);

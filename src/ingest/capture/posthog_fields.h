@@ -17,6 +17,9 @@
     X(TIMESTAMP, "timestamp")             \
     X(OFFSET, "offset")                   \
     X(SENT_AT, "sent_at")                 \
+    X(SENT_AT_CAMEL, "sentAt")            \
+    X(MESSAGE_ID, "messageId")            \
+    X(HISTORICAL, "historical_migration") \
     X(PROPERTIES, "properties")           \
     X(OPTIONS, "options")                 \
     X(SESSION_ID, "session_id")           \

@@ -60,10 +60,10 @@ static const char *check_types(const struct posthog_object *o)
 {
     struct slice properties = o->member[MEMBER_PROPERTIES];
     struct slice options = o->member[MEMBER_OPTIONS];
-    if (properties.len > 0 && json_type_of(properties) != JSON_OBJECT) {
+    if (!capture_is_map(properties)) {
         return "properties must be an object";
     }
-    if (options.len > 0 && json_type_of(options) != JSON_OBJECT) {
+    if (!capture_is_map(options)) {
         return "options must be an object";
     }
     struct slice mode = o->option[OPTION_COOKIELESS_MODE];
@@ -198,6 +198,7 @@ int posthog_v1_parse(struct capture_batch *b, struct slice json, struct err *e)
     if (batch.len == 0 || json_type_of(batch) != JSON_ARRAY) {
         return err_set(e, ERR_INVALID_EVENT, "batch must be an array");
     }
+    b->historical = is_true(o.member[MEMBER_HISTORICAL]);
     struct slice sdk = b->sdk;
     struct slice version = b->sdk_version;
     if (!capture_plain(b, sdk, POSTHOG_ID_CHARS_MAX, &b->sdk) ||
@@ -210,8 +211,5 @@ int posthog_v1_parse(struct capture_batch *b, struct slice json, struct err *e)
     for (uint32_t i = 0; r == 0 && json_next_element(&it, &value); i++) {
         r = add_event(b, value, i, e);
     }
-    if (r == 0 && b->count == 0) {
-        r = err_set(e, ERR_INVALID_EVENT, "the batch has no events");
-    }
-    return r == 0 ? check_unique(b, e) : r;
+    return r == 0 && b->count > 0 ? check_unique(b, e) : r;
 }

@@ -12,7 +12,7 @@
  *   page, screen              `name`, or empty    anonymousId          -
  *   identify                  empty               "                    -
  *   group                     empty               "                    groupId
- *   alias                     empty               "                    previousId
+ *   alias                     empty               "                    previousId or both ids
  *
  * and every one needs userId or anonymousId (numbers count, as they are written). Nothing is
  * invented: a page is no "$pageview". The message id is the identity, in its project and source
@@ -118,7 +118,7 @@ static const char *take_who(struct capture_batch *b, const struct segment_object
 
 /* What a group and an alias are nothing without. */
 static const char *check_other(struct capture_batch *b, const struct segment_object *o,
-                               enum type type, bool *memory)
+                               enum type type, const struct queue_event *q, bool *memory)
 {
     struct slice other = {0};
     const char *bad = NULL;
@@ -128,8 +128,13 @@ static const char *check_other(struct capture_batch *b, const struct segment_obj
         return bad == NULL && *memory && other.len == 0 ? "groupId is missing" : bad;
     }
     if (type == TYPE_alias) {
-        bad = segment_id(b, o->member[SEGMENT_PREVIOUS_ID],
-                         "previousId must be a string or a number", &other, memory);
+        struct slice given = o->member[SEGMENT_PREVIOUS_ID];
+        bool absent =
+            given.len == 0 || slice_eq(given, SLICE("false")) || slice_eq(given, SLICE("\"\""));
+        if (absent && q->anonymous_id.len > 0 && !slice_eq(q->anonymous_id, q->distinct_id)) {
+            return NULL; /* the anonymous id is the previous id (sink/event_parts.c) */
+        }
+        bad = segment_id(b, given, "previousId must be a string or a number", &other, memory);
         return bad == NULL && *memory && other.len == 0 ? "previousId is missing" : bad;
     }
     return NULL;
@@ -148,7 +153,7 @@ static const char *take_fields(struct capture_batch *b, const struct segment_obj
         bad = take_who(b, o, q, memory);
     }
     if (bad == NULL && *memory) {
-        bad = check_other(b, o, type, memory);
+        bad = check_other(b, o, type, q, memory);
     }
     if (bad == NULL && *memory) {
         bad = segment_message_id(b, o->member[SEGMENT_MESSAGE_ID], &q->message_id, memory);
@@ -328,7 +333,7 @@ static int read_batch(struct capture_batch *b, struct slice json, struct err *e)
         r = add_event(b, &outer, value, index, e);
         index++;
     }
-    return r == 0 && index == 0 ? err_set(e, ERR_INVALID_EVENT, "the batch has no events") : r;
+    return r;
 }
 
 static int read_call(struct capture_batch *b, struct slice json, struct err *e)

@@ -72,7 +72,7 @@ const char *segment_id(struct capture_batch *b, struct slice value, const char *
                        struct slice *out, bool *memory)
 {
     *out = (struct slice){0};
-    if (value.len == 0) {
+    if (value.len == 0 || is(value, JSON_FALSE) || slice_eq(value, SLICE("NaN"))) {
         return NULL;
     }
     if (!is(value, JSON_STRING) && !is(value, JSON_NUMBER)) {
@@ -139,14 +139,39 @@ bool segment_time(struct capture_batch *b, struct slice value, int64_t *us, bool
     return times_parse(text, us);
 }
 
-/* originalTimestamp first: it is of the same clock as sentAt, while the timestamp beside it was
- * corrected by somebody before us (spec/capture.md B3). */
+/* A timestamp that differs from originalTimestamp was chosen by the caller or already corrected by
+ * another server. So was that of an exported event, which has a receivedAt. */
+static bool is_final_timestamp(struct capture_batch *b, const struct segment_object *o,
+                               int64_t timestamp_us, bool *memory)
+{
+    int64_t us;
+    return segment_time(b, o->member[SEGMENT_RECEIVED_AT], &us, memory) ||
+           (segment_time(b, o->member[SEGMENT_ORIGINAL_TIMESTAMP], &us, memory) &&
+            us != timestamp_us);
+}
+
+/* Whether the request shows that sentAt is off because of waiting, not because of a wrong clock. */
+static bool is_stale_sent_at(struct capture_batch *b, const struct segment_object *batch,
+                             struct slice library, const struct times_input *in, bool *memory)
+{
+    /* These SDKs write sentAt once, into a file that they resend unchanged. */
+    bool written_once = slice_eq(library, SLICE("analytics-kotlin")) ||
+                        slice_eq(library, SLICE("analytics-swift")) ||
+                        slice_eq(library, SLICE("Analytics-CSharp"));
+    int64_t us;
+    if (b->retried && written_once && in->sent_at_us < in->now_us) {
+        return true;
+    }
+    return segment_time(b, batch->member[SEGMENT_SENT_AT], &us, memory) &&
+           times_clocks_agree(us, in->now_us);
+}
+
 void segment_times(struct capture_batch *b, const struct segment_object *o,
                    const struct segment_object *outer, struct queue_event *q, bool *memory)
 {
     struct times_input in = {.now_us = b->received_ms * 1000};
-    const struct slice stamps[] = {o->member[SEGMENT_ORIGINAL_TIMESTAMP],
-                                   o->member[SEGMENT_TIMESTAMP]};
+    const struct slice stamps[] = {o->member[SEGMENT_TIMESTAMP],
+                                   o->member[SEGMENT_ORIGINAL_TIMESTAMP]};
     const struct slice sends[] = {o->member[SEGMENT_SENT_AT], outer->member[SEGMENT_SENT_AT]};
     const char *note = "";
     for (size_t i = 0; i < 2; i++) {
@@ -158,6 +183,10 @@ void segment_times(struct capture_batch *b, const struct segment_object *o,
             in.has_sent_at = segment_time(b, sends[i], &in.sent_at_us, memory);
         }
     }
+    in.ignore_sent_at = in.has_timestamp && in.has_sent_at &&
+                        !times_clocks_agree(in.sent_at_us, in.now_us) &&
+                        (is_final_timestamp(b, o, in.timestamp_us, memory) ||
+                         is_stale_sent_at(b, outer, q->library, &in, memory));
     q->timestamp_us = times_resolve(&in, &note);
     q->time_note = slice_cstr(note);
     q->has_timestamp_sent = in.has_timestamp;

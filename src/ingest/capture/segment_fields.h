@@ -20,6 +20,7 @@
     X(TIMESTAMP, "timestamp")                  \
     X(ORIGINAL_TIMESTAMP, "originalTimestamp") \
     X(SENT_AT, "sentAt")                       \
+    X(RECEIVED_AT, "receivedAt")               \
     X(CONTEXT, "context")                      \
     X(INTEGRATIONS, "integrations")            \
     X(WRITE_KEY, "writeKey")                   \
@@ -64,7 +65,7 @@ void segment_read(struct slice object, struct segment_object *out);
 /* The functions below answer NULL, or what is wrong with the event; *memory becomes false when
  * there was none (the answer does not count then). */
 
-/* An id: a string, or a number as it is written. Blank and absent: empty. */
+/* An id: a string, or a number as it is written. Blank, absent, false and NaN: empty. */
 const char *segment_id(struct capture_batch *b, struct slice value, const char *bad,
                        struct slice *out, bool *memory);
 /* The message id as the identity of an event needs it: exact, or empty. */
@@ -73,7 +74,7 @@ const char *segment_message_id(struct capture_batch *b, struct slice value, stru
 
 /* A time that is a string or a number; false: absent or not to be read. */
 bool segment_time(struct capture_batch *b, struct slice value, int64_t *us, bool *memory);
-/* The times of an event: its own originalTimestamp or timestamp, and its own sentAt or the batch's.
+/* The times of an event: its own timestamp or originalTimestamp, and its own sentAt or the batch's.
  */
 void segment_times(struct capture_batch *b, const struct segment_object *o,
                    const struct segment_object *outer, struct queue_event *q, bool *memory);

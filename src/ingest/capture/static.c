@@ -230,3 +230,17 @@ void static_settings(void *ctx, struct http_request *req)
                  "\"legacyVideoPluginsEnabled\":false,\"remotePlugins\":[]}");
     answer(req, "application/json", &out);
 }
+
+/* ---- RudderStack ---- */
+
+/* No destinations run in the browser, and the SDK sends no error reports or metrics. */
+void static_source_config(void *ctx, struct http_request *req)
+{
+    struct buf out = {0};
+    (void)ctx;
+    buf_put_cstr(&out, "{\"source\":{\"id\":\"tallyman\",\"name\":\"Tallyman\","
+                       "\"workspaceId\":\"tallyman\",\"enabled\":true,\"destinations\":[],"
+                       "\"config\":{\"statsCollection\":{\"errors\":{\"enabled\":false},"
+                       "\"metrics\":{\"enabled\":false}}}}}");
+    answer(req, "application/json", &out);
+}

@@ -145,3 +145,11 @@ bool capture_text(struct capture_batch *b, struct slice value, size_t chars_max,
     }
     return capture_plain(b, s, chars_max, out);
 }
+
+bool capture_is_map(struct slice value)
+{
+    if (value.len == 0 || json_type_of(value) == JSON_OBJECT) {
+        return true;
+    }
+    return json_type_of(value) == JSON_ARRAY && capture_trim(slice_from(value, 1)).len == 1;
+}

@@ -1,10 +1,12 @@
 /* times: reading the dates that SDKs write. times_resolve.c decides when an event happened.
  *
- * One reader for all lenient forms: a date in one of five orders, then maybe a time of day, then
+ * One reader for all lenient forms: a date in one of these orders, then maybe a time of day, then
  * maybe a zone, nothing else. Whatever could mean two things is not read: days before months with
  * slashes, years of two digits there, numbers of fewer digits than any epoch of this century.
  *
  *   2024-03-05[(T| )15:36[:50[.891]][ PM][ ](Z|+03|+0300|+03:00|UTC|EST...)]      also with slashes
+ *   20240305T153650Z, 2024-065T15:36Z, 2024-W10-2T24:00Z                         ISO 8601
+ *   2024-03-05T15:36:50+01:00[Europe/Paris]                                      RFC 9557
  *   3/5/2024[[,] 3:36:50 PM]                                                     month first
  *   [Tue, ]05 Mar 2024 15:36:50 +0100                                            RFC 2822
  *   Tue Mar 05 2024 15:36:50 GMT+0100 (Central European Standard Time)           JavaScript
@@ -28,6 +30,7 @@ struct reader {
 
 struct moment {
     unsigned year, month, day, hour, minute, second, us;
+    int days_after; /* added to the date: ordinal and week dates count from January */
     int offset_min; /* of the zone, east of UTC */
 };
 
@@ -138,6 +141,15 @@ static bool take_fraction(struct reader *r, unsigned *us)
     return n != 0;
 }
 
+/* 24:00:00 is the end of the day. */
+static bool is_valid_clock(const struct moment *m)
+{
+    if (m->hour == 24) {
+        return m->minute == 0 && m->second == 0 && m->us == 0;
+    }
+    return m->hour <= 23 && m->minute <= 59 && m->second <= 60;
+}
+
 /* HH:MM[:SS[.fraction]]. A leap second is the one after it. */
 static bool take_clock(struct reader *r, unsigned hour_digits, struct moment *m)
 {
@@ -153,7 +165,7 @@ static bool take_clock(struct reader *r, unsigned hour_digits, struct moment *m)
             return false;
         }
     }
-    return m->hour <= 23 && m->minute <= 59 && m->second <= 60;
+    return is_valid_clock(m);
 }
 
 /* AM or PM behind a clock, if there is one; false when the hour does not go with it. */
@@ -275,6 +287,7 @@ static bool moment_us(const struct moment *m, int64_t *us)
     if (m->year < 1 || !timefmt_days(m->year, m->month, m->day, &days)) {
         return false;
     }
+    days += m->days_after;
     int64_t s = days * S_PER_DAY + m->hour * INT64_C(3600) + m->minute * INT64_C(60) + m->second -
                 m->offset_min * INT64_C(60);
     if (s < YEAR_ONE_S || s >= YEAR_END_S) {
@@ -282,6 +295,25 @@ static bool moment_us(const struct moment *m, int64_t *us)
     }
     *us = s * US_PER_S + m->us;
     return true;
+}
+
+/* A zone, then RFC 9557's suffixes in brackets. These need an offset before them, because a zone's
+ * name alone cannot be resolved here. */
+static bool take_zone_and_suffixes(struct reader *r, struct moment *m)
+{
+    (void)take_spaces(r);
+    const char *start = r->at;
+    if (!take_zone(r, m)) {
+        return false;
+    }
+    while (r->at != start && take(r, '[')) {
+        const char *closing = memchr(r->at, ']', (size_t)(r->end - r->at));
+        if (closing == NULL || closing == r->at) {
+            return false;
+        }
+        r->at = closing + 1;
+    }
+    return take_end(r);
 }
 
 /* Behind a date of digits: nothing, or a time of day and maybe a zone. */
@@ -295,13 +327,66 @@ static bool take_rest(struct reader *r, struct moment *m)
         (void)take(r, ',');
         split = take_spaces(r);
     }
-    return split && take_clock(r, 1, m) && take_half(r, m) && take_zone(r, m) && take_end(r);
+    return split && take_clock(r, 1, m) && take_half(r, m) && take_zone_and_suffixes(r, m);
+}
+
+/* 20240305T153650 or 20240305T1536; the reader is after the T. */
+static bool basic_format(struct reader *r, unsigned date, struct moment *m)
+{
+    const char *start = r->at;
+    unsigned clock;
+    if (!take_number(r, 4, 6, &clock) || r->at - start == 5) {
+        return false;
+    }
+    if (r->at - start == 4) {
+        clock *= 100;
+    } else if ((take(r, '.') || take(r, ',')) && !take_fraction(r, &m->us)) {
+        return false;
+    }
+    m->year = date / 10000;
+    m->month = date / 100 % 100;
+    m->day = date % 100;
+    m->hour = clock / 10000;
+    m->minute = clock / 100 % 100;
+    m->second = clock % 100;
+    return is_valid_clock(m) && take_zone_and_suffixes(r, m);
+}
+
+/* 065 or W10-2, after the year and its hyphen. */
+static bool take_day_of_year(struct reader *r, struct moment *m)
+{
+    int64_t first;
+    int64_t last;
+    unsigned week;
+    unsigned day;
+    if (m->year < 1 || !timefmt_days(m->year, 1, 1, &first) ||
+        !timefmt_days(m->year, 12, 31, &last)) {
+        return false;
+    }
+    m->month = 1;
+    m->day = 1;
+    if (!take(r, 'W')) {
+        bool read = take_number(r, 3, 3, &day);
+        m->days_after = (int)day - 1;
+        return read && day >= 1 && m->days_after <= last - first;
+    }
+    if (!take_number(r, 2, 2, &week) || !take(r, '-') || !take_number(r, 1, 1, &day)) {
+        return false;
+    }
+    /* A week belongs to the year of its Thursday, and day 0 of the epoch was a Thursday. */
+    int thursday = (int)((7 - first % 7) % 7) + 7 * ((int)week - 1);
+    m->days_after = thursday + (int)day - 4;
+    return week >= 1 && thursday <= last - first && day >= 1 && day <= 7;
 }
 
 /* 2024-03-05 or 2024/3/5; the reader stands behind the year. */
 static bool year_first(struct reader *r, struct moment *m)
 {
     char separator = *r->at++;
+    bool has_month = r->end - r->at < 3 || r->at[1] == separator || r->at[2] == separator;
+    if (!has_month) {
+        return separator == '-' && take_day_of_year(r, m) && take_rest(r, m);
+    }
     return take_number(r, 1, 2, &m->month) && take(r, separator) && take_number(r, 1, 2, &m->day) &&
            take_rest(r, m);
 }
@@ -417,10 +502,12 @@ bool times_parse(struct slice text, int64_t *us)
     } else {
         const char *start = r.at;
         unsigned number = 0;
-        read = take_number(&r, 1, 4, &number) && r.at != r.end;
+        read = take_number(&r, 1, 8, &number) && r.at != r.end;
         bool four = r.at - start == 4;
         bool two = r.at - start <= 2;
-        if (read && four && (*r.at == '-' || *r.at == '/')) {
+        if (read && r.at - start == 8 && take(&r, 'T')) {
+            read = basic_format(&r, number, &m);
+        } else if (read && four && (*r.at == '-' || *r.at == '/')) {
             m.year = number;
             read = year_first(&r, &m);
         } else if (read && two && *r.at == '/') {
@@ -443,7 +530,8 @@ bool times_parse_strict(struct slice text, int64_t *us)
     }
     /* Seconds are not optional here, and the fraction has a point. */
     const char *clock = r.at;
-    if (!take_clock(&r, 2, &m) || r.at - clock < 8 || (r.at - clock > 8 && clock[8] != '.')) {
+    if (!take_clock(&r, 2, &m) || m.hour == 24 || r.at - clock < 8 ||
+        (r.at - clock > 8 && clock[8] != '.')) {
         return false;
     }
     if (!take(&r, 'Z') && !take(&r, 'z') &&

@@ -16,6 +16,9 @@ bool times_parse(struct slice text, int64_t *us);
 /* RFC 3339 with an offset only (v1). */
 bool times_parse_strict(struct slice text, int64_t *us);
 
+/* Whether the two times are too close for their difference to count as clock skew. */
+bool times_clocks_agree(int64_t sent_at_us, int64_t now_us);
+
 struct times_input {
     int64_t now_us; /* receipt */
     bool has_timestamp, has_sent_at, has_offset;

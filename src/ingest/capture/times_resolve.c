@@ -21,6 +21,13 @@
 #define SKEW_MIN_US (60 * US_PER_S)
 #define SKEW_MAX_US (400 * S_PER_DAY * US_PER_S)
 
+bool times_clocks_agree(int64_t sent_at_us, int64_t now_us)
+{
+    int64_t skew;
+    return !__builtin_sub_overflow(sent_at_us, now_us, &skew) && skew < SKEW_MIN_US &&
+           skew > -SKEW_MIN_US;
+}
+
 /* timestamp, corrected by the skew of the clock that sent_at shows. */
 static int64_t corrected(const struct times_input *in, const char **note)
 {
@@ -35,7 +42,7 @@ static int64_t corrected(const struct times_input *in, const char **note)
         *note = "skew_ignored";
         return in->timestamp_us;
     }
-    if (skew < SKEW_MIN_US && skew > -SKEW_MIN_US) {
+    if (times_clocks_agree(in->sent_at_us, in->now_us)) {
         return in->timestamp_us;
     }
     *note = "skew_corrected";

@@ -131,7 +131,7 @@ def test_errors_can_be_read_by_pages(project):
             else:
                 assert set(answer.json) == {"error", "error_description", "error_uri"}
             assert b"tmc_" not in answer.body
-    assert project.empty()
+    assert project.empty(rejected=2 * sum("Authorization" in headers for _, _, headers, _ in every_route(project)))
 
 
 def test_methods(project):
@@ -252,7 +252,7 @@ def test_keys_that_are_none(project):
     assert door.post(V1, v1_body(), {**v1_headers("x"), "Authorization": "Token x"}).status == 401
     answer = door.post("/batch/", {"batch": [{**event, "api_key": project.token}, {**event, "api_key": other.token}]})
     assert answer.status in (400, 401), answer.body
-    assert project.empty() and other.empty()
+    assert project.empty(rejected=1) and other.empty()
 
 
 def test_revoked_keys_stop_at_once(project):
@@ -301,7 +301,7 @@ def test_native_is_strict(project):
         assert answer.json["index"] == 1 and name in answer.json["message"], (event, answer.body)
     raw = project.door.post(project.api + "/events", b'{"events":[{"event":"a","event":"b"}]}', unix=True)
     assert raw.status == 400 and raw.json["index"] == 0 and "event" in raw.json["message"], raw.body
-    for body in (b"", b"[]", b"{}", b"null", b'{"events":[]}', b'{"events":{}}', b'{"events":[{"event":"a"}],"x":1}',
+    for body in (b"", b"[]", b"{}", b"null", b'{"events":{}}', b'{"events":[{"event":"a"}],"x":1}',
                  b'{"events":[{"event":"a"}],"source":""}', b'{"events":[{"event":"a"}],"source":7}', b'{"events":[{"event":"a"}],"events":[]}',
                  b'{"events":[{"event":"a"}]} x', b'{"events":[{"event":"a"},]}'):
         answer = project.door.post(project.api + "/events", body, unix=True)
@@ -309,7 +309,7 @@ def test_native_is_strict(project):
     for coding in ("br", "x", "gzip-js"):
         answer = project.door.post(project.api + "/events", {"events": [good]}, {"Content-Encoding": coding}, unix=True)
         assert answer.status == 415, (coding, answer.status)
-    assert project.empty()
+    assert project.empty(rejected=len(cases) + 1 + 11 + 3)
 
 
 def test_native_who_may(project):
@@ -446,7 +446,7 @@ def test_the_largest_batch(project):
     for path, data in (("/batch/", over), ("/batch/", packed(over))):
         answer = project.door.post(path, data, {"Content-Encoding": "gzip"} if data is not over else {})
         assert answer.status == 413 and b"50000" in answer.body, answer.body
-    assert project.empty()
+    assert project.empty(rejected=2)
     exact = (body % (project.token, ",".join(event % n for n in range(50000)))).encode()
     answer = project.door.post("/batch/", packed(exact), {"Content-Encoding": "gzip"})
     assert (answer.status, answer.body) == (200, b'{"status":"Ok"}')
@@ -479,13 +479,14 @@ def test_v1_headers(project):
                  {"batch": []}, {"created_at": rfc3339(0)}, [], {**v1_body(), "batch": {}}):
         answer = door.post(V1, body, v1_headers(project.token))
         assert answer.status == 400, (body, answer.body)
-    assert project.empty()
-    body = v1_body({}, {"event": ""}, {"distinct_id": "x" * 201}, {"timestamp": "soon"}, {"properties": []}, {"options": 5}, {})
+    refused = len(whole) - 1 + 8
+    assert project.empty(rejected=refused)
+    body = v1_body({}, {"event": ""}, {"distinct_id": "x" * 201}, {"timestamp": "soon"}, {"properties": [1]}, {"options": 5}, {})
     answer = door.post(V1, packed(json.dumps(body).encode()), v1_headers(project.token, **{"Content-Encoding": "gzip"}))
     results = answer.json["results"]
     assert [results[e["uuid"]]["result"] for e in body["batch"]] == ["ok", "drop", "drop", "drop", "drop", "drop", "ok"]
     assert all(results[e["uuid"]].get("details") for e in body["batch"][1:6])
-    assert len(project.rows()) == 2 and project.rejected() == []
+    assert len(project.rows()) == 2 and len(project.rejected()) == refused + 5
 
 
 def test_pipelined_and_kept_alive(project):

@@ -256,8 +256,9 @@ def test_c13_one_bad_event(project):
     assert len(project.rows()) == 5
     kept = [(r["door"], r["index"], json.loads(r["text"])) for r in project.rejected()]
     assert kept == [("posthog", 1, {"event": "x"}), ("posthog", 3, {"event": "", "distinct_id": "a"}),
-                    ("segment", 1, {"type": "track", "userId": "u"}), ("segment", 2, 7)]
-    assert project.delivery()["rejected"] == 4
+                    ("segment", 1, {"type": "track", "userId": "u"}), ("segment", 2, 7),
+                    ("native", 1, {"events": [{"event": "ok"}, {"event": ""}, {"event": "ok"}]})]
+    assert project.delivery()["rejected"] == 5
 
 
 def test_c14_200_is_true(project):
@@ -399,7 +400,7 @@ def test_c22_requests_out_of_step(project, surplus):
         got = drain(sock)
     answers = re.findall(rb"HTTP/1.1 (\d+) ", got)
     assert answers in ([b"400", b"400"], [b"400"]) if surplus > 0 else answers in ([], [b"400"]), got
-    assert project.empty()
+    assert project.empty(rejected=1 if surplus > 0 else 0)
 
 
 @pytest.fixture(scope="module")

@@ -158,10 +158,10 @@ class Project:
         assert len(rows) == 1, rows
         return rows[0]
 
-    def empty(self):
-        """Nothing was ever stored, nor kept as rejected."""
+    def empty(self, rejected=0):
+        """Nothing was ever stored, and the rejected list has this many entries."""
         d = self.delivery()
-        return d["pending"] == 0 and d["rejected"] == 0 and "last_success" not in d and not self.rows()
+        return d["pending"] == 0 and d["rejected"] == rejected and "last_success" not in d and not self.rows()
 
 
 def basic(token):

@@ -242,19 +242,19 @@ static void test_a_single_bad_event_is_refused(void **state)
     assert_int_equal(kit_post_t(k, "/e/", "{\"api_key\":\"%T\",\"event\":\"x\"}"), 400);
     assert_text(k->body, "distinct_id is missing\n");
     assert_has(k->head, "Content-Type: text/plain");
-    assert_int_equal(kit_post_t(k, "/e/", "{\"api_key\":\"%T\",\"batch\":[]}"), 400);
+    assert_int_equal(kit_post_t(k, "/e/", "{\"api_key\":\"%T\",\"batch\":7}"), 400);
     assert_int_equal(kit_post_t(k, "/e/", "{\"api_key\":\"%T\""), 400);
     assert_int_equal(kit_post(k, "/e/", ""), 400);
     assert_int_equal(kit_queued(k), 0);
     struct kit_rejected r = kit_rejected(k);
-    assert_int_equal(r.count, 0);
+    assert_int_equal(r.count, 3); /* the empty body has no key */
     buf_free(&r.text);
     assert_int_equal(metric_get(METRIC_CAPTURE_REFUSED), refused + 4);
     /* One in an array of one is a batch of one: kept as rejected. */
     assert_int_equal(kit_post_t(k, "/e/", "[{\"token\":\"%T\",\"event\":\"x\"}]"), 200);
     assert_has(k->body, "\"accepted\":0,\"duplicates\":0,\"rejected\":1");
     r = kit_rejected(k);
-    assert_int_equal(r.count, 1);
+    assert_int_equal(r.count, 4);
     buf_free(&r.text);
 }
 
@@ -264,7 +264,7 @@ static void test_removed_events_leave_a_success(void **state)
     assert_int_equal(
         kit_post_t(k, "/e/", "{\"api_key\":\"%T\",\"batch\":[{\"event\":\"$performance_event\"}]}"),
         200);
-    assert_text(k->body, "{\"status\":\"Ok\"}");
+    assert_has(k->body, "\"accepted\":0,\"duplicates\":0,\"rejected\":1");
     assert_int_equal(kit_queued(k), 0);
     assert_int_equal(k->told, 0);
 }
@@ -570,7 +570,7 @@ static void test_v1(void **state)
     assert_true(rows.row[0].ev.has_sent_at);
     queue_rows_free(&rows);
     struct kit_rejected r = kit_rejected(k);
-    assert_int_equal(r.count, 0); /* its client was told */
+    assert_int_equal(r.count, 1);
     buf_free(&r.text);
     /* A repeat is ok. */
     assert_int_equal(post_v1(k->token, V1_GOOD, V1_OF(V1_EVENT(U1, ""))), 200);

@@ -251,12 +251,12 @@ static void test_native_is_strict(void **state)
         post_native(EVENTS, k->writer, "{\"events\":[{\"event\":\"a\"},{\"event\":7}]}"), 400);
     assert_has(k->body, "{\"error\":\"invalid_event\",\"message\":\"");
     assert_has(k->body, "\"index\":1}");
-    assert_int_equal(post_native(EVENTS, k->writer, "{\"events\":[]}"), 400);
+    assert_int_equal(post_native(EVENTS, k->writer, "{\"events\":7}"), 400);
     assert_has_not(k->body, "\"index\"");
     assert_int_equal(post_native(EVENTS, k->writer, "[]"), 400);
     assert_int_equal(kit_queued(k), 0);
     struct kit_rejected r = kit_rejected(k);
-    assert_int_equal(r.count, 0);
+    assert_int_equal(r.count, 3);
     buf_free(&r.text);
 }
 

@@ -107,7 +107,6 @@ static void test_refused_bodies(void **state)
         {"{}", "events must be an array"},
         {"{\"events\":null}", "events must be an array"},
         {"{\"events\":{}}", "events must be an array"},
-        {"{\"events\":[]}", "events must not be empty"},
         {"{\"batch\":[]}", "the body has the unknown member \"batch\""},
         {"{\"events\":[{\"event\":\"x\"}],\"Source\":\"a\"}", "the unknown member \"Source\""},
         {"{\"events\":[],\"events\":[{\"event\":\"x\"}]}", "the repeated member \"events\""},

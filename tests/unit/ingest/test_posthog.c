@@ -113,7 +113,6 @@ static void test_shapes(void **state)
 static void test_shapes_refused(void **state)
 {
     (void)state;
-    refuses("{" KEY ",\"batch\":[]}", ERR_INVALID_EVENT, "no events");
     refuses("[]", ERR_INVALID_EVENT, "no events");
     refuses("{" KEY ",\"batch\":{}}", ERR_INVALID_EVENT, "batch must be an array");
     refuses("\"x\"", ERR_INVALID_EVENT, "must be an event");
@@ -145,11 +144,11 @@ static void test_performance_events_are_removed(void **state)
 {
     (void)state;
     assert_int_equal(give(OF("{\"event\":\"$performance_event\"}")), 0);
-    assert_int_equal(p.b.count, 0);
+    assert_int_equal(p.b.event[0].outcome, CAPTURE_REJECTED);
     parse_end(&p);
     assert_int_equal(give(OF("{\"event\":\"$performance_event\"}," EVENT)), 0);
-    assert_int_equal(p.b.count, 1);
-    assert_int_equal(p.b.event[0].index, 1);
+    assert_int_equal(p.b.count, 2);
+    assert_int_equal(p.b.event[1].outcome, CAPTURE_STORED);
     parse_end(&p);
     /* Its key counts all the same. */
     refuses("[{\"event\":\"$performance_event\"}]", ERR_UNAUTHORIZED, "no token");
@@ -371,7 +370,7 @@ static void test_properties(void **state)
     parse_end(&p);
     (void)take("{\"event\":\"x\"," ID ",\"properties\":null}");
     parse_end(&p);
-    rejects("{\"event\":\"x\"," ID ",\"properties\":[]}", "properties must be an object");
+    rejects("{\"event\":\"x\"," ID ",\"properties\":[1]}", "properties must be an object");
     rejects("{\"event\":\"x\"," ID ",\"properties\":\"{}\"}", "properties must be an object");
     /* posthog-node 4 says it beside the properties, others beside the batch. */
     q = take("{\"event\":\"x\"," ID ",\"library\":\"node\",\"library_version\":\"4.0\"}");

@@ -94,7 +94,6 @@ static void test_batches_refused(void **state)
     refuses("{\"created_at\":\"2026-11-30 12:00:00\",\"batch\":[" WITH(U1, "") "]}", "created_at");
     refuses("{" CREATED "}", "batch must be an array");
     refuses("{" CREATED ",\"batch\":{}}", "batch must be an array");
-    refuses("{" CREATED ",\"batch\":[]}", "no events");
     refuses(OF("7"), "event 0 of the batch is no object");
     refuses(OF("{\"event\":\"x\"}"), "event 0 of the batch has no uuid");
     refuses(OF(WITH(U1, "") ",{\"uuid\":7}"), "event 1 of the batch has no uuid");
@@ -121,8 +120,8 @@ static void test_events_dropped(void **state)
           "timestamp must be a time of RFC 3339");
     drops(",\"event\":\"x\",\"distinct_id\":\"d\",\"timestamp\":\"2026-11-30\"",
           "timestamp must be a time of RFC 3339");
-    drops(",\"event\":\"x\",\"properties\":[]", "properties must be an object");
-    drops(",\"event\":\"x\",\"options\":[]", "options must be an object");
+    drops(",\"event\":\"x\",\"properties\":[1]", "properties must be an object");
+    drops(",\"event\":\"x\",\"options\":[1]", "options must be an object");
     drops(",\"event\":\"x\",\"options\":{\"cookieless_mode\":1}",
           "options.cookieless_mode must be true or false");
     drops(",\"event\":\"x\",\"options\":{\"disable_skew_correction\":\"no\"}",

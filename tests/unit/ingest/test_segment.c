@@ -194,7 +194,6 @@ static void test_no_batch(void **state)
         {"{\"batch\":{}}", "batch must be an array"},
         {"{\"batch\":null}", "batch must be an array"},
         {TRACK(""), "batch must be an array"},
-        {"{\"batch\":[]}", "the batch has no events"},
         {"[" TRACK("") "]", "the body must be an object"},
         {"1", "the body must be an object"},
     };
@@ -229,7 +228,7 @@ static void test_bad_items(void **state)
         {ITEM("group", ",\"groupId\":\" \""), "groupId is missing"},
         {ITEM("group", ",\"groupId\":[1]"), "groupId must be a string or a number"},
         {ITEM("alias", ""), "previousId is missing"},
-        {ITEM("alias", ",\"previousId\":false"), "previousId must be a string or a number"},
+        {ITEM("alias", ",\"previousId\":true"), "previousId must be a string or a number"},
         {TRACK(",\"messageId\":{}"), "messageId must be a string or a number"},
     };
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
@@ -358,7 +357,7 @@ static void test_times(void **state)
          "2026-11-30T11:59:00Z", "skew_corrected", true, true},
         {"\"originalTimestamp\":\"2026-11-30T12:59:00Z\",\"timestamp\":\"2026-11-30T11:59:00Z\","
          "\"sentAt\":\"2026-11-30T13:00:00Z\"",
-         "2026-11-30T11:59:00Z", "skew_corrected", true, true},
+         "2026-11-30T11:59:00Z", "", true, true},
         {"\"originalTimestamp\":\"x\",\"timestamp\":\"2026-11-30T11:59:00Z\"",
          "2026-11-30T11:59:00Z", "", true, false},
         {"\"timestamp\":\"x\"", NOW, "unreadable", false, false},
