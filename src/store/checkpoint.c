@@ -4,6 +4,12 @@
  * share is behind `lock` (rank 2), which is never held over a call to SQLite. A pass never runs
  * after a failed one.
  *
+ * A pass must not start on a fully checkpointed WAL unless the writer is held. Before SQLite
+ * 3.51.3, a commit that resets the WAL at that moment can be lost
+ * (https://sqlite.org/wal.html#walresetbug). That is why no pass runs on a timer, and why
+ * thread_pass clears `want` after the pass instead of before it: the pass may already have moved
+ * the frames of a commit that asked for another one.
+ *
  * If power fails during a pass: SQLite syncs the WAL before it writes the database and the database
  * before the WAL may begin anew, so the WAL still holds every frame that the database may lack.
  *

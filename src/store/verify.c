@@ -88,9 +88,17 @@ int verify_failed(struct verify_run *v, const char *what)
         return VERIFY_AGAIN;
     }
     switch (sqlite3_extended_errcode(v->db) & 0xff) {
+    case SQLITE_ERROR:
+        /* A failed statement is no evidence of damage, but it can follow from damage found
+         * earlier. */
+        if (v->result->violations == 0) {
+            return err_set(v->e, ERR_INTERNAL_ERROR,
+                           "%s could not be checked with SQLite %s: %s: %s", v->name,
+                           sqlite3_libversion(), what, sqlite3_errmsg(v->db));
+        }
+        __attribute__((fallthrough));
     case SQLITE_CORRUPT:
     case SQLITE_NOTADB:
-    case SQLITE_ERROR: /* a text of ours does not compile: not against what should be there */
         verify_tell(v, VERIFY_KIND_DAMAGE, "%s: %s", what, sqlite3_errmsg(v->db));
         return 0;
     case SQLITE_INTERRUPT:

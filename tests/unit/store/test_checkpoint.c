@@ -1,0 +1,84 @@
+/* The checkpointer starts no pass that could race with a WAL reset (see store/checkpoint.c). */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include <cmocka.h>
+#include <sqlite3.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "store/checkpoint.h"
+
+#define FRAMES_DUE 8000 /* enough to request a pass, too few to hold the writer */
+#define IDLE_MS    200
+
+static struct checkpointer *checkpointer;
+static atomic_int passes;
+
+/* Replaces SQLite's function to force the dangerous order: a commit arrives during the first pass,
+ * and that pass moves its frames too. */
+int sqlite3_wal_checkpoint_v2(sqlite3 *db, const char *zDb, int eMode, int *pnLog, int *pnCkpt)
+{
+    bool background = eMode == SQLITE_CHECKPOINT_PASSIVE;
+    (void)db;
+    (void)zDb;
+    if (background && ++passes == 1) {
+        checkpoint_committed(checkpointer, FRAMES_DUE + 1);
+    }
+    *pnLog = background ? FRAMES_DUE + 1 : 0;
+    *pnCkpt = *pnLog;
+    return SQLITE_OK;
+}
+
+/* The thread fills a filter only when no pass is requested. */
+static void wait_until_idle(void)
+{
+    static const uint64_t seed[2] = {1, 2};
+    struct receipt_filter *filter = receipt_filter_new(1, seed);
+    checkpoint_fill(checkpointer, filter);
+    for (int i = 0; i < 60000 && !filter->ready; i++) {
+        (void)sqlite3_sleep(1);
+    }
+    assert_true(filter->ready);
+    receipt_filter_free(filter);
+}
+
+static void no_pass_starts_on_a_checkpointed_wal_while_the_writer_runs(void **state)
+{
+    char path[] = "/tmp/tallyman-checkpoint-XXXXXX";
+    struct err e;
+    sqlite3 *db;
+    (void)state;
+    assert_int_equal(close(mkstemp(path)), 0);
+    assert_int_equal(sqlite3_open(path, &db), SQLITE_OK);
+    assert_int_equal(sqlite3_exec(db, "CREATE TABLE receipts(project, uuid)", NULL, NULL, NULL), 0);
+    assert_int_equal(sqlite3_close(db), SQLITE_OK);
+    assert_int_equal(checkpoint_open(path, &store_options_default, &checkpointer, &e), 0);
+
+    checkpoint_committed(checkpointer, FRAMES_DUE);
+    wait_until_idle();
+    assert_int_equal(passes, 1);
+
+    /* Neither a commit that is reported after its pass nor idle time starts another one. */
+    checkpoint_committed(checkpointer, FRAMES_DUE + 1);
+    assert_int_equal(checkpoint_state(checkpointer, &e), CHECKPOINT_GO);
+    (void)sqlite3_sleep(IDLE_MS);
+    wait_until_idle();
+    assert_int_equal(passes, 1);
+
+    checkpoint_committed(checkpointer, FRAMES_DUE); /* the WAL was reset and has filled again */
+    wait_until_idle();
+    assert_int_equal(passes, 2);
+    checkpoint_close(checkpointer);
+    assert_int_equal(unlink(path), 0);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(no_pass_starts_on_a_checkpointed_wal_while_the_writer_runs),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
