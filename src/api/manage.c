@@ -44,7 +44,7 @@ static void readyz(void *ctx, struct http_request *req)
         s.no_space = true;
         (void)snprintf(s.cause, sizeof s.cause, "%s", m->store_cause);
     }
-    if (j.damaged) {
+    if (j.damaged && j.poisoned) {
         not_ready(req, "damaged", "journal", j.cause);
     } else if (j.poisoned) {
         not_ready(req, "writer_poisoned", "journal", j.cause);

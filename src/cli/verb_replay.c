@@ -43,6 +43,7 @@ struct replay {
     bool ended; /* its last record has come */
     struct id next_after;
     struct id snapshot;
+    bool damaged;       /* the server cannot read past last_id */
     struct err failure; /* why the sink stopped; code 0: it has not, or output failed */
 };
 
@@ -89,6 +90,7 @@ static bool take_end(struct replay *p, struct slice line)
     if (!slice_eq(type, SLICE("error"))) {
         return stop(p, "a line of the answer is no event");
     }
+    p->damaged = json_member(line, SLICE("damaged"), &value) && json_type_of(value) == JSON_TRUE;
     struct client_answer as_answer = {.status = 500};
     buf_put_slice(&as_answer.body, line);
     int r = client_refusal(p->client, &as_answer, &p->failure);
@@ -191,7 +193,7 @@ static void make_query(const struct replay *p, const char *after, uint64_t page_
 /* Where a reader whose answer broke off can go on. */
 static void print_broken(const struct replay *p, const char *why)
 {
-    if (p->last_id.text[0] != '\0' && !p->has_last) {
+    if (p->last_id.text[0] != '\0' && !p->has_last && !p->damaged) {
         output_error(VERB, "%s; go on with --after %s", why, p->last_id.text);
     } else {
         output_error(VERB, "%s", why);

@@ -100,8 +100,9 @@ static int judge_store(const struct client *client, struct slice status, const c
     }
     int shown = cause.len > TEXT_SHOWN ? TEXT_SHOWN : (int)cause.len;
     if (flag_set(store, SLICE("damaged"))) {
-        output_error(VERB, "%s: the %s is damaged and takes no appends: %.*s", client_where(client),
-                     what, shown, cause.ptr);
+        output_error(VERB, "%s: the %s is damaged%s: %.*s", client_where(client), what,
+                     flag_set(store, SLICE("poisoned")) ? " and takes no appends" : "", shown,
+                     cause.ptr);
         return EXIT_FAILED;
     }
     if (flag_set(store, SLICE("poisoned"))) {

@@ -304,6 +304,10 @@ int journal_stage(struct journal *j, const struct journal_batch *b, const uint8_
         return err_set(e, ERR_BODY_TOO_LARGE, "the batch's lines are too large");
     }
     int code = make_room(j, bytes, b->count, e);
+    if (code == 0) {
+        struct generation *tail = journal_tail(j);
+        code = tail_sums_reserve(tail->sums, tail->bytes + j->group.len + bytes, e);
+    }
     if (code != 0) {
         return code;
     }
@@ -351,6 +355,7 @@ static int undo_write(struct journal *j, int fd, uint64_t at, size_t written, st
 static void publish(struct journal *j)
 {
     struct generation *tail = journal_tail(j);
+    tail_sums_add(tail->sums, buf_slice(&j->group));
     pthread_mutex_lock(&j->lock);
     if (tail->events == 0) {
         struct event_id_parts p = event_id_split(&j->group_last_id);

@@ -1,6 +1,6 @@
 /* Reading plain bytes, and checking them.
  *
- * A file without checksums (the tail, whose lines prove themselves; a closed generation whose
+ * A file without checksums (one that a scan verifies by its hashes; a closed generation whose
  * summary is not read yet) is read with pread as it is. With checksums, and of a segment, it is
  * read in whole blocks: those that the caller wants whole go straight to him, the two at the ends
  * of his range by way of the reader's block, which is then there for the next read. Nothing is
@@ -17,6 +17,7 @@
 #include "base/slice.h"
 #include "journal/segment.h"
 #include "journal/segment_format.h"
+#include "journal/tail_sums.h"
 #include "os/os.h"
 
 /* What a segment says of itself is damage of a generation. */
@@ -110,15 +111,26 @@ static size_t block_bytes(const struct bytes_file *f)
     return f->segment != NULL ? SEGMENT_BLOCK_BYTES : BYTES_CRC_BLOCK;
 }
 
+/* The file's checked length and, for a plain file, the checksum of block `number` at that
+ * length. */
+static uint64_t checked_bytes(const struct bytes_file *f, uint64_t number, uint32_t *crc)
+{
+    if (f->sums != NULL) {
+        return tail_sums_get(f->sums, number, crc);
+    }
+    *crc = number < f->block_count ? f->block_crcs[number] : 0;
+    return f->segment != NULL ? f->segment->plain_bytes : f->bytes;
+}
+
 /* Reads block `number`, which is `len` bytes, into p and checks it. */
-static int load(const struct bytes_file *f, uint64_t number, void *p, size_t len, struct err *e)
+static int load(const struct bytes_file *f, uint64_t number, void *p, size_t len, uint32_t crc,
+                struct err *e)
 {
     uint64_t at = number * block_bytes(f);
     if (f->segment != NULL) {
         int r = segment_read_data(f->fd, f->segment, (uint32_t)number, p, e);
         return r == ERR_CORRUPT ? damaged(e, f->ordinal) : r;
     }
-    ensure(number < f->block_count);
     int64_t n = os_pread_full(f->fd, p, len, at);
     if (n < 0) {
         return err_os(e, (int)n, "read", "a generation");
@@ -126,16 +138,17 @@ static int load(const struct bytes_file *f, uint64_t number, void *p, size_t len
     if ((size_t)n != len) {
         return corrupt(f, at + (uint64_t)n, "it ends too early", e);
     }
-    if (crc32c(0, p, len) != f->block_crcs[number]) {
+    if (crc32c(0, p, len) != crc) {
         return corrupt(f, at, "a block does not have its checksum", e);
     }
     return 0;
 }
 
 /* The same into the reader's own block, unless it is there. */
-static int load_kept(struct bytes_reader *r, uint64_t number, size_t len, struct err *e)
+static int load_kept(struct bytes_reader *r, uint64_t number, size_t len, uint32_t crc,
+                     struct err *e)
 {
-    if (r->block_len > 0 && r->block_number == number) {
+    if (r->block_len == len && r->block_number == number) { /* the tail's last block grows */
         return 0;
     }
     if (r->block == NULL) {
@@ -145,7 +158,7 @@ static int load_kept(struct bytes_reader *r, uint64_t number, size_t len, struct
         }
     }
     r->block_len = 0;
-    int code = load(r->file, number, r->block, len, e);
+    int code = load(r->file, number, r->block, len, crc, e);
     if (code == 0) {
         r->block_number = number;
         r->block_len = len;
@@ -156,19 +169,24 @@ static int load_kept(struct bytes_reader *r, uint64_t number, size_t len, struct
 static int64_t read_checked(struct bytes_reader *r, char *p, size_t n, uint64_t at, struct err *e)
 {
     const struct bytes_file *f = r->file;
-    uint64_t bytes = f->segment != NULL ? f->segment->plain_bytes : f->bytes;
     size_t whole = block_bytes(f);
     struct err local;
     size_t done = 0;
     e = e != NULL ? e : &local;
-    while (done < n && at + done < bytes) {
+    while (done < n) {
         uint64_t number = (at + done) / whole;
+        uint32_t crc;
+        uint64_t bytes = checked_bytes(f, number, &crc);
+        if (at + done >= bytes) {
+            break;
+        }
         size_t skip = (size_t)((at + done) % whole);
         uint64_t left = bytes - number * whole;
         size_t len = left < whole ? (size_t)left : whole;
         size_t take = len - skip < n - done ? len - skip : n - done;
         bool kept = take != len || (r->block_len > 0 && r->block_number == number);
-        int code = kept ? load_kept(r, number, len, e) : load(f, number, p + done, len, e);
+        int code =
+            kept ? load_kept(r, number, len, crc, e) : load(f, number, p + done, len, crc, e);
         if (code != 0) {
             return code;
         }
@@ -183,7 +201,7 @@ static int64_t read_checked(struct bytes_reader *r, char *p, size_t n, uint64_t 
 int64_t bytes_read(struct bytes_reader *r, void *p, size_t n, uint64_t at, struct err *e)
 {
     ensure(r->file != NULL);
-    if (r->file->segment != NULL || r->file->block_crcs != NULL) {
+    if (r->file->segment != NULL || r->file->block_crcs != NULL || r->file->sums != NULL) {
         return read_checked(r, p, n, at, e);
     }
     int64_t got = os_pread_full(r->file->fd, p, n, at);

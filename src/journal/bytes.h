@@ -8,10 +8,9 @@
  * reader.
  *
  * What can be checked is checked at every read, before a byte of it is given out: of a segment, the
- * checksums of each block that is read; of a closed plain generation whose block checksums are
- * known, the CRC32C of each block of BYTES_CRC_BLOCK bytes.
- * What does not hold is ERR_CORRUPT with the generation and the byte, and is counted
- * (JOURNAL_CORRUPT_READS). */
+ * checksums of each block that is read; of the tail, and of a closed plain generation whose block
+ * checksums are known, the CRC32C of each block of BYTES_CRC_BLOCK bytes. What does not hold is
+ * ERR_CORRUPT with the generation and the byte, and is counted (JOURNAL_CORRUPT_READS). */
 #ifndef JOURNAL_BYTES_H
 #define JOURNAL_BYTES_H
 
@@ -25,6 +24,7 @@
 #define BYTES_SEGMENT_SUFFIX ".ndjson.zst"
 
 struct segment;
+struct tail_sums;
 
 struct bytes_file {
     int fd;
@@ -34,7 +34,8 @@ struct bytes_file {
     /* Of a closed plain generation, borrowed; NULL: not known. */
     const uint32_t *block_crcs;
     uint32_t block_count;
-    uint64_t bytes; /* what the checksums cover; only with block_crcs */
+    uint64_t bytes;         /* what the checksums cover; only with block_crcs */
+    struct tail_sums *sums; /* borrowed; if not NULL, used instead of block_crcs */
 };
 
 struct bytes_reader {

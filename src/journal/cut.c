@@ -352,15 +352,16 @@ int cut_path(struct journal_cut *c, uint32_t i, char out[LAYOUT_PATH_MAX], struc
     const struct cut_segment *s = segment_over(c, g);
     char first[UUID_TEXT_LEN];
     char last[UUID_TEXT_LEN];
+    const char *folder = layout_relative(&c->layout, c->layout.journal);
     int n;
     if (s != NULL) {
         c->manifest_bytes = s->end > c->manifest_bytes ? s->end : c->manifest_bytes;
-        n = snprintf(out, LAYOUT_PATH_MAX, "journal/%.*s", (int)s->path_len,
+        n = snprintf(out, LAYOUT_PATH_MAX, "%s/%.*s", folder, (int)s->path_len,
                      c->manifest.ptr + s->path_at);
     } else {
         uuid_text(first, &g->first_id);
         uuid_text(last, &g->last_id);
-        n = snprintf(out, LAYOUT_PATH_MAX, "journal/pending/%.36s_%.36s.ndjson", first, last);
+        n = snprintf(out, LAYOUT_PATH_MAX, "%s/pending/%.36s_%.36s.ndjson", folder, first, last);
     }
     return n > 0 && n < LAYOUT_PATH_MAX ? 0 : err_set(e, ERR_IO, "a path is too long");
 }

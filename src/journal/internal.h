@@ -20,6 +20,7 @@
 #include "journal/sealer.h"
 #include "journal/spare.h"
 #include "journal/streams.h"
+#include "journal/tail_sums.h"
 
 struct generation {
     uint32_t ordinal;
@@ -41,6 +42,7 @@ struct generation {
      * until the journal is closed. */
     uint32_t *block_crcs;
     uint32_t block_count;
+    struct tail_sums *sums; /* NULL unless it has been the tail since the journal was opened */
     bool counted; /* [lock] events is known; until then it is 1, or what the manifest says */
     bool cut;     /* [lock] behind bytes there is damage: the checksums do not say what bytes has */
     struct index_record_filter filter; /* [lock] of its summary */
@@ -62,6 +64,7 @@ struct journal {
     struct layout layout;
     struct journal_options options;
     int lock_fd;
+    int groundhog_lock_fd; /* log/.lock, or -1 */
 
     pthread_mutex_t lock;
     struct generation **generations; /* [lock] the last one is the tail */
@@ -73,6 +76,8 @@ struct journal {
     atomic_bool poisoned;             /* once it is true, cause does not change any more */
     bool damaged, no_space;           /* [lock] damaged: poisoned by what was found at the start */
     char cause[256];                  /* [lock] */
+    char read_damage[256];            /* [lock] the first damage that a read found */
+    bool poisoned_by_read;            /* [lock] and by nothing else: the writer is intact */
     uint32_t sealed_count;            /* [lock] generations, the first ones, that are sealed */
     uint64_t sealed_bytes, stored_bytes; /* [lock] their plain bytes, and those of their files */
     uint64_t manifest_bytes;             /* committed; whoever holds sealer.work, or the opening */
@@ -136,6 +141,9 @@ static inline struct generation *journal_tail(struct journal *j)
 void journal_poison(struct journal *j, const char *cause);
 /* The same for damage found when opening: a restart will not help. */
 void journal_poison_damaged(struct journal *j, const char *cause);
+/* Takes the result of reading a generation and returns it. ERR_CORRUPT is recorded for the status.
+ * Any thread. */
+int journal_note_read(struct journal *j, uint32_t ordinal, int code);
 void journal_set_no_space(struct journal *j, bool on, const char *cause);
 /* A new generation behind the others; it becomes the last, and readers may come at once. fd: of the
  * tail, -1 for a closed one. NULL without memory. */

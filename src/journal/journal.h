@@ -107,13 +107,12 @@ struct journal_status {
     uint32_t generations, segments;      /* segments: generations that are sealed */
     uint64_t sealed_bytes, stored_bytes; /* their plain bytes, and those of their files */
     bool poisoned;
-    bool damaged; /* poisoned because of damage found at the start: a restart does not help */
+    bool damaged; /* found at the start or by a read; appends continue unless it is poisoned too */
     bool no_space;
     bool indexing; /* appends wait until the index is made: indexed generations of index_total */
     uint32_t indexed, index_total;
     bool index_full; /* appends wait: too many keys are in memory, their files cannot be written */
-    char cause[256]; /* of poisoned or no_space, for people; no paths of the host beyond file names
-                      */
+    char cause[256]; /* of poisoned, no_space or damaged; has no absolute paths */
     uint64_t clock_ahead_ms;
 };
 

@@ -7,12 +7,80 @@
 
 #include "base/ensure.h"
 #include "base/slice.h"
+#include "journal/damage.h"
 #include "os/os.h"
 
 static void join(char out[LAYOUT_PATH_MAX], const char *a, const char *b)
 {
     int n = snprintf(out, LAYOUT_PATH_MAX, "%s/%s", a, b);
     ensure(n > 0 && n < LAYOUT_PATH_MAX);
+}
+
+static void name_journal(struct layout *l, const char *name)
+{
+    join(l->journal, l->root, name);
+    join(l->manifest, l->journal, "manifest.jsonl");
+    join(l->tail, l->journal, "tail.ndjson");
+    join(l->spare, l->journal, "tail.next");
+    join(l->pending, l->journal, "pending");
+    join(l->segments, l->journal, "segments");
+}
+
+static int stop_listing(void *ctx, const char *name)
+{
+    (void)ctx;
+    (void)name;
+    return 1;
+}
+
+/* 1 if the tail holds anything but padding, 0 if not, or an error. */
+static int tail_has_data(const struct layout *l, struct err *e)
+{
+    struct os_stat st;
+    uint64_t end = 0;
+    int fd = os_open(l->tail, O_RDONLY, 0);
+    if (fd < 0) {
+        return fd == -ENOENT ? 0 : err_os(e, fd, "open", l->tail);
+    }
+    int r = os_fstat(fd, &st);
+    r = r < 0 ? err_os(e, r, "stat", l->tail) : damage_data_end(fd, 0, st.size, &end, e);
+    (void)os_close(fd);
+    return r == ERR_NOT_READY ? 1 : r < 0 ? r : end > 0; /* only a tail in use shrinks */
+}
+
+/* Looks in the order in which a running server moves events, so that none is missed. */
+static int has_events(const struct layout *l, struct err *e)
+{
+    const char *const folders[] = {l->pending, l->segments};
+    int r = tail_has_data(l, e);
+    for (size_t i = 0; r == 0 && i < sizeof folders / sizeof *folders; i++) {
+        r = os_list(folders[i], stop_listing, NULL);
+        r = r == -ENOENT ? 0 : r < 0 ? err_os(e, r, "list", folders[i]) : r;
+    }
+    return r;
+}
+
+static int choose_journal(struct layout *l, struct err *e)
+{
+    char path[LAYOUT_PATH_MAX];
+    struct os_stat st;
+    join(path, l->root, "log/manifest.jsonl");
+    int found = os_stat(path, &st);
+    if (found == -ENOENT || found == -ENOTDIR || found == -ENAMETOOLONG) {
+        return 0;
+    }
+    /* An unreadable log/ may be an unrelated folder; it matters only if journal/ is empty. */
+    int r = found == 0 || found == -EACCES ? has_events(l, e) : 0;
+    if (r != 0) {
+        l->groundhog = found == 0 ? LAYOUT_LOG_IGNORED : LAYOUT_LOG_ABSENT;
+        return r < 0 ? r : 0;
+    }
+    if (found != 0) {
+        return err_os(e, found, "stat", path);
+    }
+    l->groundhog = LAYOUT_LOG_USED;
+    name_journal(l, "log");
+    return 0;
 }
 
 int layout_make(struct layout *l, const char *dir, struct err *e)
@@ -27,15 +95,15 @@ int layout_make(struct layout *l, const char *dir, struct err *e)
     memset(l, 0, sizeof *l);
     memcpy(l->root, dir, n);
     join(l->lock, l->root, "lock");
-    join(l->journal, l->root, "journal");
-    join(l->manifest, l->journal, "manifest.jsonl");
-    join(l->tail, l->journal, "tail.ndjson");
-    join(l->spare, l->journal, "tail.next");
-    join(l->pending, l->journal, "pending");
-    join(l->segments, l->journal, "segments");
+    name_journal(l, "journal");
     join(l->index, l->root, "index");
     join(l->remnants, l->root, "remnants");
-    return 0;
+    return choose_journal(l, e);
+}
+
+const char *layout_relative(const struct layout *l, const char *path)
+{
+    return path + strlen(l->root) + 1;
 }
 
 void layout_pending_path(const struct layout *l, const struct uuid *first, const struct uuid *last,

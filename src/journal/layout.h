@@ -36,10 +36,14 @@ struct layout {
     char segments[LAYOUT_PATH_MAX];
     char index[LAYOUT_PATH_MAX];
     char remnants[LAYOUT_PATH_MAX];
+    enum { LAYOUT_LOG_ABSENT, LAYOUT_LOG_USED, LAYOUT_LOG_IGNORED } groundhog;
 };
 
-/* ERR_USAGE when dir is empty or too long. */
+/* Groundhog's DIR/log is used in place of DIR/journal unless that holds events. ERR_USAGE when dir
+ * is empty or too long; ERR_IO or ERR_NO_MEMORY when the choice cannot be made. */
 int layout_make(struct layout *l, const char *dir, struct err *e) MUST_CHECK;
+/* One of the layout's paths, relative to the data directory. */
+const char *layout_relative(const struct layout *l, const char *path);
 /* Path of a closed generation. */
 void layout_pending_path(const struct layout *l, const struct uuid *first, const struct uuid *last,
                          char out[LAYOUT_PATH_MAX]);

@@ -75,7 +75,7 @@ static int fetch(struct journal *j, const struct index_key *key, uint64_t from, 
     }
     int64_t got = bytes_read(&j->lookup_bytes, j->lookup.ptr, n, at, e);
     if (got < 0) {
-        return (int)got;
+        return journal_note_read(j, g->ordinal, (int)got);
     }
     if ((size_t)got != n) {
         return err_set_at(e, ERR_CORRUPT, at, "a stored batch ends too early");

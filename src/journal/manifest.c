@@ -137,6 +137,14 @@ static int take_segment(struct manifest *m, struct slice record, struct err *e)
     if (r == ERR_NO_MEMORY) {
         return err_set(e, r, "no memory for the manifest");
     }
+    struct slice path;
+    struct slice parquet = SLICE(".parquet");
+    if (r == ERR_UNSUPPORTED && get_text(record, SLICE("path"), &path) && path.len > parquet.len &&
+        slice_eq(slice_from(path, path.len - parquet.len), parquet)) {
+        return err_set_at(e, r, m->good_bytes,
+                          "manifest.jsonl: Groundhog's Parquet segments are not supported: %.*s",
+                          (int)path.len, path.ptr);
+    }
     if (r == ERR_UNSUPPORTED) {
         return err_set_at(e, r, m->good_bytes,
                           "manifest.jsonl: the record at byte %" PRIu64 " needs a later version",

@@ -13,6 +13,7 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
+#include "base/log.h"
 #include "base/metrics.h"
 #include "journal/chain.h"
 #include "journal/internal.h"
@@ -44,6 +45,26 @@ static int take_lock(struct journal *j, struct err *e)
         return err_set(e, ERR_LOCKED, "another process uses %s", j->layout.root);
     }
     return err_os(e, r, "lock", j->layout.lock);
+}
+
+/* Groundhog locks log/.lock instead of our lock file. */
+static int claim_groundhog_log(struct journal *j, struct err *e)
+{
+    char path[LAYOUT_PATH_MAX];
+    if (j->layout.groundhog == LAYOUT_LOG_IGNORED) {
+        log_line(LOG_WARN, "journal", "the history in log/ is ignored because journal/ has events");
+    }
+    if (j->layout.groundhog != LAYOUT_LOG_USED) {
+        return 0;
+    }
+    (void)snprintf(path, sizeof path, "%s/log/.lock", j->layout.root);
+    j->groundhog_lock_fd = os_open(path, O_RDWR | O_CREAT, 0600);
+    int r = j->groundhog_lock_fd < 0 ? j->groundhog_lock_fd
+                                     : os_flock(j->groundhog_lock_fd, LOCK_EX | LOCK_NB);
+    if (r == -EWOULDBLOCK) {
+        return err_set(e, ERR_REFUSED, "%.200s is locked: stop Groundhog first", path);
+    }
+    return r < 0 ? err_os(e, r, "lock", path) : 0;
 }
 
 static int make_dirs(struct journal *j, struct err *e)
@@ -186,7 +207,10 @@ static int open_tail(struct journal *j, int *fd_out, struct err *e)
 /* Everything behind the lock. ERR_CORRUPT: j serves what is proven. */
 static int open_locked(struct journal *j, struct err *e)
 {
-    int r = make_dirs(j, e);
+    int r = claim_groundhog_log(j, e);
+    if (r == 0) {
+        r = make_dirs(j, e);
+    }
     if (r == 0) {
         r = check_manifest(j, e);
     }
@@ -245,6 +269,7 @@ static void free_journal(struct journal *j)
         ensure(g->file == NULL || (g->tail && g->file->users == 1));
         bytes_file_close(g->file);
         free(g->block_crcs);
+        tail_sums_free(g->sums);
         free(g);
     }
     free(j->generations);
@@ -252,6 +277,9 @@ static void free_journal(struct journal *j)
     buf_free(&j->group);
     buf_free(&j->scratch);
     buf_free(&j->lookup);
+    if (j->groundhog_lock_fd >= 0) {
+        (void)os_close(j->groundhog_lock_fd);
+    }
     if (j->lock_fd >= 0) {
         (void)os_close(j->lock_fd);
     }
@@ -270,6 +298,7 @@ int journal_open(const char *dir, const struct journal_options *options, struct 
         return err_set(e, ERR_NO_MEMORY, "no memory for the journal");
     }
     j->lock_fd = -1;
+    j->groundhog_lock_fd = -1;
     j->options = *options;
     if (j->options.generation_bytes == 0) {
         j->options.generation_bytes = JOURNAL_GENERATION_BYTES;
@@ -335,7 +364,11 @@ int journal_close(struct journal *j, struct err *e)
     int r = 0;
     journal_rebuild_stop(j);
     sealer_stop(j);
-    if (!j->poisoned && !atomic_load(&j->indexing)) {
+    /* Left with its padding, a damaged last group would be cut off as torn at the next start. */
+    pthread_mutex_lock(&j->lock);
+    bool writer_intact = !j->poisoned || j->poisoned_by_read;
+    pthread_mutex_unlock(&j->lock);
+    if (writer_intact && !atomic_load(&j->indexing)) {
         spare_stop(&j->spare);
         j->spare_running = false;
         struct generation *tail = journal_tail(j);

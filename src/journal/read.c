@@ -83,7 +83,7 @@ static int hold(struct journal_reader *r, uint32_t n, struct err *e)
     }
     int code = journal_hold(r->j, g, &r->file, e);
     if (code != 0) {
-        return code;
+        return journal_note_read(r->j, n, code);
     }
     bytes_start(&r->bytes, r->file);
     r->held = g;
@@ -113,6 +113,7 @@ static uint32_t find_generation(struct journal *j, uint32_t end, const struct uu
 
 static int corrupt(const struct journal_reader *r, uint64_t offset, struct err *e)
 {
+    (void)journal_note_read(r->j, r->generation, ERR_CORRUPT);
     return err_set_at(e, ERR_CORRUPT, offset, "generation %u: no line of the journal at byte %llu",
                       r->generation, (unsigned long long)offset);
 }
@@ -161,7 +162,7 @@ static int fill_line(struct journal_reader *r, uint64_t limit, size_t *len, stru
         }
         int64_t n = bytes_read(&r->bytes, r->window.ptr + r->window.len, (size_t)want, at, e);
         if (n < 0) {
-            return (int)n;
+            return journal_note_read(r->j, r->generation, (int)n);
         }
         if (n == 0) {
             return corrupt(r, at, e);

@@ -82,6 +82,11 @@ static int prove_all(struct journal *j, struct scan *s, struct err *e)
         if (b.offset + b.bytes > UINT32_MAX) {
             return err_set_at(e, ERR_UNSUPPORTED, b.offset, "tail.ndjson is larger than 4 GiB");
         }
+        r = tail_sums_reserve(tail->sums, b.offset + b.bytes, e);
+        if (r != 0) {
+            return r;
+        }
+        tail_sums_add(tail->sums, slice_of(scan_batch_lines(s, &b), (size_t)b.bytes));
         r = indexing ? 0 : journal_index_batch(j, &b, tail->ordinal);
         if (r != 0) {
             return err_set(e, r, "no memory for batch keys");

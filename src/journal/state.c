@@ -12,7 +12,7 @@
 #include "journal/segment.h"
 #include "os/os.h"
 
-static void poison(struct journal *j, const char *cause, bool damaged)
+static void poison(struct journal *j, const char *cause, bool damaged, bool by_read)
 {
     pthread_mutex_lock(&j->lock);
     bool first = !j->poisoned;
@@ -20,6 +20,7 @@ static void poison(struct journal *j, const char *cause, bool damaged)
     if (first) {
         (void)snprintf(j->cause, sizeof j->cause, "%s", cause);
     }
+    j->poisoned_by_read = by_read && (first || j->poisoned_by_read);
     j->poisoned = true;
     pthread_mutex_unlock(&j->lock);
     if (first) {
@@ -33,12 +34,12 @@ static void poison(struct journal *j, const char *cause, bool damaged)
 
 void journal_poison(struct journal *j, const char *cause)
 {
-    poison(j, cause, false);
+    poison(j, cause, false, false);
 }
 
 void journal_poison_damaged(struct journal *j, const char *cause)
 {
-    poison(j, cause, true);
+    poison(j, cause, true, false);
 }
 
 void journal_set_no_space(struct journal *j, bool on, const char *cause)
@@ -65,11 +66,14 @@ struct generation *journal_add_generation(struct journal *j, int fd)
     g->fd = fd;
     g->tail = fd >= 0;
     if (g->tail) {
-        g->file = bytes_file_of(fd, j->generation_count);
+        g->sums = tail_sums_new();
+        g->file = g->sums != NULL ? bytes_file_of(fd, j->generation_count) : NULL;
         if (g->file == NULL) {
+            tail_sums_free(g->sums);
             free(g);
             return NULL;
         }
+        g->file->sums = g->sums;
         g->file->users = 1; /* until it is closed in a rotation, or with the journal */
     }
     pthread_mutex_lock(&j->lock);
@@ -78,6 +82,7 @@ struct generation *journal_add_generation(struct journal *j, int fd)
         struct generation **all = realloc(j->generations, cap * sizeof(struct generation *));
         if (all == NULL) {
             pthread_mutex_unlock(&j->lock);
+            tail_sums_free(g->sums);
             free(g->file); /* the descriptor stays the caller's */
             free(g);
             return NULL;
@@ -110,6 +115,35 @@ static struct layout_generation where(const struct generation *g)
     memcpy(row.sha256, g->sha256, SHA256_LEN);
     memcpy(row.head, g->head, SHA256_LEN);
     return row;
+}
+
+/* The next start scans every generation that has no summary, and serves nothing after damage in it.
+ * Such damage therefore stops appends now, because their events could not be read later. */
+int journal_note_read(struct journal *j, uint32_t ordinal, int code)
+{
+    char path[LAYOUT_PATH_MAX];
+    char cause[sizeof j->cause];
+    bool stop = false;
+    if (code != ERR_CORRUPT) {
+        return code;
+    }
+    pthread_mutex_lock(&j->lock);
+    if (ordinal < j->generation_count) {
+        const struct generation *g = j->generations[ordinal];
+        struct layout_generation row = where(g);
+        layout_generation_path(&j->layout, &row, path);
+        (void)snprintf(cause, sizeof cause, "a read found damage in %.180s; run `tallyman verify`",
+                       layout_relative(&j->layout, g->tail ? j->layout.tail : path));
+        if (j->read_damage[0] == '\0') {
+            (void)snprintf(j->read_damage, sizeof j->read_damage, "%s", cause);
+        }
+        stop = g->sums != NULL && g->block_crcs == NULL && !g->sealed && !j->indexing;
+    }
+    pthread_mutex_unlock(&j->lock);
+    if (stop) {
+        poison(j, cause, true, true);
+    }
+    return code;
 }
 
 /* A segment must be of the generation that the manifest names. Of one that was cut at damage, row
@@ -150,6 +184,7 @@ static bool take_file(struct generation *g, bool sealed, struct bytes_file **min
             g->file->block_crcs = g->block_crcs;
             g->file->block_count = g->block_count;
             g->file->bytes = g->bytes;
+            g->file->sums = g->sums;
         }
     }
     if (g->file != NULL) {
@@ -219,12 +254,12 @@ void journal_get_status(struct journal *j, struct journal_status *out)
     out->sealed_bytes = j->sealed_bytes;
     out->stored_bytes = j->stored_bytes;
     out->poisoned = j->poisoned;
-    out->damaged = j->damaged;
+    out->damaged = j->damaged || j->read_damage[0] != '\0';
     out->no_space = j->no_space;
     out->indexing = j->indexing && !j->poisoned;
     out->indexed = j->rebuild.done;
     out->index_total = j->rebuild.total;
-    memcpy(out->cause, j->cause, sizeof out->cause);
+    memcpy(out->cause, j->cause[0] != '\0' ? j->cause : j->read_damage, sizeof out->cause);
     pthread_mutex_unlock(&j->lock);
     out->index_full = index_full(j->index);
     out->clock_ahead_ms = metric_get(METRIC_JOURNAL_CLOCK_AHEAD_MS);

@@ -38,7 +38,7 @@ int64_t journal_index_read(void *ctx, uint32_t generation, uint64_t at, void *p,
     int64_t got = bytes_read(&bytes, p, n, at, e);
     bytes_stop(&bytes);
     journal_release(j, g, file);
-    return got;
+    return got < 0 ? journal_note_read(j, generation, (int)got) : got;
 }
 
 /* Each batch is proven by itself, without what is before the generation: its hashes, its digest. */

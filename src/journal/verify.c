@@ -230,10 +230,11 @@ static int judge_tail(struct verify *v, struct scan *s, int result, struct err *
         return r;
     }
     if (damaged) {
-        verify_fail(v, fault_of(fault, VERIFY_TAIL), "journal/tail.ndjson", true, s->offset, why);
+        verify_fail(v, fault_of(fault, VERIFY_TAIL), layout_relative(&v->layout, v->layout.tail),
+                    true, s->offset, why);
     } else if (!v->report->live) {
         char text[64];
-        (void)snprintf(text, sizeof text, "journal/tail.ndjson@%llu",
+        (void)snprintf(text, sizeof text, "%.20s@%llu", layout_relative(&v->layout, v->layout.tail),
                        (unsigned long long)s->offset);
         verify_put_name(&v->report->remnants, text);
     }
@@ -245,9 +246,10 @@ static void judge_no_tail(struct verify *v)
 {
     struct os_stat st;
     if (os_stat(v->layout.spare, &st) == 0) {
-        verify_put_name(&v->report->remnants, "journal/tail.next");
+        verify_put_name(&v->report->remnants, layout_relative(&v->layout, v->layout.spare));
     } else {
-        verify_fail(v, VERIFY_TAIL, "journal/tail.ndjson", false, 0, "the tail is missing");
+        verify_fail(v, VERIFY_TAIL, layout_relative(&v->layout, v->layout.tail), false, 0,
+                    "the tail is missing");
     }
 }
 
@@ -276,7 +278,7 @@ static int check_tail(struct verify *v, struct err *e)
     }
     v->tail_end = s.offset;
     carry(v, &s);
-    verify_check_lifecycle(v, "journal/tail.ndjson");
+    verify_check_lifecycle(v, layout_relative(&v->layout, v->layout.tail));
     scan_stop(&s);
     return r < 0 ? r : 0;
 }
@@ -286,8 +288,8 @@ static int check_manifest(struct verify *v, bool *committed, struct err *e)
     struct manifest m;
     int r = manifest_read(&v->layout, &m, e);
     if (r == ERR_CORRUPT) {
-        verify_fail(v, VERIFY_MANIFEST, "journal/manifest.jsonl", e->has_offset, e->offset,
-                    e->text);
+        verify_fail(v, VERIFY_MANIFEST, layout_relative(&v->layout, v->layout.manifest),
+                    e->has_offset, e->offset, e->text);
         return 0;
     }
     if (r != 0) {
@@ -299,7 +301,7 @@ static int check_manifest(struct verify *v, bool *committed, struct err *e)
     }
     /* Beside a server the end may be a record that is being written. */
     if (m.state == MANIFEST_UNCOMMITTED || (m.file_bytes > m.good_bytes && !v->report->live)) {
-        verify_put_name(&v->report->remnants, "journal/manifest.jsonl");
+        verify_put_name(&v->report->remnants, layout_relative(&v->layout, v->layout.manifest));
     }
     *committed = m.state == MANIFEST_GOOD;
     return 0;
@@ -317,19 +319,21 @@ static int run(struct verify *v, struct err *e)
     }
     if (!committed && (v->closed_count > 0 || v->tail_size > 0)) {
         /* Nothing is written before the manifest is: it was whole once. */
-        verify_fail(v, VERIFY_MANIFEST, "journal/manifest.jsonl", true, 0,
+        verify_fail(v, VERIFY_MANIFEST, layout_relative(&v->layout, v->layout.manifest), true, 0,
                     "the first record has no end, but there are events");
     }
     if (r == 0 && v->report->ok && !v->report->live) {
         r = inventory_check_segments(&v->layout, &v->inventory, e);
         if (r == ERR_CORRUPT) {
-            verify_fail(v, VERIFY_MANIFEST, "journal/manifest.jsonl", true, e->offset, e->text);
+            verify_fail(v, VERIFY_MANIFEST, layout_relative(&v->layout, v->layout.manifest), true,
+                        e->offset, e->text);
             r = 0;
         }
     }
     if (r == 0) {
         int listed = os_list(v->layout.journal, verify_note_orphan, v);
-        r = listed < 0 ? err_os(e, listed, "list", "journal") : 0;
+        r = listed < 0 ? err_os(e, listed, "list", layout_relative(&v->layout, v->layout.journal))
+                       : 0;
     }
     if (r == 0 && v->report->ok) {
         r = verify_note_seals(v, e);

@@ -48,8 +48,8 @@ static void check_keys(struct verify *v)
     }
     for (uint64_t i = 1; i < v->key_count; i++) {
         if (key_cmp(&v->keys[i - 1], &v->keys[i]) == 0) {
-            verify_fail(v, VERIFY_IDEMPOTENCY, "journal", false, 0,
-                        "one (source, batch_id) was committed twice");
+            verify_fail(v, VERIFY_IDEMPOTENCY, layout_relative(&v->layout, v->layout.journal),
+                        false, 0, "one (source, batch_id) was committed twice");
         }
     }
     v->key_count = 0;
@@ -105,13 +105,14 @@ static int again(struct verify *v, bool keys, struct err *e)
         if (file == NULL) {
             return r;
         }
-        r = walk_again(v, keys, file, v->closed[i].bytes, "journal", e);
+        r = walk_again(v, keys, file, v->closed[i].bytes,
+                       layout_relative(&v->layout, v->layout.journal), e);
         bytes_file_close(file);
         if (r != 0) {
             return r;
         }
     }
-    return walk_again(v, keys, &tail, v->tail_end, "journal/tail.ndjson", e);
+    return walk_again(v, keys, &tail, v->tail_end, layout_relative(&v->layout, v->layout.tail), e);
 }
 
 int verify_all_keys(struct verify *v, struct err *e)

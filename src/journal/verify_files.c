@@ -70,7 +70,8 @@ static int look(struct verify *v, bool *same, struct err *e)
     v->closed_count = v->inventory.count;
     uint64_t manifest_bytes = v->inventory.manifest.file_bytes;
     if (r == ERR_CORRUPT) {
-        verify_fail(v, VERIFY_PENDING, "journal/pending", false, 0, e->text);
+        verify_fail(v, VERIFY_PENDING, layout_relative(&v->layout, v->layout.pending), false, 0,
+                    e->text);
         *same = true;
         return 0;
     }
@@ -115,7 +116,8 @@ int verify_take_inventory(struct verify *v, struct err *e)
 int verify_note_orphan(void *ctx, const char *name)
 {
     struct verify *v = ctx;
-    static const char *const known[] = {"manifest.jsonl", "tail.ndjson", "pending", "segments"};
+    static const char *const known[] = {"manifest.jsonl", "tail.ndjson", "pending", "segments",
+                                        ".lock"};
     for (size_t i = 0; i < sizeof known / sizeof *known; i++) {
         if (strcmp(name, known[i]) == 0) {
             return 0;

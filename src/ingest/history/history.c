@@ -125,11 +125,13 @@ void history_answer_err(struct http_request *req, const struct err *e)
 {
     ensure(e->code < 0);
     bool clients = err_status(e->code) < 500;
+    const char *failure =
+        e->code == ERR_CORRUPT ? HISTORY_DAMAGED : "the history could not be read";
     if (!clients) {
         log_line(LOG_ERROR, "history", "a read failed: %s", e->text);
     }
-    http_answer_error(req, clients ? e->code : ERR_INTERNAL_ERROR,
-                      clients ? e->text : "the history could not be read", (struct slice){0});
+    http_answer_error(req, clients ? e->code : ERR_INTERNAL_ERROR, clients ? e->text : failure,
+                      (struct slice){0});
 }
 
 void history_put_id(struct buf *b, const char *name, bool none, const struct uuid *id)

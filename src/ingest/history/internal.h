@@ -12,6 +12,9 @@
 #include "journal/journal.h"
 #include "journal/read.h"
 
+#define HISTORY_DAMAGED \
+    "the history is damaged; run `tallyman verify` on the server to locate the damage"
+
 /* A decided append whose answer waits for the commit of its group. */
 struct waiting {
     struct http_request *req;

@@ -94,8 +94,10 @@ static int fail(struct replay *rp, int code)
     if (!rp->ndjson) {
         return code;
     }
-    buf_put_cstr(&rp->out, "{\"type\":\"error\",\"error\":\"internal_error\","
-                           "\"message\":\"the history could not be read further\"}\n");
+    buf_put_cstr(&rp->out, "{\"type\":\"error\",\"error\":\"internal_error\",");
+    buf_put_cstr(&rp->out, code == ERR_CORRUPT
+                               ? "\"damaged\":true,\"message\":\"" HISTORY_DAMAGED "\"}\n"
+                               : "\"message\":\"the history could not be read further\"}\n");
     rp->ended = true;
     return 0;
 }

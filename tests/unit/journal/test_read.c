@@ -320,7 +320,7 @@ static void test_streams(void **state)
     (void)state;
 }
 
-/* A line that is no line ends the reading, with its place. */
+/* A damaged line ends the reading at the start of its checksum block. */
 static void test_damaged_line(void **state)
 {
     struct fx f;
@@ -339,8 +339,9 @@ static void test_damaged_line(void **state)
         got++;
     }
     assert_int_equal(code, ERR_CORRUPT);
-    assert_int_equal(got, 1);
-    assert_int_equal(f.e.offset, second);
+    assert_int_equal(got, 0);
+    assert_int_equal(f.e.offset, 0);
+    assert_true(fx_status(&f).damaged);
     journal_reader_close(r);
     fx_end(&f);
     (void)state;
