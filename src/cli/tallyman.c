@@ -1,5 +1,6 @@
 /* tallyman: the command line. Finds the verb and runs it; everything else is in the verbs' own
  * files. */
+#include <signal.h>
 #include <stddef.h>
 #include <string.h>
 
@@ -37,6 +38,7 @@ static void print_usage(void)
 int main(int argc, char **argv)
 {
     output_guard_descriptors();
+    (void)signal(SIGXFSZ, SIG_IGN); /* a write past the file size limit fails with EFBIG */
     const char *name = argc > 1 ? argv[1] : NULL;
     if (name == NULL) {
         output_error("", "a verb is missing (see tallyman --help)");

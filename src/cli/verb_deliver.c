@@ -14,6 +14,7 @@
 #include "net/outbound.h"
 #include "net/transfer.h"
 #include "os/os.h"
+#include "os/owner.h"
 #include "os/sandbox.h"
 #include "term/args.h"
 #include "term/output.h"
@@ -95,6 +96,7 @@ static int run(void)
         output_disk_remedy("deliver", e.os_errno);
         return EXIT_FAILED;
     }
+    os_create_files_as_owner_of(given.data);
     if (os_set_nice(DELIVER_NICE) != 0) {
         log_line(LOG_WARN, "deliver", "the priority could not be lowered");
     }

@@ -14,6 +14,7 @@
 #include "journal/journal.h"
 #include "journal/layout.h"
 #include "os/os.h"
+#include "os/owner.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "term/progress.h"
@@ -27,10 +28,9 @@ static void on_progress(void *ctx, uint64_t done, uint64_t total)
 
 static bool is_journal(const char *data)
 {
-    char path[LAYOUT_PATH_MAX];
+    struct layout l;
     struct os_stat st;
-    int n = snprintf(path, sizeof path, "%s/journal/manifest.jsonl", data);
-    return n > 0 && (size_t)n < sizeof path && os_stat(path, &st) == 0;
+    return layout_make(&l, data, NULL) == 0 && os_stat(l.manifest, &st) == 0;
 }
 
 static int run(const char *data)
@@ -49,6 +49,7 @@ static int run(const char *data)
         output_error("reindex", "%s: no history there", data);
         return EXIT_FAILED;
     }
+    os_create_files_as_owner_of(data);
     log_set_level(LOG_WARN); /* a line for each generation is for servers */
     progress_start_silent(&p, "reindex", 0, 0);
     int r = journal_open(data, &options, &j, &e);

@@ -17,6 +17,7 @@
 #include "journal/layout.h"
 #include "journal/seal.h"
 #include "os/os.h"
+#include "os/owner.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "term/pause.h"
@@ -173,6 +174,7 @@ static int run(struct seal_verb *v)
     const char *data = v->target.data != NULL ? v->target.data : config_default_data();
     int code;
     log_set_level(LOG_WARN);
+    os_create_files_as_owner_of(data);
     int r = look_for_journal(data, &e);
     if (r == 0) {
         r = seal_here(v, data, &e);

@@ -23,6 +23,7 @@
 #include "engine/front.h"
 #include "http/http.h"
 #include "os/os.h"
+#include "os/owner.h"
 #include "os/sandbox.h"
 
 #define END_MS               5000
@@ -373,6 +374,10 @@ int main(int argc, char **argv)
         return ENGINE_EXIT_USAGE;
     }
     block_signals();
+    (void)signal(SIGXFSZ, SIG_IGN); /* a write past the file size limit fails with EFBIG */
+    char parent[PATH_BYTES];
+    folder_of(o.data, parent);
+    os_create_files_as_owner_of(parent);
     if (os_set_nice((int)o.nice) != 0) {
         log_line(LOG_WARN, "engine", "the priority could not be lowered");
     }
