@@ -40,8 +40,6 @@
 #include "term/version.h"
 #include "json/read.h"
 
-#define HEAD_KEY "head.key"
-
 /* ---- the server ---- */
 
 static int ask_frontier(void *ctx, struct uuid *last_id, bool *empty, struct err *e)
@@ -122,9 +120,9 @@ static int copy_closed(struct backup *b, struct journal_cut *cut, struct err *e)
 static int copy_tail(struct backup *b, const struct journal_cut *cut, struct err *e)
 {
     struct backup_entry entry;
-    int r = cut->tail_fd < 0 ? backup_write(b, "journal/tail.ndjson", SLICE(""), &entry, e)
-                             : backup_copy_open(b, cut->tail_fd, "journal/tail.ndjson",
-                                                cut->tail_bytes, &entry, e);
+    const char *path = layout_relative(&cut->layout, cut->layout.tail);
+    int r = cut->tail_fd < 0 ? backup_write(b, path, SLICE(""), &entry, e)
+                             : backup_copy_open(b, cut->tail_fd, path, cut->tail_bytes, &entry, e);
     if (r == 0) {
         backup_put(b, &entry, false);
     }
@@ -133,11 +131,12 @@ static int copy_tail(struct backup *b, const struct journal_cut *cut, struct err
 
 static int copy_cut(struct backup *b, struct journal_cut *cut, struct err *e)
 {
-    static const char *const folders[] = {"journal", "journal/pending", "journal/segments"};
+    const struct layout *l = &cut->layout;
+    const char *const folders[] = {l->journal, l->pending, l->segments};
     struct backup_entry entry;
     int r = 0;
     for (size_t i = 0; i < sizeof folders / sizeof *folders && r == 0; i++) {
-        r = backup_directory(b, folders[i], e);
+        r = backup_directory(b, layout_relative(l, folders[i]), e);
     }
     if (r == 0) {
         r = copy_closed(b, cut, e);
@@ -147,7 +146,7 @@ static int copy_cut(struct backup *b, struct journal_cut *cut, struct err *e)
     }
     if (r == 0) {
         ensure(cut->manifest_bytes <= cut->manifest.len);
-        r = backup_write(b, "journal/manifest.jsonl",
+        r = backup_write(b, layout_relative(l, l->manifest),
                          slice_of(cut->manifest.ptr, cut->manifest_bytes), &entry, e);
     }
     if (r == 0) {
@@ -201,7 +200,7 @@ int backup_database(struct backup *b, const char *name, struct err *e)
 
 static int copy_key(struct backup *b, struct err *e)
 {
-    int r = backup_take(b, HEAD_KEY, BACKUP_FRESH, BACKUP_ALL, e);
+    int r = backup_take(b, BACKUP_HEAD_KEY, BACKUP_FRESH, BACKUP_ALL, e);
     return r == ERR_NOT_FOUND ? 0 : r;
 }
 
@@ -223,9 +222,12 @@ static int copy_stores(struct backup *b, struct err *e)
 }
 
 int backup_run(struct backup *b, const char *data, const char *dir,
-               const struct client_target *target, struct err *e)
+               const struct client_target *target, const struct backup_options *options,
+               struct err *e)
 {
-    *b = (struct backup){.data = data, .data_fd = -1, .dir_fd = -1, .target = *target};
+    bool history_continues = false;
+    *b = (struct backup){
+        .data = data, .data_fd = -1, .dir_fd = -1, .target = *target, .options = *options};
     b->list.fd = -1;
     progress_start_silent(&b->progress, "backup", 0, 0);
     int r = restore_check(data, e);
@@ -239,7 +241,10 @@ int backup_run(struct backup *b, const char *data, const char *dir,
         r = copy_stores(b, e);
     }
     if (r == 0) {
-        r = backup_prove(b->tree, &b->about, e);
+        r = backup_prove(b->tree, &b->about, &b->last, &history_continues, e);
+    }
+    if (r == 0) {
+        r = backup_check_lineage(b, history_continues, e);
     }
     if (r == 0) {
         timefmt_ms(b->about.made_at, os_clock_real_ms());

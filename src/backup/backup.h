@@ -4,6 +4,7 @@
  *   BACKUP/backup.json    what is in it and where it stands; that it is there is the commit
  *   BACKUP/tree-NNNNNN/   a data directory; what did not change since the last one is a second name
  *                         of the same file
+ *   BACKUP/backup-NNNNNN.json   the list of an older backup that is retained
  *   BACKUP/lock           one backup at a time
  *
  * Everything blocks; one thread. */
@@ -16,6 +17,8 @@
 
 #define BACKUP_ROOT_MAX 4096
 #define BACKUP_FULL_MAX (BACKUP_ROOT_MAX + BACKUP_PATH_MAX + 64)
+#define BACKUP_LOCK     "lock"
+#define BACKUP_HEAD_KEY "head.key"
 #define RESTORE_MARKER  "restoring" /* in a data directory: a restore that has not ended */
 
 /* One file of the last backup: what may be kept of it. */
@@ -25,7 +28,14 @@ struct backup_known {
     uint8_t sha256[SHA256_LEN];
 };
 
+struct backup_options {
+    uint64_t keep; /* backups to retain; 0: as many as the previous run retained */
+    bool replace;  /* commit even if the source does not continue the previous backup */
+};
+
 struct backup {
+    struct backup_options options;
+    struct backup_about last; /* the previous backup; number 0 if there is none */
     const char *data;
     bool live;   /* a server works on it */
     int data_fd; /* its lock, held shared while none does; -1 */
@@ -45,16 +55,17 @@ struct backup {
     uint64_t moved; /* bytes, for progress */
     uint64_t copied_files, copied_bytes, kept_files, kept_bytes;
     struct err engine_error; /* why the engine's data was left out */
-    bool engine_before;      /* the last backup has it */
 };
 
 /* Makes a backup of data in dir. 0: it is committed, and *b says what is in it; backup_free it in
  * any case. ERR_USAGE: dir cannot be used for it. ERR_LOCKED: another one is being made there.
  * ERR_CORRUPT: the copy, or the last backup, is damaged (e->text). ERR_REFUSED: it would be without
- * the engine's data, and the last one, which it would replace, is with it. ERR_CONNECT, ERR_IO,
- * ERR_NO_SPACE, ERR_NO_MEMORY. After a failure the last backup is as good as before. */
+ * the engine's data, and the last one, which it would replace, is with it; or it does not continue
+ * the last one. ERR_CONNECT, ERR_IO, ERR_NO_SPACE, ERR_NO_MEMORY. After a failure the last backup
+ * is as good as before. */
 int backup_run(struct backup *b, const char *data, const char *dir,
-               const struct client_target *target, struct err *e) MUST_CHECK;
+               const struct client_target *target, const struct backup_options *options,
+               struct err *e) MUST_CHECK;
 void backup_free(struct backup *b);
 
 /* ---- backup_copy.c: files, one by one ---- */
@@ -99,6 +110,8 @@ int backup_remove(const char *path, struct err *e) MUST_CHECK;
 /* ROOT/path into out. ERR_IO: too long. */
 int backup_join(char out[BACKUP_FULL_MAX], const char *root, const char *path,
                 struct err *e) MUST_CHECK;
+/* 1 if ROOT/path exists, 0 if not, or an error. */
+int backup_exists(const char *root, const char *path, struct err *e) MUST_CHECK;
 void backup_moved(struct backup *b, uint64_t bytes);
 
 /* ---- the stores, in the order of backup.c ---- */
@@ -109,14 +122,48 @@ int backup_engine(struct backup *b, struct err *e) MUST_CHECK;
 
 /* ---- backup_prove.c ---- */
 /* What `tallyman verify` checks, of a directory that nobody works on; fills the position.
- * ERR_CORRUPT: the first violation. */
-int backup_prove(const char *data, struct backup_about *about, struct err *e) MUST_CHECK;
+ * *includes is true if the history passes through the position of `earlier`. ERR_CORRUPT: the first
+ * violation. */
+int backup_prove(const char *data, struct backup_about *about, const struct backup_about *earlier,
+                 bool *includes, struct err *e) MUST_CHECK;
+
+/* ---- backup_lineage.c ---- */
+/* ERR_REFUSED if the new tree has lost something that the previous backup holds. */
+int backup_check_lineage(struct backup *b, bool history_continues, struct err *e) MUST_CHECK;
+
+/* ---- backup_verify.c: each returns ERR_CORRUPT for the first violation ---- */
+/* Verifies the files and contents of a backup (number 0: the latest) and fills *about. */
+int backup_verify(const char *dir, uint64_t number, struct backup_about *about,
+                  struct err *e) MUST_CHECK;
+int backup_verify_file(const char *tree, const struct backup_entry *entry,
+                       struct err *e) MUST_CHECK;
+/* Runs backup_prove and requires the history to end at the listed position. */
+int backup_verify_contents(const char *data, const struct backup_about *listed,
+                           struct err *e) MUST_CHECK;
+
+/* ---- backup_set.c ---- */
+/* The number between prefix and suffix, or 0 if the name has another form. */
+uint64_t backup_number_in(const char *name, const char *prefix, const char *suffix);
+/* Reads the list of a backup (number 0: the latest) into *about, then calls fn, unless it is NULL,
+ * for each entry until it fails. ERR_NOT_FOUND: there is no such backup. */
+typedef int backup_entry_fn(void *ctx, const struct backup_entry *entry, struct err *e);
+int backup_each_entry(const char *dir, uint64_t number, struct backup_about *about,
+                      backup_entry_fn *fn, void *ctx, struct err *e) MUST_CHECK;
+/* The newest retained backup with a number under `below`, or 0. */
+int backup_find_older(const char *dir, uint64_t below, uint64_t *number, struct err *e) MUST_CHECK;
+/* Keeps new backups out of dir until the returned descriptor is closed. Fails with a negative
+ * errno, -EWOULDBLOCK if one is being made. */
+int backup_lock_shared(const char *dir);
+/* Saves the previous list under its number if it is to be retained. The caller syncs b->dir. */
+int backup_retain_last(struct backup *b, struct err *e) MUST_CHECK;
+/* Removes the backups that `latest` does not retain, and the trees of interrupted runs. */
+int backup_prune(const char *dir, const struct backup_about *latest, struct err *e) MUST_CHECK;
 
 /* ---- backup_dir.c: the place ---- */
 /* Makes or checks dir, takes its lock, reads the last backup, removes what an interrupted run left,
  * makes the new tree and begins its list. */
 int backup_begin(struct backup *b, const char *dir, struct err *e) MUST_CHECK;
-/* Syncs everything, and then commits the list; the old tree goes. */
+/* Syncs everything, and then commits the list; expired backups go. */
 int backup_commit(struct backup *b, struct err *e) MUST_CHECK;
 /* After a failure: gives the space of the new tree back, unless it may be named. */
 void backup_give_up(struct backup *b);
@@ -126,11 +173,12 @@ struct restore_result {
     struct backup_about about;
     uint64_t files, bytes;
 };
-/* Makes `data` of a backup, paused. verify: also proves it. ERR_USAGE: data exists, or lies in the
- * backup. ERR_NOT_FOUND, ERR_CORRUPT: no whole, unchanged backup; e->text names the file. After
- * another failure the restore may be repeated; until it has ended no server takes the directory. */
-int restore_run(const char *dir, const char *data, bool verify, struct restore_result *out,
-                struct err *e) MUST_CHECK;
+/* Makes `data` of a backup (number 0: the latest), paused. verify: also proves it. ERR_USAGE: data
+ * exists, or lies in the backup. ERR_NOT_FOUND, ERR_CORRUPT: no whole, unchanged backup; e->text
+ * names the file. After another failure the restore may be repeated; until it has ended no server
+ * takes the directory. */
+int restore_run(const char *dir, uint64_t number, const char *data, bool verify,
+                struct restore_result *out, struct err *e) MUST_CHECK;
 /* ERR_REFUSED when an interrupted restore left this directory. */
 int restore_check(const char *data, struct err *e) MUST_CHECK;
 

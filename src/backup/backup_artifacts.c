@@ -81,19 +81,6 @@ static bool id_of(const char *name, const char *tail, char id[UPLOAD_ID_LEN + 1]
     return true;
 }
 
-/* 1: it is there. */
-static int is_there(const char *root, const char *path, struct err *e)
-{
-    char full[BACKUP_FULL_MAX];
-    struct os_stat st;
-    int r = backup_join(full, root, path, e);
-    if (r != 0) {
-        return r;
-    }
-    r = os_stat(full, &st);
-    return r == 0 ? 1 : r == -ENOENT ? 0 : err_os(e, r, "stat", full);
-}
-
 /* ---- packages ---- */
 
 static int take_sidecar(struct walk *w, struct slice package, const char *tail)
@@ -120,7 +107,7 @@ static int take_bytes(struct walk *w, const char *path)
     if (r != 0 && r != ERR_NOT_READY) {
         return r == ERR_NOT_FOUND ? 0 : r;
     }
-    int named = is_there(w->b->data, path, w->e);
+    int named = backup_exists(w->b->data, path, w->e);
     if (named == 1 && r == 0) {
         backup_put(w->b, &entry, kept);
         return 0;
@@ -261,7 +248,7 @@ static int take_partial(struct walk *w, const char *id)
     struct parts p;
     name_of(receipt, "receipts", id, ".json");
     for (int look = 1; look <= LOOKS_MAX; look++) {
-        int r = is_there(w->b->data, receipt, w->e);
+        int r = backup_exists(w->b->data, receipt, w->e);
         if (r != 0) {
             return r == 1 ? take_accepted(w, id) : r;
         }
@@ -293,7 +280,7 @@ static int see_upload(struct walk *w, const char *name)
         return 0;
     }
     name_of(receipt, "receipts", id, ".json");
-    int r = is_there(w->b->tree, receipt, w->e);
+    int r = backup_exists(w->b->tree, receipt, w->e);
     return r == 0 ? take_partial(w, id) : r == 1 ? 0 : r;
 }
 
@@ -317,7 +304,7 @@ static int see_proof(struct walk *w, const char *name)
     for (unsigned i = 0; r >= 0 && i < proof_count(&proof); i++) {
         const char *object_id = proof_member(&proof, i)->object_id;
         name_of(receipt, "receipts", object_id, ".json");
-        r = is_there(w->b->tree, receipt, w->e);
+        r = backup_exists(w->b->tree, receipt, w->e);
         if (r == 0) {
             r = take_accepted(w, object_id);
             r = r == ERR_NOT_FOUND ? 0 : r;

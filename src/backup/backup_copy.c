@@ -28,6 +28,18 @@ int backup_join(char out[BACKUP_FULL_MAX], const char *root, const char *path, s
                                         : err_set(e, ERR_IO, "a path is too long: %.200s", path);
 }
 
+int backup_exists(const char *root, const char *path, struct err *e)
+{
+    char full[BACKUP_FULL_MAX];
+    struct os_stat st;
+    int r = backup_join(full, root, path, e);
+    if (r != 0) {
+        return r;
+    }
+    r = os_stat(full, &st);
+    return r == 0 ? 1 : r == -ENOENT ? 0 : err_os(e, r, "stat", full);
+}
+
 void backup_moved(struct backup *b, uint64_t bytes)
 {
     b->moved += bytes;

@@ -6,7 +6,7 @@
  *   3 directories of the tree and BACKUP synced                  the same
  *   4 backup.json.tmp written, synced                            the same, and this file
  *   5 rename to backup.json, BACKUP synced: the commit           the last backup, or this one
- *   6 the older tree is removed                                  parts of it: removed
+ *   6 expired backups are removed (backup_set.c)                 parts of them: removed
  *
  * Files of the older tree are only read and given second names, so up to step 5 the last backup is
  * untouched. Answers: all errors. */
@@ -18,19 +18,13 @@
 #include "backup/backup.h"
 #include "base/ensure.h"
 #include "os/os.h"
+#include "os/owner.h"
 #include "term/output.h"
 
 #define LIST_TEMP   BACKUP_LIST ".tmp"
-#define LOCK_FILE   "lock"
 #define PIECE_BYTES (1u << 20)
 
 /* ---- is it a place for backups? ---- */
-
-static bool is_tree(const char *name)
-{
-    size_t n = strlen(name);
-    return n > 5 && strncmp(name, "tree-", 5) == 0 && strspn(name + 5, "0123456789") == n - 5;
-}
 
 struct strangers {
     char first[100];
@@ -39,8 +33,10 @@ struct strangers {
 static int see_name(void *ctx, const char *name)
 {
     struct strangers *s = ctx;
-    if (is_tree(name) || strcmp(name, BACKUP_LIST) == 0 || strcmp(name, LIST_TEMP) == 0 ||
-        strcmp(name, LOCK_FILE) == 0 || strcmp(name, "lost+found") == 0) {
+    if (backup_number_in(name, "tree-", "") != 0 ||
+        backup_number_in(name, "backup-", ".json") != 0 || strcmp(name, BACKUP_LIST) == 0 ||
+        strcmp(name, LIST_TEMP) == 0 || strcmp(name, BACKUP_LOCK) == 0 ||
+        strcmp(name, "lost+found") == 0) {
         return 0;
     }
     (void)snprintf(s->first, sizeof s->first, "%.90s", name);
@@ -107,13 +103,14 @@ static int find_place(struct backup *b, const char *dir, struct err *e)
     }
     memcpy(b->dir, real, strlen(real) + 1);
     free(real);
+    os_create_files_as_owner_of(b->dir);
     return check_place(b, e);
 }
 
 static int take_lock(struct backup *b, struct err *e)
 {
     char path[BACKUP_FULL_MAX];
-    int r = backup_join(path, b->dir, LOCK_FILE, e);
+    int r = backup_join(path, b->dir, BACKUP_LOCK, e);
     if (r != 0) {
         return r;
     }
@@ -123,7 +120,8 @@ static int take_lock(struct backup *b, struct err *e)
     }
     r = os_flock(b->dir_fd, LOCK_EX | LOCK_NB);
     if (r == -EWOULDBLOCK) {
-        return err_set(e, ERR_LOCKED, "another backup is being made in %.200s", b->dir);
+        return err_set(e, ERR_LOCKED,
+                       "another backup is being made, verified or restored in %.200s", b->dir);
     }
     return r < 0 ? err_os(e, r, "lock", path) : 0;
 }
@@ -135,9 +133,13 @@ static int known_cmp(const void *a, const void *b)
     return memcmp(a, b, sizeof((const struct backup_known *)a)->name);
 }
 
-static int add_known(struct backup *b, const struct backup_entry *entry, struct err *e)
+static int add_known(void *ctx, const struct backup_entry *entry, struct err *e)
 {
+    struct backup *b = ctx;
     uint8_t digest[SHA256_LEN];
+    if (entry->directory) {
+        return 0;
+    }
     if (b->known_count == b->known_cap) {
         size_t cap = b->known_cap == 0 ? 256 : b->known_cap * 2;
         struct backup_known *grown = realloc(b->known, cap * sizeof *grown);
@@ -155,54 +157,38 @@ static int add_known(struct backup *b, const struct backup_entry *entry, struct 
     return 0;
 }
 
-static int read_last(struct backup *b, struct backup_about *last, struct err *e)
+static int is_later_tree(void *ctx, const char *name)
 {
-    char path[BACKUP_FULL_MAX];
-    struct backup_reader reader;
-    struct backup_entry entry;
-    int r = backup_join(path, b->dir, BACKUP_LIST, e);
-    if (r == 0) {
-        r = backup_reader_open(&reader, path, last, e);
+    (void)ctx;
+    return backup_number_in(name, "tree-", "") > 1;
+}
+
+/* An interrupted first run leaves tree 1 with the temporary list. Any other tree with data is a
+ * backup whose list was lost, and must not be removed as a leftover. */
+static int check_first_run(struct backup *b, struct err *e)
+{
+    if (os_list(b->dir, is_later_tree, NULL) > 0 ||
+        (backup_exists(b->dir, "tree-000001/" BACKUP_HEAD_KEY, e) == 1 &&
+         backup_exists(b->dir, LIST_TEMP, e) != 1)) {
+        return err_set(e, ERR_CORRUPT,
+                       "%.150s holds a backup whose " BACKUP_LIST
+                       " is missing: use another directory, or empty this one",
+                       b->dir);
     }
-    if (r != 0) {
-        return r == ERR_NOT_FOUND ? 0 : r;
+    return 0;
+}
+
+static int read_last(struct backup *b, struct err *e)
+{
+    int r = backup_each_entry(b->dir, 0, &b->last, add_known, b, e);
+    if (r == ERR_NOT_FOUND) {
+        return check_first_run(b, e);
     }
-    while ((r = backup_reader_next(&reader, &entry, e)) == 1) {
-        r = entry.directory ? 0 : add_known(b, &entry, e);
-        if (r != 0) {
-            break;
-        }
-    }
-    backup_reader_close(&reader);
     if (r == 0 && b->known_count > 1) {
         qsort(b->known, b->known_count, sizeof *b->known, known_cmp);
     }
-    (void)snprintf(b->old_tree, sizeof b->old_tree, "%s/%s", b->dir, last->tree);
+    (void)snprintf(b->old_tree, sizeof b->old_tree, "%s/%s", b->dir, b->last.tree);
     return r;
-}
-
-struct left_overs {
-    const struct backup *b;
-    const char *keep; /* "": no tree */
-    struct err *e;
-};
-
-static int remove_left_over(void *ctx, const char *name)
-{
-    struct left_overs *l = ctx;
-    char path[BACKUP_FULL_MAX];
-    if (!is_tree(name) || strcmp(name, l->keep) == 0) {
-        return 0;
-    }
-    return backup_join(path, l->b->dir, name, l->e) == 0 && backup_remove(path, l->e) == 0 ? 0 : 1;
-}
-
-/* Trees that no list names: of an interrupted run, or of the one before the last. */
-static int remove_left_overs(struct backup *b, const char *keep, struct err *e)
-{
-    struct left_overs l = {.b = b, .keep = keep, .e = e};
-    int r = os_list(b->dir, remove_left_over, &l);
-    return r < 0 ? err_os(e, r, "list", b->dir) : r > 0 ? e->code : 0;
 }
 
 static int make_tree(struct backup *b, struct err *e)
@@ -221,7 +207,6 @@ static int make_tree(struct backup *b, struct err *e)
 
 int backup_begin(struct backup *b, const char *dir, struct err *e)
 {
-    struct backup_about last = {0};
     b->piece = malloc(PIECE_BYTES);
     int r = b->piece == NULL ? err_set(e, ERR_NO_MEMORY, "no memory for a piece of a file")
                              : find_place(b, dir, e);
@@ -229,13 +214,13 @@ int backup_begin(struct backup *b, const char *dir, struct err *e)
         r = take_lock(b, e);
     }
     if (r == 0) {
-        r = read_last(b, &last, e);
+        r = read_last(b, e);
     }
     if (r == 0) {
-        r = remove_left_overs(b, last.tree, e);
+        r = backup_prune(b->dir, &b->last, e);
     }
-    b->about.number = last.number + 1;
-    b->engine_before = strcmp(last.engine, "copied") == 0;
+    b->about.number = b->last.number + 1;
+    b->about.keep = b->options.keep != 0 ? b->options.keep : b->last.keep;
     return r == 0 ? make_tree(b, e) : r;
 }
 
@@ -284,7 +269,10 @@ static int rename_list(struct backup *b, struct err *e)
 
 int backup_commit(struct backup *b, struct err *e)
 {
-    int r = sync_directories(b, e);
+    int r = backup_retain_last(b, e);
+    if (r == 0) {
+        r = sync_directories(b, e);
+    }
     if (r == 0) {
         r = backup_writer_sync(&b->list, &b->about, e);
     }
@@ -294,7 +282,7 @@ int backup_commit(struct backup *b, struct err *e)
     if (r == 0) {
         /* It is made; what cannot be removed now the next run removes. */
         struct err left = {0};
-        if (remove_left_overs(b, b->about.tree, &left) != 0) {
+        if (backup_prune(b->dir, &b->about, &left) != 0) {
             output_error("backup", "the older backup stays beside the new one: %s", left.text);
         }
     }

@@ -265,10 +265,10 @@ static int find_data(struct backup *b, struct err *e)
     return err_os(e, fd, "open", full);
 }
 
-/* Who wants no engine any more removes its directory: that is `absent`, and passes. */
+/* An engine directory that is gone is left to backup_lineage.c. */
 static int keep_last(const struct backup *b, const char *word, struct err *e)
 {
-    if (!b->engine_before || strcmp(word, "left_out") != 0) {
+    if (strcmp(b->last.engine, "copied") != 0 || strcmp(word, "left_out") != 0) {
         return 0;
     }
     return err_set(

@@ -128,6 +128,9 @@ static void put_about(struct buf *b, const struct backup_about *a)
     put_number(b, "file_count", a->files);
     put_number(b, "bytes", a->bytes);
     put_text(b, "engine", a->engine);
+    if (a->keep > 1) {
+        put_number(b, "keep", a->keep);
+    }
 }
 
 int backup_writer_sync(struct backup_writer *w, const struct backup_about *about, struct err *e)
@@ -261,6 +264,7 @@ static bool tree_ok(const char *tree)
 
 static bool get_about(struct slice object, struct backup_about *a)
 {
+    (void)get_number(object, "keep", &a->keep); /* optional */
     return get_number(object, "number", &a->number) &&
            get_text(object, "tree", a->tree, sizeof a->tree) && tree_ok(a->tree) &&
            get_text(object, "made_at", a->made_at, sizeof a->made_at) &&

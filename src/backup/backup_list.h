@@ -35,6 +35,7 @@ struct backup_about {
     uint64_t events;
     uint8_t head[SHA256_LEN];
     uint64_t files, bytes;
+    uint64_t keep;   /* backups that the directory retains; 0 and 1 both mean only this one */
     char engine[16]; /* "absent", "copied", "left_out" */
 };
 

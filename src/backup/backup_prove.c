@@ -7,6 +7,7 @@
 
 #include "artifact/verify/verify.h"
 #include "backup/backup.h"
+#include "backup/data_loss.h"
 #include "journal/verify.h"
 #include "store/verify.h"
 #include "term/progress.h"
@@ -15,7 +16,17 @@
 struct proof {
     struct progress progress;
     char first[200];
+    const struct backup_about *earlier;
+    bool includes_earlier;
 };
+
+static void on_batch(void *ctx, const struct verify_batch *batch)
+{
+    struct proof *p = ctx;
+    if (batch->events_after == p->earlier->events) {
+        p->includes_earlier = memcmp(batch->head_after, p->earlier->head, SHA256_LEN) == 0;
+    }
+}
 
 static void on_progress(void *ctx, uint64_t done, uint64_t total)
 {
@@ -43,7 +54,7 @@ static int prove_journal(const char *data, struct proof *p, struct backup_about 
 {
     struct verify_report report;
     progress_start(&p->progress, "verify", PROGRESS_BYTES, 0);
-    int r = verify_journal(data, on_progress, p, &report, e);
+    int r = verify_journal_batches(data, on_progress, p, on_batch, p, &report, e);
     if (r != 0) {
         return r;
     }
@@ -77,10 +88,15 @@ static int prove_artifacts(const char *data, struct proof *p, struct err *e)
                                            : r;
 }
 
-int backup_prove(const char *data, struct backup_about *about, struct err *e)
+int backup_prove(const char *data, struct backup_about *about, const struct backup_about *earlier,
+                 bool *includes, struct err *e)
 {
-    struct proof p = {0};
+    struct proof p = {.earlier = earlier, .includes_earlier = earlier->events == 0};
     int r = prove_journal(data, &p, about, e);
+    *includes = p.includes_earlier;
+    if (r == 0) {
+        r = data_loss_check_database(data, e);
+    }
     if (r == 0) {
         r = prove_queue(data, &p, e);
     }

@@ -23,6 +23,7 @@
 #include "backup/backup.h"
 #include "base/ensure.h"
 #include "os/os.h"
+#include "os/owner.h"
 #include "store/paused.h"
 
 #define PIECE_BYTES (1u << 20)
@@ -58,23 +59,9 @@ int restore_check(const char *data, struct err *e)
 
 /* ---- the backup ---- */
 
-static int open_list(struct restore *t, struct backup_reader *reader, struct err *e)
+static int check_one(void *ctx, const struct backup_entry *entry, struct err *e)
 {
-    char path[BACKUP_FULL_MAX];
-    int r = backup_join(path, t->dir, BACKUP_LIST, e);
-    if (r == 0) {
-        r = backup_reader_open(reader, path, &t->out->about, e);
-    }
-    if (r == ERR_NOT_FOUND) {
-        return err_set(e, r, "%.200s has no %s: it is no backup, or one that was never finished",
-                       t->dir, BACKUP_LIST);
-    }
-    (void)snprintf(t->tree, sizeof t->tree, "%s/%s", t->dir, t->out->about.tree);
-    return r;
-}
-
-static int check_one(struct restore *t, const struct backup_entry *entry, struct err *e)
-{
+    struct restore *t = ctx;
     char path[BACKUP_FULL_MAX];
     struct os_stat st;
     int r = backup_join(path, t->tree, entry->path, e);
@@ -95,25 +82,9 @@ static int check_one(struct restore *t, const struct backup_entry *entry, struct
     return 0;
 }
 
-static int each_entry(struct restore *t,
-                      int (*see)(struct restore *t, const struct backup_entry *entry,
-                                 struct err *e),
-                      struct err *e)
+static int each_entry(struct restore *t, backup_entry_fn *see, struct err *e)
 {
-    struct backup_reader reader;
-    struct backup_entry entry;
-    int r = open_list(t, &reader, e);
-    if (r != 0) {
-        return r;
-    }
-    while ((r = backup_reader_next(&reader, &entry, e)) == 1) {
-        r = see(t, &entry, e);
-        if (r != 0) {
-            break;
-        }
-    }
-    backup_reader_close(&reader);
-    return r;
+    return backup_each_entry(t->dir, t->out->about.number, &t->out->about, see, t, e);
 }
 
 /* ---- the new directory ---- */
@@ -284,8 +255,9 @@ static int restore_file(struct restore *t, const struct backup_entry *entry, str
     return r;
 }
 
-static int restore_one(struct restore *t, const struct backup_entry *entry, struct err *e)
+static int restore_one(void *ctx, const struct backup_entry *entry, struct err *e)
 {
+    struct restore *t = ctx;
     char path[BACKUP_FULL_MAX];
     if (!entry->directory) {
         return restore_file(t, entry, e);
@@ -340,19 +312,6 @@ static int end(struct restore *t, struct err *e)
     return r < 0 ? err_os(e, r, "remove", path) : 0;
 }
 
-/* With --verify; the position must be the one that the backup is named by. */
-static int prove(struct restore *t, struct err *e)
-{
-    struct backup_about proven = {0};
-    const struct backup_about *named = &t->out->about;
-    int r = backup_prove(t->data, &proven, e);
-    if (r == 0 &&
-        (proven.events != named->events || memcmp(proven.head, named->head, SHA256_LEN) != 0)) {
-        r = err_set(e, ERR_CORRUPT, "the journal does not stand where the backup says");
-    }
-    return r;
-}
-
 static int run(struct restore *t, bool verify, struct err *e)
 {
     int r = each_entry(t, check_one, e);
@@ -371,22 +330,32 @@ static int run(struct restore *t, bool verify, struct err *e)
         r = pause_sinks(t, e);
     }
     if (r == 0 && verify) {
-        r = prove(t, e);
+        r = backup_verify_contents(t->data, &t->out->about, e);
     }
     return r == 0 ? end(t, e) : r;
 }
 
-int restore_run(const char *dir, const char *data, bool verify, struct restore_result *out,
-                struct err *e)
+int restore_run(const char *dir, uint64_t number, const char *data, bool verify,
+                struct restore_result *out, struct err *e)
 {
     struct restore t = {.data = data, .out = out};
     memset(out, 0, sizeof *out);
     int r = real_path(dir, t.dir, e);
+    if (r == 0) {
+        r = backup_each_entry(t.dir, number, &out->about, NULL, NULL, e);
+    }
     if (r != 0) {
         return r;
     }
+    (void)snprintf(t.tree, sizeof t.tree, "%s/%s", t.dir, out->about.tree);
+    os_create_files_as_owner_of(data);
+    /* The lock keeps a scheduled backup from removing the tree; a restore never waits for it. */
+    int lock = backup_lock_shared(t.dir);
     t.piece = malloc(PIECE_BYTES);
     r = t.piece == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory") : run(&t, verify, e);
+    if (lock >= 0) {
+        (void)os_close(lock);
+    }
     free(t.piece);
     buf_free(&t.directories);
     return r;

@@ -45,6 +45,7 @@ static void print_json(const struct backup *k)
     json_put_name(&b, "chain_head");
     json_put_string(&b, slice_of(hex, sizeof hex));
     buf_put_char(&b, '}');
+    put_member(&b, "keep", a->keep > 1 ? a->keep : 1);
     put_member(&b, "files", a->files);
     put_member(&b, "bytes", a->bytes);
     put_member(&b, "copied_files", k->copied_files);
@@ -77,13 +78,14 @@ static void print_lines(const struct backup *k)
                   (unsigned long long)k->copied_files, (unsigned long long)k->copied_bytes);
 }
 
-static int run(const char *dir, const struct client_target *target, bool json)
+static int run(const char *dir, const struct client_target *target,
+               const struct backup_options *how, bool json)
 {
     static struct backup b; /* paths: large */
     struct err e = {0};
     const char *data = target->data != NULL ? target->data : config_default_data();
     int code = EXIT_DONE;
-    int r = backup_run(&b, data, dir, target, &e);
+    int r = backup_run(&b, data, dir, target, how, &e);
     if (r != 0) {
         output_error(VERB, "%s", e.text);
         code = r == ERR_USAGE ? EXIT_USAGE : r == ERR_CORRUPT ? EXIT_VIOLATION : EXIT_FAILED;
@@ -105,9 +107,21 @@ static int run(const char *dir, const struct client_target *target, bool json)
 int verb_backup(int argc, char **argv)
 {
     bool json = false;
+    struct backup_options how = {0};
     struct client_target target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = RETRY_S};
     const struct arg_option options[] = {
         CLIENT_OPTION_DATA(target),
+        {.name = "keep",
+         .type = ARG_U64,
+         .target = &how.keep,
+         .value = "N",
+         .min = 1,
+         .max = 10000,
+         .help = "retain the latest N backups; DIR remembers the number (at first 1)"},
+        {.name = "replace",
+         .type = ARG_SWITCH,
+         .target = &how.replace,
+         .help = "back up even if the data directory does not continue the latest backup"},
         {.name = "retry",
          .type = ARG_U64,
          .target = &target.retry_s,
@@ -119,11 +133,12 @@ int verb_backup(int argc, char **argv)
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "DIR",
-        .about = "Copies a data directory to DIR, beside a running server or without one, verifies "
-                 "the copy,\nand commits it. Into the same DIR again: only what is new is copied. "
-                 "Exit code 3: what was\ncopied, or the last backup, is damaged. 4: it is whole "
-                 "but for the "
-                 "engine's data,\nwhich are there and could not be copied.\n",
+        .about =
+            "Copies a data directory to DIR and verifies the copy. The server may be running.\n"
+            "Later runs copy only what is new. They refuse a data directory that belongs to\n"
+            "another instance or has lost data that the latest backup holds.\n"
+            "Exit code 3: the copy or the latest backup is damaged.\n"
+            "Exit code 4: the backup is complete except for the embedded engine's data.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options,
         .operands_min = 1,
@@ -131,6 +146,6 @@ int verb_backup(int argc, char **argv)
     struct args args;
     int code = EXIT_USAGE;
     return args_begin(&verb, argc, argv, &args, &code)
-               ? output_close(VERB, run(args.operand[0], &target, json))
+               ? output_close(VERB, run(args.operand[0], &target, &how, json))
                : code;
 }

@@ -24,11 +24,11 @@ static void print_json(const struct restore_result *t, const char *data, bool ve
     buf_free(&b);
 }
 
-static int run(const char *dir, const char *data, bool verify, bool json)
+static int run(const char *dir, uint64_t number, const char *data, bool verify, bool json)
 {
     struct restore_result result;
     struct err e = {0};
-    int r = restore_run(dir, data, verify, &result, &e);
+    int r = restore_run(dir, number, data, verify, &result, &e);
     if (r != 0) {
         output_error(VERB, "%s", e.text);
         return r == ERR_USAGE ? EXIT_USAGE : r == ERR_CORRUPT ? EXIT_VIOLATION : EXIT_FAILED;
@@ -51,6 +51,7 @@ static int run(const char *dir, const char *data, bool verify, bool json)
 
 int verb_restore(int argc, char **argv)
 {
+    uint64_t number = 0;
     bool json = false;
     bool verify = false;
     const char *data = NULL;
@@ -60,6 +61,13 @@ int verb_restore(int argc, char **argv)
          .target = &data,
          .value = "DIR",
          .help = "the data directory to make; it must not exist, or be empty"},
+        {.name = "number",
+         .type = ARG_U64,
+         .target = &number,
+         .value = "N",
+         .min = 1,
+         .max = UINT32_MAX,
+         .help = "restore backup N instead of the latest; verify --backup lists them"},
         {.name = "verify",
          .type = ARG_SWITCH,
          .target = &verify,
@@ -85,5 +93,5 @@ int verb_restore(int argc, char **argv)
         output_error(VERB, "needs --data DIR");
         return EXIT_USAGE;
     }
-    return output_close(VERB, run(args.operand[0], data, verify, json));
+    return output_close(VERB, run(args.operand[0], number, data, verify, json));
 }

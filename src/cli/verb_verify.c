@@ -3,8 +3,10 @@
  * artifact/verify/verify.h). Prints one JSON report with --json, lines otherwise. Exit 0: no
  * violation; 3: a violation; 1: could not look. */
 #include "artifact/verify/verify.h"
+#include "backup/data_loss.h"
 #include "base/hash.h"
 #include "cli/verbs.h"
+#include "cli/verify_backup.h"
 #include "cli/verify_head.h"
 #include "config/config.h"
 #include "journal/verify.h"
@@ -64,6 +66,9 @@ static void on_violation(void *ctx, const char *text)
 static int check_queue(const char *data, struct queue_report *q, struct err *e)
 {
     int r = store_verify(data, on_violation, q, &q->result, e);
+    if (r == 0 && q->result.absent) {
+        r = data_loss_check_database(data, e);
+    }
     if (r == ERR_CORRUPT) {
         on_violation(q, e->text);
         q->result.violations++;
@@ -183,6 +188,7 @@ static void print_queue(const struct queue_report *q)
 {
     const struct store_verify_result *r = &q->result;
     if (r->absent) {
+        output_put(buf_slice(&q->violations));
         return;
     }
     output_printf("queue: %llu queued events, %llu receipts, %llu quarantined, %llu rejected, %llu "
@@ -363,11 +369,25 @@ static int run_with_head(const char *data, bool chain, bool json, const struct h
     return code;
 }
 
+static int run_on_backups(const char *dir, uint64_t number, bool json, bool other_options)
+{
+    if (dir == NULL || other_options) {
+        output_error("verify", dir == NULL
+                                   ? "--number needs --backup"
+                                   : "--backup can be combined only with --number and --json");
+        return EXIT_USAGE;
+    }
+    return verify_backups(dir, number, json);
+}
+
 int verb_verify(int argc, char **argv)
 {
     struct head_options head = {0};
     bool json = false;
     bool chain = false;
+    bool data_given = false;
+    const char *backup = NULL;
+    uint64_t number = 0;
     const char *data = config_default_data();
     int code = EXIT_DONE;
     const struct arg_option options[] = {
@@ -375,7 +395,20 @@ int verb_verify(int argc, char **argv)
          .type = ARG_TEXT,
          .target = &data,
          .value = "DIR",
-         .help = "the data directory"},
+         .help = "the data directory",
+         .given = &data_given},
+        {.name = "backup",
+         .type = ARG_TEXT,
+         .target = &backup,
+         .value = "DIR",
+         .help = "verify and list the backups in DIR instead of a data directory"},
+        {.name = "number",
+         .type = ARG_U64,
+         .target = &number,
+         .value = "N",
+         .min = 1,
+         .max = UINT32_MAX,
+         .help = "with --backup: verify only backup N"},
         {.name = "chain",
          .type = ARG_SWITCH,
          .target = &chain,
@@ -409,6 +442,11 @@ int verb_verify(int argc, char **argv)
     struct args args;
     if (!args_begin(&verb, argc, argv, &args, &code)) {
         return code;
+    }
+    if (backup != NULL || number != 0) {
+        bool others =
+            data_given || chain || head.head != NULL || head.key != NULL || head.receipts.count > 0;
+        return output_close("verify", run_on_backups(backup, number, json, others));
     }
     return output_close("verify", run_with_head(data, chain, json, &head));
 }

@@ -16,7 +16,7 @@
 
 #include "base/ensure.h"
 #include "journal/chain.h"
-#include "os/os.h"
+#include "os/text_file.h"
 #include "term/output.h"
 #include "json/read.h"
 #include "json/write.h"
@@ -36,25 +36,12 @@ struct verify_head_receipt {
 
 static int read_file(const char *path, struct buf *out, struct err *e)
 {
-    struct os_stat st = {0};
-    int64_t n = -1;
-    int fd = os_open(path, O_RDONLY, 0);
-
-    if (fd < 0) {
-        (void)err_os(e, fd, "open", path);
+    if (text_file_load(path, FILE_BYTES_MAX, out, e) != 0) {
         e->code = ERR_USAGE;
         return ERR_USAGE;
     }
-    if (os_fstat(fd, &st) == 0 && st.size <= FILE_BYTES_MAX &&
-        buf_reserve(out, (size_t)st.size + 1)) {
-        n = os_pread_full(fd, out->ptr, (size_t)st.size, 0);
-    }
-    (void)os_close(fd);
-    if (n < 0) {
-        return err_set(e, ERR_USAGE, "%.200s cannot be read, or is far too long", path);
-    }
-    out->len = (size_t)n;
-    return 0;
+    /* The parsers get a valid pointer even for an empty file. */
+    return buf_reserve(out, 1) ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory");
 }
 
 static int load_head(struct verify_head *v, const char *path, struct err *e)

@@ -1,0 +1,104 @@
+/* backup_lineage: refuses a new backup that does not continue the previous one, because committing
+ * it would delete data that may exist nowhere else.
+ *
+ * The two finished copies are compared, so a running server cannot change the result. Only things
+ * that normal operation never removes are checked. The signing key serves as the instance id: every
+ * instance creates its own, and every backup includes it. */
+#include <fnmatch.h>
+
+#include "backup/backup.h"
+#include "store/lineage.h"
+#include "store/store.h"
+#include "term/output.h"
+
+struct comparison {
+    struct backup *b;
+    bool had_projects;
+    bool other_key;
+};
+
+/* Files that stay for the life of an instance. The path of the table's definition contains the UUID
+ * of its database, which changes when the engine starts again from nothing. */
+static bool is_permanent(const char *path)
+{
+    return strcmp(path, STORE_FILE) == 0 || fnmatch("receipts/*.json", path, 0) == 0 ||
+           fnmatch("engine/data/store/*/events_v2.sql", path, 0) == 0;
+}
+
+static int compare_database(struct comparison *c, const struct backup_entry *entry, struct err *e)
+{
+    char older[BACKUP_FULL_MAX];
+    char newer[BACKUP_FULL_MAX];
+    int r = backup_join(older, c->b->old_tree, STORE_FILE, e);
+    if (r == 0) {
+        r = backup_join(newer, c->b->tree, STORE_FILE, e);
+    }
+    if (r == 0) {
+        r = store_check_lineage(older, newer, &c->had_projects, e);
+    }
+    /* A damaged copy proves nothing, and must not prevent the backup that replaces it. */
+    if (r != 0 && backup_verify_file(c->b->old_tree, entry, NULL) == ERR_CORRUPT) {
+        output_error("backup", "%s is damaged and was not compared with the new copy", older);
+        c->had_projects = true;
+        return 0;
+    }
+    return r;
+}
+
+static int compare_entry(void *ctx, const struct backup_entry *entry, struct err *e)
+{
+    struct comparison *c = ctx;
+    if (strcmp(entry->path, BACKUP_HEAD_KEY) == 0) {
+        int r = backup_verify_file(c->b->tree, entry, e);
+        c->other_key = r == ERR_CORRUPT;
+        return c->other_key ? 0 : r;
+    }
+    /* The database precedes the engine in the list. Without a project the engine has no events. */
+    bool engine = fnmatch("engine/*", entry->path, 0) == 0;
+    if (!is_permanent(entry->path) || (engine && !c->had_projects)) {
+        return 0;
+    }
+    int r = backup_exists(c->b->tree, entry->path, e);
+    if (r == 0) {
+        return err_set(e, ERR_REFUSED, "%.100s is missing",
+                       engine ? "the embedded engine's data" : entry->path);
+    }
+    if (r < 0) {
+        return r;
+    }
+    return strcmp(entry->path, STORE_FILE) == 0 ? compare_database(c, entry, e) : 0;
+}
+
+static int compare(struct backup *b, bool history_continues, struct err *e)
+{
+    struct comparison c = {.b = b};
+    struct backup_about last;
+    if (!history_continues) {
+        return b->about.events < b->last.events
+                   ? err_set(e, ERR_REFUSED, "its history has %llu events and the backup has %llu",
+                             (unsigned long long)b->about.events,
+                             (unsigned long long)b->last.events)
+                   : err_set(e, ERR_REFUSED, "it has a different history");
+    }
+    int r = backup_each_entry(b->dir, 0, &last, compare_entry, &c, e);
+    if (r == 0 && c.other_key && (c.had_projects || last.events > 0)) {
+        return err_set(e, ERR_REFUSED, BACKUP_HEAD_KEY " is missing or different");
+    }
+    return r;
+}
+
+int backup_check_lineage(struct backup *b, bool history_continues, struct err *e)
+{
+    if (b->last.number == 0 || b->options.replace) {
+        return 0;
+    }
+    int r = compare(b, history_continues, e);
+    if (r == ERR_REFUSED) {
+        struct err why = *e;
+        return err_set(e, r,
+                       "the data directory does not continue backup %llu of %s: %.110s. The backup "
+                       "is unchanged. Restore it, use another backup directory, or pass --replace",
+                       (unsigned long long)b->last.number, b->last.made_at, why.text);
+    }
+    return r;
+}

@@ -1,0 +1,75 @@
+/* data_loss: the evidence is the order of a first start. The journal is durable before index/ and
+ * the database file are created, the file before receipts/, and its schema before the engine runs
+ * or a receipt is written. A crash during the first start is therefore not taken for a loss. */
+#include "backup/data_loss.h"
+
+#include <errno.h>
+
+#include "backup/backup.h"
+#include "base/log.h"
+#include "journal/layout.h"
+#include "os/os.h"
+#include "store/store.h"
+
+static bool exists(const char *data, const char *name)
+{
+    return backup_exists(data, name, NULL) == 1;
+}
+
+static int stop_listing(void *ctx, const char *name)
+{
+    (void)ctx;
+    (void)name;
+    return 1;
+}
+
+static bool has_entries(const char *data, const char *name)
+{
+    char path[BACKUP_FULL_MAX];
+    return backup_join(path, data, name, NULL) == 0 && os_list(path, stop_listing, NULL) == 1;
+}
+
+int data_loss_check_database(const char *data, struct err *e)
+{
+    char path[BACKUP_FULL_MAX];
+    struct os_stat st;
+    /* The evidence is read first, so a server that starts meanwhile causes no false report. */
+    bool had_schema = has_entries(data, "receipts") || exists(data, "engine/data/metadata");
+    bool had_file = had_schema || exists(data, "receipts") || exists(data, STORE_FILE "-wal");
+    if (!had_file || backup_join(path, data, STORE_FILE, NULL) != 0) {
+        return 0;
+    }
+    int r = os_stat(path, &st);
+    if (r == -ENOENT || (r == 0 && st.size == 0 && had_schema)) {
+        return err_set(e, ERR_CORRUPT,
+                       STORE_FILE " is %s; it held this data directory's projects, keys and queued "
+                                  "events",
+                       r == 0 ? "empty" : "missing");
+    }
+    return 0;
+}
+
+int data_loss_check_start(const char *data, struct err *e)
+{
+    struct layout layout;
+    struct os_stat st;
+    struct err loss;
+    if (exists(data, "index") && exists(data, STORE_FILE) &&
+        layout_make(&layout, data, NULL) == 0 && os_stat(layout.journal, &st) == -ENOENT) {
+        return err_set(e, ERR_CORRUPT,
+                       "journal/ is missing; it held this data directory's history. Restore a "
+                       "backup, or start a new history after: mkdir -m 700 %.150s",
+                       layout.journal);
+    }
+    if (data_loss_check_database(data, &loss) == 0) {
+        return 0;
+    }
+    if (exists(data, STORE_FILE)) {
+        log_line(LOG_ERROR, "serve", "%s. Starting without them", loss.text);
+        return 0;
+    }
+    return err_set(e, ERR_CORRUPT,
+                   "%.100s. Restore a backup, or start without them after: install -m 600 "
+                   "/dev/null %.125s/" STORE_FILE,
+                   loss.text, data);
+}

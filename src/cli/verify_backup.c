@@ -1,0 +1,90 @@
+/* A damaged backup does not stop the run: the operator needs to know which others are usable. */
+#include "cli/verify_backup.h"
+
+#include <errno.h>
+
+#include "backup/backup.h"
+#include "cli/verbs.h"
+#include "os/os.h"
+#include "term/output.h"
+#include "json/write.h"
+
+struct report {
+    bool json, damaged;
+    struct buf rows;
+};
+
+static void put_json(struct buf *b, const struct backup_about *a, const char *violation)
+{
+    buf_printf(
+        b,
+        "%s{\"number\":%llu,\"ok\":%s,\"frontier_event_count\":%llu,\"files\":%llu,\"bytes\":%llu",
+        b->len > 0 ? "," : "", (unsigned long long)a->number, violation == NULL ? "true" : "false",
+        (unsigned long long)a->events, (unsigned long long)a->files, (unsigned long long)a->bytes);
+    json_put_name(b, "made_at");
+    json_put_string(b, slice_cstr(a->made_at));
+    json_put_name(b, "engine");
+    json_put_string(b, slice_cstr(a->engine));
+    if (violation != NULL) {
+        json_put_name(b, "violation");
+        json_put_string(b, slice_cstr(violation));
+    }
+    buf_put_char(b, '}');
+}
+
+/* Replaces a *number of 0 with that of the latest backup, if its list is readable. */
+static int verify_one(const char *dir, uint64_t *number, struct report *report, struct err *e)
+{
+    struct backup_about a = {0};
+    int r = backup_verify(dir, *number, &a, e);
+    if (r != 0 && r != ERR_CORRUPT) {
+        return r;
+    }
+    a.number = *number != 0 ? *number : a.number;
+    *number = a.number;
+    report->damaged = report->damaged || r != 0;
+    if (report->json) {
+        put_json(&report->rows, &a, r == 0 ? NULL : e->text);
+    } else if (r == 0) {
+        output_printf("backup %llu of %s: ok, %llu history events, %llu files, %llu bytes%s\n",
+                      (unsigned long long)a.number, a.made_at, (unsigned long long)a.events,
+                      (unsigned long long)a.files, (unsigned long long)a.bytes,
+                      strcmp(a.engine, "left_out") == 0 ? ", without the engine's data" : "");
+    } else if (a.number == 0) {
+        output_printf("violation: latest backup: %s\n", e->text);
+    } else {
+        output_printf("violation: backup %llu: %s\n", (unsigned long long)a.number, e->text);
+    }
+    return report->rows.failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : 0;
+}
+
+int verify_backups(const char *dir, uint64_t number, bool json)
+{
+    struct report report = {.json = json};
+    struct err e = {0};
+    bool all = number == 0;
+    int lock = backup_lock_shared(dir);
+    /* A data directory given by mistake has a lock file too. */
+    int r = lock == -EWOULDBLOCK && backup_exists(dir, BACKUP_LIST, NULL) == 1
+                ? err_set(&e, ERR_LOCKED, "a backup is being made in %.200s; try again later", dir)
+                : verify_one(dir, &number, &report, &e);
+    while (r == 0 && all) {
+        r = backup_find_older(dir, number != 0 ? number : UINT64_MAX, &number, &e);
+        if (r != 0 || number == 0) {
+            break;
+        }
+        r = verify_one(dir, &number, &report, &e);
+    }
+    if (lock >= 0) {
+        (void)os_close(lock);
+    }
+    if (r != 0) {
+        output_error("verify", "%s", e.text);
+    } else if (json) {
+        output_printf("{\"ok\":%s,\"backups\":[", report.damaged ? "false" : "true");
+        output_put(buf_slice(&report.rows));
+        output_put(SLICE("]}\n"));
+    }
+    buf_free(&report.rows);
+    return r != 0 ? EXIT_FAILED : report.damaged ? EXIT_VIOLATION : EXIT_DONE;
+}
