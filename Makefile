@@ -7,6 +7,7 @@
 #   make test-full  both, then exhaustive fault sweeps, power cuts, mutants and benchmark checks
 #   make unit       unit tests only        make V=asan unit    the same under ASan+UBSan
 #   make test-clients                      real SDKs and a browser against the server
+#   make docs       regenerate the reference pages; make docs-check only compares them
 #   make bench W=W1 one workload against its peers
 #   make power      power cuts and failing writes of a block device, under ext4 and XFS (as root)
 #   make sabotage   builds with one protection removed each; all must be killed
@@ -195,6 +196,14 @@ $(B)/replay/%: $(B)/obj/tests/fuzz/fuzz_%.o $(B)/obj/tests/fuzz/replay.o $(call 
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)
 	$(Q)$(CC) -o $@ $^ $(ALL_LDFLAGS) $(LIBS) -lm
+
+# ---- generated pages of docs/reference ----
+$(B)/reference-tables: scripts/reference/tables.c $(B)/flags
+	$(call say,LINK,$@)
+	$(Q)$(CC) $(ALL_CFLAGS) -MMD -MP -o $@ $< $(ALL_LDFLAGS)
+.PHONY: docs docs-check
+docs docs-check: $(B)/tallyman $(B)/reference-tables
+	@scripts/reference/generate.py $(if $(filter docs-check,$@),--check) $(B)
 
 # ---- benchmarks' own programs ----
 vpath %.c bench/tools bench/peers

@@ -1,0 +1,98 @@
+"""Runs the examples of the README and the manual. docs/internals/contributing.md describes the conventions."""
+import contextlib
+import dataclasses
+import os
+import pathlib
+import re
+import shlex
+import signal
+import subprocess
+
+import pytest
+
+from conftest import BINARY, ROOT, free_port
+
+ADDRESS = "127.0.0.1:8080"
+PRELUDE = """set -e -o pipefail
+wait_for_delivery() {
+    until tallyman status --json |
+        jq -e '(.sink.connected and .queue.pending == .queue.quarantined) or .sinks.paused or .sink == null' >/dev/null
+    do sleep 0.1; done
+}
+"""
+
+
+@dataclasses.dataclass
+class Example:
+    line: int
+    command: str
+    expected: list
+
+
+def examples_in(text):
+    examples = []
+    runs = False
+    for block in re.finditer(r"^```(.*)\n((?:.*\n)*?)```$", text, re.M):
+        kind, body = block.groups()
+        if kind == "text output":
+            assert runs, f"this output follows no example that runs:\n{body}"
+            examples[-1].expected += body.splitlines()
+            continue
+        runs = kind in ("sh", "sql")
+        if runs:
+            command = body if kind == "sh" else f"tallyman query --project shop --format csv {shlex.quote(body)}\n"
+            examples.append(Example(text.count("\n", 0, block.start()) + 1, command, []))
+    return examples
+
+
+def run_script(script, directory):
+    """Returns the exit status, or None after a timeout. Ends any process that the script leaves behind."""
+    environment = {"PATH": f"{pathlib.Path(BINARY).resolve().parent}:{os.environ['PATH']}", "HOME": str(directory)}
+    with subprocess.Popen(["bash", "-c", script], cwd=directory, env=environment, stdin=subprocess.DEVNULL,
+                          start_new_session=True) as shell:
+        try:
+            return shell.wait(180)
+        except subprocess.TimeoutExpired:
+            return None
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(shell.pid, signal.SIGKILL)
+
+
+def check_page(text, make_server, directory):
+    flags = shlex.split(" ".join(re.findall(r"^<!-- serve: (.*) -->$", text, re.M)))
+    # No example may reach the real Internet Archive.
+    unused = f"http://127.0.0.1:{free_port()}"
+    server = make_server(*flags, env={"TALLYMAN_ARCHIVE_S3_URL": unused, "TALLYMAN_ARCHIVE_METADATA_URL": unused})
+    (directory / "examples").symlink_to(ROOT / "examples")
+    examples = examples_in(text.replace(ADDRESS, f"{server.host}:{server.port}"))
+    script = "".join(f"wait_for_delivery\n{{\n{e.command}}} >.output-{e.line} 2>&1\ntouch .passed-{e.line}\n"
+                     for e in examples)
+    status = run_script(PRELUDE + script, directory)
+    for example in examples:
+        path = directory / f".output-{example.line}"
+        output = path.read_text() if path.exists() else "(not run: queued events were not delivered)"
+        context = f"the example at line {example.line}:\n{example.command}\n{output}"
+        assert (directory / f".passed-{example.line}").exists(), f"exit status {status} from {context}"
+        for line in example.expected:
+            pattern = ".*".join(map(re.escape, line.split("…")))
+            assert re.search(rf"(?<!\w){pattern}(?!\w)", output), f"{line} is missing from {context}"
+    assert server.stop() == 0
+
+
+PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/guides/*.md")), *sorted(ROOT.glob("docs/operations/*.md"))]
+
+
+@pytest.mark.parametrize("page", [p for p in PAGES if examples_in(p.read_text())], ids=lambda page: page.stem)
+def test_examples_work_as_written(page, make_server, workdir):
+    check_page(page.read_text(), make_server, workdir)
+
+
+@pytest.mark.no_engine
+@pytest.mark.parametrize("text, message", [
+    ("```sh\nfalse | cat\ntrue\n```\n", "exit status 1"),
+    ("```sh\necho 12\n```\n```text output\n2\n```\n", "2 is missing"),
+], ids=["failing command", "wrong output"])
+def test_broken_examples_are_reported(text, message, make_server, workdir):
+    with pytest.raises(AssertionError, match=message):
+        check_page(text, make_server, workdir)
