@@ -38,7 +38,8 @@ static void print_usage(void)
 int main(int argc, char **argv)
 {
     output_guard_descriptors();
-    (void)signal(SIGXFSZ, SIG_IGN); /* a write past the file size limit fails with EFBIG */
+    /* A write past the file size limit then fails with EFBIG. */
+    (void)sigaction(SIGXFSZ, &(struct sigaction){.sa_handler = SIG_IGN}, NULL);
     const char *name = argc > 1 ? argv[1] : NULL;
     if (name == NULL) {
         output_error("", "a verb is missing (see tallyman --help)");

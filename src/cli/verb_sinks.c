@@ -9,6 +9,7 @@
 #include "cli/command.h"
 #include "config/config.h"
 #include "os/os.h"
+#include "os/owner.h"
 #include "store/paused.h"
 
 #define REASON "paused by tallyman sinks pause"
@@ -55,6 +56,7 @@ static int take_lock(const char *data, int *fd, struct err *e)
     if (r != 0) {
         return r;
     }
+    os_create_files_as_owner_of(data);
     *fd = os_open(path, O_RDWR | O_CREAT, 0600);
     if (*fd < 0) {
         return err_os(e, *fd, "open", path);

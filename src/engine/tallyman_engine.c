@@ -374,7 +374,8 @@ int main(int argc, char **argv)
         return ENGINE_EXIT_USAGE;
     }
     block_signals();
-    (void)signal(SIGXFSZ, SIG_IGN); /* a write past the file size limit fails with EFBIG */
+    /* A write past the file size limit then fails with EFBIG. */
+    (void)sigaction(SIGXFSZ, &(struct sigaction){.sa_handler = SIG_IGN}, NULL);
     char parent[PATH_BYTES];
     folder_of(o.data, parent);
     os_create_files_as_owner_of(parent);
