@@ -1,11 +1,12 @@
 /* lineage: rows can be deleted on purpose, so a missing row proves nothing. The check uses what
  * deletion leaves alone: id counters never fall, and an id is never given to a second project. The
- * queries must work on every schema version, because the older copy is not migrated. */
+ * queries must work on every released schema, because the older copy is not migrated. */
 #include "store/lineage.h"
 
 #include "store/db.h"
 #include "store/verify_internal.h"
 
+#define FROM_PROJECTS    " FROM projects p LEFT JOIN project_counters c ON c.project = p.id"
 #define PROJECTS_CREATED "SELECT seq FROM sqlite_sequence WHERE name = 'projects'"
 
 static int compare_counters(struct sqlite3 *older, struct sqlite3 *newer, struct err *e)
@@ -32,13 +33,18 @@ static int compare_counters(struct sqlite3 *older, struct sqlite3 *newer, struct
     return r;
 }
 
+/* A restore can raise next_event_id, so each project's count of accepted events is compared too.
+ * A project without a valid key is exempt, because it may be in the middle of its deletion. */
 static int compare_projects(struct sqlite3 *older, struct sqlite3 *newer, struct err *e)
 {
     struct sqlite3_stmt *list = NULL;
     struct sqlite3_stmt *conflict = NULL;
-    int r = db_prepare(older, "SELECT id, created_ms FROM projects", &list, e);
+    int r = db_prepare(older, "SELECT p.id, p.created_ms, c.receipts" FROM_PROJECTS, &list, e);
     if (r == 0) {
-        r = db_prepare(newer, "SELECT 1 FROM projects WHERE id = ?1 AND created_ms <> ?2",
+        r = db_prepare(newer,
+                       "SELECT p.created_ms <> ?2" FROM_PROJECTS
+                       " WHERE p.id = ?1 AND (p.created_ms <> ?2 OR (c.receipts < ?3 AND"
+                       " EXISTS(SELECT 1 FROM keys WHERE project = ?1 AND revoked_ms IS NULL)))",
                        &conflict, e);
     }
     while (r == 0) {
@@ -46,13 +52,19 @@ static int compare_projects(struct sqlite3 *older, struct sqlite3 *newer, struct
         if (r != 1) {
             break;
         }
-        db_bind_int(conflict, 1, sqlite3_column_int64(list, 0));
-        db_bind_int(conflict, 2, sqlite3_column_int64(list, 1));
+        for (int i = 0; i < 3; i++) {
+            db_bind_int(conflict, i + 1, sqlite3_column_int64(list, i));
+        }
         r = db_step(conflict, "read the projects", e);
+    }
+    if (r == 1) {
+        bool other = sqlite3_column_int(conflict, 0) != 0;
+        r = err_set(e, ERR_REFUSED, STORE_FILE " %s",
+                    other ? "has different projects" : "lacks captured events");
     }
     (void)sqlite3_finalize(list);
     (void)sqlite3_finalize(conflict);
-    return r == 1 ? err_set(e, ERR_REFUSED, STORE_FILE " has different projects") : r;
+    return r;
 }
 
 int store_check_lineage(const char *older, const char *newer, bool *used, struct err *e)

@@ -87,6 +87,8 @@ def test_only_a_restore_of_the_latest_backup_continues_it(server, place, workdir
     capture(server, token)
     backup(server.data, place)
     run("restore", place, "--number", 1, "--data", workdir / "older")
+    with contextlib.closing(sqlite3.connect(workdir / "older" / "tallyman.sqlite")) as db:
+        db.executescript("UPDATE meta SET value = value + 100 WHERE name = 'next_event_id'")
     assert_refused(workdir / "older", place, "lacks captured events")
     run("restore", place, "--data", workdir / "latest")
     backup(workdir / "latest", place)
