@@ -7,7 +7,8 @@
  * more events than the server has under its id. The conflict says how many those were (E); exactly
  * E are sent again, which must give the original receipt, and the rest goes on under
  * PREFIX@(FIRST+E). If E events do not give the receipt, the content itself has changed, and
- * nothing more is sent. The same holds the other way round when --batch-events was larger before.
+ * nothing more is sent. The same holds the other way round when --batch-events was larger before,
+ * and for batches that were cut short because a pipe was idle.
  *
  * Every failure is an answer: exit 1, with the lines of the file it is about. */
 #include <stdio.h>
@@ -19,6 +20,7 @@
 #include "client/batches.h"
 #include "client/client.h"
 #include "term/args.h"
+#include "term/interrupt.h"
 #include "term/output.h"
 #include "term/progress.h"
 #include "json/read.h"
@@ -26,8 +28,9 @@
 
 #define VERB "append"
 /* Room in a request for ids and member names, however they have to be escaped. */
-#define ENVELOPE_MAX 4096
-#define LINES_OF     "%.150s:%llu-%llu"
+#define ENVELOPE_MAX  4096
+#define BATCH_WAIT_MS 1000
+#define LINES_OF      "%.150s:%llu-%llu"
 
 static_assert(BATCHES_CUT_BYTES + ENVELOPE_MAX <= BATCHES_BODY_MAX, "a cut batch fits a request");
 
@@ -216,7 +219,7 @@ static void print_conflict(const struct append *a, size_t count, uint64_t origin
                  LINES_OF
                  ": source \"%.128s\", batch \"%.*s\": the server holds %s under this id, and they "
                  "are not what the file has there now; a file may grow, not change. Nothing "
-                 "more was sent",
+                 "more was sent. Use a new --prefix for new input",
                  a->in.name, first_line(a), last_line(a, count), a->source, (int)id.len,
                  id.ptr != NULL ? id.ptr : "", holds);
     buf_free(&id);
@@ -232,9 +235,13 @@ static bool settle_conflict(struct append *a, size_t *count, uint64_t original)
         print_conflict(a, *count, original);
         return false;
     }
+    a->batches.wait_ms = 0;
     if (batches_cut(&a->batches, (size_t)original, BATCHES_BODY_MAX - ENVELOPE_MAX, &again, &e) !=
         0) {
         output_error(VERB, "%s", e.text);
+        return false;
+    }
+    if (again < original && interrupt_came()) {
         return false;
     }
     if (again < original) {
@@ -256,6 +263,7 @@ static int append_all(struct append *a)
         struct err e = {0};
         size_t count = 0;
         uint64_t original = 0;
+        a->batches.wait_ms = BATCH_WAIT_MS;
         if (batches_cut(&a->batches, (size_t)a->batch_events, BATCHES_CUT_BYTES, &count, &e) != 0) {
             if (a->batches.count > 0) {
                 output_error(VERB, "%s; nothing from line %llu on was sent", e.text, first_line(a));
@@ -277,6 +285,22 @@ static int append_all(struct append *a)
     }
 }
 
+static int report_signal(const struct append *a)
+{
+    unsigned long long stored = a->batches.index;
+
+    if (a->batches.count > 0) {
+        output_error(
+            VERB,
+            "stopped by a signal; events stored: %llu; events from line %llu on have no receipt",
+            stored, first_line(a));
+    } else {
+        output_error(VERB, "stopped by a signal; events stored: %llu%s", stored,
+                     a->in.scan.depth > 0 ? "; an incomplete event was not sent" : "");
+    }
+    return EXIT_FAILED;
+}
+
 static int run(struct append *a, const char *path)
 {
     struct err e = {0};
@@ -290,7 +314,12 @@ static int run(struct append *a, const char *path)
         output_error(VERB, "%s", e.text);
     } else {
         batches_init(&a->batches, &a->in);
+        a->in.live = a->in.size_bytes == 0;
+        if (a->in.live) { /* unlike a file, it cannot be read again */
+            interrupt_catch();
+        }
         code = append_all(a);
+        code = interrupt_came() ? report_signal(a) : code;
         progress_end();
         batches_free(&a->batches);
         if (code == EXIT_DONE && !a->json) {
@@ -368,11 +397,10 @@ int verb_append(int argc, char **argv)
         .name = VERB,
         .operands = "FILE|-",
         .about =
-            "Sends the events of FILE (- is standard input): one JSON object a line, or one JSON "
-            "array.\n"
-            "Prints a receipt for each batch, when the server has it on disk. Running it again is "
-            "safe:\n"
-            "what is stored is recognised by its batch id, also when the file has grown since.\n",
+            "Sends the events in FILE (- is standard input): JSON objects or one array of them,\n"
+            "in UTF-8 or UTF-16, plain or gzipped. Prints a receipt for each stored batch.\n"
+            "Events from a pipe are sent within about a second, and when a signal arrives.\n"
+            "Running it again on the same input is safe, even if the input has grown.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options,
         .operands_min = 1,

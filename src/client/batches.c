@@ -1,11 +1,11 @@
-/* The window and its cuts. A cut depends on the canonical events and the two limits only, never on
- * how the input came in pieces, so a repeated run makes the same ids with the same content and gets
- * the original receipts. Nothing here waits or sends. All conditions are answers. */
+/* The window and its cuts. For a file, a cut depends only on the canonical events and the two
+ * limits. Live input is also cut by time; a rerun learns those cuts from the server's conflicts. */
 #include "client/batches.h"
 
 #include <string.h>
 
 #include "base/ensure.h"
+#include "os/os.h"
 #include "json/write.h"
 
 void batches_init(struct batches *b, struct events *in)
@@ -14,6 +14,7 @@ void batches_init(struct batches *b, struct events *in)
     b->count = 0;
     b->index = 0;
     b->ended = false;
+    b->wait_ms = 0;
     buf_init(&b->text, 0); /* bounded by batches_cut */
 }
 
@@ -22,7 +23,7 @@ void batches_free(struct batches *b)
     buf_free(&b->text);
 }
 
-/* One more event into the window; 1, 0 at the end. */
+/* One more event into the window; 1, or 0 at the end and when the input is idle. */
 static int read_one(struct batches *b, struct err *e)
 {
     ensure(b->count <= BATCHES_EVENTS_MAX);
@@ -30,8 +31,8 @@ static int read_one(struct batches *b, struct err *e)
     uint64_t line = 0;
     int r = b->ended ? 0 : events_next(b->in, &event, &line, e);
     if (r != 1) {
-        b->ended = true;
-        return r;
+        b->ended = r != EVENTS_IDLE;
+        return b->ended ? r : 0;
     }
     buf_put_slice(&b->text, event);
     if (b->text.failed) {
@@ -49,7 +50,11 @@ int batches_cut(struct batches *b, size_t want, size_t bytes_max, size_t *count,
     size_t bytes = 0;
     size_t n = 0;
     *count = 0;
+    b->in->deadline_ns = 0;
     while (n < want) {
+        if (n == 1 && b->wait_ms > 0) {
+            b->in->deadline_ns = os_clock_mono_ns() + b->wait_ms * 1000000;
+        }
         if (n == b->count) {
             int r = read_one(b, e);
             if (r < 0) {

@@ -32,7 +32,8 @@ struct batches {
     struct buf text; /* canonical events, one behind the other */
     struct batches_item items[BATCHES_EVENTS_MAX + 1];
     size_t count;
-    uint64_t index; /* of items[0] in the input, from 0 */
+    uint64_t index;   /* of items[0] in the input, from 0 */
+    uint64_t wait_ms; /* how long a batch of live input waits to fill; 0: without limit */
     bool ended;
 };
 

@@ -10,23 +10,19 @@
 #include <string.h>
 #include <sys/stat.h>
 
-#include "base/ensure.h"
 #include "os/os.h"
+#include "term/interrupt.h"
 
-#define AT_END (-1)
+#define POLL_MS     100
+#define DRAIN_BYTES (1u << 20) /* the most that a pipe holds */
 
 int events_open(struct events *in, const char *path, struct err *e)
 {
     bool standard = strcmp(path, "-") == 0;
-    in->name = standard ? "standard input" : path;
-    in->fd = standard ? 0 : -1;
-    in->own_fd = !standard;
-    in->state = EVENTS_UNKNOWN;
-    in->line = 1;
-    in->read_bytes = 0;
-    in->size_bytes = 0;
-    in->at = 0;
-    in->len = 0;
+    *in = (struct events){.name = standard ? "standard input" : path,
+                          .fd = standard ? 0 : -1,
+                          .own_fd = !standard,
+                          .line = 1};
     buf_init(&in->raw, EVENTS_EVENT_MAX);
     buf_init(&in->canonical, EVENTS_EVENT_MAX);
     in->canon = canon_new();
@@ -43,7 +39,7 @@ int events_open(struct events *in, const char *path, struct err *e)
     if (os_fstat(in->fd, &st) == 0 && S_ISREG(st.mode)) {
         in->size_bytes = st.size;
     }
-    return 0;
+    return text_file_open(&in->text, in->fd, in->name, e);
 }
 
 void events_close(struct events *in)
@@ -52,6 +48,8 @@ void events_close(struct events *in)
         (void)os_close(in->fd);
     }
     in->fd = -1;
+    text_file_close(in->text);
+    in->text = NULL;
     canon_free(in->canon);
     in->canon = NULL;
     buf_free(&in->raw);
@@ -63,20 +61,36 @@ static int bad(const struct events *in, uint64_t line, const char *reason, struc
     return err_set(e, ERR_JSON, "%.150s:%llu: %s", in->name, (unsigned long long)line, reason);
 }
 
-/* Makes sure that unread bytes are there: 1, 0 at the end of the file, or ERR_IO. */
+/* False at the deadline, or after a signal once the bytes already in the pipe have been read. */
+static bool wait_for_input(struct events *in)
+{
+    while (!interrupt_came()) {
+        bool late = in->deadline_ns != 0 && os_clock_mono_ns() >= in->deadline_ns;
+        bool ready = os_poll_in(in->fd, late ? 0 : POLL_MS) != 0; /* the read reports errors */
+        if (ready || late) {
+            return ready;
+        }
+    }
+    in->drain_end = in->drain_end != 0 ? in->drain_end : in->read_bytes + DRAIN_BYTES;
+    return in->read_bytes < in->drain_end && os_poll_in(in->fd, 0) != 0;
+}
+
+/* Returns 1 once there are unread bytes, 0 at the end, EVENTS_IDLE or an error. */
 static int fill(struct events *in, struct err *e)
 {
-    if (in->at < in->len) {
-        return 1;
+    while (in->unread.len == 0) {
+        if (in->live && text_file_needs_input(in->text) && !wait_for_input(in)) {
+            return EVENTS_IDLE;
+        }
+        int r = text_file_next(in->text, &in->unread, e);
+        in->read_bytes = text_file_offset(in->text);
+        if (r != 1) {
+            in->unread.len = 0;
+            /* Ctrl-C also ends the writer, possibly in the middle of an event. */
+            return interrupt_came() ? EVENTS_IDLE : r;
+        }
     }
-    int64_t n = os_read(in->fd, in->chunk, sizeof in->chunk);
-    if (n < 0) {
-        return err_os(e, (int)n, "read", in->name);
-    }
-    in->at = 0;
-    in->len = (size_t)n;
-    in->read_bytes += (uint64_t)n;
-    return n > 0;
+    return 1;
 }
 
 static bool is_space(char c)
@@ -84,120 +98,79 @@ static bool is_space(char c)
     return c == ' ' || c == '\t' || c == '\r' || c == '\n';
 }
 
-/* Skips white space. The next byte stays unread: 1, 0 at the end, or ERR_IO. */
-static int skip_space(struct events *in, struct err *e)
+/* Moves unread bytes to the event. Returns 1 when it is complete, 0 if it needs more, or an error.
+ * A truncated line is detected early, so that it cannot swallow the events that follow it. */
+static int scan_event(struct events *in, struct err *e)
 {
-    for (;;) {
-        int r = fill(in, e);
-        if (r != 1) {
-            return r;
-        }
-        for (; in->at < in->len; in->at++) {
-            if (!is_space(in->chunk[in->at])) {
-                return 1;
+    struct events_scan s = in->scan;
+    size_t n = 0;
+
+    while (n < in->unread.len && s.depth > 0) {
+        char c = in->unread.ptr[n++];
+        if (s.in_string) {
+            if (c == '\n') {
+                return bad(in, in->line, "the line ends inside a string", e);
             }
-            in->line += in->chunk[in->at] == '\n';
-        }
-    }
-}
-
-/* Moves n unread bytes to the event. */
-static int take(struct events *in, size_t n, uint64_t line, struct err *e)
-{
-    ensure(n <= in->len - in->at);
-    buf_put(&in->raw, in->chunk + in->at, n);
-    in->at += n;
-    if (!in->raw.failed) {
-        return 0;
-    }
-    return bad(in, line, "the event is larger than the 32 MiB a request may have", e);
-}
-
-/* The rest of the line, without its end. */
-static int take_line(struct events *in, uint64_t line, struct err *e)
-{
-    for (;;) {
-        int r = fill(in, e);
-        if (r != 1) {
-            return r;
-        }
-        size_t left = in->len - in->at;
-        const char *end = memchr(in->chunk + in->at, '\n', left);
-        size_t n = end != NULL ? (size_t)(end - (in->chunk + in->at)) : left;
-        r = take(in, n, line, e);
-        if (r != 0) {
-            return r;
-        }
-        if (end != NULL) {
-            in->at++;
-            in->line++;
-            return 0;
-        }
-    }
-}
-
-/* From an unread '{' to the brace that closes it, by strings and depth only. */
-static int take_object(struct events *in, uint64_t line, struct err *e)
-{
-    uint64_t depth = 0;
-    bool in_string = false;
-    bool escaped = false;
-    for (;;) {
-        int r = fill(in, e);
-        if (r != 1) {
-            return r == 0 ? bad(in, line, "the file ends inside this event", e) : r;
-        }
-        size_t i = in->at;
-        bool done = false;
-        for (; i < in->len && !done; i++) {
-            char c = in->chunk[i];
+            s.in_string = c != '"' || s.escaped;
+            s.escaped = c == '\\' && !s.escaped;
+        } else if (is_space(c)) {
             in->line += c == '\n';
-            if (in_string) {
-                in_string = c != '"' || escaped;
-                escaped = c == '\\' && !escaped;
-            } else if (c == '"') {
-                in_string = true;
-            } else if (c == '{' || c == '[') {
-                depth++;
-            } else if (c == '}' || c == ']') {
-                depth--;
-                done = depth == 0;
-            }
-        }
-        r = take(in, i - in->at, line, e);
-        if (r != 0 || done) {
-            return r;
+        } else if (c == '{' && s.previous != ':' && s.previous != ',' && s.previous != '[') {
+            return bad(in, s.line, "this event is incomplete or lacks a comma", e);
+        } else {
+            s.in_string = c == '"';
+            s.depth += c == '{' || c == '[';
+            s.depth -= c == '}' || c == ']';
+            s.previous = c;
         }
     }
+    buf_put(&in->raw, in->unread.ptr, n);
+    in->unread = slice_from(in->unread, n);
+    in->scan = s;
+    if (in->raw.failed) {
+        return bad(in, s.line, "the event is larger than the 32 MiB a request may have", e);
+    }
+    return s.depth == 0;
 }
 
-/* Between two elements of the array: 1 when another element begins (unread), 0 behind the closing
- * bracket. */
-static int array_step(struct events *in, struct err *e)
+/* Consumes one byte between events. Returns 0 or an error. */
+static int scan_separator(struct events *in, struct err *e)
 {
-    int r = skip_space(in, e);
-    if (r != 1) {
-        return r == 0 ? bad(in, in->line, "the file ends inside the array", e) : r;
+    char c = in->unread.ptr[0];
+
+    in->unread = slice_from(in->unread, 1);
+    if (is_space(c)) {
+        in->line += c == '\n';
+    } else if (in->state == EVENTS_ARRAY_CLOSED) {
+        return bad(in, in->line, "text behind the array", e);
+    } else if (c == '[' && in->state == EVENTS_UNKNOWN) {
+        in->state = EVENTS_ARRAY_FIRST;
+    } else if (c == ']' && (in->state == EVENTS_ARRAY_FIRST || in->state == EVENTS_ARRAY_NEXT)) {
+        in->state = EVENTS_ARRAY_CLOSED;
+    } else if (in->state == EVENTS_ARRAY_NEXT) {
+        in->state = EVENTS_ARRAY_COMMA;
+        return c == ',' ? 0 : bad(in, in->line, "expected ',' or ']' behind an event", e);
+    } else if (c == '{') {
+        in->state = in->state <= EVENTS_LINES ? EVENTS_LINES : EVENTS_ARRAY_NEXT;
+        in->scan = (struct events_scan){.line = in->line, .depth = 1, .previous = c};
+        buf_clear(&in->raw);
+        buf_put_char(&in->raw, c);
+    } else {
+        return bad(in, in->line, "an event must be a JSON object", e);
     }
-    char c = in->chunk[in->at];
-    if (c == ']') {
-        in->at++;
-        in->state = EVENTS_END;
-        r = skip_space(in, e);
-        return r == 1 ? bad(in, in->line, "text behind the array", e) : r;
+    return 0;
+}
+
+static int end_input(struct events *in, struct err *e)
+{
+    if (in->scan.depth > 0) {
+        return bad(in, in->scan.line, "the file ends inside this event", e);
     }
-    if (in->state == EVENTS_ARRAY_NEXT) {
-        if (c != ',') {
-            return bad(in, in->line, "expected ',' or ']' behind an event", e);
-        }
-        in->at++;
-        r = skip_space(in, e);
-        if (r != 1) {
-            return r == 0 ? bad(in, in->line, "the file ends inside the array", e) : r;
-        }
+    if (in->state > EVENTS_LINES && in->state != EVENTS_ARRAY_CLOSED) {
+        return bad(in, in->line, "the file ends inside the array", e);
     }
-    in->state = EVENTS_ARRAY_NEXT;
-    return 1;
+    in->state = EVENTS_END;
+    return 0;
 }
 
 static int canonical_event(struct events *in, uint64_t line, struct slice *event, struct err *e)
@@ -227,32 +200,16 @@ static int canonical_event(struct events *in, uint64_t line, struct slice *event
 
 int events_next(struct events *in, struct slice *event, uint64_t *line, struct err *e)
 {
-    buf_clear(&in->raw);
-    if (in->state == EVENTS_END) {
-        return 0;
+    int r = 0;
+
+    while (r == 0 && in->state != EVENTS_END) {
+        r = fill(in, e);
+        if (r == 1) {
+            r = in->scan.depth > 0 ? scan_event(in, e) : scan_separator(in, e);
+        } else if (r == 0) {
+            r = end_input(in, e);
+        }
     }
-    int r = skip_space(in, e);
-    if (r < 0) {
-        return r;
-    }
-    if (in->state == EVENTS_UNKNOWN && r == 1) {
-        bool array = in->chunk[in->at] == '[';
-        in->at += array;
-        in->state = array ? EVENTS_ARRAY_FIRST : EVENTS_LINES;
-    }
-    bool array = in->state == EVENTS_ARRAY_FIRST || in->state == EVENTS_ARRAY_NEXT;
-    r = array ? array_step(in, e) : r;
-    if (r != 1) {
-        in->state = EVENTS_END;
-        return r;
-    }
-    *line = in->line;
-    if (in->chunk[in->at] == '\xef' && in->line == 1) {
-        return bad(in, *line, "the file begins with a byte order mark; save it as plain UTF-8", e);
-    }
-    if (in->chunk[in->at] != '{') {
-        return bad(in, *line, "an event must be a JSON object", e);
-    }
-    r = array ? take_object(in, *line, e) : take_line(in, *line, e);
-    return r == 0 ? canonical_event(in, *line, event, e) : r;
+    *line = in->scan.line;
+    return r == 1 ? canonical_event(in, *line, event, e) : r;
 }

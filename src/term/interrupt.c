@@ -8,24 +8,34 @@
 #include <stddef.h>
 
 #include "base/ensure.h"
+#include "os/os.h"
 #include "term/pause.h"
 
 #define STEP_MS 50
+/* timeout(1) signals the process and then its group; that pair counts as one signal. */
+#define REPEAT_NS UINT64_C(250000000)
 
 static atomic_bool came;
 
 static void remember(int number)
 {
-    (void)number;
-    atomic_store(&came, true);
+    static _Atomic uint64_t first_ns;
+    uint64_t now_ns = os_clock_mono_ns();
+
+    if (!atomic_load(&came)) {
+        atomic_store(&first_ns, now_ns);
+        atomic_store(&came, true);
+    } else if (now_ns - atomic_load(&first_ns) > REPEAT_NS) {
+        (void)sigaction(number, &(struct sigaction){.sa_handler = SIG_DFL}, NULL);
+        (void)raise(number);
+    }
 }
 
 void interrupt_catch(void)
 {
     static const int numbers[] = {SIGINT, SIGTERM, SIGHUP};
     /* Without SA_RESTART nothing of ours would change: os/ repeats what EINTR cut. */
-    const struct sigaction action = {.sa_handler = remember,
-                                     .sa_flags = (int)(SA_RESTART | SA_RESETHAND)};
+    const struct sigaction action = {.sa_handler = remember, .sa_flags = SA_RESTART};
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
         struct sigaction before;
         ensure(sigaction(numbers[i], NULL, &before) == 0);

@@ -1,6 +1,6 @@
 /* interrupt: SIGINT, SIGTERM and SIGHUP for verbs that have something to put away before they end.
  *
- * The first signal is only remembered, a second one ends the process as it always does. */
+ * The first signal is only remembered, and another one at least 250 ms later ends the process. */
 #ifndef TERM_INTERRUPT_H
 #define TERM_INTERRUPT_H
 

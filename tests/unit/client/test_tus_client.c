@@ -20,6 +20,7 @@
 #include "net/retry_after.h"
 #include "os/os.h"
 #include "term/interrupt.h"
+#include "term/pause.h"
 #include "term/progress.h"
 
 /* BLAKE3 of "abc", from the test vectors that every implementation shares. */
@@ -605,6 +606,7 @@ static int signalled(int number, bool ignored)
         if (r != (ignored ? 0 : ERR_REFUSED)) {
             _exit(12);
         }
+        pause_ms(300);       /* an immediate repeat counts as the same signal */
         (void)raise(number); /* the second one ends it */
         _exit(13);
     }
