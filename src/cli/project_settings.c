@@ -10,8 +10,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/units.h"
 #include "cli/api.h"
-#include "config/config.h"
 #include "term/output.h"
 #include "json/read.h"
 #include "json/write.h"
@@ -38,7 +38,7 @@ static bool is_size(const char *text)
 {
     uint64_t bytes;
 
-    return text == NULL || text[0] == '\0' || config_bytes(text, &bytes);
+    return text == NULL || text[0] == '\0' || units_parse_size(slice_cstr(text), &bytes);
 }
 
 const char *project_settings_mistake(const struct project_settings *s, bool create)
@@ -156,7 +156,7 @@ static void put_size(struct buf *b, const char *name, const char *value)
         return;
     }
     json_put_name(b, name);
-    if (config_bytes(value, &bytes)) {
+    if (units_parse_size(slice_cstr(value), &bytes)) {
         buf_put_u64(b, bytes);
     } else {
         buf_put_cstr(b, "null"); /* "": others were a mistake */

@@ -6,6 +6,7 @@
 
 #include "cli/command.h"
 #include "cli/verbs.h"
+#include "config/config.h"
 
 struct verb {
     const char *name;
@@ -52,6 +53,9 @@ int main(int argc, char **argv)
     if (strcmp(name, "--version") == 0 || strcmp(name, "-V") == 0) {
         name = "version";
         argc = 2;
+    }
+    if (strcmp(name, "deliver") != 0) { /* it would silently ignore the file's delivery settings */
+        args_enable_config(config_read_data_directory);
     }
     for (size_t i = 0; i < sizeof verbs / sizeof *verbs; i++) {
         if (strcmp(name, verbs[i].name) == 0 && !(argc > 2 && command_exists(name, argv[2]))) {

@@ -22,6 +22,7 @@
 #include "config/config.h"
 #include "net/outbound.h"
 #include "os/os.h"
+#include "term/interrupt.h"
 #include "term/output.h"
 #include "term/pause.h"
 #include "json/read.h"
@@ -29,6 +30,7 @@
 #define CONNECT_TIMEOUT_S 10
 #define PAUSE_FIRST_MS    100
 #define PAUSE_MAX_MS      5000
+#define STOPPING_MS       2000 /* the retry limit after a signal */
 #define NOTE_MS           1500 /* longer pauses are announced */
 
 enum outcome { ANSWERED, BUSY, ABSENT, LOST, BROKEN, STOPPED, NO_MEMORY };
@@ -215,8 +217,10 @@ void client_failure_text(struct client *c, enum client_failure failure, const ch
         (void)err_set(e, ERR_CONNECT, "no server answers at %.180s (%.100s)", c->where, why);
     } else {
         /* libcurl's text names a host and a port that are not in play. */
-        (void)err_set(e, ERR_CONNECT, "no server answers at %.180s (%s); is it running?", c->where,
-                      os_errno != 0 ? strerror((int)os_errno) : "cannot connect");
+        (void)err_set(e, ERR_CONNECT,
+                      "no server answers at %.108s (%s); is it running? If it uses another data "
+                      "directory, give --data, --config or TALLYMAN_DATA",
+                      c->where, os_errno != 0 ? strerror((int)os_errno) : "cannot connect");
     }
 }
 
@@ -324,13 +328,18 @@ int client_do(struct client *c, const struct client_request *req, struct client_
         failing_since_ns = tries == 1 ? start_ns : failing_since_ns;
         uint64_t pause = next_pause_ms(c, &t, out, tries);
         uint64_t spent_ms = (os_clock_mono_ns() - failing_since_ns) / 1000000;
-        if (pause == UINT64_MAX || spent_ms + pause > c->retry_s * 1000) {
+        bool stopping = interrupt_came() && spent_ms + pause > STOPPING_MS;
+        if (pause == UINT64_MAX || stopping || spent_ms + pause > c->retry_s * 1000) {
             c->answered = c->answered || out == BUSY;
             return out == BUSY ? 0 : e->code; /* a 429 to the end is the answer */
         }
         c->answered = c->answered || out == BUSY;
         note_pause(c, out, pause, e);
-        pause_ms(pause);
+        if (interrupt_came()) {
+            pause_ms(pause);
+        } else {
+            (void)interrupt_pause_ms(pause);
+        }
     }
 }
 

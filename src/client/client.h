@@ -47,17 +47,17 @@ struct client_target {
         .name = "token-file", .type = ARG_TEXT, .target = &(t).token_file, .value = "FILE", \
         .help = "file with the token for --url (else TALLYMAN_TOKEN)"                       \
     }
-#define CLIENT_OPTION_TIMEOUT(t)                                                          \
-    {                                                                                     \
-        .name = "timeout", .type = ARG_U64, .target = &(t).timeout_s, .value = "SECONDS", \
-        .min = 1, .max = 86400,                                                           \
-        .help = "give a try up after this long without a byte (default 60)"               \
+#define CLIENT_OPTION_TIMEOUT(t)                                                              \
+    {                                                                                         \
+        .name = "timeout", .type = ARG_SECONDS, .target = &(t).timeout_s, .value = "SECONDS", \
+        .min = 1, .max = 86400,                                                               \
+        .help = "give a try up after this long without a byte (default 60)"                   \
     }
-#define CLIENT_OPTION_RETRY(t)                                                                  \
-    {                                                                                           \
-        .name = "retry", .type = ARG_U64, .target = &(t).retry_s, .value = "SECONDS", .min = 0, \
-        .max = 86400,                                                                           \
-        .help = "try again for this long when the server is busy or gone (default 120)"         \
+#define CLIENT_OPTION_RETRY(t)                                                            \
+    {                                                                                     \
+        .name = "retry", .type = ARG_SECONDS, .target = &(t).retry_s, .value = "SECONDS", \
+        .min = 0, .max = 86400,                                                           \
+        .help = "try again for this long when the server is busy or gone (default 120)"   \
     }
 
 /* Makes a client; connects to nothing yet. ERR_USAGE (URL, token, socket path, with the option's

@@ -33,14 +33,14 @@ struct tus_job {
          .value = "DIR",                                                                  \
          .help = "where unfinished uploads are remembered (default ~/.local/state/...)"}, \
         {.name = "timeout",                                                               \
-         .type = ARG_U64,                                                                 \
+         .type = ARG_SECONDS,                                                             \
          .target = &(j).target.timeout_s,                                                 \
          .value = "SECONDS",                                                              \
          .min = 1,                                                                        \
          .max = 86400,                                                                    \
          .help = "give a try up after this long without a byte (default 60)"},            \
         {.name = "retry",                                                                 \
-         .type = ARG_U64,                                                                 \
+         .type = ARG_SECONDS,                                                             \
          .target = &(j).target.retry_s,                                                   \
          .value = "SECONDS",                                                              \
          .min = 0,                                                                        \

@@ -105,7 +105,8 @@ static int check_clickhouse(struct config *c, struct err *e)
         if (c->clickhouse_user[0] == '\0') {
             return err_set(e, ERR_USAGE, "clickhouse_password_file needs a clickhouse_user");
         }
-        return token_from_file(c->clickhouse_password_file, &c->clickhouse_password, e);
+        return password_from_file("clickhouse_password_file", c->clickhouse_password_file,
+                                  &c->clickhouse_password, e);
     }
     return 0;
 }

@@ -68,9 +68,6 @@ void config_free(struct config *c);
 bool config_begin(struct config *c, const char *verb, const char *about, int argc, char **argv,
                   int *exit_code);
 
-/* A size as a configuration has it: "4096", "512MiB"; false: none. */
-bool config_bytes(const char *text, uint64_t *out);
-
 /* Appends the effective values as one JSON object: {"data":{"value":"./data","from":"env"},...}.
  * The token's content is never in it. */
 void config_print(const struct config *c, struct buf *out);
@@ -78,6 +75,8 @@ void config_print(const struct config *c, struct buf *out);
 /* The data directory a client verb uses without --data: TALLYMAN_DATA, else the default of the
  * table. */
 const char *config_default_data(void);
+/* The data directory of a server started with this settings file. Reads no secret files. */
+int config_read_data_directory(const char *path, char *out, size_t size, struct err *e) MUST_CHECK;
 
 /* Replaces comments outside strings by spaces (line ends kept), in place; positions stay. ERR_JSON
  * with the offset of a block comment that does not end. */

@@ -2,12 +2,14 @@
  * still the operator's; then the strict parser decides whether it is JSON at all (duplicate names
  * included), and only then are members looked at. Every mistake is an answer that names file, line
  * and key; the file is never written. */
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/ensure.h"
 #include "config/config_internal.h"
 #include "os/os.h"
+#include "os/text_file.h"
 #include "json/canon.h"
 #include "json/read.h"
 
@@ -62,24 +64,12 @@ static int load(const char *path, struct buf *text, struct err *e)
         (void)err_os(e, fd, "open configuration file", path);
         return ERR_USAGE;
     }
-    int r = 0;
-    for (;;) {
-        if (!buf_reserve(text, 4096)) {
-            r = err_set(e, ERR_USAGE, "%s: larger than %u bytes", path, FILE_MAX_BYTES);
-            break;
-        }
-        int64_t n = os_read(fd, text->ptr + text->len, 4096);
-        if (n < 0) {
-            (void)err_os(e, (int)n, "read configuration file", path);
-            r = ERR_USAGE;
-        }
-        if (n <= 0) {
-            break;
-        }
-        text->len += (size_t)n;
-    }
+    int r = text_file_load_fd(fd, path, FILE_MAX_BYTES, text, e);
     (void)os_close(fd);
-    return r;
+    if (r == 0 && text->len == 0 && !buf_reserve(text, 1)) { /* the parser needs a pointer */
+        r = err_set(e, ERR_NO_MEMORY, "out of memory");
+    }
+    return r == 0 || r == ERR_NO_MEMORY ? r : ERR_USAGE;
 }
 
 /* JSON screen over the stripped text. */
@@ -224,5 +214,20 @@ int config_read_file(struct config *c, const char *path, struct err *e)
         ensure(r != 0 || !it.bad); /* the text has passed the strict parser */
     }
     buf_free(&text);
+    return r;
+}
+
+int config_read_data_directory(const char *path, char *out, size_t size, struct err *e)
+{
+    const char *env = getenv(config_rows[CONFIG_DATA].env);
+    struct config c = {0};
+    int r = config_read_file(&c, path, e);
+    bool from_file = c.data != NULL && (env == NULL || env[0] == '\0');
+
+    if (r == 0 &&
+        (size_t)snprintf(out, size, "%s", from_file ? c.data : config_default_data()) >= size) {
+        r = err_set(e, ERR_USAGE, "the data directory's path is too long");
+    }
+    config_free(&c);
     return r;
 }

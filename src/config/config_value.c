@@ -1,26 +1,15 @@
-/* Values: from text to a checked field, and back to JSON. Every spelling is decimal digits with at
- * most one suffix; products are checked for overflow before the range is. Paths and addresses are
+/* Values: from text to a checked field, and back to JSON. Paths and addresses are
  * not looked up here: what needs the system is found by who uses it. */
 #include <arpa/inet.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "base/ensure.h"
+#include "base/units.h"
 #include "config/config_internal.h"
 #include "net/transfer.h"
 #include "term/args.h"
 #include "json/write.h"
-
-struct suffix {
-    const char *name;
-    uint64_t factor;
-};
-
-static const struct suffix bytes_suffixes[] = {
-    {"", 1}, {"KiB", 1u << 10}, {"MiB", 1u << 20}, {"GiB", 1u << 30}, {NULL, 0}};
-static const struct suffix ms_suffixes[] = {
-    {"", 1}, {"ms", 1}, {"s", 1000}, {"min", 60000}, {NULL, 0}};
-static const struct suffix no_suffixes[] = {{"", 1}, {NULL, 0}};
 
 static const char *const level_names[] = {"debug", "info", "warn", "error"};
 
@@ -42,41 +31,20 @@ static const void *field_of_const(const struct config *c, enum config_key k)
     return (const char *)c + offsets[k];
 }
 
-static bool parse_number(const char *text, const struct suffix *suffixes, uint64_t *out)
-{
-    char digits[24];
-    size_t n = strspn(text, "0123456789");
-    if (n == 0 || n >= sizeof digits) {
-        return false;
-    }
-    memcpy(digits, text, n);
-    digits[n] = '\0';
-    for (const struct suffix *s = suffixes; s->name != NULL; s++) {
-        if (strcmp(text + n, s->name) == 0) {
-            uint64_t v = 0;
-            return args_u64(digits, &v) && !__builtin_mul_overflow(v, s->factor, out);
-        }
-    }
-    return false;
-}
-
-bool config_bytes(const char *text, uint64_t *out)
-{
-    return parse_number(text, bytes_suffixes, out);
-}
-
 static int set_number(struct config *c, enum config_key k, const char *text, struct err *e)
 {
     const struct config_row *row = &config_rows[k];
     bool bytes = row->type == CONFIG_BYTES;
     bool ms = row->type == CONFIG_MS;
     uint64_t v = 0;
-    if (!parse_number(text, bytes ? bytes_suffixes : ms ? ms_suffixes : no_suffixes, &v)) {
+    bool valid = bytes ? units_parse_size(slice_cstr(text), &v)
+                 : ms  ? units_parse_duration(slice_cstr(text), 1, &v)
+                       : args_u64(text, &v);
+    if (!valid) {
         return err_set(e, ERR_USAGE, "\"%.40s\" is not %s", text,
-                       bytes ? "a size (a number of bytes, or with KiB, MiB or GiB behind it)"
-                       : ms
-                           ? "a duration (a number of milliseconds, or with ms, s or min behind it)"
-                           : "a whole number");
+                       bytes ? "a size (bytes, or with a unit: 500MB, 64KiB, 1.5GiB)"
+                       : ms  ? "a duration (milliseconds, or with a unit: 30s, 5m, 24h, 7d)"
+                             : "a whole number");
     }
     if (v < row->min || v > row->max) {
         return err_set(e, ERR_USAGE, "must be from %llu to %llu%s", (unsigned long long)row->min,

@@ -2,12 +2,14 @@
  */
 #include "config/token.h"
 
+#include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 
 #include "base/ensure.h"
 #include "base/log.h"
 #include "os/os.h"
+#include "os/text_file.h"
 
 #define FILE_MAX_BYTES (TOKEN_MAX + 256) /* the token and some white space around it */
 
@@ -38,54 +40,72 @@ static struct slice trim(struct slice s)
     return s;
 }
 
-/* Reads to the end (pipes too, as a shell's <(...) gives); more than FILE_MAX_BYTES is only known
- * to be too much. */
-static int read_file(int fd, const char *path, char *text, size_t *len, struct err *e)
+static bool password_valid(struct slice s)
 {
-    *len = 0;
-    while (*len <= FILE_MAX_BYTES) {
-        int64_t n = os_read(fd, text + *len, FILE_MAX_BYTES + 1 - *len);
-        if (n < 0) {
-            (void)err_os(e, (int)n, "read token file", path);
-            return ERR_USAGE;
+    for (size_t i = 0; i < s.len; i++) {
+        if ((unsigned char)s.ptr[i] < 0x20 || s.ptr[i] == 0x7f) {
+            return false;
         }
-        if (n == 0) {
-            break;
-        }
-        *len += (size_t)n;
     }
-    return 0;
+    return s.len >= 1 && s.len <= TOKEN_MAX;
+}
+
+/* Appends the trimmed content, or nothing if it is too long. `label` names the file in messages. */
+static int read_secret(const char *label, const char *path, struct buf *out, struct err *e)
+{
+    char name[256];
+    struct buf text = {0};
+    struct os_stat st;
+    int fd = os_open(path, O_RDONLY, 0);
+
+    ensure(out->len == 0);
+    (void)snprintf(name, sizeof name, "%s %.200s", label, path);
+    if (fd < 0) {
+        (void)err_os(e, fd, "open", name);
+        return ERR_USAGE;
+    }
+    if (os_fstat(fd, &st) == 0 && S_ISREG(st.mode) && (st.mode & 077) != 0) {
+        log_line(LOG_WARN, "config", "%s can be read by others (mode %03o)", name, st.mode & 0777u);
+    }
+    int r = buf_reserve(&text, FILE_MAX_BYTES)
+                ? text_file_load_fd(fd, name, FILE_MAX_BYTES, &text, e)
+                : ERR_NO_MEMORY;
+    struct slice secret = trim(buf_slice(&text));
+    (void)os_close(fd);
+    if (r == 0 && secret.len <= TOKEN_MAX) {
+        buf_put_slice(out, secret);
+    }
+    token_forget(&text);
+    if (r == ERR_NO_MEMORY || out->failed) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory");
+    }
+    return r == 0 || r == ERR_BODY_TOO_LARGE ? 0 : ERR_USAGE;
 }
 
 int token_from_file(const char *path, struct buf *out, struct err *e)
 {
-    ensure(out->len == 0);
-    char text[FILE_MAX_BYTES + 1];
-    size_t len = 0;
-    int fd = os_open(path, O_RDONLY | O_CLOEXEC, 0);
-    if (fd < 0) {
-        (void)err_os(e, fd, "open token file", path);
-        return ERR_USAGE;
+    int r = read_secret("token file", path, out, e);
+
+    if (r == 0 && !token_valid(buf_slice(out))) {
+        token_forget(out);
+        r = err_set(e, ERR_USAGE,
+                    "token file %s: the token must be 1 to %d visible ASCII characters", path,
+                    TOKEN_MAX);
     }
-    struct os_stat st;
-    if (os_fstat(fd, &st) == 0 && S_ISREG(st.mode) && (st.mode & 077) != 0) {
-        log_line(LOG_WARN, "config", "token file %s can be read by others (mode %03o)", path,
-                 st.mode & 0777u);
+    return r;
+}
+
+int password_from_file(const char *setting, const char *path, struct buf *out, struct err *e)
+{
+    int r = read_secret(setting, path, out, e);
+
+    if (r == 0 && !password_valid(buf_slice(out))) {
+        token_forget(out);
+        r = err_set(
+            e, ERR_USAGE,
+            "%s %s: the password must be one line of 1 to %d bytes, without control characters",
+            setting, path, TOKEN_MAX);
     }
-    int r = read_file(fd, path, text, &len, e);
-    (void)os_close(fd);
-    if (r == 0) {
-        struct slice token = trim(slice_of(text, len));
-        if (len > FILE_MAX_BYTES || !token_valid(token)) {
-            r = err_set(e, ERR_USAGE,
-                        "token file %s: the token must be 1 to %d visible ASCII characters", path,
-                        TOKEN_MAX);
-        } else {
-            buf_put_slice(out, token);
-            r = out->failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : 0;
-        }
-    }
-    explicit_bzero(text, sizeof text);
     return r;
 }
 

@@ -13,6 +13,9 @@
  * to 4096 visible ASCII bytes. Logs a warning when group or others may read the file. ERR_USAGE
  * with a text that names the path and the rule, ERR_NO_MEMORY. */
 int token_from_file(const char *path, struct buf *out, struct err *e) MUST_CHECK;
+/* The same for a password, which may contain spaces and non-ASCII text. Errors name `setting`. */
+int password_from_file(const char *setting, const char *path, struct buf *out,
+                       struct err *e) MUST_CHECK;
 /* True for 1 to 4096 visible ASCII bytes. */
 bool token_valid(struct slice s);
 /* Overwrites and releases. */

@@ -81,8 +81,7 @@ void settings_put_all(struct buf *b, const struct artifact_sink *to);
 /* ---- parts ---- */
 /* UTF-8 without control characters, so that it can be shown. */
 bool settings_plain_text(struct slice s);
-/* "30d", "12h", "1h30m", "1.5h": decimal numbers, each with one of d, h, m, s, ms, us, ns, in whole
- * milliseconds, rounded up. False: none, or more than 100 years. */
+/* Parses a duration that has a unit (base/units.h). */
 bool settings_duration(struct slice text, int64_t *ms);
 #define SETTINGS_DURATION_MAX 32
 /* The name of a merged package's file, PROJECT-<24 digits>.warc.zst with a project of [A-Za-z0-9_-]

@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "base/units.h"
 #include "term/output.h"
 
 bool args_u64(const char *text, uint64_t *out)
@@ -70,9 +71,18 @@ static int store_value(const struct arg_option *o, const char *value, struct err
             break;
         }
         __attribute__((fallthrough));
+    case ARG_SECONDS:
     case ARG_U64: {
         uint64_t v = 0;
-        if (!args_u64(value, &v)) {
+        if (o->type == ARG_SECONDS) {
+            if (!units_parse_duration(slice_cstr(value), 1000, &v)) {
+                return err_set(
+                    e, ERR_USAGE,
+                    "--%s: \"%.40s\" is not a whole number of seconds or a duration such as 5m",
+                    o->name, value);
+            }
+            v = (v + 999) / 1000;
+        } else if (!args_u64(value, &v)) {
             return err_set(e, ERR_USAGE, "--%s: \"%.40s\" is not a whole number", o->name, value);
         }
         if (v < o->min || v > o->max) {
@@ -135,11 +145,64 @@ static int take_option(const struct arg_verb *verb, int argc, char **argv, int *
     return store_value(o, value, e);
 }
 
+static args_config_fn *config_reader;
+
+void args_enable_config(args_config_fn *reader)
+{
+    config_reader = reader;
+}
+
+struct extended_verb {
+    struct arg_verb verb;
+    struct arg_option options[ARGS_OPTIONS_MAX + 1];
+    const char *config;
+};
+
+/* Returns the verb, or a copy in *x that also takes --config. */
+static const struct arg_verb *with_config(const struct arg_verb *verb, struct extended_verb *x)
+{
+    size_t count = verb->option_count;
+
+    ensure(count <= ARGS_OPTIONS_MAX);
+    *x = (struct extended_verb){.verb = *verb};
+    if (config_reader == NULL || find_option(verb, "data", 4) == count ||
+        find_option(verb, "config", 6) != count) {
+        return verb;
+    }
+    memcpy(x->options, verb->options, count * sizeof *x->options);
+    x->options[x->verb.option_count++] =
+        (struct arg_option){"config", ARG_TEXT, &x->config, "FILE",
+                            .help = "take the data directory from the server's settings file"};
+    x->verb.options = x->options;
+    return &x->verb;
+}
+
+/* --data and --url take precedence over the file. */
+static int apply_config(const struct extended_verb *x, const bool *seen, struct err *e)
+{
+    static char directory[4096];
+    size_t data = find_option(&x->verb, "data", 4), url = find_option(&x->verb, "url", 3);
+
+    if (x->config == NULL || seen[data] || (url < x->verb.option_count && seen[url])) {
+        return 0;
+    }
+    int r = config_reader(x->config, directory, sizeof directory, e);
+    return r != 0 ? r : store_value(&x->options[data], directory, e);
+}
+
+/* No option's name contains white space, so such an argument is SQL that starts with a comment. */
+static bool is_sql_comment(const char *arg)
+{
+    return strncmp(arg, "--", 2) == 0 && strcspn(arg, " \t\n") < strcspn(arg, "=") &&
+           (arg[2] == ' ' || strchr(arg, '\n') != NULL);
+}
+
 int args_parse(const struct arg_verb *verb, int argc, char **argv, struct args *out, struct err *e)
 {
-    ensure(verb->option_count <= ARGS_OPTIONS_MAX);
+    struct extended_verb extended;
+    verb = with_config(verb, &extended);
     ensure(verb->operands_max <= ARGS_OPERANDS_MAX);
-    bool seen[ARGS_OPTIONS_MAX] = {false};
+    bool seen[ARGS_OPTIONS_MAX + 1] = {false};
     *out = (struct args){.help = args_ask_for_help(argc, argv)};
     if (out->help) {
         return 0;
@@ -147,14 +210,15 @@ int args_parse(const struct arg_verb *verb, int argc, char **argv, struct args *
     bool options_end = false;
     for (int i = 1; i < argc; i++) {
         const char *a = argv[i];
-        if (!options_end && strcmp(a, "--") == 0) {
+        bool operand = options_end || is_sql_comment(a);
+        if (!operand && strcmp(a, "--") == 0) {
             options_end = true;
-        } else if (!options_end && strncmp(a, "--", 2) == 0) {
+        } else if (!operand && strncmp(a, "--", 2) == 0) {
             int r = take_option(verb, argc, argv, &i, seen, e);
             if (r != 0) {
                 return r;
             }
-        } else if (!options_end && a[0] == '-' && a[1] != '\0') {
+        } else if (!operand && a[0] == '-' && a[1] != '\0') {
             return err_set(e, ERR_USAGE, "unknown option %.60s (see tallyman %s --help)", a,
                            verb->name);
         } else if (out->operand_count == verb->operands_max) {
@@ -166,11 +230,13 @@ int args_parse(const struct arg_verb *verb, int argc, char **argv, struct args *
     if (out->operand_count < verb->operands_min) {
         return err_set(e, ERR_USAGE, "%s is missing", verb->operands);
     }
-    return 0;
+    return apply_config(&extended, seen, e);
 }
 
 void args_help(const struct arg_verb *verb)
 {
+    struct extended_verb extended;
+    verb = with_config(verb, &extended);
     output_printf("usage: tallyman %s%s%s%s\n\n", verb->name,
                   verb->option_count > 0 ? " [OPTIONS]" : "", verb->operands[0] != '\0' ? " " : "",
                   verb->operands);

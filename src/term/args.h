@@ -19,7 +19,8 @@ enum arg_type {
     ARG_TEXT,     /* const char **target borrows from argv */
     ARG_TEXTS,    /* struct arg_texts *target: the option may be given several times */
     ARG_U64,      /* uint64_t *target, decimal, min to max */
-    ARG_U64_MAYBE /* the same, or no value; behind a space, one of at most 9 digits */
+    ARG_SECONDS,  /* the same, or a duration with a unit */
+    ARG_U64_MAYBE /* like ARG_U64, or no value; behind a space, one of at most 9 digits */
 };
 
 #define ARGS_TEXTS_MAX 256
@@ -57,6 +58,10 @@ struct args {
     unsigned operand_count;
     const char *operand[ARGS_OPERANDS_MAX];
 };
+
+/* Adds --config FILE to every command that has --data. `reader` finds the data directory. */
+typedef int args_config_fn(const char *path, char *data, size_t size, struct err *e);
+void args_enable_config(args_config_fn *reader);
 
 /* argv[0] is the verb's name and is skipped. 0 or ERR_USAGE. */
 int args_parse(const struct arg_verb *verb, int argc, char **argv, struct args *out,

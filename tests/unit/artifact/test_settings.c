@@ -279,7 +279,7 @@ static void test_durations(void **state)
                                       "d",
                                       " 1s",
                                       "1s ",
-                                      "1 s",
+                                      "1M",
                                       "0x1s",
                                       "1e3s",
                                       "+",
@@ -294,6 +294,8 @@ static void test_durations(void **state)
 
     (void)state;
     check_duration("30d", INT64_C(2592000000), "30d");
+    check_duration("1 hour 30min", 5400000, "90m");
+    check_duration("2w", 1209600000, "14d");
     check_duration("12h", 43200000, "12h");
     check_duration("90s", 90000, "90s");
     check_duration("90m", 5400000, "90m");

@@ -1,0 +1,98 @@
+"""`tallyman append` on live pipes, and the command line on files as people save them."""
+import contextlib
+import gzip
+import json
+import select
+import signal
+import subprocess
+
+import pytest
+
+from conftest import BINARY, event, replay_all, tallyman
+
+pytestmark = pytest.mark.no_engine
+
+APPEND = ("append", "--source", "s", "--prefix", "p", "--json")
+LINES = [json.dumps(event(n)) + "\n" for n in range(5)]
+
+
+@contextlib.contextmanager
+def live_append(server):
+    with subprocess.Popen([BINARY, *APPEND, "-", "--data", server.data], bufsize=0,
+                          stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def send(process, text):
+    process.stdin.write(text.encode())
+    assert select.select([process.stdout], [], [], 30)[0], "no receipt"
+    return json.loads(process.stdout.readline())
+
+
+def test_pipe_is_flushed_when_idle_and_on_a_signal(server):
+    with live_append(server) as process:
+        assert send(process, LINES[0] + LINES[1] + LINES[2][:20])["events"] == 2
+        process.stdin.write((LINES[2][20:] + LINES[3][:20]).encode())
+        process.send_signal(signal.SIGTERM)
+        assert process.wait(30) == 1
+        assert b"events stored: 3; an incomplete event was not sent" in process.stderr.read()
+    rerun = server.cli(*APPEND, "-", input="".join(LINES), check=0)
+    assert [(r["batch_id"], r["status"]) for r in map(json.loads, rerun.stdout.splitlines())] == [
+        ("p@0", "duplicate"), ("p@2", "duplicate"), ("p@3", "committed")]
+    assert len(replay_all(server)) == 5
+    assert "new --prefix" in server.cli(*APPEND, "-", input="".join(LINES[1:]), check=1).stderr
+
+
+def test_slow_rerun_waits_for_the_stored_batch(server):
+    server.cli(*APPEND, "-", input="".join(LINES), check=0)
+    with live_append(server) as process:
+        process.stdin.write(LINES[0].encode())
+        assert not select.select([process.stdout], [], [], 2.5)[0]
+        receipt = send(process, "".join(LINES[1:]))
+    assert (receipt["status"], receipt["events"]) == ("duplicate", 5)
+
+
+def test_signal_while_the_server_is_down_names_the_unsent_lines(server):
+    with live_append(server) as process:
+        send(process, LINES[0])
+        server.stop()
+        process.stdin.write(LINES[1].encode())
+        process.send_signal(signal.SIGTERM)
+        assert process.wait(30) == 1
+        assert b"events from line 2 on have no receipt" in process.stderr.read()
+
+
+def test_every_encoding_gives_the_same_batch(server, workdir):
+    events = [event(n, key="Größe 😀") for n in range(3)]
+    server.cli(*APPEND, "-", input=json.dumps(events), check=0)
+    pretty = "\n".join(json.dumps(e, indent=2, ensure_ascii=False) for e in events).replace("\n", "\r\n")
+    for content in (pretty.encode(), pretty.encode("utf-8-sig"), pretty.encode("utf-16"),
+                    gzip.compress(pretty.encode())):
+        (workdir / "events").write_bytes(content)
+        assert json.loads(server.cli(*APPEND, workdir / "events", check=0).stdout)["status"] == "duplicate"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_settings_and_secret_files(workdir, encoding):
+    settings = {"token_file": "token", "clickhouse_url": "http://127.0.0.1:1", "clickhouse_user": "u",
+                "clickhouse_password_file": "password", "partial_upload_retention_ms": "24h"}
+    for name, text in {"settings": json.dumps(settings), "token": "secret", "password": "correct horse"}.items():
+        (workdir / name).write_text(text + "\r\n", encoding)
+    check = ("serve", "--config", workdir / "settings", "--print-config")
+    assert json.loads(tallyman(*check).stdout)["partial_upload_retention_ms"]["value"] == 86_400_000
+    (workdir / "password").write_text("two\nlines", encoding)
+    assert f"clickhouse_password_file {workdir}/password: the password must be one line" in tallyman(*check).stderr
+
+
+def test_commands_find_the_server_through_its_settings(server, workdir):
+    settings = workdir / "settings.json"
+    settings.write_text('{"data": "data", "token_file": "not needed by clients"}')
+    for command in (["status", "--timeout", "2m"], ["streams"], ["verify"], ["backup", workdir / "copy"]):
+        result = tallyman(*command, "--config", settings, cwd="/")
+        assert result.returncode == 0, result.stderr
+    lost = tallyman("status", "--config", settings, "--data", workdir)
+    assert lost.returncode == 1 and "--data, --config or TALLYMAN_DATA" in lost.stderr
+    assert tallyman("status", "--config", workdir / "missing").returncode == 2
