@@ -8,6 +8,7 @@
 
 #include "cli/verbs.h"
 #include "client/client.h"
+#include "client/put_list.h"
 #include "client/tus_job.h"
 #include "term/args.h"
 #include "term/interrupt.h"
@@ -29,6 +30,72 @@ static bool check_names(const struct tus_job *j, const struct args *args)
     return false;
 }
 
+static int put_files(struct tus_job *j, struct client *c, struct slice files, size_t count)
+{
+    struct tus_kept list = {.fd = -1};
+    struct tus_session target;
+    struct err e = {0};
+    size_t accepted = 0;
+    bool repeated = false;
+
+    interrupt_catch();
+    if (count > 1 && j->dir.len > 0 && tus_job_target(j, c, &target) &&
+        put_list_save(j->dir.ptr, &target, files, &list, &repeated, &e) != 0) {
+        output_error(VERB, "%s; this command cannot be resumed", e.text);
+    }
+    for (const char *path, *name; put_input_next(&files, &path, &name);) {
+        if (interrupt_came()) {
+            tus_job_skip(j, path);
+        } else {
+            accepted += tus_job_put(j, c, path, j->filename != NULL ? j->filename : name);
+        }
+    }
+    if (!j->started && !repeated && !interrupt_came()) { /* probably a wrong project or server */
+        tus_session_remove(&list);
+    }
+    bool saved = list.fd >= 0;
+    tus_session_leave(&list);
+    bool resumable = j->dir.len > 0 && put_list_clean(j->dir.ptr) > 0 && saved;
+    if (count > 1 && accepted < count) {
+        bool custom = resumable && j->session_given != NULL;
+        output_error(VERB, "%zu of %zu files were not uploaded%s%s%s", count - accepted, count,
+                     resumable ? "; to send them all, repeat this command or run: tallyman resume"
+                               : "",
+                     custom ? " --session " : "", custom ? j->session_given : "");
+    }
+    return accepted < count || interrupt_came() ? EXIT_FAILED : EXIT_DONE;
+}
+
+static int put_operands(struct tus_job *j, struct client *c, const struct args *args)
+{
+    struct buf files = {.limit = PUT_LIST_BYTES_MAX};
+    struct err e = {0};
+    size_t count = 0, pipes = 0;
+    int r = 0;
+
+    for (unsigned i = 0; r == 0 && i < args->operand_count; i++) {
+        r = put_input_add(&files, args->operand[i], j->dir.len > 0 ? j->dir.ptr : "", &e);
+    }
+    struct slice rest = buf_slice(&files);
+    for (const char *path, *name; put_input_next(&rest, &path, &name); count++) {
+        pipes += strcmp(path, "-") == 0;
+    }
+    if (r == 0 && count == 0) {
+        r = err_set(&e, ERR_NOT_FOUND, "%.200s: contains no files", args->operand[0]);
+    } else if (r == 0 && count > 1 && (pipes > 0 || j->filename != NULL)) {
+        r = err_set(&e, ERR_USAGE,
+                    pipes > 0 ? "- must be the only FILE" : "--filename: goes with one FILE");
+    }
+    int code = r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
+    if (r == 0) {
+        code = put_files(j, c, buf_slice(&files), count);
+    } else {
+        output_error(VERB, "%s", e.text);
+    }
+    buf_free(&files);
+    return code;
+}
+
 static int run(struct tus_job *j, const struct args *args)
 {
     struct err e = {0};
@@ -38,7 +105,6 @@ static int run(struct tus_job *j, const struct args *args)
         output_error(VERB, "%s", e.text);
         return r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
     }
-    int code = EXIT_DONE;
     if (tus_session_dir(&j->dir, j->session_given, true, &e) != 0) {
         buf_clear(&j->dir);
         if (j->session_given != NULL) {
@@ -48,18 +114,9 @@ static int run(struct tus_job *j, const struct args *args)
         }
         output_error(VERB, "%s; an upload that is interrupted begins anew", e.text);
     }
-    interrupt_catch();
-    unsigned i = 0;
-    for (; i < args->operand_count && !interrupt_came(); i++) {
-        if (!tus_job_put(j, c, args->operand[i])) {
-            code = EXIT_FAILED;
-        }
-    }
-    for (; i < args->operand_count; i++) {
-        tus_job_skip(j, args->operand[i]);
-    }
+    int code = put_operands(j, c, args);
     client_close(c);
-    return interrupt_came() ? EXIT_FAILED : code;
+    return code;
 }
 
 int verb_put(int argc, char **argv)
@@ -85,11 +142,11 @@ int verb_put(int argc, char **argv)
         .name = VERB,
         .operands = "FILE...",
         .about =
-            "Hands files to the artifact door: each is hashed (BLAKE3), sent (tus 1.0.0), and its\n"
-            "receipt printed when the server has the whole of it on disk and has checked it.\n"
-            "Interruptions of the line and of the server are waited out; after one of this "
-            "program\n"
-            "the same command, or `tallyman resume`, goes on where the server stands.\n",
+            "Uploads files and prints a receipt for each once the server has synced and verified "
+            "it.\n"
+            "A folder stands for all files below it, and - for standard input.\n"
+            "Network and server failures are retried. If put is interrupted, repeat the command\n"
+            "or run `tallyman resume`; accepted files are not sent again.\n",
         .more =
             "Prints one receipt a line, in the order of the files. Exit code 0: every file is\n"
             "accepted; 1: one is not, the reason is on standard error, and with --json on\n"

@@ -1,7 +1,7 @@
 /* tallyman resume: goes on with uploads that `put` has not finished.
  *
  * An operand is the file that was being sent, or a session's own file; without operands it is every
- * session there is. A file that is being sent at this moment by another process
+ * saved list of files, then every other session. A file that is being sent at this moment by another process
  * is not touched, and counts as not accepted. */
 #include <errno.h>
 #include <stdio.h>
@@ -11,6 +11,7 @@
 #include "base/ensure.h"
 #include "cli/verbs.h"
 #include "client/client.h"
+#include "client/put_list.h"
 #include "client/tus_job.h"
 #include "os/os.h"
 #include "term/args.h"
@@ -68,29 +69,62 @@ static void path_of(const struct tus_job *j, const struct names *n, size_t i, ch
     ensure((size_t)len < size); /* tus_session_dir has left room */
 }
 
-static void skip_session(const struct tus_job *j, const char *path)
+struct resume {
+    struct tus_job *job;
+    struct buf tried; /* keys of the listed files, so that no file is tried twice */
+};
+
+static bool resume_listed(void *ctx, const struct tus_session *file)
 {
+    struct resume *r = ctx;
+    char key[PUT_KEY_SIZE];
+
+    put_key(file, key);
+    buf_put(&r->tried, key, sizeof key);
+    if (interrupt_came()) {
+        tus_job_skip(r->job, file->file);
+        return false;
+    }
+    return tus_job_put_listed(r->job, file);
+}
+
+static bool resume_unlisted(const struct resume *r, const char *path)
+{
+    char key[PUT_KEY_SIZE];
     struct tus_session session;
     struct err e = {0};
-    tus_job_skip(j, tus_session_peek(path, &session, &e) == 0 ? session.file : path);
+    bool readable = tus_session_peek(path, &session, &e) == 0;
+
+    if (readable && r->tried.len > 0) {
+        put_key(&session, key);
+        if (memmem(r->tried.ptr, r->tried.len, key, sizeof key) != NULL) {
+            return true;
+        }
+    }
+    if (e.os_errno == ENOENT) { /* finished since the directory was read */
+        return true;
+    }
+    if (interrupt_came()) {
+        tus_job_skip(r->job, readable ? session.file : path);
+        return false;
+    }
+    return tus_job_resume(r->job, path);
 }
 
 static int resume_all(struct tus_job *j, const struct names *n)
 {
-    int code = EXIT_DONE;
+    struct resume r = {.job = j};
+    bool ok = put_list_resume(j->dir.ptr, resume_listed, &r);
     for (size_t i = 0; i < n->count; i++) {
         char path[TUS_PATH_MAX];
         path_of(j, n, i, path, sizeof path);
-        if (interrupt_came()) {
-            skip_session(j, path);
-        } else if (!tus_job_resume(j, path)) {
-            code = EXIT_FAILED;
-        }
+        ok = resume_unlisted(&r, path) && ok;
     }
-    if (n->count == 0) {
+    if (ok && n->count == 0 && r.tried.len == 0) {
         output_error(VERB, "there is nothing to go on with in %.1500s", j->dir.ptr);
     }
-    return code;
+    buf_free(&r.tried);
+    return ok ? EXIT_DONE : EXIT_FAILED;
 }
 
 /* Every session of that file (it may go to more than one project); without one the operand is a
@@ -150,6 +184,11 @@ static int run(struct tus_job *j, const struct args *args)
             }
         }
     }
+    size_t pending = put_list_clean(j->dir.ptr);
+    if (pending > 0) {
+        output_error(VERB, "files still to upload: %zu; resume without operands sends them",
+                     pending);
+    }
     buf_free(&names.text);
     return interrupt_came() ? EXIT_FAILED : code;
 }
@@ -165,15 +204,14 @@ int verb_resume(int argc, char **argv)
         .name = VERB,
         .operands = "[FILE|SESSION]...",
         .about =
-            "Goes on with uploads that `tallyman put` began and could not finish: of the FILEs, "
-            "of\n"
-            "the SESSIONs (the files that put names when it stops), or without either of all that\n"
-            "are remembered. A file is hashed again first, and not sent if it has changed.\n",
+            "Finishes every interrupted `tallyman put`, including files that it had not started.\n"
+            "With operands, it resumes only the partial uploads of those files or sessions.\n",
         .more =
             "Each goes to the server it began with, unless --data or --url names where that\n"
             "server is now. Prints one receipt a line. Exit code 0: all are accepted; 1: one is\n"
             "not, the reason is on standard error.\n"
-            "An upload that the server has forgotten is dropped: put the file again.\n",
+            "If a partial upload has expired or its file has changed, put the file again.\n"
+            "Files from a put of several files start again automatically.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options,
         .operands_max = ARGS_OPERANDS_MAX};

@@ -16,7 +16,8 @@ struct client {
     struct buf
         authorization; /* "Authorization: Bearer TOKEN" with its NUL; empty without a token */
     uint64_t timeout_s, retry_s;
-    bool answered; /* this client has had an answer: the server is there */
+    uint64_t upload_bytes_max; /* 0 until tus_check_size has asked */
+    bool answered;             /* this client has had an answer: the server is there */
 };
 
 /* Adds a copy; false without memory (the list is as it was). */

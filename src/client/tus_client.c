@@ -31,7 +31,8 @@
 #include "term/interrupt.h"
 #include "term/output.h"
 
-#define NOTE_MS 1500 /* longer waits are announced */
+#define SIZE_CHECK_BYTES (32u << 20)
+#define NOTE_MS          1500 /* longer waits are announced */
 
 #define TUS_HEADER "Tus-Resumable: 1.0.0"
 
@@ -353,6 +354,29 @@ enum tus_end tus_send(struct tus_upload *u)
 }
 
 /* ---- creating ---- */
+
+int tus_check_size(struct client *c, const char *name, uint64_t size, struct err *e)
+{
+    if (size < SIZE_CHECK_BYTES) {
+        return 0;
+    }
+    if (c->upload_bytes_max == 0) {
+        static const char *const headers[] = {NULL};
+        char url[TUS_URL_MAX];
+        const struct tus_request req = {.method = TUS_OPTIONS, .url = url, .headers = headers};
+        struct tus_answer a;
+        (void)snprintf(url, sizeof url, "%s/files/", c->base);
+        bool stated = tus_exchange(c, &req, &a, e) == TUS_ANSWERED && a.max_size > 0;
+        c->upload_bytes_max = stated ? a.max_size : UINT64_MAX;
+        tus_answer_free(&a);
+    }
+    if (size <= c->upload_bytes_max) {
+        return 0;
+    }
+    return err_set(e, ERR_REFUSED,
+                   "%.200s: exceeds the server's limit of %llu bytes (upload_bytes_max)", name,
+                   (unsigned long long)c->upload_bytes_max);
+}
 
 static void put_metadata(struct buf *out, const struct tus_session *s)
 {

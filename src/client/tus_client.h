@@ -72,6 +72,9 @@ void tus_session_name(const struct tus_session *s, char out[TUS_SESSION_NAME_LEN
  * ERR_NO_MEMORY: *kept says that there is none. */
 int tus_session_write(const char *dir, const struct tus_session *s, struct tus_kept *kept,
                       struct err *e) MUST_CHECK;
+/* The same for any content. */
+int tus_state_write(const char *dir, const char *name, struct slice text, struct tus_kept *kept,
+                    struct err *e) MUST_CHECK;
 /* Reads and locks. ERR_NOT_FOUND: no such file; ERR_LOCKED: another process works on it;
  * ERR_CORRUPT: it is no session; ERR_IO. On failure *kept is closed. */
 int tus_session_read(const char *path, struct tus_session *s, struct tus_kept *kept,
@@ -111,6 +114,9 @@ struct tus_upload {
     uint64_t retry_after_ms; /* what it asked for; UINT64_MAX: nothing */
 };
 
+/* ERR_REFUSED if the size exceeds the server's Tus-Max-Size. Small sizes are not worth a request
+ * and pass, as does any size if the server states no limit. */
+int tus_check_size(struct client *c, const char *name, uint64_t size, struct err *e) MUST_CHECK;
 /* Makes an upload on the server: fills upload_url and object_id of the session, whose other members
  * are set. TUS_ACCEPTED here means made. After a lost connection another one is made. */
 enum tus_end tus_create(struct tus_upload *u);

@@ -86,6 +86,8 @@ static void take_header(struct tus_answer *a, struct slice name, struct slice va
         a->has_length = tus_client_number(value, &a->length);
     } else if (IS("Retry-After")) {
         a->has_retry_after = retry_after_parse_ms(value, os_clock_real_ms(), &a->retry_after_ms);
+    } else if (IS("Tus-Max-Size")) {
+        (void)tus_client_number(value, &a->max_size);
     } else if (IS("Location")) {
         copy_value(value, a->location, sizeof a->location);
     } else if (IS("Upload-Expires")) {
@@ -198,6 +200,8 @@ static bool set_request(struct exchange *x, struct curl_slist *headers)
     SET(CURLOPT_WRITEDATA, (void *)x);
     if (req->method == TUS_HEAD) {
         SET(CURLOPT_NOBODY, 1L);
+    } else if (req->method == TUS_OPTIONS) {
+        SET(CURLOPT_CUSTOMREQUEST, "OPTIONS");
     } else if (req->method == TUS_POST) {
         SET(CURLOPT_POST, 1L);
         SET(CURLOPT_POSTFIELDS, "");

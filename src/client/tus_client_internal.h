@@ -36,7 +36,7 @@ void tus_first_line(struct slice body, char *out, size_t size);
 
 /* ---- one request: tus_client_http.c ---- */
 
-enum tus_request_method { TUS_POST, TUS_HEAD, TUS_PATCH, TUS_GET };
+enum tus_request_method { TUS_POST, TUS_HEAD, TUS_PATCH, TUS_GET, TUS_OPTIONS };
 
 enum tus_outcome {
     TUS_ANSWERED,
@@ -60,7 +60,7 @@ struct tus_answer {
     unsigned status; /* 0: no answer */
     bool all_sent;   /* the body went out to its end */
     bool has_offset, has_length, has_retry_after;
-    uint64_t offset, length, retry_after_ms;
+    uint64_t offset, length, retry_after_ms, max_size;
     uint64_t moved_ns; /* when a byte of it or of the file last moved, monotonic; 0: none did */
     char location[TUS_URL_MAX], expires[64];
     struct buf receipt; /* Artifact-Receipt, still base64 */

@@ -112,18 +112,24 @@ int tus_session_write(const char *dir, const struct tus_session *s, struct tus_k
                       struct err *e)
 {
     char name[TUS_SESSION_NAME_LEN + 1];
-    char temp[TUS_PATH_MAX];
-    uint32_t salt = 0;
     struct buf text;
     buf_init(&text, SESSION_BYTES_MAX);
     *kept = (struct tus_kept){.fd = -1};
     put_session(&text, s);
-    if (text.failed) {
-        buf_free(&text);
-        return err_set(e, ERR_NO_MEMORY, "out of memory");
-    }
-    (void)os_random(&salt, sizeof salt); /* without: two at once, one of which is refused below */
     tus_session_name(s, name);
+    int r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory")
+                        : tus_state_write(dir, name, buf_slice(&text), kept, e);
+    buf_free(&text);
+    return r;
+}
+
+int tus_state_write(const char *dir, const char *name, struct slice text, struct tus_kept *kept,
+                    struct err *e)
+{
+    char temp[TUS_PATH_MAX];
+    uint32_t salt = 0;
+    *kept = (struct tus_kept){.fd = -1};
+    (void)os_random(&salt, sizeof salt); /* without: two at once, one of which is refused below */
     int n = snprintf(temp, sizeof temp, "%s/.%08x.part", dir, salt);
     int m = snprintf(kept->path, sizeof kept->path, "%s/%s", dir, name);
     ensure(n > 0 && n < (int)sizeof temp); /* tus_session_dir has left room */
@@ -140,7 +146,6 @@ int tus_session_write(const char *dir, const struct tus_session *s, struct tus_k
         }
         r = r < 0 ? r : os_sync_dir(dir);
     }
-    buf_free(&text);
     if (r >= 0) {
         kept->fd = fd;
         return 0;

@@ -15,8 +15,10 @@
 
 #include "base/ensure.h"
 #include "client/client_internal.h"
+#include "client/put_list.h"
 #include "client/tus_client_internal.h"
 #include "config/config.h"
+#include "os/os.h"
 #include "term/interrupt.h"
 #include "term/output.h"
 #include "json/write.h"
@@ -168,8 +170,9 @@ static bool conclude(const struct tus_job *j, const struct tus_upload *u, struct
         if (done && !j->json) {
             print_hint(j, u);
         }
-        if (done) {
-            tus_session_remove(kept);
+        if (done && j->dir.len > 0) {
+            put_mark_done(j->dir.ptr, &u->session, kept);
+            put_input_remove_spool(j->dir.ptr, u->session.file);
         }
         break;
     case TUS_REFUSED:
@@ -194,24 +197,14 @@ static bool conclude(const struct tus_job *j, const struct tus_upload *u, struct
 
 /* ---- put ---- */
 
-/* What an upload is for. The address on the server is not yet known. */
-static bool describe_file(const struct tus_job *j, const struct client *c, const char *file,
-                          const struct tus_content *content, struct tus_session *s)
+bool tus_job_target(const struct tus_job *j, const struct client *c, struct tus_session *s)
 {
-    const char *slash = strrchr(file, '/');
-    const char *name = j->filename != NULL ? j->filename : slash != NULL ? slash + 1 : file;
     const char *data = j->target.data != NULL ? j->target.data : config_default_data();
-    *s = (struct tus_session){.size_bytes = content->size};
-    bool ok = tus_job_absolute(file, s->file);
-    if (c->socket_path != NULL) {
-        ok = ok && tus_job_absolute(data, s->server);
-    } else {
-        ok = ok && snprintf(s->server, sizeof s->server, "%s", c->base) < (int)sizeof s->server;
-    }
-    ok = ok && snprintf(s->project, sizeof s->project, "%s", j->project) < (int)sizeof s->project;
-    ok = ok && snprintf(s->filename, sizeof s->filename, "%s", name) < (int)sizeof s->filename;
-    memcpy(s->checksum, content->checksum, sizeof s->checksum);
-    return ok;
+    *s = (struct tus_session){0};
+    bool ok = c->socket_path != NULL
+                  ? tus_job_absolute(data, s->server)
+                  : snprintf(s->server, sizeof s->server, "%s", c->base) < (int)sizeof s->server;
+    return ok && snprintf(s->project, sizeof s->project, "%s", j->project) < (int)sizeof s->project;
 }
 
 /* Looks for the session that an earlier run has left. ERR_NOT_FOUND: there is none. */
@@ -228,6 +221,7 @@ static int find_session(const struct tus_job *j, struct tus_session *s, struct t
     tus_session_name(s, name);
     int n = snprintf(path, sizeof path, "%s/%s", j->dir.ptr, name);
     ensure(n > 0 && n < (int)sizeof path); /* tus_session_dir has left room */
+    put_reopen_done(j->dir.ptr, s, path);
     int r = tus_session_read(path, &found, kept, e);
     if (r == 0 && found.size_bytes != s->size_bytes) {
         tus_session_leave(kept);
@@ -255,7 +249,7 @@ static enum tus_end make_upload(const struct tus_job *j, struct tus_upload *u,
     return end;
 }
 
-static bool put_content(const struct tus_job *j, struct tus_upload *u)
+static bool put_content(struct tus_job *j, struct tus_upload *u)
 {
     struct err e = {0};
     struct tus_kept kept;
@@ -267,7 +261,8 @@ static bool put_content(const struct tus_job *j, struct tus_upload *u)
     }
     bool known = r == 0;
     enum tus_end end = TUS_GONE;
-    if (known && tus_session_place(&u->session, u->client, false, &u->err) != 0) {
+    bool resuming = j->project == NULL; /* then the server may have moved */
+    if (known && tus_session_place(&u->session, u->client, resuming, &u->err) != 0) {
         tus_session_remove(&kept);
         known = false;
     }
@@ -279,6 +274,7 @@ static bool put_content(const struct tus_job *j, struct tus_upload *u)
                 break;
             }
         }
+        j->started = true;
         end = tus_send(u);
         if (end == TUS_GONE && made < MADE_MAX) {
             output_error(
@@ -291,25 +287,63 @@ static bool put_content(const struct tus_job *j, struct tus_upload *u)
     return conclude(j, u, &kept, end);
 }
 
-bool tus_job_put(struct tus_job *j, struct client *c, const char *file)
+static bool fail_file(const struct tus_job *j, const char *name, const char *code,
+                      const struct err *e)
 {
+    output_error(j->target.verb, "%s", e->text);
+    tell_failure(j, name, interrupt_came() ? TUS_CODE_STOPPED : code, e->text, NULL, NULL);
+    return false;
+}
+
+/* `name` is the file as the user gave it. */
+static bool put_file(struct tus_job *j, struct client *c, const struct tus_session *s,
+                     const char *name)
+{
+    const char *path = strcmp(name, "-") == 0 ? s->file : name;
     struct err e = {0};
+    struct os_stat st;
     struct tus_content content;
-    struct tus_upload u = {.client = c, .content = &content};
-    bool done = false;
-    buf_init(&u.receipt, 0);
-    if (tus_content_open(&content, file, &e) != 0) {
-        output_error(j->target.verb, "%s", e.text);
-        tell_failure(j, file, interrupt_came() ? TUS_CODE_STOPPED : TUS_CODE_FILE, e.text, NULL,
-                     NULL);
-    } else if (!describe_file(j, c, file, &content, &u.session)) {
-        output_error(j->target.verb, "%.200s: a name or path is too long", file);
-        tell_failure(j, file, TUS_CODE_FILE, "a name or path is too long", NULL, NULL);
+    struct tus_upload u = {.client = c, .content = &content, .session = *s};
+    bool done;
+    if (os_stat(path, &st) == 0 && tus_check_size(c, name, st.size, &e) != 0) {
+        return fail_file(j, name, codes[TUS_FAILED], &e);
+    }
+    if (tus_content_open(&content, path, &e) != 0) {
+        done = fail_file(j, name, TUS_CODE_FILE, &e);
     } else {
+        content.name = name;
+        u.session.size_bytes = content.size;
+        memcpy(u.session.checksum, content.checksum, sizeof content.checksum);
         done = put_content(j, &u);
     }
     tus_content_close(&content);
     buf_free(&u.receipt);
+    return done;
+}
+
+bool tus_job_put(struct tus_job *j, struct client *c, const char *file, const char *filename)
+{
+    bool piped = strcmp(file, "-") == 0;
+    char spool[TUS_PATH_MAX];
+    struct tus_session s;
+    struct err e = {0};
+    int r = 0;
+    if (piped) {
+        r = j->dir.len > 0
+                ? put_input_spool(j->dir.ptr, c, spool, &e)
+                : err_set(&e, ERR_USAGE, "standard input needs a writable --session DIR");
+    }
+    if (r == 0 && (!tus_job_target(j, c, &s) || !tus_job_absolute(piped ? spool : file, s.file) ||
+                   snprintf(s.filename, sizeof s.filename, "%s", filename) > TUS_FILENAME_MAX)) {
+        r = err_set(&e, ERR_USAGE, "%.200s: a name or path is too long", file);
+    }
+    if (r != 0) {
+        return fail_file(j, file, TUS_CODE_FILE, &e);
+    }
+    bool done = put_file(j, c, &s, file);
+    if (piped && !done) {
+        output_error(j->target.verb, "until it is uploaded, standard input is kept in %s", s.file);
+    }
     return done;
 }
 
@@ -327,6 +361,16 @@ static int open_client(const struct tus_job *j, const struct tus_session *s, str
         target.data = url ? NULL : s->server;
     }
     return client_open(c, &target, e);
+}
+
+bool tus_job_put_listed(struct tus_job *j, const struct tus_session *file)
+{
+    struct client *c;
+    struct err e = {0};
+    bool done = open_client(j, file, &c, &e) == 0 ? put_file(j, c, file, file->file)
+                                                  : fail_file(j, file->file, TUS_CODE_SESSION, &e);
+    client_close(c);
+    return done;
 }
 
 static bool resume_content(const struct tus_job *j, struct tus_upload *u, struct tus_kept *kept)

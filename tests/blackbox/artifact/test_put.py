@@ -113,17 +113,17 @@ def test_json_and_several_files(sender, tmp_path):
     good, other = sender.file("good"), sender.file("other", b"x" * 3_000_000)
     os.mkfifo(tmp_path / "pipe")
     with FakeTus() as fake:
-        done = sender.put(fake, "--json", good, tmp_path, tmp_path / "pipe", tmp_path / "missing", other)
+        done = sender.put(fake, "--json", good, tmp_path / "pipe", tmp_path / "missing", other)
     assert done.returncode == 1
     lines = receipts(done)
     assert [lines[0], lines[-1]] == [{"file": str(f), "receipt": u.receipt} for f, u in zip([good, other], fake.accepted, strict=True)]
-    assert [line["file"] for line in lines[1:-1]] == [str(tmp_path / name).rstrip("/.") for name in (".", "pipe", "missing")]
+    assert [line["file"] for line in lines[1:-1]] == [str(tmp_path / name) for name in ("pipe", "missing")]
     assert {line["error"]["code"] for line in lines[1:-1]} == {"file"}
     assert fake.log() == ["POST", "PATCH"] * 2
     said = done.stderr.decode().splitlines()
     assert [s.split(": ", 1)[1] for s in said] == [
-        f"{tmp_path}: is no regular file",
-        f"{tmp_path}/pipe: is no regular file", f"open {tmp_path}/missing: No such file or directory"]
+        f"{tmp_path}/pipe: is no regular file", f"open {tmp_path}/missing: No such file or directory",
+        "2 of 4 files were not uploaded"]
     assert sender.left() == []
 
 
@@ -175,7 +175,7 @@ def test_json_tells_failures(sender, tmp_path):
     assert [list(line) for line in lines[1:]] == [["file", "error"]] * 3
     assert [line["error"]["code"] for line in lines[1:]] == ["refused", "failed", "file"]
     assert "ERR_CHECKSUM_MISMATCH" in lines[1]["error"]["message"] and list(lines[1]["error"]) == ["code", "message"]
-    (left,) = sender.left()
+    (left,) = sender.sessions.glob("*.json")
     assert lines[2]["error"]["session"].endswith(os.path.basename(left)) and "403" in lines[2]["error"]["message"]
     assert "absent" in lines[3]["error"]["message"]
 
@@ -551,7 +551,7 @@ def test_json_tells_what_a_signal_left(sender, tmp_path):
     lines = [json.loads(line) for line in out.splitlines()]
     assert process.returncode == 1 and [line["file"] for line in lines] == [str(first), str(second)]
     assert [line["error"]["code"] for line in lines] == ["stopped", "stopped"]
-    assert lines[0]["error"]["session"] == str(sender.left()[0]) and "session" not in lines[1]["error"]
+    assert lines[0]["error"]["session"] == str(*sender.sessions.glob("*.json")) and "session" not in lines[1]["error"]
 
 
 def test_json_of_resume(sender, tmp_path):
@@ -559,7 +559,7 @@ def test_json_of_resume(sender, tmp_path):
     files = [sender.file(name, BODY + name.encode()) for name in ("first", "second")]
     with FakeTus(tmp_path, [("PATCH", Instead(403, read=0))] * 2 + [("PATCH", Stall(1000))]) as fake:
         sender.put(fake, *files)
-        assert len(sender.left()) == 2
+        assert sorted(path.suffix for path in sender.left()) == [".json", ".json", ".list"]
         process = sender.start("resume", "--json")
         until(lambda: fake.log().count("PATCH") == 3, process)
         process.send_signal(signal.SIGTERM)

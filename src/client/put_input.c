@@ -1,0 +1,190 @@
+/* Folders are read completely before the first upload, so an unreadable one sends nothing. */
+#include "client/put_input.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+
+#include "os/os.h"
+#include "term/interrupt.h"
+#include "term/output.h"
+
+#define SPOOL_PREFIX "tallyman-stdin-"
+
+void put_input_append(struct buf *files, const char *path, const char *filename)
+{
+    buf_put(files, path, strlen(path) + 1);
+    buf_put(files, filename, strlen(filename) + 1);
+}
+
+static bool take_field(struct slice *fields, const char **out)
+{
+    if (fields->len == 0 || memchr(fields->ptr, '\0', fields->len) == NULL) {
+        return false;
+    }
+    *out = fields->ptr;
+    *fields = slice_from(*fields, strlen(*out) + 1);
+    return true;
+}
+
+bool put_input_next(struct slice *files, const char **path, const char **filename)
+{
+    return take_field(files, path) && take_field(files, filename);
+}
+
+static bool is_same_file(const char *a, const char *b)
+{
+    struct os_stat x, y;
+
+    return os_stat(a, &x) == 0 && os_stat(b, &y) == 0 && x.device == y.device && x.inode == y.inode;
+}
+
+struct walk {
+    struct buf *files;
+    const char *session_dir;
+    char path[TUS_PATH_MAX]; /* after a failure, where it happened */
+    size_t root_len;
+};
+
+static int collect_name(void *ctx, const char *name)
+{
+    struct buf *names = ctx;
+
+    buf_put(names, name, strlen(name) + 1);
+    return names->failed ? -ENOMEM : 0;
+}
+
+static int compare_names(const void *a, const void *b)
+{
+    return strcmp(*(const char *const *)a, *(const char *const *)b);
+}
+
+static int walk_folder(struct walk *w);
+
+static int walk_entry(struct walk *w)
+{
+    struct os_stat st;
+    int folder = os_open(w->path, O_RDONLY | O_DIRECTORY | O_NOFOLLOW, 0);
+
+    if (folder >= 0) {
+        (void)os_close(folder);
+        return is_same_file(w->path, w->session_dir) ? 0 : walk_folder(w);
+    }
+    if (folder != -ENOTDIR && folder != -ELOOP) {
+        return folder;
+    }
+    if (os_stat(w->path, &st) == 0 && !S_ISREG(st.mode)) {
+        output_error("put", "%s: skipped: %s", w->path,
+                     S_ISDIR(st.mode) ? "it is a link to a folder" : "it is not a regular file");
+    } else {
+        put_input_append(w->files, w->path, w->path + w->root_len + 1);
+    }
+    return 0;
+}
+
+/* Returns 0 or a negative errno. The path's size bounds the recursion. */
+static int walk_folder(struct walk *w)
+{
+    struct buf names = {.limit = PUT_LIST_BYTES_MAX}, index = {0};
+    size_t len = strlen(w->path), room = sizeof w->path - len, count = 0;
+    int r = os_list(w->path, collect_name, &names);
+    struct slice rest = buf_slice(&names);
+
+    for (const char *name; take_field(&rest, &name); count++) {
+        buf_put(&index, &name, sizeof name);
+    }
+    const char **sorted = (void *)index.ptr;
+    r = index.failed ? -ENOMEM : r;
+    if (r == 0 && count > 0) {
+        qsort(sorted, count, sizeof *sorted, compare_names);
+    }
+    for (size_t i = 0; r == 0 && i < count && !w->files->failed; i++) {
+        r = (size_t)snprintf(w->path + len, room, "/%s", sorted[i]) < room ? walk_entry(w)
+                                                                           : -ENAMETOOLONG;
+    }
+    buf_free(&index);
+    buf_free(&names);
+    return r;
+}
+
+int put_input_add(struct buf *files, const char *operand, const char *session_dir, struct err *e)
+{
+    struct walk w = {.files = files, .session_dir = session_dir, .root_len = strlen(operand)};
+    const char *slash = strrchr(operand, '/');
+    struct os_stat st;
+    int r = 0;
+
+    if (strcmp(operand, "-") == 0) {
+        put_input_append(files, operand, "stdin");
+    } else if (os_stat(operand, &st) != 0 || !S_ISDIR(st.mode)) {
+        put_input_append(files, operand, slash != NULL ? slash + 1 : operand);
+    } else {
+        while (w.root_len > 1 && operand[w.root_len - 1] == '/') {
+            w.root_len--;
+        }
+        (void)snprintf(w.path, sizeof w.path, "%.*s", (int)w.root_len, operand);
+        r = walk_folder(&w);
+    }
+    if (files->failed) {
+        return err_set(e, ERR_NO_MEMORY, "there are too many files for one command");
+    }
+    return r == 0 ? 0 : err_os(e, r, "list", w.path);
+}
+
+static int copy_stdin(int fd, const char *path, struct client *c, struct err *e)
+{
+    char chunk[65536];
+
+    for (uint64_t size = 0;;) {
+        int64_t n = os_poll_in(0, 100) != 0 ? os_read(0, chunk, sizeof chunk) : -EAGAIN;
+
+        if (interrupt_came()) { /* checked first, because Ctrl-C also ends the writer */
+            return err_set(e, ERR_REFUSED, "standard input: stopped; nothing was sent");
+        }
+        if (n == -EAGAIN) {
+            continue;
+        }
+        if (n < 0) {
+            return err_os(e, (int)n, "read", "standard input");
+        }
+        if (tus_check_size(c, "standard input", size + (uint64_t)n, e) != 0) {
+            return e->code;
+        }
+        int r = n == 0 ? os_fsync(fd) : os_pwrite_all(fd, chunk, (size_t)n, size, NULL);
+        if (r != 0 || n == 0) {
+            return r == 0 ? 0 : err_os(e, r, "write", path);
+        }
+        size += (uint64_t)n;
+    }
+}
+
+int put_input_spool(const char *dir, struct client *c, char path[TUS_PATH_MAX], struct err *e)
+{
+    unsigned long long salt = 0;
+
+    (void)os_random(&salt, sizeof salt); /* O_EXCL catches a collision */
+    (void)snprintf(path, TUS_PATH_MAX, "%s/" SPOOL_PREFIX "%016llx", dir, salt);
+    int fd = os_open(path, O_WRONLY | O_CREAT | O_EXCL, 0600);
+    if (fd < 0) {
+        return err_os(e, fd, "create", path);
+    }
+    int r = copy_stdin(fd, path, c, e);
+    (void)os_close(fd); /* it is synced, or has failed */
+    if (r != 0) {
+        (void)os_unlink(path);
+    }
+    return r;
+}
+
+void put_input_remove_spool(const char *dir, const char *path)
+{
+    const char *name = strrchr(path, '/');
+    char spool[TUS_PATH_MAX];
+
+    if (name != NULL && slice_starts(slice_cstr(name), SLICE("/" SPOOL_PREFIX)) &&
+        snprintf(spool, sizeof spool, "%s%s", dir, name) < TUS_PATH_MAX &&
+        is_same_file(spool, path)) {
+        (void)os_unlink(spool);
+    }
+}

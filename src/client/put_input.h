@@ -1,0 +1,23 @@
+/* put_input: turns the operands of `put` into files: expands folders and copies standard input. */
+#ifndef CLIENT_PUT_INPUT_H
+#define CLIENT_PUT_INPUT_H
+
+#include "client/tus_client.h"
+
+#define PUT_LIST_BYTES_MAX (256u << 20)
+
+/* An entry is a path and the name to upload it under, each followed by a NUL. */
+void put_input_append(struct buf *files, const char *path, const char *filename);
+bool put_input_next(struct slice *files, const char **path, const char **filename);
+/* Appends the operand, or for a folder every file below it, in name order and named by its path
+ * within the folder. Skips session_dir, links to folders and special files. */
+int put_input_add(struct buf *files, const char *operand, const char *session_dir,
+                  struct err *e) MUST_CHECK;
+
+/* Copies standard input to a new file in dir: the server needs its size and checksum up front. */
+int put_input_spool(const char *dir, struct client *c, char path[TUS_PATH_MAX],
+                    struct err *e) MUST_CHECK;
+/* Removes the file if put_input_spool created it in dir. */
+void put_input_remove_spool(const char *dir, const char *path);
+
+#endif

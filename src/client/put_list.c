@@ -1,0 +1,256 @@
+/* A list is synced before its first upload. Later renames and removals are not: if a power failure
+ * undoes one, the session reappears and yields the same receipt. */
+#include "client/put_list.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+
+#include "client/tus_job.h"
+#include "os/os.h"
+#include "term/output.h"
+
+#define FORMAT_TAG "tallyman put list 1"
+#define KEY_LEN    (PUT_KEY_SIZE - 1)
+
+struct list {
+    struct tus_kept kept;
+    struct buf text;
+    struct slice rest;
+    struct tus_session file; /* the current entry */
+};
+
+void put_key(const struct tus_session *s, char key[PUT_KEY_SIZE])
+{
+    struct tus_session any_content = *s;
+    char name[TUS_SESSION_NAME_LEN + 1];
+
+    any_content.checksum[0] = '\0';
+    tus_session_name(&any_content, name);
+    (void)snprintf(key, PUT_KEY_SIZE, "%.*s", KEY_LEN, name);
+}
+
+static const char *done_path(const char *dir, const struct tus_session *s, char out[TUS_PATH_MAX])
+{
+    char key[PUT_KEY_SIZE];
+
+    put_key(s, key);
+    (void)snprintf(out, TUS_PATH_MAX, "%s/%s.done", dir, key);
+    return out;
+}
+
+void put_mark_done(const char *dir, const struct tus_session *s, struct tus_kept *kept)
+{
+    char path[TUS_PATH_MAX];
+
+    if (kept->fd >= 0) {
+        (void)os_rename(kept->path, done_path(dir, s, path));
+    }
+    tus_session_remove(kept); /* removes nothing after a successful rename */
+}
+
+void put_reopen_done(const char *dir, const struct tus_session *s, const char *session_path)
+{
+    char path[TUS_PATH_MAX];
+    struct tus_session done;
+    struct err e = {0};
+
+    if (tus_session_peek(done_path(dir, s, path), &done, &e) == 0) {
+        (void)(strcmp(done.checksum, s->checksum) == 0 ? os_rename(path, session_path)
+                                                       : os_unlink(path));
+    }
+}
+
+int put_list_save(const char *dir, const struct tus_session *target, struct slice files,
+                  struct tus_kept *kept, bool *existed, struct err *e)
+{
+    struct buf text = {.limit = PUT_LIST_BYTES_MAX};
+    char path[TUS_PATH_MAX], name[KEY_LEN + sizeof ".list"];
+    uint8_t digest[SHA256_LEN];
+    struct sha256 hash;
+    struct os_stat st;
+
+    buf_put(&text, FORMAT_TAG, sizeof FORMAT_TAG);
+    put_input_append(&text, target->server, target->project);
+    for (const char *file, *filename; put_input_next(&files, &file, &filename);) {
+        if (os_stat(file, &st) == 0 && S_ISREG(st.mode) && strlen(filename) <= TUS_FILENAME_MAX &&
+            tus_job_absolute(file, path)) {
+            put_input_append(&text, path, filename);
+        }
+    }
+    sha256_start(&hash);
+    sha256_add(&hash, text.ptr, text.len);
+    sha256_end(&hash, digest);
+    hex_encode(name, digest, KEY_LEN / 2);
+    memcpy(name + KEY_LEN, ".list", sizeof ".list");
+    (void)snprintf(path, sizeof path, "%s/%s", dir, name);
+    *existed = os_stat(path, &st) == 0;
+    int r = text.failed ? err_set(e, ERR_NO_MEMORY, "the list of files is too long to save")
+                        : tus_state_write(dir, name, buf_slice(&text), kept, e);
+    buf_free(&text);
+    return r;
+}
+
+/* False if the list is unreadable or damaged. Call list_close in either case. */
+static bool list_open(struct list *l, const char *dir, const char *key)
+{
+    const char *server, *project;
+    struct os_stat st;
+
+    *l = (struct list){.text.limit = PUT_LIST_BYTES_MAX};
+    (void)snprintf(l->kept.path, sizeof l->kept.path, "%s/%s.list", dir, key);
+    l->kept.fd = os_open(l->kept.path, O_RDONLY | O_NONBLOCK, 0);
+    if (l->kept.fd < 0 || os_fstat(l->kept.fd, &st) != 0 || st.size <= sizeof FORMAT_TAG ||
+        !buf_reserve(&l->text, st.size) ||
+        os_pread_full(l->kept.fd, l->text.ptr, st.size, 0) != (int64_t)st.size) {
+        return false;
+    }
+    l->rest = slice_from(slice_of(l->text.ptr, st.size), sizeof FORMAT_TAG);
+    if (l->text.ptr[st.size - 1] != '\0' || strcmp(l->text.ptr, FORMAT_TAG) != 0 ||
+        !put_input_next(&l->rest, &server, &project)) {
+        return false;
+    }
+    (void)snprintf(l->file.server, sizeof l->file.server, "%s", server);
+    (void)snprintf(l->file.project, sizeof l->file.project, "%s", project);
+    return true;
+}
+
+static void list_close(struct list *l)
+{
+    tus_session_leave(&l->kept);
+    buf_free(&l->text);
+}
+
+static bool list_next(struct list *l)
+{
+    const char *file, *filename;
+
+    if (!put_input_next(&l->rest, &file, &filename)) {
+        return false;
+    }
+    (void)snprintf(l->file.file, sizeof l->file.file, "%s", file);
+    (void)snprintf(l->file.filename, sizeof l->file.filename, "%s", filename);
+    return true;
+}
+
+static bool is_done(const char *dir, const struct tus_session *file)
+{
+    char path[TUS_PATH_MAX];
+    struct os_stat st;
+
+    return os_stat(done_path(dir, file, path), &st) == 0;
+}
+
+struct keys {
+    const char *suffix;
+    struct buf text; /* PUT_KEY_SIZE bytes each */
+};
+
+static int collect_key(void *ctx, const char *name)
+{
+    struct keys *keys = ctx;
+
+    if (strlen(name) > KEY_LEN && strcmp(name + KEY_LEN, keys->suffix) == 0 &&
+        buf_reserve(&keys->text, PUT_KEY_SIZE)) {
+        buf_put(&keys->text, name, KEY_LEN);
+        buf_put_char(&keys->text, '\0');
+    }
+    return keys->text.failed ? -ENOMEM : 0;
+}
+
+bool put_list_resume(const char *dir, put_list_fn *visit, void *ctx)
+{
+    struct keys lists = {.suffix = ".list"};
+    int r = os_list(dir, collect_key, &lists);
+    bool ok = r == 0 || r == -ENOENT;
+    struct list l;
+
+    if (!ok) {
+        output_error("resume", "list %s: %s", dir, strerror(-r));
+    }
+    for (size_t at = 0; at < lists.text.len; at += PUT_KEY_SIZE) {
+        const char *problem = NULL;
+        bool complete = true;
+
+        if (!list_open(&l, dir, lists.text.ptr + at)) {
+            problem = "cannot read this list of files; repeat the put command or remove the list";
+        } else if (os_flock(l.kept.fd, LOCK_EX | LOCK_NB) != 0) {
+            problem = "another tallyman is working on it";
+        }
+        while (problem == NULL && list_next(&l)) {
+            complete = (is_done(dir, &l.file) || visit(ctx, &l.file)) && complete;
+        }
+        problem = complete ? problem : "is unfinished; resume again, or remove it to give up";
+        if (problem != NULL && l.kept.fd != -ENOENT) {
+            output_error("resume", "%s: %s", l.kept.path, problem);
+            ok = false;
+        }
+        list_close(&l);
+    }
+    buf_free(&lists.text);
+    return ok;
+}
+
+/* Removes the list if it is finished, and otherwise appends its keys to *needed. */
+static size_t clean_list(struct list *l, const char *dir, struct buf *needed)
+{
+    size_t start = needed->len, pending = 0;
+    char key[PUT_KEY_SIZE];
+
+    while (list_next(l)) {
+        put_key(&l->file, key);
+        buf_put(needed, key, sizeof key);
+        pending += !is_done(dir, &l->file);
+    }
+    if (os_flock(l->kept.fd, LOCK_SH | LOCK_NB) != 0) {
+        return 0;
+    }
+    if (pending == 0) {
+        tus_session_remove(&l->kept);
+        /* The list must not reappear after its KEY.done files are gone. */
+        needed->len = os_sync_dir(dir) == 0 ? start : needed->len;
+    }
+    return pending;
+}
+
+static int compare_keys(const void *a, const void *b)
+{
+    return strcmp(a, b);
+}
+
+size_t put_list_clean(const char *dir)
+{
+    struct keys done = {.suffix = ".done"}, lists = {.suffix = ".list"};
+    struct buf needed = {0};
+    char path[TUS_PATH_MAX];
+    size_t pending = 0;
+    struct list l;
+    /* In this order, the list behind every KEY.done is seen even if another put starts now. */
+    bool ok = os_list(dir, collect_key, &done) == 0 && os_list(dir, collect_key, &lists) == 0;
+
+    for (size_t at = 0; at < lists.text.len; at += PUT_KEY_SIZE) {
+        if (list_open(&l, dir, lists.text.ptr + at)) {
+            pending += clean_list(&l, dir, &needed);
+        } else if (l.kept.fd != -ENOENT) {
+            ok = false;
+        }
+        list_close(&l);
+    }
+    if (ok && buf_reserve(&needed, 1)) {
+        size_t count = needed.len / PUT_KEY_SIZE;
+
+        qsort(needed.ptr, count, PUT_KEY_SIZE, compare_keys);
+        for (size_t at = 0; at < done.text.len; at += PUT_KEY_SIZE) {
+            if (bsearch(done.text.ptr + at, needed.ptr, count, PUT_KEY_SIZE, compare_keys) ==
+                NULL) {
+                (void)snprintf(path, sizeof path, "%s/%s.done", dir, done.text.ptr + at);
+                (void)os_unlink(path);
+            }
+        }
+    }
+    buf_free(&needed);
+    buf_free(&lists.text);
+    buf_free(&done.text);
+    return pending;
+}

@@ -1,0 +1,31 @@
+/* put_list: the files of a `put` command, saved so that it can be resumed or repeated.
+ *
+ * KEY.list in the session directory holds NUL-terminated fields: a format tag, the server, the
+ * project, then a path and an upload name for each file. It never changes, and the process that
+ * works on it holds a lock. An accepted file's session is renamed to KEY.done and kept while an
+ * unfinished list names the file, so that uploading it again only fetches its receipt. */
+#ifndef CLIENT_PUT_LIST_H
+#define CLIENT_PUT_LIST_H
+
+#include "client/put_input.h"
+
+#define PUT_KEY_SIZE 33
+
+/* Identifies a file and its target, whatever its content. */
+void put_key(const struct tus_session *s, char key[PUT_KEY_SIZE]);
+/* Saves and locks a list of put_input entries for the server and project of *target. */
+int put_list_save(const char *dir, const struct tus_session *target, struct slice files,
+                  struct tus_kept *kept, bool *existed, struct err *e) MUST_CHECK;
+/* Visits each listed file that is not accepted yet. False if a list is in use or unreadable, which
+ * is reported, or if a visit returned false. */
+typedef bool put_list_fn(void *ctx, const struct tus_session *file);
+bool put_list_resume(const char *dir, put_list_fn *visit, void *ctx);
+/* Removes finished lists and unneeded KEY.done files. Returns how many files idle lists await. */
+size_t put_list_clean(const char *dir);
+
+/* Closes the session and keeps it as KEY.done. */
+void put_mark_done(const char *dir, const struct tus_session *s, struct tus_kept *kept);
+/* Moves KEY.done back to session_path if the content is unchanged, and removes it otherwise. */
+void put_reopen_done(const char *dir, const struct tus_session *s, const char *session_path);
+
+#endif
