@@ -628,7 +628,7 @@ def test_server_that_moved(sender, tmp_path):
 
 
 @pytest.mark.parametrize("change", [
-    {"upload_url": "http://elsewhere.test/files/{id}"}, {"upload_url": None}, {"object_id": "x"}, {"size_bytes": 0},
+    {"upload_url": "http://elsewhere.test/files/{id}"}, {"upload_url": None}, {"object_id": "x"}, {"size_bytes": 2**63},
     {"size_bytes": -1}, {"checksum": "blake3:00"}, {"checksum": "sha256:" + "0" * 64}, {"file": "relative"}, {"file": 7},
     {"server": None}, {"project": []}, {"filename": 1}, {"file_base64": "AA=="}, None])
 def test_damaged_session(sender, tmp_path, change):
