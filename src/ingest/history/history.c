@@ -68,7 +68,7 @@ void history_routes(struct history *h, struct http_route *out)
 {
     out[0] = (struct http_route){.path = "/v1/events",
                                  .methods = HTTP_GET | HTTP_POST,
-                                 .auth = HTTP_AUTH_TOKEN,
+                                 .auth = HTTP_AUTH_HISTORY,
                                  .shape = HTTP_SHAPE_HISTORY,
                                  .body_max_bytes = HISTORY_BODY_MAX,
                                  .on_head = events_head,
@@ -76,19 +76,19 @@ void history_routes(struct history *h, struct http_route *out)
                                  .ctx = h};
     out[1] = (struct http_route){.path = "/v1/streams",
                                  .methods = HTTP_GET,
-                                 .auth = HTTP_AUTH_TOKEN,
+                                 .auth = HTTP_AUTH_HISTORY,
                                  .shape = HTTP_SHAPE_HISTORY,
                                  .on_request = history_streams_request,
                                  .ctx = h};
     out[2] = (struct http_route){.path = "/v1/head",
                                  .methods = HTTP_GET,
-                                 .auth = HTTP_AUTH_TOKEN,
+                                 .auth = HTTP_AUTH_HISTORY,
                                  .shape = HTTP_SHAPE_HISTORY,
                                  .on_request = history_head_request,
                                  .ctx = h};
     out[3] = (struct http_route){.path = "/v1/sources/retire",
                                  .methods = HTTP_POST,
-                                 .auth = HTTP_AUTH_TOKEN,
+                                 .auth = HTTP_AUTH_HISTORY,
                                  .shape = HTTP_SHAPE_HISTORY,
                                  .body_max_bytes = HISTORY_RETIRE_MAX,
                                  .on_head = history_append_head,

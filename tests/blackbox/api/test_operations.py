@@ -1,9 +1,12 @@
 """The operation table: authorization of every operation, scopes, the OpenAPI document and generated commands."""
+import contextlib
+import http.client
 import json
 import os
 import pathlib
 import pty
 import re
+import socket
 import subprocess
 import tempfile
 
@@ -12,7 +15,7 @@ import pytest
 
 from artifact_world import Artifacts
 from capture_kit import Door, environment, wait
-from conftest import ROOT, SCRATCH, Server, tallyman, verify
+from conftest import ROOT, SCRATCH, Server, batch, tallyman, verify
 from contract import Contract
 
 PROJECT_SCOPES = {"events:write", "events:read", "events:edit", "query:read", "artifacts:release", "project:manage",
@@ -136,6 +139,38 @@ def test_deliveries_read_keeps_to_its_project(api, scope, project, sees):
     assert api("list-deliveries", token, query="?project=files").status == (200 if sees else 403)
     [result] = api("query-artifacts", token, {"object_ids": [api.file.id]}).json["artifacts"]
     assert (result.get("project"), result.get("error")) == (("files", None) if sees else (None, "not_found"))
+
+
+def test_history_scopes(api):
+    for token, expected in ((api.key("history:read"), (200, 401, 401)), (api.key("history:write"), (401, 200, 401)),
+                            (api.key(*PROJECT_SCOPES, *IMPLIED), (401, 401, 401)), (api.admin, (200, 200, 200)),
+                            ("history-token", (200, 200, 200))):
+        headers = bearer(token)
+        assert (api.server.get("/v1/events", headers=headers).status,
+                api.server.append(batch("scopes"), headers=headers).status,
+                api.server.get("/metrics", headers=headers).status) == expected
+
+
+def test_revocation_stops_history_requests_in_progress(api):
+    key = api("create-instance-key", api.admin, {"scopes": ["history:read", "history:write"]}).json
+    body = json.dumps(batch("late")).encode()
+    with contextlib.closing(api.server.connection(timeout=10)) as reader, \
+            socket.create_connection((api.server.host, api.server.port), 10) as writer:
+        reader.request("GET", "/v1/events?follow=true&source=live", headers=bearer(key["token"]))
+        stream = reader.getresponse()
+        assert any(b"caught_up" in line for line in stream)
+        api.server.append(batch("before", source="live"), unix=True)
+        assert b'"before"' in stream.readline()
+        writer.sendall(f"POST /v1/events HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {key['token']}\r\n"
+                       f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+                       "Expect: 100-continue\r\n\r\n".encode())
+        assert writer.recv(100).startswith(b"HTTP/1.1 100")
+        assert api("revoke-instance-key", api.admin, key_id=key["id"]).status == 204
+        writer.sendall(body)
+        assert writer.recv(100).startswith(b"HTTP/1.1 401")
+        api.server.append(batch("after", source="live"), unix=True)
+        with pytest.raises((http.client.IncompleteRead, ConnectionResetError)):
+            stream.read(1)
 
 
 def test_wide_scopes_print_a_warning(api):
