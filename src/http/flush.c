@@ -142,6 +142,9 @@ static bool settle_front(struct http_conn *c)
     }
     if (req->streaming && !req->waits && (!req->pulled || req->out.len == 0)) {
         http_stream_pull(req);
+        if (is_complete(req)) { /* it ended with nothing to send, so no write will settle it */
+            return settle_front(c);
+        }
     }
     if (req->out.failed) {
         http_conn_abort(c);
