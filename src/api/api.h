@@ -3,6 +3,7 @@
 #define API_API_H
 
 #include "api/call.h"
+#include "store/mutation.h"
 #include "store/queue.h"
 
 /* Completes *route, whose m and op are set, and returns the HTTP route that refers to it. */
@@ -14,6 +15,7 @@ struct manage_delivery {
     bool enabled;
     char error[200]; /* why rows do not go out now */
     struct queue_project_status status;
+    struct mutation_counts mutations;
 };
 void manage_delivery_begin(const struct call *call, struct manage_delivery *d);
 /* Any thread; blocks. */

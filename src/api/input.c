@@ -8,6 +8,7 @@
 #include "base/ensure.h"
 #include "base/timefmt.h"
 #include "json/canon.h"
+#include "json/tolerant.h"
 
 #define JSON_INTEGER_MAX ((UINT64_C(1) << 53) - 1) /* larger numbers may have been rounded */
 
@@ -197,13 +198,26 @@ static int read_body(struct call *call, struct err *e)
     return body.ptr == NULL ? ERR_NO_MEMORY : read_object(call, IN_BODY, body, e);
 }
 
+static int read_verbatim_body(struct call *call, struct err *e)
+{
+    struct slice body;
+    struct err flaw = {0};
+
+    if (json_tolerant_check(call->request.body, &body, &flaw) != 0) {
+        return err_set(e, ERR_INVALID_REQUEST, "the body is not acceptable JSON: %s", flaw.text);
+    }
+    return read_object(call, IN_BODY, body, e);
+}
+
 int call_read_inputs(struct call *call, struct err *e)
 {
     int r = read_object(call, IN_PATH, call->request.path, e);
 
     r = r != 0 ? r : read_object(call, IN_QUERY, call->request.query, e);
     if (r == 0 && call->request.body.len != 0) {
-        r = read_body(call, e);
+        bool verbatim = (call->op->flags & OPERATION_VERBATIM_BODY) != 0;
+
+        r = verbatim ? read_verbatim_body(call, e) : read_body(call, e);
     }
     for (size_t i = 0; r == 0 && operation_input(call->op, i) != NULL; i++) {
         const struct field *f = operation_input(call->op, i);

@@ -67,6 +67,9 @@ struct manage {
     const char *data;        /* the data directory, for readers of the store */
     struct sink *sink;       /* NULL: nothing is delivered */
     const char *sink_name;   /* of its adapter */
+    /* For sink/statement.h, and the worker that sends mutations. NULL when sink is. */
+    const struct clickhouse_options *clickhouse;
+    struct worker *mutations;
     /* How the embedded engine is; NULL: there is none. */
     void (*engine_status)(void *ctx, struct manage_engine *out);
     void *engine_ctx;

@@ -67,7 +67,8 @@ enum operation_flag {
     OPERATION_WITHOUT_STORE = 1 << 6,   /* also runs while tallyman.sqlite cannot be opened */
     OPERATION_HIDDEN = 1 << 7,          /* only instance administrators can see the route */
     OPERATION_CORS = 1 << 8,
-    OPERATION_IGNORES_BODY = 1 << 9
+    OPERATION_IGNORES_BODY = 1 << 9,
+    OPERATION_VERBATIM_BODY = 1 << 10 /* holds event data: not made canonical, so numbers survive */
 };
 
 #define PROJECT_PATH "/api/v1/projects/{id}"

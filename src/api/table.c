@@ -9,6 +9,9 @@
     X(query) \
     X(rejected) \
     X(quarantine) \
+    X(events) \
+    X(erase) \
+    X(mutations) \
     X(artifacts) \
     X(deliveries) \
     X(parked) \

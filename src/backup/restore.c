@@ -25,6 +25,7 @@
 #include "os/os.h"
 #include "os/owner.h"
 #include "store/paused.h"
+#include "store/restored.h"
 
 #define PIECE_BYTES (1u << 20)
 
@@ -325,6 +326,9 @@ static int run(struct restore *t, bool verify, struct err *e)
     }
     if (r == 0) {
         r = sync_directories(t, e);
+    }
+    if (r == 0) {
+        r = store_commit_restored(t->data, e);
     }
     if (r == 0) {
         r = pause_sinks(t, e);

@@ -89,6 +89,10 @@
       "Age of the oldest event that waits for delivery and is not quarantined, or 0.")             \
     X(STORE_QUARANTINED, "tallyman_queue_quarantined", "gauge",                                    \
       "Events set aside until somebody repairs or retries them.")                                  \
+    X(MUTATIONS_PENDING, "tallyman_mutations_pending", "gauge",                                    \
+      "Corrections and deletions not yet applied, including rejected ones.")                       \
+    X(MUTATIONS_REJECTED, "tallyman_mutations_rejected", "gauge",                                  \
+      "Rejected mutations that wait for an operator.")                                             \
     X(STORE_RECEIPTS, "tallyman_store_receipts", "gauge", "Known (project, uuid) pairs.")          \
     X(STORE_WAL_BYTES, "tallyman_store_wal_bytes", "gauge", "Bytes in the write-ahead log.")       \
     X(STORE_COMMITS, "tallyman_store_commits_total", "counter",                                    \

@@ -42,6 +42,10 @@ static int run(const char *dir, uint64_t number, const char *data, bool verify, 
                       (unsigned long long)result.about.events);
         output_printf("nothing is delivered until: tallyman sinks resume --data %s\n", data);
     }
+    output_error(
+        VERB,
+        "corrections, deletions and erasures made after %s are not in this backup; repeat them",
+        result.about.made_at);
     if (strcmp(result.about.engine, "left_out") == 0) {
         output_error(VERB, "events that were delivered to the embedded engine are not in this "
                            "backup");

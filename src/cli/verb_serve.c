@@ -28,6 +28,7 @@
 #include "server/serve_delivery.h"
 #include "server/serve_head.h"
 #include "server/serve_sandbox.h"
+#include "store/mutation.h"
 #include "term/output.h"
 #include "term/version.h"
 
@@ -116,6 +117,7 @@ static void on_tick(void *ctx)
         start_delivery_late(sv);
     }
     store_tick(sv->store);
+    mutation_update_metrics(store_db(sv->store));
     delivery_tick(&sv->delivery);
 }
 
@@ -299,6 +301,8 @@ static int start_delivery(struct serve *sv, struct err *e)
 {
     int r = delivery_start(&sv->delivery, sv->config, spawner_of(sv), sv->store, sv->server, e);
     sv->manage.sink = sv->delivery.sink;
+    sv->manage.clickhouse = r == 0 && sv->delivery.sink != NULL ? &sv->delivery.target : NULL;
+    sv->manage.mutations = sv->delivery.mutations;
     sv->manage.query.engine_socket = sv->delivery.embedded ? sv->delivery.socket : NULL;
     return r;
 }
@@ -381,6 +385,7 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
     artifacts_stop(&sv->artifacts);
     delivery_stop(&sv->delivery);
     sv->manage.sink = NULL;
+    sv->manage.mutations = NULL;
     manage_end(&sv->manage);
     if (sv->store != NULL) {
         /* What clients that were cut off had asked for: their requests go with the server, so none

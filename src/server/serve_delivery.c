@@ -122,7 +122,7 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
     const struct config *c = d->config;
     struct paused paused;
     paused_read(c->data, &paused);
-    struct clickhouse_options co = {
+    d->target = (struct clickhouse_options){
         .data = c->data,
         .url = d->embedded ? "http://engine" : c->clickhouse_url,
         .unix_socket = d->embedded ? d->socket : NULL,
@@ -139,9 +139,19 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
         .paused = paused.on,
         .starting = d->started,
     };
-    int r = clickhouse_new(&co, &d->clickhouse, e);
+    int r = clickhouse_new(&d->target, &d->clickhouse, e);
     if (r == 0) {
         r = sink_start(&so, &clickhouse_adapter, d->clickhouse, store, server, &d->sink, e);
+    }
+    if (r == 0) {
+        const struct worker_options wo = {.name = "mutations",
+                                          .data = c->data,
+                                          .store = store,
+                                          .server = server,
+                                          .step = mutation_sender_step,
+                                          .ctx = &d->mutation_sender};
+        d->mutation_sender.target = &d->target;
+        r = worker_start(&wo, &d->mutations, e);
     }
     return r;
 }
@@ -191,6 +201,7 @@ void delivery_tick(struct delivery *d)
     }
     if (d->wakes_left > 0 && d->sink != NULL) {
         d->wakes_left--;
+        worker_wake(d->mutations);
         sink_get_status(d->sink, &st);
         if (!st.connected) {
             sink_retry_now(d->sink);
@@ -226,6 +237,10 @@ void delivery_engine_status(void *ctx, struct manage_engine *out)
 
 void delivery_stop(struct delivery *d)
 {
+    worker_stop(d->mutations);
+    d->mutations = NULL;
+    clickhouse_free(d->mutation_sender.connection);
+    d->mutation_sender.connection = NULL;
     if (d->sink != NULL) {
         sink_stop(d->sink);
         d->sink = NULL;

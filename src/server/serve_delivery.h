@@ -11,6 +11,7 @@
 #include "server/child.h"
 #include "server/spawner.h"
 #include "sink/clickhouse.h"
+#include "sink/mutation_sender.h"
 
 #define DELIVERY_PATH_MAX 4300
 #define DELIVERY_ARGS_MAX 10
@@ -28,6 +29,9 @@ struct delivery {
     char data[DELIVERY_PATH_MAX]; /* of the engine */
     char socket[DELIVERY_PATH_MAX];
     char *argv[DELIVERY_ARGS_MAX];
+    struct clickhouse_options target;
+    struct mutation_sender mutation_sender;
+    struct worker *mutations;
     struct clickhouse *clickhouse;
     struct sink *sink; /* NULL: nothing is delivered (engine off and no clickhouse_url) */
 };

@@ -74,7 +74,19 @@ static const char version_3[] =
 static const char version_4[] =
     "ALTER TABLE artifact_projects ADD COLUMN settings TEXT NOT NULL DEFAULT '{}';";
 
-static const char *const steps[SCHEMA_VERSION] = {version_1, version_2, version_3, version_4};
+/* Corrections and deletions (mutation.h). */
+static const char version_5[] =
+    "CREATE TABLE mutation_audit(revision INTEGER PRIMARY KEY, project INTEGER NOT NULL,"
+    " uuid BLOB NOT NULL, event_id INTEGER NOT NULL, kind TEXT NOT NULL, actor TEXT NOT NULL,"
+    " reason TEXT NOT NULL, state TEXT NOT NULL, error_code INTEGER,"
+    " accepted_ms INTEGER NOT NULL, applied_ms INTEGER) STRICT;"
+    "CREATE INDEX mutation_audit_project ON mutation_audit(project, revision);"
+    "CREATE INDEX mutation_heads ON mutation_audit(project, uuid, revision);"
+    "CREATE TABLE mutation_outbox(revision INTEGER PRIMARY KEY, project INTEGER NOT NULL,"
+    " received_ms INTEGER, payload BLOB NOT NULL) STRICT;";
+
+static const char *const steps[SCHEMA_VERSION] = {version_1, version_2, version_3, version_4,
+                                                  version_5};
 
 static int step_forward(struct sqlite3 *db, int64_t from, struct err *e)
 {

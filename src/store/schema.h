@@ -13,7 +13,10 @@
  *   rejected               bad events of batches that were otherwise taken
  *   delivery_cursor        where the next selection begins; one row
  *   delivery_state         last success of each project
- *   meta                   next_event_id: all ids ever given are below it
+ *   mutation_audit,
+ *   mutation_outbox        mutation.h
+ *   meta                   next_event_id: all ids ever given are below it; last_revision: the
+ *                          highest revision issued; partial: restored.h
  *   delivery_ready         derived, by triggers: (project, id) of events not in quarantine
  *   project_counters       derived: pending_* and receipts follow each job (account.c),
  *                          quarantined follows by trigger; rejected_* count rejected
@@ -25,7 +28,7 @@
 
 #include "store/store.h"
 
-#define SCHEMA_VERSION        4
+#define SCHEMA_VERSION        5
 #define SCHEMA_APPLICATION_ID 0x544c4c59 /* "TLLY" */
 
 /* Reads the version and changes nothing. ERR_UNSUPPORTED: newer, or another program's. */

@@ -49,6 +49,7 @@ bool verify_files(struct verify_run *v, const struct verify_signature *s);
     X(IDENTITY, "receipts that contradict")      \
     X(READY, "differences of delivery_ready")    \
     X(QUARANTINE, "quarantine entries")          \
+    X(MUTATION, "mutations")                     \
     X(COUNTER, "counters")                       \
     X(NEXT_ID, "ids past the next one")          \
     X(PROJECT, "rows of projects that are none") \

@@ -10,6 +10,7 @@
 #include "base/hash.h"
 #include "destination/settings.h"
 #include "store/verify_internal.h"
+#include "store/verify_mutations.h"
 
 #define SLICE_ROWS   5000
 #define PROBLEMS_MAX 6
@@ -171,6 +172,8 @@ static const struct walk walks[] = {
     {"quarantine", 1, INT32_MAX, 1, QUARANTINE, {K(QUARANTINE)}, 1},
     {"rejected", 1, INT32_MAX, 1, REJECTED, {K(PROJECT)}, 1},
     {"delivery_state", 1, INT32_MAX, 1, STATE, {K(PROJECT)}, 1},
+    {"mutation_audit", 5, INT32_MAX, 1, VERIFY_MUTATION_AUDIT, {K(MUTATION)}, 1},
+    {"mutation_outbox", 5, INT32_MAX, 1, VERIFY_MUTATION_OUTBOX, {K(MUTATION)}, 1},
     {"projects", 1, INT32_MAX, 1, PROJECTS, {K(PROJECT)}, 0},
     {"keys", 1, INT32_MAX, 1, KEYS, {K(PROJECT), K(KEY)}, 2},
     {"artifact_projects", 3, 3, 1, DESTINATIONS, {K(PROJECT), K(DESTINATION)}, 2},

@@ -545,7 +545,7 @@ MUTANTS = [
      [("src/http/answer.c", "    if (req->route != NULL && req->route->cors) {", "    if (req->route != NULL && req->route->cors && status < 400) {")],
      ["cors"]),
     ("status-tells-errors-of-others", "a project whose events are delivered sees the trouble of another one",
-     [("src/api/operations/status.c", "    if (st->pending != 0 && d->error[0] != '\\0') {", "    if (d->error[0] != '\\0') {")],
+     [("src/api/operations/status.c", "    if ((st->pending != 0 || d->mutations.pending != 0) && d->error[0] != '\\0') {", "    if (d->error[0] != '\\0') {")],
      ["api status"]),
     # ---- delivery ----
     ("delivery-recorded-before-the-answer", "payloads are deleted before the far side has them",

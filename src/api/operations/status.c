@@ -12,11 +12,22 @@
 #include "base/metrics.h"
 #include "journal/seal.h"
 #include "os/os.h"
+#include "sink/worker.h"
 #include "store/paused.h"
 
 #define REPAIR                                                                           \
     "ClickHouse rejected these events; they count as pending until they are corrected, " \
     "deleted, or delivered after tallyman quarantine retry"
+
+/* While original events have no error, shows why mutations are not being delivered. */
+static void get_sink_status(const struct manage *m, struct sink_status *out)
+{
+    static_assert(sizeof out->error >= WORKER_ERROR_BYTES, "a worker's error fits");
+    sink_get_status(m->sink, out);
+    if (out->error[0] == '\0' && m->mutations != NULL) {
+        worker_error(m->mutations, out->error);
+    }
+}
 
 /* ---- delivery of a project ---- */
 
@@ -37,7 +48,7 @@ void manage_delivery_begin(const struct call *call, struct manage_delivery *d)
         return;
     }
     sink_project_error(m->sink, call->project, d->error);
-    sink_get_status(m->sink, &st);
+    get_sink_status(m, &st);
     if (st.paused) {
         static const char paused[] = "deliveries are paused until tallyman sinks resume";
 
@@ -62,9 +73,18 @@ int manage_delivery_read(const char *data, struct manage_delivery *d, struct err
 
     if (r == 0) {
         r = queue_project_status(reader, d->project, &d->status, e);
+        r = r != 0 ? r : mutation_count(store_reader_db(reader), d->project, &d->mutations, e);
         store_reader_close(reader);
     }
     return r;
+}
+
+static void put_mutations(struct buf *b, const struct mutation_counts *counts)
+{
+    jw_uint(b, "pending_mutations", (uint64_t)counts->pending);
+    if (counts->rejected != 0) {
+        jw_uint(b, "rejected_mutations", (uint64_t)counts->rejected);
+    }
 }
 
 void manage_put_delivery(struct buf *b, const struct manage_delivery *d)
@@ -76,7 +96,7 @@ void manage_put_delivery(struct buf *b, const struct manage_delivery *d)
     jw_uint(b, "pending", st->pending);
     jw_uint(b, "pending_bytes", st->pending_bytes);
     jw_uint(b, "quarantined", st->quarantined);
-    jw_uint(b, "pending_mutations", 0);
+    put_mutations(b, &d->mutations);
     jw_uint(b, "rejected", st->rejected);
     if (st->oldest_pending_received_ms != 0) {
         jw_time(b, "oldest_pending_received_at", st->oldest_pending_received_ms);
@@ -84,7 +104,7 @@ void manage_put_delivery(struct buf *b, const struct manage_delivery *d)
     if (st->last_success_ms != 0) {
         jw_time(b, "last_success", st->last_success_ms);
     }
-    if (st->pending != 0 && d->error[0] != '\0') {
+    if ((st->pending != 0 || d->mutations.pending != 0) && d->error[0] != '\0') {
         jw_cstr(b, "error", d->error);
     }
     if (st->quarantined != 0) {
@@ -192,15 +212,20 @@ static void put_journal(struct buf *b, struct journal *j)
     jw_end_object(b);
 }
 
-static void put_queue(struct buf *b, const struct store *s)
+static void put_queue(struct buf *b, struct store *s)
 {
     struct store_status st;
+    struct mutation_counts mutations;
+    struct err e;
 
     store_get_status(s, &st);
     jw_object(b, "queue");
     jw_uint(b, "pending", st.pending_events);
     jw_uint(b, "pending_bytes", st.pending_bytes);
     jw_uint(b, "quarantined", st.quarantined);
+    if (mutation_count(store_db(s), 0, &mutations, &e) == 0) {
+        put_mutations(b, &mutations);
+    }
     jw_uint(b, "rejected", st.rejected);
     jw_uint(b, "receipts", st.receipts);
     jw_uint(b, "wal_bytes", st.wal_bytes);
@@ -219,7 +244,7 @@ static void put_sink(struct buf *b, const struct manage *m)
         buf_put_cstr(b, "null");
         return;
     }
-    sink_get_status(m->sink, &st);
+    get_sink_status(m, &st);
     buf_put_char(b, '{');
     jw_cstr(b, "name", m->sink_name);
     jw_bool(b, "connected", st.connected);
@@ -401,6 +426,7 @@ const struct field manage_delivery_fields[] = {
     FIELD(INT, "pending_bytes", "Their size"),
     FIELD(INT, "quarantined", "Events that the destination refused"),
     FIELD(INT, "pending_mutations", "Corrections and deletions not yet applied"),
+    FIELD(INT, "rejected_mutations", "Pending mutations that were rejected", .optional = true),
     FIELD(INT, "rejected", "Invalid events received"),
     FIELD(TIME, "oldest_pending_received_at", "Arrival of the oldest one", .optional = true),
     FIELD(TIME, "last_success", "The last successful delivery", .optional = true),

@@ -57,6 +57,16 @@ void sink_get_status(struct sink *k, struct sink_status *out)
     *out = kit_sink;
 }
 
+void sink_wake(struct sink *k)
+{
+    (void)k;
+}
+
+void sink_recheck(struct sink *k)
+{
+    (void)k;
+}
+
 void sink_pause(struct sink *k, bool paused)
 {
     ensure(k == KIT_SINK);

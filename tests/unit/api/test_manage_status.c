@@ -108,7 +108,8 @@ static void test_instance(void **state)
     expect_in(&r, "{\"version\":\"1.2.3\",\"revision\":\"abc\",\"uptime_ms\":");
     expect_in(&r, "\"frontier\":{\"event_id\":null,\"events\":0,\"chain_head\":\"");
     expect_in(&r, "\"journal\":{\"bytes\":0,\"generations\":1,\"segments\":0,");
-    expect_in(&r, "\"queue\":{\"pending\":0,\"pending_bytes\":0,\"quarantined\":0,\"rejected\":0,"
+    expect_in(&r, "\"queue\":{\"pending\":0,\"pending_bytes\":0,\"quarantined\":0,"
+                  "\"pending_mutations\":0,\"rejected\":0,"
                   "\"receipts\":0,\"wal_bytes\":");
     expect_in(&r, ",\"poisoned\":false,\"no_space\":false,\"cause\":\"\"}");
     expect_in(&r, "\"sink\":null,\"engine\":{\"state\":\"off\",\"restarts\":0,\"detail\":\"\"}");
@@ -232,7 +233,7 @@ static void test_delivery(void **state)
     r = kit_ask(k, "", "GET /api/v1/projects/demo/status", NULL);
     expect_in(&r, "\"pending\":1,");
     expect_in(&r, "\"quarantined\":1,");
-    expect_in(&r, "\"repair\":\"the destination refuses these events");
+    expect_in(&r, "\"repair\":\"ClickHouse rejected these events");
     reply_free(&r);
     k->manage.sink = NULL;
     expect(k, "", "GET /api/v1/projects/demo/status", NULL, 200,

@@ -231,7 +231,7 @@ static void test_refused(void **state)
         "CREATE TABLE other(x)",
         "PRAGMA application_id=5",
         "PRAGMA user_version=1",
-        "CREATE TABLE t(x); PRAGMA application_id=1414286425; PRAGMA user_version=5",
+        "CREATE TABLE t(x); PRAGMA application_id=1414286425; PRAGMA user_version=999",
         "CREATE TABLE t(x); PRAGMA application_id=1414286425; PRAGMA user_version=-1",
     };
     for (size_t i = 0; i < sizeof files / sizeof *files; i++) {

@@ -1,0 +1,77 @@
+/* A restored server accepts events before it may reach ClickHouse, so it cannot ask for the highest
+ * id there. Its counters jump to the current Unix time in microseconds instead. A counter that
+ * started at 1, or at an earlier restore's time, is below that unless it averaged a million a
+ * second. The values stay below 2^53 until the year 2255. */
+#include "store/restored.h"
+
+#include <errno.h>
+#include <stdio.h>
+
+#include "os/os.h"
+#include "store/sql.h"
+
+#define PATH_BYTES 4400
+
+static int raise_counters(struct sqlite3 *db, struct err *e)
+{
+    int64_t version;
+    int r = db_number(db, "PRAGMA user_version", 0, &version, e);
+
+    if (r != 0 || version == 0) {
+        return r;
+    }
+    int64_t now_us = (int64_t)os_clock_real_ms() * 1000;
+    r = sql_run(db,
+                "INSERT INTO meta(name, value)"
+                " VALUES('next_event_id', ?1), ('last_revision', ?1), ('partial', 1)"
+                " ON CONFLICT DO UPDATE SET value = max(value, excluded.value)",
+                SQL_ARGS(SQL_INT(now_us)), e);
+    return r != 0 ? r : db_exec(db, "PRAGMA wal_checkpoint(TRUNCATE)", e);
+}
+
+/* A backup has no journal, so one that is here is from an interrupted restore. */
+static int remove_journals(const char *data, struct err *e)
+{
+    static const char *const suffixes[] = {"-wal", "-shm", "-journal"};
+    char path[PATH_BYTES];
+
+    for (size_t i = 0; i < sizeof suffixes / sizeof *suffixes; i++) {
+        (void)snprintf(path, sizeof path, "%s/" STORE_FILE "%s", data, suffixes[i]);
+        int r = os_unlink(path);
+        if (r != 0 && r != -ENOENT) {
+            return err_os(e, r, "remove", path);
+        }
+    }
+    return 0;
+}
+
+int store_commit_restored(const char *data, struct err *e)
+{
+    char path[PATH_BYTES];
+    struct os_stat st;
+    struct sqlite3 *db = NULL;
+
+    (void)snprintf(path, sizeof path, "%s/" STORE_FILE, data);
+    int r = os_stat(path, &st);
+    if (r != 0) {
+        return r == -ENOENT ? 0 : err_os(e, r, "stat", path);
+    }
+    r = remove_journals(data, e);
+    r = r != 0 ? r : db_open(path, SQLITE_OPEN_READWRITE, 1024, &db, e);
+    if (r == 0) {
+        /* Closing then removes the write-ahead log. */
+        (void)sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0, NULL);
+        r = raise_counters(db, e);
+    }
+    sqlite3_close(db);
+    return r;
+}
+
+int store_is_partial(struct sqlite3 *db, bool *partial, struct err *e)
+{
+    int64_t value;
+    int r = db_number(db, "SELECT value FROM meta WHERE name = 'partial'", 0, &value, e);
+
+    *partial = value != 0;
+    return r;
+}

@@ -1,0 +1,13 @@
+/* restored: a restored database is older than the ClickHouse table that it delivers to. */
+#ifndef STORE_RESTORED_H
+#define STORE_RESTORED_H
+
+#include "store/store.h"
+
+/* Marks DATA/tallyman.sqlite, if there is one, as restored, and raises its event id and revision
+ * counters above anything issued after the backup. No server may be running. Durable on return. */
+int store_commit_restored(const char *data, struct err *e) MUST_CHECK;
+/* Whether ClickHouse may hold events or revisions that this database has no record of. */
+int store_is_partial(struct sqlite3 *db, bool *partial, struct err *e) MUST_CHECK;
+
+#endif
