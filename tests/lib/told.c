@@ -322,7 +322,13 @@ int sqlite3_create_function_v2(sqlite3 *db, const char *name, int n, int flags, 
                                    void (*)(sqlite3_context *, int, sqlite3_value **),
                                    void (*)(sqlite3_context *, int, sqlite3_value **),
                                    void (*)(sqlite3_context *), void (*)(void *)))own(__func__);
-    return sqlite_strikes(name) ? FAILURE : real(db, name, n, flags, ctx, fn, step, final, destroy);
+    if (sqlite_strikes(name)) {
+        return FAILURE;
+    }
+    inside++;
+    int rc = real(db, name, n, flags, ctx, fn, step, final, destroy);
+    inside--;
+    return rc;
 }
 
 int sqlite3_backup_step(sqlite3_backup *b, int pages)
