@@ -12,7 +12,7 @@
 
 static const char left_out[] =
     "the engine's data is NOT in this backup, and events that were delivered to the embedded "
-    "engine are nowhere else (docs/OPERATING.md, section 5)";
+    "engine are nowhere else (docs/operations/backup.md)";
 
 static void put_member(struct buf *b, const char *name, uint64_t value)
 {

@@ -167,10 +167,9 @@ int delivery_start(struct delivery *d, const struct config *c, struct spawner *s
     if (d->embedded) {
         start_engine(d);
         if (!d->started) {
-            log_line(
-                LOG_WARN, "serve",
-                "the engine's library is not there (libchdb.so; see docs/OPERATING.md): events "
-                "stay queued");
+            log_line(LOG_WARN, "serve",
+                     "the engine's library is not there (libchdb.so; see docs/install.md): events "
+                     "stay queued");
         }
     } else if (c->clickhouse_url[0] == '\0') {
         log_line(LOG_INFO, "serve",
