@@ -70,9 +70,13 @@ static int find_delivered(struct call *call, struct err *e)
     struct erase_page *page = &c->page;
     struct buf rest = {0};
 
-    buf_put_cstr(&rest, "is_deleted = 0 AND distinct_id = ");
+    buf_put_cstr(&rest, "is_deleted = 0 AND (distinct_id = ");
     statement_put_string(&rest, page->distinct_id);
-    buf_put_cstr(&rest, " AND uuid > ");
+    /* A correction that only removed the user's id left their data in the snapshot. */
+    buf_put_cstr(&rest,
+                 " OR distinct_id = '' AND simpleJSONExtractString(original, 'distinct_id') = ");
+    statement_put_string(&rest, page->distinct_id);
+    buf_put_cstr(&rest, ") AND uuid > ");
     statement_put_uuid(&rest, &c->after_uuid);
     buf_printf(&rest, " ORDER BY uuid LIMIT %d", ERASE_PAGE_MAX);
     int r = mutations_select(call, "uuid, event_id, revision", true, &rest, e);

@@ -199,6 +199,17 @@ def test_erase_finds_events_everywhere_and_can_be_run_again(client):
     assert len(other.rows()) == 1
 
 
+def test_erase_follows_corrections(client):
+    user = 'a"n/n é'
+    anonymous, reassigned = client.capture(distinct_id=user), client.capture(distinct_id=user)
+    client.correct(anonymous, {"event": "e"})
+    client.correct(reassigned, {"event": "e", "distinct_id": "bob"})
+    nobodys = client.capture()
+    client.settle()
+    client.erase(user)
+    assert [row["uuid"] for row in client.rows()] == [reassigned, nobodys]
+
+
 @pytest.mark.parametrize("body", [{"distinct_id": ""}, *(
     {"distinct_id": "a", "cursor": cursor} for cursor in ("", "x:1", "queued:", "queued:-1", "delivered:1"))])
 def test_erase_refuses_invalid_input(client, body):

@@ -73,7 +73,8 @@ class Client:
         return self.call("list-mutations", f"mutations?{query}", 200)["mutations"]
 
     def erase(self, user, *flags, check=0):
-        return self.server.cli("event", "erase", self.name, "--distinct-id", user, "--yes", "--json", *flags, check=check)
+        return self.server.cli("event", "erase", self.name, "--distinct-id", user, "--yes", "--json",
+                               *flags, check=check)
 
     def delivery(self):
         return self.request("GET", "status").json["delivery"]
