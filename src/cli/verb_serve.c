@@ -15,6 +15,7 @@
 #include "api/manage.h"
 #include "auth/caller.h"
 #include "backup/backup.h"
+#include "backup/data_loss.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "cli/verbs.h"
@@ -24,6 +25,7 @@
 #include "ingest/history/history.h"
 #include "journal/journal.h"
 #include "os/os.h"
+#include "os/owner.h"
 #include "server/serve_artifacts.h"
 #include "server/serve_delivery.h"
 #include "server/serve_head.h"
@@ -432,6 +434,10 @@ static int serve(struct serve *sv, const struct config *c, struct err *e)
     struct err closing = {0};
     int r = restore_check(c->data, e);
     if (r == 0) {
+        r = data_loss_check_start(c->data, e);
+    }
+    if (r == 0) {
+        os_create_files_as_owner_of(c->data);
         r = serve_sandbox(c, &sv->spawner, &sv->sandbox, e);
     }
     if (r == 0) {
