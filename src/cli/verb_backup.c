@@ -111,6 +111,11 @@ int verb_backup(int argc, char **argv)
     struct client_target target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = RETRY_S};
     const struct arg_option options[] = {
         CLIENT_OPTION_DATA(target),
+        {.name = "token-file",
+         .type = ARG_TEXT,
+         .target = &target.token_file,
+         .value = "FILE",
+         .help = "file with the token, if the socket requires it (else TALLYMAN_TOKEN)"},
         {.name = "keep",
          .type = ARG_U64,
          .target = &how.keep,

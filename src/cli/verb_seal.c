@@ -200,6 +200,11 @@ int verb_seal(int argc, char **argv)
         .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S}};
     const struct arg_option options[] = {
         CLIENT_OPTION_DATA(v.target),
+        {.name = "token-file",
+         .type = ARG_TEXT,
+         .target = &v.target.token_file,
+         .value = "FILE",
+         .help = "file with the token, if the socket requires it (else TALLYMAN_TOKEN)"},
         {.name = "keep",
          .type = ARG_U64,
          .target = &v.keep,

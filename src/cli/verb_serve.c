@@ -204,6 +204,7 @@ static int make_server(struct serve *sv, const struct config *c, struct err *e)
     }
     struct http_config hc = {.limits = limits_of(c),
                              .token = buf_slice(&c->token),
+                             .socket_requires_token = c->socket_requires_token,
                              .routes = sv->routes,
                              .route_count = sv->route_count,
                              .hooks = {on_turn, on_tick, on_stopping, sv},

@@ -122,7 +122,7 @@ static int use_token(struct client *c, const char *file, struct err *e)
     } else if (env != NULL && env[0] != '\0') {
         if (token_valid(slice_cstr(env))) {
             buf_put_cstr(&token, env);
-        } else {
+        } else if (c->socket_path == NULL) { /* the socket usually needs no token */
             r = err_set(e, ERR_USAGE,
                         "TALLYMAN_TOKEN: the token must be 1 to %d visible ASCII characters",
                         TOKEN_MAX);
@@ -147,10 +147,6 @@ int client_open(struct client **out, const struct client_target *target, struct 
     if (target->url != NULL && target->data != NULL) {
         return err_set(e, ERR_USAGE, "--data and --url exclude each other");
     }
-    if (target->url == NULL && target->token_file != NULL) {
-        return err_set(e, ERR_USAGE,
-                       "--token-file goes with --url; the Unix socket needs no token");
-    }
     struct client *c = calloc(1, sizeof *c);
     if (c == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory");
@@ -162,10 +158,10 @@ int client_open(struct client **out, const struct client_target *target, struct 
     int r = 0;
     if (target->url != NULL) {
         r = use_url(c, target->url, e);
-        r = r == 0 ? use_token(c, target->token_file, e) : r;
     } else {
         r = use_socket(c, target->data != NULL ? target->data : config_default_data(), e);
     }
+    r = r == 0 ? use_token(c, target->token_file, e) : r;
     if (r == 0 && curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK) {
         c->curl = curl_easy_init();
     }

@@ -153,6 +153,9 @@ static int check_together(struct config *c, struct err *e)
     if (c->token_file[0] != '\0') {
         return token_from_file(c->token_file, &c->token, e);
     }
+    if (c->socket_requires_token) {
+        return err_set(e, ERR_USAGE, "socket_requires_token needs a token_file");
+    }
     if (listens_beyond_loopback(c->listen)) {
         return err_set(
             e, ERR_USAGE,

@@ -18,6 +18,9 @@
       "TCP address HOST:PORT or [V6]:PORT; empty: the Unix socket only")                           \
     X(TOKEN_FILE, token_file, TEXT, "", 0, 4000, "token-file", "TALLYMAN_TOKEN_FILE",              \
       "file with the bearer token that TCP clients must send")                                     \
+    X(SOCKET_REQUIRES_TOKEN, socket_requires_token, FLAG, "off", 0, 0, "socket-requires-token",    \
+      "TALLYMAN_SOCKET_REQUIRES_TOKEN",                                                            \
+      "on, off: trust a request on the Unix socket only if it carries the token")                  \
     X(GENERATION_BYTES, generation_bytes, BYTES, "64MiB", UINT64_C(65536), UINT64_C(1073741824),   \
       "generation-bytes", "TALLYMAN_GENERATION_BYTES", "size at which a journal file is closed")   \
     X(GROUP_BYTES, group_bytes, BYTES, "4MiB", UINT64_C(65536), UINT64_C(67108864), "group-bytes", \

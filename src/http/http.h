@@ -131,6 +131,8 @@ struct http_hooks {
 struct http_config {
     struct http_limits limits;
     struct slice token; /* empty: none. Borrowed for the server's life */
+    /* A request on the Unix socket that lacks the token is treated like one over TCP. */
+    bool socket_requires_token;
     const struct http_route *routes;
     size_t route_count;
     struct http_hooks hooks;

@@ -212,6 +212,9 @@ int http_route_find(struct http_request *req, unsigned *allow)
 {
     struct found f = {0};
 
+    if (req->unix_socket && req->server->config.socket_requires_token) {
+        req->unix_socket = token_is_right(req, req->server->config.token);
+    }
     look(req, true, &f);
     if (f.of_path == NULL) { /* a literal path hides the patterns that fit it, too */
         look(req, false, &f);

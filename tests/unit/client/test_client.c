@@ -69,7 +69,7 @@ static void test_targets(void **state)
         {NULL, "http://127.0.0.1:8080", NULL, NULL},
         {NULL, "HTTPS://example.test/prefix//", NULL, NULL},
         {"x", "http://h", NULL, "--data and --url exclude each other"},
-        {NULL, NULL, "f", "--token-file goes with --url; the Unix socket needs no token"},
+        {NULL, NULL, "f", "open token file f: No such file or directory"},
         {NULL, "", NULL, "--url: must begin with http:// or https://"},
         {NULL, "127.0.0.1:8080", NULL, "--url: must begin with http:// or https://"},
         {NULL, "ftp://h", NULL, "--url: must begin with http:// or https://"},

@@ -1,0 +1,38 @@
+"""With socket_requires_token, a request on the Unix socket is trusted only if it carries the token."""
+import contextlib
+import os
+
+import pytest
+from conftest import batch, tallyman
+
+pytestmark = pytest.mark.no_engine
+
+TOKEN = "a-token-for-this-test"
+AUTHORIZED = {"Authorization": f"Bearer {TOKEN}"}
+
+
+def test_the_socket_needs_the_token(make_server, workdir):
+    token_file = workdir / "token"
+    token_file.touch(0o600)
+    token_file.write_text(TOKEN)
+    server = make_server("--token-file", str(token_file), "--socket-requires-token", "on")
+    assert server.get("/healthz", unix=True).status == 200
+    assert server.append(batch("a"), unix=True).status == 401
+    assert server.append(batch("a"), unix=True, headers=AUTHORIZED).json["status"] == "committed"
+    with contextlib.closing(server.connection(unix=True)) as connection:
+        for path in ("/v1/events?last=1", "/metrics", "/api/v1/status", "/api/v1/projects", "/api/v1/sinks"):
+            for headers, status in ((AUTHORIZED, 200), ({}, 401), ({"Authorization": "Bearer wrong"}, 401)):
+                connection.request("GET", path, headers=headers)
+                response = connection.getresponse()
+                response.read()
+                assert response.status == status, (path, headers)
+
+    for command in (["replay"], ["status"], ["seal"], ["backup", str(workdir / "backup")]):
+        assert "401" in server.cli(*command, check=1).stderr
+        server.cli(*command, "--token-file", str(token_file), check=0)
+    server.cli("project", "create", "web", env={**os.environ, "TALLYMAN_TOKEN": TOKEN}, check=0)
+
+
+def test_the_setting_needs_a_token():
+    result = tallyman("serve", "--socket-requires-token", "on", "--check-config")
+    assert result.returncode == 2 and "needs a token_file" in result.stderr
