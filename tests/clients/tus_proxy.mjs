@@ -36,7 +36,7 @@ export class TusProxy {
     const proxy = new TusProxy()
     Object.assign(proxy, { target: new URL(target), rules, requests: [], left: new Set() })
     proxy.stalled = new Promise((done) => (proxy.firstStall = done))
-    proxy.server = http.createServer((req, res) => proxy.#take(req, res))
+    proxy.server = http.createServer({ maxHeaderSize: 1 << 20 }, (req, res) => proxy.#take(req, res))
     await new Promise((done) => proxy.server.listen(0, '127.0.0.1', done))
     proxy.url = `http://127.0.0.1:${proxy.server.address().port}`
     return proxy

@@ -654,7 +654,7 @@ MUTANTS = [
      [("src/deliverer/deliver_send.c", "return doubt->items < DELIVER_DOUBTS ? DELIVERY_SCOPE_ITEM : DELIVERY_SCOPE_FAR_END;",
        "return DELIVERY_SCOPE_ITEM;")], ["archive items"]),
     ("archive-unseen-is-sent-again", "what is accepted is sent until it shows",
-     [(ARCHIVE + ".c", "    (void)archive_say(a, ARTIFACT_UNSEEN,", "    (void)archive_say(a, ARTIFACT_RETRY,")], ["archive"]),
+     [(ARCHIVE + ".c", "            a, ARTIFACT_UNSEEN,", "            a, ARTIFACT_RETRY,")], ["archive"]),
     ("archive-payload-first", "a refusal comes after gigabytes",
      [(ARCHIVE + ".c", "archive_put(a, i - 1, missing == 0)", "archive_put(a, a->job->file_count - i, missing == 0)")],
      ["archive"]),
