@@ -11,7 +11,8 @@
 #define MANAGE_QUERY_FORMATS(X)                                \
     X(JSON, "json", "JSON", "application/json")                \
     X(NDJSON, "ndjson", "JSONEachRow", "application/x-ndjson") \
-    X(CSV, "csv", "CSVWithNames", "text/csv; charset=utf-8")
+    X(CSV, "csv", "CSVWithNames", "text/csv; charset=utf-8")   \
+    X(SPREADSHEET, "spreadsheet", "CSVWithNames", "text/csv; charset=utf-8; header=present")
 
 enum manage_query_format {
 #define X(sym, name, clickhouse, type) MANAGE_QUERY_##sym,
@@ -28,6 +29,7 @@ struct manage_query {
     struct http_job back;
     pthread_t thread;
     bool joined;
+    bool engine_expected; /* its process is running, so wait for its socket */
     enum manage_query_format format;
     char project[PROJECT_NAME_MAX + 1];
     struct buf sql;
@@ -40,7 +42,8 @@ struct manage_query {
 };
 
 /* The query's own thread: reads the delivery state, asks the engine, and makes code, text and
- * body of what comes. Blocks, at most as long as a query may take and a second. */
+ * body of what comes. Blocks, at most as long as a query may take and a second, after
+ * waiting for an engine that is starting. */
 void manage_query_run(struct manage_query *q);
 
 /* Makes the result of a whole body of the right format, or says why not. */

@@ -11,12 +11,15 @@
 
 #include "api/api_query.h"
 #include "base/ensure.h"
+#include "base/spreadsheet.h"
 #include "engine/engine_protocol.h"
 #include "net/net.h"
 #include "os/os.h"
 #include "json/tolerant.h"
 
 #define GRACE_MS        1000u /* in which the engine ends a query by itself */
+#define STARTUP_WAIT_MS 15000u
+#define STARTUP_POLL_MS 100
 #define ERROR_BYTES_MAX (64u << 10)
 #define MESSAGE_MAX     2000u
 #define MARKER          "__exception__"
@@ -88,6 +91,32 @@ static void put_message(struct buf *out, struct slice text)
     buf_put_char(out, '\0');
 }
 
+/* Adds advice for common first mistakes to a NUL-terminated message. */
+static void add_hint(struct buf *message)
+{
+    static const struct {
+        const char *error, *subject, *hint;
+    } hints[] = {
+        {"UNKNOWN_IDENTIFIER", "properties.",
+         "properties is JSON text; use JSONExtractString(properties, 'name')"},
+        {"UNKNOWN_IDENTIFIER", "context.",
+         "context is JSON text; use JSONExtractString(context, 'name')"},
+        {"Illegal type DateTime64", "aggregate function", "use toDateTime(timestamp)"},
+        {"Cannot convert string", "to type DateTime",
+         "use toDateTime64('2026-01-31T12:00:00Z', 6)"},
+    };
+
+    for (size_t i = 0; i < sizeof hints / sizeof *hints && !message->failed; i++) {
+        if (strstr(message->ptr, hints[i].error) != NULL &&
+            strstr(message->ptr, hints[i].subject) != NULL) {
+            message->len--;
+            buf_printf(message, " Hint: %s", hints[i].hint);
+            buf_put_char(message, '\0');
+            return;
+        }
+    }
+}
+
 void manage_query_refused(struct manage_query *q, unsigned status, int number, struct slice text)
 {
     number = number != 0 ? number : number_in(text);
@@ -101,6 +130,7 @@ void manage_query_refused(struct manage_query *q, unsigned status, int number, s
     }
     buf_clear(&q->text);
     put_message(&q->text, text.len != 0 ? text : SLICE("the engine refused without a word"));
+    add_hint(&q->text);
 }
 
 /* ---- results ---- */
@@ -132,15 +162,16 @@ static void compact(struct buf *b)
 static uint64_t count_rows(const struct manage_query *q)
 {
     uint64_t rows = 0;
+    bool csv = q->format != MANAGE_QUERY_NDJSON;
     bool quoted = false;
 
     for (size_t i = 0; i < q->body.len; i++) {
         char c = q->body.ptr[i];
 
-        quoted = q->format == MANAGE_QUERY_CSV && c == '"' ? !quoted : quoted;
+        quoted = csv && c == '"' ? !quoted : quoted;
         rows += c == '\n' && !quoted ? 1 : 0;
     }
-    return rows - (q->format == MANAGE_QUERY_CSV && rows != 0 ? 1 : 0); /* the names */
+    return rows - (csv && rows != 0 ? 1 : 0); /* the names */
 }
 
 /* Strings of ClickHouse may be any bytes; answers are UTF-8. */
@@ -226,6 +257,12 @@ void manage_query_shape(struct manage_query *q)
         shape_json(q);
     } else if (count_rows(q) > q->m->query.rows_max) {
         too_many_rows(q);
+    } else if (q->format == MANAGE_QUERY_SPREADSHEET) {
+        struct buf sheet = {0};
+
+        spreadsheet_from_csv(&sheet, buf_slice(&q->body));
+        buf_free(&q->body);
+        q->body = sheet;
     }
     if (q->code == 0 && q->body.failed) {
         manage_query_fail(q, ERR_NO_MEMORY, "no memory for the answer");
@@ -318,6 +355,8 @@ static void judge_loss(struct manage_query *q, int r, uint64_t ms, const struct 
         (void)snprintf(text, sizeof text, "the query took longer than %llu ms",
                        (unsigned long long)q->m->query.time_ms);
         manage_query_fail(q, ERR_QUERY_LIMIT, text);
+    } else if (r == ERR_CONNECT && q->engine_expected) {
+        manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, "the analytics engine is still starting");
     } else {
         (void)e; /* names the socket's path: not for the client */
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE,
@@ -354,6 +393,14 @@ static void ask(struct manage_query *q, struct net *net)
                               .sink_ctx = q,
                               .cancel = &q->m->cancel};
     int r = settings.failed ? ERR_NO_MEMORY : net_do(net, &req, &answer, &e);
+    for (unsigned waited = 0; r == ERR_CONNECT && q->engine_expected && waited < STARTUP_WAIT_MS &&
+                              !atomic_load(&q->m->cancel);
+         waited += STARTUP_POLL_MS) {
+        net_answer_free(&answer);
+        (void)os_poll(NULL, 0, STARTUP_POLL_MS);
+        start_ns = os_clock_mono_ns();
+        r = net_do(net, &req, &answer, &e);
+    }
     if (r == 0) {
         judge(q, &answer);
     } else {

@@ -7,6 +7,7 @@
     X(projects) \
     X(keys) \
     X(query) \
+    X(discovery) \
     X(rejected) \
     X(quarantine) \
     X(events) \

@@ -9,7 +9,7 @@
 #include "term/output.h"
 #include "json/read.h"
 
-#define CELL_MAX 60
+#define PADDING_MAX 100
 
 bool api_call(const struct client_target *target, const struct client_request *req,
               struct client_answer *answer, int *code)
@@ -21,12 +21,12 @@ bool api_call(const struct client_target *target, const struct client_request *r
     if (r == 0) {
         r = client_do(client, req, answer, &e);
     }
-    bool stopped = r == ERR_REFUSED; /* by the sink, which has said why */
     if (r == 0 && (answer->status < 200 || answer->status > 299)) {
-        r = client_refusal(client, answer, &e);
+        client_print_refusal(client, answer);
+        r = ERR_REFUSED;
     }
     if (r != 0) {
-        if (!stopped) {
+        if (r != ERR_REFUSED) { /* otherwise reported above, or by the sink */
             output_error(target->verb, "%s", e.text);
         }
         *code = r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
@@ -175,19 +175,6 @@ static size_t width_of(struct slice s)
     return n;
 }
 
-/* The first n characters. */
-static struct slice cut(struct slice s, size_t n)
-{
-    size_t i = 0;
-    for (size_t seen = 0; i < s.len; i++) {
-        seen += ((unsigned char)s.ptr[i] & 0xc0) != 0x80;
-        if (seen > n) {
-            break;
-        }
-    }
-    return slice_of(s.ptr, i);
-}
-
 struct cells {
     const struct table *t;
     size_t at; /* of the next cell's text */
@@ -210,18 +197,11 @@ static bool next_cell(struct cells *c, struct slice *text)
 static void print_cell(struct slice text, size_t width, bool last)
 {
     size_t have = width_of(text);
-    if (have > CELL_MAX) {
-        struct slice shown = cut(text, CELL_MAX - 3);
-        output_put(shown);
-        output_put(SLICE("..."));
-        have = CELL_MAX;
-    } else {
-        output_put(text);
-    }
+    output_put(text);
     if (last) {
         output_put(SLICE("\n"));
     } else {
-        output_printf("%*s", (int)(width - have + 2), "");
+        output_printf("%*s", (int)(have < width ? width - have : 0) + 2, "");
     }
 }
 
@@ -234,7 +214,7 @@ bool table_end(struct table *t)
     while (ok && next_cell(&c, &text)) {
         size_t column = (c.next - 1) % t->columns;
         size_t w = width_of(text);
-        w = w > CELL_MAX ? CELL_MAX : w;
+        w = w > PADDING_MAX ? PADDING_MAX : w;
         width[column] = w > width[column] ? w : width[column];
     }
     c = (struct cells){.t = t};

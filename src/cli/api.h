@@ -27,7 +27,7 @@ typedef void api_row_fn(void *ctx, struct slice row);
 api_row_fn api_print_json; /* on a line of its own */
 
 /* ---- a table on standard output ----
- * Columns are as wide as their widest cell, at most 60 characters; longer cells are cut with "...".
+ * Columns are as wide as their widest cell, up to 100 characters; longer cells overflow.
  * Held in memory as a whole: for answers, which are bounded. */
 #define TABLE_COLUMNS_MAX 256
 

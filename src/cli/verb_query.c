@@ -1,14 +1,19 @@
 /* tallyman query: SQL over the delivered events of one project. A table on a terminal, else one
  * JSON object a row. JSON, NDJSON and CSV go through as the server makes them and as they come,
  * however much it is; what was printed before an answer broke off is followed by an error and exit
- * code 1. A table is made in memory. */
+ * code 1. A table is made in memory. Also the output of `schema` and `catalog`. */
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
+#include "base/spreadsheet.h"
 #include "cli/command.h"
+#include "os/text_file.h"
+#include "json/write.h"
 
-static const char *const formats[] = {"table", "json", "ndjson", "csv"};
+#define SQL_BYTES_MAX (256u << 10)
+
+static const char *const formats[] = {"table", "json", "ndjson", "csv", "spreadsheet"};
 
 static bool format_known(const char *format)
 {
@@ -62,50 +67,200 @@ static bool print_table(struct slice body)
     return table_end(&t) && ok && !it.bad;
 }
 
-/* What was written last, for the line's end behind it. */
+static bool print_schema(struct slice body)
+{
+    struct json_iter views = json_iter_array(api_text(body, "tables"));
+    const struct field *columns =
+        FIELDS({.name = "name"}, {.name = "type"}, {.name = "description"});
+    bool ok = true;
+
+    for (struct slice view; ok && json_next_element(&views, &view);) {
+        api_print(view, "View {name}\n");
+        ok = command_print_table(columns, api_text(view, "columns"));
+        output_put(SLICE("\n"));
+    }
+    return ok && !views.bad;
+}
+
+static bool print_catalog(struct slice body)
+{
+    struct json_iter events = json_iter_array(api_text(body, "events"));
+    size_t count = 0;
+
+    for (struct slice event; json_next_element(&events, &event); count++) {
+        struct json_iter properties = json_iter_array(api_text(event, "properties"));
+
+        api_print(event, "{name}: {count} from {first_seen} to {last_seen}\n");
+        for (struct slice property; json_next_element(&properties, &property);) {
+            api_print(property, "  {name} ({type})\n");
+        }
+    }
+    if (count == 0) {
+        output_error("catalog", "no events in this period; use --days to look further back");
+    }
+    return !events.bad;
+}
+
+static void warn_if_stale(const struct command *c, struct slice delivery)
+{
+    uint64_t pending = 0, quarantined = 0, mutations = 0;
+    char reason[256];
+
+    if (!json_member_text(delivery, SLICE("error"), reason, sizeof reason)) {
+        reason[0] = '\0';
+    }
+    const char *colon = reason[0] != '\0' ? ": " : "";
+    (void)json_u64(api_text(delivery, "quarantined"), &quarantined);
+    if (json_u64(api_text(delivery, "pending"), &pending) && pending > quarantined) {
+        pending -= quarantined;
+        output_error(c->target.verb, "%llu %s not delivered yet%s%s", (unsigned long long)pending,
+                     pending == 1 ? "event is" : "events are", colon, reason);
+    }
+    if (quarantined > 0) {
+        output_error(c->target.verb, "%llu %s quarantined and not in the result",
+                     (unsigned long long)quarantined, quarantined == 1 ? "event is" : "events are");
+    }
+    if (json_u64(api_text(delivery, "pending_mutations"), &mutations) && mutations > 0) {
+        output_error(c->target.verb, "%llu %s not applied yet%s%s", (unsigned long long)mutations,
+                     mutations == 1 ? "correction or deletion is" : "corrections or deletions are",
+                     colon, reason);
+    }
+}
+
+static int run_and_print(struct command *c)
+{
+    struct client_answer response;
+    int code = command_send(c, &response);
+    struct slice body = response.body.len > 0 ? buf_slice(&response.body) : SLICE("");
+
+    code = code == EXIT_DONE ? command_print(c, body) : code;
+    if (code == EXIT_DONE && !c->json) {
+        warn_if_stale(c, api_text(body, "delivery"));
+    }
+    client_answer_free(&response);
+    return code;
+}
+
 struct passing {
-    char last;
+    char last; /* the last byte received */
+    bool terminal, csv;
+    struct spreadsheet_scan scan;
 };
+
+/* Replaces control characters. The first byte of U+0080 to U+009F is already written, so those
+ * become U+00BF, an inverted question mark. */
+static void put_on_terminal(struct slice bytes, char previous)
+{
+    for (size_t i = 0; i < bytes.len; previous = bytes.ptr[i++]) {
+        unsigned char c = (unsigned char)bytes.ptr[i];
+
+        if (previous == '\xc2' && (c & 0xe0) == 0x80) {
+            c = 0xbf;
+        } else if ((c < ' ' && c != '\n' && c != '\t') || c == 0x7f) {
+            c = '?';
+        }
+        output_put(slice_of(&c, 1));
+    }
+}
 
 static bool pass(void *ctx, struct slice bytes)
 {
     struct passing *p = ctx;
-    if (bytes.len > 0) {
-        p->last = bytes.ptr[bytes.len - 1];
+
+    if (p->csv) {
+        spreadsheet_scan(&p->scan, bytes);
+    }
+    if (p->terminal) {
+        put_on_terminal(bytes, p->last);
+    } else {
         output_put(bytes);
     }
+    p->last = bytes.len > 0 ? bytes.ptr[bytes.len - 1] : p->last;
     return output_flush();
+}
+
+static int run_and_stream(struct command *c, const char *format)
+{
+    struct passing passing = {.last = '\n',
+                              .terminal = output_is_terminal(STDOUT_FILENO),
+                              .csv = strcmp(format, "csv") == 0};
+    struct client_answer response;
+
+    c->request = (struct client_request){.sink = pass, .sink_ctx = &passing};
+    int code = command_send(c, &response);
+    if (code == EXIT_DONE) {
+        output_put(passing.last == '\n' ? SLICE("") : SLICE("\n"));
+        warn_if_stale(c, slice_cstr(response.delivery));
+    }
+    if (passing.scan.formulas > 0) {
+        output_error(c->target.verb,
+                     "warning: a spreadsheet would run %llu of these values as a formula; use "
+                     "--format spreadsheet",
+                     (unsigned long long)passing.scan.formulas);
+    }
+    client_answer_free(&response);
+    return code;
+}
+
+/* Replaces *sql with text kept in *text. An argument may also come from a file, by $(cat FILE). */
+static int read_sql(const char **sql, struct buf *text, struct err *e)
+{
+    if (strcmp(*sql, "-") != 0) {
+        *sql += slice_starts(slice_cstr(*sql), SLICE("\xef\xbb\xbf")) ? 3 : 0;
+        return 0;
+    }
+    int r = text_file_load_fd(STDIN_FILENO, "standard input", SQL_BYTES_MAX, text, e);
+    buf_put_char(text, '\0');
+    *sql = text->ptr;
+    if (r == 0 && text->failed) {
+        r = err_set(e, ERR_NO_MEMORY, "out of memory");
+    } else if (r == 0 && (strlen(*sql) + 1 != text->len || !utf8_valid(buf_slice(text), NULL))) {
+        r = err_set(e, ERR_USAGE, "standard input is not UTF-8 or UTF-16 text");
+    }
+    return r;
 }
 
 static int run(struct command *c)
 {
     const char **format = command_value(c, "format");
-    struct passing passing = {.last = '\n'};
-    struct client_answer answer;
+    struct buf sql = {0};
+    struct err e = {0};
+    int code;
 
     if (*format == NULL) {
         *format = c->json ? "json" : output_is_terminal(STDOUT_FILENO) ? "table" : "ndjson";
     }
     if (!format_known(*format)) {
-        return command_fail(c, EXIT_USAGE, "--format: must be table, json, ndjson or csv");
-    }
-    if (strcmp(*format, "table") == 0) {
+        code = command_fail(c, EXIT_USAGE,
+                            "--format: must be table, json, ndjson, csv or spreadsheet");
+    } else if (read_sql(command_value(c, "sql"), &sql, &e) != 0) {
+        code = command_fail(c, EXIT_FAILED, "%s", e.text);
+    } else if (strcmp(*format, "table") == 0) {
         *format = "json";
-        return command_run(c);
+        code = run_and_print(c);
+    } else {
+        code = run_and_stream(c, *format);
     }
-    c->request = (struct client_request){.sink = pass, .sink_ctx = &passing};
-    int code = command_send(c, &answer);
-    output_put(code != EXIT_DONE || passing.last == '\n' ? SLICE("") : SLICE("\n"));
-    client_answer_free(&answer);
+    buf_free(&sql);
     return code;
 }
 
 static const struct arg_option options[] = {
-    {"format", ARG_TEXT, .value = "FORMAT",
-     .help = "table, json, ndjson or csv (default: table on a terminal, else ndjson)"},
+    {"format", ARG_TEXT, .value = "FORMAT", .help = "table, json, ndjson, csv or spreadsheet"},
     {0}};
+
+static const char help[] =
+    "SQL may be - to read standard input. The default format is table on a terminal, else\n"
+    "ndjson. spreadsheet is CSV in which text cannot become a formula or a number.\n"
+    "`tallyman schema` lists the columns, and `tallyman catalog` the events and properties.\n\n"
+    "Examples:\n"
+    "  tallyman query --project demo \"select count() from events\"\n"
+    "  tallyman query --project demo \"select JSONExtractString(properties, 'plan') from events\"\n"
+    "  tallyman query --project demo --format spreadsheet - <report.sql >report.csv\n";
 
 const struct command_style query_styles[] = {
     {"query-events", .options = options, .run = run, .print = print_table, .no_retry = true,
-     .help = "Example: tallyman query \"select count() from events\" --project demo\n"},
+     .help = help},
+    {"get-schema", .print = print_schema},
+    {"get-catalog", .run = run_and_print, .print = print_catalog},
     {0}};

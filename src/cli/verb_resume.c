@@ -1,8 +1,8 @@
 /* tallyman resume: goes on with uploads that `put` has not finished.
  *
  * An operand is the file that was being sent, or a session's own file; without operands it is every
- * saved list of files, then every other session. A file that is being sent at this moment by another process
- * is not touched, and counts as not accepted. */
+ * saved list of files, then every other session. A file that another process is sending is not
+ * touched, and counts as not accepted. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>

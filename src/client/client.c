@@ -80,7 +80,12 @@ static size_t on_header(char *p, size_t size, size_t n, void *ctx)
 {
     struct attempt *t = ctx;
     static const char name[] = "retry-after:";
-    size_t len = size * n;
+    static const char delivery[] = "tallyman-delivery:";
+    size_t len = size * n, skip = sizeof delivery - 1;
+    if (len > skip && strncasecmp(p, delivery, skip) == 0) {
+        (void)snprintf(t->answer->delivery, sizeof t->answer->delivery, "%.*s", (int)(len - skip),
+                       p + skip);
+    }
     if (len >= sizeof name - 1 && strncasecmp(p, name, sizeof name - 1) == 0) {
         t->has_retry_after = true;
         t->retry_after_s =
@@ -372,13 +377,30 @@ static void text_member(struct slice object, struct slice name, char *out, size_
     buf_free(&text);
 }
 
-int client_refusal(const struct client *c, const struct client_answer *answer, struct err *e)
+#define REFUSAL_SIZE 4096
+
+static const char *describe_refusal(const struct client *c, const struct client_answer *answer,
+                                    size_t message_size, char out[REFUSAL_SIZE])
 {
     char code[64];
-    char message[200];
+    char message[REFUSAL_SIZE - 256];
     ensure(answer->status != 0);
     text_member(buf_slice(&answer->body), SLICE("error"), code, sizeof code);
-    text_member(buf_slice(&answer->body), SLICE("message"), message, sizeof message);
-    return err_set(e, ERR_REFUSED, "%.100s answered %u%s%s%s%s", c->where, answer->status,
+    text_member(buf_slice(&answer->body), SLICE("message"), message,
+                message_size < sizeof message ? message_size : sizeof message);
+    (void)snprintf(out, REFUSAL_SIZE, "%.100s answered %u%s%s%s%s", c->where, answer->status,
                    code[0] != '\0' ? " " : "", code, message[0] != '\0' ? ": " : "", message);
+    return out;
+}
+
+int client_refusal(const struct client *c, const struct client_answer *answer, struct err *e)
+{
+    char text[REFUSAL_SIZE];
+    return err_set(e, ERR_REFUSED, "%s", describe_refusal(c, answer, 200, text));
+}
+
+void client_print_refusal(const struct client *c, const struct client_answer *answer)
+{
+    char text[REFUSAL_SIZE];
+    output_error(c->verb, "%s", describe_refusal(c, answer, REFUSAL_SIZE, text));
 }

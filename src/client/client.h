@@ -82,7 +82,8 @@ struct client_request {
 
 struct client_answer {
     unsigned status;
-    struct buf body; /* what no sink took, at most CLIENT_BODY_MAX; of the last try */
+    struct buf body;     /* what no sink took, at most CLIENT_BODY_MAX; of the last try */
+    char delivery[1024]; /* the Tallyman-Delivery header, or "" */
 };
 #define CLIENT_BODY_MAX (16u << 20)
 
@@ -98,6 +99,8 @@ void client_answer_free(struct client_answer *answer);
  * batch_id_conflict: message". */
 int client_refusal(const struct client *c, const struct client_answer *answer,
                    struct err *e) MUST_CHECK;
+/* Prints the same on standard error, with the whole message. */
+void client_print_refusal(const struct client *c, const struct client_answer *answer);
 /* True when the answer's body is a JSON error of that code. */
 bool client_answer_is(const struct client_answer *answer, unsigned status, const char *code);
 /* "data/tallyman.sock" or the URL; for messages. */

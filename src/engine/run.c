@@ -31,6 +31,7 @@
 #include "base/ensure.h"
 #include "engine/code.h"
 #include "engine/gate.h"
+#include "engine/rewrite.h"
 #include "engine/sql.h"
 #include "os/os.h"
 
@@ -40,6 +41,8 @@ static char option_config[] = "--config-file=../config.xml";
 char *const run_options[] = {option_name, option_path, option_config, NULL};
 
 #define OWNER_RESULT_BYTES_MAX "268435456"
+#define REWRITES_MAX           8u
+#define ERROR_PART_BYTES       900u
 #define PROJECT_MEMORY_BYTES   "536870912"
 
 /* Settings of a project's query beside its limits. The condition cache is off because it remembers
@@ -50,13 +53,31 @@ static const char project_settings[] =
     "max_memory_usage = " PROJECT_MEMORY_BYTES ", max_temporary_data_on_disk_size_for_query = "
     "1073741824, use_query_condition_cache = 0, use_query_cache = 0, implicit_select = 0, "
     "allow_introspection_functions = 0, allow_ddl = 0, log_queries = 0, "
+    "date_time_input_format = 'best_effort', cast_string_to_date_time_mode = 'best_effort', "
     "output_format_write_statistics = 0, output_format_json_validate_utf8 = 1, readonly = 1";
+
+static size_t character_start(struct slice text, size_t at)
+{
+    while (at > 0 && ((unsigned char)text.ptr[at] & 0xc0) == 0x80) {
+        at--;
+    }
+    return at;
+}
 
 /* Hands the library's own error over, or tells of a missing answer. */
 static bool failed(const struct library_answer *a, struct query_error *e)
 {
     if (a->error.len == 0) {
         return false;
+    }
+    if (a->error.len > 2 * ERROR_PART_BYTES) { /* the middle quotes the query; advice comes last */
+        struct slice end =
+            slice_from(a->error, character_start(a->error, a->error.len - ERROR_PART_BYTES));
+
+        query_fail(e, code_of(a->error), "%.*s [...] %.*s",
+                   (int)character_start(a->error, ERROR_PART_BYTES), a->error.ptr, (int)end.len,
+                   end.ptr);
+        return true;
     }
     query_fail(e, code_of(a->error), "%.*s", (int)a->error.len, a->error.ptr);
     return true;
@@ -211,18 +232,11 @@ static bool join(const struct query *q, struct buf *sql, struct query_error *e)
     return false;
 }
 
-static void run_project(struct query *q, struct run_result *out)
+static void run_gated(const struct query *q, struct slice sql, struct run_result *out)
 {
     struct library_params params = {q->param, q->param_count};
     struct library_conn c = {0};
-    struct buf joined = {0};
-    struct slice sql;
 
-    if (!join(q, &joined, &out->error)) {
-        buf_free(&joined);
-        return;
-    }
-    sql = sql_trim(buf_slice(&joined));
     if (run_open_project(&c, q, &out->error)) {
         if (run_gate(&c, sql, &params, &out->error)) {
             library_run(&c, sql, q->format, &params, &out->answer);
@@ -236,7 +250,32 @@ static void run_project(struct query *q, struct run_result *out)
         }
         library_close(&c);
     }
-    buf_free(&joined);
+}
+
+/* All attempts share the query's time limit. */
+static void run_project(const struct query *q, struct run_result *out)
+{
+    uint64_t start_ns = os_clock_mono_ns();
+    struct query attempt = *q;
+    struct buf sql = {0};
+
+    if (!join(q, &sql, &out->error)) {
+        buf_free(&sql);
+        return;
+    }
+    rewrite_describe(&sql);
+    for (unsigned rewrites = 0;; rewrites++) {
+        run_gated(&attempt, sql_trim(buf_slice(&sql)), out);
+        uint64_t spent_ms = (os_clock_mono_ns() - start_ns) / 1000000;
+        if (out->error.code == 0 || rewrites == REWRITES_MAX || spent_ms >= q->time_ms ||
+            !rewrite_time_literal(&sql, out->error.text)) {
+            break;
+        }
+        attempt.time_ms = q->time_ms - spent_ms;
+        library_answer_free(&out->answer);
+        out->error = (struct query_error){0};
+    }
+    buf_free(&sql);
 }
 
 /* ---- the owner ---- */

@@ -20,7 +20,7 @@
 #include "term/pause.h"
 
 #define STDOUT_BUFFER  65536
-#define LINE_MAX_BYTES 2048
+#define LINE_MAX_BYTES 4096
 
 static struct {
     char bytes[STDOUT_BUFFER];
@@ -146,6 +146,8 @@ void output_error(const char *verb, const char *fmt, ...)
     for (size_t i = 0; i < len; i++) {
         if ((unsigned char)line[i] < 0x20 || line[i] == 0x7f) {
             line[i] = '?';
+        } else if (line[i] == '\xc2' && ((unsigned char)line[i + 1] & 0xe0) == 0x80) {
+            memset(line + i, '?', 2); /* U+0080 to U+009F */
         }
     }
     line[len] = '\n';

@@ -32,7 +32,7 @@ bool output_flush(void);
  * `code` when every byte went out, else EXIT_PIPE or EXIT_FAILED. */
 int output_close(const char *verb, int code);
 
-/* One line on standard error, `tallyman VERB: text`. Control characters become '?'; at most 2 KiB.
+/* One line on standard error, `tallyman VERB: text`. Control characters become '?'; at most 4 KiB.
  * Standard output is flushed first, so that lines of both keep their order on a terminal. */
 void output_error(const char *verb, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
 /* Follows a fatal error with the operator's remedy, if its errno points to a failed file system. */

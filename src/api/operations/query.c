@@ -238,6 +238,16 @@ static const char *nowhere(const struct manage *m)
     return m->query.engine_socket == NULL ? "there is no analytics engine here" : NULL;
 }
 
+static bool engine_is_running(const struct manage *m)
+{
+    struct manage_engine st = {0};
+
+    if (m->engine_status != NULL) {
+        m->engine_status(m->engine_ctx, &st);
+    }
+    return strcmp(st.state, "running") == 0;
+}
+
 static int submit(struct call *call, struct slice sql, enum manage_query_format format,
                   struct err *e)
 {
@@ -249,6 +259,7 @@ static int submit(struct call *call, struct slice sql, enum manage_query_format 
     }
     *q = (struct manage_query){.m = call->m, .call = call, .format = format};
     q->server = http_server_of(call->request.carrier);
+    q->engine_expected = engine_is_running(call->m);
     buf_put_slice(&q->sql, sql);
     memcpy(q->project, call_project(call)->name, sizeof q->project);
     ensure(q->project[0] != '\0'); /* without one the engine would answer as to its owner */
@@ -290,7 +301,9 @@ static int send_result(struct call *call, struct err *e)
 
 static const struct field input[] = {
     FIELD(TEXT, "sql", "One read-only ClickHouse statement over the view events", .operand = true),
-    FIELD(TEXT, "format", "The result's format", .choices = format_names, .fallback = "json"),
+    FIELD(TEXT, "format",
+          "The result's format; spreadsheet is CSV in which text cannot become a formula or number",
+          .choices = format_names, .fallback = "json"),
     {0}};
 
 static const struct field output[] = {FIELD(OBJECTS, "meta", "Name and type of each column"),

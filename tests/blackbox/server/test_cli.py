@@ -98,7 +98,7 @@ def test_general_help_names_every_verb():
     (["key", "list"], b"must be followed by: create PROJECT, list PROJECT"), (["key", "revoke", "demo"], b"revoke PROJECT KEY"),
     (["key", "list", "demo", "1"], b"revoke PROJECT KEY"),
     (["query", "select 1"], b"--project: must be given"),
-    (["query", "select 1", "--project", "demo", "--format", "xml"], b"--format: must be table, json, ndjson or csv"),
+    (["query", "select 1", "--project", "demo", "--format", "xml"], b"--format: must be table, json, ndjson, csv or spreadsheet"),
     (["rejected"], b"--project: must be given"),
     (["status", "--data", "d" * 120], b"longer than the 107 bytes"),
     (["streams", "--url", "h"], b"--url: must begin with http:// or https://"),

@@ -282,7 +282,8 @@ static void test_refusals(void **state)
     } table[] = {
         {"{\"sql\":\"\"}", 400, "{\"error\":\"invalid_query\",\"message\":\"sql is empty\"}"},
         {"{}", 400, "sql is missing"},
-        {"{\"sql\":\"one\",\"format\":\"xml\"}", 400, "format must be json, ndjson or csv"},
+        {"{\"sql\":\"one\",\"format\":\"xml\"}", 400,
+         "format must be json, ndjson, csv or spreadsheet"},
         {"{\"sql\":\"syntax\"}", 400,
          "{\"error\":\"invalid_query\",\"message\":\"Code: 62. DB::Exception: Syntax error: "
          "\\\"x\\\" (SYNTAX_ERROR)\",\"code\":62}"},

@@ -321,7 +321,7 @@ static int says_errors(void)
     memset(text, 't', sizeof text);
     text[sizeof text - 1] = '\0';
     output_error("", "%s", text);
-    ok = ok && sink.said.len == 2047 && sink.said.ptr[2046] == '\n' &&
+    ok = ok && sink.said.len == 4095 && sink.said.ptr[4094] == '\n' &&
          slice_starts(buf_slice(&sink.said), SLICE("tallyman: ttt"));
     return ok ? 60 : 61;
 }

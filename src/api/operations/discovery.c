@@ -1,0 +1,191 @@
+/* The schema and the catalog: what a project can query, and which events it has.
+ *
+ * Both run as project queries. The schema therefore lists every view that projects may read; a new
+ * view only needs descriptions for its columns below. */
+#include <stdio.h>
+
+#include "api/api.h"
+#include "base/ensure.h"
+
+#define EVENTS_MAX     "1000"
+#define PROPERTIES_MAX "500"
+#define SAMPLE_PER_DAY "100"
+
+/* The first match wins. Without a table, an entry applies to every view. */
+static const struct {
+    const char *column, *text, *table;
+} descriptions[] = {
+    {"project", "The project's id", NULL},
+    {"uuid", "Identifies the event within its project", NULL},
+    {"event_id", "Increases in the order in which events were accepted", NULL},
+    {"revision", "0 as captured; each correction increases it", NULL},
+    {"received_at", "When the server received the event", NULL},
+    {"timestamp", "When the event happened, corrected for the client's clock", NULL},
+    {"timestamp_sent", "The event's time as the client stated it", NULL},
+    {"sent_at", "When the client sent the request, by its own clock", NULL},
+    {"time_note", "How timestamp was derived", NULL},
+    {"type", "The kind of call, such as capture, track, identify or page", NULL},
+    {"event", "The event's name, such as $pageview", NULL},
+    {"distinct_id", "The user or device, as the client identified it", NULL},
+    {"anonymous_id", "Segment's anonymousId, or empty", NULL},
+    {"session_id", "The client's session, or empty", NULL},
+    {"source", "The key's name, or a native request's source", NULL},
+    {"message_id", "Segment's messageId, or empty", NULL},
+    {"library", "The SDK that sent the event", NULL},
+    {"library_version", "The SDK's version", NULL},
+    {"properties", "JSON text; read it with JSONExtractString(properties, 'name')", NULL},
+    {"context", "JSON text about the device, page and campaign", NULL},
+    {"corrected_at", "When the event was last corrected, or null", NULL},
+    {"raw", "The event as received, if the other columns do not hold all of it", NULL},
+};
+
+static const char schema_sql[] =
+    "SELECT table, name, type FROM system.columns WHERE database = 'q' ORDER BY table, position";
+
+/* Counts are exact. Parsing JSON is the slow part, so properties come from a sample of each day. */
+// clang-format off
+static const char catalog_sql[] =
+    "WITH recent AS (SELECT event, timestamp, properties FROM events "
+    "  WHERE timestamp >= now64() - toIntervalDay(%lld)), "
+    "totals AS (SELECT event, count() AS n, min(timestamp) AS first, max(timestamp) AS last "
+    "  FROM recent GROUP BY event), "
+    "sampled AS (SELECT * FROM recent LIMIT " SAMPLE_PER_DAY " BY event, toDate(timestamp)), "
+    "typed AS (SELECT event, pair.1 AS key, groupUniqArrayIf(transform(left(pair.2, 1), "
+    "    ['\"', '{', '[', 't', 'f'], ['string', 'object', 'array', 'boolean', 'boolean'], "
+    "    'number'), pair.2 != 'null') AS types "
+    "  FROM sampled ARRAY JOIN JSONExtractKeysAndValuesRaw(properties) AS pair "
+    "  GROUP BY event, key ORDER BY count() DESC, key LIMIT " PROPERTIES_MAX " BY event), "
+    "listed AS (SELECT event, arraySort(groupArray((key, "
+    "    multiIf(empty(types), 'null', length(types) > 1, 'mixed', types[1])))) AS pairs "
+    "  FROM typed GROUP BY event) "
+    "SELECT event AS name, n AS count, "
+    "  concat(replaceOne(toString(first), ' ', 'T'), 'Z') AS first_seen, "
+    "  concat(replaceOne(toString(last), ' ', 'T'), 'Z') AS last_seen, "
+    "  CAST(pairs, 'Array(Tuple(name String, type String))') AS properties "
+    "FROM totals LEFT JOIN listed USING event ORDER BY n DESC, name LIMIT " EVENTS_MAX;
+// clang-format on
+
+static struct slice member(struct slice object, const char *name)
+{
+    struct slice value;
+
+    return json_member(object, slice_cstr(name), &value) ? value : SLICE("null");
+}
+
+static bool member_is(struct slice object, const char *name, const char *text)
+{
+    struct slice inner;
+
+    return json_string_raw(member(object, name), &inner) && json_string_is(inner, slice_cstr(text));
+}
+
+static const char *describe(struct slice row)
+{
+    for (size_t i = 0; i < sizeof descriptions / sizeof *descriptions; i++) {
+        if (member_is(row, "name", descriptions[i].column) &&
+            (descriptions[i].table == NULL || member_is(row, "table", descriptions[i].table))) {
+            return descriptions[i].text;
+        }
+    }
+    return "";
+}
+
+static int query_schema(struct call *call, struct err *e)
+{
+    return call_query(call, slice_cstr(schema_sql), e);
+}
+
+static int send_schema(struct call *call, struct err *e)
+{
+    struct slice result = buf_slice(&call->scratch), row;
+    struct json_iter rows = json_iter_array(member(result, "data"));
+    struct buf *out = call->out;
+
+    (void)e;
+    jw_array(out, "tables");
+    for (bool more = json_next_element(&rows, &row); more;) {
+        struct slice table = member(row, "table");
+
+        jw_object(out, NULL);
+        jw_raw(out, "name", table);
+        jw_array(out, "columns");
+        for (; more && slice_eq(member(row, "table"), table);
+             more = json_next_element(&rows, &row)) {
+            jw_object(out, NULL);
+            jw_raw(out, "name", member(row, "name"));
+            jw_raw(out, "type", member(row, "type"));
+            jw_cstr(out, "description", describe(row));
+            jw_end_object(out);
+        }
+        jw_end_array(out);
+        jw_end_object(out);
+    }
+    jw_end_array(out);
+    jw_raw(out, "delivery", member(result, "delivery"));
+    return 0;
+}
+
+static int query_catalog(struct call *call, struct err *e)
+{
+    char sql[sizeof catalog_sql + 20];
+    int n = snprintf(sql, sizeof sql, catalog_sql, (long long)call_input(call, "days")->number);
+
+    ensure(n > 0 && (size_t)n < sizeof sql);
+    return call_query(call, slice_cstr(sql), e);
+}
+
+static int send_catalog(struct call *call, struct err *e)
+{
+    (void)e;
+    jw_raw(call->out, "events", member(buf_slice(&call->scratch), "data"));
+    jw_raw(call->out, "delivery", member(buf_slice(&call->scratch), "delivery"));
+    return 0;
+}
+
+static const struct field column[] = {FIELD(TEXT, "name", "The column's name"),
+                                      FIELD(TEXT, "type", "Its ClickHouse type"),
+                                      FIELD(TEXT, "description", "What it holds"),
+                                      {0}};
+static const struct field view[] = {FIELD(TEXT, "name", "The name to use in FROM"),
+                                    FIELD(OBJECTS, "columns", "Its columns", .members = column),
+                                    {0}};
+static const struct field schema_output[] = {
+    FIELD(OBJECTS, "tables", "The views that queries can read", .members = view),
+    DELIVERY_FIELD,
+    {0}};
+
+static const struct field catalog_input[] = {QUERY_FIELD(INT, "days",
+                                                         "How many days to look back, by timestamp",
+                                                         .min = 1, .max = 36500, .fallback = "30"),
+                                             {0}};
+static const struct field property[] = {
+    FIELD(TEXT, "name", "A top-level key of properties"),
+    FIELD(TEXT, "type", "string, number, boolean, object, array, null or mixed"),
+    {0}};
+static const struct field event[] = {
+    FIELD(TEXT, "name", "The event's name"),
+    FIELD(INT, "count", "Events in the period"),
+    FIELD(TIME, "first_seen", "The earliest of them"),
+    FIELD(TIME, "last_seen", "The latest of them"),
+    FIELD(OBJECTS, "properties",
+          "The " PROPERTIES_MAX " most common in a sample of " SAMPLE_PER_DAY " events per day",
+          .members = property),
+    {0}};
+static const struct field catalog_output[] = {
+    FIELD(OBJECTS, "events", "The " EVENTS_MAX " most frequent names", .members = event),
+    DELIVERY_FIELD,
+    {0}};
+
+const struct operation discovery_operations[] = {
+    // clang-format off
+    {.id = "get-schema", .summary = "List the views and columns that queries can read",
+     .method = HTTP_GET, .path = PROJECT_PATH "/schema", .status = 200, .command = "schema",
+     .access = ACCESS_PROJECT, .scopes = SCOPE_QUERY_READ, .effect = EFFECT_READ,
+     .output = schema_output, .prepare = query_schema, .reply = send_schema},
+    {.id = "get-catalog", .summary = "List a project's recent event names and properties",
+     .method = HTTP_GET, .path = PROJECT_PATH "/catalog", .status = 200, .command = "catalog",
+     .access = ACCESS_PROJECT, .scopes = SCOPE_QUERY_READ, .effect = EFFECT_READ,
+     .input = catalog_input, .output = catalog_output,
+     .prepare = query_catalog, .reply = send_catalog},
+    // clang-format on
+    {0}};

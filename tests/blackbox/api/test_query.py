@@ -1,0 +1,147 @@
+"""Queries, the schema and the catalog as an analyst uses them, on the real engine."""
+import csv
+import datetime
+import io
+import json
+import pathlib
+import random
+import tempfile
+
+import pytest
+
+from capture_kit import Door, environment, wait
+from conftest import BINARY, SCRATCH, Server
+from contract import Contract
+from test_cli import on_terminal
+
+YESTERDAY = datetime.date.today() - datetime.timedelta(days=1)
+
+
+def capture(project, name, time=f"{YESTERDAY}T01:00:00Z", **properties):
+    event = {"event": name, "distinct_id": "u", "timestamp": time, "properties": properties}
+    assert project.batch([event]).status == 200
+
+
+def query(server, sql, output="csv", project="shop", check=0, **options):
+    return server.cli("query", sql, "--project", project, "--format", output, check=check, **options)
+
+
+@pytest.fixture(scope="module")
+def server():
+    with tempfile.TemporaryDirectory(dir=SCRATCH) as name:
+        server = Server(pathlib.Path(name) / "data", env=environment())
+        try:
+            door = Door(server.start())
+            capture(door.project("other"), "buy", private=1)
+            shop = door.project("shop")
+            capture(shop, "buy", total=1.5, code="a", gift=True, cart={}, tags=[], note=None)
+            capture(shop, "buy", f"{YESTERDAY}T02:00:00Z", total=-2, code=7, gift=None)
+            capture(shop, "view")
+            capture(shop, "old", "2020-01-01T10:00:00Z")
+            wait(lambda: query(server, "select count() n from events", check=None).stdout == '"n"\n4\n', "delivery")
+            yield server
+        finally:
+            server.stop()
+
+
+def get(server, name, parameters=""):
+    return Contract(server).check(f"get-{name}", server.get(f"/api/v1/projects/shop/{name}{parameters}", unix=True))
+
+
+def test_schema_and_describe_match_the_views(server):
+    tables = get(server, "schema").json["tables"]
+    assert "events" in [table["name"] for table in tables]
+    assert query(server, "show tables;").stdout.split()[1:] == [f'"{table["name"]}"' for table in tables]
+    for table in tables:
+        name, columns = table["name"], table["columns"]
+        assert all([column.pop("description") for column in columns])
+        assert json.loads(query(server, f"select * from {name} limit 0", "json").stdout)["meta"] == columns
+        for sql in (f"DESCRIBE {name}", f"desc table q.`{name}`;", f"show columns from {name}"):
+            assert json.loads(query(server, sql, "json").stdout)["data"] == columns
+    assert "UNKNOWN_TABLE" in query(server, "describe evnts", check=1).stderr
+    for sql in ("describe tallyman.events_v2", "show tables from tallyman", "describe events; select 1"):
+        assert "ACCESS_DENIED" in query(server, sql, check=1).stderr
+    assert "JSONExtractString" in server.cli("schema", "--project", "shop", check=0).stdout
+
+
+def test_catalog(server):
+    buy, view = get(server, "catalog").json["events"]
+    assert {p["name"]: p["type"] for p in buy.pop("properties")} == {
+        "total": "number", "code": "mixed", "gift": "boolean", "cart": "object", "tags": "array", "note": "null"}
+    assert buy == {"name": "buy", "count": 2, "first_seen": f"{YESTERDAY}T01:00:00.000000Z",
+                   "last_seen": f"{YESTERDAY}T02:00:00.000000Z"}
+    assert (view["name"], view["properties"]) == ("view", [])
+    assert get(server, "catalog", "?days=0").status == 400
+    assert "old: 1 from 2020-01-01" in server.cli("catalog", "--project", "shop", "--days", "36500", check=0).stdout
+
+
+@pytest.mark.parametrize("condition", [
+    "timestamp between '2020-01-01T12:00:00+02:00' and '2020-01-01T10:00:00.001Z'",
+    "timestamp in ('2020-01-01T10:00:00Z') and received_at > '2020-01-01T00:00:00.000Z'",
+    "'2020-01-01T10:00:00.000001Z' > timestamp and event != '2020-01-01T10:00:00Z'",
+    "timestamp_sent < '2020-01-02T00:00:00Z' and timestamp < '2020-01-02'",
+])
+def test_iso_times(server, condition):
+    assert query(server, f"select event from events where {condition}").stdout == '"event"\n"old"\n'
+
+
+@pytest.mark.parametrize("sql, advice", [
+    ("select properties.$browser from events", "JSONExtractString(properties"),
+    ("select windowFunnel(60)(timestamp, event = 'a') from events", "toDateTime(timestamp)"),
+    (f"select evnt, '{'é' * 3000}' from events", "Maybe you meant: ['event']"),
+], ids=["property", "funnel", "long"])
+def test_errors_give_advice(server, sql, advice):
+    assert advice in query(server, sql, check=1).stderr
+
+
+def test_saved_query(server, tmp_path):
+    sql = "-- total = all\r\nselect 'é' a; -- done\r\n"
+    (tmp_path / "q.sql").write_text(sql, "utf-16")
+    with (tmp_path / "q.sql").open() as file:
+        results = query(server, "-", stdin=file), query(server, sql), query(server, "\ufeff" + sql)
+    assert {result.stdout for result in results} == {'"a"\n"é"\n'}
+    assert "not UTF-8" in query(server, "-", input="select 1\0 where 0", check=1).stderr
+
+
+def test_table_shows_whole_values(server):
+    assert query(server, "select repeat('a', 200) a, 1 b", "table").stdout.split() == ["a", "b", "a" * 200, "1"]
+
+
+def test_spreadsheet_and_csv(server):
+    sql = "select '=1+1' `@a`, -5 b, '007' c, NULL d, toDate('2026-01-02') e"
+    exact, safe = query(server, sql), query(server, sql, "spreadsheet")
+    assert exact.stdout.endswith('"=1+1",-5,"007",\\N,"2026-01-02"\n') and "would run 2 of" in exact.stderr
+    assert safe.stdout == """\ufeff"'@a","b","c","d","e"\n"'=1+1",-5,"'007",,"2026-01-02"\n"""
+    assert "formula" not in safe.stderr
+
+
+def test_spreadsheet_changes_only_formulas(server):
+    rng = random.Random(1)
+    texts = ["".join(rng.choices('=+-@",\n\t é\\N', k=rng.randrange(6))) for _ in range(500)]
+    sql = f"select unhex(arrayJoin({[text.encode().hex() for text in texts]})) a, a b"
+    rows = list(csv.reader(io.StringIO(query(server, sql, "spreadsheet").stdout)))[1:]
+    assert rows == [["'" * text.lstrip().startswith(tuple("=+-@")) + text] * 2 for text in texts]
+
+
+def test_control_characters_reach_programs_but_not_terminals(server):
+    sql = r"select '\x1b[31m\x07\xc2\x9b' a"
+    assert "\x1b[31m\x07\x9b" in query(server, sql).stdout
+    code, shown = on_terminal([BINARY, "query", sql, "--project", "shop", "--format", "csv", "--data", server.data])
+    assert code == 0 and '"?[31m?¿"'.encode() in shown
+
+
+def test_stale_results_are_announced(server):
+    server.cli("sinks", "pause", check=0)
+    try:
+        capture(Door(server).project("paused"), "late")
+        for output in ("table", "csv", "ndjson", "spreadsheet"):
+            warning = query(server, "select count() from events", output, "paused").stderr
+            assert "1 event is not delivered yet: deliveries are paused" in warning
+        assert query(server, "select 1").stderr == ""
+    finally:
+        server.cli("sinks", "resume", check=0)
+
+
+def test_query_waits_for_a_starting_engine(server):
+    server.stop()
+    assert query(server.start(), "select count() n from events").stdout == '"n"\n4\n'
