@@ -113,7 +113,8 @@ static bool quarantine(struct isolation *iso, const struct range *single)
     return true;
 }
 
-/* Whether an insert has succeeded since this row's batch first failed. If not, a later one counts. */
+/* Whether an insert has succeeded since this row's batch first failed. If none has, remembers the
+ * batch so that a later success counts. */
 static bool other_rows_pass(struct isolation *iso, const struct queue_row *row)
 {
     struct sink *k = iso->k;
@@ -180,7 +181,7 @@ static void search(struct isolation *iso, const struct range *range)
     }
 }
 
-/* Decides how the rows that are left go on. Without memory, a project stays in the common batches. */
+/* Schedules the remaining rows. Without memory, a project stays in the common batches. */
 static void schedule_rest(const struct isolation *iso)
 {
     struct sink *k = iso->k;

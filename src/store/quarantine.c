@@ -4,12 +4,14 @@
 #include "base/ensure.h"
 #include "store/internal.h"
 
+#define VALUES_MAX 4
+
 /* Prepares a statement and binds as many of `values` as it has parameters. */
 static int prepare(struct sqlite3 *db, const char *sql, const int64_t *values,
                    struct sqlite3_stmt **out, struct err *e)
 {
     int r = db_prepare(db, sql, out, e);
-    for (int i = 0; r == 0 && i < sqlite3_bind_parameter_count(*out); i++) {
+    for (int i = 0; r == 0 && i < VALUES_MAX && i < sqlite3_bind_parameter_count(*out); i++) {
         db_bind_int(*out, i + 1, values[i]);
     }
     return r;
@@ -36,7 +38,7 @@ int quarantine_add(struct store *s, int64_t event_id, int code, int64_t now_ms, 
     int r = execute(s,
                     "INSERT INTO delivery_quarantine(event_id, project, code, quarantined_ms)"
                     " SELECT id, project, ?2, ?3 FROM events WHERE id = ?1 ON CONFLICT DO NOTHING",
-                    (const int64_t[]){event_id, code, now_ms}, &added, e);
+                    (const int64_t[VALUES_MAX]){event_id, code, now_ms}, &added, e);
     s->account.job.quarantined += added;
     return r;
 }
@@ -48,7 +50,7 @@ static int requeue(struct store *s, int64_t project, int64_t after_id, int64_t l
     int r = execute(s,
                     "DELETE FROM delivery_quarantine INDEXED BY delivery_quarantine_project"
                     " WHERE project = ?1 AND event_id > ?2 AND event_id <= ?3 AND ?4 IN (0, code)",
-                    (const int64_t[]){project, after_id, last_id, code}, count, e);
+                    (const int64_t[VALUES_MAX]){project, after_id, last_id, code}, count, e);
     s->account.job.quarantined -= *count;
     return r;
 }
@@ -58,7 +60,7 @@ int quarantine_retry(struct store *s, int64_t project, int64_t event_id, bool *r
 {
     int64_t count;
     int r = execute(s, "SELECT count(*) FROM events WHERE project = ?1 AND id = ?2",
-                    (const int64_t[]){project, event_id}, &count, e);
+                    (const int64_t[VALUES_MAX]){project, event_id}, &count, e);
     if (r == 0 && count == 0) {
         return err_set(e, ERR_NOT_FOUND,
                        "event %lld is not in this project's queue; it may have been delivered",
@@ -76,10 +78,11 @@ int quarantine_retry_all(struct store *s, int64_t project, int code, struct quar
 {
     int64_t last_id;
     int64_t count;
-    int r = execute(s,
-                    "SELECT ifnull(max(event_id), 0) FROM (SELECT event_id FROM delivery_quarantine"
-                    " WHERE project = ?1 AND event_id > ?2 ORDER BY event_id LIMIT ?3)",
-                    (const int64_t[]){project, sweep->after_id, QUEUE_SLICE}, &last_id, e);
+    int r =
+        execute(s,
+                "SELECT ifnull(max(event_id), 0) FROM (SELECT event_id FROM delivery_quarantine"
+                " WHERE project = ?1 AND event_id > ?2 ORDER BY event_id LIMIT ?3)",
+                (const int64_t[VALUES_MAX]){project, sweep->after_id, QUEUE_SLICE}, &last_id, e);
     if (r != 0 || last_id == 0) {
         return r;
     }
@@ -122,7 +125,7 @@ int quarantine_list(struct store_reader *reader, int64_t project, int64_t after_
                     "SELECT e.id, e.received_ms, q.quarantined_ms, q.code, e.uuid"
                     " FROM delivery_quarantine q CROSS JOIN events e ON e.id = q.event_id"
                     " WHERE q.project = ?1 AND q.event_id > ?2 ORDER BY q.event_id",
-                    (const int64_t[]){project, after_id}, &st, e);
+                    (const int64_t[VALUES_MAX]){project, after_id}, &st, e);
     if (r != 0) {
         return r;
     }

@@ -8,6 +8,7 @@ import pytest
 from capture_kit import Door, wait
 from capture_world import TABLE, Far
 from conftest import tallyman, verify
+from contract import Contract
 
 ADD_CONSTRAINT = f"ALTER TABLE {TABLE} ADD CONSTRAINT no_secret CHECK event != 'secret-value'"
 DROP_CONSTRAINT = f"ALTER TABLE {TABLE} DROP CONSTRAINT no_secret"
@@ -119,7 +120,8 @@ def test_listing_and_retrying(server):
                    "FROM events")
     server.start()
 
-    page = call(project, "GET", "?limit=2&after_event_id=999").json
+    contract = Contract(server)
+    page = contract.check("list-quarantined-events", call(project, "GET", "?limit=2&after_event_id=999")).json
     assert [event["event_id"] for event in page["events"]] == ["1000", "1011"]
     assert page["next_after_event_id"] == "1011"
     assert set(page["events"][0]) == {"event_id", "uuid", "received_at", "quarantined_at", "error_code"}
@@ -133,7 +135,7 @@ def test_listing_and_retrying(server):
     assert call(project, "GET", **reader).status == 200
     assert call(project, "POST", "/1/retry", **reader).status == 403
     for requeued in (True, False):
-        response = call(project, "POST", "/1/retry")
+        response = contract.check("retry-quarantined-event", call(project, "POST", "/1/retry"))
         assert (response.status, response.json) == (202, {"event_id": "1", "requeued": requeued})
     for unknown in (0, 1001, 9999):
         assert call(project, "POST", f"/{unknown}/retry").status == 404
@@ -143,6 +145,6 @@ def test_listing_and_retrying(server):
     assert call(project, "POST", "/retry?error_code=321").status == 400
     assert call(project, "POST", "/retry", {"error_code": 321}).json == {"requeued": 110}
     assert call(project, "POST", "/retry").json == {"requeued": 2389}
-    assert call(project, "POST", "/retry").json == {"requeued": 0}
+    assert contract.check("retry-quarantined-events", call(project, "POST", "/retry")).json == {"requeued": 0}
     assert (project.delivery()["pending"], door.status()["queue"]["quarantined"]) == (2500, 10)
     assert verify(server.data)["queue"]["ok"]

@@ -359,6 +359,8 @@ static void test_codes(void **state)
                          (unsigned long long)r.retry_ms, r.text);
             }
             assert_int_equal(r.code, cases[i].code);
+            assert_int_equal(r.ambiguous,
+                             r.verdict == SINK_REJECTED && r.code != 321 && r.code != 469);
             assert_null(strstr(r.text, "v4lue")); /* the far side's text holds values of rows */
             assert_null(strstr(r.text, "s3cret"));
             assert_true(r.text[0] != '\0');
@@ -429,6 +431,18 @@ static void test_prepare(void **state)
     }
     assert_int_equal(f->seen[OTHER], 0);
     assert_int_equal(f->seen[INSERT], 0);
+}
+
+static void test_only_an_unreplicated_table_needs_the_checked_server(void **state)
+{
+    struct far *f = *state;
+    assert_int_equal(prepare(f).verdict, SINK_DELIVERED);
+    assert_int_equal(send_rows(f, 3).verdict, SINK_DELIVERED);
+    assert_non_null(strstr(f->insert_head, "&session_check=1"));
+    f->table = ROW("ReplicatedReplacingMergeTree", FULL, "project, uuid", COLUMNS);
+    assert_int_equal(prepare(f).verdict, SINK_DELIVERED);
+    assert_int_equal(send_rows(f, 3).verdict, SINK_DELIVERED);
+    assert_null(strstr(f->insert_head, "&session_"));
 }
 
 static void test_prepare_of_the_engine(void **state)
@@ -547,6 +561,7 @@ int main(void)
                                        T(test_lost),
                                        T(test_cancelled),
                                        T(test_prepare),
+                                       T(test_only_an_unreplicated_table_needs_the_checked_server),
                                        T(test_prepare_of_the_engine),
                                        T(test_c49_sorting_key),
                                        T(test_missing_syncs_are_a_warning),
