@@ -187,7 +187,7 @@ static int run(struct command *c)
 }
 
 static const struct arg_option options[] = {
-    {"wait", ARG_U64_MAYBE, &wait_s, "[SECONDS]", .min = 1, .max = 999999999, .given = &waits,
+    {"wait", ARG_SECONDS_MAYBE, &wait_s, "[SECONDS]", .min = 1, .max = 999999999, .given = &waits,
      .help = "wait until it is verified or parked; exit code 1 unless it is verified"},
     {0}};
 

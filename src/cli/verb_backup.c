@@ -128,7 +128,7 @@ int verb_backup(int argc, char **argv)
          .target = &how.replace,
          .help = "back up even if the data directory does not continue the latest backup"},
         {.name = "retry",
-         .type = ARG_U64,
+         .type = ARG_SECONDS,
          .target = &target.retry_s,
          .value = "SECONDS",
          .max = 86400,

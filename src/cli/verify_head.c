@@ -15,6 +15,7 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
+#include "client/events.h"
 #include "journal/chain.h"
 #include "os/text_file.h"
 #include "term/output.h"
@@ -128,20 +129,13 @@ static int add_receipt(struct verify_head *v, const struct verify_head_receipt *
 /* Receipts, one a line, as appending answers them or `tallyman append --json` prints them. */
 static int load_receipts(struct verify_head *v, const char *path, struct err *e)
 {
-    struct buf text = {0};
+    struct events in;
+    struct slice one;
     uint64_t line = 0;
-    int r = read_file(path, &text, e);
-    struct slice rest = buf_slice(&text);
+    int r = events_open(&in, path, e);
 
-    while (r == 0 && rest.len > 0) {
+    while (r == 0 && (r = events_next(&in, &one, &line, e)) == 1) {
         struct verify_head_receipt receipt;
-        const char *end = memchr(rest.ptr, '\n', rest.len);
-        struct slice one = end == NULL ? rest : slice_of(rest.ptr, (size_t)(end - rest.ptr));
-        rest = slice_from(rest, one.len + 1);
-        line++;
-        if (one.len == 0) {
-            continue;
-        }
         if (!read_receipt(one, &receipt)) {
             r = err_set(e, ERR_USAGE, "%.200s: line %" PRIu64 " is no receipt of a batch", path,
                         line);
@@ -155,7 +149,10 @@ static int load_receipts(struct verify_head *v, const char *path, struct err *e)
     if (r == 0 && line == 0) {
         r = err_set(e, ERR_USAGE, "%.200s holds no receipt", path);
     }
-    buf_free(&text);
+    events_close(&in);
+    if (r != 0 && r != ERR_NO_MEMORY) {
+        r = e->code = ERR_USAGE;
+    }
     return r;
 }
 

@@ -66,7 +66,7 @@ static int store_value(const struct arg_option *o, const char *value, struct err
         texts->item[texts->count++] = value;
         break;
     }
-    case ARG_U64_MAYBE:
+    case ARG_SECONDS_MAYBE:
         if (value == NULL) {
             break;
         }
@@ -74,7 +74,7 @@ static int store_value(const struct arg_option *o, const char *value, struct err
     case ARG_SECONDS:
     case ARG_U64: {
         uint64_t v = 0;
-        if (o->type == ARG_SECONDS) {
+        if (o->type != ARG_U64) {
             if (!units_parse_duration(slice_cstr(value), 1000, &v)) {
                 return err_set(
                     e, ERR_USAGE,
@@ -99,11 +99,11 @@ static int store_value(const struct arg_option *o, const char *value, struct err
     return 0;
 }
 
-/* What may stand behind an ARG_U64_MAYBE and belong to it. */
-static bool is_short_number(const char *text)
+/* What may stand behind an ARG_SECONDS_MAYBE and belong to it. */
+static bool is_short_duration(const char *text)
 {
-    size_t n = strspn(text, "0123456789");
-    return n > 0 && n <= 9 && text[n] == '\0';
+    uint64_t ms;
+    return strlen(text) <= 9 && units_parse_duration(slice_cstr(text), 1000, &ms);
 }
 
 /* argv[*at] begins with "--". Leaves *at on the last argument it used. */
@@ -131,8 +131,8 @@ static int take_option(const struct arg_verb *verb, int argc, char **argv, int *
         }
     } else if (equals != NULL) {
         value = equals + 1;
-    } else if (o->type == ARG_U64_MAYBE) {
-        if (*at + 1 < argc && is_short_number(argv[*at + 1])) {
+    } else if (o->type == ARG_SECONDS_MAYBE) {
+        if (*at + 1 < argc && is_short_duration(argv[*at + 1])) {
             *at += 1;
             value = argv[*at];
         }

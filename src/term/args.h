@@ -15,12 +15,12 @@
 #include "base/err.h"
 
 enum arg_type {
-    ARG_SWITCH,   /* bool *target becomes true */
-    ARG_TEXT,     /* const char **target borrows from argv */
-    ARG_TEXTS,    /* struct arg_texts *target: the option may be given several times */
-    ARG_U64,      /* uint64_t *target, decimal, min to max */
-    ARG_SECONDS,  /* the same, or a duration with a unit */
-    ARG_U64_MAYBE /* like ARG_U64, or no value; behind a space, one of at most 9 digits */
+    ARG_SWITCH,       /* bool *target becomes true */
+    ARG_TEXT,         /* const char **target borrows from argv */
+    ARG_TEXTS,        /* struct arg_texts *target: the option may be given several times */
+    ARG_U64,          /* uint64_t *target, decimal, min to max */
+    ARG_SECONDS,      /* the same, or a duration with a unit */
+    ARG_SECONDS_MAYBE /* the same, or no value; after a space, at most 9 characters */
 };
 
 #define ARGS_TEXTS_MAX 256
@@ -36,7 +36,7 @@ struct arg_option {
     void *target;      /* left alone when the option is not given */
     const char *value; /* what the help calls the value, NULL for switches */
     const char *help;
-    uint64_t min, max; /* of ARG_U64 and ARG_U64_MAYBE */
+    uint64_t min, max; /* of numbers and seconds */
     bool *given;       /* may be NULL */
 };
 

@@ -75,6 +75,17 @@ def test_every_encoding_gives_the_same_batch(server, workdir):
         assert json.loads(server.cli(*APPEND, workdir / "events", check=0).stdout)["status"] == "duplicate"
 
 
+def test_pretty_printed_head_and_receipts(server, workdir):
+    output = server.cli(*APPEND, "--batch-events", "2", "-", input="".join(LINES), check=0).stdout
+    receipts = [json.loads(line) for line in output.splitlines()]
+    head = json.loads(server.cli("head", "--json", check=0).stdout)
+    (workdir / "head").write_text(json.dumps(head, indent=2), "utf-16")
+    for exit_code in (0, 3):
+        (workdir / "receipts").write_text(json.dumps(receipts, indent=2), "utf-16")
+        server.cli("verify", "--head", workdir / "head", "--receipt", workdir / "receipts", check=exit_code)
+        receipts[-1]["batch_digest"] = "0" * 64
+
+
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_settings_and_secret_files(workdir, encoding):
     settings = {"token_file": "token", "clickhouse_url": "http://127.0.0.1:1", "clickhouse_user": "u",

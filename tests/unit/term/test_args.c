@@ -30,7 +30,7 @@ static const struct arg_option options[] = {
      .max = 500,
      .help = "number"},
     {.name = "wait",
-     .type = ARG_U64_MAYBE,
+     .type = ARG_SECONDS_MAYBE,
      .target = &v.wait,
      .given = &v.waits,
      .value = "[N]",
@@ -111,6 +111,7 @@ static void test_maybe(void **state)
         {"f --wait", 0, "f"},
         {"--wait f", 0, "f"},
         {"--wait 30 f", 30, "f"},
+        {"--wait 10m f", 600, "f"},
         {"f --wait 30", 30, "f"},
         {"--wait=30 7", 30, "7"},
         {"--wait 999999999 f", 999999999, "f"},
@@ -133,7 +134,8 @@ static void test_maybe(void **state)
     assert_int_equal(parse("f", &a, &e), 0);
     assert_false(v.waits);
     assert_int_equal(parse("--wait=x f", &a, &e), ERR_USAGE);
-    assert_string_equal(e.text, "--wait: \"x\" is not a whole number");
+    assert_string_equal(e.text,
+                        "--wait: \"x\" is not a whole number of seconds or a duration such as 5m");
     assert_int_equal(parse("--wait= f", &a, &e), ERR_USAGE);
     assert_int_equal(parse("--wait 0 f", &a, &e), ERR_USAGE);
     assert_string_equal(e.text, "--wait: must be from 1 to 999999999");
