@@ -1,6 +1,8 @@
 /* The Unix socket's file permissions authenticate the instance administrator. On TCP a caller
- * presents a service key. */
+ * presents a service key or a console session. */
 #include "auth/caller.h"
+
+#include "auth/session.h"
 
 static unsigned with_implied_scopes(unsigned scopes)
 {
@@ -13,24 +15,14 @@ static unsigned with_implied_scopes(unsigned scopes)
     return (scopes & SCOPE_INSTANCE_ADMIN) != 0 ? SCOPES_ALL : scopes;
 }
 
-int auth_caller(struct store *store, const struct http_request *req, struct caller *out,
-                struct err *e)
+bool auth_service_key(struct store *store, struct slice token, struct caller *out)
 {
-    const struct key *key = NULL;
     const struct project *project = NULL;
-    struct slice token;
+    const struct key *key =
+        store != NULL ? control_key(store_control(store), token, &project) : NULL;
 
-    *out = (struct caller){0};
-    if (http_on_unix_socket(req)) {
-        *out = (struct caller){.kind = CALLER_SOCKET, .scopes = SCOPES_ALL, .name = "socket"};
-        return 0;
-    }
-    if (store != NULL && http_bearer(req, &token)) {
-        key = control_key(store_control(store), token, &project);
-    }
     if (key == NULL || key->kind != KEY_SERVICE) {
-        return err_set(e, ERR_UNAUTHORIZED,
-                       "this needs a service key: Authorization: Bearer tms_...");
+        return false;
     }
     *out = (struct caller){.kind = CALLER_KEY, .id = key->id, .project = key->project};
     out->scopes = with_implied_scopes(key->scopes);
@@ -38,7 +30,32 @@ int auth_caller(struct store *store, const struct http_request *req, struct call
     if (project != NULL) {
         memcpy(out->project_name, project->name, sizeof out->project_name);
     }
-    return 0;
+    return true;
+}
+
+int auth_caller(struct store *store, const struct http_request *req, struct caller *out,
+                struct err *e)
+{
+    struct slice token;
+
+    *out = (struct caller){0};
+    if (http_on_unix_socket(req)) {
+        *out = (struct caller){.kind = CALLER_SOCKET, .scopes = SCOPES_ALL, .name = "socket"};
+        return 0;
+    }
+    if (session_is_presented(req)) {
+        struct caller signed_in;
+
+        if (!session_of_request(req, &signed_in) || !auth_is_current(store, &signed_in)) {
+            return err_set(e, ERR_UNAUTHORIZED, "the session has ended; sign in again");
+        }
+        *out = signed_in;
+        return 0;
+    }
+    if (http_bearer(req, &token) && auth_service_key(store, token, out)) {
+        return 0;
+    }
+    return err_set(e, ERR_UNAUTHORIZED, "this needs a service key: Authorization: Bearer tms_...");
 }
 
 bool auth_is_current(struct store *store, const struct caller *caller)

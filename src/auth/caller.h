@@ -10,9 +10,10 @@
 /* Holds no pointers, so it can be kept. A zeroed caller has no rights. */
 struct caller {
     enum { CALLER_ANONYMOUS, CALLER_SOCKET, CALLER_KEY } kind;
-    int64_t id;      /* of the credential */
-    int64_t project; /* PROJECT_NONE unless the credential belongs to a project */
-    unsigned scopes; /* including implied ones */
+    int64_t id;       /* of the credential */
+    int64_t project;  /* PROJECT_NONE unless the credential belongs to a project */
+    unsigned scopes;  /* including implied ones */
+    uint64_t session; /* the console session that stands for the credential, or 0 */
     char project_name[PROJECT_NAME_MAX + 1];
     char name[KEY_NAME_MAX + 1];
 };
@@ -20,6 +21,8 @@ struct caller {
 /* Returns 0, or ERR_UNAUTHORIZED with an anonymous caller. store is NULL until it is open. */
 int auth_caller(struct store *store, const struct http_request *req, struct caller *out,
                 struct err *e) MUST_CHECK;
+/* False, with *out unchanged, unless the token is a valid service key. */
+bool auth_service_key(struct store *store, struct slice token, struct caller *out);
 /* False once the caller's credential has been revoked. */
 bool auth_is_current(struct store *store, const struct caller *caller);
 /* Requires one of the scopes in a project, which is NULL if it does not exist. Returns 0,

@@ -1,0 +1,96 @@
+/* How a session travels: a cookie, the header X-Tallyman-CSRF, and the server's own Origin. */
+#include <stdio.h>
+
+#include "auth/origin.h"
+#include "auth/session.h"
+#include "os/os.h"
+
+#define CSRF_HEADER "x-tallyman-csrf"
+#define PREFIX_SIZE 40
+/* Other applications on the host can set cookies of the same name, so a few are tried. */
+#define COOKIES_TRIED_MAX 8
+
+static bool is_https(void)
+{
+    return slice_starts(slice_cstr(origin_get()), SLICE("https:"));
+}
+
+/* "NAME=". The name has the port, so that servers on one host keep separate cookies. */
+static const char *cookie_prefix(char out[PREFIX_SIZE])
+{
+    const char *port = strrchr(origin_get(), ':') + 1;
+
+    if (port[strspn(port, "0123456789")] != '\0') {
+        port = is_https() ? "443" : "80";
+    }
+    (void)snprintf(out, PREFIX_SIZE, "%stallyman_%.5s=", is_https() ? "__Host-" : "", port);
+    return out;
+}
+
+static struct slice next_cookie(struct slice *rest)
+{
+    size_t size = 0;
+
+    while (size < rest->len && rest->ptr[size] != ';' && rest->ptr[size] != ' ') {
+        size++;
+    }
+    struct slice cookie = slice_of(rest->ptr, size);
+    *rest = slice_from(*rest, size < rest->len ? size + 1 : size);
+    return cookie;
+}
+
+bool session_is_presented(const struct http_request *req)
+{
+    struct slice value;
+
+    return !http_header(req, "authorization", &value, NULL) &&
+           http_header(req, CSRF_HEADER, &value, NULL);
+}
+
+bool session_is_same_origin(const struct http_request *req)
+{
+    struct slice origin;
+    unsigned count = 0;
+
+    return origin_get() != NULL && http_header(req, "origin", &origin, &count) && count == 1 &&
+           slice_eq(origin, slice_cstr(origin_get()));
+}
+
+bool session_of_request(const struct http_request *req, struct caller *out)
+{
+    struct slice csrf, header;
+    char name[PREFIX_SIZE];
+    /* Browsers leave Origin out of same-origin reads only. */
+    bool needs_origin = (http_method(req) & (HTTP_GET | HTTP_HEAD)) == 0 ||
+                        http_header(req, "origin", &header, NULL);
+
+    if (origin_get() == NULL || !http_header(req, CSRF_HEADER, &csrf, NULL) ||
+        (needs_origin && !session_is_same_origin(req))) {
+        return false;
+    }
+    struct slice prefix = slice_cstr(cookie_prefix(name));
+    for (unsigned i = 0, tried = 0; http_header_at(req, "cookie", i, &header); i++) {
+        while (header.len != 0 && tried < COOKIES_TRIED_MAX) {
+            struct slice cookie = next_cookie(&header);
+
+            if (!slice_starts(cookie, prefix)) {
+                continue;
+            }
+            if (session_find(slice_from(cookie, prefix.len), csrf, os_clock_mono_ns(), out)) {
+                return true;
+            }
+            tried++;
+        }
+    }
+    return false;
+}
+
+void session_set_cookie(struct http_request *req, const char *value)
+{
+    char name[PREFIX_SIZE], header[256];
+
+    (void)snprintf(header, sizeof header, "%s%s; HttpOnly; SameSite=Strict; Path=/%s%s",
+                   cookie_prefix(name), value, is_https() ? "; Secure" : "",
+                   value[0] == '\0' ? "; Max-Age=0" : "");
+    http_add_header(req, "Set-Cookie", slice_cstr(header));
+}
