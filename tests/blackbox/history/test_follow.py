@@ -504,6 +504,8 @@ def test_a_file_that_cannot_be_read_ends_the_follower_behind_what_is_good(make_s
     for n in range(60):
         append(server, f"a{n}", *[event(i) | {"payload": "x" * 200} for i in range(20)])
     everything = [e["event_id"] for e in replay_all(server)]
+    server.stop()  # writes pending summaries; damage in a generation without one would stop appends
+    server.start()
     victim = sorted((server.data / "journal" / "pending").iterdir())[2]
     text = victim.read_bytes()
     middle = text.index(b"\n", len(text) // 2) + 1

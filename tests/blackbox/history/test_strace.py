@@ -257,15 +257,15 @@ def test_a_short_write_is_completed(world):
     assert offset == data_end and first.result == 100
     assert [int(word) for word in second.args.rsplit(", ", 2)[-2:]] == [size - 100, offset + 100]
     assert second.result == size - 100 and second.end < sync.begin
-    # The disk lied: 100 bytes of the batch are zeros. A replay ends there: what is before it and an error, never an invention.
+    server.append(batch("behind 1"))
+    server.append(batch("behind 2"))
+    # The disk lied: 100 bytes of the batch are zeros. A replay ends with an error before their checksum block.
     *events, last = server.get("/v1/events?limit=1000", headers=NDJSON).lines
-    assert [e["batch_id"] for e in events] == [s.batch["batch_id"] for s in before]
+    assert events == [] and last["damaged"]
     assert last["type"] == "error" and last["error"] == "internal_error", last
     with pytest.raises(http.client.IncompleteRead):
         server.get("/v1/events?limit=1000")
     # With proven batches of later groups behind it, it is damage: found, located, and nothing is changed.
-    server.append(batch("behind 1"))
-    server.append(batch("behind 2"))
     report = verify(server.data)
     assert not report["ok"] and report["failure"]["code"] == "tail_invalid", report
     assert report["failure"]["offset"] == data_end

@@ -162,7 +162,8 @@ def test_keep_is_remembered_and_each_backup_restores(server, place, workdir):
     for number in (2, 4):
         done = run("restore", place, "--number", number, "--data", workdir / f"r{number}", "--verify", "--json")
         assert json.loads(done.stdout)["frontier_event_count"] == number
-    assert "no backup 1; the latest is 4" in run("restore", place, "--number", 1, "--data", workdir / "r", code=1).stderr
+    expired = run("restore", place, "--number", 1, "--data", workdir / "r1", code=1)
+    assert "no backup 1; the latest is 4" in expired.stderr
     backup(server.data, place, "--keep", 0, code=2)
     backup(server.data, place, "--keep", 1)
     assert sorted(os.listdir(place)) == ["backup.json", "lock", "tree-000005"]
@@ -188,7 +189,8 @@ def test_verify_names_each_damaged_backup_and_changes_nothing(server, place, wor
     (place / "tree-000001" / "head.key").unlink()
     (place / "tree-000003" / "tallyman.sqlite").write_bytes(b"x" * 4096)
     before = contents(place)
-    assert results(place, code=3) == {3: "tallyman.sqlite does not match its SHA-256", 2: "ok", 1: "head.key is missing"}
+    assert results(place, code=3) == {
+        3: "tallyman.sqlite does not match its SHA-256", 2: "ok", 1: "head.key is missing"}
     assert results(place, "--number", 2) == {2: "ok"}
     assert contents(place) == before
     assert "is damaged" in backup(server.data, place).stderr
