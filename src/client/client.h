@@ -24,7 +24,7 @@ struct client_target {
     const char *verb;       /* for notes on standard error */
     const char *data;       /* --data, NULL: config_default_data() */
     const char *url;        /* --url, NULL: the Unix socket */
-    const char *token_file; /* --token-file, NULL: TALLYMAN_TOKEN (with --url only) */
+    const char *token_file; /* --token-file, NULL: TALLYMAN_TOKEN */
     uint64_t timeout_s, retry_s;
 };
 
@@ -45,7 +45,7 @@ struct client_target {
      .help = "server to ask instead, as http://HOST:PORT"},                                 \
     {                                                                                       \
         .name = "token-file", .type = ARG_TEXT, .target = &(t).token_file, .value = "FILE", \
-        .help = "file with the token for --url (else TALLYMAN_TOKEN)"                       \
+        .help = "file with the token or key (else TALLYMAN_TOKEN)"                          \
     }
 #define CLIENT_OPTION_TIMEOUT(t)                                                              \
     {                                                                                         \
