@@ -235,6 +235,8 @@ def pytest_configure():
 def pytest_itemcollected(item):
     if "small_disk" in item.fixturenames:
         item.add_marker("privileged")
+    if "minio" in item.fixturenames:
+        item.add_marker("integration")
 
 
 @pytest.fixture
@@ -271,6 +273,14 @@ def clickhouse(shared_clickhouse):
     """ClickHouse's own HTTP server, without our databases. Pass its `url` as --clickhouse-url."""
     shared_clickhouse.reset()
     return shared_clickhouse
+
+
+@pytest.fixture(scope="session")
+def minio():
+    """A shared MinIO server. Each test makes its own bucket with `minio.bucket()`."""
+    from real_minio import Minio
+    with tempfile.TemporaryDirectory(prefix="t-", dir=SCRATCH) as path, Minio(path, free_port()) as started:
+        yield started
 
 
 @pytest.fixture

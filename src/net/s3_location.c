@@ -1,0 +1,89 @@
+/* Validates bucket addresses and object keys before they reach a URL or a header. */
+#include "net/s3_location.h"
+
+#include "net/transfer.h"
+#include "json/write.h"
+
+#define DIGITS "0123456789"
+#define LOWER  "abcdefghijklmnopqrstuvwxyz" DIGITS
+#define NAME   "ABCDEFGHIJKLMNOPQRSTUVWXYZ" LOWER "-_"
+
+static bool consists_of(const char *text, const char *characters)
+{
+    return text[0] != '\0' && text[strspn(text, characters)] == '\0';
+}
+
+static struct slice authority(const struct s3_location *at)
+{
+    const char *separator = strstr(at->endpoint, "://");
+    const char *host = separator == NULL ? "" : separator + 3;
+
+    return slice_of(host, strspn(host, NAME ".:[]"));
+}
+
+int s3_location_check(const struct s3_location *at, struct err *e)
+{
+    char origin[TRANSFER_PLACE_MAX];
+    struct slice host = authority(at);
+    const char *rest = host.ptr + host.len;
+
+    if (host.len == 0 || !transfer_place(at->endpoint, origin) ||
+        (rest[0] != '\0' && strcmp(rest, "/") != 0)) {
+        return err_set(e, ERR_USAGE,
+                       "endpoint: expected https://HOST[:PORT], without a bucket, path or user");
+    }
+    if (!consists_of(at->region, NAME)) {
+        return err_set(e, ERR_USAGE, "region: expected a name such as us-east-1");
+    }
+    if (strlen(at->bucket) < 3 || !consists_of(at->bucket, NAME ".") || at->bucket[0] == '.') {
+        return err_set(e, ERR_USAGE,
+                       "bucket: expected a name of 3 to 63 letters, digits, dots and hyphens");
+    }
+    return 0;
+}
+
+bool s3_location_equal(const struct s3_location *a, const struct s3_location *b)
+{
+    return strcmp(a->endpoint, b->endpoint) == 0 && strcmp(a->region, b->region) == 0 &&
+           strcmp(a->bucket, b->bucket) == 0 && a->path_style == b->path_style;
+}
+
+bool s3_location_uses_path(const struct s3_location *at)
+{
+    struct slice host = authority(at);
+    bool is_domain = memchr(host.ptr, '.', host.len) != NULL && host.ptr[0] != '[' &&
+                     strspn(host.ptr, DIGITS ".:") < host.len;
+
+    /* A wildcard certificate does not cover a bucket name with a dot. */
+    return at->path_style || !is_domain || !consists_of(at->bucket, LOWER "-");
+}
+
+void s3_location_put_host(struct buf *out, const struct s3_location *at)
+{
+    if (!s3_location_uses_path(at)) {
+        buf_printf(out, "%s.", at->bucket);
+    }
+    buf_put_slice(out, authority(at));
+}
+
+bool s3_key_valid(struct slice key)
+{
+    size_t begin = 0, bad;
+
+    if (key.len == 0 || key.len > S3_KEY_MAX || !utf8_valid(key, &bad)) {
+        return false;
+    }
+    for (size_t i = 0; i <= key.len; i++) {
+        unsigned char c = i == key.len ? '/' : (unsigned char)key.ptr[i];
+        if (c < ' ' || c == 0x7f || c == '\\') {
+            return false;
+        }
+        if (c == '/') {
+            if (slice_starts(SLICE(".."), slice_of(key.ptr + begin, i - begin))) {
+                return false;
+            }
+            begin = i + 1;
+        }
+    }
+    return true;
+}

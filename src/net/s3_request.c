@@ -1,0 +1,277 @@
+/* Sends one signed S3 request with libcurl and classifies the response. */
+#include <stdlib.h>
+
+#include "net/net_internal.h"
+#include "net/outbound.h"
+#include "net/s3_internal.h"
+#include "os/os.h"
+
+#define CONNECT_MS       10000L
+#define STALL_MS_DEFAULT 60000
+#define POLL_MS          100
+#define BUFFER_BYTES     (256L << 10)
+#define DOCUMENT_MAX     (8u << 20) /* a page of 1,000 escaped keys fits */
+#define WORD             "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_."
+
+#define SET(option, value) (curl_easy_setopt(x->s3->easy, option, value) == CURLE_OK)
+
+struct s3 {
+    struct s3_options options;
+    CURLM *multi;
+    CURL *easy;
+};
+
+struct exchange {
+    struct s3 *s3;
+    const struct s3_request *request;
+    struct curl_slist *headers;
+    struct buf document;
+    uint64_t sent, active_ns;
+    bool stopped, unreadable;
+};
+
+int s3_open(struct s3 **out, const struct s3_options *options, struct err *e)
+{
+    int r = s3_location_check(options->location, e);
+
+    *out = NULL;
+    if (r != 0) {
+        return r;
+    }
+    if (strpbrk(options->access_key, "\r\n") != NULL) {
+        return err_set(e, ERR_FORBIDDEN, "the access key contains a line break");
+    }
+    struct s3 *s3 = net_curl_ready() ? calloc(1, sizeof *s3) : NULL;
+    if (s3 != NULL) {
+        *s3 = (struct s3){*options, curl_multi_init(), curl_easy_init()};
+    }
+    if (s3 == NULL || s3->multi == NULL || s3->easy == NULL) {
+        s3_close(s3);
+        return err_set(e, ERR_NO_MEMORY, "out of memory for an S3 client");
+    }
+    *out = s3;
+    return 0;
+}
+
+void s3_close(struct s3 *s3)
+{
+    if (s3 != NULL) {
+        curl_easy_cleanup(s3->easy);
+        (void)curl_multi_cleanup(s3->multi);
+        free(s3);
+    }
+}
+
+static long status_of(const struct exchange *x)
+{
+    long status = 0;
+
+    (void)curl_easy_getinfo(x->s3->easy, CURLINFO_RESPONSE_CODE, &status);
+    return status;
+}
+
+static size_t on_read(char *out, size_t size, size_t count, void *ctx)
+{
+    struct exchange *x = ctx;
+    const struct s3_body *body = x->request->body;
+    uint64_t left = body->size - x->sent;
+    size_t length = left < size * count ? (size_t)left : size * count;
+
+    if (body->memory != NULL) {
+        memcpy(out, body->memory + x->sent, length);
+    } else if (os_pread_full(body->fd, out, length, body->offset + x->sent) != (int64_t)length) {
+        x->unreadable = true;
+        return CURL_READFUNC_ABORT;
+    }
+    x->sent += length;
+    x->active_ns = os_clock_mono_ns();
+    return length;
+}
+
+/* libcurl starts again when a kept connection turns out to be closed. */
+static int on_seek(void *ctx, curl_off_t offset, int origin)
+{
+    ((struct exchange *)ctx)->sent = 0;
+    return offset == 0 && origin == SEEK_SET ? CURL_SEEKFUNC_OK : CURL_SEEKFUNC_FAIL;
+}
+
+static size_t on_write(char *bytes, size_t size, size_t count, void *ctx)
+{
+    struct exchange *x = ctx;
+    struct slice piece = slice_of(bytes, size * count);
+
+    if (x->request->receive != NULL && status_of(x) == 200) {
+        x->stopped = !x->request->receive(x->request->ctx, piece);
+    } else {
+        buf_put_slice(&x->document, piece);
+    }
+    x->active_ns = os_clock_mono_ns();
+    return x->stopped || x->document.failed ? 0 : piece.len;
+}
+
+static bool set_url_and_headers(struct exchange *x)
+{
+    struct buf lines = {0};
+
+    s3_sign(&lines, &x->s3->options, x->request, os_clock_real_ms());
+    if (x->request->body != NULL && x->request->body->size < BUFFER_BYTES) {
+        buf_put(&lines, "Expect:", sizeof "Expect:"); /* saves a round trip */
+    }
+    bool ok = !lines.failed && SET(CURLOPT_URL, lines.ptr);
+    size_t at = ok ? strlen(lines.ptr) + 1 : 0;
+    for (; ok && at < lines.len; at += strlen(lines.ptr + at) + 1) {
+        struct curl_slist *longer = curl_slist_append(x->headers, lines.ptr + at);
+        ok = longer != NULL;
+        x->headers = ok ? longer : x->headers;
+    }
+    buf_free(&lines);
+    return ok && SET(CURLOPT_HTTPHEADER, x->headers);
+}
+
+static bool set_options(struct exchange *x)
+{
+    const struct s3_options *options = &x->s3->options;
+    const struct s3_body *body = x->request->body;
+    bool ok = set_url_and_headers(x) && SET(CURLOPT_NOSIGNAL, 1L) &&
+              SET(CURLOPT_PROTOCOLS_STR, "http,https") && SET(CURLOPT_PATH_AS_IS, 1L) &&
+              SET(CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1) &&
+              SET(CURLOPT_USERAGENT, "tallyman") && SET(CURLOPT_CONNECTTIMEOUT_MS, CONNECT_MS) &&
+              SET(CURLOPT_NOBODY, (long)(strcmp(x->request->method, "HEAD") == 0)) &&
+              SET(CURLOPT_CUSTOMREQUEST, x->request->method) &&
+              SET(CURLOPT_WRITEFUNCTION, on_write) && SET(CURLOPT_WRITEDATA, x);
+
+    if (ok && body != NULL) {
+        ok = SET(CURLOPT_UPLOAD, 1L) && SET(CURLOPT_INFILESIZE_LARGE, (curl_off_t)body->size) &&
+             SET(CURLOPT_UPLOAD_BUFFERSIZE, BUFFER_BYTES) && SET(CURLOPT_READFUNCTION, on_read) &&
+             SET(CURLOPT_READDATA, x) && SET(CURLOPT_SEEKFUNCTION, on_seek) &&
+             SET(CURLOPT_SEEKDATA, x);
+    }
+    return ok && (options->configure != NULL ? options->configure(options->ctx, x->s3->easy)
+                                             : outbound_configure(x->s3->easy, false)) == CURLE_OK;
+}
+
+static CURLcode perform(struct exchange *x)
+{
+    const struct s3_options *options = &x->s3->options;
+    uint64_t stall_ms = options->stall_ms != 0 ? options->stall_ms : STALL_MS_DEFAULT;
+    int count;
+
+    for (x->active_ns = os_clock_mono_ns();;) {
+        if (options->stopping != NULL && options->stopping(options->ctx)) {
+            x->stopped = true;
+            return CURLE_ABORTED_BY_CALLBACK;
+        }
+        if (curl_multi_perform(x->s3->multi, &count) != CURLM_OK) {
+            return CURLE_OUT_OF_MEMORY;
+        }
+        const CURLMsg *done = curl_multi_info_read(x->s3->multi, &count);
+        if (done != NULL) {
+            return done->data.result;
+        }
+        if ((os_clock_mono_ns() - x->active_ns) / 1000000 > stall_ms) {
+            return CURLE_OPERATION_TIMEDOUT;
+        }
+        (void)curl_multi_poll(x->s3->multi, NULL, 0, POLL_MS, NULL);
+    }
+}
+
+/* Matched in order; "" and 0 match any code and status. */
+static const struct refusal {
+    const char *code;
+    int status, error;
+    const char *advice;
+} refusals[] = {{"NoSuchBucket", 0, ERR_USAGE, "; the bucket does not exist"},
+                {"AuthorizationHeaderMalformed", 0, ERR_USAGE, "; check the region"},
+                {"InvalidAccessKeyId", 0, ERR_FORBIDDEN, "; check the access key"},
+                {"SignatureDoesNotMatch", 0, ERR_FORBIDDEN, "; check the secret key"},
+                {"RequestTimeTooSkewed", 0, ERR_IO, "; check this host's clock"},
+                {"RequestTimeout", 0, ERR_IO, ""},
+                {"IncompleteBody", 0, ERR_IO, ""},
+                {"BadDigest", 0, ERR_IO, "; the data changed in transit"},
+                {"XAmzContentSHA256Mismatch", 0, ERR_IO, "; the data changed in transit"},
+                {"", 301, ERR_USAGE, "; check the endpoint and the region"},
+                {"", 400, ERR_USAGE, ""},
+                {"", 401, ERR_FORBIDDEN, "; check the keys"},
+                {"", 403, ERR_FORBIDDEN, "; check the key's permissions"},
+                {"", 404, ERR_NOT_FOUND, ""},
+                {"", 405, ERR_USAGE, "; check the endpoint"},
+                {"", 412, ERR_CONFLICT, "; the object exists already"},
+                {"", 501, ERR_USAGE, "; the server must support conditional writes"},
+                {"", 0, ERR_IO, ""}};
+
+static int refused(const struct exchange *x, struct err *e)
+{
+    const struct s3_location *at = x->s3->options.location;
+    const struct refusal *match = refusals;
+    long status = status_of(x);
+    char code[64];
+
+    (void)s3_xml_text(buf_slice(&x->document), "Code", code, sizeof code);
+    code[strspn(code, WORD)] = '\0';
+    while ((match->code[0] != '\0' && strcmp(match->code, code) != 0) ||
+           (match->status != 0 && match->status != status)) {
+        match++;
+    }
+    return err_set(e, match->error, "%s, bucket %s: %s returned HTTP %ld%s%s%s", at->endpoint,
+                   at->bucket, x->request->method, status, code[0] != '\0' ? " " : "", code,
+                   match->advice);
+}
+
+static int classify(const struct exchange *x, CURLcode result, struct err *e)
+{
+    const char *endpoint = x->s3->options.location->endpoint;
+    struct slice rest = buf_slice(&x->document), error;
+
+    if (x->stopped) {
+        return err_set(e, ERR_REFUSED, "%s: the request was cancelled", endpoint);
+    }
+    if (x->unreadable) {
+        return err_set(e, ERR_IO, "cannot read the local file");
+    }
+    /* Completing an upload can fail after status 200 has been sent. */
+    if (status_of(x) >= 300 || s3_xml_next(&rest, "Error", &error)) {
+        return refused(x, e);
+    }
+    if (result != CURLE_OK) {
+        return err_set(e, result == CURLE_COULDNT_CONNECT ? ERR_CONNECT : ERR_IO, "%s: %s",
+                       endpoint, curl_easy_strerror(result));
+    }
+    return 0;
+}
+
+static void describe_object(CURL *easy, struct s3_object *out)
+{
+    struct curl_header *header;
+    curl_off_t length = -1;
+
+    (void)curl_easy_getinfo(easy, CURLINFO_CONTENT_LENGTH_DOWNLOAD_T, &length);
+    *out = (struct s3_object){.size = (uint64_t)length};
+    if (curl_easy_header(easy, "ETag", 0, CURLH_HEADER, -1, &header) == CURLHE_OK) {
+        const char *text = header->value + strspn(header->value, "\"");
+        size_t size = strspn(text, WORD "+/=");
+        memcpy(out->etag.text, text, size < sizeof out->etag.text ? size : 0);
+    }
+}
+
+int s3_send(struct s3 *s3, const struct s3_request *request, struct err *e)
+{
+    struct exchange x = {.s3 = s3, .request = request, .document.limit = DOCUMENT_MAX};
+    CURLcode result = CURLE_OUT_OF_MEMORY;
+
+    if (set_options(&x) && curl_multi_add_handle(s3->multi, s3->easy) == CURLM_OK) {
+        result = perform(&x);
+        (void)curl_multi_remove_handle(s3->multi, s3->easy);
+    }
+    int r = classify(&x, result, e);
+    if (r == 0 && request->object != NULL) {
+        describe_object(s3->easy, request->object);
+    }
+    if (r == 0 && request->document != NULL) {
+        *request->document = x.document;
+    } else {
+        buf_free(&x.document);
+    }
+    curl_easy_reset(s3->easy);
+    curl_slist_free_all(x.headers);
+    return r;
+}
