@@ -5,6 +5,7 @@
 #   make test       set up the machine, build, run the quick tests (docs/internals/testing.md)
 #   make test-integration                  sanitizers, linters, real SDKs and servers
 #   make test-full  both, then exhaustive fault sweeps, power cuts, mutants and benchmark checks
+#   make deb        Debian packages        make install, make uninstall    with PREFIX and DESTDIR
 #   make unit       unit tests only        make V=asan unit    the same under ASan+UBSan
 #   make test-clients                      real SDKs and a browser against the server
 #   make docs       regenerate the reference pages; make docs-check only compares them
@@ -78,7 +79,7 @@ reverse = $(if $(1),$(call reverse,$(wordlist 2,99,$(1))) $(firstword $(1)))
 libs_for = $(foreach l,$(call reverse,$(call upto,$(1),$(LAYERS))),$(if $(call layer_src,$(l)),$(B)/lib/$(l).a))
 
 .PHONY: all
-all: $(B)/tallyman $(B)/tallyman-engine
+all: $(B)/tallyman $(B)/tallyman-engine $(B)/reference-tables
 
 define layer_rules
 $(B)/lib/$(1).a: $(call layer_obj,$(1)) $(if $(filter base,$(1)),$(BLAKE3_OBJ))
@@ -222,15 +223,12 @@ $(B)/power/recorder.so: tests/power/recorder.c $(B)/flags
 	$(call say,LINK,$@)
 	$(Q)$(CC) -std=c17 -D_GNU_SOURCE -O2 -g $(WARN) $(CFLAGS) -fPIC -shared -o $@ $<
 
-# The engine's library goes along where scripts/engine has fetched it.
-ENGINE_LIBRARY := $(B)/engine/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so
-.PHONY: install
-install: $(B)/tallyman $(B)/tallyman-engine
-	install -D -m 0755 $(B)/tallyman $(DESTDIR)$(PREFIX)/bin/tallyman
-	install -D -m 0755 $(B)/tallyman-engine $(DESTDIR)$(PREFIX)/bin/tallyman-engine
-	@if [ -f $(ENGINE_LIBRARY) ]; then \
-	    install -D -m 0644 $(ENGINE_LIBRARY) $(DESTDIR)$(PREFIX)/lib/tallyman/libchdb.so; \
-	fi
+.PHONY: install uninstall deb
+install: all
+install uninstall:
+	@B='$(B)' DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' packaging/install $@
+deb:
+	@B='$(B)' packaging/build-deb $(VERSION)
 
 .PHONY: run test test-integration test-full test-clients bench sabotage power tidy clean format
 run:

@@ -238,7 +238,7 @@ int verb_deliver(int argc, char **argv)
         .option_count = sizeof options / sizeof *options};
     struct args args;
 
-    given.data = config_default_data();
+    given.data = config_local_data();
     if (!args_begin(&verb, argc, argv, &args, &code)) {
         return code;
     }

@@ -9,6 +9,7 @@
  * answers to the operator. */
 #include "client/client.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -220,6 +221,11 @@ void client_failure_text(struct client *c, enum client_failure failure, const ch
         (void)err_set(e, ERR_IO, "%.150s: %.150s", c->where, why);
     } else if (c->socket_path == NULL) {
         (void)err_set(e, ERR_CONNECT, "no server answers at %.180s (%.100s)", c->where, why);
+    } else if (os_errno == EACCES) {
+        (void)err_set(e, ERR_CONNECT,
+                      "cannot connect to %.108s (Permission denied); run the command with sudo or "
+                      "as the server's user, or use --url with a key",
+                      c->where);
     } else {
         /* libcurl's text names a host and a port that are not in play. */
         (void)err_set(e, ERR_CONNECT,

@@ -222,7 +222,7 @@ void config_print(const struct config *c, struct buf *out)
     buf_put_cstr(out, "\n}\n");
 }
 
-const char *config_default_data(void)
+const char *config_local_data(void)
 {
     const char *env = getenv(config_rows[CONFIG_DATA].env);
     return env != NULL && env[0] != '\0' ? env : config_rows[CONFIG_DATA].fallback;

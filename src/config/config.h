@@ -72,8 +72,10 @@ bool config_begin(struct config *c, const char *verb, const char *about, int arg
  * The token's content is never in it. */
 void config_print(const struct config *c, struct buf *out);
 
-/* The data directory a client verb uses without --data: TALLYMAN_DATA, else the default of the
- * table. */
+/* TALLYMAN_DATA, else ./data. */
+const char *config_local_data(void);
+/* The data directory a command uses without --data: TALLYMAN_DATA, else ./data if it exists, else
+ * the installed service's if that exists, else ./data. */
 const char *config_default_data(void);
 /* The data directory of a server started with this settings file. Reads no secret files. */
 int config_read_data_directory(const char *path, char *out, size_t size, struct err *e) MUST_CHECK;

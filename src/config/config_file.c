@@ -225,7 +225,7 @@ int config_read_data_directory(const char *path, char *out, size_t size, struct 
     bool from_file = c.data != NULL && (env == NULL || env[0] == '\0');
 
     if (r == 0 &&
-        (size_t)snprintf(out, size, "%s", from_file ? c.data : config_default_data()) >= size) {
+        (size_t)snprintf(out, size, "%s", from_file ? c.data : config_local_data()) >= size) {
         r = err_set(e, ERR_USAGE, "the data directory's path is too long");
     }
     config_free(&c);

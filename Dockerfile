@@ -1,0 +1,24 @@
+# Builds the Debian packages and installs them in a clean image. See docs/install.md.
+FROM debian:12-slim AS build
+ARG ENGINE=1
+WORKDIR /src
+COPY scripts/setup scripts/packages scripts/lib.sh scripts/
+RUN scripts/setup deb
+COPY . .
+RUN make deb
+
+FROM debian:12-slim
+# A fixed user id keeps volumes usable across image versions.
+RUN --mount=from=build,source=/src/build/deb,target=/packages \
+    groupadd --system --gid 900 tallyman && \
+    useradd --system --uid 900 --gid 900 --home-dir /var/lib/tallyman tallyman && \
+    apt-get update && \
+    apt-get install -y --no-install-recommends /packages/*.deb && \
+    rm -rf /var/lib/apt/lists/*
+USER 900:900
+ENV TALLYMAN_LISTEN=0.0.0.0:8080 TALLYMAN_TOKEN_FILE=/run/secrets/tallyman-token
+VOLUME /var/lib/tallyman /var/spool/tallyman
+EXPOSE 8080
+HEALTHCHECK CMD ["tallyman", "status"]
+ENTRYPOINT ["tallyman"]
+CMD ["serve", "--config", "/etc/tallyman/tallyman.json"]

@@ -1,0 +1,98 @@
+# Prometheus alert rules. TallymanDown expects the scrape job to be named "tallyman".
+groups:
+  - name: tallyman
+    rules:
+      - alert: TallymanDown
+        expr: up{job="tallyman"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The server does not respond to scrapes.
+
+      - alert: TallymanDiskError
+        expr: tallyman_journal_poisoned == 1 or tallyman_store_poisoned == 1
+        labels: {severity: critical}
+        annotations:
+          summary: A disk error has stopped writes. Check the disk, then restart the server.
+
+      - alert: TallymanDiskFull
+        expr: tallyman_journal_no_space == 1 or tallyman_store_no_space == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The disk is full, so writes are refused.
+
+      - alert: TallymanCorruptData
+        expr: increase(tallyman_journal_corrupt_reads_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Stored history is corrupt. Run tallyman verify.
+
+      - alert: TallymanQueueFull
+        expr: increase(tallyman_capture_queue_full_total[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Events are refused because the queue is full. Run tallyman status.
+
+      - alert: TallymanEventsDelayed
+        expr: tallyman_queue_oldest_age_seconds > 900 unless tallyman_sinks_paused == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Events have waited over 15 minutes for delivery. Run tallyman status.
+
+      - alert: TallymanFilesDelayed
+        expr: (tallyman_files_oldest_age_seconds > 86400 or tallyman_files_late > 0) unless tallyman_sinks_paused == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Files are overdue at their destination. Run tallyman deliveries.
+
+      - alert: TallymanDeliveryPaused
+        expr: tallyman_sinks_paused == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Delivery has been paused for an hour. Run tallyman sinks resume when ready.
+
+      - alert: TallymanEventsQuarantined
+        expr: tallyman_queue_quarantined > 0
+        labels: {severity: warning}
+        annotations:
+          summary: ClickHouse rejected events. Run tallyman quarantine list.
+
+      - alert: TallymanMutationsRejected
+        expr: tallyman_mutations_rejected > 0
+        labels: {severity: warning}
+        annotations:
+          summary: ClickHouse rejected a correction or deletion. Run tallyman mutation list.
+
+      - alert: TallymanFilesParked
+        expr: tallyman_files_parked > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Files cannot be delivered. Run tallyman park list.
+
+      - alert: TallymanDelivererRestarting
+        expr: increase(tallyman_deliverer_restarts_total[15m]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: The file delivery process keeps failing. Check the log.
+
+      - alert: TallymanCaptureRefused
+        expr: increase(tallyman_capture_refused_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: SDK requests keep failing. Run tallyman rejected.
+
+      - alert: TallymanUploadsFailing
+        expr: increase(tallyman_artifact_failures_total[15m]) > 0 or increase(tallyman_artifact_low_space_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Uploads are failing. Check free disk space and the log.
+
+      - alert: TallymanAcceptErrors
+        expr: increase(tallyman_http_accept_errors_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The server is out of file descriptors or memory.

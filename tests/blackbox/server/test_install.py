@@ -1,0 +1,88 @@
+"""What make install provides, in a private prefix. tests/packages checks the service and the Debian packages."""
+import json
+import os
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+from conftest import BINARY, ROOT
+
+pytestmark = [pytest.mark.no_engine, pytest.mark.no_asan]
+
+
+def run(*command, cwd=ROOT, **env):
+    return subprocess.run(command, cwd=cwd, env={**os.environ, **env}, capture_output=True, text=True, timeout=120)
+
+
+def installer(action, prefix):
+    result = run("packaging/install", action, B=str(Path(BINARY).parent), PREFIX=str(prefix), DESTDIR="", ENGINE="0")
+    assert result.returncode == 0, result.stderr
+
+
+@pytest.fixture(scope="module")
+def prefix(tmp_path_factory):
+    path = tmp_path_factory.mktemp("install") / "R&D tools"
+    installer("install", path)
+    return path
+
+
+def complete(prefix, line):
+    script = ('. "$0"; COMP_WORDS=(tallyman "$@"); COMP_CWORD=$#; '
+              '_tallyman tallyman "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; echo "${COMPREPLY[@]}"')
+    result = run("bash", "-c", script, prefix / "share/bash-completion/completions/tallyman", *line.split(" "))
+    assert result.stderr == ""
+    return result.stdout.split()
+
+
+def test_installed_commands_find_the_service_unless_told_otherwise(prefix, make_server, workdir):
+    service = make_server(name="service")
+    program, settings = prefix / "bin/tallyman", prefix / "etc/tallyman/tallyman.json"
+
+    settings.write_text('{"dta": "x"}')
+    assert f'{settings}:1: key "dta"' in run(program, "status", cwd=workdir).stderr
+    settings.write_text(json.dumps({"data": str(workdir / "never-set-up")}))
+    assert "./data/" in run(program, "status", cwd=workdir).stderr
+
+    settings.write_text(json.dumps({"data": str(service.data)}))
+    assert service.socket_path in run(program, "status", cwd=workdir).stdout
+    assert "other/" in run(program, "status", cwd=workdir, TALLYMAN_DATA="other").stderr
+    assert "other/" in run(program, "status", "--data", "other", cwd=workdir).stderr
+    (workdir / "data").mkdir()
+    assert "./data/" in run(program, "status", cwd=workdir).stderr
+
+
+def test_every_command_has_a_man_page_and_completes(prefix, server):
+    commands = re.findall(r'"x-command":"([^"]+?)(?:"| --)', server.get("/api/v1/openapi.json").body.decode())
+    assert "project create" in commands
+    for command in {"serve", "put", "verify", *commands}:
+        assert r"\-\-data" in (prefix / f"share/man/man1/tallyman-{command.replace(' ', '-')}.1").read_text()
+        assert command.split()[-1] in complete(prefix, command[:-1])
+
+
+@pytest.mark.parametrize("line, expected", [
+    ("key create shop --sco", ["--scopes"]), ("park retr", ["retry"]), ("serve --no-eng", ["--no-engine"]),
+    ("key --data ", []), ("put ", []), ("put ] $(false) --proj", ["--project"]),
+])
+def test_completion(prefix, line, expected):
+    assert complete(prefix, line) == expected
+
+
+def test_the_unit_names_the_installed_files(prefix):
+    unit = (prefix / "lib/systemd/system/tallyman.service").read_text()
+    assert f'ExecStart="{prefix}/bin/tallyman" serve --config "{prefix}/etc/tallyman/tallyman.json"' in unit
+
+
+def test_alert_rules_use_existing_metrics(prefix, server):
+    used = set(re.findall(r"tallyman_\w+", (prefix / "share/tallyman/alerts.yml").read_text()))
+    assert used and used <= set(re.findall(r"^\w+", server.get("/metrics").body.decode(), re.M))
+
+
+def test_only_edited_settings_survive_install_and_uninstall(tmp_path):
+    settings = tmp_path / "etc/tallyman/tallyman.json"
+    settings.parent.mkdir(parents=True)
+    settings.write_text("{}")
+    installer("install", tmp_path)
+    installer("uninstall", tmp_path)
+    assert [path for path in tmp_path.rglob("*") if path.is_file()] == [settings]
+    assert settings.read_text() == "{}"
