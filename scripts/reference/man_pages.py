@@ -1,3 +1,4 @@
+#!/usr/bin/env python3
 """Generate the man pages and the bash completion from the built program. `make install` runs this."""
 import argparse
 import re
@@ -9,6 +10,7 @@ from typing import Iterable, Iterator
 
 from generate import HERE, output_of, read_tables, setting_row
 
+COMPLETION = HERE.parents[1] / "packaging/completion.bash"
 # Rows of --help: "  key list --instance   Summary" and "  --data DIR   Meaning".
 COMMAND = re.compile(r"^  (?!tallyman )([a-z][a-z0-9-]*(?: [a-z][a-z0-9-]*)*)(?: --[a-z-]+)*  +(\S.*)$", re.M)
 OPTION = re.compile(r"^  (--[a-z0-9-]+)(?: (\S+))?  +\S", re.M)
@@ -75,7 +77,7 @@ def completion(helps: dict[str, str]) -> str:
         if actions := re.search(r" ([a-z]+(?:\|[a-z]+)+)", text.splitlines()[0]):
             words[command].update(actions[1].split("|"))
     rows = (f"        [{shlex.quote(name)}]={shlex.quote(' '.join(sorted(words[name])))}\n" for name in sorted(words))
-    return (HERE / "completion.bash").read_text().replace("        # @COMMANDS@\n", "".join(rows))
+    return COMPLETION.read_text().replace("        # @COMMANDS@\n", "".join(rows))
 
 
 def main() -> None:
