@@ -41,4 +41,7 @@ void manage_put_files(struct buf *b, const struct delivery_view *v);
 void manage_put_keys(struct call *call);
 extern const struct field manage_key_fields[];
 
+struct project_deletion;
+void manage_put_deletion(struct buf *b, const struct project_deletion *d);
+
 #endif

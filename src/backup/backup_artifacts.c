@@ -17,6 +17,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "artifact/package/deleted_project.h"
 #include "artifact/package/proof.h"
 #include "artifact/upload/upload.h"
 #include "backup/backup.h"
@@ -318,13 +319,14 @@ static int see_proof(struct walk *w, const char *name)
 
 static int make_folders(struct backup *b, bool *any, struct err *e)
 {
-    static const char *const folders[] = {"packages", "proofs", "receipts", "uploads"};
+    static const char *const folders[] = {DELETED_PROJECTS_FOLDER, "packages", "proofs", "receipts",
+                                          "uploads"};
     int r = 0;
     *any = true;
     for (size_t i = 0; i < sizeof folders / sizeof *folders && r == 0; i++) {
         r = backup_directory(b, folders[i], e);
         if (r == ERR_NOT_FOUND) {
-            *any = *any && i < 2; /* these come with the first delivery */
+            *any = *any && i < 3; /* these are created on first use */
             r = 0;
         }
     }
@@ -339,6 +341,9 @@ static int walk_all(struct walk *w)
     }
     if (r == 0) {
         r = walk_folder(w, "uploads", see_upload);
+    }
+    if (r == 0) {
+        r = walk_folder(w, DELETED_PROJECTS_FOLDER, see_package);
     }
     return r == 0 ? walk_folder(w, "proofs", see_proof) : r;
 }

@@ -22,6 +22,7 @@ struct comparison {
 static bool is_permanent(const char *path)
 {
     return strcmp(path, STORE_FILE) == 0 || fnmatch("receipts/*.json", path, 0) == 0 ||
+           fnmatch("deleted-projects/*", path, 0) == 0 ||
            fnmatch("engine/data/store/*/events_v2.sql", path, 0) == 0;
 }
 

@@ -93,6 +93,8 @@
       "Corrections and deletions not yet applied, including rejected ones.")                       \
     X(MUTATIONS_REJECTED, "tallyman_mutations_rejected", "gauge",                                  \
       "Rejected mutations that wait for an operator.")                                             \
+    X(PROJECT_DELETIONS, "tallyman_project_deletions_pending", "gauge",                            \
+      "Deleted projects whose clean-up is waiting or failing.")                                    \
     X(STORE_RECEIPTS, "tallyman_store_receipts", "gauge", "Known (project, uuid) pairs.")          \
     X(STORE_WAL_BYTES, "tallyman_store_wal_bytes", "gauge", "Bytes in the write-ahead log.")       \
     X(STORE_COMMITS, "tallyman_store_commits_total", "counter",                                    \

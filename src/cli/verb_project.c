@@ -5,8 +5,11 @@
 
 #include "cli/command.h"
 #include "cli/project_settings.h"
+#include "term/pause.h"
 
-#define NAME_WIDTH 35 /* delivery.oldest_pending_received_at */
+#define NAME_WIDTH     35 /* delivery.oldest_pending_received_at */
+#define DELETE_POLLS   40
+#define DELETE_POLL_MS 250
 
 static struct project_settings settings;
 static const struct arg_option options[] = {PROJECT_SETTINGS_OPTIONS(settings), {0}};
@@ -130,7 +133,8 @@ static int run(struct command *c)
         mistake = "settings of its files go with create and set";
     } else if (given && *command_value(c, "artifacts") != NULL) {
         mistake = "--artifacts cannot be combined with single settings";
-    } else if (!given && c->op->method == HTTP_PATCH && *command_value(c, "artifacts") == NULL) {
+    } else if (!given && c->op->method == HTTP_PATCH && *command_value(c, "artifacts") == NULL &&
+               *command_value(c, "name") == NULL) {
         mistake = "set needs what is to be changed: see --help";
     }
     if (mistake != NULL) {
@@ -146,12 +150,34 @@ static int run(struct command *c)
     return code;
 }
 
+/* Waits a few seconds for the clean-up, which continues on the server in any case. */
+static int run_delete(struct command *c)
+{
+    struct client_answer response;
+    int code = command_send(c, &response);
+
+    for (int i = 0; code == EXIT_DONE && response.status == 202 && i < DELETE_POLLS; i++) {
+        client_answer_free(&response);
+        pause_ms(DELETE_POLL_MS);
+        code = command_send(c, &response);
+    }
+    if (code == EXIT_DONE && response.status == 202) {
+        code = command_print(c, buf_slice(&response.body));
+        output_error("project", "clean-up continues on the server; repeat the command to check");
+    } else if (code == EXIT_DONE && !c->json) {
+        output_printf("project %s deleted\n", *command_value(c, "id"));
+    }
+    client_answer_free(&response);
+    return code;
+}
+
 const struct command_style project_styles[] = {
     {"create-project", .options = options, .run = run, .print = print_created,
      .help = "An ID has 1 to 63 lower-case letters, digits, '_' and '-'.\n"},
     {"update-project", .options = options, .run = run, .print = print_changed,
      .help = "Changes apply to new files, and to undelivered ones after `tallyman park retry`.\n"
              "An empty value restores the default.\n"},
+    {"delete-project", .run = run_delete},
     {"list-projects", .run = run, .print = list_table, .ignores_other_options = true},
     {"get-project", .run = run, .print = show_one, .ignores_other_options = true},
     {0}};

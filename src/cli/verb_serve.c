@@ -26,6 +26,7 @@
 #include "journal/journal.h"
 #include "os/os.h"
 #include "os/owner.h"
+#include "server/project_cleanup.h"
 #include "server/serve_artifacts.h"
 #include "server/serve_delivery.h"
 #include "server/serve_head.h"
@@ -48,6 +49,7 @@ struct serve {
     struct manage manage;
     struct delivery delivery;
     struct artifacts artifacts;
+    struct project_cleanup cleanup;
     struct spawner spawner;
     struct sandbox_state sandbox;
     struct http_route *routes;
@@ -307,6 +309,9 @@ static int start_delivery(struct serve *sv, struct err *e)
     sv->manage.clickhouse = r == 0 && sv->delivery.sink != NULL ? &sv->delivery.target : NULL;
     sv->manage.mutations = sv->delivery.mutations;
     sv->manage.query.engine_socket = sv->delivery.embedded ? sv->delivery.socket : NULL;
+    if (r == 0) {
+        r = project_cleanup_start(&sv->cleanup, &sv->manage, sv->artifacts.door, sv->server, e);
+    }
     return r;
 }
 
@@ -385,6 +390,8 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
     if (r == 0) {
         r = http_run(sv->server, e);
     }
+    worker_stop(sv->manage.cleanup);
+    sv->manage.cleanup = NULL;
     artifacts_stop(&sv->artifacts);
     delivery_stop(&sv->delivery);
     sv->manage.sink = NULL;

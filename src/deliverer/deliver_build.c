@@ -9,6 +9,7 @@
  * destination, EIO, no space) is tried again. Errors of the index are returned. */
 #include <stdlib.h>
 
+#include "artifact/package/deleted_project.h"
 #include "artifact/package/package_load.h"
 #include "base/log.h"
 #include "deliverer/deliver_internal.h"
@@ -76,8 +77,10 @@ static int sink_known(const char *sink, struct err *e)
 static int place(void *ctx, struct artifact_sink *out, struct err *e)
 {
     struct deliver_slot *s = ctx;
-    int r = artifact_sink_read(s->d->options->data, slice_cstr(s->work.artifact.project), out, e);
+    const struct delivery_artifact *a = &s->work.artifact;
+    int r = deleted_project_check_file(s->d->options->data, a->project, a->accepted_at, e);
 
+    r = r != 0 ? r : artifact_sink_read(s->d->options->data, slice_cstr(a->project), out, e);
     return r == 0 ? sink_known(out->sink, e) : r;
 }
 

@@ -3,6 +3,7 @@
  * A plan is outdated when the current settings would give a different, valid one. A retry request
  * replaces an outdated plan (artifact/package/replan.c has the steps). The request file is removed
  * only afterwards, so a crash repeats the replacement. */
+#include "artifact/package/deleted_project.h"
 #include "artifact/package/replan.h"
 #include "base/log.h"
 #include "deliverer/deliver_internal.h"
@@ -19,6 +20,9 @@ static int revise(struct deliver *d, const struct delivery_work *work, struct de
 
     if (r == 0) {
         first.accepted_at = receipt.accepted_at; /* {{DATE}} is the receipt's, as in a build */
+        r = deleted_project_check_file(d->options->data, first.project, first.accepted_at, e);
+    }
+    if (r == 0) {
         r = artifact_sink_read(d->options->data, slice_cstr(first.project), &settings, e);
     }
     if (r == 0) {

@@ -17,6 +17,7 @@
 #include <stdio.h>
 #include <sys/inotify.h>
 
+#include "artifact/package/deleted_project.h"
 #include "artifact/package/package_load.h"
 #include "base/ensure.h"
 #include "base/log.h"
@@ -81,7 +82,10 @@ static int ask_project(struct scan *s, const struct delivery_artifact *a, bool *
         s->merges = r == 0 && rule.target > 0;
     }
     *merges = s->merges && !package_identity_planned(s->d->options->data, a);
-    return 0;
+    r = *merges ? deleted_project_check_file(s->d->options->data, a->project, a->accepted_at, why)
+                : 0;
+    *merges = *merges && r == 0;
+    return r == ERR_NOT_FOUND ? 0 : r;
 }
 
 static int add(struct scan *s, const char *name, const struct delivery_artifact *a)

@@ -284,6 +284,9 @@ static void step(struct sink *k)
     if (atomic_exchange(&k->recheck, false)) {
         k->prepared = false;
     }
+    if (atomic_exchange(&k->fence, false)) {
+        batch_thaw(k);
+    }
     if (retry_now) {
         k->due_ns = 0;
         k->failures = 0;
@@ -431,6 +434,18 @@ void sink_recheck(struct sink *k)
     atomic_store(&k->recheck, true);
     sink_retry_now(k);
     sink_wake(k);
+}
+
+void sink_fence(struct sink *k)
+{
+    atomic_store(&k->fence, true);
+    sink_retry_now(k);
+}
+
+bool sink_passed_fence(struct sink *k)
+{
+    sink_wake(k); /* each time, because a selection consumes the wake-up */
+    return !atomic_load(&k->fence);
 }
 
 void sink_end_startup(struct sink *k)

@@ -84,7 +84,7 @@ struct sink {
     pthread_cond_t cond;
     atomic_bool stop;
     atomic_bool woken;
-    atomic_bool starting, recheck;
+    atomic_bool starting, recheck, fence;
 
     /* under lock */
     bool retry_now;

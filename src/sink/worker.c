@@ -26,7 +26,7 @@ struct worker {
     struct worker_options options;
     struct store_reader *reader;
     pthread_t thread;
-    atomic_bool stop;
+    atomic_bool stop, fence;
     uint64_t backoff_ms;
     worker_job_fn *run;
     void *run_ctx;
@@ -150,6 +150,7 @@ static void *thread_main(void *arg)
 
     (void)pthread_setname_np(pthread_self(), w->options.name);
     while (!atomic_load(&w->stop)) {
+        atomic_store(&w->fence, false);
         wait_for(w, w->options.step(w, w->options.ctx));
     }
     return NULL;
@@ -210,6 +211,19 @@ void worker_wake(struct worker *w)
         (void)pthread_cond_signal(&w->changed);
         unlock(w);
     }
+}
+
+void worker_fence(struct worker *w)
+{
+    if (w != NULL) {
+        atomic_store(&w->fence, true);
+        worker_wake(w);
+    }
+}
+
+bool worker_passed_fence(struct worker *w)
+{
+    return w == NULL || !atomic_load(&w->fence);
 }
 
 struct store_reader *worker_reader(struct worker *w)

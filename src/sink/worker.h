@@ -32,6 +32,11 @@ void worker_wake(struct worker *w);
 /* The text of the latest worker_failed, or "" after worker_succeeded. */
 void worker_error(struct worker *w, char out[WORKER_ERROR_BYTES]);
 
+/* ---- one other thread ---- */
+/* The fence is passed once the step that is running now has returned. NULL is allowed. */
+void worker_fence(struct worker *w);
+bool worker_passed_fence(struct worker *w);
+
 /* ---- inside a step ---- */
 struct store_reader *worker_reader(struct worker *w);
 /* Becomes true when the worker must stop. */

@@ -31,7 +31,8 @@ static int load(struct store *s, int64_t id, struct account_project *p, struct e
                                   .events = sqlite3_column_int64(st, 0),
                                   .bytes = sqlite3_column_int64(st, 1),
                                   .kept = sqlite3_column_int64(st, 2),
-                                  .kept_bytes = sqlite3_column_int64(st, 3)};
+                                  .kept_bytes = sqlite3_column_int64(st, 3),
+                                  .deleted = sqlite3_column_int(st, 4) != 0};
     sqlite3_reset(st);
     return 0;
 }

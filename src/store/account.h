@@ -22,6 +22,7 @@ struct account_project {
     int64_t events, bytes, kept, kept_bytes;
     /* Changed by this job. */
     int64_t d_events, d_bytes, d_receipts, d_rejected, d_kept, d_kept_bytes;
+    bool deleted; /* it accepts nothing new */
     bool success; /* its delivery is recorded */
 };
 

@@ -17,6 +17,7 @@
 #include "destination/settings.h"
 #include "store/control_memory.h"
 #include "store/internal.h"
+#include "store/project_deletion.h"
 
 static const char *const scope_names[SCOPE_COUNT] = {
 #define X(sym, text) text,
@@ -283,7 +284,8 @@ static int read_snapshot(struct sqlite3 *db, struct control_snapshot *out, struc
     struct control_snapshot c = {0};
     int r = take_all(db,
                      "SELECT id, name, title, created_ms, sink, directory, settings FROM projects"
-                     " LEFT JOIN artifact_projects ON project = id ORDER BY id",
+                     " LEFT JOIN artifact_projects ON project = id"
+                     " WHERE " PROJECT_IS_LIVE("id") " ORDER BY id",
                      &c, take_project, e);
 
     if (r == 0) {

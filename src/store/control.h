@@ -119,6 +119,9 @@ int control_check_project(struct store *s, int64_t project, struct err *e) MUST_
 int control_create_project(struct store *s, struct slice name, struct slice title,
                            const struct artifact_destination *artifacts, int64_t now_ms,
                            struct err *e) MUST_CHECK;
+/* Changes the display name. ERR_NOT_FOUND, ERR_INVALID_PROJECT. */
+int control_rename_project(struct store *s, int64_t project, struct slice title,
+                           struct err *e) MUST_CHECK;
 /* Changes how a project's artifacts are delivered as a JSON object says (settings_apply: members
  * that are not there stay); one that took none takes them from now on. What is packaged already
  * keeps its place. ERR_NOT_FOUND, ERR_INVALID_PROJECT (which rule), or a store error. */

@@ -14,6 +14,8 @@
 #include "os/os.h"
 #include "store/control_memory.h"
 #include "store/internal.h"
+#include "store/project_deletion.h"
+#include "store/sql.h"
 #include "json/write.h"
 
 #define TOKEN_PREFIX 4u
@@ -218,12 +220,16 @@ int control_create_key(struct store *s, int64_t project, enum key_kind kind, str
 static int project_exists(struct store *s, struct slice name, struct err *e)
 {
     struct sqlite3_stmt *st = NULL;
-    int r = db_prepare(s->db, "SELECT 1 FROM projects WHERE name = ?1", &st, e);
+    int r =
+        db_prepare(s->db, "SELECT " PROJECT_IS_LIVE("id") " FROM projects WHERE name = ?1", &st, e);
 
     if (r == 0) {
         db_bind_text(st, 1, name);
         r = db_step(st, "look up a project", e);
-        if (r > 0) {
+        if (r > 0 && sqlite3_column_int(st, 0) == 0) {
+            r = err_set(e, ERR_PROJECT_EXISTS, "project '%.*s' is still being deleted",
+                        (int)name.len, name.ptr);
+        } else if (r > 0) {
             r = err_set(e, ERR_PROJECT_EXISTS, "there is a project '%.*s' already", (int)name.len,
                         name.ptr);
         }
@@ -339,7 +345,8 @@ static int project_name(struct store *s, int64_t project, char out[PROJECT_NAME_
                         struct err *e)
 {
     struct sqlite3_stmt *st = NULL;
-    int r = db_prepare(s->db, "SELECT name FROM projects WHERE id = ?1", &st, e);
+    int r = db_prepare(s->db, "SELECT name FROM projects WHERE id = ?1 AND " PROJECT_IS_LIVE("id"),
+                       &st, e);
 
     if (r == 0) {
         db_bind_int(st, 1, project);
@@ -363,6 +370,19 @@ int control_check_project(struct store *s, int64_t project, struct err *e)
     char name[PROJECT_NAME_MAX + 1];
 
     return project_name(s, project, name, e);
+}
+
+int control_rename_project(struct store *s, int64_t project, struct slice title, struct err *e)
+{
+    char name[PROJECT_NAME_MAX + 1];
+    int r = project_name(s, project, name, e);
+
+    r = r != 0 ? r : check_project(slice_cstr(name), title, e);
+    if (r != 0) {
+        return r;
+    }
+    return sql_run(s->db, "UPDATE projects SET title = ?2 WHERE id = ?1",
+                   SQL_ARGS(SQL_INT(project), SQL_TEXT(title)), e);
 }
 
 int control_set_artifacts(struct store *s, int64_t project, struct slice changes, struct err *e)

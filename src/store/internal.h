@@ -38,7 +38,8 @@
     X(RECEIPT_FIND, "SELECT event_id FROM receipts WHERE project = ?1 AND uuid = ?2")            \
     X(RECEIPT_ADD,                                                                               \
       "INSERT INTO receipts(project, uuid, event_id) VALUES(?1, ?2, ?3) ON CONFLICT DO NOTHING") \
-    X(COUNTERS_GET, "SELECT pending_events, pending_bytes, rejected_kept, rejected_bytes"        \
+    X(COUNTERS_GET, "SELECT pending_events, pending_bytes, rejected_kept, rejected_bytes,"       \
+                    " project IN (SELECT project FROM project_deletions)"                        \
                     " FROM project_counters WHERE project = ?1")                                 \
     X(COUNTERS_ADD,                                                                              \
       "UPDATE project_counters SET pending_events = pending_events + ?2,"                        \

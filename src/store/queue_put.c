@@ -41,6 +41,15 @@ static void bind_event(struct sqlite3_stmt *st, const struct queue_event *ev, in
     ensure(at == 20);
 }
 
+/* A request may have been authorized just before its project was deleted. */
+static int live_account(struct store *s, int64_t project, struct account_project **out,
+                        struct err *e)
+{
+    int r = account_project(s, project, out, e);
+
+    return r == 0 && (*out)->deleted ? err_set(e, ERR_UNAUTHORIZED, "the project was deleted") : r;
+}
+
 int queue_put(struct store *s, const struct queue_event *ev, struct queue_receipt *out,
               struct err *e)
 {
@@ -56,7 +65,7 @@ int queue_put(struct store *s, const struct queue_event *ev, struct queue_receip
         out->repeat = r > 0;
         return r < 0 ? r : 0;
     }
-    r = account_project(s, ev->project, &p, e);
+    r = live_account(s, ev->project, &p, e);
     if (r == 0) {
         r = account_room(s, p, bytes, e);
     }
@@ -85,7 +94,7 @@ int queue_put_rejected(struct store *s, const struct queue_rejected *rej, struct
     int r;
 
     ensure(s->in_job);
-    r = account_project(s, rej->project, &p, e);
+    r = live_account(s, rej->project, &p, e);
     if (r < 0) {
         return r;
     }

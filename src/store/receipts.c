@@ -64,6 +64,24 @@ int receipts_add(struct store *s, int64_t project, const struct uuid *uuid, int6
     return db_run(st, "store a receipt", e);
 }
 
+int receipts_flush(struct store *s, int64_t *below_id)
+{
+    const struct receipts *rs = &s->receipts;
+    const struct receipt_set *oldest = rs->old.count > 0 ? &rs->old : &rs->young;
+
+    if (*below_id == 0) {
+        *below_id = s->next_id;
+    }
+    if (oldest->count == 0 || oldest->entry[0].event_id >= *below_id) {
+        return 0;
+    }
+    if (!s->merge_queued) {
+        s->merge_queued = true;
+        store_submit(s, &s->merge_job);
+    }
+    return STORE_AGAIN;
+}
+
 /* ---- jobs and turns ---- */
 
 /* Each step of a run may be done twice, so what was kept earlier in this turn may go too. */

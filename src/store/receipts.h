@@ -67,6 +67,10 @@ int receipts_find(struct store *s, int64_t project, const struct uuid *uuid, int
 int receipts_add(struct store *s, int64_t project, const struct uuid *uuid, int64_t id,
                  struct err *e) MUST_CHECK;
 
+/* Inside a job: has all current receipts moved to the large table. Start with *below_id at 0, and
+ * repeat in later turns while it returns STORE_AGAIN. All below *below_id are then only there. */
+int receipts_flush(struct store *s, int64_t *below_id) MUST_CHECK;
+
 void receipts_job_begin(struct store *s);
 void receipts_job_undo(struct store *s);
 void receipts_turn_begin(struct store *s);

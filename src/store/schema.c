@@ -85,8 +85,17 @@ static const char version_5[] =
     "CREATE TABLE mutation_outbox(revision INTEGER PRIMARY KEY, project INTEGER NOT NULL,"
     " received_ms INTEGER, payload BLOB NOT NULL) STRICT;";
 
-static const char *const steps[SCHEMA_VERSION] = {version_1, version_2, version_3, version_4,
-                                                  version_5};
+/* Project deletion and bounded receipt mode. */
+static const char version_6[] =
+    "CREATE TABLE project_deletions(project INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE,"
+    " step TEXT NOT NULL, error TEXT NOT NULL, requested_ms INTEGER NOT NULL,"
+    " finished_ms INTEGER) STRICT;"
+    "CREATE TABLE receipts_pruned(project INTEGER PRIMARY KEY, receipts INTEGER NOT NULL) STRICT;"
+    "CREATE TABLE receipt_filter(block INTEGER PRIMARY KEY, crc INTEGER NOT NULL,"
+    " bits BLOB NOT NULL) STRICT;";
+
+static const char *const steps[SCHEMA_VERSION] = {version_1, version_2, version_3,
+                                                  version_4, version_5, version_6};
 
 static int step_forward(struct sqlite3 *db, int64_t from, struct err *e)
 {

@@ -15,6 +15,9 @@
  *   delivery_state         last success of each project
  *   mutation_audit,
  *   mutation_outbox        mutation.h
+ *   project_deletions      project_deletion.h
+ *   receipts_pruned,
+ *   receipt_filter         what bounded receipt mode has removed
  *   meta                   next_event_id: all ids ever given are below it; last_revision: the
  *                          highest revision issued; partial: restored.h
  *   delivery_ready         derived, by triggers: (project, id) of events not in quarantine
@@ -28,7 +31,7 @@
 
 #include "store/store.h"
 
-#define SCHEMA_VERSION        5
+#define SCHEMA_VERSION        6
 #define SCHEMA_APPLICATION_ID 0x544c4c59 /* "TLLY" */
 
 /* Reads the version and changes nothing. ERR_UNSUPPORTED: newer, or another program's. */

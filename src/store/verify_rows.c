@@ -135,6 +135,13 @@ struct walk {
 
 #define PROJECTS "SELECT p.id, 1 FROM projects p WHERE p.id > ?1 ORDER BY p.id LIMIT ?3"
 
+#define DELETIONS                                                                               \
+    "SELECT d.project, 0, 'deletion of project ' || d.project || CASE"                          \
+    " WHEN (d.finished_ms IS NULL) <> (d.project IN (SELECT id FROM projects))"                 \
+    " THEN ': its state disagrees with the projects table'"                                     \
+    " WHEN EXISTS(SELECT 1 FROM keys k WHERE k.project = d.project) THEN ': it still has keys'" \
+    " END FROM project_deletions d WHERE d.project > ?1 ORDER BY d.project LIMIT ?3"
+
 /* Instance keys belong to no project. */
 #define KEY_PROJECT \
     "iif(k.project = 0 AND k.kind = 'service', NULL, " NO_PROJECT("k", "'key ' || k.id") ")"
@@ -176,6 +183,7 @@ static const struct walk walks[] = {
     {"mutation_outbox", 5, INT32_MAX, 1, VERIFY_MUTATION_OUTBOX, {K(MUTATION)}, 1},
     {"projects", 1, INT32_MAX, 1, PROJECTS, {K(PROJECT)}, 0},
     {"keys", 1, INT32_MAX, 1, KEYS, {K(PROJECT), K(KEY)}, 2},
+    {"project_deletions", 6, INT32_MAX, 1, DELETIONS, {K(PROJECT)}, 1},
     {"artifact_projects", 3, 3, 1, DESTINATIONS, {K(PROJECT), K(DESTINATION)}, 2},
     {"artifact_projects", 4, INT32_MAX, 1, HOW_DELIVERED, {K(PROJECT), K(DESTINATION)}, 2},
 };

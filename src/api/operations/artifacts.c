@@ -10,6 +10,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "artifact/package/deleted_project.h"
 #include "artifact/package/delivery.h"
 #include "artifact/upload/upload.h"
 #include "base/ensure.h"
@@ -288,6 +289,9 @@ static int describe(struct call *call, struct slice id, const char *only_project
     const char *project = l->declared ? l->info.project : l->delivery.project;
     if ((r == 0 || r == ERR_GONE) && only_project != NULL && strcmp(project, only_project) != 0) {
         return err_set(e, ERR_NOT_FOUND, "there is no such artifact");
+    }
+    if (r == 0 && only_project != NULL && l->accepted) {
+        r = deleted_project_check_file(call->m->data, project, l->receipt.accepted_at, &l->e);
     }
     if (r == 0) {
         put_artifact(call->out, l);

@@ -1,4 +1,4 @@
-/* Projects: list, make, change, show.
+/* Projects: list, create, change, show, delete.
  *
  * A project is made by one small job of the store, in a transaction with its first capture key; the
  * answer leaves after that commit, from the memory copy that control_committed has brought up to
@@ -6,9 +6,13 @@
  * What it may say of its artifacts: api_settings.c. */
 #include "api/api.h"
 
+#include "artifact/package/deleted_project.h"
 #include "base/ensure.h"
+#include "base/log.h"
 #include "destination/settings.h"
 #include "os/os.h"
+#include "sink/worker.h"
+#include "store/project_deletion.h"
 
 static const struct key *capture_key(const struct control *c, int64_t project)
 {
@@ -75,8 +79,17 @@ static int create_project(struct call *call, struct err *e)
 
 static int update_project(struct call *call, struct err *e)
 {
-    return control_set_artifacts(call->m->store, call->project, call_input(call, "artifacts")->text,
-                                 e);
+    const struct input *name = call_input(call, "name");
+    const struct input *artifacts = call_input(call, "artifacts");
+
+    if (!name->given && !artifacts->given) {
+        return err_set(e, ERR_INVALID_REQUEST, "name or artifacts is missing");
+    }
+    int r = name->given ? control_rename_project(call->m->store, call->project, name->text, e) : 0;
+    if (r == 0 && artifacts->given) {
+        r = control_set_artifacts(call->m->store, call->project, artifacts->text, e);
+    }
+    return r;
 }
 
 static int show_saved_project(struct call *call, struct err *e)
@@ -102,6 +115,83 @@ static int show_project(struct call *call, struct err *e)
     manage_put_delivery(call->out, call->state);
     return 0;
 }
+
+/* ---- deletion ---- */
+
+static int find_project_to_delete(struct call *call, struct err *e)
+{
+    struct project_deletion *d = call->state;
+
+    if (call->m->store == NULL) {
+        return err_set(e, ERR_NOT_FOUND, "there is no such project");
+    }
+    const struct project *p =
+        control_project(store_control(call->m->store), call_input(call, "id")->text);
+    if (p != NULL) {
+        d->project = p->id;
+        d->has_files = p->artifacts.sink.len > 0 && call->m->uploads != NULL;
+    }
+    return 0;
+}
+
+static int check_files_delivered(struct call *call, struct err *e)
+{
+    const struct project_deletion *d = call->state;
+    int64_t cutoff;
+
+    if (!d->has_files) {
+        return 0;
+    }
+    return deleted_project_check_delivered(call->m->data, call->m->uploads,
+                                           call_input(call, "id")->text.ptr, &cutoff, e);
+}
+
+static int delete_project(struct call *call, struct err *e)
+{
+    struct project_deletion *d = call->state;
+    struct slice id = call_input(call, "id")->text;
+    int r = 0;
+
+    if (d->project != PROJECT_NONE) {
+        log_line(LOG_INFO, "manage", "project %s: deletion requested by %s", id.ptr,
+                 call->caller->kind == CALLER_SOCKET ? "the administrator" : call->caller->name);
+        r = project_deletion_begin(call->m->store, d->project, e);
+    }
+    r = r != 0 ? r : project_deletion_find(store_db(call->m->store), id, d, e);
+    return r == 0 && d->project == 0 ? err_set(e, ERR_NOT_FOUND, "there is no such project") : r;
+}
+
+void manage_put_deletion(struct buf *b, const struct project_deletion *d)
+{
+    jw_cstr(b, "id", d->name);
+    jw_cstr(b, "step", d->step);
+    if (d->error[0] != '\0') {
+        jw_cstr(b, "last_error", d->error);
+    }
+}
+
+static int show_deletion(struct call *call, struct err *e)
+{
+    const struct project_deletion *d = call->state;
+
+    (void)e;
+    if (d->finished) {
+        call->status = 204;
+    } else {
+        worker_wake(call->m->cleanup);
+        manage_put_deletion(call->out, d);
+    }
+    return 0;
+}
+
+static const struct field delete_input[] = {
+    PATH_FIELD(TEXT, "id", "The project's id", .column = "project"), {0}};
+
+static const struct field delete_output[] = {
+    FIELD(TEXT, "id", "The project's id"),
+    FIELD(TEXT, "step", "The clean-up step in progress; repeat the request until it returns 204"),
+    FIELD(TEXT, "last_error", "Why that step last failed; it is retried", .optional = true),
+    {0}};
 
 #define SETTING(...) FIELD(__VA_ARGS__, .optional = true, .nullable = true)
 static const struct field settings[] = {
@@ -143,7 +233,9 @@ static const struct field create_input[] = {
     {0}};
 
 static const struct field update_input[] = {
-    FIELD(OBJECT, "artifacts", "Settings to change; null restores a default", .members = settings),
+    FIELD(TEXT, "name", "The new display name", .optional = true),
+    FIELD(OBJECT, "artifacts", "Settings to change; null restores a default", .members = settings,
+          .optional = true),
     {0}};
 
 const struct operation projects_operations[] = {
@@ -154,7 +246,8 @@ const struct operation projects_operations[] = {
      .flags = OPERATION_CHANGES_CONTROL,
      .input = create_input, .output = saved, .state_size = sizeof(struct artifact_sink),
      .work = manage_settings_check, .write = create_project, .reply = show_saved_project},
-    {.id = "update-project", .summary = "Change a project's settings", .command = "project set",
+    {.id = "update-project", .summary = "Change a project's name or settings",
+     .command = "project set",
      .method = HTTP_PATCH, .path = PROJECT_PATH, .status = 200,
      .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_WRITE,
      .flags = OPERATION_CHANGES_CONTROL | OPERATION_IDEMPOTENT,
@@ -170,5 +263,13 @@ const struct operation projects_operations[] = {
      .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_READ,
      .output = show_output, .state_size = sizeof(struct manage_delivery),
      .prepare = manage_delivery_prepare, .work = manage_delivery_work, .reply = show_project},
+    {.id = "delete-project", .summary = "Delete a project with its keys and events",
+     .method = HTTP_DELETE, .path = PROJECT_PATH, .status = 202, .other_status = 204,
+     .command = "project delete",
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_DESTRUCTIVE,
+     .flags = OPERATION_CHANGES_CONTROL | OPERATION_IDEMPOTENT | OPERATION_SLOW_WORK,
+     .input = delete_input, .output = delete_output, .state_size = sizeof(struct project_deletion),
+     .prepare = find_project_to_delete, .work = check_files_delivered, .write = delete_project,
+     .reply = show_deletion},
     // clang-format on
     {0}};

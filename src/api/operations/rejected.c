@@ -6,6 +6,8 @@
 #include "api/api.h"
 
 #include "base/base64.h"
+#include "store/rejected.h"
+#include "store/sql.h"
 
 static int add_row(void *ctx, const struct queue_rejected_row *row)
 {
@@ -47,6 +49,35 @@ static int list_rejected(struct call *call, struct err *e)
     return r < 0 ? r : 0;
 }
 
+struct clearing {
+    int64_t through_id, removed;
+};
+
+/* Entries that arrive during the request stay, so that it ends under any load. */
+static int prepare_clear(struct call *call, struct err *e)
+{
+    struct clearing *c = call->state;
+    const struct input *through = call_input(call, "through_id");
+
+    return sql_numbers(store_db(call->m->store), "SELECT max(id) FROM rejected WHERE id <= ?1",
+                       SQL_ARGS(SQL_INT(through->given ? through->number : INT64_MAX)),
+                       &c->through_id, e);
+}
+
+static int clear_rejected(struct call *call, struct err *e)
+{
+    struct clearing *c = call->state;
+    int r = rejected_clear(call->m->store, call->project, c->through_id, &c->removed, e);
+
+    if (r == 0) {
+        jw_uint(call->out, "removed", (uint64_t)c->removed);
+    }
+    return r;
+}
+
+static const struct field clear_input[] = {
+    QUERY_FIELD(ID, "through_id", "Keep the entries after this one", .optional = true), {0}};
+
 static const struct field event[] = {
     FIELD(ID, "id", "The entry's id"),
     FIELD(TIME, "received_at", "When its batch arrived"),
@@ -71,5 +102,12 @@ const struct operation rejected_operations[] = {
      .method = HTTP_GET, .path = PROJECT_PATH "/rejected", .status = 200, .command = "rejected",
      .access = ACCESS_PROJECT, .scopes = SCOPE_EVENTS_READ, .effect = EFFECT_READ,
      .input = input, .output = output, .cursor = "after_id", .work = list_rejected},
+    {.id = "clear-rejected-events", .summary = "Remove entries from the rejected list",
+     .method = HTTP_DELETE, .path = PROJECT_PATH "/rejected", .status = 200,
+     .command = "rejected clear",
+     .access = ACCESS_PROJECT, .scopes = SCOPE_EVENTS_EDIT, .effect = EFFECT_DESTRUCTIVE,
+     .flags = OPERATION_BACKGROUND, .input = clear_input,
+     .output = FIELDS(FIELD(INT, "removed", "The number of entries removed")),
+     .state_size = sizeof(struct clearing), .prepare = prepare_clear, .write = clear_rejected},
     // clang-format on
     {0}};

@@ -14,6 +14,7 @@
 #include "os/os.h"
 #include "sink/worker.h"
 #include "store/paused.h"
+#include "store/project_deletion.h"
 
 #define REPAIR                                                                           \
     "ClickHouse rejected these events; they count as pending until they are corrected, " \
@@ -212,6 +213,24 @@ static void put_journal(struct buf *b, struct journal *j)
     jw_end_object(b);
 }
 
+/* Writes nothing unless a deletion is pending. */
+static void put_deletions(struct buf *b, struct store *s)
+{
+    struct project_deletion d;
+    struct err e;
+
+    if (project_deletion_next(store_db(s), 0, &d, &e) != 0 || d.project == 0) {
+        return;
+    }
+    jw_array(b, "project_deletions");
+    do {
+        jw_object(b, NULL);
+        manage_put_deletion(b, &d);
+        jw_end_object(b);
+    } while (project_deletion_next(store_db(s), d.project, &d, &e) == 0 && d.project != 0);
+    jw_end_array(b);
+}
+
 static void put_queue(struct buf *b, struct store *s)
 {
     struct store_status st;
@@ -228,6 +247,7 @@ static void put_queue(struct buf *b, struct store *s)
     }
     jw_uint(b, "rejected", st.rejected);
     jw_uint(b, "receipts", st.receipts);
+    put_deletions(b, s);
     jw_uint(b, "wal_bytes", st.wal_bytes);
     jw_bool(b, "poisoned", st.poisoned);
     jw_bool(b, "no_space", st.no_space);

@@ -18,6 +18,7 @@
 
 #include <stdio.h>
 
+#include "artifact/package/deleted_project.h"
 #include "artifact/package/delivery_plan.h"
 #include "base/ensure.h"
 #include "os/os.h"
@@ -46,7 +47,8 @@
 struct reading {
     const struct delivery_query *q;
     struct sqlite3 *db;
-    bool feed; /* in the order of verification */
+    int64_t cutoff; /* of a deleted project with the name of q->project */
+    bool feed;      /* in the order of verification */
     char id[FEED_ID_MAX];
     int64_t number; /* of the cursor: a number of the feed, or when a package was made */
     char package_id[DELIVERY_PACKAGE_LEN + 1]; /* "": before all */
@@ -120,9 +122,13 @@ static void put_cursor(const struct reading *rd, struct delivery_page *out)
     ensure((size_t)n < sizeof out->next);
 }
 
-static bool wanted(const struct delivery_query *q, const struct delivery_view *v)
+static bool wanted(const struct reading *rd)
 {
-    return (!q->by_state || v->state == q->state) &&
+    const struct delivery_query *q = rd->q;
+    const struct delivery_view *v = &rd->view;
+
+    return (rd->cutoff == 0 || v->accepted_at > rd->cutoff) &&
+           (!q->by_state || v->state == q->state) &&
            (q->project == NULL || strcmp(v->project, q->project) == 0);
 }
 
@@ -173,13 +179,13 @@ static int walk(struct reading *rd, struct sqlite3_stmt *st,
             return 0;
         }
         r = skip ? 0 : delivery_view_take(st, &rd->view, e);
-        if (r == 0 && !skip && wanted(rd->q, &rd->view)) {
+        if (r == 0 && !skip && wanted(rd)) {
             r = list_members(rd, e);
         }
         if (r < 0) {
             return r;
         }
-        if (!skip && wanted(rd->q, &rd->view)) {
+        if (!skip && wanted(rd)) {
             if (!row(ctx, &rd->view)) {
                 out->more = true;
                 return 0;
@@ -250,6 +256,9 @@ int delivery_page_read(const char *data, const struct delivery_query *q,
 
     ensure(q->limit > 0);
     *out = (struct delivery_page){0};
+    if (r == 0 && q->project != NULL) {
+        r = deleted_project_cutoff(data, q->project, &rd.cutoff, e);
+    }
     /* Not there, or not brought forward: its owner does that first of all. The cursor stays. */
     if (r == 0 && version < 2) {
         delivery_reader_take(out->next, sizeof out->next, q->after);

@@ -14,6 +14,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "artifact/package/deleted_project.h"
 #include "artifact/package/proof.h"
 #include "artifact/verify/verify_parts.h"
 #include "base/ensure.h"
@@ -171,6 +172,16 @@ static int set_paths(struct artifact_run *a)
     return receipts < 0 ? receipts : 0;
 }
 
+static int check_cutoff(struct artifact_run *a, const char *name)
+{
+    struct err e = {0};
+    int64_t cutoff;
+    if (deleted_project_cutoff(a->data, name, &cutoff, &e) != 0) {
+        artifact_tell(a, ARTIFACT_KIND_DELETION, "%s", e.text);
+    }
+    return 0;
+}
+
 int artifact_verify(const char *data, const struct artifact_verify_hooks *hooks,
                     struct artifact_verify_result *out, struct err *e)
 {
@@ -188,6 +199,11 @@ int artifact_verify(const char *data, const struct artifact_verify_hooks *hooks,
     }
     if (r == 0) {
         r = artifact_check_packages(&a);
+    }
+    if (r == 0) {
+        char folder[UPLOADS_PATH_MAX];
+        (void)snprintf(folder, sizeof folder, "%s/" DELETED_PROJECTS_FOLDER, data);
+        r = artifact_list(&a, folder, check_cutoff);
     }
     (void)sqlite3_close(a.delivery);
     if (r == 0) {

@@ -10,11 +10,12 @@
 #include "os/os.h"
 
 /* X(symbol, what to call the violations that are too many to tell) */
-#define ARTIFACT_KINDS(X)          \
-    X(RECEIPT, "receipts")         \
-    X(BYTES, "bytes of artifacts") \
-    X(UPLOAD, "partial uploads")   \
-    X(PACKAGE, "packages")         \
+#define ARTIFACT_KINDS(X)           \
+    X(RECEIPT, "receipts")          \
+    X(BYTES, "bytes of artifacts")  \
+    X(UPLOAD, "partial uploads")    \
+    X(PACKAGE, "packages")          \
+    X(DELETION, "deleted projects") \
     X(PROOF, "proofs")
 
 enum artifact_kind {

@@ -49,6 +49,9 @@ void artifact_stop(struct artifact *a);
 void artifact_free(struct artifact *a); /* after http_free; NULL is fine */
 /* For those who ask about uploads; as long as the door. */
 struct uploads *artifact_uploads(struct artifact *a);
+/* Another thread; blocks. Ends and removes the unfinished uploads of a deleted project. */
+int artifact_abandon_uploads(struct artifact *a, int64_t project, const char *name,
+                             struct err *e) MUST_CHECK;
 
 struct artifact_status {
     unsigned writers;                        /* uploads that are receiving now */

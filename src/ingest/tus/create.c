@@ -102,7 +102,6 @@ static void take_body(struct op *op, struct http_body *body)
     struct err e = {0};
     uint64_t stored_bytes = 0;
     int end = 0;
-    registry_name(&op->a->registry, &op->holder, op->info.id);
     int r = upload_open_new(op->a->uploads, &op->info, &u, &e);
     if (r == 0) {
         registry_opened(&op->a->registry, &op->holder, &op->info, 0);
@@ -145,8 +144,17 @@ static void create_work(void *ctx, struct http_body *body)
         return;
     }
     r = upload_create(op->a->uploads, &op->info, !whole, &e);
+    if (r == 0 && op->holder.writer) {
+        registry_name(&op->a->registry, &op->holder, op->info.id);
+    }
     if (r != 0) {
         outcome_broken(&op->out, "new", &e, "the upload could not be made");
+    } else if (artifact_is_abandoned(op->a, op->project)) {
+        if (upload_remove(op->a->uploads, slice_cstr(op->info.id), &e) != 0) {
+            cleaner_later(op->a, op->info.id, true);
+        }
+        r = ERR_INVALID_PROJECT;
+        outcome_fail(&op->out, r, "there is no such project");
     } else {
         room_name(&op->a->room, op->promise, op->info.id);
         metric_add(METRIC_ARTIFACT_CREATED, 1);
@@ -216,6 +224,7 @@ void artifact_create(struct artifact *a, struct http_request *req, const struct 
     }
     op->body_bytes = c.body_bytes;
     op->sum = sum;
+    op->project = control_project(a->control, slice_cstr(m.project))->id;
     op->info.size = c.length;
     op->info.created_ms = (int64_t)os_clock_real_ms();
     (void)snprintf(op->info.project, sizeof op->info.project, "%s", m.project);

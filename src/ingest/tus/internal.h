@@ -53,6 +53,8 @@ struct space {
     _Atomic uint64_t looked_ms;
 };
 
+#define ABANDONED_SLOTS 256
+
 struct artifact {
     _Atomic uint64_t burst_told_ms;  /* when it was last said that a proxy holds requests back */
     struct artifact_options options; /* its texts are borrowed for the door's life */
@@ -64,6 +66,7 @@ struct artifact {
     struct space space;
     unsigned askers; /* loop thread: questions that have a thread of their own */
     struct cleaner cleaner;
+    _Atomic int64_t abandoned[ABANDONED_SLOTS]; /* the ids of recently deleted projects */
 };
 
 /* What goes back to the client: filled by the thread of the request, sent by the loop. */
@@ -86,6 +89,7 @@ struct op {
     struct holder holder; /* id: of the path */
     /* POST: what is to be made. HEAD: what was found. */
     struct upload_info info;
+    int64_t project; /* of a POST */
     bool has_info;
     bool head;                      /* HEAD, not the receipt's route */
     bool asks;                      /* HEAD or the receipt's route */
@@ -101,6 +105,9 @@ struct op {
     struct outcome out;
     void (*work)(void *ctx, struct http_body *body);
 };
+
+/* ---- abandon.c ---- */
+bool artifact_is_abandoned(struct artifact *a, int64_t project);
 
 /* ---- artifact.c ---- */
 /* NULL: no memory (it is answered). id: of the path, checked; NULL for a POST. */

@@ -188,7 +188,7 @@ static void test_change(void **state)
     expect(k, "", "PATCH " P "/none", "{\"artifacts\":{}}", 404, "there is no such project");
     expect(k, "", "PATCH " P "/files", "{}", 400, "artifacts is missing");
     expect(k, "", "PATCH " P "/files", "{\"artifacts\":null}", 400, "artifacts must be an object");
-    expect(k, "", "PATCH " P "/files", "{\"name\":\"x\"}", 400, "unknown member");
+    expect(k, "", "PATCH " P "/files", "{\"title\":\"x\"}", 400, "unknown member");
     expect(k, "", "PATCH " P "/files?x=1", "{\"artifacts\":{}}", 400, "no query parameters");
     /* It took none; what is not whole is refused, and nothing of it stays. */
     change(k, "{\"retention\":\"1d\"}", 400, "artifacts.sink: there are");

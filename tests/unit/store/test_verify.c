@@ -186,8 +186,8 @@ static const struct {
      "schema: trigger events_removed is missing or not as it should be"},
     {"DROP INDEX keys_project", "schema: index keys_project is missing or not as it should be"},
     {"CREATE TABLE zoo(x)", "schema: table zoo is not ours"},
-    {"PRAGMA user_version=999", "schema version 999; this program knows 1 to 5"},
-    {"PRAGMA user_version=0", "schema version 0; this program knows 1 to 5"},
+    {"PRAGMA user_version=999", "schema version 999; this program knows 1 to 6"},
+    {"PRAGMA user_version=0", "schema version 0; this program knows 1 to 6"},
     {"PRAGMA application_id=7", "tallyman.sqlite is another program's database"},
 };
 

@@ -1,0 +1,249 @@
+/* Takes each deletion through the list `steps`, and commits a checkpoint after each one. A step
+ * must be safe to repeat. A deletion that waits or fails does not delay the others. */
+#include "server/project_cleanup.h"
+
+#include <errno.h>
+#include <stdio.h>
+
+#include "artifact/package/deleted_project.h"
+#include "base/log.h"
+#include "base/metrics.h"
+#include "os/os.h"
+#include "sink/worker.h"
+#include "store/paused.h"
+#include "store/project_deletion.h"
+
+#define IDLE_MS    60000u
+#define POLL_MS    500u
+#define NAP_MS     20
+#define STEP_AGAIN 1 /* the step is waiting for something; poll it */
+
+typedef int deletion_job_fn(struct store *s, struct project_deletion *d, struct err *e);
+
+struct task {
+    struct project_cleanup *cleanup;
+    struct manage *m;
+    struct worker *worker;
+    struct project_deletion deletion;
+    deletion_job_fn *job;
+};
+
+static int check_running(struct task *t, struct err *e)
+{
+    bool stopping = atomic_load(worker_cancel(t->worker));
+
+    return stopping ? err_set(e, ERR_NOT_READY, "the server is stopping") : 0;
+}
+
+static int nap(struct task *t, struct err *e)
+{
+    (void)os_poll_in(-1, NAP_MS);
+    return check_running(t, e);
+}
+
+static int run_job(void *ctx, struct store *s, struct err *e)
+{
+    struct task *t = ctx;
+    int r = check_running(t, e);
+
+    return r != 0 ? r : t->job(s, &t->deletion, e);
+}
+
+static int commit(struct task *t, deletion_job_fn *job, struct err *e)
+{
+    t->job = job;
+    return worker_commit(t->worker, run_job, t, e);
+}
+
+/* ---- the steps ---- */
+
+static int remove_uploads(struct task *t, struct err *e)
+{
+    const struct project_deletion *d = &t->deletion;
+
+    return d->has_files ? artifact_abandon_uploads(t->cleanup->tus, d->project, d->name, e) : 0;
+}
+
+static int clear_queue(struct task *t, struct err *e)
+{
+    return commit(t, project_deletion_clear_queue, e);
+}
+
+/* Waits until no thread holds anything that it read before the queue was cleared. */
+static int wait_for_senders(struct task *t, struct err *e)
+{
+    /* Add every worker that sends a project's data here. */
+    struct worker *const senders[] = {
+        t->m->mutations,
+    };
+    int r = 0;
+
+    for (size_t i = 0; i < sizeof senders / sizeof(struct worker *); i++) {
+        worker_fence(senders[i]);
+        while (r == 0 && !worker_passed_fence(senders[i])) {
+            r = nap(t, e);
+        }
+    }
+    if (t->m->sink != NULL) {
+        sink_fence(t->m->sink);
+        while (r == 0 && !sink_passed_fence(t->m->sink)) {
+            r = nap(t, e);
+        }
+    }
+    t->cleanup->rows.quiet_since_ns = os_clock_mono_ns();
+    return r;
+}
+
+static bool is_missing(const char *data, const char *name)
+{
+    char path[4400];
+    struct os_stat st;
+
+    (void)snprintf(path, sizeof path, "%s/%s", data, name);
+    return os_stat(path, &st) == -ENOENT;
+}
+
+static int clear_clickhouse(struct task *t, struct err *e)
+{
+    const struct clickhouse_options *target = t->m->clickhouse;
+    struct paused paused;
+
+    /* An instance that has never had a ClickHouse must not wait for one. */
+    if ((target == NULL || target->embedded) && !t->deletion.has_delivered &&
+        is_missing(t->m->data, "engine/data") && is_missing(t->m->data, "clickhouse-identity")) {
+        return 0;
+    }
+    if (target == NULL) {
+        return err_set(e, ERR_NOT_READY, "the engine is off and clickhouse_url is not set");
+    }
+    paused_read(t->m->data, &paused);
+    if (paused.on) {
+        return err_set(e, ERR_NOT_READY, "delivery is paused; run `tallyman sinks resume`");
+    }
+    return project_rows_delete(&t->cleanup->rows, target, t->deletion.name,
+                               worker_cancel(t->worker), e);
+}
+
+/* A file may have been accepted just after the request's own check, so this checks again. */
+static int detach_files(struct task *t, struct err *e)
+{
+    const char *name = t->deletion.name;
+    int64_t cutoff;
+
+    if (!t->deletion.has_files) {
+        return 0;
+    }
+    int r = deleted_project_check_delivered(t->m->data, t->m->uploads, name, &cutoff, e);
+    r = r != 0 ? r : deleted_project_commit(t->m->data, name, cutoff, e);
+    /* The files of a new project must be accepted after the cutoff. */
+    while (r == 0 && (int64_t)(os_clock_real_ms() / 1000) == cutoff) {
+        r = nap(t, e);
+    }
+    if (r == 0 && (int64_t)(os_clock_real_ms() / 1000) < cutoff) {
+        return err_set(e, ERR_NOT_READY, "the clock is behind the project's newest file");
+    }
+    return r;
+}
+
+static int clear_tables(struct task *t, struct err *e)
+{
+    return commit(t, project_deletion_clear_tables, e);
+}
+
+/* Add new steps here, before "tables", which removes the project's settings and frees its name.
+ * A step returns 0 when it is done, STEP_AGAIN, or an error to show to the administrator. */
+static const struct {
+    const char *name;
+    int (*run)(struct task *t, struct err *e);
+} steps[] = {
+    // clang-format off
+    {DELETION_FIRST_STEP, remove_uploads},
+    {"queue", clear_queue},
+    {"senders", wait_for_senders},
+    {"clickhouse", clear_clickhouse},
+    {"files", detach_files},
+    {"tables", clear_tables},
+    // clang-format on
+};
+#define STEP_COUNT (sizeof steps / sizeof *steps)
+
+/* ---- running them ---- */
+
+static int checkpoint(struct task *t, const char *step, const char *error, struct err *e)
+{
+    struct project_deletion *d = &t->deletion;
+
+    if (strcmp(d->step, step) == 0 && strncmp(d->error, error, sizeof d->error - 1) == 0) {
+        return 0;
+    }
+    (void)snprintf(d->step, sizeof d->step, "%s", step);
+    (void)snprintf(d->error, sizeof d->error, "%.*s", (int)sizeof d->error - 1, error);
+    return commit(t, project_deletion_save, e);
+}
+
+static int advance(struct task *t, struct err *e)
+{
+    size_t i = STEP_COUNT - 1;
+
+    while (i > 0 && strcmp(steps[i].name, t->deletion.step) != 0) {
+        i--;
+    }
+    for (;;) {
+        struct err unsaved = {0};
+        int r = steps[i].run(t, e);
+
+        if (r == 0 && ++i == STEP_COUNT) {
+            log_line(LOG_INFO, "deletions", "project %s is deleted", t->deletion.name);
+            return 0;
+        }
+        if (checkpoint(t, steps[i].name, r < 0 ? e->text : "", &unsaved) != 0) {
+            *e = unsaved;
+            return e->code;
+        }
+        if (r != 0) {
+            return r;
+        }
+    }
+}
+
+static uint64_t run_deletions(struct worker *worker, void *ctx)
+{
+    struct project_cleanup *cleanup = ctx;
+    struct task t = {.cleanup = cleanup, .m = cleanup->m, .worker = worker};
+    struct sqlite3 *db = store_reader_db(worker_reader(worker));
+    struct err e = {0}, failure = {0};
+    uint64_t pending = 0, wait_ms = IDLE_MS;
+    bool polling = false;
+
+    while (project_deletion_next(db, t.deletion.project, &t.deletion, &failure) == 0 &&
+           t.deletion.project != 0) {
+        int r = advance(&t, &e);
+
+        pending += r != 0;
+        polling = polling || r == STEP_AGAIN;
+        if (r < 0) {
+            err_set(&failure, r, "project %s: %.200s", t.deletion.name, e.text);
+        }
+    }
+    metric_set(METRIC_PROJECT_DELETIONS, pending);
+    if (failure.code != 0) {
+        wait_ms = worker_failed(worker, failure.text);
+    } else {
+        worker_succeeded(worker);
+    }
+    return polling ? POLL_MS : wait_ms;
+}
+
+int project_cleanup_start(struct project_cleanup *c, struct manage *m, struct artifact *tus,
+                          struct http_server *server, struct err *e)
+{
+    const struct worker_options options = {.name = "deletions",
+                                           .data = m->data,
+                                           .store = m->store,
+                                           .server = server,
+                                           .step = run_deletions,
+                                           .ctx = c};
+
+    *c = (struct project_cleanup){.m = m, .tus = tus, .rows.quiet_since_ns = os_clock_mono_ns()};
+    return worker_start(&options, &m->cleanup, e);
+}

@@ -1,0 +1,19 @@
+/* project_cleanup: the worker that removes what deleted projects leave behind. */
+#ifndef SERVER_PROJECT_CLEANUP_H
+#define SERVER_PROJECT_CLEANUP_H
+
+#include "api/manage.h"
+#include "ingest/tus/artifact.h"
+#include "sink/project_rows.h"
+
+struct project_cleanup {
+    struct manage *m;
+    struct artifact *tus;
+    struct project_rows rows;
+};
+
+/* Sets m->cleanup. Start it after every sender in m, and stop it before them. */
+int project_cleanup_start(struct project_cleanup *c, struct manage *m, struct artifact *tus,
+                          struct http_server *server, struct err *e) MUST_CHECK;
+
+#endif

@@ -1,0 +1,12 @@
+/* rejected: makes room in a project's list of rejected events. */
+#ifndef STORE_REJECTED_H
+#define STORE_REJECTED_H
+
+#include "store/store.h"
+
+/* Inside a job: removes a slice of the entries up to through_id, and adds their number to *removed.
+ * Returns STORE_AGAIN until none is left. The total of events ever rejected does not change. */
+int rejected_clear(struct store *s, int64_t project, int64_t through_id, int64_t *removed,
+                   struct err *e) MUST_CHECK;
+
+#endif
