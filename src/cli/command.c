@@ -59,15 +59,6 @@ bool command_exists(const char *verb, const char *subcommand)
     return operation_at(i) != NULL;
 }
 
-void command_print_summaries(void)
-{
-    for (size_t i = 0; operation_at(i) != NULL; i++) {
-        if (operation_at(i)->command != NULL) {
-            output_printf("  %-24s  %s\n", operation_at(i)->command, operation_at(i)->summary);
-        }
-    }
-}
-
 #define DECLARE(name) extern const struct command_style name##_styles[];
 #define LIST(name)    name##_styles,
 COMMAND_STYLES(DECLARE)

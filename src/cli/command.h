@@ -35,7 +35,6 @@ struct command_style {
 
 /* True if the table has this verb and, unless it is NULL, this subcommand. */
 bool command_exists(const char *verb, const char *subcommand);
-void command_print_summaries(void);
 /* argv[0] is the verb. This and the functions below report errors and return an exit code. */
 int command_main(int argc, char **argv);
 /* Sends the request, or one for each page, and prints the response. */

@@ -5,35 +5,31 @@
 #include <string.h>
 
 #include "cli/command.h"
+#include "cli/help.h"
 #include "cli/verbs.h"
 #include "config/config.h"
 
 struct verb {
     const char *name;
-    const char *help;
     int (*run)(int argc, char **argv);
 };
 
 static const struct verb verbs[] = {
-#define X(name, help) {#name, help, verb_##name},
+#define X(name, help) {#name, verb_##name},
     VERBS(X)
 #undef X
 };
 
-static void print_usage(void)
+/* Runs a command. If it printed its help, appends the examples. */
+static int run_command(int (*run)(int, char **), int argc, char **argv)
 {
-    output_printf(
-        "usage: tallyman VERB [OPTIONS]\n\n"
-        "A durable hand-off server: accept once, receipt after sync, deliver until the far "
-        "side has it.\n\n");
-    for (size_t i = 0; i < sizeof verbs / sizeof *verbs; i++) {
-        output_printf("  %-8s  %s\n", verbs[i].name, verbs[i].help);
+    int code = run(argc, argv);
+
+    if (code != EXIT_DONE || !args_ask_for_help(argc, argv)) {
+        return code;
     }
-    output_printf("\nManagement:\n");
-    command_print_summaries();
-    output_printf(
-        "\n`tallyman VERB --help` prints the options of a verb.\n"
-        "Exit codes: 0 done, 1 failed, 2 wrong usage or configuration, 3 violation found.\n");
+    help_print_examples(argv[0], command_exists(argv[0], argv[1]) ? argv[1] : NULL);
+    return output_close(argv[0], code);
 }
 
 int main(int argc, char **argv)
@@ -47,7 +43,7 @@ int main(int argc, char **argv)
         return EXIT_USAGE;
     }
     if (strcmp(name, "--help") == 0 || strcmp(name, "-h") == 0 || strcmp(name, "help") == 0) {
-        print_usage();
+        help_print_overview();
         return output_close("", EXIT_DONE);
     }
     if (strcmp(name, "--version") == 0 || strcmp(name, "-V") == 0) {
@@ -59,11 +55,11 @@ int main(int argc, char **argv)
     }
     for (size_t i = 0; i < sizeof verbs / sizeof *verbs; i++) {
         if (strcmp(name, verbs[i].name) == 0 && !(argc > 2 && command_exists(name, argv[2]))) {
-            return verbs[i].run(argc - 1, argv + 1);
+            return run_command(verbs[i].run, argc - 1, argv + 1);
         }
     }
     if (command_exists(name, NULL)) {
-        return command_main(argc - 1, argv + 1);
+        return run_command(command_main, argc - 1, argv + 1);
     }
     output_error("", "there is no verb \"%.60s\" (see tallyman --help)", name);
     return EXIT_USAGE;

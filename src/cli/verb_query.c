@@ -252,11 +252,7 @@ static const struct arg_option options[] = {
 static const char help[] =
     "SQL may be - to read standard input. The default format is table on a terminal, else\n"
     "ndjson. spreadsheet is CSV in which text cannot become a formula or a number.\n"
-    "`tallyman schema` lists the columns, and `tallyman catalog` the events and properties.\n\n"
-    "Examples:\n"
-    "  tallyman query --project demo \"select count() from events\"\n"
-    "  tallyman query --project demo \"select JSONExtractString(properties, 'plan') from events\"\n"
-    "  tallyman query --project demo --format spreadsheet - <report.sql >report.csv\n";
+    "`tallyman schema` lists the columns, and `tallyman catalog` the events and properties.\n";
 
 const struct command_style query_styles[] = {
     {"query-events", .options = options, .run = run, .print = print_table, .no_retry = true,

@@ -1,0 +1,150 @@
+/* Groups and examples of all commands. */
+#include "cli/help.h"
+
+#include <string.h>
+
+#include "cli/command.h"
+#include "cli/verbs.h"
+
+/* A line that ends with a colon is a heading. Every other line is an example, and its first word
+ * puts that command under the heading. Keep the examples of one command together. */
+static const char *const lines[] = {
+    "Server:",
+    "serve --data /srv/tallyman --listen 127.0.0.1:8080",
+    "status",
+    "status --project shop",
+    "sinks show",
+    "sinks pause --reason 'ClickHouse maintenance'",
+    "sinks resume",
+    "sinks adopt",
+    "version --json",
+
+    "Projects and access:",
+    "project create shop",
+    "project create films --directory /srv/archive/films",
+    "project set films --retention 30d",
+    "project list",
+    "project show shop",
+    "project delete shop",
+    "key create shop --name dashboard --scopes query:read",
+    "key create --instance --name auditor --scopes history:read",
+    "key list shop",
+    "key revoke shop 3",
+
+    "Analytics queries:",
+    "query --project shop \"select count() from events\"",
+    "query --project shop \"select JSONExtractString(properties, 'plan') from events\"",
+    "query --project shop --format spreadsheet - <report.sql >report.csv",
+    "schema --project shop",
+    "catalog --project shop --days 7",
+    "query-table show",
+    "query-table rebuild",
+    "query-table verify",
+
+    "Analytics events:",
+    "rejected --project shop",
+    "quarantine list shop",
+    "quarantine retry shop --all",
+    "event show shop \"$UUID\"",
+    "event correct shop \"$UUID\" --expected-revision 0 --event @event.json",
+    "event delete shop \"$UUID\" --expected-revision 0",
+    "event erase shop --distinct-id user-42",
+    "mutation list shop --state rejected",
+    "mutation retry shop 17",
+    "mutation cancel shop 17",
+
+    "History:",
+    "append --source crm --prefix export-1 customers.ndjson",
+    "replay --source crm --last 10",
+    "follow --source crm --stream customers",
+    "streams --source crm",
+    "head --json >head.json",
+    "retire crm",
+    "seal",
+    "reindex --data /srv/tallyman",
+
+    "Files:",
+    "put --project films reel-1.mov reel-2.mov",
+    "resume",
+    "receipt \"$ID\"",
+    "artifact \"$ID\" --wait 60",
+    "deliveries --state retry_wait",
+    "packages --project films",
+    "park list",
+    "park retry --all",
+    "deliver --data /srv/tallyman",
+
+    "Backup and integrity:",
+    "backup --keep 7 /mnt/backup",
+    "restore /mnt/backup --data /srv/restored --verify",
+    "verify --data /srv/tallyman",
+    "verify --head head.json --public-key key.pem --receipt receipts.ndjson",
+};
+#define LINE_COUNT (sizeof lines / sizeof *lines)
+
+static bool same_first_word(const char *a, const char *b)
+{
+    size_t length = strcspn(a, " ");
+
+    return length == strcspn(b, " ") && memcmp(a, b, length) == 0;
+}
+
+/* A NULL `example` selects the commands that have none. */
+static bool is_selected(const char *command, const char *example)
+{
+    for (size_t i = 0; example == NULL && i < LINE_COUNT; i++) {
+        if (same_first_word(command, lines[i])) {
+            return false;
+        }
+    }
+    return example == NULL || same_first_word(command, example);
+}
+
+static void print_summary(const char *command, const char *summary, const char *example)
+{
+    if (command != NULL && is_selected(command, example)) {
+        output_printf("  %-24s  %s\n", command, summary);
+    }
+}
+
+static void print_summaries(const char *example)
+{
+#define X(name, summary) print_summary(#name, summary, example);
+    VERBS(X)
+#undef X
+    for (size_t i = 0; operation_at(i) != NULL; i++) {
+        print_summary(operation_at(i)->command, operation_at(i)->summary, example);
+    }
+}
+
+void help_print_overview(void)
+{
+    output_printf("usage: tallyman COMMAND [OPTIONS]\n\n"
+                  "A durable ingestion server for analytics events, history and large files.\n");
+    print_summaries(NULL);
+    for (size_t i = 0; i < LINE_COUNT; i++) {
+        if (lines[i][strlen(lines[i]) - 1] == ':') {
+            output_printf("\n%s\n", lines[i]);
+        } else if (i == 0 || !same_first_word(lines[i], lines[i - 1])) {
+            print_summaries(lines[i]);
+        }
+    }
+    output_printf("\n`tallyman COMMAND --help` prints a command's options and examples.\n"
+                  "Exit codes: 0 success, 1 failure, 2 invalid usage or configuration,\n"
+                  "3 integrity violation, 4 incomplete backup.\n");
+}
+
+void help_print_examples(const char *command, const char *subcommand)
+{
+    const char *heading = "\nExamples:\n";
+
+    for (size_t i = 0; i < LINE_COUNT; i++) {
+        const char *rest = strchr(lines[i], ' ');
+
+        if (same_first_word(lines[i], command) &&
+            (subcommand == NULL || (rest != NULL && same_first_word(rest + 1, subcommand)))) {
+            output_printf("%s  tallyman %s\n", heading, lines[i]);
+            heading = "";
+        }
+    }
+}

@@ -1,0 +1,9 @@
+/* The grouped list of commands in `tallyman --help`, and the examples in each command's help. */
+#ifndef CLI_HELP_H
+#define CLI_HELP_H
+
+void help_print_overview(void);
+/* `subcommand` is NULL for all examples of the command. */
+void help_print_examples(const char *command, const char *subcommand);
+
+#endif

@@ -1,0 +1,36 @@
+"""Every command's help ends with examples, which are listed in src/cli/help.c."""
+import re
+
+import pytest
+
+from test_cli import run
+
+pytestmark = pytest.mark.no_engine
+
+
+def help_of(command):
+    done = run(*command.split(), "--help")
+    assert (done.returncode, done.stderr) == (0, b""), command
+    return done.stdout.decode()
+
+
+def commands_in(text):
+    return re.findall(r"^  ([a-z].*?)  ", text, re.M)
+
+
+def test_every_command_is_listed_once_under_a_heading():
+    overview = help_of("")
+    grouped = commands_in("".join(re.findall(r"^[A-Z].*:\n(?:  .*\n)+", overview, re.M)))
+    assert {"serve", "project create"} <= set(grouped)
+    assert sorted(set(grouped)) == sorted(commands_in(overview))
+
+
+def test_every_help_ends_with_examples_that_use_its_options():
+    for command in sorted({name.split(" --")[0] for name in commands_in(help_of(""))}):
+        text, _, examples = help_of(command).partition("\nExamples:\n")
+        assert examples, f"add an example of `{command}` to src/cli/help.c"
+        for example in examples.splitlines():
+            assert example.startswith(f"  tallyman {command}")
+            options = text + help_of(" ".join(example.split()[1:3]))
+            for flag in re.findall(r" (--[a-z0-9-]+)", example):
+                assert f"\n  {flag} " in options, example
