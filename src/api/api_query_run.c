@@ -129,7 +129,9 @@ void manage_query_refused(struct manage_query *q, unsigned status, int number, s
         q->code = status >= 400 && status < 500 ? ERR_INVALID_QUERY : ERR_ENGINE_UNAVAILABLE;
     }
     buf_clear(&q->text);
-    put_message(&q->text, text.len != 0 ? text : SLICE("the engine refused without a word"));
+    put_message(&q->text, text.len != 0
+                              ? text
+                              : SLICE("the engine rejected the query without an error message"));
     add_hint(&q->text);
 }
 
@@ -196,10 +198,9 @@ static void mend_utf8(struct manage_query *q)
 
 static void wrong_format(struct manage_query *q)
 {
-    manage_query_fail(
-        q, ERR_INVALID_QUERY,
-        "the result is not in the format that was asked for: leave FORMAT, SETTINGS and "
-        "INTO OUTFILE out of the query");
+    manage_query_fail(q, ERR_INVALID_QUERY,
+                      "the result is not in the requested format: remove FORMAT, SETTINGS and INTO "
+                      "OUTFILE from the query");
 }
 
 static void too_many_rows(struct manage_query *q)
@@ -252,7 +253,7 @@ void manage_query_shape(struct manage_query *q)
 {
     mend_utf8(q);
     if (q->body.failed) {
-        manage_query_fail(q, ERR_NO_MEMORY, "no memory for the answer");
+        manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the response");
     } else if (q->format == MANAGE_QUERY_JSON) {
         shape_json(q);
     } else if (count_rows(q) > q->m->query.rows_max) {
@@ -265,7 +266,7 @@ void manage_query_shape(struct manage_query *q)
         q->body = sheet;
     }
     if (q->code == 0 && q->body.failed) {
-        manage_query_fail(q, ERR_NO_MEMORY, "no memory for the answer");
+        manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the response");
     }
 }
 
@@ -344,13 +345,13 @@ static void judge_loss(struct manage_query *q, int r, uint64_t ms, const struct 
 
     if (q->too_long) {
         (void)snprintf(text, sizeof text,
-                       "the result is larger than %llu bytes: ask for fewer columns or rows",
+                       "the result is larger than %llu bytes: select fewer columns or rows",
                        (unsigned long long)q->m->query.bytes_max);
         manage_query_fail(q, ERR_QUERY_LIMIT, text);
     } else if (atomic_load(&q->m->cancel)) {
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, "the server is stopping");
     } else if (r == ERR_NO_MEMORY || q->body.failed) {
-        manage_query_fail(q, ERR_NO_MEMORY, "no memory for the result");
+        manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the result");
     } else if (r == ERR_IO && ms >= q->m->query.time_ms) {
         (void)snprintf(text, sizeof text, "the query took longer than %llu ms",
                        (unsigned long long)q->m->query.time_ms);
@@ -360,8 +361,9 @@ static void judge_loss(struct manage_query *q, int r, uint64_t ms, const struct 
     } else {
         (void)e; /* names the socket's path: not for the client */
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE,
-                          r == ERR_CONNECT ? "the analytics engine does not answer"
-                                           : "the analytics engine broke off");
+                          r == ERR_CONNECT
+                              ? "the analytics engine is not responding; see tallyman status"
+                              : "the analytics engine closed the connection during the query");
     }
 }
 

@@ -44,10 +44,10 @@ static const char *public_message(struct call_result *result, const struct err *
         result->header_value = "60";
         return NO_SPACE_MESSAGE;
     case ERR_STORE_POISONED:
-        return "the store takes no writes until a restart; the outcome is not known";
+        return "the store accepts no writes until the server restarts; the outcome is not known";
     case ERR_NO_MEMORY:
         result->code = ERR_OVERLOADED;
-        return "no memory for the request; nothing was stored";
+        return "out of memory for the request; nothing was stored";
     case ERR_STORE_BUSY:
         return "the store is catching up; nothing was stored";
     default:
@@ -72,7 +72,7 @@ static void finish(struct call *call, int code, const struct err *e)
     }
     if (code == 0 && result.body.failed) {
         result.code = ERR_INTERNAL_ERROR;
-        result.message = "no memory for the response";
+        result.message = "out of memory for the response";
     }
     if (result.code != 0) {
         result.message = result.message != NULL ? result.message : public_message(&result, e);
@@ -144,7 +144,7 @@ static void after_work(void *ctx, struct http_request *carrier)
     } else if (call->op->write == NULL) {
         run_reply(call);
     } else if (call->m->store == NULL) {
-        finish(call, err_set(&e, ERR_NOT_FOUND, "there is no queue here"), &e);
+        finish(call, err_set(&e, ERR_NOT_FOUND, "the event queue is not available"), &e);
     } else {
         bool sliced = (call->op->flags & OPERATION_BACKGROUND) != 0;
 
@@ -188,7 +188,7 @@ void call_resume(struct call *call, int code, const struct err *e)
             return;
         }
         if ((flags & OPERATION_OPTIONAL_WORK) == 0) {
-            err_set(&call->work_error, ERR_OVERLOADED, "too much work is waiting");
+            err_set(&call->work_error, ERR_OVERLOADED, "the server is busy; retry later");
         }
     }
     after_work(call, carrier);

@@ -56,8 +56,9 @@ static void readyz(void *ctx, struct http_request *req)
         char detail[128];
 
         (void)snprintf(detail, sizeof detail,
-                       j.indexing ? "index: %u of %u generations"
-                                  : "index: its files cannot be written, keys wait in memory",
+                       j.indexing
+                           ? "index: %u of %u generations"
+                           : "index: its files cannot be written, so keys are held in memory",
                        j.indexed, j.index_total);
         not_ready(req, "indexing", "journal", detail);
     } else if (s.no_space) {

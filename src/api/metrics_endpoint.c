@@ -85,7 +85,8 @@ static void respond(void *ctx, struct http_request *req)
                metric_get(METRIC_JOURNAL_CLOCK_AHEAD_MS) / 1000);
     metrics_text(&text);
     if (text.failed) {
-        http_answer_error(req, ERR_INTERNAL_ERROR, "no memory for the answer", (struct slice){0});
+        http_answer_error(req, ERR_INTERNAL_ERROR, "out of memory for the response",
+                          (struct slice){0});
     } else {
         http_answer(req, 200, "text/plain; version=0.0.4; charset=utf-8", buf_slice(&text));
     }

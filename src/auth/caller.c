@@ -55,7 +55,8 @@ int auth_caller(struct store *store, const struct http_request *req, struct call
     if (http_bearer(req, &token) && auth_service_key(store, token, out)) {
         return 0;
     }
-    return err_set(e, ERR_UNAUTHORIZED, "this needs a service key: Authorization: Bearer tms_...");
+    return err_set(e, ERR_UNAUTHORIZED,
+                   "this operation requires a service key: Authorization: Bearer tms_...");
 }
 
 bool auth_is_current(struct store *store, const struct caller *caller)
@@ -84,7 +85,7 @@ int auth_check_project(const struct caller *caller, const struct project *projec
         return project != NULL ? 0 : err_set(e, ERR_NOT_FOUND, "there is no such project");
     }
     if (project == NULL || project->id != caller->project) {
-        return err_set(e, ERR_FORBIDDEN, "this key is not for this project");
+        return err_set(e, ERR_FORBIDDEN, "this key belongs to a different project");
     }
     return auth_check_scopes(caller, scopes, e);
 }

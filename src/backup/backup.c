@@ -64,7 +64,7 @@ static int ask_frontier(void *ctx, struct uuid *last_id, bool *empty, struct err
                   json_member(frontier, SLICE("event_id"), &value);
         *empty = ok && json_type_of(value) == JSON_NULL;
         ok = ok && (*empty || (json_string_raw(value, &inner) && uuid7_parse(inner, last_id)));
-        r = ok ? 0 : err_set(e, ERR_REFUSED, "the server does not say where its journal stands");
+        r = ok ? 0 : err_set(e, ERR_REFUSED, "the server did not report its journal position");
     }
     client_answer_free(&answer);
     client_close(client);

@@ -71,7 +71,7 @@ static int run_through(struct backup *b, int fd, int to, uint64_t size, const ch
             return err_os(e, (int)got, "read", path);
         }
         if (got < (int64_t)n) {
-            return err_set(e, ERR_NOT_READY, "%s became shorter while it was read", path);
+            return err_set(e, ERR_NOT_READY, "%s was truncated while it was read", path);
         }
         sha256_add(&h, b->piece, n);
         int r = to < 0 ? 0 : os_pwrite_all(to, b->piece, n, at, NULL);
@@ -215,10 +215,10 @@ int backup_copy_from(struct backup *b, const char *from, const char *path, enum 
     }
     int fd = os_open(full, O_RDONLY | O_NOFOLLOW, 0);
     if (fd == -ENOENT) {
-        return err_set(e, ERR_NOT_FOUND, "there is no %s", full);
+        return err_set(e, ERR_NOT_FOUND, "%s does not exist", full);
     }
     if (fd == -ELOOP || fd == -ENXIO) {
-        return err_set(e, ERR_REFUSED, "%s is no plain file", full);
+        return err_set(e, ERR_REFUSED, "%s is not a regular file", full);
     }
     if (fd < 0) {
         return err_os(e, fd, "open", full);
@@ -228,7 +228,7 @@ int backup_copy_from(struct backup *b, const char *from, const char *path, enum 
     if (r == 0) {
         out->size = limit == BACKUP_ALL ? st.size : limit;
         r = S_ISREG(st.mode) ? try_keep(b, fd, &st, kind, out, e)
-                             : err_set(e, ERR_REFUSED, "%s is no plain file", full);
+                             : err_set(e, ERR_REFUSED, "%s is not a regular file", full);
         *kept = r == 1;
     }
     if (r == 0) {
@@ -321,7 +321,7 @@ int backup_directory_from(struct backup *b, const char *from, const char *path, 
     }
     r = os_stat(full, &st);
     if (r == -ENOENT) {
-        return err_set(e, ERR_NOT_FOUND, "there is no %s", full);
+        return err_set(e, ERR_NOT_FOUND, "%s does not exist", full);
     }
     r = r < 0 ? err_os(e, r, "stat", full) : set_entry(&entry, path, st.mode, e);
     if (r == 0) {
@@ -336,7 +336,7 @@ int backup_directory_from(struct backup *b, const char *from, const char *path, 
     }
     buf_put(&b->directories, path, strlen(path) + 1);
     if (b->directories.failed) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the list of directories");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the list of directories");
     }
     entry.directory = true;
     backup_put(b, &entry, false);
@@ -387,7 +387,7 @@ static int remove_below(const char *path, unsigned depth, struct err *e)
 {
     struct removal rm = {.path = path, .depth = depth, .removed = 1, .e = e};
     if (depth > DEPTH_MAX) {
-        return err_set(e, ERR_IO, "%s: too deep to be one of ours", path);
+        return err_set(e, ERR_IO, "%s: directories are nested too deeply", path);
     }
     while (rm.removed > 0) {
         rm.removed = 0;

@@ -55,18 +55,19 @@ static int check_place(struct backup *b, struct err *e)
     struct strangers s = {{0}};
     char *real_data = realpath(b->data, NULL);
     if (real_data == NULL) {
-        return err_set(e, ERR_NOT_FOUND, "there is no data directory %.200s", b->data);
+        return err_set(e, ERR_NOT_FOUND, "the data directory %.200s does not exist", b->data);
     }
     bool within = lies_in(b->dir, real_data) || lies_in(real_data, b->dir);
     free(real_data);
     if (within) {
         return err_set(e, ERR_USAGE,
-                       "the backup and the data directory must not lie in each other");
+                       "the backup and the data directory must not contain each other");
     }
     int r = os_list(b->dir, see_name, &s);
     if (r > 0) {
-        return err_set(e, ERR_USAGE, "%.150s is not empty, and no place of backups: it has %s",
-                       b->dir, s.first);
+        return err_set(e, ERR_USAGE,
+                       "%.150s is not empty and is not a backup directory: it contains %s", b->dir,
+                       s.first);
     }
     return r < 0 ? err_os(e, r, "list", b->dir) : 0;
 }
@@ -144,7 +145,7 @@ static int add_known(void *ctx, const struct backup_entry *entry, struct err *e)
         size_t cap = b->known_cap == 0 ? 256 : b->known_cap * 2;
         struct backup_known *grown = realloc(b->known, cap * sizeof *grown);
         if (grown == NULL) {
-            return err_set(e, ERR_NO_MEMORY, "no memory for the list of the last backup");
+            return err_set(e, ERR_NO_MEMORY, "out of memory for the list of the last backup");
         }
         b->known = grown;
         b->known_cap = cap;
@@ -208,7 +209,7 @@ static int make_tree(struct backup *b, struct err *e)
 int backup_begin(struct backup *b, const char *dir, struct err *e)
 {
     b->piece = malloc(PIECE_BYTES);
-    int r = b->piece == NULL ? err_set(e, ERR_NO_MEMORY, "no memory for a piece of a file")
+    int r = b->piece == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory for a copy buffer")
                              : find_place(b, dir, e);
     if (r == 0) {
         r = take_lock(b, e);
@@ -264,7 +265,7 @@ static int rename_list(struct backup *b, struct err *e)
     if (r == 0) {
         r = os_sync_dir(b->dir);
     }
-    return r < 0 ? err_os(e, r, "put in place", path) : 0;
+    return r < 0 ? err_os(e, r, "move into place", path) : 0;
 }
 
 int backup_commit(struct backup *b, struct err *e)
@@ -283,7 +284,7 @@ int backup_commit(struct backup *b, struct err *e)
         /* It is made; what cannot be removed now the next run removes. */
         struct err left = {0};
         if (backup_prune(b->dir, &b->about, &left) != 0) {
-            output_error("backup", "the older backup stays beside the new one: %s", left.text);
+            output_error("backup", "cannot remove the older backup: %s", left.text);
         }
     }
     return r;
@@ -297,7 +298,7 @@ void backup_give_up(struct backup *b)
         return;
     }
     if (backup_remove(b->tree, &left) != 0) {
-        output_error("backup", "what was copied stays until the next run: %s", left.text);
+        output_error("backup", "the partial copy remains until the next run: %s", left.text);
     }
     if (backup_join(temp, b->dir, LIST_TEMP, &left) == 0) {
         (void)os_unlink(temp);

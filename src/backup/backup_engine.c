@@ -125,7 +125,8 @@ static int copy_folder(const struct folder *f)
     struct folder here = *f;
     char full[BACKUP_FULL_MAX];
     if (f->depth > DEPTH_MAX) {
-        return err_set(f->e, ERR_IO, "%.200s: too deep to be the engine's", f->from);
+        return err_set(f->e, ERR_IO, "%.200s: the engine's directories are nested too deeply",
+                       f->from);
     }
     int r = f->kind == WALK_PARTS && f->depth <= TABLE_DEPTH
                 ? 0
@@ -173,7 +174,7 @@ static int ask(struct net *n, const char *statement, struct err *e)
     int r = net_do(n, &req, &a, e);
     if (r == 0 && a.status != 200) {
         int len = a.body.len > 200 ? 200 : (int)a.body.len;
-        r = err_set(e, ERR_REFUSED, "the engine answered %u: %.*s", a.status, len,
+        r = err_set(e, ERR_REFUSED, "the engine returned %u: %.*s", a.status, len,
                     len > 0 ? a.body.ptr : "");
     }
     net_answer_free(&a);
@@ -221,7 +222,7 @@ static int take_lock(struct backup *b, int *fd, struct err *e)
     }
     r = os_flock(*fd, LOCK_EX | LOCK_NB);
     if (r == -EWOULDBLOCK) {
-        return err_set(e, ERR_LOCKED, "another backup copies the engine's data");
+        return err_set(e, ERR_LOCKED, "another backup is copying the engine's data");
     }
     return r < 0 ? err_os(e, r, "lock", path) : 0;
 }
@@ -273,8 +274,8 @@ static int keep_last(const struct backup *b, const char *word, struct err *e)
     }
     return err_set(
         e, ERR_REFUSED,
-        "the engine's data cannot be copied (%.120s); the last backup has it, and stays: "
-        "try again when the engine runs or the server is stopped, or use another DIR",
+        "the engine's data cannot be copied (%.120s); the last backup includes it and is "
+        "unchanged. Retry when the engine is running or the server is stopped, or use another DIR",
         b->engine_error.text);
 }
 

@@ -168,7 +168,7 @@ void backup_writer_close(struct backup_writer *w)
 
 static int changed(struct err *e, const char *what)
 {
-    return err_set(e, ERR_CORRUPT, "%s: %s: it was cut or changed", BACKUP_LIST, what);
+    return err_set(e, ERR_CORRUPT, "%s: %s: the file was truncated or modified", BACKUP_LIST, what);
 }
 
 /* Hashes all before the seal, which it compares. */
@@ -199,11 +199,9 @@ static int check_seal(int fd, uint64_t size, struct err *e)
     }
     if (memcmp(seal, start, 11) != 0 || memcmp(seal + SEAL_LEN - 3, "\"}\n", 3) != 0 ||
         !hex_decode(named, slice_of(seal + 11, SHA256_HEX_LEN), SHA256_LEN)) {
-        return changed(e, "it does not end as one of ours");
+        return changed(e, "its trailer is invalid");
     }
-    return memcmp(named, digest, sizeof digest) == 0
-               ? 0
-               : changed(e, "its SHA-256 is not what it says");
+    return memcmp(named, digest, sizeof digest) == 0 ? 0 : changed(e, "its SHA-256 does not match");
 }
 
 static bool get_text(struct slice object, const char *name, char *out, size_t size)
@@ -290,8 +288,7 @@ static int read_about(struct backup_reader *r, uint64_t size, struct backup_abou
     r->end = size - n + at - 1;
     text[at + 2] = '{';
     struct slice object = slice_of(text + at + 2, (size_t)n + 1 - (at + 2));
-    return r->end >= r->at && get_about(object, a) ? 0
-                                                   : changed(e, "its last line is not understood");
+    return r->end >= r->at && get_about(object, a) ? 0 : changed(e, "its last line is malformed");
 }
 
 static int check_first(int fd, uint64_t size, struct err *e)
@@ -309,7 +306,8 @@ static int check_first(int fd, uint64_t size, struct err *e)
         return changed(e, "its end is missing");
     }
     if (memcmp(text, first_line, sizeof first_line - 1) != 0) {
-        return err_set(e, ERR_UNSUPPORTED, "%s: it is of a later version", BACKUP_LIST);
+        return err_set(e, ERR_UNSUPPORTED, "%s: written by a later version of tallyman",
+                       BACKUP_LIST);
     }
     return 0;
 }
@@ -322,7 +320,7 @@ int backup_reader_open(struct backup_reader *r, const char *path, struct backup_
     memset(about, 0, sizeof *about);
     r->fd = os_open(path, O_RDONLY, 0);
     if (r->fd == -ENOENT) {
-        return err_set(e, ERR_NOT_FOUND, "there is no %s", path);
+        return err_set(e, ERR_NOT_FOUND, "%s does not exist", path);
     }
     if (r->fd < 0) {
         return err_os(e, r->fd, "open", path);
@@ -405,7 +403,7 @@ static int fill(struct backup_reader *r, struct err *e)
         return changed(e, "a line is too long");
     }
     if (!buf_reserve(&r->window, FLUSH_BYTES)) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to read %s", BACKUP_LIST);
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to read %s", BACKUP_LIST);
     }
     if (rest > 0) {
         memmove(r->window.ptr, r->window.ptr + r->used, rest);
@@ -444,6 +442,6 @@ int backup_reader_next(struct backup_reader *r, struct backup_entry *out, struct
         bool more = n > 0 && rest.ptr[n - 1] == ',';
         return understand(slice_of(rest.ptr, more ? n - 1 : n), out)
                    ? 1
-                   : changed(e, "a line is not understood");
+                   : changed(e, "a line is malformed");
     }
 }

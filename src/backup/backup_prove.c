@@ -106,7 +106,7 @@ int backup_prove(const char *data, struct backup_about *about, const struct back
     progress_end();
     if (r != 0) {
         struct err why = *e;
-        r = err_set(e, r, "the copy does not verify: %.260s", why.text);
+        r = err_set(e, r, "the copy failed verification: %.260s", why.text);
     }
     return r;
 }

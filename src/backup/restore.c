@@ -71,7 +71,7 @@ static int check_one(void *ctx, const struct backup_entry *entry, struct err *e)
     }
     r = os_stat(path, &st);
     if (r == -ENOENT) {
-        return err_set(e, ERR_CORRUPT, "the backup is not whole: %s is missing", entry->path);
+        return err_set(e, ERR_CORRUPT, "the backup is incomplete: %s is missing", entry->path);
     }
     if (r < 0) {
         return err_os(e, r, "stat", path);
@@ -98,7 +98,7 @@ static int real_path(const char *path, char out[BACKUP_ROOT_MAX], struct err *e)
         memcpy(out, real, strlen(real) + 1);
     }
     free(real);
-    return fits ? 0 : err_set(e, ERR_NOT_FOUND, "there is no %.200s", path);
+    return fits ? 0 : err_set(e, ERR_NOT_FOUND, "%.200s does not exist", path);
 }
 
 /* A file system of its own has lost+found at its root. */
@@ -159,7 +159,8 @@ static int mark(struct restore *t, struct err *e)
                 : err_set(e, ERR_USAGE,
                           "%.200s is an interrupted restore of another backup: remove it", t->data);
     } else if (os_list(t->data, one_name, NULL) != 0) {
-        r = err_set(e, ERR_USAGE, "%.200s is not empty: a restore makes a new directory", t->data);
+        r = err_set(e, ERR_USAGE, "%.200s is not empty: restore into a new or empty directory",
+                    t->data);
     } else {
         r = write_marker(path, buf_slice(&text), t->data, e);
     }
@@ -181,7 +182,8 @@ static int make_data(struct restore *t, struct err *e)
         if (made == 0) {
             (void)os_rmdir(t->data);
         }
-        return err_set(e, ERR_USAGE, "%.200s lies in the backup", t->data);
+        return err_set(e, ERR_USAGE, "%.200s is inside the backup; choose a path outside it",
+                       t->data);
     }
     if (r == 0) {
         r = backup_join(parent, t->data, "..", e);
@@ -219,7 +221,7 @@ static int copy_bytes(struct restore *t, const struct backup_entry *entry, int f
     }
     sha256_end(&h, digest);
     if (memcmp(digest, entry->sha256, sizeof digest) != 0) {
-        return err_set(e, ERR_CORRUPT, "the backup was changed: %s has another SHA-256",
+        return err_set(e, ERR_CORRUPT, "the backup was changed: %s has a different SHA-256",
                        entry->path);
     }
     int r = os_fsync(to);

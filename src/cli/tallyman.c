@@ -39,7 +39,7 @@ int main(int argc, char **argv)
     (void)sigaction(SIGXFSZ, &(struct sigaction){.sa_handler = SIG_IGN}, NULL);
     const char *name = argc > 1 ? argv[1] : NULL;
     if (name == NULL) {
-        output_error("", "a verb is missing (see tallyman --help)");
+        output_error("", "a command is missing (see tallyman --help)");
         return EXIT_USAGE;
     }
     if (strcmp(name, "--help") == 0 || strcmp(name, "-h") == 0 || strcmp(name, "help") == 0) {
@@ -61,6 +61,6 @@ int main(int argc, char **argv)
     if (command_exists(name, NULL)) {
         return run_command(command_main, argc - 1, argv + 1);
     }
-    output_error("", "there is no verb \"%.60s\" (see tallyman --help)", name);
+    output_error("", "unknown command \"%.60s\" (see tallyman --help)", name);
     return EXIT_USAGE;
 }

@@ -88,8 +88,8 @@ static bool print_receipt(struct append *a, size_t count, struct slice receipt)
     bool committed = whole && slice_eq(status, SLICE("committed"));
     bool duplicate = whole && slice_eq(status, SLICE("duplicate"));
     if ((!committed && !duplicate) || events != count) {
-        output_error(VERB, LINES_OF ": the answer of %s is no receipt for these events", a->in.name,
-                     first_line(a), last_line(a, count), client_where(a->client));
+        output_error(VERB, LINES_OF ": the response from %s is not a receipt for these events",
+                     a->in.name, first_line(a), last_line(a, count), client_where(a->client));
         return false;
     }
     a->committed_events += committed ? count : 0;
@@ -164,7 +164,7 @@ static void print_refusal(const struct append *a, size_t count, const struct cli
     struct err e = {0};
     if (client_answer_is(answer, 400, "invalid_events") &&
         print_bad_events(a, count, buf_slice(&answer->body))) {
-        output_error(VERB, LINES_OF ": the batch was refused; nothing of it is stored", a->in.name,
+        output_error(VERB, LINES_OF ": the batch was refused; none of it was stored", a->in.name,
                      first_line(a), last_line(a, count));
         return;
     }
@@ -216,10 +216,9 @@ static void print_conflict(const struct append *a, size_t count, uint64_t origin
                        original == 1 ? "" : "s");
     }
     output_error(VERB,
-                 LINES_OF
-                 ": source \"%.128s\", batch \"%.*s\": the server holds %s under this id, and they "
-                 "are not what the file has there now; a file may grow, not change. Nothing "
-                 "more was sent. Use a new --prefix for new input",
+                 LINES_OF ": source \"%.128s\", batch \"%.*s\": the server holds %s under this id, "
+                          "which the file no longer matches; a file may grow, not change. Nothing "
+                          "more was sent. Use a new --prefix for new input",
                  a->in.name, first_line(a), last_line(a, count), a->source, (int)id.len,
                  id.ptr != NULL ? id.ptr : "", holds);
     buf_free(&id);
@@ -323,11 +322,11 @@ static int run(struct append *a, const char *path)
         progress_end();
         batches_free(&a->batches);
         if (code == EXIT_DONE && !a->json) {
-            output_error(
-                VERB, "%llu events in %llu batches: %llu stored now, %llu were there already",
-                (unsigned long long)(a->committed_events + a->duplicate_events),
-                (unsigned long long)a->batch_count, (unsigned long long)a->committed_events,
-                (unsigned long long)a->duplicate_events);
+            output_error(VERB, "%llu events in %llu batches: %llu stored now, %llu already stored",
+                         (unsigned long long)(a->committed_events + a->duplicate_events),
+                         (unsigned long long)a->batch_count,
+                         (unsigned long long)a->committed_events,
+                         (unsigned long long)a->duplicate_events);
         }
     }
     events_close(&a->in);
@@ -344,7 +343,8 @@ static bool check_names(const char *source, const char *prefix)
     if (source == NULL || prefix == NULL) {
         output_error(VERB, "--%s is missing", source == NULL ? "source" : "prefix");
     } else if (n == 0 || n > 128 || source[n] != '\0' || source[0] == '.' || source[0] == '-') {
-        output_error(VERB, "--source: must be 1 to 128 of a-z 0-9 _ . -, not begin with . or -");
+        output_error(VERB, "--source: must be 1 to 128 characters of a-z 0-9 _ . - and must not "
+                           "begin with . or -");
     } else if (prefix[0] == '\0' || strlen(prefix) > BATCHES_PREFIX_MAX ||
                !utf8_valid(slice_cstr(prefix), NULL)) {
         output_error(VERB, "--prefix: must be 1 to %d bytes of UTF-8", BATCHES_PREFIX_MAX);
@@ -376,14 +376,15 @@ int verb_append(int argc, char **argv)
          .type = ARG_TEXT,
          .target = &a->prefix,
          .value = "TEXT",
-         .help = "batch ids are TEXT@INDEX, the index of their first event (required)"},
+         .help =
+             "batch ids are TEXT@INDEX, where INDEX counts the events before the batch (required)"},
         {.name = "batch-events",
          .type = ARG_U64,
          .target = &a->batch_events,
          .value = "N",
          .min = 1,
          .max = BATCHES_EVENTS_MAX,
-         .help = "events of a batch (default 1000)"},
+         .help = "events per batch (default 1000)"},
         CLIENT_OPTION_DATA(a->target),
         CLIENT_OPTIONS_URL(a->target),
         CLIENT_OPTION_TIMEOUT(a->target),
@@ -391,7 +392,7 @@ int verb_append(int argc, char **argv)
         {.name = "json",
          .type = ARG_SWITCH,
          .target = &a->json,
-         .help = "print receipts as JSON, one a line"},
+         .help = "print receipts as JSON, one per line"},
     };
     const struct arg_verb verb = {
         .name = VERB,

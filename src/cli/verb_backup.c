@@ -12,7 +12,7 @@
 
 static const char left_out[] =
     "the engine's data is NOT in this backup, and events that were delivered to the embedded "
-    "engine are nowhere else (docs/operations/backup.md)";
+    "engine have no other copy (docs/operations/backup.md)";
 
 static void put_member(struct buf *b, const char *name, uint64_t value)
 {
@@ -73,9 +73,10 @@ static void print_lines(const struct backup *k)
         output_printf(", the last is %.36s", id);
     }
     output_printf(", chain head %.64s\n", hex);
-    output_printf("files: %llu of %llu bytes; %llu of %llu bytes were copied, the rest was there\n",
-                  (unsigned long long)a->files, (unsigned long long)a->bytes,
-                  (unsigned long long)k->copied_files, (unsigned long long)k->copied_bytes);
+    output_printf(
+        "files: %llu (%llu bytes); %llu (%llu bytes) were copied, the rest were unchanged\n",
+        (unsigned long long)a->files, (unsigned long long)a->bytes,
+        (unsigned long long)k->copied_files, (unsigned long long)k->copied_bytes);
 }
 
 static int run(const char *dir, const struct client_target *target,
@@ -132,7 +133,7 @@ int verb_backup(int argc, char **argv)
          .target = &target.retry_s,
          .value = "SECONDS",
          .max = 86400,
-         .help = "wait this long for a server that does not answer (default 30)"},
+         .help = "wait this long for the server to respond (default 30)"},
         {.name = "json", .type = ARG_SWITCH, .target = &json, .help = "print one JSON object"},
     };
     const struct arg_verb verb = {

@@ -150,19 +150,19 @@ int verb_packages(int argc, char **argv)
          .type = ARG_TEXT,
          .target = &l.project,
          .value = "ID",
-         .help = "those of this project only"},
+         .help = "only this project"},
         CLIENT_OPTION_DATA(target),
         CLIENT_OPTIONS_URL(target),
         CLIENT_OPTION_TIMEOUT(target),
         CLIENT_OPTION_RETRY(target),
     };
-    const struct arg_verb verb = {
-        .name = "packages",
-        .operands = "",
-        .about = "Prints JSON lines: first {\"type\":\"package\",...} of all packages, then "
-                 "{\"type\":\"delivery\",...}\nof all deliveries.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options};
+    const struct arg_verb verb = {.name = "packages",
+                                  .operands = "",
+                                  .about = "Prints JSON lines: first {\"type\":\"package\",...} "
+                                           "for all packages, then {\"type\":\"delivery\",...}\n"
+                                           "for all deliveries.\n",
+                                  .options = options,
+                                  .option_count = sizeof options / sizeof *options};
     struct args args;
     int code = EXIT_USAGE;
 
@@ -174,8 +174,7 @@ int verb_packages(int argc, char **argv)
         code = deliveries_each(&l, print_delivery, &failed);
     }
     if (code == EXIT_DONE && failed) {
-        output_error("packages", "out of memory, or an answer that this program does not "
-                                 "understand");
+        output_error("packages", "out of memory, or an unexpected server response");
         code = EXIT_FAILED;
     }
     return output_close("packages", code);

@@ -72,11 +72,11 @@ static bool take_end(struct follow *f)
     struct slice reason;
     if (!json_member(buf_slice(&f->data), SLICE("reason"), &value) ||
         !json_string_raw(value, &reason) || reason.len > 100) {
-        return fail(f, "the end gives no reason");
+        return fail(f, "the stream's end event has no reason");
     }
     bool again = !slice_eq(reason, SLICE("replay_failed"));
     f->ending = again ? END_AGAIN : END_FAILED;
-    (void)err_set(&f->failure, ERR_REFUSED, "%s: the server ended it: %.*s",
+    (void)err_set(&f->failure, ERR_REFUSED, "%s: the server ended the stream: %.*s",
                   client_where(f->client), (int)reason.len, reason.ptr);
     return true;
 }
@@ -108,7 +108,7 @@ static bool take_frame(struct follow *f)
 {
     bool going = true;
     if (f->ending == END_AGAIN) {
-        return fail(f, "the answer goes on behind its end");
+        return fail(f, "the response continues after its end event");
     }
     if (f->id[0] != '\0' && strcmp(f->id, f->last) <= 0) {
         return fail(f, "the events are not in order");
@@ -142,7 +142,7 @@ static bool take_line(struct follow *f, struct slice line)
         }
         f->has_data = true;
         buf_put_slice(&f->data, slice_from(line, 6));
-        return !f->data.failed || fail(f, "an event is larger than this program takes");
+        return !f->data.failed || fail(f, "an event exceeds this client's size limit");
     }
     if (slice_starts(line, SLICE("id: "))) {
         struct slice id = slice_from(line, 4);
@@ -160,7 +160,7 @@ static bool take_line(struct follow *f, struct slice line)
         return true;
     }
     return *line.ptr == ':' || slice_starts(line, SLICE("retry:")) ||
-           fail(f, "the answer is no event stream");
+           fail(f, "the response is not an event stream");
 }
 
 static bool sink(void *ctx, struct slice bytes)
@@ -175,7 +175,7 @@ static bool sink(void *ctx, struct slice bytes)
         if (lf == NULL || f->partial.len > 0) {
             buf_put_slice(&f->partial, line);
             if (f->partial.failed) {
-                return fail(f, "a line of the answer is longer than this program takes");
+                return fail(f, "a response line exceeds this client's size limit");
             }
             line = buf_slice(&f->partial);
         }
@@ -242,7 +242,8 @@ static int follow_once(struct follow *f)
     } else if (f->ending == END_NONE) {
         f->failure = e;
         if (r == 0) {
-            (void)err_set(&f->failure, ERR_IO, "%s: the answer was cut", client_where(f->client));
+            (void)err_set(&f->failure, ERR_IO, "%s: the response was truncated",
+                          client_where(f->client));
         }
         if (!f->connected || r == ERR_NO_MEMORY) {
             f->ending = END_FAILED;
@@ -259,7 +260,7 @@ static void print_broken(const struct follow *f)
         return; /* standard output has gone; output_close tells */
     }
     if (f->last[0] != '\0') {
-        output_error(VERB, "%s; go on with --after %s", f->failure.text, f->last);
+        output_error(VERB, "%s; continue with --after %s", f->failure.text, f->last);
     } else {
         output_error(VERB, "%s", f->failure.text);
     }
@@ -288,7 +289,7 @@ static int follow_all(struct follow *f)
             return EXIT_FAILED;
         }
         if (pause >= PAUSE_MAX_MS) {
-            output_error(VERB, "%s; trying again", f->failure.text);
+            output_error(VERB, "%s; retrying", f->failure.text);
         }
         pause_ms(pause);
         pause = pause * 2 < PAUSE_MAX_MS ? pause * 2 : PAUSE_MAX_MS;
@@ -349,11 +350,11 @@ int verb_follow(int argc, char **argv)
          .type = ARG_TEXT,
          .target = &f.after,
          .value = "ID",
-         .help = "only events behind this one"},
+         .help = "only events after this event id"},
         {.name = "until-caught-up",
          .type = ARG_SWITCH,
          .target = &f.until_caught_up,
-         .help = "stop where the journal stood at the start"},
+         .help = "stop after the events that existed when the command started"},
         CLIENT_OPTION_DATA(f.target),
         CLIENT_OPTIONS_URL(f.target),
         CLIENT_OPTION_RETRY(f.target),
@@ -361,9 +362,9 @@ int verb_follow(int argc, char **argv)
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "",
-        .about = "Prints events as JSON, one a line, in the order of the journal, and goes on with "
-                 "what is committed\nlater, across restarts of the server.\n"
-                 "Filters must match exactly; several must match together.\n",
+        .about = "Prints events as JSON lines in journal order, then prints new events as they are "
+                 "committed.\n"
+                 "Reconnects when the server restarts. An event must match all filters exactly.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options};
     struct args args;

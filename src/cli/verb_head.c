@@ -33,11 +33,11 @@ static int show(const struct client_answer *answer, bool public_key, bool json)
     struct buf pem = {0};
 
     if (signed_head_read(buf_slice(&answer->body), &h, &e) != 0) {
-        output_error(VERB, "the answer is no signed head: %s", e.text);
+        output_error(VERB, "the response is not a signed head: %s", e.text);
         return EXIT_FAILED;
     }
     if (!signed_head_check(&h, h.public_key)) {
-        output_error(VERB, "the head's signature is not its key's");
+        output_error(VERB, "the head's signature does not match its key");
         return EXIT_FAILED;
     }
     if (public_key) {
@@ -75,8 +75,8 @@ int verb_head(int argc, char **argv)
     };
     const struct arg_verb verb = {.name = VERB,
                                   .operands = "",
-                                  .about = "Prints where the journal stands, signed by the server: "
-                                           "last event, count, chain head, time.\n",
+                                  .about = "Prints the journal's head, signed by the server: last "
+                                           "event, count, chain hash and time.\n",
                                   .options = options,
                                   .option_count = sizeof options / sizeof *options};
     struct args args;

@@ -11,7 +11,8 @@ static int create_key(struct command *c)
     *name = *name != NULL || strcmp(*kind, "capture") == 0 ? *name : *kind;
     if (strcmp(*kind, "service") == 0 && *command_value(c, "scopes") == NULL) {
         return command_fail(
-            c, EXIT_USAGE, "--scopes: a service key needs at least one, as query:read,events:read");
+            c, EXIT_USAGE,
+            "--scopes: a service key needs at least one, such as query:read,events:read");
     }
     return command_run(c);
 }

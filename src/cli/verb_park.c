@@ -47,7 +47,7 @@ static bool ask_one(struct park_verb *v, const char *action, const char *id, int
 
     *code = command_send(&c, &answer);
     if (*code == EXIT_DONE) {
-        output_printf("%s: %s is asked for\n", id, retry ? "another try" : "an identity package");
+        output_printf("%s: %s was requested\n", id, retry ? "a retry" : "an identity package");
         client_answer_free(&answer);
     }
     return *code == EXIT_DONE;
@@ -74,7 +74,8 @@ static int retry_all(struct park_verb *v)
     int result = code;
 
     if (code == EXIT_DONE && (v->failed || v->ids.failed)) {
-        output_error(VERB, "too much is parked to be taken at once, or no memory; name the ids");
+        output_error(VERB,
+                     "too many parked files to handle at once, or out of memory; pass their ids");
         return EXIT_FAILED;
     }
     for (size_t at = 0; code == EXIT_DONE && at < v->ids.len; at += ID_LEN + 1) {
@@ -121,8 +122,8 @@ static int run(struct park_verb *v, const struct args *args)
         ids > 0 && v->list.project == NULL) {
         return ask_named(v, args);
     }
-    output_error(VERB, "give list, retry ID..., retry --all or identity ID...; --project goes with "
-                       "list and --all, --json with list");
+    output_error(VERB, "expected list, retry ID..., retry --all or identity ID...; --project goes "
+                       "with list and --all, --json with list");
     return EXIT_USAGE;
 }
 
@@ -136,8 +137,8 @@ int verb_park(int argc, char **argv)
          .type = ARG_TEXT,
          .target = &v.list.project,
          .value = "ID",
-         .help = "those of this project only"},
-        {.name = "all", .type = ARG_SWITCH, .target = &v.all, .help = "retry: all that is parked"},
+         .help = "only this project"},
+        {.name = "all", .type = ARG_SWITCH, .target = &v.all, .help = "retry: all parked files"},
         {.name = "waiting",
          .type = ARG_SWITCH,
          .target = &v.waiting,
@@ -149,14 +150,15 @@ int verb_park(int argc, char **argv)
         {.name = "json",
          .type = ARG_SWITCH,
          .target = &v.json,
-         .help = "list: print JSON, one artifact a line"},
+         .help = "list: print JSON, one artifact per line"},
     };
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "list|retry|identity [ID...]",
-        .about = "Artifacts whose delivery waits for a person. list says why, and what can be "
-                 "done;\nretry asks for another try, with the project's current settings;\n"
-                 "identity sends one as it is that cannot be joined with others.\n",
+        .about = "Manages files whose delivery needs operator action. list shows the cause and the "
+                 "remedy.\n"
+                 "retry makes another attempt with the project's current settings.\n"
+                 "identity delivers a file unmerged when it cannot be joined with others.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options,
         .operands_min = 1,

@@ -135,7 +135,7 @@ static int run(struct command *c)
         mistake = "--artifacts cannot be combined with single settings";
     } else if (!given && c->op->method == HTTP_PATCH && *command_value(c, "artifacts") == NULL &&
                *command_value(c, "name") == NULL) {
-        mistake = "set needs what is to be changed: see --help";
+        mistake = "set needs a setting to change: see --help";
     }
     if (mistake != NULL) {
         return command_fail(c, EXIT_USAGE, "%s", mistake);

@@ -21,7 +21,7 @@ static bool check_names(const struct tus_job *j, const struct args *args)
     if (j->project == NULL || j->project[0] == '\0') {
         output_error(VERB, "--project: must be given");
     } else if (j->filename != NULL && args->operand_count > 1) {
-        output_error(VERB, "--filename: goes with one FILE");
+        output_error(VERB, "--filename: requires exactly one FILE");
     } else if (j->filename != NULL && strlen(j->filename) > TUS_FILENAME_MAX) {
         output_error(VERB, "--filename: must be at most %d bytes", TUS_FILENAME_MAX);
     } else {
@@ -84,7 +84,8 @@ static int put_operands(struct tus_job *j, struct client *c, const struct args *
         r = err_set(&e, ERR_NOT_FOUND, "%.200s: contains no files", args->operand[0]);
     } else if (r == 0 && count > 1 && (pipes > 0 || j->filename != NULL)) {
         r = err_set(&e, ERR_USAGE,
-                    pipes > 0 ? "- must be the only FILE" : "--filename: goes with one FILE");
+                    pipes > 0 ? "- must be the only FILE"
+                              : "--filename: requires exactly one FILE");
     }
     int code = r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
     if (r == 0) {
@@ -112,7 +113,7 @@ static int run(struct tus_job *j, const struct args *args)
             client_close(c);
             return EXIT_FAILED;
         }
-        output_error(VERB, "%s; an upload that is interrupted begins anew", e.text);
+        output_error(VERB, "%s; an interrupted upload will restart from the beginning", e.text);
     }
     int code = put_operands(j, c, args);
     client_close(c);
@@ -135,7 +136,7 @@ int verb_put(int argc, char **argv)
          .type = ARG_TEXT,
          .target = &job.filename,
          .value = "NAME",
-         .help = "name to hand over (default: the file's own; \"\" for none)"},
+         .help = "file name to declare (default: the local name; \"\" for none)"},
         TUS_JOB_OPTIONS(job),
     };
     const struct arg_verb verb = {
@@ -148,12 +149,13 @@ int verb_put(int argc, char **argv)
             "Network and server failures are retried. If put is interrupted, repeat the command\n"
             "or run `tallyman resume`; accepted files are not sent again.\n",
         .more =
-            "Prints one receipt a line, in the order of the files. Exit code 0: every file is\n"
-            "accepted; 1: one is not, the reason is on standard error, and with --json on\n"
-            "standard output too: its code is failed or stopped (go on with `resume`), gone (put\n"
-            "it again), refused (never), file or session (see the message).\n"
-            "If the server has forgotten a begun upload, the file is sent anew from its start.\n"
-            "Unfinished uploads are remembered in $XDG_STATE_HOME/tallyman/uploads, else in\n"
+            "Prints one receipt per line, in file order. Exits with 0 if every file is accepted, "
+            "else 1.\n"
+            "The reason goes to standard error. With --json, standard output also has a code:\n"
+            "failed or stopped (continue with `resume`), gone (put the file again),\n"
+            "refused (do not retry), file or session (see the message).\n"
+            "If the server no longer has a partial upload, the file is sent from the beginning.\n"
+            "Unfinished uploads are recorded in $XDG_STATE_HOME/tallyman/uploads, or else in\n"
             "~/.local/state/tallyman/uploads.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options,

@@ -60,15 +60,15 @@ int verb_receipt(int argc, char **argv)
         CLIENT_OPTION_TIMEOUT(target),
         CLIENT_OPTION_RETRY(target),
     };
-    const struct arg_verb verb = {
-        .name = VERB,
-        .operands = "ID",
-        .about = "Prints the receipt of an uploaded file: the proof that the server has all of it "
-                 "and answers for it.\nExit code 1 while there is none.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
-        .operands_min = 1,
-        .operands_max = 1};
+    const struct arg_verb verb = {.name = VERB,
+                                  .operands = "ID",
+                                  .about = "Prints the receipt of an uploaded file, which confirms "
+                                           "that the server has stored all of it.\n"
+                                           "Exits with 1 if there is no receipt yet.\n",
+                                  .options = options,
+                                  .option_count = sizeof options / sizeof *options,
+                                  .operands_min = 1,
+                                  .operands_max = 1};
     struct args args;
     int code = EXIT_USAGE;
     if (!args_begin(&verb, argc, argv, &args, &code)) {

@@ -46,7 +46,7 @@ static int run(const char *data)
         return EXIT_FAILED;
     }
     if (!is_journal(data)) {
-        output_error("reindex", "%s: no history there", data);
+        output_error("reindex", "%s: no history found; check --data", data);
         return EXIT_FAILED;
     }
     os_create_files_as_owner_of(data);
@@ -86,9 +86,8 @@ int verb_reindex(int argc, char **argv)
     };
     const struct arg_verb verb = {.name = "reindex",
                                   .operands = "",
-                                  .about = "Forgets the index of the history and makes it again, "
-                                           "proving the history on the way. The server must not "
-                                           "run.\n",
+                                  .about = "Rebuilds the history's index and verifies the history "
+                                           "while reading it. Stop the server first.\n",
                                   .options = options,
                                   .option_count = sizeof options / sizeof *options};
     struct args args;

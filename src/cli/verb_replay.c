@@ -77,7 +77,7 @@ static bool take_end(struct replay *p, struct slice line)
     struct slice value;
     struct slice type;
     if (!json_member(line, SLICE("type"), &value) || !json_string_raw(value, &type)) {
-        return stop(p, "a line of the answer is no event");
+        return stop(p, "a line of the response is not an event");
     }
     p->ended = true;
     if (slice_eq(type, SLICE("page"))) {
@@ -88,7 +88,7 @@ static bool take_end(struct replay *p, struct slice line)
         return true;
     }
     if (!slice_eq(type, SLICE("error"))) {
-        return stop(p, "a line of the answer is no event");
+        return stop(p, "a line of the response is not an event");
     }
     p->damaged = json_member(line, SLICE("damaged"), &value) && json_type_of(value) == JSON_TRUE;
     struct client_answer as_answer = {.status = 500};
@@ -107,16 +107,16 @@ static bool take_line(struct replay *p, struct slice line)
         line = slice_from(line, 1);
     }
     if (p->ended) {
-        return stop(p, "the answer goes on behind its last record");
+        return stop(p, "the response continues after its last record");
     }
     if (!id_member(line, SLICE("event_id"), &id)) {
-        return stop(p, "a line of the answer holds a malformed event id");
+        return stop(p, "a line of the response holds a malformed event id");
     }
     if (id.text[0] == '\0') {
         return take_end(p, line);
     }
     if (strcmp(id.text, p->last_id.text) <= 0) {
-        return stop(p, "the events of the answer are not in order");
+        return stop(p, "the events of the response are not in order");
     }
     bool wanted = !(p->has_limit && p->printed == p->limit) &&
                   (p->end.text[0] == '\0' || strcmp(id.text, p->end.text) <= 0);
@@ -143,7 +143,7 @@ static bool sink(void *ctx, struct slice bytes)
         if (lf == NULL || p->partial.len > 0) {
             buf_put_slice(&p->partial, line);
             if (p->partial.failed) {
-                return stop(p, "a line of the answer is longer than this program takes");
+                return stop(p, "a response line exceeds this client's size limit");
             }
             line = buf_slice(&p->partial);
         }
@@ -194,7 +194,7 @@ static void make_query(const struct replay *p, const char *after, uint64_t page_
 static void print_broken(const struct replay *p, const char *why)
 {
     if (p->last_id.text[0] != '\0' && !p->has_last && !p->damaged) {
-        output_error(VERB, "%s; go on with --after %s", why, p->last_id.text);
+        output_error(VERB, "%s; continue with --after %s", why, p->last_id.text);
     } else {
         output_error(VERB, "%s", why);
     }
@@ -238,7 +238,7 @@ static enum page get_page(struct replay *p, const char *after, uint64_t page_eve
             output_error(VERB, "%s", e.text);
         }
     } else if (!p->ended || p->partial.len > 0) {
-        print_broken(p, "the answer was cut");
+        print_broken(p, "the response was truncated");
     } else {
         out = PAGE_DONE;
     }
@@ -272,7 +272,7 @@ static int replay_all(struct replay *p)
             return EXIT_DONE;
         }
         if (strcmp(p->next_after.text, after.text) <= 0) {
-            print_broken(p, "the server does not move on");
+            print_broken(p, "the server's cursor did not advance");
             return EXIT_FAILED;
         }
         after = p->next_after;
@@ -286,9 +286,9 @@ static bool check_options(struct replay *p)
     if (p->after != NULL && !uuid7_parse(slice_cstr(p->after), &unused)) {
         wrong = "--after: must be the id of an event";
     } else if (p->has_limit && p->all) {
-        wrong = "--limit and --all exclude each other";
+        wrong = "--limit and --all cannot be combined";
     } else if (p->has_last && (p->has_limit || p->all || p->after != NULL)) {
-        wrong = "--last excludes --limit, --all and --after";
+        wrong = "--last cannot be combined with --limit, --all or --after";
     } else if (p->has_last && p->target.url != NULL) {
         wrong = "--last works on the Unix socket only, not with --url";
     }
@@ -347,7 +347,7 @@ int verb_replay(int argc, char **argv)
          .type = ARG_TEXT,
          .target = &p.after,
          .value = "ID",
-         .help = "only events behind this one"},
+         .help = "only events after this event id"},
         {.name = "limit",
          .type = ARG_U64,
          .target = &p.limit,
@@ -363,7 +363,7 @@ int verb_replay(int argc, char **argv)
          .value = "N",
          .min = 1,
          .max = UINT64_MAX,
-         .help = "the last N events, in their order (Unix socket only)"},
+         .help = "the last N events, oldest first (Unix socket only)"},
         {.name = "all",
          .type = ARG_SWITCH,
          .target = &p.all,
@@ -376,9 +376,8 @@ int verb_replay(int argc, char **argv)
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "",
-        .about = "Prints events as JSON, one a line, in the order of the journal, up to where it "
-                 "stands at the "
-                 "start.\nFilters must match exactly; several must match together.\n",
+        .about = "Prints the events committed so far as JSON lines, in journal order.\n"
+                 "An event must match all filters exactly.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options};
     struct args args;

@@ -40,7 +40,8 @@ static int run(const char *dir, uint64_t number, const char *data, bool verify, 
                       data, verify ? ", verified" : "", (unsigned long long)result.files,
                       (unsigned long long)result.bytes, result.about.made_at,
                       (unsigned long long)result.about.events);
-        output_printf("nothing is delivered until: tallyman sinks resume --data %s\n", data);
+        output_printf("deliveries are paused until you run: tallyman sinks resume --data %s\n",
+                      data);
     }
     output_error(
         VERB,
@@ -64,7 +65,7 @@ int verb_restore(int argc, char **argv)
          .type = ARG_TEXT,
          .target = &data,
          .value = "DIR",
-         .help = "the data directory to make; it must not exist, or be empty"},
+         .help = "the data directory to create; it must be new or empty"},
         {.name = "number",
          .type = ARG_U64,
          .target = &number,
@@ -75,15 +76,17 @@ int verb_restore(int argc, char **argv)
         {.name = "verify",
          .type = ARG_SWITCH,
          .target = &verify,
-         .help = "prove the new directory, as tallyman verify does, before it may be used"},
+         .help = "check the new directory with tallyman verify before making it usable"},
         {.name = "json", .type = ARG_SWITCH, .target = &json, .help = "print one JSON object"},
     };
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "BACKUP",
-        .about = "Makes a data directory of a backup, comparing every byte with the backup's list. "
-                 "All sinks\nare paused until `tallyman sinks resume`. An interrupted restore may "
-                 "be repeated. Exit code 3:\nthe backup is not whole, or was changed.\n",
+        .about =
+            "Restores a backup into a new data directory and checks every file's checksum. "
+            "Deliveries\n"
+            "are paused until `tallyman sinks resume`. An interrupted restore can be repeated.\n"
+            "Exits with 3 if the backup is incomplete or was modified.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options,
         .operands_min = 1,

@@ -121,7 +121,7 @@ static int resume_all(struct tus_job *j, const struct names *n)
         ok = resume_unlisted(&r, path) && ok;
     }
     if (ok && n->count == 0 && r.tried.len == 0) {
-        output_error(VERB, "there is nothing to go on with in %.1500s", j->dir.ptr);
+        output_error(VERB, "there is nothing to resume in %.1500s", j->dir.ptr);
     }
     buf_free(&r.tried);
     return ok ? EXIT_DONE : EXIT_FAILED;
@@ -149,11 +149,9 @@ static bool resume_operand(struct tus_job *j, const struct names *n, const char 
         return done;
     }
     if (tus_session_peek(operand, &session, &e) != 0) {
-        output_error(VERB,
-                     "%.300s: there is no unfinished upload of it in %.1000s, and it is no "
-                     "session",
+        output_error(VERB, "%.300s: has no unfinished upload in %.1000s and is not a session file",
                      operand, j->dir.ptr);
-        tus_job_refuse(j, operand, "there is no unfinished upload of it, and it is no session");
+        tus_job_refuse(j, operand, "the file has no unfinished upload and is not a session file");
         return false;
     }
     return tus_job_resume(j, operand);
@@ -164,7 +162,7 @@ static int run(struct tus_job *j, const struct args *args)
     struct err e = {0};
     struct names names = {0};
     if (j->target.data != NULL && j->target.url != NULL) {
-        output_error(VERB, "--data and --url exclude each other");
+        output_error(VERB, "--data and --url cannot be combined");
         return EXIT_USAGE;
     }
     if (tus_session_dir(&j->dir, j->session_given, false, &e) != 0) {
@@ -208,7 +206,7 @@ int verb_resume(int argc, char **argv)
             "With operands, it resumes only the partial uploads of those files or sessions.\n",
         .more =
             "Each goes to the server it began with, unless --data or --url names where that\n"
-            "server is now. Prints one receipt a line. Exit code 0: all are accepted; 1: one is\n"
+            "server is now. Prints one receipt per line. Exit code 0: all are accepted; 1: one is\n"
             "not, the reason is on standard error.\n"
             "If a partial upload has expired or its file has changed, put the file again.\n"
             "Files from a put of several files start again automatically.\n",

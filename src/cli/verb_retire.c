@@ -38,14 +38,15 @@ static bool confirmed(const char *source)
 {
     char typed[TYPED_MAX];
     if (!output_is_terminal(STDIN_FILENO)) {
-        output_error(VERB, "a source is retired for good: --yes says that it is meant");
+        output_error(VERB, "retiring a source is permanent; add --yes to confirm");
         return false;
     }
-    output_error(VERB, "%s will take no event any more, for good. Type its name to go on:", source);
+    output_error(VERB,
+                 "%s will permanently stop accepting events. Type its name to confirm:", source);
     if (read_line(typed) && strcmp(typed, source) == 0) {
         return true;
     }
-    output_error(VERB, "that is not its name; nothing was done");
+    output_error(VERB, "the name does not match; nothing was done");
     return false;
 }
 
@@ -77,7 +78,7 @@ int verb_retire(int argc, char **argv)
         .verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S};
     bool yes = false;
     const struct arg_option options[] = {
-        {.name = "yes", .type = ARG_SWITCH, .target = &yes, .help = "do not ask"},
+        {.name = "yes", .type = ARG_SWITCH, .target = &yes, .help = "do not ask for confirmation"},
         CLIENT_OPTION_DATA(target),
         CLIENT_OPTIONS_URL(target),
         CLIENT_OPTION_TIMEOUT(target),
@@ -86,10 +87,12 @@ int verb_retire(int argc, char **argv)
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "SOURCE",
-        .about = "Retires a source of the history for good: it keeps its events and takes no more. "
-                 "Prints\nthe JSON answer: where it ended, and the event that says so.\n",
-        .more = "A new source may name it as its predecessor, in its first batch. Exit code 0 also "
-                "when\nit was retired before; 1: it has no event, or the server refused.\n",
+        .about =
+            "Retires a history source permanently: it keeps its events and accepts no new ones.\n"
+            "Prints the source's final frontier and the retirement event as JSON.\n",
+        .more = "A new source may name it as its predecessor in its first batch. Exits with 0 even "
+                "if it was\n"
+                "already retired, and with 1 if it has no events or the server refuses.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options,
         .operands_min = 1,

@@ -79,10 +79,10 @@ static int follow(struct seal_verb *v, uint64_t after)
         struct slice failure = api_text(body, "failure");
         bool active = is_set(body, "active");
         if (!ok) {
-            output_error(VERB, "the answer is not what this program understands");
+            output_error(VERB, "unexpected server response: not a sealing status");
         } else if (!active && failure.len > 0) {
             output_error(VERB, "%.*s%s", (int)failure.len, failure.ptr,
-                         is_set(body, "stopped") ? "; nothing more is sealed before a restart"
+                         is_set(body, "stopped") ? "; sealing is disabled until the server restarts"
                                                  : "");
             ok = false;
         }
@@ -110,7 +110,7 @@ static int ask(struct seal_verb *v)
     bool ok = number(buf_slice(&answer.body), "sealed", &after);
     client_answer_free(&answer);
     if (!ok) {
-        output_error(VERB, "the answer is not what this program understands");
+        output_error(VERB, "unexpected server response: not a sealing status");
         return EXIT_FAILED;
     }
     return follow(v, after);
@@ -211,20 +211,20 @@ int verb_seal(int argc, char **argv)
          .value = "N",
          .min = 0,
          .max = UINT32_MAX,
-         .help = "leave the newest N closed generations as they are (default 0)"},
+         .help = "leave the newest N closed generations uncompressed (default 0)"},
         {.name = "keep-tail",
          .type = ARG_SWITCH,
          .target = &v.keep_tail,
-         .help = "do not close the active generation for it"},
+         .help = "do not close and seal the active generation"},
         CLIENT_OPTION_TIMEOUT(v.target),
         CLIENT_OPTION_RETRY(v.target),
     };
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "",
-        .about = "Compresses the closed generations of the history, and the active one, which is "
-                 "closed for it. A running\nserver is asked to do it beside its work. Exit code 1 "
-                 "when there is nothing to seal.\n",
+        .about = "Closes the history's active generation and compresses all closed generations.\n"
+                 "A running server does this in the background. Exits with 1 if there is nothing "
+                 "to seal.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options};
     struct args args;

@@ -91,7 +91,7 @@ static void start_delivery_late(struct serve *sv)
     if (start_delivery(sv, &e) == 0) {
         sv->delivery_due = false;
     } else {
-        log_line(LOG_ERROR, "serve", "delivery does not start yet: %s", e.text);
+        log_line(LOG_ERROR, "serve", "delivery cannot start yet: %s", e.text);
     }
 }
 
@@ -189,7 +189,7 @@ static int make_routes(struct serve *sv, struct err *e)
     sv->route_count = events + artifact_route_count();
     sv->routes = calloc(sv->route_count + MANAGE_ROUTES_MAX, sizeof *sv->routes);
     if (sv->routes == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the routes");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the routes");
     }
     history_routes(sv->history, sv->routes);
     capture_routes(sv->capture, sv->routes + HISTORY_ROUTES);
@@ -360,7 +360,7 @@ static int make_doors(struct serve *sv, const struct config *c, struct err *e)
     sv->history = history_new(sv->journal, &ho);
     sv->capture = capture_new(sv->store, &co, on_committed, sv);
     if (sv->history == NULL || sv->capture == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the doors");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the endpoints");
     }
     int r = artifacts_open(&sv->artifacts, c, sv->store, e);
     if (r == 0) {
@@ -458,7 +458,8 @@ static int serve(struct serve *sv, const struct config *c, struct err *e)
     serve_head_open(&sv->head, c->data, sv->journal);
     r = open_store(sv, &sv->store_error);
     if (r == ERR_NO_SPACE) {
-        log_line(LOG_WARN, "serve", "the queue waits for space: %s", sv->store_error.text);
+        log_line(LOG_WARN, "serve", "the queue is waiting for disk space: %s",
+                 sv->store_error.text);
         r = 0;
     }
     if (r == 0) {
@@ -483,8 +484,8 @@ int verb_serve(int argc, char **argv)
     int code = EXIT_DONE;
     spawner_init(&sv.spawner); /* also for a start that ends before the sandbox */
     if (!config_begin(&c, "serve",
-                      "Runs the server on a data directory, made when it is missing.\n", argc, argv,
-                      &code)) {
+                      "Runs the server. The data directory is created if it does not exist.\n",
+                      argc, argv, &code)) {
         return code;
     }
     log_set_level(c.log_level);

@@ -101,7 +101,7 @@ static int judge_store(const struct client *client, struct slice status, const c
     int shown = cause.len > TEXT_SHOWN ? TEXT_SHOWN : (int)cause.len;
     if (flag_set(store, SLICE("damaged"))) {
         output_error(VERB, "%s: the %s is damaged%s: %.*s", client_where(client), what,
-                     flag_set(store, SLICE("poisoned")) ? " and takes no appends" : "", shown,
+                     flag_set(store, SLICE("poisoned")) ? " and accepts no appends" : "", shown,
                      cause.ptr);
         return EXIT_FAILED;
     }
@@ -113,8 +113,8 @@ static int judge_store(const struct client *client, struct slice status, const c
         return EXIT_FAILED;
     }
     if (flag_set(store, SLICE("no_space"))) {
-        output_error(VERB, "%s: the %s is out of space, intake waits: %.*s", client_where(client),
-                     what, shown, cause.ptr);
+        output_error(VERB, "%s: the %s is out of space and refuses writes: %.*s",
+                     client_where(client), what, shown, cause.ptr);
     }
     return EXIT_DONE;
 }
@@ -131,7 +131,7 @@ static void judge_artifacts(const struct client *client, struct slice status)
         return;
     }
     if (flag_set(artifacts, SLICE("low_space"))) {
-        output_error(VERB, "%s: less than min_free_bytes is free, uploads wait",
+        output_error(VERB, "%s: less than min_free_bytes is free, so uploads are refused",
                      client_where(client));
     }
     if (json_member(artifacts, SLICE("delivery"), &delivery) &&
@@ -146,7 +146,7 @@ static void judge_sinks(const struct client *client, struct slice status)
 {
     struct slice sinks;
     if (json_member(status, SLICE("sinks"), &sinks) && flag_set(sinks, SLICE("paused"))) {
-        output_error(VERB, "%s: all deliveries are paused, until tallyman sinks resume",
+        output_error(VERB, "%s: all deliveries are paused until you run tallyman sinks resume",
                      client_where(client));
     }
 }
@@ -163,7 +163,7 @@ static int judge(const struct client *client, struct slice status)
 static int show(const struct client *client, struct slice status, bool json)
 {
     if (json_type_of(status) != JSON_OBJECT) {
-        output_error(VERB, "%s: the answer is no status", client_where(client));
+        output_error(VERB, "%s: the response is not a status", client_where(client));
         return EXIT_FAILED;
     }
     if (json) {
@@ -172,7 +172,7 @@ static int show(const struct client *client, struct slice status, bool json)
     } else {
         output_printf("%-*s %.300s\n", NAME_WIDTH, "server", client_where(client));
         if (!print_members("", 0, status)) {
-            output_error(VERB, "%s: the answer is no status", client_where(client));
+            output_error(VERB, "%s: the response is not a status", client_where(client));
             return EXIT_FAILED;
         }
     }

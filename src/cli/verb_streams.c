@@ -132,11 +132,11 @@ static int take_page(struct streams *s, struct slice page)
     if (!json_member(page, SLICE("streams"), &rows) || !print_rows(s, rows) ||
         !copy_member(page, SLICE("next_after"), after, sizeof after) ||
         !copy_member(page, SLICE("snapshot_through_event_id"), through, sizeof through)) {
-        output_error(VERB, "%s: the answer is no list of streams", client_where(s->client));
+        output_error(VERB, "%s: the response is not a list of streams", client_where(s->client));
         return -1;
     }
     if (after[0] != '\0' && (through[0] == '\0' || strcmp(after, s->after) == 0)) {
-        output_error(VERB, "%s: the server does not move on", client_where(s->client));
+        output_error(VERB, "%s: the server's cursor did not advance", client_where(s->client));
         return -1;
     }
     if (s->after[0] == '\0') {
@@ -213,15 +213,15 @@ int verb_streams(int argc, char **argv)
         {.name = "json",
          .type = ARG_SWITCH,
          .target = &s.json,
-         .help = "print JSON, one stream a line"},
+         .help = "print JSON, one stream per line"},
     };
-    const struct arg_verb verb = {.name = VERB,
-                                  .operands = "",
-                                  .about = "Lists every stream: source, stream, number of events, "
-                                           "id of the last one. A table on a terminal,\n"
-                                           "else separated by tabs.\n",
-                                  .options = options,
-                                  .option_count = sizeof options / sizeof *options};
+    const struct arg_verb verb = {
+        .name = VERB,
+        .operands = "",
+        .about = "Lists each stream's source, name, event count and last event id.\n"
+                 "Prints a table on a terminal, and tab-separated values otherwise.\n",
+        .options = options,
+        .option_count = sizeof options / sizeof *options};
     struct args args;
     int code = EXIT_USAGE;
     return args_begin(&verb, argc, argv, &args, &code) ? run(&s) : code;

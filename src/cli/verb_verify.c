@@ -163,7 +163,7 @@ static void print_artifacts(const struct artifact_report *a)
     }
     if (r->partial) {
         output_printf("not all of delivery.sqlite was checked: `tallyman deliver` is running, and "
-                      "its log must not be held up for long\n");
+                      "a long read would block WAL checkpoints\n");
     }
     output_put(buf_slice(&a->violations));
 }
@@ -197,9 +197,8 @@ static void print_queue(const struct queue_report *q)
                   (unsigned long long)r->quarantined, (unsigned long long)r->rejected,
                   (unsigned long long)r->projects);
     if (r->partial) {
-        output_printf(
-            "not all of the queue was checked: a server is running, and its log must not be "
-            "held up for long\n");
+        output_printf("not all of the queue was checked: a server is running, and a long read "
+                      "would block WAL checkpoints\n");
     }
     output_put(buf_slice(&q->violations));
 }
@@ -412,12 +411,12 @@ int verb_verify(int argc, char **argv)
         {.name = "chain",
          .type = ARG_SWITCH,
          .target = &chain,
-         .help = "also report the chain head over everything"},
+         .help = "also print the chain head of the whole journal"},
         {.name = "head",
          .type = ARG_TEXT,
          .target = &head.head,
          .value = "FILE",
-         .help = "also compare with this signed head, kept from `tallyman head --json`"},
+         .help = "also compare with this signed head, saved from `tallyman head --json`"},
         {.name = "public-key",
          .type = ARG_TEXT,
          .target = &head.key,
@@ -427,16 +426,16 @@ int verb_verify(int argc, char **argv)
          .type = ARG_TEXTS,
          .target = &head.receipts,
          .value = "FILE",
-         .help = "receipts, one a line, whose batches must be under the head; may be repeated"},
+         .help =
+             "receipts from `tallyman append --json` that the head must cover; may be repeated"},
         {.name = "json", .type = ARG_SWITCH, .target = &json, .help = "print one JSON report"},
     };
     const struct arg_verb verb = {.name = "verify",
                                   .operands = "",
-                                  .about = "Proves framing, order, hashes, digests and keys of the "
-                                           "whole journal, receipts, counters and indexes of the "
-                                           "queue,\nand receipts, bytes and deliveries of "
-                                           "artifacts. Changes nothing. Exit code 3: a violation "
-                                           "was found.\n",
+                                  .about = "Verifies the journal (framing, order, hashes, digests, "
+                                           "keys), the queue (receipts, counters, indexes)\n"
+                                           "and files (receipts, content, deliveries). Changes "
+                                           "nothing. Exits with 3 if it finds a violation.\n",
                                   .options = options,
                                   .option_count = sizeof options / sizeof *options};
     struct args args;

@@ -6,26 +6,26 @@
 #ifndef CLI_VERBS_H
 #define CLI_VERBS_H
 
-#define VERBS(X)                                                       \
-    X(serve, "run the server on a data directory")                     \
-    X(deliver, "bring accepted artifacts to their destinations")       \
-    X(append, "send events from a file, and print the receipts")       \
-    X(replay, "print events in the order of the journal")              \
-    X(follow, "print events as they are committed")                    \
-    X(streams, "list the streams and where they stand")                \
-    X(retire, "retire a source of the history for good")               \
-    X(put, "hand files over, and print their receipts")                \
-    X(resume, "go on with files that put has not finished")            \
-    X(packages, "print packages and deliveries as JSON lines")         \
-    X(park, "list and retry what waits for a person")                  \
-    X(receipt, "print the receipt of an uploaded file")                \
-    X(head, "print where the journal stands, signed")                  \
-    X(seal, "compress closed generations of the history")              \
-    X(backup, "copy a data directory, also beside a running server")   \
-    X(restore, "make a data directory of a backup")                    \
-    X(reindex, "make the index of the history anew, without a server") \
-    X(verify, "check a data directory, also beside a running server")  \
-    X(version, "print version and revision")
+#define VERBS(X)                                                          \
+    X(serve, "Run the server")                                            \
+    X(deliver, "Deliver accepted files to their destinations")            \
+    X(append, "Append events from a file and print the receipts")         \
+    X(replay, "Print stored events in journal order")                     \
+    X(follow, "Print events as they are committed")                       \
+    X(streams, "List the streams and their latest events")                \
+    X(retire, "Close a source to new events permanently")                 \
+    X(put, "Upload files and print their receipts")                       \
+    X(resume, "Resume interrupted uploads")                               \
+    X(packages, "Print packages and deliveries as JSON lines")            \
+    X(park, "List and retry deliveries that need operator action")        \
+    X(receipt, "Print the receipt of an uploaded file")                   \
+    X(head, "Print the signed head of the journal")                       \
+    X(seal, "Compress closed generations of the history")                 \
+    X(backup, "Back up a data directory, even while the server runs")     \
+    X(restore, "Restore a backup into a new data directory")              \
+    X(reindex, "Rebuild the history's index while the server is stopped") \
+    X(verify, "Check a data directory or a backup for damage")            \
+    X(version, "Print the version and revision")
 
 /* verb_NAME.c defines NAME_styles, which ends with {0}. */
 #define COMMAND_STYLES(X) \

@@ -52,7 +52,7 @@ static int load_head(struct verify_head *v, const char *path, struct err *e)
     int r = read_file(path, &text, e);
 
     if (r == 0 && signed_head_read(buf_slice(&text), &v->head, &why) != 0) {
-        r = err_set(e, ERR_USAGE, "%.200s is no signed head: %.100s", path, why.text);
+        r = err_set(e, ERR_USAGE, "%.200s is not a signed head: %.100s", path, why.text);
     }
     buf_free(&text);
     return r;
@@ -117,7 +117,7 @@ static int add_receipt(struct verify_head *v, const struct verify_head_receipt *
         uint64_t cap = v->receipt_cap == 0 ? 64 : v->receipt_cap * 2;
         void *all = realloc(v->receipts, cap * sizeof *v->receipts);
         if (all == NULL) {
-            return err_set(e, ERR_NO_MEMORY, "no memory for receipts");
+            return err_set(e, ERR_NO_MEMORY, "out of memory for receipts");
         }
         v->receipts = all;
         v->receipt_cap = cap;
@@ -137,7 +137,7 @@ static int load_receipts(struct verify_head *v, const char *path, struct err *e)
     while (r == 0 && (r = events_next(&in, &one, &line, e)) == 1) {
         struct verify_head_receipt receipt;
         if (!read_receipt(one, &receipt)) {
-            r = err_set(e, ERR_USAGE, "%.200s: line %" PRIu64 " is no receipt of a batch", path,
+            r = err_set(e, ERR_USAGE, "%.200s: line %" PRIu64 " is not a batch receipt", path,
                         line);
         } else if (v->receipt_count == VERIFY_HEAD_RECEIPTS_MAX) {
             r = err_set(e, ERR_USAGE, "at most %" PRIu64 " receipts are checked at a time",
@@ -213,13 +213,13 @@ static void judge_receipt(struct verify_head *v, struct verify_head_receipt *r,
     const char *what = NULL;
 
     if (b->events_after > v->head.events) {
-        what = "is behind the head and not covered by it";
+        what = "is newer than the head and not covered by it";
     } else if (uuid_cmp(&b->last_id, &r->last_id) != 0 || b->events != r->events) {
-        what = "has another length than the journal's batch";
+        what = "has a different length from the journal's batch";
     } else if (memcmp(b->digest, r->digest, SHA256_LEN) != 0) {
-        what = "has another digest than the journal's batch";
+        what = "has a different digest from the journal's batch";
     } else if (r->has_key && memcmp(b->key, r->key, sizeof r->key) != 0) {
-        what = "names another source or batch_id than the journal";
+        what = "has a different source or batch_id from the journal";
     }
     r->seen = true;
     if (what == NULL) {
@@ -260,23 +260,24 @@ int verify_head_judge(struct verify_head *v, const struct verify_report *report,
     char id[UUID_TEXT_LEN];
 
     if (!v->signature_ok) {
-        violate(v, "the signature is not that of the %s",
+        violate(v, "the signature does not match the %s",
                 v->key_given ? "given key" : "head's key");
     }
     if (!v->reached && !report->ok) {
         violate(v, "the journal is not valid up to the head's event %" PRIu64, v->head.events);
     } else if (!v->reached && report->events_checked < v->head.events) {
-        violate(v, "the journal has %" PRIu64 " events, the head %" PRIu64, report->events_checked,
-                v->head.events);
+        violate(v, "the journal has %" PRIu64 " events, but the head has %" PRIu64,
+                report->events_checked, v->head.events);
     } else if (!v->reached) {
         violate(v, "no batch of the journal ends at the head's event %" PRIu64, v->head.events);
     } else if (!v->same) {
-        violate(v, "the journal's chain at event %" PRIu64 " is not the head's", v->head.events);
+        violate(v, "the journal's chain at event %" PRIu64 " does not match the head",
+                v->head.events);
     }
     for (uint64_t i = 0; i < v->receipt_count; i++) {
         if (!v->receipts[i].seen) {
             uuid_text(id, &v->receipts[i].first_id);
-            violate(v, "the receipt of %.36s names no batch of the journal", id);
+            violate(v, "the receipt of %.36s matches no batch in the journal", id);
         }
     }
     return v->violations.failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : 0;
@@ -308,9 +309,10 @@ void verify_head_print(const struct verify_head *v)
 
     signed_head_key_id(v->head.public_key, hex);
     output_printf("head: %" PRIu64 " events, signed %s by key %.16s...%s; %" PRIu64 " of %" PRIu64
-                  " receipts are under it\n",
+                  " receipts are covered\n",
                   v->head.events, v->head.signed_at, hex,
-                  v->key_given ? "" : " (the head's own: compare its id with one that you know)",
+                  v->key_given ? ""
+                               : " (taken from the head: compare its id with a key that you trust)",
                   v->found, v->receipt_count);
     output_put(buf_slice(&v->violations));
 }

@@ -134,8 +134,8 @@ int batches_body(const struct batches *b, const char *source, const char *prefix
     if (out->len > BATCHES_BODY_MAX) {
         ensure(count == 1); /* a cut of several events leaves room for the envelope */
         return err_set(e, ERR_BODY_TOO_LARGE,
-                       "%.150s:%llu: the event is larger than the 32 MiB a request may have",
-                       b->in->name, (unsigned long long)b->items[0].line);
+                       "%.150s:%llu: the object exceeds the request limit of 32 MiB", b->in->name,
+                       (unsigned long long)b->items[0].line);
     }
     return 0;
 }

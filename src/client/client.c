@@ -220,7 +220,7 @@ void client_failure_text(struct client *c, enum client_failure failure, const ch
     if (failure != CLIENT_ABSENT) {
         (void)err_set(e, ERR_IO, "%.150s: %.150s", c->where, why);
     } else if (c->socket_path == NULL) {
-        (void)err_set(e, ERR_CONNECT, "no server answers at %.180s (%.100s)", c->where, why);
+        (void)err_set(e, ERR_CONNECT, "cannot reach the server at %.180s (%.100s)", c->where, why);
     } else if (os_errno == EACCES) {
         (void)err_set(e, ERR_CONNECT,
                       "cannot connect to %.108s (Permission denied); run the command with sudo or "
@@ -229,8 +229,8 @@ void client_failure_text(struct client *c, enum client_failure failure, const ch
     } else {
         /* libcurl's text names a host and a port that are not in play. */
         (void)err_set(e, ERR_CONNECT,
-                      "no server answers at %.108s (%s); is it running? If it uses another data "
-                      "directory, give --data, --config or TALLYMAN_DATA",
+                      "cannot reach the server at %.108s (%s); is it running? If it uses another "
+                      "data directory, give --data, --config or TALLYMAN_DATA",
                       c->where, os_errno != 0 ? strerror((int)os_errno) : "cannot connect");
     }
 }
@@ -267,8 +267,8 @@ static enum outcome try_once(struct client *c, struct attempt *t, struct err *e)
         r = curl_easy_perform(c->curl);
         t->answer->status = status_of(c);
         out = classify(t, r, t->answer->status);
-        const char *why = t->silent             ? "no answer in time"
-                          : t->too_big          ? "the answer is larger than this program takes"
+        const char *why = t->silent             ? "the request timed out"
+                          : t->too_big          ? "the response exceeds this client's size limit"
                           : t->error[0] != '\0' ? t->error
                                                 : curl_easy_strerror(r);
         if (out == ABSENT || out == LOST || out == BROKEN) {
@@ -313,11 +313,10 @@ static void note_pause(const struct client *c, enum outcome out, uint64_t ms, co
         return;
     }
     if (out == BUSY) {
-        output_error(c->verb, "%s is busy; trying again in %llu s", c->where,
+        output_error(c->verb, "%s is busy; retrying in %llu s", c->where,
                      (unsigned long long)(ms / 1000));
     } else {
-        output_error(c->verb, "%s; trying again in %llu s", e->text,
-                     (unsigned long long)(ms / 1000));
+        output_error(c->verb, "%s; retrying in %llu s", e->text, (unsigned long long)(ms / 1000));
     }
 }
 
@@ -394,7 +393,7 @@ static const char *describe_refusal(const struct client *c, const struct client_
     text_member(buf_slice(&answer->body), SLICE("error"), code, sizeof code);
     text_member(buf_slice(&answer->body), SLICE("message"), message,
                 message_size < sizeof message ? message_size : sizeof message);
-    (void)snprintf(out, REFUSAL_SIZE, "%.100s answered %u%s%s%s%s", c->where, answer->status,
+    (void)snprintf(out, REFUSAL_SIZE, "%.100s returned %u%s%s%s%s", c->where, answer->status,
                    code[0] != '\0' ? " " : "", code, message[0] != '\0' ? ": " : "", message);
     return out;
 }

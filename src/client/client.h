@@ -35,14 +35,14 @@ struct client_target {
 #define CLIENT_OPTION_DATA(t)                                                  \
     {                                                                          \
         .name = "data", .type = ARG_TEXT, .target = &(t).data, .value = "DIR", \
-        .help = "data directory; the server is asked on DIR/tallyman.sock"     \
+        .help = "data directory; connects to DIR/tallyman.sock"                \
     }
 #define CLIENT_OPTIONS_URL(t)                                                               \
     {.name = "url",                                                                         \
      .type = ARG_TEXT,                                                                      \
      .target = &(t).url,                                                                    \
      .value = "URL",                                                                        \
-     .help = "server to ask instead, as http://HOST:PORT"},                                 \
+     .help = "connect to http://HOST:PORT instead of the socket"},                          \
     {                                                                                       \
         .name = "token-file", .type = ARG_TEXT, .target = &(t).token_file, .value = "FILE", \
         .help = "file with the token or key (else TALLYMAN_TOKEN)"                          \
@@ -51,13 +51,13 @@ struct client_target {
     {                                                                                         \
         .name = "timeout", .type = ARG_SECONDS, .target = &(t).timeout_s, .value = "SECONDS", \
         .min = 1, .max = 86400,                                                               \
-        .help = "give a try up after this long without a byte (default 60)"                   \
+        .help = "abort an attempt after this long without data (default 60)"                  \
     }
 #define CLIENT_OPTION_RETRY(t)                                                            \
     {                                                                                     \
         .name = "retry", .type = ARG_SECONDS, .target = &(t).retry_s, .value = "SECONDS", \
         .min = 0, .max = 86400,                                                           \
-        .help = "try again for this long when the server is busy or gone (default 120)"   \
+        .help = "retry for this long when the server is busy or down (default 120)"       \
     }
 
 /* Makes a client; connects to nothing yet. ERR_USAGE (URL, token, socket path, with the option's

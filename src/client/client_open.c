@@ -67,7 +67,7 @@ static int check_url(const char *url, struct err *e)
     }
     if (strchr(rest, '@') != NULL) {
         return err_set(e, ERR_USAGE,
-                       "--url: must not hold a user name or a secret; use --token-file");
+                       "--url: must not contain a user name or a secret; use --token-file");
     }
     if (rest[0] == '\0' || rest[0] == '/' || strpbrk(rest, "?# \t\r\n\\") != NULL) {
         return err_set(e, ERR_USAGE, "--url: must be http://HOST:PORT, without a query");
@@ -145,7 +145,7 @@ int client_open(struct client **out, const struct client_target *target, struct 
     ensure(target->timeout_s > 0);
     *out = NULL;
     if (target->url != NULL && target->data != NULL) {
-        return err_set(e, ERR_USAGE, "--data and --url exclude each other");
+        return err_set(e, ERR_USAGE, "--data and --url cannot be combined");
     }
     struct client *c = calloc(1, sizeof *c);
     if (c == NULL) {

@@ -116,7 +116,7 @@ static int scan_event(struct events *in, struct err *e)
         } else if (is_space(c)) {
             in->line += c == '\n';
         } else if (c == '{' && s.previous != ':' && s.previous != ',' && s.previous != '[') {
-            return bad(in, s.line, "this event is incomplete or lacks a comma", e);
+            return bad(in, s.line, "this object is incomplete or lacks a comma", e);
         } else {
             s.in_string = c == '"';
             s.depth += c == '{' || c == '[';
@@ -128,7 +128,7 @@ static int scan_event(struct events *in, struct err *e)
     in->unread = slice_from(in->unread, n);
     in->scan = s;
     if (in->raw.failed) {
-        return bad(in, s.line, "the event is larger than the 32 MiB a request may have", e);
+        return bad(in, s.line, "the object exceeds the request limit of 32 MiB", e);
     }
     return s.depth == 0;
 }
@@ -142,21 +142,21 @@ static int scan_separator(struct events *in, struct err *e)
     if (is_space(c)) {
         in->line += c == '\n';
     } else if (in->state == EVENTS_ARRAY_CLOSED) {
-        return bad(in, in->line, "text behind the array", e);
+        return bad(in, in->line, "unexpected text after the array", e);
     } else if (c == '[' && in->state == EVENTS_UNKNOWN) {
         in->state = EVENTS_ARRAY_FIRST;
     } else if (c == ']' && (in->state == EVENTS_ARRAY_FIRST || in->state == EVENTS_ARRAY_NEXT)) {
         in->state = EVENTS_ARRAY_CLOSED;
     } else if (in->state == EVENTS_ARRAY_NEXT) {
         in->state = EVENTS_ARRAY_COMMA;
-        return c == ',' ? 0 : bad(in, in->line, "expected ',' or ']' behind an event", e);
+        return c == ',' ? 0 : bad(in, in->line, "expected ',' or ']' after an object", e);
     } else if (c == '{') {
         in->state = in->state <= EVENTS_LINES ? EVENTS_LINES : EVENTS_ARRAY_NEXT;
         in->scan = (struct events_scan){.line = in->line, .depth = 1, .previous = c};
         buf_clear(&in->raw);
         buf_put_char(&in->raw, c);
     } else {
-        return bad(in, in->line, "an event must be a JSON object", e);
+        return bad(in, in->line, "expected a JSON object", e);
     }
     return 0;
 }
@@ -164,7 +164,7 @@ static int scan_separator(struct events *in, struct err *e)
 static int end_input(struct events *in, struct err *e)
 {
     if (in->scan.depth > 0) {
-        return bad(in, in->scan.line, "the file ends inside this event", e);
+        return bad(in, in->scan.line, "the file ends inside this object", e);
     }
     if (in->state > EVENTS_LINES && in->state != EVENTS_ARRAY_CLOSED) {
         return bad(in, in->line, "the file ends inside the array", e);
@@ -179,7 +179,8 @@ static int canonical_event(struct events *in, uint64_t line, struct slice *event
     buf_clear(&in->canonical);
     int r = canon_json(in->canon, buf_slice(&in->raw), &in->canonical, &at);
     if (r == ERR_NO_MEMORY) {
-        return bad(in, line, "no memory for this event, or its canonical form is over 32 MiB", e);
+        return bad(in, line, "out of memory for this object, or its canonical form is over 32 MiB",
+                   e);
     }
     if (r != 0) {
         uint64_t at_line = line;

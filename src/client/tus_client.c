@@ -69,7 +69,7 @@ static void describe(struct tus_upload *u, const char *method, const struct tus_
         return;
     }
     tus_first_line(body, line, sizeof line);
-    (void)err_set(&u->err, ERR_REFUSED, "%.100s answered %u to %s%s%s", client_where(u->client),
+    (void)err_set(&u->err, ERR_REFUSED, "%.100s returned %u to %s%s%s", client_where(u->client),
                   a->status, method, line[0] != '\0' ? ": " : "", line);
 }
 
@@ -130,7 +130,7 @@ static enum step wait_again(struct tus_upload *u, uint64_t started_ns, uint64_t 
         return FAILED;
     }
     if (pause >= NOTE_MS) {
-        output_error(u->client->verb, "%s; trying again in %llu s", u->err.text,
+        output_error(u->client->verb, "%s; retrying in %llu s", u->err.text,
                      (unsigned long long)((pause + 500) / 1000));
     }
     if (!interrupt_pause_ms(pause)) {
@@ -218,7 +218,7 @@ static enum step judge_patch(struct tus_upload *u, const struct tus_answer *a,
         if (a->has_offset && a->offset < u->content->size) {
             bool more = a->offset > u->offset;
             note_offset(u, a->offset);
-            describe(u, "PATCH, and took only a part of it", a);
+            describe(u, "PATCH, but accepted only part of it", a);
             return more ? AT_ONCE : AGAIN;
         }
         return fetch_receipt(u, receipt);

@@ -14,7 +14,7 @@
 static int check_file(const struct tus_content *c, const struct os_stat *st, struct err *e)
 {
     if (!S_ISREG(st->mode)) {
-        return err_set(e, ERR_USAGE, "%.200s: is no regular file", c->name);
+        return err_set(e, ERR_USAGE, "%.200s: is not a regular file", c->name);
     }
     return 0;
 }
@@ -34,7 +34,7 @@ static int read_all(const struct tus_content *c, struct blake3 *h, void *piece, 
         } else if (n < 0) {
             r = err_os(e, (int)n, "read", c->name);
         } else if (n == 0) {
-            r = err_set(e, ERR_USAGE, "%.200s: became shorter while it was read", c->name);
+            r = err_set(e, ERR_USAGE, "%.200s: was truncated while it was read", c->name);
         } else {
             blake3_add(h, piece, (size_t)n);
             at += (uint64_t)n;
@@ -79,9 +79,7 @@ int tus_content_open(struct tus_content *c, const char *name, struct err *e)
     }
     if (st.size != c->size || st.mtime_ms != c->mtime_ms) {
         return err_set(e, ERR_USAGE,
-                       "%.200s: changed while it was read; hand it over when it is "
-                       "finished",
-                       name);
+                       "%.200s: changed while it was read; upload it once it is complete", name);
     }
     blake3_end(&h, digest);
     memcpy(c->checksum, TUS_CHECKSUM_PREFIX, sizeof TUS_CHECKSUM_PREFIX - 1);

@@ -140,7 +140,7 @@ static size_t on_read(char *p, size_t size, size_t n, void *ctx)
         if (got < 0) {
             (void)err_os(x->err, (int)got, "read", x->req->content->name);
         } else {
-            (void)err_set(x->err, ERR_IO, "%.200s: became shorter while it was sent",
+            (void)err_set(x->err, ERR_IO, "%.200s: was truncated while it was sent",
                           x->req->content->name);
         }
         return CURL_READFUNC_ABORT;
@@ -244,8 +244,8 @@ static enum tus_outcome judge(struct exchange *x, CURLcode r)
     }
     enum client_failure failure = client_failure_of(r);
     client_failure_text(x->client, failure,
-                        x->silent             ? "no answer in time"
-                        : x->too_big          ? "the answer is too long to be one"
+                        x->silent             ? "the request timed out"
+                        : x->too_big          ? "the response is too long"
                         : x->error[0] != '\0' ? x->error
                                               : curl_easy_strerror(r),
                         x->err);

@@ -40,7 +40,8 @@ int tus_session_dir(struct buf *out, const char *given, bool make, struct err *e
     } else if (home != NULL && home[0] == '/') {
         buf_printf(out, "%s/.local/state/" SUBDIRECTORY, home);
     } else {
-        return err_set(e, ERR_USAGE, "there is no HOME to keep sessions in; use --session DIR");
+        return err_set(e, ERR_USAGE,
+                       "HOME is not set, so upload sessions cannot be saved; use --session DIR");
     }
     buf_put_char(out, '\0');
     if (out->failed) {
@@ -48,7 +49,7 @@ int tus_session_dir(struct buf *out, const char *given, bool make, struct err *e
     }
     char *path = out->ptr + start;
     if (strlen(path) + 64 > TUS_PATH_MAX) {
-        return err_set(e, ERR_USAGE, "the name of the sessions' directory is too long");
+        return err_set(e, ERR_USAGE, "the path of the session directory is too long");
     }
     for (char *slash = path; make && slash != NULL;) {
         slash = strchr(slash + 1, '/');
@@ -59,7 +60,8 @@ int tus_session_dir(struct buf *out, const char *given, bool make, struct err *e
         if (slash != NULL) {
             *slash = '/';
         } else if (r < 0) {
-            return err_os(e, r, "make directory", path); /* of a parent that fails it is the same */
+            return err_os(e, r, "create directory",
+                          path); /* of a parent that fails it is the same */
         }
     }
     return 0;
@@ -232,7 +234,7 @@ static int read_session(int fd, const char *path, struct tus_session *s, struct 
     if (n < 0) {
         r = err_os(e, (int)n, "read", path);
     } else if (n == SESSION_BYTES_MAX || !parse_session(slice_of(text, (size_t)n), s)) {
-        r = err_set(e, ERR_CORRUPT, "%.250s: is no session of an upload", path);
+        r = err_set(e, ERR_CORRUPT, "%.250s: is not an upload session file", path);
     }
     free(text);
     return r;

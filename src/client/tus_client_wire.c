@@ -90,7 +90,7 @@ int tus_resolve(const char *request_url, const char *location, bool socket, char
                   curl_url_set(u, CURLUPART_FRAGMENT, NULL, 0) == CURLUE_OK;
     text = parsed ? part_of(u, CURLUPART_URL, 0) : NULL;
     if (text == NULL || !tus_object_id(text, id)) {
-        (void)err_set(e, r, "the Location \"%.120s\" is no URL of an upload", location);
+        (void)err_set(e, r, "the Location \"%.120s\" is not an upload URL", location);
         goto out;
     }
     if (!same_origin(base, u)) {
@@ -215,14 +215,14 @@ int tus_receipt_take(struct slice json, const struct tus_session *s, struct buf 
     if (r == ERR_NO_MEMORY) {
         (void)err_set(e, r, "out of memory");
     } else if (r != 0 || json_type_of(receipt) != JSON_OBJECT) {
-        r = err_set(e, ERR_REFUSED, "what the server sent as the receipt is none");
+        r = err_set(e, ERR_REFUSED, "the server sent an invalid receipt");
     } else if (!text_is(receipt, SLICE("object_id"), s->object_id)) {
         r = err_set(e, ERR_REFUSED, "the receipt is for another object");
     } else if (!text_is(receipt, SLICE("checksum"), s->checksum)) {
-        r = err_set(e, ERR_REFUSED, "the receipt is for other bytes: its checksum is not ours");
+        r = err_set(e, ERR_REFUSED, "the receipt's checksum does not match the file");
     } else if (!json_member(receipt, SLICE("size_bytes"), &value) || !json_u64(value, &size) ||
                size != s->size_bytes) {
-        r = err_set(e, ERR_REFUSED, "the receipt is for another size");
+        r = err_set(e, ERR_REFUSED, "the receipt's size does not match the file");
     } else {
         /* As the server has it, unless that would be several lines. */
         buf_clear(out);

@@ -113,7 +113,7 @@ static void tell_failure(const struct tus_job *j, const char *file, const char *
 
 void tus_job_skip(const struct tus_job *j, const char *file)
 {
-    tell_failure(j, file, TUS_CODE_STOPPED, "not tried: a signal came", NULL, NULL);
+    tell_failure(j, file, TUS_CODE_STOPPED, "not attempted: stopped by a signal", NULL, NULL);
 }
 
 void tus_job_refuse(const struct tus_job *j, const char *operand, const char *why)
@@ -127,9 +127,9 @@ static void print_way_on(const struct tus_job *j, const struct tus_upload *u,
     if (kept->fd < 0) {
         return;
     }
-    output_error(j->target.verb, "go on with: tallyman resume %.1500s", kept->path);
+    output_error(j->target.verb, "continue with: tallyman resume %.1500s", kept->path);
     if (u->expires[0] != '\0') {
-        output_error(j->target.verb, "the server keeps what it has until %s", u->expires);
+        output_error(j->target.verb, "the server keeps the partial upload until %s", u->expires);
     }
 }
 
@@ -144,7 +144,7 @@ static void print_hint(const struct tus_job *j, const struct tus_upload *u)
         place = "";
     }
     output_error(j->target.verb,
-                 "%.200s: accepted; how it goes on: tallyman artifact %.255s%s%.900s",
+                 "%.200s: accepted; track its delivery with: tallyman artifact %.255s%s%.900s",
                  u->content->name, u->session.object_id, option, place);
 }
 
@@ -176,13 +176,12 @@ static bool conclude(const struct tus_job *j, const struct tus_upload *u, struct
         }
         break;
     case TUS_REFUSED:
-        output_error(verb, "%.200s: %s; the upload is over", name, u->err.text);
+        output_error(verb, "%.200s: %s; the upload cannot be resumed", name, u->err.text);
         tus_session_remove(kept);
         break;
     case TUS_GONE:
-        output_error(verb,
-                     "%.200s: the server does not have this upload any more (%s); put it again",
-                     name, u->err.text);
+        output_error(verb, "%.200s: the server no longer has this upload (%s); put it again", name,
+                     u->err.text);
         tus_session_remove(kept);
         break;
     case TUS_FAILED:
@@ -244,7 +243,8 @@ static enum tus_end make_upload(const struct tus_job *j, struct tus_upload *u,
     enum tus_end end = tus_create(u);
     if (end == TUS_ACCEPTED && j->dir.len > 0 &&
         tus_session_write(j->dir.ptr, &u->session, kept, &e) != 0) {
-        output_error(j->target.verb, "%s; if this upload is interrupted it begins anew", e.text);
+        output_error(j->target.verb,
+                     "%s; if interrupted, this upload will restart from the beginning", e.text);
     }
     return end;
 }
@@ -277,10 +277,9 @@ static bool put_content(struct tus_job *j, struct tus_upload *u)
         j->started = true;
         end = tus_send(u);
         if (end == TUS_GONE && made < MADE_MAX) {
-            output_error(
-                j->target.verb,
-                "%.200s: the server does not have the upload any more (%s); beginning anew",
-                u->content->name, u->err.text);
+            output_error(j->target.verb,
+                         "%.200s: the server no longer has the upload (%s); starting over",
+                         u->content->name, u->err.text);
             tus_session_remove(&kept);
         }
     }
@@ -378,10 +377,9 @@ static bool resume_content(const struct tus_job *j, struct tus_upload *u, struct
     const struct tus_session *s = &u->session;
     if (u->content->size != s->size_bytes || strcmp(u->content->checksum, s->checksum) != 0) {
         output_error(j->target.verb,
-                     "%.200s: is not what it was when its upload began; put it again, and remove "
-                     "%.500s",
+                     "%.200s: has changed since its upload began; put it again, and remove %.500s",
                      s->file, kept->path);
-        tell_failure(j, s->file, TUS_CODE_FILE, "it is not what it was when its upload began", NULL,
+        tell_failure(j, s->file, TUS_CODE_FILE, "the file has changed since its upload began", NULL,
                      NULL);
         tus_session_leave(kept);
         return false;

@@ -36,7 +36,7 @@ int config_strip_comments(char *text, size_t len, struct err *e)
                 end++;
             }
             if (end + 1 >= len) {
-                return err_set_at(e, ERR_JSON, i, "a comment begins here and does not end");
+                return err_set_at(e, ERR_JSON, i, "unterminated comment");
             }
             for (; i < end + 2; i++) {
                 text[i] = text[i] == '\n' ? '\n' : ' ';
@@ -162,8 +162,8 @@ static int set_member(struct config *c, const char *path, unsigned line, struct 
     int shown = name.len > 60 ? 60 : (int)name.len;
     enum config_key k;
     if (!find_key(name, &k)) {
-        return err_set(e, ERR_USAGE, "%.150s:%u: key \"%.*s\": there is no such key", path, line,
-                       shown, name.ptr);
+        return err_set(e, ERR_USAGE, "%.150s:%u: key \"%.*s\": unknown setting", path, line, shown,
+                       name.ptr);
     }
     struct buf text;
     struct err why = {0};

@@ -122,7 +122,7 @@ static int check_url(const char *text, bool bare, struct err *e)
     }
     for (const char *p = text; *p != '\0'; p++) {
         if (*p <= ' ' || *p > '~' || strchr("\"<>\\^`{|}", *p) != NULL) {
-            return err_set(e, ERR_USAGE, "has a character that a URL cannot have");
+            return err_set(e, ERR_USAGE, "contains a character that is not allowed in a URL");
         }
     }
     const char *host = text + (http ? 7 : 8);
@@ -163,7 +163,7 @@ static int set_text(struct config *c, enum config_key k, const char *text, struc
         }
     }
     if (archive && !transfer_is_https(text) && !transfer_is_loopback(text)) {
-        return err_set(e, ERR_USAGE, "must begin with https:// (http:// to this machine only)");
+        return err_set(e, ERR_USAGE, "must begin with https:// (http:// only on loopback)");
     }
     while (bare && len > 0 && text[len - 1] == '/') {
         len--; /* paths that are put behind it begin with one */

@@ -97,7 +97,7 @@ bool deliver_stopping(struct deliver *d)
     if (!atomic_load(&d->stop) && os_epoll_wait(d->stop_ep, &event, 1, 0) > 0 &&
         !atomic_exchange(&d->stop, true)) {
         log_line(LOG_INFO, "deliver", "stopping%s",
-                 event.data.fd == d->options->parent_fd ? ": the parent has gone" : "");
+                 event.data.fd == d->options->parent_fd ? ": the parent process exited" : "");
     }
     return atomic_load(&d->stop);
 }
@@ -122,7 +122,7 @@ static int start_waiting(struct deliver *d, struct err *e)
     d->wait_ep = os_epoll_create();
     d->finished_fd = os_eventfd();
     if (d->signal_fd < 0 || d->stop_ep < 0 || d->wait_ep < 0 || d->finished_fd < 0) {
-        return err_set(e, ERR_IO, "no descriptors for signals and waiting");
+        return err_set(e, ERR_IO, "cannot create descriptors for signals and polling");
     }
     r = watch_for(d->stop_ep, d->signal_fd, e);
     if (r == 0 && d->options->parent_fd >= 0) {
@@ -146,7 +146,7 @@ static int take_lock(struct deliver *d, struct err *e)
     }
     r = os_flock(d->lock_fd, LOCK_EX | LOCK_NB);
     if (r == -EWOULDBLOCK) {
-        return err_set(e, ERR_LOCKED, "another tallyman deliver is at work on %s",
+        return err_set(e, ERR_LOCKED, "another tallyman deliver is running on %s",
                        d->options->data);
     }
     return r < 0 ? err_os(e, r, "lock", path) : 0;
@@ -182,7 +182,7 @@ static int start_watch(struct deliver *d, const char *name)
     if (fd >= 0 && watch_for(d->wait_ep, fd, &e) == 0) {
         return fd;
     }
-    log_line(LOG_WARN, "deliver", "%s cannot be watched: it is read every few seconds", path);
+    log_line(LOG_WARN, "deliver", "%s cannot be watched; polling it every few seconds", path);
     if (fd >= 0) {
         (void)os_close(fd);
     }
@@ -252,7 +252,8 @@ static void discard(const char *data)
         log_line(LOG_ERROR, "deliver", "%s", e.text);
     } else {
         log_line(LOG_ERROR, "deliver",
-                 "%s is damaged; it is put aside, and the next start makes it anew", DELIVERY_FILE);
+                 "%s is damaged; it is moved aside and will be rebuilt at the next start",
+                 DELIVERY_FILE);
     }
 }
 

@@ -14,7 +14,7 @@
 #include "base/log.h"
 #include "deliverer/deliver_internal.h"
 
-#define WAY_OUT_RECEIPT "put the receipt back and ask: tallyman park retry ID"
+#define WAY_OUT_RECEIPT "restore the receipt file, then: tallyman park retry ID"
 
 /* ---- the build ---- */
 
@@ -26,13 +26,13 @@ static int receipt_again(struct deliver_slot *s, struct delivery_artifact *a)
     int r = receipt_load(s->d->uploads, slice_cstr(a->object_id), &receipt, &s->why);
 
     if (r == ERR_NOT_FOUND) {
-        return err_set(&s->why, ERR_NOT_FOUND, "its receipt is not there");
+        return err_set(&s->why, ERR_NOT_FOUND, "its receipt is missing");
     }
     if (r < 0) {
         return r;
     }
     if (strcmp(receipt.checksum, a->checksum) != 0 || receipt.size_bytes != a->size_bytes) {
-        return err_set(&s->why, ERR_CORRUPT, "its receipt is not the one it was accepted with");
+        return err_set(&s->why, ERR_CORRUPT, "its receipt has changed since it was accepted");
     }
     a->accepted_at = receipt.accepted_at;
     return 0;
@@ -136,7 +136,7 @@ static int isolate(struct deliver_slot *s, struct err *e)
     int r;
 
     if (bad == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for bad members");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for bad members");
     }
     for (unsigned i = 0; i < b->bad_count; i++) {
         const struct package_bad *from = &b->bad[i];
@@ -169,7 +169,7 @@ static int failed(struct deliver_slot *s, struct err *e)
         return delivery_index_build_park(s->d->index, id, now_ms / 1000, s->why.text, s->way_out,
                                          e);
     }
-    log_line(LOG_WARN, "deliver", "%.*s is not packaged: %s; try %u, the next in %llu s",
+    log_line(LOG_WARN, "deliver", "%.*s could not be packaged: %s; attempt %u, retrying in %llu s",
              DELIVER_SHORT_ID, label, shown, n, (unsigned long long)wait_ms / 1000);
     return delivery_index_build_retry(s->d->index, id, now_ms / 1000, now_ms + (int64_t)wait_ms,
                                       s->why.text, e);

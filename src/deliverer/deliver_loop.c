@@ -307,8 +307,8 @@ int deliver_finish(struct deliver *d, bool index_ok, bool *left_behind, struct e
     }
     if (*left_behind) {
         log_line(LOG_WARN, "deliver",
-                 "a call of the system or of the far end does not return: its thread is left "
-                 "behind, and what it was sending is taken up again by the next start");
+                 "a system call or a request to the destination is stuck; abandoning its thread. "
+                 "The delivery resumes at the next start");
     }
     return r;
 }

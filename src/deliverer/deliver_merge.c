@@ -64,7 +64,7 @@ static int restore(struct plans *p, const char *package_id)
         return err_set(p->e, r, DELIVERY_PACKAGES "/%.*s... cannot be read: %s", DELIVER_SHORT_ID,
                        package_id, shown);
     }
-    log_line(LOG_ERROR, "deliver", DELIVERY_PACKAGES "/%.*s... is not believed: %s",
+    log_line(LOG_ERROR, "deliver", DELIVERY_PACKAGES "/%.*s... is invalid and was ignored: %s",
              DELIVER_SHORT_ID, package_id, shown);
     return 0;
 }
@@ -107,7 +107,7 @@ int deliver_plans(struct deliver *d, struct err *e)
     if (r < 0) {
         delivery_index_undo(d->index);
     } else if (p.added > 0) {
-        log_line(LOG_INFO, "deliver", "%" PRIu64 " merged packages are known from their plans",
+        log_line(LOG_INFO, "deliver", "%" PRIu64 " merged packages were recovered from their plans",
                  p.added);
     }
     return r;
@@ -138,8 +138,7 @@ static void warn(struct deliver *d, const char *project, const struct err *why)
     if (d->choose_warned_ns == 0 || now_ns - d->choose_warned_ns >= WARN_EVERY_NS) {
         d->choose_warned_ns = now_ns;
         deliver_shown(shown, why->text);
-        log_line(LOG_WARN, "deliver", "project %s: what waits is not packaged now: %s", project,
-                 shown);
+        log_line(LOG_WARN, "deliver", "project %s: packaging is postponed: %s", project, shown);
     }
 }
 
@@ -159,7 +158,7 @@ static int choose_of(struct deliver *d, const char *project, int64_t *due_ms, st
         r = delivery_index_choose(d->index, project, &rule, deliver_now_ms(), &made, due_ms, e);
         if (r == 0 && made > 0) {
             d->news = true;
-            log_line(LOG_INFO, "deliver", "project %s: %u new packages are to be built", project,
+            log_line(LOG_INFO, "deliver", "project %s: %u new packages are scheduled", project,
                      made);
         }
     }

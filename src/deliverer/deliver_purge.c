@@ -44,7 +44,7 @@ static int receipt_again(struct deliver_slot *s, struct delivery_artifact *a)
         return r;
     }
     if (strcmp(receipt.checksum, a->checksum) != 0 || receipt.size_bytes != a->size_bytes) {
-        return err_set(&s->why, ERR_CORRUPT, "its receipt is not the one it was accepted with");
+        return err_set(&s->why, ERR_CORRUPT, "its receipt has changed since it was accepted");
     }
     a->accepted_at = receipt.accepted_at;
     return 0;
@@ -82,7 +82,7 @@ static int purge_done(struct deliver_slot *s, bool *again, struct err *e)
 
     *again = false;
     if (s->result == 0) {
-        log_line(LOG_INFO, "deliver", "%.*s: its local bytes are gone, %" PRIu64 " of them",
+        log_line(LOG_INFO, "deliver", "%.*s: removed the local copy (%" PRIu64 " bytes)",
                  DELIVER_SHORT_ID, delivery_plan_label(&s->work.plan), s->work.plan.file[0].size);
         return delivery_index_purged(s->d->index, package_id, now_ms / 1000, e);
     }
@@ -90,7 +90,7 @@ static int purge_done(struct deliver_slot *s, bool *again, struct err *e)
         return 0; /* it is due still */
     }
     deliver_shown(shown, s->why.text);
-    log_line(LOG_WARN, "deliver", "%.*s: its local bytes stay for now: %s", DELIVER_SHORT_ID,
+    log_line(LOG_WARN, "deliver", "%.*s: cannot remove the local copy yet: %s", DELIVER_SHORT_ID,
              delivery_plan_label(&s->work.plan), shown);
     return delivery_index_purge_retry(s->d->index, package_id, now_ms / 1000, now_ms + AGAIN_MS,
                                       s->why.text, e);
@@ -122,7 +122,7 @@ static int take_proof(struct proofs *p, const char *package_id)
 
     if (r < 0) {
         deliver_shown(shown, why.text);
-        log_line(LOG_ERROR, "deliver", PROOF_FOLDER "/%.*s... is not believed: %s",
+        log_line(LOG_ERROR, "deliver", PROOF_FOLDER "/%.*s... is invalid and was ignored: %s",
                  DELIVER_SHORT_ID, package_id, shown);
         return 0;
     }
@@ -130,8 +130,8 @@ static int take_proof(struct proofs *p, const char *package_id)
     proof_free(&proof);
     if (r == ERR_REFUSED) {
         deliver_shown(shown, p->e->text);
-        log_line(LOG_ERROR, "deliver", PROOF_FOLDER "/%.*s... is not followed: %s",
-                 DELIVER_SHORT_ID, package_id, shown);
+        log_line(LOG_ERROR, "deliver", PROOF_FOLDER "/%.*s... was ignored: %s", DELIVER_SHORT_ID,
+                 package_id, shown);
         p->e->code = 0; /* each() */
         return 0;
     }
@@ -190,7 +190,8 @@ int deliver_proofs(struct deliver *d, struct err *e)
     if (r < 0) {
         delivery_index_undo(d->index);
     } else if (p.added > 0) {
-        log_line(LOG_INFO, "deliver", "%" PRIu64 " packages are known from their proofs", p.added);
+        log_line(LOG_INFO, "deliver", "%" PRIu64 " packages were recovered from their proofs",
+                 p.added);
     }
     return r;
 }

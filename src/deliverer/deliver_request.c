@@ -70,13 +70,13 @@ static int act(struct asking *a, const struct request *request)
         a->d->choose_now = true;
         if (request->kind == REQUEST_IDENTITY && !found) {
             log_line(LOG_WARN, "deliver",
-                     "%.*s was asked for as an identity package, and is none that waits or is "
-                     "parked by another packager",
+                     "%.*s: ignoring the identity request: the file is not waiting for or parked "
+                     "by another packager",
                      DELIVER_SHORT_ID, request->object_id);
             return 0;
         }
         log_line(found ? LOG_INFO : LOG_WARN, "deliver",
-                 found ? "%.*s is due now: somebody asked for it"
+                 found ? "%.*s is due now: a retry was requested"
                        : "%.*s was asked for, and is not known here",
                  DELIVER_SHORT_ID, request->object_id);
     }
@@ -110,8 +110,7 @@ static int each(void *ctx, const char *name)
         a->r = act(a, &request);
     } else {
         deliver_shown(shown, name);
-        log_line(LOG_WARN, "deliver", REQUESTS_FOLDER "/%s asks for nothing that is known here",
-                 shown);
+        log_line(LOG_WARN, "deliver", REQUESTS_FOLDER "/%s is not a recognized request", shown);
     }
     if (a->r == 0) {
         path_of(a->d, path, name);

@@ -48,7 +48,7 @@ static int skip(struct scan *s, const char *name, const char *reason)
     deliver_shown(why, reason); /* it may name a path with the id */
     r = delivery_index_skip(s->d->index, name, reason, deliver_now_ms() / 1000, &first, s->e);
     if (r == 0 && first) {
-        log_line(LOG_WARN, "deliver", "receipts/%s is left out: %s", text, why);
+        log_line(LOG_WARN, "deliver", "receipts/%s was skipped: %s", text, why);
     }
     return r;
 }
@@ -129,7 +129,7 @@ static int take(struct scan *s, const char *name, struct slice id)
         return later(s, name, &why);
     }
     if (receipt.size_bytes > INT64_MAX) {
-        return skip(s, name, "its size is none");
+        return skip(s, name, "its size is invalid");
     }
     memset(&a, 0, sizeof a);
     memcpy(a.object_id, receipt.object_id, sizeof a.object_id);
@@ -177,7 +177,7 @@ static int each(void *ctx, const char *name)
     }
     if (len != UPLOAD_ID_LEN + TAIL_LEN || strcmp(name + UPLOAD_ID_LEN, TAIL) != 0 ||
         !upload_id_ok(slice_of(name, UPLOAD_ID_LEN))) {
-        return skip(s, name, "its name is none of a receipt");
+        return skip(s, name, "its name is not a receipt's file name");
     }
     memcpy(id, name, UPLOAD_ID_LEN);
     id[UPLOAD_ID_LEN] = '\0';
@@ -205,7 +205,7 @@ static int finish(struct scan *s, int r)
     if (r < 0) {
         delivery_index_undo(s->d->index);
     } else if (s->added > 0) {
-        log_line(LOG_INFO, "deliver", "%llu accepted artifacts are new",
+        log_line(LOG_INFO, "deliver", "found %llu newly accepted artifacts",
                  (unsigned long long)s->added);
     }
     return r;

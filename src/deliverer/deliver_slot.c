@@ -91,7 +91,7 @@ static struct deliver_slot *slot_new(struct deliver *d, enum delivery_lane lane)
             free(s->piece);
         }
         free(s);
-        log_line(LOG_WARN, "deliver", "no memory for another thread");
+        log_line(LOG_WARN, "deliver", "out of memory for another thread");
         return NULL;
     }
     return s;
@@ -174,7 +174,7 @@ struct deliver_slot *deliver_slot_finished(struct deliver *d)
         struct deliver_slot *s = d->slot[i];
         if (s != NULL && s->used && atomic_load(&s->finished)) {
             if (s->stuck) {
-                log_line(LOG_INFO, "deliver", "%.*s came back", DELIVER_SHORT_ID,
+                log_line(LOG_INFO, "deliver", "%.*s is no longer stuck", DELIVER_SHORT_ID,
                          s->work.artifact.object_id);
             }
             d->news = true;
@@ -228,8 +228,8 @@ static void look_stuck(struct deliver *d, struct deliver_slot *s, uint64_t now_n
     d->news = true;
     delivery_index_stuck(d->index, s->work.plan.package_id);
     log_line(LOG_ERROR, "deliver",
-             "%.*s hangs since %" PRIu64 " s, in a call of the system or of the far end: project "
-             "%s waits for it, others do not",
+             "%.*s has been stuck for %" PRIu64
+             " s in a system call or at the destination; only project %s is blocked",
              DELIVER_SHORT_ID, s->work.artifact.object_id, silent_ns / NS_PER_S,
              s->work.artifact.project);
 }
@@ -299,7 +299,7 @@ static int show(struct deliver *d, uint64_t now_ns, struct err *e)
     if (r < 0 && usable &&
         (d->show_warned_ns == 0 || now_ns - d->show_warned_ns >= WARN_EVERY_NS)) {
         d->show_warned_ns = now_ns;
-        log_line(LOG_WARN, "deliver", "what is running cannot be told: %s", why.text);
+        log_line(LOG_WARN, "deliver", "cannot record running tasks: %s", why.text);
     }
     return usable ? 0 : err_set(e, r, "%s", why.text);
 }

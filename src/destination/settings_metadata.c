@@ -48,7 +48,7 @@ static int put_text(struct slice key, unsigned i, struct slice value, struct buf
         return say_value(e, key, i, "it must be a string");
     }
     if (i == DESTINATION_VALUES_MAX) {
-        return say(e, key, "it has at most 99 values");
+        return say(e, key, "it may have at most 99 values");
     }
     json_unescape(inner, &text);
     if (text.failed) {
@@ -124,7 +124,7 @@ static int expand_value(struct slice key, unsigned i, struct slice inner,
     } else if (destination_metadata_value(buf_slice(&text), &why) < 0) {
         r = say_value(e, key, i, why.text);
     } else if (*header_bytes > DESTINATION_HEADERS_MAX - DESTINATION_HEADERS_OTHER) {
-        r = say_value(e, key, i, "as headers, up to here, it takes more than 7168 bytes");
+        r = say_value(e, key, i, "the metadata exceeds 7168 bytes as headers at this key");
     } else {
         buf_put_cstr(out, i == 0 ? "" : ",");
         json_put_string(out, buf_slice(&text));
@@ -148,7 +148,7 @@ static int expand_list(struct slice key, struct slice list, const struct templat
                 : say_value(e, key, i, "it is not one of at most 99 texts");
         i++;
     }
-    return it.bad || i == 0 ? say(e, key, "it is no list of texts") : r;
+    return it.bad || i == 0 ? say(e, key, "it must be an array of strings") : r;
 }
 
 int settings_metadata_expand(struct slice metadata, const struct template_values *v,

@@ -201,17 +201,16 @@ bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES])
     sql_shape(sql, &shape);
     first = (struct sql_token){.kind = SQL_WORD, .text = shape.first};
     if (shape.odd_name) {
-        return refuse(reason, "a name with a backslash or control character, or an open quote",
+        return refuse(reason,
+                      "a name contains a backslash or control character, or a quote is not closed",
                       (struct slice){0});
     }
     if (!sql_is_word(&first, "SELECT") && !sql_is_word(&first, "WITH") &&
         !slice_eq(shape.first, SLICE("("))) {
-        return refuse(reason, "only SELECT statements are answered, not ", shape.first);
+        return refuse(reason, "only SELECT statements are allowed, not ", shape.first);
     }
     if (shape.format.len != 0) {
-        return refuse(reason,
-                      "the form of the answer is asked for beside the statement, not by "
-                      "FORMAT ",
+        return refuse(reason, "choose the result format in the request, not with FORMAT ",
                       shape.format);
     }
     return true;
@@ -261,14 +260,14 @@ static bool function_passes(struct slice name, bool of_table, char reason[GATE_R
 {
     if (of_table) {
         return is_among(name, table_functions, COUNT(table_functions), false) ||
-               refuse(reason, "this table function is not open to projects: ", name);
+               refuse(reason, "this table function is not allowed: ", name);
     }
     if (is_among(name, tables_elsewhere, COUNT(tables_elsewhere), true)) {
-        return refuse(reason, "this table function is not open to projects: ", name);
+        return refuse(reason, "this table function is not allowed: ", name);
     }
     if (reaches(name) || is_among(name, telling, COUNT(telling), false) ||
         (name.len > 1 && name.ptr[0] == '_' && name.ptr[1] == '_')) {
-        return refuse(reason, "this function is not open to projects: ", name);
+        return refuse(reason, "this function is not allowed: ", name);
     }
     return true;
 }
@@ -276,7 +275,7 @@ static bool function_passes(struct slice name, bool of_table, char reason[GATE_R
 static bool parameter_passes(struct slice name, char reason[GATE_REASON_BYTES])
 {
     return find(name, ":Identifier").len == 0 ||
-           refuse(reason, "a parameter cannot stand for a name: ", name);
+           refuse(reason, "a parameter cannot be used as an identifier: ", name);
 }
 
 static bool node_passes(const struct node *n, bool in_table, char reason[GATE_REASON_BYTES])
@@ -287,13 +286,13 @@ static bool node_passes(const struct node *n, bool in_table, char reason[GATE_RE
         known = slice_eq(n->kind, slice_cstr(kinds[i]));
     }
     if (!known) {
-        return refuse(reason, "this kind of expression is not open to projects: ", n->kind);
+        return refuse(reason, "this kind of expression is not allowed: ", n->kind);
     }
     if (slice_eq(n->kind, SLICE("Function"))) {
         return function_passes(n->name, in_table, reason);
     }
     if (slice_eq(n->kind, SLICE("Identifier")) && reaches(n->name)) {
-        return refuse(reason, "this name is a function's that is not open to projects: ", n->name);
+        return refuse(reason, "this is the name of a function that is not allowed: ", n->name);
     }
     if (slice_eq(n->kind, SLICE("QueryParameter"))) {
         return parameter_passes(n->name, reason);
@@ -316,11 +315,11 @@ bool gate_tree(struct slice tree, char reason[GATE_REASON_BYTES])
         if (first && (n.depth != 0 || !slice_eq(n.kind, SLICE("SelectWithUnionQuery")) ||
                       !slice_eq(n.children, SLICE("(children 1)")))) {
             return refuse(reason,
-                          "one SELECT, without INTO OUTFILE, FORMAT or SETTINGS, is answered",
+                          "the query must be one SELECT, without INTO OUTFILE, FORMAT or SETTINGS",
                           (struct slice){0});
         }
         if ((line.len == 0 && tree.len != 0) || n.depth >= DEPTH_MAX) {
-            return refuse(reason, "the statement's tree cannot be read", (struct slice){0});
+            return refuse(reason, "the statement's syntax tree cannot be read", (struct slice){0});
         }
         if (line.len != 0 && !node_passes(&n, n.depth == table_depth + 1, reason)) {
             return false;
@@ -328,5 +327,5 @@ bool gate_tree(struct slice tree, char reason[GATE_REASON_BYTES])
         table_depth = slice_eq(n.kind, SLICE("TableExpression")) ? n.depth : DEPTH_MAX;
         first = false;
     }
-    return !first || refuse(reason, "the statement has no tree", (struct slice){0});
+    return !first || refuse(reason, "the statement has no syntax tree", (struct slice){0});
 }

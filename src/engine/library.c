@@ -122,7 +122,7 @@ int library_open(struct library_conn *c, char *const *options, struct err *e)
     c->handle = lib.connect(argc, argv);
     if (c->handle == NULL || *c->handle == NULL) {
         c->handle = NULL;
-        return err_set(e, ERR_IO, "the analytics engine would not open a connection");
+        return err_set(e, ERR_IO, "the analytics engine could not open a connection");
     }
     return 0;
 }

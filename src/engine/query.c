@@ -71,7 +71,7 @@ static bool take_setting(struct query *q, struct slice name, struct slice value,
                          struct query_error *e)
 {
     if (!is_setting_name(name)) {
-        query_fail(e, CODE_UNKNOWN_SETTING, "a URL parameter is no setting's name");
+        query_fail(e, CODE_UNKNOWN_SETTING, "a URL parameter is not a valid setting name");
         return false;
     }
     if (q->setting_count == QUERY_SETTINGS_MAX) {
@@ -107,11 +107,11 @@ static bool take_pair(struct query *q, struct slice name, struct slice value, st
         return take_param(q, slice_from(name, 6), value, e);
     } else if (slice_eq(name, SLICE("compress")) || slice_eq(name, SLICE("decompress"))) {
         if (!slice_eq(value, SLICE("0"))) {
-            query_fail(e, CODE_NOT_IMPLEMENTED, "the native compression is not spoken here");
+            query_fail(e, CODE_NOT_IMPLEMENTED, "native compression is not supported");
             return false;
         }
     } else if (is_among(name, refused, sizeof refused / sizeof *refused)) {
-        query_fail(e, CODE_NOT_IMPLEMENTED, "the URL parameter %.*s is not taken here",
+        query_fail(e, CODE_NOT_IMPLEMENTED, "the URL parameter %.*s is not supported",
                    (int)name.len, name.ptr);
         return false;
     } else if (!is_among(name, dropped, sizeof dropped / sizeof *dropped)) {
@@ -172,7 +172,7 @@ static bool take_limit(struct slice text, uint64_t standard, uint64_t *out, stru
         v = v * 10 + (uint64_t)(text.ptr[i] - '0');
     }
     if (v == 0) {
-        query_fail(e, CODE_BAD_ARGUMENTS, "a limit of the query is no number");
+        query_fail(e, CODE_BAD_ARGUMENTS, "a limit of the query is not a number");
         return false;
     }
     *out = v;
@@ -187,22 +187,22 @@ bool query_take_project(struct query *q, struct slice project, const struct quer
 #undef X
 
     if (!is_project(project)) {
-        query_fail(e, CODE_BAD_ARGUMENTS, "the project's name is none");
+        query_fail(e, CODE_BAD_ARGUMENTS, "the project name is invalid");
         return false;
     }
     if (q->reading) {
-        query_fail(e, CODE_BAD_ARGUMENTS, "a project's query is sent by POST");
+        query_fail(e, CODE_BAD_ARGUMENTS, "a project's query must use POST");
         return false;
     }
     if (q->setting_count != 0 || q->database.len != 0) {
-        query_fail(e, CODE_READONLY, "a project's query takes no settings and no database");
+        query_fail(e, CODE_READONLY, "a project's query cannot set settings or a database");
         return false;
     }
     if (q->format.len == 0) {
         q->format = SLICE("JSON");
     }
     if (!is_among(q->format, formats, sizeof formats / sizeof *formats)) {
-        query_fail(e, CODE_UNKNOWN_FORMAT, "a project's query is not answered in this format");
+        query_fail(e, CODE_UNKNOWN_FORMAT, "this format is not supported for project queries");
         return false;
     }
     q->project = project;

@@ -95,7 +95,7 @@ static bool options_read(struct options *o, int argc, char **argv)
         .parent_fd = UINT64_MAX, .nice = 15, .memory_bytes = MEMORY_BYTES_DEFAULT, .sandbox = 1};
     for (int i = 1; i + 1 < argc; i += 2) {
         if (!take_option(known, sizeof known / sizeof *known, argv[i], argv[i + 1])) {
-            log_line(LOG_ERROR, "engine", "the option %.40s, or its value, is none", argv[i]);
+            log_line(LOG_ERROR, "engine", "unknown option or invalid value: %.40s", argv[i]);
             return false;
         }
     }
@@ -162,7 +162,7 @@ static void *parent_wait(void *ctx)
 
     while (os_read(p->fd, &byte, 1) > 0) {
     }
-    log_line(LOG_INFO, "engine", "the parent has gone: stopping");
+    log_line(LOG_INFO, "engine", "the parent process exited: stopping");
     http_stop(p->server);
     return end_later(NULL);
 }
@@ -186,7 +186,7 @@ static void on_stopping(void *ctx)
 
     (void)ctx;
     if (thread_start(end_later, NULL, &e) != 0) {
-        log_line(LOG_WARN, "engine", "%s: a running statement may hold the end up", e.text);
+        log_line(LOG_WARN, "engine", "%s: a running statement may delay the shutdown", e.text);
     }
 }
 
@@ -196,7 +196,7 @@ static void on_tick(void *ctx)
 {
     if (front_stuck(ctx, os_clock_mono_ns() / 1000000)) {
         log_line(LOG_WARN, "engine",
-                 "a project's query does not end, long past its limit: the engine starts anew");
+                 "a project's query is running far past its time limit: restarting the engine");
         _exit(ENGINE_EXIT_STUCK);
     }
 }
@@ -273,7 +273,7 @@ static int serve(const struct options *o, struct front *front, struct err *e)
         r = listen_all(parent.server, o, e);
     }
     if (r == 0) {
-        log_line(LOG_INFO, "engine", "libchdb %s is ready, queries of projects are %s",
+        log_line(LOG_INFO, "engine", "libchdb %s is ready, project queries are %s",
                  library_version(), front->engine->open ? "open" : "closed");
         r = http_run(parent.server, e);
     }
@@ -314,7 +314,7 @@ static int confine(const struct options *o, struct err *e)
     int r = os_mkdir_exist_ok(o->data, 0700);
 
     if (r != 0) {
-        return err_os(e, r, "make directory", o->data);
+        return err_os(e, r, "create directory", o->data);
     }
     folder_of(o->data, parent);
     sandbox_need(&s, o->data, SANDBOX_READ | SANDBOX_WRITE | SANDBOX_LINK);
@@ -351,7 +351,7 @@ static int run(struct options *o, struct err *e)
     }
     o->socket = o->socket == NULL ? "../engine.sock" : absolute(o->socket);
     if (o->socket == NULL) {
-        (void)err_set(e, ERR_NO_MEMORY, "no memory for the socket's path");
+        (void)err_set(e, ERR_NO_MEMORY, "out of memory for the socket's path");
         return ENGINE_EXIT_START;
     }
     if (library_load(o->library, e) != 0) {

@@ -25,19 +25,19 @@ static const char *message_of(int code)
     case ERR_URI_TOO_LONG:
         return "The request target is too long.";
     case ERR_HEADERS_TOO_LARGE:
-        return "The request head is too large.";
+        return "The request headers are too large.";
     case ERR_NOT_IMPLEMENTED:
         return "The method or transfer coding is not implemented.";
     case ERR_VERSION_NOT_SUPPORTED:
-        return "Only HTTP/1.1 and HTTP/1.0 are spoken here.";
+        return "Only HTTP/1.1 and HTTP/1.0 are supported.";
     case ERR_UNAUTHORIZED:
         return "The request does not have valid authorization.";
     case ERR_NOT_FOUND:
-        return "There is nothing at this path.";
+        return "No endpoint exists at this path.";
     case ERR_METHOD_NOT_ALLOWED:
-        return "The path does not have this method.";
+        return "This method is not allowed at this path.";
     case ERR_EXPECTATION_FAILED:
-        return "Only the expectation 100-continue can be met.";
+        return "Only Expect: 100-continue is supported.";
     case ERR_BODY_TOO_LARGE:
         return "The request body is too large.";
     case ERR_OVERLOADED:

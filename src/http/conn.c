@@ -241,7 +241,7 @@ static void settle_eof(struct http_conn *c)
         http_conn_refuse(c, TAILQ_LAST(&c->queue, http_request_list), ERR_BAD_REQUEST,
                          "The request body ended early.");
     } else if (c->state == HTTP_CONN_HEAD && c->scan.pos != 0) {
-        http_conn_refuse_head(c, ERR_BAD_REQUEST, "The request head ended early.");
+        http_conn_refuse_head(c, ERR_BAD_REQUEST, "The request headers ended early.");
     }
     c->state = HTTP_CONN_DRAIN;
     http_conn_set_dirty(c);

@@ -336,7 +336,8 @@ void http_conn_sweep(struct http_conn *c)
     if (c->head_start_ms != 0) {
         if (now - c->head_start_ms >= limits->head_timeout_ms) {
             metric_add(METRIC_HTTP_TIMEOUTS, 1);
-            http_conn_refuse_head(c, ERR_REQUEST_TIMEOUT, "The request head arrived too slowly.");
+            http_conn_refuse_head(c, ERR_REQUEST_TIMEOUT,
+                                  "The request headers arrived too slowly.");
         }
     } else if (c->queue_count == 0 && now - c->idle_since_ms >= limits->idle_timeout_ms) {
         c->state = HTTP_CONN_DRAIN;

@@ -140,7 +140,7 @@ int http_networks_parse(const char *list, struct http_networks *out, struct err 
         if (!parse_network(part, &out->network[out->count])) {
             int n = (int)(part.len < 60 ? part.len : 60);
             return err_set(e, ERR_USAGE,
-                           "\"%.*s\" is no address, or address/bits, as in 10.0.0.0/8", n,
+                           "\"%.*s\" is not an address or a network such as 10.0.0.0/8", n,
                            part.len > 0 ? part.ptr : "");
         }
         out->count++;

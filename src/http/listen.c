@@ -143,17 +143,16 @@ int http_listen_tcp(struct http_server *s, const char *address, unsigned *port, 
     int fd;
 
     if (!parse_address(address, &a, &len, &loopback)) {
-        return err_set(
-            e, ERR_USAGE,
-            "cannot listen on \"%s\": expected ADDRESS:PORT with a numeric address, as in "
-            "127.0.0.1:8080 or [::1]:8080",
-            address);
+        return err_set(e, ERR_USAGE,
+                       "cannot listen on \"%s\": expected ADDRESS:PORT with a numeric address, "
+                       "such as 127.0.0.1:8080 or [::1]:8080",
+                       address);
     }
     if (!loopback && s->config.token.len == 0) {
-        return err_set(e, ERR_USAGE,
-                       "refusing to listen on %s without a token: only loopback addresses are "
-                       "served to anybody who can reach them; set a token first",
-                       address);
+        return err_set(
+            e, ERR_USAGE,
+            "refusing to listen on %s without a token: set token_file, or use a loopback address",
+            address);
     }
     fd = os_socket(a.any.sa_family, SOCK_STREAM, 0);
     if (fd < 0) {
@@ -395,7 +394,7 @@ void http_listener_accept(struct http_server *s, struct http_listener *l)
             continue; /* that client's trouble, not ours */
         }
         metric_add(METRIC_HTTP_ACCEPT_ERRORS, 1);
-        log_line(LOG_WARN, "http", "cannot accept connections (errno %d); trying again in a second",
+        log_line(LOG_WARN, "http", "cannot accept connections (errno %d); retrying in a second",
                  -fd);
         watch_listeners(s, false);
         return;

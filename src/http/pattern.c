@@ -45,7 +45,7 @@ int http_patterns_make(struct http_server *s, struct err *e)
 
     s->patterns = calloc(n == 0 ? 1 : n, sizeof *s->patterns);
     if (s->patterns == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the routes");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the routes");
     }
     for (size_t i = 0; i < n; i++) {
         s->patterns[i] = pattern_of(&s->config.routes[i]);

@@ -85,7 +85,7 @@ int http_pool_start(struct http_pool *p, unsigned threads, int wake_fd, struct e
     *p = (struct http_pool){.wake_fd = wake_fd};
     p->threads = calloc(threads, sizeof *p->threads);
     if (p->threads == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for worker threads");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for worker threads");
     }
     ensure(pthread_mutex_init(&p->lock, NULL) == 0);
     ensure(pthread_cond_init(&p->more, NULL) == 0);

@@ -78,9 +78,10 @@ static void limit_threads(struct http_server *s, uint64_t limit, uint64_t spare)
 
     if (threads < l->threads_max) {
         l->threads_max = threads != 0 ? (unsigned)threads : 1;
-        log_line(LOG_WARN, "http",
-                 "the limit of open files leaves room for %u requests with a thread of their own",
-                 l->threads_max);
+        log_line(
+            LOG_WARN, "http",
+            "the open file limit allows only %u requests with a dedicated thread; raise ulimit -n",
+            l->threads_max);
     }
 }
 
@@ -102,7 +103,7 @@ static void limit_descriptors(struct http_server *s)
     s->fd_max = limit < INT_MAX / 2 ? (int)limit : INT_MAX / 2;
     if ((unsigned)s->fd_max < s->config.limits.connections_max) {
         log_line(LOG_WARN, "http",
-                 "the limit of open files leaves room for less than %d connections, not for %u",
+                 "the open file limit allows fewer than %d connections, not %u; raise ulimit -n",
                  s->fd_max, s->config.limits.connections_max);
     }
 }
@@ -148,7 +149,7 @@ struct http_server *http_new(const struct http_config *config, struct err *e)
     struct http_server *s = calloc(1, sizeof *s);
 
     if (s == NULL) {
-        (void)err_set(e, ERR_NO_MEMORY, "no memory for the HTTP server");
+        (void)err_set(e, ERR_NO_MEMORY, "out of memory for the HTTP server");
         return NULL;
     }
     ensure(config->limits.workers != 0);
@@ -179,7 +180,7 @@ struct http_server *http_new(const struct http_config *config, struct err *e)
     start_clocks(s);
     s->read_buffer = malloc(HTTP_READ_BYTES);
     if (s->read_buffer == NULL) {
-        (void)err_set(e, ERR_NO_MEMORY, "no memory for the HTTP server");
+        (void)err_set(e, ERR_NO_MEMORY, "out of memory for the HTTP server");
         http_free(s);
         return NULL;
     }

@@ -76,7 +76,8 @@ static struct http_thread *thread_new(struct http_server *s)
     }
     t->wake_fd = os_eventfd();
     if (t->wake_fd < 0) {
-        log_line(LOG_WARN, "http", "no descriptor for a thread (errno %d)", -t->wake_fd);
+        log_line(LOG_WARN, "http", "cannot create a descriptor for a thread (errno %d)",
+                 -t->wake_fd);
         free(t);
         return NULL;
     }
@@ -92,7 +93,7 @@ static struct http_thread *thread_new(struct http_server *s)
     failed = pthread_create(&t->id, NULL, thread_main, t);
     ensure(pthread_sigmask(SIG_SETMASK, &before, NULL) == 0);
     if (failed != 0) {
-        log_line(LOG_WARN, "http", "no thread for a request (errno %d)", failed);
+        log_line(LOG_WARN, "http", "cannot start a thread for a request (errno %d)", failed);
         thread_free(t);
         return NULL;
     }

@@ -52,13 +52,14 @@ static int begin_group(struct journal *j, struct err *e)
     uint64_t last = j->any_group ? j->last_ms : 0;
     last += j->any_group && j->group_number == 0 ? 1 : 0;
     if (last >= TIMEFMT_MS_END) {
-        return err_set(e, ERR_UNSUPPORTED, "the ids leave no room for one behind them");
+        return err_set(e, ERR_UNSUPPORTED, "event ids are exhausted");
     }
     j->group_ms = now > last ? now : last;
     bool ahead = last > now + CLOCK_WARN_MS;
     if (ahead && !j->clock_warned) {
         log_line(LOG_WARN, "journal",
-                 "the clock is %llu ms behind the last event; ids and observed_at stay there",
+                 "the clock is %llu ms behind the last event; ids and observed_at keep that "
+                 "event's time",
                  (unsigned long long)(last - now));
     }
     j->clock_warned = ahead;
@@ -174,7 +175,8 @@ static int stage(struct journal *j, const struct journal_batch *b, const uint8_t
     memcpy(key.fingerprint, fingerprint, 16);
     if (staged_reserve(j) != 0 || !buf_reserve(&j->group, bytes)) {
         j->group.failed = false; /* nothing was cut off: what is staged stays, and more may come */
-        return err_set(e, ERR_NO_MEMORY, "no memory to stage a batch of %u events", b->count);
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to stage a batch of %u events",
+                       b->count);
     }
     size_t start = j->group.len;
     for (uint32_t i = 0; i < b->count; i++) {
@@ -248,7 +250,7 @@ static int check_precondition(struct journal *j, const struct journal_batch *b,
 int journal_keys_ready(struct journal *j, struct err *e)
 {
     if (atomic_load(&j->indexing)) {
-        return err_set(e, ERR_NOT_READY, "the index is being made; send the same batch again");
+        return err_set(e, ERR_NOT_READY, "the index is being built; send the same batch again");
     }
     if (index_full(j->index)) {
         return err_set(e, ERR_NOT_READY,
@@ -343,7 +345,7 @@ static int undo_write(struct journal *j, int fd, uint64_t at, size_t written, st
             r = os_fdatasync(fd);
         }
         if (r < 0) {
-            return write_failed(j, r, "undo a write to", e);
+            return write_failed(j, r, "roll back a write to", e);
         }
     }
     drop_group(j);

@@ -61,7 +61,7 @@ int bytes_file_open(const char *path, uint32_t ordinal, struct bytes_file **out,
     struct bytes_file *f = bytes_file_of(fd, ordinal);
     if (f == NULL) {
         (void)os_close(fd);
-        return err_set(e, ERR_NO_MEMORY, "no memory to open a generation");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to open a generation");
     }
     int r = is_segment(path) ? segment_open(fd, &f->segment, e) : 0;
     if (r != 0) {
@@ -139,7 +139,7 @@ static int load(const struct bytes_file *f, uint64_t number, void *p, size_t len
         return corrupt(f, at + (uint64_t)n, "it ends too early", e);
     }
     if (crc32c(0, p, len) != crc) {
-        return corrupt(f, at, "a block does not have its checksum", e);
+        return corrupt(f, at, "a block does not match its checksum", e);
     }
     return 0;
 }
@@ -154,7 +154,7 @@ static int load_kept(struct bytes_reader *r, uint64_t number, size_t len, uint32
     if (r->block == NULL) {
         r->block = malloc(block_bytes(r->file));
         if (r->block == NULL) {
-            return err_set(e, ERR_NO_MEMORY, "no memory to read a generation");
+            return err_set(e, ERR_NO_MEMORY, "not enough memory to read a generation");
         }
     }
     r->block_len = 0;

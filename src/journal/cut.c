@@ -80,7 +80,7 @@ static int see_record(struct journal_cut *c, size_t start, size_t end, struct er
     struct cut_segment *grown =
         realloc(c->segments, (c->segment_count + (size_t)1) * sizeof *c->segments);
     if (grown == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the list of segments");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the list of segments");
     }
     c->segments = grown;
     c->segments[c->segment_count++] = s;
@@ -167,7 +167,7 @@ static int join_segments(struct journal_cut *c, struct err *e)
     uint32_t n = c->segment_count;
     struct layout_generation *all = calloc((size_t)n + c->closed_count + 1, sizeof *all);
     if (all == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the list of generations");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the list of generations");
     }
     for (uint32_t i = 0; i < n; i++) {
         all[i].first_id = c->segments[i].first_id;

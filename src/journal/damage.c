@@ -27,7 +27,7 @@ static const struct slice begin = {.ptr = BEGIN, .len = sizeof BEGIN - 1};
 
 static int shrunk(struct err *e)
 {
-    return err_set(e, ERR_NOT_READY, "tail.ndjson became shorter while it was read");
+    return err_set(e, ERR_NOT_READY, "tail.ndjson was truncated while it was read");
 }
 
 int damage_data_end(int fd, uint64_t from, uint64_t size, uint64_t *end, struct err *e)
@@ -35,7 +35,7 @@ int damage_data_end(int fd, uint64_t from, uint64_t size, uint64_t *end, struct 
     static const uint64_t piece_max = 256u << 10;
     char *piece = malloc(piece_max);
     if (piece == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to look at the tail");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for checking the tail");
     }
     int r = 0;
     *end = from;
@@ -274,11 +274,12 @@ int damage_find(int fd, uint64_t bad, struct slice region, const struct damage_p
 int damage_read(int fd, uint64_t from, uint64_t to, char **out, struct err *e)
 {
     if (to - from > REGION_MAX) {
-        return err_set_at(e, ERR_CORRUPT, from, "more invalid bytes than a group can leave");
+        return err_set_at(e, ERR_CORRUPT, from,
+                          "more invalid bytes than an interrupted commit can leave");
     }
     char *p = malloc((size_t)(to - from));
     if (p == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to look at the tail");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for checking the tail");
     }
     int64_t n = os_pread_full(fd, p, (size_t)(to - from), from);
     if (n != (int64_t)(to - from)) {

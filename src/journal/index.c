@@ -81,7 +81,7 @@ int index_publish(struct index *ix, const struct index_view_change *change, stru
     }
     pthread_mutex_unlock(&ix->lock);
     index_view_release(old);
-    return v != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "no memory for the list of runs");
+    return v != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for the list of runs");
 }
 
 /* ---- opening and closing ---- */
@@ -171,7 +171,7 @@ struct index *index_open(const char *dir, const struct index_generation *closed,
     }
     ix = index_make(dir, options);
     if (ix == NULL) {
-        (void)err_set(e, ERR_NO_MEMORY, "no memory to open %s", dir);
+        (void)err_set(e, ERR_NO_MEMORY, "not enough memory to open %s", dir);
         return NULL;
     }
     ix->view = index_scan(dir, closed, count, &ix->budget, keys_known, e);
@@ -251,7 +251,7 @@ int index_close_generation(struct index *ix, const struct index_summary *s, bool
     if (job == NULL || (with_keys && next == NULL) || index_publish(ix, &change, job, e) != 0) {
         index_table_release(next);
         index_job_free(job);
-        return err_set(e, ERR_NO_MEMORY, "no memory to close a generation");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to close a generation");
     }
     if (with_keys) {
         index_table_release(ix->active);

@@ -67,7 +67,8 @@ int index_job_write_run(const struct index_job *job, const char *dir, struct ind
     int result;
 
     if (keys == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to sort %zu keys", job->table->key_count);
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to sort %zu keys",
+                       job->table->key_count);
     }
     spec.key_count = index_job_filter(keys, job->table->key_count, spec.from);
     *whole = spec.key_count == job->table->key_count;

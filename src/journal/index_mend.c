@@ -81,7 +81,7 @@ static int index_mend_begin(struct index *ix, struct err *e)
     if (m == NULL || m->parts == NULL) {
         index_run_release(bad);
         free(m);
-        return err_set(e, ERR_NO_MEMORY, "no memory for its generations");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for its generations");
     }
     m->bad = bad;
     ix->mend = m;
@@ -103,7 +103,7 @@ static int index_mend_one(struct index *ix, struct index_mend *m, struct err *e)
 
     job.table = index_table_make(ix->seed, m->bad->key_count / m->span);
     if (job.table == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for its keys");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for its keys");
     }
     result = ix->options.keys(ix->options.ctx, job.summary.generation, &id, index_mend_insert,
                               job.table, e);
@@ -135,13 +135,13 @@ void index_mend_step(struct index *ix)
         result = index_publish(ix, &change, NULL, &e);
         if (result == 0) {
             index_run_name(name, m->bad->from, m->bad->to);
-            log_line(LOG_INFO, "index", "%s was made again from the journal", name);
+            log_line(LOG_INFO, "index", "%s was rebuilt from the journal", name);
             index_mend_drop(ix);
             return;
         }
     }
     if (result != 0) {
-        index_failed("make again", "a damaged run", &e);
+        index_failed("rebuild", "a damaged run", &e);
         pthread_mutex_lock(&ix->lock);
         ix->mend_waiting = true;
         pthread_mutex_unlock(&ix->lock);

@@ -70,7 +70,7 @@ struct index_merge *index_merge_start(const char *dir, struct index_run *const *
     struct index_merge *m = calloc(1, sizeof *m);
 
     if (m == NULL) {
-        (void)err_set(e, ERR_NO_MEMORY, "no memory to merge runs");
+        (void)err_set(e, ERR_NO_MEMORY, "not enough memory to merge runs");
         return NULL;
     }
     m->dir = dir;

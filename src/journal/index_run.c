@@ -169,12 +169,12 @@ int index_run_read(struct index_run *run, uint32_t first, uint32_t n, uint8_t *o
         return ERR_IO; /* whatever the cause: the caller learns that nothing may be concluded */
     }
     if ((size_t)got != want) {
-        return err_set_at(e, ERR_CORRUPT, offset + (uint64_t)got, "%s: ends early", name);
+        return err_set_at(e, ERR_CORRUPT, offset + (uint64_t)got, "%s: truncated", name);
     }
     for (uint32_t i = 0; i < n; i++) {
         if (!index_block_holds(out + (size_t)i * INDEX_BLOCK_BYTES, first + i, run->header_crc)) {
             return err_set_at(e, ERR_CORRUPT, offset + (uint64_t)i * INDEX_BLOCK_BYTES,
-                              "%s: block %u does not hold its checksum", name, first + i);
+                              "%s: block %u does not match its checksum", name, first + i);
         }
     }
     return 0;
@@ -424,7 +424,7 @@ int index_cursor_start(struct index_cursor *c, struct index_run *run, struct err
     *c = (struct index_cursor){.run = run, .keys_left = run->key_count};
     c->buffer = malloc((size_t)INDEX_CURSOR_BLOCKS * INDEX_BLOCK_BYTES);
     if (c->buffer == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to read a run");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to read a run");
     }
     return 0;
 }

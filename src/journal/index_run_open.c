@@ -43,12 +43,12 @@ static int index_run_read_header(int fd, uint64_t size, const struct index_run_s
         return err_os(e, (int)got, "read", name);
     }
     if (got != (int64_t)sizeof block) {
-        return err_set_at(e, ERR_CORRUPT, (uint64_t)got, "%s: ends in its header", name);
+        return err_set_at(e, ERR_CORRUPT, (uint64_t)got, "%s: truncated in its header", name);
     }
     crc = crc32c(0, block, INDEX_BLOCK_CRC_AT);
     if (memcmp(block, INDEX_RUN_MAGIC, INDEX_MAGIC_LEN) != 0 ||
         index_get_u32(block + INDEX_BLOCK_CRC_AT) != crc) {
-        return err_set_at(e, ERR_CORRUPT, 0, "%s: the header does not hold its checksum", name);
+        return err_set_at(e, ERR_CORRUPT, 0, "%s: the header does not match its checksum", name);
     }
     if (index_get_u32(block + INDEX_RUN_VERSION_AT) != INDEX_VERSION) {
         return err_set_at(e, ERR_CORRUPT, 0, "%s: unknown version", name);
@@ -58,23 +58,23 @@ static int index_run_read_header(int fd, uint64_t size, const struct index_run_s
         index_get_u64(block + INDEX_RUN_BYTES_AT) != want->bytes ||
         memcmp(block + INDEX_RUN_FIRST_ID_AT, want->first_id.byte, 16) != 0 ||
         memcmp(block + INDEX_RUN_LAST_ID_AT, want->last_id.byte, 16) != 0) {
-        return err_set_at(e, ERR_CORRUPT, 0, "%s: not of these generations", name);
+        return err_set_at(e, ERR_CORRUPT, 0, "%s: belongs to other generations", name);
     }
     spec.key_count = index_get_u64(block + INDEX_RUN_KEYS_AT);
     blocks = size / INDEX_BLOCK_BYTES - 1;
     /* This bounds the count, and with it what is allocated, by the file's size. */
     if (size % INDEX_BLOCK_BYTES != 0 || spec.key_count > blocks * INDEX_BLOCK_KEYS) {
-        return err_set_at(e, ERR_CORRUPT, 0, "%s: not as long as its header says", name);
+        return err_set_at(e, ERR_CORRUPT, 0, "%s: its size does not match its header", name);
     }
     *out = index_run_make(&spec, budget);
     if (*out == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "%s: no memory for %llu blocks", name,
+        return err_set(e, ERR_NO_MEMORY, "%s: out of memory for %llu blocks", name,
                        (unsigned long long)blocks);
     }
     (*out)->header_crc = crc;
     return index_run_sizes_agree(*out, block, blocks)
                ? 0
-               : err_set_at(e, ERR_CORRUPT, 0, "%s: not as long as its header says", name);
+               : err_set_at(e, ERR_CORRUPT, 0, "%s: its size does not match its header", name);
 }
 
 /* The fences of one block: they do not fall, nor below *last. */
@@ -106,7 +106,7 @@ static int index_run_load_fences(struct index_run *run, const char *name, struct
         }
         n = n < INDEX_FENCES_IN_BLOCK ? n : INDEX_FENCES_IN_BLOCK;
         if (!index_fences_rise(block, n, last)) {
-            return err_set(e, ERR_CORRUPT, "%s: fences are out of place", name);
+            return err_set(e, ERR_CORRUPT, "%s: fences are out of order", name);
         }
         memcpy(run->tops + (size_t)i * INDEX_FENCE_BYTES, block, INDEX_FENCE_BYTES);
         if (run->fences != NULL) {
@@ -150,7 +150,7 @@ static int index_run_load_filter(struct index_run *run, struct err *e)
     }
     blocks = malloc((size_t)INDEX_LOAD_BLOCKS * INDEX_BLOCK_BYTES);
     if (blocks == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to read a filter");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to read a filter");
     }
     result = index_run_read_filter(run, blocks, e);
     free(blocks);

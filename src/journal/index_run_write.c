@@ -56,7 +56,7 @@ int index_run_writer_start(struct index_run_writer *w, const char *dir,
     w->run = index_run_make(spec, budget);
     w->buffer = calloc(INDEX_WRITER_BLOCKS + 2, INDEX_BLOCK_BYTES);
     if (w->run == NULL || w->buffer == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to write a run");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to write a run");
     }
     index_run_name(name, spec->from, spec->to);
     result = index_file_create(&w->file, dir, name, e);
@@ -191,7 +191,7 @@ int index_run_writer_add(struct index_run_writer *w, const struct index_key *key
     ensure(w->keys_added < w->run->key_count);
     if ((w->keys_added > 0 && index_key_cmp(&w->last, key) >= 0) ||
         key->generation < w->run->from || key->generation > w->run->to) {
-        return err_set(e, ERR_CORRUPT, "%s: key %llu is out of place", w->file.name,
+        return err_set(e, ERR_CORRUPT, "%s: key %llu is out of order", w->file.name,
                        (unsigned long long)w->keys_added);
     }
     if (w->key_at == 0) {

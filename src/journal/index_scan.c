@@ -200,7 +200,7 @@ struct index_view *index_scan(const char *dir, const struct index_generation *cl
     sorted = calloc(found_count + 1, sizeof *sorted);
     runs = calloc(found_count + 1, sizeof(struct index_run *));
     if (found.failed || sorted == NULL || runs == NULL) {
-        (void)err_set(e, ERR_NO_MEMORY, "no memory to open %s", dir);
+        (void)err_set(e, ERR_NO_MEMORY, "not enough memory to open %s", dir);
         goto out;
     }
     if (found_count > 0) {
@@ -214,7 +214,7 @@ struct index_view *index_scan(const char *dir, const struct index_generation *cl
     qsort(runs, run_count, sizeof(struct index_run *), index_scan_ascending);
     view = index_view_make(runs, run_count);
     if (view == NULL) {
-        (void)err_set(e, ERR_NO_MEMORY, "no memory to open %s", dir);
+        (void)err_set(e, ERR_NO_MEMORY, "not enough memory to open %s", dir);
     }
 out:
     for (uint32_t i = 0; i < run_count; i++) {

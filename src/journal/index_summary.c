@@ -105,21 +105,21 @@ static int index_summary_check_header(const uint8_t *header, uint64_t size, cons
     uint64_t front = index_get_u32(header + INDEX_SUM_FRONT_AT);
 
     if (memcmp(header, INDEX_SUM_MAGIC, INDEX_MAGIC_LEN) != 0) {
-        return err_set_at(e, ERR_CORRUPT, 0, "%s: no summary", name);
+        return err_set_at(e, ERR_CORRUPT, 0, "%s: not a summary file", name);
     }
     if (index_get_u32(header + INDEX_SUM_VERSION_AT) != INDEX_VERSION) {
         return err_set_at(e, ERR_CORRUPT, 0, "%s: unknown version", name);
     }
     if (index_get_u32(header + INDEX_SUM_HEADER_CRC_AT) !=
         crc32c(0, header, INDEX_SUM_HEADER_CRC_AT)) {
-        return err_set_at(e, ERR_CORRUPT, 0, "%s: the header does not hold its checksum", name);
+        return err_set_at(e, ERR_CORRUPT, 0, "%s: the header does not match its checksum", name);
     }
     /* The last line bounds what is allocated by what is there. */
     if (index_get_u64(header + INDEX_SUM_SIZE_AT) != size ||
         size != front + filters * INDEX_BLOCK_BYTES ||
         crcs != index_summary_blocks(index_get_u64(header + INDEX_SUM_BYTES_AT)) ||
         front < INDEX_SUM_HEADER_BYTES + 4 + streams * INDEX_SUM_STREAM_BYTES + crcs * 4) {
-        return err_set_at(e, ERR_CORRUPT, 0, "%s: not whole", name);
+        return err_set_at(e, ERR_CORRUPT, 0, "%s: incomplete", name);
     }
     return 0;
 }
@@ -138,7 +138,7 @@ static int index_summary_read(int fd, uint64_t size, const char *name, struct in
         return err_os(e, (int)got, "read", name);
     }
     if (got < (int64_t)INDEX_SUM_HEADER_BYTES) {
-        return err_set_at(e, ERR_CORRUPT, (uint64_t)got, "%s: ends in its header", name);
+        return err_set_at(e, ERR_CORRUPT, (uint64_t)got, "%s: truncated in its header", name);
     }
     result = index_summary_check_header(begin, size, name, e);
     if (result != 0) {
@@ -150,7 +150,7 @@ static int index_summary_read(int fd, uint64_t size, const char *name, struct in
     table_bytes = (size_t)s->stream_count * sizeof(struct index_stream);
     f->memory = malloc(table_bytes + (size_t)s->block_count * 4 + f->size);
     if (f->memory == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for %s", name);
+        return err_set(e, ERR_NO_MEMORY, "out of memory for %s", name);
     }
     f->bytes = f->memory + table_bytes + (size_t)s->block_count * 4;
     have = (size_t)got < f->size ? (size_t)got : f->size;
@@ -164,7 +164,7 @@ static int index_summary_read(int fd, uint64_t size, const char *name, struct in
     }
     if (have != f->size ||
         index_get_u32(f->bytes + f->size - 4) != crc32c(0, f->bytes, f->size - 4)) {
-        return err_set(e, ERR_CORRUPT, "%s: does not hold its checksum", name);
+        return err_set(e, ERR_CORRUPT, "%s: does not match its checksum", name);
     }
     return 0;
 }
@@ -221,10 +221,10 @@ static int index_summary_decode(struct index_summary *s, const struct index_fron
                                      .header_crc = index_get_u32(p + INDEX_SUM_HEADER_CRC_AT)};
     if (generation != s->generation || uuid_cmp(&s->first_id, &expect->first_id) != 0 ||
         uuid_cmp(&s->last_id, &expect->last_id) != 0 || s->bytes != expect->bytes) {
-        return err_set(e, ERR_CORRUPT, "%s: not of this generation", name);
+        return err_set(e, ERR_CORRUPT, "%s: belongs to another generation", name);
     }
     if (index_summary_get_streams(s, p + INDEX_SUM_HEADER_BYTES, end) != end) {
-        return err_set(e, ERR_CORRUPT, "%s: streams are out of place", name);
+        return err_set(e, ERR_CORRUPT, "%s: streams are out of order", name);
     }
     for (uint32_t i = 0; i < s->block_count; i++) {
         s->block_crcs[i] = index_get_u32(end + (size_t)i * 4);
@@ -320,9 +320,7 @@ bool index_record_maybe(const char *dir, uint32_t generation, const struct index
         struct err e;
 
         (void)err_set(&e, ERR_CORRUPT,
-                      "block %u of the filter does not hold; the next start makes "
-                      "it again",
-                      number);
+                      "block %u of the filter is damaged; the next start rebuilds it", number);
         index_failed("ask", name, &e);
         index_unlink(dir, name);
         return true;

@@ -189,8 +189,8 @@ static int index_reading_all(struct index_reading *r, const struct index_options
         }
         if ((size_t)got != want) {
             return err_set_at(e, ERR_CORRUPT, at + (uint64_t)got,
-                              "generation %u: ends here, not after %llu bytes", s->generation,
-                              (unsigned long long)s->bytes);
+                              "generation %u: does not end at the expected %llu bytes",
+                              s->generation, (unsigned long long)s->bytes);
         }
         index_reading_take(r, buffer, want, at);
         at += want;
@@ -205,7 +205,7 @@ static int index_read_generation(struct index_reading *r, const struct index_opt
     int result;
 
     if (buffer == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to read a generation");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to read a generation");
     }
     result = index_reading_all(r, o, buffer, e);
     free(buffer);
@@ -246,7 +246,7 @@ static int index_summary_put(const struct index_reading *r, const char *dir, str
     index_summary_name(name, r->s->generation);
     if (!index_summary_encode(r->s, &front)) {
         buf_free(&front);
-        return err_set(e, ERR_NO_MEMORY, "no memory for %s", name);
+        return err_set(e, ERR_NO_MEMORY, "out of memory for %s", name);
     }
     result = index_file_create(&file, dir, name, e);
     if (result == 0) {

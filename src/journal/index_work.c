@@ -281,7 +281,7 @@ void index_condemn(struct index *ix, struct index_run *run)
 
     if (!atomic_exchange(&run->condemned, true)) {
         index_run_name(name, run->from, run->to);
-        log_line(LOG_ERROR, "index", "%s is damaged; it is made again%s", name,
+        log_line(LOG_ERROR, "index", "%s is damaged; it will be rebuilt%s", name,
                  ix->options.keys == NULL ? " by the next start" : "");
         index_unlink(ix->dir, name);
         pthread_mutex_lock(&ix->lock);

@@ -44,7 +44,7 @@ static int join_lists(struct inventory *inv, const struct layout_generation *pen
     inv->closed = calloc((size_t)m->count + count + 1, sizeof *inv->closed);
     inv->covered = calloc((size_t)count + 1, sizeof *inv->covered);
     if (inv->closed == NULL || inv->covered == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for generations");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for generations");
     }
     if (m->count > 0) {
         memcpy(inv->closed, m->segments, m->count * sizeof *inv->closed);

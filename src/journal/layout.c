@@ -179,7 +179,8 @@ static int list_one(void *ctx, const char *name)
     }
     struct layout_generation g = {0};
     if (!parse_name(name, &g)) {
-        ls->code = err_set(ls->e, ERR_CORRUPT, "pending/%.100s is no generation's name", name);
+        ls->code =
+            err_set(ls->e, ERR_CORRUPT, "pending/%.100s is not a valid generation name", name);
         return 1;
     }
     char path[LAYOUT_PATH_MAX];
@@ -198,7 +199,7 @@ static int list_one(void *ctx, const char *name)
         uint32_t cap = ls->cap == 0 ? 64 : ls->cap * 2;
         struct layout_generation *rows = realloc(ls->rows, cap * sizeof *rows);
         if (rows == NULL) {
-            ls->code = err_set(ls->e, ERR_NO_MEMORY, "no memory to list generations");
+            ls->code = err_set(ls->e, ERR_NO_MEMORY, "not enough memory to list generations");
             return 1;
         }
         ls->rows = rows;

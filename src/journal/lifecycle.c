@@ -79,15 +79,15 @@ const char *lifecycle_retirement_flaw(const struct line *l, struct uuid *frontie
     struct slice id = l->batch_id;
     if (!slice_eq(l->kind, SLICE("\"source_retired\"")) || l->occurred_at.len != 0 ||
         l->batch_len != 1 || slice_eq(line_inner(l->record_key), SLICE(LIFECYCLE_SYSTEM))) {
-        return "an event in the stream of retirements that is none";
+        return "an event in the retirement stream is not a retirement";
     }
     if (!payload_is(l->payload, P_FINAL, P_SOURCE, l->record_key, frontier)) {
-        return "a retirement whose payload is not that of its record_key";
+        return "a retirement's payload does not match its record_key";
     }
     if (!take(&id, SLICE(P_BATCH)) || !take(&id, line_inner(l->record_key)) ||
         !take(&id, SLICE("/")) || !take_id(&id, &named) || uuid_cmp(&named, frontier) != 0 ||
         !slice_eq(id, SLICE("\""))) {
-        return "a retirement under another batch_id than its own";
+        return "a retirement has the wrong batch_id";
     }
     return NULL;
 }
@@ -96,19 +96,19 @@ const char *lifecycle_marker_flaw(struct slice source, const struct lifecycle_ma
                                   struct uuid *frontier)
 {
     if (m->occurred_at.len != 0) {
-        return "a lineage marker has no occurred_at";
+        return "a lineage marker must not have occurred_at";
     }
     if (!slice_eq(m->kind, SLICE("\"source_succeeded\""))) {
-        return "the kind of a lineage marker is source_succeeded";
+        return "the kind of a lineage marker must be source_succeeded";
     }
     if (slice_eq(m->record_key, source)) {
         return "a source cannot succeed itself";
     }
     if (slice_eq(line_inner(m->record_key), SLICE(LIFECYCLE_SYSTEM))) {
-        return "source system has no successor";
+        return "source system cannot have a successor";
     }
     if (!payload_is(m->payload, P_PREDECESSOR, P_OF, m->record_key, frontier)) {
-        return "the payload of a lineage marker is {\"v\":1,\"predecessor_source\":(its "
+        return "the payload of a lineage marker must be {\"v\":1,\"predecessor_source\":(its "
                "record_key),\"predecessor_final_frontier\":(a UUIDv7)}";
     }
     return NULL;

@@ -53,20 +53,20 @@ static int fetch(struct journal *j, const struct index_key *key, uint64_t from, 
 {
     buf_clear(&j->lookup);
     if (!buf_reserve(&j->lookup, n)) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to read a batch");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to read a batch");
     }
     uint64_t at = key->offset + from;
     struct generation *tail = journal_tail(j);
     if (key->generation == tail->ordinal && key->offset >= tail->bytes) {
         uint64_t in_group = at - tail->bytes;
         if (in_group > j->group.len || n > j->group.len - in_group) {
-            return err_set(e, ERR_CORRUPT, "the index names a place behind the end of the journal");
+            return err_set(e, ERR_CORRUPT, "the index points past the end of the journal");
         }
         buf_put(&j->lookup, j->group.ptr + in_group, n);
         return 0;
     }
     if (key->generation >= j->generation_count) {
-        return err_set(e, ERR_CORRUPT, "the index names a generation that is not there");
+        return err_set(e, ERR_CORRUPT, "the index refers to a missing generation");
     }
     struct generation *g = j->generations[key->generation];
     int r = hold(j, g, e);
@@ -109,11 +109,11 @@ static int fetch_line(struct journal *j, const struct index_key *key, bool last,
             if (*end == '\n' && line_parse(slice_of(begin, (size_t)(end - begin)), l)) {
                 return 0;
             }
-            return err_set_at(e, ERR_CORRUPT, key->offset,
-                              "a stored batch that the index names is no batch");
+            return err_set_at(e, ERR_CORRUPT, key->offset, "the index points to an invalid batch");
         }
         if (n == key->bytes) {
-            return err_set_at(e, ERR_CORRUPT, key->offset, "a stored batch without a line end");
+            return err_set_at(e, ERR_CORRUPT, key->offset,
+                              "a stored batch lacks its final newline");
         }
         n *= 4;
     }

@@ -125,7 +125,8 @@ static int take_first(struct slice record, struct err *e)
         return 0;
     }
     if (slice_starts(record, SLICE("{\"format_id\":\"groundhog/log\""))) {
-        return err_set(e, ERR_UNSUPPORTED, "manifest.jsonl: a format this version does not know");
+        return err_set(e, ERR_UNSUPPORTED,
+                       "manifest.jsonl: this version does not support its format");
     }
     return err_set_at(e, ERR_CORRUPT, 0, "manifest.jsonl: the first record is not a format record");
 }
@@ -135,7 +136,7 @@ static int take_segment(struct manifest *m, struct slice record, struct err *e)
     struct layout_generation g;
     int r = manifest_parse_segment(record, &g);
     if (r == ERR_NO_MEMORY) {
-        return err_set(e, r, "no memory for the manifest");
+        return err_set(e, r, "out of memory for the manifest");
     }
     struct slice path;
     struct slice parquet = SLICE(".parquet");
@@ -154,14 +155,14 @@ static int take_segment(struct manifest *m, struct slice record, struct err *e)
         (m->count > 0 && uuid_cmp(&m->segments[m->count - 1].last_id, &g.first_id) >= 0)) {
         return err_set_at(e, ERR_CORRUPT, m->good_bytes,
                           "manifest.jsonl: the record at byte %" PRIu64
-                          " is no record, or does not follow",
+                          " is malformed or out of sequence",
                           m->good_bytes);
     }
     if (m->count == m->cap) {
         uint32_t cap = m->cap == 0 ? 64 : m->cap * 2;
         struct layout_generation *rows = realloc(m->segments, cap * sizeof *rows);
         if (rows == NULL) {
-            return err_set(e, ERR_NO_MEMORY, "no memory for the manifest");
+            return err_set(e, ERR_NO_MEMORY, "out of memory for the manifest");
         }
         m->segments = rows;
         m->cap = cap;
@@ -194,7 +195,7 @@ static int read_all(int fd, struct manifest *m, struct err *e)
 {
     static const size_t piece = 16 * MANIFEST_RECORD_MAX;
     char *text = malloc(piece);
-    int r = text == NULL ? err_set(e, ERR_NO_MEMORY, "no memory for the manifest") : 0;
+    int r = text == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory for the manifest") : 0;
     m->state = MANIFEST_UNCOMMITTED;
     while (r == 0) {
         uint64_t from = m->good_bytes;
@@ -209,7 +210,7 @@ static int read_all(int fd, struct manifest *m, struct err *e)
             break;
         }
         if (r == 0 && m->good_bytes == from) {
-            r = err_set_at(e, ERR_CORRUPT, from, "manifest.jsonl: a record without an end");
+            r = err_set_at(e, ERR_CORRUPT, from, "manifest.jsonl: unterminated record");
         }
     }
     free(text);
@@ -308,7 +309,7 @@ int manifest_add_segment(const struct layout *l, const struct layout_generation 
     manifest_put_segment(g, slice_cstr(sealed_at), &record);
     if (record.failed) {
         buf_free(&record);
-        return err_set(e, ERR_NO_MEMORY, "no memory for a record of the manifest");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a record of the manifest");
     }
     int fd = os_open(l->manifest, O_RDWR, 0);
     int r = fd;

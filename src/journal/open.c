@@ -42,7 +42,7 @@ static int take_lock(struct journal *j, struct err *e)
     }
     (void)os_close(fd);
     if (r == -EWOULDBLOCK) {
-        return err_set(e, ERR_LOCKED, "another process uses %s", j->layout.root);
+        return err_set(e, ERR_LOCKED, "another process is using %s", j->layout.root);
     }
     return err_os(e, r, "lock", j->layout.lock);
 }
@@ -73,7 +73,7 @@ static int make_dirs(struct journal *j, struct err *e)
     for (size_t i = 0; i < sizeof dirs / sizeof *dirs; i++) {
         int r = os_mkdir_exist_ok(dirs[i], 0700);
         if (r < 0) {
-            return err_os(e, r, "make directory", dirs[i]);
+            return err_os(e, r, "create directory", dirs[i]);
         }
     }
     return 0;
@@ -223,7 +223,7 @@ static int open_locked(struct journal *j, struct err *e)
     }
     r = journal_load_closed(j, e);
     if (r == 0 && journal_add_generation(j, fd) == NULL) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for generations");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for generations");
     }
     if (r != 0) {
         /* Behind damage nothing is believed, so there is no tail; journal_close leaves the files
@@ -295,7 +295,7 @@ int journal_open(const char *dir, const struct journal_options *options, struct 
     e = e != NULL ? e : &local;
     struct journal *j = calloc(1, sizeof *j);
     if (j == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the journal");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the journal");
     }
     j->lock_fd = -1;
     j->groundhog_lock_fd = -1;
@@ -318,11 +318,11 @@ int journal_open(const char *dir, const struct journal_options *options, struct 
     j->streams = streams_new();
     j->lifecycle = lifecycle_new();
     r = j->streams == NULL || j->lifecycle == NULL
-            ? err_set(e, ERR_NO_MEMORY, "no memory for streams")
+            ? err_set(e, ERR_NO_MEMORY, "out of memory for streams")
             : layout_make(&j->layout, dir, e);
     if (r == 0) {
         int made = os_mkdir_exist_ok(j->layout.root, 0700);
-        r = made < 0 ? err_os(e, made, "make directory", j->layout.root) : 0;
+        r = made < 0 ? err_os(e, made, "create directory", j->layout.root) : 0;
     }
     if (r == 0) {
         r = take_lock(j, e);

@@ -96,7 +96,7 @@ static int prove_plain(struct journal *j, const struct generation *g,
                    uuid_cmp(&sum->first_id, &row->first_id) != 0 ||
                    uuid_cmp(&sum->last_id, &row->last_id) != 0 ||
                    memcmp(sum->head, row->head, SHA256_LEN) != 0)) {
-        r = err_set(e, ERR_CORRUPT, "the plain file is not the generation that was sealed");
+        r = err_set(e, ERR_CORRUPT, "the plain file does not match the sealed generation");
     }
     bytes_file_close(file);
     return r;
@@ -116,7 +116,7 @@ static int read_plain(struct journal *j, struct generation *g, const struct layo
         return r;
     }
     log_line(LOG_ERROR, "journal",
-             "the segment of generation %u is damaged (%s); its plain file is whole and is read",
+             "the segment of generation %u is damaged (%s); reading its intact plain file instead",
              g->ordinal, e->text);
     pthread_mutex_lock(&j->lock);
     g->from_plain = true;
@@ -178,9 +178,9 @@ static int remove_file(const char *path, const char *name, struct err *e)
 {
     int r = os_unlink(path);
     if (r < 0 && r != -ENOENT) {
-        return err_os(e, r, "remove", "what a cut seal left");
+        return err_os(e, r, "remove", "files left by an interrupted seal");
     }
-    log_line(LOG_INFO, "journal", "removed %.160s, which a cut seal left", name);
+    log_line(LOG_INFO, "journal", "removed %.160s, left by an interrupted seal", name);
     return 0;
 }
 
@@ -216,7 +216,7 @@ static int make_again(struct journal *j, struct generation *g, const struct layo
     g->from_plain = false;
     g->file = NULL;
     pthread_mutex_unlock(&j->lock);
-    log_line(LOG_WARN, "journal", "the segment of generation %u was made again from its plain file",
+    log_line(LOG_WARN, "journal", "the segment of generation %u was rebuilt from its plain file",
              g->ordinal);
     return 0;
 }
@@ -235,7 +235,7 @@ static int settle_covered(struct journal *j, uint32_t n, const struct layout_gen
     if (r != 0) {
         (void)snprintf(j->damaged_segment, sizeof j->damaged_segment,
                        "the segment of generation %u is damaged, and its plain file %s: %.120s", n,
-                       plain_holds ? "is read; it cannot be made again" : "too", why.text);
+                       plain_holds ? "is used; the segment cannot be rebuilt" : "too", why.text);
         r = ERR_CORRUPT;
     }
     return r;

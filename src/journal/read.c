@@ -79,7 +79,8 @@ static int hold(struct journal_reader *r, uint32_t n, struct err *e)
     let_go(r);
     struct generation *g = generation_at(r->j, n);
     if (g == NULL) {
-        return err_set(e, ERR_CORRUPT, "generation %u lies behind damage that was found", n);
+        return err_set(e, ERR_CORRUPT, "generation %u comes after a damaged part of the journal",
+                       n);
     }
     int code = journal_hold(r->j, g, &r->file, e);
     if (code != 0) {
@@ -114,7 +115,7 @@ static uint32_t find_generation(struct journal *j, uint32_t end, const struct uu
 static int corrupt(const struct journal_reader *r, uint64_t offset, struct err *e)
 {
     (void)journal_note_read(r->j, r->generation, ERR_CORRUPT);
-    return err_set_at(e, ERR_CORRUPT, offset, "generation %u: no line of the journal at byte %llu",
+    return err_set_at(e, ERR_CORRUPT, offset, "generation %u: invalid journal line at byte %llu",
                       r->generation, (unsigned long long)offset);
 }
 
@@ -158,7 +159,7 @@ static int fill_line(struct journal_reader *r, uint64_t limit, size_t *len, stru
             want = limit - at;
         }
         if (!buf_reserve(&r->window, (size_t)want)) {
-            return err_set(e, ERR_NO_MEMORY, "no memory for a line");
+            return err_set(e, ERR_NO_MEMORY, "out of memory for a line");
         }
         int64_t n = bytes_read(&r->bytes, r->window.ptr + r->window.len, (size_t)want, at, e);
         if (n < 0) {
@@ -333,7 +334,7 @@ int journal_reader_open(struct journal *j, const struct uuid *after, const struc
 {
     struct journal_reader *r = calloc(1, sizeof *r);
     if (r == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a reader");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a reader");
     }
     r->j = j;
     r->piece = WINDOW;

@@ -36,7 +36,7 @@ static int collect_lines(struct journal *j, struct collect *c, const struct uuid
                                    .events = 1};
         code = collect_row(c, &row);
         if (code != 0) {
-            code = err_set(e, code, "no memory for streams");
+            code = err_set(e, code, "out of memory for streams");
             break;
         }
     }
@@ -59,7 +59,7 @@ static int collect_closed(struct journal *j, struct collect *c, const struct gen
         code = collect_row(c, &sum.streams[i]);
     }
     index_summary_free(&sum);
-    return code == 0 ? 0 : err_set(e, code, "no memory for streams");
+    return code == 0 ? 0 : err_set(e, code, "out of memory for streams");
 }
 
 static int collect_all(struct journal *j, struct collect *c, const struct uuid *through,
@@ -97,7 +97,7 @@ int journal_read_streams(struct journal *j, const struct uuid *through, struct s
 {
     struct collect c = {.table = streams_new(), .source = source};
     if (c.table == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for streams");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for streams");
     }
     struct index_stream *rows = NULL;
     uint32_t count = 0;
@@ -105,7 +105,7 @@ int journal_read_streams(struct journal *j, const struct uuid *through, struct s
     if (code == 0) {
         code = streams_rows(c.table, &rows, &count);
         if (code != 0) {
-            code = err_set(e, code, "no memory for streams");
+            code = err_set(e, code, "out of memory for streams");
         }
     }
     for (uint32_t i = 0; i < count && code == 0; i++) {

@@ -80,7 +80,7 @@ static int prove(struct journal *j, struct generation *g, struct scan *s, bool w
         streams_keep(j->streams);
         *batches += 1;
         if (with_keys && journal_index_batch(j, &b, g->ordinal) != 0) {
-            r = err_set(&why, ERR_NO_MEMORY, "no memory for batch keys");
+            r = err_set(&why, ERR_NO_MEMORY, "out of memory for batch keys");
             break;
         }
         if (atomic_load(&j->rebuild.stop)) {
@@ -138,7 +138,7 @@ static int rebuild(struct journal *j, struct generation *g, bool with_keys, stru
     }
     r = streams_generation(j->streams, true, &sum.streams, &sum.stream_count);
     if (r != 0) {
-        return err_set(e, r, "no memory for streams");
+        return err_set(e, r, "out of memory for streams");
     }
     r = index_close_generation(j->index, &sum, with_keys, e);
     free(sum.streams);
@@ -165,7 +165,8 @@ static int apply(struct journal *j, const struct generation *g, const struct ind
         j->frontier = rb->at;
         pthread_mutex_unlock(&j->lock);
     }
-    return r == 0 ? journal_load_retirements(j, g, sum, e) : err_set(e, r, "no memory for streams");
+    return r == 0 ? journal_load_retirements(j, g, sum, e)
+                  : err_set(e, r, "out of memory for streams");
 }
 
 /* 1: the summary is there and holds, and is noted. 0: it is not. ERR_NO_MEMORY. */
@@ -268,7 +269,7 @@ static int add_generations(struct journal *j, const struct inventory *inv, struc
         const struct layout_generation *row = &inv->closed[i];
         struct generation *g = journal_add_generation(j, -1);
         if (g == NULL) {
-            return err_set(e, ERR_NO_MEMORY, "no memory for generations");
+            return err_set(e, ERR_NO_MEMORY, "out of memory for generations");
         }
         g->first_id = row->first_id;
         g->last_id = row->last_id;
@@ -298,7 +299,7 @@ static int open_index(struct journal *j, const struct layout_generation *rows, u
     rb->keys_known = calloc(count + 1u, sizeof *rb->keys_known);
     if (closed == NULL || rb->keys_known == NULL) {
         free(closed);
-        return err_set(e, ERR_NO_MEMORY, "no memory for generations");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for generations");
     }
     for (uint32_t i = 0; i < count; i++) {
         closed[i] = (struct index_generation){rows[i].first_id, rows[i].last_id, rows[i].bytes};
@@ -344,8 +345,8 @@ static void leave_to_thread(struct journal *j)
 {
     struct rebuild *rb = &j->rebuild;
     log_line(LOG_WARN, "journal",
-             "the index lacks something from closed generation %u of %u on; it is made while "
-             "reads are served, appends wait",
+             "the index is incomplete from closed generation %u of %u; rebuilding it. Reads "
+             "continue, appends must wait",
              rb->next, rb->total);
     metric_set(METRIC_INDEX_GENERATIONS_MISSING, rb->total - rb->next);
     j->bytes = rb->total_bytes;
@@ -414,7 +415,7 @@ static int rebuild_tail(struct journal *j, struct err *e)
     s.origin = journal_origin(j, tail->ordinal);
     int r = journal_count_tail(j, &s, &why);
     if (r == 0 && (s.offset != tail->bytes || s.events != tail->events)) {
-        r = err_set(&why, ERR_CORRUPT, "it is not what it was at the start");
+        r = err_set(&why, ERR_CORRUPT, "it has changed since startup");
     }
     if (s.events > 0) {
         rb->at.empty = false;

@@ -57,7 +57,7 @@ int journal_count_tail(struct journal *j, struct scan *s, struct err *e)
     while ((r = scan_next(s, &b, journal_count_line, j, e)) == 1) {
         r = journal_index_batch(j, &b, tail->ordinal);
         if (r != 0) {
-            return err_set(e, r, "no memory for batch keys");
+            return err_set(e, r, "out of memory for batch keys");
         }
         streams_keep(j->streams);
         j->batches_in_tail++;
@@ -89,7 +89,7 @@ static int prove_all(struct journal *j, struct scan *s, struct err *e)
         tail_sums_add(tail->sums, slice_of(scan_batch_lines(s, &b), (size_t)b.bytes));
         r = indexing ? 0 : journal_index_batch(j, &b, tail->ordinal);
         if (r != 0) {
-            return err_set(e, r, "no memory for batch keys");
+            return err_set(e, r, "out of memory for batch keys");
         }
         streams_keep(j->streams);
         if (tail->events == 0) {
@@ -152,7 +152,7 @@ static int save_remnant(struct journal *j, uint64_t bad, struct slice region, st
         r = fd;
     }
     if (r == 0) {
-        log_line(LOG_WARN, "journal", "%zu bytes of a torn group were set aside in remnants/",
+        log_line(LOG_WARN, "journal", "%zu bytes of an interrupted commit were saved in remnants/",
                  region.len);
         return 0;
     }
@@ -160,7 +160,8 @@ static int save_remnant(struct journal *j, uint64_t bad, struct slice region, st
     if (code == ERR_NO_SPACE) {
         (void)os_unlink(path); /* a part of them would be named like the whole */
         log_line(LOG_WARN, "journal",
-                 "%zu bytes of a torn group could not be kept: the disk is full", region.len);
+                 "%zu bytes of an interrupted commit could not be kept: the disk is full",
+                 region.len);
         return 0;
     }
     return code;
@@ -195,7 +196,8 @@ static int mend(struct journal *j, int fd, bool only_decide, struct err *e)
     if (r != 0 || only_decide) {
         return r;
     }
-    log_line(LOG_WARN, "journal", "tail.ndjson: a torn group at byte %llu was cut off (%s)",
+    log_line(LOG_WARN, "journal",
+             "tail.ndjson: an interrupted commit at byte %llu was truncated (%s)",
              (unsigned long long)bad, why);
     r = os_ftruncate(fd, bad);
     if (r == 0) {
@@ -274,7 +276,7 @@ int journal_recover_tail(struct journal *j, int fd, struct err *e)
         return r;
     }
     publish(j, &s);
-    j->tail_found.why = r == ERR_CORRUPT ? s.why : "bytes behind the end of the data";
+    j->tail_found.why = r == ERR_CORRUPT ? s.why : "bytes after the end of the data";
     j->tail_found.bad = s.offset;
     j->tail_found.closed = closed;
     j->tail_found.size = st.size;
@@ -288,10 +290,10 @@ int journal_recover_tail(struct journal *j, int fd, struct err *e)
         return r;
     }
     if (j->any_group && j->last_ms >= TIMEFMT_MS_END) {
-        return err_set(e, ERR_UNSUPPORTED, "the last event id is of a time past the year 9999");
+        return err_set(e, ERR_UNSUPPORTED, "the last event id has a time past the year 9999");
     }
     if (j->any_group && j->last_group == EVENT_ID_GROUP_MAX && j->last_ms + 1 >= TIMEFMT_MS_END) {
-        return err_set(e, ERR_UNSUPPORTED, "the last event id leaves no room for one behind it");
+        return err_set(e, ERR_UNSUPPORTED, "the last event id is the highest possible one");
     }
     return 0;
 }

@@ -103,7 +103,7 @@ static int stage_retirement(struct journal *j, struct slice source, const struct
     }
     if (code == 0) {
         code = lifecycle_reserve(j->lifecycle, line_inner(source));
-        code = code != 0 ? err_set(e, code, "no memory for a retirement")
+        code = code != 0 ? err_set(e, code, "out of memory for a retirement")
                          : journal_stage(j, b, fingerprint, r, e);
     }
     if (code != 0) {
@@ -145,7 +145,7 @@ int journal_retire(struct journal *j, struct slice source, struct journal_result
     }
     code = make_batch(source, &frontier, &text, &j->scratch, &ev, &b)
                ? stage_retirement(j, source, &b, &frontier, r, e)
-               : err_set(e, ERR_NO_MEMORY, "no memory for a retirement");
+               : err_set(e, ERR_NO_MEMORY, "out of memory for a retirement");
     buf_free(&text);
     return code;
 }
@@ -172,9 +172,8 @@ void journal_say_refused(int code, uint64_t offset, struct err *e)
 {
     if (e->code == 0) {
         (void)err_set_at(e, code, offset, "%s (byte %llu of a generation)",
-                         code == ERR_UNSUPPORTED
-                             ? "not the retirement of a source, in the stream of retirements"
-                             : "no memory for streams",
+                         code == ERR_UNSUPPORTED ? "invalid event in the retirement stream"
+                                                 : "out of memory for streams",
                          (unsigned long long)offset);
     }
 }
@@ -212,8 +211,7 @@ static int read_retirements(struct journal *j, const struct generation *g,
     journal_reader_close(reader);
     if (r == 0 && left > 0) {
         r = err_set(e, ERR_CORRUPT,
-                    "closed generation %u does not have the retirements of its "
-                    "summary",
+                    "closed generation %u does not match the retirements of its summary",
                     g->ordinal);
     }
     return r;

@@ -92,11 +92,11 @@ static int window_more(struct scan *s, struct err *e)
     }
     uint64_t want = s->limit - at < SCAN_READ ? s->limit - at : SCAN_READ;
     if (!buf_reserve(&s->window, (size_t)want)) {
-        return err_set_at(e, ERR_NO_MEMORY, s->offset, "no memory for a batch");
+        return err_set_at(e, ERR_NO_MEMORY, s->offset, "out of memory for a batch");
     }
     int64_t n = bytes_read(&s->bytes, s->window.ptr + s->window.len, (size_t)want, at, e);
     if (n == ERR_CORRUPT) {
-        return fault(s, e, SCAN_FAULT_FRAMING, "bytes that do not have their checksum");
+        return fault(s, e, SCAN_FAULT_FRAMING, "checksum mismatch");
     }
     if (n < 0) {
         return (int)n;
@@ -136,7 +136,7 @@ static int lines_reserve(struct scan *s, uint32_t n, struct err *e)
     }
     struct line *lines = realloc(s->lines, n * sizeof *lines);
     if (lines == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a batch of %u events", n);
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a batch of %u events", n);
     }
     s->lines = lines;
     s->lines_cap = n;
@@ -157,12 +157,12 @@ static int frame_batch(struct scan *s, size_t *bytes, uint32_t *count, struct er
         }
         if (r == 0) {
             return fault(s, e, SCAN_FAULT_FRAMING,
-                         i == 0 ? "a line without an end" : "a batch that is not whole");
+                         i == 0 ? "unterminated line" : "incomplete batch");
         }
         if (i == 0) {
             if (!line_parse(slice_of(s->window.ptr, end - 1), &first) || first.batch_len == 0 ||
                 first.batch_len > JOURNAL_BATCH_EVENTS_MAX) {
-                return fault(s, e, SCAN_FAULT_FRAMING, "not a line of the journal");
+                return fault(s, e, SCAN_FAULT_FRAMING, "invalid journal line");
             }
             n = first.batch_len;
         }
@@ -188,16 +188,16 @@ static int prove_line(struct scan *s, const struct line *l, uint8_t head[SHA256_
     ensure(ok);
     sha256_once(l->payload, got);
     if (memcmp(want, got, SHA256_LEN) != 0) {
-        return fault(s, e, SCAN_FAULT_CONTENT, "a payload does not have its content_hash");
+        return fault(s, e, SCAN_FAULT_CONTENT, "a payload does not match its content_hash");
     }
     struct chain_event ev = line_envelope(l);
     if (!chain_event_hash(&ev, &s->scratch, got)) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to hash an event");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to hash an event");
     }
     ok = hex_decode(want, l->event_hash, SHA256_LEN);
     ensure(ok);
     if (memcmp(want, got, SHA256_LEN) != 0) {
-        return fault(s, e, SCAN_FAULT_EVENT, "an event does not have its event_hash");
+        return fault(s, e, SCAN_FAULT_EVENT, "an event does not match its event_hash");
     }
     chain_step(head, got);
     return 0;
@@ -227,17 +227,16 @@ static int parse_batch(struct scan *s, size_t bytes, uint32_t count, struct err 
         ensure(lf != NULL);
         size_t end = (size_t)(lf - s->window.ptr);
         if (!line_parse(slice_of(s->window.ptr + at, end - at), &s->lines[i])) {
-            return fault(s, e, SCAN_FAULT_FRAMING, "not a line of the journal");
+            return fault(s, e, SCAN_FAULT_FRAMING, "invalid journal line");
         }
         if (i > 0 && !same_frame(&s->lines[0], &s->lines[i])) {
-            return fault(s, e, SCAN_FAULT_FRAMING, "a batch mixed with another");
+            return fault(s, e, SCAN_FAULT_FRAMING, "interleaved batches");
         }
         origin = i == 0 ? origin_of(s, &s->lines[0], &observed_ms) : origin;
         bool follows = i > 0 ? origin_follows(origin, &s->lines[i - 1].id, &s->lines[i].id)
                              : !s->has_last || origin_follows(origin, &s->last_id, &s->lines[0].id);
         if (s->check_order && !follows) {
-            return fault(s, e, SCAN_FAULT_ORDER,
-                         "an event id that does not follow the one before it");
+            return fault(s, e, SCAN_FAULT_ORDER, "event ids are out of order");
         }
         at = end + 1;
     }
@@ -258,7 +257,7 @@ static int prove_batch(struct scan *s, uint32_t count, uint8_t head[SHA256_LEN],
         }
         if (!chain_digest_event(&d, &s->scratch, l->content_hash, l->kind, l->occurred_at,
                                 l->record_key, l->stream)) {
-            return err_set(e, ERR_NO_MEMORY, "no memory to hash a batch");
+            return err_set(e, ERR_NO_MEMORY, "not enough memory to hash a batch");
         }
     }
     chain_digest_end(&d, s->lines[0].source, digest);
@@ -266,7 +265,7 @@ static int prove_batch(struct scan *s, uint32_t count, uint8_t head[SHA256_LEN],
     bool ok = hex_decode(want, s->lines[0].batch_digest, SHA256_LEN);
     ensure(ok);
     if (memcmp(want, digest, SHA256_LEN) != 0) {
-        return fault(s, e, SCAN_FAULT_DIGEST, "a batch does not have its batch_digest");
+        return fault(s, e, SCAN_FAULT_DIGEST, "a batch does not match its batch_digest");
     }
     return 0;
 }
@@ -301,7 +300,7 @@ int scan_next(struct scan *s, struct scan_batch *b, scan_line_fn *fn, void *ctx,
     for (uint32_t i = 0; i < count && fn != NULL; i++) {
         r = fn(ctx, &s->lines[i]);
         if (r != 0) {
-            return r == ERR_NO_MEMORY ? err_set(e, r, "no memory for what a batch says") : r;
+            return r == ERR_NO_MEMORY ? err_set(e, r, "out of memory for a batch's metadata") : r;
         }
     }
     b->offset = s->offset;

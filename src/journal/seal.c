@@ -186,15 +186,15 @@ static int may_seal(struct journal *j, struct err *e)
     bool stopped = j->sealer.stopped;
     pthread_mutex_unlock(&j->sealer.lock);
     if (stopped) {
-        return err_set(e, ERR_IO,
-                       "a sync failed while a generation was sealed: no more before a "
-                       "restart");
+        return err_set(
+            e, ERR_IO,
+            "a sync failed while sealing a generation: sealing is disabled until a restart");
     }
     pthread_mutex_lock(&j->lock);
     int r = j->poisoned ? err_set(e, ERR_WRITER_POISONED, "%s", j->cause) : 0;
     pthread_mutex_unlock(&j->lock);
     if (r == 0 && atomic_load(&j->indexing)) { /* nothing is changed before all is proven */
-        r = err_set(e, ERR_NOT_READY, "the index is being made");
+        r = err_set(e, ERR_NOT_READY, "the index is being built");
     }
     return r;
 }

@@ -81,7 +81,7 @@ static int write_lines(const struct seal_job *job, int fd, struct segment_writer
         (s.offset != x->bytes || s.events != x->events || w->sum.batches != x->batches ||
          memcmp(s.head, x->head, SHA256_LEN) != 0 || uuid_cmp(&s.last_id, &x->last_id) != 0 ||
          uuid_cmp(&w->sum.first_id, &x->first_id) != 0)) {
-        r = damaged(job, s.offset, "it is not what it was when it was closed", e);
+        r = damaged(job, s.offset, "it has changed since it was closed", e);
     }
     if (r == 0) {
         r = segment_writer_finish(w, s.head, sha256, e);
@@ -109,7 +109,7 @@ static int hash_file(int fd, uint8_t out[SHA256_LEN], struct err *e)
     int64_t n;
     char *piece = malloc(SEGMENT_BLOCK_BYTES);
     if (piece == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to hash a segment");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to hash a segment");
     }
     sha256_start(&h);
     while ((n = os_pread_full(fd, piece, SEGMENT_BLOCK_BYTES, at)) > 0) {
@@ -134,7 +134,7 @@ int seal_file_check(const char *path, const uint8_t sha256[SHA256_LEN], struct e
     int r = hash_file(fd, got, e);
     (void)os_close(fd);
     if (r == 0 && memcmp(got, sha256, SHA256_LEN) != 0) {
-        r = err_set(e, ERR_CORRUPT, "a segment does not have the SHA-256 in its name");
+        r = err_set(e, ERR_CORRUPT, "a segment does not match the SHA-256 in its name");
     }
     return r;
 }
@@ -154,7 +154,7 @@ static int compare_block(const struct segment *s, int fd, uint32_t i, struct byt
     }
     return n == block->plain_bytes && memcmp(a, b, block->plain_bytes) == 0
                ? 0
-               : err_set(e, ERR_IO, "a segment was read back with other bytes");
+               : err_set(e, ERR_IO, "a segment failed read-back verification");
 }
 
 static int compare_data(const struct seal_job *job, int fd, const struct segment *s, char *a,
@@ -189,7 +189,7 @@ static int read_back(const struct seal_job *job, const char *path, const struct 
     struct segment *s = NULL;
     char *two = malloc(2 * (size_t)SEGMENT_BLOCK_BYTES);
     int fd = os_open(path, O_RDONLY, 0);
-    int r = two == NULL ? err_set(e, ERR_NO_MEMORY, "no memory to read a segment back")
+    int r = two == NULL ? err_set(e, ERR_NO_MEMORY, "not enough memory to read a segment back")
             : fd < 0    ? err_os(e, fd, "open", "a segment")
                         : bad_write(seal_file_check(path, sha256, e), e);
     if (r == 0) {
@@ -197,7 +197,7 @@ static int read_back(const struct seal_job *job, const char *path, const struct 
     }
     if (r == 0 && (s->plain_bytes != want->plain_bytes || s->events != want->events ||
                    s->batches != want->batches)) {
-        r = err_set(e, ERR_IO, "a segment was read back with another end");
+        r = err_set(e, ERR_IO, "a segment's trailer failed read-back verification");
     }
     if (r == 0) {
         r = compare_data(job, fd, s, two, two + SEGMENT_BLOCK_BYTES, e);
@@ -260,7 +260,7 @@ int seal_file_make(const struct seal_job *job, struct layout_generation *out,
     int r = write_file(job, temporary, &w, out->sha256, e);
     *stored_bytes = w.sum.file_bytes;
     if (r == 0 && job->sha256 != NULL && memcmp(job->sha256, out->sha256, SHA256_LEN) != 0) {
-        r = err_set(e, ERR_UNSUPPORTED, "the segment would not have the SHA-256 that it had");
+        r = err_set(e, ERR_UNSUPPORTED, "the rebuilt segment does not match its original SHA-256");
     }
     if (r == 0) {
         r = read_back(job, temporary, &w.sum, out->sha256, e);

@@ -102,7 +102,7 @@ static void *sealer_main(void *arg)
     unsigned waited = 0;
     (void)pthread_setname_np(pthread_self(), "seal");
     if (os_set_nice(NICE) != 0) {
-        log_line(LOG_WARN, "journal", "generations are sealed without a lower priority");
+        log_line(LOG_WARN, "journal", "cannot lower the priority of the sealing thread");
     }
     for (;;) {
         pthread_mutex_lock(&s->lock);
@@ -143,7 +143,7 @@ static int want(struct journal *j, uint32_t target, struct err *e)
         pthread_cond_broadcast(&s->changed);
     }
     pthread_mutex_unlock(&s->lock);
-    return r == 0 ? 0 : err_set(e, ERR_NO_MEMORY, "cannot start the thread that seals");
+    return r == 0 ? 0 : err_set(e, ERR_NO_MEMORY, "cannot start the sealing thread");
 }
 
 /* Closes the tail, and asks for it to be sealed. Nothing is staged. */

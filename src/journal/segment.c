@@ -41,14 +41,14 @@ static int get_trailer(struct segment *s, const uint8_t *p, uint64_t *directory,
         index_get_u32(p + 4) != SEGMENT_END_BYTES - SEGMENT_SKIP_BYTES ||
         memcmp(p + SEGMENT_END_MAGIC_AT, SEGMENT_MAGIC, SEGMENT_MAGIC_LEN) != 0 ||
         index_get_u32(p + SEGMENT_END_CRC_AT) != crc32c(0, p, SEGMENT_END_CRC_AT)) {
-        return corrupt(at, "its end is not that of a segment", e);
+        return corrupt(at, "invalid segment trailer", e);
     }
     if (index_get_u32(p + SEGMENT_END_VERSION_AT) != SEGMENT_VERSION ||
         index_get_u32(p + SEGMENT_END_BLOCK_BYTES_AT) != SEGMENT_BLOCK_BYTES) {
         return err_set(e, ERR_UNSUPPORTED, "a segment of a version that is not known here");
     }
     if (index_get_u64(p + SEGMENT_END_FILE_BYTES_AT) != s->file_bytes) {
-        return corrupt(at, "the file has another size than it says", e);
+        return corrupt(at, "the file size does not match its trailer", e);
     }
     s->plain_bytes = index_get_u64(p + SEGMENT_END_PLAIN_BYTES_AT);
     s->events = index_get_u64(p + SEGMENT_END_EVENTS_AT);
@@ -64,7 +64,7 @@ static int get_trailer(struct segment *s, const uint8_t *p, uint64_t *directory,
     if (s->plain_bytes == 0 || s->plain_bytes > SEGMENT_PLAIN_MAX || s->rows_count == 0 ||
         s->rows_count > SEGMENT_BLOCKS_MAX ||
         s->data_count != (s->plain_bytes + SEGMENT_BLOCK_BYTES - 1) / SEGMENT_BLOCK_BYTES) {
-        return corrupt(at, "sizes that cannot be", e);
+        return corrupt(at, "invalid sizes", e);
     }
     return 0;
 }
@@ -121,19 +121,19 @@ static int get_directory(int fd, struct segment *s, uint64_t at, uint32_t crc, s
     uint64_t bytes = (uint64_t)count * SEGMENT_ENTRY_BYTES;
     uint64_t end = s->file_bytes - SEGMENT_END_BYTES;
     if (at > end || end - at != SEGMENT_SKIP_BYTES + bytes) {
-        return corrupt(end, "the directory has no place", e);
+        return corrupt(end, "the directory is out of bounds", e);
     }
     uint8_t *p = malloc(SEGMENT_SKIP_BYTES + (size_t)bytes);
     s->data = calloc(count, sizeof *s->data);
     if (p == NULL || s->data == NULL) {
         free(p);
-        return err_set(e, ERR_NO_MEMORY, "no memory to open a segment");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to open a segment");
     }
     s->rows = s->data + s->data_count;
     int r = read_at(fd, p, SEGMENT_SKIP_BYTES + (size_t)bytes, at, e);
     if (r == 0 && (index_get_u32(p) != SEGMENT_SKIP_DIRECTORY || index_get_u32(p + 4) != bytes ||
                    crc32c(0, p + SEGMENT_SKIP_BYTES, (size_t)bytes) != crc)) {
-        r = corrupt(at, "the directory does not have its checksum", e);
+        r = corrupt(at, "the directory does not match its checksum", e);
     }
     if (r == 0) {
         for (uint32_t i = 0; i < count; i++) {
@@ -141,7 +141,7 @@ static int get_directory(int fd, struct segment *s, uint64_t at, uint32_t crc, s
         }
         bool add_up = plain_adds_up(s->data, s->data_count, true, s->plain_bytes) &&
                       plain_adds_up(s->rows, s->rows_count, false, 0) && blocks_fill(s, at);
-        r = add_up ? 0 : corrupt(at, "the blocks do not add up", e);
+        r = add_up ? 0 : corrupt(at, "the block sizes do not match the total", e);
     }
     free(p);
     return r;
@@ -158,11 +158,11 @@ int segment_open(int fd, struct segment **out, struct err *e)
         return err_os(e, r, "stat", "a segment");
     }
     if (st.size < SEGMENT_END_BYTES) {
-        return corrupt(st.size, "it is shorter than its end", e);
+        return corrupt(st.size, "the file is shorter than a trailer", e);
     }
     struct segment *s = calloc(1, sizeof *s);
     if (s == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to open a segment");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to open a segment");
     }
     s->file_bytes = st.size;
     r = read_at(fd, trailer, sizeof trailer, st.size - SEGMENT_END_BYTES, e);
@@ -196,23 +196,23 @@ static int read_block(int fd, const struct segment_block *b, size_t skip, void *
 {
     uint8_t *packed = malloc(b->bytes);
     if (packed == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a block of a segment");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a block of a segment");
     }
     int r = read_at(fd, packed, b->bytes, b->at, e);
     if (r == 0 && crc32c(0, packed, b->bytes) != b->crc) {
-        r = corrupt(b->at, "a block does not have its checksum", e);
+        r = corrupt(b->at, "a block does not match its checksum", e);
     }
     if (r == 0 && skip > 0 &&
         (index_get_u32(packed) != SEGMENT_SKIP_BATCHES ||
          index_get_u32(packed + 4) != b->bytes - SEGMENT_SKIP_BYTES)) {
-        r = corrupt(b->at, "no block of batches", e);
+        r = corrupt(b->at, "invalid batch block", e);
     }
     if (r == 0) {
         size_t n = ZSTD_decompress(plain, b->plain_bytes, packed + skip, b->bytes - skip);
         if (ZSTD_getErrorCode(n) == ZSTD_error_memory_allocation) {
-            r = err_set(e, ERR_NO_MEMORY, "no memory to decompress a block of a segment");
+            r = err_set(e, ERR_NO_MEMORY, "not enough memory to decompress a block of a segment");
         } else if (ZSTD_isError(n) || n != b->plain_bytes || crc32c(0, plain, n) != b->plain_crc) {
-            r = corrupt(b->at, "a block does not decompress to what it was", e);
+            r = corrupt(b->at, "a block does not decompress to its original content", e);
         }
     }
     free(packed);
@@ -241,7 +241,7 @@ void segment_walk_stop(struct segment_walk *w)
 static int table_corrupt(const struct segment_walk *w, struct err *e)
 {
     const struct segment_block *b = &w->segment->rows[w->next_block > 0 ? w->next_block - 1 : 0];
-    return corrupt(b->at, "the batch table is not that of the generation", e);
+    return corrupt(b->at, "the batch table does not match the generation", e);
 }
 
 static int next_block(struct segment_walk *w, struct err *e)
@@ -249,7 +249,7 @@ static int next_block(struct segment_walk *w, struct err *e)
     if (w->block == NULL) {
         w->block = malloc(SEGMENT_BLOCK_BYTES);
         if (w->block == NULL) {
-            return err_set(e, ERR_NO_MEMORY, "no memory for a batch table");
+            return err_set(e, ERR_NO_MEMORY, "out of memory for a batch table");
         }
     }
     const struct segment_block *b = &w->segment->rows[w->next_block++];

@@ -33,7 +33,7 @@ int segment_writer_start(struct segment_writer *w, int fd, struct err *e)
         !ZSTD_isError(ZSTD_CCtx_setParameter(w->compressor, ZSTD_c_checksumFlag, 1));
     if (!ok) {
         segment_writer_stop(w);
-        return err_set(e, ERR_NO_MEMORY, "no memory to seal a generation");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to seal a generation");
     }
     sha256_start(&w->file);
     sha256_start(&w->data);
@@ -105,7 +105,7 @@ static int put_block(struct segment_writer *w, struct buf *plain, size_t skip, u
     index_put_u32(entry + 28, crc32c(0, plain->ptr, plain->len));
     buf_put(entries, entry, sizeof entry);
     if (entries->failed) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to seal a generation");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to seal a generation");
     }
     int r = put_file(w, w->packed, skip + n, e);
     buf_clear(plain);
@@ -178,7 +178,7 @@ int segment_writer_add(struct segment_writer *w, const struct segment_batch *b, 
     if (b->source.len > SEGMENT_ROW_TEXT_MAX || b->batch_id.len > SEGMENT_ROW_TEXT_MAX ||
         b->bytes > SEGMENT_PLAIN_MAX - b->offset) {
         return err_set_at(e, ERR_UNSUPPORTED, b->offset,
-                          "the batch at byte %llu has no place in a segment",
+                          "the batch at byte %llu does not fit in a segment",
                           (unsigned long long)b->offset);
     }
     int r = add_lines(w, lines, (size_t)b->bytes, e);

@@ -118,7 +118,7 @@ int spare_start(struct spare *sp, const struct layout *l, uint64_t bytes, bool t
     r = pthread_cond_init(&sp->changed, NULL);
     ensure(r == 0);
     if (threaded && pthread_create(&sp->thread, NULL, spare_main, sp) != 0) {
-        return err_set(e, ERR_NO_MEMORY, "cannot start the thread that prepares tails");
+        return err_set(e, ERR_NO_MEMORY, "cannot start the thread that preallocates journal files");
     }
     return 0;
 }

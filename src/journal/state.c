@@ -53,7 +53,9 @@ void journal_set_no_space(struct journal *j, bool on, const char *cause)
     pthread_mutex_unlock(&j->lock);
     if (changed) {
         metric_set(METRIC_JOURNAL_NO_SPACE, on);
-        log_line(LOG_WARN, "journal", on ? "intake waits: %s" : "there is space again%s", cause);
+        log_line(LOG_WARN, "journal",
+                 on ? "writes are refused until there is space: %s" : "there is space again%s",
+                 cause);
     }
 }
 
@@ -168,7 +170,7 @@ static int open_closed(struct journal *j, uint32_t ordinal, const struct layout_
         (!cut && (s->plain_bytes != row->bytes || s->events != row->events))) {
         bytes_file_close(*out);
         *out = NULL;
-        return err_set(e, ERR_CORRUPT, "the segment of generation %u is that of another one",
+        return err_set(e, ERR_CORRUPT, "the segment of generation %u belongs to another generation",
                        ordinal);
     }
     return 0;

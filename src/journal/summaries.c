@@ -52,7 +52,7 @@ static int each_key(struct scan *s, uint32_t generation, const struct index_gene
         journal_key_of(&b, generation, &key);
         r = fn(fn_ctx, &key);
         if (r != 0) {
-            return err_set(e, r, "no memory for batch keys");
+            return err_set(e, r, "out of memory for batch keys");
         }
     }
     if (r == 0 && (s->offset != id->bytes || uuid_cmp(&b.last_id, &id->last_id) != 0)) {

@@ -47,7 +47,7 @@ int tail_sums_reserve(struct tail_sums *s, uint64_t total, struct err *e)
         s->capacity = 2 * blocks;
     }
     pthread_mutex_unlock(&s->lock);
-    return crcs != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "no memory for the tail's checksums");
+    return crcs != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for the tail's checksums");
 }
 
 void tail_sums_add(struct tail_sums *s, struct slice committed)

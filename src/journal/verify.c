@@ -124,7 +124,7 @@ static int judge_closed(struct verify *v, const struct layout_generation *g, con
         verify_fail(v, framing, name, true, s->offset, "a closed generation with padding");
     } else if (first == NULL || uuid_cmp(first, &g->first_id) != 0 ||
                uuid_cmp(&s->last_id, &g->last_id) != 0) {
-        verify_fail(v, framing, name, false, 0, "its name does not say its first and last event");
+        verify_fail(v, framing, name, false, 0, "its name does not match its first and last event");
     } else if (v->table != NULL) {
         return verify_table_end(v, s, e);
     }
@@ -219,7 +219,7 @@ static int judge_tail(struct verify *v, struct scan *s, int result, struct err *
     bool any;
     bool damaged;
     enum scan_fault fault = result == ERR_CORRUPT ? s->fault : SCAN_FAULT_NONE;
-    const char *why = result == ERR_CORRUPT ? s->why : "bytes behind the end of the data";
+    const char *why = result == ERR_CORRUPT ? s->why : "bytes after the end of the data";
     int r = look_behind(v, s, &any, &damaged, e);
     if (v->report->live && (r == ERR_NOT_READY || (r == 0 && any))) {
         bool shrunk = r == ERR_NOT_READY;
@@ -320,7 +320,7 @@ static int run(struct verify *v, struct err *e)
     if (!committed && (v->closed_count > 0 || v->tail_size > 0)) {
         /* Nothing is written before the manifest is: it was whole once. */
         verify_fail(v, VERIFY_MANIFEST, layout_relative(&v->layout, v->layout.manifest), true, 0,
-                    "the first record has no end, but there are events");
+                    "the first record is unterminated, but there are events");
     }
     if (r == 0 && v->report->ok && !v->report->live) {
         r = inventory_check_segments(&v->layout, &v->inventory, e);
@@ -386,7 +386,7 @@ int verify_journal_batches(const char *dir, verify_progress_fn *progress, void *
     }
     if (r == 0) {
         r = report->orphans.failed || report->remnants.failed
-                ? err_set(e, ERR_NO_MEMORY, "no memory for the names of what is left over")
+                ? err_set(e, ERR_NO_MEMORY, "out of memory for the list of leftover files")
                 : 0;
     }
     verify_forget_inventory(&v);

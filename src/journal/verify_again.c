@@ -27,7 +27,7 @@ int verify_add_key(struct verify *v, const struct scan_batch *b, struct err *e)
         uint64_t cap = v->key_cap == 0 ? 4096 : v->key_cap * 2;
         struct key16 *keys = realloc(v->keys, cap * sizeof *keys);
         if (keys == NULL) {
-            return err_set(e, ERR_NO_MEMORY, "no memory for batch keys");
+            return err_set(e, ERR_NO_MEMORY, "out of memory for batch keys");
         }
         v->keys = keys;
         v->key_cap = cap;

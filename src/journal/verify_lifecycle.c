@@ -143,7 +143,7 @@ static void check_marker(struct verify_lifecycle *vl, const struct line *l, cons
     if (in_range(vl, fp)) {
         const struct verify_source *p = known(vl, fp);
         if (p == NULL || !p->retired || uuid_cmp(&p->final_frontier, &frontier) != 0) {
-            flaw(vl, l, "a lineage marker whose predecessor was not retired there");
+            flaw(vl, l, "a lineage marker whose predecessor was not retired at that frontier");
         }
     }
 }
@@ -176,7 +176,7 @@ static int note_event(struct verify_lifecycle *vl, const struct line *l, const u
         vl->count++;
     }
     if (s->retired) {
-        flaw(vl, l, "an event of a source behind its retirement");
+        flaw(vl, l, "an event of a source after its retirement");
     }
     s->last_id = l->id;
     return 0;

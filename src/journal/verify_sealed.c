@@ -39,7 +39,7 @@ static int open_plain(struct verify *v, struct layout_generation *g, struct byte
         r = find_again(v, g, e);
         if (!g->sealed) { /* where the manifest cannot be read the report is not looked at */
             verify_fail(v, VERIFY_PENDING, path + strlen(v->layout.root) + 1, false, 0,
-                        "a closed generation has gone");
+                        "a closed generation is missing");
         }
     }
     return r;
@@ -71,7 +71,7 @@ static int open_sealed(struct verify *v, const struct layout_generation *g, stru
     if (uuid_cmp(&s->first_id, &g->first_id) != 0 || uuid_cmp(&s->last_id, &g->last_id) != 0 ||
         s->plain_bytes != g->bytes || s->events != g->events ||
         memcmp(s->head, g->head, SHA256_LEN) != 0) {
-        verify_fail(v, VERIFY_SEGMENT, name, false, 0, "it is not what the manifest says");
+        verify_fail(v, VERIFY_SEGMENT, name, false, 0, "it does not match the manifest");
         bytes_file_close(*out);
         *out = NULL;
     }
@@ -117,7 +117,7 @@ int verify_table_end(struct verify *v, const struct scan *s, struct err *e)
                     "its batch table does not end with its last batch");
     } else if (memcmp(v->table->segment->head, s->head, SHA256_LEN) != 0) {
         verify_fail(v, VERIFY_CHAIN, v->table_name, false, 0,
-                    "the chain does not have the head that the segment says");
+                    "the chain head does not match the one in the segment");
     }
     return 0;
 }

@@ -133,7 +133,7 @@ static struct canon_cursor put_name(struct canon *c, struct canon_cursor k)
     c->member_count++;
     k.at = scan_space(k.at, c->end);
     if (k.at == c->end || *k.at != ':') {
-        return bad(c, k.at, "a colon is expected behind a member name");
+        return bad(c, k.at, "a colon is expected after a member name");
     }
     k.at++;
     *k.op++ = ':';

@@ -85,7 +85,7 @@ static struct canon_cursor put_unicode(struct canon *c, struct canon_cursor k)
         uint32_t low = 0;
         if (c->end - next < 6 || next[0] != '\\' || next[1] != 'u' ||
             !scan_hex4(next + 2, c->end, &low) || low < 0xDC00 || low > 0xDFFF) {
-            return bad(c, k.at, "a high surrogate without a low one behind it");
+            return bad(c, k.at, "a high surrogate without a low one after it");
         }
         cp = 0x10000 + ((cp - 0xD800) << 10 | (low - 0xDC00));
         next += 6;

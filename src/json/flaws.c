@@ -241,7 +241,7 @@ int flaws_find(struct flaws *f, struct slice text, struct err *e)
     }
     walk(f);
     if (f->failed) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the members of the text");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the members of the text");
     }
     ensure(f->names.len == 0);
     flaws_sort(&f->dropped);

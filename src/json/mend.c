@@ -139,7 +139,7 @@ int json_mend(struct slice value, struct buf *out, struct err *e)
         }
         if (out->failed) {
             out->len = start;
-            r = err_set(e, ERR_NO_MEMORY, "the mended text does not fit");
+            r = err_set(e, ERR_NO_MEMORY, "the repaired text does not fit");
         }
     }
     flaws_free(&f);

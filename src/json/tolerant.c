@@ -59,7 +59,7 @@ static const char *check_escape(struct check *c, const char *at)
         }
         return at + 6;
     default:
-        return fault(c, at, "one of the escapes of JSON");
+        return fault(c, at, "a valid JSON escape");
     }
 }
 
@@ -255,8 +255,7 @@ static int check_text(struct slice text, bool non_finite, struct slice *value, s
     if (c.code != 0) {
         uint64_t offset = (uint64_t)(c.bad - start);
         if (c.code == ERR_JSON_DEPTH) {
-            return err_set_at(e, c.code, offset,
-                              "more than %d containers inside each other at byte %llu",
+            return err_set_at(e, c.code, offset, "more than %d nested containers at byte %llu",
                               JSON_TOLERANT_DEPTH, (unsigned long long)offset);
         }
         return err_set_at(e, c.code, offset, "%s is expected at byte %llu", c.words,

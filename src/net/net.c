@@ -53,18 +53,18 @@ struct exchange {
 int net_open(struct net **out, const struct net_target *target, struct err *e)
 {
     if (!net_curl_ready()) {
-        return err_set(e, ERR_NO_MEMORY, "libcurl does not start");
+        return err_set(e, ERR_NO_MEMORY, "cannot initialize libcurl");
     }
     struct net *n = calloc(1, sizeof *n);
     if (n == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a client");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a client");
     }
     n->kept = CURL_SOCKET_BAD;
     int r = net_set_target(n, target, e);
     if (r == 0) {
         n->easy = curl_easy_init();
         if (n->easy == NULL) {
-            r = err_set(e, ERR_NO_MEMORY, "no memory for a client");
+            r = err_set(e, ERR_NO_MEMORY, "out of memory for a client");
         }
     }
     if (r != 0) {
@@ -199,7 +199,7 @@ static size_t on_header(char *p, size_t size, size_t count, void *ctx)
     }
     note_line(x, line);
     if (x->answer->head.failed) {
-        (void)refuse(x, "the answer's head is too long");
+        (void)refuse(x, "the response headers are too long");
         return 0;
     }
     return n;
@@ -212,10 +212,10 @@ static bool take_body(struct exchange *x, struct slice bytes)
     long status = 0;
     (void)curl_easy_getinfo(x->net->easy, CURLINFO_RESPONSE_CODE, &status);
     if (req->sink != NULL && status == 200) {
-        return req->sink(req->sink_ctx, bytes) || refuse(x, "the reader of the answer has gone");
+        return req->sink(req->sink_ctx, bytes) || refuse(x, "the response's reader has stopped");
     }
     if (bytes.len > x->body_max - body->len) {
-        return refuse(x, "the answer is too long");
+        return refuse(x, "the response is too long");
     }
     buf_put_slice(body, bytes);
     x->no_memory = body->failed;
@@ -284,7 +284,7 @@ static int put_headers(const struct net_request *req, struct curl_slist **list, 
     if (ok && req->post && !typed) {
         ok = add_line(list, "Content-Type:");
     }
-    return ok ? 0 : err_set(e, ERR_NO_MEMORY, "no memory for headers");
+    return ok ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for headers");
 }
 
 static bool set_fixed(struct net *n)
@@ -395,10 +395,10 @@ static int judge_whole(struct exchange *x, struct err *e)
         return err_set(e, ERR_IO, "%s: contradictory Content-Length", x->net->name);
     }
     if (!x->chunked && x->lengths == 0 && !has_no_body(a->status)) {
-        return err_set(e, ERR_IO, "%s: an answer without a length", x->net->name);
+        return err_set(e, ERR_IO, "%s: a response without a length", x->net->name);
     }
     if (has_surplus(x)) {
-        return err_set(e, ERR_IO, "%s: bytes behind the answer", x->net->name);
+        return err_set(e, ERR_IO, "%s: unexpected bytes after the response", x->net->name);
     }
     a->complete = true;
     return 0;
@@ -419,7 +419,7 @@ static int judge(struct exchange *x, CURLcode ended, struct err *e)
         return err_set(e, ERR_REFUSED, "%s: %s", n->name, x->refused);
     }
     if (x->no_memory || ended == CURLE_OUT_OF_MEMORY) {
-        return err_set(e, ERR_NO_MEMORY, "%s: no memory for the answer", n->name);
+        return err_set(e, ERR_NO_MEMORY, "%s: out of memory for the response", n->name);
     }
     int code = x->answer->sent ? ERR_IO : ERR_CONNECT;
     return err_set(e, code, "%s: %s", n->name,
@@ -435,7 +435,7 @@ static int perform(struct exchange *x, struct err *e)
         n->multi = curl_multi_init();
     }
     if (n->multi == NULL || curl_multi_add_handle(n->multi, n->easy) != CURLM_OK) {
-        return err_set(e, ERR_NO_MEMORY, "%s: no memory for a request", n->name);
+        return err_set(e, ERR_NO_MEMORY, "%s: out of memory for a request", n->name);
     }
     int r = drive(x, &ended, e);
     if (r == 0) {
@@ -469,7 +469,7 @@ int net_do(struct net *n, const struct net_request *req, struct net_answer *answ
     buf_put_char(&url, '\0');
     int r = put_headers(req, &headers, e);
     if (r == 0 && (url.failed || !set_fixed(n) || !set_request(&x, url.ptr, headers))) {
-        r = err_set(e, ERR_NO_MEMORY, "%s: no memory for a request", n->name);
+        r = err_set(e, ERR_NO_MEMORY, "%s: out of memory for a request", n->name);
     }
     if (r == 0) {
         r = perform(&x, e);

@@ -41,7 +41,7 @@ static int check_url(struct net *n, const char *url, struct err *e)
     char *port = NULL;
     int r = 0;
     if (u == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a URL");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a URL");
     }
     if (curl_url_set(u, CURLUPART_URL, url, CURLU_NON_SUPPORT_SCHEME) != CURLUE_OK ||
         curl_url_get(u, CURLUPART_SCHEME, &scheme, 0) != CURLUE_OK ||
@@ -49,9 +49,9 @@ static int check_url(struct net *n, const char *url, struct err *e)
         (strcmp(scheme, "http") != 0 && strcmp(scheme, "https") != 0)) {
         r = err_set(e, ERR_USAGE, "the URL must be http://HOST:PORT or https://HOST:PORT");
     } else if (!part_is_absent(u, CURLUPART_USER) || !part_is_absent(u, CURLUPART_PASSWORD)) {
-        r = err_set(e, ERR_USAGE, "the URL must not hold a user name or password");
+        r = err_set(e, ERR_USAGE, "the URL must not contain a user name or password");
     } else if (!part_is_absent(u, CURLUPART_QUERY) || !part_is_absent(u, CURLUPART_FRAGMENT)) {
-        r = err_set(e, ERR_USAGE, "the URL must not hold a query or fragment");
+        r = err_set(e, ERR_USAGE, "the URL must not contain a query or fragment");
     } else {
         (void)curl_url_get(u, CURLUPART_PORT, &port, CURLU_DEFAULT_PORT);
         n->plain = strcmp(scheme, "http") == 0;
@@ -73,7 +73,7 @@ static int copy(struct net *n, const struct net_target *target, struct err *e)
         (void)snprintf(n->name, sizeof n->name, "%.120s", target->unix_socket);
     }
     if (n->url == NULL || (target->unix_socket != NULL && n->unix_socket == NULL)) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a target");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a target");
     }
     return 0;
 }

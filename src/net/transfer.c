@@ -102,12 +102,12 @@ static enum transfer_end connect_to(struct talk *k, struct err *e)
 
     k->curl = net_curl_ready() ? curl_easy_init() : NULL;
     if (k->curl == NULL || !set_options(k)) {
-        (void)err_set(e, ERR_NO_MEMORY, "%s: no memory for a connection", k->place);
+        (void)err_set(e, ERR_NO_MEMORY, "%s: out of memory for a connection", k->place);
         return TRANSFER_NO_MEMORY;
     }
     c = curl_easy_perform(k->curl);
     if (c == CURLE_ABORTED_BY_CALLBACK) {
-        (void)err_set(e, ERR_REFUSED, "%s: given up", k->place);
+        (void)err_set(e, ERR_REFUSED, "%s: aborted", k->place);
         return TRANSFER_STOPPED;
     }
     if (c == CURLE_OK) {
@@ -312,16 +312,17 @@ static const char *overdue(const struct talk *k)
     if (k->answered_ns != 0) {
         return is_over(now_ns, k->answered_ns, ANSWER_MS_MAX) ||
                        is_over(now_ns, k->moved_ns, k->t->stall_ms)
-                   ? "the answer did not end"
+                   ? "the response is incomplete"
                    : NULL;
     }
     if (k->phase == BROKEN) {
-        return is_over(now_ns, k->phase_ns, BROKEN_MS) ? "the connection broke" : NULL;
+        return is_over(now_ns, k->phase_ns, BROKEN_MS) ? "the connection was lost" : NULL;
     }
     if (k->phase == SENT) {
-        return is_over(now_ns, k->phase_ns, k->t->answer_ms) ? "no answer came in time" : NULL;
+        return is_over(now_ns, k->phase_ns, k->t->answer_ms) ? "timed out waiting for a response"
+                                                             : NULL;
     }
-    return is_over(now_ns, k->moved_ns, k->t->stall_ms) ? "no byte moved for too long" : NULL;
+    return is_over(now_ns, k->moved_ns, k->t->stall_ms) ? "the transfer stalled" : NULL;
 }
 
 static void wait_for_more(const struct talk *k)
@@ -344,9 +345,9 @@ static enum transfer_end judge(const struct talk *k, const char *why, struct err
         return TRANSFER_ANSWERED;
     }
     if (why == NULL) {
-        why = k->reply.state == REPLY_AT_FAULT ? "the answer is no HTTP"
-              : k->phase == BROKEN             ? "the connection broke"
-                                               : "the connection ended without an answer";
+        why = k->reply.state == REPLY_AT_FAULT ? "the response is not HTTP"
+              : k->phase == BROKEN             ? "the connection was lost"
+                                               : "the connection ended without a response";
     }
     (void)err_set(e, ERR_IO, "%s: %s", k->place, why);
     return k->phase == SENT ? TRANSFER_LOST : TRANSFER_CUT;
@@ -360,7 +361,7 @@ static enum transfer_end talk(struct talk *k, struct err *e)
         bool moved = false;
         const char *why;
         if (k->t->stopping(k->t->ctx)) {
-            (void)err_set(e, ERR_REFUSED, "%s: given up", k->place);
+            (void)err_set(e, ERR_REFUSED, "%s: aborted", k->place);
             return TRANSFER_STOPPED;
         }
         if (receive(k, &moved)) {
@@ -390,7 +391,7 @@ enum transfer_end transfer_do(const struct transfer *t, struct net_answer *answe
     ensure(!t->has_body || t->body != NULL || t->body_bytes == 0);
     reply_begin(&k.reply, answer, t->answer_bytes_max);
     if (!transfer_place(t->url, k.place)) {
-        (void)err_set(e, ERR_USAGE, "not a URL that can be asked");
+        (void)err_set(e, ERR_USAGE, "invalid or unsupported URL");
         end = TRANSFER_UNREACHED;
     } else if (!make_head(&k)) {
         (void)err_set(e, ERR_REFUSED, "%s: the request cannot be written", k.place);

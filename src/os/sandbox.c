@@ -252,7 +252,7 @@ void sandbox_enter(const struct sandbox *s, struct sandbox_state *state)
         missing(state, "seccomp", r);
     }
     if (state->detail[0] != '\0') {
-        log_line(LOG_WARN, s->name, "the sandbox is not whole: %s", state->detail);
+        log_line(LOG_WARN, s->name, "the sandbox is incomplete: %s", state->detail);
     } else {
         log_line(LOG_INFO, s->name, "sandbox: Landlock version %d, seccomp", state->landlock);
     }

@@ -66,7 +66,7 @@ static void pause_begin(struct child *c, uint64_t now_ns)
 {
     c->state = CHILD_PAUSED;
     c->due_ns = now_ns + c->pause_ms * NS_PER_MS;
-    log_line(LOG_WARN, "child", "%s: %s; started again in %llu s", name_of(c), c->last_exit,
+    log_line(LOG_WARN, "child", "%s: %s; restarting in %llu s", name_of(c), c->last_exit,
              (unsigned long long)(c->pause_ms / 1000));
     c->pause_ms =
         c->pause_ms * 2 < CHILD_PAUSE_MS_MAX ? c->pause_ms * 2 : (uint64_t)CHILD_PAUSE_MS_MAX;
@@ -91,7 +91,7 @@ static void start(struct child *c, uint64_t now_ns)
     ensure(c->pid == 0);
     ensure(c->pipe_fd < 0);
     if (r != 0) {
-        start_failed(c, "no pipe", r, now_ns);
+        start_failed(c, "cannot create a pipe", r, now_ns);
         return;
     }
     r = c->spawn != NULL ? c->spawn(c->spawn_ctx, c->path, c->argv, fds[0])
@@ -123,7 +123,7 @@ static bool ended(struct child *c)
     }
     if (r < 0) {
         ensure(r == -ECHILD);
-        (void)snprintf(c->last_exit, sizeof c->last_exit, "ended, reaped by somebody else");
+        (void)snprintf(c->last_exit, sizeof c->last_exit, "exited with an unknown status");
     } else if (WIFSIGNALED(status)) {
         (void)snprintf(c->last_exit, sizeof c->last_exit, "signal %d", WTERMSIG(status));
     } else {
@@ -151,7 +151,7 @@ static void tick_stopping(struct child *c, uint64_t now_ns)
         c->state = CHILD_STOPPED;
         log_line(LOG_INFO, "child", "%s: stopped, %s", name_of(c), c->last_exit);
     } else if (now_ns >= c->due_ns) {
-        log_line(LOG_WARN, "child", "%s: does not stop, killed", name_of(c));
+        log_line(LOG_WARN, "child", "%s: did not stop in time, killed", name_of(c));
         (void)os_kill(c->pid, SIGKILL);
         c->due_ns = now_ns + (uint64_t)KILL_AGAIN_MS * NS_PER_MS;
     }
@@ -200,7 +200,7 @@ void child_end(struct child *c)
     ep = os_epoll_create();
     for (child_tick(c); c->state != CHILD_STOPPED; child_tick(c)) {
         if (os_clock_mono_ns() >= give_up_ns) {
-            log_line(LOG_WARN, "child", "%s: does not end, left behind: process %d", name_of(c),
+            log_line(LOG_WARN, "child", "%s: did not exit; abandoning process %d", name_of(c),
                      c->pid);
             break;
         }

@@ -30,8 +30,8 @@ static void choose_issuer(struct artifacts *a)
         (void)snprintf(a->issuer, sizeof a->issuer, "%s", c->issuer);
     } else if (!is_local(c->listen)) {
         log_line(LOG_WARN, "serve",
-                 "issuer is not set, and we listen beyond this machine: uploads are refused, since "
-                 "every receipt would name nobody");
+                 "issuer is not set and listen is not a loopback address: uploads are refused "
+                 "until you set issuer, which receipts must name");
     } else if (c->listen[0] == '\0') {
         (void)snprintf(a->issuer, sizeof a->issuer, "http://localhost");
     } else if (strcmp(colon == NULL ? "" : colon, ":0") == 0) {

@@ -22,9 +22,10 @@ static void open_key(struct serve_head *h)
     }
     journal_get_frontier(h->journal, &f);
     if (made && !f.empty) {
-        log_line(LOG_WARN, "serve",
-                 HEAD_KEY_FILE " was missing and is made anew: heads that were signed before "
-                               "cannot be checked against it");
+        log_line(
+            LOG_WARN, "serve",
+            HEAD_KEY_FILE
+            " was missing and was regenerated: earlier signed heads cannot be checked against it");
     }
 }
 

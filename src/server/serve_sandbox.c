@@ -80,7 +80,7 @@ int serve_sandbox(const struct config *c, struct spawner *spawner, struct sandbo
     }
     r = os_mkdir_exist_ok(c->data, MODE_DATA_DIR);
     if (r != 0) {
-        return err_os(e, r, "make directory", c->data);
+        return err_os(e, r, "create directory", c->data);
     }
     r = artifacts_add_command(c, spawner, e);
     if (r == 0) {

@@ -53,7 +53,7 @@ int spawner_add(struct spawner *s, const char *path, char *const *argv, struct e
         c->argv[i] = strdup(argv[i]);
         ok = ok && c->argv[i] != NULL;
     }
-    return ok ? 0 : err_set(e, ERR_NO_MEMORY, "no memory for a command");
+    return ok ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for a command");
 }
 
 /* ---- the process ---- */

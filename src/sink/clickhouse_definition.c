@@ -171,8 +171,8 @@ static void add_warning(struct slice description, struct sink_result *r)
     for (size_t i = 0; i < sizeof fsync_settings / sizeof *fsync_settings; i++) {
         if (!clickhouse_table_sets(description, fsync_settings[i])) {
             (void)snprintf(r->text, sizeof r->text,
-                           "warning: " TABLE_NAME " lacks the setting %s: a power cut there may "
-                           "lose delivered rows",
+                           "warning: " TABLE_NAME
+                           " lacks the setting %s: a power failure there may lose delivered rows",
                            fsync_settings[i]);
             return;
         }

@@ -160,7 +160,7 @@ static int encode(struct event_parts *parts, const struct queue_row *row, struct
     put_bytes(out, parts->raw);
     buf_put_cstr(out, "}\n");
     if (out->failed) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to encode an event");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to encode an event");
     }
     return 0;
 }

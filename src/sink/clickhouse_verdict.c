@@ -48,7 +48,7 @@ static const struct known {
     {81, SINK_RETRY, PREPARE, "blocked: unknown database"},
     {16, SINK_RETRY, PREPARE, "blocked: the table lacks a column"},
     {47, SINK_RETRY, PREPARE, "blocked: unknown identifier"},
-    {62, SINK_RETRY, PREPARE, "blocked: the statement is not understood"},
+    {62, SINK_RETRY, PREPARE, "blocked: syntax error in the statement"},
     {115, SINK_RETRY, PREPARE | QUOTE, "blocked: a setting is unknown"},
     {452, SINK_RETRY, PREPARE | QUOTE, "blocked: a setting is constrained"},
     {472, SINK_RETRY, PREPARE | QUOTE, "blocked: a setting is read-only"},
@@ -60,7 +60,7 @@ static const struct known {
     {192, SINK_RETRY, PREPARE, "refused: unknown user"},
     {193, SINK_RETRY, PREPARE, "refused: wrong password"},
     {194, SINK_RETRY, PREPARE, "refused: a password is required"},
-    {497, SINK_RETRY, PREPARE, "refused: the user lacks a right"},
+    {497, SINK_RETRY, PREPARE, "refused: the user lacks a privilege"},
     {516, SINK_RETRY, PREPARE, "refused: authentication failed"},
     {164, SINK_RETRY, PREPARE | QUOTE, "refused: the user may only read"},
     {242, SINK_RETRY, 0, "the table is read-only"},
@@ -69,7 +69,7 @@ static const struct known {
     {243, SINK_RETRY, SLOW, "no space"},
     {241, SINK_RETRY, SMALLER, "memory limit reached"},
     {202, SINK_RETRY, 0, "too many queries at once"},
-    {439, SINK_RETRY, 0, "no thread to be had"},
+    {439, SINK_RETRY, 0, "no thread available"},
     {159, SINK_UNKNOWN, 0, "timed out"},
     {209, SINK_UNKNOWN, 0, "socket timed out"},
     {210, SINK_UNKNOWN, 0, "network error"},
@@ -193,10 +193,10 @@ static void judge_failure(int outcome, const struct net_answer *a, const struct 
         int n = after == NULL ? 170 : (int)(after - e->text);
         (void)snprintf(r->text, sizeof r->text, "cannot connect: %.*s", n < 170 ? n : 170, e->text);
     } else if (outcome == ERR_REFUSED || outcome == ERR_NO_MEMORY) {
-        (void)snprintf(r->text, sizeof r->text, "left without an answer: %.160s", e->text);
+        (void)snprintf(r->text, sizeof r->text, "aborted without a response: %.160s", e->text);
     } else {
-        (void)snprintf(r->text, sizeof r->text, "no whole answer (status %u): %.150s", a->status,
-                       e->text);
+        (void)snprintf(r->text, sizeof r->text, "incomplete response (status %u): %.150s",
+                       a->status, e->text);
     }
 }
 
@@ -220,7 +220,7 @@ static void judge_code(const struct net_answer *a, int code, struct sink_result 
 /* An error that is not ClickHouse's own: a proxy's, or a server of another kind. */
 static void judge_status(const struct net_answer *a, struct sink_result *r)
 {
-    const char *what = "unexpected answer";
+    const char *what = "unexpected response";
     unsigned flags = 0;
     enum sink_verdict verdict = a->status >= 500 ? SINK_UNKNOWN : SINK_RETRY;
     switch (a->status) {
@@ -234,11 +234,11 @@ static void judge_status(const struct net_answer *a, struct sink_result *r)
         flags = PREPARE;
         break;
     case 413:
-        what = "the request is too large for the far side";
+        what = "the request is too large for the destination";
         flags = SMALLER;
         break;
     case 429:
-        what = "asked to slow down";
+        what = "rate limited";
         flags = SLOW;
         break;
     case 503:
@@ -274,10 +274,10 @@ void clickhouse_judge(int outcome, const struct net_answer *a, const struct err 
         judge_status(a, r);
     } else if (a->body.len != 0) {
         set(r, SINK_UNKNOWN, 0, 0);
-        (void)snprintf(r->text, sizeof r->text, "status 200 with a body where none belongs");
+        (void)snprintf(r->text, sizeof r->text, "status 200 with an unexpected body");
     } else if (!a->complete) {
         set(r, SINK_UNKNOWN, 0, 0);
-        (void)snprintf(r->text, sizeof r->text, "the answer is cut");
+        (void)snprintf(r->text, sizeof r->text, "the response is truncated");
     } else if (clickhouse_written_rows(a, &written) && written < count) {
         set(r, SINK_UNKNOWN, 0, 0);
         (void)snprintf(r->text, sizeof r->text, "%llu of %zu rows written",

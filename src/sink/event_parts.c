@@ -347,7 +347,7 @@ int event_parts_read(struct event_parts *parts, const struct queue_event *ev, st
         parts->memory.properties.failed || parts->memory.context.failed ||
         parts->memory.raw.failed || parts->memory.merged.failed) {
         event_parts_free(parts);
-        return err_set(e, ERR_NO_MEMORY, "no memory to encode an event");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to encode an event");
     }
     return 0;
 }

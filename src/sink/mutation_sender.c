@@ -51,7 +51,7 @@ struct batch {
 
 static int no_memory(struct err *e)
 {
-    return err_set(e, ERR_NO_MEMORY, "no memory for a batch of mutations");
+    return err_set(e, ERR_NO_MEMORY, "out of memory for a batch of mutations");
 }
 
 /* ---- reading ---- */

@@ -164,7 +164,7 @@ void sink_note_success(struct sink *k, size_t rows)
     metric_add(METRIC_SINK_DELIVERED, rows);
     metric_add(METRIC_SINK_BATCHES, rows != 0 ? 1 : 0);
     if (news) {
-        log_line(LOG_INFO, k->adapter->name, "the destination works again");
+        log_line(LOG_INFO, k->adapter->name, "the destination has recovered");
     }
 }
 

@@ -125,7 +125,7 @@ static enum batch_next select_rows(struct sink *k, const struct queue_selection 
 
 static enum batch_next next_common(struct sink *k)
 {
-    struct err e = {.text = "no memory"};
+    struct err e = {.text = "out of memory"};
     struct queue_selection sel = {.from = k->from,
                                   .events_max = k->limit,
                                   .bytes_soft = k->options.batch_bytes_soft,

@@ -128,7 +128,7 @@ static void post(struct sink *k, struct record *rec)
         rec->posted = false;
         rec->retry_ns = os_clock_mono_ns() + RECORD_RETRY_MS * NS_PER_MS;
         (void)snprintf(k->record_error, sizeof k->record_error,
-                       "deliveries cannot be recorded: no memory");
+                       "deliveries cannot be recorded: out of memory");
         sink_unlock(k);
     }
 }

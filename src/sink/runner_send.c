@@ -43,7 +43,7 @@ static void store_position(struct sink *k)
 
 static void out_of_memory(struct sink *k)
 {
-    struct sink_result r = {.verdict = SINK_RETRY, .text = "no memory to deliver a batch"};
+    struct sink_result r = {.verdict = SINK_RETRY, .text = "not enough memory to deliver a batch"};
     sink_note_failure(k, &r);
 }
 
@@ -82,7 +82,7 @@ static void let_go(struct sink *k, const struct sink_result *r)
         }
     }
     if (!ok) {
-        log_line(LOG_WARN, k->adapter->name, "no memory to send projects alone");
+        log_line(LOG_WARN, k->adapter->name, "out of memory for per-project batches");
     }
     batch_thaw(k);
 }

@@ -63,8 +63,8 @@ bool solo_refused(struct sink *k, int64_t project, int64_t after_id, const char 
     }
     sink_unlock(k);
     if (ok && !found) {
-        log_line(LOG_WARN, k->adapter->name, "project %lld is sent alone: %s", (long long)project,
-                 why);
+        log_line(LOG_WARN, k->adapter->name, "project %lld is sent in separate batches: %s",
+                 (long long)project, why);
     }
     return ok;
 }

@@ -162,7 +162,7 @@ int worker_start(const struct worker_options *options, struct worker **out, stru
     sigset_t all, before;
 
     if (w == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the %s worker", options->name);
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the %s worker", options->name);
     }
     *w = (struct worker){.job = {.run = run_job, .done = job_done, .weight = STORE_BACKGROUND},
                          .options = *options,

@@ -86,19 +86,21 @@ int account_room(struct store *s, const struct account_project *p, uint64_t byte
     int64_t size = a->committed.pending_bytes + a->turn.pending_bytes + a->job.pending_bytes;
 
     if (spent(p->events + p->d_events, 1, o->project_events_max)) {
-        return err_set(e, ERR_QUEUE_FULL, "the project's queue holds its %llu events",
+        return err_set(e, ERR_QUEUE_FULL,
+                       "the project's queue has reached its limit of %llu events",
                        (unsigned long long)o->project_events_max);
     }
     if (spent(p->bytes + p->d_bytes, bytes, o->project_bytes_max)) {
-        return err_set(e, ERR_QUEUE_FULL, "the project's queue has no room within its %llu bytes",
+        return err_set(e, ERR_QUEUE_FULL,
+                       "the project's queue would exceed its limit of %llu bytes",
                        (unsigned long long)o->project_bytes_max);
     }
     if (spent(events, 1, o->queue_events_max)) {
-        return err_set(e, ERR_QUEUE_FULL, "the queue holds its %llu events",
+        return err_set(e, ERR_QUEUE_FULL, "the queue has reached its limit of %llu events",
                        (unsigned long long)o->queue_events_max);
     }
     if (spent(size, bytes, o->queue_bytes_max)) {
-        return err_set(e, ERR_QUEUE_FULL, "the queue has no room within its %llu bytes",
+        return err_set(e, ERR_QUEUE_FULL, "the queue would exceed its limit of %llu bytes",
                        (unsigned long long)o->queue_bytes_max);
     }
     return 0;

@@ -157,7 +157,7 @@ static int fill_rows(struct checkpointer *c, struct receipt_filter *f)
         }
     }
     if (r < 0) {
-        log_line(LOG_WARN, "store", "no filter in front of the receipts: %s", e.text);
+        log_line(LOG_WARN, "store", "continuing without the receipt filter: %s", e.text);
     }
     return r;
 }

@@ -40,7 +40,7 @@ int scope_parse(struct slice text, unsigned *scopes, struct err *e)
         }
     }
     char names[SCOPES_TEXT_SIZE];
-    return err_set(e, ERR_INVALID_KEY, "unknown scope; there are %s",
+    return err_set(e, ERR_INVALID_KEY, "unknown scope; valid scopes are %s",
                    scopes_text(SCOPES_ALL, ", ", names));
 }
 
@@ -168,7 +168,7 @@ static int take_destination(struct artifact_destination *to, struct sqlite3_stmt
         return err_set(e, r, "%s", why.text);
     }
     if (r < 0) {
-        log_line(LOG_WARN, "store", "how project %lld delivers artifacts cannot be read: %s",
+        log_line(LOG_WARN, "store", "cannot read the file delivery settings of project %lld: %s",
                  (long long)sqlite3_column_int64(st, 0), why.text);
         return 0;
     }

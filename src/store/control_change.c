@@ -42,21 +42,21 @@ static bool all_of(struct slice s, const char *allowed)
 static int check_project(struct slice name, struct slice title, struct err *e)
 {
     if (name.len == 0 || name.len > PROJECT_NAME_MAX) {
-        return err_set(e, ERR_INVALID_PROJECT, "a project id has 1 to %d characters",
+        return err_set(e, ERR_INVALID_PROJECT, "a project id must have 1 to %d characters",
                        PROJECT_NAME_MAX);
     }
     if (!all_of(name, LOWER DIGITS "_-") || name.ptr[0] == '_' || name.ptr[0] == '-') {
         return err_set(e, ERR_INVALID_PROJECT,
-                       "a project id is made of a-z, 0-9, _ and -, and begins with a letter or"
-                       " digit");
+                       "a project id may contain only a-z, 0-9, _ and -, and must begin with a "
+                       "letter or digit");
     }
     if (title.len > PROJECT_TITLE_MAX) {
-        return err_set(e, ERR_INVALID_PROJECT, "a project's name has at most %d bytes",
+        return err_set(e, ERR_INVALID_PROJECT, "a project's name may have at most %d bytes",
                        PROJECT_TITLE_MAX);
     }
     if (!settings_plain_text(title)) {
         return err_set(e, ERR_INVALID_PROJECT,
-                       "a project's name is UTF-8 without control characters");
+                       "a project's name must be UTF-8 without control characters");
     }
     return 0;
 }
@@ -75,11 +75,11 @@ static int check_key(int64_t project, enum key_kind kind, struct slice name, uns
                      struct err *e)
 {
     if (kind != KEY_CAPTURE && kind != KEY_SEGMENT && kind != KEY_SERVICE) {
-        return err_set(e, ERR_INVALID_KEY, "a key's kind is capture, segment or service");
+        return err_set(e, ERR_INVALID_KEY, "a key's kind must be capture, segment or service");
     }
     if (name.len == 0 || name.len > KEY_NAME_MAX || !all_of(name, LOWER UPPER DIGITS "_.-")) {
         return err_set(e, ERR_INVALID_KEY,
-                       "a key's name has 1 to %d characters of A-Z, a-z, 0-9, _, . and -",
+                       "a key's name must have 1 to %d characters of A-Z, a-z, 0-9, _, . and -",
                        KEY_NAME_MAX);
     }
     if (kind == KEY_SERVICE && scopes == 0) {
@@ -200,7 +200,8 @@ int control_create_key(struct store *s, int64_t project, enum key_kind kind, str
         r = number_of(s, "SELECT count(*) FROM keys WHERE project = ?1", project, 0, 0, &keys, e);
     }
     if (r == 0 && keys >= KEYS_PER_PROJECT_MAX) {
-        r = err_set(e, ERR_INVALID_KEY, "a project has at most %d keys, revoked ones too",
+        r = err_set(e, ERR_INVALID_KEY,
+                    "a project may have at most %d keys, including revoked ones",
                     KEYS_PER_PROJECT_MAX);
     }
     if (r == 0) {
@@ -230,7 +231,7 @@ static int project_exists(struct store *s, struct slice name, struct err *e)
             r = err_set(e, ERR_PROJECT_EXISTS, "project '%.*s' is still being deleted",
                         (int)name.len, name.ptr);
         } else if (r > 0) {
-            r = err_set(e, ERR_PROJECT_EXISTS, "there is a project '%.*s' already", (int)name.len,
+            r = err_set(e, ERR_PROJECT_EXISTS, "project '%.*s' already exists", (int)name.len,
                         name.ptr);
         }
     }
@@ -441,7 +442,7 @@ int control_revoke_key(struct store *s, int64_t project, int64_t key, int64_t no
                   project, key, 0, &others, e);
     if (r == 0 && state == 2 && others == 0) {
         return err_set(e, ERR_INVALID_KEY,
-                       "the last capture key of a project stays; make another one first");
+                       "cannot revoke the last capture key of a project; create another one first");
     }
     if (r == 0) {
         r = db_prepare(s->db, "UPDATE keys SET revoked_ms = ?2 WHERE id = ?1", &st, e);

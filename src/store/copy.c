@@ -126,7 +126,7 @@ int store_copy(const char *data, const char *name, const char *to, store_copy_pr
     }
     int r = os_stat(path, &st);
     if (r == -ENOENT || (r == 0 && st.size == 0)) {
-        return err_set(e, ERR_NOT_FOUND, "there is no %s", name);
+        return err_set(e, ERR_NOT_FOUND, "%s does not exist", name);
     }
     r = r < 0 ? err_os(e, r, "stat", path) : make_file(to, e);
     while (r == 0) {

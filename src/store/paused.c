@@ -127,7 +127,7 @@ int paused_write(const char *data, struct slice reason, struct paused *out, stru
     buf_put_char(&b, '{');
     put_members(&b, &p);
     buf_put_cstr(&b, "}\n");
-    int r = b.failed ? err_set(e, ERR_NO_MEMORY, "no memory for the file " PAUSED_FILE)
+    int r = b.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the file " PAUSED_FILE)
                      : write_synced(temp, buf_slice(&b), e);
     buf_free(&b);
     if (r != 0) {
@@ -138,7 +138,7 @@ int paused_write(const char *data, struct slice reason, struct paused *out, stru
         r = os_sync_dir(data);
     }
     if (r < 0) {
-        return err_os(e, r, "put in place", path);
+        return err_os(e, r, "move into place", path);
     }
     if (out != NULL) {
         *out = p;

@@ -163,7 +163,7 @@ static void begin_filter(struct store *s)
     ensure(rs->filling == NULL);
     rs->filling = receipt_filter_new(rs->filter_keys, rs->seed);
     if (rs->filling == NULL) {
-        log_line(LOG_WARN, "store", "no memory for a filter in front of the receipts");
+        log_line(LOG_WARN, "store", "out of memory for the receipt filter");
         return;
     }
     checkpoint_fill(s->checkpointer, rs->filling);

@@ -138,7 +138,7 @@ int schema_check(struct sqlite3 *db, int64_t *version, struct err *e)
     }
     if (*version < 0 || *version > SCHEMA_VERSION) {
         return err_set(e, ERR_UNSUPPORTED,
-                       "%s has schema version %lld; this program knows up to %d", STORE_FILE,
+                       "%s has schema version %lld; this program supports up to %d", STORE_FILE,
                        (long long)*version, SCHEMA_VERSION);
     }
     return 0;
@@ -151,7 +151,7 @@ int schema_open(struct sqlite3 *db, int64_t *version, struct err *e)
 
     for (; r == 0 && *version < SCHEMA_VERSION; ++*version) {
         if (old) {
-            log_line(LOG_INFO, "store", "bringing %s from schema version %lld to %lld", STORE_FILE,
+            log_line(LOG_INFO, "store", "migrating %s from schema version %lld to %lld", STORE_FILE,
                      (long long)*version, (long long)*version + 1);
         }
         r = step_forward(db, *version, e);
@@ -192,7 +192,8 @@ static int fill_counters(struct sqlite3 *db, struct err *e)
     if (r < 0 || missing == 0) {
         return r;
     }
-    log_line(LOG_INFO, "store", "counting for %lld projects without counters", (long long)missing);
+    log_line(LOG_INFO, "store", "rebuilding the missing counters of %lld projects",
+             (long long)missing);
     return db_exec(
         db,
         "INSERT INTO project_counters(project, pending_events, pending_bytes, quarantined,"
@@ -232,8 +233,8 @@ static int fill_next_id(struct sqlite3 *db, struct err *e)
                       0, &last, e);
     }
     if (r == 0 && last >= next) {
-        return err_set(e, ERR_CORRUPT, "%s: event %lld is there, but the next id is %lld",
-                       STORE_FILE, (long long)last, (long long)next);
+        return err_set(e, ERR_CORRUPT, "%s: event %lld exists, but the next id is %lld", STORE_FILE,
+                       (long long)last, (long long)next);
     }
     return r;
 }

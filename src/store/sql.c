@@ -66,5 +66,5 @@ int sql_column_copy(struct sqlite3_stmt *row, int column, struct arena *arena, s
     struct slice bytes = db_column(row, column);
 
     *out = slice_of(arena_copy(arena, bytes), bytes.len);
-    return out->ptr != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "no memory for a row");
+    return out->ptr != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for a row");
 }

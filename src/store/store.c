@@ -320,7 +320,7 @@ int store_close(struct store *s, struct err *e)
         r = checkpoint_empty(s->checkpointer, e);
         if (r == ERR_NO_SPACE) {
             /* Everything is in the WAL, which the next start reads: nothing is lost or unclean. */
-            log_line(LOG_WARN, "store", "the write-ahead log stays: no space to write it back");
+            log_line(LOG_WARN, "store", "keeping the write-ahead log: no space for a checkpoint");
             r = 0;
         }
     }

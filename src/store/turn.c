@@ -48,7 +48,8 @@ static void roll_back(struct store *s)
 {
     struct err e;
 
-    if (sqlite3_get_autocommit(s->db) == 0 && db_run(s->st[ST_ROLLBACK], "undo a turn", &e) < 0 &&
+    if (sqlite3_get_autocommit(s->db) == 0 &&
+        db_run(s->st[ST_ROLLBACK], "roll back a transaction", &e) < 0 &&
         sqlite3_get_autocommit(s->db) == 0) {
         store_poison(s, e.text);
     }
@@ -119,11 +120,11 @@ static bool ends_turn(const struct store *s, int code)
 
 static int undo_job(struct store *s, struct err *e)
 {
-    int r = db_run(s->st[ST_ROLLBACK_TO], "undo a job", e);
+    int r = db_run(s->st[ST_ROLLBACK_TO], "roll back a job", e);
 
     account_job_undo(s);
     receipts_job_undo(s);
-    return r < 0 ? r : db_run(s->st[ST_RELEASE], "undo a job", e);
+    return r < 0 ? r : db_run(s->st[ST_RELEASE], "roll back a job", e);
 }
 
 /* 0: the turn goes on (job->code says how the job fared). Negative: the turn is over. */
@@ -286,7 +287,7 @@ bool store_turn(struct store *s)
     s->turn.count = 0;
     receipts_turn_begin(s);
     account_turn_begin(s);
-    r = db_run(s->st[ST_BEGIN], "begin a turn", &why);
+    r = db_run(s->st[ST_BEGIN], "begin a transaction", &why);
     if (r < 0) {
         /* Nobody has run: who waits is told, or would wait for ever. */
         roll_back(s);

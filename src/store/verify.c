@@ -65,7 +65,7 @@ static int tell_all(struct verify_run *v, void (*found)(void *ctx, const char *t
         }
     }
     if (v->told.failed) {
-        return err_set(v->e, ERR_NO_MEMORY, "no memory for what was found");
+        return err_set(v->e, ERR_NO_MEMORY, "out of memory for the findings");
     }
     for (size_t at = 0; at < v->told.len; at += strlen(v->told.ptr + at) + 1) {
         found(ctx, v->told.ptr + at);
@@ -156,8 +156,9 @@ static int number(struct verify_run *v, const char *sql, int64_t *out)
     if (rc == SQLITE_ROW) {
         *out = sqlite3_column_int64(st, 0);
     }
-    int r =
-        rc == SQLITE_ROW || rc == SQLITE_DONE ? 0 : verify_unreadable(v->db, "read the head", v->e);
+    int r = rc == SQLITE_ROW || rc == SQLITE_DONE
+                ? 0
+                : verify_unreadable(v->db, "read the header", v->e);
     (void)sqlite3_finalize(st);
     return r;
 }
@@ -252,16 +253,16 @@ static int check_schema(struct verify_run *v, struct sqlite3 *example,
         return r;
     }
     if (list_schema(example, ours) != SQLITE_DONE) {
-        return store_err(v->e, example, "read our own schema");
+        return store_err(v->e, example, "read the expected schema");
     }
     if (list_schema(v->db, theirs) != SQLITE_DONE) {
         return verify_failed(v, "read the schema");
     }
     if (ours->failed || theirs->no_memory) {
-        return err_set(v->e, ERR_NO_MEMORY, "no memory to compare the schema");
+        return err_set(v->e, ERR_NO_MEMORY, "not enough memory to compare the schema");
     }
     if (theirs->failed) {
-        verify_tell(v, VERIFY_KIND_SCHEMA, "schema: it is not ours, by its size");
+        verify_tell(v, VERIFY_KIND_SCHEMA, "schema: its size does not match the expected schema");
     } else {
         compare_schema(v, ours, theirs);
     }
@@ -347,7 +348,7 @@ static int make_uri(const char *path, const char *name, char *out, size_t size, 
         memcpy(out, b.ptr, b.len);
         out[b.len] = '\0';
     } else if (b.no_memory) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory to open %s", name);
+        r = err_set(e, ERR_NO_MEMORY, "not enough memory to open %s", name);
     } else {
         r = err_set(e, ERR_IO, "the path of %s is too long", name);
     }
@@ -361,7 +362,7 @@ int verify_open_read_only(const char *path, const char *name, struct sqlite3 **o
     const char *vfs = verify_vfs();
     *out = NULL;
     if (vfs == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the read-only VFS");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the read-only VFS");
     }
     int r = make_uri(path, name, uri, sizeof uri, e);
     if (r != 0) {
@@ -384,7 +385,7 @@ int verify_open_read_only(const char *path, const char *name, struct sqlite3 **o
     if (rc == SQLITE_OK) {
         return 0;
     }
-    return *out == NULL ? err_set(e, ERR_NO_MEMORY, "no memory to open %s", name)
+    return *out == NULL ? err_set(e, ERR_NO_MEMORY, "not enough memory to open %s", name)
                         : verify_unreadable(*out, "open the database", e);
 }
 

@@ -121,7 +121,7 @@ static int load(struct verify_run *v, struct sums *s, bool *whole)
     }
     *whole = rc == SQLITE_DONE;
     if (r != 0) {
-        r = err_set(v->e, ERR_NO_MEMORY, "no memory for the counters of projects");
+        r = err_set(v->e, ERR_NO_MEMORY, "out of memory for the counters of projects");
     } else if (!*whole) {
         r = verify_failed(v, "project_counters");
     }
@@ -208,7 +208,7 @@ int verify_counters(struct verify_run *v)
         return 0; /* a start fills them */
     }
     if (sqlite3_exec(v->db, "BEGIN", NULL, NULL, NULL) != SQLITE_OK) {
-        return store_err(v->e, v->db, "begin a view");
+        return store_err(v->e, v->db, "begin a read transaction");
     }
     verify_limit_begin(v);
     int r = check(v, &s);

@@ -42,19 +42,19 @@ bool verify_files(struct verify_run *v, const struct verify_signature *s);
 /* ---- the run (verify.c) ---- */
 
 /* X(symbol, what to call the violations that are too many to tell) */
-#define VERIFY_KINDS(X)                          \
-    X(DAMAGE, "damaged pages or rows")           \
-    X(SCHEMA, "differences of the schema")       \
-    X(RECEIPT, "events without their receipt")   \
-    X(IDENTITY, "receipts that contradict")      \
-    X(READY, "differences of delivery_ready")    \
-    X(QUARANTINE, "quarantine entries")          \
-    X(MUTATION, "mutations")                     \
-    X(COUNTER, "counters")                       \
-    X(NEXT_ID, "ids past the next one")          \
-    X(PROJECT, "rows of projects that are none") \
-    X(KEY, "keys")                               \
-    X(DESTINATION, "destinations of artifacts")  \
+#define VERIFY_KINDS(X)                         \
+    X(DAMAGE, "damaged pages or rows")          \
+    X(SCHEMA, "differences of the schema")      \
+    X(RECEIPT, "events without their receipt")  \
+    X(IDENTITY, "conflicting receipts")         \
+    X(READY, "differences of delivery_ready")   \
+    X(QUARANTINE, "quarantine entries")         \
+    X(MUTATION, "mutations")                    \
+    X(COUNTER, "counters")                      \
+    X(NEXT_ID, "ids past the next one")         \
+    X(PROJECT, "rows of unknown projects")      \
+    X(KEY, "keys")                              \
+    X(DESTINATION, "destinations of artifacts") \
     X(DELIVERY, "rows of deliveries")
 
 enum verify_kind {

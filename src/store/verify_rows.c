@@ -39,7 +39,7 @@ struct walk {
 #define OTHER_EVENT(row, name)                                                  \
     "CASE WHEN EXISTS(SELECT 1 FROM events e WHERE e.id = " row ".event_id AND" \
     " (e.project <> " row ".project OR e.uuid <> " row ".uuid)) THEN " name     \
-    " || ': the queued event of that id is another one' END"
+    " || ': the queued event with that id is different' END"
 
 #define EVENT "'event ' || e.id"
 #define IN_RECEIPTS                                                                   \
@@ -117,13 +117,13 @@ struct walk {
                                  "LIMIT ?3"
 
 #define DESTINATION "'artifact destination of project ' || a.project"
-#define DESTINATIONS                                                                              \
-    "SELECT a.project, 0, " NO_PROJECT(                                                           \
-        "a",                                                                                      \
-        DESTINATION) ", CASE WHEN a.sink <> 'directory' THEN " DESTINATION " || ': no such sink'" \
-                     " WHEN substr(a.directory, 1, 1) <> '/' THEN " DESTINATION " || ': its "     \
-                     "directory is no absolute path' END"                                         \
-                     " FROM artifact_projects a WHERE a.project > ?1 ORDER BY a.project LIMIT ?3"
+#define DESTINATIONS                                                                 \
+    "SELECT a.project, 0, " NO_PROJECT(                                              \
+        "a", DESTINATION) ", CASE WHEN a.sink <> 'directory' THEN " DESTINATION      \
+                          " || ': no such sink'"                                     \
+                          " WHEN substr(a.directory, 1, 1) <> '/' THEN " DESTINATION \
+                          " || ': its directory is not an absolute path' END FROM "  \
+                          "artifact_projects a WHERE a.project > ?1 ORDER BY a.project LIMIT ?3"
 
 #define HOW_DELIVERED                                                                          \
     "SELECT a.project, 0, " NO_PROJECT(                                                        \
@@ -145,16 +145,14 @@ struct walk {
 /* Instance keys belong to no project. */
 #define KEY_PROJECT \
     "iif(k.project = 0 AND k.kind = 'service', NULL, " NO_PROJECT("k", "'key ' || k.id") ")"
-#define KEYS                                                                  \
-    "SELECT k.id, 1, " KEY_PROJECT ", CASE WHEN length(k.hash) <> 32"         \
-    " THEN 'key ' || k.id || ': its hash has ' || length(k.hash) || ' bytes'" \
-    " WHEN k.kind NOT IN ('capture', 'segment', 'service')"                   \
-    " THEN 'key ' || k.id || ': no such kind'"                                \
-    " WHEN (k.text IS NULL) <> (k.kind = 'service')"                          \
-    " THEN 'key ' || k.id || ': only public keys are kept in clear'"          \
-    " WHEN k.text IS NOT NULL AND sha256(k.text) <> k.hash"                   \
-    " THEN 'key ' || k.id || ': its hash is not that of its text' END"        \
-    " FROM keys k WHERE k.id > ?1 ORDER BY k.id LIMIT ?3"
+#define KEYS                                                                                       \
+    "SELECT k.id, 1, " KEY_PROJECT                                                                 \
+    ", CASE WHEN length(k.hash) <> 32 THEN 'key ' || k.id || ': its hash has ' || length(k.hash) " \
+    "|| ' bytes' WHEN k.kind NOT IN ('capture', 'segment', 'service') THEN 'key ' || k.id || ': "  \
+    "no such kind' WHEN (k.text IS NULL) <> (k.kind = 'service') THEN 'key ' || k.id || ': only "  \
+    "public keys are kept in clear' WHEN k.text IS NOT NULL AND sha256(k.text) <> k.hash THEN "    \
+    "'key ' || k.id || ': its hash does not match its text' END FROM keys k WHERE k.id > ?1 "      \
+    "ORDER BY k.id LIMIT ?3"
 
 #define K(kind) VERIFY_KIND_##kind
 
@@ -247,7 +245,7 @@ static int slice(struct verify_run *v, const struct walk *w, sqlite3_stmt *st,
             last[i] = sqlite3_value_dup(sqlite3_column_value(st, i));
             if (last[i] == NULL) {
                 (void)sqlite3_reset(st);
-                return err_set(v->e, ERR_NO_MEMORY, "no memory for a key of %s", w->what);
+                return err_set(v->e, ERR_NO_MEMORY, "out of memory for a key of %s", w->what);
             }
         }
     }

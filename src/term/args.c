@@ -254,7 +254,7 @@ void args_help(const struct arg_verb *verb)
         output_printf("  --%s%s%s%*s  %s\n", o->name, o->value != NULL ? " " : "",
                       o->value != NULL ? o->value : "", width - used, "", o->help);
     }
-    output_printf("  %-*s  %s\n", width, "--help", "print this text");
+    output_printf("  %-*s  %s\n", width, "--help", "print this help");
     if (verb->more != NULL) {
         output_put(SLICE("\n"));
         output_put(slice_cstr(verb->more));

@@ -389,9 +389,9 @@ MUTANTS = [
      ["scan"]),
     ("half-a-batch-accepted", "a batch whose end is missing is taken for whole",
      [(SCAN, "        if (r == 0) {\n            return fault(s, e, SCAN_FAULT_FRAMING,\n"
-       "                         i == 0 ? \"a line without an end\" : \"a batch that is not whole\");",
+       "                         i == 0 ? \"unterminated line\" : \"incomplete batch\");",
        "        if (r == 0 && i > 0) {\n            *bytes = at;\n            *count = i;\n            return 0;\n        }\n"
-       "        if (r == 0) {\n            return fault(s, e, SCAN_FAULT_FRAMING, \"a line without an end\");")],
+       "        if (r == 0) {\n            return fault(s, e, SCAN_FAULT_FRAMING, \"unterminated line\");")],
      ["scan", "crash"]),
     ("original-not-compared", "a key with other content answers as a duplicate",
      [("src/journal/lookup.c", "    res->outcome = memcmp(res->digest, lk->batch->digest, SHA256_LEN) == 0 ? JOURNAL_DUPLICATE",
@@ -536,7 +536,7 @@ MUTANTS = [
      [(HEAD, "*project, SCOPE_EVENTS_WRITE, e)", "*project, SCOPES_ALL, e)")],
      ["dialects"]),
     ("capture-no-key-at-all", "events without a key of ours go to the first project",
-     [("src/ingest/capture/finish.c", "    if (k == NULL) {\n        return err_set(e, ERR_UNAUTHORIZED, \"the key is not one of a project here\");\n    }\n"
+     [("src/ingest/capture/finish.c", "    if (k == NULL) {\n        return err_set(e, ERR_UNAUTHORIZED, \"the key does not belong to any project\");\n    }\n"
        "    return keep_project(b, project, k, e);",
        "    static const struct key nobody = {.name = \"default\"};\n"
        "    return keep_project(b, k != NULL ? project : control_project_at(b->c->control, 0), k != NULL ? k : &nobody, e);")],
@@ -663,7 +663,7 @@ MUTANTS = [
      [("src/deliverer/deliver_send.c", "return doubt->items < DELIVER_DOUBTS ? DELIVERY_SCOPE_ITEM : DELIVERY_SCOPE_FAR_END;",
        "return DELIVERY_SCOPE_ITEM;")], ["archive items"]),
     ("archive-unseen-is-sent-again", "what is accepted is sent until it shows",
-     [(ARCHIVE + ".c", "            a, ARTIFACT_UNSEEN,", "            a, ARTIFACT_RETRY,")], ["archive"]),
+     [(ARCHIVE + ".c", "(a, ARTIFACT_UNSEEN,", "(a, ARTIFACT_RETRY,")], ["archive"]),
     ("archive-payload-first", "a refusal comes after gigabytes",
      [(ARCHIVE + ".c", "archive_put(a, i - 1, missing == 0)", "archive_put(a, a->job->file_count - i, missing == 0)")],
      ["archive"]),
@@ -672,7 +672,7 @@ MUTANTS = [
     ("archive-keys-in-texts", "an error of the far side brings the keys into the log",
      [(ARCHIVE + "_say.c", "    blot(out->text, a->keys.secret);\n    blot(out->text, a->keys.access);\n", "")], ["archive"]),
     ("archive-keys-in-log", "the log has the URL of check_limit",
-     [(ARCHIVE + "_call.c", "the Archive sends us on to %s (%u)\", place,", "the Archive sends us on to %s (%u)\", to.ptr,")],
+     [(ARCHIVE + "_call.c", "the Archive redirected to %s (%u)\", place,", "the Archive redirected to %s (%u)\", to.ptr,")],
      ["archive"]),
     ("archive-follows-anywhere", "the keys go wherever an answer says",
      [(ARCHIVE + "_call.c", "    return transfer_is_loopback(from) && transfer_is_loopback(to);", "    return true;")],
@@ -975,7 +975,7 @@ MUTANTS = [
        '" UPDATE feed SET last = new.verified_at; UPDATE deliveries')],
      ["pages"]),
     ("purge-without-a-proof", "bytes go though nothing says where they are",
-     [("src/artifact/package/purge.c", '        return err_set(e, ERR_REFUSED, "no proof says that the far side has the package");', "        return 0;")],
+     [("src/artifact/package/purge.c", '        return err_set(e, ERR_REFUSED, "there is no proof that the destination has the package");', "        return 0;")],
      ["purge"]),
     ("purge-without-a-receipt", "bytes go of an artifact that has no receipt",
      [("src/artifact/package/purge.c", '            r = err_set(e, ERR_REFUSED, "the artifact has no receipt");', "            r = 0;")],
@@ -1204,7 +1204,7 @@ MUTANTS = [
      [(RESTORE, "    if (r == 0) {\n        r = sync_directories(t, e);\n    }\n", "")],
      ["backup order"]),
     ("restore-list-believed", "a changed list is believed",
-     [(BACKUP + "list.c", "    return memcmp(named, digest, sizeof digest) == 0\n", "    return size > 0\n")],
+     [(BACKUP + "list.c", "    return memcmp(named, digest, sizeof digest) == 0 ?", "    return size > 0 ?")],
      ["backup changed"]),
     ("restore-paths-believed", "a list writes anywhere",
      [(BACKUP + "list.c", "        if (n == 0 || (n == 1 && at[0] == '.') || (n == 2 && at[0] == '.' && at[1] == '.')) {\n            return false;",

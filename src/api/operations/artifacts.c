@@ -49,7 +49,7 @@ static int stat_file(struct look *l, const char *tail, struct os_stat *st)
     ensure(n > 0);
     ensure((size_t)n < sizeof path);
     r = os_stat(path, st);
-    return r == 0 ? 1 : r == -ENOENT ? 0 : err_os(&l->e, r, "look at", path);
+    return r == 0 ? 1 : r == -ENOENT ? 0 : err_os(&l->e, r, "stat", path);
 }
 
 /* Bytes, and when an upload that stays as it is will be removed. */

@@ -155,7 +155,7 @@ static int read_correction(struct call *call, struct err *e)
     }
     c->correction = slice_of(arena_copy(call->arena, buf_slice(&call->scratch)), call->scratch.len);
     if (c->correction.ptr == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a correction");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a correction");
     }
     buf_clear(&call->scratch);
     return find_remote(call, e);

@@ -36,19 +36,19 @@ static int leave_request(struct call *call, enum request_kind kind, struct err *
 
     if (r == ERR_NOT_FOUND) {
         return possible && upload_load(m->uploads, id, &info, e) == 0
-                   ? err_set(e, ERR_NOT_ACCEPTED, "it is not accepted yet")
+                   ? err_set(e, ERR_NOT_ACCEPTED, "the upload is not accepted yet")
                    : err_set(e, ERR_NOT_FOUND, "there is no such artifact");
     }
     if (r == 0 && kind == REQUEST_IDENTITY && is_sent_alone(m->data, id)) {
-        return err_set(
-            e, ERR_INVALID_REQUEST,
-            "it is packed by the identity packager already; see its delivery, and retry");
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "the file already uses the identity packager; check its delivery status, "
+                       "then retry it");
     }
     memcpy(request.object_id, id.ptr, UPLOAD_ID_LEN);
     r = r != 0 ? r : request_put(m->data, &request, e);
     if (r == 0) {
-        log_line(LOG_INFO, "manage", "%s of %.*s was asked for",
-                 kind == REQUEST_RETRY ? "another try" : "an identity package", SHOWN_ID, id.ptr);
+        log_line(LOG_INFO, "manage", "%s of %.*s was requested",
+                 kind == REQUEST_RETRY ? "a retry" : "an identity package", SHOWN_ID, id.ptr);
         jw_text(call->out, "object_id", id);
         jw_cstr(call->out, "asked_for", kind == REQUEST_RETRY ? "retry" : "identity");
     }

@@ -167,7 +167,7 @@ static void start(struct manage_query *q)
     struct manage *m = q->m;
 
     if (pthread_create(&q->thread, NULL, thread_main, q) != 0) {
-        manage_query_fail(q, ERR_OVERLOADED, "no thread for the query");
+        manage_query_fail(q, ERR_OVERLOADED, "cannot start a thread for the query");
         answer(q);
         return;
     }
@@ -187,7 +187,7 @@ static void enter(struct manage_query *q)
     }
     if (m->waiting_count == MANAGE_QUERIES_WAIT_MAX ||
         count_of(m->waiting, q->project) == MANAGE_QUERIES_WAIT_PROJECT_MAX) {
-        manage_query_fail(q, ERR_OVERLOADED, "too many queries are under way");
+        manage_query_fail(q, ERR_OVERLOADED, "too many queries are in progress");
         answer(q);
         return;
     }
@@ -232,10 +232,11 @@ void manage_end(struct manage *m)
 static const char *nowhere(const struct manage *m)
 {
     if (m->query.outside) {
-        return "events are delivered to a ClickHouse of yours: queries go to that ClickHouse "
-               "itself";
+        return "events are delivered to an external ClickHouse (clickhouse_url); query it directly";
     }
-    return m->query.engine_socket == NULL ? "there is no analytics engine here" : NULL;
+    return m->query.engine_socket == NULL
+               ? "the analytics engine is not available; see tallyman status"
+               : NULL;
 }
 
 static bool engine_is_running(const struct manage *m)
@@ -255,7 +256,7 @@ static int submit(struct call *call, struct slice sql, enum manage_query_format 
     struct manage_query *q = malloc(sizeof *q);
 
     if (q == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the query");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the query");
     }
     *q = (struct manage_query){.m = call->m, .call = call, .format = format};
     q->server = http_server_of(call->request.carrier);
@@ -266,7 +267,7 @@ static int submit(struct call *call, struct slice sql, enum manage_query_format 
     manage_delivery_begin(call, &q->delivery);
     if (why != NULL || q->sql.failed) {
         manage_query_fail(q, why != NULL ? ERR_ENGINE_UNAVAILABLE : ERR_NO_MEMORY,
-                          why != NULL ? why : "no memory for the query");
+                          why != NULL ? why : "out of memory for the query");
         answer(q);
     } else {
         enter(q);

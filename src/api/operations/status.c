@@ -36,7 +36,7 @@ static void get_sink_status(const struct manage *m, struct sink_status *out)
 void manage_delivery_begin(const struct call *call, struct manage_delivery *d)
 {
     static const char fixed[] =
-        "the destination does not take events at present; the instance's status says why";
+        "the destination is not accepting events; the server's status shows why";
     const struct manage *m = call->m;
     struct sink_status st = {0};
 
@@ -320,7 +320,7 @@ static void put_delivery_counts(struct buf *b, const struct instance *i)
 {
     jw_object(b, "delivery");
     if (!i->read) {
-        jw_cstr(b, "error", i->e.code != 0 ? i->e.text : "not read: too much work is waiting");
+        jw_cstr(b, "error", i->e.code != 0 ? i->e.text : "not read: the server is busy");
         jw_end_object(b);
         return;
     }
@@ -331,14 +331,14 @@ static void put_delivery_counts(struct buf *b, const struct instance *i)
     jw_uint(b, "late", i->counts.late);
     jw_cstr(b, "error", i->counts.error);
     if (i->activity.failed) {
-        jw_text(b, "activity_error", SLICE("too much is running to be told here"));
+        jw_text(b, "activity_error", SLICE("too many running tasks to list"));
     } else {
         buf_put_char(b, ',');
         buf_put(b, i->activity.ptr + 1, i->activity.len - 1);
     }
     if (i->totals_code != 0 || i->totals.failed) {
         jw_text(b, "totals_error",
-                i->totals_code != 0 ? slice_cstr(i->totals_e.text) : SLICE("no memory"));
+                i->totals_code != 0 ? slice_cstr(i->totals_e.text) : SLICE("out of memory"));
     } else if (i->totals.len > 1) {
         buf_put_char(b, ',');
         buf_put(b, i->totals.ptr + 1, i->totals.len - 1);

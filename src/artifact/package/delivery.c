@@ -173,14 +173,14 @@ static int put_rows(struct sqlite3 *db, const char *name, const char *sql,
     json_put_name(b, name);
     buf_put_char(b, '[');
     if (r == 0 && db != NULL) {
-        r = db_step(st, "read what is running", e);
+        r = db_step(st, "read running tasks", e);
     }
     while (r > 0) {
         buf_put_cstr(b, first ? "{" : ",{");
         first = false;
         put(b, st);
         buf_put_char(b, '}');
-        r = db_step(st, "read what is running", e);
+        r = db_step(st, "read running tasks", e);
     }
     buf_put_char(b, ']');
     sqlite3_finalize(st);

@@ -21,7 +21,7 @@ int index_run(struct delivery_index *ix, enum index_statement which, bool change
     int r = db_run(st, what, e);
 
     if (r == 0 && changed && sqlite3_changes64(ix->db) != 1) {
-        r = err_set(e, ERR_CORRUPT, "%s: %lld rows instead of one were in the state for it", what,
+        r = err_set(e, ERR_CORRUPT, "%s: expected one row in the required state, found %lld", what,
                     (long long)sqlite3_changes64(ix->db));
     }
     sqlite3_clear_bindings(st);
@@ -56,7 +56,7 @@ int delivery_index_has(struct delivery_index *ix, const char *object_id, bool *h
     int r;
 
     db_bind_text(st, 1, slice_cstr(object_id));
-    r = db_step(st, "look for an artifact", e);
+    r = db_step(st, "find an artifact", e);
     *has = r > 0;
     sqlite3_reset(st);
     return r < 0 ? r : 0;
@@ -82,7 +82,7 @@ int index_add_artifact(struct delivery_index *ix, const struct delivery_artifact
     if (r == 0) {
         (void)snprintf(name, sizeof name, "%s.json", a->object_id);
         db_bind_text(ix->st[INDEX_SKIP_NO_MORE], 1, slice_cstr(name));
-        r = index_run(ix, INDEX_SKIP_NO_MORE, false, "forget a skipped name", e);
+        r = index_run(ix, INDEX_SKIP_NO_MORE, false, "remove a skipped name", e);
     }
     return r;
 }
@@ -160,7 +160,7 @@ int delivery_index_skip(struct delivery_index *ix, const char *name, const char 
     db_bind_text(st, 1, slice_cstr(name));
     db_bind_int(st, 3, now);
     db_bind_text(st, 5, slice_cstr(reason));
-    r = index_run(ix, INDEX_SKIP, false, "note a skipped name", e);
+    r = index_run(ix, INDEX_SKIP, false, "record a skipped name", e);
     *first = r == 0 && sqlite3_changes64(ix->db) == 1;
     return r;
 }
@@ -230,7 +230,7 @@ static int seal_rows(struct delivery_index *ix, const struct delivery_plan *p, s
     if (r == 0) {
         c.text = p->identifier;
         c.way_out = p->to.credentials_file;
-        r = change(ix, INDEX_SEAL_SEND, &c, "make a package due", e);
+        r = change(ix, INDEX_SEAL_SEND, &c, "schedule a package", e);
     }
     if (r == 0) {
         r = delivery_index_commit(ix, e);
@@ -284,7 +284,7 @@ int delivery_index_sent(struct delivery_index *ix, const struct delivery_plan *p
 {
     struct change c = {p->package_id, p->to.sink, now, now * 1000, NULL, NULL};
 
-    return change(ix, INDEX_SENT, &c, "note what was sent", e);
+    return change(ix, INDEX_SENT, &c, "record a sent delivery", e);
 }
 
 int delivery_index_unseen(struct delivery_index *ix, const struct delivery_plan *p, int64_t now,
@@ -293,7 +293,7 @@ int delivery_index_unseen(struct delivery_index *ix, const struct delivery_plan 
     struct change c = {p->package_id, p->to.sink, now, due_ms, text, NULL};
 
     db_bind_int(ix->st[INDEX_UNSEEN], 7, late ? 1 : 0);
-    return change(ix, INDEX_UNSEEN, &c, "note what is not visible yet", e);
+    return change(ix, INDEX_UNSEEN, &c, "record a pending verification", e);
 }
 
 /* When local bytes may go: the second in which it was verified is over, and the retention. */
@@ -309,9 +309,9 @@ static int verified_rows(struct delivery_index *ix, const struct delivery_plan *
 {
     struct change c = {p->package_id, p->to.sink, now, -1, NULL, NULL};
     struct change due = {p->package_id, NULL, now, purge_due_ms(now, p->retention_ms), NULL, NULL};
-    int r = change(ix, INDEX_VERIFIED, &c, "note what was verified", e);
+    int r = change(ix, INDEX_VERIFIED, &c, "record a verified delivery", e);
 
-    return r == 0 ? change(ix, INDEX_PURGE_DUE, &due, "note when local bytes may go", e) : r;
+    return r == 0 ? change(ix, INDEX_PURGE_DUE, &due, "schedule a purge", e) : r;
 }
 
 int delivery_index_verified(struct delivery_index *ix, const struct delivery_plan *p, int64_t now,
@@ -321,7 +321,7 @@ int delivery_index_verified(struct delivery_index *ix, const struct delivery_pla
     int r;
 
     if (p->retention_ms < 0) { /* they stay */
-        return change(ix, INDEX_VERIFIED, &c, "note what was verified", e);
+        return change(ix, INDEX_VERIFIED, &c, "record a verified delivery", e);
     }
     r = delivery_index_begin(ix, e);
     if (r < 0) {
@@ -350,7 +350,7 @@ int delivery_index_put_off(struct delivery_index *ix, const struct delivery_plan
 {
     struct change c = {p->package_id, p->to.sink, now, due_ms, text, NULL};
 
-    return change(ix, INDEX_PUT_OFF, &c, "put off a delivery", e);
+    return change(ix, INDEX_PUT_OFF, &c, "defer a delivery", e);
 }
 
 int delivery_index_maybe(struct delivery_index *ix, const struct delivery_plan *p, int64_t now,
@@ -359,7 +359,7 @@ int delivery_index_maybe(struct delivery_index *ix, const struct delivery_plan *
     struct change c = {p->package_id, p->to.sink, now, -1, NULL, NULL};
 
     db_bind_int(ix->st[INDEX_MAYBE], 7, (int64_t)files);
-    return change(ix, INDEX_MAYBE, &c, "note what may be there", e);
+    return change(ix, INDEX_MAYBE, &c, "record an unconfirmed upload", e);
 }
 
 int delivery_index_park(struct delivery_index *ix, const struct delivery_plan *p, int64_t now,
@@ -377,7 +377,7 @@ int delivery_index_purged(struct delivery_index *ix, const char *package_id, int
 {
     struct change c = {package_id, NULL, now, -1, NULL, NULL};
 
-    return change(ix, INDEX_PURGED, &c, "note a purge", e);
+    return change(ix, INDEX_PURGED, &c, "record a purge", e);
 }
 
 int delivery_index_purge_retry(struct delivery_index *ix, const char *package_id, int64_t now,

@@ -95,7 +95,7 @@ static int open_path(const char *path, struct delivery_index **out, struct err *
 
     *out = NULL;
     if (ix == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the index of deliveries");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the index of deliveries");
     }
     r = db_open_waiting(path, SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE, INDEX_CACHE_KIB,
                         INDEX_BUSY_MS, &ix->db, e);
@@ -178,7 +178,7 @@ int delivery_index_open(const char *data, struct delivery_index **out, bool *reb
     r = open_path(path, out, e);
     if (r == ERR_CORRUPT) {
         log_line(LOG_ERROR, "deliver",
-                 "%s; it is put aside as %s.damaged and made anew from receipts and plans",
+                 "%s; moving it to %s.damaged and rebuilding it from receipts and plans",
                  e == NULL ? "the index is damaged" : e->text, DELIVERY_FILE);
         *rebuilt = true;
         r = put_aside(path, e);

@@ -50,7 +50,7 @@ static int load_first(struct delivery_index *ix, const char *package_id,
     if (r > 0) {
         index_take_artifact(st, out);
     } else if (r == 0) {
-        r = err_set(e, ERR_CORRUPT, "a package without its artifact");
+        r = err_set(e, ERR_CORRUPT, "the delivery index has a package without an artifact");
     }
     sqlite3_reset(st);
     return r < 0 ? r : 0;
@@ -69,7 +69,7 @@ int index_load_package(struct delivery_index *ix, const char *package_id, struct
         *merged = slice_eq(db_column(st, 0), SLICE(DELIVERY_MERGEWARC));
         out->size_bytes = (uint64_t)sqlite3_column_int64(st, 1);
     } else if (r == 0) {
-        r = err_set(e, ERR_CORRUPT, "work without its package");
+        r = err_set(e, ERR_CORRUPT, "the delivery index has a task without a package");
     }
     sqlite3_reset(st);
     return r < 0 ? r : load_first(ix, package_id, &out->artifact, e);
@@ -86,7 +86,7 @@ int index_load_plan(struct delivery_index *ix, const char *package_id, struct de
     if (r > 0) {
         r = delivery_plan_parse(db_column(st, 0), out, e);
     } else if (r == 0) {
-        r = err_set(e, ERR_CORRUPT, "a delivery without its plan");
+        r = err_set(e, ERR_CORRUPT, "the delivery index has a delivery without a plan");
     }
     sqlite3_reset(st);
     return r < 0 ? r : 0;

@@ -35,7 +35,7 @@ int delivery_members_make(struct delivery_members *m, unsigned room, struct err 
     ensure(room > 0 && room <= DELIVERY_MEMBERS_MAX);
     m->count = 0;
     m->item = calloc(room, sizeof *m->item);
-    return m->item != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "no memory for a package's members");
+    return m->item != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for a package's members");
 }
 
 void delivery_members_free(struct delivery_members *m)
@@ -225,9 +225,9 @@ int delivery_manifest_parse(struct slice text, const struct delivery_plan *p,
     }
     ok = ok && take_lines(text, p, out, &again);
     if (again.failed) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory to read a manifest");
+        r = err_set(e, ERR_NO_MEMORY, "not enough memory to read a manifest");
     } else if (!ok) {
-        r = err_set(e, ERR_CORRUPT, "it is no manifest of this package");
+        r = err_set(e, ERR_CORRUPT, "not a valid manifest for this package");
     }
     buf_free(&again);
     if (r < 0) {

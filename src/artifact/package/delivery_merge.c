@@ -49,7 +49,7 @@ int delivery_index_waiting(struct delivery_index *ix, const char *after,
     int r;
 
     db_bind_text(st, 1, slice_cstr(after));
-    r = db_step(st, "look for what waits", e);
+    r = db_step(st, "find waiting artifacts", e);
     out[0] = '\0';
     if (r > 0) {
         struct slice project = db_column(st, 0);
@@ -69,7 +69,7 @@ static int set_wait(struct delivery_index *ix, const char *object_id, bool waiti
 
     db_bind_text(st, 1, slice_cstr(object_id));
     db_bind_int(st, 3, waiting ? 1 : 0);
-    return index_run(ix, INDEX_WAIT, true, "note what an artifact waits for", e);
+    return index_run(ix, INDEX_WAIT, true, "record why an artifact is waiting", e);
 }
 
 /* Whether packages are being made, and what the others wait for. */
@@ -82,7 +82,7 @@ static int set_draining(struct delivery_index *ix, const char *project, bool dra
     db_bind_int(st, 3, draining ? 1 : 0);
     db_bind_int(st, 4, until_ms);
     db_bind_int(st, 5, (int64_t)rule->trigger);
-    return index_run(ix, INDEX_DRAINING, false, "note that packages are being made", e);
+    return index_run(ix, INDEX_DRAINING, false, "record that packaging has started", e);
 }
 
 struct waiting {
@@ -99,7 +99,7 @@ static int sum_up(struct delivery_index *ix, const char *project, struct waiting
     int r;
 
     db_bind_text(st, 1, slice_cstr(project));
-    r = db_step(st, "sum up what waits", e);
+    r = db_step(st, "count waiting artifacts", e);
     if (r > 0) {
         w->draining = sqlite3_column_int64(st, 0) != 0;
         w->bytes = (uint64_t)sqlite3_column_int64(st, 1);
@@ -111,11 +111,11 @@ static int sum_up(struct delivery_index *ix, const char *project, struct waiting
     }
     st = ix->st[INDEX_WAITING];
     db_bind_text(st, 1, slice_cstr(project));
-    r = db_step(st, "look for the oldest that waits", e);
+    r = db_step(st, "find the oldest waiting artifact", e);
     if (r > 0) {
         w->oldest = sqlite3_column_int64(st, 5);
     } else if (r == 0) {
-        r = err_set(e, ERR_CORRUPT, "what waits is not there");
+        r = err_set(e, ERR_CORRUPT, "a waiting artifact is missing from the index");
     }
     sqlite3_reset(st);
     return r < 0 ? r : 0;
@@ -298,7 +298,7 @@ static int member_of(struct delivery_index *ix, const char *object_id, struct me
 
     *out = (struct membership){.sealed = false};
     db_bind_text(st, 1, slice_cstr(object_id));
-    r = db_step(st, "look for an artifact's package", e);
+    r = db_step(st, "find an artifact's package", e);
     if (r > 0) {
         struct slice id = db_column(st, 0);
         size_t n = id.len < DELIVERY_PACKAGE_LEN ? id.len : DELIVERY_PACKAGE_LEN;
@@ -379,7 +379,7 @@ int delivery_index_has_package(struct delivery_index *ix, const char *package_id
     int r;
 
     db_bind_text(st, 1, slice_cstr(package_id));
-    r = db_step(st, "look for a package", e);
+    r = db_step(st, "find a package", e);
     *has = r > 0;
     sqlite3_reset(st);
     return r < 0 ? r : 0;
@@ -426,7 +426,7 @@ int delivery_index_restore(struct delivery_index *ix, const struct delivery_plan
     ensure(sqlite3_get_autocommit(ix->db) == 0); /* the caller's transaction */
     ensure(p->members == m->count);
     if (!all_different(m)) {
-        return err_set(e, ERR_REFUSED, "an artifact is in it twice");
+        return err_set(e, ERR_REFUSED, "the package lists an artifact twice");
     }
     for (unsigned i = 0; r == 0 && i < m->count; i++) {
         r = member_of(ix, m->item[i].object_id, &in, e);

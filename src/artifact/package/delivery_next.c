@@ -74,7 +74,7 @@ static int project_of(const struct search *s, const struct line *line, const cha
     int r;
 
     db_bind_text(st, 1, slice_cstr(after));
-    r = db_step(st, "look for a project with work", s->e);
+    r = db_step(st, "find a project with work", s->e);
     out[0] = '\0';
     if (r > 0) {
         take(out, UPLOAD_PROJECT_MAX + 1, db_column(st, 0));
@@ -180,7 +180,7 @@ static int walk(const struct search *s, const struct line *line, const char *pro
     db_bind_text(st, 1, slice_cstr(project));
     for (;;) {
         const struct index_hold *h;
-        r = db_step(st, "look for due work", s->e);
+        r = db_step(st, "find due work", s->e);
         if (r <= 0 || seen == WINDOW) {
             break;
         }
@@ -222,7 +222,7 @@ static int move_behind(const struct search *s, const char *project, const struct
     db_bind_int(st, 3, h->scope);
     db_bind_int(st, 4, h->until_ms);
     db_bind_text(st, 5, slice_cstr(h->key));
-    return index_run(s->ix, INDEX_BEHIND, false, "postpone what is held", s->e);
+    return index_run(s->ix, INDEX_BEHIND, false, "postpone held deliveries", s->e);
 }
 
 static int head_of(const struct search *s, const struct line *line, const char *project,
@@ -380,7 +380,7 @@ static int load_times(const struct search *s, const char *package_id, struct del
         out->sent_at = sqlite3_column_int64(st, 0);
         out->verified_at = sqlite3_column_int64(st, 1);
     } else if (r == 0) {
-        r = err_set(s->e, ERR_CORRUPT, "bytes are due to go of a package that is not verified");
+        r = err_set(s->e, ERR_CORRUPT, "a purge is scheduled for a package that is not verified");
     }
     sqlite3_reset(st);
     return r < 0 ? r : 0;
@@ -390,11 +390,11 @@ static int next_purge(const struct search *s, struct delivery_work *out)
 {
     struct sqlite3_stmt *st = s->ix->st[INDEX_PURGE_HEAD];
     struct head head = {.task = DELIVERY_NOTHING, .due_ms = INT64_MAX};
-    int r = db_step(st, "look for a purge", s->e);
+    int r = db_step(st, "find a purge", s->e);
 
     while (r > 0 && head.task == DELIVERY_NOTHING) {
         if (under_way(s->ix, db_column(st, 1))) {
-            r = db_step(st, "look for a purge", s->e);
+            r = db_step(st, "find a purge", s->e);
             continue;
         }
         head.task = DELIVERY_PURGE;

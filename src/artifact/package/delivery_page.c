@@ -105,9 +105,9 @@ static int read_cursor(struct reading *rd, bool *restarted, struct err *e)
         delivery_reader_take(rd->package_id, sizeof rd->package_id, ok ? s : SLICE(""));
     }
     return ok ? 0
-              : err_set(e, ERR_INVALID_REQUEST,
-                        "after: it is no cursor of this list; take "
-                        "next_after of its last page");
+              : err_set(
+                    e, ERR_INVALID_REQUEST,
+                    "after: invalid cursor for this list; use next_after from the previous page");
 }
 
 static void put_cursor(const struct reading *rd, struct delivery_page *out)
@@ -156,7 +156,7 @@ static int list_members(struct reading *rd, struct err *e)
     sqlite3_reset(st);
     buf_put_char(b, ']');
     rd->view.member_list = buf_slice(b);
-    return r == 0 && b->failed ? err_set(e, ERR_NO_MEMORY, "no memory for members") : r;
+    return r == 0 && b->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for members") : r;
 }
 
 static int walk(struct reading *rd, struct sqlite3_stmt *st,

@@ -18,7 +18,7 @@ int delivery_index_proven(struct delivery_index *ix, const char *package_id, boo
     int r;
 
     db_bind_text(st, 1, slice_cstr(package_id));
-    r = db_step(st, "look for a proven package", e);
+    r = db_step(st, "find a verified package", e);
     *proven = r > 0;
     sqlite3_reset(st);
     return r < 0 ? r : 0;
@@ -38,7 +38,7 @@ static int seal(struct delivery_index *ix, const struct proof *p, int64_t now, s
     db_bind_text(st, 1, slice_cstr(p->plan.package_id));
     db_bind_int(st, 3, now);
     db_bind_text(st, 5, buf_slice(&plan));
-    r = index_run(ix, INDEX_PROVEN_SEAL, true, "seal a proven package", e);
+    r = index_run(ix, INDEX_PROVEN_SEAL, true, "seal a verified package", e);
     buf_free(&plan);
     return r;
 }
@@ -51,7 +51,7 @@ static int note_verified(struct delivery_index *ix, const struct proof *p, int64
 
     db_bind_text(st, 1, slice_cstr(p->plan.package_id));
     db_bind_text(st, 2, slice_cstr(p->plan.to.sink));
-    r = index_run(ix, INDEX_PROVEN_ONLY, false, "forget another plan's delivery", e);
+    r = index_run(ix, INDEX_PROVEN_ONLY, false, "remove an outdated delivery", e);
     if (r < 0) {
         return r;
     }
@@ -63,7 +63,7 @@ static int note_verified(struct delivery_index *ix, const struct proof *p, int64
     db_bind_text(st, 6, slice_cstr(p->plan.to.credentials_file));
     db_bind_int(st, 7, p->sent_at);
     db_bind_int(st, 8, p->verified_at);
-    return index_run(ix, INDEX_PROVEN_SEND, true, "note what a proof says", e);
+    return index_run(ix, INDEX_PROVEN_SEND, true, "record a proof", e);
 }
 
 /* Its package, if the index has another or none for its members. */
@@ -100,7 +100,7 @@ int delivery_index_prove(struct delivery_index *ix, const struct proof *p, int64
     if (r == 0) {
         db_bind_text(st, 1, slice_cstr(p->plan.package_id));
         db_bind_int(st, 4, now_ms);
-        r = index_run(ix, INDEX_PROVEN_DUE, true, "note that local bytes may go", e);
+        r = index_run(ix, INDEX_PROVEN_DUE, true, "schedule a purge from a proof", e);
     }
     return r;
 }

@@ -185,7 +185,7 @@ int delivery_schema_check(struct sqlite3 *db, int64_t *version, struct err *e)
     }
     if (*version < 0 || *version > DELIVERY_SCHEMA) {
         return err_set(e, ERR_UNSUPPORTED,
-                       "%s has schema version %lld; this program knows up to %d", DELIVERY_FILE,
+                       "%s has schema version %lld; this program supports up to %d", DELIVERY_FILE,
                        (long long)*version, DELIVERY_SCHEMA);
     }
     return 0;
@@ -222,7 +222,7 @@ int delivery_schema_forward(struct sqlite3 *db, int64_t version, struct err *e)
         r = db_exec(db, "COMMIT", e);
     }
     if (r < 0 && sqlite3_get_autocommit(db) == 0 && db_exec(db, "ROLLBACK", &ignored) < 0) {
-        log_line(LOG_WARN, "deliver", "undo the making of tables: %s", ignored.text);
+        log_line(LOG_WARN, "deliver", "roll back table creation: %s", ignored.text);
     }
     return r;
 }

@@ -39,7 +39,7 @@ static int put_running(struct delivery_index *ix, const struct delivery_running 
     db_bind_text(st, 10, slice_cstr(w->file));
     db_bind_int(st, 11, w->stuck ? 1 : 0);
     db_bind_int(st, 12, now);
-    return index_run(ix, INDEX_RUNNING, true, "note what is running", e);
+    return index_run(ix, INDEX_RUNNING, true, "record running tasks", e);
 }
 
 static int put_hold(struct delivery_index *ix, const struct index_hold *h, struct err *e)
@@ -51,7 +51,7 @@ static int put_hold(struct delivery_index *ix, const struct index_hold *h, struc
     db_bind_text(st, 3, slice_cstr(h->key));
     db_bind_int(st, 4, h->until_ms);
     db_bind_text(st, 5, slice_cstr(h->text));
-    return index_run(ix, INDEX_HELD, true, "note what is held", e);
+    return index_run(ix, INDEX_HELD, true, "record held deliveries", e);
 }
 
 static int replace(struct delivery_index *ix, const struct delivery_running *running,
@@ -98,7 +98,7 @@ int delivery_index_show(struct delivery_index *ix, const struct delivery_running
 int delivery_index_late(struct delivery_index *ix, uint64_t *count, struct err *e)
 {
     struct sqlite3_stmt *st = ix->st[INDEX_LATE];
-    int r = db_step(st, "count what is late", e);
+    int r = db_step(st, "count overdue deliveries", e);
 
     *count = r > 0 ? (uint64_t)sqlite3_column_int64(st, 0) : 0;
     sqlite3_reset(st);
@@ -121,7 +121,7 @@ static int look_asked(struct delivery_index *ix, const char *object_id, struct a
     int r;
 
     db_bind_text(st, 1, slice_cstr(object_id));
-    r = db_step(st, "look for what is asked for", e);
+    r = db_step(st, "find a requested retry", e);
     *found = r > 0;
     if (r > 0) {
         struct slice id = db_column(st, 0);
@@ -155,5 +155,5 @@ int delivery_index_ask(struct delivery_index *ix, const char *object_id, int64_t
     db_bind_int(st, 3, now_ms / 1000);
     db_bind_int(st, 4, now_ms);
     return index_run(ix, a.sealed ? INDEX_ASK_SEND : INDEX_ASK_BUILD, true,
-                     "make due what is asked for", e);
+                     "schedule a requested retry", e);
 }

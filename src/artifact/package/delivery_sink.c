@@ -34,7 +34,7 @@ static int look(struct sqlite3 *db, struct slice project, struct artifact_sink *
                    &st, e);
     if (r == 0) {
         db_bind_text(st, 1, project);
-        r = db_step(st, "look for a destination", e);
+        r = db_step(st, "find a destination", e);
         if (r > 0) {
             r = settings_read(db_column(st, 0), db_column(st, 1), db_column(st, 2), out, &why);
             if (r < 0) {

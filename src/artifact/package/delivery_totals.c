@@ -75,7 +75,7 @@ static int one_row(struct sqlite3 *db, const char *sql, int64_t now_ms, int64_t 
         if (now_ms != 0) {
             db_bind_int(st, 1, now_ms);
         }
-        r = db_step(st, "sum up deliveries", e);
+        r = db_step(st, "count deliveries by state", e);
     }
     for (int i = 0; r > 0 && i < columns; i++) {
         out[i] = sqlite3_column_int64(st, i);
@@ -157,11 +157,11 @@ static int put_projects(struct sqlite3 *db, struct buf *b, struct err *e)
     json_put_name(b, "projects");
     buf_put_char(b, '[');
     if (r == 0) {
-        r = db_step(st, "sum up projects", e);
+        r = db_step(st, "count deliveries by project", e);
     }
     while (r > 0) {
         put_project_row(&p, st, b);
-        r = db_step(st, "sum up projects", e);
+        r = db_step(st, "count deliveries by project", e);
     }
     sqlite3_finalize(st);
     buf_put_cstr(b, p.count > 0 && p.count <= PROJECTS_MAX ? "}]" : "]"); /* the last one told */
@@ -198,13 +198,13 @@ static int put_packaging(struct sqlite3 *db, struct buf *b, struct err *e)
     json_put_name(b, "packaging");
     buf_put_char(b, '[');
     if (r == 0) {
-        r = db_step(st, "sum up what waits", e);
+        r = db_step(st, "count waiting artifacts", e);
     }
     for (; r > 0 && n < PROJECTS_MAX; n++) {
         buf_put_cstr(b, n == 0 ? "{" : ",{");
         put_waiting_row(b, st);
         buf_put_char(b, '}');
-        r = db_step(st, "sum up what waits", e);
+        r = db_step(st, "count waiting artifacts", e);
     }
     sqlite3_finalize(st);
     buf_put_char(b, ']');

@@ -137,7 +137,7 @@ int delivery_look_open(const char *data, struct delivery_look **out, struct err 
     char sql[sizeof LOOK_SQL + sizeof VIEW_COLUMNS_2];
     struct delivery_look *l = calloc(1, sizeof *l);
     int64_t version = 0;
-    int r = l == NULL ? err_set(e, ERR_NO_MEMORY, "no memory to read deliveries")
+    int r = l == NULL ? err_set(e, ERR_NO_MEMORY, "not enough memory to read deliveries")
                       : delivery_reader_begin(data, &l->db, &version, e);
 
     if (r == 0 && l->db != NULL) {
@@ -176,7 +176,7 @@ static int look_at_waiting(struct delivery_look *l, struct slice object_id,
     int r;
 
     db_bind_text(st, 1, object_id);
-    r = db_step(st, "read what waits", e);
+    r = db_step(st, "read waiting artifacts", e);
     if (r > 0) {
         out->known = true;
         out->state = DELIVERY_PENDING;

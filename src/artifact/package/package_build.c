@@ -60,7 +60,7 @@ int package_bad(struct package_job *job, unsigned member, const char *way_out, c
     struct package_bad *more = realloc(job->bad, (job->bad_count + 1) * sizeof *more);
 
     if (more == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for bad members");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for bad members");
     }
     job->bad = more;
     more[job->bad_count].member = member;
@@ -95,7 +95,7 @@ static int hash_pieces(struct package_job *job, int fd, const char *path, uint64
             return err_os(e, (int)n, "read", path);
         }
         if ((size_t)n < want) {
-            return differs("the file became shorter", e);
+            return differs("the file was truncated", e);
         }
         package_hashes_add(&h, job->piece, want);
         (void)os_drop_range(fd, at, want);
@@ -128,13 +128,13 @@ static int hash_payload(struct package_job *job, const char *source, uint64_t si
     if (r < 0) {
         r = err_os(e, r, "stat", path);
     } else if (st.size != size) {
-        r = differs("the file has another size", e);
+        r = differs("the file size differs", e);
     } else {
         r = hash_pieces(job, fd, path, size, out, e);
     }
     (void)os_close(fd);
     if (r == 0 && strcmp(out->blake3, blake3) != 0) {
-        r = differs("BLAKE3 is another one", e);
+        r = differs("the BLAKE3 digest differs", e);
     }
     return r;
 }
@@ -176,8 +176,8 @@ static int old_place(struct package_job *job, const char *package_id, struct del
     if (r == 0) {
         r = delivery_plan_parse(buf_slice(&text), p, e);
         if (r == ERR_CORRUPT || (r == 0 && !fits(job, p))) {
-            log_line(LOG_ERROR, "deliver", "%.*s: its plan is damaged: it is made anew", SHORT_ID,
-                     merged(job) ? package_id : job->artifact->object_id);
+            log_line(LOG_ERROR, "deliver", "%.*s: its plan is damaged and will be rebuilt",
+                     SHORT_ID, merged(job) ? package_id : job->artifact->object_id);
             r = ERR_NOT_FOUND;
         }
     }
@@ -253,7 +253,7 @@ static int finish(struct package_job *job, struct delivery_plan *p, struct buf *
     package_digests_of(buf_slice(manifest), &p->file[1].digests);
     delivery_plan_put(&plan, p);
     if (manifest->failed || plan.failed) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for manifest and plan");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for manifest and plan");
     } else {
         ensure(manifest->len <= manifest_max(job));
         ensure(plan.len <= DELIVERY_TEXT_MAX);
@@ -290,7 +290,7 @@ static int make_merged(struct package_job *job, struct delivery_plan *p, struct 
     int r;
 
     if (facts == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a package's members");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a package's members");
     }
     r = package_merge(job, p->package_id, facts, &p->file[0].digests, sha256, e);
     if (r == 0) {

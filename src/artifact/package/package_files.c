@@ -81,7 +81,7 @@ int package_text(const char *data, const char *name, size_t max, struct buf *out
     package_path(path, data, name);
     fd = os_open(path, PACKAGE_OPEN_SOURCE, 0);
     if (fd == -ENOENT) {
-        return err_set(e, ERR_NOT_FOUND, "%s is not there", path);
+        return err_set(e, ERR_NOT_FOUND, "%s is missing", path);
     }
     if (fd < 0) {
         return err_os(e, fd, "open", path);
@@ -91,7 +91,9 @@ int package_text(const char *data, const char *name, size_t max, struct buf *out
         r = err_os(e, r, "stat", path);
     } else {
         size_t want = st.size < max ? (size_t)st.size + 1 : max + 1;
-        r = buf_reserve(out, want) ? 0 : err_set(e, ERR_NO_MEMORY, "no memory to read %s", path);
+        r = buf_reserve(out, want)
+                ? 0
+                : err_set(e, ERR_NO_MEMORY, "not enough memory to read %s", path);
         n = r == 0 ? os_pread_full(fd, out->ptr, want, 0) : 0;
         r = n < 0 ? err_os(e, (int)n, "read", path) : r;
     }

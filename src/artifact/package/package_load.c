@@ -68,7 +68,7 @@ int package_read_plan(const char *data, const char *package_id, struct delivery_
         r = delivery_plan_parse(buf_slice(&text), out, e);
     }
     if (r == 0 && strcmp(out->package_id, package_id) != 0) {
-        r = err_set(e, ERR_CORRUPT, "it is the plan of another package");
+        r = err_set(e, ERR_CORRUPT, "the plan belongs to another package");
     }
     buf_free(&text);
     return r;
@@ -101,7 +101,7 @@ static int read_members(const char *data, const struct delivery_plan *plan,
         return err_set(e, ERR_CORRUPT, "its manifest is missing");
     }
     if (r == 0 && !has_digest(buf_slice(&text), &plan->file[1])) {
-        r = err_set(e, ERR_CORRUPT, "its manifest is not the one of its plan");
+        r = err_set(e, ERR_CORRUPT, "its manifest does not match its plan");
     }
     if (r == 0) {
         r = delivery_manifest_parse(buf_slice(&text), plan, out, e);
@@ -123,7 +123,7 @@ int package_load(const char *data, const char *package_id, struct delivery_plan 
         r = read_members(data, plan, members, e);
     }
     if (r == 0 && !delivery_plan_fits_merged(plan, members)) {
-        r = err_set(e, ERR_CORRUPT, "its plan does not fit its members");
+        r = err_set(e, ERR_CORRUPT, "its plan does not match its members");
     }
     if (r < 0) {
         delivery_members_free(members);

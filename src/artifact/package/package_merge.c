@@ -24,7 +24,7 @@
 #define SPARE_PART  20 /* of the file system, or: */
 #define SPARE_BYTES (UINT64_C(10) << 30)
 #define WAY_OUT_FORMAT \
-    "tallyman park identity ID sends it alone, as it is; tallyman park retry ID tries it again"
+    "tallyman park identity ID delivers it unmerged; tallyman park retry ID retries the merge"
 
 struct merge {
     struct package_job *job;
@@ -116,7 +116,7 @@ static int read_pieces(struct merge *m, struct member *x, int fd, bool *whole)
             return err_os(m->e, (int)n, "read", x->path);
         }
         if ((size_t)n < want) {
-            return rotten(m, x, "the file became shorter");
+            return rotten(m, x, "the file was truncated");
         }
         r = take_piece(m, x, job->piece, want);
         if (r < 0) {
@@ -141,7 +141,7 @@ static int judge(struct merge *m, struct member *x, struct delivery_member_facts
     blake3_end(&x->blake3, digest);
     hex_encode(hex, digest, BLAKE3_LEN);
     if (strcmp(hex, x->artifact->checksum) != 0) {
-        return rotten(m, x, "BLAKE3 is another one");
+        return rotten(m, x, "the BLAKE3 digest differs");
     }
     if (x->format.code == 0) {
         r = warc_zstd_end(m->zstd, &facts->records, &x->format);
@@ -175,7 +175,7 @@ static int open_member(struct merge *m, struct member *x, int *fd)
     if (r < 0) {
         r = err_os(m->e, r, "stat", x->path);
     } else if (st.size != x->artifact->size_bytes) {
-        r = rotten(m, x, "the file has another size");
+        r = rotten(m, x, "the file size differs");
     } else {
         return 0;
     }
@@ -222,10 +222,11 @@ static int enough_room(struct merge *m)
     }
     spare = disk.bytes / SPARE_PART < SPARE_BYTES ? disk.bytes / SPARE_PART : SPARE_BYTES;
     if (disk.free_bytes < spare || disk.free_bytes - spare < want) {
-        return err_set(m->e, ERR_NO_SPACE,
-                       "the package has %llu bytes, and %llu are free in %s, of which %llu stay",
-                       (unsigned long long)want, (unsigned long long)disk.free_bytes, path,
-                       (unsigned long long)spare);
+        return err_set(
+            m->e, ERR_NO_SPACE,
+            "the package has %llu bytes, and %llu are free in %s, of which %llu are reserved",
+            (unsigned long long)want, (unsigned long long)disk.free_bytes, path,
+            (unsigned long long)spare);
     }
     return 0;
 }
@@ -251,7 +252,7 @@ static int merge_all(struct merge *m, struct delivery_member_facts *facts)
     }
     if (r == 0 && m->job->bad_count > 0) {
         const struct package_bad *first = m->job->bad;
-        return err_set(m->e, ERR_CORRUPT, "%u of %u artifacts cannot be in it; the first: %s",
+        return err_set(m->e, ERR_CORRUPT, "%u of %u artifacts cannot be merged; the first: %s",
                        m->job->bad_count, m->job->members->count, first->text);
     }
     if (r == 0) {

@@ -178,7 +178,7 @@ static int take_plan(struct slice text, struct delivery_plan *out, bool *ok, str
     }
     buf_put_slice(&line, value);
     buf_put_char(&line, '\n');
-    r = line.failed ? err_set(e, ERR_NO_MEMORY, "no memory to read a proof")
+    r = line.failed ? err_set(e, ERR_NO_MEMORY, "not enough memory to read a proof")
                     : delivery_plan_parse(buf_slice(&line), out, e);
     buf_free(&line);
     *ok = r != ERR_CORRUPT;
@@ -192,7 +192,7 @@ static int believe(struct slice text, const struct proof *p, bool *ok, struct er
 
     proof_put(&again, p);
     if (again.failed) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory to read a proof");
+        r = err_set(e, ERR_NO_MEMORY, "not enough memory to read a proof");
     }
     *ok = slice_eq(buf_slice(&again), text) &&
           (p->plan.members > 0 ? delivery_plan_fits_merged(&p->plan, &p->members)
@@ -208,7 +208,7 @@ int proof_parse(struct slice text, struct proof *out, struct err *e)
 
     memset(out, 0, sizeof *out);
     if (text.len > PROOF_TEXT_MAX) {
-        return err_set(e, ERR_CORRUPT, "it is no proof of this program");
+        return err_set(e, ERR_CORRUPT, "not a valid delivery proof");
     }
     r = take_plan(text, &out->plan, &ok, e);
     if (r == 0 && ok && out->plan.members > 0) {
@@ -221,7 +221,7 @@ int proof_parse(struct slice text, struct proof *out, struct err *e)
         r = believe(text, out, &ok, e);
     }
     if (r == 0 && !ok) {
-        r = err_set(e, ERR_CORRUPT, "it is no proof of this program");
+        r = err_set(e, ERR_CORRUPT, "not a valid delivery proof");
     }
     if (r < 0) {
         proof_free(out);
@@ -312,7 +312,7 @@ int proof_read(const char *data, const char *package_id, struct proof *out, stru
         r = proof_parse(buf_slice(&text), out, e);
         if (r == 0 && strcmp(out->plan.package_id, package_id) != 0) {
             proof_free(out);
-            r = err_set(e, ERR_CORRUPT, "it is the proof of another package");
+            r = err_set(e, ERR_CORRUPT, "the proof belongs to another package");
         }
         buf_free(&text);
     }
@@ -333,9 +333,9 @@ static int keep(const char *data, const char *path, const struct proof *old, con
     proof_put(&a, old);
     proof_put(&b, &now);
     if (a.failed || b.failed) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for a proof");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for a proof");
     } else if (!slice_eq(buf_slice(&a), buf_slice(&b))) {
-        r = err_set(e, ERR_CORRUPT, "%s is the proof of something else", path);
+        r = err_set(e, ERR_CORRUPT, "%s is the proof of a different delivery", path);
     } else {
         r = upload_sync_file(path, e);
     }
@@ -370,7 +370,7 @@ int proof_write(const char *data, const struct proof *p, struct err *e)
     path_of(temp, data, PROOF_TEMP, name);
     path_of(folder, data, "", "");
     proof_put(&text, p);
-    r = text.failed ? err_set(e, ERR_NO_MEMORY, "no memory for a proof")
+    r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a proof")
                     : upload_commit_file(temp, path, folder, buf_slice(&text), e);
     buf_free(&text);
     return r;

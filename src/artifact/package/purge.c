@@ -85,14 +85,14 @@ static int may_go(const char *data, const struct delivery_plan *plan, struct pro
     int r = proof_read(data, plan->package_id, proof, e);
 
     if (r == ERR_NOT_FOUND) {
-        return err_set(e, ERR_REFUSED, "no proof says that the far side has the package");
+        return err_set(e, ERR_REFUSED, "there is no proof that the destination has the package");
     }
     if (r < 0) {
         return r;
     }
     if (proof->plan.members != plan->members ||
         strcmp(proof->plan.object_id, plan->object_id) != 0) {
-        r = err_set(e, ERR_REFUSED, "the proof is of another artifact");
+        r = err_set(e, ERR_REFUSED, "the proof belongs to another artifact");
     }
     for (unsigned i = 0; r == 0 && i < proof_count(proof); i++) {
         path_of(path, data, "receipts", proof_member(proof, i)->object_id, ".json");
@@ -184,7 +184,7 @@ static int free_bytes(const char *data, const struct proof *proof, const atomic_
 
     for (unsigned i = 0; r == 0 && i < proof_count(proof); i++) {
         if (i > 0 && atomic_load(stop)) {
-            return err_set(e, ERR_NOT_READY, "the process stops");
+            return err_set(e, ERR_NOT_READY, "the process is stopping");
         }
         r = free_file(data, PURGE_FOLDER, proof_member(proof, i)->object_id, "", stop, freed, e);
     }

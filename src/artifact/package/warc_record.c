@@ -66,7 +66,7 @@ static int begin_value(struct warc_record *w, struct err *e)
     bool is_length = w->length_name && w->name == sizeof length_name - 1;
 
     if (w->name == 0 || w->blank_name) {
-        return bad(w, e, "a header's name is empty, or has a blank beside it");
+        return bad(w, e, "a header name is empty or has surrounding white space");
     }
     if (is_length && w->length_known) {
         return bad(w, e, "there are two Content-Length");
@@ -105,7 +105,7 @@ static int take_length(struct warc_record *w, unsigned char c, struct err *e)
         return 0;
     }
     if (c < '0' || c > '9' || w->length_over) {
-        return bad(w, e, "Content-Length is not one number");
+        return bad(w, e, "Content-Length is not a single number");
     }
     unsigned digit = (unsigned)(c - '0');
     if (w->block_left > ((uint64_t)INT64_MAX - digit) / 10) {
@@ -133,13 +133,13 @@ static int take_line_start(struct warc_record *w, unsigned char c, struct err *e
     /* Whether the line before goes on is known only here; a number does not go on. */
     if (blank(c)) {
         if (w->fields == 0) {
-            return bad(w, e, "its first header line begins with a blank");
+            return bad(w, e, "its first header line begins with white space");
         }
         w->part = WARC_VALUE;
         return w->length_name ? take_length(w, c, e) : 0;
     }
     if (w->fields > 0 && w->length_name && !w->length_digits) {
-        return bad(w, e, "Content-Length is not one number");
+        return bad(w, e, "Content-Length is not a single number");
     }
     w->line_bytes = 1;
     w->length_name = true; /* until a byte differs */
@@ -157,7 +157,7 @@ static int take_line_start(struct warc_record *w, unsigned char c, struct err *e
 static int take_headers_end(struct warc_record *w, unsigned char c, struct err *e)
 {
     if (c != '\n') {
-        return bad(w, e, "a CR stands alone");
+        return bad(w, e, "a CR is not followed by LF");
     }
     if (!w->length_known) {
         return bad(w, e, "it has no Content-Length");
@@ -203,7 +203,7 @@ static int take_byte(struct warc_record *w, unsigned char c, struct err *e)
         return take_value(w, c, e);
     case WARC_LINE_FEED:
         if (c != '\n') {
-            return bad(w, e, "a CR stands alone");
+            return bad(w, e, "a CR is not followed by LF");
         }
         w->part = WARC_LINE_START;
         return 0;
@@ -215,7 +215,7 @@ static int take_byte(struct warc_record *w, unsigned char c, struct err *e)
     case WARC_BAD:
         break;
     }
-    return bad(w, e, "it was refused before");
+    return bad(w, e, "it was already rejected");
 }
 
 int warc_record_take(struct warc_record *w, const void *p, size_t n, size_t *taken, struct err *e)
@@ -223,7 +223,7 @@ int warc_record_take(struct warc_record *w, const void *p, size_t n, size_t *tak
     const unsigned char *bytes = p;
     uint64_t records = w->records;
     size_t i = 0;
-    int r = w->part == WARC_BAD ? bad(w, e, "it was refused before") : 0;
+    int r = w->part == WARC_BAD ? bad(w, e, "it was already rejected") : 0;
 
     while (r == 0 && i < n && w->records == records) {
         size_t step = 1;

@@ -54,13 +54,13 @@ int warc_zstd_open(struct warc_zstd **out, struct err *e)
 
     *out = NULL;
     if (z == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to look at records");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for checking records");
     }
     z->decoder = ZSTD_createDCtx();
     if (z->decoder == NULL || ZSTD_isError(ZSTD_DCtx_setParameter(z->decoder, ZSTD_d_windowLogMax,
                                                                   WARC_ZSTD_WINDOW_LOG))) {
         warc_zstd_close(z);
-        return err_set(e, ERR_NO_MEMORY, "no memory to look at records");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for checking records");
     }
     warc_zstd_start(z);
     *out = z;
@@ -136,13 +136,13 @@ static int judge_magic(struct warc_zstd *z)
     uint32_t magic = little(z->head);
 
     if (magic == MAGIC_DICT) {
-        return refuse(z, "a dictionary frame: its records cannot stand beside others");
+        return refuse(z, "a file with a dictionary frame cannot be merged");
     }
     if (magic != MAGIC && !skippable(magic)) {
-        return refuse(z, "no Zstandard frame begins here");
+        return refuse(z, "expected a Zstandard frame");
     }
     if (z->frames == 0 && magic != MAGIC) {
-        return refuse(z, "the first frame is a skippable one");
+        return refuse(z, "the first frame is skippable");
     }
     return 0;
 }
@@ -155,13 +155,13 @@ static int judge_descriptor(struct warc_zstd *z)
         return refuse(z, "a frame's reserved bit is set");
     }
     if ((d & 0x03) != 0) {
-        return refuse(z, "a frame names a dictionary");
+        return refuse(z, "a frame requires a dictionary");
     }
     if ((d & 0x04) == 0) {
         return refuse(z, "a frame has no content checksum");
     }
     if ((d & 0xc0) == 0 && (d & 0x20) == 0) {
-        return refuse(z, "a frame does not say how long its content is");
+        return refuse(z, "a frame does not declare its content size");
     }
     return 0;
 }
@@ -192,10 +192,10 @@ static int judge_decoder(struct warc_zstd *z, size_t code)
     ZSTD_ErrorCode why = ZSTD_getErrorCode(code);
 
     if (why == ZSTD_error_memory_allocation) {
-        return fail(z, ERR_NO_MEMORY, "no memory to decompress");
+        return fail(z, ERR_NO_MEMORY, "not enough memory to decompress");
     }
     return refuse(z, why == ZSTD_error_frameParameter_windowTooLarge
-                         ? "a frame wants a window of more than 8 MiB"
+                         ? "a frame requires a window of more than 8 MiB"
                          : ZSTD_getErrorName(code));
 }
 
@@ -312,7 +312,7 @@ int warc_zstd_end(struct warc_zstd *z, uint64_t *records, struct err *e)
         } else if (!warc_record_between(&z->record)) {
             (void)refuse(z, "the file ends inside a record");
         } else if (z->record.records == 0) {
-            (void)refuse(z, "there is no record");
+            (void)refuse(z, "the file has no records");
         }
     }
     return z->failure.code == 0 ? 0 : answer(z, e);

@@ -165,7 +165,7 @@ static int issuer_format(struct uploads *us, const char *issuer, struct err *e)
     json_put_string(&plain, slice_of(issuer, len));
     if (plain.failed) {
         buf_free(&plain);
-        return err_set(e, ERR_NO_MEMORY, "no memory for the issuer");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the issuer");
     }
     for (size_t i = 0; i < plain.len && n + 7 < sizeof us->issuer_json; i++) {
         unsigned char c = (unsigned char)plain.ptr[i];
@@ -191,7 +191,7 @@ static int make_folders(struct uploads *us, const char *data, struct err *e)
             r = os_sync_dir(dirs[i]);
         }
         if (r < 0) {
-            return err_os(e, r, "make directory", dirs[i]);
+            return err_os(e, r, "create directory", dirs[i]);
         }
     }
     int r = os_sync_dir(data);
@@ -207,7 +207,7 @@ int uploads_open(const struct uploads_options *options, struct uploads **out, st
     }
     struct uploads *us = calloc(1, sizeof *us);
     if (us == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the upload store");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the upload store");
     }
     (void)snprintf(us->uploads, sizeof us->uploads, "%s/uploads", options->data);
     (void)snprintf(us->receipts, sizeof us->receipts, "%s/receipts", options->data);
@@ -220,7 +220,7 @@ int uploads_open(const struct uploads_options *options, struct uploads **out, st
         us->trails = trails_new(us, options->trail_threads, options->trail_step_bytes);
         us->syncers = syncers_new(options->sync_threads);
         r = us->trails == NULL || us->syncers == NULL
-                ? err_set(e, ERR_NO_MEMORY, "no memory for the upload store")
+                ? err_set(e, ERR_NO_MEMORY, "out of memory for the upload store")
                 : 0;
     }
     if (r != 0) {

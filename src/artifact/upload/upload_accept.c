@@ -74,8 +74,8 @@ static int refuse(struct upload *u, const char *found, const char *how, struct e
     if (r == 0 && u->info.size <= UPLOAD_STEP_BYTES) {
         free_bytes(u);
     } else if (r != 0) {
-        log_line(LOG_ERROR, "uploads", "%.8s: the refusal could not be written down: %s",
-                 u->info.id, why.text);
+        log_line(LOG_ERROR, "uploads", "%.8s: the refusal could not be recorded: %s", u->info.id,
+                 why.text);
     }
     return err_set(e, ERR_CHECKSUM_MISMATCH, "%.300s", reason);
 }
@@ -117,7 +117,8 @@ static int prove(struct upload *u, _Atomic uint64_t *progress, struct err *e)
         }
         digest_hex(&hash, stored);
         if (strcmp(stored, received) != 0) {
-            log_line(LOG_ERROR, "uploads", "%.8s: the disk gave back other bytes than it was given",
+            log_line(LOG_ERROR, "uploads",
+                     "%.8s: read-back verification failed: the disk returned different bytes",
                      u->info.id);
             return refuse(u, stored, "stored", e);
         }

@@ -31,7 +31,7 @@ int upload_read_file(const char *path, size_t max, struct buf *out, uint64_t *mt
     } else if (st.size > max) {
         r = err_set(e, ERR_CORRUPT, "%s is longer than %zu bytes", path, max);
     } else if (!buf_reserve(out, (size_t)st.size + 1)) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory to read %s", path);
+        r = err_set(e, ERR_NO_MEMORY, "not enough memory to read %s", path);
     }
     if (r == 0) {
         got = os_pread_full(fd, out->ptr, (size_t)st.size, 0);
@@ -93,7 +93,7 @@ int upload_sync_file(const char *path, struct err *e)
 
 static int stopped(struct err *e)
 {
-    return err_set(e, ERR_NOT_READY, "the process stops");
+    return err_set(e, ERR_NOT_READY, "the process is stopping");
 }
 
 int upload_hash_range(int fd, uint64_t from, uint64_t to, struct blake3 *h,
@@ -107,7 +107,7 @@ int upload_hash_range(int fd, uint64_t from, uint64_t to, struct blake3 *h,
     size_t room = to - from < UPLOAD_PIECE_BYTES ? (size_t)(to - from) : UPLOAD_PIECE_BYTES;
     unsigned char *piece = malloc(room);
     if (piece == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to read an upload");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to read an upload");
     }
     for (uint64_t at = from; at < to && r == 0;) {
         size_t n = to - at < room ? (size_t)(to - at) : room;
@@ -119,7 +119,7 @@ int upload_hash_range(int fd, uint64_t from, uint64_t to, struct blake3 *h,
         if (got < 0) {
             r = err_os(e, (int)got, "read", "an upload");
         } else if ((size_t)got < n) {
-            r = err_set_at(e, ERR_IO, at + (uint64_t)got, "an upload is shorter than it was");
+            r = err_set_at(e, ERR_IO, at + (uint64_t)got, "an upload's file was truncated");
         } else {
             blake3_add(h, piece, n);
             (void)os_drop_range(fd, at, n);

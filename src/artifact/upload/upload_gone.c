@@ -73,8 +73,8 @@ void upload_make_gone(struct upload *u, const char *reason)
 {
     struct err why;
     if (upload_gone_commit(u, reason, &why) != 0) {
-        log_line(LOG_ERROR, "uploads", "%.8s: that it is gone could not be written down: %s",
-                 u->info.id, why.text);
+        log_line(LOG_ERROR, "uploads", "%.8s: cannot record the upload's removal: %s", u->info.id,
+                 why.text);
     }
 }
 

@@ -151,7 +151,7 @@ int upload_create(struct uploads *us, struct upload_info *info, bool sync_now, s
     upload_info_format(us, info, &json);
     if (json.failed) {
         buf_free(&json);
-        return err_set(e, ERR_NO_MEMORY, "no memory for a new upload");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a new upload");
     }
     r = make_names(us, info->id, buf_slice(&json), sync_now, e);
     buf_free(&json);
@@ -246,7 +246,8 @@ int upload_info_parse(struct slice json, struct upload_info *out, struct err *e)
         return err_set(e, ERR_CORRUPT, "the upload's .info has no size");
     }
     if (is_true(object, SLICE("IsPartial")) || is_true(object, SLICE("IsFinal"))) {
-        return err_set(e, ERR_CORRUPT, "the upload's .info is of a concatenation");
+        return err_set(e, ERR_CORRUPT,
+                       "the upload's .info describes a concatenation, which is unsupported");
     }
     if (!json_member(object, SLICE("MetaData"), &meta) || json_type_of(meta) != JSON_OBJECT ||
         !json_member_text(meta, SLICE("project"), out->project, sizeof out->project) ||
@@ -254,7 +255,7 @@ int upload_info_parse(struct slice json, struct upload_info *out, struct err *e)
         return err_set(e, ERR_CORRUPT, "the upload's .info has no project");
     }
     if (!get_checksum(meta, out->checksum)) {
-        return err_set(e, ERR_CORRUPT, "the upload's .info has a checksum that is no BLAKE3");
+        return err_set(e, ERR_CORRUPT, "the upload's .info has a checksum that is not BLAKE3");
     }
     /* A filename is never a reason to refuse: one that cannot be held is none. */
     if (!json_member_text(meta, SLICE("filename"), out->filename, sizeof out->filename)) {
@@ -284,7 +285,7 @@ int upload_load(struct uploads *us, struct slice id, struct upload_info *out, st
         return r;
     }
     if (strcmp(out->id, name) != 0) {
-        return err_set(e, ERR_CORRUPT, "the upload's .info is another one's");
+        return err_set(e, ERR_CORRUPT, "the upload's .info belongs to another upload");
     }
     if (out->created_ms == 0) {
         out->created_ms = (int64_t)mtime_ms;

@@ -91,7 +91,7 @@ int upload_open_new(struct uploads *us, const struct upload_info *info, struct u
     ensure(upload_id_ok(slice_cstr(info->id)));
     struct upload *u = upload_alloc(us, info->id);
     if (u == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for an upload");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for an upload");
     }
     u->info = *info;
     u->names_unsynced = true;
@@ -173,8 +173,8 @@ static int prove(struct upload *u, bool *proven, struct err *e)
 
 static int promised_bytes_lost(struct upload *u, uint64_t size, struct err *e)
 {
-    log_line(LOG_ERROR, "uploads", "%.8s: %llu bytes were promised, %llu are there", u->info.id,
-             (unsigned long long)u->saved, (unsigned long long)size);
+    log_line(LOG_ERROR, "uploads", "%.8s: %llu bytes were acknowledged, but only %llu are on disk",
+             u->info.id, (unsigned long long)u->saved, (unsigned long long)size);
     upload_make_gone(u, "bytes of the upload were lost on the server's disk");
     return err_set_at(e, ERR_CORRUPT, size, "the upload is shorter than its synced offset");
 }
@@ -214,7 +214,8 @@ static int read_again(struct upload *u, uint64_t size, struct err *e)
 static int begin_again(struct upload *u, uint64_t size, struct err *e)
 {
     if (size > 0) {
-        log_line(LOG_WARN, "uploads", "%.8s begins anew: its state is lost, and no digest declared",
+        log_line(LOG_WARN, "uploads",
+                 "%.8s restarts at offset 0: its state is lost and it declared no digest",
                  u->info.id);
     }
     u->reread = size > 0;
@@ -365,7 +366,7 @@ int upload_open(struct uploads *us, struct slice id, struct upload **out, struct
     }
     struct upload *u = upload_alloc(us, info.id);
     if (u == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for an upload");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for an upload");
     }
     u->info = info;
     r = open_known(u, e);

@@ -110,7 +110,7 @@ int receipt_parse(struct slice json, struct receipt *out, struct err *e)
         count++;
     }
     if (!ok || it.bad || count != 6) {
-        return err_set(e, ERR_CORRUPT, "the receipt does not hold the six members of one");
+        return err_set(e, ERR_CORRUPT, "the receipt does not have the six required fields");
     }
     memcpy(out->json, json.ptr, json.len);
     out->json_len = json.len;
@@ -129,7 +129,7 @@ int receipt_peek(struct uploads *us, const char *id, struct receipt *out, struct
     r = receipt_parse(buf_slice(&json), out, e);
     buf_free(&json);
     if (r == 0 && strcmp(out->object_id, id) != 0) {
-        r = err_set(e, ERR_CORRUPT, "the receipt is another upload's");
+        r = err_set(e, ERR_CORRUPT, "the receipt belongs to another upload");
     }
     return r;
 }

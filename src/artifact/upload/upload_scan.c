@@ -162,7 +162,7 @@ int uploads_scan(struct uploads *us, int (*each)(void *ctx, const struct upload_
     struct round round = {.us = us, .each = each, .ctx = ctx};
     int r = os_list(us->uploads, round_see, &round);
     if (round.stopped < 0) {
-        return err_set(e, round.stopped, "the round was ended");
+        return err_set(e, round.stopped, "the scan was cancelled");
     }
     if (r < 0) {
         return err_os(e, r, "list", us->uploads);
@@ -259,7 +259,8 @@ static int remove_noted(struct uploads *us, const char *name, const struct files
     bool noted;
     if (!f->there[3] && f->length > 0 && end_durably(us, name, reason, &noted, &why) != 0) {
         /* So that a removal that is cut is known for one: best effort. */
-        log_line(LOG_WARN, "uploads", "%.8s is removed without a note: %s", name, why.text);
+        log_line(LOG_WARN, "uploads", "%.8s is removed without recording the reason: %s", name,
+                 why.text);
     }
     int r = remove_bytes(us, name, e);
     if (r == 0) {
@@ -291,7 +292,7 @@ static int end_large(struct uploads *us, const char *name, const char *reason, s
     struct upload_mark *mark = upload_mark_new(name);
     bool noted = false;
     if (mark == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to end an upload");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to end an upload");
     }
     (void)snprintf(mark->reason, sizeof mark->reason, "%s", reason);
     int r = end_durably(us, name, reason, &noted, e);
@@ -443,8 +444,8 @@ int uploads_clean(struct uploads *us, unsigned *count, struct err *e)
             return err_os(e, r, "list", c.dir);
         }
         if (c.foreign > 0) {
-            log_line(LOG_WARN, "uploads", "%s: %u names are none of ours and left alone, as %s",
-                     c.dir, c.foreign, c.first);
+            log_line(LOG_WARN, "uploads", "%s: ignoring %u unrecognized files, such as %s", c.dir,
+                     c.foreign, c.first);
         }
     }
     *count = c.count;

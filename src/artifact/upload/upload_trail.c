@@ -148,7 +148,7 @@ static int read_step(struct trails *ts, int fd, uint64_t from, struct blake3 *ha
     (void)os_drop_range(fd, from, ts->step_bytes);
     int r = upload_hash_range(fd, from, from + ts->step_bytes, hash, NULL, NULL, &e);
     if (r != 0) {
-        log_line(LOG_WARN, "uploads", "reading back what was stored: %s", e.text);
+        log_line(LOG_WARN, "uploads", "read-back verification: %s", e.text);
     }
     return r;
 }

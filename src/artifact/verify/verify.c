@@ -139,7 +139,7 @@ int artifact_read_info(const struct uploads *us, const char *id, struct upload_i
     r = upload_info_parse(buf_slice(&json), out, e);
     buf_free(&json);
     if (r == 0 && strcmp(out->id, id) != 0) {
-        r = err_set(e, ERR_CORRUPT, "the upload's .info is another one's");
+        r = err_set(e, ERR_CORRUPT, "the upload's .info belongs to another upload");
     }
     return r;
 }

@@ -93,7 +93,7 @@ static int take_slice(struct verify_run *v, const char *sql, const char *after, 
     int r = rc == SQLITE_DONE ? 0 : verify_failed(v, "read the rows");
     out->count = rc == SQLITE_DONE ? out->count : 0; /* where it would go on is not known */
     (void)sqlite3_finalize(st);
-    return r == 0 && out->text.failed ? err_set(v->e, ERR_NO_MEMORY, "no memory for rows") : r;
+    return r == 0 && out->text.failed ? err_set(v->e, ERR_NO_MEMORY, "out of memory for rows") : r;
 }
 
 /* Every row once; see gets the three texts. */
@@ -183,7 +183,7 @@ static int see_sealed(struct verify_run *v, const char *const column[3])
     struct artifact_run *a = v->check_ctx;
     if (strlen(column[0]) != DELIVERY_PACKAGE_LEN ||
         strspn(column[0], "0123456789abcdef") != DELIVERY_PACKAGE_LEN) {
-        verify_tell(v, VERIFY_KIND_DELIVERY, "package %.80s: its id is none", column[0]);
+        verify_tell(v, VERIFY_KIND_DELIVERY, "package %.80s: its id is invalid", column[0]);
         return 0;
     }
     for (size_t i = 0; i < sizeof tails / sizeof *tails; i++) {
@@ -198,8 +198,8 @@ static int see_sealed(struct verify_run *v, const char *const column[3])
             return err_set(v->e, r, "%s", e.text);
         }
         if (i == 0 && r == 0 && !slice_eq(buf_slice(&text), slice_cstr(column[1]))) {
-            verify_tell(v, VERIFY_KIND_DELIVERY, "package %s: its plan is not the one in its file",
-                        column[0]);
+            verify_tell(v, VERIFY_KIND_DELIVERY,
+                        "package %s: its indexed plan does not match its plan file", column[0]);
         }
         if (r == 0) {
             buf_free(&text);

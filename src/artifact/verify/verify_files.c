@@ -87,7 +87,7 @@ int artifact_hash(struct artifact_run *a, int fd, uint64_t size, char hex[BLAKE3
     uint8_t digest[BLAKE3_LEN];
     int r = os_drop_cache(fd);
     if (r < 0) {
-        return err_os(e, r, "give up the cache of", "an upload");
+        return err_os(e, r, "drop the cache of", "an upload");
     }
     blake3_start(&h);
     r = 0;
@@ -149,7 +149,7 @@ static int check_info(struct artifact_run *a, const struct receipt *receipt)
     }
     if (info.size != receipt->size_bytes ||
         (info.checksum[0] != '\0' && strcmp(info.checksum, receipt->checksum) != 0)) {
-        tell_bytes(a, receipt->object_id, "its .info declares other bytes");
+        tell_bytes(a, receipt->object_id, "its .info declares different content");
     }
     return 0;
 }
@@ -164,7 +164,7 @@ static int check_bytes(struct artifact_run *a, const struct receipt *receipt)
         if (proven == 0) {
             tell_bytes(a, receipt->object_id,
                        a->delivery_unread
-                           ? "its bytes are not here, and " DELIVERY_FILE " cannot be asked"
+                           ? "its local file is missing, and " DELIVERY_FILE " cannot be queried"
                            : "its bytes are not here, and were never verified at a destination");
         }
         return proven < 0 ? proven : 0;
@@ -185,7 +185,7 @@ static int see_receipt(struct artifact_run *a, const char *name)
     size_t n = strlen(name);
     if (!artifact_id_of(name, ".json", id)) {
         if (name[0] != '.' && n > 5 && strcmp(name + n - 5, ".json") == 0) {
-            artifact_tell(a, ARTIFACT_KIND_RECEIPT, "receipts/%.200s: its name is no object id",
+            artifact_tell(a, ARTIFACT_KIND_RECEIPT, "receipts/%.200s: its name is not an object id",
                           name);
         } else {
             artifact_remnant(a, "receipts", name);

@@ -61,7 +61,7 @@ static int check_open_payload(struct artifact_run *a, const struct delivery_plan
     }
     return strcmp(hex, f->digests.blake3) == 0
                ? 0
-               : tell_payload(a, plan, "its payload is not the one planned");
+               : tell_payload(a, plan, "its payload does not match its plan");
 }
 
 static int check_payload(struct artifact_run *a, const struct delivery_plan *plan, const char *name)

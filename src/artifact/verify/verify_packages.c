@@ -64,7 +64,7 @@ static int compare_manifest(struct artifact_run *a, const struct delivery_plan *
     hex_encode(hex, digest, sizeof digest);
     hex[BLAKE3_HEX_LEN] = '\0';
     if (text.len != f->size || strcmp(hex, f->digests.blake3) != 0) {
-        artifact_tell(a, ARTIFACT_KIND_PACKAGE, "package %s: its manifest is not the one planned",
+        artifact_tell(a, ARTIFACT_KIND_PACKAGE, "package %s: its manifest does not match its plan",
                       plan->package_id);
         return 0;
     }
@@ -72,7 +72,7 @@ static int compare_manifest(struct artifact_run *a, const struct delivery_plan *
     delivery_manifest_put(&want, artifact, &plan->file[0].digests);
     if (want.no_memory) {
         buf_free(&want);
-        return err_set(a->e, ERR_NO_MEMORY, "no memory to compare a manifest");
+        return err_set(a->e, ERR_NO_MEMORY, "not enough memory to compare a manifest");
     }
     if (whole && !want.failed && !slice_eq(buf_slice(&want), text)) {
         artifact_tell(a, ARTIFACT_KIND_PACKAGE, "package %s: its manifest contradicts the receipt",
@@ -93,7 +93,7 @@ static int check_manifest(struct artifact_run *a, const struct delivery_plan *pl
         return 0;
     }
     if (r == ERR_CORRUPT) {
-        artifact_tell(a, ARTIFACT_KIND_PACKAGE, "package %s: its manifest is not the one planned",
+        artifact_tell(a, ARTIFACT_KIND_PACKAGE, "package %s: its manifest does not match its plan",
                       plan->package_id);
         return 0;
     }
@@ -155,7 +155,7 @@ static int see_plan(struct artifact_run *a, const char *id, const char *name)
         return err_set(a->e, r, "%s", e.text);
     }
     if (strcmp(plan.package_id, id) != 0) {
-        artifact_tell(a, ARTIFACT_KIND_PACKAGE, "package %s: its plan is that of %s", id,
+        artifact_tell(a, ARTIFACT_KIND_PACKAGE, "package %s: its plan belongs to %s", id,
                       plan.package_id);
         return 0;
     }

@@ -28,7 +28,7 @@ static int remember(struct artifact_run *a, const char *id)
         size_t room = ids->room == 0 ? 1024 : 2 * ids->room;
         void *more = reallocarray(ids->id, room, ARTIFACT_ID_BYTES);
         if (more == NULL) {
-            return err_set(a->e, ERR_NO_MEMORY, "no memory for the ids of proofs");
+            return err_set(a->e, ERR_NO_MEMORY, "out of memory for the ids of proofs");
         }
         ids->id = more;
         ids->room = room;

@@ -74,7 +74,7 @@ static bool say_failed(struct artifact_verdict *out, int os_result, const char *
 
 static bool going_on(const struct artifact_job *job, struct artifact_verdict *out)
 {
-    return !job->stopping(job->ctx) || say(out, ARTIFACT_STOPPED, "", "the process ends");
+    return !job->stopping(job->ctx) || say(out, ARTIFACT_STOPPED, "", "the process is stopping");
 }
 
 struct paths {
@@ -212,7 +212,7 @@ static bool open_source(const struct artifact_file *f, int *fd, struct artifact_
     *fd = -1;
     return r < 0 ? say_failed(out, r, "stat", f->path)
                  : say(out, ARTIFACT_PARKED, WAY_OUT_LOCAL,
-                       "the local bytes differ from the receipt: %s has another size", f->path);
+                       "the local bytes differ from the receipt: %s has a different size", f->path);
 }
 
 /* Says what is handed over to whoever looks, at most ten times a second and at a file's end. */

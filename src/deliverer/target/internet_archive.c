@@ -51,7 +51,7 @@ static bool plan_is_possible(struct archive *a)
     }
     if (a->total_bytes > ARCHIVE_ITEM_BYTES) {
         return archive_say(a, ARTIFACT_PARKED, ARTIFACT_THIS, 0,
-                           "it fits into no item of the Archive: deliver it elsewhere",
+                           "the file is too large for an Archive item: deliver it elsewhere",
                            "an item of the Archive holds at most 1 TiB");
     }
     r = archive_meta_headers(job->metadata, &a->meta, &e);
@@ -71,19 +71,19 @@ static bool keys_are_there(struct archive *a)
     if (path[0] == '\0') {
         return archive_say(a, ARTIFACT_PARKED, ARTIFACT_PLACE, 0,
                            "set the project's credentials_file, then: tallyman park retry",
-                           "the project names no key file");
+                           "the project has no credentials_file");
     }
     if (archive_keys_read(path, &a->keys, &open_to_others, &e) != 0) {
         return archive_say(a, ARTIFACT_RETRY, ARTIFACT_KEYS, MINUTE_MS,
-                           "put the access key and the secret into the key file, on a line each",
+                           "put the access key and the secret into the key file, one per line",
                            "%s", e.text);
     }
     if (open_to_others) {
-        log_line(LOG_WARN, "deliver", "others may read the key file %s (chmod 600)", path);
+        log_line(LOG_WARN, "deliver", "other users can read the key file %s (chmod 600)", path);
     }
     buf_printf(&a->authorization, "LOW %s:%s", a->keys.access, a->keys.secret);
     return !a->authorization.failed ||
-           archive_say(a, ARTIFACT_RETRY, ARTIFACT_THIS, 0, "", "no memory for the keys");
+           archive_say(a, ARTIFACT_RETRY, ARTIFACT_THIS, 0, "", "out of memory for the keys");
 }
 
 /* ---- what is there ---- */
@@ -105,13 +105,13 @@ static const char *task_note(const struct archive_item *item)
         return "; a task of the item has halted: see its history at archive.org, or write to "
                "info@archive.org";
     }
-    return item->tasks > 0 ? "; the item has tasks that are pending" : "";
+    return item->tasks > 0 ? "; the item has pending tasks" : "";
 }
 
 static bool say_other(struct archive *a, const struct artifact_file *f)
 {
     return archive_say(a, ARTIFACT_PARKED, ARTIFACT_THIS, 0,
-                       "look at both files; ours is still here and is sent nowhere",
+                       "compare the two files; the local one is kept and is not sent",
                        "the item %s%s%s has another file named %s%s", a->job->identifier,
                        a->item.uploader[0] != '\0' ? " of " : "", a->item.uploader, f->name,
                        task_note(&a->item));
@@ -137,10 +137,10 @@ static bool may_still_show(struct archive *a, unsigned i)
     if ((job->maybe_files >> i & 1) == 0 || job->maybe_ago_ms >= job->endpoints->answer_ms) {
         return false;
     }
-    (void)archive_say(
-        a, ARTIFACT_UNSEEN, ARTIFACT_THIS, archive_ask_ms(job->endpoints, job->maybe_ago_ms), "",
-        "an earlier try may have brought %s: it is looked for before it is sent again",
-        job->file[i].name);
+    (void)archive_say(a, ARTIFACT_UNSEEN, ARTIFACT_THIS,
+                      archive_ask_ms(job->endpoints, job->maybe_ago_ms), "",
+                      "an earlier attempt may have uploaded %s: checking before sending it again",
+                      job->file[i].name);
     return true;
 }
 
@@ -157,8 +157,8 @@ static bool find_missing(struct archive *a, unsigned *missing)
             return meet_other(a, f);
         case ARCHIVE_UNDESCRIBED:
             return archive_say(a, ARTIFACT_RETRY, ARTIFACT_THIS, 10 * MINUTE_MS, "",
-                               "the Archive has %s, and has not said yet what is in it%s", f->name,
-                               task_note(&a->item));
+                               "the Archive has %s, but has not reported its checksum yet%s",
+                               f->name, task_note(&a->item));
         case ARCHIVE_SAME:
             a->base_bytes += f->size;
             break;
@@ -173,7 +173,7 @@ static bool find_missing(struct archive *a, unsigned *missing)
     }
     if (bytes > 0 && a->item.size_bytes + bytes > ARCHIVE_ITEM_BYTES) {
         return archive_say(a, ARTIFACT_PARKED, ARTIFACT_THIS, 0,
-                           "send it to another item: an identifier with the date or object in it",
+                           "send it to another item: put the date or object id in the identifier",
                            "the item %s would have more than 1 TiB", a->job->identifier);
     }
     if (*missing > 0) {
@@ -252,16 +252,17 @@ static void say_unseen(struct archive *a, unsigned i)
     bool other = a->item.seen[i] == ARCHIVE_OTHER;
 
     if (job->sent_ago_ms < ARCHIVE_UNSEEN_MS) {
-        (void)archive_say(
-            a, ARTIFACT_UNSEEN, ARTIFACT_THIS, archive_ask_ms(job->endpoints, job->sent_ago_ms), "",
-            "%s is accepted and %s%s", name,
-            other ? "shows with another size or digest" : "not visible yet", task_note(&a->item));
+        (void)archive_say(a, ARTIFACT_UNSEEN, ARTIFACT_THIS,
+                          archive_ask_ms(job->endpoints, job->sent_ago_ms), "",
+                          "%s is accepted and %s%s", name,
+                          other ? "is listed with a different size or digest" : "not visible yet",
+                          task_note(&a->item));
         a->out->halted = a->item.halted;
     } else if (other) {
         (void)say_other(a, &job->file[i]);
     } else {
         (void)archive_say(a, ARTIFACT_PARKED, ARTIFACT_THIS, 0,
-                          "look at the item's history at archive.org (a red row is a task that "
+                          "check the item's history at archive.org (a red row is a task that "
                           "failed); then: tallyman park retry",
                           "%s was accepted %llu days ago and has not appeared in the item %s", name,
                           (unsigned long long)(job->sent_ago_ms / 86400000), job->identifier);

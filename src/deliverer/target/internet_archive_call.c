@@ -35,7 +35,7 @@ static bool is_allowed(const char *from, const char *to)
 static bool redirect(struct archive *a, const struct net_answer *answer, unsigned hop,
                      struct buf *url)
 {
-    char place[TRANSFER_PLACE_MAX] = "an unreadable place";
+    char place[TRANSFER_PLACE_MAX] = "an invalid URL";
     struct buf to = {0};
     struct slice location = SLICE("");
     bool ok = net_header(answer, "location", &location) &&
@@ -44,16 +44,16 @@ static bool redirect(struct archive *a, const struct net_answer *answer, unsigne
     if (!ok || !is_allowed(url->ptr, to.ptr)) {
         buf_free(&to);
         return archive_say(a, ARTIFACT_RETRY, ARTIFACT_ITEM, 10 * MINUTE_MS,
-                           "the keys were not sent there; if it is right, a newer tallyman may "
-                           "know the place",
-                           "the Archive sends us to %s, which is not followed", place);
+                           "the keys were not sent there; if the redirect is legitimate, a newer "
+                           "tallyman may allow it",
+                           "the Archive redirected to %s, which is not allowed", place);
     }
     if (hop >= ARCHIVE_HOPS) {
         buf_free(&to);
         return archive_say(a, ARTIFACT_RETRY, ARTIFACT_ITEM, 10 * MINUTE_MS, "",
-                           "the Archive sends us on without end, at last to %s", place);
+                           "the Archive redirected too many times, last to %s", place);
     }
-    log_line(LOG_INFO, "deliver", "the Archive sends us on to %s (%u)", place, answer->status);
+    log_line(LOG_INFO, "deliver", "the Archive redirected to %s (%u)", place, answer->status);
     buf_free(url);
     *url = to;
     return true;
@@ -93,8 +93,8 @@ bool archive_call(struct archive *a, struct transfer *t, struct buf *url, struct
         t->url = url->ptr;
         *end = transfer_do(t, answer, sent, e);
         if (*end == TRANSFER_STOPPED) {
-            return archive_going_on(a) ||
-                   archive_say(a, ARTIFACT_STOPPED, ARTIFACT_THIS, 0, "", "the process ends");
+            return archive_going_on(a) || archive_say(a, ARTIFACT_STOPPED, ARTIFACT_THIS, 0, "",
+                                                      "the process is stopping");
         }
         if (*end != TRANSFER_ANSWERED || !is_redirect(t, answer->status)) {
             a->pause_ms = requested_pause_ms(answer);

@@ -138,7 +138,7 @@ int archive_item_read(struct slice text, const struct artifact_job *job, struct 
         return err_set(e, ERR_JSON, "the answer about the item is no JSON object");
     }
     if (json_member(all, SLICE("error"), &v)) {
-        return err_set(e, ERR_JSON, "the answer about the item is an error");
+        return err_set(e, ERR_JSON, "the item's metadata response is an error");
     }
     if (json_member(all, SLICE("is_dark"), &v)) {
         out->dark = is_true(v);
@@ -175,26 +175,24 @@ bool archive_look(struct archive *a)
     buf_printf(&url, "%s/metadata/%s", a->job->endpoints->archive_metadata, a->job->identifier);
     buf_put_char(&url, '\0');
     ok = archive_get(a, &url, LOOK_ANSWER_MS, ARCHIVE_LOOK_BYTES, ARTIFACT_DOUBT,
-                     "the item cannot be looked at", &answer);
+                     "cannot check the item", &answer);
     if (ok && answer.status == 200 && !answer.complete && answer.body.len >= ARCHIVE_LOOK_BYTES) {
         ok = archive_say(a, ARTIFACT_PARKED, ARTIFACT_ITEM, 0,
                          "choose an identifier that gives fewer files to an item, then: "
                          "tallyman park retry",
-                         "the item %s has so many files that what is there cannot be read",
-                         a->job->identifier);
+                         "the item %s has too many files to list", a->job->identifier);
     } else if (ok && (answer.status != 200 || !answer.complete)) {
         bool of_all = answer.status == 429 || answer.status == 503;
         ok = archive_say(a, ARTIFACT_RETRY, of_all ? ARTIFACT_FAR_END : ARTIFACT_DOUBT, MINUTE_MS,
-                         "", "the item cannot be looked at: the Archive answers %u%s",
-                         answer.status, answer.complete ? "" : ", cut short");
+                         "", "cannot check the item: the Archive returned %u%s", answer.status,
+                         answer.complete ? "" : ", truncated");
     } else if (ok && archive_item_read(buf_slice(&answer.body), a->job, &a->item, &e) != 0) {
         ok = archive_say(a, ARTIFACT_RETRY, ARTIFACT_DOUBT, MINUTE_MS, "",
-                         "the item cannot be looked at: %s", e.text);
+                         "cannot check the item: %s", e.text);
     } else if (ok && a->item.dark) {
         ok = archive_say(a, ARTIFACT_PARKED, ARTIFACT_ITEM, 0,
                          "ask info@archive.org why; or give the project another identifier",
-                         "the Archive has taken the item %s out of sight (is_dark)",
-                         a->job->identifier);
+                         "the Archive has hidden the item %s (is_dark)", a->job->identifier);
     }
     net_answer_free(&answer);
     buf_free(&url);

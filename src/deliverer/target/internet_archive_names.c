@@ -99,7 +99,7 @@ static int read_values(struct slice array, struct buf *out, unsigned *count, str
         *count += 1;
     }
     if (r == 0 && it.bad) {
-        r = err_set(e, ERR_USAGE, "metadata is an object of lists of texts");
+        r = err_set(e, ERR_USAGE, "metadata must be an object of string arrays");
     }
     return out->failed ? err_set(e, ERR_NO_MEMORY, "no memory for metadata") : r;
 }
@@ -114,7 +114,8 @@ static int put_key(struct slice key, struct slice array, struct buf *out, struct
         r = read_values(array, &values, &count, e);
     }
     if (r == 0 && count > DESTINATION_VALUES_MAX) {
-        r = err_set(e, ERR_USAGE, "a metadata key has at most %d values", DESTINATION_VALUES_MAX);
+        r = err_set(e, ERR_USAGE, "a metadata key may have at most %d values",
+                    DESTINATION_VALUES_MAX);
     }
     if (r == 0 && count > 0) {
         struct slice left = buf_slice(&values);
@@ -176,7 +177,7 @@ int archive_meta_headers(struct slice metadata, struct buf *out, struct err *e)
         r = put_key(key, array, &lines, e);
     }
     if (r == 0 && it.bad) {
-        r = err_set(e, ERR_USAGE, "metadata is an object of lists of texts");
+        r = err_set(e, ERR_USAGE, "metadata must be an object of string arrays");
     }
     if (r == 0 && lines.len > HEADERS_MAX) {
         r = err_set(e, ERR_USAGE, "the metadata has %zu bytes as headers; %d are allowed",

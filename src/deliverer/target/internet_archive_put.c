@@ -58,7 +58,8 @@ static bool open_local(struct put *p)
     }
     if ((st.mode & S_IFMT) != S_IFREG || st.size != p->f->size) {
         return archive_say(p->a, ARTIFACT_PARKED, ARTIFACT_THIS, 0, WAY_OUT_LOCAL,
-                           "the local bytes differ from the receipt: %s has another size", path);
+                           "the local bytes differ from the receipt: %s has a different size",
+                           path);
     }
     return true;
 }
@@ -76,8 +77,7 @@ static bool read_local(struct put *p, uint64_t at, struct slice *piece)
     }
     if ((size_t)n < want) {
         return archive_say(p->a, ARTIFACT_PARKED, ARTIFACT_THIS, 0, WAY_OUT_LOCAL,
-                           "the local bytes differ from the receipt: %s became shorter",
-                           p->f->path);
+                           "the local bytes differ from the receipt: %s was truncated", p->f->path);
     }
     (void)os_drop_range(p->fd, at, (uint64_t)n);
     *piece = slice_of(p->a->job->piece, want);
@@ -227,14 +227,14 @@ static bool accepted(struct put *p, const struct net_answer *answer, uint64_t se
 
     if (sent < p->f->size) {
         return archive_say(p->a, ARTIFACT_RETRY, ARTIFACT_THIS, 0, "",
-                           "the Archive answered %u before it had all bytes", answer->status);
+                           "the Archive returned %u before receiving all bytes", answer->status);
     }
     if (!etag_is_ours(p, answer, &etag)) {
         return local_is_whole(p) &&
-               archive_say(p->a, ARTIFACT_RETRY, ARTIFACT_THIS, 0, "",
-                           "the bytes changed on the way: the Archive has %.*s of %s, whose MD5 "
-                           "is %s",
-                           (int)(etag.len < 64 ? etag.len : 64), etag.ptr, p->f->name, p->f->md5);
+               archive_say(
+                   p->a, ARTIFACT_RETRY, ARTIFACT_THIS, 0, "",
+                   "the data changed in transit: the Archive has %.*s of %s, whose MD5 is %s",
+                   (int)(etag.len < 64 ? etag.len : 64), etag.ptr, p->f->name, p->f->md5);
     }
     p->a->out->bytes += p->f->size;
     p->a->out->maybe_files |= UINT64_C(1) << p->index;
@@ -275,7 +275,7 @@ static bool judge_end(struct put *p, enum transfer_end end, const struct net_ans
                                                               : refused(p, answer);
     case TRANSFER_LOST:
         return archive_say(p->a, ARTIFACT_RETRY, ARTIFACT_THIS, 0, "",
-                           "%s; the file is looked for before it is sent again", e->text);
+                           "%s; checking for the file before sending it again", e->text);
     case TRANSFER_SOURCE:
         ensure(p->said);
         return false;
@@ -303,7 +303,7 @@ bool archive_put(struct archive *a, unsigned index, bool derive)
 
     buf_put_slice(&meta, buf_slice(&a->meta));
     if (ok && meta.failed) {
-        ok = archive_say(a, ARTIFACT_RETRY, ARTIFACT_THIS, 0, "", "no memory for headers");
+        ok = archive_say(a, ARTIFACT_RETRY, ARTIFACT_THIS, 0, "", "out of memory for headers");
     }
     if (ok) {
         ok = send_it(&p, &meta, derive, &answer, &sent, &end, &e);

@@ -43,7 +43,7 @@ bool archive_say(struct archive *a, enum artifact_outcome outcome, enum artifact
 bool archive_going_on(struct archive *a)
 {
     return !a->job->stopping(a->job->ctx) ||
-           archive_say(a, ARTIFACT_STOPPED, ARTIFACT_THIS, 0, "", "the process ends");
+           archive_say(a, ARTIFACT_STOPPED, ARTIFACT_THIS, 0, "", "the process is stopping");
 }
 
 uint64_t archive_ask_ms(const struct artifact_endpoints *to, uint64_t waited_ms)

@@ -28,8 +28,7 @@ enum does {
     OWNER   /* whether the item was there decides */
 };
 
-#define W_SPAM \
-    "write to info@archive.org with the whole text; when they have answered: tallyman park retry"
+#define W_SPAM  "send the full error to info@archive.org; after their reply: tallyman park retry"
 #define W_KEYS  "check the key file against https://archive.org/account/s3.php"
 #define W_PLAN  ARCHIVE_WAY_OUT_PLAN
 #define W_TAKEN "the identifier is taken: give the project another, then: tallyman park retry"
@@ -37,70 +36,69 @@ enum does {
 #define W_RIGHT                                                                                    \
     "get the right to add to the collection, or set another for the project, then: tallyman park " \
     "retry"
-#define W_SIZE "send what is left to another item: an identifier with the date or object in it"
-#define W_BUG  "a fault of tallyman or of a proxy between: report the text"
-#define W_ODD  "read the text; when the cause is gone: tallyman park retry"
+#define W_SIZE \
+    "send the remaining files to another item: put the date or object id in the identifier"
+#define W_BUG "this is a fault in tallyman or a proxy: report the error message"
+#define W_ODD "fix the cause given in the error, then: tallyman park retry"
 
 /* X(status, code, words, does, outcome, scope, wait_ms, what, way_out) */
-#define ANSWERS(X)                                                                                 \
-    X(503, "", "appears to be spam", SAYS, PARKED, ITEM, 0, "the Archive takes the item for spam", \
-      W_SPAM)                                                                                      \
-    X(503, "SlowDown", "total_tasks_queued", SAYS, RETRY, FAR_END, 10 * MINUTE_MS,                 \
-      "the whole Archive is busy", "")                                                             \
-    X(503, "SlowDown", "global_limit", SAYS, RETRY, FAR_END, 10 * MINUTE_MS,                       \
-      "the whole Archive is busy", "")                                                             \
-    X(503, "SlowDown", "accesskey_tasks_queued", SAYS, RETRY, KEYS, 10 * MINUTE_MS,                \
-      "our account has too many tasks at the Archive", "")                                         \
-    X(503, "SlowDown", "bucket_tasks_queued", SAYS, RETRY, ITEM, 10 * MINUTE_MS,                   \
-      "the item has too many tasks at the Archive", "")                                            \
-    X(503, "SlowDown", "", SAYS, RETRY, FAR_END, 10 * MINUTE_MS,                                   \
-      "the Archive asks for fewer requests, for a reason that we do not know", "")                 \
-    X(503, "", "", SAYS, RETRY, FAR_END, MINUTE_MS, "the Archive takes no uploads now", "")        \
-    X(502, "", "", SAYS, RETRY, FAR_END, MINUTE_MS, "the Archive is not well", "")                 \
-    X(504, "", "", SAYS, RETRY, FAR_END, MINUTE_MS, "the Archive is not well", "")                 \
-    X(400, "BadDigest", "", REHASH, RETRY, THIS, SOON, "the bytes changed on the way", "")         \
-    X(400, "IncompleteBody", "", SAYS, RETRY, THIS, SOON, "the connection was troubled", "")       \
-    X(400, "RequestTimeout", "", SAYS, RETRY, THIS, SOON, "the connection was troubled", "")       \
-    X(400, "InvalidBucketName", "", SAYS, PARKED, THIS, 0,                                         \
-      "the Archive does not take the item's identifier", W_PLAN)                                   \
-    X(400, "KeyTooLong", "", SAYS, PARKED, THIS, 0, "the file's name is too long", W_PLAN)         \
-    X(400, "MetadataTooLarge", "", SAYS, PARKED, THIS, 0, "the metadata is too long", W_PLAN)      \
-    X(400, "EntityTooLarge", "", SAYS, PARKED, THIS, 0, "the file is too large", W_SIZE)           \
-    X(400, "InvalidArgument", "", SAYS, PARKED, THIS, 0, "the Archive does not take the request",  \
-      W_PLAN)                                                                                      \
-    X(401, "", "", SAYS, RETRY, KEYS, 60 * MINUTE_MS, "the Archive does not take the keys",        \
-      W_KEYS)                                                                                      \
-    X(403, "InvalidAccessKeyId", "", SAYS, RETRY, KEYS, 60 * MINUTE_MS,                            \
-      "the Archive does not know the access key", W_KEYS)                                          \
-    X(403, "SignatureDoesNotMatch", "", SAYS, RETRY, KEYS, 60 * MINUTE_MS,                         \
-      "the secret does not fit the access key", W_KEYS)                                            \
-    X(403, "AccountProblem", "", SAYS, RETRY, KEYS, 60 * MINUTE_MS,                                \
-      "something is wrong with the account at the Archive", W_KEYS)                                \
-    X(403, "", "appears to be spam", SAYS, PARKED, ITEM, 0, "the Archive takes the item for spam", \
-      W_SPAM)                                                                                      \
-    X(403, "", "taken offline", SAYS, PARKED, ITEM, 0, "the Archive has taken the item offline",   \
-      W_DARK)                                                                                      \
-    X(403, "", "collection", SAYS, PARKED, PLACE, 0, "the account may not add to the collection",  \
-      W_RIGHT)                                                                                     \
-    X(403, "", "write to this item", OWNER, PARKED, ITEM, 0, "the item is somebody else's",        \
-      W_TAKEN)                                                                                     \
-    X(403, "", "is dark", SAYS, PARKED, ITEM, 0, "the Archive has taken the item out of sight",    \
-      W_DARK)                                                                                      \
-    X(403, "", "exceed", SAYS, PARKED, ITEM, 0, "the item would be too large", W_SIZE)             \
-    X(403, "", "size limit", SAYS, PARKED, ITEM, 0, "the item would be too large", W_SIZE)         \
-    X(403, "", "item size", SAYS, PARKED, ITEM, 0, "the item would be too large", W_SIZE)          \
-    X(403, "", "1099511627776", SAYS, PARKED, ITEM, 0, "the item would be too large", W_SIZE)      \
-    X(403, "", "too large", SAYS, PARKED, ITEM, 0, "the item would be too large", W_SIZE)          \
-    X(403, "", "", OWNER, RETRY, PLACE, 60 * MINUTE_MS,                                            \
-      "the Archive refuses it, in words that we do not know", W_ODD)                               \
-    X(404, "NoSuchBucket", "", SAYS, RETRY, THIS, SOON, "the item is not made yet", "")            \
-    X(409, "BucketAlreadyExists", "", OWNER, RETRY, THIS, SOON,                                    \
-      "the item has been made meanwhile", "")                                                      \
-    X(409, "", "", SAYS, RETRY, THIS, SOON, "the item is being changed", "")                       \
-    X(411, "", "", SAYS, PARKED, THIS, 0, "the Archive misses the length", W_BUG)                  \
-    X(413, "", "", SAYS, PARKED, THIS, 0, "the file is too large", W_SIZE)                         \
-    X(429, "", "", SAYS, RETRY, FAR_END, MINUTE_MS, "the Archive asks for fewer requests", "")     \
-    X(0, "", "", SAYS, RETRY, THIS, SOON, "the Archive did not take the file", "")
+#define ANSWERS(X)                                                                                \
+    X(503, "", "appears to be spam", SAYS, PARKED, ITEM, 0,                                       \
+      "the Archive flagged the item as spam", W_SPAM)                                             \
+    X(503, "SlowDown", "total_tasks_queued", SAYS, RETRY, FAR_END, 10 * MINUTE_MS,                \
+      "the Archive is overloaded", "")                                                            \
+    X(503, "SlowDown", "global_limit", SAYS, RETRY, FAR_END, 10 * MINUTE_MS,                      \
+      "the Archive is overloaded", "")                                                            \
+    X(503, "SlowDown", "accesskey_tasks_queued", SAYS, RETRY, KEYS, 10 * MINUTE_MS,               \
+      "the account has too many tasks at the Archive", "")                                        \
+    X(503, "SlowDown", "bucket_tasks_queued", SAYS, RETRY, ITEM, 10 * MINUTE_MS,                  \
+      "the item has too many tasks at the Archive", "")                                           \
+    X(503, "SlowDown", "", SAYS, RETRY, FAR_END, 10 * MINUTE_MS,                                  \
+      "the Archive asks for fewer requests, for an unrecognized reason", "")                      \
+    X(503, "", "", SAYS, RETRY, FAR_END, MINUTE_MS, "the Archive is not accepting uploads", "")   \
+    X(502, "", "", SAYS, RETRY, FAR_END, MINUTE_MS, "the Archive reported a server error", "")    \
+    X(504, "", "", SAYS, RETRY, FAR_END, MINUTE_MS, "the Archive reported a server error", "")    \
+    X(400, "BadDigest", "", REHASH, RETRY, THIS, SOON, "the data changed in transit", "")         \
+    X(400, "IncompleteBody", "", SAYS, RETRY, THIS, SOON, "the connection failed", "")            \
+    X(400, "RequestTimeout", "", SAYS, RETRY, THIS, SOON, "the connection failed", "")            \
+    X(400, "InvalidBucketName", "", SAYS, PARKED, THIS, 0,                                        \
+      "the Archive rejected the item's identifier", W_PLAN)                                       \
+    X(400, "KeyTooLong", "", SAYS, PARKED, THIS, 0, "the file's name is too long", W_PLAN)        \
+    X(400, "MetadataTooLarge", "", SAYS, PARKED, THIS, 0, "the metadata is too long", W_PLAN)     \
+    X(400, "EntityTooLarge", "", SAYS, PARKED, THIS, 0, "the file is too large", W_SIZE)          \
+    X(400, "InvalidArgument", "", SAYS, PARKED, THIS, 0, "the Archive rejected the request",      \
+      W_PLAN)                                                                                     \
+    X(401, "", "", SAYS, RETRY, KEYS, 60 * MINUTE_MS, "the Archive rejected the keys", W_KEYS)    \
+    X(403, "InvalidAccessKeyId", "", SAYS, RETRY, KEYS, 60 * MINUTE_MS,                           \
+      "the Archive does not recognize the access key", W_KEYS)                                    \
+    X(403, "SignatureDoesNotMatch", "", SAYS, RETRY, KEYS, 60 * MINUTE_MS,                        \
+      "the secret does not match the access key", W_KEYS)                                         \
+    X(403, "AccountProblem", "", SAYS, RETRY, KEYS, 60 * MINUTE_MS,                               \
+      "the Archive reported a problem with the account", W_KEYS)                                  \
+    X(403, "", "appears to be spam", SAYS, PARKED, ITEM, 0,                                       \
+      "the Archive flagged the item as spam", W_SPAM)                                             \
+    X(403, "", "taken offline", SAYS, PARKED, ITEM, 0, "the Archive has taken the item offline",  \
+      W_DARK)                                                                                     \
+    X(403, "", "collection", SAYS, PARKED, PLACE, 0, "the account may not add to the collection", \
+      W_RIGHT)                                                                                    \
+    X(403, "", "write to this item", OWNER, PARKED, ITEM, 0,                                      \
+      "the item belongs to another account", W_TAKEN)                                             \
+    X(403, "", "is dark", SAYS, PARKED, ITEM, 0, "the Archive has hidden the item", W_DARK)       \
+    X(403, "", "exceed", SAYS, PARKED, ITEM, 0, "the item would be too large", W_SIZE)            \
+    X(403, "", "size limit", SAYS, PARKED, ITEM, 0, "the item would be too large", W_SIZE)        \
+    X(403, "", "item size", SAYS, PARKED, ITEM, 0, "the item would be too large", W_SIZE)         \
+    X(403, "", "1099511627776", SAYS, PARKED, ITEM, 0, "the item would be too large", W_SIZE)     \
+    X(403, "", "too large", SAYS, PARKED, ITEM, 0, "the item would be too large", W_SIZE)         \
+    X(403, "", "", OWNER, RETRY, PLACE, 60 * MINUTE_MS,                                           \
+      "the Archive refused with an unrecognized error", W_ODD)                                    \
+    X(404, "NoSuchBucket", "", SAYS, RETRY, THIS, SOON, "the item does not exist yet", "")        \
+    X(409, "BucketAlreadyExists", "", OWNER, RETRY, THIS, SOON,                                   \
+      "the item was created concurrently", "")                                                    \
+    X(409, "", "", SAYS, RETRY, THIS, SOON, "the item is being changed", "")                      \
+    X(411, "", "", SAYS, PARKED, THIS, 0, "the Archive requires Content-Length", W_BUG)           \
+    X(413, "", "", SAYS, PARKED, THIS, 0, "the file is too large", W_SIZE)                        \
+    X(429, "", "", SAYS, RETRY, FAR_END, MINUTE_MS, "the Archive asks for fewer requests", "")    \
+    X(0, "", "", SAYS, RETRY, THIS, SOON, "the Archive did not accept the file", "")
 
 struct answer {
     unsigned status;
@@ -159,14 +157,14 @@ static void owner_decides(struct archive *a, const struct answer *row, const cha
 {
     if (a->item.exists && !a->put) {
         (void)archive_say(a, ARTIFACT_PARKED, ARTIFACT_ITEM, 0, W_TAKEN,
-                          "the item %s is somebody else's%s%s (%s)", a->job->identifier,
+                          "the item %s belongs to another account%s%s (%s)", a->job->identifier,
                           a->item.uploader[0] != '\0' ? ": " : "", a->item.uploader, text);
     } else if (a->put) {
         (void)archive_say(a, ARTIFACT_PARKED, ARTIFACT_THIS, 0, W_ODD,
-                          "the Archive took one file of the package and refuses the other (%s)",
+                          "the Archive accepted one file of the package and refused the other (%s)",
                           text);
     } else if (row->scope == ARTIFACT_PLACE && a->job->attempt >= REFUSALS_MAX) {
-        (void)archive_say(a, ARTIFACT_PARKED, ARTIFACT_THIS, 0, W_ODD, "%s, at try %u (%s)",
+        (void)archive_say(a, ARTIFACT_PARKED, ARTIFACT_THIS, 0, W_ODD, "%s, on attempt %u (%s)",
                           row->what, a->job->attempt, text);
     } else {
         (void)archive_say(a, row->outcome, row->scope, row->wait_ms, row->way_out, "%s (%s)",
@@ -184,7 +182,7 @@ bool archive_judge(struct archive *a, unsigned status, const struct archive_erro
         owner_decides(a, row, text);
     } else if (is_our_fault(status, said, row)) {
         (void)archive_say(a, ARTIFACT_PARKED, ARTIFACT_THIS, 0, W_PLAN,
-                          "the Archive does not take the request (%s)", text);
+                          "the Archive rejected the request (%s)", text);
     } else {
         (void)archive_say(a, row->outcome, row->scope, row->wait_ms, row->way_out, "%s (%s)",
                           row->what, text);
@@ -197,5 +195,5 @@ void archive_judge_ration(struct archive *a, const struct archive_error *said)
     const struct answer *row = row_of(503, said);
 
     (void)archive_say(a, row->outcome, row->scope, row->wait_ms, row->way_out,
-                      "%s (asked before sending: %s)", row->what, said->resource);
+                      "%s (checked before sending: %s)", row->what, said->resource);
 }

@@ -100,15 +100,15 @@ static void refuse(const struct capture_batch *b, int code, const struct err *e)
         text = "the server has no space left; nothing was stored";
         break;
     case ERR_STORE_POISONED:
-        text = "the outcome is not known; send the same again after a restart";
+        text = "the outcome is not known; retry the request after the server restarts";
         break;
     case ERR_NO_MEMORY:
     case ERR_OVERLOADED:
         code = ERR_OVERLOADED;
-        text = "too much is under way; nothing was stored";
+        text = "the server is busy; nothing was stored";
         break;
     case ERR_STORE_BUSY:
-        text = "too much is under way; nothing was stored";
+        text = "the server is busy; nothing was stored";
         break;
     default:
         if (err_status(code) >= 500) {
@@ -258,8 +258,8 @@ static void answer_success(struct capture_batch *b)
     if (out.failed) {
         /* All is stored; a client that asks again gets the same receipts. */
         http_add_header(b->req, "Retry-After", SLICE(WAIT_BUSY));
-        http_answer_error(b->req, ERR_OVERLOADED, "no memory for the answer; send the same again",
-                          (struct slice){0});
+        http_answer_error(b->req, ERR_OVERLOADED,
+                          "out of memory for the response; retry the request", (struct slice){0});
     } else {
         http_answer(b->req, 200, "application/json", buf_slice(&out));
     }

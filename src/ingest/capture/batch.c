@@ -15,7 +15,7 @@ struct capture_event *capture_add(struct capture_batch *b, uint32_t index, struc
         size_t cap = b->cap == 0 ? 1 : b->cap < 8 ? 16 : b->cap * 2;
         struct capture_event *event = realloc(b->event, cap * sizeof *event);
         if (event == NULL) {
-            (void)err_set(e, ERR_NO_MEMORY, "no memory for the events of a request");
+            (void)err_set(e, ERR_NO_MEMORY, "out of memory for the events of a request");
             return NULL;
         }
         b->event = event;

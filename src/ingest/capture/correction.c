@@ -15,7 +15,7 @@ static int parse_as_request(struct capture_batch *batch, struct slice event, str
     struct err cause = {0};
 
     if (body.ptr == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for an event");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for an event");
     }
     buf_put_cstr(&body, "{\"events\":[");
     buf_put_slice(&body, event);

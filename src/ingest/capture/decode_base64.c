@@ -85,7 +85,7 @@ bool decode_looks_base64(struct slice in)
 int decode_base64(struct slice in, struct buf *out, struct err *e)
 {
     if (!buf_reserve(out, in.len / 4 * 3 + 3)) {
-        return err_set(e, ERR_NO_MEMORY, "base64: no memory for the body");
+        return err_set(e, ERR_NO_MEMORY, "base64: out of memory for the body");
     }
     uint32_t bits = 0;
     unsigned count = 0; /* characters of the running group of four */
@@ -98,7 +98,7 @@ int decode_base64(struct slice in, struct buf *out, struct err *e)
         }
         if (v == BAD || (padded && v != PAD)) {
             return err_set_at(e, ERR_INVALID_ENCODING, i, "base64: byte %zu is %s", i,
-                              v == BAD ? "no base64" : "behind the padding");
+                              v == BAD ? "not base64" : "after the padding");
         }
         if (v == PAD) {
             padded = true;

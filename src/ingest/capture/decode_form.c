@@ -75,7 +75,7 @@ static int hex_value(char c)
 int decode_percent(struct slice in, struct buf *out, struct err *e)
 {
     if (!buf_reserve(out, in.len)) {
-        return err_set(e, ERR_NO_MEMORY, "form: no memory for the body");
+        return err_set(e, ERR_NO_MEMORY, "form: out of memory for the body");
     }
     for (size_t i = 0; i < in.len; i++) {
         char c = in.ptr[i] == '+' ? ' ' : in.ptr[i];

@@ -99,7 +99,7 @@ static int start(struct inflater *f, const char *stage, struct slice in, uint64_
     /* Negative window bits: raw deflate. */
     int r = inflateInit2(&f->z, -MAX_WBITS);
     ensure(r == Z_OK || r == Z_MEM_ERROR);
-    return r == Z_OK ? 0 : err_set(e, ERR_NO_MEMORY, "%s: no memory to decompress", stage);
+    return r == Z_OK ? 0 : err_set(e, ERR_NO_MEMORY, "%s: not enough memory to decompress", stage);
 }
 
 /* Room for the next piece of output. At the limit it is one byte outside of the buffer: what lands
@@ -114,7 +114,7 @@ static int make_room(struct inflater *f, unsigned char *spill, struct err *e)
     }
     size_t step = room < STEP_BYTES ? (size_t)room : STEP_BYTES;
     if (!buf_reserve(f->out, step)) {
-        return err_set(e, ERR_NO_MEMORY, "%s: no memory for the decompressed body", f->stage);
+        return err_set(e, ERR_NO_MEMORY, "%s: out of memory for the decompressed body", f->stage);
     }
     size_t free_bytes = f->out->cap - f->out->len;
     free_bytes = free_bytes > room ? (size_t)room : free_bytes;
@@ -128,11 +128,11 @@ static int make_room(struct inflater *f, unsigned char *spill, struct err *e)
 static int inflate_failed(const struct inflater *f, int r, struct err *e)
 {
     if (r == Z_MEM_ERROR) {
-        return err_set(e, ERR_NO_MEMORY, "%s: no memory to decompress", f->stage);
+        return err_set(e, ERR_NO_MEMORY, "%s: not enough memory to decompress", f->stage);
     }
     if (r == Z_DATA_ERROR) {
         return err_set_at(e, ERR_INVALID_ENCODING, f->at, "%s: %s at byte %zu", f->stage,
-                          f->z.msg != NULL ? f->z.msg : "broken data", f->at);
+                          f->z.msg != NULL ? f->z.msg : "corrupt data", f->at);
     }
     /* No input is left, and room there was: Z_OK always means progress. */
     ensure(r == Z_BUF_ERROR);
@@ -264,11 +264,11 @@ static int check_tail(struct inflater *f, size_t from, struct err *e)
     uLong crc = len == 0 ? 0 : crc32_z(0, (const Bytef *)f->out->ptr + from, len);
     if (u32_little(f, f->at) != (uint32_t)crc) {
         return err_set_at(e, ERR_INVALID_ENCODING, f->at,
-                          "gzip: the checksum (CRC-32) at byte %zu does not fit the data", f->at);
+                          "gzip: the checksum (CRC-32) at byte %zu does not match the data", f->at);
     }
     if (u32_little(f, f->at + 4) != (uint32_t)len) {
         return err_set_at(e, ERR_INVALID_ENCODING, f->at + 4,
-                          "gzip: the length at byte %zu does not fit the data", f->at + 4);
+                          "gzip: the length at byte %zu does not match the data", f->at + 4);
     }
     f->at += GZIP_TAIL_BYTES;
     return 0;
@@ -305,7 +305,7 @@ int decode_gzip(struct slice in, uint64_t bytes_max, struct buf *out, struct err
     while (r == 0 && !only_zeros(slice_from(f.in, f.at))) {
         if (!slice_starts(slice_from(f.in, f.at), SLICE("\x1f"))) {
             r = err_set_at(e, ERR_INVALID_ENCODING, f.at,
-                           "gzip: something that is no gzip follows at byte %zu", f.at);
+                           "gzip: unexpected trailing data at byte %zu", f.at);
             break;
         }
         int again = inflateReset(&f.z);
@@ -356,7 +356,7 @@ static int check_adler(struct inflater *f, struct err *e)
     }
     if (said != (uint32_t)sum) {
         return err_set_at(e, ERR_INVALID_ENCODING, f->at,
-                          "deflate: the checksum (Adler-32) at byte %zu does not fit the data",
+                          "deflate: the checksum (Adler-32) at byte %zu does not match the data",
                           f->at);
     }
     f->at += 4;
@@ -410,7 +410,7 @@ int decode_deflate(struct slice in, uint64_t bytes_max, struct buf *out, struct 
 int decode_latin1(struct slice in, struct buf *out, struct err *e)
 {
     if (!buf_reserve(out, in.len)) {
-        return err_set(e, ERR_NO_MEMORY, "gzip-js: no memory for the body");
+        return err_set(e, ERR_NO_MEMORY, "gzip-js: out of memory for the body");
     }
     const unsigned char *p = (const unsigned char *)in.ptr;
     for (size_t i = 0; i < in.len; i++) {
@@ -419,7 +419,7 @@ int decode_latin1(struct slice in, struct buf *out, struct err *e)
             /* C2 and C3 lead the code points 80 to FF; every other lead is beyond them. */
             if ((c != 0xc2 && c != 0xc3) || i + 1 == in.len || (p[i + 1] & 0xc0) != 0x80) {
                 return err_set_at(e, ERR_INVALID_ENCODING, i,
-                                  "gzip-js: byte %zu is no Latin-1 character in UTF-8", i);
+                                  "gzip-js: byte %zu is not a Latin-1 character in UTF-8", i);
             }
             c = (c & 3) << 6 | (p[i + 1] & 0x3fu);
             i++;

@@ -27,7 +27,7 @@ static int keep_project(struct capture_batch *b, const struct project *project, 
     struct project *p = arena_alloc(a, sizeof *p);
     char *name = arena_copy(a, slice_cstr(k->name));
     if (p == NULL || name == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for this request now");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for this request");
     }
     *p = *project;
     b->project = p;
@@ -44,11 +44,11 @@ static int resolve(struct capture_batch *b, struct err *e)
         return 0;
     }
     if (text.len == 0) {
-        return err_set(e, ERR_UNAUTHORIZED, "the request has no key of a project");
+        return err_set(e, ERR_UNAUTHORIZED, "the request has no project key");
     }
     const struct key *k = capture_key(b->c, text, &project);
     if (k == NULL) {
-        return err_set(e, ERR_UNAUTHORIZED, "the key is not one of a project here");
+        return err_set(e, ERR_UNAUTHORIZED, "the key does not belong to any project");
     }
     return keep_project(b, project, k, e);
 }
@@ -67,7 +67,7 @@ static int identify(struct capture_batch *b, struct capture_event *ev, struct er
     if (q->message_id.len == 0) {
         return identity_new(b->received_ms, &q->uuid) == 0
                    ? 0
-                   : err_set(e, ERR_IO, "the kernel gave no random bytes");
+                   : err_set(e, ERR_IO, "cannot get random bytes from the kernel");
     }
     if (!identity_parse(q->message_id, &q->uuid) || uuid_is_zero(&q->uuid)) {
         identity_derive(slice_cstr(b->project->name), q->source, q->message_id, &q->uuid);

@@ -144,7 +144,7 @@ static int v1_head(const struct http_request *req, struct v1_head *out, struct e
     out->sdk = slice_of(v.ptr, (size_t)(slash - v.ptr));
     out->sdk_version = slice_from(v, out->sdk.len + 1);
     if (!one_header(req, "posthog-attempt", &v) || !is_attempt(v)) {
-        return err_set(e, ERR_INVALID_REQUEST, "PostHog-Attempt must be a number from 1 on");
+        return err_set(e, ERR_INVALID_REQUEST, "PostHog-Attempt must be a positive number");
     }
     if (!one_header(req, "posthog-request-id", &v) || !identity_parse(v, &id)) {
         return err_set(e, ERR_INVALID_REQUEST, "PostHog-Request-Id must be a UUID");
@@ -152,7 +152,7 @@ static int v1_head(const struct http_request *req, struct v1_head *out, struct e
     if (!one_header(req, "posthog-request-timestamp", &v) ||
         !times_parse_strict(v, &out->sent_at_us)) {
         return err_set(e, ERR_INVALID_REQUEST,
-                       "PostHog-Request-Timestamp must be a time of RFC 3339");
+                       "PostHog-Request-Timestamp must be an RFC 3339 timestamp");
     }
     return 0;
 }
@@ -163,7 +163,8 @@ static int check_public(const struct capture *c, struct slice token, struct err 
 {
     return capture_key(c, token, NULL) != NULL
                ? 0
-               : err_set(e, ERR_UNAUTHORIZED, "the key is not one of a project here");
+               : err_set(e, ERR_UNAUTHORIZED,
+                         "the key does not belong to any project");
 }
 
 static int check(const struct capture *c, struct http_request *req, enum capture_dialect dialect,
@@ -240,7 +241,7 @@ static int read_query(struct capture_batch *b, struct err *e)
         if (r == 1) {
             take_pair(b, name, value);
         } else if (r == ERR_NO_MEMORY) {
-            return err_set(e, r, "no memory for the query string");
+            return err_set(e, r, "out of memory for the query string");
         } else if (r != 0 && b->dialect == CAPTURE_POSTHOG && slice_starts(pair, SLICE("data="))) {
             return err_set(e, ERR_INVALID_ENCODING,
                            "the query parameter data is not percent-encoded UTF-8");
@@ -269,7 +270,8 @@ static int read_encoding(struct capture_batch *b, struct err *e)
         const char *copy = all.failed ? NULL : arena_copy(http_arena(b->req), buf_slice(&all));
         b->how.content_encoding = slice_of(copy, copy == NULL ? 0 : all.len);
         buf_free(&all);
-        return copy != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "no memory for the head");
+        return copy != NULL ? 0
+                            : err_set(e, ERR_NO_MEMORY, "out of memory for the request headers");
     }
     return 0;
 }
@@ -282,7 +284,7 @@ static int keep_native(struct capture_batch *b, const struct project *project, s
     struct project *p = arena_alloc(a, sizeof *p);
     char *name = arena_copy(a, source);
     if (p == NULL || name == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for this request now");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for this request");
     }
     *p = *project;
     b->project = p;
@@ -352,7 +354,7 @@ void capture_check_head(struct capture *c, struct http_request *req,
     struct slice v;
     struct err e = {0};
     int r = c->store == NULL
-                ? err_set(&e, ERR_NO_SPACE, "the queue waits for space; nothing was stored")
+                ? err_set(&e, ERR_NO_SPACE, "the queue is out of disk space; nothing was stored")
                 : check(c, req, kind->dialect, &e);
     if (r != 0) {
         if (c->store != NULL) {

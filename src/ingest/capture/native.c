@@ -82,7 +82,7 @@ static int refuse(const struct reading *g, const char *member, const char *why)
 
 static int no_memory(struct err *e)
 {
-    return err_set(e, ERR_NO_MEMORY, "no memory for an event");
+    return err_set(e, ERR_NO_MEMORY, "out of memory for an event");
 }
 
 /* A stranger's name, as far as it can be shown: visible ASCII, 32 bytes. */
@@ -146,10 +146,10 @@ static int take_text(struct reading *g, int member, struct slice *out)
         return no_memory(g->e);
     }
     if ((flaws & JSON_FLAW_SURROGATE) != 0) {
-        return refuse(g, name, "holds half of a surrogate pair");
+        return refuse(g, name, "contains an unpaired surrogate");
     }
     if ((flaws & JSON_FLAW_UTF8) != 0) {
-        return refuse(g, name, "is no UTF-8");
+        return refuse(g, name, "is not UTF-8");
     }
     if ((flaws & (JSON_FLAW_NUL | JSON_FLAW_CONTROL)) != 0) {
         return refuse(g, name, "holds a NUL or a control character that is not escaped");
@@ -224,7 +224,7 @@ static int take_timestamp(struct reading *g)
     }
     q->timestamp_us = times_resolve(&in, &note);
     if (strcmp(note, "out_of_range") == 0) {
-        return refuse(g, "timestamp", "must be of the years 1900 to 2299");
+        return refuse(g, "timestamp", "must be in the years 1900 to 2299");
     }
     q->time_note = slice_cstr(note);
     q->has_timestamp_sent = in.has_timestamp;
@@ -301,7 +301,7 @@ static int add_event(struct capture_batch *b, struct slice source, struct slice 
         char why[64];
         show(shown, name);
         struct buf text = {.ptr = why, .cap = sizeof why, .limit = sizeof why};
-        buf_printf(&text, "has the %s member \"%s\"", fault_text(fault), shown);
+        buf_printf(&text, "has the %s field \"%s\"", fault_text(fault), shown);
         return refuse(&g, "", why);
     }
     return take_fields(&g);
@@ -335,7 +335,7 @@ static int read_body(struct capture_batch *b, struct slice json, struct slice *s
     if (fault != FAULT_NONE) {
         char shown[33];
         show(shown, name);
-        return err_set(e, ERR_INVALID_REQUEST, "the body has the %s member \"%s\"",
+        return err_set(e, ERR_INVALID_REQUEST, "the body has the %s field \"%s\"",
                        fault_text(fault), shown);
     }
     *events = member[BODY_EVENTS];

@@ -33,7 +33,7 @@ static int check_json(struct capture_batch *b, struct slice *json)
     struct buf copy = {0};
     buf_put_slice(&copy, text);
     if (copy.failed) {
-        r = err_set(&b->e, ERR_NO_MEMORY, "no memory for a batch");
+        r = err_set(&b->e, ERR_NO_MEMORY, "out of memory for a batch");
     } else if (salvage_commas(copy.ptr, copy.len) &&
                json_event_check(buf_slice(&copy), json, NULL) == 0) {
         decoded_free(&b->decoded);
@@ -83,7 +83,7 @@ static void parsed(void *ctx, struct http_request *req)
     ensure(b->req == req);
     if (used > b->reserved_bytes) {
         if (!http_reserve(req, used - b->reserved_bytes)) {
-            b->code = err_set(&b->e, ERR_OVERLOADED, "too much is under way; nothing was stored");
+            b->code = err_set(&b->e, ERR_OVERLOADED, "the server is busy; nothing was stored");
         } else {
             b->reserved_bytes = used;
         }
@@ -119,7 +119,7 @@ static void start_worker(struct capture_batch *b)
     bool room = http_reserve(b->req, more);
     b->reserved_bytes = room ? more : 0;
     if (!room || !http_work(b->req, decode_and_parse, parsed, b)) {
-        (void)err_set(&b->e, ERR_OVERLOADED, "too much is under way; nothing was stored");
+        (void)err_set(&b->e, ERR_OVERLOADED, "the server is busy; nothing was stored");
         capture_answer(b, ERR_OVERLOADED, &b->e);
     }
 }
@@ -128,7 +128,7 @@ void capture_start(struct capture *c, struct http_request *req, const struct cap
 {
     struct capture_batch *b = arena_calloc(http_arena(req), 1, sizeof *b);
     if (b == NULL) {
-        http_answer_error(req, ERR_OVERLOADED, "no memory for this request now", (struct slice){0});
+        http_answer_error(req, ERR_OVERLOADED, "out of memory for this request", (struct slice){0});
         return;
     }
     b->c = c;

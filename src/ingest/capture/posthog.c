@@ -31,7 +31,7 @@ static int key_text(struct capture_batch *b, struct slice value, struct slice *o
         return 0;
     }
     if (!capture_text(b, value, 0, out)) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a key");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a key");
     }
     *out = capture_trim(*out);
     return 0;
@@ -230,7 +230,7 @@ static int add_event(struct capture_batch *b, const struct batch_head *head, boo
     const char *bad = take_fields(b, &o, &ev->ev, &memory);
     memory = memory && posthog_columns(b, &o, &ev->ev);
     if (!memory) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for an event");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for an event");
     }
     if (ev->ev.library.len == 0) {
         ev->ev.library = head->library;
@@ -279,7 +279,7 @@ static int read_batch(struct capture_batch *b, const struct posthog_object *o, s
     if (!capture_text(b, o->member[MEMBER_LIBRARY], POSTHOG_ID_CHARS_MAX, &head.library) ||
         !capture_text(b, o->member[MEMBER_LIBRARY_VERSION], POSTHOG_ID_CHARS_MAX,
                       &head.library_version)) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a batch");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a batch");
     }
     return add_events(b, &head, b->token.len > 0, o->member[MEMBER_BATCH], e);
 }

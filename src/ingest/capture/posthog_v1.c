@@ -113,10 +113,10 @@ static int take_uuid(struct capture_batch *b, const struct posthog_object *o,
         return err_set(e, ERR_INVALID_EVENT, "event %u of the batch has no uuid", ev->index);
     }
     if (!capture_text(b, value, 0, &ev->given_uuid)) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for an event");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for an event");
     }
     if (!identity_parse_loose(ev->given_uuid, &ev->ev.uuid) || uuid_is_zero(&ev->ev.uuid)) {
-        return err_set(e, ERR_INVALID_EVENT, "the uuid of event %u of the batch is none",
+        return err_set(e, ERR_INVALID_EVENT, "the uuid of event %u of the batch is invalid",
                        ev->index);
     }
     return 0;
@@ -131,7 +131,7 @@ static int add_event(struct capture_batch *b, struct slice value, uint32_t index
         return e->code;
     }
     if (json_type_of(value) != JSON_OBJECT) {
-        return err_set(e, ERR_INVALID_EVENT, "event %u of the batch is no object", index);
+        return err_set(e, ERR_INVALID_EVENT, "event %u of the batch is not an object", index);
     }
     posthog_read(value, &o);
     ev->ev.text = value;
@@ -142,7 +142,7 @@ static int add_event(struct capture_batch *b, struct slice value, uint32_t index
     const char *bad = take_fields(b, &o, &ev->ev, &memory);
     memory = memory && posthog_columns(b, &o, &ev->ev);
     if (!memory) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for an event");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for an event");
     }
     ev->ev.library = b->sdk;
     ev->ev.library_version = b->sdk_version;
@@ -166,7 +166,7 @@ static int check_unique(struct capture_batch *b, struct err *e)
 {
     struct uuid *all = arena_calloc(&b->arena, b->count, sizeof *all);
     if (all == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a batch");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a batch");
     }
     for (size_t i = 0; i < b->count; i++) {
         all[i] = b->event[i].ev.uuid;
@@ -192,7 +192,7 @@ int posthog_v1_parse(struct capture_batch *b, struct slice json, struct err *e)
     }
     posthog_read(json, &o);
     if (!posthog_time_strict(o.member[MEMBER_CREATED_AT], &created_us)) {
-        return err_set(e, ERR_INVALID_EVENT, "created_at must be a time of RFC 3339");
+        return err_set(e, ERR_INVALID_EVENT, "created_at must be an RFC 3339 timestamp");
     }
     struct slice batch = o.member[MEMBER_BATCH];
     if (batch.len == 0 || json_type_of(batch) != JSON_ARRAY) {
@@ -203,7 +203,7 @@ int posthog_v1_parse(struct capture_batch *b, struct slice json, struct err *e)
     struct slice version = b->sdk_version;
     if (!capture_plain(b, sdk, POSTHOG_ID_CHARS_MAX, &b->sdk) ||
         !capture_plain(b, version, POSTHOG_ID_CHARS_MAX, &b->sdk_version)) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a batch");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a batch");
     }
     struct json_iter it = json_iter_array(batch);
     struct slice value;

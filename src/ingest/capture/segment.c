@@ -217,7 +217,7 @@ static int add_event(struct capture_batch *b, struct outer *outer, struct slice 
         segment_times(b, &o, &outer->o, &ev->ev, &memory);
     }
     if (!memory) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for an event");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for an event");
     }
     ev->ev.envelope = outer->envelope;
     bad = bad != NULL ? bad : check_size(b, &ev->ev);
@@ -243,7 +243,7 @@ static int take_key(struct capture_batch *b, struct slice value, struct err *e)
         return 0;
     }
     if (!capture_text(b, value, 0, &key)) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a key");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a key");
     }
     while (key.len > 0 && (unsigned char)key.ptr[0] <= ' ') {
         key = slice_from(key, 1);
@@ -282,7 +282,7 @@ static int make_envelope(struct capture_batch *b, struct outer *outer, struct er
         sizeof head_context + sizeof head_integrations + 2 + context.len + integrations.len;
     char *text = arena_alloc(&b->arena, room);
     if (text == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the context of a batch");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the context of a batch");
     }
     struct buf out = {.ptr = text, .cap = room, .limit = room};
     if (says(context)) {
@@ -310,7 +310,7 @@ static int read_outer(struct capture_batch *b, struct slice json, struct outer *
     }
     if (r == 0 &&
         !take_context(b, &outer->o, &outer->library, &outer->library_version, &outer->session_id)) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for the context of a batch");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for the context of a batch");
     }
     return r;
 }

@@ -34,7 +34,7 @@ static void answer(struct http_request *req, const char *type, struct buf *out)
 {
     http_add_header(req, "Cache-Control", SLICE("no-cache"));
     if (out->failed) {
-        http_answer_error(req, ERR_OVERLOADED, "no memory for the answer", (struct slice){0});
+        http_answer_error(req, ERR_OVERLOADED, "out of memory for the response", (struct slice){0});
     } else {
         http_answer(req, 200, type, buf_slice(out));
     }
@@ -163,7 +163,7 @@ void static_config_js(void *ctx, struct http_request *req)
 void static_none(void *ctx, struct http_request *req)
 {
     (void)ctx;
-    http_answer_error(req, ERR_NOT_FOUND, "nothing is kept here; SDKs do without",
+    http_answer_error(req, ERR_NOT_FOUND, "this SDK feature is not supported; SDKs work without it",
                       (struct slice){0});
 }
 

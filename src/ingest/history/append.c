@@ -82,7 +82,7 @@ static void answer_not_ready(struct history *h, struct http_request *req)
                        "the index cannot be written for now; nothing was stored");
     } else {
         (void)snprintf(text, sizeof text,
-                       "the index is being made: %u of %u generations; nothing was stored",
+                       "the index is being built: %u of %u generations; nothing was stored",
                        st.indexed, st.index_total);
     }
     http_add_header(req, "Retry-After", SLICE("1"));
@@ -104,7 +104,7 @@ void history_answer_failure(struct http_request *req, int code)
         http_answer_error(req, ERR_BODY_TOO_LARGE, "the batch is too large", (struct slice){0});
         return;
     case ERR_NO_MEMORY:
-        http_answer_error(req, ERR_OVERLOADED, "no memory for this batch now", (struct slice){0});
+        http_answer_error(req, ERR_OVERLOADED, "out of memory for this batch", (struct slice){0});
         return;
     default:
         http_answer_error(req, ERR_INTERNAL_ERROR,
@@ -139,7 +139,8 @@ static void answer_receipt(struct history *h, struct http_request *req,
     history_put_id(b, "last_event_id", false, &r->last_id);
     buf_put_char(b, '}');
     if (b->failed) {
-        http_answer_error(req, ERR_INTERNAL_ERROR, "no memory for the receipt", (struct slice){0});
+        http_answer_error(req, ERR_INTERNAL_ERROR, "out of memory for the receipt",
+                          (struct slice){0});
         return;
     }
     http_answer(req, 200, "application/json", buf_slice(b));
@@ -368,7 +369,7 @@ static void large_work(void *ctx)
         lg->parse = parse_new();
     }
     if (lg->parse == NULL) {
-        lg->code = err_set(&lg->e, ERR_NO_MEMORY, "no memory for a large body");
+        lg->code = err_set(&lg->e, ERR_NO_MEMORY, "out of memory for a large body");
         return;
     }
     lg->code = parse_batch(lg->parse, lg->body, lg->canonical_max, &lg->batch, &lg->extra, &lg->e);
@@ -416,7 +417,7 @@ static void start_large(struct history *h, struct http_request *req)
     lg->canonical_max = lg->body.len + CANONICAL_SLACK;
     if (!http_reserve(req, lg->canonical_max) || !http_work(req, large_work, large_done, lg)) {
         large_free(lg);
-        http_answer_error(req, ERR_OVERLOADED, "too much is under way; nothing was stored",
+        http_answer_error(req, ERR_OVERLOADED, "the server is busy; nothing was stored",
                           (struct slice){0});
     }
 }

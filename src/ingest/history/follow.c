@@ -348,7 +348,7 @@ void follow_start(struct history *h, struct http_request *req, const struct hist
     struct err e = {0};
     uint32_t kept = http_on_unix_socket(req) ? HISTORY_READS_KEPT : 0;
     struct follower *f = make(h, params);
-    int r = f == NULL ? err_set(&e, ERR_OVERLOADED, "no memory for a follower") : 0;
+    int r = f == NULL ? err_set(&e, ERR_OVERLOADED, "out of memory for a follower") : 0;
     if (r == 0) {
         f->sse = history_accepts(req, SLICE("text/event-stream"));
         r = f->sse ? read_last_event_id(req, f, &e) : 0;
@@ -357,7 +357,7 @@ void follow_start(struct history *h, struct http_request *req, const struct hist
         r = err_set(&e, ERR_OVERLOADED, "too many followers are connected");
     }
     if (r == 0 && !start_ring(h)) {
-        r = err_set(&e, ERR_OVERLOADED, "no memory for followers");
+        r = err_set(&e, ERR_OVERLOADED, "out of memory for followers");
     }
     if (r == 0) {
         answer(f, req);

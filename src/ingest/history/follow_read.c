@@ -45,7 +45,7 @@ static void stop(struct follower *f, const char *reason)
 
 static void failed(struct follower *f, const struct err *e)
 {
-    log_line(LOG_ERROR, "history", "a follower ended: %s", e->text);
+    log_line(LOG_ERROR, "history", "a follow request failed: %s", e->text);
     stop(f, "replay_failed");
 }
 
@@ -101,7 +101,7 @@ static int next_line(struct follower *f, struct line *l, struct err *e)
         r = journal_reader_next(f->reader, l, LOOK_BYTES, e);
     }
     if (r == 1 && uuid_cmp(&l->id, &f->cursor) <= 0) {
-        r = err_set(e, ERR_CORRUPT, "an event is not behind the one before it");
+        r = err_set(e, ERR_CORRUPT, "events are out of order");
     }
     return r;
 }

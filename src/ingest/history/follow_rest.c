@@ -98,11 +98,11 @@ int64_t follow_read_rest(struct follower *f, char *p, size_t cap)
     struct line l;
     int r = journal_reader_next(f->reader, &l, 0, &e);
     if (r == 1 && uuid_cmp(&l.id, &f->last_id) != 0) {
-        r = err_set(&e, ERR_CORRUPT, "an event is not what it was");
+        r = err_set(&e, ERR_CORRUPT, "an event changed while it was being sent");
     }
     size_t whole = r == 1 ? line_event_bytes(&l) : 0;
     if (r != 1 || whole < f->text_left) {
-        log_line(LOG_ERROR, "history", "a follower was cut: %s", e.text);
+        log_line(LOG_ERROR, "history", "a follower was disconnected: %s", e.text);
         return r < 0 ? r : ERR_CORRUPT;
     }
     size_t n = f->text_left < cap ? (size_t)f->text_left : cap;

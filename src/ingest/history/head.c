@@ -25,11 +25,13 @@ static int no_count(struct journal *j, struct err *e)
     struct journal_status st;
     journal_get_status(j, &st);
     if (st.poisoned) {
-        return err_set(e, ERR_WRITER_POISONED,
-                       "there is no count before a restart, the index could not be made: %s",
-                       st.cause);
+        return err_set(
+            e, ERR_WRITER_POISONED,
+            "the event count is unavailable until a restart; the index could not be built: %s",
+            st.cause);
     }
-    return err_set(e, ERR_NOT_READY, "the index is being made; there is no count yet");
+    return err_set(e, ERR_NOT_READY,
+                   "the index is being built; the event count is not available yet");
 }
 
 static void head_work(void *ctx)
@@ -71,7 +73,7 @@ static void head_done(void *ctx, struct http_request *req)
 
 static void head_refuse(void *ctx, struct http_request *req)
 {
-    http_answer_error(req, ERR_OVERLOADED, "too many reads are under way", (struct slice){0});
+    http_answer_error(req, ERR_OVERLOADED, "too many reads are in progress", (struct slice){0});
     head_free(ctx);
 }
 
@@ -86,13 +88,13 @@ void history_head_request(void *ctx, struct http_request *req)
     }
     if (h->options.head_key == NULL) {
         http_answer_error(req, ERR_INTERNAL_ERROR,
-                          "heads are not signed: the key cannot be used, the server's log says why",
+                          "heads are not signed: the key cannot be used; see the server's log",
                           (struct slice){0});
         return;
     }
     hd = calloc(1, sizeof *hd);
     if (hd == NULL) {
-        http_answer_error(req, ERR_OVERLOADED, "no memory for a head", (struct slice){0});
+        http_answer_error(req, ERR_OVERLOADED, "out of memory for a head", (struct slice){0});
         return;
     }
     h->replays++;

@@ -49,12 +49,12 @@ static int read_key(int fd, struct ed25519_key **key, struct err *e)
         return err_os(e, r, "stat", HEAD_KEY_FILE);
     }
     if (!S_ISREG(st.mode)) {
-        return err_set(e, ERR_REFUSED, HEAD_KEY_FILE " is no file");
+        return err_set(e, ERR_REFUSED, HEAD_KEY_FILE " is not a regular file");
     }
     if ((st.mode & 077) != 0) {
         return err_set(e, ERR_REFUSED,
-                       HEAD_KEY_FILE " is open to others (mode %04o): chmod 600, or remove it if "
-                                     "they may have read it",
+                       HEAD_KEY_FILE " is accessible to other users (mode %04o): chmod 600, or "
+                                     "remove it if they may have read it",
                        st.mode & 07777);
     }
     n = os_pread_full(fd, text, sizeof text, 0);
@@ -108,7 +108,7 @@ static int make_key(const char *data, const struct paths *p, struct ed25519_key 
     *key = ed25519_new();
     /* Reserved in one piece, so that no copy of it stays behind in freed memory. */
     if (*key == NULL || !buf_reserve(&pem, KEY_BYTES_MAX) || !ed25519_put_pem(*key, &pem)) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for a key");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for a key");
     } else {
         r = write_temp(p, buf_slice(&pem), e);
     }

@@ -36,7 +36,7 @@ static int set_filter(struct history_params *p, struct slice *out, struct slice 
                       struct err *e)
 {
     *out = history_json_string(&p->arena, value);
-    return out->ptr == NULL ? err_set(e, ERR_NO_MEMORY, "no memory for a filter") : 0;
+    return out->ptr == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory for a filter") : 0;
 }
 
 static int set_param(const struct history *h, struct history_params *p, enum replay_param which,
@@ -99,8 +99,9 @@ static int read_all(const struct history *h, struct http_request *req, struct hi
         }
     }
     if (r < 0) {
-        return err_set(
-            e, r, r == ERR_NO_MEMORY ? "no memory for the query" : "the query string is malformed");
+        return err_set(e, r,
+                       r == ERR_NO_MEMORY ? "out of memory for the query"
+                                          : "the query string is malformed");
     }
     return 0;
 }
@@ -115,10 +116,10 @@ int history_params_read(const struct history *h, struct http_request *req, struc
         return r;
     }
     if (p->last != 0 && ((seen & (1u << PARAM_after)) != 0 || (seen & (1u << PARAM_limit)) != 0)) {
-        return bad(e, "last goes with neither after nor limit");
+        return bad(e, "last cannot be combined with after or limit");
     }
     if (p->last != 0 && p->follow) {
-        return bad(e, "last does not go with follow");
+        return bad(e, "last cannot be combined with follow");
     }
     if (p->last != 0) {
         p->limit = p->last;

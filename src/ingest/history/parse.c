@@ -336,11 +336,11 @@ static void note_marker(struct journal_batch *b, struct slice source,
                                        .occurred_at = ev->occurred_at,
                                        .payload = ev->payload,
                                        .record_key = ev->record_key};
-    const char *flaw = index > 0 ? "a lineage marker is the first event of its batch, and the only "
-                                   "one"
-                                 : lifecycle_marker_flaw(source, &m, &b->predecessor_frontier);
+    const char *flaw =
+        index > 0 ? "a lineage marker must be the first event of its batch, and the only marker"
+                  : lifecycle_marker_flaw(source, &m, &b->predecessor_frontier);
     if (flaw == NULL && !parse_valid_name(parse_inner(ev->record_key))) {
-        flaw = "the record_key of a lineage marker is a source";
+        flaw = "the record_key of a lineage marker must be a source name";
     }
     if (b->marker_flaw == NULL) {
         b->marker_flaw = flaw;
@@ -362,11 +362,11 @@ static int read_events(struct parse *p, const struct envelope *env, struct journ
     while (next_event(&it, &next, deep, &message)) {
         if (n == JOURNAL_BATCH_EVENTS_MAX) {
             buf_clear(extra);
-            return err_set(e, ERR_BODY_TOO_LARGE, "a batch has at most %d events",
+            return err_set(e, ERR_BODY_TOO_LARGE, "a batch may have at most %d events",
                            JOURNAL_BATCH_EVENTS_MAX);
         }
         if (events_reserve(p, n + 1) != 0) {
-            return err_set(e, ERR_NO_MEMORY, "no memory for the events of a batch");
+            return err_set(e, ERR_NO_MEMORY, "out of memory for the events of a batch");
         }
         struct journal_event *ev = &p->events[n];
         *ev = next;
@@ -411,7 +411,7 @@ static int digest(struct parse *p, struct journal_batch *b, struct err *e)
         hex_encode(hex, ev->content_hash, SHA256_LEN);
         if (!chain_digest_event(&d, &p->scratch, slice_of(hex, sizeof hex), ev->kind,
                                 ev->occurred_at, ev->record_key, ev->stream)) {
-            return err_set(e, ERR_NO_MEMORY, "no memory to hash a batch");
+            return err_set(e, ERR_NO_MEMORY, "not enough memory to hash a batch");
         }
     }
     chain_digest_end(&d, b->source, b->digest);
@@ -434,7 +434,7 @@ static int screen_failed(int code, const struct canon_error *ce, struct buf *ext
 {
     uint32_t index;
     if (code == ERR_NO_MEMORY) {
-        return err_set(e, ERR_NO_MEMORY, "the canonical form does not fit");
+        return err_set(e, ERR_NO_MEMORY, "the canonical form is too large");
     }
     if (code == ERR_JSON_DEPTH && payload_index(ce->path, &index)) {
         struct event_errors errs = {.out = extra};
@@ -460,7 +460,7 @@ static int read_batch(struct parse *p, struct journal_batch *batch, struct buf *
     }
     if (r == 0 && batch->has_precondition &&
         !parse_valid_name(parse_inner(batch->precondition_stream))) {
-        r = err_set(e, ERR_INVALID_BATCH, "stream_precondition.stream is no stream name");
+        r = err_set(e, ERR_INVALID_BATCH, "stream_precondition.stream is not a stream name");
     }
     batch->source = env.source;
     batch->batch_id = env.batch_id;
@@ -489,7 +489,7 @@ int parse_batch(struct parse *p, struct slice body, size_t canonical_max_bytes,
     int r = canon_json(p->canon, body, &p->canonical, &ce);
     r = r != 0 ? screen_failed(r, &ce, extra, e) : read_batch(p, batch, extra, e);
     if (extra->failed) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory to name the invalid events");
+        r = err_set(e, ERR_NO_MEMORY, "not enough memory to name the invalid events");
     }
     if (r != 0) {
         parse_end_at_character(e);

@@ -44,7 +44,7 @@ int parse_retirement(struct parse *p, struct slice body, size_t canonical_max_by
     p->canonical.limit = canonical_max_bytes;
     int r = canon_json(p->canon, body, &p->canonical, &ce);
     if (r == ERR_NO_MEMORY) {
-        return err_set(e, r, "no memory for the canonical form");
+        return err_set(e, r, "out of memory for the canonical form");
     }
     r = r != 0 ? err_set_at(e, ERR_INVALID_REQUEST, ce.offset,
                             "the body is not acceptable JSON: %s at byte %llu", ce.text,

@@ -90,7 +90,7 @@ static void finish(struct replay *rp, bool stopped)
 
 static int fail(struct replay *rp, int code)
 {
-    log_line(LOG_ERROR, "history", "a replay ended: %s", rp->e.text);
+    log_line(LOG_ERROR, "history", "a replay failed: %s", rp->e.text);
     if (!rp->ndjson) {
         return code;
     }
@@ -221,7 +221,7 @@ static void open_done(void *ctx, struct http_request *req)
 
 static void replay_refuse(void *ctx, struct http_request *req)
 {
-    http_answer_error(req, ERR_OVERLOADED, "too many reads are under way", (struct slice){0});
+    http_answer_error(req, ERR_OVERLOADED, "too many reads are in progress", (struct slice){0});
     replay_close(ctx);
 }
 
@@ -229,7 +229,7 @@ static bool start(struct history *h, struct http_request *req, const struct hist
 {
     struct replay *rp = calloc(1, sizeof *rp);
     if (rp == NULL) {
-        http_answer_error(req, ERR_OVERLOADED, "no memory for a replay", (struct slice){0});
+        http_answer_error(req, ERR_OVERLOADED, "out of memory for a replay", (struct slice){0});
         return false;
     }
     h->replays++;

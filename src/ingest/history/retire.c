@@ -135,7 +135,7 @@ static void large_work(void *ctx)
     struct large *lg = ctx;
     lg->parse = parse_new();
     lg->code = lg->parse == NULL
-                   ? err_set(&lg->e, ERR_NO_MEMORY, "no memory for a large body")
+                   ? err_set(&lg->e, ERR_NO_MEMORY, "out of memory for a large body")
                    : parse_retirement(lg->parse, lg->body, lg->canonical_max, &lg->source, &lg->e);
 }
 
@@ -158,7 +158,7 @@ static void start_large(struct history *h, struct http_request *req, struct slic
     lg->canonical_max = body.len * CANONICAL_GROWTH + CANONICAL_SLACK;
     if (!http_reserve(req, lg->canonical_max) || !http_work(req, large_work, large_done, lg)) {
         large_free(lg);
-        http_answer_error(req, ERR_OVERLOADED, "too much is under way; nothing was stored",
+        http_answer_error(req, ERR_OVERLOADED, "the server is busy; nothing was stored",
                           (struct slice){0});
     }
 }

@@ -72,7 +72,7 @@ int signed_head_make(const struct journal_frontier *f, uint64_t now_ms,
     if (ok) {
         put(out, &h, h.signature);
     }
-    return ok && !out->failed ? 0 : err_set(e, ERR_NO_MEMORY, "no memory for a signature");
+    return ok && !out->failed ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for a signature");
 }
 
 bool signed_head_check(const struct signed_head *h, const uint8_t key[ED25519_PUBLIC_LEN])
@@ -180,17 +180,17 @@ int signed_head_read(struct slice text, struct signed_head *out, struct err *e)
     while (json_next_member(&it, &name, &value)) {
         unsigned bit;
         if (!read_member(name, value, out, given, &bit) || (seen & 1u << bit) != 0) {
-            return err_set(e, ERR_JSON, "its member %.*s is no signed head's",
+            return err_set(e, ERR_JSON, "it has the unknown field %.*s",
                            name.len > 40 ? 40 : (int)name.len, name.ptr);
         }
         seen |= 1u << bit;
     }
     if (it.bad || seen != (1u << 9) - 1) {
-        return err_set(e, ERR_JSON, "it is not the whole object of a signed head");
+        return err_set(e, ERR_JSON, "it lacks fields of a signed head");
     }
     sha256_once(slice_of(out->public_key, sizeof out->public_key), key_id);
     if (memcmp(key_id, given, sizeof key_id) != 0) {
-        return err_set(e, ERR_JSON, "its key_id is not that of its public_key");
+        return err_set(e, ERR_JSON, "its key_id does not match its public_key");
     }
     return out->empty == (out->events == 0)
                ? 0

@@ -54,7 +54,7 @@ static int set_param(struct streams_page *pg, struct slice name, struct slice v,
     if (slice_eq(name, SLICE("source"))) {
         *bit = 1;
         pg->source = v;
-        return parse_valid_name(v) ? 0 : bad(e, "source is no source name");
+        return parse_valid_name(v) ? 0 : bad(e, "source is not a source name");
     }
     if (slice_eq(name, SLICE("after"))) {
         *bit = 2;
@@ -93,8 +93,9 @@ static int read_params(struct streams_page *pg, struct http_request *req, struct
         seen |= bit;
     }
     if (r < 0) {
-        return err_set(
-            e, r, r == ERR_NO_MEMORY ? "no memory for the query" : "the query string is malformed");
+        return err_set(e, r,
+                       r == ERR_NO_MEMORY ? "out of memory for the query"
+                                          : "the query string is malformed");
     }
     if (pg->after_source.ptr != NULL && !pg->has_through) {
         return bad(e, "after needs through, the first page's snapshot_through_event_id");
@@ -144,7 +145,7 @@ static void page_work(void *ctx)
         pg->code = journal_has_event(j, &pg->through, &pg->e);
         if (pg->code == 0) {
             pg->code =
-                err_set(&pg->e, ERR_STREAM_ANCHOR_UNAVAILABLE, "through is no committed event");
+                err_set(&pg->e, ERR_STREAM_ANCHOR_UNAVAILABLE, "through is not a committed event");
         }
         if (pg->code < 0) {
             return;
@@ -157,7 +158,8 @@ static void page_work(void *ctx)
     }
     pg->code = journal_read_streams(j, &pg->through, pg->source, add_row, pg, &pg->e);
     if (pg->code >= 0) {
-        pg->code = pg->rows.failed ? err_set(&pg->e, ERR_NO_MEMORY, "no memory for the rows") : 0;
+        pg->code =
+            pg->rows.failed ? err_set(&pg->e, ERR_NO_MEMORY, "out of memory for the rows") : 0;
     }
 }
 
@@ -191,7 +193,8 @@ static void page_done(void *ctx, struct http_request *req)
                    &pg->through);
     buf_put_char(b, '}');
     if (b->failed) {
-        http_answer_error(req, ERR_INTERNAL_ERROR, "no memory for the answer", (struct slice){0});
+        http_answer_error(req, ERR_INTERNAL_ERROR, "out of memory for the response",
+                          (struct slice){0});
     } else {
         http_answer(req, 200, "application/json", buf_slice(b));
     }
@@ -200,7 +203,7 @@ static void page_done(void *ctx, struct http_request *req)
 
 static void page_refuse(void *ctx, struct http_request *req)
 {
-    http_answer_error(req, ERR_OVERLOADED, "too many reads are under way", (struct slice){0});
+    http_answer_error(req, ERR_OVERLOADED, "too many reads are in progress", (struct slice){0});
     page_free(ctx);
 }
 
@@ -210,7 +213,7 @@ void history_streams_request(void *ctx, struct http_request *req)
     struct err e = {0};
     struct streams_page *pg = calloc(1, sizeof *pg);
     if (pg == NULL) {
-        http_answer_error(req, ERR_OVERLOADED, "no memory for a page of streams",
+        http_answer_error(req, ERR_OVERLOADED, "out of memory for a page of streams",
                           (struct slice){0});
         return;
     }

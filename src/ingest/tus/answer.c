@@ -34,7 +34,7 @@ void outcome_broken(struct outcome *out, const char *id, const struct err *e, co
     metric_add(METRIC_ARTIFACT_FAILURES, 1);
     log_line((enum log_level)err_level(e->code), "artifact", "upload %.8s: %s", id, e->text);
     if (e->code == ERR_NO_SPACE) {
-        outcome_low_space(out, "there is no space for it now");
+        outcome_low_space(out, "there is no space left for the upload; retry later");
     } else {
         outcome_fail(out, ERR_INTERNAL_ERROR, text);
     }
@@ -146,6 +146,6 @@ void answer_refuse(struct http_request *req, const struct err *e)
 void answer_method(struct http_request *req, const char *allow)
 {
     http_add_header(req, "Allow", slice_cstr(allow));
-    http_answer_error(req, ERR_METHOD_NOT_ALLOWED, "this path does not have that method",
+    http_answer_error(req, ERR_METHOD_NOT_ALLOWED, "this method is not allowed at this path",
                       (struct slice){0});
 }

@@ -62,7 +62,7 @@ static void append_open(struct op *op, struct upload *u, struct http_body *body)
     if (synced == u->info.size) {
         append_complete(op, u);
     } else if (op->offset != synced) {
-        refuse_offset(op, synced, "Upload-Offset is not where the upload is");
+        refuse_offset(op, synced, "Upload-Offset does not match the upload's current offset");
     } else if (left != UINT64_MAX && left > u->info.size - synced) {
         op->out.has_offset = true;
         op->out.offset = synced;
@@ -79,7 +79,7 @@ static void append_open(struct op *op, struct upload *u, struct http_body *body)
 static void append_held(struct op *op, const struct holder_seen *seen, int code)
 {
     if (code == ERR_UPLOADS_BUSY) {
-        outcome_fail(&op->out, code, "too many uploads are receiving now");
+        outcome_fail(&op->out, code, "too many uploads are in progress; retry later");
         op->out.retry_after_s = 1;
         attempts_note(&op->a->attempts, op->holder.id);
     } else {

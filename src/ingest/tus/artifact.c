@@ -32,7 +32,7 @@ struct op *op_new(struct artifact *a, struct http_request *req, const char *id)
 {
     struct op *op = arena_calloc(http_arena(req), 1, sizeof *op);
     if (op == NULL) {
-        http_answer_error(req, ERR_OVERLOADED, "no memory for the request now", (struct slice){0});
+        http_answer_error(req, ERR_OVERLOADED, "out of memory for the request", (struct slice){0});
         return NULL;
     }
     op->a = a;
@@ -81,7 +81,7 @@ bool op_start(struct op *op, struct http_request *req,
     }
     http_add_header(req, "Retry-After", SLICE("1"));
     http_answer_error_status(req, 503, ERR_UPLOADS_BUSY,
-                             "too many requests of this kind are under way");
+                             "too many requests of this kind are in progress");
     return false;
 }
 
@@ -140,7 +140,7 @@ static int admit(struct artifact *a, struct http_request *req, struct tus_head *
     struct outcome out = {0};
     *method = HTTP_OTHER;
     if (!read_head(req, h)) {
-        http_answer_error(req, ERR_OVERLOADED, "no memory for the request now", (struct slice){0});
+        http_answer_error(req, ERR_OVERLOADED, "out of memory for the request", (struct slice){0});
         return ERR_OVERLOADED;
     }
     int r = tus_method(h, method, &e);
@@ -286,7 +286,7 @@ int artifact_new(const struct artifact_options *options, struct store *store, st
     ensure(options->low_space_status == 429 || options->low_space_status == 503);
     *out = NULL;
     if (a == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the artifact door");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the upload API");
     }
     a->options = *options;
     int r = uploads_open(&uo, &a->uploads, e);

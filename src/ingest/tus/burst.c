@@ -26,9 +26,9 @@ static void tell(struct op *op)
     if ((told_ms == 0 || now_ms - told_ms >= TELL_MS) &&
         atomic_compare_exchange_strong(&op->a->burst_told_ms, &told_ms, now_ms)) {
         log_line(LOG_WARN, "artifact",
-                 "upload %.8s: %llu MiB came through a proxy in one burst; if it holds back whole "
-                 "requests (nginx does unless proxy_request_buffering is off), clients whose line "
-                 "breaks begin again where they were: see examples/nginx.conf",
+                 "upload %.8s: %llu MiB came through a proxy in one burst; if it buffers whole "
+                 "requests (nginx does unless proxy_request_buffering is off), an interrupted "
+                 "request loses all its progress: see examples/nginx.conf",
                  op->holder.id, (unsigned long long)(BURST_BYTES >> 20));
     }
 }

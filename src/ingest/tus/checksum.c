@@ -61,7 +61,7 @@ int checksum_parse(struct slice value, struct checksum *out, struct err *e)
     if (!base64_decode(text, BASE64_STANDARD_PADDED, digest, sizeof digest, &len) ||
         len != algorithms[out->algorithm].len) {
         return err_set(e, ERR_INVALID_UPLOAD_CHECKSUM,
-                       "Upload-Checksum: behind %s and a space must be its %zu bytes in base64",
+                       "Upload-Checksum: %s must be followed by a space and %zu bytes in base64",
                        checksum_name(out->algorithm), algorithms[out->algorithm].len);
     }
     memcpy(out->digest, digest, len);

@@ -108,7 +108,7 @@ static bool remove_stale(struct artifact *a, const char *id)
         if (r == 0) {
             room_forget(&a->room, id);
             metric_add(METRIC_ARTIFACT_EXPIRED, 1);
-            log_line(LOG_INFO, "artifact", "upload %.8s: removed, its time was over", id);
+            log_line(LOG_INFO, "artifact", "upload %.8s: expired and was removed", id);
         } else if (r != ERR_REFUSED && r != ERR_NOT_READY) { /* accepted meanwhile: it stays */
             log_line(LOG_ERROR, "artifact", "upload %.8s: not removed: %s", id, e.text);
         }
@@ -310,7 +310,7 @@ void cleaner_round(struct artifact *a)
     a->cleaner.counting.left_out = 0;
     int r = uploads_scan(a->uploads, on_seen, &round, &e);
     if (r != 0 && r != ERR_NOT_READY) {
-        log_line(LOG_ERROR, "artifact", "the uploads could not be looked through: %s", e.text);
+        log_line(LOG_ERROR, "artifact", "cannot scan the uploads: %s", e.text);
     }
     if (r == 0 || (r != ERR_NOT_READY && round.looked)) { /* one that cannot be read is left out */
         atomic_store(&a->cleaner.partial_uploads, round.partial_uploads);
@@ -401,9 +401,9 @@ static void clean_start(struct artifact *a)
     unsigned count = 0;
     int r = uploads_clean(a->uploads, &count, &e);
     if (r != 0) {
-        log_line(LOG_ERROR, "artifact", "leavings of a crash could not be removed: %s", e.text);
+        log_line(LOG_ERROR, "artifact", "cannot remove files left by a crash: %s", e.text);
     } else if (count > 0) {
-        log_line(LOG_INFO, "artifact", "%u files that a crash left were removed", count);
+        log_line(LOG_INFO, "artifact", "removed %u files left by a crash", count);
     }
 }
 
@@ -415,7 +415,7 @@ int cleaner_start(struct artifact *a, struct err *e)
     c->stop = false;
     int r = pthread_create(&c->thread, NULL, run, a);
     if (r != 0) {
-        return err_set(e, ERR_NO_MEMORY, "no thread for the uploads' housekeeping (errno %d)", r);
+        return err_set(e, ERR_NO_MEMORY, "cannot start the upload cleanup thread (errno %d)", r);
     }
     c->running = true;
     return 0;

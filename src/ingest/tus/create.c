@@ -29,7 +29,8 @@ static int check_project(const struct artifact *a, const struct metadata *m, str
         return err_set(e, ERR_INVALID_PROJECT, "there is no such project");
     }
     if (!control_takes_artifacts(a->control, p->id)) {
-        return err_set(e, ERR_INVALID_PROJECT, "this project takes no artifacts");
+        return err_set(e, ERR_INVALID_PROJECT,
+                       "this project has no destination for files; see tallyman project set");
     }
     return 0;
 }
@@ -133,7 +134,7 @@ static void create_work(void *ctx, struct http_body *body)
     op->holder.address = op->address;
     op->holder.writer = op->body_bytes != 0 || whole;
     if (op->holder.writer && registry_enter(&op->a->registry, &op->holder) != 0) {
-        outcome_fail(&op->out, ERR_UPLOADS_BUSY, "too many uploads are receiving now");
+        outcome_fail(&op->out, ERR_UPLOADS_BUSY, "too many uploads are in progress; retry later");
         op->out.retry_after_s = 1;
         return;
     }
@@ -148,7 +149,7 @@ static void create_work(void *ctx, struct http_body *body)
         registry_name(&op->a->registry, &op->holder, op->info.id);
     }
     if (r != 0) {
-        outcome_broken(&op->out, "new", &e, "the upload could not be made");
+        outcome_broken(&op->out, "new", &e, "the upload could not be created");
     } else if (artifact_is_abandoned(op->a, op->project)) {
         if (upload_remove(op->a->uploads, slice_cstr(op->info.id), &e) != 0) {
             cleaner_later(op->a, op->info.id, true);
@@ -199,7 +200,7 @@ static void create_done(void *ctx, struct http_request *req)
         buf_put_cstr(&b, "/files/");
         buf_put_cstr(&b, op->info.id);
         if (b.failed) {
-            outcome_fail(&op->out, ERR_INTERNAL_ERROR, "no memory for the answer");
+            outcome_fail(&op->out, ERR_INTERNAL_ERROR, "out of memory for the response");
         } else {
             http_add_header(req, "Location", buf_slice(&b));
         }

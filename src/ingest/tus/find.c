@@ -32,7 +32,7 @@ static int gone(struct op *op, const char *otherwise)
 
 static void stopping(struct outcome *out)
 {
-    outcome_fail(out, ERR_SERVER_SHUTDOWN, "the server stops; ask again");
+    outcome_fail(out, ERR_SERVER_SHUTDOWN, "the server is stopping; retry later");
     out->retry_after_s = SHUTDOWN_RETRY_S;
 }
 
@@ -65,7 +65,7 @@ int find_upload(struct op *op)
     }
     if (r == ERR_CORRUPT) {
         log_line(LOG_ERROR, "artifact", "upload %.8s: %s", op->holder.id, e.text);
-        return gone(op, "what was declared of this upload is lost");
+        return gone(op, "the upload's metadata is lost");
     }
     return r == 0 ? 0 : broken(op, &e);
 }
@@ -119,7 +119,7 @@ int find_accept(struct artifact *a, struct upload *u, struct outcome *out)
     } else {
         metric_add(METRIC_ARTIFACT_FAILURES, 1);
         log_line(LOG_ERROR, "artifact", "upload %.8s: not accepted: %s", u->info.id, e.text);
-        outcome_fail(out, ERR_ACCEPT_FAILED, "the upload could not be accepted; ask again");
+        outcome_fail(out, ERR_ACCEPT_FAILED, "the upload could not be accepted; retry the request");
         r = r == ERR_GONE ? r : ERR_ACCEPT_FAILED;
     }
     return r;

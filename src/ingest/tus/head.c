@@ -47,7 +47,7 @@ static bool has(const struct tus_head *h, enum tus_field f)
 static int once(const struct tus_head *h, enum tus_field f, struct err *e)
 {
     if (h->field[f].count > 1) {
-        return err_set(e, ERR_INVALID_REQUEST, "the header %s is there more than once",
+        return err_set(e, ERR_INVALID_REQUEST, "the header %s appears more than once",
                        tus_field_name(f));
     }
     return 0;
@@ -101,7 +101,7 @@ int tus_version(const struct tus_head *h, enum http_method method, struct err *e
     }
     if (!is_text(h->field[TUS_RESUMABLE].value, TUS_VERSION)) {
         return err_set(e, ERR_UNSUPPORTED_VERSION,
-                       "this server speaks version " TUS_VERSION " of tus only");
+                       "this server supports version " TUS_VERSION " of tus only");
     }
     return 0;
 }
@@ -151,7 +151,7 @@ static int deferred(const struct tus_head *h, struct err *e)
     }
     if (has(h, TUS_LENGTH)) {
         return err_set(e, ERR_INVALID_UPLOAD_LENGTH,
-                       "Upload-Length and Upload-Defer-Length exclude each other");
+                       "Upload-Length and Upload-Defer-Length cannot be combined");
     }
     if (!is_text(h->field[TUS_DEFER].value, "1")) {
         return err_set(e, ERR_INVALID_UPLOAD_LENGTH, "Upload-Defer-Length can only be 1");
@@ -164,7 +164,7 @@ int tus_creation_size(const struct tus_head *h, uint64_t bytes_max, struct tus_c
 {
     *out = (struct tus_creation){.body_bytes = tus_body_bytes(h)};
     if (has(h, TUS_CONCAT)) {
-        return err_set(e, ERR_CONCATENATION_UNSUPPORTED, "uploads cannot be joined here");
+        return err_set(e, ERR_CONCATENATION_UNSUPPORTED, "Upload-Concat is not supported");
     }
     if (has(h, TUS_DEFER)) {
         out->deferred = true;
@@ -176,7 +176,7 @@ int tus_creation_size(const struct tus_head *h, uint64_t bytes_max, struct tus_c
     }
     if (!has(h, TUS_LENGTH) || !tus_number(h->field[TUS_LENGTH].value, &out->length)) {
         return err_set(e, ERR_INVALID_UPLOAD_LENGTH,
-                       "Upload-Length must be there and a number of bytes: digits only");
+                       "Upload-Length is required and must be a number of bytes: digits only");
     }
     if (out->length > bytes_max) {
         return err_set(e, ERR_MAX_SIZE_EXCEEDED, "an upload may be %llu bytes long at most",
@@ -188,7 +188,7 @@ int tus_creation_size(const struct tus_head *h, uint64_t bytes_max, struct tus_c
 int tus_creation_length(const struct tus_creation *c, struct err *e)
 {
     if (c->deferred) {
-        return err_set(e, ERR_INVALID_SIZE, "the length must be given when the upload is made");
+        return err_set(e, ERR_INVALID_SIZE, "the length must be given when the upload is created");
     }
     return 0;
 }
@@ -216,7 +216,7 @@ int tus_append(const struct tus_head *h, uint64_t *offset, struct err *e)
     }
     if (!has(h, TUS_OFFSET) || !tus_number(h->field[TUS_OFFSET].value, offset)) {
         return err_set(e, ERR_INVALID_OFFSET,
-                       "Upload-Offset must be there and a number of bytes: digits only");
+                       "Upload-Offset is required and must be a number of bytes: digits only");
     }
     return 0;
 }

@@ -121,7 +121,7 @@ int metadata_parse(struct slice list, struct metadata *out, struct err *e)
         }
         for (unsigned i = 0; i < count; i++) {
             if (slice_eq(keys[i], keys[count])) {
-                return bad(e, keys[count], "is there more than once");
+                return bad(e, keys[count], "appears more than once");
             }
         }
         count++;
@@ -140,11 +140,11 @@ int metadata_project(const struct metadata *m, struct err *e)
         bool fit = (*p >= 'a' && *p <= 'z') || (*p >= 'A' && *p <= 'Z') ||
                    (*p >= '0' && *p <= '9') || strchr("._:-", *p) != NULL;
         if (!fit) {
-            return err_set(e, ERR_INVALID_PROJECT, "this is no name of a project");
+            return err_set(e, ERR_INVALID_PROJECT, "the project name is invalid");
         }
     }
     return m->project[0] != '\0' ? 0
-                                 : err_set(e, ERR_INVALID_PROJECT, "this is no name of a project");
+                                 : err_set(e, ERR_INVALID_PROJECT, "the project name is invalid");
 }
 
 int metadata_checksum(const struct metadata *m, struct err *e)

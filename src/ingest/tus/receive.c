@@ -20,7 +20,7 @@
 #include "os/os.h"
 
 #define BUFFER_ALIGN       4096
-#define OUT_OF_MEMORY_TEXT "no memory for the body now"
+#define OUT_OF_MEMORY_TEXT "out of memory for the body"
 
 struct receive {
     struct op *op;
@@ -93,16 +93,17 @@ static void tell_end(struct outcome *out, int end)
     case 0:
         break;
     case ERR_REQUEST_TIMEOUT:
-        outcome_fail(out, end, "the body comes too slowly; go on from the offset");
+        outcome_fail(out, end, "the body arrived too slowly; resume from the current offset");
         break;
     case ERR_UPLOAD_INTERRUPTED:
-        outcome_fail(out, end, "another request goes on with this upload");
+        outcome_fail(out, end, "another request has taken over this upload");
         break;
     case ERR_UPLOAD_NOT_FOUND:
         outcome_fail(out, end, "the upload was terminated");
         break;
     case ERR_NOT_READY:
-        outcome_fail(out, ERR_SERVER_SHUTDOWN, "the server stops; go on from the offset");
+        outcome_fail(out, ERR_SERVER_SHUTDOWN,
+                     "the server is stopping; resume from the current offset");
         out->retry_after_s = SHUTDOWN_RETRY_S;
         break;
     case ERR_BAD_REQUEST:
@@ -139,10 +140,10 @@ static void tell_refused(struct receive *rx)
     if (rx->refused == ERR_UPLOAD_SIZE_EXCEEDED) {
         outcome_fail(out, rx->refused, "the body goes past the end of the upload");
     } else if (rx->refused != 0) {
-        (void)snprintf(out->text, sizeof out->text,
-                       "the body does not have the %s that Upload-Checksum declares; nothing of it "
-                       "is kept",
-                       checksum_name(rx->sum.declared.algorithm));
+        (void)snprintf(
+            out->text, sizeof out->text,
+            "the body does not match the %s that Upload-Checksum declares; it was discarded",
+            checksum_name(rx->sum.declared.algorithm));
         out->code = rx->refused;
     }
 }
@@ -163,7 +164,8 @@ static void keep(struct receive *rx, int wrote, struct err *e)
         out->has_offset = false;
         out->expires_ms = 0;
     } else if (r != 0 || wrote == ERR_NO_SPACE) {
-        outcome_broken(out, rx->u->info.id, e, "bytes could not be stored; go on from the offset");
+        outcome_broken(out, rx->u->info.id, e,
+                       "bytes could not be stored; resume from the current offset");
     } else {
         tell_end(out, rx->end);
         tell_refused(rx);

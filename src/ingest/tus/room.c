@@ -233,13 +233,13 @@ static int admit_one_more(const struct room *r, const struct room_promise *p, bo
                           struct err *e)
 {
     if (r->count > ROOM_PROMISES_MAX) {
-        return short_of(e, "too many uploads are under way");
+        return short_of(e, "too many uploads are in progress");
     }
     if (shares && !few(p->share[0], r->project_percent)) {
-        return short_of(e, "too many uploads of this project are under way");
+        return short_of(e, "too many uploads of this project are in progress");
     }
     if (!few(p->share[1], r->address_percent)) {
-        return short_of(e, "too many uploads of this client are under way");
+        return short_of(e, "too many uploads of this client are in progress");
     }
     return 0;
 }
@@ -258,17 +258,17 @@ static int admit(struct room *r, const struct room_promise *p, uint64_t bytes, b
     uint64_t all = disk.free_bytes > least ? disk.free_bytes - least : 0;
     uint64_t inodes = room_least_inodes(disk.inodes) + (uint64_t)r->count * ROOM_INODES;
     if (bytes > all || r->promised > all - bytes) {
-        return short_of(e, "this server has too little free space for this upload beside those "
-                           "that are under way");
+        return short_of(
+            e, "this server has too little free space for this upload and those in progress");
     }
     if (disk.inodes > 0 && disk.free_inodes < inodes) {
-        return short_of(e, "this server's file system can hold few files more");
+        return short_of(e, "this server's file system is running out of inodes");
     }
     if (shares && !within(p->share[0], bytes, all, r->project_percent)) {
-        return short_of(e, "this project's uploads have their share of the free space");
+        return short_of(e, "this project's uploads have used their share of the free space");
     }
     if (shares && !within(p->share[1], bytes, all, r->address_percent)) {
-        return short_of(e, "this client's uploads have their share of the free space");
+        return short_of(e, "this client's uploads have used their share of the free space");
     }
     return 0;
 }
@@ -281,7 +281,7 @@ static int take(struct room *r, const char *id, const struct room_owner *owner, 
     uint64_t want = bytes + ROOM_OTHER_BYTES;
     struct room_promise *p = make(r, owner);
     if (p == NULL) {
-        return short_of(e, "no memory for one more upload");
+        return short_of(e, "out of memory for one more upload");
     }
     int result = admit_one_more(r, p, id == NULL, e);
     if (result == 0) {

@@ -75,7 +75,7 @@ static int look_at(const struct artifact *a, size_t place, uint64_t device, stru
                        (unsigned long long)least);
     }
     if (disk.inodes > 0 && disk.free_inodes < room_least_inodes(disk.inodes)) {
-        return err_set(e, ERR_LOW_SPACE, "%.200s: it can hold less than %llu files more", path,
+        return err_set(e, ERR_LOW_SPACE, "%.200s: fewer than %llu inodes are free", path,
                        (unsigned long long)room_least_inodes(disk.inodes));
     }
     return 0;
@@ -93,10 +93,10 @@ static int look(struct artifact *a)
     int code = r == 0 ? 0 : r == ERR_LOW_SPACE ? ERR_LOW_SPACE : ERR_IO;
     if (atomic_exchange(&a->space.code, code) != code) {
         if (code == 0) {
-            log_line(LOG_INFO, "artifact", "there is enough free space: uploads are taken");
+            log_line(LOG_INFO, "artifact", "there is enough free space: uploads are accepted");
         } else {
-            log_line(code == ERR_IO ? LOG_ERROR : LOG_WARN, "artifact", "uploads are put off: %s",
-                     e.text);
+            log_line(code == ERR_IO ? LOG_ERROR : LOG_WARN, "artifact",
+                     "uploads are temporarily refused: %s", e.text);
         }
     }
     atomic_store(&a->space.looked_ms, os_clock_mono_ns() / 1000000);
@@ -225,11 +225,10 @@ static void name_remote(const struct artifact *a)
             name = remote_name(disk.kind);
         }
         if (name != NULL) {
-            log_line(
-                LOG_WARN, "artifact",
-                "%.200s is on %s: that synced bytes survive a power failure, that what is read "
-                "back comes from the device, and that locks hold, is up to its server",
-                path, name);
+            log_line(LOG_WARN, "artifact",
+                     "%.200s is on %s: durability after a power failure, read-back verification "
+                     "and locking depend on the file server",
+                     path, name);
         }
     }
 }
@@ -243,7 +242,8 @@ int space_start(struct artifact *a, struct err *e)
     s->stop = false;
     int r = pthread_create(&s->thread, NULL, run, a);
     if (r != 0) {
-        return err_set(e, ERR_NO_MEMORY, "no thread to look after free space (errno %d)", r);
+        return err_set(e, ERR_NO_MEMORY, "cannot start the free-space monitor thread (errno %d)",
+                       r);
     }
     atomic_store(&s->running, true);
     return 0;

@@ -20,7 +20,7 @@
 static void refuse_accepted(struct outcome *out)
 {
     *out = (struct outcome){0};
-    outcome_fail(out, ERR_UPLOAD_ACCEPTED, "the upload is accepted: it stays");
+    outcome_fail(out, ERR_UPLOAD_ACCEPTED, "an accepted upload cannot be terminated");
 }
 
 static void terminate_found(struct op *op)
@@ -37,10 +37,11 @@ static void terminate_found(struct op *op)
     } else if (r == ERR_NOT_FOUND) {
         outcome_fail(&op->out, ERR_UPLOAD_NOT_FOUND, "there is no such upload");
     } else if (r == ERR_NOT_READY) {
-        outcome_fail(&op->out, ERR_SERVER_SHUTDOWN, "the server stops; ask again");
+        outcome_fail(&op->out, ERR_SERVER_SHUTDOWN, "the server is stopping; retry later");
         op->out.retry_after_s = SHUTDOWN_RETRY_S;
     } else {
-        outcome_broken(&op->out, op->holder.id, &e, "the upload could not be removed; ask again");
+        outcome_broken(&op->out, op->holder.id, &e,
+                       "the upload could not be removed; retry the request");
     }
     if (left) {
         cleaner_later(op->a, op->holder.id, false);
@@ -49,7 +50,7 @@ static void terminate_found(struct op *op)
 
 static void terminate_held(struct op *op)
 {
-    outcome_fail(&op->out, ERR_UPLOADS_BUSY, "the upload is being finished; ask again");
+    outcome_fail(&op->out, ERR_UPLOADS_BUSY, "the upload is being finished; retry the request");
     op->out.retry_after_s = 1;
 }
 

@@ -75,7 +75,7 @@ def test_every_setting(door):
     (("create", "x", "--directory", "files", "--credentials-file", "k"), 2, "go with different sinks"),
     (("create", "x", "--directory", "files", "--metadata", "title"), 2, "--metadata: must be NAME=TEXT"),
     (("create", "x", "--directory", "files", "--require-checksum", "--no-require-checksum"), 2, "one of them"),
-    (("set", "x"), 2, "set needs what is to be changed"),
+    (("set", "x"), 2, "set needs a setting to change"),
     (("set", "x", "--name", "y", "--retention", "1d"), 1, "there is no such project"),
     (("set", "--retention", "1d"), 2, "must be followed by: create ID, set ID"),
     (("show", "x", "--retention", "1d"), 2, "go with create and set"),

@@ -682,7 +682,7 @@ def test_a_kill_between_the_last_byte_and_its_answer_sends_nothing_twice(own, wh
     go.set()
     looks = far.looks(file)
     far.wait(lambda: far.looks(file) >= looks + 2, what="further looks")
-    assert "may have brought" in far.wait_state(file, "retry_wait")["error"]
+    assert "may have uploaded" in far.wait_state(file, "retry_wait")["error"]
     far.archive.showing = Showing()
     for staged in far.archive.items[file.item].staged:
         staged.showing = Showing()

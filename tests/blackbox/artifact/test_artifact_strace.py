@@ -464,7 +464,7 @@ def test_what_must_not_be_delivered_is_parked(make_server, workdir):
                                                   stderr=out, env={**os.environ, **ENV}))
             world.wait(lambda: processes[-1].poll() is not None or b"deliver: ready" in log.read_bytes(), what="a start")
         assert processes[0].poll() is None and processes[1].wait(30) == 1, "two deliverers are at work"
-        assert b"another tallyman deliver is at work" in logs[1].read_bytes()
+        assert b"another tallyman deliver is running" in logs[1].read_bytes()
         told = {file: world.wait(lambda: (d := world.delivery(file)).get("state") in ("parked", "verified") and d, what="an end")
                 for file in (rotten, same, longer, good)}
         processes[0].terminate()

@@ -258,7 +258,7 @@ def test_a_receipt_that_comes_is_delivered_at_once_and_a_second_deliverer_is_ref
     world.start()
     world.until_ready()
     second = tallyman("deliver", "--data", str(world.data), timeout=30)
-    assert second.returncode == 1 and "another tallyman deliver is at work" in second.stderr
+    assert second.returncode == 1 and "another tallyman deliver is running" in second.stderr
     for i in range(3):
         a = world.accept(b"%d" % i)[0]
         world.until(a, "verified")
@@ -380,7 +380,7 @@ def test_damage_that_only_reading_shows(world):
     plan.write_bytes(whole[:100])
     process = world.start()
     assert process.wait(60) == 1
-    assert "delivery.sqlite is damaged; it is put aside" in world.log and (world.data / "delivery.sqlite.damaged").exists()
+    assert "delivery.sqlite is damaged; it is moved aside" in world.log and (world.data / "delivery.sqlite.damaged").exists()
     place.mkdir()
     world.start()
     world.all_verified()
@@ -508,11 +508,11 @@ def test_hole_20_what_is_no_receipt_is_left_out_and_logged_once(world):
     for _ in range(2):
         world.start()
         world.until(good, "verified")
-        wait(lambda: world.log.count("is left out") == 6 and "222....json cannot be read now" in world.log, world.process)
+        wait(lambda: world.log.count("was skipped") == 6 and "222....json cannot be read now" in world.log, world.process)
         assert world.end() == 0
-    assert world.log.count("is left out") == 6
+    assert world.log.count("was skipped") == 6
     assert not re.search("[0-9a-f]{32}", world.log), "a whole id"
-    assert "README?.txt is left out: its name" in world.log and ".receipt-of-a-crash" not in world.log
+    assert "README?.txt was skipped: its name" in world.log and ".receipt-of-a-crash" not in world.log
     (world.data / "receipts" / f"{torn.id}.json").write_bytes(receipt)
     (world.workdir / "info").rename(world.data / "uploads" / f"{orphan.id}.info")
     world.start()
@@ -560,7 +560,7 @@ def test_hole_8_unreadable_source_is_tried_again(world):
     a = world.accept(b"content")[0]
     world.start(injects=["pread64:error=EIO:when=1..3"], paths=[world.data / "uploads" / a.id])
     world.until(a, "verified")
-    assert world.log.count("is not packaged: ") == 3 and "is parked" not in world.log
+    assert world.log.count("could not be packaged: ") == 3 and "is parked" not in world.log
     assert tree(place) == arrived(a, "a_file.bin")
     assert world.end() == 0
 
@@ -582,7 +582,7 @@ def test_the_end_cancels_a_copy(world, end):
             os.close(theirs)
             theirs = None
             assert world.process.wait(60) == 0
-            assert "the parent has gone" in world.log
+            assert "the parent process exited" in world.log
             world.process = None
     finally:
         if theirs is not None:

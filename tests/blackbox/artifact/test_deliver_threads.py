@@ -67,7 +67,7 @@ def test_a_hung_destination_holds_up_its_own_project_only(world):
             reap(tid)
     assert process.wait(60) == 0
     world.process = None
-    assert "is left behind" in world.log
+    assert "abandoning its thread" in world.log
     hung = world.artifacts[1:3]
     assert [world.row(a)[0] for a in hung] == ["sending"] * 2
     world.start()
@@ -82,7 +82,7 @@ def hung_places(world, process, beta):
     hung = world.accept(b"hangs") + world.accept(b"hangs too", project="gamma")
     for a in hung:
         assert world.until(a, "sending")[1] == 1
-    wait(lambda: world.log.count("hangs since") == 2, process)
+    wait(lambda: world.log.count("has been stuck for") == 2, process)
     passing = world.accept(*(b"%d" % i for i in range(6)), project="beta")
     behind = world.accept(b"behind")[0]
     for a in passing:
@@ -141,7 +141,7 @@ def test_what_people_ask_for(world):
         ask(world, name)
     wait(lambda: not any((world.data / "requests").iterdir()), world.process)
     assert f"{'0' * 8} was asked for, and is not known here" in world.log
-    assert f"{a.id[:8]}....riddle asks for nothing" in world.log and "README asks for nothing" in world.log
+    assert f"{a.id[:8]}....riddle is not a recognized request" in world.log and "README is not a recognized request" in world.log
     assert world.row(other)[:2] == ("verified", 1)
     # One that was left while nobody was there.
     (place / "moved away").unlink()

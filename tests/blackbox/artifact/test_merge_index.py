@@ -131,7 +131,7 @@ def test_hole_6_7_a_bad_file_stops_no_other_and_is_sent_as_it_is_when_asked_for(
     assert package(world, files[1])["packager"] == "identity"
     check_places(world, files)
     refused = world.server.cli("park", "identity", files[1].id, check=1)
-    assert "identity packager already" in refused.stderr
+    assert "already uses the identity packager" in refused.stderr
     before, there = packages(world), places(world)
     world.server.stop()
     for path in world.data.glob("delivery.sqlite*"):
@@ -164,7 +164,7 @@ def test_a_member_without_its_receipt_keeps_no_other(world):
     path.unlink()
     world.server.cli("sinks", "resume", check=0)
     failed = lambda: world.rows("SELECT state, member_count, build_error FROM packages WHERE build_error <> ''")
-    assert world.wait(failed, what="a build that fails") == [("blocked", 1, "its receipt is not there")]
+    assert world.wait(failed, what="a build that fails") == [("blocked", 1, "its receipt is missing")]
     wait_all(world, [files[0], files[2]])
     check_places(world, [files[0], files[2]])
     path.write_bytes(receipt)

@@ -176,7 +176,7 @@ def test_verify_sees_what_is_wrong_with_a_payload(world):
     path = world.data / "packages" / f"{package}.warc.zst"
     whole = path.read_bytes()
     for content, text in ((whole[:-1], f"its payload has {len(whole) - 1} bytes, not {len(whole)}"),
-                          (whole[:50] + bytes([whole[50] ^ 1]) + whole[51:], "its payload is not the one planned"),
+                          (whole[:50] + bytes([whole[50] ^ 1]) + whole[51:], "its payload does not match its plan"),
                           (None, f"is sealed, but packages/{path.name} is missing")):
         path.unlink()
         if content is not None:

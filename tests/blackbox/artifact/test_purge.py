@@ -149,7 +149,7 @@ def test_hole_19_20_the_index_is_lost_before_and_after_the_purge(world):
     assert shown["local"]["present"]
     assert seconds(shown["local"]["purge_after"]) - seconds(shown["delivery"]["verified_at"]) in (3600, 3601)
     # hole 20: nothing is logged for each of them again and again.
-    assert world.server.log.count("is left out") == 0
+    assert world.server.log.count("was skipped") == 0
     assert {p: p.stat().st_mtime_ns for p in world.place.rglob("*")} == arrived, "something was sent again"
     world.verify()
 

@@ -122,7 +122,7 @@ def test_json_and_several_files(sender, tmp_path):
     assert fake.log() == ["POST", "PATCH"] * 2
     said = done.stderr.decode().splitlines()
     assert [s.split(": ", 1)[1] for s in said] == [
-        f"{tmp_path}/pipe: is no regular file", f"open {tmp_path}/missing: No such file or directory",
+        f"{tmp_path}/pipe: is not a regular file", f"open {tmp_path}/missing: No such file or directory",
         "2 of 4 files were not uploaded"]
     assert sender.left() == []
 
@@ -138,9 +138,9 @@ def test_filename(sender, tmp_path, options, name):
 
 @pytest.mark.parametrize("args, words", [
     (["f"], b"--project: must be given"), (["--project", "", "f"], b"--project: must be given"),
-    (["--project", "p"], b"FILE... is missing"), (["--project", "p", "--filename", "x", "f", "g"], b"--filename: goes with one"),
+    (["--project", "p"], b"FILE... is missing"), (["--project", "p", "--filename", "x", "f", "g"], b"--filename: requires exactly one"),
     (["--project", "p", "--filename", "x" * 1025, "f"], b"--filename: must be at most 1024 bytes"),
-    (["--project", "p", "--data", "d", "--url", "http://h", "f"], b"exclude each other"),
+    (["--project", "p", "--data", "d", "--url", "http://h", "f"], b"cannot be combined"),
     (["--project", "p", "--url", "h", "f"], b"--url: must begin with")])
 def test_usage(sender, args, words):
     done = sender.run("put", *args)
@@ -156,7 +156,7 @@ def test_help(sender, verb):
 
 def test_usage_of_resume(sender):
     done = sender.run("resume", "--data", "d", "--url", "http://h")
-    assert done.returncode == 2 and b"exclude each other" in done.stderr
+    assert done.returncode == 2 and b"cannot be combined" in done.stderr
 
 
 def test_json_tells_failures(sender, tmp_path):
@@ -264,7 +264,7 @@ def test_waits_as_asked(sender, tmp_path):
         done = sender.put(fake, sender.file())
     check_accepted(fake, done, sender)
     assert 2 <= at[1] - at[0]
-    assert b"answered 503 to POST: ERR_UPLOADS_BUSY: the words; trying again in 2 s" in done.stderr
+    assert b"returned 503 to POST: ERR_UPLOADS_BUSY: the words; retrying in 2 s" in done.stderr
 
 
 def test_silence(sender, tmp_path):
@@ -277,7 +277,7 @@ def test_forgotten_upload_begins_anew(sender, tmp_path):
     with FakeTus(tmp_path, [("PATCH", Cut(1000)), ("HEAD", GONE)]) as fake:
         done = sender.put(fake, sender.file(content=BODY))
     check_accepted(fake, done, sender, BODY, uploads=2)
-    assert b"does not have the upload any more" in done.stderr and b"beginning anew" in done.stderr
+    assert b"no longer has the upload" in done.stderr and b"starting over" in done.stderr
 
 
 def test_a_lost_creation_is_repeated(sender, tmp_path):
@@ -311,31 +311,31 @@ def bad_header(value):
 
 # faults, words on standard error, whether the session stays, requests
 HOPELESS = {
-    "400": ([("POST", Instead(400, text("ERR_INVALID_PROJECT")))], b"answered 400 to POST: ERR_INVALID_PROJECT: the words", 0, 1),
-    "413": ([("POST", Instead(413, b""))], b"answered 413 to POST\n", 0, 1),
-    "json": ([("POST", Instead(401, b'{"error":"unauthorized","message":"who?"}'))], b"answered 401 unauthorized: who?", 0, 1),
+    "400": ([("POST", Instead(400, text("ERR_INVALID_PROJECT")))], b"returned 400 to POST: ERR_INVALID_PROJECT: the words", 0, 1),
+    "413": ([("POST", Instead(413, b""))], b"returned 413 to POST\n", 0, 1),
+    "json": ([("POST", Instead(401, b'{"error":"unauthorized","message":"who?"}'))], b"returned 401 unauthorized: who?", 0, 1),
     "no issuer": ([("POST", Instead(503, text("ERR_NO_ISSUER")))], b"ERR_NO_ISSUER", 0, 1),
-    "redirect": ([("POST", Instead(307, b"", [("Location", "/files/")]))], b"answered 307 to POST", 0, 1),
-    "no location": ([("POST", Tweak(lambda r: without(r, "location")))], b"is no URL of an upload", 0, 1),
+    "redirect": ([("POST", Instead(307, b"", [("Location", "/files/")]))], b"returned 307 to POST", 0, 1),
+    "no location": ([("POST", Tweak(lambda r: without(r, "location")))], b"is not an upload URL", 0, 1),
     "422": ([("PATCH", Instead(422, text("ERR_CHECKSUM_MISMATCH")))], b"ERR_CHECKSUM_MISMATCH", 0, 2),
-    "413 in the middle": ([("PATCH", Instead(413, text("ERR_X"), read=70_000))], b"answered 413 to PATCH: ERR_X", 1, 2),
-    "415": ([("PATCH", Instead(415, b"", read=0))], b"answered 415 to PATCH", 1, 2),
+    "413 in the middle": ([("PATCH", Instead(413, text("ERR_X"), read=70_000))], b"returned 413 to PATCH: ERR_X", 1, 2),
+    "415": ([("PATCH", Instead(415, b"", read=0))], b"returned 415 to PATCH", 1, 2),
     "mismatch found out later": (
         [("PATCH", Lost()), ("HEAD", GONE), ("GET", Instead(410, b'{"error":"gone","message":"checksum mismatch: a is not b"}'))],
-        b"gone: checksum mismatch: a is not b; the upload is over", 0, 4),
+        b"gone: checksum mismatch: a is not b; the upload cannot be resumed", 0, 4),
     "other object": ([("PATCH", wrong(object_id="f" * 32))], b"the receipt is for another object", 1, 2),
-    "other bytes": ([("PATCH", wrong(checksum=ABC[:-1] + "0"))], b"the receipt is for other bytes", 1, 2),
-    "other size": ([("PATCH", wrong(size_bytes=1))], b"the receipt is for another size", 1, 2),
-    "size in words": ([("PATCH", wrong(size_bytes=str(len(BODY))))], b"the receipt is for another size", 1, 2),
+    "other bytes": ([("PATCH", wrong(checksum=ABC[:-1] + "0"))], b"the receipt's checksum does not match the file", 1, 2),
+    "other size": ([("PATCH", wrong(size_bytes=1))], b"the receipt's size does not match the file", 1, 2),
+    "size in words": ([("PATCH", wrong(size_bytes=str(len(BODY))))], b"the receipt's size does not match the file", 1, 2),
     "no base64": ([("PATCH", bad_header("!!"))], b"Artifact-Receipt cannot be read", 1, 2),
-    "no json": ([("PATCH", bad_header(encode(b'{"object_id":')))], b"is none", 1, 2),
-    "no object": ([("PATCH", bad_header(encode(b"[]")))], b"is none", 1, 2),
+    "no json": ([("PATCH", bad_header(encode(b'{"object_id":')))], b"invalid receipt", 1, 2),
+    "no object": ([("PATCH", bad_header(encode(b"[]")))], b"invalid receipt", 1, 2),
     "other length": ([("PATCH", Cut(9)), ("HEAD", Tweak(lambda r: Instead(
         200, b"", [("Upload-Offset", 1), ("Upload-Length", 2)]).reply))], b"holds another upload", 1, 3),
     "no offset": ([("PATCH", Cut(9)), ("HEAD", Tweak(lambda r: without(r, "upload-offset")))], b"holds another upload", 1, 3),
-    "head 403": ([("PATCH", Cut(9)), ("HEAD", Instead(403))], b"answered 403 to HEAD", 1, 3),
+    "head 403": ([("PATCH", Cut(9)), ("HEAD", Instead(403))], b"returned 403 to HEAD", 1, 3),
     "no http": ([("PATCH", Raw(b"SSH-2.0-x\r\n"))], b"HTTP", 1, 2),
-    "receipt refused": ([("PATCH", NO_RECEIPT), ("GET", Instead(403))], b"answered 403 to GET", 1, 3),
+    "receipt refused": ([("PATCH", NO_RECEIPT), ("GET", Instead(403))], b"returned 403 to GET", 1, 3),
 }
 
 
@@ -347,7 +347,7 @@ def test_gives_up(sender, tmp_path, faults, words, kept, requests):
     assert words in done.stderr, done.stderr
     assert len(fake.requests) == requests, fake.log()
     assert len(sender.left()) == kept
-    assert (b"go on with: tallyman resume " + os.fsencode(sender.sessions) in done.stderr) == bool(kept)
+    assert (b"continue with: tallyman resume " + os.fsencode(sender.sessions) in done.stderr) == bool(kept)
 
 
 @pytest.mark.parametrize("location", [
@@ -359,12 +359,12 @@ def test_bad_location(sender, location):
         fake.location = location.replace("{host}", fake.options[1].removeprefix("http://"))
         done = sender.put(fake, sender.file())
     assert done.returncode == 1 and fake.log() == ["POST"] and sender.left() == []
-    assert b"leads to another server" in done.stderr or b"is no URL of an upload" in done.stderr
+    assert b"leads to another server" in done.stderr or b"is not an upload URL" in done.stderr
 
 
 @pytest.mark.parametrize("faults, options, words", [
-    ([("PATCH", Instead(503, text("ERR_X"), SOON))] * 9, ["--retry", 0], b"answered 503 to PATCH: ERR_X"),
-    ([("PATCH", Instead(503, text("ERR_X"), [("Retry-After", "3600")]))], [], b"answered 503 to PATCH: ERR_X"),
+    ([("PATCH", Instead(503, text("ERR_X"), SOON))] * 9, ["--retry", 0], b"returned 503 to PATCH: ERR_X"),
+    ([("PATCH", Instead(503, text("ERR_X"), [("Retry-After", "3600")]))], [], b"returned 503 to PATCH: ERR_X"),
     ([("POST", Instead(429, text("ERR_LOW_SPACE"), [("Retry-After", "Sat, 28 Nov 2093 10:00:00 GMT")]))], [], b"ERR_LOW_SPACE"),
     ([("PATCH", Cut(0))] * 99, ["--retry", 1], b"tallyman.sock")])
 def test_patience_ends(sender, tmp_path, faults, options, words):
@@ -399,7 +399,7 @@ def test_names_that_are_too_long(sender, tmp_path):
 
 def test_nobody_there(sender, tmp_path):
     done = sender.run("put", "--project", "p", "--data", tmp_path, sender.file())
-    assert done.returncode == 1 and b"no server answers at" in done.stderr
+    assert done.returncode == 1 and b"cannot reach the server at" in done.stderr
 
 
 def test_gone_twice(sender, tmp_path):
@@ -414,7 +414,7 @@ def test_file_becomes_shorter(sender, tmp_path):
     with FakeTus(tmp_path) as fake:
         fake.before_body = lambda request: request.method == "POST" and os.truncate(file, 1000)
         done = sender.put(fake, file)
-    assert done.returncode == 1 and b"became shorter while it was sent" in done.stderr
+    assert done.returncode == 1 and b"was truncated while it was sent" in done.stderr
     assert len(sender.left()) == 1
 
 
@@ -424,9 +424,9 @@ def test_no_room_for_sessions(sender, tmp_path):
     file = sender.file()
     with FakeTus(tmp_path) as fake:
         done = sender.put(fake, file)
-        assert done.returncode == 0 and b"an upload that is interrupted begins anew" in done.stderr
+        assert done.returncode == 0 and b"an interrupted upload will restart from the beginning" in done.stderr
         refused = sender.put(fake, file, "--session", sender.state / "x")
-    assert refused.returncode == 1 and b"--session: make directory" in refused.stderr and fake.log() == ["POST", "PATCH"]
+    assert refused.returncode == 1 and b"--session: create directory" in refused.stderr and fake.log() == ["POST", "PATCH"]
     assert len(receipts(done)) == 1
 
 
@@ -434,7 +434,7 @@ def test_session_that_cannot_be_written(sender, tmp_path):
     with FakeTus(tmp_path) as fake:
         fake.before_body = lambda request: request.method == "POST" and sender.sessions.rmdir()
         done = sender.put(fake, sender.file())
-    assert done.returncode == 0 and b"if this upload is interrupted it begins anew" in done.stderr
+    assert done.returncode == 0 and b"if interrupted, this upload will restart from the beginning" in done.stderr
     assert len(receipts(done)) == 1
 
 
@@ -450,13 +450,13 @@ def test_resume_without_sessions(sender, tmp_path):
     file = sender.file()
     for args in ([], ["--session", tmp_path / "nowhere"]):
         done = sender.run("resume", *args)
-        assert done.returncode == 0 and b"there is nothing to go on with in" in done.stderr
-    assert b": there is no unfinished upload of it in" in sender.run("resume", file).stderr
+        assert done.returncode == 0 and b"there is nothing to resume in" in done.stderr
+    assert b": has no unfinished upload in" in sender.run("resume", file).stderr
     done = sender.run("resume", "--session", file)
     assert done.returncode == 1 and b"list" in done.stderr
     sender.env.update(XDG_STATE_HOME="", HOME="")
     done = sender.run("resume")
-    assert done.returncode == 1 and b"there is no HOME to keep sessions in" in done.stderr
+    assert done.returncode == 1 and b"HOME is not set, so upload sessions cannot be saved" in done.stderr
 
 
 def test_receipt_that_cannot_be_printed(sender, tmp_path):
@@ -521,7 +521,7 @@ def test_resume(sender, tmp_path, operand, tcp):
         check_accepted(fake, done, sender, BODY)
         assert fake.log() == ["POST", "PATCH", "HEAD", "PATCH"]
         again = sender.run("resume")
-    assert again.returncode == 0 and b"there is nothing to go on with" in again.stderr
+    assert again.returncode == 0 and b"there is nothing to resume" in again.stderr
     where = f"--url {fake.options[1]}" if tcp else f"--data {tmp_path}"
     assert f"tallyman artifact {receipts(done)[0]['object_id']} {where}".encode() in done.stderr
 
@@ -535,9 +535,9 @@ def test_signal_leaves_the_session(sender, tmp_path, number):
         out, said = process.communicate(timeout=20)
         assert process.returncode == 1 and out == b""
         session, = sender.left()
-        assert f"go on with: tallyman resume {session}\n".encode() in said
+        assert f"continue with: tallyman resume {session}\n".encode() in said
         if number == signal.SIGINT:  # no answer had told it when the upload expires but the 201
-            assert b"the server keeps what it has until Sat, 28 Nov 2093 10:00:00 GMT" in said
+            assert b"the server keeps the partial upload until Sat, 28 Nov 2093 10:00:00 GMT" in said
         check_accepted(fake, sender.run("resume", session), sender, BODY)
 
 
@@ -579,7 +579,7 @@ def test_signal_while_waiting(sender, tmp_path):
         process.stderr.readline()  # "trying again in 500 s"
         process.send_signal(signal.SIGINT)
         out, said = process.communicate(timeout=20)
-    assert process.returncode == 1 and out == b"" and b"go on with" in said
+    assert process.returncode == 1 and out == b"" and b"continue with" in said
 
 
 def test_only_the_same_is_gone_on_with(sender, tmp_path):
@@ -593,7 +593,7 @@ def test_only_the_same_is_gone_on_with(sender, tmp_path):
         assert fake.log().count("POST") == 3 and len(sender.left()) == 1
         file.write_bytes(BODY[:-1] + b"!")
         changed = sender.run("resume")
-        assert changed.returncode == 1 and b"is not what it was when its upload began" in changed.stderr
+        assert changed.returncode == 1 and b"has changed since its upload began" in changed.stderr
         file.write_bytes(BODY + b"!")
         assert sender.run("resume", file).returncode == 1
         assert len(sender.left()) == 1
@@ -648,7 +648,7 @@ def test_damaged_session(sender, tmp_path, change):
         before = len(fake.requests)
         done = sender.run("resume", session)
         assert done.returncode == 1 and len(fake.requests) == before
-        assert b"is no session" in done.stderr or b"is not on http://127.0.0.1" in done.stderr or b"no session" in done.stderr
+        assert b"is not an upload session" in done.stderr or b"is not on http://127.0.0.1" in done.stderr or b"not a session" in done.stderr
 
 
 def test_resume_of_several(sender, tmp_path):
@@ -823,7 +823,7 @@ def test_real_door(door, sender):
     both = sender.run("put", "--project", "demo", "--json", "--data", door.data, small, large)
     assert both.returncode == 0 and [r["file"] for r in receipts(both)] == [str(small), str(large)]
     unknown = sender.run("put", "--project", "nobody", "--data", door.data, small)
-    assert unknown.returncode == 1 and b"answered 400 to POST: ERR_INVALID_PROJECT" in unknown.stderr
+    assert unknown.returncode == 1 and b"returned 400 to POST: ERR_INVALID_PROJECT" in unknown.stderr
     assert sender.left() == []
 
 

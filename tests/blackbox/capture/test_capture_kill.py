@@ -226,7 +226,7 @@ def test_kill_of_server_and_engine_loses_and_doubles_nothing(number, make_server
     finally:
         world.ledger.close()
     assert report["merges"] > 0
-    report["torn inserts"] = server.log.count("no whole answer")  # as far as the server lived to tell
+    report["torn inserts"] = server.log.count("incomplete response")  # as far as the server lived to tell
     with capsys.disabled():
         print(f"\ncapture kill: SEED={SEED} directory={number} rounds={rounds} events={len(seen)} physical={physical} "
               + " ".join(f"{name.replace(' ', '_')}={value}" for name, value in report.items())

@@ -555,7 +555,7 @@ def test_it_ends_with_its_parents_pipe(fresh):
     assert fresh.value("SELECT 1") == "1\n"
     os.close(writing)
     assert fresh.process.wait(15) == 0
-    assert "the parent has gone" in fresh.log
+    assert "the parent process exited" in fresh.log
 
 
 def test_it_ends_when_its_parent_is_killed(fresh, tmp_path):
@@ -609,7 +609,7 @@ def test_a_query_that_does_not_end(fresh, many):
     time.sleep(0.5)
     assert fresh.ask("SELECT 1", project="good", headers=limit).status == 200  # one place is not for `bad`
     assert fresh.process.wait(60) == 6
-    assert "does not end" in fresh.log
+    assert "far past its time limit" in fresh.log
     fresh.start()
     assert fresh.ask("SELECT 1", project="good").status == 200
 

@@ -266,7 +266,7 @@ def test_a_refused_function_in_every_place(world, place):
     sql = place.replace("@", "file('../marker.txt')")
     answer = world.ask(sql, project=MINE)
     assert answer.status == 403, (sql, answer.body[:300])
-    assert b"not open to projects" in answer.body, (sql, answer.body[:300])
+    assert b"not allowed: " in answer.body, (sql, answer.body[:300])
 
 
 HOSTILE = """

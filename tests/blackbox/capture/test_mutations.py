@@ -146,7 +146,7 @@ def test_rejected_mutations_are_set_aside_alone(client):
     ({}, "event.event is missing"),
     ({"event": "e", "uuid": "x"}, "cannot set uuid"),
     ({"event": "e", "timestamp": "yesterday"}, "event.timestamp must be"),
-    ({"event": "e", "props": {}}, 'unknown member "props"'),
+    ({"event": "e", "props": {}}, 'unknown field "props"'),
 ])
 def test_an_invalid_correction_names_the_cause(client, content, message):
     assert message in client.correct(client.capture(), content, status=400)["message"]

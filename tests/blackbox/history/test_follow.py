@@ -600,9 +600,9 @@ def test_cli_says_where_to_go_on(make_server):
     server.stop()
     _, err = process.communicate(timeout=60)
     assert process.returncode == 1
-    assert f"go on with --after {last}" in err.decode() and "shutdown" in err.decode()
+    assert f"continue with --after {last}" in err.decode() and "shutdown" in err.decode()
     gone = server.cli("follow")
-    assert gone.returncode == 1 and "no server answers" in gone.stderr
+    assert gone.returncode == 1 and "cannot reach the server" in gone.stderr
 
 
 def test_what_was_passed_over_and_silence_are_told_in_time(silence):

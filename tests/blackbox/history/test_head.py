@@ -116,11 +116,11 @@ def test_the_key_stays(make_server, workdir):
     server.stop()
     server.start()
     assert head_of(server)["key_id"] == id and key.read_bytes() == before
-    assert "made anew" not in server.log and before.decode().split("\n")[1] not in server.log
+    assert "was regenerated" not in server.log and before.decode().split("\n")[1] not in server.log
     server.stop()
     key.unlink()
     server.start()
-    assert head_of(server)["key_id"] != id and "heads that were signed before cannot be checked against it" in server.log
+    assert head_of(server)["key_id"] != id and "earlier signed heads cannot be checked against it" in server.log
 
 
 def open_to_others(key):
@@ -142,7 +142,7 @@ def nonsense(key):
     key.write_text("no key")
 
 
-@pytest.mark.parametrize("spoil, says", [(open_to_others, "open to others"), (a_link, "symbolic link"),
+@pytest.mark.parametrize("spoil, says", [(open_to_others, "accessible to other users"), (a_link, "symbolic link"),
                                          (another_kind, "no Ed25519 key"), (nonsense, "no Ed25519 key")])
 def test_a_key_that_must_not_be_used(make_server, spoil, says):
     """Nothing is signed, everything else goes on, and the file stays."""
@@ -157,7 +157,7 @@ def test_a_key_that_must_not_be_used(make_server, spoil, says):
     assert says in server.log and "heads are not signed" in server.log
     assert server.append(batch("b")).status == 200 and server.get("/readyz").status == 200
     refused = server.cli("head", "--retry", "0")
-    assert refused.returncode == 1 and "log says why" in refused.stderr
+    assert refused.returncode == 1 and "see the server's log" in refused.stderr
     server.stop()
     assert key.read_bytes() == before
 
@@ -232,7 +232,7 @@ def test_receipts_under_a_kept_head(kept):
                           "signed_at": kept.head["signed_at"], "key_id": kept.head["key_id"], "key_given": True, "receipts": 12,
                           "receipts_ok": 12, "violations": []}
         text = kept.check("--receipt", str(kept.dir / "receipts"), json_out=False, key=False)
-        assert text.returncode == 0 and "12 of 12 receipts are under it" in text.stdout and "the head's own" in text.stdout
+        assert text.returncode == 0 and "12 of 12 receipts are covered" in text.stdout and "taken from the head" in text.stdout
 
 
 def test_a_head_that_is_not_this_journals(kept):
@@ -242,23 +242,23 @@ def test_a_head_that_is_not_this_journals(kept):
         kept.put("head.json", json.dumps({**kept.head, n: other[n]}))
         assert says in kept.violations()[0]
     kept.put("head.json", json.dumps({**kept.head, "frontier_event_count": 10 ** 6}))
-    assert "the head 1000000" in kept.violations()[1]
+    assert "the head has 1000000" in kept.violations()[1]
     kept.put("head.json", json.dumps({**kept.head, "frontier_event_count": kept.head["frontier_event_count"] - 1}))
-    assert any("no batch" in v or "not the head's" in v for v in kept.violations())
+    assert any("no batch" in v or "not match the head" in v for v in kept.violations())
     kept.put("head.json", json.dumps({**kept.head, "chain_head": "0" * 64}))
-    assert "is not the head's" in kept.violations()[1]
+    assert "does not match the head" in kept.violations()[1]
 
 
 def test_another_key(kept, make_server):
     other = make_server(name="other")
     other_head = head_of(other)
     kept.put("key.pem", other.cli("head", "--public-key", check=0).stdout)
-    assert kept.violations() == ["the signature is not that of the given key"]
+    assert kept.violations() == ["the signature does not match the given key"]
     # Of another journal, well signed: it is not in ours.
     fill(other, 2)
     other_head = head_of(other)
     kept.put("head.json", json.dumps(other_head))
-    assert kept.violations() == [f"the journal's chain at event {other_head['frontier_event_count']} is not the head's"]
+    assert kept.violations() == [f"the journal's chain at event {other_head['frontier_event_count']} does not match the head"]
 
 
 def test_a_journal_that_was_set_back(kept):
@@ -271,7 +271,7 @@ def test_a_journal_that_was_set_back(kept):
         path.unlink()
     assert verify(kept.server.data)["ok"]
     assert "the head" in kept.violations()[0]
-    assert "names no batch of the journal" in " ".join(kept.violations("--receipt", str(kept.dir / "receipts")))
+    assert "matches no batch in the journal" in " ".join(kept.violations("--receipt", str(kept.dir / "receipts")))
 
 
 def test_receipts_that_are_not_covered(kept):
@@ -279,12 +279,12 @@ def test_receipts_that_are_not_covered(kept):
         [text] = kept.violations("--receipt", kept.put("one", json.dumps(receipt)))
         return text
     good, later = json.loads(kept.receipts[3]), json.loads(kept.later[3])
-    assert "behind the head" in says(later)
-    assert "another digest" in says({**good, "batch_digest": json.loads(kept.receipts[4])["batch_digest"]})
-    assert "another length" in says({**good, "events": good["events"] + 1})
-    assert "another length" in says({**good, "last_event_id": later["last_event_id"]})
-    assert "names no batch" in says({**good, "first_event_id": good["first_event_id"][:-1] + "9"})
-    assert "another source or batch_id" in says({**good, "source": "test", "batch_id": "a4"})
+    assert "newer than the head" in says(later)
+    assert "a different digest" in says({**good, "batch_digest": json.loads(kept.receipts[4])["batch_digest"]})
+    assert "a different length" in says({**good, "events": good["events"] + 1})
+    assert "a different length" in says({**good, "last_event_id": later["last_event_id"]})
+    assert "matches no batch" in says({**good, "first_event_id": good["first_event_id"][:-1] + "9"})
+    assert "has a different source or batch_id" in says({**good, "source": "test", "batch_id": "a4"})
     result = kept.check("--receipt", kept.put("one", json.dumps({**good, "source": "test", "batch_id": "a3"})),
                         "--receipt", kept.put("two", kept.receipts[0] + "\n\n" + kept.receipts[0]))
     assert result.returncode == 0 and json.loads(result.stdout)["head"]["receipts_ok"] == 3
@@ -297,12 +297,12 @@ def test_files_that_cannot_be_compared(kept):
         assert (result.returncode, result.stdout) == (code, ""), (result.stdout, result.stderr)
         return result.stderr
     assert "none" in fails("--receipt", str(kept.dir / "none"))
-    assert "line 2 is no receipt" in fails("--receipt", kept.put("bad", kept.receipts[0] + "\n{}\n"))
+    assert "line 2 is not a batch receipt" in fails("--receipt", kept.put("bad", kept.receipts[0] + "\n{}\n"))
     assert "holds no receipt" in fails("--receipt", kept.put("bad", ""))
     kept.put("key.pem", "no key")
     assert "no public Ed25519 key" in fails()
     kept.put("head.json", json.dumps({**kept.head, "more": 1}))
-    assert "is no signed head" in fails(key=False)
+    assert "is not a signed head" in fails(key=False)
     (kept.dir / "head.json").unlink()
     assert "head.json" in fails(key=False)
     alone = tallyman("verify", "--data", str(kept.server.data), "--receipt", str(kept.dir / "receipts"))

@@ -703,7 +703,7 @@ def test_second_server_on_the_same_directory_is_told(server, make_server):
     second.start(wait=False)
     assert second.process.wait(20) == 1
     second.process = None
-    assert "another process uses" in second.log
+    assert "another process is using" in second.log
     assert server.append(batch("still")).status == 200
 
 

@@ -63,7 +63,7 @@ def test_a_generation_that_cannot_be_read_is_told(large, workdir):
         assert time.monotonic() < end, answer.body
         time.sleep(0.05)
     assert (answer.status, answer.json["error"]) == (503, "writer_poisoned"), answer.body
-    assert "could not be made" in answer.json["message"] and "Input/output error" in answer.json["message"]
+    assert "could not be built" in answer.json["message"] and "Input/output error" in answer.json["message"]
     assert server.append(batch("b0", event(1))).status == 503
     server.kill()
     server.wrapper = plain
@@ -83,7 +83,7 @@ def test_reads_beside_it_killed_and_again(large):
         server.kill()
     server.start()
     wait_ready(server, 60)
-    assert seen > 0 or "it is made while reads are served" in server.log
+    assert seen > 0 or "rebuilding it. Reads continue" in server.log
     assert [e["event_id"] for e in replay_all(server)][-1] == ids[-1]
     for i in range(0, MIB, 5):
         answer = server.append(batch(f"b{i}", event(999)))
@@ -116,4 +116,4 @@ def test_the_verb(large):
     damaged = tallyman("reindex", "--data", str(server.data))
     assert damaged.returncode == 1 and "closed generation 0 is damaged at byte" in damaged.stderr
     nothing = tallyman("reindex", "--data", str(server.data / "not there"))
-    assert nothing.returncode == 1 and "no history there" in nothing.stderr
+    assert nothing.returncode == 1 and "no history found; check --data" in nothing.stderr

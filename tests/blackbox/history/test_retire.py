@@ -524,16 +524,16 @@ def edited(index, **change):
 
 @pytest.mark.parametrize("change, text", [
     (lambda lines: swapped(lines, 1, 2), "does not name the source's last event"),
-    (lambda lines: swapped(lines, 2, 3), "predecessor was not retired there"),
+    (lambda lines: swapped(lines, 2, 3), "predecessor was not retired at that frontier"),
     (edited(1, source="stranger"), "does not name the source's last event"),
     (edited(3, source="old"), "succeed itself"),
-    (edited(3, source="old", stream="s"), "behind its retirement"),
-    (edited(2, kind="upserted"), "that is none"),
-    (edited(2, record_key="new"), "payload is not that of its record_key"),
+    (edited(3, source="old", stream="s"), "after its retirement"),
+    (edited(2, kind="upserted"), "is not a retirement"),
+    (edited(2, record_key="new"), "payload does not match its record_key"),
     (edited(2, batch_id="groundhog/retire/old/x"), "batch_id"),
     (edited(3, kind="upserted"), "source_succeeded"),
     (edited(0, source="new"), "first event of its source"),
-    (edited(3, source="system", stream="groundhog.source_lifecycle"), "that is none"),
+    (edited(3, source="system", stream="groundhog.source_lifecycle"), "is not a retirement"),
 ])
 def test_verify_finds_what_only_the_story_tells(told_story, change, text):
     assert verify(told_story.data)["ok"]
@@ -548,7 +548,7 @@ def test_verify_finds_what_only_the_story_tells(told_story, change, text):
 def test_a_start_refuses_a_retirement_that_is_none(told_story, workdir):
     rewrite(told_story, edited(2, kind="upserted"))
     before = (told_story.data / "journal" / "tail.ndjson").read_bytes()
-    with pytest.raises(AssertionError, match="not the retirement of a source"):
+    with pytest.raises(AssertionError, match="invalid event in the retirement"):
         told_story.start()
     told_story.process = None
     assert (told_story.data / "journal" / "tail.ndjson").read_bytes() == before

@@ -402,7 +402,7 @@ def test_damage_is_told_and_the_last_backup_stays(filled, workdir):
     sound = pending.read_bytes()
     pending.write_bytes(sound[:500] + b"#" + sound[501:])
     fresh = backup(filled.server.data, workdir / "fresh", code=3)
-    assert "does not verify" in fresh and pending.name in fresh, fresh
+    assert "failed verification" in fresh and pending.name in fresh, fresh
     assert "fresh" in restore(workdir / "fresh", workdir / "none", code=1)
     pending.write_bytes(sound)
     tail = filled.server.data / "journal" / "tail.ndjson"
@@ -422,7 +422,7 @@ def test_a_backup_without_the_engines_data_never_replaces_one_with_it(filled, wo
     assert backup(filled.server, place)["engine"] == "copied"
     was = (place / "backup.json").read_bytes()
     filled.server.start()  # nobody can say what its files are while it runs: its engine is off
-    assert "the last backup has it, and stays" in backup(filled.server, place, code=1)
+    assert "the last backup includes it and is unchanged" in backup(filled.server, place, code=1)
     assert backup(filled.server, workdir / "other", code=4)["engine"] == "left_out"
     assert (place / "backup.json").read_bytes() == was
     assert (tree(place) / "engine" / "data" / "rows").read_text() == "delivered events\n"
@@ -617,8 +617,8 @@ def test_a_list_that_leads_out_of_the_directory_is_refused(filled, workdir):
 
 def test_L53_places_that_are_refused(filled, workdir):
     place, data = workdir / "backup", filled.server.data
-    assert "must not lie in each other" in backup(filled.server, data / "backup", code=2)
-    assert "must not lie in each other" in backup(filled.server, workdir, code=2)
+    assert "must not contain each other" in backup(filled.server, data / "backup", code=2)
+    assert "must not contain each other" in backup(filled.server, workdir, code=2)
     mine = workdir / "mine"
     mine.mkdir()
     (mine / "thesis.txt").write_text("x")
@@ -628,7 +628,7 @@ def test_L53_places_that_are_refused(filled, workdir):
     backup(filled.server, place)
     assert "not empty" in restore(place, data, code=2)
     assert "not empty" in restore(place, mine, code=2)
-    assert "lies in the backup" in restore(place, place / "data", code=2)
+    assert "is inside the backup" in restore(place, place / "data", code=2)
     assert not (place / "data").exists()
     assert tallyman("restore", str(place)).returncode == 2
     (workdir / "empty").mkdir()

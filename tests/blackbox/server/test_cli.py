@@ -70,8 +70,8 @@ def test_general_help_names_every_verb():
 
 
 @pytest.mark.parametrize("args, words", [
-    ([], b"a verb is missing"),
-    (["frobnicate"], b'there is no verb "frobnicate"'),
+    ([], b"a command is missing"),
+    (["frobnicate"], b'unknown command "frobnicate"'),
     (["append", "--nope", "-"], b"unknown option --nope"),
     (["append", "-"], b"--source is missing"),
     (["append", "--source", "a", "-"], b"--prefix is missing"),
@@ -85,11 +85,11 @@ def test_general_help_names_every_verb():
     (["append", "--source", "a", "--prefix", "p"], b"FILE|- is missing"),
     (["append", "--source", "a", "--prefix", "p", "--batch-events", "0", "-"], b"--batch-events: must be from 1 to 10000"),
     (["append", "--source", "a", "--prefix", "p", "--batch-events", "10001", "-"], b"--batch-events: must be"),
-    (["append", "--source", "a", "--prefix", "p", "--data", "d", "--url", "http://h", "-"], b"exclude each other"),
+    (["append", "--source", "a", "--prefix", "p", "--data", "d", "--url", "http://h", "-"], b"cannot be combined"),
     (["replay", "--after", "7"], b"--after: must be the id of an event"),
     (["replay", "--limit", "0"], b"--limit: must be from 1"),
-    (["replay", "--limit", "5", "--all"], b"exclude each other"),
-    (["replay", "--last", "5", "--limit", "5"], b"--last excludes"),
+    (["replay", "--limit", "5", "--all"], b"cannot be combined"),
+    (["replay", "--last", "5", "--limit", "5"], b"--last cannot be combined with"),
     (["replay", "--last", "5", "--url", "http://127.0.0.1:1"], b"Unix socket only"),
     (["replay", "file"], b'unexpected argument "file"'),
     (["status", "--url", "h"], b"--url: must begin with http:// or https://"),
@@ -144,7 +144,7 @@ def test_check_and_print_config(tmp_path):
     file.write_text('{\n"wrokers": 3}')
     done = run("serve", "--config", file, "--check-config")
     assert done.returncode == 2
-    assert f'{file}:2: key "wrokers": there is no such key'.encode() in done.stderr
+    assert f'{file}:2: key "wrokers": unknown setting'.encode() in done.stderr
     assert os.listdir(tmp_path) == ["token", "t.json"] or sorted(os.listdir(tmp_path)) == ["t.json", "token"]
 
 
@@ -161,7 +161,7 @@ def test_append_makes_batches(tmp_path):
         f"committed 10 events p@0 {event_id(0)}..{event_id(9)}",
         f"committed 10 events p@10 {event_id(10)}..{event_id(19)}",
         f"committed 5 events p@20 {event_id(20)}..{event_id(24)}"]
-    assert b"25 events in 3 batches: 25 stored now, 0 were there already" in done.stderr
+    assert b"25 events in 3 batches: 25 stored now, 0 already stored" in done.stderr
     assert journal.events == [event(i) for i in range(25)]
     first = fake.requests[0]
     assert (first.method, first.target) == ("POST", "/v1/events")
@@ -217,7 +217,7 @@ def test_append_grown_file(tmp_path):
         assert [line.split()[:4] for line in done.stdout.decode().splitlines()] == [
             ["duplicate", "10", "events", "p@0"], ["duplicate", "3", "events", "p@10"],
             ["committed", "10", "events", "p@13"], ["committed", "5", "events", "p@23"]]
-        assert b"28 events in 4 batches: 15 stored now, 13 were there already" in done.stderr
+        assert b"28 events in 4 batches: 15 stored now, 13 already stored" in done.stderr
         # Again, unchanged: only receipts. And grown once more.
         again = append(fake, lines(event(i) for i in range(28)), "--batch-events", "10")
         assert again.returncode == 0
@@ -340,7 +340,7 @@ def test_append_mistake_behind_a_conflict(tmp_path):
         append(fake, lines(event(i) for i in range(10)))
         done = append(fake, lines(event(i) for i in range(7)) + b"x\n", "--batch-events", "5")
     assert done.returncode == 1
-    assert b"standard input:8: an event must be a JSON object" in done.stderr
+    assert b"standard input:8: expected a JSON object" in done.stderr
 
 
 @pytest.mark.parametrize("size", [(1 << 25) - 15, 1 << 25])
@@ -349,7 +349,7 @@ def test_append_event_too_large(tmp_path, size):
         done = append(fake, lines([event(0)]) + b'{"payload":"' + b"x" * size + b'"}\n', "--batch-events", "1")
         assert batches(fake) == [("p@0", 1)]
     assert done.returncode == 1
-    assert b"standard input:2: the event is larger than the 32 MiB a request may have" in done.stderr
+    assert b"standard input:2: the object exceeds the request limit of 32 MiB" in done.stderr
 
 
 def test_append_bad_events_are_told_by_line(tmp_path):
@@ -366,24 +366,24 @@ def test_append_bad_events_are_told_by_line(tmp_path):
     assert done.stderr.decode().splitlines() == [
         "tallyman append: standard input:4: event 1: record_key is empty",
         "tallyman append: standard input:6: event 3: kind is?[31m missing",
-        "tallyman append: standard input:3-6: the batch was refused; nothing of it is stored"]
+        "tallyman append: standard input:3-6: the batch was refused; none of it was stored"]
 
 
 @pytest.mark.parametrize("answer, words", [
-    (error(400, "invalid_events", errors=[]), b"answered 400 invalid_events: the words of invalid_events"),
-    (error(400, "invalid_events"), b"answered 400 invalid_events: the words of invalid_events"),
-    (error(413, "body_too_large"), b"answered 413 body_too_large"),
-    (error(409, "source_retired"), b"answered 409 source_retired"),
-    (error(401, "unauthorized"), b"answered 401 unauthorized"),
-    (error(503, "writer_poisoned"), b"answered 503 writer_poisoned"),
-    (Reply(502, b"<html>"), b"answered 502"),
-    (Reply(302, b"", [("Location", "http://127.0.0.1:1/")]), b"answered 302"),
-    (Reply(200, b""), b"is no receipt for these events"),
-    (Reply(200, b"<html>ok</html>"), b"is no receipt for these events"),
+    (error(400, "invalid_events", errors=[]), b"returned 400 invalid_events: the words of invalid_events"),
+    (error(400, "invalid_events"), b"returned 400 invalid_events: the words of invalid_events"),
+    (error(413, "body_too_large"), b"returned 413 body_too_large"),
+    (error(409, "source_retired"), b"returned 409 source_retired"),
+    (error(401, "unauthorized"), b"returned 401 unauthorized"),
+    (error(503, "writer_poisoned"), b"returned 503 writer_poisoned"),
+    (Reply(502, b"<html>"), b"returned 502"),
+    (Reply(302, b"", [("Location", "http://127.0.0.1:1/")]), b"returned 302"),
+    (Reply(200, b""), b"is not a receipt for these events"),
+    (Reply(200, b"<html>ok</html>"), b"is not a receipt for these events"),
     (Reply(200, {"status": "committed", "batch_digest": "d", "first_event_id": "a", "last_event_id": "b", "events": 4}),
-     b"is no receipt for these events"),
+     b"is not a receipt for these events"),
     (Reply(200, {"status": "queued", "batch_digest": "d", "first_event_id": "a", "last_event_id": "b", "events": 3}),
-     b"is no receipt for these events"),
+     b"is not a receipt for these events"),
 ])
 def test_append_refused(tmp_path, answer, words):
     with Fake(lambda r: answer, tmp_path) as fake:
@@ -405,7 +405,7 @@ def test_append_waits_when_the_server_is_busy(tmp_path):
     assert done.returncode == 0, done.stderr
     assert len(fake.requests) == 3
     assert 3 <= took < 10
-    assert f"append: {tmp_path}/tallyman.sock is busy; trying again in 2 s".encode() in done.stderr
+    assert f"append: {tmp_path}/tallyman.sock is busy; retrying in 2 s".encode() in done.stderr
     assert len({r.body for r in fake.requests}) == 1
 
 
@@ -415,7 +415,7 @@ def test_append_does_not_wait_for_ever(tmp_path):
         done = append(fake, lines([event(0)]), "--retry", "3")
         assert time.monotonic() - start < 3  # 60 s cannot fit in
         assert done.returncode == 1
-        assert b"answered 429 overloaded" in done.stderr
+        assert b"returned 429 overloaded" in done.stderr
         assert len(fake.requests) == 1
     os.unlink(tmp_path / "tallyman.sock")
     with Fake(lambda r: error(429, "overloaded"), tmp_path) as fake:
@@ -453,7 +453,7 @@ def test_append_lost_for_good(tmp_path):
         done = append(fake, lines([event(0)]), "--retry", "4")
         assert 5 <= len(fake.requests) < 20
     assert done.returncode == 1
-    assert b"; trying again in 1 s" in done.stderr
+    assert b"; retrying in 1 s" in done.stderr
     assert b"whether this batch is stored is not known, run the same command again" in done.stderr
 
 
@@ -472,7 +472,7 @@ def test_tls_that_fails_is_told_at_once():
         done = run("replay", "--url", fake.options[1].replace("http:", "https:"))
         assert time.monotonic() - start < 5
     assert done.returncode == 1
-    assert b"no server answers at https://127.0.0.1:" in done.stderr
+    assert b"cannot reach the server at https://127.0.0.1:" in done.stderr
     assert b"SSL" in done.stderr
 
 
@@ -482,7 +482,7 @@ def test_append_silent_server(tmp_path):
         done = append(fake, lines([event(0)]), "--timeout", "1", "--retry", "0")
         assert 1 <= time.monotonic() - start < 5
     assert done.returncode == 1
-    assert b"tallyman.sock: no answer in time; " in done.stderr
+    assert b"tallyman.sock: the request timed out; " in done.stderr
     assert b"whether this batch is stored is not known" in done.stderr
 
 
@@ -515,10 +515,10 @@ def test_no_server_is_told_at_once(tmp_path):
         done = run(*args, input=lines([event(0)]))
         assert done.returncode == 1
         assert time.monotonic() - start < 5
-        assert f"no server answers at {tmp_path}/tallyman.sock (No such file or directory)".encode() in done.stderr
+        assert f"cannot reach the server at {tmp_path}/tallyman.sock (No such file or directory)".encode() in done.stderr
     done = run("replay", "--url", "http://127.0.0.1:1")
     assert done.returncode == 1
-    assert b"no server answers at http://127.0.0.1:1" in done.stderr
+    assert b"cannot reach the server at http://127.0.0.1:1" in done.stderr
 
 
 def test_data_directory_of_environment(tmp_path):
@@ -554,7 +554,7 @@ def test_token(tmp_path):
         assert done.returncode == 0
         done = append(fake, lines([event(0)]), env={"TALLYMAN_TOKEN": "wrong-" + secret})
         assert done.returncode == 1
-        assert b"answered 401 unauthorized" in done.stderr
+        assert b"returned 401 unauthorized" in done.stderr
         assert secret.encode() not in done.stderr + done.stdout
         assert append(fake, lines([event(0)])).returncode == 1
     done = append(fake, lines([event(0)]), "--token-file", file, "--retry", "0")  # nobody there any more
@@ -678,27 +678,27 @@ WHOLE = page([0, 1, 2], event_id(2), event_id(2))
 
 
 @pytest.mark.parametrize("data, shown, words", [
-    (lines([stored(0), stored(1)]), 2, f"the answer was cut; go on with --after {event_id(1)}"),
-    (WHOLE[:-1], 3, "the answer was cut"),
-    (WHOLE[:-40], 3, "the answer was cut"),
-    (WHOLE[:len(lines([stored(0)])) + 30], 1, f"the answer was cut; go on with --after {event_id(0)}"),
-    (b"", 0, "the answer was cut"),
+    (lines([stored(0), stored(1)]), 2, f"the response was truncated; continue with --after {event_id(1)}"),
+    (WHOLE[:-1], 3, "the response was truncated"),
+    (WHOLE[:-40], 3, "the response was truncated"),
+    (WHOLE[:len(lines([stored(0)])) + 30], 1, f"the response was truncated; continue with --after {event_id(0)}"),
+    (b"", 0, "the response was truncated"),
     (lines([stored(0), {"type": "error", "error": "generation_corrupt", "message": "block 7"}]), 1,
-     f"generation_corrupt: block 7; go on with --after {event_id(0)}"),
+     f"generation_corrupt: block 7; continue with --after {event_id(0)}"),
     (lines([stored(1), stored(0)]), 1, "not in order"),
     (lines([stored(1), stored(1)]), 1, "not in order"),
-    (lines([stored(0), {"type": "new"}]), 1, "is no event"),
-    (lines([stored(0), {"n": 1}]), 1, "is no event"),
-    (lines([stored(0)]) + b"<html>\n", 1, "is no event"),
+    (lines([stored(0), {"type": "new"}]), 1, "is not an event"),
+    (lines([stored(0), {"n": 1}]), 1, "is not an event"),
+    (lines([stored(0)]) + b"<html>\n", 1, "is not an event"),
     (lines([{**stored(0), "event_id": "7"}]), 0, "malformed event id"),
     (lines([{"type": "page", "next_after": "x"}]), 0, "malformed event id"),
-    (WHOLE + lines([stored(3)]), 3, "goes on behind its last record"),
-    (WHOLE + b'{"batch_id"', 3, "the answer was cut"),
-    (page([0], event_id(0), event_id(9)), 2, "does not move on"),
+    (WHOLE + lines([stored(3)]), 3, "response continues after its last record"),
+    (WHOLE + b'{"batch_id"', 3, "the response was truncated"),
+    (page([0], event_id(0), event_id(9)), 2, "cursor did not advance"),
 ], ids=range(16))
 def test_replay_answers_that_cannot_be_believed(tmp_path, data, shown, words):
     answers = [Reply(200, data)]
-    if "move on" in words:
+    if "advance" in words:
         answers.append(Reply(200, page([1], event_id(0), event_id(9))))
     with Fake(lambda r: answers.pop(0), tmp_path) as fake:
         done = run("replay", *fake.options)
@@ -719,7 +719,7 @@ def test_replay_lost_connection(tmp_path, encoding):
         assert len(fake.requests) == 1
     assert done.returncode == 1
     assert done.stdout == lines([stored(0), stored(1)])
-    assert f"go on with --after {event_id(1)}".encode() in done.stderr
+    assert f"continue with --after {event_id(1)}".encode() in done.stderr
 
 
 def test_replay_waits_for_a_slow_server(tmp_path):
@@ -747,7 +747,7 @@ def test_replay_refused(tmp_path):
         done = run("replay", *fake.options, "--source", "x")
         assert len(fake.requests) == 1
     assert (done.returncode, done.stdout) == (1, b"")
-    assert b"answered 400 invalid_request" in done.stderr
+    assert b"returned 400 invalid_request" in done.stderr
 
 
 def test_replay_repeats_before_the_first_byte(tmp_path):
@@ -803,17 +803,17 @@ def test_streams_of_a_source(tmp_path):
 
 
 @pytest.mark.parametrize("answer, words", [
-    (Reply(200, {"v": 1}), b"is no list of streams"),
+    (Reply(200, {"v": 1}), b"is not a list of streams"),
     (Reply(200, {"streams": [{"source": "a"}], "next_after": None, "snapshot_through_event_id": None}),
-     b"is no list of streams"),
-    (Reply(200, {"streams": {}, "next_after": None, "snapshot_through_event_id": None}), b"is no list of streams"),
+     b"is not a list of streams"),
+    (Reply(200, {"streams": {}, "next_after": None, "snapshot_through_event_id": None}), b"is not a list of streams"),
     (Reply(200, b'{"streams": [{"source":"a","stream":"b","event_count":1,"frontier_event_id":"c"} x]}'),
-     b"is no list of streams"),
-    (Reply(200, {"streams": [], "next_after": 5, "snapshot_through_event_id": None}), b"is no list of streams"),
-    (Reply(200, {"streams": [], "next_after": "x" * 300, "snapshot_through_event_id": None}), b"is no list of streams"),
-    (Reply(200, {"streams": [], "next_after": None}), b"is no list of streams"),
-    (Reply(200, {"streams": [], "next_after": "a/b", "snapshot_through_event_id": None}), b"does not move on"),
-    (error(400, "stream_anchor_unavailable"), b"answered 400 stream_anchor_unavailable"),
+     b"is not a list of streams"),
+    (Reply(200, {"streams": [], "next_after": 5, "snapshot_through_event_id": None}), b"is not a list of streams"),
+    (Reply(200, {"streams": [], "next_after": "x" * 300, "snapshot_through_event_id": None}), b"is not a list of streams"),
+    (Reply(200, {"streams": [], "next_after": None}), b"is not a list of streams"),
+    (Reply(200, {"streams": [], "next_after": "a/b", "snapshot_through_event_id": None}), b"cursor did not advance"),
+    (error(400, "stream_anchor_unavailable"), b"returned 400 stream_anchor_unavailable"),
 ])
 def test_streams_answers_that_cannot_be_believed(tmp_path, answer, words):
     with Fake(lambda r: answer, tmp_path) as fake:
@@ -860,13 +860,13 @@ def test_status_of_a_server_in_trouble(tmp_path, options):
         state["journal"].update(poisoned=False, no_space=True, cause="12 MiB left")
         done = run("status", *fake.options, *options)
         assert done.returncode == 0
-        assert b"out of space, intake waits: 12 MiB left" in done.stderr
+        assert b"out of space and refuses writes: 12 MiB left" in done.stderr
 
 
 @pytest.mark.parametrize("answer, words", [
-    (Reply(200, b'{"journal":{"bytes":1,x}}'), b"is no status"),
-    (Reply(200, b"[]"), b"is no status"), (Reply(200, b'{"a":'), b"is no status"), (error(404, "not_found"), b"answered 404"),
-    (Reply(200, b"x" * (17 << 20)), b"larger than this program takes"),
+    (Reply(200, b'{"journal":{"bytes":1,x}}'), b"is not a status"),
+    (Reply(200, b"[]"), b"is not a status"), (Reply(200, b'{"a":'), b"is not a status"), (error(404, "not_found"), b"returned 404"),
+    (Reply(200, b"x" * (17 << 20)), b"exceeds this client's size limit"),
 ])
 def test_status_answers_that_cannot_be_believed(tmp_path, answer, words):
     with Fake(lambda r: answer, tmp_path) as fake:

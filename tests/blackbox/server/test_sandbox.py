@@ -110,7 +110,7 @@ def test_a_kernel_without_it(make_server, workdir):
     said = status(server)["sandbox"]
     assert (said["wanted"], said["landlock"], said["seccomp"]) == (True, 0, False)
     assert said["detail"] == "Landlock: Operation not supported; seccomp: Invalid argument"
-    assert "warn serve: the sandbox is not whole: Landlock: Operation not supported" in server.log
+    assert "warn serve: the sandbox is incomplete: Landlock: Operation not supported" in server.log
     assert server.append(batch("b")).status == 200
     assert server.stop() == 0
 

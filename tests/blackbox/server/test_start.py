@@ -40,7 +40,7 @@ def stopped(make_server):
 
 @pytest.mark.parametrize("place, words", [
     ("file", "Not a directory"), ("file/below", "Not a directory"), ("missing/below", "No such file or directory"),
-    ("/proc/tallyman", "No such file or directory"), ("x" * 256, "make directory")])
+    ("/proc/tallyman", "No such file or directory"), ("x" * 256, "create directory")])
 def test_a_place_that_cannot_be_a_directory(make_server, workdir, place, words):
     (workdir / "file").write_text("mine")
     server = make_server(name=place, start=False)
@@ -62,7 +62,7 @@ def test_L53_the_lock_is_honoured_whoever_holds_it(stopped):
     before = contents(stopped.data)
     with open(stopped.data / "lock", "rb") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
-        assert "another process uses" in refused(stopped)
+        assert "another process is using" in refused(stopped)
         assert contents(stopped.data) == before
     stopped.start()
     assert len(replay_all(stopped)) == 4
@@ -116,8 +116,8 @@ def overlapping(data):
 
 
 @pytest.mark.parametrize("spoil, words", [
-    (without_manifest, "manifest.jsonl is missing but there are events"), (future_format, "does not know"),
-    (sealed, "Parquet segments are not supported: segments/x.parquet"), (foreign_manifest, "not a format record"), (stray_name, "no generation's name"),
+    (without_manifest, "manifest.jsonl is missing but there are events"), (future_format, "does not support"),
+    (sealed, "Parquet segments are not supported: segments/x.parquet"), (foreign_manifest, "not a format record"), (stray_name, "not a valid generation name"),
     (without_tail, "tail.ndjson is missing"), (overlapping, "overlap")])
 def test_L14_what_it_does_not_understand_it_does_not_touch(stopped, spoil, words):
     """Proves: a directory of which more than one history could be read is refused with exit 1 and stays as it is, byte for byte."""
@@ -169,7 +169,7 @@ def test_L25_damage_that_comes_while_the_server_runs(make_server, workdir):
     assert (last["type"], last["error"]) == ("error", "internal_error")
     assert len(server.get(f"/v1/events?limit=1000&after={hurt.stem[37:]}").json["events"]) > 0
     followed = server.cli("follow", "--until-caught-up", "--retry", "0", check=1)
-    assert "replay_failed; go on with --after" in followed.stderr
+    assert "replay_failed; continue with --after" in followed.stderr
     assert len(server.cli("replay", "--last", "5", check=0).stdout.splitlines()) == 5
     for again in (batch(id_there, *events), batch(id_there, event(2))):
         answer = server.append(again)

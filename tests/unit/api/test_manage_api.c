@@ -364,7 +364,7 @@ static void test_no_store(void **state)
 
     k->manage.store = NULL;
     expect(k, "", "GET " P, NULL, 200, "{\"projects\":[]}");
-    expect(k, "", "POST " P, "{\"id\":\"a\"}", 404, "there is no queue here");
+    expect(k, "", "POST " P, "{\"id\":\"a\"}", 404, "the event queue is not available");
     expect(k, "", "GET " P "/a", NULL, 404, "there is no such project");
     expect(k, "tms_x", "GET " P, NULL, 401, "unauthorized");
     expect(k, "", "GET /readyz", NULL, 200, "ready");

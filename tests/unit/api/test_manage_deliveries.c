@@ -143,11 +143,12 @@ static void test_refused(void **state)
 {
     static const struct {
         const char *query, *text;
-    } table[] = {{"?limit=0", "limit must be"},       {"?limit=1001", "limit must be"},
-                 {"?limit=x", "limit must be"},       {"?state=lost", "state: there are pending"},
-                 {"?state=", "state: there are"},     {"?after=7", "no cursor of this list"},
-                 {"?after=v-1", "no cursor"},         {"?x=1", "unknown query parameter"},
-                 {"?limit=1&limit=2", "given twice"}, {"?limit=%zz", "malformed"}};
+    } table[] = {
+        {"?limit=0", "limit must be"},        {"?limit=1001", "limit must be"},
+        {"?limit=x", "limit must be"},        {"?state=lost", "state: must be one of pending"},
+        {"?state=", "state: must be one of"}, {"?after=7", "invalid cursor for this list"},
+        {"?after=v-1", "invalid cursor"},     {"?x=1", "unknown query parameter"},
+        {"?limit=1&limit=2", "given twice"},  {"?limit=%zz", "malformed"}};
     struct kit *k = *state;
     char line[100], token[KEY_TEXT_MAX + 1], key[24];
     char plain[KEY_TEXT_MAX + 1], reader[KEY_TEXT_MAX + 1], admin[KEY_TEXT_MAX + 1];

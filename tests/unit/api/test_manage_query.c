@@ -298,18 +298,19 @@ static void test_refusals(void **state)
         {"{\"sql\":\"six rows\"}", 422, "the result has more than 5 rows"},
         {"{\"sql\":\"six csv\",\"format\":\"csv\"}", 422, "the result has more than 5 rows"},
         {"{\"sql\":\"six lines\",\"format\":\"ndjson\"}", 422, "the result has more than 5 rows"},
-        {"{\"sql\":\"other format\"}", 400, "leave FORMAT"},
-        {"{\"sql\":\"no json\"}", 400, "leave FORMAT"},
-        {"{\"sql\":\"half json\"}", 400, "leave FORMAT"},
-        {"{\"sql\":\"no rows\"}", 400, "leave FORMAT"},
+        {"{\"sql\":\"other format\"}", 400, "remove FORMAT"},
+        {"{\"sql\":\"no json\"}", 400, "remove FORMAT"},
+        {"{\"sql\":\"half json\"}", 400, "remove FORMAT"},
+        {"{\"sql\":\"no rows\"}", 400, "remove FORMAT"},
         {"{\"sql\":\"late\",\"format\":\"ndjson\"}", 400, "Code: 395. DB::Exception: thrown."},
         {"{\"sql\":\"closed\"}", 503,
          "{\"error\":\"engine_unavailable\",\"message\":\"Code: 344. DB::Exception: the self-test "
          "has "
          "not passed (starting: it was killed)\",\"code\":344}"},
         {"{\"sql\":\"plain\"}", 503, "\"no words of ClickHouse's (starting: it was killed)\""},
-        {"{\"sql\":\"silent\"}", 503, "refused without a word"},
-        {"{\"sql\":\"cut\"}", 503, "the analytics engine broke off (starting: it was killed)"},
+        {"{\"sql\":\"silent\"}", 503, "rejected the query without an error message"},
+        {"{\"sql\":\"cut\"}", 503,
+         "the analytics engine closed the connection during the query (starting: it was killed)"},
     };
     struct kit *k = *state;
 
@@ -351,7 +352,7 @@ static void receive_many(int *fd, size_t n, unsigned *good, unsigned *refused)
         *refused += r.status == 429 ? 1 : 0;
         if (r.status == 429) {
             expect_in(&r, "Retry-After: 1\r\n");
-            expect_in(&r, "too many queries are under way");
+            expect_in(&r, "too many queries are in progress");
         }
         reply_free(&r);
     }
@@ -450,15 +451,15 @@ static void test_no_engine(void **state)
 
     engine_stop();
     expect(k, "", QUERY, "{\"sql\":\"one\"}", 503,
-           "the analytics engine does not answer (starting: it was killed)");
+           "the analytics engine is not responding; see tallyman status (starting: it was killed)");
     k->manage.engine_status = NULL;
     expect(k, "", QUERY, "{\"sql\":\"one\"}", 503,
-           "\"message\":\"the analytics engine does not answer\"");
+           "\"message\":\"the analytics engine is not responding; see tallyman status\"");
     k->manage.query.engine_socket = NULL;
     expect(k, "", QUERY, "{\"sql\":\"one\"}", 503,
-           "\"message\":\"there is no analytics engine here\"");
+           "\"message\":\"the analytics engine is not available; see tallyman status\"");
     k->manage.query.outside = true;
-    expect(k, "", QUERY, "{\"sql\":\"one\"}", 503, "queries go to that ClickHouse itself");
+    expect(k, "", QUERY, "{\"sql\":\"one\"}", 503, "query it directly");
     engine_start(k->dir);
 }
 

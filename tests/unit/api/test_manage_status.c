@@ -399,8 +399,8 @@ static void test_a_poisoned_store(void **state)
     kit_key(k, "demo", "\"events:read\"", key, id);
     arm(OS_CALL_fdatasync, EIO, false);
     expect(k, "", "POST /api/v1/projects", "{\"id\":\"a\"}", 503,
-           "{\"error\":\"store_poisoned\",\"message\":\"the store takes no writes until a restart; "
-           "the outcome is not known\"}");
+           "{\"error\":\"store_poisoned\",\"message\":\"the store accepts no writes until the "
+           "server restarts; the outcome is not known\"}");
     assert_int_equal(faults_fired(), 1);
     expect(
         k, "-", "GET /readyz", NULL, 503,

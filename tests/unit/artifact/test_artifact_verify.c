@@ -65,8 +65,8 @@ static void nobody_knows_of_the_bytes(void **state)
         "for a while, to a hundred bytes");
     assert_int_equal(verify(w), 0);
     same_lines(w, w->told,
-               "receipt %A: its bytes are not here, and " DELIVERY_FILE
-               " cannot be asked\n" DELIVERY_FILE ": *");
+               "receipt %A: its local file is missing, and " DELIVERY_FILE
+               " cannot be queried\n" DELIVERY_FILE ": *");
 }
 
 static void receipts_are_none(void **state)
@@ -76,7 +76,7 @@ static void receipts_are_none(void **state)
     put(w, "receipts/nobody.json", "{}");
     expect(w, "receipt*\nreceipt*", "");
     assert_non_null(strstr(w->told, ": the receipt is no JSON object"));
-    assert_non_null(strstr(w->told, "receipts/nobody.json: its name is no object id"));
+    assert_non_null(strstr(w->told, "receipts/nobody.json: its name is not an object id"));
     assert_int_equal(w->result.violations, 2);
 }
 
@@ -95,7 +95,7 @@ static void an_info_is_damaged(void **state)
 {
     struct world *w = *state;
     edit(w, "uploads/%A.info", "\"Size\":2097157", "\"Size\":2097158");
-    expect(w, "receipt %A: its .info declares other bytes", "");
+    expect(w, "receipt %A: its .info declares different content", "");
     edit(w, "uploads/%A.info", "\"Size\":2097158", "\"Size\":2097157");
     edit(w, "uploads/%A.info", "file 1.bin", "fine 1.bin");
     expect(w, "package %K: its manifest contradicts the receipt", "");
@@ -157,7 +157,7 @@ static void sidecars_are_damaged(void **state)
 {
     struct world *w = *state;
     flip(w, "packages/%K.manifest.jsonl", 10);
-    expect(w, "package %K: its manifest is not the one planned", "");
+    expect(w, "package %K: its manifest does not match its plan", "");
     flip(w, "packages/%K.manifest.jsonl", 10);
     expect(w, "", "");
     move(w, "packages/%K.manifest.jsonl", "packages/%L.manifest.jsonl");
@@ -167,7 +167,7 @@ static void sidecars_are_damaged(void **state)
     flip(w, "packages/%K.plan.json", 30);
     expect(w,
            "package %K: its plan*\n" DELIVERY_FILE
-           ": package %K: its plan is not the one in its file",
+           ": package %K: its indexed plan does not match its plan file",
            "");
     drop(w, "packages/%K.plan.json");
     expect(w, DELIVERY_FILE ": package %K is sealed, but packages/%K.plan.json is missing",
@@ -179,7 +179,7 @@ static void a_plan_is_anothers(void **state)
     struct world *w = *state;
     move(w, "packages/%K.plan.json", "packages/%L.plan.json");
     expect(w,
-           "package %L: its plan is that of %K\n" DELIVERY_FILE
+           "package %L: its plan belongs to %K\n" DELIVERY_FILE
            ": package %K is sealed, but packages/%K.plan.json is missing",
            "packages/%K.manifest.jsonl");
 }
@@ -223,9 +223,9 @@ static void rows_contradict(void **state)
         {"UPDATE packages SET package_id = 'odd' WHERE package_id = '%K';"
          "UPDATE package_members SET package_id = 'odd' WHERE package_id = '%K';"
          "UPDATE deliveries SET package_id = 'odd' WHERE package_id = '%K'",
-         "package odd: its id is none"},
+         "package odd: its id is invalid"},
         {"UPDATE packages SET plan = 'odd' WHERE package_id = '%K'",
-         "package %K: its plan is not the one in its file"},
+         "package %K: its indexed plan does not match its plan file"},
         {"PRAGMA ignore_check_constraints=ON; UPDATE deliveries SET state = 'lost'",
          "delivery of package %K: no such state: lost\n"
          "delivery of package %K: its state and its times contradict"},
@@ -417,10 +417,10 @@ static void proofs_are_damaged(void **state)
     expect(w, "", "proofs/.part-%K.json");
     drop(w, "proofs/.part-%K.json");
     move(w, "proofs/%K.json", "proofs/%L.json");
-    expect(w, "proof %L: it is the proof of another package", "");
+    expect(w, "proof %L: the proof belongs to another package", "");
     move(w, "proofs/%L.json", "proofs/%K.json");
     cut(w, "proofs/%K.json", 100);
-    expect(w, "proof %K: it is no proof of this program", "");
+    expect(w, "proof %K: not a valid delivery proof", "");
     drop(w, "proofs/%K.json");
     prove(w);
     /* The proof says another time of acceptance than the receipt. */

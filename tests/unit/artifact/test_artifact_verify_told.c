@@ -37,7 +37,7 @@ static int run(void *ctx, struct err *e)
     *e = w->e;
     if (r == 0 && strcmp(w->told, usual) != 0) {
         /* Told as a violation, which says that it is none of the file's own. */
-        if (strstr(w->told, DELIVERY_FILE " cannot be asked") != NULL) {
+        if (strstr(w->told, DELIVERY_FILE " cannot be queried") != NULL) {
             /* whatever it was that failed */
             return err_set(e, ERR_NO_MEMORY, "SQLite code 266: %.300s", w->told);
         }
@@ -389,10 +389,10 @@ static void test_odd_merged(void **state)
         const char *remnant; /* tail; NULL: none */
     } cases[] = {
         {NO_MANIFEST, NULL, DELIVERY_PLAN_TAIL},
-        {OTHER_MANIFEST, "its manifest is not the one of its plan", NULL},
+        {OTHER_MANIFEST, "its manifest does not match its plan", NULL},
         {NO_PAYLOAD, NULL, DELIVERY_PLAN_TAIL},
         {SHORT, "its payload has ", NULL},
-        {FLIPPED, "its payload is not the one planned", NULL},
+        {FLIPPED, "its payload does not match its plan", NULL},
         {OTHER_TIME, "its manifest contradicts receipt ", NULL},
         {NO_RECEIPT, "there is no receipt ", NULL},
         {BAD_RECEIPT, NULL, NULL},

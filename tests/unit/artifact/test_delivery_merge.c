@@ -276,7 +276,7 @@ static void test_loaded(void **state)
     delivery_plan_put(&text, &plan);
     put_file(DELIVERY_PLAN_TAIL, buf_slice(&text));
     assert_int_equal(load(), ERR_CORRUPT);
-    assert_string_equal(e.text, "its plan does not fit its members");
+    assert_string_equal(e.text, "its plan does not match its members");
     plan.file[0].size--;
     buf_clear(&text);
     delivery_plan_put(&text, &plan);

@@ -215,7 +215,7 @@ static void test_hole_7_9_members_that_cannot_be_in_it(void **state)
     assert_int_equal(job.bad[0].member, 0);
     assert_non_null(strstr(job.bad[0].way_out, "park identity"));
     assert_int_equal(job.bad[1].member, 1);
-    assert_non_null(strstr(job.bad[1].text, "BLAKE3 is another one"));
+    assert_non_null(strstr(job.bad[1].text, "the BLAKE3 digest differs"));
     assert_non_null(strstr(job.bad[1].way_out, "original bytes"));
     assert_int_equal(job.bad[2].member, 3);
     assert_non_null(strstr(job.bad[2].text, "missing"));
@@ -232,7 +232,7 @@ static void test_hole_7_9_members_that_cannot_be_in_it(void **state)
     assert_int_equal(build(&e), ERR_CORRUPT);
     assert_int_equal(job.bad_count, 3);
     assert_int_equal(job.bad[2].member, 2);
-    assert_non_null(strstr(job.bad[2].text, "another size"));
+    assert_non_null(strstr(job.bad[2].text, "size differs"));
     model_free(m);
     declare(2);
     m = new_disk();

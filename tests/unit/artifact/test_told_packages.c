@@ -470,7 +470,7 @@ static void test_load_of_another(void **state)
                   path_of(DELIVERY_PACKAGES, other, DELIVERY_PLAN_TAIL)),
         0);
     assert_int_equal(package_load(AKIT_DIR, other, &p, &m, &e), ERR_CORRUPT);
-    assert_string_equal(e.text, "it is the plan of another package");
+    assert_string_equal(e.text, "the plan belongs to another package");
     model_free(world.m);
 }
 

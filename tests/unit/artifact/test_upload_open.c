@@ -373,7 +373,7 @@ static void test_what_is_no_receipt(void **state)
         kit_write(kit_path("receipts", foreign_id, ".json"), texts[i], strlen(texts[i]));
         assert_int_equal(receipt_load(kit_us, slice_cstr(foreign_id), &receipt, &kit_err),
                          ERR_CORRUPT);
-        assert_null(strstr(kit_err.text, "another upload's"));
+        assert_null(strstr(kit_err.text, "belongs to another upload"));
         assert_int_equal(upload_open(kit_us, slice_cstr(foreign_id), &u, &kit_err), ERR_CORRUPT);
     }
     struct slice good = SLICE(R1 R2 R3 "\"size_bytes\":5,\"accepted_at\":7}");

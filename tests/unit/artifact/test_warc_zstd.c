@@ -152,9 +152,9 @@ static void test_frames_refused(void **state)
     struct buf b = {0};
 
     (void)state;
-    expect(&b, 0, "there is no record");
+    expect(&b, 0, "the file has no records");
     put_text(&b, "");
-    expect(&b, 0, "there is no record");
+    expect(&b, 0, "the file has no records");
     put_skippable(&b, 1, "note");
     put_text(&b, GOOD);
     expect(&b, 0, "first frame");
@@ -168,12 +168,12 @@ static void test_frames_refused(void **state)
     put_frame(&b, GOOD, sizeof GOOD - 1, (struct how){.no_checksum = true});
     expect(&b, 0, "no content checksum");
     put_frame(&b, GOOD, sizeof GOOD - 1, (struct how){.no_size = true});
-    expect(&b, 0, "how long its content is");
+    expect(&b, 0, "declare its content size");
     buf_put_cstr(&b, GOOD);
-    expect(&b, 0, "no Zstandard frame");
+    expect(&b, 0, "expected a Zstandard frame");
     put_text(&b, GOOD);
     buf_put(&b, "\x27\xb5\x2f\xfd", 4); /* version 0.7 */
-    expect(&b, 0, "no Zstandard frame");
+    expect(&b, 0, "expected a Zstandard frame");
     put_text(&b, GOOD);
     buf_put(&b, "\0", 1);
     expect(&b, 0, "inside a frame");
@@ -195,7 +195,7 @@ static void test_descriptor(void **state)
     expect(&b, 0, "reserved bit");
     put_text(&b, GOOD);
     b.ptr[4] = (char)(b.ptr[4] | 0x01);
-    expect(&b, 0, "names a dictionary");
+    expect(&b, 0, "requires a dictionary");
 }
 
 static void test_window(void **state)
@@ -279,23 +279,23 @@ static void test_records(void **state)
         {RECORD("1.1", "A: b\r\n", ""), "no Content-Length"},
         {RECORD("1.1", "", ""), "no Content-Length"},
         {RECORD("1.1", "Content-Length: 0\r\ncontent-length: 0\r\n", ""), "two Content-Length"},
-        {RECORD("1.1", "Content-Length: \r\n", ""), "not one number"},
-        {RECORD("1.1", "Content-Length: \r\nA: b\r\n", ""), "not one number"},
-        {RECORD("1.1", "Content-Length: +0\r\n", ""), "not one number"},
-        {RECORD("1.1", "Content-Length: -1\r\n", ""), "not one number"},
-        {RECORD("1.1", "Content-Length: 0x0\r\n", ""), "not one number"},
-        {RECORD("1.1", "Content-Length: 1 2\r\n", "x"), "not one number"},
-        {RECORD("1.1", "Content-Length: 1\r\n 2\r\n", "x"), "not one number"},
+        {RECORD("1.1", "Content-Length: \r\n", ""), "not a single number"},
+        {RECORD("1.1", "Content-Length: \r\nA: b\r\n", ""), "not a single number"},
+        {RECORD("1.1", "Content-Length: +0\r\n", ""), "not a single number"},
+        {RECORD("1.1", "Content-Length: -1\r\n", ""), "not a single number"},
+        {RECORD("1.1", "Content-Length: 0x0\r\n", ""), "not a single number"},
+        {RECORD("1.1", "Content-Length: 1 2\r\n", "x"), "not a single number"},
+        {RECORD("1.1", "Content-Length: 1\r\n 2\r\n", "x"), "not a single number"},
         {RECORD("1.1", "Content-Length: 9223372036854775808\r\n", ""), "2^63"},
         {RECORD("1.1", "Content-Length: 99999999999999999999\r\n", ""), "2^63"},
-        {RECORD("1.1", " folded\r\nContent-Length: 0\r\n", ""), "begins with a blank"},
+        {RECORD("1.1", " folded\r\nContent-Length: 0\r\n", ""), "begins with white space"},
         {RECORD("1.1", ": b\r\nContent-Length: 0\r\n", ""), "name is empty"},
-        {RECORD("1.1", "A : b\r\nContent-Length: 0\r\n", ""), "blank beside"},
+        {RECORD("1.1", "A : b\r\nContent-Length: 0\r\n", ""), "surrounding white space"},
         {RECORD("1.1", "no colon\r\nContent-Length: 0\r\n", ""), "no colon"},
         {RECORD("1.1", "\nContent-Length: 0\r\n", ""), "no colon"},
         {RECORD("1.1", "A: b\nContent-Length: 0\r\n", ""), "without CR"},
-        {RECORD("1.1", "A: b\rc\r\nContent-Length: 0\r\n", ""), "CR stands alone"},
-        {RECORD("1.1", "Content-Length: 0\r\n\rx", ""), "CR stands alone"},
+        {RECORD("1.1", "A: b\rc\r\nContent-Length: 0\r\n", ""), "CR is not followed by LF"},
+        {RECORD("1.1", "Content-Length: 0\r\n\rx", ""), "CR is not followed by LF"},
         {RECORD("1.1", "Content-Length: 4\r\n", "hello"), "not followed by"},
         {"WARC/1.1\r\nContent-Length: 1\r\n\r\nx\r\n\n\n", "not followed by"},
         {RECORD("1.1", "Content-Length: 6\r\n", "hello"), "not followed by"},

@@ -145,25 +145,25 @@ static void test_mistakes(void **state)
         {"{}\n\n{\"a\":}\n{}", 1, "standard input:3: "},
         {"{}\n{\"a\":1,\"a\":2}\n", 1, "standard input:2: "},
         {"{}\n{\"a\":1}, {\"b\":2}\n", 2, "standard input:2: "},
-        {"{}\n{\"a\":\n{}\n{}\n", 1, "standard input:2: this event is incomplete"},
+        {"{}\n{\"a\":\n{}\n{}\n", 1, "standard input:2: this object is incomplete"},
         {"{}\n{\"a\":1", 1, "standard input:2: "},
-        {"{}\n[1]\n", 1, "standard input:2: an event must be a JSON object"},
-        {"{}\n\"x\"\n", 1, "standard input:2: an event must be a JSON object"},
-        {"5", 0, "standard input:1: an event must be a JSON object"},
-        {"\xef\xbb\xbf{\n}\n5", 1, "standard input:3: an event must be a JSON object"},
+        {"{}\n[1]\n", 1, "standard input:2: expected a JSON object"},
+        {"{}\n\"x\"\n", 1, "standard input:2: expected a JSON object"},
+        {"5", 0, "standard input:1: expected a JSON object"},
+        {"\xef\xbb\xbf{\n}\n5", 1, "standard input:3: expected a JSON object"},
         {"{\"a\":\"\xff\"}", 0, "standard input:1: "},
         {"{\"a\":9007199254740993}", 0, "standard input:1: "},
         {"[", 0, "standard input:1: the file ends inside the array"},
         {"[{}\n", 1, "standard input:2: the file ends inside the array"},
         {"[{},\n", 1, "standard input:2: the file ends inside the array"},
-        {"[{},\n{\"a\":[}", 1, "standard input:2: the file ends inside this event"},
+        {"[{},\n{\"a\":[}", 1, "standard input:2: the file ends inside this object"},
         {"[{},\n{\"a\":\"\n", 1, "standard input:2: the line ends inside a string"},
-        {"[{}\n{}]", 1, "standard input:2: expected ',' or ']' behind an event"},
-        {"[{},]", 1, "standard input:1: an event must be a JSON object"},
-        {"[,{}]", 0, "standard input:1: an event must be a JSON object"},
-        {"[1]", 0, "standard input:1: an event must be a JSON object"},
-        {"[{}]\n\n{}", 1, "standard input:3: text behind the array"},
-        {"[{}]]", 1, "standard input:1: text behind the array"},
+        {"[{}\n{}]", 1, "standard input:2: expected ',' or ']' after an object"},
+        {"[{},]", 1, "standard input:1: expected a JSON object"},
+        {"[,{}]", 0, "standard input:1: expected a JSON object"},
+        {"[1]", 0, "standard input:1: expected a JSON object"},
+        {"[{}]\n\n{}", 1, "standard input:3: unexpected text after the array"},
+        {"[{}]]", 1, "standard input:1: unexpected text after the array"},
         {"[{\n\"a\":1,\n\"b\":01}]", 0, "standard input:3: "},
         {"[{\"a\":[}]]", 0, "standard input:1: "},
     };
@@ -472,9 +472,8 @@ static void test_huge_events(void **state)
             int r = events_next(&in, &event, &line, &e);
             assert_int_equal(r, over ? ERR_JSON : 1);
             if (over) {
-                assert_string_equal(e.text,
-                                    "standard input:2: the event is larger than the 32 MiB a "
-                                    "request may have");
+                assert_string_equal(
+                    e.text, "standard input:2: the object exceeds the request limit of 32 MiB");
             } else {
                 assert_int_equal(event.len, EVENTS_EVENT_MAX);
             }
@@ -499,8 +498,7 @@ static void test_event_too_large_for_a_request(void **state)
     start(text.ptr, text.len, 0);
     assert_int_equal(cut(10, BATCHES_CUT_BYTES), 1);
     assert_int_equal(batches_body(&batches, "s", "p", 1, &body, &e), ERR_BODY_TOO_LARGE);
-    assert_string_equal(e.text,
-                        "standard input:1: the event is larger than the 32 MiB a request may have");
+    assert_string_equal(e.text, "standard input:1: the object exceeds the request limit of 32 MiB");
     finish();
     buf_clear(&text);
     buf_put_cstr(&text, "{\"a\":[1e20");

@@ -68,7 +68,7 @@ static void test_targets(void **state)
         {"/tmp/x", NULL, NULL, NULL},
         {NULL, "http://127.0.0.1:8080", NULL, NULL},
         {NULL, "HTTPS://example.test/prefix//", NULL, NULL},
-        {"x", "http://h", NULL, "--data and --url exclude each other"},
+        {"x", "http://h", NULL, "--data and --url cannot be combined"},
         {NULL, NULL, "f", "open token file f: No such file or directory"},
         {NULL, "", NULL, "--url: must begin with http:// or https://"},
         {NULL, "127.0.0.1:8080", NULL, "--url: must begin with http:// or https://"},
@@ -80,7 +80,7 @@ static void test_targets(void **state)
         {NULL, "http://h/#f", NULL, "--url: must be http://HOST:PORT, without a query"},
         {NULL, "http://h x", NULL, "--url: must be http://HOST:PORT, without a query"},
         {NULL, "http://u:hunter2@h", NULL,
-         "--url: must not hold a user name or a secret; use --token-file"},
+         "--url: must not contain a user name or a secret; use --token-file"},
         {NULL, "http://h", "/nonexistent/token",
          "open token file /nonexistent/token: No such file or directory"},
     };
@@ -164,10 +164,10 @@ static void test_refusals(void **state)
 {
     (void)state;
     refusal_of(409, "{\"error\":\"batch_id_conflict\",\"message\":\"a \\\"b\\\"\"}",
-               "d/tallyman.sock answered 409 batch_id_conflict: a \"b\"");
-    refusal_of(502, "<html>Bad Gateway</html>", "d/tallyman.sock answered 502");
-    refusal_of(500, "", "d/tallyman.sock answered 500");
-    refusal_of(400, "{\"error\":7,\"message\":\"m\"}", "d/tallyman.sock answered 400: m");
+               "d/tallyman.sock returned 409 batch_id_conflict: a \"b\"");
+    refusal_of(502, "<html>Bad Gateway</html>", "d/tallyman.sock returned 502");
+    refusal_of(500, "", "d/tallyman.sock returned 500");
+    refusal_of(400, "{\"error\":7,\"message\":\"m\"}", "d/tallyman.sock returned 400: m");
     struct client_answer answer = {.status = 409};
     buf_put_cstr(&answer.body, "{\"error\":\"batch_id_conflict\"}");
     assert_true(client_answer_is(&answer, 409, "batch_id_conflict"));

@@ -231,17 +231,18 @@ static void test_receipt(void **state)
         {RECEIPT("abc", ABC, "3") "\r\n ", NULL},
         {RECEIPT("abd", ABC, "3"), "another object"},
         {RECEIPT("ab", ABC, "3"), "another object"},
-        {RECEIPT("abc", ABC "0", "3"), "other bytes"},
-        {RECEIPT("abc", ABC, "4"), "another size"},
-        {RECEIPT("abc", ABC, "\"3\""), "another size"},
-        {RECEIPT("abc", ABC, "-3"), "another size"},
-        {RECEIPT("abc", ABC, "3") "x", "is none"},
-        {"", "is none"},
-        {"{", "is none"},
-        {"null", "is none"},
-        {"{\"object_id\":\"abc\",\"object_id\":\"abc\"}", "is none"}, /* which of them counts? */
-        {"{\"object_id\":\"abc\"}", "other bytes"},
-        {"{\"object_id\":\"abc\",\"checksum\":\"" ABC "\"}", "another size"},
+        {RECEIPT("abc", ABC "0", "3"), "checksum does not match"},
+        {RECEIPT("abc", ABC, "4"), "size does not match"},
+        {RECEIPT("abc", ABC, "\"3\""), "size does not match"},
+        {RECEIPT("abc", ABC, "-3"), "size does not match"},
+        {RECEIPT("abc", ABC, "3") "x", "invalid receipt"},
+        {"", "invalid receipt"},
+        {"{", "invalid receipt"},
+        {"null", "invalid receipt"},
+        {"{\"object_id\":\"abc\",\"object_id\":\"abc\"}",
+         "invalid receipt"}, /* which of them counts? */
+        {"{\"object_id\":\"abc\"}", "checksum does not match"},
+        {"{\"object_id\":\"abc\",\"checksum\":\"" ABC "\"}", "size does not match"},
     };
     const struct tus_session s = sample();
     struct buf out = {0};
@@ -358,7 +359,7 @@ static void test_hash_of_what_is_none(void **state)
         fault.change = in_dir("large");
         fault.shorter = shorter == 1;
         assert_int_equal(hash(in_dir("large"), &c, &e), ERR_USAGE);
-        assert_non_null(strstr(e.text, shorter == 1 ? "became shorter" : "changed while"));
+        assert_non_null(strstr(e.text, shorter == 1 ? "was truncated" : "changed while"));
         tus_content_close(&c);
     }
     os_install(NULL);

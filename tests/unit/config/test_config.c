@@ -397,7 +397,7 @@ static void test_urls(void **state)
     assert_int_equal(
         load_one(&c, CONFIG_ARCHIVE_S3_URL, CONFIG_FROM_FLAG, "http://s3.us.archive.org", &e),
         ERR_USAGE);
-    assert_non_null(strstr(e.text, "must begin with https:// (http:// to this machine only)"));
+    assert_non_null(strstr(e.text, "must begin with https:// (http:// only on loopback)"));
     config_free(&c);
     assert_int_equal(
         load_one(&c, CONFIG_ARCHIVE_METADATA_URL, CONFIG_FROM_FLAG, "http://127.0.0.1.x.org", &e),
@@ -522,7 +522,7 @@ static void test_file_mistakes(void **state)
     static const struct {
         const char *text, *expected; /* behind the file's name; a final '*' stands for anything */
     } rows[] = {
-        {"{\n\"dada\": \"x\"}", ":2: key \"dada\": there is no such key"},
+        {"{\n\"dada\": \"x\"}", ":2: key \"dada\": unknown setting"},
         {"{\n\n\"workers\": \"2\"}", ":3: key \"workers\": must be a number"},
         {"{\"workers\": 2.5}", ":1: key \"workers\": must be a whole number, not negative"},
         {"{\"workers\": -1}", ":1: key \"workers\": must be a whole number, not negative"},
@@ -543,8 +543,8 @@ static void test_file_mistakes(void **state)
         {"{\"workers\": 1}\n{}", ":2: *"},
         {"{\"workers\": 1,}", ":1: *"},
         {"{\n'workers': 1}", ":2: *"},
-        {"{} /* open\n", ":1: a comment begins here and does not end"},
-        {"{}\n\n/*/", ":3: a comment begins here and does not end"},
+        {"{} /* open\n", ":1: unterminated comment"},
+        {"{}\n\n/*/", ":3: unterminated comment"},
         {"{\"data\": \"open // \n\"}", ":1: *"},
         {"", ":1: *"},
     };

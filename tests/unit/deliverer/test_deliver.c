@@ -430,7 +430,7 @@ static void test_threads_that_cannot_be_had(void **state)
         threads_fail = true;
         assert_int_equal(run_logged(DELIVER_TRY_MS, DELIVER_UNSEEN_MS, log), 0);
         threads_fail = false;
-        assert_true(count_in(log, "no memory for another thread") > 0);
+        assert_true(count_in(log, "out of memory for another thread") > 0);
         assert_true(k > 1 || !holds("file.bin", NULL, 0));
         assert_int_equal(run(), 0);
         delivered();

@@ -275,7 +275,7 @@ static void test_another_file_is_never_replaced(void **state)
     assert_non_null(strstr(w->v.text, PAYLOAD));
     assert_non_null(strstr(w->v.text, "us@example.org"));
     do_verify(w, ARTIFACT_UNSEEN); /* it was sent, and may be described wrongly at first */
-    assert_non_null(strstr(w->v.text, "another size or digest"));
+    assert_non_null(strstr(w->v.text, "a different size or digest"));
     w->job.sent_ago_ms = 3 * UINT64_C(86400000);
     do_verify(w, ARTIFACT_PARKED);
     assert_non_null(strstr(w->v.text, "another file named " PAYLOAD));
@@ -312,7 +312,7 @@ static void test_metadata_that_is_odd(void **state)
          ARTIFACT_UNSEEN, "an error"},
         {"HTTP/1.1 200 X\r\nContent-Length: 16\r\n\r\n{\"is_dark\":true}", ARTIFACT_PARKED,
          ARTIFACT_PARKED, "is_dark"},
-        {"", ARTIFACT_RETRY, ARTIFACT_UNSEEN, "without an answer"},
+        {"", ARTIFACT_RETRY, ARTIFACT_UNSEEN, "without a response"},
     };
     struct world *w = world_new();
     for (size_t i = 0; i < sizeof odd / sizeof *odd; i++) {
@@ -342,7 +342,7 @@ static void test_a_file_that_is_not_described_yet(void **state)
                    strlen(body), body);
     w->fake->metadata = answer;
     do_send(w, ARTIFACT_RETRY);
-    assert_non_null(strstr(w->v.text, "has not said yet"));
+    assert_non_null(strstr(w->v.text, "has not reported its checksum yet"));
     do_verify(w, ARTIFACT_UNSEEN);
     assert_non_null(strstr(w->v.text, "pending"));
     assert_int_equal(w->fake->puts, 0);
@@ -382,19 +382,19 @@ static const struct {
     {503, SLOW("Your upload of x from y appears to be spam. Write to info@archive.org"),
      ARTIFACT_PARKED, ARTIFACT_ITEM, 0, "Your upload of x from y appears to be spam"},
     {503, SLOW("total_tasks_queued exceeds global_limit"), ARTIFACT_RETRY, ARTIFACT_FAR_END, 600000,
-     "whole Archive"},
+     "the Archive is overloaded"},
     {503, SLOW("accesskey_tasks_queued exceeds rationed amount"), ARTIFACT_RETRY, ARTIFACT_KEYS,
-     600000, "our account"},
+     600000, "the account"},
     {503, SLOW("bucket_tasks_queued exceeds bucket_limit amount"), ARTIFACT_RETRY, ARTIFACT_ITEM,
      600000, "the item has too many"},
-    {503, SLOW("simulated error"), ARTIFACT_RETRY, ARTIFACT_FAR_END, 600000, "do not know"},
-    {503, "<html>Down</html>", ARTIFACT_RETRY, ARTIFACT_FAR_END, 60000, "no uploads now"},
+    {503, SLOW("simulated error"), ARTIFACT_RETRY, ARTIFACT_FAR_END, 600000, "unrecognized"},
+    {503, "<html>Down</html>", ARTIFACT_RETRY, ARTIFACT_FAR_END, 60000, "is not accepting uploads"},
     {502, "", ARTIFACT_RETRY, ARTIFACT_FAR_END, 60000, "502"},
     {504, "<html>", ARTIFACT_RETRY, ARTIFACT_FAR_END, 60000, "504"},
     {500, "<html>", ARTIFACT_RETRY, ARTIFACT_THIS, 0, "500"},
-    {400, XML("BadDigest", "", ""), ARTIFACT_RETRY, ARTIFACT_THIS, 0, "changed on the way"},
-    {400, XML("IncompleteBody", "", ""), ARTIFACT_RETRY, ARTIFACT_THIS, 0, "troubled"},
-    {400, XML("RequestTimeout", "", ""), ARTIFACT_RETRY, ARTIFACT_THIS, 0, "troubled"},
+    {400, XML("BadDigest", "", ""), ARTIFACT_RETRY, ARTIFACT_THIS, 0, "changed in transit"},
+    {400, XML("IncompleteBody", "", ""), ARTIFACT_RETRY, ARTIFACT_THIS, 0, "connection failed"},
+    {400, XML("RequestTimeout", "", ""), ARTIFACT_RETRY, ARTIFACT_THIS, 0, "connection failed"},
     {400, XML("InvalidBucketName", "", "x &lt;y&gt; &amp;"), ARTIFACT_PARKED, ARTIFACT_THIS, 0,
      "x <y> &"},
     {400, XML("KeyTooLong", "", ""), ARTIFACT_PARKED, ARTIFACT_THIS, 0, "too long"},
@@ -416,10 +416,11 @@ static const struct {
      ARTIFACT_PARKED, ARTIFACT_ITEM, 0, "too large"},
     {403, XML("AccessDenied", "", "item x is dark"), ARTIFACT_PARKED, ARTIFACT_ITEM, 0, "dark"},
     {403, XML("AccessDenied", "", "You lack sufficient privileges to write to this item."),
-     ARTIFACT_PARKED, ARTIFACT_ITEM, 0, "somebody else"},
-    {404, XML("NoSuchBucket", "", ""), ARTIFACT_RETRY, ARTIFACT_THIS, 0, "not made yet"},
+     ARTIFACT_PARKED, ARTIFACT_ITEM, 0, "belongs to another account"},
+    {404, XML("NoSuchBucket", "", ""), ARTIFACT_RETRY, ARTIFACT_THIS, 0, "not exist yet"},
     {409, XML("OperationAborted", "", ""), ARTIFACT_RETRY, ARTIFACT_THIS, 0, "being changed"},
-    {409, XML("BucketAlreadyExists", "", ""), ARTIFACT_RETRY, ARTIFACT_THIS, 0, "meanwhile"},
+    {409, XML("BucketAlreadyExists", "", ""), ARTIFACT_RETRY, ARTIFACT_THIS, 0,
+     "was created concurrently"},
     {411, XML("MissingContentLength", "", ""), ARTIFACT_PARKED, ARTIFACT_THIS, 0, "length"},
     {418, "", ARTIFACT_RETRY, ARTIFACT_THIS, 0, "418"},
     {204, "", ARTIFACT_RETRY, ARTIFACT_THIS, 0, "204"},
@@ -482,7 +483,7 @@ static void test_an_item_of_somebody_else(void **state)
         (struct fake_act){FAKE_REFUSES, XML("AccessDenied", "Access Denied", ""), 403};
     do_send(w, ARTIFACT_PARKED);
     assert_int_equal(w->v.scope, ARTIFACT_ITEM);
-    assert_non_null(strstr(w->v.text, "somebody else's: other@example.org"));
+    assert_non_null(strstr(w->v.text, "belongs to another account: other@example.org"));
     world_free(w);
 }
 
@@ -530,13 +531,13 @@ static void test_a_lost_answer(void **state)
     w->fake->hidden_looks = 3;
     do_send(w, ARTIFACT_RETRY);
     assert_int_equal(w->v.scope, ARTIFACT_THIS);
-    assert_non_null(strstr(w->v.text, "looked for before it is sent again"));
+    assert_non_null(strstr(w->v.text, "checking for the file before sending it again"));
     assert_true(w->v.maybe_files ==
                 3); /* the manifest was accepted and does not show yet, either */
     next_try(w, 0);
     for (unsigned i = 0; i < 3; i++) {
         do_send(w, ARTIFACT_UNSEEN);
-        assert_non_null(strstr(w->v.text, "may have brought " PAYLOAD));
+        assert_non_null(strstr(w->v.text, "may have uploaded " PAYLOAD));
         assert_true(w->v.wait_ms > 0);
         assert_true(w->v.maybe_files == 0);
     }
@@ -609,7 +610,7 @@ static void test_a_wrong_etag(void **state)
     struct world *w = world_new();
     w->fake->act[0] = (struct fake_act){FAKE_ETAG_OF_OTHER, NULL, 0};
     do_send(w, ARTIFACT_RETRY);
-    assert_non_null(strstr(w->v.text, "changed on the way"));
+    assert_non_null(strstr(w->v.text, "changed in transit"));
     assert_int_equal(w->fake->puts, 1);
     world_free(w);
 }
@@ -628,7 +629,7 @@ static void test_local_bytes_that_changed(void **state)
     w->fake->files = 0;
     write_file(w->small, "short", 5);
     do_send(w, ARTIFACT_PARKED);
-    assert_non_null(strstr(w->v.text, "another size"));
+    assert_non_null(strstr(w->v.text, "a different size"));
     assert_int_equal(unlink(w->small), 0);
     do_send(w, ARTIFACT_PARKED);
     assert_non_null(strstr(w->v.text, "missing"));
@@ -656,20 +657,19 @@ static void test_redirects(void **state)
     w->fake->redirect_limit = true;
     w->fake->redirect = "http://0.0.0.0:1";
     do_send(w, ARTIFACT_RETRY);
-    assert_non_null(strstr(w->v.text, "http://0.0.0.0:1, which is not followed"));
+    assert_non_null(strstr(w->v.text, "http://0.0.0.0:1, which is not allowed"));
     w->fake->redirect = "https://archive.org.example.com";
     do_send(w, ARTIFACT_RETRY);
-    assert_non_null(
-        strstr(w->v.text, "https://archive.org.example.com:443, which is not followed"));
+    assert_non_null(strstr(w->v.text, "https://archive.org.example.com:443, which is not allowed"));
     w->fake->redirect = "http://s3.us.archive.org"; /* the right place, in clear */
     do_send(w, ARTIFACT_RETRY);
-    assert_non_null(strstr(w->v.text, "not followed"));
+    assert_non_null(strstr(w->v.text, "not allowed"));
     assert_int_equal(w->v.scope, ARTIFACT_ITEM);
     w->fake->redirect_limit = false;
     w->fake->redirect = w->fake->raw.url;
     unsigned before = w->fake->puts;
     do_send(w, ARTIFACT_RETRY);
-    assert_non_null(strstr(w->v.text, "without end"));
+    assert_non_null(strstr(w->v.text, "redirected too many times"));
     assert_int_equal(w->fake->puts - before, 6);
     fake_stop(other);
     world_free(w);
@@ -750,7 +750,7 @@ static void test_rations(void **state)
         do_send(w, ARTIFACT_RETRY);
         assert_int_equal(w->v.scope, over[i].scope);
         assert_int_equal(w->v.wait_ms, 600000);
-        assert_non_null(strstr(w->v.text, "asked before sending"));
+        assert_non_null(strstr(w->v.text, "checked before sending"));
         if (i == 0) {
             assert_non_null(strstr(w->v.text, "bucket_tasks_queued exceeds"));
         }

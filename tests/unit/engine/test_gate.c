@@ -61,7 +61,7 @@ static void test_texts_that_do_not(void **state)
     text_refused(SLICE("SELECT 1 FORMAT CSV"), "FORMAT CSV");
     text_refused(SLICE("SELECT `a\\b`"), "backslash");
     text_refused(SLICE("SELECT \"a\nb\""), "control");
-    text_refused(SLICE("SELECT 'a"), "open quote");
+    text_refused(SLICE("SELECT 'a"), "a quote is not closed");
     text_refused(SLICE("SELECT 1\0; SET ROLE ALL"), "NUL");
     buf_put_cstr(&big, "SELECT ");
     while (big.len <= GATE_SQL_BYTES_MAX) {
@@ -107,11 +107,11 @@ static void test_trees_that_pass(void **state)
 static void test_trees_that_do_not(void **state)
 {
     static const char one[] = "one SELECT";
-    static const char function[] = "this function is not open";
-    static const char table_function[] = "this table function is not open";
+    static const char function[] = "this function is not allowed";
+    static const char table_function[] = "this table function is not allowed";
 
     (void)state;
-    tree_refused("", "no tree");
+    tree_refused("", "no syntax tree");
     tree_refused("\n", one);
     tree_refused("SelectWithUnionQuery (children 2)\n", one);
     tree_refused("SelectWithUnionQuery\n", one);
@@ -132,9 +132,9 @@ static void test_trees_that_do_not(void **state)
     tree_refused(SELECT "   Function __getScalar (children 1)\n", function);
     tree_refused(SELECT "   Function sqlite (children 1)\n", table_function);
     tree_refused(SELECT "   Function remoteSecure (children 1)\n", table_function);
-    tree_refused(SELECT "   Identifier file\n", "this name is a function's");
-    tree_refused(SELECT "   Identifier file (alias f)\n", "this name is a function's");
-    tree_refused(SELECT "   QueryParameter f:Identifier\n", "cannot stand for a name");
+    tree_refused(SELECT "   Identifier file\n", "this is the name of a function that is");
+    tree_refused(SELECT "   Identifier file (alias f)\n", "this is the name of a function that is");
+    tree_refused(SELECT "   QueryParameter f:Identifier\n", "cannot be used as an identifier");
     tree_refused(SELECT "   TableExpression (children 1)\n    Function merge (children 1)\n",
                  table_function);
     tree_refused(SELECT "   TableExpression (children 1)\n    Function values (children 1)\n",

@@ -146,7 +146,9 @@ static void test_errors(void **state)
         {"GET /files/x HTTP/1.1\r\n" H O "\r\n",
          {"HTTP/1.1 405 ", "Allow: HEAD, POST, PATCH, OPTIONS\r\n", EXPOSED,
           "Content-Type: text/plain; charset=utf-8\r\n",
-          "\r\n\r\nERR_METHOD_NOT_ALLOWED: The path does not have this method.\n"}},
+          "\r\n"
+          "\r\n"
+          "ERR_METHOD_NOT_ALLOWED: This method is not allowed at this path.\n"}},
         {"DELETE /files HTTP/1.1\r\n" H "\r\n",
          {"HTTP/1.1 405 ", "Allow: POST, OPTIONS\r\n", "ERR_METHOD_NOT_ALLOWED: "}},
         {"POST /small HTTP/1.1\r\n" H O "Content-Length: 5\r\n\r\nhello",

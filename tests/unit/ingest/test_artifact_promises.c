@@ -615,7 +615,7 @@ static void test_another_machines_disk_is_named(void **state)
         if (kinds[i].said != NULL) {
             assert_non_null(strstr(log, kinds[i].said));
         } else {
-            assert_null(strstr(log, "is up to its server"));
+            assert_null(strstr(log, "depend on the file server"));
         }
     }
 }

@@ -182,7 +182,7 @@ static bool one(enum shape shape, unsigned n)
     assert_true(first != 200 || queued == sent + 1);
     if (first != 200 && first != 0 && queued != sent) {
         /* Stored, and no memory to say so. */
-        assert_has(buf_slice(&k->answer), "send the same again");
+        assert_has(buf_slice(&k->answer), "retry the request");
     }
     sent++;
     /* Memory is there again; a store that is not sure of its disk any more is opened anew. */

@@ -281,7 +281,7 @@ static void test_gzip_js_as_latin1(void **state)
     buf_put_cstr(&bad, "\xc4\x80"); /* U+0100 */
     buf_put_slice(&bad, slice_from(text, 4));
     expect_error(f, buf_slice(&bad), ERR_INVALID_ENCODING,
-                 "gzip-js: byte 4 is no Latin-1 character in UTF-8");
+                 "gzip-js: byte 4 is not a Latin-1 character in UTF-8");
     expect_error(f, SLICE("\x1f\xc2\x8b\x08\xc2\x41"), ERR_INVALID_ENCODING, "gzip-js: byte 4");
     /* cut in the middle of a character, and elsewhere */
     for (size_t n = 5; n < text.len; n++) {
@@ -461,7 +461,7 @@ static void test_base64_by_looks(void **state)
     fresh(f, DECODE_POSTHOG);
     expect_text(f, buf_slice(&odd), buf_slice(&odd));
     f->how.query_compression = SLICE("base64");
-    expect_error(f, buf_slice(&odd), ERR_INVALID_ENCODING, "base64: byte 204 is no base64");
+    expect_error(f, buf_slice(&odd), ERR_INVALID_ENCODING, "base64: byte 204 is not base64");
     buf_free(&odd);
     drop(once);
     drop(twice);

@@ -75,7 +75,7 @@ static void test_percent_escapes_inside(void **state)
     expect_text(f, SLICE("Zg%3D%3d"), SLICE("f"));
     static const char *const bad[] = {"Zm9v%", "Zm9v%2", "Zm9v%2C", "Zm9v%zz", "Zm9v%3E"};
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
-        expect_error(f, slice_cstr(bad[i]), ERR_INVALID_ENCODING, "base64: byte 4 is no base64");
+        expect_error(f, slice_cstr(bad[i]), ERR_INVALID_ENCODING, "base64: byte 4 is not base64");
         assert_true(f->e.has_offset);
         assert_int_equal(f->e.offset, 4);
     }
@@ -95,13 +95,13 @@ static void test_refused(void **state)
     static const struct {
         const char *body, *says;
     } cases[] = {
-        {"Zm9v!", "base64: byte 4 is no base64"},
-        {"Zm=v", "base64: byte 3 is behind the padding"},
-        {"Zg==Zg==", "base64: byte 4 is behind the padding"},
-        {"Zg==\nZg==", "base64: byte 5 is behind the padding"},
+        {"Zm9v!", "base64: byte 4 is not base64"},
+        {"Zm=v", "base64: byte 3 is after the padding"},
+        {"Zg==Zg==", "base64: byte 4 is after the padding"},
+        {"Zg==\nZg==", "base64: byte 5 is after the padding"},
         {"Zm9vY", "base64: the text ends at byte 5 in the middle of a group"},
         {"Z===", "base64: the text ends at byte 4 in the middle of a group"},
-        {"\xc3\xbc", "base64: byte 0 is no base64"},
+        {"\xc3\xbc", "base64: byte 0 is not base64"},
     };
     hinted(f);
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {

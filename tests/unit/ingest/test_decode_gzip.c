@@ -192,7 +192,7 @@ static void test_members(void **state)
     expect_text(f, buf_slice(&more), SLICE("{\"a\":1}"));
     /* anything else could be the rest of a member */
     char says[80];
-    (void)snprintf(says, sizeof says, "something that is no gzip follows at byte %zu", all.len);
+    (void)snprintf(says, sizeof says, "unexpected trailing data at byte %zu", all.len);
     static const char *const tails[] = {"\n", "\r\n", "{}", "x\x1f\x8b\x08"};
     for (size_t i = 0; i < sizeof tails / sizeof *tails; i++) {
         buf_clear(&more);

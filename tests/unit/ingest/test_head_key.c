@@ -184,7 +184,7 @@ static void test_a_made_key(void **state)
     ed25519_free(key);
     for (mode_t mode = 1; mode <= 040; mode <<= 1) {
         assert_int_equal(chmod(path, 0600 | mode), 0);
-        refuse("open to others");
+        refuse("accessible to other users");
     }
 }
 
@@ -217,10 +217,10 @@ static void test_what_is_no_file(void **state)
     refuse("symbolic link");
     assert_int_equal(unlink(path), 0);
     assert_int_equal(mkfifo(path, 0600), 0);
-    refuse("no file");
+    refuse("not a regular file");
     assert_int_equal(unlink(path), 0);
     assert_int_equal(mkdir(path, 0700), 0);
-    refuse("no file");
+    refuse("not a regular file");
     assert_int_equal(rmdir(path), 0);
     memset(long_dir, 'd', sizeof long_dir);
     long_dir[sizeof long_dir - 1] = '\0';

@@ -249,7 +249,7 @@ static void test_batch_rules(void **state)
         {EXPECT("\"01900000-0000-4000-8000-000000000001\""), ERR_INVALID_BATCH, "UUIDv7"},
         {EXPECT("\"01900000-0000-7000-8000-00000000000A\""), ERR_INVALID_BATCH, "UUIDv7"},
         {WITH("\"stream_precondition\":{\"stream\":\"S\",\"expected_frontier\":null}"),
-         ERR_INVALID_BATCH, "no stream name"},
+         ERR_INVALID_BATCH, "not a stream name"},
         {WITH("\"stream_precondition\":{\"stream\":\"t\",\"expected_frontier\":null}"),
          ERR_INVALID_BATCH, "every event must use the stream"},
     };

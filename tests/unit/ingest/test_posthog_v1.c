@@ -94,7 +94,7 @@ static void test_batches_refused(void **state)
     refuses("{\"created_at\":\"2026-11-30 12:00:00\",\"batch\":[" WITH(U1, "") "]}", "created_at");
     refuses("{" CREATED "}", "batch must be an array");
     refuses("{" CREATED ",\"batch\":{}}", "batch must be an array");
-    refuses(OF("7"), "event 0 of the batch is no object");
+    refuses(OF("7"), "event 0 of the batch is not an object");
     refuses(OF("{\"event\":\"x\"}"), "event 0 of the batch has no uuid");
     refuses(OF(WITH(U1, "") ",{\"uuid\":7}"), "event 1 of the batch has no uuid");
     refuses(OF("{\"uuid\":\"\"}"), "uuid of event 0");

@@ -148,9 +148,9 @@ static void test_texts_that_are_none(void **state)
 
     memset(spaces, ' ', sizeof spaces - 1);
     refuse(spaces, "too long");
-    refuse("", "not the whole");
-    refuse("[]", "not the whole");
-    refuse("{}", "not the whole");
+    refuse("", "lacks fields");
+    refuse("[]", "lacks fields");
+    refuse("{}", "lacks fields");
     refuse_with(m, "{", "{\"more\":1,", "more");
     refuse_with(m, "\"v\":1", "\"v\":1,\"v\":1", "member v");
     refuse_with(m, "\"v\":1", "\"v\":2", "member v");
@@ -160,7 +160,7 @@ static void test_texts_that_are_none(void **state)
     refuse_with(m, ":12345", ":\"1\"", "count");
     refuse_with(m, "2027-01-15T", "2027-02-30T", "signed_at");
     refuse_with(m, "77777777-", "7777777-", "frontier_event_id");
-    refuse_with(m, ",\"v\":1}", ",\"v\":1", "not the whole");
+    refuse_with(m, ",\"v\":1}", ",\"v\":1", "lacks fields");
 }
 
 static void test_without_memory(void **state)

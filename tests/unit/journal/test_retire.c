@@ -244,7 +244,7 @@ static void test_unsupported(void **state)
     size_t n;
     char *before = fx_slurp(f.layout.tail, &n);
     assert_int_equal(journal_open(f.dir, &f.options, &j, &f.e), ERR_UNSUPPORTED);
-    assert_non_null(strstr(f.e.text, "not the retirement of a source"));
+    assert_non_null(strstr(f.e.text, "invalid event in the retirement"));
     size_t after_n;
     char *after = fx_slurp(f.layout.tail, &after_n);
     assert_int_equal(n, after_n);

@@ -107,18 +107,19 @@ static void test_stories(void **state)
         const char *flaw;
     } cases[] = {
         {{"a", "b", "a", "R a", "b", "M c a", "c", "R b", "M d a", "M e b", "R c", "M f c"}, NULL},
-        {{"a", "R a", "b", "a"}, "behind its retirement"},
+        {{"a", "R a", "b", "a"}, "after its retirement"},
         {{"a", "R a", "b", "R a"}, "retired twice"},
         {{"b", "R a"}, "without events"},
         {{"a", "b", "a", "!R a"}, "does not name"},
-        {{"a", "M b a"}, "was not retired there"},
-        {{"a", "R a", "!M b a"}, "was not retired there"},
+        {{"a", "M b a"}, "was not retired at that frontier"},
+        {{"a", "R a", "!M b a"}, "was not retired at that frontier"},
         {{"a", "b", "R a", "M b a"}, "not the first event"},
         {{"a", "R a", "M b a", "M b a"}, "not the first event"},
         {{"a", "R a", "M a a"}, "succeed itself"},
         {{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "R c", "M k c", "R k", "M l k", "c"},
-         "behind its retirement"},
-        {{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "M k c"}, "was not retired there"},
+         "after its retirement"},
+        {{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "M k c"},
+         "was not retired at that frontier"},
     };
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         for (uint32_t max = 0; max < 5; max++) {

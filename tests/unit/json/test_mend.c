@@ -285,7 +285,7 @@ static void test_full_output(void **state)
                 assert_int_equal(out.len, limit);
             } else {
                 assert_int_equal(r, ERR_NO_MEMORY);
-                assert_string_equal(e.text, "the mended text does not fit");
+                assert_string_equal(e.text, "the repaired text does not fit");
                 assert_int_equal(out.len, 1);
                 assert_true(out.failed);
             }
@@ -313,7 +313,7 @@ static int starved_child(struct slice text)
         return 3;
     }
     if (json_flaws(text, &flaws, &e) != ERR_NO_MEMORY || flaws != 0 ||
-        strcmp(e.text, "no memory for the members of the text") != 0) {
+        strcmp(e.text, "out of memory for the members of the text") != 0) {
         return 4;
     }
     return json_mend(text, &out, &e) == ERR_NO_MEMORY && out.len == 0 ? 0 : 5;

@@ -147,12 +147,12 @@ static void test_refuses_scalars(void **state)
         {SLICE("\"\\"), 2, "a closing quote"},
         {SLICE("\"0123456789abcdefghij\\"), 22, "a closing quote"},
         {SLICE("\"\\\""), 3, "a closing quote"},
-        {SLICE("\"\\x\""), 1, "one of the escapes of JSON"},
-        {SLICE("\"ab\\U0041\""), 3, "one of the escapes of JSON"},
+        {SLICE("\"\\x\""), 1, "a valid JSON escape"},
+        {SLICE("\"ab\\U0041\""), 3, "a valid JSON escape"},
         {SLICE("\"\\u12\""), 1, "\\u with four hexadecimal digits"},
         {SLICE("\"\\u12g4\""), 1, "\\u with four hexadecimal digits"},
         {SLICE("\"\\u123"), 1, "\\u with four hexadecimal digits"},
-        {SLICE("{\"\\q\":1}"), 2, "one of the escapes of JSON"},
+        {SLICE("{\"\\q\":1}"), 2, "a valid JSON escape"},
         {SLICE("tru"), 0, "a value"},
         {SLICE("True"), 0, "a value"},
         {SLICE("nul "), 0, "a value"},
@@ -212,7 +212,7 @@ static void test_depth(void **state)
     assert_int_equal(json_tolerant_check(buf_slice(&b), &value, &e), ERR_JSON_DEPTH);
     /* 256 pairs of `[` and `{"a":` stand before the one that is too much. */
     assert_int_equal(e.offset, JSON_TOLERANT_DEPTH / 2 * 6);
-    assert_string_equal(e.text, "more than 512 containers inside each other at byte 1536");
+    assert_string_equal(e.text, "more than 512 nested containers at byte 1536");
     assert_int_equal(json_flaws(buf_slice(&b), &flaws, &e), ERR_JSON_DEPTH);
     /* Many beside each other are no depth. */
     buf_clear(&b);

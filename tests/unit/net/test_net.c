@@ -331,7 +331,7 @@ static void test_c22_surplus(void **state)
         assert_int_equal(ask(w, modes[i], &a, &e), ERR_IO);
         assert_false(a.complete);
         assert_int_equal(a.status, 200);
-        assert_non_null(strstr(e.text, "bytes behind the answer"));
+        assert_non_null(strstr(e.text, "bytes after the response"));
         net_answer_free(&a);
         assert_int_equal(ask(w, PLAIN, &a, &e), 0);
         assert_int_equal(a.status, 200);
@@ -482,7 +482,7 @@ static void test_answers_are_bounded(void **state)
     assert_true(a.body.len <= 1u << 20);
     net_answer_free(&a);
     assert_int_equal(ask(w, BIG_HEAD, &a, &e), ERR_REFUSED);
-    assert_non_null(strstr(e.text, "head is too long"));
+    assert_non_null(strstr(e.text, "response headers are too long"));
     net_answer_free(&a);
 }
 

@@ -343,10 +343,10 @@ static void test_what_is_lost(void **state)
 {
     (void)state;
     ends(RESET_SILENT, 64 * MIB, 0, 0, TRANSFER_CUT, "the connection");
-    ends(LOSE, 100, 0, 0, TRANSFER_LOST, "without an answer");
-    ends(HANG_BODY, 64 * MIB, 150, 0, TRANSFER_CUT, "no byte moved");
-    ends(HANG_ANSWER, 100, 0, 150, TRANSFER_LOST, "no answer came in time");
-    ends(NO_HTTP, 100, 0, 0, TRANSFER_LOST, "no HTTP");
+    ends(LOSE, 100, 0, 0, TRANSFER_LOST, "without a response");
+    ends(HANG_BODY, 64 * MIB, 150, 0, TRANSFER_CUT, "the transfer stalled");
+    ends(HANG_ANSWER, 100, 0, 150, TRANSFER_LOST, "timed out waiting for a response");
+    ends(NO_HTTP, 100, 0, 0, TRANSFER_LOST, "not HTTP");
 }
 
 static void test_a_long_answer_is_cut(void **state)

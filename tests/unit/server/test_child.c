@@ -187,7 +187,7 @@ static void test_what_will_not_start(void **state)
     fake.spawn_result = 0;
     fake.pipe_result = -EMFILE;
     pass_ms(1000);
-    assert_non_null(strstr(child.last_exit, "no pipe: Too many open files"));
+    assert_non_null(strstr(child.last_exit, "cannot create a pipe: Too many open files"));
     assert_int_equal(child.restarts, 0);
     fake.pipe_result = 0;
     pass_ms(1999);
@@ -249,7 +249,7 @@ static void test_reaped_by_somebody_else(void **state)
     fake.stolen = true;
     child_tick(&child);
     assert_int_equal(child.state, CHILD_PAUSED);
-    assert_non_null(strstr(child.last_exit, "somebody else"));
+    assert_non_null(strstr(child.last_exit, "exited with an unknown status"));
     assert_int_equal(fake.open_fds, 0);
 }
 

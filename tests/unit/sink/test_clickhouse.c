@@ -531,7 +531,7 @@ static void test_prepare_without_rights(void **state)
     struct sink_result r = prepare(f);
     assert_int_equal(r.verdict, SINK_RETRY);
     assert_int_equal(r.code, 497);
-    assert_non_null(strstr(r.text, "lacks a right"));
+    assert_non_null(strstr(r.text, "lacks a privilege"));
 }
 
 static void test_prepare_with_nobody_there(void **state)
