@@ -42,6 +42,15 @@
 
 /* ---- the server ---- */
 
+static bool expects_engine(struct slice status)
+{
+    struct slice engine, state;
+
+    return json_member(status, SLICE("engine"), &engine) &&
+           json_member(engine, SLICE("state"), &state) &&
+           (slice_eq(state, SLICE("\"running\"")) || slice_eq(state, SLICE("\"restarting\"")));
+}
+
 static int ask_frontier(void *ctx, struct uuid *last_id, bool *empty, struct err *e)
 {
     struct backup *b = ctx;
@@ -60,6 +69,7 @@ static int ask_frontier(void *ctx, struct uuid *last_id, bool *empty, struct err
         r = client_refusal(client, &answer, e);
     }
     if (r == 0) {
+        b->engine_expected = expects_engine(buf_slice(&answer.body));
         bool ok = json_member(buf_slice(&answer.body), SLICE("frontier"), &frontier) &&
                   json_member(frontier, SLICE("event_id"), &value);
         *empty = ok && json_type_of(value) == JSON_NULL;

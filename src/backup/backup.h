@@ -54,6 +54,7 @@ struct backup {
     bool named;     /* the list may name the new tree: it stays, whatever fails */
     uint64_t moved; /* bytes, for progress */
     uint64_t copied_files, copied_bytes, kept_files, kept_bytes;
+    bool engine_expected;    /* the server runs an engine, which may still be starting */
     struct err engine_error; /* why the engine's data was left out */
 };
 

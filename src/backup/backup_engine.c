@@ -9,7 +9,7 @@
  * The freeze comes after tallyman.sqlite was copied. So the parts hold every event whose delivery
  * is recorded there: its insert had been answered before.
  *
- * The engine may not answer, because its library is missing, or it is starting: then nothing keeps
+ * The engine may not answer, because its library is missing, or it starts late: then nothing keeps
  * it from beginning in the middle of a copy, and its data is left out, which the command says. A
  * backup without it never takes the place of one with it: delivered events would be nowhere else.
  * Links and sockets are not copied; ClickHouse makes its own anew. An engine outlives a killed
@@ -26,6 +26,7 @@
 #include "base/ensure.h"
 #include "net/net.h"
 #include "os/os.h"
+#include "term/pause.h"
 
 #define ENGINE_DATA "engine/data"
 #define SOCKET      "engine/engine.sock"
@@ -35,6 +36,7 @@
 #define DEPTH_MAX   16u
 #define TABLE_DEPTH 3u /* store/PREFIX/UUID: the folder of a table */
 #define ANSWER_MS   60000u
+#define POLL_MS     100u
 
 /* What is copied of a folder. */
 enum walk_kind {
@@ -206,7 +208,18 @@ static int open_engine(struct backup *b, struct net **n, struct err *e)
 /* True: it is frozen, or somebody answered; false with the reason in b->engine_error. */
 static bool freeze_running(struct backup *b, struct net **n)
 {
-    return open_engine(b, n, &b->engine_error) == 0 && freeze(*n, &b->engine_error) == 0;
+    uint64_t began_ns = os_clock_mono_ns();
+
+    if (open_engine(b, n, &b->engine_error) != 0) {
+        return false;
+    }
+    int r = freeze(*n, &b->engine_error);
+    while (r == ERR_CONNECT && b->engine_expected &&
+           (os_clock_mono_ns() - began_ns) / 1000000000u < b->target.retry_s) {
+        pause_ms(POLL_MS);
+        r = freeze(*n, &b->engine_error);
+    }
+    return r == 0;
 }
 
 static int take_lock(struct backup *b, int *fd, struct err *e)

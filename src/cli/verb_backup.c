@@ -133,7 +133,7 @@ int verb_backup(int argc, char **argv)
          .target = &target.retry_s,
          .value = "SECONDS",
          .max = 86400,
-         .help = "wait this long for the server to respond (default 30)"},
+         .help = "wait this long for the server and its engine (default 30)"},
         {.name = "json", .type = ARG_SWITCH, .target = &json, .help = "print one JSON object"},
     };
     const struct arg_verb verb = {

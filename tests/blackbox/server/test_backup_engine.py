@@ -92,6 +92,17 @@ def answers(server):
         return None
 
 
+def test_backup_waits_for_an_engine_that_is_starting(make_server, workdir):
+    server = make_server()
+    w = Capture(server, workdir)
+    w.put(10)
+    w.wait_delivered()
+    assert server.stop() == 0
+    server.start()
+    report, words = backup(server, workdir / "backup")
+    assert (report["engine"], words) == ("copied", "")
+
+
 def test_an_engine_that_does_not_answer_is_left_out_loudly_and_copied_without_a_server(make_server, workdir):
     place = workdir / "backup"
     server = make_server()
