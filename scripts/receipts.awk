@@ -60,19 +60,19 @@ status == "committed" || status == "duplicate" {
 
 END {
     if (shown > 4) {
-        print "  ... (all of them: " receipts ")"
+        print "  ... (all receipts: " receipts ")"
     }
     printf "  %d batches committed (%d events), %d duplicates (%d events)", committed, committed_events, duplicates, \
         duplicate_events
     if (duplicates) {
-        printf "; of these %d have the receipt of the first time", same
+        printf "; %d of these match their original receipt", same
         if (unknown) {
-            printf ", for %d none was kept here", unknown
+            printf ", %d have no saved receipt to compare", unknown
         }
     }
     print ""
     if (!committed && !duplicates) {
-        print "  no receipt at all"
+        print "  no receipts"
         exit 1
     }
     exit different ? 1 : 0

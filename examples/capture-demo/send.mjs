@@ -38,5 +38,5 @@ for (const [i, person] of people.entries()) {
   }
 }
 await posthog.shutdown(15000)
-console.log(`${sent} events handed over`)
+console.log(`${sent} events sent`)
 process.exit(failed === 0 ? 0 : 1)

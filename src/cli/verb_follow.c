@@ -55,6 +55,7 @@ struct follow {
     bool moved;                   /* an id has come in this answer */
     uint64_t began_ns;            /* its first byte; 0: none */
     enum ending ending;
+    bool damaged; /* the server cannot read past the last event */
     struct err failure;
 };
 
@@ -75,6 +76,8 @@ static bool take_end(struct follow *f)
         return fail(f, "the stream's end event has no reason");
     }
     bool again = !slice_eq(reason, SLICE("replay_failed"));
+    f->damaged = json_member(buf_slice(&f->data), SLICE("damaged"), &value) &&
+                 json_type_of(value) == JSON_TRUE;
     f->ending = again ? END_AGAIN : END_FAILED;
     (void)err_set(&f->failure, ERR_REFUSED, "%s: the server ended the stream: %.*s",
                   client_where(f->client), (int)reason.len, reason.ptr);
@@ -259,7 +262,10 @@ static void print_broken(const struct follow *f)
     if (f->failure.code == 0) {
         return; /* standard output has gone; output_close tells */
     }
-    if (f->last[0] != '\0') {
+    if (f->damaged) {
+        output_error(VERB, "%s: the history is damaged; run `tallyman verify` on the server",
+                     f->failure.text);
+    } else if (f->last[0] != '\0') {
         output_error(VERB, "%s; continue with --after %s", f->failure.text, f->last);
     } else {
         output_error(VERB, "%s", f->failure.text);

@@ -150,6 +150,10 @@ static int load_receipts(struct verify_head *v, const char *path, struct err *e)
         r = err_set(e, ERR_USAGE, "%.200s holds no receipt", path);
     }
     events_close(&in);
+    if (r == ERR_JSON || (r == ERR_USAGE && v->receipt_count < VERIFY_HEAD_RECEIPTS_MAX)) {
+        const struct err cause = *e;
+        r = err_set(e, r, "%.260s; save receipts with `tallyman append --json`", cause.text);
+    }
     if (r != 0 && r != ERR_NO_MEMORY) {
         r = e->code = ERR_USAGE;
     }

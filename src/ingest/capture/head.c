@@ -163,8 +163,7 @@ static int check_public(const struct capture *c, struct slice token, struct err 
 {
     return capture_key(c, token, NULL) != NULL
                ? 0
-               : err_set(e, ERR_UNAUTHORIZED,
-                         "the key does not belong to any project");
+               : err_set(e, ERR_UNAUTHORIZED, "the key does not belong to any project");
 }
 
 static int check(const struct capture *c, struct http_request *req, enum capture_dialect dialect,

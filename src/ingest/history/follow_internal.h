@@ -21,6 +21,7 @@ struct follower {
     bool open;          /* a record is: events may be added, and it has to be closed */
     bool behind;        /* a run through the files is due */
     bool ended;         /* the end record was put */
+    bool damaged;       /* replay_failed was caused by corruption */
     const char *reason; /* of the end that is to be put; NULL: none */
     uint64_t limit;     /* events of a record */
     uint64_t in_record; /* events of the open one */

@@ -46,6 +46,7 @@ static void stop(struct follower *f, const char *reason)
 static void failed(struct follower *f, const struct err *e)
 {
     log_line(LOG_ERROR, "history", "a follow request failed: %s", e->text);
+    f->damaged = e->code == ERR_CORRUPT;
     stop(f, "replay_failed");
 }
 

@@ -153,6 +153,9 @@ void follow_put_end(struct follower *f, struct buf *b)
     if (strcmp(f->reason, "replay_failed") == 0) {
         buf_put_cstr(b, ",\"detail\":\"the history could not be read further\"");
     }
+    if (f->damaged) {
+        buf_put_cstr(b, ",\"damaged\":true");
+    }
     end_named(f, b);
     f->ended = true;
 }

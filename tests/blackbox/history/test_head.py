@@ -297,6 +297,7 @@ def test_files_that_cannot_be_compared(kept):
         assert (result.returncode, result.stdout) == (code, ""), (result.stdout, result.stderr)
         return result.stderr
     assert "none" in fails("--receipt", str(kept.dir / "none"))
+    assert ":1: expected a JSON object; save receipts with `tallyman append --json`" in fails("--receipt", kept.put("bad", "p@0 3 events\n"))
     assert "line 2 is not a batch receipt" in fails("--receipt", kept.put("bad", kept.receipts[0] + "\n{}\n"))
     assert "holds no receipt" in fails("--receipt", kept.put("bad", ""))
     kept.put("key.pem", "no key")

@@ -169,7 +169,7 @@ def test_L25_damage_that_comes_while_the_server_runs(make_server, workdir):
     assert (last["type"], last["error"]) == ("error", "internal_error")
     assert len(server.get(f"/v1/events?limit=1000&after={hurt.stem[37:]}").json["events"]) > 0
     followed = server.cli("follow", "--until-caught-up", "--retry", "0", check=1)
-    assert "replay_failed; continue with --after" in followed.stderr
+    assert "replay_failed: the history is damaged; run `tallyman verify`" in followed.stderr and "--after" not in followed.stderr
     assert len(server.cli("replay", "--last", "5", check=0).stdout.splitlines()) == 5
     for again in (batch(id_there, *events), batch(id_there, event(2))):
         answer = server.append(again)
