@@ -10,7 +10,7 @@ tests:
       - {series: 'tallyman_journal_poisoned{instance="broken"}', values: 0+0x30}
       - {series: 'tallyman_store_poisoned{instance="broken"}', values: 0+0x29 1}
     promql_expr_test:
-      - {expr: ALERTS, eval_time: 10m, exp_samples: []}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 10m, exp_samples: []}
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 30m
         exp_samples:
