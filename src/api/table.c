@@ -18,6 +18,7 @@
     X(parked) \
     X(seal) \
     X(sinks) \
+    X(query_table) \
     X(status) \
     X(openapi)
 // clang-format on

@@ -38,8 +38,11 @@
     "CONSTRAINT c_deleted CHECK is_deleted <= 1, "                                            \
     "CONSTRAINT c_original CHECK revision > 0 OR (is_deleted = 0 AND original = '')"          \
     ") ENGINE = ReplacingMergeTree(revision, is_deleted) PARTITION BY toYYYYMM(received_at) " \
-    "ORDER BY (project, uuid) SETTINGS fsync_after_insert = 1, fsync_part_directory = 1, "    \
-    "min_rows_to_fsync_after_merge = 1, min_compressed_bytes_to_fsync_after_merge = 1, "      \
+    "ORDER BY (project, uuid) " DURABLE_SETTINGS
+
+#define DURABLE_SETTINGS                                                                 \
+    "SETTINGS fsync_after_insert = 1, fsync_part_directory = 1, "                        \
+    "min_rows_to_fsync_after_merge = 1, min_compressed_bytes_to_fsync_after_merge = 1, " \
     "old_parts_lifetime = 480"
 
 /* What the view shows, in its order. */
@@ -52,5 +55,28 @@
 
 #define EVENTS_DATABASE "tallyman"
 #define EVENTS_TABLE    "events_v2"
+#define QUERY_TABLE     "events_by_time"
+
+#define COLUMN_DEFINITION(name, type) name " " type ", "
+
+/* The time-ordered copy (sink/query_table.h). `raw` and `original` stay empty. `inserted_at` is in
+ * Unix milliseconds, and 0 in backfilled rows. */
+#define QUERY_TABLE_CREATE                                        \
+    "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." QUERY_TABLE \
+    " (" EVENTS_COLUMNS(COLUMN_DEFINITION) QUERY_TABLE_TAIL
+#define QUERY_TABLE_TAIL                                                                        \
+    "inserted_at UInt64, "                                                                      \
+    "INDEX i_time timestamp TYPE minmax GRANULARITY 8, "                                        \
+    "INDEX i_who distinct_id TYPE bloom_filter(0.01) GRANULARITY 1, "                           \
+    "INDEX i_arrival (inserted_at, event_id) TYPE minmax GRANULARITY 8"                         \
+    ") ENGINE = ReplacingMergeTree(revision, is_deleted) PARTITION BY toYYYYMMDD(received_at) " \
+    "ORDER BY (project, received_at, uuid) " DURABLE_SETTINGS ", "                              \
+    "min_age_to_force_merge_seconds = 3600, min_age_to_force_merge_on_partition_only = 1"
+
+/* A view of the embedded engine, which shows a connection only its own project. */
+#define EMBEDDED_VIEW(name, columns, table)                                                      \
+    "CREATE OR REPLACE VIEW q." name " DEFINER = viewer SQL SECURITY DEFINER AS SELECT " columns \
+    " FROM " EVENTS_DATABASE "." table " FINAL "                                                 \
+    "WHERE is_deleted = 0 AND project = getSetting('log_comment')"
 
 #endif

@@ -89,6 +89,11 @@ static int check_clickhouse(struct config *c, struct err *e)
         return err_set(e, ERR_USAGE, "clickhouse_url (from %s) must begin with http:// or https://",
                        origin);
     }
+    if (strcmp(c->query_table, "auto") != 0 && strcmp(c->query_table, "on") != 0 &&
+        strcmp(c->query_table, "off") != 0) {
+        return err_set(e, ERR_USAGE, "query_table (from %s) must be on, off or auto",
+                       origin_names[c->origin[CONFIG_QUERY_TABLE_MODE]]);
+    }
     if (strpbrk(url, "@?# \t") != NULL) {
         return err_set(
             e, ERR_USAGE,

@@ -96,6 +96,8 @@
       "on, off: run the embedded engine when there is no clickhouse_url")                          \
     X(ENGINE_LIBRARY, engine_library, TEXT, "", 0, 4000, "engine-library",                         \
       "TALLYMAN_ENGINE_LIBRARY", "libchdb.so; empty: looked for beside the program")               \
+    X(QUERY_TABLE_MODE, query_table, TEXT, "auto", 0, 100, "query-table", "TALLYMAN_QUERY_TABLE",  \
+      "on, off, auto: keep a time-ordered table for fast queries; auto: embedded engine only")     \
     X(QUERY_TIME_MS, query_time_ms, MS, "10s", 10, 3600000, "query-time-ms",                       \
       "TALLYMAN_QUERY_TIME_MS", "longest time a query may take")                                   \
     X(QUERY_ROWS_MAX, query_rows_max, UINT, "100000", 1, 100000000, "query-rows-max",              \

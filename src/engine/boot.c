@@ -27,22 +27,18 @@
 
 #define VIEW_VERSION "tallyman view 1"
 
-#define COLUMN(name, type) name " " type ", "
-
 static const char *const tables[] = {
     "CREATE DATABASE IF NOT EXISTS " EVENTS_DATABASE " ENGINE = Atomic",
-    "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." EVENTS_TABLE " (" EVENTS_COLUMNS(COLUMN)
-        EVENTS_TABLE_TAIL,
+    "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." EVENTS_TABLE
+    " (" EVENTS_COLUMNS(COLUMN_DEFINITION) EVENTS_TABLE_TAIL,
+    QUERY_TABLE_CREATE,
     "CREATE DATABASE IF NOT EXISTS q ENGINE = Atomic",
 };
 
-#define VIEW(name, columns)                                                                       \
-    {                                                                                             \
-        "SELECT comment FROM system.tables WHERE database = 'q' AND name = '" name "'",           \
-            "CREATE OR REPLACE VIEW q." name " DEFINER = viewer SQL SECURITY DEFINER AS "         \
-            "SELECT " columns " FROM " EVENTS_DATABASE "." EVENTS_TABLE " FINAL "                 \
-            "WHERE is_deleted = 0 AND project = getSetting('log_comment') COMMENT '" VIEW_VERSION \
-            "'"                                                                                   \
+#define VIEW(name, columns)                                                             \
+    {                                                                                   \
+        "SELECT comment FROM system.tables WHERE database = 'q' AND name = '" name "'", \
+            EMBEDDED_VIEW(name, columns, EVENTS_TABLE) " COMMENT '" VIEW_VERSION "'"    \
     }
 
 static const struct {
@@ -93,24 +89,26 @@ static int make_tables(struct engine *engine, struct err *e)
     return r;
 }
 
+#define DATA_PATH(table)                                                         \
+    "SELECT data_paths[1] FROM system.tables WHERE database = '" EVENTS_DATABASE \
+    "' AND name = '" table "'"
+
 /* Where the events' parts lie: run.c syncs that directory after an insert. */
-static int find_table(struct engine *engine, struct err *e)
+static int find_table(struct engine *engine, const char *sql, char dir[TABLE_DIR_BYTES],
+                      struct err *e)
 {
     struct buf path = {0};
     struct os_stat st;
-    int r = statement(engine,
-                      "SELECT data_paths[1] FROM system.tables WHERE database = '" EVENTS_DATABASE
-                      "' AND name = '" EVENTS_TABLE "'",
-                      &path, e);
+    int r = statement(engine, sql, &path, e);
 
-    if (r == 0 && (path.len < 2 || path.len > sizeof engine->table_dir)) {
+    if (r == 0 && (path.len < 2 || path.len > TABLE_DIR_BYTES)) {
         r = err_set(e, ERR_IO, "the engine does not say where the events lie");
     }
     if (r == 0) {
-        memcpy(engine->table_dir, path.ptr, path.len - 1); /* without the line end */
-        engine->table_dir[path.len - 1] = '\0';
-        r = os_stat(engine->table_dir, &st);
-        r = r != 0 ? err_os(e, r, "stat", engine->table_dir) : 0;
+        memcpy(dir, path.ptr, path.len - 1); /* without the line end */
+        dir[path.len - 1] = '\0';
+        r = os_stat(dir, &st);
+        r = r != 0 ? err_os(e, r, "stat", dir) : 0;
     }
     buf_free(&path);
     return r;
@@ -153,6 +151,8 @@ static const struct {
     const char *answer; /* NULL: an error */
 } walls[] = {
     {"SELECT count() FROM " BASE, NULL},
+    {"SELECT count() FROM " EVENTS_DATABASE "." QUERY_TABLE, NULL},
+    {"SELECT count() FROM " EVENTS_DATABASE "." QUERY_TABLE "_feed", NULL},
     {"SELECT * FROM merge('" EVENTS_DATABASE "', '.*') LIMIT 1", NULL},
     {"SELECT * FROM mergeTreeIndex('" EVENTS_DATABASE "', '" EVENTS_TABLE "') LIMIT 1", NULL},
     {"SELECT * FROM mergeTreeProjection('" EVENTS_DATABASE "', '" EVENTS_TABLE "', 'x') LIMIT 1",
@@ -279,7 +279,10 @@ int boot_start(struct engine *engine, struct err *e)
     }
     r = make_tables(engine, e);
     if (r == 0) {
-        r = find_table(engine, e);
+        r = find_table(engine, DATA_PATH(EVENTS_TABLE), engine->table_dir, e);
+    }
+    if (r == 0) {
+        r = find_table(engine, DATA_PATH(QUERY_TABLE), engine->query_table_dir, e);
     }
     if (r == 0) {
         r = drop_system_tables(engine, e);

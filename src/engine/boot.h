@@ -7,11 +7,14 @@
 #include "base/err.h"
 #include "engine/library.h"
 
+#define TABLE_DIR_BYTES 256
+
 struct engine {
-    struct library_conn base; /* keeps the engine running while others come and go */
-    char table_dir[256];      /* of the events, from where the process works */
-    bool open;                /* projects may query */
-    char closed_reason[512];  /* else why not */
+    struct library_conn base;        /* keeps the engine running while others come and go */
+    char table_dir[TABLE_DIR_BYTES]; /* of the events, from where the process works */
+    char query_table_dir[TABLE_DIR_BYTES];
+    bool open;               /* projects may query */
+    char closed_reason[512]; /* else why not */
 };
 
 /* After files_prepare and library_load. Blocks for as long as loading takes. 0, or ERR_IO: the

@@ -58,6 +58,14 @@ static const char config_xml[] =
     "<password></password><networks><ip>::/0</ip></networks>" \
     "<profile>default</profile><quota>default</quota>"
 
+/* The tables that views read. Each has a column `project`. */
+#define VIEWER_TABLES(X) X(EVENTS_TABLE) X(QUERY_TABLE)
+
+#define GRANT(table)   "<query>GRANT SELECT ON " EVENTS_DATABASE "." table "</query>"
+#define FILTER(table)  "<" table "><filter>project = getSetting('log_comment')</filter></" table ">"
+#define VIEWER_GRANTS  VIEWER_TABLES(GRANT)
+#define VIEWER_FILTERS VIEWER_TABLES(FILTER)
+
 static const char users_xml[] =
     "<clickhouse>\n"
     "<profiles><default></default></profiles>\n"
@@ -67,11 +75,9 @@ static const char users_xml[] =
     "<default>" USER_HEAD "<grants><query>GRANT SELECT ON q.events</query>"
     "<query>GRANT SELECT ON q.raw_events</query>"
     "<query>GRANT writer</query></grants></default>\n"
-    "<viewer>" USER_HEAD "<grants><query>GRANT SELECT ON " EVENTS_DATABASE "." EVENTS_TABLE
-    "</query></grants>"
-    "<databases><" EVENTS_DATABASE "><" EVENTS_TABLE ">"
-    "<filter>project = getSetting('log_comment')</filter>"
-    "</" EVENTS_TABLE "></" EVENTS_DATABASE "></databases></viewer>\n"
+    "<viewer>" USER_HEAD "<grants>" VIEWER_GRANTS "</grants>"
+    "<databases><" EVENTS_DATABASE ">" VIEWER_FILTERS "</" EVENTS_DATABASE
+    "></databases></viewer>\n"
     "</users>\n"
     "</clickhouse>\n";
 

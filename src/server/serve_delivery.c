@@ -12,6 +12,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "os/os.h"
+#include "sink/query_table.h"
 #include "store/paused.h"
 
 #define LIBRARY_BESIDE "engine/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so"
@@ -139,7 +140,11 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
         .paused = paused.on,
         .starting = d->started,
     };
-    int r = clickhouse_new(&d->target, &d->clickhouse, e);
+    int r = 0;
+    if (d->embedded || strcmp(c->query_table, "auto") != 0) {
+        r = query_table_start(&d->target, strcmp(c->query_table, "off") != 0, store, server, e);
+    }
+    r = r != 0 ? r : clickhouse_new(&d->target, &d->clickhouse, e);
     if (r == 0) {
         r = sink_start(&so, &clickhouse_adapter, d->clickhouse, store, server, &d->sink, e);
     }
@@ -201,6 +206,7 @@ void delivery_tick(struct delivery *d)
     if (d->wakes_left > 0 && d->sink != NULL) {
         d->wakes_left--;
         worker_wake(d->mutations);
+        query_table_wake(d->target.query_table);
         sink_get_status(d->sink, &st);
         if (!st.connected) {
             sink_retry_now(d->sink);
@@ -236,6 +242,7 @@ void delivery_engine_status(void *ctx, struct manage_engine *out)
 
 void delivery_stop(struct delivery *d)
 {
+    query_table_stop(d->target.query_table);
     worker_stop(d->mutations);
     d->mutations = NULL;
     clickhouse_free(d->mutation_sender.connection);
@@ -248,6 +255,7 @@ void delivery_stop(struct delivery *d)
         clickhouse_free(d->clickhouse);
         d->clickhouse = NULL;
     }
+    query_table_free(d->target.query_table);
     if (d->started) {
         child_end(&d->child);
         d->started = false;

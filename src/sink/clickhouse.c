@@ -18,6 +18,7 @@
 #include "base/ensure.h"
 #include "base/events_schema.h"
 #include "sink/clickhouse_internal.h"
+#include "sink/query_table.h"
 
 #define CONNECT_MS 5000
 #define SEND_MS    110000
@@ -42,7 +43,7 @@
     "sent_at,time_note,type,event,distinct_id,anonymous_id,session_id,source,message_" \
     "id,library,library_version,properties,context,raw"
 
-static void make_insert(struct buf *out)
+static void make_insert(struct buf *out, bool query_table)
 {
     net_put_query(out, "query",
                   SLICE("INSERT INTO " EVENTS_DATABASE "." EVENTS_TABLE " (" INSERT_COLUMNS
@@ -50,6 +51,9 @@ static void make_insert(struct buf *out)
 #define X(name, value) net_put_query(out, name, SLICE(value));
     INSERT_SETTINGS(X)
 #undef X
+    if (query_table) { /* it has a partition for each day, and a backlog may span many */
+        net_put_query(out, "max_partitions_per_insert_block", SLICE("0"));
+    }
     buf_put_char(out, '\0');
 }
 
@@ -63,9 +67,10 @@ int clickhouse_new(const struct clickhouse_options *options, struct clickhouse *
     c->url = options->url;
     c->data = options->data;
     c->embedded = options->embedded;
+    c->query_table = options->query_table;
     c->user = strdup(options->user);
     buf_put_slice(&c->password, options->password);
-    make_insert(&c->insert);
+    make_insert(&c->insert, c->query_table != NULL);
     int r = net_open(&c->net, &target, e);
     if (r == 0 && (c->user == NULL || c->password.failed || c->insert.failed)) {
         r = err_set(e, ERR_NO_MEMORY, "no memory for a sink");
@@ -201,7 +206,9 @@ static void send_rows(void *ctx, struct slice body, size_t count, const atomic_b
     struct clickhouse *c = ctx;
     ensure(count != 0);
     ensure(body.len != 0);
-    clickhouse_execute(c, c->insert.ptr, body, count, cancel, NULL, result);
+    const struct events_insert insert = {
+        .query = c->insert.ptr, .rows = body, .count = count, .cancel = cancel};
+    query_table_insert(c, &insert, result);
 }
 
 const struct sink_adapter clickhouse_adapter = {

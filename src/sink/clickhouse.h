@@ -7,12 +7,13 @@
 #include "sink/sink.h"
 
 struct clickhouse_options {
-    const char *data;        /* borrowed; where the table's identity is kept, or NULL */
-    const char *url;         /* borrowed; http://HOST:PORT; for the engine http://engine */
-    const char *unix_socket; /* the engine's socket, or NULL */
-    const char *user;        /* "" : none */
-    struct slice password;   /* borrowed; empty: none */
-    bool embedded;           /* the engine makes database, table and views itself */
+    const char *data;                /* borrowed; where the table's identity is kept, or NULL */
+    const char *url;                 /* borrowed; http://HOST:PORT; for the engine http://engine */
+    const char *unix_socket;         /* the engine's socket, or NULL */
+    const char *user;                /* "" : none */
+    struct slice password;           /* borrowed; empty: none */
+    bool embedded;                   /* the engine makes database, table and views itself */
+    struct query_table *query_table; /* set by query_table_start, or NULL */
 };
 
 struct clickhouse;

@@ -19,6 +19,7 @@
 
 struct clickhouse {
     const char *url, *data; /* as in the options */
+    struct query_table *query_table;
     struct net *net;
     char *user;
     struct buf password;

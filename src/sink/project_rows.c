@@ -6,12 +6,14 @@
 
 #include "base/events_schema.h"
 #include "os/os.h"
+#include "sink/query_table.h"
 #include "sink/statement.h"
 
 /* Every ClickHouse table with a `project` column. Add new tables here, after any that feed them.
  * A table that does not exist is skipped. */
 static const char *const project_tables[] = {
     EVENTS_TABLE,
+    QUERY_TABLE,
 };
 
 #define SLOW_NS            (UINT64_C(60) * 1000000000)
@@ -100,7 +102,10 @@ int project_rows_delete(struct project_rows *state, const struct clickhouse_opti
     int r = target->embedded ? 0 : find_earlier_inserts(&s, state->quiet_since_ns, e);
 
     for (size_t i = 0; r == 0 && i < sizeof project_tables / sizeof *project_tables; i++) {
-        r = delete_from(&s, state, project_tables[i], project, e);
+        bool cancelled = strcmp(project_tables[i], QUERY_TABLE) == 0 &&
+                         !query_table_wait_for_copy(target->query_table, cancel);
+
+        r = cancelled ? 1 : delete_from(&s, state, project_tables[i], project, e);
     }
     clickhouse_free(s.connection);
     buf_free(&s.sql);

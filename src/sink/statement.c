@@ -2,6 +2,7 @@
 #include "sink/statement.h"
 
 #include "sink/clickhouse_internal.h"
+#include "sink/query_table.h"
 #include "json/read.h"
 
 /* These override whatever the user's profile on an external server sets. */
@@ -32,7 +33,7 @@ static bool holds_only_rows(struct slice body)
     return body.len == 0;
 }
 
-static void execute(struct clickhouse *c, const struct statement *s, struct sink_result *result)
+bool statement_execute(struct clickhouse *c, const struct statement *s, struct sink_result *result)
 {
     struct buf query = {0};
     bool insert = s->rows.len != 0;
@@ -44,6 +45,13 @@ static void execute(struct clickhouse *c, const struct statement *s, struct sink
     buf_put_char(&query, '\0');
     if (query.failed || s->sql->failed) {
         *result = out_of_memory;
+    } else if (insert && slice_starts(buf_slice(s->sql), SLICE("INSERT INTO " TABLE_NAME " "))) {
+        const struct events_insert mutations = {.query = query.ptr,
+                                                .rows = s->rows,
+                                                .count = s->row_count,
+                                                .mutations = true,
+                                                .cancel = s->cancel};
+        query_table_insert(c, &mutations, result);
     } else {
         clickhouse_execute(c, query.ptr, insert ? s->rows : buf_slice(s->sql), s->row_count,
                            s->cancel, s->output, result);
@@ -53,6 +61,7 @@ static void execute(struct clickhouse *c, const struct statement *s, struct sink
         !holds_only_rows(buf_slice(s->output))) {
         *result = (struct sink_result){.verdict = SINK_UNKNOWN, .text = "the result is incomplete"};
     }
+    return result->verdict == SINK_DELIVERED;
 }
 
 bool statement_run(const struct clickhouse_options *target, const struct statement *s,
@@ -69,7 +78,7 @@ bool statement_run(const struct clickhouse_options *target, const struct stateme
     c->timeout_ms = s->timeout_ms;
     c->response_bytes_max = s->output_bytes_max;
     if (checked || clickhouse_recheck_table(c, s->cancel, result)) {
-        execute(c, s, result);
+        (void)statement_execute(c, s, result);
     }
     /* Dropping the connection makes the next statement check the table again. */
     bool keep = s->connection != NULL && !result->prepare;

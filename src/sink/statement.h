@@ -26,6 +26,9 @@ struct statement {
 /* Returns true on success. Otherwise *result classifies the failure; its text holds no row data. */
 bool statement_run(const struct clickhouse_options *target, const struct statement *statement,
                    struct sink_result *result) MUST_CHECK;
+/* The same on a connection that is open and checked, with that connection's limits. */
+bool statement_execute(struct clickhouse *c, const struct statement *statement,
+                       struct sink_result *result);
 
 /* Append SQL literals. The string may hold any bytes. */
 void statement_put_string(struct buf *sql, struct slice text);

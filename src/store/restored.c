@@ -22,6 +22,13 @@ static int raise_counters(struct sqlite3 *db, struct err *e)
     }
     int64_t now_us = (int64_t)os_clock_real_ms() * 1000;
     r = sql_run(db,
+                "REPLACE INTO meta(name, value) SELECT 'gap_' || value, ?1 FROM meta"
+                " WHERE name = 'next_event_id' AND value < ?1",
+                SQL_ARGS(SQL_INT(now_us)), e);
+    if (r != 0) {
+        return r;
+    }
+    r = sql_run(db,
                 "INSERT INTO meta(name, value)"
                 " VALUES('next_event_id', ?1), ('last_revision', ?1), ('partial', 1)"
                 " ON CONFLICT DO UPDATE SET value = max(value, excluded.value)",
@@ -65,6 +72,13 @@ int store_commit_restored(const char *data, struct err *e)
     }
     sqlite3_close(db);
     return r;
+}
+
+int store_each_gap(struct sqlite3 *db, sql_row_fn *fn, void *ctx, struct err *e)
+{
+    return sql_each(
+        db, "SELECT substr(name, 5), value FROM meta WHERE name GLOB 'gap_*' ORDER BY value", NULL,
+        fn, ctx, e);
 }
 
 int store_is_partial(struct sqlite3 *db, bool *partial, struct err *e)

@@ -2,6 +2,7 @@
 #ifndef STORE_RESTORED_H
 #define STORE_RESTORED_H
 
+#include "store/sql.h"
 #include "store/store.h"
 
 /* Marks DATA/tallyman.sqlite, if there is one, as restored, and raises its event id and revision
@@ -9,5 +10,8 @@
 int store_commit_restored(const char *data, struct err *e) MUST_CHECK;
 /* Whether ClickHouse may hold events or revisions that this database has no record of. */
 int store_is_partial(struct sqlite3 *db, bool *partial, struct err *e) MUST_CHECK;
+/* Calls fn with (first, end) for each range of event ids that a restore skipped, oldest first.
+ * ClickHouse may hold events with these ids, but there are no receipts for them. */
+int store_each_gap(struct sqlite3 *db, sql_row_fn *fn, void *ctx, struct err *e) MUST_CHECK;
 
 #endif

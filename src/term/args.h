@@ -51,7 +51,7 @@ struct arg_verb {
 };
 
 #define ARGS_OPERANDS_MAX 4096 /* a shell's FILE* */
-#define ARGS_OPTIONS_MAX  64
+#define ARGS_OPTIONS_MAX  128
 
 struct args {
     bool help; /* --help was there; everything else is then unchecked and unset */

@@ -448,6 +448,18 @@ def test_an_insert_is_on_the_disk_before_its_answer(traced_engine, workdir):
 
 
 @pytest.mark.integration
+def test_a_part_of_the_query_table_is_synced_before_the_response(traced_engine, workdir):
+    folder = traced_engine.value("SELECT toString(uuid) FROM system.tables WHERE name = 'events_by_time'").strip()
+    traced_engine.value("INSERT INTO tallyman.events_by_time (project) SELECT 'demo'")
+    assert traced_engine.stop() == 0
+    steps = engine_steps(workdir / "trace")
+    [part] = {m[1] for what, name, _ in steps if what == "rename" and (m := re.search(r"/(tmp_insert_[^/]+)", name))}
+    renamed = check_files(steps, workdir / "trace", part)
+    response = next(call for what, _, call in steps[renamed:] if what == "answer")
+    assert synced_between(steps, folder, steps[renamed][2], response)
+
+
+@pytest.mark.integration
 def test_a_merged_part_is_on_the_disk_before_its_sources_go(traced_engine, workdir):
     """Proves: a merge syncs all files of the new part before it takes its name, and the folder before any source of it is removed."""
     engine = traced_engine

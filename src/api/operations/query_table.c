@@ -1,0 +1,66 @@
+/* Showing, rebuilding and verifying the time-ordered table that queries read. */
+#include "sink/query_table.h"
+
+#include "api/api.h"
+
+static struct query_table *table_of(const struct call *call)
+{
+    return call->m->clickhouse != NULL ? call->m->clickhouse->query_table : NULL;
+}
+
+static int show(struct call *call, struct err *e)
+{
+    char error[WORKER_ERROR_BYTES];
+
+    (void)e;
+    jw_cstr(call->out, "state", query_table_state(table_of(call), error));
+    if (error[0] != '\0') {
+        jw_cstr(call->out, "error", error);
+    }
+    return 0;
+}
+
+static int clear(struct call *call, struct err *e)
+{
+    return query_table_rebuild(table_of(call), e);
+}
+
+static int start_building(struct call *call, struct err *e)
+{
+    query_table_wake(table_of(call));
+    return show(call, e);
+}
+
+static int verify(struct call *call, struct err *e)
+{
+    uint64_t events = 0;
+    int r = query_table_verify(table_of(call), &events, e);
+
+    jw_uint(call->out, "verified_events", events);
+    return r;
+}
+
+static const struct field state_output[] = {
+    FIELD(TEXT, "state", "off, starting, building or ready"),
+    FIELD(TEXT, "error", "Why the last step of maintenance failed", .optional = true),
+    {0}};
+
+const struct operation query_table_operations[] = {
+    // clang-format off
+    {.id = "get-query-table", .summary = "Show whether queries use the time-ordered table",
+     .method = HTTP_GET, .path = "/api/v1/query-table", .status = 200,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
+     .command = "query-table show", .output = state_output, .reply = show},
+    {.id = "rebuild-query-table", .summary = "Rebuild the time-ordered table in the background",
+     .method = HTTP_POST, .path = "/api/v1/query-table/rebuild", .status = 202,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
+     .flags = OPERATION_SLOW_WORK | OPERATION_IDEMPOTENT, .command = "query-table rebuild",
+     .output = state_output, .work = clear, .reply = start_building},
+    {.id = "verify-query-table",
+     .summary = "Compare the time-ordered table with events_v2, while delivery waits",
+     .method = HTTP_POST, .path = "/api/v1/query-table/verify", .status = 200,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
+     .flags = OPERATION_SLOW_WORK, .command = "query-table verify", .work = verify,
+     .output = FIELDS(FIELD(INT, "verified_events", "Events that are equal in both tables"))},
+    // clang-format on
+    {0}};

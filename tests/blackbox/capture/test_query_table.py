@@ -1,0 +1,296 @@
+"""The `events` view equals events_v2 FINAL while it reads the time-ordered table, on both kinds of ClickHouse."""
+import json
+import os
+import signal
+
+import pytest
+from capture_world import Far, children, program
+from clickhouse_relay import Relay
+from conftest import tallyman
+from fake_clickhouse import DROP_AFTER_COMMIT, script
+from mutation_client import MONTH_START_MS, TABLE, Client, edit_database, wait_for
+
+BY_TIME = "tallyman.events_by_time"
+COLUMNS = ("project, uuid, event_id, revision, received_at, timestamp, timestamp_sent, sent_at, time_note, type, "
+           "event, distinct_id, anonymous_id, session_id, source, message_id, library, library_version, properties, "
+           "context, corrected_at")
+SUMMARY = f"SELECT toString((count(), sum(cityHash64(toString(({COLUMNS})))))) AS summary"
+# The conditions use the skip indexes, which must not bring back a replaced row.
+CONDITIONS = ["1", "distinct_id = 'ann'", "timestamp < '2021-01-01'", "timestamp > '2021-01-01'"]
+OLD = {"distinct_id": "ann", "timestamp": "2020-01-01T00:00:00Z"}
+integration = pytest.mark.integration
+
+
+class Site(Client):
+    """A server with one project. `clickhouse` is None for the embedded engine."""
+
+    def __init__(self, make_server, clickhouse=None, url=None):
+        self.make_server, self.clickhouse = make_server, clickhouse
+        self.flags = ["--clickhouse-url", url or clickhouse.url] if clickhouse else []
+        self.start()
+        super().__init__(self.server, lambda sql: (clickhouse.sql if clickhouse else Far(self.server).ask)(sql).strip())
+        self.wait()
+
+    def start(self, mode=None, name="data"):
+        mode = mode or ("on" if self.clickhouse else "auto")
+        self.server = self.make_server(*self.flags, "--query-table", mode, name=name)
+
+    def restart(self, mode=None):
+        assert self.server.stop() == 0
+        self.start(mode)
+
+    def state(self):
+        return self.call("get-query-table", "/api/v1/query-table", 200)
+
+    def wait(self, state="ready"):
+        wait_for(lambda: self.state() == {"state": state})
+
+    def uses_query_table(self):
+        return BY_TIME in self.sql("SHOW CREATE q.events")
+
+    def query(self, select, condition="1"):
+        if self.clickhouse:
+            return self.sql(f"{select} FROM q.events WHERE project = '{self.name}' AND {condition}")
+        response = self.request("POST", "query", {"sql": f"{select} FROM events WHERE {condition}"})
+        assert response.status == 200, response.body
+        return str(*response.json["data"][0].values())
+
+    def check(self, count, in_use=True):
+        self.settle()
+        assert self.uses_query_table() == in_use
+        for condition in CONDITIONS:
+            expected = self.sql(f"{SUMMARY} FROM {TABLE} FINAL WHERE project = '{self.name}' AND {condition} "
+                                "SETTINGS use_skip_indexes = 0")
+            assert self.query(SUMMARY, condition) == expected, condition
+        assert self.query("SELECT count()") == str(count)
+
+    def generate(self, count, day, revision=0, deleted=0, project=None):
+        """Inserts events directly. Their UUIDs depend only on their position."""
+        self.sql(f"INSERT INTO {TABLE} (project, uuid, revision, is_deleted, received_at, event) "
+                 f"SELECT '{project or self.name}', reinterpretAsUUID(sipHash128(number)), {revision}, {deleted}, "
+                 f"toDateTime('{day}') + number % 100000, '{day}' FROM numbers({count})")
+
+
+@pytest.fixture(params=["embedded", pytest.param("external", marks=integration)])
+def site(request, make_server):
+    return Site(make_server, request.getfixturevalue("clickhouse") if request.param == "external" else None)
+
+
+def test_corrections_and_deletions(site):
+    corrected, deleted, _ = (site.capture(**OLD) for _ in range(3))
+    site.check(3)
+    site.correct(corrected, {"event": "fixed", "distinct_id": "bob", "timestamp": "2022-01-01T00:00:00Z"})
+    site.delete(deleted)
+    site.check(2)
+    assert site.query("SELECT count()", "distinct_id = 'ann'") == "1"
+    assert site.call("verify-query-table", "/api/v1/query-table/verify", 200, {}) == {"verified_events": 2}
+    assert "fsync_after_insert = 1, fsync_part_directory = 1" in site.sql(f"SHOW CREATE {BY_TIME}")
+
+
+@integration
+@pytest.mark.parametrize("rows", [1000, pytest.param(600_000, marks=pytest.mark.slow)])
+def test_off_and_a_backfill_that_resumes_after_a_crash(site, rows):
+    corrected, deleted = site.capture(**OLD), site.capture(**OLD)
+    site.settle()
+    site.restart("off")
+    site.wait("off")
+    assert "query table is off" in site.server.cli("query-table", "rebuild", check=1).stderr
+    site.generate(30, "2025-01-31")
+    site.generate(20, "2025-01-05")
+    site.generate(10, "2025-03-01")
+    site.generate(5, "2025-02-01", revision=1, deleted=1)
+    site.generate(rows, "2025-02-01", project="large")
+    site.generate(3, "2025-02-01", revision=1, deleted=1, project="late")
+    site.check(27, in_use=False)
+    assert site.sql(f"SELECT count() FROM {BY_TIME}") == "0"
+
+    site.restart()
+    wait_for(lambda: site.state()["state"] != "starting")
+    wait_for(lambda: site.sql(f"SELECT count() FROM {BY_TIME} WHERE event = '2025-01-05'") != "0")
+    site.request("POST", "/api/v1/sinks/pause", {})
+    assert site.query("SELECT count()") == "27"
+    feed = "SELECT uuid FROM system.tables WHERE name = 'events_by_time_feed'"
+    first_feed = site.sql(feed)
+    site.server.kill()
+    site.start()
+    site.correct(corrected, {"event": "fixed"})
+    site.delete(deleted)
+    site.capture()
+    site.server.cli("sinks", "resume", check=0)
+    site.wait()
+    assert site.sql(feed) == first_feed, "the backfill started over"
+    site.check(27)
+    site.generate(3, "2025-02-01", project="late")
+    assert json.loads(site.server.cli("query-table", "verify", "--json", check=0).stdout)["verified_events"] == rows + 27
+
+
+@integration
+def test_verify_finds_a_manual_change_and_rebuild_repairs_it(site):
+    site.capture()
+    site.settle()
+    site.sql(f"ALTER TABLE {TABLE} UPDATE properties = '[]' WHERE 1 SETTINGS mutations_sync = 1")
+    assert "query-table rebuild" in site.server.cli("query-table", "verify", check=1).stderr
+    site.server.cli("query-table", "rebuild", check=0)
+    site.wait()
+    site.check(1)
+
+
+@integration
+def test_a_crash_between_the_two_inserts(site):
+    """Each table is left with one row of a batch that was never acknowledged."""
+    with site.paused():
+        first, second = site.capture(**OLD), site.capture(**OLD)
+        site.server.stop()
+        queue = {path: path.read_bytes() for path in site.server.data.glob("tallyman.sqlite*")}
+        site.start()
+    site.settle()
+    for table, event in ((TABLE, first), (BY_TIME, second)):
+        site.sql(f"ALTER TABLE {table} DELETE WHERE uuid = '{event}' SETTINGS mutations_sync = 1")
+    site.server.kill()
+    for path in site.server.data.glob("tallyman.sqlite*"):
+        path.unlink()
+    for path, content in queue.items():
+        path.write_bytes(content)
+    site.start()
+    site.wait()
+    site.check(2)
+
+
+@integration
+def test_a_deleted_project_leaves_no_rows(site):
+    site.generate(7, "2025-01-01", project="other")
+    for rebuilding in (False, True):
+        site.generate(100, "2025-01-31")
+        site.check(100)
+        if rebuilding:
+            site.call("rebuild-query-table", "/api/v1/query-table/rebuild", 202, {})
+        wait_for(lambda: site.request("DELETE", f"/api/v1/projects/{site.name}").status == 204)
+        site.wait()
+        assert site.sql(f"SELECT project, count() FROM {BY_TIME} WHERE project != '' GROUP BY ALL") == "other\t7"
+        assert site.request("POST", "/api/v1/projects", {"id": site.name}).status == 201
+        site.check(0)
+
+
+@integration
+def test_a_rejected_row_reaches_neither_table(site):
+    with site.constraint("event != 'bad'"):
+        site.capture_all([{"event": "good"}, {"event": "bad"}])
+        site.check(1)
+
+
+@integration
+def test_lost_acknowledgements(make_server, clickhouse):
+    with Relay(clickhouse) as relay:
+        site = Site(make_server, clickhouse, relay.url)
+        relay.faults.append(script(DROP_AFTER_COMMIT, None, DROP_AFTER_COMMIT))
+        event = site.capture(**OLD)
+        site.check(1)
+        site.correct(event, {"event": "fixed"})
+        site.check(1)
+        assert [insert.committed for insert in relay.inserts] == [True] * 4
+
+
+@integration
+def test_the_engine_is_killed_during_delivery(make_server):
+    site = Site(make_server)
+    [engine] = [pid for pid in children(site.server.process.pid) if program(pid) == "tallyman-engine"]
+    for batch in range(20):
+        site.capture_all([{"event": "e", **OLD}] * 50)
+        if batch == 10:
+            os.kill(engine, signal.SIGKILL)
+    site.settle()
+    wait_for(site.uses_query_table)
+    site.check(1000)
+
+
+@integration
+def test_uuids_accepted_again_after_a_restore(site, workdir):
+    site.capture()
+    site.settle()
+    site.server.cli("backup", str(workdir / "backup"), check=0)
+    events = same_month, other_month, corrected, deleted = [site.capture(**OLD) for _ in range(4)]
+    site.correct(corrected, {"event": "fixed"})
+    site.delete(deleted)
+    site.check(4)
+    site.server.stop()
+    assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "new")).returncode == 0
+    if not site.clickhouse:  # the engine's data survives, like an external server
+        (workdir / "new/engine").rename(workdir / "unused")
+        (workdir / "data/engine").rename(workdir / "new/engine")
+    site.start(name="new")
+    site.server.cli("sinks", "resume", check=0)
+    site.wait()
+
+    with site.paused():
+        site.capture_all([{"event": "again", "uuid": event} for event in events])
+        site.server.stop()
+        edit_database(site.server, f"UPDATE events SET received_ms = {MONTH_START_MS} "
+                                   "WHERE id = (SELECT min(id) + 1 FROM events)")
+        site.start(name="new")
+    site.wait()
+    site.check(4)
+    assert site.query("SELECT event", f"uuid = '{same_month}'") == "again"
+    for event in (same_month, other_month):
+        site.correct(event, {"event": "fixed"})
+    site.check(4)
+    site.sql(f"OPTIMIZE TABLE {TABLE} FINAL")
+    for event in (same_month, other_month):
+        site.delete(event, site.get(event)["revision"])
+    site.check(2)
+    site.sql(f"OPTIMIZE TABLE {BY_TIME} FINAL")
+    assert site.sql(f"SELECT count() FROM {BY_TIME} WHERE distinct_id = 'ann' OR event = 'again'") == "0"
+
+
+@integration
+def test_the_audit_finds_duplicates_that_no_restore_explains(make_server):
+    site = Site(make_server)
+    site.generate(20, "2025-01-20")
+    site.generate(10, "2025-01-10")
+    site.generate(5, "2025-02-01")
+    wait_for(lambda: site.query("SELECT count()") == "20")
+    site.check(20)
+
+
+@integration
+def test_a_restored_backup_answers_at_once_and_rebuilds(make_server, workdir):
+    site = Site(make_server)
+    site.capture(**OLD)
+    site.settle()
+    site.server.cli("backup", str(workdir / "backup"), check=0)
+    site.server.stop()
+    assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "new"), "--verify").returncode == 0
+    site.start(name="new")
+    wait_for(lambda: site.request("POST", "query", {"sql": "SELECT 1"}).status == 200)
+    site.check(1, in_use=False)
+    site.server.cli("sinks", "resume", check=0)
+    site.wait()
+    site.check(1)
+
+
+@integration
+def test_a_project_sees_only_its_own_rows(make_server):
+    site = Site(make_server)
+    site.generate(3, "2025-01-01")
+    site.generate(5, "2025-01-02", project="other")
+    site.generate(5, "2025-01-01", project="other2")
+    site.sql(f"OPTIMIZE TABLE {BY_TIME} FINAL")
+    site.check(3)
+    for probe in (f"project != '{site.name}'", "event != '2025-01-01'", "toSecond(received_at) = 4"):
+        assert site.query("SELECT count()", f"NOT throwIf({probe})") == "3"
+    for table in (BY_TIME, f"{BY_TIME}_feed"):
+        response = site.request("POST", "query", {"sql": f"SELECT count() FROM {table}"})
+        assert 400 <= response.status < 500 and b"privileges" in response.body
+
+
+@integration
+def test_an_external_server_gets_no_table_by_default(make_server, clickhouse):
+    client = Client(make_server("--clickhouse-url", clickhouse.url), clickhouse.sql)
+    client.capture()
+    client.settle()
+    assert clickhouse.sql(f"EXISTS {BY_TIME}") == "0"
+    assert client.request("GET", "/api/v1/query-table").json == {"state": "off"}
+
+
+def test_an_unknown_mode_is_refused(workdir):
+    result = tallyman("serve", "--data", str(workdir), "--query-table", "yes", "--print-config")
+    assert result.returncode == 2 and "on, off or auto" in result.stderr
