@@ -17,9 +17,12 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "destination/destination.h"
 #include "destination/settings.h"
 #include "os/access.h"
 #include "os/os.h"
+#include "store/reader.h"
+#include "store/sql.h"
 
 /* ---- where a path is ---- */
 
@@ -140,6 +143,35 @@ static int check_credentials(const char *data, const char *path, struct err *e)
                   : 0;
 }
 
+/* An S3 endpoint can be any host, so only the instance administrator decides where the keys and
+ * files of an S3 project go. */
+static int check_s3_rights(struct call *call, const struct artifact_sink *given, struct err *e)
+{
+    static const char *const guarded[] = {"sink",   "credentials_file", "endpoint",
+                                          "region", "bucket",           "path_style"};
+    const struct input *artifacts = call_input(call, "artifacts");
+    int64_t is_s3 = strcmp(given->sink, DESTINATION_S3) == 0 || given->s3.endpoint[0] != '\0';
+    struct store_reader *reader;
+    struct slice value;
+    bool named = false;
+
+    for (size_t i = 0; artifacts->given && i < sizeof guarded / sizeof *guarded; i++) {
+        named = named || json_member(artifacts->text, slice_cstr(guarded[i]), &value);
+    }
+    if (!named || caller_has(call->caller, SCOPE_INSTANCE_ADMIN)) {
+        return 0;
+    }
+    int r = call_reader(call, &reader, e);
+    if (r == 0) {
+        r = sql_numbers(reader->db,
+                        "SELECT 1 FROM artifact_projects a JOIN projects p ON p.id = a.project"
+                        " WHERE p.name = ?1 AND a.sink = '" DESTINATION_S3 "'",
+                        SQL_ARGS(SQL_TEXT(call_input(call, "id")->text)), &is_s3, e);
+    }
+    return r == 0 && is_s3 ? err_set(e, ERR_FORBIDDEN, "an S3 destination needs instance:admin")
+                           : r;
+}
+
 /* ---- reading, showing, telling ---- */
 
 int manage_settings_check(struct call *call, struct err *e)
@@ -153,6 +185,7 @@ int manage_settings_check(struct call *call, struct err *e)
     if (r == 0 && names_host_path && !caller_has(call->caller, SCOPE_PROJECTS_ADMIN)) {
         r = err_set(e, ERR_FORBIDDEN, "project:manage cannot set a path on the server's host");
     }
+    r = r != 0 ? r : check_s3_rights(call, given, e);
     r = r != 0 ? r : check_directory(call->m->data, given->directory, e);
     r = r != 0 ? r : check_credentials(call->m->data, given->credentials_file, e);
     if (r == 0) {

@@ -16,9 +16,15 @@
 #include "json/read.h"
 #include "json/write.h"
 
+static bool s3_given(const struct project_settings *s)
+{
+    return s->endpoint != NULL || s->region != NULL || s->bucket != NULL || s->path_style ||
+           s->no_path_style;
+}
+
 bool project_settings_given(const struct project_settings *s)
 {
-    return s->sink != NULL || s->directory != NULL || s->credentials_file != NULL ||
+    return s3_given(s) || s->sink != NULL || s->directory != NULL || s->credentials_file != NULL ||
            s->identifier != NULL || s->remote_name != NULL || s->retention != NULL ||
            s->packager != NULL || s->package_target != NULL || s->package_trigger != NULL ||
            s->package_max_wait != NULL || s->metadata.count > 0 || s->no_require_checksum ||
@@ -179,6 +185,7 @@ void project_settings_put(struct buf *b, const struct project_settings *s)
 {
     const char *sink = s->sink != NULL               ? s->sink
                        : s->directory != NULL        ? "directory"
+                       : s3_given(s)                 ? "s3"
                        : s->credentials_file != NULL ? "internet_archive"
                                                      : NULL;
 
@@ -186,7 +193,7 @@ void project_settings_put(struct buf *b, const struct project_settings *s)
     put_text(b, "sink", sink);
     if (s->directory != NULL) {
         put_path(b, "directory", s->directory);
-    } else if (sink != NULL && strcmp(sink, "internet_archive") == 0) {
+    } else if (sink != NULL && strcmp(sink, "directory") != 0) {
         put_text(b, "directory", "");
     }
     if (s->credentials_file != NULL && s->credentials_file[0] != '\0') {
@@ -196,8 +203,14 @@ void project_settings_put(struct buf *b, const struct project_settings *s)
     }
     if (s->metadata.count > 0) {
         put_metadata(b, s);
-    } else if (sink != NULL && strcmp(sink, "directory") == 0) {
+    } else if (sink != NULL && strcmp(sink, "internet_archive") != 0) {
         put_text(b, "metadata", "");
+    }
+    put_text(b, "endpoint", s->endpoint);
+    put_text(b, "region", s->region);
+    put_text(b, "bucket", s->bucket);
+    if (s->path_style || s->no_path_style) {
+        put_flag(b, "path_style", s->path_style);
     }
     put_text(b, "identifier", s->identifier);
     put_text(b, "remote_name", s->remote_name);
@@ -224,7 +237,8 @@ void project_settings_put_short(struct buf *out, struct slice project)
         !json_string_raw(sink, &inner)) {
         return;
     }
-    if (json_member(artifacts,
+    if (json_member(artifacts, SLICE("bucket"), &where) ||
+        json_member(artifacts,
                     json_string_is(inner, SLICE("directory")) ? SLICE("directory")
                                                               : SLICE("identifier"),
                     &where)) {

@@ -32,6 +32,7 @@ static const char *proxy = "";
 static const char *proxy_bypass = OUTBOUND_BYPASS_DEFAULT;
 static uint64_t parent_fd = UINT64_MAX;
 static uint64_t concurrency = DELIVER_CONCURRENCY;
+static uint64_t s3_port = 9000;
 static bool bare;
 static struct deliver_options given = {.parent_fd = -1,
                                        .backoff_ms = DELIVER_BACKOFF_MS,
@@ -68,6 +69,7 @@ static void confine(const struct artifact_endpoints *to)
         transfer_is_loopback(to->archive_s3) || transfer_is_loopback(to->archive_metadata);
     s.connect[s.connects++] = PORT_DNS; /* long answers of a resolver come by TCP */
     s.connect[s.connects++] = PORT_HTTPS;
+    s.connect[s.connects++] = (uint16_t)s3_port;
     s.connect[s.connects++] = net_url_port(to->archive_s3);
     s.connect[s.connects++] = net_url_port(to->archive_metadata);
     if (proxy[0] != '\0') {
@@ -204,6 +206,13 @@ static const struct arg_option options[] = {
      .help = "silence after which an upload to the Archive is given up",
      .min = 100,
      .max = 86400000},
+    {.name = "s3-port",
+     .type = ARG_U64,
+     .target = &s3_port,
+     .value = "N",
+     .help = "a port besides 443 that S3 destinations may use",
+     .min = 1,
+     .max = 65535},
     {.name = "contact",
      .type = ARG_TEXT,
      .target = &contact,

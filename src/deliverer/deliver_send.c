@@ -52,6 +52,7 @@ static void job_begin(struct deliver_slot *s)
     }
     s->job = (struct artifact_job){.package_id = p->package_id,
                                    .place = p->to.directory,
+                                   .s3 = &p->to.s3,
                                    .identifier = p->identifier,
                                    .metadata = slice_cstr(p->metadata),
                                    .credentials_file = p->to.credentials_file,

@@ -9,6 +9,8 @@
  * directory: both are one plain file name that does not begin with a dot: the adapter joins them
  * with "/" and nothing else, and ".tallyman-" is its own.
  *
+ * s3: both are such names joined by "/".
+ *
  * Metadata goes out as one header a value; "_" of a key travels as "--", so that a key with "--",
  * "-_" or "_-" would arrive as another one.
  *
@@ -45,6 +47,26 @@ static const char *plain_name(struct slice s)
     return s.ptr[0] == '.' ? "does not begin with '.'" : NULL;
 }
 
+/* The same for a sink other than the Archive. Only S3 allows several names joined by '/'. */
+static const char *plain_path(const char *sink, struct slice s)
+{
+    bool nested = strcmp(sink, DESTINATION_S3) == 0 && s.len <= DESTINATION_NAME_MAX;
+    size_t begin = 0;
+
+    for (size_t i = 0; nested && i < s.len; i++) {
+        if (s.ptr[i] == '/') {
+            const char *rule = i == begin || i + 1 == s.len
+                                   ? "has no empty part between, before or after '/'"
+                                   : plain_name(slice_of(s.ptr + begin, i - begin));
+            if (rule != NULL) {
+                return rule;
+            }
+            begin = i + 1;
+        }
+    }
+    return plain_name(begin == 0 ? s : slice_from(s, begin));
+}
+
 static int say(struct err *e, const char *rule)
 {
     return rule == NULL ? 0 : err_set(e, ERR_INVALID_PROJECT, "it %s", rule);
@@ -53,7 +75,7 @@ static int say(struct err *e, const char *rule)
 int destination_identifier(const char *sink, struct slice identifier, struct err *e)
 {
     if (!is_archive(sink)) {
-        return say(e, plain_name(identifier));
+        return say(e, plain_path(sink, identifier));
     }
     if (identifier.len < DESTINATION_IDENTIFIER_MIN ||
         identifier.len > DESTINATION_IDENTIFIER_MAX) {
@@ -135,7 +157,7 @@ int destination_name(const char *sink, struct slice name, struct err *e)
     size_t begin = 0;
 
     if (!is_archive(sink)) {
-        return say(e, plain_name(name));
+        return say(e, plain_path(sink, name));
     }
     for (size_t i = 0; i <= name.len; i++) {
         if (i == name.len || name.ptr[i] == '/') {

@@ -13,6 +13,7 @@
 
 #define DESTINATION_DIRECTORY "directory"
 #define DESTINATION_ARCHIVE   "internet_archive"
+#define DESTINATION_S3        "s3"
 
 #define DESTINATION_IDENTIFIER_MIN 5 /* at the Archive */
 #define DESTINATION_IDENTIFIER_MAX 100

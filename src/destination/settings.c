@@ -87,6 +87,27 @@ TEXT_MEMBER(identifier)
 TEXT_MEMBER(remote_name)
 #undef TEXT_MEMBER
 
+#define S3_MEMBER(name)                                                                 \
+    static int take_##name(struct artifact_sink *to, struct slice value, struct err *e) \
+    {                                                                                   \
+        return take_text(value, #name, to->s3.name, sizeof to->s3.name, e);             \
+    }
+S3_MEMBER(endpoint)
+S3_MEMBER(region)
+S3_MEMBER(bucket)
+#undef S3_MEMBER
+
+static int take_path_style(struct artifact_sink *to, struct slice value, struct err *e)
+{
+    enum json_type type = json_type_of(value);
+
+    if (type != JSON_NULL && type != JSON_TRUE && type != JSON_FALSE) {
+        return say(e, "path_style", "it must be true or false");
+    }
+    to->s3.path_style = type == JSON_TRUE;
+    return 0;
+}
+
 static int take_packager(struct artifact_sink *to, struct slice value, struct err *e)
 {
     int r = take_text(value, "packager", to->packager, sizeof to->packager, e);
@@ -207,6 +228,7 @@ static int unknown(struct slice name, struct err *e)
 {
     return err_set(e, ERR_INVALID_PROJECT,
                    "artifacts.%.*s: there is no such member; there are sink, directory, "
+                   "endpoint, region, bucket, path_style, "
                    "credentials_file, identifier, metadata, package_max_wait, package_target, "
                    "package_trigger, packager, remote_name, require_checksum and retention",
                    name.len > 60 ? 60 : (int)name.len, name.ptr);
@@ -218,6 +240,9 @@ int settings_apply(struct artifact_sink *to, struct slice object, struct err *e)
     struct slice name, value;
     int r = 0;
 
+    if (json_member(object, SLICE("sink"), &value) && slice_eq(value, SLICE("\"directory\""))) {
+        to->s3 = (struct s3_location){0};
+    }
     while (r == 0 && json_next_member(&it, &name, &value)) {
         const struct member *m = NULL;
         for (size_t i = 0; i < sizeof members / sizeof *members && m == NULL; i++) {
@@ -271,7 +296,9 @@ static void put_merging(struct buf *b, const struct artifact_sink *to)
 void settings_put(struct buf *b, const struct artifact_sink *to)
 {
     buf_put_char(b, '{');
+    put_given(b, "bucket", to->s3.bucket);
     put_given(b, "credentials_file", to->credentials_file);
+    put_given(b, "endpoint", to->s3.endpoint);
     put_given(b, "identifier", to->identifier);
     if (to->metadata[0] != '\0') {
         json_put_name(b, "metadata");
@@ -279,6 +306,11 @@ void settings_put(struct buf *b, const struct artifact_sink *to)
     }
     put_merging(b, to);
     put_given(b, "packager", to->packager);
+    if (to->s3.path_style) {
+        json_put_name(b, "path_style");
+        buf_put_cstr(b, "true");
+    }
+    put_given(b, "region", to->s3.region);
     put_given(b, "remote_name", to->remote_name);
     if (to->checksum_optional) {
         json_put_name(b, "require_checksum");
@@ -305,6 +337,9 @@ void settings_put_all(struct buf *b, const struct artifact_sink *to)
     buf_put_char(b, '{');
     put_text(b, "sink", to->sink);
     put_or_null(b, "directory", to->directory);
+    if (to->s3.bucket[0] != '\0') {
+        settings_put_s3(b, &to->s3);
+    }
     put_or_null(b, "credentials_file", to->credentials_file);
     put_text(b, "identifier", to->identifier[0] != '\0' ? to->identifier : SETTINGS_IDENTIFIER);
     put_text(b, "remote_name", to->remote_name[0] != '\0' ? to->remote_name : SETTINGS_REMOTE_NAME);

@@ -12,6 +12,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "destination/template.h"
+#include "net/s3_location.h"
 
 #define DELIVERY_CREDENTIALS_MAX 1000
 #define DELIVERY_TEMPLATE_MAX    400
@@ -43,18 +44,23 @@ struct artifact_sink {
     int64_t package_max_wait_ms;
     int64_t retention_ms;   /* of local bytes after verification; below 1: they are kept for good */
     bool checksum_optional; /* an upload may come without a checksum */
+    struct s3_location s3;  /* of "s3"; else zero */
 };
 /* X(name): all members, in the order of canonical JSON but for the first two. */
 #define SETTINGS_MEMBERS(X) \
     X(sink)                 \
     X(directory)            \
+    X(bucket)               \
     X(credentials_file)     \
+    X(endpoint)             \
     X(identifier)           \
     X(metadata)             \
     X(package_max_wait)     \
     X(package_target)       \
     X(package_trigger)      \
     X(packager)             \
+    X(path_style)           \
+    X(region)               \
     X(remote_name)          \
     X(require_checksum)     \
     X(retention)
@@ -79,6 +85,9 @@ void settings_put(struct buf *b, const struct artifact_sink *to);
 void settings_put_all(struct buf *b, const struct artifact_sink *to);
 
 /* ---- parts ---- */
+/* A bucket's address as the members endpoint, region, bucket and path_style of an object. */
+void settings_put_s3(struct buf *b, const struct s3_location *at);
+bool settings_read_s3(struct slice object, struct s3_location *out);
 /* UTF-8 without control characters, so that it can be shown. */
 bool settings_plain_text(struct slice s);
 /* Parses a duration that has a unit (base/units.h). */

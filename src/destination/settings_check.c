@@ -81,6 +81,22 @@ static int check_directory(const struct artifact_sink *to, struct err *e)
     return to->metadata[0] != '\0' ? say(e, "metadata", "the sink directory keeps none") : 0;
 }
 
+static int check_s3(const struct artifact_sink *to, struct err *e)
+{
+    struct err why = {0};
+
+    if (to->directory[0] != '\0' || to->metadata[0] != '\0') {
+        return say(e, to->directory[0] != '\0' ? "directory" : "metadata", "the sink s3 has none");
+    }
+    if (s3_location_check(&to->s3, &why) != 0) {
+        return err_set(e, ERR_INVALID_PROJECT, "artifacts.%.250s", why.text);
+    }
+    return clean_path(to->credentials_file)
+               ? 0
+               : say(e, "credentials_file",
+                     "the sink s3 needs an absolute path without \".\", \"..\" or \"//\"");
+}
+
 static bool merges(const struct artifact_sink *to)
 {
     return strcmp(to->packager, DELIVERY_MERGEWARC) == 0;
@@ -112,12 +128,16 @@ static int check_members(const struct artifact_sink *to, struct err *e)
 {
     int r;
 
-    if (strcmp(to->sink, DESTINATION_DIRECTORY) == 0) {
+    if (strcmp(to->sink, DESTINATION_S3) == 0) {
+        r = check_s3(to, e);
+    } else if (!s3_location_equal(&to->s3, &(struct s3_location){0})) {
+        r = say(e, "sink", "it must be \"s3\" while endpoint, region, bucket or path_style is set");
+    } else if (strcmp(to->sink, DESTINATION_DIRECTORY) == 0) {
         r = check_directory(to, e);
     } else if (strcmp(to->sink, DESTINATION_ARCHIVE) == 0) {
         r = check_archive(to, e);
     } else {
-        r = say(e, "sink", "there are \"directory\" and \"internet_archive\"");
+        r = say(e, "sink", "there are \"directory\", \"internet_archive\" and \"s3\"");
     }
     return r == 0 ? check_packager(to, e) : r;
 }

@@ -13,22 +13,33 @@
 #ifndef NET_S3_H
 #define NET_S3_H
 
-#include <curl/curl.h>
-
 #include "base/hash.h"
+#include "net/net.h"
 #include "net/s3_location.h"
 
-#define S3_PARTS_MAX 10000
+#define S3_PARTS_MAX    10000
+#define S3_DOCUMENT_MAX (8u << 20) /* of XML; a page of 1,000 escaped keys fits */
 
 struct s3;
+
+/* A signed request, for a process that may not open connections itself. */
+struct s3_message {
+    const char *method, *url;
+    struct slice headers; /* lines of "Name:value\n" */
+    struct slice body;
+    bool download; /* the response is an object instead of XML */
+};
+/* Returns 0 for a response of any status. Its errors are passed on. */
+typedef int s3_transport_fn(void *ctx, const struct s3_message *message,
+                            struct net_answer *response, struct err *e);
 
 /* The pointers are borrowed for the client's lifetime. */
 struct s3_options {
     const struct s3_location *location;
     const char *access_key, *secret_key;
-    uint64_t stall_ms;                           /* give up after this much silence; 0: 60 s */
-    bool (*stopping)(void *ctx);                 /* optional; polled about every 100 ms */
-    CURLcode (*configure)(void *ctx, CURL *url); /* optional; replaces outbound_configure */
+    uint64_t stall_ms;           /* give up after this much silence; 0: 60 s */
+    bool (*stopping)(void *ctx); /* optional; polled about every 100 ms */
+    s3_transport_fn *transport;  /* optional; for bodies in memory, and without ETags */
     void *ctx;
 };
 

@@ -1,6 +1,7 @@
-/* Sends one signed S3 request with libcurl and classifies the response. */
+/* Sends one signed S3 request, directly or through a transport, and classifies the response. */
 #include <stdlib.h>
 
+#include "base/ensure.h"
 #include "net/net_internal.h"
 #include "net/outbound.h"
 #include "net/s3_internal.h"
@@ -10,7 +11,6 @@
 #define STALL_MS_DEFAULT 60000
 #define POLL_MS          100
 #define BUFFER_BYTES     (256L << 10)
-#define DOCUMENT_MAX     (8u << 20) /* a page of 1,000 escaped keys fits */
 #define WORD             "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_."
 
 #define SET(option, value) (curl_easy_setopt(x->s3->easy, option, value) == CURLE_OK)
@@ -27,6 +27,7 @@ struct exchange {
     struct curl_slist *headers;
     struct buf document;
     uint64_t sent, active_ns;
+    long status; /* once the exchange has ended */
     bool stopped, unreadable;
 };
 
@@ -130,7 +131,6 @@ static bool set_url_and_headers(struct exchange *x)
 
 static bool set_options(struct exchange *x)
 {
-    const struct s3_options *options = &x->s3->options;
     const struct s3_body *body = x->request->body;
     bool ok = set_url_and_headers(x) && SET(CURLOPT_NOSIGNAL, 1L) &&
               SET(CURLOPT_PROTOCOLS_STR, "http,https") && SET(CURLOPT_PATH_AS_IS, 1L) &&
@@ -146,8 +146,7 @@ static bool set_options(struct exchange *x)
              SET(CURLOPT_READDATA, x) && SET(CURLOPT_SEEKFUNCTION, on_seek) &&
              SET(CURLOPT_SEEKDATA, x);
     }
-    return ok && (options->configure != NULL ? options->configure(options->ctx, x->s3->easy)
-                                             : outbound_configure(x->s3->easy, false)) == CURLE_OK;
+    return ok && outbound_configure(x->s3->easy, false) == CURLE_OK;
 }
 
 static CURLcode perform(struct exchange *x)
@@ -203,7 +202,7 @@ static int refused(const struct exchange *x, struct err *e)
 {
     const struct s3_location *at = x->s3->options.location;
     const struct refusal *match = refusals;
-    long status = status_of(x);
+    long status = x->status;
     char code[64];
 
     (void)s3_xml_text(buf_slice(&x->document), "Code", code, sizeof code);
@@ -229,7 +228,7 @@ static int classify(const struct exchange *x, CURLcode result, struct err *e)
         return err_set(e, ERR_IO, "cannot read the local file");
     }
     /* Completing an upload can fail after status 200 has been sent. */
-    if (status_of(x) >= 300 || s3_xml_next(&rest, "Error", &error)) {
+    if (x->status >= 300 || s3_xml_next(&rest, "Error", &error)) {
         return refused(x, e);
     }
     if (result != CURLE_OK) {
@@ -253,25 +252,79 @@ static void describe_object(CURL *easy, struct s3_object *out)
     }
 }
 
-int s3_send(struct s3 *s3, const struct s3_request *request, struct err *e)
+static int send_directly(struct exchange *x, struct err *e)
 {
-    struct exchange x = {.s3 = s3, .request = request, .document.limit = DOCUMENT_MAX};
+    struct s3 *s3 = x->s3;
     CURLcode result = CURLE_OUT_OF_MEMORY;
 
-    if (set_options(&x) && curl_multi_add_handle(s3->multi, s3->easy) == CURLM_OK) {
-        result = perform(&x);
+    if (set_options(x) && curl_multi_add_handle(s3->multi, s3->easy) == CURLM_OK) {
+        result = perform(x);
         (void)curl_multi_remove_handle(s3->multi, s3->easy);
     }
-    int r = classify(&x, result, e);
-    if (r == 0 && request->object != NULL) {
-        describe_object(s3->easy, request->object);
+    x->status = status_of(x);
+    if (x->request->object != NULL) {
+        describe_object(s3->easy, x->request->object);
     }
+    curl_easy_reset(s3->easy);
+    curl_slist_free_all(x->headers);
+    return classify(x, result, e);
+}
+
+static int call_transport(const struct exchange *x, struct net_answer *response, struct err *e)
+{
+    const struct s3_request *request = x->request;
+    struct s3_message message = {.method = request->method, .download = request->receive != NULL};
+    struct buf lines = {0};
+
+    ensure(request->object == NULL && (request->body == NULL || request->body->memory != NULL));
+    s3_sign(&lines, &x->s3->options, request, os_clock_real_ms());
+    buf_put_cstr(&lines, "Content-Type:\n"); /* removes libcurl's default */
+    if (lines.failed) {
+        buf_free(&lines);
+        return err_set(e, ERR_NO_MEMORY, "out of memory for an S3 request");
+    }
+    message.url = lines.ptr;
+    message.headers = slice_from(buf_slice(&lines), strlen(lines.ptr) + 1);
+    for (size_t i = lines.len - message.headers.len; i < lines.len; i++) {
+        if (lines.ptr[i] == '\0') {
+            lines.ptr[i] = '\n';
+        }
+    }
+    if (request->body != NULL) {
+        message.body = slice_of(request->body->memory, request->body->size);
+    }
+    int r = x->s3->options.transport(x->s3->options.ctx, &message, response, e);
+    buf_free(&lines);
+    return r;
+}
+
+static int send_by_transport(struct exchange *x, struct err *e)
+{
+    struct net_answer response = {0};
+    int r = call_transport(x, &response, e);
+
+    if (r == 0) {
+        x->status = response.status;
+        if (x->request->receive != NULL && x->status == 200) {
+            x->stopped = !x->request->receive(x->request->ctx, buf_slice(&response.body));
+        } else {
+            buf_put_slice(&x->document, buf_slice(&response.body));
+        }
+        r = classify(x, response.complete ? CURLE_OK : CURLE_PARTIAL_FILE, e);
+    }
+    net_answer_free(&response);
+    return r;
+}
+
+int s3_send(struct s3 *s3, const struct s3_request *request, struct err *e)
+{
+    struct exchange x = {.s3 = s3, .request = request, .document.limit = S3_DOCUMENT_MAX};
+    int r = s3->options.transport != NULL ? send_by_transport(&x, e) : send_directly(&x, e);
+
     if (r == 0 && request->document != NULL) {
         *request->document = x.document;
     } else {
         buf_free(&x.document);
     }
-    curl_easy_reset(s3->easy);
-    curl_slist_free_all(x.headers);
     return r;
 }

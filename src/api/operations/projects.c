@@ -195,7 +195,11 @@ static const struct field delete_output[] = {
 
 #define SETTING(...) FIELD(__VA_ARGS__, .optional = true, .nullable = true)
 static const struct field settings[] = {
-    SETTING(TEXT, "sink", "The kind of destination: directory or internet_archive"),
+    SETTING(TEXT, "sink", "The kind of destination: directory, s3 or internet_archive"),
+    SETTING(TEXT, "endpoint", "The S3 server, as https://HOST[:PORT]; needs instance:admin"),
+    SETTING(TEXT, "region", "The S3 bucket's region"),
+    SETTING(TEXT, "bucket", "An existing S3 bucket"),
+    SETTING(BOOL, "path_style", "Put the bucket in the URL path instead of the host name"),
     SETTING(TEXT, "directory", "An existing directory on the server's host"),
     SETTING(TEXT, "credentials_file", "A file on the server's host with the destination's keys"),
     SETTING(TEXT, "identifier", "Template for the folder or item"),

@@ -275,6 +275,7 @@ static int apply_settings(struct delivery_plan *p, const struct delivery_artifac
     memcpy(p->to.sink, to->sink, sizeof p->to.sink);
     memcpy(p->to.directory, to->directory, sizeof p->to.directory);
     memcpy(p->to.credentials_file, to->credentials_file, sizeof p->to.credentials_file);
+    p->to.s3 = to->s3;
     p->retention_ms = to->retention_ms > 0 ? to->retention_ms : -1;
     values_of(&x, p, a, naming);
     if (to->packager[0] != '\0' && strcmp(to->packager, DELIVERY_PACKAGER) != 0 &&
@@ -315,7 +316,7 @@ static bool same_settings(const struct delivery_plan *a, const struct delivery_p
 {
     return strcmp(a->to.sink, b->to.sink) == 0 && strcmp(a->to.directory, b->to.directory) == 0 &&
            strcmp(a->to.credentials_file, b->to.credentials_file) == 0 &&
-           strcmp(a->identifier, b->identifier) == 0 &&
+           s3_location_equal(&a->to.s3, &b->to.s3) && strcmp(a->identifier, b->identifier) == 0 &&
            strcmp(a->file[0].name, b->file[0].name) == 0 && strcmp(a->metadata, b->metadata) == 0 &&
            a->retention_ms == b->retention_ms;
 }

@@ -63,6 +63,7 @@ struct delivery_place {
     char sink[32];
     char directory[4001];                                /* "": the sink needs none */
     char credentials_file[DELIVERY_CREDENTIALS_MAX + 1]; /* "": none */
+    struct s3_location s3;
 };
 
 struct delivery_plan {

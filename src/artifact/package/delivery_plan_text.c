@@ -56,6 +56,9 @@ void delivery_plan_put(struct buf *b, const struct delivery_plan *p)
     if (!old) {
         put_text(b, "credentials_file", p->to.credentials_file);
     }
+    if (strcmp(p->to.sink, DESTINATION_S3) == 0) {
+        settings_put_s3(b, &p->to.s3);
+    }
     put_text(b, "identifier", p->identifier);
     if (!old) {
         json_put_name(b, "metadata");
@@ -167,6 +170,7 @@ static bool take_later(struct slice text, struct delivery_plan *p, bool *no_memo
     return json_member_text(text, SLICE("packager"), p->packager, sizeof p->packager) &&
            json_member_text(text, SLICE("credentials_file"), p->to.credentials_file,
                             sizeof p->to.credentials_file) &&
+           (strcmp(p->to.sink, DESTINATION_S3) != 0 || settings_read_s3(text, &p->to.s3)) &&
            take_metadata(text, p, no_memory) && take_retention(text, &p->retention_ms);
 }
 

@@ -5,6 +5,7 @@
 
 #include "deliverer/target/directory.h"
 #include "deliverer/target/internet_archive.h"
+#include "deliverer/target/s3_sink.h"
 
 static const struct artifact_adapter *const adapters[] = {
 #define X(name) &artifact_##name,

@@ -16,13 +16,14 @@
 #include <stdint.h>
 
 #include "base/slice.h"
+#include "net/s3_location.h"
 
 #define ARTIFACT_PIECE_BYTES (1u << 20)
 #define ARTIFACT_TEXT_MAX    1000
 #define ARTIFACT_WAY_OUT_MAX 200
 
 /* X(name): adapters; each is a `struct artifact_adapter artifact_NAME` in a file of its own. */
-#define ARTIFACT_ADAPTERS(X) X(directory) X(internet_archive)
+#define ARTIFACT_ADAPTERS(X) X(directory) X(internet_archive) X(s3)
 
 struct artifact_file {
     const char *name; /* remote, below the identifier: one plain file name */
@@ -43,9 +44,10 @@ struct artifact_endpoints {
 };
 
 struct artifact_job {
-    const char *package_id; /* 64 hex digits */
-    const char *place;      /* of the sink: a directory; "" where endpoints say it */
-    const char *identifier; /* the folder, item or prefix at that place */
+    const char *package_id;       /* 64 hex digits */
+    const char *place;            /* of the sink: a directory; "" where endpoints say it */
+    const char *identifier;       /* the folder, item or prefix at that place */
+    const struct s3_location *s3; /* the bucket of the s3 sink */
     /* A JSON object, name -> array of strings, all templates expanded; "{}": none. */
     struct slice metadata;
     const char *credentials_file; /* opened by the adapter at each call, for reading; "": none */

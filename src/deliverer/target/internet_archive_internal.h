@@ -3,10 +3,10 @@
 #define DELIVERER_TARGET_INTERNET_ARCHIVE_INTERNAL_H
 
 #include "deliverer/target/internet_archive.h"
+#include "deliverer/target/key_file.h"
 #include "net/transfer.h"
 
 #define ARCHIVE_FILES_MAX   64
-#define ARCHIVE_KEY_MAX     128
 #define ARCHIVE_ITEM_BYTES  (UINT64_C(1) << 40)    /* most that an item may hold */
 #define ARCHIVE_ITEM_SOFT   UINT64_C(100000000000) /* they ask for less */
 #define ARCHIVE_ITEM_FILES  10000u                 /* the same */
@@ -19,11 +19,6 @@
 
 #define ARCHIVE_WAY_OUT_PLAN \
     "correct the project's identifier, remote name or metadata, then: tallyman park retry"
-
-struct archive_keys {
-    char access[ARCHIVE_KEY_MAX + 1];
-    char secret[ARCHIVE_KEY_MAX + 1];
-};
 
 /* What is known at the Archive of one of the job's files. */
 enum archive_seen {

@@ -14,6 +14,8 @@
 #define FILE_BYTES_MAX 16384 /* an ia.ini also holds cookies */
 #define OTHERS         077
 
+static const struct key_file_format ia_ini = {"ia.ini", "[s3]", "access", "secret"};
+
 static bool is_blank(char c)
 {
     return c == ' ' || c == '\t' || c == '\r';
@@ -78,7 +80,7 @@ static void match_option(struct slice line, struct slice name, struct slice *val
     }
 }
 
-bool archive_keys_parse(struct slice text, struct archive_keys *out)
+static bool parse(struct slice text, const struct key_file_format *format, struct archive_keys *out)
 {
     struct slice section = {0}, access = {0}, secret = {0};
 
@@ -86,17 +88,28 @@ bool archive_keys_parse(struct slice text, struct archive_keys *out)
         struct slice line = next_line(&rest);
         if (line.len > 0 && line.ptr[0] == '[' && line.ptr[line.len - 1] == ']') {
             section = line;
-        } else if (slice_eq(section, SLICE("[s3]"))) {
-            match_option(line, SLICE("access"), &access);
-            match_option(line, SLICE("secret"), &secret);
+        } else if (slice_eq(section, slice_cstr(format->section))) {
+            match_option(line, slice_cstr(format->access), &access);
+            match_option(line, slice_cstr(format->secret), &secret);
         }
     }
     return section.len == 0 ? parse_two_lines(text, out)
                             : take_key(access, out->access) && take_key(secret, out->secret);
 }
 
+bool archive_keys_parse(struct slice text, struct archive_keys *out)
+{
+    return parse(text, &ia_ini, out);
+}
+
 int archive_keys_read(const char *path, struct archive_keys *out, bool *open_to_others,
                       struct err *e)
+{
+    return key_file_read(path, &ia_ini, out, open_to_others, e);
+}
+
+int key_file_read(const char *path, const struct key_file_format *format, struct archive_keys *out,
+                  bool *open_to_others, struct err *e)
 {
     char bytes[FILE_BYTES_MAX];
     struct buf text = {.ptr = bytes, .cap = sizeof bytes, .limit = sizeof bytes};
@@ -115,11 +128,11 @@ int archive_keys_read(const char *path, struct archive_keys *out, bool *open_to_
               : text_file_load_fd(fd, path, sizeof bytes, &text, e);
     (void)os_close(fd);
     *open_to_others = (st.mode & OTHERS) != 0;
-    if (r == ERR_BODY_TOO_LARGE || (r == 0 && !archive_keys_parse(buf_slice(&text), out))) {
+    if (r == ERR_BODY_TOO_LARGE || (r == 0 && !parse(buf_slice(&text), format, out))) {
         r = err_set(e, ERR_USAGE,
                     "the key file %s must hold two lines (the access key and the secret), or be an "
-                    "ia.ini with access and secret in its [s3] section",
-                    path);
+                    "%s with %s and %s in its %s section",
+                    path, format->name, format->access, format->secret, format->section);
     }
     explicit_bzero(bytes, sizeof bytes);
     return r;

@@ -98,7 +98,7 @@ def test_projects(door):
 @pytest.mark.parametrize("args, code, words", [
     (("create", "x", "--directory", "nowhere"), 1, "No such file or directory; make the directory first"),
     (("create", "x", "--directory", "data/uploads"), 1, "lies in the data directory"),
-    (("create", "x", "--sink", "s3", "--directory", "files"), 1, 'artifacts.sink: there are "directory" and "internet_archive"'),
+    (("create", "x", "--sink", "ftp", "--directory", "files"), 1, 'artifacts.sink: there are "directory", "internet_archive" and "s3"'),
     (("create", "x", "--sink", "directory"), 2, "--sink and the other settings need --directory or --credentials-file"),
     (("create", "x", "--directory="), 2, "--directory: must not be empty"),
     (("list", "--directory", "files"), 2, "settings of its files go with create and set"),

@@ -104,13 +104,14 @@ static void test_bad_artifacts(void **state)
     } table[] = {
         {"null", "artifacts must be an object"},
         {"\"directory\"", "artifacts must be an object"},
-        {"{}", "artifacts.sink: there are \\\"directory\\\" and \\\"internet_archive\\\""},
+        {"{}", "artifacts.sink: there are \\\"directory\\\", \\\"internet_archive\\\" and"},
         {"{\"sink\":\"directory\"}", "artifacts.directory: the sink directory needs one"},
         {"{\"sink\":1,\"directory\":\"/tmp\"}", "artifacts.sink: it must be a string"},
         {"{\"sink\":\"directory\",\"directory\":[]}", "artifacts.directory: it must be a string"},
         {"{\"sink\":\"directory\",\"directory\":\"/tmp\",\"more\":1}",
          "artifacts.more: there is no such member; there are sink, directory, "},
-        {"{\"sink\":\"s3\",\"directory\":\"/tmp\"}", "artifacts.sink: there are \\\"directory\\\""},
+        {"{\"sink\":\"ftp\",\"directory\":\"/tmp\"}",
+         "artifacts.sink: there are \\\"directory\\\""},
         {"{\"sink\":\"\",\"directory\":\"/tmp\"}", "artifacts.sink: it must not be empty"},
     };
     static char longest[4200];

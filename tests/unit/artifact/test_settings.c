@@ -371,8 +371,8 @@ static void test_members(void **state)
     expect_good("{" ARCHIVE ",\"packager\":\"identity\",\"retention\":\"30d\","
                 "\"require_checksum\":false,\"metadata\":null,\"remote_name\":null}");
     expect_bad("[]", "artifacts: it must be an object");
-    expect_bad("{}", "artifacts.sink: there are \"directory\" and \"internet_archive\"");
-    expect_bad("{\"sink\":\"s3\"}", "artifacts.sink: there are ");
+    expect_bad("{}", "artifacts.sink: there are \"directory\", \"internet_archive\" and \"s3\"");
+    expect_bad("{\"sink\":\"ftp\"}", "artifacts.sink: there are ");
     expect_bad("{\"sink\":7}", "artifacts.sink: it must be a string");
     expect_bad("{\"sink\":\"\"}", "artifacts.sink: it must not be empty; null");
     expect_bad("{\"sink\":\"0123456789012345678901234567890123\"}",

@@ -114,7 +114,7 @@ static void test_artifacts(void **state)
                          ERR_INVALID_PROJECT);
         assert_non_null(strstr(k.e.text, "artifacts.directory: "));
     }
-    const struct slice bad_sinks[] = {SLICE(""), SLICE("s3"), SLICE("directory\0"),
+    const struct slice bad_sinks[] = {SLICE(""), SLICE("ftp"), SLICE("directory\0"),
                                       SLICE("Directory")};
     for (size_t i = 0; i < sizeof bad_sinks / sizeof *bad_sinks; i++) {
         assert_int_equal(try_artifacts(&k, SLICE("files"), bad_sinks[i], SLICE("/srv")),

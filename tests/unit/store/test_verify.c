@@ -166,8 +166,8 @@ static const struct {
     {"INSERT INTO artifact_projects VALUES(9, 'directory', '/x', '{}')",
      "artifact destination of project 9: there is no project 9"},
     {"INSERT INTO artifact_projects VALUES(1, 'odd', '/x', '{}')",
-     "artifact destination of project 1: artifacts.sink: there are \"directory\" and"
-     " \"internet_archive\""},
+     "artifact destination of project 1: artifacts.sink: there are \"directory\","
+     " \"internet_archive\" and \"s3\""},
     {"INSERT INTO artifact_projects VALUES(1, 'directory', 'x', '{}')",
      "artifact destination of project 1: artifacts.directory: it is an absolute path"},
     {"INSERT INTO artifact_projects VALUES(1, 'directory', '/x', '{ }')",

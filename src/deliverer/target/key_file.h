@@ -1,0 +1,23 @@
+/* Reads a destination's access key and secret from two lines, or from an INI file. */
+#ifndef DELIVERER_TARGET_KEY_FILE_H
+#define DELIVERER_TARGET_KEY_FILE_H
+
+#include "base/err.h"
+
+#define ARCHIVE_KEY_MAX 128
+
+struct archive_keys {
+    char access[ARCHIVE_KEY_MAX + 1];
+    char secret[ARCHIVE_KEY_MAX + 1];
+};
+
+/* What the INI file is called in errors, and where it holds the keys. */
+struct key_file_format {
+    const char *name, *section, *access, *secret;
+};
+
+/* The error names the file, never a key. *open_to_others: its group or everybody may read it. */
+int key_file_read(const char *path, const struct key_file_format *format, struct archive_keys *out,
+                  bool *open_to_others, struct err *e) MUST_CHECK;
+
+#endif

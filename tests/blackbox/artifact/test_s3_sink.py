@@ -1,0 +1,169 @@
+"""File delivery to a real MinIO, through a relay that injects faults."""
+
+import json
+import os
+import pathlib
+import signal
+import tempfile
+
+import pytest
+from archive_world import ENV, FLAGS, Project
+from conftest import SCRATCH, Server
+from file_delivery import NAMES, FileDelivery
+from real_minio import S3Relay
+
+TWO_PARTS = (64 << 20) + 1
+
+
+class S3Delivery(FileDelivery):
+    def s3_project(self, *options, **changes):
+        self.bucket, name = self.minio.bucket(), next(NAMES)
+        self.keys = self.workdir / f"{name}.keys"
+        self.keys.write_text(f"{self.minio.access_key}\n{self.minio.secret_key}\n")
+        self.settings = {"endpoint": self.relay.url, "region": self.minio.region, "bucket": self.bucket.name,
+                         "credentials-file": self.keys}
+        self.cli("project", "create", name, *options, *(f"--{k}={v}" for k, v in (self.settings | changes).items()))
+        return Project(self, name, None, self.keys, {})
+
+    def wait_state(self, file, state):
+        return self.wait(lambda: (found := self.delivery(file)).get("state") == state and found, 60)
+
+    def check_stored(self, file):
+        self.wait_state(file, "verified")
+        key = f"{file.id}/{file.name}"
+        assert self.bucket.keys(file.id) == [key, key + ".manifest.jsonl"]
+        assert self.bucket.get(key) == file.content
+        assert self.bucket.open_uploads(key) == 0
+
+
+@pytest.fixture(scope="module")
+def shared(minio):
+    with tempfile.TemporaryDirectory(dir=SCRATCH) as path, S3Relay(minio) as relay:
+        server = Server(f"{path}/data", *FLAGS, "--archive-s3-url", relay.url, env=ENV).start()
+        try:
+            world = S3Delivery(server, pathlib.Path(path), None)
+            world.minio, world.relay = minio, relay
+            yield world
+        finally:
+            assert server.stop() == 0
+        world.verify()
+        assert minio.secret_key not in server.log
+
+
+@pytest.fixture
+def world(shared):
+    shared.relay.reset()
+    return shared
+
+
+@pytest.mark.parametrize("content", [b"", b"some bytes"])
+def test_delivers_below_a_prefix_with_an_aws_credentials_file(world, content):
+    project = world.s3_project("--identifier", "in/{{PROJECT}}/{{OBJECT_ID}}")
+    world.keys.write_text(f"[other]\r\naws_access_key_id=no\r\n[default]\r\naws_access_key_id={world.minio.access_key}"
+                          f"\r\naws_secret_access_key = {world.minio.secret_key}\r\n", "utf-16")
+    file = world.accept(project, content, "Größe.bin")
+    world.wait_state(file, "verified")
+    assert world.bucket.get(f"in/{project.name}/{file.id}/Größe.bin") == content
+
+
+def test_multipart_survives_a_kill_a_failed_part_and_bad_completions(world):
+    def kill(_):
+        os.kill(world.deliver_pid(), signal.SIGKILL)
+
+    faults = [("PUT", "partNumber=2", kill),
+              ("PUT", "partNumber=2", lambda _: (503, {}, b"")),
+              ("POST", "uploadId", lambda _: (200, {}, b"<Error><Code>InternalError</Code></Error>")),
+              ("POST", "uploadId", lambda request: request.forward() and None)]
+    downloads = []
+
+    def intercept(request):
+        if request.command == "GET" and "?" not in request.path:
+            downloads.append(request.path)
+        if faults and request.command == faults[0][0] and faults[0][1] in request.path:
+            return faults.pop(0)[2](request)
+        return request.forward()
+
+    world.relay.intercept = intercept
+    world.check_stored(world.accept(world.s3_project(), os.urandom(TWO_PARTS), "large.bin"))
+    assert faults == [] and downloads == []
+
+
+def test_an_opaque_etag_is_verified_by_download(world):
+    methods = []
+
+    def intercept(request):
+        status, headers, body = request.forward()
+        methods.append(request.command)
+        return status, {**headers, "ETag": '"encrypted"'}, body
+
+    world.relay.intercept = intercept
+    world.check_stored(world.accept(world.s3_project(), name="a.bin"))
+    assert methods == ["HEAD", "PUT", "HEAD", "GET"] * 2
+
+
+@pytest.mark.parametrize("size", [5, TWO_PARTS])
+def test_an_object_that_appears_during_the_upload_is_not_overwritten(world, size):
+    file = world.made(world.s3_project(), bytes(size), "a.bin")
+    key = f"{file.id}/a.bin"
+
+    def intercept(request):
+        if request.command == "PUT":
+            world.bucket.put(key, b"other")
+        return request.forward()
+
+    world.relay.intercept = intercept
+    assert "a different object" in world.wait_state(world.finish(file), "parked")["error"]
+    assert world.bucket.get(key) == b"other" and world.bucket.open_uploads(key) == 0
+    world.relay.reset()
+    world.bucket.put(key, file.content)
+    world.retry(file)
+    world.check_stored(file)
+
+
+def test_damaged_local_bytes_are_not_uploaded(world):
+    file = world.made(world.s3_project(), b"right", "a.bin")
+    local = world.data / "uploads" / file.id
+
+    def intercept(request):
+        local.chmod(0o600)
+        local.write_bytes(b"wrong")
+        return request.forward()
+
+    world.relay.intercept = intercept
+    assert "differs from the receipt" in world.wait_state(world.finish(file), "parked")["error"]
+    assert world.bucket.keys() == []
+    local.write_bytes(b"right")
+
+
+@pytest.mark.parametrize("setting, message", [("bucket", "bucket does not exist"), ("region", "check the region"),
+                                              ("credentials-file", "check the secret key")])
+def test_a_wrong_setting_is_named_and_can_be_corrected(world, setting, message):
+    wrong_keys = world.workdir / "wrong.keys"
+    wrong_keys.write_text(f"{world.minio.access_key}\nwrong\n")
+    project = world.s3_project(**{setting: wrong_keys if setting == "credentials-file" else "wrong"})
+    file = world.accept(project, name="a.bin")
+    assert message in world.wait_state(file, "retry_wait")["error"]
+    world.cli("project", "set", project.name, "--sink", "s3", f"--{setting}", world.settings[setting])
+    world.retry(file)
+    world.check_stored(file)
+
+
+def test_only_the_instance_administrator_changes_the_destination(world):
+    project = world.s3_project()
+    key = json.loads(world.cli("key", "create", project.name, "--scopes", "projects:admin", "--json").stdout)["token"]
+
+    def change(name=project.name, **settings):
+        headers = {"Content-Type": "application/json", "Authorization": f"Bearer {key}"}
+        return world.server.request("PATCH", f"/api/v1/projects/{name}", json.dumps({"artifacts": settings}), headers)
+
+    for settings in ({"endpoint": world.minio.url}, {"bucket": "other"}, {"credentials_file": str(world.keys)}):
+        assert change(**settings).status == 403
+    assert change(world.directory_project().name, sink="s3").status == 403
+    assert change(retention="1d").status == 200
+
+
+def test_a_new_key_file_does_not_switch_the_project_to_the_archive(world):
+    project = world.s3_project("--identifier", "x-{{OBJECT_ID}}")
+    assert '"s3"' in world.server.cli("project", "set", project.name, "--credentials-file", world.keys, check=1).stderr
+    world.cli("project", "set", project.name, "--directory", world.new_directory())
+    assert "bucket" not in project.show()
