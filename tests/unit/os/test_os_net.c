@@ -2,6 +2,8 @@
  * events, signals, and the interruptions that callers never see. */
 #include <errno.h>
 #include <limits.h>
+#include <linux/filter.h>
+#include <linux/seccomp.h>
 #include <netinet/in.h>
 #include <poll.h>
 #include <pthread.h>
@@ -9,9 +11,12 @@
 #include <signal.h>
 #include <stdarg.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/signalfd.h>
+#include <sys/syscall.h>
 #include <sys/un.h>
+#include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -21,6 +26,30 @@
 
 /* ---- time, chance, limits ---- */
 
+/* A bad address cannot provoke the error: since glibc 2.41, getrandom writes from user space. After
+ * a fork it still has to ask the kernel. */
+static void assert_random_reports_errors(void)
+{
+    struct sock_filter rules[] = {
+        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
+        BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_getrandom, 0, 1),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ERRNO | EIO),
+        BPF_STMT(BPF_RET | BPF_K, SECCOMP_RET_ALLOW),
+    };
+    struct sock_fprog filter = {sizeof rules / sizeof *rules, rules};
+    char bytes[8];
+    int status = 0;
+
+    pid_t child = fork();
+    if (child == 0) {
+        bool filtered = prctl(PR_SET_NO_NEW_PRIVS, 1L, 0L, 0L, 0L) == 0 &&
+                        prctl(PR_SET_SECCOMP, (long)SECCOMP_MODE_FILTER, &filter) == 0;
+        _exit(filtered ? -os_random(bytes, sizeof bytes) : 255);
+    }
+    assert_int_equal(waitpid(child, &status, 0), child);
+    assert_int_equal(WEXITSTATUS(status), EIO);
+}
+
 static void clocks_and_chance(void **state)
 {
     uint64_t before = os_clock_mono_ns();
@@ -28,7 +57,6 @@ static void clocks_and_chance(void **state)
     unsigned char b[64] = {0};
     uint64_t limit = 0;
     struct rlimit now;
-    void *not_ours = (void *)(uintptr_t)1;
 
     (void)state;
     assert_true(os_clock_mono_ns() >= before);
@@ -37,7 +65,7 @@ static void clocks_and_chance(void **state)
     assert_int_equal(os_random(a, sizeof a), 0);
     assert_int_equal(os_random(b, sizeof b), 0);
     assert_memory_not_equal(a, b, sizeof a);
-    assert_int_equal(os_random(not_ours, 8), -EFAULT);
+    assert_random_reports_errors();
     assert_int_equal(getrlimit(RLIMIT_NOFILE, &now), 0);
     now.rlim_cur = 64;
     assert_int_equal(setrlimit(RLIMIT_NOFILE, &now), 0);
