@@ -238,6 +238,11 @@ static int on_debug(CURL *easy, curl_infotype type, char *text, size_t n, void *
         (slice_starts(said, SLICE("Excess found")) || slice_starts(said, SLICE("Leftovers")))) {
         x->surplus = true;
     }
+    /* libcurl closes the connection after an early error response, so the close does not indicate
+     * extra bytes. Version 8 also does this after a very fast response to an empty POST. */
+    if (type == CURLINFO_TEXT && slice_starts(said, SLICE("HTTP error before end of send"))) {
+        x->closing = true;
+    }
     return 0;
 }
 

@@ -392,6 +392,25 @@ static void test_body_cut_by_the_far_side(void **state)
     free(big);
 }
 
+static void test_error_before_the_body_is_sent_is_a_complete_response(void **state)
+{
+    struct world *w = *state;
+    struct net_answer a;
+    struct err e;
+    size_t size = 64u << 20;
+    char *body = calloc(1, size);
+    assert_non_null(body);
+    /* The wrong length makes the peer respond without reading the body. */
+    struct net_header length = {.name = "Content-Length", .value = SLICE("0")};
+    struct net_request req = {
+        .post = true, .body = slice_of(body, size), .headers = &length, .header_count = 1};
+    assert_int_equal(ask_with(w, ERROR_500, req, &a, &e), 0);
+    assert_int_equal(a.status, 500);
+    assert_true(a.complete);
+    net_answer_free(&a);
+    free(body);
+}
+
 static void test_redirects_are_not_followed(void **state)
 {
     struct world *w = *state;
@@ -612,6 +631,8 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_c22_surplus_that_comes_late, setup, teardown),
         cmocka_unit_test_setup_teardown(test_connection_is_kept, setup, teardown),
         cmocka_unit_test_setup_teardown(test_body_cut_by_the_far_side, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_error_before_the_body_is_sent_is_a_complete_response,
+                                        setup, teardown),
         cmocka_unit_test_setup_teardown(test_redirects_are_not_followed, setup, teardown),
         cmocka_unit_test_setup_teardown(test_environment_is_not_used, setup, teardown),
         cmocka_unit_test_setup_teardown(test_time_is_bounded, setup, teardown),
