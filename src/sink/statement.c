@@ -57,7 +57,7 @@ bool statement_execute(struct clickhouse *c, const struct statement *s, struct s
                            s->cancel, s->output, result);
     }
     buf_free(&query);
-    if (result->verdict == SINK_DELIVERED && s->output != NULL &&
+    if (result->verdict == SINK_DELIVERED && s->output != NULL && !s->verbatim &&
         !holds_only_rows(buf_slice(s->output))) {
         *result = (struct sink_result){.verdict = SINK_UNKNOWN, .text = "the result is incomplete"};
     }

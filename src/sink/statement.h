@@ -15,6 +15,7 @@ struct statement {
     /* Receives the result of a SELECT as JSONEachRow, with 64-bit integers unquoted and strings
      * byte for byte. NULL: no result. */
     struct buf *output;
+    bool verbatim;             /* the SQL names another format, so the caller validates it */
     uint64_t output_bytes_max; /* 0: 1 MiB */
     unsigned timeout_ms;       /* 0: 110 s */
     const atomic_bool *cancel; /* optional */
