@@ -143,6 +143,8 @@
       "addresses whose Forwarded headers make Location, as in 127.0.0.1, 10.0.0.0/8")              \
     X(DELIVERY_CONCURRENCY, delivery_concurrency, UINT, "2", 0, 64, "delivery-concurrency",        \
       "TALLYMAN_DELIVERY_CONCURRENCY", "files that are delivered at a time; 0: none are")          \
+    X(DELIVERY_S3_PORT, delivery_s3_port, UINT, "9000", 1, 65535, "delivery-s3-port",              \
+      "TALLYMAN_DELIVERY_S3_PORT", "a port besides 443 that S3 file destinations may use")         \
     X(DELIVERY_UNSEEN_MS, delivery_unseen_ms, MS, "10080min", 1000, UINT64_C(31536000000),         \
       "delivery-unseen-ms", "TALLYMAN_DELIVERY_UNSEEN_MS",                                         \
       "sent and after so long still not visible there: an alarm")                                  \

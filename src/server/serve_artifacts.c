@@ -91,6 +91,7 @@ static int make_command(struct artifacts *a, struct err *e)
                    (unsigned long long)c->delivery_concurrency);
     (void)snprintf(a->unseen_ms, sizeof a->unseen_ms, "%llu",
                    (unsigned long long)c->delivery_unseen_ms);
+    (void)snprintf(a->s3_port, sizeof a->s3_port, "%u", (unsigned)c->delivery_s3_port);
     a->args = 0;
     add_word(a, "tallyman");
     add_word(a, "deliver");
@@ -104,6 +105,7 @@ static int make_command(struct artifacts *a, struct err *e)
         add_option(a, "--contact", c->public_url[0] != '\0' ? c->public_url : c->issuer);
     }
     add_option(a, "--concurrency", a->concurrency);
+    add_option(a, "--s3-port", a->s3_port);
     add_option(a, "--unseen-ms", a->unseen_ms);
     if (c->outbound_proxy[0] != '\0') {
         add_option(a, "--outbound-proxy", c->outbound_proxy);

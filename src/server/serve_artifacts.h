@@ -25,6 +25,7 @@ struct artifacts {
     struct child child;
     char issuer[ARTIFACTS_ISSUER_MAX];
     char program[ARTIFACTS_PATH_MAX];
+    char s3_port[ARTIFACTS_NUMBER_MAX];
     char answer_ms[ARTIFACTS_NUMBER_MAX], stall_ms[ARTIFACTS_NUMBER_MAX];
     char concurrency[ARTIFACTS_NUMBER_MAX], unseen_ms[ARTIFACTS_NUMBER_MAX];
     char *argv[ARTIFACTS_ARGS_MAX];

@@ -39,7 +39,7 @@ class S3Delivery(FileDelivery):
 @pytest.fixture(scope="module")
 def shared(minio):
     with tempfile.TemporaryDirectory(dir=SCRATCH) as path, S3Relay(minio) as relay:
-        server = Server(f"{path}/data", *FLAGS, "--archive-s3-url", relay.url, env=ENV).start()
+        server = Server(f"{path}/data", *FLAGS, "--delivery-s3-port", str(relay.port), env=ENV).start()
         try:
             world = S3Delivery(server, pathlib.Path(path), None)
             world.minio, world.relay = minio, relay

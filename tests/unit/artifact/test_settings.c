@@ -558,7 +558,7 @@ static void test_metadata_expanded(void **state)
     static const char *const bad[][2] = {
         {"{\"a\":[\"\",\"x\"],\"b\":[\"y\"]}", "a[0]: "},
         {"{\"a\":[7,\"x\"]}", "a[0]: it is not one"},
-        {"{\"a\":[]}", "a: it is no list"},
+        {"{\"a\":[]}", "a: it must be an array"},
         {"{\"a--a\":[\"x\"],\"b\":[\"y\"]}", "a--a: "},
         {"[]", "it is no object"},
     };
