@@ -100,7 +100,11 @@
       "Rejected mutations that wait for an operator.")                                            \
     X(PROJECT_DELETIONS, "tallyman_project_deletions_pending", "gauge",                           \
       "Deleted projects whose clean-up is waiting or failing.")                                   \
-    X(STORE_RECEIPTS, "tallyman_store_receipts", "gauge", "Known (project, uuid) pairs.")         \
+    X(STORE_RECEIPTS, "tallyman_store_receipts", "gauge", "Stored deduplication receipts.")       \
+    X(RECEIPT_LOOKUPS, "tallyman_receipt_lookups_total", "counter",                               \
+      "Capture requests that needed ClickHouse for a duplicate check.")                           \
+    X(RECEIPT_LOOKUP_FAILURES, "tallyman_receipt_lookup_failures_total", "counter",               \
+      "Capture requests refused because that check could not be made.")                           \
     X(STORE_WAL_BYTES, "tallyman_store_wal_bytes", "gauge", "Bytes in the write-ahead log.")      \
     X(STORE_COMMITS, "tallyman_store_commits_total", "counter",                                   \
       "Transactions committed, each with one sync of the write-ahead log.")                       \

@@ -43,6 +43,7 @@ static const char *const lines[] = {
 
     "Analytics events:",
     "rejected --project shop",
+    "rejected clear shop",
     "quarantine list shop",
     "quarantine retry shop --all",
     "event show shop \"$UUID\"",

@@ -31,6 +31,7 @@
 #include "server/serve_delivery.h"
 #include "server/serve_head.h"
 #include "server/serve_sandbox.h"
+#include "sink/receipt_pruner.h"
 #include "store/mutation.h"
 #include "term/output.h"
 #include "term/version.h"
@@ -50,6 +51,8 @@ struct serve {
     struct delivery delivery;
     struct artifacts artifacts;
     struct project_cleanup cleanup;
+    struct receipt_pruner pruner;
+    struct worker *pruning;
     struct spawner spawner;
     struct sandbox_state sandbox;
     struct http_route *routes;
@@ -87,6 +90,8 @@ static void open_late(struct serve *sv)
 static void start_delivery_late(struct serve *sv)
 {
     struct err e = {0};
+    worker_stop(sv->pruning);
+    sv->pruning = NULL;
     delivery_stop(&sv->delivery); /* what a try before left */
     if (start_delivery(sv, &e) == 0) {
         sv->delivery_due = false;
@@ -129,6 +134,7 @@ static void on_stopping(void *ctx)
 {
     struct serve *sv = ctx;
     sv->manage.stopping = true;
+    capture_set_clickhouse(sv->capture, NULL);
     history_stopping(sv->history);
     manage_stopping(&sv->manage);
     artifacts_stopping(&sv->artifacts);
@@ -309,6 +315,14 @@ static int start_delivery(struct serve *sv, struct err *e)
     sv->manage.clickhouse = r == 0 && sv->delivery.sink != NULL ? &sv->delivery.target : NULL;
     sv->manage.mutations = sv->delivery.mutations;
     sv->manage.query.engine_socket = sv->delivery.embedded ? sv->delivery.socket : NULL;
+    capture_set_clickhouse(sv->capture, sv->manage.clickhouse);
+    if (r == 0 && sv->manage.clickhouse != NULL && sv->config->receipts_max > 0) {
+        sv->pruner = (struct receipt_pruner){.target = sv->manage.clickhouse,
+                                             .store = sv->store,
+                                             .receipts_max = sv->config->receipts_max,
+                                             .min_age_ms = sv->config->receipts_min_age_ms};
+        r = receipt_pruner_start(&sv->pruner, sv->server, &sv->pruning, e);
+    }
     if (r == 0) {
         r = project_cleanup_start(&sv->cleanup, &sv->manage, sv->artifacts.door, sv->server, e);
     }
@@ -390,6 +404,7 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
     if (r == 0) {
         r = http_run(sv->server, e);
     }
+    worker_stop(sv->pruning);
     worker_stop(sv->manage.cleanup);
     sv->manage.cleanup = NULL;
     artifacts_stop(&sv->artifacts);

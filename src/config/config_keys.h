@@ -61,6 +61,11 @@
     X(QUEUE_BYTES_MAX, queue_bytes_max, BYTES, "8GiB", UINT64_C(1048576), UINT64_C(1099511627776), \
       "queue-bytes-max", "TALLYMAN_QUEUE_BYTES_MAX",                                               \
       "bytes of events that may wait; a project may hold half")                                    \
+    X(RECEIPTS_MAX, receipts_max, UINT, "0", 0, UINT64_C(1000000000000), "receipts-max",           \
+      "TALLYMAN_RECEIPTS_MAX", "deduplication receipts to keep in SQLite; 0 keeps all")            \
+    X(RECEIPTS_MIN_AGE_MS, receipts_min_age_ms, MS, "7d", 1000, UINT64_C(31536000000),             \
+      "receipts-min-age-ms", "TALLYMAN_RECEIPTS_MIN_AGE_MS",                                       \
+      "younger receipts are kept even above receipts_max")                                         \
     X(CAPTURE_REQUEST_BYTES, capture_request_bytes_max, BYTES, "20MiB", UINT64_C(65536),           \
       UINT64_C(268435456), "capture-request-bytes-max", "TALLYMAN_CAPTURE_REQUEST_BYTES_MAX",      \
       "largest batch of events, as sent")                                                          \

@@ -30,7 +30,8 @@ void receipt_filter_free(struct receipt_filter *f);
 void receipt_filter_add(struct receipt_filter *f, int64_t project, const uint8_t uuid[16]);
 bool receipt_filter_maybe(const struct receipt_filter *f, int64_t project, const uint8_t uuid[16]);
 
-/* The hash of a key; the seed is random, so that nobody can choose uuids that collide. */
+/* The hash of a key; the seed is random, so that nobody can choose uuids that collide.
+ * Stored filters (pruned_filter.h) depend on it, so it must not change. */
 uint64_t receipt_hash(const uint64_t seed[2], int64_t project, const uint8_t uuid[16]);
 
 #endif

@@ -161,6 +161,9 @@ static void begin_filter(struct store *s)
     struct receipts *rs = &s->receipts;
 
     ensure(rs->filling == NULL);
+    if (rs->pruned_through > 0) { /* the new filter holds only what is left */
+        rs->filter_keys = (uint64_t)s->account.committed.receipts;
+    }
     rs->filling = receipt_filter_new(rs->filter_keys, rs->seed);
     if (rs->filling == NULL) {
         log_line(LOG_WARN, "store", "out of memory for the receipt filter");
@@ -230,8 +233,12 @@ int receipts_open(struct store *s, uint64_t receipts, struct err *e)
     }
     rs->run_min = RECEIPTS_RUN;
     r = load_recent(s, e);
+    r = r < 0 ? r : pruned_filter_load(&rs->pruned, s->db, e);
     if (r < 0) {
         return r;
+    }
+    if (rs->pruned.damaged_blocks > 0) {
+        log_line(LOG_WARN, "store", "receipt_filter is damaged; capture needs more lookups");
     }
     rs->filter_keys = receipts > rs->young.count ? receipts - rs->young.count : 0;
     receipts_tick(s);
@@ -245,6 +252,7 @@ void receipts_close(struct store *s)
 
     receipts_end_run(rs);
     receipt_set_free(&rs->young);
+    pruned_filter_free(&rs->pruned);
     receipt_filter_free(rs->filter);
     receipt_filter_free(rs->filling);
     rs->filter = NULL;

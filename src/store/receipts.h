@@ -1,4 +1,4 @@
-/* receipts: (project, uuid) -> event id, for ever.
+/* receipts: (project, uuid) -> event id, until they are pruned (receipts_prune.h).
  *
  * New receipts are appended to receipts_recent (in the order of ids: one page a commit, however
  * random the uuids are) and kept in memory, where they are looked up. When there are many, the
@@ -11,6 +11,7 @@
 #define STORE_RECEIPTS_H
 
 #include "base/uuid.h"
+#include "store/pruned_filter.h"
 #include "store/receipt_filter.h"
 #include "store/store.h"
 
@@ -18,6 +19,10 @@
 #define RECEIPTS_RUN_IDLE 65536u   /* when there is nothing else to do */
 #define RECEIPTS_HOLD     1048576u /* so many young ones: turns wait for the run under way */
 #define RECEIPTS_SLICE_NS UINT64_C(5000000)
+
+/* An SQL expression over project_counters. */
+#define RECEIPTS_STORED \
+    "ifnull(sum(receipts), 0) - (SELECT ifnull(sum(receipts), 0) FROM receipts_pruned)"
 
 struct receipt {
     int64_t project;
@@ -53,7 +58,9 @@ struct receipts {
     uint32_t *at, *at_kept; /* next position of each chunk */
     uint32_t *heap;
     struct receipt_progress now, kept;
-    uint32_t run_min; /* tests make runs short */
+    struct pruned_filter pruned;
+    int64_t pruned_through; /* the highest event id pruned since startup */
+    uint32_t run_min;       /* tests make runs short */
 };
 
 /* Loads the recent ones; begins filling the filter. */

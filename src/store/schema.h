@@ -17,7 +17,7 @@
  *   mutation_outbox        mutation.h
  *   project_deletions      project_deletion.h
  *   receipts_pruned,
- *   receipt_filter         what bounded receipt mode has removed
+ *   receipt_filter         receipts_prune.h, pruned_filter.h
  *   meta                   next_event_id: all ids ever given are below it; last_revision: the
  *                          highest revision issued; partial: restored.h
  *   delivery_ready         derived, by triggers: (project, id) of events not in quarantine

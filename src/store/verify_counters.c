@@ -8,6 +8,8 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "store/db.h"
+#include "store/pruned_filter.h"
 #include "store/verify_internal.h"
 
 /* X(symbol, what it counts): the columns of project_counters. `rejected` counts more than is kept,
@@ -138,7 +140,9 @@ static int add_up(struct verify_run *v, const struct source *source, struct sums
         struct project_sums *p =
             rc == SQLITE_ROW ? sums_find(s, sqlite3_column_int64(st, 0)) : NULL;
         if (p != NULL) {
-            p->found[source->rows]++;
+            if (source->rows != COUNTER_COUNT) {
+                p->found[source->rows]++;
+            }
             if (source->bytes != COUNTER_COUNT) {
                 p->found[source->bytes] += sqlite3_column_int64(st, 1);
             }
@@ -188,10 +192,38 @@ static int orphans(struct verify_run *v)
     return r;
 }
 
+static int check_pruned(struct verify_run *v, struct sums *s, bool *whole)
+{
+    static const struct source pruned = {"receipts_pruned",
+                                         "SELECT project, receipts FROM receipts_pruned",
+                                         COUNTER_COUNT, COUNTER_RECEIPTS};
+    struct pruned_filter filter = {0};
+    struct err e = {0};
+    int64_t projects = 0;
+    int r = pruned_filter_load(&filter, v->db, &e);
+    r = r != 0 ? r : db_number(v->db, "SELECT count(*) FROM receipts_pruned", 0, &projects, &e);
+    if (r == 0 && filter.damaged_blocks > 0) {
+        verify_tell(v, VERIFY_KIND_DAMAGE, "receipt_filter has %lld damaged blocks",
+                    (long long)filter.damaged_blocks);
+    } else if (r == 0 && projects > 0 && filter.keys == 0) {
+        verify_tell(v, VERIFY_KIND_DAMAGE, "receipts were pruned, but their filter is missing");
+    }
+    pruned_filter_free(&filter);
+    if (r != 0) {
+        *whole = false;
+        return r == ERR_NO_MEMORY ? err_set(v->e, r, "%s", e.text)
+                                  : verify_failed(v, "receipt_filter");
+    }
+    return add_up(v, &pruned, s, whole);
+}
+
 static int check(struct verify_run *v, struct sums *s)
 {
     bool whole;
     int r = load(v, s, &whole);
+    if (r == 0 && whole && v->version >= 6) {
+        r = check_pruned(v, s, &whole);
+    }
     for (size_t i = 0; r == 0 && whole && i < sizeof sources / sizeof *sources; i++) {
         r = add_up(v, &sources[i], s, &whole);
     }

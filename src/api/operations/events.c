@@ -7,6 +7,7 @@
 #include "ingest/capture/identity.h"
 #include "sink/mutation_row.h"
 #include "sink/statement.h"
+#include "store/receipts_prune.h"
 #include "store/restored.h"
 
 struct event_call {
@@ -30,7 +31,11 @@ static int find_local(struct call *call, struct err *e)
         return not_found(e);
     }
     int r = mutation_head(call->m->store, call->project, &c->uuid, NULL, &c->head, e);
-    return r != 0 ? r : store_is_partial(store_db(call->m->store), &c->partial, e);
+    /* Keeps the id in case the receipt is pruned while the call waits. */
+    c->remote.event_id = c->head.event_id;
+    c->partial = c->head.event_id == 0 &&
+                 pruned_filter_maybe(store_pruned_filter(call->m->store), call->project, &c->uuid);
+    return r != 0 || c->partial ? r : store_is_partial(store_db(call->m->store), &c->partial, e);
 }
 
 /* Leaves the event's newest row in call->scratch, if it asks ClickHouse and there is one. */
@@ -50,7 +55,8 @@ static int find_remote(struct call *call, struct err *e)
     int r = mutations_select(
         call, c->wants_content ? "* EXCEPT (raw, original)" : "event_id, revision, is_deleted",
         false, &rest, e);
-    c->remote = mutations_remote_head(buf_slice(&call->scratch));
+    const struct event_head found = mutations_remote_head(buf_slice(&call->scratch));
+    event_head_merge(&c->remote, &found);
     /* Without the lookup, the sender still keeps a correction from replacing a tombstone. */
     return required ? r : 0;
 }

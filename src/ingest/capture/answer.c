@@ -52,6 +52,7 @@ static const char *wait_of(int code)
     case ERR_STORE_BUSY:
     case ERR_OVERLOADED:
     case ERR_INTERNAL_ERROR:
+    case ERR_ENGINE_UNAVAILABLE:
         return WAIT_BUSY;
     default:
         return NULL;
@@ -101,6 +102,9 @@ static void refuse(const struct capture_batch *b, int code, const struct err *e)
         break;
     case ERR_STORE_POISONED:
         text = "the outcome is not known; retry the request after the server restarts";
+        break;
+    case ERR_ENGINE_UNAVAILABLE:
+        text = "ClickHouse is unavailable for a duplicate check; nothing was stored";
         break;
     case ERR_NO_MEMORY:
     case ERR_OVERLOADED:

@@ -28,6 +28,9 @@ struct capture_options {
 struct capture *capture_new(struct store *store, const struct capture_options *options,
                             void (*on_committed)(void *ctx), void *ctx);
 void capture_attach(struct capture *c, struct store *store);
+/* Where UUIDs with a pruned receipt are looked up. Borrowed; may be NULL. */
+struct clickhouse_options;
+void capture_set_clickhouse(struct capture *c, const struct clickhouse_options *target);
 /* The loop has ended: what workers still bring is answered as by a store that is busy. */
 void capture_detach(struct capture *c);
 void capture_free(struct capture *c);

@@ -65,6 +65,7 @@ static int identify(struct capture_batch *b, struct capture_event *ev, struct er
         return 0;
     }
     if (q->message_id.len == 0) {
+        ev->generated_uuid = true;
         return identity_new(b->received_ms, &q->uuid) == 0
                    ? 0
                    : err_set(e, ERR_IO, "cannot get random bytes from the kernel");
@@ -115,11 +116,14 @@ static int put_rejected(struct capture_batch *b, struct store *s, const struct c
 static int run(struct store_job *job, struct store *s, struct err *e)
 {
     struct capture_batch *b = (struct capture_batch *)job;
+    int r = capture_plan_lookup(b, s, e);
+    if (r != 0 || b->lookups > 0) {
+        return r;
+    }
     for (size_t i = 0; i < b->count; i++) {
         struct capture_event *ev = &b->event[i];
-        int r = 0;
         if (ev->outcome == CAPTURE_STORED) {
-            r = queue_put(s, &ev->ev, &ev->receipt, e);
+            r = ev->receipt.repeat ? 0 : queue_put(s, &ev->ev, &ev->receipt, e);
         } else {
             r = put_rejected(b, s, ev, e);
         }
@@ -154,6 +158,10 @@ static void done(struct store_job *job, int code, const struct err *e)
 {
     struct capture_batch *b = (struct capture_batch *)job;
     ensure(code <= 0);
+    if (code == 0 && b->lookups > 0) {
+        capture_start_lookup(b);
+        return;
+    }
     if (code == 0) {
         committed(b);
     }

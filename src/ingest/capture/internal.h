@@ -9,6 +9,8 @@ struct capture {
     struct store *store;
     struct control *control;
     struct capture_options options;
+    const struct clickhouse_options *clickhouse; /* NULL: lookups fail */
+    unsigned lookups;                            /* running now */
     uint64_t full_said_ns; /* when the log last said that the queue is full; 0: never */
     void (*on_committed)(void *ctx);
     void *ctx;
@@ -34,6 +36,8 @@ struct capture_event {
     const char *reason;      /* of REJECTED and DROPPED; static or in the arena */
     uint32_t index;          /* position in the request */
     struct slice given_uuid; /* v1: as the client wrote it */
+    bool generated_uuid, needs_lookup;
+    int64_t asked; /* for receipts_need_lookup */
 };
 
 /* All of one request between its parsing and its answer. It lives in the request's arena; what the
@@ -56,6 +60,7 @@ struct capture_batch {
     struct slice sdk, sdk_version; /* v1: of PostHog-Sdk-Info */
     struct capture_event *event;
     size_t count, cap;
+    size_t lookups; /* events with needs_lookup */
     int64_t received_ms;
     int64_t head_sent_at_ms; /* v0: `_` or `sent_at` of the query string; v1: of
                                  PostHog-Request-Timestamp; 0: none */
@@ -138,6 +143,11 @@ struct slice capture_protocol_name(enum capture_dialect dialect);
 
 /* finish.c: on the loop, when parsing is done: key, identity, the job. */
 void capture_finish(struct capture_batch *b);
+
+/* lookup.c: inside the job, sets b->lookups. If there are any, the job must store nothing, and
+ * capture_start_lookup then submits it again or refuses the request. */
+int capture_plan_lookup(struct capture_batch *b, struct store *s, struct err *e) MUST_CHECK;
+void capture_start_lookup(struct capture_batch *b);
 
 /* answer.c: after the commit, in the dialect's words. Ends the batch. */
 void capture_answer(struct capture_batch *b, int code, const struct err *e);
