@@ -331,8 +331,11 @@ static void run_statement(struct library_conn *c, struct query *q, struct run_re
 
 static void sync_commit(const struct query *q, struct run_result *out)
 {
+    /* ALTER ... DELETE writes no rows, but records its work in the same directory. */
+    bool wrote = out->answer.rows_written != 0 || slice_starts(q->body, SLICE("ALTER "));
+
     for (size_t i = 0; i < sizeof q->sync_dirs / sizeof *q->sync_dirs; i++) {
-        if (out->error.code == 0 && out->answer.rows_written != 0 && q->sync_dirs[i] != NULL &&
+        if (out->error.code == 0 && wrote && q->sync_dirs[i] != NULL &&
             os_sync_dir(q->sync_dirs[i]) != 0) {
             query_fail(&out->error, CODE_CANNOT_FSYNC,
                        "the table's directory could not be synced: whether the rows are kept is "
