@@ -68,7 +68,7 @@ Q := $(if $(VERBOSE),,@)
 say = $(if $(VERBOSE)$(findstring s,$(firstword -$(MAKEFLAGS))),,@printf '  %-5s %s\n' $(1) $(2))
 
 # Layers, lowest first. A layer may include only itself and those before it (tests/tidy checks).
-LAYERS := base os json net http journal destination store artifact auth engine sink deliverer ingest api term config client backup server cli
+LAYERS := base os json net http journal destination store artifact auth engine sink deliverer ingest api console term config client backup server cli
 TEST_LAYERS := $(LAYERS)
 
 layer_src = $(filter-out src/cli/tallyman.c src/engine/tallyman_engine.c,$(sort $(shell find src/$(1) -name '*.c' 2>/dev/null)))
@@ -95,6 +95,7 @@ $(B)/obj/%.o: src/%.c $(B)/flags
 	$(call say,CC,$@)
 	$(Q)$(CC) $(ALL_CFLAGS) -MMD -MP -c $< -o $@
 
+$(B)/obj/console/console.o: $(wildcard src/console/web/*)
 $(B)/obj/base/blake3.o: ALL_CFLAGS += $(BLAKE3_CFLAGS)
 $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.c $(B)/flags
 	@mkdir -p $(@D)

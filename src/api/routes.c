@@ -39,6 +39,7 @@ static void respond(void *ctx, struct call_result *result)
     struct http_request *req = ctx;
 
     http_add_header(req, "Cache-Control", SLICE("no-store"));
+    http_add_header(req, "X-Content-Type-Options", SLICE("nosniff"));
     if (result->header_value != NULL) {
         http_add_header(req, result->header, slice_cstr(result->header_value));
     }

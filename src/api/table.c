@@ -20,6 +20,8 @@
     X(sinks) \
     X(query_table) \
     X(status) \
+    X(activity) \
+    X(session) \
     X(openapi)
 // clang-format on
 

@@ -11,6 +11,7 @@
 static const char *const lines[] = {
     "Server:",
     "serve --data /srv/tallyman --listen 127.0.0.1:8080",
+    "console",
     "status",
     "status --project shop",
     "sinks show",

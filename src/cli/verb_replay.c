@@ -289,8 +289,6 @@ static bool check_options(struct replay *p)
         wrong = "--limit and --all cannot be combined";
     } else if (p->has_last && (p->has_limit || p->all || p->after != NULL)) {
         wrong = "--last cannot be combined with --limit, --all or --after";
-    } else if (p->has_last && p->target.url != NULL) {
-        wrong = "--last works on the Unix socket only, not with --url";
     }
     if (wrong != NULL) {
         output_error(VERB, "%s", wrong);
@@ -363,7 +361,7 @@ int verb_replay(int argc, char **argv)
          .value = "N",
          .min = 1,
          .max = UINT64_MAX,
-         .help = "the last N events, oldest first (Unix socket only)"},
+         .help = "the last N events, oldest first"},
         {.name = "all",
          .type = ARG_SWITCH,
          .target = &p.all,

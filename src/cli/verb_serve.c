@@ -13,13 +13,16 @@
 #include <stdlib.h>
 
 #include "api/manage.h"
+#include "api/operations/activity.h"
 #include "auth/caller.h"
+#include "auth/origin.h"
 #include "backup/backup.h"
 #include "backup/data_loss.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "cli/verbs.h"
 #include "config/config.h"
+#include "console/console.h"
 #include "http/http.h"
 #include "ingest/capture/capture.h"
 #include "ingest/history/history.h"
@@ -114,6 +117,7 @@ static void on_turn(void *ctx)
 static void on_tick(void *ctx)
 {
     struct serve *sv = ctx;
+    activity_tick(&sv->manage);
     journal_tick(sv->journal);
     history_tick(sv->history);
     artifacts_tick(&sv->artifacts);
@@ -193,7 +197,7 @@ static int make_routes(struct serve *sv, struct err *e)
 {
     size_t events = HISTORY_ROUTES + capture_route_count();
     sv->route_count = events + artifact_route_count();
-    sv->routes = calloc(sv->route_count + MANAGE_ROUTES_MAX, sizeof *sv->routes);
+    sv->routes = calloc(sv->route_count + MANAGE_ROUTES_MAX + CONSOLE_ROUTES, sizeof *sv->routes);
     if (sv->routes == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the routes");
     }
@@ -201,6 +205,8 @@ static int make_routes(struct serve *sv, struct err *e)
     capture_routes(sv->capture, sv->routes + HISTORY_ROUTES);
     artifact_routes(sv->artifacts.door, sv->routes + events);
     sv->route_count += manage_routes(&sv->manage, sv->routes + sv->route_count);
+    console_routes(sv->routes + sv->route_count);
+    sv->route_count += CONSOLE_ROUTES;
     return 0;
 }
 
@@ -238,6 +244,7 @@ static int listen_all(struct serve *sv, const struct config *c, struct err *e)
         r = http_listen_tcp(sv->server, c->listen, &port, e);
         if (r == 0) {
             log_line(LOG_INFO, "serve", "listening on %s (port %u)", c->listen, port);
+            origin_set(c->public_url, c->listen, port);
         }
     }
     return r;

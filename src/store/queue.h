@@ -129,5 +129,10 @@ struct queue_rejected_row {
 int queue_list_rejected(struct store_reader *r, int64_t project, int64_t after, uint32_t limit,
                         int (*fn)(void *ctx, const struct queue_rejected_row *row), void *ctx,
                         struct err *e) MUST_CHECK;
+/* The same in reverse order. before is 0 for the first page. */
+int queue_list_rejected_newest(struct store_reader *r, int64_t project, int64_t before,
+                               uint32_t limit,
+                               int (*fn)(void *ctx, const struct queue_rejected_row *row),
+                               void *ctx, struct err *e) MUST_CHECK;
 
 #endif

@@ -138,11 +138,10 @@ int queue_project_status(struct store_reader *r, int64_t project, struct queue_p
     return code;
 }
 
-int queue_list_rejected(struct store_reader *r, int64_t project, int64_t after, uint32_t limit,
-                        int (*fn)(void *ctx, const struct queue_rejected_row *row), void *ctx,
-                        struct err *e)
+static int list_rejected(struct sqlite3_stmt *st, int64_t project, int64_t after, uint32_t limit,
+                         int (*fn)(void *ctx, const struct queue_rejected_row *row), void *ctx,
+                         struct err *e)
 {
-    struct sqlite3_stmt *st = r->st[READ_REJECTED];
     int code;
 
     db_bind_int(st, 1, project);
@@ -163,6 +162,22 @@ int queue_list_rejected(struct store_reader *r, int64_t project, int64_t after, 
         }
     }
     return code;
+}
+
+int queue_list_rejected(struct store_reader *r, int64_t project, int64_t after, uint32_t limit,
+                        int (*fn)(void *ctx, const struct queue_rejected_row *row), void *ctx,
+                        struct err *e)
+{
+    return list_rejected(r->st[READ_REJECTED], project, after, limit, fn, ctx, e);
+}
+
+int queue_list_rejected_newest(struct store_reader *r, int64_t project, int64_t before,
+                               uint32_t limit,
+                               int (*fn)(void *ctx, const struct queue_rejected_row *row),
+                               void *ctx, struct err *e)
+{
+    return list_rejected(r->st[READ_REJECTED_NEWEST], project, before != 0 ? before : INT64_MAX,
+                         limit, fn, ctx, e);
 }
 
 int queue_get_cursor(struct store_reader *r, struct queue_cursor *out, struct err *e)

@@ -24,6 +24,8 @@
               " ORDER BY event_id LIMIT 1)))")                                                 \
     X(REJECTED, "SELECT id, received_ms, position, door, reason, text FROM rejected"           \
                 " WHERE project = ?1 AND id > ?2 ORDER BY id LIMIT ?3")                        \
+    X(REJECTED_NEWEST, "SELECT id, received_ms, position, door, reason, text FROM rejected"    \
+                       " WHERE project = ?1 AND id < ?2 ORDER BY id DESC LIMIT ?3")            \
     X(BEGIN, "BEGIN")                                                                          \
     X(END, "COMMIT")
 

@@ -43,8 +43,10 @@ static int list_rejected(struct call *call, struct err *e)
         return r;
     }
     jw_array(call->out, "rejected");
-    r = queue_list_rejected(reader, call->project, call_input(call, "after_id")->number,
-                            (uint32_t)call_input(call, "limit")->number + 1, add_row, call, e);
+    bool newest = call_input(call, "newest_first")->number != 0;
+    r = (newest ? queue_list_rejected_newest : queue_list_rejected)(
+        reader, call->project, call_input(call, "after_id")->number,
+        (uint32_t)call_input(call, "limit")->number + 1, add_row, call, e);
     call_page_end(call);
     return r < 0 ? r : 0;
 }
@@ -89,7 +91,10 @@ static const struct field event[] = {
     {0}};
 
 static const struct field input[] = {
-    LIMIT_FIELD, QUERY_FIELD(ID, "after_id", "Start after this entry", .fallback = "0"), {0}};
+    LIMIT_FIELD,
+    QUERY_FIELD(BOOL, "newest_first", "List the newest first", .optional = true),
+    QUERY_FIELD(ID, "after_id", "Start after this entry", .fallback = "0"),
+    {0}};
 
 static const struct field output[] = {
     FIELD(OBJECTS, "rejected", "Oldest first", .members = event),

@@ -110,6 +110,7 @@ struct delivery_query {
     enum delivery_state state;
     struct slice after; /* a cursor that was given, or empty */
     unsigned limit;
+    bool newest_first; /* by creation, whatever the state */
 };
 
 struct delivery_page {

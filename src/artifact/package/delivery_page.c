@@ -31,11 +31,11 @@
 #define MEMBERS                                                                      \
     " CROSS JOIN package_members m ON m.package_id = p.package_id AND m.ordinal = 1" \
     " CROSS JOIN artifacts a ON a.object_id = m.object_id"
-#define CREATED_SQL                                                                    \
+#define CREATED_SQL(beyond, direction)                                                 \
     "SELECT " VIEW_COLUMNS VIEW_COLUMNS_2                                              \
     ", p.created_at FROM packages p INDEXED BY packages_created" MEMBERS VIEW_DELIVERY \
-    " WHERE (p.created_at, p.package_id) > (?1, ?2)"                                   \
-    " ORDER BY p.created_at, p.package_id"
+    " WHERE (p.created_at, p.package_id) " beyond " (?1, ?2)"                          \
+    " ORDER BY p.created_at " direction ", p.package_id " direction
 #define FEED_SQL                                                                                   \
     "SELECT " VIEW_COLUMNS VIEW_COLUMNS_2 ", d.verified_no FROM deliveries d"                      \
     " INDEXED BY deliveries_verified CROSS JOIN packages p ON p.package_id = d.package_id" MEMBERS \
@@ -225,7 +225,10 @@ static int read_page(struct reading *rd, bool (*row)(void *ctx, const struct del
         r = read_cursor(rd, &out->restarted, e);
     }
     if (r == 0) {
-        r = db_prepare(rd->db, rd->feed ? FEED_SQL : CREATED_SQL, &st, e);
+        const char *created =
+            rd->q->newest_first ? CREATED_SQL("<", "DESC") : CREATED_SQL(">", "ASC");
+
+        r = db_prepare(rd->db, rd->feed ? FEED_SQL : created, &st, e);
     }
     if (r == 0) {
         r = db_prepare(rd->db, MEMBERS_SQL, &rd->members, e);
@@ -250,7 +253,9 @@ int delivery_page_read(const char *data, const struct delivery_query *q,
                        bool (*row)(void *ctx, const struct delivery_view *v), void *ctx,
                        struct delivery_page *out, struct err *e)
 {
-    struct reading rd = {.q = q, .feed = q->by_state && q->state == DELIVERY_VERIFIED};
+    struct reading rd = {.q = q,
+                         .feed = q->by_state && q->state == DELIVERY_VERIFIED && !q->newest_first,
+                         .number = q->newest_first ? INT64_MAX : 0};
     int64_t version;
     int r = delivery_reader_begin(data, &rd.db, &version, e);
 

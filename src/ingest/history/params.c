@@ -86,7 +86,7 @@ static int read_all(const struct history *h, struct http_request *req, struct hi
     int r;
     while ((r = http_next_pair(&pairs, http_arena(req), &name, &value)) == 1) {
         enum replay_param which = find_param(name);
-        if (which == PARAM_COUNT || (which == PARAM_last && !http_on_unix_socket(req))) {
+        if (which == PARAM_COUNT) {
             return err_set(e, ERR_INVALID_REQUEST, "unknown query parameter");
         }
         if ((*seen & (1u << which)) != 0) {

@@ -24,8 +24,9 @@ IMPLIED = {"projects:admin": {"project:manage", "deliveries:read"}, "artifacts:r
 SCOPES = PROJECT_SCOPES | set(IMPLIED) | {"history:read", "history:write"}
 
 # The exceptions to "a key opens only its own project". Each filtered operation needs its own isolation test.
-PUBLIC = {"get-openapi", "get-artifact"}
-FILTERED = {"list-projects", "list-deliveries", "query-artifacts"}
+PUBLIC = {"get-openapi", "get-artifact", "create-session"}
+FILTERED = {"list-projects", "list-deliveries", "query-artifacts",
+            "create-console-link", "get-session", "delete-session"}
 CROSS_PROJECT = {"create-project", "get-status", "retry-artifact", "send-artifact-alone"}
 
 

@@ -119,7 +119,7 @@ def test_head_has_the_headers_and_follows_nothing(server):
 def test_bad_queries_and_headers(server):
     for query, code in (("follow=maybe", "invalid_replay_request"), ("follow=true&after=1", "invalid_replay_request"),
                         ("follow=true&limit=0", "invalid_replay_request"), ("follow=true&follow=true", "invalid_request"),
-                        ("follow=true&x=1", "invalid_request"), ("follow=true&last=1", "invalid_request")):
+                        ("follow=true&x=1", "invalid_request"), ("follow=true&last=1", "invalid_replay_request")):
         answer = server.get(f"/v1/events?{query}")
         assert answer.status == 400 and answer.json["error"] == code, query
         assert answer.headers["content-type"] == "application/json"

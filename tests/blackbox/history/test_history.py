@@ -586,7 +586,7 @@ def test_L29_cursors_at_and_past_the_end(filled):
     ("after=01900000-0000-7000-8000-00000000000A", "invalid_replay_request"),
     ("record_key=", "invalid_replay_request"), ("follow=yes", "invalid_replay_request"),
     ("unknown=1", "invalid_request"), ("limit=1&limit=1", "invalid_request"), ("stream=%zz", "invalid_request"),
-    ("stream=%f", "invalid_request"), ("last=5", "invalid_request"), ("stream=%ff", "invalid_request"),
+    ("stream=%f", "invalid_request"), ("last=0", "invalid_replay_request"), ("stream=%ff", "invalid_request"),
 ])
 def test_refused_replays(server, query, code):
     answer = server.get(f"/v1/events?{query}")

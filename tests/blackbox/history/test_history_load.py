@@ -506,7 +506,7 @@ def test_head_is_get_without_the_body(server):
     ("follow=false&follow=false", 400, "invalid_request"),
     ("after=", 400, "invalid_replay_request"),
     ("after=01900000-0000-7000-8000-000000000000%20", 400, "invalid_replay_request"),
-    ("last=1", 400, "invalid_request"), ("source=%F0%9F%98%80&stream=%C3%BC", 200, None), ("%", 400, "invalid_request"),
+    ("last=1", 200, None), ("source=%F0%9F%98%80&stream=%C3%BC", 200, None), ("%", 400, "invalid_request"),
     ("&".join(f"source{i}=x" for i in range(500)), 400, "invalid_request"), ("follow", 400, "invalid_replay_request"),
     ("limit=5;source=a", 400, "invalid_replay_request"),
 ])

@@ -90,7 +90,6 @@ def test_general_help_names_every_verb():
     (["replay", "--limit", "0"], b"--limit: must be from 1"),
     (["replay", "--limit", "5", "--all"], b"cannot be combined"),
     (["replay", "--last", "5", "--limit", "5"], b"--last cannot be combined with"),
-    (["replay", "--last", "5", "--url", "http://127.0.0.1:1"], b"Unix socket only"),
     (["replay", "file"], b'unexpected argument "file"'),
     (["status", "--url", "h"], b"--url: must begin with http:// or https://"),
     (["project"], b"create ID | set ID | list | show ID is missing"), (["project", "make", "demo"], b"create ID, set ID, list, or show ID"),

@@ -1,0 +1,138 @@
+/* GET /api/v1/activity: recent counters, free disk space and every project's backlog. */
+#include "api/operations/activity.h"
+
+#include "api/api.h"
+#include "base/metrics.h"
+#include "os/os.h"
+#include "store/sql.h"
+
+#define INTERVAL_MS 5000
+#define SAMPLES_MAX 181
+
+#define SERIES(X)                                                               \
+    X(events_accepted, CAPTURE_EVENTS, "Events accepted")                       \
+    X(events_delivered, SINK_DELIVERED, "Events delivered to ClickHouse")       \
+    X(events_rejected, CAPTURE_REJECTED, "Invalid events")                      \
+    X(events_pending, STORE_QUEUE_EVENTS, "Queued events, counted each second") \
+    X(requests_refused, CAPTURE_REFUSED, "Capture requests refused")            \
+    X(queue_full, CAPTURE_QUEUE_FULL, "Capture requests that met a full queue") \
+    X(history_batches, JOURNAL_BATCHES, "Batches appended to the history")      \
+    X(upload_bytes, ARTIFACT_BYTES, "Bytes of files received")
+#define MEMBER(name, metric, help)   uint64_t name;
+#define READ(name, metric, help)     .name = metric_get(METRIC_##metric),
+#define PUT(name, metric, help)      jw_uint(out, #name, sample.name);
+#define DESCRIBE(name, metric, help) FIELD(INT, #name, help),
+
+struct sample {
+    uint64_t at_ms, uptime_ms;
+    SERIES(MEMBER)
+};
+
+static struct sample samples[SAMPLES_MAX]; /* a ring */
+static size_t taken;
+
+static struct sample sample_now(const struct manage *m)
+{
+    return (struct sample){.at_ms = os_clock_real_ms(),
+                           .uptime_ms = (os_clock_mono_ns() - m->started_ns) / 1000000,
+                           SERIES(READ)};
+}
+
+void activity_tick(const struct manage *m)
+{
+    struct sample now = sample_now(m);
+
+    if (taken == 0) {
+        samples[taken++] = (struct sample){.at_ms = now.at_ms - now.uptime_ms};
+    }
+    if (now.uptime_ms / INTERVAL_MS > samples[(taken - 1) % SAMPLES_MAX].uptime_ms / INTERVAL_MS) {
+        samples[taken++ % SAMPLES_MAX] = now;
+    }
+}
+
+static void put_sample(struct buf *out, struct sample sample)
+{
+    jw_object(out, NULL);
+    jw_time(out, "at", (int64_t)sample.at_ms);
+    jw_uint(out, "uptime_ms", sample.uptime_ms);
+    SERIES(PUT)
+    jw_end_object(out);
+}
+
+/* What the worker needs to know from the event loop. */
+struct state {
+    bool has_store, has_sink;
+};
+
+static int put_samples(struct call *call, struct err *e)
+{
+    (void)e;
+    *(struct state *)call->state = (struct state){call->m->store != NULL, call->m->sink != NULL};
+    jw_array(call->out, "samples");
+    for (size_t i = taken > SAMPLES_MAX ? taken - SAMPLES_MAX : 0; i < taken; i++) {
+        put_sample(call->out, samples[i % SAMPLES_MAX]);
+    }
+    put_sample(call->out, sample_now(call->m));
+    jw_end_array(call->out);
+    return 0;
+}
+
+static int put_project(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct call *call = ctx;
+    const struct state *state = call->state;
+    struct manage_delivery d = {sqlite3_column_int64(row, 0), .enabled = state->has_sink};
+    struct store_reader *reader;
+    int r = call_reader(call, &reader, e);
+
+    r = r != 0 ? r : queue_project_status(reader, d.project, &d.status, e);
+    r = r != 0 ? r : mutation_count(store_reader_db(reader), d.project, &d.mutations, e);
+    jw_object(call->out, NULL);
+    jw_text(call->out, "project", db_column(row, 1));
+    json_put_name(call->out, "delivery");
+    manage_put_delivery(call->out, &d);
+    jw_end_object(call->out);
+    return r;
+}
+
+static int read_disk(struct call *call, struct err *e)
+{
+    static const char sql[] = "SELECT id, name FROM projects ORDER BY name";
+    const struct state *state = call->state;
+    struct store_reader *reader;
+    uint64_t free_bytes;
+    int r = 0;
+
+    if (os_free_space(call->m->data, &free_bytes) == 0) {
+        jw_uint(call->out, "disk_free_bytes", free_bytes);
+    }
+    jw_array(call->out, "projects");
+    if (state->has_store) {
+        r = call_reader(call, &reader, e);
+        r = r != 0 ? r : sql_each(store_reader_db(reader), sql, NULL, put_project, call, e);
+    }
+    jw_end_array(call->out);
+    return r;
+}
+
+static const struct field sample_fields[] = {FIELD(TIME, "at", "When it was taken"),
+                                             FIELD(INT, "uptime_ms", "Time since startup"),
+                                             SERIES(DESCRIBE){0}};
+
+static const struct field output[] = {
+    FIELD(OBJECTS, "samples", "Totals since startup: every 5 seconds for 15 minutes, and now",
+          .members = sample_fields),
+    FIELD(INT, "disk_free_bytes", "Free space for the data directory", .optional = true),
+    FIELD(OBJECTS, "projects", "Each project's backlog; get-project-status adds the error",
+          .members = FIELDS(FIELD(TEXT, "project", "The project's id"), DELIVERY_FIELD)),
+    {0}};
+
+const struct operation activity_operations[] = {
+    // clang-format off
+    {.id = "get-activity", .summary = "Show recent traffic, free disk space and all backlogs",
+     .method = HTTP_GET, .path = "/api/v1/activity", .status = 200,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
+     .flags = OPERATION_WITHOUT_STORE, .output = output, .state_size = sizeof(struct state),
+     .prepare = put_samples, .work = read_disk},
+    // clang-format on
+    {0}};

@@ -1,0 +1,126 @@
+/* Signing in to the console and out of it. */
+#include "auth/session.h"
+
+#include <stdio.h>
+
+#include "api/api.h"
+#include "auth/origin.h"
+#include "os/os.h"
+
+#define SESSION_PATH "/api/v1/session"
+#define NO_ORIGIN                                                                                 \
+    "the console needs HTTPS or loopback: set public_url to an https URL, or leave it empty and " \
+    "listen on a loopback address"
+
+static int create_link(struct call *call, struct err *e)
+{
+    char code[SESSION_SECRET_SIZE], url[ORIGIN_SIZE + sizeof "/console/#" + sizeof code];
+
+    if (origin_get() == NULL) {
+        return err_set(e, ERR_CONFLICT, NO_ORIGIN);
+    }
+    if (call->caller->session != 0) { /* it could renew itself indefinitely */
+        return err_set(e, ERR_FORBIDDEN, "a console session cannot create sign-in links");
+    }
+    if (session_create_code(call->caller, os_clock_mono_ns(), code, e) != 0) {
+        return e->code;
+    }
+    (void)snprintf(url, sizeof url, "%s/console/#%s", origin_get(), code);
+    jw_cstr(call->out, "url", url);
+    jw_uint(call->out, "expires_in", SESSION_CODE_SECONDS);
+    return 0;
+}
+
+static int identify(struct call *call, struct caller *out, struct err *e)
+{
+    const struct input *code = call_input(call, "code"), *key = call_input(call, "key");
+
+    if (code->given == key->given) {
+        return err_set(e, ERR_INVALID_REQUEST, "give either code or key");
+    }
+    if (key->given && !auth_service_key(call->m->store, key->text, out)) {
+        return err_set(e, ERR_UNAUTHORIZED,
+                       "this key is unknown, revoked, or not a service key (tms_...)");
+    }
+    if (code->given && !(session_redeem_code(code->text, os_clock_mono_ns(), out) &&
+                         auth_is_current(call->m->store, out))) {
+        return err_set(e, ERR_UNAUTHORIZED,
+                       "this sign-in link has expired or was already used; run tallyman console "
+                       "for a new one");
+    }
+    return 0;
+}
+
+static int sign_in(struct call *call, struct err *e)
+{
+    struct session_secrets secrets;
+    struct caller caller;
+
+    if (origin_get() == NULL) {
+        return err_set(e, ERR_CONFLICT, NO_ORIGIN);
+    }
+    if (!session_is_same_origin(call->request.carrier)) {
+        return err_set(e, ERR_FORBIDDEN,
+                       "sign in at %s/console/, or set public_url to the address you use",
+                       origin_get());
+    }
+    if (identify(call, &caller, e) != 0 ||
+        session_create(&caller, os_clock_mono_ns(), &secrets, e) != 0) {
+        return e->code;
+    }
+    session_set_cookie(call->request.carrier, secrets.cookie);
+    jw_cstr(call->out, "csrf_token", secrets.csrf);
+    return 0;
+}
+
+static int show_caller(struct call *call, struct err *e)
+{
+    const struct caller *caller = call->caller;
+    char scopes[SCOPES_TEXT_SIZE];
+
+    (void)e;
+    jw_cstr(call->out, "name", caller->name);
+    jw_cstr(call->out, "project", caller->project != PROJECT_NONE ? caller->project_name : NULL);
+    jw_words(call->out, "scopes", scopes_text(caller->scopes, " ", scopes));
+    return 0;
+}
+
+static int sign_out(struct call *call, struct err *e)
+{
+    (void)e;
+    if (call->caller->session != 0) {
+        session_end(call->caller->session);
+        session_set_cookie(call->request.carrier, "");
+    }
+    return 0;
+}
+
+const struct operation session_operations[] = {
+    // clang-format off
+    {.id = "create-console-link", .summary = "Create a one-time sign-in link for the web console",
+     .method = HTTP_POST, .path = SESSION_PATH "/links", .status = 201, .command = "console",
+     .access = ACCESS_FILTERED, .scopes = SCOPES_ALL, .effect = EFFECT_WRITE,
+     .flags = OPERATION_NO_MCP | OPERATION_IDEMPOTENT | OPERATION_WITHOUT_STORE,
+     .output = FIELDS(FIELD(TEXT, "url", "Signs in once, with the caller's rights"),
+                      FIELD(INT, "expires_in", "Seconds until it expires")),
+     .reply = create_link},
+    {.id = "create-session", .summary = "Sign in to the web console, from its own origin",
+     .method = HTTP_POST, .path = SESSION_PATH, .status = 201, .body_bytes_max = 4096,
+     .access = ACCESS_PUBLIC, .effect = EFFECT_WRITE, .flags = OPERATION_NO_MCP,
+     .input = FIELDS(FIELD(TEXT, "code", "The fragment of a sign-in link", .optional = true),
+                     FIELD(TEXT, "key", "A service key, instead of a code", .optional = true)),
+     .output = FIELDS(FIELD(TEXT, "csrf_token", "Send it as X-Tallyman-CSRF, with the cookie")),
+     .reply = sign_in},
+    {.id = "get-session", .summary = "Show the caller's name and rights",
+     .method = HTTP_GET, .path = SESSION_PATH, .status = 200, .flags = OPERATION_WITHOUT_STORE,
+     .access = ACCESS_FILTERED, .scopes = SCOPES_ALL, .effect = EFFECT_READ,
+     .output = FIELDS(FIELD(TEXT, "name", "The credential's name"),
+                      FIELD(TEXT, "project", "The project it belongs to", .nullable = true),
+                      FIELD(TEXTS, "scopes", "Its scopes, including implied ones")),
+     .reply = show_caller},
+    {.id = "delete-session", .summary = "Sign out of the web console",
+     .method = HTTP_DELETE, .path = SESSION_PATH, .status = 204,
+     .access = ACCESS_FILTERED, .scopes = SCOPES_ALL, .effect = EFFECT_WRITE,
+     .flags = OPERATION_NO_MCP | OPERATION_WITHOUT_STORE, .reply = sign_out},
+    // clang-format on
+    {0}};

@@ -1,0 +1,98 @@
+// Requests to the server, and the session that authenticates them.
+
+/** @typedef {Record<string, any>} Json An object from a response; /api/v1/openapi.json describes them. */
+/**
+ * @typedef {object} Options
+ * @property {string} [method]
+ * @property {Record<string, string | number | boolean | undefined | null>} [query] Empty values are left out.
+ * @property {Json | string} [body] A string is sent as it is.
+ * @property {AbortSignal} [signal]
+ */
+
+export const TOKEN_KEY = 'tallyman.csrf';
+const SESSION = '/api/v1/session';
+
+/** @type {{ name: string, project: string | null, scopes: string[] }} */
+export const caller = { name: '', project: null, scopes: [] };
+
+/** Whether the caller has one of the scopes. @param {string[]} scopes */
+export const can = (...scopes) => scopes.some((scope) => caller.scopes.includes(scope));
+
+/** @param {string} project */
+export const projectPath = (project) => `/api/v1/projects/${encodeURIComponent(project)}`;
+
+/** @param {string} path @param {Options} options */
+export async function request(path, { method = 'GET', query = {}, body, signal } = {}) {
+  const url = new URL(path, location.origin);
+  for (const [name, value] of Object.entries(query)) {
+    if (value != null && value !== '') url.searchParams.set(name, String(value));
+  }
+  const token = localStorage.getItem(TOKEN_KEY);
+  const headers = { 'X-Tallyman-CSRF': token ?? '', ...(body ? { 'Content-Type': 'application/json' } : {}) };
+  const text = typeof body === 'object' ? JSON.stringify(body) : body;
+  const response = await fetch(url, { method, headers, signal, body: text }).catch(() => {
+    throw new Error('The server did not respond. Check that it is running.');
+  });
+  if (response.ok) return response;
+  const signingIn = path === SESSION && method === 'POST';
+  if (response.status === 401 && !signingIn && token && token === localStorage.getItem(TOKEN_KEY)) {
+    localStorage.removeItem(TOKEN_KEY);
+    dispatchEvent(new Event('sessionend'));
+  }
+  const error = await response.json().catch(() => ({}));
+  throw new Error(error.message ?? `The server responded with status ${response.status}.`, { cause: response.status });
+}
+
+export const keepsNumbers = 'rawJSON' in JSON;
+
+/**
+ * Parses JSON. Numbers that a double would change stay as written, and JSON.stringify restores them.
+ * @param {string} text @returns {any}
+ */
+export function parseExact(text) {
+  /** @param {string} _key @param {unknown} value @param {{ source: string }} [context] */
+  const keep = (_key, value, context) =>
+    typeof value === 'number' && context && String(value) !== context.source
+      ? Reflect.get(JSON, 'rawJSON')(context.source)
+      : value;
+  return JSON.parse(text, keep);
+}
+
+/** @param {string} path @param {Options} [options] @returns {Promise<Json>} */
+export async function api(path, options) {
+  const response = await request(path, options);
+  return response.status === 204 ? {} : response.json();
+}
+
+/** For responses that hold users' data. @param {string} path @param {Options} [options] @returns {Promise<Json>} */
+export const apiExact = async (path, options) => parseExact(await (await request(path, options)).text());
+
+/** @param {string} path @param {Json} [body] */
+export const post = (path, body) => api(path, { method: 'POST', body });
+
+/** @param {string} project @param {string} sql @param {AbortSignal} signal */
+export const runSql = (project, sql, signal) =>
+  apiExact(`${projectPath(project)}/query`, { method: 'POST', body: { sql }, signal });
+
+/** An SQL string literal. @param {string} text */
+export const quote = (text) => `'${text.replace(/['\\]/g, '\\$&')}'`;
+
+/** The projects that the caller can open. @param {AbortSignal} signal @returns {Promise<Json[]>} */
+export async function listProjects(signal) {
+  const { projects } = await api('/api/v1/projects', { signal });
+  return projects.filter((/** @type {Json} */ { id }) => can('instance:admin') || id === caller.project);
+}
+
+/** @param {{ code: string } | { key: string }} credential */
+export async function signIn(credential) {
+  localStorage.setItem(TOKEN_KEY, (await post(SESSION, credential)).csrf_token);
+}
+
+export async function signOut() {
+  await api(SESSION, { method: 'DELETE' });
+  localStorage.removeItem(TOKEN_KEY);
+}
+
+export async function loadCaller() {
+  Object.assign(caller, await api(SESSION));
+}

@@ -1,0 +1,139 @@
+// The parts that views are made of.
+import { div, h, replace } from './dom.js';
+import { errorText, relative } from './format.js';
+
+/** @typedef {import('./dom.js').Content} Content */
+/** @typedef {import('./api.js').Json} Json */
+/** @typedef {'good' | 'warn' | 'bad' | 'neutral'} Tone */
+/** @typedef {[heading: string, cell: (row: Json) => Content, className?: string]} Column */
+
+const PREVIEW_LENGTH = 300;
+
+/** An error stays until it is dismissed. @param {string} text @param {boolean} [failed] */
+export function toast(text, failed) {
+  const message = div('toast', text, failed && button('Dismiss', () => message.remove()));
+  replace(/** @type {Element} */ (document.getElementById('toast')), message);
+  if (!failed) setTimeout(() => message.remove(), 4000);
+}
+
+/** @type {WeakSet<Element>} */
+const busyButtons = new WeakSet();
+
+/**
+ * Ignores clicks while its action runs, and reports a failure.
+ * @param {Content} label @param {(target: HTMLElement) => unknown} action @param {string} [className]
+ */
+export function button(label, action, className) {
+  /** @param {{ currentTarget: HTMLElement }} event */
+  async function onclick({ currentTarget: target }) {
+    if (busyButtons.has(target)) return;
+    busyButtons.add(target);
+    target.ariaBusy = 'true';
+    try {
+      await action(target);
+    } catch (error) {
+      toast(errorText(error), true);
+    }
+    target.ariaBusy = null;
+    busyButtons.delete(target);
+  }
+  return h('button', { type: 'button', class: className, onclick }, label);
+}
+
+/** @param {Content} label @param {string} route @param {string} [className] */
+export const link = (label, route, className) => h('a', { href: `#/${route}`, class: className }, label);
+
+/** @param {string} title @param {Content} subtitle @param {Content[]} actions */
+export const pageHeader = (title, subtitle, ...actions) =>
+  div('page-header', div('', h('h1', {}, title), div('muted', subtitle)), div('row', ...actions));
+
+/** @param {{ title: string, note?: Content, actions?: Content }} header @param {Content[]} content */
+export const card = ({ title, note, actions }, ...content) =>
+  h('section', { class: 'card' },
+    h('header', {}, div('', h('h2', {}, title), note && div('muted', note)), actions && div('row', actions)),
+    ...content);
+
+/** @param {string} text @param {Tone} [tone] */
+export const badge = (text, tone = 'neutral') => h('span', { class: `badge ${tone}` }, text);
+
+/** @param {[label: string, value: Content, note: Content][]} items */
+export const stats = (...items) =>
+  h('dl', { class: 'stats' }, items.map(([label, value, note]) =>
+    div('card', h('dt', {}, label), h('dd', { class: 'value' }, value), h('dd', { class: 'muted' }, note))));
+
+/** Leaves out empty values. @param {Record<string, Content>} items */
+export const facts = (items) =>
+  h('dl', { class: 'facts' }, Object.entries(items).flatMap(([label, value]) =>
+    (value ? [h('dt', {}, label), h('dd', {}, value)] : [])));
+
+/** Our own text, with `commands` in backticks. @param {string} text */
+export const prose = (text) => text.split('`').map((part, index) => (index % 2 ? code(part) : part));
+
+/** @param {string} title @param {string} hint @param {Content} [action] */
+export const empty = (title, hint, action) =>
+  div('empty', h('strong', {}, title), h('p', { class: 'muted' }, prose(hint)), action);
+
+export const loading = () => h('div', { class: 'loading', role: 'status' }, 'Loading…');
+
+/** @param {unknown} error @param {() => unknown} [retry] */
+export const failure = (error, retry) =>
+  h('div', { class: 'failure', role: 'alert' }, h('p', {}, errorText(error)), retry && button('Try again', retry));
+
+/** @param {string} text */
+export const code = (text) => h('code', {}, text);
+
+/** One line of a text that may be very long. @param {string} text */
+export const preview = (text) => h('code', { class: 'preview' }, text.slice(0, PREVIEW_LENGTH));
+
+/** @param {string | null | undefined} text */
+export const time = (text) => (text ? h('time', { title: text }, relative(text)) : '–');
+
+/** @param {string} text */
+export function codeBlock(text) {
+  const copy = button('Copy', async (target) => {
+    await navigator.clipboard.writeText(text);
+    target.textContent = 'Copied';
+    setTimeout(() => (target.textContent = 'Copy'), 1500);
+  });
+  return div('code-block', h('pre', { tabindex: 0 }, text), copy);
+}
+
+/** @param {unknown} value */
+export const jsonBlock = (value) => codeBlock(JSON.stringify(value, null, 2));
+
+/** Keeps the focus on the same item when rows move. @param {Json} row */
+const rowKey = (row) => JSON.stringify(row.id ?? row.uuid ?? row.event_id ?? row.package_id ?? [row.source, row.stream]);
+
+/** @param {Column[]} columns @param {Json[]} rows @param {'list' | 'grid'} [kind] A list stacks on a phone. */
+export function table(columns, rows, kind = 'list') {
+  const headings = columns.map(([heading, , className]) => h('th', { class: className }, h('span', {}, heading)));
+  const body = rows.map((row) => h('tr', { 'data-key': rowKey(row) }, columns.map(([heading, cell, className]) =>
+    h('td', { class: className, 'data-label': heading }, div('', cell(row))))));
+  return h('div', { class: `table ${kind}`, tabindex: 0 },
+    h('table', {}, h('thead', {}, h('tr', {}, headings)), h('tbody', {}, body)));
+}
+
+/** @param {string} label @param {HTMLElement} control */
+export const field = (label, control) => h('label', { class: 'field' }, h('span', {}, label), control);
+
+/** @param {[value: string, label: string][]} options @param {string} value @param {(value: string) => void} change */
+export const select = (options, value, change) =>
+  h('select', { onchange: (event) => change(event.target.value) },
+    options.map(([key, label]) => h('option', { value: key, selected: key === value }, label)));
+
+/** @param {string} className @param {(data: FormData) => unknown} submit @param {Content[]} content */
+export function form(className, submit, ...content) {
+  const element = h('form', { class: className }, ...content);
+  element.onsubmit = (event) => {
+    event.preventDefault();
+    submit(new FormData(element));
+  };
+  return element;
+}
+
+/** @param {string} name @param {Blob} content */
+export function download(name, content) {
+  const href = URL.createObjectURL(content);
+  h('a', { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60000);
+}

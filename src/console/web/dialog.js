@@ -1,0 +1,53 @@
+// Modal dialogs. The browser traps the focus, closes them on Escape and restores the focus afterwards.
+import { button, failure, form } from './components.js';
+import { div, h, replace } from './dom.js';
+import { refreshAll } from './live.js';
+
+/** @typedef {import('./dom.js').Content} Content */
+
+/** @param {string} title @param {Content} content */
+function open(title, content) {
+  closeDialog();
+  const dialog = h('dialog', { 'aria-label': title }, h('h2', {}, title), content);
+  dialog.onclose = () => dialog.remove();
+  document.body.append(dialog);
+  dialog.showModal();
+  return dialog;
+}
+
+export function closeDialog() {
+  document.querySelectorAll('dialog').forEach((dialog) => dialog.close());
+}
+
+/** @param {string} title @param {Content} content @param {Content[]} actions */
+export function showDetails(title, content, ...actions) {
+  const close = button('Close', closeDialog);
+  open(title, div('stack', content, div('row end', ...actions, close))).scrollTo(0, 0);
+  close.focus({ preventScroll: true });
+}
+
+/**
+ * Asks before an action. If the action fails, the dialog stays open with what was typed.
+ * @param {{ title: string, confirm: string, destructive?: boolean, action: (data: FormData) => Promise<unknown> }} options
+ * @param {Content[]} content
+ */
+export function ask({ title, confirm, destructive, action }, ...content) {
+  const problem = div('');
+  const cancel = button('Cancel', closeDialog);
+  const accept = h('button', { class: destructive ? 'destructive' : 'primary' }, confirm);
+  /** @param {FormData} data */
+  async function submit(data) {
+    if (accept.ariaBusy) return;
+    accept.ariaBusy = 'true';
+    try {
+      await action(data);
+      dialog.close();
+      refreshAll();
+    } catch (error) {
+      replace(problem, failure(error));
+    }
+    accept.ariaBusy = null;
+  }
+  const dialog = open(title, form('stack', submit, ...content, problem, div('row end', cancel, accept)));
+  if (destructive) cancel.focus();
+}

@@ -1,0 +1,149 @@
+// Files: uploads and deliveries in progress, the state of each file, and receipts.
+import { api, can, listProjects } from './api.js';
+import {
+  badge, button, card, code, download, empty, facts, field, form, jsonBlock, pageHeader, select, stats, table, time, toast,
+} from './components.js';
+import { showDetails } from './dialog.js';
+import { div, h } from './dom.js';
+import { bytes, count, errorText, number, relative } from './format.js';
+import { PAGE_ROWS, live, pagedTable, postButton } from './live.js';
+import { fileProblems, problemList } from './problems.js';
+
+/** @typedef {import('./api.js').Json} Json */
+
+/** @type {Record<string, [string, import('./components.js').Tone]>} */
+const STATES = {
+  pending: ['Pending', 'neutral'],
+  sending: ['Sending', 'neutral'],
+  sent: ['Sent', 'neutral'],
+  verified: ['Verified', 'good'],
+  retry_wait: ['Retrying', 'warn'],
+  parked: ['Parked', 'bad'],
+};
+/** @type {Record<string, string>} */
+const TASKS = { build: 'Packaging', send: 'Sending', verify: 'Verifying' };
+
+/** @param {string} state */
+const stateBadge = (state) => badge(...(STATES[state] ?? [state]));
+
+/** @param {string} id */
+async function showFile(id) {
+  const { object_id: objectId, project, filename, accepted, upload, delivery, local } =
+    await api(`/api/v1/artifacts/${encodeURIComponent(id)}`);
+  const receipt = accepted && await api(`/api/v1/receipts/${objectId}`);
+  const save = () => download(`${objectId}.receipt.json`, new Blob([JSON.stringify(receipt)]));
+  showDetails(filename || 'File', [
+    facts({
+      Project: project,
+      Uploaded: upload && `${bytes(upload.offset)} of ${bytes(upload.length)}`,
+      State: delivery && stateBadge(delivery.state),
+      Destination: delivery?.sink && code(`${delivery.sink}: ${delivery.identifier}`),
+      Error: delivery?.error,
+      'Local copy': local && (local.present ? 'Kept' : 'Removed'),
+    }),
+    receipt && h('h3', {}, 'Receipt'), receipt && jsonBlock(receipt),
+  ], receipt && button('Download receipt', save));
+}
+
+/** @param {Json} artifacts @returns {Json[]} */
+const transfers = ({ partial_projects: uploads = [], scanned_at: scannedAt, delivery: { packaging = [], running = [] } }) => [
+  ...uploads.map((/** @type {Json} */ each) => ({
+    project: each.project, what: count(each.uploads, 'incomplete upload'),
+    done: each.received_bytes, total: each.declared_bytes,
+    note: `measured ${relative(scannedAt)}${each.stale ? `; ${each.stale} expired (${bytes(each.stale_bytes)})` : ''}`,
+  })),
+  ...packaging.map((/** @type {Json} */ each) => ({
+    project: each.project, what: `${count(each.artifacts, 'file')} waiting for a package`,
+    done: each.bytes, total: each.bytes + each.bytes_to_trigger, note: each.until && `due ${relative(each.until)}`,
+  })),
+  ...running.map((/** @type {Json} */ each) => ({
+    project: each.project, what: `${TASKS[each.task] ?? each.task} ${each.file}`,
+    done: each.bytes, total: each.size_bytes, note: each.stuck ? 'stalled' : `${bytes(each.bytes_per_s)}/s`,
+  })),
+];
+
+/** @param {Json} transfer */
+const progress = ({ what, done, total, note }) => [
+  h('progress', { value: done, max: total || 1, 'aria-label': what }),
+  div('muted', `${bytes(done)} of ${bytes(total)}`, note && ` · ${note}`),
+];
+
+/** @param {AbortSignal} signal */
+const summary = (signal) => live(signal, async (current) => {
+  const { artifacts } = await api('/api/v1/status', { signal: current });
+  const { pending = 0, sending = 0, sent = 0, retry_wait: retrying = 0, ...delivery } = artifacts.delivery;
+  const oldest = delivery.oldest_pending_at;
+  const rows = transfers(artifacts);
+  return [
+    problemList([...fileProblems(artifacts)]),
+    stats(
+      ['Uploading now', number(artifacts.writers), `${bytes(artifacts.reserved_bytes)} reserved`],
+      ['In delivery', number(pending + sending + sent + retrying),
+        oldest ? `Oldest arrived ${relative(oldest)}` : 'Nothing is waiting'],
+      ['Parked', number(delivery.parked), 'Waiting for you'],
+      ['Verified', number(delivery.verified), 'Confirmed at the destination']),
+    rows.length > 0 && card({ title: 'In progress' },
+      table([['Task', (row) => row.what], ['Project', (row) => row.project], ['Progress', progress, 'wide']], rows)),
+  ];
+});
+
+/** @param {Json} row */
+function nameCell(row) {
+  const error = row.error ?? row.package.build_error ?? row.purge_error;
+  const members = row.package.member_count;
+  return [
+    button(row.filename ?? (members > 1 ? `Package of ${members} files` : row.object_id),
+      () => showFile(row.object_id), 'link'),
+    error && h('p', { class: 'detail' }, error),
+    row.way_out && div('muted', row.way_out),
+    row.state === 'retry_wait' && div('muted', 'Next attempt ', time(row.next_attempt_at)),
+  ];
+}
+
+/** @param {AbortSignal} signal @param {{ state: string, project: string }} filter */
+const deliveries = (signal, filter) => pagedTable(signal, {
+  async load(after, current) {
+    /** @type {Json} */
+    let page = { deliveries: [], more: true, next_after: after };
+    // The server bounds each scan, so a page can be empty although more rows match.
+    while (page.more && page.deliveries.length === 0) {
+      const query = { ...filter, limit: PAGE_ROWS, after: page.next_after, newest_first: true };
+      page = await api('/api/v1/deliveries', { query, signal: current });
+    }
+    return { rows: page.deliveries, next: page.more ? page.next_after : null };
+  },
+  columns: [
+    ['File', nameCell, 'wide'],
+    ['Project', (row) => row.project],
+    ['State', (row) => stateBadge(row.state)],
+    ['Size', (row) => bytes(row.size_bytes), 'number'],
+    ['Accepted', (row) => time(row.accepted_at), 'number'],
+    ['Actions', (row) => can('projects:admin') && ['parked', 'retry_wait'].includes(row.state) &&
+      postButton('Retry', `/api/v1/artifacts/${row.object_id}/retry`, 'Retry requested.'), 'actions'],
+  ],
+  whenEmpty: () => (filter.state || filter.project ? empty('No matching files', 'Try another state or project.')
+    : empty('No files yet', 'Upload one with `tallyman put FILE --project ID`, or with any tus client.')),
+});
+
+/** @type {import('./main.js').View} */
+export async function filesView(signal, [state = '']) {
+  const projects = (await listProjects(signal)).filter(({ artifacts }) => artifacts);
+  const filter = { state, project: '' };
+  const list = deliveries(signal, filter);
+  /** @param {'state' | 'project'} name @param {[string, string][]} options */
+  const chooser = (name, options) => select([['', 'All'], ...options], filter[name], (value) => {
+    filter[name] = value;
+    history.replaceState(null, '', `#/files/${filter.state}`);
+    list.restart();
+  });
+  const id = h('input', { type: 'search', required: true, 'aria-label': 'Object ID', placeholder: 'Object ID' });
+  const find = () => showFile(id.value.trim().replace(/^receipt:/, '')).catch((error) => toast(errorText(error), true));
+  return [
+    pageHeader('Files', 'From upload to verified delivery.', form('row', find, id, h('button', {}, 'Find'))),
+    can('projects:admin') && summary(signal),
+    card({ title: 'Deliveries', actions: [
+      field('Project', chooser('project', projects.map((project) => [project.id, project.id]))),
+      field('State', chooser('state', Object.entries(STATES).map(([key, [label]]) => [key, label]))),
+    ] }, list),
+  ];
+}

@@ -1,0 +1,46 @@
+// Numbers, sizes and times as text.
+
+const COMPACT = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
+
+/** @param {number} [value] */
+export const number = (value = 0) => value.toLocaleString('en');
+
+/** @param {number} value */
+export const compact = (value) => COMPACT.format(value);
+
+/** @param {number} value @param {string} noun */
+export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? '' : 's'}`;
+
+/** @param {number} [value] */
+export function bytes(value = 0) {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(value, 1)) / 10));
+  return `${(value / 1024 ** power).toFixed(power ? 1 : 0)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
+}
+
+/** @param {number} ms */
+export function duration(ms) {
+  const seconds = Math.max(0, Math.floor(ms / 1000));
+  const minutes = Math.floor(seconds / 60);
+  if (seconds < 60) return `${seconds} s`;
+  if (minutes < 60) return `${minutes} min`;
+  return minutes < 2880 ? `${Math.floor(minutes / 60)} h ${minutes % 60} min` : `${Math.floor(minutes / 1440)} days`;
+}
+
+/** Reads RFC 3339, or ClickHouse's form, which is in UTC. @param {string} text */
+export const parseTime = (text) => Date.parse(text.replace(/ (.*)/, 'T$1Z'));
+
+/** @param {string} text */
+export function relative(text) {
+  const age = Date.now() - parseTime(text);
+  if (Math.abs(age) < 2000) return 'just now';
+  return age < 0 ? `in ${duration(-age)}` : `${duration(age)} ago`;
+}
+
+/** @param {string} text */
+export const capitalize = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** @param {unknown} value */
+export const asText = (value) => (typeof value === 'string' ? value : JSON.stringify(value));
+
+/** @param {unknown} error */
+export const errorText = (error) => (error instanceof Error ? error.message : String(error));

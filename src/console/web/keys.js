@@ -1,0 +1,58 @@
+// A project's keys: list, create and revoke.
+import { api, post, projectPath } from './api.js';
+import { badge, button, card, code, codeBlock, empty, field, select, time } from './components.js';
+import { ask, showDetails } from './dialog.js';
+import { h } from './dom.js';
+import { pageOf, pagedTable } from './live.js';
+
+/** @type {Record<string, string>} */
+const KINDS = { service: 'Service key', capture: 'Capture token', segment: 'Segment write key' };
+const SCOPES = {
+  'query:read': 'Run SQL queries',
+  'events:write': 'Send events',
+  'events:read': 'See rejected and quarantined events',
+  'events:edit': 'Retry, correct and delete events',
+  'deliveries:read': 'See file deliveries',
+  'artifacts:release': 'Release files',
+  'project:manage': 'Manage keys and settings',
+};
+
+/** @param {string} path */
+function createKey(path) {
+  const scopes = h('fieldset', {}, h('legend', {}, 'Scopes'), Object.entries(SCOPES).map(([value, text]) =>
+    h('label', {}, h('input', { type: 'checkbox', name: 'scope', value }), text, code(value))));
+  const kind = select(Object.entries(KINDS), 'service', (value) => (scopes.hidden = value !== 'service'));
+  /** @param {FormData} data */
+  async function action(data) {
+    const secret = kind.value === 'service';
+    const { token } =
+      await post(path, { kind: kind.value, name: data.get('name'), scopes: secret ? data.getAll('scope') : undefined });
+    showDetails('Key created', [secret && h('p', {}, 'Copy it now. It is not shown again.'), codeBlock(token)]);
+  }
+  ask({ title: 'New key', confirm: 'Create key', action },
+    field('Name', h('input', { name: 'name', required: true, autocapitalize: 'off' })), field('Kind', kind), scopes);
+}
+
+/** @param {string} path @param {import('./api.js').Json} key */
+function revokeKey(path, key) {
+  const action = () => api(`${path}/${key.id}`, { method: 'DELETE' });
+  ask({ title: `Revoke “${key.name}”?`, confirm: 'Revoke key', destructive: true, action },
+    h('p', {}, 'Requests that use this key fail from now on. This cannot be undone.'));
+}
+
+/** @type {import('./projects.js').Tab} */
+export function keysTab(signal, { id }) {
+  const path = `${projectPath(id)}/keys`;
+  return card({ title: 'Keys', actions: button('New key', () => createKey(path), 'primary') }, pagedTable(signal, {
+    load: async (start, current) => pageOf((await api(path, { signal: current })).keys.reverse(), start),
+    columns: [
+      ['Name', (key) => key.name],
+      ['Kind', (key) => KINDS[key.kind]],
+      ['Token or scopes', (key) => code(key.token ?? key.scopes.join(', '))],
+      ['Created', (key) => time(key.created_at)],
+      ['Actions', (key) => (key.revoked_at ? badge('Revoked') : button('Revoke', () => revokeKey(path, key), 'danger')),
+        'actions'],
+    ],
+    whenEmpty: () => empty('No keys', 'Create one to send or query events.'),
+  }));
+}

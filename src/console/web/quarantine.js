@@ -1,0 +1,95 @@
+// Events that did not get through: rejected on arrival, or refused by ClickHouse.
+import { api, can, post, projectPath } from './api.js';
+import { button, card, code, codeBlock, empty, facts, preview, time, toast } from './components.js';
+import { ask, showDetails } from './dialog.js';
+import { h } from './dom.js';
+import { editButtons, showEvent } from './events.js';
+import { capitalize, count } from './format.js';
+import { PAGE_ROWS, pagedTable, postButton, refreshAll } from './live.js';
+
+/** @typedef {import('./api.js').Json} Json */
+
+/** @type {Record<number, string>} */
+const CAUSES = { 469: 'Violates a constraint', 321: 'Value out of range' };
+
+/** @param {Json} row */
+const cause = ({ error_code: errorCode }) => `${CAUSES[errorCode] ?? 'ClickHouse error'} (code ${errorCode})`;
+
+/** @param {Json} row */
+const showRejected = (row) => showDetails('Rejected event', [
+  facts({ Reason: row.reason, Received: row.received_at, Protocol: row.door, 'Index in batch': String(row.index) }),
+  codeBlock(row.text),
+]);
+
+/** @type {import('./projects.js').Tab} */
+export const rejectedTab = (signal, { id }) => card(
+  { title: 'Rejected events', note: 'These were invalid when they arrived. Fix the client and send them again.' },
+  pagedTable(signal, {
+    async load(after, current) {
+      const query = { limit: PAGE_ROWS, after_id: after, newest_first: true };
+      const page = await api(`${projectPath(id)}/rejected`, { query, signal: current });
+      return { rows: page.rejected, next: page.next_after_id };
+    },
+    columns: [
+      ['Reason', (row) => button(row.reason, () => showRejected(row), 'link')],
+      ['As sent', (row) => preview(row.text), 'wide'],
+      ['Received', (row) => time(row.received_at), 'number'],
+    ],
+    whenEmpty: () => empty('No rejected events', 'Invalid events are listed here with the reason.'),
+  }));
+
+/** @param {AbortSignal} signal @param {string} id */
+function rejectedMutations(signal, id) {
+  const path = `${projectPath(id)}/mutations`;
+  /** @param {Json} row */
+  const discard = (row) => ask({ title: 'Discard this correction?', confirm: 'Discard correction', destructive: true,
+    action: () => post(`${path}/${row.revision}/cancel`) },
+  h('p', {}, 'The previous revision of ', code(row.uuid), ' becomes current again.'));
+  return card({ title: 'Rejected corrections and deletions' }, pagedTable(signal, {
+    async load(after, current) {
+      const query = { state: 'rejected', limit: PAGE_ROWS, after_revision: after };
+      const page = await api(path, { query, signal: current });
+      return { rows: page.mutations, next: page.next_after_revision };
+    },
+    columns: [
+      ['Event', (row) => code(row.uuid)],
+      ['Kind', (row) => capitalize(row.kind)],
+      ['Cause', cause],
+      ['Actions', (row) => can('events:edit') && [
+        postButton('Retry', `${path}/${row.revision}/retry`, 'Queued for delivery.'),
+        row.kind === 'correction' && button('Discard', () => discard(row), 'danger'),
+      ], 'actions'],
+    ],
+    whenEmpty: () => h('p', { class: 'padded muted' }, 'None.'),
+  }));
+}
+
+/** @type {import('./projects.js').Tab} */
+export function quarantineTab(signal, { id }) {
+  const path = `${projectPath(id)}/quarantined-events`;
+  const retryAll = button('Retry all', async () => {
+    toast(`${count((await post(`${path}/retry`, {})).requeued, 'event')} queued for delivery.`);
+    refreshAll();
+  });
+  const list = pagedTable(signal, {
+    async load(after, current) {
+      const page = await api(path, { query: { limit: PAGE_ROWS, after_event_id: after }, signal: current });
+      retryAll.hidden = page.events.length === 0;
+      return { rows: page.events, next: page.next_after_event_id };
+    },
+    columns: [
+      ['Event', (row) => button(code(row.uuid), () => showEvent(id, row.uuid), 'link')],
+      ['Cause', cause],
+      ['Since', (row) => time(row.quarantined_at)],
+      ['Actions', (row) => can('events:edit') && [
+        postButton('Retry', `${path}/${row.event_id}/retry`, 'Queued for delivery.'), ...editButtons(id, row.uuid),
+      ], 'actions'],
+    ],
+    whenEmpty: () => empty('Nothing is quarantined', 'Events that ClickHouse refuses are kept here.'),
+  });
+  const note = 'Fix the cause in ClickHouse and retry, or correct or delete the event.';
+  return [
+    card({ title: 'Quarantined events', note, actions: can('events:edit') && retryAll }, list),
+    rejectedMutations(signal, id),
+  ];
+}

@@ -1,0 +1,114 @@
+// The SQL editor, with the project's schema, catalog and example queries.
+import { api, listProjects, projectPath, quote, runSql } from './api.js';
+import { button, card, empty, failure, field, form, link, loading, pageHeader, select } from './components.js';
+import { div, h, replace } from './dom.js';
+import { compact } from './format.js';
+import { resultCard } from './result.js';
+
+/** @typedef {import('./api.js').Json} Json */
+
+const RECENT = 'FROM events\nWHERE timestamp > now() - INTERVAL 30 DAY';
+const EXAMPLES = {
+  'Top events': `SELECT event, count() AS total\n${RECENT}\nGROUP BY event\nORDER BY total DESC\nLIMIT 10`,
+  'Daily activity': `SELECT toDate(timestamp) AS day, count() AS total, uniqExact(distinct_id) AS users
+${RECENT}\nGROUP BY day\nORDER BY day WITH FILL`,
+  'Top pages': `SELECT JSONExtractString(properties, '$pathname') AS page, count() AS views
+${RECENT} AND event = '$pageview'\nGROUP BY page\nORDER BY views DESC\nLIMIT 10`,
+  'Latest events': `SELECT timestamp, event, distinct_id, properties\n${RECENT}\nORDER BY timestamp DESC\nLIMIT 100`,
+};
+/** @type {Record<string, string>} */
+const EXTRACTORS = { string: 'JSONExtractString', number: 'JSONExtractFloat', boolean: 'JSONExtractBool' };
+
+/** A group that builds its items when it is opened. @param {string} name @param {string} note @param {() => Node[]} items */
+function group(name, note, items) {
+  const body = div('');
+  return h('details', { ontoggle: () => replace(body, items()) },
+    h('summary', {}, name, h('span', { class: 'muted' }, note)), body);
+}
+
+/** @param {AbortSignal} signal @param {string} project @param {(text: string) => void} insert */
+function reference(signal, project, insert) {
+  /** @param {Json} column @param {string} sql */
+  const item = ({ name, type, description }, sql) =>
+    h('button', { title: description, onclick: () => insert(sql) }, h('code', {}, name),
+      h('span', { class: 'muted' }, type.replace(/(LowCardinality|Nullable)\(|\(.*|\)/g, '')));
+  /** @param {string} resource @param {(response: Json) => import('./dom.js').Content} render */
+  function load(resource, render) {
+    const body = div('tree', loading());
+    /** @returns {Promise<void>} */
+    const attempt = () => api(`${projectPath(project)}/${resource}`, { signal })
+      .then(render, (error) => failure(error, attempt)).then((content) => replace(body, content));
+    attempt();
+    return body;
+  }
+  /** @param {Json} table */
+  const tableGroup = ({ name, columns }) => Object.assign(
+    group(name, '', () => columns.map((/** @type {Json} */ column) => item(column, column.name))),
+    { open: name === 'events' });
+  /** @param {Json} event */
+  const eventGroup = (event) => group(event.name || '(no name)', compact(event.count), () => [
+    item({ name: 'event = …', type: 'filter' }, `event = ${quote(event.name)}`),
+    ...event.properties.map((/** @type {Json} */ each) =>
+      item(each, `${EXTRACTORS[each.type] ?? 'JSONExtractRaw'}(properties, ${quote(each.name)})`)),
+  ]);
+  return div('stack',
+    card({ title: 'Schema', note: 'Select a name to insert it.' },
+      load('schema', ({ tables }) => tables.map(tableGroup))),
+    card({ title: 'Events and properties' }, load('catalog', ({ events }) =>
+      (events.length ? events.map(eventGroup) : h('p', { class: 'muted' }, 'No recent events.')))));
+}
+
+/** @param {AbortSignal} signal @param {string} project */
+function workbench(signal, project) {
+  const draft = `tallyman.sql.${project}`;
+  const editor = h('textarea', { 'aria-label': 'SQL', rows: 7, spellcheck: 'false', autocapitalize: 'off' },
+    sessionStorage.getItem(draft) ?? EXAMPLES['Top events']);
+  const output = div('', div('card', empty('No result yet', 'Run the query, or pick an example.')));
+  const save = () => sessionStorage.setItem(draft, editor.value);
+  let running = new AbortController();
+
+  async function run(sql = editor.value) {
+    running.abort();
+    running = new AbortController();
+    const current = running.signal;
+    const started = performance.now();
+    editor.value = sql;
+    save();
+    replace(output, div('card', loading()));
+    const content = await runSql(project, sql, current)
+      .then((result) => resultCard(project, sql, result, performance.now() - started)).catch((error) => failure(error));
+    if (!current.aborted) replace(output, content);
+  }
+
+  /** @param {string} text */
+  function insert(text) {
+    editor.setRangeText(text, editor.selectionStart, editor.selectionEnd, 'end');
+    editor.focus();
+    save();
+  }
+
+  signal.addEventListener('abort', () => running.abort());
+  editor.addEventListener('input', save);
+  editor.addEventListener('keydown', (event) => event.key === 'Enter' && (event.ctrlKey || event.metaKey) && run());
+  return div('with-aside',
+    div('stack',
+      form('card editor', () => run(), editor, h('footer', {},
+        div('row', Object.entries(EXAMPLES).map(([name, sql]) => button(name, () => run(sql), 'chip'))),
+        div('row', h('kbd', {}, 'Ctrl+Enter'), h('button', { class: 'primary' }, 'Run')))),
+      output),
+    reference(signal, project, insert));
+}
+
+/** @type {import('./main.js').View} */
+export async function queryView(signal, [named]) {
+  const ids = (await listProjects(signal)).map(({ id }) => id);
+  const project = named || ids.find((id) => id === sessionStorage.getItem('tallyman.project')) || ids[0];
+  const subtitle = 'Read-only ClickHouse SQL on a project’s events.';
+  if (!ids.includes(project)) {
+    return [pageHeader('Query', subtitle), div('card', empty(named ? 'No such project' : 'No projects yet',
+      'A query runs in a project.', link('Go to projects', 'projects', 'button primary')))];
+  }
+  sessionStorage.setItem('tallyman.project', project);
+  const chooser = select(ids.map((id) => [id, id]), project, (id) => (location.hash = `#/query/${id}`));
+  return [pageHeader('Query', subtitle, field('Project', chooser)), workbench(signal, project)];
+}

@@ -1,0 +1,62 @@
+// A query's result: a chart where the columns suit one, a paged table and a download.
+import { projectPath, request } from './api.js';
+import { barChart, lineChart } from './chart.js';
+import { button, card, codeBlock, download, empty, table } from './components.js';
+import { showDetails } from './dialog.js';
+import { div, patch } from './dom.js';
+import { asText, count, number, parseTime } from './format.js';
+import { PAGE_ROWS, pageOf, pager } from './live.js';
+
+/** @typedef {import('./api.js').Json} Json */
+
+const BARS_MAX = 25;
+const POINTS_MAX = 2000;
+const CELL_LENGTH = 80;
+
+/** @param {Json} column */
+const isNumeric = ({ type }) => /^(LowCardinality\(|Nullable\()*(U?Int\d|Float|Decimal)/.test(type);
+
+/** Needs one column of distinct labels or times, followed by numbers. @param {Json[]} columns @param {Json[]} rows */
+function chart([key, ...measures], rows) {
+  if (measures.length === 0 || !measures.every(isNumeric) || rows.length > POINTS_MAX) return null;
+  const label = (/** @type {Json} */ row) => asText(row[key.name]);
+  if (new Set(rows.map(label)).size < rows.length) return null;
+  /** @param {Json[]} points */
+  const series = (points) =>
+    measures.slice(0, 4).map(({ name }) => ({ name, values: points.map((row) => Number(asText(row[name]))) }));
+  // The time axis is in UTC, so times in another zone are treated as labels.
+  if (/^Date[^']*('UTC'\))?$/.test(key.type) && rows.length > 1) {
+    const sorted = rows.toSorted((a, b) => parseTime(label(a)) - parseTime(label(b)));
+    return lineChart({ times: sorted.map((row) => parseTime(label(row))), series: series(sorted) });
+  }
+  return rows.length <= BARS_MAX ? barChart(rows.map(label), series(rows)[0]) : null;
+}
+
+/** @param {string} name @param {unknown} value */
+function cell(name, value) {
+  if (value === null) return div('muted', 'NULL');
+  const text = asText(value);
+  return text.length <= CELL_LENGTH ? text
+    : button(`${text.slice(0, CELL_LENGTH)}…`, () => showDetails(name, codeBlock(text)), 'link');
+}
+
+/** @param {string} project @param {string} sql @param {Json} result @param {number} elapsedMs */
+export function resultCard(project, sql, { meta, data, delivery }, elapsedMs) {
+  const columns = meta.map((/** @type {Json} */ column) =>
+    [column.name, (/** @type {Json} */ row) => cell(column.name, row[column.name]), isNumeric(column) ? 'number' : '']);
+  const body = div('');
+  /** @param {number} page */
+  function show(page) {
+    const { rows, next } = pageOf(data, page * PAGE_ROWS);
+    patch(body, table(columns, rows, 'grid'), pager(page, next !== null, show));
+  }
+  async function save() {
+    const options = { method: 'POST', body: { sql, format: 'spreadsheet' } };
+    download(`${project}.csv`, await (await request(`${projectPath(project)}/query`, options)).blob());
+  }
+  show(0);
+  const missing = delivery.pending ? ` · ${count(delivery.pending, 'event')} not delivered yet` : '';
+  const note = `${count(data.length, 'row')} in ${number(Math.round(elapsedMs))} ms${missing}`;
+  return card({ title: 'Result', note, actions: button('Download CSV', save) },
+    data.length ? [chart(meta, data), body] : empty('No rows', 'The query ran, and nothing matched.'));
+}

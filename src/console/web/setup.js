@@ -1,0 +1,46 @@
+// SDK snippets with the project's token and this server's address.
+import { card, codeBlock, empty, field, select } from './components.js';
+import { div, replace } from './dom.js';
+
+/** @param {string} token @param {string} host @returns {Record<string, string>} */
+const snippets = (token, host) => ({
+  'PostHog, browser': `import posthog from 'posthog-js';
+
+posthog.init('${token}', { api_host: '${host}' });
+posthog.capture('signup', { plan: 'pro' });`,
+  'PostHog, Node.js': `import { PostHog } from 'posthog-node';
+
+const posthog = new PostHog('${token}', { host: '${host}' });
+posthog.capture({ distinctId: 'u1', event: 'signup' });
+await posthog.shutdown();`,
+  'PostHog, Python': `from posthog import Posthog
+
+posthog = Posthog('${token}', host='${host}')
+posthog.capture('signup', distinct_id='u1')
+posthog.shutdown()`,
+  'Segment, browser': `import { AnalyticsBrowser } from '@segment/analytics-next';
+
+const analytics = AnalyticsBrowser.load({ writeKey: '${token}', cdnURL: '${host}' });
+analytics.track('signup', { plan: 'pro' });`,
+  'Segment, Node.js': `import { Analytics } from '@segment/analytics-node';
+
+const analytics = new Analytics({ writeKey: '${token}', host: '${host}' });
+analytics.track({ userId: 'u1', event: 'signup' });
+await analytics.closeAndFlush();`,
+});
+
+/** @type {import('./projects.js').Tab} */
+export function setupTab(_signal, { capture_token: token }) {
+  if (!token) return div('card', empty('No capture token', 'Create a capture token on the Keys tab.'));
+  const all = snippets(token, location.origin);
+  const names = Object.keys(all);
+  const snippet = div('padded', codeBlock(all[names[0]]));
+  const sdk = select(names.map((name) => [name, name]), names[0], (name) => replace(snippet, codeBlock(all[name])));
+  const event = JSON.stringify({ api_key: token, event: 'hello', distinct_id: 'u1' });
+  return [
+    card({ title: 'Connect an SDK', note: 'The token is public: it can only send events.', actions: field('SDK', sdk) },
+      snippet),
+    card({ title: 'Send a test event', note: 'It appears on the Events tab within seconds.' },
+      div('padded', codeBlock(`curl ${location.origin}/capture \\\n  -d '${event}'`))),
+  ];
+}
