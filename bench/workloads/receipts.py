@@ -77,7 +77,7 @@ class Server:
 
 def measure(template: Server, flags: tuple[str, ...], token: str, first: int) -> float:
     server = Server(template.build, template.data.with_name("round"))
-    shutil.copytree(template.data, server.data, symlinks=True)
+    shutil.copytree(template.data, server.data, symlinks=True, ignore=shutil.ignore_patterns("*.sock"))
     os.sync()
     with server.running(*flags):
         before, started = server.queue("receipts"), time.monotonic()
@@ -97,7 +97,7 @@ def compare(build: pathlib.Path, directory: pathlib.Path) -> None:
         while sent < RECEIPTS:
             sent += default.load(token, sent, 0.5)
         wait_for(lambda: default.queue("pending") == 0)
-    shutil.copytree(default.data, bounded.data, symlinks=True)
+    shutil.copytree(default.data, bounded.data, symlinks=True, ignore=shutil.ignore_patterns("*.sock"))
     with bounded.running(*BOUNDED):
         wait_for(lambda: bounded.queue("receipts") <= RECEIPTS // 4)
     modes: list[tuple[Server, tuple[str, ...]]] = [(default, ()), (bounded, BOUNDED)]

@@ -42,7 +42,7 @@ struct queue_receipt {
 
 /* Inside a job's run. 0 with *out; ERR_QUEUE_FULL (budget of the instance or the project, by count
  * or bytes; e->text says which); ERR_NO_SPACE, ERR_IO, ERR_NO_MEMORY. A repeat is found before the
- * budget is looked at. For a UUID that may have been seen before, call receipts_need_lookup first. */
+ * budget is looked at. Unless the UUID is newly made, call receipts_need_lookup first. */
 int queue_put(struct store *s, const struct queue_event *ev, struct queue_receipt *out,
               struct err *e) MUST_CHECK;
 
