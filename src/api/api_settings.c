@@ -71,23 +71,23 @@ static int check_directory(const char *data, const char *path, struct err *e)
     }
     if (r != 0) {
         return err_set(e, ERR_INVALID_PROJECT, "artifacts.directory: %.200s: %s%s", path,
-                       strerror(-r), r == -ENOENT ? "; make the directory first" : "");
+                       strerror(-r), r == -ENOENT ? "; create the directory first" : "");
     }
     r = os_stat(data, &home);
     if (r != 0) {
-        return err_os(e, r, "look at the data directory", data);
+        return err_os(e, r, "stat the data directory", data);
     }
     r = lies_in(&home, path);
     if (r < 0) {
-        return err_set(e, ERR_INVALID_PROJECT, "artifacts.directory: %.200s: its parents: %s", path,
+        return err_set(e, ERR_INVALID_PROJECT,
+                       "artifacts.directory: %.200s: cannot check its parent directories: %s", path,
                        strerror(-r));
     }
-    return r == 0
-               ? 0
-               : err_set(
-                     e, ERR_INVALID_PROJECT,
-                     "artifacts.directory: %.200s lies in the data directory; it must be elsewhere",
-                     path);
+    return r == 0 ? 0
+                  : err_set(e, ERR_INVALID_PROJECT,
+                            "artifacts.directory: %.200s is inside the data directory; choose a "
+                            "path outside it",
+                            path);
 }
 
 /* Only a warning, because `tallyman deliver` may run as another user. */
@@ -125,7 +125,7 @@ static int check_credentials(const char *data, const char *path, struct err *e)
     ensure(n < sizeof part);
     r = os_stat(data, &home);
     if (r != 0) {
-        return err_os(e, r, "look at the data directory", data);
+        return err_os(e, r, "stat the data directory", data);
     }
     memcpy(part, path, n + 1);
     for (char *slash = strrchr(part, '/'); slash != part && !inside; slash = strrchr(part, '/')) {
@@ -137,8 +137,8 @@ static int check_credentials(const char *data, const char *path, struct err *e)
         }
     }
     return inside ? err_set(e, ERR_INVALID_PROJECT,
-                            "artifacts.credentials_file: %.200s lies in the data directory; it must"
-                            " be elsewhere",
+                            "artifacts.credentials_file: %.200s is inside the data directory; "
+                            "choose a path outside it",
                             path)
                   : 0;
 }

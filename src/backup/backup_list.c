@@ -300,7 +300,7 @@ static int check_first(int fd, uint64_t size, struct err *e)
     }
     if (got < (int64_t)(sizeof format_start - 1) ||
         memcmp(text, format_start, sizeof format_start - 1) != 0) {
-        return err_set(e, ERR_CORRUPT, "%s: it is no list of a backup", BACKUP_LIST);
+        return err_set(e, ERR_CORRUPT, "%s: not a backup's file list", BACKUP_LIST);
     }
     if (got < (int64_t)sizeof first_line || size < sizeof first_line + SEAL_LEN) {
         return changed(e, "its end is missing");

@@ -61,14 +61,13 @@ const char *project_settings_mistake(const struct project_settings *s, bool crea
                    : "--sink and the other settings need --directory or --credentials-file";
     }
     if (s->directory != NULL && s->credentials_file != NULL) {
-        return "--directory and --credentials-file go with different sinks";
+        return "--directory and --credentials-file belong to different sinks";
     }
     if (s->no_require_checksum && s->require_checksum) {
-        return "--require-checksum and --no-require-checksum: one of them";
+        return "--require-checksum and --no-require-checksum cannot be combined";
     }
     if (!is_size(s->package_target) || !is_size(s->package_trigger)) {
-        return "--package-target and --package-trigger: a number of bytes, or with KiB, MiB or "
-               "GiB behind it";
+        return "--package-target and --package-trigger: must be a size, such as 500MB or 1GiB";
     }
     for (unsigned i = 0; i < s->metadata.count; i++) {
         bool reset = s->metadata.count == 1 && s->metadata.item[0][0] == '\0';

@@ -17,95 +17,94 @@ struct project_settings {
 };
 
 /* Rows for the verb's option table. */
-#define PROJECT_SETTINGS_OPTIONS(s)                                                          \
-    {.name = "sink",                                                                         \
-     .type = ARG_TEXT,                                                                       \
-     .target = &(s).sink,                                                                    \
-     .value = "NAME",                                                                        \
-     .help = "what delivers its files: directory, s3 or internet_archive"},                  \
-        {.name = "directory",                                                                \
-         .type = ARG_TEXT,                                                                   \
-         .target = &(s).directory,                                                           \
-         .value = "DIR",                                                                     \
-         .help = "take files, and deliver them below DIR, which exists"},                    \
-        {.name = "credentials-file",                                                         \
-         .type = ARG_TEXT,                                                                   \
-         .target = &(s).credentials_file,                                                    \
-         .value = "FILE",                                                                    \
-         .help = "take files, and deliver them with the S3 or Archive keys in FILE"},        \
-        {.name = "endpoint",                                                                 \
-         .type = ARG_TEXT,                                                                   \
-         .target = &(s).endpoint,                                                            \
-         .value = "URL",                                                                     \
-         .help = "s3: the server, as https://HOST[:PORT]"},                                  \
-        {.name = "region",                                                                   \
-         .type = ARG_TEXT,                                                                   \
-         .target = &(s).region,                                                              \
-         .value = "NAME",                                                                    \
-         .help = "s3: the bucket's region"},                                                 \
-        {.name = "bucket",                                                                   \
-         .type = ARG_TEXT,                                                                   \
-         .target = &(s).bucket,                                                              \
-         .value = "NAME",                                                                    \
-         .help = "s3: an existing bucket"},                                                  \
-        {.name = "path-style",                                                               \
-         .type = ARG_SWITCH,                                                                 \
-         .target = &(s).path_style,                                                          \
-         .help = "s3: put the bucket in the URL path"},                                      \
-        {.name = "no-path-style",                                                            \
-         .type = ARG_SWITCH,                                                                 \
-         .target = &(s).no_path_style,                                                       \
-         .help = "s3: put it in the host name, which is the default"},                       \
-        {.name = "identifier",                                                               \
-         .type = ARG_TEXT,                                                                   \
-         .target = &(s).identifier,                                                          \
-         .value = "TEMPLATE",                                                                \
-         .help = "the folder or item: text with {{PROJECT}}, {{OBJECT_ID}}, "                \
-                 "{{PACKAGE_ID_SHORT}}, {{DATE}}, ..."},                                     \
-        {.name = "remote-name",                                                              \
-         .type = ARG_TEXT,                                                                   \
-         .target = &(s).remote_name,                                                         \
-         .value = "TEMPLATE",                                                                \
-         .help = "the file's name in it (default {{FILENAME}})"},                            \
-        {.name = "metadata",                                                                 \
-         .type = ARG_TEXTS,                                                                  \
-         .target = &(s).metadata,                                                            \
-         .value = "NAME=TEMPLATE",                                                           \
-         .help = "metadata of the item; may be repeated, also for one name"},                \
-        {.name = "retention",                                                                \
-         .type = ARG_TEXT,                                                                   \
-         .target = &(s).retention,                                                           \
-         .value = "TIME",                                                                    \
-         .help = "keep local bytes so long after their delivery is verified, as 30d or 12h " \
-                 "(default: for good)"},                                                     \
-        {.name = "packager",                                                                 \
-         .type = ARG_TEXT,                                                                   \
-         .target = &(s).packager,                                                            \
-         .value = "NAME",                                                                    \
-         .help = "identity (the default): each file by itself; mergewarc: joins .warc.zst "  \
-                 "files"},                                                                   \
-        {.name = "package-target",                                                           \
-         .type = ARG_TEXT,                                                                   \
-         .target = &(s).package_target,                                                      \
-         .value = "SIZE",                                                                    \
-         .help = "mergewarc: the size of a package, as 1GiB"},                               \
-        {.name = "package-trigger",                                                          \
-         .type = ARG_TEXT,                                                                   \
-         .target = &(s).package_trigger,                                                     \
-         .value = "SIZE",                                                                    \
-         .help = "mergewarc: packages are made when so much waits, at least the target"},    \
-        {.name = "package-max-wait",                                                         \
-         .type = ARG_TEXT,                                                                   \
-         .target = &(s).package_max_wait,                                                    \
-         .value = "TIME",                                                                    \
-         .help = "mergewarc: or when the oldest has waited so long, as 24h"},                \
-        {.name = "no-require-checksum",                                                      \
-         .type = ARG_SWITCH,                                                                 \
-         .target = &(s).no_require_checksum,                                                 \
-         .help = "take uploads that declare no checksum, too"},                              \
-    {                                                                                        \
-        .name = "require-checksum", .type = ARG_SWITCH, .target = &(s).require_checksum,     \
-        .help = "with set: do not, which is the default"                                     \
+#define PROJECT_SETTINGS_OPTIONS(s)                                                               \
+    {.name = "sink",                                                                              \
+     .type = ARG_TEXT,                                                                            \
+     .target = &(s).sink,                                                                         \
+     .value = "NAME",                                                                             \
+     .help = "the kind of destination for files: directory, s3 or internet_archive"},             \
+        {.name = "directory",                                                                     \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).directory,                                                                \
+         .value = "DIR",                                                                          \
+         .help = "accept files and deliver them to DIR, which must exist"},                       \
+        {.name = "credentials-file",                                                              \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).credentials_file,                                                         \
+         .value = "FILE",                                                                         \
+         .help = "accept files and deliver them with the S3 or Archive keys in FILE"},            \
+        {.name = "endpoint",                                                                      \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).endpoint,                                                                 \
+         .value = "URL",                                                                          \
+         .help = "s3: the server, as https://HOST[:PORT]"},                                       \
+        {.name = "region",                                                                        \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).region,                                                                   \
+         .value = "NAME",                                                                         \
+         .help = "s3: the bucket's region"},                                                      \
+        {.name = "bucket",                                                                        \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).bucket,                                                                   \
+         .value = "NAME",                                                                         \
+         .help = "s3: an existing bucket"},                                                       \
+        {.name = "path-style",                                                                    \
+         .type = ARG_SWITCH,                                                                      \
+         .target = &(s).path_style,                                                               \
+         .help = "s3: put the bucket in the URL path"},                                           \
+        {.name = "no-path-style",                                                                 \
+         .type = ARG_SWITCH,                                                                      \
+         .target = &(s).no_path_style,                                                            \
+         .help = "s3: put it in the host name, which is the default"},                            \
+        {.name = "identifier",                                                                    \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).identifier,                                                               \
+         .value = "TEMPLATE",                                                                     \
+         .help = "folder or item name: a template with {{PROJECT}}, {{OBJECT_ID}}, "              \
+                 "{{PACKAGE_ID_SHORT}}, {{DATE}}, ..."},                                          \
+        {.name = "remote-name",                                                                   \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).remote_name,                                                              \
+         .value = "TEMPLATE",                                                                     \
+         .help = "file name at the destination (default {{FILENAME}})"},                          \
+        {.name = "metadata",                                                                      \
+         .type = ARG_TEXTS,                                                                       \
+         .target = &(s).metadata,                                                                 \
+         .value = "NAME=TEMPLATE",                                                                \
+         .help = "item metadata; may be repeated, even with the same name"},                      \
+        {.name = "retention",                                                                     \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).retention,                                                                \
+         .value = "TIME",                                                                         \
+         .help = "how long to keep local copies after verified delivery, such as 30d (default: "  \
+                 "forever)"},                                                                     \
+        {.name = "packager",                                                                      \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).packager,                                                                 \
+         .value = "NAME",                                                                         \
+         .help = "identity (default) sends each file alone; mergewarc joins .warc.zst files"},    \
+        {.name = "package-target",                                                                \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).package_target,                                                           \
+         .value = "SIZE",                                                                         \
+         .help = "mergewarc: target size of a package, such as 1GiB"},                            \
+        {.name = "package-trigger",                                                               \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).package_trigger,                                                          \
+         .value = "SIZE",                                                                         \
+         .help = "mergewarc: merge once this much is waiting; at least the target size"},         \
+        {.name = "package-max-wait",                                                              \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).package_max_wait,                                                         \
+         .value = "TIME",                                                                         \
+         .help = "mergewarc: also merge once the oldest file has waited this long, such as 24h"}, \
+        {.name = "no-require-checksum",                                                           \
+         .type = ARG_SWITCH,                                                                      \
+         .target = &(s).no_require_checksum,                                                      \
+         .help = "also accept uploads that declare no checksum"},                                 \
+    {                                                                                             \
+        .name = "require-checksum", .type = ARG_SWITCH, .target = &(s).require_checksum,          \
+        .help = "require uploads to declare a checksum (the default)"                             \
     }
 
 /* Any of them was given. */

@@ -190,8 +190,7 @@ static enum sent send_batch(struct append *a, size_t count, uint64_t *original)
     if (r != 0) {
         output_error(
             VERB, LINES_OF ": %s%s", a->in.name, first_line(a), last_line(a, count), e.text,
-            r == ERR_IO ? "; whether this batch is stored is not known, run the same command again"
-                        : "");
+            r == ERR_IO ? "; this batch may or may not be stored: run the same command again" : "");
     } else if (answer.status == 200) {
         out = print_receipt(a, count, buf_slice(&answer.body)) ? SENT_RECEIPT : SENT_FAILED;
     } else if (client_answer_is(&answer, 409, "batch_id_conflict")) {

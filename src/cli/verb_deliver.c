@@ -85,7 +85,7 @@ static int run(void)
     int r;
 
     if (!backoff_read(&given.backoff_ms)) {
-        output_error("deliver", "the value of %s is no number of milliseconds", ENV_BACKOFF);
+        output_error("deliver", "the value of %s is not a number of milliseconds", ENV_BACKOFF);
         return EXIT_USAGE;
     }
     if (outbound_check_proxy(proxy, &e) != 0) {
@@ -100,7 +100,7 @@ static int run(void)
     }
     os_create_files_as_owner_of(given.data);
     if (os_set_nice(DELIVER_NICE) != 0) {
-        log_line(LOG_WARN, "deliver", "the priority could not be lowered");
+        log_line(LOG_WARN, "deliver", "cannot lower the process priority");
     }
     if (!bare) {
         confine(&given.endpoints);
@@ -146,34 +146,34 @@ static const struct arg_option options[] = {
      .type = ARG_U64,
      .target = &parent_fd,
      .value = "N",
-     .help = "end when this inherited descriptor does (set by serve)",
+     .help = "exit when this inherited descriptor is closed (set by serve)",
      .min = 3,
      .max = 1023},
     {.name = "concurrency",
      .type = ARG_U64,
      .target = &concurrency,
      .value = "N",
-     .help = "files that are delivered at a time; 0: none are, packages are built",
+     .help = "concurrent file deliveries; 0: build packages without delivering them",
      .max = DELIVER_CONCURRENCY_MAX},
     {.name = "try-ms",
      .type = ARG_U64,
      .target = &given.try_ms,
      .value = "N",
-     .help = "longest time of one try",
+     .help = "time limit for one attempt",
      .min = 1,
      .max = DELIVER_TRY_MS * 365},
     {.name = "stuck-ms",
      .type = ARG_U64,
      .target = &given.stuck_ms,
      .value = "N",
-     .help = "silence after which others need not wait for a try",
+     .help = "idle time after which an attempt stops blocking other deliveries",
      .min = 1,
      .max = DELIVER_TRY_MS * 365},
     {.name = "grace-ms",
      .type = ARG_U64,
      .target = &given.grace_ms,
      .value = "N",
-     .help = "at the end, how long tries under way are waited for",
+     .help = "time allowed for running attempts at shutdown",
      .max = 3600000},
     {.name = "unseen-ms",
      .type = ARG_U64,
@@ -186,17 +186,17 @@ static const struct arg_option options[] = {
      .type = ARG_TEXT,
      .target = &given.endpoints.archive_s3,
      .value = "URL",
-     .help = "where files for the Internet Archive go; plain http to loopback only"},
+     .help = "Internet Archive upload endpoint; http:// only on loopback"},
     {.name = "archive-metadata-url",
      .type = ARG_TEXT,
      .target = &given.endpoints.archive_metadata,
      .value = "URL",
-     .help = "where is asked what has arrived there"},
+     .help = "Internet Archive metadata endpoint, used to verify deliveries"},
     {.name = "archive-answer-ms",
      .type = ARG_U64,
      .target = &given.endpoints.answer_ms,
      .value = "N",
-     .help = "wait for the Archive's answer after the last byte",
+     .help = "time limit for the Archive's response after the last byte",
      .min = 100,
      .max = 86400000},
     {.name = "archive-stall-ms",
@@ -217,7 +217,7 @@ static const struct arg_option options[] = {
      .type = ARG_TEXT,
      .target = &contact,
      .value = "URL",
-     .help = "where the Archive's people can reach us, for User-Agent"},
+     .help = "your contact address, sent to the Archive in User-Agent"},
     {.name = "outbound-proxy",
      .type = ARG_TEXT,
      .target = &proxy,
@@ -231,7 +231,7 @@ static const struct arg_option options[] = {
     {.name = "no-sandbox",
      .type = ARG_SWITCH,
      .target = &bare,
-     .help = "keep the rights that are not needed (set by serve as its own setting says)"},
+     .help = "do not drop privileges (set by serve when sandbox is off)"},
 };
 
 int verb_deliver(int argc, char **argv)
@@ -240,9 +240,10 @@ int verb_deliver(int argc, char **argv)
     const struct arg_verb verb = {
         .name = "deliver",
         .operands = "",
-        .about = "Packages accepted artifacts and brings them to the destinations of their "
-                 "projects,\nuntil SIGTERM. One process a data directory; serve starts one unless "
-                 "told not to.\n",
+        .about =
+            "Packages accepted files and delivers them to their projects' destinations until "
+            "SIGTERM.\n"
+            "Only one process can run per data directory; serve starts it unless deliver is off.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options};
     struct args args;
@@ -253,8 +254,8 @@ int verb_deliver(int argc, char **argv)
     }
     if (!is_endpoint(given.endpoints.archive_s3) ||
         !is_endpoint(given.endpoints.archive_metadata)) {
-        output_error("deliver", "the Archive's URLs must be https://HOST, or http:// to this "
-                                "machine, without a query and a slash at the end");
+        output_error("deliver", "the Archive's URLs must be https://HOST (http:// only on "
+                                "loopback), without a query or a trailing slash");
         return EXIT_USAGE;
     }
     given.parent_fd = parent_fd == UINT64_MAX ? -1 : (int)parent_fd;

@@ -130,7 +130,7 @@ static int run(struct command *c)
     struct buf json = {0};
 
     if (given && c->op->method == HTTP_GET) {
-        mistake = "settings of its files go with create and set";
+        mistake = "file delivery settings apply only to create and set";
     } else if (given && *command_value(c, "artifacts") != NULL) {
         mistake = "--artifacts cannot be combined with single settings";
     } else if (!given && c->op->method == HTTP_PATCH && *command_value(c, "artifacts") == NULL &&

@@ -137,8 +137,9 @@ static void judge_artifacts(const struct client *client, struct slice status)
     if (json_member(artifacts, SLICE("delivery"), &delivery) &&
         json_type_of(delivery) == JSON_OBJECT && json_member(delivery, SLICE("parked"), &value) &&
         json_u64(value, &parked) && parked > 0) {
-        output_error(VERB, "%s: %llu artifacts are parked and wait for a person",
-                     client_where(client), (unsigned long long)parked);
+        output_error(
+            VERB, "%s: %llu artifacts are parked and need operator action; see tallyman park list",
+            client_where(client), (unsigned long long)parked);
     }
 }
 

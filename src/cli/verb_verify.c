@@ -288,7 +288,7 @@ static void print_lines(const struct reports *all, bool chain)
         return;
     }
     output_printf("ok%s\n",
-                  r->live ? " (a server is running; what is in flight was left out)" : "");
+                  r->live ? " (a server is running; writes in progress were skipped)" : "");
 }
 
 /* Journal, queue, artifacts; 0, or what kept us from looking. */

@@ -296,11 +296,11 @@ static void fill_options(struct begin *b)
     own[1] = (struct arg_option){.name = "check-config",
                                  .type = ARG_SWITCH,
                                  .target = &b->check,
-                                 .help = "check the settings and stop: exit code 0 or 2"};
+                                 .help = "validate the settings and exit with 0 or 2"};
     own[2] = (struct arg_option){.name = "print-config",
                                  .type = ARG_SWITCH,
                                  .target = &b->print,
-                                 .help = "print the settings in force as JSON and stop"};
+                                 .help = "print the effective settings as JSON and exit"};
 }
 
 /* --no-NAME is --NAME off; both are a mistake. */
@@ -329,7 +329,7 @@ bool config_begin(struct config *c, const char *verb, const char *about, int arg
         .about = about,
         .more = "Each --some-key is also some_key in the file and TALLYMAN_SOME_KEY in the "
                 "environment.\n"
-                "A flag wins over the environment, that over the file, that over the default.\n"
+                "Flags override the environment, which overrides the file.\n"
                 "--no-NAME stands for --NAME off.\n",
         .options = b.options,
         .option_count = OPTION_COUNT,

@@ -71,7 +71,7 @@ static int sink_known(const char *sink, struct err *e)
 {
     return artifact_adapter(sink) != NULL
                ? 0
-               : err_set(e, ERR_UNSUPPORTED, "this program knows no sink \"%s\"", sink);
+               : err_set(e, ERR_UNSUPPORTED, "unknown sink \"%s\"", sink);
 }
 
 static int place(void *ctx, struct artifact_sink *out, struct err *e)
@@ -143,7 +143,7 @@ static int isolate(struct deliver_slot *s, struct err *e)
         bad[i] = (struct delivery_bad){
             .member = from->member, .text = from->text, .way_out = from->way_out};
         deliver_shown(shown, from->text);
-        log_line(LOG_ERROR, "deliver", "%.*s is parked: %s; way out: %s", DELIVER_SHORT_ID,
+        log_line(LOG_ERROR, "deliver", "%.*s is parked: %s; to resolve: %s", DELIVER_SHORT_ID,
                  s->work.members.item[from->member].object_id, shown, from->way_out);
     }
     r = delivery_index_isolate(s->d->index, s->work.package_id, &s->work.members, bad, b->bad_count,
@@ -164,8 +164,8 @@ static int failed(struct deliver_slot *s, struct err *e)
 
     deliver_shown(shown, s->why.text);
     if (s->way_out != NULL) {
-        log_line(LOG_ERROR, "deliver", "%.*s is parked: %s; way out: %s", DELIVER_SHORT_ID, label,
-                 shown, s->way_out);
+        log_line(LOG_ERROR, "deliver", "%.*s is parked: %s; to resolve: %s", DELIVER_SHORT_ID,
+                 label, shown, s->way_out);
         return delivery_index_build_park(s->d->index, id, now_ms / 1000, s->why.text, s->way_out,
                                          e);
     }

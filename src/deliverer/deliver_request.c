@@ -77,7 +77,7 @@ static int act(struct asking *a, const struct request *request)
         }
         log_line(found ? LOG_INFO : LOG_WARN, "deliver",
                  found ? "%.*s is due now: a retry was requested"
-                       : "%.*s was asked for, and is not known here",
+                       : "%.*s: ignoring a request for an unknown artifact",
                  DELIVER_SHORT_ID, request->object_id);
     }
     return r;

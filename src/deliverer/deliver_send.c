@@ -81,9 +81,8 @@ static int send_begin(struct deliver_slot *s, bool *run, struct err *e)
     if (s->adapter == NULL) {
         s->verdict = (struct artifact_verdict){
             .outcome = ARTIFACT_PARKED,
-            .way_out = "run a version of tallyman that knows it, and restart tallyman deliver"};
-        (void)snprintf(s->verdict.text, sizeof s->verdict.text, "this program knows no sink \"%s\"",
-                       p->to.sink);
+            .way_out = "run a version of tallyman that supports it, and restart tallyman deliver"};
+        (void)snprintf(s->verdict.text, sizeof s->verdict.text, "unknown sink \"%s\"", p->to.sink);
     }
     return r;
 }
@@ -170,7 +169,7 @@ static int note_verified(struct deliver_slot *s, struct err *e)
                        p->file[0].name);
         deliver_shown(shown, place);
         log_line(LOG_INFO, "deliver",
-                 "%.*s is delivered and verified: %s, %llu bytes, %llu ms, try %u",
+                 "%.*s is delivered and verified: %s, %llu bytes, %llu ms, attempt %u",
                  DELIVER_SHORT_ID, delivery_plan_label(p), shown,
                  (unsigned long long)p->file[0].size, (unsigned long long)took_ms, s->attempt);
     }
@@ -185,7 +184,7 @@ static int note_retry(struct deliver_slot *s, struct err *e)
 
     hold(s, first_ms);
     deliver_shown(shown, s->verdict.text);
-    log_line(LOG_WARN, "deliver", "%.*s is not delivered: %s; try %u, the next in %llu s",
+    log_line(LOG_WARN, "deliver", "%.*s could not be delivered: %s; attempt %u, retrying in %llu s",
              DELIVER_SHORT_ID, delivery_plan_label(&s->work.plan), shown, s->attempt,
              (unsigned long long)wait_ms / 1000);
     return delivery_index_retry(s->d->index, &s->work.plan, now_s(),
@@ -216,7 +215,7 @@ static int note_parked(struct deliver_slot *s, struct err *e)
     hold(s, DELIVER_BACKOFF_MS_MAX);
     request_retry_if_corrected(s);
     deliver_shown(shown, s->verdict.text);
-    log_line(LOG_ERROR, "deliver", "%.*s is parked: %s; way out: %s", DELIVER_SHORT_ID,
+    log_line(LOG_ERROR, "deliver", "%.*s is parked: %s; to resolve: %s", DELIVER_SHORT_ID,
              delivery_plan_label(&s->work.plan), shown, s->verdict.way_out);
     return delivery_index_park(s->d->index, &s->work.plan, now_s(), s->verdict.text,
                                s->verdict.way_out, e);
@@ -238,8 +237,9 @@ static int alarm_of_late(struct deliver_slot *s, struct err *e)
         s->d->alarm_due_ns = now_ns + DAY_NS;
         deliver_shown(shown, s->verdict.text);
         log_line(LOG_ERROR, "deliver",
-                 "sent more than %" PRIu64 " h ago and still not to be seen there: %" PRIu64
-                 " packages, %.*s among them: %s; their local bytes stay",
+                 "sent more than %" PRIu64
+                 " h ago and still not visible at the destination: %" PRIu64
+                 " packages, including %.*s: %s; their local copies are kept",
                  s->d->options->unseen_ms / 3600000, count, DELIVER_SHORT_ID,
                  delivery_plan_label(&s->work.plan), shown);
     }
@@ -269,7 +269,7 @@ static int note_stopped(struct deliver_slot *s, struct err *e)
 {
     if (atomic_load(&s->gave_up)) {
         (void)snprintf(s->verdict.text, sizeof s->verdict.text,
-                       "the try took longer than %" PRIu64 " s and was given up",
+                       "the attempt took longer than %" PRIu64 " s and was aborted",
                        s->d->options->try_ms / 1000);
         s->verdict.scope = ARTIFACT_THIS;
         s->verdict.wait_ms = 0;
@@ -278,7 +278,7 @@ static int note_stopped(struct deliver_slot *s, struct err *e)
     /* What is sent stays sent, and is verified after the next start. */
     return s->work.task == DELIVERY_SEND
                ? delivery_index_retry(s->d->index, &s->work.plan, now_s(), deliver_now_ms(),
-                                      "the process ended while it was being sent", e)
+                                      "the process exited during the delivery", e)
                : 0;
 }
 

@@ -39,12 +39,12 @@ static bool plain(char c)
 static const char *plain_name(struct slice s)
 {
     if (!filename_characters_allowed(s)) {
-        return "is made of A-Z, a-z, 0-9, '.', '_', '-' and printable non-ASCII characters";
+        return "may contain only A-Z, a-z, 0-9, '.', '_', '-' and printable non-ASCII characters";
     }
     if (s.len == 0 || s.len > DESTINATION_NAME_MAX) {
-        return "has 1 to 200 characters";
+        return "must have 1 to 200 characters";
     }
-    return s.ptr[0] == '.' ? "does not begin with '.'" : NULL;
+    return s.ptr[0] == '.' ? "must not begin with '.'" : NULL;
 }
 
 /* The same for a sink other than the Archive. Only S3 allows several names joined by '/'. */
@@ -56,7 +56,7 @@ static const char *plain_path(const char *sink, struct slice s)
     for (size_t i = 0; nested && i < s.len; i++) {
         if (s.ptr[i] == '/') {
             const char *rule = i == begin || i + 1 == s.len
-                                   ? "has no empty part between, before or after '/'"
+                                   ? "must have no empty part between, before or after '/'"
                                    : plain_name(slice_of(s.ptr + begin, i - begin));
             if (rule != NULL) {
                 return rule;
@@ -79,15 +79,15 @@ int destination_identifier(const char *sink, struct slice identifier, struct err
     }
     if (identifier.len < DESTINATION_IDENTIFIER_MIN ||
         identifier.len > DESTINATION_IDENTIFIER_MAX) {
-        return err_set(e, ERR_INVALID_PROJECT, "it has %d to %d characters, this would have %zu",
+        return err_set(e, ERR_INVALID_PROJECT, "it must have %d to %d characters, not %zu",
                        DESTINATION_IDENTIFIER_MIN, DESTINATION_IDENTIFIER_MAX, identifier.len);
     }
     if (!alnum(identifier.ptr[0])) {
-        return say(e, "begins with a letter or a digit");
+        return say(e, "must begin with a letter or a digit");
     }
     for (size_t i = 0; i < identifier.len; i++) {
         if (!plain(identifier.ptr[i])) {
-            return say(e, "is made of A-Z, a-z, 0-9, '.', '_' and '-'");
+            return say(e, "may contain only A-Z, a-z, 0-9, '.', '_' and '-'");
         }
     }
     return 0;
@@ -142,14 +142,15 @@ bool destination_reserved(const char *sink, struct slice name)
 static const char *segment_rule(struct slice s)
 {
     if (s.len == 0) {
-        return "has no empty part between, before or after '/'";
+        return "must have no empty part between, before or after '/'";
     }
     for (size_t i = 0; i < s.len; i++) {
         if (!plain(s.ptr[i])) {
-            return "is made of A-Z, a-z, 0-9, '.', '_', '-' and '/'";
+            return "may contain only A-Z, a-z, 0-9, '.', '_', '-' and '/'";
         }
     }
-    return slice_eq(s, SLICE(".")) || slice_eq(s, SLICE("..")) ? "has no part '.' or '..'" : NULL;
+    return slice_eq(s, SLICE(".")) || slice_eq(s, SLICE("..")) ? "must have no part '.' or '..'"
+                                                               : NULL;
 }
 
 int destination_name(const char *sink, struct slice name, struct err *e)
@@ -169,12 +170,10 @@ int destination_name(const char *sink, struct slice name, struct err *e)
         }
     }
     if (name.len > DESTINATION_NAME_MAX) {
-        return err_set(e, ERR_INVALID_PROJECT, "it has at most %d bytes, this would have %zu",
+        return err_set(e, ERR_INVALID_PROJECT, "it may have at most %d bytes, not %zu",
                        DESTINATION_NAME_MAX, name.len);
     }
-    return destination_reserved(sink, name)
-               ? say(e, "would be one that the Archive keeps for itself")
-               : 0;
+    return destination_reserved(sink, name) ? say(e, "is a name that the Archive reserves") : 0;
 }
 
 /* ---- metadata ---- */
@@ -182,23 +181,25 @@ int destination_name(const char *sink, struct slice name, struct err *e)
 int destination_metadata_key(struct slice key, struct err *e)
 {
     if (key.len == 0 || key.len > DESTINATION_KEY_MAX) {
-        return err_set(e, ERR_INVALID_PROJECT, "a key has 1 to %d characters", DESTINATION_KEY_MAX);
+        return err_set(e, ERR_INVALID_PROJECT, "a key must have 1 to %d characters",
+                       DESTINATION_KEY_MAX);
     }
     for (size_t i = 0; i < key.len; i++) {
         char c = key.ptr[i];
         bool letter = c >= 'a' && c <= 'z';
         if (!letter && (i == 0 || !plain(c) || (c >= 'A' && c <= 'Z'))) {
-            return err_set(e, ERR_INVALID_PROJECT,
-                           "a key is made of a-z, 0-9, '_', '-' and '.', and begins with a letter");
+            return err_set(
+                e, ERR_INVALID_PROJECT,
+                "a key may contain only a-z, 0-9, '_', '-' and '.', and must begin with a letter");
         }
         char before = i == 0 ? 'a' : key.ptr[i - 1];
         if ((c == '-' && (before == '-' || before == '_')) || (c == '_' && before == '-')) {
             return err_set(e, ERR_INVALID_PROJECT,
-                           "a key with \"--\", \"-_\" or \"_-\" would arrive as another one");
+                           "a key with \"--\", \"-_\" or \"_-\" would be renamed by the Archive");
         }
     }
     return slice_starts(key, SLICE("xml"))
-               ? err_set(e, ERR_INVALID_PROJECT, "a key does not begin with \"xml\"")
+               ? err_set(e, ERR_INVALID_PROJECT, "a key must not begin with \"xml\"")
                : 0;
 }
 
@@ -210,7 +211,7 @@ int destination_metadata_value(struct slice value, struct err *e)
         return say(e, "must not be empty");
     }
     if (!utf8_valid(value, &bad)) {
-        return say(e, "is UTF-8");
+        return say(e, "must be UTF-8");
     }
     for (size_t i = 0; i < value.len; i++) {
         unsigned char c = (unsigned char)value.ptr[i];
@@ -218,7 +219,7 @@ int destination_metadata_value(struct slice value, struct err *e)
         bool none = c == 0xef && i + 2 < value.len && (unsigned char)value.ptr[i + 1] == 0xbf &&
                     (unsigned char)value.ptr[i + 2] >= 0xbe; /* U+FFFE, U+FFFF */
         if ((c < 0x20 && c != '\n' && c != '\t') || c == 0x7f || c1 || none) {
-            return say(e, "has no control characters but tab and line feed");
+            return say(e, "must have no control characters except tab and line feed");
         }
     }
     return 0;

@@ -11,10 +11,9 @@
 #include "json/read.h"
 #include "json/write.h"
 
-#define RETENTION_RULE                                                                        \
-    "it is a time of at least 1s and at most 36500d, as \"30d\", \"12h\" or \"1h30m\"; null " \
-    "keeps "                                                                                  \
-    "the files for good"
+#define RETENTION_RULE                                                                            \
+    "it must be a duration from 1s to 36500d, such as \"30d\", \"12h\" or \"1h30m\"; null keeps " \
+    "the files forever"
 
 #define SETTINGS_BYTES_MAX ((UINT64_C(1) << 53) - 1) /* what every reader of JSON can count to */
 
@@ -57,16 +56,16 @@ static int take_text(struct slice value, const char *member, char *out, size_t s
         return say(e, member, "it must be a string");
     }
     if (json_string_len(inner) >= size) {
-        return err_set(e, ERR_INVALID_PROJECT, "artifacts.%s: it has at most %zu bytes", member,
-                       size - 1);
+        return err_set(e, ERR_INVALID_PROJECT, "artifacts.%s: it may have at most %zu bytes",
+                       member, size - 1);
     }
     json_unescape(inner, &text);
     if (text.failed) {
         r = err_set(e, ERR_NO_MEMORY, "no memory for a project's settings");
     } else if (text.len == 0) {
-        r = say(e, member, "it must not be empty; null stands for the default");
+        r = say(e, member, "it must not be empty; null selects the default");
     } else if (!settings_plain_text(buf_slice(&text))) {
-        r = say(e, member, "it is UTF-8 without control characters");
+        r = say(e, member, "it must be UTF-8 without control characters");
     } else {
         memcpy(out, text.ptr, text.len);
         out[text.len] = '\0';
@@ -137,7 +136,8 @@ static int take_metadata(struct artifact_sink *to, struct slice value, struct er
     } else if (text.no_memory) {
         r = err_set(e, ERR_NO_MEMORY, "no memory for a project's settings");
     } else if (text.failed) {
-        r = err_set(e, ERR_INVALID_PROJECT, "artifacts.metadata: it has at most %d bytes as JSON",
+        r = err_set(e, ERR_INVALID_PROJECT,
+                    "artifacts.metadata: it may have at most %d bytes as JSON",
                     DELIVERY_SETTING_MAX);
     } else if (text.len > 2) { /* {} is the default */
         memcpy(to->metadata, text.ptr, text.len);
@@ -174,7 +174,8 @@ static int take_package_max_wait(struct artifact_sink *to, struct slice value, s
     if (!json_string_raw(value, &inner) || memchr(inner.ptr, '\\', inner.len) != NULL ||
         !settings_duration(inner, &to->package_max_wait_ms) || to->package_max_wait_ms < 1000) {
         to->package_max_wait_ms = 0;
-        return say(e, "package_max_wait", "it is a time of at least 1s, as \"24h\" or \"90m\"");
+        return say(e, "package_max_wait",
+                   "it must be a duration of at least 1s, such as \"24h\" or \"90m\"");
     }
     return 0;
 }
@@ -187,7 +188,7 @@ static int take_bytes(struct slice value, const char *member, uint64_t *out, str
     }
     if (!json_u64(value, out) || *out < 1 || *out > SETTINGS_BYTES_MAX) {
         *out = 0;
-        return say(e, member, "it is a number of bytes, at least 1 and at most 2^53 - 1");
+        return say(e, member, "it must be a number of bytes, at least 1 and at most 2^53 - 1");
     }
     return 0;
 }
@@ -226,12 +227,12 @@ static const struct member members[] = {
 
 static int unknown(struct slice name, struct err *e)
 {
-    return err_set(e, ERR_INVALID_PROJECT,
-                   "artifacts.%.*s: there is no such member; there are sink, directory, "
-                   "endpoint, region, bucket, path_style, "
-                   "credentials_file, identifier, metadata, package_max_wait, package_target, "
-                   "package_trigger, packager, remote_name, require_checksum and retention",
-                   name.len > 60 ? 60 : (int)name.len, name.ptr);
+    return err_set(
+        e, ERR_INVALID_PROJECT,
+        "artifacts.%.*s: unknown field; valid fields are sink, directory, endpoint, region, "
+        "bucket, path_style, credentials_file, identifier, metadata, package_max_wait, "
+        "package_target, package_trigger, packager, remote_name, require_checksum and retention",
+        name.len > 60 ? 60 : (int)name.len, name.ptr);
 }
 
 int settings_apply(struct artifact_sink *to, struct slice object, struct err *e)
@@ -360,9 +361,10 @@ void settings_put_all(struct buf *b, const struct artifact_sink *to)
 static int copy_column(char *out, size_t size, struct slice text, const char *member, struct err *e)
 {
     if (text.len >= size || !settings_plain_text(text)) {
-        return err_set(e, ERR_INVALID_PROJECT,
-                       "artifacts.%s: it has at most %zu bytes of UTF-8 without control characters",
-                       member, size - 1);
+        return err_set(
+            e, ERR_INVALID_PROJECT,
+            "artifacts.%s: it may have at most %zu bytes of UTF-8 without control characters",
+            member, size - 1);
     }
     memcpy(out, text.ptr == NULL ? "" : text.ptr, text.len);
     out[text.len] = '\0';
@@ -390,9 +392,9 @@ int settings_read(struct slice sink, struct slice directory, struct slice text,
     buf_init(&again, SETTINGS_TEXT_MAX);
     settings_put(&again, out);
     if (again.no_memory) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory to read a project's settings");
+        r = err_set(e, ERR_NO_MEMORY, "not enough memory to read a project's settings");
     } else if (!slice_eq(buf_slice(&again), text)) {
-        r = err_set(e, ERR_INVALID_PROJECT, "artifacts: its settings are not as they are written");
+        r = err_set(e, ERR_INVALID_PROJECT, "artifacts: the stored settings are malformed");
     }
     buf_free(&again);
     return r;

@@ -51,34 +51,35 @@ static bool clean_path(const char *path)
 static int check_archive(const struct artifact_sink *to, struct err *e)
 {
     if (to->directory[0] != '\0') {
-        return say(e, "directory", "the sink internet_archive has none");
+        return say(e, "directory", "the sink internet_archive does not use it");
     }
     if (to->credentials_file[0] == '\0') {
         return say(e, "credentials_file",
-                   "the sink internet_archive needs one: the path of a file"
-                   " with the access key and the secret");
+                   "the sink internet_archive requires it: the path of a file with the access key "
+                   "and the secret");
     }
     if (!clean_path(to->credentials_file)) {
-        return say(e, "credentials_file", "it is an absolute path without \".\", \"..\" or \"//\"");
+        return say(e, "credentials_file",
+                   "it must be an absolute path without \".\", \"..\" or \"//\"");
     }
     return to->identifier[0] == '\0' ? say(e, "identifier",
-                                           "the sink internet_archive needs one, as \"{{PROJECT}}-"
-                                           "{{PACKAGE_ID_SHORT}}\"")
+                                           "the sink internet_archive requires it, such as "
+                                           "\"{{PROJECT}}-{{PACKAGE_ID_SHORT}}\"")
                                      : 0;
 }
 
 static int check_directory(const struct artifact_sink *to, struct err *e)
 {
     if (to->directory[0] == '\0') {
-        return say(e, "directory", "the sink directory needs one");
+        return say(e, "directory", "the sink directory requires it");
     }
     if (to->directory[0] != '/') {
-        return say(e, "directory", "it is an absolute path");
+        return say(e, "directory", "it must be an absolute path");
     }
     if (to->credentials_file[0] != '\0') {
-        return say(e, "credentials_file", "the sink directory has none");
+        return say(e, "credentials_file", "the sink directory does not use it");
     }
-    return to->metadata[0] != '\0' ? say(e, "metadata", "the sink directory keeps none") : 0;
+    return to->metadata[0] != '\0' ? say(e, "metadata", "the sink directory does not store it") : 0;
 }
 
 static int check_s3(const struct artifact_sink *to, struct err *e)
@@ -86,7 +87,8 @@ static int check_s3(const struct artifact_sink *to, struct err *e)
     struct err why = {0};
 
     if (to->directory[0] != '\0' || to->metadata[0] != '\0') {
-        return say(e, to->directory[0] != '\0' ? "directory" : "metadata", "the sink s3 has none");
+        return say(e, to->directory[0] != '\0' ? "directory" : "metadata",
+                   "the sink s3 does not use it");
     }
     if (s3_location_check(&to->s3, &why) != 0) {
         return err_set(e, ERR_INVALID_PROJECT, "artifacts.%.250s", why.text);
@@ -105,10 +107,10 @@ static bool merges(const struct artifact_sink *to)
 static int check_packager(const struct artifact_sink *to, struct err *e)
 {
     const char *what =
-        merges(to) ? "the packager mergewarc needs it" : "only the packager mergewarc has it";
+        merges(to) ? "the packager mergewarc needs it" : "only the packager mergewarc uses it";
 
     if (!merges(to) && to->packager[0] != '\0' && strcmp(to->packager, DELIVERY_PACKAGER) != 0) {
-        return say(e, "packager", "there are \"identity\" and \"mergewarc\"");
+        return say(e, "packager", "it must be \"identity\" or \"mergewarc\"");
     }
     if (merges(to) != (to->package_target > 0)) {
         return say(e, "package_target", what);
@@ -120,7 +122,7 @@ static int check_packager(const struct artifact_sink *to, struct err *e)
         return say(e, "package_max_wait", what);
     }
     return to->package_trigger < to->package_target
-               ? say(e, "package_trigger", "it is at least package_target")
+               ? say(e, "package_trigger", "it must be at least package_target")
                : 0;
 }
 
@@ -137,7 +139,7 @@ static int check_members(const struct artifact_sink *to, struct err *e)
     } else if (strcmp(to->sink, DESTINATION_ARCHIVE) == 0) {
         r = check_archive(to, e);
     } else {
-        r = say(e, "sink", "there are \"directory\", \"internet_archive\" and \"s3\"");
+        r = say(e, "sink", "it must be \"directory\", \"internet_archive\" or \"s3\"");
     }
     return r == 0 ? check_packager(to, e) : r;
 }
@@ -153,9 +155,8 @@ static int check_placeholders(const char *member, struct slice text, struct err 
     }
     return err_set(
         e, ERR_INVALID_PROJECT,
-        "artifacts.%.100s: %.*s is no placeholder; there are {{PROJECT}}, {{OBJECT_ID}}, "
-        "{{PACKAGE_ID}}, {{PACKAGE_ID_SHORT}}, {{FILENAME}}, {{PACKAGE_FILENAME}} and "
-        "{{DATE}}",
+        "artifacts.%.100s: %.*s is not a placeholder; valid ones are {{PROJECT}}, {{OBJECT_ID}}, "
+        "{{PACKAGE_ID}}, {{PACKAGE_ID_SHORT}}, {{FILENAME}}, {{PACKAGE_FILENAME}} and {{DATE}}",
         member, bad.len > 40 ? 40 : (int)bad.len, bad.ptr);
 }
 
@@ -174,7 +175,7 @@ static int check_metadata_placeholders(const char *metadata, struct err *e)
             json_unescape(inner, &text);
             (void)snprintf(member, sizeof member, "metadata.%.*s[%u]",
                            key.len > 60 ? 60 : (int)key.len, key.ptr, i);
-            r = text.failed ? err_set(e, ERR_NO_MEMORY, "no memory for metadata")
+            r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for metadata")
                             : check_placeholders(member, buf_slice(&text), e);
             buf_free(&text);
         }
@@ -237,14 +238,15 @@ static int check_expanded(const struct artifact_sink *to, const char *member, st
     template_expand(text, v, &b);
     buf_put_cstr(&b, tail);
     if (b.no_memory) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory to check a project's settings");
+        r = err_set(e, ERR_NO_MEMORY, "not enough memory to check a project's settings");
     } else if (b.failed) {
-        r = say(e, member, "with the longest values it is too long");
+        r = say(e, member, "it can expand to a value that is too long");
     } else {
         r = rule(to->sink, buf_slice(&b), &why);
         if (r < 0) {
-            r = err_set(e, ERR_INVALID_PROJECT, "artifacts.%s: \"%.*s%s\" is possible, but %.120s",
-                        member, b.len > 100 ? 100 : (int)b.len, b.len > 0 ? b.ptr : "",
+            r = err_set(e, ERR_INVALID_PROJECT,
+                        "artifacts.%s: it can expand to \"%.*s%s\", but %.120s", member,
+                        b.len > 100 ? 100 : (int)b.len, b.len > 0 ? b.ptr : "",
                         b.len > 100 ? "..." : "", why.text);
         }
     }
@@ -298,8 +300,8 @@ int settings_check(const struct artifact_sink *to, struct slice project, struct 
     }
     if (r == 0 && ((template_uses(identifier) | template_uses(remote_name)) & own) == 0) {
         r = say(e, "identifier",
-                "it or remote_name must hold {{OBJECT_ID}}, {{PACKAGE_ID}} or "
-                "{{PACKAGE_ID_SHORT}}, or files would meet under one name");
+                "it or remote_name must contain {{OBJECT_ID}}, {{PACKAGE_ID}} or "
+                "{{PACKAGE_ID_SHORT}}, or file names would collide");
     }
     memset(longest, 'n', sizeof longest);
     for (unsigned i = 0; r == 0 && i < SAMPLES; i++) {

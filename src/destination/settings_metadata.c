@@ -52,7 +52,7 @@ static int put_text(struct slice key, unsigned i, struct slice value, struct buf
     }
     json_unescape(inner, &text);
     if (text.failed) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for metadata");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for metadata");
     } else if (destination_metadata_value(buf_slice(&text), &why) < 0) {
         r = say_value(e, key, i, why.text);
     } else {
@@ -78,7 +78,8 @@ static int put_list(struct slice key, struct slice list, struct buf *out, struct
         r = put_text(key, i, value, out, e);
         i++;
     }
-    return it.bad || i == 0 ? say(e, key, "it must be a string, or an array of at least one") : r;
+    return it.bad || i == 0 ? say(e, key, "it must be a string or a non-empty array of strings")
+                            : r;
 }
 
 int settings_metadata_put(struct slice json, struct buf *out, struct err *e)
@@ -93,7 +94,7 @@ int settings_metadata_put(struct slice json, struct buf *out, struct err *e)
         if (destination_metadata_key(key, &why) < 0) {
             r = say(e, key, why.text);
         } else if (before.ptr != NULL && slice_cmp(before, key) >= 0) {
-            r = say(e, key, "its place is not here");
+            r = say(e, key, "the key is out of order");
         } else {
             put_key(key, before.ptr == NULL, out);
             r = put_list(key, list, out, e);
@@ -120,7 +121,7 @@ static int expand_value(struct slice key, unsigned i, struct slice inner,
     template_expand(buf_slice(&plain), v, &text);
     *header_bytes += destination_header_bytes(key, buf_slice(&text));
     if (plain.failed || text.failed) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for metadata");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for metadata");
     } else if (destination_metadata_value(buf_slice(&text), &why) < 0) {
         r = say_value(e, key, i, why.text);
     } else if (*header_bytes > DESTINATION_HEADERS_MAX - DESTINATION_HEADERS_OTHER) {
@@ -145,7 +146,7 @@ static int expand_list(struct slice key, struct slice list, const struct templat
     while (r == 0 && json_next_element(&it, &value)) {
         r = json_string_raw(value, &inner) && i < DESTINATION_VALUES_MAX
                 ? expand_value(key, i, inner, v, out, header_bytes, e)
-                : say_value(e, key, i, "it is not one of at most 99 texts");
+                : say_value(e, key, i, "it must be an array of at most 99 strings");
         i++;
     }
     return it.bad || i == 0 ? say(e, key, "it must be an array of strings") : r;
@@ -173,10 +174,10 @@ int settings_metadata_expand(struct slice metadata, const struct template_values
     }
     buf_put_char(out, '}');
     if (it.bad) {
-        r = err_set(e, ERR_INVALID_PROJECT, "it is no object");
+        r = err_set(e, ERR_INVALID_PROJECT, "it is not an object");
     }
     if (out->failed) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for metadata");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for metadata");
     }
     if (header_bytes != NULL) {
         *header_bytes = bytes;

@@ -64,7 +64,7 @@ static int statement(struct engine *engine, const char *sql, struct buf *data, s
         r = err_set(e, ERR_IO, "%.*s", (int)(a.error.len < 280 ? a.error.len : 280), a.error.ptr);
     } else if (data != NULL) {
         buf_put_slice(data, a.data);
-        r = data->failed ? err_set(e, ERR_NO_MEMORY, "no memory for the engine's answer") : 0;
+        r = data->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the engine's response") : 0;
     }
     library_answer_free(&a);
     return r;
@@ -102,7 +102,7 @@ static int find_table(struct engine *engine, const char *sql, char dir[TABLE_DIR
     int r = statement(engine, sql, &path, e);
 
     if (r == 0 && (path.len < 2 || path.len > TABLE_DIR_BYTES)) {
-        r = err_set(e, ERR_IO, "the engine does not say where the events lie");
+        r = err_set(e, ERR_IO, "the engine did not report the events table's path");
     }
     if (r == 0) {
         memcpy(dir, path.ptr, path.len - 1); /* without the line end */
@@ -244,28 +244,29 @@ static void self_test(struct engine *engine)
     engine->open = true;
     if (strcmp(library_version(), LIBRARY_VERSION) != 0) {
         close_engine(engine,
-                     "isolation was proven with libchdb " LIBRARY_VERSION " only, this one is",
+                     "isolation was verified with libchdb " LIBRARY_VERSION " only, this one is",
                      library_version());
         return;
     }
     if (!run_open_project(&c, &as, &e)) {
-        close_engine(engine, "a project's connection could not be made", e.text);
+        close_engine(engine, "cannot open a project's connection", e.text);
         return;
     }
     for (size_t i = 0; engine->open && i < sizeof walls / sizeof *walls; i++) {
         if (!wall_stands(&c, walls[i].sql, walls[i].answer)) {
-            close_engine(engine, "the self-test found this open to projects", walls[i].sql);
+            close_engine(engine, "the self-test found that projects can run", walls[i].sql);
         }
     }
     for (size_t i = 0; engine->open && i < sizeof gates / sizeof *gates; i++) {
         if (run_gate(&c, slice_cstr(gates[i]), NULL, &e)) {
-            close_engine(engine, "the self-test found that the gate passes", gates[i]);
+            close_engine(engine, "the self-test found that the SQL allowlist accepts", gates[i]);
         }
     }
     if (engine->open &&
         !run_gate(&c, SLICE("WITH 1 AS x SELECT event, count() FROM events GROUP BY ALL"), NULL,
                   &e)) {
-        close_engine(engine, "the self-test found that the gate refuses a plain query", e.text);
+        close_engine(engine, "the self-test found that the SQL allowlist refuses a plain query",
+                     e.text);
     }
     library_close(&c);
 }
@@ -296,7 +297,7 @@ int boot_start(struct engine *engine, struct err *e)
     }
     self_test(engine);
     if (!engine->open) {
-        log_line(LOG_ERROR, "engine", "queries of projects are closed: %s", engine->closed_reason);
+        log_line(LOG_ERROR, "engine", "project queries are disabled: %s", engine->closed_reason);
     }
     return 0;
 }

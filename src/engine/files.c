@@ -155,7 +155,7 @@ static int enter_empty(const char *dir, struct err *e)
     }
     r = os_list(path, remove_one, path);
     if (r == -EISDIR) {
-        return err_set(e, ERR_REFUSED, "a directory lies in %s, which must be empty", path);
+        return err_set(e, ERR_REFUSED, "%s must be empty but contains a directory", path);
     }
     if (r == 0) {
         r = os_chdir(path);
@@ -176,7 +176,7 @@ int files_prepare(const char *dir, uint64_t memory_bytes, struct err *e)
     }
     buf_printf(&config, config_xml, (unsigned long long)memory_bytes);
     if (r == 0 && config.failed) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for the configuration");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for the configuration");
     }
     if (r == 0) {
         r = write_file(dir, "config.xml", buf_slice(&config), e);

@@ -158,7 +158,7 @@ static void work(void *ctx)
     if (r != 0) {
         query_fail(&x->result.error,
                    r == ERR_INVALID_ENCODING ? CODE_INCORRECT_DATA : CODE_MEMORY_LIMIT,
-                   r == ERR_INVALID_ENCODING ? "the body is not gzip, or not all of it"
+                   r == ERR_INVALID_ENCODING ? "the body is not valid gzip, or is truncated"
                                              : "the body is too large once decompressed");
         return;
     }
@@ -206,7 +206,7 @@ static bool may_ask(const struct front *f, struct http_request *req)
         return true;
     }
     if (!credentials(req, plain, &user, &key)) {
-        query_fail(&e, CODE_REQUIRED_PASSWORD, "a user and a password are needed here");
+        query_fail(&e, CODE_REQUIRED_PASSWORD, "a user and a password are required");
         http_add_header(req, "WWW-Authenticate", SLICE("Basic realm=\"tallyman-engine\""));
     } else if (f->secret.len == 0 || !slice_eq(user, SLICE(ENGINE_USER)) ||
                !equal_constant_time(key, f->secret)) {
@@ -231,7 +231,7 @@ static bool take_encoding(struct http_request *req, struct exchange *x, struct q
     }
     x->gzip = slice_eq(encoding, SLICE("gzip"));
     if (!x->gzip) {
-        query_fail(e, CODE_NOT_IMPLEMENTED, "of the encodings of a body only gzip is taken");
+        query_fail(e, CODE_NOT_IMPLEMENTED, "only gzip is supported as Content-Encoding");
     }
     return x->gzip;
 }
@@ -266,7 +266,7 @@ static bool take_headers(struct http_request *req, struct exchange *x, struct qu
         return false;
     }
     if (!x->front->engine->open) {
-        query_fail(e, CODE_SUPPORT_IS_DISABLED, "queries of projects are closed: %s",
+        query_fail(e, CODE_SUPPORT_IS_DISABLED, "project queries are disabled: %s",
                    x->front->engine->closed_reason);
         return false;
     }

@@ -89,7 +89,7 @@ static bool command(struct library_conn *c, const struct buf *sql, struct query_
     bool ok;
 
     if (sql->failed) {
-        query_fail(e, CODE_MEMORY_LIMIT, "no memory for the statement");
+        query_fail(e, CODE_MEMORY_LIMIT, "out of memory for the statement");
         return false;
     }
     library_run(c, buf_slice(sql), SLICE("TSVRaw"), NULL, &a);
@@ -135,7 +135,7 @@ static bool look(struct library_conn *c, const struct query *q, struct query_err
                 SLICE("TSVRaw"), NULL, &a);
     ok = !failed(&a, e);
     if (ok && (want.failed || !slice_eq(a.data, buf_slice(&want)))) {
-        query_fail(e, CODE_SUPPORT_IS_DISABLED, "the connection is not the project's alone");
+        query_fail(e, CODE_SUPPORT_IS_DISABLED, "the connection is not restricted to the project");
         ok = false;
     }
     library_answer_free(&a);
@@ -175,7 +175,7 @@ static bool gate_class(struct library_conn *c, struct slice sql, struct query_er
 
     if (!library_classify(c, sql, &class) || class.statements > 1 ||
         (class.statements == 1 && !class.read_only)) {
-        query_fail(e, CODE_ACCESS_DENIED, "one reading statement is answered");
+        query_fail(e, CODE_ACCESS_DENIED, "only one read-only statement is allowed");
         return false;
     }
     return true; /* text that does not parse has no statement: EXPLAIN says where it is wrong */
@@ -200,7 +200,7 @@ bool run_gate(struct library_conn *c, struct slice sql, const struct library_par
     buf_put_slice(&explain, sql);
     if (explain.failed) {
         buf_free(&explain);
-        query_fail(e, CODE_MEMORY_LIMIT, "no memory for the statement");
+        query_fail(e, CODE_MEMORY_LIMIT, "out of memory for the statement");
         return false;
     }
     library_run(c, buf_slice(&explain), SLICE("TSVRaw"), params, &a);
@@ -223,7 +223,7 @@ static bool join(const struct query *q, struct buf *sql, struct query_error *e)
     }
     buf_put_slice(sql, q->body);
     if (sql->failed) {
-        query_fail(e, CODE_MEMORY_LIMIT, "no memory for the statement");
+        query_fail(e, CODE_MEMORY_LIMIT, "out of memory for the statement");
     } else if (sql_trim(buf_slice(sql)).len == 0) {
         query_fail(e, CODE_SYNTAX_ERROR, "Syntax error: the statement is empty");
     } else {
@@ -242,7 +242,7 @@ static void run_gated(const struct query *q, struct slice sql, struct run_result
             library_run(&c, sql, q->format, &params, &out->answer);
             if (!failed(&out->answer, &out->error) && out->answer.data.len > q->bytes_max) {
                 query_fail(&out->error, CODE_TOO_MANY_ROWS_OR_BYTES,
-                           "Limit for result exceeded: the answer has %zu bytes, at most %llu",
+                           "Limit for result exceeded: the response has %zu bytes, at most %llu",
                            out->answer.data.len, (unsigned long long)q->bytes_max);
             }
             out->answer.rows_read = 0; /* of all projects */

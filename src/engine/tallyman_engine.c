@@ -380,7 +380,7 @@ int main(int argc, char **argv)
     folder_of(o.data, parent);
     os_create_files_as_owner_of(parent);
     if (os_set_nice((int)o.nice) != 0) {
-        log_line(LOG_WARN, "engine", "the priority could not be lowered");
+        log_line(LOG_WARN, "engine", "cannot lower the process priority");
     }
     code = run(&o, &e);
     if (code != 0) {

@@ -45,7 +45,7 @@ static int get_trailer(struct segment *s, const uint8_t *p, uint64_t *directory,
     }
     if (index_get_u32(p + SEGMENT_END_VERSION_AT) != SEGMENT_VERSION ||
         index_get_u32(p + SEGMENT_END_BLOCK_BYTES_AT) != SEGMENT_BLOCK_BYTES) {
-        return err_set(e, ERR_UNSUPPORTED, "a segment of a version that is not known here");
+        return err_set(e, ERR_UNSUPPORTED, "unsupported segment version");
     }
     if (index_get_u64(p + SEGMENT_END_FILE_BYTES_AT) != s->file_bytes) {
         return corrupt(at, "the file size does not match its trailer", e);

@@ -173,7 +173,7 @@ int delivery_start(struct delivery *d, const struct config *c, struct spawner *s
         start_engine(d);
         if (!d->started) {
             log_line(LOG_WARN, "serve",
-                     "the engine's library is not there (libchdb.so; see docs/install.md): events "
+                     "the engine's library is missing (libchdb.so; see docs/install.md): events "
                      "stay queued");
         }
     } else if (c->clickhouse_url[0] == '\0') {
@@ -230,13 +230,13 @@ void delivery_engine_status(void *ctx, struct manage_engine *out)
     if (!d->started) {
         (void)snprintf(out->state, sizeof out->state, "absent");
         (void)snprintf(out->detail, sizeof out->detail,
-                       "libchdb.so is not there; it is looked for every second");
+                       "libchdb.so is missing; checking for it every second");
         return;
     }
     (void)snprintf(out->state, sizeof out->state, "%s", child_state_name(d->child.state));
     out->restarts = d->child.restarts;
     if (d->child.last_exit[0] != '\0') {
-        (void)snprintf(out->detail, sizeof out->detail, "last end: %s", d->child.last_exit);
+        (void)snprintf(out->detail, sizeof out->detail, "last exit: %s", d->child.last_exit);
     }
 }
 

@@ -62,7 +62,7 @@ int clickhouse_new(const struct clickhouse_options *options, struct clickhouse *
     struct clickhouse *c = calloc(1, sizeof *c);
     struct net_target target = {.url = options->url, .unix_socket = options->unix_socket};
     if (c == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a sink");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a sink");
     }
     c->url = options->url;
     c->data = options->data;
@@ -73,7 +73,7 @@ int clickhouse_new(const struct clickhouse_options *options, struct clickhouse *
     make_insert(&c->insert, c->query_table != NULL);
     int r = net_open(&c->net, &target, e);
     if (r == 0 && (c->user == NULL || c->password.failed || c->insert.failed)) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for a sink");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for a sink");
     }
     if (r != 0) {
         clickhouse_free(c);

@@ -363,7 +363,7 @@ int sink_start(const struct sink_options *options, const struct sink_adapter *ad
     ensure(options->backoff_min_ms != 0);
     struct sink *k = calloc(1, sizeof *k);
     if (k == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a sink");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a sink");
     }
     k->options = *options;
     k->options.gather_ms = options->gather_ms == 0 ? GATHER_MS : options->gather_ms;

@@ -189,7 +189,8 @@ static int find_name(struct choice *c, struct visit *v, struct err *e)
     r = db_step(st, "read a project's name", e);
     if (r <= 0) {
         return r < 0 ? r
-                     : err_set(e, ERR_CORRUPT, "events of project %lld, which is not there",
+                     : err_set(e, ERR_CORRUPT,
+                               "the queue has events of project %lld, which does not exist",
                                (long long)v->project);
     }
     struct slice name = db_column(st, 0);

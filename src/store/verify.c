@@ -180,7 +180,7 @@ int verify_head(struct verify_run *v, int application, int newest, bool *known)
     } else if (tables == 0 || theirs != application) {
         verify_tell(v, VERIFY_KIND_SCHEMA, "%s is another program's database", v->name);
     } else if (v->version < 1 || v->version > newest) {
-        verify_tell(v, VERIFY_KIND_SCHEMA, "schema version %lld; this program knows 1 to %d",
+        verify_tell(v, VERIFY_KIND_SCHEMA, "schema version %lld; this program supports 1 to %d",
                     (long long)v->version, newest);
     } else {
         *known = true;
@@ -236,7 +236,7 @@ static void compare_schema(struct verify_run *v, const struct buf *ours, const s
         int name = (int)strcspn(order <= 0 ? x : y, "\n");
         if (order != 0) {
             verify_tell(v, VERIFY_KIND_SCHEMA, "schema: %.*s is %s", name, order < 0 ? x : y,
-                        order < 0 ? "missing or not as it should be" : "not ours");
+                        order < 0 ? "missing or different" : "unexpected");
         }
         a += order <= 0 ? strlen(x) + 1 : 0;
         b += order >= 0 ? strlen(y) + 1 : 0;

@@ -186,7 +186,7 @@ static int orphans(struct verify_run *v)
                           " (SELECT id FROM projects)",
                           &count);
     if (r == 0 && count > 0) {
-        verify_tell(v, VERIFY_KIND_PROJECT, "counters of %lld projects that are none",
+        verify_tell(v, VERIFY_KIND_PROJECT, "counters exist for %lld unknown projects",
                     (long long)count);
     }
     return r;

@@ -61,7 +61,7 @@ bool verify_files(struct verify_run *v, const struct verify_signature *s)
     static const unsigned char none[4];
     if (s->db_size == 0) {
         if (s->wal_size > 0) {
-            verify_tell(v, VERIFY_KIND_DAMAGE, "%s is %s, but there is a WAL beside it", v->name,
+            verify_tell(v, VERIFY_KIND_DAMAGE, "%s is %s, but its WAL file exists", v->name,
                         s->db ? "empty" : "missing");
         }
         v->result->absent = s->wal_size == 0;
@@ -84,8 +84,9 @@ bool verify_files(struct verify_run *v, const struct verify_signature *s)
         v->result->absent = true;
         return true;
     }
-    verify_tell(v, VERIFY_KIND_DAMAGE,
-                "%s-journal is a rollback journal that must be played back; a start does that",
-                v->name);
+    verify_tell(
+        v, VERIFY_KIND_DAMAGE,
+        "%s-journal is a rollback journal that must be played back; start the server to do so",
+        v->name);
     return true;
 }

@@ -249,7 +249,7 @@ int delivery_index_seal(struct delivery_index *ix, const struct delivery_plan *p
 
     ensure(due_ms >= 0);
     delivery_plan_put(&plan, p);
-    r = plan.failed ? err_set(e, ERR_NO_MEMORY, "no memory for a plan")
+    r = plan.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a plan")
                     : seal_rows(ix, p, buf_slice(&plan), now, due_ms, e);
     buf_free(&plan);
     return r;

@@ -149,9 +149,9 @@ static int expand(const char *template, const struct expansion *x, const char *w
     buf_init(&b, DELIVERY_NAME_MAX - 1);
     template_expand(slice_cstr(template), &x->values, &b);
     if (b.no_memory) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for a plan");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for a plan");
     } else if (b.failed) {
-        r = err_set(e, ERR_INVALID_PROJECT, "the project's %s: it is too long", what);
+        r = err_set(e, ERR_INVALID_PROJECT, "the project's %s is too long", what);
     } else {
         memset(out, 0, DELIVERY_NAME_MAX); /* a longer one may have been there */
         memcpy(out, b.ptr == NULL ? "" : b.ptr, b.len);
@@ -162,7 +162,7 @@ static int expand(const char *template, const struct expansion *x, const char *w
 
 static int refuse(const char *what, const char *value, const struct err *why, struct err *e)
 {
-    return err_set(e, why->code, "the project's %s gives \"%.100s\": %.120s", what, value,
+    return err_set(e, why->code, "the project's %s expands to \"%.100s\": %.120s", what, value,
                    why->text);
 }
 
@@ -197,8 +197,9 @@ static int place_files(struct delivery_plan *p, struct expansion *x, const char 
         r = r < 0 ? refuse("remote_name", p->file[i].name, &why, e) : 0;
     }
     if (r == 0 && !delivery_plan_own(p)) {
-        r = err_set(e, ERR_INVALID_PROJECT,
-                    "the project's identifier and remote_name name neither object nor package id");
+        r = err_set(
+            e, ERR_INVALID_PROJECT,
+            "the project's identifier or remote_name must contain the object id or package id");
     }
     return r;
 }
@@ -280,7 +281,7 @@ static int apply_settings(struct delivery_plan *p, const struct delivery_artifac
     values_of(&x, p, a, naming);
     if (to->packager[0] != '\0' && strcmp(to->packager, DELIVERY_PACKAGER) != 0 &&
         strcmp(to->packager, DELIVERY_MERGEWARC) != 0) {
-        return err_set(e, ERR_INVALID_PROJECT, "the project's packager is not known here: \"%s\"",
+        return err_set(e, ERR_INVALID_PROJECT, "the project's packager is unknown: \"%s\"",
                        to->packager);
     }
     r = expand(identifier, &x, "identifier", p->identifier, e);

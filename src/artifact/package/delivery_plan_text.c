@@ -223,9 +223,9 @@ int delivery_plan_parse(struct slice text, struct delivery_plan *out, struct err
         delivery_plan_put(&again, out);
     }
     if (again.failed || no_memory) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory to read a plan");
+        r = err_set(e, ERR_NO_MEMORY, "not enough memory to read a plan");
     } else if (!ok || !slice_eq(buf_slice(&again), text)) {
-        r = err_set(e, ERR_CORRUPT, "it is no plan of this program");
+        r = err_set(e, ERR_CORRUPT, "not a valid delivery plan");
     }
     buf_free(&again);
     return r;

@@ -33,7 +33,7 @@ static int seal(struct delivery_index *ix, const struct proof *p, int64_t now, s
     delivery_plan_put(&plan, &p->plan);
     if (plan.failed) {
         buf_free(&plan);
-        return err_set(e, ERR_NO_MEMORY, "no memory for a plan");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a plan");
     }
     db_bind_text(st, 1, slice_cstr(p->plan.package_id));
     db_bind_int(st, 3, now);

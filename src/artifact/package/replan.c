@@ -89,7 +89,7 @@ int replan_commit(struct delivery_index *ix, const char *data, const struct deli
     struct buf text = {0};
 
     delivery_plan_put(&text, plan);
-    int r = text.failed ? err_set(e, ERR_NO_MEMORY, "no memory for a plan")
+    int r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a plan")
                         : package_write_temp(data, id, DELIVERY_PLAN_TAIL, buf_slice(&text), e);
     buf_free(&text);
     if (r == 0) {

@@ -121,7 +121,9 @@ int request_put(const char *data, const struct request *request, struct err *e)
     if (os_stat(path, &st) != 0) {
         r = os_list(folder, count_one, &n);
         if (r != 0) {
-            return r > 0 ? err_set(e, ERR_OVERLOADED, "too many requests wait for tallyman deliver")
+            return r > 0 ? err_set(e, ERR_OVERLOADED,
+                                   "too many requests are pending; check that tallyman deliver is "
+                                   "running")
                          : err_os(e, r, "list", folder);
         }
         r = write_temp(temp, e);

@@ -69,7 +69,7 @@ static int begin_value(struct warc_record *w, struct err *e)
         return bad(w, e, "a header name is empty or has surrounding white space");
     }
     if (is_length && w->length_known) {
-        return bad(w, e, "there are two Content-Length");
+        return bad(w, e, "it has two Content-Length headers");
     }
     w->part = WARC_VALUE;
     w->length_name = is_length;

@@ -240,7 +240,7 @@ int upload_accept(struct upload *u, struct receipt *out, _Atomic uint64_t *progr
         return upload_gone_error(u, e);
     }
     if (u->unsettled) {
-        return err_set(e, ERR_IO, "it is not known how far the upload is saved");
+        return err_set(e, ERR_IO, "the upload's saved offset is unknown");
     }
     int r = receipt_load(u->us, slice_cstr(u->info.id), out, e);
     if (r != ERR_NOT_FOUND) {

@@ -235,7 +235,7 @@ int upload_info_parse(struct slice json, struct upload_info *out, struct err *e)
     /* Zeros inside a string are what a torn write leaves. */
     if (r != 0 || (flaws & (JSON_FLAW_CONTROL | JSON_FLAW_UTF8)) != 0 ||
         json_type_of(object) != JSON_OBJECT) {
-        return err_set(e, ERR_CORRUPT, "the upload's .info is no JSON object");
+        return err_set(e, ERR_CORRUPT, "the upload's .info is not a JSON object");
     }
     if (!json_member_text(object, SLICE("ID"), out->id, sizeof out->id) ||
         !upload_id_ok(slice_cstr(out->id))) {

@@ -102,7 +102,7 @@ int receipt_parse(struct slice json, struct receipt *out, struct err *e)
     memset(out, 0, sizeof *out);
     if (json.len >= sizeof out->json || json_tolerant_check(json, &object, e) != 0 ||
         json_type_of(object) != JSON_OBJECT) {
-        return err_set(e, ERR_CORRUPT, "the receipt is no JSON object");
+        return err_set(e, ERR_CORRUPT, "the receipt is not a JSON object");
     }
     struct json_iter it = json_iter_object(object);
     while (ok && json_next_member(&it, &name, &value)) {

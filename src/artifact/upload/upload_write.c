@@ -180,7 +180,7 @@ static int refuse_more(const struct upload *u, struct err *e)
     if (u->receipt_doubtful) {
         return err_set(e, ERR_IO, "it is not known whether the upload has a receipt");
     }
-    return u->unsettled ? err_set(e, ERR_IO, "it is not known how far the upload is saved") : 0;
+    return u->unsettled ? err_set(e, ERR_IO, "the upload's saved offset is unknown") : 0;
 }
 
 int upload_sync(struct upload *u, struct err *e)

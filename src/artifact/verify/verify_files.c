@@ -165,7 +165,7 @@ static int check_bytes(struct artifact_run *a, const struct receipt *receipt)
             tell_bytes(a, receipt->object_id,
                        a->delivery_unread
                            ? "its local file is missing, and " DELIVERY_FILE " cannot be queried"
-                           : "its bytes are not here, and were never verified at a destination");
+                           : "its local file is missing and was never verified at a destination");
         }
         return proven < 0 ? proven : 0;
     }

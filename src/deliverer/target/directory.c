@@ -43,7 +43,7 @@
 #define TELL_NS      UINT64_C(100000000)
 #define OPEN_LOOK    (O_RDONLY | O_NOFOLLOW | O_NONBLOCK) /* a pipe there must not hold us up */
 
-#define WAY_OUT_LOCAL "put the original bytes back, then: tallyman park retry"
+#define WAY_OUT_LOCAL "restore the original file, then: tallyman park retry"
 #define WAY_OUT_NAME  "move the other file away, then: tallyman park retry"
 
 /* Steps return true to go on; false: the verdict is in out. */
@@ -187,7 +187,8 @@ static bool look(const struct artifact_job *job, const struct artifact_file *f, 
 
 static bool say_other(struct artifact_verdict *out, const char *path)
 {
-    return say(out, ARTIFACT_PARKED, WAY_OUT_NAME, "another file is at the destination: %s", path);
+    return say(out, ARTIFACT_PARKED, WAY_OUT_NAME, "a different file exists at the destination: %s",
+               path);
 }
 
 /* ---- copying ---- */
@@ -392,7 +393,7 @@ static bool place_there(const struct artifact_job *job, struct artifact_verdict 
     if (r < 0 && r != -ENOENT && r != -ENOTDIR) {
         return say_failed(out, r, "stat", job->place);
     }
-    return say(out, ARTIFACT_RETRY, "", "the directory %s is not there", job->place);
+    return say(out, ARTIFACT_RETRY, "", "the directory %s does not exist", job->place);
 }
 
 static bool folder_made(const struct artifact_job *job, const struct paths *p,
@@ -471,7 +472,7 @@ static void directory_verify(const struct artifact_job *job, struct artifact_ver
             return;
         }
         if (found == FOUND_NOTHING) {
-            (void)say(out, ARTIFACT_RETRY, "", "it was sent and is not there any more: %s", p.file);
+            (void)say(out, ARTIFACT_RETRY, "", "the file was sent but is now missing: %s", p.file);
             return;
         }
         if (found == FOUND_OTHER) {

@@ -135,7 +135,7 @@ int archive_item_read(struct slice text, const struct artifact_job *job, struct 
 
     *out = (struct archive_item){0};
     if (r != 0 || json_type_of(all) != JSON_OBJECT) {
-        return err_set(e, ERR_JSON, "the answer about the item is no JSON object");
+        return err_set(e, ERR_JSON, "the item's metadata response is not a JSON object");
     }
     if (json_member(all, SLICE("error"), &v)) {
         return err_set(e, ERR_JSON, "the item's metadata response is an error");
@@ -239,10 +239,10 @@ static bool judge_limit(struct archive *a, const struct net_answer *answer)
         json_tolerant_check(buf_slice(&answer->body), &all, NULL) != 0 ||
         json_type_of(all) != JSON_OBJECT || !json_member(all, SLICE("over_limit"), &v) ||
         (json_type_of(v) != JSON_TRUE && json_type_of(v) != JSON_FALSE && !number_of(v, &over))) {
-        return archive_say(a, ARTIFACT_RETRY, ARTIFACT_FAR_END, MINUTE_MS, "",
-                           "it is not known whether the Archive takes uploads now (%u to "
-                           "check_limit)",
-                           answer->status);
+        return archive_say(
+            a, ARTIFACT_RETRY, ARTIFACT_FAR_END, MINUTE_MS, "",
+            "cannot tell whether the Archive accepts uploads (check_limit returned %u)",
+            answer->status);
     }
     if (!is_true(v)) {
         return true;
@@ -265,7 +265,7 @@ bool archive_may_send(struct archive *a)
     buf_printf(&url, "%s/?%.*s", a->job->endpoints->archive_s3, (int)query.len, query.ptr);
     buf_put_char(&url, '\0');
     ok = archive_get(a, &url, LIMIT_ANSWER_MS, ARCHIVE_ERROR_BYTES, ARTIFACT_FAR_END,
-                     "it is not known whether the Archive takes uploads now", &answer) &&
+                     "cannot tell whether the Archive accepts uploads", &answer) &&
          judge_limit(a, &answer);
     net_answer_free(&answer);
     buf_free(&query);

@@ -101,7 +101,7 @@ static int read_values(struct slice array, struct buf *out, unsigned *count, str
     if (r == 0 && it.bad) {
         r = err_set(e, ERR_USAGE, "metadata must be an object of string arrays");
     }
-    return out->failed ? err_set(e, ERR_NO_MEMORY, "no memory for metadata") : r;
+    return out->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for metadata") : r;
 }
 
 static int put_key(struct slice key, struct slice array, struct buf *out, struct err *e)
@@ -150,7 +150,7 @@ static int sort_lines(struct slice text, struct buf *out, struct err *e)
     }
     line = calloc(count, sizeof *line);
     if (line == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for metadata");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for metadata");
     }
     for (size_t i = 0; i < count; i++) {
         const char *end = memchr(text.ptr, '\n', text.len);
@@ -162,7 +162,7 @@ static int sort_lines(struct slice text, struct buf *out, struct err *e)
         buf_put_slice(out, line[i]);
     }
     free(line);
-    return out->failed ? err_set(e, ERR_NO_MEMORY, "no memory for metadata") : 0;
+    return out->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for metadata") : 0;
 }
 
 int archive_meta_headers(struct slice metadata, struct buf *out, struct err *e)
@@ -184,7 +184,7 @@ int archive_meta_headers(struct slice metadata, struct buf *out, struct err *e)
                     lines.len, HEADERS_MAX);
     }
     if (r == 0 && lines.failed) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for metadata");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for metadata");
     }
     if (r == 0) {
         r = sort_lines(buf_slice(&lines), out, e);

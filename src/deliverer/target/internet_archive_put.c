@@ -25,7 +25,7 @@
 #define NUMBERS_BYTES 64
 #define NOT_EXPECTED  417
 
-#define WAY_OUT_LOCAL "put the original bytes back, then: tallyman park retry"
+#define WAY_OUT_LOCAL "restore the original file, then: tallyman park retry"
 
 struct put {
     struct archive *a;

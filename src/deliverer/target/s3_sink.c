@@ -126,7 +126,7 @@ static void deliver_package(const struct artifact_job *job, struct artifact_verd
 
     *out = (struct artifact_verdict){.outcome = ARTIFACT_VERIFIED};
     if (open_to_others) {
-        log_line(LOG_WARN, "deliver", "others may read the key file %s (chmod 600)",
+        log_line(LOG_WARN, "deliver", "other users can read the key file %s (chmod 600)",
                  job->credentials_file);
     }
     r = r != 0 ? ERR_FORBIDDEN : deliver_files(job, &keys, out, &e);

@@ -180,13 +180,13 @@ int signed_head_read(struct slice text, struct signed_head *out, struct err *e)
     while (json_next_member(&it, &name, &value)) {
         unsigned bit;
         if (!read_member(name, value, out, given, &bit) || (seen & 1u << bit) != 0) {
-            return err_set(e, ERR_JSON, "it has the unknown field %.*s",
+            return err_set(e, ERR_JSON, "its field %.*s is unknown, repeated or invalid",
                            name.len > 40 ? 40 : (int)name.len, name.ptr);
         }
         seen |= 1u << bit;
     }
     if (it.bad || seen != (1u << 9) - 1) {
-        return err_set(e, ERR_JSON, "it lacks fields of a signed head");
+        return err_set(e, ERR_JSON, "it is malformed or lacks fields of a signed head");
     }
     sha256_once(slice_of(out->public_key, sizeof out->public_key), key_id);
     if (memcmp(key_id, given, sizeof key_id) != 0) {

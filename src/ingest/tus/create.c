@@ -22,7 +22,8 @@ static int check_project(const struct artifact *a, const struct metadata *m, str
         return r;
     }
     if (a->control == NULL) {
-        return err_set(e, ERR_STORE_BUSY, "the projects of this server are not known yet");
+        return err_set(e, ERR_STORE_BUSY,
+                       "the server has not loaded its projects yet; retry later");
     }
     const struct project *p = control_project(a->control, slice_cstr(m->project));
     if (p == NULL) {

@@ -72,21 +72,21 @@ def test_every_setting(door):
 @pytest.mark.parametrize("args, code, words", [
     (("create", "x", "--retention", "1d"), 2, "--sink and the other settings need --directory or --credentials-file"),
     (("create", "x", "--sink", "internet_archive"), 2, "--sink internet_archive needs --credentials-file"),
-    (("create", "x", "--directory", "files", "--credentials-file", "k"), 2, "go with different sinks"),
+    (("create", "x", "--directory", "files", "--credentials-file", "k"), 2, "belong to different sinks"),
     (("create", "x", "--directory", "files", "--metadata", "title"), 2, "--metadata: must be NAME=TEXT"),
-    (("create", "x", "--directory", "files", "--require-checksum", "--no-require-checksum"), 2, "one of them"),
+    (("create", "x", "--directory", "files", "--require-checksum", "--no-require-checksum"), 2, "cannot be combined"),
     (("set", "x"), 2, "set needs a setting to change"),
     (("set", "x", "--name", "y", "--retention", "1d"), 1, "there is no such project"),
     (("set", "--retention", "1d"), 2, "must be followed by: create ID, set ID"),
-    (("show", "x", "--retention", "1d"), 2, "go with create and set"),
+    (("show", "x", "--retention", "1d"), 2, "apply only to create and set"),
     (("set", "x", "--retention", "1d"), 1, "there is no such project"),
-    (("create", "x", "--credentials-file", "k"), 1, "artifacts.identifier: the sink internet_archive needs one"),
-    (("create", "x", "--credentials-file", "data/k", "--identifier", ITEM), 1, "lies in the data directory"),
-    (("create", "x", "--credentials-file", "k", "--identifier", "{{DATES}}"), 1, "artifacts.identifier: {{DATES}} is no placeholder"),
+    (("create", "x", "--credentials-file", "k"), 1, "artifacts.identifier: the sink internet_archive requires it"),
+    (("create", "x", "--credentials-file", "data/k", "--identifier", ITEM), 1, "is inside the data directory"),
+    (("create", "x", "--credentials-file", "k", "--identifier", "{{DATES}}"), 1, "artifacts.identifier: {{DATES}} is not a placeholder"),
     (("create", "x", "--credentials-file", "k", "--identifier", ITEM, "--metadata", "title=ok", "--metadata", "title={{X}}"), 1,
-     "artifacts.metadata.title[1]: {{X}} is no placeholder"),
+     "artifacts.metadata.title[1]: {{X}} is not a placeholder"),
     (("create", "x", "--directory", "files", "--packager", "mergewarc"), 1, "artifacts.package_target: the packager mergewarc needs it"),
-    (("create", "x", "--directory", "files", "--identifier", "all"), 1, "or files would meet under one name"),
+    (("create", "x", "--directory", "files", "--identifier", "all"), 1, "or file names would collide"),
 ])
 def test_refused(door, args, code, words):
     assert words in door.cli("project", *args, want=code)
@@ -133,6 +133,6 @@ def test_tampered(door):
             db.execute("""UPDATE artifact_projects SET settings = '{"identifier":"same"}' WHERE project = (SELECT id FROM projects
                           WHERE name = 'plain')""")
         result = tallyman("verify", "--data", str(door.server.data))
-        assert result.returncode == 3 and "artifacts.identifier: it or remote_name must hold {{OBJECT_ID}}" in result.stdout, result
+        assert result.returncode == 3 and "artifacts.identifier: it or remote_name must contain {{OBJECT_ID}}" in result.stdout, result
     finally:
         door.server.start()

@@ -400,7 +400,7 @@ def test_verified_is_what_was_read_back(make_server, workdir):
         world.create(other, other.content)
         process = deliver(workdir / "trace.other", "pread64:retval=0", paths=[world.place / other.id / "other.bin"])
         told = world.wait(lambda: (d := world.delivery(other)).get("state") in ("parked", "verified") and d, what="the delivery")
-        assert told["state"] == "parked" and "another file is at the destination" in told["error"], told
+        assert told["state"] == "parked" and "a different file exists at the destination" in told["error"], told
         end(process)
     finally:
         if process.poll() is None:
@@ -477,5 +477,5 @@ def test_what_must_not_be_delivered_is_parked(make_server, workdir):
     assert [told[file]["state"] for file in (rotten, same, longer, good)] == ["parked", "parked", "parked", "verified"], told
     assert "the local bytes differ from the receipt" in told[rotten]["error"] and not (world.place / rotten.id).exists()
     for file, other in others.items():
-        assert "another file is at the destination" in told[file]["error"]
+        assert "a different file exists at the destination" in told[file]["error"]
         assert (world.place / file.id / "arrives.bin").read_bytes() == other and os.listdir(world.place / file.id) == ["arrives.bin"]

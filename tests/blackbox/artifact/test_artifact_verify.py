@@ -96,12 +96,12 @@ def test_projects(door):
 
 
 @pytest.mark.parametrize("args, code, words", [
-    (("create", "x", "--directory", "nowhere"), 1, "No such file or directory; make the directory first"),
-    (("create", "x", "--directory", "data/uploads"), 1, "lies in the data directory"),
-    (("create", "x", "--sink", "ftp", "--directory", "files"), 1, 'artifacts.sink: there are "directory", "internet_archive" and "s3"'),
+    (("create", "x", "--directory", "nowhere"), 1, "No such file or directory; create the directory first"),
+    (("create", "x", "--directory", "data/uploads"), 1, "is inside the data directory"),
+    (("create", "x", "--sink", "ftp", "--directory", "files"), 1, 'artifacts.sink: it must be "directory", "internet_archive" or "s3"'),
     (("create", "x", "--sink", "directory"), 2, "--sink and the other settings need --directory or --credentials-file"),
     (("create", "x", "--directory="), 2, "--directory: must not be empty"),
-    (("list", "--directory", "files"), 2, "settings of its files go with create and set"),
+    (("list", "--directory", "files"), 2, "file delivery settings apply only to create and set"),
 ])
 def test_projects_that_are_refused(door, args, code, words):
     assert words in door.cli("project", *args, want=code)
@@ -179,7 +179,7 @@ def test_parked(tmp_path):
         assert (door.files / id / "mine.txt").read_bytes() == b"another's\n"
         status = tallyman("status", "--json", "--data", str(door.server.data))
         assert status.returncode == 0 and json.loads(status.stdout)["artifacts"]["delivery"]["parked"] == 1
-        assert "1 artifacts are parked and wait for a person" in status.stderr
+        assert "1 artifacts are parked and need operator action; see tallyman park list" in status.stderr
     finally:
         if door.server.process is not None:
             door.server.stop()
@@ -215,7 +215,7 @@ def test_verify_beside_and_without_a_server(door, copy):
     assert beside["ok"] and beside["artifacts"]["ok"] and beside["artifacts"]["receipts"] >= 1, beside
     text = door.cli("verify")
     assert [line.split(":")[0] for line in text.splitlines()[:3]] == ["journal", "queue", "artifacts"], text
-    assert text.endswith("ok (a server is running; what is in flight was left out)\n")
+    assert text.endswith("ok (a server is running; writes in progress were skipped)\n")
     before = {p: (p.stat().st_size, p.stat().st_mtime_ns) for p in copy.rglob("*")}
     without = report_of(copy, 0)
     assert without["ok"] and without["artifacts"]["packages"] == beside["artifacts"]["packages"]
@@ -231,10 +231,10 @@ def flip(path, at=0):
 @pytest.mark.parametrize("damage, words", [
     (lambda d, i: flip(d / "uploads" / i, 5000), "its bytes have the BLAKE3 "),
     (lambda d, i: os.truncate(d / "uploads" / i, 9999), "its file has 9999 bytes, not 10000"),
-    (lambda d, i: ((d / "uploads" / i).unlink(), (d / "delivery.sqlite").unlink()), "were never verified at a destination"),
-    (lambda d, i: flip(d / "receipts" / f"{i}.json"), "the receipt is no JSON object"),
+    (lambda d, i: ((d / "uploads" / i).unlink(), (d / "delivery.sqlite").unlink()), "was never verified at a destination"),
+    (lambda d, i: flip(d / "receipts" / f"{i}.json"), "the receipt is not a JSON object"),
     (lambda d, i: (d / "uploads" / f"{i}.info").unlink(), "its .info is missing"),
-    (lambda d, i: [flip(p) for p in (d / "packages").glob("*.plan.json")], "its plan: it is no plan of this program"),
+    (lambda d, i: [flip(p) for p in (d / "packages").glob("*.plan.json")], "its plan: not a valid delivery plan"),
     (lambda d, i: [p.unlink() for p in (d / "packages").glob("*.manifest.jsonl")], ".manifest.jsonl is missing"),
     (lambda d, i: (d / "delivery.sqlite").write_bytes(b"no database" * 100), "delivery.sqlite: "),
 ], ids=["flipped", "cut", "lost", "receipt", "info", "plan", "manifest", "database"])

@@ -280,7 +280,7 @@ def test_hole_6_18_an_absent_directory_is_waited_for_and_never_made_and_holds_no
     for a in passing:
         world.until(a, "verified")
     state, attempts, error, way_out = world.until(waiting[0], "retry_wait")
-    assert attempts >= 1 and error == f"the directory {absent} is not there" and way_out == ""
+    assert attempts >= 1 and error == f"the directory {absent} does not exist" and way_out == ""
     assert "the project gamma has no destination" in wait(lambda: world.row(homeless)[2], world.process)
     wait(lambda: sum(world.row(a)[1] for a in waiting) >= 3, world.process)
     assert not absent.exists()
@@ -307,7 +307,7 @@ def test_another_file_under_the_name_is_never_overwritten(world):
     world.start()
     for x in (a, b, c, d):
         state, attempts, error, way_out = world.until(x, "parked")
-        assert error == f"another file is at the destination: {place}/{x.id}/a_file.bin" and "move the other file" in way_out
+        assert error == f"a different file exists at the destination: {place}/{x.id}/a_file.bin" and "move the other file" in way_out
         assert f"error deliver: {x.id[:8]} is parked" in world.log
     world.until(e, "verified")
     assert tree(place) == {**arrived(e, "a_file.bin"), f"{a.id}/a_file.bin": b"them", f"{b.id}/a_file.bin": b"others",
@@ -470,7 +470,7 @@ def test_hole_9_local_bytes_that_are_not_the_receipts(world):
     for a in (early, short, gone):
         state, _, error, way_out = world.until(a, "blocked")
         assert error.startswith("the local file is missing" if a is gone else "the local bytes differ from the receipt")
-        assert "put the original bytes back" in way_out and \
+        assert "restore the original file" in way_out and \
             f"error deliver: {a.id[:8]} is parked: {error.replace(a.id, a.id[:8] + '...')}" in world.log
     world.until(late, "retry_wait")  # built, and nowhere to go
     world.until(vanished, "retry_wait")
@@ -534,7 +534,7 @@ def test_faults_of_a_disk_are_tried_again(world, fault):
     state, attempts, error, _ = wait(lambda: world.row(a)[0] == "verified" and world.row(a), world.process)
     assert attempts == 3
     assert tree(place) == arrived(a, "a_file.bin")
-    assert world.log.count("is not delivered: ") == 2
+    assert world.log.count("could not be delivered: ") == 2
     text = "No space left on device" if "ENOSPC" in fault else "Input/output error"
     assert world.log.count(text) == 2
     assert world.end() == 0

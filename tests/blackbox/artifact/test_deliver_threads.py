@@ -101,7 +101,7 @@ def test_a_try_that_takes_too_long(world):
     a = world.accept(os.urandom(30 * 2**20))[0]
     world.start("--try-ms", "700", injects=["pwrite64:delay_enter=200000"], paths=[temp_of(place, a)])
     world.until(a, "retry_wait")
-    assert world.row(a)[2] == "the try took longer than 0 s and was given up"
+    assert world.row(a)[2] == "the attempt took longer than 0 s and was aborted"
     assert tree(place) == {}
     assert world.end() == 0
     world.start()
@@ -140,7 +140,7 @@ def test_what_people_ask_for(world):
     for name in (f"{other.id}.retry", f"{'0' * 32}.retry", f"{a.id}.riddle", "README"):
         ask(world, name)
     wait(lambda: not any((world.data / "requests").iterdir()), world.process)
-    assert f"{'0' * 8} was asked for, and is not known here" in world.log
+    assert f"{'0' * 8}: ignoring a request for an unknown artifact" in world.log
     assert f"{a.id[:8]}....riddle is not a recognized request" in world.log and "README is not a recognized request" in world.log
     assert world.row(other)[:2] == ("verified", 1)
     # One that was left while nobody was there.
@@ -177,7 +177,7 @@ def test_a_person_asks_the_server(make_server, workdir):
     wait(lambda: delivery().get("state") == "retry_wait")
     status = wait(lambda: (s := held()) and s["holds"] and s)
     assert [(h["scope"], h["key"], h["text"]) for h in status["holds"]] == \
-        [("project", "demo", f"the directory {place} is not there")]
+        [("project", "demo", f"the directory {place} does not exist")]
     assert status["running"] == [] and status["late"] == 0
     place.mkdir()
     answer = server.request("POST", f"/api/v1/artifacts/{id}/retry", body=b"{}", headers={"Content-Type": "application/json"}, unix=True)

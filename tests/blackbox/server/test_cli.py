@@ -92,8 +92,8 @@ def test_general_help_names_every_verb():
     (["replay", "--last", "5", "--limit", "5"], b"--last cannot be combined with"),
     (["replay", "file"], b'unexpected argument "file"'),
     (["status", "--url", "h"], b"--url: must begin with http:// or https://"),
-    (["project"], b"create ID | set ID | list | show ID is missing"), (["project", "make", "demo"], b"create ID, set ID, list, or show ID"),
-    (["project", "create"], b"create ID, set ID, list, or show ID"), (["project", "list", "demo"], b"create ID, set ID, list, or show ID"),
+    (["project"], b"create ID | set ID | list | show ID | delete PROJECT is missing"), (["project", "make", "demo"], b"create ID, set ID, list, show ID, or delete PROJECT"),
+    (["project", "create"], b"create ID, set ID, list, show ID, or delete PROJECT"), (["project", "list", "demo"], b"create ID, set ID, list, show ID, or delete PROJECT"),
     (["key", "list"], b"must be followed by: create PROJECT, list PROJECT"), (["key", "revoke", "demo"], b"revoke PROJECT KEY"),
     (["key", "list", "demo", "1"], b"revoke PROJECT KEY"),
     (["query", "select 1"], b"--project: must be given"),
@@ -453,7 +453,7 @@ def test_append_lost_for_good(tmp_path):
         assert 5 <= len(fake.requests) < 20
     assert done.returncode == 1
     assert b"; retrying in 1 s" in done.stderr
-    assert b"whether this batch is stored is not known, run the same command again" in done.stderr
+    assert b"this batch may or may not be stored: run the same command again" in done.stderr
 
 
 @pytest.mark.parametrize("data", [b"SSH-2.0-OpenSSH_9.2\r\n", b"HTTP/1.1 banana\r\n\r\n"])
@@ -482,7 +482,7 @@ def test_append_silent_server(tmp_path):
         assert 1 <= time.monotonic() - start < 5
     assert done.returncode == 1
     assert b"tallyman.sock: the request timed out; " in done.stderr
-    assert b"whether this batch is stored is not known" in done.stderr
+    assert b"this batch may or may not be stored" in done.stderr
 
 
 def test_append_server_restarts_in_between(tmp_path):

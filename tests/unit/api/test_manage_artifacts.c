@@ -104,14 +104,14 @@ static void test_bad_artifacts(void **state)
     } table[] = {
         {"null", "artifacts must be an object"},
         {"\"directory\"", "artifacts must be an object"},
-        {"{}", "artifacts.sink: there are \\\"directory\\\", \\\"internet_archive\\\" and"},
-        {"{\"sink\":\"directory\"}", "artifacts.directory: the sink directory needs one"},
+        {"{}", "artifacts.sink: it must be \\\"directory\\\", \\\"internet_archive\\\" or"},
+        {"{\"sink\":\"directory\"}", "artifacts.directory: the sink directory requires it"},
         {"{\"sink\":1,\"directory\":\"/tmp\"}", "artifacts.sink: it must be a string"},
         {"{\"sink\":\"directory\",\"directory\":[]}", "artifacts.directory: it must be a string"},
         {"{\"sink\":\"directory\",\"directory\":\"/tmp\",\"more\":1}",
-         "artifacts.more: there is no such member; there are sink, directory, "},
+         "artifacts.more: unknown field; valid fields are sink, directory, "},
         {"{\"sink\":\"ftp\",\"directory\":\"/tmp\"}",
-         "artifacts.sink: there are \\\"directory\\\""},
+         "artifacts.sink: it must be \\\"directory\\\""},
         {"{\"sink\":\"\",\"directory\":\"/tmp\"}", "artifacts.sink: it must not be empty"},
     };
     static char longest[4200];
@@ -122,23 +122,23 @@ static void test_bad_artifacts(void **state)
         create(k, table[i].artifacts, 400, table[i].text);
     }
     create_at(k, "", 400, "artifacts.directory: it must not be empty");
-    create_at(k, "tmp", 400, "artifacts.directory: it is an absolute path");
+    create_at(k, "tmp", 400, "artifacts.directory: it must be an absolute path");
     create_at(k, "/tmp\\u0000x", 400, "UTF-8 without control characters");
-    create_at(k, "/none/such", 400, "No such file or directory; make the directory first");
+    create_at(k, "/none/such", 400, "No such file or directory; create the directory first");
     create_at(k, "/etc/passwd", 400, "/etc/passwd: Not a directory");
     memset(longest, 'x', sizeof longest);
     longest[0] = '/';
     longest[4001] = '\0';
-    create_at(k, longest, 400, "artifacts.directory: it has at most 4000 bytes");
+    create_at(k, longest, 400, "artifacts.directory: it may have at most 4000 bytes");
     longest[4000] = '\0';
     create_at(k, longest, 400, "File name too long");
     /* The data directory, what is in it, and ways around. */
-    create_at(k, k->dir, 400, "lies in the data directory");
+    create_at(k, k->dir, 400, "is inside the data directory");
     (void)snprintf(path, sizeof path, "%s/uploads/../uploads//", k->dir);
-    create_at(k, path, 400, "lies in the data directory");
+    create_at(k, path, 400, "is inside the data directory");
     (void)snprintf(path, sizeof path, "%s-link", k->dir);
     assert_int_equal(symlink(k->dir, path), 0);
-    create_at(k, path, 400, "lies in the data directory");
+    create_at(k, path, 400, "is inside the data directory");
     assert_int_equal(unlink(path), 0);
     expect(k, "", "GET " P, NULL, 200, "{\"projects\":[]}"); /* nothing of all this was stored */
 }
@@ -158,7 +158,7 @@ static void test_deep_directory(void **state)
         n += 2;
         assert_int_equal(mkdir(path, 0700), 0);
     }
-    create_at(k, path, 400, "its parents: File name too long");
+    create_at(k, path, 400, "cannot check its parent directories: File name too long");
     for (; n >= base; n -= 2) {
         path[n] = '\0';
         assert_int_equal(rmdir(path), 0);
@@ -192,7 +192,7 @@ static void test_change(void **state)
     expect(k, "", "PATCH " P "/files", "{\"title\":\"x\"}", 400, "unknown member");
     expect(k, "", "PATCH " P "/files?x=1", "{\"artifacts\":{}}", 400, "no query parameters");
     /* It took none; what is not whole is refused, and nothing of it stays. */
-    change(k, "{\"retention\":\"1d\"}", 400, "artifacts.sink: there are");
+    change(k, "{\"retention\":\"1d\"}", 400, "artifacts.sink: it must be");
     expect(k, "", "GET " P "/files", NULL, 200, "\"artifacts\":null");
     (void)snprintf(text, sizeof text, "{\"sink\":\"directory\",\"directory\":\"%s\"}", dir);
     change(k, text, 200, "\"identifier\":\"{{OBJECT_ID}}\"");
@@ -205,7 +205,8 @@ static void test_change(void **state)
            "\"identifier\":\"{{PROJECT}}-{{OBJECT_ID}}\",\"remote_name\":\"{{FILENAME}}\","
            "\"metadata\":{},\"packager\":\"identity\",\"retention\":\"36h\","
            "\"require_checksum\":false}");
-    change(k, "{\"identifier\":\"all\"}", 400, "artifacts.identifier: it or remote_name must hold");
+    change(k, "{\"identifier\":\"all\"}", 400,
+           "artifacts.identifier: it or remote_name must contain");
     change(k, "{\"metadata\":{\"title\":\"x\"}}", 400, "artifacts.metadata: the sink directory");
     change(k, "{\"directory\":\"/none/such\"}", 400, "No such file or directory");
     change(k, "{\"sink\":\"internet_archive\"}", 400, "artifacts.directory: the sink internet_");
@@ -247,7 +248,7 @@ static void test_credentials_outside(void **state)
                    "{\"sink\":\"internet_archive\",\"identifier\":\"x-{{OBJECT_ID}}\","
                    "\"credentials_file\":\"%s/keys\"}",
                    link);
-    create(k, text, 400, "lies in the data directory");
+    create(k, text, 400, "is inside the data directory");
     assert_int_equal(unlink(link), 0);
     /* Nor behind a name in there, which could be made to lead elsewhere. */
     (void)snprintf(link, sizeof link, "%s/out", k->dir);
@@ -256,7 +257,7 @@ static void test_credentials_outside(void **state)
                    "{\"sink\":\"internet_archive\",\"identifier\":\"x-{{OBJECT_ID}}\","
                    "\"credentials_file\":\"%s/keys\"}",
                    link);
-    create(k, text, 400, "lies in the data directory");
+    create(k, text, 400, "is inside the data directory");
     (void)snprintf(text, sizeof text,
                    "{\"sink\":\"internet_archive\",\"identifier\":\"x-{{OBJECT_ID}}\","
                    "\"credentials_file\":\"%s-keys\"}",
@@ -601,7 +602,7 @@ static void test_retry(void **state)
     }
     upload(k, 6, 6, NULL, "a", id, &receipt);
     snprintf(line, sizeof line, "POST /api/v1/artifacts/%s/retry", id);
-    expect(k, "", line, "{}", 429, "too many requests wait");
+    expect(k, "", line, "{}", 429, "too many requests are pending");
 }
 
 static void door_partials(void *ctx, struct buf *out)
@@ -619,7 +620,7 @@ static void test_status(void **state)
                                            .low_space = true,
                                            .deliver_state = "running",
                                            .deliver_restarts = 3,
-                                           .deliver_detail = "last end: \"signal 9\""};
+                                           .deliver_detail = "last exit: \"signal 9\""};
     static struct receipt receipt;
     static struct delivery_plan plan;
     struct kit *k = *state;
@@ -635,13 +636,12 @@ static void test_status(void **state)
     k->manage.artifact_partials = door_partials;
     k->manage.artifact_ctx = &door;
     expect(k, "", "GET /api/v1/status", NULL, 200,
-           "\"artifacts\":{\"writers\":2,\"partial_uploads\":null,\"partial_bytes\":null,"
-           "\"scanned_at\":null,\"reserved_bytes\":77,\"low_space\":true,\"deliver\":{\"state\":"
-           "\"running\",\"restarts\":3,"
-           "\"detail\":\"last end: \\\"signal 9\\\"\"},\"delivery\":{\"artifacts\":0,\"pending\":0,"
-           "\"sending\":0,\"sent\":0,\"verified\":0,\"retry_wait\":0,\"parked\":0,\"late\":0,"
-           "\"error\":\"\",\"running\":[],\"holds\":[]}},"
-           "\"http\":");
+           "\"artifacts\":{\"writers\":2,\"partial_uploads\":null,\"partial_bytes\":null,\"scanned_"
+           "at\":null,\"reserved_bytes\":77,\"low_space\":true,\"deliver\":{\"state\":\"running\","
+           "\"restarts\":3,\"detail\":\"last exit: \\\"signal "
+           "9\\\"\"},\"delivery\":{\"artifacts\":0,\"pending\":0,\"sending\":0,\"sent\":0,"
+           "\"verified\":0,\"retry_wait\":0,\"parked\":0,\"late\":0,\"error\":\"\",\"running\":[],"
+           "\"holds\":[]}},\"http\":");
     door.scanned = true;
     door.partial_bytes = 99;
     upload(k, 5, 5, NULL, "a", id, &receipt);

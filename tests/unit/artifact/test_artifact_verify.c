@@ -47,7 +47,7 @@ static void bytes_are_not_the_receipts(void **state)
     drop(w, "uploads/%A");
     expect(w, "", "");
     drop(w, "uploads/%B");
-    expect(w, "receipt %B: its bytes are not here, and were never verified at a destination", "");
+    expect(w, "receipt %B: its local file is missing and was never verified at a destination", "");
     assert_int_equal(w->result.violations, 1);
 }
 
@@ -56,7 +56,7 @@ static void nobody_knows_of_the_bytes(void **state)
     struct world *w = *state;
     drop(w, "uploads/%A");
     drop(w, DELIVERY_FILE);
-    expect(w, "receipt %A: its bytes are not here, and were never verified at a destination",
+    expect(w, "receipt %A: its local file is missing and was never verified at a destination",
            DELIVERY_FILE "-wal\n" DELIVERY_FILE "-shm");
     drop(w, DELIVERY_FILE "-wal");
     drop(w, DELIVERY_FILE "-shm");
@@ -75,7 +75,7 @@ static void receipts_are_none(void **state)
     put(w, "receipts/%B.json", "{\"id\":");
     put(w, "receipts/nobody.json", "{}");
     expect(w, "receipt*\nreceipt*", "");
-    assert_non_null(strstr(w->told, ": the receipt is no JSON object"));
+    assert_non_null(strstr(w->told, ": the receipt is not a JSON object"));
     assert_non_null(strstr(w->told, "receipts/nobody.json: its name is not an object id"));
     assert_int_equal(w->result.violations, 2);
 }
@@ -100,7 +100,7 @@ static void an_info_is_damaged(void **state)
     edit(w, "uploads/%A.info", "file 1.bin", "fine 1.bin");
     expect(w, "package %K: its manifest contradicts the receipt", "");
     put(w, "uploads/%A.info", "{");
-    expect(w, "receipt %A: the upload's .info is no JSON object", "");
+    expect(w, "receipt %A: the upload's .info is not a JSON object", "");
     drop(w, "uploads/%A.info");
     expect(w, "receipt %A: its .info is missing, so it cannot be delivered", "");
 }
@@ -237,10 +237,9 @@ static void rows_contradict(void **state)
         {"PRAGMA ignore_check_constraints=ON; UPDATE packages SET state = 'odd'"
          " WHERE package_id = '%L'",
          "package %L: no such state: odd"},
-        {"DROP INDEX deliveries_due",
-         "schema: index deliveries_due is missing or not as it should be"},
-        {"CREATE TABLE zoo(x)", "schema: table zoo is not ours"},
-        {"PRAGMA user_version=9", "schema version 9; this program knows 1 to 3"},
+        {"DROP INDEX deliveries_due", "schema: index deliveries_due is missing or different"},
+        {"CREATE TABLE zoo(x)", "schema: table zoo is unexpected"},
+        {"PRAGMA user_version=9", "schema version 9; this program supports 1 to 3"},
         {"PRAGMA application_id=9", "delivery.sqlite is another program's database"},
     };
     for (size_t i = 0; i < sizeof table / sizeof *table; i++) {
@@ -402,10 +401,10 @@ static void proofs_speak(void **state)
     flip(w, "proofs/%K.json", 30);
     expect(w,
            "proof %K: *\n"
-           "receipt %A: its bytes are not here, and were never verified at a destination",
+           "receipt %A: its local file is missing and was never verified at a destination",
            "");
     drop(w, "proofs/%K.json");
-    expect(w, "receipt %A: its bytes are not here, and were never verified at a destination", "");
+    expect(w, "receipt %A: its local file is missing and was never verified at a destination", "");
 }
 
 static void proofs_are_damaged(void **state)

@@ -563,7 +563,7 @@ static void test_steps_out_of_order(void **state)
     assert_int_equal(delivery_index_claim(ix, &p, NOW, &e), ERR_CORRUPT);
     done(delivery_index_verified(ix, &p, NOW, &e));
     assert_int_equal(delivery_index_retry(ix, &p, NOW, NOW_MS, "", &e), ERR_CORRUPT);
-    assert_non_null(strstr(e.text, "0 rows"));
+    assert_non_null(strstr(e.text, "found 0"));
     /* What is verified is never due again. */
     nothing_is(&sends, NOW_MS * 2, INT64_MAX);
 }

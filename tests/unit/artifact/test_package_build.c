@@ -216,7 +216,7 @@ static void test_hole_7_9_members_that_cannot_be_in_it(void **state)
     assert_non_null(strstr(job.bad[0].way_out, "park identity"));
     assert_int_equal(job.bad[1].member, 1);
     assert_non_null(strstr(job.bad[1].text, "the BLAKE3 digest differs"));
-    assert_non_null(strstr(job.bad[1].way_out, "original bytes"));
+    assert_non_null(strstr(job.bad[1].way_out, "original file"));
     assert_int_equal(job.bad[2].member, 3);
     assert_non_null(strstr(job.bad[2].text, "missing"));
     assert_null(job.way_out);

@@ -371,23 +371,25 @@ static void test_members(void **state)
     expect_good("{" ARCHIVE ",\"packager\":\"identity\",\"retention\":\"30d\","
                 "\"require_checksum\":false,\"metadata\":null,\"remote_name\":null}");
     expect_bad("[]", "artifacts: it must be an object");
-    expect_bad("{}", "artifacts.sink: there are \"directory\", \"internet_archive\" and \"s3\"");
-    expect_bad("{\"sink\":\"ftp\"}", "artifacts.sink: there are ");
+    expect_bad("{}", "artifacts.sink: it must be \"directory\", \"internet_archive\" or \"s3\"");
+    expect_bad("{\"sink\":\"ftp\"}", "artifacts.sink: it must be ");
     expect_bad("{\"sink\":7}", "artifacts.sink: it must be a string");
     expect_bad("{\"sink\":\"\"}", "artifacts.sink: it must not be empty; null");
     expect_bad("{\"sink\":\"0123456789012345678901234567890123\"}",
-               "artifacts.sink: it has at most");
-    expect_bad("{" DIRECTORY ",\"min_free\":1}", "artifacts.min_free: there is no such member;");
-    expect_bad("{" DIRECTORY ",\"Identifier\":\"x\"}", "artifacts.Identifier: there is no such");
-    expect_bad("{" DIRECTORY ",\"identifier\":\"a\\nb\"}", "artifacts.identifier: it is UTF-8");
-    expect_bad("{\"sink\":\"directory\"}", "artifacts.directory: the sink directory needs one");
-    expect_bad("{\"sink\":\"directory\",\"directory\":\"x\"}", "artifacts.directory: it is an abs");
+               "artifacts.sink: it may have at most");
+    expect_bad("{" DIRECTORY ",\"min_free\":1}", "artifacts.min_free: unknown field;");
+    expect_bad("{" DIRECTORY ",\"Identifier\":\"x\"}", "artifacts.Identifier: unknown field");
+    expect_bad("{" DIRECTORY ",\"identifier\":\"a\\nb\"}",
+               "artifacts.identifier: it must be UTF-8");
+    expect_bad("{\"sink\":\"directory\"}", "artifacts.directory: the sink directory requires it");
+    expect_bad("{\"sink\":\"directory\",\"directory\":\"x\"}",
+               "artifacts.directory: it must be an abs");
     expect_bad("{" DIRECTORY ",\"credentials_file\":\"/k\"}", "artifacts.credentials_file: the");
     expect_bad("{" DIRECTORY ",\"metadata\":{\"a\":\"b\"}}", "artifacts.metadata: the sink dir");
     expect_bad("{" ARCHIVE ",\"directory\":\"/srv\"}", "artifacts.directory: the sink internet_a");
     expect_bad("{\"sink\":\"internet_archive\"}", "artifacts.credentials_file: the sink inter");
     expect_bad("{\"sink\":\"internet_archive\",\"credentials_file\":\"/k\"}",
-               "artifacts.identifier: the sink internet_archive needs one");
+               "artifacts.identifier: the sink internet_archive requires it");
     static const char *const paths[] = {"k",     "/",   "//k", "/a/../k", "/a/./k",
                                         "/a//k", "/a/", "/.",  "/.."};
     for (size_t i = 0; i < sizeof paths / sizeof *paths; i++) {
@@ -395,7 +397,7 @@ static void test_members(void **state)
         snprintf(json, sizeof json, "{" ARCHIVE "}");
         snprintf(json, sizeof json, "{\"sink\":\"internet_archive\",\"credentials_file\":\"%s\"}",
                  paths[i]);
-        expect_bad(json, "artifacts.credentials_file: it is an absolute path without");
+        expect_bad(json, "artifacts.credentials_file: it must be an absolute path without");
     }
     expect_good("{" DIRECTORY "," MERGING "}");
     expect_bad("{" DIRECTORY ",\"packager\":\"mergewarc\"}",
@@ -406,34 +408,35 @@ static void test_members(void **state)
                "\"package_trigger\":5}",
                "artifacts.package_max_wait: the packager mergewarc needs it");
     expect_bad("{" DIRECTORY "," MERGING ",\"package_target\":6001}",
-               "artifacts.package_trigger: it is at least package_target");
+               "artifacts.package_trigger: it must be at least package_target");
     expect_bad("{" DIRECTORY ",\"package_target\":5}",
-               "artifacts.package_target: only the packager mergewarc has it");
+               "artifacts.package_target: only the packager mergewarc uses it");
     expect_bad("{" DIRECTORY ",\"package_trigger\":5}",
-               "artifacts.package_trigger: only the packager mergewarc has it");
+               "artifacts.package_trigger: only the packager mergewarc uses it");
     expect_bad("{" DIRECTORY ",\"package_max_wait\":\"1h\"}",
-               "artifacts.package_max_wait: only the packager mergewarc has it");
+               "artifacts.package_max_wait: only the packager mergewarc uses it");
     expect_bad("{" DIRECTORY ",\"packager\":\"zip\"}",
-               "artifacts.packager: there are \"identity\"");
+               "artifacts.packager: it must be \"identity\"");
     expect_bad("{" DIRECTORY "," MERGING ",\"package_target\":0}",
-               "artifacts.package_target: it is a number of bytes");
+               "artifacts.package_target: it must be a number of bytes");
     expect_bad("{" DIRECTORY "," MERGING ",\"package_trigger\":\"1GiB\"}",
-               "artifacts.package_trigger: it is a number of bytes");
+               "artifacts.package_trigger: it must be a number of bytes");
     expect_bad("{" DIRECTORY "," MERGING ",\"package_max_wait\":\"999ms\"}",
-               "artifacts.package_max_wait: it is a time");
+               "artifacts.package_max_wait: it must be a duration");
     expect_bad("{" DIRECTORY "," MERGING ",\"package_max_wait\":3}",
-               "artifacts.package_max_wait: it is a time");
+               "artifacts.package_max_wait: it must be a duration");
     expect_bad("{" DIRECTORY ",\"packager\":\"zip\"}",
-               "artifacts.packager: there are \"identity\"");
+               "artifacts.packager: it must be \"identity\"");
     expect_bad("{" DIRECTORY ",\"require_checksum\":\"no\"}",
                "artifacts.require_checksum: it must");
-    expect_bad("{" DIRECTORY ",\"retention\":30}", "artifacts.retention: it is a time of at least");
+    expect_bad("{" DIRECTORY ",\"retention\":30}",
+               "artifacts.retention: it must be a duration from");
     expect_bad("{" DIRECTORY ",\"retention\":\"999ms\"}", "artifacts.retention: ");
     expect_bad("{" DIRECTORY ",\"retention\":\"-1h\"}", "artifacts.retention: ");
     expect_bad("{" DIRECTORY ",\"retention\":\"0\"}", "artifacts.retention: ");
     expect_good("{" DIRECTORY ",\"retention\":\"1s\"}");
     /* Of two that are wrong the first is told. */
-    expect_bad("{\"other\":1," DIRECTORY "}", "artifacts.other: there is no such member;");
+    expect_bad("{\"other\":1," DIRECTORY "}", "artifacts.other: unknown field;");
     expect_bad("{\"sink\":\"directory\",\"packager\":\"zip\"}", "artifacts.directory: ");
     expect_bad("{\"sink\":\"directory\",\"packager\":\"mergewarc\"}", "artifacts.directory: ");
     expect_bad("{" DIRECTORY ",\"identifier\":\"{{NO}}\"}", "artifacts.identifier: {{NO}} is no");
@@ -454,28 +457,31 @@ static void test_worst_case(void **state)
     expect_good(ITEM("{{OBJECT_ID}}", ""));
     expect_good(ITEM("x{{PACKAGE_ID}}", ""));
     expect_good(ITEM("demo-{{DATE}}", ",\"remote_name\":\"{{OBJECT_ID}}/{{FILENAME}}\""));
-    expect_bad(ITEM("{{PROJECTS}}", ""), "artifacts.identifier: {{PROJECTS}} is no placeholder");
-    expect_bad(ITEM("x{{OBJECT_ID}", ""), "artifacts.identifier: {{OBJECT_ID} is no placeholder");
+    expect_bad(ITEM("{{PROJECTS}}", ""), "artifacts.identifier: {{PROJECTS}} is not a placeholder");
+    expect_bad(ITEM("x{{OBJECT_ID}", ""),
+               "artifacts.identifier: {{OBJECT_ID} is not a placeholder");
     expect_bad(ITEM("{{PROJECT}}-{{DATE}}", ""), "artifacts.identifier: it or remote_name must");
     expect_bad(ITEM("{{PROJECT}}-{{FILENAME}}", ""), "artifacts.identifier: it or remote_name");
     /* 100 characters are the most: project (4), id (64), and 32 or 33 more. */
     expect_good(ITEM("{{PROJECT}}{{PACKAGE_ID}}" HEX32, ""));
-    expect_bad(ITEM("{{PROJECT}}{{PACKAGE_ID}}" HEX32 "x", ""), "artifacts.identifier: \"demo0123");
+    expect_bad(ITEM("{{PROJECT}}{{PACKAGE_ID}}" HEX32 "x", ""),
+               "artifacts.identifier: it can expand to \"demo0123");
     /* A file's name may be long, short, and begin with anything. */
-    expect_bad(ITEM("{{PACKAGE_ID_SHORT}}-{{FILENAME}}", ""), "artifacts.identifier: \"0123");
+    expect_bad(ITEM("{{PACKAGE_ID_SHORT}}-{{FILENAME}}", ""),
+               "artifacts.identifier: it can expand to \"0123");
     expect_bad(ITEM("{{FILENAME}}", ",\"remote_name\":\"{{OBJECT_ID}}\""),
                "artifacts.identifier: ");
     expect_bad(ITEM("-{{OBJECT_ID}}", ""), "artifacts.identifier: ");
     /* The whole of it, and not a byte of what lies behind. */
     expect_bad(ITEM("a:{{OBJECT_ID}}", ""),
-               "artifacts.identifier: \"a:0123456789abcdef0123456789abcdef\""
-               " is possible, but it is made of ");
+               "artifacts.identifier: it can expand to \"a:0123456789abcdef0123456789abcdef\", but "
+               "it may contain only ");
     /* 200 bytes, the manifest's tail among them. */
     expect_good(ITEM("{{OBJECT_ID}}", ",\"remote_name\":\"" HEX64 "/{{FILENAME}}\""));
     expect_bad(ITEM("{{OBJECT_ID}}", ",\"remote_name\":\"" HEX64 "x/{{FILENAME}}\""),
-               "artifacts.remote_name: \"");
+               "artifacts.remote_name: it can expand to \"");
     expect_bad(ITEM("{{OBJECT_ID}}", ",\"remote_name\":\"a//{{FILENAME}}\""),
-               "artifacts.remote_name: \"a//nnn");
+               "artifacts.remote_name: it can expand to \"a//nnn");
     expect_bad(ITEM("{{OBJECT_ID}}", ",\"remote_name\":\"{{FILENAME}}_meta.xml\""),
                "artifacts.remote_name: ");
     expect_bad(ITEM("{{OBJECT_ID}}", ",\"remote_name\":\"_{{FILENAME}}\""),
@@ -523,18 +529,20 @@ static void test_metadata(void **state)
     expect_good(META("{}"));
     expect_bad(META("[]"), "artifacts.metadata: it must be an object");
     expect_bad(META("\"x\""), "artifacts.metadata: it must be an object");
-    expect_bad(META("{\"a\":1}"), "artifacts.metadata.a: it must be a string, or an array");
-    expect_bad(META("{\"a\":[]}"), "artifacts.metadata.a: it must be a string, or an array");
+    expect_bad(META("{\"a\":1}"), "artifacts.metadata.a: it must be a string or a non-empty array");
+    expect_bad(META("{\"a\":[]}"),
+               "artifacts.metadata.a: it must be a string or a non-empty array");
     expect_bad(META("{\"a\":null}"), "artifacts.metadata.a: ");
     expect_bad(META("{\"a\":[\"x\",1]}"), "artifacts.metadata.a[1]: it must be a string");
     expect_bad(META("{\"title\":[\"\"]}"), "artifacts.metadata.title[0]: it must not be empty");
-    expect_bad(META("{\"title\":\"a\\u0000\"}"), "artifacts.metadata.title[0]: it has no control");
+    expect_bad(META("{\"title\":\"a\\u0000\"}"),
+               "artifacts.metadata.title[0]: it must have no control");
     expect_bad(META("{\"title\":[\"a\",\"{{DATES}}\"]}"),
-               "artifacts.metadata.title[1]: {{DATES}} is no placeholder");
+               "artifacts.metadata.title[1]: {{DATES}} is not a placeholder");
     expect_bad(META("{\"a--b\":\"x\"}"), "artifacts.metadata.a--b: a key with");
-    expect_bad(META("{\"Title\":\"x\"}"), "artifacts.metadata.Title: a key is made of");
+    expect_bad(META("{\"Title\":\"x\"}"), "artifacts.metadata.Title: a key may contain only");
     expect_bad(META("{\"xmla\":\"x\"}"), "artifacts.metadata.xmla: ");
-    expect_bad(META("{\"b\":\"x\",\"a\":\"x\"}"), "artifacts.metadata.a: its place");
+    expect_bad(META("{\"b\":\"x\",\"a\":\"x\"}"), "artifacts.metadata.a: the key is out of order");
     expect_bad(META("{\"a\":[1,\"x\"]}"), "artifacts.metadata.a[0]: it must be a string");
     expect_bad(META("{\"a\":1,\"b\":\"x\"}"), "artifacts.metadata.a: it must be");
     expect_bad(META("{\"a\":[\"{{NO}}\",\"x\"],\"b\":\"y\"}"),
@@ -549,7 +557,7 @@ static void test_metadata(void **state)
     n = snprintf(big, sizeof big, "{" ARCHIVE ",\"metadata\":{\"k\":\"");
     memset(big + n, 'x', 6200);
     (void)snprintf(big + n + 6200, sizeof big - (size_t)n - 6200, "\"}}");
-    expect_bad(big, "artifacts.metadata: it has at most 6144 bytes as JSON");
+    expect_bad(big, "artifacts.metadata: it may have at most 6144 bytes as JSON");
 }
 
 /* As a damaged row may hold it: the first that is wrong is told. */
@@ -557,10 +565,10 @@ static void test_metadata_expanded(void **state)
 {
     static const char *const bad[][2] = {
         {"{\"a\":[\"\",\"x\"],\"b\":[\"y\"]}", "a[0]: "},
-        {"{\"a\":[7,\"x\"]}", "a[0]: it is not one"},
+        {"{\"a\":[7,\"x\"]}", "a[0]: it must be an array"},
         {"{\"a\":[]}", "a: it must be an array"},
         {"{\"a--a\":[\"x\"],\"b\":[\"y\"]}", "a--a: "},
-        {"[]", "it is no object"},
+        {"[]", "it is not an object"},
     };
     const struct template_values v = some_values();
 

@@ -715,8 +715,8 @@ static void test_plans_are_refused(void **state)
         const char *identifier, *remote_name, *told;
     } cases[] = {
         {"a", "no such name/", "the project's identifier gives"},
-        {"item-{{OBJECT_ID}}", "a//b", "the project's remote_name gives \"a//b\""},
-        {"one-for-all", "name", "name neither object nor package"},
+        {"item-{{OBJECT_ID}}", "a//b", "the project's remote_name expands to \"a//b\""},
+        {"one-for-all", "name", "must contain the object id or package"},
         {"one-for-all", "a//b", "the project's remote_name gives"},
     };
     struct err e = {0};

@@ -357,7 +357,7 @@ static void test_settings_park(void **state)
     assert_int_equal(run(), 0);
     assert_int_equal(delivery_view_read(data, slice_cstr(id), &v, &e), 0);
     assert_int_equal(v.state, DELIVERY_PARKED);
-    assert_non_null(strstr(v.error, "name neither object nor package id"));
+    assert_non_null(strstr(v.error, "must contain the object id or package id"));
     assert_non_null(strstr(v.way_out, "tallyman project set"));
     assert_int_equal(names_in(place), 0);
     assert_int_equal(db_exec(db, "UPDATE artifact_projects SET settings = '{}'", &e), 0);
@@ -413,9 +413,9 @@ static void test_a_verification_that_takes_too_long(void **state)
     assert_int_equal(renames, 2); /* payload and manifest, once each */
     assert_int_equal(delivery_view_read(data, slice_cstr(id), &v, &e), 0);
     assert_int_equal(v.attempts, 1);
-    assert_int_equal(count_in(log, "still not to be seen there: 1 packages"), 2);
-    assert_int_equal(count_in(log, "was given up"), 2);
-    assert_int_equal(count_in(log, "is not delivered"), 0);
+    assert_int_equal(count_in(log, "still not visible at the destination: 1 packages"), 2);
+    assert_int_equal(count_in(log, "was aborted"), 2);
+    assert_int_equal(count_in(log, "could not be delivered"), 0);
 }
 
 /* Whichever thread cannot be had: that is said, and the next start has it. */

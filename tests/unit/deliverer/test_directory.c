@@ -187,7 +187,7 @@ static void test_sent_and_verified(void **state)
     /* One of the two is lost: only it is copied. */
     assert_int_equal(unlink(there("data.bin.manifest.jsonl")), 0);
     verify_is(ARTIFACT_RETRY);
-    assert_non_null(strstr(verdict.text, "is not there any more"));
+    assert_non_null(strstr(verdict.text, "is now missing"));
     send_is(ARTIFACT_SENT);
     assert_int_equal(verdict.bytes, sizeof small - 1);
     delivered();
@@ -198,7 +198,7 @@ static void test_place(void **state)
     (void)state;
     assert_int_equal(rmdir(place), 0);
     send_is(ARTIFACT_RETRY);
-    assert_non_null(strstr(verdict.text, "is not there"));
+    assert_non_null(strstr(verdict.text, "does not exist"));
     assert_int_equal(verdict.scope, ARTIFACT_PLACE);
     assert_false(exists(place));
     verify_is(ARTIFACT_RETRY);
@@ -228,7 +228,7 @@ static void test_place_too_long(void **state)
 static void other_is_kept(const char *path, const char *bytes)
 {
     send_is(ARTIFACT_PARKED);
-    assert_non_null(strstr(verdict.text, "another file is at the destination"));
+    assert_non_null(strstr(verdict.text, "a different file exists at the destination"));
     assert_non_null(strstr(verdict.way_out, "move the other file away"));
     verify_is(ARTIFACT_PARKED);
     assert_true(bytes == NULL || holds(path, bytes, strlen(bytes)));
@@ -299,7 +299,7 @@ static void test_local_bytes(void **state)
     write_file(large_path, large, sizeof large);
     send_is(ARTIFACT_PARKED);
     assert_non_null(strstr(verdict.text, "the local bytes differ from the receipt"));
-    assert_non_null(strstr(verdict.way_out, "put the original bytes back"));
+    assert_non_null(strstr(verdict.way_out, "restore the original file"));
     large[LARGE - 1] ^= 1;
     write_file(large_path, large, sizeof large - 1);
     send_is(ARTIFACT_PARKED);

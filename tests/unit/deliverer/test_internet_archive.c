@@ -305,9 +305,10 @@ static void test_metadata_that_is_odd(void **state)
         {"HTTP/1.1 429 X\r\nContent-Length: 0\r\n\r\n", ARTIFACT_RETRY, ARTIFACT_UNSEEN, "429"},
         {"HTTP/1.1 503 X\r\nContent-Length: 0\r\n\r\n", ARTIFACT_RETRY, ARTIFACT_UNSEEN, "503"},
         {"HTTP/1.1 500 X\r\nContent-Length: 0\r\n\r\n", ARTIFACT_RETRY, ARTIFACT_UNSEEN, "500"},
-        {"HTTP/1.1 200 X\r\nContent-Length: 9\r\n\r\n{}", ARTIFACT_RETRY, ARTIFACT_UNSEEN, "cut"},
+        {"HTTP/1.1 200 X\r\nContent-Length: 9\r\n\r\n{}", ARTIFACT_RETRY, ARTIFACT_UNSEEN,
+         "truncated"},
         {"HTTP/1.1 200 X\r\nContent-Length: 6\r\n\r\n<html>", ARTIFACT_RETRY, ARTIFACT_UNSEEN,
-         "no JSON"},
+         "not a JSON"},
         {"HTTP/1.1 200 X\r\nContent-Length: 13\r\n\r\n{\"error\":\"x\"}", ARTIFACT_RETRY,
          ARTIFACT_UNSEEN, "an error"},
         {"HTTP/1.1 200 X\r\nContent-Length: 16\r\n\r\n{\"is_dark\":true}", ARTIFACT_PARKED,
@@ -384,7 +385,7 @@ static const struct {
     {503, SLOW("total_tasks_queued exceeds global_limit"), ARTIFACT_RETRY, ARTIFACT_FAR_END, 600000,
      "the Archive is overloaded"},
     {503, SLOW("accesskey_tasks_queued exceeds rationed amount"), ARTIFACT_RETRY, ARTIFACT_KEYS,
-     600000, "the account"},
+     600000, "the account has too many"},
     {503, SLOW("bucket_tasks_queued exceeds bucket_limit amount"), ARTIFACT_RETRY, ARTIFACT_ITEM,
      600000, "the item has too many"},
     {503, SLOW("simulated error"), ARTIFACT_RETRY, ARTIFACT_FAR_END, 600000, "unrecognized"},
@@ -421,7 +422,8 @@ static const struct {
     {409, XML("OperationAborted", "", ""), ARTIFACT_RETRY, ARTIFACT_THIS, 0, "being changed"},
     {409, XML("BucketAlreadyExists", "", ""), ARTIFACT_RETRY, ARTIFACT_THIS, 0,
      "was created concurrently"},
-    {411, XML("MissingContentLength", "", ""), ARTIFACT_PARKED, ARTIFACT_THIS, 0, "length"},
+    {411, XML("MissingContentLength", "", ""), ARTIFACT_PARKED, ARTIFACT_THIS, 0,
+     "requires Content-Length"},
     {418, "", ARTIFACT_RETRY, ARTIFACT_THIS, 0, "418"},
     {204, "", ARTIFACT_RETRY, ARTIFACT_THIS, 0, "204"},
 };
@@ -759,7 +761,7 @@ static void test_rations(void **state)
         w->fake->limit = unknown[i];
         do_send(w, ARTIFACT_RETRY);
         assert_int_equal(w->v.scope, ARTIFACT_FAR_END);
-        assert_non_null(strstr(w->v.text, "not known"));
+        assert_non_null(strstr(w->v.text, "cannot tell"));
     }
     assert_int_equal(w->fake->puts, 0);
     assert_int_equal(w->fake->looks, 0);

@@ -498,7 +498,7 @@ static void test_projects_refused(void **state)
     engine.open = false;
     (void)snprintf(engine.closed_reason, sizeof engine.closed_reason, "it is \"open\"");
     project_refused("SELECT secret", "HTTP/1.1 503 Service Unavailable");
-    has(buf_slice(&wire.out), "queries of projects are closed: it is \"open\"");
+    has(buf_slice(&wire.out), "project queries are disabled: it is \"open\"");
     assert_string_equal(ran, "");
 }
 

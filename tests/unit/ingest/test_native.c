@@ -166,8 +166,10 @@ static const struct {
     {"{\"event\":\"x\",\"timestamp\":\"2026-11-30\"}", ".timestamp must be a time like"},
     {"{\"event\":\"x\",\"timestamp\":\"2026-11-30T12:00:00\"}", ".timestamp must be a time like"},
     {"{\"event\":\"x\",\"timestamp\":\"2026-02-30T12:00:00Z\"}", ".timestamp must be a time like"},
-    {"{\"event\":\"x\",\"timestamp\":\"1899-12-31T23:59:59Z\"}", "in the years 1900 to 2299"},
-    {"{\"event\":\"x\",\"timestamp\":\"2300-01-01T00:00:00Z\"}", "in the years 1900 to 2299"},
+    {"{\"event\":\"x\",\"timestamp\":\"1899-12-31T23:59:59Z\"}",
+     ".timestamp must be in the years 1900 to 2299"},
+    {"{\"event\":\"x\",\"timestamp\":\"2300-01-01T00:00:00Z\"}",
+     ".timestamp must be in the years 1900 to 2299"},
     {"{\"event\":\"x\",\"properties\":null}", ".properties must be an object"},
     {"{\"event\":\"x\",\"properties\":[]}", ".properties must be an object"},
     {"{\"event\":\"x\",\"context\":\"x\"}", ".context must be an object"},
@@ -191,9 +193,7 @@ static void test_refused_events(void **state)
             expect_code(f, "", buf_slice(&body), ERR_INVALID_EVENT, bad_events[i].says);
             (void)snprintf(place, sizeof place, "events[%u]%c", index,
                            bad_events[i].says[0] == '.' ? '.' : ' ');
-            if (bad_events[i].says[0] != 'o') {
-                assert_memory_equal(f->e.text, place, strlen(place));
-            }
+            assert_memory_equal(f->e.text, place, strlen(place));
             assert_true(f->b.has_bad_index);
             assert_int_equal(f->b.bad_index, index);
         }

@@ -152,8 +152,8 @@ static void test_texts_that_are_none(void **state)
     refuse("[]", "lacks fields");
     refuse("{}", "lacks fields");
     refuse_with(m, "{", "{\"more\":1,", "more");
-    refuse_with(m, "\"v\":1", "\"v\":1,\"v\":1", "member v");
-    refuse_with(m, "\"v\":1", "\"v\":2", "member v");
+    refuse_with(m, "\"v\":1", "\"v\":1,\"v\":1", "field v");
+    refuse_with(m, "\"v\":1", "\"v\":2", "field v");
     refuse_with(m, "tallyman/head", "tallyman/tail", "type");
     refuse_with(m, ":12345", ":9007199254740992", "count");
     refuse_with(m, ":12345", ":0", "contradict");

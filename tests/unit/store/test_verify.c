@@ -105,10 +105,10 @@ static const struct {
     {"UPDATE receipts_recent SET project = 2 WHERE event_id = 6; UPDATE project_counters SET"
      " receipts = receipts + CASE project WHEN 2 THEN 1 ELSE -1 END",
      "event 6: no receipt has its id\n"
-     "recent receipt of event 6: the queued event of that id is another one"},
+     "recent receipt of event 6: the queued event with that id is different"},
     {"UPDATE receipts SET uuid = zeroblob(16) WHERE event_id = 2",
      "event 2: no receipt has its id\n"
-     "receipt of event 2: the queued event of that id is another one"},
+     "receipt of event 2: the queued event with that id is different"},
     {"INSERT INTO receipts VALUES(1, (SELECT uuid FROM receipts_recent WHERE event_id = 5), 3)",
      "recent receipt of event 5: an older receipt of the same uuid has another id"},
     {"INSERT INTO receipts_recent VALUES(7, 1, (SELECT uuid FROM receipts_recent WHERE"
@@ -145,7 +145,7 @@ static const struct {
     {"UPDATE project_counters SET rejected = 1 WHERE project = 1",
      "project 1: rejected is 1, but 2 are kept"},
     {"DELETE FROM project_counters WHERE project = 2", "project 2 has no counters"},
-    {"INSERT INTO project_counters(project) VALUES(77)", "counters of 1 projects that are none"},
+    {"INSERT INTO project_counters(project) VALUES(77)", "counters exist for 1 unknown projects"},
     {"UPDATE meta SET value = 6", "event 6: the next id is 6\n"
                                   "recent receipt of event 6: the next id is 6"},
     {"INSERT INTO receipts VALUES(1, randomblob(16), 1000); UPDATE project_counters SET receipts ="
@@ -166,28 +166,27 @@ static const struct {
     {"INSERT INTO artifact_projects VALUES(9, 'directory', '/x', '{}')",
      "artifact destination of project 9: there is no project 9"},
     {"INSERT INTO artifact_projects VALUES(1, 'odd', '/x', '{}')",
-     "artifact destination of project 1: artifacts.sink: there are \"directory\","
-     " \"internet_archive\" and \"s3\""},
+     "artifact destination of project 1: artifacts.sink: it must be \"directory\","
+     " \"internet_archive\" or \"s3\""},
     {"INSERT INTO artifact_projects VALUES(1, 'directory', 'x', '{}')",
-     "artifact destination of project 1: artifacts.directory: it is an absolute path"},
+     "artifact destination of project 1: artifacts.directory: it must be an absolute path"},
     {"INSERT INTO artifact_projects VALUES(1, 'directory', '/x', '{ }')",
-     "artifact destination of project 1: artifacts: its settings are not as they are written"},
+     "artifact destination of project 1: artifacts: the stored settings are malformed"},
     {"INSERT INTO artifact_projects VALUES(1, 'directory', '/x', '{\"identifier\":\"same\"}')",
-     "artifact destination of project 1: artifacts.identifier: it or remote_name must hold"
-     " {{OBJECT_ID}}, {{PACKAGE_ID}} or {{PACKAGE_ID_SHORT}}, or files would meet under one name"},
+     "artifact destination of project 1: artifacts.identifier: it or remote_name must contain "
+     "{{OBJECT_ID}}, {{PACKAGE_ID}} or {{PACKAGE_ID_SHORT}}, or file names would collide"},
     {"INSERT INTO artifact_projects VALUES(1, 'directory', '/x', '{\"identifier\":')",
      "artifact destination of project 1: artifacts: it must be an object"},
     {"UPDATE keys SET hash = x'00' WHERE id = 1", "key 1: its hash has 1 bytes"},
     {"UPDATE keys SET kind = 'odd' WHERE id = 1", "key 1: no such kind"},
     {"UPDATE keys SET text = NULL WHERE id = 1", "key 1: only public keys are kept in clear"},
     {"UPDATE keys SET text = 'tms_x' WHERE id = 3", "key 3: only public keys are kept in clear"},
-    {"UPDATE keys SET text = 'tmc_other' WHERE id = 1", "key 1: its hash is not that of its text"},
-    {"DROP TRIGGER events_removed",
-     "schema: trigger events_removed is missing or not as it should be"},
-    {"DROP INDEX keys_project", "schema: index keys_project is missing or not as it should be"},
-    {"CREATE TABLE zoo(x)", "schema: table zoo is not ours"},
-    {"PRAGMA user_version=999", "schema version 999; this program knows 1 to 6"},
-    {"PRAGMA user_version=0", "schema version 0; this program knows 1 to 6"},
+    {"UPDATE keys SET text = 'tmc_other' WHERE id = 1", "key 1: its hash does not match its text"},
+    {"DROP TRIGGER events_removed", "schema: trigger events_removed is missing or different"},
+    {"DROP INDEX keys_project", "schema: index keys_project is missing or different"},
+    {"CREATE TABLE zoo(x)", "schema: table zoo is unexpected"},
+    {"PRAGMA user_version=999", "schema version 999; this program supports 1 to 6"},
+    {"PRAGMA user_version=0", "schema version 0; this program supports 1 to 6"},
     {"PRAGMA application_id=7", "tallyman.sqlite is another program's database"},
 };
 
@@ -324,10 +323,10 @@ static void cut_short(void **state)
     fixture_path(f, "-wal", wal);
     fixture_write(wal, "something", 9);
     fixture_verified(f);
-    fixture_same_lines(f->told, "tallyman.sqlite is empty, but there is a WAL beside it");
+    fixture_same_lines(f->told, "tallyman.sqlite is empty, but its WAL file exists");
     fixture_remove(f, "");
     fixture_verified(f);
-    fixture_same_lines(f->told, "tallyman.sqlite is missing, but there is a WAL beside it");
+    fixture_same_lines(f->told, "tallyman.sqlite is missing, but its WAL file exists");
 }
 
 static void rollback_journals(void **state)
@@ -344,7 +343,7 @@ static void rollback_journals(void **state)
     fixture_verified(f);
     assert_false(f->result.absent);
     fixture_same_lines(f->told, "tallyman.sqlite-journal is a rollback journal that must be played "
-                                "back; a start does that");
+                                "back; start the server to do so");
     head[0] = 0; /* ended: nothing to play back */
     fixture_write(path, head, sizeof head);
     fixture_verified(f);
