@@ -17,7 +17,7 @@ static const struct project *find_project(struct manage *m, struct slice name)
     return m->store == NULL ? NULL : control_project(store_control(m->store), name);
 }
 
-int call_authorize(struct manage *m, const struct operation *op, const struct caller *caller,
+int call_authorize(struct manage *m, const struct operation *op, struct caller *caller,
                    struct slice project, struct err *e)
 {
     bool local = caller->kind == CALLER_SOCKET;
@@ -30,10 +30,31 @@ int call_authorize(struct manage *m, const struct operation *op, const struct ca
         !(local && (op->flags & OPERATION_WITHOUT_STORE) != 0)) {
         return err_set(e, ERR_NO_SPACE, "%s", local ? m->store_cause : NO_SPACE_MESSAGE);
     }
+    auth_select_grant(m->store, caller, find_project(m, project), op->scopes);
     if (op->access == ACCESS_PROJECT) {
         return auth_check_project(caller, find_project(m, project), op->scopes, e);
     }
     return auth_check_scopes(caller, op->scopes, e);
+}
+
+/* Outside PROJECT_PATH, a query parameter can name the project whose grant applies. */
+static struct slice project_of(const struct operation *op, const struct call_request *request,
+                               char name[PROJECT_NAME_MAX + 1])
+{
+    bool in_query = op->access == ACCESS_FILTERED;
+    struct slice object = in_query ? request->query : request->path;
+    struct slice member = in_query ? SLICE("project") : SLICE("id");
+    bool named = object.len != 0 && json_member_text(object, member, name, PROJECT_NAME_MAX + 1);
+
+    return named ? slice_cstr(name) : SLICE("");
+}
+
+int call_authorize_request(struct manage *m, const struct operation *op,
+                           struct call_request *request, struct err *e)
+{
+    char name[PROJECT_NAME_MAX + 1];
+
+    return call_authorize(m, op, &request->caller, project_of(op, request, name), e);
 }
 
 static const char *public_message(struct call_result *result, const struct err *e)
@@ -211,17 +232,13 @@ void call_start(struct manage *m, const struct operation *op, const struct call_
     call->out = &call->result.body;
     call->details = &call->error_members;
     call->status = op->status;
-    if (request->path.len == 0 ||
-        !json_member_text(request->path, SLICE("id"), project, sizeof project)) {
-        project[0] = '\0';
-    }
-    if (call_authorize(m, op, call->caller, slice_cstr(project), &e) != 0) {
+    if (call_authorize_request(m, op, &call->request, &e) != 0) {
         call->result.message = e.text;
         finish(call, e.code, &e);
         return;
     }
     if (op->access == ACCESS_PROJECT) {
-        call->project = control_project(store_control(m->store), slice_cstr(project))->id;
+        call->project = find_project(m, project_of(op, request, project))->id;
     }
     jw_object(call->out, NULL);
     int r = call_read_inputs(call, &e);

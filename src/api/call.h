@@ -63,8 +63,11 @@ struct call {
 
 /* ---- for transports ---- */
 /* 0 if the caller may run the operation on the named project. e->text is safe to show. */
-int call_authorize(struct manage *m, const struct operation *op, const struct caller *caller,
+int call_authorize(struct manage *m, const struct operation *op, struct caller *caller,
                    struct slice project, struct err *e) MUST_CHECK;
+/* The same for the request's caller and project. Both select the grant of an access token. */
+int call_authorize_request(struct manage *m, const struct operation *op,
+                           struct call_request *request, struct err *e) MUST_CHECK;
 /* Authorizes, validates and runs the phases. The slices must stay valid until done runs. */
 void call_start(struct manage *m, const struct operation *op, const struct call_request *request);
 int call_read_inputs(struct call *call, struct err *e) MUST_CHECK;

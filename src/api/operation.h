@@ -104,6 +104,7 @@ extern const struct field project_field;
 
 bool operation_takes(const struct operation *op, enum field_place in);
 bool operation_has_body(const struct operation *op);
+size_t operation_body_limit(const struct operation *op);
 const char *operation_method_name(const struct operation *op);
 bool field_is_required(const struct field *f);
 /* Appends the JSON Schema of an object with those fields that are in the given place. */

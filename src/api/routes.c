@@ -6,9 +6,8 @@
 #include <strings.h>
 
 #include "api/api.h"
+#include "auth/oauth.h"
 #include "base/ensure.h"
-
-#define BODY_BYTES_DEFAULT (64u << 10)
 
 struct stream {
     struct buf body;
@@ -43,9 +42,7 @@ static void respond(void *ctx, struct call_result *result)
     if (result->header_value != NULL) {
         http_add_header(req, result->header, slice_cstr(result->header_value));
     }
-    if (result->code == ERR_UNAUTHORIZED) {
-        http_add_header(req, "WWW-Authenticate", SLICE("Bearer"));
-    }
+    oauth_add_error_headers(req, result->code);
     if (result->code != 0) {
         http_answer_error(req, result->code, result->message, buf_slice(&result->body));
         return;
@@ -71,6 +68,9 @@ static int authorize(const struct operation_route *route, struct http_request *r
     bool identified = auth_caller(route->m->store, req, caller, &unidentified) == 0;
     int r = call_authorize(route->m, route->op, caller, project, e);
 
+    if (r == ERR_INSUFFICIENT_SCOPE) {
+        oauth_add_scope_challenge(req, caller, route->op->scopes);
+    }
     if (r == ERR_FORBIDDEN && !identified) {
         *e = unidentified;
         return e->code;
@@ -219,7 +219,7 @@ static void make_pattern(struct operation_route *route)
 struct http_route operation_http_route(struct operation_route *route)
 {
     const struct operation *op = route->op;
-    size_t body_max = op->body_bytes_max != 0 ? op->body_bytes_max : BODY_BYTES_DEFAULT;
+    size_t body_max = operation_body_limit(op);
 
     check_declaration(op);
     make_pattern(route);

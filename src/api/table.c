@@ -6,6 +6,7 @@
 #define RESOURCES(X) \
     X(projects) \
     X(keys) \
+    X(grants) \
     X(query) \
     X(discovery) \
     X(rejected) \
@@ -75,6 +76,11 @@ bool operation_takes(const struct operation *op, enum field_place in)
 bool operation_has_body(const struct operation *op)
 {
     return (op->method & (HTTP_POST | HTTP_PUT | HTTP_PATCH)) != 0;
+}
+
+size_t operation_body_limit(const struct operation *op)
+{
+    return op->body_bytes_max != 0 ? op->body_bytes_max : 64u << 10;
 }
 
 const char *operation_method_name(const struct operation *op)

@@ -4,6 +4,7 @@
 #ifndef AUTH_CALLER_H
 #define AUTH_CALLER_H
 
+#include "base/hash.h"
 #include "http/http.h"
 #include "store/control.h"
 
@@ -16,28 +17,56 @@ struct caller {
     uint64_t session; /* the console session that stands for the credential, or 0 */
     char project_name[PROJECT_NAME_MAX + 1];
     char name[KEY_NAME_MAX + 1];
+    /* Zero without an OAuth access token. With one, the kind is CALLER_KEY and the members above
+     * describe one of the subject's grants, limited to the token's scopes. */
+    struct {
+        uint8_t identity[SHA256_LEN];
+        int64_t expires_ms;
+        unsigned scopes;  /* as the token names them */
+        unsigned granted; /* the grant's scopes, including implied ones */
+    } token;
 };
 
-/* Returns 0, or ERR_UNAUTHORIZED with an anonymous caller. store is NULL until it is open. */
+/* Returns 0, or an error and an anonymous caller: ERR_UNAUTHORIZED, another error of oauth_verify,
+ * or ERR_FORBIDDEN for a subject without grants. store is NULL until it is open. */
 int auth_caller(struct store *store, const struct http_request *req, struct caller *out,
                 struct err *e) MUST_CHECK;
+/* The same, but ignores console sessions. */
+int auth_bearer_caller(struct store *store, const struct http_request *req, struct caller *out,
+                       struct err *e) MUST_CHECK;
+/* Call before the checks below. Switches an access token's caller to the grant that best provides
+ * one of the scopes in the project, or in any project if it is NULL. Others are unchanged. */
+void auth_select_grant(struct store *store, struct caller *caller, const struct project *project,
+                       unsigned scopes);
+/* For filtering lists: auth_select_grant and auth_check_project on a copy of the caller. */
+bool auth_allows(struct store *store, const struct caller *caller, const struct project *project,
+                 unsigned scopes);
 /* False, with *out unchanged, unless the token is a valid service key. */
 bool auth_service_key(struct store *store, struct slice token, struct caller *out);
-/* False once the caller's credential has been revoked. */
+/* False once the caller's credential has been revoked or has expired. */
 bool auth_is_current(struct store *store, const struct caller *caller);
 /* Requires one of the scopes in a project, which is NULL if it does not exist. Returns 0,
- * ERR_FORBIDDEN, or ERR_NOT_FOUND, which only instance administrators get. */
+ * an error of auth_check_scopes, or ERR_NOT_FOUND, which only instance administrators get. */
 int auth_check_project(const struct caller *caller, const struct project *project, unsigned scopes,
                        struct err *e) MUST_CHECK;
-/* Requires one of the scopes. Returns 0 or ERR_FORBIDDEN. */
+/* Requires one of the scopes. Returns 0, ERR_FORBIDDEN, or ERR_INSUFFICIENT_SCOPE if it is granted
+ * but the access token lacks it. */
 int auth_check_scopes(const struct caller *caller, unsigned scopes, struct err *e) MUST_CHECK;
-/* The callback for http_config.authorize. ctx is a `struct store **`. */
+/* The callbacks http_config.authorize and .explain. ctx is a `struct store **`. */
 bool auth_opens_route(void *ctx, const struct http_request *req, enum http_auth auth);
+void auth_explain_refusal(void *ctx, struct http_request *req, enum http_auth auth, struct err *e);
 
 /* True if the caller has at least one of the scopes. Any thread. */
 static inline bool caller_has(const struct caller *caller, unsigned scopes)
 {
     return (caller->scopes & scopes) != 0;
+}
+
+/* The same, but also counts granted scopes that the access token lacks. Use it to decide which
+ * projects a caller reaches, never what it may do there. */
+static inline bool caller_is_granted(const struct caller *caller, unsigned scopes)
+{
+    return ((caller->scopes | caller->token.granted) & scopes) != 0;
 }
 
 #endif

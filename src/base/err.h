@@ -62,6 +62,7 @@
     X(QUEUE_FULL, "queue_full", 503, true, LOG_WARN)                                           \
     X(STORE_POISONED, "store_poisoned", 503, true, LOG_ERROR)                                  \
     X(STORE_BUSY, "store_busy", 503, true, LOG_WARN)                                           \
+    X(ISSUER_UNAVAILABLE, "issuer_unavailable", 503, true, LOG_INFO)                           \
     X(ENGINE_UNAVAILABLE, "engine_unavailable", 503, true, LOG_INFO)                           \
     /* answers of the artifact door; on /files/ as ERR_ and the name in capitals (tus.md 6) */ \
     X(INVALID_SIZE, "invalid_size", 400, false, LOG_DEBUG)                                     \

@@ -31,6 +31,11 @@ static const char *const lines[] = {
     "key create --instance --name auditor --scopes history:read",
     "key list shop",
     "key revoke shop 3",
+    "grant add analyst --subject user-17 --project shop --scopes query:read",
+    "grant list",
+    "grant remove 4",
+    "mcp --data /srv/tallyman",
+    "mcp --write --url https://tallyman.example.com --token-file agent.key",
 
     "Analytics queries:",
     "query --project shop \"select count() from events\"",

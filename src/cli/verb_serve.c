@@ -14,7 +14,7 @@
 
 #include "api/manage.h"
 #include "api/operations/activity.h"
-#include "auth/caller.h"
+#include "auth/oauth.h"
 #include "auth/origin.h"
 #include "backup/backup.h"
 #include "backup/data_loss.h"
@@ -27,6 +27,7 @@
 #include "ingest/capture/capture.h"
 #include "ingest/history/history.h"
 #include "journal/journal.h"
+#include "mcp/endpoint.h"
 #include "os/os.h"
 #include "os/owner.h"
 #include "server/project_cleanup.h"
@@ -197,13 +198,18 @@ static int make_routes(struct serve *sv, struct err *e)
 {
     size_t events = HISTORY_ROUTES + capture_route_count();
     sv->route_count = events + artifact_route_count();
-    sv->routes = calloc(sv->route_count + MANAGE_ROUTES_MAX + CONSOLE_ROUTES, sizeof *sv->routes);
+    const struct http_route access[] = {mcp_route(&sv->manage), oauth_metadata_route()};
+    size_t access_count = sizeof access / sizeof *access;
+    sv->routes = calloc(sv->route_count + access_count + MANAGE_ROUTES_MAX + CONSOLE_ROUTES,
+                        sizeof *sv->routes);
     if (sv->routes == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the routes");
     }
     history_routes(sv->history, sv->routes);
     capture_routes(sv->capture, sv->routes + HISTORY_ROUTES);
     artifact_routes(sv->artifacts.door, sv->routes + events);
+    memcpy(sv->routes + sv->route_count, access, sizeof access);
+    sv->route_count += access_count;
     sv->route_count += manage_routes(&sv->manage, sv->routes + sv->route_count);
     console_routes(sv->routes + sv->route_count);
     sv->route_count += CONSOLE_ROUTES;
@@ -223,6 +229,7 @@ static int make_server(struct serve *sv, const struct config *c, struct err *e)
                              .route_count = sv->route_count,
                              .hooks = {on_turn, on_tick, on_stopping, sv},
                              .authorize = auth_opens_route,
+                             .explain = auth_explain_refusal,
                              .authorize_ctx = &sv->store,
                              .handle_signals = true};
     sv->server = http_new(&hc, e);
@@ -401,6 +408,12 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
     if (r == 0) {
         r = listen_all(sv, c, e);
     }
+    if (r == 0) {
+        r = oauth_start(&(struct oauth_options){c->oauth_issuer, c->oauth_jwks_url,
+                                                c->oauth_audience_api, c->oauth_audience_mcp,
+                                                c->oauth_mcp_scopes},
+                        e);
+    }
     if (r == 0 && sv->store != NULL) {
         r = start_delivery(sv, e);
     }
@@ -439,6 +452,7 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
     if (sv->history != NULL) {
         history_free(sv->history);
     }
+    oauth_stop();
     capture_free(sv->capture);
     artifacts_close(&sv->artifacts);
     free(sv->routes);

@@ -183,6 +183,9 @@ static struct curl_slist *make_headers(struct client *c, const struct client_req
     bool ok = !line.failed && client_add_header(&list, line.ptr);
     ok = ok && (!req->post || client_add_header(&list, "Content-Type: application/json"));
     ok = ok && (c->authorization.len == 0 || client_add_header(&list, c->authorization.ptr));
+    for (size_t i = 0; ok && req->headers != NULL && req->headers[i] != NULL; i++) {
+        ok = client_add_header(&list, req->headers[i]);
+    }
     buf_free(&line);
     if (!ok) {
         client_free_headers(list);

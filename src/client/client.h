@@ -63,14 +63,17 @@ struct client_target {
 /* Makes a client; connects to nothing yet. ERR_USAGE (URL, token, socket path, with the option's
  * name), ERR_NO_MEMORY. */
 int client_open(struct client **out, const struct client_target *target, struct err *e) MUST_CHECK;
+/* A client for another thread. It does not reread the token, which may have come from a pipe. */
+int client_copy(struct client **out, const struct client *from, struct err *e) MUST_CHECK;
 void client_close(struct client *c); /* NULL is fine */
 
 struct client_request {
-    const char *path;   /* "/v1/events" */
-    const char *query;  /* encoded, without '?'; NULL or "": none */
-    const char *accept; /* NULL: application/json */
-    bool post;          /* with body, as application/json; else GET */
-    const char *method; /* NULL: POST or GET */
+    const char *path;           /* "/v1/events" */
+    const char *query;          /* encoded, without '?'; NULL or "": none */
+    const char *accept;         /* NULL: application/json */
+    bool post;                  /* with body, as application/json; else GET */
+    const char *method;         /* NULL: POST or GET */
+    const char *const *headers; /* optional extra lines; ends with NULL */
     struct slice body;
     bool repeatable; /* may be sent again after a lost connection: the server knows repeats, or it
                         only reads */

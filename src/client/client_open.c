@@ -178,6 +178,29 @@ int client_open(struct client **out, const struct client_target *target, struct 
     return 0;
 }
 
+int client_copy(struct client **out, const struct client *from, struct err *e)
+{
+    struct client *c = malloc(sizeof *c);
+
+    if (c == NULL) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory");
+    }
+    *c = *from;
+    c->curl = curl_easy_init();
+    c->socket_path = from->socket_path != NULL ? strdup(from->socket_path) : NULL;
+    c->base = strdup(from->base);
+    c->where = strdup(from->where);
+    c->authorization = (struct buf){0};
+    buf_put_slice(&c->authorization, buf_slice(&from->authorization));
+    if (c->curl == NULL || c->base == NULL || c->where == NULL || c->authorization.failed ||
+        (c->socket_path == NULL && from->socket_path != NULL)) {
+        client_close(c);
+        return err_set(e, ERR_NO_MEMORY, "out of memory");
+    }
+    *out = c;
+    return 0;
+}
+
 void client_close(struct client *c)
 {
     if (c == NULL) {

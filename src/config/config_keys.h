@@ -133,6 +133,20 @@
       "http(s) URL that receipts name, for ever; empty: http://LISTEN on loopback")                \
     X(PUBLIC_URL, public_url, TEXT, "", 0, 1000, "public-url", "TALLYMAN_PUBLIC_URL",              \
       "http(s) URL before the path of Location; empty: the path alone")                            \
+    X(OAUTH_ISSUER, oauth_issuer, TEXT, "", 0, 512, "oauth-issuer", "TALLYMAN_OAUTH_ISSUER",       \
+      "URL of the OAuth issuer whose access tokens are accepted; empty: OAuth is off")             \
+    X(OAUTH_JWKS_URL, oauth_jwks_url, TEXT, "", 0, 1000, "oauth-jwks-url",                         \
+      "TALLYMAN_OAUTH_JWKS_URL",                                                                   \
+      "URL of the issuer's signing keys; empty: taken from its metadata")                          \
+    X(OAUTH_AUDIENCE_API, oauth_audience_api, TEXT, "", 0, 512, "oauth-audience-api",              \
+      "TALLYMAN_OAUTH_AUDIENCE_API",                                                               \
+      "audience of API access tokens; empty: the server's origin and /api")                        \
+    X(OAUTH_AUDIENCE_MCP, oauth_audience_mcp, TEXT, "", 0, 512, "oauth-audience-mcp",              \
+      "TALLYMAN_OAUTH_AUDIENCE_MCP",                                                               \
+      "audience of MCP access tokens; empty: the server's origin and /mcp")                        \
+    X(OAUTH_MCP_SCOPES, oauth_mcp_scopes, TEXT, "", 0, 255, "oauth-mcp-scopes",                    \
+      "TALLYMAN_OAUTH_MCP_SCOPES",                                                                 \
+      "scopes that MCP clients request in addition to the read scopes")                            \
     X(ARCHIVE_S3_URL, archive_s3_url, TEXT, "https://s3.us.archive.org", 1, 1000,                  \
       "archive-s3-url", "TALLYMAN_ARCHIVE_S3_URL",                                                 \
       "where files for the Internet Archive go; http: to loopback only")                           \

@@ -90,6 +90,20 @@ static bool has_body(const struct http_request *req)
     return req->head.chunked || req->head.length != 0;
 }
 
+static void refuse_credential(struct http_request *req)
+{
+    const struct http_config *config = &req->server->config;
+    struct err e = {0};
+
+    (void)err_set(&e, ERR_UNAUTHORIZED, "%s", message_of(ERR_UNAUTHORIZED));
+    if (config->explain != NULL) {
+        config->explain(config->authorize_ctx, req, req->auth, &e);
+    } else {
+        http_add_header(req, "WWW-Authenticate", SLICE("Bearer"));
+    }
+    http_answer_error(req, e.code, e.text, (struct slice){0});
+}
+
 void http_conn_hand_out(struct http_conn *c, struct http_request *req)
 {
     req->body_due = req->route->takes_body && has_body(req);
@@ -101,8 +115,7 @@ void http_conn_hand_out(struct http_conn *c, struct http_request *req)
     req->handed = true;
     http_request_count_bytes(req);
     if (http_is_revoked(req)) { /* while the body arrived */
-        http_add_header(req, "WWW-Authenticate", SLICE("Bearer"));
-        http_answer_error(req, ERR_UNAUTHORIZED, message_of(ERR_UNAUTHORIZED), (struct slice){0});
+        refuse_credential(req);
         return;
     }
     req->route->on_request(req->route->ctx, req);
@@ -187,10 +200,11 @@ static void refuse_by_route(struct http_conn *c, struct http_request *req, int c
         req->out.failed = req->out.failed || text.failed;
         buf_free(&text);
     }
-    if (code == ERR_UNAUTHORIZED) {
-        http_add_header(req, "WWW-Authenticate", SLICE("Bearer"));
-    }
     leave_body(c, req);
+    if (code == ERR_UNAUTHORIZED) {
+        refuse_credential(req);
+        return;
+    }
     http_answer_error(req, code, message_of(code), (struct slice){0});
 }
 

@@ -58,7 +58,8 @@ struct http_request {
     struct buf extra; /* header lines for the answer to come */
     struct arena arena;
     enum http_method method;
-    uint64_t reserved; /* of the body budget */
+    enum http_auth auth; /* of the path, also when the request was refused */
+    uint64_t reserved;   /* of the body budget */
     void *user;
     size_t queued_bytes; /* its share of conn->queued_bytes */
     bool unix_socket;
@@ -233,8 +234,6 @@ void http_cors_preflight(struct http_request *req, unsigned methods);
  * of methods of the path for ERR_METHOD_NOT_ALLOWED and for a preflight (a route with cors and
  * OPTIONS). */
 int http_route_find(struct http_request *req, unsigned *allow) MUST_CHECK;
-/* True if the credential that opened the route no longer does. */
-bool http_is_revoked(const struct http_request *req);
 enum http_method http_method_of(struct slice token);
 void http_allow_text(unsigned methods, struct buf *out);
 bool http_host_is_loopback(struct slice host);

@@ -139,6 +139,8 @@ struct http_config {
     /* Optional. True if the request's credential opens a route that the rules of its class would
      * refuse. Called after the headers and again after the body. */
     bool (*authorize)(void *ctx, const struct http_request *req, enum http_auth auth);
+    /* Optional. Adds the headers of a refusal, and may replace *e, which is ERR_UNAUTHORIZED. */
+    void (*explain)(void *ctx, struct http_request *req, enum http_auth auth, struct err *e);
     void *authorize_ctx;
     bool handle_signals; /* SIGINT, SIGTERM, SIGHUP stop the server; SIGPIPE is ignored always */
 };
@@ -200,6 +202,8 @@ struct http_server *http_server_of(const struct http_request *req);
 /* The door's own pointer, NULL at first. */
 void http_set_user(struct http_request *req, void *user);
 void *http_user(const struct http_request *req);
+/* True if the credential that http_config.authorize admitted no longer opens the route. */
+bool http_is_revoked(const struct http_request *req);
 bool http_answered(const struct http_request *req);
 /* Takes n more bytes of the body budget for this request, given back when it is answered. false:
  * not to be had now. */

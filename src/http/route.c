@@ -224,6 +224,7 @@ int http_route_find(struct http_request *req, unsigned *allow)
         f.of_path = f.of_method;
     }
     enum http_auth auth = f.of_path != NULL ? f.of_path->auth : HTTP_AUTH_TOKEN;
+    req->auth = auth;
     req->revocable = auth == HTTP_AUTH_LOCAL || !may_ask(req, auth);
     if (req->revocable && !is_authorized(req, auth)) {
         return ERR_UNAUTHORIZED;

@@ -1,5 +1,5 @@
 /* The server may write below its data directory and nowhere else, start nothing, listen where it is
- * told to, and open TCP connections to the one ClickHouse that is named, if one is. It reads its
+ * told to, and open TCP connections to the configured ClickHouse and OAuth issuer. It reads its
  * data, and what libraries read. Its children live outside: `tallyman deliver` writes to
  * directories that are named while it runs, and the engine has rules of its own; each lays on what
  * it can bear (verb_deliver.c, tallyman_engine.c).
@@ -60,6 +60,11 @@ static void fill(struct sandbox *s, const struct config *c, char parent[PATH_BYT
     if (c->clickhouse_url[0] != '\0') {
         s->connect[s->connects++] = net_url_port(c->clickhouse_url);
         s->connect[s->connects++] = PORT_DNS; /* long answers of a resolver come by TCP */
+    }
+    if (c->oauth_issuer[0] != '\0') {
+        s->connect[s->connects++] =
+            net_url_port(c->oauth_jwks_url[0] != '\0' ? c->oauth_jwks_url : c->oauth_issuer);
+        s->connect[s->connects++] = PORT_DNS;
     }
     if (c->outbound_proxy[0] != '\0') {
         s->connect[s->connects++] = net_url_port(c->outbound_proxy);

@@ -59,15 +59,15 @@ const char *scopes_text(unsigned scopes, const char *separator, char out[SCOPES_
 
 const char *key_kind_name(enum key_kind k)
 {
-    static const char *const names[] = {"capture", "segment", "service"};
+    static const char *const names[] = {"capture", "segment", "service", "grant"};
 
-    ensure(k <= KEY_SERVICE);
+    ensure(k <= KEY_GRANT);
     return names[k];
 }
 
 static bool kind_of(struct slice text, enum key_kind *out)
 {
-    for (int k = KEY_CAPTURE; k <= KEY_SERVICE; k++) {
+    for (int k = KEY_CAPTURE; k <= KEY_GRANT; k++) {
         if (slice_eq(text, slice_cstr(key_kind_name((enum key_kind)k)))) {
             *out = (enum key_kind)k;
             return true;
@@ -223,7 +223,9 @@ static int take_key(struct control_snapshot *c, struct sqlite3_stmt *st, struct 
     }
     memcpy(k->hash, hash.ptr, SHA256_LEN);
     r = take_text(k->key.name, sizeof k->key.name, db_column(st, 3), e);
-    if (r == 0) {
+    if (k->key.kind == KEY_GRANT) {
+        sha256_once(db_column(st, 5), k->hash);
+    } else if (r == 0) {
         r = take_text(k->key.text, sizeof k->key.text, db_column(st, 5), e);
     }
     c->key_count += r == 0;
@@ -415,7 +417,7 @@ const struct key *control_key(const struct control *c, struct slice text, const 
     at = slot_of(&c->now, hash);
     while (c->now.slot[at] != 0) {
         const struct control_key_entry *k = &c->now.key[c->now.slot[at] - 1];
-        if (memcmp(k->hash, hash, SHA256_LEN) == 0) {
+        if (k->key.kind != KEY_GRANT && memcmp(k->hash, hash, SHA256_LEN) == 0) {
             if (p != NULL) {
                 *p = control_project_by_id(c, k->key.project);
             }
@@ -424,6 +426,22 @@ const struct key *control_key(const struct control *c, struct slice text, const 
         at = (at + 1) & (c->now.slot_count - 1);
     }
     return NULL;
+}
+
+bool control_next_grant(const struct control *c, const uint8_t *identity, size_t *cursor,
+                        const struct key **out)
+{
+    for (;;) {
+        size_t at = (slot_of(&c->now, identity) + (*cursor)++) & (c->now.slot_count - 1);
+        if (c->now.slot[at] == 0) {
+            return false;
+        }
+        const struct control_key_entry *k = &c->now.key[c->now.slot[at] - 1];
+        if (k->key.kind == KEY_GRANT && memcmp(k->hash, identity, SHA256_LEN) == 0) {
+            *out = &k->key;
+            return true;
+        }
+    }
 }
 
 const struct project *control_project_at(const struct control *c, size_t i)

@@ -53,8 +53,9 @@ const char *scope_name(enum scope_index i);
 /* 0, or ERR_INVALID_KEY for an unknown name. */
 int scope_parse(struct slice text, unsigned *scopes, struct err *e) MUST_CHECK;
 
-enum key_kind { KEY_CAPTURE, KEY_SEGMENT, KEY_SERVICE };
-const char *key_kind_name(enum key_kind k); /* "capture", "segment", "service" */
+enum key_kind { KEY_CAPTURE, KEY_SEGMENT, KEY_SERVICE, KEY_GRANT /* see grants.h */ };
+const char *key_kind_name(enum key_kind k); /* "capture", "segment", "service", "grant" */
+bool control_is_key_name(struct slice name);
 
 #define PROJECT_NONE      0 /* the project of an instance key */
 #define PROJECT_NAME_MAX  63
@@ -105,6 +106,9 @@ bool control_takes_artifacts(const struct control *c, int64_t project);
 bool control_requires_checksum(const struct control *c, int64_t project);
 /* A valid (not revoked) key of any kind by its full text; *p (may be NULL) its project. */
 const struct key *control_key(const struct control *c, struct slice text, const struct project **p);
+/* Iterates the grants with a grant_identity, which control_key never finds. *cursor starts at 0. */
+bool control_next_grant(const struct control *c, const uint8_t *identity, size_t *cursor,
+                        const struct key **out);
 /* All in order of creation: at(0), at(1), ... NULL at the end. */
 const struct project *control_project_at(const struct control *c, size_t i);
 const struct key *control_key_at(const struct control *c, int64_t project, size_t i);

@@ -71,13 +71,18 @@ static int check_destination(const struct artifact_destination *d, struct slice 
     return r == 0 ? settings_check(&to, project, e) : r;
 }
 
+bool control_is_key_name(struct slice name)
+{
+    return name.len != 0 && name.len <= KEY_NAME_MAX && all_of(name, LOWER UPPER DIGITS "_.-");
+}
+
 static int check_key(int64_t project, enum key_kind kind, struct slice name, unsigned scopes,
                      struct err *e)
 {
     if (kind != KEY_CAPTURE && kind != KEY_SEGMENT && kind != KEY_SERVICE) {
         return err_set(e, ERR_INVALID_KEY, "a key's kind must be capture, segment or service");
     }
-    if (name.len == 0 || name.len > KEY_NAME_MAX || !all_of(name, LOWER UPPER DIGITS "_.-")) {
+    if (!control_is_key_name(name)) {
         return err_set(e, ERR_INVALID_KEY,
                        "a key's name must have 1 to %d characters of A-Z, a-z, 0-9, _, . and -",
                        KEY_NAME_MAX);
@@ -426,7 +431,7 @@ int control_revoke_key(struct store *s, int64_t project, int64_t key, int64_t no
     int64_t state, others;
     int r = number_of(s,
                       "SELECT CASE WHEN revoked_ms IS NOT NULL THEN 1 WHEN kind = 'capture' THEN 2"
-                      " ELSE 3 END FROM keys WHERE project = ?1 AND id = ?2",
+                      " ELSE 3 END FROM keys WHERE project = ?1 AND id = ?2 AND kind <> 'grant'",
                       project, key, 0, &state, e);
 
     ensure(s->in_job);

@@ -143,12 +143,15 @@ struct walk {
     " END FROM project_deletions d WHERE d.project > ?1 ORDER BY d.project LIMIT ?3"
 
 /* Instance keys belong to no project. */
-#define KEY_PROJECT \
-    "iif(k.project = 0 AND k.kind = 'service', NULL, " NO_PROJECT("k", "'key ' || k.id") ")"
+#define KEY_PROJECT                                                            \
+    "iif(k.project = 0 AND k.kind IN ('service', 'grant'), NULL, " NO_PROJECT( \
+        "k", "'key ' || k.id") ")"
 #define KEYS                                                                                       \
     "SELECT k.id, 1, " KEY_PROJECT                                                                 \
     ", CASE WHEN length(k.hash) <> 32 THEN 'key ' || k.id || ': its hash has ' || length(k.hash) " \
-    "|| ' bytes' WHEN k.kind NOT IN ('capture', 'segment', 'service') THEN 'key ' || k.id || ': "  \
+    "|| ' bytes' WHEN k.kind = 'grant' THEN iif(k.text LIKE '_% _%', NULL,"                        \
+    " 'grant ' || k.id || ': it has no issuer and subject')"                                       \
+    " WHEN k.kind NOT IN ('capture', 'segment', 'service') THEN 'key ' || k.id || ': "             \
     "no such kind' WHEN (k.text IS NULL) <> (k.kind = 'service') THEN 'key ' || k.id || ': only "  \
     "public keys are kept in clear' WHEN k.text IS NOT NULL AND sha256(k.text) <> k.hash THEN "    \
     "'key ' || k.id || ': its hash does not match its text' END FROM keys k WHERE k.id > ?1 "      \

@@ -311,7 +311,7 @@ static int get_artifact(struct call *call, struct err *e)
 static void put_result(struct call *call, struct slice json_id, struct delivery_look *views)
 {
     struct slice id = slice_of(json_id.ptr + 1, json_id.len - 2); /* a valid id has no escapes */
-    bool all = caller_has(call->caller, SCOPES_CROSS_PROJECT);
+    bool all = caller_is_granted(call->caller, SCOPES_CROSS_PROJECT);
     struct err e = {0};
 
     jw_object(call->out, NULL);

@@ -39,6 +39,9 @@ void manage_put_keys(struct call *call)
     for (size_t i = 0; control_key_at(c, call->project, i) != NULL; i++) {
         const struct key *k = control_key_at(c, call->project, i);
 
+        if (k->kind == KEY_GRANT) {
+            continue;
+        }
         jw_object(call->out, NULL);
         put_key(call->out, k, k->kind != KEY_SERVICE ? k->text : NULL);
         jw_end_object(call->out);

@@ -9,6 +9,7 @@
  * Segment's (client-wire.md 1), with a Retry-After. */
 #include <stdlib.h>
 
+#include "auth/oauth.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
@@ -63,13 +64,14 @@ void capture_refuse(struct http_request *req, enum capture_dialect dialect, int 
                     const char *text, struct slice extra)
 {
     const char *wait = wait_of(code);
-    bool bearer = dialect == CAPTURE_NATIVE || dialect == CAPTURE_POSTHOG_V1;
     metric_add(requests_of(dialect), 1);
     metric_add(METRIC_CAPTURE_REFUSED, 1);
     if (wait != NULL) {
         http_add_header(req, "Retry-After", slice_cstr(wait));
     }
-    if (code == ERR_UNAUTHORIZED && bearer) {
+    if (dialect == CAPTURE_NATIVE) {
+        oauth_add_error_headers(req, code);
+    } else if (code == ERR_UNAUTHORIZED && dialect == CAPTURE_POSTHOG_V1) {
         http_add_header(req, "WWW-Authenticate", SLICE("Bearer"));
     }
     http_answer_error(req, code, text, extra);
@@ -115,7 +117,7 @@ static void refuse(const struct capture_batch *b, int code, const struct err *e)
         text = "the server is busy; nothing was stored";
         break;
     default:
-        if (err_status(code) >= 500) {
+        if (err_status(code) >= 500 && code != ERR_ISSUER_UNAVAILABLE) {
             log_line(LOG_ERROR, "capture", "a request could not be stored: %s", text);
             code = ERR_INTERNAL_ERROR;
             text = "the events could not be stored";

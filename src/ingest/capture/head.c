@@ -8,7 +8,7 @@
  * Everything here is an answer to a client. No token gets into an error text. */
 #include <strings.h>
 
-#include "auth/caller.h"
+#include "auth/oauth.h"
 #include "base/base64.h"
 #include "ingest/capture/identity.h"
 #include "ingest/capture/internal.h"
@@ -87,7 +87,12 @@ static int native_access(const struct capture *c, struct http_request *req,
 {
     int r = auth_caller(c->store, req, caller, e);
     *project = control_project(c->control, http_path_part(req, 0));
-    return r != 0 ? r : auth_check_project(caller, *project, SCOPE_EVENTS_WRITE, e);
+    auth_select_grant(c->store, caller, *project, SCOPE_EVENTS_WRITE);
+    r = r != 0 ? r : auth_check_project(caller, *project, SCOPE_EVENTS_WRITE, e);
+    if (r == ERR_INSUFFICIENT_SCOPE) {
+        oauth_add_scope_challenge(req, caller, SCOPE_EVENTS_WRITE);
+    }
+    return r;
 }
 
 /* ---- PostHog v1 ---- */

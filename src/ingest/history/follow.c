@@ -401,6 +401,18 @@ void followers_look(struct history *h)
     h->followers.to_look = h->followers.waiting_count;
 }
 
+/* A stream checks its credential before it sends, so waking an idle one closes it. */
+static void wake_revoked(struct followers *fs)
+{
+    for (struct follower *f = TAILQ_FIRST(&fs->waiting), *next; f != NULL; f = next) {
+        next = TAILQ_NEXT(f, link);
+        if (http_is_revoked(f->req)) {
+            delist(f);
+            http_stream_wake(f->req);
+        }
+    }
+}
+
 void followers_tick(struct history *h)
 {
     struct followers *fs = &h->followers;
@@ -413,6 +425,7 @@ void followers_tick(struct history *h)
         bool back = recent_start(&fs->recent, &st.frontier.last_id);
         ensure(back); /* it has its memory */
     }
+    wake_revoked(fs);
     followers_look(h);
 }
 
