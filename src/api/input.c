@@ -31,7 +31,7 @@ int call_unescape(struct call *call, struct slice value, struct slice *out, stru
     struct buf text = {.ptr = arena_calloc(call->arena, 1, size), .cap = size, .limit = size};
 
     if (text.ptr == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for the request");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the request");
     }
     json_unescape(inner, &text);
     *out = buf_slice(&text);

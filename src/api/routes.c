@@ -159,7 +159,7 @@ static int read_target(const struct operation *op, struct call_request *request,
                          json.len};
     buf_free(&json);
     if (both.ptr == NULL || r == ERR_NO_MEMORY) {
-        return err_set(e, ERR_OVERLOADED, "no memory for the request");
+        return err_set(e, ERR_OVERLOADED, "out of memory for the request");
     }
     request->path = slice_of(both.ptr, path_size);
     request->query = slice_from(both, path_size);

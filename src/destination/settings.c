@@ -61,7 +61,7 @@ static int take_text(struct slice value, const char *member, char *out, size_t s
     }
     json_unescape(inner, &text);
     if (text.failed) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for a project's settings");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for a project's settings");
     } else if (text.len == 0) {
         r = say(e, member, "it must not be empty; null selects the default");
     } else if (!settings_plain_text(buf_slice(&text))) {
@@ -134,7 +134,7 @@ static int take_metadata(struct artifact_sink *to, struct slice value, struct er
     } else if (r < 0) {
         r = err_set(e, r, "artifacts.metadata.%.250s", why.text);
     } else if (text.no_memory) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for a project's settings");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for a project's settings");
     } else if (text.failed) {
         r = err_set(e, ERR_INVALID_PROJECT,
                     "artifacts.metadata: it may have at most %d bytes as JSON",

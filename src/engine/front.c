@@ -284,7 +284,7 @@ static void on_head(void *ctx, struct http_request *req)
     }
     x = arena_calloc(http_arena(req), 1, sizeof *x);
     if (x == NULL) {
-        http_answer_error(req, ERR_NO_MEMORY, "no memory for the request", (struct slice){0});
+        http_answer_error(req, ERR_NO_MEMORY, "out of memory for the request", (struct slice){0});
         return;
     }
     x->front = f;

@@ -15,7 +15,7 @@ static int add_gap(void *ctx, struct sqlite3_stmt *row, struct err *e)
     t->last_restore = sqlite3_column_int64(row, 1);
     buf_printf(&t->gaps, " OR event_id >= %" PRId64 " AND event_id < %" PRId64, first,
                t->last_restore);
-    return t->gaps.failed ? err_set(e, ERR_NO_MEMORY, "no memory for the query table") : 0;
+    return t->gaps.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the query table") : 0;
 }
 
 int query_table_start(struct clickhouse_options *target, bool enabled, struct store *store,

@@ -170,7 +170,7 @@ static int sweep_once(struct worker *worker, struct receipt_pruner *pruner, uint
     struct sweep *sweep = calloc(1, sizeof *sweep);
 
     if (sweep == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "no memory to prune receipts");
+        return err_set(e, ERR_NO_MEMORY, "not enough memory to prune receipts");
     }
     sweep->pruner = pruner;
     sweep->worker = worker;

@@ -310,8 +310,7 @@ int control_create_project(struct store *s, struct slice name, struct slice titl
         r = db_number(s->db, "SELECT count(*) FROM projects", 0, &count, e);
     }
     if (r == 0 && count >= PROJECTS_MAX) {
-        r = err_set(e, ERR_INVALID_PROJECT, "there are %d projects, which is the most",
-                    PROJECTS_MAX);
+        r = err_set(e, ERR_INVALID_PROJECT, "the limit of %d projects is reached", PROJECTS_MAX);
     }
     if (r == 0) {
         r = insert_project(s, name, title, now_ms, &id, e);
@@ -414,7 +413,7 @@ int control_set_artifacts(struct store *s, int64_t project, struct slice changes
     buf_init(&text, SETTINGS_TEXT_MAX);
     settings_put(&text, &to);
     if (text.failed) {
-        r = err_set(e, ERR_NO_MEMORY, "no memory for a project's settings");
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for a project's settings");
     } else {
         const struct artifact_destination d = {.sink = slice_cstr(to.sink),
                                                .directory = slice_cstr(to.directory),

@@ -74,7 +74,7 @@ static int allocate(struct pruned_filter *f, struct err *e)
     if (f->bits == NULL) {
         f->bits = calloc((size_t)first_block[LEVELS], BLOCK_BYTES);
     }
-    return f->bits != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "no memory for the receipt filter");
+    return f->bits != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for the receipt filter");
 }
 
 void pruned_filter_free(struct pruned_filter *f)

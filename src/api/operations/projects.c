@@ -68,7 +68,7 @@ static int create_project(struct call *call, struct err *e)
     buf_init(&call->scratch, SETTINGS_TEXT_MAX);
     settings_put(&call->scratch, given);
     if (call->scratch.failed) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for a project's settings");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a project's settings");
     }
     const struct artifact_destination to = {.sink = slice_cstr(given->sink),
                                             .directory = slice_cstr(given->directory),

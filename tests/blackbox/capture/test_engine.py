@@ -416,7 +416,7 @@ def test_queries_are_closed_unless_the_self_test_passes(fresh):
     fresh.start()
     status = fresh.request("GET", "/status").json
     assert status["queries"] == "closed" and "SELECT count() FROM events" in status["reason"]
-    assert refused(fresh.ask("SELECT 1", project="p"), 503, 344, "closed")
+    assert refused(fresh.ask("SELECT 1", project="p"), 503, 344, "project queries are disabled")
     assert fresh.insert([row("p", 1)]).status == 200
     assert "project queries are disabled" in fresh.log
     fresh.value("DROP VIEW q.events")

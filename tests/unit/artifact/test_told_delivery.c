@@ -714,7 +714,7 @@ static void test_plans_are_refused(void **state)
     static const struct {
         const char *identifier, *remote_name, *told;
     } cases[] = {
-        {"a", "no such name/", "the project's identifier gives"},
+        {"a", "no such name/", "the project's identifier expands to"},
         {"item-{{OBJECT_ID}}", "a//b", "the project's remote_name expands to \"a//b\""},
         {"one-for-all", "name", "must contain the object id or package"},
         {"one-for-all", "a//b", "the project's remote_name gives"},
