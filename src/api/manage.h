@@ -70,6 +70,7 @@ struct manage {
     /* For sink/statement.h, and the worker that sends mutations. NULL when sink is. */
     const struct clickhouse_options *clickhouse;
     struct worker *mutations;
+    struct pipelines *pipelines;
     struct worker *cleanup; /* of deleted projects */
     /* How the embedded engine is; NULL: there is none. */
     void (*engine_status)(void *ctx, struct manage_engine *out);

@@ -14,6 +14,8 @@
     X(events) \
     X(erase) \
     X(mutations) \
+    X(pipelines) \
+    X(webhooks) \
     X(artifacts) \
     X(deliveries) \
     X(parked) \

@@ -34,6 +34,7 @@
 #include "server/serve_artifacts.h"
 #include "server/serve_delivery.h"
 #include "server/serve_head.h"
+#include "server/serve_pipelines.h"
 #include "server/serve_sandbox.h"
 #include "sink/receipt_pruner.h"
 #include "store/mutation.h"
@@ -54,6 +55,7 @@ struct serve {
     struct manage manage;
     struct delivery delivery;
     struct artifacts artifacts;
+    struct serve_pipelines pipelines;
     struct project_cleanup cleanup;
     struct receipt_pruner pruner;
     struct worker *pruning;
@@ -133,6 +135,9 @@ static void on_tick(void *ctx)
     store_tick(sv->store);
     mutation_update_metrics(store_db(sv->store));
     delivery_tick(&sv->delivery);
+    if (!sv->delivery_due) {
+        serve_pipelines_tick(&sv->pipelines, &sv->manage, sv->server);
+    }
 }
 
 static void on_stopping(void *ctx)
@@ -403,6 +408,9 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
 {
     int r = make_doors(sv, c, e);
     if (r == 0) {
+        r = serve_pipelines_init(&sv->pipelines, c, spawner_of(sv), &sv->manage, e);
+    }
+    if (r == 0) {
         r = make_server(sv, c, e);
     }
     if (r == 0) {
@@ -427,6 +435,7 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
     worker_stop(sv->pruning);
     worker_stop(sv->manage.cleanup);
     sv->manage.cleanup = NULL;
+    serve_pipelines_stop(&sv->pipelines);
     artifacts_stop(&sv->artifacts);
     delivery_stop(&sv->delivery);
     sv->manage.sink = NULL;

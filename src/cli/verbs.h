@@ -6,32 +6,35 @@
 #ifndef CLI_VERBS_H
 #define CLI_VERBS_H
 
-#define VERBS(X)                                                          \
-    X(serve, "Run the server")                                            \
-    X(deliver, "Deliver accepted files to their destinations")            \
-    X(append, "Append events from a file and print the receipts")         \
-    X(replay, "Print stored events in journal order")                     \
-    X(follow, "Print events as they are committed")                       \
-    X(streams, "List the streams and their latest events")                \
-    X(retire, "Close a source to new events permanently")                 \
-    X(put, "Upload files and print their receipts")                       \
-    X(resume, "Resume interrupted uploads")                               \
-    X(packages, "Print packages and deliveries as JSON lines")            \
-    X(park, "List and retry deliveries that need operator action")        \
-    X(receipt, "Print the receipt of an uploaded file")                   \
-    X(mcp, "connect an MCP client over standard input and output")        \
-    X(head, "Print the signed head of the journal")                       \
-    X(seal, "Compress closed generations of the history")                 \
-    X(backup, "Back up a data directory, even while the server runs")     \
-    X(restore, "Restore a backup into a new data directory")              \
-    X(reindex, "Rebuild the history's index while the server is stopped") \
-    X(verify, "Check a data directory or a backup for damage")            \
+#define VERBS(X)                                                              \
+    X(serve, "Run the server")                                                \
+    X(deliver, "Deliver accepted files to their destinations")                \
+    X(relay, "Make the HTTP requests of pipelines (started by serve)")        \
+    X(pipeline, "Manage pipelines; `pipeline keygen FILE` creates their key") \
+    X(append, "Append events from a file and print the receipts")             \
+    X(replay, "Print stored events in journal order")                         \
+    X(follow, "Print events as they are committed")                           \
+    X(streams, "List the streams and their latest events")                    \
+    X(retire, "Close a source to new events permanently")                     \
+    X(put, "Upload files and print their receipts")                           \
+    X(resume, "Resume interrupted uploads")                                   \
+    X(packages, "Print packages and deliveries as JSON lines")                \
+    X(park, "List and retry deliveries that need operator action")            \
+    X(receipt, "Print the receipt of an uploaded file")                       \
+    X(mcp, "connect an MCP client over standard input and output")            \
+    X(head, "Print the signed head of the journal")                           \
+    X(seal, "Compress closed generations of the history")                     \
+    X(backup, "Back up a data directory, even while the server runs")         \
+    X(restore, "Restore a backup into a new data directory")                  \
+    X(reindex, "Rebuild the history's index while the server is stopped")     \
+    X(verify, "Check a data directory or a backup for damage")                \
     X(version, "Print the version and revision")
 
 /* verb_NAME.c defines NAME_styles, which ends with {0}. */
-#define COMMAND_STYLES(X) \
-    X(project)            \
-    X(key) X(query) X(event) X(rejected) X(artifact) X(deliveries) X(sinks) X(status) X(console)
+#define COMMAND_STYLES(X)                                                                         \
+    X(project)                                                                                    \
+    X(pipeline) X(key) X(query) X(event) X(rejected) X(artifact) X(deliveries) X(sinks) X(status) \
+        X(console)
 
 #define X(name, help) int verb_##name(int argc, char **argv);
 VERBS(X)

@@ -12,6 +12,7 @@
 #include "config/config_internal.h"
 #include "config/token.h"
 #include "http/forwarded.h"
+#include "net/address_guard.h"
 #include "net/outbound.h"
 #include "term/args.h"
 #include "term/output.h"
@@ -151,6 +152,9 @@ static int check_together(struct config *c, struct err *e)
     }
     if (r == 0) {
         r = check_proxies(c, e);
+    }
+    if (r == 0) {
+        r = guard_parse(c->pipeline_allow, &(struct guard){0}, e);
     }
     if (r != 0) {
         return r;

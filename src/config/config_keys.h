@@ -167,6 +167,14 @@
     X(DELIVERY_UNSEEN_MS, delivery_unseen_ms, MS, "10080min", 1000, UINT64_C(31536000000),         \
       "delivery-unseen-ms", "TALLYMAN_DELIVERY_UNSEEN_MS",                                         \
       "sent and after so long still not visible there: an alarm")                                  \
+    X(PIPELINE_KEY_FILE, pipeline_key_file, TEXT, "", 0, 4000, "pipeline-key-file",                \
+      "TALLYMAN_PIPELINE_KEY_FILE",                                                                \
+      "key that encrypts pipeline secrets; outside the data directory")                            \
+    X(PIPELINE_ALLOW, pipeline_allow, TEXT, "", 0, 2000, "pipeline-allow",                         \
+      "TALLYMAN_PIPELINE_ALLOW", "private or plain HTTP destinations, as in 10.0.0.0/8:443")       \
+    X(WEBHOOK_HELD_BYTES_MAX, webhook_held_bytes_max, BYTES, "1GiB", 0, UINT64_C(1099511627776),   \
+      "webhook-held-bytes-max", "TALLYMAN_WEBHOOK_HELD_BYTES_MAX",                                 \
+      "delivered events kept in SQLite for webhooks that are behind")                              \
     X(DELIVER, deliver, FLAG, "on", 0, 0, "deliver", "TALLYMAN_DELIVER",                           \
       "on, off: run the process that delivers artifacts")                                          \
     X(SANDBOX, sandbox, FLAG, "on", 0, 0, "sandbox", "TALLYMAN_SANDBOX",                           \

@@ -18,6 +18,7 @@
 #include "os/os.h"
 #include "server/serve_artifacts.h"
 #include "server/serve_delivery.h"
+#include "server/serve_pipelines.h"
 
 #define PATH_BYTES    4300
 #define PORT_DNS      53
@@ -54,6 +55,7 @@ static void fill(struct sandbox *s, const struct config *c, char parent[PATH_BYT
     sandbox_need(s, c->data, SANDBOX_READ | SANDBOX_WRITE);
     sandbox_need(s, parent, SANDBOX_LIST);
     sandbox_allow_libraries(s);
+    sandbox_allow(s, c->pipeline_key_file, SANDBOX_READ);
     if (c->listen[0] != '\0') {
         s->bind[s->binds++] = port_behind(c->listen);
     }
@@ -90,6 +92,9 @@ int serve_sandbox(const struct config *c, struct spawner *spawner, struct sandbo
     r = artifacts_add_command(c, spawner, e);
     if (r == 0) {
         r = delivery_add_commands(c, spawner, e);
+    }
+    if (r == 0) {
+        r = serve_pipelines_add_command(c, spawner, e);
     }
     if (r == 0) {
         r = spawner_start(spawner, e);

@@ -19,11 +19,14 @@ static const struct {
     const char *key; /* NULL: a function below removes its rows */
 } project_tables[] = {
     {"mutation_audit", "revision"},
+    {"events_held", "id"},
+    {"held_totals", "project"},
     {"artifact_projects", "project"},
     {"delivery_state", "project"},
     {"delivery_cursor", "one"},
 
     {"keys", NULL},
+    {"pipelines", NULL},
     {"events", NULL},
     {"delivery_ready", NULL},
     {"delivery_quarantine", NULL},
@@ -108,7 +111,8 @@ int project_deletion_begin(struct store *s, int64_t project, struct err *e)
     if (r != 0 || sqlite3_changes(s->db) == 0) {
         return r;
     }
-    return run_for(s, project, "DELETE FROM keys WHERE project = ?1", e);
+    r = run_for(s, project, "DELETE FROM pipelines WHERE project = ?1", e);
+    return r != 0 ? r : run_for(s, project, "DELETE FROM keys WHERE project = ?1", e);
 }
 
 int project_deletion_save(struct store *s, struct project_deletion *d, struct err *e)

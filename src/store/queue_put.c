@@ -7,6 +7,7 @@
  * If power fails: see turn.c; here nothing is durable by itself. Answers: a full queue, an unknown
  * project, and what store_err says. */
 #include "base/ensure.h"
+#include "store/held.h"
 #include "store/internal.h"
 
 static void bind_event(struct sqlite3_stmt *st, const struct queue_event *ev, int64_t id)
@@ -188,6 +189,7 @@ int queue_delivered(struct store *s, const int64_t *ids, size_t n, int64_t now_m
 
     ensure(s->in_job);
     ensure(n <= QUEUE_SLICE);
+    r = held_keep(s->db, ids, n, e);
     for (size_t i = 0, end; r == 0 && i < n; i = end) {
         end = run_end(ids, n, i);
         r = remove_run(s, ids[i], ids[end - 1], now_ms, e);

@@ -8,6 +8,7 @@
 #include <stdio.h>
 
 #include "os/os.h"
+#include "store/pipelines.h"
 #include "store/sql.h"
 
 #define PATH_BYTES 4400
@@ -68,7 +69,8 @@ int store_commit_restored(const char *data, struct err *e)
     if (r == 0) {
         /* Closing then removes the write-ahead log. */
         (void)sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0, NULL);
-        r = raise_counters(db, e);
+        r = pipelines_fence(db, data, e);
+        r = r != 0 ? r : raise_counters(db, e);
     }
     sqlite3_close(db);
     return r;

@@ -11,6 +11,7 @@
 #include "destination/settings.h"
 #include "store/verify_internal.h"
 #include "store/verify_mutations.h"
+#include "store/verify_pipelines.h"
 
 #define SLICE_ROWS   5000
 #define PROBLEMS_MAX 6
@@ -182,6 +183,9 @@ static const struct walk walks[] = {
     {"delivery_state", 1, INT32_MAX, 1, STATE, {K(PROJECT)}, 1},
     {"mutation_audit", 5, INT32_MAX, 1, VERIFY_MUTATION_AUDIT, {K(MUTATION)}, 1},
     {"mutation_outbox", 5, INT32_MAX, 1, VERIFY_MUTATION_OUTBOX, {K(MUTATION)}, 1},
+    {"pipelines", 7, INT32_MAX, 1, VERIFY_PIPELINES, {K(PIPELINE)}, 1},
+    {"dead_letters", 7, INT32_MAX, 1, VERIFY_DEAD_LETTERS, {K(PIPELINE)}, 1},
+    {"events_held", 7, INT32_MAX, 1, VERIFY_EVENTS_HELD, {K(PIPELINE)}, 1},
     {"projects", 1, INT32_MAX, 1, PROJECTS, {K(PROJECT)}, 0},
     {"keys", 1, INT32_MAX, 1, KEYS, {K(PROJECT), K(KEY)}, 2},
     {"project_deletions", 6, INT32_MAX, 1, DELETIONS, {K(PROJECT)}, 1},

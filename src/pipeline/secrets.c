@@ -1,0 +1,153 @@
+/* A stored secret is a random nonce, the tag and the AES-256-GCM ciphertext. The associated data is
+ * "PIPELINE/FIELD", so a value is useless in another row. The key file holds 64 hex digits. */
+#include "pipeline/secrets.h"
+
+#include <ctype.h>
+#include <errno.h>
+#include <libgen.h>
+#include <openssl/evp.h>
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "os/os.h"
+#include "os/text_file.h"
+
+#define NONCE_BYTES  12
+#define TAG_BYTES    16
+#define HEADER_BYTES (NONCE_BYTES + TAG_BYTES)
+#define PATH_BYTES   4200
+
+int pipeline_key_generate(const char *path, struct err *e)
+{
+    struct pipeline_key key;
+    char text[2 * sizeof key + 1], directory[PATH_BYTES];
+    int r = os_random(&key, sizeof key);
+    int fd = r < 0 ? r : os_open(path, O_WRONLY | O_CREAT | O_EXCL, 0600);
+
+    if (fd == -EEXIST) {
+        return err_set(e, ERR_CONFLICT, "%s already exists, and was left unchanged", path);
+    }
+    if (fd < 0) {
+        return err_os(e, fd, "create", path);
+    }
+    hex_encode(text, &key, sizeof key);
+    text[sizeof text - 1] = '\n';
+    (void)snprintf(directory, sizeof directory, "%s", path);
+    r = os_pwrite_all(fd, text, sizeof text, 0, NULL);
+    r = r != 0 ? r : os_fsync(fd);
+    r = r != 0 ? r : os_sync_dir(dirname(directory));
+    (void)os_close(fd);
+    if (r != 0) {
+        (void)os_unlink(path);
+        return err_os(e, r, "write", path);
+    }
+    return 0;
+}
+
+int pipeline_key_load(const char *path, struct pipeline_key *out, struct err *e)
+{
+    struct buf text = {0};
+    const char *problem = NULL;
+
+    if (path[0] == '\0') {
+        problem = "is not set";
+    } else if (text_file_load(path, 1024, &text, e) != 0) {
+        problem = e->os_errno == ENOENT ? "does not exist" : "cannot be read";
+    } else {
+        while (text.len > 0 && isspace((unsigned char)text.ptr[text.len - 1])) {
+            text.len--;
+        }
+        problem = hex_decode(out, buf_slice(&text), sizeof *out) ? NULL : "does not hold a key";
+    }
+    buf_free(&text);
+    if (problem != NULL) {
+        return err_set(e, ERR_CONFLICT,
+                       "the server's pipeline_key_file %s; restart the server with a key made by "
+                       "`tallyman pipeline keygen FILE`",
+                       problem);
+    }
+    return 0;
+}
+
+/* Encrypts or decrypts, in place, the `size` bytes after the header. */
+static bool transform(const struct pipeline_key *key, const struct pipeline *p, const char *field,
+                      bool encrypt, uint8_t *record, size_t size)
+{
+    EVP_CIPHER_CTX *cipher = EVP_CIPHER_CTX_new();
+    uint8_t *tag = record + NONCE_BYTES, *text = record + HEADER_BYTES;
+    char context[128];
+    int n;
+
+    (void)snprintf(context, sizeof context, "%s/%s", p->name, field);
+    bool ok =
+        cipher != NULL &&
+        EVP_CipherInit_ex(cipher, EVP_aes_256_gcm(), NULL, key->byte, record, encrypt) == 1 &&
+        EVP_CipherUpdate(cipher, NULL, &n, (const uint8_t *)context, (int)strlen(context)) == 1 &&
+        EVP_CipherUpdate(cipher, text, &n, text, (int)size) == 1 &&
+        (encrypt || EVP_CIPHER_CTX_ctrl(cipher, EVP_CTRL_GCM_SET_TAG, TAG_BYTES, tag) == 1) &&
+        EVP_CipherFinal_ex(cipher, text + size, &n) == 1 &&
+        (!encrypt || EVP_CIPHER_CTX_ctrl(cipher, EVP_CTRL_GCM_GET_TAG, TAG_BYTES, tag) == 1);
+    EVP_CIPHER_CTX_free(cipher);
+    return ok;
+}
+
+int secret_put(struct sqlite3 *db, const struct pipeline_key *key, const struct pipeline *p,
+               const char *field, struct slice value, int64_t expires_ms, struct err *e)
+{
+    uint8_t record[HEADER_BYTES + SECRET_BYTES_MAX];
+
+    if (value.len > SECRET_BYTES_MAX) {
+        return err_set(e, ERR_INVALID_REQUEST, "%s may have at most %d bytes", field,
+                       SECRET_BYTES_MAX);
+    }
+    memcpy(record + HEADER_BYTES, value.ptr, value.len);
+    if (os_random(record, NONCE_BYTES) < 0 || !transform(key, p, field, true, record, value.len)) {
+        return err_set(e, ERR_INTERNAL_ERROR, "a secret could not be encrypted");
+    }
+    return sql_run(db, "INSERT OR REPLACE INTO pipeline_secrets VALUES(?1, ?2, ?3, ?4)",
+                   SQL_ARGS(SQL_INT(p->id), SQL_CSTR(field),
+                            SQL_BLOB(slice_of(record, HEADER_BYTES + value.len)),
+                            SQL_INT(expires_ms)),
+                   e);
+}
+
+struct record {
+    struct arena *arena;
+    char *bytes;
+    size_t size;
+};
+
+static int copy_record(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct record *record = ctx;
+
+    record->size = db_column(row, 0).len;
+    record->bytes = arena_copy(record->arena, db_column(row, 0));
+    return record->bytes != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "no memory for a secret");
+}
+
+int secret_get(struct sqlite3 *db, const struct pipeline_key *key, const struct pipeline *p,
+               const char *field, struct arena *arena, struct slice *out, struct err *e)
+{
+    struct record record = {.arena = arena};
+    int r =
+        sql_each(db,
+                 "SELECT sealed FROM pipeline_secrets WHERE pipeline = ?1 AND field = ?2"
+                 " AND (expires_ms = 0 OR expires_ms > ?3)",
+                 SQL_ARGS(SQL_INT(p->id), SQL_CSTR(field), SQL_INT((int64_t)os_clock_real_ms())),
+                 copy_record, &record, e);
+
+    *out = SLICE("");
+    if (r != 0 || record.bytes == NULL) {
+        return r;
+    }
+    if (record.size < HEADER_BYTES ||
+        !transform(key, p, field, false, (uint8_t *)record.bytes, record.size - HEADER_BYTES)) {
+        return err_set(e, ERR_CONFLICT,
+                       "pipeline_key_file does not decrypt this pipeline's %s; restore the "
+                       "original key, or replace the %s",
+                       field, field);
+    }
+    *out = slice_of(record.bytes + HEADER_BYTES, record.size - HEADER_BYTES);
+    return 0;
+}

@@ -1,0 +1,239 @@
+/* The source `events`. A position is an event id, so the commit that accepts an event also queues
+ * it for every webhook.
+ *
+ * Normally SQLite has all that is needed (store/held.h). For evicted events and replays, a range is
+ * read from SQLite and then from ClickHouse, and merged by id. Events only move in that direction,
+ * so none can be missed by both reads. */
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/events_schema.h"
+#include "pipeline/event_item.h"
+#include "sink/event_parts.h"
+#include "sink/statement.h"
+#include "store/control.h"
+#include "store/held.h"
+
+/* The table is not ordered by event id, so each query scans the project and should bring much. */
+#define REMOTE_ROWS_MAX      10000
+#define REMOTE_BYTES_MAX     (16u << 20)
+#define REMOTE_ROW_BYTES_MAX (512u << 20)
+
+#define LAST_REVISION "SELECT value FROM meta WHERE name = 'last_revision'"
+
+static int64_t id_of(const struct position *position)
+{
+    return strtoll(position->text, NULL, 10);
+}
+
+static struct position position_at(int64_t id)
+{
+    struct position position = {0};
+
+    (void)snprintf(position.text, sizeof position.text, "%lld", (long long)id);
+    return position;
+}
+
+static int read_head(const struct pipelines *all, struct sqlite3 *db, struct position *out,
+                     struct err *e)
+{
+    int64_t id = 0;
+    int r = db_number(db, "SELECT value - 1 FROM meta WHERE name = 'next_event_id'", 0, &id, e);
+
+    (void)all;
+    *out = position_at(id);
+    return r;
+}
+
+static bool is_position(const char *text)
+{
+    return text[0] != '-' && strcmp(position_at(strtoll(text, NULL, 10)).text, text) == 0;
+}
+
+/* ---- SQLite ---- */
+
+struct local_read {
+    struct page *page;
+    struct event_parts parts;
+};
+
+static int add_local(void *ctx, int64_t id, const struct queue_event *event, struct err *e)
+{
+    struct local_read *read = ctx;
+
+    if (!page_advance(read->page, position_at(id))) {
+        return 1;
+    }
+    if (!page_wants(read->page, event->event)) {
+        return 0;
+    }
+    int r = event_parts_read(&read->parts, event, e);
+    if (r == 0) {
+        event_item_add(read->page, &(struct event_item){.id = id,
+                                                        .columns = *event,
+                                                        .properties = read->parts.properties,
+                                                        .context = read->parts.context});
+    }
+    return r;
+}
+
+/* Runs in one snapshot. Lowers *through to where ClickHouse is needed, if it is. */
+static int read_local(struct page *page, int64_t *through, struct err *e)
+{
+    enum { EVICTED_THROUGH, HAS_DELIVERED, REVISION, COLUMNS };
+    int64_t state[COLUMNS] = {0}, after = id_of(&page->after);
+    struct local_read read = {.page = page};
+    int r = sql_numbers(page->db,
+                        "SELECT (SELECT evicted_through FROM held_totals WHERE project = ?1),"
+                        " ?1 IN (SELECT project FROM delivery_state), (" LAST_REVISION ")",
+                        SQL_ARGS(SQL_INT(page->pipeline->project)), state, e);
+
+    page->revision = state[REVISION];
+    page->from_clickhouse = page->past ? state[HAS_DELIVERED] != 0 : after < state[EVICTED_THROUGH];
+    if (page->from_clickhouse && !page->peek) {
+        page->items_max = REMOTE_ROWS_MAX;
+        page->bytes_max = REMOTE_BYTES_MAX;
+        *through = page->through.text[0] == '\0' ? state[EVICTED_THROUGH] : *through;
+    }
+    r = r != 0 ? r
+               : held_read(page->db, page->pipeline->project, after, *through, add_local, &read, e);
+    event_parts_free(&read.parts);
+    return r;
+}
+
+/* ---- ClickHouse ---- */
+
+static void put_range(struct buf *sql, const struct page *page, int64_t through)
+{
+    buf_put_cstr(sql, " FROM " EVENTS_DATABASE "." EVENTS_TABLE
+                      " FINAL WHERE is_deleted = 0 AND project = ");
+    statement_put_string(sql, slice_cstr(page->pipeline->project_name));
+    buf_printf(sql, " AND event_id > %lld AND event_id <= %lld ORDER BY event_id",
+               (long long)id_of(&page->after), (long long)through);
+}
+
+/* Reads the events up to *through, and lowers it if they are too many. */
+static int query_remote(const struct page *page, int64_t *through, struct buf *rows, struct err *e)
+{
+    struct sink_result result = {.text = "none is configured"};
+    struct buf sql = {0};
+    struct slice row = {0};
+    size_t limit = REMOTE_ROWS_MAX, count = 0;
+
+    /* A result that is too large fails, so try again with fewer rows. */
+    for (limit = page->all->clickhouse != NULL ? limit : 0; limit > 0; limit /= 10) {
+        const struct statement statement = {.sql = &sql,
+                                            .output = rows,
+                                            .cancel = page->cancel,
+                                            .output_bytes_max = limit > 1 ? REMOTE_BYTES_MAX
+                                                                          : REMOTE_ROW_BYTES_MAX};
+
+        buf_clear(rows);
+        buf_clear(&sql);
+        buf_put_cstr(&sql, "SELECT " EVENT_ITEM_SELECT);
+        put_range(&sql, page, *through);
+        buf_printf(&sql, " LIMIT %zu", limit);
+        if (statement_run(page->all->clickhouse, &statement, &result)) {
+            break;
+        }
+    }
+    buf_free(&sql);
+    if (limit == 0) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE, "cannot read past events from ClickHouse: %s",
+                       result.text);
+    }
+    for (struct slice rest = buf_slice(rows); statement_next_row(&rest, &row);) {
+        count++;
+    }
+    *through = count == limit ? statement_number(row, "event_id") : *through;
+    return 0;
+}
+
+/* Adds the event unless its deletion is still on the way to ClickHouse. */
+static int add_remote(struct page *page, const struct event_item *item, struct err *e)
+{
+    int64_t deleted = 0;
+    int r = 0;
+
+    if (page->revision != 0) {
+        r = sql_numbers(page->db,
+                        "SELECT 1 FROM mutation_audit"
+                        " WHERE project = ?1 AND uuid = ?2 AND kind = 'deletion'",
+                        SQL_ARGS(SQL_INT(page->pipeline->project), SQL_UUID(&item->columns.uuid)),
+                        &deleted, e);
+    }
+    if (r == 0 && deleted == 0) {
+        page->end = position_at(item->id);
+        event_item_add(page, item);
+    }
+    return r;
+}
+
+static int compare_items(const void *a, const void *b)
+{
+    return position_compare(&((const struct item *)a)->position,
+                            &((const struct item *)b)->position);
+}
+
+static int merge_remote(struct page *page, int64_t through, struct err *e)
+{
+    struct buf rows = {0}, memory = {0};
+    struct event_item item = {0};
+    size_t local_count = page->count;
+    int r = query_remote(page, &through, &rows, e);
+
+    for (struct slice rest = buf_slice(&rows), row; r == 0 && statement_next_row(&rest, &row);) {
+        r = event_item_decode(row, &memory, &item, e);
+        const struct item key = {.position = position_at(item.id)};
+        if (r == 0 && page_wants(page, item.columns.event) &&
+            (local_count == 0 ||
+             bsearch(&key, page->items.ptr, local_count, sizeof key, compare_items) == NULL)) {
+            r = add_remote(page, &item, e);
+        }
+    }
+    buf_free(&rows);
+    buf_free(&memory);
+    if (page->count > 0) {
+        qsort(page->items.ptr, page->count, sizeof(struct item), compare_items);
+    }
+    while (page->count > 0 && id_of(&page_item(page, page->count - 1)->position) > through) {
+        page->count--;
+    }
+    page->end = position_at(through);
+    page->more = true;
+    return r;
+}
+
+static int read_page(struct page *page, struct err *e)
+{
+    int64_t through = page->through.text[0] != '\0' ? id_of(&page->through) : INT64_MAX;
+    int r = db_exec(page->db, "BEGIN", e);
+
+    if (r == 0) {
+        r = read_local(page, &through, e);
+        (void)sqlite3_exec(page->db, "COMMIT", NULL, NULL, NULL);
+    }
+    if (r != 0 || !page->from_clickhouse || page->peek) {
+        return r;
+    }
+    return merge_remote(page, page->more ? id_of(&page->end) : through, e);
+}
+
+static bool is_stale(const struct page *page)
+{
+    int64_t deleted = 0;
+
+    return sql_numbers(page->db,
+                       "SELECT 1 FROM mutation_audit"
+                       " WHERE project = ?1 AND revision > ?2 AND kind = 'deletion' LIMIT 1",
+                       SQL_ARGS(SQL_INT(page->pipeline->project), SQL_INT(page->revision)),
+                       &deleted, &(struct err){0}) != 0 ||
+           deleted != 0;
+}
+
+const struct source events_source = {.name = "events",
+                                     .scope = SCOPE_QUERY_READ,
+                                     .head = read_head,
+                                     .is_position = is_position,
+                                     .read = read_page,
+                                     .is_stale = is_stale};

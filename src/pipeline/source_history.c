@@ -1,0 +1,74 @@
+/* The source `history`: the instance's journal. A position is an event id. */
+#include "base/timefmt.h"
+#include "journal/read.h"
+#include "pipeline/source.h"
+#include "store/control.h"
+
+static int read_head(const struct pipelines *all, struct sqlite3 *db, struct position *out,
+                     struct err *e)
+{
+    struct journal_frontier frontier;
+
+    (void)db, (void)e;
+    journal_get_frontier(all->journal, &frontier);
+    *out = (struct position){0};
+    if (!frontier.empty) {
+        uuid_text(out->text, &frontier.last_id);
+    }
+    return 0;
+}
+
+static bool is_position(const char *text)
+{
+    return uuid7_parse(slice_cstr(text), &(struct uuid){0});
+}
+
+/* Returns false at the end of the page. */
+static bool add_line(struct page *page, const struct line *line)
+{
+    struct position position = position_of(line->event_id);
+    struct slice stream;
+    uint64_t observed_ms = 0;
+
+    if ((page->through.text[0] != '\0' && position_compare(&position, &page->through) > 0) ||
+        !page_advance(page, position)) {
+        return false;
+    }
+    if (json_string_raw(line->stream, &stream) && page_wants(page, stream)) {
+        (void)timefmt_parse_ms(line->observed_at, &observed_ms);
+        page_begin_item(page, "history.appended", line->event_id, (int64_t)observed_ms);
+        line_put_event(&page->text, line);
+        page_end_item(page);
+    }
+    return true;
+}
+
+static int read_page(struct page *page, struct err *e)
+{
+    struct journal_frontier frontier;
+    struct journal_reader *reader;
+    struct line line;
+    struct uuid after = {0};
+    bool has_after = uuid7_parse(slice_cstr(page->after.text), &after);
+
+    journal_get_frontier(page->all->journal, &frontier);
+    if (uuid_cmp(&after, &frontier.last_id) >= 0) {
+        return 0;
+    }
+    int r = journal_reader_open(page->all->journal, has_after ? &after : NULL, NULL,
+                                &(struct journal_filter){0}, NULL, &reader, e);
+    if (r != 0) {
+        return r;
+    }
+    do {
+        r = journal_reader_next(reader, &line, 0, e);
+    } while (r == 1 && add_line(page, &line));
+    journal_reader_close(reader);
+    return r < 0 ? r : 0;
+}
+
+const struct source history_source = {.name = "history",
+                                      .scope = SCOPE_HISTORY_READ,
+                                      .head = read_head,
+                                      .is_position = is_position,
+                                      .read = read_page};
