@@ -1,3 +1,4 @@
+#!/usr/bin/env node
 // A webhook receiver that verifies each request and prints each new item as one line of JSON.
 //
 //   node receive.mjs SECRET_FILE [PORT]

@@ -1,4 +1,4 @@
-/* tallyman relay: the child of `serve` that makes the pipelines' HTTP requests (pipeline/relay.h). */
+/* tallyman relay: the process that makes the pipelines' HTTP requests (pipeline/relay.h). */
 #include <signal.h>
 #include <stdio.h>
 #include <sys/stat.h>

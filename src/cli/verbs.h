@@ -31,10 +31,10 @@
     X(version, "Print the version and revision")
 
 /* verb_NAME.c defines NAME_styles, which ends with {0}. */
-#define COMMAND_STYLES(X)                                                                         \
-    X(project)                                                                                    \
-    X(pipeline) X(key) X(query) X(event) X(rejected) X(artifact) X(deliveries) X(sinks) X(status) \
-        X(console)
+#define COMMAND_STYLES(X) \
+    X(project)            \
+    X(pipeline)           \
+    X(key) X(query) X(event) X(rejected) X(artifact) X(deliveries) X(sinks) X(status) X(console)
 
 #define X(name, help) int verb_##name(int argc, char **argv);
 VERBS(X)

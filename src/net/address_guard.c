@@ -1,4 +1,4 @@
-/* The refused ranges are IANA's special-purpose registries, multicast, and IPv6 outside 2000::/3. */
+/* Refused are IANA's special-purpose registries, multicast, and IPv6 outside 2000::/3. */
 #include "net/address_guard.h"
 
 #include <arpa/inet.h>

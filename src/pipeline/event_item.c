@@ -6,11 +6,12 @@
 #include "base/hash.h"
 #include "base/timefmt.h"
 
-#define TEXT_COLUMNS(X)                                                                      \
-    X(time_note)                                                                             \
-    X(type)                                                                                  \
-    X(event) X(distinct_id) X(anonymous_id) X(session_id) X(source) X(message_id) X(library) \
-        X(library_version)
+#define TEXT_COLUMNS(X) \
+    X(time_note)        \
+    X(type)             \
+    X(event)            \
+    X(distinct_id)      \
+    X(anonymous_id) X(session_id) X(source) X(message_id) X(library) X(library_version)
 #define FOUR_CENTURIES_US (UINT64_C(146097) * 86400 * 1000000)
 
 /* RFC 3339 with microseconds. Event times begin in 1900 but timefmt in 1970, so this formats the

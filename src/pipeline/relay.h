@@ -2,7 +2,7 @@
  * such connections, and the relay's sandbox has no access to the data directory.
  *
  * For each pipeline the server passes one end of a socket pair, a channel, over the control socket.
- * The relay serves each channel with its own thread and HTTP connection, and keeps no other state. */
+ * The relay serves each channel with its own thread and HTTP connection, and keeps nothing else. */
 #ifndef PIPELINE_RELAY_H
 #define PIPELINE_RELAY_H
 

@@ -46,13 +46,13 @@ struct pipeline_kind {
  * was changed, paused or deleted since the step began, or has lost its grant. */
 int pipeline_request(struct pipeline_run *run, const struct relay_request *request,
                      struct net_answer *response, struct err *e) MUST_CHECK;
-/* Runs a store job, which may be NULL, and waits for the commit. ERR_GONE: the pipeline is deleted. */
+/* Runs a store job, which may be NULL, and waits for it. ERR_GONE: the pipeline is deleted. */
 int pipeline_commit(struct pipeline_run *run, worker_job_fn *job, void *ctx,
                     struct err *e) MUST_CHECK;
 
 /* These take effect with the next commit, at the latest when the step ends. */
 void pipeline_succeeded(struct pipeline_run *run);
-/* Backs off for 1 s to 1 h, and at least retry_after_ms. Three days of failure pause the pipeline. */
+/* Backs off for 1 s to 1 h, and at least retry_after_ms. Three days of failure pause it. */
 void pipeline_failed(struct pipeline_run *run, const char *error, uint64_t retry_after_ms);
 void pipeline_pause(struct pipeline_run *run, const char *reason, const char *error);
 /* Sets the status text alone; "" clears it. */

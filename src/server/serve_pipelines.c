@@ -30,7 +30,7 @@ int serve_pipelines_add_command(const struct config *c, struct spawner *s, struc
     return r != 0 ? r : spawner_add(s, command.program, command.argv, e);
 }
 
-/* The relay gets its control socket instead of the usual pipe. Either closes when the server dies. */
+/* The relay gets its control socket instead of the usual pipe. Both close with the server. */
 static int spawn_relay(void *ctx, const char *path, char *const *argv, int pipe)
 {
     struct serve_pipelines *p = ctx;

@@ -1,4 +1,4 @@
-/* Held events: those that ClickHouse has acknowledged but a webhook has yet to send. One copy serves
+/* Held events: those ClickHouse has acknowledged but a webhook has yet to send. One copy serves
  * all of a project's webhooks, and it does not count against the queue's limits.
  *
  * Every undeleted event above both a webhook's cursor and its project's `evicted_through` is in

@@ -116,7 +116,8 @@ int pipeline_delete(struct sqlite3 *db, int64_t id, struct err *e)
 }
 
 /* A backup copies delivery.sqlite first, so a cursor on its feed can be ahead of the restored feed,
- * which will give those numbers to other files. The format is that of pipeline/source_artifacts.c. */
+ * which will give those numbers to other files. For the format, see
+ * pipeline/source_artifacts.c. */
 static int rewind_to_feed(struct sqlite3 *db, const char *data, struct err *e)
 {
     char path[4400];

@@ -1,4 +1,4 @@
-/* The migration that adds pipelines (pipelines.h), webhooks (webhooks.h) and held events (held.h). */
+/* The migration for pipelines (pipelines.h), webhooks (webhooks.h) and held events (held.h). */
 #ifndef STORE_SCHEMA_PIPELINES_H
 #define STORE_SCHEMA_PIPELINES_H
 

@@ -1,4 +1,4 @@
-/* What webhooks add to the pipeline operations: settings, signing secrets, replays and dead letters. */
+/* What webhooks add to the pipeline operations: settings, secrets, replays and dead letters. */
 #include "api/operations/pipelines.h"
 
 #include "base/base64.h"

@@ -1,0 +1,219 @@
+"""Webhooks through the public interface, with receivers on loopback."""
+import base64
+import hmac
+import http.server
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import threading
+
+import pytest
+from conftest import ROOT, batch, event, tallyman
+from mutation_client import Client, wait_for
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["content-length"]))
+        document = json.loads(body)
+        items = document.get("items", [document])
+        status = self.server.respond(items)
+        self.server.requests.append((self.headers, body, items))
+        if status == 204:
+            self.server.items += items
+        if status:
+            self.send_response_only(status)
+            self.end_headers()
+
+
+@pytest.fixture
+def receiver():
+    """`respond(items)` gives the status, or None to drop the connection."""
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        server.requests, server.items, server.respond = [], [], lambda items: 204
+        server.url = f"http://127.0.0.1:{server.server_port}/hidden-path"
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture
+def start(make_server, workdir):
+    key = str(workdir / "key")
+    assert tallyman("pipeline", "keygen", key).returncode == 0
+    return lambda *flags, allow="127.0.0.1:*", **kw: make_server(
+        "--pipeline-key-file", key, "--pipeline-allow", allow, *flags, **kw)
+
+
+class Hook:
+    def __init__(self, client, url, key=None, **settings):
+        created = client.call("create-pipeline", "pipelines", 201, {"url": url, **settings}, key)
+        self.client, self.secret, self.path = client, created["secret"], f"pipelines/{created['id']}"
+
+    def do(self, action, status=200, **body):
+        return self.client.call(f"{action}-pipeline", f"{self.path}/{action}", status, body)
+
+    def show(self):
+        return self.client.call("get-pipeline", self.path, 200)
+
+    def wait(self, **expected):
+        wait_for(lambda: expected.items() <= self.show().items(), 45)
+
+
+@pytest.mark.no_engine
+def test_filtered_events_are_signed_with_both_secrets_after_a_rotation(start, receiver):
+    client = Client(start())
+    client.capture("paid")
+    hook = Hook(client, receiver.url, names=["paid"])
+    rotated = client.call("rotate-pipeline-secret", f"{hook.path}/secret", 200, {})["secret"]
+    client.capture("other")
+    uuid = client.capture("paid", properties={"n": 2**63})
+    hook.wait(delivered=1, lag_seconds=0)
+    [(headers, body, [item])] = receiver.requests
+    assert (item["data"]["uuid"], item["data"]["properties"]) == (uuid, {"n": 2**63})
+    signed = f"{item['id']}.{headers['webhook-timestamp']}.".encode() + body
+    assert headers["webhook-signature"].split() == [
+        "v1," + base64.b64encode(hmac.digest(base64.b64decode(secret[6:]), signed, "sha256")).decode()
+        for secret in (rotated, hook.secret)]
+    assert "active" in client.server.cli("pipeline", "list", client.name, check=0).stdout
+    assert not any(b"hidden-path" in f.read_bytes() for f in client.server.data.glob("tallyman.sqlite*"))
+    client.call("delete-pipeline", "pipelines/none", 404)
+    assert client.request("DELETE", hook.path).status == 204
+    assert client.server.stop() == 0
+
+
+@pytest.mark.integration
+@pytest.mark.no_engine
+def test_a_refused_item_becomes_a_dead_letter_and_can_be_retried(start, receiver):
+    client = Client(start())
+    receiver.respond = lambda items: 422 if any(i["data"]["event"] == "e3" for i in items) else 204
+    hook = Hook(client, receiver.url, batch_max=8)
+    client.capture_all([{"event": f"e{n}"} for n in range(8)])
+    hook.wait(delivered=7, dead_letters=1)
+    [letter] = client.call("list-dead-letters", f"{hook.path}/dead-letters", 200)["dead_letters"]
+    receiver.respond = lambda items: 204
+    client.call("retry-dead-letters", f"{hook.path}/dead-letters/retry", 202, {})
+    hook.wait(delivered=8, dead_letters=0)
+    assert receiver.items[-1]["id"] == letter["item_id"]
+    receiver.respond = lambda items: 410
+    client.capture()
+    hook.wait(reason="gone")
+
+
+@pytest.mark.integration
+@pytest.mark.no_engine
+def test_the_guard_a_lost_key_and_a_revoked_grant_stop_delivery(start, receiver, workdir):
+    client = Client(start(allow=""))
+    url = f"https://localhost:{receiver.server_port}/"
+    for bad in (receiver.url, "nonsense", url.replace("//", "//user@")):
+        client.call("create-pipeline", "pipelines", 400, {"url": bad})
+    client.call("create-pipeline", "pipelines", 403, {"url": url}, client.key("projects:admin"))
+    key = client.request("POST", "keys", {"kind": "service", "name": "k", "scopes": ["projects:admin", "query:read"]})
+    hook = Hook(client, url, key.json["token"])
+    client.capture()
+    wait_for(lambda: "pipeline_allow" in (hook.show()["error"] or ""), 45)
+    original = (workdir / "key").read_text()
+    (workdir / "key").write_text("0" * 64)
+    hook.wait(reason="key_unavailable")
+    (workdir / "key").write_text(original)
+    hook.wait(state="active")
+    client.request("DELETE", f"keys/{key.json['id']}")
+    hook.wait(reason="grant_revoked")
+
+
+@pytest.mark.integration
+@pytest.mark.no_engine
+def test_history_and_files_are_sent_and_a_restore_needs_review(start, receiver, workdir):
+    server = start()
+    client = Client(server)
+    (workdir / "out").mkdir()
+    server.cli("project", "set", client.name, "--sink", "directory", "--directory", str(workdir / "out"), check=0)
+    hooks = [Hook(client, receiver.url, source=source) for source in ("history", "artifacts")]
+    server.append(batch("b", event(7)))
+    server.cli("put", __file__, "--project", client.name, check=0, env={**os.environ, "XDG_STATE_HOME": str(workdir)})
+    for hook in hooks:
+        hook.wait(delivered=1)
+        hook.do("replay", 202)
+        hook.wait(delivered=2)
+    data = {item["type"]: item["data"] for item in receiver.items}
+    assert len({item["id"] for item in receiver.items}) == 2
+    assert data["history.appended"]["payload"] == {"n": 7}
+    assert data["artifact.verified"]["filename"] == "test_webhooks.py"
+    server.stop()
+    server.cli("backup", str(workdir / "backup"), check=0)
+    client.server = start(name="restored", start=False)
+    client.server.cli("restore", str(workdir / "backup"), "--verify", check=0)
+    client.server.start().cli("sinks", "resume", check=0)
+    for hook in hooks:
+        assert hook.do("pause")["reason"] == "restored"
+        hook.do("resume", 409)
+        assert hook.do("resume", reviewed=True)["state"] == "active"
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("held", ["0", "1GiB"])
+def test_a_backlog_is_the_same_from_either_store_and_skips_deleted_events(start, receiver, held):
+    client = Client(start("--webhook-held-bytes-max", held))
+    first, late = Hook(client, receiver.url, batch_max=9), Hook(client, receiver.url, batch_max=9)
+    late.do("pause")
+    sent = client.capture_all([{"event": 'é"', "timestamp": "1950-02-03T04:05:06.123456Z"}] * 20)
+    first.wait(delivered=20)
+    client.settle()
+    client.delete(sent[0]["uuid"])
+    receiver.respond = lambda items: 503
+    late.do("resume")
+    late.wait(state="catching_up" if held == "0" else "active")
+    client.server.cli("verify", check=0)
+    receiver.respond = lambda items: 204
+    late.wait(delivered=19, state="active")
+    data = [item["data"] for item in receiver.items]
+    assert data[20:] == data[1:20]
+    assert data[0]["timestamp_sent"] == "1950-02-03T04:05:06.123456Z"
+
+
+@pytest.mark.integration
+def test_every_event_arrives_under_one_id_despite_kills_lost_responses_and_outages(start, receiver):
+    server = start()
+    client = Client(server)
+    faults, killed = ["relay", 204, None, 204, "tallyman-engine", 204, 503, 204, "server"], threading.Event()
+
+    def respond(_items):
+        fault = faults.pop(0) if faults else 204
+        if fault == "server":
+            server.kill()
+            killed.set()
+        elif isinstance(fault, str):
+            listed = subprocess.check_output(["pgrep", "-P", str(server.process.pid)], text=True).split()
+            [pid] = [p for p in listed if fault in pathlib.Path(f"/proc/{p}/cmdline").read_text().split("\0")]
+            os.kill(int(pid), signal.SIGKILL)
+        return None if isinstance(fault, str) else fault
+
+    receiver.respond = respond
+    hook = Hook(client, receiver.url, batch_max=10)
+    sent = client.capture_all([{"event": "before"}] * 45)
+    assert killed.wait(60)
+    server.start()
+    sent += client.capture_all([{"event": "after"}] * 45)
+    hook.wait(delivered=90)
+    assert [item["data"]["uuid"] for item in receiver.items] == [e["uuid"] for e in sent]
+    assert len({item["id"] for _, _, items in receiver.requests for item in items}) == 90
+    assert len({headers["webhook-id"] for headers, _, _ in receiver.requests}) == 10
+
+
+@pytest.mark.integration
+@pytest.mark.no_engine
+def test_the_example_receiver_verifies_with_the_reference_library(start, workdir):
+    subprocess.run([ROOT / "scripts/npm-install", "build/webhook-receiver", "examples/webhook-receiver"], check=True)
+    command = ["node", ROOT / "build/webhook-receiver/receive.mjs", workdir / "secret"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as node:
+        try:
+            client = Client(start())
+            hook = Hook(client, node.stdout.readline().strip(), batch_max=5)
+            (workdir / "secret").write_text(hook.secret)
+            uuid = client.capture("größe")
+            hook.wait(delivered=1)
+            assert json.loads(node.stdout.readline())["data"]["uuid"] == uuid
+        finally:
+            node.kill()
