@@ -717,7 +717,7 @@ static void test_plans_are_refused(void **state)
         {"a", "no such name/", "the project's identifier expands to"},
         {"item-{{OBJECT_ID}}", "a//b", "the project's remote_name expands to \"a//b\""},
         {"one-for-all", "name", "must contain the object id or package"},
-        {"one-for-all", "a//b", "the project's remote_name gives"},
+        {"one-for-all", "a//b", "the project's remote_name expands to"},
     };
     struct err e = {0};
     (void)state;
