@@ -121,7 +121,8 @@ def test_off_and_a_backfill_that_resumes_after_a_crash(site, rows):
     assert site.sql(feed) == first_feed, "the backfill started over"
     site.check(27)
     site.generate(3, "2025-02-01", project="late")
-    assert json.loads(site.server.cli("query-table", "verify", "--json", check=0).stdout)["verified_events"] == rows + 27
+    report = site.server.cli("query-table", "verify", "--json", check=0).stdout
+    assert json.loads(report)["verified_events"] == rows + 27
 
 
 @integration
