@@ -31,7 +31,7 @@ static int check_start(const char *allow, const char *proxy, struct guard *guard
         return err_set(e, ERR_USAGE, "only `tallyman serve` can start this process");
     }
     if (curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK) {
-        return err_set(e, ERR_NO_MEMORY, "libcurl does not start");
+        return err_set(e, ERR_NO_MEMORY, "cannot initialize libcurl");
     }
     int r = guard_parse(allow, guard, e);
     return r != 0 ? r : outbound_check_proxy(proxy, e);

@@ -17,7 +17,8 @@
     X(LISTEN, listen, TEXT, "127.0.0.1:8080", 0, 300, "listen", "TALLYMAN_LISTEN",                 \
       "TCP address HOST:PORT or [V6]:PORT; empty: the Unix socket only")                           \
     X(TOKEN_FILE, token_file, TEXT, "", 0, 4000, "token-file", "TALLYMAN_TOKEN_FILE",              \
-      "file with the bearer token that TCP clients must send")                                     \
+      "file with the bearer token for history and /metrics over TCP; does not guard capture or "   \
+      "uploads")                                                                                   \
     X(SOCKET_REQUIRES_TOKEN, socket_requires_token, FLAG, "off", 0, 0, "socket-requires-token",    \
       "TALLYMAN_SOCKET_REQUIRES_TOKEN",                                                            \
       "on, off: trust a request on the Unix socket only if it carries the token")                  \
@@ -27,40 +28,40 @@
       "TALLYMAN_GROUP_BYTES", "size at which a group commit is closed")                            \
     X(SEAL_AFTER_GENERATIONS, seal_after_generations, UINT, "0", 0, 1000000,                       \
       "seal-after-generations", "TALLYMAN_SEAL_AFTER_GENERATIONS",                                 \
-      "closed generations that stay plain, older ones are sealed; 0: only when asked")             \
+      "closed generations to leave uncompressed; older ones are sealed; 0: seal only on request")  \
     X(INDEX_MEMORY_BYTES, index_memory_bytes, BYTES, "256MiB", UINT64_C(16777216),                 \
       UINT64_C(1099511627776), "index-memory-bytes", "TALLYMAN_INDEX_MEMORY_BYTES",                \
-      "memory for batch keys: filters, and keys that are not written yet")                         \
+      "memory for the batch index's filters and unwritten keys")                                   \
     X(CONNECTIONS_MAX, connections_max, UINT, "1024", 1, 1000000, "connections-max",               \
-      "TALLYMAN_CONNECTIONS_MAX", "open client connections, more are answered 503")                \
+      "TALLYMAN_CONNECTIONS_MAX", "maximum open client connections; further ones get 503")         \
     X(BODY_BUDGET_BYTES, body_budget_bytes, BYTES, "256MiB", UINT64_C(1048576),                    \
       UINT64_C(1099511627776), "body-budget-bytes", "TALLYMAN_BODY_BUDGET_BYTES",                  \
-      "memory for request bodies, more are answered 429")                                          \
+      "memory for request bodies; requests beyond it get 429")                                     \
     X(REPLAY_DEFAULT_LIMIT, replay_default_limit, UINT, "1000", 1, 1000000,                        \
       "replay-default-limit", "TALLYMAN_REPLAY_DEFAULT_LIMIT",                                     \
-      "events of a replay page without a limit")                                                   \
+      "events per replay page when the request sets no limit")                                     \
     X(REPLAY_MAX_LIMIT, replay_max_limit, UINT, "100000", 1, 1000000, "replay-max-limit",          \
-      "TALLYMAN_REPLAY_MAX_LIMIT", "largest limit a replay may ask for")                           \
+      "TALLYMAN_REPLAY_MAX_LIMIT", "largest limit that a replay request may set")                  \
     X(LOG_LEVEL, log_level, LEVEL, "info", 0, 0, "log-level", "TALLYMAN_LOG_LEVEL",                \
-      "least level that is logged: debug, info, warn, error")                                      \
+      "minimum log level: debug, info, warn, error")                                               \
     X(IDLE_TIMEOUT_MS, idle_timeout_ms, MS, "75s", 100, 86400000, "idle-timeout-ms",               \
-      "TALLYMAN_IDLE_TIMEOUT_MS", "longest silence between two requests")                          \
+      "TALLYMAN_IDLE_TIMEOUT_MS", "maximum idle time between requests on a connection")            \
     X(HEAD_TIMEOUT_MS, head_timeout_ms, MS, "10s", 100, 3600000, "head-timeout-ms",                \
-      "TALLYMAN_HEAD_TIMEOUT_MS", "longest time a request head may take")                          \
+      "TALLYMAN_HEAD_TIMEOUT_MS", "time limit for receiving request headers")                      \
     X(BODY_STALL_MS, body_stall_ms, MS, "30s", 100, 3600000, "body-stall-ms",                      \
-      "TALLYMAN_BODY_STALL_MS", "longest silence inside a request body")                           \
+      "TALLYMAN_BODY_STALL_MS", "maximum idle time while receiving a request body")                \
     X(WRITE_STALL_MS, write_stall_ms, MS, "60s", 100, 3600000, "write-stall-ms",                   \
-      "TALLYMAN_WRITE_STALL_MS", "longest time in which a client takes nothing of its answer")     \
+      "TALLYMAN_WRITE_STALL_MS", "maximum time that a client may go without reading its response") \
     X(GRACE_MS, grace_ms, MS, "10s", 0, 3600000, "grace-ms", "TALLYMAN_GRACE_MS",                  \
-      "time for open requests when the server stops")                                              \
+      "time allowed for open requests at shutdown")                                                \
     X(WORKERS, workers, UINT, "2", 1, 64, "workers", "TALLYMAN_WORKERS",                           \
       "threads for large bodies and replay")                                                       \
     X(QUEUE_EVENTS_MAX, queue_events_max, UINT, "10000000", 1, UINT64_C(1000000000),               \
       "queue-events-max", "TALLYMAN_QUEUE_EVENTS_MAX",                                             \
-      "events that may wait for delivery; a project may hold half")                                \
+      "maximum events waiting for delivery; one project may use half")                             \
     X(QUEUE_BYTES_MAX, queue_bytes_max, BYTES, "8GiB", UINT64_C(1048576), UINT64_C(1099511627776), \
       "queue-bytes-max", "TALLYMAN_QUEUE_BYTES_MAX",                                               \
-      "bytes of events that may wait; a project may hold half")                                    \
+      "maximum size of events waiting for delivery; one project may use half")                     \
     X(RECEIPTS_MAX, receipts_max, UINT, "0", 0, UINT64_C(1000000000000), "receipts-max",           \
       "TALLYMAN_RECEIPTS_MAX", "deduplication receipts to keep in SQLite; 0 keeps all")            \
     X(RECEIPTS_MIN_AGE_MS, receipts_min_age_ms, MS, "7d", 1000, UINT64_C(31536000000),             \
@@ -79,60 +80,63 @@
       UINT64_C(67108864), "capture-event-bytes-max", "TALLYMAN_CAPTURE_EVENT_BYTES_MAX",           \
       "largest event")                                                                             \
     X(CAPTURE_BATCH_EVENTS, capture_batch_events_max, UINT, "50000", 1, 1000000,                   \
-      "capture-batch-events-max", "TALLYMAN_CAPTURE_BATCH_EVENTS_MAX", "events of one batch")      \
+      "capture-batch-events-max", "TALLYMAN_CAPTURE_BATCH_EVENTS_MAX", "maximum events per batch") \
     X(CLICKHOUSE_URL, clickhouse_url, TEXT, "", 0, 1000, "clickhouse-url",                         \
       "TALLYMAN_CLICKHOUSE_URL", "ClickHouse to deliver to; empty: the embedded engine")           \
     X(CLICKHOUSE_USER, clickhouse_user, TEXT, "", 0, 200, "clickhouse-user",                       \
-      "TALLYMAN_CLICKHOUSE_USER", "the user of clickhouse_url")                                    \
+      "TALLYMAN_CLICKHOUSE_USER", "user name for clickhouse_url")                                  \
     X(CLICKHOUSE_PASSWORD_FILE, clickhouse_password_file, TEXT, "", 0, 4000,                       \
       "clickhouse-password-file", "TALLYMAN_CLICKHOUSE_PASSWORD_FILE",                             \
-      "file with the password of that user")                                                       \
+      "file with the password of clickhouse_user")                                                 \
     X(OUTBOUND_PROXY, outbound_proxy, TEXT, "", 0, 1000, "outbound-proxy",                         \
       "TALLYMAN_OUTBOUND_PROXY", "http://HOST:PORT of a proxy that tunnels all deliveries")        \
     X(OUTBOUND_PROXY_BYPASS, outbound_proxy_bypass, TEXT, "localhost,127.0.0.0/8,::1", 0, 4000,    \
       "outbound-proxy-bypass", "TALLYMAN_OUTBOUND_PROXY_BYPASS",                                   \
       "hosts, domains and networks reached directly")                                              \
     X(DELIVERY_BATCH_EVENTS, delivery_batch_events_max, UINT, "10000", 1, 100000,                  \
-      "delivery-batch-events-max", "TALLYMAN_DELIVERY_BATCH_EVENTS_MAX", "rows of one insert")     \
+      "delivery-batch-events-max", "TALLYMAN_DELIVERY_BATCH_EVENTS_MAX",                           \
+      "maximum rows per insert")                                                                   \
     X(DELIVERY_BATCH_BYTES, delivery_batch_bytes_soft, BYTES, "16MiB", UINT64_C(65536),            \
       UINT64_C(67108864), "delivery-batch-bytes-soft", "TALLYMAN_DELIVERY_BATCH_BYTES_SOFT",       \
-      "bytes of one insert; one larger event may pass")                                            \
+      "maximum bytes per insert; a single larger event is still sent")                             \
     X(ENGINE, engine, FLAG, "on", 0, 0, "engine", "TALLYMAN_ENGINE",                               \
       "on, off: run the embedded engine when there is no clickhouse_url")                          \
     X(ENGINE_LIBRARY, engine_library, TEXT, "", 0, 4000, "engine-library",                         \
-      "TALLYMAN_ENGINE_LIBRARY", "libchdb.so; empty: looked for beside the program")               \
+      "TALLYMAN_ENGINE_LIBRARY", "path of libchdb.so; empty: search relative to the program")      \
     X(QUERY_TABLE_MODE, query_table, TEXT, "auto", 0, 100, "query-table", "TALLYMAN_QUERY_TABLE",  \
       "on, off, auto: keep a time-ordered table for fast queries; auto: embedded engine only")     \
     X(QUERY_TIME_MS, query_time_ms, MS, "10s", 10, 3600000, "query-time-ms",                       \
-      "TALLYMAN_QUERY_TIME_MS", "longest time a query may take")                                   \
+      "TALLYMAN_QUERY_TIME_MS", "time limit for a query")                                          \
     X(QUERY_ROWS_MAX, query_rows_max, UINT, "100000", 1, 100000000, "query-rows-max",              \
-      "TALLYMAN_QUERY_ROWS_MAX", "most rows a query may answer")                                   \
+      "TALLYMAN_QUERY_ROWS_MAX", "maximum rows in a query result")                                 \
     X(QUERY_BYTES_MAX, query_bytes_max, BYTES, "32MiB", UINT64_C(1024), UINT64_C(1073741824),      \
-      "query-bytes-max", "TALLYMAN_QUERY_BYTES_MAX", "largest answer of a query")                  \
+      "query-bytes-max", "TALLYMAN_QUERY_BYTES_MAX", "maximum size of a query result")             \
     X(UPLOAD_BYTES_MAX, upload_bytes_max, BYTES, "100GiB", 1, UINT64_C(1125899906842624),          \
       "upload-bytes-max", "TALLYMAN_UPLOAD_BYTES_MAX",                                             \
-      "largest file that is taken (Tus-Max-Size)")                                                 \
+      "maximum size of an uploaded file (Tus-Max-Size)")                                           \
     X(MIN_FREE_BYTES, min_free_bytes, BYTES, "0", 0, UINT64_C(1125899906842624), "min-free-bytes", \
-      "TALLYMAN_MIN_FREE_BYTES", "space left free by uploads; 0: the lesser of 5 % and 10 GiB")    \
+      "TALLYMAN_MIN_FREE_BYTES",                                                                   \
+      "disk space that uploads must leave free; 0: the lesser of 5 % and 10 GiB")                  \
     X(LOW_SPACE_STATUS, low_space_status, UINT, "429", 429, 503, "low-space-status",               \
-      "TALLYMAN_LOW_SPACE_STATUS", "answer to uploads while space is low: 429 or 503")             \
+      "TALLYMAN_LOW_SPACE_STATUS", "HTTP status for uploads while disk space is low: 429 or 503")  \
     X(PARTIAL_UPLOAD_RETENTION_MS, partial_upload_retention_ms, MS, "30min", 1000,                 \
       UINT64_C(31536000000), "partial-upload-retention-ms",                                        \
-      "TALLYMAN_PARTIAL_UPLOAD_RETENTION_MS", "silence after which a partial upload is removed")   \
+      "TALLYMAN_PARTIAL_UPLOAD_RETENTION_MS", "idle time after which a partial upload is removed") \
     X(UPLOADS_MAX, uploads_max, UINT, "256", 1, 10000, "uploads-max", "TALLYMAN_UPLOADS_MAX",      \
-      "uploads that are received at a time, more are answered 503")                                \
+      "maximum concurrent uploads; further ones get 503")                                          \
     X(UPLOADS_PER_ADDRESS_MAX, uploads_per_address_max, UINT, "128", 1, 10000,                     \
       "uploads-per-address-max", "TALLYMAN_UPLOADS_PER_ADDRESS_MAX",                               \
-      "of these, from one client address")                                                         \
+      "maximum concurrent uploads from one client address")                                        \
     X(UPLOAD_SHARE_PROJECT, upload_share_project, UINT, "75", 1, 100, "upload-share-project",      \
       "TALLYMAN_UPLOAD_SHARE_PROJECT",                                                             \
       "percent of the free space that a project's uploads may reserve")                            \
     X(UPLOAD_SHARE_ADDRESS, upload_share_address, UINT, "50", 1, 100, "upload-share-address",      \
-      "TALLYMAN_UPLOAD_SHARE_ADDRESS", "the same of one client address")                           \
+      "TALLYMAN_UPLOAD_SHARE_ADDRESS",                                                             \
+      "percent of the free space that one client address may reserve")                             \
     X(ISSUER, issuer, TEXT, "", 0, 512, "issuer", "TALLYMAN_ISSUER",                               \
-      "http(s) URL that receipts name, for ever; empty: http://LISTEN on loopback")                \
+      "http(s) URL recorded permanently in receipts; empty: http://LISTEN on loopback")            \
     X(PUBLIC_URL, public_url, TEXT, "", 0, 1000, "public-url", "TALLYMAN_PUBLIC_URL",              \
-      "http(s) URL before the path of Location; empty: the path alone")                            \
+      "the server's external http(s) URL, for Location and sign-in; empty: Location is a path")    \
     X(OAUTH_ISSUER, oauth_issuer, TEXT, "", 0, 512, "oauth-issuer", "TALLYMAN_OAUTH_ISSUER",       \
       "URL of the OAuth issuer whose access tokens are accepted; empty: OAuth is off")             \
     X(OAUTH_JWKS_URL, oauth_jwks_url, TEXT, "", 0, 1000, "oauth-jwks-url",                         \
@@ -149,24 +153,25 @@
       "scopes that MCP clients request in addition to the read scopes")                            \
     X(ARCHIVE_S3_URL, archive_s3_url, TEXT, "https://s3.us.archive.org", 1, 1000,                  \
       "archive-s3-url", "TALLYMAN_ARCHIVE_S3_URL",                                                 \
-      "where files for the Internet Archive go; http: to loopback only")                           \
+      "Internet Archive upload endpoint; http:// only on loopback")                                \
     X(ARCHIVE_METADATA_URL, archive_metadata_url, TEXT, "https://archive.org", 1, 1000,            \
       "archive-metadata-url", "TALLYMAN_ARCHIVE_METADATA_URL",                                     \
-      "where is asked what has arrived there; the same")                                           \
+      "Internet Archive metadata endpoint; http:// only on loopback")                              \
     X(ARCHIVE_ANSWER_MS, archive_answer_ms, MS, "30min", 100, 86400000, "archive-answer-ms",       \
-      "TALLYMAN_ARCHIVE_ANSWER_MS", "wait for the Archive's answer after the last byte of a file") \
+      "TALLYMAN_ARCHIVE_ANSWER_MS",                                                                \
+      "time limit for the Archive's response after the last byte of a file")                       \
     X(ARCHIVE_STALL_MS, archive_stall_ms, MS, "900s", 100, 86400000, "archive-stall-ms",           \
-      "TALLYMAN_ARCHIVE_STALL_MS", "silence after which an upload to the Archive is given up")     \
+      "TALLYMAN_ARCHIVE_STALL_MS", "idle time after which an upload to the Archive is aborted")    \
     X(TRUSTED_PROXIES, trusted_proxies, TEXT, "", 0, 1000, "trusted-proxies",                      \
       "TALLYMAN_TRUSTED_PROXIES",                                                                  \
-      "addresses whose Forwarded headers make Location, as in 127.0.0.1, 10.0.0.0/8")              \
+      "proxies whose Forwarded headers are trusted, such as 127.0.0.1, 10.0.0.0/8")                \
     X(DELIVERY_CONCURRENCY, delivery_concurrency, UINT, "2", 0, 64, "delivery-concurrency",        \
-      "TALLYMAN_DELIVERY_CONCURRENCY", "files that are delivered at a time; 0: none are")          \
+      "TALLYMAN_DELIVERY_CONCURRENCY", "concurrent file deliveries; 0: deliver nothing")           \
     X(DELIVERY_S3_PORT, delivery_s3_port, UINT, "9000", 1, 65535, "delivery-s3-port",              \
       "TALLYMAN_DELIVERY_S3_PORT", "a port besides 443 that S3 file destinations may use")         \
     X(DELIVERY_UNSEEN_MS, delivery_unseen_ms, MS, "10080min", 1000, UINT64_C(31536000000),         \
       "delivery-unseen-ms", "TALLYMAN_DELIVERY_UNSEEN_MS",                                         \
-      "sent and after so long still not visible there: an alarm")                                  \
+      "report a sent file as overdue if it is not visible after this long")                        \
     X(PIPELINE_KEY_FILE, pipeline_key_file, TEXT, "", 0, 4000, "pipeline-key-file",                \
       "TALLYMAN_PIPELINE_KEY_FILE",                                                                \
       "key that encrypts pipeline secrets; outside the data directory")                            \
@@ -178,6 +183,6 @@
     X(DELIVER, deliver, FLAG, "on", 0, 0, "deliver", "TALLYMAN_DELIVER",                           \
       "on, off: run the process that delivers artifacts")                                          \
     X(SANDBOX, sandbox, FLAG, "on", 0, 0, "sandbox", "TALLYMAN_SANDBOX",                           \
-      "on, off: give up rights that are not needed (Landlock, seccomp)")
+      "on, off: drop unneeded privileges (Landlock, seccomp)")
 
 #endif

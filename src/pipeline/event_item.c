@@ -88,7 +88,7 @@ int event_item_decode(struct slice row, struct buf *memory, struct event_item *o
 
     buf_clear(memory);
     if (!buf_reserve(memory, 3 * row.len)) { /* the worst case, so that the texts never move */
-        return err_set(e, ERR_NO_MEMORY, "no memory for an event");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for an event");
     }
     (void)next_number(&it, &out->id);
     (void)next_number(&it, &out->revision);

@@ -123,7 +123,7 @@ static int copy_record(void *ctx, struct sqlite3_stmt *row, struct err *e)
 
     record->size = db_column(row, 0).len;
     record->bytes = arena_copy(record->arena, db_column(row, 0));
-    return record->bytes != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "no memory for a secret");
+    return record->bytes != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for a secret");
 }
 
 int secret_get(struct sqlite3 *db, const struct pipeline_key *key, const struct pipeline *p,

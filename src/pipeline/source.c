@@ -52,7 +52,7 @@ int page_read(struct page *page, struct err *e)
     page->bytes_max = BATCH_BYTES_MAX;
     int r = source->read(page, e);
     if (r == 0 && (page->text.failed || page->items.failed)) {
-        return err_set(e, ERR_NO_MEMORY, "no memory for webhook items");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for webhook items");
     }
     if (!page->more && page->through.text[0] != '\0') {
         page->end = page->through;

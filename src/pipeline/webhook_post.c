@@ -60,8 +60,9 @@ int webhook_post(struct pipeline_run *run, const struct page *page, size_t first
                                           .body = slice_from(buf_slice(&content), body_start),
                                           .timeout_ms = TIMEOUT_MS,
                                           .response_bytes_max = RESPONSE_BYTES_MAX};
-    int r = content.failed || headers.failed ? err_set(e, ERR_NO_MEMORY, "no memory for a request")
-                                             : pipeline_request(run, &request, response, e);
+    int r = content.failed || headers.failed
+                ? err_set(e, ERR_NO_MEMORY, "out of memory for a request")
+                : pipeline_request(run, &request, response, e);
     buf_free(&content);
     buf_free(&headers);
     return r;

@@ -34,7 +34,7 @@ static int read_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
         *texts[i] = arena_copy(loading->arena, db_column(row, column++));
         if (*texts[i] == NULL) {
-            return err_set(e, ERR_NO_MEMORY, "no memory for a pipeline");
+            return err_set(e, ERR_NO_MEMORY, "out of memory for a pipeline");
         }
     }
     return 0;

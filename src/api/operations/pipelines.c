@@ -88,7 +88,7 @@ int pipeline_call_keep_settings(struct call *call, struct err *e)
     struct pipeline *p = &((struct pipeline_call *)call->state)->row;
 
     p->settings = call->scratch.failed ? NULL : arena_copy(call->arena, buf_slice(&call->scratch));
-    return p->settings != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "no memory for the settings");
+    return p->settings != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for the settings");
 }
 
 /* ---- reading ---- */

@@ -80,7 +80,7 @@ static int find_start(struct call *call, struct err *e)
     }
     int r = source->head(call->m->pipelines, c->db, &head, e);
     c->start = arena_copy(call->arena, slice_cstr(head.text));
-    return c->start != NULL ? r : err_set(e, ERR_NO_MEMORY, "no memory for the request");
+    return c->start != NULL ? r : err_set(e, ERR_NO_MEMORY, "out of memory for the request");
 }
 
 static int activate(struct call *call, struct err *e)
