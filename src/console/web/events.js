@@ -52,7 +52,7 @@ export async function showEvent(project, uuid) {
 }
 
 /**
- * Finds the page's UUIDs first, so that only its own properties are read.
+ * Finds the page's keys first, so that only its own properties are read.
  * @param {string} search @param {string | undefined} before
  */
 function latestSql(search, before) {
@@ -62,8 +62,9 @@ function latestSql(search, before) {
   ];
   return `SELECT toString(event_id) AS id, uuid, if(event = '', type, event) AS name, distinct_id, received_at,
       leftUTF8(properties, 300) AS excerpt
-    FROM events WHERE uuid IN (
-      SELECT uuid FROM events WHERE ${conditions.join(' AND ')} ORDER BY event_id DESC LIMIT ${PAGE_ROWS + 1})
+    FROM events WHERE (received_at, uuid) IN (
+      SELECT received_at, uuid FROM events WHERE ${conditions.join(' AND ')}
+      ORDER BY event_id DESC LIMIT ${PAGE_ROWS + 1})
     ORDER BY event_id DESC`;
 }
 

@@ -1,5 +1,5 @@
 // Turns the server's status into the list of things that need operator action, each with its remedy.
-import { post } from './api.js';
+import { can, post } from './api.js';
 import { button, link, prose } from './components.js';
 import { ask } from './dialog.js';
 import { div, h } from './dom.js';
@@ -52,11 +52,16 @@ const resume = () => ask({ title: 'Resume deliveries?', confirm: 'Resume', actio
   h('p', {}, 'Waiting events and files go to their destinations. If this server is a restored copy, ' +
     'first check that the original is no longer running.'));
 
+/** @param {Json} sinks @returns {Problem} */
+export const pausedProblem = (sinks) => ({
+  title: 'Deliveries are paused', detail: sinks.reason, remedy: 'Data is still accepted, and waits until you resume.',
+  action: can('instance:admin') ? button('Resume', resume) : undefined,
+});
+
 /** @param {Json} status @returns {Generator<Problem>} */
 function* deliveryProblems({ sinks, sink, engine, queue }) {
   if (sinks.paused) {
-    yield { title: 'Deliveries are paused', detail: sinks.reason, action: button('Resume', resume),
-      remedy: 'Data is still accepted, and waits until you resume.' };
+    yield pausedProblem(sinks);
   } else if (engine.state === 'absent' || engine.state === 'restarting') {
     yield { critical: true, title: 'The analytics engine is not running', detail: engine.detail,
       remedy: engine.state === 'absent' ? 'Install its library, or set `clickhouse_url`. Events stay queued.'

@@ -89,7 +89,8 @@ export async function projectsView(signal, [named, tabName, ...path]) {
   const tabs = TABS.filter(({ scope }) => !scope || can(scope));
   const tab = tabs.find(({ name }) => name === tabName) ?? tabs[0];
   return [
-    pageHeader(project.name || id, `Project ${id}`, can('query:read') && link('Query events', `query/${id}`, 'button')),
+    pageHeader(project.name || id, [can('instance:admin') ? link('Projects', 'projects') : 'Projects', ` / ${id}`],
+      can('query:read') && link('Query events', `query/${id}`, 'button')),
     can('events:read', 'query:read') && div('summary', deliverySummary(signal, id)),
     h('nav', { class: 'tabs', 'aria-label': 'Project' }, tabs.map(({ name }) =>
       h('a', { href: `#/projects/${id}/${name}`, 'aria-current': name === tab.name && 'page' }, capitalize(name)))),

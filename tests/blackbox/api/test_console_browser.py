@@ -1,0 +1,21 @@
+"""Runs tests/console: every view in Chromium, against a real server."""
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from capture_kit import environment
+from conftest import BINARY, ROOT
+
+
+@pytest.mark.integration
+@pytest.mark.no_asan
+def test_the_console_in_chromium(workdir):
+    browser = shutil.which(os.environ.get("CHROMIUM", "chromium"))
+    assert browser, "install chromium, or name the program in CHROMIUM"
+    subprocess.run([ROOT / "scripts/npm-install", "build/console", "tests/console"], check=True, timeout=300)
+    env = {**os.environ, **environment(), "TALLYMAN": str(BINARY), "CHROMIUM": browser, "WORK": str(workdir)}
+    # timeout signals the whole process group, which includes the server.
+    subprocess.run(["timeout", "400", "node_modules/node/bin/node", "--test-reporter=spec", "views.mjs"],
+                   cwd=ROOT / "build/console", env=env, check=True)

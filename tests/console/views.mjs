@@ -1,0 +1,211 @@
+// Uses every view as an operator would. The tests build on each other, in order.
+import assert from 'node:assert/strict';
+import fs from 'node:fs';
+import { after, before, test } from 'node:test';
+import { audit, browser, click, dialog, downloaded, open, page, post, rows, see, server, until, work } from './fixture.mjs';
+
+const MARKUP = '<img src=x onerror=alert(1)>';
+const LARGE = '9007199254740993';
+let token;
+
+const capture = (...names) => post('/batch', {
+  api_key: token,
+  batch: names.map((event, index) => ({ event, distinct_id: `user-${index}`, properties: { $pathname: '/pricing' } })),
+});
+const rowCount = (count) => until(`${count} rows`, async () => (await rows.count()) === count);
+
+before(() => server.start());
+after(() => Promise.all([browser.close(), server.stop()]));
+
+test('the root leads to sign-in, and a link signs in', async () => {
+  await page.goto(server.url);
+  await page.getByLabel('service key').fill('wrong');
+  await page.keyboard.press('Enter');
+  await see('not a service key');
+  await audit('sign-in');
+  await page.goto((await server.cli('console')).trim());
+  await see('Start with a project');
+  assert.equal(page.url(), `${server.url}/console/`);
+  for (const [route, text] of [['files', 'No files yet'], ['history', 'No streams'], ['query', 'No projects yet'],
+    ['projects/missing', 'does not exist'], ['missing', 'Not available']]) {
+    await open(route);
+    await see(text);
+  }
+});
+
+test('a project is created by keyboard, and shows its snippets', async () => {
+  await open('projects');
+  await see('No projects yet');
+  await page.keyboard.press('Tab');
+  await page.keyboard.press('Enter');
+  await page.keyboard.type('Not valid\n');
+  await dialog.getByRole('alert').waitFor();
+  await page.keyboard.press('Control+A');
+  await page.keyboard.type('shop\n');
+  await see('Connect an SDK');
+  token = (await server.api('/api/v1/projects/shop')).capture_token;
+  await see(`posthog.init('${token}', { api_host: '${server.url}' })`);
+  await audit('setup');
+});
+
+test('events appear, and can be paged and searched', async () => {
+  await server.drained();
+  await open('projects/shop/events');
+  await see('No events yet');
+  await capture("it's \\", '=1+1', MARKUP, ...Array(7).fill('signup'), ...Array(20).fill('$pageview'));
+  await rowCount(25);
+  await click('Next');
+  await rowCount(5);
+  await see(MARKUP);
+  assert.equal(await page.locator(':focus').textContent(), 'Next');
+  await audit('events');
+  await page.getByRole('searchbox').fill("'S \\");
+  await click('Search');
+  await rowCount(1);
+});
+
+test('a rejected event shows its reason and text', async () => {
+  await post('/batch', { api_key: token, batch: [{ event: 'signup', distinct_id: 'a' }, { event: MARKUP }] });
+  await open('projects/shop/rejected');
+  await audit('rejected');
+  await click('distinct_id is missing');
+  await see(MARKUP, dialog);
+});
+
+test('the overview names problems and leads to their remedies', async () => {
+  await server.owner("ALTER TABLE tallyman.events_v2 ADD CONSTRAINT no_tests CHECK event != 'test'");
+  await post('/capture', `{"api_key":"${token}","event":"test","distinct_id":"a","properties":{"order":${LARGE}}}`);
+  await capture('test', 'test');
+  await open('projects');
+  await see('3 quarantined');
+  await audit('projects');
+  await server.cli('sinks', 'pause', '--reason', MARKUP);
+  await open('overview');
+  await see(MARKUP);
+  await page.getByRole('img', { name: /Accepted: peak [1-9]/ }).waitFor();
+  await audit('overview');
+  await click('Resume');
+  await click('Resume', dialog);
+  await until('resumed', async () => !(await server.api('/api/v1/sinks')).paused);
+  await page.getByRole('link', { name: 'Review events' }).click();
+  await rowCount(3);
+});
+
+test('quarantined events are corrected, deleted and retried', async () => {
+  await audit('quarantine');
+  await click('Correct');
+  const editor = page.getByLabel('Event as JSON');
+  const original = await editor.inputValue();
+  await editor.fill('{');
+  await click('Save correction');
+  await dialog.getByRole('alert').waitFor();
+  await editor.fill(original.replace('"test"', '"purchase"'));
+  await audit('correct');
+  await click('Save correction');
+  await rowCount(2);
+  await click('Delete');
+  await see('Delete this event?');
+  await page.keyboard.press('Enter'); // Cancel has the focus
+  await click('Delete');
+  await click('Delete event');
+  await rowCount(1);
+  await server.owner('ALTER TABLE tallyman.events_v2 DROP CONSTRAINT no_tests');
+  await click('Retry');
+  await see('Nothing is quarantined');
+  await server.drained();
+  const sql = "SELECT event, properties FROM events WHERE event IN ('purchase', 'test') ORDER BY event";
+  assert.deepEqual(await server.query(sql, 'shop'), [
+    { event: 'purchase', properties: `{"order":${LARGE}}` }, { event: 'test', properties: '{"$pathname":"/pricing"}' }]);
+});
+
+test('queries give tables, charts, downloads and errors', async () => {
+  const run = async (sql) => {
+    await page.getByLabel('SQL').fill(sql);
+    await page.keyboard.press('Control+Enter');
+  };
+  await open('query');
+  for (const [example, column] of [['Daily activity', 'users'], ['Top pages', 'views'], ['Latest events', 'properties'],
+    ['Top events', 'total']]) {
+    await click(example);
+    await see(column, page.locator('thead'));
+  }
+  await see(MARKUP, page.locator('.bars'));
+  await see(MARKUP, page.locator('summary'));
+  await audit('query');
+  assert.match(await downloaded('Download CSV'), /'=1\+1/);
+  await run(`SELECT "${MARKUP}"`);
+  await see(MARKUP, page.getByRole('alert'));
+  await run(`SELECT ${LARGE} AS n`);
+  await see(LARGE, rows);
+  await run("SELECT toDate('2026-01-01') + arrayJoin(range(30)) AS day, toDayOfMonth(day) - 5 AS n");
+  await page.getByRole('img', { name: 'n: peak 25' }).waitFor();
+  await rowCount(25);
+});
+
+test('the history shows new events, filters them and gives the signed head', async () => {
+  const append = (stream, keys) => post('/v1/events', { source: 'crm', batch_id: keys[0],
+    events: keys.map((key) => ({ stream, record_key: key, kind: 'upserted', payload: { name: key, plan: 'pro' } })) });
+  await append('accounts', ['first', MARKUP]);
+  await open('history');
+  await see(MARKUP);
+  await audit('history');
+  await append('orders', Array.from({ length: 1000 }, (_, index) => `order-${index}`));
+  await see('order-999', rows.first());
+  await click('crm/accounts');
+  await see(MARKUP, rows.first());
+  await append('accounts', ['latest']);
+  await see('latest', rows.first());
+  await rowCount(3 + 2); // events and streams
+  await see('1,003');
+  assert.equal(JSON.parse(await downloaded('Download head')).chain_head, (await server.api('/v1/head')).chain_head);
+});
+
+test('a parked file is retried, and has a receipt', async () => {
+  fs.mkdirSync(`${work}/out`);
+  fs.writeFileSync(`${work}/${MARKUP}`, 'content');
+  await server.cli('project', 'create', 'media', '--sink', 'directory', '--directory', `${work}/out`);
+  await server.cli('sinks', 'pause');
+  const receipt = JSON.parse(await server.cli('put', `${work}/${MARKUP}`, '--project', 'media'));
+  const stored = `${server.data}/uploads/${receipt.object_id}`;
+  fs.chmodSync(stored, 0o600);
+  fs.writeFileSync(stored, 'damaged');
+  await server.cli('sinks', 'resume');
+  await open('files');
+  await see('Parked', rows);
+  await audit('files');
+  fs.writeFileSync(stored, 'content');
+  await click('Retry');
+  await see('Verified', rows);
+  await click(MARKUP);
+  assert.deepEqual(JSON.parse(await downloaded('Download receipt')), receipt);
+});
+
+test('a key signs in with its own rights, until it is revoked', async () => {
+  await open('projects/shop/keys');
+  await click('New key');
+  await page.getByLabel('Name').fill('support');
+  await page.getByLabel('project:manage').check();
+  await audit('new-key');
+  await click('Create key');
+  const key = await dialog.locator('pre').textContent();
+  await click('Close');
+  await click('Sign out');
+  await page.getByLabel('service key').fill(key);
+  await click('Sign in');
+  await see('support', rows);
+  await audit('keys');
+  assert.deepEqual(await page.locator('.sidebar a').allTextContents(), ['Projects']);
+  await click('Revoke', rows.filter({ hasText: 'support' }));
+  await click('Revoke key');
+  await see('Your session has ended');
+});
+
+test('a session survives a reload, and a stopped server is reported', async () => {
+  await page.goto((await server.cli('console')).trim());
+  await see('Free disk space');
+  await page.reload();
+  await see('Free disk space');
+  await server.stop();
+  await see('Status unknown');
+  await see('The server did not respond');
+});
