@@ -114,6 +114,7 @@ test('quarantined events are corrected, deleted and retried', async () => {
   await see('Nothing is quarantined');
   await server.drained();
   const sql = "SELECT event, properties FROM events WHERE event IN ('purchase', 'test') ORDER BY event";
+  await until('applied', async () => (await server.api('/api/v1/status')).queue.pending_mutations === 0);
   assert.deepEqual(await server.query(sql, 'shop'), [
     { event: 'purchase', properties: `{"order":${LARGE}}` }, { event: 'test', properties: '{"$pathname":"/pricing"}' }]);
 });
@@ -200,8 +201,24 @@ test('a key signs in with its own rights, until it is revoked', async () => {
   await see('Your session has ended');
 });
 
-test('a session survives a reload, and a stopped server is reported', async () => {
+test('an interrupted upload shows its progress', async () => {
+  const created = await fetch(`${server.url}/files`, { method: 'POST', body: 'x'.repeat(1024), headers: {
+    'Tus-Resumable': '1.0.0', 'Upload-Length': '4096', 'Content-Type': 'application/offset+octet-stream',
+    'Upload-Metadata': `project ${btoa('media')},checksum ${btoa(`blake3:${'0'.repeat(64)}`)}` } });
+  assert.equal(created.status, 201);
+  await server.stop();
+  await server.start('--engine', 'off'); // uploads are measured at startup
   await page.goto((await server.cli('console')).trim());
+  await page.getByRole('link', { name: 'Files', exact: true }).click();
+  await see('1.0 KiB of 4.0 KiB');
+  await audit('uploads');
+  await page.getByLabel('Object ID').fill(created.headers.get('location').split('/').pop());
+  await click('Find');
+  await see('1.0 KiB of 4.0 KiB', dialog);
+});
+
+test('a session survives a reload, and a stopped server is reported', async () => {
+  await open('overview');
   await see('Free disk space');
   await page.reload();
   await see('Free disk space');

@@ -4,6 +4,7 @@
 #include "api/api.h"
 #include "base/metrics.h"
 #include "os/os.h"
+#include "store/project_deletion.h"
 #include "store/sql.h"
 
 #define INTERVAL_MS 5000
@@ -97,7 +98,8 @@ static int put_project(void *ctx, struct sqlite3_stmt *row, struct err *e)
 
 static int read_disk(struct call *call, struct err *e)
 {
-    static const char sql[] = "SELECT id, name FROM projects ORDER BY name";
+    static const char sql[] =
+        "SELECT id, name FROM projects WHERE " PROJECT_IS_LIVE("id") " ORDER BY name";
     const struct state *state = call->state;
     struct store_reader *reader;
     uint64_t free_bytes;
