@@ -20,6 +20,7 @@
     X(logo, svg) \
     X(main, js) \
     X(overview, js) \
+    X(pipelines, js) \
     X(problems, js) \
     X(projects, js) \
     X(quarantine, js) \

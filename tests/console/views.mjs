@@ -1,6 +1,7 @@
 // Uses every view as an operator would. The tests build on each other, in order.
 import assert from 'node:assert/strict';
 import fs from 'node:fs';
+import http from 'node:http';
 import { after, before, test } from 'node:test';
 import { audit, browser, click, dialog, downloaded, open, page, post, rows, see, server, until, work } from './fixture.mjs';
 
@@ -14,8 +15,16 @@ const capture = (...names) => post('/batch', {
 });
 const rowCount = (count) => until(`${count} rows`, async () => (await rows.count()) === count);
 
-before(() => server.start());
-after(() => Promise.all([browser.close(), server.stop()]));
+let receiverStatus = 422;
+const receiver = http.createServer((request, response) =>
+  request.resume().on('end', () => response.writeHead(receiverStatus).end()));
+
+before(async () => {
+  await new Promise((done) => receiver.listen(0, '127.0.0.1', done));
+  fs.writeFileSync(`${work}/key`, 'ab'.repeat(32), { mode: 0o600 });
+  await server.start('--pipeline-allow', `127.0.0.1/32:${receiver.address().port}`, '--pipeline-key-file', `${work}/key`);
+});
+after(() => Promise.all([receiver.close(), browser.close(), server.stop()]));
 
 test('the root leads to sign-in, and a link signs in', async () => {
   await page.goto(server.url);
@@ -179,6 +188,28 @@ test('a parked file is retried, and has a receipt', async () => {
   await see('Verified', rows);
   await click(MARKUP);
   assert.deepEqual(JSON.parse(await downloaded('Download receipt')), receipt);
+});
+
+test('a pipeline shows its dead letters, which can be retried', async () => {
+  const url = `http://127.0.0.1:${receiver.address().port}`;
+  fs.writeFileSync(`${work}/url`, url, { mode: 0o600 });
+  await server.cli('pipeline', 'create', 'shop', '--url-file', `${work}/url`, '--names', 'refund');
+  await capture('refund');
+  await open('overview');
+  await page.getByRole('link', { name: 'Review pipelines' }).click();
+  await see(url);
+  await audit('pipelines');
+  await page.getByRole('link', { name: url }).click();
+  await see('HTTP 422');
+  await click('Pause');
+  await see('Someone paused it');
+  await audit('dead-letters');
+  await click('Resume');
+  await click('Resume', dialog);
+  receiverStatus = 200;
+  await click('Retry all');
+  await see('No dead letters');
+  assert.equal((await server.api('/api/v1/projects/shop/pipelines')).pipelines[0].delivered, 1);
 });
 
 test('a key signs in with its own rights, until it is revoked', async () => {

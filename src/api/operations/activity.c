@@ -4,6 +4,7 @@
 #include "api/api.h"
 #include "base/metrics.h"
 #include "os/os.h"
+#include "store/pipelines.h"
 #include "store/project_deletion.h"
 #include "store/sql.h"
 
@@ -90,6 +91,7 @@ static int put_project(void *ctx, struct sqlite3_stmt *row, struct err *e)
     r = r != 0 ? r : mutation_count(store_reader_db(reader), d.project, &d.mutations, e);
     jw_object(call->out, NULL);
     jw_text(call->out, "project", db_column(row, 1));
+    jw_uint(call->out, "pipelines_failing", (uint64_t)sqlite3_column_int64(row, 2));
     json_put_name(call->out, "delivery");
     manage_put_delivery(call->out, &d);
     jw_end_object(call->out);
@@ -99,7 +101,10 @@ static int put_project(void *ctx, struct sqlite3_stmt *row, struct err *e)
 static int read_disk(struct call *call, struct err *e)
 {
     static const char sql[] =
-        "SELECT id, name FROM projects WHERE " PROJECT_IS_LIVE("id") " ORDER BY name";
+        "SELECT id, name, (SELECT count(*) FROM pipelines p WHERE p.project = projects.id"
+        " AND p.paused <> '" PAUSED_BY_REQUEST "' AND (p.paused <> '' OR p.error <> ''"
+        " OR EXISTS(SELECT 1 FROM dead_letters WHERE pipeline = p.id)))"
+        " FROM projects WHERE " PROJECT_IS_LIVE("id") " ORDER BY name";
     const struct state *state = call->state;
     struct store_reader *reader;
     uint64_t free_bytes;
@@ -126,7 +131,10 @@ static const struct field output[] = {
           .members = sample_fields),
     FIELD(INT, "disk_free_bytes", "Free space for the data directory", .optional = true),
     FIELD(OBJECTS, "projects", "Each project's backlog; get-project-status adds the error",
-          .members = FIELDS(FIELD(TEXT, "project", "The project's id"), DELIVERY_FIELD)),
+          .members = FIELDS(FIELD(TEXT, "project", "The project's id"),
+                            FIELD(INT, "pipelines_failing",
+                                  "Pipelines with an error, dead letters or an automatic pause"),
+                            DELIVERY_FIELD)),
     {0}};
 
 const struct operation activity_operations[] = {

@@ -96,7 +96,12 @@ function* intakeProblems(samples) {
 }
 
 /** @param {Json} summary @returns {Generator<Problem>} */
-function* projectProblems({ project, delivery }) {
+function* projectProblems({ project, delivery, pipelines_failing: failing }) {
+  if (failing) {
+    yield { title: `${count(failing, 'pipeline')} with undelivered data in ${project}`,
+      remedy: 'Fix the destination, then resume the pipeline or retry its dead letters.',
+      action: link('Review pipelines', `projects/${project}/pipelines`, 'button') };
+  }
   if (delivery.quarantined) {
     yield { title: `${count(delivery.quarantined, 'event')} quarantined in ${project}`,
       remedy: 'ClickHouse refused them. Fix the cause and retry, or correct or delete them.',

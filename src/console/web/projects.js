@@ -7,6 +7,7 @@ import { eventsTab } from './events.js';
 import { capitalize, number, relative } from './format.js';
 import { keysTab } from './keys.js';
 import { live, pageOf, pagedTable } from './live.js';
+import { pipelinesTab } from './pipelines.js';
 import { problemList } from './problems.js';
 import { quarantineTab, rejectedTab } from './quarantine.js';
 import { setupTab } from './setup.js';
@@ -19,6 +20,7 @@ const TABS = [
   { name: 'events', view: eventsTab, scope: 'query:read' },
   { name: 'rejected', view: rejectedTab, scope: 'events:read' },
   { name: 'quarantine', view: quarantineTab, scope: 'events:read' },
+  { name: 'pipelines', view: pipelinesTab, scope: 'project:manage' },
   { name: 'keys', view: keysTab, scope: 'project:manage' },
   { name: 'setup', view: setupTab },
 ];

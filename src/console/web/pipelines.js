@@ -1,0 +1,113 @@
+// A project's pipelines with their lag, and one pipeline with its dead letters.
+import { api, post, projectPath } from './api.js';
+import { badge, button, card, code, empty, facts, link, time } from './components.js';
+import { ask } from './dialog.js';
+import { div, h } from './dom.js';
+import { capitalize, duration, number } from './format.js';
+import { PAGE_ROWS, live, pagedTable, postButton } from './live.js';
+
+/** @typedef {import('./api.js').Json} Json */
+
+/** @type {Record<string, string>} */
+const REASONS = {
+  requested: 'Someone paused it.',
+  restored: 'It was restored from a backup. Stop the original server and check the destination before you resume.',
+  grant_revoked: 'The key whose rights it used was revoked.',
+  key_unavailable: 'Its secrets cannot be decrypted. Check pipeline_key_file.',
+  failing: 'The destination kept failing.',
+  dead_letters: 'The receiver refused too many items.',
+  gone: 'The receiver responded with 410 Gone.',
+};
+
+/** @param {Json} pipeline */
+const pauseReason = ({ reason }) => REASONS[reason] ?? reason;
+
+/** @param {Json} pipeline */
+const destination = (pipeline) => pipeline.origin ?? pipeline.bucket ?? pipeline.id;
+
+/** @param {Json} pipeline */
+const lag = (pipeline) => (pipeline.lag_seconds ? duration(1000 * pipeline.lag_seconds) : 'None');
+
+/** @param {Json} pipeline */
+function stateBadge({ state, error }) {
+  if (state === 'paused') return badge('Paused', 'warn');
+  if (error) return badge('Failing', 'bad');
+  return badge(capitalize(state.replaceAll('_', ' ')), state === 'active' ? 'good' : 'neutral');
+}
+
+/** @param {string} path @param {Json} pipeline */
+function controls(path, pipeline) {
+  const reviewed = pipeline.reason === 'restored';
+  const resume = () => ask(
+    { title: 'Resume this pipeline?', confirm: 'Resume', action: () => post(`${path}/resume`, { reviewed }) },
+    facts({ Destination: destination(pipeline), 'Paused because': pauseReason(pipeline) }),
+    h('p', {}, 'It continues from where it stopped.'));
+  if (pipeline.state === 'paused') return [button('Resume', resume)];
+  return [
+    pipeline.next_attempt_at && postButton('Retry now', `${path}/resume`, 'Retry requested.'),
+    postButton('Pause', `${path}/pause`, 'Pipeline paused.'),
+  ];
+}
+
+/** @param {AbortSignal} signal @param {string} path */
+function deadLetters(signal, path) {
+  const discard = () => ask({ title: 'Discard all dead letters?', confirm: 'Discard', destructive: true,
+    action: () => api(path, { method: 'DELETE' }) }, h('p', {}, 'They leave this list without being delivered.'));
+  const actions = div('row', postButton('Retry all', `${path}/retry`, 'Queued for delivery.'),
+    button('Discard all', discard, 'danger'));
+  return card({ title: 'Dead letters', actions }, pagedTable(signal, {
+    async load(after, current) {
+      const page = await api(path, { query: { limit: PAGE_ROWS, after }, signal: current });
+      actions.hidden = page.dead_letters.length === 0;
+      return { rows: page.dead_letters, next: page.next_after };
+    },
+    columns: [
+      ['Item', (row) => code(row.item_id)],
+      ['Response', (row) => (row.retrying ? badge('Retry queued') : badge(`HTTP ${row.status}`, 'bad'))],
+      ['Refused', (row) => time(row.failed_at), 'number'],
+    ],
+    whenEmpty: () => empty('No dead letters', 'Items that the receiver refuses are kept here.'),
+  }));
+}
+
+/** @param {AbortSignal} signal @param {string} path */
+function details(signal, path) {
+  const letters = div('');
+  return [live(signal, async (current) => {
+    const pipeline = await api(path, { signal: current });
+    if ('dead_letters' in pipeline && !letters.firstChild) letters.append(deadLetters(signal, `${path}/dead-letters`));
+    return card({ title: destination(pipeline), actions: controls(path, pipeline) }, div('padded', facts({
+      ID: code(pipeline.id),
+      State: stateBadge(pipeline),
+      'Paused because': pauseReason(pipeline),
+      Error: pipeline.error,
+      'Waiting for': pipeline.waiting_for,
+      Lag: lag(pipeline),
+      'Last delivery': time(pipeline.last_success_at),
+      'Next attempt': pipeline.next_attempt_at && time(pipeline.next_attempt_at),
+    })));
+  }), letters];
+}
+
+/** @type {import('./projects.js').Tab} */
+export function pipelinesTab(signal, { id }, [chosen]) {
+  const path = `${projectPath(id)}/pipelines`;
+  if (chosen) return details(signal, `${path}/${encodeURIComponent(chosen)}`);
+  return card({ title: 'Pipelines' }, pagedTable(signal, {
+    async load(after, current) {
+      const page = await api(path, { query: { limit: PAGE_ROWS, after }, signal: current });
+      return { rows: page.pipelines, next: page.next_after };
+    },
+    columns: [
+      ['Destination', (row) => [
+        link(destination(row), `projects/${id}/pipelines/${row.id}`),
+        div('muted', `${capitalize(row.kind)} · ${row.source}`), h('p', { class: 'detail' }, row.error),
+      ], 'wide'],
+      ['State', stateBadge],
+      ['Lag', lag, 'number'],
+      ['Dead letters', (row) => number(row.dead_letters), 'number'],
+      ['Actions', (row) => controls(`${path}/${row.id}`, row), 'actions'],
+    ],
+    whenEmpty: () => empty('No pipelines', 'Send this project’s data elsewhere with `tallyman pipeline create`.'),
+  }));
+}
