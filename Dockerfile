@@ -8,13 +8,13 @@ COPY . .
 RUN make deb
 
 FROM debian:12-slim
-# A fixed user id keeps volumes usable across image versions.
+# A fixed user id keeps volumes usable across image versions. The pipeline key must not be in the image.
 RUN --mount=from=build,source=/src/build/deb,target=/packages \
     groupadd --system --gid 900 tallyman && \
     useradd --system --uid 900 --gid 900 --home-dir /var/lib/tallyman tallyman && \
     apt-get update && \
     apt-get install -y --no-install-recommends /packages/*.deb && \
-    rm -rf /var/lib/apt/lists/*
+    rm -rf /var/lib/apt/lists/* /var/lib/tallyman-keys/pipeline.key
 USER 900:900
 ENV TALLYMAN_LISTEN=0.0.0.0:8080 TALLYMAN_TOKEN_FILE=/run/secrets/tallyman-token
 VOLUME /var/lib/tallyman /var/spool/tallyman

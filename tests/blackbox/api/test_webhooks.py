@@ -1,11 +1,13 @@
 """Webhooks through the public interface, with receivers on loopback."""
 import base64
+import contextlib
 import hmac
 import http.server
 import json
 import os
 import pathlib
 import signal
+import sqlite3
 import subprocess
 import threading
 
@@ -217,3 +219,20 @@ def test_the_example_receiver_verifies_with_the_reference_library(start, workdir
             assert json.loads(node.stdout.readline())["data"]["uuid"] == uuid
         finally:
             node.kill()
+
+
+@pytest.mark.integration
+def test_deleting_the_project_removes_its_pipelines_and_held_events(start, receiver):
+    client = Client(start())
+    Hook(client, receiver.url).do("pause")
+    client.capture()
+    client.settle()
+
+    def counts():
+        with contextlib.closing(sqlite3.connect(f"file:{client.server.data}/tallyman.sqlite?mode=ro", uri=True)) as db:
+            return [db.execute(f"SELECT count(*) FROM {table}").fetchone()[0]
+                    for table in ("pipelines", "pipeline_secrets", "webhooks", "events_held", "held_totals")]
+
+    assert counts() == [1, 2, 1, 1, 1]
+    wait_for(lambda: client.request("DELETE", f"/api/v1/projects/{client.name}").status == 204)
+    assert counts() == [0] * 5
