@@ -531,7 +531,7 @@ MUTANTS = [
     ("oauth-expiry-ignored", "an expired token is accepted",
      [("src/auth/jwt.c", "policy->now_ms >= out->expires_ms", "false")], ["oauth"]),
     ("oauth-one-audience", "an API token opens MCP",
-     [("src/auth/oauth.c", "resource_of(req)->audience", "api.audience")], ["oauth"]),
+     [("src/auth/oauth.c", "resource_of(req)->audience", "(req != NULL ? api : mcp).audience")], ["oauth"]),
     ("oauth-token-scopes-ignored", "a token has all scopes of its grant",
      [("src/auth/caller.c", "selected.scopes &= token_scopes;", "")], ["oauth"]),
     ("oauth-grant-scopes-ignored", "a token has scopes that were not granted",

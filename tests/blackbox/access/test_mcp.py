@@ -101,7 +101,7 @@ def test_every_operation_is_described_or_withheld(api):
     operations, offered = Contract(api.server).operations, listed("/mcp")
     assert listed("/mcp?read_only=1") == {name for name in offered if operations[name]["x-effect"] == "read"}
     assert not offered & {"create-project", "create-key", "create-instance-key", "create-grant", "create-session",
-                          "create-console-link", "create-pipeline", "update-pipeline"}
+                          "create-console-link", "create-pipeline", "update-pipeline", "rotate-pipeline-secret"}
     for name, operation in operations.items():
         assert not operation["x-hidden"] or operation["x-scopes"] == ["instance:admin"], "MCP checks only scopes"
         if name not in offered:

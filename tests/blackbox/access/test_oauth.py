@@ -249,9 +249,28 @@ def test_removing_a_grant_ends_an_idle_follow(api):
             response.read()
 
 
+def test_removing_a_grant_pauses_the_pipelines_it_created(make_api, workdir):
+    assert tallyman("pipeline", "keygen", workdir / "key").returncode == 0
+    api = make_api("--pipeline-key-file", str(workdir / "key"), "--pipeline-allow", "127.0.0.1:*")
+    grant = api.grant("project:manage,query:read")
+    hook = {"url": api.issuer.url + "/test/fetches"}  # responds 200 to any JSON
+    assert api.post(SHOP + "/pipelines", hook, bearer(api.token("project:manage"))).status == 403
+    created = api.post(SHOP + "/pipelines", hook, bearer(api.token("project:manage query:read"))).json
+
+    def pipeline():
+        return api.call("GET", f"{SHOP}/pipelines/{created['id']}").json
+
+    api.shop.batch([api.shop.event()])
+    wait(lambda: pipeline()["delivered"] == 1, "the delivery")
+    api.remove(grant)
+    api.shop.batch([api.shop.event()])
+    wait(lambda: pipeline()["reason"] == "grant_revoked", "the pause")
+    assert (pipeline()["state"], pipeline()["delivered"]) == ("paused", 1)
+
+
 def test_a_console_session_ends_with_its_token(api):
     api.grant("events:read")
-    link = api.post("/api/v1/session/links", {}, bearer(api.custom_token(exp=time.time() - 57))).json["url"]
+    link = api.post("/api/v1/session/links", {}, bearer(api.custom_token(exp=time.time() - 55))).json["url"]
     session = api.post("/api/v1/session", {"code": link.split("#")[1]}, {"Origin": api.server.url})
     headers = {"Cookie": session.headers["set-cookie"].split(";")[0], "X-Tallyman-CSRF": session.json["csrf_token"]}
     assert api.server.get(SHOP + READ, headers=headers).status == 200
