@@ -1,4 +1,5 @@
-/* The assembler embeds the files of web/ as they are, so the console needs no build tools. */
+/* The assembler embeds the files of web/ as they are, so the console needs no build tools.
+ * ccache:disable, because the cache does not notice when they change. */
 #include "console/console.h"
 
 // clang-format off
