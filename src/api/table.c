@@ -16,6 +16,7 @@
     X(mutations) \
     X(pipelines) \
     X(webhooks) \
+    X(exports) \
     X(artifacts) \
     X(deliveries) \
     X(parked) \

@@ -91,6 +91,7 @@ static const char *const lines[] = {
     "pipeline resume shop \"$ID\"",
     "pipeline rotate-secret shop \"$ID\"",
     "pipeline replay shop \"$ID\" --after 1200",
+    "pipeline runs shop \"$ID\"",
     "pipeline delete shop \"$ID\"",
     "dead-letters list shop \"$ID\"",
     "dead-letters retry shop \"$ID\"",

@@ -46,11 +46,17 @@ static int create_pipeline(struct command *c)
 /* One page holds all of a project's pipelines. */
 static int list_pipelines(struct command *c)
 {
-    static const struct field columns[] = {{.name = "id"},          {.name = "kind"},
-                                           {.name = "source"},      {.name = "origin"},
-                                           {.name = "state"},       {.name = "reason"},
-                                           {.name = "lag_seconds"}, {.name = "dead_letters"},
-                                           {.name = "error"},       {0}};
+    static const struct field columns[] = {{.name = "id"},
+                                           {.name = "kind"},
+                                           {.name = "source"},
+                                           {.name = "origin"},
+                                           {.name = "bucket"},
+                                           {.name = "state"},
+                                           {.name = "reason"},
+                                           {.name = "lag_seconds"},
+                                           {.name = "dead_letters"},
+                                           {.name = "error"},
+                                           {0}};
     struct client_answer response;
     struct slice rows;
     int code = c->json ? command_run(c) : command_send(c, &response);

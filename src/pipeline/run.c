@@ -7,6 +7,7 @@
 
 #include "base/log.h"
 #include "os/os.h"
+#include "pipeline/export.h"
 #include "pipeline/secrets.h"
 #include "pipeline/webhook.h"
 #include "store/paused.h"
@@ -17,7 +18,7 @@
 #define BACKOFF_STEPS    12
 #define GIVE_UP_AFTER_MS (INT64_C(3) * 24 * 3600000)
 
-static const struct pipeline_kind *const kinds[] = {&webhook_kind};
+static const struct pipeline_kind *const kinds[] = {&webhook_kind, &export_kind};
 
 /* ---- health ---- */
 

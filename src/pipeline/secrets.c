@@ -111,6 +111,25 @@ int secret_put(struct sqlite3 *db, const struct pipeline_key *key, const struct 
                    e);
 }
 
+int secret_open(const struct pipeline_key *key, const struct pipeline *p, const char *field,
+                struct slice sealed, struct arena *arena, struct slice *out, struct err *e)
+{
+    char *record = arena_copy(arena, sealed);
+
+    if (record == NULL) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory");
+    }
+    if (sealed.len < HEADER_BYTES ||
+        !transform(key, p, field, false, (uint8_t *)record, sealed.len - HEADER_BYTES)) {
+        return err_set(e, ERR_CONFLICT,
+                       "pipeline_key_file does not decrypt this pipeline's %s; restore the "
+                       "original key, or replace the %s",
+                       field, field);
+    }
+    *out = slice_of(record + HEADER_BYTES, sealed.len - HEADER_BYTES);
+    return 0;
+}
+
 struct record {
     struct arena *arena;
     char *bytes;
@@ -141,13 +160,5 @@ int secret_get(struct sqlite3 *db, const struct pipeline_key *key, const struct 
     if (r != 0 || record.bytes == NULL) {
         return r;
     }
-    if (record.size < HEADER_BYTES ||
-        !transform(key, p, field, false, (uint8_t *)record.bytes, record.size - HEADER_BYTES)) {
-        return err_set(e, ERR_CONFLICT,
-                       "pipeline_key_file does not decrypt this pipeline's %s; restore the "
-                       "original key, or replace the %s",
-                       field, field);
-    }
-    *out = slice_of(record.bytes + HEADER_BYTES, record.size - HEADER_BYTES);
-    return 0;
+    return secret_open(key, p, field, slice_of(record.bytes, record.size), arena, out, e);
 }

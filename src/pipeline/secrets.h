@@ -22,5 +22,9 @@ int secret_put(struct sqlite3 *db, const struct pipeline_key *key, const struct 
  * ERR_CONFLICT: the key does not decrypt it. */
 int secret_get(struct sqlite3 *db, const struct pipeline_key *key, const struct pipeline *p,
                const char *field, struct arena *arena, struct slice *out, struct err *e) MUST_CHECK;
+/* The same for a stored value that the caller has read. */
+int secret_open(const struct pipeline_key *key, const struct pipeline *p, const char *field,
+                struct slice sealed, struct arena *arena, struct slice *out,
+                struct err *e) MUST_CHECK;
 
 #endif

@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "os/os.h"
+#include "pipeline/export.h"
 #include "sink/worker.h"
 #include "store/paused.h"
 #include "store/project_deletion.h"
@@ -145,6 +146,11 @@ static int detach_files(struct task *t, struct err *e)
     return r;
 }
 
+static int remove_exports(struct task *t, struct err *e)
+{
+    return export_purge(t->m->pipelines, t->worker, t->deletion.project, e);
+}
+
 static int clear_tables(struct task *t, struct err *e)
 {
     return commit(t, project_deletion_clear_tables, e);
@@ -162,6 +168,7 @@ static const struct {
     {"senders", wait_for_senders},
     {"clickhouse", clear_clickhouse},
     {"files", detach_files},
+    {"exports", remove_exports},
     {"tables", clear_tables},
     // clang-format on
 };

@@ -22,6 +22,7 @@ static const struct {
     {"events_held", "id"},
     {"held_totals", "project"},
     {"artifact_projects", "project"},
+    {"deleted_exports", "id"},
     {"delivery_state", "project"},
     {"delivery_cursor", "one"},
 

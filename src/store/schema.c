@@ -12,6 +12,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "store/db.h"
+#include "store/schema_exports.h"
 #include "store/schema_pipelines.h"
 
 /* STRICT: a column holds what its type says, whoever writes. */
@@ -95,8 +96,9 @@ static const char version_6[] =
     "CREATE TABLE receipt_filter(block INTEGER PRIMARY KEY, crc INTEGER NOT NULL,"
     " bits BLOB NOT NULL) STRICT;";
 
-static const char *const steps[SCHEMA_VERSION] = {version_1, version_2, version_3,       version_4,
-                                                  version_5, version_6, SCHEMA_PIPELINES};
+static const char *const steps[SCHEMA_VERSION] = {version_1,        version_2,     version_3,
+                                                  version_4,        version_5,     version_6,
+                                                  SCHEMA_PIPELINES, SCHEMA_EXPORTS};
 
 static int step_forward(struct sqlite3 *db, int64_t from, struct err *e)
 {

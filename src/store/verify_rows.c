@@ -9,6 +9,7 @@
 #include "base/ensure.h"
 #include "base/hash.h"
 #include "destination/settings.h"
+#include "store/schema_exports.h"
 #include "store/verify_internal.h"
 #include "store/verify_mutations.h"
 #include "store/verify_pipelines.h"
@@ -186,6 +187,8 @@ static const struct walk walks[] = {
     {"pipelines", 7, INT32_MAX, 1, VERIFY_PIPELINES, {K(PIPELINE)}, 1},
     {"dead_letters", 7, INT32_MAX, 1, VERIFY_DEAD_LETTERS, {K(PIPELINE)}, 1},
     {"events_held", 7, INT32_MAX, 1, VERIFY_EVENTS_HELD, {K(PIPELINE)}, 1},
+    {"export_runs", 8, INT32_MAX, 1, VERIFY_EXPORT_RUNS, {K(PIPELINE)}, 1},
+    {"deleted_exports", 8, INT32_MAX, 1, VERIFY_DELETED_EXPORTS, {K(PIPELINE)}, 1},
     {"projects", 1, INT32_MAX, 1, PROJECTS, {K(PROJECT)}, 0},
     {"keys", 1, INT32_MAX, 1, KEYS, {K(PROJECT), K(KEY)}, 2},
     {"project_deletions", 6, INT32_MAX, 1, DELETIONS, {K(PROJECT)}, 1},

@@ -6,8 +6,8 @@
 #include "pipeline/source.h"
 #include "store/paused.h"
 
-static const char *const kinds[] = {"webhook", NULL};
-static const struct pipeline_handlers *const handlers[] = {&webhook_handlers};
+static const char *const kinds[] = {"webhook", "s3", NULL};
+static const struct pipeline_handlers *const handlers[] = {&webhook_handlers, &export_handlers};
 
 static const struct pipeline_handlers *handlers_of(const char *kind)
 {
@@ -290,6 +290,18 @@ static int delete_pipeline(struct call *call, struct err *e)
     return r != 0 ? r : pipeline_delete(c->db, c->row.id, e);
 }
 
+static const char *const formats[] = {"parquet", "jsonl", NULL};
+#define EXPORT_FIELD(type, name, ...) FIELD(type, name, "Export: " __VA_ARGS__, .optional = true)
+#define EXPORT_FIELDS                                                                          \
+    EXPORT_FIELD(TEXT, "endpoint", "the S3 server, as https://HOST[:PORT]"),                   \
+        EXPORT_FIELD(TEXT, "region", "the bucket's region"),                                   \
+        EXPORT_FIELD(TEXT, "bucket", "an existing bucket"),                                    \
+        EXPORT_FIELD(BOOL, "path_style", "put the bucket in the URL path, not the host name"), \
+        EXPORT_FIELD(TEXT, "prefix", "the folder in the bucket"),                              \
+        EXPORT_FIELD(TEXT, "format", "parquet (the default) or jsonl", .choices = formats),    \
+        EXPORT_FIELD(TEXT, "every", "the length of a window, 1m to 1d; 1h by default"),        \
+        EXPORT_FIELD(TEXT, "start", "a date or UTC time in the first window; now by default")
+
 static const struct field pipeline[] = {
     FIELD(TEXT, "id", "The pipeline's id"),
     FIELD(TEXT, "kind", "The kind of destination"),
@@ -305,6 +317,8 @@ static const struct field pipeline[] = {
     FIELD(TIME, "last_success_at", "When it last delivered", .nullable = true),
     FIELD(TEXT, "creator", "The name of the key whose rights it uses"),
     FIELD(TIME, "created_at", "When it was created"),
+    EXPORT_FIELDS,
+    EXPORT_FIELD(TEXT, "waiting_for", "what must reach ClickHouse first", .nullable = true),
     FIELD(TEXT, "origin", "Webhook: the URL's scheme, host and port", .optional = true),
     FIELD(TEXTS, "names", "Webhook: the filter; empty for none", .optional = true),
     FIELD(INT, "batch_max", "Webhook: maximum items per request", .optional = true),
@@ -314,20 +328,24 @@ static const struct field pipeline[] = {
     FIELD(TEXT, "secret", "Webhook: the signing secret, shown only at creation", .optional = true),
     {0}};
 
-#define CHANGEABLE_FIELDS                                                               \
-    FIELD(TEXT, "url", "Webhook: the receiver's URL", .optional = true, .secret = true, \
-          .max = 2048),                                                                 \
-        FIELD(INT, "batch_max",                                                         \
-              "Webhook: maximum items per request; initially 1, without batches",       \
+#define CHANGEABLE_FIELDS                                                                   \
+    EXPORT_FIELD(TEXT, "access_key_id", "the access key"),                                  \
+        EXPORT_FIELD(TEXT, "secret_access_key", "its secret", .secret = true),              \
+        FIELD(TEXT, "url", "Webhook: the receiver's URL", .optional = true, .secret = true, \
+              .max = 2048),                                                                 \
+        FIELD(INT, "batch_max",                                                             \
+              "Webhook: maximum items per request; initially 1, without batches",           \
               .optional = true, .min = 1, .max = 1000)
 
 static const char *const sources[] = {"events", "history", "artifacts", NULL};
 static const struct field create_input[] = {
-    FIELD(TEXT, "kind", "The kind of destination", .choices = kinds, .fallback = "webhook"),
+    FIELD(TEXT, "kind", "webhook, or s3 for a scheduled export", .choices = kinds,
+          .fallback = "webhook"),
     FIELD(TEXT, "source", "Webhook: events, history or artifacts", .choices = sources,
           .fallback = "events"),
     FIELD(TEXTS, "names", "Webhook: only these event names or history streams", .optional = true,
           .max = 100),
+    EXPORT_FIELDS,
     CHANGEABLE_FIELDS,
     {0}};
 
@@ -370,6 +388,7 @@ const struct operation pipelines_operations[] = {
      .command = "pipeline resume", PIPELINE_OPERATION, .effect = EFFECT_WRITE,
      .flags = OPERATION_IDEMPOTENT,
      .input = FIELDS(PIPELINE_FIELD,
+                     EXPORT_FIELD(BOOL, "adopt", "accept windows that the original published"),
                      FIELD(BOOL, "reviewed", "Required after a restore", .optional = true)),
      .output = pipeline, .write = resume_pipeline, .reply = pipeline_call_wake},
     // clang-format on

@@ -33,7 +33,7 @@ struct pipeline_handlers {
     /* Appends the kind's status members. It may block only if `thorough`. */
     int (*describe)(struct call *call, bool thorough, struct pipeline_progress *out, struct err *e);
 };
-extern const struct pipeline_handlers webhook_handlers;
+extern const struct pipeline_handlers webhook_handlers, export_handlers;
 
 operation_fn pipeline_call_load_key; /* a work phase */
 operation_fn pipeline_call_wake;     /* a reply phase */

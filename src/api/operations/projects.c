@@ -12,6 +12,7 @@
 #include "destination/settings.h"
 #include "os/os.h"
 #include "sink/worker.h"
+#include "store/exports.h"
 #include "store/project_deletion.h"
 
 static const struct key *capture_key(const struct control *c, int64_t project)
@@ -159,6 +160,9 @@ static int delete_project(struct call *call, struct err *e)
         r = project_deletion_begin(call->m->store, d->project, e);
     }
     r = r != 0 ? r : project_deletion_find(store_db(call->m->store), id, d, e);
+    if (r == 0 && call_input(call, "abandon_exports")->number != 0) {
+        r = exports_abandon(store_db(call->m->store), d->project, e);
+    }
     return r == 0 && d->project == 0 ? err_set(e, ERR_NOT_FOUND, "there is no such project") : r;
 }
 
@@ -186,7 +190,10 @@ static int show_deletion(struct call *call, struct err *e)
 }
 
 static const struct field delete_input[] = {
-    PATH_FIELD(TEXT, "id", "The project's id", .column = "project"), {0}};
+    PATH_FIELD(TEXT, "id", "The project's id", .column = "project"),
+    QUERY_FIELD(BOOL, "abandon_exports", "Leave exported objects in their buckets",
+                .optional = true),
+    {0}};
 
 static const struct field delete_output[] = {
     FIELD(TEXT, "id", "The project's id"),

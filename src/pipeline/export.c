@@ -1,0 +1,257 @@
+/* Each step takes the oldest unpublished window one commit further:
+ *
+ *   close     after the window's end, commit the highest event id as its mark
+ *   write     once all ids up to the mark are in ClickHouse, upload a file, read it back, commit it
+ *   finish    when no rows are left, commit the manifest's bytes
+ *   publish   put the manifest unless one exists, read it back, and advance the cursor
+ *
+ * Every upload has a new random name, so a crash before its commit leaves only an unlisted file,
+ * which publishing removes. The manifest's bytes never change, so after a lost response they tell
+ * our own manifest from another instance's. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/timefmt.h"
+#include "os/os.h"
+#include "pipeline/export_internal.h"
+#include "json/writer.h"
+
+#define BARRIER_POLL_MS 250
+#define QUERY_RETRY_MS  3000
+
+static int send_request(void *run, const struct s3_message *message, struct net_answer *response,
+                        struct err *e)
+{
+    struct relay_request request = export_relay_request(message);
+
+    return pipeline_request(run, &request, response, e);
+}
+
+/* Commits the window, and goes on to the next step at once. */
+static int commit(struct export_step *x, worker_job_fn *job, struct err *e)
+{
+    x->run->wait_ms = 0;
+    return pipeline_commit(x->run, job, &x->window, e);
+}
+
+static int commit_text(struct export_step *x, struct slice *field, const struct buf *text,
+                       struct err *e)
+{
+    if (text->failed) {
+        return err_set(e, ERR_NO_MEMORY, "the manifest is too large; export shorter windows");
+    }
+    *field = buf_slice(text);
+    return commit(x, export_run_save, e);
+}
+
+/* ---- writing ---- */
+
+static int upload_file(struct export_step *x, const struct export_file *file, struct buf *list,
+                       struct err *e)
+{
+    struct export_run *w = &x->window;
+    struct s3_body body = s3_body_of(buf_slice(&file->bytes));
+    char key[S3_KEY_MAX], sha256[SHA256_HEX_LEN + 1] = "";
+    uint64_t attempt;
+
+    if (os_random(&attempt, sizeof attempt) < 0) {
+        return err_set(e, ERR_NOT_READY, "the system gave no random bytes");
+    }
+    (void)snprintf(key, sizeof key, "%spart-%05" PRId64 "-%016" PRIx64 ".%s", x->folder,
+                   w->file_count, attempt, x->bucket.settings.parquet ? "parquet" : "jsonl.gz");
+    hex_encode(sha256, body.sha256, SHA256_LEN);
+    int r = s3_put_new(x->bucket.s3, key, &body, e);
+    /* libcurl repeats a request whose connection closed, and then meets its own object. */
+    r = r != 0 && r != ERR_CONFLICT ? r : export_bucket_verify(&x->bucket, key, sha256, e);
+    if (r != 0) {
+        return r;
+    }
+    buf_put_slice(list, w->files);
+    buf_put_cstr(list, w->file_count > 0 ? ",{" : "{");
+    jw_cstr(list, "key", key);
+    jw_uint(list, "size", body.size);
+    jw_uint(list, "rows", (uint64_t)file->rows);
+    jw_cstr(list, "sha256", sha256);
+    jw_end_object(list);
+    w->file_count++;
+    w->rows += file->rows;
+    w->bytes += (int64_t)body.size;
+    w->last_uuid = slice_cstr(file->last_uuid);
+    pipeline_succeeded(x->run);
+    return commit_text(x, &w->files, list, e);
+}
+
+static int start_again(struct export_step *x, struct err *e)
+{
+    struct export_run *w = &x->window;
+
+    pipeline_failed(x->run, e->text, 0);
+    w->rows = w->bytes = w->file_count = 0;
+    w->last_uuid = w->files = SLICE("");
+    return commit(x, export_run_save, e);
+}
+
+static int write_next(struct export_step *x, struct buf *text, struct err *e)
+{
+    struct export_file file;
+    const char *obstacle;
+    int r = export_run_obstacle(x->run->db, x->run->row.project, &x->window, &obstacle, e);
+
+    if (r != 0 || obstacle != NULL) {
+        x->run->wait_ms = BARRIER_POLL_MS;
+        return r;
+    }
+    r = export_next_file(x, &file, e);
+    if (r == ERR_CHECKSUM_MISMATCH) {
+        r = start_again(x, e);
+    } else if (r == 0 && file.rows > 0) {
+        r = upload_file(x, &file, text, e);
+    } else if (r == 0) {
+        export_manifest_put(text, x);
+        r = commit_text(x, &x->window.manifest, text, e);
+    }
+    x->window.last_uuid = SLICE(""); /* it may point into the file */
+    buf_free(&file.bytes);
+    return r;
+}
+
+/* ---- publishing ---- */
+
+static int commit_published(struct export_step *x, struct slice manifest, struct err *e)
+{
+    int r = export_remove_unlisted(x, manifest, e);
+
+    if (r != 0) {
+        return r;
+    }
+    x->window.published_ms = (int64_t)os_clock_real_ms();
+    x->state->file_rows = 0;
+    pipeline_succeeded(x->run);
+    return commit(x, export_run_save, e);
+}
+
+static int publish(struct export_step *x, const char *key, struct buf *found, struct err *e)
+{
+    struct s3_body body = s3_body_of(x->window.manifest);
+    struct err put_error = {.text = "the manifest was accepted but cannot be read back"};
+    int put = s3_put_new(x->bucket.s3, key, &body, &put_error);
+    int r = s3_get(x->bucket.s3, key, s3_receive_into_buf, found, e);
+
+    if (r == ERR_NOT_FOUND) {
+        return err_set(e, put == ERR_NOT_READY ? put : ERR_IO, "%s", put_error.text);
+    }
+    if (r == 0 && !slice_eq(buf_slice(found), x->window.manifest)) {
+        return err_set(e, ERR_CONFLICT,
+                       "another writer published this window; stop it, then resume with adopt: %s",
+                       key);
+    }
+    return r != 0 ? r : commit_published(x, x->window.manifest, e);
+}
+
+static int end_adoption(void *window, struct store *store, struct err *e)
+{
+    return sql_run(store_db(store), "UPDATE pipelines SET adopting = 0 WHERE id = ?1",
+                   SQL_ARGS(SQL_INT(((struct export_run *)window)->pipeline)), e);
+}
+
+static int adopt(struct export_step *x, const char *key, struct buf *found, struct err *e)
+{
+    int r = s3_get(x->bucket.s3, key, s3_receive_into_buf, found, e);
+
+    if (r == ERR_NOT_FOUND) {
+        pipeline_succeeded(x->run);
+        return commit(x, end_adoption, e);
+    }
+    r = r != 0 ? r : export_manifest_adopt(x, buf_slice(found), e);
+    return r != 0 ? r : commit_published(x, buf_slice(found), e);
+}
+
+/* ---- choosing the step ---- */
+
+static int load_window(struct export_step *x, bool *closed, struct err *e)
+{
+    const struct export_settings *settings = &x->bucket.settings;
+    struct export_run *w = &x->window;
+    char iso[TIMEFMT_MS_LEN + 1];
+    int r = export_run_latest(x->run->db, x->run->row.id, &x->run->arena, w, e);
+
+    *closed = w->pipeline != 0 && w->published_ms == 0;
+    if (!*closed) {
+        int64_t start_ms = w->pipeline != 0 ? w->end_ms : settings->start_ms;
+        *w = (struct export_run){.pipeline = x->run->row.id,
+                                 .start_ms = start_ms,
+                                 .end_ms = start_ms + settings->every_ms,
+                                 .previous_mark = w->mark,
+                                 .mark = w->mark,
+                                 .marked_ms = w->marked_ms};
+    }
+    timefmt_ms(iso, (uint64_t)w->start_ms);
+    (void)snprintf(x->folder, sizeof x->folder, "%s%.13s%.2s%.2sZ/", x->bucket.root, iso, iso + 14,
+                   iso + 17);
+    return r;
+}
+
+static int advance(struct export_step *x, struct buf *text, struct err *e)
+{
+    char manifest_key[S3_KEY_MAX];
+    int64_t adopting = 0;
+    bool closed = false;
+    int r = sql_numbers(x->run->db, "SELECT adopting FROM pipelines WHERE id = ?1",
+                        SQL_ARGS(SQL_INT(x->run->row.id)), &adopting, e);
+
+    r = r != 0 ? r : load_window(x, &closed, e);
+    if (r != 0) {
+        return r;
+    }
+    (void)snprintf(manifest_key, sizeof manifest_key, "%smanifest.json", x->folder);
+    if (adopting != 0) {
+        return adopt(x, manifest_key, text, e);
+    }
+    if (closed) {
+        return x->window.manifest.len > 0 ? publish(x, manifest_key, text, e)
+                                          : write_next(x, text, e);
+    }
+    return (int64_t)os_clock_real_ms() >= x->window.end_ms ? commit(x, export_run_close, e) : 0;
+}
+
+static int probe_once(struct export_step *x, struct err *e)
+{
+    if (x->state->probed_version == x->run->row.version) {
+        return 0;
+    }
+    int r = export_bucket_probe(&x->bucket, e);
+    if (r == 0) {
+        x->state->probed_version = x->run->row.version;
+        pipeline_succeeded(x->run);
+    }
+    return r;
+}
+
+static int export_step(struct pipeline_run *run, struct err *e)
+{
+    struct export_step x = {.run = run, .state = run->state};
+    struct buf text = {.limit = EXPORT_MANIFEST_MAX};
+    int r = export_bucket_open(&x.bucket, &run->row, run->secrets[0], send_request, run, e);
+
+    r = r != 0 ? r : probe_once(&x, e);
+    r = r != 0 ? r : advance(&x, &text, e);
+    s3_close(x.bucket.s3);
+    buf_free(&text);
+    if (r == 0 || r == ERR_GONE || r == ERR_NOT_READY || atomic_load(run->cancel)) {
+        return r;
+    }
+    if (r == ERR_CONFLICT || r == ERR_UNSUPPORTED) {
+        pipeline_pause(run, r == ERR_CONFLICT ? "manifest_conflict" : "unsupported_store", e->text);
+    } else if (r == ERR_ENGINE_UNAVAILABLE) {
+        pipeline_set_error(run, e->text);
+        run->wait_ms = QUERY_RETRY_MS;
+    } else {
+        pipeline_failed(run, e->text, 0);
+    }
+    return 0;
+}
+
+const struct pipeline_kind export_kind = {.name = "s3",
+                                          .secrets = {EXPORT_CREDENTIALS},
+                                          .state_size = sizeof(struct export_state),
+                                          .step = export_step};

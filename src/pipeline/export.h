@@ -1,0 +1,29 @@
+/* Scheduled exports: a pipeline that writes each window of a project's events to S3. */
+#ifndef PIPELINE_EXPORT_H
+#define PIPELINE_EXPORT_H
+
+#include "net/s3_location.h"
+#include "pipeline/run.h"
+
+#define EXPORT_PREFIX_MAX  512
+#define EXPORT_KEY_MAX     256
+#define EXPORT_CREDENTIALS "credentials" /* the secret: the access key, a NUL, the secret key */
+
+struct export_settings {
+    struct s3_location location;
+    char prefix[EXPORT_PREFIX_MAX + 1]; /* without a slash at either end */
+    bool parquet;
+    int64_t every_ms, start_ms;
+};
+
+extern const struct pipeline_kind export_kind;
+
+void export_settings_put(struct buf *out, const struct export_settings *settings);
+int export_settings_read(const char *json, struct export_settings *out, struct err *e) MUST_CHECK;
+
+/* On a worker's thread: removes some of a deleted project's exported objects. Returns 0
+ * once none are left, 1 if it must be called again, or an error. */
+int export_purge(struct pipelines *all, struct worker *worker, int64_t project,
+                 struct err *e) MUST_CHECK;
+
+#endif

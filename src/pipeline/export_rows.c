@@ -1,0 +1,245 @@
+/* Reads a window from ClickHouse one file at a time, in the table's order of UUIDs.
+ *
+ * One query measures the next range, and another encodes it. The rows in the encoded bytes must
+ * equal the measured count. Memory depends on the size of a file, not on that of the window. */
+#define ZLIB_CONST
+#include <inttypes.h>
+#include <stdio.h>
+#include <zlib.h>
+
+#include "base/events_schema.h"
+#include "os/os.h"
+#include "pipeline/export_internal.h"
+#include "pipeline/parquet.h"
+#include "sink/statement.h"
+#include "json/read.h"
+
+#define FILE_BYTES        (INT64_C(32) << 20) /* before compression */
+#define ROW_OVERHEAD      400                 /* the column names and punctuation of a JSON line */
+#define FILE_ROWS         (FILE_BYTES / ROW_OVERHEAD)
+#define READERS_MAX       2
+#define GZIP_LEVEL        3
+#define GZIP_WINDOW       (MAX_WBITS + 16)
+#define CODE_MEMORY_LIMIT 241
+
+#define TABLE EVENTS_DATABASE "." EVENTS_TABLE
+#define TIME  "fromUnixTimestamp64Milli(toInt64(%" PRId64 "), 'UTC')"
+#define SETTINGS                                        \
+    " SETTINGS max_threads = 1, max_block_size = 4096," \
+    " do_not_merge_across_partitions_select_final = 0"
+#define AS_PARQUET                                  \
+    ", output_format_parquet_string_as_string = 1," \
+    " output_format_parquet_compression_method = 'zstd' FORMAT Parquet"
+#define AS_JSON_LINES \
+    ", date_time_output_format = 'iso', output_format_parallel_formatting = 0 FORMAT JSONEachRow"
+
+/* All windows end at the same moments, so the pipelines take turns to bound their memory. */
+static atomic_int readers;
+
+struct reading {
+    struct export_step *x;
+    struct clickhouse *connection;
+    struct buf sql, result;
+    int64_t earliest_ms;
+};
+
+static int run_query(struct reading *q, bool verbatim, struct err *e)
+{
+    const struct pipeline_run *run = q->x->run;
+    const struct statement statement = {.sql = &q->sql,
+                                        .output = &q->result,
+                                        .verbatim = verbatim,
+                                        .output_bytes_max = EXPORT_OBJECT_MAX,
+                                        .cancel = run->cancel,
+                                        .connection = &q->connection};
+    struct sink_result result;
+    bool ok = statement_run(run->all->clickhouse, &statement, &result);
+
+    buf_clear(&q->sql);
+    if (!ok && result.code == CODE_MEMORY_LIMIT) {
+        q->x->state->file_rows = q->x->state->file_rows / 2 + 1;
+    }
+    if (!ok || q->result.len == 0) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse: %s",
+                       ok ? "the result is empty" : result.text);
+    }
+    return 0;
+}
+
+static int64_t number(const struct reading *q, const char *column)
+{
+    return statement_number(buf_slice(&q->result), column);
+}
+
+static void put_comparison(struct reading *q, const char *left, struct slice value)
+{
+    if (value.len > 0) {
+        buf_put_cstr(&q->sql, left);
+        statement_put_string(&q->sql, value);
+    }
+}
+
+/* Finds the oldest late row, so that the other queries can skip everything before it. */
+static int find_earliest(struct reading *q, struct err *e)
+{
+    const struct export_run *w = &q->x->window;
+
+    q->earliest_ms = w->start_ms;
+    if (w->mark == w->previous_mark || w->start_ms == q->x->bucket.settings.start_ms) {
+        return 0;
+    }
+    buf_printf(&q->sql,
+               "SELECT count() AS n, toUnixTimestamp64Milli(min(received_at)) AS ms FROM " TABLE
+               " WHERE event_id > %" PRId64 " AND event_id <= %" PRId64 " AND received_at >= " TIME
+               " AND received_at < " TIME,
+               w->previous_mark, w->mark, q->x->bucket.settings.start_ms, w->start_ms);
+    put_comparison(q, " AND project = ", slice_cstr(q->x->run->row.project_name));
+    int r = run_query(q, false, e);
+    if (number(q, "n") > 0) {
+        q->earliest_ms = number(q, "ms");
+    }
+    return r;
+}
+
+/* All revisions of an event share its receipt time, so that may be filtered before FINAL. */
+static void put_window(struct reading *q, struct slice after_uuid)
+{
+    const struct export_run *w = &q->x->window;
+
+    buf_printf(&q->sql,
+               " FROM " TABLE " FINAL PREWHERE received_at >= " TIME " AND received_at < " TIME
+               " WHERE is_deleted = 0 AND event_id <= %" PRId64 " AND (received_at >= " TIME
+               " OR event_id > %" PRId64 ")",
+               q->earliest_ms, w->end_ms, w->mark, w->start_ms, w->previous_mark);
+    /* Under FINAL, a condition on the time alone does not skip other months. */
+    buf_printf(&q->sql,
+               " AND _partition_id >= toString(toYYYYMM(" TIME "))"
+               " AND _partition_id <= toString(toYYYYMM(" TIME "))",
+               q->earliest_ms, w->end_ms);
+    put_comparison(q, " AND project = ", slice_cstr(q->x->run->row.project_name));
+    put_comparison(q, " AND uuid > ", after_uuid);
+}
+
+/* Takes the longest range that fits a file, and at least one row. */
+static int measure_range(struct reading *q, struct export_file *out, struct err *e)
+{
+    int64_t *limit = &q->x->state->file_rows;
+
+    *limit = *limit > 0 && *limit < FILE_ROWS ? *limit : FILE_ROWS;
+    buf_printf(&q->sql,
+               "SELECT count() AS n, max(uuid) AS last FROM ("
+               "SELECT uuid, sum(size) OVER (ORDER BY uuid) - size AS before FROM ("
+               "SELECT uuid, byteSize(" EVENTS_VIEW_COLUMNS ") + %d AS size",
+               ROW_OVERHEAD);
+    put_window(q, q->x->window.last_uuid);
+    buf_printf(&q->sql,
+               " ORDER BY project, uuid LIMIT %" PRId64 ")) WHERE before < %" PRId64 SETTINGS,
+               *limit, FILE_BYTES);
+    int r = run_query(q, false, e);
+    out->rows = number(q, "n");
+    if (r == 0 && !json_member_text(buf_slice(&q->result), SLICE("last"), out->last_uuid,
+                                    sizeof out->last_uuid)) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse: the result is malformed");
+    }
+    return r;
+}
+
+/* Deletions may lower the count while a window is written, but nothing may raise it. */
+static int check_total(struct reading *q, struct err *e)
+{
+    buf_put_cstr(&q->sql, "SELECT count() AS n");
+    put_window(q, SLICE(""));
+    buf_put_cstr(&q->sql, SETTINGS);
+    int r = run_query(q, false, e);
+    if (r == 0 && number(q, "n") > q->x->window.rows) {
+        return err_set(e, ERR_CHECKSUM_MISMATCH, "ClickHouse has more rows than were written");
+    }
+    return r;
+}
+
+/* Returns -1 unless every line is a complete event. */
+static int64_t count_lines(struct slice rest)
+{
+    struct slice line, last_column;
+    int64_t count = 0;
+
+    for (; statement_next_row(&rest, &line); count++) {
+        if (!json_member(line, SLICE("corrected_at"), &last_column) ||
+            line.ptr[line.len - 1] != '}') {
+            return -1;
+        }
+    }
+    return rest.len == 0 ? count : -1;
+}
+
+static int gzip(struct slice text, struct buf *out, struct err *e)
+{
+    z_stream z = {.next_in = (const Bytef *)text.ptr, .avail_in = (uInt)text.len};
+    int status =
+        deflateInit2(&z, GZIP_LEVEL, Z_DEFLATED, GZIP_WINDOW, MAX_MEM_LEVEL, Z_DEFAULT_STRATEGY);
+
+    while (status == Z_OK && buf_reserve(out, 64u << 10)) {
+        z.next_out = (Bytef *)out->ptr + out->len;
+        z.avail_out = (uInt)(out->cap - out->len);
+        status = deflate(&z, Z_FINISH);
+        out->len = z.total_out;
+    }
+    (void)deflateEnd(&z);
+    return status == Z_STREAM_END ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for a file");
+}
+
+static int encode_range(struct reading *q, struct export_file *out, struct err *e)
+{
+    bool parquet = q->x->bucket.settings.parquet;
+
+    /* Parquet readers and ClickHouse versions disagree on the UUID type. */
+    buf_put_cstr(&q->sql,
+                 "SELECT * REPLACE(toString(uuid) AS uuid) FROM (SELECT " EVENTS_VIEW_COLUMNS);
+    put_window(q, q->x->window.last_uuid);
+    put_comparison(q, " AND uuid <= ", slice_cstr(out->last_uuid));
+    buf_printf(&q->sql, ")" SETTINGS "%s", parquet ? AS_PARQUET : AS_JSON_LINES);
+    int r = run_query(q, true, e);
+    if (r != 0) {
+        return r;
+    }
+    struct slice bytes = buf_slice(&q->result);
+    if ((parquet ? parquet_row_count(bytes) : count_lines(bytes)) != out->rows) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE,
+                       "ClickHouse: a file does not hold the %" PRId64 " rows counted before",
+                       out->rows);
+    }
+    q->x->state->file_rows = out->rows + out->rows / 4 + 1;
+    if (!parquet) {
+        return gzip(bytes, &out->bytes, e);
+    }
+    out->bytes = q->result;
+    q->result = (struct buf){0};
+    return 0;
+}
+
+int export_next_file(struct export_step *x, struct export_file *out, struct err *e)
+{
+    struct reading q = {.x = x};
+
+    *out = (struct export_file){0};
+    if (x->run->all->clickhouse == NULL) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE,
+                       "the engine is off and clickhouse_url is not set");
+    }
+    while (atomic_fetch_add(&readers, 1) >= READERS_MAX && !atomic_load(x->run->cancel)) {
+        atomic_fetch_sub(&readers, 1);
+        (void)os_poll_in(-1, 20);
+    }
+    int r = find_earliest(&q, e);
+    r = r != 0 ? r : measure_range(&q, out, e);
+    if (r == 0 && out->rows > 0) {
+        r = encode_range(&q, out, e);
+    } else if (r == 0 && x->window.file_count > 0) {
+        r = check_total(&q, e);
+    }
+    clickhouse_free(q.connection);
+    buf_free(&q.sql);
+    buf_free(&q.result);
+    atomic_fetch_sub(&readers, 1);
+    return r;
+}

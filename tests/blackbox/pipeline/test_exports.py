@@ -1,0 +1,261 @@
+"""Scheduled exports to a real MinIO, through a relay that injects faults."""
+
+import datetime
+import json
+import os
+import pathlib
+import signal
+import tempfile
+import threading
+
+import pytest
+from conftest import SCRATCH, Server, tallyman, verify
+from export_client import ENV, Export, server_flags
+from mutation_client import Client, edit_database, wait_for
+from real_minio import S3Relay
+
+
+@pytest.fixture(scope="module")
+def shared():
+    with tempfile.TemporaryDirectory(dir=SCRATCH) as path:
+        server = Server(f"{path}/data", *server_flags(path), env=ENV).start()
+        yield server
+        assert server.stop() == 0
+        assert verify(server.data)["ok"]
+
+
+@pytest.fixture
+def export(shared, minio):
+    """On the embedded engine."""
+    with S3Relay(minio) as relay:
+        client = Export(shared, minio, relay)
+        yield client
+        for pipeline in client.request("GET", "pipelines").json.get("pipelines", []):
+            client.request("DELETE", f"pipelines/{pipeline['id']}")
+
+
+@pytest.fixture
+def external(make_server, workdir, minio, clickhouse):
+    """On a server of its own, with an external ClickHouse."""
+    with S3Relay(minio) as relay:
+        server = make_server(*server_flags(workdir), "--clickhouse-url", clickhouse.url, env=ENV)
+        yield Export(server, minio, relay, clickhouse.sql)
+
+
+def inject(export, method, name, fault):
+    """Applies the fault to the next matching request, and returns an event that is set afterwards."""
+    done = threading.Event()
+
+    def intercept(request):
+        if done.is_set() or request.command != method or name not in request.path.split("?")[0]:
+            return request.forward()
+        response = fault(request)
+        done.set()
+        return response
+
+    export.relay.intercept = intercept
+    return done
+
+
+@pytest.mark.parametrize("file_format", ["parquet", "jsonl"])
+def test_exports_the_current_rows_of_its_own_project(export, file_format):
+    properties = {"text": 'line\n"two" \u2028 日本', "number": 2**63}
+    kept = export.capture("käuf", properties=properties, timestamp="2024-02-29T01:02:03.456Z")
+    corrected, deleted = export.capture(), export.capture()
+    Client(export.server).capture("foreign")
+    export.settle()
+    export.correct(corrected, {"event": "fixed"})
+    export.delete(deleted)
+    export.create(format=file_format)
+    rows = sorted(export.exported(), key=lambda row: row["event_id"])
+    assert [(row["uuid"], row["event"]) for row in rows] == [(kept, "käuf"), (corrected, "fixed")]
+    assert json.loads(rows[0]["properties"]) == properties and rows[0]["corrected_at"] is None
+    assert rows[0]["timestamp"].startswith("2024-02-29T01:02:03.456")
+    assert sum(run["rows"] for run in export.runs()) == 2
+    secret = export.credentials["secret_access_key"].encode()
+    for path in [export.server.log_path, *export.server.data.glob("tallyman.sqlite*")]:
+        assert secret not in path.read_bytes()
+
+
+@pytest.mark.parametrize("name, value", [
+    ("endpoint", "http://127.0.0.1/bucket"), ("region", ""), ("bucket", "s3://b"), ("prefix", "a/../b"),
+    ("prefix", "p" * 513), ("every", "7m"), ("every", "2d"), ("start", "2025-02-30"), ("start", "2001-01-01"),
+    ("access_key_id", "a\nb"), ("secret_access_key", ""), ("format", "csv"), ("batch_max", 5)])
+def test_a_bad_setting_is_named_at_creation(export, name, value):
+    assert name in json.dumps(export.create(400, **{name: value}))
+
+
+def test_a_wrong_bucket_region_or_secret_is_named_in_the_status(export):
+    for name, message in [("bucket", "does not exist"), ("region", "region"), ("secret_access_key", "secret key")]:
+        export.create(**{name: "wrong"})
+        export.wait("error", message)
+    export.call("update-pipeline", export.path, 200, export.credentials)
+    export.check_exported([export.capture()])
+
+
+def test_the_command_line_backfills_daily_windows(export, workdir):
+    secret = workdir / "secret.txt"
+    secret.write_text(export.settings.pop("secret_access_key") + "\r\n", "utf-8-sig")
+    start = str(datetime.date.today() - datetime.timedelta(4))
+    settings = export.settings | {"every": "1d", "start": start, "secret_access_key_file": secret}
+    flags = [f"--{name.replace('_', '-')}={value}" for name, value in settings.items()]
+    created = json.loads(export.server.cli("pipeline", "create", export.name, *flags, "--json", check=0).stdout)
+    export.path = f"pipelines/{created['id']}"
+    assert export.wait("state", "active")["cursor"] > start
+    assert export.server.cli("pipeline", "runs", export.name, created["id"], check=0).stdout.count("published") >= 2
+    assert export.bucket.keys()[0] == f"{settings['prefix']}{created['id']}/{start}T000000Z/manifest.json"
+
+
+def test_the_creator_needs_the_right_to_query(export):
+    export.create(403, export.key("project:manage"))
+    export.create(201, export.key("project:manage", "query:read"))
+
+
+def test_a_store_without_conditional_writes_pauses_the_export(export):
+    export.relay.intercept = lambda request: (200, {}, b"") if (found := request.forward())[0] == 412 else found
+    export.create()
+    export.wait("reason", "unsupported_store")
+    assert export.bucket.keys() == []
+
+
+def test_waits_for_quarantined_events_and_pending_mutations(external):
+    good = external.capture()
+    with external.constraint("event != 'bad'"):
+        external.settle()
+        revision = external.correct(good, {"event": "bad"})["revision"]
+        bad = external.capture("bad")
+        external.settle()
+        external.create(format="parquet")
+        external.wait("waiting_for", "quarantined_events")
+    external.request("POST", "quarantined-events/retry", {})
+    external.wait("waiting_for", "pending_mutations")
+    assert external.manifests() == {}
+    external.resolve("retry", revision)
+    assert sorted((row["uuid"], row["event"]) for row in external.exported()) == sorted([(good, "bad"), (bad, "bad")])
+
+
+def test_late_events_go_to_a_later_window_that_is_split_into_files(external):
+    first = external.capture()
+    external.create()
+    external.check_exported([first])
+    with external.paused():
+        late = [external.capture(properties={"text": "x" * 500_000}) for _ in range(70)]
+        external.server.stop()
+        edit_database(external.server, "UPDATE events SET received_ms = (SELECT min(start_ms) FROM export_runs)")
+        external.server.start()
+    external.check_exported([first, *late])
+    assert [(run["rows"], run["files"]) for run in external.runs() if run["rows"]] == [(1, 1), (70, 2)]
+
+
+def test_each_event_is_exported_once_despite_bad_responses(external):
+    external.create()
+    uuids = []
+    for fault in [("PUT", "part-", lambda request: request.forward() and None),
+                  ("GET", "part-", lambda _: (200, {}, b"damaged")),
+                  ("PUT", "manifest", lambda _: (200, {}, b"")),
+                  ("PUT", "manifest", lambda request: request.forward() and None),
+                  ("GET", "manifest", lambda _: (503, {}, b""))]:
+        done = inject(external, *fault)
+        uuids.append(external.capture())
+        assert done.wait(60)
+        external.resume()
+    external.check_exported(uuids)
+
+
+@pytest.mark.slow
+def test_unlisted_files_are_removed_from_every_page_of_a_listing(external):
+    with external.paused():
+        created = external.create()
+        folder = f"{created['prefix']}/{created['id']}/{created['start'][:19].replace(':', '')}Z"
+        for number in range(1001):
+            external.bucket.put(f"{folder}/part-{number}", b"")
+    external.wait("cursor", "Z")
+    assert external.bucket.keys(folder) == [f"{folder}/manifest.json"]
+
+
+def kill_child(server, word):
+    tasks = pathlib.Path(f"/proc/{server.process.pid}/task")
+    children = [pid for path in tasks.glob("*/children") for pid in path.read_text().split()]
+    [pid] = [pid for pid in children if word in pathlib.Path(f"/proc/{pid}/cmdline").read_text()]
+    os.kill(int(pid), signal.SIGKILL)
+
+
+def test_each_event_is_exported_once_when_each_process_is_killed(export):
+    server, uuids = export.server, []
+    export.create(every="3s")
+    for victim, method, name in [("server", "PUT", "part-"), ("engine\0", "GET", "part-"),
+                                 ("relay\0", "PUT", "manifest"), ("server", "PUT", "manifest")]:
+        captured = threading.Event()
+
+        def kill_before_responding(request):
+            request.forward()
+            captured.wait(60)
+            server.kill() if victim == "server" else kill_child(server, victim)
+
+        done = inject(export, method, name, kill_before_responding)
+        uuids += [event["uuid"] for event in export.capture_all([{"event": "e"}] * 50)]
+        captured.set()
+        assert done.wait(90)
+        if victim == "server":
+            server.start()
+    export.check_exported(uuids)
+
+
+def test_a_restored_export_conflicts_until_it_adopts_verified_manifests(external, make_server, workdir):
+    uuids = [external.capture()]
+    external.create()
+    external.check_exported(uuids)
+    external.server.cli("backup", workdir / "backup", check=0)
+    uuids.append(external.capture())
+    external.check_exported(uuids)
+    external.server.stop()
+    published = external.manifests()
+    assert tallyman("restore", workdir / "backup", "--data", workdir / "restored").returncode == 0
+    external.server = make_server(*external.server.args, name="restored")
+    external.server.cli("sinks", "resume", check=0)
+    uuids.append(external.capture())
+    external.resume(409, adopt=True)
+    external.resume(reviewed=True)
+    external.wait("reason", "manifest_conflict")
+    assert external.manifests() == published
+
+    key, manifest = [item for item in published.items() if item[1]["rows"]][-1]
+    huge_mark = json.dumps({**manifest, "mark": str(2**63 - 2)}, separators=(",", ":")).encode()
+    for name, content, message in [(manifest["files"][0]["key"], b"x", "SHA-256"), (key, huge_mark, "mark"),
+                                   (key, b"{}", "does not continue")]:
+        original = external.bucket.get(name)
+        external.bucket.put(name, content)
+        external.resume(adopt=True)
+        assert external.wait("error", message)["reason"] == "manifest_conflict"
+        external.bucket.put(name, original)
+    external.resume(adopt=True)
+    external.check_exported(uuids)
+    external.server.stop()
+    assert verify(external.server.data)["ok"]
+
+
+def test_deleting_the_project_removes_the_objects_of_current_and_deleted_exports(export):
+    def delete():
+        return export.request("DELETE", f"/api/v1/projects/{export.name}")
+
+    export.create(bucket="never-worked")
+    export.create()
+    export.check_exported([export.capture()])
+    assert export.request("DELETE", export.path).status == 204
+    export.create(prefix="")
+    export.wait("cursor", "Z")
+    unrelated = export.settings["prefix"] + "unrelated"
+    export.bucket.put(unrelated, b"stays")
+    export.relay.intercept = lambda _: (503, {}, b"")
+    wait_for(lambda: "503" in delete().json.get("last_error", ""))
+    export.relay.reset()
+    wait_for(lambda: delete().status == 204)
+    assert export.bucket.keys() == [unrelated]
+
+
+def test_abandoned_exports_do_not_block_the_deletion(export):
+    export.create()
+    export.wait("cursor", "Z")
+    export.relay.intercept = lambda _: (503, {}, b"")
+    wait_for(lambda: export.request("DELETE", f"/api/v1/projects/{export.name}?abandon_exports=true").status == 204)
+    assert export.manifests()
