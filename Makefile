@@ -95,7 +95,9 @@ $(B)/obj/%.o: src/%.c $(B)/flags
 	$(call say,CC,$@)
 	$(Q)$(CC) $(ALL_CFLAGS) -MMD -MP -c $< -o $@
 
+# Neither -MMD nor ccache sees the files that the assembler embeds.
 $(B)/obj/console/console.o: $(wildcard src/console/web/*)
+$(B)/obj/console/console.o: export CCACHE_DISABLE = 1
 $(B)/obj/base/blake3.o: ALL_CFLAGS += $(BLAKE3_CFLAGS)
 $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.c $(B)/flags
 	@mkdir -p $(@D)

@@ -1,5 +1,4 @@
-/* The assembler embeds the files of web/ as they are, so the console needs no build tools.
- * ccache:disable, because the cache does not notice when they change. */
+/* The assembler embeds the files of web/ as they are, so the console needs no build tools. */
 #include "console/console.h"
 
 // clang-format off
