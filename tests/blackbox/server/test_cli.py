@@ -282,8 +282,10 @@ def test_append_conflict_without_a_usable_count(tmp_path, count):
 
 def test_append_cuts_by_bytes(tmp_path):
     big = [event(i, payload="x" * 5_000_000) for i in range(9)]
+    file = tmp_path / "big.jsonl"  # batches from a pipe are also cut by time
+    file.write_bytes(lines(big))
     with Fake(Journal(), tmp_path) as fake:
-        done = append(fake, lines(big))
+        done = run("append", "--source", "src", "--prefix", "p", *fake.options, file)
     assert done.returncode == 0, done.stderr
     assert batches(fake) == [("p@0", 5), ("p@5", 4)]
     assert all(len(r.body) <= 24 << 20 for r in fake.requests)
