@@ -31,10 +31,13 @@
     X("original", "String CODEC(ZSTD(1))")               \
     X("corrected_at", "Nullable(DateTime64(3,'UTC'))")
 
+/* For webhooks, which read past events by id. */
+#define EVENT_ID_INDEX "INDEX i_event_id event_id TYPE minmax GRANULARITY 1"
+
 /* Behind the columns: indexes, constraints, engine, settings. */
 #define EVENTS_TABLE_TAIL                                                                     \
     "INDEX i_time timestamp TYPE minmax GRANULARITY 1, "                                      \
-    "INDEX i_who distinct_id TYPE bloom_filter(0.01) GRANULARITY 4, "                         \
+    "INDEX i_who distinct_id TYPE bloom_filter(0.01) GRANULARITY 4, " EVENT_ID_INDEX ", "     \
     "CONSTRAINT c_deleted CHECK is_deleted <= 1, "                                            \
     "CONSTRAINT c_original CHECK revision > 0 OR (is_deleted = 0 AND original = '')"          \
     ") ENGINE = ReplacingMergeTree(revision, is_deleted) PARTITION BY toYYYYMM(received_at) " \

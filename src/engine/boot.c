@@ -70,6 +70,29 @@ static int statement(struct engine *engine, const char *sql, struct buf *data, s
     return r;
 }
 
+/* Adds the index to a table that lacks it. Existing parts get it when they merge. Reads are correct
+ * without it, so a failure, as on a full disk, only postpones this to the next start. */
+static void add_event_id_index(struct engine *engine)
+{
+    struct buf missing = {0};
+    struct err e = {0};
+    int r = statement(engine,
+                      "SELECT 1 FROM system.tables WHERE database = '" EVENTS_DATABASE
+                      "' AND name = '" EVENTS_TABLE
+                      "' AND position(create_table_query, '" EVENT_ID_INDEX "') = 0",
+                      &missing, &e);
+
+    if (r == 0 && missing.len != 0) {
+        r = statement(engine,
+                      "ALTER TABLE " EVENTS_DATABASE "." EVENTS_TABLE " ADD " EVENT_ID_INDEX, NULL,
+                      &e);
+    }
+    if (r != 0) {
+        log_line(LOG_WARN, "engine", "cannot add the index on event_id: %s", e.text);
+    }
+    buf_free(&missing);
+}
+
 static int make_tables(struct engine *engine, struct err *e)
 {
     struct buf comment = {0};
@@ -77,6 +100,9 @@ static int make_tables(struct engine *engine, struct err *e)
 
     for (size_t i = 0; r == 0 && i < sizeof tables / sizeof *tables; i++) {
         r = statement(engine, tables[i], NULL, e);
+    }
+    if (r == 0) {
+        add_event_id_index(engine);
     }
     for (size_t i = 0; r == 0 && i < sizeof views / sizeof *views; i++) {
         buf_clear(&comment);
