@@ -78,6 +78,26 @@ groups:
         annotations:
           summary: The file delivery process keeps failing. Check the log.
 
+      - alert: TallymanPipelineHalted
+        expr: tallyman_pipelines_halted > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A webhook or export has paused itself. Run tallyman pipeline list.
+
+      - alert: TallymanPipelineFailing
+        expr: tallyman_pipelines_failing > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: A webhook or export cannot deliver. Run tallyman pipeline list.
+
+      - alert: TallymanDeadLetters
+        expr: tallyman_webhook_dead_letters > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A webhook receiver has refused items. Run tallyman dead-letters list.
+
       - alert: TallymanCaptureRefused
         expr: increase(tallyman_capture_refused_total[5m]) > 0
         for: 15m

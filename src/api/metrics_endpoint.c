@@ -9,6 +9,7 @@
 #include "os/os.h"
 #include "store/db.h"
 #include "store/paused.h"
+#include "store/pipelines.h"
 
 #define SAMPLE_INTERVAL_NS UINT64_C(1000000000)
 
@@ -38,6 +39,24 @@ static bool sample_files(const char *data)
     return true;
 }
 
+static bool sample_pipelines(struct sqlite3 *db)
+{
+    static const enum metric gauges[] = {METRIC_PIPELINES, METRIC_PIPELINES_HALTED,
+                                         METRIC_PIPELINES_FAILING, METRIC_WEBHOOK_DEAD_LETTERS,
+                                         METRIC_WEBHOOK_HELD_BYTES};
+    int64_t values[sizeof gauges / sizeof *gauges] = {0};
+    int r = sql_numbers(db,
+                        "SELECT count(*), sum(paused NOT IN ('', '" PAUSED_BY_REQUEST "')),"
+                        " sum(paused = '' AND error != ''), (SELECT count(*) FROM dead_letters),"
+                        " (SELECT sum(bytes) FROM held_totals) FROM pipelines",
+                        NULL, values, &(struct err){0});
+
+    for (size_t i = 0; r == 0 && i < sizeof gauges / sizeof *gauges; i++) {
+        metric_set(gauges[i], (uint64_t)values[i]);
+    }
+    return r == 0;
+}
+
 static bool sample_events(const char *data)
 {
     static const char oldest[] =
@@ -47,7 +66,8 @@ static bool sample_events(const char *data)
     struct err e = {0};
     int64_t oldest_ms = 0;
     bool ok = store_reader_open(data, &reader, &e) == 0 &&
-              db_number(store_reader_db(reader), oldest, 0, &oldest_ms, &e) == 0;
+              db_number(store_reader_db(reader), oldest, 0, &oldest_ms, &e) == 0 &&
+              sample_pipelines(store_reader_db(reader));
 
     store_reader_close(reader);
     if (ok) {

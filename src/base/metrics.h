@@ -140,6 +140,17 @@
     X(FILES_PARKED, "tallyman_files_parked", "gauge", "Files whose delivery needs an operator.")  \
     X(FILES_OLDEST_AGE, "tallyman_files_oldest_age_seconds", "gauge",                             \
       "Time since the oldest waiting file was accepted, or 0.")                                   \
+    X(PIPELINES, "tallyman_pipelines", "gauge", "Webhooks and exports.")                          \
+    X(PIPELINES_HALTED, "tallyman_pipelines_halted", "gauge",                                     \
+      "Pipelines that were paused by a failure or a restore, and need an operator.")              \
+    X(PIPELINES_FAILING, "tallyman_pipelines_failing", "gauge",                                   \
+      "Running pipelines that cannot read their source or deliver to their destination.")         \
+    X(WEBHOOK_DELIVERED, "tallyman_webhook_delivered_total", "counter",                           \
+      "Items that webhook receivers accepted, including repeats.")                                \
+    X(WEBHOOK_DEAD_LETTERS, "tallyman_webhook_dead_letters", "gauge",                             \
+      "Refused items that have been neither delivered nor discarded.")                            \
+    X(WEBHOOK_HELD_BYTES, "tallyman_webhook_held_bytes", "gauge",                                 \
+      "Size of the events that stay in SQLite only for webhooks.")                                \
     X(DELIVERER_RESTARTS, "tallyman_deliverer_restarts_total", "counter",                         \
       "Restarts of the file delivery process.")                                                   \
     X(BACKLOG_SAMPLED, "tallyman_backlog_sampled_timestamp_seconds", "gauge",                     \

@@ -7,6 +7,7 @@
 
 #include <stdio.h>
 
+#include "base/metrics.h"
 #include "net/retry_after.h"
 #include "os/os.h"
 
@@ -159,6 +160,7 @@ static int send_next(struct turn *t, const struct page *page, size_t *next, stru
         r = handle_failure(t, first, count, &response, e);
     } else if (r == 0) {
         pipeline_succeeded(t->run);
+        metric_add(METRIC_WEBHOOK_DELIVERED, count);
         advance(t, &last->position);
         t->progress.delivered += (int64_t)count;
         t->progress.cursor_ms = last->time_ms;
