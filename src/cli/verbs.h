@@ -21,7 +21,7 @@
     X(packages, "Print packages and deliveries as JSON lines")                \
     X(park, "List and retry deliveries that need operator action")            \
     X(receipt, "Print the receipt of an uploaded file")                       \
-    X(mcp, "connect an MCP client over standard input and output")            \
+    X(mcp, "Connect an MCP client over standard input and output")            \
     X(head, "Print the signed head of the journal")                           \
     X(seal, "Compress closed generations of the history")                     \
     X(backup, "Back up a data directory, even while the server runs")         \
