@@ -223,7 +223,7 @@ void client_failure_text(struct client *c, enum client_failure failure, const ch
     if (failure != CLIENT_ABSENT) {
         (void)err_set(e, ERR_IO, "%.150s: %.150s", c->where, why);
     } else if (c->socket_path == NULL) {
-        (void)err_set(e, ERR_CONNECT, "cannot reach the server at %.180s (%.100s)", c->where, why);
+        (void)err_set(e, ERR_CONNECT, "no server answers at %.180s (%.100s)", c->where, why);
     } else if (os_errno == EACCES) {
         (void)err_set(e, ERR_CONNECT,
                       "cannot connect to %.108s (Permission denied); run the command with sudo or "
@@ -232,7 +232,7 @@ void client_failure_text(struct client *c, enum client_failure failure, const ch
     } else {
         /* libcurl's text names a host and a port that are not in play. */
         (void)err_set(e, ERR_CONNECT,
-                      "cannot reach the server at %.108s (%s); is it running? If it uses another "
+                      "no server answers at %.108s (%s); is it running? If it uses another "
                       "data directory, give --data, --config or TALLYMAN_DATA",
                       c->where, os_errno != 0 ? strerror((int)os_errno) : "cannot connect");
     }

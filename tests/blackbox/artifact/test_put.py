@@ -399,7 +399,7 @@ def test_names_that_are_too_long(sender, tmp_path):
 
 def test_nobody_there(sender, tmp_path):
     done = sender.run("put", "--project", "p", "--data", tmp_path, sender.file())
-    assert done.returncode == 1 and b"cannot reach the server at" in done.stderr
+    assert done.returncode == 1 and b"no server answers at" in done.stderr
 
 
 def test_gone_twice(sender, tmp_path):

@@ -602,7 +602,7 @@ def test_cli_says_where_to_go_on(make_server):
     assert process.returncode == 1
     assert f"continue with --after {last}" in err.decode() and "shutdown" in err.decode()
     gone = server.cli("follow")
-    assert gone.returncode == 1 and "cannot reach the server" in gone.stderr
+    assert gone.returncode == 1 and "no server answers" in gone.stderr
 
 
 def test_what_was_passed_over_and_silence_are_told_in_time(silence):

@@ -473,7 +473,7 @@ def test_tls_that_fails_is_told_at_once():
         done = run("replay", "--url", fake.options[1].replace("http:", "https:"))
         assert time.monotonic() - start < 5
     assert done.returncode == 1
-    assert b"cannot reach the server at https://127.0.0.1:" in done.stderr
+    assert b"no server answers at https://127.0.0.1:" in done.stderr
     assert b"SSL" in done.stderr
 
 
@@ -516,10 +516,10 @@ def test_no_server_is_told_at_once(tmp_path):
         done = run(*args, input=lines([event(0)]))
         assert done.returncode == 1
         assert time.monotonic() - start < 5
-        assert f"cannot reach the server at {tmp_path}/tallyman.sock (No such file or directory)".encode() in done.stderr
+        assert f"no server answers at {tmp_path}/tallyman.sock (No such file or directory)".encode() in done.stderr
     done = run("replay", "--url", "http://127.0.0.1:1")
     assert done.returncode == 1
-    assert b"cannot reach the server at http://127.0.0.1:1" in done.stderr
+    assert b"no server answers at http://127.0.0.1:1" in done.stderr
 
 
 def test_data_directory_of_environment(tmp_path):
