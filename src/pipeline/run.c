@@ -46,14 +46,19 @@ void pipeline_pause(struct pipeline_run *run, const char *reason, const char *er
     }
 }
 
-void pipeline_succeeded(struct pipeline_run *run)
+void pipeline_clear_failure(struct pipeline_run *run)
 {
     struct pipeline *p = &run->row;
 
     p->attempts = p->failing_since_ms = p->next_attempt_ms = 0;
-    p->last_success_ms = (int64_t)os_clock_real_ms();
     p->error = "";
     run->health_changed = true;
+}
+
+void pipeline_succeeded(struct pipeline_run *run)
+{
+    pipeline_clear_failure(run);
+    run->row.last_success_ms = (int64_t)os_clock_real_ms();
 }
 
 void pipeline_failed(struct pipeline_run *run, const char *error, uint64_t retry_after_ms)

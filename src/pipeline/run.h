@@ -52,6 +52,7 @@ int pipeline_commit(struct pipeline_run *run, worker_job_fn *job, void *ctx,
 
 /* These take effect with the next commit, at the latest when the step ends. */
 void pipeline_succeeded(struct pipeline_run *run);
+void pipeline_clear_failure(struct pipeline_run *run);
 /* Backs off for 1 s to 1 h, and at least retry_after_ms. Three days of failure pause it. */
 void pipeline_failed(struct pipeline_run *run, const char *error, uint64_t retry_after_ms);
 void pipeline_pause(struct pipeline_run *run, const char *reason, const char *error);

@@ -86,12 +86,13 @@ bool page_advance(struct page *page, struct position position)
 bool page_wants(const struct page *page, struct slice name)
 {
     struct json_iter it = json_iter_array(page->names);
-    bool wanted = slice_eq(page->names, SLICE("[]"));
+    bool wanted = false, filtered = false;
 
     for (struct slice value, inner; !wanted && json_next_element(&it, &value);) {
+        filtered = true;
         wanted = json_string_raw(value, &inner) && json_string_is(inner, name);
     }
-    return wanted;
+    return wanted || !filtered;
 }
 
 void page_begin_item(struct page *page, const char *type, struct slice identity, int64_t time_ms)

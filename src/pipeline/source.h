@@ -32,6 +32,7 @@ struct page {
     struct position end;
     bool more; /* the read stopped at a limit */
     bool from_clickhouse;
+    bool postponed; /* nothing was read and `end` is not valid; try again shortly */
     struct buf text, items;
     size_t count;
 

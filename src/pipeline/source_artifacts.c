@@ -135,6 +135,9 @@ static int read_page(struct page *page, struct err *e)
 
     if (r == 0 && head.text[0] != '\0') {
         r = read_feed(page, feed, &head, e);
+    } else if (r == 0 && page->through.text[0] != '\0') {
+        /* The same feed may return, so the range must not count as sent. */
+        r = err_set(e, ERR_NOT_READY, "delivery.sqlite is missing or is being rebuilt");
     }
     sqlite3_close(feed);
     return r;

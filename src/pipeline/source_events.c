@@ -14,10 +14,14 @@
 #include "store/control.h"
 #include "store/held.h"
 
-/* The table is not ordered by event id, so each query scans the project and should bring much. */
+/* The table is not ordered by event id, so a query may scan the project and should bring much. */
 #define REMOTE_ROWS_MAX      10000
 #define REMOTE_BYTES_MAX     (16u << 20)
 #define REMOTE_ROW_BYTES_MAX (512u << 20)
+/* Across all webhooks, so that catching up leaves ClickHouse room for inserts and users' queries. */
+#define REMOTE_READS_MAX 2
+
+static atomic_uint remote_reads;
 
 #define LAST_REVISION "SELECT value FROM meta WHERE name = 'last_revision'"
 
@@ -77,7 +81,8 @@ static int add_local(void *ctx, int64_t id, const struct queue_event *event, str
     return r;
 }
 
-/* Runs in one snapshot. Lowers *through to where ClickHouse is needed, if it is. */
+/* Runs in one snapshot. Lowers *through to where ClickHouse is needed, if it is, and then counts
+ * itself in remote_reads. */
 static int read_local(struct page *page, int64_t *through, struct err *e)
 {
     enum { EVICTED_THROUGH, HAS_DELIVERED, REVISION, COLUMNS };
@@ -91,12 +96,14 @@ static int read_local(struct page *page, int64_t *through, struct err *e)
     page->revision = state[REVISION];
     page->from_clickhouse = page->past ? state[HAS_DELIVERED] != 0 : after < state[EVICTED_THROUGH];
     if (page->from_clickhouse && !page->peek) {
+        page->postponed = atomic_fetch_add(&remote_reads, 1) >= REMOTE_READS_MAX;
         page->items_max = REMOTE_ROWS_MAX;
         page->bytes_max = REMOTE_BYTES_MAX;
         *through = page->through.text[0] == '\0' ? state[EVICTED_THROUGH] : *through;
     }
-    r = r != 0 ? r
-               : held_read(page->db, page->pipeline->project, after, *through, add_local, &read, e);
+    if (r == 0 && !page->postponed) {
+        r = held_read(page->db, page->pipeline->project, after, *through, add_local, &read, e);
+    }
     event_parts_free(&read.parts);
     return r;
 }
@@ -213,10 +220,14 @@ static int read_page(struct page *page, struct err *e)
         r = read_local(page, &through, e);
         (void)sqlite3_exec(page->db, "COMMIT", NULL, NULL, NULL);
     }
-    if (r != 0 || !page->from_clickhouse || page->peek) {
+    if (!page->from_clickhouse || page->peek) {
         return r;
     }
-    return merge_remote(page, page->more ? id_of(&page->end) : through, e);
+    if (r == 0 && !page->postponed) {
+        r = merge_remote(page, page->more ? id_of(&page->end) : through, e);
+    }
+    atomic_fetch_sub(&remote_reads, 1);
+    return r;
 }
 
 static bool is_stale(const struct page *page)

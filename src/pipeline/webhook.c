@@ -33,6 +33,7 @@ struct turn {
     struct lane_state *state;
     struct webhook_progress progress;
     bool uncommitted;
+    bool drained; /* the last read found nothing to send */
     uint64_t committed_ns;
     size_t batch_max, batch_limit; /* the limit is halved when a batch is refused */
 };
@@ -210,6 +211,11 @@ static int read_and_send(struct turn *t, struct err *e)
         return STOP;
     }
     int r = page_read(&page, e);
+    if (r == 0 && page.postponed) {
+        page_free(&page);
+        return STOP;
+    }
+    t->drained = r == 0 && page.count == 0 && !page.more && page.through.text[0] == '\0';
     if (r != 0 || t->state->unreadable) {
         t->state->unreadable = r != 0;
         t->state->due_ns = r != 0 ? os_clock_mono_ns() + READ_RETRY_NS : 0;
@@ -242,6 +248,7 @@ static int step(struct pipeline_run *run, struct err *e)
     struct slice value;
     uint64_t batch_max = 0;
     int64_t due_ms = run->row.next_attempt_ms;
+    bool idle = true;
 
     if (!json_member(slice_cstr(run->row.settings), SLICE("batch_max"), &value) ||
         !json_u64(value, &batch_max) || batch_max == 0) {
@@ -262,6 +269,10 @@ static int step(struct pipeline_run *run, struct err *e)
         if (has_work && states[lane].due_ns <= os_clock_mono_ns()) {
             r = take_turn(&turn, e);
         }
+        idle = idle && (!has_work || turn.drained);
+    }
+    if (r == 0 && idle && run->row.error[0] != '\0') {
+        pipeline_clear_failure(run); /* the item that failed was deleted or became a dead letter */
     }
     return r;
 }

@@ -55,15 +55,19 @@ int webhook_activate(struct sqlite3 *db, int64_t pipeline, struct err *e)
                    SQL_ARGS(SQL_INT(pipeline), SQL_INT((int64_t)os_clock_real_ms())), e);
 }
 
+#define RETRIED " WHERE pipeline = ?1 AND retry = 1 AND position = ?3"
+
 static int save_cursor(struct sqlite3 *db, const struct webhook_progress *p, struct err *e)
 {
     const struct webhook_cursor *c = &p->cursor;
 
     if (p->lane == LANE_RETRY) {
+        /* With a filter, the range can take several turns to read. */
         return sql_run(
             db,
-            "DELETE FROM dead_letters"
-            " WHERE ?2 = ?3 AND pipeline = ?1 AND retry = 1 AND position = ?2",
+            strcmp(c->after.text, c->through.text) == 0
+                ? "DELETE FROM dead_letters" RETRIED
+                : "UPDATE dead_letters SET previous = ?2" RETRIED,
             SQL_ARGS(SQL_INT(p->pipeline), SQL_CSTR(c->after.text), SQL_CSTR(c->through.text)), e);
     }
     if (p->lane == LANE_REPLAY) {

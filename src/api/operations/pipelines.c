@@ -308,7 +308,7 @@ static const struct field pipeline[] = {
     FIELD(TEXT, "source", "events, history or artifacts"),
     FIELD(TEXT, "state", "active, catching_up or paused"),
     FIELD(TEXT, "reason", "Why it is paused", .nullable = true),
-    FIELD(TEXT, "error", "The latest failure, until the next success", .nullable = true),
+    FIELD(TEXT, "error", "The latest failure, while it holds up delivery", .nullable = true),
     FIELD(TEXT, "cursor", "The position it has reached in its source", .nullable = true),
     FIELD(INT, "lag_seconds", "Age of the oldest unsent data; null in responses to changes",
           .nullable = true),

@@ -1,6 +1,8 @@
 """Webhooks through the public interface, with receivers on loopback."""
 import base64
 import contextlib
+import datetime
+import email.utils
 import hmac
 import http.server
 import json
@@ -8,12 +10,14 @@ import os
 import pathlib
 import signal
 import sqlite3
+import ssl
 import subprocess
 import threading
+import time
 
 import pytest
 from conftest import ROOT, batch, event, tallyman
-from mutation_client import Client, wait_for
+from mutation_client import Client, edit_database, wait_for
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -27,18 +31,31 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.server.items += items
         if status:
             self.send_response_only(status)
+            for name, value in self.server.response_headers.items():
+                self.send_header(name, value)
             self.end_headers()
+
+
+@contextlib.contextmanager
+def receiving(tls=None):
+    """`respond(items)` gives the status, or None to drop the connection."""
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        server.requests, server.items, server.respond = [], [], lambda items: 204
+        server.response_headers = {}
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+        server.url = f"http://127.0.0.1:{server.server_port}/hidden-path"
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        try:
+            yield server
+        finally:
+            server.shutdown()
 
 
 @pytest.fixture
 def receiver():
-    """`respond(items)` gives the status, or None to drop the connection."""
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        server.requests, server.items, server.respond = [], [], lambda items: 204
-        server.url = f"http://127.0.0.1:{server.server_port}/hidden-path"
-        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+    with receiving() as server:
         yield server
-        server.shutdown()
 
 
 @pytest.fixture
@@ -57,11 +74,22 @@ class Hook:
     def do(self, action, status=200, **body):
         return self.client.call(f"{action}-pipeline", f"{self.path}/{action}", status, body)
 
+    def update(self, status=200, **body):
+        return self.client.call("update-pipeline", self.path, status, body)
+
     def show(self):
         return self.client.call("get-pipeline", self.path, 200)
 
     def wait(self, **expected):
         wait_for(lambda: expected.items() <= self.show().items(), 45)
+
+    def wait_for_error(self, text):
+        wait_for(lambda: text in (self.show()["error"] or ""), 45)
+
+
+def wait_for_metrics(server, **expected):
+    lines = {f"tallyman_{name} {value}" for name, value in expected.items()}
+    wait_for(lambda: lines <= set(server.request("GET", "/metrics", unix=True).body.decode().splitlines()), 45)
 
 
 @pytest.mark.no_engine
@@ -115,7 +143,7 @@ def test_the_guard_a_lost_key_and_a_revoked_grant_stop_delivery(start, receiver,
     key = client.request("POST", "keys", {"kind": "service", "name": "k", "scopes": ["projects:admin", "query:read"]})
     hook = Hook(client, url, key.json["token"])
     client.capture()
-    wait_for(lambda: "pipeline_allow" in (hook.show()["error"] or ""), 45)
+    hook.wait_for_error("pipeline_allow")
     original = (workdir / "key").read_text()
     (workdir / "key").write_text("0" * 64)
     hook.wait(reason="key_unavailable")
@@ -236,3 +264,150 @@ def test_deleting_the_project_removes_its_pipelines_and_held_events(start, recei
     assert counts() == [1, 2, 1, 1, 1]
     wait_for(lambda: client.request("DELETE", f"/api/v1/projects/{client.name}").status == 204)
     assert counts() == [0] * 5
+
+
+@pytest.mark.integration
+@pytest.mark.no_engine
+def test_https_needs_a_matching_certificate_and_an_update_keeps_the_backlog(start, workdir):
+    cert, key = workdir / "cert.pem", workdir / "cert.key"
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+                    "-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost", "-keyout", key, "-out", cert],
+                   check=True, capture_output=True)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(cert, key)
+    with receiving(tls) as receiver:
+        client = Client(start(env={"SSL_CERT_FILE": str(cert), "CURL_CA_BUNDLE": ""}))
+        hook = Hook(client, receiver.url.replace("http:", "https:"), names=["paid"])
+        client.capture_all([{"event": name} for name in ("paid", "other", "paid")])
+        hook.wait_for_error("certificate")
+        hook.update(400, url="nonsense")
+        hook.update(400, names=["other"])
+        hook.update(batch_max=5)
+        origin = f"https://localhost:{receiver.server_port}"
+        hook.update(url=f"{origin}/hidden-path")
+        hook.wait(delivered=2, error=None, origin=origin, names=["paid"], batch_max=5)
+        assert len(receiver.requests) == 1
+        assert "hidden-path" not in client.server.log
+
+
+@pytest.mark.integration
+@pytest.mark.no_engine
+def test_redirects_fail_and_retry_after_is_honoured_up_to_an_hour(start, receiver):
+    client = Client(start())
+    hook = Hook(client, receiver.url)
+    with receiving() as target:
+        for status, retry_after, seconds in [(307, "600", 600), (429, "999999", 3600),
+                                             (503, email.utils.formatdate(time.time() + 1200, usegmt=True), 1200)]:
+            receiver.respond = lambda items, status=status: status
+            receiver.response_headers = {"Location": target.url, "Retry-After": retry_after}
+            hook.do("resume")
+            client.capture()
+            hook.wait_for_error(str(status))
+            due = datetime.datetime.fromisoformat(hook.show()["next_attempt_at"]).timestamp()
+            assert seconds - 120 < due - time.time() <= seconds
+        wait_for_metrics(client.server, pipelines=1, pipelines_failing=1, pipelines_halted=0)
+        assert (len(receiver.requests), target.requests) == (3, [])
+    receiver.respond = lambda items: 204
+    hook.do("resume")
+    wait_for_metrics(client.server, pipelines_failing=0, webhook_delivered_total=3)
+
+
+@pytest.mark.integration
+@pytest.mark.no_engine
+def test_an_empty_filter_with_whitespace_sends_everything(start, receiver):
+    client = Client(start())
+    client.call("create-pipeline", "pipelines", 201, f'{{"url": "{receiver.url}", "names": [\n ]}}'.encode())
+    uuid = client.capture()
+    assert wait_for(lambda: receiver.items, 45)[0]["data"]["uuid"] == uuid
+
+
+@pytest.mark.integration
+@pytest.mark.no_engine
+def test_failure_limits_pause_and_dead_letters_can_be_discarded(start, receiver):
+    server = start()
+    client = Client(server)
+    in_a_row, in_all, below = (Hook(client, receiver.url, names=["422"]) for _ in range(3))
+    three_days, two_days = (Hook(client, receiver.url, names=["503"]) for _ in range(2))
+    receiver.respond = lambda items: int(items[0]["data"]["event"])
+    server.stop()
+    edit_database(server, """
+        UPDATE webhooks SET dead_in_a_row = iif(pipeline = 1, 99, 98);
+        WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 9999)
+        INSERT INTO dead_letters(pipeline, item, previous, position, status, failed_ms)
+        SELECT 2, 'msg_' || i, '', '0', 422, 1 FROM n;
+        UPDATE pipelines SET attempts = 50, failing_since_ms = (unixepoch() - iif(id = 4, 3, 2) * 86400) * 1000
+        WHERE id > 3""")
+    server.start()
+    client.capture_all([{"event": "503"}, {"event": "422"}])
+    in_a_row.wait(reason="dead_letters", dead_letters=1)
+    in_all.wait(reason="dead_letters", dead_letters=10000)
+    below.wait(state="active", dead_letters=1, error=None)
+    three_days.wait(reason="failing")
+    two_days.wait(state="active", attempts=51)
+    wait_for_metrics(server, pipelines_halted=3, pipelines_failing=1, webhook_dead_letters=10002)
+
+    client.call("discard-dead-letters", f"{below.path}/dead-letters?dead_letter=1", 404)
+    for query, count in [("?dead_letter=1", 1), ("", 9999)]:
+        assert client.call("discard-dead-letters", f"{in_all.path}/dead-letters{query}", 200)["discarded"] == count
+    assert [hook.show()["dead_letters"] for hook in (in_all, below)] == [0, 1]
+    receiver.respond = lambda items: 204
+    three_days.do("resume")
+    three_days.wait(delivered=1, state="active")
+
+
+@pytest.mark.integration
+def test_replays_and_retries_read_clickhouse_and_keep_their_ids(start, receiver):
+    client = Client(start("--webhook-held-bytes-max", "0"))
+    hooks = [Hook(client, receiver.url, batch_max=4) for _ in range(6)]  # more than may query at once
+    receiver.respond = lambda items: 422 if any(i["data"]["event"] == "e9" for i in items) else 204
+    client.capture_all([{"event": f"e{n}"} for n in range(10)])
+    for hook in hooks:
+        hook.wait(delivered=9, dead_letters=1)
+    client.settle()
+    wait_for_metrics(client.server, pipelines=6, webhook_held_bytes=0)
+    originals = {item["id"]: item for _, _, items in receiver.requests for item in items}
+    ids = {item["data"]["event"]: item["data"]["event_id"] for item in receiver.items}
+    receiver.respond, receiver.items = lambda items: 204, []
+    for bad in ({"after": "x"}, {"through": "999"}, {"after": ids["e3"], "through": ids["e3"]}):
+        hooks[0].do("replay", 400, **bad)
+    with client.paused():
+        for hook in hooks:
+            hook.do("replay", 202, after=ids["e1"], through=ids["e6"])
+            hook.do("replay", 409)
+            client.call("retry-dead-letters", f"{hook.path}/dead-letters/retry", 202, {})
+    for hook in hooks:
+        hook.wait(delivered=15, dead_letters=0)
+        assert "replay" not in hook.show()
+    assert sorted(item["data"]["event"] for item in receiver.items) == sorted(["e2", "e3", "e4", "e5", "e6", "e9"] * 6)
+    assert all(item == originals[item["id"]] for item in receiver.items)
+
+
+@pytest.mark.integration
+@pytest.mark.no_engine
+def test_an_absent_or_rebuilt_feed_loses_no_file_notice(start, receiver, workdir):
+    server = start()
+    client = Client(server)
+    (workdir / "out").mkdir()
+    server.cli("project", "set", client.name, "--sink", "directory", "--directory", str(workdir / "out"), check=0)
+    hook = Hook(client, receiver.url, source="artifacts", batch_max=5)
+
+    def put(name):
+        (workdir / name).write_text(name)
+        server.cli("put", str(workdir / name), "--project", client.name, check=0,
+                   env={**os.environ, "XDG_STATE_HOME": str(workdir)})
+
+    put("sent")
+    hook.wait(delivered=1)
+    receiver.respond = lambda items: 503
+    put("unsent")
+    hook.wait_for_error("503")
+    (server.data / "delivery.sqlite").unlink()
+    hook.wait_for_error("delivery.sqlite is missing")
+    server.stop()
+    for file in server.data.glob("delivery.sqlite*"):
+        file.unlink()
+    receiver.respond = lambda items: 204
+    server.start()
+    hook.wait(delivered=3, error=None)
+    assert sorted(item["data"]["filename"] for item in receiver.items) == ["sent", "sent", "unsent"]
+    assert len({item["id"] for _, _, items in receiver.requests for item in items}) == 2
