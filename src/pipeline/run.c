@@ -122,12 +122,13 @@ static int check_current(struct pipeline_run *run, struct err *e)
     struct paused sinks;
     int r = sql_numbers(run->db,
                         "SELECT 1, (SELECT revoked_ms IS NULL FROM keys WHERE keys.id = grant_key)"
+                        " AND (source_key = 0 OR source_key IN (SELECT id FROM keys))"
                         " FROM pipelines WHERE id = ?1 AND version = ?2",
                         SQL_ARGS(SQL_INT(p->id), SQL_INT(p->version)), found, e);
 
     if (found[UNCHANGED] != 0 && p->grant_key != 0 && found[KEY_VALID] == 0) {
         pipeline_pause(run, PAUSED_GRANT_REVOKED,
-                       "the creator's key was revoked; resume the pipeline with another one");
+                       "the creator's key or grant was revoked; resume the pipeline with another");
     }
     paused_read(run->all->data, &sinks);
     if (r == 0 && (found[UNCHANGED] == 0 || p->paused[0] != '\0' || sinks.on)) {

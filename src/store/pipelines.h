@@ -17,7 +17,8 @@
 
 struct pipeline {
     int64_t id, project, version, created_ms;
-    int64_t grant_key; /* the creator's row in `keys`; 0 for the Unix socket */
+    int64_t grant_key;  /* the creator's row in `keys`; 0 for the Unix socket */
+    int64_t source_key; /* a second grant that provides the source's scope, or 0 */
     int64_t attempts, failing_since_ms, next_attempt_ms, last_success_ms;
     const char *name; /* the id that the API shows */
     const char *project_name, *kind, *source, *creator;

@@ -96,9 +96,9 @@ static const char version_6[] =
     "CREATE TABLE receipt_filter(block INTEGER PRIMARY KEY, crc INTEGER NOT NULL,"
     " bits BLOB NOT NULL) STRICT;";
 
-static const char *const steps[SCHEMA_VERSION] = {version_1,        version_2,     version_3,
-                                                  version_4,        version_5,     version_6,
-                                                  SCHEMA_PIPELINES, SCHEMA_EXPORTS};
+static const char *const steps[SCHEMA_VERSION] = {
+    version_1, version_2,        version_3,      version_4,        version_5,
+    version_6, SCHEMA_PIPELINES, SCHEMA_EXPORTS, SCHEMA_SOURCE_KEY};
 
 static int step_forward(struct sqlite3 *db, int64_t from, struct err *e)
 {

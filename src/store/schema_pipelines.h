@@ -1,4 +1,4 @@
-/* The migration for pipelines (pipelines.h), webhooks (webhooks.h) and held events (held.h). */
+/* The migrations for pipelines (pipelines.h), webhooks (webhooks.h) and held events (held.h). */
 #ifndef STORE_SCHEMA_PIPELINES_H
 #define STORE_SCHEMA_PIPELINES_H
 
@@ -47,5 +47,7 @@
     "CREATE TRIGGER held_deleted AFTER INSERT ON mutation_audit WHEN new.kind = 'deletion' BEGIN" \
     " DELETE FROM events_held WHERE id = new.event_id AND project = new.project"                  \
     " AND uuid = new.uuid; END;"
+
+#define SCHEMA_SOURCE_KEY "ALTER TABLE pipelines ADD COLUMN source_key INTEGER NOT NULL DEFAULT 0;"
 
 #endif

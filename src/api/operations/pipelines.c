@@ -76,8 +76,15 @@ int pipeline_call_wake(struct call *call, struct err *e)
 int pipeline_call_take_over(struct call *call, struct err *e)
 {
     struct pipeline_call *c = call->state;
-    int r = auth_check_scopes(call->caller, source_find(c->row.source)->scope, e);
+    unsigned scope = source_find(c->row.source)->scope;
+    struct caller reader = *call->caller;
 
+    /* The history belongs to no project, so any grant of an OAuth subject can provide it. */
+    if (scope == SCOPE_HISTORY_READ && !caller_has(&reader, scope)) {
+        auth_select_grant(call->m->store, &reader, NULL, scope);
+    }
+    int r = auth_check_scopes(&reader, scope, e);
+    c->row.source_key = reader.id != call->caller->id ? reader.id : 0;
     c->row.creator = call->caller->name;
     c->row.grant_key = call->caller->kind == CALLER_SOCKET ? 0 : call->caller->id;
     return r != 0 ? r : pipeline_save(c->db, &c->row, e);
