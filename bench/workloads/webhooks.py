@@ -1,8 +1,13 @@
-#!/usr/bin/env python3
-"""Webhook throughput and isolation as ratios of one run. Usage: webhooks.py [SECONDS per phase, default 8]"""
+"""Webhook throughput and isolation as ratios of one run.
+
+    python3 -m bench.workloads.webhooks BUILD
+
+scripts/bench lists the settings, and bench/README.md describes the method.
+"""
+
 import contextlib
 import http.server
-import json
+import os
 import pathlib
 import socket
 import subprocess
@@ -12,8 +17,13 @@ import threading
 import time
 from collections.abc import Iterator
 
-BUILD = pathlib.Path(__file__).resolve().parents[2] / "build"
-SECONDS = float(sys.argv[1]) if len(sys.argv) > 1 else 8
+from bench.peers.engine_server import Server, serve
+
+BUILD = pathlib.Path(sys.argv[1])
+PROGRAM = os.environ.get("TALLYMAN", str(BUILD / "tallyman"))
+SMOKE = os.environ.get("SMOKE", "0") != "0"
+SECONDS = float(os.environ.get("SECONDS", 1 if SMOKE else 8))
+BACKLOG_RATE = 500 if SMOKE else 2500
 received: list[int] = []
 
 
@@ -27,12 +37,12 @@ class Receiver(http.server.BaseHTTPRequestHandler):
 
 
 class Instance:
-    def __init__(self, data: str, port: int) -> None:
-        self.data, self.port = data, port
-        self.token = json.loads(self.cli("project", "create", "bench", "--json"))["capture_token"]
+    def __init__(self, server: Server, port: int) -> None:
+        self.data, self.port = server.data, port
+        self.token = server.api("projects", {"id": "bench"})["capture_token"]
 
-    def cli(self, *args: str, stdin: str = "") -> str:
-        return subprocess.check_output([BUILD / "tallyman", *args, "--data", self.data], input=stdin, text=True)
+    def cli(self, *args: str) -> None:
+        subprocess.check_output([PROGRAM, *args, "--data", self.data])
 
     def capture(self, rate: float = 0) -> dict[str, float]:
         output = subprocess.check_output(
@@ -50,21 +60,18 @@ def instance(receiver_ports: list[int]) -> Iterator[Instance]:
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
     received.clear()
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
-        subprocess.check_output([BUILD / "tallyman", "pipeline", "keygen", f"{folder}/key"])
-        with subprocess.Popen([BUILD / "tallyman", "serve", f"--data={folder}/data", f"--listen=127.0.0.1:{port}",
-                               f"--pipeline-key-file={folder}/key", "--pipeline-allow=127.0.0.1:*"],
-                              stderr=subprocess.DEVNULL) as process:
-            try:
-                time.sleep(1)
-                server = Instance(f"{folder}/data", port)
-                for target in receiver_ports:
-                    server.cli("pipeline", "create", "bench", "--url-file=/dev/stdin", "--batch-max=1000",
-                               stdin=f"http://127.0.0.1:{target}/")
-                time.sleep(1.5)  # the engine and the pipelines start
-                yield server
-            finally:
-                process.terminate()
+    root = pathlib.Path(os.environ.get("DATA", BUILD / "bench-data"))
+    root.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=root) as folder:
+        subprocess.check_output([PROGRAM, "pipeline", "keygen", f"{folder}/key"])
+        with serve(BUILD, pathlib.Path(folder) / "data", f"--listen=127.0.0.1:{port}",
+                   f"--pipeline-key-file={folder}/key", "--pipeline-allow=127.0.0.1:*",
+                   "--queue-events-max=1000000000", "--queue-bytes-max=1024GiB") as server:
+            started = Instance(server, port)
+            for target in receiver_ports:
+                server.api("projects/bench/pipelines", {"url": f"http://127.0.0.1:{target}/", "batch_max": 1000})
+            time.sleep(1.5)  # pipelines start within a second
+            yield started
 
 
 def seconds_until_received(items: float) -> float:
@@ -79,7 +86,7 @@ def seconds_until_received(items: float) -> float:
 def backlog_rate(live: list[int], dead: list[int]) -> float:
     with instance(live + dead) as server:
         server.cli("sinks", "pause")
-        items = server.capture(2500)["accepted"] * len(live)
+        items = server.capture(BACKLOG_RATE)["accepted"] * len(live)
         server.cli("sinks", "resume")
         return items / seconds_until_received(items)
 
