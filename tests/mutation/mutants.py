@@ -90,6 +90,9 @@ SUITES = {
     "mutation model": engine("tests/blackbox/capture/test_mutation_model.py", "-m", "not slow"),
     "mutation restore": engine("tests/blackbox/capture/test_mutation_recovery.py", "-k", "restore_beside"),
     "mcp": pytest("tests/blackbox/access/test_mcp.py"),
+    "webhook retries": pytest("tests/blackbox/api/test_webhooks.py", "-k", "redirects"),
+    "webhook backlog": engine("tests/blackbox/api/test_webhooks.py", "-k", "either_store"),
+    "webhook rights": pytest("tests/blackbox/api/test_webhooks.py", "-k", "revoked_grant"),
     "oauth": pytest("tests/blackbox/access/test_oauth.py", "-k", "not pkce"),
     "mutation rights": engine("tests/blackbox/capture/test_mutations.py", "-k", "what_is_theirs"),
     "encode": unit("sink/test_encode"),
@@ -210,6 +213,19 @@ JOURNAL_DIR = sync_dir("journal", "the journal directory")
 RENAME_SPARE = "    r = os_rename(j->layout.spare, j->layout.tail);\n"
 
 MUTANTS = [
+    # ---- webhooks ----
+    ("webhook-cursor-passes-a-failure", "an item whose request failed is never sent again",
+     [("src/pipeline/webhook.c", "    pipeline_failed(t->run, error, retry_after_ms);\n",
+       "    pipeline_failed(t->run, error, retry_after_ms);\n    advance(t, &first->position);\n")], ["webhook retries"]),
+    ("webhook-eviction-unrecorded", "a cursor skips the events that were evicted from SQLite",
+     [("src/store/held.c", "max(evicted_through, ?2)", "min(evicted_through, ?2)")], ["webhook backlog"]),
+    ("webhook-dialled-address-unchecked", "a host name reaches a loopback address that is not allowed",
+     [("src/pipeline/relay_http.c", "a->pinned == NULL && !check_address", "a->pinned != NULL && !check_address")],
+     ["webhook rights"]),
+    ("webhook-outlives-its-key", "a pipeline keeps sending after its creator's key is revoked",
+     [("src/pipeline/run.c", "SELECT revoked_ms IS NULL FROM keys", "SELECT 1 FROM keys")], ["webhook rights"]),
+    ("webhook-source-scope-unchecked", "a key that cannot read events can have them sent",
+     [("src/api/operations/pipelines.c", "auth_check_scopes(&reader, scope, e)", "0")], ["webhook rights"]),
     # ---- the group commit ----
     ("no-fdatasync", "a group is acknowledged without a sync",
      [(COMMIT, "    r = os_fdatasync(tail->fd);\n    if (r < 0) {\n        return write_failed(j, r, \"sync\", e);",

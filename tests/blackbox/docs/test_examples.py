@@ -10,7 +10,7 @@ import subprocess
 
 import pytest
 
-from conftest import BINARY, ROOT, free_port
+from conftest import BINARY, ROOT, free_port, tallyman
 
 ADDRESS = "127.0.0.1:8080"
 PRELUDE = """set -e -o pipefail
@@ -63,7 +63,10 @@ def check_page(text, make_server, directory):
     flags = shlex.split(" ".join(re.findall(r"^<!-- serve: (.*) -->$", text, re.M)))
     # No example may reach the real Internet Archive.
     unused = f"http://127.0.0.1:{free_port()}"
-    server = make_server(*flags, env={"TALLYMAN_ARCHIVE_S3_URL": unused, "TALLYMAN_ARCHIVE_METADATA_URL": unused})
+    key = str(directory / "data-pipeline.key")
+    assert tallyman("pipeline", "keygen", key).returncode == 0
+    server = make_server("--pipeline-key-file", key, *flags,
+                         env={"TALLYMAN_ARCHIVE_S3_URL": unused, "TALLYMAN_ARCHIVE_METADATA_URL": unused})
     (directory / "examples").symlink_to(ROOT / "examples")
     examples = examples_in(text.replace(ADDRESS, f"{server.host}:{server.port}"))
     script = "".join(f"wait_for_delivery\n{{\n{e.command}}} >.output-{e.line} 2>&1\ntouch .passed-{e.line}\n"
