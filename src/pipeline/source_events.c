@@ -18,7 +18,7 @@
 #define REMOTE_ROWS_MAX      10000
 #define REMOTE_BYTES_MAX     (16u << 20)
 #define REMOTE_ROW_BYTES_MAX (512u << 20)
-/* Across all webhooks, so that catching up leaves ClickHouse room for inserts and users' queries. */
+/* Across all webhooks, so that ClickHouse keeps room for inserts and other queries. */
 #define REMOTE_READS_MAX 2
 
 static atomic_uint remote_reads;
