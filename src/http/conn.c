@@ -164,6 +164,9 @@ static bool step_chunks(struct http_conn *c, struct http_request *req, const cha
     }
     got = http_chunks_step(&c->chunks, body_max, p, n, used, &data);
     body_progress(c, *used);
+    if (got == ERR_BODY_TOO_LARGE && req->route->on_overflow != NULL) {
+        req->route->on_overflow(req->route->ctx, req);
+    }
     if (got < 0) {
         http_conn_refuse(c, req, got,
                          got == ERR_BAD_REQUEST ? "The chunked body is malformed." : NULL);

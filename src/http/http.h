@@ -76,6 +76,7 @@ struct http_route {
     uint64_t body_max_bytes; /* 0: a request with a body is 413 */
     http_fn *on_head;        /* may be NULL */
     http_fn *on_request;
+    http_fn *on_overflow; /* before the 413 for a chunked body; must not respond; may be NULL */
     void *ctx;
     bool no_head;   /* its GET changes something: HEAD, which must not, is 405 */
     bool slash_too; /* the path is also this route with one '/' behind it */

@@ -4,6 +4,9 @@
 
 #include "store/store.h"
 
+/* Starts the reason of an entry that holds a whole request instead of one event. */
+#define REJECTED_REQUEST_PREFIX "request refused: "
+
 /* Inside a job: removes a slice of the entries up to through_id, and adds their number to *removed.
  * Returns STORE_AGAIN until none is left. The total of events ever rejected does not change. */
 int rejected_clear(struct store *s, int64_t project, int64_t through_id, int64_t *removed,

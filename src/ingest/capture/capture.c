@@ -140,6 +140,12 @@ static void on_events(void *ctx, struct http_request *req)
     capture_start(at->c, req, &at->row->kind);
 }
 
+static void on_events_overflow(void *ctx, struct http_request *req)
+{
+    const struct capture_at *at = ctx;
+    capture_record_overflow(at->c, req, &at->row->kind);
+}
+
 size_t capture_route_count(void)
 {
     return EVENT_COUNT + STATIC_COUNT;
@@ -159,6 +165,7 @@ void capture_routes(struct capture *c, struct http_route *out)
                                                                    : c->options.request_bytes_max,
                                 .on_head = on_events_head,
                                 .on_request = on_events,
+                                .on_overflow = on_events_overflow,
                                 .ctx = &c->at[i],
                                 .no_head = true,
                                 .slash_too = true,

@@ -21,6 +21,8 @@
 #define QUERY_MS_MAX INT64_C(253402300799999)
 #define BASIC_MAX    256 /* characters of base64 */
 
+#define KEY_SEARCH_BYTES 65536 /* of an oversized body; the search runs on the event loop */
+
 /* ---- keys ---- */
 
 bool capture_is_key_text(struct slice text)
@@ -89,9 +91,6 @@ static int native_access(const struct capture *c, struct http_request *req,
     *project = control_project(c->control, http_path_part(req, 0));
     auth_select_grant(c->store, caller, *project, SCOPE_EVENTS_WRITE);
     r = r != 0 ? r : auth_check_project(caller, *project, SCOPE_EVENTS_WRITE, e);
-    if (r == ERR_INSUFFICIENT_SCOPE) {
-        oauth_add_scope_challenge(req, caller, SCOPE_EVENTS_WRITE);
-    }
     return r;
 }
 
@@ -186,7 +185,11 @@ static int check(const struct capture *c, struct http_request *req, enum capture
     case CAPTURE_SEGMENT:
         return basic_user(req, &s) ? check_public(c, s, e) : 0;
     case CAPTURE_NATIVE:
-        return native_access(c, req, &project, &caller, e);
+        r = native_access(c, req, &project, &caller, e);
+        if (r == ERR_INSUFFICIENT_SCOPE) {
+            oauth_add_scope_challenge(req, &caller, SCOPE_EVENTS_WRITE);
+        }
+        return r;
     case CAPTURE_POSTHOG:
     default:
         return 0;
@@ -341,19 +344,54 @@ int capture_read_head(struct capture_batch *b, struct err *e)
     return r;
 }
 
+/* A 403 is listed in the credential's own project, so that nobody can fill another project's list.
+ * An access token has no project of its own, unless it has a grant for the one requested. */
+static const struct project *project_of_forbidden(const struct capture *c, struct http_request *req)
+{
+    const struct project *requested;
+    struct caller caller;
+    struct err e = {0};
+    (void)native_access(c, req, &requested, &caller, &e);
+    const struct project *own = control_project_by_id(c->control, caller.project);
+    return caller.token.expires_ms == 0 || own == requested ? own : NULL;
+}
+
 static void record_without_body(struct capture *c, struct http_request *req,
                                 enum capture_dialect dialect, const struct err *why)
 {
     struct capture_batch b = {
         .c = c, .req = req, .dialect = dialect, .received_ms = (int64_t)os_clock_real_ms()};
     b.code = capture_read_head(&b, &b.e); /* finds the key even if another header is wrong */
+    if (dialect == CAPTURE_NATIVE && err_status(why->code) == 403) {
+        b.project = project_of_forbidden(c, req);
+    }
+    struct slice start = http_body(req);
+    b.how.body = slice_of(start.ptr, start.len < KEY_SEARCH_BYTES ? start.len : KEY_SEARCH_BYTES);
+    capture_salvage_key(&b);
+    b.how.body = SLICE("");
     capture_record_refusal(&b, why->code, why->text);
+}
+
+static uint64_t body_limit(const struct capture *c, const struct capture_kind *kind)
+{
+    return kind->single ? c->options.single_bytes_max : c->options.request_bytes_max;
+}
+
+void capture_record_overflow(struct capture *c, struct http_request *req,
+                             const struct capture_kind *kind)
+{
+    struct err e = {0};
+    if (c->store != NULL) {
+        (void)err_set(&e, ERR_BODY_TOO_LARGE, "the chunked body has more than %llu bytes",
+                      (unsigned long long)body_limit(c, kind));
+        record_without_body(c, req, kind->dialect, &e);
+    }
 }
 
 void capture_check_head(struct capture *c, struct http_request *req,
                         const struct capture_kind *kind)
 {
-    uint64_t limit = kind->single ? c->options.single_bytes_max : c->options.request_bytes_max;
+    uint64_t limit = body_limit(c, kind);
     uint64_t length;
     struct slice v;
     struct err e = {0};

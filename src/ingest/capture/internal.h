@@ -136,6 +136,9 @@ bool capture_is_map(struct slice value);
 
 /* refusal.c: searches an unparsed body for the key unless one is known. Any thread. */
 void capture_salvage_key(struct capture_batch *b);
+/* head.c: records a chunked request that has exceeded the size limit. */
+void capture_record_overflow(struct capture *c, struct http_request *req,
+                             const struct capture_kind *kind);
 /* Adds the request to the rejected list if the refusal is permanent and the key is valid. */
 void capture_record_refusal(const struct capture_batch *b, int code, const char *reason);
 /* The name shown in the rejected list. */

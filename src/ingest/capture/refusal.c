@@ -8,6 +8,7 @@
 
 #include "ingest/capture/internal.h"
 #include "ingest/capture/salvage.h"
+#include "store/rejected.h"
 
 #define BODY_BYTES_MAX (1u << 20)
 /* Some SDKs split and resend after a 413. Their bodies must not use up the list. */
@@ -101,7 +102,7 @@ void capture_record_refusal(const struct capture_batch *b, int code, const char 
     if (kept < body.len) {
         (void)snprintf(note, sizeof note, " (%zu of %zu bytes kept)", kept, body.len);
     }
-    (void)snprintf(r->reason, sizeof r->reason, "request refused: %.400s%s", reason, note);
+    (void)snprintf(r->reason, sizeof r->reason, REJECTED_REQUEST_PREFIX "%.400s%s", reason, note);
     r->job = (struct store_job){.run = store_refusal, .done = free_refusal, .weight = STORE_SMALL};
     r->entry = (struct queue_rejected){.project = project->id,
                                        .received_ms = b->received_ms,

@@ -167,6 +167,9 @@ def test_rights_are_the_intersection_of_grant_and_token(api):
              "events:read project:manage")]:
         assert (response.status, response.json["error"]) == (403, "insufficient_scope")
         assert response.headers["www-authenticate"].endswith(f'error="insufficient_scope", scope="{scopes}"')
+    with contextlib.closing(api.server.connection(False, 30)) as connection:
+        connection.request("POST", SHOP + "/events", headers=bearer(token))
+        assert len(connection.getresponse().headers.get_all("www-authenticate")) == 1
     wide = api.token("instance:admin")
     for path in (SHOP + "/schema", api.other.api + READ, "/api/v1/projects/missing", "/api/v1/grants", "/metrics"):
         assert api.get(wide, path).json["error"] == "forbidden", path
