@@ -312,7 +312,8 @@ static int send_batch(struct batch *b, struct err *e)
     struct sink_result result = insert_rows(b);
     if (result.verdict == SINK_DELIVERED) {
         sender->batch_max = sender->batch_max < MUTATION_OUTBOX_MAX ? sender->batch_max * 2 : 0;
-    } else if (result.verdict != SINK_REJECTED || result.ambiguous) {
+    } else if (result.verdict != SINK_REJECTED || (result.ambiguous && b->first->m.deletion)) {
+        /* A tombstone has no content that could cause a parse error, so it is retried. */
         return err_set(e, ERR_ENGINE_UNAVAILABLE, "%s", result.text);
     } else if (b->count > 1) {
         sender->batch_max = b->count / 2;

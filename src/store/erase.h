@@ -23,6 +23,10 @@ struct erase_page {
 };
 
 int erase_find_rejected(struct sqlite3 *db, struct erase_page *page, struct err *e) MUST_CHECK;
+/* Searches the body of a refused request, which may be a batch, malformed or cut off. Returns 1 if
+ * it has the user's id at any depth, else 0 or an error. */
+int erase_body_names_user(struct slice body, struct slice distinct_id, struct err *e) MUST_CHECK;
+/* Includes uncorrected events held for webhooks, which ClickHouse may no longer show. */
 int erase_find_queued(struct sqlite3 *db, struct erase_page *page, struct err *e) MUST_CHECK;
 /* Events that a correction in the outbox assigns to the user. */
 int erase_find_corrected(struct sqlite3 *db, struct erase_page *page, struct err *e) MUST_CHECK;

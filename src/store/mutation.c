@@ -71,6 +71,14 @@ static int finish(struct store *s, int64_t revision, const char *state, struct e
 
 /* ---- acceptance ---- */
 
+static bool is_full(const int64_t used[2], int64_t entries_max, const struct mutation *m)
+{
+    return used[0] >= entries_max ||
+           (!m->deletion && used[1] + (int64_t)m->payload.len > MUTATION_OUTBOX_BYTES_MAX);
+}
+
+/* Rejected mutations stay until someone resolves them, so they count only against their own
+ * project. The cheaper count of the whole outbox usually settles the question. */
 static int check_room(struct store *s, const struct mutation *m, struct err *e)
 {
     uint64_t queue_max = s->options.queue_events_max;
@@ -82,8 +90,14 @@ static int check_room(struct store *s, const struct mutation *m, struct err *e)
                                     : "SELECT count(*), sum(length(payload)) FROM mutation_outbox",
                         NULL, used, e);
 
-    if (r == 0 &&
-        (used[0] >= entries_max || used[1] + (int64_t)m->payload.len > MUTATION_OUTBOX_BYTES_MAX)) {
+    if (r == 0 && is_full(used, entries_max, m)) {
+        r = sql_numbers(s->db,
+                        "SELECT count(*), sum(length(payload)) FROM mutation_outbox o"
+                        " CROSS JOIN mutation_audit a USING (revision)"
+                        " WHERE o.project = ?1 OR state = 'pending'",
+                        SQL_ARGS(SQL_INT(m->project)), used, e);
+    }
+    if (r == 0 && is_full(used, entries_max, m)) {
         return err_set(e, ERR_OUTBOX_FULL,
                        "too many mutations are waiting for ClickHouse (the limit is %lld, or 64 "
                        "MiB); retry later, or resolve the rejected ones",
@@ -151,13 +165,29 @@ static int record(struct store *s, int64_t above_revision, struct mutation *m, s
     return r;
 }
 
+/* After a restore, an event that is deleted in ClickHouse can still be queued, or held for a
+ * webhook. It can then be deleted again. */
+static int check_copy_remains(struct store *s, const struct event_head *head,
+                              const struct mutation *m, struct err *e)
+{
+    int64_t held = 0;
+    int r = sql_numbers(
+        s->db, "SELECT 1 FROM events_held WHERE id = ?1 AND project = ?2 AND uuid = ?3",
+        SQL_ARGS(SQL_INT(head->event_id), SQL_INT(m->project), SQL_UUID(&m->uuid)), &held, e);
+
+    if (r == 0 && !(m->deletion && (head->queued || held != 0))) {
+        return err_set(e, ERR_EVENT_DELETED, "the event is deleted");
+    }
+    return r;
+}
+
 int mutation_accept(struct store *s, const struct event_head *head, struct mutation *m,
                     struct err *e)
 {
     ensure(s->in_job);
-    /* After a restore, the queue can hold a copy of an event that is deleted in ClickHouse. */
-    if (head->deleted && !(m->deletion && head->queued)) {
-        return err_set(e, ERR_EVENT_DELETED, "the event is deleted");
+    int r = head->deleted ? check_copy_remains(s, head, m, e) : 0;
+    if (r != 0) {
+        return r;
     }
     if (head->pending && !m->deletion) {
         return err_set(e, ERR_MUTATION_PENDING, "revision %lld of the event %s",
@@ -168,7 +198,7 @@ int mutation_accept(struct store *s, const struct event_head *head, struct mutat
     m->event_id = head->event_id;
     m->received_ms = head->received_ms;
     m->accepted_ms = (int64_t)os_clock_real_ms();
-    int r = head->pending ? supersede(s, m, e) : check_room(s, m, e);
+    r = head->pending ? supersede(s, m, e) : check_room(s, m, e);
     if (r == 0 && m->deletion && head->queued) {
         r = drop_original(s, m, e);
     }

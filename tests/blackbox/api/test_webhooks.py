@@ -411,3 +411,31 @@ def test_an_absent_or_rebuilt_feed_loses_no_file_notice(start, receiver, workdir
     hook.wait(delivered=3, error=None)
     assert sorted(item["data"]["filename"] for item in receiver.items) == ["sent", "sent", "unsent"]
     assert len({item["id"] for _, _, items in receiver.requests for item in items}) == 2
+
+
+@pytest.mark.integration
+def test_deletions_repeated_after_a_restore_remove_held_events(start, receiver, clickhouse, workdir):
+    client = Client(start("--clickhouse-url", clickhouse.url), clickhouse.sql)
+    Hook(client, receiver.url).do("pause")
+    client.capture("erased", distinct_id="ann")
+    deleted = client.capture("deleted")
+    client.correct(client.capture("reassigned", distinct_id="ann"), {"event": "e", "distinct_id": "bob"})
+    client.settle()
+    client.server.cli("backup", str(workdir / "backup"), check=0)
+    client.delete(deleted)
+    client.erase("ann")
+    client.server.stop()
+    assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "restored")).returncode == 0
+    client.server = start("--clickhouse-url", clickhouse.url, name="restored")
+    client.server.cli("sinks", "resume", check=0)
+
+    def held():
+        with contextlib.closing(sqlite3.connect(f"file:{client.server.data}/tallyman.sqlite?mode=ro", uri=True)) as db:
+            return [name for (name,) in db.execute("SELECT event FROM events_held ORDER BY id")]
+
+    client.erase("ann")
+    assert held() == ["deleted", "reassigned"]
+    client.delete(deleted)
+    assert held() == ["reassigned"]
+    client.delete(deleted, status=409)
+    client.server.cli("verify", check=0)

@@ -117,3 +117,24 @@ def test_the_outbox_holds_at_most_64_mib(server):
         client.correct(client.capture(), content)
     assert client.correct(client.capture(), content, status=429)["error"] == "outbox_full"
     client.delete(client.capture())
+
+
+@pytest.mark.integration
+def test_rejected_mutations_fill_the_outbox_only_for_their_own_project(make_server, clickhouse):
+    client = Client(make_server("--clickhouse-url", clickhouse.url, "--queue-events-max", "2"), clickhouse.sql)
+    other = Client(client.server, clickhouse.sql)
+    with client.constraint("event != 'bad'"):
+        for status in (202, 202, 429):
+            client.correct(client.capture(), {"event": "bad"}, status=status)
+            client.settle()
+        other.delete(other.capture())
+        assert other.settle()["pending_mutations"] == 0
+
+
+@pytest.mark.integration
+def test_a_correction_that_causes_a_parse_error_is_set_aside(make_server, clickhouse):
+    client = Client(make_server("--clickhouse-url", clickhouse.url), clickhouse.sql)
+    with client.constraint("toUUID(event) != uuid"):
+        revision = client.correct(client.capture(str(uuid.uuid4())), {"event": "text"})["revision"]
+        wait_for(lambda: client.mutations("state=rejected"))
+        client.resolve("cancel", revision)

@@ -214,3 +214,24 @@ def test_erase_follows_corrections(client):
     {"distinct_id": "a", "cursor": cursor} for cursor in ("", "x:1", "queued:", "queued:-1", "delivered:1"))])
 def test_erase_refuses_invalid_input(client, body):
     assert client.call("erase-events", "erasures", 400, body)["error"] == "invalid_request"
+
+
+def test_erase_removes_refused_requests_that_name_the_user(client):
+    def refuse(events, encoding="utf-8"):
+        body = f'{{"api_key":"{client.token}","batch":[{events}'
+        assert client.request("POST", "/batch/", body.encode(encoding)).status == 400
+        return body
+
+    def listed():
+        return [row["text"] for row in client.request("GET", "rejected").json["rejected"]]
+
+    refuse('{"distinct_id":"bob"},{"properties":{"distinct_id" : 42}}')
+    refuse(r'{"event":"cut o{"userId":"4\u0032"}]}')
+    refuse('{"distinct_id":"42"}]}', "utf-16")
+    kept = refuse('{"distinct_id":421,"total":"42"},{"distinct_id":"42')
+    client.request("POST", "events", {"events": [{"distinct_id": "42"}]})
+    client.capture()
+    client.settle()
+    wait_for(lambda: len(listed()) == 5)
+    client.erase("42")
+    assert listed() == [kept]
