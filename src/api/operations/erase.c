@@ -5,48 +5,20 @@
  * id, and starting over is always safe, because deleted events are skipped. */
 #include "store/erase.h"
 
-#include <stdio.h>
-
+#include "api/operations/erase_cursor.h"
 #include "api/operations/mutations.h"
-#include "ingest/capture/identity.h"
 #include "os/os.h"
 #include "sink/mutation_row.h"
 #include "sink/statement.h"
 
 #define SLICE_NS UINT64_C(5000000)
 
-enum phase { REJECTED, QUEUED, CORRECTED, DELIVERED, PHASE_COUNT };
-static const char *const phase_names[PHASE_COUNT + 1] = {"rejected", "queued", "corrected",
-                                                         "delivered", NULL};
-
 struct erase_call {
-    enum phase phase;
-    struct uuid after_uuid; /* the position in the phase DELIVERED */
+    struct erase_cursor cursor;
     struct erase_page page;
     size_t handled;
     uint64_t deleted, rejected_removed;
 };
-
-static bool parse_cursor(struct slice cursor, struct erase_call *c)
-{
-    const char *colon = memchr(cursor.ptr, ':', cursor.len);
-    struct slice name = colon != NULL ? slice_of(cursor.ptr, (size_t)(colon - cursor.ptr)) : cursor;
-    struct slice position = slice_from(cursor, name.len + 1);
-    uint64_t after = 0;
-
-    while (c->phase < PHASE_COUNT && !slice_eq(name, slice_cstr(phase_names[c->phase]))) {
-        c->phase++;
-    }
-    if (c->phase == PHASE_COUNT || colon == NULL) {
-        return c->phase != PHASE_COUNT;
-    }
-    if (c->phase == DELIVERED) {
-        return identity_parse(position, &c->after_uuid);
-    }
-    bool valid = json_u64(position, &after) && after <= INT64_MAX;
-    c->page.after = valid ? (int64_t)after : 0;
-    return valid;
-}
 
 static int prepare(struct call *call, struct err *e)
 {
@@ -58,9 +30,10 @@ static int prepare(struct call *call, struct err *e)
     if (c->page.distinct_id.len == 0) {
         return err_set(e, ERR_INVALID_REQUEST, "distinct_id must not be empty");
     }
-    if (cursor->given && !parse_cursor(cursor->text, c)) {
+    if (cursor->given && !erase_cursor_parse(cursor->text, &c->cursor)) {
         return err_set(e, ERR_INVALID_REQUEST, "cursor must be the next_cursor of a response");
     }
+    c->page.after = c->cursor.after;
     return 0;
 }
 
@@ -77,7 +50,7 @@ static int find_delivered(struct call *call, struct err *e)
                  " OR distinct_id = '' AND simpleJSONExtractString(original, 'distinct_id') = ");
     statement_put_string(&rest, page->distinct_id);
     buf_put_cstr(&rest, ") AND uuid > ");
-    statement_put_uuid(&rest, &c->after_uuid);
+    statement_put_uuid(&rest, &c->cursor.after_uuid);
     buf_printf(&rest, " ORDER BY uuid LIMIT %d", ERASE_PAGE_MAX);
     int r = mutations_select(call, "uuid, event_id, revision", true, &rest, e);
     struct slice rows = buf_slice(&call->scratch);
@@ -96,17 +69,17 @@ static int find_delivered(struct call *call, struct err *e)
 static int find_page(struct call *call, struct err *e)
 {
     static int (*const find_local[])(struct sqlite3 *, struct erase_page *,
-                                     struct err *) = {[REJECTED] = erase_find_rejected,
-                                                      [QUEUED] = erase_find_queued,
-                                                      [CORRECTED] = erase_find_corrected};
+                                     struct err *) = {[ERASE_REJECTED] = erase_find_rejected,
+                                                      [ERASE_QUEUED] = erase_find_queued,
+                                                      [ERASE_CORRECTED] = erase_find_corrected};
     struct erase_call *c = call->state;
     struct store_reader *reader;
 
-    if (c->phase == DELIVERED) {
+    if (c->cursor.phase == ERASE_DELIVERED) {
         return find_delivered(call, e);
     }
     int r = call_reader(call, &reader, e);
-    return r != 0 ? r : find_local[c->phase](store_reader_db(reader), &c->page, e);
+    return r != 0 ? r : find_local[c->cursor.phase](store_reader_db(reader), &c->page, e);
 }
 
 static int erase_match(struct call *call, const struct erase_match *match, struct err *e)
@@ -116,7 +89,7 @@ static int erase_match(struct call *call, const struct erase_match *match, struc
     struct event_head head;
     int r;
 
-    if (c->phase == REJECTED) {
+    if (c->cursor.phase == ERASE_REJECTED) {
         r = erase_remove_rejected(call->m->store, call->project, match->id, e);
         c->rejected_removed += r > 0;
         return r < 0 ? r : 0;
@@ -143,7 +116,7 @@ static int erase_page(struct call *call, struct err *e)
         if (r != 0) {
             return r;
         }
-        c->after_uuid = c->page.matches[c->handled++].uuid;
+        c->cursor.after_uuid = c->page.matches[c->handled++].uuid;
         if (os_clock_mono_ns() >= until_ns) {
             return STORE_AGAIN;
         }
@@ -154,18 +127,13 @@ static int erase_page(struct call *call, struct err *e)
 static int reply(struct call *call, struct err *e)
 {
     const struct erase_call *c = call->state;
-    char position[UUID_TEXT_LEN + 1] = "";
-    char cursor[64];
+    struct erase_cursor next = c->cursor;
+    char text[ERASE_CURSOR_SIZE];
 
-    if (c->phase == DELIVERED) {
-        uuid_text(position, &c->after_uuid);
-    } else {
-        (void)snprintf(position, sizeof position, "%lld", (long long)c->page.after);
-    }
-    (void)snprintf(cursor, sizeof cursor, "%s:%s", phase_names[c->phase], position);
+    next.after = c->page.after;
     jw_uint(call->out, "deleted", c->deleted);
     jw_uint(call->out, "rejected_removed", c->rejected_removed);
-    jw_cstr(call->out, "next_cursor", c->page.more ? cursor : phase_names[c->phase + 1]);
+    jw_cstr(call->out, "next_cursor", erase_cursor_next(&next, c->page.more, text));
     return mutations_wake(call, e);
 }
 

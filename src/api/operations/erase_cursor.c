@@ -1,0 +1,49 @@
+/* Reads and writes the cursor of erase-events. */
+#include "api/operations/erase_cursor.h"
+
+#include <stdio.h>
+
+#include "ingest/capture/identity.h"
+#include "json/read.h"
+
+static const char *const phase_names[ERASE_PHASES + 1] = {"rejected", "queued", "corrected",
+                                                          "delivered", NULL};
+
+bool erase_cursor_parse(struct slice text, struct erase_cursor *out)
+{
+    const char *colon = text.len != 0 ? memchr(text.ptr, ':', text.len) : NULL;
+    struct slice name = colon != NULL ? slice_of(text.ptr, (size_t)(colon - text.ptr)) : text;
+    uint64_t after = 0;
+
+    *out = (struct erase_cursor){0};
+    while (out->phase < ERASE_PHASES && !slice_eq(name, slice_cstr(phase_names[out->phase]))) {
+        out->phase++;
+    }
+    if (out->phase == ERASE_PHASES || colon == NULL) {
+        return out->phase != ERASE_PHASES;
+    }
+    struct slice position = slice_from(text, name.len + 1);
+    if (out->phase == ERASE_DELIVERED) {
+        return identity_parse(position, &out->after_uuid);
+    }
+    bool valid = json_u64(position, &after) && after <= INT64_MAX;
+    out->after = valid ? (int64_t)after : 0;
+    return valid;
+}
+
+const char *erase_cursor_next(const struct erase_cursor *cursor, bool more,
+                              char text[ERASE_CURSOR_SIZE])
+{
+    char position[UUID_TEXT_LEN + 1] = "";
+
+    if (!more) {
+        return phase_names[cursor->phase + 1];
+    }
+    if (cursor->phase == ERASE_DELIVERED) {
+        uuid_text(position, &cursor->after_uuid);
+    } else {
+        (void)snprintf(position, sizeof position, "%lld", (long long)cursor->after);
+    }
+    (void)snprintf(text, ERASE_CURSOR_SIZE, "%s:%s", phase_names[cursor->phase], position);
+    return text;
+}

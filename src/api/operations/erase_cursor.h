@@ -1,0 +1,23 @@
+/* erase_cursor: how far an erasure has come, written as PHASE or PHASE:POSITION. */
+#ifndef API_OPERATIONS_ERASE_CURSOR_H
+#define API_OPERATIONS_ERASE_CURSOR_H
+
+#include "base/slice.h"
+#include "base/uuid.h"
+
+#define ERASE_CURSOR_SIZE 64
+
+enum erase_phase { ERASE_REJECTED, ERASE_QUEUED, ERASE_CORRECTED, ERASE_DELIVERED, ERASE_PHASES };
+
+struct erase_cursor {
+    enum erase_phase phase;
+    int64_t after;          /* the position in SQLite */
+    struct uuid after_uuid; /* the position in ClickHouse */
+};
+
+bool erase_cursor_parse(struct slice text, struct erase_cursor *out);
+/* The text of `cursor` if its phase has more rows; else of the next phase, or NULL at the end. */
+const char *erase_cursor_next(const struct erase_cursor *cursor, bool more,
+                              char text[ERASE_CURSOR_SIZE]);
+
+#endif
