@@ -19,7 +19,8 @@ static int start_run(void *ctx, struct sqlite3_stmt *row, struct err *e)
                                            .store = all->store,
                                            .server = all->server,
                                            .step = pipeline_run_step,
-                                           .ctx = run};
+                                           .ctx = run,
+                                           .small_commits = true};
 
     if (run == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory");

@@ -17,6 +17,10 @@
 #define PAGE_ITEMS_MIN 100
 #define REFUSALS_MAX   3
 #define ENVELOPE_BYTES 32
+/* A busy webhook polls more often than ClickHouse gets inserts. Events that it has already passed
+ * need no copy in events_held, which the event loop would have to write and delete. */
+#define BUSY_RECORDS 200
+#define BUSY_POLL_MS 40
 
 enum { CONTINUE, STOP }; /* results besides errors */
 
@@ -35,6 +39,7 @@ struct turn {
     bool uncommitted;
     bool drained; /* the last read found nothing to send */
     uint64_t committed_ns;
+    size_t scanned;
     size_t batch_max, batch_limit; /* the limit is halved when a batch is refused */
 };
 
@@ -215,6 +220,7 @@ static int read_and_send(struct turn *t, struct err *e)
         page_free(&page);
         return STOP;
     }
+    t->scanned += page.scanned;
     t->drained = r == 0 && page.count == 0 && !page.more && page.through.text[0] == '\0';
     if (r != 0 || t->state->unreadable) {
         t->state->unreadable = r != 0;
@@ -236,6 +242,8 @@ static int take_turn(struct turn *t, struct err *e)
     }
     if (r == CONTINUE || (t->progress.lane == LANE_RETRY && t->uncommitted)) {
         t->run->wait_ms = 0;
+    } else if (t->progress.lane == LANE_LIVE && t->scanned >= BUSY_RECORDS) {
+        t->run->wait_ms = BUSY_POLL_MS;
     }
     int committed = commit(t, r < 0 ? &(struct err){0} : e);
     return r < 0 ? r : committed;

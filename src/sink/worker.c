@@ -159,12 +159,13 @@ static void *thread_main(void *arg)
 int worker_start(const struct worker_options *options, struct worker **out, struct err *e)
 {
     struct worker *w = malloc(sizeof *w);
+    enum store_weight weight = options->small_commits ? STORE_SMALL : STORE_BACKGROUND;
     sigset_t all, before;
 
     if (w == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the %s worker", options->name);
     }
-    *w = (struct worker){.job = {.run = run_job, .done = job_done, .weight = STORE_BACKGROUND},
+    *w = (struct worker){.job = {.run = run_job, .done = job_done, .weight = weight},
                          .options = *options,
                          .lock = PTHREAD_MUTEX_INITIALIZER,
                          .changed = PTHREAD_COND_INITIALIZER};

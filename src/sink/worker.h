@@ -20,6 +20,7 @@ struct worker_options {
     /* Returns the milliseconds to wait before the next call. */
     uint64_t (*step)(struct worker *worker, void *ctx);
     void *ctx;
+    bool small_commits; /* they join the next transaction, ahead of background work */
 };
 
 /* ---- event loop ---- */
