@@ -271,6 +271,23 @@ def test_removing_a_grant_pauses_the_pipelines_it_created(make_api, workdir):
     assert (pipeline()["state"], pipeline()["delivered"]) == ("paused", 1)
 
 
+@pytest.mark.parametrize("removed", ["project", "history"])
+def test_a_history_webhook_depends_on_both_of_its_grants(make_api, workdir, removed):
+    assert tallyman("pipeline", "keygen", workdir / "key").returncode == 0
+    api = make_api("--pipeline-key-file", str(workdir / "key"), "--pipeline-allow", "127.0.0.1:*")
+    hook = {"url": api.issuer.url + "/test/fetches", "source": "history"}
+    token = bearer(api.token("project:manage history:read"))
+    grants = {"project": api.grant("project:manage")}
+    assert api.post(SHOP + "/pipelines", hook, token).status == 403
+    grants["history"] = api.grant("history:read", project=None)
+    assert api.post(SHOP + "/pipelines", hook, bearer(api.token("project:manage"))).status == 403
+    path = f"{SHOP}/pipelines/{api.post(SHOP + '/pipelines', hook, token).json['id']}"
+    api.server.append(batch("b"), headers=bearer("history-token"))
+    wait(lambda: api.call("GET", path).json["delivered"] == 1, "the delivery")
+    api.remove(grants[removed])
+    wait(lambda: api.call("GET", path).json["reason"] == "grant_revoked", "the pause")
+
+
 def test_a_console_session_ends_with_its_token(api):
     api.grant("events:read")
     link = api.post("/api/v1/session/links", {}, bearer(api.custom_token(exp=time.time() - 55))).json["url"]
