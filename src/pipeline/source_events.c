@@ -110,12 +110,13 @@ static int read_local(struct page *page, int64_t *through, struct err *e)
 
 /* ---- ClickHouse ---- */
 
+/* Selects every stored revision, each event's newest first. FINAL would defeat the index on
+ * event_id, because it also reads all parts whose UUID ranges overlap. */
 static void put_range(struct buf *sql, const struct page *page, int64_t through)
 {
-    buf_put_cstr(sql, " FROM " EVENTS_DATABASE "." EVENTS_TABLE
-                      " FINAL WHERE is_deleted = 0 AND project = ");
+    buf_put_cstr(sql, " FROM " EVENTS_DATABASE "." EVENTS_TABLE " WHERE project = ");
     statement_put_string(sql, slice_cstr(page->pipeline->project_name));
-    buf_printf(sql, " AND event_id > %lld AND event_id <= %lld ORDER BY event_id",
+    buf_printf(sql, " AND event_id > %lld AND event_id <= %lld ORDER BY event_id, revision DESC",
                (long long)id_of(&page->after), (long long)through);
 }
 
@@ -137,7 +138,7 @@ static int query_remote(const struct page *page, int64_t *through, struct buf *r
 
         buf_clear(rows);
         buf_clear(&sql);
-        buf_put_cstr(&sql, "SELECT " EVENT_ITEM_SELECT);
+        buf_put_cstr(&sql, "SELECT " EVENT_ITEM_SELECT ", is_deleted");
         put_range(&sql, page, *through);
         buf_printf(&sql, " LIMIT %zu", limit);
         if (statement_run(page->all->clickhouse, &statement, &result)) {
@@ -187,9 +188,17 @@ static int merge_remote(struct page *page, int64_t through, struct err *e)
     struct buf rows = {0}, memory = {0};
     struct event_item item = {0};
     size_t local_count = page->count;
+    int64_t previous_id = -1;
     int r = query_remote(page, &through, &rows, e);
 
     for (struct slice rest = buf_slice(&rows), row; r == 0 && statement_next_row(&rest, &row);) {
+        int64_t id = statement_number(row, "event_id");
+        bool superseded = id == previous_id;
+
+        previous_id = id;
+        if (superseded || statement_number(row, "is_deleted") != 0) {
+            continue;
+        }
         r = event_item_decode(row, &memory, &item, e);
         const struct item key = {.position = position_at(item.id)};
         if (r == 0 && page_wants(page, item.columns.event) &&

@@ -439,3 +439,18 @@ def test_deletions_repeated_after_a_restore_remove_held_events(start, receiver, 
     assert held() == ["reassigned"]
     client.delete(deleted, status=409)
     client.server.cli("verify", check=0)
+
+
+@pytest.mark.integration
+def test_a_replay_sends_only_the_current_revisions(start, receiver):
+    client = Client(start())
+    corrected, deleted, kept = (client.capture() for _ in range(3))
+    client.settle()
+    client.correct(corrected, {"event": "corrected"})
+    client.delete(deleted)
+    client.settle()
+    hook = Hook(client, receiver.url)
+    hook.do("replay", 202)
+    wait_for(lambda: "replay" not in hook.show(), 45)
+    assert [(item["data"]["uuid"], item["data"]["event"]) for item in receiver.items] == [
+        (corrected, "corrected"), (kept, "original")]
