@@ -76,8 +76,8 @@ static bool take_end(struct follow *f)
         return fail(f, "the stream's end event has no reason");
     }
     bool again = !slice_eq(reason, SLICE("replay_failed"));
-    f->damaged = json_member(buf_slice(&f->data), SLICE("damaged"), &value) &&
-                 json_type_of(value) == JSON_TRUE;
+    f->damaged = json_member(buf_slice(&f->data), SLICE("detail"), &value) &&
+                 slice_eq(value, SLICE("\"the history is damaged\""));
     f->ending = again ? END_AGAIN : END_FAILED;
     (void)err_set(&f->failure, ERR_REFUSED, "%s: the server ended the stream: %.*s",
                   client_where(f->client), (int)reason.len, reason.ptr);

@@ -151,10 +151,8 @@ void follow_put_end(struct follower *f, struct buf *b)
     buf_put_cstr(b, "\",");
     put_id(b, "last_event_id", &f->last_id);
     if (strcmp(f->reason, "replay_failed") == 0) {
-        buf_put_cstr(b, ",\"detail\":\"the history could not be read further\"");
-    }
-    if (f->damaged) {
-        buf_put_cstr(b, ",\"damaged\":true");
+        buf_printf(b, ",\"detail\":\"%s\"",
+                   f->damaged ? "the history is damaged" : "the history could not be read further");
     }
     end_named(f, b);
     f->ended = true;

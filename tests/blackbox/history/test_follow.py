@@ -515,6 +515,8 @@ def test_a_file_that_cannot_be_read_ends_the_follower_behind_what_is_good(make_s
     f = Follower(server, sse=sse).until_closed()
     assert f.end == "replay_failed" and not f.cut
     assert 0 < len(f.ids) < len(everything) and f.ids == everything[:len(f.ids)]
+    advice = server.cli("follow", check=1).stderr
+    assert "tallyman verify" in advice and "--after" not in advice
     assert server.append(batch("more", event(1))).status == 200
 
 
