@@ -149,7 +149,7 @@ int verb_put(int argc, char **argv)
             "Network and server failures are retried. If put is interrupted, repeat the command\n"
             "or run `tallyman resume`; accepted files are not sent again.\n",
         .more =
-            "Prints one receipt per line, in file order. Exits with 0 if every file is accepted, "
+            "Prints one receipt per line, in file order. Exits with 0 if all are accepted, "
             "else 1.\n"
             "The reason goes to standard error. With --json, standard output also has a code:\n"
             "failed or stopped (continue with `resume`), gone (put the file again),\n"

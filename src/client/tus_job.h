@@ -17,39 +17,39 @@ struct tus_job {
 #define TUS_JOB_RETRY_S 600
 
 /* Rows for the verbs' option tables. */
-#define TUS_JOB_OPTIONS(j)                                                                  \
-    {.name = "data",                                                                        \
-     .type = ARG_TEXT,                                                                      \
-     .target = &(j).target.data,                                                            \
-     .value = "DIR",                                                                        \
-     .help = "data directory; connects to DIR/tallyman.sock"},                              \
-        {.name = "url",                                                                     \
-         .type = ARG_TEXT,                                                                  \
-         .target = &(j).target.url,                                                         \
-         .value = "URL",                                                                    \
-         .help = "connect to http://HOST:PORT instead of the socket; needs no token"},      \
-        {.name = "session",                                                                 \
-         .type = ARG_TEXT,                                                                  \
-         .target = &(j).session_given,                                                      \
-         .value = "DIR",                                                                    \
-         .help = "directory that records unfinished uploads (default ~/.local/state/...)"}, \
-        {.name = "timeout",                                                                 \
-         .type = ARG_SECONDS,                                                               \
-         .target = &(j).target.timeout_s,                                                   \
-         .value = "SECONDS",                                                                \
-         .min = 1,                                                                          \
-         .max = 86400,                                                                      \
-         .help = "abort an attempt after this long without data (default 60)"},             \
-        {.name = "retry",                                                                   \
-         .type = ARG_SECONDS,                                                               \
-         .target = &(j).target.retry_s,                                                     \
-         .value = "SECONDS",                                                                \
-         .min = 0,                                                                          \
-         .max = 86400,                                                                      \
-         .help = "give up after this long without progress (default 600)"},                 \
-    {                                                                                       \
-        .name = "json", .type = ARG_SWITCH, .target = &(j).json,                            \
-        .help = "print {\"file\":..,\"receipt\":..} or {..,\"error\":..}, one per line"     \
+#define TUS_JOB_OPTIONS(j)                                                              \
+    {.name = "data",                                                                    \
+     .type = ARG_TEXT,                                                                  \
+     .target = &(j).target.data,                                                        \
+     .value = "DIR",                                                                    \
+     .help = "data directory; connects to DIR/tallyman.sock"},                          \
+        {.name = "url",                                                                 \
+         .type = ARG_TEXT,                                                              \
+         .target = &(j).target.url,                                                     \
+         .value = "URL",                                                                \
+         .help = "connect to http://HOST:PORT instead of the socket; needs no token"},  \
+        {.name = "session",                                                             \
+         .type = ARG_TEXT,                                                              \
+         .target = &(j).session_given,                                                  \
+         .value = "DIR",                                                                \
+         .help = "records of unfinished uploads (default ~/.local/state/...)"},         \
+        {.name = "timeout",                                                             \
+         .type = ARG_SECONDS,                                                           \
+         .target = &(j).target.timeout_s,                                               \
+         .value = "SECONDS",                                                            \
+         .min = 1,                                                                      \
+         .max = 86400,                                                                  \
+         .help = "abort an attempt after this long without data (default 60)"},         \
+        {.name = "retry",                                                               \
+         .type = ARG_SECONDS,                                                           \
+         .target = &(j).target.retry_s,                                                 \
+         .value = "SECONDS",                                                            \
+         .min = 0,                                                                      \
+         .max = 86400,                                                                  \
+         .help = "give up after this long without progress (default 600)"},             \
+    {                                                                                   \
+        .name = "json", .type = ARG_SWITCH, .target = &(j).json,                        \
+        .help = "print {\"file\":..,\"receipt\":..} or {..,\"error\":..}, one per line" \
     }
 
 void tus_job_init(struct tus_job *j, const char *verb);

@@ -333,13 +333,14 @@ def test_c19_a_refused_event_stops_nobody_else(make_server):
         for n in range(10):
             assert good.native([{"event": "fine", "properties": {"n": n}}] * 10).status == 200
         assert len(good.rows()) == 100
-        wait(lambda: bad.delivery().get("error"), "an error")
+        wait(lambda: bad.delivery()["quarantined"] == 1, "the quarantine")
         d = bad.delivery()
         assert d["pending"] == 1 and "abc-secret" not in json.dumps(d) + door.server.log
         assert "error" not in good.delivery()
         assert good.native([{"event": "later"}]).status == 200
         assert len(good.rows()) == 101
         far.faults = []
+        door.server.cli("quarantine", "retry", "--all", bad.name, check=0)
         assert len(bad.rows()) == 1
 
 
