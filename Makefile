@@ -142,7 +142,7 @@ $(B)/tallyman-engine: FORCE
 	@mkdir -p $(@D)
 	@cmp -s $(B)/plain/tallyman-engine $@ || cp $(B)/plain/tallyman-engine $@
 else
-ENGINE_LIBS := $(foreach l,engine http json os base,$(B)/lib/$(l).a)
+ENGINE_LIBS := $(foreach l,engine http net json os base,$(B)/lib/$(l).a)
 $(B)/tallyman-engine: $(B)/obj/engine/tallyman_engine.o $(ENGINE_LIBS)
 	$(call say,LINK,$@)
 	$(Q)$(CC) -o $@ $(B)/obj/engine/tallyman_engine.o $(ENGINE_LIBS) $(ALL_LDFLAGS) $(LIBS)
@@ -248,7 +248,7 @@ bench:
 	@scripts/bench $(W)
 sabotage:
 	@scripts/sabotage
-power: $(B)/tallyman $(B)/power/recorder.so
+power: $(B)/tallyman $(B)/tallyman-engine $(B)/power/recorder.so
 	@TALLYMAN=$(B)/tallyman RECORDER=$(B)/power/recorder.so scripts/power
 tidy:
 	@scripts/tidy

@@ -23,6 +23,7 @@
 #include <string.h>
 
 #include "backup/backup.h"
+#include "backup/backup_cold.h"
 #include "base/ensure.h"
 #include "net/net.h"
 #include "os/os.h"
@@ -84,6 +85,12 @@ static int copy_file(const struct folder *f, const char *from, const char *to)
 /* True for what is not part of the data: made anew, or our own frozen copies. */
 static bool is_left_out(const struct folder *f, const char *name)
 {
+    if (f->kind == WALK_PARTS) { /* BACKUP adds these; WALK_PLAIN has copied the originals */
+        return f->depth == TABLE_DEPTH && strcmp(name, "mutations") == 0;
+    }
+    if (strcmp(f->from, ENGINE_DATA "/disks") == 0) {
+        return strcmp(name, "cold") == 0;
+    }
     return f->depth == 0 && (strcmp(name, "shadow") == 0 || strcmp(name, "tmp") == 0);
 }
 
@@ -116,6 +123,8 @@ static int see_name(void *ctx, const char *name)
         f->code = err_set(f->e, ERR_IO, "a path is too long: %.200s", f->from);
     } else if (is_folder(f->b, from)) {
         f->code = see_folder(f, name, from, to);
+    } else if (strcmp(name, "events_v2.sql") == 0 && backup_is_tiered(f->b)) {
+        f->code = backup_cold_definition(f->b, from, f->e);
     } else {
         f->code = copy_file(f, from, to);
     }
@@ -184,11 +193,15 @@ static int ask(struct net *n, const char *statement, struct err *e)
 }
 
 /* 0: frozen, to be thawed. Any other result is why it cannot be. */
-static int freeze(struct net *n, struct err *e)
+static int freeze(struct backup *b, struct net *n, struct err *e)
 {
     struct err ignored;
     (void)ask(n, "ALTER TABLE " TABLE " UNFREEZE WITH NAME '" FROZEN "'", &ignored);
-    return ask(n, "ALTER TABLE " TABLE " FREEZE WITH NAME '" FROZEN "'", e);
+    /* An engine becomes tiered before it responds; copy_tiered takes its own snapshot. */
+    int r = ask(n, "SELECT 1", e);
+    return r != 0 || backup_is_tiered(b)
+               ? r
+               : ask(n, "ALTER TABLE " TABLE " FREEZE WITH NAME '" FROZEN "'", e);
 }
 
 static void thaw(struct net *n)
@@ -213,11 +226,11 @@ static bool freeze_running(struct backup *b, struct net **n)
     if (open_engine(b, n, &b->engine_error) != 0) {
         return false;
     }
-    int r = freeze(*n, &b->engine_error);
+    int r = freeze(b, *n, &b->engine_error);
     while (r == ERR_CONNECT && b->engine_expected &&
            (os_clock_mono_ns() - began_ns) / 1000000000u < b->target.retry_s) {
         pause_ms(POLL_MS);
-        r = freeze(*n, &b->engine_error);
+        r = freeze(b, *n, &b->engine_error);
     }
     return r == 0;
 }
@@ -240,11 +253,35 @@ static int take_lock(struct backup *b, int *fd, struct err *e)
     return r < 0 ? err_os(e, r, "lock", path) : 0;
 }
 
+static int copy_tiered(struct backup *b, struct net *n, struct err *e)
+{
+    struct cold_snapshot snapshot = {0};
+    const struct folder parts = {.b = b,
+                                 .kind = WALK_PARTS,
+                                 .from = snapshot.parts,
+                                 .to = snapshot.table,
+                                 .store = true,
+                                 .depth = TABLE_DEPTH,
+                                 .e = e};
+    int r = backup_cold_snapshot(b, n, &snapshot, e);
+
+    r = r != 0 ? r : copy_data(b, WALK_PLAIN, e);
+    r = r != 0 || snapshot.empty ? r : copy_folder(&parts);
+    backup_cold_remove_snapshots(b);
+    return r;
+}
+
 static int copy_engine(struct backup *b, const char **word, struct err *e)
 {
     struct net *n = NULL;
     int r;
-    if (freeze_running(b, &n)) {
+    bool running = freeze_running(b, &n);
+    if (backup_is_tiered(b)) {
+        r = running ? copy_tiered(b, n, e)
+                    : err_set(e, ERR_REFUSED,
+                              "a backup with a cold tier needs a running engine; start the server "
+                              "and check tallyman status");
+    } else if (running) {
         r = copy_data(b, WALK_PLAIN, e);
         if (r == 0) {
             r = copy_frozen(b, e);

@@ -11,6 +11,7 @@
 #include "base/ensure.h"
 #include "config/config_internal.h"
 #include "config/token.h"
+#include "engine/cold.h"
 #include "http/forwarded.h"
 #include "net/address_guard.h"
 #include "net/outbound.h"
@@ -81,6 +82,20 @@ static bool listens_beyond_loopback(const char *listen)
     return inet_pton(AF_INET, host, &a4) == 1 && ntohl(a4.s_addr) >> 24 != 127;
 }
 
+static int check_cold(const struct config *c, struct err *e)
+{
+    struct cold cold = {
+        .url = c->cold_url, .region = c->cold_region, .credentials_file = c->cold_credentials_file};
+
+    if (c->cold_url[0] == '\0') {
+        return 0;
+    }
+    if (c->clickhouse_url[0] != '\0') {
+        return err_set(e, ERR_USAGE, "cold_url is for the embedded engine, not for clickhouse_url");
+    }
+    return cold_parse(&cold, e);
+}
+
 /* The URL holds no secret (it is shown in logs and errors), and a password needs its user. */
 static int check_clickhouse(struct config *c, struct err *e)
 {
@@ -89,6 +104,9 @@ static int check_clickhouse(struct config *c, struct err *e)
     if (url[0] != '\0' && strncmp(url, "http://", 7) != 0 && strncmp(url, "https://", 8) != 0) {
         return err_set(e, ERR_USAGE, "clickhouse_url (from %s) must begin with http:// or https://",
                        origin);
+    }
+    if (check_cold(c, e) != 0) {
+        return e->code;
     }
     if (strcmp(c->query_table, "auto") != 0 && strcmp(c->query_table, "on") != 0 &&
         strcmp(c->query_table, "off") != 0) {

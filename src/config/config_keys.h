@@ -103,6 +103,14 @@
       "on, off: run the embedded engine when there is no clickhouse_url")                          \
     X(ENGINE_LIBRARY, engine_library, TEXT, "", 0, 4000, "engine-library",                         \
       "TALLYMAN_ENGINE_LIBRARY", "path of libchdb.so; empty: search relative to the program")      \
+    X(COLD_URL, cold_url, TEXT, "", 0, 500, "cold-url", "TALLYMAN_COLD_URL",                       \
+      "https://HOST/BUCKET[/PREFIX] to which the embedded engine moves old events; empty: none")   \
+    X(COLD_REGION, cold_region, TEXT, "", 0, 63, "cold-region", "TALLYMAN_COLD_REGION",            \
+      "S3 region of cold_url")                                                                     \
+    X(COLD_CREDENTIALS_FILE, cold_credentials_file, TEXT, "", 0, 4000, "cold-credentials-file",    \
+      "TALLYMAN_COLD_CREDENTIALS_FILE", "AWS credentials file with the keys for cold_url")         \
+    X(COLD_AFTER_DAYS, cold_after_days, UINT, "90", 1, 10000, "cold-after-days",                   \
+      "TALLYMAN_COLD_AFTER_DAYS", "days after receipt at which events move to cold_url")           \
     X(QUERY_TABLE_MODE, query_table, TEXT, "auto", 0, 100, "query-table", "TALLYMAN_QUERY_TABLE",  \
       "on, off, auto: keep a time-ordered table for fast queries; auto: embedded engine only")     \
     X(QUERY_TIME_MS, query_time_ms, MS, "10s", 10, 3600000, "query-time-ms",                       \

@@ -54,7 +54,7 @@ static const char drop_list[] =
     "'one', 'numbers', 'numbers_mt', 'zeros', 'zeros_mt', 'tables', 'columns', 'databases', "
     "'functions', 'table_functions', 'formats', 'data_type_families')";
 
-static int statement(struct engine *engine, const char *sql, struct buf *data, struct err *e)
+int boot_statement(struct engine *engine, const char *sql, struct buf *data, struct err *e)
 {
     struct library_answer a;
     int r = 0;
@@ -76,16 +76,16 @@ static void add_event_id_index(struct engine *engine)
 {
     struct buf missing = {0};
     struct err e = {0};
-    int r = statement(engine,
-                      "SELECT 1 FROM system.tables WHERE database = '" EVENTS_DATABASE
-                      "' AND name = '" EVENTS_TABLE
-                      "' AND position(create_table_query, '" EVENT_ID_INDEX "') = 0",
-                      &missing, &e);
+    int r = boot_statement(engine,
+                           "SELECT 1 FROM system.tables WHERE database = '" EVENTS_DATABASE
+                           "' AND name = '" EVENTS_TABLE
+                           "' AND position(create_table_query, '" EVENT_ID_INDEX "') = 0",
+                           &missing, &e);
 
     if (r == 0 && missing.len != 0) {
-        r = statement(engine,
-                      "ALTER TABLE " EVENTS_DATABASE "." EVENTS_TABLE " ADD " EVENT_ID_INDEX, NULL,
-                      &e);
+        r = boot_statement(engine,
+                           "ALTER TABLE " EVENTS_DATABASE "." EVENTS_TABLE " ADD " EVENT_ID_INDEX,
+                           NULL, &e);
     }
     if (r != 0) {
         log_line(LOG_WARN, "engine", "cannot add the index on event_id: %s", e.text);
@@ -99,16 +99,16 @@ static int make_tables(struct engine *engine, struct err *e)
     int r = 0;
 
     for (size_t i = 0; r == 0 && i < sizeof tables / sizeof *tables; i++) {
-        r = statement(engine, tables[i], NULL, e);
+        r = boot_statement(engine, tables[i], NULL, e);
     }
     if (r == 0) {
         add_event_id_index(engine);
     }
     for (size_t i = 0; r == 0 && i < sizeof views / sizeof *views; i++) {
         buf_clear(&comment);
-        r = statement(engine, views[i].read_version, &comment, e);
+        r = boot_statement(engine, views[i].read_version, &comment, e);
         if (r == 0 && !slice_eq(buf_slice(&comment), SLICE(VIEW_VERSION "\n"))) {
-            r = statement(engine, views[i].create, NULL, e);
+            r = boot_statement(engine, views[i].create, NULL, e);
         }
     }
     buf_free(&comment);
@@ -125,7 +125,7 @@ static int find_table(struct engine *engine, const char *sql, char dir[TABLE_DIR
 {
     struct buf path = {0};
     struct os_stat st;
-    int r = statement(engine, sql, &path, e);
+    int r = boot_statement(engine, sql, &path, e);
 
     if (r == 0 && (path.len < 2 || path.len > TABLE_DIR_BYTES)) {
         r = err_set(e, ERR_IO, "the engine did not report the events table's path");
@@ -145,7 +145,7 @@ static int drop_system_tables(struct engine *engine, struct err *e)
     struct buf names = {0};
     struct slice rest;
     char sql[256];
-    int r = statement(engine, drop_list, &names, e);
+    int r = boot_statement(engine, drop_list, &names, e);
 
     rest = buf_slice(&names);
     while (r == 0 && rest.len != 0) {
@@ -154,15 +154,15 @@ static int drop_system_tables(struct engine *engine, struct err *e)
 
         (void)snprintf(sql, sizeof sql, "DROP TABLE system.`%.*s` SYNC", (int)(n < 200 ? n : 200),
                        rest.ptr);
-        r = statement(engine, sql, NULL, e);
+        r = boot_statement(engine, sql, NULL, e);
         rest = slice_from(rest, n + 1);
     }
     buf_free(&names);
     if (r == 0) {
-        r = statement(engine, "DROP DATABASE IF EXISTS information_schema SYNC", NULL, e);
+        r = boot_statement(engine, "DROP DATABASE IF EXISTS information_schema SYNC", NULL, e);
     }
     if (r == 0) {
-        r = statement(engine, "DROP DATABASE IF EXISTS INFORMATION_SCHEMA SYNC", NULL, e);
+        r = boot_statement(engine, "DROP DATABASE IF EXISTS INFORMATION_SCHEMA SYNC", NULL, e);
     }
     return r;
 }
@@ -297,14 +297,21 @@ static void self_test(struct engine *engine)
     library_close(&c);
 }
 
-int boot_start(struct engine *engine, struct err *e)
+int boot_start(struct engine *engine, struct cold *cold, struct err *e)
 {
     int r = library_open(&engine->base, run_options, e);
 
+    engine->tiered = cold->state == COLD_NEW || cold->state == COLD_IN_USE;
     if (r != 0) {
-        return r;
+        return engine->tiered ? err_set(e, r,
+                                        "the engine cannot load its data: objects may be missing, "
+                                        "or the keys may lack permissions; see the log")
+                              : r;
     }
     r = make_tables(engine, e);
+    if (r == 0 && engine->tiered) {
+        r = cold_alter_table(cold, engine, e);
+    }
     if (r == 0) {
         r = find_table(engine, DATA_PATH(EVENTS_TABLE), engine->table_dir, e);
     }

@@ -39,6 +39,7 @@ static const struct {
     {209, 503},                                    /* socket timeout */
     {344, 503}, /* support is disabled: here, isolation is not proven */
     {439, 503}, /* cannot schedule task */
+    {499, 503}, /* S3 error */
 };
 
 unsigned code_status(unsigned code)

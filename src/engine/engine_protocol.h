@@ -8,6 +8,9 @@
  * end it too. Ready is when GET /ping on the socket answers 200; the socket is bound only after the
  * engine is up, so a refused connection means "not yet". Exit codes: ENGINE_EXIT_*.
  *
+ * The cold tier (cold.h) takes --cold-url, --cold-region, --cold-credentials-file and
+ * --cold-after-days.
+ *
  * Interface. The Unix socket (mode 0600) is the owner's: every request there has all rights, unless
  * it names a project. On TCP the owner says who he is (HTTP Basic, or X-ClickHouse-User and -Key;
  * user ENGINE_USER, the secret file's text as password).

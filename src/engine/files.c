@@ -52,7 +52,7 @@ static const char config_xml[] =
     "<number_of_free_entries_in_pool_to_execute_optimize_entire_partition>1"
     "</number_of_free_entries_in_pool_to_execute_optimize_entire_partition>\n"
     "</merge_tree>\n"
-    "</clickhouse>\n";
+    "%s</clickhouse>\n";
 
 #define USER_HEAD                                             \
     "<password></password><networks><ip>::/0</ip></networks>" \
@@ -110,7 +110,7 @@ static int fill(int fd, struct slice text)
     return r != 0 ? r : os_fsync(fd);
 }
 
-static int write_file(const char *dir, const char *name, struct slice text, struct err *e)
+int files_write(const char *dir, const char *name, struct slice text, struct err *e)
 {
     char path[PATH_BYTES];
     char fresh[PATH_BYTES + 8];
@@ -163,9 +163,19 @@ static int enter_empty(const char *dir, struct err *e)
     return r != 0 ? err_os(e, r, "chdir", path) : 0;
 }
 
+int files_write_config(const char *dir, uint64_t memory_bytes, const char *extra, struct err *e)
+{
+    struct buf text = {0};
+
+    buf_printf(&text, config_xml, (unsigned long long)memory_bytes, extra);
+    int r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the configuration")
+                        : files_write(dir, "config.xml", buf_slice(&text), e);
+    buf_free(&text);
+    return r;
+}
+
 int files_prepare(const char *dir, uint64_t memory_bytes, struct err *e)
 {
-    struct buf config = {0};
     int r = make_dir(dir, "", e);
 
     if (r == 0) {
@@ -174,21 +184,16 @@ int files_prepare(const char *dir, uint64_t memory_bytes, struct err *e)
     if (r == 0) {
         r = make_dir(dir, "empty", e);
     }
-    buf_printf(&config, config_xml, (unsigned long long)memory_bytes);
-    if (r == 0 && config.failed) {
-        r = err_set(e, ERR_NO_MEMORY, "out of memory for the configuration");
+    if (r == 0) {
+        r = files_write_config(dir, memory_bytes, "", e);
     }
     if (r == 0) {
-        r = write_file(dir, "config.xml", buf_slice(&config), e);
-    }
-    if (r == 0) {
-        r = write_file(dir, "users.xml", slice_cstr(users_xml), e);
+        r = files_write(dir, "users.xml", slice_cstr(users_xml), e);
     }
     if (r == 0) {
         r = os_sync_dir(dir);
         r = r != 0 ? err_os(e, r, "sync", dir) : 0;
     }
-    buf_free(&config);
     return r != 0 ? r : enter_empty(dir, e);
 }
 

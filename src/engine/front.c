@@ -289,6 +289,7 @@ static void on_head(void *ctx, struct http_request *req)
     }
     x->front = f;
     x->query.reading = http_method(req) != HTTP_POST;
+    x->query.tiered = f->engine->tiered;
     x->query.sync_dirs[0] = f->engine->table_dir;
     x->query.sync_dirs[1] = f->engine->query_table_dir;
     if (!query_take_url(&x->query, http_query(req), http_arena(req), &e) ||

@@ -35,6 +35,7 @@ struct query {
     size_t setting_count;
 
     const char *sync_dirs[2]; /* synced before an insert is answered (run.c); NULL: nothing */
+    bool tiered;              /* parts may be in S3 */
 
     struct slice project; /* empty: the owner asks */
     uint64_t time_ms;     /* limits of a project's query */

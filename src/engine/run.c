@@ -154,6 +154,9 @@ bool run_open_project(struct library_conn *c, const struct query *q, struct quer
     }
     buf_put_cstr(&set, "SET log_comment = ");
     sql_put_string(&set, q->project);
+    if (q->tiered) { /* a filter on received_at must skip cold months */
+        buf_put_cstr(&set, ", defer_partition_pruning_after_final = 0");
+    }
     buf_printf(&set,
                ", max_execution_time = '%llu.%03llu', max_result_rows = '%llu', "
                "max_result_bytes = '%llu",

@@ -22,6 +22,7 @@
 #include "engine/files.h"
 #include "engine/front.h"
 #include "http/http.h"
+#include "net/net.h"
 #include "os/os.h"
 #include "os/owner.h"
 #include "os/sandbox.h"
@@ -30,6 +31,7 @@
 #define MEMORY_BYTES_DEFAULT 1610612736u /* 1.5 GiB */
 #define SECRET_MAX           128
 #define PATH_BYTES           4200
+#define PORT_DNS             53
 
 struct options {
     const char *data;
@@ -42,6 +44,8 @@ struct options {
     uint64_t memory_bytes;
     uint64_t sandbox; /* 0: keep all rights */
 };
+
+static struct cold cold = {.region = "", .credentials_file = "", .after_days = COLD_DAYS_MAX};
 
 struct option {
     const char *name;
@@ -89,6 +93,10 @@ static bool options_read(struct options *o, int argc, char **argv)
         {"--nice", NULL, &o->nice, 19},
         {"--memory-bytes", NULL, &o->memory_bytes, (uint64_t)1 << 50},
         {"--sandbox", NULL, &o->sandbox, 1},
+        {"--cold-url", &cold.url, NULL, 0},
+        {"--cold-region", &cold.region, NULL, 0},
+        {"--cold-credentials-file", &cold.credentials_file, NULL, 0},
+        {"--cold-after-days", NULL, &cold.after_days, COLD_DAYS_MAX},
     };
 
     *o = (struct options){
@@ -199,6 +207,10 @@ static void on_tick(void *ctx)
                  "a project's query is running far past its time limit: restarting the engine");
         _exit(ENGINE_EXIT_STUCK);
     }
+    if (cold_wait_is_over(&cold)) {
+        log_line(LOG_INFO, "engine", "deliveries have resumed: restarting with the cold tier");
+        _exit(0);
+    }
 }
 
 /* ---- start ---- */
@@ -302,7 +314,7 @@ static void folder_of(const char *path, char out[PATH_BYTES])
 
 /* Before libchdb is loaded: whatever it starts has these rules. It keeps its directory, which is
  * made for that, its library, and the place of a socket that lies elsewhere. It connects to
- * nobody. */
+ * nobody but the cold tier's endpoint. */
 static int confine(const struct options *o, struct err *e)
 {
     struct sandbox s = {.name = "engine", .inet = true};
@@ -332,6 +344,10 @@ static int confine(const struct options *o, struct err *e)
     if (o->listen != NULL) {
         s.bind[s.binds++] = port_of(o->listen);
     }
+    if (cold.url != NULL) {
+        s.connect[s.connects++] = net_url_port(cold.url);
+        s.connect[s.connects++] = PORT_DNS;
+    }
     sandbox_enter(&s, &state);
     return 0;
 }
@@ -343,8 +359,11 @@ static int run(struct options *o, struct err *e)
     struct front front = {.engine = &engine};
     int r = o->secret_file != NULL ? secret_read(o->secret_file, secret, &front.secret, e) : 0;
 
-    if (r != 0) {
+    if (r != 0 || (cold.url != NULL && cold_parse(&cold, e) != 0)) {
         return ENGINE_EXIT_USAGE;
+    }
+    if (cold.url != NULL) {
+        cold_read_keys(&cold);
     }
     if (o->sandbox != 0 && confine(o, e) != 0) {
         return ENGINE_EXIT_START;
@@ -357,7 +376,13 @@ static int run(struct options *o, struct err *e)
     if (library_load(o->library, e) != 0) {
         return ENGINE_EXIT_LIBRARY;
     }
-    if (files_prepare(o->data, o->memory_bytes, e) != 0 || boot_start(&engine, e) != 0) {
+    if (files_prepare(o->data, o->memory_bytes, e) != 0) {
+        return ENGINE_EXIT_START;
+    }
+    r = cold_prepare(&cold, o->memory_bytes, e);
+    r = r != 0 ? r : boot_start(&engine, &cold, e);
+    cold_report(&cold, r != 0 ? e : NULL);
+    if (r != 0) {
         return ENGINE_EXIT_START;
     }
     r = serve(o, &front, e);

@@ -11,6 +11,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "engine/cold.h"
 #include "os/os.h"
 #include "sink/query_table.h"
 #include "store/paused.h"
@@ -70,6 +71,27 @@ static int prepare(struct delivery *d, const struct config *c, struct err *e)
     return r != 0 ? err_os(e, r, "find the program", "/proc/self/exe") : 0;
 }
 
+static void add_cold_options(struct delivery *d)
+{
+    static char flags[][24] = {"--cold-url", "--cold-region", "--cold-credentials-file"};
+    static char days[] = "--cold-after-days";
+    const struct config *c = d->config;
+    const char *const values[] = {c->cold_url, c->cold_region, c->cold_credentials_file};
+    char **next = d->argv;
+
+    while (*next != NULL) {
+        next++;
+    }
+    for (size_t i = 0; i < sizeof flags / sizeof *flags; i++) {
+        (void)snprintf(d->cold_args[i], sizeof d->cold_args[i], "%s", values[i]);
+        *next++ = flags[i];
+        *next++ = d->cold_args[i];
+    }
+    (void)snprintf(d->cold_days, sizeof d->cold_days, "%u", (unsigned)c->cold_after_days);
+    *next++ = days;
+    *next = d->cold_days;
+}
+
 /* Path and vector of the engine, with d->library. */
 static void make_command(struct delivery *d)
 {
@@ -89,6 +111,9 @@ static void make_command(struct delivery *d)
         d->library, parent, parent_fd, d->config->sandbox ? NULL : sandbox,
         off,        NULL};
     memcpy(d->argv, argv, sizeof argv);
+    if (d->config->cold_url[0] != '\0') {
+        add_cold_options(d);
+    }
 }
 
 int delivery_add_commands(const struct config *c, struct spawner *s, struct err *e)
@@ -216,6 +241,22 @@ void delivery_tick(struct delivery *d)
     }
 }
 
+static void read_cold_error(const struct delivery *d, struct manage_engine *out)
+{
+    char path[DELIVERY_PATH_MAX + sizeof COLD_ERROR_FILE];
+    char text[sizeof out->detail - sizeof "cold tier: "] = "";
+
+    (void)snprintf(path, sizeof path, "%s/" COLD_ERROR_FILE, d->data);
+    int fd = os_open(path, O_RDONLY, 0);
+    if (fd < 0) {
+        return;
+    }
+    if (os_pread_full(fd, text, sizeof text - 1, 0) > 0) {
+        (void)snprintf(out->detail, sizeof out->detail, "cold tier: %s", text);
+    }
+    (void)os_close(fd);
+}
+
 void delivery_engine_status(void *ctx, struct manage_engine *out)
 {
     struct delivery *d = ctx;
@@ -237,6 +278,7 @@ void delivery_engine_status(void *ctx, struct manage_engine *out)
     out->restarts = d->child.restarts;
     if (d->child.last_exit[0] != '\0') {
         (void)snprintf(out->detail, sizeof out->detail, "last exit: %s", d->child.last_exit);
+        read_cold_error(d, out);
     }
 }
 

@@ -14,7 +14,7 @@
 #include "sink/mutation_sender.h"
 
 #define DELIVERY_PATH_MAX 4300
-#define DELIVERY_ARGS_MAX 10
+#define DELIVERY_ARGS_MAX 18
 
 struct delivery {
     const struct config *config;
@@ -28,6 +28,7 @@ struct delivery {
     char library[DELIVERY_PATH_MAX];
     char data[DELIVERY_PATH_MAX]; /* of the engine */
     char socket[DELIVERY_PATH_MAX];
+    char cold_args[3][DELIVERY_PATH_MAX], cold_days[24];
     char *argv[DELIVERY_ARGS_MAX];
     struct clickhouse_options target;
     struct mutation_sender mutation_sender;

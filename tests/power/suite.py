@@ -10,6 +10,7 @@ import time
 import traceback
 
 import check
+import cold
 import device
 import eio
 import images
@@ -23,7 +24,7 @@ FAILURES_MAX = 5  # after so many the rest would say the same
 
 def wants(chosen, *words):
     """--only names some of what there is; a kind that it does not name at all is wanted whole."""
-    kinds = ({"cuts", "eio"}, set(device.SYSTEMS))
+    kinds = ({"cuts", "eio", "cold"}, set(device.SYSTEMS))
     return all(word in chosen.only or not kind & set(chosen.only) for word, kind in zip(words, kinds))
 
 
@@ -31,13 +32,23 @@ def run(chosen):
     passed = failed = 0
     print(f"power: SEED={chosen.seed} images={chosen.images}", flush=True)
     for kind in device.SYSTEMS:
-        for what, function in (("cuts", cuts), ("eio", failing)):
+        for what, function in (("cuts", cuts), ("eio", failing), ("cold", cold_tier)):
             if wants(chosen, what, kind):
                 good, bad = function(chosen, kind)
                 passed += good
                 failed += bad
     print(f"{passed} passed, {failed} failed")
     return 1 if failed else 0
+
+
+def cold_tier(chosen, kind):
+    try:
+        print(f"{kind} cold: {cold.run(chosen, kind, RECORDER)}", flush=True)
+    except Exception:
+        traceback.print_exc()
+        print(f"FAILED {kind} cold SEED={chosen.seed}", flush=True)
+        return 0, 1
+    return 1, 0
 
 
 # ---- power cuts ----

@@ -3,7 +3,7 @@
 #define DELIVERER_TARGET_INTERNET_ARCHIVE_INTERNAL_H
 
 #include "deliverer/target/internet_archive.h"
-#include "deliverer/target/key_file.h"
+#include "net/key_file.h"
 #include "net/transfer.h"
 
 #define ARCHIVE_FILES_MAX   64

@@ -8,15 +8,12 @@
 #include <stdio.h>
 
 #include "base/log.h"
-#include "deliverer/target/key_file.h"
 #include "deliverer/target/s3_file.h"
 #include "destination/destination.h"
+#include "net/key_file.h"
 #include "net/net.h"
 
 #define STALL_MS 240000
-
-static const struct key_file_format aws_credentials = {
-    "AWS credentials file", "[default]", "aws_access_key_id", "aws_secret_access_key"};
 
 static int other_object(const struct s3_file *f, struct err *e)
 {
@@ -122,7 +119,7 @@ static void deliver_package(const struct artifact_job *job, struct artifact_verd
     struct archive_keys keys;
     struct err e = {0};
     bool open_to_others;
-    int r = key_file_read(job->credentials_file, &aws_credentials, &keys, &open_to_others, &e);
+    int r = key_file_read(job->credentials_file, &key_file_aws, &keys, &open_to_others, &e);
 
     *out = (struct artifact_verdict){.outcome = ARTIFACT_VERIFIED};
     if (open_to_others) {

@@ -1,8 +1,9 @@
 /* Reads a destination's access key and secret from two lines, or from an INI file. */
-#ifndef DELIVERER_TARGET_KEY_FILE_H
-#define DELIVERER_TARGET_KEY_FILE_H
+#ifndef NET_KEY_FILE_H
+#define NET_KEY_FILE_H
 
 #include "base/err.h"
+#include "base/slice.h"
 
 #define ARCHIVE_KEY_MAX 128
 
@@ -16,6 +17,10 @@ struct key_file_format {
     const char *name, *section, *access, *secret;
 };
 
+extern const struct key_file_format key_file_aws;
+
+bool key_file_parse(struct slice text, const struct key_file_format *format,
+                    struct archive_keys *out);
 /* The error names the file, never a key. *open_to_others: its group or everybody may read it. */
 int key_file_read(const char *path, const struct key_file_format *format, struct archive_keys *out,
                   bool *open_to_others, struct err *e) MUST_CHECK;

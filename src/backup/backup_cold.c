@@ -1,0 +1,137 @@
+/* FREEZE would copy only pointers to objects, which later merges delete. BACKUP copies the content,
+ * and without deduplication it writes each part as a complete directory. */
+#include "backup/backup_cold.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/events_schema.h"
+#include "base/log.h"
+#include "engine/cold.h"
+#include "os/os.h"
+#include "os/text_file.h"
+
+#define SNAPSHOTS      "engine/" COLD_BACKUP_DIR
+#define TIMEOUT_MS     (24u * 3600 * 1000)
+#define DEFINITION_MAX (1u << 20)
+
+/* The snapshot must not fill the disk that intake needs. */
+static const char find_table[] =
+    "SELECT toString(uuid) FROM system.tables WHERE database = '" EVENTS_DATABASE
+    "' AND name = '" EVENTS_TABLE "' AND filesystemAvailable() > total_bytes + 1073741824";
+
+bool backup_is_tiered(const struct backup *b)
+{
+    struct err ignored;
+
+    return backup_exists(b->data, "engine/" COLD_ID_FILE, &ignored) != 0 ||
+           backup_exists(b->data, "engine/" COLD_TABLES_DIR, &ignored) != 0;
+}
+
+void backup_cold_remove_snapshots(const struct backup *b)
+{
+    char path[BACKUP_FULL_MAX];
+    struct err e = {0};
+
+    if (backup_join(path, b->data, SNAPSHOTS, &e) != 0 || backup_remove(path, &e) != 0) {
+        log_line(LOG_WARN, "backup", "%s; the next backup will retry", e.text);
+    }
+}
+
+#define RESPONSE_BYTES 200
+
+static int run(struct net *engine, const char *sql, char out[RESPONSE_BYTES], struct err *e)
+{
+    const struct net_request request = {
+        .post = true, .body = slice_cstr(sql), .total_ms = TIMEOUT_MS};
+    struct net_answer response;
+    int r = net_do(engine, &request, &response, e);
+
+    (void)snprintf(out, RESPONSE_BYTES, "%.*s", (int)response.body.len,
+                   response.body.len != 0 ? response.body.ptr : "");
+    if (r == 0 && response.status != 200) {
+        r = err_set(e, ERR_REFUSED, "%s", out);
+    }
+    net_answer_free(&response);
+    return r;
+}
+
+int backup_cold_snapshot(struct backup *b, struct net *engine, struct cold_snapshot *out,
+                         struct err *e)
+{
+    /* The engine may still be writing the snapshot of a backup that was killed. */
+    uint64_t name = os_clock_mono_ns();
+    char response[RESPONSE_BYTES], sql[256];
+
+    backup_cold_remove_snapshots(b);
+    int r = run(engine, find_table, response, e);
+    if (r != 0) {
+        return r;
+    }
+    if (response[0] == '\0') {
+        return err_set(e, ERR_NO_SPACE,
+                       "the data directory's disk needs room for all events plus 1 GiB");
+    }
+    (void)snprintf(out->table, sizeof out->table, "engine/data/store/%.3s/%.36s", response,
+                   response);
+    (void)snprintf(out->parts, sizeof out->parts, SNAPSHOTS "/%" PRIu64, name);
+    (void)snprintf(sql, sizeof sql,
+                   "BACKUP TABLE " EVENTS_DATABASE "." EVENTS_TABLE " TO File('%" PRIu64
+                   "/') SETTINGS deduplicate_files = 0",
+                   name);
+    r = run(engine, sql, response, e);
+    if (r != 0) {
+        return r;
+    }
+    if (backup_exists(b->data, out->parts, e) != 1) {
+        return err_set(e, ERR_IO, "the engine did not write %s", out->parts);
+    }
+    (void)snprintf(out->parts, sizeof out->parts,
+                   SNAPSHOTS "/%" PRIu64 "/data/" EVENTS_DATABASE "/" EVENTS_TABLE, name);
+    r = backup_exists(b->data, out->parts, e);
+    out->empty = r == 0;
+    return r < 0 ? r : 0;
+}
+
+/* Removes `start`, a number if there is one, and `end`. */
+static void remove_clause(char *text, const char *start, const char *end)
+{
+    char *at = strstr(text, start);
+
+    if (at != NULL) {
+        const char *rest = at + strlen(start);
+        rest += strspn(rest, "0123456789");
+        if (strncmp(rest, end, strlen(end)) == 0) {
+            rest += strlen(end);
+            memmove(at, rest, strlen(rest) + 1);
+        }
+    }
+}
+
+int backup_cold_definition(struct backup *b, const char *path, struct err *e)
+{
+    char full[BACKUP_FULL_MAX];
+    struct backup_entry entry;
+    struct buf text = {0};
+    int r = backup_join(full, b->data, path, e);
+
+    r = r != 0 ? r : text_file_load(full, DEFINITION_MAX, &text, e);
+    buf_put_char(&text, '\0');
+    if (r == 0 && text.failed) {
+        r = err_set(e, ERR_NO_MEMORY, "out of memory");
+    }
+    if (r == 0) {
+        remove_clause(text.ptr, COLD_TTL_START, COLD_TTL_END "\n");
+        remove_clause(text.ptr, ", " COLD_SETTINGS, "");
+        r = strstr(text.ptr, "'cold'") != NULL || strstr(text.ptr, "storage_policy") != NULL
+                ? err_set(e, ERR_REFUSED,
+                          "the cold tier's TTL or settings on " EVENTS_TABLE
+                          " were changed; undo that to make a backup")
+                : backup_write(b, path, slice_cstr(text.ptr), &entry, e);
+    }
+    if (r == 0) {
+        backup_put(b, &entry, false);
+    }
+    buf_free(&text);
+    return r;
+}

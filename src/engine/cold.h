@@ -1,0 +1,61 @@
+/* The cold tier: old parts of events_v2 move to S3 (docs/internals/cold-tier.md).
+ * Everything here blocks, and runs while the engine starts. */
+#ifndef ENGINE_COLD_H
+#define ENGINE_COLD_H
+
+#include "net/key_file.h"
+#include "net/s3_location.h"
+
+/* In the engine's directory, and in no backup. */
+#define COLD_ID_FILE    "cold-id"               /* exists before any part moves */
+#define COLD_ERROR_FILE "cold-error"            /* why the last start failed */
+#define COLD_BACKUP_DIR "cold-backup"           /* where BACKUP may write */
+#define COLD_TABLES_DIR "data/disks/cold/store" /* pointer files; exists once a table is tiered */
+
+/* What the tier adds to the table's definition, as ClickHouse prints it. */
+#define COLD_TTL_START "TTL toDateTime(received_at) + toIntervalDay("
+#define COLD_TTL_END   ") TO VOLUME 'cold'"
+#define COLD_SETTINGS                                              \
+    "storage_policy = 'tiered', max_suspicious_broken_parts = 0, " \
+    "always_use_copy_instead_of_hardlinks = 1, materialize_ttl_recalculate_only = 1"
+
+#define COLD_ID_LEN   32
+#define COLD_DAYS_MAX 10000
+
+enum cold_state {
+    COLD_OFF,
+    COLD_WAITING, /* configured but never used, and deliveries are paused */
+    COLD_NEW,
+    COLD_IN_USE
+};
+
+struct cold {
+    const char *url, *region, *credentials_file; /* url NULL: not configured */
+    uint64_t after_days;
+
+    enum cold_state state;
+    struct s3_location location;
+    char prefix[256]; /* from the URL; empty, or ends with a slash */
+    char id[COLD_ID_LEN + 1];
+    struct archive_keys keys;
+    struct err keys_error;
+};
+
+struct engine;
+
+/* Fills location and prefix. ERR_USAGE names the wrong setting. */
+int cold_parse(struct cold *c, struct err *e) MUST_CHECK;
+/* Call before the sandbox and any thread. cold_prepare reports a failure if the keys are needed. */
+void cold_read_keys(struct cold *c);
+/* After files_prepare: sets the state, checks bucket and file system, and configures the disk. */
+int cold_prepare(struct cold *c, uint64_t memory_bytes, struct err *e) MUST_CHECK;
+/* Durably records that this data directory uses the bucket. */
+int cold_claim(struct cold *c, struct err *e) MUST_CHECK;
+/* Applies the storage policy and the TTL. Needs the system tables. */
+int cold_alter_table(struct cold *c, struct engine *engine, struct err *e) MUST_CHECK;
+/* Publishes the result of the start (NULL: success) for the server's status. */
+void cold_report(const struct cold *c, const struct err *failure);
+/* True once the engine should restart to begin tiering. */
+bool cold_wait_is_over(const struct cold *c);
+
+#endif

@@ -1,0 +1,266 @@
+"""The embedded engine's cold tier against a real MinIO."""
+import contextlib
+import os
+import ssl
+import subprocess
+import threading
+
+import pytest
+from capture_world import Far
+from cold_tier import DISKS, TABLE, cold_flags, insert_old
+from conftest import tallyman
+from engine_world import Engine
+from export_client import ENV, Export, server_flags
+from mutation_client import MONTH_START_MS, Client, edit_database, wait_for
+from real_minio import S3Relay
+
+SUMMARY = "SELECT count() AS n, sum(cityHash64(uuid, event, raw)) AS hash FROM raw_events"
+
+
+class Site(Client):
+    """A server that had two old captured events, 2,000 old rows and one recent event before it was tiered."""
+
+    def __init__(self, make_server, flags):
+        self.make_server, self.flags = make_server, flags
+        super().__init__(make_server("--engine", "off"), lambda sql: Far(self.server).ask(sql).strip())
+        self.old = [self.capture(), self.capture()]
+        self.server.stop()
+        edit_database(self.server, f"UPDATE events SET received_ms = {MONTH_START_MS}")
+        self.start([])
+        self.recent = self.capture()
+        self.settle()
+        self.verify_query_table()  # A direct INSERT must not overlap the creation of the materialized view.
+        self.sql(insert_old(self.name, 2000, "2025-01-01", raw_bytes=6000))  # large enough for a file per column
+        self.expected = self.query()
+        self.start()
+        self.wait_cold()
+
+    def start(self, flags=None, name="data"):
+        self.server.stop()
+        self.server = self.make_server(*(self.flags if flags is None else flags), name=name)
+
+    def wait_cold(self):
+        def moved():
+            with contextlib.suppress(OSError):
+                return self.sql(DISKS) == "['cold']"
+        wait_for(moved)
+
+    def query(self, sql=SUMMARY, status=200):
+        response = self.request("POST", "query", {"sql": sql})
+        assert response.status == status, response.body
+        return response.json.get("data")
+
+    def count(self, source):
+        return int(self.query(f"SELECT count() AS n FROM {source}")[0]["n"])
+
+    def start_error(self, flags=None):
+        self.start(flags)
+        return wait_for(lambda: self.request("GET", "/api/v1/status").json["engine"]["detail"])
+
+    def verify_query_table(self):
+        wait_for(lambda: self.request("GET", "/api/v1/query-table").json["state"] == "ready")
+        self.server.cli("query-table", "verify", check=0)
+
+
+@pytest.fixture
+def bucket(minio):
+    return minio.bucket()
+
+
+@pytest.fixture
+def relay(minio):
+    with S3Relay(minio) as started:
+        yield started
+
+
+@pytest.fixture
+def site(make_server, bucket, relay, workdir):
+    return Site(make_server, cold_flags(bucket, workdir, relay.url))
+
+
+def test_mutations_and_project_deletion_reach_cold_parts(site, bucket):
+    assert site.query() == site.expected
+    assert site.sql(f"SELECT _disk_name FROM {TABLE} WHERE uuid = '{site.recent}'") == "default"
+    site.server.cli("query-table", "rebuild", check=0)
+    site.verify_query_table()
+    site.correct(site.old[0], {"event": "fixed"})
+    site.correct(site.recent, {"event": "fixed"})
+    site.delete(site.old[1])
+    site.settle()
+    site.server.kill()
+    site.start()
+    site.verify_query_table()
+    assert len(list(site.server.data.glob("engine/data/store/*/*/mutation_*.txt"))) == 1, "the TTL is applied once"
+    for view in ("events", "raw_events"):
+        assert (site.count(view), site.count(f"{view} WHERE event = 'fixed'")) == (2002, 2)
+
+    site.sql(insert_old("other", 5, "2025-01-01"))
+    site.sql(insert_old("other", 5, "2025-02-01"))
+    site.wait_cold()
+    largest = max(bucket.keys(), key=lambda key: len(bucket.minio.request("GET", f"/{bucket.name}/{key}")[2]))
+    site.sql(f"ALTER TABLE {TABLE} MODIFY SETTING old_parts_lifetime = 1")
+    wait_for(lambda: site.request("DELETE", f"/api/v1/projects/{site.name}").status == 204)
+    if not os.environ.get("QUICK"):  # ClickHouse removes old parts about twice a minute.
+        wait_for(lambda: largest not in bucket.keys())
+    assert site.sql(f"SELECT project, count(), sum(length(raw)) FROM {TABLE} GROUP BY ALL") == "other\t10\t100"
+    site.server.stop()
+    for path in [site.server.log_path, *site.server.data.rglob("*")]:
+        assert not path.is_file() or bucket.minio.secret_key.encode() not in path.read_bytes(), path
+
+
+def test_a_backup_restores_without_the_bucket(site, bucket, workdir):
+    backup = str(workdir / "backup")
+    for _ in range(2):
+        site.server.cli("backup", backup, check=0)
+    assert not (site.server.data / "engine/cold-backup").exists()
+    site.server.stop()
+    assert "needs a running engine" in site.server.cli("backup", backup, check=1).stderr
+    old_id = (site.server.data / "engine/cold-id").read_text()
+    for key in bucket.keys():
+        bucket.delete(key)
+    result = tallyman("restore", backup, "--verify", "--data", str(workdir / "restored"))
+    assert result.returncode == 0, result.stderr
+    for flags in ([], site.flags):
+        site.start(flags, name="restored")
+        assert site.query() == site.expected
+        assert site.sql(f"CHECK TABLE {TABLE} SETTINGS check_query_single_value_result = 1") == "1"
+        assert (site.sql(DISKS), bucket.keys()) == ("['default']", [])
+    site.server.cli("sinks", "resume", check=0)
+    site.wait_cold()
+    assert site.query() == site.expected
+    assert not bucket.keys(f"events/{old_id}")
+    site.verify_query_table()
+    site.server.cli("backup", backup, check=0)
+
+
+@pytest.mark.slow
+def test_an_outage_leaves_delivery_and_recent_queries_working(site, relay, workdir):
+    site.verify_query_table()
+    relay.intercept = lambda _: None
+    site.query(status=503)
+    site.capture()
+    site.sql(insert_old(site.name, 1, "2025-03-01"))
+    site.settle()
+    assert site.count("raw_events WHERE received_at > now() - INTERVAL 1 DAY") == 2
+    assert site.count("events") == 2005
+    site.server.cli("backup", str(workdir / "backup"), check=1)
+    assert "cold tier: " in site.start_error()
+    site.capture()
+    assert site.delivery()["pending"] == 1
+    relay.reset()
+    site.settle()
+    assert site.count("raw_events") == 2006
+
+
+@pytest.mark.slow
+def test_a_silent_endpoint_does_not_hang_a_query(site, relay):
+    done = threading.Event()
+    relay.intercept = lambda _: done.wait(60) and None
+    try:
+        with pytest.raises(AssertionError, match="503"):
+            Far(site.server).ask(f"SELECT max(raw) FROM {TABLE} FINAL", timeout=29)
+    finally:
+        done.set()
+
+
+@pytest.mark.slow
+def test_wrong_settings_and_missing_objects_stop_the_engine_and_lose_nothing(site, bucket, workdir):
+    assert "set cold_url again" in site.start_error([])
+    assert "check cold_url" in site.start_error(cold_flags(bucket.minio.bucket(), workdir))
+    (workdir / "keys").write_text(f"{bucket.minio.access_key}\nwrong\n")
+    assert "SignatureDoesNotMatch" in site.start_error()
+    (workdir / "keys").unlink()
+    assert "key file" in site.start_error()
+    objects = {key: bucket.get(key) for key in bucket.keys() if not key.endswith("/marker")}
+    for key in objects:
+        bucket.delete(key)
+    flags = cold_flags(bucket, workdir)
+    for _ in range(2):
+        assert "objects may be missing" in site.start_error(flags)
+    for key, content in objects.items():
+        bucket.put(key, content)
+    site.start(flags)
+    assert site.query() == site.expected
+    (site.server.data / "engine/cold-id").unlink()
+    assert "cold-id" in site.start_error(flags)
+
+
+@pytest.mark.slow
+def test_no_single_missing_object_hides_rows(bucket, workdir, request):
+    engine = Engine(workdir / "engine", *cold_flags(bucket, workdir)).start()
+    request.addfinalizer(engine.stop)
+    engine.value(insert_old("shop", 10, "2025-01-01"))
+    wait_for(lambda: engine.value(DISKS) == "['cold']\n")
+    select = f"SELECT * FROM {TABLE} FINAL ORDER BY uuid"
+    expected = engine.value(select)
+    for key in bucket.keys():
+        engine.stop()
+        content = bucket.get(key)
+        bucket.delete(key)
+        try:
+            response = engine.start().ask(select)
+        except AssertionError:
+            assert engine.process.returncode == 4
+        else:
+            assert response.status != 200 or response.body.decode() == expected
+        bucket.put(key, content)
+    engine.stop()
+    assert engine.start().value(select) == expected
+
+
+@pytest.mark.slow
+def test_an_existing_ttl_an_interrupted_start_and_a_changed_age(bucket, workdir, request):
+    plain, tiered = Engine(workdir / "engine").start(), Engine(workdir / "engine", *cold_flags(bucket, workdir))
+    request.addfinalizer(plain.stop)
+    request.addfinalizer(tiered.stop)
+    plain.value(f"ALTER TABLE {TABLE} MODIFY TTL toDateTime(received_at) + INTERVAL 900 DAY")
+    plain.stop()
+    with pytest.raises(AssertionError, match="has a TTL"):
+        tiered.start()
+    plain.start().value(f"ALTER TABLE {TABLE} REMOVE TTL")
+    plain.stop()
+    tiered.args[-1] = "10000"
+    definition, = workdir.glob("engine/data/store/*/*/events_v2.sql")
+    before = definition.read_bytes()
+    tiered.start().stop()
+    definition.write_bytes(before)  # as after a crash while the policy is being set
+    tiered.start().value(insert_old("shop", 10, "2025-01-01"))
+    tiered.stop()
+    tiered.args[-1] = "30"
+    tiered.start()
+    wait_for(lambda: tiered.value(DISKS) == "['cold']\n")
+
+
+def test_an_export_reads_cold_parts_over_verified_tls(make_server, bucket, relay, workdir):
+    def certificate(name):
+        path, context = workdir / name, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={name}", "-addext",
+                        "subjectAltName=DNS:localhost", "-out", path, "-keyout", f"{path}.key"], check=True)
+        context.load_cert_chain(path, f"{path}.key")
+        return context
+
+    with S3Relay(bucket.minio) as secure:
+        context = certificate("trusted")
+        secure.get_request = lambda: (context.wrap_socket(secure.socket.accept()[0], server_side=True), None)
+        server = make_server(*server_flags(workdir), *cold_flags(bucket, workdir, f"https://localhost:{secure.port}"),
+                             env=ENV | dict.fromkeys(["SSL_CERT_FILE", "CURL_CA_BUNDLE"], str(workdir / "trusted")))
+        export = Export(server, bucket.minio, relay, Far(server).ask)
+        assert export.request("POST", "query", {"sql": SUMMARY}).status == 200
+        server.cli("backup", str(workdir / "backup-of-an-empty-table"), check=0)
+        event = export.capture()
+        export.settle()
+        month = export.sql(f"SELECT _partition_id FROM {TABLE}")
+        export.sql(f"ALTER TABLE {TABLE} MOVE PARTITION {month} TO VOLUME 'cold'")
+        export.create()
+        export.check_exported([event])
+        context = certificate("untrusted")
+        response = export.request("POST", "query", {"sql": SUMMARY})
+        assert response.status == 503 and b"certificate" in response.body.lower(), response.body
+
+
+@pytest.mark.parametrize("url", ["s3://bucket", "https://127.0.0.1", "https://127.0.0.1/a<b>", "https://127.0.0.1/",
+                                 "https://user:secret@127.0.0.1/bucket", "http://s3.invalid/bucket"])
+def test_an_invalid_url_is_refused(url):
+    result = tallyman("serve", "--check-config", "--cold-url", url, "--cold-region", "r",
+                      "--cold-credentials-file", "keys")
+    assert result.returncode == 2 and "cold_url" in result.stderr and "secret" not in result.stderr
