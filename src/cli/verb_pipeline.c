@@ -57,7 +57,7 @@ static int list_pipelines(struct command *c)
                                            {.name = "dead_letters"},
                                            {.name = "error"},
                                            {0}};
-    struct client_answer response;
+    struct client_answer response = {0};
     struct slice rows;
     int code = c->json ? command_run(c) : command_send(c, &response);
 
