@@ -10,6 +10,7 @@ import http.server
 import os
 import pathlib
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -23,6 +24,7 @@ BUILD = pathlib.Path(sys.argv[1])
 PROGRAM = os.environ.get("TALLYMAN", str(BUILD / "tallyman"))
 SMOKE = os.environ.get("SMOKE", "0") != "0"
 SECONDS = float(os.environ.get("SECONDS", 1 if SMOKE else 8))
+ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 5))
 BACKLOG_RATE = 500 if SMOKE else 2500
 received: list[int] = []
 
@@ -91,11 +93,17 @@ def backlog_rate(live: list[int], dead: list[int]) -> float:
         return items / seconds_until_received(items)
 
 
+def intake_rate(receiver_ports: list[int]) -> float:
+    with instance(receiver_ports) as server:
+        return server.capture()["events_per_s"]
+
+
 def measure(live: int, dead: int) -> None:
-    with instance([]) as server:
-        peak = server.capture()["events_per_s"]
-    with instance([live]) as server:
-        print(f"peak_events_per_s={peak:.0f} ratio_intake_with_webhook={server.capture()['events_per_s'] / peak:.2f}")
+    rounds = [(intake_rate([]), intake_rate([live])) for _ in range(ROUNDS)]
+    peak = statistics.median(plain for plain, _ in rounds)
+    ratios = [with_webhook / plain for plain, with_webhook in rounds]
+    print(f"peak_events_per_s={peak:.0f} ratio_intake_with_webhook={statistics.median(ratios):.2f}",
+          f"[{min(ratios):.2f}..{max(ratios):.2f}]")
     with instance([live]) as server:
         load = server.capture(peak / 2)
         print(f"half_peak_events_per_s={load['events_per_s']:.0f}",
