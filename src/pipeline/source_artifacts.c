@@ -1,7 +1,7 @@
 /* The source `artifacts`: one item for each file of a verified package.
  *
  * A position is FEED-NUMBER-MEMBER. A rebuilt delivery.sqlite has another feed id and numbers its
- * packages anew, so the live cursor then starts again, and sends every file under the same ids. */
+ * packages again, so the live cursor then starts again, and sends every file under the same ids. */
 #include <stdio.h>
 #include <stdlib.h>
 

@@ -1,4 +1,4 @@
-/* A webhook request in the Standard Webhooks format. Each attempt is signed anew. */
+/* A webhook request in the Standard Webhooks format. Each attempt is signed again. */
 #include <openssl/hmac.h>
 
 #include "base/base64.h"
