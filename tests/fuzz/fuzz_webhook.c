@@ -53,12 +53,13 @@ static void check_row(struct slice row)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    char *text = size > 0 ? strndup((const char *)data, size) : NULL;
+    char *text = size > 0 ? calloc(size + 1, 1) : NULL;
     uint64_t delay_ms = 0;
 
     if (text == NULL) {
         return 0;
     }
+    memcpy(text, data, size);
     check_guard(text);
     check_position(text);
     ensure(retry_after_parse_ms(slice_of(data, size), 0, &delay_ms) || delay_ms == 0);
