@@ -65,8 +65,12 @@ static bool next_number(struct json_iter *row, int64_t *out)
 {
     struct slice name, value;
     bool found = json_next_member(row, &name, &value) && json_type_of(value) == JSON_NUMBER;
+    char digits[24] = "";
 
-    *out = found ? strtoll(value.ptr, NULL, 10) : 0; /* the row's brace ends it at the latest */
+    if (found) {
+        memcpy(digits, value.ptr, value.len < sizeof digits ? value.len : sizeof digits - 1);
+    }
+    *out = strtoll(digits, NULL, 10);
     return found;
 }
 
