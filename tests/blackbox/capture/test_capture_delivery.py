@@ -180,7 +180,10 @@ def test_killed_between_insert_and_record(make_world):
             os.kill(engine, signal.SIGCONT)
             assert world.server.process.wait(30) == -9
     finally:
-        os.kill(engine, signal.SIGCONT)
+        try:
+            os.kill(engine, signal.SIGCONT)
+        except ProcessLookupError:
+            pass  # the engine has already exited with its server
     world.server.process = None
     wait_gone(engine)
     assert world.verify()["queue"]["events"] == 120
