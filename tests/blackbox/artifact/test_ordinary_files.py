@@ -55,6 +55,7 @@ def test_an_empty_upload_is_accepted_when_it_is_created(world, body):
 def test_an_empty_upload_is_still_checked(world):
     file = ArchiveFile(b"x", "a", world.directory_project())
     headers = {**BODY, **file.creation(), "Upload-Length": "0"}
+    world.wait((world.data / "uploads/.purge").exists)
     before = set((world.data / "uploads").iterdir())
     assert world.server.request("POST", "/files/", b"", headers).status == 422
     assert world.server.request("POST", "/files/", b"x", headers).status == 413

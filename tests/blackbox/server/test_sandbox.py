@@ -126,7 +126,8 @@ def move_out(path, elsewhere):
 def test_links_out_of_the_data_directory(make_server, workdir):
     """Whoever may write into it plants links: the server follows them nowhere. Without the sandbox it would."""
     for sandbox in (True, False):
-        server = make_server(*([] if sandbox else ["--no-sandbox"]), "--generation-bytes", "64KiB", name=f"d{sandbox}", env=ENV)
+        # The delivery process may write anywhere, and creates uploads/.purge when it starts.
+        server = make_server(*([] if sandbox else ["--no-sandbox"]), "--no-deliver", name=f"d{sandbox}", env=ENV)
         project(server, workdir / f"place-{sandbox}")
         assert upload(server, b"before").status == 204
         outside = workdir / f"outside-{sandbox}"
