@@ -27,7 +27,8 @@ bool project_settings_given(const struct project_settings *s)
     return s3_given(s) || s->sink != NULL || s->directory != NULL || s->credentials_file != NULL ||
            s->identifier != NULL || s->remote_name != NULL || s->retention != NULL ||
            s->packager != NULL || s->package_target != NULL || s->package_trigger != NULL ||
-           s->package_max_wait != NULL || s->metadata.count > 0 || s->no_require_checksum ||
+           s->package_max_wait != NULL || s->metadata_retention != NULL ||
+           s->release_grace != NULL || s->metadata.count > 0 || s->no_require_checksum ||
            s->require_checksum;
 }
 
@@ -214,7 +215,9 @@ void project_settings_put(struct buf *b, const struct project_settings *s)
     put_text(b, "identifier", s->identifier);
     put_text(b, "remote_name", s->remote_name);
     put_text(b, "retention", s->retention);
+    put_text(b, "metadata_retention", s->metadata_retention);
     put_packager(b, s);
+    put_text(b, "release_grace", s->release_grace);
     if (s->no_require_checksum || s->require_checksum) {
         put_flag(b, "require_checksum", s->require_checksum);
     }

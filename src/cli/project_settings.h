@@ -10,6 +10,7 @@ struct project_settings {
     const char *sink, *directory, *credentials_file; /* NULL: not given */
     const char *identifier, *remote_name, *retention, *packager;
     const char *package_target, *package_trigger, *package_max_wait;
+    const char *metadata_retention, *release_grace;
     const char *endpoint, *region, *bucket;
     bool path_style, no_path_style;
     struct arg_texts metadata; /* NAME=TEXT */
@@ -98,6 +99,16 @@ struct project_settings {
          .target = &(s).package_max_wait,                                                         \
          .value = "TIME",                                                                         \
          .help = "mergewarc: also merge once the oldest file has waited this long, such as 24h"}, \
+        {.name = "metadata-retention",                                                            \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).metadata_retention,                                                       \
+         .value = "TIME",                                                                         \
+         .help = "archive released records this long after verification (default: never)"},       \
+        {.name = "release-grace",                                                                 \
+         .type = ARG_TEXT,                                                                        \
+         .target = &(s).release_grace,                                                            \
+         .value = "TIME",                                                                         \
+         .help = "the least time between release and archival (default: 30d)"},                   \
         {.name = "no-require-checksum",                                                           \
          .type = ARG_SWITCH,                                                                      \
          .target = &(s).no_require_checksum,                                                      \

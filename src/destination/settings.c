@@ -163,22 +163,31 @@ static int take_retention(struct artifact_sink *to, struct slice value, struct e
     return 0;
 }
 
-static int take_package_max_wait(struct artifact_sink *to, struct slice value, struct err *e)
+static int take_duration(struct slice value, const char *member, int64_t *ms, struct err *e)
 {
     struct slice inner;
 
-    to->package_max_wait_ms = 0;
+    *ms = 0;
     if (json_type_of(value) == JSON_NULL) {
         return 0;
     }
     if (!json_string_raw(value, &inner) || memchr(inner.ptr, '\\', inner.len) != NULL ||
-        !settings_duration(inner, &to->package_max_wait_ms) || to->package_max_wait_ms < 1000) {
-        to->package_max_wait_ms = 0;
-        return say(e, "package_max_wait",
-                   "it must be a duration of at least 1s, such as \"24h\" or \"90m\"");
+        !settings_duration(inner, ms) || *ms < 1000) {
+        *ms = 0;
+        return say(e, member, "it must be a duration of at least 1s, such as \"24h\" or \"90m\"");
     }
     return 0;
 }
+
+#define DURATION_MEMBER(name)                                                           \
+    static int take_##name(struct artifact_sink *to, struct slice value, struct err *e) \
+    {                                                                                   \
+        return take_duration(value, #name, &to->name##_ms, e);                          \
+    }
+DURATION_MEMBER(metadata_retention)
+DURATION_MEMBER(package_max_wait)
+DURATION_MEMBER(release_grace)
+#undef DURATION_MEMBER
 
 static int take_bytes(struct slice value, const char *member, uint64_t *out, struct err *e)
 {
@@ -230,8 +239,10 @@ static int unknown(struct slice name, struct err *e)
     return err_set(
         e, ERR_INVALID_PROJECT,
         "artifacts.%.*s: unknown field; valid fields are sink, directory, endpoint, region, "
-        "bucket, path_style, credentials_file, identifier, metadata, package_max_wait, "
-        "package_target, package_trigger, packager, remote_name, require_checksum and retention",
+        "bucket, path_style, credentials_file, identifier, metadata, metadata_retention, "
+        "package_max_wait, "
+        "package_target, package_trigger, packager, release_grace, remote_name, require_checksum "
+        "and retention",
         name.len > 60 ? 60 : (int)name.len, name.ptr);
 }
 
@@ -277,6 +288,13 @@ static void put_duration(struct buf *b, const char *name, int64_t ms)
     buf_put_char(b, '"');
 }
 
+static void put_given_duration(struct buf *b, const char *name, int64_t ms)
+{
+    if (ms > 0) {
+        put_duration(b, name, ms);
+    }
+}
+
 static void put_bytes(struct buf *b, const char *name, uint64_t bytes)
 {
     if (bytes > 0) {
@@ -287,9 +305,7 @@ static void put_bytes(struct buf *b, const char *name, uint64_t bytes)
 
 static void put_merging(struct buf *b, const struct artifact_sink *to)
 {
-    if (to->package_max_wait_ms > 0) {
-        put_duration(b, "package_max_wait", to->package_max_wait_ms);
-    }
+    put_given_duration(b, "package_max_wait", to->package_max_wait_ms);
     put_bytes(b, "package_target", to->package_target);
     put_bytes(b, "package_trigger", to->package_trigger);
 }
@@ -305,6 +321,7 @@ void settings_put(struct buf *b, const struct artifact_sink *to)
         json_put_name(b, "metadata");
         buf_put_cstr(b, to->metadata);
     }
+    put_given_duration(b, "metadata_retention", to->metadata_retention_ms);
     put_merging(b, to);
     put_given(b, "packager", to->packager);
     if (to->s3.path_style) {
@@ -312,6 +329,7 @@ void settings_put(struct buf *b, const struct artifact_sink *to)
         buf_put_cstr(b, "true");
     }
     put_given(b, "region", to->s3.region);
+    put_given_duration(b, "release_grace", to->release_grace_ms);
     put_given(b, "remote_name", to->remote_name);
     if (to->checksum_optional) {
         json_put_name(b, "require_checksum");
@@ -354,6 +372,8 @@ void settings_put_all(struct buf *b, const struct artifact_sink *to)
         json_put_name(b, "retention");
         buf_put_cstr(b, "null");
     }
+    put_given_duration(b, "metadata_retention", to->metadata_retention_ms);
+    put_given_duration(b, "release_grace", to->release_grace_ms);
     json_put_name(b, "require_checksum");
     buf_put_cstr(b, to->checksum_optional ? "false}" : "true}");
 }

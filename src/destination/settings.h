@@ -42,6 +42,8 @@ struct artifact_sink {
      * oldest artifact waits for that at most. */
     uint64_t package_target, package_trigger;
     int64_t package_max_wait_ms;
+    int64_t metadata_retention_ms; /* of records after verification; 0: they are never archived */
+    int64_t release_grace_ms;      /* between release and archival; 0: SETTINGS_RELEASE_GRACE_MS */
     int64_t retention_ms;   /* of local bytes after verification; below 1: they are kept for good */
     bool checksum_optional; /* an upload may come without a checksum */
     struct s3_location s3;  /* of "s3"; else zero */
@@ -55,15 +57,19 @@ struct artifact_sink {
     X(endpoint)             \
     X(identifier)           \
     X(metadata)             \
+    X(metadata_retention)   \
     X(package_max_wait)     \
     X(package_target)       \
     X(package_trigger)      \
     X(packager)             \
     X(path_style)           \
     X(region)               \
+    X(release_grace)        \
     X(remote_name)          \
     X(require_checksum)     \
     X(retention)
+
+#define SETTINGS_RELEASE_GRACE_MS (INT64_C(30) * 86400000)
 
 #define SETTINGS_IDENTIFIER  "{{OBJECT_ID}}"
 #define SETTINGS_REMOTE_NAME "{{FILENAME}}"

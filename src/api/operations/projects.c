@@ -218,6 +218,8 @@ static const struct field settings[] = {
     SETTING(INT, "package_trigger", "Merge once this many bytes are waiting"),
     SETTING(TEXT, "package_max_wait", "Merge once the oldest file has waited this long"),
     SETTING(TEXT, "retention", "How long to keep local copies after verification, such as 30d"),
+    SETTING(TEXT, "metadata_retention", "Archive released records this long after verification"),
+    SETTING(TEXT, "release_grace", "The least time between release and archival; 30d if unset"),
     SETTING(BOOL, "require_checksum", "Whether uploads must declare a checksum"),
     {0}};
 
