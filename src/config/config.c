@@ -96,6 +96,30 @@ static int check_cold(const struct config *c, struct err *e)
     return cold_parse(&cold, e);
 }
 
+static int check_clickhouse_names(const struct config *c, struct err *e)
+{
+    const char *name = c->clickhouse_database, *readers = c->clickhouse_readers;
+    const char *last_word = strrchr(name, '_') != NULL ? strrchr(name, '_') + 1 : name;
+    if (name[strspn(name, "abcdefghijklmnopqrstuvwxyz0123456789_")] != '\0' ||
+        strcmp(last_word, "q") == 0 || strcmp(name, "system") == 0) {
+        return err_set(e, ERR_USAGE,
+                       "clickhouse_database (from %s) must consist of a-z, 0-9 and _; system, q "
+                       "and names that end in _q are reserved",
+                       origin_names[c->origin[CONFIG_CLICKHOUSE_DATABASE]]);
+    }
+    if (strcmp(readers, "sql") != 0 && strcmp(readers, "file") != 0 &&
+        strcmp(readers, "off") != 0) {
+        return err_set(e, ERR_USAGE, "clickhouse_readers (from %s) must be sql, file or off",
+                       origin_names[c->origin[CONFIG_CLICKHOUSE_READERS]]);
+    }
+    if (c->clickhouse_url[0] == '\0' &&
+        (strcmp(name, "tallyman") != 0 || strcmp(readers, "off") != 0)) {
+        return err_set(e, ERR_USAGE,
+                       "clickhouse_database and clickhouse_readers need a clickhouse_url");
+    }
+    return 0;
+}
+
 /* The URL holds no secret (it is shown in logs and errors), and a password needs its user. */
 static int check_clickhouse(struct config *c, struct err *e)
 {
@@ -105,7 +129,7 @@ static int check_clickhouse(struct config *c, struct err *e)
         return err_set(e, ERR_USAGE, "clickhouse_url (from %s) must begin with http:// or https://",
                        origin);
     }
-    if (check_cold(c, e) != 0) {
+    if (check_cold(c, e) != 0 || check_clickhouse_names(c, e) != 0) {
         return e->code;
     }
     if (strcmp(c->query_table, "auto") != 0 && strcmp(c->query_table, "on") != 0 &&

@@ -88,6 +88,11 @@
     X(CLICKHOUSE_PASSWORD_FILE, clickhouse_password_file, TEXT, "", 0, 4000,                       \
       "clickhouse-password-file", "TALLYMAN_CLICKHOUSE_PASSWORD_FILE",                             \
       "file with the password of clickhouse_user")                                                 \
+    X(CLICKHOUSE_DATABASE, clickhouse_database, TEXT, "tallyman", 1, 64, "clickhouse-database",    \
+      "TALLYMAN_CLICKHOUSE_DATABASE", "database for the tables at clickhouse_url")                 \
+    X(CLICKHOUSE_READERS, clickhouse_readers, TEXT, "off", 1, 8, "clickhouse-readers",             \
+      "TALLYMAN_CLICKHOUSE_READERS",                                                               \
+      "how query users at clickhouse_url are made: sql, file or off")                              \
     X(OUTBOUND_PROXY, outbound_proxy, TEXT, "", 0, 1000, "outbound-proxy",                         \
       "TALLYMAN_OUTBOUND_PROXY", "http://HOST:PORT of a proxy that tunnels all deliveries")        \
     X(OUTBOUND_PROXY_BYPASS, outbound_proxy_bypass, TEXT, "localhost,127.0.0.0/8,::1", 0, 4000,    \

@@ -152,6 +152,7 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
         .data = c->data,
         .url = d->embedded ? "http://engine" : c->clickhouse_url,
         .unix_socket = d->embedded ? d->socket : NULL,
+        .database = c->clickhouse_database,
         .user = c->clickhouse_user,
         .password = buf_slice(&c->clickhouse_password),
         .embedded = d->embedded,

@@ -43,11 +43,20 @@
     "sent_at,time_note,type,event,distinct_id,anonymous_id,session_id,source,message_" \
     "id,library,library_version,properties,context,raw"
 
-static void make_insert(struct buf *out, bool query_table)
+void clickhouse_put_query(const struct clickhouse *c, struct buf *out, struct slice sql)
 {
-    net_put_query(out, "query",
-                  SLICE("INSERT INTO " EVENTS_DATABASE "." EVENTS_TABLE " (" INSERT_COLUMNS
-                        ") FORMAT JSONEachRow"));
+    struct buf renamed = {0};
+    database_rename(&renamed, sql, c->database);
+    net_put_query(out, "query", buf_slice(&renamed));
+    out->failed = out->failed || renamed.failed;
+    buf_free(&renamed);
+}
+
+static void make_insert(const struct clickhouse *c, struct buf *out, bool query_table)
+{
+    clickhouse_put_query(c, out,
+                         SLICE("INSERT INTO " EVENTS_DATABASE "." EVENTS_TABLE " (" INSERT_COLUMNS
+                               ") FORMAT JSONEachRow"));
 #define X(name, value) net_put_query(out, name, SLICE(value));
     INSERT_SETTINGS(X)
 #undef X
@@ -66,11 +75,12 @@ int clickhouse_new(const struct clickhouse_options *options, struct clickhouse *
     }
     c->url = options->url;
     c->data = options->data;
+    c->database = options->database != NULL ? options->database : EVENTS_DATABASE;
     c->embedded = options->embedded;
     c->query_table = options->query_table;
     c->user = strdup(options->user);
     buf_put_slice(&c->password, options->password);
-    make_insert(&c->insert, c->query_table != NULL);
+    make_insert(c, &c->insert, c->query_table != NULL);
     int r = net_open(&c->net, &target, e);
     if (r == 0 && (c->user == NULL || c->password.failed || c->insert.failed)) {
         r = err_set(e, ERR_NO_MEMORY, "out of memory for a sink");

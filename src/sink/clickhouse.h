@@ -10,6 +10,7 @@ struct clickhouse_options {
     const char *data;                /* borrowed; where the table's identity is kept, or NULL */
     const char *url;                 /* borrowed; http://HOST:PORT; for the engine http://engine */
     const char *unix_socket;         /* the engine's socket, or NULL */
+    const char *database;            /* borrowed; see database_name.h. NULL: the default */
     const char *user;                /* "" : none */
     struct slice password;           /* borrowed; empty: none */
     bool embedded;                   /* the engine makes database, table and views itself */

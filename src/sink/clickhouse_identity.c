@@ -1,8 +1,8 @@
 /* Remembers which table an external ClickHouse URL led to, so that a load balancer or a replaced
  * server cannot spread events over several tables unnoticed.
  *
- * DATA/clickhouse-identity has two lines: the URL, and the identity of the table. A record for
- * another URL does not count, because changing the setting is deliberate. Backups omit the file: a
+ * DATA/clickhouse-identity has two lines: the URL, with the database unless it is the default, and the identity of the table. A record for
+ * another URL or database does not count, because changing the setting is deliberate. Backups omit the file: a
  * restored instance starts paused, and accepts the table it finds when it is resumed.
  *
  * The file is synced under a temporary name and renamed, so it is never partial. */
@@ -15,7 +15,15 @@
 
 #define IDENTITY_FILE  "clickhouse-identity"
 #define PATH_BYTES     4400
+#define LOCATION_BYTES 1100
 #define FILE_BYTES_MAX 2048
+
+static void name_location(const struct clickhouse *c, char out[LOCATION_BYTES])
+{
+    bool named = !database_is_default(c->database);
+    (void)snprintf(out, LOCATION_BYTES, "%s%s%s", c->url, named ? " " : "",
+                   named ? c->database : "");
+}
 
 int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX], struct err *e)
 {
@@ -39,7 +47,9 @@ int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX],
     if (text[url_size] == '\0') {
         return err_set(e, ERR_CORRUPT, "the file " IDENTITY_FILE " is damaged; " ADOPT_HINT);
     }
-    if (slice_eq(slice_of(text, url_size), slice_cstr(c->url))) {
+    char location[LOCATION_BYTES];
+    name_location(c, location);
+    if (slice_eq(slice_of(text, url_size), slice_cstr(location))) {
         const char *identity = text + url_size + 1;
         (void)snprintf(out, IDENTITY_MAX, "%.*s", (int)strcspn(identity, "\n"), identity);
     }
@@ -56,7 +66,9 @@ static int commit_file(const struct clickhouse *c, const char *identity, struct 
     }
     (void)snprintf(path, sizeof path, "%s/" IDENTITY_FILE, c->data);
     (void)snprintf(temporary, sizeof temporary, "%s/." IDENTITY_FILE, c->data);
-    (void)snprintf(text, sizeof text, "%s\n%s\n", c->url, identity);
+    char location[LOCATION_BYTES];
+    name_location(c, location);
+    (void)snprintf(text, sizeof text, "%s\n%s\n", location, identity);
     int fd = os_open(temporary, O_RDWR | O_CREAT | O_TRUNC, 0600);
     if (fd < 0) {
         return err_os(e, fd, "create", temporary);

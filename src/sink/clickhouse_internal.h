@@ -5,6 +5,7 @@
 #include "base/events_schema.h"
 #include "net/net.h"
 #include "sink/clickhouse.h"
+#include "sink/database_name.h"
 
 #define TABLE_NAME EVENTS_DATABASE "." EVENTS_TABLE
 #define ADOPT_HINT "after a deliberate replacement, run tallyman sinks adopt"
@@ -18,7 +19,7 @@
 #define CODE_SESSION_IS_LOCKED 373
 
 struct clickhouse {
-    const char *url, *data; /* as in the options */
+    const char *url, *data, *database; /* as in the options */
     struct query_table *query_table;
     struct net *net;
     char *user;
@@ -39,6 +40,8 @@ int clickhouse_code(const struct net_answer *a);
 /* The verdict on an insert of count rows; outcome is what net_do returned. */
 void clickhouse_judge(int outcome, const struct net_answer *a, const struct err *e, size_t count,
                       struct sink_result *r);
+/* Appends the URL parameter `query`, with the databases renamed. */
+void clickhouse_put_query(const struct clickhouse *c, struct buf *out, struct slice sql);
 /* A POST with our credentials. query: as for net_do. */
 int clickhouse_post(struct clickhouse *c, const char *query, struct slice body,
                     const atomic_bool *cancel, struct net_answer *a, struct err *e) MUST_CHECK;

@@ -41,7 +41,7 @@ static bool run(struct clickhouse *c, const char *label, const char *sql, const 
     struct buf query = {0};
     struct net_answer a = {0};
     struct err e = {.text = "out of memory"};
-    net_put_query(&query, "query", slice_cstr(sql));
+    clickhouse_put_query(c, &query, slice_cstr(sql));
     net_put_query(&query, "wait_end_of_query", SLICE("1"));
     if (sql == describe_sql && c->session[0] != '\0') {
         net_put_query(&query, "session_id", slice_cstr(c->session));
@@ -170,12 +170,29 @@ static void check(struct clickhouse *c, const atomic_bool *cancel, struct buf *d
     }
 }
 
+/* Messages are written with the default database, like statements. */
+static void rename_in_message(const struct clickhouse *c, struct sink_result *r)
+{
+    struct buf text = {0};
+    const char *rest = r->text;
+    for (const char *at; (at = strstr(rest, " " TABLE_NAME)) != NULL;
+         rest = at + sizeof EVENTS_DATABASE) {
+        buf_printf(&text, "%.*s %s", (int)(at - rest), rest, c->database);
+    }
+    buf_put(&text, rest, strlen(rest) + 1);
+    if (!text.failed) {
+        (void)snprintf(r->text, sizeof r->text, "%s", text.ptr);
+    }
+    buf_free(&text);
+}
+
 bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
                               struct sink_result *r)
 {
     struct buf description = {0};
     check(c, cancel, &description, r);
     buf_free(&description);
+    rename_in_message(c, r);
     r->prepare = true;
     if (r->verdict != SINK_DELIVERED) {
         r->verdict = SINK_RETRY;

@@ -49,9 +49,9 @@ static int find_earlier_inserts(struct session *s, uint64_t quiet_since_ns, stru
 {
     buf_printf(&s->sql,
                "SELECT count() AS n FROM system.processes WHERE user = currentUser()"
-               " AND startsWith(query, 'INSERT INTO " EVENTS_DATABASE
-               ".') AND elapsed * 1e9 >= %llu",
-               (unsigned long long)(os_clock_mono_ns() - quiet_since_ns));
+               " AND startsWith(replaceAll(query, '`', ''), 'INSERT INTO %s.')"
+               " AND elapsed * 1e9 >= %llu",
+               s->target->database, (unsigned long long)(os_clock_mono_ns() - quiet_since_ns));
     int r = run(s, e);
     if (r < 0 && s->result.code == CODE_ACCESS_DENIED) {
         return err_set(e, r, "the ClickHouse user needs SELECT on system.processes");

@@ -35,15 +35,17 @@ static bool holds_only_rows(struct slice body)
 
 bool statement_execute(struct clickhouse *c, const struct statement *s, struct sink_result *result)
 {
-    struct buf query = {0};
+    struct buf query = {0}, body = {0};
     bool insert = s->rows.len != 0;
 
     buf_put_cstr(&query, insert ? INSERT_SETTINGS : QUERY_SETTINGS);
     if (insert) {
-        net_put_query(&query, "query", buf_slice(s->sql));
+        clickhouse_put_query(c, &query, buf_slice(s->sql));
+    } else {
+        database_rename(&body, buf_slice(s->sql), c->database);
     }
     buf_put_char(&query, '\0');
-    if (query.failed || s->sql->failed) {
+    if (query.failed || body.failed || s->sql->failed) {
         *result = out_of_memory;
     } else if (insert && slice_starts(buf_slice(s->sql), SLICE("INSERT INTO " TABLE_NAME " "))) {
         const struct events_insert mutations = {.query = query.ptr,
@@ -53,10 +55,11 @@ bool statement_execute(struct clickhouse *c, const struct statement *s, struct s
                                                 .cancel = s->cancel};
         query_table_insert(c, &mutations, result);
     } else {
-        clickhouse_execute(c, query.ptr, insert ? s->rows : buf_slice(s->sql), s->row_count,
+        clickhouse_execute(c, query.ptr, insert ? s->rows : buf_slice(&body), s->row_count,
                            s->cancel, s->output, result);
     }
     buf_free(&query);
+    buf_free(&body);
     if (result->verdict == SINK_DELIVERED && s->output != NULL && !s->verbatim &&
         !holds_only_rows(buf_slice(s->output))) {
         *result = (struct sink_result){.verdict = SINK_UNKNOWN, .text = "the result is incomplete"};

@@ -2,7 +2,8 @@
  * engine or on an external ClickHouse.
  *
  * It blocks, so call it from a worker (sink/worker.h) or a request's thread, never from the event
- * loop. The writer sees all projects: each statement must filter by project itself. */
+ * loop. The writer sees all projects: each statement must filter by project itself.
+ * Statements name the default databases, which are renamed here (database_name.h). */
 #ifndef SINK_STATEMENT_H
 #define SINK_STATEMENT_H
 

@@ -183,3 +183,21 @@ def test_a_starting_engine_is_not_an_error(make_server):
     world.drained()
     assert world.sink()["failures"] == 0
     assert "cannot connect" not in world.server.log
+
+
+def test_instances_with_their_own_databases_share_a_server(world, make_server, clickhouse):
+    other = World(make_server("--clickhouse-url", clickhouse.url, "--clickhouse-database", "order", name="b"), clickhouse)
+    other.project("tallyman")
+    other.put("tallyman", 3)
+    other.drained()
+    assert clickhouse.sql("SELECT project, count() FROM order_q.events GROUP BY project") == "tallyman\t3"
+    assert clickhouse.sql("SELECT project, count() FROM q.events GROUP BY project") == "demo\t5"
+    clickhouse.sql("DROP TABLE order.events_v2")
+    other.put("tallyman", 1)
+    wait_error(other, "blocked: order.events_v2 received earlier events")
+
+
+@pytest.mark.parametrize("name", ["a`b", "a.b", "q", "eu_q", "system"])
+def test_an_unusable_database_name_is_refused(workdir, name):
+    result = tallyman("serve", "--data", str(workdir), "--clickhouse-url", "http://127.0.0.1:1", "--clickhouse-database", name)
+    assert result.returncode == 2 and "clickhouse_database" in result.stderr

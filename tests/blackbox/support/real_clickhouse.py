@@ -75,8 +75,9 @@ class RealClickHouse:
         return body.removesuffix("\n")
 
     def reset(self):
-        for database in ("q", "tallyman"):
-            self.sql(f"DROP DATABASE IF EXISTS {database} SYNC")
+        for database in self.sql("SELECT name FROM system.databases WHERE engine = 'Atomic' "
+                                 "AND name NOT IN ('default', 'system')").split():
+            self.sql(f"DROP DATABASE IF EXISTS `{database}` SYNC")
 
     def logical(self, project=None):
         """The current rows, as FakeClickHouse.logical returns them."""

@@ -1,0 +1,21 @@
+/* database_name: applies the setting clickhouse_database to a statement.
+ *
+ * Statements are written for the default databases: `tallyman` for tables and `q` for views. With
+ * another name they become NAME and NAME_q. Renaming works on tokens, so data is never changed. It
+ * covers `tallyman.x`, `q.x`, `EXISTS q`, `database = 'q'` and `database IN ('q', ...)`. */
+#ifndef SINK_DATABASE_NAME_H
+#define SINK_DATABASE_NAME_H
+
+#include "base/buf.h"
+
+#define DATABASE_NAME_BYTES 72
+
+bool database_is_default(const char *database);
+void database_of_views(const char *database, char out[DATABASE_NAME_BYTES]);
+/* Appends one of our own statements. */
+void database_rename(struct buf *out, struct slice sql, const char *database);
+/* Appends a user's query. There `q` may be an alias, so `q.x` is renamed only where FROM or JOIN
+ * precedes it and x is a view. */
+void database_rename_query(struct buf *out, struct slice sql, const char *database);
+
+#endif
