@@ -71,6 +71,7 @@ struct manage {
     const struct clickhouse_options *clickhouse;
     struct worker *mutations;
     struct pipelines *pipelines;
+    struct capture *capture;
     struct worker *cleanup; /* of deleted projects */
     /* How the embedded engine is; NULL: there is none. */
     void (*engine_status)(void *ctx, struct manage_engine *out);

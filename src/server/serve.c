@@ -210,6 +210,7 @@ static int make_routes(struct serve *sv, struct err *e)
         return err_set(e, ERR_NO_MEMORY, "out of memory for the routes");
     }
     history_routes(sv->history, sv->routes);
+    sv->manage.capture = sv->capture;
     capture_routes(sv->capture, sv->routes + HISTORY_ROUTES);
     artifact_routes(sv->artifacts.door, sv->routes + events);
     memcpy(sv->routes + sv->route_count, access, sizeof access);

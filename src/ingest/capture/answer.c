@@ -275,7 +275,9 @@ static void answer_success(struct capture_batch *b)
 void capture_answer(struct capture_batch *b, int code, const struct err *e)
 {
     ensure(code <= 0);
-    if (code == 0) {
+    if (b->finished != NULL) {
+        b->finished(b, code, e);
+    } else if (code == 0) {
         answer_success(b);
     } else {
         refuse(b, code, e);

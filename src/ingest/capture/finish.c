@@ -39,7 +39,7 @@ static int resolve(struct capture_batch *b, struct err *e)
 {
     const struct project *project = NULL;
     struct slice text = b->head_token.len > 0 ? b->head_token : b->token;
-    if (b->dialect == CAPTURE_NATIVE) {
+    if (b->dialect == CAPTURE_NATIVE || b->finished != NULL) {
         ensure(b->project != NULL);
         return 0;
     }
@@ -117,6 +117,9 @@ static int run(struct store_job *job, struct store *s, struct err *e)
 {
     struct capture_batch *b = (struct capture_batch *)job;
     int r = capture_plan_lookup(b, s, e);
+    if (r == 0 && b->lookups == 0 && b->before_store != NULL) {
+        r = b->before_store(b, s, e);
+    }
     if (r != 0 || b->lookups > 0) {
         return r;
     }

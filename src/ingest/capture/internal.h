@@ -78,6 +78,10 @@ struct capture_batch {
     int (*parse)(struct capture_batch *b, struct slice json, struct err *e);
     struct decode_request how;
     uint64_t reserved_bytes; /* of the budget of bodies, beyond the body itself */
+    /* For a batch that no capture route received. before_store runs in its job and can fail it;
+     * finished replaces the response. */
+    int (*before_store)(struct capture_batch *b, struct store *s, struct err *e);
+    void (*finished)(struct capture_batch *b, int code, const struct err *e);
 };
 
 /* The parsers. json is the one value of the body, already checked by json_event_check, so the

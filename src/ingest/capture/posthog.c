@@ -314,5 +314,5 @@ int posthog_parse(struct capture_batch *b, struct slice json, struct err *e)
                     "object with a batch");
         break;
     }
-    return r == 0 ? check_token(b, e) : r;
+    return r == 0 && b->project == NULL ? check_token(b, e) : r;
 }
