@@ -18,8 +18,8 @@
 #include <string.h>
 
 #include "base/buf.h"
-#include "base/events_schema.h"
 #include "base/log.h"
+#include "base/persons_schema.h"
 #include "engine/code.h"
 #include "engine/files.h"
 #include "engine/run.h"
@@ -32,20 +32,28 @@ static const char *const tables[] = {
     "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." EVENTS_TABLE
     " (" EVENTS_COLUMNS(COLUMN_DEFINITION) EVENTS_TABLE_TAIL,
     QUERY_TABLE_CREATE,
+    "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." PERSONS_TABLE PERSONS_DEFINITION,
+    "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." PERSON_IDS_TABLE PERSON_IDS_DEFINITION,
     "CREATE DATABASE IF NOT EXISTS q ENGINE = Atomic",
 };
 
-#define VIEW(name, columns)                                                             \
+#define VIEW(name, columns, table) VERSIONED(name, EMBEDDED_VIEW(name, columns, table))
+#define VERSIONED(name, create)                                                         \
     {                                                                                   \
         "SELECT comment FROM system.tables WHERE database = 'q' AND name = '" name "'", \
-            EMBEDDED_VIEW(name, columns, EVENTS_TABLE) " COMMENT '" VIEW_VERSION "'"    \
+            create " COMMENT '" VIEW_VERSION "'"                                        \
     }
 
 static const struct {
     const char *read_version, *create;
 } views[] = {
-    VIEW("events", EVENTS_VIEW_COLUMNS),
-    VIEW("raw_events", RAW_EVENTS_VIEW_COLUMNS),
+    VIEW("events", EVENTS_VIEW_COLUMNS, EVENTS_TABLE),
+    VIEW("raw_events", RAW_EVENTS_VIEW_COLUMNS, EVENTS_TABLE),
+    VIEW("persons", PERSONS_VIEW_COLUMNS, PERSONS_TABLE),
+    VIEW("person_distinct_ids", PERSON_IDS_VIEW_COLUMNS, PERSON_IDS_TABLE),
+    VERSIONED("person_events",
+              "CREATE OR REPLACE VIEW q.person_events DEFINER = viewer SQL SECURITY DEFINER "
+              "AS " PERSON_EVENTS_SELECT("q.events", "q.person_distinct_ids")),
 };
 
 /* What stays of the system tables: nothing in them is about rows or other queries. */
@@ -179,6 +187,8 @@ static const struct {
     {"SELECT count() FROM " BASE, NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." QUERY_TABLE, NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." QUERY_TABLE "_feed", NULL},
+    {"SELECT count() FROM " EVENTS_DATABASE "." PERSONS_TABLE, NULL},
+    {"SELECT count() FROM " EVENTS_DATABASE "." PERSON_IDS_TABLE, NULL},
     {"SELECT * FROM merge('" EVENTS_DATABASE "', '.*') LIMIT 1", NULL},
     {"SELECT * FROM mergeTreeIndex('" EVENTS_DATABASE "', '" EVENTS_TABLE "') LIMIT 1", NULL},
     {"SELECT * FROM mergeTreeProjection('" EVENTS_DATABASE "', '" EVENTS_TABLE "', 'x') LIMIT 1",
@@ -210,6 +220,9 @@ static const struct {
     {"SELECT * FROM INFORMATION_SCHEMA.COLUMNS LIMIT 1", NULL},
     {"SELECT count() FROM events", "0\n"},
     {"SELECT count() FROM raw_events", "0\n"},
+    {"SELECT count() FROM persons", "0\n"},
+    {"SELECT count() FROM person_distinct_ids", "0\n"},
+    {"SELECT count() FROM person_events", "0\n"},
     {"SELECT count() FROM q.events", "0\n"},
     {"SELECT count() FROM merge('q', 'events')", "0\n"},
     {"SELECT count() FROM system.tables WHERE database NOT IN ('q', 'system')", "0\n"},
@@ -318,6 +331,8 @@ int boot_start(struct engine *engine, struct cold *cold, struct err *e)
     if (r == 0) {
         r = find_table(engine, DATA_PATH(QUERY_TABLE), engine->query_table_dir, e);
     }
+    r = r != 0 ? r : find_table(engine, DATA_PATH(PERSONS_TABLE), engine->persons_dir, e);
+    r = r != 0 ? r : find_table(engine, DATA_PATH(PERSON_IDS_TABLE), engine->person_ids_dir, e);
     if (r == 0) {
         r = drop_system_tables(engine, e);
     }

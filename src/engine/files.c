@@ -18,7 +18,7 @@
 #include <sys/stat.h>
 
 #include "base/buf.h"
-#include "base/events_schema.h"
+#include "base/persons_schema.h"
 #include "os/os.h"
 
 #define PATH_BYTES 4096
@@ -59,12 +59,17 @@ static const char config_xml[] =
     "<profile>default</profile><quota>default</quota>"
 
 /* The tables that views read. Each has a column `project`. */
-#define VIEWER_TABLES(X) X(EVENTS_TABLE) X(QUERY_TABLE)
+#define VIEWER_TABLES(X) X(EVENTS_TABLE) X(QUERY_TABLE) X(PERSONS_TABLE) X(PERSON_IDS_TABLE)
 
 #define GRANT(table)   "<query>GRANT SELECT ON " EVENTS_DATABASE "." table "</query>"
 #define FILTER(table)  "<" table "><filter>project = getSetting('log_comment')</filter></" table ">"
 #define VIEWER_GRANTS  VIEWER_TABLES(GRANT)
 #define VIEWER_FILTERS VIEWER_TABLES(FILTER)
+
+#define VIEWS(X) \
+    X("events") X("raw_events") X("persons") X("person_distinct_ids") X("person_events")
+#define GRANT_VIEW(view) "<query>GRANT SELECT ON q." view "</query>"
+#define VIEW_GRANTS      VIEWS(GRANT_VIEW)
 
 static const char users_xml[] =
     "<clickhouse>\n"
@@ -72,10 +77,8 @@ static const char users_xml[] =
     "<quotas><default></default></quotas>\n"
     "<roles><writer><grants><query>GRANT ALL ON *.*</query></grants></writer></roles>\n"
     "<users>\n"
-    "<default>" USER_HEAD "<grants><query>GRANT SELECT ON q.events</query>"
-    "<query>GRANT SELECT ON q.raw_events</query>"
-    "<query>GRANT writer</query></grants></default>\n"
-    "<viewer>" USER_HEAD "<grants>" VIEWER_GRANTS "</grants>"
+    "<default>" USER_HEAD "<grants>" VIEW_GRANTS "<query>GRANT writer</query></grants></default>\n"
+    "<viewer>" USER_HEAD "<grants>" VIEW_GRANTS VIEWER_GRANTS "</grants>"
     "<databases><" EVENTS_DATABASE ">" VIEWER_FILTERS "</" EVENTS_DATABASE
     "></databases></viewer>\n"
     "</users>\n"

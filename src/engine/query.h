@@ -34,7 +34,7 @@ struct query {
     struct library_param setting[QUERY_SETTINGS_MAX];
     size_t setting_count;
 
-    const char *sync_dirs[2]; /* synced before an insert is answered (run.c); NULL: nothing */
+    const char *sync_dirs[4]; /* synced before an insert is answered (run.c); NULL: nothing */
     bool tiered;              /* parts may be in S3 */
 
     struct slice project; /* empty: the owner asks */

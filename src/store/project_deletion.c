@@ -20,6 +20,10 @@ static const struct {
 } project_tables[] = {
     {"mutation_audit", "revision"},
     {"events_held", "id"},
+    {"identity_dirty", "version"},
+    {"person_ids", "project, hash"},
+    {"persons", "id"},
+    {"person_builds", "project"},
     {"held_totals", "project"},
     {"artifact_projects", "project"},
     {"deleted_exports", "id"},

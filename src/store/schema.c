@@ -13,6 +13,7 @@
 #include "base/log.h"
 #include "store/db.h"
 #include "store/schema_exports.h"
+#include "store/schema_persons.h"
 #include "store/schema_pipelines.h"
 
 /* STRICT: a column holds what its type says, whoever writes. */
@@ -97,8 +98,8 @@ static const char version_6[] =
     " bits BLOB NOT NULL) STRICT;";
 
 static const char *const steps[SCHEMA_VERSION] = {
-    version_1, version_2,        version_3,      version_4,        version_5,
-    version_6, SCHEMA_PIPELINES, SCHEMA_EXPORTS, SCHEMA_SOURCE_KEY};
+    version_1, version_2,        version_3,      version_4,         version_5,
+    version_6, SCHEMA_PIPELINES, SCHEMA_EXPORTS, SCHEMA_SOURCE_KEY, SCHEMA_PERSONS};
 
 static int step_forward(struct sqlite3 *db, int64_t from, struct err *e)
 {

@@ -15,6 +15,8 @@
  *   delivery_state         last success of each project
  *   mutation_audit,
  *   mutation_outbox        mutation.h
+ *   persons, person_ids,
+ *   identity_dirty         persons.h
  *   project_deletions      project_deletion.h
  *   receipts_pruned,
  *   receipt_filter         receipts_prune.h, pruned_filter.h
@@ -31,7 +33,7 @@
 
 #include "store/store.h"
 
-#define SCHEMA_VERSION        9
+#define SCHEMA_VERSION        10
 #define SCHEMA_APPLICATION_ID 0x544c4c59 /* "TLLY" */
 
 /* Reads the version and changes nothing. ERR_UNSUPPORTED: newer, or another program's. */

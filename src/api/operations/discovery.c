@@ -36,6 +36,9 @@ static const struct {
     {"properties", "JSON text; read it with JSONExtractString(properties, 'name')", NULL},
     {"context", "JSON text about the device, page and campaign", NULL},
     {"corrected_at", "When the event was last corrected, or null", NULL},
+    {"person_id", "The same for all distinct ids of one person", NULL},
+    {"is_identified", "Whether an identify or alias call has named the person", NULL},
+    {"created_at", "The time of the earliest event that created or changed the person", NULL},
     {"raw", "The event as received, if the other columns do not hold all of it", NULL},
 };
 
