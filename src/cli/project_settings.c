@@ -29,7 +29,7 @@ bool project_settings_given(const struct project_settings *s)
            s->packager != NULL || s->package_target != NULL || s->package_trigger != NULL ||
            s->package_max_wait != NULL || s->metadata_retention != NULL ||
            s->release_grace != NULL || s->metadata.count > 0 || s->no_require_checksum ||
-           s->require_checksum;
+           s->require_checksum || s->no_require_key || s->require_key;
 }
 
 /* Of the first "=" of a NAME=TEXT; 0: there is none, or no name. */
@@ -63,6 +63,9 @@ const char *project_settings_mistake(const struct project_settings *s, bool crea
     }
     if (s->directory != NULL && s->credentials_file != NULL) {
         return "--directory and --credentials-file belong to different sinks";
+    }
+    if (s->no_require_key && s->require_key) {
+        return "--require-key and --no-require-key cannot be combined";
     }
     if (s->no_require_checksum && s->require_checksum) {
         return "--require-checksum and --no-require-checksum cannot be combined";
@@ -220,6 +223,9 @@ void project_settings_put(struct buf *b, const struct project_settings *s)
     put_text(b, "release_grace", s->release_grace);
     if (s->no_require_checksum || s->require_checksum) {
         put_flag(b, "require_checksum", s->require_checksum);
+    }
+    if (s->no_require_key || s->require_key) {
+        put_flag(b, "require_key", s->require_key);
     }
     buf_put_char(b, '}');
 }

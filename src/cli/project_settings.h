@@ -14,7 +14,7 @@ struct project_settings {
     const char *endpoint, *region, *bucket;
     bool path_style, no_path_style;
     struct arg_texts metadata; /* NAME=TEXT */
-    bool no_require_checksum, require_checksum;
+    bool no_require_checksum, require_checksum, no_require_key, require_key;
 };
 
 /* Rows for the verb's option table. */
@@ -109,6 +109,14 @@ struct project_settings {
          .target = &(s).release_grace,                                                            \
          .value = "TIME",                                                                         \
          .help = "the least time between release and archival (default: 30d)"},                   \
+        {.name = "require-key",                                                                   \
+         .type = ARG_SWITCH,                                                                      \
+         .target = &(s).require_key,                                                              \
+         .help = "accept uploads only with a key that has the scope artifacts:write"},            \
+        {.name = "no-require-key",                                                                \
+         .type = ARG_SWITCH,                                                                      \
+         .target = &(s).no_require_key,                                                           \
+         .help = "accept uploads from anyone (the default)"},                                     \
         {.name = "no-require-checksum",                                                           \
          .type = ARG_SWITCH,                                                                      \
          .target = &(s).no_require_checksum,                                                      \

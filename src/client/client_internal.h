@@ -17,6 +17,7 @@ struct client {
         authorization; /* "Authorization: Bearer TOKEN" with its NUL; empty without a token */
     uint64_t timeout_s, retry_s;
     uint64_t upload_bytes_max; /* 0 until tus_check_size has asked */
+    bool uploads_need_key;     /* the server has responded to a creation with 401 */
     bool answered;             /* this client has had an answer: the server is there */
 };
 

@@ -27,7 +27,12 @@ struct tus_job {
          .type = ARG_TEXT,                                                              \
          .target = &(j).target.url,                                                     \
          .value = "URL",                                                                \
-         .help = "connect to http://HOST:PORT instead of the socket; needs no token"},  \
+         .help = "connect to http://HOST:PORT instead of the socket"},                  \
+        {.name = "token-file",                                                          \
+         .type = ARG_TEXT,                                                              \
+         .target = &(j).target.token_file,                                              \
+         .value = "FILE",                                                               \
+         .help = "file with a key, if the project requires one (else TALLYMAN_TOKEN)"}, \
         {.name = "session",                                                             \
          .type = ARG_TEXT,                                                              \
          .target = &(j).session_given,                                                  \

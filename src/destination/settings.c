@@ -212,15 +212,26 @@ static int take_package_trigger(struct artifact_sink *to, struct slice value, st
     return take_bytes(value, "package_trigger", &to->package_trigger, e);
 }
 
-static int take_require_checksum(struct artifact_sink *to, struct slice value, struct err *e)
+static int check_flag(struct slice value, const char *name, struct err *e)
 {
     enum json_type type = json_type_of(value);
 
     if (type != JSON_NULL && type != JSON_TRUE && type != JSON_FALSE) {
-        return say(e, "require_checksum", "it must be true or false");
+        return say(e, name, "it must be true or false");
     }
-    to->checksum_optional = type == JSON_FALSE;
     return 0;
+}
+
+static int take_require_checksum(struct artifact_sink *to, struct slice value, struct err *e)
+{
+    to->checksum_optional = json_type_of(value) == JSON_FALSE;
+    return check_flag(value, "require_checksum", e);
+}
+
+static int take_require_key(struct artifact_sink *to, struct slice value, struct err *e)
+{
+    to->key_required = json_type_of(value) == JSON_TRUE;
+    return check_flag(value, "require_key", e);
 }
 
 struct member {
@@ -241,8 +252,8 @@ static int unknown(struct slice name, struct err *e)
         "artifacts.%.*s: unknown field; valid fields are sink, directory, endpoint, region, "
         "bucket, path_style, credentials_file, identifier, metadata, metadata_retention, "
         "package_max_wait, "
-        "package_target, package_trigger, packager, release_grace, remote_name, require_checksum "
-        "and retention",
+        "package_target, package_trigger, packager, release_grace, remote_name, require_checksum, "
+        "require_key and retention",
         name.len > 60 ? 60 : (int)name.len, name.ptr);
 }
 
@@ -335,6 +346,10 @@ void settings_put(struct buf *b, const struct artifact_sink *to)
         json_put_name(b, "require_checksum");
         buf_put_cstr(b, "false");
     }
+    if (to->key_required) {
+        json_put_name(b, "require_key");
+        buf_put_cstr(b, "true");
+    }
     if (to->retention_ms > 0) {
         put_duration(b, "retention", to->retention_ms);
     }
@@ -375,7 +390,9 @@ void settings_put_all(struct buf *b, const struct artifact_sink *to)
     put_given_duration(b, "metadata_retention", to->metadata_retention_ms);
     put_given_duration(b, "release_grace", to->release_grace_ms);
     json_put_name(b, "require_checksum");
-    buf_put_cstr(b, to->checksum_optional ? "false}" : "true}");
+    buf_put_cstr(b, to->checksum_optional ? "false" : "true");
+    json_put_name(b, "require_key");
+    buf_put_cstr(b, to->key_required ? "true}" : "false}");
 }
 
 static int copy_column(char *out, size_t size, struct slice text, const char *member, struct err *e)

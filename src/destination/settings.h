@@ -46,6 +46,7 @@ struct artifact_sink {
     int64_t release_grace_ms;      /* between release and archival; 0: SETTINGS_RELEASE_GRACE_MS */
     int64_t retention_ms;   /* of local bytes after verification; below 1: they are kept for good */
     bool checksum_optional; /* an upload may come without a checksum */
+    bool key_required;      /* creating an upload needs the scope artifacts:write */
     struct s3_location s3;  /* of "s3"; else zero */
 };
 /* X(name): all members, in the order of canonical JSON but for the first two. */
@@ -67,6 +68,7 @@ struct artifact_sink {
     X(release_grace)        \
     X(remote_name)          \
     X(require_checksum)     \
+    X(require_key)          \
     X(retention)
 
 #define SETTINGS_RELEASE_GRACE_MS (INT64_C(30) * 86400000)

@@ -136,7 +136,7 @@ static int take_text(char *to, size_t size, struct slice from, struct err *e)
 
 /* All in one block; nothing for a project without a destination. Settings that cannot be read (of
  * a newer program; verify tells of damage) stop nothing: the project takes artifacts that declare
- * their checksum, and those wait for their delivery. */
+ * their checksum and have a key, and those wait for their delivery. */
 static int take_destination(struct artifact_destination *to, struct sqlite3_stmt *st, struct err *e)
 {
     struct slice sink = db_column(st, 4), directory = db_column(st, 5), text = db_column(st, 6);
@@ -173,6 +173,7 @@ static int take_destination(struct artifact_destination *to, struct sqlite3_stmt
         return 0;
     }
     to->checksum_optional = read.checksum_optional;
+    to->key_optional = !read.key_required;
     return 0;
 }
 

@@ -23,6 +23,7 @@
     X(EVENTS_EDIT, "events:edit")             \
     X(QUERY_READ, "query:read")               \
     X(ARTIFACTS_READ, "artifacts:read")       \
+    X(ARTIFACTS_WRITE, "artifacts:write")     \
     X(ARTIFACTS_RELEASE, "artifacts:release") \
     X(PROJECTS_ADMIN, "projects:admin")       \
     X(PROJECT_MANAGE, "project:manage")       \
@@ -72,6 +73,7 @@ struct artifact_destination {
     struct slice directory; /* empty: the sink has none */
     struct slice settings;  /* canonical JSON; empty: all at their defaults, as "{}" */
     bool checksum_optional; /* as settings say; filled by control */
+    bool key_optional;      /* likewise; false if the settings cannot be read */
 };
 
 struct project {

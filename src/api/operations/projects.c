@@ -221,6 +221,7 @@ static const struct field settings[] = {
     SETTING(TEXT, "metadata_retention", "Archive released records this long after verification"),
     SETTING(TEXT, "release_grace", "The least time between release and archival; 30d if unset"),
     SETTING(BOOL, "require_checksum", "Whether uploads must declare a checksum"),
+    SETTING(BOOL, "require_key", "Whether creating an upload needs the scope artifacts:write"),
     {0}};
 
 #define PROJECT_FIELDS                                                               \

@@ -13,6 +13,7 @@ const SCOPES = {
   'events:read': 'See rejected and quarantined events',
   'events:edit': 'Retry, correct and delete events',
   'deliveries:read': 'See file deliveries',
+  'artifacts:write': 'Upload files',
   'artifacts:release': 'Release files',
   'project:manage': 'Manage keys and settings',
 };

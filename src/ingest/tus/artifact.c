@@ -5,8 +5,8 @@
  * that is none is 404 before anything else is looked at, and no path is ever made of it (hole 15,
  * cases T40). HEAD is never stopped by a full disk.
  *
- * All routes are open to anybody who reaches the port, and to any web page: who knows an id may
- * resume the upload and read its receipt. */
+ * Any web page may use these routes. A project can require a key to create an upload (create.c);
+ * after that, the id is enough to resume the upload and read its receipt. */
 #include "ingest/tus/artifact.h"
 
 #include <stdio.h>
@@ -309,11 +309,13 @@ int artifact_new(const struct artifact_options *options, struct store *store, st
 
 void artifact_attach(struct artifact *a, struct store *store)
 {
+    a->store = store;
     a->control = store_control(store);
 }
 
 void artifact_detach(struct artifact *a)
 {
+    a->store = NULL;
     a->control = NULL;
 }
 

@@ -9,13 +9,38 @@
  * Power failure: an upload that was made and not told goes when its time is over (cleaner.c). */
 #include <stdio.h>
 
+#include "auth/caller.h"
+#include "auth/oauth.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
 #include "ingest/tus/internal.h"
 #include "os/os.h"
 
-static int check_project(const struct artifact *a, const struct metadata *m, struct err *e)
+/* Console sessions do not count, because this route allows every origin. */
+static int check_key(const struct artifact *a, struct http_request *req, const struct project *p,
+                     struct err *e)
+{
+    struct caller caller;
+    struct slice token;
+    int r = auth_bearer_caller(a->store, req, &caller, e);
+
+    if (r == ERR_UNAUTHORIZED && !oauth_token_of(req, &token)) {
+        r = err_set(
+            e, r,
+            "uploads to this project need a valid service key with the scope artifacts:write");
+    }
+    auth_select_grant(a->store, &caller, p, SCOPE_ARTIFACTS_WRITE);
+    r = r != 0 ? r : auth_check_project(&caller, p, SCOPE_ARTIFACTS_WRITE, e);
+    if (r == ERR_INSUFFICIENT_SCOPE) {
+        oauth_add_scope_challenge(req, &caller, SCOPE_ARTIFACTS_WRITE);
+    }
+    oauth_add_error_headers(req, r);
+    return r;
+}
+
+static int check_project(const struct artifact *a, struct http_request *req,
+                         const struct metadata *m, struct err *e)
 {
     int r = metadata_project(m, e);
     if (r != 0) {
@@ -33,7 +58,7 @@ static int check_project(const struct artifact *a, const struct metadata *m, str
         return err_set(e, ERR_INVALID_PROJECT,
                        "this project has no destination for files; see tallyman project set");
     }
-    return 0;
+    return p->artifacts.key_optional ? 0 : check_key(a, req, p, e);
 }
 
 static bool needs_checksum(const struct artifact *a, const struct metadata *m)
@@ -43,15 +68,15 @@ static bool needs_checksum(const struct artifact *a, const struct metadata *m)
 }
 
 /* All that can be refused before there is an upload. */
-static int check(const struct artifact *a, const struct tus_head *h, struct metadata *m,
-                 struct tus_creation *c, struct checksum *sum, struct err *e)
+static int check(const struct artifact *a, struct http_request *req, const struct tus_head *h,
+                 struct metadata *m, struct tus_creation *c, struct checksum *sum, struct err *e)
 {
     int r = tus_creation_size(h, a->options.upload_bytes_max, c, e);
     if (r == 0) {
         r = metadata_parse(h->metadata, m, e);
     }
     if (r == 0) {
-        r = check_project(a, m, e);
+        r = check_project(a, req, m, e);
     }
     if (r == 0) {
         r = tus_creation_length(c, e);
@@ -216,7 +241,7 @@ void artifact_create(struct artifact *a, struct http_request *req, const struct 
     struct tus_creation c;
     struct checksum sum;
     struct err e = {0};
-    if (check(a, h, &m, &c, &sum, &e) != 0) {
+    if (check(a, req, h, &m, &c, &sum, &e) != 0) {
         answer_refuse(req, &e);
         return;
     }

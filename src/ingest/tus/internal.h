@@ -59,6 +59,7 @@ struct artifact {
     _Atomic uint64_t burst_told_ms;  /* when it was last said that a proxy holds requests back */
     struct artifact_options options; /* its texts are borrowed for the door's life */
     struct uploads *uploads;
+    struct store *store;     /* loop thread; NULL: not open */
     struct control *control; /* loop thread; NULL: not open */
     struct registry registry;
     struct attempts attempts;

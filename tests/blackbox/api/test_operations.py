@@ -19,7 +19,7 @@ from conftest import ROOT, SCRATCH, Server, batch, tallyman, verify
 from contract import Contract
 
 PROJECT_SCOPES = {"events:write", "events:read", "events:edit", "query:read", "artifacts:release", "project:manage",
-                  "deliveries:read"}
+                  "deliveries:read", "artifacts:write"}
 IMPLIED = {"projects:admin": {"project:manage", "deliveries:read"}, "artifacts:read": {"deliveries:read"}}
 SCOPES = PROJECT_SCOPES | set(IMPLIED) | {"history:read", "history:write"}
 

@@ -647,11 +647,11 @@ static void test_text(void **state)
                      0);
     settings_put_all(&b, &to);
     buf_put_char(&b, '\0');
-    assert_string_equal(b.ptr,
-                        "{\"sink\":\"internet_archive\",\"directory\":null,\"credentials_file\":"
-                        "\"/etc/keys\",\"identifier\":\"{{PROJECT}}-{{PACKAGE_ID_SHORT}}\","
-                        "\"remote_name\":\"{{PACKAGE_FILENAME}}\",\"metadata\":{},\"packager\":"
-                        "\"identity\",\"retention\":null,\"require_checksum\":true}");
+    assert_string_equal(
+        b.ptr, "{\"sink\":\"internet_archive\",\"directory\":null,\"credentials_file\":"
+               "\"/etc/keys\",\"identifier\":\"{{PROJECT}}-{{PACKAGE_ID_SHORT}}\","
+               "\"remote_name\":\"{{PACKAGE_FILENAME}}\",\"metadata\":{},\"packager\":"
+               "\"identity\",\"retention\":null,\"require_checksum\":true,\"require_key\":false}");
     buf_free(&b);
 }
 

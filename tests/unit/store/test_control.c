@@ -209,6 +209,7 @@ static void test_change(void **state)
     kit_reopen(&k);
     assert_true(control_takes_artifacts(store_control(k.s), id));
     assert_true(control_requires_checksum(store_control(k.s), id));
+    assert_false(control_project_by_id(store_control(k.s), id)->artifacts.key_optional);
     assert_int_equal(try_change(&k, id, "{\"retention\":\"1d\"}"), ERR_INVALID_PROJECT);
     kit_end(&k);
     (void)state;
