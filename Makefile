@@ -61,14 +61,14 @@ BLAKE3_OBJ := $(patsubst %,$(B)/obj/blake3/%.o,$(BLAKE3_NAMES))
 BLAKE3_CFLAGS += -I$(BLAKE3_DIR)
 endif
 
-LIBS := $(BLAKE3_LIBS) -lcjose -lcrypto -lhttp_parser -lcurl -lsqlite3 -lzstd -lz -ldl
+LIBS := $(BLAKE3_LIBS) -lcjose -lcrypto -lhttp_parser -lcurl -lpq -lsqlite3 -lzstd -lz -ldl
 
 # One short line a step; VERBOSE=1 shows the commands.
 Q := $(if $(VERBOSE),,@)
 say = $(if $(VERBOSE)$(findstring s,$(firstword -$(MAKEFLAGS))),,@printf '  %-5s %s\n' $(1) $(2))
 
 # Layers, lowest first. A layer may include only itself and those before it (tests/tidy checks).
-LAYERS := base os json net http journal destination store artifact auth engine sink deliverer pipeline ingest api mcp console term config client backup server cli
+LAYERS := base os json net http journal cluster destination store artifact auth engine sink deliverer pipeline ingest api mcp console term config client backup server cli
 TEST_LAYERS := $(LAYERS)
 
 layer_src = $(filter-out src/cli/tallyman.c src/engine/tallyman_engine.c,$(sort $(shell find src/$(1) -name '*.c' 2>/dev/null)))

@@ -34,6 +34,8 @@
     X(OVERLOADED, "overloaded", 429, true, LOG_INFO)                                           \
     X(INTERNAL_ERROR, "internal_error", 500, false, LOG_ERROR)                                 \
     X(WRITER_POISONED, "writer_poisoned", 503, true, LOG_ERROR)                                \
+    X(CLUSTER_UNAVAILABLE, "cluster_unavailable", 503, true, LOG_DEBUG)                        \
+    X(HISTORY_ONLY, "history_only", 501, false, LOG_DEBUG)                                     \
     /* answers of the HTTP front, before any door (no contract names them) */                  \
     X(BAD_REQUEST, "bad_request", 400, false, LOG_DEBUG)                                       \
     X(REQUEST_TIMEOUT, "request_timeout", 408, true, LOG_DEBUG)                                \

@@ -65,6 +65,12 @@
       "Whole seconds by which the last event id was ahead of the clock at the last commit.")      \
     X(JOURNAL_CLOCK_AHEAD_MS, "tallyman_journal_clock_ahead_ms", "gauge",                         \
       "How far the last event id's time is ahead of the clock.")                                  \
+    X(CLUSTER_ACTIVE, "tallyman_cluster_active", "gauge",                                         \
+      "1 while this node serves a history that is stored in PostgreSQL.")                         \
+    X(CLUSTER_LAG, "tallyman_cluster_lag_events", "gauge",                                        \
+      "Replicated events that this standby has not yet imported.")                                \
+    X(CLUSTER_FAILURES, "tallyman_cluster_failures_total", "counter",                             \
+      "PostgreSQL operations that failed or were not confirmed by a replica.")                    \
     X(JOURNAL_SEGMENTS, "tallyman_journal_segments", "gauge", "Sealed generations.")              \
     X(JOURNAL_SEGMENT_PLAIN_BYTES, "tallyman_journal_segment_plain_bytes", "gauge",               \
       "Uncompressed size of sealed generations.")                                                 \

@@ -32,6 +32,14 @@
     X(INDEX_MEMORY_BYTES, index_memory_bytes, BYTES, "256MiB", UINT64_C(16777216),                 \
       UINT64_C(1099511627776), "index-memory-bytes", "TALLYMAN_INDEX_MEMORY_BYTES",                \
       "memory for the batch index's filters and unwritten keys")                                   \
+    X(STORE, store, TEXT, "", 0, 2000, "store", "TALLYMAN_STORE",                                  \
+      "postgres:// URL of a cluster that replicates the history; turns capture and uploads off")   \
+    X(STORE_PASSWORD_FILE, store_password_file, TEXT, "", 0, 4000, "store-password-file",          \
+      "TALLYMAN_STORE_PASSWORD_FILE", "file with the PostgreSQL password for store")               \
+    X(INSTANCE, instance, TEXT, "", 0, 63, "instance", "TALLYMAN_INSTANCE",                        \
+      "name of the history in store; the same on all of its nodes")                                \
+    X(TAKEOVER_MS, takeover_ms, MS, "10s", 200, 3600000, "takeover-ms", "TALLYMAN_TAKEOVER_MS",    \
+      "time without a heartbeat after which a standby takes over")                                 \
     X(CONNECTIONS_MAX, connections_max, UINT, "1024", 1, 1000000, "connections-max",               \
       "TALLYMAN_CONNECTIONS_MAX", "maximum open client connections; further ones get 503")         \
     X(BODY_BUDGET_BYTES, body_budget_bytes, BYTES, "256MiB", UINT64_C(1048576),                    \
