@@ -48,6 +48,7 @@ static const char *const lines[] = {
     "query-table verify",
 
     "Analytics events:",
+    "import --project shop export/*.jsonl.gz",
     "rejected --project shop",
     "rejected clear shop",
     "quarantine list shop",

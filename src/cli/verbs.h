@@ -11,6 +11,7 @@
     X(deliver, "Deliver accepted files to their destinations")                \
     X(relay, "Make the HTTP requests of pipelines (started by serve)")        \
     X(pipeline, "Manage pipelines; `pipeline keygen FILE` creates their key") \
+    X(import, "Import events from PostHog, Segment or Tallyman exports")      \
     X(append, "Append events from a file and print the receipts")             \
     X(replay, "Print stored events in journal order")                         \
     X(follow, "Print events as they are committed")                           \

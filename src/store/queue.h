@@ -45,6 +45,9 @@ struct queue_receipt {
  * budget is looked at. Unless the UUID is newly made, call receipts_need_lookup first. */
 int queue_put(struct store *s, const struct queue_event *ev, struct queue_receipt *out,
               struct err *e) MUST_CHECK;
+/* ERR_QUEUE_FULL if the project or the instance has used more than half of a limit. Bulk loads
+ * call it first, to leave space for live events. */
+int queue_check_half_empty(struct store *s, int64_t project, struct err *e) MUST_CHECK;
 
 /* A bad event of a batch that was otherwise taken. Kept (with its text) up to
  * QUEUE_REJECTED_MAX entries and QUEUE_REJECTED_BYTES_MAX a project, past that only counted. */

@@ -87,6 +87,26 @@ int queue_put(struct store *s, const struct queue_event *ev, struct queue_receip
     return 0;
 }
 
+int queue_check_half_empty(struct store *s, int64_t project, struct err *e)
+{
+    const struct account *a = &s->account;
+    const struct store_options *o = &s->options;
+    struct account_project *p;
+    int r = live_account(s, project, &p, e);
+
+    if (r < 0) {
+        return r;
+    }
+    if ((uint64_t)p->events > o->project_events_max / 2 ||
+        (uint64_t)p->bytes > o->project_bytes_max / 2 ||
+        (uint64_t)(a->committed.pending_events + a->turn.pending_events) >
+            o->queue_events_max / 2 ||
+        (uint64_t)(a->committed.pending_bytes + a->turn.pending_bytes) > o->queue_bytes_max / 2) {
+        return err_set(e, ERR_QUEUE_FULL, "the queue is more than half full");
+    }
+    return 0;
+}
+
 int queue_put_rejected(struct store *s, const struct queue_rejected *rej, struct err *e)
 {
     struct sqlite3_stmt *st = s->st[ST_REJECTED_ADD];

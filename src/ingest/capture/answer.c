@@ -96,6 +96,11 @@ static void refuse(const struct capture_batch *b, int code, const struct err *e)
     struct buf extra = {.ptr = index, .cap = sizeof index, .limit = sizeof index};
     switch (code) {
     case ERR_QUEUE_FULL:
+        if (b->import) { /* being paced is normal, so it must not raise an alert */
+            http_add_header(b->req, "Retry-After", SLICE(WAIT_BUSY));
+            http_answer_error(b->req, code, text, (struct slice){0});
+            return;
+        }
         note_full(b, text);
         text = "the queue is full; nothing was stored";
         break;
@@ -159,7 +164,7 @@ static void put_rejected(const struct capture_batch *b, struct buf *out)
 {
     size_t named = 0;
     buf_put_cstr(out, ",\"errors\":[");
-    for (size_t i = 0; i < b->count && named < NAMED_MAX; i++) {
+    for (size_t i = 0; i < b->count && (b->import || named < NAMED_MAX); i++) {
         const struct capture_event *ev = &b->event[i];
         if (ev->outcome == CAPTURE_STORED) {
             continue;
@@ -179,7 +184,7 @@ static void put_counts(const struct capture_batch *b, const char *head, struct b
 {
     struct tally t = count(b);
     buf_put_cstr(out, head);
-    if (t.duplicates != 0 || t.rejected != 0 || b->count == 0) {
+    if (t.duplicates != 0 || t.rejected != 0 || b->count == 0 || b->import) {
         buf_put_cstr(out, ",\"accepted\":");
         buf_put_u64(out, t.accepted);
         buf_put_cstr(out, ",\"duplicates\":");
@@ -235,7 +240,7 @@ static void put_receipts(const struct capture_batch *b, struct buf *out)
 
 static void put_success(const struct capture_batch *b, struct buf *out)
 {
-    switch (b->dialect) {
+    switch (b->import ? CAPTURE_POSTHOG : b->dialect) {
     case CAPTURE_POSTHOG_V1:
         put_results(b, out);
         return;

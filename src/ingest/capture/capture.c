@@ -48,6 +48,7 @@
     X("/v1/g", WRITE, SEGMENT, SEGMENT, "group", segment_parse, true)               \
     X("/v1/alias", WRITE, SEGMENT, SEGMENT, "alias", segment_parse, true)           \
     X("/v1/a", WRITE, SEGMENT, SEGMENT, "alias", segment_parse, true)               \
+    X("/api/v1/projects/*/import", WRITE, NATIVE, PLAIN, "", import_parse, false)   \
     X("/api/v1/projects/*/events", WRITE, NATIVE, PLAIN, "", native_parse, true)
 
 /* X(path, methods, shape, function) */

@@ -110,13 +110,15 @@ static int put_rejected(struct capture_batch *b, struct store *s, const struct c
                                .door = capture_protocol_name(b->dialect),
                                .reason = slice_cstr(ev->reason),
                                .text = ev->ev.text};
-    return queue_put_rejected(s, &r, e);
+    /* An import reports its invalid lines, and must not crowd out those of SDKs. */
+    return b->import ? 0 : queue_put_rejected(s, &r, e);
 }
 
 static int run(struct store_job *job, struct store *s, struct err *e)
 {
     struct capture_batch *b = (struct capture_batch *)job;
-    int r = capture_plan_lookup(b, s, e);
+    int r = b->import ? queue_check_half_empty(s, b->project->id, e) : 0;
+    r = r != 0 ? r : capture_plan_lookup(b, s, e);
     if (r == 0 && b->lookups == 0 && b->before_store != NULL) {
         r = b->before_store(b, s, e);
     }

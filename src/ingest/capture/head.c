@@ -217,7 +217,9 @@ static bool parse_ms(struct slice s, int64_t *ms)
 static void take_pair(struct capture_batch *b, struct slice name, struct slice value)
 {
     int64_t ms;
-    if (b->dialect == CAPTURE_SEGMENT) {
+    if (b->import) {
+        b->source = slice_eq(name, SLICE("source")) ? value : b->source;
+    } else if (b->dialect == CAPTURE_SEGMENT) {
         /* A beacon cannot set headers. A key in the body replaces this one. */
         b->token = slice_eq(name, SLICE("writeKey")) ? value : b->token;
     } else if (slice_eq(name, SLICE("data"))) {
@@ -329,6 +331,18 @@ static int read_key(struct capture_batch *b, struct err *e)
     }
 }
 
+/* The source is part of an event's identity, so it must not change with the caller's key. */
+static int read_import_source(struct capture_batch *b, struct err *e)
+{
+    b->source = SLICE("import");
+    int r = read_query(b, e);
+    if (r == 0 && !control_is_key_name(b->source)) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "source must be 1 to 64 characters of A-Z a-z 0-9 _ . -");
+    }
+    return r;
+}
+
 int capture_read_head(struct capture_batch *b, struct err *e)
 {
     int r = read_key(b, e);
@@ -341,7 +355,7 @@ int capture_read_head(struct capture_batch *b, struct err *e)
     if (r == 0 && (b->dialect == CAPTURE_POSTHOG || b->dialect == CAPTURE_SEGMENT)) {
         r = read_query(b, e);
     }
-    return r;
+    return r == 0 && b->import ? read_import_source(b, e) : r;
 }
 
 /* A 403 is listed in the credential's own project, so that nobody can fill another project's list.
@@ -357,10 +371,14 @@ static const struct project *project_of_forbidden(const struct capture *c, struc
 }
 
 static void record_without_body(struct capture *c, struct http_request *req,
-                                enum capture_dialect dialect, const struct err *why)
+                                const struct capture_kind *kind, const struct err *why)
 {
-    struct capture_batch b = {
-        .c = c, .req = req, .dialect = dialect, .received_ms = (int64_t)os_clock_real_ms()};
+    enum capture_dialect dialect = kind->dialect;
+    struct capture_batch b = {.c = c,
+                              .req = req,
+                              .dialect = dialect,
+                              .import = kind->parse == import_parse,
+                              .received_ms = (int64_t)os_clock_real_ms()};
     b.code = capture_read_head(&b, &b.e); /* finds the key even if another header is wrong */
     if (dialect == CAPTURE_NATIVE && err_status(why->code) == 403) {
         b.project = project_of_forbidden(c, req);
@@ -384,7 +402,7 @@ void capture_record_overflow(struct capture *c, struct http_request *req,
     if (c->store != NULL) {
         (void)err_set(&e, ERR_BODY_TOO_LARGE, "the chunked body has more than %llu bytes",
                       (unsigned long long)body_limit(c, kind));
-        record_without_body(c, req, kind->dialect, &e);
+        record_without_body(c, req, kind, &e);
     }
 }
 
@@ -400,13 +418,13 @@ void capture_check_head(struct capture *c, struct http_request *req,
                 : check(c, req, kind->dialect, &e);
     if (r != 0) {
         if (c->store != NULL) {
-            record_without_body(c, req, kind->dialect, &e);
+            record_without_body(c, req, kind, &e);
         }
         capture_refuse(req, kind->dialect, r, e.text, (struct slice){0});
     } else if (one_header(req, "content-length", &v) && json_u64(v, &length) && length > limit) {
         /* The HTTP server responds with 413 next. */
         (void)err_set(&e, ERR_BODY_TOO_LARGE, "the body has %llu bytes, more than %llu",
                       (unsigned long long)length, (unsigned long long)limit);
-        record_without_body(c, req, kind->dialect, &e);
+        record_without_body(c, req, kind, &e);
     }
 }

@@ -66,6 +66,7 @@ struct capture_batch {
                                  PostHog-Request-Timestamp; 0: none */
     bool retried;            /* Segment: X-Retry-Count is above 0 */
     bool historical;         /* PostHog: the batch says historical_migration */
+    bool import;             /* the body is JSON Lines, for import_parse */
     bool beacon;             /* v0: 204 without a body */
     bool single;             /* the request is one event, not a batch: a bad one is a 400 */
     bool has_bad_index;      /* native: the answer's "index", of the event that is refused */
@@ -91,6 +92,13 @@ struct capture_batch {
  * thread. */
 typedef int capture_parse_fn(struct capture_batch *b, struct slice json, struct err *e);
 capture_parse_fn posthog_parse, posthog_v1_parse, segment_parse, native_parse;
+/* The same for unchecked JSON Lines. It also reads the project. */
+capture_parse_fn import_parse;
+/* These fill q from the object in q->text. They return NULL or why the event is invalid, and clear
+ * *memory if an allocation fails. */
+const char *posthog_read_exported(struct capture_batch *b, struct queue_event *q, bool *memory);
+const char *segment_read_exported(struct capture_batch *b, struct queue_event *q, bool *memory);
+bool native_is_type(struct slice type);
 
 /* What a route is for. */
 struct capture_kind {

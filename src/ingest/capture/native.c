@@ -61,6 +61,16 @@ static const struct slice types[] = {
     {"page", 4},   {"screen", 6},  {"group", 5}, {"alias", 5},
 };
 
+bool native_is_type(struct slice type)
+{
+    for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
+        if (slice_eq(type, types[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* One event being read. */
 struct reading {
     struct capture_batch *b;
@@ -171,11 +181,9 @@ static int take_type(struct reading *g)
     if (type.len == 0) {
         return 0;
     }
-    for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
-        if (slice_eq(type, types[i])) {
-            g->q->type = types[i];
-            return 0;
-        }
+    if (native_is_type(type)) {
+        g->q->type = type;
+        return 0;
     }
     return refuse(g, "type",
                   "must be native, capture, track, identify, page, screen, group or alias");

@@ -60,7 +60,8 @@ static void decode_and_parse(void *ctx)
     b->code = decode_body(&b->how, &b->decoded, &b->e);
     if (b->code == 0) {
         arena_init(&b->arena, b->decoded.json.len * ARENA_GROWTH + ARENA_SLACK);
-        b->code = check_json(b, &json);
+        json = b->decoded.json;
+        b->code = b->import ? 0 : check_json(b, &json);
     }
     if (b->code == ERR_JSON_DEPTH) {
         b->code = ERR_INVALID_JSON;
@@ -136,6 +137,7 @@ void capture_start(struct capture *c, struct http_request *req, const struct cap
     b->dialect = kind->dialect;
     b->call = slice_cstr(kind->call);
     b->parse = kind->parse;
+    b->import = kind->parse == import_parse;
     b->received_ms = (int64_t)os_clock_real_ms();
     b->how = (struct decode_request){.mode = kind->mode,
                                      .body = http_body(req),

@@ -243,6 +243,17 @@ static int add_event(struct capture_batch *b, const struct batch_head *head, boo
     return 0;
 }
 
+const char *posthog_read_exported(struct capture_batch *b, struct queue_event *q, bool *memory)
+{
+    struct posthog_object o;
+    posthog_read(q->text, &o);
+    o.property[PROPERTY_COOKIELESS_MODE] = (struct slice){0}; /* the ID is already a hash */
+    const char *bad = take_fields(b, &o, q, memory);
+    *memory = *memory && posthog_columns(b, &o, q);
+    take_times(b, &(struct batch_head){0}, &o, q);
+    return bad;
+}
+
 /* ---- shapes ---- */
 
 static int add_events(struct capture_batch *b, const struct batch_head *head, bool has_key,

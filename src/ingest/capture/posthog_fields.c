@@ -14,8 +14,8 @@ static bool is_name(struct slice written, bool escapes, struct slice name)
     return escapes ? json_string_is(written, name) : slice_eq(written, name);
 }
 
-/* Fills values[i] for the i-th of n names. */
-static void take(struct slice object, const struct slice *names, size_t n, struct slice *values)
+void posthog_find_members(struct slice object, const struct slice *names, size_t n,
+                          struct slice *values)
 {
     struct json_iter it = json_iter_object(object);
     struct slice name;
@@ -41,17 +41,17 @@ static const struct slice option_names[OPTION_COUNT] = {POSTHOG_OPTIONS(X)};
 void posthog_read(struct slice object, struct posthog_object *out)
 {
     *out = (struct posthog_object){0};
-    take(object, member_names, MEMBER_COUNT, out->member);
+    posthog_find_members(object, member_names, MEMBER_COUNT, out->member);
     if (out->member[MEMBER_SENT_AT].len == 0) {
         out->member[MEMBER_SENT_AT] = out->member[MEMBER_SENT_AT_CAMEL];
     }
     struct slice properties = out->member[MEMBER_PROPERTIES];
     struct slice options = out->member[MEMBER_OPTIONS];
     if (properties.len > 0 && json_type_of(properties) == JSON_OBJECT) {
-        take(properties, property_names, PROPERTY_COUNT, out->property);
+        posthog_find_members(properties, property_names, PROPERTY_COUNT, out->property);
     }
     if (options.len > 0 && json_type_of(options) == JSON_OBJECT) {
-        take(options, option_names, OPTION_COUNT, out->option);
+        posthog_find_members(options, option_names, OPTION_COUNT, out->option);
     }
 }
 

@@ -70,6 +70,9 @@ struct posthog_object {
     struct slice option[OPTION_COUNT];     /* of `options` */
 };
 void posthog_read(struct slice object, struct posthog_object *out);
+/* Fills values[i] for the i-th of n names, by the same rules. */
+void posthog_find_members(struct slice object, const struct slice *names, size_t n,
+                          struct slice *values);
 
 struct posthog_clock {
     bool has_sent_at;

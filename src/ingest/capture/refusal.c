@@ -84,7 +84,7 @@ void capture_record_refusal(const struct capture_batch *b, int code, const char 
     const struct project *project = b->project;
     struct slice key = b->head_token.len > 0 ? b->head_token : b->token;
     unsigned status = (unsigned)err_status(code);
-    if (status < 400 || status >= 429 || b->c->store == NULL ||
+    if (b->import || status < 400 || status >= 429 || b->c->store == NULL ||
         waiting_bytes >= WAITING_BYTES_MAX ||
         (project == NULL && capture_key(b->c, key, &project) == NULL)) {
         return;

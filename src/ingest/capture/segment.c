@@ -234,6 +234,17 @@ static int add_event(struct capture_batch *b, struct outer *outer, struct slice 
     return 0;
 }
 
+const char *segment_read_exported(struct capture_batch *b, struct queue_event *q, bool *memory)
+{
+    static const struct outer none;
+    struct segment_object o;
+    segment_read(q->text, &o);
+    const char *bad = take_fields(b, &o, q, memory);
+    *memory = *memory && take_columns(b, &none, &o, q);
+    segment_times(b, &o, &none.o, q, memory);
+    return bad;
+}
+
 /* ---- the request ---- */
 
 static int take_key(struct capture_batch *b, struct slice value, struct err *e)

@@ -1,0 +1,250 @@
+/* Each batch is first sent by a thread of its own, so that reading, parsing and committing overlap.
+ * The caller's thread collects the responses in order and does all retrying and reporting. */
+#include "client/import.h"
+
+#include <inttypes.h>
+#include <pthread.h>
+#include <stdlib.h>
+
+#include "os/os.h"
+#include "term/output.h"
+#include "term/pause.h"
+#include "json/read.h"
+
+#define BATCHES     4
+#define BATCH_LINES 1000
+#define BATCH_BYTES (1u << 20)
+#define RETRY_MS    200
+#define NS_PER_S    UINT64_C(1000000000)
+#define NOTICE_NS   (30 * NS_PER_S)
+
+struct batch {
+    struct client *client;
+    struct buf text;
+    size_t count;
+    struct line {
+        const char *file;
+        uint64_t number;
+        size_t start, end; /* in text */
+    } line[BATCH_LINES];
+    pthread_t thread;
+    bool sent, threaded;
+    /* The latest attempt, with `size` lines from `first` on. */
+    size_t first, size;
+    struct client_request request;
+    struct client_answer response;
+    int result;
+    struct err error;
+};
+
+struct import {
+    const struct client_target *target;
+    struct import_totals *totals;
+    struct batch batch[BATCHES];
+    size_t filling;
+    bool connected; /* the server has responded before, so the address is right */
+    uint64_t failing_since_ns, next_notice_ns;
+};
+
+static void *attempt(void *ctx)
+{
+    struct batch *b = ctx;
+    size_t start = b->line[b->first].start;
+
+    b->request.body = slice_of(b->text.ptr + start, b->line[b->first + b->size - 1].end - start);
+    client_answer_free(&b->response);
+    b->result = client_do(b->client, &b->request, &b->response, &b->error);
+    return NULL;
+}
+
+static void join(struct batch *b)
+{
+    if (b->threaded) {
+        (void)pthread_join(b->thread, NULL);
+        b->threaded = false;
+    }
+}
+
+static void report_line(struct import *im, const struct line *line, const char *reason)
+{
+    output_error(im->target->verb, "%s:%" PRIu64 ": %s", line->file, line->number, reason);
+    im->totals->invalid++;
+}
+
+static bool read_number(struct slice object, const char *name, uint64_t *out)
+{
+    struct slice value;
+
+    return json_member(object, slice_cstr(name), &value) && json_u64(value, out);
+}
+
+/* False unless the response accounts for every line. */
+static bool count_response(struct import *im, const struct batch *b)
+{
+    struct slice body = buf_slice(&b->response.body), errors, item;
+    uint64_t accepted, duplicates, index, invalid = 0;
+    char reason[512];
+
+    if (!read_number(body, "accepted", &accepted) ||
+        !read_number(body, "duplicates", &duplicates)) {
+        return false;
+    }
+    struct json_iter it =
+        json_iter_array(json_member(body, SLICE("errors"), &errors) ? errors : SLICE("[]"));
+    for (; json_next_element(&it, &item); invalid++) {
+        if (!read_number(item, "index", &index) || index >= b->size ||
+            !json_member_text(item, SLICE("reason"), reason, sizeof reason)) {
+            return false;
+        }
+        report_line(im, &b->line[b->first + index], reason);
+    }
+    im->totals->imported += accepted;
+    im->totals->duplicates += duplicates;
+    return accepted + duplicates + invalid == b->size;
+}
+
+/* A full queue is waited for without a time limit. False: give up. */
+static bool wait_to_retry(struct import *im, const struct batch *b, unsigned status)
+{
+    bool full = b->result == 0 && client_answer_is(&b->response, status, "queue_full");
+    bool temporary = status == 0 ? im->connected : status == 429 || status >= 500;
+    uint64_t now_ns = os_clock_mono_ns();
+
+    if (im->failing_since_ns == 0) {
+        im->failing_since_ns = now_ns;
+    }
+    if (full) {
+        im->failing_since_ns = 0;
+    } else if (!temporary || now_ns - im->failing_since_ns >= im->target->retry_s * NS_PER_S) {
+        output_error(im->target->verb, "%s", b->error.text);
+        return false;
+    }
+    if (now_ns >= im->next_notice_ns) {
+        im->next_notice_ns = now_ns + NOTICE_NS;
+        output_error(im->target->verb, "waiting: %s",
+                     full ? "the queue must drain first; see `tallyman status`" : b->error.text);
+    }
+    pause_ms(RETRY_MS);
+    return true;
+}
+
+/* Chooses the lines of the next attempt. A refused range is halved, because it may be larger than
+ * the server's request limit or its whole queue. */
+static bool handle_response(struct import *im, struct batch *b)
+{
+    unsigned status = b->result == 0 ? b->response.status : 0;
+
+    im->connected |= status != 0;
+    if (status == 200 && !count_response(im, b)) {
+        output_error(im->target->verb, "%s sent an invalid response", client_where(b->client));
+        return false;
+    }
+    if (status != 0 && status != 200) {
+        b->error.code = client_refusal(b->client, &b->response, &b->error);
+    }
+    if (status == 413 && b->size == 1) {
+        report_line(im, &b->line[b->first], b->error.text);
+    } else if (status != 200) {
+        b->size = (b->size + 1) / 2;
+        return status == 413 || wait_to_retry(im, b, status);
+    }
+    im->failing_since_ns = 0;
+    b->first += b->size;
+    b->size = b->count - b->first < 2 * b->size ? b->count - b->first : 2 * b->size;
+    return true;
+}
+
+static bool complete(struct import *im, struct batch *b)
+{
+    join(b);
+    while (b->sent) {
+        if (!handle_response(im, b)) {
+            return false;
+        }
+        b->sent = b->first < b->count;
+        if (b->sent) {
+            attempt(b);
+        }
+    }
+    b->count = 0;
+    buf_clear(&b->text);
+    return true;
+}
+
+/* Sends the batch that was being filled, and frees the oldest one for filling. */
+static bool rotate(struct import *im)
+{
+    struct batch *b = &im->batch[im->filling];
+
+    if (b->count > 0) {
+        b->first = 0;
+        b->size = b->count;
+        b->sent = true;
+        b->threaded = pthread_create(&b->thread, NULL, attempt, b) == 0;
+        if (!b->threaded) {
+            attempt(b);
+        }
+    }
+    im->filling = (im->filling + 1) % BATCHES;
+    return complete(im, &im->batch[im->filling]);
+}
+
+bool import_add(struct import *im, const char *file, uint64_t number, struct slice text)
+{
+    struct batch *b = &im->batch[im->filling];
+    size_t start = b->text.len;
+
+    buf_put_slice(&b->text, text);
+    buf_put_char(&b->text, '\n');
+    if (b->text.failed) {
+        output_error(im->target->verb, "out of memory");
+        return false;
+    }
+    b->line[b->count++] = (struct line){file, number, start, b->text.len};
+    return (b->count < BATCH_LINES && b->text.len < BATCH_BYTES) || rotate(im);
+}
+
+bool import_finish(struct import *im)
+{
+    for (size_t i = 0; i < BATCHES; i++) {
+        if (!rotate(im)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+int import_open(struct import **out, const struct client_target *target,
+                const struct client_request *request, struct import_totals *totals, struct err *e)
+{
+    struct client_target without_retries = *target;
+    struct import *im = *out = calloc(1, sizeof *im);
+    int r = 0;
+
+    if (im == NULL) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory");
+    }
+    im->target = target;
+    im->totals = totals;
+    without_retries.retry_s = 0;
+    for (struct batch *b = im->batch; r == 0 && b < im->batch + BATCHES; b++) {
+        b->request = *request;
+        b->request.post = true;
+        r = b == im->batch ? client_open(&b->client, &without_retries, e)
+                           : client_copy(&b->client, im->batch[0].client, e);
+    }
+    return r;
+}
+
+void import_close(struct import *im)
+{
+    for (size_t i = BATCHES; im != NULL && i > 0; i--) {
+        struct batch *b = &im->batch[i - 1];
+
+        join(b);
+        client_close(b->client);
+        client_answer_free(&b->response);
+        buf_free(&b->text);
+    }
+    free(im);
+}
