@@ -7,6 +7,7 @@
 #include "api/api.h"
 #include "api/metrics_endpoint.h"
 #include "base/ensure.h"
+#include "cluster/node.h"
 
 static void healthz(void *ctx, struct http_request *req)
 {
@@ -63,6 +64,8 @@ static void readyz(void *ctx, struct http_request *req)
         not_ready(req, "indexing", "journal", detail);
     } else if (s.no_space) {
         not_ready(req, "no_space", "queue", s.cause);
+    } else if (m->node != NULL && !node_serving(m->node)) {
+        not_ready(req, node_role(m->node) == NODE_STANDBY ? "standby" : "cluster_unavailable", "journal", "");
     } else if (m->stopping) {
         not_ready(req, "stopping", NULL, "");
     } else {

@@ -32,6 +32,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "cluster/membership.h"
 #include "journal/cut.h"
 #include "os/os.h"
 #include "store/copy.h"
@@ -211,6 +212,9 @@ int backup_database(struct backup *b, const char *name, struct err *e)
 static int copy_key(struct backup *b, struct err *e)
 {
     int r = backup_take(b, BACKUP_HEAD_KEY, BACKUP_FRESH, BACKUP_ALL, e);
+    if (r == 0) { /* a node's restored directory belongs to the same instance */
+        r = backup_take(b, MEMBERSHIP_FILE, BACKUP_FRESH, BACKUP_ALL, e);
+    }
     return r == ERR_NOT_FOUND ? 0 : r;
 }
 

@@ -152,12 +152,23 @@ static void judge_sinks(const struct client *client, struct slice status)
     }
 }
 
+static bool cluster_unavailable(struct slice status)
+{
+    struct slice cluster;
+    struct slice state;
+    return json_member(status, SLICE("cluster"), &cluster) && json_member(cluster, SLICE("state"), &state) && slice_eq(state, SLICE("\"unavailable\""));
+}
+
 static int judge(const struct client *client, struct slice status)
 {
     int journal = judge_store(client, status, "journal");
     int queue = judge_store(client, status, "queue");
     judge_artifacts(client, status);
     judge_sinks(client, status);
+    if (cluster_unavailable(status)) {
+        output_error(VERB, "%s: PostgreSQL confirms no writes, so nothing is served", client_where(client));
+        return EXIT_FAILED;
+    }
     return journal != EXIT_DONE ? journal : queue;
 }
 

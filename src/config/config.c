@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "cluster/membership.h"
 #include "config/config_internal.h"
 #include "config/token.h"
 #include "engine/cold.h"
@@ -159,6 +160,18 @@ static int check_clickhouse(struct config *c, struct err *e)
     return 0;
 }
 
+static int check_store(struct config *c, struct err *e)
+{
+    int r = membership_check_settings(c->store, c->instance, e);
+    if (r != 0 || c->store_password_file[0] == '\0') {
+        return r;
+    }
+    if (c->store[0] == '\0') {
+        return err_set(e, ERR_USAGE, "store_password_file needs a store");
+    }
+    return password_from_file("store_password_file", c->store_password_file, &c->store_password, e);
+}
+
 static int check_proxies(const struct config *c, struct err *e)
 {
     struct http_networks networks;
@@ -193,6 +206,9 @@ static int check_together(struct config *c, struct err *e)
         r = outbound_check_proxy(c->outbound_proxy, e);
     }
     if (r == 0) {
+        r = check_store(c, e);
+    }
+    if (r == 0) {
         r = check_proxies(c, e);
     }
     if (r == 0) {
@@ -220,6 +236,7 @@ int config_load(struct config *c, const char *const flags[CONFIG_KEY_COUNT], con
                 struct err *e)
 {
     *c = (struct config){0};
+    buf_init(&c->store_password, TOKEN_MAX);
     buf_init(&c->token, TOKEN_MAX);
     buf_init(&c->clickhouse_password, TOKEN_MAX);
     int r = 0;
@@ -254,6 +271,7 @@ void config_free(struct config *c)
     CONFIG_KEYS(X)
 #undef X
     token_forget(&c->token);
+    token_forget(&c->store_password);
     token_forget(&c->clickhouse_password);
     *c = (struct config){0};
 }

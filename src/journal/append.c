@@ -148,7 +148,7 @@ static void drop_group(struct journal *j)
     j->group_events = 0;
 }
 
-static int staged_reserve(struct journal *j)
+int journal_reserve_key(struct journal *j)
 {
     if (j->staged_count < j->staged_cap) {
         return 0;
@@ -173,7 +173,7 @@ static int stage(struct journal *j, const struct journal_batch *b, const uint8_t
                             .bytes = (uint32_t)bytes,
                             .events = b->count};
     memcpy(key.fingerprint, fingerprint, 16);
-    if (staged_reserve(j) != 0 || !buf_reserve(&j->group, bytes)) {
+    if (journal_reserve_key(j) != 0 || !buf_reserve(&j->group, bytes)) {
         j->group.failed = false; /* nothing was cut off: what is staged stays, and more may come */
         return err_set(e, ERR_NO_MEMORY, "not enough memory to stage a batch of %u events",
                        b->count);
@@ -202,6 +202,9 @@ static int stage(struct journal *j, const struct journal_batch *b, const uint8_t
         return err_set(e, ERR_WRITER_POISONED, "out of memory while a group was staged");
     }
     j->staged[j->staged_count++] = key;
+    if (start == 0) {
+        j->group_first_id = r->first_id;
+    }
     j->group_last_id = r->last_id;
     r->outcome = JOURNAL_COMMITTED;
     r->events = b->count;
@@ -209,8 +212,7 @@ static int stage(struct journal *j, const struct journal_batch *b, const uint8_t
     return 0;
 }
 
-/* Makes sure that the batch fits behind what is staged. */
-static int make_room(struct journal *j, uint64_t bytes, uint32_t events, struct err *e)
+int journal_make_room(struct journal *j, uint64_t bytes, uint32_t events, struct err *e)
 {
     struct generation *tail = journal_tail(j);
     if (j->group_events > 0 && (j->group.len + bytes > j->options.group_bytes ||
@@ -298,6 +300,7 @@ int journal_append(struct journal *j, const struct journal_batch *b, struct jour
 int journal_stage(struct journal *j, const struct journal_batch *b, const uint8_t fingerprint[16],
                   struct journal_result *r, struct err *e)
 {
+    ensure(!j->frozen);
     char digest_hex[SHA256_HEX_LEN];
     hex_encode(digest_hex, b->digest, SHA256_LEN);
     struct line l = stage_template(j, b, digest_hex);
@@ -305,7 +308,7 @@ int journal_stage(struct journal *j, const struct journal_batch *b, const uint8_
     if (bytes > SCAN_BATCH_BYTES_MAX) { /* recovery could not prove it */
         return err_set(e, ERR_BODY_TOO_LARGE, "the batch's lines are too large");
     }
-    int code = make_room(j, bytes, b->count, e);
+    int code = journal_make_room(j, bytes, b->count, e);
     if (code == 0) {
         struct generation *tail = journal_tail(j);
         code = tail_sums_reserve(tail->sums, tail->bytes + j->group.len + bytes, e);
@@ -360,9 +363,7 @@ static void publish(struct journal *j)
     tail_sums_add(tail->sums, buf_slice(&j->group));
     pthread_mutex_lock(&j->lock);
     if (tail->events == 0) {
-        struct event_id_parts p = event_id_split(&j->group_last_id);
-        p.index = 0;
-        tail->first_id = event_id_make(p);
+        tail->first_id = j->group_first_id;
     }
     tail->last_id = j->group_last_id;
     tail->bytes += j->group.len;
@@ -408,6 +409,8 @@ bool journal_pending(const struct journal *j)
 
 int journal_commit(struct journal *j, struct err *e)
 {
+    bool can_undo = !j->frozen;
+    j->frozen = false;
     if (j->poisoned) {
         drop_group(j);
         return err_set(e, ERR_WRITER_POISONED, "%s", j->cause);
@@ -421,7 +424,7 @@ int journal_commit(struct journal *j, struct err *e)
     ensure(tail->bytes + j->group.len < j->tail_capacity);
     size_t written = 0;
     int r = os_pwrite_all(tail->fd, j->group.ptr, j->group.len, tail->bytes, &written);
-    if (r == -ENOSPC || r == -EDQUOT) {
+    if (can_undo && (r == -ENOSPC || r == -EDQUOT)) {
         return undo_write(j, tail->fd, tail->bytes, written, e);
     }
     if (r < 0) {

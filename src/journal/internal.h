@@ -117,7 +117,8 @@ struct journal {
     uint32_t staged_count, staged_cap;
     uint64_t group_number, group_ms;
     char group_observed_at[32];
-    struct uuid group_last_id;
+    struct uuid group_first_id, group_last_id;
+    bool frozen; /* lent by journal_freeze */
     uint8_t group_head[SHA256_LEN];
     struct buf scratch;
     struct buf lookup; /* stored lines that are compared with a key */
@@ -214,6 +215,9 @@ int journal_lookup(struct journal *j, const struct journal_batch *b, const uint8
 /* append.c: whether a key can be told from a new one, and one more be remembered; else
  * ERR_NOT_READY. */
 int journal_keys_ready(struct journal *j, struct err *e) MUST_CHECK;
+/* append.c: makes sure that a batch fits behind what is staged, and that `staged` can take its key. */
+int journal_make_room(struct journal *j, uint64_t bytes, uint32_t events, struct err *e) MUST_CHECK;
+int journal_reserve_key(struct journal *j) MUST_CHECK;
 /* Lets go of what lookups hold. */
 void journal_lookup_rest(struct journal *j);
 /* append.c: stages a batch that is decided: its key is new, and nothing is against it. *r is then

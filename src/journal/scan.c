@@ -94,6 +94,10 @@ static int window_more(struct scan *s, struct err *e)
     if (!buf_reserve(&s->window, (size_t)want)) {
         return err_set_at(e, ERR_NO_MEMORY, s->offset, "out of memory for a batch");
     }
+    if (s->memory != NULL) {
+        buf_put(&s->window, s->memory + at, (size_t)want);
+        return 1;
+    }
     int64_t n = bytes_read(&s->bytes, s->window.ptr + s->window.len, (size_t)want, at, e);
     if (n == ERR_CORRUPT) {
         return fault(s, e, SCAN_FAULT_FRAMING, "checksum mismatch");

@@ -22,6 +22,7 @@
 #include "backup/data_loss.h"
 #include "base/ensure.h"
 #include "base/log.h"
+#include "cluster/membership.h"
 #include "console/console.h"
 #include "http/http.h"
 #include "ingest/capture/capture.h"
@@ -32,6 +33,7 @@
 #include "os/owner.h"
 #include "server/project_cleanup.h"
 #include "server/serve_artifacts.h"
+#include "server/serve_cluster.h"
 #include "server/serve_delivery.h"
 #include "server/serve_head.h"
 #include "server/serve_pipelines.h"
@@ -172,7 +174,7 @@ static void block_signals(void)
     ensure(r == 0);
 }
 
-static struct http_limits limits_of(const struct config *c)
+struct http_limits serve_limits(const struct config *c)
 {
     struct http_limits l = http_limits_default;
     l.connections_max = (unsigned)c->connections_max;
@@ -227,7 +229,7 @@ static int make_server(struct serve *sv, const struct config *c, struct err *e)
     if (r != 0) {
         return r;
     }
-    struct http_config hc = {.limits = limits_of(c),
+    struct http_config hc = {.limits = serve_limits(c),
                              .token = buf_slice(&c->token),
                              .socket_requires_token = c->socket_requires_token,
                              .routes = sv->routes,
@@ -242,18 +244,18 @@ static int make_server(struct serve *sv, const struct config *c, struct err *e)
     return sv->server == NULL ? e->code : 0;
 }
 
-static int listen_all(struct serve *sv, const struct config *c, struct err *e)
+int serve_listen(struct http_server *server, const struct config *c, struct err *e)
 {
     char path[4200];
     (void)snprintf(path, sizeof path, "%s/tallyman.sock", c->data);
-    int r = http_listen_unix(sv->server, path, e);
+    int r = http_listen_unix(server, path, e);
     if (r != 0) {
         return r;
     }
     log_line(LOG_INFO, "serve", "listening on %s", path);
     if (c->listen[0] != '\0') {
         unsigned port = 0;
-        r = http_listen_tcp(sv->server, c->listen, &port, e);
+        r = http_listen_tcp(server, c->listen, &port, e);
         if (r == 0) {
             log_line(LOG_INFO, "serve", "listening on %s (port %u)", c->listen, port);
             origin_set(c->public_url, c->listen, port);
@@ -262,21 +264,21 @@ static int listen_all(struct serve *sv, const struct config *c, struct err *e)
     return r;
 }
 
-static int open_journal(struct serve *sv, const struct config *c, struct err *e)
+int serve_open_journal(const struct config *c, bool threads, struct journal **out, struct err *e)
 {
     struct journal_options options = {
         .generation_bytes = c->generation_bytes,
         .group_bytes = c->group_bytes,
         .index_memory = c->index_memory_bytes,
         .seal_after_generations = (uint32_t)c->seal_after_generations,
-        .threads = true,
+        .threads = threads,
     };
     struct journal_status st;
-    int r = journal_open(c->data, &options, &sv->journal, e);
+    int r = journal_open(c->data, &options, out, e);
     if (r != 0) {
         return r;
     }
-    journal_get_status(sv->journal, &st);
+    journal_get_status(*out, &st);
     log_line(LOG_INFO, "serve", "tallyman %s+%s: %llu events in %u generations", version_number(),
              version_revision(), (unsigned long long)st.frontier.events, st.generations);
     return 0;
@@ -377,20 +379,25 @@ static uint32_t followers_max(const struct config *c)
     return (uint32_t)(c->connections_max - c->connections_max / 8);
 }
 
-static int make_doors(struct serve *sv, const struct config *c, struct err *e)
+struct history *serve_new_history(const struct config *c, struct journal *journal, const struct ed25519_key *key)
 {
     struct history_options ho = {.replay_default_limit = (uint32_t)c->replay_default_limit,
                                  .replay_max_limit = (uint32_t)c->replay_max_limit,
                                  .replays_max = REPLAYS_MAX,
-                                 .head_key = sv->head.key,
+                                 .head_key = key,
                                  .followers_max = followers_max(c)};
+    return history_new(journal, &ho);
+}
+
+static int make_doors(struct serve *sv, const struct config *c, struct err *e)
+{
     struct capture_options co = {.request_bytes_max = c->capture_request_bytes_max,
                                  .decoded_bytes_max = c->capture_decoded_bytes_max,
                                  .single_bytes_max = c->capture_single_bytes_max,
                                  .event_bytes_max = c->capture_event_bytes_max,
                                  .batch_events_max = (uint32_t)c->capture_batch_events_max};
     fill_manage(sv, c);
-    sv->history = history_new(sv->journal, &ho);
+    sv->history = serve_new_history(c, sv->journal, sv->head.key);
     sv->capture = capture_new(sv->store, &co, on_committed, sv);
     if (sv->history == NULL || sv->capture == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the endpoints");
@@ -414,7 +421,7 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
         r = make_server(sv, c, e);
     }
     if (r == 0) {
-        r = listen_all(sv, c, e);
+        r = serve_listen(sv->server, c, e);
     }
     if (r == 0) {
         r = oauth_start(&(struct oauth_options){c->oauth_issuer, c->oauth_jwks_url,
@@ -487,6 +494,9 @@ static int serve(struct serve *sv, const struct config *c, struct err *e)
     struct err closing = {0};
     int r = restore_check(c->data, e);
     if (r == 0) {
+        r = membership_check(c->data, "", e);
+    }
+    if (r == 0) {
         r = data_loss_check_start(c->data, e);
     }
     if (r == 0) {
@@ -494,7 +504,7 @@ static int serve(struct serve *sv, const struct config *c, struct err *e)
         r = serve_sandbox(c, &sv->spawner, &sv->sandbox, e);
     }
     if (r == 0) {
-        r = open_journal(sv, c, e);
+        r = serve_open_journal(c, true, &sv->journal, e);
     }
     if (r != 0) {
         return r;
@@ -527,7 +537,7 @@ int serve_run(const struct config *c, struct err *e)
     spawner_init(&sv.spawner); /* also for a start that ends before the sandbox */
     log_set_level(c->log_level);
     block_signals();
-    int r = serve(&sv, c, e);
+    int r = c->store[0] != '\0' ? serve_cluster(c, e) : serve(&sv, c, e);
     spawner_stop(&sv.spawner);
     return r;
 }

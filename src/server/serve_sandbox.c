@@ -13,6 +13,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "cluster/pg.h"
 #include "net/net.h"
 #include "net/outbound.h"
 #include "os/os.h"
@@ -70,6 +71,17 @@ static void fill(struct sandbox *s, const struct config *c, char parent[PATH_BYT
     }
     if (c->outbound_proxy[0] != '\0') {
         s->connect[s->connects++] = net_url_port(c->outbound_proxy);
+    }
+}
+
+void serve_sandbox_cluster(const struct config *c, struct sandbox_state *state)
+{
+    struct sandbox s = {.name = "serve", .inet = true};
+    char parent[PATH_BYTES];
+
+    if (c->sandbox) {
+        fill(&s, c, parent);
+        pg_enter_sandbox(c->store, &s, state);
     }
 }
 

@@ -100,6 +100,10 @@ void history_answer_failure(struct http_request *req, int code)
                           "the outcome is not known; send the same batch again after a restart",
                           (struct slice){0});
         return;
+    case ERR_CLUSTER_UNAVAILABLE:
+        http_add_header(req, "Retry-After", SLICE("1"));
+        http_answer_error(req, code, "no replica has confirmed the write; send the same batch again", (struct slice){0});
+        return;
     case ERR_BODY_TOO_LARGE:
         http_answer_error(req, ERR_BODY_TOO_LARGE, "the batch is too large", (struct slice){0});
         return;
@@ -222,6 +226,15 @@ void history_start_read(struct history *h, const struct read *r)
         r->refuse(r->ctx, r->req);
         return;
     }
+    if (STAILQ_EMPTY(&h->deferred)) {
+        history_queue_read(h, r);
+    } else {
+        replicate_defer_read(h, r);
+    }
+}
+
+void history_queue_read(struct history *h, const struct read *r)
+{
     if (h->waiting_count == 0) {
         run_read(r);
         return;
@@ -230,11 +243,10 @@ void history_start_read(struct history *h, const struct read *r)
     h->reads[h->reads_count++] = *r;
 }
 
-static void commit(struct history *h)
+void history_release(struct history *h, int code)
 {
-    struct err e = {0};
-    release(h, journal_commit(h->journal, &e));
-    if (e.code == ERR_WRITER_POISONED) {
+    release(h, code);
+    if (code == ERR_WRITER_POISONED) {
         followers_tick(h);
     }
     for (uint32_t i = 0; i < h->reads_count; i++) {
@@ -243,10 +255,18 @@ static void commit(struct history *h)
     h->reads_count = 0;
 }
 
+void history_commit(struct history *h)
+{
+    struct err e = {0};
+    history_release(h, journal_commit(h->journal, &e));
+}
+
 void history_turn(struct history *h)
 {
-    if (h->waiting_count > 0) {
-        commit(h);
+    if (h->node != NULL) {
+        replicate_turn(h);
+    } else if (h->waiting_count > 0) {
+        history_commit(h);
     }
     followers_turn(h);
 }
@@ -306,20 +326,18 @@ static int decide(struct history *h, const struct journal_batch *b, struct slice
                      : journal_retire(h->journal, retired, result, e);
 }
 
-void history_stage(struct history *h, struct http_request *req, const struct journal_batch *b,
+bool history_try_stage(struct history *h, struct http_request *req, const struct journal_batch *b,
                    struct slice retired)
 {
     struct err e = {0};
     struct journal_result result;
     if (!waiting_reserve(h)) {
         history_answer_failure(req, ERR_NO_MEMORY);
-        return;
+        return true;
     }
     int r = decide(h, b, retired, &result, &e);
     if (r == ERR_GROUP_FULL) {
-        commit(h);
-        r = decide(h, b, retired, &result, &e);
-        ensure(r != ERR_GROUP_FULL);
+        return false;
     }
     bool receipt = result.outcome == JOURNAL_COMMITTED || result.outcome == JOURNAL_DUPLICATE;
     if (r == 0 && !receipt && !remember_names(req, b, retired)) {
@@ -327,16 +345,29 @@ void history_stage(struct history *h, struct http_request *req, const struct jou
     }
     if (r == ERR_NOT_READY) {
         answer_not_ready(h, req);
-        return;
+        return true;
     }
     if (r != 0) {
         if (r != ERR_NO_SPACE && r != ERR_WRITER_POISONED) {
             log_line(LOG_ERROR, "history", "append failed: %s", e.text);
         }
         history_answer_failure(req, r);
-        return;
+        return true;
     }
     h->waiting[h->waiting_count++] = (struct waiting){req, result};
+    return true;
+}
+
+void history_stage(struct history *h, struct http_request *req, const struct journal_batch *b,
+                   struct slice retired)
+{
+    if (h->node != NULL) {
+        replicate_write(h, req, b, retired);
+    } else if (!history_try_stage(h, req, b, retired)) {
+        history_commit(h);
+        bool staged = history_try_stage(h, req, b, retired);
+        ensure(staged);
+    }
 }
 
 /* ---- bodies ---- */

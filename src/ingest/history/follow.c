@@ -97,7 +97,7 @@ static bool at_end(const struct follower *f)
 
 static bool has_news(struct follower *f, uint64_t now, uint32_t *cost)
 {
-    return atomic_load(&f->h->stopping) || f->h->followers.poisoned || !pass_over(f, cost) ||
+    return atomic_load(&f->h->stopping) || f->h->suspended || f->h->followers.poisoned || !pass_over(f, cost) ||
            !at_end(f) || move_is_due(f, now) || comment_is_due(f, now);
 }
 
@@ -226,7 +226,7 @@ static enum http_next follow_next(void *ctx, struct buf *out)
     if (f->reader != NULL || f->behind) {
         return HTTP_NEXT_READ; /* also when the server stops: a record may be open */
     }
-    if (atomic_load(&f->h->stopping)) {
+    if (atomic_load(&f->h->stopping) || f->h->suspended) {
         return put_end(f, out, "shutdown");
     }
     return f->live ? next_live(f, out) : HTTP_NEXT_READ;

@@ -18,6 +18,7 @@ struct history *history_new(struct journal *j, const struct history_options *opt
     h->options = *options;
     h->parse = parse_new();
     h->reads = calloc(options->replays_max, sizeof *h->reads);
+    STAILQ_INIT(&h->deferred);
     followers_init(h);
     if (h->parse == NULL || h->reads == NULL) {
         history_free(h);
@@ -30,6 +31,11 @@ void history_set_head_key(struct history *h, const struct ed25519_key *key)
 {
     ensure(h->options.head_key == NULL);
     h->options.head_key = key;
+}
+
+void history_set_node(struct history *h, struct node *node)
+{
+    h->node = node;
 }
 
 void history_free(struct history *h)

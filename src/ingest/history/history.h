@@ -22,6 +22,7 @@
 
 struct ed25519_key;
 struct history;
+struct node;
 
 struct history_options {
     uint32_t replay_default_limit, replay_max_limit;
@@ -35,6 +36,10 @@ struct history_options {
 struct history *history_new(struct journal *j, const struct history_options *options);
 /* The key that heads are signed with, when it was not there at first. */
 void history_set_head_key(struct history *h, const struct ed25519_key *key);
+/* From now on, each group is replicated through the node before it is committed. */
+void history_set_node(struct history *h, struct node *node);
+/* Fails the requests that wait for the node. Their group may still be committed. */
+void history_abandon(struct history *h);
 /* After the HTTP server is gone. */
 void history_free(struct history *h);
 /* Fills HISTORY_ROUTES routes. */

@@ -3,6 +3,7 @@
 #define INGEST_HISTORY_INTERNAL_H
 
 #include <stdatomic.h>
+#include <sys/queue.h>
 
 #include "base/buf.h"
 #include "http/http.h"
@@ -54,6 +55,10 @@ struct history {
     uint32_t replays; /* and pages of streams: under way */
     _Atomic bool stopping;
     struct followers followers;
+    struct node *node; /* NULL without a store */
+    bool frozen; /* the staged group waits for the node */
+    bool suspended; /* the node may not serve */
+    STAILQ_HEAD(, deferred) deferred; /* behind the frozen group */
 };
 
 /* Up to this a body is parsed on the loop; the canonical form is at most GROWTH times the body: a
@@ -89,6 +94,18 @@ void history_append_request(void *ctx, struct http_request *req);
 /* Runs a read's work on a worker once nothing is staged any more, or refuses it when too many are
  * under way. */
 void history_start_read(struct history *h, const struct read *r);
+/* The same for a read that was admitted. */
+void history_queue_read(struct history *h, const struct read *r);
+/* Like history_stage, but returns false, having done nothing, if the group is full. */
+bool history_try_stage(struct history *h, struct http_request *req, const struct journal_batch *batch, struct slice retired);
+/* Responds to the group's requests, with `code` unless it is 0, and starts the reads behind them. */
+void history_release(struct history *h, int code);
+void history_commit(struct history *h);
+
+/* replicate.c: what changes when there is a node. */
+void replicate_write(struct history *h, struct http_request *req, const struct journal_batch *batch, struct slice retired);
+void replicate_defer_read(struct history *h, const struct read *read);
+void replicate_turn(struct history *h);
 
 /* params.c: 0, ERR_INVALID_REQUEST, ERR_INVALID_REPLAY_REQUEST or ERR_NO_MEMORY; p->arena is to be
  * freed in any case. */
