@@ -1,6 +1,7 @@
 /* How a session travels: a cookie, the header X-Tallyman-CSRF, and the server's own Origin. */
 #include <stdio.h>
 
+#include "auth/cookie.h"
 #include "auth/origin.h"
 #include "auth/session.h"
 #include "os/os.h"
@@ -27,18 +28,6 @@ static const char *cookie_prefix(char out[PREFIX_SIZE])
     return out;
 }
 
-static struct slice next_cookie(struct slice *rest)
-{
-    size_t size = 0;
-
-    while (size < rest->len && rest->ptr[size] != ';' && rest->ptr[size] != ' ') {
-        size++;
-    }
-    struct slice cookie = slice_of(rest->ptr, size);
-    *rest = slice_from(*rest, size < rest->len ? size + 1 : size);
-    return cookie;
-}
-
 bool session_is_presented(const struct http_request *req)
 {
     struct slice value;
@@ -58,7 +47,7 @@ bool session_is_same_origin(const struct http_request *req)
 
 bool session_of_request(const struct http_request *req, struct caller *out)
 {
-    struct slice csrf, header;
+    struct slice csrf, header, cookie;
     char name[PREFIX_SIZE];
     /* Browsers leave Origin out of same-origin reads only. */
     bool needs_origin = (http_method(req) & (HTTP_GET | HTTP_HEAD)) == 0 ||
@@ -70,13 +59,8 @@ bool session_of_request(const struct http_request *req, struct caller *out)
     }
     struct slice prefix = slice_cstr(cookie_prefix(name));
     for (unsigned i = 0, tried = 0; http_header_at(req, "cookie", i, &header); i++) {
-        while (header.len != 0 && tried < COOKIES_TRIED_MAX) {
-            struct slice cookie = next_cookie(&header);
-
-            if (!slice_starts(cookie, prefix)) {
-                continue;
-            }
-            if (session_find(slice_from(cookie, prefix.len), csrf, os_clock_mono_ns(), out)) {
+        while (tried < COOKIES_TRIED_MAX && cookie_next(&header, prefix, &cookie)) {
+            if (session_find(cookie, csrf, os_clock_mono_ns(), out)) {
                 return true;
             }
             tried++;
