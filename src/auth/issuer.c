@@ -19,9 +19,10 @@ static struct {
     const char *url, *jwks_url;
     pthread_t thread;
     atomic_bool stop;
-    pthread_mutex_t lock; /* guards the cache; no other lock is taken under it */
+    pthread_mutex_t lock; /* guards cache and failure; no other lock is taken under it */
     pthread_cond_t changed;
     struct key_cache cache;
+    struct err failure;
 } issuer = {.lock = PTHREAD_MUTEX_INITIALIZER, .changed = PTHREAD_COND_INITIALIZER};
 
 static uint64_t now_ms(void)
@@ -141,6 +142,7 @@ static void *refresh_keys(void *unused)
         (void)pthread_mutex_unlock(&issuer.lock);
         struct jwks *keys = fetch_keys(&previous);
         (void)pthread_mutex_lock(&issuer.lock);
+        issuer.failure = keys != NULL && jwks_count(keys) != 0 ? (struct err){0} : previous;
         key_cache_update(&issuer.cache, keys, now_ms());
     }
     (void)pthread_mutex_unlock(&issuer.lock);
@@ -165,6 +167,19 @@ void issuer_stop(void)
     (void)pthread_join(issuer.thread, NULL);
     jwks_free(issuer.cache.keys);
     issuer.cache = (struct key_cache){0};
+    issuer.failure = (struct err){0};
+}
+
+void issuer_get_status(struct issuer_status *out)
+{
+    (void)pthread_mutex_lock(&issuer.lock);
+    uint64_t now = now_ms();
+    *out = (struct issuer_status){.failure = issuer.failure};
+    if (now < issuer.cache.expires_ms) {
+        out->keys = jwks_count(issuer.cache.keys);
+        out->valid_for_ms = issuer.cache.expires_ms - now;
+    }
+    (void)pthread_mutex_unlock(&issuer.lock);
 }
 
 int issuer_verify(const struct jwt *token, struct err *e)

@@ -10,4 +10,11 @@ void issuer_stop(void);
 /* As key_cache_verify. Never waits for the network. */
 int issuer_verify(const struct jwt *token, struct err *e) MUST_CHECK;
 
+struct issuer_status {
+    size_t keys;           /* that verify tokens now */
+    uint64_t valid_for_ms; /* of those keys, unless they are fetched again */
+    struct err failure;    /* of the last fetch; zeroed if it gave keys */
+};
+void issuer_get_status(struct issuer_status *out);
+
 #endif

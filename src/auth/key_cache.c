@@ -37,7 +37,7 @@ int key_cache_verify(struct key_cache *cache, const struct jwt *token, uint64_t 
     }
     if (cache->backoff_ms != 0) {
         return err_set(e, ERR_ISSUER_UNAVAILABLE,
-                       "the issuer's keys could not be fetched; the server's log has the cause");
+                       "the issuer's keys could not be fetched; the server's status has the cause");
     }
     if (now_ms < cache->due_ms && now_ms >= cache->cooldown_ms) {
         cache->due_ms = now_ms;

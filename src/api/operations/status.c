@@ -8,6 +8,8 @@
 #include "api/api.h"
 
 #include "artifact/package/delivery.h"
+#include "auth/issuer.h"
+#include "auth/oauth.h"
 #include "base/ensure.h"
 #include "base/metrics.h"
 #include "journal/seal.h"
@@ -384,6 +386,19 @@ static void put_sandbox(struct buf *b, const struct sandbox_state *st)
     jw_end_object(b);
 }
 
+static void put_oauth(struct buf *b)
+{
+    struct issuer_status st;
+
+    issuer_get_status(&st);
+    jw_object(b, "oauth");
+    jw_cstr(b, "issuer", oauth_issuer());
+    jw_uint(b, "keys", st.keys);
+    jw_uint(b, "keys_valid_for_ms", st.valid_for_ms);
+    jw_cstr(b, "error", st.failure.text);
+    jw_end_object(b);
+}
+
 static int show_status(struct call *call, struct err *e)
 {
     struct instance *i = call->state;
@@ -412,6 +427,9 @@ static int show_status(struct call *call, struct err *e)
     }
     if (m->sandbox != NULL) {
         put_sandbox(b, m->sandbox);
+    }
+    if (oauth_issuer() != NULL) {
+        put_oauth(b);
     }
     jw_object(b, "http");
     jw_uint(b, "connections", metric_get(METRIC_HTTP_CONNECTIONS));
@@ -466,6 +484,7 @@ static const struct field status_output[] = {
     FIELD(OBJECT, "sinks", "Whether deliveries are paused"),
     FIELD(OBJECT, "artifacts", "Uploads and file delivery", .optional = true),
     FIELD(OBJECT, "sandbox", "The sandbox in force", .optional = true),
+    FIELD(OBJECT, "oauth", "The OAuth issuer's signing keys", .optional = true),
     FIELD(OBJECT, "http", "Connection and request counts"),
     {0}};
 

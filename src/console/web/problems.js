@@ -3,7 +3,7 @@ import { can, post } from './api.js';
 import { button, link, prose } from './components.js';
 import { ask } from './dialog.js';
 import { div, h } from './dom.js';
-import { bytes, count, relative } from './format.js';
+import { bytes, count, duration, relative } from './format.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /**
@@ -77,6 +77,15 @@ function* deliveryProblems({ sinks, sink, engine, queue }) {
   }
 }
 
+/** @param {Json} status @returns {Generator<Problem>} */
+function* accessProblems({ oauth }) {
+  if (!oauth?.error) return;
+  const effect = oauth.keys ? `The cached keys work for another ${duration(oauth.keys_valid_for_ms)}.`
+    : 'Access tokens are refused until then; service keys still work.';
+  yield { critical: !oauth.keys, title: 'The OAuth issuer’s keys are unavailable', detail: oauth.error,
+    remedy: `Check the issuer, the network and \`oauth_issuer\`. The fetch is retried until it succeeds. ${effect}` };
+}
+
 /** @param {Json[]} samples @returns {Generator<Problem>} */
 function* intakeProblems(samples) {
   const last = samples[samples.length - 1];
@@ -143,6 +152,7 @@ export function* fileProblems({ deliver, delivery }) {
 export const findProblems = (status, activity) => [
   ...storageProblems(status, activity.disk_free_bytes),
   ...deliveryProblems(status),
+  ...accessProblems(status),
   ...activity.projects.flatMap((/** @type {Json} */ project) => [...projectProblems(project)]),
   ...(status.artifacts ? fileProblems(status.artifacts) : []),
   ...intakeProblems(activity.samples),

@@ -313,9 +313,13 @@ def test_key_rotation(api, issuer):
 def test_an_issuer_outage(api, issuer):
     api.grant("events:read")
     token, key = api.token(), api.call("POST", "/api/v1/keys", {}).json["token"]
+    healthy = api.status()["oauth"]
+    assert healthy["issuer"] == issuer.url and healthy["keys"] > 0 and healthy["error"] == ""
     issuer.control("outage", True)
     assert api.get(api.custom_token({"kid": "unknown"})).status == 503
     wait(lambda: "cannot fetch the issuer's keys" in api.server.log, "the failed fetch")
+    wait(lambda: api.status()["oauth"]["error"], "the error in the status")
+    assert api.status()["oauth"]["keys"] == healthy["keys"]
     assert api.get(token).status == 200
     assert api.server.stop() == 0
     api.server.start()
@@ -323,8 +327,10 @@ def test_an_issuer_outage(api, issuer):
         assert (response.status, response.json["error"], response.headers["retry-after"]) == (
             503, "issuer_unavailable", "1")
     assert api.get(key).status == api.get("history-token", "/v1/events").status == 200
+    assert api.status()["oauth"]["keys"] == 0
     issuer.control("outage", False)
     wait(lambda: api.get(token).status == 200, "the recovery")
+    assert api.status()["oauth"]["error"] == ""
 
 
 def test_a_grant_belongs_to_one_issuer(api, issuer):
