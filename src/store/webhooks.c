@@ -147,14 +147,17 @@ static int list_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
     return listing->fn(listing->ctx, &letter) ? 0 : 1;
 }
 
+#define LETTERS_AFTER                                                       \
+    "SELECT id, status, failed_ms, retry, item, position FROM dead_letters" \
+    " WHERE pipeline = ?1 AND id > ?2"
+
 int dead_letters_list(struct sqlite3 *db, int64_t pipeline, int64_t after, dead_letter_fn *fn,
                       void *ctx, struct err *e)
 {
-    return sql_each(db,
-                    "SELECT id, status, failed_ms, retry, item, position FROM dead_letters"
-                    " WHERE pipeline = ?1 AND id > ?2 ORDER BY id",
-                    SQL_ARGS(SQL_INT(pipeline), SQL_INT(after)), list_row,
-                    &(struct listing){fn, ctx}, e);
+    /* Merges the two ordered halves of the index, which avoids a sort. */
+    return sql_each(
+        db, LETTERS_AFTER " AND retry = 0 UNION ALL " LETTERS_AFTER " AND retry = 1 ORDER BY id",
+        SQL_ARGS(SQL_INT(pipeline), SQL_INT(after)), list_row, &(struct listing){fn, ctx}, e);
 }
 
 int dead_letters_retry(struct sqlite3 *db, int64_t pipeline, int64_t id, struct err *e)

@@ -8,6 +8,7 @@
  * ERR_CORRUPT. */
 #include "artifact/package/delivery.h"
 
+#include "artifact/package/delivery_listing.h"
 #include "artifact/package/delivery_reader.h"
 #include "base/ensure.h"
 #include "base/timefmt.h"
@@ -39,14 +40,12 @@ int delivery_state_of(struct slice name, enum delivery_state *out, struct err *e
 
 /* ---- counts ---- */
 
-static int count_states(struct sqlite3 *db, struct delivery_counts *out, struct err *e)
+static int count_states(struct sqlite3 *db, int64_t version, struct delivery_counts *out,
+                        struct err *e)
 {
     struct sqlite3_stmt *st = NULL;
     enum delivery_state state;
-    int r = db_prepare(db,
-                       "SELECT state, count(*) FROM deliveries GROUP BY state UNION ALL"
-                       " SELECT iif(state = 'blocked', 'parked', 'pending'), count(*)"
-                       " FROM packages WHERE state IN ('building', 'blocked') GROUP BY state",
+    int r = db_prepare(db, LISTING_QUERY(version, "SELECT state, packages FROM listing_totals"),
                        &st, e);
 
     if (r == 0) {
@@ -93,9 +92,12 @@ int delivery_counts_read(const char *data, struct delivery_counts *out, struct e
     memset(out, 0, sizeof *out);
     r = delivery_reader_begin(data, &db, &version, e);
     if (r == 0 && db != NULL) {
-        r = db_number(db, "SELECT count(*) FROM artifacts", 0, &artifacts, e);
+        r = db_number(db,
+                      version >= FIRST_SCHEMA_WITH_LISTING ? "SELECT artifacts FROM counters"
+                                                           : "SELECT count(*) FROM artifacts",
+                      0, &artifacts, e);
         if (r == 0) {
-            r = count_states(db, out, e);
+            r = count_states(db, version, out, e);
         }
         if (r == 0) {
             r = first_error(db, out, e);

@@ -19,6 +19,7 @@
 #include <stdio.h>
 
 #include "artifact/package/deleted_project.h"
+#include "artifact/package/delivery_listing.h"
 #include "artifact/package/delivery_plan.h"
 #include "base/ensure.h"
 #include "os/os.h"
@@ -31,11 +32,17 @@
 #define MEMBERS                                                                      \
     " CROSS JOIN package_members m ON m.package_id = p.package_id AND m.ordinal = 1" \
     " CROSS JOIN artifacts a ON a.object_id = m.object_id"
-#define CREATED_SQL(beyond, direction)                                                 \
-    "SELECT " VIEW_COLUMNS VIEW_COLUMNS_2                                              \
-    ", p.created_at FROM packages p INDEXED BY packages_created" MEMBERS VIEW_DELIVERY \
-    " WHERE (p.created_at, p.package_id) " beyond " (?1, ?2)"                          \
-    " ORDER BY p.created_at " direction ", p.package_id " direction
+/* `by` is the table whose index gives the order. */
+#define ORDERED_SQL(by, from, filter, beyond, direction)                                    \
+    "SELECT " VIEW_COLUMNS VIEW_COLUMNS_2 ", p.created_at FROM " from MEMBERS VIEW_DELIVERY \
+    " WHERE " filter " AND (" by ".created_at, " by ".package_id) " beyond " (?1, ?2)"      \
+    " ORDER BY " by ".created_at " direction ", " by ".package_id " direction
+#define CREATED_SQL(q, ...)                                    \
+    ((q)->newest_first ? ORDERED_SQL(__VA_ARGS__, "<", "DESC") \
+                       : ORDERED_SQL(__VA_ARGS__, ">", "ASC"))
+#define LISTED(index) \
+    "listing l INDEXED BY " index " CROSS JOIN packages p ON p.package_id = l.package_id"
+#define IN_STATE "l.state = ?4 AND l.sink = ifnull(d.sink, '')"
 #define FEED_SQL                                                                                   \
     "SELECT " VIEW_COLUMNS VIEW_COLUMNS_2 ", d.verified_no FROM deliveries d"                      \
     " INDEXED BY deliveries_verified CROSS JOIN packages p ON p.package_id = d.package_id" MEMBERS \
@@ -49,6 +56,7 @@ struct reading {
     struct sqlite3 *db;
     int64_t cutoff; /* of a deleted project with the name of q->project */
     bool feed;      /* in the order of verification */
+    bool indexed;   /* the schema has indexes for the filters */
     char id[FEED_ID_MAX];
     int64_t number; /* of the cursor: a number of the feed, or when a package was made */
     char package_id[DELIVERY_PACKAGE_LEN + 1]; /* "": before all */
@@ -215,6 +223,32 @@ static int read_feed_id(struct reading *rd, struct err *e)
     return r > 0 ? 0 : r == 0 ? err_set(e, ERR_CORRUPT, "%s has no feed", DELIVERY_FILE) : r;
 }
 
+static const char *created_sql(const struct reading *rd)
+{
+    const struct delivery_query *q = rd->q;
+
+    if (!rd->indexed || (!q->by_state && q->project == NULL)) {
+        return CREATED_SQL(q, "p", "packages p INDEXED BY packages_created", "1");
+    }
+    if (!q->by_state) {
+        return CREATED_SQL(q, "p", "packages p INDEXED BY packages_project", "p.project = ?3");
+    }
+    if (q->project == NULL) {
+        return CREATED_SQL(q, "l", LISTED("listing_state"), IN_STATE);
+    }
+    return CREATED_SQL(q, "l", LISTED("listing_project_state"), "l.project = ?3 AND " IN_STATE);
+}
+
+static void bind_filters(struct sqlite3_stmt *st, const struct delivery_query *q)
+{
+    if (q->project != NULL) {
+        db_bind_text(st, 3, slice_cstr(q->project));
+    }
+    if (q->by_state) {
+        db_bind_text(st, 4, slice_cstr(delivery_state_name(q->state)));
+    }
+}
+
 static int read_page(struct reading *rd, bool (*row)(void *ctx, const struct delivery_view *v),
                      void *ctx, struct delivery_page *out, struct err *e)
 {
@@ -225,10 +259,7 @@ static int read_page(struct reading *rd, bool (*row)(void *ctx, const struct del
         r = read_cursor(rd, &out->restarted, e);
     }
     if (r == 0) {
-        const char *created =
-            rd->q->newest_first ? CREATED_SQL("<", "DESC") : CREATED_SQL(">", "ASC");
-
-        r = db_prepare(rd->db, rd->feed ? FEED_SQL : created, &st, e);
+        r = db_prepare(rd->db, rd->feed ? FEED_SQL : created_sql(rd), &st, e);
     }
     if (r == 0) {
         r = db_prepare(rd->db, MEMBERS_SQL, &rd->members, e);
@@ -237,6 +268,9 @@ static int read_page(struct reading *rd, bool (*row)(void *ctx, const struct del
         db_bind_int(st, 1, rd->number);
         if (!rd->feed) {
             db_bind_text(st, 2, slice_cstr(rd->package_id));
+        }
+        if (!rd->feed && rd->indexed) {
+            bind_filters(st, rd->q);
         }
         r = walk(rd, st, row, ctx, out, e);
     }
@@ -268,6 +302,7 @@ int delivery_page_read(const char *data, const struct delivery_query *q,
     if (r == 0 && version < 2) {
         delivery_reader_take(out->next, sizeof out->next, q->after);
     } else if (r == 0) {
+        rd.indexed = version >= FIRST_SCHEMA_WITH_LISTING;
         r = read_page(&rd, row, ctx, out, e);
     }
     sqlite3_close(rd.db);

@@ -28,6 +28,7 @@
 #include "artifact/package/delivery_schema.h"
 
 #include "artifact/package/delivery.h"
+#include "artifact/package/delivery_listing.h"
 #include "base/ensure.h"
 #include "base/log.h"
 
@@ -166,6 +167,8 @@ static const char version_3[] =
     "ALTER TABLE deliveries ADD COLUMN maybe_files INTEGER NOT NULL DEFAULT 0;"
     "ALTER TABLE deliveries ADD COLUMN maybe_at INTEGER NOT NULL DEFAULT 0;";
 
+static const char *const version_4[] = {SCHEMA_LISTING, NULL};
+
 int delivery_schema_check(struct sqlite3 *db, int64_t *version, struct err *e)
 {
     int64_t application, tables;
@@ -193,13 +196,18 @@ int delivery_schema_check(struct sqlite3 *db, int64_t *version, struct err *e)
 
 int delivery_schema_forward(struct sqlite3 *db, int64_t version, struct err *e)
 {
+    return delivery_schema_migrate(db, version, DELIVERY_SCHEMA, e);
+}
+
+int delivery_schema_migrate(struct sqlite3 *db, int64_t version, int target, struct err *e)
+{
     char set[96];
     struct err ignored;
     int r;
 
     ensure(version >= 0);
-    ensure(version <= DELIVERY_SCHEMA);
-    if (version == DELIVERY_SCHEMA) {
+    ensure(version <= target);
+    if (version == target) {
         return 0;
     }
     r = db_exec(db, "BEGIN IMMEDIATE", e);
@@ -210,12 +218,15 @@ int delivery_schema_forward(struct sqlite3 *db, int64_t version, struct err *e)
     if (r == 0 && version < 2) {
         r = db_exec(db, version_2, e);
     }
-    if (r == 0) {
+    if (r == 0 && version < 3) {
         r = db_exec(db, version_3, e);
+    }
+    for (size_t i = 0; r == 0 && version < 4 && target >= 4 && version_4[i] != NULL; i++) {
+        r = db_exec(db, version_4[i], e);
     }
     if (r == 0) {
         sqlite3_snprintf((int)sizeof set, set, "PRAGMA application_id=%d; PRAGMA user_version=%d",
-                         DELIVERY_APPLICATION_ID, DELIVERY_SCHEMA);
+                         DELIVERY_APPLICATION_ID, target);
         r = db_exec(db, set, e);
     }
     if (r == 0) {

@@ -1,11 +1,12 @@
 /* delivery_totals: sums over delivery.sqlite, for status: what is built, waits or is blocked, and
  * of each project how much is in which state, and what waits for a package to be made.
  *
- * They read every package once, so a deadline ends them, and then they are left out whole: a status
- * is quick or says that it is not. One read transaction. Power failure: nothing is written.
+ * Most are stored (delivery_listing.h). Overdue purges are counted, so a deadline ends the work, and
+ * the sums are then left out whole. One read transaction. Power failure: nothing is written.
  * Answers: all errors. */
 #include "artifact/package/delivery.h"
 
+#include "artifact/package/delivery_listing.h"
 #include "artifact/package/delivery_reader.h"
 #include "base/timefmt.h"
 #include "os/os.h"
@@ -15,27 +16,17 @@
 #define STEPS        10000 /* of SQLite's machine between two looks at the clock */
 #define PROJECTS_MAX 200u
 
-#define STATE \
-    "CASE p.state WHEN 'building' THEN 'pending' WHEN 'blocked' THEN 'parked' ELSE d.state END"
-#define PROJECTS_SQL                                                                \
-    "SELECT p.project, " STATE " AS s, count(*), sum(p.size_bytes) FROM packages p" \
-    " LEFT JOIN deliveries d ON d.package_id = p.package_id GROUP BY p.project, s"  \
-    " ORDER BY p.project, s"
-#define PACKAGES_SQL                                                                       \
-    "SELECT ifnull(sum(state = 'building' AND build_error = ''), 0),"                      \
-    " ifnull(sum(state = 'building' AND build_error <> ''), 0),"                           \
-    " ifnull(min(iif(state = 'building' AND build_error <> '', next_build_ms, NULL)), 0)," \
-    " ifnull(sum(state = 'blocked'), 0)"                                                   \
-    " FROM packages WHERE state IN ('building', 'blocked')"
-#define OLDEST_SQL                                                                   \
-    "SELECT ifnull(min(t), 0) FROM (SELECT min(created_at) AS t FROM packages"       \
-    " WHERE state = 'building' UNION ALL SELECT min(p.created_at) FROM deliveries d" \
-    " JOIN packages p ON p.package_id = d.package_id"                                \
-    " WHERE d.state IN ('pending', 'sending', 'sent', 'retry_wait'))"
-#define PURGE_SQL                                                                  \
-    "SELECT count(*), ifnull(sum(size_bytes), 0), ifnull(sum(purge_ms <= ?1), 0)," \
-    " ifnull(sum(iif(purge_ms <= ?1, size_bytes, 0)), 0) FROM packages"            \
-    " INDEXED BY packages_purge WHERE purge_ms IS NOT NULL AND purged_at IS NULL"
+#define PROJECTS_SQL \
+    "SELECT project, state, packages, bytes FROM listing_totals ORDER BY project, state"
+#define PACKAGES_SQL                                                          \
+    "SELECT building, build_failed, (SELECT min(next_build_ms) FROM packages" \
+    " WHERE state = 'building' AND build_error <> ''), blocked FROM counters"
+#define OLDEST_SQL                                                            \
+    "SELECT min((SELECT min(created_at) FROM listing WHERE state = column1))" \
+    " FROM (VALUES ('pending'), ('sending'), ('sent'), ('retry_wait'))"
+#define PURGE_SQL                                                                             \
+    "SELECT unpurged, unpurged_bytes, due.* FROM counters, (SELECT count(*), sum(size_bytes)" \
+    " FROM packages INDEXED BY packages_purge WHERE purge_ms <= ?1 AND purged_at IS NULL) due"
 
 static int is_late(void *ctx)
 {
@@ -84,17 +75,17 @@ static int one_row(struct sqlite3 *db, const char *sql, int64_t now_ms, int64_t 
     return r < 0 ? r : 0;
 }
 
-static int put_sums(struct sqlite3 *db, struct buf *b, struct err *e)
+static int put_sums(struct sqlite3 *db, int64_t version, struct buf *b, struct err *e)
 {
     int64_t now_ms = (int64_t)os_clock_real_ms();
     int64_t build[4] = {0}, oldest = 0, purge[4] = {0};
-    int r = one_row(db, PACKAGES_SQL, 0, build, 4, e);
+    int r = one_row(db, LISTING_QUERY(version, PACKAGES_SQL), 0, build, 4, e);
 
     if (r == 0) {
-        r = one_row(db, OLDEST_SQL, 0, &oldest, 1, e);
+        r = one_row(db, LISTING_QUERY(version, OLDEST_SQL), 0, &oldest, 1, e);
     }
     if (r == 0) {
-        r = one_row(db, PURGE_SQL, now_ms, purge, 4, e);
+        r = one_row(db, LISTING_QUERY(version, PURGE_SQL), now_ms, purge, 4, e);
     }
     if (r < 0) {
         return r;
@@ -148,11 +139,11 @@ static void put_project_row(struct projects *p, struct sqlite3_stmt *st, struct 
     }
 }
 
-static int put_projects(struct sqlite3 *db, struct buf *b, struct err *e)
+static int put_projects(struct sqlite3 *db, int64_t version, struct buf *b, struct err *e)
 {
     struct projects p = {.count = 0};
     struct sqlite3_stmt *st = NULL;
-    int r = db_prepare(db, PROJECTS_SQL, &st, e);
+    int r = db_prepare(db, LISTING_QUERY(version, PROJECTS_SQL), &st, e);
 
     json_put_name(b, "projects");
     buf_put_char(b, '[');
@@ -220,9 +211,9 @@ int delivery_totals_put(const char *data, struct buf *b, struct err *e)
 
     if (r == 0 && version >= 2) {
         sqlite3_progress_handler(db, STEPS, is_late, &end_ns);
-        r = put_sums(db, b, e);
+        r = put_sums(db, version, b, e);
         if (r == 0) {
-            r = put_projects(db, b, e);
+            r = put_projects(db, version, b, e);
         }
         if (r == 0 && version >= 3) {
             r = put_packaging(db, b, e);

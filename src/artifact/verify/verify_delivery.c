@@ -13,6 +13,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "artifact/package/delivery_listing.h"
 #include "artifact/package/delivery_schema.h"
 #include "artifact/package/proof.h"
 #include "artifact/verify/verify_parts.h"
@@ -55,6 +56,32 @@ static const char *const contradictions[] = {
 };
 
 #undef X
+
+#define MISMATCH(table, key, computed)                                                   \
+    "SELECT 'the table " table " does not match the rows it is derived from'"            \
+    " WHERE (SELECT count(*) FROM " table ") <> (SELECT count(*) FROM (" computed "))"   \
+    " OR EXISTS(SELECT 1 FROM (" computed ") NATURAL LEFT JOIN " table " t WHERE t." key \
+    " IS NULL)"
+
+static int check_derived(struct verify_run *v)
+{
+    static const char *const mismatches[] = {MISMATCH("listing", "state", COMPUTE_LISTING),
+                                             MISMATCH("listing_totals", "state", COMPUTE_TOTALS),
+                                             MISMATCH("counters", "blocked", COMPUTE_COUNTERS)};
+    int r = 0;
+
+    for (size_t i = 0; r == 0 && i < sizeof mismatches / sizeof *mismatches; i++) {
+        verify_limit_begin(v);
+        r = verify_tell_rows(v, mismatches[i], VERIFY_KIND_DELIVERY, NULL);
+        verify_limit_end(v);
+    }
+    return r;
+}
+
+static int make_schema_3(struct sqlite3 *db, struct err *e)
+{
+    return delivery_schema_migrate(db, 0, 3, e);
+}
 
 static int make_schema(struct sqlite3 *db, struct err *e)
 {
@@ -218,7 +245,7 @@ static int check(struct verify_run *v)
     if (r != 0 || !known) {
         return r;
     }
-    r = verify_schema(v, make_schema);
+    r = verify_schema(v, v->version == 3 ? make_schema_3 : make_schema);
     r = r == 0 ? verify_integrity(v) : r;
     /* With other tables the questions below would not mean what they say. */
     if (r != 0 || v->kinds[VERIFY_KIND_SCHEMA] > 0) {
@@ -241,6 +268,10 @@ static int check(struct verify_run *v)
                  "SELECT package_id, plan, packager FROM packages WHERE state = 'sealed'"
                  " AND package_id > ?1 ORDER BY package_id LIMIT ?2",
                  see_sealed);
+    }
+    /* If the rows themselves are wrong, a mismatch would only repeat that. */
+    if (r == 0 && v->version >= FIRST_SCHEMA_WITH_LISTING && v->kinds[VERIFY_KIND_DELIVERY] == 0) {
+        r = check_derived(v);
     }
     return r;
 }

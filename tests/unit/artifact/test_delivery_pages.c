@@ -342,6 +342,14 @@ static void test_other_cursors(void **state)
     }
 }
 
+static const char back_to_3[] =
+    "DROP TRIGGER delivery_added; DROP TRIGGER delivery_changed; DROP TRIGGER delivery_removed;"
+    "DROP TRIGGER package_added; DROP TRIGGER package_changed; DROP TRIGGER package_removed;"
+    "DROP TRIGGER package_recounted; DROP TRIGGER artifact_added; DROP TRIGGER artifact_removed;"
+    "DROP TABLE listing; DROP TABLE listing_totals; DROP TABLE counters;"
+    "DROP INDEX packages_project; DROP INDEX packages_failed; DROP INDEX deliveries_late;"
+    "PRAGMA user_version=3;";
+
 /* What was verified before there were numbers gets them in the order of its time. */
 static void test_an_older_database(void **state)
 {
@@ -367,6 +375,7 @@ static void test_an_older_database(void **state)
     bring(3, "a", DELIVERY_VERIFIED, NOW + 1);
     bring(1, "a", DELIVERY_VERIFIED, NOW + 3);
     bring(2, "a", DELIVERY_VERIFIED, NOW + 2);
+    done(db_exec(ix->db, back_to_3, &e));
     done(db_exec(ix->db, back, &e));
     delivery_index_close(ix);
     read_page(NULL, -1, "", 10); /* not brought forward: nothing is told yet */
