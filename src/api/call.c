@@ -69,6 +69,8 @@ static const char *public_message(struct call_result *result, const struct err *
     case ERR_NO_MEMORY:
         result->code = ERR_OVERLOADED;
         return "out of memory for the request; nothing was stored";
+    case ERR_QUEUE_FULL:
+        return e->text;
     case ERR_STORE_BUSY:
         return "the store is catching up; nothing was stored";
     default:

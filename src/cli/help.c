@@ -50,6 +50,8 @@ static const char *const lines[] = {
     "Analytics events:",
     "import --project shop export/*.jsonl.gz",
     "rejected --project shop",
+    "rejected retry shop 7 --content @event.json",
+    "rejected delete shop 7",
     "rejected clear shop",
     "quarantine list shop",
     "quarantine retry shop --all",

@@ -24,6 +24,7 @@
     X(problems, js) \
     X(projects, js) \
     X(quarantine, js) \
+    X(rejected, js)   \
     X(query, js) \
     X(result, js) \
     X(setup, js)

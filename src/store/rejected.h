@@ -1,8 +1,9 @@
-/* rejected: makes room in a project's list of rejected events. */
+/* rejected: reads and clears a project's list of rejected events. */
 #ifndef STORE_REJECTED_H
 #define STORE_REJECTED_H
 
-#include "store/store.h"
+#include "base/buf.h"
+#include "store/queue.h"
 
 /* Starts the reason of an entry that holds a whole request instead of one event. */
 #define REJECTED_REQUEST_PREFIX "request refused: "
@@ -11,5 +12,10 @@
  * Returns STORE_AGAIN until none is left. The total of events ever rejected does not change. */
 int rejected_clear(struct store *s, int64_t project, int64_t through_id, int64_t *removed,
                    struct err *e) MUST_CHECK;
+
+/* Event loop. Returns 1 with the entry's arrival time, protocol and text, or 0 if there is none.
+ * The slices point into `memory`, which must be empty. */
+int rejected_read(struct store *s, int64_t project, int64_t id, struct buf *memory,
+                  struct queue_rejected *out, struct err *e) MUST_CHECK;
 
 #endif

@@ -73,12 +73,27 @@ test('events appear, and can be paged and searched', async () => {
   await rowCount(1);
 });
 
-test('a rejected event shows its reason and text', async () => {
-  await post('/batch', { api_key: token, batch: [{ event: 'signup', distinct_id: 'a' }, { event: MARKUP }] });
+test('a rejected event is shown, retried, corrected and deleted', async () => {
+  await post('/batch', { api_key: token, batch: [{ event: 'signup', distinct_id: 'a' }, 7, { event: MARKUP }] });
   await open('projects/shop/rejected');
   await audit('rejected');
   await click('distinct_id is missing');
   await see(MARKUP, dialog);
+  await click('Retry', dialog);
+  await click('Retry event');
+  await see('distinct_id is missing', dialog.getByRole('alert'));
+  await click('Cancel');
+  await click('Correct');
+  await page.getByLabel('Content as JSON').fill(`[{"event":"fixed","distinct_id":"a","properties":{"n":${LARGE}}}]`);
+  await audit('rejected-correct');
+  await click('Send correction');
+  await rowCount(1);
+  await click('Delete');
+  await click('Delete event');
+  await see('No rejected events');
+  await server.drained();
+  assert.deepEqual(await server.query("SELECT properties FROM events WHERE event = 'fixed'", 'shop'),
+    [{ properties: `{"n":${LARGE}}` }]);
 });
 
 test('the overview names problems and leads to their remedies', async () => {
@@ -238,7 +253,9 @@ test('an interrupted upload shows its progress', async () => {
     'Upload-Metadata': `project ${btoa('media')},checksum ${btoa(`blake3:${'0'.repeat(64)}`)}` } });
   assert.equal(created.status, 201);
   await server.stop();
-  await server.start('--engine', 'off'); // uploads are measured at startup
+  receiverStatus = 503;
+  // Uploads are measured at startup.
+  await server.start('--engine', 'off', '--oauth-issuer', `http://127.0.0.1:${receiver.address().port}`);
   await page.goto((await server.cli('console')).trim());
   await page.getByRole('link', { name: 'Files', exact: true }).click();
   await see('1.0 KiB of 4.0 KiB');
@@ -246,6 +263,12 @@ test('an interrupted upload shows its progress', async () => {
   await page.getByLabel('Object ID').fill(created.headers.get('location').split('/').pop());
   await click('Find');
   await see('1.0 KiB of 4.0 KiB', dialog);
+});
+
+test('an issuer outage needs attention', async () => {
+  await open('overview');
+  await see('returned HTTP 503', page.getByRole('listitem').filter({ hasText: 'Access tokens are refused' }));
+  await audit('issuer');
 });
 
 test('a session survives a reload, and a stopped server is reported', async () => {

@@ -2,10 +2,14 @@
  * first, paged by id. A worker reads them; a page ends after `limit` entries or 8 MiB.
  *
  * The text of such an event may be any bytes. It is shown as a string with what is no UTF-8
- * replaced, and then once more, exactly, in base64. */
+ * replaced, and then once more, exactly, in base64.
+ *
+ * A retry removes its entry in the transaction that stores its events, so it happens at most once. */
 #include "api/api.h"
 
 #include "base/base64.h"
+#include "ingest/capture/resubmit.h"
+#include "store/erase.h"
 #include "store/rejected.h"
 #include "store/sql.h"
 
@@ -77,6 +81,73 @@ static int clear_rejected(struct call *call, struct err *e)
     return r;
 }
 
+#define NO_ENTRY "there is no such rejected entry"
+
+static int delete_entry(struct call *call, struct err *e)
+{
+    int64_t id = call_input(call, "entry_id")->number;
+    int r = erase_remove_rejected(call->m->store, call->project, id, e);
+
+    return r == 0 ? err_set(e, ERR_NOT_FOUND, NO_ENTRY) : r < 0 ? r : 0;
+}
+
+static int take_entry(void *ctx, struct store *store, struct err *e)
+{
+    struct call *call = ctx;
+
+    return auth_is_current(store, call->caller)
+               ? delete_entry(call, e)
+               : err_set(e, ERR_UNAUTHORIZED, "the credential was revoked");
+}
+
+static void finish_retry(void *ctx, int code, const struct err *e)
+{
+    struct call *call = ctx;
+    const struct resubmission *retry = call->state;
+
+    jw_uint(call->out, "accepted", retry->accepted);
+    jw_uint(call->out, "duplicates", retry->duplicates);
+    call_resume(call, code, e);
+}
+
+static int prepare_retry(struct call *call, struct err *e)
+{
+    const struct input *content = call_input(call, "content"), *source = call_input(call, "source");
+    struct resubmission *retry = call->state;
+
+    if (source->given && !control_is_key_name(source->text)) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "source must be 1 to %d letters, digits, '_', '.' and '-'", KEY_NAME_MAX);
+    }
+    *retry = (struct resubmission){.project = *call_project(call),
+                                   .source = source->text,
+                                   .caller = slice_cstr(call->caller->name),
+                                   .before_store = take_entry,
+                                   .done = finish_retry,
+                                   .ctx = call};
+    int r = rejected_read(call->m->store, call->project, call_input(call, "entry_id")->number,
+                          &call->scratch, &retry->entry, e);
+    if (r <= 0) {
+        return r < 0 ? r : err_set(e, ERR_NOT_FOUND, NO_ENTRY);
+    }
+    if (content->given) {
+        retry->entry.text = content->text;
+    } else if (retry->entry.text.len == 0) {
+        return err_set(e, ERR_INVALID_REQUEST, "the entry's body was not kept; give its content");
+    }
+    r = resubmit_start(call->m->capture, call->request.carrier, retry, e);
+    return r != 0 ? r : CALL_PENDING;
+}
+
+#define ENTRY_PATH  PROJECT_PATH "/rejected/{entry_id}"
+#define ENTRY_FIELD PATH_FIELD(ID, "entry_id", "The entry's id, as listed")
+
+static const struct field retry_input[] = {
+    ENTRY_FIELD,
+    FIELD(OBJECT, "content", "Replaces the entry's text, in the same protocol", .optional = true),
+    FIELD(TEXT, "source", "The events' source, if the project has several", .optional = true),
+    {0}};
+
 static const struct field clear_input[] = {
     QUERY_FIELD(ID, "through_id", "Keep the entries after this one", .optional = true), {0}};
 
@@ -114,5 +185,16 @@ const struct operation rejected_operations[] = {
      .flags = OPERATION_BACKGROUND, .input = clear_input,
      .output = FIELDS(FIELD(INT, "removed", "The number of entries removed")),
      .state_size = sizeof(struct clearing), .prepare = prepare_clear, .write = clear_rejected},
+    {.id = "retry-rejected-event", .summary = "Submit a rejected entry again, optionally corrected",
+     .method = HTTP_POST, .path = ENTRY_PATH "/retry", .status = 200, .command = "rejected retry",
+     .access = ACCESS_PROJECT, .scopes = SCOPE_EVENTS_EDIT, .effect = EFFECT_WRITE,
+     .flags = OPERATION_VERBATIM_BODY, .body_bytes_max = 2u << 20, .input = retry_input,
+     .output = FIELDS(FIELD(INT, "accepted", "New events stored"),
+                      FIELD(INT, "duplicates", "Events that were already known")),
+     .state_size = sizeof(struct resubmission), .prepare = prepare_retry},
+    {.id = "delete-rejected-event", .summary = "Remove one entry from the rejected list",
+     .method = HTTP_DELETE, .path = ENTRY_PATH, .status = 204, .command = "rejected delete",
+     .access = ACCESS_PROJECT, .scopes = SCOPE_EVENTS_EDIT, .effect = EFFECT_DESTRUCTIVE,
+     .input = FIELDS(ENTRY_FIELD), .write = delete_entry},
     // clang-format on
     {0}};

@@ -9,7 +9,8 @@ import { keysTab } from './keys.js';
 import { live, pageOf, pagedTable } from './live.js';
 import { pipelinesTab } from './pipelines.js';
 import { problemList } from './problems.js';
-import { quarantineTab, rejectedTab } from './quarantine.js';
+import { quarantineTab } from './quarantine.js';
+import { rejectedTab } from './rejected.js';
 import { setupTab } from './setup.js';
 
 /** @typedef {import('./api.js').Json} Json */

@@ -1,7 +1,7 @@
-// Events that did not get through: rejected on arrival, or refused by ClickHouse.
+// Events, corrections and deletions that ClickHouse refused.
 import { api, can, post, projectPath } from './api.js';
-import { button, card, code, codeBlock, empty, facts, preview, time, toast } from './components.js';
-import { ask, showDetails } from './dialog.js';
+import { button, card, code, empty, time, toast } from './components.js';
+import { ask } from './dialog.js';
 import { h } from './dom.js';
 import { editButtons, showEvent } from './events.js';
 import { capitalize, count } from './format.js';
@@ -14,29 +14,6 @@ const CAUSES = { 469: 'Violates a constraint', 321: 'Value out of range' };
 
 /** @param {Json} row */
 const cause = ({ error_code: errorCode }) => `${CAUSES[errorCode] ?? 'ClickHouse error'} (code ${errorCode})`;
-
-/** @param {Json} row */
-const showRejected = (row) => showDetails('Rejected event', [
-  facts({ Reason: row.reason, Received: row.received_at, Protocol: row.door, 'Index in batch': String(row.index) }),
-  codeBlock(row.text),
-]);
-
-/** @type {import('./projects.js').Tab} */
-export const rejectedTab = (signal, { id }) => card(
-  { title: 'Rejected events', note: 'These were invalid when they arrived. Fix the client and send them again.' },
-  pagedTable(signal, {
-    async load(after, current) {
-      const query = { limit: PAGE_ROWS, after_id: after, newest_first: true };
-      const page = await api(`${projectPath(id)}/rejected`, { query, signal: current });
-      return { rows: page.rejected, next: page.next_after_id };
-    },
-    columns: [
-      ['Reason', (row) => button(row.reason, () => showRejected(row), 'link')],
-      ['As sent', (row) => preview(row.text), 'wide'],
-      ['Received', (row) => time(row.received_at), 'number'],
-    ],
-    whenEmpty: () => empty('No rejected events', 'Invalid events are listed here with the reason.'),
-  }));
 
 /** @param {AbortSignal} signal @param {string} id */
 function rejectedMutations(signal, id) {
