@@ -14,6 +14,19 @@
 static struct project_settings settings;
 static const struct arg_option options[] = {PROJECT_SETTINGS_OPTIONS(settings), {0}};
 
+static bool no_cookieless;
+static const struct arg_option update_options[] = {
+    PROJECT_SETTINGS_OPTIONS(settings),
+    {"no-cookieless", ARG_SWITCH, &no_cookieless, .help = "turn cookieless mode off"},
+    {0}};
+
+static void print_cookieless(struct slice project, int width)
+{
+    if (api_text(project, "cookieless").len > 0) {
+        output_printf("%-*s on\n", width, "cookieless");
+    }
+}
+
 /* A line of it, where there is one. */
 static void print_destination(const char *name, struct slice project)
 {
@@ -50,6 +63,7 @@ static bool print_created(struct slice project)
 static bool print_changed(struct slice project)
 {
     api_print(project, "project {id}\n");
+    print_cookieless(project, 0);
     print_destination("artifacts ", project);
     project_settings_print(project, 26); /* artifacts.credentials_file */
     print_warning(project);
@@ -103,6 +117,7 @@ static bool show_one(struct slice body)
                   destination.len > 0 ? destination.ptr : "");
     buf_free(&destination);
     project_settings_print(body, NAME_WIDTH);
+    print_cookieless(body, NAME_WIDTH);
     if (!json_member(body, SLICE("keys"), &keys)) {
         return false;
     }
@@ -134,7 +149,7 @@ static int run(struct command *c)
     } else if (given && *command_value(c, "artifacts") != NULL) {
         mistake = "--artifacts cannot be combined with single settings";
     } else if (!given && c->op->method == HTTP_PATCH && *command_value(c, "artifacts") == NULL &&
-               *command_value(c, "name") == NULL) {
+               *command_value(c, "name") == NULL && *command_value(c, "cookieless") == NULL) {
         mistake = "set needs a setting to change: see --help";
     }
     if (mistake != NULL) {
@@ -148,6 +163,17 @@ static int run(struct command *c)
     int code = json.failed ? command_fail(c, EXIT_FAILED, "out of memory") : command_run(c);
     buf_free(&json);
     return code;
+}
+
+static int run_update(struct command *c)
+{
+    const char **cookieless = command_value(c, "cookieless");
+
+    if (no_cookieless && *cookieless != NULL) {
+        return command_fail(c, EXIT_USAGE, "--cookieless cannot be combined with --no-cookieless");
+    }
+    *cookieless = no_cookieless ? "false" : *cookieless;
+    return run(c);
 }
 
 /* Waits a few seconds for the clean-up, which continues on the server in any case. */
@@ -174,7 +200,7 @@ static int run_delete(struct command *c)
 const struct command_style project_styles[] = {
     {"create-project", .options = options, .run = run, .print = print_created,
      .help = "An ID has 1 to 63 lower-case letters, digits, '_' and '-'.\n"},
-    {"update-project", .options = options, .run = run, .print = print_changed,
+    {"update-project", .options = update_options, .run = run_update, .print = print_changed,
      .help = "Changes apply to new files, and to undelivered ones after `tallyman park retry`.\n"
              "An empty value restores the default.\n"},
     {"delete-project", .run = run_delete},

@@ -189,7 +189,9 @@ static int take_project(struct control_snapshot *c, struct sqlite3_stmt *st, str
     c->project = array;
     p = &c->project[c->project_count];
     *p = (struct project){.id = sqlite3_column_int64(st, 0),
-                          .created_ms = sqlite3_column_int64(st, 3)};
+                          .created_ms = sqlite3_column_int64(st, 3),
+                          .cookieless = sqlite3_column_int(st, 7) != 0};
+    c->any_cookieless |= p->cookieless;
     r = take_text(p->name, sizeof p->name, db_column(st, 1), e);
     if (r == 0) {
         r = take_text(p->title, sizeof p->title, db_column(st, 2), e);
@@ -286,7 +288,8 @@ static int read_snapshot(struct sqlite3 *db, struct control_snapshot *out, struc
 {
     struct control_snapshot c = {0};
     int r = take_all(db,
-                     "SELECT id, name, title, created_ms, sink, directory, settings FROM projects"
+                     "SELECT id, name, title, created_ms, sink, directory, settings,"
+                     " id IN cookieless_projects FROM projects"
                      " LEFT JOIN artifact_projects ON project = id"
                      " WHERE " PROJECT_IS_LIVE("id") " ORDER BY id",
                      &c, take_project, e);
@@ -390,6 +393,11 @@ const struct project *control_project_by_id(const struct control *c, int64_t id)
         }
     }
     return NULL;
+}
+
+bool control_any_cookieless(const struct control *c)
+{
+    return c->now.any_cookieless;
 }
 
 bool control_takes_artifacts(const struct control *c, int64_t project)

@@ -82,6 +82,7 @@ struct project {
     char title[PROJECT_TITLE_MAX + 1];
     int64_t created_ms;
     struct artifact_destination artifacts;
+    bool cookieless;
 };
 struct key {
     int64_t id;
@@ -102,6 +103,7 @@ struct control *store_control(struct store *s);
 /* NULL: no such project (or key). Pointers are valid until the next turn. */
 const struct project *control_project(const struct control *c, struct slice name);
 const struct project *control_project_by_id(const struct control *c, int64_t id);
+bool control_any_cookieless(const struct control *c);
 /* There is such a project and it has a destination for artifacts. */
 bool control_takes_artifacts(const struct control *c, int64_t project);
 /* An upload to it must declare its checksum: true unless the project says otherwise. */

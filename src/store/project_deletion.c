@@ -26,6 +26,7 @@ static const struct {
     {"person_builds", "project"},
     {"held_totals", "project"},
     {"artifact_projects", "project"},
+    {"cookieless_projects", "project"},
     {"deleted_exports", "id"},
     {"delivery_state", "project"},
     {"delivery_cursor", "one"},

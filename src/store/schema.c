@@ -11,6 +11,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "store/cookieless.h"
 #include "store/db.h"
 #include "store/schema_exports.h"
 #include "store/schema_persons.h"
@@ -98,8 +99,9 @@ static const char version_6[] =
     " bits BLOB NOT NULL) STRICT;";
 
 static const char *const steps[SCHEMA_VERSION] = {
-    version_1, version_2,        version_3,      version_4,         version_5,
-    version_6, SCHEMA_PIPELINES, SCHEMA_EXPORTS, SCHEMA_SOURCE_KEY, SCHEMA_PERSONS};
+    version_1,         version_2,      version_3,        version_4,
+    version_5,         version_6,      SCHEMA_PIPELINES, SCHEMA_EXPORTS,
+    SCHEMA_SOURCE_KEY, SCHEMA_PERSONS, SCHEMA_COOKIELESS};
 
 static int step_forward(struct sqlite3 *db, int64_t from, struct err *e)
 {

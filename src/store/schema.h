@@ -33,7 +33,7 @@
 
 #include "store/store.h"
 
-#define SCHEMA_VERSION        10
+#define SCHEMA_VERSION        11
 #define SCHEMA_APPLICATION_ID 0x544c4c59 /* "TLLY" */
 
 /* Reads the version and changes nothing. ERR_UNSUPPORTED: newer, or another program's. */

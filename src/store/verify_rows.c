@@ -113,6 +113,11 @@ struct walk {
     "SELECT x.id, 1, " NO_PROJECT( \
         "x", "'rejected ' || x.id") " FROM rejected x WHERE x.id > ?1 ORDER BY x.id LIMIT ?3"
 
+#define COOKIELESS                                                                           \
+    "SELECT c.project, 0, " NO_PROJECT(                                                      \
+        "c", "'cookieless mode'") " FROM cookieless_projects c WHERE project > ?1 ORDER BY " \
+                                  "project LIMIT ?3"
+
 #define STATE                                                                                      \
     "SELECT s.project, 0, " NO_PROJECT(                                                            \
         "s", "'delivery state'") " FROM delivery_state s WHERE s.project > ?1 ORDER BY s.project " \
@@ -182,6 +187,7 @@ static const struct walk walks[] = {
     {"quarantine", 1, INT32_MAX, 1, QUARANTINE, {K(QUARANTINE)}, 1},
     {"rejected", 1, INT32_MAX, 1, REJECTED, {K(PROJECT)}, 1},
     {"delivery_state", 1, INT32_MAX, 1, STATE, {K(PROJECT)}, 1},
+    {"cookieless_projects", 11, INT32_MAX, 1, COOKIELESS, {K(PROJECT)}, 1},
     {"mutation_audit", 5, INT32_MAX, 1, VERIFY_MUTATION_AUDIT, {K(MUTATION)}, 1},
     {"mutation_outbox", 5, INT32_MAX, 1, VERIFY_MUTATION_OUTBOX, {K(MUTATION)}, 1},
     {"pipelines", 7, INT32_MAX, 1, VERIFY_PIPELINES, {K(PIPELINE)}, 1},

@@ -12,6 +12,7 @@
 #include "destination/settings.h"
 #include "os/os.h"
 #include "sink/worker.h"
+#include "store/cookieless.h"
 #include "store/exports.h"
 #include "store/project_deletion.h"
 
@@ -36,6 +37,9 @@ static void put_project(struct call *call, const struct project *p)
     jw_cstr(b, "name", p->title);
     jw_time(b, "created_at", p->created_ms);
     jw_cstr(b, "capture_token", k != NULL ? k->text : NULL);
+    if (p->cookieless) {
+        jw_bool(b, "cookieless", true);
+    }
     json_put_name(b, "artifacts");
     manage_put_artifacts(b, &p->artifacts);
 }
@@ -83,11 +87,15 @@ static int update_project(struct call *call, struct err *e)
 {
     const struct input *name = call_input(call, "name");
     const struct input *artifacts = call_input(call, "artifacts");
+    const struct input *cookieless = call_input(call, "cookieless");
 
-    if (!name->given && !artifacts->given) {
-        return err_set(e, ERR_INVALID_REQUEST, "name or artifacts is missing");
+    if (!name->given && !artifacts->given && !cookieless->given) {
+        return err_set(e, ERR_INVALID_REQUEST, "cookieless, name or artifacts is missing");
     }
     int r = name->given ? control_rename_project(call->m->store, call->project, name->text, e) : 0;
+    if (r == 0 && cookieless->given) {
+        r = cookieless_set_mode(call->m->store, call->project, cookieless->number != 0, e);
+    }
     if (r == 0 && artifacts->given) {
         r = control_set_artifacts(call->m->store, call->project, artifacts->text, e);
     }
@@ -224,10 +232,11 @@ static const struct field settings[] = {
     SETTING(BOOL, "require_key", "Whether creating an upload needs the scope artifacts:write"),
     {0}};
 
-#define PROJECT_FIELDS                                                               \
-    FIELD(TEXT, "id", "The project's id"), FIELD(TEXT, "name", "The display name"),  \
-        FIELD(TIME, "created_at", "When it was created"),                            \
-        FIELD(TEXT, "capture_token", "The public token for SDKs", .nullable = true), \
+#define PROJECT_FIELDS                                                                   \
+    FIELD(TEXT, "id", "The project's id"), FIELD(TEXT, "name", "The display name"),      \
+        FIELD(TIME, "created_at", "When it was created"),                                \
+        FIELD(TEXT, "capture_token", "The public token for SDKs", .nullable = true),     \
+        FIELD(BOOL, "cookieless", "Present if cookieless mode is on", .optional = true), \
         FIELD(OBJECT, "artifacts", "File delivery", .members = settings, .nullable = true)
 
 static const struct field project[] = {PROJECT_FIELDS, {0}};
@@ -249,6 +258,7 @@ static const struct field create_input[] = {
 
 static const struct field update_input[] = {
     FIELD(TEXT, "name", "The new display name", .optional = true),
+    FIELD(BOOL, "cookieless", "Give cookieless events a daily visitor ID", .optional = true),
     FIELD(OBJECT, "artifacts", "Settings to change; null restores a default", .members = settings,
           .optional = true),
     {0}};

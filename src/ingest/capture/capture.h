@@ -7,6 +7,7 @@
 #ifndef INGEST_CAPTURE_CAPTURE_H
 #define INGEST_CAPTURE_CAPTURE_H
 
+#include "http/forwarded.h"
 #include "http/http.h"
 #include "store/control.h"
 #include "store/queue.h"
@@ -20,6 +21,8 @@ struct capture_options {
                                    but for PostHog's, where SDKs send batches as well) */
     uint64_t event_bytes_max;   /* 1 MiB an event */
     uint32_t batch_events_max;  /* 50,000 on /batch */
+
+    struct http_networks proxies; /* whose forwarded addresses are trusted */
 };
 
 /* on_committed (may be NULL) is called on the loop thread after a commit that stored events. */

@@ -119,6 +119,9 @@ static int run(struct store_job *job, struct store *s, struct err *e)
     struct capture_batch *b = (struct capture_batch *)job;
     int r = b->import ? queue_check_half_empty(s, b->project->id, e) : 0;
     r = r != 0 ? r : capture_plan_lookup(b, s, e);
+    if (r == 0 && b->lookups == 0) {
+        r = capture_apply_cookieless(b, s, e);
+    }
     if (r == 0 && b->lookups == 0 && b->before_store != NULL) {
         r = b->before_store(b, s, e);
     }

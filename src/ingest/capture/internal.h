@@ -72,6 +72,8 @@ struct capture_batch {
     bool has_bad_index;      /* native: the answer's "index", of the event that is refused */
     uint32_t bad_index;
     char salvaged_key[KEY_TEXT_MAX]; /* memory for `token` if the body could not be parsed */
+    /* For cookieless mode only; empty if unknown. */
+    char client_address[HTTP_ADDRESS_MAX];
     struct arena arena;
     struct decoded decoded; /* owns the decoded bytes that slices point into */
     int code;               /* of parsing: 0 or the ERR_ of the answer, e says the place */
@@ -158,6 +160,11 @@ struct slice capture_protocol_name(enum capture_dialect dialect);
 
 /* finish.c: on the loop, when parsing is done: key, identity, the job. */
 void capture_finish(struct capture_batch *b);
+
+/* cookieless.c: called when the request arrives, since a beacon's connection may close soon. */
+void capture_read_client_address(struct capture_batch *b);
+/* Inside the job, once, before anything is stored. Changes IDs and texts, and may reject events. */
+int capture_apply_cookieless(struct capture_batch *b, struct store *s, struct err *e) MUST_CHECK;
 
 /* lookup.c: inside the job, sets b->lookups. If there are any, the job must store nothing, and
  * capture_start_lookup then submits it again or refuses the request. */

@@ -512,6 +512,7 @@ static void test_going_forward(void **state)
         "DROP TABLE persons; DROP TABLE person_ids; DROP TABLE identity_dirty;"
         "DROP TABLE person_builds;"
         "DROP TABLE export_runs; DROP TABLE deleted_exports;"
+        "DROP TABLE cookieless_projects; DROP TABLE cookieless_keys;"
         "DROP TABLE dead_letters; DROP TABLE events_held; DROP TABLE held_totals;"
         "DROP TABLE project_deletions; DROP TABLE receipts_pruned; DROP TABLE receipt_filter;"
         "DROP TABLE mutation_audit; DROP TABLE mutation_outbox;"
