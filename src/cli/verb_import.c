@@ -106,7 +106,9 @@ static int read_lines(struct run *run, struct text_file *text, struct err *e)
     while (!run->stopped) {
         int r = text_file_next(text, &chunk, e);
 
-        if (r == 0) {
+        if (r == 0 && run->lines == 0 && run->line.len == 0) {
+            output_error(VERB, "warning: %s is empty", run->name);
+        } else if (r == 0) {
             end_line(run);
         }
         if (r <= 0) {
