@@ -65,7 +65,8 @@ static void readyz(void *ctx, struct http_request *req)
     } else if (s.no_space) {
         not_ready(req, "no_space", "queue", s.cause);
     } else if (m->node != NULL && !node_serving(m->node)) {
-        not_ready(req, node_role(m->node) == NODE_STANDBY ? "standby" : "cluster_unavailable", "journal", "");
+        not_ready(req, node_role(m->node) == NODE_STANDBY ? "standby" : "cluster_unavailable",
+                  "journal", "");
     } else if (m->stopping) {
         not_ready(req, "stopping", NULL, "");
     } else {

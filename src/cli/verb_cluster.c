@@ -6,8 +6,11 @@
 #include "term/args.h"
 #include "term/output.h"
 
-#define SETTING(key, placeholder) \
-    {.name = config_rows[key].flag, .type = ARG_TEXT, .target = &flags[key], .value = (placeholder), .help = config_rows[key].help}
+#define SETTING(key, placeholder)                                               \
+    {                                                                           \
+        .name = config_rows[key].flag, .type = ARG_TEXT, .target = &flags[key], \
+        .value = (placeholder), .help = config_rows[key].help                   \
+    }
 
 static int adopt(const struct config *c, struct err *e)
 {
@@ -46,7 +49,11 @@ int verb_cluster(int argc, char **argv)
         SETTING(CONFIG_STORE, "URL"),
         SETTING(CONFIG_STORE_PASSWORD_FILE, "FILE"),
         SETTING(CONFIG_INSTANCE, "NAME"),
-        {.name = "config", .type = ARG_TEXT, .target = &file, .value = "FILE", .help = "read these settings from the server's settings file"},
+        {.name = "config",
+         .type = ARG_TEXT,
+         .target = &file,
+         .value = "FILE",
+         .help = "read these settings from the server's settings file"},
     };
     const struct arg_verb verb = {
         .name = "cluster",

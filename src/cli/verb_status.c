@@ -156,7 +156,9 @@ static bool cluster_unavailable(struct slice status)
 {
     struct slice cluster;
     struct slice state;
-    return json_member(status, SLICE("cluster"), &cluster) && json_member(cluster, SLICE("state"), &state) && slice_eq(state, SLICE("\"unavailable\""));
+    return json_member(status, SLICE("cluster"), &cluster) &&
+           json_member(cluster, SLICE("state"), &state) &&
+           slice_eq(state, SLICE("\"unavailable\""));
 }
 
 static int judge(const struct client *client, struct slice status)
@@ -166,7 +168,8 @@ static int judge(const struct client *client, struct slice status)
     judge_artifacts(client, status);
     judge_sinks(client, status);
     if (cluster_unavailable(status)) {
-        output_error(VERB, "%s: PostgreSQL confirms no writes, so nothing is served", client_where(client));
+        output_error(VERB, "%s: PostgreSQL confirms no writes, so nothing is served",
+                     client_where(client));
         return EXIT_FAILED;
     }
     return journal != EXIT_DONE ? journal : queue;

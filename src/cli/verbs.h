@@ -28,7 +28,7 @@
     X(backup, "Back up a data directory, even while the server runs")         \
     X(restore, "Restore a backup into a new data directory")                  \
     X(reindex, "Rebuild the history's index while the server is stopped")     \
-    X(cluster, "Move the history into or out of a PostgreSQL cluster") \
+    X(cluster, "Move the history into or out of a PostgreSQL cluster")        \
     X(verify, "Check a data directory or a backup for damage")                \
     X(version, "Print the version and revision")
 

@@ -169,10 +169,12 @@ static int deposed(struct node *n, struct err *e)
     n->serve_until_ms = 0;
     int r = shared_log_head(n->o.log, &head, e);
     r = r != 0 ? r : compare(n, e);
-    return r != 0 ? r
-                  : err_set(e, ERR_LOCKED,
-                            "another node has taken over instance \"%s\"; restart this one as a standby",
-                            n->o.log->instance);
+    return r != 0
+               ? r
+               : err_set(
+                     e, ERR_LOCKED,
+                     "another node has taken over instance \"%s\"; restart this one as a standby",
+                     n->o.log->instance);
 }
 
 /* Returns 1 once the log is confirmed to be ours and to end with `group`, and 0 to try again. */

@@ -57,9 +57,9 @@ int pg_check_url(const char *url, struct err *e)
     bool secret =
         option_value(options, "password") != NULL || option_value(options, "sslpassword") != NULL;
     PQconninfoFree(options);
-    return secret ? err_set(e, ERR_USAGE,
-                            "store must not contain a password; use store_password_file")
-                  : 0;
+    return secret
+               ? err_set(e, ERR_USAGE, "store must not contain a password; use store_password_file")
+               : 0;
 }
 
 static void allow_port(struct sandbox *s, unsigned long port)

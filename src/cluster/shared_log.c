@@ -117,10 +117,12 @@ int shared_log_head(struct shared_log *log, struct shared_head *head, struct err
                 BYTES(log->owner));
     }
     if (r <= 0) {
-        return r < 0 ? r
-                     : err_set(e, ERR_NOT_FOUND,
-                               "PostgreSQL has no instance \"%s\"; `tallyman cluster adopt` creates one",
-                               log->instance);
+        return r < 0
+                   ? r
+                   : err_set(
+                         e, ERR_NOT_FOUND,
+                         "PostgreSQL has no instance \"%s\"; `tallyman cluster adopt` creates one",
+                         log->instance);
     }
     *head = (struct shared_head){.end = position_in(log, 0),
                                  .confirmed = pg_number(pg, 0, 2),
@@ -196,11 +198,11 @@ int shared_log_append(struct shared_log *log, const struct journal_position *fro
 int shared_log_beat(struct shared_log *log, uint64_t confirmed, struct journal_position *end,
                     struct err *e)
 {
-    int rows = RUN(log, e,
-                   "UPDATE tm_head SET beat = beat + 1,"
-                   " confirmed = greatest(confirmed, least(events, $3))" OURS
-                   " RETURNING events, hash",
-                   BYTES(log->owner), BIGINT(confirmed));
+    int rows =
+        RUN(log, e,
+            "UPDATE tm_head SET beat = beat + 1,"
+            " confirmed = greatest(confirmed, least(events, $3))" OURS " RETURNING events, hash",
+            BYTES(log->owner), BIGINT(confirmed));
     if (rows > 0) {
         *end = position_in(log, 0);
     }

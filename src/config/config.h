@@ -42,7 +42,7 @@ struct config {
     enum config_origin origin[CONFIG_KEY_COUNT];
     struct buf token;               /* content of token_file; empty without one */
     struct buf clickhouse_password; /* content of clickhouse_password_file */
-    struct buf store_password; /* content of store_password_file */
+    struct buf store_password;      /* content of store_password_file */
     char file[256]; /* --config FILE, cut to fit, for messages; "" when there is none */
 };
 

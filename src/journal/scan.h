@@ -44,7 +44,7 @@ typedef int scan_line_fn(void *ctx, const struct line *l);
 struct scan {
     struct bytes_reader bytes;
     struct bytes_file own; /* what it reads, of the caller's descriptor */
-    const char *memory; /* if set after scan_start, it is read instead of the file */
+    const char *memory;    /* if set after scan_start, it is read instead of the file */
     uint64_t limit;        /* bytes of the file to look at */
     uint64_t offset;       /* of the next batch */
     bool check_order;

@@ -379,7 +379,8 @@ static uint32_t followers_max(const struct config *c)
     return (uint32_t)(c->connections_max - c->connections_max / 8);
 }
 
-struct history *serve_new_history(const struct config *c, struct journal *journal, const struct ed25519_key *key)
+struct history *serve_new_history(const struct config *c, struct journal *journal,
+                                  const struct ed25519_key *key)
 {
     struct history_options ho = {.replay_default_limit = (uint32_t)c->replay_default_limit,
                                  .replay_max_limit = (uint32_t)c->replay_max_limit,

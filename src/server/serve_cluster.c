@@ -100,9 +100,10 @@ static int make_routes(struct cluster_server *s, struct err *e)
 {
     struct capture *capture =
         capture_new(NULL, &(struct capture_options){.batch_events_max = 1}, NULL, NULL);
-    struct http_route *next = calloc(HISTORY_ROUTES + capture_route_count() +
-                                         artifact_route_count() + CONSOLE_ROUTES + 1 + MANAGE_ROUTES_MAX,
-                                     sizeof *next);
+    struct http_route *next =
+        calloc(HISTORY_ROUTES + capture_route_count() + artifact_route_count() + CONSOLE_ROUTES +
+                   1 + MANAGE_ROUTES_MAX,
+               sizeof *next);
     s->routes = next;
     if (capture == NULL || next == NULL || s->history == NULL) {
         capture_free(capture);

@@ -102,7 +102,9 @@ void history_answer_failure(struct http_request *req, int code)
         return;
     case ERR_CLUSTER_UNAVAILABLE:
         http_add_header(req, "Retry-After", SLICE("1"));
-        http_answer_error(req, code, "no replica has confirmed the write; send the same batch again", (struct slice){0});
+        http_answer_error(req, code,
+                          "no replica has confirmed the write; send the same batch again",
+                          (struct slice){0});
         return;
     case ERR_BODY_TOO_LARGE:
         http_answer_error(req, ERR_BODY_TOO_LARGE, "the batch is too large", (struct slice){0});
@@ -327,7 +329,7 @@ static int decide(struct history *h, const struct journal_batch *b, struct slice
 }
 
 bool history_try_stage(struct history *h, struct http_request *req, const struct journal_batch *b,
-                   struct slice retired)
+                       struct slice retired)
 {
     struct err e = {0};
     struct journal_result result;

@@ -97,8 +97,8 @@ static bool at_end(const struct follower *f)
 
 static bool has_news(struct follower *f, uint64_t now, uint32_t *cost)
 {
-    return atomic_load(&f->h->stopping) || f->h->suspended || f->h->followers.poisoned || !pass_over(f, cost) ||
-           !at_end(f) || move_is_due(f, now) || comment_is_due(f, now);
+    return atomic_load(&f->h->stopping) || f->h->suspended || f->h->followers.poisoned ||
+           !pass_over(f, cost) || !at_end(f) || move_is_due(f, now) || comment_is_due(f, now);
 }
 
 /* Puts every event of the ring behind the cursor that matches, up to its end. */

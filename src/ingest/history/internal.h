@@ -55,9 +55,9 @@ struct history {
     uint32_t replays; /* and pages of streams: under way */
     _Atomic bool stopping;
     struct followers followers;
-    struct node *node; /* NULL without a store */
-    bool frozen; /* the staged group waits for the node */
-    bool suspended; /* the node may not serve */
+    struct node *node;                /* NULL without a store */
+    bool frozen;                      /* the staged group waits for the node */
+    bool suspended;                   /* the node may not serve */
     STAILQ_HEAD(, deferred) deferred; /* behind the frozen group */
 };
 
@@ -97,13 +97,15 @@ void history_start_read(struct history *h, const struct read *r);
 /* The same for a read that was admitted. */
 void history_queue_read(struct history *h, const struct read *r);
 /* Like history_stage, but returns false, having done nothing, if the group is full. */
-bool history_try_stage(struct history *h, struct http_request *req, const struct journal_batch *batch, struct slice retired);
+bool history_try_stage(struct history *h, struct http_request *req,
+                       const struct journal_batch *batch, struct slice retired);
 /* Responds to the group's requests, with `code` unless it is 0, and starts the reads behind them. */
 void history_release(struct history *h, int code);
 void history_commit(struct history *h);
 
 /* replicate.c: what changes when there is a node. */
-void replicate_write(struct history *h, struct http_request *req, const struct journal_batch *batch, struct slice retired);
+void replicate_write(struct history *h, struct http_request *req, const struct journal_batch *batch,
+                     struct slice retired);
 void replicate_defer_read(struct history *h, const struct read *read);
 void replicate_turn(struct history *h);
 
