@@ -46,6 +46,9 @@ SUITES = {
     "crash leftover": crash("--scenario", "leftover", "--states", "3500"),
     "faults": (["build/crash/crash_faults"], ["build/crash/crash_faults", "--step", "16"], r"^VIOLATION|ensure"),
     "crash seal": crash("--scenario", "seal", "--states", "4000"),
+    "replica": unit("journal/test_replica"),
+    "cluster replicas": pytest("tests/blackbox/history/test_cluster.py", "-k", "without_a_replica and cancel"),
+    "cluster fence": pytest("tests/blackbox/history/test_cluster.py", "-k", "suspended_node"),
     "scan": unit("journal/test_scan"),
     "seal": unit("journal/test_seal"),
     "segment": unit("journal/test_segment"),
@@ -235,7 +238,7 @@ MUTANTS = [
        "    r = 0;\n    if (r < 0) {\n        return write_failed(j, r, \"sync\", e);")],
      ["crash", "order"]),
     ("answer-before-sync", "receipts are made and sent before the group is committed",
-     [(DOOR, "    struct err e = {0};\n    release(h, journal_commit(h->journal, &e));",
+     [(DOOR, "    struct err e = {0};\n    history_release(h, journal_commit(h->journal, &e));",
        "    struct err e = {0};\n    (void)journal_commit(h->journal, &e);"),
       (DOOR, "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n",
        "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n    release(h, 0);\n    h->waiting_count = 1;\n"),
@@ -245,18 +248,18 @@ MUTANTS = [
        "    flush_dirty(s);\n    if (hooks->turn != NULL) {\n        hooks->turn(hooks->ctx);")],
      ["order"]),
     ("answer-whatever-the-sync-said", "receipts are sent although the commit failed",
-     [(DOOR, "release(h, journal_commit(h->journal, &e));",
-       "(void)journal_commit(h->journal, &e);\n    release(h, 0);")],
+     [(DOOR, "history_release(h, journal_commit(h->journal, &e));",
+       "(void)journal_commit(h->journal, &e);\n    history_release(h, 0);")],
      ["sync fails"]),
     ("conflict-before-sync", "a 409 is told although the sync it was decided under fails",
      [(DOOR, "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n",
        "    if (result.outcome == JOURNAL_BATCH_CONFLICT || result.outcome == JOURNAL_FRONTIER_CONFLICT) {\n"
-       "        answer_conflict(h, req, &result);\n        return;\n    }\n"
+       "        answer_conflict(h, req, &result);\n        return true;\n    }\n"
        "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n")],
      ["order"]),
     ("duplicate-before-sync", "a duplicate of a batch in flight is told although the sync fails",
      [(DOOR, "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n",
-       "    if (result.outcome == JOURNAL_DUPLICATE) {\n        answer_receipt(h, req, &result);\n        return;\n    }\n"
+       "    if (result.outcome == JOURNAL_DUPLICATE) {\n        answer_receipt(h, req, &result);\n        return true;\n    }\n"
        "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n")],
      ["order"]),
     ("publish-before-sync", "readers see a group that is not durable",
@@ -427,7 +430,7 @@ MUTANTS = [
     ("retirement-told-before-sync", "a retirement is answered while its group is not durable",
      [(DOOR, "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n",
        "    if (result.outcome == JOURNAL_RETIRED || result.outcome == JOURNAL_ALREADY_RETIRED) {\n"
-       "        history_answer_lifecycle(h, req, &result);\n        return;\n    }\n"
+       "        history_answer_lifecycle(h, req, &result);\n        return true;\n    }\n"
        "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n")],
      ["retire order"]),
     ("lineage-conflict-ignored", "a successor may name any predecessor and frontier",
@@ -1351,6 +1354,14 @@ MUTANTS = [
     ("ring-ahead-of-the-journal", "followers wait for a ring that damage has left behind the journal's end",
      [(FOLLOW, "    if (fs->count > 0 && uuid_cmp(&st.frontier.last_id,", "    if (fs->count > 9 && uuid_cmp(&st.frontier.last_id,")],
      ["followers"]),
+    ("cluster-commit-not-confirmed", "a commit is acknowledged although no replica has it",
+     [("src/cluster/shared_log.c", "rows > 0 ? pg_confirm(&log->pg, e) : 0;", "0;")], ["cluster replicas"]),
+    ("cluster-owner-not-checked", "a node that was replaced can still write",
+     [("src/cluster/shared_log.c", "AND owner = $2 AND", "AND $2::bytea IS NOT NULL AND")], ["cluster fence"]),
+    ("replicated-group-undone", "a full disk takes back a group that PostgreSQL has",
+     [(COMMIT, "bool can_undo = !j->frozen;", "bool can_undo = true;")], ["replica"]),
+    ("import-joins-groups", "an import can tear two groups at once",
+     [("src/journal/replica.c", "int r = same_group ?", "int r = true ?")], ["replica"]),
     ("record-keys-left-out", "the filter of record keys denies some that are there",
      [("src/journal/index_summary_write.c", "        index_filter_add(r->filter, r->lines, fingerprint);\n",
        "        if (at == 0) {\n            index_filter_add(r->filter, r->lines, fingerprint);\n        }\n")],

@@ -12,6 +12,7 @@
 #include "auth/oauth.h"
 #include "base/ensure.h"
 #include "base/metrics.h"
+#include "cluster/node.h"
 #include "journal/seal.h"
 #include "os/os.h"
 #include "sink/worker.h"
@@ -399,6 +400,19 @@ static void put_oauth(struct buf *b)
     jw_end_object(b);
 }
 
+static void put_cluster(struct buf *b, struct node *node)
+{
+    struct node_status st;
+
+    node_get_status(node, &st);
+    jw_object(b, "cluster");
+    jw_cstr(b, "instance", st.instance);
+    jw_cstr(b, "state", st.state);
+    jw_uint(b, "lag_events", metric_get(METRIC_CLUSTER_LAG));
+    jw_cstr(b, "error", st.error);
+    jw_end_object(b);
+}
+
 static int show_status(struct call *call, struct err *e)
 {
     struct instance *i = call->state;
@@ -411,6 +425,9 @@ static int show_status(struct call *call, struct err *e)
     jw_cstr(b, "revision", m->revision);
     jw_uint(b, "uptime_ms", (os_clock_mono_ns() - m->started_ns) / 1000000);
     put_journal(b, m->journal);
+    if (m->node != NULL) {
+        put_cluster(b, m->node);
+    }
     if (m->store != NULL) {
         put_queue(b, m->store);
     } else if (m->store_cause != NULL) {
@@ -478,6 +495,7 @@ static const struct field status_output[] = {
     FIELD(INT, "uptime_ms", "Time since it started"),
     FIELD(OBJECT, "frontier", "The last event of the history"),
     FIELD(OBJECT, "journal", "Size and health of the history"),
+    FIELD(OBJECT, "cluster", "This node's role, if the history is in PostgreSQL", .optional = true),
     FIELD(OBJECT, "queue", "Size and health of the event queue", .optional = true),
     FIELD(OBJECT, "sink", "Delivery to ClickHouse", .nullable = true),
     FIELD(OBJECT, "engine", "The embedded engine"),
