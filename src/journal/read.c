@@ -420,42 +420,51 @@ static int count_matches(struct journal_reader *r, uint64_t from, uint64_t limit
     return code;
 }
 
-/* How many of the last `want` matching lines are in generation n, and where the first of these
- * begins. Looks at ever larger ends of the file until there are enough, so the cost follows the
- * answer and not the generation. */
-static int last_in_generation(struct journal_reader *r, uint32_t n, uint64_t want, uint64_t *found,
-                              uint64_t *start, struct err *e)
+struct last_search {
+    uint64_t wanted; /* matches still to find */
+    bool any;
+    uint32_t generation; /* of the oldest match so far */
+    uint64_t offset;
+};
+
+/* Takes the last wanted matches of [from, limit). The reader will end with the newest piece that
+ * has any, so that it does not scan the rest again. */
+static int last_in_piece(struct journal_reader *r, uint64_t from, uint64_t limit,
+                         struct last_search *s, struct err *e)
+{
+    uint64_t total, again;
+    int code = count_matches(r, from, limit, -1, &total, &s->offset, e);
+    if (code != 0 || total == 0) {
+        return code;
+    }
+    if (!s->any) {
+        r->end_generation = r->generation;
+        r->end_offset = limit;
+    }
+    uint64_t found = total < s->wanted ? total : s->wanted;
+    s->any = true;
+    s->wanted -= found;
+    s->generation = r->generation;
+    return count_matches(r, from, limit, (int64_t)(total - found), &again, &s->offset, e);
+}
+
+/* Goes backward in pieces that do not overlap, so the cost follows the distance to the matches. */
+static int last_in_generation(struct journal_reader *r, uint32_t n, struct last_search *s,
+                              struct err *e)
 {
     place(r, n, 0);
     int code = hold(r, n, e);
-    if (code != 0) {
-        return code;
-    }
-    uint64_t limit = generation_limit(r, r->held);
-    uint64_t chunk = LAST_CHUNK;
-    uint64_t from = 0;
-    uint64_t total = 0;
-    for (;;) {
+    uint64_t limit = code == 0 ? generation_limit(r, r->held) : 0;
+    for (uint64_t chunk = LAST_CHUNK; code == 0 && limit > 0 && s->wanted > 0; chunk *= 2) {
         struct uuid id;
-        from = limit > chunk ? limit - chunk : 0;
+        uint64_t from = limit > chunk ? limit - chunk : 0;
         code = from > 0 ? line_from(r, from, limit, &from, &id, e) : 1;
         if (code == 1) {
-            code = count_matches(r, from, limit, -1, &total, start, e);
+            code = last_in_piece(r, from, limit, s, e);
+            limit = from;
         }
-        if (code < 0) {
-            return code;
-        }
-        if (total >= want || from == 0) {
-            break;
-        }
-        chunk *= 4;
     }
-    *found = total < want ? total : want;
-    if (*found == 0) {
-        return 0;
-    }
-    uint64_t again;
-    return count_matches(r, from, limit, (int64_t)(total - *found), &again, start, e);
+    return code;
 }
 
 int journal_reader_last(struct journal_reader *r, uint64_t n, struct err *e)
@@ -463,34 +472,15 @@ int journal_reader_last(struct journal_reader *r, uint64_t n, struct err *e)
     if (r->done) {
         return 0;
     }
-    uint64_t wanted = n;
-    uint32_t g = r->end_generation + 1;
-    uint32_t best = 0;
-    uint64_t best_offset = 0;
-    bool any = false;
-    while (g > 0 && wanted > 0) {
-        g--;
-        if (journal_skips(r->j, g, &r->filter)) {
-            continue;
-        }
-        uint64_t found = 0;
-        uint64_t start = 0;
-        int code = last_in_generation(r, g, wanted, &found, &start, e);
+    struct last_search s = {.wanted = n};
+    for (uint32_t g = r->end_generation + 1; g-- > 0 && s.wanted > 0;) {
+        int code = journal_skips(r->j, g, &r->filter) ? 0 : last_in_generation(r, g, &s, e);
         if (code != 0) {
             return code;
         }
-        if (found > 0) {
-            any = true;
-            best = g;
-            best_offset = start;
-            wanted -= found;
-        }
     }
     let_go(r);
-    if (!any) {
-        r->done = true;
-        return 0;
-    }
-    place(r, best, best_offset);
+    r->done = !s.any;
+    place(r, s.generation, s.offset);
     return 0;
 }

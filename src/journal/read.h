@@ -58,5 +58,14 @@ int journal_has_event(struct journal *j, const struct uuid *id, struct err *e) M
 typedef int journal_stream_fn(void *ctx, const struct index_stream *row);
 int journal_read_streams(struct journal *j, const struct uuid *through, struct slice source,
                          journal_stream_fn *fn, void *ctx, struct err *e) MUST_CHECK;
+/* The same for the first `limit` rows after a pair. Takes no more than that from each summary. */
+struct streams_range {
+    struct slice source;
+    struct slice after_source, after_stream; /* ptr NULL: from the start */
+    uint32_t limit;
+};
+int journal_read_streams_range(struct journal *j, const struct uuid *through,
+                               const struct streams_range *range, journal_stream_fn *fn, void *ctx,
+                               struct err *e) MUST_CHECK;
 
 #endif

@@ -11,12 +11,14 @@
 
 struct collect {
     struct streams *table;
-    struct slice source;
+    const struct streams_range *range;
 };
 
-static int collect_row(struct collect *c, const struct index_stream *row)
+static bool in_range(const struct streams_range *range, const struct index_stream *row)
 {
-    return c->source.len == 0 || slice_eq(c->source, row->source) ? streams_load(c->table, row) : 0;
+    int order = range->after_source.ptr == NULL ? 1 : slice_cmp(row->source, range->after_source);
+    order = order != 0 ? order : slice_cmp(row->stream, range->after_stream);
+    return order > 0 && (range->source.len == 0 || slice_eq(range->source, row->source));
 }
 
 /* The lines of one generation up to `through`. */
@@ -34,7 +36,7 @@ static int collect_lines(struct journal *j, struct collect *c, const struct uuid
                                    .stream = line_inner(l.stream),
                                    .last_id = l.id,
                                    .events = 1};
-        code = collect_row(c, &row);
+        code = in_range(c->range, &row) ? streams_load(c->table, &row) : 0;
         if (code != 0) {
             code = err_set(e, code, "out of memory for streams");
             break;
@@ -55,8 +57,13 @@ static int collect_closed(struct journal *j, struct collect *c, const struct gen
     if (code != 0) {
         return collect_lines(j, c, before, &g->last_id, e);
     }
-    for (uint32_t i = 0; i < sum.stream_count && code == 0; i++) {
-        code = collect_row(c, &sum.streams[i]);
+    /* A summary is ordered, so its later rows cannot be among the first of the result. */
+    for (uint32_t i = 0, left = c->range->limit; i < sum.stream_count && left > 0 && code == 0;
+         i++) {
+        if (in_range(c->range, &sum.streams[i])) {
+            code = streams_load(c->table, &sum.streams[i]);
+            left--;
+        }
     }
     index_summary_free(&sum);
     return code == 0 ? 0 : err_set(e, code, "out of memory for streams");
@@ -95,7 +102,15 @@ static int collect_all(struct journal *j, struct collect *c, const struct uuid *
 int journal_read_streams(struct journal *j, const struct uuid *through, struct slice source,
                          journal_stream_fn *fn, void *ctx, struct err *e)
 {
-    struct collect c = {.table = streams_new(), .source = source};
+    const struct streams_range all = {.source = source, .limit = UINT32_MAX};
+    return journal_read_streams_range(j, through, &all, fn, ctx, e);
+}
+
+int journal_read_streams_range(struct journal *j, const struct uuid *through,
+                               const struct streams_range *range, journal_stream_fn *fn, void *ctx,
+                               struct err *e)
+{
+    struct collect c = {.table = streams_new(), .range = range};
     if (c.table == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for streams");
     }
@@ -108,7 +123,7 @@ int journal_read_streams(struct journal *j, const struct uuid *through, struct s
             code = err_set(e, code, "out of memory for streams");
         }
     }
-    for (uint32_t i = 0; i < count && code == 0; i++) {
+    for (uint32_t i = 0; i < count && i < range->limit && code == 0; i++) {
         code = fn(ctx, &rows[i]);
     }
     free(rows);

@@ -9,6 +9,8 @@
 #include "base/metrics.h"
 #include "journal/internal.h"
 
+#define SOURCES_TRIED_MAX 256 /* with more, a false positive is likely anyway */
+
 /* Some stream of the generation has the names that are asked for. */
 static bool streams_maybe(const struct index_summary *s, const struct journal_filter *f)
 {
@@ -21,9 +23,29 @@ static bool streams_maybe(const struct index_summary *s, const struct journal_fi
     return false;
 }
 
+/* The filter is keyed by source, so a record key alone is tried with each of them. */
+static bool any_source_maybe(const char *index, const struct generation *g,
+                             const struct index_summary *s, struct slice record_key)
+{
+    struct buf quoted = {0};
+    bool maybe = false;
+    for (uint32_t i = 0, tried = 0; i < s->stream_count && !maybe; i++) {
+        struct slice source = s->streams[i].source;
+        if (i == 0 || !slice_eq(source, s->streams[i - 1].source)) {
+            buf_clear(&quoted);
+            buf_printf(&quoted, "\"%.*s\"", (int)source.len, source.ptr);
+            maybe =
+                quoted.failed || ++tried > SOURCES_TRIED_MAX ||
+                index_record_maybe(index, g->ordinal, &g->filter, buf_slice(&quoted), record_key);
+        }
+    }
+    buf_free(&quoted);
+    return maybe;
+}
+
 bool journal_skips(struct journal *j, uint32_t n, const struct journal_filter *f)
 {
-    if (f->source.ptr == NULL && f->stream.ptr == NULL) {
+    if (f->source.ptr == NULL && f->stream.ptr == NULL && f->record_key.ptr == NULL) {
         return false;
     }
     pthread_mutex_lock(&j->lock);
@@ -41,6 +63,9 @@ bool journal_skips(struct journal *j, uint32_t n, const struct journal_filter *f
     struct index_summary s;
     if (maybe && index_summary_load(j->layout.index, n, &expect, &s, NULL) == 0) {
         maybe = streams_maybe(&s, f);
+        if (maybe && f->source.ptr == NULL && f->record_key.ptr != NULL) {
+            maybe = any_source_maybe(j->layout.index, &g, &s, f->record_key);
+        }
         index_summary_free(&s);
     }
     metric_add(METRIC_JOURNAL_GENERATIONS_SKIPPED, !maybe);

@@ -44,7 +44,8 @@ function tailReader(filter) {
       known = [];
       page = await read({ last: PAGE_ROWS });
     }
-    after = page.next_after;
+    // A full page holds the newest matches, so the events after them need no second scan.
+    after = page.events.length === PAGE_ROWS ? page.snapshot_through_event_id : page.next_after;
     events = [...page.events.reverse(), ...known].slice(0, PAGE_ROWS);
     return events;
   };

@@ -108,13 +108,6 @@ static int read_params(struct streams_page *pg, struct http_request *req, struct
 static int add_row(void *ctx, const struct index_stream *row)
 {
     struct streams_page *pg = ctx;
-    if (pg->after_source.ptr != NULL) {
-        int c = slice_cmp(row->source, pg->after_source);
-        c = c != 0 ? c : slice_cmp(row->stream, pg->after_stream);
-        if (c <= 0) {
-            return 0;
-        }
-    }
     if (pg->count == pg->limit) {
         pg->more = true;
         return 1;
@@ -156,7 +149,9 @@ static void page_work(void *ctx)
     } else {
         pg->through = pg->frontier.last_id;
     }
-    pg->code = journal_read_streams(j, &pg->through, pg->source, add_row, pg, &pg->e);
+    const struct streams_range range = {pg->source, pg->after_source, pg->after_stream,
+                                        (uint32_t)pg->limit + 1};
+    pg->code = journal_read_streams_range(j, &pg->through, &range, add_row, pg, &pg->e);
     if (pg->code >= 0) {
         pg->code =
             pg->rows.failed ? err_set(&pg->e, ERR_NO_MEMORY, "out of memory for the rows") : 0;

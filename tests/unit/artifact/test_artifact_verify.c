@@ -240,9 +240,11 @@ static void rows_contradict(void **state)
         {"DROP INDEX deliveries_due", "schema: index deliveries_due is missing or different"},
         {"CREATE TABLE zoo(x)", "schema: table zoo is unexpected"},
         {"PRAGMA user_version=9", "schema version 9; this program supports 1 to 4"},
-        {"DELETE FROM listing", "the table listing does not match"},
-        {"UPDATE listing_totals SET bytes = bytes + 1", "the table listing_totals does not match"},
-        {"UPDATE counters SET blocked = 7", "the table counters does not match"},
+        {"DELETE FROM listing", "the table listing does not match the rows it is derived from"},
+        {"UPDATE listing_totals SET bytes = bytes + 1",
+         "the table listing_totals does not match the rows it is derived from"},
+        {"UPDATE counters SET blocked = 7",
+         "the table counters does not match the rows it is derived from"},
         {"PRAGMA application_id=9", "delivery.sqlite is another program's database"},
     };
     for (size_t i = 0; i < sizeof table / sizeof *table; i++) {

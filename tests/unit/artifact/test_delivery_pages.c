@@ -13,6 +13,7 @@
 #include <cmocka.h>
 
 #include "artifact/package/delivery_index_internal.h"
+#include "artifact/package/delivery_schema.h"
 
 #define NOW 1000
 
@@ -403,6 +404,23 @@ static void totals_hold(const char *text)
     buf_free(&b);
 }
 
+/* Stored totals equal those that a scan of the older schema gives, and those of its migration. */
+static void totals_survive_a_migration(void)
+{
+    struct buf stored = {0};
+
+    done(delivery_totals_put(dir, &stored, &e));
+    buf_put_char(&stored, '\0');
+    done(db_exec(ix->db, back_to_3, &e));
+    for (int migrated = 0; migrated < 2; migrated++) {
+        done(migrated ? delivery_schema_forward(ix->db, 3, &e) : 0);
+        totals_hold(stored.ptr);
+        read_page("a", DELIVERY_PARKED, "", 10);
+        saw(2u, 3u, 4u);
+    }
+    buf_free(&stored);
+}
+
 static void test_totals(void **state)
 {
     (void)state;
@@ -430,6 +448,7 @@ static void test_totals(void **state)
                  "UPDATE packages SET purge_ms = 9000000000000000 WHERE size_bytes = 2",
                  &e));
     totals_hold("\"purge\":{\"awaited\":2,\"awaited_bytes\":3,\"due\":1,\"due_bytes\":1}");
+    totals_survive_a_migration();
     /* Of more projects than are told the rest is counted. */
     done(delivery_index_begin(ix, &e));
     for (unsigned n = 100; n < 320; n++) {

@@ -285,6 +285,22 @@ static int on_row(void *ctx, const struct index_stream *row)
     return rs->stop_after != 0 && rs->rows == rs->stop_after ? 42 : 0;
 }
 
+/* The events of all streams, read in pages. */
+static uint64_t events_by_page(struct fx *f, const struct uuid *through, uint32_t limit)
+{
+    struct streams_range range = {.limit = limit};
+    struct rows rs = {0};
+    char after[sizeof rs.previous];
+    for (uint64_t full = 0; rs.rows == full; full += limit) {
+        assert_int_equal(journal_read_streams_range(f->j, through, &range, on_row, &rs, &f->e), 0);
+        assert_true(rs.rows <= full + limit);
+        memcpy(after, rs.previous, sizeof after);
+        range.after_source = slice_of(after, strcspn(after, "/"));
+        range.after_stream = slice_cstr(after + range.after_source.len + 1);
+    }
+    return rs.events;
+}
+
 static void test_streams(void **state)
 {
     struct fx f;
@@ -307,6 +323,10 @@ static void test_streams(void **state)
                              0);
             assert_int_equal(one.events + two.events, i + 1);
             assert_true(one.rows <= 3);
+        }
+        for (uint32_t limit = 1; limit < 8; limit++) {
+            assert_int_equal(events_by_page(&f, &ids[n - 1], limit), n);
+            assert_int_equal(events_by_page(&f, &ids[n / limit - 1], limit), n / limit);
         }
         struct rows stop = {.stop_after = 2};
         assert_int_equal(

@@ -677,6 +677,8 @@ static void test_skipping(void **state)
         struct journal_filter one = {.source = slice_cstr(source), .record_key = slice_cstr(key)};
         assert_true(count_filtered(&f, &one, &skipped) > 0);
         skipped_all += skipped;
+        one.source = (struct slice){0};
+        assert_true(count_filtered(&f, &one, &skipped) > 0);
         events++;
     }
     journal_reader_close(r);
@@ -685,10 +687,10 @@ static void test_skipping(void **state)
     none = (struct journal_filter){.source = SLICE("\"src-1\""), .record_key = SLICE("\"no\"")};
     assert_int_equal(count_filtered(&f, &none, &skipped), 0);
     assert_true(skipped >= closed - 1);
-    /* A record key alone, and a kind, are known of lines only. */
+    /* A record key alone is tried with each source. */
     none.source = (struct slice){0};
     assert_int_equal(count_filtered(&f, &none, &skipped), 0);
-    assert_int_equal(skipped, 0);
+    assert_true(skipped >= closed - 1);
     /* A filter that does not hold denies nothing. */
     none.source = SLICE("\"src-1\"");
     for (uint32_t n = 0; n < closed; n++) {
