@@ -6,6 +6,9 @@
 
 #include "api/api.h"
 #include "http/pool.h"
+#include "net/net.h"
+
+#define QUERY_GRACE_MS 1000u /* in which the engine ends a query by itself */
 
 /* X(symbol, name in the API, ClickHouse's name, content type) */
 #define MANAGE_QUERY_FORMATS(X)                                \
@@ -45,7 +48,12 @@ struct manage_query {
  * body of what comes. Blocks, at most as long as a query may take and a second, after
  * waiting for an engine that is starting. */
 void manage_query_run(struct manage_query *q);
+/* Its part for an external ClickHouse. `format` is ClickHouse's name. */
+void manage_query_run_external(struct manage_query *q, const char *format);
 
+/* Classify a complete response, whose body is in q->body if it is a 200, or net_do's error `r`. */
+void manage_query_judge(struct manage_query *q, const struct net_answer *a);
+void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const struct err *e);
 /* Makes the result of a whole body of the right format, or says why not. */
 void manage_query_shape(struct manage_query *q);
 /* What an error text of ClickHouse means: sets code, clickhouse and text. number 0: as the text

@@ -17,7 +17,6 @@
 #include "os/os.h"
 #include "json/tolerant.h"
 
-#define GRACE_MS        1000u /* in which the engine ends a query by itself */
 #define STARTUP_WAIT_MS 15000u
 #define STARTUP_POLL_MS 100
 #define ERROR_BYTES_MAX (64u << 10)
@@ -44,7 +43,7 @@ void manage_query_fail(struct manage_query *q, int code, const char *text)
 /* Codes of ClickHouse that say a limit was met: rows or time to read, memory, size of a result. */
 static bool is_limit(int number)
 {
-    static const int limits[] = {158, 159, 160, 241, 307, 394, 396};
+    static const int limits[] = {158, 159, 160, 201, 241, 307, 394, 396};
 
     for (size_t i = 0; i < sizeof limits / sizeof *limits; i++) {
         if (limits[i] == number) {
@@ -290,7 +289,7 @@ static bool late_exception(const struct manage_query *q, struct slice *text)
 }
 
 /* A whole answer of any status. */
-static void judge(struct manage_query *q, const struct net_answer *a)
+void manage_query_judge(struct manage_query *q, const struct net_answer *a)
 {
     struct slice number = {0};
     struct slice format = {0};
@@ -339,7 +338,7 @@ static struct slice limit_text(struct limit_text *t, uint64_t v)
 }
 
 /* No whole answer came. */
-static void judge_loss(struct manage_query *q, int r, uint64_t ms, const struct err *e)
+void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const struct err *e)
 {
     char text[160];
 
@@ -389,7 +388,7 @@ static void ask(struct manage_query *q, struct net *net)
                               .body = buf_slice(&q->sql),
                               .headers = headers,
                               .header_count = sizeof headers / sizeof *headers,
-                              .total_ms = (unsigned)limits->time_ms + GRACE_MS,
+                              .total_ms = (unsigned)limits->time_ms + QUERY_GRACE_MS,
                               .answer_bytes_max = ERROR_BYTES_MAX,
                               .sink = take_bytes,
                               .sink_ctx = q,
@@ -404,9 +403,9 @@ static void ask(struct manage_query *q, struct net *net)
         r = net_do(net, &req, &answer, &e);
     }
     if (r == 0) {
-        judge(q, &answer);
+        manage_query_judge(q, &answer);
     } else {
-        judge_loss(q, r, (os_clock_mono_ns() - start_ns) / 1000000, &e);
+        manage_query_judge_loss(q, r, (os_clock_mono_ns() - start_ns) / 1000000, &e);
     }
     net_answer_free(&answer);
     buf_free(&settings);
@@ -420,6 +419,10 @@ void manage_query_run(struct manage_query *q)
     struct err e = {0};
     int r = manage_delivery_read(q->m->data, &q->delivery, &e);
 
+    if (r == 0 && q->m->query.readers != NULL) {
+        manage_query_run_external(q, clickhouse_formats[q->format]);
+        return;
+    }
     if (r == 0) {
         r = net_open(&net, &target, &e);
     }

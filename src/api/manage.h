@@ -44,6 +44,7 @@ struct manage_artifacts {
 struct manage_query_options {
     const char *engine_socket; /* of the embedded engine; NULL: there is none */
     bool outside;              /* a ClickHouse of the user's has the events */
+    struct readers *readers;   /* to query it; NULL: clickhouse_readers is off */
     uint64_t time_ms, rows_max, bytes_max;
 };
 

@@ -18,6 +18,8 @@ static const char *const lines[] = {
     "sinks pause --reason 'ClickHouse maintenance'",
     "sinks resume",
     "sinks adopt",
+    "clickhouse readers >tallyman.xml",
+    "clickhouse ddl --cluster main",
     "version --json",
 
     "Projects and access:",

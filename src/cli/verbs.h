@@ -12,6 +12,7 @@
     X(relay, "Make the HTTP requests of pipelines (started by serve)")        \
     X(pipeline, "Manage pipelines; `pipeline keygen FILE` creates their key") \
     X(import, "Import events from PostHog, Segment or Tallyman exports")      \
+    X(clickhouse, "Print users or tables for an external ClickHouse")         \
     X(append, "Append events from a file and print the receipts")             \
     X(replay, "Print stored events in journal order")                         \
     X(follow, "Print events as they are committed")                           \
@@ -35,6 +36,7 @@
 /* verb_NAME.c defines NAME_styles, which ends with {0}. */
 #define COMMAND_STYLES(X) \
     X(project)            \
+    X(clickhouse)         \
     X(pipeline)           \
     X(key) X(query) X(event) X(rejected) X(artifact) X(deliveries) X(sinks) X(status) X(console)
 

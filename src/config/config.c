@@ -16,6 +16,7 @@
 #include "http/forwarded.h"
 #include "net/address_guard.h"
 #include "net/outbound.h"
+#include "sink/database_name.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "json/write.h"
@@ -100,12 +101,8 @@ static int check_cold(const struct config *c, struct err *e)
 static int check_clickhouse_names(const struct config *c, struct err *e)
 {
     const char *name = c->clickhouse_database, *readers = c->clickhouse_readers;
-    const char *last_word = strrchr(name, '_') != NULL ? strrchr(name, '_') + 1 : name;
-    if (name[strspn(name, "abcdefghijklmnopqrstuvwxyz0123456789_")] != '\0' ||
-        strcmp(last_word, "q") == 0 || strcmp(name, "system") == 0) {
-        return err_set(e, ERR_USAGE,
-                       "clickhouse_database (from %s) must consist of a-z, 0-9 and _; system, q "
-                       "and names that end in _q are reserved",
+    if (!database_is_valid(name)) {
+        return err_set(e, ERR_USAGE, "clickhouse_database (from %s) " DATABASE_RULE,
                        origin_names[c->origin[CONFIG_CLICKHOUSE_DATABASE]]);
     }
     if (strcmp(readers, "sql") != 0 && strcmp(readers, "file") != 0 &&

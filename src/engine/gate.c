@@ -329,3 +329,32 @@ bool gate_tree(struct slice tree, char reason[GATE_REASON_BYTES])
     }
     return !first || refuse(reason, "the statement has no syntax tree", (struct slice){0});
 }
+
+static bool table_passes(const struct node *n, const char *views)
+{
+    static const char *const system_tables[] = {"system.one", "system.numbers", "system.tables",
+                                                "system.columns"};
+    struct slice rest = find(n->name, ".");
+    struct slice database = slice_of(n->name.ptr, n->name.len - rest.len);
+    /* In `x IN system.processes`, the table is a plain identifier. */
+    bool table = slice_eq(n->kind, SLICE("TableIdentifier")) ||
+                 (slice_eq(n->kind, SLICE("Identifier")) && slice_eq(database, SLICE("system")));
+
+    return !table || rest.len == 0 || slice_eq(database, slice_cstr(views)) ||
+           is_among(n->name, system_tables, COUNT(system_tables), false);
+}
+
+bool gate_tables(struct slice tree, const char *views, char reason[GATE_REASON_BYTES])
+{
+    while (tree.len != 0) {
+        struct slice rest = find(tree, "\n");
+        struct node n;
+
+        node_read(slice_of(tree.ptr, tree.len - rest.len), &n);
+        if (!table_passes(&n, views)) {
+            return refuse(reason, "this table is not available: ", n.name);
+        }
+        tree = rest.len != 0 ? slice_from(rest, 1) : rest;
+    }
+    return true;
+}

@@ -10,6 +10,7 @@
 #include "base/metrics.h"
 #include "os/os.h"
 #include "pipeline/export.h"
+#include "sink/readers.h"
 #include "sink/worker.h"
 #include "store/paused.h"
 #include "store/project_deletion.h"
@@ -107,6 +108,7 @@ static bool is_missing(const char *data, const char *name)
 static int clear_clickhouse(struct task *t, struct err *e)
 {
     const struct clickhouse_options *target = t->m->clickhouse;
+    const struct project_rows *rows = &t->cleanup->rows;
     struct paused paused;
 
     /* An instance that has never had a ClickHouse must not wait for one. */
@@ -120,6 +122,12 @@ static int clear_clickhouse(struct task *t, struct err *e)
     paused_read(t->m->data, &paused);
     if (paused.on) {
         return err_set(e, ERR_NOT_READY, "delivery is paused; run `tallyman sinks resume`");
+    }
+    /* While rows are being deleted, this step is only polling. */
+    if ((rows->table == NULL || strcmp(rows->project, t->deletion.name) != 0) &&
+        reader_drop(t->m->query.readers, store_reader_db(worker_reader(t->worker)),
+                    t->deletion.name, worker_cancel(t->worker), e) != 0) {
+        return e->code;
     }
     return project_rows_delete(&t->cleanup->rows, target, t->deletion.name,
                                worker_cancel(t->worker), e);

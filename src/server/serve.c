@@ -336,6 +336,7 @@ static int start_delivery(struct serve *sv, struct err *e)
     sv->manage.clickhouse = r == 0 && sv->delivery.sink != NULL ? &sv->delivery.target : NULL;
     sv->manage.mutations = sv->delivery.mutations;
     sv->manage.query.engine_socket = sv->delivery.embedded ? sv->delivery.socket : NULL;
+    sv->manage.query.readers = sv->delivery.reader_secret != NULL ? &sv->delivery.readers : NULL;
     capture_set_clickhouse(sv->capture, sv->manage.clickhouse);
     if (r == 0 && sv->manage.clickhouse != NULL && sv->config->receipts_max > 0) {
         sv->pruner = (struct receipt_pruner){.target = sv->manage.clickhouse,

@@ -187,6 +187,27 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
     return r;
 }
 
+static int start_readers(struct delivery *d, struct store *store, struct http_server *server,
+                         struct err *e)
+{
+    const struct config *c = d->config;
+    const struct worker_options options = {.name = "readers",
+                                           .data = c->data,
+                                           .store = store,
+                                           .server = server,
+                                           .step = readers_secret_step,
+                                           .small_commits = true};
+    if (strcmp(c->clickhouse_readers, "off") == 0) {
+        return 0;
+    }
+    d->readers.writer = d->target;
+    d->readers.writer.query_table = NULL;
+    d->readers.limits =
+        (struct reader_limits){c->query_time_ms, c->query_rows_max, c->query_bytes_max};
+    d->readers.managed = strcmp(c->clickhouse_readers, "sql") == 0;
+    return worker_start(&options, &d->reader_secret, e);
+}
+
 int delivery_start(struct delivery *d, const struct config *c, struct spawner *spawner,
                    struct store *store, struct http_server *server, struct err *e)
 {
@@ -208,7 +229,8 @@ int delivery_start(struct delivery *d, const struct config *c, struct spawner *s
                  "queued");
         return 0;
     }
-    return start_sink(d, store, server, e);
+    r = start_sink(d, store, server, e);
+    return r != 0 ? r : start_readers(d, store, server, e);
 }
 
 void delivery_tick(struct delivery *d)
@@ -286,6 +308,8 @@ void delivery_engine_status(void *ctx, struct manage_engine *out)
 void delivery_stop(struct delivery *d)
 {
     query_table_stop(d->target.query_table);
+    worker_stop(d->reader_secret);
+    d->reader_secret = NULL;
     worker_stop(d->mutations);
     d->mutations = NULL;
     clickhouse_free(d->mutation_sender.connection);

@@ -147,12 +147,17 @@ static void execute_once(struct clickhouse *c, const char *query, struct slice b
     struct err e = {.text = "out of memory"};
     uint64_t written;
     buf_put_cstr(&full, query);
+    if (c->needs_quorum && count != 0) { /* the timeout is below SEND_MS */
+        buf_put_cstr(&full, "&insert_quorum=auto&insert_quorum_timeout=60000");
+    }
     if (c->session[0] != '\0') {
         net_put_query(&full, "session_id", slice_cstr(c->session));
         net_put_query(&full, "session_check", SLICE("1"));
     }
     buf_put_char(&full, '\0');
-    int outcome = full.failed ? ERR_NO_MEMORY : clickhouse_post(c, full.ptr, body, cancel, &a, &e);
+    int outcome = full.failed     ? ERR_NO_MEMORY
+                  : c->replicated ? clickhouse_post_to_session(c, full.ptr, body, cancel, &a, &e)
+                                  : clickhouse_post(c, full.ptr, body, cancel, &a, &e);
     clickhouse_take_output(&a, output);
     clickhouse_judge(outcome, &a, &e, count, r);
     if (r->verdict == SINK_DELIVERED && !c->saw_summary) {
@@ -174,7 +179,11 @@ void clickhouse_execute(struct clickhouse *c, const char *query, struct slice bo
     /* Sessions also end after an idle minute and at a restart, which are not failures. */
     if ((r->code == CODE_SESSION_NOT_FOUND || r->code == CODE_SESSION_IS_LOCKED) &&
         clickhouse_recheck_table(c, cancel, r)) {
-        execute_once(c, query, body, count, cancel, output, r);
+        if (c->replicated && count == 0) { /* a read needs a replica that has caught up */
+            *r = (struct sink_result){.verdict = SINK_RETRY, .text = "the replica was not reached"};
+        } else {
+            execute_once(c, query, body, count, cancel, output, r);
+        }
     }
 }
 

@@ -15,8 +15,11 @@
 #define IDENTITY_MAX        128
 #define IDENTITY_REPLICATED "replicated"
 
-#define CODE_SESSION_NOT_FOUND 372
-#define CODE_SESSION_IS_LOCKED 373
+#define CODE_SESSION_NOT_FOUND     372
+#define CODE_SESSION_IS_LOCKED     373
+#define CODE_ACCESS_DENIED         497
+#define CODE_NO_ACCESS_STORAGE     514
+#define CODE_AUTHENTICATION_FAILED 516
 
 struct clickhouse {
     const char *url, *data, *database; /* as in the options */
@@ -26,6 +29,8 @@ struct clickhouse {
     struct buf password;
     bool embedded;
     bool view_warned;
+    bool replicated;             /* reads must wait for the replica */
+    bool needs_quorum;           /* replicated, and the user's profile sets no insert_quorum */
     unsigned timeout_ms;         /* 0: the default */
     uint64_t response_bytes_max; /* 0: the default */
     bool saw_summary;            /* the last response had ClickHouse's summary header */
@@ -54,6 +59,18 @@ bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
  * number of rows it must write. `output`, unless NULL, is replaced by the result of a query. */
 void clickhouse_execute(struct clickhouse *c, const char *query, struct slice body, size_t count,
                         const atomic_bool *cancel, struct buf *output, struct sink_result *r);
+/* Picks a name that no server has seen, so only the one that receives it next has the session. */
+void clickhouse_new_session(struct clickhouse *c);
+
+/* ---- clickhouse_replicas.c ---- */
+/* clickhouse_post, repeated until a load balancer picks the server that has the request's session.
+ * The others refuse it without running it. */
+int clickhouse_post_to_session(struct clickhouse *c, const char *query, struct slice body,
+                               const atomic_bool *cancel, struct net_answer *a,
+                               struct err *e) MUST_CHECK;
+/* If `sql` is a query, waits until one replica has all rows of its tables, and sets c->session. */
+bool clickhouse_sync_replica(struct clickhouse *c, struct slice sql, const atomic_bool *cancel,
+                             struct sink_result *r);
 
 /* ---- clickhouse_verdict.c ---- */
 /* Moves the body of a successful response to *output, unless that is NULL. */

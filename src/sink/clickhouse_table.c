@@ -11,17 +11,20 @@
 #include <stdio.h>
 
 #include "base/log.h"
+#include "base/persons_schema.h"
 #include "os/os.h"
 #include "sink/clickhouse_internal.h"
 #include "json/read.h"
 
 #define CODE_NOT_IMPLEMENTED 48
 
+#define QUOTED_NAME(name, definition) "'" name "', "
 #define FROM_COLUMNS \
     "FROM system.columns WHERE database = '" EVENTS_DATABASE "' AND table = '" EVENTS_TABLE "'"
 
 static const char describe_sql[] =
     "SELECT engine, engine_full, sorting_key, partition_key, uuid, serverUUID() AS server, "
+    "toString(getSetting('insert_quorum')) AS quorum, "
     "timezone() AS zone, (SELECT groupArray(name) " FROM_COLUMNS ") AS columns, "
     "(SELECT mapFromArrays(groupArray(name), groupArray(type)) " FROM_COLUMNS ") AS types "
     "FROM system.tables WHERE database = '" EVENTS_DATABASE "' AND name = '" EVENTS_TABLE "' "
@@ -89,17 +92,18 @@ static void create_view(struct clickhouse *c, const atomic_bool *cancel)
     }
 }
 
-/* A name that no server has seen, so that only the one that receives it next has the session. */
-static void new_session(struct clickhouse *c)
+void clickhouse_new_session(struct clickhouse *c)
 {
-    (void)snprintf(c->session, sizeof c->session, "tallyman-%llx-%llx",
-                   (unsigned long long)os_clock_real_ms(), (unsigned long long)os_clock_mono_ns());
+    static atomic_uint sequence; /* threads may read the same time */
+    (void)snprintf(c->session, sizeof c->session, "tallyman-%llx-%llx-%x",
+                   (unsigned long long)os_clock_real_ms(), (unsigned long long)os_clock_mono_ns(),
+                   atomic_fetch_add(&sequence, 1) & 0xfffu);
 }
 
 static bool describe(struct clickhouse *c, const atomic_bool *cancel, struct buf *out,
                      struct sink_result *r)
 {
-    new_session(c);
+    clickhouse_new_session(c);
     if (!run(c, "table check", describe_sql, cancel, out, r) && r->code == CODE_NOT_IMPLEMENTED) {
         c->session[0] = '\0'; /* a standalone tallyman-engine has no sessions */
         (void)run(c, "table check", describe_sql, cancel, out, r);
@@ -111,6 +115,7 @@ static void check_description(struct clickhouse *c, struct slice description, co
                               struct sink_result *r)
 {
     char identity[IDENTITY_MAX];
+    struct slice quorum;
     struct err e = {0};
     clickhouse_table_identity(description, identity);
     bool replicated = strcmp(identity, IDENTITY_REPLICATED) == 0;
@@ -127,6 +132,9 @@ static void check_description(struct clickhouse *c, struct slice description, co
         return;
     }
     c->wrote_nothing = false;
+    c->replicated = replicated;
+    c->needs_quorum = replicated && json_member(description, SLICE("quorum"), &quorum) &&
+                      (slice_eq(quorum, SLICE("\"0\"")) || slice_eq(quorum, SLICE("\"1\"")));
     if (replicated) {
         c->session[0] = '\0';
     }
@@ -196,14 +204,47 @@ bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
     r->prepare = true;
     if (r->verdict != SINK_DELIVERED) {
         r->verdict = SINK_RETRY;
-        new_session(c); /* the session of a server that failed the check must not be used */
+        c->replicated = false;
+        clickhouse_new_session(
+            c); /* the session of a server that failed the check must not be used */
     }
     return r->verdict == SINK_DELIVERED;
+}
+
+/* Yields the warning, or an empty line. */
+static const char replication_sql[] =
+    "WITH (SELECT min(total_replicas) FROM system.replicas WHERE database = '" EVENTS_DATABASE "') "
+    "AS replicas, minIf(name, NOT match(engine, '^(Replicated|Shared)')) AS single, "
+    "minIf(name, engine LIKE 'Replicated%' AND NOT match(engine_full, "
+    "'min_compressed_bytes_to_fsync_after_fetch = [^0]')) AS unsynced "
+    "SELECT multiIf(single != '', concat('the table ', single, ' is not replicated'), "
+    "unsynced != '', concat('the table ', unsynced, "
+    "' lacks the setting min_compressed_bytes_to_fsync_after_fetch'), "
+    "replicas IN (1, 2) AND countIf(engine LIKE 'Shared%') = 0, "
+    "concat('the tables have ', toString(replicas), "
+    "' of the 3 replicas needed to keep delivering after the loss of a server'), '') "
+    "FROM system.tables WHERE database = '" EVENTS_DATABASE "' "
+    "AND name IN (" PERSON_TABLES(QUOTED_NAME) "'" EVENTS_TABLE "') FORMAT TSVRaw";
+
+static void warn_about_replication(struct clickhouse *c, const atomic_bool *cancel,
+                                   struct sink_result *r)
+{
+    struct buf warning = {0};
+    struct sink_result checked;
+    if (!run(c, "the replica check", replication_sql, cancel, &warning, &checked)) {
+        (void)snprintf(r->text, sizeof r->text, "warning: %.190s", checked.text);
+    } else if (warning.len > 1 && c->saw_summary) {
+        (void)snprintf(r->text, sizeof r->text, "warning: %.*s", (int)warning.len - 1, warning.ptr);
+    }
+    buf_free(&warning);
 }
 
 void clickhouse_check_table(struct clickhouse *c, const atomic_bool *cancel, struct sink_result *r)
 {
     if (clickhouse_recheck_table(c, cancel, r)) {
         create_view(c, cancel);
+        if (c->replicated && r->text[0] == '\0') {
+            warn_about_replication(c, cancel, r);
+        }
     }
 }

@@ -64,6 +64,9 @@ static const struct known {
     {516, SINK_RETRY, PREPARE, "refused: authentication failed"},
     {164, SINK_RETRY, PREPARE | QUOTE, "refused: the user may only read"},
     {242, SINK_RETRY, 0, "the table is read-only"},
+    /* replication */
+    {285, SINK_RETRY, 0, "too few replicas are available for a quorum"},
+    {286, SINK_RETRY, 0, "an earlier insert has not reached its quorum"},
     /* busy or full */
     {252, SINK_RETRY, SLOW, "too many parts: slowing down"},
     {243, SINK_RETRY, SLOW, "no space"},

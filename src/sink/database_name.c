@@ -2,8 +2,20 @@
 
 #include <stdio.h>
 
-#include "base/events_schema.h"
+#include "base/persons_schema.h"
 #include "engine/sql.h"
+
+#define VIEW_NAME(name, select) name,
+const char *const view_names[] = {"events", "raw_events", PERSON_VIEWS(VIEW_NAME) NULL};
+
+bool database_is_valid(const char *database)
+{
+    size_t size = strspn(database, "abcdefghijklmnopqrstuvwxyz0123456789_");
+    const char *last = strrchr(database, '_');
+
+    return size >= 1 && size <= 64 && database[size] == '\0' && strcmp(database, "system") != 0 &&
+           strcmp(last != NULL ? last + 1 : database, "q") != 0;
+}
 
 bool database_is_default(const char *database)
 {
@@ -23,7 +35,12 @@ static bool is(const struct sql_token *token, const char *text)
 
 static bool is_view(const struct sql_token *name)
 {
-    return is(name, "events") || is(name, "raw_events");
+    for (const char *const *view = view_names; *view != NULL; view++) {
+        if (is(name, *view)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* Whether the word between `before` and `after` is in the position of a database. */

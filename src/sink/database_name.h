@@ -9,7 +9,13 @@
 #include "base/buf.h"
 
 #define DATABASE_NAME_BYTES 72
+#define DATABASE_RULE \
+    "must be 1 to 64 of a-z, 0-9 and _; system, q and names that end in _q are reserved"
 
+/* The views that projects query. Ends with NULL. */
+extern const char *const view_names[];
+
+bool database_is_valid(const char *database);
 bool database_is_default(const char *database);
 void database_of_views(const char *database, char out[DATABASE_NAME_BYTES]);
 /* Appends one of our own statements. */

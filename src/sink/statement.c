@@ -54,9 +54,12 @@ bool statement_execute(struct clickhouse *c, const struct statement *s, struct s
                                                 .mutations = true,
                                                 .cancel = s->cancel};
         query_table_insert(c, &mutations, result);
-    } else {
+    } else if (!c->replicated || clickhouse_sync_replica(c, buf_slice(s->sql), s->cancel, result)) {
         clickhouse_execute(c, query.ptr, insert ? s->rows : buf_slice(&body), s->row_count,
                            s->cancel, s->output, result);
+    }
+    if (c->replicated) {
+        c->session[0] = '\0';
     }
     buf_free(&query);
     buf_free(&body);

@@ -30,7 +30,7 @@ static void add_engine_state(struct manage_query *q)
     struct manage *m = q->m;
     struct manage_engine st = {0};
 
-    if (m->engine_status == NULL) {
+    if (m->engine_status == NULL || m->query.readers != NULL) {
         return;
     }
     m->engine_status(m->engine_ctx, &st);
@@ -232,7 +232,10 @@ void manage_end(struct manage *m)
 static const char *nowhere(const struct manage *m)
 {
     if (m->query.outside) {
-        return "events are delivered to an external ClickHouse (clickhouse_url); query it directly";
+        return m->query.readers != NULL
+                   ? NULL
+                   : "events are delivered to an external ClickHouse (clickhouse_url); set "
+                     "clickhouse_readers, or query it directly";
     }
     return m->query.engine_socket == NULL
                ? "the analytics engine is not available; see tallyman status"

@@ -1,0 +1,73 @@
+/* tallyman clickhouse: prints what an operator installs on an external ClickHouse. `ddl` needs no
+ * server, because replicated tables must exist before the first start. */
+#include "base/events_schema.h"
+#include "cli/command.h"
+#include "cli/verbs.h"
+#include "sink/clickhouse_ddl.h"
+#include "sink/database_name.h"
+
+static bool print_and_free(struct buf *text)
+{
+    bool complete = !text->failed;
+
+    if (complete) {
+        output_put(buf_slice(text));
+    }
+    buf_free(text);
+    return complete;
+}
+
+int verb_clickhouse(int argc, char **argv)
+{
+    const char *cluster = "", *database = EVENTS_DATABASE;
+    const struct arg_option options[] = {
+        {.name = "cluster",
+         .type = ARG_TEXT,
+         .target = &cluster,
+         .value = "NAME",
+         .help = "the cluster, as in system.clusters"},
+        {.name = "database",
+         .type = ARG_TEXT,
+         .target = &database,
+         .value = "NAME",
+         .help = "the value of clickhouse_database (default " EVENTS_DATABASE ")"},
+    };
+    const struct arg_verb verb = {
+        .name = "clickhouse ddl",
+        .operands = "",
+        .about = "Prints the statements that create replicated tables and their views.\n",
+        .options = options,
+        .option_count = sizeof options / sizeof *options};
+    struct args args;
+    struct buf ddl = {0};
+    int code;
+
+    if (argc < 2 || strcmp(argv[1], "ddl") != 0) {
+        return command_main(argc, argv);
+    }
+    if (!args_begin(&verb, argc - 1, argv + 1, &args, &code)) {
+        return code;
+    }
+    if (cluster[0] == '\0' || !database_is_valid(database)) {
+        output_error(verb.name,
+                     cluster[0] == '\0' ? "--cluster is missing" : "--database " DATABASE_RULE);
+        return EXIT_USAGE;
+    }
+    clickhouse_put_ddl(&ddl, database, cluster);
+    if (!print_and_free(&ddl)) {
+        output_error(verb.name, "out of memory");
+        return EXIT_FAILED;
+    }
+    return output_close(verb.name, EXIT_DONE);
+}
+
+static bool print_readers(struct slice body)
+{
+    struct buf text = {0};
+
+    json_unescape(api_text(body, "text"), &text);
+    return print_and_free(&text);
+}
+
+const struct command_style clickhouse_styles[] = {
+    {"get-clickhouse-readers", .print = print_readers}, {0}};
