@@ -48,7 +48,8 @@ static void job_begin(struct deliver_slot *s)
                                             .path = s->path[i],
                                             .size = p->file[i].size,
                                             .md5 = p->file[i].digests.md5,
-                                            .sha1 = p->file[i].digests.sha1};
+                                            .sha1 = p->file[i].digests.sha1,
+                                            .blake3 = p->file[i].digests.blake3};
     }
     s->job = (struct artifact_job){.package_id = p->package_id,
                                    .place = p->to.directory,

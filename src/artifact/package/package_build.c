@@ -32,6 +32,7 @@
 #include "artifact/package/package_internal.h"
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/md5_thread.h"
 #include "os/os.h"
 
 #define WAY_OUT_SET "change the project (tallyman project set), then: tallyman park retry"
@@ -78,11 +79,8 @@ static int differs(const char *how, struct err *e)
 }
 
 static int hash_pieces(struct package_job *job, int fd, const char *path, uint64_t size,
-                       struct delivery_digests *out, struct err *e)
+                       struct package_hashes *h, struct md5_thread *md5, struct err *e)
 {
-    struct package_hashes h;
-
-    package_hashes_start(&h);
     for (uint64_t at = 0; at < size;) {
         uint64_t left = size - at;
         size_t want = left < job->piece_bytes ? (size_t)left : job->piece_bytes;
@@ -97,12 +95,13 @@ static int hash_pieces(struct package_job *job, int fd, const char *path, uint64
         if ((size_t)n < want) {
             return differs("the file was truncated", e);
         }
-        package_hashes_add(&h, job->piece, want);
+        md5_thread_add(md5, job->piece, want);
+        blake3_add(&h->blake3, job->piece, want);
+        sha1_add(&h->sha1, job->piece, want);
         (void)os_drop_range(fd, at, want);
         at += want;
         job->progress(job->ctx, at);
     }
-    package_hashes_end(&h, out);
     return 0;
 }
 
@@ -130,7 +129,13 @@ static int hash_payload(struct package_job *job, const char *source, uint64_t si
     } else if (st.size != size) {
         r = differs("the file size differs", e);
     } else {
-        r = hash_pieces(job, fd, path, size, out, e);
+        struct package_hashes h;
+        struct md5_thread md5;
+        package_hashes_start(&h);
+        md5_thread_start(&md5, &h.md5, size);
+        r = hash_pieces(job, fd, path, size, &h, &md5, e);
+        md5_thread_join(&md5);
+        package_hashes_end(&h, out);
     }
     (void)os_close(fd);
     if (r == 0 && strcmp(out->blake3, blake3) != 0) {

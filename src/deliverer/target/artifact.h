@@ -29,8 +29,9 @@ struct artifact_file {
     const char *name; /* remote, below the identifier: one plain file name */
     const char *path; /* local */
     uint64_t size;
-    const char *md5;  /* 32 lower-case hex digits, as the rest */
-    const char *sha1; /* 40 */
+    const char *md5;    /* 32 lower-case hex digits, as the rest */
+    const char *sha1;   /* 40 */
+    const char *blake3; /* 64 */
 };
 
 /* Where adapters that speak HTTP find their far side, and how patient they are: settings of the

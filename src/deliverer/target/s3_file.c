@@ -8,6 +8,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/blake3.h"
+#include "base/md5_thread.h"
 #include "os/os.h"
 
 #define PART_BYTES (UINT64_C(64) << 20)
@@ -18,7 +20,7 @@ struct parts {
     int fd;
     uint64_t part_bytes;
     unsigned count, hashed;
-    struct sha1 whole;
+    struct blake3 whole;
     struct md5 digests;
 };
 
@@ -41,8 +43,8 @@ static int local_differs(const struct parts *p, struct err *e)
 
 static int check_whole(struct parts *p, struct err *e)
 {
-    uint8_t sha1[SHA1_LEN], md5[MD5_LEN];
-    char hex[SHA1_HEX_LEN + 1] = "";
+    uint8_t whole[BLAKE3_LEN], md5[MD5_LEN];
+    char hex[BLAKE3_HEX_LEN + 1] = "";
     struct s3_etag *etag = &p->f->etag;
 
     md5_end(&p->digests, md5);
@@ -52,23 +54,19 @@ static int check_whole(struct parts *p, struct err *e)
     } else {
         (void)snprintf(etag->text, sizeof etag->text, "%s-%u", hex, p->count);
     }
-    sha1_end(&p->whole, sha1);
-    hex_encode(hex, sha1, sizeof sha1);
-    return strcmp(hex, p->f->file->sha1) == 0 ? 0 : local_differs(p, e);
+    blake3_end(&p->whole, whole);
+    hex_encode(hex, whole, sizeof whole);
+    return strcmp(hex, p->f->file->blake3) == 0 ? 0 : local_differs(p, e);
 }
 
-static int hash_next_part(struct parts *p, struct s3_body *body, struct err *e)
+static int hash_pieces(struct parts *p, struct s3_body *body, struct md5_thread *md5, struct err *e)
 {
     const struct artifact_job *job = p->f->job;
-    uint64_t at = p->hashed++ * p->part_bytes;
-    uint64_t end = p->hashed == p->count ? p->f->file->size : at + p->part_bytes;
+    uint64_t end = body->offset + body->size;
     struct sha256 sha256;
-    struct md5 md5;
 
-    *body = (struct s3_body){.fd = p->fd, .offset = at, .size = end - at};
     sha256_start(&sha256);
-    md5_start(&md5);
-    for (; at < end; at += ARTIFACT_PIECE_BYTES) {
+    for (uint64_t at = body->offset; at < end; at += ARTIFACT_PIECE_BYTES) {
         size_t length = end - at < ARTIFACT_PIECE_BYTES ? (size_t)(end - at) : ARTIFACT_PIECE_BYTES;
         int64_t got = os_pread_full(p->fd, job->piece, length, at);
         if (got != (int64_t)length) {
@@ -77,14 +75,29 @@ static int hash_next_part(struct parts *p, struct s3_body *body, struct err *e)
         if (job->stopping(job->ctx)) {
             return err_set(e, ERR_REFUSED, "the delivery was cancelled");
         }
+        md5_thread_add(md5, job->piece, length);
         sha256_add(&sha256, job->piece, length);
-        md5_add(&md5, job->piece, length);
-        sha1_add(&p->whole, job->piece, length);
+        blake3_add(&p->whole, job->piece, length);
     }
     sha256_end(&sha256, body->sha256);
+    return 0;
+}
+
+static int hash_next_part(struct parts *p, struct s3_body *body, struct err *e)
+{
+    uint64_t at = p->hashed++ * p->part_bytes;
+    uint64_t end = p->hashed == p->count ? p->f->file->size : at + p->part_bytes;
+    struct md5_thread thread;
+    struct md5 md5;
+
+    *body = (struct s3_body){.fd = p->fd, .offset = at, .size = end - at};
+    md5_start(&md5);
+    md5_thread_start(&thread, &md5, body->size);
+    int r = hash_pieces(p, body, &thread, e);
+    md5_thread_join(&thread);
     md5_end(&md5, body->md5);
     md5_add(&p->digests, body->md5, MD5_LEN);
-    return p->hashed == p->count ? check_whole(p, e) : 0;
+    return r == 0 && p->hashed == p->count ? check_whole(p, e) : r;
 }
 
 static void count_sent(const struct s3_file *f, uint64_t bytes)
@@ -219,7 +232,7 @@ static int with_parts(struct s3_file *f, int (*action)(struct parts *, struct er
         p.part_bytes *= 2;
     }
     p.count = (unsigned)(last_byte / p.part_bytes) + 1;
-    sha1_start(&p.whole);
+    blake3_start(&p.whole);
     md5_start(&p.digests);
     int r = action(&p, e);
     (void)os_close(p.fd);
