@@ -41,8 +41,13 @@ static void print_accepted(struct slice artifact)
     }
     output_put(SLICE("no\n"));
     if (object_member(artifact, "upload", &upload)) {
+        struct slice length;
+        bool known =
+            json_member(upload, SLICE("length"), &length) && json_type_of(length) != JSON_NULL;
         print_name("upload");
-        api_print(upload, "{offset} of {length} bytes, kept until {expires_at}\n");
+        api_print(upload,
+                  known ? "{offset} of {length} bytes" : "{offset} bytes, length not declared yet");
+        api_print(upload, ", kept until {expires_at}\n");
     }
 }
 

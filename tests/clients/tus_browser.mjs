@@ -127,7 +127,7 @@ inPage('preflights name what it may send and read', [], async (t) => {
     const asked = headers['access-control-request-headers'].split(',')
     assert.ok(asked.length >= 4 && asked.every((x) => allowed.includes(x)), `${asked}`)
     assert.equal(answer['tus-version'], '1.0.0')
-    assert.equal(answer['tus-extension'], 'creation,creation-with-upload,expiration,checksum,termination')
+    assert.equal(answer['tus-extension'], 'creation,creation-with-upload,creation-defer-length,expiration,checksum,termination')
   }
   await whole(t, r, file)
 })

@@ -73,6 +73,16 @@ direct('an empty file', async (t) => {
   await whole(t, r, file)
 })
 
+// The client's stream reader can hang if the size is a multiple of chunkSize, so this size is not.
+direct('a stream with a deferred length', async (t) => {
+  const file = await newFile(t, 150000)
+  const r = await put(Readable.from([file.bytes], { objectMode: false }), {
+    endpoint: t.endpoint, metadata: metadata(file), uploadLengthDeferred: true, chunkSize: 65536,
+  })
+  assert.equal(r.log[0].sent('Upload-Defer-Length'), '1')
+  await whole(t, r, file)
+})
+
 direct('create, one PATCH', async (t) => {
   const file = await newFile(t, 300000)
   const extra = { filename: 'naïve 日本.txt', filetype: 'text/plain', empty: '' }
@@ -349,8 +359,6 @@ function refused(what, status, text, options, data) {
   })
 }
 
-refused('a length that is not known yet', 400, 'ERR_INVALID_SIZE',
-  () => ({ uploadLengthDeferred: true, chunkSize: 64 * 1024 }), (file) => Readable.from([file.bytes]))
 refused('two parts at the same time', 400, 'ERR_CONCATENATION_UNSUPPORTED', () => ({ parallelUploads: 2 }))
 refused('no project', 400, 'ERR_INVALID_PROJECT', (file) => ({ metadata: { checksum: file.checksum } }))
 refused('a project that does not exist', 400, 'ERR_INVALID_PROJECT',

@@ -131,8 +131,7 @@ static void check_head(const struct tus_head *h)
     if (!refused(tus_creation_size(h, BYTES_MAX, &c, &e), &e)) {
         ensure(c.length <= BYTES_MAX);
         ensure(h->field[TUS_CONCAT].count == 0);
-        if (!refused(tus_creation_length(&c, &e), &e)) {
-            ensure(!c.deferred);
+        if (!c.deferred) {
             check_number(h->field[TUS_LENGTH].value, c.length);
         }
         if (!refused(tus_creation_body(h, &c, &e), &e)) {

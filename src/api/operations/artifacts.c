@@ -156,7 +156,12 @@ static void put_upload(struct buf *b, const struct look *l)
     }
     buf_put_char(b, '{');
     jw_uint(b, "offset", l->offset);
-    jw_uint(b, "length", l->info.size);
+    if (l->info.size == UPLOAD_SIZE_DEFERRED) {
+        json_put_name(b, "length");
+        buf_put_cstr(b, "null");
+    } else {
+        jw_uint(b, "length", l->info.size);
+    }
     jw_time(b, "expires_at", l->expires_ms);
     jw_end_object(b);
 }

@@ -7,7 +7,7 @@
  *                       of no use once there is a receipt
  *   uploads/ID.gone     refused for good (checksum mismatch, unrecoverable write): the reason, text
  *   receipts/ID.json    the receipt; that it is there is the acceptance
- *   temporary names     receipts/.receipt-ID, uploads/.gone-ID, uploads/.state-ID
+ *   temporary names     receipts/.receipt-ID, uploads/.gone-ID, uploads/.state-ID, uploads/.info-ID
  *
  * ID is 16 random bytes as 32 lower-case hex digits; upload_id_ok first, always, before it gets
  * near a path. No database takes part.
@@ -51,6 +51,8 @@
 #define UPLOAD_AT_ONCE_BYTES (256u << 20) /* more takes seconds to free */
 #define RECEIPT_BYTES_MAX    2048
 #define UPLOAD_REASON_MAX    400
+/* The size of an upload until its client declares one. No offset reaches it. */
+#define UPLOAD_SIZE_DEFERRED UINT64_MAX
 
 struct uploads; /* the open folders of one data directory */
 
@@ -83,7 +85,7 @@ struct slice upload_id_from_receipt_id(struct slice id);
 /* What was declared. */
 struct upload_info {
     char id[UPLOAD_ID_LEN + 1];
-    uint64_t size;
+    uint64_t size; /* or UPLOAD_SIZE_DEFERRED */
     char project[UPLOAD_PROJECT_MAX + 1];
     char checksum[BLAKE3_HEX_LEN + 1];      /* the declared digest, without "blake3:"; "": none */
     char filename[UPLOAD_FILENAME_MAX + 1]; /* "": none; any UTF-8, never a local path */
@@ -161,6 +163,10 @@ int upload_open(struct uploads *us, struct slice id, struct upload **out, struct
 /* The same for one that was just made by upload_create, without looking. */
 int upload_open_new(struct uploads *us, const struct upload_info *info, struct upload **out,
                     struct err *e) MUST_CHECK;
+/* Durably sets a deferred size, at least the synced offset, on an upload that was just opened. If
+ * the two are equal, upload_accept is due. After an error, close the upload: the next open finds
+ * its size either set or still deferred. */
+int upload_set_size(struct upload *u, uint64_t size, struct err *e) MUST_CHECK;
 /* Appends n bytes, at most to the declared size (ensure). Hashes, writes, begins write-back, and
  * every UPLOAD_SYNC_BYTES (of a file that is read back, a quarter of them) syncs and saves the
  * state. ERR_NO_SPACE: *written (may be NULL) of them are in; upload_sync may follow. ERR_IO:
@@ -216,7 +222,7 @@ enum upload_kind {
 struct upload_seen {
     const char *id;
     enum upload_kind kind;
-    uint64_t size, length; /* declared; of the file now */
+    uint64_t size, length; /* declared (while deferred: length); of the file now */
     const char *project;   /* of one that is PARTIAL or COMPLETE; else "" */
     int64_t activity_ms;   /* newest time of content change of ID, ID.info, ID.state, ID.gone */
 };

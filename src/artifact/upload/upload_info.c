@@ -8,8 +8,8 @@
  *
  * "checksum" is missing where the client declared none (a project that does not require it).
  *
- * Storage.Path is written for tusd and never read: paths come from the id. The file is written once
- * and never again.
+ * Storage.Path is written for tusd and never read: paths come from the id. The file never changes,
+ * except that a deferred size ("Size":0,"SizeIsDeferred":true) is set once, by an atomic rename.
  *
  * An upload that comes whole with its creation has no ID.state until its first sync, which most
  * never see: making a file is dear (an ext4 that has just removed many looks past each of them).
@@ -49,13 +49,14 @@ void upload_info_format(const struct uploads *us, const struct upload_info *info
     char path[UPLOADS_PATH_MAX];
     char info_path[UPLOADS_PATH_MAX];
     char created[TIMEFMT_MS_LEN + 1];
+    bool deferred = info->size == UPLOAD_SIZE_DEFERRED;
     upload_path(us, path, info->id, "");
     upload_path(us, info_path, info->id, ".info");
     timefmt_ms(created, (uint64_t)info->created_ms);
     buf_put_char(out, '{');
     put_string_member(out, "ID", info->id);
-    buf_printf(out, ",\"Size\":%llu,\"SizeIsDeferred\":false,\"Offset\":0,\"MetaData\":{",
-               (unsigned long long)info->size);
+    buf_printf(out, ",\"Size\":%llu,\"SizeIsDeferred\":%s,\"Offset\":0,\"MetaData\":{",
+               deferred ? 0 : (unsigned long long)info->size, deferred ? "true" : "false");
     if (info->checksum[0] != '\0') {
         json_put_name(out, "checksum");
         buf_printf(out, "\"" CHECKSUM_PREFIX "%s\"", info->checksum);
@@ -137,7 +138,7 @@ int upload_create(struct uploads *us, struct upload_info *info, bool sync_now, s
 {
     uint8_t chance[UPLOAD_ID_LEN / 2];
     struct buf json;
-    ensure(info->size <= INT64_MAX);
+    ensure(info->size <= INT64_MAX || info->size == UPLOAD_SIZE_DEFERRED);
     int r = os_random(chance, sizeof chance);
     if (r < 0) {
         return err_os(e, r, "random", "an id");
@@ -161,6 +162,23 @@ int upload_create(struct uploads *us, struct upload_info *info, bool sync_now, s
     if (r != 0) {
         unmake_names(us, info->id);
     }
+    return r;
+}
+
+int upload_set_size(struct upload *u, uint64_t size, struct err *e)
+{
+    char path[UPLOADS_PATH_MAX];
+    char temp[UPLOADS_PATH_MAX];
+    struct buf json = {.limit = UPLOAD_INFO_MAX};
+    ensure(u->info.size == UPLOAD_SIZE_DEFERRED && u->written == u->saved);
+    ensure(size >= u->saved && size <= INT64_MAX);
+    upload_path(u->us, path, u->info.id, ".info");
+    upload_temp_path(u->us, temp, ".info-", u->info.id);
+    u->info.size = size;
+    upload_info_format(u->us, &u->info, &json);
+    int r = json.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for an upload")
+                        : upload_commit_file(temp, path, u->us->uploads, buf_slice(&json), e);
+    buf_free(&json);
     return r;
 }
 
@@ -241,10 +259,12 @@ int upload_info_parse(struct slice json, struct upload_info *out, struct err *e)
         !upload_id_ok(slice_cstr(out->id))) {
         return err_set(e, ERR_CORRUPT, "the upload's .info has no id");
     }
+    bool deferred = is_true(object, SLICE("SizeIsDeferred"));
     if (!json_member(object, SLICE("Size"), &size) || !json_u64(size, &out->size) ||
-        out->size > INT64_MAX || is_true(object, SLICE("SizeIsDeferred"))) {
+        out->size > INT64_MAX || (deferred && out->size != 0)) {
         return err_set(e, ERR_CORRUPT, "the upload's .info has no size");
     }
+    out->size = deferred ? UPLOAD_SIZE_DEFERRED : out->size;
     if (is_true(object, SLICE("IsPartial")) || is_true(object, SLICE("IsFinal"))) {
         return err_set(e, ERR_CORRUPT,
                        "the upload's .info describes a concatenation, which is unsupported");

@@ -119,7 +119,7 @@ static void stand_at(struct upload *u, uint64_t offset, const struct blake3 *has
 
 static void save_point(struct upload *u, uint64_t offset, const struct blake3 *hash)
 {
-    ensure(offset < u->info.size);
+    ensure(offset <= u->info.size);
     u->saved = offset;
     u->hash_saved = *hash;
 }

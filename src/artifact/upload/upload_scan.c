@@ -107,7 +107,7 @@ static int kind_of(struct uploads *us, const char *id, const struct files *f,
         seen->kind = UPLOAD_BROKEN;
         return 0;
     }
-    seen->size = info->size;
+    seen->size = info->size == UPLOAD_SIZE_DEFERRED ? f->length : info->size;
     seen->project = info->project;
     if (f->there[3] || upload_mark_has(us, id, UPLOAD_MARK_GONE, NULL)) {
         seen->kind = UPLOAD_GONE;
@@ -357,7 +357,7 @@ struct cleaning {
 
 static bool is_temp(const struct cleaning *c, const char *name)
 {
-    static const char *const prefixes[] = {".gone-", ".state-"};
+    static const char *const prefixes[] = {".gone-", ".state-", ".info-"};
     const char *id = NULL;
     if (c->receipts) {
         id = strncmp(name, ".receipt-", 9) == 0 ? name + 9 : NULL;

@@ -14,7 +14,7 @@
  *
  * Invariant: a slot is written only after the bytes below its offset were synced, and never over
  * the newest good one. Its offset is below the declared size: of a complete upload the bytes prove
- * themselves.
+ * themselves. The two are equal only if a deferred size was set after the last byte.
  *
  * Power failure: the slot being written is old, new or torn; the other one is good. A save that
  * FAILED may be on the device all the same, now or later. Its bytes were synced, so that either
@@ -106,7 +106,7 @@ static bool slot_decode(const struct upload *u, const unsigned char slot[SLOT_BY
     library_name(library);
     out->hash_usable = memcmp(library, slot + AT_LIBRARY, LIBRARY_SIZE) == 0;
     memcpy(out->hash.state, slot + AT_HASH, BLAKE3_STATE_BYTES);
-    return out->sequence > 0 && out->sequence % SLOT_COUNT == index && out->offset < u->info.size;
+    return out->sequence > 0 && out->sequence % SLOT_COUNT == index && out->offset <= u->info.size;
 }
 
 static bool all_zero(const unsigned char *p, size_t n)

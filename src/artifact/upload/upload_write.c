@@ -122,6 +122,9 @@ uint64_t upload_blocks(const struct upload *u)
 uint64_t upload_promised(const struct upload *u)
 {
     uint64_t synced = atomic_load(&u->synced);
+    if (u->saved == u->info.size && u->saved > 0) {
+        return u->saved - 1; /* a deferred size was set after the last byte */
+    }
     return synced < u->info.size ? synced : u->saved;
 }
 
@@ -233,7 +236,8 @@ static int write_back(struct upload *u, uint64_t to)
 
 static void reserve(struct upload *u, uint64_t to)
 {
-    if (u->info.size <= LARGE_BYTES || to <= u->reserved_to) {
+    if (u->info.size <= LARGE_BYTES || u->info.size == UPLOAD_SIZE_DEFERRED ||
+        to <= u->reserved_to) {
         return;
     }
     uint64_t from = u->reserved_to > u->written ? u->reserved_to : u->written;

@@ -2,7 +2,8 @@
  *
  * content type -> Upload-Offset -> Upload-Checksum -> known? -> is there a live writer? -> is the
  * offset right? -> already complete: its acceptance is finished -> does Content-Length fit? -> is
- * there room for what is missing? -> the body. Nothing is stored before the last of these.
+ * there room for what is missing? -> a deferred length is set -> the body. Nothing is stored
+ * before the last two.
  *
  * A 409 tells the offset to go on from. A holder that is about to leave is waited for (registry.c),
  * so that a client which lost its connection gets on at its first or second try. */
@@ -39,40 +40,82 @@ static void append_complete(struct op *op, struct upload *u)
     }
 }
 
-/* What is missing must fit beside all others. Who is told "later" keeps the upload while asking. */
-static int promise(struct op *op, const struct upload *u)
+/* Reserves space up to the offset `to`. Who is told "later" keeps the upload while asking. */
+static int promise(struct op *op, const struct upload *u, uint64_t to)
 {
     const struct room_owner owner = {.project = u->info.project, .address = op->address};
     struct err e = {0};
-    int r = room_take_again(&op->a->room, u->info.id, &owner, u->info.size - upload_blocks(u),
-                            &op->promise, &e);
+    bool deferred = u->info.size == UPLOAD_SIZE_DEFERRED;
+    uint64_t missing = to - upload_blocks(u);
+    int r =
+        room_take_again(&op->a->room, u->info.id, &owner, deferred ? 0 : missing, &op->promise, &e);
+    if (r == 0 && deferred && missing > 0) {
+        r = room_extend(&op->a->room, op->promise, upload_blocks(u), missing, &e);
+    }
     if (r != 0) {
         op->out.has_offset = true;
         op->out.offset = atomic_load(&u->synced);
         outcome_no_room(&op->out, u->info.id, &e);
         attempts_note(&op->a->attempts, u->info.id);
     }
+    op->reserved_to = to;
     return r;
+}
+
+static int set_size(struct op *op, struct upload *u)
+{
+    struct err e = {0};
+    int r = upload_set_size(u, op->length, &e);
+    if (r != 0) {
+        outcome_broken(&op->out, u->info.id, &e,
+                       "the length could not be stored; retry the request");
+        return r;
+    }
+    /* Other requests read op->info through the registry, so it is swapped out while it changes. */
+    registry_opened(&op->a->registry, &op->holder, &u->info, upload_promised(u));
+    op->info.size = op->length;
+    registry_opened(&op->a->registry, &op->holder, &op->info, upload_promised(u));
+    return 0;
+}
+
+/* size: the upload's, or the one that this request declares for it. */
+static void append_body(struct op *op, struct upload *u, struct http_body *body, uint64_t size)
+{
+    uint64_t left = http_body_left(body);
+    uint64_t end = op->offset + (left == UINT64_MAX ? 0 : left);
+    bool deferred = size == UPLOAD_SIZE_DEFERRED;
+    bool declares = size != u->info.size;
+    if (end < op->offset || end > (deferred ? op->a->options.upload_bytes_max : size)) {
+        op->out.has_offset = true;
+        op->out.offset = op->offset;
+        op_refuse_excess(op, size);
+        return;
+    }
+    if ((left != 0 || declares) && promise(op, u, deferred ? end : size) != 0) {
+        return;
+    }
+    if (declares && set_size(op, u) != 0) {
+        return;
+    }
+    metric_add(METRIC_ARTIFACT_RESUMED, left != 0 && op->offset > 0 ? 1 : 0);
+    (void)artifact_receive(op, u, body);
 }
 
 static void append_open(struct op *op, struct upload *u, struct http_body *body)
 {
     uint64_t synced = atomic_load(&u->synced);
-    uint64_t left = http_body_left(body);
     if (synced == u->info.size) {
         append_complete(op, u);
     } else if (op->offset != synced) {
         refuse_offset(op, synced, "Upload-Offset does not match the upload's current offset");
-    } else if (left != UINT64_MAX && left > u->info.size - synced) {
-        op->out.has_offset = true;
-        op->out.offset = synced;
-        outcome_fail(&op->out, ERR_UPLOAD_SIZE_EXCEEDED,
-                     "the body goes past the end of the upload");
-    } else if (left == 0) {
-        (void)artifact_receive(op, u, body); /* nothing to find room for */
-    } else if (promise(op, u) == 0) {
-        metric_add(METRIC_ARTIFACT_RESUMED, synced > 0 ? 1 : 0);
-        (void)artifact_receive(op, u, body);
+    } else if (u->info.size != UPLOAD_SIZE_DEFERRED) {
+        append_body(op, u, body, u->info.size);
+    } else if (op->length_error.code != 0) {
+        outcome_fail(&op->out, op->length_error.code, op->length_error.text);
+    } else if (op->length < synced) {
+        outcome_fail(&op->out, ERR_INVALID_SIZE, "Upload-Length is less than the upload's offset");
+    } else {
+        append_body(op, u, body, op->length);
     }
 }
 
@@ -139,6 +182,10 @@ void artifact_append(struct artifact *a, struct http_request *req, const struct 
         return;
     }
     op->offset = offset;
+    if (h->field[TUS_LENGTH].count == 0 ||
+        tus_length(h, a->options.upload_bytes_max, &op->length, &op->length_error) != 0) {
+        op->length = UPLOAD_SIZE_DEFERRED;
+    }
     op->sum = sum;
     op->forwarded = http_was_forwarded(req);
     if (!op_start(op, req, append_work, append_done)) {

@@ -19,8 +19,8 @@
 #define TRAIL_THREADS 2 /* read back what was stored; more than the cores would help nobody */
 #define SYNC_THREADS  3 /* beside the caller's: an acceptance syncs four things at once */
 
-/* Beside Retry-After, which the front always names. Two of them are never sent, and are there for
- * clients that look for them in this list. */
+/* Beside Retry-After, which the front always names. Upload-Concat is never sent, and is there for
+ * clients that look for it in this list. */
 #define EXPOSE                                                                       \
     "Location, Upload-Offset, Upload-Length, Upload-Metadata, Upload-Defer-Length, " \
     "Upload-Concat, Upload-Expires, Tus-Resumable, Tus-Version, Tus-Extension, "     \

@@ -82,7 +82,8 @@ static void ask_blind(struct op *op, int code)
         return;
     }
     op->has_info = true;
-    tell_less(op, code == ERR_CORRUPT ? op->info.size : saved_offset(op));
+    bool accepted = code == ERR_CORRUPT && op->info.size != UPLOAD_SIZE_DEFERRED;
+    tell_less(op, accepted ? op->info.size : saved_offset(op));
 }
 
 /* True: an upload without a receipt. Anything else is the answer. */
@@ -146,7 +147,11 @@ static void head_done(void *ctx, struct http_request *req)
     if (op->out.code == 0) {
         ensure(op->has_info || op->out.accepted);
         (void)snprintf(length, sizeof length, "%llu", (unsigned long long)size);
-        http_add_header(req, "Upload-Length", slice_cstr(length));
+        if (size == UPLOAD_SIZE_DEFERRED) {
+            http_add_header(req, "Upload-Defer-Length", SLICE("1"));
+        } else {
+            http_add_header(req, "Upload-Length", slice_cstr(length));
+        }
         if (op->has_info && op->info.metadata[0] != '\0') {
             http_add_header(req, "Upload-Metadata", slice_cstr(op->info.metadata));
         }

@@ -78,9 +78,6 @@ static int check(const struct artifact *a, struct http_request *req, const struc
     if (r == 0) {
         r = check_project(a, req, m, e);
     }
-    if (r == 0) {
-        r = tus_creation_length(c, e);
-    }
     if (r == 0 && (m->has_checksum || needs_checksum(a, m))) {
         r = metadata_checksum(m, e);
     }
@@ -154,7 +151,8 @@ static void create_work(void *ctx, struct http_body *body)
 {
     struct op *op = ctx;
     struct err e = {0};
-    bool whole = op->body_bytes == op->info.size || op->info.size == 0;
+    bool deferred = op->info.size == UPLOAD_SIZE_DEFERRED;
+    bool whole = !deferred && (op->body_bytes == op->info.size || op->info.size == 0);
     const struct room_owner owner = {.project = op->info.project, .address = op->address};
     op->holder.body = body;
     op->holder.address = op->address;
@@ -164,7 +162,7 @@ static void create_work(void *ctx, struct http_body *body)
         op->out.retry_after_s = 1;
         return;
     }
-    int r = room_take(&op->a->room, &owner, op->info.size, &op->promise, &e);
+    int r = room_take(&op->a->room, &owner, op->reserved_to, &op->promise, &e);
     if (r != 0) {
         outcome_no_room(&op->out, "new", &e);
         registry_leave(&op->a->registry, &op->holder);
@@ -191,7 +189,7 @@ static void create_work(void *ctx, struct http_body *body)
     if (r == 0 && op->holder.writer) {
         take_body(op, body);
     } else if (r == 0) {
-        room_leave(&op->a->room, op->promise, op->info.size);
+        room_leave(&op->a->room, op->promise, op->reserved_to);
         op->promise = NULL;
     }
     op_promise_end(op, NULL);
@@ -252,7 +250,8 @@ void artifact_create(struct artifact *a, struct http_request *req, const struct 
     op->body_bytes = c.body_bytes;
     op->sum = sum;
     op->project = control_project(a->control, slice_cstr(m.project))->id;
-    op->info.size = c.length;
+    op->info.size = c.deferred ? UPLOAD_SIZE_DEFERRED : c.length;
+    op->reserved_to = !c.deferred ? c.length : c.body_bytes != UINT64_MAX ? c.body_bytes : 0;
     op->info.created_ms = (int64_t)os_clock_real_ms();
     (void)snprintf(op->info.project, sizeof op->info.project, "%s", m.project);
     (void)snprintf(op->info.checksum, sizeof op->info.checksum, "%s", m.checksum);

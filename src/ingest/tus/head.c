@@ -164,33 +164,35 @@ int tus_creation_size(const struct tus_head *h, uint64_t bytes_max, struct tus_c
 {
     *out = (struct tus_creation){.body_bytes = tus_body_bytes(h)};
     if (has(h, TUS_CONCAT)) {
-        return err_set(e, ERR_CONCATENATION_UNSUPPORTED, "Upload-Concat is not supported");
+        return err_set(e, ERR_CONCATENATION_UNSUPPORTED,
+                       "the concatenation extension (Upload-Concat) is not supported; send the "
+                       "file as one upload");
     }
     if (has(h, TUS_DEFER)) {
         out->deferred = true;
+        out->length = bytes_max;
         return deferred(h, e);
     }
+    return tus_length(h, bytes_max, &out->length, e);
+}
+
+int tus_length(const struct tus_head *h, uint64_t bytes_max, uint64_t *length, struct err *e)
+{
     int r = once(h, TUS_LENGTH, e);
     if (r != 0) {
         return r;
     }
-    if (!has(h, TUS_LENGTH) || !tus_number(h->field[TUS_LENGTH].value, &out->length)) {
+    if (!has(h, TUS_LENGTH) || !tus_number(h->field[TUS_LENGTH].value, length)) {
         return err_set(e, ERR_INVALID_UPLOAD_LENGTH,
                        "Upload-Length is required and must be a number of bytes: digits only");
     }
-    if (out->length > bytes_max) {
-        return err_set(e, ERR_MAX_SIZE_EXCEEDED, "an upload may be %llu bytes long at most",
-                       (unsigned long long)bytes_max);
-    }
-    return 0;
+    return *length > bytes_max ? tus_too_large(bytes_max, e) : 0;
 }
 
-int tus_creation_length(const struct tus_creation *c, struct err *e)
+int tus_too_large(uint64_t bytes_max, struct err *e)
 {
-    if (c->deferred) {
-        return err_set(e, ERR_INVALID_SIZE, "the length must be given when the upload is created");
-    }
-    return 0;
+    return err_set(e, ERR_MAX_SIZE_EXCEEDED, "an upload may be %llu bytes long at most",
+                   (unsigned long long)bytes_max);
 }
 
 int tus_creation_body(const struct tus_head *h, const struct tus_creation *c, struct err *e)
@@ -200,7 +202,9 @@ int tus_creation_body(const struct tus_head *h, const struct tus_creation *c, st
     }
     int r = check_type(h, e);
     if (r == 0 && c->body_bytes != UINT64_MAX && c->body_bytes > c->length) {
-        r = err_set(e, ERR_UPLOAD_SIZE_EXCEEDED, "the body is longer than Upload-Length");
+        r = c->deferred
+                ? tus_too_large(c->length, e)
+                : err_set(e, ERR_UPLOAD_SIZE_EXCEEDED, "the body is longer than Upload-Length");
     }
     return r;
 }

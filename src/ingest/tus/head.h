@@ -48,8 +48,9 @@ struct tus_head {
     struct slice metadata; /* Upload-Metadata, all of its lines as one list */
 };
 
-#define TUS_VERSION     "1.0.0"
-#define TUS_EXTENSIONS  "creation,creation-with-upload,expiration,checksum,termination"
+#define TUS_VERSION "1.0.0"
+#define TUS_EXTENSIONS \
+    "creation,creation-with-upload,creation-defer-length,expiration,checksum,termination"
 #define TUS_UPLOAD_TYPE "application/offset+octet-stream"
 
 bool tus_number(struct slice s, uint64_t *out);
@@ -64,16 +65,19 @@ int tus_version(const struct tus_head *h, enum http_method method, struct err *e
 uint64_t tus_body_bytes(const struct tus_head *h);
 
 struct tus_creation {
-    uint64_t length;
-    bool deferred;       /* no length: refused after the project (artifacts.md 4.2) */
+    uint64_t length;     /* if deferred: the largest allowed */
+    bool deferred;       /* a later PATCH declares the length */
     uint64_t body_bytes; /* as tus_body_bytes */
 };
 /* The size headers of a creation. ERR_CONCATENATION_UNSUPPORTED, ERR_INVALID_UPLOAD_LENGTH,
  * ERR_MAX_SIZE_EXCEEDED. */
 int tus_creation_size(const struct tus_head *h, uint64_t bytes_max, struct tus_creation *out,
                       struct err *e) MUST_CHECK;
-/* Behind the project: ERR_INVALID_SIZE. */
-int tus_creation_length(const struct tus_creation *c, struct err *e) MUST_CHECK;
+/* Upload-Length: ERR_INVALID_REQUEST, ERR_INVALID_UPLOAD_LENGTH, ERR_MAX_SIZE_EXCEEDED. */
+int tus_length(const struct tus_head *h, uint64_t bytes_max, uint64_t *length,
+               struct err *e) MUST_CHECK;
+/* Sets and returns ERR_MAX_SIZE_EXCEEDED. */
+int tus_too_large(uint64_t bytes_max, struct err *e);
 /* Of the body that comes along, if one does: ERR_INVALID_CONTENT_TYPE,
  * ERR_UPLOAD_SIZE_EXCEEDED. */
 int tus_creation_body(const struct tus_head *h, const struct tus_creation *c,

@@ -99,6 +99,9 @@ struct op {
     bool location;                  /* its id is synced: Location may be told */
     uint64_t body_bytes;            /* of the POST; UINT64_MAX: chunked */
     uint64_t offset;                /* Upload-Offset of the PATCH */
+    uint64_t length;                /* Upload-Length of the PATCH, or UPLOAD_SIZE_DEFERRED */
+    struct err length_error;        /* of that header, which is ignored once the size is set */
+    uint64_t reserved_to;           /* the offset up to which `promise` reserves space */
     struct checksum sum;            /* of this request's body, if it has one */
     bool forwarded;                 /* its headers have the traces of a proxy */
     char address[HTTP_ADDRESS_MAX]; /* of the client; "": it cannot be told from others */
@@ -132,6 +135,8 @@ void artifact_receipt(struct artifact *a, struct http_request *req, const char *
  * syncs, and accepts when all is there. Fills op->out. Returns how the body ended: 0, or the code
  * of http_body_read. */
 int artifact_receive(struct op *op, struct upload *u, struct http_body *body);
+/* Refuses a body that passes `size`, or the server's limit if that is UPLOAD_SIZE_DEFERRED. */
+void op_refuse_excess(struct op *op, uint64_t size);
 /* The request's hold on its promise ends: what is missing stays promised for a while, unless there
  * is a receipt, or a refusal. NULL is fine as u: it was not opened. */
 void op_promise_end(struct op *op, const struct upload *u);

@@ -27,8 +27,10 @@ struct receive {
     struct upload *u;
     struct http_body *body;
     unsigned char *buffer;
-    uint64_t at; /* bytes of the upload that are written */
-    bool over;   /* the body has ended, as `end` says */
+    uint64_t at;         /* bytes of the upload that are written */
+    uint64_t limit;      /* the size of the upload; while that is deferred, the largest allowed */
+    struct err no_space; /* why the reservation could not be extended */
+    bool over;           /* the body has ended, as `end` says */
     int end;
     bool held;   /* the request has a checksum: it counts as a whole, or not at all */
     int refused; /* held, and it does not count; 0: because of its end */
@@ -62,23 +64,49 @@ static size_t gather(struct receive *rx, size_t want)
     return have;
 }
 
+void op_refuse_excess(struct op *op, uint64_t size)
+{
+    struct err e;
+    int r = size == UPLOAD_SIZE_DEFERRED
+                ? tus_too_large(op->a->options.upload_bytes_max, &e)
+                : err_set(&e, ERR_UPLOAD_SIZE_EXCEEDED, "the body goes past the end of the upload");
+    outcome_fail(&op->out, r, e.text);
+}
+
+/* A chunked body of an upload without a size reserves space piece by piece. A refusal ends it. */
+static bool reserve_piece(struct receive *rx, size_t n)
+{
+    struct op *op = rx->op;
+    if (rx->at + n <= op->reserved_to) {
+        return true;
+    }
+    if (room_extend(&op->a->room, op->promise, rx->at, n, &rx->no_space) != 0) {
+        rx->over = true;
+        rx->end = rx->end != 0 ? rx->end : ERR_LOW_SPACE;
+        return false;
+    }
+    op->reserved_to = rx->at + n;
+    return true;
+}
+
 /* Until the body ends or the upload is full. 0, or the code of a failed write. */
 static int take_body(struct receive *rx, struct err *e)
 {
-    const uint64_t size = rx->u->info.size;
+    const uint64_t size = rx->limit;
     int r = 0;
     while (r == 0 && !rx->over && rx->at < size) {
         uint64_t room = UPLOAD_PIECE_BYTES - rx->at % UPLOAD_PIECE_BYTES;
         uint64_t left = size - rx->at;
         size_t written = 0;
         size_t n = gather(rx, (size_t)(room < left ? room : left));
-        if (n > 0) {
+        if (n > 0 && reserve_piece(rx, n)) {
             checksum_add(&rx->sum, rx->buffer, n);
             r = upload_write(rx->u, rx->buffer, n, &written, e);
             ensure(r != 0 || written == n);
             rx->at += written;
             if (rx->op->promise != NULL) {
-                room_set(&rx->op->a->room, rx->op->promise, size - upload_blocks(rx->u));
+                room_set(&rx->op->a->room, rx->op->promise,
+                         rx->op->reserved_to - upload_blocks(rx->u));
             }
             holder_tell(&rx->op->holder, atomic_load(&rx->u->synced));
         }
@@ -138,7 +166,7 @@ static void tell_refused(struct receive *rx)
 {
     struct outcome *out = &rx->op->out;
     if (rx->refused == ERR_UPLOAD_SIZE_EXCEEDED) {
-        outcome_fail(out, rx->refused, "the body goes past the end of the upload");
+        op_refuse_excess(rx->op, rx->u->info.size);
     } else if (rx->refused != 0) {
         (void)snprintf(
             out->text, sizeof out->text,
@@ -166,6 +194,9 @@ static void keep(struct receive *rx, int wrote, struct err *e)
     } else if (r != 0 || wrote == ERR_NO_SPACE) {
         outcome_broken(out, rx->u->info.id, e,
                        "bytes could not be stored; resume from the current offset");
+    } else if (rx->end == ERR_LOW_SPACE) {
+        outcome_no_room(out, rx->u->info.id, &rx->no_space);
+        attempts_note(&rx->op->a->attempts, rx->u->info.id);
     } else {
         tell_end(out, rx->end);
         tell_refused(rx);
@@ -189,8 +220,7 @@ static int read_tail(struct receive *rx)
 static void check_tail(struct receive *rx)
 {
     if (read_tail(rx) > 0) {
-        outcome_fail(&rx->op->out, ERR_UPLOAD_SIZE_EXCEEDED,
-                     "the body goes past the end of the upload");
+        op_refuse_excess(rx->op, rx->u->info.size);
     }
 }
 
@@ -216,7 +246,8 @@ void op_promise_end(struct op *op, const struct upload *u)
         room_drop(room, op->promise);
     } else if (op->promise != NULL) {
         /* Blocks ahead go back when it is closed. */
-        room_leave(room, op->promise, u->info.size - u->written);
+        room_leave(room, op->promise,
+                   u->info.size == UPLOAD_SIZE_DEFERRED ? 0 : u->info.size - u->written);
     }
     op->promise = NULL;
 }
@@ -245,14 +276,16 @@ int artifact_receive(struct op *op, struct upload *u, struct http_body *body)
     struct err e = {0};
     struct receive rx = {.op = op, .u = u, .body = body, .at = atomic_load(&u->synced)};
     int wrote = 0;
-    ensure(rx.at < u->info.size || u->info.size == 0);
+    ensure(rx.at <= u->info.size);
+    rx.limit =
+        u->info.size == UPLOAD_SIZE_DEFERRED ? op->a->options.upload_bytes_max : u->info.size;
     checksum_start(&rx.sum, &op->sum);
     if (op->sum.algorithm != CHECKSUM_NONE) {
         rx.held = true;
         upload_hold(u);
     }
-    if (u->info.size > 0 && http_body_left(body) != 0) {
-        rx.buffer = aligned_alloc(BUFFER_ALIGN, buffer_bytes(u->info.size - rx.at));
+    if (rx.at < rx.limit && http_body_left(body) != 0) {
+        rx.buffer = aligned_alloc(BUFFER_ALIGN, buffer_bytes(rx.limit - rx.at));
         if (rx.buffer == NULL) {
             outcome_fail(&op->out, ERR_UPLOADS_BUSY, OUT_OF_MEMORY_TEXT);
             op->out.retry_after_s = 1;
@@ -271,6 +304,9 @@ int artifact_receive(struct op *op, struct upload *u, struct http_body *body)
         finish(&rx);
     } else {
         keep(&rx, wrote, &e);
+        if (op->out.code == 0 && rx.at >= rx.limit) {
+            check_tail(&rx);
+        }
     }
     return rx.over ? rx.end : 0;
 }

@@ -245,8 +245,8 @@ static int admit_one_more(const struct room *r, const struct room_promise *p, bo
 }
 
 /* Whether p, which has nothing yet, can be promised so much. */
-static int admit(struct room *r, const struct room_promise *p, uint64_t bytes, bool shares,
-                 struct err *e)
+static int admit(struct room *r, const struct room_promise *p, uint64_t stored, uint64_t bytes,
+                 bool shares, struct err *e)
 {
     struct os_disk disk;
     int result = os_disk(r->data, &disk);
@@ -264,10 +264,10 @@ static int admit(struct room *r, const struct room_promise *p, uint64_t bytes, b
     if (disk.inodes > 0 && disk.free_inodes < inodes) {
         return short_of(e, "this server's file system is running out of inodes");
     }
-    if (shares && !within(p->share[0], bytes, all, r->project_percent)) {
+    if (shares && !within(p->share[0], stored + bytes, stored + all, r->project_percent)) {
         return short_of(e, "this project's uploads have used their share of the free space");
     }
-    if (shares && !within(p->share[1], bytes, all, r->address_percent)) {
+    if (shares && !within(p->share[1], stored + bytes, stored + all, r->address_percent)) {
         return short_of(e, "this client's uploads have used their share of the free space");
     }
     return 0;
@@ -285,7 +285,7 @@ static int take(struct room *r, const char *id, const struct room_owner *owner, 
     }
     int result = admit_one_more(r, p, id == NULL, e);
     if (result == 0) {
-        result = admit(r, p, want, id == NULL, e);
+        result = admit(r, p, 0, want, id == NULL, e);
     }
     if (result != 0) {
         end(r, p);
@@ -322,6 +322,21 @@ int room_take_again(struct room *r, const char *id, const struct room_owner *own
     } else {
         result = take(r, id, owner, bytes, out, e);
     }
+    give_lock(r);
+    return result;
+}
+
+int room_extend(struct room *r, struct room_promise *p, uint64_t stored, uint64_t bytes,
+                struct err *e)
+{
+    uint64_t want = bytes + ROOM_OTHER_BYTES;
+    take_lock(r);
+    ensure(p->held);
+    expire(r);
+    uint64_t before = p->bytes;
+    set_bytes(r, p, 0);
+    int result = admit(r, p, stored, want, true, e);
+    set_bytes(r, p, result == 0 ? want : before);
     give_lock(r);
     return result;
 }

@@ -76,6 +76,11 @@ int room_take_again(struct room *r, const char *id, const struct room_owner *own
                     struct room_promise **out, struct err *e) MUST_CHECK;
 /* The same for one that nobody is on, after a restart; one that has a promise keeps it. */
 void room_restore(struct room *r, const char *id, const struct room_owner *owner, uint64_t bytes);
+/* For an upload that was created without a length and has stored `stored` bytes: reserves `bytes`
+ * more, in place of what p had. The shares apply as if it were created now with the sum of both.
+ * Errors as of room_take; p is then unchanged. */
+int room_extend(struct room *r, struct room_promise *p, uint64_t stored, uint64_t bytes,
+                struct err *e) MUST_CHECK;
 /* It has its id; before the holder leaves. */
 void room_name(struct room *r, struct room_promise *p, const char *id);
 /* So much is missing now. */

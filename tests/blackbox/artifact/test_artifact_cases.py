@@ -1,6 +1,6 @@
 """Every reported fault of other upload servers (cases T01 to T43) by its number, and where every hole of the contract's original is.
 
-A test bears the number of what it proves. Where a case asks for something that the contract excludes (deferred lengths), the
+A test bears the number of what it proves. Where a case asks for something that the contract excludes, the
 contract's answer is what is tested. Requests go over raw sockets and carry an Origin: every answer, whatever its status, is
 checked for what it must have (artifact_raw).
 
@@ -322,11 +322,10 @@ def test_T14_location(door, own, nginx):
         assert re.fullmatch(r"http://t/files/[0-9a-f]{32}", answer.fits(201).headers["location"])
 
 
-def test_T16_a_deferred_length_is_refused(door):
+def test_T16_a_malformed_deferred_length_is_refused(door):
     """Proves: the contract's 400, in each form; and a length that a PATCH brings changes nothing."""
     def post(*headers):
         return door.post(door.creation(None, None, *headers))
-    post(("Upload-Defer-Length", "1")).fits(400, "invalid_size")
     for value in ("0", "2", "true", ""):
         post(("Upload-Defer-Length", value)).fits(400, "invalid_upload_length")
     post(("Upload-Defer-Length", "1"), ("Upload-Length", "10")).fits(400, "invalid_upload_length")
@@ -867,7 +866,7 @@ def test_T41_pages_read_every_answer(door):
             assert ({"GET", "HEAD", "PATCH", "POST", "DELETE"} if path.rstrip("/") != "/files" else {"POST"}) <= allowed, answer.text
             assert not asks or answer.headers["access-control-allow-headers"] == names
             assert answer.headers["tus-version"] == "1.0.0"
-            assert answer.headers["tus-extension"] == "creation,creation-with-upload,expiration,checksum,termination"
+            assert answer.headers["tus-extension"] == "creation,creation-with-upload,creation-defer-length,expiration,checksum,termination"
             assert answer.headers["tus-checksum-algorithm"] == "sha1,md5,sha256,blake3"
 
 

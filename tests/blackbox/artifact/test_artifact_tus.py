@@ -226,7 +226,7 @@ def rule_S7_expiry_is_told(door):
 
 def rule_S8_joined_uploads_and_unknown_lengths_are_refused(door):
     door.post(door.creation(10, None, ("Upload-Concat", "partial"))).fits(400, "concatenation_unsupported")
-    door.post(door.creation(None, None, ("Upload-Defer-Length", "1"))).fits(400, "invalid_size")
+    door.post(door.creation(None, None, ("Upload-Defer-Length", "2"))).fits(400, "invalid_upload_length")
 
 
 RULES = {name: rule for name, rule in list(globals().items()) if name.startswith("rule_")}

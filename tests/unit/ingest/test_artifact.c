@@ -198,7 +198,6 @@ static void test_creations_are_checked_in_their_order(void **state)
          "INVALID_PROJECT"},
         {TUS "Upload-Length: 0\r\nUpload-Metadata: project ZGVtby1maWxlcw==\r\n", 400,
          "INVALID_CHECKSUM"},
-        {TUS "Upload-Defer-Length: 1\r\n" META, 400, "INVALID_SIZE"},
         {TUS LENGTH "Upload-Metadata: project ZGVtby1maWxlcw==\r\n", 400, "INVALID_CHECKSUM"},
         {TUS LENGTH META "X-HTTP-Method-Override: DELETE\r\n", 405, "METHOD_NOT_ALLOWED"},
         {TUS LENGTH META "X-HTTP-Method-Override: PATCH\r\n", 405, "METHOD_NOT_ALLOWED"},
@@ -536,8 +535,9 @@ static void test_options_tell_what_there_is(void **state)
                       NONE);
         expect_tus(k, 204, NULL);
         expect_header(k, "Tus-Version", "1.0.0");
-        expect_header(k, "Tus-Extension",
-                      "creation,creation-with-upload,expiration,checksum,termination");
+        expect_header(
+            k, "Tus-Extension",
+            "creation,creation-with-upload,creation-defer-length,expiration,checksum,termination");
         expect_header(k, "Tus-Checksum-Algorithm", "sha1,md5,sha256,blake3");
         expect_header(k, "Tus-Max-Size", "1099511627776");
         expect_header(k, "Access-Control-Allow-Origin", "http://a.example");

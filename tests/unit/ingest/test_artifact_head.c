@@ -153,7 +153,7 @@ static void test_creation_sizes(void **state)
                 {NULL, NULL, NULL, ERR_INVALID_UPLOAD_LENGTH, 0},
                 {"", NULL, NULL, ERR_INVALID_UPLOAD_LENGTH, 0},
                 {"-1", NULL, NULL, ERR_INVALID_UPLOAD_LENGTH, 0},
-                {NULL, "1", NULL, 0, 0},
+                {NULL, "1", NULL, 0, 1000},
                 {NULL, "0", NULL, ERR_INVALID_UPLOAD_LENGTH, 0},
                 {NULL, "true", NULL, ERR_INVALID_UPLOAD_LENGTH, 0},
                 {"5", "1", NULL, ERR_INVALID_UPLOAD_LENGTH, 0},
@@ -186,16 +186,6 @@ static void test_creation_sizes(void **state)
         assert_int_equal(tus_creation_size(&h, 1000, &c, &e), ERR_INVALID_REQUEST);
         assert_non_null(strstr(e.text, tus_field_name(f)));
     }
-}
-
-static void test_creation_lengths(void **state)
-{
-    struct err e = {0};
-    (void)state;
-    assert_int_equal(tus_creation_length(&(struct tus_creation){.length = 1}, &e), 0);
-    assert_int_equal(tus_creation_length(&(struct tus_creation){.length = 0}, &e), 0);
-    assert_int_equal(tus_creation_length(&(struct tus_creation){.deferred = true}, &e),
-                     ERR_INVALID_SIZE);
 }
 
 static void test_bodies_of_creations(void **state)
@@ -511,7 +501,7 @@ int main(void)
         cmocka_unit_test(test_the_override_counts_for_post_only),
         cmocka_unit_test(test_versions),
         cmocka_unit_test(test_creation_sizes),
-        cmocka_unit_test(test_creation_lengths),
+
         cmocka_unit_test(test_bodies_of_creations),
         cmocka_unit_test(test_appends),
         cmocka_unit_test(test_lists_that_are_fine),
