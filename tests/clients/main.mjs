@@ -20,6 +20,7 @@ import './full_queue.mjs'
 import './clickhouse.mjs'
 import './tus_node.mjs'
 import './tus_browser.mjs'
+import './uppy.mjs'
 import { notes } from './shared_drivers.mjs'
 
 const dir = process.env.WORK

@@ -367,3 +367,18 @@ def test_invalid_settings_stop_the_server(issuer, workdir):
                          ("https public_url", [*valid, "--public-url", "http://tallyman.example"])]:
         result = tallyman("serve", "--data", workdir / "data", "--listen", "127.0.0.1:0", "--no-engine", *flags)
         assert result.returncode == 2 and cause in result.stderr, result.stderr
+
+
+def test_an_access_token_creates_uploads_where_it_has_a_grant(api, workdir):
+    def create(project, scope):
+        return api.server.request("POST", "/files/", headers={
+            **bearer(api.custom_token(scope=scope)), "Tus-Resumable": "1.0.0", "Upload-Length": "1",
+            "Upload-Metadata": "project " + base64.b64encode(project.encode()).decode()})
+
+    for project, scope in (("other", "events:read"), ("shop", "artifacts:write")):
+        api.server.cli("project", "set", project, "--directory", workdir, "--require-key", "--no-require-checksum",
+                       check=0)
+        api.grant(scope, project)
+    assert [create(project, "artifacts:write").status for project in ("shop", "other")] == [201, 403]
+    refused = create("shop", "events:read")
+    assert refused.status == 403 and "artifacts:write" in refused.headers["www-authenticate"]
