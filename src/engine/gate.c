@@ -332,8 +332,7 @@ bool gate_tree(struct slice tree, char reason[GATE_REASON_BYTES])
 
 static bool table_passes(const struct node *n, const char *views)
 {
-    static const char *const system_tables[] = {"system.one", "system.numbers", "system.tables",
-                                                "system.columns"};
+    static const char *const system_tables[] = {"system.one", "system.tables", "system.columns"};
     struct slice rest = find(n->name, ".");
     struct slice database = slice_of(n->name.ptr, n->name.len - rest.len);
     /* In `x IN system.processes`, the table is a plain identifier. */

@@ -4,6 +4,7 @@
 #include <inttypes.h>
 #include <openssl/hmac.h>
 #include <stdio.h>
+#include <sys/param.h>
 
 #include "base/persons_schema.h"
 #include "engine/sql.h"
@@ -12,6 +13,11 @@
 /* Per project and hour. One query takes three statements. */
 #define QUOTA_STATEMENTS "100000"
 #define QUOTA_SECONDS    "7200"
+
+/* Result limits also apply to the syntax tree that the gate reads, so they are at least these. The
+ * caller enforces lower ones. */
+#define TREE_ROWS  50000u
+#define TREE_BYTES (8u << 20)
 
 #define HEX_BYTES (2 * SHA256_LEN + 1)
 
@@ -99,8 +105,8 @@ static void put_settings(struct buf *out, const struct reader_account *a,
                    views, views);
     (void)snprintf(time, sizeof time, "%" PRIu64 ".%03" PRIu64, limits->time_ms / 1000,
                    limits->time_ms % 1000);
-    (void)snprintf(rows, sizeof rows, "%" PRIu64, limits->rows_max);
-    (void)snprintf(bytes, sizeof bytes, "%" PRIu64, limits->bytes_max);
+    (void)snprintf(rows, sizeof rows, "%" PRIu64, MAX(limits->rows_max, TREE_ROWS));
+    (void)snprintf(bytes, sizeof bytes, "%" PRIu64, MAX(limits->bytes_max, TREE_BYTES));
     for (size_t i = 0; i < sizeof settings / sizeof *settings; i++) {
         put(out, settings[i][0], settings[i][1]);
     }
