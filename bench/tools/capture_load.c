@@ -36,6 +36,7 @@ struct capture_load {
     const char *token;
     const char *expect;
     int level; /* -1: plain */
+    uint64_t identify_every, persons;
     uint64_t prepared_max;
     uint64_t batch_next; /* batches sent */
     uint64_t accepted;   /* as the answers say */
@@ -55,6 +56,23 @@ struct maker {
     unsigned number;
 };
 
+/* Turns event g into a sign-in from a new device, which also changes a property. The user is a
+ * random one of the first l->persons, or a new one if that is 0. */
+static void put_identify(const struct capture_load *l, uint64_t g, char *out)
+{
+    char uuid[CAPTURE_UUID_LEN + 1] = "";
+    uint64_t user = l->persons == 0 ? g : (g * UINT64_C(0x9e3779b97f4a7c15) >> 32) % l->persons;
+
+    memcpy(uuid, out + CAPTURE_UUID_AT, CAPTURE_UUID_LEN);
+    int n =
+        snprintf(out, CAPTURE_EVENT_LEN,
+                 "{\"event\":\"$identify\",\"uuid\":\"%s\",\"distinct_id\":\"user-%" PRIu64 "\","
+                 "\"properties\":{\"$anon_distinct_id\":\"%s\",\"$set\":{\"plan\":\"pro\","
+                 "\"email\":\"user-%" PRIu64 "@example.com\",\"visits\":%" PRIu64 "}}",
+                 uuid, user, uuid, user, g);
+    memset(out + n, ' ', CAPTURE_EVENT_LEN - 1 - (size_t)n);
+}
+
 /* The events of a batch, separated by commas, and the body's end; returns their length. */
 static size_t put_events(const struct capture_load *l, uint64_t batch, char *out)
 {
@@ -62,6 +80,9 @@ static size_t put_events(const struct capture_load *l, uint64_t batch, char *out
     uint64_t g = l->ids.first + batch * CAPTURE_BATCH;
     for (unsigned i = 0; i < CAPTURE_BATCH; i++, g++) {
         capture_event(l->forms, &l->ids, capture_resolve(&l->ids, g), at);
+        if (l->identify_every != 0 && g % l->identify_every == 0) {
+            put_identify(l, g, at);
+        }
         at += CAPTURE_EVENT_LEN;
         *at++ = ',';
     }
@@ -233,7 +254,8 @@ __attribute__((noreturn)) static void usage(void)
 {
     fprintf(stderr, "usage: capture_load --port N --token TEXT --uuid random|v7 --prefilled N "
                     "--first EVENT [--host IPV4] [--conns N] [--gzip LEVEL|-1 for the default] "
-                    "[--prepared N] [--rate EVENTS] [--seconds S] [--warmup S] [--expect TEXT]\n");
+                    "[--prepared N] [--rate EVENTS] [--seconds S] [--warmup S] [--expect TEXT] "
+                    "[--identify-every N] [--persons N]\n");
     exit(2);
 }
 
@@ -276,6 +298,12 @@ static bool take(int o, struct driver *d, struct capture_load *l)
     case 'w':
         d->warmup_s = strtod(optarg, NULL);
         return true;
+    case 'i':
+        l->identify_every = strtoull(optarg, NULL, 10);
+        return true;
+    case 'U':
+        l->persons = strtoull(optarg, NULL, 10);
+        return true;
     case 'e':
         l->expect = optarg;
         return true;
@@ -287,13 +315,22 @@ static bool take(int o, struct driver *d, struct capture_load *l)
 static void parse(int argc, char **argv, struct driver *d, struct capture_load *l)
 {
     static const struct option options[] = {
-        {"port", required_argument, NULL, 'p'},      {"host", required_argument, NULL, 'H'},
-        {"conns", required_argument, NULL, 'c'},     {"token", required_argument, NULL, 't'},
-        {"uuid", required_argument, NULL, 'u'},      {"first", required_argument, NULL, 'f'},
-        {"prefilled", required_argument, NULL, 'n'}, {"gzip", required_argument, NULL, 'g'},
-        {"prepared", required_argument, NULL, 'P'},  {"rate", required_argument, NULL, 'r'},
-        {"seconds", required_argument, NULL, 's'},   {"warmup", required_argument, NULL, 'w'},
-        {"expect", required_argument, NULL, 'e'},    {NULL, 0, NULL, 0},
+        {"port", required_argument, NULL, 'p'},
+        {"host", required_argument, NULL, 'H'},
+        {"conns", required_argument, NULL, 'c'},
+        {"token", required_argument, NULL, 't'},
+        {"uuid", required_argument, NULL, 'u'},
+        {"first", required_argument, NULL, 'f'},
+        {"prefilled", required_argument, NULL, 'n'},
+        {"gzip", required_argument, NULL, 'g'},
+        {"prepared", required_argument, NULL, 'P'},
+        {"rate", required_argument, NULL, 'r'},
+        {"seconds", required_argument, NULL, 's'},
+        {"warmup", required_argument, NULL, 'w'},
+        {"expect", required_argument, NULL, 'e'},
+        {"identify-every", required_argument, NULL, 'i'},
+        {"persons", required_argument, NULL, 'U'},
+        {NULL, 0, NULL, 0},
     };
     for (int o = getopt_long(argc, argv, "", options, NULL); o != -1;
          o = getopt_long(argc, argv, "", options, NULL)) {

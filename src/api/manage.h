@@ -69,9 +69,9 @@ struct manage {
     const char *data;        /* the data directory, for readers of the store */
     struct sink *sink;       /* NULL: nothing is delivered */
     const char *sink_name;   /* of its adapter */
-    /* For sink/statement.h, and the worker that sends mutations. NULL when sink is. */
+    /* For sink/statement.h, and the workers that send changes. NULL when sink is. */
     const struct clickhouse_options *clickhouse;
-    struct worker *mutations;
+    struct worker *mutations, *persons;
     struct pipelines *pipelines;
     struct capture *capture;
     struct worker *cleanup; /* of deleted projects */

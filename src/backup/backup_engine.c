@@ -25,6 +25,7 @@
 #include "backup/backup.h"
 #include "backup/backup_cold.h"
 #include "base/ensure.h"
+#include "base/persons_schema.h"
 #include "net/net.h"
 #include "os/os.h"
 #include "term/pause.h"
@@ -32,7 +33,6 @@
 #define ENGINE_DATA "engine/data"
 #define SOCKET      "engine/engine.sock"
 #define FROZEN      "tallyman_backup"
-#define TABLE       "tallyman.events_v2"
 #define SHADOW      ENGINE_DATA "/shadow/" FROZEN "/store"
 #define DEPTH_MAX   16u
 #define TABLE_DEPTH 3u /* store/PREFIX/UUID: the folder of a table */
@@ -192,22 +192,40 @@ static int ask(struct net *n, const char *statement, struct err *e)
     return r;
 }
 
+/* Only the events must succeed: an older engine has no person tables, and a restored server fills
+ * them again from tallyman.sqlite. */
+static int alter_tables(struct net *n, const char *action, struct err *e)
+{
+    static const char *const tables[] = {EVENTS_TABLE, PERSONS_TABLE, PERSON_IDS_TABLE};
+    struct err ignored;
+    char sql[128];
+
+    for (size_t i = 0; i < sizeof tables / sizeof *tables; i++) {
+        (void)snprintf(sql, sizeof sql,
+                       "ALTER TABLE " EVENTS_DATABASE ".%s %s WITH NAME '" FROZEN "'", tables[i],
+                       action);
+        int r = ask(n, sql, i == 0 ? e : &ignored);
+        if (r != 0 && i == 0) {
+            return r;
+        }
+    }
+    return 0;
+}
+
 /* 0: frozen, to be thawed. Any other result is why it cannot be. */
 static int freeze(struct backup *b, struct net *n, struct err *e)
 {
     struct err ignored;
-    (void)ask(n, "ALTER TABLE " TABLE " UNFREEZE WITH NAME '" FROZEN "'", &ignored);
+    (void)alter_tables(n, "UNFREEZE", &ignored);
     /* An engine becomes tiered before it responds; copy_tiered takes its own snapshot. */
     int r = ask(n, "SELECT 1", e);
-    return r != 0 || backup_is_tiered(b)
-               ? r
-               : ask(n, "ALTER TABLE " TABLE " FREEZE WITH NAME '" FROZEN "'", e);
+    return r != 0 || backup_is_tiered(b) ? r : alter_tables(n, "FREEZE", e);
 }
 
 static void thaw(struct net *n)
 {
     struct err ignored; /* what stays the next backup thaws */
-    (void)ask(n, "ALTER TABLE " TABLE " UNFREEZE WITH NAME '" FROZEN "'", &ignored);
+    (void)alter_tables(n, "UNFREEZE", &ignored);
 }
 
 static int open_engine(struct backup *b, struct net **n, struct err *e)

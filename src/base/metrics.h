@@ -104,6 +104,8 @@
       "Corrections and deletions not yet applied, including rejected ones.")                      \
     X(MUTATIONS_REJECTED, "tallyman_mutations_rejected", "gauge",                                 \
       "Rejected mutations that wait for an operator.")                                            \
+    X(PERSON_REFUSALS, "tallyman_person_changes_refused_total", "counter",                        \
+      "Merges and profile updates that were refused; their events are stored.")                   \
     X(PROJECT_DELETIONS, "tallyman_project_deletions_pending", "gauge",                           \
       "Deleted projects whose clean-up is waiting or failing.")                                   \
     X(STORE_RECEIPTS, "tallyman_store_receipts", "gauge", "Stored deduplication receipts.")       \

@@ -89,6 +89,9 @@ static int erase(struct command *c)
     char cursor[128];
     int code = EXIT_DONE;
 
+    if ((*command_value(c, "distinct_id") == NULL) == (*command_value(c, "person_id") == NULL)) {
+        return command_fail(c, EXIT_USAGE, "either --distinct-id or --person-id is required");
+    }
     for (bool more = true; more && code == EXIT_DONE;) {
         struct client_answer response;
 

@@ -37,6 +37,7 @@
 #define COMMAND_STYLES(X) \
     X(project)            \
     X(clickhouse)         \
+    X(person)             \
     X(pipeline)           \
     X(key) X(query) X(event) X(rejected) X(artifact) X(deliveries) X(sinks) X(status) X(console)
 

@@ -77,6 +77,7 @@ static int wait_for_senders(struct task *t, struct err *e)
     /* Add every worker that sends a project's data here. */
     struct worker *const senders[] = {
         t->m->mutations,
+        t->m->persons,
     };
     int r = 0;
 

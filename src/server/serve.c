@@ -335,6 +335,7 @@ static int start_delivery(struct serve *sv, struct err *e)
     sv->manage.sink = sv->delivery.sink;
     sv->manage.clickhouse = r == 0 && sv->delivery.sink != NULL ? &sv->delivery.target : NULL;
     sv->manage.mutations = sv->delivery.mutations;
+    sv->manage.persons = sv->delivery.persons;
     sv->manage.query.engine_socket = sv->delivery.embedded ? sv->delivery.socket : NULL;
     sv->manage.query.readers = sv->delivery.reader_secret != NULL ? &sv->delivery.readers : NULL;
     capture_set_clickhouse(sv->capture, sv->manage.clickhouse);
@@ -448,7 +449,7 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
     artifacts_stop(&sv->artifacts);
     delivery_stop(&sv->delivery);
     sv->manage.sink = NULL;
-    sv->manage.mutations = NULL;
+    sv->manage.mutations = sv->manage.persons = NULL;
     manage_end(&sv->manage);
     if (sv->store != NULL) {
         /* What clients that were cut off had asked for: their requests go with the server, so none

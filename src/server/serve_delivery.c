@@ -184,6 +184,16 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
         d->mutation_sender.target = &d->target;
         r = worker_start(&wo, &d->mutations, e);
     }
+    if (r == 0) {
+        const struct worker_options wo = {.name = "persons",
+                                          .data = c->data,
+                                          .store = store,
+                                          .server = server,
+                                          .step = person_sender_step,
+                                          .ctx = &d->person_sender};
+        d->person_sender.target = &d->target;
+        r = worker_start(&wo, &d->persons, e);
+    }
     return r;
 }
 
@@ -254,6 +264,7 @@ void delivery_tick(struct delivery *d)
     if (d->wakes_left > 0 && d->sink != NULL) {
         d->wakes_left--;
         worker_wake(d->mutations);
+        worker_wake(d->persons);
         query_table_wake(d->target.query_table);
         sink_get_status(d->sink, &st);
         if (!st.connected) {
@@ -310,6 +321,10 @@ void delivery_stop(struct delivery *d)
     query_table_stop(d->target.query_table);
     worker_stop(d->reader_secret);
     d->reader_secret = NULL;
+    worker_stop(d->persons);
+    d->persons = NULL;
+    clickhouse_free(d->person_sender.connection);
+    d->person_sender.connection = NULL;
     worker_stop(d->mutations);
     d->mutations = NULL;
     clickhouse_free(d->mutation_sender.connection);

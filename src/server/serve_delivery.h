@@ -12,6 +12,7 @@
 #include "server/spawner.h"
 #include "sink/clickhouse.h"
 #include "sink/mutation_sender.h"
+#include "sink/person_sender.h"
 #include "sink/readers.h"
 
 #define DELIVERY_PATH_MAX 4300
@@ -35,7 +36,8 @@ struct delivery {
     struct mutation_sender mutation_sender;
     struct readers readers;       /* queries may use it after delivery_stop */
     struct worker *reader_secret; /* NULL: clickhouse_readers is off */
-    struct worker *mutations;
+    struct person_sender person_sender;
+    struct worker *mutations, *persons;
     struct clickhouse *clickhouse;
     struct sink *sink; /* NULL: nothing is delivered (engine off and no clickhouse_url) */
 };

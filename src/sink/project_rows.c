@@ -4,7 +4,7 @@
 
 #include <stdio.h>
 
-#include "base/events_schema.h"
+#include "base/persons_schema.h"
 #include "os/os.h"
 #include "sink/query_table.h"
 #include "sink/statement.h"
@@ -14,6 +14,8 @@
 static const char *const project_tables[] = {
     EVENTS_TABLE,
     QUERY_TABLE,
+    PERSONS_TABLE,
+    PERSON_IDS_TABLE,
 };
 
 #define SLOW_NS            (UINT64_C(60) * 1000000000)

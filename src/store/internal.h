@@ -9,6 +9,7 @@
 #include "store/checkpoint.h"
 #include "store/control.h"
 #include "store/db.h"
+#include "store/person_statements.h"
 #include "store/queue.h"
 #include "store/receipts.h"
 #include "store/store.h"
@@ -56,6 +57,7 @@
                     " VALUES(?1, ?2, ?3, ?4, ?5, ?6)")                                            \
     X(SUCCESS, "INSERT INTO delivery_state(project, last_success_ms) VALUES(?1, ?2)"              \
                " ON CONFLICT DO UPDATE SET last_success_ms = max(last_success_ms, ?2)")           \
+    PERSON_STATEMENTS(X)                                                                          \
     X(CURSOR_SET, "INSERT INTO delivery_cursor(one, project, after_id) VALUES(1, ?1, ?2)"         \
                   " ON CONFLICT DO UPDATE SET project = ?1, after_id = ?2")
 
@@ -85,6 +87,7 @@ struct store {
     struct store_turn_state turn;
     bool in_job;
     int64_t next_id, next_id_stored;
+    int64_t person_version; /* the highest one issued; 0 until persons.c needs it */
     struct account account;
     struct receipts receipts;
     struct store_job merge_job;

@@ -31,9 +31,11 @@ static int raise_counters(struct sqlite3 *db, struct err *e)
     }
     r = sql_run(db,
                 "INSERT INTO meta(name, value)"
-                " VALUES('next_event_id', ?1), ('last_revision', ?1), ('partial', 1)"
+                " VALUES('next_event_id', ?1), ('last_revision', ?1), ('partial', 1),"
+                " ('persons_floor', ?1)"
                 " ON CONFLICT DO UPDATE SET value = max(value, excluded.value)",
                 SQL_ARGS(SQL_INT(now_us)), e);
+    r = r != 0 ? r : db_exec(db, "DELETE FROM meta WHERE name = 'persons_target'", e);
     return r != 0 ? r : db_exec(db, "PRAGMA wal_checkpoint(TRUNCATE)", e);
 }
 

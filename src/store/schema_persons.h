@@ -18,4 +18,23 @@
     " person INTEGER NOT NULL, hash BLOB NOT NULL) STRICT;"                                      \
     "CREATE TABLE person_builds(project INTEGER PRIMARY KEY, after_id INTEGER NOT NULL) STRICT;"
 
+// clang-format off
+#define VERIFY_PERSONS                                                                    \
+    "SELECT id, 0, 'person ' || lower(hex(uuid)) || ': ' || CASE"                         \
+    " WHEN project NOT IN (SELECT id FROM projects) THEN 'its project is missing'"        \
+    " WHEN project IN (SELECT project FROM project_deletions) THEN NULL"                  \
+    " WHEN length(uuid) <> 16 OR NOT json_valid(profile) THEN 'its profile is damaged'"   \
+    " WHEN id_count <> (WITH RECURSIVE list(hash) AS (SELECT p.newest_id UNION"           \
+    "  SELECT i.next FROM list CROSS JOIN person_ids i WHERE i.project = p.project"       \
+    "  AND i.hash = list.hash AND i.person = p.id) SELECT count(*) - 1 FROM list)"        \
+    " THEN 'its list of ids is broken' END FROM persons p WHERE id > ?1 ORDER BY id LIMIT ?3"
+
+#define VERIFY_PERSON_IDS                                                                 \
+    "SELECT project, hash, 0, 'distinct id ' || lower(hex(hash)) || ': ' || CASE"         \
+    " WHEN project NOT IN (SELECT id FROM projects) THEN 'its project is missing'"        \
+    " WHEN person <> 0 AND NOT EXISTS(SELECT 1 FROM persons p WHERE p.id = i.person"      \
+    "  AND p.project = i.project AND p.id_count > 0) THEN 'its person is missing'"        \
+    " END FROM person_ids i WHERE (project, hash) > (?1, ?2) ORDER BY project, hash LIMIT ?3"
+// clang-format on
+
 #endif

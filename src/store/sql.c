@@ -7,7 +7,17 @@ int sql_each(struct sqlite3 *db, const char *sql, const struct sql_arg *args, sq
     struct sqlite3_stmt *st = NULL;
     int r = db_prepare(db, sql, &st, e);
 
-    for (int i = 0; r == 0 && args != NULL && args[i].type != 0; i++) {
+    r = r != 0 ? r : sql_each_prepared(st, args, fn, ctx, e);
+    sqlite3_finalize(st);
+    return r;
+}
+
+int sql_each_prepared(struct sqlite3_stmt *st, const struct sql_arg *args, sql_row_fn *fn,
+                      void *ctx, struct err *e)
+{
+    int r = 0;
+
+    for (int i = 0; args != NULL && args[i].type != 0; i++) {
         if (args[i].type == SQLITE_INTEGER) {
             db_bind_int(st, i + 1, args[i].number);
         } else if (args[i].type == SQLITE_TEXT) {
@@ -23,7 +33,7 @@ int sql_each(struct sqlite3 *db, const char *sql, const struct sql_arg *args, sq
         }
         r = fn != NULL ? fn(ctx, st, e) : 0;
     }
-    sqlite3_finalize(st);
+    sqlite3_reset(st);
     return r < 0 ? r : 0;
 }
 

@@ -26,6 +26,9 @@ typedef int sql_row_fn(void *ctx, struct sqlite3_stmt *row, struct err *e);
 /* These return 0 or an error. args may be NULL. */
 int sql_each(struct sqlite3 *db, const char *sql, const struct sql_arg *args, sql_row_fn *fn,
              void *ctx, struct err *e) MUST_CHECK;
+/* The same for a statement that stays prepared. It is left reset. */
+int sql_each_prepared(struct sqlite3_stmt *st, const struct sql_arg *args, sql_row_fn *fn,
+                      void *ctx, struct err *e) MUST_CHECK;
 int sql_run(struct sqlite3 *db, const char *sql, const struct sql_arg *args,
             struct err *e) MUST_CHECK;
 /* Stores each column of the only row in out[], which stays unchanged if there is no row. */

@@ -51,6 +51,7 @@ bool verify_files(struct verify_run *v, const struct verify_signature *s);
     X(QUARANTINE, "quarantine entries")         \
     X(MUTATION, "mutations")                    \
     X(PIPELINE, "pipelines")                    \
+    X(PERSON, "persons")                        \
     X(COUNTER, "counters")                      \
     X(NEXT_ID, "ids past the next one")         \
     X(PROJECT, "rows of unknown projects")      \

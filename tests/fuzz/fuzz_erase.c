@@ -18,6 +18,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         ensure(cursor.phase < ERASE_PHASES && cursor.after >= 0);
         ensure(erase_cursor_parse(slice_cstr(erase_cursor_next(&cursor, true, text)), &again));
         ensure(again.phase == cursor.phase && again.after == cursor.after);
+        ensure(again.id_index == cursor.id_index);
         ensure(uuid_cmp(&again.after_uuid, &cursor.after_uuid) == 0);
     }
     ensure(erase_body_names_user(slice_of(data, size), SLICE("ann"), &e) >= 0);

@@ -1,15 +1,17 @@
 /* Erases one user's events, a page per request.
  *
  * The cursor is PHASE or PHASE:POSITION. Events only move from the queue and the outbox into
- * ClickHouse, so searching ClickHouse last misses none. The server keeps no record of the user's
- * id, and starting over is always safe, because deleted events are skipped. */
+ * ClickHouse, so searching ClickHouse last misses none. Starting over is always safe, because
+ * deleted events are skipped and the person, which lists the ids, is deleted last. */
 #include "store/erase.h"
 
 #include "api/operations/erase_cursor.h"
 #include "api/operations/mutations.h"
+#include "api/operations/persons.h"
 #include "os/os.h"
 #include "sink/mutation_row.h"
 #include "sink/statement.h"
+#include "sink/worker.h"
 
 #define SLICE_NS UINT64_C(5000000)
 
@@ -20,21 +22,47 @@ struct erase_call {
     uint64_t deleted, rejected_removed;
 };
 
+static int copy_id(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct call *call = ctx;
+    struct erase_call *c = call->state;
+
+    return sql_column_copy(row, 0, call->arena, &c->page.distinct_id, e);
+}
+
+static int select_id(struct call *call, struct err *e)
+{
+    const struct erase_call *c = call->state;
+    struct person p = {0};
+    int r = persons_by_uuid(call, "person_id", &p, e);
+
+    r = r != 0 ? r : person_each_id(call->m->store, &p, c->cursor.id_index, 1, copy_id, call, e);
+    buf_free(&p.profile);
+    if (r == 0 && c->page.distinct_id.len == 0) {
+        return err_set(e, ERR_INVALID_REQUEST, "cursor does not belong to this person");
+    }
+    return r;
+}
+
 static int prepare(struct call *call, struct err *e)
 {
     struct erase_call *c = call->state;
     const struct input *cursor = call_input(call, "cursor");
+    bool by_person = call_input(call, "person_id")->given;
 
     c->page.project = call->project;
     c->page.distinct_id = call_input(call, "distinct_id")->text;
-    if (c->page.distinct_id.len == 0) {
+    if (by_person == call_input(call, "distinct_id")->given) {
+        return err_set(e, ERR_INVALID_REQUEST, "either distinct_id or person_id is required");
+    }
+    if (!by_person && c->page.distinct_id.len == 0) {
         return err_set(e, ERR_INVALID_REQUEST, "distinct_id must not be empty");
     }
     if (cursor->given && !erase_cursor_parse(cursor->text, &c->cursor)) {
         return err_set(e, ERR_INVALID_REQUEST, "cursor must be the next_cursor of a response");
     }
     c->page.after = c->cursor.after;
-    return 0;
+    return by_person ? select_id(call, e) : 0;
 }
 
 static int find_delivered(struct call *call, struct err *e)
@@ -100,6 +128,27 @@ static int erase_match(struct call *call, const struct erase_match *match, struc
     return r == ERR_EVENT_DELETED ? 0 : r;
 }
 
+/* Moves on to the person's next id, or deletes the person. An erasure by id deletes it too,
+ * because the profile holds values from the erased events. */
+static int finish_id(struct call *call, struct err *e)
+{
+    struct erase_call *c = call->state;
+    struct person p = {0};
+    bool by_person = call_input(call, "person_id")->given;
+    int r =
+        by_person ? persons_by_uuid(call, "person_id", &p, e) : persons_by_distinct_id(call, &p, e);
+
+    if (r == 0 && by_person && c->cursor.id_index + 1 < p.id_count) {
+        c->cursor = (struct erase_cursor){.id_index = c->cursor.id_index + 1};
+        c->page.after = 0;
+        c->page.more = true;
+    } else if (r == 0) {
+        r = person_delete(call->m->store, &p, e);
+    }
+    buf_free(&p.profile);
+    return r == ERR_NOT_FOUND && !by_person ? 0 : r;
+}
+
 static int erase_page(struct call *call, struct err *e)
 {
     struct erase_call *c = call->state;
@@ -121,7 +170,7 @@ static int erase_page(struct call *call, struct err *e)
             return STORE_AGAIN;
         }
     }
-    return 0;
+    return c->cursor.phase == ERASE_DELIVERED && !c->page.more ? finish_id(call, e) : 0;
 }
 
 static int reply(struct call *call, struct err *e)
@@ -134,11 +183,13 @@ static int reply(struct call *call, struct err *e)
     jw_uint(call->out, "deleted", c->deleted);
     jw_uint(call->out, "rejected_removed", c->rejected_removed);
     jw_cstr(call->out, "next_cursor", erase_cursor_next(&next, c->page.more, text));
+    worker_wake(call->m->persons);
     return mutations_wake(call, e);
 }
 
 static const struct field input[] = {
-    FIELD(TEXT, "distinct_id", "The user whose events are deleted", .max = 16384),
+    FIELD(TEXT, "distinct_id", "The user whose events are deleted", .max = 16384, .optional = true),
+    FIELD(TEXT, "person_id", "Or a person's UUID, to erase all of its ids", .optional = true),
     REASON_FIELD(.in = IN_BODY),
     FIELD(TEXT, "cursor", "The previous response's next_cursor", .optional = true),
     {0}};

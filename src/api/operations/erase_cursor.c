@@ -11,11 +11,22 @@ static const char *const phase_names[ERASE_PHASES + 1] = {"rejected", "queued", 
 
 bool erase_cursor_parse(struct slice text, struct erase_cursor *out)
 {
+    const char *slash = text.len != 0 ? memchr(text.ptr, '/', text.len) : NULL;
+    uint64_t index = 0;
+
+    if (slash != NULL) {
+        size_t digits = (size_t)(slash - text.ptr);
+
+        if (!json_u64(slice_of(text.ptr, digits), &index) || index > INT32_MAX) {
+            return false;
+        }
+        text = slice_from(text, digits + 1);
+    }
     const char *colon = text.len != 0 ? memchr(text.ptr, ':', text.len) : NULL;
     struct slice name = colon != NULL ? slice_of(text.ptr, (size_t)(colon - text.ptr)) : text;
     uint64_t after = 0;
 
-    *out = (struct erase_cursor){0};
+    *out = (struct erase_cursor){.id_index = (int64_t)index};
     while (out->phase < ERASE_PHASES && !slice_eq(name, slice_cstr(phase_names[out->phase]))) {
         out->phase++;
     }
@@ -34,16 +45,21 @@ bool erase_cursor_parse(struct slice text, struct erase_cursor *out)
 const char *erase_cursor_next(const struct erase_cursor *cursor, bool more,
                               char text[ERASE_CURSOR_SIZE])
 {
-    char position[UUID_TEXT_LEN + 1] = "";
+    char position[UUID_TEXT_LEN + 1] = "", index[24] = "";
+    const char *phase = phase_names[cursor->phase + !more];
 
-    if (!more) {
-        return phase_names[cursor->phase + 1];
+    if (phase == NULL) {
+        return NULL;
+    }
+    if (cursor->id_index != 0) {
+        (void)snprintf(index, sizeof index, "%lld/", (long long)cursor->id_index);
     }
     if (cursor->phase == ERASE_DELIVERED) {
         uuid_text(position, &cursor->after_uuid);
     } else {
         (void)snprintf(position, sizeof position, "%lld", (long long)cursor->after);
     }
-    (void)snprintf(text, ERASE_CURSOR_SIZE, "%s:%s", phase_names[cursor->phase], position);
+    (void)snprintf(text, ERASE_CURSOR_SIZE, "%s%s%s%s", index, phase, more ? ":" : "",
+                   more ? position : "");
     return text;
 }

@@ -1,15 +1,17 @@
-/* erase_cursor: how far an erasure has come, written as PHASE or PHASE:POSITION. */
+/* erase_cursor: how far an erasure has come, written as PHASE or PHASE:POSITION. From a person's
+ * second distinct id on, the id's index and a slash come first. */
 #ifndef API_OPERATIONS_ERASE_CURSOR_H
 #define API_OPERATIONS_ERASE_CURSOR_H
 
 #include "base/slice.h"
 #include "base/uuid.h"
 
-#define ERASE_CURSOR_SIZE 64
+#define ERASE_CURSOR_SIZE 80
 
 enum erase_phase { ERASE_REJECTED, ERASE_QUEUED, ERASE_CORRECTED, ERASE_DELIVERED, ERASE_PHASES };
 
 struct erase_cursor {
+    int64_t id_index;
     enum erase_phase phase;
     int64_t after;          /* the position in SQLite */
     struct uuid after_uuid; /* the position in ClickHouse */

@@ -12,6 +12,7 @@
 #include "base/metrics.h"
 #include "ingest/capture/identity.h"
 #include "ingest/capture/internal.h"
+#include "sink/person_rules.h"
 
 /* Past either a request has a turn of the store for itself. */
 #define LARGE_EVENTS 2000
@@ -132,6 +133,9 @@ static int run(struct store_job *job, struct store *s, struct err *e)
         struct capture_event *ev = &b->event[i];
         if (ev->outcome == CAPTURE_STORED) {
             r = ev->receipt.repeat ? 0 : queue_put(s, &ev->ev, &ev->receipt, e);
+            if (r == 0 && !ev->receipt.repeat) {
+                r = person_rules_capture(s, b->project->name, &ev->ev, b->historical, e);
+            }
         } else {
             r = put_rejected(b, s, ev, e);
         }

@@ -1,0 +1,79 @@
+"""Intake with 5 % identify calls over many persons, as a ratio of plain intake on the same server.
+
+    python3 -m bench.workloads.persons BUILD
+
+scripts/bench lists the settings, and bench/README.md describes the method.
+"""
+
+import os
+import pathlib
+import socket
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+
+from bench.peers.engine_server import Server, serve
+
+BUILD = pathlib.Path(sys.argv[1])
+SMOKE = os.environ.get("SMOKE", "0") != "0"
+PERSONS = int(os.environ.get("PERSONS", 5000 if SMOKE else 1_000_000))
+SECONDS = float(os.environ.get("SECONDS", 0.5 if SMOKE else 4))
+ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 3))
+BATCH = 50
+
+
+class Load:
+    def __init__(self, server: Server, port: int) -> None:
+        self.server, self.port, self.sent = server, port, 0
+        self.token = server.api("projects", {"id": "bench"})["capture_token"]
+
+    def capture(self, seconds: float, *options: str) -> float:
+        output = subprocess.check_output(
+            [BUILD / "bench/capture_load", f"--port={self.port}", f"--token={self.token}", "--uuid=v7", "--warmup=0",
+             "--prefilled=0", f"--first={self.sent}", f"--seconds={seconds}", *options], text=True)
+        result = {name: float(value) for name, value in (word.split("=") for word in output.split())}
+        if result["errors"]:
+            sys.exit(f"capture failed: {output}")
+        self.sent += int(result["acks_total"]) * BATCH
+        return result["events_per_s"]
+
+    def drain(self) -> None:
+        deadline = time.monotonic() + 600
+        api = self.server.api
+        while api("status")["queue"]["pending"] or api("projects/bench/persons/status")["pending"]:
+            if time.monotonic() > deadline:
+                sys.exit("delivery did not finish")
+            time.sleep(0.2)
+
+    def rate(self, *options: str) -> float:
+        self.drain()
+        return self.capture(SECONDS, *options)
+
+
+def measure(load: Load) -> None:
+    while load.sent < PERSONS * 1.02:  # one event in a hundred is a duplicate
+        load.capture(min(SECONDS, 2), "--identify-every=1")
+    rounds = [(load.rate(), load.rate("--identify-every=20", f"--persons={PERSONS}")) for _ in range(ROUNDS)]
+    ratios = [mixed / plain for plain, mixed in rounds]
+    persons = int(load.server.query("SELECT count() AS n FROM persons")[0]["n"])
+    if persons < PERSONS:
+        sys.exit(f"only {persons} persons were delivered")
+    print(f"persons={persons} plain_events_per_s={statistics.median(plain for plain, _ in rounds):.0f}",
+          f"ratio_intake_with_identify={statistics.median(ratios):.2f} [{min(ratios):.2f}..{max(ratios):.2f}]")
+
+
+def main() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    root = pathlib.Path(os.environ.get("DATA", BUILD / "bench-data"))
+    root.mkdir(parents=True, exist_ok=True)
+    with (tempfile.TemporaryDirectory(dir=root) as folder,
+          serve(BUILD, pathlib.Path(folder) / "data", f"--listen=127.0.0.1:{port}",
+                "--queue-events-max=1000000000", "--queue-bytes-max=1024GiB") as server):
+        measure(Load(server, port))
+
+
+if __name__ == "__main__":
+    main()

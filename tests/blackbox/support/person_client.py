@@ -1,0 +1,56 @@
+"""One project of a running server, with the requests that the person tests make."""
+import hashlib
+import json
+import urllib.parse
+import uuid
+
+from capture_kit import rfc3339
+from mutation_client import Client, wait_for
+
+
+def event(user, name="e", at=None, **properties):
+    """Property names get a dollar sign, except `alias`."""
+    return {"event": name, "distinct_id": user, "uuid": str(uuid.uuid4()), **({"timestamp": rfc3339(at)} if at else {}),
+            "properties": {key if key == "alias" else "$" + key: value for key, value in properties.items()}}
+
+
+def identify(user, anonymous, **more):
+    return event(user, "$identify", anon_distinct_id=anonymous, **more)
+
+
+class Persons(Client):
+    def send(self, *events, old=False):
+        response = self.request("POST", "/batch", {"api_key": self.token, "batch": events, "historical_migration": old})
+        assert response.status == 200 and not response.json.get("rejected"), response.body
+
+    def find(self, user, status=200):
+        return self.call("find-person", "persons?distinct_id=" + urllib.parse.quote(user), status)
+
+    def person_id(self, user):
+        return str(uuid.UUID(bytes=hashlib.sha256(f"{self.name}\0{user}".encode()).digest()[:16]))
+
+    def remove(self, user):
+        self.call("delete-person", "persons/" + self.find(user)["person_id"], 202)
+
+    def cli(self, command, *args, check=0):
+        return self.server.cli("person", command, self.name, *args, check=check)
+
+    def status(self):
+        return self.call("get-person-status", "persons/status", 200)
+
+    def settle(self):
+        wait_for(lambda: self.status() == {"pending": 0})
+        return super().settle()
+
+    def view(self, name):
+        if self.sql:
+            text = self.sql(f"SELECT * FROM q.{name} WHERE project = '{self.name}' FORMAT JSONEachRow")
+            return [json.loads(line) for line in text.split("\n") if line]
+        return self.request("POST", "query", {"sql": f"SELECT * FROM {name}"}).json["data"]
+
+    def profiles(self):
+        """The views, as {"ID ID ...": properties}. Ids without a profile have None."""
+        ids = sorted((row["distinct_id"], row["person_id"]) for row in self.view("person_distinct_ids"))
+        persons = {row["person_id"]: json.loads(row["properties"]) for row in self.view("persons")}
+        return {" ".join(name for name, owner in ids if owner == person): persons.get(person)
+                for person in {*persons, *dict(ids).values()}}
