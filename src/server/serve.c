@@ -39,6 +39,7 @@
 #include "server/serve_pipelines.h"
 #include "server/serve_sandbox.h"
 #include "sink/receipt_pruner.h"
+#include "store/cookieless.h"
 #include "store/mutation.h"
 #include "term/version.h"
 
@@ -134,6 +135,7 @@ static void on_tick(void *ctx)
         start_delivery_late(sv);
     }
     store_tick(sv->store);
+    cookieless_expire_keys(sv->store);
     mutation_update_metrics(store_db(sv->store));
     delivery_tick(&sv->delivery);
     if (!sv->delivery_due) {
@@ -399,6 +401,9 @@ static int make_doors(struct serve *sv, const struct config *c, struct err *e)
                                  .single_bytes_max = c->capture_single_bytes_max,
                                  .event_bytes_max = c->capture_event_bytes_max,
                                  .batch_events_max = (uint32_t)c->capture_batch_events_max};
+    if (http_networks_parse(c->trusted_proxies, &co.proxies, e) != 0) {
+        return e->code;
+    }
     fill_manage(sv, c);
     sv->history = serve_new_history(c, sv->journal, sv->head.key);
     sv->capture = capture_new(sv->store, &co, on_committed, sv);

@@ -1,0 +1,119 @@
+"""Cookieless mode: daily visitor IDs, and personal inputs that are stored nowhere."""
+import contextlib
+import hmac
+import json
+import sqlite3
+import time
+import uuid
+
+import pytest
+
+from capture_kit import seconds_of, serving, wait
+from mutation_client import edit_database
+
+ADDRESS, AGENT, EXTRA, HOST = "203.0.113.77", "PrivateBrowser/9", "private-extra", "shop.example"
+INPUTS = {"$ip": ADDRESS, "$host": HOST, "$raw_user_agent": AGENT, "$cookieless_extra": EXTRA}
+DAY = 86400
+
+
+@pytest.fixture(scope="module")
+def shared():
+    with serving("--trusted-proxies", "127.0.0.1") as running:
+        yield running
+
+
+def cookieless(running):
+    project = running.project()
+    assert "cookieless on" in running.server.cli("project", "set", project.name, "--cookieless", check=0).stdout
+    return project
+
+
+def visit(changes=(), event="$pageview"):
+    properties = {"$cookieless_mode": True, **INPUTS, **dict(changes)}
+    return {"event": event, "distinct_id": "$posthog_cookieless", "properties": properties}
+
+
+def keys(server):
+    with contextlib.closing(sqlite3.connect(f"file:{server.data}/tallyman.sqlite?mode=ro", uri=True)) as db:
+        return dict(db.execute("SELECT day, secret FROM cookieless_keys"))
+
+
+def check_id(server, row, inputs=tuple(INPUTS.values())):
+    message = b"".join(len(text.encode()).to_bytes(4, "big") + text.encode() for text in (row["project"], *inputs))
+    key = keys(server)[seconds_of(row["received_at"]) // DAY]
+    assert row["distinct_id"] == "cookieless_" + hmac.digest(key, message, "sha256").hex()[:32]
+
+
+def test_the_id_is_a_keyed_hash_of_every_input(shared):
+    project = cookieless(shared)
+    changes = [{}, *({name: "öther"} for name in INPUTS)]
+    project.batch([visit(change) for change in changes] + [{"event": "normal", "distinct_id": "member"}])
+    *rows, normal = project.rows()
+    for row, change in zip(rows, changes, strict=True):
+        check_id(shared.server, row, (INPUTS | change).values())
+    assert normal["distinct_id"] == "member"
+
+
+def test_the_request_supplies_a_missing_address_and_agent(shared):
+    project = cookieless(shared)
+    event = visit({"$ip": None, "$raw_user_agent": None})
+    project.batch([event], {"X-Forwarded-For": f"198.51.100.1, {ADDRESS}", "User-Agent": AGENT})
+    assert project.batch([event], {"X-Forwarded-For": "unknown", "User-Agent": AGENT}).json["rejected"] == 1
+    check_id(shared.server, project.row())
+
+
+def test_the_v1_option(shared):
+    project, when = cookieless(shared), "2025-01-01T00:00:00Z"
+    common = {"timestamp": when, "properties": INPUTS, "options": {"cookieless_mode": True}}
+    batch = [{"event": name, "uuid": str(uuid.uuid4()), **common} for name in ("seen", "$identify")]
+    response = shared.post("/i/v1/analytics/events", {"created_at": when, "batch": batch}, {
+        "Authorization": f"Bearer {project.token}", "PostHog-Sdk-Info": "test/1", "PostHog-Attempt": "1",
+        "PostHog-Request-Id": str(uuid.uuid4()), "PostHog-Request-Timestamp": when})
+    assert [result["result"] for result in response.json["results"].values()] == ["ok", "drop"]
+    check_id(shared.server, project.row())
+
+
+def test_personal_inputs_are_stored_nowhere(shared):
+    project = cookieless(shared)
+    invalid = [*(visit(event=name) for name in ("$identify", "$create_alias", "$merge_dangerously", "")),
+               visit({"$host": ""}), visit({"$raw_user_agent": None}), visit({"$cookieless_mode": "yes"}), [visit()],
+               visit({"padding": "x" * 2**20}), {**visit(), "properties": json.dumps(INPUTS)}, json.dumps(visit())]
+    nested = visit({"$set": {"$ip": ADDRESS}, "list": [{"a": "$ip", "$initial_ip": [{"b": ADDRESS}, "},"]}]})
+    body = json.dumps({"api_key": project.token, "batch": [nested, *invalid]}, indent=1)
+    body = body.replace('"$host"', f'"\\u0024ip" : "{ADDRESS}", "$host"').encode()
+    assert shared.post("/batch", body).json["rejected"] == len(invalid)
+    assert shared.post("/batch", body[:-9]).status == 400
+    assert shared.post("/e", {**visit(event=""), "api_key": project.token}).status == 400
+    exported = {**visit(), "distinct_id": "cookieless_old", "timestamp": "2024-01-01T00:00:00Z"}
+    shared.server.cli("import", "--project", project.name, "-", input=json.dumps(exported), check=0)
+    wait(lambda: len(project.rejected()) == len(invalid) + 2, "the refusals")
+
+    live, imported = project.rows()
+    assert json.loads(live["raw"])["properties"] == {
+        "$cookieless_mode": True, "$host": HOST, "$set": {}, "list": [{"a": "$ip"}]}
+    assert imported["distinct_id"] == "cookieless_old"
+    assert HOST in json.dumps(project.rejected()[0])
+    files = [shared.server.log_path, *shared.server.data.glob("tallyman.sqlite*")]
+    stored = json.dumps([live, imported, project.rejected()]).encode() + b"".join(path.read_bytes() for path in files)
+    assert [text for text in (ADDRESS, AGENT, EXTRA) if text.encode() in stored] == []
+
+
+def test_keys_and_the_setting_survive_a_kill_and_old_keys_expire():
+    with serving() as running:
+        server, project, today = running.server, cookieless(running), int(time.time() // DAY)
+        project.batch([visit()])
+        server.kill()
+        edit_database(server, f"INSERT INTO cookieless_keys VALUES({today - 1}, randomblob(32)),"
+                              f" ({today - 2}, randomblob(32))")
+        server.start()
+        project.batch([visit()])
+        wait(lambda: today - 2 not in keys(server), "expiry")
+        assert today - 1 in keys(server) or time.time() // DAY > today
+        untrusted = project.batch([visit({"$ip": None})], {"X-Forwarded-For": ADDRESS})
+        assert "trusted_proxies" in untrusted.json["errors"][0]["reason"]
+        server.cli("project", "set", project.name, "--no-cookieless", check=0)
+        project.batch([visit()])
+        before, after, off = project.rows()
+        check_id(server, before)
+        check_id(server, after)
+        assert (off["distinct_id"], json.loads(off["properties"])) == ("$posthog_cookieless", visit()["properties"])
