@@ -1,0 +1,103 @@
+#!/usr/bin/env python3
+"""The rate of `tallyman import` against capture of the same events, and its memory (bench/README.md).
+
+  python3 -m bench.workloads.import_events BUILD
+"""
+
+import concurrent.futures
+import contextlib
+import gzip
+import http.client
+import json
+import os
+import pathlib
+import random
+import shutil
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+import uuid
+
+from bench.workloads.receipts import BATCH, ROUNDS, SMOKE, Server
+
+EVENTS = int(os.environ.get("EVENTS", 10_000 if SMOKE else 300_000))
+CONNECTIONS = 16
+
+
+def exported_event(rng: random.Random) -> bytes:
+    when = f"2024-01-{rng.randrange(1, 32):02}T12:00:00.{rng.randrange(10**6):06}+00:00"
+    properties = {f"property_{i}": f"value {rng.randrange(10**i)}" for i in range(12)}
+    return json.dumps({"uuid": str(uuid.UUID(int=rng.getrandbits(128), version=4)), "event": "$pageview",
+                       "distinct_id": f"user-{rng.randrange(10_000)}", "timestamp": when, "created_at": when,
+                       "elements_chain": "", "properties": properties}).encode()
+
+
+def capture(server: Server, token: str, lines: list[bytes]) -> float:
+    """Returns the seconds taken."""
+    bodies = [b'{"api_key":"%s","batch":[%s]}' % (token.encode(), b",".join(lines[i:i + BATCH]))
+              for i in range(0, len(lines), BATCH)]
+
+    def send(first: int) -> None:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", server.port)) as connection:
+            for body in bodies[first::CONNECTIONS]:
+                connection.request("POST", "/batch", body)
+                connection.getresponse().read()
+
+    started = time.monotonic()
+    with concurrent.futures.ThreadPoolExecutor(CONNECTIONS) as pool:
+        list(pool.map(send, range(CONNECTIONS)))
+    return time.monotonic() - started
+
+
+def import_file(server: Server, path: pathlib.Path) -> float:
+    """Returns the seconds taken. Memory is sampled, because ru_maxrss includes the parent's at the fork."""
+    command = [server.program, "import", "--data", str(server.data), "--project", "bench", str(path)]
+    started, peak_kib = time.monotonic(), 0
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+        while process.poll() is None:
+            with contextlib.suppress(IndexError):
+                peak_kib = int(pathlib.Path(f"/proc/{process.pid}/status").read_text().split("VmHWM:")[1].split()[0])
+            time.sleep(0.01)
+    if process.returncode != 0:
+        raise RuntimeError("the import failed")
+    print(f"import file={path.name} peak_mib={peak_kib / 1024:.1f}")
+    return time.monotonic() - started
+
+
+def measure(build: pathlib.Path, directory: pathlib.Path, mode: str, lines: list[bytes]) -> float:
+    server = Server(build, directory / "data")
+    with server.running():
+        token = json.loads(server.cli("project", "create", "bench"))["capture_token"]
+        seconds = capture(server, token, lines) if mode == "capture" else import_file(server, directory / mode)
+        if server.queue("receipts") != len(lines):
+            raise RuntimeError("events are missing")
+    shutil.rmtree(server.data)
+    print(f"import mode={mode} events={len(lines)} events_per_s={len(lines) / seconds:.0f}", flush=True)
+    return len(lines) / seconds
+
+
+def compare(build: pathlib.Path, directory: pathlib.Path) -> None:
+    rng = random.Random(1)
+    lines = [exported_event(rng) for _ in range(EVENTS)]
+    (directory / "tenth").write_bytes(b"\n".join(lines[:EVENTS // 10]))
+    (directory / "plain").write_bytes(b"\n".join(lines))
+    (directory / "gzip").write_bytes(gzip.compress(b"\n".join(lines), 1))
+    os.sync()
+    measure(build, directory, "tenth", lines[:EVENTS // 10])
+    modes, rounds = ["capture", "plain", "gzip"], []
+    for _ in range(ROUNDS):
+        rounds.append({mode: measure(build, directory, mode, lines) for mode in modes})
+        modes.reverse()
+    for mode in ("plain", "gzip"):
+        ratios = [rates[mode] / rates["capture"] for rates in rounds]
+        print(f"import ratio_{mode}={statistics.median(ratios):.2f} [{min(ratios):.2f}..{max(ratios):.2f}]")
+
+
+if __name__ == "__main__":
+    root = pathlib.Path(sys.argv[1]).resolve()
+    parent = pathlib.Path(os.environ.get("DATA", root / "bench-data"))
+    parent.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=parent) as scratch:
+        compare(root, pathlib.Path(scratch))
