@@ -280,7 +280,10 @@ static void *run(void *ctx)
             n->o.wake(n->o.ctx);
         }
     }
-    shared_log_release(n->o.log);
+    /* Only an owner has a reason to reconnect. */
+    if (n->serve_until_ms == 0 || pg_connect(&n->o.log->pg, &(struct err){0}) == 0) {
+        shared_log_release(n->o.log);
+    }
     return NULL;
 }
 
@@ -302,6 +305,11 @@ int node_start(const struct node_options *options, struct node **out, struct err
                        .wake_fd = os_eventfd(),
                        .lock = PTHREAD_MUTEX_INITIALIZER,
                        .member = member == 1};
+    /* An owner should replace a dead connection before a standby replaces the owner. */
+    int third_ms = (int)(options->takeover_ms / 3);
+    if (third_ms < log->pg.timeout_ms) {
+        log->pg.timeout_ms = third_ms > PG_TIMEOUT_MS_MIN ? third_ms : PG_TIMEOUT_MS_MIN;
+    }
     log_line(LOG_INFO, "cluster", "standby for instance \"%s\"", log->instance);
     r = n->wake_fd < 0 ? n->wake_fd : os_random(log->owner, sizeof log->owner);
     r = r < 0 ? r : -pthread_create(&n->thread, NULL, run, n);

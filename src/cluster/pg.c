@@ -11,7 +11,7 @@
 #include "base/log.h"
 #include "os/os.h"
 
-#define SILENCE_MS   3000
+#define PAUSE_MS_MAX 50
 #define BYTES_PER_MS 2000 /* a large statement gets more time */
 #define DEFAULT_PORT 5432
 #define DNS_PORT     53
@@ -93,7 +93,7 @@ void pg_close(struct pg *pg)
 {
     PQclear(pg->result);
     PQfinish(pg->connection);
-    *pg = (struct pg){.url = pg->url, .password = pg->password};
+    *pg = (struct pg){.url = pg->url, .password = pg->password, .timeout_ms = pg->timeout_ms};
 }
 
 /* libpq reports one line for each host, in order. The primary's FATAL says more than a replica's
@@ -140,7 +140,7 @@ int pg_run(struct pg *pg, const char *sql, const struct slice *parameters, int c
     const char *values[PG_PARAMETERS_MAX];
     int lengths[PG_PARAMETERS_MAX];
     int formats[PG_PARAMETERS_MAX];
-    int silence_ms = SILENCE_MS;
+    int silence_ms = pg->timeout_ms;
     char name[16];
     unsigned slot = 0;
     ensure(count <= PG_PARAMETERS_MAX);
@@ -153,7 +153,7 @@ int pg_run(struct pg *pg, const char *sql, const struct slice *parameters, int c
     }
     (void)snprintf(name, sizeof name, "s%u", slot);
     if (pg->prepared[slot] == NULL &&
-        finish(pg, PQsendPrepare(pg->connection, name, sql, 0, NULL), SILENCE_MS, e) < 0) {
+        finish(pg, PQsendPrepare(pg->connection, name, sql, 0, NULL), silence_ms, e) < 0) {
         return ERR_CONNECT;
     }
     pg->prepared[slot] = sql;
@@ -225,10 +225,8 @@ int pg_confirm(struct pg *pg, struct err *e)
     static const char sql[] = "SELECT pg_current_wal_flush_lsn(), max(flush_lsn)"
                               " FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')";
     uint64_t wanted = 0;
-    for (int pause_ms = 0; pause_ms < SILENCE_MS / 2; pause_ms = pause_ms * 2 + 1) {
-        if (pause_ms > 0) {
-            (void)os_poll(NULL, 0, pause_ms);
-        }
+    uint64_t deadline_ns = os_clock_mono_ns() + (uint64_t)pg->timeout_ms * 1000000;
+    for (int pause_ms = 0; os_clock_mono_ns() < deadline_ns; pause_ms += pause_ms < PAUSE_MS_MAX) {
         if (pg_run(pg, sql, NULL, 0, e) < 0) {
             return ERR_CONNECT;
         }
@@ -236,6 +234,7 @@ int pg_confirm(struct pg *pg, struct err *e)
         if (pg_number(pg, 0, 1) >= wanted) {
             return 0;
         }
+        (void)os_poll(NULL, 0, pause_ms);
     }
     return fail(pg, "no synchronous replica has confirmed the last write", e);
 }

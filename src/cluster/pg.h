@@ -7,12 +7,15 @@
 #include "base/slice.h"
 #include "os/sandbox.h"
 
+#define PG_TIMEOUT_MS_MIN 3000
+#define PG_TIMEOUT_MS_MAX 30000
 #define PG_PARAMETERS_MAX 8
 #define PG_STATEMENTS_MAX 24
 
 struct pg {
     const char *url;       /* borrowed */
     struct slice password; /* borrowed; may be empty */
+    int timeout_ms;        /* for a silent server, and for a confirmation */
     struct pg_conn *connection;
     struct pg_result *result;                /* of the last statement */
     const char *prepared[PG_STATEMENTS_MAX]; /* on this connection */

@@ -202,7 +202,9 @@ static int open_directory(struct cluster_server *s, const struct config *c, bool
     int r = serve_open_journal(c, threads, &s->manage.journal, e);
     r = r != 0 ? r : head_key_open(c->data, &s->key, &made, e);
     if (r == 0) {
-        s->log.pg = (struct pg){.url = c->store, .password = buf_slice(&c->store_password)};
+        s->log.pg = (struct pg){.url = c->store,
+                                .password = buf_slice(&c->store_password),
+                                .timeout_ms = PG_TIMEOUT_MS_MAX};
         s->log.instance = c->instance;
         ed25519_public(s->key, public_key);
         signed_head_key_id(public_key, s->log.key_id);

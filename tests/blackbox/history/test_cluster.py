@@ -1,0 +1,392 @@
+"""The history on three real PostgreSQL servers, under failures of nodes, connections and PostgreSQL itself."""
+import concurrent.futures
+import contextlib
+import json
+import os
+import random
+import re
+import resource
+import shutil
+import signal
+import socket
+import threading
+
+import groundhog_dir
+import pytest
+from cluster_kit import SMALL, Instance, LateStatement, Proxy
+from conftest import Server, batch, event, replay_all, tallyman
+from real_postgres import Postgres, wait_for
+
+pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
+SOON = "1s"
+
+
+@pytest.fixture(scope="module")
+def postgres():
+    # No test cuts PostgreSQL's power, and copying and deleting its thousands of files on a disk takes most of the time.
+    in_memory = os.access("/dev/shm", os.W_OK) and shutil.disk_usage("/dev/shm").free > 1 << 30
+    with Postgres(parent="/dev/shm" if in_memory else "/var/tmp") as started:
+        yield started
+
+
+@pytest.fixture
+def proxy(postgres):
+    with Proxy(postgres) as server:
+        threading.Thread(target=server.serve_forever, args=[0.02]).start()
+        yield server
+        server.shutdown()
+
+
+@pytest.fixture
+def instance(postgres, proxy, workdir):
+    made = Instance(postgres, workdir)
+    yield made
+    for node in made.running():
+        node.kill()
+    for log in workdir.glob("*.log"):
+        print(f"--- {log.name}\n{log.read_text()[-3000:]}")
+
+
+def append_until_interrupted(node, proxy, body):
+    """A slow machine can cause a 503 before the batch is read."""
+    def attempt():
+        assert node.try_request("POST", "/v1/events", json.dumps(body)) is None
+        return not proxy.plan
+
+    wait_for(attempt, "the commit to reach the proxy")
+
+
+def test_roles_endpoints_and_a_planned_handover(instance, workdir):
+    (workdir / "token").write_text("secret")
+    a, b = instance.first("--token-file", str(workdir / "token"), *SMALL), instance.node("b")
+    instance.append()
+    assert a.request("POST", "/v1/sources/retire", '{"source":"nobody"}').status == 404
+    assert [node.status["cluster"]["state"] for node in (a, b)] == ["active", "standby"]
+    assert [node.metric("tallyman_cluster_active") for node in (a, b)] == [1, 0]
+    assert b.get("/readyz").json["cause"] == "standby"
+    for response in b.append(batch("x")), b.get("/v1/events"), b.get("/v1/head"), b.request("POST", "/api/v1/seal"):
+        assert (response.status, response.json["error"], response.headers["retry-after"]) == (503, "cluster_unavailable", "1")
+    for method, path in ("POST", "/batch/"), ("POST", "/files/"), ("GET", "/api/v1/projects"), ("POST", "/mcp"), ("GET", "/"):
+        response = a.request(method, path, "{}" if method == "POST" else None)
+        assert response.status == 501 and b"serves only the history" in response.body, path
+    tcp = Server(a.data, port=int(re.search(r"\(port (\d+)\)", a.log)[1]))
+    assert tcp.append(batch("x")).status == 401
+    assert tcp.get("/api/v1/status").status in (401, 403)
+    assert tcp.get("/v1/head", headers={"Authorization": "Bearer secret"}).status == 200
+    assert a.stop() == 0
+    instance.append()
+    instance.check()
+    assert instance.postgres.password_file.read_text() not in a.log
+
+
+def test_pipelined_requests_keep_their_order_across_full_groups(instance):
+    a = instance.first("--group-bytes", "64KiB", *SMALL)
+    b = instance.node("b", "--generation-bytes", "64KiB", "--seal-after-generations", "1")
+    bodies = [instance.batch(1200 if n == 7 else 40) for n in range(20)]
+    writes = [("/v1/events", body) for body in [*bodies, bodies[-1], batch("b19")]]
+    writes += [("/v1/sources/retire", {"source": "test"}), ("/v1/events", batch("late"))]
+    with socket.socket(socket.AF_UNIX) as client:
+        client.settimeout(90)
+        client.connect(a.socket_path)
+        client.sendall("".join(f"POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {len(json.dumps(body))}\r\n\r\n"
+                               + json.dumps(body) for path, body in writes).encode()
+                       + b"GET /v1/head HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+        text = client.makefile().read()
+    assert re.findall(r'"(?:status|error)":"(\w+)"', text) == \
+        ["committed"] * 20 + ["duplicate", "batch_id_conflict", "retired", "source_retired"]
+    assert '"frontier_event_count":1961' in text
+    events, streams = replay_all(a), a.get("/v1/streams").json
+    assert [(e["batch_id"], e["payload"]) for e in events[:-1]] == \
+        [(body["batch_id"], e["payload"]) for body in bodies for e in body["events"]]
+    assert a.stop() == 0
+    instance.active()
+    assert (replay_all(b), b.get("/v1/streams").json) == (events, streams)
+    assert b.append(batch("late")).json["error"] == "source_retired"
+    b.cli("seal", check=0)
+    assert b.stop() == 0
+    b.cli("verify", "--chain", check=0)
+
+
+@pytest.mark.parametrize("wipe", [True, pytest.param(False, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("step", ["statement", "commit response", "confirmation response", "receipt"])
+def test_a_node_killed_at_each_step_of_a_commit(instance, proxy, step, wipe):
+    a = instance.first(via=proxy.via)
+    instance.append()
+    body = instance.batch()
+    if step == "receipt":
+        instance.append(body)
+    else:
+        process = a.process
+        proxy.at(step, lambda *_: process.kill())
+        append_until_interrupted(a, proxy, body)
+    a.kill()
+    if wipe:
+        a.wipe()
+    instance.node("b", takeover=SOON)
+    assert instance.request("GET", "/v1/head").json["frontier_event_count"] == (2 if step == "statement" else 4)
+    instance.append(body)
+    a.start()
+    instance.check()
+
+
+@pytest.mark.parametrize("rounds", [3, pytest.param(100, marks=[pytest.mark.slow, pytest.mark.no_asan])])
+def test_takeovers_under_load_lose_and_double_nothing(instance, rounds):
+    seed = int(os.environ.get("SEED", random.randrange(1 << 32)))
+    print(f"SEED={seed}")
+    chance = random.Random(seed)
+    nodes = [instance.first(takeover=SOON), instance.node("b", takeover=SOON)]
+
+    def supervise_until(receipts):
+        for node in nodes:
+            if node.process is not None and node.process.poll() is not None:
+                node.fails_with("has taken over")
+            if node.process is None:
+                node.start(wait=False)
+        return len(instance.receipts) >= receipts
+
+    with instance.load():
+        for _ in range(rounds):
+            victim = instance.active()
+            victim.kill()
+            if chance.random() < 0.2:
+                victim.wipe()
+            target = len(instance.receipts) + chance.randrange(5, 30)
+            wait_for(lambda: supervise_until(target), "service after a takeover")
+    for node in nodes:
+        node.stop()
+    instance.node("a", takeover=SOON)
+    instance.node("b")
+    instance.check()
+    print(f"{len(instance.receipts)} batches")
+
+
+@pytest.mark.parametrize("failure", ["cancel", "setting", pytest.param("restart", marks=pytest.mark.slow)])
+def test_nothing_is_acknowledged_without_a_replica(instance, postgres, proxy, failure):
+    def end_the_wait():
+        stopped.wait(90)
+        waiting = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+        wait_for(lambda: postgres.sql(f"SELECT pid {waiting}"), "the commit to wait")
+        if failure == "cancel":
+            postgres.sql(f"SELECT pg_cancel_backend(pid) {waiting}")
+        elif failure == "setting":
+            postgres.set("synchronous_standby_names", "")
+        else:
+            postgres.stop(postgres.primary, crash=False)
+            postgres.start(postgres.primary)
+
+    a, b = instance.first(takeover="4s", via=proxy.via), instance.node("b")
+    instance.append()
+    frontier, stopped = a.frontier, threading.Event()
+    wait_for(lambda: b.frontier == frontier, "the standby")
+    proxy.at("statement", lambda *_: (postgres.stop(*postgres.replicas), stopped.set()), forward=True)
+    try:
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            follower = pool.submit(a.get, "/v1/events?follow=true", timeout=90)
+            disruption = pool.submit(end_the_wait)
+            append_until_interrupted(a, proxy, batch("unconfirmed"))
+            disruption.result()
+            wait_for(lambda: a.status["cluster"]["error"] or a.frontier != frontier, "the node to give up an attempt")
+            assert a.frontier == b.frontier == frontier
+            assert b"unconfirmed" not in follower.result().body
+        assert [a.get(path).status for path in ("/healthz", "/readyz", "/v1/head", "/v1/events")] == [200, 503, 503, 503]
+        a.cli("status", check=1)
+    finally:
+        postgres.set("synchronous_standby_names", "ANY 1 (*)")
+        postgres.start_replicas()
+    assert instance.append(batch("unconfirmed"))["status"] == "duplicate"
+    instance.check()
+
+
+def test_lost_and_late_messages_store_a_batch_once(instance, proxy):
+    instance.first(via=proxy.via)
+    for step in Proxy.STEPS:
+        proxy.at(step)
+        assert instance.append()["status"] == "committed" and not proxy.plan
+    late = LateStatement()
+    proxy.at("statement", late.hold)
+    proxy.at("statement", late.deliver, forward=True)  # just before the retry
+    assert instance.append()["status"] == "committed" and not proxy.plan
+    proxy.at("statement", late.hold)
+    instance.append()
+    instance.append()
+    late.deliver()
+    instance.check()
+
+
+def test_a_suspended_node_commits_nothing_after_a_takeover(instance, proxy):
+    a, late = instance.first(via=proxy.via), LateStatement()
+    instance.append()
+    held = threading.Event()
+    proxy.at("statement", lambda *message: (a.process.send_signal(signal.SIGSTOP), late.hold(*message), held.set()))
+    with contextlib.closing(a.connection(timeout=90)) as client:
+        client.request("POST", "/v1/events", json.dumps(batch("fenced")))
+        assert held.wait(90)
+        wait_for(instance.node("b", takeover=SOON).ready, "the takeover")
+        late.deliver()
+        a.process.send_signal(signal.SIGCONT)
+        assert client.getresponse().status == 503
+    a.fails_with("has taken over")
+    a.start()
+    instance.check()
+
+
+def test_one_of_two_racing_standbys_wins(instance, postgres):
+    assert instance.adopt().returncode == 0
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        lock = pool.submit(postgres.sql, "SELECT FROM tm_head FOR UPDATE; SELECT pg_sleep(170)")
+        sleeper = wait_for(lambda: postgres.sql("SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"), "the lock")
+        nodes = [instance.node("a"), instance.node("b")]
+        wait_for(lambda: int(postgres.sql("SELECT count(*) FROM pg_locks WHERE NOT granted")) >= 2, "both claims")
+        postgres.sql(f"SELECT pg_cancel_backend({sleeper})")
+        assert lock.exception()
+    instance.append()
+    wait_for(lambda: nodes[0].frontier == nodes[1].frontier, "the loser to follow")
+    assert sorted(node.status["cluster"]["state"] for node in nodes) == ["active", "standby"]
+    instance.check()
+
+
+def test_a_local_write_that_fails_after_the_commit_hands_over(instance):
+    a = instance.first()
+    instance.node("b")
+    instance.append(instance.batch(100))
+    resource.prlimit(a.process.pid, resource.RLIMIT_FSIZE, (20000, 20000))
+    response = a.append(batch("stored"))
+    assert (response.status, response.json["error"]) == (503, "writer_poisoned")
+    a.fails_with("cannot write its journal")
+    assert instance.append(batch("stored"))["status"] == "duplicate"
+    a.start()
+    instance.check()
+
+
+def test_adoption_resumes_and_a_backup_joins_inside_an_entry(instance, proxy, make_server, workdir):
+    server = make_server(*SMALL, name="a")
+    for n in range(8):
+        body = batch(f"old{n}", event(payload={"text": "x" * 400000}), event(1))
+        instance.receipts[body["batch_id"]] = body, server.append(body).json
+        if n == 3:
+            server.cli("seal", check=0)
+            server.cli("backup", str(workdir / "backup"), check=0)
+    assert "stop the server first" in instance.adopt().stderr
+    assert server.stop() == 0
+    proxy.at("commit response")
+    assert instance.adopt("a", *proxy.via).returncode == 1 and not proxy.plan
+    instance.node("a", wait=False).fails_with("cluster adopt")
+    assert "cluster leave" in server.cli("serve", "--listen", "", check=1).stderr
+    assert "already exists" in instance.adopt("other").stderr
+    assert "has 16 events" in instance.adopt().stdout
+    instance.first()
+    assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "b")).returncode == 0
+    instance.node("b")
+    c = instance.node("c")
+    instance.append()
+    wait_for(lambda: c.frontier["event_id"], "the import to begin")
+    c.kill()
+    c.start().cli("backup", str(workdir / "of-standby"), check=0)
+    assert tallyman("restore", str(workdir / "of-standby"), "--data", str(workdir / "d")).returncode == 0
+    assert "cluster leave" in tallyman("serve", "--listen", "", "--data", str(workdir / "d")).stderr
+    instance.node("d")
+    instance.check()
+    assert "18 events" in server.cli("cluster", "leave", check=0).stdout
+    assert server.start().append(batch("alone")).status == 200
+    assert server.stop() == 0
+    instance.node("a", wait=False).fails_with("differs from instance")
+    assert instance.head_row("halted") == ""
+
+
+def test_a_groundhog_history_is_adopted(instance, workdir):
+    events = groundhog_dir.make(workdir / "a/log", [[batch("x"), batch("y")], [batch("z")]], random.Random(1))
+    assert instance.adopt().returncode == 0
+    b = instance.node("b")
+    instance.append()
+    assert [e["event_hash"] for e in replay_all(b)[:-2]] == [e["event_hash"] for e in events]
+    b.cli("verify", "--chain", check=0)
+
+
+def test_a_wrong_key_format_or_entry_stops_the_node(instance, postgres, workdir):
+    instance.first()
+    instance.append()
+    instance.check()
+    (workdir / "b").mkdir()
+    instance.node("b", wait=False).fails_with("head.key is missing")
+    assert "already exists" in instance.adopt("b").stderr
+    instance.node("b", wait=False).fails_with("head.key is not the key")
+    shutil.rmtree(workdir / "b")
+    postgres.sql(f"UPDATE tm_entry SET body = set_byte(body, 99, get_byte(body, 99) # 255) WHERE instance = '{instance.name}'")
+    instance.node("b", wait=False).fails_with("is damaged")
+    postgres.sql(f"UPDATE tm_head SET format = 2 WHERE instance = '{instance.name}'")
+    instance.node("a", wait=False).fails_with("has format 2")
+
+
+def test_an_unsafe_cluster_is_refused_with_the_remedy(instance, postgres):
+    assert instance.adopt().returncode == 0
+    for name, unsafe, safe in [("synchronous_standby_names", "", "ANY 1 (*)"), ("synchronous_commit", "remote_write", "on"),
+                               ("fsync", "off", "on"), ("full_page_writes", "off", "on")]:
+        postgres.set(name, unsafe)
+        try:
+            instance.node("a", wait=False).fails_with(f"set {name}")
+        finally:
+            postgres.set(name, safe)
+    postgres.sql("REVOKE pg_read_all_stats FROM tallyman")
+    refusal = instance.adopt().stderr
+    postgres.sql("GRANT pg_read_all_stats TO tallyman")
+    assert "GRANT pg_read_all_stats TO tallyman" in refusal
+    instance.node("a", via=[postgres.ports[postgres.replicas[0]]], wait=False).fails_with("read-only")
+
+
+def test_tls_is_verified_inside_the_sandbox(instance, postgres, monkeypatch):
+    for name in "ours", "other":
+        postgres.run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+                     "-subj", "/CN=127.0.0.1", "-keyout", f"{name}.key", "-out", f"{name}.crt")
+    postgres.configure(postgres.primary, "ssl_cert_file = '../ours.crt'\nssl_key_file = '../ours.key'")
+    postgres.set("ssl", "on")
+    options = f"connect_timeout=30&sslmode=verify-full&sslrootcert={postgres.root}"
+    monkeypatch.setattr(postgres, "options", f"{options}/ours.crt")
+    instance.first()
+    instance.node("b")
+    instance.append(instance.batch(3000))
+    instance.check()
+    monkeypatch.setattr(postgres, "options", f"{options}/other.crt")
+    instance.node("a", wait=False).fails_with("certificate verify failed")
+
+
+@pytest.mark.parametrize("store, name, message", [
+    ("postgres://u:hunter2@127.0.0.1/db", "x", "store_password_file"),
+    ("postgres://127.0.0.1/db?password=hunter2", "x", "store_password_file"),
+    ("postgres://u:hunter2@[/db", "x", "libpq URL"),
+    ("postgres://127.0.0.1/db", "", "set together"),
+    ("postgres://127.0.0.1/db", "it's", "may contain only"),
+])
+def test_invalid_settings(store, name, message):
+    result = tallyman("serve", "--print-config", "--store", store, "--instance", name)
+    assert result.returncode == 2 and message in result.stderr
+    assert "hunter2" not in result.stdout + result.stderr
+
+
+def test_losing_the_primary_under_load_loses_nothing(instance, postgres):
+    instance.first()
+    instance.node("b")
+    with instance.load():
+        instance.wait_for_appends()
+        postgres.destroy(postgres.primary)
+        postgres.promote(postgres.most_advanced_replica())
+        instance.wait_for_appends()
+    instance.check()
+
+
+def test_promoting_a_lagging_replica_halts_the_instance(instance, postgres):
+    a = instance.first()
+    instance.append()
+    lagging, current = postgres.replicas
+    wait_for(lambda: postgres.sql(f"SELECT 1 FROM tm_entry WHERE instance = '{instance.name}'", lagging), "the replica")
+    postgres.stop(lagging)
+    instance.append()
+    postgres.destroy(postgres.primary, current)
+    postgres.start(lagging)
+    postgres.promote(lagging)
+    a.fails_with("is halted")
+    instance.node("b", wait=False).fails_with("is halted")
+    a.cli("cluster", "leave", check=0)
+    instance.name += "-2"
+    instance.first()
+    instance.node("b")
+    instance.check()
