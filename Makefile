@@ -2,6 +2,7 @@
 #
 #   make            release binary build/tallyman
 #   make run        set up the machine, build, start the server, load real data
+#   make run-cluster                       a takeover, with the history on three PostgreSQL servers
 #   make test       set up the machine, build, run the quick tests (docs/internals/testing.md)
 #   make test-integration                  sanitizers, linters, real SDKs and servers
 #   make test-full  both, then exhaustive fault sweeps, power cuts, mutants and benchmark checks
@@ -233,9 +234,13 @@ install uninstall:
 deb:
 	@B='$(B)' packaging/build-deb $(VERSION)
 
-.PHONY: run test test-integration test-full test-clients bench sabotage power tidy clean format
+.PHONY: run run-cluster test test-integration test-full test-clients bench sabotage power tidy clean format
 run:
 	@scripts/run
+run-cluster:
+	@scripts/setup cluster
+	@$(MAKE) -s -j"$$(nproc)" $(B)/tallyman
+	@python3 -B -m examples.cluster_demo $(B)/tallyman
 test:
 	@scripts/test
 test-integration:

@@ -74,6 +74,8 @@ static const char *const lines[] = {
     "retire crm",
     "seal",
     "reindex --data /srv/tallyman",
+    "cluster adopt --store postgres://tallyman@db1,db2,db3/tallyman --instance main",
+    "cluster leave",
 
     "Files:",
     "put --project films reel-1.mov reel-2.mov",
