@@ -240,7 +240,7 @@ run:
 run-cluster:
 	@scripts/setup cluster
 	@$(MAKE) -s -j"$$(nproc)" $(B)/tallyman
-	@python3 -B -m examples.cluster_demo $(B)/tallyman
+	@scripts/run-cluster $(B)/tallyman
 test:
 	@scripts/test
 test-integration:

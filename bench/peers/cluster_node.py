@@ -56,6 +56,9 @@ class Node:
     def wait_until_active(self) -> None:
         wait_for(lambda: self.request("/readyz")[0] == 200, "the node to become active")
 
+    def frontier(self) -> object:
+        return json.loads(self.cli("status", "--json"))["frontier"]
+
     def catch_up_with(self, other: "Node") -> None:
-        frontier = json.loads(other.cli("status", "--json"))["frontier"]
-        wait_for(lambda: json.loads(self.cli("status", "--json"))["frontier"] == frontier, "the standby", timeout=600)
+        frontier = other.frontier()
+        wait_for(lambda: self.frontier() == frontier, "the standby", timeout=600)

@@ -1,6 +1,6 @@
 /* Statements use libpq's nonblocking calls, because no server-side timeout ends a commit's wait for
  * replicas. Connecting uses the blocking call, the only one that gives up on a silent host and
- * tries the next. pg_run never reconnects, so a commit and its confirmation reach the same server. */
+ * tries the next. pg_run never reconnects, so a commit and its confirmation reach one server. */
 #include "cluster/pg.h"
 
 #include <postgresql/libpq-fe.h>

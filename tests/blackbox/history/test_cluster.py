@@ -65,8 +65,10 @@ def test_roles_endpoints_and_a_planned_handover(instance, workdir):
     assert [node.metric("tallyman_cluster_active") for node in (a, b)] == [1, 0]
     assert b.get("/readyz").json["cause"] == "standby"
     for response in b.append(batch("x")), b.get("/v1/events"), b.get("/v1/head"), b.request("POST", "/api/v1/seal"):
-        assert (response.status, response.json["error"], response.headers["retry-after"]) == (503, "cluster_unavailable", "1")
-    for method, path in ("POST", "/batch/"), ("POST", "/files/"), ("GET", "/api/v1/projects"), ("POST", "/mcp"), ("GET", "/"):
+        assert (response.status, response.json["error"]) == (503, "cluster_unavailable")
+        assert response.headers["retry-after"] == "1"
+    for method, path in [("POST", "/batch/"), ("POST", "/files/"), ("GET", "/api/v1/projects"), ("POST", "/mcp"),
+                         ("GET", "/")]:
         response = a.request(method, path, "{}" if method == "POST" else None)
         assert response.status == 501 and b"serves only the history" in response.body, path
     tcp = Server(a.data, port=int(re.search(r"\(port (\d+)\)", a.log)[1]))
@@ -188,7 +190,8 @@ def test_nothing_is_acknowledged_without_a_replica(instance, postgres, proxy, fa
             wait_for(lambda: a.status["cluster"]["error"] or a.frontier != frontier, "the node to give up an attempt")
             assert a.frontier == b.frontier == frontier
             assert b"unconfirmed" not in follower.result().body
-        assert [a.get(path).status for path in ("/healthz", "/readyz", "/v1/head", "/v1/events")] == [200, 503, 503, 503]
+        assert {a.get(path).status for path in ("/readyz", "/v1/head", "/v1/events")} == {503}
+        assert a.get("/healthz").status == 200
         a.cli("status", check=1)
     finally:
         postgres.set("synchronous_standby_names", "ANY 1 (*)")
@@ -234,7 +237,8 @@ def test_one_of_two_racing_standbys_wins(instance, postgres):
     assert instance.adopt().returncode == 0
     with concurrent.futures.ThreadPoolExecutor() as pool:
         lock = pool.submit(postgres.sql, "SELECT FROM tm_head FOR UPDATE; SELECT pg_sleep(170)")
-        sleeper = wait_for(lambda: postgres.sql("SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"), "the lock")
+        sleeper = wait_for(lambda: postgres.sql("SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"),
+                           "the lock")
         nodes = [instance.node("a"), instance.node("b")]
         wait_for(lambda: int(postgres.sql("SELECT count(*) FROM pg_locks WHERE NOT granted")) >= 2, "both claims")
         postgres.sql(f"SELECT pg_cancel_backend({sleeper})")
@@ -311,7 +315,8 @@ def test_a_wrong_key_format_or_entry_stops_the_node(instance, postgres, workdir)
     assert "already exists" in instance.adopt("b").stderr
     instance.node("b", wait=False).fails_with("head.key is not the key")
     shutil.rmtree(workdir / "b")
-    postgres.sql(f"UPDATE tm_entry SET body = set_byte(body, 99, get_byte(body, 99) # 255) WHERE instance = '{instance.name}'")
+    postgres.sql("UPDATE tm_entry SET body = set_byte(body, 99, get_byte(body, 99) # 255)"
+                 f" WHERE instance = '{instance.name}'")
     instance.node("b", wait=False).fails_with("is damaged")
     postgres.sql(f"UPDATE tm_head SET format = 2 WHERE instance = '{instance.name}'")
     instance.node("a", wait=False).fails_with("has format 2")
@@ -319,7 +324,8 @@ def test_a_wrong_key_format_or_entry_stops_the_node(instance, postgres, workdir)
 
 def test_an_unsafe_cluster_is_refused_with_the_remedy(instance, postgres):
     assert instance.adopt().returncode == 0
-    for name, unsafe, safe in [("synchronous_standby_names", "", "ANY 1 (*)"), ("synchronous_commit", "remote_write", "on"),
+    for name, unsafe, safe in [("synchronous_standby_names", "", "ANY 1 (*)"),
+                               ("synchronous_commit", "remote_write", "on"),
                                ("fsync", "off", "on"), ("full_page_writes", "off", "on")]:
         postgres.set(name, unsafe)
         try:

@@ -70,7 +70,8 @@ class Instance:
                         env={**os.environ, "TALLYMAN_GENERATION_BYTES": "256KiB"})
 
     def node(self, name, *flags, takeover=NEVER, via=(), wait=True):
-        node = Node(self.workdir / name, *self.postgres.flags(self.name, *via), "--takeover-ms", takeover, *(flags or SMALL))
+        node = Node(self.workdir / name, *self.postgres.flags(self.name, *via), "--takeover-ms", takeover,
+                    *(flags or SMALL))
         node.port = 0
         if not node.data.exists():
             node.give_key((self.workdir / "a/head.key").read_bytes())

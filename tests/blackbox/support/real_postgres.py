@@ -91,7 +91,8 @@ class Postgres:
         return f"host={self.root} port={self.ports[n]} user=postgres"
 
     def run(self, *command: object) -> str:
-        result = subprocess.run([str(word) for word in command], capture_output=True, text=True, timeout=180, **self.as_owner)
+        result = subprocess.run([str(word) for word in command], capture_output=True, text=True, timeout=180,
+                                **self.as_owner)
         if result.returncode != 0:
             raise RuntimeError(f"{command[0]}: {result.stderr}")
         return str(result.stdout).strip()
@@ -151,12 +152,14 @@ class Postgres:
             self.configure(n, f"primary_conninfo = '{self.conninfo(self.primary)}'")
             if n not in self.processes:
                 self.start(n)
-        wait_for(lambda: self.sql("SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'") == "2", "replicas")
+        wait_for(lambda: self.sql("SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'") == "2",
+                 "both replicas")
 
     def most_advanced_replica(self) -> int:
         """Call it once the primary is down."""
         def received(n: int) -> int:
-            wait_for(lambda: not self.sql("SELECT 1 FROM pg_stat_wal_receiver WHERE status = 'streaming'", n), "the last WAL")
+            wait_for(lambda: not self.sql("SELECT 1 FROM pg_stat_wal_receiver WHERE status = 'streaming'", n),
+                     "the last WAL")
             return int(self.sql("SELECT greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0'", n))
 
         return max(self.replicas, key=received)
