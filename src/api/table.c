@@ -14,6 +14,8 @@
     X(events) \
     X(erase) \
     X(mutations) \
+    X(person_build) \
+    X(persons) \
     X(pipelines) \
     X(webhooks) \
     X(exports) \
@@ -22,6 +24,7 @@
     X(parked) \
     X(seal) \
     X(sinks) \
+    X(readers) \
     X(query_table) \
     X(status) \
     X(activity) \
