@@ -16,6 +16,9 @@
 #define CREATE_VIEW(name, select) "CREATE VIEW IF NOT EXISTS q." name " AS " select,
 
 static const char *const create_tables[] = {PERSON_TABLES(CREATE_TABLE) NULL};
+static const char *const create_events_view[] = {
+    "CREATE DATABASE IF NOT EXISTS q",
+    CREATE_VIEW("events", CURRENT_ROWS(EVENTS_VIEW_COLUMNS, EVENTS_TABLE)) NULL};
 static const char *const create_views[] = {PERSON_VIEWS(CREATE_VIEW) NULL};
 
 /* Replicas of one table can have different UUIDs. */
@@ -199,6 +202,8 @@ int person_tables_check(struct person_sender *sender, struct err *e)
 
     r = r != 0 ? r : find_tables(sender, &resend.target, e);
     if (r == 0 && !sender->target->embedded && !sender->has_views) {
+        /* Event delivery may not have created these yet, or an operator may own them. */
+        (void)run_all(sender, create_events_view, e);
         sender->has_views = run_all(sender, create_views, e) == 0;
         if (!sender->has_views && !sender->warned) {
             sender->warned = true;

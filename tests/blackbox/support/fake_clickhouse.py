@@ -183,6 +183,8 @@ class FakeClickHouse:
             sql = query.get("query", "")
             if sql.startswith("INSERT INTO"):
                 return self._insert(conn, sql, query, body)
+            if b"persons_v1" in body:  # like an account that may only use the events table
+                raise Error(497, "Not enough privileges")
             return self._send(conn, 200, self._statement(sql))
         except Error as e:
             return self._send(conn, e.status, f"Code: {e.code}. DB::Exception: {e.text}. (X)\n",
