@@ -12,6 +12,7 @@ from capture_kit import rfc3339, serving, wait
 from conftest import BINARY, ROOT, tallyman
 from export_client import ENV, Export, server_flags
 from mutation_client import Client, wait_for
+from person_client import Persons, event, identify
 from real_minio import S3Relay
 
 SAMPLES = [ROOT / "tests/fuzz/corpus/import" / name for name in ("posthog", "segment", "tallyman")]
@@ -103,6 +104,23 @@ def test_it_needs_the_right_to_write_events_to_the_project(shared):
         assert refused.returncode == 1 and "returned 40" in refused.stderr
     assert send(project.key("service", "a", ["events:write"])).stdout == "2 imported, 0 duplicates, 0 invalid\n"
     assert send(project.key("service", "b", ["events:write"])).stdout == "0 imported, 2 duplicates, 0 invalid\n"
+
+
+@pytest.mark.no_engine
+def test_it_builds_persons_without_undoing_newer_changes(server):
+    client, past = Persons(server), 1_700_000_000
+    client.send(event("ann", set={"plan": "live"}), identify("gone", "phone"))
+    client.remove("gone")
+    segment = {"type": "identify", "timestamp": rfc3339(past), "traits": {"plan": "old", "segment": 1}}
+    for user in ("ann", "gone"):
+        own = {**json.loads(SAMPLES[2].read_text()), "uuid": event(user)["uuid"], "type": "identify",
+               "distinct_id": user, "anonymous_id": f"{user}-3", "properties": '{"plan":"old","own":1}'}
+        lines = [identify(user, f"{user}-1", at=past, set={"plan": "old", "posthog": 1}),
+                 {**segment, "userId": user, "anonymousId": f"{user}-2"}, own]
+        assert run(server, client, "-", input="\n".join(map(json.dumps, lines)))[0] == (3, 0, 0)
+    for suffix in ("", "-1", "-2", "-3"):
+        assert client.find("ann" + suffix)["properties"] == {"plan": "live", "posthog": 1, "segment": 1, "own": 1}
+        client.find("gone" + suffix, 404)
 
 
 @contextlib.contextmanager
