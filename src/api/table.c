@@ -22,6 +22,7 @@
     X(artifacts) \
     X(deliveries) \
     X(parked) \
+    X(releases) \
     X(seal) \
     X(sinks) \
     X(readers) \

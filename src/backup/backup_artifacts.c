@@ -17,6 +17,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "artifact/ledger/ledger.h"
 #include "artifact/package/deleted_project.h"
 #include "artifact/package/proof.h"
 #include "artifact/upload/upload.h"
@@ -315,6 +316,36 @@ static int see_proof(struct walk *w, const char *name)
     return r < 0 ? r : 0;
 }
 
+/* ---- the ledger ---- */
+
+static int see_ledger_file(struct walk *w, const char *name)
+{
+    char path[BACKUP_FULL_MAX];
+    int r = backup_join(path, w->folder, name, w->e);
+    return r != 0 || name[0] == '.' ? r : backup_take(w->b, path, BACKUP_SMALL, BACKUP_ALL, w->e);
+}
+
+static int see_chain(struct walk *w, const char *name)
+{
+    struct walk files = *w;
+    char folder[BACKUP_FULL_MAX];
+    if (!ledger_is_chain(w->b->data, name)) {
+        return 0;
+    }
+    int r = backup_join(folder, LEDGER_FOLDER, name, w->e);
+    r = r != 0 ? r : backup_directory(w->b, folder, w->e);
+    return r != 0 ? r : walk_folder(&files, folder, see_ledger_file);
+}
+
+/* Comes first, because a release depends on a verified delivery. */
+static int copy_ledger(struct backup *b, struct err *e)
+{
+    struct walk w = {.b = b, .e = e};
+    int r = backup_database(b, LEDGER_FILE, e);
+    r = r != 0 ? r : backup_directory(b, LEDGER_FOLDER, e);
+    return r == 0 ? walk_folder(&w, LEDGER_FOLDER, see_chain) : r == ERR_NOT_FOUND ? 0 : r;
+}
+
 /* ---- all ---- */
 
 static int make_folders(struct backup *b, bool *any, struct err *e)
@@ -348,7 +379,7 @@ static int walk_all(struct walk *w)
     return r == 0 ? walk_folder(w, "proofs", see_proof) : r;
 }
 
-int backup_artifacts(struct backup *b, struct err *e)
+static int copy_files(struct backup *b, struct err *e)
 {
     struct walk w = {.b = b, .e = e};
     bool any;
@@ -365,5 +396,14 @@ int backup_artifacts(struct backup *b, struct err *e)
         r = walk_all(&w);
     }
     uploads_close(w.copied);
+    return r;
+}
+
+int backup_artifacts(struct backup *b, struct err *e)
+{
+    int lock, r = ledger_lock(b->data, LOCK_SH, &lock, e);
+    r = r != 0 ? r : copy_ledger(b, e);
+    r = r != 0 ? r : copy_files(b, e);
+    ledger_unlock(lock);
     return r;
 }

@@ -5,7 +5,9 @@
  * that normal operation never removes are checked. The signing key serves as the instance id: every
  * instance creates its own, and every backup includes it. */
 #include <fnmatch.h>
+#include <stdio.h>
 
+#include "artifact/ledger/ledger.h"
 #include "backup/backup.h"
 #include "store/lineage.h"
 #include "store/store.h"
@@ -13,15 +15,17 @@
 
 struct comparison {
     struct backup *b;
+    struct ledger ledger; /* of the new copy */
     bool had_projects;
     bool other_key;
 };
 
-/* Files that stay for the life of an instance. The path of the table's definition contains the UUID
+/* Files that stay for the life of an instance; a receipt may move into the ledger. The path of the table's definition contains the UUID
  * of its database, which changes when the engine starts again from nothing. */
 static bool is_permanent(const char *path)
 {
     return strcmp(path, STORE_FILE) == 0 || fnmatch("receipts/*.json", path, 0) == 0 ||
+           fnmatch("ledger/*/ledger-*", path, 0) == 0 ||
            fnmatch("deleted-projects/*", path, 0) == 0 ||
            fnmatch("engine/data/store/*/events_v2.sql", path, 0) == 0;
 }
@@ -46,6 +50,22 @@ static int compare_database(struct comparison *c, const struct backup_entry *ent
     return r;
 }
 
+/* 1 if the new copy has the file or its archived record, 0 if not, or an error. */
+static int is_kept(struct comparison *c, const struct backup_entry *entry, struct err *e)
+{
+    char id[UPLOAD_ID_LEN + 1];
+    int r = backup_exists(c->b->tree, entry->path, e);
+    if (r == 1 && fnmatch("ledger/*", entry->path, 0) == 0) {
+        r = backup_verify_file(c->b->tree, entry, e); /* a restored instance reuses names */
+        return r == 0 ? 1 : r == ERR_CORRUPT ? 0 : r;
+    }
+    if (r != 0 || sscanf(entry->path, "receipts/%32[0-9a-f]", id) != 1) {
+        return r;
+    }
+    r = ledger_open_read_only(&c->ledger, e);
+    return r != 0 ? r : ledger_is_archived(&c->ledger, id, e);
+}
+
 static int compare_entry(void *ctx, const struct backup_entry *entry, struct err *e)
 {
     struct comparison *c = ctx;
@@ -59,7 +79,7 @@ static int compare_entry(void *ctx, const struct backup_entry *entry, struct err
     if (!is_permanent(entry->path) || (engine && !c->had_projects)) {
         return 0;
     }
-    int r = backup_exists(c->b->tree, entry->path, e);
+    int r = is_kept(c, entry, e);
     if (r == 0) {
         return err_set(e, ERR_REFUSED, "%.100s is missing",
                        engine ? "the embedded engine's data" : entry->path);
@@ -72,7 +92,7 @@ static int compare_entry(void *ctx, const struct backup_entry *entry, struct err
 
 static int compare(struct backup *b, bool history_continues, struct err *e)
 {
-    struct comparison c = {.b = b};
+    struct comparison c = {.b = b, .ledger = {.data = b->tree}};
     struct backup_about last;
     if (!history_continues) {
         return b->about.events < b->last.events
@@ -82,6 +102,7 @@ static int compare(struct backup *b, bool history_continues, struct err *e)
                    : err_set(e, ERR_REFUSED, "it has a different history");
     }
     int r = backup_each_entry(b->dir, 0, &last, compare_entry, &c, e);
+    ledger_close(&c.ledger);
     if (r == 0 && c.other_key && (c.had_projects || last.events > 0)) {
         return err_set(e, ERR_REFUSED, BACKUP_HEAD_KEY " is missing or different");
     }

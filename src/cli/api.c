@@ -21,7 +21,9 @@ bool api_call(const struct client_target *target, const struct client_request *r
     if (r == 0) {
         r = client_do(client, req, answer, &e);
     }
-    if (r == 0 && (answer->status < 200 || answer->status > 299)) {
+    /* The 410 of an archived file carries its record, which the command shows. */
+    bool archived = answer->status == 410 && api_text(buf_slice(&answer->body), "record").len > 0;
+    if (r == 0 && !archived && (answer->status < 200 || answer->status > 299)) {
         client_print_refusal(client, answer);
         r = ERR_REFUSED;
     }

@@ -86,6 +86,10 @@ static const char *const lines[] = {
     "packages --project films",
     "park list",
     "park retry --all",
+    "release \"$ID\"",
+    "release withdraw \"$ID\"",
+    "ledger show films",
+    "ledger parts films",
     "deliver --data /srv/tallyman",
 
     "Pipelines:",

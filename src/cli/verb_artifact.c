@@ -135,9 +135,31 @@ static void print_purge(struct slice local)
     }
 }
 
+static void print_line(const char *name, struct slice object, const char *format)
+{
+    print_name(name);
+    api_print(object, format);
+}
+
+static void print_archived(struct slice record, struct slice archive)
+{
+    print_line("artifact", record, "{object_id}\n");
+    print_line("file", record, "{filename} (project {project})\n");
+    print_line("accepted", api_text(record, "receipt"), "{size_bytes} bytes, {checksum}\n");
+    print_delivery(record);
+    print_line("local", record, "no bytes, gone since {purged_at}\n");
+    print_line("released", record, "{released_at}\n");
+    print_line("archived", archive, "{archived_at}\n");
+    print_line("", archive, "{sink}: {identifier}/{remote_name}\n");
+}
+
 static bool print_lines(struct slice artifact)
 {
     struct slice local;
+    if (has(artifact, "archive")) {
+        print_archived(api_text(artifact, "record"), api_text(artifact, "archive"));
+        return true;
+    }
     print_name("artifact");
     api_print(artifact, "{object_id}\n");
     print_name("file");
@@ -154,6 +176,9 @@ static bool print_lines(struct slice artifact)
         print_purge(local);
         output_put(SLICE("\n"));
     }
+    if (has(artifact, "release")) {
+        print_line("released", api_text(artifact, "release"), "{released_at}\n");
+    }
     return true;
 }
 
@@ -165,7 +190,7 @@ static bool settled(struct slice artifact, bool *verified)
     if (object_member(artifact, "delivery", &delivery)) {
         state = api_text(delivery, "state");
     }
-    *verified = slice_eq(state, SLICE("verified"));
+    *verified = slice_eq(state, SLICE("verified")) || has(artifact, "archive");
     return *verified || slice_eq(state, SLICE("parked"));
 }
 

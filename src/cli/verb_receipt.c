@@ -36,11 +36,15 @@ static int ask(const struct client_target *target, const char *id, const char *p
     if (r == 0) {
         r = client_do(client, &req, &answer, &e);
     }
-    if (r == 0 && answer.status != 200) {
+    struct slice archived = api_text(api_text(buf_slice(&answer.body), "record"), "receipt");
+    if (r == 0 && answer.status != 200 && archived.len == 0) {
         said = explain(&answer, id);
         r = client_refusal(client, &answer, &e);
     }
-    if (r == 0) {
+    if (r == 0 && archived.len > 0) {
+        output_put(archived);
+        output_put(SLICE("\n"));
+    } else if (r == 0) {
         output_put(buf_slice(&answer.body)); /* it ends its line */
     } else if (!said) {
         output_error(VERB, "%s", e.text);

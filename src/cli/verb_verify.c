@@ -139,7 +139,12 @@ static void put_artifacts_json(struct buf *b, const struct artifact_report *a)
                (unsigned long long)r->gone_uploads, (unsigned long long)r->packages,
                (unsigned long long)r->proofs, (unsigned long long)r->deliveries);
     buf_put_slice(b, buf_slice(&a->remnants));
-    buf_put_cstr(b, "],\"violations\":[");
+    buf_put_char(b, ']');
+    if (r->ledger_parts > 0) {
+        buf_printf(b, ",\"ledger_parts\":%llu,\"ledger_records\":%llu",
+                   (unsigned long long)r->ledger_parts, (unsigned long long)r->ledger_records);
+    }
+    buf_put_cstr(b, ",\"violations\":[");
     buf_put_slice(b, buf_slice(&a->violations));
     buf_put_cstr(b, "]}");
 }
@@ -156,6 +161,10 @@ static void print_artifacts(const struct artifact_report *a)
                   (unsigned long long)r->partial_uploads, (unsigned long long)r->gone_uploads,
                   (unsigned long long)r->packages, (unsigned long long)r->proofs,
                   (unsigned long long)r->deliveries);
+    if (r->ledger_parts > 0) {
+        output_printf("ledger: %llu parts, %llu records\n", (unsigned long long)r->ledger_parts,
+                      (unsigned long long)r->ledger_records);
+    }
     if (a->remnants.len > 0) {
         output_printf("remnants: ");
         output_put(buf_slice(&a->remnants));

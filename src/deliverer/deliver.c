@@ -211,10 +211,14 @@ static int start(struct deliver *d, struct err *e)
         r = delivery_index_restart(d->index, deliver_now_ms(), e);
     }
     if (r == 0) {
+        deliver_ledger_open(d);
         r = deliver_proofs(d, e);
     }
     if (r == 0) {
         r = deliver_plans(d, e);
+    }
+    if (r == 0) {
+        r = deliver_ledger_start(d, e);
     }
     if (r == 0) {
         d->watch_fd = start_watch(d, "receipts");
@@ -282,6 +286,7 @@ int deliver_run(const struct deliver_options *options, bool *left_behind, struct
         int last = deliver_finish(&d, r == 0, left_behind, r == 0 ? e : &why);
         r = r == 0 ? last : r;
     }
+    *left_behind = !deliver_ledger_stop(&d) || *left_behind;
     end(&d, *left_behind);
     if (r == ERR_CORRUPT) {
         discard(options->data);

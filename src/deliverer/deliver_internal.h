@@ -6,6 +6,7 @@
 #include <stdatomic.h>
 #include <stdbool.h>
 
+#include "artifact/ledger/ledger.h"
 #include "artifact/package/delivery_index.h"
 #include "artifact/package/package_build.h"
 #include "deliverer/deliver.h"
@@ -102,6 +103,8 @@ struct deliver {
     int64_t choose_due_ms;
     struct uploads *uploads;
     struct delivery_index *index;
+    struct ledger ledger;
+    struct archiver *archiver;
     struct deliver_doubt doubt;
     struct deliver_slot *slot[DELIVER_SLOTS_MAX]; /* NULL: never needed */
     struct upload_info info;                      /* large; of one scan step */
@@ -179,6 +182,18 @@ extern const struct deliver_step deliver_build_step;
 
 /* deliver_send.c: to be sent or verified. */
 extern const struct deliver_step deliver_send_step;
+/* A job with the plan's destination, and no files or callbacks yet. */
+struct artifact_job deliver_job_of(const struct deliver *d, const struct delivery_plan *p);
+
+/* deliver_ledger.c */
+/* At the start, before proofs and receipts are read. */
+void deliver_ledger_open(struct deliver *d);
+int deliver_ledger_start(struct deliver *d, struct err *e) MUST_CHECK;
+/* After deliver_finish. False if the thread is stuck and was left behind. */
+bool deliver_ledger_stop(struct deliver *d);
+bool deliver_is_archived(struct deliver *d, const char *object_id);
+/* Removes the rows, proofs and receipts of one batch of archived files. */
+void deliver_remove_archived(struct deliver *d);
 
 /* deliver_purge.c */
 extern const struct deliver_step deliver_purge_step;

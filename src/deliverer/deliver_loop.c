@@ -270,6 +270,7 @@ int deliver_turn(struct deliver *d, struct err *e)
         r = deliver_between(d, e);
     }
     if (r == 0 && !deliver_stopping(d)) {
+        deliver_remove_archived(d);
         wait_for_work(d);
     }
     return r;

@@ -126,6 +126,10 @@ static int take_proof(struct proofs *p, const char *package_id)
                  DELIVER_SHORT_ID, package_id, shown);
         return 0;
     }
+    if (deliver_is_archived(p->d, proof.artifact.object_id)) {
+        proof_free(&proof);
+        return 0;
+    }
     r = delivery_index_prove(p->d->index, &proof, deliver_now_ms(), p->e);
     proof_free(&proof);
     if (r == ERR_REFUSED) {

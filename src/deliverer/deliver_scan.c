@@ -182,7 +182,7 @@ static int each(void *ctx, const char *name)
     memcpy(id, name, UPLOAD_ID_LEN);
     id[UPLOAD_ID_LEN] = '\0';
     r = delivery_index_has(s->d->index, id, &known, s->e);
-    if (r == 0 && !known) {
+    if (r == 0 && !known && !deliver_is_archived(s->d, id)) {
         r = take(s, name, slice_cstr(id));
     }
     if (r == 0 && s->in_group == SCAN_GROUP) {

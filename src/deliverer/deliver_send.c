@@ -38,6 +38,17 @@ static int64_t now_s(void)
 
 /* ---- before ---- */
 
+struct artifact_job deliver_job_of(const struct deliver *d, const struct delivery_plan *p)
+{
+    return (struct artifact_job){.package_id = p->package_id,
+                                 .place = p->to.directory,
+                                 .s3 = &p->to.s3,
+                                 .identifier = p->identifier,
+                                 .metadata = slice_cstr(p->metadata),
+                                 .credentials_file = p->to.credentials_file,
+                                 .endpoints = &d->options->endpoints};
+}
+
 static void job_begin(struct deliver_slot *s)
 {
     const struct delivery_plan *p = &s->work.plan;
@@ -51,19 +62,13 @@ static void job_begin(struct deliver_slot *s)
                                             .sha1 = p->file[i].digests.sha1,
                                             .blake3 = p->file[i].digests.blake3};
     }
-    s->job = (struct artifact_job){.package_id = p->package_id,
-                                   .place = p->to.directory,
-                                   .s3 = &p->to.s3,
-                                   .identifier = p->identifier,
-                                   .metadata = slice_cstr(p->metadata),
-                                   .credentials_file = p->to.credentials_file,
-                                   .endpoints = &s->d->options->endpoints,
-                                   .file = s->file,
-                                   .file_count = DELIVERY_FILES_MAX,
-                                   .piece = s->piece,
-                                   .stopping = deliver_slot_stopping,
-                                   .progress = deliver_slot_progress,
-                                   .ctx = s};
+    s->job = deliver_job_of(s->d, p);
+    s->job.file = s->file;
+    s->job.file_count = DELIVERY_FILES_MAX;
+    s->job.piece = s->piece;
+    s->job.stopping = deliver_slot_stopping;
+    s->job.progress = deliver_slot_progress;
+    s->job.ctx = s;
 }
 
 static int send_begin(struct deliver_slot *s, bool *run, struct err *e)

@@ -10,6 +10,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "artifact/ledger/ledger.h"
 #include "artifact/package/deleted_project.h"
 #include "artifact/package/delivery.h"
 #include "artifact/upload/upload.h"
@@ -33,6 +34,7 @@ struct look {
     struct upload_info info;
     struct receipt receipt;
     struct delivery_view delivery;
+    struct ledger_entry entry;
     char reason[UPLOAD_REASON_MAX];
     struct err e;
 };
@@ -275,12 +277,37 @@ static void put_artifact(struct buf *b, const struct look *l)
     jw_bool(b, "present", l->local);
     jw_uint(b, "size_bytes", l->local_bytes);
     put_purge(b, &l->delivery);
-    buf_put_cstr(b, "},\"release\":null,\"archive\":null");
+    jw_end_object(b);
+    if (l->entry.state == LEDGER_RELEASED) {
+        jw_object(b, "release");
+        jw_time(b, "released_at", l->entry.released_ms);
+        jw_end_object(b);
+    } else {
+        jw_cstr(b, "release", NULL);
+    }
+    jw_cstr(b, "archive", NULL);
+}
+
+/* Read last, so that a record that is archived meanwhile is found in one place or the other. For an
+ * archived file: ERR_GONE, with its record and location in call->details. */
+static int read_ledger(struct call *call, const char *only_project, struct ledger *ledger,
+                       struct err *e)
+{
+    struct look *l = call->state;
+    int r = ledger_open(ledger, e);
+
+    r = r != 0 ? r : ledger_find(ledger, l->id, &l->entry, e);
+    if (r != 0 || l->entry.state != LEDGER_ARCHIVED) {
+        return r;
+    }
+    r = ledger_check_owner(ledger, &l->entry, only_project, e);
+    r = r != 0 ? r : ledger_put_archived(ledger, l->id, &l->entry, call->details, e);
+    return r != 0 ? r : err_set(e, ERR_GONE, LEDGER_GONE_MESSAGE);
 }
 
 /* Appends an artifact's members. With only_project, any other artifact is ERR_NOT_FOUND. */
 static int describe(struct call *call, struct slice id, const char *only_project,
-                    struct delivery_look *views, struct err *e)
+                    struct delivery_look *views, struct ledger *ledger, struct err *e)
 {
     struct look *l = call->state;
 
@@ -291,6 +318,10 @@ static int describe(struct call *call, struct slice id, const char *only_project
     *l = (struct look){.m = call->m};
     memcpy(l->id, id.ptr, UPLOAD_ID_LEN);
     int r = read_all(l, views);
+    int archived = read_ledger(call, only_project, ledger, e);
+    if (archived != 0) {
+        return archived;
+    }
     const char *project = l->declared ? l->info.project : l->delivery.project;
     if ((r == 0 || r == ERR_GONE) && only_project != NULL && strcmp(project, only_project) != 0) {
         return err_set(e, ERR_NOT_FOUND, "there is no such artifact");
@@ -309,18 +340,23 @@ static int describe(struct call *call, struct slice id, const char *only_project
 
 static int get_artifact(struct call *call, struct err *e)
 {
-    return describe(call, call_input(call, "object_id")->text, NULL, NULL, e);
+    struct ledger ledger = {.data = call->m->data};
+    int r = describe(call, call_input(call, "object_id")->text, NULL, NULL, &ledger, e);
+
+    ledger_close(&ledger);
+    return r;
 }
 
 /* An artifact that cannot be read does not hide the others. */
-static void put_result(struct call *call, struct slice json_id, struct delivery_look *views)
+static void put_result(struct call *call, struct slice json_id, struct delivery_look *views,
+                       struct ledger *ledger)
 {
     struct slice id = slice_of(json_id.ptr + 1, json_id.len - 2); /* a valid id has no escapes */
     bool all = caller_is_granted(call->caller, SCOPES_CROSS_PROJECT);
     struct err e = {0};
 
     jw_object(call->out, NULL);
-    int r = describe(call, id, all ? NULL : call->caller->project_name, views, &e);
+    int r = describe(call, id, all ? NULL : call->caller->project_name, views, ledger, &e);
     if (r != 0 && r != ERR_NOT_FOUND && r != ERR_GONE) {
         log_line(LOG_ERROR, "manage", "read an artifact: %s", e.text);
         r = err_set(&e, ERR_INTERNAL_ERROR, "it could not be read");
@@ -330,6 +366,10 @@ static void put_result(struct call *call, struct slice json_id, struct delivery_
         jw_cstr(call->out, "error", err_name(r));
         jw_cstr(call->out, "message", e.text);
     }
+    if (r == ERR_GONE && call->details->len > 0) {
+        jw_raw(call->out, NULL, buf_slice(call->details));
+    }
+    buf_clear(call->details);
     jw_end_object(call->out);
 }
 
@@ -338,6 +378,7 @@ static int query_artifacts(struct call *call, struct err *e)
     struct json_iter ids = json_iter_array(call_input(call, "object_ids")->text);
     uint64_t end_ns = os_clock_mono_ns() + QUERY_NS;
     struct delivery_look *views = NULL;
+    struct ledger ledger = {.data = call->m->data};
     struct slice id;
 
     /* Without it, each result reports that its delivery could not be read. */
@@ -346,10 +387,11 @@ static int query_artifacts(struct call *call, struct err *e)
     }
     jw_array(call->out, "artifacts");
     for (bool room = true; room && json_next_element(&ids, &id);) {
-        put_result(call, id, views);
+        put_result(call, id, views, &ledger);
         room = call->out->len < CALL_PAGE_BYTES && os_clock_mono_ns() <= end_ns;
     }
     delivery_look_close(views);
+    ledger_close(&ledger);
     jw_end_array(call->out);
     jw_array(call->out, "not_read");
     while (json_next_element(&ids, &id)) {
@@ -368,8 +410,9 @@ static const struct field artifact[] = {
     FIELD(OBJECT, "delivery", "State, destination and package", .nullable = true),
     FIELD(TEXT, "delivery_error", "Why the delivery cannot be shown", .optional = true),
     FIELD(OBJECT, "local", "The copy on this server"),
-    FIELD(OBJECT, "release", "Reserved", .nullable = true),
-    FIELD(OBJECT, "archive", "Reserved", .nullable = true),
+    FIELD(OBJECT, "release", "When it was released", .nullable = true),
+    FIELD(OBJECT, "archive", "Null; an archived file gets 410 with record and archive",
+          .nullable = true),
     {0}};
 
 static const struct field query_output[] = {

@@ -1,6 +1,6 @@
 /* verify: the order of the checks, and what they tell.
  *
- * Beside a server and a deliverer nothing is locked, so what is read twice may have changed in
+ * Beside a server and a deliverer only archival is locked out, so what is read twice may have changed in
  * between: a violation is told only when what it rests on is still there afterwards. Files that
  * vanish while a folder is walked were removed by their owner, and are passed over.
  *
@@ -185,9 +185,14 @@ static int check_cutoff(struct artifact_run *a, const char *name)
 int artifact_verify(const char *data, const struct artifact_verify_hooks *hooks,
                     struct artifact_verify_result *out, struct err *e)
 {
-    struct artifact_run a = {.hooks = hooks, .out = out, .e = e, .data = data};
+    struct artifact_run a = {
+        .hooks = hooks, .out = out, .e = e, .data = data, .ledger = {.data = data}};
+    int lock = -1;
     memset(out, 0, sizeof *out);
     int r = set_paths(&a);
+    if (r == 0) {
+        r = ledger_lock(data, LOCK_SH, &lock, e);
+    }
     if (r == 0) {
         r = artifact_check_proofs(&a);
     }
@@ -209,6 +214,11 @@ int artifact_verify(const char *data, const struct artifact_verify_hooks *hooks,
     if (r == 0) {
         r = artifact_check_delivery(&a);
     }
+    ledger_close(&a.ledger);
+    if (r == 0) {
+        r = artifact_check_ledger(&a);
+    }
+    ledger_unlock(lock);
     artifact_forget_proofs(&a);
     tell_the_rest(&a);
     return r;

@@ -33,6 +33,7 @@ struct artifact_verify_result {
     uint64_t packages;   /* with a plan */
     uint64_t proofs;     /* of packages whose bytes are, or may be, gone */
     uint64_t deliveries; /* rows of delivery.sqlite that say where an artifact goes */
+    uint64_t ledger_parts, ledger_records;
     uint64_t remnants, violations;
 };
 

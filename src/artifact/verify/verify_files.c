@@ -58,7 +58,8 @@ static void tell_bytes(struct artifact_run *a, const char *id, const char *what)
 /* 1: the bytes may be gone, the far side was proven to have them; 0; or an error. */
 static int may_be_gone(struct artifact_run *a, const char *id)
 {
-    return artifact_is_verified(a, id) ? 1 : artifact_has_proof(a, id);
+    int r = artifact_is_verified(a, id) ? 1 : artifact_is_archived(a, id);
+    return r != 0 ? r : artifact_has_proof(a, id);
 }
 
 /* Bytes that were taken away while they were read are not wrong. */

@@ -4,6 +4,7 @@
 
 #include <stddef.h>
 
+#include "artifact/ledger/ledger.h"
 #include "artifact/package/delivery_plan.h"
 #include "artifact/upload/upload_internal.h"
 #include "artifact/verify/verify.h"
@@ -16,6 +17,7 @@
     X(UPLOAD, "partial uploads")    \
     X(PACKAGE, "packages")          \
     X(DELETION, "deleted projects") \
+    X(LEDGER, "ledger")             \
     X(PROOF, "proofs")
 
 enum artifact_kind {
@@ -49,6 +51,8 @@ struct artifact_run {
     /* to ask what was verified; opened at the first question */
     struct sqlite3 *delivery;
     bool delivery_asked, delivery_unread;
+    struct ledger ledger;
+    const char *chain; /* of the ledger, while it is checked */
 };
 
 void artifact_tell(struct artifact_run *a, enum artifact_kind kind, const char *fmt, ...)
@@ -85,6 +89,9 @@ int artifact_check_receipts(struct artifact_run *a) MUST_CHECK;
 int artifact_check_uploads(struct artifact_run *a) MUST_CHECK;
 int artifact_check_packages(struct artifact_run *a) MUST_CHECK;
 int artifact_check_delivery(struct artifact_run *a) MUST_CHECK;
+int artifact_check_ledger(struct artifact_run *a) MUST_CHECK;
+/* 1, 0 or an error. */
+int artifact_is_archived(struct artifact_run *a, const char *id) MUST_CHECK;
 /* delivery.sqlite says that the artifact was verified at its destination. */
 bool artifact_is_verified(struct artifact_run *a, const char *id);
 /* verify_merged.c: a merged package by its plan: manifest, receipts, payload. */

@@ -6,7 +6,7 @@
  * failing disk keeps from being known is told as less: an offset that is too low costs one 409.
  *
  *   receipt                    HEAD 200, offset = length, Artifact-Receipt     GET 200
- *   refused for good           410                                             410
+ *   refused, or archived       410                                             410
  *   somebody is writing it     200, what is synced                             409
  *   complete, not accepted     accepted first; else 200 below the length       the same; else 409
  *   else                       200, what is synced                             409
@@ -167,6 +167,7 @@ static void receipt_done(void *ctx, struct http_request *req)
     struct op *op = ctx;
     const struct outcome *out = &op->out;
     struct slice none = {0};
+    struct buf archived = op->archived;
     op_end(op);
     http_add_header(req, "Cache-Control", SLICE("no-store"));
     if (out->accepted) {
@@ -179,8 +180,10 @@ static void receipt_done(void *ctx, struct http_request *req)
     } else if (out->code == ERR_UPLOAD_NOT_FOUND) {
         http_answer_error(req, ERR_NOT_FOUND, out->text, none);
     } else {
-        http_answer_error(req, out->code, out->text, none);
+        http_answer_error(req, out->code, out->text,
+                          out->code == ERR_GONE ? buf_slice(&archived) : none);
     }
+    buf_free(&archived);
 }
 
 void artifact_head(struct artifact *a, struct http_request *req, const char *id)

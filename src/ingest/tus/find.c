@@ -5,6 +5,7 @@
  * anew, which is all that helps (cases T38; HEAD must not be a 5xx of a known upload).
  *
  * Power failure: an acceptance that was interrupted is finished here, by whoever asks next. */
+#include "artifact/ledger/ledger.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
@@ -42,6 +43,14 @@ static int broken(struct op *op, const struct err *e)
     return e->code;
 }
 
+static int archived_or_unknown(struct op *op)
+{
+    struct err e = {0};
+    int r = ledger_look_up(op->a->options.data, op->holder.id,
+                           op->asks && !op->head ? &op->archived : NULL, &e);
+    return r == 0 ? unknown(op) : r == ERR_GONE ? gone(op, e.text) : broken(op, &e);
+}
+
 int find_upload(struct op *op)
 {
     struct err e = {0};
@@ -61,7 +70,7 @@ int find_upload(struct op *op)
     r = upload_load(op->a->uploads, id_of(op), &op->info, &e);
     op->has_info = r == 0;
     if (r == ERR_NOT_FOUND) {
-        return unknown(op);
+        return archived_or_unknown(op);
     }
     if (r == ERR_CORRUPT) {
         log_line(LOG_ERROR, "artifact", "upload %.8s: %s", op->holder.id, e.text);

@@ -107,6 +107,7 @@ struct op {
     char address[HTTP_ADDRESS_MAX]; /* of the client; "": it cannot be told from others */
     struct room_promise *promise;   /* NULL: none */
     struct outcome out;
+    struct buf archived; /* the receipt's route: members of its 410 response */
     void (*work)(void *ctx, struct http_body *body);
 };
 

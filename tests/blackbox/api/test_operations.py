@@ -25,7 +25,7 @@ SCOPES = PROJECT_SCOPES | set(IMPLIED) | {"history:read", "history:write"}
 
 # The exceptions to "a key opens only its own project". Each filtered operation needs its own isolation test.
 PUBLIC = {"get-openapi", "get-artifact", "create-session"}
-FILTERED = {"list-projects", "list-deliveries", "query-artifacts",
+FILTERED = {"list-projects", "list-deliveries", "query-artifacts", "release-artifacts", "withdraw-release",
             "create-console-link", "get-session", "delete-session"}
 CROSS_PROJECT = {"create-project", "get-status", "retry-artifact", "send-artifact-alone"}
 

@@ -56,6 +56,16 @@ def world(shared):
     return shared
 
 
+def test_a_ledger_part_goes_to_the_bucket(world):
+    project = world.s3_project("--retention=1s", "--metadata-retention=1s", "--release-grace=1s")
+    file = world.accept(project)
+    world.wait_state(file, "verified")
+    world.cli("release", file.id)
+    where = world.wait(lambda: world.server.get(f"/api/v1/receipts/{file.id}").json.get("archive"))
+    local = world.data / "ledger" / project.name / where["part"]
+    assert world.bucket.get(f"{where['identifier']}/{where['remote_name']}") == local.read_bytes()
+
+
 @pytest.mark.parametrize("content", [b"", b"some bytes"])
 def test_delivers_below_a_prefix_with_an_aws_credentials_file(world, content):
     project = world.s3_project("--identifier", "in/{{PROJECT}}/{{OBJECT_ID}}")
