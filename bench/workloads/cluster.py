@@ -65,6 +65,7 @@ def recovery(postgres: Postgres, active: Node, process: subprocess.Popen[bytes],
 def run_round(postgres: Postgres, number: int) -> float:
     rows = load(postgres, "pg_load", "--conninfo", postgres.url(postgres.ports[postgres.primary]))
     postgres.sql("DROP TABLE IF EXISTS events, batches, tm_head, tm_entry")
+    postgres.sql("CHECKPOINT")
     with contextlib.ExitStack() as stack:
         directory = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(dir=DATA)))
         active = Node(PROGRAM, directory / "active", postgres.flags("bench"))
@@ -86,4 +87,5 @@ def run_round(postgres: Postgres, number: int) -> float:
 
 if __name__ == "__main__":
     with Postgres("shared_buffers = 256MB\nmax_wal_size = 4GB", wal_mib=16, parent=DATA) as servers:
+        servers.sql("GRANT pg_checkpoint TO tallyman")  # pg_load starts from a checkpoint
         print(f"median_ratio={statistics.median(run_round(servers, n + 1) for n in range(ROUNDS)):.2f}")
