@@ -1,16 +1,15 @@
-"""Queries, the schema and the catalog as an analyst uses them, on the real engine."""
+"""Queries, the schema and the catalog as an analyst uses them, on the embedded engine and on a ClickHouse server."""
 import csv
 import datetime
 import io
 import json
-import pathlib
 import random
-import tempfile
 
 import pytest
 
-from capture_kit import Door, environment, wait
-from conftest import BINARY, SCRATCH, Server
+from both_engines import engines, serving
+from capture_kit import Door, wait
+from conftest import BINARY
 from contract import Contract
 from test_cli import on_terminal
 
@@ -26,22 +25,20 @@ def query(server, sql, output="csv", project="shop", check=0, **options):
     return server.cli("query", sql, "--project", project, "--format", output, check=check, **options)
 
 
-@pytest.fixture(scope="module")
-def server():
-    with tempfile.TemporaryDirectory(dir=SCRATCH) as name:
-        server = Server(pathlib.Path(name) / "data", env=environment())
-        try:
-            door = Door(server.start())
-            capture(door.project("other"), "buy", private=1)
-            shop = door.project("shop")
-            capture(shop, "buy", total=1.5, code="a", gift=True, cart={}, tags=[], note=None)
-            capture(shop, "buy", f"{YESTERDAY}T02:00:00Z", total=-2, code=7, gift=None)
-            capture(shop, "view")
-            capture(shop, "old", "2020-01-01T10:00:00Z")
-            wait(lambda: query(server, "select count() n from events", check=None).stdout == '"n"\n4\n', "delivery")
-            yield server
-        finally:
-            server.stop()
+@pytest.fixture(scope="module", params=engines(pytest.mark.integration))
+def server(request):
+    with serving(request.param) as server:
+        door = Door(server)
+        server.paused_project = door.project("paused")
+        capture(door.project("other"), "buy", private=1)
+        shop = door.project("shop")
+        capture(shop, "buy", total=1.5, code="a", gift=True, cart={}, tags=[], note=None)
+        capture(shop, "buy", f"{YESTERDAY}T02:00:00Z", total=-2, code=7, gift=None)
+        capture(shop, "view")
+        capture(shop, "old", "2020-01-01T10:00:00Z")
+        server.allow_queries()
+        wait(lambda: query(server, "select count() n from events", check=None).stdout == '"n"\n4\n', "delivery")
+        yield server
 
 
 def get(server, name, parameters=""):
@@ -133,7 +130,7 @@ def test_control_characters_reach_programs_but_not_terminals(server):
 def test_stale_results_are_announced(server):
     server.cli("sinks", "pause", check=0)
     try:
-        capture(Door(server).project("paused"), "late")
+        capture(server.paused_project, "late")
         for output in ("table", "csv", "ndjson", "spreadsheet"):
             warning = query(server, "select count() from events", output, "paused").stderr
             assert "1 event is not delivered yet: deliveries are paused" in warning

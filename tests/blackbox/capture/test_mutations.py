@@ -1,20 +1,17 @@
-"""Corrections, deletions and erasure on the embedded engine. The tests share a server, with a project each."""
+"""Corrections, deletions and erasure on both engines. The tests share a server, with a project each."""
 import concurrent.futures
 import json
-import pathlib
-import tempfile
 import uuid
 
 import pytest
-from capture_world import Far
-from conftest import SCRATCH, Server, verify
+from both_engines import engines, serving
+from conftest import verify
 from mutation_client import TABLE, Client, wait_for
 
 
-@pytest.fixture(scope="module")
-def shared_server():
-    with tempfile.TemporaryDirectory(dir=SCRATCH) as path:
-        server = Server(pathlib.Path(path) / "data").start()
+@pytest.fixture(scope="module", params=engines(pytest.mark.slow))
+def shared_server(request):
+    with serving(request.param) as server:
         yield server
         assert server.stop() == 0, server.log
         assert verify(server.data)["ok"]
@@ -22,7 +19,9 @@ def shared_server():
 
 @pytest.fixture
 def client(shared_server):
-    return Client(shared_server, Far(shared_server).ask)
+    made = Client(shared_server, shared_server.sql)
+    shared_server.allow_queries()
+    return made
 
 
 def query(client, sql):

@@ -7,19 +7,23 @@ from fake_clickhouse import Error, FakeClickHouse, Insert
 
 
 class Relay(FakeClickHouse):
-    """`route(sql)` chooses the server for each request. If it returns None, the response is an empty 200."""
+    """`route(sql)` chooses the server for each request. If it returns None, the response is an empty 200.
+    `rewrite(parameters, body)` returns the body to forward."""
 
     def __init__(self, backend):
         super().__init__()
         self.backend = backend
         self.route = lambda sql: self.backend
+        self.rewrite = lambda parameters, body: body
 
     def logical(self, project=None):
         return self.backend.logical(project)
 
     def _answer(self, conn, line, headers, body):
         target = line.split(" ")[1]
-        sql = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(target).query)).get("query", "")
+        parameters = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(target).query))
+        sql, body = parameters.get("query", ""), self.rewrite(parameters, body)
+        headers = {name: value for name, value in headers.items() if name.lower() != "content-length"}
         backend, insert, fault = self.route(sql), None, None
         if backend is None:
             return self._send(conn, 200)

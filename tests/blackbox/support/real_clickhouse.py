@@ -16,7 +16,7 @@ import time
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 LIBCHDB = os.environ.get("LIBCHDB", str(ROOT / "build/engine/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so"))
 TABLE = "tallyman.events_v2"
-CONFIG = """<clickhouse><users_config>{path}/users.xml</users_config></clickhouse>"""
+CONFIG = """<clickhouse><users_config>{path}/users.xml</users_config>{more}</clickhouse>"""
 USERS = """<clickhouse><profiles><default/>{profiles}</profiles><quotas><default/></quotas><users>{users}</users>
 </clickhouse>"""
 USER = """<{name}><password/><networks><ip>127.0.0.1</ip></networks><profile>{name}</profile></{name}>"""
@@ -25,12 +25,12 @@ USER = """<{name}><password/><networks><ip>127.0.0.1</ip></networks><profile>{na
 class RealClickHouse:
     """A context manager. `profiles` maps additional user names to the XML of their settings profiles."""
 
-    def __init__(self, path, port, profiles=None):
+    def __init__(self, path, port, profiles=None, config=""):
         self.path, self.port, self.process = pathlib.Path(path), port, None
         self.url = f"http://127.0.0.1:{port}"
         profiles = profiles or {}
         self.path.mkdir(parents=True, exist_ok=True)
-        (self.path / "config.xml").write_text(CONFIG.format(path=self.path))
+        (self.path / "config.xml").write_text(CONFIG.format(path=self.path, more=config))
         (self.path / "users.xml").write_text(USERS.format(
             profiles="".join(f"<{name}>{xml}</{name}>" for name, xml in profiles.items()),
             users="".join(USER.format(name=name) for name in ["default", *profiles])))
@@ -73,6 +73,13 @@ class RealClickHouse:
             connection.close()
         assert response.status == 200, (statement, body)
         return body.removesuffix("\n")
+
+    def install_readers(self, server, edit=lambda xml: xml):
+        """Installs the server's users file. This build of ClickHouse reads it only when it starts."""
+        (self.path / "users.d").mkdir(exist_ok=True)
+        (self.path / "users.d/tallyman.xml").write_text(edit(server.cli("clickhouse", "readers", check=0).stdout))
+        self.kill()
+        self.start()
 
     def reset(self):
         for database in self.sql("SELECT name FROM system.databases WHERE engine = 'Atomic' "

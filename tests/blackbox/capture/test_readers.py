@@ -1,0 +1,289 @@
+"""Per-project readers on ClickHouse's own HTTP server: isolation, limits, the self-test and provisioning by SQL."""
+import concurrent.futures
+import contextlib
+import hmac
+import os
+import re
+import sqlite3
+import struct
+import urllib.parse
+import uuid
+from xml.etree import ElementTree
+
+import pytest
+from both_engines import serving
+from clickhouse_relay import Relay, forward
+from conftest import free_port, tallyman
+from mutation_client import Client, wait_for
+from real_clickhouse import RealClickHouse
+
+pytestmark = pytest.mark.integration
+
+TABLE = "eu.events_v2"
+ACCESS = re.compile(r"(CREATE|ALTER|DROP) (USER|ROW POLICY|QUOTA)|GRANT")
+# Mistakes in a user's definition: the text to replace, its replacement, and what a query then reports.
+MISTAKES = {
+    "no user": (r".*", "", "tallyman clickhouse readers"),
+    "no policies": (r"<databases>.*</databases>", "", "foreign rows in reader_marker"),
+    "open events": (r"<events_v2>.*</events_v2>", "", "foreign rows in events_v2"),
+    "open persons": (r"<persons_v1>.*</persons_v1>", "", "foreign rows in persons_v1"),
+    "no profile": (r"<profile>\w+", "<profile>default", "readonly is not 1"),
+    "all columns": (r"SELECT\(.*?\)", "SELECT", "it can read the column original"),
+}
+
+
+class Reader(Client):
+    def query(self, sql, status=200):
+        response = self.request("POST", "query", {"sql": sql})
+        assert response.status == status, response.body
+        return response.json["data"] if status == 200 else response.json
+
+    def refusal(self, sql):
+        response = self.request("POST", "query", {"sql": sql})
+        assert 400 <= response.status < 500, response.body
+        return response.json
+
+    def credentials(self):
+        """Installed users files depend on this derivation."""
+        with contextlib.closing(sqlite3.connect(f"file:{self.server.data}/tallyman.sqlite?mode=ro", uri=True)) as db:
+            words = db.execute("SELECT value FROM meta WHERE name GLOB 'reader_secret_?' ORDER BY name").fetchall()
+        secret = b"".join(struct.pack("<q", word) for word, in words)
+        user = "tallyman_" + hmac.digest(secret, f"eu/{self.name}".encode(), "sha256").hex()[:24]
+        return user, hmac.digest(secret, user.encode(), "sha256").hex()
+
+    def direct(self, sql, **parameters):
+        """Bypasses Tallyman and its gate. Returns the output, or the error's name."""
+        headers = dict(zip(("X-ClickHouse-User", "X-ClickHouse-Key"), self.credentials()))
+        target = "/?" + urllib.parse.urlencode({"wait_end_of_query": 1, **parameters})
+        status, text, _ = forward(self.server.clickhouse, target, headers, sql.encode())
+        return text.strip() if status == 200 else re.findall(r"\(([A-Z_]+)\)", text)[-1]
+
+
+def edit_user(xml, client, pattern, replacement):
+    user = client.credentials()[0]
+    block = re.search(f"<{user}>.*</{user}>", xml, re.S)[0]
+    return xml.replace(block, re.sub(pattern, replacement, block, flags=re.S))
+
+
+@pytest.fixture(scope="module")
+def projects():
+    with serving("external", "--clickhouse-database", "eu", "--query-table", "on", "--query-rows-max", "5",
+                 "--query-bytes-max", "64KiB", "--query-time-ms", "60s") as server:
+        made = {name: Reader(server, server.sql) for name in ["mine", "other", "greedy", "modest", *MISTAKES]}
+
+        def edit(xml):
+            for name, (pattern, replacement, _) in MISTAKES.items():
+                xml = edit_user(xml, made[name], pattern, replacement)
+            for name in ("greedy", "modest"):
+                xml = edit_user(xml, made[name], r"<quota>\w+", "<quota>small")
+            quota = re.search("<quotas>(.*)</quotas>", xml, re.S)[1]
+            small = quota.replace("readers_of_eu", "small").replace(">100000<", ">20<").replace(">3600<", ">1000000000<")
+            return xml.replace(quota, quota + small)
+
+        server.allow_queries(edit)
+        mine, other = made["mine"], made["other"]
+        server.sql(f"SYSTEM STOP MERGES {TABLE}")
+        with mine.paused():  # both projects share a part
+            other.capture("secret")
+            corrected, deleted = mine.capture("secret"), mine.capture("secret")
+        mine.settle()
+        mine.correct(corrected, {"event": "visible"})
+        mine.delete(deleted)
+        mine.settle()
+        other.settle()
+        wait_for(lambda: mine.request("GET", "/api/v1/query-table").json["state"] == "ready")
+        assert other.query("SELECT event FROM events") == [{"event": "secret"}]
+        server.sql(f"INSERT INTO eu.persons_v1 (project, properties) VALUES ('{other.name}', 'secret')")
+        yield made
+
+
+@pytest.fixture
+def mine(projects):
+    return projects["mine"]
+
+
+def test_views_hold_only_the_current_rows_of_the_project(projects, mine):
+    for view in ("events", "q.events", "raw_events", "person_events"):
+        assert mine.query(f"SELECT q.event AS e, 'q' AS s FROM {view} AS q") == [{"e": "visible", "s": "q"}]
+    assert mine.query("SELECT properties FROM persons") == []
+    assert projects["other"].query("SELECT properties FROM persons") == [{"properties": "secret"}]
+    for table in ("system.tables", "system.tables AS t", "(SELECT * FROM system.columns)"):
+        assert mine.query(f"SELECT DISTINCT database FROM {table}") == [{"database": "eu_q"}]
+    assert len(mine.query("SHOW TABLES")) == 5
+    early = mine.request("POST", "query", {"sql": "SELECT event FROM raw_events PREWHERE revision = 0"})
+    assert b"secret" not in early.body
+
+
+def test_concurrent_queries_keep_to_their_projects(projects):
+    clients = [projects["mine"], projects["other"]] * 6
+    with concurrent.futures.ThreadPoolExecutor(4) as pool:
+        results = pool.map(lambda client: client.query("SELECT project FROM events"), clients)
+    assert list(results) == [[{"project": client.name}] for client in clients]
+
+
+@pytest.mark.parametrize("sql", [
+    # ClickHouse lets a reader see index entries of all projects, and its own replaced rows. Only the gate stops these.
+    "SELECT project FROM mergeTreeIndex('eu', 'events_v2')", "SELECT 1 IN mergeTreeIndex('eu', 'events_v2')",
+    f"SELECT * FROM (SELECT event FROM {TABLE} SETTINGS final = 0)", f"SELECT event FROM {TABLE} PREWHERE revision = 0",
+    f"WITH t AS (SELECT event FROM {TABLE}) SELECT 1 IN t", f"SELECT * FROM view(SELECT revision FROM {TABLE})",
+    "SELECT event FROM `eu`.`events_by_time`",
+    "SELECT event FROM merge('eu', 'events')", "SELECT * FROM information_schema.tables", "SELECT 1 IN system.settings",
+    "SELECT hostName()", "SELECT * FROM (SELECT 1 SETTINGS final = 0)", "SELECT 1 FORMAT CSV", f"DROP TABLE {TABLE}",
+])
+def test_the_gate_applies(mine, sql):
+    assert mine.refusal(sql)["code"] == 497
+
+
+def test_trailing_clauses_are_refused(mine):
+    for rest in ("SETTINGS final = 0", "; SELECT 2", "INTO OUTFILE 'out'", "PARALLEL WITH SELECT hostName()"):
+        assert mine.refusal(f"SELECT 1 {rest}")["error"] == "invalid_query"
+
+
+def test_the_row_policy_holds_without_the_gate(projects, mine):
+    other = projects["other"].name
+    for source in (TABLE, "eu.events_by_time", "eu_q.events", f"view(SELECT project, event FROM {TABLE})"):
+        assert mine.direct(f"SELECT event FROM {source} WHERE 1 OR project = '{other}'") == "visible"
+        assert mine.direct(f"SELECT count() FROM {source}") == "1"
+        assert mine.direct(f"SELECT count() FROM {source} WHERE NOT throwIf(project = '{other}')") == "1"
+    assert mine.direct(f"SELECT event, '{mine.name}' AS project FROM {TABLE}") == f"visible\t{mine.name}"
+    assert mine.direct(f"SELECT event FROM {TABLE} PREWHERE project = '{other}'") == ""
+    for source in ("merge('eu', '^events')", f"loop({TABLE})"):
+        seen = mine.direct(f"SELECT DISTINCT project FROM (SELECT project FROM {source} LIMIT 9)")
+        assert seen in (mine.name, "ACCESS_DENIED", "READONLY"), source
+    for setting in ("final = 0", "readonly = 0", "additional_table_filters = {}", "apply_row_policy_after_final = 0"):
+        assert mine.direct(f"SELECT DISTINCT * FROM (SELECT project FROM {TABLE} SETTINGS {setting})") in (mine.name, "READONLY")
+    assert mine.direct(f"SELECT original FROM {TABLE}") == "ACCESS_DENIED"
+
+
+def test_errors_reveal_no_foreign_or_erased_values(mine):
+    for view in ("events", "raw_events", "person_events"):
+        assert mine.query(f"SELECT count() AS n FROM {view} WHERE NOT throwIf(event = 'secret')") == [{"n": 1}]
+
+
+def test_read_only_mode_holds_without_the_gate(mine):
+    user = mine.credentials()[0]
+    refused = ("READONLY", "ACCESS_DENIED", "SETTING_CONSTRAINT_VIOLATION")
+    for sql in (f"INSERT INTO {TABLE} (project) VALUES ('x')", f"ALTER TABLE {TABLE} DELETE WHERE 1", f"TRUNCATE {TABLE}",
+                "DROP VIEW eu_q.events", "CREATE TEMPORARY TABLE t (a Int8)", f"SYSTEM START MERGES {TABLE}",
+                f"GRANT ALL ON *.* TO {user}", f"DROP ROW POLICY {user} ON {TABLE}", "SET readonly = 0",
+                "SELECT 1 SETTINGS max_execution_time = 0"):
+        assert mine.direct(sql) in refused, sql
+    for setting in ("readonly", "final", "max_result_rows", "max_memory_usage"):
+        assert mine.direct("SELECT 1", **{setting: 0}) in refused
+    assert mine.direct("SELECT getSetting('readonly')", profile="default") in ("1", *refused)
+
+
+def test_a_quota_stops_one_project_and_cannot_be_reset(projects):
+    greedy, sql = projects["greedy"], "SELECT count() AS n FROM eu_q.events"
+    results = [greedy.direct(sql, quota_key=n, session_id=n) for n in range(22)]
+    assert results == ["0"] * 20 + ["QUOTA_EXCEEDED"] * 2
+    assert greedy.refusal(sql)["error"] == "query_limit"
+    assert projects["modest"].query(sql) == [{"n": 0}]
+
+
+def test_result_limits(mine):
+    assert len(mine.query("SELECT * FROM numbers(5)")) == 5
+    for sql in ("SELECT * FROM numbers(6)", "SELECT repeat(char(1), 20000)", "SELECT repeat('ab', 1000000)"):
+        assert mine.refusal(sql)["error"] == "query_limit"
+    assert mine.direct("SELECT getSetting('max_execution_time')") == "60"
+
+
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_a_faulty_reader_is_not_used(projects, mistake):
+    for _ in range(2):
+        assert MISTAKES[mistake][2] in projects[mistake].query("SELECT event FROM events", 503)["message"]
+
+
+def test_passwords_are_neither_printed_nor_logged(mine):
+    xml = mine.call("get-clickhouse-readers", "/api/v1/clickhouse/readers", 200)["text"]
+    user, password = mine.credentials()
+    assert ElementTree.fromstring(xml).find(f"users/{user}") is not None
+    assert password not in xml + mine.server.cli("clickhouse", "readers", "--format", "sql", check=0).stdout + mine.server.log
+
+
+@pytest.mark.slow
+def test_a_removed_policy_an_outage_and_a_restore(make_server, workdir):
+    with serving("external", "--clickhouse-database", "eu") as server:
+        mine, other = Reader(server), Reader(server)
+        other.capture()
+        other.settle()
+        server.allow_queries()
+        assert mine.query("SELECT event FROM events") == []
+        server.allow_queries(lambda xml: edit_user(xml, mine, *MISTAKES["open events"][:2]))
+        assert "foreign rows" in mine.query("SELECT event FROM events", 503)["message"]
+        server.clickhouse.kill()
+        assert "127.0.0.1" not in other.query("SELECT 1", 503)["message"]
+        server.clickhouse.start()
+        server.cli("backup", str(workdir / "backup"), check=0)
+        server.stop()
+        assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "data")).returncode == 0
+        other.server = make_server(*server.args, "--query-time-ms", "2s")
+        assert other.query("SELECT event FROM events") == [{"event": "original"}]
+        assert other.refusal("SELECT sum(sipHash64(number)) FROM numbers(1e15)")["error"] == "query_limit"
+
+
+@pytest.fixture
+def clickhouse(workdir):
+    """With a user `writer` that has only the documented grants."""
+    grants = ["SELECT ON tallyman.*, SELECT ON q.* WITH GRANT OPTION", "INSERT, ALTER DELETE ON tallyman.*",
+              "SELECT ON system.processes", "TABLE ENGINE ON ReplacingMergeTree",
+              *(f"CREATE DATABASE, CREATE TABLE, CREATE VIEW ON {name}.*" for name in ("tallyman", "q")),
+              *(f"CREATE {kind}, ALTER {kind}, DROP {kind} ON *.*" for kind in ("USER", "ROW POLICY", "QUOTA"))]
+    queries = "".join(f"<query>GRANT {grant}</query>" for grant in grants)
+    (workdir / "clickhouse/users.d").mkdir(parents=True)
+    (workdir / "clickhouse/users.d/writer.xml").write_text(
+        f"<clickhouse><users><writer><password/><grants>{queries}</grants></writer></users></clickhouse>")
+    with RealClickHouse(workdir / "clickhouse", free_port()) as started:
+        yield started
+
+
+def test_provisioning_statements_parse_and_run_in_a_safe_order(make_server, clickhouse):
+    """This build of ClickHouse cannot store users, so it only parses their statements."""
+    seen = []
+
+    def parse_only(parameters, body):
+        seen.append(body.decode())
+        return f"SELECT formatQuery($s${body.decode()}$s$) FORMAT Null".encode() if ACCESS.match(body.decode()) else body
+
+    with Relay(clickhouse) as relay:
+        server = make_server("--clickhouse-url", relay.url, "--clickhouse-user", "writer", "--clickhouse-readers", "sql")
+        client = Reader(server)
+        client.capture()
+        client.settle()
+        assert "set clickhouse_readers to file" in client.query("SELECT 1", 503)["message"]
+        clickhouse.install_readers(server)
+        relay.rewrite = parse_only
+        for _ in range(2):
+            assert client.query("SELECT event FROM events") == [{"event": "original"}]
+        sent = list(filter(ACCESS.match, seen))
+        assert sent == server.cli("clickhouse", "readers", "--format", "sql", check=0).stdout.splitlines()
+        assert [sql for sql in sent if sql.startswith("GRANT")] == sent[-1:]
+        tables = re.findall(r"ON (`tallyman`\.\w+)", sent[-1])
+        for kind in ("permissive", "restrictive"):
+            assert re.findall(rf"ON (\S+) AS {kind} USING project = '{client.name}'", "".join(sent)) == tables
+        for sql in sent:  # each passes the check of privileges, and fails only for lack of storage
+            status, text, _ = forward(clickhouse, "/", {"X-ClickHouse-User": "writer"}, sql.encode())
+            assert status == 200 or re.search("ACCESS_STORAGE_|UNKNOWN_QUOTA", text), (sql, text)
+        settings = sent[1].replace("ALTER USER ", "CREATE USER new_").encode()
+        assert "ACCESS_STORAGE_" in forward(clickhouse, "/", {"X-ClickHouse-User": "writer"}, settings)[1]
+        seen.clear()
+        server.cli("project", "delete", client.name, "--yes", check=0)
+        wait_for(lambda: client.request("DELETE", f"/api/v1/projects/{client.name}").status == 204)
+        changes = [sql for sql in seen if sql.startswith(("DROP", "ALTER"))]
+        assert changes[0].startswith("DROP USER") and clickhouse.physical() == 0
+
+
+@pytest.mark.slow
+@pytest.mark.skipif("CLICKHOUSE_TEST_URL" not in os.environ, reason="no CLICKHOUSE_TEST_URL")
+def test_provisioning_on_a_full_server(make_server):
+    """Needs a disposable server whose default user has no password and may manage access."""
+    server = make_server("--clickhouse-url", os.environ["CLICKHOUSE_TEST_URL"], "--clickhouse-readers", "sql",
+                         "--clickhouse-database", "test_" + uuid.uuid4().hex)
+    clients = [Reader(server), Reader(server)]
+    for client in clients:
+        client.capture()
+        client.settle()
+    for client in clients:
+        assert client.query("SELECT project FROM person_events") == [{"project": client.name}]
+        server.cli("project", "delete", client.name, "--yes", check=0)
+        wait_for(lambda: client.request("DELETE", f"/api/v1/projects/{client.name}").status == 204)

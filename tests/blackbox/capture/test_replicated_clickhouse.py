@@ -1,0 +1,101 @@
+"""Replicated tables. ClickHouse's library creates them but keeps them read-only, so the rows of these tests go to a
+plain table on a second server, and replication itself is not tested."""
+import itertools
+
+import pytest
+from clickhouse_relay import Relay
+from conftest import free_port, tallyman
+from fake_clickhouse import Error, script
+from mutation_client import Client, wait_for
+from real_clickhouse import RealClickHouse
+
+pytestmark = pytest.mark.integration
+
+KEEPER = "<zookeeper><implementation>testkeeper</implementation></zookeeper><macros><replica>a</replica></macros>"
+
+
+@pytest.fixture(scope="module")
+def replica(tmp_path_factory):
+    profiles = {"strict": "<insert_quorum>3</insert_quorum>"}
+    with RealClickHouse(tmp_path_factory.mktemp("replica"), free_port(), profiles, KEEPER) as started:
+        create(started, "tallyman")
+        yield started
+
+
+def create(replica, database):
+    for sql in tallyman("clickhouse", "ddl", "--cluster", "main", "--database", database).stdout.splitlines():
+        assert "ON CLUSTER main" in replica.sql(f"SELECT formatQuery($s${sql}$s$)")
+        replica.sql(sql.replace(" ON CLUSTER 'main'", ""))
+
+
+def warning(make_server, replica, name):
+    server = make_server("--clickhouse-url", replica.url, "--clickhouse-database", "eu", name=name)
+    wait_for(lambda: server.get("/api/v1/status", unix=True).json["sink"]["connected"])
+    text = server.get("/api/v1/status", unix=True).json["sink"]["error"]
+    server.stop()
+    return text
+
+
+def test_the_printed_tables_pass_the_check_and_status_warns_of_less(make_server, replica):
+    create(replica, "eu")
+    assert "1 of the 3 replicas" in warning(make_server, replica, "one")
+    for sql in tallyman("clickhouse", "ddl", "--cluster", "main", "--database", "eu").stdout.splitlines():
+        for name in "bc" if sql.startswith("CREATE TABLE") else "":
+            replica.sql(sql.replace(" ON CLUSTER 'main'", name).replace("{replica}", name))
+    assert warning(make_server, replica, "three") == ""
+    replica.sql("RENAME TABLE eu.persons_v1 TO eu.moved")
+    replica.sql("CREATE TABLE eu.persons_v1 AS eu.moved ENGINE = ReplacingMergeTree ORDER BY person_id")
+    assert "persons_v1 is not replicated" in warning(make_server, replica, "mixed")
+
+
+def test_ddl_refuses_bad_options():
+    for flags, cause in (([], "--cluster"), (["--cluster", "c", "--database", "a;b"], "--database")):
+        result = tallyman("clickhouse", "ddl", *flags)
+        assert (result.returncode, result.stdout) == (2, "") and cause in result.stderr
+
+
+def test_a_quorum_in_the_profile_is_kept(make_server, replica):
+    inserts = []
+
+    def record(parameters, body):
+        if parameters.get("query", "").startswith("INSERT"):
+            inserts.append(parameters)
+        return body
+
+    with Relay(replica) as relay:
+        relay.rewrite, relay.faults = record, [lambda insert: Error(code=285, status=500)]
+        Client(make_server("--clickhouse-url", relay.url, "--clickhouse-user", "strict")).capture()
+        assert "insert_quorum" not in wait_for(lambda: inserts)[0]
+
+
+def test_inserts_need_a_quorum_and_reads_a_replica_that_caught_up(make_server, replica, clickhouse):
+    plain = make_server("--clickhouse-url", clickhouse.url, name="plain")
+    wait_for(lambda: clickhouse.sql("EXISTS tallyman.events_v2") == "1")
+    plain.stop()
+    quorums, synced, reads, turns = [], set(), [], itertools.count(1)
+
+    def balance(parameters, body):
+        if parameters.get("query", "").startswith("INSERT"):
+            quorums.append(parameters.get("insert_quorum"))
+        elif body.startswith(b"SYSTEM SYNC REPLICA"):
+            synced.add(parameters["session_id"])
+            return b"SELECT formatQuery($s$%s$s$) FORMAT Null" % body
+        elif b"FROM tallyman.events_v2" in body:
+            reads.append(parameters.get("session_id") in synced and "session_check" in parameters)
+            if next(turns) % 3:  # two of three requests reach a server without the session
+                return b"SELECT throwIf(1, '', toInt32(372)) SETTINGS allow_custom_error_code_in_throwif = 1"
+        return body
+
+    with Relay(clickhouse) as relay:
+        relay.route = lambda sql: replica if "system.tables" in sql else clickhouse
+        relay.rewrite, relay.faults = balance, [script(Error(code=285, status=500))]
+        client = Client(make_server("--clickhouse-url", relay.url), clickhouse.sql)
+        event, untouched = client.capture(), client.capture()
+        client.settle()
+        client.correct(event, {"event": "fixed"})
+        client.settle()
+        assert client.rows("event") == [{"event": "fixed"}, {"event": "original"}]
+        assert client.get(untouched)["event"]["event"] == "original"
+        assert set(quorums) == {"auto"} and set(reads) == {True}
+        relay.rewrite = lambda parameters, body: body  # the plain table refuses to sync
+        client.get(untouched, 503)

@@ -1,0 +1,42 @@
+"""Runs one module's tests on the embedded engine and on ClickHouse's own HTTP server."""
+import contextlib
+import pathlib
+import tempfile
+
+import pytest
+from capture_kit import environment
+from capture_world import Far
+from conftest import SCRATCH, Server, free_port
+from mutation_client import wait_for
+from real_clickhouse import RealClickHouse
+
+
+def engines(external_tier):
+    return ["embedded", pytest.param("external", marks=external_tier)]
+
+
+class EngineServer(Server):
+    clickhouse = None
+
+    def sql(self, statement):
+        """Runs a statement with all rights."""
+        return self.clickhouse.sql(statement) if self.clickhouse else Far(self).ask(statement)
+
+    def allow_queries(self, *edit):
+        """Call this after creating projects."""
+        if self.clickhouse:
+            wait_for(lambda: self.get("/api/v1/status", unix=True).json["sink"]["connected"])
+            self.clickhouse.install_readers(self, *edit)
+
+
+@contextlib.contextmanager
+def serving(engine, *flags):
+    with contextlib.ExitStack() as stack:
+        path = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(dir=SCRATCH)))
+        server = EngineServer(path / "data", *flags, env=environment())
+        if engine == "external":
+            server.clickhouse = stack.enter_context(RealClickHouse(path / "clickhouse", free_port()))
+            server.args += ["--clickhouse-url", server.clickhouse.url, "--clickhouse-readers", "file"]
+            server.port = free_port()
+        stack.callback(server.stop)
+        yield server.start()
