@@ -62,30 +62,21 @@ static const char *skip_container(const char *at, const char *end, size_t *deepe
 {
     size_t depth = 0;
     size_t most = 0;
+    bool quoted = false;
     do {
+        at = scan_bracket(at, end, &quoted);
         if (at == end) {
             return NULL;
         }
-        switch (*at) {
-        case '"':
-            at = skip_string(at, end);
-            if (at == NULL) {
-                return NULL;
-            }
-            continue;
-        case '{':
-        case '[':
+        char c = *at++;
+        if (quoted) {
+            at += c == '\\' && at < end;
+        } else if (c == '{' || c == '[') {
             depth++;
             most = depth > most ? depth : most;
-            break;
-        case '}':
-        case ']':
+        } else if (c == '}' || c == ']') {
             depth--;
-            break;
-        default:
-            break;
         }
-        at++;
     } while (depth != 0);
     if (deepest != NULL) {
         *deepest = most;

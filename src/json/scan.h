@@ -109,6 +109,28 @@ static inline const char *scan_quote(const char *at, const char *end)
     return at;
 }
 
+/* The first of [ \ ] { | } from `at` on, or end. Flips *quoted for each quote before it. */
+static inline const char *scan_bracket(const char *at, const char *end, bool *quoted)
+{
+#ifdef SCAN_BLOCK
+    for (; end - at >= SCAN_BLOCK; at += SCAN_BLOCK) {
+        __m128i x = scan_load(at);
+        /* This makes the six 0x7D to 0x7F, the largest signed bytes. */
+        __m128i moved = _mm_add_epi8(_mm_or_si128(x, _mm_set1_epi8(0x20)), _mm_set1_epi8(2));
+        unsigned hits = (unsigned)_mm_movemask_epi8(_mm_cmpgt_epi8(moved, _mm_set1_epi8(0x7C)));
+        unsigned quotes = (unsigned)_mm_movemask_epi8(_mm_cmpeq_epi8(x, _mm_set1_epi8('"')));
+        *quoted ^= __builtin_parity(quotes & (hits - 1)) != 0;
+        if (hits != 0) {
+            return at + __builtin_ctz(hits);
+        }
+    }
+#endif
+    for (; at < end && ((*at | 0x20) < '{' || (*at | 0x20) > '}'); at++) {
+        *quoted ^= *at == '"';
+    }
+    return at;
+}
+
 /* The first byte from `at` on that is a backslash or not ASCII, or end. */
 static inline const char *scan_ascii(const char *at, const char *end)
 {

@@ -231,6 +231,28 @@ static void test_u64(void **state)
     }
 }
 
+/* Containers are skipped 16 bytes at a time, so every byte is tried at every place in a block. */
+static void test_skipping_at_every_offset(void **state)
+{
+    struct buf text = {0};
+    struct slice value;
+    (void)state;
+    for (int offset = 0; offset < 32; offset++) {
+        for (int c = 1; c < 256; c++) {
+            buf_clear(&text);
+            buf_printf(&text, "[[%*s\"%s%c\",\"]\\\\\",{\"}\\\"\":[]},\"\"]", offset, "",
+                       c == '"' || c == '\\' ? "\\" : "", c);
+            size_t len = text.len - 1;
+            buf_printf(&text, ",\"%*s\"]", offset / 16 * 16, "");
+            struct json_iter it = json_iter_array(buf_slice(&text));
+            assert_true(json_next_element(&it, &value));
+            assert_int_equal(value.len, len);
+            assert_int_equal(json_depth(buf_slice(&text)), 4);
+        }
+    }
+    buf_free(&text);
+}
+
 static void test_depth(void **state)
 {
     (void)state;
@@ -408,8 +430,9 @@ int main(void)
         cmocka_unit_test(test_elements),       cmocka_unit_test(test_bad_text),
         cmocka_unit_test(test_member_by_name), cmocka_unit_test(test_strings),
         cmocka_unit_test(test_string_raw),     cmocka_unit_test(test_u64),
-        cmocka_unit_test(test_depth),          cmocka_unit_test(test_truncation),
-        cmocka_unit_test(test_random_text),    cmocka_unit_test(test_entering),
+        cmocka_unit_test(test_depth),          cmocka_unit_test(test_skipping_at_every_offset),
+        cmocka_unit_test(test_truncation),     cmocka_unit_test(test_random_text),
+        cmocka_unit_test(test_entering),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
