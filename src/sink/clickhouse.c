@@ -42,6 +42,8 @@
     "project,uuid,revision,is_deleted,event_id,received_at,timestamp,timestamp_sent,"  \
     "sent_at,time_note,type,event,distinct_id,anonymous_id,session_id,source,message_" \
     "id,library,library_version,properties,context,raw"
+#define INSERT_AS(format) \
+    SLICE("INSERT INTO " EVENTS_DATABASE "." EVENTS_TABLE " (" INSERT_COLUMNS ") FORMAT " format)
 
 void clickhouse_put_query(const struct clickhouse *c, struct buf *out, struct slice sql)
 {
@@ -54,9 +56,7 @@ void clickhouse_put_query(const struct clickhouse *c, struct buf *out, struct sl
 
 static void make_insert(const struct clickhouse *c, struct buf *out, bool query_table)
 {
-    clickhouse_put_query(c, out,
-                         SLICE("INSERT INTO " EVENTS_DATABASE "." EVENTS_TABLE " (" INSERT_COLUMNS
-                               ") FORMAT JSONEachRow"));
+    clickhouse_put_query(c, out, c->embedded ? INSERT_AS("Native") : INSERT_AS("JSONEachRow"));
 #define X(name, value) net_put_query(out, name, SLICE(value));
     INSERT_SETTINGS(X)
 #undef X
@@ -190,10 +190,11 @@ void clickhouse_execute(struct clickhouse *c, const char *query, struct slice bo
 static int encode(void *ctx, const struct queue_rows *rows, size_t first, size_t count,
                   struct buf *out, struct err *e)
 {
-    (void)ctx;
+    const struct clickhouse *c = ctx;
     ensure(first <= rows->count);
     ensure(count <= rows->count - first);
-    return clickhouse_encode_rows(rows->row + first, count, out, e);
+    return clickhouse_encode_rows(rows->row + first, count, c->embedded ? ROWS_NATIVE : ROWS_JSON,
+                                  out, e);
 }
 
 /* The engine makes its tables itself: that it answers is all there is to see. */

@@ -1,4 +1,4 @@
-/* clickhouse_encode: one row of the queue as a JSONEachRow line of tallyman.events_v2.
+/* clickhouse_encode: rows of the queue as JSONEachRow or Native for tallyman.events_v2.
  *
  * properties and context are String columns that hold JSON text, so integers of any size and
  * floats keep their digits, and nothing is inferred or wrapped by the far side. event_parts.c
@@ -9,10 +9,13 @@
  * range; here a time outside 1900 to 2299, which DateTime64 would wrap, becomes the nearer end.
  *
  * Only running out of memory is an error. */
+#include "base/ensure.h"
+#include "base/events_schema.h"
 #include "base/log.h"
 #include "base/metrics.h"
 #include "sink/clickhouse.h"
 #include "sink/event_parts.h"
+#include "sink/native_block.h"
 #include "json/write.h"
 
 #define US_PER_SECOND INT64_C(1000000)
@@ -29,13 +32,17 @@ static void put_digits(char *p, unsigned v, int n)
     }
 }
 
+static int64_t clamp_us(int64_t us)
+{
+    return us < US_MIN ? US_MIN : us > US_MAX ? US_MAX : us;
+}
+
 /* With quotes. digits: 3 or 6 behind the point. */
 static void put_time(struct buf *out, int64_t us, int digits)
 {
     char text[] = "\"0000-00-00 00:00:00.000000\"";
-    us = us < US_MIN ? US_MIN : us > US_MAX ? US_MAX : us;
     /* From 1900 on everything is positive. */
-    uint64_t since = (uint64_t)(us - US_MIN);
+    uint64_t since = (uint64_t)(clamp_us(us) - US_MIN);
     uint64_t second = since / (uint64_t)US_PER_SECOND;
     unsigned fraction = (unsigned)(since % (uint64_t)US_PER_SECOND);
     unsigned of_day = (unsigned)(second % 86400);
@@ -92,7 +99,7 @@ static void put_bytes(struct buf *out, struct slice s)
     buf_put_char(out, '"');
 }
 
-/* ---- the row ---- */
+/* ---- JSONEachRow ---- */
 
 static void put_named(struct buf *out, const char *name_and_colon, struct slice text)
 {
@@ -100,7 +107,8 @@ static void put_named(struct buf *out, const char *name_and_colon, struct slice 
     json_put_string(out, text);
 }
 
-static void put_columns(struct buf *out, const struct queue_row *row)
+static void put_json_row(struct buf *out, const struct queue_row *row,
+                         const struct event_parts *parts)
 {
     const struct queue_event *ev = &row->ev;
     char uuid[UUID_TEXT_LEN];
@@ -136,10 +144,46 @@ static void put_columns(struct buf *out, const struct queue_row *row)
     put_named(out, ",\"message_id\":", ev->message_id);
     put_named(out, ",\"library\":", ev->library);
     put_named(out, ",\"library_version\":", ev->library_version);
+    put_named(out, ",\"properties\":", parts->properties);
+    put_named(out, ",\"context\":", parts->context);
+    buf_put_cstr(out, ",\"raw\":");
+    put_bytes(out, parts->raw);
+    buf_put_cstr(out, "}\n");
 }
 
-static int encode(struct event_parts *parts, const struct queue_row *row, struct buf *out,
-                  struct err *e)
+/* ---- Native ---- */
+
+#define NATIVE_COLUMNS 22 /* those of EVENTS_COLUMNS up to `raw` */
+
+static void put_native_row(struct native_column *columns, const struct queue_row *row,
+                           const struct event_parts *parts)
+{
+    const struct queue_event *ev = &row->ev;
+    const struct slice texts[] = {ev->time_note,    ev->type,           ev->event,  ev->distinct_id,
+                                  ev->anonymous_id, ev->session_id,     ev->source, ev->message_id,
+                                  ev->library,      ev->library_version};
+    struct native_column *c = columns;
+    native_text(c++, row->project);
+    native_uuid(c++, &ev->uuid);
+    native_int64(c++, 0); /* revision */
+    native_uint8(c++, 0); /* is_deleted */
+    native_int64(c++, row->id);
+    native_int64(c++, clamp_us(us_of_ms(ev->received_ms)) / 1000);
+    native_int64(c++, clamp_us(ev->timestamp_us));
+    native_nullable_int64(c++, ev->has_timestamp_sent, clamp_us(ev->timestamp_sent_us));
+    native_nullable_int64(c++, ev->has_sent_at, clamp_us(us_of_ms(ev->sent_at_ms)) / 1000);
+    for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
+        native_text(c++, texts[i]);
+    }
+    native_bytes(c++, parts->properties); /* already valid UTF-8, like the context */
+    native_bytes(c++, parts->context);
+    native_bytes(c++, parts->raw);
+    ensure(c == columns + NATIVE_COLUMNS);
+}
+
+/* ---- either format ---- */
+
+static int read_parts(struct event_parts *parts, const struct queue_row *row, struct err *e)
 {
     int r = event_parts_read(parts, &row->ev, e);
     if (r != 0) {
@@ -153,31 +197,35 @@ static int encode(struct event_parts *parts, const struct queue_row *row, struct
                  "event %lld: its text in the queue is damaged; it is delivered as it is, in raw",
                  (long long)row->id);
     }
-    put_columns(out, row);
-    put_named(out, ",\"properties\":", parts->properties);
-    put_named(out, ",\"context\":", parts->context);
-    buf_put_cstr(out, ",\"raw\":");
-    put_bytes(out, parts->raw);
-    buf_put_cstr(out, "}\n");
-    if (out->failed) {
-        return err_set(e, ERR_NO_MEMORY, "not enough memory to encode an event");
-    }
     return 0;
 }
 
-int clickhouse_encode_rows(const struct queue_row *row, size_t count, struct buf *out,
-                           struct err *e)
+int clickhouse_encode_rows(const struct queue_row *row, size_t count, enum rows_format format,
+                           struct buf *out, struct err *e)
 {
+#define X(column, definition) {.name = (column), .type = (definition)},
+    struct native_column columns[] = {EVENTS_COLUMNS(X)};
+#undef X
     struct event_parts parts = {0};
     int r = 0;
-    for (size_t i = 0; r == 0 && i < count; i++) {
-        r = encode(&parts, &row[i], out, e);
+    for (size_t i = 0; i < count && (r = read_parts(&parts, &row[i], e)) == 0; i++) {
+        if (format == ROWS_NATIVE) {
+            put_native_row(columns, &row[i], &parts);
+        } else {
+            put_json_row(out, &row[i], &parts);
+        }
     }
     event_parts_free(&parts);
+    if (format == ROWS_NATIVE) {
+        native_block_write(columns, NATIVE_COLUMNS, count, out);
+    }
+    if (r == 0 && out->failed) {
+        r = err_set(e, ERR_NO_MEMORY, "not enough memory to encode an event");
+    }
     return r;
 }
 
 int clickhouse_encode_row(const struct queue_row *row, struct buf *out, struct err *e)
 {
-    return clickhouse_encode_rows(row, 1, out, e);
+    return clickhouse_encode_rows(row, 1, ROWS_JSON, out, e);
 }

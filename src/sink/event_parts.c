@@ -131,13 +131,17 @@ static struct slice join_into(struct buf *out, struct slice first, struct slice 
 static struct slice read_json(struct buf *out, struct slice text, bool *changed)
 {
     struct slice value;
-    if (json_event_check(text, &value, NULL) != 0) {
-        *changed = text.len != 0;
+    buf_clear(out);
+    *changed = text.len != 0;
+    int r = text.len == 0 ? ERR_INVALID_JSON : json_mend(text, out, NULL);
+    if (r != 0) {
+        out->failed = r == ERR_NO_MEMORY;
         return (struct slice){0};
     }
-    struct slice mended = mend_into(out, value);
-    *changed = !slice_eq(value, mended);
-    return mended;
+    /* White space around the value is not a change. */
+    *changed = !slice_eq(text, buf_slice(out)) &&
+               (json_event_check(text, &value, NULL) != 0 || !slice_eq(value, buf_slice(out)));
+    return buf_slice(out);
 }
 
 /* ---- members ---- */

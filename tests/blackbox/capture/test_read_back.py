@@ -2,16 +2,20 @@
 
 Generated values are unique, so finding one in a row shows that it was kept. SEED=n repeats a run.
 """
+import contextlib
 import itertools
 import json
 import os
 import random
+import shutil
+import sqlite3
 import time
 import uuid
 
 import pytest
 from capture_dialects import send
 from capture_kit import Door, environment, rfc3339, wait
+from capture_world import Far
 
 EVENTS = 250
 NESTED_NAMES = ["a", "b", "$set", "$set_once", "$unset", "groupId", "previousId", "category", "traits", "$window_id",
@@ -123,3 +127,27 @@ def test_external_clickhouse(make_server, clickhouse):
         return [json.loads(line) for line in clickhouse.sql(sql).splitlines()]
 
     check_read_back(Door(make_server("--clickhouse-url", clickhouse.url)), read_rows)
+
+
+@pytest.mark.integration
+def test_both_insert_formats_store_the_same_rows(make_server, clickhouse, workdir):
+    """One queue goes to the embedded engine as Native, and to an external server as JSONEachRow."""
+    generator = Generator(1)
+    queue = make_server("--engine", "off", name="embedded")
+    for dialect in ("posthog", "v1", "segment", "native"):
+        assert send(Door(queue).project(), dialect, [generator.event(dialect) for _ in range(EVENTS)]).status == 200
+    assert queue.stop() == 0
+    with contextlib.closing(sqlite3.connect(workdir / "embedded/tallyman.sqlite")) as db, db:
+        # Values that capture never stores: times out of range, and bytes that are not UTF-8.
+        db.execute("UPDATE events SET timestamp_us = 1 << 62, timestamp_sent_us = -1, sent_at_ms = -(1 << 62),"
+                   " library = CAST(x'61ff62e2' AS TEXT), session_id = CAST(x'c3' AS TEXT) WHERE id % 100 = 0")
+        (count,) = db.execute("SELECT count(*) FROM events").fetchone()
+    shutil.copytree(workdir / "embedded", workdir / "external", ignore=shutil.ignore_patterns("*.sock"))
+    embedded = make_server(name="embedded", env=environment())
+    external = make_server("--clickhouse-url", clickhouse.url, name="external")
+    wait(lambda: not any(Door(s).status()["queue"]["pending"] for s in (embedded, external)), "delivery")
+    rows = "SELECT hex(formatRow('RowBinary', *)) FROM tallyman.events_v2 FINAL ORDER BY event_id"
+    groups = "SELECT count() AS n FROM tallyman.events_v2 FINAL GROUP BY project, type, event ORDER BY n"
+    assert len(clickhouse.sql(rows).split()) == count > EVENTS
+    for sql in (rows, groups):
+        assert Far(embedded).ask(sql).split() == clickhouse.sql(sql).split()
