@@ -73,14 +73,19 @@ class Server:
 
 
 @contextlib.contextmanager
-def serve(build: pathlib.Path, data: pathlib.Path, *flags: str) -> Iterator[Server]:
-    program = os.environ.get("TALLYMAN", str(build / "tallyman"))
+def launch(program: str, data: pathlib.Path, *flags: str) -> Iterator[Server]:
+    """Starts a server without waiting for it."""
     command = ["setpriv", "--pdeathsig", "TERM", program, "serve", "--data", str(data), *flags]
     data.parent.mkdir(parents=True, exist_ok=True)
     with open(f"{data}.log", "wb") as log, subprocess.Popen(command, stdout=log, stderr=log) as process:
         try:
-            server = Server(process, data)
-            server.wait_for_query_table()
-            yield server
+            yield Server(process, data)
         finally:
             process.terminate()
+
+
+@contextlib.contextmanager
+def serve(build: pathlib.Path, data: pathlib.Path, *flags: str) -> Iterator[Server]:
+    with launch(os.environ.get("TALLYMAN", str(build / "tallyman")), data, *flags) as server:
+        server.wait_for_query_table()
+        yield server
