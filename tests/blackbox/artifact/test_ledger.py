@@ -239,11 +239,11 @@ def test_backup_verify_and_rebuilds_know_the_ledger(workdir):
             content = path.read_bytes()
             for damaged in (content[:-9], content[:60] + b"\xff\0" + content[62:], b"", None):
                 path.unlink() if damaged is None else path.write_bytes(damaged)
-                assert f"ledger/{files.name}" in server.cli("verify", check=1).stdout
+                assert f"ledger/{files.name}" in server.cli("verify", check=3).stdout
             path.write_bytes(content)
         server.stop()
         shutil.rmtree(world.data / "ledger")
-        assert "is missing" in server.cli("verify", check=1).stdout
+        assert "is missing" in server.cli("verify", check=3).stdout
         for path in world.data.glob("ledger.sqlite*"):
             path.unlink()
         assert "does not continue backup" in server.cli("backup", str(backup), check=1).stderr
