@@ -134,6 +134,8 @@ SUITES = {
     "door": unit("ingest/test_artifact"),
     "delivery rows": unit("artifact/test_delivery_index"),
     "asked for": unit("artifact/test_request"),
+    "archival": unit("artifact/test_archival"),
+    "ledger": pytest("tests/blackbox/artifact/test_ledger.py"),
     "purge": unit("artifact/test_purge"),
     "pages": unit("artifact/test_delivery_pages"),
     "purge index": pytest("tests/blackbox/artifact/test_purge.py", "-k", "index_is_lost"),
@@ -225,6 +227,15 @@ JOURNAL_DIR = sync_dir("journal", "the journal directory")
 RENAME_SPARE = "    r = os_rename(j->layout.spare, j->layout.tail);\n"
 
 MUTANTS = [
+    ("archival-ignores-withdrawal", "a release that is withdrawn while its part is sent is archived anyway",
+     [("src/artifact/ledger/archival_commit.c", "if (c->archive <= 0) {", "if (c->archive < 0) {")], ["archival"]),
+    ("archival-removal-not-synced", "receipts and proofs of archived files return after a power cut",
+     [("src/artifact/ledger/archival_remove.c", "r != 0 ? 0 : os_sync_dir(removal->folder)", "0")], ["archival"]),
+    ("ledger-part-not-verified", "receipts are removed although the part did not arrive",
+     [("src/deliverer/ledger_send.c", "verdict.outcome == ARTIFACT_VERIFIED", "verdict.outcome != ARTIFACT_STOPPED")],
+     ["ledger"]),
+    ("release-across-projects", "a key releases another project's files",
+     [("src/api/operations/releases.c", "call->caller, SCOPE_INSTANCE_ADMIN", "call->caller, SCOPES_ALL")], ["ledger"]),
     # ---- webhooks ----
     ("webhook-cursor-passes-a-failure", "an item whose request failed is never sent again",
      [("src/pipeline/webhook.c", "    pipeline_failed(t->run, error, retry_after_ms);\n",
