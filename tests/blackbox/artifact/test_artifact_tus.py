@@ -53,7 +53,8 @@ def rule_C2_another_version_is_412_with_ours_and_does_nothing(door):
 def rule_C3_C4_C5_what_is_there_is_told(door):
     answer = door.say("OPTIONS", "/files").fits(204)
     assert answer.headers["tus-version"] == "1.0.0"
-    assert answer.headers["tus-extension"].split(",") == ["creation", "creation-with-upload", "expiration", "checksum", "termination"]
+    assert answer.headers["tus-extension"].split(",") == ["creation", "creation-with-upload", "creation-defer-length",
+                                                          "expiration", "checksum", "termination"]
     assert answer.headers["tus-checksum-algorithm"].split(",") == list(SUMS)
     assert int(answer.headers["tus-max-size"]) > 0
     door.post(door.creation(int(answer.headers["tus-max-size"]) + 1)).fits(413, "max_size_exceeded")

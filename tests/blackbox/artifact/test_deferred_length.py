@@ -45,8 +45,9 @@ class Upload:
 
 
 @pytest.mark.parametrize("stream", [False, True])
-@pytest.mark.parametrize("size, first, second", [(10, 0, 0), (10, 3, 7), (10, 3, 10), (10, 10, 10), (3 * MIB, 5, 3 * MIB)])
-def test_the_length_arrives_with_the_last_bytes_or_after_them(door, size, first, second, stream):
+@pytest.mark.parametrize("size, first, second",
+                         [(10, 0, 0), (10, 3, 7), (10, 3, 10), (10, 10, 10), (3 * MIB, 5, 3 * MIB)])
+def test_the_length_arrives_with_the_last_bytes_or_after_them(door, size, first, second, stream):  # noqa: F811
     upload = Upload(door, size, first, stream)
     upload.created.fits(201)
     assert upload.patch(first, second, stream=stream).fits(204).offset == second
@@ -55,11 +56,11 @@ def test_the_length_arrives_with_the_last_bytes_or_after_them(door, size, first,
     upload.finish(second, stream)
 
 
-def test_the_length_can_be_zero(door):
+def test_the_length_can_be_zero(door):  # noqa: F811
     Upload(door, 0).finish(0)
 
 
-def test_a_bad_length_changes_nothing_and_a_good_one_is_final(door):
+def test_a_bad_length_changes_nothing_and_a_good_one_is_final(door):  # noqa: F811
     upload = Upload(door, 10, 4)
     upload.patch(4, 4, 3).fits(400, "invalid_size")
     upload.patch(4, 6, "-1").fits(400, "invalid_upload_length")
@@ -76,7 +77,7 @@ def test_a_bad_length_changes_nothing_and_a_good_one_is_final(door):
     upload.finish(6)
 
 
-def test_the_size_limit_and_the_checksum_hold(own):
+def test_the_size_limit_and_the_checksum_hold(own):  # noqa: F811
     world = own(*ALONE, "--upload-bytes-max", str(MIB))
     Upload(world, MIB + 1, MIB + 1).created.fits(413, "max_size_exceeded")
     upload = Upload(world, MIB + 1, 4)
@@ -89,7 +90,7 @@ def test_the_size_limit_and_the_checksum_hold(own):
     Upload(world, MIB, MIB, stream=True).finish(MIB)
 
 
-def test_uploads_survive_a_kill_and_a_restore(own, workdir):
+def test_uploads_survive_a_kill_and_a_restore(own, workdir):  # noqa: F811
     world = own()
     deferred, declared = Upload(world, 10, 10), Upload(world, 10, 4)
     declared.patch(4, 4, 10).fits(204)
@@ -109,7 +110,7 @@ def test_uploads_survive_a_kill_and_a_restore(own, workdir):
 
 
 @pytest.mark.parametrize("small_disk", ["tmpfs"], indirect=True)
-def test_a_deferred_upload_keeps_to_the_free_space_and_its_share(small_disk, own):
+def test_a_deferred_upload_keeps_to_the_free_space_and_its_share(small_disk, own):  # noqa: F811
     """Of 24 MiB, 8 must stay free, and a project may reserve half of the rest."""
     world = own("--no-deliver", "--min-free-bytes", str(8 * MIB), "--upload-share-project", "50",
                 "--generation-bytes", "64KiB", name="disk/data")
