@@ -94,7 +94,7 @@ class Server:
             return json.load(response)
 
     def cli(self, *args: str) -> None:
-        subprocess.run([self.program, *args, "--data", self.data], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run([self.program, *args, "--data", self.data], check=True, capture_output=True)
 
     @contextlib.contextmanager
     def database(self, name: str) -> Iterator[sqlite3.Connection]:
@@ -187,7 +187,7 @@ def main() -> None:
             stack.enter_context(server.running())
         for name, path, member in REQUESTS:
             rounds = [[measure(server, path, member) for server in servers] for _ in range(ROUNDS)]
-            small, large = map(statistics.median, zip(*rounds))
+            small, large = (statistics.median(times[side] for times in rounds) for side in (0, 1))
             print(f"lists {name:21} ms_at_{SMALL}={small:.1f} ms_at_{ROWS}={large:.1f} ratio={large / small:.1f}",
                   flush=True)
 

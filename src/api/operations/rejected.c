@@ -4,7 +4,7 @@
  * The text of such an event may be any bytes. It is shown as a string with what is no UTF-8
  * replaced, and then once more, exactly, in base64.
  *
- * A retry removes its entry in the transaction that stores its events, so it happens at most once. */
+ * A retry removes its entry in the commit that stores its events, so it succeeds only once. */
 #include "api/api.h"
 
 #include "base/base64.h"

@@ -1,8 +1,8 @@
 /* delivery_totals: sums over delivery.sqlite, for status: what is built, waits or is blocked, and
  * of each project how much is in which state, and what waits for a package to be made.
  *
- * Most are stored (delivery_listing.h). Overdue purges are counted, so a deadline ends the work, and
- * the sums are then left out whole. One read transaction. Power failure: nothing is written.
+ * Most are stored (delivery_listing.h). Overdue purges are counted, so a deadline ends the work,
+ * and the sums are then left out whole. One read transaction. Power failure: nothing is written.
  * Answers: all errors. */
 #include "artifact/package/delivery.h"
 

@@ -76,7 +76,7 @@ const deliverySummary = (signal, id) => live(signal, async (current) => {
     stats(
       ['Last delivery', time(delivery.last_success), 'To ClickHouse'],
       ['Backlog', number(delivery.pending), oldest ? `Oldest arrived ${relative(oldest)}` : 'Nothing is waiting'],
-      ['Rejected', number(delivery.rejected), 'Invalid on arrival'],
+      ['Rejected', number(delivery.rejected), 'Invalid on arrival, all time'],
       ['Quarantined', number(delivery.quarantined), 'Refused by ClickHouse']),
     delivery.error && problemList([{ title: 'Events are waiting', detail: delivery.error,
       remedy: 'They are stored, and are delivered once the cause is fixed.' }]),

@@ -8,7 +8,7 @@ import { PAGE_ROWS, pagedTable } from './live.js';
 
 /** @typedef {import('./api.js').Json} Json */
 
-const sourceField = () => field('Source (needed if the project has several)', h('input', { name: 'source' }));
+const sourceField = () => field('Source (if there are several)', h('input', { name: 'source' }));
 
 /** The content is sent as typed, so that no number is rounded. @param {string} path @param {FormData} data */
 async function resubmit(path, data) {
