@@ -6,7 +6,7 @@
  * records.
  *
  * A frozen batch is grouped by project, so that its parts can be sent alone, and encoded once. Its
- * memory is at most the selection's budget, one large event, and twice the encoded form of these. */
+ * memory is at most the selection's budget, one large event, and twice their encoded form. */
 #include <stdio.h>
 #include <stdlib.h>
 
