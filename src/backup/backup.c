@@ -11,8 +11,8 @@
  *   a captured event's receipt  on the event: queued, in the same database; delivered, in engine/
  *
  * Each is copied before what it rests on, and what it rests on never goes: receipts, packages,
- * accepted bytes and projects stay, and delivered events stay in the engine. Archival, which removes
- * receipts, is locked out during step 2. So:
+ * accepted bytes and projects stay, and delivered events stay in the engine. Archival, which
+ * removes receipts, is locked out during step 2. So:
  *
  *   1 journal                   rests on nothing; its end is the position of the backup
  *   2 delivery.sqlite, packages, receipts with their bytes, partial uploads

@@ -5,7 +5,6 @@
  * that normal operation never removes are checked. The signing key serves as the instance id: every
  * instance creates its own, and every backup includes it. */
 #include <fnmatch.h>
-#include <stdio.h>
 
 #include "artifact/ledger/ledger.h"
 #include "backup/backup.h"
@@ -20,8 +19,9 @@ struct comparison {
     bool other_key;
 };
 
-/* Files that stay for the life of an instance; a receipt may move into the ledger. The path of the table's definition contains the UUID
- * of its database, which changes when the engine starts again from nothing. */
+/* Files that stay for the life of an instance; a receipt may move into the ledger.
+ * The path of the table's definition contains the UUID of its database, which changes when the
+ * engine starts again from nothing. */
 static bool is_permanent(const char *path)
 {
     return strcmp(path, STORE_FILE) == 0 || fnmatch("receipts/*.json", path, 0) == 0 ||
@@ -53,15 +53,17 @@ static int compare_database(struct comparison *c, const struct backup_entry *ent
 /* 1 if the new copy has the file or its archived record, 0 if not, or an error. */
 static int is_kept(struct comparison *c, const struct backup_entry *entry, struct err *e)
 {
-    char id[UPLOAD_ID_LEN + 1];
+    char id[UPLOAD_ID_LEN + 1] = "";
     int r = backup_exists(c->b->tree, entry->path, e);
     if (r == 1 && fnmatch("ledger/*", entry->path, 0) == 0) {
         r = backup_verify_file(c->b->tree, entry, e); /* a restored instance reuses names */
         return r == 0 ? 1 : r == ERR_CORRUPT ? 0 : r;
     }
-    if (r != 0 || sscanf(entry->path, "receipts/%32[0-9a-f]", id) != 1) {
+    if (r != 0 || fnmatch("receipts/*", entry->path, 0) != 0) {
         return r;
     }
+    const char *name = entry->path + strlen("receipts/");
+    memcpy(id, name, strnlen(name, UPLOAD_ID_LEN));
     r = ledger_open_read_only(&c->ledger, e);
     return r != 0 ? r : ledger_is_archived(&c->ledger, id, e);
 }

@@ -1,6 +1,6 @@
 /* ledger: ledger.sqlite, which holds releases and the index of archived records.
  *
- * The server writes releases and the deliverer archives them. Sharing one database puts a withdrawal
+ * The server writes releases and the deliverer archives them. One database puts a withdrawal
  * and an archival of the same file in a definite order. The first release creates it. All calls
  * block, and a struct ledger belongs to one thread. */
 #ifndef ARTIFACT_LEDGER_LEDGER_H

@@ -1,6 +1,6 @@
 /* verify: the order of the checks, and what they tell.
  *
- * Beside a server and a deliverer only archival is locked out, so what is read twice may have changed in
+ * Beside a server and a deliverer only archival is locked out, so what is read twice may change in
  * between: a violation is told only when what it rests on is still there afterwards. Files that
  * vanish while a folder is walked were removed by their owner, and are passed over.
  *

@@ -8,6 +8,7 @@ import pytest
 
 import upgrade_support as support
 from conftest import ROOT, tallyman
+from mutation_client import wait_for
 from upgrade_support import PARTIAL_CONTENT, PARTIAL_OFFSET, TUS, send
 
 RELEASED = json.loads(support.RECORDING.read_text())
@@ -95,6 +96,20 @@ def test_released_data_is_complete_and_unfinished_work_resumes(upgraded, workdir
     upgraded.cli("reindex", check=0)
     verify(upgraded)
     upgraded.cli("backup", "backup", check=0)
+
+
+@pytest.mark.integration
+def test_files_purged_by_the_release_can_be_archived(upgraded):
+    proofs = [json.loads(path.read_text()) for path in (upgraded.data / "proofs").iterdir()]
+    assert proofs
+    upgraded.start().cli("sinks", "resume", check=0)
+    for proof in proofs:
+        upgraded.cli("project", "set", proof["plan"]["project"], "--metadata-retention=1s", "--release-grace=1s", check=0)
+        for name in (member["object_id"] for member in proof["members"]):
+            upgraded.cli("release", name, check=0)
+    for name in (member["object_id"] for proof in proofs for member in proof["members"]):
+        wait_for(lambda: send(upgraded, "GET", f"/api/v1/receipts/{name}").status == 410)
+    verify(upgraded)
 
 
 def test_released_routes_commands_and_metrics_exist(upgraded):
