@@ -13,6 +13,8 @@
 #include "store/reader_secret.h"
 #include "store/sql.h"
 
+#define CODE_UNKNOWN_TABLE 60
+
 #define RETEST_NS      (UINT64_C(60) * 1000000000)
 #define STATEMENT_MS   15000
 #define IDLE_MS        3600000u
@@ -150,16 +152,24 @@ static int create_user(struct setup *s, struct err *e)
     return r;
 }
 
-/* A statement may be denied where an operator created the tables and views. */
+/* A statement may be denied where an operator created the tables and views. Replicated tables
+ * are always the operator's to create, so a view's table may be missing. */
 static int create_schema(struct setup *s, struct err *e)
 {
     struct buf script = {0};
     struct slice line;
-    int r = 0;
+    int r = run_as_writer(s, SLICE("SELECT 1 WHERE 0"), NULL)
+                ? 0
+                : writer_failed(s, "check the table", e);
+    bool replicated = s->writer != NULL && s->writer->replicated;
 
     clickhouse_put_ddl(&script, s->all->writer.database, NULL);
     for (struct slice rest = buf_slice(&script); r == 0 && statement_next_row(&rest, &line);) {
-        if (!run_as_writer(s, line, NULL) && s->result.code != CODE_ACCESS_DENIED) {
+        if (replicated && slice_starts(line, SLICE("CREATE TABLE"))) {
+            continue;
+        }
+        if (!run_as_writer(s, line, NULL) && s->result.code != CODE_ACCESS_DENIED &&
+            s->result.code != CODE_UNKNOWN_TABLE) {
             r = writer_failed(s, "create the views", e);
         }
     }

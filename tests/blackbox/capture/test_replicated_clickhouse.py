@@ -48,6 +48,15 @@ def test_the_printed_tables_pass_the_check_and_status_warns_of_less(make_server,
     assert "persons_v1 is not replicated" in warning(make_server, replica, "mixed")
 
 
+def test_readers_add_no_unreplicated_tables(make_server, replica):
+    create(replica, "us")
+    replica.sql("RENAME TABLE us.persons_v1 TO us.moved")
+    replica.sql("DROP VIEW us_q.persons")
+    client = Client(make_server("--clickhouse-url", replica.url, "--clickhouse-database", "us", "--clickhouse-readers", "file"))
+    assert "reader is missing" in client.request("POST", "query", {"sql": "SELECT 1"}).json["message"]
+    assert replica.sql("EXISTS us.persons_v1") == "0"
+
+
 def test_ddl_refuses_bad_options():
     for flags, cause in (([], "--cluster"), (["--cluster", "c", "--database", "a;b"], "--database")):
         result = tallyman("clickhouse", "ddl", *flags)
