@@ -1,3 +1,4 @@
+/* One list of objects, in the order of their dependencies, serves both forms of the DDL. */
 #include "sink/clickhouse_ddl.h"
 
 #include "base/persons_schema.h"

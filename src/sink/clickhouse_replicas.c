@@ -1,5 +1,5 @@
 /* Reads from replicated tables. A quorum insert reaches a majority, so the replica that serves a
- * read may lack confirmed rows. It first catches up, in a new session that the read then requires. */
+ * read may lack confirmed rows. It first catches up, in a session that the read requires. */
 #include <stdio.h>
 
 #include "engine/sql.h"

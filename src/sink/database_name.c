@@ -1,3 +1,4 @@
+/* Renamed databases are quoted, so a name may be a keyword or begin with a digit. */
 #include "sink/database_name.h"
 
 #include <stdio.h>

@@ -36,6 +36,7 @@ def server(request):
         capture(shop, "buy", f"{YESTERDAY}T02:00:00Z", total=-2, code=7, gift=None)
         capture(shop, "view")
         capture(shop, "old", "2020-01-01T10:00:00Z")
+        wait(lambda: shop.delivery()["pending"] == 0, "delivery")
         server.allow_queries()
         wait(lambda: query(server, "select count() n from events", check=None).stdout == '"n"\n4\n', "delivery")
         yield server

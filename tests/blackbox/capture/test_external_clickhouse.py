@@ -186,7 +186,8 @@ def test_a_starting_engine_is_not_an_error(make_server):
 
 
 def test_instances_with_their_own_databases_share_a_server(world, make_server, clickhouse):
-    other = World(make_server("--clickhouse-url", clickhouse.url, "--clickhouse-database", "order", name="b"), clickhouse)
+    server = make_server("--clickhouse-url", clickhouse.url, "--clickhouse-database", "order", name="b")
+    other = World(server, clickhouse)
     other.project("tallyman")
     other.put("tallyman", 3)
     other.drained()
@@ -199,5 +200,6 @@ def test_instances_with_their_own_databases_share_a_server(world, make_server, c
 
 @pytest.mark.parametrize("name", ["a`b", "a.b", "q", "eu_q", "system"])
 def test_an_unusable_database_name_is_refused(workdir, name):
-    result = tallyman("serve", "--data", str(workdir), "--clickhouse-url", "http://127.0.0.1:1", "--clickhouse-database", name)
+    result = tallyman("serve", "--data", str(workdir), "--clickhouse-url", "http://127.0.0.1:1",
+                      "--clickhouse-database", name)
     assert result.returncode == 2 and "clickhouse_database" in result.stderr

@@ -77,7 +77,8 @@ def projects():
             for name in ("greedy", "modest"):
                 xml = edit_user(xml, made[name], r"<quota>\w+", "<quota>small")
             quota = re.search("<quotas>(.*)</quotas>", xml, re.S)[1]
-            small = quota.replace("readers_of_eu", "small").replace(">100000<", ">20<").replace(">3600<", ">1000000000<")
+            small = quota.replace("readers_of_eu", "small").replace(">100000<", ">20<")
+            small = small.replace(">3600<", ">1000000000<")  # the interval must not end during a test
             return xml.replace(quota, quota + small)
 
         server.allow_queries(edit)
@@ -151,7 +152,8 @@ def test_the_row_policy_holds_without_the_gate(projects, mine):
         seen = mine.direct(f"SELECT DISTINCT project FROM (SELECT project FROM {source} LIMIT 9)")
         assert seen in (mine.name, "ACCESS_DENIED", "READONLY"), source
     for setting in ("final = 0", "readonly = 0", "additional_table_filters = {}", "apply_row_policy_after_final = 0"):
-        assert mine.direct(f"SELECT DISTINCT * FROM (SELECT project FROM {TABLE} SETTINGS {setting})") in (mine.name, "READONLY")
+        seen = mine.direct(f"SELECT DISTINCT * FROM (SELECT project FROM {TABLE} SETTINGS {setting})")
+        assert seen in (mine.name, "READONLY")
     assert mine.direct(f"SELECT original FROM {TABLE}") == "ACCESS_DENIED"
 
 
@@ -163,10 +165,10 @@ def test_errors_reveal_no_foreign_or_erased_values(mine):
 def test_read_only_mode_holds_without_the_gate(mine):
     user = mine.credentials()[0]
     refused = ("READONLY", "ACCESS_DENIED", "SETTING_CONSTRAINT_VIOLATION")
-    for sql in (f"INSERT INTO {TABLE} (project) VALUES ('x')", f"ALTER TABLE {TABLE} DELETE WHERE 1", f"TRUNCATE {TABLE}",
+    for sql in (f"INSERT INTO {TABLE} (project) VALUES ('x')", f"ALTER TABLE {TABLE} DELETE WHERE 1",
                 "DROP VIEW eu_q.events", "CREATE TEMPORARY TABLE t (a Int8)", f"SYSTEM START MERGES {TABLE}",
                 f"GRANT ALL ON *.* TO {user}", f"DROP ROW POLICY {user} ON {TABLE}", "SET readonly = 0",
-                "SELECT 1 SETTINGS max_execution_time = 0"):
+                "SELECT 1 SETTINGS max_execution_time = 0", f"TRUNCATE {TABLE}"):
         assert mine.direct(sql) in refused, sql
     for setting in ("readonly", "final", "max_result_rows", "max_memory_usage"):
         assert mine.direct("SELECT 1", **{setting: 0}) in refused
@@ -198,7 +200,8 @@ def test_passwords_are_neither_printed_nor_logged(mine):
     xml = mine.call("get-clickhouse-readers", "/api/v1/clickhouse/readers", 200)["text"]
     user, password = mine.credentials()
     assert ElementTree.fromstring(xml).find(f"users/{user}") is not None
-    assert password not in xml + mine.server.cli("clickhouse", "readers", "--format", "sql", check=0).stdout + mine.server.log
+    sql = mine.server.cli("clickhouse", "readers", "--format", "sql", check=0).stdout
+    assert password not in xml + sql + mine.server.log
 
 
 @pytest.mark.slow
@@ -243,10 +246,11 @@ def test_provisioning_statements_parse_and_run_in_a_safe_order(make_server, clic
 
     def parse_only(parameters, body):
         seen.append(body.decode())
-        return f"SELECT formatQuery($s${body.decode()}$s$) FORMAT Null".encode() if ACCESS.match(body.decode()) else body
+        return b"SELECT formatQuery($s$%s$s$) FORMAT Null" % body if ACCESS.match(body.decode()) else body
 
     with Relay(clickhouse) as relay:
-        server = make_server("--clickhouse-url", relay.url, "--clickhouse-user", "writer", "--clickhouse-readers", "sql")
+        server = make_server("--clickhouse-url", relay.url, "--clickhouse-user", "writer",
+                             "--clickhouse-readers", "sql")
         client = Reader(server)
         client.capture()
         client.settle()

@@ -52,7 +52,8 @@ def test_readers_add_no_unreplicated_tables(make_server, replica):
     create(replica, "us")
     replica.sql("RENAME TABLE us.persons_v1 TO us.moved")
     replica.sql("DROP VIEW us_q.persons")
-    client = Client(make_server("--clickhouse-url", replica.url, "--clickhouse-database", "us", "--clickhouse-readers", "file"))
+    client = Client(make_server("--clickhouse-url", replica.url, "--clickhouse-database", "us",
+                                "--clickhouse-readers", "file"))
     assert "reader is missing" in client.request("POST", "query", {"sql": "SELECT 1"}).json["message"]
     assert replica.sql("EXISTS us.persons_v1") == "0"
 
