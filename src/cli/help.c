@@ -64,6 +64,12 @@ static const char *const lines[] = {
     "mutation list shop --state rejected",
     "mutation retry shop 17",
     "mutation cancel shop 17",
+    "person find shop user-42",
+    "person update shop \"$PERSON\" --set '{\"plan\":\"pro\"}'",
+    "person merge shop --from \"$OTHER\" --into \"$PERSON\"",
+    "person delete shop \"$PERSON\"",
+    "person build shop",
+    "person status shop",
 
     "History:",
     "append --source crm --prefix export-1 customers.ndjson",

@@ -173,7 +173,7 @@ class Test {
       assert.ok(raw.equals(e.raw), `raw of ${e.name}: ${raw}`)
       assert.equal(valid, 1, `properties and context of ${e.name} are valid to ClickHouse`)
     }
-    for (const fn of this.later) fn(rows, events)
+    for (const fn of this.later) await fn(rows, events)
   }
 
   compare(row, e) {

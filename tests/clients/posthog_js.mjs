@@ -4,7 +4,7 @@
 // that CORS exposes; a network error is tried three times more. Bodies are gzip sent as text/plain, plain JSON behind a
 // preflight, and forms of base64.
 import assert from 'node:assert/strict'
-import { inBrowser } from './browser.mjs'
+import { inBrowser, withPage } from './browser.mjs'
 import { sleep, until } from './server.mjs'
 import { seven } from './values.mjs'
 
@@ -124,3 +124,30 @@ kept('the reply is dropped', [{ times: 1, drop: true }])
 kept('the reply is cut in its body', [{ times: 1, cut: true }])
 kept('the connection is reset before the body', [{ times: 1, resetEarly: true }])
 kept('the connection is reset after the body', [{ times: 2, reset: true }])
+
+inBrowser('posthog-js: an anonymous visit, a sign-in and a second device are one person', {
+  source,
+  init: init({ ...QUIET, request_batching: false }),
+  async run(t, laptop) {
+    const visit = (device) => `posthog.capture('visit'); posthog.identify('ann', { ${device}: true })`
+    await laptop.evaluate(visit('laptop'))
+    await t.untilAcknowledged(2)
+    const phone = await withPage(source)
+    try {
+      await phone.page.evaluate(init({ ...QUIET, request_batching: false })(t))
+      await phone.page.evaluate(`${visit('phone')}; posthog.capture('purchase')`)
+      await t.untilAcknowledged(5)
+    } finally {
+      await phone.leave()
+    }
+    t.wants('visit', '$identify', 'visit', '$identify', 'purchase')
+    t.onColumns(async () => {
+      await until('the person is delivered',
+        async () => (await t.server.api(`/api/v1/projects/${t.project}/persons/status`)).pending === 0, 90)
+      const rows = await t.server.query(`SELECT toUInt8(count()) AS events, toUInt8(uniqExact(distinct_id)) AS ids,
+        min(JSONHas(p.properties, 'laptop') AND JSONHas(p.properties, 'phone')) AS merged
+        FROM person_events LEFT JOIN persons AS p USING person_id GROUP BY person_id`, t.project)
+      assert.deepEqual(rows, [{ events: 5, ids: 3, merged: 1 }])
+    })
+  },
+})

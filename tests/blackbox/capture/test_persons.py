@@ -1,0 +1,217 @@
+"""Identity rules, the person views and operations, and what survives restores and outages."""
+import json
+import pathlib
+import tempfile
+
+import pytest
+from capture_kit import environment
+from conftest import SCRATCH, Server, free_port, tallyman, verify
+from mutation_client import edit_database, wait_for
+from person_client import Persons, event, identify
+from real_clickhouse import RealClickHouse
+
+REFUSED = "tallyman_person_changes_refused_total"
+PAST = 1_600_000_000
+
+
+@pytest.fixture(scope="module")
+def shared():
+    with tempfile.TemporaryDirectory(dir=SCRATCH) as name:
+        server = Server(pathlib.Path(name) / "data", env=environment())
+        try:
+            yield server.start()
+        finally:
+            server.stop()
+        assert verify(server.data)["ok"]
+
+
+@pytest.fixture
+def client(shared):
+    return Persons(shared)
+
+
+def test_views_follow_merges_and_erasure_within_one_project(client):
+    other = Persons(client.server)
+    other.send(identify("ann", "phone", set={"secret": 1}))
+    client.send(event("laptop"), identify("ann", "laptop", set={"plan": "pro"}),
+                event("phone", set={"plan": "none", "os": "é'\\"}), identify("ann", "phone"), event("stranger"))
+    client.settle()
+    ann = client.find("phone")["person_id"]
+    assert client.profiles() == {"ann laptop phone": {"plan": "pro", "os": "é'\\"}}
+    assert sorted(row["person_id"] for row in client.view("person_events")) == sorted(
+        [ann] * 4 + [client.person_id("stranger")])
+    other.call("delete-person", f"persons/{ann}", 404)
+    erased = client.server.cli("event", "erase", client.name, "--person-id", ann, "--yes", "--json", check=0)
+    assert json.loads(erased.stdout)["deleted"] == 4
+    client.settle()
+    assert client.profiles() == {}
+    assert [row["distinct_id"] for row in client.view("person_events")] == ["stranger"]
+    assert other.profiles() == {"ann phone": {"secret": 1}}
+    other.erase("ann")
+    other.find("ann", 404)
+
+
+def test_property_rules(client):
+    first = event("u", set={"a": 1, "é": 1, "null": None, "big": 2**63 + 1}, set_once={"a": 0, "once": 1})
+    client.send(first, {**event("u", set_once={"once": 2, "null": 2}), "$set": {"a": 2}}, first,
+                event("u", "$exception", set={"x": 1}), event("u", set={"x": 1}, process_person_profile=False),
+                event("plain", set=[1], set_once={}, unset="a"))
+    body = f'{{"api_key":"{client.token}","event":"e","distinct_id":"u","properties":{{"\\u0024unset":{{"é":0}}}}}}'
+    assert client.request("POST", "/capture", body.encode()).status == 200
+    person = client.find("u")
+    assert person["properties"] == {"a": 2, "null": 2, "once": 1, "big": 2**63 + 1} and not person["is_identified"]
+    client.send(event("u", set={"a": 2}))
+    assert client.find("u") == person
+    client.find("plain", 404)
+
+
+def test_segment_calls(client):
+    key = client.request("POST", "keys", {"kind": "segment", "name": "web"}).json["token"]
+    batch = [{"type": "identify", "anonymousId": "a", "traits": {"seen": True}},
+             {"type": "identify", "userId": 7, "traits": {"name": "Ann"}},
+             {"type": "identify", "userId": 7, "anonymousId": "a"}, {"type": "alias", "userId": 7, "previousId": 8},
+             {"type": "track", "event": "e", "userId": 7, "anonymousId": "b", "properties": {"$set": {"x": 1}}}]
+    assert client.request("POST", "/v1/batch", {"writeKey": key, "batch": batch}).status == 200
+    person = client.find("a")
+    assert (person["distinct_ids"], person["properties"]) == (["7", "a", "8"], {"name": "Ann", "seen": True})
+
+
+def test_refused_changes_are_counted(client):
+    client.send(identify("ann", "a"), *(identify("crowd", f"c{i}") for i in range(1000)))
+    before, ann = client.server.metric(REFUSED), client.find("ann")
+    refused = [*(identify("ann", bad) for bad in ("Anonymous", "'null'", " ", 0, "x" * 1025, "c1")),
+               identify("undefined", "a"), event("ann", "$merge_dangerously", alias="crowd"),
+               event("ann", set={"large": "x" * 65536})]
+    client.send(*refused)
+    assert (client.server.metric(REFUSED) - before, client.find("ann")) == (len(refused), ann)
+    client.call("merge-persons", "persons/merge", 409, {"from": client.person_id("crowd"), "into": ann["person_id"]})
+
+
+def test_operations(client):
+    client.send(identify("ann", "a", set={"x": 1, "y": 1}), identify("bob", "b", set={"x": 2, "z": 2}))
+    ann, bob = client.find("ann"), client.find("bob")["person_id"]
+    path = "persons/" + ann["person_id"]
+    client.cli("update", ann["person_id"], "--set", '{"n":9007199254740993}', "--unset", "y")
+    conflict = client.call("delete-person", f"{path}?expected_version={ann['version']}", 409)
+    assert conflict["current_version"] == client.find("ann")["version"]
+    client.call("update-person", path, 400, {})
+    client.call("merge-persons", "persons/merge", 400, {"from": bob, "into": bob})
+    client.call("erase-events", "erasures", 400, {"person_id": bob, "distinct_id": "bob"})
+    client.call("erase-events", "erasures", 400, {"person_id": bob, "cursor": "2/queued"})
+    client.cli("merge", "--from", bob, "--into", ann["person_id"], "--yes")
+    assert client.find("b")["properties"] == {"n": 9007199254740993, "x": 1, "z": 2}
+    assert "merged" in client.cli("delete", bob, "--yes", check=1).stderr
+    assert "9007199254740993" in client.cli("find", "bob").stdout
+
+
+def test_old_events_do_not_undo_newer_changes(client):
+    client.send(event("u", set={"live": 1}, unset=["gone"]), event("v", set={"both": "live"}), identify("d", "d2"))
+    client.remove("d")
+    old = [event("u", at=PAST + 2, set={"live": 0, "gone": 0, "old": 2, "both": "old"}),
+           event("u", at=PAST + 1, set={"old": 1}, unset=["live"]), identify("u", "v", at=PAST + 3),
+           event("d", at=PAST, set={"x": 1}), identify("d3", "d2", at=PAST)]
+    client.send(*old, old=True)
+    assert client.find("v")["properties"] == {"live": 1, "old": 2, "both": "live"}
+    for user in ("d", "d2", "d3"):
+        client.find(user, 404)
+    client.send(event("d", set={"back": 1}))
+    client.send(event("d", at=PAST, set={"x": 1}), old=True)
+    assert client.find("d")["properties"] == {"back": 1}
+
+
+@pytest.mark.integration
+def test_build_resumes_after_a_crash(make_server, clickhouse):
+    client = Persons(make_server("--clickhouse-url", clickhouse.url), clickhouse.sql)
+    client.send(event("a", at=PAST, set_once={"first": 1}), event("a"), identify("ann", "a", set={"plan": "free"}),
+                event("ann", set_once={"first": 2}), identify("bob", "b"))
+    client.settle()
+    client.server.stop()
+    edit_database(client.server, "DELETE FROM persons; DELETE FROM person_ids")
+    clickhouse.sql("DROP TABLE tallyman.persons_v1, tallyman.person_ids_v1 SYNC")
+    client.server.start()
+    assert client.call("build-persons", "persons/build", 202, {"page_size": 2}) == {"events": 1, "done": False}
+    client.server.kill()
+    client.server.start()
+    client.send(event("ann", set={"plan": "pro"}), event("bob", set={"x": 1}))
+    client.remove("bob")
+    for events in (5, 6):
+        client.settle()
+        assert json.loads(client.cli("build", "--page-size", "2", "--json").stdout) == {"events": events}
+    client.settle()
+    assert client.profiles() == {"a ann": {"first": 1, "plan": "pro"}}
+    wait_for(lambda: client.request("DELETE", f"/api/v1/projects/{client.name}").status == 204)
+    assert clickhouse.sql("SELECT count() FROM merge('tallyman', '^person')") == "0"
+    assert verify(client.server.data)["ok"]
+
+
+def restore(client, workdir, make_server, *flags):
+    client.server.stop()
+    assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "new"), "--verify").returncode == 0
+    client.server = make_server(*flags, name="new")
+
+
+@pytest.mark.integration
+def test_restore_keeps_the_deletions_of_a_surviving_clickhouse(make_server, clickhouse, workdir):
+    client = Persons(make_server("--clickhouse-url", clickhouse.url), clickhouse.sql)
+    client.send(*(event(user, set={"v": 1}) for user in ("changed", "merged", "deleted", "returned")))
+    client.settle()
+    client.server.cli("backup", str(workdir / "backup"), check=0)
+    client.send(identify("changed", "merged", set={"v": 2}), event("unknown", set={"v": 1}))
+    for user in ("deleted", "returned", "unknown"):
+        client.remove(user)
+    client.send(event("returned", set={"w": 1}))
+    client.settle()
+    restore(client, workdir, make_server, "--clickhouse-url", clickhouse.url)
+    client.send(event("deleted", set={"w": 1}))
+    client.server.cli("sinks", "resume", check=0)
+    client.settle()
+    assert client.profiles() == {"changed": {"v": 1}, "merged": {"v": 1}}
+    client.cli("build")
+    client.settle()
+    assert client.profiles() == {"changed merged": {"v": 2}}
+
+
+@pytest.mark.slow
+def test_persons_survive_a_live_backup_and_a_change_of_server(make_server, clickhouse, workdir):
+    client = Persons(make_server())
+    client.send(*(identify(f"u{i}", f"a{i}") for i in range(2100)))
+    client.settle()
+    client.server.cli("backup", str(workdir / "backup"), check=0)
+    restore(client, workdir, make_server)
+    wait_for(lambda: client.request("POST", "query", {"sql": "SELECT 1"}).status == 200)
+    assert len(client.view("persons")) == 2100
+    client.server.stop()
+    client.server, client.sql = make_server("--clickhouse-url", clickhouse.url), clickhouse.sql
+    client.send(event("last", set={"v": 1}))
+    client.settle()
+    assert (len(client.view("persons")), len(client.view("person_distinct_ids"))) == (2101, 4201)
+
+
+@pytest.mark.integration
+def test_events_are_delivered_when_the_person_tables_are_denied(make_server, workdir):
+    clickhouse = RealClickHouse(workdir / "clickhouse", free_port(), {"limited": ""})
+    users = clickhouse.path / "users.xml"
+    grants = ("CREATE DATABASE ON tallyman.*", "ALL ON tallyman.events_v2", "SELECT ON system.processes",
+              "TABLE ENGINE ON ReplacingMergeTree")
+    profile = "<profile>limited</profile>"
+    users.write_text(users.read_text().replace(
+        profile, f"{profile}<grants>{''.join(f'<query>GRANT {grant}</query>' for grant in grants)}</grants>"))
+    with clickhouse:
+        client = Persons(make_server("--clickhouse-url", clickhouse.url, "--clickhouse-user", "limited"))
+        client.send(identify("ann", "a"))
+        wait_for(lambda: "code 497" in client.status().get("error", ""))
+        client.send(event("ann", set={"v": 1}))
+        wait_for(lambda: client.delivery()["pending"] == 0)
+        assert (len(clickhouse.logical()), client.find("a")["properties"]) == (2, {"v": 1})
+        wait_for(lambda: client.request("DELETE", f"/api/v1/projects/{client.name}").status == 204)
+
+
+@pytest.mark.no_engine
+def test_verify_reports_damaged_persons(server):
+    Persons(server).send(identify("ann", "a"), identify("bob", "b"))
+    server.stop()
+    edit_database(server, "UPDATE person_ids SET person = 9 WHERE distinct_id = 'a';"
+                          "UPDATE persons SET profile = '{' WHERE id = 2")
+    report = json.dumps(verify(server.data))
+    for message in ("its list of ids is broken", "its person is missing", "its profile is damaged"):
+        assert message in report
