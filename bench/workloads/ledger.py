@@ -33,7 +33,8 @@ def wait_for(condition: Callable[[], object], pause: float = 0.2) -> None:
 
 
 def status_of(server: Server, path: str) -> int:
-    with contextlib.suppress(OSError), contextlib.closing(http.client.HTTPConnection("127.0.0.1", server.port)) as client:
+    client = http.client.HTTPConnection("127.0.0.1", server.port)
+    with contextlib.suppress(OSError), contextlib.closing(client):
         client.request("GET", path)
         return client.getresponse().status
     return 0
@@ -118,7 +119,7 @@ def compare(build: pathlib.Path, directory: pathlib.Path) -> None:
     for server in [empty, full] * ROUNDS:
         with started(server) as milliseconds:
             times[server].append(milliseconds)
-    empty_ms, full_ms = map(statistics.median, times.values())
+    empty_ms, full_ms = statistics.median(times[empty]), statistics.median(times[full])
     print(f"ledger start_unarchived_ms={unarchived_ms:.0f} start_archived_ms={full_ms:.1f} "
           f"start_empty_ms={empty_ms:.1f} ratio={full_ms / empty_ms:.2f}")
 

@@ -26,7 +26,8 @@ PENDING = "pending.jsonl.zst"
 def world():
     with tempfile.TemporaryDirectory(dir=SCRATCH) as path:
         assert tallyman("pipeline", "keygen", f"{path}/key").returncode == 0
-        with running(pathlib.Path(path), "--pipeline-key-file", f"{path}/key", "--pipeline-allow", "127.0.0.1:*") as made:
+        flags = ("--pipeline-key-file", f"{path}/key", "--pipeline-allow", "127.0.0.1:*")
+        with running(pathlib.Path(path), *flags) as made:
             yield made
 
 
@@ -79,8 +80,14 @@ class Files(Client):
         assert gone["record"]["receipt"] == json.loads(file.receipt)
         return gone
 
+    def content_of(self, record):
+        at = record["delivery"]
+        payload = (self.place / at["identifier"] / at["files"][0]["name"]).read_bytes()
+        return payload[at["offset"]:][:record["receipt"]["size_bytes"]]
+
     def query(self, file, key):
-        return self.call("query-artifacts", "/api/v1/artifacts/query", 200, {"object_ids": [file.id]}, key)["artifacts"][0]
+        body = {"object_ids": [file.id]}
+        return self.call("query-artifacts", "/api/v1/artifacts/query", 200, body, key)["artifacts"][0]
 
 
 def test_a_release_needs_a_verified_file_of_the_keys_project(world):
@@ -114,7 +121,7 @@ def test_an_archived_record_is_at_the_destination_and_in_the_410(world):
     header, record = read_part(content)
     assert (header["sequence"], header["previous"], record["filename"]) == (1, None, file.name)
     assert record.pop("storage") == {"directory": str(files.place)} and record == gone["record"]
-    assert (files.place / record["delivery"]["identifier"] / record["delivery"]["files"][0]["name"]).read_bytes() == file.content
+    assert files.content_of(record) == file.content
     assert files.request("GET", f"/api/v1/receipts/{file.id}").json == gone
     assert world.server.request("HEAD", file.path, headers=TUS).status == 410
     assert files.query(file, files.key("deliveries:read"))["archive"] == where
@@ -148,8 +155,7 @@ def test_records_wait_for_every_condition(world):
     assert all(merged.show(file)["release"] for file in kept)
     merged.release(members[1])
     for file in members:
-        at = merged.archived(file)["record"]["delivery"]
-        assert (merged.place / at["identifier"] / at["files"][0]["name"]).read_bytes()[at["offset"]:][:file.size] == file.content
+        assert merged.content_of(merged.archived(file)["record"]) == file.content
 
 
 @pytest.mark.integration
