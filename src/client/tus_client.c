@@ -401,11 +401,12 @@ static enum step judge_created(struct tus_upload *u, const char *url, const stru
         return named ? ACCEPTED : FAILED;
     }
     describe(u, "POST", a);
-    if (a->status == 401 && u->client->authorization.len == 0) {
+    bool needs_key = slice_starts(buf_slice(&a->body), SLICE("ERR_UNAUTHORIZED:"));
+    if (needs_key && u->client->authorization.len == 0) {
         const struct err refusal = u->err;
         (void)err_set(&u->err, ERR_REFUSED, "%.270s; set TALLYMAN_TOKEN or use --token-file",
                       refusal.text);
-    } else if (a->status == 401 && !u->client->uploads_need_key) {
+    } else if (needs_key && !u->client->uploads_need_key) {
         /* TALLYMAN_TOKEN may be meant for another server, so an open one never gets it. */
         u->client->uploads_need_key = true;
         return AT_ONCE;
