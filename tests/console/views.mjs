@@ -205,6 +205,20 @@ test('a parked file is retried, and has a receipt', async () => {
   assert.deepEqual(JSON.parse(await downloaded('Download receipt')), receipt);
 });
 
+test('an archived file is counted, and found with its receipt', async () => {
+  await server.cli('project', 'set', 'media', '--retention', '1s', '--metadata-retention', '1s', '--release-grace', '1s');
+  fs.writeFileSync(`${work}/old`, 'old');
+  const receipt = JSON.parse(await server.cli('put', `${work}/old`, '--project', 'media'));
+  await server.cli('artifact', receipt.object_id, '--wait', '60');
+  await server.cli('release', receipt.object_id);
+  await page.reload();
+  await page.getByRole('row', { name: 'media 0 1 1' }).waitFor({ timeout: 60000 });
+  await page.getByLabel('Object ID').fill(receipt.object_id);
+  await click('Find');
+  await see('-0001.jsonl.zst', dialog);
+  assert.deepEqual(JSON.parse(await downloaded('Download receipt')), receipt);
+});
+
 test('a pipeline shows its dead letters, which can be retried', async () => {
   const url = `http://127.0.0.1:${receiver.address().port}`;
   fs.writeFileSync(`${work}/url`, url, { mode: 0o600 });

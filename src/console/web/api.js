@@ -7,6 +7,7 @@
  * @property {Record<string, string | number | boolean | undefined | null>} [query] Empty values are left out.
  * @property {Json | string} [body] A string is sent as it is.
  * @property {AbortSignal} [signal]
+ * @property {number} [allow] An error status that is returned instead of thrown.
  */
 
 export const TOKEN_KEY = 'tallyman.csrf';
@@ -22,7 +23,7 @@ export const can = (...scopes) => scopes.some((scope) => caller.scopes.includes(
 export const projectPath = (project) => `/api/v1/projects/${encodeURIComponent(project)}`;
 
 /** @param {string} path @param {Options} options */
-export async function request(path, { method = 'GET', query = {}, body, signal } = {}) {
+export async function request(path, { method = 'GET', query = {}, body, signal, allow } = {}) {
   const url = new URL(path, location.origin);
   for (const [name, value] of Object.entries(query)) {
     if (value != null && value !== '') url.searchParams.set(name, String(value));
@@ -33,7 +34,7 @@ export async function request(path, { method = 'GET', query = {}, body, signal }
   const response = await fetch(url, { method, headers, signal, body: text }).catch(() => {
     throw new Error('The server did not respond. Check that it is running.');
   });
-  if (response.ok) return response;
+  if (response.ok || response.status === allow) return response;
   const signingIn = path === SESSION && method === 'POST';
   if (response.status === 401 && !signingIn && token && token === localStorage.getItem(TOKEN_KEY)) {
     localStorage.removeItem(TOKEN_KEY);

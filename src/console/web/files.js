@@ -1,5 +1,5 @@
 // Files: uploads and deliveries in progress, the state of each file, and receipts.
-import { api, can, listProjects } from './api.js';
+import { api, caller, can, listProjects, projectPath } from './api.js';
 import {
   badge, button, card, code, download, empty, facts, field, form, jsonBlock, pageHeader, select, stats, table, time, toast,
 } from './components.js';
@@ -28,18 +28,23 @@ const stateBadge = (state) => badge(...(STATES[state] ?? [state]));
 
 /** @param {string} id */
 async function showFile(id) {
-  const { object_id: objectId, project, filename, accepted, upload, delivery, local } =
-    await api(`/api/v1/artifacts/${encodeURIComponent(id)}`);
-  const receipt = accepted && await api(`/api/v1/receipts/${objectId}`);
+  const found = await api(`/api/v1/artifacts/${encodeURIComponent(id)}`, { allow: 410 });
+  const { record, archive } = found;
+  if (found.error && !record) throw new Error(found.message);
+  const { object_id: objectId, project, filename, accepted, upload, delivery, local, release = record } = record ?? found;
+  const receipt = accepted ? await api(`/api/v1/receipts/${objectId}`) : record?.receipt;
   const save = () => download(`${objectId}.receipt.json`, new Blob([JSON.stringify(receipt)]));
   showDetails(filename || 'File', [
     facts({
       Project: project,
       Uploaded: upload && `${bytes(upload.offset)} of ${bytes(upload.length)}`,
-      State: delivery && stateBadge(delivery.state),
+      State: delivery && stateBadge(record ? 'verified' : delivery.state),
       Destination: delivery?.sink && code(`${delivery.sink}: ${delivery.identifier}`),
       Error: delivery?.error,
-      'Local copy': local && (local.present ? 'Kept' : 'Removed'),
+      'Local copy': local?.present ? 'Kept' : 'Removed',
+      Released: release && time(release.released_at),
+      Archived: archive && time(archive.archived_at),
+      'Ledger part': archive && code(`${archive.sink}: ${archive.identifier}/${archive.remote_name}`),
     }),
     receipt && h('h3', {}, 'Receipt'), receipt && jsonBlock(receipt),
   ], receipt && button('Download receipt', save));
@@ -87,6 +92,19 @@ const summary = (signal) => live(signal, async (current) => {
   ];
 });
 
+/** @param {AbortSignal} signal @param {Json[]} projects Those that archive records. */
+const ledgers = (signal, projects) => live(signal, async (current) => {
+  /** @type {Json[]} */
+  const rows = [];
+  for (const { id } of projects) rows.push({ id, ...await api(`${projectPath(id)}/ledger`, { signal: current }) });
+  return card({ title: 'Ledger' }, table([
+    ['Project', (row) => [row.id, row.error && h('p', { class: 'detail' }, row.error)], 'wide'],
+    ['Released', (row) => number(row.released), 'number'],
+    ['Archived records', (row) => number(row.records), 'number'],
+    ['Parts', (row) => number(row.parts), 'number'],
+  ], rows));
+});
+
 /** @param {Json} row */
 function nameCell(row) {
   const error = row.error ?? row.package.build_error ?? row.purge_error;
@@ -128,6 +146,8 @@ const deliveries = (signal, filter) => pagedTable(signal, {
 /** @type {import('./main.js').View} */
 export async function filesView(signal, [state = '']) {
   const projects = (await listProjects(signal)).filter(({ artifacts }) => artifacts);
+  const archiving = projects.filter(({ id, artifacts }) =>
+    artifacts.metadata_retention && (caller.project ?? id) === id);
   const filter = { state, project: '' };
   const list = deliveries(signal, filter);
   /** @param {'state' | 'project'} name @param {[string, string][]} options */
@@ -145,5 +165,6 @@ export async function filesView(signal, [state = '']) {
       field('Project', chooser('project', projects.map((project) => [project.id, project.id]))),
       field('State', chooser('state', Object.entries(STATES).map(([key, [label]]) => [key, label]))),
     ] }, list),
+    archiving.length > 0 && ledgers(signal, archiving),
   ];
 }
