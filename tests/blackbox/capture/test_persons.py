@@ -1,11 +1,9 @@
 """Identity rules, the person views and operations, and what survives restores and outages."""
 import json
-import pathlib
-import tempfile
 
 import pytest
-from capture_kit import environment
-from conftest import SCRATCH, Server, free_port, tallyman, verify
+from both_engines import engines, serving
+from conftest import free_port, tallyman, verify
 from mutation_client import edit_database, wait_for
 from person_client import Persons, event, identify
 from real_clickhouse import RealClickHouse
@@ -14,24 +12,24 @@ REFUSED = "tallyman_person_changes_refused_total"
 PAST = 1_600_000_000
 
 
-@pytest.fixture(scope="module")
-def shared():
-    with tempfile.TemporaryDirectory(dir=SCRATCH) as name:
-        server = Server(pathlib.Path(name) / "data", env=environment())
-        try:
-            yield server.start()
-        finally:
-            server.stop()
+@pytest.fixture(scope="module", params=engines(pytest.mark.slow))
+def shared(request):
+    with serving(request.param) as server:
+        yield server
+        server.stop()
         assert verify(server.data)["ok"]
 
 
 @pytest.fixture
 def client(shared):
-    return Persons(shared)
+    made = Persons(shared)
+    shared.allow_queries()
+    return made
 
 
 def test_views_follow_merges_and_erasure_within_one_project(client):
     other = Persons(client.server)
+    client.server.allow_queries()
     other.send(identify("ann", "phone", set={"secret": 1}))
     client.send(event("laptop"), identify("ann", "laptop", set={"plan": "pro"}),
                 event("phone", set={"plan": "none", "os": "é'\\"}), identify("ann", "phone"), event("stranger"))
