@@ -7,6 +7,8 @@ scripts/bench lists the settings, and bench/README.md describes the method.
 
 import contextlib
 import functools
+import itertools
+import math
 import os
 import pathlib
 import shutil
@@ -26,6 +28,7 @@ KEEP = os.environ.get("KEEP", "0") != "0"
 STEPS = os.environ.get("STEPS", "measure").split()
 
 TABLE = "tallyman.events_v2"
+BY_TIME = "tallyman.events_by_time"
 PLAIN = "bench.plain"
 END = "toDateTime64('2025-12-01', 3, 'UTC')"
 MONTH_MS = 30 * 86_400_000
@@ -51,29 +54,42 @@ class Target(NamedTuple):
     clock: int
 
 
-def generate(server: Server, months: int) -> None:
-    """Inserts events in order of arrival, and continues where an earlier run stopped."""
-    total = EVENTS * months
+def insert(server: Server, table: str, numbers: range, padding: int) -> None:
+    """Events 0 to EVENTS - 1 fill the latest month, and each further EVENTS the month before."""
+    end = (2 * (numbers.start // EVENTS) + 1) * EVENTS
+    server.sql(f"""
+        INSERT INTO {table} (project, uuid, event_id, received_at, timestamp, event, distinct_id, properties)
+        SELECT 'bench', reinterpretAsUUID(sipHash128(number)), number + 1,
+            {END} - toIntervalMillisecond(intDiv(({end} - number) * {MONTH_MS}, {EVENTS})) AS received,
+            received - toIntervalMillisecond(cityHash64(number, 1) % 5000),
+            concat('event_', toString(cityHash64(number, 2) % 20)),
+            concat('user_', toString(cityHash64(number, 3) % {EVENTS // 100})),
+            concat('{{"url":"https://example.com/page/', toString(cityHash64(number, 4) % 1000),
+                   '","text":"', repeat('sample text ', {padding}), '"}}')
+        FROM numbers({numbers.start}, {len(numbers)})""")
+
+
+def generate_earlier(server: Server, months: int) -> None:
+    """Adds one part a day to the query table, which is all that `events` reads."""
+    done = int(server.sql(f"SELECT max(event_id) FROM {BY_TIME}"))
+    for first, last in itertools.pairwise(math.ceil(day * EVENTS / 30) for day in range(30 * months + 1)):
+        if first >= done:
+            insert(server, BY_TIME, range(first, last), padding=0)
+
+
+def generate(server: Server) -> None:
+    """Inserts the latest month in order of arrival, and continues where an earlier run stopped."""
     done = int(server.sql(f"SELECT max(event_id) FROM {TABLE}"))
     if not server.api("projects")["projects"]:
         server.api("projects", {"id": "bench"})
-    for first in range(done, total, 250_000):
-        server.sql(f"""
-            INSERT INTO {TABLE} (project, uuid, event_id, received_at, timestamp, event, distinct_id, properties)
-            SELECT 'bench', reinterpretAsUUID(sipHash128(number)), number + 1,
-                {END} - toIntervalMillisecond(intDiv(({total} - number) * {MONTH_MS}, {EVENTS})) AS received,
-                received - toIntervalMillisecond(cityHash64(number, 1) % 5000),
-                concat('event_', toString(cityHash64(number, 2) % 20)),
-                concat('user_', toString(cityHash64(number, 3) % {EVENTS // 100})),
-                concat('{{"url":"https://example.com/page/', toString(cityHash64(number, 4) % 1000),
-                       '","text":"', repeat('sample text ', 38), '"}}')
-            FROM numbers({first}, {min(250_000, total - first)})""")
+    for first in range(done, EVENTS, 250_000):
+        insert(server, TABLE, range(first, min(first + 250_000, EVENTS)), padding=38)
     if server.sql(f"SELECT max(revision) FROM {TABLE}") == "0":
         # Past days are merged within an hour in normal use. The corrections stay unmerged.
-        server.sql("OPTIMIZE TABLE tallyman.events_by_time FINAL SETTINGS optimize_skip_merged_partitions = 1")
+        server.sql(f"OPTIMIZE TABLE {BY_TIME} FINAL SETTINGS optimize_skip_merged_partitions = 1")
         server.sql(f"INSERT INTO {TABLE} SELECT * REPLACE (1 AS revision, 'corrected' AS event) FROM {TABLE} "
                    f"WHERE project = 'bench' AND uuid IN (SELECT reinterpretAsUUID(sipHash128(toUInt64("
-                   f"{total - 1} - number * {EVENTS // CORRECTIONS}))) FROM numbers({CORRECTIONS}))")
+                   f"{EVENTS - 1} - number * {EVENTS // CORRECTIONS}))) FROM numbers({CORRECTIONS}))")
 
 
 def generate_plain(server: Server) -> None:
@@ -83,7 +99,7 @@ def generate_plain(server: Server) -> None:
                    "event LowCardinality(String), distinct_id String, properties String CODEC(ZSTD(1))) "
                    "ENGINE = MergeTree ORDER BY (toDate(timestamp), event)")
         server.sql(f"INSERT INTO {PLAIN} SELECT uuid, timestamp, event, distinct_id, properties "
-                   "FROM tallyman.events_by_time FINAL SETTINGS max_threads = 1, max_block_size = 8192, "
+                   f"FROM {BY_TIME} FINAL SETTINGS max_threads = 1, max_block_size = 8192, "
                    "min_insert_block_size_bytes = 150000000")
 
 
@@ -136,10 +152,12 @@ def prepare(stack: contextlib.ExitStack, build: pathlib.Path, months: int) -> Se
         server.api("query-table/rebuild", {})
         server.wait_for_query_table()
 
-    steps: dict[str, Callable[[], object]] = {"generate": lambda: generate(server, months)}
+    steps: dict[str, Callable[[], object]] = {"generate": lambda: generate(server)}
     if MONTHS == 1:
         steps["plain table"] = lambda: generate_plain(server)
-    if "rebuild" in STEPS:
+    else:
+        steps["earlier months"] = lambda: generate_earlier(server, months)
+    if "rebuild" in STEPS and MONTHS == 1:
         steps |= {"rebuild": rebuild, "verify": lambda: server.api("query-table/verify", {})}
     steps["merges"] = lambda: wait_until_idle(server)
     for name, step in steps.items():
