@@ -104,7 +104,8 @@ def test_files_purged_by_the_release_can_be_archived(upgraded):
     assert proofs
     upgraded.start().cli("sinks", "resume", check=0)
     for proof in proofs:
-        upgraded.cli("project", "set", proof["plan"]["project"], "--metadata-retention=1s", "--release-grace=1s", check=0)
+        project = proof["plan"]["project"]
+        upgraded.cli("project", "set", project, "--metadata-retention=1s", "--release-grace=1s", check=0)
         for name in (member["object_id"] for member in proof["members"]):
             upgraded.cli("release", name, check=0)
     for name in (member["object_id"] for proof in proofs for member in proof["members"]):
