@@ -30,6 +30,7 @@
 #include "base/buf.h"
 #include "base/ensure.h"
 #include "engine/code.h"
+#include "engine/engine_protocol.h"
 #include "engine/gate.h"
 #include "engine/rewrite.h"
 #include "engine/sql.h"
@@ -235,13 +236,35 @@ static bool join(const struct query *q, struct buf *sql, struct query_error *e)
     return false;
 }
 
+/* The result limits also apply to the syntax tree. If it exceeds them, it is read again on a
+ * connection with the default limits. */
+static bool admit(struct library_conn *c, const struct query *q, struct slice sql,
+                  const struct library_params *params, struct query_error *e)
+{
+    struct library_conn second = {0};
+    struct query defaults = *q;
+    bool ok = run_gate(c, sql, params, e);
+
+    if (ok || e->code != CODE_TOO_MANY_ROWS_OR_BYTES) {
+        return ok;
+    }
+    *e = (struct query_error){0};
+    defaults.rows_max = ENGINE_ROWS_MAX_DEFAULT;
+    defaults.bytes_max = ENGINE_BYTES_MAX_DEFAULT;
+    if (run_open_project(&second, &defaults, e)) {
+        ok = run_gate(&second, sql, params, e);
+        library_close(&second);
+    }
+    return ok;
+}
+
 static void run_gated(const struct query *q, struct slice sql, struct run_result *out)
 {
     struct library_params params = {q->param, q->param_count};
     struct library_conn c = {0};
 
     if (run_open_project(&c, q, &out->error)) {
-        if (run_gate(&c, sql, &params, &out->error)) {
+        if (admit(&c, q, sql, &params, &out->error)) {
             library_run(&c, sql, q->format, &params, &out->answer);
             if (!failed(&out->answer, &out->error) && out->answer.data.len > q->bytes_max) {
                 query_fail(&out->error, CODE_TOO_MANY_ROWS_OR_BYTES,

@@ -409,6 +409,14 @@ def test_query_limits(engine, asked, sql):
     assert engine.call("POST", asked.api + "/query", {"sql": "select count() as n from events"}).json["data"] == [{"n": 3}]
 
 
+def test_the_row_limit_does_not_limit_the_statement(engine, asked):
+    """The syntax tree has more nodes than the result may have rows, and is still checked."""
+    sql = f"select length([{','.join(f'{n}+1' for n in range(1500))}]) as n"
+    assert engine.call("POST", asked.api + "/query", {"sql": sql}).json["data"] == [{"n": 1500}]
+    refused = engine.call("POST", asked.api + "/query", {"sql": sql + ", hostName()"})
+    assert refused.status == 400 and "hostname" in refused.body.decode().lower()
+
+
 def test_query_sees_one_project(engine, asked):
     """Proves: no statement of one project shows a row, a count or the name of another's events; the isolation suite tries far more."""
     other = engine.project(fresh())
