@@ -215,7 +215,7 @@ int journal_lookup(struct journal *j, const struct journal_batch *b, const uint8
 /* append.c: whether a key can be told from a new one, and one more be remembered; else
  * ERR_NOT_READY. */
 int journal_keys_ready(struct journal *j, struct err *e) MUST_CHECK;
-/* append.c: makes sure that a batch fits behind what is staged, and that `staged` can take its key. */
+/* append.c: makes room for a batch behind what is staged, and for its key in `staged`. */
 int journal_make_room(struct journal *j, uint64_t bytes, uint32_t events, struct err *e) MUST_CHECK;
 int journal_reserve_key(struct journal *j) MUST_CHECK;
 /* Lets go of what lookups hold. */

@@ -1,9 +1,10 @@
 /* Remembers which table an external ClickHouse URL led to, so that a load balancer or a replaced
  * server cannot spread events over several tables unnoticed.
  *
- * DATA/clickhouse-identity has two lines: the URL, with the database unless it is the default, and the identity of the table. A record for
- * another URL or database does not count, because changing the setting is deliberate. Backups omit the file: a
- * restored instance starts paused, and accepts the table it finds when it is resumed.
+ * DATA/clickhouse-identity has two lines: the URL, with the database unless it is the default, and
+ * the identity of the table. A record for another URL or database does not count, because changing
+ * the setting is deliberate. Backups omit the file: a restored instance starts paused, and accepts
+ * the table it finds when it is resumed.
  *
  * The file is synced under a temporary name and renamed, so it is never partial. */
 #include <errno.h>

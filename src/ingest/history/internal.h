@@ -99,7 +99,7 @@ void history_queue_read(struct history *h, const struct read *r);
 /* Like history_stage, but returns false, having done nothing, if the group is full. */
 bool history_try_stage(struct history *h, struct http_request *req,
                        const struct journal_batch *batch, struct slice retired);
-/* Responds to the group's requests, with `code` unless it is 0, and starts the reads behind them. */
+/* Responds to the group's requests, with `code` unless it is 0, and starts the waiting reads. */
 void history_release(struct history *h, int code);
 void history_commit(struct history *h);
 
