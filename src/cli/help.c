@@ -18,8 +18,10 @@ static const char *const lines[] = {
     "sinks pause --reason 'ClickHouse maintenance'",
     "sinks resume",
     "sinks adopt",
+    "sinks wait",
     "clickhouse readers >tallyman.xml",
     "clickhouse ddl --cluster main",
+    "clickhouse copy --clickhouse-url https://clickhouse.example:8443 --final",
     "version --json",
 
     "Projects and access:",
@@ -153,6 +155,8 @@ static void print_summaries(const char *example)
 #define X(name, summary) print_summary(#name, summary, example);
     VERBS(X)
 #undef X
+    print_summary("clickhouse copy", "Copy the embedded engine's events and compare them", example);
+    print_summary("clickhouse ddl", "Print the tables for a replicated cluster", example);
     for (size_t i = 0; operation_at(i) != NULL; i++) {
         print_summary(operation_at(i)->command, operation_at(i)->summary, example);
     }

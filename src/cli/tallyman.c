@@ -28,7 +28,9 @@ static int run_command(int (*run)(int, char **), int argc, char **argv)
     if (code != EXIT_DONE || !args_ask_for_help(argc, argv)) {
         return code;
     }
-    help_print_examples(argv[0], command_exists(argv[0], argv[1]) ? argv[1] : NULL);
+    bool subcommand = command_exists(argv[0], argv[1]) ||
+                      (run == verb_clickhouse && argv[1][0] != '-'); /* copy and ddl are local */
+    help_print_examples(argv[0], subcommand ? argv[1] : NULL);
     return output_close(argv[0], code);
 }
 

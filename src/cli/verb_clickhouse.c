@@ -42,6 +42,9 @@ int verb_clickhouse(int argc, char **argv)
     struct buf ddl = {0};
     int code;
 
+    if (argc >= 2 && strcmp(argv[1], "copy") == 0) {
+        return verb_clickhouse_copy(argc - 1, argv + 1);
+    }
     if (argc < 2 || strcmp(argv[1], "ddl") != 0) {
         return command_main(argc, argv);
     }

@@ -6,12 +6,6 @@
 #include "term/args.h"
 #include "term/output.h"
 
-#define SETTING(key, placeholder)                                               \
-    {                                                                           \
-        .name = config_rows[key].flag, .type = ARG_TEXT, .target = &flags[key], \
-        .value = (placeholder), .help = config_rows[key].help                   \
-    }
-
 static int adopt(const struct config *c, struct err *e)
 {
     uint64_t events = 0;
@@ -45,10 +39,10 @@ int verb_cluster(int argc, char **argv)
     const char *flags[CONFIG_KEY_COUNT] = {0};
     const char *file = NULL;
     const struct arg_option options[] = {
-        SETTING(CONFIG_DATA, "DIR"),
-        SETTING(CONFIG_STORE, "URL"),
-        SETTING(CONFIG_STORE_PASSWORD_FILE, "FILE"),
-        SETTING(CONFIG_INSTANCE, "NAME"),
+        SETTING_OPTION(flags, CONFIG_DATA, "DIR"),
+        SETTING_OPTION(flags, CONFIG_STORE, "URL"),
+        SETTING_OPTION(flags, CONFIG_STORE_PASSWORD_FILE, "FILE"),
+        SETTING_OPTION(flags, CONFIG_INSTANCE, "NAME"),
         {.name = "config",
          .type = ARG_TEXT,
          .target = &file,

@@ -95,6 +95,7 @@ const struct command_style sinks_styles[] = {
     {"pause-sinks", .run = run, .print = print_state,
      .help = "A pause lasts across restarts. Ingestion and transfers in progress continue.\n"},
     {"resume-sinks", .run = run, .print = print_state},
+    {"wait-for-sinks", .print = print_state},
     {"adopt-clickhouse-table", .print = print_adopted,
      .help =
          "A missing table is created. Events that were already delivered are not sent again.\n"},

@@ -12,7 +12,7 @@
     X(relay, "Make the HTTP requests of pipelines (started by serve)")        \
     X(pipeline, "Manage pipelines; `pipeline keygen FILE` creates their key") \
     X(import, "Import events from PostHog, Segment or Tallyman exports")      \
-    X(clickhouse, "Print users or tables for an external ClickHouse")         \
+    X(clickhouse, "Set up or move to an external ClickHouse")                 \
     X(append, "Append events from a file and print the receipts")             \
     X(replay, "Print stored events in journal order")                         \
     X(follow, "Print events as they are committed")                           \
@@ -44,5 +44,14 @@
 #define X(name, help) int verb_##name(int argc, char **argv);
 VERBS(X)
 #undef X
+
+int verb_clickhouse_copy(int argc, char **argv);
+
+/* An option that fills flags[key] for config_load. */
+#define SETTING_OPTION(flags, key, placeholder)                                   \
+    {                                                                             \
+        .name = config_rows[key].flag, .type = ARG_TEXT, .target = &(flags)[key], \
+        .value = (placeholder), .help = config_rows[key].help                     \
+    }
 
 #endif

@@ -73,7 +73,7 @@ void sink_wake(struct sink *k);
 void sink_retry_now(struct sink *k);
 /* Like sink_retry_now, but prepares the destination again even if it works. */
 void sink_recheck(struct sink *k);
-/* From one other thread. Once the fence is passed, the sink holds no rows selected before it. */
+/* From any other thread. Once the fence is passed, the sink holds no rows selected before it. */
 void sink_fence(struct sink *k);
 bool sink_passed_fence(struct sink *k);
 /* Ends `starting`: from now on, a destination that is not ready is an error. */

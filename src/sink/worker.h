@@ -33,7 +33,7 @@ void worker_wake(struct worker *w);
 /* The text of the latest worker_failed, or "" after worker_succeeded. */
 void worker_error(struct worker *w, char out[WORKER_ERROR_BYTES]);
 
-/* ---- one other thread ---- */
+/* ---- any other thread ---- */
 /* The fence is passed once the step that is running now has returned. NULL is allowed. */
 void worker_fence(struct worker *w);
 bool worker_passed_fence(struct worker *w);

@@ -116,6 +116,7 @@ SUITES = {
     "engine disk": engine("tests/blackbox/capture/test_capture_strace.py", "-k", "insert_is_on_the_disk or merged_part"),
     "engine locks": engine("tests/blackbox/capture/test_engine.py", "-k", "row_policy or unless_the_self_test or replace_by_revision"),
     "readers": pytest("tests/blackbox/capture/test_readers.py", "-m", "not slow"),
+    "clickhouse copy": pytest("tests/blackbox/capture/test_clickhouse_copy.py", "-k", "differences"),
     "replicas": pytest("tests/blackbox/capture/test_replicated_clickhouse.py"),
     "isolation": engine("tests/blackbox/capture/test_engine_isolation.py", "-k", "at_the_same_time"),
     # ---- artifacts ----
@@ -715,6 +716,8 @@ MUTANTS = [
      [("src/sink/reader_check.c", "(tables >> i & 1) != 0", "(tables >> i & 1) != 0 && i == 0")], ["readers"]),
     ("reader-reads-tables", "a query reads erased rows from the table behind a view",
      [("src/api/api_query_external.c", " && gate_tables(tree, views, reason)", "")], ["readers"]),
+    ("copy-compares-only-counts", "a copy with other contents is reported as equal",
+     [("src/sink/clickhouse_copy.c", " && a->checksum == b->checksum", "")], ["clickhouse copy"]),
     ("insert-without-quorum", "an event leaves the queue while one replica has it",
      [("src/sink/clickhouse.c", "&insert_quorum=auto", "")], ["replicas"]),
     ("engine-no-isolation", "a project sees the events of all",

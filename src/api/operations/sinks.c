@@ -10,10 +10,14 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "os/os.h"
 #include "sink/clickhouse.h"
+#include "sink/worker.h"
 #include "store/paused.h"
 
 #define REASON_DEFAULT "paused by an administrator"
+#define WAIT_NS        UINT64_C(30000000000)
+#define POLL_MS        20
 
 static int show_state(struct call *call, struct err *e)
 {
@@ -83,6 +87,25 @@ static int adopt_table(struct call *call, struct err *e)
     return show_state(call, e);
 }
 
+static int wait_for_inserts(struct call *call, struct err *e)
+{
+    struct manage *m = call->m;
+    uint64_t deadline_ns = os_clock_mono_ns() + WAIT_NS;
+
+    if (m->sink == NULL) {
+        return 0;
+    }
+    sink_fence(m->sink);
+    worker_fence(m->mutations);
+    while (!sink_passed_fence(m->sink) || !worker_passed_fence(m->mutations)) {
+        if (atomic_load(&m->cancel) || os_clock_mono_ns() > deadline_ns) {
+            return err_set(e, ERR_OVERLOADED, "an insert into ClickHouse is still in progress");
+        }
+        (void)os_poll_in(-1, POLL_MS);
+    }
+    return 0;
+}
+
 static const struct field output[] = {
     FIELD(BOOL, "paused", "Whether all deliveries are paused"),
     FIELD(TEXT, "reason", "Why they are paused", .optional = true),
@@ -111,5 +134,10 @@ const struct operation sinks_operations[] = {
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_HIDDEN | OPERATION_IDEMPOTENT, .output = output,
      .work = forget_table, .reply = adopt_table},
+    {.id = "wait-for-sinks", .summary = "Wait for the event and mutation inserts in progress",
+     .method = HTTP_POST, .path = "/api/v1/sinks/wait", .status = 200, .command = "sinks wait",
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
+     .flags = OPERATION_HIDDEN | OPERATION_IDEMPOTENT | OPERATION_SLOW_WORK, .output = output,
+     .work = wait_for_inserts, .reply = show_state},
     // clang-format on
     {0}};

@@ -1,0 +1,176 @@
+/* tallyman clickhouse copy: reads the running server's engine through its socket and writes to an
+ * external ClickHouse. It records the table's identity, so the server later accepts no other. */
+#include <stdio.h>
+
+#include "cli/command.h"
+#include "cli/verbs.h"
+#include "config/config.h"
+#include "os/owner.h"
+#include "sink/clickhouse_copy.h"
+#include "store/paused.h"
+
+#define VERB                "clickhouse copy"
+#define BATCH_BYTES_DEFAULT (32u << 20)
+#define BATCH_BYTES_MAX     (64u << 20)
+
+struct copy_command {
+    struct client_target server;
+    uint64_t batch_bytes;
+    bool final, differs;
+    long long rows, sent_rows;
+};
+
+static void print_month(void *ctx, const struct copy_month *m)
+{
+    struct copy_command *c = ctx;
+
+    c->rows += m->source_rows;
+    c->sent_rows += m->sent_rows;
+    c->differs |= m->differs;
+    if (m->differs) {
+        output_error(VERB, "%lld %s differs: %lld rows in the engine, %lld at the destination",
+                     (long long)m->month, m->project, (long long)m->source_rows,
+                     (long long)m->destination_rows);
+    } else if (m->source_rows != 0) {
+        output_printf("%lld %s: %lld rows match, %lld sent\n", (long long)m->month, m->project,
+                      (long long)m->source_rows, (long long)m->sent_rows);
+        (void)output_flush();
+    }
+}
+
+static bool post(const struct copy_command *c, const char *path, struct slice body, int *code)
+{
+    const struct client_request request = {
+        .path = path, .post = true, .body = body, .repeatable = true};
+    struct client_answer response;
+    bool done = api_call(&c->server, &request, &response, code);
+
+    if (done) {
+        client_answer_free(&response);
+    }
+    return done;
+}
+
+/* An insert that began before the pause could otherwise reach the engine after the comparison. */
+static bool stop_deliveries(const struct copy_command *c, struct paused *paused, int *code)
+{
+    if (!post(c, "/api/v1/sinks/pause", SLICE("{\"reason\":\"moving to an external ClickHouse\"}"),
+              code)) {
+        return false;
+    }
+    paused_read(c->server.data, paused);
+    output_printf("Deliveries are paused until you run tallyman sinks resume.\n");
+    (void)output_flush();
+    return post(c, "/api/v1/sinks/wait", SLICE("{}"), code);
+}
+
+static int conclude(const struct copy_command *c, const struct paused *before)
+{
+    struct paused now;
+
+    if (!c->final) {
+        output_printf("Sent %lld of %lld rows. Before you switch, run this again with --final.\n%s",
+                      c->sent_rows, c->rows,
+                      c->differs ? "Deliveries during the copy can cause differences.\n" : "");
+        return EXIT_DONE;
+    }
+    paused_read(c->server.data, &now);
+    if (!now.on || now.since_ms != before->since_ms) {
+        output_error(VERB, "deliveries were resumed or paused again meanwhile; run this again");
+        return EXIT_FAILED;
+    }
+    if (c->differs) {
+        output_error(VERB, "the tables differ, so do not switch. The copy never removes rows or "
+                           "higher revisions from the destination");
+        return EXIT_VIOLATION;
+    }
+    output_printf("Sent %lld of %lld rows, and all match. Restart the server with these ClickHouse "
+                  "settings, and only then resume deliveries.\n",
+                  c->sent_rows, c->rows);
+    return EXIT_DONE;
+}
+
+static int copy(struct copy_command *c, const struct config *config)
+{
+    char socket[4200], warning[256];
+    const struct copy_options options = {
+        .source = {.url = "http://engine", .unix_socket = socket, .user = "", .embedded = true},
+        .destination = {.data = config->data,
+                        .url = config->clickhouse_url,
+                        .database = config->clickhouse_database,
+                        .user = config->clickhouse_user,
+                        .password = buf_slice(&config->clickhouse_password)},
+        .batch_bytes = c->batch_bytes,
+        .report = print_month,
+        .ctx = c};
+    struct paused paused = {0};
+    struct err e = {0};
+    int code = EXIT_FAILED;
+
+    (void)snprintf(socket, sizeof socket, "%s/engine/engine.sock", config->data);
+    os_create_files_as_owner_of(config->data);
+    if (clickhouse_copy_prepare(&options, warning, sizeof warning, &e) != 0) {
+        output_error(VERB, "%s", e.text);
+        return EXIT_FAILED;
+    }
+    if (warning[0] != '\0') {
+        output_error(VERB, "%s", warning);
+    }
+    if (c->final && !stop_deliveries(c, &paused, &code)) {
+        return code;
+    }
+    if (clickhouse_copy(&options, &e) != 0) {
+        output_error(VERB, "%s. Run this again to resume the copy", e.text);
+        return EXIT_FAILED;
+    }
+    return conclude(c, &paused);
+}
+
+int verb_clickhouse_copy(int argc, char **argv)
+{
+    struct copy_command c = {
+        .server = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S},
+        .batch_bytes = BATCH_BYTES_DEFAULT};
+    const char *flags[CONFIG_KEY_COUNT] = {0};
+    const struct arg_option options[] = {
+        CLIENT_OPTION_DATA(c.server),
+        SETTING_OPTION(flags, CONFIG_CLICKHOUSE_URL, "URL"),
+        SETTING_OPTION(flags, CONFIG_CLICKHOUSE_USER, "NAME"),
+        SETTING_OPTION(flags, CONFIG_CLICKHOUSE_PASSWORD_FILE, "FILE"),
+        SETTING_OPTION(flags, CONFIG_CLICKHOUSE_DATABASE, "NAME"),
+        {"final", ARG_SWITCH, &c.final,
+         .help = "pause deliveries first, and exit with 3 if the tables differ"},
+        {"batch-bytes", ARG_U64, &c.batch_bytes, "N", .min = 1, .max = BATCH_BYTES_MAX,
+         .help = "approximate bytes per insert (default 33554432)"},
+        {"token-file", ARG_TEXT, &c.server.token_file, "FILE",
+         .help = "token or key, if the socket requires one (else TALLYMAN_TOKEN)"},
+    };
+    const struct arg_verb verb = {
+        .name = VERB,
+        .operands = "",
+        .about =
+            "Copies the embedded engine's events to an external ClickHouse and compares them.\n"
+            "The server must be running. A repeated run sends only the batches that differ.\n",
+        .options = options,
+        .option_count = sizeof options / sizeof *options};
+    struct args args;
+    struct config config;
+    struct err e = {0};
+    int code;
+
+    if (!args_begin(&verb, argc, argv, &args, &code)) {
+        return code;
+    }
+    c.server.data = c.server.data != NULL ? c.server.data : config_default_data();
+    flags[CONFIG_DATA] = c.server.data;
+    flags[CONFIG_COLD_URL] = ""; /* the source may have one, but it excludes clickhouse_url */
+    int r = config_load(&config, flags, NULL, &e);
+    if (r != 0 || config.clickhouse_url[0] == '\0') {
+        output_error(VERB, "%s", r != 0 ? e.text : "--clickhouse-url is missing");
+        code = EXIT_USAGE;
+    } else {
+        code = copy(&c, &config);
+    }
+    config_free(&config);
+    return output_close(VERB, code);
+}
