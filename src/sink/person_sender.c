@@ -12,22 +12,24 @@
 
 #define INTERVAL_MS     1000u
 #define CHECK_NS        UINT64_C(60000000000)
+#define READ_ROWS_MAX   1000u
 #define BATCH_ROWS_MAX  30000u
 #define BATCH_BYTES_MAX (8u << 20)
 #define INSERT(table)   "INSERT INTO " EVENTS_DATABASE "." table " FORMAT JSONEachRow"
 
 /* After a restore, persons_floor lifts the rows above what ClickHouse got since the backup. A
  * person's tombstone keeps its version, because a later person can have the same UUID. */
+// clang-format off
 static const char select_sql[] =
     "SELECT d.version, iif(p.id_count = 0, d.version, max(d.version,"
     "  ifnull((SELECT value FROM meta WHERE name = 'persons_floor'), 0))),"
-    " (SELECT name FROM projects WHERE id = d.project AND " PROJECT_IS_LIVE(
-        "id") "),"
-              " d.person, d.hash, ifnull(p.id_count, 0) = 0, ifnull(p.uuid, d.hash), p.identified,"
-              " p.created_ms, iif(d.person, p.profile, ''), i.distinct_id, i.deleted_us"
-              " FROM identity_dirty d LEFT JOIN person_ids i"
-              "  ON i.project = iif(d.person, NULL, d.project) AND i.hash = d.hash"
-              " LEFT JOIN persons p ON p.id = ifnull(i.person, d.person) ORDER BY d.version";
+    " (SELECT name FROM projects WHERE id = d.project AND " PROJECT_IS_LIVE("id") "),"
+    " d.person, i.hash, ifnull(p.id_count, 0) = 0, ifnull(p.uuid, i.hash), p.identified,"
+    " p.created_ms, iif(d.person, p.profile, ''), i.distinct_id, i.deleted_us"
+    " FROM identity_dirty d LEFT JOIN person_ids i ON i.id = nullif(d.id, 0)"
+    " LEFT JOIN persons p ON p.id = ifnull(i.person, d.person)"
+    " WHERE d.version > ?1 ORDER BY d.version LIMIT ?2";
+// clang-format on
 
 enum column {
     MARK,
@@ -108,12 +110,26 @@ static int put_row(struct batch *b, struct sqlite3_stmt *row, struct err *e)
 static int add_mark(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     struct batch *b = ctx;
-    int r = sqlite3_column_type(row, PROJECT) == SQLITE_NULL ? 0 : put_row(b, row, e);
+    bool gone = sqlite3_column_type(row, PROJECT) == SQLITE_NULL ||
+                sqlite3_column_type(row, PERSON_UUID) == SQLITE_NULL;
+    int r = gone ? 0 : put_row(b, row, e);
 
     b->last_mark = sqlite3_column_int64(row, MARK);
     b->full =
         ++b->marks == BATCH_ROWS_MAX || b->persons.text.len + b->ids.text.len >= BATCH_BYTES_MAX;
     return r != 0 ? r : b->full;
+}
+
+/* One long read would block the checkpoint, which capture waits for when the WAL is full. */
+static int read_batch(struct sqlite3 *db, struct batch *b, struct err *e)
+{
+    int r = 0;
+
+    for (size_t asked = 0; r == 0 && !b->full && b->marks == asked; asked += READ_ROWS_MAX) {
+        r = sql_each(db, select_sql, SQL_ARGS(SQL_INT(b->last_mark), SQL_INT(READ_ROWS_MAX)),
+                     add_mark, b, e);
+    }
+    return r;
 }
 
 static int clear_marks(void *ctx, struct store *s, struct err *e)
@@ -146,7 +162,7 @@ static int send_batch(struct person_sender *sender, struct sqlite3 *db, struct b
         r = person_tables_check(sender, e);
         sender->next_check_ns = os_clock_mono_ns() + CHECK_NS;
     }
-    r = r != 0 ? r : sql_each(db, select_sql, NULL, add_mark, b, e);
+    r = r != 0 ? r : read_batch(db, b, e);
     /* Ids go first, because a restore learns of deletions from them. */
     r = r != 0 ? r : insert(sender, INSERT(PERSON_IDS_TABLE), &b->ids, e);
     r = r != 0 ? r : insert(sender, INSERT(PERSONS_TABLE), &b->persons, e);

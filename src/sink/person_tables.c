@@ -147,45 +147,41 @@ static int adopt_deletions(struct person_sender *sender, struct err *e)
 
 struct resend {
     int64_t target;
-    int64_t person, project; /* the last rows that were marked */
-    struct uuid hash;
+    int64_t person, id; /* the last rows that were marked */
+    int64_t end[2];     /* of both tables; later rows are marked when they are added */
     bool more;
 };
+
+// clang-format off
+static const char mark_sql[] =
+    "REPLACE INTO identity_dirty SELECT * FROM (SELECT version, project, id, 0 FROM persons"
+    "  WHERE id > ?1 AND id <= ?3 AND " PROJECT_IS_LIVE("project") " ORDER BY id LIMIT " SLICE_ROWS
+    ") UNION ALL SELECT * FROM (SELECT version, project, 0, id FROM person_ids"
+    "  WHERE id > ?2 AND id <= ?4 AND " PROJECT_IS_LIVE("project") " ORDER BY id LIMIT " SLICE_ROWS
+    ") RETURNING person, id";
+// clang-format on
 
 static int advance(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     struct resend *at = ctx;
-    int64_t project = sqlite3_column_int64(row, 0), person = sqlite3_column_int64(row, 1);
-    struct uuid hash = {0};
-    int r = sql_column_uuid(row, 2, &hash, e);
+    int64_t person = sqlite3_column_int64(row, 0), id = sqlite3_column_int64(row, 1);
 
+    (void)e;
     at->more = true;
-    if (person != 0) {
-        at->person = person > at->person ? person : at->person;
-    } else if (project > at->project ||
-               (project == at->project && uuid_cmp(&hash, &at->hash) > 0)) {
-        at->project = project;
-        at->hash = hash;
-    }
-    return r;
+    at->person = person > at->person ? person : at->person;
+    at->id = id > at->id ? id : at->id;
+    return 0;
 }
 
 static int mark_slice(void *ctx, struct store *s, struct err *e)
 {
     struct resend *at = ctx;
-    const struct uuid after = at->hash;
 
     at->more = false;
     int r = sql_each(
-        store_db(s),
-        "REPLACE INTO identity_dirty SELECT * FROM (SELECT version, project, id, uuid"
-        " FROM persons WHERE id > ?1 AND " PROJECT_IS_LIVE(
-            "project") " ORDER BY id LIMIT " SLICE_ROWS ")"
-                       " UNION ALL SELECT * FROM (SELECT version, project, 0, hash FROM person_ids"
-                       " WHERE (project, hash) > (?2, ?3) AND " PROJECT_IS_LIVE(
-                           "project") " ORDER BY project, hash LIMIT " SLICE_ROWS
-                                      ") RETURNING project, person, hash",
-        SQL_ARGS(SQL_INT(at->person), SQL_INT(at->project), SQL_UUID(&after)), advance, at, e);
+        store_db(s), mark_sql,
+        SQL_ARGS(SQL_INT(at->person), SQL_INT(at->id), SQL_INT(at->end[0]), SQL_INT(at->end[1])),
+        advance, at, e);
     if (r != 0 || at->more) {
         return r;
     }
@@ -214,6 +210,11 @@ int person_tables_check(struct person_sender *sender, struct err *e)
         return r;
     }
     r = adopt_deletions(sender, e);
+    r = r != 0
+            ? r
+            : sql_numbers(store_reader_db(worker_reader(sender->worker)),
+                          "SELECT (SELECT max(id) FROM persons), (SELECT max(id) FROM person_ids)",
+                          NULL, resend.end, e);
     while (r == 0 && resend.more) {
         r = worker_commit(sender->worker, mark_slice, &resend, e);
     }

@@ -5,6 +5,7 @@
 #include "base/hash.h"
 #include "os/os.h"
 #include "store/internal.h"
+#include "store/person_index.h"
 
 static int no_memory(struct err *e)
 {
@@ -38,10 +39,13 @@ static int read_id(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     struct person_id *id = ctx;
 
+    (void)e;
     id->version = sqlite3_column_int64(row, 0);
     id->person = sqlite3_column_int64(row, 1);
     id->deleted_us = sqlite3_column_int64(row, 2);
-    return sql_column_uuid(row, 3, &id->next, e);
+    id->next = sqlite3_column_int64(row, 3);
+    id->row = sqlite3_column_int64(row, 4);
+    return 1;
 }
 
 static int read_person(void *ctx, struct sqlite3_stmt *row, struct err *e)
@@ -52,18 +56,20 @@ static int read_person(void *ctx, struct sqlite3_stmt *row, struct err *e)
     p->identified = sqlite3_column_int(row, 1) != 0;
     p->created_ms = sqlite3_column_int64(row, 2);
     p->id_count = sqlite3_column_int64(row, 3);
+    p->newest_id = sqlite3_column_int64(row, 4);
     buf_put_slice(&p->profile, db_column(row, 5));
-    int r = p->profile.len == 0 ? no_memory(e) : sql_column_uuid(row, 4, &p->newest_id, e);
-    return r != 0 ? r : sql_column_uuid(row, 6, &p->uuid, e);
+    return p->profile.len == 0 ? no_memory(e) : sql_column_uuid(row, 6, &p->uuid, e);
 }
 
 int person_find(struct store *s, int64_t project, struct person_id *id, struct person *person,
                 struct err *e)
 {
-    int r = sql_each_prepared(s->st[ST_PERSON_ID_GET],
-                              SQL_ARGS(SQL_INT(project), SQL_UUID(&id->hash)), read_id, id, e);
+    int r = sql_each_prepared(s->st[ST_PERSON_ID_FIND],
+                              SQL_ARGS(SQL_INT(project), SQL_UUID(&id->hash),
+                                       SQL_BLOB(slice_of(id->hash.byte, PERSON_PREFIX_BYTES))),
+                              read_id, id, e);
 
-    if (r != 0 || person == NULL) {
+    if (r != 0) {
         return r;
     }
     *person = (struct person){.row = id->person, .project = project};
@@ -78,18 +84,17 @@ int person_each_id(struct store *s, const struct person *p, int64_t offset, int6
     return sql_each(s->db,
                     "WITH RECURSIVE list(n, next, text) AS (SELECT ?3, ?2, '' UNION ALL"
                     " SELECT n - 1, i.next, i.distinct_id FROM list CROSS JOIN person_ids i"
-                    " WHERE n > ?4 AND i.project = ?1 AND i.hash = list.next)"
+                    " WHERE n > ?4 AND i.id = list.next AND i.person = ?1)"
                     " SELECT text FROM list WHERE n < ?3 ORDER BY n LIMIT ?5",
-                    SQL_ARGS(SQL_INT(p->project), SQL_UUID(&p->newest_id), SQL_INT(p->id_count),
+                    SQL_ARGS(SQL_INT(p->row), SQL_INT(p->newest_id), SQL_INT(p->id_count),
                              SQL_INT(offset), SQL_INT(limit)),
                     fn, ctx, e);
 }
 
 /* ---- saving ---- */
 
-/* Gives a row its next version, and replaces its mark. `person` is 0 for an id. */
-static int mark(struct store *s, int64_t project, int64_t person, const struct uuid *hash,
-                int64_t *version, struct err *e)
+/* Gives a row its next version, and removes the mark of the previous one. */
+static int next_version(struct store *s, int64_t *version, struct err *e)
 {
     int64_t now_us = (int64_t)os_clock_real_ms() * 1000;
     int r = *version == 0 ? 0 : run(s, ST_DIRTY_REMOVE, SQL_ARGS(SQL_INT(*version)), e);
@@ -105,23 +110,35 @@ static int mark(struct store *s, int64_t project, int64_t person, const struct u
         return r;
     }
     *version = s->person_version = s->person_version < now_us ? now_us : s->person_version + 1;
+    return 0;
+}
+
+static int mark(struct store *s, int64_t version, int64_t project, int64_t person, int64_t id,
+                struct err *e)
+{
     return run(s, ST_DIRTY_ADD,
-               SQL_ARGS(SQL_INT(*version), SQL_INT(project), SQL_INT(person), SQL_UUID(hash)), e);
+               SQL_ARGS(SQL_INT(version), SQL_INT(project), SQL_INT(person), SQL_INT(id)), e);
 }
 
 static int save_id(struct store *s, int64_t project, struct person_id *id, struct err *e)
 {
-    enum store_statement statement = id->version == 0 ? ST_PERSON_ID_ADD : ST_PERSON_ID_SET;
-    int r = mark(s, project, 0, &id->hash, &id->version, e);
+    int r = next_version(s, &id->version, e);
 
-    if (r != 0) {
-        return r;
+    if (r == 0 && id->row != 0) {
+        r = run(s, ST_PERSON_ID_SET,
+                SQL_ARGS(SQL_INT(id->row), SQL_INT(id->version), SQL_INT(id->person),
+                         SQL_INT(id->deleted_us), SQL_INT(id->next), SQL_TEXT(id->text)),
+                e);
+    } else if (r == 0) {
+        r = run(s, ST_PERSON_ID_ADD,
+                SQL_ARGS(SQL_INT(project), SQL_UUID(&id->hash), SQL_INT(id->version),
+                         SQL_INT(id->person), SQL_INT(id->deleted_us), SQL_INT(id->next),
+                         SQL_TEXT(id->text)),
+                e);
+        id->row = sqlite3_last_insert_rowid(s->db);
+        r = r != 0 ? r : person_index_add(s, &id->hash, id->row, e);
     }
-    return run(s, statement,
-               SQL_ARGS(SQL_INT(project), SQL_UUID(&id->hash), SQL_INT(id->version),
-                        SQL_INT(id->person), SQL_INT(id->deleted_us), SQL_UUID(&id->next),
-                        SQL_TEXT(id->text)),
-               e);
+    return r != 0 ? r : mark(s, id->version, project, 0, id->row, e);
 }
 
 static struct slice profile_of(const struct person *p)
@@ -131,14 +148,18 @@ static struct slice profile_of(const struct person *p)
 
 int person_save(struct store *s, struct person *p, struct err *e)
 {
-    int r = p->changed ? mark(s, p->project, p->row, &p->uuid, &p->version, e) : 0;
+    int r = 0;
 
+    if (p->changed) {
+        r = next_version(s, &p->version, e);
+        r = r != 0 ? r : mark(s, p->version, p->project, p->row, 0, e);
+    }
     if (r != 0 || !(p->changed || p->retimed)) {
         return r;
     }
     return run(s, ST_PERSON_SET,
                SQL_ARGS(SQL_INT(p->row), SQL_INT(p->version), SQL_INT(p->identified),
-                        SQL_INT(p->created_ms), SQL_INT(p->id_count), SQL_UUID(&p->newest_id),
+                        SQL_INT(p->created_ms), SQL_INT(p->id_count), SQL_INT(p->newest_id),
                         SQL_TEXT(profile_of(p))),
                e);
 }
@@ -206,10 +227,11 @@ int person_add_id(struct store *s, struct person *p, struct person_id *id, struc
     }
     id->person = p->row;
     id->next = p->newest_id;
-    p->newest_id = id->hash;
+    r = save_id(s, p->project, id, e);
+    p->newest_id = id->row;
     p->id_count++;
     p->changed = true;
-    return save_id(s, p->project, id, e);
+    return r;
 }
 
 /* Leaves a tombstone of p. Its ids move to `heir`, or are deleted if that is NULL. */
@@ -219,14 +241,18 @@ static int dissolve(struct store *s, struct person *p, struct person *heir, stru
     int r = 0;
 
     for (; r == 0 && p->id_count > 0; p->id_count--) {
-        struct person_id id = {.hash = p->newest_id};
+        struct person_id id = {0};
 
-        r = person_find(s, p->project, &id, NULL, e);
+        r = sql_each_prepared(s->st[ST_PERSON_ID_GET], SQL_ARGS(SQL_INT(p->newest_id)), read_id,
+                              &id, e);
+        if (r == 0 && id.person != p->row) {
+            return err_set(e, ERR_CORRUPT, "%s: a person's list of ids is broken", STORE_FILE);
+        }
         p->newest_id = id.next;
         if (r == 0 && heir != NULL) {
             r = person_add_id(s, heir, &id, e);
         } else if (r == 0) {
-            id = (struct person_id){.hash = id.hash,
+            id = (struct person_id){.row = id.row,
                                     .version = id.version,
                                     .deleted_us =
                                         id.deleted_us < now_us ? now_us : id.deleted_us + 1};

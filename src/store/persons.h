@@ -1,6 +1,6 @@
 /* persons: profiles and the distinct ids that belong to them (docs/guides/persons.md).
  *
- * A distinct id is stored under its hash, and a person's UUID is the hash of its first id. Each
+ * A distinct id is found by its hash, and a person's UUID is the hash of its first id. Each
  * change takes a new version and marks its row in identity_dirty, for sink/person_sender.h.
  * Everything here runs on the event loop, and changes run inside a store job. */
 #ifndef STORE_PERSONS_H
@@ -16,22 +16,22 @@
 
 struct person {
     int64_t row; /* 0: there is none, or it is not saved yet */
-    int64_t project, version, created_ms, id_count;
-    struct uuid uuid, newest_id;
+    int64_t project, version, created_ms, id_count, newest_id;
+    struct uuid uuid;
     bool identified;
     bool changed, retimed; /* not saved yet; retimed: only the times in the profile differ */
     struct buf profile;    /* the caller frees it */
 };
 
 struct person_id {
-    struct uuid hash, next;
-    int64_t version, person; /* both 0 if the id is unknown */
-    int64_t deleted_us;      /* when its person was last deleted */
-    struct slice text;       /* only for person_add_id */
+    struct uuid hash;
+    int64_t row, next, version, person; /* all 0 if the id is unknown */
+    int64_t deleted_us;                 /* when its person was last deleted */
+    struct slice text;                  /* only for person_add_id */
 };
 
 struct uuid person_id_hash(struct slice project, struct slice distinct_id);
-/* Reads the id with id->hash and, unless `person` is NULL, its person. */
+/* Reads the id with id->hash and its person. */
 int person_find(struct store *s, int64_t project, struct person_id *id, struct person *person,
                 struct err *e) MUST_CHECK;
 /* Calls fn with the text of `limit` ids (-1: all), oldest first, after skipping `offset`. */

@@ -21,7 +21,7 @@ static const struct {
     {"mutation_audit", "revision"},
     {"events_held", "id"},
     {"identity_dirty", "version"},
-    {"person_ids", "project, hash"},
+    {"person_ids", "id"}, /* triggers remove its index entries */
     {"persons", "id"},
     {"person_builds", "project"},
     {"held_totals", "project"},

@@ -17,6 +17,7 @@
  *   mutation_outbox        mutation.h
  *   persons, person_ids,
  *   identity_dirty         persons.h
+ *   person_id_index        person_index.h
  *   project_deletions      project_deletion.h
  *   receipts_pruned,
  *   receipt_filter         receipts_prune.h, pruned_filter.h

@@ -2,39 +2,45 @@
 #ifndef STORE_SCHEMA_PERSONS_H
 #define STORE_SCHEMA_PERSONS_H
 
-/* Each page that a commit changes at a random place slows capture down. So a person's ids form a
- * list, from newest_id through `next`, instead of having an index, and identity_dirty is ordered by
- * version. A deleted or merged person has no ids. A deleted id has person 0 and no text. */
+#include "store/person_index.h"
+
+/* Each page that a commit changes at a random place slows capture down. So new rows are appended,
+ * and a person's ids form a list, from newest_id through `next`, instead of having an index. A
+ * deleted or merged person has no ids. A deleted id has person 0 and no text. A mark in
+ * identity_dirty names a row of persons (`person`) or of person_ids (`id`); the other is 0. */
+// clang-format off
 #define SCHEMA_PERSONS                                                                           \
     "CREATE TABLE persons(id INTEGER PRIMARY KEY, project INTEGER NOT NULL, uuid BLOB NOT NULL," \
     " version INTEGER NOT NULL, identified INTEGER NOT NULL, created_ms INTEGER NOT NULL,"       \
-    " id_count INTEGER NOT NULL, newest_id BLOB NOT NULL, profile TEXT NOT NULL) STRICT;"        \
+    " id_count INTEGER NOT NULL, newest_id INTEGER NOT NULL, profile TEXT NOT NULL) STRICT;"     \
     "CREATE INDEX persons_project ON persons(project);"                                          \
-    "CREATE TABLE person_ids(project INTEGER NOT NULL, hash BLOB NOT NULL,"                      \
-    " version INTEGER NOT NULL, person INTEGER NOT NULL, deleted_us INTEGER NOT NULL,"           \
-    " next BLOB NOT NULL, distinct_id TEXT NOT NULL, PRIMARY KEY(project, hash))"                \
-    " STRICT, WITHOUT ROWID;"                                                                    \
+    "CREATE TABLE person_ids(id INTEGER PRIMARY KEY, project INTEGER NOT NULL,"                  \
+    " hash BLOB NOT NULL, version INTEGER NOT NULL, person INTEGER NOT NULL,"                    \
+    " deleted_us INTEGER NOT NULL, next INTEGER NOT NULL, distinct_id TEXT NOT NULL) STRICT;"    \
+    "CREATE INDEX person_ids_project ON person_ids(project);"                                    \
+    PERSON_INDEX_SCHEMA("", "person_id_index")                                                   \
     "CREATE TABLE identity_dirty(version INTEGER PRIMARY KEY, project INTEGER NOT NULL,"         \
-    " person INTEGER NOT NULL, hash BLOB NOT NULL) STRICT;"                                      \
+    " person INTEGER NOT NULL, id INTEGER NOT NULL) STRICT;"                                     \
     "CREATE TABLE person_builds(project INTEGER PRIMARY KEY, after_id INTEGER NOT NULL) STRICT;"
 
-// clang-format off
 #define VERIFY_PERSONS                                                                    \
     "SELECT id, 0, 'person ' || lower(hex(uuid)) || ': ' || CASE"                         \
     " WHEN project NOT IN (SELECT id FROM projects) THEN 'its project is missing'"        \
     " WHEN project IN (SELECT project FROM project_deletions) THEN NULL"                  \
     " WHEN length(uuid) <> 16 OR NOT json_valid(profile) THEN 'its profile is damaged'"   \
-    " WHEN id_count <> (WITH RECURSIVE list(hash) AS (SELECT p.newest_id UNION"           \
-    "  SELECT i.next FROM list CROSS JOIN person_ids i WHERE i.project = p.project"       \
-    "  AND i.hash = list.hash AND i.person = p.id) SELECT count(*) - 1 FROM list)"        \
+    " WHEN id_count <> (WITH RECURSIVE list(id) AS (SELECT p.newest_id UNION"             \
+    "  SELECT i.next FROM list CROSS JOIN person_ids i WHERE i.id = list.id"              \
+    "  AND i.person = p.id) SELECT count(*) - 1 FROM list)"                               \
     " THEN 'its list of ids is broken' END FROM persons p WHERE id > ?1 ORDER BY id LIMIT ?3"
 
-#define VERIFY_PERSON_IDS                                                                 \
-    "SELECT project, hash, 0, 'distinct id ' || lower(hex(hash)) || ': ' || CASE"         \
-    " WHEN project NOT IN (SELECT id FROM projects) THEN 'its project is missing'"        \
-    " WHEN person <> 0 AND NOT EXISTS(SELECT 1 FROM persons p WHERE p.id = i.person"      \
-    "  AND p.project = i.project AND p.id_count > 0) THEN 'its person is missing'"        \
-    " END FROM person_ids i WHERE (project, hash) > (?1, ?2) ORDER BY project, hash LIMIT ?3"
+#define VERIFY_PERSON_IDS                                                                         \
+    "SELECT id, 0, 'distinct id ' || lower(hex(hash)) || ': ' || CASE"                            \
+    " WHEN project NOT IN (SELECT id FROM projects) THEN 'its project is missing'"                \
+    " WHEN person <> 0 AND NOT EXISTS(SELECT 1 FROM persons p WHERE p.id = i.person"              \
+    "  AND p.project = i.project AND p.id_count > 0) THEN 'its person is missing'"                \
+    " WHEN id <= " PERSON_LAST_INDEXED " AND NOT EXISTS(SELECT 1 FROM person_id_index x"          \
+    "  WHERE prefix = " PERSON_PREFIX("i.hash") " AND x.id = i.id) THEN 'it is not in the index'" \
+    " END FROM person_ids i WHERE id > ?1 ORDER BY id LIMIT ?3"
 // clang-format on
 
 #endif

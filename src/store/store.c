@@ -20,6 +20,7 @@
 #include "base/metrics.h"
 #include "os/os.h"
 #include "store/internal.h"
+#include "store/person_index.h"
 #include "store/schema.h"
 
 #define CACHE_KIB        (64 * 1024)
@@ -176,6 +177,9 @@ static int open_database(struct store *s, const char *path, struct err *e)
     }
     if (r == 0) {
         r = schema_backfill(s->db, e);
+    }
+    if (r == 0) {
+        r = person_index_open(s->db, e);
     }
     for (int i = 0; r == 0 && i < ST_COUNT; i++) {
         r = db_prepare(s->db, statement_text[i], &s->st[i], e);

@@ -276,6 +276,14 @@ static void put_sink(struct buf *b, const struct manage *m)
     jw_uint(b, "failures", st.failures);
     jw_uint(b, "retry_in_ms", st.retry_in_ms);
     jw_cstr(b, "error", st.error);
+    if (m->persons != NULL) {
+        char error[WORKER_ERROR_BYTES];
+
+        worker_error(m->persons, error);
+        if (error[0] != '\0') {
+            jw_cstr(b, "person_error", error);
+        }
+    }
     jw_end_object(b);
 }
 

@@ -1,5 +1,7 @@
 """Identity rules, the person views and operations, and what survives restores and outages."""
+import contextlib
 import json
+import sqlite3
 
 import pytest
 from both_engines import engines, serving
@@ -198,6 +200,8 @@ def test_events_are_delivered_when_the_person_tables_are_denied(make_server, wor
         client = Persons(make_server("--clickhouse-url", clickhouse.url, "--clickhouse-user", "limited"))
         client.send(identify("ann", "a"))
         wait_for(lambda: "code 497" in client.status().get("error", ""))
+        wait_for(lambda: any("person_error" in line and "code 497" in line
+                             for line in client.server.cli("status").stdout.splitlines()))
         client.send(event("ann", set={"v": 1}))
         wait_for(lambda: client.delivery()["pending"] == 0)
         assert (len(clickhouse.logical()), client.find("a")["properties"]) == (2, {"v": 1})
@@ -213,3 +217,29 @@ def test_verify_reports_damaged_persons(server):
     report = json.dumps(verify(server.data))
     for message in ("its list of ids is broken", "its person is missing", "its profile is damaged"):
         assert message in report
+
+
+@pytest.mark.integration
+@pytest.mark.no_engine
+def test_ids_stay_indexed_through_crashes_and_a_project_deletion(server):
+    def sign_in(client, users):
+        for at in range(0, len(users), 1000):
+            client.send(*(identify(f"u{i}", f"a{i}") for i in users[at:at + 1000]))
+
+    kept, deleted = Persons(server), Persons(server)
+    sign_in(kept, range(500))
+    sign_in(deleted, range(500))
+    wait_for(lambda: deleted.request("DELETE", f"/api/v1/projects/{deleted.name}").status == 204)
+    for users in (range(500, 9000), range(9000, 34000)):  # more ids than the 65,536 that startup reloads
+        sign_in(kept, users)
+        server.kill()
+        server.start()
+    sign_in(kept, [*range(2000), *range(2000, 34000, 32)])
+    assert kept.find("a0")["distinct_ids"] == ["u0", "a0"]
+    server.stop()
+    with contextlib.closing(sqlite3.connect(server.data / "tallyman.sqlite")) as db:
+        assert db.execute("SELECT count(*) FROM person_ids").fetchone() == (68000,)
+        assert db.execute("SELECT id FROM person_id_index LEFT JOIN person_ids USING (id)"
+                          " WHERE prefix IS NOT substr(hash, 1, 8)").fetchall() == []
+    edit_database(server, "DELETE FROM person_id_index WHERE id = 1")
+    assert json.dumps(verify(server.data)).count("it is not in the index") == 1
