@@ -48,9 +48,9 @@ static void item(struct slice in)
 {
     static const struct artifact_file files[2] = {
         {"a.bin", "", 5, "00112233445566778899aabbccddeeff",
-         "00112233445566778899aabbccddeeff00112233"},
+         "00112233445566778899aabbccddeeff00112233", ""},
         {"a.bin.manifest.jsonl", "", 7, "ffeeddccbbaa99887766554433221100",
-         "ffeeddccbbaa99887766554433221100ffeeddcc"}};
+         "ffeeddccbbaa99887766554433221100ffeeddcc", ""}};
     const struct artifact_job job = {.file = files, .file_count = 2};
     struct archive_item it;
     struct err e = {0};

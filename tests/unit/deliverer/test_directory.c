@@ -122,9 +122,9 @@ static int setup(void **state)
     write_file(small_path, small, sizeof small - 1);
     md5_of(large, sizeof large, large_md5);
     md5_of(small, sizeof small - 1, small_md5);
-    files[0] = (struct artifact_file){"data.bin", large_path, sizeof large, large_md5, ""};
-    files[1] = (struct artifact_file){"data.bin.manifest.jsonl", small_path, sizeof small - 1,
-                                      small_md5, ""};
+    files[0] = (struct artifact_file){"data.bin", large_path, sizeof large, large_md5, "", ""};
+    files[1] = (struct artifact_file){
+        "data.bin.manifest.jsonl", small_path, sizeof small - 1, small_md5, "", ""};
     stop_after = 0;
     return mkdir(place, 0700);
 }

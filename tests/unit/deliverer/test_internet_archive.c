@@ -82,8 +82,9 @@ static void make_files(struct world *w)
     digests(large, LARGE, w->md5[0], w->sha1[0]);
     digests(small, sizeof small - 1, w->md5[1], w->sha1[1]);
     free(large);
-    w->file[0] = (struct artifact_file){PAYLOAD, w->large, LARGE, w->md5[0], w->sha1[0]};
-    w->file[1] = (struct artifact_file){MANIF, w->small, sizeof small - 1, w->md5[1], w->sha1[1]};
+    w->file[0] = (struct artifact_file){PAYLOAD, w->large, LARGE, w->md5[0], w->sha1[0], ""};
+    w->file[1] =
+        (struct artifact_file){MANIF, w->small, sizeof small - 1, w->md5[1], w->sha1[1], ""};
 }
 
 static struct world *world_new(void)
