@@ -57,6 +57,17 @@ void sink_get_status(struct sink *k, struct sink_status *out)
     *out = kit_sink;
 }
 
+void sink_fence(struct sink *k)
+{
+    (void)k;
+}
+
+bool sink_passed_fence(struct sink *k)
+{
+    (void)k;
+    return true;
+}
+
 void sink_wake(struct sink *k)
 {
     (void)k;
