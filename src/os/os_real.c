@@ -451,8 +451,12 @@ static int real_program(char *path, size_t size)
     return 0;
 }
 
+/* Never raises the priority that the process was started with. */
 static int real_set_nice(int nice)
 {
+    if (getpriority(PRIO_PROCESS, 0) >= nice) {
+        return 0;
+    }
     return setpriority(PRIO_PROCESS, 0, nice) < 0 ? -errno : 0;
 }
 

@@ -188,6 +188,8 @@ static void test_directory_and_priority(void **state)
     assert_string_equal(here, "/");
     assert_int_equal(os_set_nice(19), 0); /* the last of the tests: it cannot be taken back */
     assert_int_equal(getpriority(PRIO_PROCESS, 0), 19);
+    assert_int_equal(os_set_nice(5), 0);
+    assert_int_equal(getpriority(PRIO_PROCESS, 0), 19);
 }
 
 int main(void)
