@@ -320,7 +320,11 @@ static int setup(void **state)
     if (library_load("", &e) != 0) {
         fail_msg("%s", e.text);
     }
-    engine = (struct engine){.open = true, .table_dir = "/tmp", .query_table_dir = "/tmp"};
+    engine = (struct engine){.open = true,
+                             .table_dir = "/tmp",
+                             .query_table_dir = "/tmp",
+                             .persons_dir = "/tmp",
+                             .person_ids_dir = "/tmp"};
     front = (struct front){.engine = &engine, .secret = SLICE("a secret")};
     no_connection = no_stream = wrong_look = false;
     stream_bad = NULL;
