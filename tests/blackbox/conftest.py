@@ -57,12 +57,14 @@ class Answer:
 class Server:
     """One `tallyman serve`. start() waits until it is ready to be asked (or has ended)."""
 
+    defaults = {}
+
     def __init__(self, data, *args, wrapper=(), env=None, port=0):
         self.data = pathlib.Path(data)
         self.binary = BINARY
         self.args = list(args)
         self.wrapper = list(wrapper)
-        self.env = dict(os.environ, **(env or {}))
+        self.env = {**self.defaults, **os.environ, **(env or {})}
         self.port = port or free_port()
         self.host = "127.0.0.1"
         self.log_path = self.data.parent / f"serve-{self.data.name}.log"
@@ -210,6 +212,13 @@ def verify(data):
     result = tallyman("verify", "--chain", "--json", "--data", str(data))
     assert result.returncode in (0, 3), result.stderr
     return json.loads(result.stdout)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def small_journal(request):
+    """A server preallocates two journal files. Only the history and upgrade tests pay for the default 64 MiB each."""
+    default_size = request.path.parent.name in ("history", "upgrade")
+    Server.defaults = {} if default_size else {"TALLYMAN_GENERATION_BYTES": "4MiB"}
 
 
 @pytest.fixture
