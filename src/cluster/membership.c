@@ -32,7 +32,8 @@ int membership_check(const char *data, const char *instance, struct err *e)
     if (fd < 0) {
         /* Opening the journal reports a directory that cannot be used. */
         bool hidden = fd == -EACCES && os_stat(path, &(struct os_stat){0}) == -EACCES;
-        return fd == -ENOENT || fd == -ENOTDIR || hidden ? 0 : err_os(e, fd, "open", path);
+        bool absent = fd == -ENOENT || fd == -ENOTDIR || fd == -ENAMETOOLONG;
+        return absent || hidden ? 0 : err_os(e, fd, "open", path);
     }
     int64_t size = os_pread_full(fd, name, sizeof name - 1, 0);
     (void)os_close(fd);
