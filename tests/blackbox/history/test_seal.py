@@ -113,6 +113,9 @@ def test_seal_under_load(make_server, workdir):
     presser.start()
     try:
         time.sleep(2 if SANITIZED else 1.5)
+        deadline = time.monotonic() + 120
+        while not load.failures and max(sealed, default=0) <= 3 and time.monotonic() < deadline:
+            time.sleep(0.05)
     finally:
         load.end()
         presser.join(60)
