@@ -23,7 +23,8 @@
 
 /* X(symbol, text). Parameters: ?1 package, object or name, ?2 sink, ?3 now, ?4 due, ?5 text, ?6 way
  * out; others where the text says so. Those that find work name their partial index: left to
- * itself SQLite takes the index on the state, and reads and sorts the whole backlog each time. */
+ * itself SQLite takes the index on the state, and reads and sorts the whole backlog each time. A
+ * "+" keeps a look-up by key off that index. */
 #define INDEX_STATEMENTS(X)                                                                       \
     X(BEGIN, "BEGIN IMMEDIATE")                                                                   \
     X(COMMIT, "COMMIT")                                                                           \
@@ -100,7 +101,8 @@
     X(PURGED, "UPDATE packages SET purged_at = ?3, purge_error = '', updated_at = ?3"             \
               " WHERE package_id = ?1 AND purge_ms IS NOT NULL AND purged_at IS NULL")            \
     X(HAS_PROVEN, "SELECT 1 FROM packages p JOIN deliveries d ON d.package_id = p.package_id"     \
-                  " WHERE p.package_id = ?1 AND d.state = 'verified' AND p.purge_ms IS NOT NULL") \
+                  " WHERE p.package_id = ?1 AND +d.state = 'verified'"                            \
+                  " AND p.purge_ms IS NOT NULL")                                                  \
     X(PROVEN_SEAL, "UPDATE packages SET state = 'sealed', plan = ?5, updated_at = ?3,"            \
                    " sealed_at = ifnull(sealed_at, ?3), build_error = '', way_out = ''"           \
                    " WHERE package_id = ?1")                                                      \

@@ -354,7 +354,7 @@ bool artifact_is_verified(struct artifact_run *a, const char *id)
     int rc = sqlite3_prepare_v2(a->delivery,
                                 "SELECT 1 FROM package_members m JOIN deliveries d"
                                 " ON d.package_id = m.package_id"
-                                " WHERE m.object_id = ?1 AND d.state = 'verified'",
+                                " WHERE m.object_id = ?1 AND +d.state = 'verified'",
                                 -1, &st, NULL);
     if (rc == SQLITE_OK) {
         rc = sqlite3_bind_text(st, 1, id, -1, SQLITE_STATIC);

@@ -14,6 +14,7 @@
 #include <cmocka.h>
 
 #include "artifact/package/delivery_index.h"
+#include "artifact/package/delivery_index_internal.h"
 #include "artifact/package/delivery_schema.h"
 #include "artifact/verify/verify.h"
 #include "base/log.h"
@@ -495,6 +496,28 @@ static void test_all_arrive(void **state)
     nothing_is_wrong();
 }
 
+/* Such a plan reads every delivery in one state, and start-up looks up each purged package. */
+static void test_no_look_up_goes_by_state(void **state)
+{
+    struct delivery_index *ix = open_index();
+
+    (void)state;
+    for (int i = 0; i < INDEX_STATEMENT_COUNT; i++) {
+        char *sql = sqlite3_mprintf("EXPLAIN QUERY PLAN %s", sqlite3_sql(ix->st[i]));
+        sqlite3_stmt *plan;
+
+        assert_int_equal(sqlite3_prepare_v2(ix->db, sql, -1, &plan, NULL), SQLITE_OK);
+        while (strstr(sql, "_id = ?1") != NULL && sqlite3_step(plan) == SQLITE_ROW) {
+            if (strstr((const char *)sqlite3_column_text(plan, 3), "(state=?)") != NULL) {
+                fail_msg("%s", sql);
+            }
+        }
+        sqlite3_finalize(plan);
+        sqlite3_free(sql);
+    }
+    delivery_index_close(ix);
+}
+
 int main(void)
 {
 #define T(f) cmocka_unit_test_setup_teardown(f, setup, teardown)
@@ -502,6 +525,7 @@ int main(void)
         T(test_rows_say_the_same),
         T(test_what_was_due_is_due),
         T(test_all_arrive),
+        T(test_no_look_up_goes_by_state),
     };
 
     log_set_level(LOG_ERROR + 1);
