@@ -60,7 +60,7 @@ def deliver(minio: Minio, source: pathlib.Path) -> float:
         put = [PROGRAM, "put", str(source), "--project", "bench", "--data", data]
         receipt = json.loads(subprocess.check_output(put, env={"XDG_STATE_HOME": str(source.parent)}))
         path = f"artifacts/{receipt['object_id']}"
-        seconds = seconds_until(lambda: dict(server.api(path)["delivery"]), "verified_at")
+        seconds = seconds_until(lambda: dict(server.api(path)["delivery"] or {}), "verified_at")
         print(f"tallyman {MIB / seconds:6.0f} MiB/s, delivery process {peak_mb(server, 'deliver'):.0f} MB")
     bucket.delete(f"{receipt['object_id']}/{source.name}")
     return seconds
