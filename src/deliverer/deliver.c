@@ -217,8 +217,8 @@ static int start(struct deliver *d, struct err *e)
     if (r == 0) {
         r = deliver_plans(d, e);
     }
-    if (r == 0) {
-        r = deliver_ledger_start(d, e);
+    if (r == 0 && !deliver_ledger_start(d)) {
+        log_line(LOG_WARN, "deliver", "cannot start the ledger's thread; archival waits for it");
     }
     if (r == 0) {
         d->watch_fd = start_watch(d, "receipts");

@@ -188,7 +188,8 @@ struct artifact_job deliver_job_of(const struct deliver *d, const struct deliver
 /* deliver_ledger.c */
 /* At the start, before proofs and receipts are read. */
 void deliver_ledger_open(struct deliver *d);
-int deliver_ledger_start(struct deliver *d, struct err *e) MUST_CHECK;
+/* If this fails, delivery goes on, and deliver_remove_archived tries again. */
+bool deliver_ledger_start(struct deliver *d) MUST_CHECK;
 /* After deliver_finish. False if the thread is stuck and was left behind. */
 bool deliver_ledger_stop(struct deliver *d);
 bool deliver_is_archived(struct deliver *d, const char *object_id);

@@ -294,17 +294,21 @@ static void *run(void *ctx)
 
 /* ---- on the main loop ---- */
 
-int deliver_ledger_start(struct deliver *d, struct err *e)
+bool deliver_ledger_start(struct deliver *d)
 {
     static struct archiver a;
 
     a = (struct archiver){.d = d, .quit_fd = os_eventfd(), .ledger = {.data = d->options->data}};
     atomic_store(&a.removals, d->ledger.db != NULL);
-    if (a.quit_fd < 0 || pthread_create(&a.thread, NULL, run, &a) != 0) {
-        return err_set(e, ERR_NO_MEMORY, "cannot start the ledger's thread");
+    if (a.quit_fd < 0) {
+        return false;
+    }
+    if (pthread_create(&a.thread, NULL, run, &a) != 0) {
+        (void)os_close(a.quit_fd);
+        return false;
     }
     d->archiver = &a;
-    return 0;
+    return true;
 }
 
 bool deliver_ledger_stop(struct deliver *d)
@@ -348,9 +352,12 @@ bool deliver_is_archived(struct deliver *d, const char *object_id)
 
 void deliver_remove_archived(struct deliver *d)
 {
-    struct archiver *a = d->archiver;
     struct err e = {0};
 
+    if (d->archiver == NULL && !deliver_ledger_start(d)) {
+        return;
+    }
+    struct archiver *a = d->archiver;
     if (!atomic_load(&a->removals) || ledger_now_ms() < a->remove_due_ms) {
         return;
     }

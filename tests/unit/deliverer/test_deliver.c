@@ -424,14 +424,14 @@ static void test_threads_that_cannot_be_had(void **state)
     static char log[LOG_BYTES];
 
     (void)state;
-    for (unsigned k = 1; NO_THREADS && k <= 3; k++) {
+    for (unsigned k = 1; NO_THREADS && k <= 4; k++) {
         forget();
         threads_left = k - 1;
         threads_fail = true;
         assert_int_equal(run_logged(DELIVER_TRY_MS, DELIVER_UNSEEN_MS, log), 0);
         threads_fail = false;
         assert_true(count_in(log, "out of memory for another thread") > 0);
-        assert_true(k > 1 || !holds("file.bin", NULL, 0));
+        assert_true(k > 2 || !holds("file.bin", NULL, 0)); /* the first is the ledger's */
         assert_int_equal(run(), 0);
         delivered();
     }
