@@ -19,6 +19,7 @@
     X(201, "Created")                         \
     X(202, "Accepted")                        \
     X(204, "No Content")                      \
+    X(302, "Found")                           \
     X(304, "Not Modified")                    \
     X(400, "Bad Request")                     \
     X(401, "Unauthorized")                    \

@@ -41,7 +41,7 @@ class Answer:
     """Status, headers and body of one answer."""
 
     def __init__(self, response):
-        self.status = response.status
+        self.status, self.reason = response.status, response.reason
         self.headers = {k.lower(): v for k, v in response.getheaders()}
         self.body = response.read()
 

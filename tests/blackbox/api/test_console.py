@@ -26,7 +26,8 @@ def headers_of(response):
 
 def test_the_root_leads_to_the_embedded_files(server):
     root = server.get("/")
-    assert (root.status, root.headers["location"]) == (302, "/console/") and b"tallyman console" in root.body
+    assert (root.status, root.reason, root.headers["location"]) == (302, "Found", "/console/")
+    assert b"tallyman console" in root.body
     for path in (ROOT / "src/console/web").iterdir():
         assert server.get(f"/console/{path.name}").body == path.read_bytes(), path.name
     assert "default-src 'none'" in server.get("/console/").headers["content-security-policy"]
