@@ -8,7 +8,8 @@
 #include "cli/verbs.h"
 #include "config/config_keys.h"
 
-#define COMMAND(name, ...) printf("command\t%s\n", #name);
+#define COMMAND(name, ...)     printf("command\t%s\n", #name);
+#define SUBCOMMAND(name, help) printf("command\t%s\n", name);
 #define SETTING(symbol, key, type, fallback, min, max, flag, environment, help)          \
     printf("setting\t%s\t%s\t%s\t%" PRIu64 "\t%" PRIu64 "\t%s\n", #key, #type, fallback, \
            (uint64_t)(min), (uint64_t)(max), help);
@@ -19,6 +20,7 @@
 int main(void)
 {
     VERBS(COMMAND)
+    LOCAL_SUBCOMMANDS(SUBCOMMAND)
     CONFIG_KEYS(SETTING)
     ERR_TABLE(ERROR)
     METRICS_TABLE(METRIC)

@@ -155,8 +155,9 @@ static void print_summaries(const char *example)
 #define X(name, summary) print_summary(#name, summary, example);
     VERBS(X)
 #undef X
-    print_summary("clickhouse copy", "Copy the embedded engine's events and compare them", example);
-    print_summary("clickhouse ddl", "Print the tables for a replicated cluster", example);
+#define X(command, summary) print_summary(command, summary, example);
+    LOCAL_SUBCOMMANDS(X)
+#undef X
     for (size_t i = 0; operation_at(i) != NULL; i++) {
         print_summary(operation_at(i)->command, operation_at(i)->summary, example);
     }
@@ -177,6 +178,13 @@ void help_print_overview(void)
     output_printf("\n`tallyman COMMAND --help` prints a command's options and examples.\n"
                   "Exit codes: 0 success, 1 failure, 2 invalid usage or configuration,\n"
                   "3 integrity violation, 4 incomplete backup.\n");
+}
+
+void help_print_subcommands(const char *command)
+{
+    output_printf("usage: tallyman %s SUBCOMMAND [OPTIONS]\n\n", command);
+    print_summaries(command);
+    output_printf("\n`tallyman %s SUBCOMMAND --help` prints its options.\n", command);
 }
 
 void help_print_examples(const char *command, const char *subcommand)

@@ -3,6 +3,8 @@
 #define CLI_HELP_H
 
 void help_print_overview(void);
+/* For a command whose subcommands share no options. */
+void help_print_subcommands(const char *command);
 /* `subcommand` is NULL for all examples of the command. */
 void help_print_examples(const char *command, const char *subcommand);
 

@@ -2,6 +2,7 @@
  * server, because replicated tables must exist before the first start. */
 #include "base/events_schema.h"
 #include "cli/command.h"
+#include "cli/help.h"
 #include "cli/verbs.h"
 #include "sink/clickhouse_ddl.h"
 #include "sink/database_name.h"
@@ -44,6 +45,10 @@ int verb_clickhouse(int argc, char **argv)
 
     if (argc >= 2 && strcmp(argv[1], "copy") == 0) {
         return verb_clickhouse_copy(argc - 1, argv + 1);
+    }
+    if (argc >= 2 && argv[1][0] == '-' && args_ask_for_help(argc, argv)) {
+        help_print_subcommands("clickhouse");
+        return EXIT_DONE;
     }
     if (argc < 2 || strcmp(argv[1], "ddl") != 0) {
         return command_main(argc, argv);

@@ -134,7 +134,8 @@ int verb_clickhouse_copy(int argc, char **argv)
     const char *flags[CONFIG_KEY_COUNT] = {0};
     const struct arg_option options[] = {
         CLIENT_OPTION_DATA(c.server),
-        SETTING_OPTION(flags, CONFIG_CLICKHOUSE_URL, "URL"),
+        {"clickhouse-url", ARG_TEXT, &flags[CONFIG_CLICKHOUSE_URL], "URL",
+         .help = "the destination's HTTP endpoint (required)"},
         SETTING_OPTION(flags, CONFIG_CLICKHOUSE_USER, "NAME"),
         SETTING_OPTION(flags, CONFIG_CLICKHOUSE_PASSWORD_FILE, "FILE"),
         SETTING_OPTION(flags, CONFIG_CLICKHOUSE_DATABASE, "NAME"),

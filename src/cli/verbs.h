@@ -33,6 +33,11 @@
     X(verify, "Check a data directory or a backup for damage")                \
     X(version, "Print the version and revision")
 
+/* X(command, summary): the subcommands that are not API operations. */
+#define LOCAL_SUBCOMMANDS(X)                                                   \
+    X("clickhouse copy", "Copy the embedded engine's events and compare them") \
+    X("clickhouse ddl", "Print the tables for a replicated cluster")
+
 /* verb_NAME.c defines NAME_styles, which ends with {0}. */
 #define COMMAND_STYLES(X) \
     X(project)            \
