@@ -98,6 +98,20 @@ groups:
         annotations:
           summary: A webhook receiver has refused items. Run tallyman dead-letters list.
 
+      - alert: TallymanBackgroundWorkFailing
+        expr: increase(tallyman_background_failures_total[5m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Background work, such as sending persons or deleting a project, keeps failing. Check the log.
+
+      - alert: TallymanPostgresFailing
+        expr: increase(tallyman_cluster_failures_total[2m]) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: PostgreSQL is unreachable or has no synchronous replica. Run tallyman status.
+
       - alert: TallymanCaptureRefused
         expr: increase(tallyman_capture_refused_total[5m]) > 0
         for: 15m

@@ -12,6 +12,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/metrics.h"
 #include "http/pool.h"
 #include "os/os.h"
 
@@ -245,6 +246,7 @@ uint64_t worker_failed(struct worker *w, const char *text)
     bool changed = strncmp(w->error, text, sizeof w->error - 1) != 0;
     (void)snprintf(w->error, sizeof w->error, "%s", text);
     unlock(w);
+    metric_add(METRIC_WORKER_FAILURES, 1);
     if (changed && !atomic_load(&w->stop)) {
         log_line(LOG_WARN, w->options.name, "%s", text);
     }

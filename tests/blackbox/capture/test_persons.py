@@ -202,6 +202,7 @@ def test_events_are_delivered_when_the_person_tables_are_denied(make_server, wor
         wait_for(lambda: "code 497" in client.status().get("error", ""))
         wait_for(lambda: any("person_error" in line and "code 497" in line
                              for line in client.server.cli("status").stdout.splitlines()))
+        assert client.server.metric("tallyman_background_failures_total") >= 1
         client.send(event("ann", set={"v": 1}))
         wait_for(lambda: client.delivery()["pending"] == 0)
         assert (len(clickhouse.logical()), client.find("a")["properties"]) == (2, {"v": 1})
