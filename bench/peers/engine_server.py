@@ -54,6 +54,17 @@ class Server:
                 raise RuntimeError(f"the query table is not ready: {status}; see {self.data}.log")
             time.sleep(0.2)
 
+    def wait_until_idle(self) -> None:
+        """Merges of earlier inserts would count against the next measurement."""
+        clock = self.engine_clock()
+        for _ in range(3600):
+            before = time.clock_gettime(clock)
+            time.sleep(1)
+            merging = any(self.data.glob("engine/data/store/*/*/tmp_merge*"))
+            if time.clock_gettime(clock) - before < 0.02 and not merging:
+                return
+        raise RuntimeError("the engine does not become idle")
+
     def pids(self) -> list[int]:
         found = [self.process.pid]
         for pid in found:

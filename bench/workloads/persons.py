@@ -20,7 +20,7 @@ BUILD = pathlib.Path(sys.argv[1])
 SMOKE = os.environ.get("SMOKE", "0") != "0"
 PERSONS = int(os.environ.get("PERSONS", 5000 if SMOKE else 1_000_000))
 SECONDS = float(os.environ.get("SECONDS", 0.5 if SMOKE else 4))
-ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 3))
+ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 6))
 BATCH = 50
 
 
@@ -45,23 +45,33 @@ class Load:
         while api("status")["queue"]["pending"] or api("projects/bench/persons/status")["pending"]:
             if time.monotonic() > deadline:
                 sys.exit("delivery did not finish")
-            time.sleep(0.2)
+            time.sleep(0.1)
 
-    def rate(self, *options: str) -> float:
+    def rates(self, *options: str) -> dict[str, float]:
+        """Events a second until they are acknowledged, and until they and their persons are delivered."""
+        self.server.wait_until_idle()
+        sent, start = self.sent, time.monotonic()
+        intake = self.capture(SECONDS, *options)
         self.drain()
-        return self.capture(SECONDS, *options)
+        return {"intake": intake, "delivered": (self.sent - sent) / (time.monotonic() - start)}
 
 
 def measure(load: Load) -> None:
     while load.sent < PERSONS * 1.02:  # one event in a hundred is a duplicate
         load.capture(min(SECONDS, 2), "--identify-every=1")
-    rounds = [(load.rate(), load.rate("--identify-every=20", f"--persons={PERSONS}")) for _ in range(ROUNDS)]
-    ratios = [mixed / plain for plain, mixed in rounds]
+    load.drain()
+    loads = [(), ("--identify-every=20", f"--persons={PERSONS}")]
+    rounds = []
+    for number in range(ROUNDS):
+        order = -1 if number % 2 else 1
+        rounds.append([load.rates(*options) for options in loads[::order]][::order])
     persons = int(load.server.query("SELECT count() AS n FROM persons")[0]["n"])
     if persons < PERSONS:
         sys.exit(f"only {persons} persons were delivered")
-    print(f"persons={persons} plain_events_per_s={statistics.median(plain for plain, _ in rounds):.0f}",
-          f"ratio_intake_with_identify={statistics.median(ratios):.2f} [{min(ratios):.2f}..{max(ratios):.2f}]")
+    for name in ("intake", "delivered"):
+        ratios = [mixed[name] / plain[name] for plain, mixed in rounds]
+        print(f"persons={persons} plain_{name}_per_s={statistics.median(plain[name] for plain, _ in rounds):.0f}",
+              f"ratio_{name}_with_identify={statistics.median(ratios):.2f} [{min(ratios):.2f}..{max(ratios):.2f}]")
 
 
 def main() -> None:

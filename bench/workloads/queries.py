@@ -103,17 +103,6 @@ def generate_plain(server: Server) -> None:
                    "min_insert_block_size_bytes = 150000000")
 
 
-def wait_until_idle(server: Server) -> None:
-    """Merges would count as the queries' CPU time."""
-    clock = server.engine_clock()
-    for _ in range(3600):
-        before = time.clock_gettime(clock)
-        time.sleep(1)
-        if time.clock_gettime(clock) - before < 0.02 and not any(server.data.glob("engine/data/store/*/*/tmp_merge*")):
-            return
-    raise RuntimeError("the engine does not become idle")
-
-
 def timed(clock: int, action: Callable[[], object]) -> tuple[float, float, object]:
     wall, cpu = time.monotonic(), time.clock_gettime(clock)
     result = action()
@@ -159,7 +148,7 @@ def prepare(stack: contextlib.ExitStack, build: pathlib.Path, months: int) -> Se
         steps["earlier months"] = lambda: generate_earlier(server, months)
     if "rebuild" in STEPS and MONTHS == 1:
         steps |= {"rebuild": rebuild, "verify": lambda: server.api("query-table/verify", {})}
-    steps["merges"] = lambda: wait_until_idle(server)
+    steps["merges"] = server.wait_until_idle
     for name, step in steps.items():
         wall, cpu, _ = timed(server.engine_clock(), step)
         print(f"{EVENTS * months} events, {name}: {wall:.1f} s, {cpu:.1f} s of CPU", flush=True)
