@@ -14,6 +14,7 @@
 
 #define VERB         "import"
 #define LINE_MIB_MAX 16u
+#define TAR_MAGIC_AT 257u
 #define LOG_EVERY_NS UINT64_C(10000000000)
 #define TOTALS       "%" PRIu64 " imported, %" PRIu64 " duplicates, %" PRIu64 " invalid"
 
@@ -82,9 +83,25 @@ static void show_progress(struct run *run, uint64_t offset)
     }
 }
 
-/* Names the formats in which every line would be reported as invalid. */
+/* The name alone is not enough: JSON Lines are accepted under any name. */
+static bool is_table(const char *name, struct slice start)
+{
+    const char *slash = strrchr(name, '/'), *base = slash != NULL ? slash : name;
+
+    return (strcasestr(base, ".csv") != NULL || strcasestr(base, ".tsv") != NULL) &&
+           start.len > 0 && start.ptr[0] != '{' && (unsigned char)start.ptr[0] > ' ';
+}
+
+/* Names the formats in which lines would be reported as invalid for no fault of their own. */
 static int check_format(const char *name, struct slice start, struct err *e)
 {
+    if (start.len > TAR_MAGIC_AT && memchr(start.ptr, '\0', TAR_MAGIC_AT) != NULL &&
+        slice_starts(slice_from(start, TAR_MAGIC_AT), SLICE("ustar"))) {
+        return err_set(e, ERR_UNSUPPORTED, "%s is a tar archive; extract its files first", name);
+    }
+    if (is_table(name, start)) {
+        return err_set(e, ERR_UNSUPPORTED, "%s is CSV or TSV; export JSON Lines instead", name);
+    }
     if (slice_starts(start, SLICE("PAR1"))) {
         return err_set(e, ERR_UNSUPPORTED, "%s is a Parquet file; export JSON Lines instead", name);
     }

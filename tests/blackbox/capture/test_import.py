@@ -4,6 +4,7 @@ import gzip
 import json
 import os
 import subprocess
+import tarfile
 import time
 
 import pytest
@@ -90,6 +91,17 @@ def test_an_unreadable_file_does_not_stop_the_others(shared, workdir):
                            SAMPLES[0], check=1)
     assert totals == (4, 0, 0)
     assert all(word in messages for word in ("gzip", "Parquet", "JSON array", "absent")), messages
+
+
+def test_archives_and_tables_are_named_instead_of_being_read_as_lines(shared, workdir):
+    with tarfile.open(workdir / "events.tgz", "w:gz") as archive:
+        archive.add(SAMPLES[0], "events.jsonl")
+    (workdir / "events.CSV").write_text('event,properties\r\norder,"{}"\r\n', "utf-8-sig")
+    (workdir / "misnamed.csv").write_text(line())
+    files = [workdir / name for name in ("events.tgz", "events.CSV", "misnamed.csv")]
+    totals, messages = run(shared.server, shared.project(), *files, check=1)
+    assert totals == (1, 0, 0)
+    assert "events.tgz is a tar archive" in messages and "events.CSV is CSV" in messages
 
 
 def test_it_needs_the_right_to_write_events_to_the_project(shared):
