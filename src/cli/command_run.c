@@ -57,7 +57,11 @@ static int put_member(struct buf *body, const struct field *f, const char *value
     if (f->nullable && value[0] == '\0') {
         jw_cstr(body, f->name, NULL);
     } else if (nested || f->type == FIELD_BOOL) {
-        r = r != 0 ? r : json_tolerant_check(text, &text, e);
+        struct err why;
+
+        if (r == 0 && json_tolerant_check(text, &text, &why) != 0) {
+            r = err_set(e, why.code, "invalid JSON: %s", why.text);
+        }
         jw_raw(body, f->name, text);
     } else if (f->type == FIELD_INT && args_u64(value, &number)) {
         jw_uint(body, f->name, number);

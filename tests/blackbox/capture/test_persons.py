@@ -91,6 +91,7 @@ def test_operations(client):
     client.send(identify("ann", "a", set={"x": 1, "y": 1}), identify("bob", "b", set={"x": 2, "z": 2}))
     ann, bob = client.find("ann"), client.find("bob")["person_id"]
     path = "persons/" + ann["person_id"]
+    assert "--set: invalid JSON" in client.cli("update", ann["person_id"], "--set", "n=1", check=2).stderr
     client.cli("update", ann["person_id"], "--set", '{"n":9007199254740993}', "--unset", "y")
     conflict = client.call("delete-person", f"{path}?expected_version={ann['version']}", 409)
     assert conflict["current_version"] == client.find("ann")["version"]
