@@ -251,32 +251,32 @@ static void test_c26_columns_match_the_encoder(void **state)
 static void test_not_delivered(void **state)
 {
     struct far *f = *state;
-    struct sink_result r = judge(f, 200, "X-ClickHouse-Exception-Code: 252\r\n", "");
+    struct sink_result r = judge(f, 200, SUMMARY "X-ClickHouse-Exception-Code: 252\r\n", "");
     assert_int_equal(r.verdict, SINK_UNKNOWN);
     assert_int_equal(r.code, 252);
-    r = judge(f, 200, "X-ClickHouse-Exception-Code: 469\r\n", "Code: 469. DB::Exception");
+    r = judge(f, 200, SUMMARY "X-ClickHouse-Exception-Code: 469\r\n", "Code: 469. DB::Exception");
     assert_int_equal(r.verdict, SINK_UNKNOWN);
-    r = judge(f, 200, "X-ClickHouse-Exception-Code: 0\r\n", "");
+    r = judge(f, 200, SUMMARY "X-ClickHouse-Exception-Code: 0\r\n", "");
     assert_int_equal(r.verdict, SINK_UNKNOWN);
-    r = judge(f, 200, "X-ClickHouse-Exception-Code: odd\r\n", "");
+    r = judge(f, 200, SUMMARY "X-ClickHouse-Exception-Code: odd\r\n", "");
     assert_int_equal(r.verdict, SINK_UNKNOWN);
-    r = judge(f, 200, "", "Code: 241. DB::Exception: Memory limit exceeded");
+    r = judge(f, 200, SUMMARY, "Code: 241. DB::Exception: Memory limit exceeded");
     assert_int_equal(r.verdict, SINK_UNKNOWN);
     assert_int_equal(r.code, 241);
-    r = judge(f, 200, "", "\n");
+    r = judge(f, 200, SUMMARY, "\n");
     assert_int_equal(r.verdict, SINK_UNKNOWN);
     r = judge(f, 200, "X-ClickHouse-Summary: {\"written_rows\":\"2\"}\r\n", "");
     assert_int_equal(r.verdict, SINK_UNKNOWN);
     assert_non_null(strstr(r.text, "2 of 3"));
-    r = judge(f, 204, "", "");
+    r = judge(f, 204, SUMMARY, "");
     assert_int_equal(r.verdict, SINK_RETRY);
     f->raw = true;
     static const char *const cut[] = {
-        "HTTP/1.1 200 OK\r\n\r\n",
-        "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n",
-        "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n",
-        "HTTP/1.1 200 OK\r\nContent-Len",
-        "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\nHTTP/1.1 400 Bad\r\n",
+        "HTTP/1.1 200 OK\r\n" SUMMARY "\r\n",
+        "HTTP/1.1 200 OK\r\n" SUMMARY "Content-Length: 5\r\n\r\n",
+        "HTTP/1.1 200 OK\r\n" SUMMARY "Transfer-Encoding: chunked\r\n\r\n",
+        "HTTP/1.1 200 OK\r\n" SUMMARY "Content-Len",
+        "HTTP/1.1 200 OK\r\n" SUMMARY "Content-Length: 0\r\n\r\nHTTP/1.1 400 Bad\r\n",
         "HTTP/1.1 500 X\r\nX-ClickHouse-Exception-Code: 469\r\nContent-Length: 90\r\n\r\nCode: 469",
         "nonsense\r\n\r\n",
         ""};
