@@ -652,7 +652,8 @@ MUTANTS = [
     ("delivery-cut-answer", "an answer that was cut counts as delivered",
      [(VERDICT, "    set(r, a->sent ? SINK_UNKNOWN : SINK_RETRY, 0, a->sent ? 0 : PREPARE);\n",
        "    set(r, a->sent ? SINK_UNKNOWN : SINK_RETRY, 0, a->sent ? 0 : PREPARE);\n    if (a->status == 200) {\n"
-       "        set(r, SINK_DELIVERED, 0, 0);\n        return;\n    }\n")],
+       "        set(r, SINK_DELIVERED, 0, 0);\n        return;\n    }\n"),
+      ("src/sink/clickhouse.c", "c->saw_summary = r == 0 && ", "c->saw_summary = ")],
      ["verdict"]),
     ("delivery-fewer-rows-written", "an insert that wrote fewer rows counts as delivered",
      [(VERDICT, "&written) && written < count) {", "&written) && written > (UINT64_MAX >> 1)) {")],

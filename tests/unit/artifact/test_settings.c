@@ -745,6 +745,11 @@ static void test_names_that_give_way(void **state)
     assert_int_equal(plan(&p, "{" ARCHIVE ",\"remote_name\":\"a/{{FILENAME}}\"}", "x_meta.xml", &e),
                      0);
     assert_string_equal(p.file[0].name, "a/x_meta.xml");
+    /* The marked name is reserved too, so the object id replaces it. */
+    assert_int_equal(plan(&p, "{" ARCHIVE ",\"remote_name\":\"{{FILENAME}}meta.xml\"}", "x_", &e),
+                     0);
+    assert_memory_equal(p.file[0].name, p.object_id, strlen(p.object_id));
+    assert_string_equal(p.file[0].name + strlen(p.object_id), "meta.xml");
     assert_int_equal(plan(&p, "{" DIRECTORY "}", "x_meta.xml", &e), 0);
     assert_string_equal(p.file[0].name, "x_meta.xml");
 }
