@@ -68,11 +68,11 @@ LIBS := $(BLAKE3_LIBS) -lcjose -lcrypto -lhttp_parser -lcurl -lpq -lsqlite3 -lzs
 Q := $(if $(VERBOSE),,@)
 say = $(if $(VERBOSE)$(findstring s,$(firstword -$(MAKEFLAGS))),,@printf '  %-5s %s\n' $(1) $(2))
 
-# Layers, lowest first. A layer may include only itself and those before it (tests/tidy checks).
-LAYERS := base os json net http journal cluster destination store artifact auth engine sink deliverer pipeline ingest api mcp console term config client backup server cli
+# Layers, lowest first. A layer may include only itself and those before it (scripts/tidy checks).
+LAYERS := base os json net http store auth worker history events files pipeline api mcp console term config client backup server cli
 TEST_LAYERS := $(LAYERS)
 
-layer_src = $(filter-out src/cli/tallyman.c src/engine/tallyman_engine.c,$(sort $(shell find src/$(1) -name '*.c' 2>/dev/null)))
+layer_src = $(filter-out src/cli/tallyman.c src/events/engine/tallyman_engine.c,$(sort $(shell find src/$(1) -name '*.c' 2>/dev/null)))
 layer_obj = $(patsubst src/%.c,$(B)/obj/%.o,$(call layer_src,$(1)))
 upto = $(if $(2),,$(error $(1) is not in LAYERS))$(if $(filter $(1),$(firstword $(2))),$(firstword $(2)),$(firstword $(2)) $(call upto,$(1),$(wordlist 2,99,$(2))))
 reverse = $(if $(1),$(call reverse,$(wordlist 2,99,$(1))) $(firstword $(1)))
@@ -143,13 +143,13 @@ $(B)/tallyman-engine: FORCE
 	@mkdir -p $(@D)
 	@cmp -s $(B)/plain/tallyman-engine $@ || cp $(B)/plain/tallyman-engine $@
 else
-ENGINE_LIBS := $(foreach l,engine http net json os base,$(B)/lib/$(l).a)
-$(B)/tallyman-engine: $(B)/obj/engine/tallyman_engine.o $(ENGINE_LIBS)
+ENGINE_LIBS := $(foreach l,events http net json os base,$(B)/lib/$(l).a)
+$(B)/tallyman-engine: $(B)/obj/events/engine/tallyman_engine.o $(ENGINE_LIBS)
 	$(call say,LINK,$@)
-	$(Q)$(CC) -o $@ $(B)/obj/engine/tallyman_engine.o $(ENGINE_LIBS) $(ALL_LDFLAGS) $(LIBS)
+	$(Q)$(CC) -o $@ $(B)/obj/events/engine/tallyman_engine.o $(ENGINE_LIBS) $(ALL_LDFLAGS) $(LIBS)
 endif
 
-# ---- unit tests: tests/unit/LAYER/test_NAME.c links LAYER and below, tests/lib and cmocka ----
+# ---- unit tests: tests/unit/LAYER/[PART/]test_NAME.c links LAYER and below, tests/lib and cmocka ----
 # told replaces malloc: from the archive it would get into every program.
 TOLD_OBJ := $(B)/obj/tests/lib/told.o
 TESTLIB_OBJ := $(filter-out $(TOLD_OBJ),$(patsubst tests/%.c,$(B)/obj/tests/%.o,$(sort $(wildcard tests/lib/*.c))))
@@ -161,7 +161,7 @@ $(TESTLIB): $(TESTLIB_OBJ)
 	$(call say,AR,$@)
 	$(Q)$(AR) rcs $@ $^
 
-UNIT_SRC := $(sort $(wildcard tests/unit/*/test_*.c))
+UNIT_SRC := $(sort $(wildcard tests/unit/*/test_*.c tests/unit/*/*/test_*.c))
 UNIT_BIN := $(patsubst tests/unit/%.c,$(B)/unit/%,$(UNIT_SRC))
 
 define unit_rules
@@ -172,10 +172,10 @@ $(B)/unit/$(1)/%: $(B)/obj/tests/unit/$(1)/%.o $(TESTLIB) $(call libs_for,$(1))
 endef
 $(foreach l,$(TEST_LAYERS),$(eval $(call unit_rules,$(l))))
 
-$(patsubst tests/%.c,$(B)/%,$(shell grep -ls 'tests/lib/told\.h"' tests/unit/*/test_*.c)): $(TOLD_OBJ)
+$(patsubst tests/%.c,$(B)/%,$(shell grep -rls --include='test_*.c' 'tests/lib/told\.h"' tests/unit)): $(TOLD_OBJ)
 
 # This one is its own libchdb: the library's calls are looked up in the program.
-$(B)/unit/engine/test_front: ALL_LDFLAGS += -rdynamic
+$(B)/unit/events/engine/test_front: ALL_LDFLAGS += -rdynamic
 
 .PHONY: unit
 unit: $(UNIT_BIN)
@@ -185,10 +185,10 @@ unit: $(UNIT_BIN)
 
 # ---- crash tests and fuzz targets: whole-program C tests over the model disk ----
 CRASH_BIN := $(patsubst tests/crash/%.c,$(B)/crash/%,$(sort $(wildcard tests/crash/crash_*.c)))
-$(B)/crash/%: $(B)/obj/tests/crash/%.o $(TESTLIB) $(call libs_for,artifact)
+$(B)/crash/%: $(B)/obj/tests/crash/%.o $(TESTLIB) $(call libs_for,files)
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)
-	$(Q)$(CC) -o $@ $< $(TESTLIB) $(call libs_for,artifact) $(ALL_LDFLAGS) $(LIBS) -lm
+	$(Q)$(CC) -o $@ $< $(TESTLIB) $(call libs_for,files) $(ALL_LDFLAGS) $(LIBS) -lm
 
 FUZZ_BIN := $(patsubst tests/fuzz/fuzz_%.c,$(B)/fuzz/%,$(sort $(wildcard tests/fuzz/fuzz_*.c)))
 $(B)/fuzz/%: $(B)/obj/tests/fuzz/fuzz_%.o $(call libs_for,cli)
@@ -216,10 +216,10 @@ $(B)/obj/bench/%.o: %.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
 	$(Q)$(CC) $(ALL_CFLAGS) -I. -MMD -MP -c $< -o $@
-$(B)/bench/%: $(B)/obj/bench/%.o $(call libs_for,artifact)
+$(B)/bench/%: $(B)/obj/bench/%.o $(call libs_for,files)
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)
-	$(Q)$(CC) -o $@ $< $(call libs_for,artifact) $(ALL_LDFLAGS) $(LIBS) $(BENCH_LIBS_$*) -lm
+	$(Q)$(CC) -o $@ $< $(call libs_for,files) $(ALL_LDFLAGS) $(LIBS) $(BENCH_LIBS_$*) -lm
 
 # ---- power cuts: the recording block device, a plugin of nbdkit ----
 $(B)/power/recorder.so: tests/power/recorder.c $(B)/flags

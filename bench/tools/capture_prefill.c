@@ -17,8 +17,8 @@
 
 #include "bench/peers/sqlite_queue.h"
 #include "bench/tools/capture.h"
-#include "store/control.h"
-#include "store/queue.h"
+#include "store/projects/control.h"
+#include "store/queue/queue.h"
 
 #define RUN       250000u
 #define PUT_ROWS  5000u

@@ -3,8 +3,8 @@
 #define API_API_H
 
 #include "api/call.h"
-#include "store/mutation.h"
-#include "store/queue.h"
+#include "store/queue/mutation.h"
+#include "store/queue/queue.h"
 
 /* Completes *route, whose m and op are set, and returns the HTTP route that refers to it. */
 struct http_route operation_http_route(struct operation_route *route);

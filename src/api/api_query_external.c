@@ -1,12 +1,12 @@
 /* A query on an external ClickHouse. It runs as the project's reader (sink/readers.h), after the
  * same rewrites and the same gate that the embedded engine applies in its own process. */
 #include "api/api_query.h"
-#include "engine/gate.h"
-#include "engine/rewrite.h"
-#include "engine/sql.h"
+#include "events/clickhouse/database_name.h"
+#include "events/clickhouse/readers/readers.h"
+#include "events/engine/gate.h"
+#include "events/engine/rewrite.h"
+#include "events/engine/sql.h"
 #include "os/os.h"
-#include "sink/database_name.h"
-#include "sink/readers.h"
 
 #define REWRITES_MAX     8u
 #define TREE_BYTES_MAX   (16u << 20)

@@ -12,7 +12,7 @@
 #include "api/api_query.h"
 #include "base/ensure.h"
 #include "base/spreadsheet.h"
-#include "engine/engine_protocol.h"
+#include "events/engine/engine_protocol.h"
 #include "net/net.h"
 #include "os/os.h"
 #include "json/tolerant.h"

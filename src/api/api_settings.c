@@ -17,10 +17,10 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
-#include "destination/destination.h"
-#include "destination/settings.h"
 #include "os/access.h"
 #include "os/os.h"
+#include "store/destination/destination.h"
+#include "store/destination/settings.h"
 #include "store/reader.h"
 #include "store/sql.h"
 

@@ -7,10 +7,10 @@
 
 #include <stdatomic.h>
 
+#include "events/delivery/sink.h"
+#include "history/journal/journal.h"
 #include "http/http.h"
-#include "journal/journal.h"
 #include "os/sandbox.h"
-#include "sink/sink.h"
 #include "store/store.h"
 
 #define MANAGE_ROUTES_MAX 128

@@ -4,12 +4,12 @@
 #include "api/metrics_endpoint.h"
 
 #include "api/api.h"
-#include "artifact/package/backlog.h"
 #include "base/metrics.h"
+#include "files/package/backlog.h"
 #include "os/os.h"
 #include "store/db.h"
 #include "store/paused.h"
-#include "store/pipelines.h"
+#include "store/pipelines/pipelines.h"
 
 #define SAMPLE_INTERVAL_NS UINT64_C(1000000000)
 

@@ -6,7 +6,7 @@
 
 #include "base/hash.h"
 #include "http/http.h"
-#include "store/control.h"
+#include "store/projects/control.h"
 
 /* Holds no pointers, so it can be kept. A zeroed caller has no rights. */
 struct caller {

@@ -2,7 +2,7 @@
 #ifndef AUTH_JWT_H
 #define AUTH_JWT_H
 
-#include "store/grants.h"
+#include "store/projects/grants.h"
 
 #define JWT_BYTES_MAX   8192
 #define JWT_KEY_ID_SIZE 256

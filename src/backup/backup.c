@@ -33,8 +33,8 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "cluster/membership.h"
-#include "journal/cut.h"
+#include "history/cluster/membership.h"
+#include "history/journal/cut.h"
 #include "os/os.h"
 #include "store/copy.h"
 #include "store/store.h"

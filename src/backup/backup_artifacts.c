@@ -17,11 +17,11 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "artifact/ledger/ledger.h"
-#include "artifact/package/deleted_project.h"
-#include "artifact/package/proof.h"
-#include "artifact/upload/upload.h"
 #include "backup/backup.h"
+#include "files/ledger/ledger.h"
+#include "files/package/deleted_project.h"
+#include "files/package/proof.h"
+#include "files/upload/upload.h"
 #include "os/os.h"
 
 #define LOOKS_MAX 10

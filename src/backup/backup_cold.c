@@ -5,9 +5,9 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#include "base/events_schema.h"
 #include "base/log.h"
-#include "engine/cold.h"
+#include "events/engine/cold.h"
+#include "events/engine/events_schema.h"
 #include "os/os.h"
 #include "os/text_file.h"
 

@@ -6,8 +6,8 @@
  * instance creates its own, and every backup includes it. */
 #include <fnmatch.h>
 
-#include "artifact/ledger/ledger.h"
 #include "backup/backup.h"
+#include "files/ledger/ledger.h"
 #include "store/lineage.h"
 #include "store/store.h"
 #include "term/output.h"

@@ -5,11 +5,11 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "artifact/verify/verify.h"
 #include "backup/backup.h"
 #include "backup/data_loss.h"
-#include "journal/verify.h"
-#include "store/verify.h"
+#include "files/verify/verify.h"
+#include "history/journal/verify/verify.h"
+#include "store/verify/verify.h"
 #include "term/progress.h"
 
 /* The first violation, and how many. */

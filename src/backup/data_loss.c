@@ -7,7 +7,7 @@
 
 #include "backup/backup.h"
 #include "base/log.h"
-#include "journal/layout.h"
+#include "history/journal/layout.h"
 #include "os/os.h"
 #include "store/store.h"
 

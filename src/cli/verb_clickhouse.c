@@ -1,11 +1,11 @@
 /* tallyman clickhouse: prints what an operator installs on an external ClickHouse. `ddl` needs no
  * server, because replicated tables must exist before the first start. */
-#include "base/events_schema.h"
 #include "cli/command.h"
 #include "cli/help.h"
 #include "cli/verbs.h"
-#include "sink/clickhouse_ddl.h"
-#include "sink/database_name.h"
+#include "events/clickhouse/clickhouse_ddl.h"
+#include "events/clickhouse/database_name.h"
+#include "events/engine/events_schema.h"
 
 static bool print_and_free(struct buf *text)
 {

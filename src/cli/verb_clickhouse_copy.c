@@ -5,8 +5,8 @@
 #include "cli/command.h"
 #include "cli/verbs.h"
 #include "config/config.h"
+#include "events/clickhouse/clickhouse_copy.h"
 #include "os/owner.h"
-#include "sink/clickhouse_copy.h"
 #include "store/paused.h"
 
 #define VERB                "clickhouse copy"

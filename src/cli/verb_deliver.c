@@ -10,7 +10,7 @@
 #include "base/log.h"
 #include "cli/verbs.h"
 #include "config/config.h"
-#include "deliverer/deliver.h"
+#include "files/delivery/deliver.h"
 #include "net/outbound.h"
 #include "net/transfer.h"
 #include "os/os.h"

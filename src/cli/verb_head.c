@@ -5,7 +5,7 @@
 
 #include "cli/api.h"
 #include "cli/verbs.h"
-#include "ingest/history/signed_head.h"
+#include "history/ingest/signed_head.h"
 #include "term/args.h"
 #include "term/output.h"
 

@@ -1,7 +1,7 @@
 /* tallyman key: the keys of a project. `create` prints a new key's text: for a service key the only
  * time that it is seen. */
 #include "cli/command.h"
-#include "store/control.h"
+#include "store/projects/control.h"
 
 static int create_key(struct command *c)
 {

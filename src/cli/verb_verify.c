@@ -2,15 +2,15 @@
  * without a server beside it (spec/history.md sections 11 and 12, store/verify.h,
  * artifact/verify/verify.h). Prints one JSON report with --json, lines otherwise. Exit 0: no
  * violation; 3: a violation; 1: could not look. */
-#include "artifact/verify/verify.h"
 #include "backup/data_loss.h"
 #include "base/hash.h"
 #include "cli/verbs.h"
 #include "cli/verify_backup.h"
 #include "cli/verify_head.h"
 #include "config/config.h"
-#include "journal/verify.h"
-#include "store/verify.h"
+#include "files/verify/verify.h"
+#include "history/journal/verify/verify.h"
+#include "store/verify/verify.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "term/progress.h"

@@ -16,7 +16,7 @@
 
 #include "base/ensure.h"
 #include "client/events.h"
-#include "journal/chain.h"
+#include "history/journal/chain.h"
 #include "os/text_file.h"
 #include "term/output.h"
 #include "json/read.h"

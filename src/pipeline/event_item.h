@@ -3,7 +3,7 @@
 #define PIPELINE_EVENT_ITEM_H
 
 #include "pipeline/source.h"
-#include "store/queue.h"
+#include "store/queue/queue.h"
 
 struct event_item {
     int64_t id, revision, corrected_ms;

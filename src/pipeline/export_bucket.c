@@ -2,8 +2,8 @@
 #include <stdio.h>
 
 #include "base/timefmt.h"
-#include "destination/settings.h"
 #include "pipeline/export_internal.h"
+#include "store/destination/settings.h"
 #include "json/read.h"
 #include "json/writer.h"
 

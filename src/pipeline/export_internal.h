@@ -4,7 +4,7 @@
 
 #include "net/s3.h"
 #include "pipeline/export.h"
-#include "store/exports.h"
+#include "store/pipelines/exports.h"
 
 #define EXPORT_OBJECT_MAX   (256u << 20) /* leaves room for heavily escaped JSON */
 #define EXPORT_MANIFEST_MAX (16u << 20)

@@ -7,11 +7,11 @@
 #include <stdio.h>
 #include <zlib.h>
 
-#include "base/events_schema.h"
+#include "events/clickhouse/statement.h"
+#include "events/engine/events_schema.h"
 #include "os/os.h"
 #include "pipeline/export_internal.h"
 #include "pipeline/parquet.h"
-#include "sink/statement.h"
 #include "json/read.h"
 
 #define FILE_BYTES        (INT64_C(32) << 20) /* before compression */

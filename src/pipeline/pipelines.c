@@ -8,7 +8,7 @@
 #include "base/log.h"
 #include "os/os.h"
 #include "pipeline/run.h"
-#include "store/held.h"
+#include "store/pipelines/held.h"
 
 static int start_run(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {

@@ -5,7 +5,7 @@
 #include <pthread.h>
 
 #include "net/address_guard.h"
-#include "sink/worker.h"
+#include "worker/worker.h"
 
 struct pipelines {
     struct store_job trim_job; /* first, so that a job pointer is a pointer to this struct */

@@ -8,7 +8,7 @@
 
 #include "pipeline/pipelines.h"
 #include "pipeline/relay.h"
-#include "store/pipelines.h"
+#include "store/pipelines/pipelines.h"
 
 #define PIPELINE_SECRETS_MAX 4
 

@@ -2,7 +2,7 @@
 #ifndef PIPELINE_SECRETS_H
 #define PIPELINE_SECRETS_H
 
-#include "store/pipelines.h"
+#include "store/pipelines/pipelines.h"
 
 #define SECRET_BYTES_MAX 4096
 

@@ -3,7 +3,7 @@
 #define PIPELINE_SOURCE_H
 
 #include "pipeline/pipelines.h"
-#include "store/webhooks.h"
+#include "store/pipelines/webhooks.h"
 #include "json/read.h"
 #include "json/writer.h"
 

@@ -5,10 +5,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "artifact/package/deleted_project.h"
-#include "artifact/package/delivery_view_internal.h"
+#include "files/package/deleted_project.h"
+#include "files/package/delivery_view_internal.h"
 #include "pipeline/source.h"
-#include "store/control.h"
+#include "store/projects/control.h"
 
 #define FEED_LEN      16
 #define POSITION_FORM "xxxxxxxxxxxxxxxx-000000000000-00000000"

@@ -7,12 +7,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "base/events_schema.h"
+#include "events/clickhouse/event_parts.h"
+#include "events/clickhouse/statement.h"
+#include "events/engine/events_schema.h"
 #include "pipeline/event_item.h"
-#include "sink/event_parts.h"
-#include "sink/statement.h"
-#include "store/control.h"
-#include "store/held.h"
+#include "store/pipelines/held.h"
+#include "store/projects/control.h"
 
 /* The table is not ordered by event id, so a query may scan the project and should bring much. */
 #define REMOTE_ROWS_MAX      10000

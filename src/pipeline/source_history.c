@@ -1,8 +1,8 @@
 /* The source `history`: the instance's journal. A position is an event id. */
 #include "base/timefmt.h"
-#include "journal/read.h"
+#include "history/journal/read.h"
 #include "pipeline/source.h"
-#include "store/control.h"
+#include "store/projects/control.h"
 
 static int read_head(const struct pipelines *all, struct sqlite3 *db, struct position *out,
                      struct err *e)

@@ -5,15 +5,15 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "artifact/package/deleted_project.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "events/clickhouse/readers/readers.h"
+#include "files/package/deleted_project.h"
 #include "os/os.h"
 #include "pipeline/export.h"
-#include "sink/readers.h"
-#include "sink/worker.h"
 #include "store/paused.h"
-#include "store/project_deletion.h"
+#include "store/projects/project_deletion.h"
+#include "worker/worker.h"
 
 #define IDLE_MS    60000u
 #define POLL_MS    500u

@@ -3,8 +3,8 @@
 #define SERVER_PROJECT_CLEANUP_H
 
 #include "api/manage.h"
-#include "ingest/tus/artifact.h"
-#include "sink/project_rows.h"
+#include "events/cleanup/project_rows.h"
+#include "files/ingest/artifact.h"
 
 struct project_cleanup {
     struct manage *m;

@@ -3,7 +3,7 @@
 #define SERVER_SERVE_H
 
 #include "config/config.h"
-#include "ingest/history/history.h"
+#include "history/ingest/history.h"
 
 /* Blocks until a stop signal or a fatal error. Call it before any thread is created. */
 int serve_run(const struct config *c, struct err *e) MUST_CHECK;

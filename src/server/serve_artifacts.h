@@ -8,7 +8,7 @@
 
 #include "api/manage.h"
 #include "config/config.h"
-#include "ingest/tus/artifact.h"
+#include "files/ingest/artifact.h"
 #include "server/child.h"
 #include "server/spawner.h"
 

@@ -11,9 +11,9 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
-#include "engine/cold.h"
+#include "events/clickhouse/query_table/query_table.h"
+#include "events/engine/cold.h"
 #include "os/os.h"
-#include "sink/query_table.h"
 #include "store/paused.h"
 
 #define LIBRARY_BESIDE "engine/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so"

@@ -8,12 +8,12 @@
 
 #include "api/manage.h"
 #include "config/config.h"
+#include "events/clickhouse/clickhouse.h"
+#include "events/clickhouse/readers/readers.h"
+#include "events/mutations/mutation_sender.h"
+#include "events/persons/person_sender.h"
 #include "server/child.h"
 #include "server/spawner.h"
-#include "sink/clickhouse.h"
-#include "sink/mutation_sender.h"
-#include "sink/person_sender.h"
-#include "sink/readers.h"
 
 #define DELIVERY_PATH_MAX 4300
 #define DELIVERY_ARGS_MAX 18

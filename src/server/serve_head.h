@@ -3,7 +3,7 @@
 #define SERVER_SERVE_HEAD_H
 
 #include "base/ed25519.h"
-#include "ingest/history/history.h"
+#include "history/ingest/history.h"
 
 struct serve_head {
     const char *data;

@@ -7,7 +7,7 @@
 #ifndef STORE_CHECKPOINT_H
 #define STORE_CHECKPOINT_H
 
-#include "store/receipt_filter.h"
+#include "store/queue/receipt_filter.h"
 #include "store/store.h"
 
 struct checkpointer;

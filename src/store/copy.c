@@ -18,7 +18,7 @@
 #include "base/ensure.h"
 #include "os/os.h"
 #include "store/db.h"
-#include "store/verify_internal.h"
+#include "store/verify/verify_internal.h"
 
 #define PATIENCE_NS UINT64_C(10000000000)
 #define PAUSE_MS    20

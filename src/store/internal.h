@@ -7,11 +7,11 @@
 
 #include "store/account.h"
 #include "store/checkpoint.h"
-#include "store/control.h"
 #include "store/db.h"
-#include "store/person_statements.h"
-#include "store/queue.h"
-#include "store/receipts.h"
+#include "store/persons/person_statements.h"
+#include "store/projects/control.h"
+#include "store/queue/queue.h"
+#include "store/queue/receipts.h"
 #include "store/store.h"
 
 /* X(symbol, text): the statements of the write connection, kept prepared. EVENT_ADD says OR FAIL,

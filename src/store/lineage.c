@@ -4,7 +4,7 @@
 #include "store/lineage.h"
 
 #include "store/db.h"
-#include "store/verify_internal.h"
+#include "store/verify/verify_internal.h"
 
 #define FROM_PROJECTS    " FROM projects p LEFT JOIN project_counters c ON c.project = p.id"
 #define PROJECTS_CREATED "SELECT seq FROM sqlite_sequence WHERE name = 'projects'"

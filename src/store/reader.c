@@ -8,7 +8,7 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
-#include "store/queue.h"
+#include "store/queue/queue.h"
 
 #define CACHE_KIB 8192
 

@@ -8,7 +8,7 @@
 #include <stdio.h>
 
 #include "os/os.h"
-#include "store/pipelines.h"
+#include "store/pipelines/pipelines.h"
 #include "store/sql.h"
 
 #define PATH_BYTES 4400

@@ -11,8 +11,8 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
-#include "store/cookieless.h"
 #include "store/db.h"
+#include "store/projects/cookieless.h"
 #include "store/schema_exports.h"
 #include "store/schema_persons.h"
 #include "store/schema_pipelines.h"

@@ -2,7 +2,7 @@
 #ifndef STORE_SCHEMA_PERSONS_H
 #define STORE_SCHEMA_PERSONS_H
 
-#include "store/person_index.h"
+#include "store/persons/person_index.h"
 
 /* Each page that a commit changes at a random place slows capture down. So new rows are appended,
  * and a person's ids form a list, from newest_id through `next`, instead of having an index. A

@@ -20,7 +20,7 @@
 #include "base/metrics.h"
 #include "os/os.h"
 #include "store/internal.h"
-#include "store/person_index.h"
+#include "store/persons/person_index.h"
 #include "store/schema.h"
 
 #define CACHE_KIB        (64 * 1024)

@@ -33,12 +33,12 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
-#include "journal/bytes.h"
-#include "journal/chain.h"
-#include "journal/layout.h"
-#include "journal/read.h"
-#include "journal/scan.h"
-#include "journal/segment.h"
+#include "history/journal/bytes.h"
+#include "history/journal/chain.h"
+#include "history/journal/layout.h"
+#include "history/journal/read.h"
+#include "history/journal/scan.h"
+#include "history/journal/seal/segment.h"
 #include "os/os.h"
 #include "tests/lib/rot_check.h"
 

@@ -10,7 +10,7 @@
 
 #include "base/ensure.h"
 #include "base/hash.h"
-#include "ingest/history/parse.h"
+#include "history/ingest/parse.h"
 #include "json/canon.h"
 #include "json/read.h"
 #include "json/write.h"

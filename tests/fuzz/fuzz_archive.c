@@ -11,7 +11,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "deliverer/target/internet_archive_internal.h"
+#include "files/target/internet_archive_internal.h"
 #include "net/reply.h"
 #include "json/write.h"
 

@@ -13,7 +13,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "ingest/capture/internal.h"
+#include "events/ingest/internal.h"
 #include "json/read.h"
 #include "json/tolerant.h"
 #include "json/write.h"

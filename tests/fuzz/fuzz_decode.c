@@ -11,7 +11,7 @@
 #include <zlib.h>
 
 #include "base/ensure.h"
-#include "ingest/capture/decode.h"
+#include "events/ingest/decode.h"
 #include "json/write.h"
 
 #define HEAD_BYTES 6

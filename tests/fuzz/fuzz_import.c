@@ -3,8 +3,8 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
-#include "ingest/capture/internal.h"
-#include "ingest/capture/redact.h"
+#include "events/ingest/internal.h"
+#include "events/ingest/redact.h"
 #include "json/read.h"
 #include "json/tolerant.h"
 

@@ -1,6 +1,6 @@
 /* The input is read as a ledger part, and as the text of one. A valid part is invalid once cut. */
-#include "artifact/ledger/part.h"
 #include "base/ensure.h"
+#include "files/ledger/part.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

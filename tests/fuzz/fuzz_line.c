@@ -8,7 +8,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "journal/line.h"
+#include "history/journal/line.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

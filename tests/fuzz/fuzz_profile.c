@@ -1,7 +1,7 @@
 /* Any change leaves a valid profile without repeated names, and repeating it changes nothing. A
  * damaged profile causes no crash. */
 #include "base/ensure.h"
-#include "store/profile.h"
+#include "store/persons/profile.h"
 #include "json/tolerant.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -1,8 +1,8 @@
 /* The input is an error message, a line feed and a statement. Converting a time literal changes no
  * string, quoted name or semicolon, and a statement that is not rewritten stays as it is. */
 #include "base/ensure.h"
-#include "engine/rewrite.h"
-#include "engine/sql.h"
+#include "events/engine/rewrite.h"
+#include "events/engine/sql.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

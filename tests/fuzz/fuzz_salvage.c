@@ -3,8 +3,8 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
-#include "ingest/capture/salvage.h"
-#include "sink/event_parts.h"
+#include "events/clickhouse/event_parts.h"
+#include "events/ingest/salvage.h"
 #include "json/tolerant.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -11,10 +11,10 @@
 #include <zstd.h>
 
 #include "base/ensure.h"
-#include "journal/bytes.h"
-#include "journal/manifest.h"
-#include "journal/segment.h"
-#include "journal/segment_format.h"
+#include "history/journal/bytes.h"
+#include "history/journal/manifest.h"
+#include "history/journal/seal/segment.h"
+#include "history/journal/seal/segment_format.h"
 #include "os/os.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -9,11 +9,11 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "artifact/package/delivery_plan.h"
 #include "base/ensure.h"
-#include "deliverer/target/internet_archive_internal.h"
-#include "destination/destination.h"
-#include "destination/settings.h"
+#include "files/package/delivery_plan.h"
+#include "files/target/internet_archive_internal.h"
+#include "store/destination/destination.h"
+#include "store/destination/settings.h"
 #include "json/canon.h"
 #include "json/write.h"
 

@@ -8,7 +8,7 @@
 
 #include "base/ensure.h"
 #include "base/timefmt.h"
-#include "ingest/capture/times.h"
+#include "events/ingest/times.h"
 
 #define US_PER_MS   1000
 #define KEPT_FROM_S (-INT64_C(2208988800))

@@ -15,7 +15,7 @@
 #include "base/buf.h"
 #include "base/ensure.h"
 #include "base/hash.h"
-#include "ingest/tus/head.h"
+#include "files/ingest/head.h"
 #include "json/write.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

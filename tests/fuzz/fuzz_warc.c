@@ -4,8 +4,8 @@
 #include <stdint.h>
 #include <stdlib.h>
 
-#include "artifact/package/warc_zstd.h"
 #include "base/ensure.h"
+#include "files/package/warc_zstd.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -10,7 +10,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "artifact/upload/upload.h"
+#include "files/upload/upload.h"
 #include "tests/lib/modeldisk.h"
 
 #define AKIT_ROOT      "/m"

@@ -11,9 +11,9 @@
 
 #include <zstd.h>
 
-#include "artifact/package/package_build.h"
-#include "artifact/package/purge.h"
 #include "base/ensure.h"
+#include "files/package/package_build.h"
+#include "files/package/purge.h"
 #include "os/os.h"
 #include "tests/lib/artifact_kit_internal.h"
 #include "tests/lib/journal_kit.h"

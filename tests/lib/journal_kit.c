@@ -9,11 +9,11 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "journal/chain.h"
-#include "journal/event_id.h"
-#include "journal/line.h"
-#include "journal/read.h"
-#include "journal/scan.h"
+#include "history/journal/chain.h"
+#include "history/journal/event_id.h"
+#include "history/journal/line.h"
+#include "history/journal/read.h"
+#include "history/journal/scan.h"
 
 /* ---- the ledger ---- */
 

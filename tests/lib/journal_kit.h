@@ -16,8 +16,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "journal/journal.h"
-#include "journal/verify.h"
+#include "history/journal/journal.h"
+#include "history/journal/verify/verify.h"
 
 #define KIT_BATCHES_MAX   160
 #define KIT_FRONTIERS_MAX 160

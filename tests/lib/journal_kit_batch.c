@@ -6,8 +6,8 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "journal/chain.h"
-#include "journal/line.h"
+#include "history/journal/chain.h"
+#include "history/journal/line.h"
 #include "tests/lib/journal_kit_internal.h"
 
 #define TEXT_OVERHEAD 160 /* of one event, beside its payload's filling */

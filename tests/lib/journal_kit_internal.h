@@ -2,7 +2,7 @@
 #ifndef TESTS_LIB_JOURNAL_KIT_INTERNAL_H
 #define TESTS_LIB_JOURNAL_KIT_INTERNAL_H
 
-#include "journal/line.h"
+#include "history/journal/line.h"
 #include "tests/lib/journal_kit.h"
 
 struct kit_known {

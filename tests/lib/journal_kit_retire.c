@@ -3,8 +3,8 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
-#include "journal/chain.h"
-#include "journal/lifecycle.h"
+#include "history/journal/chain.h"
+#include "history/journal/lifecycle.h"
 #include "tests/lib/journal_kit_internal.h"
 
 static_assert(KIT_RETIREMENT % KIT_SOURCES == 0, "the number of a retirement says its source");

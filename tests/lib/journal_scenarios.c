@@ -7,7 +7,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "journal/seal.h"
+#include "history/journal/seal/seal.h"
 #include "os/os.h"
 
 const struct journal_options scenario_options = {.generation_bytes = SCENARIO_GENERATION,

@@ -6,9 +6,9 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "journal/bytes.h"
-#include "journal/read.h"
-#include "journal/scan.h"
+#include "history/journal/bytes.h"
+#include "history/journal/read.h"
+#include "history/journal/scan.h"
 #include "os/os.h"
 
 #define FRESH   50000 /* number of a batch that nobody sent before */

@@ -3,7 +3,7 @@
 #ifndef TESTS_LIB_ROT_CHECK_H
 #define TESTS_LIB_ROT_CHECK_H
 
-#include "journal/verify.h"
+#include "history/journal/verify/verify.h"
 #include "tests/lib/rot_tree.h"
 
 struct rot_flip {

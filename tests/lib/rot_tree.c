@@ -9,11 +9,11 @@
 #include <sys/stat.h>
 
 #include "base/ensure.h"
-#include "journal/bytes.h"
-#include "journal/chain.h"
-#include "journal/line.h"
-#include "journal/scan.h"
-#include "journal/seal.h"
+#include "history/journal/bytes.h"
+#include "history/journal/chain.h"
+#include "history/journal/line.h"
+#include "history/journal/scan.h"
+#include "history/journal/seal/seal.h"
 #include "os/os.h"
 
 const struct journal_options rot_options = {.generation_bytes = 64u << 10, .group_bytes = 1u << 20};

@@ -4,7 +4,7 @@
 #ifndef TESTS_LIB_ROT_TREE_H
 #define TESTS_LIB_ROT_TREE_H
 
-#include "journal/read.h"
+#include "history/journal/read.h"
 #include "tests/lib/journal_kit.h"
 #include "tests/lib/modeldisk.h"
 

@@ -14,8 +14,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "store/control.h"
-#include "store/queue.h"
+#include "store/projects/control.h"
+#include "store/queue/queue.h"
 #include "store/store.h"
 
 #define SKIT_EVENTS   160

@@ -6,7 +6,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "store/verify.h"
+#include "store/verify/verify.h"
 #include "tests/lib/store_kit_internal.h"
 
 /* What was found of one event. */

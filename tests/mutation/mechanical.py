@@ -15,7 +15,7 @@ reason why nothing is lost without it, or follows one of the RULES below, or a t
   AGAIN=1    also those whose verdict is in build/mechanical/verdicts (without it a run goes on where the last one ended)
   SECONDS=3  asks only test programs that take at most so long; who lives through them is counted as not run
   MINUTES=9  begins no mutant after that time: what is left is counted as not run
-  PART ...   only mutants whose name holds one of these words, e.g. journal/rotate.c, or src/journal+os_ (both of them);
+  PART ...   only mutants whose name holds one of these words, e.g. history/journal/rotate.c, or src/store+os_ (both of them);
              -WORD leaves out those that hold it
 Exit status 1 when fewer than 95 % of the mutants that are not equivalent are killed, or when equivalent.txt names one that is
 no more.
@@ -47,8 +47,7 @@ NUMBERS = PLACE / "numbers"
 PASSED = PLACE / "passed"
 CONTROL = PLACE / "control.json"
 EQUIVALENT = ROOT / "tests" / "mutation" / "equivalent.txt"
-FOLDERS = ("src/journal", "src/store", "src/destination", "src/artifact/upload", "src/artifact/package",
-           "src/artifact/verify")
+FOLDERS = ("src/history/journal", "src/store", "src/files/upload", "src/files/package", "src/files/verify")
 WANTED_PERCENT = 95
 
 # Equivalent by construction: what is looked for in the line, and why it changes nothing that can be seen.
@@ -63,7 +62,7 @@ CHECKS = re.compile(rf"(?<![\w>.])\*?(?:{RESULTS}) (<|!=|==) (0|SQLITE_OK)\b")
 C_TOKENS = re.compile(r'/\*.*?\*/|//[^\n]*|"(?:\\.|[^"\\\n])*"|\'(?:\\.|[^\'\\\n])*\'', re.S)
 
 # What may run for a mutant: program, words (NAME=VALUE is environment). Which of them do, and in which order, the control tells.
-LAYERS = ("journal", "store", "artifact", "sink", "deliverer", "ingest", "api", "backup")
+LAYERS = ("history", "store", "files", "events", "api", "backup")
 CRASH = [
     ("crash/crash_faults", ["--step", "16"]),
     ("crash/crash_faults", ["--step", "5"]),
@@ -147,7 +146,7 @@ def find(file):
 
 
 def all_steps():
-    units = sorted(p for layer in LAYERS for p in (ROOT / "tests" / "unit" / layer).glob("test_*.c"))
+    units = sorted(p for layer in LAYERS for p in (ROOT / "tests" / "unit" / layer).rglob("test_*.c"))
     return [*((str(p.relative_to(ROOT / "tests"))[:-2], ()) for p in units), *((p, tuple(words)) for p, words in CRASH),
             *(("tallyman", tuple(mutants.SUITES[suite][1])) for suite in TRACES)]
 
@@ -164,7 +163,8 @@ def number(found):
 
 
 def everything():
-    return [m for folder in FOLDERS for file in sorted((ROOT / folder).glob("*.c")) for m in find(f"{folder}/{file.name}")]
+    return [m for folder in FOLDERS for file in sorted((ROOT / folder).rglob("*.c"))
+            for m in find(str(file.relative_to(ROOT)))]
 
 
 def read_equivalent():

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Known answers for the formulas of the journal, made without any code of Tallyman.
 
-Prints tests/unit/journal/vectors.h. The canonical form is json.dumps with sorted keys, which is RFC
+Prints tests/unit/history/journal/vectors.h. The canonical form is json.dumps with sorted keys, which is RFC
 8785 for what is used here: ASCII member names, and numbers that are integers or short decimals.
 
-    python3 tests/vectors/make_vectors.py >tests/unit/journal/vectors.h
+    python3 tests/vectors/make_vectors.py >tests/unit/history/journal/vectors.h
 """
 import hashlib
 import json

@@ -4,8 +4,8 @@
 #include "api/api.h"
 #include "base/metrics.h"
 #include "os/os.h"
-#include "store/pipelines.h"
-#include "store/project_deletion.h"
+#include "store/pipelines/pipelines.h"
+#include "store/projects/project_deletion.h"
 #include "store/sql.h"
 
 #define INTERVAL_MS 5000

@@ -10,12 +10,12 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "artifact/ledger/ledger.h"
-#include "artifact/package/deleted_project.h"
-#include "artifact/package/delivery.h"
-#include "artifact/upload/upload.h"
 #include "base/ensure.h"
 #include "base/log.h"
+#include "files/ledger/ledger.h"
+#include "files/package/deleted_project.h"
+#include "files/package/delivery.h"
+#include "files/upload/upload.h"
 #include "os/os.h"
 
 #define PATH_MAX_BYTES 4200

@@ -4,7 +4,7 @@
  * A worker reads one snapshot of delivery.sqlite, for about a second or 8 MiB at most. */
 #include "api/api.h"
 
-#include "artifact/package/delivery.h"
+#include "files/package/delivery.h"
 
 static void put_time(struct buf *b, const char *name, int64_t seconds)
 {

@@ -3,15 +3,15 @@
  * The cursor is PHASE or PHASE:POSITION. Events only move from the queue and the outbox into
  * ClickHouse, so searching ClickHouse last misses none. Starting over is always safe, because
  * deleted events are skipped and the person, which lists the ids, is deleted last. */
-#include "store/erase.h"
+#include "store/queue/erase.h"
 
 #include "api/operations/erase_cursor.h"
 #include "api/operations/mutations.h"
 #include "api/operations/persons.h"
+#include "events/clickhouse/statement.h"
+#include "events/mutations/mutation_row.h"
 #include "os/os.h"
-#include "sink/mutation_row.h"
-#include "sink/statement.h"
-#include "sink/worker.h"
+#include "worker/worker.h"
 
 #define SLICE_NS UINT64_C(5000000)
 

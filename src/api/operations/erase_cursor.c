@@ -3,7 +3,7 @@
 
 #include <stdio.h>
 
-#include "ingest/capture/identity.h"
+#include "events/ingest/identity.h"
 #include "json/read.h"
 
 static const char *const phase_names[ERASE_PHASES + 1] = {"rejected", "queued", "corrected",

@@ -3,11 +3,11 @@
  * SQLite normally knows every event's id and revision, so mutations are accepted while ClickHouse
  * is down. ClickHouse is asked for content, and when SQLite's record is partial. */
 #include "api/operations/mutations.h"
-#include "ingest/capture/correction.h"
-#include "ingest/capture/identity.h"
-#include "sink/mutation_row.h"
-#include "sink/statement.h"
-#include "store/receipts_prune.h"
+#include "events/clickhouse/statement.h"
+#include "events/ingest/correction.h"
+#include "events/ingest/identity.h"
+#include "events/mutations/mutation_row.h"
+#include "store/queue/receipts_prune.h"
 #include "store/restored.h"
 
 struct event_call {

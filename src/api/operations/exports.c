@@ -1,5 +1,5 @@
 /* The settings and status of scheduled exports, and the list of their runs. */
-#include "store/exports.h"
+#include "store/pipelines/exports.h"
 
 #include <stdio.h>
 #include <stdlib.h>

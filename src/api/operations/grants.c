@@ -1,5 +1,5 @@
 /* OAuth grants: add, list and remove. */
-#include "store/grants.h"
+#include "store/projects/grants.h"
 
 #include "api/call.h"
 #include "auth/oauth.h"

@@ -3,10 +3,10 @@
 
 #include <stdio.h>
 
-#include "base/events_schema.h"
-#include "ingest/capture/identity.h"
-#include "sink/statement.h"
-#include "sink/worker.h"
+#include "events/clickhouse/statement.h"
+#include "events/engine/events_schema.h"
+#include "events/ingest/identity.h"
+#include "worker/worker.h"
 
 #define LOOKUP_MS        25000
 #define LOOKUP_BYTES_MAX (32u << 20)

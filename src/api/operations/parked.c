@@ -9,9 +9,9 @@
  * are 429; a disk that fails is 500, and nothing was promised. */
 #include "api/api.h"
 
-#include "artifact/package/delivery.h"
-#include "artifact/package/request.h"
 #include "base/log.h"
+#include "files/package/delivery.h"
+#include "files/package/request.h"
 
 #define SHOWN_ID 8
 

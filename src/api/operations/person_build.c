@@ -1,10 +1,10 @@
 /* Builds persons from delivered events, a page per request, in the order of arrival. The position
  * commits with the changes. Events count as historical, so applying one twice is harmless. */
 #include "api/operations/mutations.h"
+#include "events/clickhouse/statement.h"
+#include "events/persons/person_rules.h"
 #include "os/os.h"
-#include "sink/person_rules.h"
-#include "sink/statement.h"
-#include "store/project_deletion.h"
+#include "store/projects/project_deletion.h"
 #include "store/sql.h"
 #include "json/tolerant.h"
 

@@ -2,9 +2,9 @@
  * lags behind capture. */
 #include "api/operations/persons.h"
 
-#include "ingest/capture/identity.h"
+#include "events/ingest/identity.h"
 #include "os/os.h"
-#include "sink/worker.h"
+#include "worker/worker.h"
 #include "json/tolerant.h"
 
 int persons_by_uuid(struct call *call, const char *input, struct person *out, struct err *e)

@@ -3,7 +3,7 @@
 #define API_OPERATIONS_PERSONS_H
 
 #include "api/call.h"
-#include "store/persons.h"
+#include "store/persons/persons.h"
 
 /* Not in work. Both return ERR_NOT_FOUND if there is no such person. */
 int persons_by_uuid(struct call *call, const char *input, struct person *out,

@@ -6,15 +6,15 @@
  * What it may say of its artifacts: api_settings.c. */
 #include "api/api.h"
 
-#include "artifact/package/deleted_project.h"
 #include "base/ensure.h"
 #include "base/log.h"
-#include "destination/settings.h"
+#include "files/package/deleted_project.h"
 #include "os/os.h"
-#include "sink/worker.h"
-#include "store/cookieless.h"
-#include "store/exports.h"
-#include "store/project_deletion.h"
+#include "store/destination/settings.h"
+#include "store/pipelines/exports.h"
+#include "store/projects/cookieless.h"
+#include "store/projects/project_deletion.h"
+#include "worker/worker.h"
 
 static const struct key *capture_key(const struct control *c, int64_t project)
 {

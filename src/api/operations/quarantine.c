@@ -1,7 +1,7 @@
 /* Lists and retries the events that ClickHouse rejected. Responses carry no event content. */
 #include "api/api.h"
 
-#include "store/quarantine.h"
+#include "store/queue/quarantine.h"
 
 #define QUARANTINE_PATH PROJECT_PATH "/quarantined-events"
 

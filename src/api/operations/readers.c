@@ -1,5 +1,5 @@
 /* Printing the users through which projects query an external ClickHouse. */
-#include "sink/readers.h"
+#include "events/clickhouse/readers/readers.h"
 
 #include "api/api.h"
 

@@ -8,9 +8,9 @@
 #include "api/api.h"
 
 #include "base/base64.h"
-#include "ingest/capture/resubmit.h"
-#include "store/erase.h"
-#include "store/rejected.h"
+#include "events/ingest/resubmit.h"
+#include "store/queue/erase.h"
+#include "store/queue/rejected.h"
 #include "store/sql.h"
 
 static int add_row(void *ctx, const struct queue_rejected_row *row)

@@ -2,9 +2,9 @@
  * ledger.sqlite, synced before the response. Only instance administrators reach every project. */
 #include "api/api.h"
 
-#include "artifact/ledger/ledger.h"
-#include "artifact/package/deleted_project.h"
-#include "store/pipelines.h"
+#include "files/ledger/ledger.h"
+#include "files/package/deleted_project.h"
+#include "store/pipelines/pipelines.h"
 
 struct releasing {
     struct ledger ledger;

@@ -5,7 +5,7 @@
  * answer. The journal keeps the last SEAL_RECENT results. */
 #include "api/api.h"
 
-#include "journal/seal.h"
+#include "history/journal/seal/seal.h"
 
 /* sealed: which of the results are told already. */
 static void put_status(struct buf *b, struct journal *j, const uint64_t *sealed)

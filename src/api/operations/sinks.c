@@ -10,10 +10,10 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "events/clickhouse/clickhouse.h"
 #include "os/os.h"
-#include "sink/clickhouse.h"
-#include "sink/worker.h"
 #include "store/paused.h"
+#include "worker/worker.h"
 
 #define REASON_DEFAULT "paused by an administrator"
 #define WAIT_NS        UINT64_C(30000000000)

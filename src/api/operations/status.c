@@ -7,17 +7,17 @@
  * acknowledged by then. */
 #include "api/api.h"
 
-#include "artifact/package/delivery.h"
 #include "auth/issuer.h"
 #include "auth/oauth.h"
 #include "base/ensure.h"
 #include "base/metrics.h"
-#include "cluster/node.h"
-#include "journal/seal.h"
+#include "files/package/delivery.h"
+#include "history/cluster/node.h"
+#include "history/journal/seal/seal.h"
 #include "os/os.h"
-#include "sink/worker.h"
 #include "store/paused.h"
-#include "store/project_deletion.h"
+#include "store/projects/project_deletion.h"
+#include "worker/worker.h"
 
 #define REPAIR                                                                           \
     "ClickHouse rejected these events; they count as pending until they are corrected, " \

@@ -70,7 +70,7 @@ def test_a_deleted_project_leaves_nothing_and_its_id_can_be_reused(server):
     wait_deleted(server, client.name)
     for table in tables:
         count = sql(f"SELECT count() FROM tallyman.{table} WHERE project = '{client.name}'")
-        assert int(count) == 0, f"add {table} to project_tables in sink/project_rows.c"
+        assert int(count) == 0, f"add {table} to project_tables in events/cleanup/project_rows.c"
     assert row_counts(server, 1) == {}
     assert other.rows() == before
     queue = other.request("GET", "/api/v1/status").json["queue"]

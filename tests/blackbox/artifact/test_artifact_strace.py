@@ -1,6 +1,6 @@
 """The artifact door and its deliverer under strace: the order of syncs, answers and rows, and what is told when calls fail.
 
-(Every call of every step fails on a model disk in tests/crash and tests/unit/artifact/test_upload_faults; here it is the real program
+(Every call of every step fails on a model disk in tests/crash and tests/unit/files/upload/test_upload_faults; here it is the real program
 with its threads, the real kernel, and what clients hear. The journal's side is test_strace, the queue's test_capture_strace.)
 """
 import concurrent.futures

@@ -1,4 +1,4 @@
-"""Release and archival through the public interface. tests/unit/artifact/test_archival.c cuts the power."""
+"""Release and archival through the public interface. tests/unit/files/ledger/test_archival.c cuts the power."""
 
 import json
 import os

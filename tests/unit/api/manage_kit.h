@@ -28,8 +28,8 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "os/os.h"
-#include "store/control.h"
-#include "store/queue.h"
+#include "store/projects/control.h"
+#include "store/queue/queue.h"
 #include "json/read.h"
 #include "json/tolerant.h"
 

@@ -3,8 +3,8 @@
 #include <errno.h>
 #include <sys/stat.h>
 
-#include "artifact/package/delivery_index.h"
-#include "artifact/package/request.h"
+#include "files/package/delivery_index.h"
+#include "files/package/request.h"
 #include "tests/lib/faults.h"
 #include "tests/unit/api/manage_kit.h"
 

@@ -1,7 +1,7 @@
 /* test_manage_deliveries: pages of deliveries and questions about many artifacts, over a real
  * server with real files: who may ask, what is refused, what is told. */
-#include "artifact/package/delivery_index.h"
-#include "artifact/upload/upload.h"
+#include "files/package/delivery_index.h"
+#include "files/upload/upload.h"
 #include "tests/unit/api/manage_kit.h"
 
 #define LIST  "GET /api/v1/deliveries"

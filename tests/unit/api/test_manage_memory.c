@@ -7,7 +7,7 @@
  * not in the table: what SQLite does without memory is the store's affair and tested there. */
 #include <errno.h>
 
-#include "artifact/upload/upload.h"
+#include "files/upload/upload.h"
 #include "http/pool.h"
 #include "tests/unit/api/manage_kit.h"
 

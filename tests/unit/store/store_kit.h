@@ -15,8 +15,8 @@
 #include <cmocka.h>
 
 #include "base/ensure.h"
-#include "store/control_memory.h"
 #include "store/internal.h"
+#include "store/projects/control_memory.h"
 #include "store/reader.h"
 #include "store/schema.h"
 

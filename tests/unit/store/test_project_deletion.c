@@ -1,7 +1,7 @@
 /* Project deletion knows every table that holds a project's rows. */
 #include "tests/unit/store/store_kit.h"
 
-#include "store/project_deletion.h"
+#include "store/projects/project_deletion.h"
 #include "store/sql.h"
 
 static int check_table(void *count, struct sqlite3_stmt *row, struct err *e)

@@ -2,7 +2,7 @@
 /* test-marks: integration no-tsan */
 #include "tests/unit/store/store_kit.h"
 
-#include "store/pruned_filter.h"
+#include "store/queue/pruned_filter.h"
 
 static struct uuid numbered(uint64_t n)
 {

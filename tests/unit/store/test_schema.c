@@ -1,5 +1,5 @@
 /* Versions: a new file, a file of version 1, newer and foreign ones; derived tables gone. */
-#include "destination/settings.h"
+#include "store/destination/settings.h"
 #include "tests/unit/store/store_kit.h"
 
 /* What version 1 was, frozen here; and some rows of it. */

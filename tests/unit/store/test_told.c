@@ -11,7 +11,7 @@
 #include "os/os.h"
 #include "store/copy.h"
 #include "store/paused.h"
-#include "store/verify.h"
+#include "store/verify/verify.h"
 #include "tests/lib/told.h"
 
 #define EVENTS 6

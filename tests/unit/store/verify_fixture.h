@@ -25,7 +25,7 @@
 #include "os/os.h"
 #include "store/db.h"
 #include "store/schema.h"
-#include "store/verify.h"
+#include "store/verify/verify.h"
 #include "tests/lib/modeldisk.h"
 #include "tests/lib/os_vfs.h"
 

@@ -1,9 +1,0 @@
-/* The adapter that delivers packages to an S3 bucket. */
-#ifndef DELIVERER_TARGET_S3_SINK_H
-#define DELIVERER_TARGET_S3_SINK_H
-
-#include "deliverer/target/artifact.h"
-
-extern const struct artifact_adapter artifact_s3;
-
-#endif

@@ -1,0 +1,235 @@
+/* clickhouse: the adapter for ClickHouse's HTTP interface (spec/clickhouse.md C1 to C5).
+ *
+ * An insert is one POST: the statement with an explicit list of columns and all settings in the
+ * URL, the rows in the body, credentials in headers. The settings (INSERT_SETTINGS) pin what a
+ * profile of the server's could turn: asynchronous inserts, unknown or missing fields, skipped
+ * rows, the parsing of times, and parallel parsing, which would cut a batch into several blocks.
+ *
+ * There is no insert_deduplication_token. A batch is one block with the same bytes at every try, so
+ * where a table deduplicates (Replicated ones do), its own hash of the block already tells a
+ * repeat; a token would only add the danger that two batches share one, and the second is dropped
+ * as a success. What correctness rests on is the key of the ReplacingMergeTree.
+ *
+ * Power failure: nothing is kept here. Every failure is a verdict; nothing aborts but bugs. */
+#include "events/clickhouse/clickhouse.h"
+
+#include <stdlib.h>
+
+#include "base/ensure.h"
+#include "events/clickhouse/clickhouse_internal.h"
+#include "events/clickhouse/query_table/query_table.h"
+#include "events/engine/events_schema.h"
+
+#define CONNECT_MS 5000
+#define SEND_MS    110000
+#define ASK_MS     15000
+
+/* X(name, value) */
+#define INSERT_SETTINGS(X)                     \
+    X("async_insert", "0")                     \
+    X("wait_for_async_insert", "1")            \
+    X("wait_end_of_query", "1")                \
+    X("input_format_skip_unknown_fields", "0") \
+    X("input_format_allow_errors_num", "0")    \
+    X("input_format_allow_errors_ratio", "0")  \
+    X("input_format_null_as_default", "0")     \
+    X("input_format_parallel_parsing", "0")    \
+    X("date_time_input_format", "basic")
+
+/* The columns that clickhouse_encode writes, in its order: all but original and corrected_at, which
+ * belong to corrections and keep their empty defaults at revision 0. */
+#define INSERT_COLUMNS                                                                 \
+    "project,uuid,revision,is_deleted,event_id,received_at,timestamp,timestamp_sent,"  \
+    "sent_at,time_note,type,event,distinct_id,anonymous_id,session_id,source,message_" \
+    "id,library,library_version,properties,context,raw"
+#define INSERT_AS(format) \
+    SLICE("INSERT INTO " EVENTS_DATABASE "." EVENTS_TABLE " (" INSERT_COLUMNS ") FORMAT " format)
+
+void clickhouse_put_query(const struct clickhouse *c, struct buf *out, struct slice sql)
+{
+    struct buf renamed = {0};
+    database_rename(&renamed, sql, c->database);
+    net_put_query(out, "query", buf_slice(&renamed));
+    out->failed = out->failed || renamed.failed;
+    buf_free(&renamed);
+}
+
+static void make_insert(const struct clickhouse *c, struct buf *out, bool query_table)
+{
+    clickhouse_put_query(c, out, c->embedded ? INSERT_AS("Native") : INSERT_AS("JSONEachRow"));
+#define X(name, value) net_put_query(out, name, SLICE(value));
+    INSERT_SETTINGS(X)
+#undef X
+    if (query_table) { /* it has a partition for each day, and a backlog may span many */
+        net_put_query(out, "max_partitions_per_insert_block", SLICE("0"));
+    }
+    buf_put_char(out, '\0');
+}
+
+int clickhouse_new(const struct clickhouse_options *options, struct clickhouse **out, struct err *e)
+{
+    struct clickhouse *c = calloc(1, sizeof *c);
+    struct net_target target = {.url = options->url, .unix_socket = options->unix_socket};
+    if (c == NULL) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a sink");
+    }
+    c->url = options->url;
+    c->data = options->data;
+    c->database = options->database != NULL ? options->database : EVENTS_DATABASE;
+    c->embedded = options->embedded;
+    c->query_table = options->query_table;
+    c->user = strdup(options->user);
+    buf_put_slice(&c->password, options->password);
+    make_insert(c, &c->insert, c->query_table != NULL);
+    int r = net_open(&c->net, &target, e);
+    if (r == 0 && (c->user == NULL || c->password.failed || c->insert.failed)) {
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for a sink");
+    }
+    if (r != 0) {
+        clickhouse_free(c);
+        return r;
+    }
+    *out = c;
+    return 0;
+}
+
+void clickhouse_free(struct clickhouse *c)
+{
+    if (c == NULL) {
+        return;
+    }
+    net_close(c->net);
+    free(c->user);
+    if (c->password.ptr != NULL) {
+        explicit_bzero(c->password.ptr, c->password.cap);
+    }
+    buf_free(&c->password);
+    buf_free(&c->insert);
+    free(c);
+}
+
+int clickhouse_post(struct clickhouse *c, const char *query, struct slice body,
+                    const atomic_bool *cancel, struct net_answer *a, struct err *e)
+{
+    struct net_header headers[2];
+    struct net_request req = {.query = query,
+                              .post = true,
+                              .body = body,
+                              .headers = headers,
+                              .connect_ms = CONNECT_MS,
+                              .total_ms = body.len == 0 ? ASK_MS : SEND_MS,
+                              .answer_bytes_max = c->response_bytes_max,
+                              .cancel = cancel};
+    if (c->timeout_ms != 0) {
+        req.total_ms = c->timeout_ms;
+    }
+    if (c->user[0] != '\0') {
+        headers[req.header_count].name = "X-ClickHouse-User";
+        headers[req.header_count].value = slice_cstr(c->user);
+        req.header_count++;
+    }
+    if (c->password.len != 0) {
+        headers[req.header_count].name = "X-ClickHouse-Key";
+        headers[req.header_count].value = buf_slice(&c->password);
+        req.header_count++;
+    }
+    uint64_t written;
+    int r = net_do(c->net, &req, a, e);
+    c->saw_summary = r == 0 && clickhouse_written_rows(a, &written);
+    return r;
+}
+
+static void execute_once(struct clickhouse *c, const char *query, struct slice body, size_t count,
+                         const atomic_bool *cancel, struct buf *output, struct sink_result *r)
+{
+    struct buf full = {0};
+    struct net_answer a = {0};
+    struct err e = {.text = "out of memory"};
+    uint64_t written;
+    buf_put_cstr(&full, query);
+    if (c->needs_quorum && count != 0) { /* the timeout is below SEND_MS */
+        buf_put_cstr(&full, "&insert_quorum=auto&insert_quorum_timeout=60000");
+    }
+    if (c->session[0] != '\0') {
+        net_put_query(&full, "session_id", slice_cstr(c->session));
+        net_put_query(&full, "session_check", SLICE("1"));
+    }
+    buf_put_char(&full, '\0');
+    int outcome = full.failed     ? ERR_NO_MEMORY
+                  : c->replicated ? clickhouse_post_to_session(c, full.ptr, body, cancel, &a, &e)
+                                  : clickhouse_post(c, full.ptr, body, cancel, &a, &e);
+    clickhouse_take_output(&a, output);
+    clickhouse_judge(outcome, &a, &e, count, r);
+    if (r->verdict == SINK_DELIVERED && !c->saw_summary) {
+        *r = (struct sink_result){.verdict = SINK_UNKNOWN, .prepare = true, .text = NO_SUMMARY};
+    } else if (outcome == 0 && count != 0 && a.status == 200 && r->code == 0 &&
+               clickhouse_written_rows(&a, &written) && written == 0) {
+        /* Before 26.4, ClickHouse reports this for a table that sets async_insert. */
+        c->wrote_nothing = true;
+        r->prepare = true;
+    }
+    net_answer_free(&a);
+    buf_free(&full);
+}
+
+void clickhouse_execute(struct clickhouse *c, const char *query, struct slice body, size_t count,
+                        const atomic_bool *cancel, struct buf *output, struct sink_result *r)
+{
+    execute_once(c, query, body, count, cancel, output, r);
+    /* Sessions also end after an idle minute and at a restart, which are not failures. */
+    if ((r->code == CODE_SESSION_NOT_FOUND || r->code == CODE_SESSION_IS_LOCKED) &&
+        clickhouse_recheck_table(c, cancel, r)) {
+        if (c->replicated && count == 0) { /* a read needs a replica that has caught up */
+            *r = (struct sink_result){.verdict = SINK_RETRY, .text = "the replica was not reached"};
+        } else {
+            execute_once(c, query, body, count, cancel, output, r);
+        }
+    }
+}
+
+static int encode(void *ctx, const struct queue_rows *rows, size_t first, size_t count,
+                  struct buf *out, struct err *e)
+{
+    const struct clickhouse *c = ctx;
+    ensure(first <= rows->count);
+    ensure(count <= rows->count - first);
+    return clickhouse_encode_rows(rows->row + first, count, c->embedded ? ROWS_NATIVE : ROWS_JSON,
+                                  out, e);
+}
+
+/* The engine makes its tables itself: that it answers is all there is to see. */
+static void ping(struct clickhouse *c, const atomic_bool *cancel, struct sink_result *r)
+{
+    struct net_answer a;
+    struct err e = {0};
+    int outcome = clickhouse_post(c, "query=SELECT%201", (struct slice){0}, cancel, &a, &e);
+    clickhouse_judge(outcome, &a, &e, 0, r);
+    if (outcome == 0 && a.status == 200 && a.complete && clickhouse_code(&a) == 0) {
+        *r = (struct sink_result){.verdict = SINK_DELIVERED};
+    }
+    net_answer_free(&a);
+}
+
+static void prepare(void *ctx, const atomic_bool *cancel, struct sink_result *result)
+{
+    struct clickhouse *c = ctx;
+    if (c->embedded) {
+        ping(c, cancel, result);
+    } else {
+        clickhouse_check_table(c, cancel, result);
+    }
+}
+
+static void send_rows(void *ctx, struct slice body, size_t count, const atomic_bool *cancel,
+                      struct sink_result *result)
+{
+    struct clickhouse *c = ctx;
+    ensure(count != 0);
+    ensure(body.len != 0);
+    const struct events_insert insert = {
+        .query = c->insert.ptr, .rows = body, .count = count, .cancel = cancel};
+    query_table_insert(c, &insert, result);
+}
+
+const struct sink_adapter clickhouse_adapter = {
+    .name = "clickhouse", .encode = encode, .prepare = prepare, .send = send_rows};

@@ -1,0 +1,38 @@
+/* clickhouse: the adapter that speaks ClickHouse's HTTP interface, to a server of the user's or to
+ * the embedded engine (spec/clickhouse.md, sections C1 to C5; table and view of
+ * spec/capture-delivery.md, decisions). */
+#ifndef SINK_CLICKHOUSE_H
+#define SINK_CLICKHOUSE_H
+
+#include "events/delivery/sink.h"
+
+struct clickhouse_options {
+    const char *data;                /* borrowed; where the table's identity is kept, or NULL */
+    const char *url;                 /* borrowed; http://HOST:PORT; for the engine http://engine */
+    const char *unix_socket;         /* the engine's socket, or NULL */
+    const char *database;            /* borrowed; see database_name.h. NULL: the default */
+    const char *user;                /* "" : none */
+    struct slice password;           /* borrowed; empty: none */
+    bool embedded;                   /* the engine makes database, table and views itself */
+    struct query_table *query_table; /* set by query_table_start, or NULL */
+};
+
+struct clickhouse;
+int clickhouse_new(const struct clickhouse_options *options, struct clickhouse **out,
+                   struct err *e) MUST_CHECK;
+void clickhouse_free(struct clickhouse *c);
+/* Makes the next check accept, or create, the table it finds. Any thread; blocks. ERR_IO. */
+int clickhouse_forget_table(const char *data, struct err *e) MUST_CHECK;
+extern const struct sink_adapter clickhouse_adapter; /* its ctx is a struct clickhouse */
+
+/* One JSONEachRow line (with '\n') of events_v2 for a row of the queue, at revision 0. properties
+ * and context are always valid JSON; raw is the untouched text only where something was mended. */
+int clickhouse_encode_row(const struct queue_row *row, struct buf *out, struct err *e) MUST_CHECK;
+/* Native is much cheaper for both sides. Only the embedded engine gets it, because its version and
+ * column types are known. */
+enum rows_format { ROWS_JSON, ROWS_NATIVE };
+/* Many rows. Any thread. ERR_NO_MEMORY. */
+int clickhouse_encode_rows(const struct queue_row *row, size_t count, enum rows_format format,
+                           struct buf *out, struct err *e) MUST_CHECK;
+
+#endif

@@ -1,0 +1,252 @@
+/* A range is an interval of UUIDs within one project and month, matching the table's partitions
+ * and sorting key. Only the row that a merge would keep for each UUID is copied and compared, so
+ * merges on either side change nothing. FINAL cannot select it, because FINAL hides tombstones. */
+#include "events/clickhouse/clickhouse_copy.h"
+
+#include <stdio.h>
+
+#include "events/clickhouse/clickhouse_internal.h"
+#include "events/clickhouse/statement.h"
+#include "json/read.h"
+
+#define SCAN_ROWS_MIN      1024
+#define SCAN_ROWS_MAX      200000
+#define RESPONSE_BYTES_MAX (128u << 20)
+#define TIMEOUT_MS         600000
+
+#define COLUMN_NAME(name, type) ", " name
+#define ALL_COLUMNS             (&EVENTS_COLUMNS(COLUMN_NAME)[2])
+/* Among equal revisions, the last one inserted wins. */
+#define MERGE_RANK    "(revision, _block_number, _part_offset)"
+#define READ_SETTINGS " SETTINGS final = 0, max_threads = 2, max_block_size = 4096"
+
+struct side {
+    const char *name;
+    const struct clickhouse_options *target;
+    struct clickhouse *connection;
+};
+
+struct copy {
+    const struct copy_options *options;
+    struct side source, destination;
+    struct buf sql, output;
+    struct copy_month month;
+    char after[UUID_TEXT_LEN + 1], through[UUID_TEXT_LEN + 1]; /* the range; "" is unbounded */
+    int64_t scan_rows;
+};
+
+struct digest {
+    int64_t rows, checksum;
+};
+
+/* Runs c->sql and clears it. */
+static int run(struct copy *c, struct side *side, struct statement statement, struct err *e)
+{
+    struct sink_result result;
+
+    statement.sql = &c->sql;
+    statement.connection = &side->connection;
+    statement.output_bytes_max = RESPONSE_BYTES_MAX;
+    statement.timeout_ms = TIMEOUT_MS;
+    if (statement.output != NULL) {
+        buf_free(statement.output);
+    }
+    bool done = statement_run(side->target, &statement, &result);
+    buf_clear(&c->sql);
+    return done ? 0
+                : err_set(e, ERR_ENGINE_UNAVAILABLE, "%s: %s%s", side->name, result.text,
+                          result.smaller ? "; try a smaller --batch-bytes" : "");
+}
+
+static int unexpected_result(const struct side *side, struct err *e)
+{
+    return err_set(e, ERR_ENGINE_UNAVAILABLE, "%s returned an unexpected result", side->name);
+}
+
+static void put_range(struct copy *c)
+{
+    buf_printf(&c->sql, " FROM " TABLE_NAME " WHERE toYYYYMM(received_at) = %lld AND project = ",
+               (long long)c->month.month);
+    statement_put_string(&c->sql, slice_cstr(c->month.project));
+    if (c->after[0] != '\0') {
+        buf_put_cstr(&c->sql, " AND uuid > ");
+        statement_put_string(&c->sql, slice_cstr(c->after));
+    }
+    if (c->through[0] != '\0') {
+        buf_put_cstr(&c->sql, " AND uuid <= ");
+        statement_put_string(&c->sql, slice_cstr(c->through));
+    }
+}
+
+/* The last range of a month has no upper bound, so the ranges cover every destination row too. */
+static int next_range(struct copy *c, struct err *e)
+{
+    memcpy(c->after, c->through, sizeof c->after);
+    c->through[0] = '\0';
+    buf_printf(&c->sql,
+               "SELECT count() AS scanned, countIf(fits) AS taken, maxIf(uuid, fits) AS through"
+               " FROM (SELECT uuid, sum(bytes) OVER (ORDER BY uuid) <= %llu"
+               " OR rank() OVER (ORDER BY uuid) = 1 AS fits"
+               " FROM (SELECT uuid, byteSize(%s) AS bytes",
+               (unsigned long long)c->options->batch_bytes, ALL_COLUMNS);
+    put_range(c);
+    buf_printf(&c->sql, " ORDER BY uuid LIMIT %lld))" READ_SETTINGS, (long long)c->scan_rows);
+    /* These optimizations would hold the scanned rows in memory, instead of their sizes. */
+    buf_put_cstr(&c->sql, ", query_plan_execute_functions_after_sorting = 0"
+                          ", query_plan_optimize_lazy_materialization = 0");
+    int r = run(c, &c->source, (struct statement){.output = &c->output}, e);
+    if (r != 0) {
+        return r;
+    }
+    struct slice row = buf_slice(&c->output);
+    int64_t taken = statement_number(row, "taken");
+    if (taken == statement_number(row, "scanned") && taken < c->scan_rows) {
+        return 0;
+    }
+    /* Scanning far more rows than fit would read each of them many times. */
+    int64_t next = taken == c->scan_rows ? 8 * taken : taken + taken / 4 + 1;
+    c->scan_rows = next < SCAN_ROWS_MAX ? next : SCAN_ROWS_MAX;
+    return json_member_text(row, SLICE("through"), c->through, sizeof c->through)
+               ? 0
+               : unexpected_result(&c->source, e);
+}
+
+/* Hashing RowBinary covers NULLs and does not depend on LowCardinality or codecs. */
+static int read_digest(struct copy *c, struct side *side, struct digest *out, struct err *e)
+{
+    buf_printf(&c->sql,
+               "SELECT count() AS rows, 1 + bitShiftRight(sum(hash), 2) AS checksum FROM (SELECT"
+               " argMax(xxHash64(formatRow('RowBinary', %s)), " MERGE_RANK ") AS hash",
+               ALL_COLUMNS);
+    put_range(c);
+    buf_put_cstr(&c->sql, " GROUP BY uuid)" READ_SETTINGS);
+    int r = run(c, side, (struct statement){.output = &c->output}, e);
+    if (r != 0) {
+        return r;
+    }
+    out->rows = statement_number(buf_slice(&c->output), "rows");
+    out->checksum = statement_number(buf_slice(&c->output), "checksum");
+    return out->checksum != 0 ? 0 : unexpected_result(side, e);
+}
+
+static bool same(const struct digest *a, const struct digest *b)
+{
+    return a->rows == b->rows && a->checksum == b->checksum;
+}
+
+static int send_range(struct copy *c, int64_t rows, struct err *e)
+{
+    buf_printf(&c->sql, "SELECT %s", ALL_COLUMNS);
+    put_range(c);
+    buf_put_cstr(&c->sql, " ORDER BY uuid, " MERGE_RANK " DESC LIMIT 1 BY uuid" READ_SETTINGS
+                          " FORMAT RowBinary");
+    int r = run(c, &c->source, (struct statement){.output = &c->output, .verbatim = true}, e);
+    if (r != 0 || c->output.len == 0) {
+        return r;
+    }
+    c->month.sent_rows += rows;
+    buf_printf(&c->sql, "INSERT INTO " TABLE_NAME " (%s) FORMAT RowBinary", ALL_COLUMNS);
+    return run(c, &c->destination,
+               (struct statement){.rows = buf_slice(&c->output), .row_count = (size_t)rows}, e);
+}
+
+static int copy_range(struct copy *c, struct err *e)
+{
+    struct digest source = {0}, destination = {0};
+    int r = read_digest(c, &c->source, &source, e);
+
+    r = r != 0 ? r : read_digest(c, &c->destination, &destination, e);
+    if (r == 0 && source.rows != 0 && !same(&source, &destination)) {
+        r = send_range(c, source.rows, e);
+        r = r != 0 ? r : read_digest(c, &c->destination, &destination, e);
+    }
+    c->month.source_rows += source.rows;
+    c->month.destination_rows += destination.rows;
+    c->month.differs |= !same(&source, &destination);
+    return r;
+}
+
+static int copy_month(struct copy *c, const struct side *side, struct slice row, struct err *e)
+{
+    int r;
+
+    c->month = (struct copy_month){.month = statement_number(row, "month")};
+    if (!json_member_text(row, SLICE("project"), c->month.project, sizeof c->month.project)) {
+        return unexpected_result(side, e);
+    }
+    c->scan_rows = SCAN_ROWS_MIN;
+    do {
+        r = next_range(c, e);
+        r = r != 0 ? r : copy_range(c, e);
+    } while (r == 0 && c->through[0] != '\0');
+    if (r == 0) {
+        c->options->report(c->options->ctx, &c->month);
+    }
+    return r;
+}
+
+/* Lists the side's months in *months, and copies those that are not in the list `done`. */
+static int copy_months(struct copy *c, struct side *side, struct slice done, struct buf *months,
+                       struct err *e)
+{
+    buf_put_cstr(&c->sql, "SELECT toYYYYMM(received_at) AS month, project FROM " TABLE_NAME
+                          " GROUP BY month, project ORDER BY month, project" READ_SETTINGS);
+    int r = run(c, side, (struct statement){.output = months}, e);
+    struct slice rest = buf_slice(months), row;
+
+    while (r == 0 && statement_next_row(&rest, &row)) {
+        if (done.len == 0 || memmem(done.ptr, done.len, row.ptr, row.len) == NULL) {
+            r = copy_month(c, side, row, e);
+        }
+    }
+    return r;
+}
+
+int clickhouse_copy(const struct copy_options *options, struct err *e)
+{
+    struct copy c = {.options = options,
+                     .source = {.name = "the embedded engine", .target = &options->source},
+                     .destination = {.name = "the destination", .target = &options->destination}};
+    struct buf source_months = {0}, destination_months = {0};
+    int r = copy_months(&c, &c.source, (struct slice){0}, &source_months, e);
+
+    if (r == 0) {
+        r = copy_months(&c, &c.destination, buf_slice(&source_months), &destination_months, e);
+    }
+    clickhouse_free(c.source.connection);
+    clickhouse_free(c.destination.connection);
+    buf_free(&c.sql);
+    buf_free(&c.output);
+    buf_free(&source_months);
+    buf_free(&destination_months);
+    return r;
+}
+
+static int prepare_side(const struct clickhouse_options *target, const char *problem,
+                        struct sink_result *result, struct err *e)
+{
+    struct clickhouse *connection = NULL;
+    int r = clickhouse_new(target, &connection, e);
+
+    if (r != 0) {
+        return r;
+    }
+    clickhouse_adapter.prepare(connection, NULL, result);
+    clickhouse_free(connection);
+    return result->verdict == SINK_DELIVERED
+               ? 0
+               : err_set(e, ERR_ENGINE_UNAVAILABLE, "%s: %s", problem, result->text);
+}
+
+int clickhouse_copy_prepare(const struct copy_options *options, char *warning, size_t size,
+                            struct err *e)
+{
+    struct sink_result result = {0};
+    int r = prepare_side(
+        &options->source,
+        "the server must be running on its embedded engine, without clickhouse_url", &result, e);
+
+    r = r != 0 ? r : prepare_side(&options->destination, "the destination", &result, e);
+    (void)snprintf(warning, size, "%s", r == 0 ? result.text : "");
+    return r;
+}

@@ -1,0 +1,31 @@
+/* clickhouse_copy: copies the events table of the embedded engine to an external ClickHouse.
+ *
+ * It keeps no state. Each range of rows is compared, sent if it differs and compared again, so a
+ * run that is repeated after any interruption sends only what is missing. Nothing is deleted. */
+#ifndef SINK_CLICKHOUSE_COPY_H
+#define SINK_CLICKHOUSE_COPY_H
+
+#include "events/clickhouse/clickhouse.h"
+
+/* The rows that one project received in one month. Tombstones count as rows. */
+struct copy_month {
+    char project[256];
+    int64_t month; /* YYYYMM */
+    int64_t source_rows, destination_rows, sent_rows;
+    bool differs;
+};
+
+struct copy_options {
+    struct clickhouse_options source, destination;
+    uint64_t batch_bytes; /* a batch holds at least one event */
+    void (*report)(void *ctx, const struct copy_month *month);
+    void *ctx;
+};
+
+/* Checks both sides and creates the destination's table. `warning` is "" if there is none. */
+int clickhouse_copy_prepare(const struct copy_options *options, char *warning, size_t size,
+                            struct err *e) MUST_CHECK;
+/* Reports each month of either side. A difference is not an error. ERR_ENGINE_UNAVAILABLE. */
+int clickhouse_copy(const struct copy_options *options, struct err *e) MUST_CHECK;
+
+#endif

@@ -1,0 +1,231 @@
+/* clickhouse_encode: rows of the queue as JSONEachRow or Native for tallyman.events_v2.
+ *
+ * properties and context are String columns that hold JSON text, so integers of any size and
+ * floats keep their digits, and nothing is inferred or wrapped by the far side. event_parts.c
+ * derives them and `raw`. A row whose stored text is damaged still goes out, with the text in
+ * `raw`, so that it does not hold up the queue.
+ *
+ * Times are 'YYYY-MM-DD hh:mm:ss' in UTC with 3 or 6 digits behind the point. The door checks their
+ * range; here a time outside 1900 to 2299, which DateTime64 would wrap, becomes the nearer end.
+ *
+ * Only running out of memory is an error. */
+#include "base/ensure.h"
+#include "base/log.h"
+#include "base/metrics.h"
+#include "events/clickhouse/clickhouse.h"
+#include "events/clickhouse/event_parts.h"
+#include "events/clickhouse/native_block.h"
+#include "events/engine/events_schema.h"
+#include "json/write.h"
+
+#define US_PER_SECOND INT64_C(1000000)
+#define US_MIN        (INT64_C(-2208988800) * US_PER_SECOND)     /* 1900-01-01 00:00:00 */
+#define US_MAX        (INT64_C(10413792000) * US_PER_SECOND - 1) /* 2299-12-31 23:59:59.999999 */
+
+/* ---- times ---- */
+
+static void put_digits(char *p, unsigned v, int n)
+{
+    for (int i = n - 1; i >= 0; i--) {
+        p[i] = (char)('0' + v % 10);
+        v /= 10;
+    }
+}
+
+static int64_t clamp_us(int64_t us)
+{
+    return us < US_MIN ? US_MIN : us > US_MAX ? US_MAX : us;
+}
+
+/* With quotes. digits: 3 or 6 behind the point. */
+static void put_time(struct buf *out, int64_t us, int digits)
+{
+    char text[] = "\"0000-00-00 00:00:00.000000\"";
+    /* From 1900 on everything is positive. */
+    uint64_t since = (uint64_t)(clamp_us(us) - US_MIN);
+    uint64_t second = since / (uint64_t)US_PER_SECOND;
+    unsigned fraction = (unsigned)(since % (uint64_t)US_PER_SECOND);
+    unsigned of_day = (unsigned)(second % 86400);
+    unsigned z = (unsigned)(second / 86400) + 693901; /* days since 0000-03-01 */
+    unsigned era = z / 146097;
+    unsigned doe = z - era * 146097;
+    unsigned yoe = (doe - doe / 1460 + doe / 36524 - doe / 146096) / 365;
+    unsigned doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
+    unsigned mp = (5 * doy + 2) / 153;
+    unsigned month = mp < 10 ? mp + 3 : mp - 9;
+    put_digits(text + 1, yoe + era * 400 + (month <= 2 ? 1 : 0), 4);
+    put_digits(text + 6, month, 2);
+    put_digits(text + 9, doy - (153 * mp + 2) / 5 + 1, 2);
+    put_digits(text + 12, of_day / 3600, 2);
+    put_digits(text + 15, of_day / 60 % 60, 2);
+    put_digits(text + 18, of_day % 60, 2);
+    put_digits(text + 21, fraction, 6);
+    text[21 + digits] = '"';
+    buf_put(out, text, (size_t)(22 + digits));
+}
+
+static int64_t us_of_ms(int64_t ms)
+{
+    int64_t limit = INT64_MAX / 1000;
+    return ms > limit ? INT64_MAX : ms < -limit ? INT64_MIN : ms * 1000;
+}
+
+/* ---- texts ---- */
+
+/* A JSON string whose bytes past ASCII are passed as they are, also where they are no UTF-8: a
+ * ClickHouse String holds bytes. */
+static void put_bytes(struct buf *out, struct slice s)
+{
+    static const char hex[] = "0123456789abcdef";
+    size_t from = 0;
+    buf_put_char(out, '"');
+    for (size_t i = 0; i < s.len; i++) {
+        unsigned char c = (unsigned char)s.ptr[i];
+        if (c >= 0x20 && c != '"' && c != '\\') {
+            continue;
+        }
+        buf_put(out, s.ptr + from, i - from);
+        from = i + 1;
+        if (c < 0x20) {
+            buf_put_cstr(out, "\\u00");
+            buf_put_char(out, hex[c >> 4]);
+            buf_put_char(out, hex[c & 15]);
+        } else {
+            buf_put_char(out, '\\');
+            buf_put_char(out, (char)c);
+        }
+    }
+    buf_put(out, s.ptr + from, s.len - from);
+    buf_put_char(out, '"');
+}
+
+/* ---- JSONEachRow ---- */
+
+static void put_named(struct buf *out, const char *name_and_colon, struct slice text)
+{
+    buf_put_cstr(out, name_and_colon);
+    json_put_string(out, text);
+}
+
+static void put_json_row(struct buf *out, const struct queue_row *row,
+                         const struct event_parts *parts)
+{
+    const struct queue_event *ev = &row->ev;
+    char uuid[UUID_TEXT_LEN];
+    uuid_text(uuid, &ev->uuid);
+    put_named(out, "{\"project\":", row->project);
+    buf_put_cstr(out, ",\"uuid\":\"");
+    buf_put(out, uuid, sizeof uuid);
+    buf_put_cstr(out, "\",\"revision\":0,\"is_deleted\":0,\"event_id\":");
+    buf_put_i64(out, row->id);
+    buf_put_cstr(out, ",\"received_at\":");
+    put_time(out, us_of_ms(ev->received_ms), 3);
+    buf_put_cstr(out, ",\"timestamp\":");
+    put_time(out, ev->timestamp_us, 6);
+    buf_put_cstr(out, ",\"timestamp_sent\":");
+    if (ev->has_timestamp_sent) {
+        put_time(out, ev->timestamp_sent_us, 6);
+    } else {
+        buf_put_cstr(out, "null");
+    }
+    buf_put_cstr(out, ",\"sent_at\":");
+    if (ev->has_sent_at) {
+        put_time(out, us_of_ms(ev->sent_at_ms), 3);
+    } else {
+        buf_put_cstr(out, "null");
+    }
+    put_named(out, ",\"time_note\":", ev->time_note);
+    put_named(out, ",\"type\":", ev->type);
+    put_named(out, ",\"event\":", ev->event);
+    put_named(out, ",\"distinct_id\":", ev->distinct_id);
+    put_named(out, ",\"anonymous_id\":", ev->anonymous_id);
+    put_named(out, ",\"session_id\":", ev->session_id);
+    put_named(out, ",\"source\":", ev->source);
+    put_named(out, ",\"message_id\":", ev->message_id);
+    put_named(out, ",\"library\":", ev->library);
+    put_named(out, ",\"library_version\":", ev->library_version);
+    put_named(out, ",\"properties\":", parts->properties);
+    put_named(out, ",\"context\":", parts->context);
+    buf_put_cstr(out, ",\"raw\":");
+    put_bytes(out, parts->raw);
+    buf_put_cstr(out, "}\n");
+}
+
+/* ---- Native ---- */
+
+#define NATIVE_COLUMNS 22 /* those of EVENTS_COLUMNS up to `raw` */
+
+static void put_native_row(struct native_column *columns, const struct queue_row *row,
+                           const struct event_parts *parts)
+{
+    const struct queue_event *ev = &row->ev;
+    const struct slice texts[] = {ev->time_note,    ev->type,           ev->event,  ev->distinct_id,
+                                  ev->anonymous_id, ev->session_id,     ev->source, ev->message_id,
+                                  ev->library,      ev->library_version};
+    struct native_column *c = columns;
+    native_text(c++, row->project);
+    native_uuid(c++, &ev->uuid);
+    native_int64(c++, 0); /* revision */
+    native_uint8(c++, 0); /* is_deleted */
+    native_int64(c++, row->id);
+    native_int64(c++, clamp_us(us_of_ms(ev->received_ms)) / 1000);
+    native_int64(c++, clamp_us(ev->timestamp_us));
+    native_nullable_int64(c++, ev->has_timestamp_sent, clamp_us(ev->timestamp_sent_us));
+    native_nullable_int64(c++, ev->has_sent_at, clamp_us(us_of_ms(ev->sent_at_ms)) / 1000);
+    for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
+        native_text(c++, texts[i]);
+    }
+    native_bytes(c++, parts->properties); /* already valid UTF-8, like the context */
+    native_bytes(c++, parts->context);
+    native_bytes(c++, parts->raw);
+    ensure(c == columns + NATIVE_COLUMNS);
+}
+
+/* ---- either format ---- */
+
+static int read_parts(struct event_parts *parts, const struct queue_row *row, struct err *e)
+{
+    int r = event_parts_read(parts, &row->ev, e);
+    if (r != 0) {
+        return r;
+    }
+    if (parts->damaged) {
+        /* What the doors take is JSON. The rest of the row is good, and so are the others: they go
+         * out, but not in silence (cases C31). */
+        metric_add(METRIC_SINK_DAMAGED, 1);
+        log_line(LOG_ERROR, "clickhouse",
+                 "event %lld: its text in the queue is damaged; it is delivered as it is, in raw",
+                 (long long)row->id);
+    }
+    return 0;
+}
+
+int clickhouse_encode_rows(const struct queue_row *row, size_t count, enum rows_format format,
+                           struct buf *out, struct err *e)
+{
+#define X(column, definition) {.name = (column), .type = (definition)},
+    struct native_column columns[] = {EVENTS_COLUMNS(X)};
+#undef X
+    struct event_parts parts = {0};
+    int r = 0;
+    for (size_t i = 0; i < count && (r = read_parts(&parts, &row[i], e)) == 0; i++) {
+        if (format == ROWS_NATIVE) {
+            put_native_row(columns, &row[i], &parts);
+        } else {
+            put_json_row(out, &row[i], &parts);
+        }
+    }
+    event_parts_free(&parts);
+    if (format == ROWS_NATIVE) {
+        native_block_write(columns, NATIVE_COLUMNS, count, out);
+    }
+    if (r == 0 && out->failed) {
+        r = err_set(e, ERR_NO_MEMORY, "not enough memory to encode an event");
+    }
+    return r;
+}
+
+int clickhouse_encode_row(const struct queue_row *row, struct buf *out, struct err *e)
+{
+    return clickhouse_encode_rows(row, 1, ROWS_JSON, out, e);
+}

@@ -1,0 +1,104 @@
+/* Remembers which table an external ClickHouse URL led to, so that a load balancer or a replaced
+ * server cannot spread events over several tables unnoticed.
+ *
+ * DATA/clickhouse-identity has two lines: the URL, with the database unless it is the default, and
+ * the identity of the table. A record for another URL or database does not count, because changing
+ * the setting is deliberate. Backups omit the file: a restored instance starts paused, and accepts
+ * the table it finds when it is resumed.
+ *
+ * The file is synced under a temporary name and renamed, so it is never partial. */
+#include <errno.h>
+#include <pthread.h>
+#include <stdio.h>
+
+#include "events/clickhouse/clickhouse_internal.h"
+#include "os/os.h"
+
+#define IDENTITY_FILE  "clickhouse-identity"
+#define PATH_BYTES     4400
+#define LOCATION_BYTES 1100
+#define FILE_BYTES_MAX 2048
+
+static void name_location(const struct clickhouse *c, char out[LOCATION_BYTES])
+{
+    bool named = !database_is_default(c->database);
+    (void)snprintf(out, LOCATION_BYTES, "%s%s%s", c->url, named ? " " : "",
+                   named ? c->database : "");
+}
+
+int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX], struct err *e)
+{
+    char path[PATH_BYTES];
+    char text[FILE_BYTES_MAX] = "";
+    out[0] = '\0';
+    if (c->data == NULL) {
+        return 0;
+    }
+    (void)snprintf(path, sizeof path, "%s/" IDENTITY_FILE, c->data);
+    int fd = os_open(path, O_RDONLY, 0);
+    if (fd < 0) {
+        return fd == -ENOENT ? 0 : err_os(e, fd, "open", path);
+    }
+    int64_t size = os_pread_full(fd, text, sizeof text - 1, 0);
+    (void)os_close(fd);
+    if (size < 0) {
+        return err_os(e, (int)size, "read", path);
+    }
+    size_t url_size = strcspn(text, "\n");
+    if (text[url_size] == '\0') {
+        return err_set(e, ERR_CORRUPT, "the file " IDENTITY_FILE " is damaged; " ADOPT_HINT);
+    }
+    char location[LOCATION_BYTES];
+    name_location(c, location);
+    if (slice_eq(slice_of(text, url_size), slice_cstr(location))) {
+        const char *identity = text + url_size + 1;
+        (void)snprintf(out, IDENTITY_MAX, "%.*s", (int)strcspn(identity, "\n"), identity);
+    }
+    return 0;
+}
+
+static int commit_file(const struct clickhouse *c, const char *identity, struct err *e)
+{
+    char path[PATH_BYTES];
+    char temporary[PATH_BYTES];
+    char text[FILE_BYTES_MAX];
+    if (c->data == NULL) {
+        return 0;
+    }
+    (void)snprintf(path, sizeof path, "%s/" IDENTITY_FILE, c->data);
+    (void)snprintf(temporary, sizeof temporary, "%s/." IDENTITY_FILE, c->data);
+    char location[LOCATION_BYTES];
+    name_location(c, location);
+    (void)snprintf(text, sizeof text, "%s\n%s\n", location, identity);
+    int fd = os_open(temporary, O_RDWR | O_CREAT | O_TRUNC, 0600);
+    if (fd < 0) {
+        return err_os(e, fd, "create", temporary);
+    }
+    int r = os_pwrite_all(fd, text, strlen(text), 0, NULL);
+    r = r == 0 ? os_fsync(fd) : r;
+    (void)os_close(fd);
+    r = r == 0 ? os_rename(temporary, path) : r;
+    r = r == 0 ? os_sync_dir(c->data) : r;
+    return r == 0 ? 0 : err_os(e, r, "write", path);
+}
+
+int clickhouse_identity_commit(const struct clickhouse *c, const char *identity, struct err *e)
+{
+    /* Connections on several threads share the temporary name. */
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    (void)pthread_mutex_lock(&lock);
+    int r = commit_file(c, identity, e);
+    (void)pthread_mutex_unlock(&lock);
+    return r;
+}
+
+int clickhouse_forget_table(const char *data, struct err *e)
+{
+    char path[PATH_BYTES];
+    (void)snprintf(path, sizeof path, "%s/" IDENTITY_FILE, data);
+    int r = os_unlink(path);
+    if (r == 0 || r == -ENOENT) {
+        r = os_sync_dir(data);
+    }
+    return r == 0 ? 0 : err_os(e, r, "remove", path);
+}

@@ -1,0 +1,98 @@
+/* What the files of the ClickHouse adapter share. */
+#ifndef SINK_CLICKHOUSE_INTERNAL_H
+#define SINK_CLICKHOUSE_INTERNAL_H
+
+#include "events/clickhouse/clickhouse.h"
+#include "events/clickhouse/database_name.h"
+#include "events/engine/events_schema.h"
+#include "net/net.h"
+
+#define TABLE_NAME EVENTS_DATABASE "." EVENTS_TABLE
+#define ADOPT_HINT "after a deliberate replacement, run tallyman sinks adopt"
+#define NO_SUMMARY \
+    "the response has no valid X-ClickHouse-Summary header, so it may come from a proxy"
+
+#define IDENTITY_MAX        128
+#define IDENTITY_REPLICATED "replicated"
+
+#define CODE_SESSION_NOT_FOUND     372
+#define CODE_SESSION_IS_LOCKED     373
+#define CODE_ACCESS_DENIED         497
+#define CODE_NO_ACCESS_STORAGE     514
+#define CODE_AUTHENTICATION_FAILED 516
+
+struct clickhouse {
+    const char *url, *data, *database; /* as in the options */
+    struct query_table *query_table;
+    struct net *net;
+    char *user;
+    struct buf password;
+    bool embedded;
+    bool view_warned;
+    bool replicated;             /* reads must wait for the replica */
+    bool needs_quorum;           /* replicated, and the user's profile sets no insert_quorum */
+    unsigned timeout_ms;         /* 0: the default */
+    uint64_t response_bytes_max; /* 0: the default */
+    bool saw_summary;            /* the last response had ClickHouse's summary header */
+    bool wrote_nothing;          /* an insert succeeded but reported no rows */
+    char session[48];            /* of the server that was checked; "" if any server will do */
+    struct buf insert;           /* the query part of an insert's URL, NUL behind; made once */
+};
+
+/* ClickHouse's exception code of an answer, from its header or its text; 0: none, -1: a header that
+ * is no number above 0. */
+int clickhouse_code(const struct net_answer *a);
+/* The verdict on an insert of count rows; outcome is what net_do returned. */
+void clickhouse_judge(int outcome, const struct net_answer *a, const struct err *e, size_t count,
+                      struct sink_result *r);
+/* Appends the URL parameter `query`, with the databases renamed. */
+void clickhouse_put_query(const struct clickhouse *c, struct buf *out, struct slice sql);
+/* A POST with our credentials. query: as for net_do. */
+int clickhouse_post(struct clickhouse *c, const char *query, struct slice body,
+                    const atomic_bool *cancel, struct net_answer *a, struct err *e) MUST_CHECK;
+/* Makes and checks database, table and view of a ClickHouse that is not ours. */
+void clickhouse_check_table(struct clickhouse *c, const atomic_bool *cancel, struct sink_result *r);
+/* The same without creating the view. True if the table may be used. */
+bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
+                              struct sink_result *r);
+/* Sends a request to the server that was checked, and classifies the response. `count` is the
+ * number of rows it must write. `output`, unless NULL, is replaced by the result of a query. */
+void clickhouse_execute(struct clickhouse *c, const char *query, struct slice body, size_t count,
+                        const atomic_bool *cancel, struct buf *output, struct sink_result *r);
+/* Picks a name that no server has seen, so only the one that receives it next has the session. */
+void clickhouse_new_session(struct clickhouse *c);
+
+/* ---- clickhouse_replicas.c ---- */
+/* clickhouse_post, repeated until a load balancer picks the server that has the request's session.
+ * The others refuse it without running it. */
+int clickhouse_post_to_session(struct clickhouse *c, const char *query, struct slice body,
+                               const atomic_bool *cancel, struct net_answer *a,
+                               struct err *e) MUST_CHECK;
+/* If `sql` is a query, waits until one replica has all rows of its tables, and sets c->session. */
+bool clickhouse_sync_replica(struct clickhouse *c, struct slice sql, const atomic_bool *cancel,
+                             struct sink_result *r);
+
+/* ---- clickhouse_verdict.c ---- */
+/* Moves the body of a successful response to *output, unless that is NULL. */
+void clickhouse_take_output(struct net_answer *a, struct buf *output);
+/* The row count of the summary header. False if there is none. */
+bool clickhouse_written_rows(const struct net_answer *a, uint64_t *out);
+/* Adds the label and ClickHouse's message, which must hold no event data, to r->text. */
+void clickhouse_quote_error(const struct net_answer *a, const char *label, struct sink_result *r);
+/* Stops delivery until the table passes a check. The text continues the table's name. */
+void clickhouse_block(struct sink_result *r, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
+
+/* ---- clickhouse_definition.c; `description` is the JSON object that the table check reads ---- */
+void clickhouse_check_definition(struct slice description, struct sink_result *r);
+bool clickhouse_table_sets(struct slice description, const char *setting);
+void clickhouse_table_identity(struct slice description, char out[IDENTITY_MAX]);
+
+/* ---- clickhouse_identity.c ---- */
+/* The identity remembered for this URL, or "". ERR_IO, ERR_CORRUPT. */
+int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX],
+                             struct err *e) MUST_CHECK;
+int clickhouse_identity_commit(const struct clickhouse *c, const char *identity,
+                               struct err *e) MUST_CHECK;
+
+#endif

@@ -1,0 +1,250 @@
+/* Creates and checks the table of an external ClickHouse.
+ *
+ * CREATE ... IF NOT EXISTS never alters a table, and may be denied where an operator created it, so
+ * only the check that follows counts. It validates the definition (clickhouse_definition.c) and
+ * compares the table with the one used before (clickhouse_identity.c). Once a table is known, none
+ * is created: its absence means that events were lost or that this is another server.
+ *
+ * The check opens a ClickHouse session, which exists on that server alone. Requests for a table
+ * that is not replicated require the session, so any other server behind the same address refuses
+ * them before it stores a row. */
+#include <stdio.h>
+
+#include "base/log.h"
+#include "events/clickhouse/clickhouse_internal.h"
+#include "events/engine/persons_schema.h"
+#include "os/os.h"
+#include "json/read.h"
+
+#define CODE_NOT_IMPLEMENTED 48
+
+#define QUOTED_NAME(name, definition) "'" name "', "
+#define FROM_COLUMNS \
+    "FROM system.columns WHERE database = '" EVENTS_DATABASE "' AND table = '" EVENTS_TABLE "'"
+
+static const char describe_sql[] =
+    "SELECT engine, engine_full, sorting_key, partition_key, uuid, serverUUID() AS server, "
+    "toString(getSetting('insert_quorum')) AS quorum, "
+    "timezone() AS zone, (SELECT groupArray(name) " FROM_COLUMNS ") AS columns, "
+    "(SELECT mapFromArrays(groupArray(name), groupArray(type)) " FROM_COLUMNS ") AS types "
+    "FROM system.tables WHERE database = '" EVENTS_DATABASE "' AND name = '" EVENTS_TABLE "' "
+    "FORMAT JSONEachRow";
+
+static const char create_table_sql[] = "CREATE TABLE IF NOT EXISTS " TABLE_NAME " ("
+#define X(name, type) name " " type ", "
+    EVENTS_COLUMNS(X)
+#undef X
+        EVENTS_TABLE_TAIL;
+
+/* Runs a statement that carries no event data, so that its error message can be shown. `output`
+ * may be NULL. On failure, *r names the statement by `label`. */
+static bool run(struct clickhouse *c, const char *label, const char *sql, const atomic_bool *cancel,
+                struct buf *output, struct sink_result *r)
+{
+    struct buf query = {0};
+    struct net_answer a = {0};
+    struct err e = {.text = "out of memory"};
+    clickhouse_put_query(c, &query, slice_cstr(sql));
+    net_put_query(&query, "wait_end_of_query", SLICE("1"));
+    if (sql == describe_sql && c->session[0] != '\0') {
+        net_put_query(&query, "session_id", slice_cstr(c->session));
+    }
+    buf_put_char(&query, '\0');
+    int outcome = query.failed ? ERR_NO_MEMORY
+                               : clickhouse_post(c, query.ptr, (struct slice){0}, cancel, &a, &e);
+    clickhouse_take_output(&a, output);
+    clickhouse_judge(outcome, &a, &e, 0, r);
+    if (r->code > 0) {
+        clickhouse_quote_error(&a, label, r);
+    }
+    net_answer_free(&a);
+    buf_free(&query);
+    return r->verdict == SINK_DELIVERED;
+}
+
+static void create_table(struct clickhouse *c, const atomic_bool *cancel, struct sink_result *r)
+{
+    /* A user who may not create the database may still be allowed to create the table. */
+    if (run(c, "CREATE DATABASE", "CREATE DATABASE IF NOT EXISTS " EVENTS_DATABASE, cancel, NULL,
+            r) ||
+        r->code != 0) {
+        (void)run(c, "CREATE TABLE", create_table_sql, cancel, NULL, r);
+    }
+}
+
+/* Delivery does not depend on the view. */
+static void create_view(struct clickhouse *c, const atomic_bool *cancel)
+{
+    struct sink_result r;
+    if (!run(c, "CREATE DATABASE", "CREATE DATABASE IF NOT EXISTS q", cancel, NULL, &r) ||
+        !run(c, "CREATE VIEW",
+             "CREATE VIEW IF NOT EXISTS q.events AS SELECT " EVENTS_VIEW_COLUMNS " FROM " TABLE_NAME
+             " FINAL WHERE is_deleted = 0",
+             cancel, NULL, &r) ||
+        !run(c, "CREATE VIEW",
+             "CREATE VIEW IF NOT EXISTS q.raw_events AS SELECT " RAW_EVENTS_VIEW_COLUMNS
+             " FROM " TABLE_NAME " FINAL WHERE is_deleted = 0",
+             cancel, NULL, &r)) {
+        if (!c->view_warned) {
+            log_line(LOG_WARN, "clickhouse", "cannot create the views in database q: %s", r.text);
+        }
+        c->view_warned = true;
+    }
+}
+
+void clickhouse_new_session(struct clickhouse *c)
+{
+    static atomic_uint sequence; /* threads may read the same time */
+    (void)snprintf(c->session, sizeof c->session, "tallyman-%llx-%llx-%x",
+                   (unsigned long long)os_clock_real_ms(), (unsigned long long)os_clock_mono_ns(),
+                   atomic_fetch_add(&sequence, 1) & 0xfffu);
+}
+
+static bool describe(struct clickhouse *c, const atomic_bool *cancel, struct buf *out,
+                     struct sink_result *r)
+{
+    clickhouse_new_session(c);
+    if (!run(c, "table check", describe_sql, cancel, out, r) && r->code == CODE_NOT_IMPLEMENTED) {
+        c->session[0] = '\0'; /* a standalone tallyman-engine has no sessions */
+        (void)run(c, "table check", describe_sql, cancel, out, r);
+    }
+    return r->verdict == SINK_DELIVERED;
+}
+
+static void check_description(struct clickhouse *c, struct slice description, const char *known,
+                              struct sink_result *r)
+{
+    char identity[IDENTITY_MAX];
+    struct slice quorum;
+    struct err e = {0};
+    clickhouse_table_identity(description, identity);
+    bool replicated = strcmp(identity, IDENTITY_REPLICATED) == 0;
+    bool changed = strcmp(identity, known) != 0;
+    if (changed && known[0] != '\0' && !replicated) {
+        clickhouse_block(r, "is not the table that received earlier events. Several servers need a "
+                            "replicated table; " ADOPT_HINT);
+        return;
+    }
+    if (c->wrote_nothing && clickhouse_table_sets(description, "async_insert")) {
+        clickhouse_block(r,
+                         "inserts asynchronously and confirms no rows; run ALTER TABLE " TABLE_NAME
+                         " RESET SETTING async_insert");
+        return;
+    }
+    c->wrote_nothing = false;
+    c->replicated = replicated;
+    c->needs_quorum = replicated && json_member(description, SLICE("quorum"), &quorum) &&
+                      (slice_eq(quorum, SLICE("\"0\"")) || slice_eq(quorum, SLICE("\"1\"")));
+    if (replicated) {
+        c->session[0] = '\0';
+    }
+    clickhouse_check_definition(description, r);
+    /* A full disk must not stop delivery, which is what frees space. The next check tries again. */
+    if (r->verdict == SINK_DELIVERED && changed &&
+        clickhouse_identity_commit(c, identity, &e) != 0) {
+        (void)snprintf(r->text, sizeof r->text, "warning: %.180s", e.text);
+    }
+}
+
+static void check(struct clickhouse *c, const atomic_bool *cancel, struct buf *description,
+                  struct sink_result *r)
+{
+    char known[IDENTITY_MAX];
+    struct err e = {0};
+    struct sink_result created = {.verdict = SINK_DELIVERED};
+    if (clickhouse_identity_read(c, known, &e) != 0) {
+        clickhouse_block(r, "cannot be identified: %s", e.text);
+        return;
+    }
+    if (known[0] == '\0') {
+        create_table(c, cancel, &created);
+    }
+    if (created.verdict != SINK_DELIVERED && created.code == 0) {
+        *r = created; /* ClickHouse was not reached */
+    } else if (!describe(c, cancel, description, r)) {
+        return;
+    } else if (description->len != 0 && json_type_of(buf_slice(description)) == JSON_OBJECT) {
+        check_description(c, buf_slice(description), known, r);
+    } else if (created.verdict != SINK_DELIVERED) {
+        *r = created;
+    } else if (!c->saw_summary) {
+        clickhouse_block(r, "cannot be checked: " NO_SUMMARY);
+    } else if (known[0] != '\0') {
+        clickhouse_block(r, "received earlier events but is missing now. Several servers need a "
+                            "replicated table; " ADOPT_HINT);
+    } else {
+        clickhouse_block(r, "is missing after it was created. Several servers need a replicated "
+                            "table");
+    }
+}
+
+/* Messages are written with the default database, like statements. */
+static void rename_in_message(const struct clickhouse *c, struct sink_result *r)
+{
+    struct buf text = {0};
+    const char *rest = r->text;
+    for (const char *at; (at = strstr(rest, " " TABLE_NAME)) != NULL;
+         rest = at + sizeof EVENTS_DATABASE) {
+        buf_printf(&text, "%.*s %s", (int)(at - rest), rest, c->database);
+    }
+    buf_put(&text, rest, strlen(rest) + 1);
+    if (!text.failed) {
+        (void)snprintf(r->text, sizeof r->text, "%s", text.ptr);
+    }
+    buf_free(&text);
+}
+
+bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
+                              struct sink_result *r)
+{
+    struct buf description = {0};
+    check(c, cancel, &description, r);
+    buf_free(&description);
+    rename_in_message(c, r);
+    r->prepare = true;
+    if (r->verdict != SINK_DELIVERED) {
+        r->verdict = SINK_RETRY;
+        c->replicated = false;
+        clickhouse_new_session(
+            c); /* the session of a server that failed the check must not be used */
+    }
+    return r->verdict == SINK_DELIVERED;
+}
+
+/* Yields the warning, or an empty line. */
+static const char replication_sql[] =
+    "WITH (SELECT min(total_replicas) FROM system.replicas WHERE database = '" EVENTS_DATABASE "') "
+    "AS replicas, minIf(name, NOT match(engine, '^(Replicated|Shared)')) AS single, "
+    "minIf(name, engine LIKE 'Replicated%' AND NOT match(engine_full, "
+    "'min_compressed_bytes_to_fsync_after_fetch = [^0]')) AS unsynced "
+    "SELECT multiIf(single != '', concat('the table ', single, ' is not replicated'), "
+    "unsynced != '', concat('the table ', unsynced, "
+    "' lacks the setting min_compressed_bytes_to_fsync_after_fetch'), "
+    "replicas IN (1, 2) AND countIf(engine LIKE 'Shared%') = 0, "
+    "concat('the tables have ', toString(replicas), "
+    "' of the 3 replicas needed to keep delivering after the loss of a server'), '') "
+    "FROM system.tables WHERE database = '" EVENTS_DATABASE "' "
+    "AND name IN (" PERSON_TABLES(QUOTED_NAME) "'" EVENTS_TABLE "') FORMAT TSVRaw";
+
+static void warn_about_replication(struct clickhouse *c, const atomic_bool *cancel,
+                                   struct sink_result *r)
+{
+    struct buf warning = {0};
+    struct sink_result checked;
+    if (!run(c, "the replica check", replication_sql, cancel, &warning, &checked)) {
+        (void)snprintf(r->text, sizeof r->text, "warning: %.190s", checked.text);
+    } else if (warning.len > 1 && c->saw_summary) {
+        (void)snprintf(r->text, sizeof r->text, "warning: %.*s", (int)warning.len - 1, warning.ptr);
+    }
+    buf_free(&warning);
+}
+
+void clickhouse_check_table(struct clickhouse *c, const atomic_bool *cancel, struct sink_result *r)
+{
+    if (clickhouse_recheck_table(c, cancel, r)) {
+        create_view(c, cancel);
+        if (c->replicated && r->text[0] == '\0') {
+            warn_about_replication(c, cancel, r);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+/* Renamed databases are quoted, so a name may be a keyword or begin with a digit. */
+#include "events/clickhouse/database_name.h"
+
+#include <stdio.h>
+
+#include "events/engine/persons_schema.h"
+#include "events/engine/sql.h"
+
+#define VIEW_NAME(name, select) name,
+const char *const view_names[] = {"events", "raw_events", PERSON_VIEWS(VIEW_NAME) NULL};
+
+bool database_is_valid(const char *database)
+{
+    size_t size = strspn(database, "abcdefghijklmnopqrstuvwxyz0123456789_");
+    const char *last = strrchr(database, '_');
+
+    return size >= 1 && size <= 64 && database[size] == '\0' && strcmp(database, "system") != 0 &&
+           strcmp(last != NULL ? last + 1 : database, "q") != 0;
+}
+
+bool database_is_default(const char *database)
+{
+    return strcmp(database, EVENTS_DATABASE) == 0;
+}
+
+void database_of_views(const char *database, char out[DATABASE_NAME_BYTES])
+{
+    (void)snprintf(out, DATABASE_NAME_BYTES, database_is_default(database) ? "q" : "%s_q",
+                   database);
+}
+
+static bool is(const struct sql_token *token, const char *text)
+{
+    return slice_eq(token->text, slice_cstr(text));
+}
+
+static bool is_view(const struct sql_token *name)
+{
+    for (const char *const *view = view_names; *view != NULL; view++) {
+        if (is(name, *view)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Whether the word between `before` and `after` is in the position of a database. */
+static bool names_database(const struct sql_token *before, struct sql_reader after, bool ours)
+{
+    struct sql_token dot = sql_next(&after);
+    struct sql_token table = sql_next(&after);
+
+    if (ours) {
+        return is(&dot, ".") || sql_is_word(before, "EXISTS");
+    }
+    return (sql_is_word(before, "FROM") || sql_is_word(before, "JOIN")) && is(&dot, ".") &&
+           is_view(&table);
+}
+
+static void put_renamed(struct buf *out, struct slice sql, const char *database, bool ours)
+{
+    struct sql_reader reader = {sql};
+    struct sql_token before = {0};
+    bool compared = false, in_list = false; /* within `database = x` or `database IN (x, y)` */
+    size_t copied = 0;
+
+    while (!database_is_default(database)) {
+        struct sql_token t = sql_next(&reader);
+        if (t.kind == SQL_END || t.kind == SQL_BROKEN) {
+            break;
+        }
+        bool literal = t.kind == SQL_STRING;
+        bool views = is(&t, literal ? "'q'" : "q");
+        bool tables = is(&t, literal ? "'" EVENTS_DATABASE "'" : EVENTS_DATABASE);
+        if ((views || tables) && (literal ? compared : names_database(&before, reader, ours))) {
+            char quote = literal ? '\'' : '`';
+
+            buf_put(out, sql.ptr + copied, (size_t)(t.text.ptr - sql.ptr) - copied);
+            buf_printf(out, "%c%s%s%c", quote, database, views ? "_q" : "", quote);
+            copied = sql.len - reader.rest.len;
+        }
+        in_list = in_list ? literal || is(&t, "(") || is(&t, ",")
+                          : is(&before, "database") && sql_is_word(&t, "IN");
+        compared = in_list || (is(&before, "database") && is(&t, "="));
+        before = t;
+    }
+    buf_put_slice(out, slice_from(sql, copied));
+}
+
+void database_rename(struct buf *out, struct slice sql, const char *database)
+{
+    put_renamed(out, sql, database, true);
+}
+
+void database_rename_query(struct buf *out, struct slice sql, const char *database)
+{
+    put_renamed(out, sql, database, false);
+}

@@ -1,0 +1,44 @@
+/* query_table: maintains events_by_time, the time-ordered copy of events_v2 that the `events` view
+ * reads once it is complete. docs/internals/query-table.md explains the design. */
+#ifndef SINK_QUERY_TABLE_H
+#define SINK_QUERY_TABLE_H
+
+#include "events/clickhouse/clickhouse.h"
+#include "worker/worker.h"
+
+/* ---- event loop ---- */
+
+/* Starts the worker that builds the table or, if not `enabled`, empties it. Sets
+ * target->query_table, so call it before anything else connects to the target. */
+int query_table_start(struct clickhouse_options *target, bool enabled, struct store *store,
+                      struct http_server *server, struct err *e) MUST_CHECK;
+/* Stop it before the threads that insert, and free it after them. These four accept NULL. */
+void query_table_stop(struct query_table *t);
+void query_table_free(struct query_table *t);
+void query_table_wake(struct query_table *t);
+/* Returns "off", "starting", "building" or "ready". */
+const char *query_table_state(struct query_table *t, char error[WORKER_ERROR_BYTES]);
+
+/* ---- other threads; these block ---- */
+
+/* Empties the table and has the worker fill it again. ERR_CONFLICT if it is off. */
+int query_table_rebuild(struct query_table *t, struct err *e) MUST_CHECK;
+/* Compares the table with events_v2 FINAL while inserts wait. ERR_CONFLICT if they differ, or if
+ * the table is not ready. */
+int query_table_verify(struct query_table *t, uint64_t *events, struct err *e) MUST_CHECK;
+/* Call it between deleting rows from events_v2 and from the query table: a copy that is running may
+ * have read them already. False if cancelled. NULL is allowed. */
+bool query_table_wait_for_copy(struct query_table *t, const atomic_bool *cancel) MUST_CHECK;
+
+struct events_insert {
+    const char *query; /* the URL's query string */
+    struct slice rows;
+    size_t count;
+    bool mutations;
+    const atomic_bool *cancel;
+};
+/* Every insert into events_v2 must go through here, whether or not there is a query table. */
+void query_table_insert(struct clickhouse *c, const struct events_insert *insert,
+                        struct sink_result *result);
+
+#endif

@@ -1,0 +1,71 @@
+/* What the files of the query table share. */
+#ifndef SINK_QUERY_TABLE_INTERNAL_H
+#define SINK_QUERY_TABLE_INTERNAL_H
+
+#include <pthread.h>
+
+#include "events/clickhouse/clickhouse_internal.h"
+#include "events/clickhouse/query_table/query_table.h"
+
+#define BY_TIME      EVENTS_DATABASE "." QUERY_TABLE
+#define COPY_COLUMNS EVENTS_VIEW_COLUMNS ", is_deleted"
+#define VALUE_BYTES  512
+
+#define NOW_MS "toUnixTimestamp64Milli(now64(3))"
+
+/* These override the user's profile, and leave a core and most of the memory to queries. */
+#define READ_SETTINGS " SETTINGS final = 0, max_threads = 1"
+#define COPY_SETTINGS(within_partitions)                                               \
+    READ_SETTINGS ", max_block_size = 8192, min_insert_block_size_bytes = 100000000, " \
+                  "max_partitions_per_insert_block = 0, "                              \
+                  "do_not_merge_across_partitions_select_final = " #within_partitions
+
+#define CODE_UNKNOWN_TABLE 60
+
+enum table_state { TABLE_OFF, TABLE_STARTING, TABLE_BUILDING, TABLE_READY };
+
+struct query_table {
+    const struct clickhouse_options *target;
+    bool enabled;
+    struct buf gaps;      /* " OR ..." for each range of event ids that a restore has forgotten */
+    int64_t last_restore; /* the end of the latest such range, or 0 */
+    _Atomic enum table_state state;
+    atomic_uint requests; /* rebuilds and comparisons that are waiting */
+    atomic_bool stopping;
+    struct worker *worker;
+    struct clickhouse *connection; /* the worker's */
+    uint64_t next_audit_ns;
+
+    /* Locks, in the order in which they are taken. Only `inserts` is ever shared. */
+    pthread_rwlock_t maintenance; /* a step of the worker, a rebuild or a comparison */
+    pthread_rwlock_t inserts;     /* shared by inserts into events_v2 */
+    pthread_rwlock_t copying;     /* statements that write rows they have read */
+};
+
+/* A sequence of statements. After the first failure, the rest are skipped and return false. */
+struct script {
+    struct query_table *table;
+    const struct clickhouse_options *target; /* NULL: *connection is open, and stays open */
+    struct clickhouse **connection;
+    const atomic_bool *cancel;
+    bool slow; /* statements may take an hour */
+    bool failed, unreachable;
+    struct sink_result result;
+    char value[VALUE_BYTES]; /* the String column `value` of the last statement's first row */
+};
+
+bool script_run(struct script *s, const char *format, ...) __attribute__((format(printf, 2, 3)));
+uint64_t script_number(const struct script *s);
+void script_fail(struct script *s, const char *text);
+/* Takes the lock exclusively. False if the script has failed or is cancelled meanwhile. */
+bool script_lock(struct script *s, pthread_rwlock_t *lock);
+void script_unlock(pthread_rwlock_t *lock);
+
+/* Finds events that have several receipt times among the rows `FROM source`, and hides the copies
+ * that events_v2 FINAL does not return. Only rows that meet the condition `scope` are hidden. */
+void query_table_hide_duplicates(struct script *s, const char *source, const char *scope);
+/* Points the view at events_v2, stops feeding the table and empties it. */
+void query_table_clear(struct script *s);
+uint64_t query_table_step(struct worker *worker, void *table);
+
+#endif

@@ -1,0 +1,245 @@
+/* Names of projects and databases are validated where they enter, and need no XML escaping. */
+#include "events/clickhouse/readers/reader_access.h"
+
+#include <inttypes.h>
+#include <openssl/hmac.h>
+#include <stdio.h>
+#include <sys/param.h>
+
+#include "events/clickhouse/database_name.h"
+#include "events/engine/persons_schema.h"
+#include "events/engine/sql.h"
+
+/* Per project and hour. One query takes three statements. */
+#define QUOTA_STATEMENTS "100000"
+#define QUOTA_SECONDS    "7200"
+
+/* Result limits also apply to the syntax tree that the gate reads, so they are at least these. The
+ * caller enforces lower ones. */
+#define TREE_ROWS  50000u
+#define TREE_BYTES (8u << 20)
+
+#define HEX_BYTES (2 * SHA256_LEN + 1)
+
+#define WHOLE_TABLE(name, definition) {name, ""},
+const struct reader_table reader_tables[] = {
+    {MARKER_VIEW, ""},
+    {EVENTS_TABLE, "(" RAW_EVENTS_VIEW_COLUMNS ", is_deleted)"}, /* never `original` */
+    {QUERY_TABLE, ""},
+    PERSON_TABLES(WHOLE_TABLE){0}};
+
+static bool hmac_hex(struct slice secret, const char *text, char out[HEX_BYTES])
+{
+    uint8_t mac[SHA256_LEN];
+
+    if (HMAC(EVP_sha256(), secret.ptr, (int)secret.len, (const uint8_t *)text, strlen(text), mac,
+             NULL) == NULL) {
+        return false;
+    }
+    hex_encode(out, mac, sizeof mac);
+    out[HEX_BYTES - 1] = '\0';
+    return true;
+}
+
+bool reader_account_derive(struct reader_account *out, struct slice secret, const char *database,
+                           const char *project)
+{
+    char subject[DATABASE_NAME_BYTES + PROJECT_NAME_MAX + 1], name[HEX_BYTES];
+
+    *out = (struct reader_account){.database = database};
+    (void)snprintf(out->project, sizeof out->project, "%s", project);
+    (void)snprintf(subject, sizeof subject, "%s/%s", database, project);
+    if (!hmac_hex(secret, subject, name)) {
+        return false;
+    }
+    (void)snprintf(out->user, sizeof out->user, "tallyman_%.24s", name);
+    return hmac_hex(secret, out->user, out->password);
+}
+
+static void put_password_hash(struct buf *out, const struct reader_account *a)
+{
+    uint8_t hash[SHA256_LEN];
+    char hex[2 * SHA256_LEN];
+
+    sha256_once(slice_cstr(a->password), hash);
+    hex_encode(hex, hash, sizeof hash);
+    buf_put(out, hex, sizeof hex);
+}
+
+typedef void setting_fn(struct buf *out, const char *name, const char *value);
+
+static void put_settings(struct buf *out, const struct reader_account *a,
+                         const struct reader_limits *limits, setting_fn *put)
+{
+    char time[32], rows[24], bytes[24], views[DATABASE_NAME_BYTES], filters[256];
+    const char *const settings[][2] = {
+        {"final", "1"}, /* hides earlier revisions in the tables */
+        {"allow_ddl", "0"},
+        {"allow_introspection_functions", "0"},
+        {"max_execution_time", time},
+        {"max_result_rows", rows},
+        {"max_result_bytes", bytes},
+        {"max_memory_usage", "4294967296"},
+        {"result_overflow_mode", "throw"},
+        {"read_overflow_mode", "throw"},
+        {"timeout_overflow_mode", "throw"},
+        {"cancel_http_readonly_queries_on_client_close", "1"},
+        {"use_query_cache", "0"},
+        {"use_query_condition_cache", "0"},
+        /* Table sizes and read statistics would count other projects' rows. */
+        {"additional_table_filters", filters},
+        {"output_format_write_statistics", "0"},
+        /* The same results as from the embedded engine. */
+        {"session_timezone", "UTC"},
+        {"date_time_input_format", "best_effort"},
+        {"cast_string_to_date_time_mode", "best_effort"},
+        {"date_time_output_format", "simple"},
+        {"output_format_json_quote_64bit_integers", "0"},
+        {"http_write_exception_in_output_format", "0"},
+        {"readonly", "1"},
+    };
+
+    database_of_views(a->database, views);
+    (void)snprintf(filters, sizeof filters,
+                   "{'system.tables':'database = $$%s$$','system.columns':'database = $$%s$$'}",
+                   views, views);
+    (void)snprintf(time, sizeof time, "%" PRIu64 ".%03" PRIu64, limits->time_ms / 1000,
+                   limits->time_ms % 1000);
+    (void)snprintf(rows, sizeof rows, "%" PRIu64, MAX(limits->rows_max, TREE_ROWS));
+    (void)snprintf(bytes, sizeof bytes, "%" PRIu64, MAX(limits->bytes_max, TREE_BYTES));
+    for (size_t i = 0; i < sizeof settings / sizeof *settings; i++) {
+        put(out, settings[i][0], settings[i][1]);
+    }
+}
+
+static void put_grant(struct buf *out, const struct reader_account *a)
+{
+    char views[DATABASE_NAME_BYTES];
+
+    database_of_views(a->database, views);
+    buf_put_cstr(out, "GRANT ");
+    for (const struct reader_table *t = reader_tables; t->name != NULL; t++) {
+        buf_printf(out, "SELECT%s ON `%s`.%s, ", t->columns, a->database, t->name);
+    }
+    for (const char *const *view = view_names; *view != NULL; view++) {
+        buf_printf(out, "SELECT ON `%s`.%s%s", views, *view, view[1] != NULL ? ", " : "");
+    }
+}
+
+/* ---- SQL ---- */
+
+static void put_sql_setting(struct buf *out, const char *name, const char *value)
+{
+    buf_printf(out, "%s = ", name);
+    sql_put_string(out, slice_cstr(value));
+    buf_put_cstr(out, strcmp(name, "readonly") == 0 ? " CONST" : " CONST, "); /* the last one */
+}
+
+/* The permissive policy shows the project's rows. The restrictive one keeps any other permissive
+ * policy, such as one for all users, from adding to them. */
+static const char *const policy_kinds[] = {"restrictive", "permissive"};
+
+static void put_policies(struct buf *out, const struct reader_account *a, const char *table,
+                         const char *writer)
+{
+    /* A server may be set to show a table that has policies only to the users they name. */
+    buf_printf(out, "CREATE ROW POLICY OR REPLACE tallyman_writer ON `%s`.%s USING 1 TO ",
+               a->database, table);
+    sql_put_name(out, slice_cstr(writer[0] != '\0' ? writer : "default"));
+    buf_put_cstr(out, ";\n");
+    for (size_t i = 0; i < sizeof policy_kinds / sizeof *policy_kinds; i++) {
+        buf_printf(out,
+                   "CREATE ROW POLICY OR REPLACE %s_%s ON `%s`.%s AS %s USING project = ", a->user,
+                   policy_kinds[i], a->database, table, policy_kinds[i]);
+        sql_put_string(out, slice_cstr(a->project));
+        buf_printf(out, " TO %s;\n", a->user);
+    }
+}
+
+void reader_put_create(struct buf *out, const struct reader_account *a,
+                       const struct reader_limits *limits, const char *writer)
+{
+    /* Replacing the user would give it a new id, which its policies and quota do not name. */
+    buf_printf(out, "CREATE USER IF NOT EXISTS %s IDENTIFIED WITH sha256_hash BY '", a->user);
+    put_password_hash(out, a);
+    buf_printf(out, "';\nALTER USER %s SETTINGS ", a->user);
+    put_settings(out, a, limits, put_sql_setting);
+    buf_put_cstr(out, ";\n");
+    for (const struct reader_table *t = reader_tables; t->name != NULL; t++) {
+        put_policies(out, a, t->name, writer);
+    }
+    buf_printf(out,
+               "CREATE QUOTA IF NOT EXISTS %s FOR INTERVAL 1 hour MAX queries = " QUOTA_STATEMENTS
+               ", execution_time = " QUOTA_SECONDS ";\nALTER QUOTA %s TO %s;\n",
+               a->user, a->user, a->user);
+    put_grant(out, a);
+    buf_printf(out, " TO %s;\n", a->user);
+}
+
+void reader_put_drop(struct buf *out, const struct reader_account *a)
+{
+    buf_printf(out, "DROP USER IF EXISTS %s;\nDROP QUOTA IF EXISTS %s;\n", a->user, a->user);
+    for (const struct reader_table *t = reader_tables; t->name != NULL; t++) {
+        buf_printf(out, "DROP ROW POLICY IF EXISTS %s_%s, %s_%s ON `%s`.%s;\n", a->user,
+                   policy_kinds[0], a->user, policy_kinds[1], a->database, t->name);
+    }
+}
+
+/* ---- users.d ---- */
+
+static void put_xml_setting(struct buf *out, const char *name, const char *value)
+{
+    buf_printf(out, "      <%s>%s</%s>\n", name, value, name);
+}
+
+static void put_xml_constraint(struct buf *out, const char *name, const char *value)
+{
+    (void)value;
+    buf_printf(out, "        <%s><const/></%s>\n", name, name);
+}
+
+static void put_xml_user(struct buf *out, const struct reader_account *a, const char *profile)
+{
+    buf_printf(out, "    <%s>\n      <password_sha256_hex>", a->user);
+    put_password_hash(out, a);
+    buf_printf(out,
+               "</password_sha256_hex>\n      <networks><ip>::/0</ip></networks>\n"
+               "      <profile>%s</profile>\n      <quota>%s</quota>\n      <grants><query>",
+               profile, profile);
+    put_grant(out, a);
+    buf_printf(out, "</query></grants>\n      <databases><database name=\"%s\">\n", a->database);
+    for (const struct reader_table *t = reader_tables; t->name != NULL; t++) {
+        buf_printf(out, "        <%s><filter>project = ", t->name);
+        sql_put_string(out, slice_cstr(a->project));
+        buf_printf(out, "</filter></%s>\n", t->name);
+    }
+    buf_printf(out, "      </database></databases>\n    </%s>\n", a->user);
+}
+
+void reader_put_file(struct buf *out, const struct reader_account *accounts, size_t count,
+                     const struct reader_limits *limits)
+{
+    char profile[DATABASE_NAME_BYTES + 16];
+
+    if (count == 0) {
+        buf_put_cstr(out, "<clickhouse/>\n");
+        return;
+    }
+    (void)snprintf(profile, sizeof profile, "readers_of_%s", accounts->database);
+    buf_printf(out, "<clickhouse>\n  <profiles>\n    <%s>\n", profile);
+    put_settings(out, accounts, limits, put_xml_setting);
+    buf_put_cstr(out, "      <constraints>\n");
+    put_settings(out, accounts, limits, put_xml_constraint);
+    buf_printf(out, "      </constraints>\n    </%s>\n  </profiles>\n", profile);
+    /* ClickHouse counts a quota from a file for each user separately. */
+    buf_printf(out,
+               "  <quotas>\n    <%s><interval>\n      <duration>3600</duration>\n"
+               "      <queries>" QUOTA_STATEMENTS "</queries>\n"
+               "      <execution_time>" QUOTA_SECONDS "</execution_time>\n"
+               "    </interval></%s>\n  </quotas>\n  <users>\n",
+               profile, profile);
+    for (size_t i = 0; i < count; i++) {
+        put_xml_user(out, &accounts[i], profile);
+    }
+    buf_put_cstr(out, "  </users>\n</clickhouse>\n");
+}

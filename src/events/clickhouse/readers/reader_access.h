@@ -1,0 +1,43 @@
+/* reader_access: what a project's user on an external ClickHouse may do, as SQL and as a users.d
+ * file. Both forms come from the same lists. */
+#ifndef SINK_READER_ACCESS_H
+#define SINK_READER_ACCESS_H
+
+#include "base/buf.h"
+#include "base/hash.h"
+#include "store/projects/control.h"
+
+/* A view with one row that belongs to no project, so a reader must find it empty. */
+#define MARKER_VIEW "reader_marker"
+
+struct reader_limits {
+    uint64_t time_ms, rows_max, bytes_max;
+};
+
+struct reader_account {
+    const char *database;
+    char project[PROJECT_NAME_MAX + 1];
+    char user[40];
+    char password[2 * SHA256_LEN + 1];
+};
+
+/* What views read. Each has a column `project` and gets a row policy. Ends with {0}. */
+extern const struct reader_table {
+    const char *name;
+    const char *columns; /* those granted, in parentheses; "": all */
+} reader_tables[];
+
+/* Derives the name and the password, so neither is stored. False if out of memory. */
+bool reader_account_derive(struct reader_account *out, struct slice secret, const char *database,
+                           const char *project) MUST_CHECK;
+
+/* These append statements, one per line, that are safe to repeat and to interrupt: policies exist
+ * before grants, and the user is dropped before its policies. */
+void reader_put_create(struct buf *out, const struct reader_account *a,
+                       const struct reader_limits *limits, const char *writer);
+void reader_put_drop(struct buf *out, const struct reader_account *a);
+
+void reader_put_file(struct buf *out, const struct reader_account *accounts, size_t count,
+                     const struct reader_limits *limits);
+
+#endif

@@ -1,0 +1,139 @@
+/* Requests as a reader, and its self-test. A check passes only on the exact expected response. */
+#include "base/log.h"
+#include "events/clickhouse/clickhouse_internal.h"
+#include "events/clickhouse/readers/readers.h"
+#include "events/clickhouse/statement.h"
+
+#define CHECK_MS      15000
+#define CODE_READONLY 164
+#define CODE_QUOTA    201
+#define CODE_CONSTANT 452
+#define FAILED        "the project's ClickHouse reader failed its self-test: "
+
+static int post(struct clickhouse *c, const struct reader_request *request, bool opens_session,
+                struct net_answer *response, struct err *e)
+{
+    char views[DATABASE_NAME_BYTES];
+    struct buf query = {0};
+
+    database_of_views(c->database, views);
+    buf_printf(&query, "wait_end_of_query=1&database=%s&default_format=%s&session_id=%s%s", views,
+               request->format, c->session, opens_session ? "" : "&session_check=1");
+    buf_put_char(&query, '\0');
+    c->timeout_ms = request->timeout_ms;
+    c->response_bytes_max = request->bytes_max;
+    *response = (struct net_answer){0};
+    int r = query.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the query")
+                         : clickhouse_post_to_session(c, query.ptr, request->sql, request->cancel,
+                                                      response, e);
+    buf_free(&query);
+    return r;
+}
+
+int reader_post(struct clickhouse *reader, const struct reader_request *request,
+                struct net_answer *response, struct err *e)
+{
+    return post(reader, request, false, response, e);
+}
+
+/* With `output`, the statement opens a new session. */
+static void run(struct clickhouse *c, struct slice sql, const atomic_bool *cancel,
+                struct buf *output, struct sink_result *result)
+{
+    struct buf renamed = {0};
+    struct net_answer response = {0};
+    struct err e = {.text = "out of memory"};
+
+    if (output != NULL) {
+        clickhouse_new_session(c);
+    }
+    database_rename(&renamed, sql, c->database);
+    const struct reader_request request = {
+        .sql = buf_slice(&renamed), .format = "TSVRaw", .timeout_ms = CHECK_MS, .cancel = cancel};
+    int r = renamed.failed ? ERR_NO_MEMORY : post(c, &request, output != NULL, &response, &e);
+    clickhouse_take_output(&response, output);
+    clickhouse_judge(r, &response, &e, 0, result);
+    if (result->code > 0) {
+        clickhouse_quote_error(&response, "the self-test", result);
+    }
+    net_answer_free(&response);
+    buf_free(&renamed);
+}
+
+/* The details name hosts and users, so they go to the log alone. */
+static int inconclusive(const struct sink_result *result, struct err *e)
+{
+    if (result->code == CODE_QUOTA) {
+        return err_set(e, ERR_QUERY_LIMIT, "the project has used up its ClickHouse quota");
+    }
+    log_line(LOG_WARN, "readers", "%s", result->text);
+    if (result->code == CODE_AUTHENTICATION_FAILED || result->code == CODE_ACCESS_DENIED) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE,
+                       "the project's ClickHouse reader is missing or outdated; install the output "
+                       "of `tallyman clickhouse readers`");
+    }
+    return err_set(e, ERR_ENGINE_UNAVAILABLE,
+                   "ClickHouse did not complete the reader's self-test; see the server's log");
+}
+
+int reader_check_rows(struct clickhouse *reader, const char *project, unsigned tables,
+                      const atomic_bool *cancel, struct err *e)
+{
+    struct buf sql = {0}, output = {0};
+    struct sink_result result = {.verdict = SINK_RETRY, .text = "out of memory"};
+    int r = 0;
+
+    buf_put_cstr(&sql, "SELECT multiIf(getSetting('readonly') != 1, 'readonly is not 1', "
+                       "NOT getSetting('final'), 'final is not 1', ");
+    for (size_t i = 0; reader_tables[i].name != NULL; i++) {
+        if ((tables >> i & 1) != 0) {
+            buf_printf(&sql,
+                       "(SELECT count() FROM (SELECT 1 FROM " EVENTS_DATABASE
+                       ".%s WHERE project != ",
+                       reader_tables[i].name);
+            statement_put_string(&sql, slice_cstr(project));
+            buf_printf(&sql, " LIMIT 1)) > 0, 'it sees foreign rows in %s', ",
+                       reader_tables[i].name);
+        }
+    }
+    buf_put_cstr(&sql, "'passed')");
+    if (!sql.failed) {
+        run(reader, buf_slice(&sql), cancel, &output, &result);
+    }
+    if (result.verdict != SINK_DELIVERED) {
+        r = inconclusive(&result, e);
+    } else if (!reader->saw_summary || output.len == 0) {
+        r = err_set(e, ERR_ENGINE_UNAVAILABLE, FAILED NO_SUMMARY);
+    } else if (!slice_eq(buf_slice(&output), SLICE("passed\n"))) {
+        r = err_set(e, ERR_ENGINE_UNAVAILABLE, FAILED "%.*s", (int)output.len - 1, output.ptr);
+    }
+    buf_free(&sql);
+    buf_free(&output);
+    return r;
+}
+
+int reader_check_rights(struct clickhouse *reader, const atomic_bool *cancel, struct err *e)
+{
+    /* None of these changes or returns a row if it is allowed. */
+    static const struct {
+        const char *sql, *action;
+    } forbidden[] = {
+        {"INSERT INTO " TABLE_NAME " (project) SELECT '' WHERE 0", "write"},
+        {"SELECT 1 WHERE 0 SETTINGS final = 0", "change settings"},
+        {"SELECT original FROM " TABLE_NAME " LIMIT 0", "read the column original"},
+    };
+
+    for (size_t i = 0; i < sizeof forbidden / sizeof *forbidden; i++) {
+        struct sink_result result;
+
+        run(reader, slice_cstr(forbidden[i].sql), cancel, NULL, &result);
+        if (result.verdict == SINK_DELIVERED) {
+            return err_set(e, ERR_ENGINE_UNAVAILABLE, FAILED "it can %s", forbidden[i].action);
+        }
+        if (result.code != CODE_ACCESS_DENIED && result.code != CODE_READONLY &&
+            result.code != CODE_CONSTANT) {
+            return inconclusive(&result, e);
+        }
+    }
+    return 0;
+}

@@ -1,0 +1,322 @@
+/* A reader is set up by its project's first query, and again after a failed test. Nothing about it
+ * is stored, so a crash or a replaced ClickHouse needs no recovery. */
+#include "events/clickhouse/readers/readers.h"
+
+#include <pthread.h>
+
+#include "base/log.h"
+#include "events/clickhouse/clickhouse_ddl.h"
+#include "events/clickhouse/clickhouse_internal.h"
+#include "events/clickhouse/statement.h"
+#include "os/os.h"
+#include "store/projects/project_deletion.h"
+#include "store/projects/reader_secret.h"
+#include "store/sql.h"
+
+#define CODE_UNKNOWN_TABLE 60
+
+#define RETEST_NS      (UINT64_C(60) * 1000000000)
+#define STATEMENT_MS   15000
+#define IDLE_MS        3600000u
+#define SECRET_POLL_MS 20
+#define SECRET_POLLS   500
+#define LIVE_PROJECTS  " FROM projects WHERE " PROJECT_IS_LIVE("id")
+
+static pthread_mutex_t state_lock = PTHREAD_MUTEX_INITIALIZER;
+/* Held while a user is created or dropped, so that a late query cannot bring a dropped one back. */
+static pthread_mutex_t access_lock = PTHREAD_MUTEX_INITIALIZER;
+
+struct setup {
+    struct readers *all;
+    struct sqlite3 *db;
+    const atomic_bool *cancel;
+    struct reader_account account;
+    struct reader_state state;
+    struct clickhouse *writer;
+    struct sink_result result;
+};
+
+static int store_secret(void *ctx, struct store *s, struct err *e)
+{
+    (void)ctx;
+    return reader_secret_create(store_db(s), e);
+}
+
+uint64_t readers_secret_step(struct worker *worker, void *ctx)
+{
+    uint8_t secret[READER_SECRET_BYTES];
+    struct err e = {0};
+
+    if (reader_secret_read(store_reader_db(worker_reader(worker)), secret, &e) != 0 &&
+        worker_commit(worker, store_secret, ctx, &e) != 0) {
+        return worker_failed(worker, e.text);
+    }
+    worker_succeeded(worker);
+    return IDLE_MS;
+}
+
+/* Just after the first start, this waits for the secret's commit. */
+static int read_secret(struct setup *s, uint8_t secret[READER_SECRET_BYTES], struct err *e)
+{
+    int r = reader_secret_read(s->db, secret, e);
+
+    for (int i = 0;
+         r == ERR_NOT_READY && i < SECRET_POLLS && (s->cancel == NULL || !atomic_load(s->cancel));
+         i++) {
+        (void)os_poll(NULL, 0, SECRET_POLL_MS);
+        r = reader_secret_read(s->db, secret, e);
+    }
+    if (r == ERR_NOT_READY) {
+        r = e->code = ERR_ENGINE_UNAVAILABLE;
+    }
+    return r;
+}
+
+static int load_account(struct setup *s, const char *project, struct err *e)
+{
+    uint8_t secret[READER_SECRET_BYTES];
+    int r = read_secret(s, secret, e);
+
+    if (r == 0 &&
+        (project == NULL || !reader_account_derive(&s->account, slice_of(secret, sizeof secret),
+                                                   s->all->writer.database, project))) {
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for a reader");
+    }
+    explicit_bzero(secret, sizeof secret);
+    return r;
+}
+
+static int find_project(struct setup *s, int64_t *id, struct err *e)
+{
+    *id = 0;
+    int r = sql_numbers(s->db, "SELECT id" LIVE_PROJECTS " AND name = ?1",
+                        SQL_ARGS(SQL_TEXT(slice_cstr(s->account.project))), id, e);
+
+    return r == 0 && *id == 0 ? err_set(e, ERR_NOT_FOUND, "the project was deleted") : r;
+}
+
+static bool run_as_writer(struct setup *s, struct slice text, struct buf *output)
+{
+    struct buf sql = {0};
+
+    buf_put_slice(&sql, text);
+    const struct statement statement = {.sql = &sql,
+                                        .output = output,
+                                        .timeout_ms = STATEMENT_MS,
+                                        .cancel = s->cancel,
+                                        .connection = &s->writer};
+    bool done = statement_run(&s->all->writer, &statement, &s->result);
+    buf_free(&sql);
+    return done;
+}
+
+/* The details may name hosts, so they go to the log alone. */
+static int writer_failed(const struct setup *s, const char *action, struct err *e)
+{
+    log_line(LOG_WARN, "readers", "cannot %s: %s", action, s->result.text);
+    if (s->result.code == CODE_ACCESS_DENIED || s->result.code == CODE_NO_ACCESS_STORAGE) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE,
+                       "ClickHouse does not let clickhouse_user %s (code %d); grant that, or set "
+                       "clickhouse_readers to file",
+                       action, s->result.code);
+    }
+    return err_set(e, ERR_ENGINE_UNAVAILABLE, "cannot %s in ClickHouse; see the server's log",
+                   action);
+}
+
+/* Consumes the script, and stops at its first failure. */
+static int change_access(struct setup *s, struct buf *script, struct err *e)
+{
+    struct slice rest = buf_slice(script), line;
+    int r = script->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a reader") : 0;
+
+    while (r == 0 && statement_next_row(&rest, &line)) {
+        r = run_as_writer(s, line, NULL) ? 0 : writer_failed(s, "manage users", e);
+    }
+    buf_free(script);
+    return r;
+}
+
+static int create_user(struct setup *s, struct err *e)
+{
+    struct buf script = {0};
+    int64_t id;
+
+    (void)pthread_mutex_lock(&access_lock);
+    int r = find_project(s, &id, e);
+    if (r == 0) {
+        reader_put_create(&script, &s->account, &s->all->limits, s->all->writer.user);
+        r = change_access(s, &script, e);
+    }
+    (void)pthread_mutex_unlock(&access_lock);
+    return r;
+}
+
+/* A statement may be denied where an operator created the tables and views. Replicated tables
+ * are always the operator's to create, so a view's table may be missing. */
+static int create_schema(struct setup *s, struct err *e)
+{
+    struct buf script = {0};
+    struct slice line;
+    int r = run_as_writer(s, SLICE("SELECT 1 WHERE 0"), NULL)
+                ? 0
+                : writer_failed(s, "check the table", e);
+    bool replicated = s->writer != NULL && s->writer->replicated;
+
+    clickhouse_put_ddl(&script, s->all->writer.database, NULL);
+    for (struct slice rest = buf_slice(&script); r == 0 && statement_next_row(&rest, &line);) {
+        if (replicated && slice_starts(line, SLICE("CREATE TABLE"))) {
+            continue;
+        }
+        if (!run_as_writer(s, line, NULL) && s->result.code != CODE_ACCESS_DENIED &&
+            s->result.code != CODE_UNKNOWN_TABLE) {
+            r = writer_failed(s, "create the views", e);
+        }
+    }
+    buf_free(&script);
+    return r;
+}
+
+/* The marker and the events table, the first two, are checked whether or not they are listed. */
+static int list_tables(struct setup *s, struct err *e)
+{
+    struct buf sql = {0}, row = {0};
+
+    buf_put_cstr(&sql, "SELECT groupBitOr(multiIf(");
+    for (size_t i = 0; reader_tables[i].name != NULL; i++) {
+        buf_printf(&sql, "name = '%s', %u, ", reader_tables[i].name, 1u << i);
+    }
+    buf_put_cstr(&sql, "0)) AS tables FROM system.tables WHERE database = '" EVENTS_DATABASE "'");
+    bool listed = !sql.failed && run_as_writer(s, buf_slice(&sql), &row);
+    s->state.tables = (unsigned)statement_number(buf_slice(&row), "tables") | 3u;
+    buf_free(&sql);
+    buf_free(&row);
+    return listed ? 0 : writer_failed(s, "list the tables", e);
+}
+
+static int test_reader(struct setup *s, struct clickhouse *reader, struct err *e)
+{
+    bool first = s->state.tested_ns == 0;
+    bool full = first || os_clock_mono_ns() - s->state.tested_ns > RETEST_NS;
+    int r = first ? create_schema(s, e) : 0;
+
+    r = r == 0 && first && s->all->managed ? create_user(s, e) : r;
+    r = r == 0 && full ? list_tables(s, e) : r;
+    r = r == 0 ? reader_check_rows(reader, s->account.project, s->state.tables, s->cancel, e) : r;
+    r = r == 0 && full ? reader_check_rights(reader, s->cancel, e) : r;
+    if (r == 0 && full) {
+        s->state.tested_ns = os_clock_mono_ns();
+    } else if (r != 0 && r != ERR_QUERY_LIMIT) {
+        s->state.tested_ns = 0;
+    }
+    return r;
+}
+
+static int connect_reader(struct setup *s, int64_t id, struct clickhouse **out, struct err *e)
+{
+    struct reader_state *known = &s->all->known[id % READERS_REMEMBERED];
+    const struct clickhouse_options options = {.url = s->all->writer.url,
+                                               .database = s->account.database,
+                                               .user = s->account.user,
+                                               .password = slice_cstr(s->account.password)};
+    int r = clickhouse_new(&options, out, e);
+
+    if (r != 0) {
+        return r;
+    }
+    (void)pthread_mutex_lock(&state_lock);
+    s->state = known->project == id ? *known : (struct reader_state){.project = id};
+    (void)pthread_mutex_unlock(&state_lock);
+    uint64_t tested_ns = s->state.tested_ns;
+    r = test_reader(s, *out, e);
+    if (s->state.tested_ns != tested_ns) {
+        (void)pthread_mutex_lock(&state_lock);
+        *known = s->state;
+        (void)pthread_mutex_unlock(&state_lock);
+    }
+    return r;
+}
+
+int reader_open(struct readers *all, const char *project, const atomic_bool *cancel,
+                struct clickhouse **out, struct err *e)
+{
+    struct setup s = {.all = all, .cancel = cancel};
+    struct store_reader *store;
+    int64_t id = 0;
+    int r = store_reader_open(all->writer.data, &store, e);
+
+    *out = NULL;
+    if (r != 0) {
+        return r;
+    }
+    s.db = store_reader_db(store);
+    r = load_account(&s, project, e);
+    r = r != 0 ? r : find_project(&s, &id, e);
+    r = r != 0 ? r : connect_reader(&s, id, out, e);
+    if (r != 0) {
+        clickhouse_free(*out);
+        *out = NULL;
+    }
+    clickhouse_free(s.writer);
+    store_reader_close(store);
+    explicit_bzero(&s.account, sizeof s.account);
+    return r;
+}
+
+int reader_drop(struct readers *all, struct sqlite3 *db, const char *project,
+                const atomic_bool *cancel, struct err *e)
+{
+    struct setup s = {.all = all, .db = db, .cancel = cancel};
+    struct buf script = {0};
+
+    if (all == NULL || !all->managed) {
+        return 0;
+    }
+    int r = load_account(&s, project, e);
+    if (r == 0) {
+        reader_put_drop(&script, &s.account);
+        (void)pthread_mutex_lock(&access_lock);
+        r = change_access(&s, &script, e);
+        (void)pthread_mutex_unlock(&access_lock);
+    }
+    clickhouse_free(s.writer);
+    return r;
+}
+
+struct listing {
+    struct setup setup;
+    struct buf accounts; /* an array of struct reader_account */
+};
+
+static int add_account(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct listing *l = ctx;
+    int r = load_account(&l->setup, (const char *)sqlite3_column_text(row, 0), e);
+
+    buf_put(&l->accounts, &l->setup.account, sizeof l->setup.account);
+    return r;
+}
+
+int readers_print(struct readers *all, struct sqlite3 *db, bool sql, struct buf *out, struct err *e)
+{
+    struct listing l = {.setup = {.all = all, .db = db}};
+    uint8_t secret[READER_SECRET_BYTES];
+    int r = read_secret(&l.setup, secret, e); /* it could not appear while the list is read */
+
+    r = r != 0
+            ? r
+            : sql_each(db, "SELECT name" LIVE_PROJECTS " ORDER BY name", NULL, add_account, &l, e);
+    const struct reader_account *accounts = (const void *)l.accounts.ptr;
+    size_t count = r == 0 ? l.accounts.len / sizeof *accounts : 0;
+    for (size_t i = 0; sql && i < count; i++) {
+        reader_put_create(out, &accounts[i], &all->limits, all->writer.user);
+    }
+    if (!sql) {
+        reader_put_file(out, accounts, count, &all->limits);
+    }
+    if (r == 0 && (l.accounts.failed || out->failed)) {
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for the readers");
+    }
+    buf_free(&l.accounts);
+    return r;
+}

@@ -1,0 +1,62 @@
+/* readers: projects query an external ClickHouse through one restricted user each.
+ *
+ * Whoever created the user, it is not trusted. Before every query it must see no row of another
+ * project, in the session that then runs the query and so on the same server. At first, and again
+ * once a minute, it must also be refused a write, a changed setting and the column `original`. */
+#ifndef SINK_READERS_H
+#define SINK_READERS_H
+
+#include "events/clickhouse/clickhouse.h"
+#include "events/clickhouse/readers/reader_access.h"
+#include "net/net.h"
+#include "worker/worker.h"
+
+#define READERS_REMEMBERED 1024
+
+struct readers {
+    struct clickhouse_options writer;
+    struct reader_limits limits;
+    bool managed; /* users are created and dropped by SQL */
+    struct reader_state {
+        int64_t project;
+        uint64_t tested_ns;      /* 0: the last test failed */
+        unsigned tables;         /* a bit for each of reader_tables that exists */
+    } known[READERS_REMEMBERED]; /* by project id; a collision only repeats work */
+};
+
+/* The step of a worker that stores the secret. */
+uint64_t readers_secret_step(struct worker *worker, void *ctx);
+
+/* The functions below block, and may run on any thread. */
+
+/* Connects as the project's reader and tests it. e->text is safe to show to the project. Free *out
+ * with clickhouse_free. */
+int reader_open(struct readers *all, const char *project, const atomic_bool *cancel,
+                struct clickhouse **out, struct err *e) MUST_CHECK;
+
+struct reader_request {
+    struct slice sql;
+    const char *format;
+    unsigned timeout_ms;
+    uint64_t bytes_max;
+    const atomic_bool *cancel;
+};
+/* Returns as net_do does. */
+int reader_post(struct clickhouse *reader, const struct reader_request *request,
+                struct net_answer *response, struct err *e) MUST_CHECK;
+
+/* Drops the user of a deleted project, if users are managed. `all` may be NULL. */
+int reader_drop(struct readers *all, struct sqlite3 *db, const char *project,
+                const atomic_bool *cancel, struct err *e) MUST_CHECK;
+/* Appends the definitions of all projects' readers, as SQL or as a users.d file. */
+int readers_print(struct readers *all, struct sqlite3 *db, bool sql, struct buf *out,
+                  struct err *e) MUST_CHECK;
+
+/* ---- reader_check.c ---- */
+/* These return 0 or an error that names the failed check. The first one opens the session. */
+int reader_check_rows(struct clickhouse *reader, const char *project, unsigned tables,
+                      const atomic_bool *cancel, struct err *e) MUST_CHECK;
+int reader_check_rights(struct clickhouse *reader, const atomic_bool *cancel,
+                        struct err *e) MUST_CHECK;
+
+#endif

@@ -1,0 +1,118 @@
+/* Brings events_v2 in line with the cold tier's settings. Each step checks whether it is needed, so
+ * the next start completes what a crash interrupted. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "events/engine/boot.h"
+#include "events/engine/cold.h"
+#include "events/engine/events_schema.h"
+#include "events/engine/files.h"
+#include "os/os.h"
+
+#define ALTER "ALTER TABLE " EVENTS_DATABASE "." EVENTS_TABLE " "
+#define FIND(table)                                                     \
+    "SELECT 1 FROM system." table " WHERE database = '" EVENTS_DATABASE \
+    "' AND table = '" EVENTS_TABLE "' AND "
+#define SQL_BYTES 1024
+
+/* 1 if the query returns a row, 0 if not, or an error. */
+static int has_rows(struct engine *engine, const char *query, struct err *e)
+{
+    struct buf rows = {0};
+    int r = boot_statement(engine, query, &rows, e);
+
+    r = r != 0 ? r : rows.len != 0;
+    buf_free(&rows);
+    return r;
+}
+
+static int run_if(struct engine *engine, const char *query, const char *sql, struct err *e)
+{
+    int r = has_rows(engine, query, e);
+
+    return r == 1 ? boot_statement(engine, sql, NULL, e) : r;
+}
+
+static int check_table(struct engine *engine, struct err *e)
+{
+    int r = has_rows(engine,
+                     FIND("tables") "replaceRegexpOne(engine_full, $$\\Q" COLD_TTL_START
+                                    "\\E\\d+\\Q" COLD_TTL_END " SETTINGS\\E$$, '') LIKE '% TTL %'",
+                     e);
+
+    if (r == 1) {
+        return err_set(e, ERR_CONFLICT, EVENTS_TABLE " has a TTL that the tier would replace");
+    }
+    return r;
+}
+
+static int remove_empty_directories(void *parent, const char *name)
+{
+    char path[512];
+
+    if ((size_t)snprintf(path, sizeof path, "%s/%s", (const char *)parent, name) < sizeof path &&
+        os_list(path, remove_empty_directories, path) == 0) {
+        (void)os_rmdir(path);
+    }
+    return 0;
+}
+
+static int set_policy(struct engine *engine, struct err *e)
+{
+    char engine_dir[] = "..";
+    int r = has_rows(engine, FIND("tables") "storage_policy != 'tiered'", e);
+
+    if (r != 1) {
+        return r;
+    }
+    /* ClickHouse refuses the policy if an interrupted attempt left the table's directory behind. */
+    (void)remove_empty_directories(engine_dir, COLD_TABLES_DIR);
+    return boot_statement(engine, ALTER "MODIFY SETTING " COLD_SETTINGS, NULL, e);
+}
+
+static int set_ttl(struct engine *engine, uint64_t days, struct err *e)
+{
+    char query[SQL_BYTES], sql[SQL_BYTES];
+
+    (void)snprintf(query, sizeof query,
+                   FIND("tables") "position(engine_full, '" COLD_TTL_START "%" PRIu64 ")') = 0",
+                   days);
+    (void)snprintf(sql, sizeof sql,
+                   ALTER "MODIFY " COLD_TTL_START "%" PRIu64 COLD_TTL_END
+                         " SETTINGS materialize_ttl_after_modify = 0",
+                   days);
+    return run_if(engine, query, sql, e);
+}
+
+/* A part moves only if it stores its expiry time under the current TTL. */
+static int update_parts(struct engine *engine, uint64_t days, struct err *e)
+{
+    char query[SQL_BYTES];
+    int r =
+        has_rows(engine, FIND("mutations") "NOT is_done AND command LIKE '%MATERIALIZE TTL%'", e);
+
+    if (r != 0) {
+        return r == 1 ? 0 : r;
+    }
+    (void)snprintf(query, sizeof query,
+                   FIND("parts") "active AND rows > 0 AND disk_name = 'default' AND NOT match("
+                                 "toString(move_ttl_info.expression), 'Day[(]%" PRIu64 "[)_]')",
+                   days);
+    return run_if(engine, query, ALTER "MATERIALIZE TTL SETTINGS mutations_sync = 0", e);
+}
+
+int cold_alter_table(struct cold *c, struct engine *engine, struct err *e)
+{
+    int r = check_table(engine, e);
+
+    /* A table that is tiered already keeps a TTL that its owner has set since. */
+    if (r == ERR_CONFLICT && c->state == COLD_IN_USE) {
+        return 0;
+    }
+    r = r != 0 ? r : cold_claim(c, e);
+    r = r != 0 ? r : set_policy(engine, e);
+    /* The policy must be durable before a part moves. */
+    r = r != 0 ? r : files_sync_names(e);
+    r = r != 0 ? r : set_ttl(engine, c->after_days, e);
+    return r != 0 ? r : update_parts(engine, c->after_days, e);
+}

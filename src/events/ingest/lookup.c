@@ -1,0 +1,168 @@
+/* Asks ClickHouse about UUIDs whose receipts may have been pruned.
+ *
+ * A request that has such UUIDs stores nothing in its first job. It waits on its own thread, and
+ * its job then runs again with the results. Tombstones count, so a deleted event stays deleted. */
+#include <stdlib.h>
+
+#include "base/metrics.h"
+#include "events/clickhouse/statement.h"
+#include "events/engine/events_schema.h"
+#include "events/ingest/internal.h"
+#include "events/mutations/mutation_row.h"
+#include "store/queue/receipts_prune.h"
+
+#define LOOKUPS_MAX         16 /* at a time; uploads and management calls share the threads */
+#define LOOKUP_MS           10000
+#define UUIDS_PER_STATEMENT 5000
+
+struct lookup {
+    struct capture_batch *batch;
+    const struct clickhouse_options *target;
+    struct clickhouse *connection;
+    bool succeeded;
+    size_t count;
+    struct capture_event *event[]; /* by UUID */
+};
+
+int capture_plan_lookup(struct capture_batch *b, struct store *s, struct err *e)
+{
+    b->lookups = 0;
+    if (store_pruned_filter(s)->keys == 0) {
+        return 0;
+    }
+    for (struct capture_event *ev = b->event; ev < b->event + b->count; ev++) {
+        bool open = ev->outcome == CAPTURE_STORED && !ev->generated_uuid && !ev->receipt.repeat;
+        int r = open ? receipts_need_lookup(s, b->project->id, &ev->ev.uuid, &ev->asked, e) : 0;
+
+        if (r < 0) {
+            return r;
+        }
+        ev->needs_lookup = r > 0;
+        b->lookups += ev->needs_lookup;
+    }
+    return 0;
+}
+
+/* Rows and events are in the same order. A request may hold a UUID more than once. */
+static bool apply_rows(struct slice rows, struct capture_event **event, size_t count)
+{
+    size_t i = 0;
+
+    for (struct slice row; statement_next_row(&rows, &row);) {
+        const struct queue_receipt receipt = {.event_id = statement_number(row, "id"),
+                                              .repeat = true};
+        struct uuid uuid;
+        bool matched = false;
+
+        if (!mutation_row_uuid(row, &uuid) || receipt.event_id == 0) {
+            return false;
+        }
+        for (; i < count && uuid_cmp(&event[i]->ev.uuid, &uuid) <= 0; i++) {
+            matched = uuid_cmp(&event[i]->ev.uuid, &uuid) == 0;
+            event[i]->receipt = matched ? receipt : event[i]->receipt;
+        }
+        if (!matched) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static bool ask(struct lookup *l, struct capture_event **event, size_t count)
+{
+    struct buf sql = {0}, rows = {0};
+    struct sink_result result;
+    const struct statement select = {
+        .sql = &sql, .output = &rows, .timeout_ms = LOOKUP_MS, .connection = &l->connection};
+
+    buf_put_cstr(&sql, "SELECT uuid, min(event_id) AS id FROM " EVENTS_DATABASE "." EVENTS_TABLE
+                       " WHERE project = ");
+    statement_put_string(&sql, slice_cstr(l->batch->project->name));
+    for (size_t i = 0; i < count; i++) {
+        buf_put_cstr(&sql, i == 0 ? " AND uuid IN (" : ",");
+        statement_put_uuid(&sql, &event[i]->ev.uuid);
+    }
+    buf_put_cstr(&sql, ") GROUP BY uuid ORDER BY toString(uuid) SETTINGS final = 0");
+    bool succeeded =
+        statement_run(l->target, &select, &result) && apply_rows(buf_slice(&rows), event, count);
+    buf_free(&sql);
+    buf_free(&rows);
+    return succeeded;
+}
+
+static int compare_uuids(const void *left, const void *right)
+{
+    struct capture_event *const *a = left, *const *b = right;
+
+    return uuid_cmp(&(*a)->ev.uuid, &(*b)->ev.uuid);
+}
+
+static void run_lookup(void *ctx, struct http_body *body)
+{
+    struct lookup *l = ctx;
+
+    (void)body;
+    qsort(l->event, l->count, sizeof(struct capture_event *), compare_uuids);
+    l->succeeded = true;
+    for (size_t i = 0; l->succeeded && i < l->count; i += UUIDS_PER_STATEMENT) {
+        size_t left = l->count - i;
+
+        l->succeeded =
+            ask(l, l->event + i, left < UUIDS_PER_STATEMENT ? left : UUIDS_PER_STATEMENT);
+    }
+    clickhouse_free(l->connection);
+}
+
+static void refuse(struct capture_batch *b, int code)
+{
+    metric_add(METRIC_RECEIPT_LOOKUP_FAILURES, 1);
+    capture_answer(b, code, NULL);
+}
+
+static void finish_lookup(void *ctx, struct http_request *req)
+{
+    struct lookup *l = ctx;
+    struct capture_batch *b = l->batch;
+
+    (void)req;
+    b->c->lookups--;
+    if (l->succeeded && b->c->store != NULL) {
+        store_submit(b->c->store, &b->job);
+    } else {
+        refuse(b, ERR_ENGINE_UNAVAILABLE);
+    }
+    free(l);
+}
+
+void capture_start_lookup(struct capture_batch *b)
+{
+    struct capture *c = b->c;
+
+    metric_add(METRIC_RECEIPT_LOOKUPS, 1);
+    if (c->clickhouse == NULL) {
+        refuse(b, ERR_ENGINE_UNAVAILABLE);
+        return;
+    }
+    struct lookup *l = malloc(sizeof *l + b->lookups * sizeof(struct capture_event *));
+    if (l == NULL) {
+        refuse(b, ERR_NO_MEMORY);
+        return;
+    }
+    *l = (struct lookup){.batch = b, .target = c->clickhouse};
+    for (size_t i = 0; i < b->count; i++) {
+        if (b->event[i].needs_lookup) {
+            l->event[l->count++] = &b->event[i];
+        }
+    }
+    if (c->lookups < LOOKUPS_MAX && http_thread(b->req, run_lookup, finish_lookup, l)) {
+        c->lookups++;
+    } else {
+        free(l);
+        refuse(b, ERR_STORE_BUSY);
+    }
+}
+
+void capture_set_clickhouse(struct capture *c, const struct clickhouse_options *target)
+{
+    c->clickhouse = target;
+}

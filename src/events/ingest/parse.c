@@ -1,0 +1,158 @@
+/* parse: from a request to a batch of parsed events, the same for every dialect.
+ *
+ *   head (query, Content-Encoding) -> decode.c -> json_event_check -> the dialect's parser
+ *   -> finish.c
+ *
+ * A small plain JSON body is parsed where it arrived. What is large, or may grow by being decoded,
+ * goes to a worker, which sees the batch and nothing else. Memory: a compressed body reserves four
+ * times its size beforehand; what decoding and parsing really took is reserved when they are done,
+ * so that no more than one request a worker is ever unreserved, and that one is bounded by
+ * decoded_bytes_max. Not to be had: 503 or 429, nothing stored.
+ *
+ * A body that ended early never gets here (the front: cases C52). */
+#include "base/ensure.h"
+#include "events/ingest/internal.h"
+#include "events/ingest/salvage.h"
+#include "os/os.h"
+#include "json/tolerant.h"
+
+#define COMPRESSED_GROWTH 4
+/* What parsing may allocate beside the table of events: columns are shorter than the text they come
+ * from, but mending can make them three times as long. */
+#define ARENA_SLACK  (64u << 10)
+#define ARENA_GROWTH 4
+
+/* SDKs drop a refused batch, so surplus commas between their events are forgiven. */
+static int check_json(struct capture_batch *b, struct slice *json)
+{
+    struct slice text = b->decoded.json;
+    int r = json_event_check(text, json, &b->e);
+    if (r != ERR_INVALID_JSON || b->dialect == CAPTURE_NATIVE) {
+        return r;
+    }
+    struct buf copy = {0};
+    buf_put_slice(&copy, text);
+    if (copy.failed) {
+        r = err_set(&b->e, ERR_NO_MEMORY, "out of memory for a batch");
+    } else if (salvage_commas(copy.ptr, copy.len) &&
+               json_event_check(buf_slice(&copy), json, NULL) == 0) {
+        decoded_free(&b->decoded);
+        b->decoded = (struct decoded){.json = buf_slice(&copy), .owned = copy};
+        return 0;
+    }
+    buf_free(&copy);
+    return r;
+}
+
+static void name_wide_encoding(struct capture_batch *b)
+{
+    const char *name =
+        salvage_wide_encoding(b->decoded.json.len > 0 ? b->decoded.json : b->how.body);
+    if (name != NULL) {
+        (void)err_set(&b->e, b->code, "the body is encoded as %s; send it as UTF-8", name);
+    }
+}
+
+static void decode_and_parse(void *ctx)
+{
+    struct capture_batch *b = ctx;
+    struct slice json = {0};
+    b->code = decode_body(&b->how, &b->decoded, &b->e);
+    if (b->code == 0) {
+        arena_init(&b->arena, b->decoded.json.len * ARENA_GROWTH + ARENA_SLACK);
+        json = b->decoded.json;
+        b->code = b->import ? 0 : check_json(b, &json);
+    }
+    if (b->code == ERR_JSON_DEPTH) {
+        b->code = ERR_INVALID_JSON;
+    }
+    if (b->code == 0) {
+        b->code = b->parse(b, json, &b->e);
+    }
+    if (b->code == ERR_INVALID_JSON || b->code == ERR_INVALID_ENCODING) {
+        name_wide_encoding(b);
+    }
+    if (b->code != 0) {
+        capture_salvage_key(b);
+    }
+}
+
+static void parsed(void *ctx, struct http_request *req)
+{
+    struct capture_batch *b = ctx;
+    uint64_t used = b->arena.used_bytes + b->decoded.owned.cap + b->cap * sizeof *b->event;
+    ensure(b->req == req);
+    if (used > b->reserved_bytes) {
+        if (!http_reserve(req, used - b->reserved_bytes)) {
+            b->code = err_set(&b->e, ERR_OVERLOADED, "the server is busy; nothing was stored");
+        } else {
+            b->reserved_bytes = used;
+        }
+    }
+    if (b->code != 0) {
+        capture_answer(b, b->code, &b->e);
+    } else {
+        capture_finish(b);
+    }
+}
+
+/* JSON as it is, and little of it. */
+static bool is_small_and_plain(const struct capture_batch *b)
+{
+    struct slice body = b->how.body;
+    if (body.len > CAPTURE_INLINE_BYTES || b->how.query_data.len > 0 ||
+        b->how.query_compression.len > 0 || b->how.content_encoding.len > 0) {
+        return false;
+    }
+    while (body.len > 0 &&
+           (*body.ptr == ' ' || *body.ptr == '\n' || *body.ptr == '\r' || *body.ptr == '\t')) {
+        body = slice_from(body, 1);
+    }
+    return body.len == 0 || *body.ptr == '{' || *body.ptr == '[';
+}
+
+static void start_worker(struct capture_batch *b)
+{
+    uint64_t more = (uint64_t)b->how.body.len * COMPRESSED_GROWTH;
+    if (more > b->how.decoded_bytes_max) {
+        more = b->how.decoded_bytes_max;
+    }
+    bool room = http_reserve(b->req, more);
+    b->reserved_bytes = room ? more : 0;
+    if (!room || !http_work(b->req, decode_and_parse, parsed, b)) {
+        (void)err_set(&b->e, ERR_OVERLOADED, "the server is busy; nothing was stored");
+        capture_answer(b, ERR_OVERLOADED, &b->e);
+    }
+}
+
+void capture_start(struct capture *c, struct http_request *req, const struct capture_kind *kind)
+{
+    struct capture_batch *b = arena_calloc(http_arena(req), 1, sizeof *b);
+    if (b == NULL) {
+        http_answer_error(req, ERR_OVERLOADED, "out of memory for this request", (struct slice){0});
+        return;
+    }
+    b->c = c;
+    b->req = req;
+    b->dialect = kind->dialect;
+    b->call = slice_cstr(kind->call);
+    b->parse = kind->parse;
+    b->import = kind->parse == import_parse;
+    b->received_ms = (int64_t)os_clock_real_ms();
+    b->how = (struct decode_request){.mode = kind->mode,
+                                     .body = http_body(req),
+                                     .decoded_bytes_max =
+                                         kind->single && kind->dialect != CAPTURE_POSTHOG
+                                             ? c->options.single_bytes_max
+                                             : c->options.decoded_bytes_max};
+    capture_read_client_address(b);
+    b->code = capture_read_head(b, &b->e);
+    if (b->code != 0) {
+        capture_answer(b, b->code, &b->e);
+    } else if (is_small_and_plain(b)) {
+        decode_and_parse(b);
+        parsed(b, req);
+    } else {
+        start_worker(b);
+    }
+}

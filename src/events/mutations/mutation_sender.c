@@ -1,0 +1,354 @@
+/* One step sends one batch of mutations of the same project and kind:
+ *
+ *   1. read them, and their queued originals, from SQLite
+ *   2. read the events' stored rows from ClickHouse. An original leaves the queue only after
+ *      ClickHouse has it, so in this order one of the two reads finds it
+ *   3. insert a row for each receipt time under which an event is stored
+ *   4. commit the outcome
+ *
+ * A crash before step 4 repeats the batch with the same revisions, which is harmless. A rejected
+ * batch is halved until one mutation fails alone, twice with the same code. Any other failure moves
+ * the cursor on, so a mutation that always fails cannot hide the later ones. */
+#include "events/mutations/mutation_sender.h"
+
+#include "base/log.h"
+#include "events/clickhouse/statement.h"
+#include "events/engine/events_schema.h"
+#include "events/mutations/mutation_row.h"
+#include "os/os.h"
+#include "store/paused.h"
+#include "store/sql.h"
+
+#define IDLE_MS          1000u
+#define CORRECTIONS_MAX  32u /* in a batch; each may need megabytes */
+#define LOOKUP_BYTES_MAX (128u << 20)
+#define COMMIT_SLICE_NS  UINT64_C(5000000)
+#define TABLE            EVENTS_DATABASE "." EVENTS_TABLE
+
+/* The newest row of an event under one receipt time. Only a restore makes more than one. */
+struct copy {
+    struct copy *next;
+    struct slice row;
+};
+
+struct entry {
+    struct entry *next;
+    struct mutation m; /* error_code is the outcome */
+    struct queue_row queued;
+    struct copy *copies; /* the highest revision first */
+};
+
+struct batch {
+    struct mutation_sender *sender;
+    struct worker *worker;
+    struct arena arena;
+    struct slice project;
+    struct entry *first, *last, *uncommitted;
+    size_t count;
+    struct buf stored, rows;
+    size_t row_count;
+};
+
+static int no_memory(struct err *e)
+{
+    return err_set(e, ERR_NO_MEMORY, "out of memory for a batch of mutations");
+}
+
+/* ---- reading ---- */
+
+static int add_entry(void *ctx, const struct mutation *m, struct err *e)
+{
+    struct batch *b = ctx;
+
+    if (b->first != NULL &&
+        (m->project != b->first->m.project || m->deletion != b->first->m.deletion)) {
+        return 1;
+    }
+    struct entry *entry = arena_calloc(&b->arena, 1, sizeof *entry);
+    const char *payload = arena_copy(&b->arena, m->payload);
+    if (entry == NULL || payload == NULL) {
+        return no_memory(e);
+    }
+    entry->m = *m;
+    entry->m.payload.ptr = payload;
+    entry->m.actor = entry->m.reason = entry->m.state = SLICE("");
+    *(b->last != NULL ? &b->last->next : &b->first) = entry;
+    b->last = entry;
+    b->count++;
+    return b->count == b->sender->batch_max || (!m->deletion && b->count == CORRECTIONS_MAX);
+}
+
+static int copy_project_name(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct batch *b = ctx;
+
+    return sql_column_copy(row, 0, &b->arena, &b->project, e);
+}
+
+static int select_batch(struct batch *b, struct err *e)
+{
+    struct sqlite3 *db = store_reader_db(worker_reader(b->worker));
+    struct mutation_filter filter = {
+        .outbox = true, .state = SLICE("pending"), .after_revision = b->sender->after_revision};
+    int r = mutation_each(db, &filter, add_entry, b, e);
+
+    if (r == 0 && b->first == NULL && filter.after_revision != 0) {
+        filter.after_revision = b->sender->after_revision = 0;
+        r = mutation_each(db, &filter, add_entry, b, e);
+    }
+    for (struct entry *entry = b->first; r == 0 && entry != NULL; entry = entry->next) {
+        if (!entry->m.deletion) {
+            r = mutation_queued_original(db, entry->m.project, &entry->m.uuid, entry->m.event_id,
+                                         &b->arena, &entry->queued, e);
+        }
+    }
+    if (r == 0 && b->first != NULL) {
+        r = sql_each(db, "SELECT name FROM projects WHERE id = ?1",
+                     SQL_ARGS(SQL_INT(b->first->m.project)), copy_project_name, b, e);
+    }
+    return r;
+}
+
+static bool run(struct batch *b, struct statement statement, struct sink_result *result)
+{
+    statement.cancel = worker_cancel(b->worker);
+    statement.connection = &b->sender->connection;
+    statement.output_bytes_max = LOOKUP_BYTES_MAX;
+    return statement_run(b->sender->target, &statement, result);
+}
+
+static int add_copy(struct batch *b, struct slice row, struct err *e)
+{
+    struct uuid uuid;
+    struct entry *entry = mutation_row_uuid(row, &uuid) ? b->first : NULL;
+
+    while (entry != NULL && uuid_cmp(&entry->m.uuid, &uuid) != 0) {
+        entry = entry->next;
+    }
+    if (entry == NULL) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned an unexpected row");
+    }
+    struct copy **end = &entry->copies;
+    while (*end != NULL) {
+        end = &(*end)->next;
+    }
+    *end = arena_alloc(&b->arena, sizeof **end);
+    if (*end == NULL) {
+        return no_memory(e);
+    }
+    **end = (struct copy){.row = row};
+    return 0;
+}
+
+static int find_copies(struct batch *b, struct err *e)
+{
+    struct sink_result result;
+    struct buf sql = {0};
+    int r = 0;
+
+    buf_printf(&sql,
+               "SELECT toUnixTimestamp64Milli(received_at) AS received_ms, %s FROM " TABLE
+               " WHERE project = ",
+               b->first->m.deletion ? "uuid, revision, is_deleted" : "*");
+    statement_put_string(&sql, b->project);
+    for (const struct entry *entry = b->first; entry != NULL; entry = entry->next) {
+        buf_put_cstr(&sql, entry == b->first ? " AND uuid IN (" : ",");
+        statement_put_uuid(&sql, &entry->m.uuid);
+    }
+    buf_put_cstr(&sql, ") ORDER BY revision DESC, received_at LIMIT 1 BY uuid, received_at"
+                       " SETTINGS final = 0");
+    if (!run(b, (struct statement){.sql = &sql, .output = &b->stored}, &result)) {
+        r = err_set(e, ERR_ENGINE_UNAVAILABLE, "%s", result.text);
+    }
+    buf_free(&sql);
+    for (struct slice rest = buf_slice(&b->stored), row;
+         r == 0 && statement_next_row(&rest, &row);) {
+        r = add_copy(b, row, e);
+    }
+    return r;
+}
+
+/* ---- writing ---- */
+
+static struct slice newest_row(const struct entry *entry)
+{
+    return entry->copies != NULL ? entry->copies->row : SLICE("");
+}
+
+static void put_rows(struct batch *b, const struct copy *copies, const struct mutation *m,
+                     struct slice current)
+{
+    bool covered = m->received_ms == 0;
+
+    for (const struct copy *copy = copies; copy != NULL; copy = copy->next) {
+        int64_t received_ms = statement_number(copy->row, "received_ms");
+
+        covered = covered || received_ms == m->received_ms;
+        mutation_row_put(&b->rows, b->project, m, received_ms, current);
+        b->row_count++;
+    }
+    /* An original that was queued at acceptance may still arrive. */
+    if (!covered) {
+        mutation_row_put(&b->rows, b->project, m, m->received_ms, current);
+        b->row_count++;
+    }
+}
+
+static void put_deletion(struct batch *b, const struct entry *entry)
+{
+    struct mutation m = entry->m;
+    int64_t stored_revision = statement_number(newest_row(entry), "revision");
+
+    /* A tombstone must win even if SQLite was rolled back without `tallyman restore`. */
+    if (stored_revision >= m.revision) {
+        m.revision = stored_revision + (statement_number(newest_row(entry), "is_deleted") == 0);
+    }
+    /* ClickHouse has lost the event. The tombstone still hides it if it is recovered later. */
+    if (entry->copies == NULL && m.received_ms == 0) {
+        m.received_ms = m.accepted_ms;
+    }
+    put_rows(b, entry->copies, &m, SLICE(""));
+}
+
+static int put_correction(struct batch *b, struct entry *entry, struct err *e)
+{
+    struct slice current = newest_row(entry);
+    struct buf queued = {0};
+    int r = 0;
+
+    if (current.len == 0 && entry->queued.id != 0) {
+        r = clickhouse_encode_row(&entry->queued, &queued, e);
+        current = r == 0 ? buf_slice(&queued) : current;
+    }
+    if (current.len == 0) {
+        entry->m.error_code = MUTATION_ERROR_NO_ORIGINAL;
+    } else if (statement_number(current, "is_deleted") != 0 ||
+               statement_number(current, "revision") > entry->m.revision) {
+        entry->m.error_code = MUTATION_ERROR_OUTDATED;
+    } else {
+        put_rows(b, entry->copies, &entry->m, current);
+    }
+    buf_free(&queued);
+    return r;
+}
+
+static int build_rows(struct batch *b, struct err *e)
+{
+    int r = 0;
+
+    for (struct entry *entry = b->first; r == 0 && entry != NULL; entry = entry->next) {
+        if (entry->m.deletion) {
+            put_deletion(b, entry);
+        } else {
+            r = put_correction(b, entry, e);
+        }
+    }
+    return r == 0 && b->rows.failed ? no_memory(e) : r;
+}
+
+static struct sink_result insert_rows(struct batch *b)
+{
+    struct sink_result result = {.verdict = SINK_DELIVERED};
+    struct buf sql = {0};
+    const struct statement insert = {
+        .sql = &sql, .rows = buf_slice(&b->rows), .row_count = b->row_count};
+
+    buf_put_cstr(&sql, "INSERT INTO " TABLE " FORMAT JSONEachRow");
+    if (b->row_count != 0 && !run(b, insert, &result) && result.verdict == SINK_REJECTED &&
+        b->count == 1) {
+        int first_code = result.code;
+
+        if (!run(b, insert, &result) && result.code != first_code) {
+            result.verdict = SINK_RETRY;
+        }
+    }
+    buf_free(&sql);
+    return result;
+}
+
+static int record_outcomes(void *ctx, struct store *s, struct err *e)
+{
+    struct batch *b = ctx;
+    uint64_t until_ns = os_clock_mono_ns() + COMMIT_SLICE_NS;
+    int r;
+
+    do {
+        const struct mutation *m = &b->uncommitted->m;
+
+        r = m->error_code == 0 ? mutation_applied(s, m, e) : mutation_rejected(s, m, e);
+        b->uncommitted = b->uncommitted->next;
+    } while (r == 0 && b->uncommitted != NULL && os_clock_mono_ns() < until_ns);
+    return r == 0 && b->uncommitted != NULL ? STORE_AGAIN : r;
+}
+
+/* An earlier attempt may have been stored without an acknowledgement. Such a correction counts as
+ * applied, because cancelling could not undo it. */
+static int set_aside(struct batch *b, const struct sink_result *result, struct err *e)
+{
+    struct entry *entry = b->first;
+
+    if (!entry->m.deletion) {
+        entry->copies = NULL;
+        int r = find_copies(b, e);
+        if (r != 0 || statement_number(newest_row(entry), "revision") == entry->m.revision) {
+            return r;
+        }
+    }
+    entry->m.error_code = result->code;
+    log_line(LOG_WARN, "mutations", "revision %lld was rejected: %s", (long long)entry->m.revision,
+             result->text);
+    return 0;
+}
+
+static int send_batch(struct batch *b, struct err *e)
+{
+    struct mutation_sender *sender = b->sender;
+    int r = find_copies(b, e);
+
+    r = r != 0 ? r : build_rows(b, e);
+    if (r != 0) {
+        return r;
+    }
+    struct sink_result result = insert_rows(b);
+    if (result.verdict == SINK_DELIVERED) {
+        sender->batch_max = sender->batch_max < MUTATION_OUTBOX_MAX ? sender->batch_max * 2 : 0;
+    } else if (result.verdict != SINK_REJECTED || (result.ambiguous && b->first->m.deletion)) {
+        /* A tombstone has no content that could cause a parse error, so it is retried. */
+        return err_set(e, ERR_ENGINE_UNAVAILABLE, "%s", result.text);
+    } else if (b->count > 1) {
+        sender->batch_max = b->count / 2;
+        return 0;
+    } else {
+        r = set_aside(b, &result, e);
+    }
+    b->uncommitted = b->first;
+    return r != 0 ? r : worker_commit(b->worker, record_outcomes, b, e);
+}
+
+uint64_t mutation_sender_step(struct worker *worker, void *sender)
+{
+    struct batch b = {.sender = sender, .worker = worker};
+    struct paused paused = {0};
+    struct err e = {0};
+    uint64_t wait_ms = IDLE_MS;
+    int r = select_batch(&b, &e);
+
+    if (r == 0 && b.first != NULL && b.project.len != 0) {
+        paused_read(b.sender->target->data, &paused);
+        if (!paused.on) {
+            r = send_batch(&b, &e);
+            wait_ms = 0;
+        }
+    }
+    if (r == 0) {
+        worker_succeeded(worker);
+    } else {
+        b.sender->after_revision = b.first != NULL ? b.first->m.revision : 0;
+        b.sender->batch_max = 1;
+        wait_ms = worker_failed(worker, e.text);
+    }
+    arena_free(&b.arena);
+    buf_free(&b.stored);
+    buf_free(&b.rows);
+    return wait_ms;
+}

@@ -1,0 +1,305 @@
+/* The rules are PostHog's. Segment's identify and alias map to $identify and $create_alias. */
+#include "events/persons/person_rules.h"
+
+#include <ctype.h>
+
+#include "base/metrics.h"
+#include "events/clickhouse/event_parts.h"
+#include "store/persons/persons.h"
+#include "json/read.h"
+
+#define PERSON_PROPERTIES(X)             \
+    X(SET, "$set")                       \
+    X(SET_ONCE, "$set_once")             \
+    X(UNSET, "$unset")                   \
+    X(ANONYMOUS_ID, "$anon_distinct_id") \
+    X(ALIAS, "alias")                    \
+    X(PREVIOUS_ID, "previousId")         \
+    X(PROFILE, "$process_person_profile")
+
+#define X(symbol, name) PROPERTY_##symbol,
+enum { PERSON_PROPERTIES(X) PROPERTY_COUNT };
+#undef X
+
+enum kind { IGNORED, UPDATE, IDENTIFY, ALIAS, FORCED_MERGE, SEGMENT_IDENTIFY, SEGMENT_ALIAS };
+
+struct effect {
+    enum kind kind;
+    struct profile_change change;
+    bool identifies;
+    struct person_id id, other_id; /* other_id.text is empty unless it is merged into id */
+    struct person person, other;
+    struct buf other_text;
+};
+
+/* ---- reading the event ---- */
+
+static enum kind kind_of(const struct queue_event *ev)
+{
+    static const struct {
+        const char *event;
+        enum kind kind;
+    } special[] = {{"$identify", IDENTIFY},
+                   {"$create_alias", ALIAS},
+                   {"$merge_dangerously", FORCED_MERGE},
+                   {"$exception", IGNORED},
+                   {"$$heatmap", IGNORED}};
+
+    if (!slice_eq(ev->type, SLICE("capture"))) {
+        return slice_eq(ev->type, SLICE("identify")) ? SEGMENT_IDENTIFY
+               : slice_eq(ev->type, SLICE("alias"))  ? SEGMENT_ALIAS
+                                                     : IGNORED;
+    }
+    for (size_t i = 0; i < sizeof special / sizeof *special; i++) {
+        if (slice_eq(ev->event, slice_cstr(special[i].event))) {
+            return special[i].kind;
+        }
+    }
+    return UPDATE;
+}
+
+/* Advances *text past the next c. */
+static bool skip_past(struct slice *text, char c)
+{
+    const char *at = text->len != 0 ? memchr(text->ptr, c, text->len) : NULL;
+
+    if (at != NULL) {
+        *text = slice_from(*text, (size_t)(at - text->ptr) + 1);
+    }
+    return at != NULL;
+}
+
+/* Saves parsing most events. The escapes are those that could hide one of the names. */
+static bool may_update(struct slice text)
+{
+    bool found = false;
+
+    for (struct slice rest = text; !found && skip_past(&rest, '$');) {
+        found = slice_starts(rest, SLICE("set")) || slice_starts(rest, SLICE("unset"));
+    }
+    for (struct slice rest = text; !found && skip_past(&rest, '\\');) {
+        found = slice_starts(rest, SLICE("u0024")) || slice_starts(rest, SLICE("u006")) ||
+                slice_starts(rest, SLICE("u007"));
+    }
+    return found;
+}
+
+static bool is_cookieless(struct slice id)
+{
+    return slice_starts(id, SLICE("cookieless_")) || slice_eq(id, SLICE("$posthog_cookieless"));
+}
+
+/* Ids that come from bugs in the caller, and would merge unrelated people. */
+static bool is_placeholder(struct slice id)
+{
+    static const char *const any_case[] = {
+        "anonymous",         "guest", "distinctid", "distinct_id", "id",
+        "not_authenticated", "email", "undefined",  "true",        "false"};
+    static const char *const exact[] = {"[object Object]", "NaN", "None", "none", "null", "0"};
+    bool found = true;
+
+    if (id.len >= 2 && (id.ptr[0] == '"' || id.ptr[0] == '\'') && id.ptr[id.len - 1] == id.ptr[0]) {
+        id = slice_of(id.ptr + 1, id.len - 2);
+    }
+    for (size_t i = 0; found && i < id.len; i++) {
+        found = (unsigned char)id.ptr[i] <= ' ';
+    }
+    for (size_t i = 0; !found && i < sizeof any_case / sizeof *any_case; i++) {
+        size_t same = 0;
+
+        while (same < id.len && any_case[i][same] != '\0' &&
+               tolower((unsigned char)id.ptr[same]) == any_case[i][same]) {
+            same++;
+        }
+        found = same == id.len && any_case[i][same] == '\0';
+    }
+    for (size_t i = 0; !found && i < sizeof exact / sizeof *exact; i++) {
+        found = slice_eq(id, slice_cstr(exact[i]));
+    }
+    return found || is_cookieless(id);
+}
+
+static void find_properties(struct slice properties, struct slice found[PROPERTY_COUNT])
+{
+#define X(symbol, name) {name, sizeof(name) - 1},
+    static const struct slice names[] = {PERSON_PROPERTIES(X)};
+#undef X
+    struct json_iter it = json_iter_object(properties);
+
+    for (struct slice name, value; json_next_member(&it, &name, &value);) {
+        bool escaped = memchr(name.ptr, '\\', name.len) != NULL;
+
+        for (size_t i = 0; i < PROPERTY_COUNT; i++) {
+            if (escaped ? json_string_is(name, names[i]) : slice_eq(name, names[i])) {
+                found[i] = value;
+            }
+        }
+    }
+}
+
+static struct slice id_from_json(struct slice value, struct buf *memory)
+{
+    struct slice inner;
+
+    if (value.len == 0 || json_type_of(value) == JSON_NUMBER) {
+        return value;
+    }
+    if (json_string_raw(value, &inner)) {
+        json_unescape(inner, memory);
+    }
+    return buf_slice(memory);
+}
+
+/* Returns false if the event has no effect. */
+static bool read_effect(struct effect *f, const struct queue_event *ev, struct slice properties)
+{
+    struct slice found[PROPERTY_COUNT] = {0};
+
+    if (f->kind == SEGMENT_IDENTIFY) {
+        f->change.set = properties;
+        f->other_id.text = ev->anonymous_id;
+    } else if (f->kind == SEGMENT_ALIAS) {
+        find_properties(properties, found);
+        f->other_id.text = id_from_json(found[PROPERTY_PREVIOUS_ID], &f->other_text);
+    } else {
+        find_properties(properties, found);
+        f->change.set = found[PROPERTY_SET];
+        f->change.set_once = found[PROPERTY_SET_ONCE];
+        f->change.unset = found[PROPERTY_UNSET];
+        if (f->kind != UPDATE) {
+            f->other_id.text =
+                id_from_json(found[f->kind == IDENTIFY ? PROPERTY_ANONYMOUS_ID : PROPERTY_ALIAS],
+                             &f->other_text);
+        }
+    }
+    if (slice_eq(f->other_id.text, f->id.text)) {
+        f->other_id.text = SLICE("");
+    } else {
+        /* Server SDKs also send $identify just to set properties, even for anonymous ids. */
+        f->identifies = f->kind == SEGMENT_IDENTIFY;
+    }
+    return !slice_eq(found[PROPERTY_PROFILE], SLICE("false")) &&
+           (f->identifies || f->other_id.text.len != 0 || !profile_change_is_empty(&f->change));
+}
+
+/* ---- changing persons ---- */
+
+static int count_refusal(int r)
+{
+    if (r == ERR_CONFLICT) {
+        metric_add(METRIC_PERSON_REFUSALS, 1);
+        return 0;
+    }
+    return r;
+}
+
+static bool was_deleted(const struct person_id *id, int64_t time_us)
+{
+    return id->deleted_us != 0 && (id->person == 0 || time_us <= id->deleted_us);
+}
+
+static int merge(struct store *s, struct effect *f, struct err *e)
+{
+    if (is_placeholder(f->id.text) || is_placeholder(f->other_id.text) ||
+        f->other_id.text.len > PERSON_ID_BYTES_MAX) {
+        return ERR_CONFLICT;
+    }
+    f->identifies = true;
+    if (f->other.row == 0) {
+        int r = f->person.row == 0 ? person_add_id(s, &f->person, &f->id, e) : 0;
+
+        return r != 0 ? r : person_add_id(s, &f->person, &f->other_id, e);
+    }
+    if (f->person.row == f->other.row) {
+        return 0;
+    }
+    if (f->person.row != 0) {
+        return f->other.identified && f->kind != FORCED_MERGE
+                   ? ERR_CONFLICT
+                   : person_merge(s, &f->person, &f->other, &f->change, e);
+    }
+    int r = person_add_id(s, &f->other, &f->id, e);
+    if (r == 0) {
+        f->person = f->other;
+        f->other = (struct person){0};
+    }
+    return r;
+}
+
+static int change_person(struct store *s, struct effect *f, int64_t event_ms, struct err *e)
+{
+    struct person *p = &f->person;
+    int r = f->other_id.text.len != 0 ? count_refusal(merge(s, f, e)) : 0;
+
+    r = r != 0 || p->row != 0 ? r : person_add_id(s, p, &f->id, e);
+    r = r != 0 ? r : count_refusal(person_update(p, &f->change, e));
+    if (p->version == 0 || event_ms < p->created_ms) {
+        p->created_ms = event_ms;
+        p->changed = true;
+    }
+    if (f->identifies && !p->identified) {
+        p->identified = p->changed = true;
+    }
+    return r != 0 ? r : person_save(s, p, e);
+}
+
+static int find_persons(struct store *s, const char *name, int64_t project, struct effect *f,
+                        struct err *e)
+{
+    f->id.hash = person_id_hash(slice_cstr(name), f->id.text);
+    int r = person_find(s, project, &f->id, &f->person, e);
+
+    if (r != 0 || f->other_id.text.len == 0) {
+        return r;
+    }
+    f->other_id.hash = person_id_hash(slice_cstr(name), f->other_id.text);
+    return person_find(s, project, &f->other_id, &f->other, e);
+}
+
+int person_rules_apply(struct store *s, const char *project, const struct queue_event *ev,
+                       struct slice properties, bool historical, struct err *e)
+{
+    /* A client's clock must not date a change after its receipt, or before 1970. */
+    int64_t event_us =
+        ev->timestamp_us < ev->received_ms * 1000 ? ev->timestamp_us : ev->received_ms * 1000;
+    event_us = event_us < 1000 ? 1000 : event_us;
+    struct effect f = {
+        .kind = kind_of(ev),
+        .id.text = ev->distinct_id,
+        .change = {.historical = historical,
+                   .time_us = historical ? event_us : person_live_time(ev->received_ms)}};
+    bool relevant = f.kind != IGNORED && f.id.text.len != 0 && !is_cookieless(f.id.text) &&
+                    read_effect(&f, ev, properties);
+    int r = 0;
+
+    if (f.other_text.failed) {
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for a distinct id");
+    } else if (relevant && f.id.text.len > PERSON_ID_BYTES_MAX) {
+        r = count_refusal(ERR_CONFLICT);
+    } else if (relevant) {
+        r = find_persons(s, project, ev->project, &f, e);
+        if (r == 0 &&
+            !(historical && (was_deleted(&f.id, event_us) || was_deleted(&f.other_id, event_us)))) {
+            r = change_person(s, &f, event_us / 1000, e);
+        }
+    }
+    buf_free(&f.person.profile);
+    buf_free(&f.other.profile);
+    buf_free(&f.other_text);
+    return r;
+}
+
+int person_rules_capture(struct store *s, const char *project, const struct queue_event *ev,
+                         bool historical, struct err *e)
+{
+    enum kind kind = kind_of(ev);
+
+    if (kind == IGNORED || (kind == UPDATE && !may_update(ev->text))) {
+        return 0;
+    }
+    struct event_parts parts = {0};
+    int r = event_parts_read(&parts, ev, e);
+    r = r != 0 ? r : person_rules_apply(s, project, ev, parts.properties, historical, e);
+    event_parts_free(&parts);
+    return r;
+}

@@ -1,0 +1,196 @@
+/* A step sends the current rows of the oldest marks, then clears those marks. A row that changed
+ * meanwhile has a newer mark, and a repeated or late insert loses to a higher version. */
+#include "events/persons/person_sender.h"
+
+#include "base/timefmt.h"
+#include "events/engine/persons_schema.h"
+#include "os/os.h"
+#include "store/paused.h"
+#include "store/persons/persons.h"
+#include "store/projects/project_deletion.h"
+#include "json/writer.h"
+
+#define INTERVAL_MS     1000u
+#define CHECK_NS        UINT64_C(60000000000)
+#define READ_ROWS_MAX   1000u
+#define BATCH_ROWS_MAX  30000u
+#define BATCH_BYTES_MAX (8u << 20)
+#define INSERT(table)   "INSERT INTO " EVENTS_DATABASE "." table " FORMAT JSONEachRow"
+
+/* After a restore, persons_floor lifts the rows above what ClickHouse got since the backup. A
+ * person's tombstone keeps its version, because a later person can have the same UUID. */
+// clang-format off
+static const char select_sql[] =
+    "SELECT d.version, iif(p.id_count = 0, d.version, max(d.version,"
+    "  ifnull((SELECT value FROM meta WHERE name = 'persons_floor'), 0))),"
+    " (SELECT name FROM projects WHERE id = d.project AND " PROJECT_IS_LIVE("id") "),"
+    " d.person, i.hash, ifnull(p.id_count, 0) = 0, ifnull(p.uuid, i.hash), p.identified,"
+    " p.created_ms, iif(d.person, p.profile, ''), i.distinct_id, i.deleted_us"
+    " FROM identity_dirty d LEFT JOIN person_ids i ON i.id = nullif(d.id, 0)"
+    " LEFT JOIN persons p ON p.id = ifnull(i.person, d.person)"
+    " WHERE d.version > ?1 ORDER BY d.version LIMIT ?2";
+// clang-format on
+
+enum column {
+    MARK,
+    VERSION,
+    PROJECT,
+    PERSON,
+    HASH,
+    DELETED,
+    PERSON_UUID,
+    IDENTIFIED,
+    CREATED_MS,
+    PROFILE,
+    DISTINCT_ID,
+    DELETED_US
+};
+
+struct rows {
+    struct buf text;
+    size_t count;
+};
+
+struct batch {
+    struct rows persons, ids;
+    struct buf properties;
+    int64_t last_mark;
+    size_t marks;
+    bool full;
+};
+
+static int put_uuid(struct buf *out, const char *name, struct sqlite3_stmt *row, enum column column,
+                    struct err *e)
+{
+    char text[UUID_TEXT_LEN];
+    struct uuid uuid = {0};
+    int r = sql_column_uuid(row, (int)column, &uuid, e);
+
+    uuid_text(text, &uuid);
+    jw_text(out, name, slice_of(text, sizeof text));
+    return r;
+}
+
+static void put_profile(struct buf *out, struct sqlite3_stmt *row, struct buf *properties)
+{
+    char time[TIMEFMT_MS_LEN + 1];
+
+    timefmt_ms(time, (uint64_t)sqlite3_column_int64(row, CREATED_MS) % TIMEFMT_MS_END);
+    time[strlen("YYYY-MM-DD")] = ' ';
+    jw_text(out, "created_at", slice_of(time, TIMEFMT_MS_LEN - 1));
+    jw_bool(out, "is_identified", sqlite3_column_int(row, IDENTIFIED) != 0);
+    buf_clear(properties);
+    profile_put_properties(properties, db_column(row, PROFILE));
+    jw_text(out, "properties", buf_slice(properties));
+    out->failed |= properties->failed;
+}
+
+static int put_row(struct batch *b, struct sqlite3_stmt *row, struct err *e)
+{
+    struct rows *rows = sqlite3_column_int64(row, PERSON) != 0 ? &b->persons : &b->ids;
+    struct buf *out = &rows->text;
+
+    rows->count++;
+    buf_put_char(out, '{');
+    jw_text(out, "project", db_column(row, PROJECT));
+    jw_uint(out, "version", (uint64_t)sqlite3_column_int64(row, VERSION));
+    jw_uint(out, "is_deleted", (uint64_t)sqlite3_column_int64(row, DELETED));
+    int r = put_uuid(out, "person_id", row, PERSON_UUID, e);
+    if (rows == &b->persons) {
+        put_profile(out, row, &b->properties);
+    } else {
+        r = r != 0 ? r : put_uuid(out, "id_hash", row, HASH, e);
+        jw_text(out, "distinct_id", db_column(row, DISTINCT_ID));
+        jw_uint(out, "deleted_us", (uint64_t)sqlite3_column_int64(row, DELETED_US));
+    }
+    buf_put_cstr(out, "}\n");
+    return out->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a batch of persons") : r;
+}
+
+static int add_mark(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct batch *b = ctx;
+    bool gone = sqlite3_column_type(row, PROJECT) == SQLITE_NULL ||
+                sqlite3_column_type(row, PERSON_UUID) == SQLITE_NULL;
+    int r = gone ? 0 : put_row(b, row, e);
+
+    b->last_mark = sqlite3_column_int64(row, MARK);
+    b->full =
+        ++b->marks == BATCH_ROWS_MAX || b->persons.text.len + b->ids.text.len >= BATCH_BYTES_MAX;
+    return r != 0 ? r : b->full;
+}
+
+/* One long read would block the checkpoint, which capture waits for when the WAL is full. */
+static int read_batch(struct sqlite3 *db, struct batch *b, struct err *e)
+{
+    int r = 0;
+
+    for (size_t asked = 0; r == 0 && !b->full && b->marks == asked; asked += READ_ROWS_MAX) {
+        r = sql_each(db, select_sql, SQL_ARGS(SQL_INT(b->last_mark), SQL_INT(READ_ROWS_MAX)),
+                     add_mark, b, e);
+    }
+    return r;
+}
+
+static int clear_marks(void *ctx, struct store *s, struct err *e)
+{
+    const struct batch *b = ctx;
+    const struct sql_arg *last = SQL_ARGS(SQL_INT(b->last_mark));
+    int r = sql_run(store_db(s),
+                    "INSERT INTO meta(name, value) VALUES('persons_sent', ?1)"
+                    " ON CONFLICT DO UPDATE SET value = max(value, ?1)",
+                    last, e);
+
+    return r != 0 ? r
+                  : sql_run(store_db(s), "DELETE FROM identity_dirty WHERE version <= ?1", last, e);
+}
+
+static int insert(struct person_sender *sender, const char *sql, const struct rows *rows,
+                  struct err *e)
+{
+    const struct statement data = {.rows = buf_slice(&rows->text), .row_count = rows->count};
+
+    return rows->count == 0 ? 0 : person_tables_run(sender, sql, data, e);
+}
+
+static int send_batch(struct person_sender *sender, struct sqlite3 *db, struct batch *b,
+                      struct err *e)
+{
+    int r = 0;
+
+    if (os_clock_mono_ns() >= sender->next_check_ns) {
+        r = person_tables_check(sender, e);
+        sender->next_check_ns = os_clock_mono_ns() + CHECK_NS;
+    }
+    r = r != 0 ? r : read_batch(db, b, e);
+    /* Ids go first, because a restore learns of deletions from them. */
+    r = r != 0 ? r : insert(sender, INSERT(PERSON_IDS_TABLE), &b->ids, e);
+    r = r != 0 ? r : insert(sender, INSERT(PERSONS_TABLE), &b->persons, e);
+    return r != 0 || b->marks == 0 ? r : worker_commit(sender->worker, clear_marks, b, e);
+}
+
+uint64_t person_sender_step(struct worker *worker, void *sender)
+{
+    struct person_sender *s = sender;
+    struct sqlite3 *db = store_reader_db(worker_reader(worker));
+    struct batch b = {0};
+    struct paused paused = {0};
+    struct err e = {0};
+    int64_t in_use;
+    int r = db_number(db, "SELECT EXISTS(SELECT 1 FROM person_ids)", 0, &in_use, &e);
+
+    s->worker = worker;
+    if (r == 0 && in_use != 0) {
+        paused_read(s->target->data, &paused);
+        r = paused.on ? 0 : send_batch(s, db, &b, &e);
+    }
+    buf_free(&b.persons.text);
+    buf_free(&b.ids.text);
+    buf_free(&b.properties);
+    if (r != 0) {
+        s->next_check_ns = 0;
+        return worker_failed(worker, e.text);
+    }
+    worker_succeeded(worker);
+    return b.full ? 0 : INTERVAL_MS;
+}

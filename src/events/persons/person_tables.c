@@ -1,0 +1,222 @@
+/* Brings the ClickHouse tables of persons in line with SQLite. The meta value persons_target
+ * identifies the tables that hold every unmarked row. It is saved last, so a crash starts over. */
+#include "base/hash.h"
+#include "base/log.h"
+#include "events/engine/persons_schema.h"
+#include "events/persons/person_sender.h"
+#include "store/persons/persons.h"
+#include "store/projects/project_deletion.h"
+#include "json/read.h"
+
+#define SLICE_ROWS          "2000"
+#define DELETIONS_PER_SLICE 100
+
+#define CREATE_TABLE(name, definition) \
+    "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." name definition,
+#define CREATE_VIEW(name, select) "CREATE VIEW IF NOT EXISTS q." name " AS " select,
+
+static const char *const create_tables[] = {PERSON_TABLES(CREATE_TABLE) NULL};
+static const char *const create_events_view[] = {
+    "CREATE DATABASE IF NOT EXISTS q",
+    CREATE_VIEW("events", CURRENT_ROWS(EVENTS_VIEW_COLUMNS, EVENTS_TABLE)) NULL};
+static const char *const create_views[] = {PERSON_VIEWS(CREATE_VIEW) NULL};
+
+/* Replicas of one table can have different UUIDs. */
+static const char describe_sql[] =
+    "WITH name != '" EVENTS_TABLE "' AS ours, startsWith(engine, 'Replicated') AS replica "
+    "SELECT countIf(ours) AS tables, countIf(replica) AS replicas, 1 + sumIf(bitShiftRight("
+    "cityHash64(if(replica, engine_full, toString(uuid))), 4), ours) AS target FROM system.tables "
+    "WHERE database = '" EVENTS_DATABASE "' AND name IN ('" EVENTS_TABLE "', '" PERSONS_TABLE
+    "', '" PERSON_IDS_TABLE "')";
+
+int person_tables_run(struct person_sender *sender, const char *sql, struct statement statement,
+                      struct err *e)
+{
+    struct sink_result result;
+    struct buf text = {0};
+
+    buf_put_cstr(&text, sql);
+    statement.sql = &text;
+    statement.cancel = worker_cancel(sender->worker);
+    statement.connection = &sender->connection;
+    if (statement.output != NULL) {
+        buf_clear(statement.output);
+    }
+    bool done = statement_run(sender->target, &statement, &result);
+    buf_free(&text);
+    return done ? 0
+                : err_set(e, ERR_ENGINE_UNAVAILABLE,
+                          "cannot set up or update the person tables: %s", result.text);
+}
+
+static int run_all(struct person_sender *sender, const char *const *sql, struct err *e)
+{
+    int r = 0;
+
+    for (; r == 0 && *sql != NULL; sql++) {
+        r = person_tables_run(sender, *sql, (struct statement){0}, e);
+    }
+    return r;
+}
+
+static int find_tables(struct person_sender *sender, int64_t *target, struct err *e)
+{
+    struct buf row = {0};
+    const struct statement describe = {.output = &row};
+    int r = person_tables_run(sender, describe_sql, describe, e);
+    int64_t replicas = statement_number(buf_slice(&row), "replicas");
+
+    if (r == 0 && replicas != 0 && replicas != 3) {
+        r = err_set(e, ERR_ENGINE_UNAVAILABLE,
+                    "create " PERSONS_TABLE " and " PERSON_IDS_TABLE
+                    " as replicated tables if and only if " EVENTS_TABLE " is one");
+    }
+    if (r == 0 && statement_number(buf_slice(&row), "tables") != 2) {
+        sender->has_views = false;
+        r = run_all(sender, create_tables, e);
+        r = r != 0 ? r : person_tables_run(sender, describe_sql, describe, e);
+    }
+    if (r == 0 && statement_number(buf_slice(&row), "tables") != 2) {
+        r = err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse does not list the person tables");
+    }
+    *target = statement_number(buf_slice(&row), "target");
+    buf_free(&row);
+    return r;
+}
+
+/* ---- deletions that only ClickHouse knows ---- */
+
+struct deletions {
+    struct slice rows;
+    char project[256], hash[2 * sizeof(struct uuid) + 1]; /* of the last row */
+};
+
+static int adopt_slice(void *ctx, struct store *s, struct err *e)
+{
+    struct deletions *d = ctx;
+    struct slice row;
+    int r = 0;
+
+    for (int i = 0; r == 0 && i < DELETIONS_PER_SLICE && statement_next_row(&d->rows, &row); i++) {
+        struct uuid hash;
+        int64_t project = 0;
+
+        if (!json_member_text(row, SLICE("project"), d->project, sizeof d->project) ||
+            !json_member_text(row, SLICE("hash"), d->hash, sizeof d->hash) ||
+            !hex_decode(hash.byte, slice_cstr(d->hash), sizeof hash.byte)) {
+            return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned an unexpected row");
+        }
+        r = sql_numbers(store_db(s),
+                        "SELECT id FROM projects WHERE name = ?1 AND " PROJECT_IS_LIVE("id"),
+                        SQL_ARGS(SQL_TEXT(slice_cstr(d->project))), &project, e);
+        if (r == 0 && project != 0) {
+            r = person_adopt_deletion(s, project, &hash, statement_number(row, "deleted"), e);
+        }
+    }
+    return r == 0 && d->rows.len != 0 ? STORE_AGAIN : r;
+}
+
+static int adopt_deletions(struct person_sender *sender, struct err *e)
+{
+    struct deletions d = {0};
+    struct buf sql = {0}, rows = {0};
+    int r;
+
+    do {
+        buf_clear(&sql);
+        buf_put_cstr(&sql, "SELECT project, replaceAll(toString(id_hash), '-', '') AS hash, "
+                           "max(deleted_us) AS deleted FROM " EVENTS_DATABASE "." PERSON_IDS_TABLE
+                           " WHERE deleted_us > 0 AND (project, hash) > (");
+        statement_put_string(&sql, slice_cstr(d.project));
+        buf_printf(&sql,
+                   ", '%s') GROUP BY project, hash ORDER BY project, hash LIMIT " SLICE_ROWS
+                   " SETTINGS final = 0",
+                   d.hash);
+        buf_put_char(&sql, '\0');
+        r = sql.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a statement")
+                       : person_tables_run(sender, sql.ptr, (struct statement){.output = &rows}, e);
+        d.rows = buf_slice(&rows);
+        r = r != 0 || rows.len == 0 ? r : worker_commit(sender->worker, adopt_slice, &d, e);
+    } while (r == 0 && rows.len != 0);
+    buf_free(&sql);
+    buf_free(&rows);
+    return r;
+}
+
+/* ---- sending everything again ---- */
+
+struct resend {
+    int64_t target;
+    int64_t person, id; /* the last rows that were marked */
+    int64_t end[2];     /* of both tables; later rows are marked when they are added */
+    bool more;
+};
+
+// clang-format off
+static const char mark_sql[] =
+    "REPLACE INTO identity_dirty SELECT * FROM (SELECT version, project, id, 0 FROM persons"
+    "  WHERE id > ?1 AND id <= ?3 AND " PROJECT_IS_LIVE("project") " ORDER BY id LIMIT " SLICE_ROWS
+    ") UNION ALL SELECT * FROM (SELECT version, project, 0, id FROM person_ids"
+    "  WHERE id > ?2 AND id <= ?4 AND " PROJECT_IS_LIVE("project") " ORDER BY id LIMIT " SLICE_ROWS
+    ") RETURNING person, id";
+// clang-format on
+
+static int advance(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct resend *at = ctx;
+    int64_t person = sqlite3_column_int64(row, 0), id = sqlite3_column_int64(row, 1);
+
+    (void)e;
+    at->more = true;
+    at->person = person > at->person ? person : at->person;
+    at->id = id > at->id ? id : at->id;
+    return 0;
+}
+
+static int mark_slice(void *ctx, struct store *s, struct err *e)
+{
+    struct resend *at = ctx;
+
+    at->more = false;
+    int r = sql_each(
+        store_db(s), mark_sql,
+        SQL_ARGS(SQL_INT(at->person), SQL_INT(at->id), SQL_INT(at->end[0]), SQL_INT(at->end[1])),
+        advance, at, e);
+    if (r != 0 || at->more) {
+        return r;
+    }
+    return sql_run(store_db(s), "REPLACE INTO meta(name, value) VALUES('persons_target', ?1)",
+                   SQL_ARGS(SQL_INT(at->target)), e);
+}
+
+int person_tables_check(struct person_sender *sender, struct err *e)
+{
+    struct resend resend = {.more = true};
+    int64_t known = 0;
+    int r = db_number(store_reader_db(worker_reader(sender->worker)),
+                      "SELECT value FROM meta WHERE name = 'persons_target'", 0, &known, e);
+
+    r = r != 0 ? r : find_tables(sender, &resend.target, e);
+    if (r == 0 && !sender->target->embedded && !sender->has_views) {
+        /* Event delivery may not have created these yet, or an operator may own them. */
+        (void)run_all(sender, create_events_view, e);
+        sender->has_views = run_all(sender, create_views, e) == 0;
+        if (!sender->has_views && !sender->warned) {
+            sender->warned = true;
+            log_line(LOG_WARN, "persons", "the views may be missing: %s", e->text);
+        }
+    }
+    if (r != 0 || resend.target == known) {
+        return r;
+    }
+    r = adopt_deletions(sender, e);
+    r = r != 0
+            ? r
+            : sql_numbers(store_reader_db(worker_reader(sender->worker)),
+                          "SELECT (SELECT max(id) FROM persons), (SELECT max(id) FROM person_ids)",
+                          NULL, resend.end, e);
+    while (r == 0 && resend.more) {
+        r = worker_commit(sender->worker, mark_slice, &resend, e);
+    }
+    return r;
+}

@@ -1,0 +1,262 @@
+/* create: POST on /files (tus creation and creation-with-upload; artifacts.md 4.2).
+ *
+ * The loop checks everything that the head says, in the contract's order; then a thread makes the
+ * upload and takes the body, if one comes along. A body of the whole length needs no sync of its
+ * own for the creation: nobody hears of the id before the receipt is synced. If it is not accepted
+ * then, the upload is removed, for nobody can ever ask for it; of any other creation the id is
+ * synced before the body is read, and Location is told also when the body breaks.
+ *
+ * Power failure: an upload that was made and not told goes when its time is over (cleaner.c). */
+#include <stdio.h>
+
+#include "auth/caller.h"
+#include "auth/oauth.h"
+#include "base/ensure.h"
+#include "base/log.h"
+#include "base/metrics.h"
+#include "files/ingest/internal.h"
+#include "os/os.h"
+
+/* Console sessions do not count, because this route allows every origin. */
+static int check_key(const struct artifact *a, struct http_request *req, const struct project *p,
+                     struct err *e)
+{
+    struct caller caller;
+    struct slice token;
+    int r = auth_bearer_caller(a->store, req, &caller, e);
+
+    if (r == ERR_UNAUTHORIZED && !oauth_token_of(req, &token)) {
+        r = err_set(
+            e, r,
+            "uploads to this project need a valid service key with the scope artifacts:write");
+    }
+    auth_select_grant(a->store, &caller, p, SCOPE_ARTIFACTS_WRITE);
+    r = r != 0 ? r : auth_check_project(&caller, p, SCOPE_ARTIFACTS_WRITE, e);
+    if (r == ERR_INSUFFICIENT_SCOPE) {
+        oauth_add_scope_challenge(req, &caller, SCOPE_ARTIFACTS_WRITE);
+    }
+    oauth_add_error_headers(req, r);
+    return r;
+}
+
+static int check_project(const struct artifact *a, struct http_request *req,
+                         const struct metadata *m, struct err *e)
+{
+    int r = metadata_project(m, e);
+    if (r != 0) {
+        return r;
+    }
+    if (a->control == NULL) {
+        return err_set(e, ERR_STORE_BUSY,
+                       "the server has not loaded its projects yet; retry later");
+    }
+    const struct project *p = control_project(a->control, slice_cstr(m->project));
+    if (p == NULL) {
+        return err_set(e, ERR_INVALID_PROJECT, "there is no such project");
+    }
+    if (!control_takes_artifacts(a->control, p->id)) {
+        return err_set(e, ERR_INVALID_PROJECT,
+                       "this project has no destination for files; see tallyman project set");
+    }
+    return p->artifacts.key_optional ? 0 : check_key(a, req, p, e);
+}
+
+static bool needs_checksum(const struct artifact *a, const struct metadata *m)
+{
+    const struct project *p = control_project(a->control, slice_cstr(m->project));
+    return p == NULL || control_requires_checksum(a->control, p->id);
+}
+
+/* All that can be refused before there is an upload. */
+static int check(const struct artifact *a, struct http_request *req, const struct tus_head *h,
+                 struct metadata *m, struct tus_creation *c, struct checksum *sum, struct err *e)
+{
+    int r = tus_creation_size(h, a->options.upload_bytes_max, c, e);
+    if (r == 0) {
+        r = metadata_parse(h->metadata, m, e);
+    }
+    if (r == 0) {
+        r = check_project(a, req, m, e);
+    }
+    if (r == 0 && (m->has_checksum || needs_checksum(a, m))) {
+        r = metadata_checksum(m, e);
+    }
+    if (r == 0) {
+        r = tus_creation_body(h, c, e);
+    }
+    if (r == 0) {
+        r = tus_checksum(h, sum, e);
+    }
+    if (r == 0 && a->options.issuer[0] == '\0') {
+        r = err_set(e, ERR_NO_ISSUER, "this server has no issuer for its receipts: set `issuer`");
+    }
+    return r;
+}
+
+/* ---- on the thread ---- */
+
+/* Nobody knows its id and nobody will. */
+static void forget(struct op *op, uint64_t stored_bytes, int end)
+{
+    struct registry *g = &op->a->registry;
+    struct holder h = {.writer = false};
+    struct err e = {0};
+    room_forget(&op->a->room, op->info.id);
+    if (end == ERR_NOT_READY) {
+        return; /* no time now: it expires */
+    }
+    if (stored_bytes > UPLOAD_STEP_BYTES) {
+        cleaner_later(op->a, op->info.id, true);
+        return;
+    }
+    memcpy(h.id, op->info.id, sizeof h.id);
+    if (registry_try(g, &h) != 0) {
+        return; /* the cleaner has it, and may accept it now */
+    }
+    int r = upload_remove(op->a->uploads, slice_of(op->info.id, UPLOAD_ID_LEN), &e);
+    if (r != 0) {
+        log_line(LOG_WARN, "artifact", "upload %.8s: not removed: %s", op->info.id, e.text);
+    }
+    registry_leave(g, &h);
+}
+
+static void take_body(struct op *op, struct http_body *body)
+{
+    struct upload *u = NULL;
+    struct err e = {0};
+    uint64_t stored_bytes = 0;
+    int end = 0;
+    int r = upload_open_new(op->a->uploads, &op->info, &u, &e);
+    if (r == 0) {
+        registry_opened(&op->a->registry, &op->holder, &op->info, 0);
+        end = artifact_receive(op, u, body);
+        stored_bytes = u->written;
+        if (op->location) {
+            op_promise_end(op, u);
+        }
+        upload_close(u); /* it may cut the file: never beside a successor */
+    } else {
+        outcome_broken(&op->out, op->info.id, &e, "the upload could not be opened");
+    }
+    registry_leave(&op->a->registry, &op->holder);
+    op->location = op->location || op->out.accepted;
+    if (!op->location) {
+        op->out.has_offset = false;
+        op->out.expires_ms = 0;
+        forget(op, stored_bytes, end);
+    }
+}
+
+static void create_work(void *ctx, struct http_body *body)
+{
+    struct op *op = ctx;
+    struct err e = {0};
+    bool deferred = op->info.size == UPLOAD_SIZE_DEFERRED;
+    bool whole = !deferred && (op->body_bytes == op->info.size || op->info.size == 0);
+    const struct room_owner owner = {.project = op->info.project, .address = op->address};
+    op->holder.body = body;
+    op->holder.address = op->address;
+    op->holder.writer = op->body_bytes != 0 || whole;
+    if (op->holder.writer && registry_enter(&op->a->registry, &op->holder) != 0) {
+        outcome_fail(&op->out, ERR_UPLOADS_BUSY, "too many uploads are in progress; retry later");
+        op->out.retry_after_s = 1;
+        return;
+    }
+    int r = room_take(&op->a->room, &owner, op->reserved_to, &op->promise, &e);
+    if (r != 0) {
+        outcome_no_room(&op->out, "new", &e);
+        registry_leave(&op->a->registry, &op->holder);
+        return;
+    }
+    r = upload_create(op->a->uploads, &op->info, !whole, &e);
+    if (r == 0 && op->holder.writer) {
+        registry_name(&op->a->registry, &op->holder, op->info.id);
+    }
+    if (r != 0) {
+        outcome_broken(&op->out, "new", &e, "the upload could not be created");
+    } else if (artifact_is_abandoned(op->a, op->project)) {
+        if (upload_remove(op->a->uploads, slice_cstr(op->info.id), &e) != 0) {
+            cleaner_later(op->a, op->info.id, true);
+        }
+        r = ERR_INVALID_PROJECT;
+        outcome_fail(&op->out, r, "there is no such project");
+    } else {
+        room_name(&op->a->room, op->promise, op->info.id);
+        metric_add(METRIC_ARTIFACT_CREATED, 1);
+        op->location = !whole;
+        op->out.expires_ms = expires_from(op->a, (int64_t)os_clock_real_ms());
+    }
+    if (r == 0 && op->holder.writer) {
+        take_body(op, body);
+    } else if (r == 0) {
+        room_leave(&op->a->room, op->promise, op->reserved_to);
+        op->promise = NULL;
+    }
+    op_promise_end(op, NULL);
+    registry_leave(&op->a->registry, &op->holder);
+}
+
+/* ---- on the loop ---- */
+
+/* What stands before the path: public_url, else what a believed proxy says, else nothing. */
+static struct slice location_base(const struct artifact *a, const struct http_request *req,
+                                  char origin[HTTP_ORIGIN_MAX])
+{
+    const char *url = a->options.public_url;
+    if (url[0] == '\0' && http_peer_is(req, &a->options.proxies) &&
+        http_forwarded_origin(req, origin)) {
+        url = origin;
+    }
+    return slice_cstr(url);
+}
+
+static void create_done(void *ctx, struct http_request *req)
+{
+    struct op *op = ctx;
+    if (op->location) {
+        char origin[HTTP_ORIGIN_MAX];
+        struct slice s = location_base(op->a, req, origin);
+        struct buf b = {0};
+        while (s.len > 0 && s.ptr[s.len - 1] == '/') {
+            s.len--;
+        }
+        buf_put_slice(&b, s);
+        buf_put_cstr(&b, "/files/");
+        buf_put_cstr(&b, op->info.id);
+        if (b.failed) {
+            outcome_fail(&op->out, ERR_INTERNAL_ERROR, "out of memory for the response");
+        } else {
+            http_add_header(req, "Location", buf_slice(&b));
+        }
+        buf_free(&b);
+    }
+    answer_tus(req, &op->out, 201);
+}
+
+void artifact_create(struct artifact *a, struct http_request *req, const struct tus_head *h)
+{
+    struct metadata m;
+    struct tus_creation c;
+    struct checksum sum;
+    struct err e = {0};
+    if (check(a, req, h, &m, &c, &sum, &e) != 0) {
+        answer_refuse(req, &e);
+        return;
+    }
+    struct op *op = op_new(a, req, NULL);
+    if (op == NULL) {
+        return;
+    }
+    op->body_bytes = c.body_bytes;
+    op->sum = sum;
+    op->project = control_project(a->control, slice_cstr(m.project))->id;
+    op->info.size = c.deferred ? UPLOAD_SIZE_DEFERRED : c.length;
+    op->reserved_to = !c.deferred ? c.length : c.body_bytes != UINT64_MAX ? c.body_bytes : 0;
+    op->info.created_ms = (int64_t)os_clock_real_ms();
+    (void)snprintf(op->info.project, sizeof op->info.project, "%s", m.project);
+    (void)snprintf(op->info.checksum, sizeof op->info.checksum, "%s", m.checksum);
+    (void)snprintf(op->info.filename, sizeof op->info.filename, "%s", m.filename);
+    ensure(h->metadata.len <= UPLOAD_METADATA_MAX);
+    memcpy(op->info.metadata, h->metadata.ptr, h->metadata.len);
+    (void)op_start(op, req, create_work, create_done);
+}

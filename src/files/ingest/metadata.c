@@ -1,0 +1,163 @@
+/* metadata: Upload-Metadata, a comma list of `key base64value` (spec/tus.md section 2, cases T10
+ * and T11).
+ *
+ * The whole list is checked, also the pairs that mean nothing to us: it is given back on HEAD as it
+ * was sent. Used are project, checksum and filename. A filename is never a reason to refuse: one
+ * that is too long, or no UTF-8, or has a NUL in it counts as none. Nothing here gets near a path.
+ *
+ * Everything is an answer to a client. Cost: keys are compared with each other, so their number is
+ * bounded. */
+#include <stdio.h>
+#include <string.h>
+
+#include "base/base64.h"
+#include "files/ingest/head.h"
+#include "json/write.h"
+
+#define KEY_SHOWN_MAX 64
+
+static bool is_blank(char c)
+{
+    return c == ' ' || c == '\t';
+}
+
+static struct slice trim(struct slice s)
+{
+    while (s.len > 0 && is_blank(s.ptr[0])) {
+        s = slice_from(s, 1);
+    }
+    while (s.len > 0 && is_blank(s.ptr[s.len - 1])) {
+        s.len--;
+    }
+    return s;
+}
+
+/* The text of a value of at most cap - 1 bytes, or an empty one. */
+static void take_text(struct slice text, char *out, size_t cap)
+{
+    size_t len = 0;
+    if (!base64_decode(text, BASE64_STANDARD_PADDED, out, cap - 1, &len) ||
+        memchr(out, '\0', len) != NULL || !utf8_valid(slice_of(out, len), NULL)) {
+        len = 0;
+    }
+    out[len] = '\0';
+}
+
+static void take_checksum(struct slice text, char out[BLAKE3_HEX_LEN + 1])
+{
+    static const char prefix[] = "blake3:";
+    char value[sizeof prefix + BLAKE3_HEX_LEN];
+    take_text(text, value, sizeof value);
+    out[0] = '\0';
+    if (slice_starts(slice_cstr(value), slice_cstr(prefix)) && strlen(value) == sizeof value - 1) {
+        memcpy(out, value + sizeof prefix - 1, BLAKE3_HEX_LEN + 1);
+    }
+}
+
+static void take(struct slice key, struct slice text, struct metadata *out)
+{
+    if (slice_eq(key, SLICE("project"))) {
+        out->has_project = true;
+        take_text(text, out->project, sizeof out->project);
+    } else if (slice_eq(key, SLICE("checksum"))) {
+        out->has_checksum = true;
+        take_checksum(text, out->checksum);
+    } else if (slice_eq(key, SLICE("filename"))) {
+        take_text(text, out->filename, sizeof out->filename);
+    }
+}
+
+static int bad(struct err *e, struct slice key, const char *what)
+{
+    int n = (int)(key.len < KEY_SHOWN_MAX ? key.len : KEY_SHOWN_MAX);
+    return err_set(e, ERR_INVALID_METADATA, "Upload-Metadata: the key \"%.*s\" %s", n, key.ptr,
+                   what);
+}
+
+static int take_pair(struct slice pair, struct slice *key, struct metadata *out, struct err *e)
+{
+    size_t n = 0;
+    *key = pair;
+    while (n < pair.len && !is_blank(pair.ptr[n])) {
+        if (pair.ptr[n] < 0x21 || pair.ptr[n] > 0x7e) {
+            return err_set(e, ERR_INVALID_METADATA,
+                           "Upload-Metadata: a key has a byte that is not visible ASCII");
+        }
+        n++;
+    }
+    key->len = n;
+    if (n == 0) {
+        return bad(e, *key, "is empty");
+    }
+    struct slice value = trim(slice_from(pair, n));
+    if (!base64_valid(value, BASE64_STANDARD_PADDED)) {
+        return bad(e, *key, "has a value that is not base64");
+    }
+    take(*key, value, out);
+    return 0;
+}
+
+int metadata_parse(struct slice list, struct metadata *out, struct err *e)
+{
+    struct slice keys[METADATA_KEYS_MAX];
+    unsigned count = 0;
+    *out = (struct metadata){0};
+    if (list.len > UPLOAD_METADATA_MAX) {
+        return err_set(e, ERR_INVALID_METADATA, "Upload-Metadata is longer than %d bytes",
+                       UPLOAD_METADATA_MAX);
+    }
+    struct slice rest = trim(list);
+    bool more = rest.len > 0;
+    while (more) {
+        const char *comma = memchr(rest.ptr, ',', rest.len);
+        size_t n = comma == NULL ? rest.len : (size_t)(comma - rest.ptr);
+        if (count == METADATA_KEYS_MAX) {
+            return err_set(e, ERR_INVALID_METADATA, "Upload-Metadata has more than %d keys",
+                           METADATA_KEYS_MAX);
+        }
+        int r = take_pair(trim(slice_of(rest.ptr, n)), &keys[count], out, e);
+        if (r != 0) {
+            return r;
+        }
+        for (unsigned i = 0; i < count; i++) {
+            if (slice_eq(keys[i], keys[count])) {
+                return bad(e, keys[count], "appears more than once");
+            }
+        }
+        count++;
+        more = comma != NULL;
+        rest = slice_from(rest, n + (more ? 1 : 0));
+    }
+    return 0;
+}
+
+int metadata_project(const struct metadata *m, struct err *e)
+{
+    if (!m->has_project) {
+        return err_set(e, ERR_INVALID_PROJECT, "Upload-Metadata has no project");
+    }
+    for (const char *p = m->project; *p != '\0'; p++) {
+        bool fit = (*p >= 'a' && *p <= 'z') || (*p >= 'A' && *p <= 'Z') ||
+                   (*p >= '0' && *p <= '9') || strchr("._:-", *p) != NULL;
+        if (!fit) {
+            return err_set(e, ERR_INVALID_PROJECT, "the project name is invalid");
+        }
+    }
+    return m->project[0] != '\0' ? 0
+                                 : err_set(e, ERR_INVALID_PROJECT, "the project name is invalid");
+}
+
+int metadata_checksum(const struct metadata *m, struct err *e)
+{
+    bool fit = m->checksum[0] != '\0';
+    for (const char *p = m->checksum; *p != '\0'; p++) {
+        fit = fit && ((*p >= '0' && *p <= '9') || (*p >= 'a' && *p <= 'f'));
+    }
+    if (!fit) {
+        return err_set(e, ERR_INVALID_CHECKSUM,
+                       m->has_checksum
+                           ? "checksum must be blake3: and 64 lower-case hexadecimal digits"
+                           : "Upload-Metadata has no checksum (blake3: and 64 digits)");
+    }
+    return 0;
+}

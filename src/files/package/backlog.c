@@ -1,0 +1,46 @@
+/* backlog: an undelivered file waits for a merge, is in an unsealed package, or is in a package
+ * with an open delivery. Each case has an index, so delivered files are never read. */
+#include "files/package/backlog.h"
+
+#include "files/package/delivery_reader.h"
+
+#define FIRST_SCHEMA_WITH_MERGING 3
+
+static const char query[] =
+    "WITH open(package_id, parked, retrying, late) AS ("
+    " SELECT package_id, state = 'blocked', state = 'building' AND build_error <> '', 0"
+    " FROM packages WHERE state IN ('building', 'blocked') UNION ALL"
+    " SELECT package_id, state = 'parked', state = 'retry_wait', state = 'sent' AND late <> 0"
+    " FROM deliveries WHERE state IN ('pending', 'sending', 'sent', 'retry_wait', 'parked')),"
+    " files(parked, retrying, late, size_bytes, accepted_at) AS ("
+    " SELECT parked, retrying, late, a.size_bytes, a.accepted_at FROM open"
+    " CROSS JOIN package_members USING (package_id) CROSS JOIN artifacts a USING (object_id)"
+    " UNION ALL SELECT 0, 0, 0, size_bytes, accepted_at"
+    " FROM artifacts INDEXED BY artifacts_waiting WHERE waiting = 1)"
+    " SELECT sum(NOT parked), sum(size_bytes) FILTER (WHERE NOT parked), sum(retrying), sum(late),"
+    " sum(parked), min(accepted_at) FILTER (WHERE NOT parked) FROM files";
+
+int backlog_read(const char *data, struct backlog *out, struct err *e)
+{
+    struct sqlite3 *db = NULL;
+    struct sqlite3_stmt *st = NULL;
+    int64_t version = 0;
+    int r = delivery_reader_begin(data, &db, &version, e);
+
+    *out = (struct backlog){0};
+    if (r == 0 && version >= FIRST_SCHEMA_WITH_MERGING) {
+        r = db_prepare(db, query, &st, e);
+        r = r == 0 ? db_step(st, "count undelivered files", e) : r;
+    }
+    if (r > 0) {
+        out->waiting = (uint64_t)sqlite3_column_int64(st, 0);
+        out->waiting_bytes = (uint64_t)sqlite3_column_int64(st, 1);
+        out->retrying = (uint64_t)sqlite3_column_int64(st, 2);
+        out->late = (uint64_t)sqlite3_column_int64(st, 3);
+        out->parked = (uint64_t)sqlite3_column_int64(st, 4);
+        out->oldest_accepted_at = sqlite3_column_int64(st, 5);
+    }
+    sqlite3_finalize(st);
+    sqlite3_close(db);
+    return r < 0 ? r : 0;
+}

@@ -1,0 +1,152 @@
+/* An unreadable cutoff is an error, never "not deleted". */
+#include "files/package/deleted_project.h"
+
+#include <stdio.h>
+
+#include "files/package/delivery.h"
+#include "files/upload/upload_internal.h"
+#include "os/os.h"
+#include "store/projects/control.h"
+#include "json/read.h"
+
+#define PATH_BYTES         4400
+#define CUTOFF_BYTES       24
+#define FILES_PER_SNAPSHOT 1000 /* a long read would hold up checkpoints of the index */
+
+static void make_path(char out[PATH_BYTES], const char *data, const char *name)
+{
+    (void)snprintf(out, PATH_BYTES, "%s/" DELETED_PROJECTS_FOLDER "%s%s", data,
+                   name[0] != '\0' ? "/" : "", name);
+}
+
+int deleted_project_cutoff(const char *data, const char *name, int64_t *cutoff, struct err *e)
+{
+    char path[PATH_BYTES];
+    struct buf text;
+    uint64_t value = 0;
+
+    *cutoff = 0;
+    if (name[0] == '\0' || strlen(name) > PROJECT_NAME_MAX || strpbrk(name, "./") != NULL) {
+        return 0;
+    }
+    make_path(path, data, name);
+    int r = upload_read_file(path, CUTOFF_BYTES, &text, NULL, e);
+    if (r != 0) {
+        return r == ERR_NOT_FOUND ? 0 : r;
+    }
+    bool valid = text.len > 1 && text.ptr[text.len - 1] == '\n' &&
+                 json_u64(slice_of(text.ptr, text.len - 1), &value) && value <= INT64_MAX;
+    buf_free(&text);
+    if (!valid) {
+        return err_set(e, ERR_CORRUPT, DELETED_PROJECTS_FOLDER "/%s does not hold a time", name);
+    }
+    *cutoff = (int64_t)value;
+    return 0;
+}
+
+int deleted_project_check_file(const char *data, const char *name, int64_t accepted_at,
+                               struct err *e)
+{
+    int64_t cutoff;
+    int r = deleted_project_cutoff(data, name, &cutoff, e);
+
+    if (r == 0 && cutoff != 0 && accepted_at <= cutoff) {
+        return err_set(e, ERR_NOT_FOUND, "the file's project was deleted");
+    }
+    return r;
+}
+
+int deleted_project_commit(const char *data, const char *name, int64_t cutoff, struct err *e)
+{
+    char folder[PATH_BYTES], temporary[PATH_BYTES], path[PATH_BYTES], text[CUTOFF_BYTES];
+
+    make_path(folder, data, "");
+    make_path(temporary, data, ".new");
+    make_path(path, data, name);
+    (void)snprintf(text, sizeof text, "%lld\n", (long long)cutoff);
+    int r = os_mkdir_exist_ok(folder, UPLOAD_DIR_MODE);
+    r = r != 0 ? r : os_sync_dir(data);
+    return r != 0 ? err_os(e, r, "create", folder)
+                  : upload_commit_file(temporary, path, folder, slice_cstr(text), e);
+}
+
+/* ---- undelivered files ---- */
+
+struct scan {
+    const char *data, *project;
+    struct uploads *uploads;
+    struct delivery_look *index;
+    unsigned long long files, undelivered;
+    int64_t previous_cutoff, newest;
+    struct err error;
+};
+
+/* The index can lag behind the receipts, so a file that it lacks is read from disk. */
+static int read_file_state(struct scan *scan, struct slice id, struct delivery_view *view,
+                           struct err *e)
+{
+    struct upload_info info;
+    struct receipt receipt;
+    int r = 0;
+
+    if (scan->files++ % FILES_PER_SNAPSHOT == 0) {
+        delivery_look_close(scan->index);
+        scan->index = NULL;
+        r = delivery_look_open(scan->data, &scan->index, e);
+    }
+    r = r != 0 ? r : delivery_look_at(scan->index, id, view, e);
+    if (r != 0 || view->known) {
+        return r;
+    }
+    r = upload_load(scan->uploads, id, &info, e);
+    if (r != 0) {
+        return r == ERR_NOT_FOUND || r == ERR_CORRUPT ? 0 : r; /* it names no project */
+    }
+    memcpy(view->project, info.project, sizeof view->project);
+    view->accepted_at =
+        receipt_load(scan->uploads, id, &receipt, e) == 0 ? receipt.accepted_at : INT64_MAX;
+    return 0;
+}
+
+static int count_file(void *ctx, const struct upload_seen *seen)
+{
+    struct scan *scan = ctx;
+    struct delivery_view view = {0};
+
+    if (atomic_load(&scan->uploads->stopping)) {
+        return err_set(&scan->error, ERR_NOT_READY, "the server is stopping");
+    }
+    if (seen->kind != UPLOAD_ACCEPTED) {
+        return 0;
+    }
+    scan->error.code = read_file_state(scan, slice_cstr(seen->id), &view, &scan->error);
+    if (strcmp(view.project, scan->project) == 0 && view.accepted_at > scan->previous_cutoff) {
+        scan->undelivered += !view.known || view.state != DELIVERY_VERIFIED;
+        scan->newest = view.accepted_at > scan->newest ? view.accepted_at : scan->newest;
+    }
+    return scan->error.code;
+}
+
+int deleted_project_check_delivered(const char *data, struct uploads *uploads, const char *name,
+                                    int64_t *cutoff, struct err *e)
+{
+    struct scan scan = {.data = data,
+                        .project = name,
+                        .uploads = uploads,
+                        .newest = (int64_t)(os_clock_real_ms() / 1000)};
+    int r = deleted_project_cutoff(data, name, &scan.previous_cutoff, e);
+
+    r = r != 0 ? r : uploads_scan(uploads, count_file, &scan, e);
+    delivery_look_close(scan.index);
+    *cutoff = scan.newest > scan.previous_cutoff ? scan.newest : scan.previous_cutoff;
+    if (scan.error.code != 0) {
+        *e = scan.error;
+    }
+    if (r == 0 && scan.undelivered > 0) {
+        return err_set(e, ERR_CONFLICT,
+                       "the project has %llu accepted file%s not yet verified at the destination;"
+                       " see `tallyman deliveries --project %s`",
+                       scan.undelivered, scan.undelivered == 1 ? "" : "s", name);
+    }
+    return r;
+}

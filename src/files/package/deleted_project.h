@@ -1,0 +1,27 @@
+/* deleted_project: keeps the files of a deleted project apart from a new project of the same name.
+ *
+ * Receipts, plans and proofs never change, and they know a project only by name. So
+ * DATA/deleted-projects/NAME holds a cutoff in Unix seconds: a file accepted at or before it
+ * belongs to no current project. All calls block. */
+#ifndef ARTIFACT_PACKAGE_DELETED_PROJECT_H
+#define ARTIFACT_PACKAGE_DELETED_PROJECT_H
+
+#include "files/upload/upload.h"
+
+#define DELETED_PROJECTS_FOLDER "deleted-projects"
+
+/* *cutoff is 0 if no project of that name was deleted. */
+int deleted_project_cutoff(const char *data, const char *name, int64_t *cutoff,
+                           struct err *e) MUST_CHECK;
+/* ERR_NOT_FOUND if a file accepted at that time belongs to a deleted project. */
+int deleted_project_check_file(const char *data, const char *name, int64_t accepted_at,
+                               struct err *e) MUST_CHECK;
+/* ERR_CONFLICT unless all accepted files of the project are verified at their destination.
+ * Otherwise *cutoff covers them all. Reads the whole uploads folder. */
+int deleted_project_check_delivered(const char *data, struct uploads *uploads, const char *name,
+                                    int64_t *cutoff, struct err *e) MUST_CHECK;
+/* Durable when it returns. */
+int deleted_project_commit(const char *data, const char *name, int64_t cutoff,
+                           struct err *e) MUST_CHECK;
+
+#endif

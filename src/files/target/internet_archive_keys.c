@@ -1,0 +1,20 @@
+/* internet_archive_keys: the key file. It is an ia.ini with `access` and `secret` in its [s3]
+ * section, or two lines: the access key, the secret. Surrounding blanks and trailing empty lines
+ * are ignored. Anything else is refused, because a misread key looks like a revoked one and stops
+ * every delivery that uses it.
+ *
+ * The keys never leave the process but in the Archive's requests: no text of ours has them. */
+#include "files/target/internet_archive_internal.h"
+
+static const struct key_file_format ia_ini = {"ia.ini", "[s3]", "access", "secret"};
+
+bool archive_keys_parse(struct slice text, struct archive_keys *out)
+{
+    return key_file_parse(text, &ia_ini, out);
+}
+
+int archive_keys_read(const char *path, struct archive_keys *out, bool *open_to_others,
+                      struct err *e)
+{
+    return key_file_read(path, &ia_ini, out, open_to_others, e);
+}

@@ -1,0 +1,373 @@
+/* The thread repeats one step of its role. A step returns 1 to run again at once, 0 to pause, or an
+ * error. Connection errors and unsafe settings are retried; any other error ends the node.
+ *
+ * After a failed append, the outcome is unknown. A heartbeat resolves it, because it takes the
+ * head's row lock and is confirmed: the log then ends either with our group or just before it. A
+ * group is never dropped or replaced, so a statement that arrives late can only store the same. */
+#include "history/cluster/node.h"
+
+#include <pthread.h>
+#include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/ensure.h"
+#include "base/log.h"
+#include "base/metrics.h"
+#include "history/cluster/membership.h"
+#include "os/os.h"
+
+#define HEARTBEAT_MS_MAX 1000
+#define POLL_MS_MAX      100
+
+enum group_state { GROUP_NONE, GROUP_SUBMITTED, GROUP_CONFIRMED };
+
+struct node {
+    struct node_options o;
+    pthread_t thread;
+    int wake_fd;
+    atomic_bool stop;
+    _Atomic enum node_role role;
+    _Atomic uint64_t serve_until_ms;
+    _Atomic enum group_state group_state;
+    struct journal_span group; /* the thread's while it is submitted */
+    pthread_mutex_t lock;
+    struct err error; /* [lock] of the last step */
+
+    /* Only the thread uses the rest. */
+    struct journal_position at;  /* confirmed, and on this disk or about to be */
+    bool member;                 /* the directory is marked */
+    bool compared;               /* `at` was found in the log, with no failure since */
+    bool unknown;                /* the group may be in the log already */
+    uint64_t beat, beat_seen_ms; /* when the beat last changed; 0: not watched */
+};
+
+static uint64_t now_ms(void)
+{
+    return os_clock_mono_ns() / 1000000;
+}
+
+/* A member's disk holds only confirmed events, so PostgreSQL has lost some. Any other directory
+ * may have been written on its own, and must not stop the instance. */
+static int diverged(struct node *n, struct err *e)
+{
+    struct shared_head head;
+    char reason[130];
+    if (!n->member) {
+        return err_set(e, ERR_CORRUPT,
+                       "this history differs from instance \"%s\"; join with a directory that "
+                       "contains only head.key",
+                       n->o.log->instance);
+    }
+    (void)snprintf(reason, sizeof reason,
+                   "PostgreSQL's log does not match a node that has %llu confirmed events",
+                   (unsigned long long)n->at.events);
+    int r = shared_log_halt(n->o.log, reason, e);
+    return r != 0 ? r : shared_log_head(n->o.log, &head, e);
+}
+
+static int compare_entry(void *ctx, const struct journal_span *span, struct err *e)
+{
+    const struct node *n = ctx;
+    struct journal_span rest = *span;
+    (void)e;
+    return journal_span_continues(&rest, &n->at) ? 0 : ERR_CONFLICT;
+}
+
+/* Checks that the log contains everything that this node has. */
+static int compare(struct node *n, struct err *e)
+{
+    int r = n->at.events == 0 ? 1 : shared_log_read(n->o.log, n->at.events, 0, compare_entry, n, e);
+    if (r == 0 || r == ERR_CONFLICT) {
+        return diverged(n, e);
+    }
+    if (r > 0 && !n->member) {
+        r = membership_join(n->o.data, n->o.log->instance, e);
+        n->member = r == 0;
+    }
+    n->compared = r >= 0;
+    return r < 0 ? r : 0;
+}
+
+static int import_entry(void *ctx, const struct journal_span *span, struct err *e)
+{
+    struct node *n = ctx;
+    struct journal_span rest = *span;
+    if (n->stop) {
+        return 0;
+    }
+    if (!journal_span_continues(&rest, &n->at)) {
+        return ERR_CONFLICT;
+    }
+    int r = journal_import(n->o.journal, rest.lines, e);
+    n->at = journal_position(n->o.journal);
+    return r;
+}
+
+static int import(struct node *n, uint64_t last, struct err *e)
+{
+    int r = shared_log_read(n->o.log, n->at.events + 1, last, import_entry, n, e);
+    if (r == 0 || r == ERR_CONFLICT) {
+        return diverged(n, e);
+    }
+    return r < 0 ? r : 1;
+}
+
+/* The log is ours. Confirms its end, imports the remainder and becomes active. */
+static int finish_takeover(struct node *n, struct err *e)
+{
+    struct journal_position end;
+    uint64_t started_ms = now_ms();
+    int r = shared_log_beat(n->o.log, n->at.events, &end, e);
+    if (r <= 0) {
+        return r;
+    }
+    if (!journal_position_equal(&end, &n->at)) {
+        return import(n, end.events, e);
+    }
+    log_line(LOG_INFO, "cluster", "active for instance \"%s\" at %llu events", n->o.log->instance,
+             (unsigned long long)end.events);
+    n->serve_until_ms = started_ms + n->o.takeover_ms / 2;
+    n->role = NODE_ACTIVE;
+    return 1;
+}
+
+static int standby_step(struct node *n, struct err *e)
+{
+    struct shared_head head;
+    n->at = journal_position(n->o.journal);
+    int r = shared_log_head(n->o.log, &head, e);
+    if (r == 0 && !n->compared) {
+        r = compare(n, e);
+    }
+    if (r != 0) {
+        return r;
+    }
+    if (n->beat_seen_ms == 0 || head.beat != n->beat) {
+        n->beat = head.beat;
+        n->beat_seen_ms = now_ms();
+    }
+    uint64_t lag = head.confirmed > n->at.events ? head.confirmed - n->at.events : 0;
+    metric_set(METRIC_CLUSTER_LAG, lag);
+    if (lag > 0) {
+        r = import(n, head.confirmed, e);
+        return r < 0 ? r : n->at.events < head.confirmed;
+    }
+    if (head.ours) {
+        return finish_takeover(n, e);
+    }
+    if (head.vacant || now_ms() - n->beat_seen_ms >= n->o.takeover_ms) {
+        return shared_log_claim(n->o.log, head.beat, e);
+    }
+    return 0;
+}
+
+/* The new owner may have started from a log that lost events, which only this node can notice. */
+static int deposed(struct node *n, struct err *e)
+{
+    struct shared_head head;
+    n->serve_until_ms = 0;
+    int r = shared_log_head(n->o.log, &head, e);
+    r = r != 0 ? r : compare(n, e);
+    return r != 0
+               ? r
+               : err_set(
+                     e, ERR_LOCKED,
+                     "another node has taken over instance \"%s\"; restart this one as a standby",
+                     n->o.log->instance);
+}
+
+/* Returns 1 once the log is confirmed to be ours and to end with `group`, and 0 to try again. */
+static int replicate(struct node *n, const struct journal_span *group, struct err *e)
+{
+    struct journal_position end;
+    if (group->lines.len > 0 && !n->unknown) {
+        int appended = shared_log_append(n->o.log, &n->at, group, e);
+        n->unknown = appended != 1;
+        return appended;
+    }
+    int r = shared_log_beat(n->o.log, n->at.events, &end, e);
+    if (r <= 0) {
+        return r < 0 ? r : deposed(n, e);
+    }
+    n->unknown = false;
+    if (journal_position_equal(&end, &group->end)) {
+        return 1;
+    }
+    return journal_position_equal(&end, &n->at) ? 0 : diverged(n, e);
+}
+
+static int active_step(struct node *n, struct err *e)
+{
+    bool submitted = n->group_state == GROUP_SUBMITTED;
+    struct journal_span group = submitted ? n->group : (struct journal_span){.end = n->at};
+    uint64_t started_ms = 0;
+    int r = 0;
+    while (r == 0 && !n->stop) {
+        started_ms = now_ms();
+        r = replicate(n, &group, e);
+    }
+    if (r <= 0) {
+        return r;
+    }
+    n->at = group.end;
+    n->serve_until_ms = started_ms + n->o.takeover_ms / 2;
+    if (submitted) {
+        n->group_state = GROUP_CONFIRMED;
+        n->o.wake(n->o.ctx);
+    }
+    return 0;
+}
+
+static int step(struct node *n, struct err *e)
+{
+    struct journal_status journal;
+    if (n->role == NODE_STANDBY) {
+        journal_tick(n->o.journal);
+    }
+    journal_get_status(n->o.journal, &journal);
+    if (journal.poisoned || journal.no_space) {
+        return err_set(e, ERR_IO, "this node cannot write its journal: %s", journal.cause);
+    }
+    if (journal.indexing) {
+        return 0;
+    }
+    int r = pg_connect(&n->o.log->pg, e);
+    if (r != 0) {
+        return r;
+    }
+    return n->role == NODE_STANDBY ? standby_step(n, e) : active_step(n, e);
+}
+
+static void pause_thread(struct node *n, uint64_t limit_ms)
+{
+    uint64_t tenth_ms = n->o.takeover_ms / 10;
+    uint64_t count;
+    if (os_poll_in(n->wake_fd, (int)(tenth_ms < limit_ms ? tenth_ms : limit_ms)) > 0) {
+        (void)os_read(n->wake_fd, &count, sizeof count);
+    }
+}
+
+static void wake_thread(struct node *n)
+{
+    (void)os_write(n->wake_fd, &(uint64_t){1}, sizeof(uint64_t));
+}
+
+static void *run(void *ctx)
+{
+    struct node *n = ctx;
+    while (!n->stop && n->role != NODE_ENDED) {
+        struct err e = {0};
+        int r = step(n, &e);
+        bool retry = r == ERR_CONNECT || r == ERR_REFUSED || r == ERR_NOT_READY;
+        if (retry && strcmp(e.text, n->error.text) != 0) {
+            log_line(LOG_WARN, "cluster", "retrying: %s", e.text);
+        } else if (r >= 0 && n->error.code != 0) {
+            log_line(LOG_INFO, "cluster", "PostgreSQL is available again");
+        }
+        pthread_mutex_lock(&n->lock);
+        n->error = r < 0 ? e : (struct err){0};
+        pthread_mutex_unlock(&n->lock);
+        if (retry) {
+            metric_add(METRIC_CLUSTER_FAILURES, 1);
+            n->compared = false; /* the next connection may reach another primary */
+            n->beat_seen_ms = 0; /* the owner may have had the same outage */
+            pause_thread(n, POLL_MS_MAX);
+        } else if (r == 0) {
+            pause_thread(n, n->role == NODE_ACTIVE ? HEARTBEAT_MS_MAX : POLL_MS_MAX);
+        } else if (r < 0) {
+            n->role = NODE_ENDED;
+            n->o.wake(n->o.ctx);
+        }
+    }
+    /* Only an owner has a reason to reconnect. */
+    if (n->serve_until_ms == 0 || pg_connect(&n->o.log->pg, &(struct err){0}) == 0) {
+        shared_log_release(n->o.log);
+    }
+    return NULL;
+}
+
+int node_start(const struct node_options *options, struct node **out, struct err *e)
+{
+    struct shared_log *log = options->log;
+    struct shared_head head;
+    int member = membership_check(options->data, log->instance, e);
+    int r = member < 0 ? member : pg_connect(&log->pg, e);
+    r = r != 0 ? r : shared_log_head(log, &head, e);
+    if (r != 0) {
+        return r;
+    }
+    struct node *n = malloc(sizeof *n);
+    if (n == NULL) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the cluster node");
+    }
+    *n = (struct node){.o = *options,
+                       .wake_fd = os_eventfd(),
+                       .lock = PTHREAD_MUTEX_INITIALIZER,
+                       .member = member == 1};
+    /* An owner should replace a dead connection before a standby replaces the owner. */
+    int third_ms = (int)(options->takeover_ms / 3);
+    if (third_ms < log->pg.timeout_ms) {
+        log->pg.timeout_ms = third_ms > PG_TIMEOUT_MS_MIN ? third_ms : PG_TIMEOUT_MS_MIN;
+    }
+    log_line(LOG_INFO, "cluster", "standby for instance \"%s\"", log->instance);
+    r = n->wake_fd < 0 ? n->wake_fd : os_random(log->owner, sizeof log->owner);
+    r = r < 0 ? r : -pthread_create(&n->thread, NULL, run, n);
+    if (r < 0) {
+        if (n->wake_fd >= 0) {
+            (void)os_close(n->wake_fd);
+        }
+        free(n);
+        return err_os(e, r, "start", "the cluster thread");
+    }
+    *out = n;
+    return 0;
+}
+
+int node_stop(struct node *n, struct err *e)
+{
+    n->stop = true;
+    wake_thread(n);
+    int r = pthread_join(n->thread, NULL);
+    ensure(r == 0);
+    if (n->role == NODE_ENDED) {
+        *e = n->error;
+        r = e->code;
+    }
+    (void)os_close(n->wake_fd);
+    free(n);
+    return r;
+}
+
+enum node_role node_role(const struct node *n)
+{
+    return n->role;
+}
+
+bool node_serving(const struct node *n)
+{
+    return n->role == NODE_ACTIVE && now_ms() < n->serve_until_ms;
+}
+
+void node_get_status(struct node *n, struct node_status *out)
+{
+    out->instance = n->o.log->instance;
+    out->state = n->role == NODE_STANDBY ? "standby" : node_serving(n) ? "active" : "unavailable";
+    pthread_mutex_lock(&n->lock);
+    (void)snprintf(out->error, sizeof out->error, "%s", n->error.text);
+    pthread_mutex_unlock(&n->lock);
+}
+
+void node_submit(struct node *n, const struct journal_span *group)
+{
+    ensure(n->group_state == GROUP_NONE);
+    n->group = *group;
+    n->group_state = GROUP_SUBMITTED;
+    wake_thread(n);
+}
+
+bool node_take_confirmation(struct node *n)
+{
+    enum group_state confirmed = GROUP_CONFIRMED;
+    return atomic_compare_exchange_strong(&n->group_state, &confirmed, GROUP_NONE);
+}

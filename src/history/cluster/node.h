@@ -1,0 +1,49 @@
+/* node: this server's part in an instance. It starts as a standby, may become active once, and then
+ * stays active until it ends.
+ *
+ * The node has a thread. While it is a standby, that thread is the journal's writer. Once it is
+ * active, the event loop is, and passes each group through node_submit before it commits locally.
+ * The disk therefore holds only what a replica has. Functions are for the event loop. */
+#ifndef CLUSTER_NODE_H
+#define CLUSTER_NODE_H
+
+#include "history/cluster/shared_log.h"
+
+struct node;
+
+/* Everything is borrowed until node_stop. */
+struct node_options {
+    const char *data;
+    struct journal *journal;
+    struct shared_log *log;
+    uint64_t takeover_ms;
+    void (*wake)(void *ctx); /* called on the node's thread: a group is confirmed, or it ended */
+    void *ctx;
+};
+
+enum node_role { NODE_STANDBY, NODE_ACTIVE, NODE_ENDED };
+
+struct node_status {
+    const char *instance;
+    const char *state; /* "standby", "active" or "unavailable" */
+    char error[320];   /* why the last attempt failed, or "" */
+};
+
+/* Checks the cluster and the instance, then starts the thread. */
+int node_start(const struct node_options *options, struct node **out, struct err *e) MUST_CHECK;
+/* Hands the instance over and frees the node. Returns why it ended, if it did so by itself. */
+int node_stop(struct node *n, struct err *e) MUST_CHECK;
+
+enum node_role node_role(const struct node *n);
+/* Active, with a write confirmed within half of takeover_ms. This limits stale reads and the time
+ * that requests wait. The safety of writes depends on no clock. */
+bool node_serving(const struct node *n);
+void node_get_status(struct node *n, struct node_status *out);
+
+/* Replicates a frozen group, retrying until it is confirmed or the node ends. An empty group only
+ * confirms that this node is still the owner. One at a time. */
+void node_submit(struct node *n, const struct journal_span *group);
+/* True, once, when the submitted group is confirmed. */
+bool node_take_confirmation(struct node *n);
+
+#endif

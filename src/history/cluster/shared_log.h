@@ -1,0 +1,65 @@
+/* shared_log: an instance's history in PostgreSQL.
+ *
+ * tm_entry holds compressed journal lines, keyed by the number of events up to their end. tm_head
+ * holds the end of the log and its owner. Only the owner can move the head, which is the fence.
+ * Functions that write wait for pg_confirm, unless noted. Errors are those of pg.h. */
+#ifndef CLUSTER_SHARED_LOG_H
+#define CLUSTER_SHARED_LOG_H
+
+#include "base/buf.h"
+#include "history/cluster/pg.h"
+#include "history/journal/replica.h"
+
+struct shared_log {
+    struct pg pg;
+    const char *instance;        /* borrowed */
+    char key_id[SHA256_HEX_LEN]; /* of the key that signs heads */
+    uint8_t owner[16];           /* random, because a counter could repeat after a failover */
+    struct buf body;
+    struct ZSTD_CCtx_s *compressor;
+};
+
+struct shared_head {
+    struct journal_position end;
+    uint64_t confirmed; /* events that the owner knows a replica to have */
+    uint64_t beat;      /* rises with every write */
+    bool vacant, ours;
+};
+
+void shared_log_close(struct shared_log *log);
+
+/* ERR_NOT_FOUND: there is no such instance. ERR_UNSUPPORTED: its format or signing key differs.
+ * ERR_CORRUPT: it is halted. */
+int shared_log_head(struct shared_log *log, struct shared_head *head, struct err *e) MUST_CHECK;
+/* Passes some entries to fn, in order, starting with the first that ends at or after event number
+ * `first`. Later ones end at `last` at most. Returns their number. fn must not use the log. */
+int shared_log_read(struct shared_log *log, uint64_t first, uint64_t last, journal_span_fn *fn,
+                    void *ctx, struct err *e) MUST_CHECK;
+
+/* These return 1 if their condition held, and 0 if nothing changed. */
+/* Takes ownership if the beat is still `beat`. */
+int shared_log_claim(struct shared_log *log, uint64_t beat, struct err *e) MUST_CHECK;
+/* Appends if the log is ours and ends at `from`, which must be confirmed. */
+int shared_log_append(struct shared_log *log, const struct journal_position *from,
+                      const struct journal_span *span, struct err *e) MUST_CHECK;
+/* Raises the beat if the log is ours, and reports its end, which is then confirmed. */
+int shared_log_beat(struct shared_log *log, uint64_t confirmed, struct journal_position *end,
+                    struct err *e) MUST_CHECK;
+
+/* Lets a standby take over without waiting. Best effort. */
+void shared_log_release(struct shared_log *log);
+/* Stops all writers permanently. Not confirmed, since the replicas may be what is missing. */
+int shared_log_halt(struct shared_log *log, const char *reason, struct err *e) MUST_CHECK;
+
+/* Adoption. Creates the tables, and locks the name for the life of the connection. */
+int shared_log_prepare(struct shared_log *log, struct err *e) MUST_CHECK;
+/* Stores an entry of an instance without a head. Not confirmed. */
+int shared_log_upload(struct shared_log *log, const struct journal_span *span,
+                      struct err *e) MUST_CHECK;
+/* The end of the last entry, or the position of an empty history. */
+int shared_log_uploaded(struct shared_log *log, struct journal_position *end,
+                        struct err *e) MUST_CHECK;
+int shared_log_create_head(struct shared_log *log, const struct journal_position *end,
+                           struct err *e) MUST_CHECK;
+
+#endif

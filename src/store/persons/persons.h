@@ -1,0 +1,62 @@
+/* persons: profiles and the distinct ids that belong to them (docs/guides/persons.md).
+ *
+ * A distinct id is found by its hash, and a person's UUID is the hash of its first id. Each
+ * change takes a new version and marks its row in identity_dirty, for sink/person_sender.h.
+ * Everything here runs on the event loop, and changes run inside a store job. */
+#ifndef STORE_PERSONS_H
+#define STORE_PERSONS_H
+
+#include "store/persons/profile.h"
+#include "store/sql.h"
+
+/* These bound the work that one event can cause. */
+#define PERSON_IDS_MAX       10000
+#define PERSON_MOVED_IDS_MAX 1000
+#define PERSON_ID_BYTES_MAX  1024
+
+struct person {
+    int64_t row; /* 0: there is none, or it is not saved yet */
+    int64_t project, version, created_ms, id_count, newest_id;
+    struct uuid uuid;
+    bool identified;
+    bool changed, retimed; /* not saved yet; retimed: only the times in the profile differ */
+    struct buf profile;    /* the caller frees it */
+};
+
+struct person_id {
+    struct uuid hash;
+    int64_t row, next, version, person; /* all 0 if the id is unknown */
+    int64_t deleted_us;                 /* when its person was last deleted */
+    struct slice text;                  /* only for person_add_id */
+};
+
+struct uuid person_id_hash(struct slice project, struct slice distinct_id);
+/* Reads the id with id->hash and its person. */
+int person_find(struct store *s, int64_t project, struct person_id *id, struct person *person,
+                struct err *e) MUST_CHECK;
+/* Calls fn with the text of `limit` ids (-1: all), oldest first, after skipping `offset`. */
+int person_each_id(struct store *s, const struct person *p, int64_t offset, int64_t limit,
+                   sql_row_fn *fn, void *ctx, struct err *e) MUST_CHECK;
+
+/* Call person_save after these. ERR_CONFLICT means that a limit was reached and nothing changed. */
+int person_update(struct person *p, const struct profile_change *change, struct err *e) MUST_CHECK;
+/* Creates the person if p->row is 0. */
+int person_add_id(struct store *s, struct person *p, struct person_id *id,
+                  struct err *e) MUST_CHECK;
+int person_merge(struct store *s, struct person *into, struct person *from,
+                 const struct profile_change *change, struct err *e) MUST_CHECK;
+int person_save(struct store *s, struct person *p, struct err *e) MUST_CHECK;
+
+/* Keeps only the hashes of the person's ids, so that old events cannot recreate it. */
+int person_delete(struct store *s, struct person *p, struct err *e) MUST_CHECK;
+/* Repeats a deletion that ClickHouse has recorded, unless it is known here. */
+int person_adopt_deletion(struct store *s, int64_t project, const struct uuid *hash,
+                          int64_t deleted_us, struct err *e) MUST_CHECK;
+
+/* The time of a live change: later than any event that was received up to now_ms. */
+static inline int64_t person_live_time(int64_t now_ms)
+{
+    return now_ms * 1000 + 1;
+}
+
+#endif

@@ -1,0 +1,226 @@
+/* Rows are removed in slices, so other projects keep their latency. Each slice leaves the counters
+ * correct, so `verify` passes at any point of a deletion. */
+#include "store/projects/project_deletion.h"
+
+#include <stdio.h>
+
+#include "os/os.h"
+#include "store/internal.h"
+#include "store/queue/rejected.h"
+#include "store/sql.h"
+
+#define SLICE_LIMIT " LIMIT 500"
+
+/* Every table with a `project` column, in the order of removal. Add new tables here, with the
+ * columns of their primary key (or "rowid"). A large one needs an index that starts with
+ * `project`. */
+static const struct {
+    const char *name;
+    const char *key; /* NULL: a function below removes its rows */
+} project_tables[] = {
+    {"mutation_audit", "revision"},
+    {"events_held", "id"},
+    {"identity_dirty", "version"},
+    {"person_ids", "id"}, /* triggers remove its index entries */
+    {"persons", "id"},
+    {"person_builds", "project"},
+    {"held_totals", "project"},
+    {"artifact_projects", "project"},
+    {"cookieless_projects", "project"},
+    {"deleted_exports", "id"},
+    {"delivery_state", "project"},
+    {"delivery_cursor", "one"},
+
+    {"keys", NULL},
+    {"pipelines", NULL},
+    {"events", NULL},
+    {"delivery_ready", NULL},
+    {"delivery_quarantine", NULL},
+    {"mutation_outbox", NULL},
+    {"rejected", NULL},
+    {"receipts_recent", NULL},
+    {"receipts", NULL},
+    {"receipts_pruned", NULL},
+    {"project_counters", NULL},
+};
+#define TABLE_COUNT (sizeof project_tables / sizeof *project_tables)
+
+bool project_deletion_covers(const char *table)
+{
+    for (size_t i = 0; i < TABLE_COUNT; i++) {
+        if (strcmp(project_tables[i].name, table) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* ---- the record ---- */
+
+#define SELECT_DELETION                                           \
+    "SELECT project, name, step, error, finished_ms IS NOT NULL," \
+    " project IN (SELECT project FROM artifact_projects),"        \
+    " project IN (SELECT project FROM delivery_state) FROM project_deletions"
+
+static void copy_column(char *out, size_t size, struct sqlite3_stmt *row, int column)
+{
+    struct slice text = db_column(row, column);
+
+    (void)snprintf(out, size, "%.*s", (int)text.len, text.len > 0 ? text.ptr : "");
+}
+
+static int read_deletion(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct project_deletion *d = ctx;
+
+    (void)e;
+    d->project = sqlite3_column_int64(row, 0);
+    copy_column(d->name, sizeof d->name, row, 1);
+    copy_column(d->step, sizeof d->step, row, 2);
+    copy_column(d->error, sizeof d->error, row, 3);
+    d->finished = sqlite3_column_int(row, 4) != 0;
+    d->has_files = sqlite3_column_int(row, 5) != 0;
+    d->has_delivered = sqlite3_column_int(row, 6) != 0;
+    return 1;
+}
+
+int project_deletion_find(struct sqlite3 *db, struct slice name, struct project_deletion *out,
+                          struct err *e)
+{
+    *out = (struct project_deletion){0};
+    return sql_each(db, SELECT_DELETION " WHERE name = ?1", SQL_ARGS(SQL_TEXT(name)), read_deletion,
+                    out, e);
+}
+
+int project_deletion_next(struct sqlite3 *db, int64_t after, struct project_deletion *out,
+                          struct err *e)
+{
+    *out = (struct project_deletion){0};
+    return sql_each(db,
+                    SELECT_DELETION " WHERE project > ?1 AND finished_ms IS NULL ORDER BY project",
+                    SQL_ARGS(SQL_INT(after)), read_deletion, out, e);
+}
+
+static int run_for(struct store *s, int64_t project, const char *sql, struct err *e)
+{
+    return sql_run(s->db, sql, SQL_ARGS(SQL_INT(project)), e);
+}
+
+int project_deletion_begin(struct store *s, int64_t project, struct err *e)
+{
+    int r = sql_run(s->db,
+                    "REPLACE INTO project_deletions(project, name, step, error, requested_ms)"
+                    " SELECT id, name, '" DELETION_FIRST_STEP "', '', ?2 FROM projects"
+                    " WHERE id = ?1 AND " PROJECT_IS_LIVE("id"),
+                    SQL_ARGS(SQL_INT(project), SQL_INT((int64_t)os_clock_real_ms())), e);
+
+    if (r != 0 || sqlite3_changes(s->db) == 0) {
+        return r;
+    }
+    r = run_for(s, project, "DELETE FROM pipelines WHERE project = ?1", e);
+    return r != 0 ? r : run_for(s, project, "DELETE FROM keys WHERE project = ?1", e);
+}
+
+int project_deletion_save(struct store *s, struct project_deletion *d, struct err *e)
+{
+    return sql_run(s->db, "UPDATE project_deletions SET step = ?2, error = ?3 WHERE project = ?1",
+                   SQL_ARGS(SQL_INT(d->project), SQL_TEXT(slice_cstr(d->step)),
+                            SQL_TEXT(slice_cstr(d->error))),
+                   e);
+}
+
+/* ---- removal ---- */
+
+static int again_if_changed(struct store *s, int r)
+{
+    return r == 0 && sqlite3_changes(s->db) > 0 ? STORE_AGAIN : r;
+}
+
+static int subtract_event(void *store, struct sqlite3_stmt *row, struct err *e)
+{
+    struct account_project *account;
+    int r = account_project(store, sqlite3_column_int64(row, 0), &account, e);
+
+    if (r == 0) {
+        account_remove_event(store, account, sqlite3_column_int64(row, 1));
+    }
+    return r;
+}
+
+int project_deletion_clear_queue(struct store *s, struct project_deletion *d, struct err *e)
+{
+    int r = run_for(s, d->project,
+                    "UPDATE mutation_audit SET state = 'cancelled'"
+                    " WHERE revision IN (SELECT revision FROM mutation_outbox WHERE project = ?1)",
+                    e);
+
+    r = r != 0 ? r : run_for(s, d->project, "DELETE FROM mutation_outbox WHERE project = ?1", e);
+    if (r == 0) {
+        r = sql_each(s->db,
+                     "DELETE FROM events WHERE id IN ("
+                     "SELECT id FROM delivery_ready WHERE project = ?1 UNION ALL"
+                     " SELECT event_id FROM delivery_quarantine WHERE project = ?1" SLICE_LIMIT
+                     ") RETURNING project, length(text) + length(envelope)",
+                     SQL_ARGS(SQL_INT(d->project)), subtract_event, s, e);
+    }
+    return again_if_changed(s, r);
+}
+
+static int clear_table(struct store *s, int64_t project, const char *table, const char *key,
+                       struct err *e)
+{
+    char sql[512];
+
+    (void)snprintf(sql, sizeof sql,
+                   "DELETE FROM %s WHERE (%s) IN (SELECT %s FROM %s WHERE project = ?1" SLICE_LIMIT
+                   ")",
+                   table, key, key, table);
+    return again_if_changed(s, run_for(s, project, sql, e));
+}
+
+static int clear_receipts(struct store *s, struct project_deletion *d, struct err *e)
+{
+    struct account_project *account;
+    int r = account_project(s, d->project, &account, e);
+
+    r = r != 0 ? r : receipts_flush(s, &d->receipts_below);
+    if (r != 0) {
+        return r;
+    }
+    r = clear_table(s, d->project, "receipts", "project, uuid", e);
+    if (r == STORE_AGAIN) {
+        account->d_receipts -= sqlite3_changes(s->db);
+        s->account.job.receipts -= sqlite3_changes(s->db);
+    }
+    return r;
+}
+
+static int finish(struct store *s, int64_t project, struct err *e)
+{
+    int64_t rejected = 0;
+    int r = sql_numbers(s->db, "DELETE FROM project_counters WHERE project = ?1 RETURNING rejected",
+                        SQL_ARGS(SQL_INT(project)), &rejected, e);
+
+    s->account.job.rejected -= rejected;
+    r = r != 0 ? r : run_for(s, project, "DELETE FROM receipts_pruned WHERE project = ?1", e);
+    r = r != 0 ? r : run_for(s, project, "DELETE FROM projects WHERE id = ?1", e);
+    if (r != 0) {
+        return r;
+    }
+    return sql_run(s->db, "UPDATE project_deletions SET finished_ms = ?2 WHERE project = ?1",
+                   SQL_ARGS(SQL_INT(project), SQL_INT((int64_t)os_clock_real_ms())), e);
+}
+
+int project_deletion_clear_tables(struct store *s, struct project_deletion *d, struct err *e)
+{
+    int64_t removed = 0;
+    int r = clear_receipts(s, d, e);
+
+    r = r != 0 ? r : rejected_clear(s, d->project, INT64_MAX, &removed, e);
+    for (size_t i = 0; r == 0 && i < TABLE_COUNT; i++) {
+        if (project_tables[i].key != NULL) {
+            r = clear_table(s, d->project, project_tables[i].name, project_tables[i].key, e);
+        }
+    }
+    return r != 0 ? r : finish(s, d->project, e);
+}

@@ -1,0 +1,179 @@
+/* The SQLite side of erasing a user. */
+#include "store/queue/erase.h"
+
+#include <stdlib.h>
+
+#include "store/queue/rejected.h"
+#include "store/sql.h"
+#include "json/read.h"
+
+#define SCAN_ROWS_MAX 100000 /* a long read would hold up checkpoints */
+
+static const char *const id_names[] = {"distinct_id", "$distinct_id", "userId", "anonymousId"};
+#define ID_NAME_COUNT (sizeof id_names / sizeof *id_names)
+
+/* Returns true when the page ends with this row. */
+static bool add_row(struct erase_page *page, struct erase_match row, bool matches)
+{
+    if (matches) {
+        page->matches[page->count++] = row;
+    }
+    page->after = row.id;
+    page->scanned++;
+    page->more = page->count == ERASE_PAGE_MAX || page->scanned == SCAN_ROWS_MAX;
+    return page->more;
+}
+
+static bool is_user(struct slice value, struct slice distinct_id)
+{
+    struct slice inner;
+
+    return json_string_raw(value, &inner)
+               ? json_string_is(inner, distinct_id)
+               : json_type_of(value) == JSON_NUMBER && slice_eq(value, distinct_id);
+}
+
+/* A rejected event was never given a distinct id, so look wherever a protocol can put one. */
+static bool names_user(struct slice object, struct slice distinct_id, bool top_level)
+{
+    size_t name_count = top_level ? ID_NAME_COUNT : 1;
+    struct json_iter it = json_iter_object(object);
+
+    for (struct slice name, value; json_next_member(&it, &name, &value);) {
+        for (size_t i = 0; i < name_count; i++) {
+            if (json_string_is(name, slice_cstr(id_names[i])) && is_user(value, distinct_id)) {
+                return true;
+            }
+        }
+        if (top_level && json_string_is(name, SLICE("properties")) &&
+            names_user(value, distinct_id, false)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* The string or number that `text` starts with; empty if there is none or it is cut off. */
+static struct slice leading_value(const char *text)
+{
+    size_t end = 1;
+
+    if (text[0] != '"') {
+        return slice_of(text, strspn(text, "0123456789+-.eE"));
+    }
+    while (text[end] != '\0' && text[end] != '"') {
+        end += text[end] == '\\' && text[end + 1] != '\0' ? 2 : 1;
+    }
+    return slice_of(text, text[end] == '"' ? end + 1 : 0);
+}
+
+static bool starts_with_user(const char *text, struct slice distinct_id)
+{
+    for (size_t i = 0; i < ID_NAME_COUNT; i++) {
+        size_t size = strlen(id_names[i]);
+
+        if (strncmp(text, id_names[i], size) == 0 && text[size] == '"') {
+            const char *rest = text + size + 1;
+
+            return is_user(leading_value(rest + strspn(rest, ": \t\r\n")), distinct_id);
+        }
+    }
+    return false;
+}
+
+int erase_body_names_user(struct slice body, struct slice distinct_id, struct err *e)
+{
+    char *text = calloc(1, body.len + 1);
+    size_t size = 0;
+    bool found = false;
+
+    if (text == NULL) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a refused request");
+    }
+    /* Without its NUL bytes, ASCII in UTF-16 or UTF-32 can be read too. */
+    for (size_t i = 0; i < body.len; i++) {
+        if (body.ptr[i] != '\0') {
+            text[size++] = body.ptr[i];
+        }
+    }
+    for (size_t i = 0; i < size && !found; i++) {
+        found = text[i] == '"' && starts_with_user(text + i + 1, distinct_id);
+    }
+    free(text);
+    return found;
+}
+
+static int visit_rejected(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct erase_page *page = ctx;
+    struct slice text = db_column(row, 1);
+    int r = slice_starts(db_column(row, 2), SLICE(REJECTED_REQUEST_PREFIX))
+                ? erase_body_names_user(text, page->distinct_id, e)
+                : names_user(text, page->distinct_id, true);
+
+    return r < 0 ? r
+                 : add_row(page, (struct erase_match){.id = sqlite3_column_int64(row, 0)}, r > 0);
+}
+
+int erase_find_rejected(struct sqlite3 *db, struct erase_page *page, struct err *e)
+{
+    return sql_each(
+        db, "SELECT id, text, reason FROM rejected WHERE project = ?1 AND id > ?2 ORDER BY id",
+        SQL_ARGS(SQL_INT(page->project), SQL_INT(page->after)), visit_rejected, page, e);
+}
+
+static int visit_queued(void *page, struct sqlite3_stmt *row, struct err *e)
+{
+    struct erase_match match = {.id = sqlite3_column_int64(row, 0)};
+    int r = sql_column_uuid(row, 1, &match.uuid, e);
+
+    match.remote.event_id = match.id; /* a held event's receipt may have been pruned */
+    return r != 0 ? r : add_row(page, match, sqlite3_column_int(row, 2) != 0);
+}
+
+int erase_find_queued(struct sqlite3 *db, struct erase_page *page, struct err *e)
+{
+    return sql_each(
+        db,
+        "SELECT id, uuid, project = ?1 AND distinct_id = ?2 FROM events WHERE id > ?3"
+        " UNION ALL SELECT id, uuid, iif(distinct_id = ?2, NOT EXISTS(SELECT 1 FROM mutation_audit "
+        "a"
+        "  WHERE a.project = ?1 AND a.uuid = h.uuid AND a.state <> 'cancelled'), 0)"
+        " FROM events_held h WHERE project = ?1 AND id > ?3 ORDER BY 1",
+        SQL_ARGS(SQL_INT(page->project), SQL_TEXT(page->distinct_id), SQL_INT(page->after)),
+        visit_queued, page, e);
+}
+
+static int visit_mutation(void *ctx, const struct mutation *m, struct err *e)
+{
+    struct erase_page *page = ctx;
+
+    (void)e;
+    return add_row(page, (struct erase_match){.id = m->revision, .uuid = m->uuid},
+                   !m->deletion && names_user(m->payload, page->distinct_id, false));
+}
+
+int erase_find_corrected(struct sqlite3 *db, struct erase_page *page, struct err *e)
+{
+    const struct mutation_filter filter = {
+        .outbox = true, .project = page->project, .after_revision = page->after};
+
+    return mutation_each(db, &filter, visit_mutation, page, e);
+}
+
+int erase_remove_rejected(struct store *s, int64_t project, int64_t id, struct err *e)
+{
+    int64_t bytes = -1;
+    int r = sql_numbers(
+        store_db(s), "DELETE FROM rejected WHERE project = ?1 AND id = ?2 RETURNING length(text)",
+        SQL_ARGS(SQL_INT(project), SQL_INT(id)), &bytes, e);
+
+    if (r != 0 || bytes < 0) {
+        return r;
+    }
+    r = sql_run(store_db(s),
+                "UPDATE project_counters SET rejected_kept = rejected_kept - 1,"
+                " rejected_bytes = rejected_bytes - ?2 WHERE project = ?1",
+                SQL_ARGS(SQL_INT(project), SQL_INT(bytes)), e);
+    return r != 0 ? r : 1;
+}

@@ -1,0 +1,36 @@
+/* erase: finds one user's events in SQLite, a page at a time. No index covers distinct_id, because
+ * every captured event would pay for it, so the searches scan on a reader's connection. */
+#ifndef STORE_ERASE_H
+#define STORE_ERASE_H
+
+#include "store/queue/mutation.h"
+
+#define ERASE_PAGE_MAX 500
+
+struct erase_match {
+    int64_t id; /* the row that matched */
+    struct uuid uuid;
+    struct event_head remote; /* if it was found in ClickHouse */
+};
+
+struct erase_page {
+    int64_t project;
+    struct slice distinct_id;
+    int64_t after; /* the scan starts after this row, and leaves the last one it read here */
+    bool more;
+    size_t scanned, count;
+    struct erase_match matches[ERASE_PAGE_MAX];
+};
+
+int erase_find_rejected(struct sqlite3 *db, struct erase_page *page, struct err *e) MUST_CHECK;
+/* Searches the body of a refused request, which may be a batch, malformed or cut off. Returns 1 if
+ * it has the user's id at any depth, else 0 or an error. */
+int erase_body_names_user(struct slice body, struct slice distinct_id, struct err *e) MUST_CHECK;
+/* Includes uncorrected events held for webhooks, which ClickHouse may no longer show. */
+int erase_find_queued(struct sqlite3 *db, struct erase_page *page, struct err *e) MUST_CHECK;
+/* Events that a correction in the outbox assigns to the user. */
+int erase_find_corrected(struct sqlite3 *db, struct erase_page *page, struct err *e) MUST_CHECK;
+/* In a store job. Returns 1, or 0 if the entry is gone already. */
+int erase_remove_rejected(struct store *s, int64_t project, int64_t id, struct err *e) MUST_CHECK;
+
+#endif
