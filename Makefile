@@ -10,7 +10,7 @@
 #   make unit       unit tests only        make V=asan unit    the same under ASan+UBSan
 #   make test-clients                      real SDKs and a browser against the server
 #   make docs       regenerate the reference pages; make docs-check only compares them
-#   make bench W=W1 one workload against its peers
+#   make bench W=append                    one workload against its peers
 #   make power      power cuts and failing writes of a block device, under ext4 and XFS (as root)
 #   make sabotage   builds with one protection removed each; all must be killed
 #

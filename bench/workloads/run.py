@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs one workload against its peers, round by round; one line a result (bench/README.md).
 
-  python3 -m bench.workloads.run BUILD W1|W2
+  python3 -m bench.workloads.run BUILD append|append_batch
 
 Settings come from the environment: ROUNDS, SECONDS, WARMUP, CONNS, BATCHES, PEERS, UNPINNED, SMOKE,
 DATA (scripts/bench explains them).
@@ -20,9 +20,9 @@ from bench.peers import peers as p
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 WORKLOADS = {
-    "W1": {"batches": [1], "conns": [1, 16, 64, 256], "main": "redis",
+    "append": {"batches": [1], "conns": [1, 16, 64, 256], "main": "redis",
            "peers": ["tallyman", "redis", "redis_same_job", "postgres", "floor"]},
-    "W2": {"batches": [100, 1000], "conns": [1, 16], "main": "postgres",
+    "append_batch": {"batches": [100, 1000], "conns": [1, 16], "main": "postgres",
            "peers": ["tallyman", "postgres", "sqlite", "floor"]},
 }
 
@@ -148,7 +148,7 @@ def cpu_words(run, rounds):
 
 def result_line(run, rounds, batch, conns, pinned):
     line = [run.workload]
-    if run.workload != "W1":
+    if run.workload != "append":
         line.append(f"batch={batch}")
     line.append(f"conns={conns}")
     if not pinned:

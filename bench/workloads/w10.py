@@ -33,9 +33,9 @@ SEAL_S = 7200
 
 class Run(r.Run):
     def __init__(self, build):
-        r.WORKLOADS["W10"] = {"batches": [100], "conns": [CONNS], "main": "",
+        r.WORKLOADS["growth"] = {"batches": [100], "conns": [CONNS], "main": "",
                               "peers": ["tallyman", "floor"]}
-        super().__init__(build, "W10")
+        super().__init__(build, "growth")
         self.smoke = smoke = r.setting("SMOKE", 0, int) != 0
         self.rounds = r.setting("ROUNDS", 1 if smoke else 3, int)
         self.seconds = r.setting("SECONDS", 0.4 if smoke else 4.0)
@@ -162,7 +162,7 @@ def measured(run, server, acks, what):
         # A batch that was sent before is looked up and answered without anything written.
         old = server.repeat(1, run.seconds, acks)
         rounds.append({"append": done["tallyman"], "floor": done["floor"], "old": old})
-        r.say(f"# W10 {what} round {number + 1}/{run.rounds} append "
+        r.say(f"# growth {what} round {number + 1}/{run.rounds} append "
               f"{done['tallyman']['events_per_s']:.0f}/s p99={done['tallyman']['p99_us']:.0f}us "
               f"old p99={old['p99_us']:.0f}us")
     facts["rounds"] = rounds
@@ -194,7 +194,7 @@ def print_line(run, state, facts, more=()):
     now = figures(facts)
     if run.start is None:
         run.start = now
-    words = [f"W10 state={state} events={facts['events']} keys={facts['batches']:.0f}",
+    words = [f"growth state={state} events={facts['events']} keys={facts['batches']:.0f}",
              f"generations={facts['generations']:.0f} segments={facts['segments']:.0f}",
              f"append={middle(rounds, 'append', 'events_per_s'):.0f}/s",
              f"floor_share={r.spread(shares(rounds))} syncs={facts['syncs']:.4f}"]
@@ -245,7 +245,7 @@ def sealed_beside_appends(run, server):
 def seal(run, server, acks, plain):
     result = sealed_beside_appends(run, server)
     quiet = middle(plain["rounds"], "append", "p99_us")
-    line = (f"W10 seal events={plain['events']} seal_s={result['seal_s']:.2f} "
+    line = (f"growth seal events={plain['events']} seal_s={result['seal_s']:.2f} "
             f"plain_mb_per_s={result['before'] / 1e6 / result['seal_s']:.0f} "
             f"append={result['per_s']:.0f}/s p50_us={result['p50_us']:.0f} "
             f"p99_us={result['p99_us']:.0f} p99_worst_us={result['p99_worst_us']:.0f} "

@@ -25,9 +25,9 @@ class Run(r.Run):
     """Settings of W3; the defaults fit into six minutes."""
 
     def __init__(self, build):
-        r.WORKLOADS["W3"] = {"batches": [cp.BATCH], "conns": WIDTHS, "main": "sqlite",
+        r.WORKLOADS["capture"] = {"batches": [cp.BATCH], "conns": WIDTHS, "main": "sqlite",
                              "peers": ["tallyman", "sqlite", "sqlite_group", "postgres", "floor"]}
-        super().__init__(build, "W3")
+        super().__init__(build, "capture")
         self.smoke = r.setting("SMOKE", 0, int) != 0
         smoke = self.smoke
         self.rounds = r.setting("ROUNDS", 1 if smoke else 2, int)
@@ -51,7 +51,7 @@ def note(run, number, kind, width, body, pinned, name, result):
     while len(rounds) <= number:
         rounds.append({})
     rounds[number][name] = result
-    r.say(f"# W3 uuid={kind} conns={width} body={body}{'' if pinned else ' unpinned'} "
+    r.say(f"# capture uuid={kind} conns={width} body={body}{'' if pinned else ' unpinned'} "
           f"round {number + 1}/{run.rounds} {name} {result['events_per_s']:.0f}/s "
           f"p99={result['p99_us']:.0f}us")
 
@@ -163,7 +163,7 @@ def with_floor(run, kind, width, pinned, rounds):
 
 def line_of(run, kind, width, body, pinned, rounds):
     rounds = with_floor(run, kind, width, pinned, rounds)
-    words = ["W3", f"uuid={kind}", f"conns={width}", f"body={body}", f"receipts={run.receipts}"]
+    words = ["capture", f"uuid={kind}", f"conns={width}", f"body={body}", f"receipts={run.receipts}"]
     if not pinned:
         words.append("pin=none")
     words.append(f"tallyman={r.rate(rounds, 'tallyman') or '?'}")

@@ -24,9 +24,9 @@ PAGE = 1000
 
 class Run(r.Run):
     def __init__(self, build):
-        r.WORKLOADS["W4"] = {"batches": [1000], "conns": [16], "main": "",
+        r.WORKLOADS["follow"] = {"batches": [1000], "conns": [16], "main": "",
                              "peers": ["tallyman", "sendfile", "postgres", "redis"]}
-        super().__init__(build, "W4")
+        super().__init__(build, "follow")
         smoke = r.setting("SMOKE", 0, int) != 0
         self.rounds = r.setting("ROUNDS", 1 if smoke else 5, int)
         self.seconds = r.setting("SECONDS", 1.0 if smoke else 5.0)
@@ -207,14 +207,14 @@ def measure_reading(run, settings):
                 done[peer.name] = peer.read()
             for name, value in done.items():
                 rates.setdefault(name, []).append(value)
-            r.say(f"# W4 reading round {number + 1}/{run.rounds} {done}")
+            r.say(f"# follow reading round {number + 1}/{run.rounds} {done}")
         used = p.cpu_seconds(server.process.pid) - cpu
     finally:
         for one in (floor, *peers, server):
             if one is not None:
                 one.stop()
     gigabytes = path.stat().st_size * 3 * run.rounds / 1e9
-    line = [f"W4 reading events={events} mb={path.stat().st_size / 1e6:.0f}"]
+    line = [f"follow reading events={events} mb={path.stat().st_size / 1e6:.0f}"]
     line += [f"{name}={statistics.median(v):.3f}GB/s" for name, v in rates.items()]
     line += [f"ratio_{n}={r.spread([a / b for a, b in zip(rates['replay'], rates[n])])}"
              for n in ("sendfile", "postgres", "redis") if n in rates]
@@ -238,8 +238,8 @@ def measure_tail(run, settings, count):
         finally:
             server.stop()
         server.remove()
-        r.say(f"# W4 followers={count} round {number + 1}/{run.rounds} {rounds[-1]}")
-    words = [f"W4 followers={count} rate={run.rate:.0f}/s"]
+        r.say(f"# follow followers={count} round {number + 1}/{run.rounds} {rounds[-1]}")
+    words = [f"follow followers={count} rate={run.rate:.0f}/s"]
     words += [f"{key}={r.spread([one[key] for one in rounds])}" for key in
               ("tail_p50_us", "tail_p99_us", "total_p50_us", "total_p99_us", "append_p50_us",
                "append_p99_us")]

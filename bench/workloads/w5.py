@@ -37,9 +37,9 @@ class Run(r.Run):
     """Settings of W5; the defaults fit into ten minutes."""
 
     def __init__(self, build):
-        r.WORKLOADS["W5"] = {"batches": [1], "conns": [1, 16], "main": "tus",
+        r.WORKLOADS["upload"] = {"batches": [1], "conns": [1, 16], "main": "tus",
                              "peers": ["tallyman", "floor", "tus"]}
-        super().__init__(build, "W5")
+        super().__init__(build, "upload")
         self.smoke = r.setting("SMOKE", 0, int) != 0
         smoke = self.smoke
         self.rounds = r.setting("ROUNDS", 1 if smoke else 3, int)
@@ -194,7 +194,7 @@ def one_round(run, number):
             run.fault(f"{name} {kind} {what}: {error}")
             continue
         run.done.setdefault((kind, what, name), {})[number] = result
-        r.say(f"# W5 {kind} {what} round {number + 1}/{run.rounds} {name} "
+        r.say(f"# upload {kind} {what} round {number + 1}/{run.rounds} {name} "
               + " ".join(f"{k}={result[k]:.3g}" for k in
                          ("bytes_per_s", "cpu_s_per_gib", "last_ms", "events_per_s", "p99_us")
                          if k in result))
@@ -241,7 +241,7 @@ def gigabytes(value):
 
 def upload_line(run, kind, what):
     count = f"{PARALLEL}x" if kind == "parallel" else ""
-    words = ["W5", f"upload={count}{size_text(what)}",
+    words = ["upload", f"upload={count}{size_text(what)}",
              *rates(run, kind, what, "bytes_per_s", gigabytes)]
     if kind == "upload" and what > GIB and GIB in run.sizes:
         for name in ("tallyman", "floor"):
@@ -272,7 +272,7 @@ def sync_words(run, what):
 
 def files_line(run, what):
     how, conns = what
-    words = ["W5", f"files={FILE_BYTES // 1024}KiB", f"how={how}", f"inflight={conns}",
+    words = ["upload", f"files={FILE_BYTES // 1024}KiB", f"how={how}", f"inflight={conns}",
              *rates(run, "files", what, "events_per_s", lambda v: f"{v:.0f}/s"),
              f"syncs={sync_words(run, what)}",
              f"cpu_us_per_file={by_peer(run, 'files', what, 'cpu_us_per_event', '.0f')}"]
@@ -281,7 +281,7 @@ def files_line(run, what):
 
 
 def appends_line(run, beside):
-    words = ["W5", f"appends_beside={beside}"]
+    words = ["upload", f"appends_beside={beside}"]
     alone = values(run, "appends", "nothing", "tallyman", "p99_us")
     for key, unit in (("events_per_s", "/s"), ("p50_us", ""), ("p99_us", "")):
         found = values(run, "appends", beside, "tallyman", key)
@@ -320,7 +320,7 @@ def make_inputs(run):
         needed = kept + 2 * size + SPARE_BYTES
         memory = up.cached_bytes_possible()
         if free < needed or memory < size + SPARE_BYTES:
-            print(f"W5 upload={size_text(size)} SKIPPED: it needs {needed / GIB:.0f} GiB of disk "
+            print(f"upload upload={size_text(size)} SKIPPED: it needs {needed / GIB:.0f} GiB of disk "
                   f"({free / GIB:.0f} are free) and {(size + SPARE_BYTES) / GIB:.0f} GiB of memory "
                   f"({memory / GIB:.0f} are free)", flush=True)
             continue
@@ -336,7 +336,7 @@ def spread_directories(run):
     anything else on the machine) has removed, the next one would pay for."""
     done = subprocess.run(["chattr", "+T", run.data], check=False, capture_output=True, text=True)
     if done.returncode != 0:
-        r.say(f"# W5 all servers' files lie in one block group: {done.stderr.strip()}")
+        r.say(f"# upload all servers' files lie in one block group: {done.stderr.strip()}")
 
 
 def measure_all(run):

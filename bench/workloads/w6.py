@@ -32,9 +32,9 @@ WAIT_S = 60
 
 class Run(r.Run):
     def __init__(self, build):
-        r.WORKLOADS["W6"] = {"batches": [1], "conns": [1], "main": "tus",
+        r.WORKLOADS["upload_resume"] = {"batches": [1], "conns": [1], "main": "tus",
                              "peers": ["tallyman", "tus"]}
-        super().__init__(build, "W6")
+        super().__init__(build, "upload_resume")
         self.smoke = r.setting("SMOKE", 0, int) != 0
         smoke = self.smoke
         self.seconds = r.setting("SECONDS", 0.5 if smoke else 4.0)
@@ -219,7 +219,7 @@ def cuts(run, name, data):
     if seen["lost"] != 0:
         run.fault(f"{name}: {seen['lost']} acknowledged bytes were lost (SEED={run.seed})")
     statuses = ",".join(f"{status}:{count}" for status, count in sorted(seen["heads"].items()))
-    told(run, "cuts", f"W6 cuts={seen['cuts']} server={name} sent_mib={seen['bytes'] / MIB:.0f} "
+    told(run, "cuts", f"upload_resume cuts={seen['cuts']} server={name} sent_mib={seen['bytes'] / MIB:.0f} "
          f"resent_mib={seen['resent'] / MIB:.1f} resent_share={seen['resent'] / seen['bytes']:.3f} "
          f"lost_bytes={seen['lost']} heads={statuses} conflicts={seen['conflicts']} "
          f"resume_p50_ms={percentile(seen['wait_ms'], 0.5):.1f} "
@@ -259,7 +259,7 @@ def last(run):
         found[size] = [with_server(run, "tallyman", data, False, work)
                        for _ in range(1 if run.smoke or size > GIB else 3)]
         middle = statistics.median(found[size])
-        line = (f"W6 last_answer={size // MIB}MiB requests={size // step} at={run.rate}MB/s "
+        line = (f"upload_resume last_answer={size // MIB}MiB requests={size // step} at={run.rate}MB/s "
                 f"tallyman_ms={middle:.1f}")
         if size != min(found):
             line += f" over_{min(found) // MIB}MiB_ms={middle - statistics.median(found[min(found)]):.1f}"
@@ -319,7 +319,7 @@ def appends(run):
         return result
 
     beside = with_server(run, "tallyman", data, False, work)
-    told(run, "appends", f"W6 appends_beside={run.rate}MB/s p99_alone_us={alone['p99_us']:.0f} "
+    told(run, "appends", f"upload_resume appends_beside={run.rate}MB/s p99_alone_us={alone['p99_us']:.0f} "
          f"p99_us={beside['p99_us']:.0f} ratio_p99={beside['p99_us'] / alone['p99_us']:.2f} "
          f"uploading={beside['mb_per_s']:.0f}MB/s", [alone, beside])
 
@@ -331,7 +331,7 @@ def deliveries(run):
     data = run.inputs[max(size for size in run.inputs if size <= GIB)]
     free, kept = up.free_bytes(run.data)
     if free < kept + 2 * run.delivered * data.size + GIB:
-        print("W6 appends_beside=deliveries SKIPPED: the disk has too little room", flush=True)
+        print("upload_resume appends_beside=deliveries SKIPPED: the disk has too little room", flush=True)
         return
     alone = with_server(run, "tallyman", data, False,
                         lambda peer: peer.append_load(run.seconds, run.warmup))
@@ -350,7 +350,7 @@ def deliveries(run):
         return result
 
     beside = with_server(run, "tallyman", data, False, work)
-    told(run, "deliveries", f"W6 appends_beside=deliveries files={run.delivered}x{data.size // MIB}MiB "
+    told(run, "deliveries", f"upload_resume appends_beside=deliveries files={run.delivered}x{data.size // MIB}MiB "
          f"p99_alone_us={alone['p99_us']:.0f} p99_us={beside['p99_us']:.0f} "
          f"ratio_p99={beside['p99_us'] / alone['p99_us']:.2f} "
          f"delivering={beside['mb_per_s']:.0f}MB/s"
@@ -388,7 +388,7 @@ def memory(run):
         return found
 
     idle, first, second = with_server(run, "tallyman", data, False, work)
-    told(run, "memory", f"W6 memory_uploads={run.open} idle_mib={idle:.0f} open_mib={first:.0f} "
+    told(run, "memory", f"upload_resume memory_uploads={run.open} idle_mib={idle:.0f} open_mib={first:.0f} "
          f"again_mib={second:.0f} each_mib={(first - idle) / run.open:.2f}", [idle, first, second])
     if second > first * 1.2 + 16:
         run.fault(f"memory grows: {first:.0f} MiB, then {second:.0f}")
@@ -400,7 +400,7 @@ def make_inputs(run):
     for size in sorted(set(run.sizes)):
         free, kept = up.free_bytes(run.data)
         if free < kept + 2 * size + GIB or up.cached_bytes_possible() < size + GIB:
-            print(f"W6 last_answer={size // MIB}MiB SKIPPED: it needs {(kept + 2 * size) / GIB:.0f} GiB "
+            print(f"upload_resume last_answer={size // MIB}MiB SKIPPED: it needs {(kept + 2 * size) / GIB:.0f} GiB "
                   "of disk and its size in memory", flush=True)
             continue
         run.inputs[size] = up.Input(p.Settings(run.build, run.data, None, None), size)

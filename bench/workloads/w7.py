@@ -35,9 +35,9 @@ class Run(r.Run):
     """Settings of W7; the defaults fit into five minutes once the templates are there."""
 
     def __init__(self, build):
-        r.WORKLOADS["W7"] = {"batches": [cp.BATCH], "conns": [WIDTH], "main": "",
+        r.WORKLOADS["drain"] = {"batches": [cp.BATCH], "conns": [WIDTH], "main": "",
                              "peers": ["tallyman"]}
-        super().__init__(build, "W7")
+        super().__init__(build, "drain")
         self.smoke = r.setting("SMOKE", 0, int) != 0
         smoke = self.smoke
         self.rounds = r.setting("ROUNDS", 1 if smoke else 2, int)
@@ -260,7 +260,7 @@ def one_round(run, number):
             run.fault(f"{mode} quarantined={quarantined}: {error}")
             continue
         run.done.setdefault((mode, aside), []).append((number, result))
-        r.say(f"# W7 {mode} quarantined={quarantined} round {number + 1}/{run.rounds} "
+        r.say(f"# drain {mode} quarantined={quarantined} round {number + 1}/{run.rounds} "
               + " ".join(f"{k}={result[k]:.0f}" for k in ("rows_per_s", "events_per_s", "p99_us")
                          if k in result))
 
@@ -282,7 +282,7 @@ def print_lines(run):
     for mode, aside, _, intake in STEPS:
         if (mode, aside) not in run.done:
             continue
-        words = ["W7", f"mode={mode}", f"into={run.into}",
+        words = ["drain", f"mode={mode}", f"into={run.into}",
                  f"quarantined={run.quarantined if aside else 0}"]
         rows = values(run, mode, aside, "rows_per_s")
         if rows:
@@ -317,7 +317,7 @@ def measure_all(run):
     if not run.quarantine_only:
         best = peak(run)
         run.rate = best / 4
-        r.say(f"# W7 intake peak {best:.0f}/s, offered {run.rate:.0f}/s")
+        r.say(f"# drain intake peak {best:.0f}/s, offered {run.rate:.0f}/s")
     for number in range(run.rounds):
         one_round(run, number)
     print_lines(run)

@@ -36,9 +36,9 @@ CASES = ("warm", "cold", "index_lost")
 
 class Run(r.Run):
     def __init__(self, build):
-        r.WORKLOADS["W9"] = {"batches": [BATCH], "conns": [CONNS], "main": "",
+        r.WORKLOADS["restart"] = {"batches": [BATCH], "conns": [CONNS], "main": "",
                              "peers": ["tallyman", "redis", "postgres"]}
-        super().__init__(build, "W9")
+        super().__init__(build, "restart")
         self.smoke = r.setting("SMOKE", 0, int) != 0
         smoke = self.smoke
         self.rounds = r.setting("ROUNDS", 1 if smoke else 3, int)
@@ -51,7 +51,7 @@ class Run(r.Run):
 
     def note(self, number, peer, case, result):
         self.lines.setdefault((peer, case), []).append(result)
-        r.say(f"# W9 {peer} {case} round {number + 1}/{self.rounds} "
+        r.say(f"# restart {peer} {case} round {number + 1}/{self.rounds} "
               + " ".join(f"{k}={v:.3f}" for k, v in result.items()))
 
 
@@ -256,7 +256,7 @@ def fill(run, server):
     start = time.monotonic()
     server.fill(lambda: (want - journal_bytes(server)) / EVENT_BYTES, BATCH,
                 lambda: history.need_disk(run.data, SLICE_BYTES))
-    r.say(f"# W9 filled: {server.events} events, {journal_bytes(server) / 1e9:.2f} GB in "
+    r.say(f"# restart filled: {server.events} events, {journal_bytes(server) / 1e9:.2f} GB in "
           f"{time.monotonic() - start:.0f} s")
     server.settle()
 
@@ -340,7 +340,7 @@ def middle(results, key, form):
 
 def print_lines(run, events):
     for (peer, case), results in run.lines.items():
-        words = [f"W9 peer={peer} case={case} events={results[-1]['events']:.0f}"]
+        words = [f"restart peer={peer} case={case} events={results[-1]['events']:.0f}"]
         if peer == "tallyman":
             words.append(f"journal_gib={results[-1]['journal_gib']:.2f}")
         else:
