@@ -1,11 +1,11 @@
 /* Fetches the issuer's metadata and key set. Responses are bounded, and redirects are errors. */
 #include "auth/issuer.h"
 
-#include <pthread.h>
 #include <stdio.h>
 
 #include "auth/key_cache.h"
 #include "base/log.h"
+#include "base/thread.h"
 #include "net/transfer.h"
 #include "os/os.h"
 #include "json/read.h"
@@ -129,23 +129,21 @@ static void *refresh_keys(void *unused)
 {
     struct err previous = {0};
 
-    (void)pthread_setname_np(pthread_self(), "oauth");
-    (void)pthread_mutex_lock(&issuer.lock);
+    mutex_lock(&issuer.lock);
     while (!atomic_load(&issuer.stop)) {
         uint64_t due_ms = issuer.cache.due_ms;
-        struct timespec until = {(time_t)(due_ms / 1000), (long)(due_ms % 1000) * 1000000};
 
         if (now_ms() < due_ms) {
-            (void)pthread_cond_clockwait(&issuer.changed, &issuer.lock, CLOCK_MONOTONIC, &until);
+            (void)cond_wait_until(&issuer.changed, &issuer.lock, due_ms * 1000000);
             continue;
         }
-        (void)pthread_mutex_unlock(&issuer.lock);
+        mutex_unlock(&issuer.lock);
         struct jwks *keys = fetch_keys(&previous);
-        (void)pthread_mutex_lock(&issuer.lock);
+        mutex_lock(&issuer.lock);
         issuer.failure = keys != NULL && jwks_count(keys) != 0 ? (struct err){0} : previous;
         key_cache_update(&issuer.cache, keys, now_ms());
     }
-    (void)pthread_mutex_unlock(&issuer.lock);
+    mutex_unlock(&issuer.lock);
     return unused;
 }
 
@@ -154,17 +152,17 @@ int issuer_start(const char *url, const char *jwks_url, struct err *e)
     issuer.url = url;
     issuer.jwks_url = jwks_url;
     atomic_store(&issuer.stop, false);
-    int failed = pthread_create(&issuer.thread, NULL, refresh_keys, NULL);
-    return failed != 0 ? err_os(e, -failed, "start thread", "oauth") : 0;
+    int failed = thread_start(&issuer.thread, "oauth", refresh_keys, NULL);
+    return failed != 0 ? err_os(e, failed, "start thread", "oauth") : 0;
 }
 
 void issuer_stop(void)
 {
-    (void)pthread_mutex_lock(&issuer.lock);
+    mutex_lock(&issuer.lock);
     atomic_store(&issuer.stop, true);
-    (void)pthread_cond_signal(&issuer.changed);
-    (void)pthread_mutex_unlock(&issuer.lock);
-    (void)pthread_join(issuer.thread, NULL);
+    cond_signal(&issuer.changed);
+    mutex_unlock(&issuer.lock);
+    thread_join(issuer.thread);
     jwks_free(issuer.cache.keys);
     issuer.cache = (struct key_cache){0};
     issuer.failure = (struct err){0};
@@ -172,23 +170,23 @@ void issuer_stop(void)
 
 void issuer_get_status(struct issuer_status *out)
 {
-    (void)pthread_mutex_lock(&issuer.lock);
+    mutex_lock(&issuer.lock);
     uint64_t now = now_ms();
     *out = (struct issuer_status){.failure = issuer.failure};
     if (now < issuer.cache.expires_ms) {
         out->keys = jwks_count(issuer.cache.keys);
         out->valid_for_ms = issuer.cache.expires_ms - now;
     }
-    (void)pthread_mutex_unlock(&issuer.lock);
+    mutex_unlock(&issuer.lock);
 }
 
 int issuer_verify(const struct jwt *token, struct err *e)
 {
-    (void)pthread_mutex_lock(&issuer.lock);
+    mutex_lock(&issuer.lock);
     int r = key_cache_verify(&issuer.cache, token, now_ms(), e);
     if (r == ERR_ISSUER_UNAVAILABLE) {
-        (void)pthread_cond_signal(&issuer.changed);
+        cond_signal(&issuer.changed);
     }
-    (void)pthread_mutex_unlock(&issuer.lock);
+    mutex_unlock(&issuer.lock);
     return r;
 }

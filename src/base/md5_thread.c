@@ -5,6 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/thread.h"
+
 #define STEP_BYTES (UINT64_C(1) << 20)
 #define RING_BYTES (4 * STEP_BYTES)
 
@@ -19,20 +21,20 @@ static void *run(void *ctx)
 {
     struct md5_thread *t = ctx;
 
-    (void)pthread_mutex_lock(&t->lock);
+    mutex_lock(&t->lock);
     while (!t->ended || t->hashed < t->added) {
         size_t step = step_bytes(t->hashed, t->added - t->hashed);
         if (step == 0) {
-            (void)pthread_cond_wait(&t->changed, &t->lock);
+            cond_wait(&t->changed, &t->lock);
             continue;
         }
-        (void)pthread_mutex_unlock(&t->lock);
+        mutex_unlock(&t->lock);
         md5_add(t->md5, t->ring + t->hashed % RING_BYTES, step);
-        (void)pthread_mutex_lock(&t->lock);
+        mutex_lock(&t->lock);
         t->hashed += step;
-        (void)pthread_cond_signal(&t->changed);
+        cond_signal(&t->changed);
     }
-    (void)pthread_mutex_unlock(&t->lock);
+    mutex_unlock(&t->lock);
     return NULL;
 }
 
@@ -42,7 +44,7 @@ void md5_thread_start(struct md5_thread *t, struct md5 *md5, uint64_t expected_b
                              .ring = expected_bytes > RING_BYTES ? malloc(RING_BYTES) : NULL,
                              .lock = PTHREAD_MUTEX_INITIALIZER,
                              .changed = PTHREAD_COND_INITIALIZER};
-    if (t->ring != NULL && pthread_create(&t->thread, NULL, run, t) != 0) {
+    if (t->ring != NULL && thread_start(&t->thread, "md5", run, t) != 0) {
         free(t->ring);
         t->ring = NULL;
     }
@@ -54,32 +56,32 @@ void md5_thread_add(struct md5_thread *t, const void *bytes, size_t n)
         md5_add(t->md5, bytes, n);
         return;
     }
-    (void)pthread_mutex_lock(&t->lock);
+    mutex_lock(&t->lock);
     for (size_t done = 0; done < n;) {
         size_t step = step_bytes(t->added, n - done);
         while (t->added + step - t->hashed > RING_BYTES) {
-            (void)pthread_cond_wait(&t->changed, &t->lock);
+            cond_wait(&t->changed, &t->lock);
         }
-        (void)pthread_mutex_unlock(&t->lock);
+        mutex_unlock(&t->lock);
         memcpy(t->ring + t->added % RING_BYTES, (const char *)bytes + done, step);
-        (void)pthread_mutex_lock(&t->lock);
+        mutex_lock(&t->lock);
         t->added += step;
         done += step;
-        (void)pthread_cond_signal(&t->changed);
+        cond_signal(&t->changed);
     }
-    (void)pthread_mutex_unlock(&t->lock);
+    mutex_unlock(&t->lock);
 }
 
 void md5_thread_join(struct md5_thread *t)
 {
     if (t->ring != NULL) {
-        (void)pthread_mutex_lock(&t->lock);
+        mutex_lock(&t->lock);
         t->ended = true;
-        (void)pthread_cond_signal(&t->changed);
-        (void)pthread_mutex_unlock(&t->lock);
-        (void)pthread_join(t->thread, NULL);
+        cond_signal(&t->changed);
+        mutex_unlock(&t->lock);
+        thread_join(t->thread);
         free(t->ring);
     }
-    (void)pthread_cond_destroy(&t->changed);
-    (void)pthread_mutex_destroy(&t->lock);
+    cond_destroy(&t->changed);
+    mutex_destroy(&t->lock);
 }

@@ -2,9 +2,9 @@
  *
  * Each thread takes a line, posts it and prints the response, so a slow query does not block other
  * requests. Nothing is retried, because a call whose response was lost may have been committed. */
-#include <pthread.h>
 #include <stdio.h>
 
+#include "base/thread.h"
 #include "cli/api.h"
 #include "cli/verbs.h"
 #include "mcp/message.h"
@@ -40,7 +40,7 @@ static bool next_line(struct bridge *b, struct buf *line)
     bool complete = false;
 
     buf_clear(line);
-    (void)pthread_mutex_lock(&b->input_lock);
+    mutex_lock(&b->input_lock);
     while (!complete && b->input_status == 1) {
         if (b->unread.len == 0) {
             b->input_status = text_file_next(b->input, &b->unread, &b->input_error);
@@ -53,7 +53,7 @@ static bool next_line(struct bridge *b, struct buf *line)
         b->unread = slice_from(b->unread, size + 1);
         complete = end != NULL && (line->len != 0 || line->failed);
     }
-    (void)pthread_mutex_unlock(&b->input_lock);
+    mutex_unlock(&b->input_lock);
     return line->len != 0 || line->failed;
 }
 
@@ -120,7 +120,7 @@ static bool print_line(struct bridge *b, struct buf *json)
             json->ptr[i] = ' ';
         }
     }
-    (void)pthread_mutex_lock(&b->output_lock);
+    mutex_lock(&b->output_lock);
     if (json->failed) {
         output_error(VERB, "out of memory");
     } else if (json->len != 0) {
@@ -128,7 +128,7 @@ static bool print_line(struct bridge *b, struct buf *json)
         output_put(SLICE("\n"));
     }
     bool written = output_flush();
-    (void)pthread_mutex_unlock(&b->output_lock);
+    mutex_unlock(&b->output_lock);
     return written;
 }
 
@@ -160,12 +160,12 @@ static int run_bridge(struct bridge *b, const struct client_target *target, stru
         size_t count = 1;
 
         while (count < THREADS &&
-               pthread_create(&senders[count].thread, NULL, run_sender, &senders[count]) == 0) {
+               thread_start(&senders[count].thread, "mcp", run_sender, &senders[count]) == 0) {
             count++;
         }
         (void)run_sender(&senders[0]);
         while (--count > 0) {
-            (void)pthread_join(senders[count].thread, NULL);
+            thread_join(senders[count].thread);
         }
         *e = b->input_error;
         r = b->input_status < 0 ? b->input_status : 0;

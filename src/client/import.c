@@ -3,9 +3,9 @@
 #include "client/import.h"
 
 #include <inttypes.h>
-#include <pthread.h>
 #include <stdlib.h>
 
+#include "base/thread.h"
 #include "os/os.h"
 #include "term/output.h"
 #include "term/pause.h"
@@ -60,7 +60,7 @@ static void *attempt(void *ctx)
 static void join(struct batch *b)
 {
     if (b->threaded) {
-        (void)pthread_join(b->thread, NULL);
+        thread_join(b->thread);
         b->threaded = false;
     }
 }
@@ -180,7 +180,7 @@ static bool rotate(struct import *im)
         b->first = 0;
         b->size = b->count;
         b->sent = true;
-        b->threaded = pthread_create(&b->thread, NULL, attempt, b) == 0;
+        b->threaded = thread_start(&b->thread, "import", attempt, b) == 0;
         if (!b->threaded) {
             attempt(b);
         }

@@ -8,22 +8,12 @@
  */
 #include "http/pool.h"
 
-#include <signal.h>
 #include <stdint.h>
 #include <stdlib.h>
 
 #include "base/ensure.h"
+#include "base/thread.h"
 #include "os/os.h"
-
-static void lock(struct http_pool *p)
-{
-    ensure(pthread_mutex_lock(&p->lock) == 0);
-}
-
-static void unlock(struct http_pool *p)
-{
-    ensure(pthread_mutex_unlock(&p->lock) == 0);
-}
 
 static void list_add(struct http_job_list *list, struct http_job *job)
 {
@@ -41,10 +31,10 @@ void http_pool_post(struct http_pool *p, struct http_job *job)
     static const uint64_t one = 1;
     bool was_empty;
 
-    lock(p);
+    mutex_lock(&p->lock);
     was_empty = p->finished.first == NULL;
     list_add(&p->finished, job);
-    unlock(p);
+    mutex_unlock(&p->lock);
     if (was_empty) {
         /* Fails only when the counter is full, and then the loop is awake already. */
         (void)os_write(p->wake_fd, &one, sizeof one);
@@ -58,19 +48,19 @@ static void *worker(void *ctx)
     for (;;) {
         struct http_job *job;
 
-        lock(p);
+        mutex_lock(&p->lock);
         while (p->queue.first == NULL && !p->ending) {
-            ensure(pthread_cond_wait(&p->more, &p->lock) == 0);
+            cond_wait(&p->more, &p->lock);
         }
         job = p->queue.first;
         if (job == NULL) {
-            unlock(p);
+            mutex_unlock(&p->lock);
             return NULL;
         }
         p->queue.first = job->next;
         ensure(p->queued != 0);
         p->queued--;
-        unlock(p);
+        mutex_unlock(&p->lock);
         job->work(job->ctx);
         http_pool_post(p, job);
     }
@@ -78,8 +68,6 @@ static void *worker(void *ctx)
 
 int http_pool_start(struct http_pool *p, unsigned threads, int wake_fd, struct err *e)
 {
-    sigset_t all;
-    sigset_t before;
     int failed = 0;
 
     *p = (struct http_pool){.wake_fd = wake_fd};
@@ -87,19 +75,15 @@ int http_pool_start(struct http_pool *p, unsigned threads, int wake_fd, struct e
     if (p->threads == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for worker threads");
     }
-    ensure(pthread_mutex_init(&p->lock, NULL) == 0);
-    ensure(pthread_cond_init(&p->more, NULL) == 0);
-    /* Signals are the main thread's; a worker must never be the one that takes SIGTERM. */
-    (void)sigfillset(&all);
-    ensure(pthread_sigmask(SIG_SETMASK, &all, &before) == 0);
+    mutex_init(&p->lock);
+    cond_init(&p->more);
     while (p->thread_count < threads && failed == 0) {
-        failed = pthread_create(&p->threads[p->thread_count], NULL, worker, p);
+        failed = thread_start(&p->threads[p->thread_count], "http-worker", worker, p);
         p->thread_count += failed == 0 ? 1 : 0;
     }
-    ensure(pthread_sigmask(SIG_SETMASK, &before, NULL) == 0);
     if (failed != 0) {
         http_pool_stop(p);
-        return err_os(e, -failed, "pthread_create", "worker");
+        return err_os(e, failed, "pthread_create", "worker");
     }
     return 0;
 }
@@ -112,15 +96,15 @@ bool http_pool_submit(struct http_pool *p, struct http_job *job, unsigned queued
     if (p->threads == NULL) {
         return false;
     }
-    lock(p);
+    mutex_lock(&p->lock);
     ensure(!p->ending);
     full = queued_max != 0 && p->queued >= queued_max;
     if (!full) {
         list_add(&p->queue, job);
         p->queued++;
-        ensure(pthread_cond_signal(&p->more) == 0);
+        cond_signal(&p->more);
     }
-    unlock(p);
+    mutex_unlock(&p->lock);
     return !full;
 }
 
@@ -130,12 +114,12 @@ struct http_job *http_pool_take(struct http_pool *p)
     struct http_job *first;
 
     if (shared) {
-        lock(p);
+        mutex_lock(&p->lock);
     }
     first = p->finished.first;
     p->finished = (struct http_job_list){0};
     if (shared) {
-        unlock(p);
+        mutex_unlock(&p->lock);
     }
     return first;
 }
@@ -145,17 +129,17 @@ void http_pool_stop(struct http_pool *p)
     if (p->threads == NULL) {
         return;
     }
-    lock(p);
+    mutex_lock(&p->lock);
     p->ending = true;
-    ensure(pthread_cond_broadcast(&p->more) == 0);
-    unlock(p);
+    cond_broadcast(&p->more);
+    mutex_unlock(&p->lock);
     for (unsigned i = 0; i < p->thread_count; i++) {
-        ensure(pthread_join(p->threads[i], NULL) == 0);
+        thread_join(p->threads[i]);
     }
     ensure(p->queue.first == NULL);
     free(p->threads);
     p->threads = NULL;
     p->thread_count = 0;
-    ensure(pthread_cond_destroy(&p->more) == 0);
-    ensure(pthread_mutex_destroy(&p->lock) == 0);
+    cond_destroy(&p->more);
+    mutex_destroy(&p->lock);
 }

@@ -14,24 +14,14 @@
  * Aborts: a lock or condition that fails is a bug. */
 #include "http/thread.h"
 
-#include <signal.h>
 #include <stdlib.h>
 
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "http/conn.h"
 #include "os/os.h"
-
-static void lock(struct http_thread *t)
-{
-    ensure(pthread_mutex_lock(&t->lock) == 0);
-}
-
-static void unlock(struct http_thread *t)
-{
-    ensure(pthread_mutex_unlock(&t->lock) == 0);
-}
 
 static void *thread_main(void *ctx)
 {
@@ -40,14 +30,14 @@ static void *thread_main(void *ctx)
     for (;;) {
         void (*run)(void *ctx);
 
-        lock(t);
+        mutex_lock(&t->lock);
         while (t->run == NULL && !t->end) {
-            ensure(pthread_cond_wait(&t->more, &t->lock) == 0);
+            cond_wait(&t->more, &t->lock);
         }
         run = t->run;
         ctx = t->ctx;
         t->run = NULL;
-        unlock(t);
+        mutex_unlock(&t->lock);
         if (run == NULL) {
             atomic_store(&t->over, true);
             return NULL;
@@ -58,8 +48,8 @@ static void *thread_main(void *ctx)
 
 static void thread_free(struct http_thread *t)
 {
-    ensure(pthread_cond_destroy(&t->more) == 0);
-    ensure(pthread_mutex_destroy(&t->lock) == 0);
+    cond_destroy(&t->more);
+    mutex_destroy(&t->lock);
     (void)os_close(t->wake_fd);
     free(t);
 }
@@ -67,8 +57,6 @@ static void thread_free(struct http_thread *t)
 static struct http_thread *thread_new(struct http_server *s)
 {
     struct http_thread *t = calloc(1, sizeof *t);
-    sigset_t all;
-    sigset_t before;
     int failed;
 
     if (t == NULL) {
@@ -81,19 +69,15 @@ static struct http_thread *thread_new(struct http_server *s)
         free(t);
         return NULL;
     }
-    ensure(pthread_mutex_init(&t->lock, NULL) == 0);
-    ensure(pthread_cond_init(&t->more, NULL) == 0);
+    mutex_init(&t->lock);
+    cond_init(&t->more);
     if (t->wake_fd >= s->fd_max) {
         thread_free(t);
         return NULL;
     }
-    /* Signals are the main thread's. */
-    (void)sigfillset(&all);
-    ensure(pthread_sigmask(SIG_SETMASK, &all, &before) == 0);
-    failed = pthread_create(&t->id, NULL, thread_main, t);
-    ensure(pthread_sigmask(SIG_SETMASK, &before, NULL) == 0);
+    failed = thread_start(&t->id, "http-request", thread_main, t);
     if (failed != 0) {
-        log_line(LOG_WARN, "http", "cannot start a thread for a request (errno %d)", failed);
+        log_line(LOG_WARN, "http", "cannot start a thread for a request (errno %d)", -failed);
         thread_free(t);
         return NULL;
     }
@@ -132,22 +116,22 @@ struct http_thread *http_threads_take(struct http_server *s)
 
 void http_thread_give(struct http_thread *t, void (*run)(void *ctx), void *ctx)
 {
-    lock(t);
+    mutex_lock(&t->lock);
     ensure(t->run == NULL);
     ensure(!t->end);
     t->run = run;
     t->ctx = ctx;
-    ensure(pthread_cond_signal(&t->more) == 0);
-    unlock(t);
+    cond_signal(&t->more);
+    mutex_unlock(&t->lock);
 }
 
 /* It does what it was given first. */
 static void tell_to_end(struct http_thread *t)
 {
-    lock(t);
+    mutex_lock(&t->lock);
     t->end = true;
-    ensure(pthread_cond_signal(&t->more) == 0);
-    unlock(t);
+    cond_signal(&t->more);
+    mutex_unlock(&t->lock);
 }
 
 void http_threads_return(struct http_server *s, struct http_thread *t)
@@ -168,7 +152,7 @@ void http_threads_return(struct http_server *s, struct http_thread *t)
 
 static void join_and_free(struct http_thread *t)
 {
-    ensure(pthread_join(t->id, NULL) == 0);
+    thread_join(t->id);
     thread_free(t);
 }
 
@@ -209,7 +193,7 @@ void http_threads_close(struct http_server *s)
     TAILQ_FOREACH(t, &all->taken, link)
     {
         tell_to_end(t);
-        ensure(pthread_join(t->id, NULL) == 0);
+        thread_join(t->id);
     }
     while (!TAILQ_EMPTY(&all->ending)) {
         t = TAILQ_FIRST(&all->ending);

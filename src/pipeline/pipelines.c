@@ -4,8 +4,8 @@
 
 #include <stdlib.h>
 
-#include "base/ensure.h"
 #include "base/log.h"
+#include "base/thread.h"
 #include "os/os.h"
 #include "pipeline/run.h"
 #include "store/pipelines/held.h"
@@ -108,21 +108,14 @@ void pipelines_stop(struct pipelines *all)
     }
 }
 
-static void lock_relay(struct pipelines *all, bool lock)
-{
-    int r = lock ? pthread_mutex_lock(&all->relay_lock) : pthread_mutex_unlock(&all->relay_lock);
-
-    ensure(r == 0);
-}
-
 void pipelines_set_relay(struct pipelines *all, int control)
 {
-    lock_relay(all, true);
+    mutex_lock(&all->relay_lock);
     if (all->relay >= 0) {
         (void)os_close(all->relay);
     }
     all->relay = control;
-    lock_relay(all, false);
+    mutex_unlock(&all->relay_lock);
 }
 
 int pipelines_open_channel(struct pipelines *all)
@@ -132,10 +125,10 @@ int pipelines_open_channel(struct pipelines *all)
     if (os_socket_pair(ends) != 0) {
         return -1;
     }
-    lock_relay(all, true);
+    mutex_lock(&all->relay_lock);
     struct pollfd room = {.fd = all->relay, .events = POLLOUT};
     bool passed = os_poll(&room, 1, 0) > 0 && os_send_fd(all->relay, "", 1, ends[1]) == 1;
-    lock_relay(all, false);
+    mutex_unlock(&all->relay_lock);
     (void)os_close(ends[1]);
     if (!passed) {
         (void)os_close(ends[0]);

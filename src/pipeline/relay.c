@@ -3,9 +3,9 @@
 #include "pipeline/relay.h"
 
 #include <curl/curl.h>
-#include <pthread.h>
 #include <stdlib.h>
 
+#include "base/thread.h"
 #include "os/os.h"
 
 #define PACKET_BYTES (64u << 10)
@@ -186,7 +186,7 @@ void relay_serve(int control, const struct relay_options *options)
         if (c != NULL) {
             *c = (struct channel){.fd = fd, .options = options};
         }
-        if (c != NULL && pthread_create(&thread, NULL, serve_channel, c) == 0) {
+        if (c != NULL && thread_start(&thread, "relay", serve_channel, c) == 0) {
             (void)pthread_detach(thread);
         } else if (fd >= 0) {
             (void)os_close(fd);

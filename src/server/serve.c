@@ -9,7 +9,6 @@
  * store. */
 #include "server/serve.h"
 
-#include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -22,6 +21,7 @@
 #include "backup/data_loss.h"
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/thread.h"
 #include "console/console.h"
 #include "events/cleanup/receipt_pruner.h"
 #include "events/ingest/capture.h"
@@ -195,11 +195,9 @@ struct http_limits serve_limits(const struct config *c)
 
 static void set_wake(struct serve *sv, struct http_server *server)
 {
-    int r = pthread_mutex_lock(&sv->wake_lock);
-    ensure(r == 0);
+    mutex_lock(&sv->wake_lock);
     sv->wake_server = server;
-    r = pthread_mutex_unlock(&sv->wake_lock);
-    ensure(r == 0);
+    mutex_unlock(&sv->wake_lock);
 }
 
 static int make_routes(struct serve *sv, struct err *e)
@@ -295,13 +293,11 @@ static void nothing(void *ctx)
 static void on_checkpoint(void *ctx)
 {
     struct serve *sv = ctx;
-    int r = pthread_mutex_lock(&sv->wake_lock);
-    ensure(r == 0);
+    mutex_lock(&sv->wake_lock);
     if (sv->wake_server != NULL) {
         (void)http_post(sv->wake_server, nothing, NULL); /* no memory: the next tick wakes it */
     }
-    r = pthread_mutex_unlock(&sv->wake_lock);
-    ensure(r == 0);
+    mutex_unlock(&sv->wake_lock);
 }
 
 static int open_store(struct serve *sv, struct err *e)

@@ -18,13 +18,13 @@
  * would lie (RELIABILITY R5). */
 #include "store/checkpoint.h"
 
-#include <pthread.h>
 #include <stdlib.h>
 #include <time.h>
 
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "os/os.h"
 #include "store/db.h"
 
@@ -67,7 +67,7 @@ static bool over_limit(const struct checkpointer *c)
 
 static void note(struct checkpointer *c, int code, const struct err *why, int frames, int moved)
 {
-    pthread_mutex_lock(&c->lock);
+    mutex_lock(&c->lock);
     if (code == ERR_STORE_BUSY || code == ERR_NO_MEMORY) {
         code = 0;             /* nothing moved; the next pass may */
     } else if (frames >= 0) { /* SQLite counts them only where nothing failed */
@@ -82,8 +82,8 @@ static void note(struct checkpointer *c, int code, const struct err *why, int fr
         c->code = code;
         c->why = *why;
     }
-    pthread_cond_broadcast(&c->passed);
-    pthread_mutex_unlock(&c->lock);
+    cond_broadcast(&c->passed);
+    mutex_unlock(&c->lock);
 }
 
 static int pass(struct checkpointer *c, int mode, struct err *e)
@@ -92,21 +92,21 @@ static int pass(struct checkpointer *c, int mode, struct err *e)
     int code = 0, frames = -1, moved = -1;
     bool dead;
 
-    pthread_mutex_lock(&c->db_lock);
-    pthread_mutex_lock(&c->lock);
+    mutex_lock(&c->db_lock);
+    mutex_lock(&c->lock);
     dead = c->code != 0 && c->code != ERR_NO_SPACE;
     if (dead) {
         why = c->why;
         code = c->code;
     }
-    pthread_mutex_unlock(&c->lock);
+    mutex_unlock(&c->lock);
     if (!dead) {
         if (sqlite3_wal_checkpoint_v2(c->db, "main", mode, &frames, &moved) != SQLITE_OK) {
             code = store_err(&why, c->db, "checkpoint the database");
         }
         note(c, code, &why, frames, moved);
     }
-    pthread_mutex_unlock(&c->db_lock);
+    mutex_unlock(&c->db_lock);
     if (code == ERR_STORE_BUSY) {
         code = 0;
     }
@@ -166,9 +166,9 @@ static int fill_step(struct checkpointer *c, struct receipt_filter *f)
 {
     int r;
 
-    pthread_mutex_lock(&c->db_lock);
+    mutex_lock(&c->db_lock);
     r = fill_rows(c, f);
-    pthread_mutex_unlock(&c->db_lock);
+    mutex_unlock(&c->db_lock);
     return r;
 }
 
@@ -183,14 +183,14 @@ void checkpoint_fill(struct checkpointer *c, struct receipt_filter *f)
 {
     int r = 1;
 
-    pthread_mutex_lock(&c->lock);
+    mutex_lock(&c->lock);
     ensure(c->fill == NULL);
     c->fill_begun = false;
     if (c->threaded) {
         c->fill = f;
-        pthread_cond_signal(&c->work);
+        cond_signal(&c->work);
     }
-    pthread_mutex_unlock(&c->lock);
+    mutex_unlock(&c->lock);
     if (!c->threaded) {
         while (r > 0) {
             r = fill_step(c, f);
@@ -207,27 +207,24 @@ static void thread_pass(struct checkpointer *c)
     bool ended;
     struct err e;
 
-    pthread_mutex_unlock(&c->lock);
+    mutex_unlock(&c->lock);
     if (checkpoint_pass(c, &e) < 0) {
         log_line((enum log_level)err_level(e.code), "store", "%s", e.text);
     }
-    pthread_mutex_lock(&c->lock);
+    mutex_lock(&c->lock);
     ended = !over_limit(c) || c->code != 0;
     c->want = false; /* another pass now would only stand in the way of a WAL that begins anew */
     if (!ended && !c->stop) {
-        struct timespec until = {0};
         uint64_t ns = os_clock_mono_ns() + AGAIN_MS * UINT64_C(1000000);
-        until.tv_sec = (time_t)(ns / 1000000000u);
-        until.tv_nsec = (long)(ns % 1000000000u);
-        pthread_cond_timedwait(&c->work, &c->lock, &until);
+        (void)cond_wait_until(&c->work, &c->lock, ns);
         c->want = true;
     }
     /* Asked behind the pass: the WAL may have grown past its limit while it began. */
     if (c->held && ended && c->wake_loop != NULL) {
         c->held = false;
-        pthread_mutex_unlock(&c->lock);
+        mutex_unlock(&c->lock);
         c->wake_loop(c->wake_ctx);
-        pthread_mutex_lock(&c->lock);
+        mutex_lock(&c->lock);
     }
 }
 
@@ -235,25 +232,25 @@ static void *thread_main(void *arg)
 {
     struct checkpointer *c = arg;
 
-    pthread_mutex_lock(&c->lock);
+    mutex_lock(&c->lock);
     while (!c->stop) {
         if (c->want) {
             thread_pass(c);
         } else if (c->fill != NULL) {
             struct receipt_filter *f = c->fill;
             int r;
-            pthread_mutex_unlock(&c->lock);
+            mutex_unlock(&c->lock);
             r = fill_step(c, f);
-            pthread_mutex_lock(&c->lock);
+            mutex_lock(&c->lock);
             if (r <= 0) {
                 c->fill = NULL;
                 publish(f, r);
             }
         } else {
-            pthread_cond_wait(&c->work, &c->lock);
+            cond_wait(&c->work, &c->lock);
         }
     }
-    pthread_mutex_unlock(&c->lock);
+    mutex_unlock(&c->lock);
     return NULL;
 }
 
@@ -263,7 +260,7 @@ void checkpoint_committed(struct checkpointer *c, uint64_t frames)
 {
     uint64_t waiting;
 
-    pthread_mutex_lock(&c->lock);
+    mutex_lock(&c->lock);
     if (frames < c->frames) { /* the WAL began anew */
         c->moved = 0;
     }
@@ -272,16 +269,16 @@ void checkpoint_committed(struct checkpointer *c, uint64_t frames)
     waiting = frames > c->moved ? frames - c->moved : 0;
     if (waiting >= c->frames_max / 4 || over_limit(c)) {
         c->want = true;
-        pthread_cond_signal(&c->work);
+        cond_signal(&c->work);
     }
-    pthread_mutex_unlock(&c->lock);
+    mutex_unlock(&c->lock);
 }
 
 enum checkpoint_state checkpoint_state(struct checkpointer *c, struct err *why)
 {
     enum checkpoint_state state = CHECKPOINT_GO;
 
-    pthread_mutex_lock(&c->lock);
+    mutex_lock(&c->lock);
     if (c->code != 0 && c->code != ERR_NO_SPACE) {
         state = CHECKPOINT_FAILED;
         *why = c->why;
@@ -292,32 +289,30 @@ enum checkpoint_state checkpoint_state(struct checkpointer *c, struct err *why)
         }
         c->held = c->held || state == CHECKPOINT_HOLD;
         c->want = true;
-        pthread_cond_signal(&c->work);
+        cond_signal(&c->work);
     }
-    pthread_mutex_unlock(&c->lock);
+    mutex_unlock(&c->lock);
     return state;
 }
 
 void checkpoint_wait(struct checkpointer *c, unsigned ms)
 {
     uint64_t ns = os_clock_mono_ns() + ms * UINT64_C(1000000);
-    struct timespec until = {.tv_sec = (time_t)(ns / 1000000000u),
-                             .tv_nsec = (long)(ns % 1000000000u)};
 
-    pthread_mutex_lock(&c->lock);
+    mutex_lock(&c->lock);
     if (over_limit(c) && c->code == 0) {
-        pthread_cond_timedwait(&c->passed, &c->lock, &until);
+        (void)cond_wait_until(&c->passed, &c->lock, ns);
     }
-    pthread_mutex_unlock(&c->lock);
+    mutex_unlock(&c->lock);
 }
 
 uint64_t checkpoint_wal_bytes(struct checkpointer *c)
 {
     uint64_t frames;
 
-    pthread_mutex_lock(&c->lock);
+    mutex_lock(&c->lock);
     frames = c->frames;
-    pthread_mutex_unlock(&c->lock);
+    mutex_unlock(&c->lock);
     return frames == 0 ? 0 : 32 + frames * FRAME_BYTES;
 }
 
@@ -325,15 +320,11 @@ uint64_t checkpoint_wal_bytes(struct checkpointer *c)
 
 static void init_locks(struct checkpointer *c)
 {
-    pthread_condattr_t monotonic;
 
-    pthread_condattr_init(&monotonic);
-    pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_mutex_init(&c->db_lock, NULL);
-    pthread_mutex_init(&c->lock, NULL);
-    pthread_cond_init(&c->work, &monotonic);
-    pthread_cond_init(&c->passed, &monotonic);
-    pthread_condattr_destroy(&monotonic);
+    mutex_init(&c->db_lock);
+    mutex_init(&c->lock);
+    cond_init(&c->work);
+    cond_init(&c->passed);
 }
 
 int checkpoint_open(const char *path, const struct store_options *options,
@@ -367,9 +358,9 @@ int checkpoint_open(const char *path, const struct store_options *options,
         r = r == ERR_NO_SPACE ? 0 : r;
     }
     if (r == 0 && options->threads) {
-        int rc = pthread_create(&c->thread, NULL, thread_main, c);
+        int rc = thread_start(&c->thread, "checkpoint", thread_main, c);
         if (rc != 0) {
-            r = err_os(e, -rc, "start the checkpointer's thread for", path);
+            r = err_os(e, rc, "start the checkpointer's thread for", path);
         } else {
             c->threaded = true;
         }
@@ -388,17 +379,17 @@ void checkpoint_close(struct checkpointer *c)
         return;
     }
     if (c->threaded) {
-        pthread_mutex_lock(&c->lock);
+        mutex_lock(&c->lock);
         c->stop = true;
-        pthread_cond_signal(&c->work);
-        pthread_mutex_unlock(&c->lock);
-        pthread_join(c->thread, NULL);
+        cond_signal(&c->work);
+        mutex_unlock(&c->lock);
+        thread_join(c->thread);
     }
     sqlite3_finalize(c->scan);
     sqlite3_close(c->db);
-    pthread_cond_destroy(&c->passed);
-    pthread_cond_destroy(&c->work);
-    pthread_mutex_destroy(&c->lock);
-    pthread_mutex_destroy(&c->db_lock);
+    cond_destroy(&c->passed);
+    cond_destroy(&c->work);
+    mutex_destroy(&c->lock);
+    mutex_destroy(&c->db_lock);
     free(c);
 }

@@ -4,15 +4,13 @@
  * a posted one. The loop then still holds a pointer to the worker, so its callback frees it. */
 #include "worker/worker.h"
 
-#include <pthread.h>
-#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
 
-#include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "http/pool.h"
 #include "os/os.h"
 
@@ -40,22 +38,10 @@ struct worker {
     char error[WORKER_ERROR_BYTES];
 };
 
-static void lock(struct worker *w)
-{
-    int r = pthread_mutex_lock(&w->lock);
-    ensure(r == 0);
-}
-
-static void unlock(struct worker *w)
-{
-    int r = pthread_mutex_unlock(&w->lock);
-    ensure(r == 0);
-}
-
 static void free_worker(struct worker *w)
 {
-    (void)pthread_cond_destroy(&w->changed);
-    (void)pthread_mutex_destroy(&w->lock);
+    cond_destroy(&w->changed);
+    mutex_destroy(&w->lock);
     free(w);
 }
 
@@ -75,12 +61,12 @@ static void job_done(struct store_job *job, int code, const struct err *e)
     if (code == STORE_AGAIN) {
         return;
     }
-    lock(w);
+    mutex_lock(&w->lock);
     w->commit_result = code < 0 ? *e : (struct err){0};
     w->commit_result.code = code;
     w->commit = COMMIT_NONE;
-    (void)pthread_cond_signal(&w->changed);
-    unlock(w);
+    cond_signal(&w->changed);
+    mutex_unlock(&w->lock);
 }
 
 static void submit_job(void *ctx)
@@ -91,17 +77,17 @@ static void submit_job(void *ctx)
         free_worker(w);
         return;
     }
-    lock(w);
+    mutex_lock(&w->lock);
     w->commit = COMMIT_SUBMITTED;
-    unlock(w);
+    mutex_unlock(&w->lock);
     store_submit(w->options.store, &w->job);
 }
 
 static enum commit_state commit_state(struct worker *w)
 {
-    lock(w);
+    mutex_lock(&w->lock);
     enum commit_state state = w->commit;
-    unlock(w);
+    mutex_unlock(&w->lock);
     return state;
 }
 
@@ -113,18 +99,18 @@ int worker_commit(struct worker *w, worker_job_fn *run, void *ctx, struct err *e
     w->run = run;
     w->run_ctx = ctx;
     w->post = (struct http_job){.done = submit_job, .ctx = w};
-    lock(w);
+    mutex_lock(&w->lock);
     w->commit = COMMIT_POSTED;
     err_set(&w->commit_result, ERR_NOT_READY, "the server is stopping");
-    unlock(w);
+    mutex_unlock(&w->lock);
     http_post_job(w->options.server, &w->post);
-    lock(w);
+    mutex_lock(&w->lock);
     while (w->commit == COMMIT_SUBMITTED ||
            (w->commit == COMMIT_POSTED && !atomic_load(&w->stop))) {
-        (void)pthread_cond_wait(&w->changed, &w->lock);
+        cond_wait(&w->changed, &w->lock);
     }
     *e = w->commit_result;
-    unlock(w);
+    mutex_unlock(&w->lock);
     return e->code;
 }
 
@@ -133,23 +119,20 @@ int worker_commit(struct worker *w, worker_job_fn *run, void *ctx, struct err *e
 static void wait_for(struct worker *w, uint64_t ms)
 {
     uint64_t until_ns = os_clock_mono_ns() + ms * 1000000u;
-    const struct timespec until = {.tv_sec = (time_t)(until_ns / 1000000000u),
-                                   .tv_nsec = (long)(until_ns % 1000000000u)};
-    int r = 0;
+    bool early = true;
 
-    lock(w);
-    while (r == 0 && !w->woken && !atomic_load(&w->stop)) {
-        r = pthread_cond_clockwait(&w->changed, &w->lock, CLOCK_MONOTONIC, &until);
+    mutex_lock(&w->lock);
+    while (early && !w->woken && !atomic_load(&w->stop)) {
+        early = cond_wait_until(&w->changed, &w->lock, until_ns);
     }
     w->woken = false;
-    unlock(w);
+    mutex_unlock(&w->lock);
 }
 
 static void *thread_main(void *arg)
 {
     struct worker *w = arg;
 
-    (void)pthread_setname_np(pthread_self(), w->options.name);
     while (!atomic_load(&w->stop)) {
         atomic_store(&w->fence, false);
         wait_for(w, w->options.step(w, w->options.ctx));
@@ -161,7 +144,6 @@ int worker_start(const struct worker_options *options, struct worker **out, stru
 {
     struct worker *w = malloc(sizeof *w);
     enum store_weight weight = options->small_commits ? STORE_SMALL : STORE_BACKGROUND;
-    sigset_t all, before;
 
     if (w == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the %s worker", options->name);
@@ -172,11 +154,8 @@ int worker_start(const struct worker_options *options, struct worker **out, stru
                          .changed = PTHREAD_COND_INITIALIZER};
     int r = store_reader_open(options->data, &w->reader, e);
     if (r == 0) {
-        (void)sigfillset(&all);
-        (void)pthread_sigmask(SIG_SETMASK, &all, &before);
-        int failed = pthread_create(&w->thread, NULL, thread_main, w);
-        (void)pthread_sigmask(SIG_SETMASK, &before, NULL);
-        r = failed == 0 ? 0 : err_os(e, -failed, "pthread_create", options->name);
+        int failed = thread_start(&w->thread, options->name, thread_main, w);
+        r = failed == 0 ? 0 : err_os(e, failed, "pthread_create", options->name);
     }
     if (r != 0) {
         store_reader_close(w->reader);
@@ -197,8 +176,7 @@ void worker_stop(struct worker *w)
     while (commit_state(w) == COMMIT_SUBMITTED) {
         (void)store_turn(w->options.store);
     }
-    int r = pthread_join(w->thread, NULL);
-    ensure(r == 0);
+    thread_join(w->thread);
     store_reader_close(w->reader);
     if (w->commit != COMMIT_POSTED) {
         free_worker(w);
@@ -208,10 +186,10 @@ void worker_stop(struct worker *w)
 void worker_wake(struct worker *w)
 {
     if (w != NULL) {
-        lock(w);
+        mutex_lock(&w->lock);
         w->woken = true;
-        (void)pthread_cond_signal(&w->changed);
-        unlock(w);
+        cond_signal(&w->changed);
+        mutex_unlock(&w->lock);
     }
 }
 
@@ -242,10 +220,10 @@ const atomic_bool *worker_cancel(struct worker *w)
 
 uint64_t worker_failed(struct worker *w, const char *text)
 {
-    lock(w);
+    mutex_lock(&w->lock);
     bool changed = strncmp(w->error, text, sizeof w->error - 1) != 0;
     (void)snprintf(w->error, sizeof w->error, "%s", text);
-    unlock(w);
+    mutex_unlock(&w->lock);
     metric_add(METRIC_WORKER_FAILURES, 1);
     if (changed && !atomic_load(&w->stop)) {
         log_line(LOG_WARN, w->options.name, "%s", text);
@@ -258,14 +236,14 @@ uint64_t worker_failed(struct worker *w, const char *text)
 void worker_succeeded(struct worker *w)
 {
     w->backoff_ms = 0;
-    lock(w);
+    mutex_lock(&w->lock);
     w->error[0] = '\0';
-    unlock(w);
+    mutex_unlock(&w->lock);
 }
 
 void worker_error(struct worker *w, char out[WORKER_ERROR_BYTES])
 {
-    lock(w);
+    mutex_lock(&w->lock);
     memcpy(out, w->error, sizeof w->error);
-    unlock(w);
+    mutex_unlock(&w->lock);
 }

@@ -14,6 +14,7 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
+#include "base/thread.h"
 
 #define NAME(sym, name, clickhouse, type) name,
 #define TYPE(sym, name, clickhouse, type) type,
@@ -141,9 +142,7 @@ static void finished(void *ctx)
     struct manage *m = q->m;
 
     if (!q->joined) {
-        int r = pthread_join(q->thread, NULL);
-
-        ensure(r == 0);
+        thread_join(q->thread);
         take_out(&m->running, q);
         m->running_count--;
     }
@@ -166,7 +165,7 @@ static void start(struct manage_query *q)
 {
     struct manage *m = q->m;
 
-    if (pthread_create(&q->thread, NULL, thread_main, q) != 0) {
+    if (thread_start(&q->thread, "query", thread_main, q) != 0) {
         manage_query_fail(q, ERR_OVERLOADED, "cannot start a thread for the query");
         answer(q);
         return;
@@ -217,9 +216,7 @@ void manage_end(struct manage *m)
     manage_stopping(m);
     while (m->running != NULL) {
         struct manage_query *q = m->running;
-        int r = pthread_join(q->thread, NULL);
-
-        ensure(r == 0);
+        thread_join(q->thread);
         take_out(&m->running, q);
         m->running_count--;
         q->joined = true;

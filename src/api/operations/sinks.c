@@ -6,10 +6,8 @@
  * the file before each piece of work. Everything here is an answer. */
 #include "api/api.h"
 
-#include <pthread.h>
-
-#include "base/ensure.h"
 #include "base/log.h"
+#include "base/thread.h"
 #include "events/clickhouse/clickhouse.h"
 #include "os/os.h"
 #include "store/paused.h"
@@ -40,10 +38,9 @@ static pthread_mutex_t file_lock = PTHREAD_MUTEX_INITIALIZER;
 static int change_file(struct call *call, struct err *e)
 {
     struct err *failure = call->state;
-    int r = pthread_mutex_lock(&file_lock);
 
     (void)e;
-    ensure(r == 0);
+    mutex_lock(&file_lock);
     if (strcmp(call->op->id, "pause-sinks") == 0) {
         struct slice reason = call_input(call, "reason")->text;
 
@@ -52,8 +49,7 @@ static int change_file(struct call *call, struct err *e)
     } else {
         failure->code = paused_remove(call->m->data, failure);
     }
-    r = pthread_mutex_unlock(&file_lock);
-    ensure(r == 0);
+    mutex_unlock(&file_lock);
     return 0;
 }
 

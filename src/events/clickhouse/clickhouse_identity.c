@@ -8,9 +8,9 @@
  *
  * The file is synced under a temporary name and renamed, so it is never partial. */
 #include <errno.h>
-#include <pthread.h>
 #include <stdio.h>
 
+#include "base/thread.h"
 #include "events/clickhouse/clickhouse_internal.h"
 #include "os/os.h"
 
@@ -86,9 +86,9 @@ int clickhouse_identity_commit(const struct clickhouse *c, const char *identity,
 {
     /* Connections on several threads share the temporary name. */
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-    (void)pthread_mutex_lock(&lock);
+    mutex_lock(&lock);
     int r = commit_file(c, identity, e);
-    (void)pthread_mutex_unlock(&lock);
+    mutex_unlock(&lock);
     return r;
 }
 

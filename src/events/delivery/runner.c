@@ -21,7 +21,6 @@
  * Paused: looked at before each preparation and, again, before each send, because a selection may
  * have waited for events in between. */
 #include <errno.h>
-#include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -30,6 +29,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "events/delivery/runner_internal.h"
 #include "os/os.h"
 
@@ -38,14 +38,12 @@
 
 void sink_lock(struct sink *k)
 {
-    int r = pthread_mutex_lock(&k->lock);
-    ensure(r == 0);
+    mutex_lock(&k->lock);
 }
 
 void sink_unlock(struct sink *k)
 {
-    int r = pthread_mutex_unlock(&k->lock);
-    ensure(r == 0);
+    mutex_unlock(&k->lock);
 }
 
 bool sink_stopping(struct sink *k)
@@ -88,14 +86,10 @@ static uint64_t until_records(const struct sink *k, uint64_t until_ns)
 
 void sink_wait_until(struct sink *k, uint64_t until_ns, unsigned what)
 {
-    int r = 0;
+    bool early = true;
     sink_lock(k);
-    while (r == 0 && !wait_is_over(k, what)) {
-        uint64_t until = until_records(k, until_ns);
-        struct timespec ts = {.tv_sec = (time_t)(until / NS_PER_S),
-                              .tv_nsec = (long)(until % NS_PER_S)};
-        r = pthread_cond_timedwait(&k->cond, &k->lock, &ts);
-        ensure(r == 0 || r == ETIMEDOUT);
+    while (early && !wait_is_over(k, what)) {
+        early = cond_wait_until(&k->cond, &k->lock, until_records(k, until_ns));
     }
     sink_unlock(k);
 }
@@ -307,7 +301,6 @@ static void step(struct sink *k)
 static void *thread_main(void *arg)
 {
     struct sink *k = arg;
-    (void)pthread_setname_np(pthread_self(), "sink");
     while (!sink_stopping(k)) {
         step(k);
     }
@@ -318,30 +311,14 @@ static void *thread_main(void *arg)
 
 static int start_thread(struct sink *k, struct err *e)
 {
-    sigset_t all;
-    sigset_t before;
-    int failed;
-    (void)sigfillset(&all);
-    int r = pthread_sigmask(SIG_SETMASK, &all, &before);
-    ensure(r == 0);
-    failed = pthread_create(&k->thread, NULL, thread_main, k);
-    r = pthread_sigmask(SIG_SETMASK, &before, NULL);
-    ensure(r == 0);
-    return failed == 0 ? 0 : err_os(e, -failed, "pthread_create", "sink");
+    int failed = thread_start(&k->thread, "sink", thread_main, k);
+    return failed == 0 ? 0 : err_os(e, failed, "pthread_create", "sink");
 }
 
 static void init_locks(struct sink *k)
 {
-    pthread_condattr_t attr;
-    int r = pthread_condattr_init(&attr);
-    ensure(r == 0);
-    r = pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
-    ensure(r == 0);
-    r = pthread_cond_init(&k->cond, &attr);
-    ensure(r == 0);
-    (void)pthread_condattr_destroy(&attr);
-    r = pthread_mutex_init(&k->lock, NULL);
-    ensure(r == 0);
+    cond_init(&k->cond);
+    mutex_init(&k->lock);
 }
 
 static void free_sink(struct sink *k)
@@ -349,8 +326,8 @@ static void free_sink(struct sink *k)
     batch_thaw(k);
     buf_free(&k->batch.body);
     store_reader_close(k->reader);
-    (void)pthread_cond_destroy(&k->cond);
-    (void)pthread_mutex_destroy(&k->lock);
+    cond_destroy(&k->cond);
+    mutex_destroy(&k->lock);
     free(k->solo);
     free(k->flight.last);
     free(k);
@@ -396,8 +373,7 @@ int sink_start(const struct sink_options *options, const struct sink_adapter *ad
 static void signal_thread(struct sink *k)
 {
     sink_lock(k);
-    int r = pthread_cond_signal(&k->cond);
-    ensure(r == 0);
+    cond_signal(&k->cond);
     sink_unlock(k);
 }
 
@@ -408,8 +384,7 @@ void sink_stop(struct sink *k)
     }
     atomic_store(&k->stop, true);
     signal_thread(k);
-    int r = pthread_join(k->thread, NULL);
-    ensure(r == 0);
+    thread_join(k->thread);
     records_finish(k);
     free_sink(k);
 }

@@ -15,6 +15,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/thread.h"
 #include "events/delivery/runner_internal.h"
 #include "os/os.h"
 #include "store/queue/quarantine.h"
@@ -67,8 +68,7 @@ static void done(struct store_job *job, int code, const struct err *e)
                        "deliveries cannot be recorded: %.150s",
                        e != NULL && e->text[0] != '\0' ? e->text : err_name(code));
     }
-    int r = pthread_cond_signal(&k->cond);
-    ensure(r == 0);
+    cond_signal(&k->cond);
     sink_unlock(k);
 }
 
@@ -275,12 +275,8 @@ static bool any_submitted(const struct sink *k)
 
 static void short_sleep(struct sink *k)
 {
-    struct timespec ts;
-    uint64_t until = os_clock_mono_ns() + NS_PER_MS;
-    ts.tv_sec = (time_t)(until / 1000000000u);
-    ts.tv_nsec = (long)(until % 1000000000u);
     sink_lock(k);
-    (void)pthread_cond_timedwait(&k->cond, &k->lock, &ts);
+    (void)cond_wait_until(&k->cond, &k->lock, os_clock_mono_ns() + NS_PER_MS);
     sink_unlock(k);
 }
 

@@ -7,7 +7,6 @@
  *
  * A thread of its own waits on the parent's pipe. Whatever asked for the end, the process is gone
  * END_MS later: a thread sees to that. */
-#include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,6 +16,7 @@
 #include "base/buf.h"
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/thread.h"
 #include "events/engine/boot.h"
 #include "events/engine/engine_protocol.h"
 #include "events/engine/files.h"
@@ -175,13 +175,13 @@ static void *parent_wait(void *ctx)
     return end_later(NULL);
 }
 
-static int thread_start(void *(*run)(void *), void *ctx, struct err *e)
+static int start_detached(void *(*run)(void *), void *ctx, struct err *e)
 {
     pthread_t thread;
-    int failed = pthread_create(&thread, NULL, run, ctx);
+    int failed = thread_start(&thread, "engine", run, ctx);
 
     if (failed != 0) {
-        return err_os(e, -failed, "pthread_create", "a thread of the engine");
+        return err_os(e, failed, "pthread_create", "a thread of the engine");
     }
     failed = pthread_detach(thread);
     ensure(failed == 0);
@@ -193,7 +193,7 @@ static void on_stopping(void *ctx)
     struct err e = {0};
 
     (void)ctx;
-    if (thread_start(end_later, NULL, &e) != 0) {
+    if (start_detached(end_later, NULL, &e) != 0) {
         log_line(LOG_WARN, "engine", "%s: a running statement may delay the shutdown", e.text);
     }
 }
@@ -279,7 +279,7 @@ static int serve(const struct options *o, struct front *front, struct err *e)
     }
     if (o->parent_fd != UINT64_MAX) {
         parent.fd = (int)o->parent_fd;
-        r = thread_start(parent_wait, &parent, e);
+        r = start_detached(parent_wait, &parent, e);
     }
     if (r == 0) {
         r = listen_all(parent.server, o, e);

@@ -9,6 +9,7 @@
 #include <time.h>
 
 #include "base/log.h"
+#include "base/thread.h"
 #include "files/delivery/ledger_send.h"
 #include "files/ledger/archival.h"
 #include "files/package/delivery_reader.h"
@@ -274,7 +275,6 @@ static void *run(void *ctx)
     int retry_ms = (int)deliver_backoff_ms(a->d->options->backoff_ms, 1);
     int tick_ms = retry_ms < TICK_MS ? retry_ms : TICK_MS;
 
-    (void)pthread_setname_np(pthread_self(), "ledger");
     while (!deliver_stopping(a->d)) {
         struct err e = {0};
 
@@ -303,7 +303,7 @@ bool deliver_ledger_start(struct deliver *d)
     if (a.quit_fd < 0) {
         return false;
     }
-    if (pthread_create(&a.thread, NULL, run, &a) != 0) {
+    if (thread_start(&a.thread, "ledger", run, &a) != 0) {
         (void)os_close(a.quit_fd);
         return false;
     }

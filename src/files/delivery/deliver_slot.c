@@ -17,6 +17,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/thread.h"
 #include "files/delivery/deliver_internal.h"
 #include "os/os.h"
 
@@ -49,23 +50,23 @@ static unsigned stuck(const struct deliver *d)
     return n;
 }
 
+static const char *const lane_names[DELIVERY_LANES] = {[DELIVERY_LANE_BUILD] = "build",
+                                                       [DELIVERY_LANE_SEND] = "deliver",
+                                                       [DELIVERY_LANE_PURGE] = "purge"};
+
 static void *slot_main(void *ctx)
 {
     static const uint64_t one = 1;
     struct deliver_slot *s = ctx;
 
-    static const char *const names[DELIVERY_LANES] = {[DELIVERY_LANE_BUILD] = "build",
-                                                      [DELIVERY_LANE_SEND] = "deliver",
-                                                      [DELIVERY_LANE_PURGE] = "purge"};
-    (void)pthread_setname_np(pthread_self(), names[s->lane]);
     for (;;) {
-        (void)pthread_mutex_lock(&s->lock);
+        mutex_lock(&s->lock);
         while (!s->go && !s->quit) {
-            (void)pthread_cond_wait(&s->change, &s->lock);
+            cond_wait(&s->change, &s->lock);
         }
         bool quit = s->quit;
         s->go = false;
-        (void)pthread_mutex_unlock(&s->lock);
+        mutex_unlock(&s->lock);
         if (quit) {
             return NULL;
         }
@@ -83,10 +84,11 @@ static struct deliver_slot *slot_new(struct deliver *d, enum delivery_lane lane)
         s->d = d;
         s->lane = lane;
         s->piece = aligned_alloc(4096, ARTIFACT_PIECE_BYTES);
-        (void)pthread_mutex_init(&s->lock, NULL);
-        (void)pthread_cond_init(&s->change, NULL);
+        mutex_init(&s->lock);
+        cond_init(&s->change);
     }
-    if (s == NULL || s->piece == NULL || pthread_create(&s->thread, NULL, slot_main, s) != 0) {
+    if (s == NULL || s->piece == NULL ||
+        thread_start(&s->thread, lane_names[s->lane], slot_main, s) != 0) {
         if (s != NULL) {
             free(s->piece);
         }
@@ -126,19 +128,17 @@ void deliver_slots_free(struct deliver *d)
 {
     for (size_t i = 0; i < DELIVER_SLOTS_MAX; i++) {
         struct deliver_slot *s = d->slot[i];
-        int failed;
         if (s == NULL) {
             continue;
         }
         ensure(!s->used);
-        (void)pthread_mutex_lock(&s->lock);
+        mutex_lock(&s->lock);
         s->quit = true;
-        (void)pthread_cond_signal(&s->change);
-        (void)pthread_mutex_unlock(&s->lock);
-        failed = pthread_join(s->thread, NULL);
-        ensure(failed == 0);
-        (void)pthread_mutex_destroy(&s->lock);
-        (void)pthread_cond_destroy(&s->change);
+        cond_signal(&s->change);
+        mutex_unlock(&s->lock);
+        thread_join(s->thread);
+        mutex_destroy(&s->lock);
+        cond_destroy(&s->change);
         free(s->piece);
         free(s);
     }
@@ -162,10 +162,10 @@ void deliver_slot_start(struct deliver_slot *s)
     atomic_store(&s->alive_ns, now_ns);
     atomic_store(&s->bytes, 0);
     atomic_store(&s->file_at, 0);
-    (void)pthread_mutex_lock(&s->lock);
+    mutex_lock(&s->lock);
     s->go = true;
-    (void)pthread_cond_signal(&s->change);
-    (void)pthread_mutex_unlock(&s->lock);
+    cond_signal(&s->change);
+    mutex_unlock(&s->lock);
 }
 
 struct deliver_slot *deliver_slot_finished(struct deliver *d)

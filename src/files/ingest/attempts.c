@@ -7,31 +7,17 @@
 
 #include <string.h>
 
-#include "base/ensure.h"
+#include "base/thread.h"
 #include "os/os.h"
 
 void attempts_init(struct attempts *t)
 {
-    int r = pthread_mutex_init(&t->lock, NULL);
-    ensure(r == 0);
+    mutex_init(&t->lock);
 }
 
 void attempts_destroy(struct attempts *t)
 {
-    int r = pthread_mutex_destroy(&t->lock);
-    ensure(r == 0);
-}
-
-static void take_lock(struct attempts *t)
-{
-    int r = pthread_mutex_lock(&t->lock);
-    ensure(r == 0);
-}
-
-static void give_lock(struct attempts *t)
-{
-    int r = pthread_mutex_unlock(&t->lock);
-    ensure(r == 0);
+    mutex_destroy(&t->lock);
 }
 
 /* Its slot, or ATTEMPTS_MAX. Under the lock. */
@@ -47,7 +33,7 @@ static unsigned find(const struct attempts *t, const char *id)
 
 void attempts_note(struct attempts *t, const char *id)
 {
-    take_lock(t);
+    mutex_lock(&t->lock);
     unsigned i = find(t, id);
     if (i == ATTEMPTS_MAX) {
         i = t->next;
@@ -55,14 +41,14 @@ void attempts_note(struct attempts *t, const char *id)
         memcpy(t->slot[i].id, id, UPLOAD_ID_LEN);
     }
     t->slot[i].at_ms = (int64_t)os_clock_real_ms();
-    give_lock(t);
+    mutex_unlock(&t->lock);
 }
 
 int64_t attempts_last_ms(struct attempts *t, const char *id)
 {
-    take_lock(t);
+    mutex_lock(&t->lock);
     unsigned i = find(t, id);
     int64_t at_ms = i == ATTEMPTS_MAX ? 0 : t->slot[i].at_ms;
-    give_lock(t);
+    mutex_unlock(&t->lock);
     return at_ms;
 }

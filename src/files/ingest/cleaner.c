@@ -18,6 +18,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "files/ingest/internal.h"
 #include "os/os.h"
 
@@ -34,11 +35,9 @@ struct round {
 
 static bool is_stopping(struct cleaner *c)
 {
-    int r = pthread_mutex_lock(&c->lock);
-    ensure(r == 0);
+    mutex_lock(&c->lock);
     bool stop = c->stop;
-    r = pthread_mutex_unlock(&c->lock);
-    ensure(r == 0);
+    mutex_unlock(&c->lock);
     return stop;
 }
 
@@ -146,17 +145,14 @@ static void forget(struct artifact *a, const char *id)
 void cleaner_later(struct artifact *a, const char *id, bool remove)
 {
     struct cleaner *c = &a->cleaner;
-    int r = pthread_mutex_lock(&c->lock);
-    ensure(r == 0);
+    mutex_lock(&c->lock);
     if (c->errands < ERRANDS_MAX) {
         struct cleaner_errand *errand = &c->errand[c->errands++];
         memcpy(errand->id, id, sizeof errand->id);
         errand->remove = remove;
-        r = pthread_cond_signal(&c->wake);
-        ensure(r == 0);
+        cond_signal(&c->wake);
     }
-    r = pthread_mutex_unlock(&c->lock);
-    ensure(r == 0);
+    mutex_unlock(&c->lock);
 }
 
 /* The last one; the lock is held, and given meanwhile. */
@@ -164,15 +160,13 @@ static void run_errand(struct artifact *a)
 {
     struct cleaner *c = &a->cleaner;
     struct cleaner_errand errand = c->errand[--c->errands];
-    int r = pthread_mutex_unlock(&c->lock);
-    ensure(r == 0);
+    mutex_unlock(&c->lock);
     if (errand.remove) {
         forget(a, errand.id);
     } else {
         free_gone(a, errand.id);
     }
-    r = pthread_mutex_lock(&c->lock);
-    ensure(r == 0);
+    mutex_lock(&c->lock);
 }
 
 /* False: its bytes cannot be read from the disk. */
@@ -284,21 +278,17 @@ static int on_name(void *ctx, const char *name)
 
 static void show_partials(struct cleaner *c)
 {
-    int r = pthread_mutex_lock(&c->lock);
-    ensure(r == 0);
+    mutex_lock(&c->lock);
     c->partials = c->counting;
-    r = pthread_mutex_unlock(&c->lock);
-    ensure(r == 0);
+    mutex_unlock(&c->lock);
 }
 
 void cleaner_put_partials(struct artifact *a, struct buf *b)
 {
     struct cleaner *c = &a->cleaner;
-    int r = pthread_mutex_lock(&c->lock);
-    ensure(r == 0);
+    mutex_lock(&c->lock);
     partials_put(&c->partials, b);
-    r = pthread_mutex_unlock(&c->lock);
-    ensure(r == 0);
+    mutex_unlock(&c->lock);
 }
 
 void cleaner_round(struct artifact *a)
@@ -330,34 +320,29 @@ void cleaner_round(struct artifact *a)
 
 /* ---- the thread ---- */
 
-static struct timespec round_end(const struct artifact *a)
+static uint64_t round_end(const struct artifact *a)
 {
     uint64_t ms = a->options.retention_ms / 2;
     ms = ms > ROUND_MS_MAX ? ROUND_MS_MAX : ms < ROUND_MS_MIN ? ROUND_MS_MIN : ms;
-    uint64_t ns = os_clock_mono_ns() + ms * UINT64_C(1000000);
-    return (struct timespec){.tv_sec = (time_t)(ns / 1000000000),
-                             .tv_nsec = (long)(ns % 1000000000)};
+    return os_clock_mono_ns() + ms * UINT64_C(1000000);
 }
 
 /* True when it is to stop. */
 static bool wait_round(struct artifact *a)
 {
     struct cleaner *c = &a->cleaner;
-    struct timespec end = round_end(a);
-    int r = pthread_mutex_lock(&c->lock);
-    ensure(r == 0);
-    int w = 0;
-    while (!c->stop && w == 0) {
+    uint64_t end = round_end(a);
+    mutex_lock(&c->lock);
+    bool early = true;
+    while (!c->stop && early) {
         if (c->errands > 0) {
             run_errand(a);
             continue;
         }
-        w = pthread_cond_timedwait(&c->wake, &c->lock, &end);
-        ensure(w == 0 || w == ETIMEDOUT);
+        early = cond_wait_until(&c->wake, &c->lock, end);
     }
     bool stop = c->stop;
-    r = pthread_mutex_unlock(&c->lock);
-    ensure(r == 0);
+    mutex_unlock(&c->lock);
     return stop;
 }
 
@@ -373,26 +358,15 @@ static void *run(void *ctx)
 
 void cleaner_init(struct cleaner *c)
 {
-    pthread_condattr_t attr;
-    int r = pthread_mutex_init(&c->lock, NULL);
-    ensure(r == 0);
-    r = pthread_condattr_init(&attr);
-    ensure(r == 0);
-    r = pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
-    ensure(r == 0);
-    r = pthread_cond_init(&c->wake, &attr);
-    ensure(r == 0);
-    r = pthread_condattr_destroy(&attr);
-    ensure(r == 0);
+    mutex_init(&c->lock);
+    cond_init(&c->wake);
 }
 
 void cleaner_destroy(struct cleaner *c)
 {
     ensure(!c->running);
-    int r = pthread_cond_destroy(&c->wake);
-    ensure(r == 0);
-    r = pthread_mutex_destroy(&c->lock);
-    ensure(r == 0);
+    cond_destroy(&c->wake);
+    mutex_destroy(&c->lock);
 }
 
 static void clean_start(struct artifact *a)
@@ -413,9 +387,9 @@ int cleaner_start(struct artifact *a, struct err *e)
     clean_start(a);
     ensure(!c->running);
     c->stop = false;
-    int r = pthread_create(&c->thread, NULL, run, a);
+    int r = thread_start(&c->thread, "upload-clean", run, a);
     if (r != 0) {
-        return err_set(e, ERR_NO_MEMORY, "cannot start the upload cleanup thread (errno %d)", r);
+        return err_set(e, ERR_NO_MEMORY, "cannot start the upload cleanup thread (errno %d)", -r);
     }
     c->running = true;
     return 0;
@@ -427,14 +401,10 @@ void cleaner_stop(struct artifact *a)
     if (!c->running) {
         return;
     }
-    int r = pthread_mutex_lock(&c->lock);
-    ensure(r == 0);
+    mutex_lock(&c->lock);
     c->stop = true;
-    r = pthread_cond_signal(&c->wake);
-    ensure(r == 0);
-    r = pthread_mutex_unlock(&c->lock);
-    ensure(r == 0);
-    r = pthread_join(c->thread, NULL);
-    ensure(r == 0);
+    cond_signal(&c->wake);
+    mutex_unlock(&c->lock);
+    thread_join(c->thread);
     c->running = false;
 }

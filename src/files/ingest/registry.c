@@ -24,64 +24,42 @@
 
 #include "base/ensure.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "os/os.h"
-
-static void take_lock(struct registry *g)
-{
-    int r = pthread_mutex_lock(&g->lock);
-    ensure(r == 0);
-}
-
-static void give_lock(struct registry *g)
-{
-    int r = pthread_mutex_unlock(&g->lock);
-    ensure(r == 0);
-}
 
 void registry_init(struct registry *g, unsigned writers_max, unsigned address_writers_max)
 {
-    pthread_condattr_t attr;
     *g = (struct registry){.writers_max = writers_max,
                            .address_writers_max = address_writers_max,
                            .silent_ms = REGISTRY_SILENT_MS,
                            .wait_ms = REGISTRY_WAIT_MS,
                            .slow_ms = REGISTRY_SLOW_MS};
     LIST_INIT(&g->holders);
-    int r = pthread_mutex_init(&g->lock, NULL);
-    ensure(r == 0);
-    r = pthread_condattr_init(&attr);
-    ensure(r == 0);
-    r = pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
-    ensure(r == 0);
-    r = pthread_cond_init(&g->moved, &attr);
-    ensure(r == 0);
-    r = pthread_condattr_destroy(&attr);
-    ensure(r == 0);
+    mutex_init(&g->lock);
+    cond_init(&g->moved);
 }
 
 void registry_destroy(struct registry *g)
 {
     ensure(LIST_EMPTY(&g->holders));
     ensure(g->writers == 0);
-    int r = pthread_cond_destroy(&g->moved);
-    ensure(r == 0);
-    r = pthread_mutex_destroy(&g->lock);
-    ensure(r == 0);
+    cond_destroy(&g->moved);
+    mutex_destroy(&g->lock);
 }
 
 void registry_set_patience(struct registry *g, uint64_t silent_ms, uint64_t wait_ms)
 {
-    take_lock(g);
+    mutex_lock(&g->lock);
     g->silent_ms = silent_ms;
     g->wait_ms = wait_ms;
-    give_lock(g);
+    mutex_unlock(&g->lock);
 }
 
 void registry_set_slow(struct registry *g, uint64_t slow_ms)
 {
-    take_lock(g);
+    mutex_lock(&g->lock);
     g->slow_ms = slow_ms;
-    give_lock(g);
+    mutex_unlock(&g->lock);
 }
 
 unsigned registry_writers(const struct registry *g)
@@ -91,8 +69,7 @@ unsigned registry_writers(const struct registry *g)
 
 static void wake(struct registry *g)
 {
-    int r = pthread_cond_broadcast(&g->moved);
-    ensure(r == 0);
+    cond_broadcast(&g->moved);
 }
 
 /* ---- under the lock ---- */
@@ -217,21 +194,6 @@ static void look_at(const struct holder *h, struct holder_seen *seen)
 
 /* ---- */
 
-static struct timespec wait_end(const struct registry *g)
-{
-    uint64_t ns = os_clock_mono_ns() + g->wait_ms * UINT64_C(1000000);
-    return (struct timespec){.tv_sec = (time_t)(ns / 1000000000),
-                             .tv_nsec = (long)(ns % 1000000000)};
-}
-
-/* Until somebody moves. False: the time is over. */
-static bool wait_moved(struct registry *g, const struct timespec *until)
-{
-    int w = pthread_cond_timedwait(&g->moved, &g->lock, until);
-    ensure(w == 0 || w == ETIMEDOUT);
-    return w == 0;
-}
-
 /* One look. ERR_LOCKED and ERR_UPLOADS_BUSY: *wait says whether to look again when one moves. */
 static int try_hold(struct registry *g, struct holder *h, bool *room, bool *wait)
 {
@@ -251,17 +213,17 @@ static int hold(struct registry *g, struct holder *h, struct holder_seen *seen)
     bool room = false; /* somebody is ended to make room */
     bool wait = false;
     bool early = true;
-    take_lock(g);
-    const struct timespec until = wait_end(g);
+    mutex_lock(&g->lock);
+    uint64_t until_ns = os_clock_mono_ns() + g->wait_ms * UINT64_C(1000000);
     int r = try_hold(g, h, &room, &wait);
     while (r != 0 && wait && early) {
-        early = wait_moved(g, &until);
+        early = cond_wait_until(&g->moved, &g->lock, until_ns);
         r = try_hold(g, h, &room, &wait);
     }
     if (r == ERR_LOCKED) {
         look_at(find(g, h->id), seen);
     }
-    give_lock(g);
+    mutex_unlock(&g->lock);
     return r;
 }
 
@@ -274,9 +236,9 @@ int registry_hold(struct registry *g, struct holder *h, struct holder_seen *seen
 int registry_try(struct registry *g, struct holder *h)
 {
     ensure(h->id[0] != '\0');
-    take_lock(g);
+    mutex_lock(&g->lock);
     int r = find(g, h->id) == NULL ? insert(g, h) : ERR_LOCKED;
-    give_lock(g);
+    mutex_unlock(&g->lock);
     return r;
 }
 
@@ -288,36 +250,36 @@ int registry_enter(struct registry *g, struct holder *h)
 
 void registry_name(struct registry *g, struct holder *h, const char *id)
 {
-    take_lock(g);
+    mutex_lock(&g->lock);
     ensure(h->listed);
     memcpy(h->id, id, sizeof h->id);
-    give_lock(g);
+    mutex_unlock(&g->lock);
 }
 
 void registry_opened(struct registry *g, struct holder *h, const struct upload_info *info,
                      uint64_t promised)
 {
-    take_lock(g);
+    mutex_lock(&g->lock);
     ensure(h->listed);
     h->info = info;
     ensure(promised < info->size || info->size == 0);
     atomic_store_explicit(&h->told, promised, memory_order_relaxed);
-    give_lock(g);
+    mutex_unlock(&g->lock);
 }
 
 void registry_set_state(struct registry *g, struct holder *h, enum holder_state state)
 {
-    take_lock(g);
+    mutex_lock(&g->lock);
     ensure(h->listed);
     h->state = state;
     h->receiving_since_ns = state == HOLDER_RECEIVING ? os_clock_mono_ns() : 0;
     wake(g); /* who waited for it to leave may have to do with what it has synced */
-    give_lock(g);
+    mutex_unlock(&g->lock);
 }
 
 void registry_leave(struct registry *g, struct holder *h)
 {
-    take_lock(g);
+    mutex_lock(&g->lock);
     if (h->listed) {
         LIST_REMOVE(h, link);
         h->listed = false;
@@ -327,7 +289,7 @@ void registry_leave(struct registry *g, struct holder *h)
         metric_set(METRIC_ARTIFACT_WRITERS, g->writers);
         wake(g);
     }
-    give_lock(g);
+    mutex_unlock(&g->lock);
 }
 
 void holder_tell(struct holder *h, uint64_t synced)

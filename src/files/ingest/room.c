@@ -22,6 +22,7 @@
 
 #include "base/ensure.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "os/os.h"
 
 #define DEFAULT_BYTES  (UINT64_C(10) << 30)
@@ -48,18 +49,6 @@ struct room_promise {
     struct room_share *share[2]; /* NULL: none */
 };
 
-static void take_lock(struct room *r)
-{
-    int result = pthread_mutex_lock(&r->lock);
-    ensure(result == 0);
-}
-
-static void give_lock(struct room *r)
-{
-    int result = pthread_mutex_unlock(&r->lock);
-    ensure(result == 0);
-}
-
 void room_init(struct room *r, const char *data, uint64_t min_free_bytes, unsigned project_percent,
                unsigned address_percent)
 {
@@ -72,8 +61,7 @@ void room_init(struct room *r, const char *data, uint64_t min_free_bytes, unsign
     r->address_percent = address_percent;
     r->idle_ms = ROOM_IDLE_MS;
     TAILQ_INIT(&r->idle);
-    int result = pthread_mutex_init(&r->lock, NULL);
-    ensure(result == 0);
+    mutex_init(&r->lock);
 }
 
 uint64_t room_least(uint64_t min_free_bytes, uint64_t disk_bytes)
@@ -303,10 +291,10 @@ int room_take(struct room *r, const struct room_owner *owner, uint64_t bytes,
               struct room_promise **out, struct err *e)
 {
     *out = NULL;
-    take_lock(r);
+    mutex_lock(&r->lock);
     expire(r);
     int result = take(r, NULL, owner, bytes, out, e);
-    give_lock(r);
+    mutex_unlock(&r->lock);
     return result;
 }
 
@@ -314,7 +302,7 @@ int room_take_again(struct room *r, const char *id, const struct room_owner *own
                     struct room_promise **out, struct err *e)
 {
     int result = 0;
-    take_lock(r);
+    mutex_lock(&r->lock);
     expire(r);
     *out = find(r, id);
     if (*out != NULL) {
@@ -322,7 +310,7 @@ int room_take_again(struct room *r, const char *id, const struct room_owner *own
     } else {
         result = take(r, id, owner, bytes, out, e);
     }
-    give_lock(r);
+    mutex_unlock(&r->lock);
     return result;
 }
 
@@ -330,14 +318,14 @@ int room_extend(struct room *r, struct room_promise *p, uint64_t stored, uint64_
                 struct err *e)
 {
     uint64_t want = bytes + ROOM_OTHER_BYTES;
-    take_lock(r);
+    mutex_lock(&r->lock);
     ensure(p->held);
     expire(r);
     uint64_t before = p->bytes;
     set_bytes(r, p, 0);
     int result = admit(r, p, stored, want, true, e);
     set_bytes(r, p, result == 0 ? want : before);
-    give_lock(r);
+    mutex_unlock(&r->lock);
     return result;
 }
 
@@ -352,17 +340,17 @@ void room_restore(struct room *r, const char *id, const struct room_owner *owner
 {
     struct room_promise *p = NULL;
     struct err e = {0};
-    take_lock(r);
+    mutex_lock(&r->lock);
     /* What does not fit any more has to ask again. */
     if (find(r, id) == NULL && take(r, id, owner, bytes, &p, &e) == 0) {
         leave(r, p);
     }
-    give_lock(r);
+    mutex_unlock(&r->lock);
 }
 
 void room_name(struct room *r, struct room_promise *p, const char *id)
 {
-    take_lock(r);
+    mutex_lock(&r->lock);
     ensure(p->held && p->id[0] == '\0');
     /* The first round may have come upon its files: they are promised once. */
     struct room_promise *seen = find(r, id);
@@ -370,15 +358,15 @@ void room_name(struct room *r, struct room_promise *p, const char *id)
         end(r, seen);
     }
     set_id(r, p, id);
-    give_lock(r);
+    mutex_unlock(&r->lock);
 }
 
 void room_set(struct room *r, struct room_promise *p, uint64_t bytes)
 {
-    take_lock(r);
+    mutex_lock(&r->lock);
     ensure(p->held);
     set_bytes(r, p, bytes + ROOM_OTHER_BYTES);
-    give_lock(r);
+    mutex_unlock(&r->lock);
 }
 
 void room_leave(struct room *r, struct room_promise *p, uint64_t bytes)
@@ -386,62 +374,62 @@ void room_leave(struct room *r, struct room_promise *p, uint64_t bytes)
     if (p == NULL) {
         return;
     }
-    take_lock(r);
+    mutex_lock(&r->lock);
     ensure(p->held && p->id[0] != '\0');
     leave(r, p);
     set_bytes(r, p, bytes + ROOM_OTHER_BYTES);
     if (p->forgotten) {
         end(r, p);
     }
-    give_lock(r);
+    mutex_unlock(&r->lock);
 }
 
 void room_drop(struct room *r, struct room_promise *p)
 {
     if (p != NULL) {
-        take_lock(r);
+        mutex_lock(&r->lock);
         ensure(p->held);
         end(r, p);
-        give_lock(r);
+        mutex_unlock(&r->lock);
     }
 }
 
 void room_forget(struct room *r, const char *id)
 {
-    take_lock(r);
+    mutex_lock(&r->lock);
     struct room_promise *p = find(r, id);
     if (p != NULL && p->held) {
         p->forgotten = true;
     } else if (p != NULL) {
         end(r, p);
     }
-    give_lock(r);
+    mutex_unlock(&r->lock);
 }
 
 /* ---- */
 
 void room_set_idle(struct room *r, uint64_t idle_ms)
 {
-    take_lock(r);
+    mutex_lock(&r->lock);
     r->idle_ms = idle_ms;
-    give_lock(r);
+    mutex_unlock(&r->lock);
 }
 
 uint64_t room_promised(struct room *r)
 {
-    take_lock(r);
+    mutex_lock(&r->lock);
     expire(r);
     uint64_t bytes = r->promised;
-    give_lock(r);
+    mutex_unlock(&r->lock);
     return bytes;
 }
 
 unsigned room_count(struct room *r)
 {
-    take_lock(r);
+    mutex_lock(&r->lock);
     expire(r);
     unsigned count = r->count;
-    give_lock(r);
+    mutex_unlock(&r->lock);
     return count;
 }
 
@@ -454,6 +442,5 @@ void room_destroy(struct room *r)
     }
     /* With them their shares have gone. */
     ensure(r->count == 0 && r->promised == 0);
-    int result = pthread_mutex_destroy(&r->lock);
-    ensure(result == 0);
+    mutex_destroy(&r->lock);
 }

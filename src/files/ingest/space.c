@@ -22,6 +22,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "files/ingest/internal.h"
 #include "os/os.h"
 
@@ -115,12 +116,9 @@ static int last_look(struct artifact *a)
     uint64_t looked_ms = atomic_load(&s->looked_ms);
     uint64_t age_ms = now_ms > looked_ms ? now_ms - looked_ms : 0;
     if (age_ms >= SPACE_FRESH_MS && !atomic_exchange(&s->asked, true)) {
-        int r = pthread_mutex_lock(&s->lock);
-        ensure(r == 0);
-        r = pthread_cond_signal(&s->wake);
-        ensure(r == 0);
-        r = pthread_mutex_unlock(&s->lock);
-        ensure(r == 0);
+        mutex_lock(&s->lock);
+        cond_signal(&s->wake);
+        mutex_unlock(&s->lock);
     }
     return age_ms < SPACE_STALE_MS ? atomic_load(&s->code) : ERR_IO;
 }
@@ -147,19 +145,15 @@ int space_check(struct artifact *a, struct outcome *out)
 /* Until somebody asks, or for a while. True when it is to stop. */
 static bool rest(struct space *s)
 {
-    uint64_t ns = os_clock_mono_ns() + SPACE_IDLE_MS * UINT64_C(1000000);
-    struct timespec end = {.tv_sec = (time_t)(ns / 1000000000), .tv_nsec = (long)(ns % 1000000000)};
-    int w = 0;
-    int r = pthread_mutex_lock(&s->lock);
-    ensure(r == 0);
-    while (!s->stop && w == 0 && !atomic_load(&s->asked)) {
-        w = pthread_cond_timedwait(&s->wake, &s->lock, &end);
-        ensure(w == 0 || w == ETIMEDOUT);
+    uint64_t end = os_clock_mono_ns() + SPACE_IDLE_MS * UINT64_C(1000000);
+    bool early = true;
+    mutex_lock(&s->lock);
+    while (!s->stop && early && !atomic_load(&s->asked)) {
+        early = cond_wait_until(&s->wake, &s->lock, end);
     }
     atomic_store(&s->asked, false);
     bool stop = s->stop;
-    r = pthread_mutex_unlock(&s->lock);
-    ensure(r == 0);
+    mutex_unlock(&s->lock);
     return stop;
 }
 
@@ -174,26 +168,15 @@ static void *run(void *ctx)
 
 void space_init(struct space *s)
 {
-    pthread_condattr_t attr;
-    int r = pthread_mutex_init(&s->lock, NULL);
-    ensure(r == 0);
-    r = pthread_condattr_init(&attr);
-    ensure(r == 0);
-    r = pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
-    ensure(r == 0);
-    r = pthread_cond_init(&s->wake, &attr);
-    ensure(r == 0);
-    r = pthread_condattr_destroy(&attr);
-    ensure(r == 0);
+    mutex_init(&s->lock);
+    cond_init(&s->wake);
 }
 
 void space_destroy(struct space *s)
 {
     ensure(!atomic_load(&s->running));
-    int r = pthread_cond_destroy(&s->wake);
-    ensure(r == 0);
-    r = pthread_mutex_destroy(&s->lock);
-    ensure(r == 0);
+    cond_destroy(&s->wake);
+    mutex_destroy(&s->lock);
 }
 
 /* The name of a file system that is another machine's; NULL: it is none that is known. */
@@ -240,10 +223,10 @@ int space_start(struct artifact *a, struct err *e)
     name_remote(a);
     (void)look(a);
     s->stop = false;
-    int r = pthread_create(&s->thread, NULL, run, a);
+    int r = thread_start(&s->thread, "disk-space", run, a);
     if (r != 0) {
         return err_set(e, ERR_NO_MEMORY, "cannot start the free-space monitor thread (errno %d)",
-                       r);
+                       -r);
     }
     atomic_store(&s->running, true);
     return 0;
@@ -255,14 +238,10 @@ void space_stop(struct artifact *a)
     if (!atomic_load(&s->running)) {
         return;
     }
-    int r = pthread_mutex_lock(&s->lock);
-    ensure(r == 0);
+    mutex_lock(&s->lock);
     s->stop = true;
-    r = pthread_cond_signal(&s->wake);
-    ensure(r == 0);
-    r = pthread_mutex_unlock(&s->lock);
-    ensure(r == 0);
-    r = pthread_join(s->thread, NULL);
-    ensure(r == 0);
+    cond_signal(&s->wake);
+    mutex_unlock(&s->lock);
+    thread_join(s->thread);
     atomic_store(&s->running, false);
 }

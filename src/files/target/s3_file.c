@@ -4,12 +4,12 @@
 #include "files/target/s3_file.h"
 
 #include <errno.h>
-#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "base/blake3.h"
 #include "base/md5_thread.h"
+#include "base/thread.h"
 #include "os/os.h"
 
 #define PART_BYTES (UINT64_C(64) << 20)
@@ -127,7 +127,7 @@ static int join_sender(const struct s3_file *f, struct sender *s, struct err *e)
     if (!s->running) {
         return 0;
     }
-    (void)pthread_join(s->thread, NULL);
+    thread_join(s->thread);
     s->running = false;
     if (s->error.code != 0) {
         return err_set(e, s->error.code, "%s", s->error.text);
@@ -153,7 +153,7 @@ static int send_parts(struct parts *p, const struct s3_upload *upload, struct s3
         if (r == 0) {
             *s = (struct sender){
                 .s3 = s->s3, .upload = upload, .number = i + 1, .body = body, .etag = &etags[i]};
-            s->running = pthread_create(&s->thread, NULL, send_part, s) == 0;
+            s->running = thread_start(&s->thread, "s3-part", send_part, s) == 0;
             r = s->running ? 0 : err_set(e, ERR_NO_MEMORY, "cannot start an upload thread");
         }
     }

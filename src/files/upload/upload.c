@@ -31,6 +31,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "base/thread.h"
 #include "files/upload/upload_internal.h"
 #include "os/os.h"
 #include "json/write.h"
@@ -126,28 +127,28 @@ void upload_mark_put(struct uploads *us, struct upload_mark *mark, enum upload_m
 {
     ensure(mark != NULL);
     mark->kind = kind;
-    (void)pthread_mutex_lock(&us->lock);
+    mutex_lock(&us->lock);
     mark_unlink(mark_find(us, mark->id, kind));
     mark->next = us->marks;
     us->marks = mark;
-    (void)pthread_mutex_unlock(&us->lock);
+    mutex_unlock(&us->lock);
 }
 
 void upload_mark_remove(struct uploads *us, const char *id, enum upload_mark_kind kind)
 {
-    (void)pthread_mutex_lock(&us->lock);
+    mutex_lock(&us->lock);
     mark_unlink(mark_find(us, id, kind));
-    (void)pthread_mutex_unlock(&us->lock);
+    mutex_unlock(&us->lock);
 }
 
 bool upload_mark_has(struct uploads *us, const char *id, enum upload_mark_kind kind, char *reason)
 {
-    (void)pthread_mutex_lock(&us->lock);
+    mutex_lock(&us->lock);
     const struct upload_mark *mark = *mark_find(us, id, kind);
     if (mark != NULL && reason != NULL) {
         memcpy(reason, mark->reason, UPLOAD_REASON_MAX);
     }
-    (void)pthread_mutex_unlock(&us->lock);
+    mutex_unlock(&us->lock);
     return mark != NULL;
 }
 
@@ -229,7 +230,7 @@ int uploads_open(const struct uploads_options *options, struct uploads **out, st
         free(us);
         return r;
     }
-    (void)pthread_mutex_init(&us->lock, NULL);
+    mutex_init(&us->lock);
     *out = us;
     return 0;
 }
@@ -255,6 +256,6 @@ void uploads_close(struct uploads *us)
     while (us->marks != NULL) {
         mark_unlink(&us->marks);
     }
-    (void)pthread_mutex_destroy(&us->lock);
+    mutex_destroy(&us->lock);
     free(us);
 }

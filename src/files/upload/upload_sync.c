@@ -12,12 +12,12 @@
  * Answers: a sync that fails. Aborts: a lock that fails. */
 #include "files/upload/upload_sync.h"
 
-#include <pthread.h>
 #include <stdbool.h>
 #include <stdlib.h>
 #include <sys/queue.h>
 
 #include "base/ensure.h"
+#include "base/thread.h"
 #include "os/os.h"
 
 struct group {
@@ -40,18 +40,6 @@ struct syncers {
     bool stop;
 };
 
-static void take_lock(struct syncers *s)
-{
-    int r = pthread_mutex_lock(&s->lock);
-    ensure(r == 0);
-}
-
-static void give_lock(struct syncers *s)
-{
-    int r = pthread_mutex_unlock(&s->lock);
-    ensure(r == 0);
-}
-
 static void run_job(struct sync_job *job)
 {
     job->result = job->dir != NULL ? os_sync_dir(job->dir) : os_fdatasync(job->fd);
@@ -73,22 +61,21 @@ static void take_job(struct syncers *s, struct group *g)
     ensure(g->taken < g->count);
     struct sync_job *job = &g->jobs[g->taken++];
     unqueue(s, g);
-    give_lock(s);
+    mutex_unlock(&s->lock);
     run_job(job);
-    take_lock(s);
+    mutex_lock(&s->lock);
     g->failed = g->failed || job->result < 0;
     unqueue(s, g);
     /* The group is its caller's, and may go as soon as the lock is given. */
     if (++g->ended == g->taken) {
-        int r = pthread_cond_signal(&g->all_ended);
-        ensure(r == 0);
+        cond_signal(&g->all_ended);
     }
 }
 
 static void *run(void *ctx)
 {
     struct syncers *s = ctx;
-    take_lock(s);
+    mutex_lock(&s->lock);
     while (!s->stop) {
         struct group *g = TAILQ_FIRST(&s->queue);
         if (g != NULL) {
@@ -96,11 +83,10 @@ static void *run(void *ctx)
             continue;
         }
         s->waiting++;
-        int r = pthread_cond_wait(&s->work, &s->lock);
-        ensure(r == 0);
+        cond_wait(&s->work, &s->lock);
         s->waiting--;
     }
-    give_lock(s);
+    mutex_unlock(&s->lock);
     return NULL;
 }
 
@@ -109,11 +95,10 @@ static void call_helpers(struct syncers *s, unsigned wanted)
 {
     unsigned coming = 0;
     for (; coming < wanted && coming < s->waiting; coming++) {
-        int r = pthread_cond_signal(&s->work);
-        ensure(r == 0);
+        cond_signal(&s->work);
     }
     while (coming++ < wanted && s->threads < s->threads_max &&
-           pthread_create(&s->thread[s->threads], NULL, run, s) == 0) {
+           thread_start(&s->thread[s->threads], "upload-sync", run, s) == 0) {
         s->threads++;
     }
 }
@@ -123,12 +108,11 @@ static void call_helpers(struct syncers *s, unsigned wanted)
 int sync_all(struct syncers *s, struct sync_job *jobs, unsigned count)
 {
     struct group g = {.jobs = jobs, .count = count};
-    int r = pthread_cond_init(&g.all_ended, NULL);
-    ensure(r == 0);
+    cond_init(&g.all_ended);
     for (unsigned i = 0; i < count; i++) {
         jobs[i].result = 0;
     }
-    take_lock(s);
+    mutex_lock(&s->lock);
     if (count > 1 && s->threads_max > 0) {
         TAILQ_INSERT_TAIL(&s->queue, &g, link);
         g.queued = true;
@@ -138,13 +122,11 @@ int sync_all(struct syncers *s, struct sync_job *jobs, unsigned count)
         take_job(s, &g);
     }
     while (g.ended < g.taken) {
-        r = pthread_cond_wait(&g.all_ended, &s->lock);
-        ensure(r == 0);
+        cond_wait(&g.all_ended, &s->lock);
     }
     ensure(!g.queued);
-    give_lock(s);
-    r = pthread_cond_destroy(&g.all_ended);
-    ensure(r == 0);
+    mutex_unlock(&s->lock);
+    cond_destroy(&g.all_ended);
     for (unsigned i = 0; i < count; i++) {
         if (jobs[i].result < 0) {
             return jobs[i].result;
@@ -163,10 +145,8 @@ struct syncers *syncers_new(unsigned threads_max)
     }
     s->threads_max = threads_max < SYNC_THREADS_MAX ? threads_max : SYNC_THREADS_MAX;
     TAILQ_INIT(&s->queue);
-    int r = pthread_mutex_init(&s->lock, NULL);
-    ensure(r == 0);
-    r = pthread_cond_init(&s->work, NULL);
-    ensure(r == 0);
+    mutex_init(&s->lock);
+    cond_init(&s->work);
     return s;
 }
 
@@ -175,19 +155,15 @@ void syncers_free(struct syncers *s)
     if (s == NULL) {
         return;
     }
-    take_lock(s);
+    mutex_lock(&s->lock);
     ensure(TAILQ_EMPTY(&s->queue));
     s->stop = true;
-    int r = pthread_cond_broadcast(&s->work);
-    ensure(r == 0);
-    give_lock(s);
+    cond_broadcast(&s->work);
+    mutex_unlock(&s->lock);
     for (unsigned i = 0; i < s->threads; i++) {
-        r = pthread_join(s->thread[i], NULL);
-        ensure(r == 0);
+        thread_join(s->thread[i]);
     }
-    r = pthread_cond_destroy(&s->work);
-    ensure(r == 0);
-    r = pthread_mutex_destroy(&s->lock);
-    ensure(r == 0);
+    cond_destroy(&s->work);
+    mutex_destroy(&s->lock);
     free(s);
 }

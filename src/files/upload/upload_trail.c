@@ -20,13 +20,12 @@
  * what is the matter. Power failure: nothing of it is on the disk. */
 #include "files/upload/upload_trail.h"
 
-#include <pthread.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/queue.h>
 
-#include "base/ensure.h"
 #include "base/log.h"
+#include "base/thread.h"
 #include "files/upload/upload_internal.h"
 #include "os/os.h"
 
@@ -61,22 +60,9 @@ struct trails {
     bool stop;
 };
 
-static void take_lock(struct trails *ts)
-{
-    int r = pthread_mutex_lock(&ts->lock);
-    ensure(r == 0);
-}
-
-static void give_lock(struct trails *ts)
-{
-    int r = pthread_mutex_unlock(&ts->lock);
-    ensure(r == 0);
-}
-
 static void wake(pthread_cond_t *cond)
 {
-    int r = pthread_cond_broadcast(cond);
-    ensure(r == 0);
+    cond_broadcast(cond);
 }
 
 /* ---- under the lock ---- */
@@ -165,16 +151,16 @@ static void take_turn(struct trails *ts, struct trail *t)
     char path[UPLOADS_PATH_MAX];
     upload_path(ts->us, path, t->id, "");
     t->reading = true;
-    give_lock(ts);
+    mutex_unlock(&ts->lock);
     int fd = os_open(path, O_RDONLY, 0);
-    take_lock(ts);
+    mutex_lock(&ts->lock);
     t->failed = t->failed || fd < 0;
     for (unsigned i = 0; i < TURN_STEPS && may_go_on(ts, t); i++) {
         uint64_t at = t->at;
         struct blake3 hash = t->hash;
-        give_lock(ts);
+        mutex_unlock(&ts->lock);
         int r = read_step(ts, fd, at, &hash);
-        take_lock(ts);
+        mutex_lock(&ts->lock);
         t->failed = r != 0;
         if (r == 0) {
             t->at = at + ts->step_bytes;
@@ -182,11 +168,11 @@ static void take_turn(struct trails *ts, struct trail *t)
             wake(&ts->idle); /* who keeps near it looks again */
         }
     }
-    give_lock(ts);
+    mutex_unlock(&ts->lock);
     if (fd >= 0) {
         (void)os_close(fd); /* nothing was written through it */
     }
-    take_lock(ts);
+    mutex_lock(&ts->lock);
     t->reading = false;
     wake(&ts->idle);
     if (t->forgotten) {
@@ -209,7 +195,7 @@ static void *run(void *ctx)
 {
     struct trails *ts = ctx;
     (void)os_set_nice(TRAIL_NICE); /* of this thread; a reader that is not slower harms little */
-    take_lock(ts);
+    mutex_lock(&ts->lock);
     while (!ts->stop) {
         struct trail *t = next(ts);
         if (t != NULL) {
@@ -217,29 +203,28 @@ static void *run(void *ctx)
             continue;
         }
         ts->waiting++;
-        int r = pthread_cond_wait(&ts->work, &ts->lock);
-        ensure(r == 0);
+        cond_wait(&ts->work, &ts->lock);
         ts->waiting--;
     }
-    give_lock(ts);
+    mutex_unlock(&ts->lock);
     return NULL;
 }
 
 void trails_run(struct trails *ts)
 {
     struct trail *t;
-    take_lock(ts);
+    mutex_lock(&ts->lock);
     while ((t = next(ts)) != NULL) {
         take_turn(ts, t);
     }
-    give_lock(ts);
+    mutex_unlock(&ts->lock);
 }
 
 /* Without a thread nothing is read ahead: the acceptance does it. */
 static void start_thread(struct trails *ts)
 {
     if (ts->waiting == 0 && ts->threads < ts->threads_max &&
-        pthread_create(&ts->thread[ts->threads], NULL, run, ts) == 0) {
+        thread_start(&ts->thread[ts->threads], "upload-verify", run, ts) == 0) {
         ts->threads++;
     }
 }
@@ -249,7 +234,7 @@ static void start_thread(struct trails *ts)
 void trail_follow(struct trails *ts, const char *id, uint64_t synced)
 {
     uint64_t target = synced - synced % ts->step_bytes;
-    take_lock(ts);
+    mutex_lock(&ts->lock);
     struct trail *t = find(ts, id);
     if (t != NULL && synced < t->target) {
         discard(ts, t);
@@ -269,27 +254,26 @@ void trail_follow(struct trails *ts, const char *id, uint64_t synced)
     if (!TAILQ_EMPTY(&ts->queue)) {
         start_thread(ts);
     }
-    give_lock(ts);
+    mutex_unlock(&ts->lock);
 }
 
 void trail_keep_near(struct trails *ts, const char *id, uint64_t lag_bytes)
 {
-    take_lock(ts);
+    mutex_lock(&ts->lock);
     struct trail *t = find(ts, id);
     while (t != NULL && !t->failed && t->target - t->at > lag_bytes && ts->threads > 0 &&
            !atomic_load(&ts->us->stopping)) {
-        int r = pthread_cond_wait(&ts->idle, &ts->lock);
-        ensure(r == 0);
+        cond_wait(&ts->idle, &ts->lock);
         t = find(ts, id);
     }
-    give_lock(ts);
+    mutex_unlock(&ts->lock);
 }
 
 uint64_t trail_take(struct trails *ts, const char *id, uint64_t synced, struct blake3 *hash)
 {
     uint64_t at = 0;
     blake3_start(hash);
-    take_lock(ts);
+    mutex_lock(&ts->lock);
     struct trail *t = find(ts, id);
     if (t != NULL) {
         t->wanted = true;
@@ -297,26 +281,25 @@ uint64_t trail_take(struct trails *ts, const char *id, uint64_t synced, struct b
     }
     /* Looked for each time: another upload's beginning may push it out meanwhile. */
     while (t != NULL && t->reading) {
-        int r = pthread_cond_wait(&ts->idle, &ts->lock);
-        ensure(r == 0);
+        cond_wait(&ts->idle, &ts->lock);
         t = find(ts, id);
     }
     if (t != NULL && !t->failed && t->at <= synced) {
         at = t->at;
         *hash = t->hash;
     }
-    give_lock(ts);
+    mutex_unlock(&ts->lock);
     return at;
 }
 
 void trail_forget(struct trails *ts, const char *id)
 {
-    take_lock(ts);
+    mutex_lock(&ts->lock);
     struct trail *t = find(ts, id);
     if (t != NULL) {
         discard(ts, t);
     }
-    give_lock(ts);
+    mutex_unlock(&ts->lock);
 }
 
 /* ---- life ---- */
@@ -332,21 +315,18 @@ struct trails *trails_new(struct uploads *us, unsigned threads_max, uint64_t ste
     ts->step_bytes = step_bytes > 0 ? step_bytes : TRAIL_STEP_BYTES;
     TAILQ_INIT(&ts->all);
     TAILQ_INIT(&ts->queue);
-    int r = pthread_mutex_init(&ts->lock, NULL);
-    ensure(r == 0);
-    r = pthread_cond_init(&ts->work, NULL);
-    ensure(r == 0);
-    r = pthread_cond_init(&ts->idle, NULL);
-    ensure(r == 0);
+    mutex_init(&ts->lock);
+    cond_init(&ts->work);
+    cond_init(&ts->idle);
     return ts;
 }
 
 void trails_wake(struct trails *ts)
 {
-    take_lock(ts);
+    mutex_lock(&ts->lock);
     wake(&ts->work);
     wake(&ts->idle);
-    give_lock(ts);
+    mutex_unlock(&ts->lock);
 }
 
 void trails_free(struct trails *ts)
@@ -354,22 +334,18 @@ void trails_free(struct trails *ts)
     if (ts == NULL) {
         return;
     }
-    take_lock(ts);
+    mutex_lock(&ts->lock);
     ts->stop = true;
     wake(&ts->work);
-    give_lock(ts);
+    mutex_unlock(&ts->lock);
     for (unsigned i = 0; i < ts->threads; i++) {
-        int r = pthread_join(ts->thread[i], NULL);
-        ensure(r == 0);
+        thread_join(ts->thread[i]);
     }
     while (!TAILQ_EMPTY(&ts->all)) {
         discard(ts, TAILQ_FIRST(&ts->all));
     }
-    int r = pthread_cond_destroy(&ts->idle);
-    ensure(r == 0);
-    r = pthread_cond_destroy(&ts->work);
-    ensure(r == 0);
-    r = pthread_mutex_destroy(&ts->lock);
-    ensure(r == 0);
+    cond_destroy(&ts->idle);
+    cond_destroy(&ts->work);
+    mutex_destroy(&ts->lock);
     free(ts);
 }

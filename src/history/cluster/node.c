@@ -6,7 +6,6 @@
  * group is never dropped or replaced, so a statement that arrives late can only store the same. */
 #include "history/cluster/node.h"
 
-#include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -14,6 +13,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "history/cluster/membership.h"
 #include "os/os.h"
 
@@ -265,9 +265,9 @@ static void *run(void *ctx)
         } else if (r >= 0 && n->error.code != 0) {
             log_line(LOG_INFO, "cluster", "PostgreSQL is available again");
         }
-        pthread_mutex_lock(&n->lock);
+        mutex_lock(&n->lock);
         n->error = r < 0 ? e : (struct err){0};
-        pthread_mutex_unlock(&n->lock);
+        mutex_unlock(&n->lock);
         if (retry) {
             metric_add(METRIC_CLUSTER_FAILURES, 1);
             n->compared = false; /* the next connection may reach another primary */
@@ -312,7 +312,7 @@ int node_start(const struct node_options *options, struct node **out, struct err
     }
     log_line(LOG_INFO, "cluster", "standby for instance \"%s\"", log->instance);
     r = n->wake_fd < 0 ? n->wake_fd : os_random(log->owner, sizeof log->owner);
-    r = r < 0 ? r : -pthread_create(&n->thread, NULL, run, n);
+    r = r < 0 ? r : thread_start(&n->thread, "cluster", run, n);
     if (r < 0) {
         if (n->wake_fd >= 0) {
             (void)os_close(n->wake_fd);
@@ -328,8 +328,8 @@ int node_stop(struct node *n, struct err *e)
 {
     n->stop = true;
     wake_thread(n);
-    int r = pthread_join(n->thread, NULL);
-    ensure(r == 0);
+    thread_join(n->thread);
+    int r = 0;
     if (n->role == NODE_ENDED) {
         *e = n->error;
         r = e->code;
@@ -353,9 +353,9 @@ void node_get_status(struct node *n, struct node_status *out)
 {
     out->instance = n->o.log->instance;
     out->state = n->role == NODE_STANDBY ? "standby" : node_serving(n) ? "active" : "unavailable";
-    pthread_mutex_lock(&n->lock);
+    mutex_lock(&n->lock);
     (void)snprintf(out->error, sizeof out->error, "%s", n->error.text);
-    pthread_mutex_unlock(&n->lock);
+    mutex_unlock(&n->lock);
 }
 
 void node_submit(struct node *n, const struct journal_span *group)

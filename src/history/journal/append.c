@@ -18,6 +18,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "base/timefmt.h"
 #include "history/journal/chain.h"
 #include "history/journal/event_id.h"
@@ -361,7 +362,7 @@ static void publish(struct journal *j)
 {
     struct generation *tail = journal_tail(j);
     tail_sums_add(tail->sums, buf_slice(&j->group));
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     if (tail->events == 0) {
         tail->first_id = j->group_first_id;
     }
@@ -373,7 +374,7 @@ static void publish(struct journal *j)
     j->frontier.last_id = j->group_last_id;
     j->frontier.events += j->group_events;
     memcpy(j->frontier.head, j->group_head, SHA256_LEN);
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     if (j->on_committed != NULL) {
         j->on_committed(j->on_committed_ctx, buf_slice(&j->group));
     }

@@ -15,6 +15,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "history/journal/chain.h"
 #include "history/journal/internal.h"
 #include "history/journal/inventory.h"
@@ -283,7 +284,7 @@ static void free_journal(struct journal *j)
     if (j->lock_fd >= 0) {
         (void)os_close(j->lock_fd);
     }
-    (void)pthread_mutex_destroy(&j->lock);
+    mutex_destroy(&j->lock);
     sealer_free(&j->sealer);
     free(j);
 }
@@ -306,8 +307,7 @@ int journal_open(const char *dir, const struct journal_options *options, struct 
     if (j->options.group_bytes == 0) {
         j->options.group_bytes = JOURNAL_GROUP_BYTES;
     }
-    int r = pthread_mutex_init(&j->lock, NULL);
-    ensure(r == 0);
+    mutex_init(&j->lock);
     sealer_init(&j->sealer);
     atomic_init(&j->poisoned, false);
     atomic_init(&j->indexing, false);
@@ -317,9 +317,9 @@ int journal_open(const char *dir, const struct journal_options *options, struct 
     memcpy(j->frontier.head, chain_genesis, SHA256_LEN);
     j->streams = streams_new();
     j->lifecycle = lifecycle_new();
-    r = j->streams == NULL || j->lifecycle == NULL
-            ? err_set(e, ERR_NO_MEMORY, "out of memory for streams")
-            : layout_make(&j->layout, dir, e);
+    int r = j->streams == NULL || j->lifecycle == NULL
+                ? err_set(e, ERR_NO_MEMORY, "out of memory for streams")
+                : layout_make(&j->layout, dir, e);
     if (r == 0) {
         int made = os_mkdir_exist_ok(j->layout.root, 0700);
         r = made < 0 ? err_os(e, made, "create directory", j->layout.root) : 0;
@@ -365,9 +365,9 @@ int journal_close(struct journal *j, struct err *e)
     journal_rebuild_stop(j);
     sealer_stop(j);
     /* Left with its padding, a damaged last group would be cut off as torn at the next start. */
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     bool writer_intact = !j->poisoned || j->poisoned_by_read;
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     if (writer_intact && !atomic_load(&j->indexing)) {
         spare_stop(&j->spare);
         j->spare_running = false;

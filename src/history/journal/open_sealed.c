@@ -26,6 +26,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/thread.h"
 #include "history/journal/chain.h"
 #include "history/journal/internal.h"
 #include "history/journal/inventory.h"
@@ -118,9 +119,9 @@ static int read_plain(struct journal *j, struct generation *g, const struct layo
     log_line(LOG_ERROR, "journal",
              "the segment of generation %u is damaged (%s); reading its intact plain file instead",
              g->ordinal, e->text);
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     g->from_plain = true;
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     return 0;
 }
 
@@ -212,10 +213,10 @@ static int make_again(struct journal *j, struct generation *g, const struct layo
     if (r != 0) {
         return r;
     }
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     g->from_plain = false;
     g->file = NULL;
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     log_line(LOG_WARN, "journal", "the segment of generation %u was rebuilt from its plain file",
              g->ordinal);
     return 0;

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
+#include "base/thread.h"
 #include "history/journal/internal.h"
 #include "history/journal/scan.h"
 #include "history/journal/skip.h"
@@ -44,9 +45,9 @@ struct journal_reader {
 
 static struct generation *generation_at(struct journal *j, uint32_t n)
 {
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     struct generation *g = n < j->generation_count ? j->generations[n] : NULL;
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     return g;
 }
 
@@ -56,9 +57,9 @@ static uint64_t generation_limit(const struct journal_reader *r, const struct ge
     if (g->ordinal == r->end_generation) {
         return r->end_offset;
     }
-    pthread_mutex_lock(&r->j->lock);
+    mutex_lock(&r->j->lock);
     uint64_t bytes = g->bytes;
-    pthread_mutex_unlock(&r->j->lock);
+    mutex_unlock(&r->j->lock);
     return bytes;
 }
 
@@ -96,7 +97,7 @@ static uint32_t find_generation(struct journal *j, uint32_t end, const struct uu
 {
     uint32_t lo = 0;
     uint32_t hi = end + 1;
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     while (lo < hi) {
         uint32_t mid = lo + (hi - lo) / 2;
         const struct generation *g = j->generations[mid];
@@ -106,7 +107,7 @@ static uint32_t find_generation(struct journal *j, uint32_t end, const struct uu
             hi = mid;
         }
     }
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     return lo;
 }
 
@@ -342,7 +343,7 @@ int journal_reader_open(struct journal *j, const struct uuid *after, const struc
     if (filter != NULL) {
         r->filter = *filter;
     }
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     r->snapshot = j->frontier;
     r->done = j->frontier.empty || j->generation_count == 0;
     if (!r->done) {
@@ -350,7 +351,7 @@ int journal_reader_open(struct journal *j, const struct uuid *after, const struc
         r->end_generation = tail->ordinal;
         r->end_offset = tail->bytes;
     }
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     if (through != NULL && !r->done) {
         r->stop_at_through = true;
         r->through = *through;

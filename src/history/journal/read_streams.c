@@ -6,6 +6,7 @@
  * is that of an event. */
 #include <stdlib.h>
 
+#include "base/thread.h"
 #include "history/journal/internal.h"
 #include "history/journal/read.h"
 
@@ -76,12 +77,12 @@ static int collect_all(struct journal *j, struct collect *c, const struct uuid *
     bool any = false;
     for (uint32_t n = 0;; n++) {
         struct generation copy;
-        pthread_mutex_lock(&j->lock);
+        mutex_lock(&j->lock);
         bool there = n < j->generation_count && j->generations[n]->events > 0;
         if (there) {
             copy = *j->generations[n];
         }
-        pthread_mutex_unlock(&j->lock);
+        mutex_unlock(&j->lock);
         if (!there || uuid_cmp(&copy.first_id, through) > 0) {
             return 0;
         }

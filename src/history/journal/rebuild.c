@@ -24,9 +24,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "history/journal/internal.h"
 #include "history/journal/inventory.h"
 #include "history/journal/scan.h"
@@ -56,7 +56,7 @@ static void settle(struct journal *j, struct generation *g, const struct scan *s
         memcpy(rb->at.head, s->head, SHA256_LEN);
     }
     rb->bytes += whole ? g->bytes : s->offset;
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     g->events = s->events;
     g->counted = true;
     if (!whole) {
@@ -66,7 +66,7 @@ static void settle(struct journal *j, struct generation *g, const struct scan *s
         j->generation_count = g->ordinal + 1;
         j->frontier = rb->at;
     }
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
 }
 
 /* Proves the generation's batches. 0: all of it; ERR_CORRUPT names the place. */
@@ -161,9 +161,9 @@ static int apply(struct journal *j, const struct generation *g, const struct ind
     rb->at.events += sum->events;
     memcpy(rb->at.head, sum->head, SHA256_LEN);
     if (!atomic_load(&j->indexing)) { /* the lines of retirements are read as a reader does it */
-        pthread_mutex_lock(&j->lock);
+        mutex_lock(&j->lock);
         j->frontier = rb->at;
-        pthread_mutex_unlock(&j->lock);
+        mutex_unlock(&j->lock);
     }
     return r == 0 ? journal_load_retirements(j, g, sum, e)
                   : err_set(e, r, "out of memory for streams");
@@ -191,9 +191,9 @@ static void made_one(struct journal *j)
 {
     struct rebuild *rb = &j->rebuild;
     rb->next++;
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     rb->done = rb->next;
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     metric_set(METRIC_INDEX_GENERATIONS_MISSING, rb->total - rb->next);
     if (j->options.progress != NULL) {
         j->options.progress(j->options.progress_ctx, rb->bytes, rb->total_bytes);
@@ -324,13 +324,13 @@ static void finish(struct journal *j)
 static void publish(struct journal *j, bool damaged)
 {
     struct rebuild *rb = &j->rebuild;
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     j->frontier = rb->at;
     j->bytes = rb->bytes;
     if (damaged && rb->next < rb->total) {
         j->generation_count = rb->next + 1;
     }
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
 }
 
 /* Much is missing; what is little is made at once, before a client has come again. */
@@ -427,12 +427,12 @@ static int rebuild_tail(struct journal *j, struct err *e)
     if (r == ERR_CORRUPT) {
         r = err_set_at(e, ERR_CORRUPT, s.offset, "tail.ndjson is damaged at byte %llu: %s",
                        (unsigned long long)s.offset, why.text);
-        pthread_mutex_lock(&j->lock);
+        mutex_lock(&j->lock);
         tail->bytes = s.offset;
         tail->events = s.events;
         tail->last_id = s.last_id;
         j->frontier = rb->at;
-        pthread_mutex_unlock(&j->lock);
+        mutex_unlock(&j->lock);
     } else if (r != 0) {
         *e = why;
         journal_say_refused(r, s.offset, e);
@@ -479,9 +479,9 @@ int journal_rebuild_start(struct journal *j, struct err *e)
     if (!atomic_load(&j->indexing)) {
         return 0;
     }
-    int r = pthread_create(&j->rebuild.thread, NULL, rebuild_thread, j);
+    int r = thread_start(&j->rebuild.thread, "index-rebuild", rebuild_thread, j);
     if (r != 0) {
-        return err_os(e, -r, "start a thread for", "the index");
+        return err_os(e, r, "start a thread for", "the index");
     }
     j->rebuild.running = true;
     return 0;
@@ -491,8 +491,7 @@ void journal_rebuild_stop(struct journal *j)
 {
     if (j->rebuild.running) {
         atomic_store(&j->rebuild.stop, true);
-        int r = pthread_join(j->rebuild.thread, NULL);
-        ensure(r == 0);
+        thread_join(j->rebuild.thread);
         j->rebuild.running = false;
     }
     free(j->rebuild.keys_known);

@@ -17,6 +17,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/thread.h"
 #include "base/timefmt.h"
 #include "history/journal/damage.h"
 #include "history/journal/event_id.h"
@@ -105,7 +106,7 @@ static int prove_all(struct journal *j, struct scan *s, struct err *e)
 
 enum origin journal_origin(struct journal *j, uint32_t ordinal)
 {
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     ensure(ordinal <= j->generation_count);
     if (ordinal < j->origin_generations) { /* those that are indexed behind the tail's proof */
         j->origin = ORIGIN_UNKNOWN;
@@ -118,7 +119,7 @@ enum origin journal_origin(struct journal *j, uint32_t ordinal)
         j->origin_generations = i + 1;
     }
     enum origin o = j->origin;
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     return o;
 }
 

@@ -15,6 +15,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "history/journal/internal.h"
 #include "os/os.h"
 
@@ -121,11 +122,11 @@ int journal_rotate(struct journal *j, uint64_t need, struct err *e)
         (void)os_close(fd);
         return r;
     }
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     closed->tail = false;
     closed->named_last_id = closed->last_id;
     closed->fd = -1;
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     journal_release(j, closed, closed->file); /* readers who hold it go on */
     j->tail_capacity = j->options.generation_bytes;
     metric_add(METRIC_JOURNAL_ROTATIONS, 1);

@@ -7,6 +7,7 @@
 #include "history/journal/skip.h"
 
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "history/journal/internal.h"
 
 #define SOURCES_TRIED_MAX 256 /* with more, a false positive is likely anyway */
@@ -48,10 +49,10 @@ bool journal_skips(struct journal *j, uint32_t n, const struct journal_filter *f
     if (f->source.ptr == NULL && f->stream.ptr == NULL && f->record_key.ptr == NULL) {
         return false;
     }
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     bool closed = n < j->generation_count && j->generations[n]->counted;
     struct generation g = closed ? *j->generations[n] : (struct generation){0};
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     if (!closed) {
         return false;
     }

@@ -7,6 +7,7 @@
 #include "history/journal/spare.h"
 
 #include "base/ensure.h"
+#include "base/thread.h"
 #include "os/os.h"
 
 #define ZERO_PIECE (1u << 20)
@@ -75,7 +76,7 @@ static void run_once(struct spare *sp)
     struct err failure = {0};
     int fd = -1;
     int r = make(sp, &fd, &failure);
-    pthread_mutex_lock(&sp->mutex);
+    mutex_lock(&sp->mutex);
     ensure(sp->state == SPARE_WANTED);
     if (r == 0) {
         sp->fd = fd;
@@ -84,24 +85,23 @@ static void run_once(struct spare *sp)
         sp->failure = failure;
         sp->state = SPARE_FAILED;
     }
-    pthread_cond_broadcast(&sp->changed);
-    pthread_mutex_unlock(&sp->mutex);
+    cond_broadcast(&sp->changed);
+    mutex_unlock(&sp->mutex);
 }
 
 static void *spare_main(void *arg)
 {
     struct spare *sp = arg;
-    (void)pthread_setname_np(pthread_self(), "spare");
     for (;;) {
-        pthread_mutex_lock(&sp->mutex);
+        mutex_lock(&sp->mutex);
         while (sp->state != SPARE_WANTED && !sp->stop) {
-            pthread_cond_wait(&sp->changed, &sp->mutex);
+            cond_wait(&sp->changed, &sp->mutex);
         }
         bool stop = sp->stop;
         if (stop && sp->state == SPARE_WANTED) {
             sp->state = SPARE_IDLE;
         }
-        pthread_mutex_unlock(&sp->mutex);
+        mutex_unlock(&sp->mutex);
         if (stop) {
             return NULL;
         }
@@ -113,11 +113,9 @@ int spare_start(struct spare *sp, const struct layout *l, uint64_t bytes, bool t
                 struct err *e)
 {
     *sp = (struct spare){.layout = l, .bytes = bytes, .threaded = threaded, .fd = -1};
-    int r = pthread_mutex_init(&sp->mutex, NULL);
-    ensure(r == 0);
-    r = pthread_cond_init(&sp->changed, NULL);
-    ensure(r == 0);
-    if (threaded && pthread_create(&sp->thread, NULL, spare_main, sp) != 0) {
+    mutex_init(&sp->mutex);
+    cond_init(&sp->changed);
+    if (threaded && thread_start(&sp->thread, "spare", spare_main, sp) != 0) {
         return err_set(e, ERR_NO_MEMORY, "cannot start the thread that preallocates journal files");
     }
     return 0;
@@ -125,13 +123,13 @@ int spare_start(struct spare *sp, const struct layout *l, uint64_t bytes, bool t
 
 void spare_request(struct spare *sp)
 {
-    pthread_mutex_lock(&sp->mutex);
+    mutex_lock(&sp->mutex);
     bool begin = sp->state == SPARE_IDLE || sp->state == SPARE_FAILED;
     if (begin) {
         sp->state = SPARE_WANTED;
-        pthread_cond_broadcast(&sp->changed);
+        cond_broadcast(&sp->changed);
     }
-    pthread_mutex_unlock(&sp->mutex);
+    mutex_unlock(&sp->mutex);
     if (begin && !sp->threaded) {
         run_once(sp);
     }
@@ -140,9 +138,9 @@ void spare_request(struct spare *sp)
 int spare_take(struct spare *sp, int *fd, struct err *e)
 {
     spare_request(sp);
-    pthread_mutex_lock(&sp->mutex);
+    mutex_lock(&sp->mutex);
     while (sp->state == SPARE_WANTED) {
-        pthread_cond_wait(&sp->changed, &sp->mutex);
+        cond_wait(&sp->changed, &sp->mutex);
     }
     int r = 0;
     if (sp->state == SPARE_READY) {
@@ -156,36 +154,35 @@ int spare_take(struct spare *sp, int *fd, struct err *e)
         }
     }
     sp->state = SPARE_IDLE;
-    pthread_mutex_unlock(&sp->mutex);
+    mutex_unlock(&sp->mutex);
     return r;
 }
 
 enum spare_state spare_peek(struct spare *sp, struct err *failure)
 {
-    pthread_mutex_lock(&sp->mutex);
+    mutex_lock(&sp->mutex);
     enum spare_state state = sp->state;
     if (failure != NULL && state == SPARE_FAILED) {
         *failure = sp->failure;
     }
-    pthread_mutex_unlock(&sp->mutex);
+    mutex_unlock(&sp->mutex);
     return state;
 }
 
 void spare_stop(struct spare *sp)
 {
     if (sp->threaded) {
-        pthread_mutex_lock(&sp->mutex);
+        mutex_lock(&sp->mutex);
         sp->stop = true;
-        pthread_cond_broadcast(&sp->changed);
-        pthread_mutex_unlock(&sp->mutex);
-        int r = pthread_join(sp->thread, NULL);
-        ensure(r == 0);
+        cond_broadcast(&sp->changed);
+        mutex_unlock(&sp->mutex);
+        thread_join(sp->thread);
     }
     if (sp->fd >= 0) {
         (void)os_close(sp->fd);
         (void)os_unlink(sp->layout->spare);
         sp->fd = -1;
     }
-    (void)pthread_cond_destroy(&sp->changed);
-    (void)pthread_mutex_destroy(&sp->mutex);
+    cond_destroy(&sp->changed);
+    mutex_destroy(&sp->mutex);
 }

@@ -8,13 +8,14 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "history/journal/internal.h"
 #include "history/journal/seal/segment.h"
 #include "os/os.h"
 
 static void poison(struct journal *j, const char *cause, bool damaged, bool by_read)
 {
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     bool first = !j->poisoned;
     j->damaged = j->damaged || damaged;
     if (first) {
@@ -22,7 +23,7 @@ static void poison(struct journal *j, const char *cause, bool damaged, bool by_r
     }
     j->poisoned_by_read = by_read && (first || j->poisoned_by_read);
     j->poisoned = true;
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     if (first) {
         metric_set(METRIC_JOURNAL_POISONED, 1);
         log_line(LOG_ERROR, "journal", "%s: %s",
@@ -44,13 +45,13 @@ void journal_poison_damaged(struct journal *j, const char *cause)
 
 void journal_set_no_space(struct journal *j, bool on, const char *cause)
 {
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     bool changed = j->no_space != on;
     j->no_space = on;
     if (!j->poisoned) {
         (void)snprintf(j->cause, sizeof j->cause, "%s", cause);
     }
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     if (changed) {
         metric_set(METRIC_JOURNAL_NO_SPACE, on);
         log_line(LOG_WARN, "journal",
@@ -78,12 +79,12 @@ struct generation *journal_add_generation(struct journal *j, int fd)
         g->file->sums = g->sums;
         g->file->users = 1; /* until it is closed in a rotation, or with the journal */
     }
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     if (j->generation_count == j->generation_cap) {
         uint32_t cap = j->generation_cap == 0 ? 64 : j->generation_cap * 2;
         struct generation **all = realloc(j->generations, cap * sizeof(struct generation *));
         if (all == NULL) {
-            pthread_mutex_unlock(&j->lock);
+            mutex_unlock(&j->lock);
             tail_sums_free(g->sums);
             free(g->file); /* the descriptor stays the caller's */
             free(g);
@@ -96,7 +97,7 @@ struct generation *journal_add_generation(struct journal *j, int fd)
     g->ordinal = j->generation_count;
     j->generations[j->generation_count++] = g;
     j->generation_made = j->generation_count;
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     return g;
 }
 
@@ -129,7 +130,7 @@ int journal_note_read(struct journal *j, uint32_t ordinal, int code)
     if (code != ERR_CORRUPT) {
         return code;
     }
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     if (ordinal < j->generation_count) {
         const struct generation *g = j->generations[ordinal];
         struct layout_generation row = where(g);
@@ -141,7 +142,7 @@ int journal_note_read(struct journal *j, uint32_t ordinal, int code)
         }
         stop = g->sums != NULL && g->block_crcs == NULL && !g->sealed && !j->indexing;
     }
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     if (stop) {
         poison(j, cause, true, true);
     }
@@ -205,14 +206,14 @@ int journal_hold(struct journal *j, struct generation *g, struct bytes_file **ou
     e = e != NULL ? e : &local;
     int r = 0;
     for (;;) {
-        pthread_mutex_lock(&j->lock);
+        mutex_lock(&j->lock);
         bool changed = in_segment(g) != row.sealed;
         bool held = take_file(g, row.sealed, &mine);
         *out = g->file;
         row = where(g);
         bool cut = g->cut;
         ensure(held || !g->tail);
-        pthread_mutex_unlock(&j->lock);
+        mutex_unlock(&j->lock);
         bytes_file_close(mine);
         mine = NULL;
         if (held || (r != 0 && !changed)) {
@@ -225,14 +226,14 @@ int journal_hold(struct journal *j, struct generation *g, struct bytes_file **ou
 void journal_release(struct journal *j, struct generation *g, struct bytes_file *file)
 {
     bool last;
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     ensure(file->users > 0);
     file->users--;
     last = file->users == 0;
     if (last && g->file == file) {
         g->file = NULL;
     }
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     if (last) {
         bytes_file_close(file);
     }
@@ -240,15 +241,15 @@ void journal_release(struct journal *j, struct generation *g, struct bytes_file 
 
 void journal_get_frontier(struct journal *j, struct journal_frontier *out)
 {
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     *out = j->frontier;
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
 }
 
 void journal_get_status(struct journal *j, struct journal_status *out)
 {
     memset(out, 0, sizeof *out);
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     out->frontier = j->frontier;
     out->bytes = j->bytes;
     out->generations = j->generation_count;
@@ -262,7 +263,7 @@ void journal_get_status(struct journal *j, struct journal_status *out)
     out->indexed = j->rebuild.done;
     out->index_total = j->rebuild.total;
     memcpy(out->cause, j->cause[0] != '\0' ? j->cause : j->read_damage, sizeof out->cause);
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     out->index_full = index_full(j->index);
     out->clock_ahead_ms = metric_get(METRIC_JOURNAL_CLOCK_AHEAD_MS);
 }

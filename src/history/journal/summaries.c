@@ -10,15 +10,16 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "base/thread.h"
 #include "history/journal/chain.h"
 #include "history/journal/internal.h"
 #include "history/journal/scan.h"
 
 static struct generation *generation_at(struct journal *j, uint32_t n)
 {
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     struct generation *g = n < j->generation_made ? j->generations[n] : NULL;
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     return g;
 }
 
@@ -74,9 +75,9 @@ int journal_index_keys(void *ctx, uint32_t generation, struct index_generation *
     if (r != 0) {
         return r;
     }
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     *id = (struct index_generation){g->first_id, g->named_last_id, g->bytes};
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     scan_start_file(&s, file, id->bytes, NULL, chain_genesis);
     s.check_order = false;
     r = each_key(&s, generation, id, fn, fn_ctx, e);
@@ -95,7 +96,7 @@ void journal_note_summary(void *ctx, const struct index_summary *s)
     if (crcs != NULL) {
         memcpy(crcs, s->block_crcs, bytes);
     }
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     if (g->block_crcs == NULL && crcs != NULL && index_summary_blocks(g->bytes) == s->block_count) {
         g->block_crcs = crcs;
         g->block_count = s->block_count;
@@ -104,6 +105,6 @@ void journal_note_summary(void *ctx, const struct index_summary *s)
     g->filter = s->filter;
     g->events = s->events;
     g->counted = true;
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     free(crcs);
 }

@@ -1,11 +1,11 @@
 /* tail_sums: the last checksum covers a partial block and is extended by each commit. */
 #include "history/journal/tail_sums.h"
 
-#include <pthread.h>
 #include <stdlib.h>
 
 #include "base/ensure.h"
 #include "base/hash.h"
+#include "base/thread.h"
 #include "history/journal/bytes.h"
 
 struct tail_sums {
@@ -19,8 +19,7 @@ struct tail_sums *tail_sums_new(void)
 {
     struct tail_sums *s = calloc(1, sizeof *s);
     if (s != NULL) {
-        int r = pthread_mutex_init(&s->lock, NULL);
-        ensure(r == 0);
+        mutex_init(&s->lock);
     }
     return s;
 }
@@ -28,7 +27,7 @@ struct tail_sums *tail_sums_new(void)
 void tail_sums_free(struct tail_sums *s)
 {
     if (s != NULL) {
-        (void)pthread_mutex_destroy(&s->lock);
+        mutex_destroy(&s->lock);
         free(s->crcs);
         free(s);
     }
@@ -40,19 +39,19 @@ int tail_sums_reserve(struct tail_sums *s, uint64_t total, struct err *e)
     if (blocks <= s->capacity) {
         return 0;
     }
-    pthread_mutex_lock(&s->lock);
+    mutex_lock(&s->lock);
     uint32_t *crcs = realloc(s->crcs, 2 * blocks * sizeof *crcs);
     if (crcs != NULL) {
         s->crcs = crcs;
         s->capacity = 2 * blocks;
     }
-    pthread_mutex_unlock(&s->lock);
+    mutex_unlock(&s->lock);
     return crcs != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for the tail's checksums");
 }
 
 void tail_sums_add(struct tail_sums *s, struct slice committed)
 {
-    pthread_mutex_lock(&s->lock);
+    mutex_lock(&s->lock);
     while (committed.len > 0) {
         uint64_t block = s->bytes / BYTES_CRC_BLOCK;
         size_t used = (size_t)(s->bytes % BYTES_CRC_BLOCK);
@@ -62,14 +61,14 @@ void tail_sums_add(struct tail_sums *s, struct slice committed)
         s->bytes += n;
         committed = slice_from(committed, n);
     }
-    pthread_mutex_unlock(&s->lock);
+    mutex_unlock(&s->lock);
 }
 
 uint64_t tail_sums_get(struct tail_sums *s, uint64_t block, uint32_t *crc)
 {
-    pthread_mutex_lock(&s->lock);
+    mutex_lock(&s->lock);
     uint64_t bytes = s->bytes;
     *crc = block * BYTES_CRC_BLOCK < bytes ? s->crcs[block] : 0;
-    pthread_mutex_unlock(&s->lock);
+    mutex_unlock(&s->lock);
     return bytes;
 }

@@ -13,13 +13,12 @@
  *
  * Power failure: nothing is written. Answers: every error, as SQLite's codes. Stops, aborts: none.
  */
-#include <pthread.h>
 #include <sqlite3.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "base/ensure.h"
+#include "base/thread.h"
 #include "store/verify/verify_internal.h"
 
 #define VFS_NAME "tallyman-verify"
@@ -388,7 +387,7 @@ static void vfs_fill(void)
 const char *verify_vfs(void)
 {
     const char *name = VFS_NAME;
-    ensure(pthread_mutex_lock(&vfs_mutex) == 0);
+    mutex_lock(&vfs_mutex);
     struct sqlite3_vfs *below = sqlite3_vfs_find(NULL);
     if (below == NULL) {
         name = NULL;
@@ -401,7 +400,7 @@ const char *verify_vfs(void)
         vfs_fill();
         name = sqlite3_vfs_register(&vfs, 0) == SQLITE_OK ? name : NULL;
     }
-    ensure(pthread_mutex_unlock(&vfs_mutex) == 0);
+    mutex_unlock(&vfs_mutex);
     return name;
 }
 

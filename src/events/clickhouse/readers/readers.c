@@ -2,9 +2,8 @@
  * is stored, so a crash or a replaced ClickHouse needs no recovery. */
 #include "events/clickhouse/readers/readers.h"
 
-#include <pthread.h>
-
 #include "base/log.h"
+#include "base/thread.h"
 #include "events/clickhouse/clickhouse_ddl.h"
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/statement.h"
@@ -142,13 +141,13 @@ static int create_user(struct setup *s, struct err *e)
     struct buf script = {0};
     int64_t id;
 
-    (void)pthread_mutex_lock(&access_lock);
+    mutex_lock(&access_lock);
     int r = find_project(s, &id, e);
     if (r == 0) {
         reader_put_create(&script, &s->account, &s->all->limits, s->all->writer.user);
         r = change_access(s, &script, e);
     }
-    (void)pthread_mutex_unlock(&access_lock);
+    mutex_unlock(&access_lock);
     return r;
 }
 
@@ -224,15 +223,15 @@ static int connect_reader(struct setup *s, int64_t id, struct clickhouse **out, 
     if (r != 0) {
         return r;
     }
-    (void)pthread_mutex_lock(&state_lock);
+    mutex_lock(&state_lock);
     s->state = known->project == id ? *known : (struct reader_state){.project = id};
-    (void)pthread_mutex_unlock(&state_lock);
+    mutex_unlock(&state_lock);
     uint64_t tested_ns = s->state.tested_ns;
     r = test_reader(s, *out, e);
     if (s->state.tested_ns != tested_ns) {
-        (void)pthread_mutex_lock(&state_lock);
+        mutex_lock(&state_lock);
         *known = s->state;
-        (void)pthread_mutex_unlock(&state_lock);
+        mutex_unlock(&state_lock);
     }
     return r;
 }
@@ -275,9 +274,9 @@ int reader_drop(struct readers *all, struct sqlite3 *db, const char *project,
     int r = load_account(&s, project, e);
     if (r == 0) {
         reader_put_drop(&script, &s.account);
-        (void)pthread_mutex_lock(&access_lock);
+        mutex_lock(&access_lock);
         r = change_access(&s, &script, e);
-        (void)pthread_mutex_unlock(&access_lock);
+        mutex_unlock(&access_lock);
     }
     clickhouse_free(s.writer);
     return r;

@@ -28,6 +28,7 @@
 #include <string.h>
 
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "history/journal/index/index_format.h"
 #include "history/journal/index/index_internal.h"
 #include "history/journal/index/index_scan.h"
@@ -53,9 +54,9 @@ struct index_view *index_view_now(struct index *ix)
 {
     struct index_view *v;
 
-    pthread_mutex_lock(&ix->lock);
+    mutex_lock(&ix->lock);
     v = index_view_hold(ix->view);
-    pthread_mutex_unlock(&ix->lock);
+    mutex_unlock(&ix->lock);
     return v;
 }
 
@@ -66,7 +67,7 @@ int index_publish(struct index *ix, const struct index_view_change *change, stru
     struct index_view *old = NULL;
     struct index_view *v;
 
-    pthread_mutex_lock(&ix->lock);
+    mutex_lock(&ix->lock);
     v = index_view_edit(ix->view, change);
     if (v != NULL) {
         old = ix->view;
@@ -79,7 +80,7 @@ int index_publish(struct index *ix, const struct index_view_change *change, stru
         ix->job_count += job != NULL;
         index_count_frozen(ix);
     }
-    pthread_mutex_unlock(&ix->lock);
+    mutex_unlock(&ix->lock);
     index_view_release(old);
     return v != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for the list of runs");
 }
@@ -99,24 +100,20 @@ static void index_free(struct index *ix)
     index_mend_drop(ix);
     index_view_release(ix->view);
     index_table_release(ix->active);
-    pthread_cond_destroy(&ix->idle);
-    pthread_cond_destroy(&ix->work);
-    pthread_mutex_destroy(&ix->lock);
+    cond_destroy(&ix->idle);
+    cond_destroy(&ix->work);
+    mutex_destroy(&ix->lock);
     free(ix->dir);
     free(ix);
 }
 
 static void index_make_lock(struct index *ix)
 {
-    pthread_condattr_t clock;
 
     /* With default attributes and this clock these do not fail on Linux. */
-    ensure(pthread_condattr_init(&clock) == 0);
-    ensure(pthread_condattr_setclock(&clock, CLOCK_MONOTONIC) == 0);
-    ensure(pthread_mutex_init(&ix->lock, NULL) == 0);
-    ensure(pthread_cond_init(&ix->work, &clock) == 0);
-    ensure(pthread_cond_init(&ix->idle, NULL) == 0);
-    ensure(pthread_condattr_destroy(&clock) == 0);
+    mutex_init(&ix->lock);
+    cond_init(&ix->work);
+    cond_init(&ix->idle);
 }
 
 static struct index *index_make(const char *dir, const struct index_options *options)
@@ -181,7 +178,7 @@ struct index *index_open(const char *dir, const struct index_generation *closed,
     }
     metric_set(METRIC_INDEX_RUNS, ix->view->run_count);
     if (options->background) {
-        result = pthread_create(&ix->thread, NULL, index_thread, ix);
+        result = thread_start(&ix->thread, "index", index_thread, ix);
         if (result != 0) {
             (void)err_os(e, -ENOMEM, "start a thread for", dir);
             index_free(ix);
@@ -196,11 +193,11 @@ struct index *index_open(const char *dir, const struct index_generation *closed,
 void index_close(struct index *ix)
 {
     if (ix->options.background) {
-        pthread_mutex_lock(&ix->lock);
+        mutex_lock(&ix->lock);
         ix->stop = true;
-        pthread_cond_signal(&ix->work);
-        pthread_mutex_unlock(&ix->lock);
-        ensure(pthread_join(ix->thread, NULL) == 0);
+        cond_signal(&ix->work);
+        mutex_unlock(&ix->lock);
+        thread_join(ix->thread);
     }
     index_free(ix);
 }

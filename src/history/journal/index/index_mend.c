@@ -18,6 +18,7 @@
 #include <stdlib.h>
 
 #include "base/log.h"
+#include "base/thread.h"
 #include "history/journal/index/index_format.h"
 #include "history/journal/index/index_internal.h"
 
@@ -64,9 +65,9 @@ static int index_mend_begin(struct index *ix, struct err *e)
     struct index_run *bad;
     struct index_mend *m;
 
-    pthread_mutex_lock(&ix->lock);
+    mutex_lock(&ix->lock);
     bad = index_run_hold(index_mend_due(ix)); /* only this thread takes runs out of a view */
-    pthread_mutex_unlock(&ix->lock);
+    mutex_unlock(&ix->lock);
     index_merge_drop(ix);
     if (ix->mend != NULL && ix->mend->bad == bad) {
         index_run_release(bad);
@@ -142,8 +143,8 @@ void index_mend_step(struct index *ix)
     }
     if (result != 0) {
         index_failed("rebuild", "a damaged run", &e);
-        pthread_mutex_lock(&ix->lock);
+        mutex_lock(&ix->lock);
         ix->mend_waiting = true;
-        pthread_mutex_unlock(&ix->lock);
+        mutex_unlock(&ix->lock);
     }
 }

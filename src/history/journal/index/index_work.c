@@ -18,6 +18,7 @@
 #include <time.h>
 
 #include "base/log.h"
+#include "base/thread.h"
 #include "history/journal/index/index_format.h"
 #include "history/journal/index/index_internal.h"
 #include "os/os.h"
@@ -58,12 +59,12 @@ static void index_do_job(struct index *ix, struct index_job *job)
     struct index_job **at = &ix->jobs;
     bool done;
 
-    pthread_mutex_lock(&ix->lock);
+    mutex_lock(&ix->lock);
     ix->job_busy = true;
-    pthread_mutex_unlock(&ix->lock);
+    mutex_unlock(&ix->lock);
     done = index_do_run(ix, job);
     done = index_job_write_summary(job, ix->dir, &ix->options) && done;
-    pthread_mutex_lock(&ix->lock);
+    mutex_lock(&ix->lock);
     job->waiting = !done;
     ix->job_busy = false;
     while (done && *at != job) {
@@ -75,8 +76,8 @@ static void index_do_job(struct index *ix, struct index_job *job)
         ix->job_count--;
         index_count_frozen(ix);
     }
-    pthread_cond_broadcast(&ix->idle);
-    pthread_mutex_unlock(&ix->lock);
+    cond_broadcast(&ix->idle);
+    mutex_unlock(&ix->lock);
     if (done) {
         index_job_free(job);
     }
@@ -100,9 +101,9 @@ static void index_merge_failed(struct index *ix, struct index_run *const *inputs
         }
     }
     index_merge_drop(ix);
-    pthread_mutex_lock(&ix->lock);
+    mutex_lock(&ix->lock);
     ix->merge_waiting = true;
-    pthread_mutex_unlock(&ix->lock);
+    mutex_unlock(&ix->lock);
 }
 
 static void index_merge_begin(struct index *ix)
@@ -169,10 +170,10 @@ static void index_step(struct index *ix)
     struct index_job *job;
     bool mend;
 
-    pthread_mutex_lock(&ix->lock);
+    mutex_lock(&ix->lock);
     job = index_job_next(ix);
     mend = index_mend_due(ix) != NULL;
-    pthread_mutex_unlock(&ix->lock);
+    mutex_unlock(&ix->lock);
     if (job != NULL) {
         index_do_job(ix, job);
     } else if (mend) {
@@ -189,13 +190,11 @@ static void index_step(struct index *ix)
 static void index_pace(struct index *ix, uint64_t begun_ns)
 {
     uint64_t until_ns = begun_ns + INDEX_MERGE_STEP_NS;
-    struct timespec until = {.tv_sec = (time_t)(until_ns / 1000000000),
-                             .tv_nsec = (long)(until_ns % 1000000000)};
-    int r = 0;
+    bool early = true;
 
-    while (r == 0 && atomic_load(&ix->merging) && !ix->stop && ix->hurry == 0 &&
+    while (early && atomic_load(&ix->merging) && !ix->stop && ix->hurry == 0 &&
            index_job_next(ix) == NULL) {
-        r = pthread_cond_timedwait(&ix->work, &ix->lock, &until);
+        early = cond_wait_until(&ix->work, &ix->lock, until_ns);
     }
 }
 
@@ -205,23 +204,23 @@ void *index_thread(void *arg)
     uint64_t begun_ns;
 
     (void)os_set_nice(INDEX_NICE); /* of this thread; without it merges are paced all the same */
-    pthread_mutex_lock(&ix->lock);
+    mutex_lock(&ix->lock);
     while (!ix->stop) {
         if (!index_has_work(ix)) {
             ix->busy = false;
-            pthread_cond_broadcast(&ix->idle);
-            pthread_cond_wait(&ix->work, &ix->lock);
+            cond_broadcast(&ix->idle);
+            cond_wait(&ix->work, &ix->lock);
             continue;
         }
         ix->busy = true;
-        pthread_mutex_unlock(&ix->lock);
+        mutex_unlock(&ix->lock);
         begun_ns = os_clock_mono_ns();
         index_step(ix);
-        pthread_mutex_lock(&ix->lock);
+        mutex_lock(&ix->lock);
         index_pace(ix, begun_ns);
     }
     ix->busy = false;
-    pthread_mutex_unlock(&ix->lock);
+    mutex_unlock(&ix->lock);
     return NULL;
 }
 
@@ -229,20 +228,20 @@ void index_kick(struct index *ix)
 {
     bool more;
 
-    pthread_mutex_lock(&ix->lock);
+    mutex_lock(&ix->lock);
     ix->merge_waiting = false;
     ix->mend_waiting = false;
     for (struct index_job *job = ix->jobs; job != NULL; job = job->next) {
         job->waiting = false;
     }
     more = index_has_work(ix);
-    pthread_cond_signal(&ix->work);
-    pthread_mutex_unlock(&ix->lock);
+    cond_signal(&ix->work);
+    mutex_unlock(&ix->lock);
     while (more && !ix->options.background) {
         index_step(ix);
-        pthread_mutex_lock(&ix->lock);
+        mutex_lock(&ix->lock);
         more = index_has_work(ix);
-        pthread_mutex_unlock(&ix->lock);
+        mutex_unlock(&ix->lock);
     }
 }
 
@@ -255,14 +254,14 @@ static bool index_is_done(struct index *ix, bool merges)
 static void index_wait(struct index *ix, bool merges)
 {
     index_kick(ix);
-    pthread_mutex_lock(&ix->lock);
+    mutex_lock(&ix->lock);
     ix->hurry += merges;
-    pthread_cond_signal(&ix->work);
+    cond_signal(&ix->work);
     while (ix->options.background && !index_is_done(ix, merges)) {
-        pthread_cond_wait(&ix->idle, &ix->lock);
+        cond_wait(&ix->idle, &ix->lock);
     }
     ix->hurry -= merges;
-    pthread_mutex_unlock(&ix->lock);
+    mutex_unlock(&ix->lock);
 }
 
 void index_settle(struct index *ix)
@@ -284,9 +283,9 @@ void index_condemn(struct index *ix, struct index_run *run)
         log_line(LOG_ERROR, "index", "%s is damaged; it will be rebuilt%s", name,
                  ix->options.keys == NULL ? " by the next start" : "");
         index_unlink(ix->dir, name);
-        pthread_mutex_lock(&ix->lock);
+        mutex_lock(&ix->lock);
         atomic_store(&run->gone, true);
-        pthread_cond_signal(&ix->work);
-        pthread_mutex_unlock(&ix->lock);
+        cond_signal(&ix->work);
+        mutex_unlock(&ix->lock);
     }
 }

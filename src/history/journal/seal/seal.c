@@ -33,6 +33,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/thread.h"
 #include "base/timefmt.h"
 #include "history/journal/chain.h"
 #include "history/journal/internal.h"
@@ -51,7 +52,7 @@ struct next {
 /* 1: *next; 0: all but the newest `keep` closed ones are sealed. */
 static int find_next(struct journal *j, uint32_t keep, struct next *next)
 {
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     uint32_t closed = j->generation_count > 0 ? j->generation_count - 1 : 0;
     uint32_t n = j->sealed_count;
     bool any = n < closed && closed - n > keep;
@@ -66,7 +67,7 @@ static int find_next(struct journal *j, uint32_t keep, struct next *next)
             memcpy(next->head_before, chain_genesis, SHA256_LEN);
         }
     }
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     return any;
 }
 
@@ -74,7 +75,7 @@ static int find_next(struct journal *j, uint32_t keep, struct next *next)
 static void publish(struct journal *j, struct generation *g, const struct layout_generation *row,
                     uint64_t stored_bytes)
 {
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     ensure(g->ordinal == j->sealed_count);
     g->sealed = true;
     memcpy(g->sha256, row->sha256, SHA256_LEN);
@@ -86,7 +87,7 @@ static void publish(struct journal *j, struct generation *g, const struct layout
     metric_set(METRIC_JOURNAL_SEGMENTS, j->sealed_count);
     metric_set(METRIC_JOURNAL_SEGMENT_PLAIN_BYTES, j->sealed_bytes);
     metric_set(METRIC_JOURNAL_SEGMENT_BYTES, j->stored_bytes);
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     metric_add(METRIC_JOURNAL_SEALS, 1);
 }
 
@@ -98,11 +99,11 @@ static void note_result(struct journal *j, const struct layout_generation *row,
         .events = row->events, .bytes = row->bytes, .stored_bytes = stored_bytes};
     layout_segment_name(row, out->name);
     memcpy(out->head, row->head, SHA256_LEN);
-    pthread_mutex_lock(&s->lock);
+    mutex_lock(&s->lock);
     s->code = 0;
     out->number = ++s->sealed;
     s->recent[(out->number - 1) % SEAL_RECENT] = *out;
-    pthread_mutex_unlock(&s->lock);
+    mutex_unlock(&s->lock);
     log_line(LOG_INFO, "journal", "sealed %s: %llu events, %llu bytes in %llu", out->name,
              (unsigned long long)out->events, (unsigned long long)out->bytes,
              (unsigned long long)stored_bytes);
@@ -110,9 +111,9 @@ static void note_result(struct journal *j, const struct layout_generation *row,
 
 static void stop_sealing(struct journal *j)
 {
-    pthread_mutex_lock(&j->sealer.lock);
+    mutex_lock(&j->sealer.lock);
     j->sealer.stopped = true;
-    pthread_mutex_unlock(&j->sealer.lock);
+    mutex_unlock(&j->sealer.lock);
 }
 
 /* Steps 1 and 2. */
@@ -182,17 +183,17 @@ static int seal_next(struct journal *j, const struct next *next, struct journal_
 
 static int may_seal(struct journal *j, struct err *e)
 {
-    pthread_mutex_lock(&j->sealer.lock);
+    mutex_lock(&j->sealer.lock);
     bool stopped = j->sealer.stopped;
-    pthread_mutex_unlock(&j->sealer.lock);
+    mutex_unlock(&j->sealer.lock);
     if (stopped) {
         return err_set(
             e, ERR_IO,
             "a sync failed while sealing a generation: sealing is disabled until a restart");
     }
-    pthread_mutex_lock(&j->lock);
+    mutex_lock(&j->lock);
     int r = j->poisoned ? err_set(e, ERR_WRITER_POISONED, "%s", j->cause) : 0;
-    pthread_mutex_unlock(&j->lock);
+    mutex_unlock(&j->lock);
     if (r == 0 && atomic_load(&j->indexing)) { /* nothing is changed before all is proven */
         r = err_set(e, ERR_NOT_READY, "the index is being built");
     }
@@ -202,17 +203,17 @@ static int may_seal(struct journal *j, struct err *e)
 void sealer_note_failure(struct journal *j, int code, const struct err *e)
 {
     struct sealer *s = &j->sealer;
-    pthread_mutex_lock(&s->lock);
+    mutex_lock(&s->lock);
     if (s->stopped && s->told) {
         s->code = code; /* and the cause stays what stopped it */
-        pthread_mutex_unlock(&s->lock);
+        mutex_unlock(&s->lock);
         return;
     }
     s->told = s->stopped;
     bool same = code == ERR_NOT_READY || (s->code == code && strcmp(s->cause, e->text) == 0);
     s->code = code;
     (void)snprintf(s->cause, sizeof s->cause, "%.255s", e->text);
-    pthread_mutex_unlock(&s->lock);
+    mutex_unlock(&s->lock);
     if (code != ERR_NOT_READY) {
         metric_add(METRIC_JOURNAL_SEAL_FAILURES, 1);
     }
@@ -227,14 +228,14 @@ static int seal_one(struct journal *j, uint32_t keep, struct journal_sealed *out
     struct next next;
     struct err local = {0};
     e = e != NULL ? e : &local;
-    pthread_mutex_lock(&j->sealer.work);
+    mutex_lock(&j->sealer.work);
     int r = may_seal(j, e);
     if (r == 0 && find_next(j, keep, &next) == 1) {
         r = atomic_load(&j->sealer.stop) ? err_set(e, ERR_NOT_READY, "the journal is being closed")
                                          : seal_next(j, &next, out, e);
         r = r == 0 ? 1 : r;
     }
-    pthread_mutex_unlock(&j->sealer.work);
+    mutex_unlock(&j->sealer.work);
     if (r < 0) {
         sealer_note_failure(j, r, e);
     }
