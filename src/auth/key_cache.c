@@ -2,6 +2,8 @@
  * retry instead of discarding a token that may be good. */
 #include "auth/key_cache.h"
 
+#include "base/backoff.h"
+
 #define REFRESH_MS       600000
 #define LIFETIME_MS      86400000
 #define COOLDOWN_MS      30000
@@ -10,15 +12,12 @@
 void key_cache_update(struct key_cache *cache, struct jwks *keys, uint64_t now_ms)
 {
     if (keys == NULL) {
-        uint64_t next_ms = cache->backoff_ms == 0 ? BACKOFF_FIRST_MS : cache->backoff_ms * 2;
-
-        cache->backoff_ms = next_ms < COOLDOWN_MS ? next_ms : COOLDOWN_MS;
-        cache->due_ms = now_ms + cache->backoff_ms;
+        cache->due_ms = now_ms + backoff_ms(++cache->failures, BACKOFF_FIRST_MS, COOLDOWN_MS);
         return;
     }
     jwks_free(cache->keys);
     cache->keys = keys;
-    cache->backoff_ms = 0;
+    cache->failures = 0;
     cache->expires_ms = now_ms + LIFETIME_MS;
     cache->due_ms = now_ms + REFRESH_MS;
 }
@@ -35,7 +34,7 @@ int key_cache_verify(struct key_cache *cache, const struct jwt *token, uint64_t 
     if (verdict == JWKS_BAD_SIGNATURE) {
         return err_set(e, ERR_UNAUTHORIZED, "the access token has a wrong signature");
     }
-    if (cache->backoff_ms != 0) {
+    if (cache->failures != 0) {
         return err_set(e, ERR_ISSUER_UNAVAILABLE,
                        "the issuer's keys could not be fetched; the server's status has the cause");
     }

@@ -10,7 +10,7 @@ struct key_cache {
     uint64_t expires_ms;
     uint64_t due_ms;      /* of the next fetch; it stays in the past until that fetch has ended */
     uint64_t cooldown_ms; /* until then, an unknown key id starts no fetch */
-    uint64_t backoff_ms;  /* 0 unless the last fetch failed */
+    uint64_t failures;    /* 0 unless the last fetch failed */
 };
 
 /* Takes the result of a fetch, which is NULL if it failed. */

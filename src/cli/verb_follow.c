@@ -15,6 +15,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/backoff.h"
 #include "base/ensure.h"
 #include "base/uuid.h"
 #include "cli/verbs.h"
@@ -275,7 +276,7 @@ static void print_broken(const struct follow *f)
 static int follow_all(struct follow *f)
 {
     uint64_t still_since_ns = os_clock_mono_ns();
-    uint64_t pause = PAUSE_FIRST_MS;
+    uint64_t failures = 0;
     for (;;) {
         if (follow_once(f) != 0) {
             return EXIT_FAILED;
@@ -287,9 +288,10 @@ static int follow_all(struct follow *f)
         bool lived = f->began_ns != 0 && now_ns - f->began_ns >= LIVED_MS * UINT64_C(1000000);
         if (f->moved || lived) {
             still_since_ns = now_ns;
-            pause = PAUSE_FIRST_MS;
+            failures = 0;
         }
         uint64_t still_ms = (now_ns - still_since_ns) / 1000000;
+        uint64_t pause = backoff_ms(++failures, PAUSE_FIRST_MS, PAUSE_MAX_MS);
         if (f->ending == END_FAILED || still_ms + pause > f->target.retry_s * 1000) {
             print_broken(f);
             return EXIT_FAILED;
@@ -298,7 +300,6 @@ static int follow_all(struct follow *f)
             output_error(VERB, "%s; retrying", f->failure.text);
         }
         pause_ms(pause);
-        pause = pause * 2 < PAUSE_MAX_MS ? pause * 2 : PAUSE_MAX_MS;
     }
 }
 

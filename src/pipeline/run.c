@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/backoff.h"
 #include "base/log.h"
 #include "os/os.h"
 #include "pipeline/export.h"
@@ -65,8 +66,7 @@ void pipeline_failed(struct pipeline_run *run, const char *error, uint64_t retry
 {
     struct pipeline *p = &run->row;
     int64_t now_ms = (int64_t)os_clock_real_ms();
-    uint64_t delay_ms = BACKOFF_MIN_MS
-                        << ((uint64_t)p->attempts < BACKOFF_STEPS ? p->attempts : BACKOFF_STEPS);
+    uint64_t delay_ms = backoff_ms((uint64_t)p->attempts + 1, BACKOFF_MIN_MS, BACKOFF_MAX_MS);
     uint32_t jitter = 0;
 
     (void)os_random(&jitter, sizeof jitter);

@@ -22,6 +22,7 @@
 #include <string.h>
 #include <sys/wait.h>
 
+#include "base/backoff.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "os/os.h"
@@ -43,11 +44,7 @@ const char *child_state_name(enum child_state state)
 
 void child_init(struct child *c, const char *path, char *const *argv)
 {
-    *c = (struct child){.path = path,
-                        .argv = argv,
-                        .state = CHILD_PAUSED,
-                        .pipe_fd = -1,
-                        .pause_ms = CHILD_PAUSE_MS_MIN};
+    *c = (struct child){.path = path, .argv = argv, .state = CHILD_PAUSED, .pipe_fd = -1};
 }
 
 void child_set_spawn(struct child *c, child_spawn_fn *spawn, void *ctx)
@@ -65,11 +62,10 @@ static const char *name_of(const struct child *c)
 static void pause_begin(struct child *c, uint64_t now_ns)
 {
     c->state = CHILD_PAUSED;
-    c->due_ns = now_ns + c->pause_ms * NS_PER_MS;
+    uint64_t pause_ms = backoff_ms(++c->failures, CHILD_PAUSE_MS_MIN, CHILD_PAUSE_MS_MAX);
+    c->due_ns = now_ns + pause_ms * NS_PER_MS;
     log_line(LOG_WARN, "child", "%s: %s; restarting in %llu s", name_of(c), c->last_exit,
-             (unsigned long long)(c->pause_ms / 1000));
-    c->pause_ms =
-        c->pause_ms * 2 < CHILD_PAUSE_MS_MAX ? c->pause_ms * 2 : (uint64_t)CHILD_PAUSE_MS_MAX;
+             (unsigned long long)(pause_ms / 1000));
 }
 
 static void start_failed(struct child *c, const char *what, int result, uint64_t now_ns)
@@ -139,7 +135,7 @@ static void tick_running(struct child *c, uint64_t now_ns)
 {
     if (ended(c)) {
         if (now_ns - c->started_ns >= (uint64_t)CHILD_HEALTHY_MS * NS_PER_MS) {
-            c->pause_ms = CHILD_PAUSE_MS_MIN;
+            c->failures = 0;
         }
         pause_begin(c, now_ns);
     }

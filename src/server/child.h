@@ -56,7 +56,7 @@ struct child {
     int pipe_fd;     /* the writing end, or -1 */
     uint64_t due_ns; /* PAUSED: the next start; STOPPING: SIGKILL */
     uint64_t started_ns;
-    uint64_t pause_ms; /* the next pause */
+    uint64_t failures; /* in a row */
     uint64_t restarts; /* starts but the first */
     uint64_t starts;
     char last_exit[CHILD_EXIT_TEXT_MAX]; /* "exit code 3", "signal 9", ...; empty: none yet */

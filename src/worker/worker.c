@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <time.h>
 
+#include "base/backoff.h"
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/thread.h"
@@ -26,7 +27,7 @@ struct worker {
     struct store_reader *reader;
     pthread_t thread;
     atomic_bool stop, fence;
-    uint64_t backoff_ms;
+    uint64_t failures;
     worker_job_fn *run;
     void *run_ctx;
 
@@ -228,14 +229,12 @@ uint64_t worker_failed(struct worker *w, const char *text)
     if (changed && !atomic_load(&w->stop)) {
         log_line(LOG_WARN, w->options.name, "%s", text);
     }
-    uint64_t next_ms = w->backoff_ms == 0 ? BACKOFF_MIN_MS : w->backoff_ms * 2;
-    w->backoff_ms = next_ms < BACKOFF_MAX_MS ? next_ms : BACKOFF_MAX_MS;
-    return w->backoff_ms;
+    return backoff_ms(++w->failures, BACKOFF_MIN_MS, BACKOFF_MAX_MS);
 }
 
 void worker_succeeded(struct worker *w)
 {
-    w->backoff_ms = 0;
+    w->failures = 0;
     mutex_lock(&w->lock);
     w->error[0] = '\0';
     mutex_unlock(&w->lock);

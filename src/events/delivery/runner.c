@@ -26,6 +26,7 @@
 #include <stdlib.h>
 #include <time.h>
 
+#include "base/backoff.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
@@ -96,11 +97,7 @@ void sink_wait_until(struct sink *k, uint64_t until_ns, unsigned what)
 
 uint64_t sink_backoff_ns(const struct sink *k, unsigned failures)
 {
-    uint64_t ms = k->options.backoff_min_ms;
-    for (unsigned i = 1; i < failures && ms < k->options.backoff_max_ms; i++) {
-        ms *= 2;
-    }
-    return (ms < k->options.backoff_max_ms ? ms : k->options.backoff_max_ms) * NS_PER_MS;
+    return backoff_ms(failures, k->options.backoff_min_ms, k->options.backoff_max_ms) * NS_PER_MS;
 }
 
 /* ---- the destination's state ---- */

@@ -19,6 +19,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/backoff.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "files/package/request.h"
@@ -33,12 +34,7 @@ int64_t deliver_now_ms(void)
 
 uint64_t deliver_backoff_ms(uint64_t first_ms, unsigned n)
 {
-    uint64_t wait_ms = first_ms;
-
-    for (unsigned i = 1; i < n && wait_ms < DELIVER_BACKOFF_MS_MAX; i++) {
-        wait_ms *= 2;
-    }
-    return wait_ms < DELIVER_BACKOFF_MS_MAX ? wait_ms : DELIVER_BACKOFF_MS_MAX;
+    return backoff_ms(n, first_ms, DELIVER_BACKOFF_MS_MAX);
 }
 
 uint64_t deliver_wait_ms(uint64_t first_ms, unsigned n, uint64_t asked_ms)
