@@ -52,4 +52,48 @@ static inline struct slice slice_from(struct slice s, size_t start)
                           : (struct slice){.ptr = s.ptr + start, .len = s.len - start};
 }
 
+/* White space as JSON defines it. HTTP header values cannot hold CR or LF, so it suits them too. */
+static inline bool ascii_space(char c)
+{
+    return c == ' ' || c == '\t' || c == '\r' || c == '\n';
+}
+
+static inline int ascii_lower(char c)
+{
+    return c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c;
+}
+
+/* The value of a hexadecimal digit in either case, or -1. */
+static inline int hex_digit(char c)
+{
+    int lower = ascii_lower(c);
+
+    if (c >= '0' && c <= '9') {
+        return c - '0';
+    }
+    return lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
+}
+
+static inline struct slice slice_trim(struct slice s)
+{
+    while (s.len > 0 && ascii_space(s.ptr[0])) {
+        s = slice_from(s, 1);
+    }
+    while (s.len > 0 && ascii_space(s.ptr[s.len - 1])) {
+        s.len--;
+    }
+    return s;
+}
+
+/* Compares without regard to the case of ASCII letters. */
+static inline bool slice_eq_fold(struct slice a, struct slice b)
+{
+    size_t i = 0;
+
+    while (i < a.len && i < b.len && ascii_lower(a.ptr[i]) == ascii_lower(b.ptr[i])) {
+        i++;
+    }
+    return i == a.len && i == b.len;
+}
+
 #endif

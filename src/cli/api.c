@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "net/net.h"
 #include "term/output.h"
 #include "json/read.h"
 
@@ -42,7 +43,7 @@ void api_put_path(struct buf *out, const char *prefix, struct slice name)
 {
     struct buf encoded;
     buf_init(&encoded, 0);
-    client_put_query(&encoded, "", name);
+    net_put_query(&encoded, "", name);
     buf_put_cstr(out, prefix);
     if (encoded.len > 0) {
         buf_put(out, encoded.ptr + 1, encoded.len - 1); /* without the '=' */

@@ -4,6 +4,7 @@
 
 #include "base/ensure.h"
 #include "cli/command.h"
+#include "net/net.h"
 #include "os/text_file.h"
 #include "json/tolerant.h"
 #include "json/writer.h"
@@ -93,7 +94,7 @@ static int build_request(const struct command *c, struct buf parts[3])
             api_put_path(&parts[IN_PATH], "", slice_cstr(c->values[i]));
             path += strcspn(path, "}") + 1;
         } else if (f->in == IN_QUERY) {
-            client_put_query(&parts[IN_QUERY], f->name, slice_cstr(c->values[i]));
+            net_put_query(&parts[IN_QUERY], f->name, slice_cstr(c->values[i]));
         } else {
             r = put_member(&parts[IN_BODY], f, c->values[i], &e);
         }

@@ -20,6 +20,7 @@
 #include "base/uuid.h"
 #include "cli/verbs.h"
 #include "client/client.h"
+#include "net/net.h"
 #include "os/os.h"
 #include "term/args.h"
 #include "term/output.h"
@@ -202,7 +203,7 @@ static bool sink(void *ctx, struct slice bytes)
 static void put_filter(struct buf *query, const char *name, const char *value)
 {
     if (value != NULL && value[0] != '\0') {
-        client_put_query(query, name, slice_cstr(value));
+        net_put_query(query, name, slice_cstr(value));
     }
 }
 
@@ -212,7 +213,7 @@ static int follow_once(struct follow *f)
     struct buf query = {0};
     struct client_answer answer = {0};
     struct err e = {0};
-    client_put_query(&query, "follow", SLICE("true"));
+    net_put_query(&query, "follow", SLICE("true"));
     put_filter(&query, "source", f->source);
     put_filter(&query, "stream", f->stream);
     put_filter(&query, "kind", f->kind);

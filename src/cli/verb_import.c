@@ -6,6 +6,7 @@
 #include "cli/api.h"
 #include "cli/verbs.h"
 #include "client/import.h"
+#include "net/net.h"
 #include "os/os.h"
 #include "os/text_file.h"
 #include "term/args.h"
@@ -198,7 +199,7 @@ static int connect_and_import(struct run *run, const struct args *args)
     api_put_path(&path, "/api/v1/projects/", slice_cstr(run->project));
     buf_put(&path, "/import", sizeof "/import");
     if (run->source != NULL) {
-        client_put_query(&query, "source", slice_cstr(run->source));
+        net_put_query(&query, "source", slice_cstr(run->source));
     }
     buf_put_char(&query, '\0');
     const struct client_request request = {.path = path.ptr, .query = query.ptr};

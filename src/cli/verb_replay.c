@@ -14,6 +14,7 @@
 #include "base/uuid.h"
 #include "cli/verbs.h"
 #include "client/client.h"
+#include "net/net.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "term/progress.h"
@@ -162,7 +163,7 @@ static bool sink(void *ctx, struct slice bytes)
 static void put_filter(struct buf *query, const char *name, const char *value)
 {
     if (value != NULL) {
-        client_put_query(query, name, slice_cstr(value));
+        net_put_query(query, name, slice_cstr(value));
     }
 }
 
@@ -171,7 +172,7 @@ static void put_number(struct buf *query, const char *name, uint64_t value)
     char text[24];
     int n = snprintf(text, sizeof text, "%llu", (unsigned long long)value);
     ensure(n > 0);
-    client_put_query(query, name, slice_of(text, (size_t)n));
+    net_put_query(query, name, slice_of(text, (size_t)n));
 }
 
 static void make_query(const struct replay *p, const char *after, uint64_t page_events,

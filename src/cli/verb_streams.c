@@ -9,6 +9,7 @@
 #include "base/ensure.h"
 #include "cli/verbs.h"
 #include "client/client.h"
+#include "net/net.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "json/read.h"
@@ -154,12 +155,12 @@ static int get_page(struct streams *s)
     int result = -1;
     buf_init(&query, 0);
     if (s->source != NULL) {
-        client_put_query(&query, "source", slice_cstr(s->source));
+        net_put_query(&query, "source", slice_cstr(s->source));
     }
-    client_put_query(&query, "limit", SLICE(PAGE_ROWS));
+    net_put_query(&query, "limit", SLICE(PAGE_ROWS));
     if (s->after[0] != '\0') {
-        client_put_query(&query, "after", slice_cstr(s->after));
-        client_put_query(&query, "through", slice_cstr(s->through));
+        net_put_query(&query, "after", slice_cstr(s->after));
+        net_put_query(&query, "through", slice_cstr(s->through));
     }
     buf_put_char(&query, '\0');
     const struct client_request req = {

@@ -109,9 +109,6 @@ bool client_answer_is(const struct client_answer *answer, unsigned status, const
 /* "data/tallyman.sock" or the URL; for messages. */
 const char *client_where(const struct client *c);
 
-/* Appends `&name=value` (without the '&' when out is empty), percent-encoded. */
-void client_put_query(struct buf *out, const char *name, struct slice value);
-
 /* Retry-After in seconds: decimal digits with optional white space around them; anything else (a
  * date) is `otherwise`. */
 uint64_t client_retry_after_s(struct slice value, uint64_t otherwise);

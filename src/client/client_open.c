@@ -33,27 +33,6 @@ void client_free_headers(struct curl_slist *list)
     curl_slist_free_all(list);
 }
 
-void client_put_query(struct buf *out, const char *name, struct slice value)
-{
-    static const char hex[] = "0123456789ABCDEF";
-    if (out->len > 0) {
-        buf_put_char(out, '&');
-    }
-    buf_printf(out, "%s=", name);
-    for (size_t i = 0; i < value.len; i++) {
-        unsigned char b = (unsigned char)value.ptr[i];
-        bool plain = (b >= 'a' && b <= 'z') || (b >= 'A' && b <= 'Z') || (b >= '0' && b <= '9') ||
-                     b == '-' || b == '.' || b == '_' || b == '~';
-        if (plain) {
-            buf_put_char(out, (char)b);
-        } else {
-            buf_put_char(out, '%');
-            buf_put_char(out, hex[b >> 4]);
-            buf_put_char(out, hex[b & 15]);
-        }
-    }
-}
-
 /* Only what cannot hide a secret or change where the token goes: scheme, host, port, path. */
 static int check_url(const char *url, struct err *e)
 {

@@ -93,11 +93,6 @@ static int fill(struct events *in, struct err *e)
     return 1;
 }
 
-static bool is_space(char c)
-{
-    return c == ' ' || c == '\t' || c == '\r' || c == '\n';
-}
-
 /* Moves unread bytes to the event. Returns 1 when it is complete, 0 if it needs more, or an error.
  * A truncated line is detected early, so that it cannot swallow the events that follow it. */
 static int scan_event(struct events *in, struct err *e)
@@ -113,7 +108,7 @@ static int scan_event(struct events *in, struct err *e)
             }
             s.in_string = c != '"' || s.escaped;
             s.escaped = c == '\\' && !s.escaped;
-        } else if (is_space(c)) {
+        } else if (ascii_space(c)) {
             in->line += c == '\n';
         } else if (c == '{' && s.previous != ':' && s.previous != ',' && s.previous != '[') {
             return bad(in, s.line, "this object is incomplete or lacks a comma", e);
@@ -139,7 +134,7 @@ static int scan_separator(struct events *in, struct err *e)
     char c = in->unread.ptr[0];
 
     in->unread = slice_from(in->unread, 1);
-    if (is_space(c)) {
+    if (ascii_space(c)) {
         in->line += c == '\n';
     } else if (in->state == EVENTS_ARRAY_CLOSED) {
         return bad(in, in->line, "unexpected text after the array", e);

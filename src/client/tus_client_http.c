@@ -58,17 +58,6 @@ static void forget_headers(struct tus_answer *a)
     buf_clear(&a->receipt);
 }
 
-static struct slice trimmed(struct slice s)
-{
-    while (s.len > 0 && strchr(" \t\r\n", s.ptr[0]) != NULL) {
-        s = slice_from(s, 1);
-    }
-    while (s.len > 0 && strchr(" \t\r\n", s.ptr[s.len - 1]) != NULL) {
-        s.len--;
-    }
-    return s;
-}
-
 /* Too long to be one: as if it were not there, so that what needs it says so. */
 static void copy_value(struct slice value, char *out, size_t size)
 {
@@ -106,11 +95,11 @@ static size_t on_header(char *p, size_t size, size_t n, void *ctx)
     const char *colon = memchr(line.ptr, ':', line.len);
     if (slice_starts(line, SLICE("HTTP/"))) {
         forget_headers(x->answer); /* those of a 100 do not count */
-    } else if (trimmed(line).len == 0) {
+    } else if (slice_trim(line).len == 0) {
         x->head_done = status_of(x) >= 200;
     } else if (colon != NULL) {
         size_t len = (size_t)(colon - line.ptr);
-        take_header(x->answer, slice_of(line.ptr, len), trimmed(slice_from(line, len + 1)));
+        take_header(x->answer, slice_of(line.ptr, len), slice_trim(slice_from(line, len + 1)));
     }
     return line.len;
 }

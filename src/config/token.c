@@ -23,23 +23,6 @@ bool token_valid(struct slice s)
     return s.len >= 1 && s.len <= TOKEN_MAX;
 }
 
-static bool is_space(char c)
-{
-    return c == ' ' || c == '\t' || c == '\r' || c == '\n';
-}
-
-static struct slice trim(struct slice s)
-{
-    while (s.len > 0 && is_space(s.ptr[0])) {
-        s.ptr++;
-        s.len--;
-    }
-    while (s.len > 0 && is_space(s.ptr[s.len - 1])) {
-        s.len--;
-    }
-    return s;
-}
-
 static bool password_valid(struct slice s)
 {
     for (size_t i = 0; i < s.len; i++) {
@@ -70,7 +53,7 @@ static int read_secret(const char *label, const char *path, struct buf *out, str
     int r = buf_reserve(&text, FILE_MAX_BYTES)
                 ? text_file_load_fd(fd, name, FILE_MAX_BYTES, &text, e)
                 : ERR_NO_MEMORY;
-    struct slice secret = trim(buf_slice(&text));
+    struct slice secret = slice_trim(buf_slice(&text));
     (void)os_close(fd);
     if (r == 0 && secret.len <= TOKEN_MAX) {
         buf_put_slice(out, secret);

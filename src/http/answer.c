@@ -163,7 +163,7 @@ void http_add_header(struct http_request *req, const char *name, struct slice va
 
     ensure(!req->answered);
     ensure(http_is_token(slice_cstr(name)));
-    if (http_equal_fold(slice_cstr(name), "retry-after")) {
+    if (slice_eq_fold(slice_cstr(name), SLICE("retry-after"))) {
         req->retry_after = true;
     }
     buf_put_cstr(&req->extra, name);

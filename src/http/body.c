@@ -13,20 +13,6 @@
 #include "base/ensure.h"
 #include "http/head.h"
 
-static int hex_value(char c)
-{
-    if (c >= '0' && c <= '9') {
-        return c - '0';
-    }
-    if (c >= 'a' && c <= 'f') {
-        return c - 'a' + 10;
-    }
-    if (c >= 'A' && c <= 'F') {
-        return c - 'A' + 10;
-    }
-    return -1;
-}
-
 static bool is_text(char c)
 {
     return ((unsigned char)c >= 0x20 && c != 0x7f) || c == '\t';
@@ -40,7 +26,7 @@ static int bad(struct http_chunks *d)
 
 static int size_byte(struct http_chunks *d, char c)
 {
-    int digit = hex_value(c);
+    int digit = hex_digit(c);
 
     if (digit >= 0) {
         if (d->digits == 16) {

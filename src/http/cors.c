@@ -48,24 +48,13 @@ void http_cors_put(const struct http_request *req, struct buf *out)
     }
 }
 
-static struct slice trimmed(struct slice s)
-{
-    while (s.len != 0 && (s.ptr[0] == ' ' || s.ptr[0] == '\t')) {
-        s = slice_from(s, 1);
-    }
-    while (s.len != 0 && (s.ptr[s.len - 1] == ' ' || s.ptr[s.len - 1] == '\t')) {
-        s.len--;
-    }
-    return s;
-}
-
 /* Appends the names of one list that are tokens, as far as there is room. */
 static void echo_names(struct slice list, struct buf *out)
 {
     while (list.len != 0) {
         const char *comma = memchr(list.ptr, ',', list.len);
         size_t n = comma != NULL ? (size_t)(comma - list.ptr) : list.len;
-        struct slice name = trimmed(slice_of(list.ptr, n));
+        struct slice name = slice_trim(slice_of(list.ptr, n));
 
         if (http_is_token(name) && !slice_eq(name, SLICE("*")) &&
             out->len + 2 + name.len <= HEADERS_BYTES_MAX) {

@@ -41,17 +41,6 @@ static void map_v4(uint8_t out[16], const void *four)
     memcpy(out + sizeof mapped, four, 4);
 }
 
-static struct slice trimmed(struct slice s)
-{
-    while (s.len > 0 && (s.ptr[0] == ' ' || s.ptr[0] == '\t')) {
-        s = slice_from(s, 1);
-    }
-    while (s.len > 0 && (s.ptr[s.len - 1] == ' ' || s.ptr[s.len - 1] == '\t')) {
-        s.len--;
-    }
-    return s;
-}
-
 /* The next part before `mark`, trimmed; false at the end. */
 static bool next_part(struct slice *rest, char mark, struct slice *part)
 {
@@ -60,7 +49,7 @@ static bool next_part(struct slice *rest, char mark, struct slice *part)
     }
     const char *at = rest->len == 0 ? NULL : memchr(rest->ptr, mark, rest->len);
     size_t n = at == NULL ? rest->len : (size_t)(at - rest->ptr);
-    *part = trimmed(slice_of(rest->ptr, n));
+    *part = slice_trim(slice_of(rest->ptr, n));
     *rest = at == NULL ? (struct slice){0} : slice_from(*rest, n + 1);
     return true;
 }
@@ -127,7 +116,7 @@ static bool parse_network(struct slice s, struct http_network *out)
 
 int http_networks_parse(const char *list, struct http_networks *out, struct err *e)
 {
-    struct slice rest = trimmed(slice_cstr(list));
+    struct slice rest = slice_trim(slice_cstr(list));
     struct slice part;
     *out = (struct http_networks){.count = 0};
     if (rest.len == 0) {

@@ -103,24 +103,6 @@ static bool host_is_clean(struct slice host)
     return true;
 }
 
-static bool equal_fold_slices(struct slice a, struct slice b)
-{
-    if (a.len != b.len) {
-        return false;
-    }
-    for (size_t i = 0; i < a.len; i++) {
-        unsigned char x = (unsigned char)a.ptr[i];
-        unsigned char y = (unsigned char)b.ptr[i];
-
-        x = x >= 'A' && x <= 'Z' ? (unsigned char)(x + 32) : x;
-        y = y >= 'A' && y <= 'Z' ? (unsigned char)(y + 32) : y;
-        if (x != y) {
-            return false;
-        }
-    }
-    return true;
-}
-
 /* http://HOST/PATH is taken for PATH. HOST must be what Host says: with both there, a difference
  * is somebody's attempt to be read in two ways. */
 static int absolute_form(struct http_head *h, struct slice *target)
@@ -130,14 +112,14 @@ static int absolute_form(struct http_head *h, struct slice *target)
     size_t end = start;
     struct slice authority;
 
-    if (target->len < start || !http_equal_fold(slice_of(target->ptr, start), scheme)) {
+    if (target->len < start || !slice_eq_fold(slice_of(target->ptr, start), slice_cstr(scheme))) {
         return ERR_BAD_REQUEST;
     }
     while (end < target->len && target->ptr[end] != '/' && target->ptr[end] != '?') {
         end++;
     }
     authority = slice_of(target->ptr + start, end - start);
-    if (authority.len == 0 || !h->has_host || !equal_fold_slices(authority, h->host)) {
+    if (authority.len == 0 || !h->has_host || !slice_eq_fold(authority, h->host)) {
         return ERR_BAD_REQUEST;
     }
     *target = slice_from(*target, end);
@@ -237,8 +219,8 @@ static int take_connection(struct connection_wants *wants, struct slice value)
             if (!http_is_token(option)) {
                 return ERR_BAD_REQUEST;
             }
-            wants->close = wants->close || http_equal_fold(option, "close");
-            wants->keep_alive = wants->keep_alive || http_equal_fold(option, "keep-alive");
+            wants->close = wants->close || slice_eq_fold(option, SLICE("close"));
+            wants->keep_alive = wants->keep_alive || slice_eq_fold(option, SLICE("keep-alive"));
         }
     }
     return 0;
@@ -266,7 +248,7 @@ static int take_field(struct http_head *h, struct framing *f, const struct http_
         if (slice_eq(field->name, SLICE("expect"))) {
             bool first = h->expect == HTTP_EXPECT_NONE;
 
-            h->expect = first && http_equal_fold(field->value, "100-continue")
+            h->expect = first && slice_eq_fold(field->value, SLICE("100-continue"))
                             ? HTTP_EXPECT_CONTINUE
                             : HTTP_EXPECT_OTHER;
         }
@@ -313,7 +295,7 @@ static int check_fields(struct http_head *h)
         if (f.transfer_encodings > 1 || h->has_length || h->version_minor == 0) {
             return ERR_BAD_REQUEST;
         }
-        if (!http_equal_fold(f.transfer_encoding, "chunked")) {
+        if (!slice_eq_fold(f.transfer_encoding, SLICE("chunked"))) {
             return ERR_NOT_IMPLEMENTED;
         }
         h->chunked = true;

@@ -76,7 +76,5 @@ bool http_head_find(const struct http_head *h, struct slice name, struct slice *
 extern const char http_token_lower[256];
 /* A token of RFC 9110: at least one of its characters and nothing else. */
 bool http_is_token(struct slice s);
-/* ASCII comparison without regard to case; lower is in lower case. */
-bool http_equal_fold(struct slice s, const char *lower);
 
 #endif

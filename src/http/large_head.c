@@ -26,7 +26,7 @@ static bool find_origin(struct slice head, struct slice *origin)
         if (line.len <= 1 || line.ptr[line.len - 1] != '\r') {
             return false; /* the end of the head, or of what has arrived */
         }
-        if (http_equal_fold(take_until(&line, " "), "origin:")) {
+        if (slice_eq_fold(take_until(&line, " "), SLICE("origin:"))) {
             *origin = take_until(&line, "\r");
             return true;
         }

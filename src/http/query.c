@@ -6,20 +6,6 @@
 #include "http/http.h"
 #include "json/write.h"
 
-static int hex_value(char c)
-{
-    if (c >= '0' && c <= '9') {
-        return c - '0';
-    }
-    if (c >= 'a' && c <= 'f') {
-        return c - 'a' + 10;
-    }
-    if (c >= 'A' && c <= 'F') {
-        return c - 'A' + 10;
-    }
-    return -1;
-}
-
 static int decode(struct arena *a, struct slice from, struct slice *to)
 {
     char *p = arena_alloc(a, from.len + 1);
@@ -34,8 +20,8 @@ static int decode(struct arena *a, struct slice from, struct slice *to)
         if (c == '+') {
             c = ' ';
         } else if (c == '%') {
-            int high = i + 2 < from.len ? hex_value(from.ptr[i + 1]) : -1;
-            int low = i + 2 < from.len ? hex_value(from.ptr[i + 2]) : -1;
+            int high = i + 2 < from.len ? hex_digit(from.ptr[i + 1]) : -1;
+            int low = i + 2 < from.len ? hex_digit(from.ptr[i + 2]) : -1;
 
             if (high < 0 || low < 0) {
                 return ERR_INVALID_REQUEST;

@@ -96,7 +96,7 @@ bool http_host_is_loopback(struct slice host)
     if (end > 0 && host.ptr[end - 1] == ':') {
         host.len = end - 1; /* a port, possibly an empty one */
     }
-    return http_equal_fold(host, "localhost") || slice_eq(host, SLICE("[::1]")) ||
+    return slice_eq_fold(host, SLICE("localhost")) || slice_eq(host, SLICE("[::1]")) ||
            is_loopback_v4(host);
 }
 
@@ -109,7 +109,7 @@ bool http_bearer(const struct http_request *req, struct slice *credentials)
     if (!http_head_find(&req->head, SLICE("authorization"), &value, &count) || count != 1) {
         return false;
     }
-    if (value.len <= scheme || !http_equal_fold(slice_of(value.ptr, scheme), "bearer") ||
+    if (value.len <= scheme || !slice_eq_fold(slice_of(value.ptr, scheme), SLICE("bearer")) ||
         value.ptr[scheme] != ' ') {
         return false;
     }

@@ -27,23 +27,6 @@ bool http_is_token(struct slice s)
     return s.len != 0;
 }
 
-bool http_equal_fold(struct slice s, const char *lower)
-{
-    size_t i = 0;
-
-    for (; i < s.len; i++) {
-        char c = s.ptr[i];
-
-        if (c >= 'A' && c <= 'Z') {
-            c = (char)(c - 'A' + 'a');
-        }
-        if (lower[i] == '\0' || c != lower[i]) {
-            return false;
-        }
-    }
-    return lower[i] == '\0';
-}
-
 bool http_head_find(const struct http_head *h, struct slice name, struct slice *value,
                     unsigned *count)
 {

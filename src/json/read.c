@@ -87,7 +87,7 @@ static const char *skip_container(const char *at, const char *end, size_t *deepe
 static bool ends_scalar(char c)
 {
     return c == ',' || c == ']' || c == '}' || c == ':' || c == '"' || c == '[' || c == '{' ||
-           scan_is_space(c);
+           ascii_space(c);
 }
 
 /* From the first byte of a value to behind it; NULL when there is none. */

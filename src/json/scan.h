@@ -23,11 +23,6 @@ static inline bool scan_is_special(unsigned char c)
     return c < 0x20 || c >= 0x80 || c == '"' || c == '\\';
 }
 
-static inline bool scan_is_space(char c)
-{
-    return c == ' ' || c == '\n' || c == '\r' || c == '\t';
-}
-
 static inline bool scan_is_digit(char c)
 {
     return c >= '0' && c <= '9';
@@ -35,7 +30,7 @@ static inline bool scan_is_digit(char c)
 
 static inline const char *scan_space(const char *at, const char *end)
 {
-    while (at < end && scan_is_space(*at)) {
+    while (at < end && ascii_space(*at)) {
         at++;
     }
     return at;

@@ -12,22 +12,6 @@
 const struct key_file_format key_file_aws = {"AWS credentials file", "[default]",
                                              "aws_access_key_id", "aws_secret_access_key"};
 
-static bool is_blank(char c)
-{
-    return c == ' ' || c == '\t' || c == '\r';
-}
-
-static struct slice trim(struct slice text)
-{
-    while (text.len > 0 && is_blank(text.ptr[0])) {
-        text = slice_from(text, 1);
-    }
-    while (text.len > 0 && is_blank(text.ptr[text.len - 1])) {
-        text.len--;
-    }
-    return text;
-}
-
 /* The next line without its blanks. */
 static struct slice next_line(struct slice *text)
 {
@@ -36,7 +20,7 @@ static struct slice next_line(struct slice *text)
     struct slice line = slice_of(text->ptr, n);
 
     *text = slice_from(*text, n + (end == NULL ? 0 : 1));
-    return trim(line);
+    return slice_trim(line);
 }
 
 /* One word of printable ASCII without a colon, which ends the access key in the header. */
@@ -69,9 +53,9 @@ static bool parse_two_lines(struct slice text, struct archive_keys *out)
 static void match_option(struct slice line, struct slice name, struct slice *value)
 {
     if (slice_starts(line, name)) {
-        struct slice rest = trim(slice_from(line, name.len));
+        struct slice rest = slice_trim(slice_from(line, name.len));
         if (slice_starts(rest, SLICE("=")) || slice_starts(rest, SLICE(":"))) {
-            *value = trim(slice_from(rest, 1));
+            *value = slice_trim(slice_from(rest, 1));
         }
     }
 }

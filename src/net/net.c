@@ -136,17 +136,6 @@ static void note_length(struct exchange *x, struct slice value)
     x->lengths++;
 }
 
-static struct slice trimmed(struct slice s)
-{
-    while (s.len != 0 && (s.ptr[0] == ' ' || s.ptr[0] == '\t')) {
-        s = slice_from(s, 1);
-    }
-    while (s.len != 0 && strchr(" \t\r\n", s.ptr[s.len - 1]) != NULL) {
-        s.len--;
-    }
-    return s;
-}
-
 static bool value_is(struct slice value, const char *lower)
 {
     return value.len == strlen(lower) && strncasecmp(value.ptr, lower, value.len) == 0;
@@ -169,7 +158,7 @@ static void note_line(struct exchange *x, struct slice line)
         return;
     }
     struct slice name = slice_of(line.ptr, (size_t)(colon - line.ptr));
-    struct slice value = trimmed(slice_of(colon + 1, line.len - name.len - 1));
+    struct slice value = slice_trim(slice_of(colon + 1, line.len - name.len - 1));
     if (line_name_is(name, "content-length")) {
         note_length(x, value);
     } else if (line_name_is(name, "transfer-encoding")) {

@@ -23,17 +23,6 @@ void reply_free(struct reply *r)
     buf_free(&r->line);
 }
 
-static struct slice trimmed(struct slice s)
-{
-    while (s.len > 0 && (s.ptr[0] == ' ' || s.ptr[0] == '\t')) {
-        s = slice_from(s, 1);
-    }
-    while (s.len > 0 && strchr(" \t\r\n", s.ptr[s.len - 1]) != NULL) {
-        s.len--;
-    }
-    return s;
-}
-
 static bool equals(struct slice s, const char *lower)
 {
     return s.len == strlen(lower) && strncasecmp(s.ptr, lower, s.len) == 0;
@@ -93,7 +82,7 @@ static bool read_field(struct reply *r, struct slice line)
         return true; /* a folded or broken line says nothing that we ask for */
     }
     name = slice_of(line.ptr, (size_t)(colon - line.ptr));
-    value = trimmed(slice_of(colon + 1, line.len - name.len - 1));
+    value = slice_trim(slice_of(colon + 1, line.len - name.len - 1));
     if (equals(name, "content-length") && !read_length(r, value)) {
         return false;
     }

@@ -150,24 +150,12 @@ static const char *const table_functions[] = {
 
 #define COUNT(list) (sizeof(list) / sizeof(list)[0])
 
-static bool equal_fold(struct slice s, const char *lower, bool prefix)
-{
-    size_t i = 0;
-
-    for (; i < s.len && lower[i] != '\0'; i++) {
-        char c = s.ptr[i];
-
-        if ((c >= 'A' && c <= 'Z' ? (char)(c - 'A' + 'a') : c) != lower[i]) {
-            return false;
-        }
-    }
-    return lower[i] == '\0' && (prefix || i == s.len);
-}
-
 static bool is_among(struct slice s, const char *const *list, size_t count, bool prefix)
 {
     for (size_t i = 0; i < count; i++) {
-        if (equal_fold(s, list[i], prefix)) {
+        struct slice name = slice_cstr(list[i]);
+
+        if (slice_eq_fold(prefix && s.len > name.len ? slice_of(s.ptr, name.len) : s, name)) {
             return true;
         }
     }

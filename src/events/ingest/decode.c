@@ -53,22 +53,6 @@ bool decode_name_is(struct slice name, const char *lower)
     return true;
 }
 
-static bool is_space(char c)
-{
-    return c == ' ' || c == '\t' || c == '\r' || c == '\n';
-}
-
-static struct slice trim(struct slice s)
-{
-    while (s.len > 0 && is_space(s.ptr[0])) {
-        s = slice_from(s, 1);
-    }
-    while (s.len > 0 && is_space(s.ptr[s.len - 1])) {
-        s.len--;
-    }
-    return s;
-}
-
 /* Up to a character, or all of it. */
 static struct slice before(struct slice s, char c)
 {
@@ -103,7 +87,7 @@ static enum coding parameter_hint(struct slice value)
         {"lz-string", CODING_LZ64}, {"base64", CODING_BASE64}, {"b64", CODING_BASE64},
     };
     enum coding coding = CODING_NONE;
-    (void)find_coding(names, sizeof names / sizeof *names, trim(value), &coding);
+    (void)find_coding(names, sizeof names / sizeof *names, slice_trim(value), &coding);
     return coding;
 }
 
@@ -163,7 +147,7 @@ static int header_hint(struct slice value, enum decode_mode mode, enum coding *o
     *out = CODING_NONE;
     while (value.len > 0) {
         struct slice item = before(value, ',');
-        struct slice name = trim(before(item, ';'));
+        struct slice name = slice_trim(before(item, ';'));
         enum coding coding;
         bool known;
         int r = header_item(name, mode, &coding, &known, e);
@@ -296,13 +280,13 @@ static bool is_json(struct slice text)
     if (slice_starts(text, SLICE("\xef\xbb\xbf"))) {
         text = slice_from(text, 3);
     }
-    text = trim(text);
+    text = slice_trim(text);
     return text.len > 0 && (text.ptr[0] == '{' || text.ptr[0] == '[');
 }
 
 static int by_content(struct decoding *g, struct err *e)
 {
-    bool declared = decode_name_is(trim(before(g->how->content_type, ';')),
+    bool declared = decode_name_is(slice_trim(before(g->how->content_type, ';')),
                                    "application/x-www-form-urlencoded");
     bool posthog = g->how->mode != DECODE_SEGMENT;
     bool no_base64 = !posthog;

@@ -63,15 +63,6 @@ void decode_form_fields(struct slice in, struct decode_form *out)
     }
 }
 
-static int hex_value(char c)
-{
-    if (c >= '0' && c <= '9') {
-        return c - '0';
-    }
-    char lower = (char)(c | 0x20);
-    return lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
-}
-
 int decode_percent(struct slice in, struct buf *out, struct err *e)
 {
     if (!buf_reserve(out, in.len)) {
@@ -80,8 +71,8 @@ int decode_percent(struct slice in, struct buf *out, struct err *e)
     for (size_t i = 0; i < in.len; i++) {
         char c = in.ptr[i] == '+' ? ' ' : in.ptr[i];
         if (c == '%' && in.len - i >= 3) {
-            int high = hex_value(in.ptr[i + 1]);
-            int low = hex_value(in.ptr[i + 2]);
+            int high = hex_digit(in.ptr[i + 1]);
+            int low = hex_digit(in.ptr[i + 2]);
             if (high >= 0 && low >= 0) {
                 c = (char)(high << 4 | low);
                 i += 2;

@@ -12,20 +12,6 @@
 
 #define MS_MAX ((INT64_C(1) << 48) - 1)
 
-static int digit_value(char c)
-{
-    if (c >= '0' && c <= '9') {
-        return c - '0';
-    }
-    if (c >= 'a' && c <= 'f') {
-        return c - 'a' + 10;
-    }
-    if (c >= 'A' && c <= 'F') {
-        return c - 'A' + 10;
-    }
-    return -1;
-}
-
 /* 32 digits; with hyphens, also one before the digits 8, 12, 16 and 20. The length fits. */
 static bool read_digits(const char *at, bool hyphens, struct uuid *out)
 {
@@ -36,8 +22,8 @@ static bool read_digits(const char *at, bool hyphens, struct uuid *out)
             }
             at++;
         }
-        int high = digit_value(at[0]);
-        int low = digit_value(at[1]);
+        int high = hex_digit(at[0]);
+        int low = hex_digit(at[1]);
         if (high < 0 || low < 0) {
             return false;
         }

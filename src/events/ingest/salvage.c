@@ -2,11 +2,6 @@
  * leaves a surplus comma or half an event. Every function here takes linear time. */
 #include "events/ingest/salvage.h"
 
-static bool is_space(char c)
-{
-    return c == ' ' || c == '\t' || c == '\r' || c == '\n';
-}
-
 /* The offset of the closing quote, or len. */
 static size_t string_end(const char *text, size_t len, size_t opening)
 {
@@ -43,7 +38,7 @@ bool salvage_commas(char *text, size_t len)
     bool changed = false;
     for (size_t i = previous + 1; i < len && depth > 0; i++) {
         char c = text[i];
-        if (is_space(c)) {
+        if (ascii_space(c)) {
             continue;
         }
         if (depth == 1 && c == ',' && (text[previous] == '[' || text[previous] == ',')) {
@@ -70,7 +65,7 @@ static bool skip(struct slice *text, const char *expected)
     while (*expected != '\0' && text->len > 0) {
         if (*text->ptr == *expected) {
             expected++;
-        } else if (*text->ptr != '\0' && !is_space(*text->ptr)) {
+        } else if (*text->ptr != '\0' && !ascii_space(*text->ptr)) {
             return false;
         }
         *text = slice_from(*text, 1);

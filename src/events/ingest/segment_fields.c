@@ -58,16 +58,6 @@ void segment_read(struct slice object, struct segment_object *out)
 
 /* ---- ids ---- */
 
-static bool is_blank(struct slice s)
-{
-    for (size_t i = 0; i < s.len; i++) {
-        if ((unsigned char)s.ptr[i] > ' ') {
-            return false;
-        }
-    }
-    return true;
-}
-
 const char *segment_id(struct capture_batch *b, struct slice value, const char *bad,
                        struct slice *out, bool *memory)
 {
@@ -80,7 +70,7 @@ const char *segment_id(struct capture_batch *b, struct slice value, const char *
     }
     if (!capture_text(b, value, 0, out)) {
         *memory = false;
-    } else if (is_blank(*out)) {
+    } else if (capture_trim(*out).len == 0) {
         *out = (struct slice){0};
     }
     return NULL;

@@ -16,22 +16,6 @@
 
 #define KEY_SHOWN_MAX 64
 
-static bool is_blank(char c)
-{
-    return c == ' ' || c == '\t';
-}
-
-static struct slice trim(struct slice s)
-{
-    while (s.len > 0 && is_blank(s.ptr[0])) {
-        s = slice_from(s, 1);
-    }
-    while (s.len > 0 && is_blank(s.ptr[s.len - 1])) {
-        s.len--;
-    }
-    return s;
-}
-
 /* The text of a value of at most cap - 1 bytes, or an empty one. */
 static void take_text(struct slice text, char *out, size_t cap)
 {
@@ -78,7 +62,7 @@ static int take_pair(struct slice pair, struct slice *key, struct metadata *out,
 {
     size_t n = 0;
     *key = pair;
-    while (n < pair.len && !is_blank(pair.ptr[n])) {
+    while (n < pair.len && !ascii_space(pair.ptr[n])) {
         if (pair.ptr[n] < 0x21 || pair.ptr[n] > 0x7e) {
             return err_set(e, ERR_INVALID_METADATA,
                            "Upload-Metadata: a key has a byte that is not visible ASCII");
@@ -89,7 +73,7 @@ static int take_pair(struct slice pair, struct slice *key, struct metadata *out,
     if (n == 0) {
         return bad(e, *key, "is empty");
     }
-    struct slice value = trim(slice_from(pair, n));
+    struct slice value = slice_trim(slice_from(pair, n));
     if (!base64_valid(value, BASE64_STANDARD_PADDED)) {
         return bad(e, *key, "has a value that is not base64");
     }
@@ -106,7 +90,7 @@ int metadata_parse(struct slice list, struct metadata *out, struct err *e)
         return err_set(e, ERR_INVALID_METADATA, "Upload-Metadata is longer than %d bytes",
                        UPLOAD_METADATA_MAX);
     }
-    struct slice rest = trim(list);
+    struct slice rest = slice_trim(list);
     bool more = rest.len > 0;
     while (more) {
         const char *comma = memchr(rest.ptr, ',', rest.len);
@@ -115,7 +99,7 @@ int metadata_parse(struct slice list, struct metadata *out, struct err *e)
             return err_set(e, ERR_INVALID_METADATA, "Upload-Metadata has more than %d keys",
                            METADATA_KEYS_MAX);
         }
-        int r = take_pair(trim(slice_of(rest.ptr, n)), &keys[count], out, e);
+        int r = take_pair(slice_trim(slice_of(rest.ptr, n)), &keys[count], out, e);
         if (r != 0) {
             return r;
         }

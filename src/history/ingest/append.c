@@ -22,27 +22,16 @@ static bool iequal(struct slice s, const char *lower)
     return s.len == strlen(lower) && strncasecmp(s.ptr, lower, s.len) == 0;
 }
 
-static struct slice trim(struct slice s)
-{
-    while (s.len > 0 && (*s.ptr == ' ' || *s.ptr == '\t')) {
-        s = slice_from(s, 1);
-    }
-    while (s.len > 0 && (s.ptr[s.len - 1] == ' ' || s.ptr[s.len - 1] == '\t')) {
-        s.len--;
-    }
-    return s;
-}
-
 /* application/json, with charset=utf-8 as the only parameter. */
 static bool media_type_ok(struct slice v)
 {
     const char *semicolon = memchr(v.ptr, ';', v.len);
     if (semicolon == NULL) {
-        return iequal(trim(v), "application/json");
+        return iequal(slice_trim(v), "application/json");
     }
     struct slice type = slice_of(v.ptr, (size_t)(semicolon - v.ptr));
-    struct slice param = trim(slice_from(v, type.len + 1));
-    return iequal(trim(type), "application/json") &&
+    struct slice param = slice_trim(slice_from(v, type.len + 1));
+    return iequal(slice_trim(type), "application/json") &&
            (iequal(param, "charset=utf-8") || iequal(param, "charset=\"utf-8\""));
 }
 

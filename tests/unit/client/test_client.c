@@ -16,6 +16,7 @@
 #include <cmocka.h>
 
 #include "client/client.h"
+#include "net/net.h"
 #include "os/os.h"
 #include "term/output.h"
 #include "term/pause.h"
@@ -26,9 +27,9 @@ static void test_query(void **state)
 {
     (void)state;
     struct buf q = {0};
-    client_put_query(&q, "source", SLICE("aZ09-._~"));
-    client_put_query(&q, "record_key", SLICE("a b&c=d+e/\xc3\xbc%\n\0"));
-    client_put_query(&q, "kind", SLICE(""));
+    net_put_query(&q, "source", SLICE("aZ09-._~"));
+    net_put_query(&q, "record_key", SLICE("a b&c=d+e/\xc3\xbc%\n\0"));
+    net_put_query(&q, "kind", SLICE(""));
     assert_true(
         slice_eq(buf_slice(&q), SLICE("source=aZ09-._~&record_key=a%20b%26c%3Dd%2Be%2F%C3%BC%25"
                                       "%0A%00&kind=")));

@@ -325,11 +325,11 @@ static void test_tokens(void **state)
         assert_int_equal(http_is_token(slice_of(&byte, 1)),
                          plain || (c != 0 && strchr("!#$%&'*+-.^_`|~", c) != NULL));
     }
-    assert_true(http_equal_fold(SLICE("ChunKed"), "chunked"));
-    assert_false(http_equal_fold(SLICE("chunke"), "chunked"));
-    assert_false(http_equal_fold(SLICE("chunkedd"), "chunked"));
-    assert_false(http_equal_fold(SLICE("chunke\0"), "chunked"));
-    assert_true(http_equal_fold(SLICE(""), ""));
+    assert_true(slice_eq_fold(SLICE("ChunKed"), SLICE("chunked")));
+    assert_false(slice_eq_fold(SLICE("chunke"), SLICE("chunked")));
+    assert_false(slice_eq_fold(SLICE("chunkedd"), SLICE("chunked")));
+    assert_false(slice_eq_fold(SLICE("chunke\0"), SLICE("chunked")));
+    assert_true(slice_eq_fold(SLICE(""), SLICE("")));
 }
 
 int main(void)
