@@ -1,8 +1,8 @@
-"""Write released.tar.xz and released.json with the released binary and its engine.
+"""Write 9e08048.tar.xz and 9e08048.json with the released binary and its engine.
 
 Build commit 9e08048 in CHECKOUT (`make && scripts/engine`), install b3sum and zstd, and run:
 
-    TALLYMAN=CHECKOUT/build/tallyman PYTHONPATH=tests/blackbox python3 tests/blackbox/upgrade/make_fixture.py
+    TALLYMAN=CHECKOUT/build/tallyman PYTHONPATH=tests/blackbox python3 tests/blackbox/upgrade/make_9e08048.py
 
 The archive holds a data directory, its backup and its file destination. The JSON file records how the release
 responds on that data. The keys in both were generated for the fixture and protect nothing.
@@ -30,8 +30,8 @@ SUBCOMMANDS = {"project": "create set list show", "key": "create list revoke",
 
 
 @contextlib.contextmanager
-def running(directory):
-    server = support.FixtureServer(directory)
+def running(directory, **options):
+    server = support.FixtureServer(directory, **options)
     try:
         yield server.start()
     finally:
@@ -130,14 +130,14 @@ def write_data(directory):
     return keys, {"batches": batches, "captures": captures, "receipts": receipts, "upload": upload}
 
 
-def pack(directory):
+def pack(release, directory, *members):
     content = subprocess.check_output(
         ["tar", "-c", "--sort=name", "--exclude=*.sock", "--owner=0", "--group=0", "--numeric-owner",
-         "data", "backup", "destination", "head.json", "head.pem", "events.ndjson"], cwd=directory)
+         "data", "backup", "destination", *members], cwd=directory)
     for private in (str(directory), str(CHECKOUT)):
         found = re.search(rb"\b" + re.escape(private.lstrip("/").encode()) + rb"\b", content)
         assert not found, f"the fixture names this machine: {content[found.start() - 200:found.end() + 80]}"
-    support.ARCHIVE.write_bytes(lzma.compress(content))
+    (support.FIXTURES / f"{release}.tar.xz").write_bytes(lzma.compress(content))
 
 
 def capture_requests(keys):
@@ -251,18 +251,23 @@ def format_section(value):
     return json.dumps(value)
 
 
+def save(release, recording):
+    """Write the recording, with the release's settings and error codes."""
+    settings = {name: setting["value"] for name, setting in support.print_config().items()}
+    recording = {**recording, "settings": settings, "errors": support.error_codes(CHECKOUT)}
+    sections = (f'"{name}": {format_section(value)}' for name, value in recording.items())
+    (support.FIXTURES / f"{release}.json").write_text("{\n" + ",\n".join(sections) + "\n}\n")
+
+
 def main():
     assert "9e08048" in tallyman("version").stdout, "set TALLYMAN to a build of commit 9e08048"
     with tempfile.TemporaryDirectory() as name:
         keys, recording = write_data(pathlib.Path(name))
-        pack(pathlib.Path(name))
+        pack("9e08048", pathlib.Path(name), "head.json", "head.pem", "events.ndjson")
     with tempfile.TemporaryDirectory() as name:
-        support.unpack(name)
+        support.unpack("9e08048", name)
         record_responses(pathlib.Path(name), keys, recording)
-    settings = {name: setting["value"] for name, setting in support.print_config().items()}
-    recording.update(flags=list(record_flags()), settings=settings, errors=support.error_codes(CHECKOUT))
-    sections = (f'"{name}": {format_section(value)}' for name, value in recording.items())
-    support.RECORDING.write_text("{\n" + ",\n".join(sections) + "\n}\n")
+    save("9e08048", {**recording, "flags": list(record_flags())})
 
 
 if __name__ == "__main__":

@@ -1,37 +1,23 @@
 """The current build opens the data of release 9e08048 and keeps that release's interface.
 
-make_fixture.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
+make_9e08048.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
 """
 import json
 
 import pytest
 
 import upgrade_support as support
-from conftest import ROOT, tallyman
+from conftest import tallyman
 from mutation_client import wait_for
-from upgrade_support import PARTIAL_CONTENT, PARTIAL_OFFSET, TUS, send
+from upgrade_support import PARTIAL_CONTENT, PARTIAL_OFFSET, TUS, assert_contains, send
 
-RELEASED = json.loads(support.RECORDING.read_text())
-
-
-def assert_contains(actual, expected, where):
-    """Assert equality, except that objects may have gained fields."""
-    if isinstance(expected, dict):
-        for key, value in expected.items():
-            assert key in actual, f"{where}.{key} is missing"
-            assert_contains(actual[key], value, f"{where}.{key}")
-    elif isinstance(expected, list):
-        assert len(actual) == len(expected), where
-        for index, value in enumerate(expected):
-            assert_contains(actual[index], value, f"{where}[{index}]")
-    else:
-        assert actual == expected, where
+RELEASED = support.recording("9e08048")
 
 
 @pytest.fixture
 def upgraded(workdir, request):
     """A server, not yet started, on the released data directory or on its restored backup."""
-    support.unpack(workdir)
+    support.unpack("9e08048", workdir)
     name = getattr(request, "param", "data")
     server = support.FixtureServer(workdir, name)
     if name == "restored":
@@ -133,20 +119,3 @@ def test_released_flags_are_accepted():
             assert not support.accepts(command, "--never-released"), f"cannot detect a removed flag of {command}"
         for flag in flags:
             assert any(support.accepts(command, flag) for command in commands), (commands, flag)
-
-
-def test_released_settings_are_read_from_file_flags_and_environment(workdir):
-    settings = {**RELEASED["settings"], "data": str(workdir)}
-    (workdir / "config.json").write_text(json.dumps(settings))
-    results = {
-        "file": support.print_config("--config", workdir / "config.json"),
-        "flag": support.print_config(*(f"--{name.replace('_', '-')}={value}" for name, value in settings.items())),
-        "env": support.print_config(env={"TALLYMAN_" + name.upper(): str(value) for name, value in settings.items()}),
-    }
-    for source, actual in results.items():
-        assert_contains(actual, {name: {"value": value, "from": source} for name, value in settings.items()}, source)
-
-
-def test_released_error_codes_keep_their_status_and_retry_advice():
-    current = support.error_codes(ROOT)
-    assert [row for row in RELEASED["errors"] if row not in current] == []

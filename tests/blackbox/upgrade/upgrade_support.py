@@ -1,4 +1,4 @@
-"""Code shared by the upgrade test and the script that writes its fixture."""
+"""Code shared by the upgrade tests and the scripts that write their fixtures."""
 import contextlib
 import json
 import os
@@ -10,17 +10,35 @@ import time
 from conftest import BINARY, Server, UnixConnection, tallyman
 
 PROGRAM = os.path.abspath(BINARY)
-ARCHIVE = pathlib.Path(__file__).with_name("released.tar.xz")
-RECORDING = pathlib.Path(__file__).with_name("released.json")
+FIXTURES = pathlib.Path(__file__).parent
 UNKNOWN_FLAG = "--no-such-flag"
 TUS = {"Tus-Resumable": "1.0.0", "Content-Type": "application/offset+octet-stream"}
 PARTIAL_CONTENT = "0123456789" * 500
 PARTIAL_OFFSET = 3000
 
 
-def unpack(directory):
+def recording(release):
+    return json.loads((FIXTURES / f"{release}.json").read_text())
+
+
+def assert_contains(actual, expected, where):
+    """Assert equality, except that objects may have gained fields."""
+    if isinstance(expected, dict):
+        for key, value in expected.items():
+            assert key in actual, f"{where}.{key} is missing"
+            assert_contains(actual[key], value, f"{where}.{key}")
+    elif isinstance(expected, list):
+        assert len(actual) == len(expected), where
+        for index, value in enumerate(expected):
+            assert_contains(actual[index], value, f"{where}[{index}]")
+    else:
+        assert actual == expected, where
+
+
+def unpack(release, directory):
     # Old modification times would make the partial upload expire.
-    subprocess.run(["tar", "-xf", ARCHIVE, "-C", directory, "--touch", "--no-same-owner"], check=True)
+    archive = FIXTURES / f"{release}.tar.xz"
+    subprocess.run(["tar", "-xf", archive, "-C", directory, "--touch", "--no-same-owner"], check=True)
 
 
 class FixtureServer(Server):
@@ -29,13 +47,13 @@ class FixtureServer(Server):
     A destination must be an absolute path, so the fixture's is /proc/self/cwd/destination.
     """
 
-    def __init__(self, directory, name="data"):
-        super().__init__(directory / name)
+    def __init__(self, directory, name="data", flags=(), env=None):
+        super().__init__(directory / name, *flags, env=env)
 
     def command(self):
         return ["env", "-C", self.data.parent, PROGRAM, "serve", "--data", self.data.name,
                 "--listen", f"{self.host}:{self.port}", "--issuer", "https://tallyman.example",
-                "--generation-bytes", "1MiB", "--min-free-bytes", "1MiB"]
+                "--generation-bytes", "1MiB", "--min-free-bytes", "1MiB", *self.args]
 
     def connection(self, unix=False, timeout=30):
         if not unix:
