@@ -12,20 +12,6 @@
 
 #define TEXT_OVERHEAD 160 /* of one event, beside its payload's filling */
 
-uint64_t kit_mix(uint64_t x)
-{
-    x += UINT64_C(0x9e3779b97f4a7c15);
-    x = (x ^ x >> 30) * UINT64_C(0xbf58476d1ce4e5b9);
-    x = (x ^ x >> 27) * UINT64_C(0x94d049bb133111eb);
-    return x ^ x >> 31;
-}
-
-uint64_t kit_chance(uint64_t *state)
-{
-    *state += UINT64_C(0x9e3779b97f4a7c15);
-    return kit_mix(*state);
-}
-
 /* ---- batches ---- */
 
 static struct slice put(char **p, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
