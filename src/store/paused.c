@@ -1,7 +1,7 @@
 /* paused: one small file, {"reason":"...","since":"2026-11-30T12:00:00.000Z"} and a line feed.
  *
  * Invariant: that the file is there is what counts; its content is for people. It is made whole
- * under DATA/.paused and renamed, so no crash leaves half of it under its name.
+ * under DATA/paused.tmp and renamed, so no crash leaves half of it under its name.
  *
  * Power failure: writing: before the last sync either state, after it paused. Removing: the same
  * the other way round; a pause that comes back is seen and taken away again, a resume that was told
@@ -15,19 +15,12 @@
 #include "base/buf.h"
 #include "base/ensure.h"
 #include "base/timefmt.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "json/read.h"
 #include "json/write.h"
 
-#define FILE_MAX  4096
-#define PATHS_MAX 4400
-#define TEMP_FILE ".paused"
-
-static bool make_path(char out[PATHS_MAX], const char *data, const char *name)
-{
-    int n = snprintf(out, PATHS_MAX, "%s/%s", data, name);
-    return n > 0 && n < PATHS_MAX;
-}
+#define FILE_MAX 4096
 
 static void set_reason(struct paused *p, struct slice reason)
 {
@@ -62,10 +55,10 @@ static void understand(struct paused *p, struct slice text)
 
 void paused_read(const char *data, struct paused *out)
 {
-    char path[PATHS_MAX];
+    char path[OS_PATH_BYTES];
     char text[FILE_MAX];
     *out = (struct paused){.on = true};
-    if (!make_path(path, data, PAUSED_FILE)) {
+    if (path_join(path, data, PAUSED_FILE, &(struct err){0}) != 0) {
         set_reason(out, SLICE("the path of the file " PAUSED_FILE " is too long"));
         return;
     }
@@ -99,67 +92,26 @@ static void put_members(struct buf *b, const struct paused *p)
     }
 }
 
-static int write_synced(const char *temp, struct slice bytes, struct err *e)
-{
-    int fd = os_open(temp, O_RDWR | O_CREAT | O_TRUNC, 0600);
-    if (fd < 0) {
-        return err_os(e, fd, "make", temp);
-    }
-    int r = os_pwrite_all(fd, bytes.ptr, bytes.len, 0, NULL);
-    if (r == 0) {
-        r = os_fsync(fd);
-    }
-    int closed = os_close(fd);
-    r = r < 0 ? r : closed;
-    return r < 0 ? err_os(e, r, "write", temp) : 0;
-}
-
 int paused_write(const char *data, struct slice reason, struct paused *out, struct err *e)
 {
-    char path[PATHS_MAX];
-    char temp[PATHS_MAX];
     struct paused p = {.on = true, .since_ms = os_clock_real_ms()};
     struct buf b = {0};
-    if (!make_path(path, data, PAUSED_FILE) || !make_path(temp, data, TEMP_FILE)) {
-        return err_set(e, ERR_IO, "the path of the data directory is too long");
-    }
     set_reason(&p, reason);
     buf_put_char(&b, '{');
     put_members(&b, &p);
     buf_put_cstr(&b, "}\n");
     int r = b.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the file " PAUSED_FILE)
-                     : write_synced(temp, buf_slice(&b), e);
+                     : os_replace_in(data, PAUSED_FILE, buf_slice(&b), e);
     buf_free(&b);
-    if (r != 0) {
-        return r;
-    }
-    r = os_rename(temp, path);
-    if (r == 0) {
-        r = os_sync_dir(data);
-    }
-    if (r < 0) {
-        return err_os(e, r, "move into place", path);
-    }
-    if (out != NULL) {
+    if (r == 0 && out != NULL) {
         *out = p;
     }
-    return 0;
+    return r;
 }
 
 int paused_remove(const char *data, struct err *e)
 {
-    char path[PATHS_MAX];
-    if (!make_path(path, data, PAUSED_FILE)) {
-        return err_set(e, ERR_IO, "the path of the data directory is too long");
-    }
-    int r = os_unlink(path);
-    if (r == -ENOENT) {
-        r = 0;
-    }
-    if (r == 0) {
-        r = os_sync_dir(data);
-    }
-    return r < 0 ? err_os(e, r, "remove", path) : 0;
+    return os_remove_in(data, PAUSED_FILE, e);
 }
 
 void paused_put_json(struct buf *b, const struct paused *p)

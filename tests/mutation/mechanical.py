@@ -47,7 +47,8 @@ NUMBERS = PLACE / "numbers"
 PASSED = PLACE / "passed"
 CONTROL = PLACE / "control.json"
 EQUIVALENT = ROOT / "tests" / "mutation" / "equivalent.txt"
-FOLDERS = ("src/history/journal", "src/store", "src/files/upload", "src/files/package", "src/files/verify")
+FOLDERS = ("src/history/journal", "src/store", "src/files/upload", "src/files/package", "src/files/verify",
+           "src/os/file.c")
 WANTED_PERCENT = 95
 
 # Equivalent by construction: what is looked for in the line, and why it changes nothing that can be seen.
@@ -163,7 +164,7 @@ def number(found):
 
 
 def everything():
-    return [m for folder in FOLDERS for file in sorted((ROOT / folder).rglob("*.c"))
+    return [m for place in FOLDERS for file in sorted((ROOT / place).rglob("*.c")) or [ROOT / place]
             for m in find(str(file.relative_to(ROOT)))]
 
 

@@ -1222,10 +1222,10 @@ MUTANTS = [
      ["verify"]),
     # ---- signed heads ----
     ("head-key-not-synced", "the key has its name before it is on the disk",
-     [(HEAD_KEY, "        r = os_fsync(fd);\n", "        r = 0;\n")],
+     [("src/os/file.c", "    r = r != 0 ? r : os_fdatasync(fd);\n", "")],
      ["head key"]),
     ("head-key-name-not-synced", "heads are signed with a key that a power cut takes away",
-     [(HEAD_KEY, "    r = os_sync_dir(data);\n", "    r = 0;\n")],
+     [("src/os/file.c", "    }\n    r = os_sync_dir(dir);\n", "    }\n")],
      ["head key"]),
     ("head-key-of-everybody", "a key that others can read signs heads",
      [(HEAD_KEY, "    if ((st.mode & 077) != 0) {", "    if ((st.mode & 0) != 0) {")],

@@ -12,10 +12,10 @@
 
 #include "base/thread.h"
 #include "events/clickhouse/clickhouse_internal.h"
+#include "os/file.h"
 #include "os/os.h"
 
 #define IDENTITY_FILE  "clickhouse-identity"
-#define PATH_BYTES     4400
 #define LOCATION_BYTES 1100
 #define FILE_BYTES_MAX 2048
 
@@ -28,7 +28,7 @@ static void name_location(const struct clickhouse *c, char out[LOCATION_BYTES])
 
 int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX], struct err *e)
 {
-    char path[PATH_BYTES];
+    char path[OS_PATH_BYTES];
     char text[FILE_BYTES_MAX] = "";
     out[0] = '\0';
     if (c->data == NULL) {
@@ -59,27 +59,14 @@ int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX],
 
 static int commit_file(const struct clickhouse *c, const char *identity, struct err *e)
 {
-    char path[PATH_BYTES];
-    char temporary[PATH_BYTES];
     char text[FILE_BYTES_MAX];
     if (c->data == NULL) {
         return 0;
     }
-    (void)snprintf(path, sizeof path, "%s/" IDENTITY_FILE, c->data);
-    (void)snprintf(temporary, sizeof temporary, "%s/." IDENTITY_FILE, c->data);
     char location[LOCATION_BYTES];
     name_location(c, location);
     (void)snprintf(text, sizeof text, "%s\n%s\n", location, identity);
-    int fd = os_open(temporary, O_RDWR | O_CREAT | O_TRUNC, 0600);
-    if (fd < 0) {
-        return err_os(e, fd, "create", temporary);
-    }
-    int r = os_pwrite_all(fd, text, strlen(text), 0, NULL);
-    r = r == 0 ? os_fsync(fd) : r;
-    (void)os_close(fd);
-    r = r == 0 ? os_rename(temporary, path) : r;
-    r = r == 0 ? os_sync_dir(c->data) : r;
-    return r == 0 ? 0 : err_os(e, r, "write", path);
+    return os_replace_in(c->data, IDENTITY_FILE, slice_cstr(text), e);
 }
 
 int clickhouse_identity_commit(const struct clickhouse *c, const char *identity, struct err *e)
@@ -94,11 +81,5 @@ int clickhouse_identity_commit(const struct clickhouse *c, const char *identity,
 
 int clickhouse_forget_table(const char *data, struct err *e)
 {
-    char path[PATH_BYTES];
-    (void)snprintf(path, sizeof path, "%s/" IDENTITY_FILE, data);
-    int r = os_unlink(path);
-    if (r == 0 || r == -ENOENT) {
-        r = os_sync_dir(data);
-    }
-    return r == 0 ? 0 : err_os(e, r, "remove", path);
+    return os_remove_in(data, IDENTITY_FILE, e);
 }

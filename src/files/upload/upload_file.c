@@ -10,6 +10,7 @@
 
 #include "base/ensure.h"
 #include "files/upload/upload_internal.h"
+#include "os/file.h"
 #include "os/os.h"
 
 int upload_read_file(const char *path, size_t max, struct buf *out, uint64_t *mtime_ms,
@@ -49,35 +50,10 @@ int upload_read_file(const char *path, size_t max, struct buf *out, uint64_t *mt
     return 0;
 }
 
-static int write_synced(const char *path, struct slice bytes)
-{
-    int fd = os_open(path, O_WRONLY | O_CREAT | O_TRUNC, UPLOAD_FILE_MODE);
-    if (fd < 0) {
-        return fd;
-    }
-    int r = os_pwrite_all(fd, bytes.ptr, bytes.len, 0, NULL);
-    if (r == 0) {
-        r = os_fdatasync(fd);
-    }
-    int closed = os_close(fd);
-    return r != 0 ? r : closed;
-}
-
 int upload_commit_file(const char *temp, const char *path, const char *dir, struct slice bytes,
                        struct err *e)
 {
-    int r = write_synced(temp, bytes);
-    if (r < 0) {
-        (void)os_unlink(temp);
-        return err_os(e, r, "write", temp);
-    }
-    r = os_rename(temp, path);
-    if (r < 0) {
-        (void)os_unlink(temp);
-        return err_os(e, r, "rename", temp);
-    }
-    r = os_sync_dir(dir);
-    return r < 0 ? err_os(e, r, "sync directory", dir) : 0;
+    return os_replace_file(temp, path, dir, bytes, UPLOAD_FILE_MODE, e);
 }
 
 int upload_sync_file(const char *path, struct err *e)

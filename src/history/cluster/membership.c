@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "history/journal/verify/verify.h"
+#include "os/file.h"
 #include "os/os.h"
 
 #define PATH_BYTES      4100
@@ -52,20 +53,7 @@ int membership_check(const char *data, const char *instance, struct err *e)
 
 int membership_join(const char *data, const char *instance, struct err *e)
 {
-    char path[PATH_BYTES];
-    char temporary[PATH_BYTES];
-    (void)snprintf(path, sizeof path, "%s/" MEMBERSHIP_FILE, data);
-    (void)snprintf(temporary, sizeof temporary, "%s/" MEMBERSHIP_FILE ".tmp", data);
-    int fd = os_open(temporary, O_WRONLY | O_CREAT | O_TRUNC | O_NOFOLLOW, 0600);
-    if (fd < 0) {
-        return err_os(e, fd, "create", temporary);
-    }
-    int r = os_pwrite_all(fd, instance, strlen(instance), 0, NULL);
-    r = r != 0 ? r : os_fsync(fd);
-    (void)os_close(fd);
-    r = r != 0 ? r : os_rename(temporary, path);
-    r = r != 0 ? r : os_sync_dir(data);
-    return r == 0 ? 0 : err_os(e, r, "write", path);
+    return os_replace_in(data, MEMBERSHIP_FILE, slice_cstr(instance), e);
 }
 
 int membership_leave(const char *data, struct err *e)

@@ -165,7 +165,7 @@ def test_a_key_that_must_not_be_used(make_server, spoil, says):
 def test_the_key_is_durable_before_it_is_used(make_server, workdir):
     """Its bytes are synced before its name is given, and the name before anybody can connect."""
     trace = workdir / "trace"
-    server = make_server(wrapper=wrapper(trace, calls="openat,pwrite64,fsync,rename,listen"))
+    server = make_server(wrapper=wrapper(trace, calls="openat,pwrite64,fdatasync,fsync,rename,listen"))
     head_of(server)
     server.stop()
     calls = parse(trace)
@@ -173,7 +173,7 @@ def test_the_key_is_durable_before_it_is_used(make_server, workdir):
     mine = [c for c in calls if c.pid == made.pid and c.begin >= made.begin]
     steps = [made]
     for fits in (lambda c: c.name == "pwrite64" and c.fd == made.result,
-                 lambda c: c.name == "fsync" and c.fd == made.result,
+                 lambda c: c.name == "fdatasync" and c.fd == made.result,
                  lambda c: c.name == "rename" and "/head.key.tmp" in c.args,
                  lambda c: c.name == "openat" and "O_DIRECTORY" in c.args and f'"{server.data}"' in c.args,
                  lambda c: c.name == "fsync" and c.fd == steps[-1].result,

@@ -463,7 +463,7 @@ static void end_paused(void *ctx, int r)
     char path[256];
     (void)r;
     assert_int_equal(paused_remove(w->k.dir, &e), 0);
-    path_of(&w->k, ".paused", path);
+    path_of(&w->k, "paused.tmp", path);
     (void)unlink(path);
     look_again(w, EVENTS);
 }

@@ -1,0 +1,82 @@
+/* Built from the calls of os.h, so that tests can inject a fault at every step. */
+#include "os/file.h"
+
+#include <errno.h>
+#include <stdio.h>
+
+#include "os/os.h"
+
+static int join(char out[OS_PATH_BYTES], const char *dir, const char *name, const char *suffix,
+                struct err *e)
+{
+    int n = snprintf(out, OS_PATH_BYTES, "%s/%s%s", dir, name, suffix);
+
+    if (n < 0 || n >= OS_PATH_BYTES) {
+        return err_set(e, ERR_IO, "the path of %.80s in %.80s is too long", name, dir);
+    }
+    return 0;
+}
+
+int path_join(char out[OS_PATH_BYTES], const char *dir, const char *name, struct err *e)
+{
+    return join(out, dir, name, "", e);
+}
+
+static int write_new(const char *path, struct slice bytes, unsigned mode)
+{
+    int fd = os_open(path, O_WRONLY | O_CREAT | O_EXCL, mode);
+
+    if (fd == -EEXIST) {
+        int removed = os_unlink(path);
+        fd = removed < 0 ? removed : os_open(path, O_WRONLY | O_CREAT | O_EXCL, mode);
+    }
+    if (fd < 0) {
+        return fd;
+    }
+    int r = os_pwrite_all(fd, bytes.ptr, bytes.len, 0, NULL);
+    r = r != 0 ? r : os_fdatasync(fd);
+    int closed = os_close(fd);
+    return r != 0 ? r : closed;
+}
+
+int os_replace_file(const char *temp, const char *path, const char *dir, struct slice bytes,
+                    unsigned mode, struct err *e)
+{
+    const char *step = "write";
+    int r = write_new(temp, bytes, mode);
+
+    if (r == 0) {
+        step = "rename";
+        r = os_rename(temp, path);
+    }
+    if (r < 0) {
+        (void)os_unlink(temp);
+        return err_os(e, r, step, temp);
+    }
+    r = os_sync_dir(dir);
+    return r < 0 ? err_os(e, r, "sync directory", dir) : 0;
+}
+
+int os_replace_in(const char *dir, const char *name, struct slice bytes, struct err *e)
+{
+    char path[OS_PATH_BYTES], temp[OS_PATH_BYTES];
+    int r = path_join(path, dir, name, e);
+
+    r = r != 0 ? r : join(temp, dir, name, ".tmp", e);
+    return r != 0 ? r : os_replace_file(temp, path, dir, bytes, 0600, e);
+}
+
+int os_remove_in(const char *dir, const char *name, struct err *e)
+{
+    char path[OS_PATH_BYTES];
+    int r = path_join(path, dir, name, e);
+
+    if (r != 0) {
+        return r;
+    }
+    r = os_unlink(path);
+    if (r == 0 || r == -ENOENT) {
+        r = os_sync_dir(dir);
+    }
+    return r < 0 ? err_os(e, r, "remove", path) : 0;
+}

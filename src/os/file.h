@@ -1,0 +1,23 @@
+/* file: path building, and atomic replacement of small files. */
+#ifndef OS_FILE_H
+#define OS_FILE_H
+
+#include "base/err.h"
+#include "base/slice.h"
+
+#define OS_PATH_BYTES 4096 /* the kernel's limit, with the NUL */
+
+/* Writes "dir/name". Returns ERR_IO if the path is too long. */
+int path_join(char out[OS_PATH_BYTES], const char *dir, const char *name, struct err *e) MUST_CHECK;
+
+/* Writes and syncs temp, renames it to path, and syncs dir, which holds both. A crash leaves the
+ * old file or the whole new one, and perhaps temp. A leftover temp is replaced, never followed or
+ * reused. If only the last sync fails, the new file is in place but may not survive a power cut. */
+int os_replace_file(const char *temp, const char *path, const char *dir, struct slice bytes,
+                    unsigned mode, struct err *e) MUST_CHECK;
+/* The same for dir/name, with mode 0600 and dir/name.tmp as the temporary file. */
+int os_replace_in(const char *dir, const char *name, struct slice bytes, struct err *e) MUST_CHECK;
+/* Removes dir/name if it exists, and syncs dir. */
+int os_remove_in(const char *dir, const char *name, struct err *e) MUST_CHECK;
+
+#endif
