@@ -15,6 +15,19 @@ groups:
         annotations:
           summary: A disk error has stopped writes. Check the disk, then restart the server.
 
+      - alert: TallymanCriticalProblem
+        expr: tallyman_problems_critical > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Acknowledged data is lost or at risk. Run tallyman status for the remedy.
+
+      - alert: TallymanProblem
+        expr: tallyman_problems > tallyman_problems_critical
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The server needs operator action. Run tallyman status for the remedy.
+
       - alert: TallymanDiskFull
         expr: tallyman_journal_no_space == 1 or tallyman_store_no_space == 1
         labels: {severity: critical}

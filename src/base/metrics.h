@@ -10,6 +10,9 @@
 
 /* X(symbol, name, type, help) */
 #define METRICS_TABLE(X)                                                                          \
+    X(PROBLEMS, "tallyman_problems", "gauge", "Problems listed in the status.")                   \
+    X(PROBLEMS_CRITICAL, "tallyman_problems_critical", "gauge",                                   \
+      "Listed problems in which acknowledged data is lost or at risk.")                           \
     X(HTTP_CONNECTIONS, "tallyman_http_connections", "gauge", "Open client connections.")         \
     X(HTTP_ACCEPTED, "tallyman_http_accepted_total", "counter", "Connections accepted.")          \
     X(HTTP_ACCEPT_ERRORS, "tallyman_http_accept_errors_total", "counter",                         \

@@ -71,7 +71,7 @@ static bool print_members(const char *prefix, unsigned depth, struct slice objec
             if (!print_members(path, depth + 1, value)) {
                 return false;
             }
-        } else {
+        } else if (strcmp(path, "problems") != 0) {
             print_value(path, value);
         }
     }
@@ -161,8 +161,40 @@ static bool cluster_unavailable(struct slice status)
            slice_eq(state, SLICE("\"unavailable\""));
 }
 
+/* A string field as it was sent, so that control characters stay escaped. */
+static struct slice text_of(struct slice object, const char *name)
+{
+    struct slice value, text;
+
+    return json_member(object, slice_cstr(name), &value) && json_string_raw(value, &text)
+               ? text
+               : SLICE("");
+}
+
+/* Prints each problem on standard error, and returns true if one is critical. */
+static bool report_problems(struct slice status)
+{
+    struct slice list, problem;
+    bool critical = false;
+
+    if (!json_member(status, SLICE("problems"), &list) || json_type_of(list) != JSON_ARRAY) {
+        return false;
+    }
+    for (struct json_iter it = json_iter_array(list); json_next_element(&it, &problem);) {
+        struct slice title = text_of(problem, "title"), subject = text_of(problem, "subject");
+        struct slice detail = text_of(problem, "detail"), remedy = text_of(problem, "remedy");
+
+        output_error(VERB, "%.*s%s%.*s: %.*s. %.*s", (int)subject.len, subject.ptr,
+                     subject.len > 0 ? ": " : "", (int)title.len, title.ptr, (int)detail.len,
+                     detail.ptr, (int)remedy.len, remedy.ptr);
+        critical = flag_set(problem, SLICE("critical")) || critical;
+    }
+    return critical;
+}
+
 static int judge(const struct client *client, struct slice status)
 {
+    bool critical = report_problems(status);
     int journal = judge_store(client, status, "journal");
     int queue = judge_store(client, status, "queue");
     judge_artifacts(client, status);
@@ -172,7 +204,7 @@ static int judge(const struct client *client, struct slice status)
                      client_where(client));
         return EXIT_FAILED;
     }
-    return journal != EXIT_DONE ? journal : queue;
+    return critical || journal != EXIT_DONE ? EXIT_FAILED : queue;
 }
 
 static int show(const struct client *client, struct slice status, bool json)
@@ -212,6 +244,8 @@ static int run(struct command *c)
 
 const struct command_style status_styles[] = {
     {"get-status", .run = run, .no_retry = true,
-     .help = "Exits with 1 if the server does not respond or has stopped accepting writes.\n"},
+     .help =
+         "Exits with 1 if the server does not respond, has stopped accepting writes, or reports a\n"
+         "critical problem.\n"},
     {"get-project-status", .run = run, .no_retry = true},
     {0}};

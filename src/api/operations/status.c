@@ -11,6 +11,7 @@
 #include "auth/oauth.h"
 #include "base/ensure.h"
 #include "base/metrics.h"
+#include "base/problem.h"
 #include "files/package/delivery.h"
 #include "history/cluster/node.h"
 #include "history/journal/seal/seal.h"
@@ -421,6 +422,25 @@ static void put_cluster(struct buf *b, struct node *node)
     jw_end_object(b);
 }
 
+static void put_problems(struct buf *b)
+{
+    struct problem problems[PROBLEMS_MAX];
+    unsigned count = problem_list(problems);
+
+    jw_array(b, "problems");
+    for (const struct problem *p = problems; p < problems + count; p++) {
+        jw_object(b, NULL);
+        jw_cstr(b, "code", p->kind->code);
+        jw_bool(b, "critical", p->kind->critical);
+        jw_cstr(b, "title", p->kind->title);
+        jw_cstr(b, "subject", p->subject);
+        jw_cstr(b, "detail", p->detail);
+        jw_cstr(b, "remedy", p->kind->remedy);
+        jw_end_object(b);
+    }
+    jw_end_array(b);
+}
+
 static int show_status(struct call *call, struct err *e)
 {
     struct instance *i = call->state;
@@ -432,6 +452,7 @@ static int show_status(struct call *call, struct err *e)
     jw_cstr(b, "version", m->version);
     jw_cstr(b, "revision", m->revision);
     jw_uint(b, "uptime_ms", (os_clock_mono_ns() - m->started_ns) / 1000000);
+    put_problems(b);
     put_journal(b, m->journal);
     if (m->node != NULL) {
         put_cluster(b, m->node);
@@ -497,10 +518,20 @@ const struct field manage_delivery_fields[] = {
     FIELD(TEXT, "repair", "What to do about quarantined events", .optional = true),
     {0}};
 
+static const struct field problem_fields[] = {
+    FIELD(TEXT, "code", "The kind of problem"),
+    FIELD(BOOL, "critical", "Whether acknowledged data is lost or at risk"),
+    FIELD(TEXT, "title", "What is wrong"),
+    FIELD(TEXT, "subject", "What it concerns; may be empty"),
+    FIELD(TEXT, "detail", "The cause"),
+    FIELD(TEXT, "remedy", "What to do"),
+    {0}};
+
 static const struct field status_output[] = {
     FIELD(TEXT, "version", "The server's version"),
     FIELD(TEXT, "revision", "Its source revision"),
     FIELD(INT, "uptime_ms", "Time since it started"),
+    FIELD(OBJECTS, "problems", "Conditions that need operator action", .members = problem_fields),
     FIELD(OBJECT, "frontier", "The last event of the history"),
     FIELD(OBJECT, "journal", "Size and health of the history"),
     FIELD(OBJECT, "cluster", "This node's role, if the history is in PostgreSQL", .optional = true),

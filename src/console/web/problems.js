@@ -150,6 +150,8 @@ export function* fileProblems({ deliver, delivery }) {
 
 /** Critical ones first. @param {Json} status @param {Json} activity @returns {Problem[]} */
 export const findProblems = (status, activity) => [
+  ...status.problems.map((/** @type {Json} */ { title, subject, detail, remedy, critical }) =>
+    ({ title: subject ? `${title}: ${subject}` : title, detail, remedy, critical })),
   ...storageProblems(status, activity.disk_free_bytes),
   ...deliveryProblems(status),
   ...accessProblems(status),

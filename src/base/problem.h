@@ -1,0 +1,37 @@
+/* problem: the server's list of conditions that need operator action, each with its remedy.
+ *
+ * Status, the console and the metrics report this list. It lives in memory, so the module that
+ * raises a problem must find it again after a restart. Any thread may call these functions. */
+#ifndef BASE_PROBLEM_H
+#define BASE_PROBLEM_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#define PROBLEMS_MAX 64
+
+/* Declare one as a static constant in the module that detects it. */
+struct problem_kind {
+    const char *code; /* part of the interface; docs/reference/status.md lists them */
+    const char *title;
+    const char *remedy; /* commands and settings go in backticks */
+    bool critical;      /* acknowledged data is lost or at risk; `tallyman status` fails */
+};
+
+struct problem {
+    const struct problem_kind *kind;
+    char subject[96]; /* what it concerns, such as a project or a table; may be empty */
+    char detail[400];
+};
+
+/* Adds the problem and logs it, or updates its detail. A kind has one entry for each subject. A
+ * full list keeps critical problems and distinct kinds first. The detail must hold no secret and
+ * no event data, since any project's administrator can read the status. */
+void problem_raise(const struct problem_kind *kind, const char *subject, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+/* A NULL subject clears the whole kind. */
+void problem_clear(const struct problem_kind *kind, const char *subject);
+/* Copies the list and returns its length. */
+unsigned problem_list(struct problem out[PROBLEMS_MAX]);
+
+#endif

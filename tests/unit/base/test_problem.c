@@ -1,0 +1,53 @@
+/* The list of problems: one entry for each kind and subject, and what a full list keeps. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+
+#include <cmocka.h>
+
+#include "base/metrics.h"
+#include "base/problem.h"
+
+static const struct problem_kind minor = {"minor", "Minor", "Wait.", false};
+static const struct problem_kind loss = {"loss", "Loss", "Restore.", true};
+static struct problem list[PROBLEMS_MAX];
+
+static void raising_again_updates_the_entry(void **state)
+{
+    (void)state;
+    problem_raise(&loss, "shop", "%d events", 1);
+    problem_raise(&loss, "blog", "%d events", 2);
+    problem_raise(&loss, "shop", "%d events", 3);
+    assert_int_equal(problem_list(list), 2);
+    assert_string_equal(list[0].detail, "3 events");
+    problem_clear(&loss, "shop");
+    assert_int_equal(problem_list(list), 1);
+    assert_string_equal(list[0].subject, "blog");
+    problem_clear(&loss, NULL);
+    assert_int_equal(metric_get(METRIC_PROBLEMS), 0);
+}
+
+static void minor_problems_cannot_hide_a_critical_one(void **state)
+{
+    (void)state;
+    for (int i = 0; i < 2 * PROBLEMS_MAX; i++) {
+        char subject[16];
+        (void)snprintf(subject, sizeof subject, "p%d", i);
+        problem_raise(&minor, subject, "slow");
+    }
+    problem_raise(&loss, "shop", "gone");
+    problem_raise(&loss, "blog", "gone");
+    assert_int_equal(problem_list(list), PROBLEMS_MAX);
+    assert_int_equal(metric_get(METRIC_PROBLEMS_CRITICAL), 2);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(raising_again_updates_the_entry),
+        cmocka_unit_test(minor_problems_cannot_hide_a_critical_one),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
