@@ -23,6 +23,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 BATCH = 50
 # What a template depends on: who made it and in what shape.
 TEMPLATE_SOURCES = ["bench/tools/capture.h", "bench/tools/payload.h", "bench/tools/capture_prefill.c",
+                    "bench/tools/traffic.h", "bench/tools/traffic_json.h",
                     "bench/peers/sqlite_queue.h", "bench/peers/pg_queue.c", "src/store/schema.c"]
 GROUP = 64  # batches in one transaction of the second SQLite peer
 QUIET_S = 0.3

@@ -41,6 +41,12 @@ class Server:
         """Runs a statement on the engine's own socket."""
         return request(self.data / "engine/engine.sock", "POST", "/", statement).strip()
 
+    def capture(self, build: pathlib.Path, *options: str) -> None:
+        """Posts generated visits to /batch. The options are those of bench/tools/traffic.c."""
+        token = self.api("projects/bench")["capture_token"]
+        subprocess.run([build / "bench/traffic", "--url=http://localhost/batch", f"--token={token}",
+                        f"--socket={self.data / 'tallyman.sock'}", *options], check=True, stdout=subprocess.DEVNULL)
+
     def wait_for_query_table(self) -> None:
         starting_until = time.monotonic() + 300
         while True:

@@ -24,7 +24,7 @@
 #define OID_JSONB  3802u
 #define COPY_BYTES (1u << 20)
 #define UUIDS_MAX  (64u + CAPTURE_BATCH * 20u)
-#define EVENTS_LEN (64u + CAPTURE_BATCH * (CAPTURE_EVENT_LEN + 5u))
+#define EVENTS_LEN (64u + CAPTURE_BATCH * (TRAFFIC_EVENT_MAX + 5u))
 
 struct pg_conn {
     PGconn *pg;
@@ -37,7 +37,6 @@ struct pg_conn {
 struct pg_queue {
     const char *conninfo;
     struct capture_ids ids;
-    struct capture_forms *forms;
     uint32_t conns;
     bool fill;
     double seconds;
@@ -187,10 +186,10 @@ static void pg_begin(struct pg_queue *q, struct pg_conn *c)
         u = put_u32(u, 16);
         capture_uuid(&q->ids, g, (uint8_t *)u);
         u += 16;
-        p = put_u32(p, CAPTURE_EVENT_LEN + 1);
+        size_t len = capture_event(&q->ids, g, p + 5).len;
+        p = put_u32(p, (uint32_t)len + 1);
         *p++ = 1; /* version of jsonb's binary form */
-        capture_event(q->forms, &q->ids, g, p);
-        p += CAPTURE_EVENT_LEN;
+        p += len;
     }
     const char *values[2] = {c->uuids, c->events};
     const int lengths[2] = {(int)(u - c->uuids), (int)(p - c->events)};
@@ -354,7 +353,6 @@ int main(int argc, char **argv)
         pg_fill(&q);
         return 0;
     }
-    q.forms = capture_forms_new();
     uint64_t before = pg_count(&q);
     pg_run(&q);
     uint64_t stored = pg_count(&q) - before;
@@ -363,6 +361,5 @@ int main(int argc, char **argv)
         die("%" PRIu64 " new events acknowledged, but %" PRIu64 " stored", want, stored);
     }
     result_print(&q.result, &q.meter);
-    free(q.forms);
     return 0;
 }

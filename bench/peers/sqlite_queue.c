@@ -25,10 +25,10 @@ struct sqlite_queue {
     double warmup_s;
     sqlite3 *db;
     sqlite3_stmt *begin, *commit, *add_receipt, *add_event, *count;
-    struct capture_forms *forms;
     int64_t next_id;
     uint64_t next; /* number of the next event */
     int64_t rows;  /* events stored */
+    int64_t bytes; /* of those stored by this run */
 };
 
 static void check(const struct sqlite_queue *q, int rc, int want, const char *what)
@@ -81,38 +81,39 @@ static void open_database(struct sqlite_queue *q)
 
 static void put_event(struct sqlite_queue *q)
 {
-    char text[CAPTURE_EVENT_LEN];
+    char text[TRAFFIC_EVENT_MAX];
     uint8_t uuid[16];
     uint64_t g = capture_resolve(&q->ids, q->next++);
     capture_uuid(&q->ids, g, uuid);
-    capture_event(q->forms, &q->ids, g, text);
+    struct traffic_event event = capture_event(&q->ids, g, text);
     sqlite3_bind_blob(q->add_receipt, 1, uuid, sizeof uuid, SQLITE_STATIC);
     sqlite3_bind_int64(q->add_receipt, 2, q->next_id);
     step(q, q->add_receipt);
     if (sqlite3_changes(q->db) == 0) {
         return;
     }
-    const char *id = text + CAPTURE_UUID_AT + CAPTURE_UUID_LEN + 17;
     sqlite3_bind_int64(q->add_event, 1, q->next_id);
     sqlite3_bind_blob(q->add_event, 2, uuid, sizeof uuid, SQLITE_STATIC);
     sqlite3_bind_int64(q->add_event, 3, (int64_t)CAPTURE_MS_FIRST);
-    sqlite3_bind_text(q->add_event, 4, "page_view", 9, SQLITE_STATIC);
-    sqlite3_bind_text(q->add_event, 5, id, 16, SQLITE_STATIC);
-    sqlite3_bind_blob(q->add_event, 6, text, sizeof text, SQLITE_STATIC);
+    sqlite3_bind_text(q->add_event, 4, event.name, -1, SQLITE_STATIC);
+    sqlite3_bind_text(q->add_event, 5, event.distinct_id, -1, SQLITE_STATIC);
+    sqlite3_bind_blob(q->add_event, 6, text, (int)event.len, SQLITE_STATIC);
     step(q, q->add_event);
     q->next_id++;
     q->rows++;
+    q->bytes += (int64_t)event.len;
 }
 
 static void commit_group(struct sqlite_queue *q)
 {
     int64_t rows = q->rows;
+    int64_t bytes = q->bytes;
     step(q, q->begin);
     for (uint32_t i = 0; i < q->group * CAPTURE_BATCH; i++) {
         put_event(q);
     }
     sqlite3_bind_int64(q->count, 1, q->rows - rows);
-    sqlite3_bind_int64(q->count, 2, (q->rows - rows) * (int64_t)CAPTURE_EVENT_LEN);
+    sqlite3_bind_int64(q->count, 2, q->bytes - bytes);
     sqlite3_bind_int64(q->count, 3, q->next_id);
     step(q, q->count);
     step(q, q->commit);
@@ -202,7 +203,6 @@ int main(int argc, char **argv)
     static struct sqlite_queue q = {.group = 1, .seconds = 8, .warmup_s = 2};
     static struct meter meter;
     parse(argc, argv, &q);
-    q.forms = capture_forms_new();
     open_database(&q);
     struct result r = {.measured_s = q.seconds, .events_per_batch = CAPTURE_BATCH};
     int64_t before = q.rows;
@@ -214,6 +214,5 @@ int main(int argc, char **argv)
         sqlite3_finalize(all[i]);
     }
     check(&q, sqlite3_close(q.db), SQLITE_OK, "close");
-    free(q.forms);
     return 0;
 }

@@ -1,29 +1,26 @@
 /* capture: the events that W3 and W7 send, from one fixed seed.
  *
- * Events are numbered. Number g is a JSON object of exactly 500 bytes and its uuid, both functions
- * of g, so whoever knows which numbers were acknowledged knows what must be stored. Numbers below
+ * Events are numbered. Number g is an event of traffic.h and its uuid, both functions of g, so
+ * whoever knows which numbers were acknowledged knows what must be stored. Numbers below
  * `prefilled` are receipts that were there before the clock started. One event in a hundred is a
  * repeat, byte for byte: of a prefilled one (long ago, by chance) or of one that the same load sent
  * `distance` events earlier; which numbers are repeats depends on the number alone.
  *
  * UUIDs are version 4, random over the whole range, or version 7 with 100 events a millisecond. A
- * batch is 50 events as posthog-node sends them. */
+ * batch is 50 events. */
 #ifndef BENCH_TOOLS_CAPTURE_H
 #define BENCH_TOOLS_CAPTURE_H
 
 #include <stdbool.h>
 
 #include "bench/tools/meter.h"
-#include "bench/tools/payload.h"
+#include "bench/tools/traffic_json.h"
 
 #define CAPTURE_BATCH         50u
-#define CAPTURE_EVENT_LEN     500u
-#define CAPTURE_UUID_AT       29u /* offset of the uuid's text in an event */
-#define CAPTURE_UUID_LEN      36u
-#define CAPTURE_FORMS         (POOL_BATCHES * CAPTURE_BATCH)
 #define CAPTURE_REPEAT_ONE_IN 100u
 #define CAPTURE_MS_FIRST      UINT64_C(1795996800000)
 #define CAPTURE_PER_MS        100u
+#define CAPTURE_VISITORS      1000000u
 
 struct capture_ids {
     bool v7;
@@ -93,52 +90,35 @@ static inline void capture_uuid_text(const uint8_t uuid[16], char *out)
     }
 }
 
-/* One of CAPTURE_FORMS bodies of an event, with room for its uuid. */
-static inline void capture_form(uint32_t number, char out[CAPTURE_EVENT_LEN + 1])
+/* Twenty events a visitor, CAPTURE_PER_MS events a millisecond, and no end. */
+static inline struct traffic capture_traffic(uint64_t visitors, double identify)
 {
-    struct payload_fields f;
-    payload_fields(number, &f);
-    int n = snprintf(
-        out, CAPTURE_EVENT_LEN + 1,
-        "{\"event\":\"page_view\",\"uuid\":\"00000000-0000-0000-0000-000000000000\","
-        "\"distinct_id\":\"%016" PRIx64 "\",\"timestamp\":\"2026-11-30T%02u:%02u:%02u.%03uZ\","
-        "\"properties\":{\"$current_url\":\"https://shop.example/item/%06u\",\"$lib\":\"web\","
-        "\"$lib_version\":\"1.130.1\",\"$browser\":\"Chrome\",\"$browser_version\":119,"
-        "\"$os\":\"Linux\",\"$session_id\":\"%016" PRIx64 "\",\"price\":%u.50,\"returning\":true,"
-        "\"screen\":[1440,900],\"note\":\"",
-        f.person, f.second / 3600u, f.second / 60u % 60u, f.second % 60u, f.millisecond, f.page,
-        f.session, f.price);
-    ensure(n > 0);
-    size_t used = (size_t)n;
-    ensure(used + 3 < CAPTURE_EVENT_LEN);
-    size_t note_len = CAPTURE_EVENT_LEN - used - 3;
-    ensure(note_len <= PAYLOAD_NOTE_MAX);
-    memcpy(out + used, f.note, note_len);
-    memcpy(out + used + note_len, "\"}}", 4);
-    ensure(memcmp(out + CAPTURE_UUID_AT - 8, "\"uuid\":\"0", 9) == 0);
+    return (struct traffic){.seed = 1,
+                            .events = visitors * 20,
+                            .visitors = visitors,
+                            .start_ms = CAPTURE_MS_FIRST,
+                            .span_ms = visitors * 20 / CAPTURE_PER_MS + 1,
+                            .identify = identify,
+                            .token = TRAFFIC_NO_TOKEN};
 }
 
-struct capture_forms {
-    char form[CAPTURE_FORMS][CAPTURE_EVENT_LEN + 1];
-};
-
-static inline struct capture_forms *capture_forms_new(void)
-{
-    struct capture_forms *f = must_alloc(sizeof *f);
-    for (uint32_t i = 0; i < CAPTURE_FORMS; i++) {
-        capture_form(i, f->form[i]);
-    }
-    return f;
-}
-
-/* The text of number g (resolved already), 500 bytes without a NUL. */
-static inline void capture_event(const struct capture_forms *f, const struct capture_ids *ids,
-                                 uint64_t g, char *out)
+/* Writes number g (resolved already) of that traffic, with the uuid that `ids` gives it. */
+static inline struct traffic_event
+capture_event_of(const struct traffic *t, const struct capture_ids *ids, uint64_t g, char *out)
 {
     uint8_t uuid[16];
+    struct traffic_event event = traffic_event(t, g, out);
     capture_uuid(ids, g, uuid);
-    memcpy(out, f->form[g % CAPTURE_FORMS], CAPTURE_EVENT_LEN);
-    capture_uuid_text(uuid, out + CAPTURE_UUID_AT);
+    capture_uuid_text(uuid, out + TRAFFIC_UUID_AT);
+    return event;
+}
+
+/* The same for the default traffic. It has no identify calls, since the peers keep no persons. */
+static inline struct traffic_event capture_event(const struct capture_ids *ids, uint64_t g,
+                                                 char *out)
+{
+    struct traffic t = capture_traffic(CAPTURE_VISITORS, 0);
+    return capture_event_of(&t, ids, g, out);
 }
 
 /* How many different new events stand at the numbers from ids->first to end. */

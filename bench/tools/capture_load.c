@@ -1,10 +1,9 @@
 /* capture_load: PostHog batches into Tallyman, N connections (driver.h).
  *
- * One request is POST /batch with 50 events of 500 bytes (capture.h), each with a uuid of its own
- * number. Plain requests are put together when they are sent: 25 KB are copied and 50 uuids
- * written, a few microseconds. Compressed ones (--gzip LEVEL, zlib's levels; Content-Encoding:
- * gzip) are made before the clock starts, by two threads, at most --prepared of them; when they run
- * out the measured time ends early and the line says how long it was.
+ * One request is POST /batch with 50 events (capture.h), each with a uuid of its own number. Plain
+ * requests are generated when they are sent. Compressed ones (--gzip LEVEL, zlib's levels;
+ * Content-Encoding: gzip) are made before the clock starts, by two threads, at most --prepared of
+ * them; when they run out the measured time ends early and the line says how long it was.
  *
  * Without --rate the loop is closed. With --rate EVENTS it is open: requests are due at even
  * distances, whatever the answers do, and latency counts from when a request was due.
@@ -21,7 +20,7 @@
 #include "bench/tools/capture.h"
 #include "bench/tools/driver.h"
 
-#define BODY_MAX    (CAPTURE_BATCH * (CAPTURE_EVENT_LEN + 1u) + 256u)
+#define BODY_MAX    (CAPTURE_BATCH * TRAFFIC_EVENT_MAX + 256u)
 #define REQUEST_MAX (BODY_MAX + 512u)
 #define MAKERS      2u
 
@@ -32,18 +31,15 @@ struct request {
 
 struct capture_load {
     struct capture_ids ids;
-    struct capture_forms *forms;
+    struct traffic traffic;
     const char *token;
     const char *expect;
-    int level; /* -1: plain */
-    uint64_t identify_every, persons;
+    int level;       /* -1: plain */
+    double identify; /* percent of the events */
+    uint64_t visitors;
     uint64_t prepared_max;
-    uint64_t batch_next; /* batches sent */
-    uint64_t accepted;   /* as the answers say */
-    char start[256];     /* of the body, up to the first event */
-    size_t start_len;
-    char head[512]; /* of a plain request, with the body's start */
-    size_t head_len;
+    uint64_t batch_next;      /* batches sent */
+    uint64_t accepted;        /* as the answers say */
     char *body;               /* one buffer a connection */
     struct request *prepared; /* gzip */
     bool shown;
@@ -56,38 +52,18 @@ struct maker {
     unsigned number;
 };
 
-/* Turns event g into a sign-in from a new device, which also changes a property. The user is a
- * random one of the first l->persons, or a new one if that is 0. */
-static void put_identify(const struct capture_load *l, uint64_t g, char *out)
+/* Returns the body's length. sent_at is the time of the last event, so the server's clock
+ * correction moves the events to the present. */
+static size_t put_body(const struct capture_load *l, uint64_t batch, char *out)
 {
-    char uuid[CAPTURE_UUID_LEN + 1] = "";
-    uint64_t user = l->persons == 0 ? g : (g * UINT64_C(0x9e3779b97f4a7c15) >> 32) % l->persons;
-
-    memcpy(uuid, out + CAPTURE_UUID_AT, CAPTURE_UUID_LEN);
-    int n =
-        snprintf(out, CAPTURE_EVENT_LEN,
-                 "{\"event\":\"$identify\",\"uuid\":\"%s\",\"distinct_id\":\"user-%" PRIu64 "\","
-                 "\"properties\":{\"$anon_distinct_id\":\"%s\",\"$set\":{\"plan\":\"pro\","
-                 "\"email\":\"user-%" PRIu64 "@example.com\",\"visits\":%" PRIu64 "}}",
-                 uuid, user, uuid, user, g);
-    memset(out + n, ' ', CAPTURE_EVENT_LEN - 1 - (size_t)n);
-}
-
-/* The events of a batch, separated by commas, and the body's end; returns their length. */
-static size_t put_events(const struct capture_load *l, uint64_t batch, char *out)
-{
-    char *at = out;
+    char *at = traffic_put(out, "{\"api_key\":\"%s\",\"batch\":[", l->token);
     uint64_t g = l->ids.first + batch * CAPTURE_BATCH;
     for (unsigned i = 0; i < CAPTURE_BATCH; i++, g++) {
-        capture_event(l->forms, &l->ids, capture_resolve(&l->ids, g), at);
-        if (l->identify_every != 0 && g % l->identify_every == 0) {
-            put_identify(l, g, at);
-        }
-        at += CAPTURE_EVENT_LEN;
+        at += capture_event_of(&l->traffic, &l->ids, capture_resolve(&l->ids, g), at).len;
         *at++ = ',';
     }
-    at[-1] = ']';
-    *at++ = '}';
+    at = traffic_put(at - 1, "],\"sent_at\":\"");
+    at = traffic_put(traffic_put_time(at, traffic_time_ms(&l->traffic, g - 1)), "\"}");
     return (size_t)(at - out);
 }
 
@@ -103,21 +79,10 @@ static size_t put_head(const struct driver *d, size_t body_len, bool gzip, char 
     return (size_t)n;
 }
 
-static void build_plain(struct capture_load *l, const struct driver *d)
-{
-    size_t events_len = CAPTURE_BATCH * (CAPTURE_EVENT_LEN + 1u) + 1u;
-    l->head_len = put_head(d, l->start_len + events_len, false, l->head);
-    ensure(l->head_len + l->start_len <= sizeof l->head);
-    memcpy(l->head + l->head_len, l->start, l->start_len);
-    l->head_len += l->start_len;
-    l->body = must_alloc((size_t)d->conns * BODY_MAX);
-}
-
 static void make_request(struct maker *m, z_stream *z, uint64_t batch, char *plain, char *packed)
 {
     const struct capture_load *l = m->l;
-    memcpy(plain, l->start, l->start_len);
-    size_t plain_len = l->start_len + put_events(l, batch, plain + l->start_len);
+    size_t plain_len = put_body(l, batch, plain);
     if (deflateReset(z) != Z_OK) {
         die("deflateReset");
     }
@@ -183,8 +148,9 @@ static void load_prepare(struct driver *d, struct driver_conn *c)
         return;
     }
     char *body = l->body + (size_t)c->index * BODY_MAX;
-    c->iov[0] = (struct iovec){.iov_base = l->head, .iov_len = l->head_len};
-    c->iov[1] = (struct iovec){.iov_base = body, .iov_len = put_events(l, c->seq, body)};
+    size_t len = put_body(l, c->seq, body);
+    c->iov[0] = (struct iovec){.iov_base = c->head, .iov_len = put_head(d, len, false, c->head)};
+    c->iov[1] = (struct iovec){.iov_base = body, .iov_len = len};
     c->iov_count = 2;
 }
 
@@ -255,7 +221,7 @@ __attribute__((noreturn)) static void usage(void)
     fprintf(stderr, "usage: capture_load --port N --token TEXT --uuid random|v7 --prefilled N "
                     "--first EVENT [--host IPV4] [--conns N] [--gzip LEVEL|-1 for the default] "
                     "[--prepared N] [--rate EVENTS] [--seconds S] [--warmup S] [--expect TEXT] "
-                    "[--identify-every N] [--persons N]\n");
+                    "[--identify PERCENT] [--visitors N]\n");
     exit(2);
 }
 
@@ -299,11 +265,11 @@ static bool take(int o, struct driver *d, struct capture_load *l)
         d->warmup_s = strtod(optarg, NULL);
         return true;
     case 'i':
-        l->identify_every = strtoull(optarg, NULL, 10);
-        return true;
+        l->identify = strtod(optarg, NULL);
+        return l->identify >= 0 && l->identify <= 100;
     case 'U':
-        l->persons = strtoull(optarg, NULL, 10);
-        return true;
+        l->visitors = strtoull(optarg, NULL, 10);
+        return l->visitors > 0 && l->visitors <= TRAFFIC_COUNT_MAX / 20;
     case 'e':
         l->expect = optarg;
         return true;
@@ -315,22 +281,14 @@ static bool take(int o, struct driver *d, struct capture_load *l)
 static void parse(int argc, char **argv, struct driver *d, struct capture_load *l)
 {
     static const struct option options[] = {
-        {"port", required_argument, NULL, 'p'},
-        {"host", required_argument, NULL, 'H'},
-        {"conns", required_argument, NULL, 'c'},
-        {"token", required_argument, NULL, 't'},
-        {"uuid", required_argument, NULL, 'u'},
-        {"first", required_argument, NULL, 'f'},
-        {"prefilled", required_argument, NULL, 'n'},
-        {"gzip", required_argument, NULL, 'g'},
-        {"prepared", required_argument, NULL, 'P'},
-        {"rate", required_argument, NULL, 'r'},
-        {"seconds", required_argument, NULL, 's'},
-        {"warmup", required_argument, NULL, 'w'},
-        {"expect", required_argument, NULL, 'e'},
-        {"identify-every", required_argument, NULL, 'i'},
-        {"persons", required_argument, NULL, 'U'},
-        {NULL, 0, NULL, 0},
+        {"port", required_argument, NULL, 'p'},      {"host", required_argument, NULL, 'H'},
+        {"conns", required_argument, NULL, 'c'},     {"token", required_argument, NULL, 't'},
+        {"uuid", required_argument, NULL, 'u'},      {"first", required_argument, NULL, 'f'},
+        {"prefilled", required_argument, NULL, 'n'}, {"gzip", required_argument, NULL, 'g'},
+        {"prepared", required_argument, NULL, 'P'},  {"rate", required_argument, NULL, 'r'},
+        {"seconds", required_argument, NULL, 's'},   {"warmup", required_argument, NULL, 'w'},
+        {"expect", required_argument, NULL, 'e'},    {"identify", required_argument, NULL, 'i'},
+        {"visitors", required_argument, NULL, 'U'},  {NULL, 0, NULL, 0},
     };
     for (int o = getopt_long(argc, argv, "", options, NULL); o != -1;
          o = getopt_long(argc, argv, "", options, NULL)) {
@@ -348,7 +306,8 @@ static void parse(int argc, char **argv, struct driver *d, struct capture_load *
 
 int main(int argc, char **argv)
 {
-    static struct capture_load l = {.level = -1, .prepared_max = 10000};
+    static struct capture_load l = {
+        .level = -1, .prepared_max = 10000, .visitors = CAPTURE_VISITORS};
     static struct driver d = {.host = "127.0.0.1",
                               .conns = 64,
                               .seconds = 8,
@@ -358,15 +317,9 @@ int main(int argc, char **argv)
                               .protocol = &l};
     parse(argc, argv, &d, &l);
     d.events_per_batch = CAPTURE_BATCH;
-    l.forms = capture_forms_new();
-    int n = snprintf(l.start, sizeof l.start,
-                     "{\"api_key\":\"%s\",\"sent_at\":\"2026-11-30T12:00:00.000Z\",\"batch\":[",
-                     l.token);
-    ensure(n > 0);
-    l.start_len = (size_t)n;
-    ensure(l.start_len < sizeof l.start);
+    l.traffic = capture_traffic(l.visitors, l.identify / 100);
     if (l.level < 0) {
-        build_plain(&l, &d);
+        l.body = must_alloc((size_t)d.conns * BODY_MAX);
     } else {
         build_packed(&l, &d);
     }

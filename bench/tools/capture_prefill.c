@@ -34,7 +34,6 @@ struct entry {
 static struct {
     struct capture_ids ids;
     uint64_t quarantined, queued;
-    struct capture_forms *forms;
     struct store *store;
     uint64_t put; /* events put so far */
 } b;
@@ -136,26 +135,26 @@ static int run_project(struct store_job *job, struct store *s, struct err *e)
 
 static int run_put(struct store_job *job, struct store *s, struct err *e)
 {
-    char text[CAPTURE_EVENT_LEN];
+    char text[TRAFFIC_EVENT_MAX];
     struct queue_event ev = {.project = PROJECT,
                              .has_timestamp_sent = true,
                              .type = SLICE("capture"),
-                             .event = SLICE("page_view"),
                              .source = SLICE("default"),
                              .library = SLICE("web"),
-                             .library_version = SLICE("1.130.1"),
-                             .text = slice_of(text, sizeof text)};
+                             .library_version = SLICE("1.449.2")};
     int r = 0;
     (void)job;
     for (unsigned i = 0; r == 0 && i < PUT_ROWS; i++, b.put++) {
         struct queue_receipt receipt;
         uint64_t g = b.ids.prefilled + b.put;
-        capture_event(b.forms, &b.ids, g, text);
+        struct traffic_event event = capture_event(&b.ids, g, text);
         capture_uuid(&b.ids, g, ev.uuid.byte);
         ev.received_ms = MS_QUEUED + (int64_t)(b.put / CAPTURE_PER_MS);
         ev.timestamp_us = ev.received_ms * 1000;
         ev.timestamp_sent_us = ev.timestamp_us;
-        ev.distinct_id = slice_of(text + CAPTURE_UUID_AT + CAPTURE_UUID_LEN + 17, 16);
+        ev.event = slice_of(event.name, strlen(event.name));
+        ev.distinct_id = slice_of(event.distinct_id, strlen(event.distinct_id));
+        ev.text = slice_of(text, event.len);
         r = queue_put(s, &ev, &receipt, e);
         ensure(r < 0 || !receipt.repeat);
     }
@@ -266,12 +265,10 @@ int main(int argc, char **argv)
             "[quarantined=N] [queued=N], each N a multiple of %u",
             PUT_ROWS);
     }
-    b.forms = capture_forms_new();
     if (strcmp(argv[1], "plain") == 0) {
         fill_plain(argv[2]);
     } else {
         fill_tallyman(argv[2]);
     }
-    free(b.forms);
     return 0;
 }

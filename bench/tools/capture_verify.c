@@ -39,7 +39,6 @@ static struct {
     uint64_t count;
     uint32_t *slot; /* position + 1 */
     uint64_t slots;
-    struct capture_forms *forms;
     bool tallyman;
 } v;
 
@@ -140,7 +139,7 @@ static const uint8_t *uuid_column(sqlite3_stmt *s, int column)
 static void check_events(void)
 {
     sqlite3_stmt *s = prepare("SELECT id, project, uuid, text FROM events ORDER BY id");
-    char text[CAPTURE_EVENT_LEN];
+    char text[TRAFFIC_EVENT_MAX];
     uint64_t rows = 0;
     for (; step(s); rows++) {
         int64_t id = sqlite3_column_int64(s, 0);
@@ -152,9 +151,9 @@ static void check_events(void)
             die("events %lld and %lld have one uuid", (long long)x->event_id, (long long)id);
         }
         x->event_id = id;
-        capture_event(v.forms, &v.load[x->load], x->number, text);
-        if (sqlite3_column_bytes(s, 3) != (int)sizeof text ||
-            memcmp(sqlite3_column_blob(s, 3), text, sizeof text) != 0) {
+        size_t len = capture_event(&v.load[x->load], x->number, text).len;
+        if (sqlite3_column_bytes(s, 3) != (int)len ||
+            memcmp(sqlite3_column_blob(s, 3), text, len) != 0) {
             die("event %lld: another text than was sent", (long long)id);
         }
     }
@@ -274,7 +273,6 @@ static void parse(int argc, char **argv)
 int main(int argc, char **argv)
 {
     parse(argc, argv);
-    v.forms = capture_forms_new();
     build();
     if (sqlite3_open_v2(v.path, &v.db, SQLITE_OPEN_READWRITE, NULL) != SQLITE_OK) {
         die("%s: %s", v.path, sqlite3_errmsg(v.db));
@@ -287,6 +285,5 @@ int main(int argc, char **argv)
     sqlite3_close(v.db);
     free(v.entry);
     free(v.slot);
-    free(v.forms);
     return 0;
 }

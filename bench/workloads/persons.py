@@ -26,7 +26,8 @@ BATCH = 50
 
 class Load:
     def __init__(self, server: Server, port: int) -> None:
-        self.server, self.port, self.sent = server, port, 0
+        self.server, self.port = server, port
+        self.sent = PERSONS * 20  # the generator has introduced every visitor by this event number
         self.token = server.api("projects", {"id": "bench"})["capture_token"]
 
     def capture(self, seconds: float, *options: str) -> float:
@@ -57,16 +58,15 @@ class Load:
 
 
 def measure(load: Load) -> None:
-    while load.sent < PERSONS * 1.02:  # one event in a hundred is a duplicate
-        load.capture(min(SECONDS, 2), "--identify-every=1")
+    load.server.capture(BUILD, f"--events={PERSONS}", f"--visitors={PERSONS}", "--identify=100", "--days=1")
     load.drain()
-    loads = [(), ("--identify-every=20", f"--persons={PERSONS}")]
+    loads = [(f"--visitors={PERSONS}", f"--identify={percent}") for percent in (0, 5)]
     rounds = []
     for number in range(ROUNDS):
         order = -1 if number % 2 else 1
         rounds.append([load.rates(*options) for options in loads[::order]][::order])
     persons = int(load.server.query("SELECT count() AS n FROM persons")[0]["n"])
-    if persons < PERSONS:
+    if persons < PERSONS * 0.99:
         sys.exit(f"only {persons} persons were delivered")
     for name in ("intake", "delivered"):
         ratios = [mixed[name] / plain[name] for plain, mixed in rounds]

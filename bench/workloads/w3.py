@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""W3: PostHog batches of 50 events of 500 bytes on 10 million receipts (bench/README.md).
+"""W3: PostHog batches of 50 posthog-js events on 10 million receipts (bench/README.md).
 
   python3 -m bench.workloads.w3 BUILD
 

@@ -15,7 +15,7 @@ const FLAGS = ['--headless', '--no-sandbox', '--disable-gpu', '--disable-quic', 
   '--disable-background-networking', '--disable-component-update', '--disable-sync']
 
 let running
-const launched = () => {
+export const launched = () => {
   running ??= chromium.launch({
     executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium', headless: true, args: FLAGS,
     handleSIGINT: false, handleSIGTERM: false, handleSIGHUP: false,
@@ -31,7 +31,7 @@ export async function closeBrowser() {
 }
 
 const bundles = new Map()
-function bundle(source) {
+export function bundle(source) {
   if (!bundles.has(source)) {
     bundles.set(source, build({
       stdin: { contents: source, resolveDir: MODULES, loader: 'js' }, bundle: true, format: 'iife',

@@ -10,6 +10,7 @@ import { closeBrowser } from './browser.mjs'
 
 import './posthog_node.mjs'
 import './posthog_js.mjs'
+import './traffic.mjs'
 import './segment_node.mjs'
 import './segment_next.mjs'
 import './rudder_node.mjs'
