@@ -7,8 +7,9 @@ import os
 import pathlib
 import socket
 import subprocess
+import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 
@@ -29,8 +30,8 @@ class Server:
     def __init__(self, process: subprocess.Popen[bytes], data: pathlib.Path) -> None:
         self.process, self.data = process, data
 
-    def api(self, path: str, body: dict[str, Any] | None = None) -> dict[str, Any]:
-        method, text = ("GET", None) if body is None else ("POST", json.dumps(body))
+    def api(self, path: str, body: dict[str, Any] | None = None, method: str = "POST") -> dict[str, Any]:
+        method, text = ("GET", None) if body is None else (method, json.dumps(body))
         return dict(json.loads(request(self.data / "tallyman.sock", method, f"/api/v1/{path}", text)))
 
     def query(self, sql: str) -> list[dict[str, Any]]:
@@ -60,6 +61,22 @@ class Server:
                 raise RuntimeError(f"the query table is not ready: {status}; see {self.data}.log")
             time.sleep(0.2)
 
+    def wait_until(self, what: str, condition: Callable[[], object]) -> None:
+        deadline = time.monotonic() + 3600
+        while not condition():
+            if time.monotonic() > deadline:
+                raise RuntimeError(f"gave up waiting until {what}")
+            time.sleep(0.2)
+
+    def wait_until_delivered(self) -> None:
+        self.wait_until("the events are delivered", lambda: not self.api("status")["queue"]["pending"])
+        self.wait_until("the persons are delivered", lambda: not self.api("projects/bench/persons/status")["pending"])
+
+    def check_count(self, expected: int) -> None:
+        found = int(self.query("SELECT count() AS n FROM events")[0]["n"])
+        if found != expected:
+            raise RuntimeError(f"{expected} events were acknowledged, but {found} are queryable")
+
     def wait_until_idle(self) -> None:
         """Merges of earlier inserts would count against the next measurement."""
         clock = self.engine_clock()
@@ -84,9 +101,31 @@ class Server:
         pid = next(pid for pid in self.pids() if os.readlink(f"/proc/{pid}/exe").endswith("/tallyman-engine"))
         return ~pid << 3 | 2
 
+    def cpu_seconds(self) -> float:
+        """User and system time of all the server's processes, including those that have ended."""
+        fields = (pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in self.pids())
+        return sum(int(ticks) for process in fields for ticks in process[11:15]) / os.sysconf("SC_CLK_TCK")
+
+    def written_bytes(self) -> int:
+        """What the server's processes have caused to be written to storage, in whole pages."""
+        texts = (pathlib.Path(f"/proc/{pid}/io").read_text() for pid in self.pids())
+        return sum(int(text.split("\nwrite_bytes:")[1].split()[0]) for text in texts)
+
     def resident_bytes(self) -> int:
         pages = sum(int(pathlib.Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in self.pids())
         return pages * os.sysconf("SC_PAGE_SIZE")
+
+
+@contextlib.contextmanager
+def data_directory(build: pathlib.Path, kept_as: str = "") -> Iterator[pathlib.Path]:
+    """A data directory in a folder of its own, which is removed afterwards unless it has a name and KEEP=1."""
+    root = pathlib.Path(os.environ.get("DATA", build / "bench-data"))
+    root.mkdir(parents=True, exist_ok=True)
+    if kept_as and os.environ.get("KEEP", "0") != "0":
+        yield root / kept_as / "data"
+    else:
+        with tempfile.TemporaryDirectory(dir=root) as folder:
+            yield pathlib.Path(folder) / "data"
 
 
 @contextlib.contextmanager

@@ -11,10 +11,9 @@ import socket
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 
-from bench.peers.engine_server import Server, serve
+from bench.peers.engine_server import Server, data_directory, serve
 
 BUILD = pathlib.Path(sys.argv[1])
 SMOKE = os.environ.get("SMOKE", "0") != "0"
@@ -27,10 +26,19 @@ BATCH = 50
 class Load:
     def __init__(self, server: Server, port: int) -> None:
         self.server, self.port = server, port
-        self.sent = PERSONS * 20  # the generator has introduced every visitor by this event number
-        self.token = server.api("projects", {"id": "bench"})["capture_token"]
+        self.progress = server.data.with_name("next-event")
+        if not server.api("projects")["projects"]:
+            server.api("projects", {"id": "bench"})
+        if not self.progress.exists():
+            server.capture(BUILD, f"--events={PERSONS}", f"--visitors={PERSONS}", "--identify=100", "--days=1")
+            self.progress.write_text(str(PERSONS * 20))  # from here on, the timed load knows every visitor
+        server.wait_until_delivered()
+        self.sent = int(self.progress.read_text())
+        self.token = server.api("projects/bench")["capture_token"]
 
     def capture(self, seconds: float, *options: str) -> float:
+        # An interrupted run must not leave the next one to send duplicates.
+        self.progress.write_text(str(self.sent + round(seconds * 1_000_000)))
         output = subprocess.check_output(
             [BUILD / "bench/capture_load", f"--port={self.port}", f"--token={self.token}", "--uuid=v7", "--warmup=0",
              "--prefilled=0", f"--first={self.sent}", f"--seconds={seconds}", *options], text=True)
@@ -40,26 +48,16 @@ class Load:
         self.sent += int(result["acks_total"]) * BATCH
         return result["events_per_s"]
 
-    def drain(self) -> None:
-        deadline = time.monotonic() + 600
-        api = self.server.api
-        while api("status")["queue"]["pending"] or api("projects/bench/persons/status")["pending"]:
-            if time.monotonic() > deadline:
-                sys.exit("delivery did not finish")
-            time.sleep(0.1)
-
     def rates(self, *options: str) -> dict[str, float]:
         """Events a second until they are acknowledged, and until they and their persons are delivered."""
         self.server.wait_until_idle()
         sent, start = self.sent, time.monotonic()
         intake = self.capture(SECONDS, *options)
-        self.drain()
+        self.server.wait_until_delivered()
         return {"intake": intake, "delivered": (self.sent - sent) / (time.monotonic() - start)}
 
 
 def measure(load: Load) -> None:
-    load.server.capture(BUILD, f"--events={PERSONS}", f"--visitors={PERSONS}", "--identify=100", "--days=1")
-    load.drain()
     loads = [(f"--visitors={PERSONS}", f"--identify={percent}") for percent in (0, 5)]
     rounds = []
     for number in range(ROUNDS):
@@ -77,10 +75,8 @@ def measure(load: Load) -> None:
 def main() -> None:
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
-    root = pathlib.Path(os.environ.get("DATA", BUILD / "bench-data"))
-    root.mkdir(parents=True, exist_ok=True)
-    with (tempfile.TemporaryDirectory(dir=root) as folder,
-          serve(BUILD, pathlib.Path(folder) / "data", f"--listen=127.0.0.1:{port}",
+    with (data_directory(BUILD, f"persons-{PERSONS}") as data,
+          serve(BUILD, data, f"--listen=127.0.0.1:{port}",
                 "--queue-events-max=1000000000", "--queue-bytes-max=1024GiB") as server):
         measure(Load(server, port))
 

@@ -48,15 +48,6 @@ def probe_delays(server: Server, load: subprocess.Popen[str]) -> list[float]:
     return delays
 
 
-def check_delivery(server: Server, expected: int) -> None:
-    deadline = time.monotonic() + 600
-    while server.api("status")["queue"]["pending"] and time.monotonic() < deadline:
-        time.sleep(0.2)
-    found = int(server.query("SELECT count() AS n FROM events")[0]["n"])
-    if found != expected:
-        raise RuntimeError(f"{expected} events were acknowledged, but {found} are queryable")
-
-
 def observe(server: Server, command: list[str], rate: int) -> Trial:
     depths, memory = [], 0
     with (concurrent.futures.ThreadPoolExecutor(1) as pool,
@@ -74,7 +65,8 @@ def observe(server: Server, command: list[str], rate: int) -> Trial:
     if load.returncode != 0 or result["errors"]:
         raise RuntimeError(f"the load generator failed: {output}")
     delays = probes.result()
-    check_delivery(server, int(result["accepted"]) + len(delays))
+    server.wait_until_delivered()
+    server.check_count(int(result["accepted"]) + len(delays))
     third = len(depths) // 3
     growth = statistics.median(depths[-third:]) - statistics.median(depths[:third])
     return Trial(growth <= rate * max(0.25, SECONDS / 300) and result["events_per_s"] >= 0.98 * rate,

@@ -1,0 +1,79 @@
+"""CPU time of all processes per event, from the request until merges settle, against a bulk load into ClickHouse.
+
+    python3 -m bench.workloads.cost BUILD
+
+scripts/bench lists the settings, and bench/README.md describes the method.
+"""
+
+import itertools
+import os
+import pathlib
+import statistics
+import subprocess
+import sys
+import time
+import urllib.parse
+
+from bench.peers.engine_server import Server, data_directory, request, serve
+
+SMOKE = os.environ.get("SMOKE", "0") != "0"
+EVENTS = int(os.environ.get("EVENTS", 20_000 if SMOKE else 500_000))
+ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 3))
+TRAFFIC = (f"--events={EVENTS}", "--days=0.01", f"--identify={os.environ.get('IDENTIFY', '0')}")
+BULK_ROWS = 10_000
+
+# Defined here, so that the baseline stays the same when the server's own tables change.
+BULK_TABLE = """CREATE TABLE bench.bulk (uuid UUID, timestamp DateTime64(6, 'UTC'), event LowCardinality(String),
+    properties String CODEC(ZSTD(1))) ENGINE = ReplacingMergeTree ORDER BY uuid
+    SETTINGS fsync_after_insert = 1, fsync_part_directory = 1, min_rows_to_fsync_after_merge = 1"""
+BULK_INSERT = """INSERT INTO bench.bulk SETTINGS async_insert = 0, date_time_input_format = 'best_effort',
+    input_format_json_read_objects_as_strings = 1 FORMAT JSONEachRow
+"""
+
+
+def through_capture(build: pathlib.Path, server: Server) -> dict[str, float]:
+    server.api("projects", {"id": "bench"})
+    server.wait_until_idle()
+    start, total, engine = time.monotonic(), server.cpu_seconds(), time.clock_gettime(server.engine_clock())
+    server.capture(build, *TRAFFIC, "--conns=64")
+    server.wait_until_delivered()
+    seconds = time.monotonic() - start
+    server.wait_until_idle()
+    total, engine = server.cpu_seconds() - total, time.clock_gettime(server.engine_clock()) - engine
+    server.check_count(EVENTS)
+    return {"cpu_us_per_event": total * 1e6 / EVENTS, "server_us": (total - engine) * 1e6 / EVENTS,
+            "engine_us": engine * 1e6 / EVENTS, "queryable_per_s": EVENTS / seconds}
+
+
+def in_bulk(build: pathlib.Path, server: Server) -> dict[str, float]:
+    """Only the engine's time counts."""
+    server.sql("CREATE DATABASE bench ENGINE = Atomic")
+    server.sql(BULK_TABLE)
+    server.wait_until_idle()
+    start, cpu = time.monotonic(), time.clock_gettime(server.engine_clock())
+    with subprocess.Popen([build / "bench/traffic", *TRAFFIC], stdout=subprocess.PIPE, text=True) as generator:
+        while rows := "".join(itertools.islice(generator.stdout or (), BULK_ROWS)):
+            request(server.data / "engine/engine.sock", "POST", "/?query=" + urllib.parse.quote(BULK_INSERT), rows)
+    seconds = time.monotonic() - start
+    server.wait_until_idle()
+    cpu = time.clock_gettime(server.engine_clock()) - cpu
+    if int(server.sql("SELECT countIf(JSONHas(properties, '$lib')) FROM bench.bulk")) != EVENTS:
+        raise RuntimeError("rows of the bulk load are missing")
+    return {"cpu_us_per_event": cpu * 1e6 / EVENTS, "queryable_per_s": EVENTS / seconds}
+
+
+def main(build: pathlib.Path) -> None:
+    paths, ratios = [("capture", through_capture), ("bulk", in_bulk)], []
+    for _ in range(ROUNDS):
+        results = {}
+        for name, path in paths:
+            with data_directory(build) as data, serve(build, data, "--listen", "") as server:
+                results[name] = path(build, server)
+            print(name, *(f"{key}={value:.1f}" for key, value in results[name].items()), flush=True)
+        ratios.append(results["capture"]["cpu_us_per_event"] / results["bulk"]["cpu_us_per_event"])
+        paths.reverse()
+    print(f"ratio_cpu_to_bulk={statistics.median(ratios):.2f} [{min(ratios):.2f}..{max(ratios):.2f}]")
+
+
+if __name__ == "__main__":
+    main(pathlib.Path(sys.argv[1]))
