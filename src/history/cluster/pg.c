@@ -31,10 +31,29 @@ static const char find_unsafe_setting[] =
     " (current_setting('synchronous_commit') NOT IN ('on', 'remote_apply'),"
     "  'set synchronous_commit = on'),"
     " (current_setting('synchronous_standby_names') = '',"
-    "  'set synchronous_standby_names, for example to ANY 1 (*)'),"
+    "  'set synchronous_standby_names, for example to ANY 1 (db1, db2, db3)'),"
     " (NOT pg_has_role('pg_read_all_stats', 'usage'),"
     "  'run GRANT pg_read_all_stats TO ' || quote_ident(current_user))"
     ") s (unsafe, remedy) WHERE unsafe";
+
+/* Returns the primary's WAL position, the position that enough replicas have flushed (NULL if there
+ * are too few), the number required, the number connected, and the names of ignored receivers.
+ *
+ * synchronous_standby_names also matches receivers that cannot be promoted. A WAL archiver reports
+ * no replay position, and a logical subscriber is connected to a database. If one of them holds a
+ * synchronous slot of a priority list, a potential replica stands in for it. */
+static const char find_confirmed_position[] =
+    "WITH required (n) AS (SELECT coalesce(substring(current_setting('synchronous_standby_names')"
+    "  FROM '^[[:space:][:alpha:]]*([0-9]+)[[:space:]]*[(]')::bigint, 1)),"
+    " receivers AS (SELECT application_name, sync_state, flush_lsn, replay_lsn IS NOT NULL"
+    "  AND EXISTS (SELECT FROM pg_stat_get_activity(r.pid) WHERE datid IS NULL) AS promotable"
+    "  FROM pg_stat_replication r WHERE sync_state <> 'async' AND flush_lsn IS NOT NULL),"
+    " quorum AS (SELECT flush_lsn FROM receivers WHERE promotable"
+    "  ORDER BY sync_state = 'potential', flush_lsn DESC LIMIT (SELECT n FROM required))"
+    " SELECT pg_current_wal_flush_lsn(), (SELECT min(flush_lsn) FROM quorum HAVING count(*) = n),"
+    "  n, (SELECT count(*) FROM receivers WHERE promotable),"
+    "  (SELECT string_agg(application_name, ', ') FROM receivers WHERE NOT promotable)"
+    " FROM required";
 
 static const char *option_value(const PQconninfoOption *options, const char *keyword)
 {
@@ -220,21 +239,34 @@ int pg_connect(struct pg *pg, struct err *e)
     return r;
 }
 
+static int fail_unconfirmed(struct pg *pg, struct err *e)
+{
+    struct slice ignored = pg_bytes(pg, 0, 4);
+    char message[256];
+    (void)snprintf(message, sizeof message,
+                   "too few synchronous replicas have confirmed the last write (%llu required, "
+                   "%llu connected)%s%.80s",
+                   (unsigned long long)pg_number(pg, 0, 2), (unsigned long long)pg_number(pg, 0, 3),
+                   ignored.len > 0 ? "; ignoring receivers that cannot be promoted: " : "",
+                   ignored.ptr);
+    return fail(pg, message, e);
+}
+
 int pg_confirm(struct pg *pg, struct err *e)
 {
-    static const char sql[] = "SELECT pg_current_wal_flush_lsn(), max(flush_lsn)"
-                              " FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')";
     uint64_t wanted = 0;
     uint64_t deadline_ns = os_clock_mono_ns() + (uint64_t)pg->timeout_ms * 1000000;
-    for (int pause_ms = 0; os_clock_mono_ns() < deadline_ns; pause_ms += pause_ms < PAUSE_MS_MAX) {
-        if (pg_run(pg, sql, NULL, 0, e) < 0) {
+    for (int pause_ms = 0;; pause_ms += pause_ms < PAUSE_MS_MAX) {
+        if (pg_run(pg, find_confirmed_position, NULL, 0, e) < 0) {
             return ERR_CONNECT;
         }
         wanted = wanted == 0 ? pg_number(pg, 0, 0) : wanted;
         if (pg_number(pg, 0, 1) >= wanted) {
             return 0;
         }
+        if (os_clock_mono_ns() >= deadline_ns) {
+            return fail_unconfirmed(pg, e);
+        }
         (void)os_poll(NULL, 0, pause_ms);
     }
-    return fail(pg, "no synchronous replica has confirmed the last write", e);
 }

@@ -38,9 +38,9 @@ int pg_run(struct pg *pg, const char *sql, const struct slice *parameters, int c
 struct slice pg_bytes(const struct pg *pg, int row, int column);
 uint64_t pg_number(const struct pg *pg, int row, int column);
 
-/* Waits until a synchronous replica has flushed everything that this connection has committed or
- * seen. A successful commit does not show that: it also succeeds when its wait is cancelled or
- * synchronous_standby_names is emptied. */
+/* Waits until as many promotable replicas as synchronous_standby_names requires have flushed
+ * everything that this connection has committed or seen. A successful commit does not show that: it
+ * also succeeds when its wait is cancelled, the setting is emptied, or an archiver confirms it. */
 int pg_confirm(struct pg *pg, struct err *e) MUST_CHECK;
 
 #endif

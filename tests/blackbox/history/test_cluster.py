@@ -25,7 +25,7 @@ SOON = "1s"
 def postgres():
     # No test cuts PostgreSQL's power, and copying and deleting its thousands of files on a disk takes most of the time.
     in_memory = os.access("/dev/shm", os.W_OK) and shutil.disk_usage("/dev/shm").free > 1 << 30
-    with Postgres(parent="/dev/shm" if in_memory else "/var/tmp") as started:
+    with Postgres("shared_buffers = 16MB\nwal_level = logical", parent="/dev/shm" if in_memory else "/var/tmp") as started:
         yield started
 
 
@@ -197,6 +197,42 @@ def test_nothing_is_acknowledged_without_a_replica(instance, postgres, proxy, fa
         postgres.set("synchronous_standby_names", "ANY 1 (*)")
         postgres.start_replicas()
     assert instance.append(batch("unconfirmed"))["status"] == "duplicate"
+    instance.check()
+
+
+@pytest.mark.parametrize("receiver, setting, replicas_left", [
+    ("archiver", "ANY 1 (*)", 0), ("subscriber", "ANY 1 (*)", 0), ("archiver", "any 2(*)", 1),
+    pytest.param("archiver", "2 (pg_receivewal, *)", 1, marks=pytest.mark.slow)])
+def test_only_promotable_replicas_confirm_a_commit(instance, postgres, receiver, setting, replicas_left):
+    a = instance.first(takeover="4s")
+    with getattr(postgres, receiver)() as name, concurrent.futures.ThreadPoolExecutor() as pool:
+        try:
+            postgres.set("synchronous_standby_names", setting)
+            instance.append()
+            frontier = a.frontier
+            postgres.stop(*postgres.replicas[replicas_left:])
+            append = pool.submit(instance.append, batch("unconfirmed"))
+            error = f"({replicas_left + 1} required, {replicas_left} connected); ignoring receivers that cannot be promoted: {name}"
+            wait_for(lambda: append.done() or error in a.status["cluster"]["error"], "the refusal")
+            assert not append.done() and a.frontier == frontier
+            assert a.get("/readyz").status == 503
+        finally:
+            postgres.set("synchronous_standby_names", "ANY 1 (*)")
+            postgres.start_replicas()
+        append.result()
+    instance.check()
+
+
+def test_replicas_confirm_while_an_archiver_has_the_first_priority(instance, postgres):
+    instance.first()
+    with postgres.archiver() as name:
+        try:
+            for setting in (f"{name}, *", f"FIRST 2 ({name}, *)"):
+                postgres.set("synchronous_standby_names", setting)
+                wait_for(lambda: postgres.sql("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'potential'"), "the priorities")
+                instance.append()
+        finally:
+            postgres.set("synchronous_standby_names", "ANY 1 (*)")
     instance.check()
 
 

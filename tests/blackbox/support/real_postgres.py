@@ -2,6 +2,7 @@
 
 PostgreSQL refuses to run as root, so root starts it as the user postgres, in a directory outside the clone.
 """
+import contextlib
 import os
 import pathlib
 import random
@@ -11,7 +12,7 @@ import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -152,8 +153,8 @@ class Postgres:
             self.configure(n, f"primary_conninfo = '{self.conninfo(self.primary)}'")
             if n not in self.processes:
                 self.start(n)
-        wait_for(lambda: self.sql("SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'") == "2",
-                 "both replicas")
+        wait_for(lambda: self.sql("SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
+                                  " AND application_name = 'walreceiver'") == "2", "both replicas")
 
     def most_advanced_replica(self) -> int:
         """Call it once the primary is down."""
@@ -168,3 +169,40 @@ class Postgres:
         self.sql("SELECT pg_promote(true, 150)", n)
         self.primary = n
         self.start_replicas()
+
+    @contextlib.contextmanager
+    def archiver(self) -> Iterator[str]:
+        """Attaches pg_receivewal to the primary, as a backup tool does. Yields its application_name."""
+        directory = self.run("mktemp", "-d", "wal-XXXXXX")
+        process = subprocess.Popen([self.bin / "pg_receivewal", "--synchronous", "-D", directory,
+                                    "-d", self.conninfo(self.primary)], **self.as_owner)
+        try:
+            yield self.wait_for_receiver("pg_receivewal")
+        finally:
+            process.kill()
+            process.wait(120)
+
+    @contextlib.contextmanager
+    def subscriber(self) -> Iterator[str]:
+        """Subscribes a fourth server to a table in another database. Yields its application_name."""
+        source = f"{self.conninfo(self.primary)} dbname=template1"
+        self.run(self.bin / "psql", "-Xq", "-c", "CREATE TABLE orders (); CREATE PUBLICATION orders FOR TABLE orders", source)
+        self.run(self.bin / "initdb", "3", "--username=postgres", "--no-sync", "--auth=trust", "--wal-segsize=1")
+        self.configure(3, f"listen_addresses = ''\nunix_socket_directories = '{self.root}'\nshared_buffers = 1MB\n"
+                          "dynamic_shared_memory_type = mmap")
+        self.ports.append(0)
+        self.start(3)
+        try:
+            self.sql(f"CREATE TABLE orders (); CREATE SUBSCRIPTION reports CONNECTION '{source}' PUBLICATION orders"
+                     " WITH (connect = false)", 3)
+            self.run(self.bin / "psql", "-Xq", "-c", "SELECT pg_create_logical_replication_slot('reports', 'pgoutput')", source)
+            self.sql("ALTER SUBSCRIPTION reports ENABLE", 3)
+            yield self.wait_for_receiver("reports")
+        finally:
+            self.destroy(3)
+            self.ports.pop()
+
+    def wait_for_receiver(self, name: str) -> str:
+        wait_for(lambda: self.sql(f"SELECT 1 FROM pg_stat_replication WHERE application_name = '{name}'"
+                                  " AND state = 'streaming' AND sync_state <> 'async'"), name)
+        return name
