@@ -30,6 +30,7 @@ struct field {
     int error;          /* for a value outside the choices, instead of ERR_INVALID_REQUEST */
     bool secret;        /* the command reads it from --NAME-file */
     bool operand;       /* the command takes it as an operand, like a path field */
+    bool words;         /* TEXTS whose items have no spaces, so the command also splits there */
     const char *column; /* heading in the command's table, instead of the name */
 };
 #define FIELD(type_, name_, ...)                                  \

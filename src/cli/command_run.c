@@ -40,6 +40,33 @@ const char *command_upper_name(const struct field *f, char out[COMMAND_NAME_SIZE
     return out;
 }
 
+/* A name such as "[Beta] Signup" also starts with a bracket, so look at what follows it. */
+static bool is_json_list(const char *value)
+{
+    value += strspn(value, " \t\r\n");
+    if (*value++ != '[') {
+        return false;
+    }
+    value += strspn(value, " \t\r\n");
+    return *value == '"' || *value == ']';
+}
+
+/* Splits at commas only, because event and property names can contain spaces. */
+static void put_list(struct buf *body, const char *name, const char *value)
+{
+    jw_array(body, name);
+    while (*value != '\0') {
+        size_t length = strcspn(value, ",");
+        struct slice item = slice_trim(slice_of(value, length));
+
+        if (item.len > 0) {
+            jw_text(body, NULL, item);
+        }
+        value += length + (value[length] == ',');
+    }
+    jw_end_array(body);
+}
+
 static int put_member(struct buf *body, const struct field *f, const char *value, struct err *e)
 {
     bool nested = f->type == FIELD_OBJECT || f->type == FIELD_OBJECTS;
@@ -57,7 +84,7 @@ static int put_member(struct buf *body, const struct field *f, const char *value
     }
     if (f->nullable && value[0] == '\0') {
         jw_cstr(body, f->name, NULL);
-    } else if (nested || f->type == FIELD_BOOL) {
+    } else if (nested || f->type == FIELD_BOOL || (f->type == FIELD_TEXTS && is_json_list(value))) {
         struct err why;
 
         if (r == 0 && json_tolerant_check(text, &text, &why) != 0) {
@@ -66,8 +93,10 @@ static int put_member(struct buf *body, const struct field *f, const char *value
         jw_raw(body, f->name, text);
     } else if (f->type == FIELD_INT && args_u64(value, &number)) {
         jw_uint(body, f->name, number);
-    } else if (f->type == FIELD_TEXTS) {
+    } else if (f->type == FIELD_TEXTS && f->words) {
         jw_words(body, f->name, value);
+    } else if (f->type == FIELD_TEXTS) {
+        put_list(body, f->name, value);
     } else {
         jw_text(body, f->name, text);
     }

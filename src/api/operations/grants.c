@@ -105,7 +105,7 @@ static const struct field create_input[] = {
     FIELD(TEXT, "subject", "The sub claim of the user's or client's access tokens"),
     FIELD(TEXT, "project", "The project to grant rights in", .optional = true),
     FIELD(BOOL, "instance", "Grant instance scopes instead", .optional = true),
-    FIELD(TEXTS, "scopes", "The rights to grant, such as query:read"),
+    FIELD(TEXTS, "scopes", "The rights to grant, such as query:read", .words = true),
     {0}};
 
 const struct operation grants_operations[] = {

@@ -153,13 +153,14 @@ static const struct field list_output[] = {
 static const struct field create_input[] = {
     FIELD(TEXT, "kind", "capture, segment or service", .choices = kinds, .error = ERR_INVALID_KEY),
     FIELD(TEXT, "name", "The key's name, recorded as the source of its events", .optional = true),
-    FIELD(TEXTS, "scopes", "The rights of a service key, such as query:read", .optional = true),
+    FIELD(TEXTS, "scopes", "The rights of a service key, such as query:read", .optional = true,
+          .words = true),
     {0}};
 
 static const struct field create_instance_input[] = {
     FIELD(TEXT, "name", "The key's name", .optional = true),
     FIELD(TEXTS, "scopes", "instance:admin (the default), history:read or history:write",
-          .optional = true),
+          .optional = true, .words = true),
     {0}};
 
 static const struct field create_output[] = {
