@@ -4,6 +4,7 @@
 #include "config/config.h"
 
 #include <arpa/inet.h>
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -17,6 +18,7 @@
 #include "http/forwarded.h"
 #include "net/address_guard.h"
 #include "net/outbound.h"
+#include "os/os.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "json/write.h"
@@ -217,6 +219,11 @@ static int check_together(struct config *c, struct err *e)
     if (c->token_file[0] != '\0') {
         return token_from_file(c->token_file, &c->token, e);
     }
+    /* A file that cannot be examined is an error, so that the server does not start open. */
+    if (c->optional_token_file[0] != '\0' &&
+        os_stat(c->optional_token_file, &(struct os_stat){0}) != -ENOENT) {
+        return token_from_file(c->optional_token_file, &c->token, e);
+    }
     if (c->socket_requires_token) {
         return err_set(e, ERR_USAGE, "socket_requires_token needs a token_file");
     }
@@ -254,6 +261,19 @@ int config_load(struct config *c, const char *const flags[CONFIG_KEY_COUNT], con
         r = flags[i] != NULL ? set_named(c, (enum config_key)i, flags[i], CONFIG_FROM_FLAG, e) : 0;
     }
     return r == 0 ? check_together(c, e) : r;
+}
+
+const struct problem_kind *config_problem(const struct config *c)
+{
+    static const struct problem_kind public_without_token = {
+        .code = "public_without_token",
+        .title = "public_url is set without a token",
+        .remedy = "Set `token_file`, or `proxy_authenticates` if the proxy authenticates every "
+                  "client. Otherwise a proxy that adds no forwarding header exposes the history."};
+
+    return c->public_url[0] != '\0' && c->token.len == 0 && !c->proxy_authenticates
+               ? &public_without_token
+               : NULL;
 }
 
 void config_free(struct config *c)
@@ -415,6 +435,10 @@ bool config_begin(struct config *c, const char *verb, const char *about, int arg
         return true;
     }
     *exit_code = EXIT_DONE;
+    const struct problem_kind *problem = b.check ? config_problem(c) : NULL;
+    if (problem != NULL) {
+        output_error(verb, "warning: %s. %s", problem->title, problem->remedy);
+    }
     if (b.print) {
         struct buf text;
         buf_init(&text, 0);

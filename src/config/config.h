@@ -15,6 +15,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/log.h"
+#include "base/problem.h"
 #include "base/slice.h"
 #include "config/config_keys.h"
 
@@ -61,6 +62,8 @@ extern const struct config_row config_rows[CONFIG_KEY_COUNT];
 int config_load(struct config *c, const char *const flags[CONFIG_KEY_COUNT], const char *file,
                 struct err *e) MUST_CHECK;
 void config_free(struct config *c);
+/* What is unsafe about these valid settings, or NULL. */
+const struct problem_kind *config_problem(const struct config *c);
 
 /* All of a verb that runs with the configuration: parses argv (flags of every key, --config,
  * --check-config, --print-config,

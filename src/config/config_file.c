@@ -143,9 +143,9 @@ static int value_text(enum config_key k, struct slice value, struct buf *out, st
 static void resolve_path(enum config_key k, const char *file, struct buf *text)
 {
     const char *slash = strrchr(file, '/');
-    bool path = k == CONFIG_DATA || k == CONFIG_TOKEN_FILE || k == CONFIG_STORE_PASSWORD_FILE ||
-                k == CONFIG_CLICKHOUSE_PASSWORD_FILE || k == CONFIG_ENGINE_LIBRARY ||
-                k == CONFIG_PIPELINE_KEY_FILE;
+    bool path = k == CONFIG_DATA || k == CONFIG_TOKEN_FILE || k == CONFIG_OPTIONAL_TOKEN_FILE ||
+                k == CONFIG_STORE_PASSWORD_FILE || k == CONFIG_CLICKHOUSE_PASSWORD_FILE ||
+                k == CONFIG_ENGINE_LIBRARY || k == CONFIG_PIPELINE_KEY_FILE;
     if (!path || slash == NULL || text->len == 0 || text->ptr[0] == '/') {
         return;
     }

@@ -19,6 +19,11 @@
     X(TOKEN_FILE, token_file, TEXT, "", 0, 4000, "token-file", "TALLYMAN_TOKEN_FILE",              \
       "file with the bearer token for history and /metrics over TCP; does not guard capture or "   \
       "uploads")                                                                                   \
+    X(OPTIONAL_TOKEN_FILE, optional_token_file, TEXT, "", 0, 4000, "optional-token-file",          \
+      "TALLYMAN_OPTIONAL_TOKEN_FILE", "used as token_file if that is empty and this file exists")  \
+    X(PROXY_AUTHENTICATES, proxy_authenticates, FLAG, "off", 0, 0, "proxy-authenticates",          \
+      "TALLYMAN_PROXY_AUTHENTICATES",                                                              \
+      "on, off: the proxy authenticates clients, so forwarded requests count as local")            \
     X(SOCKET_REQUIRES_TOKEN, socket_requires_token, FLAG, "off", 0, 0, "socket-requires-token",    \
       "TALLYMAN_SOCKET_REQUIRES_TOKEN",                                                            \
       "on, off: trust a request on the Unix socket only if it carries the token")                  \
@@ -155,7 +160,7 @@
       "TALLYMAN_UPLOAD_SHARE_ADDRESS",                                                             \
       "percent of the free space that one client address may reserve")                             \
     X(ISSUER, issuer, TEXT, "", 0, 512, "issuer", "TALLYMAN_ISSUER",                               \
-      "http(s) URL recorded permanently in receipts; empty: http://LISTEN on loopback")            \
+      "http(s) URL recorded permanently in receipts; empty: public_url, or a loopback listen")     \
     X(PUBLIC_URL, public_url, TEXT, "", 0, 1000, "public-url", "TALLYMAN_PUBLIC_URL",              \
       "the server's external http(s) URL, for Location and sign-in; empty: Location is a path")    \
     X(OAUTH_ISSUER, oauth_issuer, TEXT, "", 0, 512, "oauth-issuer", "TALLYMAN_OAUTH_ISSUER",       \

@@ -431,15 +431,28 @@ void http_client_address(const struct http_request *req, const struct http_netwo
     }
 }
 
+bool http_names_client(const struct http_request *req)
+{
+    static const struct http_networks none;
+    uint8_t address[16];
+    bool known;
+    return forwarded_for(req, &none, address, &known);
+}
+
 bool http_was_forwarded(const struct http_request *req)
 {
-    static const char *const names[] = {"forwarded",        "x-forwarded-for", "x-forwarded-proto",
-                                        "x-forwarded-host", "x-real-ip",       "via"};
-    struct slice line;
-    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
-        if (http_header(req, names[i], &line, NULL)) {
+    static const char *const names[] = {"forwarded",      "via",         "x-real-ip",
+                                        "true-client-ip", "x-client-ip", "cf-connecting-ip"};
+    for (unsigned i = 0; i < req->head.field_count; i++) {
+        if (slice_starts(req->head.fields[i].name, SLICE("x-forwarded-"))) {
             return true;
         }
     }
-    return false;
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+        if (http_header(req, names[i], &(struct slice){0}, NULL)) {
+            return true;
+        }
+    }
+    /* A bare proxy_pass in nginx adds no header, but it downgrades the request to HTTP/1.0. */
+    return req->head.version_minor == 0 && req->server->config.public_host.len != 0;
 }

@@ -42,7 +42,9 @@ void http_client_address(const struct http_request *req, const struct http_netwo
  * of who says so. False: they do not say a scheme, or anything that is no scheme or host, or
  * several of them say different things. */
 bool http_forwarded_origin(const struct http_request *req, char out[HTTP_ORIGIN_MAX]);
-/* Whether anybody in front of us has left a trace in the headers; proves nothing. */
+/* Whether X-Forwarded-For or Forwarded has an entry for a client, trusted or not. */
+bool http_names_client(const struct http_request *req);
+/* Whether the request shows signs of a proxy. A client can fake them, and a proxy can omit them. */
 bool http_was_forwarded(const struct http_request *req);
 
 #endif

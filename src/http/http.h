@@ -38,8 +38,8 @@ enum http_method {
 };
 
 /* Who may ask. TOKEN: the rules of spec/history.md "Security on TCP" (token checked in constant
- * time where configured; else no Origin header and a loopback Host); always allowed on the Unix
- * socket. OPEN: anybody who reaches the port. LOCAL: the Unix socket only; on TCP the path does not
+ * time where configured; else not forwarded, no Origin header and a loopback Host); allowed on the
+ * Unix socket. OPEN: anybody who reaches the port. LOCAL: the Unix socket only; on TCP the path does not
  * exist (404 after the TOKEN rules). Paths without a route are TOKEN. HISTORY: as TOKEN, but
  * http_config.authorize can tell the two apart. */
 enum http_auth { HTTP_AUTH_TOKEN, HTTP_AUTH_OPEN, HTTP_AUTH_LOCAL, HTTP_AUTH_HISTORY };
@@ -134,6 +134,9 @@ struct http_config {
     struct slice token; /* empty: none. Borrowed for the server's life */
     /* A request on the Unix socket that lacks the token is treated like one over TCP. */
     bool socket_requires_token;
+    /* The proxy in front authenticates its clients, so forwarded requests count as local ones. */
+    bool proxy_authenticates;
+    struct slice public_host; /* HOST[:PORT] of public_url, or empty. Borrowed like the token */
     const struct http_route *routes;
     size_t route_count;
     struct http_hooks hooks;
@@ -195,6 +198,9 @@ bool http_header(const struct http_request *req, const char *name, struct slice 
 /* The same of the n-th header of that name, from 0; false: there are not so many. */
 bool http_header_at(const struct http_request *req, const char *name, unsigned n,
                     struct slice *value);
+/* True if Content-Type is absent or application/json. Unless any_parameters is set, the only
+ * parameter allowed is charset=utf-8. */
+bool http_content_is_json(const struct http_request *req, bool any_parameters);
 /* The credentials of the one `Authorization: Bearer` header; false without exactly one. */
 bool http_bearer(const struct http_request *req, struct slice *credentials);
 struct slice http_body(const struct http_request *req); /* valid until answered */

@@ -8,10 +8,14 @@
  * TOKEN on TCP (spec/history.md, decisions): with a configured token exactly one Authorization
  * header that says `Bearer TOKEN`, compared in constant time; without one, no Origin header and,
  * where a Host is given, a loopback one: a web page must not be able to append, not even by a name
- * that it points at this machine. The Unix socket's permissions are its authentication. */
+ * that it points at this machine. The Unix socket's permissions are its authentication.
+ *
+ * A proxy makes remote clients look local, so a forwarded request is trusted neither on loopback
+ * nor on the Unix socket, unless config.proxy_authenticates is set. */
 #include "base/ensure.h"
 #include "base/hash.h"
 #include "http/conn.h"
+#include "http/forwarded.h"
 
 /* In the order of Allow. */
 static const struct {
@@ -125,7 +129,22 @@ static bool token_is_right(const struct http_request *req, struct slice token)
 {
     struct slice given;
 
-    return http_bearer(req, &given) && equal_constant_time(given, token);
+    return token.len != 0 && http_bearer(req, &given) && equal_constant_time(given, token);
+}
+
+bool http_is_from_open_proxy(const struct http_request *req)
+{
+    return !req->server->config.proxy_authenticates && http_was_forwarded(req);
+}
+
+/* Any other name may be one that a web page has pointed at this machine. */
+static bool host_is_ours(const struct http_request *req)
+{
+    const struct http_config *config = &req->server->config;
+
+    return !req->head.has_host || http_host_is_loopback(req->head.host) ||
+           (config->proxy_authenticates && config->public_host.len != 0 &&
+            slice_eq_fold(req->head.host, config->public_host));
 }
 
 static bool may_ask(const struct http_request *req, enum http_auth auth)
@@ -138,8 +157,8 @@ static bool may_ask(const struct http_request *req, enum http_auth auth)
     if (token.len != 0) {
         return token_is_right(req, token);
     }
-    return !http_head_find(&req->head, SLICE("origin"), NULL, NULL) &&
-           (!req->head.has_host || http_host_is_loopback(req->head.host));
+    return !http_head_find(&req->head, SLICE("origin"), NULL, NULL) && host_is_ours(req) &&
+           !http_is_from_open_proxy(req);
 }
 
 static bool is_authorized(const struct http_request *req, enum http_auth auth)
@@ -212,7 +231,8 @@ int http_route_find(struct http_request *req, unsigned *allow)
 {
     struct found f = {0};
 
-    if (req->unix_socket && req->server->config.socket_requires_token) {
+    if (req->unix_socket &&
+        (req->server->config.socket_requires_token || http_is_from_open_proxy(req))) {
         req->unix_socket = token_is_right(req, req->server->config.token);
     }
     look(req, true, &f);

@@ -193,6 +193,13 @@ struct http_limits serve_limits(const struct config *c)
     return l;
 }
 
+struct slice serve_public_host(const struct config *c)
+{
+    const char *scheme_end = strstr(c->public_url, "://");
+    const char *host = scheme_end != NULL ? scheme_end + 3 : "";
+    return slice_of(host, strcspn(host, "/"));
+}
+
 static void set_wake(struct serve *sv, struct http_server *server)
 {
     mutex_lock(&sv->wake_lock);
@@ -232,6 +239,8 @@ static int make_server(struct serve *sv, const struct config *c, struct err *e)
     struct http_config hc = {.limits = serve_limits(c),
                              .token = buf_slice(&c->token),
                              .socket_requires_token = c->socket_requires_token,
+                             .proxy_authenticates = c->proxy_authenticates,
+                             .public_host = serve_public_host(c),
                              .routes = sv->routes,
                              .route_count = sv->route_count,
                              .hooks = {on_turn, on_tick, on_stopping, sv},
@@ -541,6 +550,10 @@ int serve_run(const struct config *c, struct err *e)
     spawner_init(&sv.spawner); /* also for a start that ends before the sandbox */
     log_set_level(c->log_level);
     block_signals();
+    const struct problem_kind *problem = config_problem(c);
+    if (problem != NULL) {
+        problem_raise(problem, "", "public_url is %s", c->public_url);
+    }
     int r = c->store[0] != '\0' ? serve_cluster(c, e) : serve(&sv, c, e);
     spawner_stop(&sv.spawner);
     return r;

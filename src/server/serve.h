@@ -10,6 +10,8 @@ int serve_run(const struct config *c, struct err *e) MUST_CHECK;
 
 /* Shared with serve_cluster.c. */
 struct http_limits serve_limits(const struct config *c);
+/* The HOST[:PORT] of public_url, or empty. */
+struct slice serve_public_host(const struct config *c);
 int serve_listen(struct http_server *server, const struct config *c, struct err *e) MUST_CHECK;
 int serve_open_journal(const struct config *c, bool threads, struct journal **out,
                        struct err *e) MUST_CHECK;

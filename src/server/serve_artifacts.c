@@ -1,6 +1,5 @@
-/* The issuer is written into every receipt for good. Who listens on this machine only and sets none
- * gets the address that it listens on; who listens beyond it must choose, and until then the door
- * makes no uploads (spec/artifacts.md, decisions).
+/* Every receipt names the issuer permanently. It defaults to public_url, and then to a loopback
+ * listen address. A server that has none of these refuses uploads.
  *
  * Power failure, kill -9: the delivery process sees the end of our pipe and ends. What it had not
  * recorded it finds again at its next start. */
@@ -21,14 +20,18 @@ static bool is_local(const char *listen)
            slice_starts(s, SLICE("localhost:"));
 }
 
-static void choose_issuer(struct artifacts *a)
+/* Returns true if the issuer is a loopback address that the operator did not choose. */
+static bool choose_issuer(struct artifacts *a)
 {
     const struct config *c = a->config;
     const char *colon = strrchr(c->listen, ':');
     int host = colon == NULL ? 0 : (int)(colon - c->listen);
-    if (c->issuer[0] != '\0') {
-        (void)snprintf(a->issuer, sizeof a->issuer, "%s", c->issuer);
-    } else if (!is_local(c->listen)) {
+    const char *chosen = c->issuer[0] != '\0' ? c->issuer : c->public_url;
+    if (chosen[0] != '\0' && strlen(chosen) < sizeof a->issuer) {
+        (void)snprintf(a->issuer, sizeof a->issuer, "%s", chosen);
+        return false;
+    }
+    if (!is_local(c->listen)) {
         log_line(LOG_WARN, "serve",
                  "issuer is not set and listen is not a loopback address: uploads are refused "
                  "until you set issuer, which receipts must name");
@@ -39,14 +42,16 @@ static void choose_issuer(struct artifacts *a)
     } else {
         (void)snprintf(a->issuer, sizeof a->issuer, "http://%s", c->listen);
     }
+    return is_local(c->listen);
 }
 
 int artifacts_open(struct artifacts *a, const struct config *c, struct store *store, struct err *e)
 {
     *a = (struct artifacts){.config = c};
-    choose_issuer(a);
+    bool loopback_issuer = choose_issuer(a);
     struct artifact_options options = {.data = c->data,
                                        .issuer = a->issuer,
+                                       .loopback_issuer = loopback_issuer,
                                        .public_url = c->public_url,
                                        .upload_bytes_max = c->upload_bytes_max,
                                        .min_free_bytes = c->min_free_bytes,

@@ -172,6 +172,8 @@ static int run(struct cluster_server *s, const struct config *c, struct err *e)
     struct http_config http = {.limits = serve_limits(c),
                                .token = buf_slice(&c->token),
                                .socket_requires_token = c->socket_requires_token,
+                               .proxy_authenticates = c->proxy_authenticates,
+                               .public_host = serve_public_host(c),
                                .routes = s->routes,
                                .route_count = s->route_count,
                                .hooks = {on_turn, on_tick, on_stopping, s},

@@ -36,8 +36,9 @@ void capture_read_client_address(struct capture_batch *b)
     } else if (b->client_address[0] == '\0' &&
                http_networks_parse("127.0.0.0/8, ::1", &loopback, &e) == 0 &&
                http_peer_is(b->req, &loopback) &&
-               (!http_was_forwarded(b->req) || http_peer_is(b->req, proxies))) {
-        /* Not for an untrusted local proxy, whose visitors would all share one address. */
+               (http_peer_is(b->req, proxies) ? http_names_client(b->req)
+                                              : !http_was_forwarded(b->req))) {
+        /* Not for a proxy that is untrusted or names no client: its visitors would share an ID. */
         memcpy(b->client_address, "127.0.0.1", sizeof "127.0.0.1");
     }
 }
@@ -91,7 +92,8 @@ static const char *put_visitor(const struct capture_batch *b, const struct queue
     buf_clear(out);
     (void)put_input(out, none, slice_cstr(b->project->name));
     if (!put_input(out, input[INPUT_ADDRESS], slice_cstr(b->client_address))) {
-        return "a cookieless event needs the client's address; set trusted_proxies or send $ip";
+        return "a cookieless event needs the client's address: send $ip, or list the proxy in "
+               "trusted_proxies and have it set X-Forwarded-For";
     }
     if (!put_input(out, input[INPUT_HOST], none)) {
         return "a cookieless event needs $host";

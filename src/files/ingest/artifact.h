@@ -17,6 +17,7 @@
 struct artifact_options {
     const char *data;
     const char *issuer;     /* "": none is set and we listen beyond loopback: creations are 503 */
+    bool loopback_issuer;   /* the issuer was derived from a loopback listen address */
     const char *public_url; /* "": Location is a path only */
     struct http_networks proxies; /* who may say what stands before that path; zeroed: nobody */
     uint64_t upload_bytes_max;    /* Tus-Max-Size */

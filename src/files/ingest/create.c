@@ -14,6 +14,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/problem.h"
 #include "files/ingest/internal.h"
 #include "os/os.h"
 
@@ -67,6 +68,11 @@ static bool needs_checksum(const struct artifact *a, const struct metadata *m)
     return p == NULL || control_requires_checksum(a->control, p->id);
 }
 
+static const struct problem_kind loopback_issuer = {
+    .code = "loopback_issuer",
+    .title = "Receipts for uploads through a proxy name a loopback address",
+    .remedy = "Set `public_url` or `issuer` and restart. Existing receipts do not change."};
+
 /* All that can be refused before there is an upload. */
 static int check(const struct artifact *a, struct http_request *req, const struct tus_head *h,
                  struct metadata *m, struct tus_creation *c, struct checksum *sum, struct err *e)
@@ -89,6 +95,9 @@ static int check(const struct artifact *a, struct http_request *req, const struc
     }
     if (r == 0 && a->options.issuer[0] == '\0') {
         r = err_set(e, ERR_NO_ISSUER, "this server has no issuer for its receipts: set `issuer`");
+    }
+    if (r == 0 && a->options.loopback_issuer && http_was_forwarded(req)) {
+        problem_raise(&loopback_issuer, "", "the issuer is %s", a->options.issuer);
     }
     return r;
 }

@@ -43,6 +43,7 @@ from artifact_raw import door, own  # noqa: F401 (fixtures)
 from artifact_raw import ALONE, MIB, UNKNOWN, UNTRACED, Cases, Raw, attached, b64, chunked, head_of, read_all, read_answer, tree, usual, words
 from artifact_world import BODY, ENV, TUS, Artifacts, blake3
 from conftest import ROOT, free_port
+from real_nginx import Nginx
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
 from world import wait_ready
 
@@ -433,36 +434,7 @@ def shipped_configuration():
     return "".join(blocks)
 
 
-class Nginx:
-    """nginx in front of a server, with the location block that is given."""
-
-    def __init__(self, world, location):
-        self.host, self.port = "127.0.0.1", free_port()
-        self.folder = world.workdir / f"nginx-{self.port}"
-        self.folder.mkdir()
-        location, count = re.subn(r"http://127\.0\.0\.1:8080\b", world.server.url, location)
-        assert count >= 1
-        temp = "".join(f"{name}_temp_path {self.folder}/{name};\n" for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-        (self.folder / "conf").write_text(
-            f"daemon off; master_process off; pid {self.folder}/pid; error_log stderr notice;\nevents {{}}\n"
-            f"http {{\naccess_log off;\n{temp}server {{\nlisten {self.host}:{self.port};\n{location}}}\n}}\n")
-
-    def __enter__(self):
-        with open(self.folder / "log", "wb") as log:
-            self.process = subprocess.Popen(["/usr/sbin/nginx", "-p", self.folder, "-c", self.folder / "conf"], stdin=subprocess.DEVNULL,
-                                            stdout=log, stderr=log)
-        Artifacts.wait(self.answers, 20, "nginx")
-        return self
-
-    def answers(self):
-        assert self.process.poll() is None, (self.folder / "log").read_text()
-        with contextlib.suppress(ConnectionRefusedError), socket.create_connection((self.host, self.port), 5):
-            return True
-
-    def __exit__(self, *_):
-        self.process.terminate()
-        self.process.wait(10)
-
+class UploadProxy(Nginx):
     def say(self, method, path, headers, body=b""):
         with socket.create_connection((self.host, self.port), 30) as sock:
             with contextlib.suppress(ConnectionError):
@@ -476,7 +448,7 @@ def nginx(door):
         why = "NOT TESTED: the configuration for nginx: it is not installed"
         warnings.warn(why)
         pytest.skip(why)
-    return lambda location, world=door: Nginx(world, location)
+    return lambda location, world=door: UploadProxy(world.server, location)
 
 
 def test_T20_the_shipped_configuration(door, nginx):
