@@ -3,7 +3,6 @@
  * A request is authorized after its headers, so that no unauthorized body is read, and again after
  * its body, because the key may have been revoked in between. */
 #include <stdlib.h>
-#include <strings.h>
 
 #include "api/api.h"
 #include "auth/oauth.h"
@@ -78,42 +77,22 @@ static int authorize(const struct operation_route *route, struct http_request *r
     return r;
 }
 
-/* Consumes a token, in any case, and the blanks after it. */
-static bool skip_token(struct slice *text, const char *token)
-{
-    size_t end = strlen(token);
-
-    if (text->len < end || strncasecmp(text->ptr, token, end) != 0) {
-        return false;
-    }
-    while (end < text->len && (text->ptr[end] == ' ' || text->ptr[end] == '\t')) {
-        end++;
-    }
-    *text = slice_from(*text, end);
-    return true;
-}
-
-static bool is_json_type(struct slice type)
-{
-    return skip_token(&type, "application/json") &&
-           (!skip_token(&type, ";") || skip_token(&type, "charset=utf-8")) && type.len == 0;
-}
-
-static int check_body_headers(const struct operation *op, struct http_request *req, struct err *e)
+static int check_head(const struct operation *op, struct http_request *req, struct err *e)
 {
     struct slice value = {0};
-    unsigned count = 0;
 
+    /* A write must not ignore a parameter such as dry_run. Declared ones are validated later. */
+    if ((op->effect != EFFECT_READ || operation_has_body(op)) && http_query(req).len != 0 &&
+        !operation_takes(op, IN_QUERY)) {
+        return err_set(e, ERR_INVALID_REQUEST, "this route takes no query parameters");
+    }
     if (!operation_has_body(op) || (op->flags & OPERATION_IGNORES_BODY) != 0) {
         return 0;
-    }
-    if (http_query(req).len != 0 && !operation_takes(op, IN_QUERY)) {
-        return err_set(e, ERR_INVALID_REQUEST, "this route takes no query parameters");
     }
     if (http_header(req, "content-encoding", &value, NULL)) {
         return err_set(e, ERR_UNSUPPORTED_MEDIA_TYPE, "Content-Encoding is not accepted here");
     }
-    if (http_header(req, "content-type", &value, &count) && (count > 1 || !is_json_type(value))) {
+    if (!http_content_is_json(req, false)) {
         return err_set(e, ERR_UNSUPPORTED_MEDIA_TYPE, "Content-Type must be application/json");
     }
     return 0;
@@ -125,7 +104,7 @@ static void on_head(void *ctx, struct http_request *req)
     struct caller caller;
     struct err e = {0};
 
-    if (authorize(route, req, &caller, &e) != 0 || check_body_headers(route->op, req, &e) != 0) {
+    if (authorize(route, req, &caller, &e) != 0 || check_head(route->op, req, &e) != 0) {
         respond(req, &(struct call_result){.code = e.code, .message = e.text});
     }
 }

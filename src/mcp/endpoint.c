@@ -1,8 +1,6 @@
 /* Authenticates an MCP request, settles its protocol revision and dispatches its method. */
 #include "mcp/endpoint.h"
 
-#include <strings.h>
-
 #include "auth/oauth.h"
 #include "auth/session.h"
 #include "base/base64.h"
@@ -174,7 +172,6 @@ static void run_request(struct exchange *x)
 static int check_head(struct manage *m, struct http_request *req, struct caller *caller,
                       struct err *e)
 {
-    const struct slice json = SLICE("application/json");
     struct slice value;
 
     if (http_header(req, "origin", &value, NULL) && !session_is_same_origin(req)) {
@@ -190,9 +187,7 @@ static int check_head(struct manage *m, struct http_request *req, struct caller 
     if (http_query(req).len != 0 && !slice_eq(http_query(req), SLICE("read_only=1"))) {
         return err_set(e, ERR_INVALID_REQUEST, "the only query parameter is read_only=1");
     }
-    if (http_header(req, "content-encoding", &value, NULL) ||
-        (http_header(req, "content-type", &value, NULL) &&
-         (value.len < json.len || strncasecmp(value.ptr, json.ptr, json.len) != 0))) {
+    if (http_header(req, "content-encoding", &value, NULL) || !http_content_is_json(req, true)) {
         return err_set(e, ERR_UNSUPPORTED_MEDIA_TYPE, "send uncompressed application/json");
     }
     return 0;

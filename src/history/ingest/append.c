@@ -10,43 +10,23 @@
  * receipt and behind it, on the same connection, a history without it. */
 #include <stdio.h>
 #include <stdlib.h>
-#include <strings.h>
 
 #include "base/ensure.h"
 #include "base/log.h"
 #include "history/ingest/internal.h"
 #include "json/write.h"
 
-static bool iequal(struct slice s, const char *lower)
-{
-    return s.len == strlen(lower) && strncasecmp(s.ptr, lower, s.len) == 0;
-}
-
-/* application/json, with charset=utf-8 as the only parameter. */
-static bool media_type_ok(struct slice v)
-{
-    const char *semicolon = memchr(v.ptr, ';', v.len);
-    if (semicolon == NULL) {
-        return iequal(slice_trim(v), "application/json");
-    }
-    struct slice type = slice_of(v.ptr, (size_t)(semicolon - v.ptr));
-    struct slice param = slice_trim(slice_from(v, type.len + 1));
-    return iequal(slice_trim(type), "application/json") &&
-           (iequal(param, "charset=utf-8") || iequal(param, "charset=\"utf-8\""));
-}
-
 void history_append_head(void *ctx, struct http_request *req)
 {
     (void)ctx;
     struct slice v;
-    unsigned count;
     if (http_query(req).len > 0) {
         http_answer_error(req, ERR_INVALID_REQUEST, "this route takes no query parameters",
                           (struct slice){0});
     } else if (http_header(req, "content-encoding", &v, NULL)) {
         http_answer_error(req, ERR_UNSUPPORTED_MEDIA_TYPE, "Content-Encoding is not accepted here",
                           (struct slice){0});
-    } else if (http_header(req, "content-type", &v, &count) && (count > 1 || !media_type_ok(v))) {
+    } else if (!http_content_is_json(req, false)) {
         http_answer_error(req, ERR_UNSUPPORTED_MEDIA_TYPE, "Content-Type must be application/json",
                           (struct slice){0});
     }
