@@ -8,17 +8,19 @@ COPY . .
 RUN make deb
 
 FROM debian:12-slim
-# A fixed user id keeps volumes usable across image versions. The pipeline key must not be in the image.
+# A fixed user id keeps volumes usable across image versions. The pipeline key and the token must not be in the image.
 RUN --mount=from=build,source=/src/build/deb,target=/packages \
     groupadd --system --gid 900 tallyman && \
     useradd --system --uid 900 --gid 900 --home-dir /var/lib/tallyman tallyman && \
     apt-get update && \
     apt-get install -y --no-install-recommends /packages/*.deb && \
-    rm -rf /var/lib/apt/lists/* /var/lib/tallyman-keys/pipeline.key
+    rm -rf /var/lib/apt/lists/* /var/lib/tallyman-keys/* && \
+    chown tallyman /var/lib/tallyman-keys
+COPY --chmod=755 packaging/container-entrypoint /usr/lib/tallyman/
 USER 900:900
 ENV TALLYMAN_LISTEN=0.0.0.0:8080 TALLYMAN_TOKEN_FILE=/run/secrets/tallyman-token
-VOLUME /var/lib/tallyman /var/spool/tallyman
+VOLUME /var/lib/tallyman /var/lib/tallyman-keys /var/spool/tallyman
 EXPOSE 8080
 HEALTHCHECK CMD ["tallyman", "status"]
-ENTRYPOINT ["tallyman"]
+ENTRYPOINT ["/usr/lib/tallyman/container-entrypoint"]
 CMD ["serve", "--config", "/etc/tallyman/tallyman.json"]

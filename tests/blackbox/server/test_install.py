@@ -86,3 +86,59 @@ def test_only_edited_settings_survive_install_and_uninstall(tmp_path):
     installer("uninstall", tmp_path)
     assert [path for path in tmp_path.rglob("*") if path.is_file()] == [settings]
     assert settings.read_text() == "{}"
+
+
+def run_in_empty_system(prefix, workdir, script):
+    """Runs the script with private, empty system directories and a tallyman user."""
+    (workdir / "passwd").write_text("root:x:0:0::/:/bin/sh\ntallyman:x:900:900::/:/bin/false\n")
+    (workdir / "group").write_text("root:x:0:\ntallyman:x:900:\n")
+    prepare = """
+        for directory in /var/lib /var/spool /run; do mount -t tmpfs none $directory; done
+        for file in passwd group; do mount --bind $file /etc/$file; done
+        cp -r "$PREFIX" /run/prefix
+        cp "$SOURCE/packaging/tallyman.json" /run
+        cp "$SOURCE/packaging/container-entrypoint" /run/prefix/lib/tallyman
+        PATH=/run/prefix/bin:/run/prefix/lib/tallyman:$PATH
+        token=/var/lib/tallyman-keys/token
+        check='serve --config /run/tallyman.json --check-config'
+    """
+    result = run("unshare", "--mount", "sh", "-exc", prepare + script, cwd=workdir, PREFIX=str(prefix), SOURCE=str(ROOT))
+    assert result.returncode == 0, result.stderr
+    return result.stdout
+
+
+@pytest.mark.privileged
+def test_a_new_installation_gets_a_token(prefix, workdir):
+    # socket_requires_token is valid only if the settings yield a token.
+    assert re.fullmatch(r"([0-9a-f]{64})\ntallyman 600\n\1\n", run_in_empty_system(prefix, workdir, """
+        setup-service
+        cat $token
+        stat -c '%U %a' $token
+        setpriv --reuid 900 --regid 900 --clear-groups tallyman $check --socket-requires-token on
+        setup-service
+        cat $token
+    """))
+
+
+@pytest.mark.privileged
+@pytest.mark.parametrize("existing", ["tallyman/tallyman.sqlite", "tallyman-keys/pipeline.key"])
+def test_an_existing_installation_gets_no_token(prefix, workdir, existing):
+    assert run_in_empty_system(prefix, workdir, f"""
+        install -D /dev/null /var/lib/{existing}
+        setup-service
+        tallyman $check
+        ls /var/lib/tallyman-keys
+    """) == "pipeline.key\n"
+
+
+@pytest.mark.privileged
+def test_a_container_generates_a_token_unless_it_is_given_one(prefix, workdir):
+    assert re.fullmatch(r"([0-9a-f]{64})\n\1\n", run_in_empty_system(prefix, workdir, """
+        export TALLYMAN_LISTEN=0.0.0.0:8080 TALLYMAN_TOKEN_FILE=/run/secrets/tallyman-token
+        mkdir /run/secrets /var/lib/tallyman-keys
+        echo mine >$TALLYMAN_TOKEN_FILE
+        container-entrypoint $check
+        ls /var/lib/tallyman-keys
+        rm $TALLYMAN_TOKEN_FILE
+        for start in first second; do container-entrypoint $check; cat $token; done
+    """))
