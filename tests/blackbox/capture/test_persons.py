@@ -87,6 +87,12 @@ def test_refused_changes_are_counted(client):
     client.call("merge-persons", "persons/merge", 409, {"from": client.person_id("crowd"), "into": ann["person_id"]})
 
 
+def test_unset_takes_a_name_with_a_space(client):
+    client.send(identify("ann", "a", set={"First Name": "Ann", "Name": "Ann Lee"}))
+    client.cli("update", client.find("ann")["person_id"], "--unset", "First Name")
+    assert client.find("ann")["properties"] == {"Name": "Ann Lee"}
+
+
 def test_operations(client):
     client.send(identify("ann", "a", set={"x": 1, "y": 1}), identify("bob", "b", set={"x": 2, "z": 2}))
     ann, bob = client.find("ann"), client.find("bob")["person_id"]
