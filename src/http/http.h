@@ -39,9 +39,9 @@ enum http_method {
 
 /* Who may ask. TOKEN: the rules of spec/history.md "Security on TCP" (token checked in constant
  * time where configured; else not forwarded, no Origin header and a loopback Host); allowed on the
- * Unix socket. OPEN: anybody who reaches the port. LOCAL: the Unix socket only; on TCP the path does not
- * exist (404 after the TOKEN rules). Paths without a route are TOKEN. HISTORY: as TOKEN, but
- * http_config.authorize can tell the two apart. */
+ * Unix socket. OPEN: anybody who reaches the port. LOCAL: the Unix socket only; on TCP the path
+ * does not exist (404 after the TOKEN rules). Paths without a route are TOKEN. HISTORY: as TOKEN,
+ * but http_config.authorize can tell the two apart. */
 enum http_auth { HTTP_AUTH_TOKEN, HTTP_AUTH_OPEN, HTTP_AUTH_LOCAL, HTTP_AUTH_HISTORY };
 
 /* Form of error bodies. HISTORY and API: {"error":code,"message":text,...}; TEXT: "message\n" as
