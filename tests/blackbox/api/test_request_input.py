@@ -20,11 +20,13 @@ def shop(make_server, workdir):
 
 
 def create_webhook(server, *options, check=0):
-    return server.cli("pipeline", "create", "shop", "--url-file", str(server.data.parent / "url"), "--json", *options, check=check)
+    url_file = str(server.data.parent / "url")
+    return server.cli("pipeline", "create", "shop", "--url-file", url_file, "--json", *options, check=check)
 
 
 def test_lists_of_names_are_split_only_at_commas(shop):
-    for given, names in [("Order Completed", ["Order Completed"]), ("Signed Up, café opened,", ["Signed Up", "café opened"]),
+    for given, names in [("Order Completed", ["Order Completed"]),
+                         ("Signed Up, café opened,", ["Signed Up", "café opened"]),
                          ("[Beta] Signup,b", ["[Beta] Signup", "b"]), ('["Paid, late", " x"]', ["Paid, late", " x"]),
                          ("[]", []), ("", [])]:
         assert json.loads(create_webhook(shop, "--names", given).stdout)["names"] == names
@@ -47,7 +49,8 @@ def test_every_write_refuses_an_unknown_query_parameter(shop):
 
 def test_json_endpoints_agree_on_the_content_type(server):
     for number, (content_type, accepted) in enumerate([
-            ("application/json", True), ('application/json; charset="utf-8"', True), ("Application/JSON ;charset=UTF-8", True),
+            ("application/json", True), ('application/json; charset="utf-8"', True),
+            ("Application/JSON ;charset=UTF-8", True),
             ("application/jsonx", False), ("application/json-patch+json", False), ("text/plain", False)]):
         for path, body in [("/v1/events", batch(f"b{number}")), ("/api/v1/projects", {"id": f"p{number}"}),
                            ("/mcp", {"jsonrpc": "2.0", "id": 1, "method": "ping"})]:

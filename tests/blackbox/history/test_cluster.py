@@ -25,7 +25,8 @@ SOON = "1s"
 def postgres():
     # No test cuts PostgreSQL's power, and copying and deleting its thousands of files on a disk takes most of the time.
     in_memory = os.access("/dev/shm", os.W_OK) and shutil.disk_usage("/dev/shm").free > 1 << 30
-    with Postgres("shared_buffers = 16MB\nwal_level = logical", parent="/dev/shm" if in_memory else "/var/tmp") as started:
+    settings = "shared_buffers = 16MB\nwal_level = logical"
+    with Postgres(settings, parent="/dev/shm" if in_memory else "/var/tmp") as started:
         yield started
 
 
@@ -212,7 +213,8 @@ def test_only_promotable_replicas_confirm_a_commit(instance, postgres, receiver,
             frontier = a.frontier
             postgres.stop(*postgres.replicas[replicas_left:])
             append = pool.submit(instance.append, batch("unconfirmed"))
-            error = f"({replicas_left + 1} required, {replicas_left} connected); ignoring receivers that cannot be promoted: {name}"
+            error = (f"({replicas_left + 1} required, {replicas_left} connected); "
+                     f"ignoring receivers that cannot be promoted: {name}")
             wait_for(lambda: append.done() or error in a.status["cluster"]["error"], "the refusal")
             assert not append.done() and a.frontier == frontier
             assert a.get("/readyz").status == 503
@@ -229,7 +231,8 @@ def test_replicas_confirm_while_an_archiver_has_the_first_priority(instance, pos
         try:
             for setting in (f"{name}, *", f"FIRST 2 ({name}, *)"):
                 postgres.set("synchronous_standby_names", setting)
-                wait_for(lambda: postgres.sql("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'potential'"), "the priorities")
+                wait_for(lambda: postgres.sql("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'potential'"),
+                         "the priorities")
                 instance.append()
         finally:
             postgres.set("synchronous_standby_names", "ANY 1 (*)")

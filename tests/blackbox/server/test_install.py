@@ -102,7 +102,8 @@ def run_in_empty_system(prefix, workdir, script):
         token=/var/lib/tallyman-keys/token
         check='serve --config /run/tallyman.json --check-config'
     """
-    result = run("unshare", "--mount", "sh", "-exc", prepare + script, cwd=workdir, PREFIX=str(prefix), SOURCE=str(ROOT))
+    result = run("unshare", "--mount", "sh", "-exc", prepare + script, cwd=workdir,
+                 PREFIX=str(prefix), SOURCE=str(ROOT))
     assert result.returncode == 0, result.stderr
     return result.stdout
 

@@ -14,8 +14,9 @@ MANUAL = re.search(r"```nginx\n(.*?)```", (ROOT / "docs/operations/reverse-proxy
 BARE = "location / { proxy_pass http://127.0.0.1:8080; }"
 FORWARDED = {"X-Forwarded-For": "203.0.113.1"}
 EMPTY_BLAKE3 = b"blake3:af1349b9f5f9a1a6a0404dea36dcc9499bcb25c9adc112b7cc9a93cae41f3262"
-GUARDED = [("GET", "/v1/events", None), ("GET", "/v1/streams", None), ("GET", "/v1/head", None), ("GET", "/metrics", None),
-           ("POST", "/v1/events", json.dumps(batch("b"))), ("POST", "/v1/sources/retire", '{"source":"test"}')]
+GUARDED = [("GET", "/v1/events", None), ("GET", "/v1/streams", None), ("GET", "/v1/head", None),
+           ("GET", "/metrics", None), ("POST", "/v1/events", json.dumps(batch("b"))),
+           ("POST", "/v1/sources/retire", '{"source":"test"}')]
 
 
 def statuses(target, headers, **options):
@@ -39,8 +40,8 @@ def token_file(workdir):
 
 
 def test_a_forwarded_request_needs_a_credential(server):
-    for name in ("Forwarded", "X-Forwarded-For", "x-forwarded-proto", "X-Forwarded-Server", "Via", "X-Real-IP", "X-Client-IP",
-                 "True-Client-IP", "CF-Connecting-IP"):
+    for name in ("Forwarded", "X-Forwarded-For", "x-forwarded-proto", "X-Forwarded-Server", "Via", "X-Real-IP",
+                 "X-Client-IP", "True-Client-IP", "CF-Connecting-IP"):
         assert statuses(server, {name: "x"}) == {401}, name
     assert "proxy_authenticates" in server.get("/metrics", headers=FORWARDED).json["message"]
     assert statuses(server, FORWARDED, unix=True) == {401}
@@ -61,7 +62,8 @@ def test_proxy_authenticates_admits_the_proxy_but_no_web_page(make_server, token
     assert server.get("/api/v1/projects", headers=FORWARDED).status == 401
     assert statuses(server, FORWARDED | {"Host": "rebound.example"}) == {401}
     assert statuses(server, FORWARDED | {"Origin": "https://page.example"}) == {401}
-    assert statuses(make_server("--proxy-authenticates", "on", "--token-file", token_file, name="guarded"), FORWARDED) == {401}
+    guarded = make_server("--proxy-authenticates", "on", "--token-file", token_file, name="guarded")
+    assert statuses(guarded, FORWARDED) == {401}
 
 
 def test_public_url_without_a_token_is_reported(make_server, token_file):
@@ -132,8 +134,10 @@ def test_cookieless_visitors_behind_nginx():
         visitors = "set_real_ip_from 127.0.0.1; real_ip_header X-Visitor;\n"
         forged = {"Forwarded": "for=192.0.2.9", "X-Forwarded-For": "192.0.2.9"}
         with Nginx(running.server, visitors + MANUAL) as proxy:
-            for address, headers in [("203.0.113.1", {}), ("198.51.100.2", {}), ("203.0.113.1", forged), ("127.0.0.1", {})]:
-                assert proxy.request("POST", "/batch/", body, {"X-Visitor": address, **headers}).json == {"status": "Ok"}
+            for address, headers in [("203.0.113.1", {}), ("198.51.100.2", {}),
+                                     ("203.0.113.1", forged), ("127.0.0.1", {})]:
+                response = proxy.request("POST", "/batch/", body, {"X-Visitor": address, **headers})
+                assert response.json == {"status": "Ok"}
         for block in (BARE, re.sub(r".*X-Forwarded-For.*", "", MANUAL)):
             with Nginx(running.server, block) as proxy:
                 response = proxy.request("POST", "/batch/", body)

@@ -18,15 +18,16 @@ class Nginx:
         self.folder.mkdir()
         location, count = re.subn(r"http://127\.0\.0\.1:8080\b", upstream or server.url, location)
         assert count >= 1
-        temp = "".join(f"{name}_temp_path {self.folder}/{name};\n" for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+        temp = "".join(f"{name}_temp_path {self.folder}/{name};\n"
+                       for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
         (self.folder / "conf").write_text(
             f"daemon off; master_process off; pid {self.folder}/pid; error_log stderr notice;\nevents {{}}\n"
             f"http {{\naccess_log off;\n{temp}server {{\nlisten {self.host}:{self.port};\n{location}}}\n}}\n")
 
     def __enter__(self):
         with open(self.folder / "log", "wb") as log:
-            self.process = subprocess.Popen(["/usr/sbin/nginx", "-p", self.folder, "-c", self.folder / "conf"], stdin=subprocess.DEVNULL,
-                                            stdout=log, stderr=log)
+            self.process = subprocess.Popen(["/usr/sbin/nginx", "-p", self.folder, "-c", self.folder / "conf"],
+                                            stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         wait_for(self.listens, "nginx")
         return self
 

@@ -186,7 +186,8 @@ class Postgres:
     def subscriber(self) -> Iterator[str]:
         """Subscribes a fourth server to a table in another database. Yields its application_name."""
         source = f"{self.conninfo(self.primary)} dbname=template1"
-        self.run(self.bin / "psql", "-Xq", "-c", "CREATE TABLE orders (); CREATE PUBLICATION orders FOR TABLE orders", source)
+        self.run(self.bin / "psql", "-Xq", source,
+                 "-c", "CREATE TABLE orders (); CREATE PUBLICATION orders FOR TABLE orders")
         self.run(self.bin / "initdb", "3", "--username=postgres", "--no-sync", "--auth=trust", "--wal-segsize=1")
         self.configure(3, f"listen_addresses = ''\nunix_socket_directories = '{self.root}'\nshared_buffers = 1MB\n"
                           "dynamic_shared_memory_type = mmap")
@@ -195,7 +196,8 @@ class Postgres:
         try:
             self.sql(f"CREATE TABLE orders (); CREATE SUBSCRIPTION reports CONNECTION '{source}' PUBLICATION orders"
                      " WITH (connect = false)", 3)
-            self.run(self.bin / "psql", "-Xq", "-c", "SELECT pg_create_logical_replication_slot('reports', 'pgoutput')", source)
+            self.run(self.bin / "psql", "-Xq", source,
+                     "-c", "SELECT pg_create_logical_replication_slot('reports', 'pgoutput')")
             self.sql("ALTER SUBSCRIPTION reports ENABLE", 3)
             yield self.wait_for_receiver("reports")
         finally:
