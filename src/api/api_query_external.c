@@ -6,6 +6,7 @@
 #include "events/engine/gate.h"
 #include "events/engine/rewrite.h"
 #include "events/engine/sql.h"
+#include "events/engine/views.h"
 #include "os/os.h"
 
 #define REWRITES_MAX     8u
@@ -18,6 +19,7 @@ struct attempt {
     struct manage_query *q;
     struct clickhouse *reader;
     uint64_t start_ns; /* all attempts share the query's time limit */
+    bool strict;       /* the query's conditions must not reach an index (views.h) */
     struct net_answer response;
 };
 
@@ -63,6 +65,7 @@ static bool post(struct attempt *a, struct slice sql, const char *format, uint64
     const struct reader_request request = {
         .sql = sql,
         .format = format,
+        .strict = a->strict,
         .timeout_ms = (unsigned)(spent < limit_ms ? limit_ms - spent : 0) + QUERY_GRACE_MS,
         .bytes_max = bytes_max > ERROR_BYTES_MAX ? bytes_max : ERROR_BYTES_MAX,
         .cancel = &q->m->cancel};
@@ -102,7 +105,8 @@ static bool passes_gate(struct attempt *a, struct slice explain, struct slice sq
     return false;
 }
 
-static void run_once(struct attempt *a, const char *format)
+/* True if the statement passed the gate. */
+static bool run_once(struct attempt *a, const char *format)
 {
     struct manage_query *q = a->q;
     struct buf explain = {0};
@@ -115,10 +119,11 @@ static void run_once(struct attempt *a, const char *format)
     if (explain.failed) {
         manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the query");
         buf_free(&explain);
-        return;
+        return false;
     }
     struct slice sql = slice_from(buf_slice(&explain), strlen(EXPLAIN));
-    if (passes_gate(a, buf_slice(&explain), sql) && post(a, sql, format, q->m->query.bytes_max)) {
+    bool admitted = passes_gate(a, buf_slice(&explain), sql);
+    if (admitted && post(a, sql, format, q->m->query.bytes_max)) {
         buf_free(&q->body);
         q->body = a->response.body;
         a->response.body = (struct buf){0};
@@ -129,6 +134,7 @@ static void run_once(struct attempt *a, const char *format)
         }
     }
     buf_free(&explain);
+    return admitted;
 }
 
 void manage_query_run_external(struct manage_query *q, const char *format)
@@ -143,10 +149,14 @@ void manage_query_run_external(struct manage_query *q, const char *format)
     }
     a.start_ns = os_clock_mono_ns();
     rewrite_describe(&q->sql);
-    for (unsigned rewrites = 0; rewrites <= REWRITES_MAX; rewrites++) {
-        run_once(&a, format);
-        if (q->code != ERR_INVALID_QUERY || q->text.failed || spent_ms(&a) >= q->m->query.time_ms ||
-            !rewrite_time_literal(&q->sql, q->text.ptr)) {
+    for (unsigned rewrites = 0; run_once(&a, format);) {
+        if (q->clickhouse == REWRITE_TIME_CODE && rewrites < REWRITES_MAX && !q->text.failed &&
+            rewrite_time_literal(&q->sql, q->text.ptr)) {
+            rewrites++;
+        } else if (!a.strict && !is_outage(q->clickhouse) &&
+                   needs_strict_run((unsigned)q->clickhouse)) {
+            a.strict = true;
+        } else {
             break;
         }
     }

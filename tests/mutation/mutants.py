@@ -118,6 +118,7 @@ SUITES = {
     "lost answer": engine("tests/blackbox/capture/test_capture_delivery.py", "-k", "lost_acknowledgement or between_insert"),
     "engine disk": engine("tests/blackbox/capture/test_capture_strace.py", "-k", "insert_is_on_the_disk or merged_part"),
     "engine locks": engine("tests/blackbox/capture/test_engine.py", "-k", "row_policy or unless_the_self_test or replace_by_revision"),
+    "shared parts": pytest("tests/blackbox/capture/test_shared_parts.py", "-m", "not slow"),
     "readers": pytest("tests/blackbox/capture/test_readers.py", "-m", "not slow"),
     "clickhouse copy": pytest("tests/blackbox/capture/test_clickhouse_copy.py", "-k", "differences"),
     "replicas": pytest("tests/blackbox/capture/test_replicated_clickhouse.py"),
@@ -208,6 +209,7 @@ SINK = "src/events/clickhouse/clickhouse.c"
 SEND = "src/events/delivery/runner_send.c"
 ENCODE = "src/events/clickhouse/clickhouse_encode.c"
 SCHEMA = "src/events/engine/events_schema.h"
+VIEWS = "src/events/engine/views.h"
 BOOT = "src/events/engine/boot.c"
 HEAD_KEY = "src/history/ingest/head_key.c"
 UPLOAD = "src/files/upload/upload_"
@@ -716,6 +718,10 @@ MUTANTS = [
     ("engine-no-row-policy", "the view is the only lock between projects",
      [("src/events/engine/files.c", "<filter>project = getSetting('log_comment')</filter>", "<filter>1</filter>")],
      ["engine locks"]),
+    ("view-shares-dictionaries", "an error shows another project's event names",
+     [(VIEWS, 'identity(toString(" name "))', 'identity(" name ")')], ["shared parts"]),
+    ("no-strict-run", "an error shows another project's index entries",
+     [(VIEWS, "code != 0 && code != 159", "code == 1 && code != 159")], ["shared parts"]),
     ("reader-self-test-ignored", "a reader without a row policy is used",
      [("src/events/clickhouse/readers/reader_check.c", "(tables >> i & 1) != 0", "(tables >> i & 1) != 0 && i == 0")], ["readers"]),
     ("reader-reads-tables", "a query reads erased rows from the table behind a view",
@@ -726,7 +732,7 @@ MUTANTS = [
      [("src/events/clickhouse/clickhouse.c", "&insert_quorum=auto", "")], ["replicas"]),
     ("engine-no-isolation", "a project sees the events of all",
      [("src/events/engine/files.c", "<filter>project = getSetting('log_comment')</filter>", "<filter>1</filter>"),
-      (SCHEMA, " AND project = getSetting('log_comment')", "")],
+      (VIEWS, " AND project = getSetting('log_comment')", "")],
      ["isolation"]),
     ("engine-outlives-its-server", "kill -9 of the server leaves an engine that holds its files",
      [("src/events/engine/tallyman_engine.c", "    http_stop(p->server);\n    return end_later(NULL);", "    return NULL;")],

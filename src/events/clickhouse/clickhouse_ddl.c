@@ -4,7 +4,7 @@
 #include "events/clickhouse/database_name.h"
 #include "events/clickhouse/readers/reader_access.h"
 #include "events/clickhouse/statement.h"
-#include "events/engine/persons_schema.h"
+#include "events/engine/views.h"
 
 #define ENGINE "ReplacingMergeTree("
 
@@ -20,8 +20,8 @@ static const struct object {
     TABLE(EVENTS_TABLE, " (" EVENTS_COLUMNS(COLUMN_DEFINITION) EVENTS_TABLE_TAIL)
     PERSON_TABLES(TABLE)
     {"VIEW", EVENTS_DATABASE "." MARKER_VIEW, " AS SELECT materialize('') AS project", NULL},
-    VIEW("events", CURRENT_ROWS(EVENTS_VIEW_COLUMNS, EVENTS_TABLE))
-    VIEW("raw_events", CURRENT_ROWS(RAW_EVENTS_VIEW_COLUMNS, EVENTS_TABLE))
+    VIEW("events", EXTERNAL_EVENTS)
+    VIEW("raw_events", EXTERNAL_RAW_EVENTS)
     PERSON_VIEWS(VIEW)
     // clang-format on
 };

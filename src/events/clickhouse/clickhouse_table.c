@@ -12,7 +12,7 @@
 
 #include "base/log.h"
 #include "events/clickhouse/clickhouse_internal.h"
-#include "events/engine/persons_schema.h"
+#include "events/engine/views.h"
 #include "os/os.h"
 #include "json/read.h"
 
@@ -77,13 +77,9 @@ static void create_view(struct clickhouse *c, const atomic_bool *cancel)
 {
     struct sink_result r;
     if (!run(c, "CREATE DATABASE", "CREATE DATABASE IF NOT EXISTS q", cancel, NULL, &r) ||
-        !run(c, "CREATE VIEW",
-             "CREATE VIEW IF NOT EXISTS q.events AS SELECT " EVENTS_VIEW_COLUMNS " FROM " TABLE_NAME
-             " FINAL WHERE is_deleted = 0",
-             cancel, NULL, &r) ||
-        !run(c, "CREATE VIEW",
-             "CREATE VIEW IF NOT EXISTS q.raw_events AS SELECT " RAW_EVENTS_VIEW_COLUMNS
-             " FROM " TABLE_NAME " FINAL WHERE is_deleted = 0",
+        !run(c, "CREATE VIEW", "CREATE VIEW IF NOT EXISTS q.events AS " EXTERNAL_EVENTS, cancel,
+             NULL, &r) ||
+        !run(c, "CREATE VIEW", "CREATE VIEW IF NOT EXISTS q.raw_events AS " EXTERNAL_RAW_EVENTS,
              cancel, NULL, &r)) {
         if (!c->view_warned) {
             log_line(LOG_WARN, "clickhouse", "cannot create the views in database q: %s", r.text);

@@ -21,11 +21,11 @@
 #include "base/log.h"
 #include "events/engine/code.h"
 #include "events/engine/files.h"
-#include "events/engine/persons_schema.h"
 #include "events/engine/run.h"
+#include "events/engine/views.h"
 #include "os/os.h"
 
-#define VIEW_VERSION "tallyman view 1"
+#define VIEW_VERSION "tallyman view 2"
 
 static const char *const tables[] = {
     "CREATE DATABASE IF NOT EXISTS " EVENTS_DATABASE " ENGINE = Atomic",
@@ -37,7 +37,7 @@ static const char *const tables[] = {
     "CREATE DATABASE IF NOT EXISTS q ENGINE = Atomic",
 };
 
-#define VIEW(name, columns, table) VERSIONED(name, EMBEDDED_VIEW(name, columns, table))
+#define VIEW(name, list, table) VERSIONED(name, EMBEDDED_VIEW(name, list, table))
 #define VERSIONED(name, create)                                                         \
     {                                                                                   \
         "SELECT comment FROM system.tables WHERE database = 'q' AND name = '" name "'", \
@@ -47,10 +47,10 @@ static const char *const tables[] = {
 static const struct {
     const char *read_version, *create;
 } views[] = {
-    VIEW("events", EVENTS_VIEW_COLUMNS, EVENTS_TABLE),
-    VIEW("raw_events", RAW_EVENTS_VIEW_COLUMNS, EVENTS_TABLE),
-    VIEW("persons", PERSONS_VIEW_COLUMNS, PERSONS_TABLE),
-    VIEW("person_distinct_ids", PERSON_IDS_VIEW_COLUMNS, PERSON_IDS_TABLE),
+    VIEW("events", EVENTS_VIEW_LIST, EVENTS_TABLE),
+    VIEW("raw_events", RAW_EVENTS_VIEW_LIST, EVENTS_TABLE),
+    VIEW("persons", PERSONS_VIEW_LIST, PERSONS_TABLE),
+    VIEW("person_distinct_ids", PERSON_IDS_VIEW_LIST, PERSON_IDS_TABLE),
     VERSIONED("person_events",
               "CREATE OR REPLACE VIEW q.person_events DEFINER = viewer SQL SECURITY DEFINER "
               "AS " PERSON_EVENTS_SELECT("q.events", "q.person_distinct_ids")),
@@ -227,6 +227,15 @@ static const struct {
     {"SELECT count() FROM merge('q', 'events')", "0\n"},
     {"SELECT count() FROM system.tables WHERE database NOT IN ('q', 'system')", "0\n"},
     {"SELECT length(currentRoles()), currentUser(), getSetting('readonly')", "0\tdefault\t1\n"},
+    {DICTIONARY_PROBE, "a\n"},
+};
+
+/* Conditions that fail on any stored value, including one in a partition key or an index. */
+static const char *const strict_probes[] = {
+    "SELECT count() FROM events WHERE accurateCast(event_id + 256, 'UInt8') > 0",
+    "SELECT count() FROM raw_events WHERE accurateCast(event_id + 256, 'UInt8') > 0",
+    "SELECT count() FROM person_events WHERE accurateCast(event_id + 256, 'UInt8') > 0",
+    "SELECT count() FROM events WHERE intDiv(1, 0 * toYYYYMM(received_at)) > 0",
 };
 
 /* Statements that the gate must refuse: what the engine would let through. */
@@ -272,6 +281,25 @@ static void close_engine(struct engine *engine, const char *why, const char *sql
                    sql != NULL ? ": " : "", sql != NULL ? sql : "");
 }
 
+static void test_strict_run(struct engine *engine, struct query as)
+{
+    struct library_conn c = {0};
+    struct query_error e = {0};
+
+    as.strict = true;
+    if (!run_open_project(&c, &as, &e)) {
+        close_engine(engine, "cannot open a project's connection", e.text);
+        return;
+    }
+    for (size_t i = 0; engine->open && i < sizeof strict_probes / sizeof *strict_probes; i++) {
+        if (!wall_stands(&c, strict_probes[i], "0\n")) {
+            close_engine(engine, "the self-test found that other projects' rows affect",
+                         strict_probes[i]);
+        }
+    }
+    library_close(&c);
+}
+
 static void self_test(struct engine *engine)
 {
     /* No project has this name: the capital letters keep it apart from all that can be made. */
@@ -308,6 +336,9 @@ static void self_test(struct engine *engine)
                      e.text);
     }
     library_close(&c);
+    if (engine->open) {
+        test_strict_run(engine, as);
+    }
 }
 
 int boot_start(struct engine *engine, struct cold *cold, struct err *e)

@@ -48,13 +48,20 @@
     "min_rows_to_fsync_after_merge = 1, min_compressed_bytes_to_fsync_after_merge = 1, " \
     "old_parts_lifetime = 480"
 
-/* What the view shows, in its order. */
-#define EVENTS_VIEW_COLUMNS                                                                \
-    "project, uuid, event_id, revision, received_at, timestamp, timestamp_sent, sent_at, " \
-    "time_note, type, event, distinct_id, anonymous_id, session_id, source, message_id, "  \
-    "library, library_version, properties, context, corrected_at"
+/* What the view shows, in its order: D marks a LowCardinality(String) column, C any other. */
+// clang-format off
+#define EVENTS_VIEW_LIST(D, C)                                                                  \
+    D("project") ", " C("uuid") ", " C("event_id") ", " C("revision") ", " C("received_at") ", " \
+    C("timestamp") ", " C("timestamp_sent") ", " C("sent_at") ", " D("time_note") ", "          \
+    D("type") ", " D("event") ", " C("distinct_id") ", " C("anonymous_id") ", "                 \
+    C("session_id") ", " D("source") ", " C("message_id") ", " D("library") ", "                \
+    D("library_version") ", " C("properties") ", " C("context") ", " C("corrected_at")
+// clang-format on
+#define RAW_EVENTS_VIEW_LIST(D, C) EVENTS_VIEW_LIST(D, C) ", " C("raw")
 
-#define RAW_EVENTS_VIEW_COLUMNS EVENTS_VIEW_COLUMNS ", raw"
+#define PLAIN_COLUMN(name)      name
+#define EVENTS_VIEW_COLUMNS     EVENTS_VIEW_LIST(PLAIN_COLUMN, PLAIN_COLUMN)
+#define RAW_EVENTS_VIEW_COLUMNS RAW_EVENTS_VIEW_LIST(PLAIN_COLUMN, PLAIN_COLUMN)
 
 #define EVENTS_DATABASE "tallyman"
 #define EVENTS_TABLE    "events_v2"
@@ -75,11 +82,5 @@
     ") ENGINE = ReplacingMergeTree(revision, is_deleted) PARTITION BY toYYYYMMDD(received_at) " \
     "ORDER BY (project, received_at, uuid) " DURABLE_SETTINGS ", "                              \
     "min_age_to_force_merge_seconds = 3600, min_age_to_force_merge_on_partition_only = 1"
-
-/* A view of the embedded engine, which shows a connection only its own project. */
-#define EMBEDDED_VIEW(name, columns, table)                                                      \
-    "CREATE OR REPLACE VIEW q." name " DEFINER = viewer SQL SECURITY DEFINER AS SELECT " columns \
-    " FROM " EVENTS_DATABASE "." table " FINAL "                                                 \
-    "WHERE is_deleted = 0 AND project = getSetting('log_comment')"
 
 #endif

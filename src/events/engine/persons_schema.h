@@ -21,8 +21,12 @@
     PERSON_TABLE_DEFINITION("id_hash UUID, distinct_id String, person_id UUID, deleted_us UInt64", \
                             "id_hash")
 
-#define PERSONS_VIEW_COLUMNS    "project, person_id, is_identified, created_at, properties"
-#define PERSON_IDS_VIEW_COLUMNS "project, distinct_id, person_id"
+// clang-format off
+#define PERSONS_VIEW_LIST(D, C) \
+    D("project") ", " C("person_id") ", " C("is_identified") ", " C("created_at") ", " \
+    C("properties")
+// clang-format on
+#define PERSON_IDS_VIEW_LIST(D, C) D("project") ", " C("distinct_id") ", " C("person_id")
 
 /* The view person_events, on top of the views events and person_distinct_ids. An id without a
  * person gets its own hash, as in person_id_hash. */
@@ -35,13 +39,5 @@
 /* X(name, definition) */
 #define PERSON_TABLES(X) \
     X(PERSONS_TABLE, PERSONS_DEFINITION) X(PERSON_IDS_TABLE, PERSON_IDS_DEFINITION)
-
-#define CURRENT_ROWS(columns, table) \
-    "SELECT " columns " FROM " EVENTS_DATABASE "." table " FINAL WHERE is_deleted = 0"
-/* X(name, select): the views on an external server. */
-#define PERSON_VIEWS(X)                                                               \
-    X("persons", CURRENT_ROWS(PERSONS_VIEW_COLUMNS, PERSONS_TABLE))                   \
-    X("person_distinct_ids", CURRENT_ROWS(PERSON_IDS_VIEW_COLUMNS, PERSON_IDS_TABLE)) \
-    X("person_events", PERSON_EVENTS_SELECT("q.events", "q.person_distinct_ids"))
 
 #endif

@@ -41,6 +41,7 @@ struct query {
     uint64_t time_ms;     /* limits of a project's query */
     uint64_t rows_max;
     uint64_t bytes_max;
+    bool strict; /* the query's conditions must not reach an index (views.h) */
 };
 
 /* Takes the URL's parameters. false with *e: malformed, too many, or one that this front has not

@@ -4,6 +4,9 @@
 
 #include "base/buf.h"
 
+/* TYPE_MISMATCH, the code of the errors that rewrite_time_literal handles. */
+#define REWRITE_TIME_CODE 53
+
 /* Turns SHOW TABLES, DESC[RIBE] [TABLE] name and SHOW COLUMNS FROM name into a SELECT. */
 void rewrite_describe(struct buf *sql);
 /* ClickHouse ignores date_time_input_format in index conditions and IN lists. If `error` says that

@@ -34,6 +34,7 @@
 #include "events/engine/gate.h"
 #include "events/engine/rewrite.h"
 #include "events/engine/sql.h"
+#include "events/engine/views.h"
 #include "os/os.h"
 
 static char option_name[] = "tallyman-engine";
@@ -155,6 +156,9 @@ bool run_open_project(struct library_conn *c, const struct query *q, struct quer
     }
     buf_put_cstr(&set, "SET log_comment = ");
     sql_put_string(&set, q->project);
+    if (q->strict) {
+        buf_put_cstr(&set, ", " STRICT_SETTING " = 0");
+    }
     if (q->tiered) { /* a filter on received_at must skip cold months */
         buf_put_cstr(&set, ", defer_partition_pruning_after_final = 0");
     }
@@ -258,13 +262,16 @@ static bool admit(struct library_conn *c, const struct query *q, struct slice sq
     return ok;
 }
 
-static void run_gated(const struct query *q, struct slice sql, struct run_result *out)
+/* True if the statement passed the gate. */
+static bool run_gated(const struct query *q, struct slice sql, struct run_result *out)
 {
     struct library_params params = {q->param, q->param_count};
     struct library_conn c = {0};
+    bool admitted = false;
 
     if (run_open_project(&c, q, &out->error)) {
-        if (admit(&c, q, sql, &params, &out->error)) {
+        admitted = admit(&c, q, sql, &params, &out->error);
+        if (admitted) {
             library_run(&c, sql, q->format, &params, &out->answer);
             if (!failed(&out->answer, &out->error) && out->answer.data.len > q->bytes_max) {
                 query_fail(&out->error, CODE_TOO_MANY_ROWS_OR_BYTES,
@@ -276,6 +283,7 @@ static void run_gated(const struct query *q, struct slice sql, struct run_result
         }
         library_close(&c);
     }
+    return admitted;
 }
 
 /* All attempts share the query's time limit. */
@@ -290,14 +298,18 @@ static void run_project(const struct query *q, struct run_result *out)
         return;
     }
     rewrite_describe(&sql);
-    for (unsigned rewrites = 0;; rewrites++) {
-        run_gated(&attempt, sql_trim(buf_slice(&sql)), out);
+    for (unsigned rewrites = 0; run_gated(&attempt, sql_trim(buf_slice(&sql)), out);) {
         uint64_t spent_ms = (os_clock_mono_ns() - start_ns) / 1000000;
-        if (out->error.code == 0 || rewrites == REWRITES_MAX || spent_ms >= q->time_ms ||
-            !rewrite_time_literal(&sql, out->error.text)) {
+
+        if (out->error.code == REWRITE_TIME_CODE && rewrites < REWRITES_MAX &&
+            rewrite_time_literal(&sql, out->error.text)) {
+            rewrites++;
+        } else if (!attempt.strict && needs_strict_run(out->error.code)) {
+            attempt.strict = true;
+        } else {
             break;
         }
-        attempt.time_ms = q->time_ms - spent_ms;
+        attempt.time_ms = spent_ms < q->time_ms ? q->time_ms - spent_ms : 1;
         library_answer_free(&out->answer);
         out->error = (struct query_error){0};
     }

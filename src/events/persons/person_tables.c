@@ -2,7 +2,7 @@
  * identifies the tables that hold every unmarked row. It is saved last, so a crash starts over. */
 #include "base/hash.h"
 #include "base/log.h"
-#include "events/engine/persons_schema.h"
+#include "events/engine/views.h"
 #include "events/persons/person_sender.h"
 #include "store/persons/persons.h"
 #include "store/projects/project_deletion.h"
@@ -16,9 +16,8 @@
 #define CREATE_VIEW(name, select) "CREATE VIEW IF NOT EXISTS q." name " AS " select,
 
 static const char *const create_tables[] = {PERSON_TABLES(CREATE_TABLE) NULL};
-static const char *const create_events_view[] = {
-    "CREATE DATABASE IF NOT EXISTS q",
-    CREATE_VIEW("events", CURRENT_ROWS(EVENTS_VIEW_COLUMNS, EVENTS_TABLE)) NULL};
+static const char *const create_events_view[] = {"CREATE DATABASE IF NOT EXISTS q",
+                                                 CREATE_VIEW("events", EXTERNAL_EVENTS) NULL};
 static const char *const create_views[] = {PERSON_VIEWS(CREATE_VIEW) NULL};
 
 /* Replicas of one table can have different UUIDs. */

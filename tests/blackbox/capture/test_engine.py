@@ -411,7 +411,7 @@ def test_queries_are_closed_unless_the_self_test_passes(fresh):
     """Somebody with all rights has broken the view: project queries stop, deliveries go on, a repair opens them again."""
     fresh.start()
     fresh.value("CREATE OR REPLACE VIEW q.events DEFINER = viewer SQL SECURITY DEFINER AS SELECT 1 AS project "
-                "COMMENT 'tallyman view 1'")
+                "COMMENT 'tallyman view 2'")
     fresh.stop()
     fresh.start()
     status = fresh.request("GET", "/status").json
@@ -426,12 +426,22 @@ def test_queries_are_closed_unless_the_self_test_passes(fresh):
     assert fresh.value("SELECT count() FROM events", project="p", default_format="CSV") == "1\n"
 
 
+def test_the_self_test_notices_a_view_that_exposes_an_index(fresh):
+    fresh.start()
+    assert fresh.insert([row("p", 1)]).status == 200
+    fresh.value("CREATE OR REPLACE VIEW q.events DEFINER = viewer SQL SECURITY DEFINER AS SELECT * FROM "
+                "tallyman.events_v2 COMMENT 'tallyman view 2'")
+    fresh.stop()
+    fresh.start()
+    assert "other projects' rows affect" in fresh.request("GET", "/status").json["reason"]
+
+
 def test_the_row_policy_holds_without_the_view(fresh):
     """The view's condition and the policy of its definer are two locks: one is enough."""
     fresh.start()
     assert fresh.insert([row("p", 1), row("zz", 2)]).status == 200
     fresh.value("CREATE OR REPLACE VIEW q.events DEFINER = viewer SQL SECURITY DEFINER AS SELECT * FROM "
-                "tallyman.events_v2 COMMENT 'tallyman view 1'")
+                "tallyman.events_v2 COMMENT 'tallyman view 2'")
     assert fresh.value("SELECT groupArray(event_id) FROM events", project="p", default_format="TabSeparated") == "[1]\n"
 
 

@@ -240,6 +240,22 @@ def clickhouse(workdir):
         yield started
 
 
+def test_outdated_views_are_replaced_or_not_used(make_server, clickhouse):
+    with Relay(clickhouse) as relay:
+        server = make_server("--clickhouse-url", relay.url, "--clickhouse-user", "writer",
+                             "--clickhouse-readers", "file")
+        client = Reader(server)
+        client.capture()
+        client.settle()
+        clickhouse.sql("CREATE OR REPLACE VIEW q.raw_events AS SELECT project, event FROM tallyman.events_v2 FINAL")
+        clickhouse.install_readers(server)
+        assert "grant clickhouse_user DROP VIEW" in client.query("SELECT 1", 503)["message"]
+        writer = clickhouse.path / "users.d/writer.xml"
+        writer.write_text(writer.read_text().replace("CREATE VIEW", "CREATE VIEW, DROP VIEW"))
+        clickhouse.install_readers(server)
+        assert client.query("SELECT event, revision FROM raw_events") == [{"event": "original", "revision": 0}]
+
+
 def test_provisioning_statements_parse_and_run_in_a_safe_order(make_server, clickhouse):
     """This build of ClickHouse cannot store users, so it only parses their statements."""
     seen = []

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "events/clickhouse/query_table/query_table_internal.h"
+#include "events/engine/views.h"
 #include "os/os.h"
 #include "store/paused.h"
 
@@ -102,11 +103,9 @@ static void save_progress(struct script *s, struct progress *p)
 static void point_view(struct script *s, const char *table)
 {
     if (s->table->target->embedded) {
-        script_run(s, EMBEDDED_VIEW("events", EVENTS_VIEW_COLUMNS, "%s"), table);
+        script_run(s, EMBEDDED_VIEW("events", EVENTS_VIEW_LIST, "%s"), table);
     } else {
-        script_run(s,
-                   "CREATE OR REPLACE VIEW q.events AS SELECT " EVENTS_VIEW_COLUMNS
-                   " FROM " EVENTS_DATABASE ".%s FINAL WHERE is_deleted = 0",
+        script_run(s, "CREATE OR REPLACE VIEW q.events AS " EXTERNAL_ROWS(EVENTS_VIEW_LIST, "%s"),
                    table);
     }
 }

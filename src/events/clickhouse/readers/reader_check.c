@@ -1,14 +1,18 @@
 /* Requests as a reader, and its self-test. A check passes only on the exact expected response. */
+#include <inttypes.h>
+
 #include "base/log.h"
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/readers/readers.h"
 #include "events/clickhouse/statement.h"
+#include "os/os.h"
 
-#define CHECK_MS      15000
-#define CODE_READONLY 164
-#define CODE_QUOTA    201
-#define CODE_CONSTANT 452
-#define FAILED        "the project's ClickHouse reader failed its self-test: "
+#define CHECK_MS             15000
+#define CODE_STRING_TOO_LONG 131
+#define CODE_READONLY        164
+#define CODE_QUOTA           201
+#define CODE_CONSTANT        452
+#define FAILED               "the project's ClickHouse reader failed its self-test: "
 
 static int post(struct clickhouse *c, const struct reader_request *request, bool opens_session,
                 struct net_answer *response, struct err *e)
@@ -19,6 +23,10 @@ static int post(struct clickhouse *c, const struct reader_request *request, bool
     database_of_views(c->database, views);
     buf_printf(&query, "wait_end_of_query=1&database=%s&default_format=%s&session_id=%s%s", views,
                request->format, c->session, opens_session ? "" : "&session_check=1");
+    if (request->strict) { /* ClickHouse refuses the id of a query that is still running */
+        buf_printf(&query, "&query_id=" STRICT_QUERY_ID "%s-%" PRIu64, c->session,
+                   os_clock_mono_ns());
+    }
     buf_put_char(&query, '\0');
     c->timeout_ms = request->timeout_ms;
     c->response_bytes_max = request->bytes_max;
@@ -36,7 +44,7 @@ int reader_post(struct clickhouse *reader, const struct reader_request *request,
     return post(reader, request, false, response, e);
 }
 
-/* With `output`, the statement opens a new session. */
+/* Every check is a strict run. With `output`, the statement opens a new session. */
 static void run(struct clickhouse *c, struct slice sql, const atomic_bool *cancel,
                 struct buf *output, struct sink_result *result)
 {
@@ -48,8 +56,11 @@ static void run(struct clickhouse *c, struct slice sql, const atomic_bool *cance
         clickhouse_new_session(c);
     }
     database_rename(&renamed, sql, c->database);
-    const struct reader_request request = {
-        .sql = buf_slice(&renamed), .format = "TSVRaw", .timeout_ms = CHECK_MS, .cancel = cancel};
+    const struct reader_request request = {.sql = buf_slice(&renamed),
+                                           .format = "TSVRaw",
+                                           .strict = true,
+                                           .timeout_ms = CHECK_MS,
+                                           .cancel = cancel};
     int r = renamed.failed ? ERR_NO_MEMORY : post(c, &request, output != NULL, &response, &e);
     clickhouse_take_output(&response, output);
     clickhouse_judge(r, &response, &e, 0, result);
@@ -84,7 +95,10 @@ int reader_check_rows(struct clickhouse *reader, const char *project, unsigned t
     int r = 0;
 
     buf_put_cstr(&sql, "SELECT multiIf(getSetting('readonly') != 1, 'readonly is not 1', "
-                       "NOT getSetting('final'), 'final is not 1', ");
+                       "NOT getSetting('final'), 'final is not 1', "
+                       "NOT " EXTERNAL_STRICT ", 'a proxy drops the parameter query_id', "
+                       "(SELECT count()" OUTDATED_VIEWS ") > 0, 'the views are outdated; "
+                       "grant clickhouse_user DROP VIEW on them, or drop and create them again', ");
     for (size_t i = 0; reader_tables[i].name != NULL; i++) {
         if ((tables >> i & 1) != 0) {
             buf_printf(&sql,
@@ -110,6 +124,18 @@ int reader_check_rows(struct clickhouse *reader, const char *project, unsigned t
     buf_free(&sql);
     buf_free(&output);
     return r;
+}
+
+int reader_check_views(struct clickhouse *reader, const atomic_bool *cancel, struct err *e)
+{
+    struct sink_result result;
+
+    run(reader, SLICE(DICTIONARY_PROBE " FORMAT Null"), cancel, NULL, &result);
+    if (result.code == CODE_STRING_TOO_LONG) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE,
+                       FAILED "this ClickHouse release shares dictionaries between projects");
+    }
+    return result.verdict == SINK_DELIVERED ? 0 : inconclusive(&result, e);
 }
 
 int reader_check_rights(struct clickhouse *reader, const atomic_bool *cancel, struct err *e)

@@ -11,6 +11,7 @@
 #include "store/projects/project_deletion.h"
 #include "store/projects/reader_secret.h"
 #include "store/sql.h"
+#include "json/read.h"
 
 #define CODE_UNKNOWN_TABLE 60
 
@@ -157,9 +158,7 @@ static int create_schema(struct setup *s, struct err *e)
 {
     struct buf script = {0};
     struct slice line;
-    int r = run_as_writer(s, SLICE("SELECT 1 WHERE 0"), NULL)
-                ? 0
-                : writer_failed(s, "check the table", e);
+    int r = 0;
     bool replicated = s->writer != NULL && s->writer->replicated;
 
     clickhouse_put_ddl(&script, s->all->writer.database, NULL);
@@ -173,6 +172,36 @@ static int create_schema(struct setup *s, struct err *e)
         }
     }
     buf_free(&script);
+    return r;
+}
+
+/* CREATE OR REPLACE would need more privileges. If this is denied, the self-test reports it. */
+static int drop_outdated_views(struct setup *s, struct err *e)
+{
+    struct buf rows = {0};
+    struct slice row;
+    char sql[64];
+    bool ok = run_as_writer(
+        s, SLICE("SELECT concat('DROP VIEW IF EXISTS q.', name) AS drop" OUTDATED_VIEWS), &rows);
+
+    for (struct slice rest = buf_slice(&rows); ok && statement_next_row(&rest, &row);) {
+        ok = json_member_text(row, SLICE("drop"), sql, sizeof sql) &&
+             (run_as_writer(s, slice_cstr(sql), NULL) || s->result.code == CODE_ACCESS_DENIED);
+    }
+    buf_free(&rows);
+    return ok ? 0 : writer_failed(s, "check the views", e);
+}
+
+/* The query table's worker points a new `events` at its table again. */
+static int update_schema(struct setup *s, struct err *e)
+{
+    if (!run_as_writer(s, SLICE("SELECT 1 WHERE 0"), NULL)) {
+        return writer_failed(s, "check the table", e);
+    }
+    mutex_lock(&access_lock); /* or this could drop a view that another query has just created */
+    int r = drop_outdated_views(s, e);
+    r = r != 0 ? r : create_schema(s, e);
+    mutex_unlock(&access_lock);
     return r;
 }
 
@@ -197,11 +226,12 @@ static int test_reader(struct setup *s, struct clickhouse *reader, struct err *e
 {
     bool first = s->state.tested_ns == 0;
     bool full = first || os_clock_mono_ns() - s->state.tested_ns > RETEST_NS;
-    int r = first ? create_schema(s, e) : 0;
+    int r = first ? update_schema(s, e) : 0;
 
     r = r == 0 && first && s->all->managed ? create_user(s, e) : r;
     r = r == 0 && full ? list_tables(s, e) : r;
     r = r == 0 ? reader_check_rows(reader, s->account.project, s->state.tables, s->cancel, e) : r;
+    r = r == 0 && full ? reader_check_views(reader, s->cancel, e) : r;
     r = r == 0 && full ? reader_check_rights(reader, s->cancel, e) : r;
     if (r == 0 && full) {
         s->state.tested_ns = os_clock_mono_ns();

@@ -8,10 +8,16 @@
 
 #include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/readers/reader_access.h"
+#include "events/engine/views.h"
 #include "net/net.h"
 #include "worker/worker.h"
 
 #define READERS_REMEMBERED 1024
+
+/* Selects the views that do not isolate their columns, such as those of release 0.1.0. */
+#define OUTDATED_VIEWS                                                                          \
+    " FROM system.tables WHERE database = 'q' AND name IN ('events', 'raw_events', 'persons', " \
+    "'person_distinct_ids') AND position(as_select, '" STRICT_QUERY_ID "') = 0"
 
 struct readers {
     struct clickhouse_options writer;
@@ -37,6 +43,7 @@ int reader_open(struct readers *all, const char *project, const atomic_bool *can
 struct reader_request {
     struct slice sql;
     const char *format;
+    bool strict; /* as in views.h */
     unsigned timeout_ms;
     uint64_t bytes_max;
     const atomic_bool *cancel;
@@ -56,6 +63,8 @@ int readers_print(struct readers *all, struct sqlite3 *db, bool sql, struct buf 
 /* These return 0 or an error that names the failed check. The first one opens the session. */
 int reader_check_rows(struct clickhouse *reader, const char *project, unsigned tables,
                       const atomic_bool *cancel, struct err *e) MUST_CHECK;
+int reader_check_views(struct clickhouse *reader, const atomic_bool *cancel,
+                       struct err *e) MUST_CHECK;
 int reader_check_rights(struct clickhouse *reader, const atomic_bool *cancel,
                         struct err *e) MUST_CHECK;
 

@@ -1,0 +1,64 @@
+/* The views that projects query, on both engines.
+ *
+ * Projects share parts, so filtering rows is not enough: dictionaries, indexes and the sparse
+ * encoding also reflect other projects' rows. docs/internals/sandbox.md explains each measure. */
+#ifndef ENGINE_VIEWS_H
+#define ENGINE_VIEWS_H
+
+#include <stdbool.h>
+
+#include "events/engine/persons_schema.h"
+
+/* A LowCardinality(String) column. toString rebuilds the dictionary from the rows that passed the
+ * row policy, and identity hides the column from index analysis. */
+#define ISOLATED_DICTIONARY(name) "materialize(identity(toString(" name "))) AS " name
+/* Any other column. materialize removes the sparse encoding. Only a strict run hides it from index
+ * analysis. */
+#define ISOLATED_COLUMN(name) "materialize(if(strict, identity(" name "), " name ")) AS " name
+
+/* How a view recognizes a strict run. A reader on an external server cannot change settings. */
+#define STRICT_SETTING  "use_skip_indexes"
+#define STRICT_QUERY_ID "tallyman-strict-"
+#define EMBEDDED_STRICT "NOT getSetting('" STRICT_SETTING "')"
+#define EXTERNAL_STRICT "startsWith(queryID(), '" STRICT_QUERY_ID "')"
+
+/* The scalar subquery makes `strict` a constant, so that the planner removes the unused branch. */
+// clang-format off
+#define ISOLATED_ROWS(strict, list, table, condition)                                         \
+    "WITH (SELECT " strict ") AS strict SELECT " list(ISOLATED_DICTIONARY, ISOLATED_COLUMN)   \
+    " FROM (SELECT " list(PLAIN_COLUMN, PLAIN_COLUMN) " FROM " EVENTS_DATABASE "." table      \
+    " FINAL WHERE is_deleted = 0" condition ")"
+// clang-format on
+
+/* A view of the embedded engine, which shows a connection only its own project. */
+#define EMBEDDED_VIEW(name, list, table)                                                         \
+    "CREATE OR REPLACE VIEW q." name " DEFINER = viewer SQL SECURITY DEFINER AS " ISOLATED_ROWS( \
+        EMBEDDED_STRICT, list, table, " AND project = getSetting('log_comment')")
+
+/* The SELECT of a view on an external server, where row policies select the project. */
+#define EXTERNAL_ROWS(list, table) ISOLATED_ROWS(EXTERNAL_STRICT, list, table, "")
+#define EXTERNAL_EVENTS            EXTERNAL_ROWS(EVENTS_VIEW_LIST, EVENTS_TABLE)
+#define EXTERNAL_RAW_EVENTS        EXTERNAL_ROWS(RAW_EVENTS_VIEW_LIST, EVENTS_TABLE)
+
+/* X(name, select): the views of persons on an external server. */
+#define PERSON_VIEWS(X)                                                             \
+    X("persons", EXTERNAL_ROWS(PERSONS_VIEW_LIST, PERSONS_TABLE))                   \
+    X("person_distinct_ids", EXTERNAL_ROWS(PERSON_IDS_VIEW_LIST, PERSON_IDS_TABLE)) \
+    X("person_events", PERSON_EVENTS_SELECT("q.events", "q.person_distinct_ids"))
+
+/* For the self-tests. Yields 'a', or fails if a filtered row's value stays in the dictionary. */
+// clang-format off
+#define DICTIONARY_PROBE                                                    \
+    "SELECT toFixedString(x, 1) FROM (SELECT " ISOLATED_DICTIONARY("x")     \
+    " FROM (SELECT toLowCardinality(arrayJoin(['a', 'foreign'])) AS x LIMIT 1))"
+// clang-format on
+
+/* Index analysis applies a query's functions to index entries of all projects. So a query that
+ * failed with this ClickHouse code is repeated as a strict run, and only that outcome is reported.
+ * The exceptions are the time limit, a quota, cancellation and the result limits. */
+static inline bool needs_strict_run(unsigned code)
+{
+    return code != 0 && code != 159 && code != 201 && code != 394 && code != 396;
+}
+
+#endif

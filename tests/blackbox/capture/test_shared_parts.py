@@ -1,0 +1,120 @@
+"""A query's response must stay the same when other projects' rows join its parts, dictionaries and indexes."""
+import os
+import random
+import re
+
+import pytest
+from both_engines import engines, serving
+from mutation_client import Client, wait_for
+
+VIEWS = ["events", "raw_events", "persons", "person_distinct_ids", "person_events"]
+ID = "'11111111-1111-1111-1111-111111111111'"
+# Each passes on the project's own row for most columns of that kind, and fails on, or describes, other values.
+FUNCTIONS = {
+    "String": ["base64Decode({})", "base58Decode({})", "toFixedString({}, 9)", "toUInt16({})", "toFloat64({})",
+               "toDecimal32({}, 2)", "accurateCast({}, 'UInt16')", "CAST({}, 'Enum(''1234'' = 1)')",
+               "parseTimeDelta(concat({}, 's'))", "parseReadableSize(concat({}, 'B'))",
+               "toIPv4(concat('1.1.1.', left({}, 2)))",
+               "intDiv(1, length({}) < 10)", "throwIf({} = '')", "throwIf({} LIKE '%secret%')", "match('a', {})",
+               "punycodeDecode({})", "lowCardinalityKeys({})", "lowCardinalityIndices({})"],
+    "Int": ["accurateCast({}, 'UInt8')", "toDecimal32({}, 8)", "intDiv(1, {})", "modulo(1, {})", "throwIf({} != 1)",
+            "CAST({}, 'Enum(''a'' = 1)')", "factorial({})", "range({})", "repeat('a', {})"],
+    "DateTime": ["toDateTime64({}, 9)", "toUnixTimestamp64Nano({})", "toDecimal64({}, 9)", "{} + INTERVAL 1 NANOSECOND",
+                 "intDiv(1, toYYYYMMDD({}) - 20200101)", "intDiv(1, toYYYYMM({}) - 202001)",
+                 "accurateCast(toYear({}) - 2025, 'UInt8')", "range(intDiv(20250101 - toYYYYMMDD({}), 1) * 100000)"],
+    "UUID": ["accurateCast(toUInt128({}) - toUInt128(toUUID(" + ID + ")), 'UInt8')", "throwIf({} != " + ID + ")"],
+    "Bool": ["intDiv(1, {})", "throwIf(NOT {})"],
+}
+ANY_TYPE = ["byteSize({})", "dumpColumnStructure({})", "blockSerializedSize({})", "toColumnTypeName({})"]
+FORMS = ["SELECT hex(toString({f})) AS x FROM {view}", "SELECT count() AS n FROM {view} WHERE {f} > {zero}",
+         "SELECT count() AS n FROM {view} WHERE {f} IN (SELECT {f} FROM {view})",
+         "SELECT count() AS n FROM {view} GROUP BY {f}", "SELECT 1 AS n FROM {view} ORDER BY {f} LIMIT 1"]
+# One for each way in which other projects' rows are known to show.
+KNOWN = [
+    "SELECT hex(base64Decode(event)) AS x FROM events",
+    "SELECT count() AS n FROM person_events WHERE base64Decode(library) != ''",
+    "SELECT toFixedString(project, 9) AS x FROM persons",
+    "SELECT toFixedString(project, 9) AS x FROM person_distinct_ids",
+    "SELECT count() AS n FROM raw_events WHERE accurateCast(event_id, 'UInt8') > 0",
+    "SELECT count() AS n FROM events WHERE toDateTime64(timestamp, 9) > 0",
+    "SELECT count() AS n FROM person_events WHERE toDateTime64(timestamp, 9) > 0",
+    "SELECT count() AS n FROM events WHERE intDiv(1, toYYYYMMDD(received_at) - 20200101) >= 0",
+    "SELECT byteSize(session_id) AS x, dumpColumnStructure(event) AS y FROM raw_events",
+]
+TEXTS = "time_note, type, event, distinct_id, source, library, library_version, properties"
+SPARSE = "anonymous_id, session_id, message_id, context, raw"
+
+
+def insert(server, project, count, id, number, received, time, text, sparse, flag):
+    rows = f"FROM numbers({count})"
+    server.sql(f"INSERT INTO tallyman.events_v2 (project, uuid, event_id, revision, received_at, timestamp, "
+               f"timestamp_sent, sent_at, corrected_at, {TEXTS}, {SPARSE}) SELECT {project}, {id}, {number}, {flag}, "
+               f"{received}, {', '.join([time] * 4 + [text] * 8 + [sparse] * 5)} {rows}")
+    server.sql(f"INSERT INTO tallyman.persons_v1 SELECT {project}, {id}, {flag}, {time}, {sparse}, 1, 0 {rows}")
+    server.sql(f"INSERT INTO tallyman.person_ids_v1 SELECT {project}, {id}, {text}, {id}, 0, 1, 0 {rows}")
+    for table in ("events_v2", "events_by_time", "persons_v1", "person_ids_v1"):
+        server.sql(f"OPTIMIZE TABLE tallyman.{table} FINAL")
+
+
+def statements(client):
+    for view in VIEWS:
+        for column in client.request("POST", "query", {"sql": f"DESCRIBE {view}"}).json["data"]:
+            kind = next(kind for kind in FUNCTIONS if kind in column["type"])
+            for function in FUNCTIONS[kind] + ANY_TYPE:
+                f = function.replace("{}", column["name"])
+                yield [form.format(f=f, view=view, zero=f"defaultValueOfArgumentType({f})") for form in FORMS]
+
+
+def outcome(client, sql):
+    response = client.request("POST", "query", {"sql": sql})
+    assert response.status < 500, (sql, response.body)
+    if response.status == 200:
+        return 200, response.json["data"]
+    # Row estimates decide which side of a join is read first, and so whose alias an error names.
+    return response.status, re.sub(r"__table\d+", "table", response.json["message"])
+
+
+@pytest.mark.parametrize("engine", engines(pytest.mark.integration))
+@pytest.mark.parametrize("count", [25, pytest.param(int(os.environ.get("QUERIES", 300)), marks=pytest.mark.slow)])
+def test_other_projects_change_no_response(engine, count):
+    seed = int(os.environ.get("SEED", 1))
+    print("SEED", seed)
+    rng = random.Random(seed)
+    with serving(engine, "--query-table", "on", "--query-time-ms", "60s") as server:
+        client = Client(server)
+        server.allow_queries()
+        wait_for(lambda: client.request("POST", "query", {"sql": "SELECT 1 FROM person_events"}).status == 200)
+        wait_for(lambda: client.request("GET", "/api/v1/query-table").json["state"] == "ready")
+        insert(server, f"'{client.name}'", 1, ID, 1, "'2025-01-01'", "'2025-01-01'", "'1234'", "'1234'", 1)
+        choices = list(statements(client))
+        queries = KNOWN + [rng.choice(forms) for forms in rng.sample(choices, min(count, len(choices)))]
+        alone = {sql: outcome(client, sql) for sql in queries}
+        assert all(alone[sql][0] == 200 and alone[sql][1] for sql in KNOWN)
+        assert sum(status == 200 for status, _ in alone.values()) > len(queries) / 2
+        status, message = outcome(client, "SELECT toFixedString(event, 1) FROM events")
+        assert status == 400 and "too long" in message
+
+        insert(server, "['a-secret-project', 'z-secret-project'][number % 2 + 1]", 700, "generateUUIDv4()",
+               "777000 + number", "if(number < 10, '2020-01-01', '2025-01-01')", "'2290-01-01'",
+               "concat('secret (', toString(number), '-!')", "''", 0)
+        parts = server.sql("SELECT uniq(_part) FROM tallyman.events_by_time WHERE received_at = '2025-01-01'")
+        assert parts.strip() == "1"
+        shared = {sql: outcome(client, sql) for sql in queries}
+        assert {sql: (alone[sql], shared[sql]) for sql in queries if alone[sql] != shared[sql]} == {}
+
+
+@pytest.mark.parametrize("engine", engines(pytest.mark.integration))
+def test_views_keep_the_types_and_indexes_of_their_tables(engine):
+    with serving(engine) as server:
+        client = Client(server)
+        server.allow_queries()
+        wait_for(lambda: client.request("POST", "query", {"sql": "SELECT 1 FROM person_events"}).status == 200)
+        client.capture()
+        client.settle()
+        for view, table in (("raw_events", "events_v2"), ("persons", "persons_v1")):
+            columns = {f"{c['name']}\t{c['type']}" for c in outcome(client, f"DESCRIBE {view}")[1]}
+            assert columns < set(server.sql("SELECT name, type FROM system.columns WHERE database = 'tallyman' "
+                                            f"AND table = '{table}' FORMAT TSVRaw").split("\n"))
+        plan = server.sql("EXPLAIN indexes = 1 SELECT count() FROM q.raw_events WHERE timestamp > '2020-01-01' AND "
+                          f"distinct_id = 'a' SETTINGS log_comment = '{client.name}'")
+        assert "i_time" in plan and "i_who" in plan
