@@ -202,11 +202,12 @@ int control_create_key(struct store *s, int64_t project, enum key_kind kind, str
         r = control_check_project(s, project, e);
     }
     if (r == 0) {
-        r = number_of(s, "SELECT count(*) FROM keys WHERE project = ?1", project, 0, 0, &keys, e);
+        r = number_of(s, "SELECT count(*) FROM keys WHERE project = ?1 AND revoked_ms IS NULL",
+                      project, 0, 0, &keys, e);
     }
     if (r == 0 && keys >= KEYS_PER_PROJECT_MAX) {
         r = err_set(e, ERR_INVALID_KEY,
-                    "a project may have at most %d keys, including revoked ones",
+                    "a project may have at most %d keys and grants; revoke one first",
                     KEYS_PER_PROJECT_MAX);
     }
     if (r == 0) {
@@ -424,6 +425,17 @@ int control_set_artifacts(struct store *s, int64_t project, struct slice changes
     return r;
 }
 
+/* Every key is held in memory, so the record of revoked ones is bounded. `key` was just revoked and
+ * stays, whatever the clock says. Key ids are never used again. */
+static int forget_old_keys(struct store *s, int64_t project, int64_t key, struct err *e)
+{
+    return sql_run(s->db,
+                   "DELETE FROM keys WHERE id IN (SELECT id FROM keys WHERE project = ?1"
+                   " AND revoked_ms IS NOT NULL AND id <> ?2"
+                   " ORDER BY revoked_ms DESC, id DESC LIMIT -1 OFFSET ?3)",
+                   SQL_ARGS(SQL_INT(project), SQL_INT(key), SQL_INT(REVOKED_KEYS_KEPT - 1)), e);
+}
+
 int control_revoke_key(struct store *s, int64_t project, int64_t key, int64_t now_ms, struct err *e)
 {
     struct sqlite3_stmt *st = NULL;
@@ -457,5 +469,5 @@ int control_revoke_key(struct store *s, int64_t project, int64_t key, int64_t no
         r = db_run(st, "revoke a key", e);
     }
     sqlite3_finalize(st);
-    return r;
+    return r != 0 ? r : forget_old_keys(s, project, key, e);
 }

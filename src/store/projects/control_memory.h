@@ -8,7 +8,8 @@
 #include "store/projects/control.h"
 
 #define PROJECTS_MAX         10000
-#define KEYS_PER_PROJECT_MAX 1000
+#define KEYS_PER_PROJECT_MAX 1000 /* valid ones, with grants */
+#define REVOKED_KEYS_KEPT    1000 /* per project */
 
 struct control_key_entry {
     struct key key;

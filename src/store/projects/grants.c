@@ -53,7 +53,8 @@ int grant_add(struct store *s, struct grant *grant, struct err *e)
 
     if (check_grant(s, grant, &project, e) != 0 ||
         sql_numbers(store_db(s),
-                    "SELECT count(*), max(iif(text = ?2, id, 0)) FROM keys WHERE project = ?1",
+                    "SELECT count(*), max(iif(text = ?2, id, 0)) FROM keys"
+                    " WHERE project = ?1 AND revoked_ms IS NULL",
                     SQL_ARGS(SQL_INT(project), SQL_TEXT(text)), existing, e) != 0) {
         return e->code;
     }
