@@ -25,11 +25,19 @@
 #include "base/backoff.h"
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/problem.h"
 #include "os/os.h"
 
 #define NS_PER_MS     1000000u
 #define END_STEP_MS   20
 #define KILL_AGAIN_MS 1000
+
+static const struct problem_kind child_failing = {
+    .code = "child_failing",
+    .title = "A child process does not stay running",
+    .remedy =
+        "Fix the cause given here or in the log. The server keeps restarting the process, and "
+        "its deliveries wait meanwhile."};
 
 const char *child_state_name(enum child_state state)
 {
@@ -54,9 +62,14 @@ void child_set_spawn(struct child *c, child_spawn_fn *spawn, void *ctx)
     c->spawn_ctx = ctx;
 }
 
-static const char *name_of(const struct child *c)
+/* Several children are commands of the same program. The vector may be filled after child_init. */
+static const char *name_of(struct child *c)
 {
-    return c->argv[0];
+    bool command = c->argv[1] != NULL && c->argv[1][0] != '-';
+
+    (void)snprintf(c->name, sizeof c->name, "%s%s%s", c->argv[0], command ? " " : "",
+                   command ? c->argv[1] : "");
+    return c->name;
 }
 
 static void pause_begin(struct child *c, uint64_t now_ns)
@@ -66,6 +79,9 @@ static void pause_begin(struct child *c, uint64_t now_ns)
     c->due_ns = now_ns + pause_ms * NS_PER_MS;
     log_line(LOG_WARN, "child", "%s: %s; restarting in %llu s", name_of(c), c->last_exit,
              (unsigned long long)(pause_ms / 1000));
+    if (c->failures >= CHILD_FAILURES_REPORTED) {
+        problem_raise(&child_failing, name_of(c), "%s", c->last_exit);
+    }
 }
 
 static void start_failed(struct child *c, const char *what, int result, uint64_t now_ns)
@@ -86,6 +102,7 @@ static void start(struct child *c, uint64_t now_ns)
 
     ensure(c->pid == 0);
     ensure(c->pipe_fd < 0);
+    c->restarts += c->starts != 0 || c->failures != 0 ? 1 : 0;
     if (r != 0) {
         start_failed(c, "cannot create a pipe", r, now_ns);
         return;
@@ -103,9 +120,19 @@ static void start(struct child *c, uint64_t now_ns)
     c->pipe_fd = fds[1];
     c->started_ns = now_ns;
     c->state = CHILD_RUNNING;
-    c->restarts += c->starts != 0 ? 1 : 0;
     c->starts++;
     log_line(LOG_INFO, "child", "%s: started, process %d", name_of(c), c->pid);
+}
+
+static void describe_exit(struct child *c, int code)
+{
+    char cause[CHILD_EXIT_TEXT_MAX - sizeof "exit code 255: "] = "";
+
+    if (c->explain != NULL && c->state == CHILD_RUNNING) {
+        c->explain(c->explain_ctx, code, cause, sizeof cause);
+    }
+    (void)snprintf(c->last_exit, sizeof c->last_exit, "exit code %u%s%s", (uint8_t)code,
+                   cause[0] != '\0' ? ": " : "", cause);
 }
 
 /* True when the child has ended (and is reaped). */
@@ -123,7 +150,7 @@ static bool ended(struct child *c)
     } else if (WIFSIGNALED(status)) {
         (void)snprintf(c->last_exit, sizeof c->last_exit, "signal %d", WTERMSIG(status));
     } else {
-        (void)snprintf(c->last_exit, sizeof c->last_exit, "exit code %d", WEXITSTATUS(status));
+        describe_exit(c, WEXITSTATUS(status));
     }
     (void)os_close(c->pipe_fd);
     c->pipe_fd = -1;
@@ -133,10 +160,11 @@ static bool ended(struct child *c)
 
 static void tick_running(struct child *c, uint64_t now_ns)
 {
+    if (c->failures != 0 && now_ns - c->started_ns >= (uint64_t)CHILD_HEALTHY_MS * NS_PER_MS) {
+        c->failures = 0;
+        problem_clear(&child_failing, name_of(c));
+    }
     if (ended(c)) {
-        if (now_ns - c->started_ns >= (uint64_t)CHILD_HEALTHY_MS * NS_PER_MS) {
-            c->failures = 0;
-        }
         pause_begin(c, now_ns);
     }
 }

@@ -16,6 +16,7 @@
 #define SERVER_CHILD_H
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 
 #define CHILD_PARENT_FD    3
@@ -27,8 +28,9 @@
 #define CHILD_STOP_MS    7000u /* from SIGTERM to SIGKILL */
 /* And from there until child_end waits no longer: in a read of a dead mount not even SIGKILL ends a
  * process. Its pipe is closed with us; it ends when the read does. */
-#define CHILD_GIVE_UP_MS    5000u
-#define CHILD_EXIT_TEXT_MAX 80u
+#define CHILD_GIVE_UP_MS        5000u
+#define CHILD_EXIT_TEXT_MAX     188u
+#define CHILD_FAILURES_REPORTED 3u /* early exits in a row that make a problem */
 
 /* X(symbol, name in status) */
 #define CHILD_STATES(X)     \
@@ -46,18 +48,24 @@ enum child_state {
 /* Starts path with argv and fd, as os_spawn does, with what os_spawn returns. */
 typedef int child_spawn_fn(void *ctx, const char *path, char *const *argv, int fd);
 
+/* Called when the child has exited unasked. Writes the cause, or "". */
+typedef void child_explain_fn(void *ctx, int exit_code, char *out, size_t size);
+
 struct child {
+    char name[32];    /* for the log and the status, such as "tallyman deliver" */
     const char *path; /* borrowed, as the vector */
     char *const *argv;
     child_spawn_fn *spawn; /* NULL: os_spawn */
     void *spawn_ctx;
+    child_explain_fn *explain; /* optional */
+    void *explain_ctx;
     enum child_state state;
     int pid;         /* of the running child, else 0 */
     int pipe_fd;     /* the writing end, or -1 */
     uint64_t due_ns; /* PAUSED: the next start; STOPPING: SIGKILL */
     uint64_t started_ns;
     uint64_t failures; /* in a row */
-    uint64_t restarts; /* starts but the first */
+    uint64_t restarts; /* attempts to start but the first, failed ones too */
     uint64_t starts;
     char last_exit[CHILD_EXIT_TEXT_MAX]; /* "exit code 3", "signal 9", ...; empty: none yet */
 };

@@ -62,6 +62,7 @@ struct serve {
     struct receipt_pruner pruner;
     struct worker *pruning;
     struct spawner spawner;
+    bool spawner_lost; /* the sandbox forbids starting another, so the server exits */
     struct sandbox_state sandbox;
     struct http_route *routes;
     size_t route_count;
@@ -122,6 +123,10 @@ static void on_turn(void *ctx)
 static void on_tick(void *ctx)
 {
     struct serve *sv = ctx;
+    if (!sv->manage.stopping && !sv->spawner_lost && spawner_ended(&sv->spawner)) {
+        sv->spawner_lost = true;
+        http_stop(sv->server);
+    }
     activity_tick(&sv->manage);
     journal_tick(sv->journal);
     history_tick(sv->history);
@@ -451,6 +456,11 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
     }
     if (r == 0) {
         r = http_run(sv->server, e);
+    }
+    if (r == 0 && sv->spawner_lost) {
+        r = err_set(e, ERR_IO,
+                    "the helper process " SPAWNER_NAME
+                    " has ended, so child processes cannot be restarted; start the server again");
     }
     worker_stop(sv->pruning);
     worker_stop(sv->manage.cleanup);

@@ -199,7 +199,8 @@ void artifacts_status(void *ctx, struct manage_artifacts *out)
                    child_state_name(a->child.state));
     out->deliver_restarts = a->child.restarts;
     if (a->child.last_exit[0] != '\0') {
-        (void)snprintf(out->deliver_detail, sizeof out->deliver_detail, "last exit: %s",
+        (void)snprintf(out->deliver_detail, sizeof out->deliver_detail, "last exit: %.*s",
+                       (int)(sizeof out->deliver_detail - sizeof "last exit: "),
                        a->child.last_exit);
     }
 }

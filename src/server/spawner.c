@@ -7,12 +7,15 @@
  * descriptors, and no secrets but what the server had read by then. Stop signals stay blocked in
  * it: a terminal's Ctrl-C is the server's, and the spawner is needed until that has gone.
  *
- * Killed by somebody: children cannot be started again until the server is; status says why, and
- * nothing else stops. */
+ * If it dies, or is killed for not responding, the sandboxed server cannot replace it. The server
+ * then stops with a failure, so that its own supervisor restarts it. */
 #include "server/spawner.h"
 
 #include <errno.h>
+#include <pthread.h>
+#include <signal.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -21,8 +24,9 @@
 #include "base/log.h"
 #include "os/os.h"
 
-#define END_TRIES   500
-#define END_STEP_MS 10
+#define END_TRIES        500
+#define END_STEP_MS      10
+#define RESPONSE_SECONDS 20
 
 struct request {
     uint32_t command;
@@ -57,6 +61,24 @@ int spawner_add(struct spawner *s, const char *path, char *const *argv, struct e
 }
 
 /* ---- the process ---- */
+
+/* ps shows the memory of the arguments, which the fork no longer needs. It is overwritten only if
+ * it starts at argv[0], which is not so under a loader or an emulator. */
+static void take_name(void)
+{
+    char line[16384];
+    int fd = os_open("/proc/self/cmdline", O_RDONLY, 0);
+    int64_t n = fd < 0 ? 0 : os_pread_full(fd, line, sizeof line, 0);
+
+    if (fd >= 0) {
+        (void)os_close(fd);
+    }
+    (void)pthread_setname_np(pthread_self(), SPAWNER_NAME);
+    if (n > 0 && strncmp(line, program_invocation_name, (size_t)n) == 0) {
+        memset(program_invocation_name, 0, (size_t)n);
+        (void)snprintf(program_invocation_name, (size_t)n, SPAWNER_NAME);
+    }
+}
 
 _Noreturn static void serve(const struct spawner *s, int fd)
 {
@@ -96,6 +118,7 @@ int spawner_start(struct spawner *s, struct err *e)
     r = os_fork();
     if (r == 0) {
         (void)os_close(fds[0]);
+        take_name();
         serve(s, fds[1]);
     }
     (void)os_close(fds[1]);
@@ -133,6 +156,25 @@ static void reap(int pid)
     }
 }
 
+/* A stopped spawner would block the event loop forever. */
+static bool responds(const struct spawner *s)
+{
+    for (int i = 0; i < RESPONSE_SECONDS; i++) {
+        if (os_poll_in(s->fd, 1000) != 0) {
+            return true;
+        }
+    }
+    log_line(LOG_ERROR, "child", SPAWNER_NAME " does not respond: killing it");
+    (void)os_kill(s->pid, SIGKILL);
+    return false;
+}
+
+/* It sends nothing unasked, so its socket is readable only at the end. */
+bool spawner_ended(const struct spawner *s)
+{
+    return s->fd >= 0 && os_poll_in(s->fd, 0) > 0;
+}
+
 int spawner_spawn(void *ctx, const char *path, char *const *argv, int fd)
 {
     struct spawner *s = ctx;
@@ -146,7 +188,7 @@ int spawner_spawn(void *ctx, const char *path, char *const *argv, int fd)
     if (q.command == s->count) {
         return -EPERM;
     }
-    if (s->fd < 0 || os_send_fd(s->fd, &q, sizeof q, fd) != sizeof q ||
+    if (s->fd < 0 || os_send_fd(s->fd, &q, sizeof q, fd) != sizeof q || !responds(s) ||
         os_recv_fd(s->fd, &a, sizeof a, &none) != sizeof a) {
         return -ECHILD;
     }

@@ -8,8 +8,11 @@
 #ifndef SERVER_SPAWNER_H
 #define SERVER_SPAWNER_H
 
+#include <stdbool.h>
+
 #include "base/err.h"
 
+#define SPAWNER_NAME         "tallyman-spawn" /* in ps */
 #define SPAWNER_COMMANDS_MAX 4u
 #define SPAWNER_ARGS_MAX     40u
 
@@ -33,6 +36,8 @@ int spawner_start(struct spawner *s, struct err *e) MUST_CHECK;
 /* os_spawn by the process: starts the command that has this path and vector. -EPERM: there is none;
  * -ECHILD: the process has gone. ctx is a struct spawner. */
 int spawner_spawn(void *ctx, const char *path, char *const *argv, int fd);
+/* True if the process was started and has ended. */
+bool spawner_ended(const struct spawner *s);
 /* Ends the process and frees the commands. */
 void spawner_stop(struct spawner *s);
 

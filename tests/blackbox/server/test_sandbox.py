@@ -47,7 +47,7 @@ def deliver_pid(server):
 
 
 def spawner_pid(server):
-    return child(server, b"\0serve\0")
+    return child(server, b"tallyman-spawn")
 
 
 def status(server):
@@ -212,15 +212,26 @@ def test_nobody_outlives_the_server(ready, end):
     wait(lambda: not any(map(is_alive, pids)), what="their end")
 
 
-def test_a_spawner_that_was_killed(ready):
-    """Children that run go on; one that ends is missed, status says so, and the doors stay open."""
-    os.kill(spawner_pid(ready), signal.SIGKILL)
-    assert is_alive(deliver_pid(ready))
-    os.kill(deliver_pid(ready), signal.SIGKILL)
-    deliver = wait(lambda: (d := status(ready)["artifacts"]["deliver"]) and "could not be started" in d["detail"] and d)
-    assert deliver["state"] == "restarting"
+def test_the_server_fails_without_its_spawner(ready):
+    """It could not restart any child, so it stops cleanly and leaves the restart to its own supervisor."""
+    spawner, deliver = spawner_pid(ready), deliver_pid(ready)
+    assert pathlib.Path(f"/proc/{spawner}/comm").read_text() == "tallyman-spawn\n"
+    assert b"serve" not in command_line(spawner)
     assert ready.append(batch("b")).status == 200
-    assert ready.stop() == 0
+    os.kill(spawner, signal.SIGKILL)
+    assert ready.process.wait(60) == 1
+    assert "tallyman-spawn has ended" in ready.log and "tallyman deliver: stopped" in ready.log
+    assert not is_alive(deliver) and not is_alive(spawner)
+    ready.start()
+    assert ready.append(batch("b")).json["status"] == "duplicate"
+
+
+@pytest.mark.slow
+def test_a_spawner_that_hangs_is_killed(ready):
+    os.kill(spawner_pid(ready), signal.SIGSTOP)
+    os.kill(deliver_pid(ready), signal.SIGKILL)
+    assert ready.process.wait(90) == 1
+    assert "tallyman-spawn does not respond" in ready.log
 
 
 def test_tracers_attach_from_outside(ready, workdir):

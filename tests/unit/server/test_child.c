@@ -9,6 +9,7 @@
 
 #include <cmocka.h>
 
+#include "base/problem.h"
 #include "os/os.h"
 #include "server/child.h"
 
@@ -188,13 +189,33 @@ static void test_what_will_not_start(void **state)
     fake.pipe_result = -EMFILE;
     pass_ms(1000);
     assert_non_null(strstr(child.last_exit, "cannot create a pipe: Too many open files"));
-    assert_int_equal(child.restarts, 0);
+    assert_int_equal(child.restarts, 1);
     fake.pipe_result = 0;
     pass_ms(1999);
     assert_int_equal(child.state, CHILD_PAUSED);
     pass_ms(1);
     assert_int_equal(child.state, CHILD_RUNNING);
-    assert_int_equal(child.restarts, 0);
+    assert_int_equal(child.restarts, 2);
+}
+
+static void test_repeated_failures_are_a_problem(void **state)
+{
+    static struct problem problems[PROBLEMS_MAX];
+
+    (void)state;
+    fake.spawn_result = -ENOENT;
+    child_tick(&child);
+    pass_ms(1000);
+    pass_ms(2000);
+    assert_int_equal(problem_list(problems), 1);
+    assert_string_equal(problems[0].kind->code, "child_failing");
+    assert_non_null(strstr(problems[0].detail, "could not be started"));
+    fake.spawn_result = 0;
+    pass_ms(4000);
+    assert_int_equal(child.state, CHILD_RUNNING);
+    assert_int_equal(problem_list(problems), 1);
+    pass_ms(CHILD_HEALTHY_MS);
+    assert_int_equal(problem_list(problems), 0);
 }
 
 static void test_stop_while_paused(void **state)
@@ -313,6 +334,7 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_start_and_stop, setup, teardown),
         cmocka_unit_test_setup_teardown(test_pauses_grow_and_start_over, setup, teardown),
         cmocka_unit_test_setup_teardown(test_what_will_not_start, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_repeated_failures_are_a_problem, setup, teardown),
         cmocka_unit_test_setup_teardown(test_stop_while_paused, setup, teardown),
         cmocka_unit_test_setup_teardown(test_what_will_not_stop, setup, teardown),
         cmocka_unit_test_setup_teardown(test_what_cannot_be_killed, setup, teardown),
