@@ -9,6 +9,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "store/disk_reserve.h"
 
 #define NO_SPACE_MESSAGE "the server has no space left; nothing was stored"
 
@@ -174,6 +175,7 @@ static void after_work(void *ctx, struct http_request *carrier)
         call->job.run = run_write;
         call->job.done = after_write;
         call->job.weight = sliced ? STORE_BACKGROUND : STORE_SMALL;
+        disk_reserve_release(); /* revoking a key or deleting a project must work on a full disk */
         store_submit(call->m->store, &call->job);
     }
 }

@@ -143,6 +143,9 @@
     X(MIN_FREE_BYTES, min_free_bytes, BYTES, "0", 0, UINT64_C(1125899906842624), "min-free-bytes", \
       "TALLYMAN_MIN_FREE_BYTES",                                                                   \
       "disk space that uploads must leave free; 0: the lesser of 5 % and 10 GiB")                  \
+    X(DISK_RESERVE_BYTES, disk_reserve_bytes, BYTES, "0", 0, UINT64_C(1125899906842624),           \
+      "disk-reserve-bytes", "TALLYMAN_DISK_RESERVE_BYTES",                                         \
+      "disk space that capture and delivery leave for cleaning up; 0: automatic")                  \
     X(LOW_SPACE_STATUS, low_space_status, UINT, "429", 429, 503, "low-space-status",               \
       "TALLYMAN_LOW_SPACE_STATUS", "HTTP status for uploads while disk space is low: 429 or 503")  \
     X(PARTIAL_UPLOAD_RETENTION_MS, partial_upload_retention_ms, MS, "30min", 1000,                 \

@@ -11,6 +11,7 @@
 #include "files/package/deleted_project.h"
 #include "os/os.h"
 #include "pipeline/export.h"
+#include "store/disk_reserve.h"
 #include "store/paused.h"
 #include "store/projects/project_deletion.h"
 #include "worker/worker.h"
@@ -233,6 +234,7 @@ static uint64_t run_deletions(struct worker *worker, void *ctx)
 
     while (project_deletion_next(db, t.deletion.project, &t.deletion, &failure) == 0 &&
            t.deletion.project != 0) {
+        disk_reserve_release();
         int r = advance(&t, &e);
 
         pending += r != 0;

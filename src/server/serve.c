@@ -36,9 +36,11 @@
 #include "server/serve_artifacts.h"
 #include "server/serve_cluster.h"
 #include "server/serve_delivery.h"
+#include "server/serve_disk.h"
 #include "server/serve_head.h"
 #include "server/serve_pipelines.h"
 #include "server/serve_sandbox.h"
+#include "store/disk_reserve.h"
 #include "store/projects/cookieless.h"
 #include "store/queue/mutation.h"
 #include "term/version.h"
@@ -127,6 +129,7 @@ static void on_tick(void *ctx)
         sv->spawner_lost = true;
         http_stop(sv->server);
     }
+    serve_disk_tick(sv->store, sv->delivery.embedded);
     activity_tick(&sv->manage);
     journal_tick(sv->journal);
     history_tick(sv->history);
@@ -322,6 +325,8 @@ static int open_store(struct serve *sv, struct err *e)
     so.queue_bytes_max = c->queue_bytes_max;
     so.project_events_max = c->queue_events_max / 2 > 0 ? c->queue_events_max / 2 : 1;
     so.project_bytes_max = c->queue_bytes_max / 2;
+    uint64_t wal_bytes = disk_reserve_wal_bytes_max(c->data);
+    so.wal_bytes_max = wal_bytes < so.wal_bytes_max ? wal_bytes : so.wal_bytes_max;
     so.threads = true;
     so.wake = on_checkpoint;
     so.wake_ctx = sv;
@@ -527,6 +532,7 @@ static int serve(struct serve *sv, const struct config *c, struct err *e)
         r = serve_sandbox(c, &sv->spawner, &sv->sandbox, e);
     }
     if (r == 0) {
+        disk_reserve_open(c->data, c->disk_reserve_bytes);
         r = serve_open_journal(c, true, &sv->journal, e);
     }
     if (r != 0) {
@@ -534,6 +540,7 @@ static int serve(struct serve *sv, const struct config *c, struct err *e)
     }
     sv->config = c;
     serve_head_open(&sv->head, c->data, sv->journal);
+    disk_reserve_tick();
     r = open_store(sv, &sv->store_error);
     if (r == ERR_NO_SPACE) {
         log_line(LOG_WARN, "serve", "the queue is waiting for disk space: %s",

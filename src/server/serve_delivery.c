@@ -13,7 +13,9 @@
 #include "base/log.h"
 #include "events/clickhouse/query_table/query_table.h"
 #include "events/engine/cold.h"
+#include "events/engine/exit_reason.h"
 #include "os/os.h"
+#include "store/disk_reserve.h"
 #include "store/paused.h"
 
 #define LIBRARY_BESIDE "engine/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so"
@@ -127,6 +129,14 @@ int delivery_add_commands(const struct config *c, struct spawner *s, struct err 
     return r;
 }
 
+static void explain_exit(void *ctx, int exit_code, char *out, size_t size)
+{
+    const struct delivery *d = ctx;
+
+    exit_reason_read(d->data, exit_code, out, size);
+    disk_reserve_release(); /* the next start needs space */
+}
+
 static void start_engine(struct delivery *d)
 {
     if (d->started || !find_library(d)) {
@@ -134,6 +144,8 @@ static void start_engine(struct delivery *d)
     }
     make_command(d);
     child_init(&d->child, d->program, d->argv);
+    d->child.explain = explain_exit;
+    d->child.explain_ctx = d;
     if (d->spawner != NULL) {
         child_set_spawn(&d->child, spawner_spawn, d->spawner);
     }
@@ -164,6 +176,7 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
         .backoff_min_ms = 1000,
         .backoff_max_ms = 30000,
         .paused = paused.on,
+        .shares_disk = d->embedded,
         .starting = d->started,
     };
     int r = 0;
@@ -193,6 +206,16 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
                                           .ctx = &d->person_sender};
         d->person_sender.target = &d->target;
         r = worker_start(&wo, &d->persons, e);
+    }
+    if (r == 0 && d->embedded) {
+        const struct worker_options wo = {.name = "engine-space",
+                                          .data = c->data,
+                                          .store = store,
+                                          .server = server,
+                                          .step = engine_space_step,
+                                          .ctx = &d->space};
+        d->space.target = &d->target;
+        r = worker_start(&wo, &d->space_keeper, e);
     }
     return r;
 }
@@ -319,6 +342,8 @@ void delivery_engine_status(void *ctx, struct manage_engine *out)
 void delivery_stop(struct delivery *d)
 {
     query_table_stop(d->target.query_table);
+    worker_stop(d->space_keeper);
+    d->space_keeper = NULL;
     worker_stop(d->reader_secret);
     d->reader_secret = NULL;
     worker_stop(d->persons);

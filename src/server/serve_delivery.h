@@ -8,6 +8,7 @@
 
 #include "api/manage.h"
 #include "config/config.h"
+#include "events/cleanup/engine_space.h"
 #include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/readers/readers.h"
 #include "events/mutations/mutation_sender.h"
@@ -37,7 +38,8 @@ struct delivery {
     struct readers readers;       /* queries may use it after delivery_stop */
     struct worker *reader_secret; /* NULL: clickhouse_readers is off */
     struct person_sender person_sender;
-    struct worker *mutations, *persons;
+    struct engine_space space;
+    struct worker *mutations, *persons, *space_keeper;
     struct clickhouse *clickhouse;
     struct sink *sink; /* NULL: nothing is delivered (engine off and no clickhouse_url) */
 };

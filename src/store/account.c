@@ -12,7 +12,11 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
+#include "store/disk_reserve.h"
 #include "store/internal.h"
+
+#define PAGE_BYTES 4096u
+#define ROW_BYTES  256u /* about what an event takes besides its text */
 
 static int load(struct store *s, int64_t id, struct account_project *p, struct err *e)
 {
@@ -76,6 +80,42 @@ static bool spent(int64_t used, uint64_t more, uint64_t max)
 {
     uint64_t now = used < 0 ? 0 : (uint64_t)used;
     return now > max || more > max - now;
+}
+
+uint64_t account_measure_disk(struct store *s)
+{
+    struct disk_reserve r;
+    int64_t pages = 0;
+
+    disk_reserve_read(&r);
+    uint64_t floor = r.bytes + r.margin_bytes;
+    uint64_t room = 0;
+    if (r.free_inodes >= r.inodes && r.free_bytes >= floor) {
+        room = r.free_bytes - r.bytes;
+    } else if (r.free_inodes >= r.inodes && r.free_bytes >= r.margin_bytes &&
+               db_number(s->db, "PRAGMA freelist_count", 0, &pages, &(struct err){0}) == 0 &&
+               (uint64_t)pages * PAGE_BYTES >= r.margin_bytes) {
+        /* The file never shrinks, so a queue that filled the disk and drained must reuse it. */
+        room = r.margin_bytes;
+    }
+    s->account.disk_full = room == 0;
+    return room;
+}
+
+int account_disk_room(struct store *s, uint64_t bytes, struct err *e)
+{
+    struct account *a = &s->account;
+
+    if (!a->disk_measured) {
+        a->disk_room = account_measure_disk(s);
+        a->disk_measured = true;
+    }
+    uint64_t needed = 2 * (bytes + ROW_BYTES); /* in the WAL, then in the database */
+    if (needed > a->disk_room) {
+        return err_set(e, ERR_LOW_SPACE, "only the disk reserve is left");
+    }
+    a->disk_room -= needed;
+    return 0;
 }
 
 int account_room(struct store *s, const struct account_project *p, uint64_t bytes, struct err *e)
@@ -186,6 +226,7 @@ void account_job_undo(struct store *s)
 
 void account_turn_begin(struct store *s)
 {
+    s->account.disk_measured = false;
     s->account.turn = (struct account_sums){0};
     account_job_begin(s);
 }

@@ -30,6 +30,9 @@ struct account {
     struct account_sums committed, turn, job;
     struct account_project *project; /* of the running job */
     size_t count, cap, last;
+    uint64_t disk_room; /* left for this turn, if disk_measured */
+    bool disk_measured;
+    bool disk_full; /* the last measurement found no room above the reserve */
 };
 
 /* The project's entry of the running job; valid until the next call. ERR_NOT_FOUND: no counters,
@@ -39,6 +42,11 @@ int account_project(struct store *s, int64_t project, struct account_project **o
 /* Room for one more event of so many bytes? ERR_QUEUE_FULL says which budget is spent. */
 int account_room(struct store *s, const struct account_project *p, uint64_t bytes,
                  struct err *e) MUST_CHECK;
+/* Takes room for a captured row from the space above the disk reserve. ERR_LOW_SPACE, which unlike
+ * ERR_NO_SPACE fails only this job. */
+int account_disk_room(struct store *s, uint64_t bytes, struct err *e) MUST_CHECK;
+/* The bytes that one turn may capture now. */
+uint64_t account_measure_disk(struct store *s);
 
 void account_add_event(struct store *s, struct account_project *p, int64_t bytes);
 void account_remove_event(struct store *s, struct account_project *p, int64_t bytes);

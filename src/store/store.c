@@ -382,6 +382,7 @@ void store_tick(struct store *s)
     }
     if (!s->poisoned) {
         look_for_space(s);
+        (void)account_measure_disk(s);
         receipts_tick(s);
         control_tick(s);
         store_merge_if_due(s, idle);
@@ -403,7 +404,7 @@ void store_get_status(const struct store *s, struct store_status *out)
     const struct account_sums *sums = &s->account.committed;
 
     *out = (struct store_status){.poisoned = s->poisoned,
-                                 .no_space = s->no_space,
+                                 .no_space = s->no_space || s->account.disk_full,
                                  .pending_events = not_below_zero(sums->pending_events),
                                  .pending_bytes = not_below_zero(sums->pending_bytes),
                                  .quarantined = not_below_zero(sums->quarantined),
@@ -412,6 +413,9 @@ void store_get_status(const struct store *s, struct store_status *out)
                                  .wal_bytes = checkpoint_wal_bytes(s->checkpointer),
                                  .schema_version = s->schema_version};
     memcpy(out->cause, s->cause, sizeof out->cause);
+    if (out->cause[0] == '\0' && s->account.disk_full) {
+        snprintf(out->cause, sizeof out->cause, "only the disk reserve is left");
+    }
 }
 
 struct sqlite3 *store_db(struct store *s)

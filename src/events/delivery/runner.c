@@ -33,6 +33,7 @@
 #include "base/thread.h"
 #include "events/delivery/runner_internal.h"
 #include "os/os.h"
+#include "store/disk_reserve.h"
 
 #define NS_PER_MS UINT64_C(1000000)
 #define NS_PER_S  UINT64_C(1000000000)
@@ -261,6 +262,11 @@ bool sink_is_paused(struct sink *k)
     return paused;
 }
 
+static bool waits_for_space(struct sink *k)
+{
+    return k->options.shares_disk && disk_reserve_reached();
+}
+
 static void step(struct sink *k)
 {
     bool poisoned;
@@ -290,7 +296,9 @@ static void step(struct sink *k)
         sink_wait_until(k, k->due_ns, WAIT_RETRY | WAIT_RECORDS);
     } else if (!k->prepared) {
         prepare(k);
-    } else if ((k->batch.frozen || next_batch(k)) && !sink_is_paused(k)) {
+    } else if (waits_for_space(k)) {
+        sink_wait_until(k, now + sink_backoff_ns(k, 1), WAIT_RETRY | WAIT_RECORDS);
+    } else if ((k->batch.frozen || next_batch(k)) && !sink_is_paused(k) && !waits_for_space(k)) {
         batch_send(k);
     }
 }
@@ -451,6 +459,9 @@ void sink_get_status(struct sink *k, struct sink_status *out)
         memcpy(out->error, k->warning, sizeof out->error);
     }
     sink_unlock(k);
+    if (out->error[0] == '\0' && waits_for_space(k)) {
+        (void)snprintf(out->error, sizeof out->error, "delivery is waiting for disk space");
+    }
 }
 
 void sink_project_error(struct sink *k, int64_t project, char out[200])

@@ -57,6 +57,7 @@ struct sink_options {
     uint64_t gather_ms;    /* how long a batch that is not full waits for more (0: 150 ms) */
     uint64_t isolation_ms; /* time limit for splitting one rejected batch (0: 10 s) */
     bool paused;           /* from the start, until sink_pause says otherwise */
+    bool shares_disk;      /* the destination writes to our disk, so it stops at the reserve */
     bool starting;         /* the destination is starting: wait for it without reporting an error */
 };
 

@@ -21,7 +21,8 @@
 #include "events/engine/persons_schema.h"
 #include "os/os.h"
 
-#define PATH_BYTES 4096
+#define PATH_BYTES     4096
+#define PART_BYTES_MAX (UINT64_C(150) << 30) /* ClickHouse's default */
 
 static const char config_xml[] =
     "<clickhouse>\n"
@@ -45,6 +46,10 @@ static const char config_xml[] =
     "<mark_cache_size>67108864</mark_cache_size>\n"
     "<uncompressed_cache_size>0</uncompressed_cache_size>\n"
     "<merge_tree>\n"
+    "<max_bytes_to_merge_at_max_space_in_pool>%llu</max_bytes_to_merge_at_max_space_in_pool>\n"
+    "<cleanup_delay_period>3</cleanup_delay_period>\n"
+    "<max_cleanup_delay_period>3</max_cleanup_delay_period>\n"
+    "<cleanup_delay_period_random_add>1</cleanup_delay_period_random_add>\n"
     "<number_of_free_entries_in_pool_to_execute_mutation>1"
     "</number_of_free_entries_in_pool_to_execute_mutation>\n"
     "<number_of_free_entries_in_pool_to_lower_max_size_of_merge>1"
@@ -139,6 +144,23 @@ int files_write(const char *dir, const char *name, struct slice text, struct err
     return r != 0 ? err_os(e, r, "rename", path) : 0;
 }
 
+/* For files that every start writes anew. On a full disk it reuses the old file's blocks. */
+static int write_generated(const char *dir, const char *name, struct slice text, struct err *e)
+{
+    char path[PATH_BYTES];
+    int r = files_write(dir, name, text, e);
+
+    if (r != ERR_NO_SPACE || path_of(path, dir, name, e) != 0) {
+        return r;
+    }
+    int fd = os_open(path, O_WRONLY, 0);
+    if (fd < 0) {
+        return r;
+    }
+    bool written = fill(fd, text) == 0 && os_ftruncate(fd, text.len) == 0;
+    return os_close(fd) == 0 && written ? 0 : r;
+}
+
 /* Files in there are left by the owner's own statements (sqlite() makes the file it is named). */
 static int remove_one(void *ctx, const char *name)
 {
@@ -166,13 +188,24 @@ static int enter_empty(const char *dir, struct err *e)
     return r != 0 ? err_os(e, r, "chdir", path) : 0;
 }
 
+/* ClickHouse rewrites a part for a deletion only if 110% of its size is free, and the disk reserve
+ * (store/disk_reserve.c) keeps a 16th of the disk for that. */
+static uint64_t part_bytes_max(const char *dir)
+{
+    struct os_disk disk;
+    bool known = os_disk(dir, &disk) == 0 && disk.bytes != 0;
+
+    return known && disk.bytes / 20 < PART_BYTES_MAX ? disk.bytes / 20 : PART_BYTES_MAX;
+}
+
 int files_write_config(const char *dir, uint64_t memory_bytes, const char *extra, struct err *e)
 {
     struct buf text = {0};
 
-    buf_printf(&text, config_xml, (unsigned long long)memory_bytes, extra);
+    buf_printf(&text, config_xml, (unsigned long long)memory_bytes,
+               (unsigned long long)part_bytes_max(dir), extra);
     int r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the configuration")
-                        : files_write(dir, "config.xml", buf_slice(&text), e);
+                        : write_generated(dir, "config.xml", buf_slice(&text), e);
     buf_free(&text);
     return r;
 }
@@ -191,7 +224,7 @@ int files_prepare(const char *dir, uint64_t memory_bytes, struct err *e)
         r = files_write_config(dir, memory_bytes, "", e);
     }
     if (r == 0) {
-        r = files_write(dir, "users.xml", slice_cstr(users_xml), e);
+        r = write_generated(dir, "users.xml", slice_cstr(users_xml), e);
     }
     if (r == 0) {
         r = os_sync_dir(dir);
@@ -236,9 +269,14 @@ static int sync_below(void *ctx, const char *name)
     return r == 0 && S_ISDIR(st.mode) ? sync_tree(path, up->depth + 1) : r;
 }
 
+int files_sync_tables(const char *path)
+{
+    return sync_tree(path, 0);
+}
+
 int files_sync_names(struct err *e)
 {
-    int r = sync_tree("../data", 0);
+    int r = files_sync_tables("../data");
 
     r = r != 0 ? r : os_sync_dir("..");
     r = r != 0 ? r : os_sync_dir("../..");

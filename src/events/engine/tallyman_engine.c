@@ -19,6 +19,7 @@
 #include "base/thread.h"
 #include "events/engine/boot.h"
 #include "events/engine/engine_protocol.h"
+#include "events/engine/exit_reason.h"
 #include "events/engine/files.h"
 #include "events/engine/front.h"
 #include "http/http.h"
@@ -365,6 +366,7 @@ static int run(struct options *o, struct err *e)
     if (cold.url != NULL) {
         cold_read_keys(&cold);
     }
+    exit_reason_open(o->data);
     if (o->sandbox != 0 && confine(o, e) != 0) {
         return ENGINE_EXIT_START;
     }
@@ -410,6 +412,7 @@ int main(int argc, char **argv)
     code = run(&o, &e);
     if (code != 0) {
         log_line(LOG_ERROR, "engine", "%s", e.text);
+        exit_reason_write(e.text);
     }
     _exit(code);
 }

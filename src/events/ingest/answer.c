@@ -104,7 +104,9 @@ static void refuse(const struct capture_batch *b, int code, const struct err *e)
         note_full(b, text);
         text = "the queue is full; nothing was stored";
         break;
+    case ERR_LOW_SPACE:
     case ERR_NO_SPACE:
+        code = ERR_NO_SPACE;
         text = "the server has no space left; nothing was stored";
         break;
     case ERR_STORE_POISONED:

@@ -5,6 +5,7 @@
 #include "base/timefmt.h"
 #include "events/engine/persons_schema.h"
 #include "os/os.h"
+#include "store/disk_reserve.h"
 #include "store/paused.h"
 #include "store/persons/persons.h"
 #include "store/projects/project_deletion.h"
@@ -182,7 +183,8 @@ uint64_t person_sender_step(struct worker *worker, void *sender)
     s->worker = worker;
     if (r == 0 && in_use != 0) {
         paused_read(s->target->data, &paused);
-        r = paused.on ? 0 : send_batch(s, db, &b, &e);
+        bool full = s->target->embedded && disk_reserve_reached();
+        r = paused.on || full ? 0 : send_batch(s, db, &b, &e);
     }
     buf_free(&b.persons.text);
     buf_free(&b.ids.text);

@@ -70,6 +70,9 @@ int queue_put(struct store *s, const struct queue_event *ev, struct queue_receip
     if (r == 0) {
         r = account_room(s, p, bytes, e);
     }
+    if (r == 0) {
+        r = account_disk_room(s, bytes, e);
+    }
     if (r < 0) {
         return r;
     }
@@ -124,6 +127,10 @@ int queue_put_rejected(struct store *s, const struct queue_rejected *rej, struct
         p->kept_bytes + p->d_kept_bytes + size > (int64_t)QUEUE_REJECTED_BYTES_MAX) {
         account_add_rejected(s, p, false, 0);
         return 0;
+    }
+    r = account_disk_room(s, rej->text.len, e);
+    if (r < 0) {
+        return r;
     }
     db_bind_int(st, 1, rej->project);
     db_bind_int(st, 2, rej->received_ms);

@@ -16,7 +16,8 @@ def test_only_valid_keys_count_towards_the_limit(server):
     refused = client.request("POST", "keys", {"kind": "capture", "name": "more"})
     assert refused.status == 400 and b"revoke one first" in refused.body
     assert client.request("DELETE", "keys/1").status == 204
-    assert client.request("POST", "/batch", {"api_key": client.token, "batch": [{"event": "e", "distinct_id": "u"}]}).status == 401
+    events = [{"event": "e", "distinct_id": "u"}]
+    assert client.request("POST", "/batch", {"api_key": client.token, "batch": events}).status == 401
     assert client.request("POST", "keys", {"kind": "capture", "name": "more"}).status == 201
     names = {key["name"] for key in client.request("GET", "keys").json["keys"]}
     assert len(names) == 2000 and "k1" not in names and "k2" in names, "the oldest revocation is forgotten"

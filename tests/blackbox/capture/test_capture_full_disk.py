@@ -112,7 +112,10 @@ def test_deliveries_of_a_full_disk_wait_for_their_records(full):
     """Proves: on a disk that stays full what is delivered and cannot be recorded is not sent over and over, status says so, nothing is
     lost; and a little space lets the records, the deliveries and intake go on by themselves."""
     put_until_refused(full, 4000)
+    full.server.stop()  # empties the WAL, whose blocks could hold the records
+    full.server.start()
     fill(full.disk / "more ballast")
+    put_until_refused(full, 4000)
     assert_full_but_alive(full)
     full.down[0] = False
     full.wait(lambda: full.sink.rows, what="a delivery")
@@ -131,3 +134,17 @@ def test_deliveries_of_a_full_disk_wait_for_their_records(full):
     full.wait_delivered()
     check_far(full)
     full.verify()
+
+
+def test_a_queue_that_filled_the_disk_reuses_its_pages(full):
+    """Proves: tallyman.sqlite does not shrink, yet capture resumes once the backlog is delivered."""
+    (full.disk / "ballast").unlink()
+    put_until_refused(full, 16000)
+    assert_full_but_alive(full)
+    full.down[0] = False
+    full.wait_delivered()
+    wait_ready(full)
+    full.retry_unknown()
+    full.put(50)
+    full.wait_delivered()
+    check_far(full)

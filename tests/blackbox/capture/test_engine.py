@@ -341,7 +341,7 @@ def test_a_library_that_is_none(tmp_path):
     assert ended.returncode == 3 and "cannot load" in ended.stderr
     ended = run_to_end("--data", data, "--library", "libz.so.1")
     assert ended.returncode == 3 and "the library has no chdb_" in ended.stderr
-    assert os.listdir(data) == []  # made for the sandbox, which is entered before a library is loaded
+    assert os.listdir(data) == ["exit-reason"]  # made before a library is loaded
 
 
 def test_tcp_beyond_the_machine_is_refused(tmp_path):

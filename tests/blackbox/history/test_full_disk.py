@@ -23,15 +23,16 @@ def run(*words):
 
 @pytest.fixture(params=["ext4", "tmpfs"])
 def small_disk(request, workdir):
-    """Mount point of an empty file system of DISK_MIB."""
+    """Mount point of an empty file system of DISK_MIB, or of the test module's own DISK_MIB."""
+    mib = getattr(request.module, "DISK_MIB", DISK_MIB)
     point = workdir / "disk"
     point.mkdir()
     if request.param == "tmpfs":
-        mounted = run("mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "tallyman-test", str(point))
+        mounted = run("mount", "-t", "tmpfs", "-o", f"size={mib}m", "tallyman-test", str(point))
     else:
         image = workdir / "image"
         with open(image, "wb") as file:
-            file.truncate(DISK_MIB << 20)
+            file.truncate(mib << 20)
         mounted = run("mkfs.ext4", "-q", "-F", "-m", "0", str(image))
         if mounted.returncode == 0:
             mounted = run("mount", "-o", "loop", str(image), str(point))
@@ -188,6 +189,7 @@ def test_a_queue_on_a_full_disk(full):
     for stop in ("stop", "kill"):
         getattr(server, stop)()
         (server.data / "head.key").unlink(missing_ok=True)  # nor is there space for another
+        (server.data / "reserve/space").unlink(missing_ok=True)  # which the start would release
         fill(full.disk / "more ballast")
         server.start()
         assert server.get("/v1/head").status == 500 and "heads are not signed" in server.log

@@ -7,6 +7,7 @@
 #include "events/clickhouse/query_table/query_table_internal.h"
 #include "events/engine/views.h"
 #include "os/os.h"
+#include "store/disk_reserve.h"
 #include "store/paused.h"
 
 #define FEED       QUERY_TABLE "_feed"
@@ -321,6 +322,9 @@ static uint64_t advance(struct script *s)
         return maintain(s, &c, &p);
     }
     s->table->state = TABLE_BUILDING;
+    if (s->target->embedded && disk_reserve_reached()) {
+        return WAIT_MS;
+    }
     if (p.phase == PHASE_NONE) {
         begin(s, &c, &p);
     } else if (p.phase == PHASE_COPY) {

@@ -1,0 +1,115 @@
+/* ClickHouse keeps the sources of a merge for old_parts_lifetime, so that the new part's name can
+ * reach the disk first. They can take several times the space of the data. While the lifetime is
+ * shortened, this worker syncs the tables' directories every second instead.
+ *
+ * The setting is stored with each table, so a crash or a backup may keep the short value. It is
+ * therefore read back from the table. Any third value is the operator's, and is left alone. */
+#include "events/cleanup/engine_space.h"
+
+#include "events/clickhouse/statement.h"
+#include "events/engine/files.h"
+#include "events/engine/persons_schema.h"
+#include "os/file.h"
+#include "os/os.h"
+#include "store/disk_reserve.h"
+
+#define USUAL_LIFETIME "old_parts_lifetime = 480" /* as in DURABLE_SETTINGS */
+#define SHORT_LIFETIME "old_parts_lifetime = 7"
+#define SECOND_NS      UINT64_C(1000000000)
+#define STEP_MS        1000u
+#define TIMEOUT_MS     5000u
+
+static const char *const tables[] = {EVENTS_TABLE, QUERY_TABLE, PERSONS_TABLE, PERSON_IDS_TABLE};
+
+struct session {
+    const struct clickhouse_options *target;
+    const atomic_bool *cancel;
+    struct clickhouse *connection;
+    struct buf sql, rows;
+};
+
+/* Runs s->sql and clears it. */
+static bool run(struct session *s)
+{
+    struct sink_result result = {0};
+    const struct statement statement = {.sql = &s->sql,
+                                        .output = &s->rows,
+                                        .timeout_ms = TIMEOUT_MS,
+                                        .cancel = s->cancel,
+                                        .connection = &s->connection};
+
+    buf_clear(&s->rows);
+    bool done = statement_run(s->target, &statement, &result);
+    buf_clear(&s->sql);
+    return done;
+}
+
+/* Reports the largest table, and finds those with the setting `from`: bit i is tables[i]. */
+static bool read_tables(struct session *s, const char *from, int64_t *found)
+{
+    buf_put_cstr(&s->sql, "SELECT ifNull(max(total_bytes), 0) AS bytes, sumIf(0");
+    for (size_t i = 0; i < sizeof tables / sizeof *tables; i++) {
+        buf_printf(&s->sql, " + (name = '%s') * %u", tables[i], 1u << i);
+    }
+    buf_printf(&s->sql,
+               ", match(engine_full, '%s(,|$)')) AS found FROM system.tables"
+               " WHERE database = '" EVENTS_DATABASE "'",
+               from);
+    if (!run(s)) {
+        return false;
+    }
+    disk_reserve_set_table_bytes((uint64_t)statement_number(buf_slice(&s->rows), "bytes"));
+    *found = statement_number(buf_slice(&s->rows), "found");
+    return true;
+}
+
+static bool set_lifetime(struct session *s, bool shorten)
+{
+    int64_t found = 0;
+    bool done = read_tables(s, shorten ? USUAL_LIFETIME : SHORT_LIFETIME, &found);
+
+    for (size_t i = 0; i < sizeof tables / sizeof *tables; i++) {
+        if (((uint64_t)found >> i & 1u) != 0) {
+            buf_printf(&s->sql, "ALTER TABLE " EVENTS_DATABASE ".%s MODIFY SETTING %s", tables[i],
+                       shorten ? SHORT_LIFETIME : USUAL_LIFETIME);
+            done = run(s) && done;
+        }
+    }
+    return done;
+}
+
+static bool sync_tables(const char *data)
+{
+    char path[OS_PATH_BYTES];
+
+    return path_join(path, data, "engine/data", &(struct err){0}) == 0 &&
+           files_sync_tables(path) == 0;
+}
+
+uint64_t engine_space_step(struct worker *worker, void *ctx)
+{
+    struct engine_space *space = ctx;
+    struct session s = {.target = space->target, .cancel = worker_cancel(worker)};
+    struct disk_reserve reserve;
+    uint64_t now_ns = os_clock_mono_ns();
+
+    disk_reserve_read(&reserve);
+    if (reserve.near) {
+        space->short_until_ns = now_ns + 600 * SECOND_NS;
+    }
+    bool shorten = now_ns < space->short_until_ns && sync_tables(space->target->data);
+    if (now_ns < space->due_ns && shorten == space->shortened) {
+        return STEP_MS;
+    }
+    /* A failure means that the engine is down or the disk is full. Both are reported elsewhere. */
+    if (set_lifetime(&s, shorten)) {
+        space->shortened = shorten;
+        space->due_ns = now_ns + (shorten ? 2 : 30) * SECOND_NS;
+    } else if (shorten && reserve.reached) {
+        disk_reserve_release(); /* the engine needs a little space to give any back */
+    }
+    clickhouse_free(s.connection);
+    buf_free(&s.sql);
+    buf_free(&s.rows);
+    return STEP_MS;
+}

@@ -1,0 +1,19 @@
+/* engine_space: a worker that sizes the disk reserve for the embedded engine, and makes the engine
+ * remove replaced parts early while space is short. */
+#ifndef CLEANUP_ENGINE_SPACE_H
+#define CLEANUP_ENGINE_SPACE_H
+
+#include "events/clickhouse/clickhouse.h"
+#include "worker/worker.h"
+
+struct engine_space {
+    const struct clickhouse_options *target; /* the caller sets this and zeroes the rest */
+    uint64_t short_until_ns;                 /* replaced parts are removed early until then */
+    uint64_t due_ns;                         /* of the next statements */
+    bool shortened;                          /* as of the last statements that succeeded */
+};
+
+/* The worker's step; ctx is a struct engine_space. */
+uint64_t engine_space_step(struct worker *worker, void *ctx);
+
+#endif

@@ -1,0 +1,230 @@
+/* The reserve has two shares. The working share is for logs, inserts in flight and the engine's
+ * start. The recovery share is for a deletion, which rewrites the engine's parts one at a time.
+ *
+ * As much of the recovery share as possible is held in files. What they hold is subtracted from
+ * the space that must stay free, so releasing them never gives capture any room. */
+#include "store/disk_reserve.h"
+
+#include <stdio.h>
+
+#include "base/log.h"
+#include "base/thread.h"
+#include "os/file.h"
+#include "os/os.h"
+
+#define MIB               (UINT64_C(1) << 20)
+#define WORKING_BYTES_MAX (256 * MIB)
+#define COMMIT_BYTES_MAX  (32 * MIB)
+#define HELD_BYTES_MAX    (1024 * MIB)
+#define FREE_INODES_MAX   4096u
+#define HELD_INODES_MAX   512u
+#define PLENTY_OF_INODES  1000000u /* with more than this free, none are held */
+#define REFILL_DELAY_NS   UINT64_C(30000000000)
+#define SPACE_FILE        "space"
+
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static struct {
+    const char *data;
+    char dir[OS_PATH_BYTES], space[OS_PATH_BYTES];
+    uint64_t setting, table_bytes;
+    uint64_t held_bytes, held_inodes;
+    uint64_t refill_ns;
+} state;
+
+struct shares {
+    struct os_disk disk;
+    uint64_t working, recovery;
+    uint64_t working_inodes, recovery_inodes;
+};
+
+static uint64_t least(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+/* False if there is no reserve, or if the file system does not report its size. */
+static bool measure(struct shares *s)
+{
+    if (state.data == NULL || os_disk(state.data, &s->disk) != 0 || s->disk.bytes == 0) {
+        return false;
+    }
+    uint64_t size = s->disk.bytes;
+
+    s->working = least(size / 16, WORKING_BYTES_MAX);
+    s->recovery = least(size / 32, COMMIT_BYTES_MAX) +
+                  least(size / 16, state.table_bytes + state.table_bytes / 4);
+    if (state.setting != 0) {
+        s->working = least(s->working, state.setting / 2);
+        s->recovery = state.setting - s->working;
+    }
+    s->working_inodes = least(s->disk.inodes / 16, FREE_INODES_MAX);
+    s->recovery_inodes = least(s->disk.inodes / 16, HELD_INODES_MAX);
+    if (s->disk.inodes == 0) {
+        s->disk.free_inodes = UINT64_MAX;
+    }
+    return true;
+}
+
+static struct disk_reserve levels(const struct shares *s)
+{
+    struct disk_reserve r = {.free_bytes = s->disk.free_bytes,
+                             .free_inodes = s->disk.free_inodes,
+                             .bytes =
+                                 s->working + s->recovery - least(s->recovery, state.held_bytes),
+                             .inodes = s->working_inodes + s->recovery_inodes -
+                                       least(s->recovery_inodes, state.held_inodes),
+                             .margin_bytes = s->working / 2};
+
+    r.reached = r.free_bytes < r.bytes || r.free_inodes < r.inodes;
+    r.near = r.free_bytes / 3 < s->working + s->recovery ||
+             r.free_inodes / 3 < s->working_inodes + s->recovery_inodes;
+    return r;
+}
+
+void disk_reserve_read(struct disk_reserve *out)
+{
+    struct shares s;
+
+    mutex_lock(&lock);
+    *out = measure(&s) ? levels(&s)
+                       : (struct disk_reserve){.free_bytes = UINT64_MAX, .free_inodes = UINT64_MAX};
+    mutex_unlock(&lock);
+}
+
+bool disk_reserve_reached(void)
+{
+    struct disk_reserve r;
+
+    disk_reserve_read(&r);
+    return r.reached;
+}
+
+void disk_reserve_set_table_bytes(uint64_t bytes)
+{
+    mutex_lock(&lock);
+    state.table_bytes = least(bytes, UINT64_MAX / 2);
+    mutex_unlock(&lock);
+}
+
+uint64_t disk_reserve_wal_bytes_max(const char *path)
+{
+    struct os_disk disk;
+
+    if (os_disk(path, &disk) != 0 || disk.bytes == 0) {
+        return UINT64_MAX;
+    }
+    return disk.bytes / 32 > MIB ? disk.bytes / 32 : MIB;
+}
+
+/* ---- the files ---- */
+
+static void inode_path(char out[OS_PATH_BYTES + 32], uint64_t number)
+{
+    (void)snprintf(out, OS_PATH_BYTES + 32, "%s/inode-%u", state.dir, (unsigned)number);
+}
+
+static bool hold_bytes(uint64_t bytes)
+{
+    int fd = os_open(state.space, O_WRONLY | O_CREAT | O_NOFOLLOW, 0600);
+
+    if (fd < 0) {
+        return false;
+    }
+    /* The file may be left from an earlier run, with another size. */
+    bool held =
+        (state.held_bytes != 0 || os_ftruncate(fd, 0) == 0) && os_reserve(fd, 0, bytes) == 0;
+
+    (void)os_close(fd);
+    state.held_bytes = held ? bytes : state.held_bytes;
+    return held;
+}
+
+static bool hold_inodes(uint64_t count)
+{
+    char path[OS_PATH_BYTES + 32];
+
+    for (; state.held_inodes < count; state.held_inodes++) {
+        inode_path(path, state.held_inodes);
+        int fd = os_open(path, O_WRONLY | O_CREAT | O_NOFOLLOW, 0600);
+        if (fd < 0) {
+            return false;
+        }
+        (void)os_close(fd);
+    }
+    return true;
+}
+
+static void refill(const struct shares *s)
+{
+    uint64_t bytes = least(s->recovery, HELD_BYTES_MAX);
+    uint64_t inodes = s->disk.free_inodes < PLENTY_OF_INODES ? s->recovery_inodes : 0;
+
+    if (bytes <= state.held_bytes && inodes <= state.held_inodes) {
+        return;
+    }
+    /* Without the files, as where fallocate is not supported, the whole reserve stays free. */
+    if (os_mkdir_exist_ok(state.dir, 0700) != 0 || !hold_inodes(inodes) ||
+        (bytes > state.held_bytes && !hold_bytes(bytes))) {
+        state.refill_ns = os_clock_mono_ns() + REFILL_DELAY_NS;
+    }
+}
+
+void disk_reserve_tick(void)
+{
+    struct shares s;
+    struct os_stat st;
+
+    mutex_lock(&lock);
+    if (state.held_bytes != 0 && os_stat(state.space, &st) != 0) { /* the operator removed them */
+        state.held_bytes = state.held_inodes = 0;
+        state.refill_ns = os_clock_mono_ns() + REFILL_DELAY_NS;
+    }
+    if (os_clock_mono_ns() >= state.refill_ns && measure(&s) && !levels(&s).reached) {
+        refill(&s);
+    }
+    mutex_unlock(&lock);
+}
+
+static void remove_files(void)
+{
+    char path[OS_PATH_BYTES + 32];
+    bool removed = os_unlink(state.space) == 0;
+
+    for (unsigned i = 0; (removed || state.held_inodes != 0) && i < HELD_INODES_MAX; i++) {
+        inode_path(path, i);
+        (void)os_unlink(path);
+    }
+    if (removed) {
+        (void)os_sync_dir(state.dir); /* some file systems free blocks only at a commit */
+        log_line(LOG_WARN, "disk", "the disk is nearly full: released the space held in %s",
+                 state.dir);
+    }
+    state.held_bytes = state.held_inodes = 0;
+    state.refill_ns = os_clock_mono_ns() + REFILL_DELAY_NS;
+}
+
+void disk_reserve_release(void)
+{
+    struct shares s;
+
+    mutex_lock(&lock);
+    if (measure(&s) && (s.disk.free_bytes < s.working + s.recovery ||
+                        s.disk.free_inodes < s.working_inodes + s.recovery_inodes)) {
+        remove_files();
+    }
+    mutex_unlock(&lock);
+}
+
+void disk_reserve_open(const char *data, uint64_t setting)
+{
+    struct err e = {0};
+
+    mutex_lock(&lock);
+    if (path_join(state.dir, data, "reserve", &e) == 0 &&
+        path_join(state.space, state.dir, SPACE_FILE, &e) == 0) {
+        state.data = data;
+        state.setting = setting;
+    }
+    mutex_unlock(&lock);
+    disk_reserve_release();
+}

@@ -1,0 +1,39 @@
+/* disk_reserve: the space and inodes that capture and delivery leave free, so that a full disk can
+ * still be cleaned up.
+ *
+ * Part of the reserve is allocated to files in DATA/reserve, where other programs cannot take it.
+ * Those files hold no data. There is one reserve for the process, and any thread may call these
+ * functions. Until disk_reserve_open there is no reserve, and room is unlimited. */
+#ifndef STORE_DISK_RESERVE_H
+#define STORE_DISK_RESERVE_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct disk_reserve {
+    uint64_t free_bytes, free_inodes; /* the latter is UINT64_MAX if inodes are not counted */
+    uint64_t bytes, inodes;           /* delivery to the engine stops below these */
+    uint64_t margin_bytes;            /* capture stops this much earlier */
+    bool reached;                     /* free space or inodes are below the reserve */
+    bool near;                        /* or they soon may be */
+};
+
+/* Names the data directory (borrowed) and the disk_reserve_bytes setting, and releases the files if
+ * the disk is full, because starting needs space. */
+void disk_reserve_open(const char *data, uint64_t setting);
+/* Allocates the files if there is room. Call it about once a second, with the directory locked. */
+void disk_reserve_tick(void);
+/* Call before work that must succeed on a full disk. Removes the files if space is short. */
+void disk_reserve_release(void);
+
+void disk_reserve_read(struct disk_reserve *out);
+/* Whether writers must leave the embedded engine alone. */
+bool disk_reserve_reached(void);
+/* The size of the engine's largest table, which bounds what a deletion rewrites at a time. */
+void disk_reserve_set_table_bytes(uint64_t bytes);
+
+/* The largest WAL that can be checkpointed within the reserve of the file system that holds `path`,
+ * or UINT64_MAX if its size is unknown. */
+uint64_t disk_reserve_wal_bytes_max(const char *path);
+
+#endif

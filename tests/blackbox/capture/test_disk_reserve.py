@@ -1,0 +1,224 @@
+"""Recovering from a full disk with the embedded engine, on a real small file system."""
+import errno
+import itertools
+import os
+import random
+import signal
+import uuid
+
+import pytest
+from capture_world import Far, children
+from conftest import batch, verify
+from mutation_client import Client, wait_for
+from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
+
+DISK_MIB = 120
+MIB = 1 << 20
+pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
+on_ext4 = pytest.mark.parametrize("small_disk", ["ext4"], indirect=True)
+
+
+@pytest.fixture
+def server(small_disk, make_server, workdir):  # noqa: F811
+    # min_free_bytes as in examples/tallyman.json: it applies only to uploads.
+    server = make_server("--generation-bytes", "1MiB", "--min-free-bytes", "100GiB",
+                         name=str(small_disk / "data"), start=False)
+    server.log_path = workdir / "serve.log"
+    yield server.start()
+    server.stop()
+
+
+def status(server):
+    return server.get("/api/v1/status", unix=True).json
+
+
+def problems(server):
+    return {problem["code"]: problem for problem in status(server)["problems"]}
+
+
+def free_bytes(server):
+    disk = os.statvfs(server.data)
+    return disk.f_bavail * disk.f_frsize
+
+
+def events(count, rng=random.Random(1)):
+    return [{"event": "e", "distinct_id": "u", "uuid": str(uuid.UUID(int=rng.getrandbits(128), version=4)),
+             "properties": {"noise": rng.randbytes(250).hex()}} for _ in range(count)]
+
+
+def send(client, sent):
+    return client.request("POST", "/batch", {"api_key": client.token, "batch": sent})
+
+
+def count(client):
+    """The project's events according to a query, or None if the engine is down."""
+    result = client.server.cli("query", "SELECT count() FROM events", "--project", client.name, "--format", "csv")
+    return int(result.stdout.split()[-1]) if result.returncode == 0 else None
+
+
+def two_projects(server):
+    """Their events share the engine's parts."""
+    flood, quiet = Client(server), Client(server)
+    for _ in range(3):
+        assert send(flood, events(500)).status == send(quiet, events(1)).status == 200
+    wait_for(lambda: count(flood) == 1500 and count(quiet) == 3)
+    return flood, quiet
+
+
+def delete(client):
+    path = f"/api/v1/projects/{client.name}"
+    assert client.request("DELETE", path).status == 202
+    wait_for(lambda: client.request("DELETE", path).status == 204, 240)
+
+
+def kill_engine(server):
+    [pid] = [pid for pid in children(server.process.pid) if "tallyman-engine" in open(f"/proc/{pid}/comm").read()]
+    restarts = status(server)["engine"]["restarts"]
+    os.kill(pid, signal.SIGKILL)
+    wait_for(lambda: status(server)["engine"]["restarts"] > restarts)
+
+
+def use_all_inodes(directory):
+    directory.mkdir()
+    with pytest.raises(OSError) as full:
+        for n in itertools.count():
+            (directory / str(n)).touch()
+    assert full.value.errno == errno.ENOSPC
+
+
+def assert_refused(client):
+    response = send(client, events(1))
+    assert response.status == 503 and int(response.headers["retry-after"]) > 0, response.body
+    assert client.server.get("/readyz").json["cause"] == "no_space"
+
+
+def flood_until_full(flood, quiet):
+    """Sends until the disk stays full after replaced parts are gone. Returns the quiet project's new events."""
+    accepted = 0
+    while True:
+        while send(flood, events(1000)).status == 200:
+            accepted += send(quiet, events(1)).status == 200
+        try:
+            wait_for(lambda: flood.server.get("/readyz").status == 503, 3)
+            wait_for(lambda: flood.server.get("/readyz").status == 200, 15)
+        except AssertionError:
+            if flood.server.get("/readyz").status == 503:
+                return accepted
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("remedy", ["delete", "drop"])
+@on_ext4
+def test_a_flood_stops_at_the_reserve_and_can_be_cleaned_up(server, remedy):
+    flood, quiet = two_projects(server)
+    kept = 3 + flood_until_full(flood, quiet)
+    assert "project delete" in wait_for(lambda: problems(server).get("disk_full"))["remedy"]
+    assert free_bytes(server) > MIB and server.append(batch("b")).status == 200
+    kill_engine(server)
+    wait_for(lambda: count(flood))
+    before = free_bytes(server)
+    if remedy == "delete":
+        delete(flood)
+        wait_for(lambda: count(quiet) == kept)
+    else:
+        sql = Far(server).ask
+        any_size = "SETTINGS max_partition_size_to_drop = 0"
+        for table in ("events_v2", "events_by_time"):
+            for partition in sql(f"SELECT DISTINCT _partition_id FROM tallyman.{table}").split():
+                sql(f"ALTER TABLE tallyman.{table} DROP PARTITION ID '{partition}' {any_size}")
+    wait_for(lambda: free_bytes(server) > before + 20 * MIB)
+    wait_for(lambda: send(quiet, events(1)).status == 200)
+    wait_for(lambda: "disk_full" not in problems(server))
+
+
+@pytest.mark.parametrize("small_disk, resource, restart", [
+    ("ext4", "bytes", "engine"),
+    pytest.param("ext4", "bytes", "nothing", marks=pytest.mark.slow),
+    pytest.param("ext4", "bytes", "server", marks=pytest.mark.slow),
+    pytest.param("tmpfs", "bytes", "server", marks=pytest.mark.slow),
+    pytest.param("ext4", "inodes", "engine", marks=pytest.mark.slow),
+    pytest.param("ext4", "inodes", "server", marks=pytest.mark.slow),
+], indirect=["small_disk"])
+def test_a_project_is_deleted_on_a_disk_that_something_else_filled(server, small_disk, resource, restart):  # noqa: F811
+    flood, quiet = two_projects(server)
+    stored = events(1)
+    assert send(quiet, stored).status == 200
+    wait_for(lambda: count(quiet) == 4)
+    if restart == "server":
+        assert server.stop() == 0
+    (fill if resource == "bytes" else use_all_inodes)(small_disk / "other")
+    if restart == "server":
+        server.start()
+    elif restart == "engine":
+        kill_engine(server)
+    assert_refused(quiet)
+    assert send(quiet, stored).status == 200, "a duplicate needs no space"
+    assert ("KiB" if resource == "bytes" else "inodes") in wait_for(lambda: problems(server).get("disk_full"))["detail"]
+    wait_for(lambda: count(flood) == 1500)
+    delete(flood)
+    assert count(quiet) == 4
+    assert_refused(quiet)
+
+    if resource == "bytes":
+        (small_disk / "other").unlink()
+    else:
+        for path in (small_disk / "other").iterdir():
+            path.unlink()
+    wait_for(lambda: send(quiet, events(1)).status == 200)
+    wait_for(lambda: count(quiet) == 5 and "disk_full" not in problems(server))
+    assert verify(server.data)["ok"]
+
+
+@pytest.mark.slow
+@on_ext4
+def test_delivery_waits_and_everything_returns_to_normal(server, small_disk):  # noqa: F811
+    client, sql = Client(server), Far(server).ask
+    lifetime = ("SELECT extract(engine_full, 'old_parts_lifetime = ([0-9]+)') FROM system.tables"
+                " WHERE name = 'events_v2'")
+    wait_for(lambda: count(client) == 0)
+    server.cli("sinks", "pause", check=0)
+    assert send(client, events(10)).status == 200
+    (small_disk / "other").write_bytes(bytes(free_bytes(server) - 4 * MIB))
+    server.cli("sinks", "resume", check=0)
+    wait_for(lambda: int(sql(lifetime)) < 480)
+    assert "disk space" in status(server)["sink"]["error"] and count(client) == 0
+    (small_disk / "other").unlink()
+    wait_for(lambda: count(client) == 10)
+    wait_for(lambda: (server.data / "reserve/space").exists())
+    assert server.stop() == 0
+    server.start()
+    wait_for(lambda: count(client) == 10 and int(sql(lifetime)) == 480)
+
+
+@on_ext4
+def test_the_engine_restarts_at_zero_bytes_without_a_reserve(server, small_disk):  # noqa: F811
+    flood, _ = two_projects(server)
+    (server.data / "reserve/space").unlink()
+    fill(small_disk / "other")
+    kill_engine(server)
+    wait_for(lambda: count(flood) == 1500, 20)
+
+
+@pytest.mark.slow
+@on_ext4
+def test_the_status_says_why_the_engine_cannot_start(server, small_disk):  # noqa: F811
+    client = Client(server)
+    wait_for(lambda: count(client) == 0)
+    (server.data / "reserve/space").unlink()
+    (server.data / "engine/empty/stray").mkdir()
+    fill(small_disk / "other")
+    kill_engine(server)
+    wait_for(lambda: "exit code 4: the disk is full; " in status(server)["engine"]["detail"])
+    (small_disk / "other").unlink()
+    wait_for(lambda: "contains a directory" in problems(server).get("child_failing", {}).get("detail", ""))
+
+
+@pytest.mark.no_engine
+def test_the_reserve_can_be_set(make_server):
+    client = Client(make_server("--disk-reserve-bytes", "1000000GiB"))
+    assert_refused(client)
+    assert client.key("events:read")
+    client.server.stop()
+    client.server.args = ["--disk-reserve-bytes", "1"]
+    client.server.start()
+    assert send(client, events(1)).status == 200
