@@ -158,6 +158,9 @@ static void execute_once(struct clickhouse *c, const char *query, struct slice b
     int outcome = full.failed     ? ERR_NO_MEMORY
                   : c->replicated ? clickhouse_post_to_session(c, full.ptr, body, cancel, &a, &e)
                                   : clickhouse_post(c, full.ptr, body, cancel, &a, &e);
+    if (count == 0) { /* the body is a statement, not rows */
+        clickhouse_drop_ddl_output(&a, body);
+    }
     clickhouse_take_output(&a, output);
     clickhouse_judge(outcome, &a, &e, count, r);
     if (r->verdict == SINK_DELIVERED && !c->saw_summary) {

@@ -75,6 +75,8 @@ bool clickhouse_sync_replica(struct clickhouse *c, struct slice sql, const atomi
 /* ---- clickhouse_verdict.c ---- */
 /* Moves the body of a successful response to *output, unless that is NULL. */
 void clickhouse_take_output(struct net_answer *a, struct buf *output);
+/* A Replicated database responds to successful DDL with a status row for each replica. */
+void clickhouse_drop_ddl_output(struct net_answer *a, struct slice sql);
 /* The row count of the summary header. False if there is none. */
 bool clickhouse_written_rows(const struct net_answer *a, uint64_t *out);
 /* Adds the label and ClickHouse's message, which must hold no event data, to r->text. */

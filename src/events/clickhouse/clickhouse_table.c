@@ -52,6 +52,7 @@ static bool run(struct clickhouse *c, const char *label, const char *sql, const 
     buf_put_char(&query, '\0');
     int outcome = query.failed ? ERR_NO_MEMORY
                                : clickhouse_post(c, query.ptr, (struct slice){0}, cancel, &a, &e);
+    clickhouse_drop_ddl_output(&a, slice_cstr(sql));
     clickhouse_take_output(&a, output);
     clickhouse_judge(outcome, &a, &e, 0, r);
     if (r->code > 0) {

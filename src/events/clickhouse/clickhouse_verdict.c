@@ -16,6 +16,7 @@
 
 #include "base/ensure.h"
 #include "events/clickhouse/clickhouse_internal.h"
+#include "events/engine/sql.h"
 #include "json/read.h"
 
 enum {
@@ -142,6 +143,18 @@ void clickhouse_take_output(struct net_answer *a, struct buf *output)
         buf_free(output);
         *output = a->body;
         a->body = (struct buf){0};
+    }
+}
+
+void clickhouse_drop_ddl_output(struct net_answer *a, struct slice sql)
+{
+    static const char *const verbs[] = {"CREATE", "ALTER", "DROP", "TRUNCATE", "OPTIMIZE"};
+    struct sql_reader reader = {sql};
+    struct sql_token first = sql_next(&reader);
+    for (size_t i = 0; i < sizeof verbs / sizeof *verbs; i++) {
+        if (sql_is_word(&first, verbs[i]) && a->status == 200 && clickhouse_code(a) == 0) {
+            buf_clear(&a->body);
+        }
     }
 }
 

@@ -6,6 +6,7 @@ import os
 import re
 import sqlite3
 import struct
+import threading
 import urllib.parse
 import uuid
 from xml.etree import ElementTree
@@ -27,6 +28,7 @@ MISTAKES = {
     "no policies": (r"<databases>.*</databases>", "", "foreign rows in reader_marker"),
     "open events": (r"<events_v2>.*</events_v2>", "", "foreign rows in events_v2"),
     "open persons": (r"<persons_v1>.*</persons_v1>", "", "foreign rows in persons_v1"),
+    "open sizes": (r"<columns>.*</columns>", "", "the sizes of the tables"),
     "no profile": (r"<profile>\w+", "<profile>default", "readonly is not 1"),
     "all columns": (r"SELECT\(.*?\)", "SELECT", "it can read the column original"),
 }
@@ -254,6 +256,68 @@ def test_outdated_views_are_replaced_or_not_used(make_server, clickhouse):
         writer.write_text(writer.read_text().replace("CREATE VIEW", "CREATE VIEW, DROP VIEW"))
         clickhouse.install_readers(server)
         assert client.query("SELECT event, revision FROM raw_events") == [{"event": "original", "revision": 0}]
+
+
+def test_clickhouse_can_load_the_settings_that_it_stores(make_server, clickhouse):
+    """A server keeps a user as the text that SHOW CREATE prints."""
+    server = make_server("--clickhouse-url", clickhouse.url, "--clickhouse-readers", "file")
+    client = Reader(server)
+    admin = "<admin><password/><access_management>1</access_management></admin>"
+    clickhouse.install_readers(server, lambda xml: xml.replace("<users>", "<users>" + admin))
+    status, stored, _ = forward(clickhouse, "/", {"X-ClickHouse-User": "admin"},
+                                b"SHOW CREATE SETTINGS PROFILE readers_of_tallyman FORMAT TSVRaw")
+    assert status == 200 and "readonly = 1" in clickhouse.sql(f"SELECT formatQuery($s${stored}$s$)")
+    sql = server.cli("clickhouse", "readers", "--format", "sql", check=0).stdout
+    assert set(re.findall(r"(\w+) = '[^']*' CONST", sql)) == set(re.findall(r"(\w+) = \S+ CONST", stored))
+    assert client.query("SELECT DISTINCT database FROM system.tables") == [{"database": "q"}]
+
+
+def test_readers_name_only_the_settings_of_their_server(make_server, clickhouse):
+    new = ("use_query_condition_cache", "cast_string_to_date_time_mode")
+    listing = b"SELECT name FROM system.settings"
+    with Relay(clickhouse) as relay:
+        relay.rewrite = lambda _, body: body + f" WHERE name NOT IN {new}".encode() if body == listing else body
+        server = make_server("--clickhouse-url", relay.url, "--clickhouse-readers", "file")
+        client = Reader(server)
+        for form in ("xml", "sql"):
+            text = server.cli("clickhouse", "readers", "--format", form, check=0).stdout
+            assert "session_timezone" in text and not any(name in text for name in (*new, "25.6"))
+        clickhouse.install_readers(server)  # as if ClickHouse had been upgraded since
+        assert "use_query_condition_cache is on" in client.query("SELECT 1", 503)["message"]
+
+        relay.route = lambda sql: None
+        for form in ("sql", "xml"):
+            text = server.cli("clickhouse", "readers", "--format", form, check=0).stdout
+            assert "needs ClickHouse 25.6" in text.splitlines()[0] and all(name in text for name in new)
+        clickhouse.install_readers(server)
+        relay.route = lambda sql: clickhouse
+        assert client.query("SELECT 1 AS x") == [{"x": 1}]
+
+
+def test_status_rows_of_a_replicated_database_are_ignored(make_server, clickhouse):
+    class ReplicatedDatabase(Relay):
+        last = threading.local()
+
+        def _answer(self, conn, line, headers, body):
+            self.last.is_ddl = "query=CREATE" in line or body.startswith((b"CREATE", b"ALTER", b"DROP"))
+            return super()._answer(conn, line, headers, body)
+
+        def _send(self, conn, status, body="", headers=()):
+            rows = "s1\tr1\tOK\t0\t0\n" if self.last.is_ddl and status == 200 else body
+            return super()._send(conn, status, rows, headers)
+
+    with ReplicatedDatabase(clickhouse) as relay:
+        server = make_server("--clickhouse-url", relay.url, "--clickhouse-readers", "file", "--query-table", "on")
+        client = Reader(server)
+        client.capture()
+        client.settle()
+        wait_for(lambda: client.request("GET", "/api/v1/query-table").json["state"] == "ready")
+        assert "unexpected body" not in server.log
+        clickhouse.install_readers(server)
+        assert client.query("SELECT event FROM person_events") == [{"event": "original"}]
+        server.cli("project", "delete", client.name, "--yes", check=0)
+        wait_for(lambda: client.request("DELETE", f"/api/v1/projects/{client.name}").status == 204)
+        assert clickhouse.physical() == 0 and "unexpected body" not in server.log
 
 
 def test_provisioning_statements_parse_and_run_in_a_safe_order(make_server, clickhouse):

@@ -28,6 +28,9 @@ const struct reader_table reader_tables[] = {
     {QUERY_TABLE, ""},
     PERSON_TABLES(WHOLE_TABLE){0}};
 
+/* A policy limits these to the views, because the tables' sizes count other projects' rows. */
+static const char *const reader_system_tables[] = {"tables", "columns", NULL};
+
 static bool hmac_hex(struct slice secret, const char *text, char out[HEX_BYTES])
 {
     uint8_t mac[SHA256_LEN];
@@ -68,10 +71,21 @@ static void put_password_hash(struct buf *out, const struct reader_account *a)
 
 typedef void setting_fn(struct buf *out, const char *name, const char *value);
 
-static void put_settings(struct buf *out, const struct reader_account *a,
-                         const struct reader_limits *limits, setting_fn *put)
+/* One unknown name in a users.d file keeps ClickHouse from starting. */
+static bool server_has(const struct reader_profile *profile, const char *setting)
 {
-    char time[32], rows[24], bytes[24], views[DATABASE_NAME_BYTES], filters[256];
+    struct slice names = profile->server_settings;
+    char quoted[80];
+    int n = snprintf(quoted, sizeof quoted, "\"%s\"", setting);
+
+    return names.len == 0 || memmem(names.ptr, names.len, quoted, (size_t)n) != NULL;
+}
+
+/* No setting may be a Map: ClickHouse stores its value in a form that it cannot load again. */
+static void put_settings(struct buf *out, const struct reader_profile *profile, setting_fn *put)
+{
+    const struct reader_limits *limits = &profile->limits;
+    char time[32], rows[24], bytes[24];
     const char *const settings[][2] = {
         {"final", "1"}, /* hides earlier revisions in the tables */
         {"allow_ddl", "0"},
@@ -86,8 +100,7 @@ static void put_settings(struct buf *out, const struct reader_account *a,
         {"cancel_http_readonly_queries_on_client_close", "1"},
         {"use_query_cache", "0"},
         {"use_query_condition_cache", "0"},
-        /* Table sizes and read statistics would count other projects' rows. */
-        {"additional_table_filters", filters},
+        /* Read statistics would count other projects' rows. */
         {"output_format_write_statistics", "0"},
         /* The same results as from the embedded engine. */
         {"session_timezone", "UTC"},
@@ -99,16 +112,14 @@ static void put_settings(struct buf *out, const struct reader_account *a,
         {"readonly", "1"},
     };
 
-    database_of_views(a->database, views);
-    (void)snprintf(filters, sizeof filters,
-                   "{'system.tables':'database = $$%s$$','system.columns':'database = $$%s$$'}",
-                   views, views);
     (void)snprintf(time, sizeof time, "%" PRIu64 ".%03" PRIu64, limits->time_ms / 1000,
                    limits->time_ms % 1000);
     (void)snprintf(rows, sizeof rows, "%" PRIu64, MAX(limits->rows_max, TREE_ROWS));
     (void)snprintf(bytes, sizeof bytes, "%" PRIu64, MAX(limits->bytes_max, TREE_BYTES));
     for (size_t i = 0; i < sizeof settings / sizeof *settings; i++) {
-        put(out, settings[i][0], settings[i][1]);
+        if (server_has(profile, settings[i][0])) {
+            put(out, settings[i][0], settings[i][1]);
+        }
     }
 }
 
@@ -140,33 +151,41 @@ static void put_sql_setting(struct buf *out, const char *name, const char *value
 static const char *const policy_kinds[] = {"restrictive", "permissive"};
 
 static void put_policies(struct buf *out, const struct reader_account *a, const char *table,
-                         const char *writer)
+                         bool system, const char *writer)
 {
-    /* A server may be set to show a table that has policies only to the users they name. */
-    buf_printf(out, "CREATE ROW POLICY OR REPLACE tallyman_writer ON `%s`.%s USING 1 TO ",
-               a->database, table);
+    const char *database = system ? "system" : a->database;
+    char views[DATABASE_NAME_BYTES];
+
+    database_of_views(a->database, views);
+    /* A server may be set to show a table that has policies only to the users they name. Instances
+     * share the system tables, so there the policy is named after the instance's database. */
+    buf_printf(out, "CREATE ROW POLICY OR REPLACE tallyman_writer%s%s ON `%s`.%s USING 1 TO ",
+               system ? "_" : "", system ? a->database : "", database, table);
     sql_put_name(out, slice_cstr(writer[0] != '\0' ? writer : "default"));
     buf_put_cstr(out, ";\n");
     for (size_t i = 0; i < sizeof policy_kinds / sizeof *policy_kinds; i++) {
-        buf_printf(out,
-                   "CREATE ROW POLICY OR REPLACE %s_%s ON `%s`.%s AS %s USING project = ", a->user,
-                   policy_kinds[i], a->database, table, policy_kinds[i]);
-        sql_put_string(out, slice_cstr(a->project));
+        buf_printf(out, "CREATE ROW POLICY OR REPLACE %s_%s ON `%s`.%s AS %s USING %s = ", a->user,
+                   policy_kinds[i], database, table, policy_kinds[i],
+                   system ? "database" : "project");
+        sql_put_string(out, slice_cstr(system ? views : a->project));
         buf_printf(out, " TO %s;\n", a->user);
     }
 }
 
 void reader_put_create(struct buf *out, const struct reader_account *a,
-                       const struct reader_limits *limits, const char *writer)
+                       const struct reader_profile *profile, const char *writer)
 {
     /* Replacing the user would give it a new id, which its policies and quota do not name. */
     buf_printf(out, "CREATE USER IF NOT EXISTS %s IDENTIFIED WITH sha256_hash BY '", a->user);
     put_password_hash(out, a);
     buf_printf(out, "';\nALTER USER %s SETTINGS ", a->user);
-    put_settings(out, a, limits, put_sql_setting);
+    put_settings(out, profile, put_sql_setting);
     buf_put_cstr(out, ";\n");
     for (const struct reader_table *t = reader_tables; t->name != NULL; t++) {
-        put_policies(out, a, t->name, writer);
+        put_policies(out, a, t->name, false, writer);
+    }
+    for (const char *const *table = reader_system_tables; *table != NULL; table++) {
+        put_policies(out, a, *table, true, writer);
     }
     buf_printf(out,
                "CREATE QUOTA IF NOT EXISTS %s FOR INTERVAL 1 hour MAX queries = " QUOTA_STATEMENTS
@@ -176,12 +195,21 @@ void reader_put_create(struct buf *out, const struct reader_account *a,
     buf_printf(out, " TO %s;\n", a->user);
 }
 
+static void put_drop_policies(struct buf *out, const struct reader_account *a, const char *database,
+                              const char *table)
+{
+    buf_printf(out, "DROP ROW POLICY IF EXISTS %s_%s, %s_%s ON `%s`.%s;\n", a->user,
+               policy_kinds[0], a->user, policy_kinds[1], database, table);
+}
+
 void reader_put_drop(struct buf *out, const struct reader_account *a)
 {
     buf_printf(out, "DROP USER IF EXISTS %s;\nDROP QUOTA IF EXISTS %s;\n", a->user, a->user);
     for (const struct reader_table *t = reader_tables; t->name != NULL; t++) {
-        buf_printf(out, "DROP ROW POLICY IF EXISTS %s_%s, %s_%s ON `%s`.%s;\n", a->user,
-                   policy_kinds[0], a->user, policy_kinds[1], a->database, t->name);
+        put_drop_policies(out, a, a->database, t->name);
+    }
+    for (const char *const *table = reader_system_tables; *table != NULL; table++) {
+        put_drop_policies(out, a, "system", *table);
     }
 }
 
@@ -200,6 +228,9 @@ static void put_xml_constraint(struct buf *out, const char *name, const char *va
 
 static void put_xml_user(struct buf *out, const struct reader_account *a, const char *profile)
 {
+    char views[DATABASE_NAME_BYTES];
+
+    database_of_views(a->database, views);
     buf_printf(out, "    <%s>\n      <password_sha256_hex>", a->user);
     put_password_hash(out, a);
     buf_printf(out,
@@ -213,33 +244,38 @@ static void put_xml_user(struct buf *out, const struct reader_account *a, const 
         sql_put_string(out, slice_cstr(a->project));
         buf_printf(out, "</filter></%s>\n", t->name);
     }
-    buf_printf(out, "      </database></databases>\n    </%s>\n", a->user);
+    buf_put_cstr(out, "      </database><system>\n");
+    for (const char *const *table = reader_system_tables; *table != NULL; table++) {
+        buf_printf(out, "        <%s><filter>database = '%s'</filter></%s>\n", *table, views,
+                   *table);
+    }
+    buf_printf(out, "      </system></databases>\n    </%s>\n", a->user);
 }
 
 void reader_put_file(struct buf *out, const struct reader_account *accounts, size_t count,
-                     const struct reader_limits *limits)
+                     const struct reader_profile *profile)
 {
-    char profile[DATABASE_NAME_BYTES + 16];
+    char name[DATABASE_NAME_BYTES + 16];
 
     if (count == 0) {
         buf_put_cstr(out, "<clickhouse/>\n");
         return;
     }
-    (void)snprintf(profile, sizeof profile, "readers_of_%s", accounts->database);
-    buf_printf(out, "<clickhouse>\n  <profiles>\n    <%s>\n", profile);
-    put_settings(out, accounts, limits, put_xml_setting);
+    (void)snprintf(name, sizeof name, "readers_of_%s", accounts->database);
+    buf_printf(out, "<clickhouse>\n  <profiles>\n    <%s>\n", name);
+    put_settings(out, profile, put_xml_setting);
     buf_put_cstr(out, "      <constraints>\n");
-    put_settings(out, accounts, limits, put_xml_constraint);
-    buf_printf(out, "      </constraints>\n    </%s>\n  </profiles>\n", profile);
+    put_settings(out, profile, put_xml_constraint);
+    buf_printf(out, "      </constraints>\n    </%s>\n  </profiles>\n", name);
     /* ClickHouse counts a quota from a file for each user separately. */
     buf_printf(out,
                "  <quotas>\n    <%s><interval>\n      <duration>3600</duration>\n"
                "      <queries>" QUOTA_STATEMENTS "</queries>\n"
                "      <execution_time>" QUOTA_SECONDS "</execution_time>\n"
                "    </interval></%s>\n  </quotas>\n  <users>\n",
-               profile, profile);
+               name, name);
     for (size_t i = 0; i < count; i++) {
-        put_xml_user(out, &accounts[i], profile);
+        put_xml_user(out, &accounts[i], name);
     }
     buf_put_cstr(out, "  </users>\n</clickhouse>\n");
 }

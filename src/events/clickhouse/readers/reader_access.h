@@ -14,6 +14,14 @@ struct reader_limits {
     uint64_t time_ms, rows_max, bytes_max;
 };
 
+/* The release that added the newest of a reader's settings. */
+#define READER_SETTINGS_RELEASE "25.6"
+
+struct reader_profile {
+    struct reader_limits limits;
+    struct slice server_settings; /* holds each name in double quotes; empty: assume all */
+};
+
 struct reader_account {
     const char *database;
     char project[PROJECT_NAME_MAX + 1];
@@ -34,10 +42,10 @@ bool reader_account_derive(struct reader_account *out, struct slice secret, cons
 /* These append statements, one per line, that are safe to repeat and to interrupt: policies exist
  * before grants, and the user is dropped before its policies. */
 void reader_put_create(struct buf *out, const struct reader_account *a,
-                       const struct reader_limits *limits, const char *writer);
+                       const struct reader_profile *profile, const char *writer);
 void reader_put_drop(struct buf *out, const struct reader_account *a);
 
 void reader_put_file(struct buf *out, const struct reader_account *accounts, size_t count,
-                     const struct reader_limits *limits);
+                     const struct reader_profile *profile);
 
 #endif

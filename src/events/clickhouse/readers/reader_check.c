@@ -11,6 +11,7 @@
 #define CODE_STRING_TOO_LONG 131
 #define CODE_READONLY        164
 #define CODE_QUOTA           201
+#define CODE_THROW_IF        395
 #define CODE_CONSTANT        452
 #define FAILED               "the project's ClickHouse reader failed its self-test: "
 
@@ -110,7 +111,10 @@ int reader_check_rows(struct clickhouse *reader, const char *project, unsigned t
                        reader_tables[i].name);
         }
     }
-    buf_put_cstr(&sql, "'passed')");
+    buf_put_cstr(&sql,
+                 "(SELECT count() FROM system.tables WHERE database = '" EVENTS_DATABASE "') + "
+                 "(SELECT count() FROM system.columns WHERE database = '" EVENTS_DATABASE "') > 0, "
+                 "'it sees the sizes of the tables', 'passed')");
     if (!sql.failed) {
         run(reader, buf_slice(&sql), cancel, &output, &result);
     }
@@ -126,7 +130,7 @@ int reader_check_rows(struct clickhouse *reader, const char *project, unsigned t
     return r;
 }
 
-int reader_check_views(struct clickhouse *reader, const atomic_bool *cancel, struct err *e)
+int reader_check_sharing(struct clickhouse *reader, const atomic_bool *cancel, struct err *e)
 {
     struct sink_result result;
 
@@ -134,6 +138,18 @@ int reader_check_views(struct clickhouse *reader, const atomic_bool *cancel, str
     if (result.code == CODE_STRING_TOO_LONG) {
         return err_set(e, ERR_ENGINE_UNAVAILABLE,
                        FAILED "this ClickHouse release shares dictionaries between projects");
+    }
+    /* The cache is shared by all users. A reader made for a release without it leaves it on. */
+    if (result.verdict == SINK_DELIVERED) {
+        run(reader,
+            SLICE("SELECT throwIf(value = '1') FROM system.settings "
+                  "WHERE name = 'use_query_condition_cache' FORMAT Null"),
+            cancel, NULL, &result);
+    }
+    if (result.code == CODE_THROW_IF) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE,
+                       FAILED "use_query_condition_cache is on; install the output of `tallyman "
+                              "clickhouse readers` again");
     }
     return result.verdict == SINK_DELIVERED ? 0 : inconclusive(&result, e);
 }

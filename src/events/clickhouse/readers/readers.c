@@ -137,18 +137,33 @@ static int change_access(struct setup *s, struct buf *script, struct err *e)
     return r;
 }
 
+/* profile->server_settings points into *names, and is empty if this fails. */
+static bool load_profile(struct setup *s, struct buf *names, struct reader_profile *profile)
+{
+    bool listed = run_as_writer(s, SLICE("SELECT name FROM system.settings"), names);
+
+    *profile = (struct reader_profile){.limits = s->all->limits};
+    if (listed) {
+        profile->server_settings = buf_slice(names);
+    }
+    return profile->server_settings.len != 0;
+}
+
 static int create_user(struct setup *s, struct err *e)
 {
-    struct buf script = {0};
+    struct buf script = {0}, names = {0};
+    struct reader_profile profile;
     int64_t id;
+    int r = load_profile(s, &names, &profile) ? 0 : writer_failed(s, "list the settings", e);
 
     mutex_lock(&access_lock);
-    int r = find_project(s, &id, e);
+    r = r != 0 ? r : find_project(s, &id, e);
     if (r == 0) {
-        reader_put_create(&script, &s->account, &s->all->limits, s->all->writer.user);
+        reader_put_create(&script, &s->account, &profile, s->all->writer.user);
         r = change_access(s, &script, e);
     }
     mutex_unlock(&access_lock);
+    buf_free(&names);
     return r;
 }
 
@@ -231,7 +246,7 @@ static int test_reader(struct setup *s, struct clickhouse *reader, struct err *e
     r = r == 0 && first && s->all->managed ? create_user(s, e) : r;
     r = r == 0 && full ? list_tables(s, e) : r;
     r = r == 0 ? reader_check_rows(reader, s->account.project, s->state.tables, s->cancel, e) : r;
-    r = r == 0 && full ? reader_check_views(reader, s->cancel, e) : r;
+    r = r == 0 && full ? reader_check_sharing(reader, s->cancel, e) : r;
     r = r == 0 && full ? reader_check_rights(reader, s->cancel, e) : r;
     if (r == 0 && full) {
         s->state.tested_ns = os_clock_mono_ns();
@@ -330,6 +345,8 @@ int readers_print(struct readers *all, struct sqlite3 *db, bool sql, struct buf 
 {
     struct listing l = {.setup = {.all = all, .db = db}};
     uint8_t secret[READER_SECRET_BYTES];
+    struct reader_profile profile = {0};
+    struct buf names = {0};
     int r = read_secret(&l.setup, secret, e); /* it could not appear while the list is read */
 
     r = r != 0
@@ -337,15 +354,24 @@ int readers_print(struct readers *all, struct sqlite3 *db, bool sql, struct buf 
             : sql_each(db, "SELECT name" LIVE_PROJECTS " ORDER BY name", NULL, add_account, &l, e);
     const struct reader_account *accounts = (const void *)l.accounts.ptr;
     size_t count = r == 0 ? l.accounts.len / sizeof *accounts : 0;
+    if (count != 0 && !load_profile(&l.setup, &names, &profile)) {
+        log_line(LOG_WARN, "readers", "cannot list the settings: %s", l.setup.result.text);
+        buf_printf(out,
+                   "%s ClickHouse could not be asked for its settings. This needs "
+                   "ClickHouse " READER_SETTINGS_RELEASE " or later%s\n",
+                   sql ? "--" : "<!--", sql ? "." : "; an older one will not start with it. -->");
+    }
     for (size_t i = 0; sql && i < count; i++) {
-        reader_put_create(out, &accounts[i], &all->limits, all->writer.user);
+        reader_put_create(out, &accounts[i], &profile, all->writer.user);
     }
     if (!sql) {
-        reader_put_file(out, accounts, count, &all->limits);
+        reader_put_file(out, accounts, count, &profile);
     }
     if (r == 0 && (l.accounts.failed || out->failed)) {
         r = err_set(e, ERR_NO_MEMORY, "out of memory for the readers");
     }
+    clickhouse_free(l.setup.writer);
+    buf_free(&names);
     buf_free(&l.accounts);
     return r;
 }

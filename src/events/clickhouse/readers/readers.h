@@ -63,8 +63,8 @@ int readers_print(struct readers *all, struct sqlite3 *db, bool sql, struct buf 
 /* These return 0 or an error that names the failed check. The first one opens the session. */
 int reader_check_rows(struct clickhouse *reader, const char *project, unsigned tables,
                       const atomic_bool *cancel, struct err *e) MUST_CHECK;
-int reader_check_views(struct clickhouse *reader, const atomic_bool *cancel,
-                       struct err *e) MUST_CHECK;
+int reader_check_sharing(struct clickhouse *reader, const atomic_bool *cancel,
+                         struct err *e) MUST_CHECK;
 int reader_check_rights(struct clickhouse *reader, const atomic_bool *cancel,
                         struct err *e) MUST_CHECK;
 
