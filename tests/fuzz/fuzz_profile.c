@@ -6,6 +6,23 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
+/* Appends the stored form after the change, or after a merge if `from` is not empty. */
+static void apply(struct slice stored, struct slice from, const struct profile_change *change,
+                  struct buf *out)
+{
+    struct profile profile, other;
+    struct err e;
+
+    ensure(profile_load(&profile, stored, &e) == 0);
+    ensure(profile_load(&other, from, &e) == 0);
+    int r = from.len != 0 ? profile_merge(&profile, &other, change, &e)
+                          : profile_update(&profile, change, &e);
+    ensure(r == 0 || r == ERR_CONFLICT);
+    profile_write(&profile, out);
+    profile_free(&profile);
+    profile_free(&other);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     const struct slice stored = SLICE("{\"a\":[1,1],\"b\":[1],\"c\":[1,null]}");
@@ -13,14 +30,15 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct buf json = {0}, once = {0}, twice = {0};
     unsigned flaws;
 
-    (void)profile_merge(stored, slice_of(data, size), &change, &once);
+    apply(stored, slice_of(data, size), &change, &once);
+    apply(slice_of(data, size), stored, &change, &once);
     buf_clear(&once);
     if (json_mend(slice_of(data, size), &json, NULL) == 0) {
         struct slice *const lists[] = {&change.set, &change.set_once, &change.unset};
 
         *lists[size % 3] = buf_slice(&json);
-        (void)profile_update(stored, &change, &once);
-        (void)profile_update(buf_slice(&once), &change, &twice);
+        apply(stored, SLICE(""), &change, &once);
+        apply(buf_slice(&once), SLICE(""), &change, &twice);
         ensure(slice_eq(buf_slice(&once), buf_slice(&twice)));
         buf_clear(&twice);
         profile_put_properties(&twice, buf_slice(&once));

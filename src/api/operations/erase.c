@@ -37,7 +37,7 @@ static int select_id(struct call *call, struct err *e)
     int r = persons_by_uuid(call, "person_id", &p, e);
 
     r = r != 0 ? r : person_each_id(call->m->store, &p, c->cursor.id_index, 1, copy_id, call, e);
-    buf_free(&p.profile);
+    profile_free(&p.profile);
     if (r == 0 && c->page.distinct_id.len == 0) {
         return err_set(e, ERR_INVALID_REQUEST, "cursor does not belong to this person");
     }
@@ -145,7 +145,7 @@ static int finish_id(struct call *call, struct err *e)
     } else if (r == 0) {
         r = person_delete(call->m->store, &p, e);
     }
-    buf_free(&p.profile);
+    profile_free(&p.profile);
     return r == ERR_NOT_FOUND && !by_person ? 0 : r;
 }
 

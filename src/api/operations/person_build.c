@@ -66,7 +66,8 @@ static int read_page(struct call *call, struct err *e)
     return r;
 }
 
-static int apply_row(struct call *call, struct slice row, struct err *e)
+static int apply_row(struct call *call, struct person_cache *persons, struct slice row,
+                     struct err *e)
 {
     struct queue_event ev = {.project = call->project,
                              .received_ms = statement_number(row, "received_ms"),
@@ -94,8 +95,8 @@ static int apply_row(struct call *call, struct slice row, struct err *e)
         r = texts[i].memory.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for an event") : 0;
     }
     if (r == 0 && json_tolerant_check(properties, &properties, NULL) == 0) {
-        r = person_rules_apply(call->m->store, call_input(call, "id")->text.ptr, &ev, properties,
-                               true, e);
+        r = person_rules_apply(call->m->store, persons, call_input(call, "id")->text.ptr, &ev,
+                               properties, true, e);
     }
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
         buf_free(&texts[i].memory);
@@ -108,6 +109,7 @@ static int apply_slice(struct call *call, struct err *e)
     struct build *b = call->state;
     struct sqlite3 *db = store_db(call->m->store);
     uint64_t until_ns = os_clock_mono_ns() + SLICE_NS;
+    struct person_cache persons = {0};
     int64_t live = 0;
     int r = sql_numbers(db, "SELECT 1 FROM projects WHERE id = ?1 AND " PROJECT_IS_LIVE("id"),
                         SQL_ARGS(SQL_INT(call->project)), &live, e);
@@ -117,10 +119,11 @@ static int apply_slice(struct call *call, struct err *e)
     }
     for (struct slice row;
          r == 0 && os_clock_mono_ns() < until_ns && statement_next_row(&b->rows, &row);) {
-        r = apply_row(call, row, e);
+        r = apply_row(call, &persons, row, e);
         b->after = statement_number(row, "event_id");
         b->applied++;
     }
+    r = person_cache_finish(&persons, call->m->store, r, e);
     bool more = b->rows.len != 0;
     r = r != 0
             ? r

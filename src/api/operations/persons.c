@@ -74,12 +74,12 @@ static int find_person(struct call *call, struct err *e)
         jw_bool(call->out, "is_identified", p.identified);
         jw_time(call->out, "created_at", p.created_ms);
         json_put_name(call->out, "properties");
-        profile_put_properties(call->out, buf_slice(&p.profile));
+        profile_put_properties(call->out, buf_slice(&p.profile.text));
         jw_array(call->out, "distinct_ids");
         r = person_each_id(call->m->store, &p, 0, -1, put_id, call->out, e);
         jw_end_array(call->out);
     }
-    buf_free(&p.profile);
+    profile_free(&p.profile);
     return r;
 }
 
@@ -102,10 +102,10 @@ static int update_person(struct call *call, struct err *e)
     r = r != 0 || !unset->given ? r : json_mend(unset->text, &names, e);
     change.set = buf_slice(&call->scratch);
     change.unset = buf_slice(&names);
-    r = r != 0 ? r : person_update(&p, &change, e);
+    r = r != 0 ? r : profile_update(&p.profile, &change, e);
     r = r != 0 ? r : person_save(call->m->store, &p, e);
     put_reference(call->out, &p);
-    buf_free(&p.profile);
+    profile_free(&p.profile);
     buf_free(&names);
     return r;
 }
@@ -117,7 +117,7 @@ static int delete_person(struct call *call, struct err *e)
 
     r = r != 0 ? r : person_delete(call->m->store, &p, e);
     put_reference(call->out, &p);
-    buf_free(&p.profile);
+    profile_free(&p.profile);
     return r;
 }
 
@@ -134,8 +134,8 @@ static int merge_persons(struct call *call, struct err *e)
     r = r != 0 ? r : person_merge(call->m->store, &into, &from, &change, e);
     r = r != 0 ? r : person_save(call->m->store, &into, e);
     put_reference(call->out, &into);
-    buf_free(&from.profile);
-    buf_free(&into.profile);
+    profile_free(&from.profile);
+    profile_free(&into.profile);
     return r;
 }
 

@@ -129,21 +129,19 @@ static int run(struct store_job *job, struct store *s, struct err *e)
     if (r != 0 || b->lookups > 0) {
         return r;
     }
-    for (size_t i = 0; i < b->count; i++) {
+    struct person_cache persons = {0};
+    for (size_t i = 0; r == 0 && i < b->count; i++) {
         struct capture_event *ev = &b->event[i];
         if (ev->outcome == CAPTURE_STORED) {
             r = ev->receipt.repeat ? 0 : queue_put(s, &ev->ev, &ev->receipt, e);
             if (r == 0 && !ev->receipt.repeat) {
-                r = person_rules_capture(s, b->project->name, &ev->ev, b->historical, e);
+                r = person_rules_capture(s, &persons, b->project->name, &ev->ev, b->historical, e);
             }
         } else {
             r = put_rejected(b, s, ev, e);
         }
-        if (r != 0) {
-            return r;
-        }
     }
-    return 0;
+    return person_cache_finish(&persons, s, r, e);
 }
 
 static void committed(struct capture_batch *b)

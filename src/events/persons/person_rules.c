@@ -5,7 +5,6 @@
 
 #include "base/metrics.h"
 #include "events/clickhouse/event_parts.h"
-#include "store/persons/persons.h"
 #include "json/read.h"
 
 #define PERSON_PROPERTIES(X)             \
@@ -28,7 +27,9 @@ struct effect {
     struct profile_change change;
     bool identifies;
     struct person_id id, other_id; /* other_id.text is empty unless it is merged into id */
-    struct person person, other;
+    struct person *person, *other; /* NULL if the id has none */
+    struct person_cache *cache;
+    int64_t project;
     struct buf other_text;
 };
 
@@ -198,6 +199,12 @@ static bool was_deleted(const struct person_id *id, int64_t time_us)
     return id->deleted_us != 0 && (id->person == 0 || time_us <= id->deleted_us);
 }
 
+static int ensure_person(struct store *s, struct effect *f, struct err *e)
+{
+    return f->person != NULL ? 0
+                             : person_cache_create(f->cache, s, f->project, &f->id, &f->person, e);
+}
+
 static int merge(struct store *s, struct effect *f, struct err *e)
 {
     if (is_placeholder(f->id.text) || is_placeholder(f->other_id.text) ||
@@ -205,59 +212,59 @@ static int merge(struct store *s, struct effect *f, struct err *e)
         return ERR_CONFLICT;
     }
     f->identifies = true;
-    if (f->other.row == 0) {
-        int r = f->person.row == 0 ? person_add_id(s, &f->person, &f->id, e) : 0;
+    if (f->other == NULL) {
+        int r = ensure_person(s, f, e);
 
-        return r != 0 ? r : person_add_id(s, &f->person, &f->other_id, e);
+        return r != 0 ? r : person_add_id(s, f->person, &f->other_id, e);
     }
-    if (f->person.row == f->other.row) {
+    if (f->person == f->other) {
         return 0;
     }
-    if (f->person.row != 0) {
-        return f->other.identified && f->kind != FORCED_MERGE
+    if (f->person != NULL) {
+        return f->other->identified && f->kind != FORCED_MERGE
                    ? ERR_CONFLICT
-                   : person_merge(s, &f->person, &f->other, &f->change, e);
+                   : person_merge(s, f->person, f->other, &f->change, e);
     }
-    int r = person_add_id(s, &f->other, &f->id, e);
-    if (r == 0) {
-        f->person = f->other;
-        f->other = (struct person){0};
-    }
+    int r = person_add_id(s, f->other, &f->id, e);
+    f->person = r == 0 ? f->other : NULL;
     return r;
 }
 
 static int change_person(struct store *s, struct effect *f, int64_t event_ms, struct err *e)
 {
-    struct person *p = &f->person;
     int r = f->other_id.text.len != 0 ? count_refusal(merge(s, f, e)) : 0;
 
-    r = r != 0 || p->row != 0 ? r : person_add_id(s, p, &f->id, e);
-    r = r != 0 ? r : count_refusal(person_update(p, &f->change, e));
-    if (p->version == 0 || event_ms < p->created_ms) {
+    r = r != 0 ? r : ensure_person(s, f, e);
+    if (r != 0) {
+        return r;
+    }
+    struct person *p = f->person;
+    if (p->created_ms == 0 || event_ms < p->created_ms) {
         p->created_ms = event_ms;
         p->changed = true;
     }
     if (f->identifies && !p->identified) {
         p->identified = p->changed = true;
     }
-    return r != 0 ? r : person_save(s, p, e);
+    return count_refusal(profile_update(&p->profile, &f->change, e));
 }
 
-static int find_persons(struct store *s, const char *name, int64_t project, struct effect *f,
-                        struct err *e)
+static int find_persons(struct store *s, const char *name, struct effect *f, struct err *e)
 {
-    f->id.hash = person_id_hash(slice_cstr(name), f->id.text);
-    int r = person_find(s, project, &f->id, &f->person, e);
+    int r = person_cache_trim(f->cache, s, e);
 
+    f->id.hash = person_id_hash(slice_cstr(name), f->id.text);
+    r = r != 0 ? r : person_cache_find(f->cache, s, f->project, &f->id, &f->person, e);
     if (r != 0 || f->other_id.text.len == 0) {
         return r;
     }
     f->other_id.hash = person_id_hash(slice_cstr(name), f->other_id.text);
-    return person_find(s, project, &f->other_id, &f->other, e);
+    return person_cache_find(f->cache, s, f->project, &f->other_id, &f->other, e);
 }
 
-int person_rules_apply(struct store *s, const char *project, const struct queue_event *ev,
-                       struct slice properties, bool historical, struct err *e)
+int person_rules_apply(struct store *s, struct person_cache *cache, const char *project,
+                       const struct queue_event *ev, struct slice properties, bool historical,
+                       struct err *e)
 {
     /* A client's clock must not date a change after its receipt, or before 1970. */
     int64_t event_us =
@@ -266,6 +273,8 @@ int person_rules_apply(struct store *s, const char *project, const struct queue_
     struct effect f = {
         .kind = kind_of(ev),
         .id.text = ev->distinct_id,
+        .cache = cache,
+        .project = ev->project,
         .change = {.historical = historical,
                    .time_us = historical ? event_us : person_live_time(ev->received_ms)}};
     bool relevant = f.kind != IGNORED && f.id.text.len != 0 && !is_cookieless(f.id.text) &&
@@ -277,20 +286,18 @@ int person_rules_apply(struct store *s, const char *project, const struct queue_
     } else if (relevant && f.id.text.len > PERSON_ID_BYTES_MAX) {
         r = count_refusal(ERR_CONFLICT);
     } else if (relevant) {
-        r = find_persons(s, project, ev->project, &f, e);
+        r = find_persons(s, project, &f, e);
         if (r == 0 &&
             !(historical && (was_deleted(&f.id, event_us) || was_deleted(&f.other_id, event_us)))) {
             r = change_person(s, &f, event_us / 1000, e);
         }
     }
-    buf_free(&f.person.profile);
-    buf_free(&f.other.profile);
     buf_free(&f.other_text);
     return r;
 }
 
-int person_rules_capture(struct store *s, const char *project, const struct queue_event *ev,
-                         bool historical, struct err *e)
+int person_rules_capture(struct store *s, struct person_cache *cache, const char *project,
+                         const struct queue_event *ev, bool historical, struct err *e)
 {
     enum kind kind = kind_of(ev);
 
@@ -299,7 +306,7 @@ int person_rules_capture(struct store *s, const char *project, const struct queu
     }
     struct event_parts parts = {0};
     int r = event_parts_read(&parts, ev, e);
-    r = r != 0 ? r : person_rules_apply(s, project, ev, parts.properties, historical, e);
+    r = r != 0 ? r : person_rules_apply(s, cache, project, ev, parts.properties, historical, e);
     event_parts_free(&parts);
     return r;
 }

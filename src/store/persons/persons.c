@@ -57,25 +57,33 @@ static int read_person(void *ctx, struct sqlite3_stmt *row, struct err *e)
     p->created_ms = sqlite3_column_int64(row, 2);
     p->id_count = sqlite3_column_int64(row, 3);
     p->newest_id = sqlite3_column_int64(row, 4);
-    buf_put_slice(&p->profile, db_column(row, 5));
-    return p->profile.len == 0 ? no_memory(e) : sql_column_uuid(row, 6, &p->uuid, e);
+    struct slice stored = db_column(row, 5);
+    int r = stored.len == 0 ? no_memory(e) : profile_load(&p->profile, stored, e);
+    return r != 0 ? r : sql_column_uuid(row, 6, &p->uuid, e);
+}
+
+int person_find_id(struct store *s, int64_t project, struct person_id *id, struct err *e)
+{
+    return sql_each_prepared(s->st[ST_PERSON_ID_FIND],
+                             SQL_ARGS(SQL_INT(project), SQL_UUID(&id->hash),
+                                      SQL_BLOB(slice_of(id->hash.byte, PERSON_PREFIX_BYTES))),
+                             read_id, id, e);
+}
+
+int person_load(struct store *s, int64_t project, int64_t row, struct person *out, struct err *e)
+{
+    *out = (struct person){.row = row, .project = project};
+    return row == 0 ? 0
+                    : sql_each_prepared(s->st[ST_PERSON_GET], SQL_ARGS(SQL_INT(row)), read_person,
+                                        out, e);
 }
 
 int person_find(struct store *s, int64_t project, struct person_id *id, struct person *person,
                 struct err *e)
 {
-    int r = sql_each_prepared(s->st[ST_PERSON_ID_FIND],
-                              SQL_ARGS(SQL_INT(project), SQL_UUID(&id->hash),
-                                       SQL_BLOB(slice_of(id->hash.byte, PERSON_PREFIX_BYTES))),
-                              read_id, id, e);
+    int r = person_find_id(s, project, id, e);
 
-    if (r != 0) {
-        return r;
-    }
-    *person = (struct person){.row = id->person, .project = project};
-    return id->person == 0 ? 0
-                           : sql_each_prepared(s->st[ST_PERSON_GET], SQL_ARGS(SQL_INT(id->person)),
-                                               read_person, person, e);
+    return r != 0 ? r : person_load(s, project, id->person, person, e);
 }
 
 int person_each_id(struct store *s, const struct person *p, int64_t offset, int64_t limit,
@@ -141,67 +149,33 @@ static int save_id(struct store *s, int64_t project, struct person_id *id, struc
     return r != 0 ? r : mark(s, id->version, project, 0, id->row, e);
 }
 
-static struct slice profile_of(const struct person *p)
-{
-    return p->profile.len != 0 ? buf_slice(&p->profile) : SLICE("{}");
-}
-
 int person_save(struct store *s, struct person *p, struct err *e)
 {
+    struct buf stored = {0};
     int r = 0;
 
-    if (p->changed) {
+    if (p->changed || p->profile.changed) {
         r = next_version(s, &p->version, e);
         r = r != 0 ? r : mark(s, p->version, p->project, p->row, 0, e);
+    } else if (!p->profile.retimed) {
+        return 0;
     }
-    if (r != 0 || !(p->changed || p->retimed)) {
-        return r;
+    profile_write(&p->profile, &stored);
+    if (r == 0) {
+        r = stored.failed
+                ? no_memory(e)
+                : run(s, ST_PERSON_SET,
+                      SQL_ARGS(SQL_INT(p->row), SQL_INT(p->version), SQL_INT(p->identified),
+                               SQL_INT(p->created_ms), SQL_INT(p->id_count), SQL_INT(p->newest_id),
+                               SQL_TEXT(buf_slice(&stored))),
+                      e);
     }
-    return run(s, ST_PERSON_SET,
-               SQL_ARGS(SQL_INT(p->row), SQL_INT(p->version), SQL_INT(p->identified),
-                        SQL_INT(p->created_ms), SQL_INT(p->id_count), SQL_INT(p->newest_id),
-                        SQL_TEXT(profile_of(p))),
-               e);
+    p->changed = p->profile.changed = p->profile.retimed = false;
+    buf_free(&stored);
+    return r;
 }
 
 /* ---- changing ---- */
-
-static bool same_properties(struct slice a, struct slice b)
-{
-    struct buf first = {0}, second = {0};
-
-    profile_put_properties(&first, a);
-    profile_put_properties(&second, b);
-    bool same = !first.failed && !second.failed && slice_eq(buf_slice(&first), buf_slice(&second));
-    buf_free(&first);
-    buf_free(&second);
-    return same;
-}
-
-/* Takes ownership of `profile`. */
-static int replace_profile(struct person *p, struct buf *profile, bool fits, struct err *e)
-{
-    if (profile->failed || !fits) {
-        buf_free(profile);
-        return fits ? no_memory(e)
-                    : err_set(e, ERR_CONFLICT, "a person's properties must fit in %u bytes",
-                              PROFILE_BYTES_MAX);
-    }
-    if (!slice_eq(profile_of(p), buf_slice(profile))) {
-        p->retimed = true;
-        p->changed = p->changed || !same_properties(profile_of(p), buf_slice(profile));
-    }
-    buf_free(&p->profile);
-    p->profile = *profile;
-    return 0;
-}
-
-int person_update(struct person *p, const struct profile_change *change, struct err *e)
-{
-    struct buf profile = {0};
-
-    return replace_profile(p, &profile, profile_update(profile_of(p), change, &profile), e);
-}
 
 static int check_room(const struct person *p, int64_t added, struct err *e)
 {
@@ -259,7 +233,7 @@ static int dissolve(struct store *s, struct person *p, struct person *heir, stru
             r = save_id(s, p->project, &id, e);
         }
     }
-    buf_clear(&p->profile);
+    profile_free(&p->profile);
     p->created_ms = 0;
     p->changed = true;
     return r != 0 ? r : person_save(s, p, e);
@@ -268,14 +242,9 @@ static int dissolve(struct store *s, struct person *p, struct person *heir, stru
 int person_merge(struct store *s, struct person *into, struct person *from,
                  const struct profile_change *change, struct err *e)
 {
-    struct buf profile = {0};
     int r = check_room(into, from->id_count, e);
 
-    if (r == 0) {
-        bool fits = profile_merge(profile_of(into), profile_of(from), change, &profile);
-
-        r = replace_profile(into, &profile, fits, e);
-    }
+    r = r != 0 ? r : profile_merge(&into->profile, &from->profile, change, e);
     if (r != 0) {
         return r;
     }
@@ -301,6 +270,6 @@ int person_adopt_deletion(struct store *s, int64_t project, const struct uuid *h
         r = save_id(s, project, &id, e);
         r = r != 0 || p.row == 0 ? r : person_delete(s, &p, e);
     }
-    buf_free(&p.profile);
+    profile_free(&p.profile);
     return r;
 }

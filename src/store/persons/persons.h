@@ -19,8 +19,8 @@ struct person {
     int64_t project, version, created_ms, id_count, newest_id;
     struct uuid uuid;
     bool identified;
-    bool changed, retimed; /* not saved yet; retimed: only the times in the profile differ */
-    struct buf profile;    /* the caller frees it */
+    bool changed;           /* not saved yet; the profile has flags of its own */
+    struct profile profile; /* the caller frees it */
 };
 
 struct person_id {
@@ -31,15 +31,21 @@ struct person_id {
 };
 
 struct uuid person_id_hash(struct slice project, struct slice distinct_id);
-/* Reads the id with id->hash and its person. */
+/* Reads the id with id->hash. */
+int person_find_id(struct store *s, int64_t project, struct person_id *id,
+                   struct err *e) MUST_CHECK;
+/* Row 0 gives a person that does not exist yet. */
+int person_load(struct store *s, int64_t project, int64_t row, struct person *out,
+                struct err *e) MUST_CHECK;
+/* Both of these. */
 int person_find(struct store *s, int64_t project, struct person_id *id, struct person *person,
                 struct err *e) MUST_CHECK;
 /* Calls fn with the text of `limit` ids (-1: all), oldest first, after skipping `offset`. */
 int person_each_id(struct store *s, const struct person *p, int64_t offset, int64_t limit,
                    sql_row_fn *fn, void *ctx, struct err *e) MUST_CHECK;
 
-/* Call person_save after these. ERR_CONFLICT means that a limit was reached and nothing changed. */
-int person_update(struct person *p, const struct profile_change *change, struct err *e) MUST_CHECK;
+/* Call person_save after these, or after profile_update.
+ * ERR_CONFLICT means that a limit was reached and nothing changed. */
 /* Creates the person if p->row is 0. */
 int person_add_id(struct store *s, struct person *p, struct person_id *id,
                   struct err *e) MUST_CHECK;

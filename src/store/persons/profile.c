@@ -1,4 +1,5 @@
-/* Updates and merges are one pass over two sorted lists. */
+/* An update or a merge first drafts the entries that it would change, and applies them only if the
+ * result fits. */
 #include "store/persons/profile.h"
 
 #include <stdlib.h>
@@ -20,9 +21,24 @@ struct edit {
     enum action action;
 };
 
-struct output {
-    struct buf *text;
-    size_t bytes, removed_bytes;
+/* A property as offsets into profile.text. */
+struct entry {
+    uint32_t name, name_len, value, value_len;
+    int64_t time_us;
+};
+
+struct drafted {
+    struct entry entry;
+    size_t position; /* of the entry that it replaces, or that it goes before */
+    bool added;
+};
+
+struct draft {
+    struct profile *profile;
+    struct buf list; /* of struct drafted, by name */
+    size_t next;     /* names come in order, so a search starts here */
+    size_t text_len, added, bytes, removed_bytes;
+    bool changed;
 };
 
 static int compare_names(struct slice a, struct slice b)
@@ -57,23 +73,6 @@ static void put_name(struct buf *out, struct slice name)
     buf_put_cstr(out, "\":");
 }
 
-/* Removals beyond their own size limit are forgotten, so that they cannot fill a profile. */
-static void put_property(struct output *out, const struct property *p)
-{
-    bool removed = p->value.len == 0;
-
-    *(removed ? &out->removed_bytes : &out->bytes) += p->name.len + p->value.len + strlen("\"\":,");
-    if (removed && out->removed_bytes > PROFILE_BYTES_MAX) {
-        return;
-    }
-    put_name(out->text, p->name);
-    buf_put_char(out->text, '[');
-    buf_put_i64(out->text, p->time_us);
-    buf_put_cstr(out->text, removed ? "" : ",");
-    buf_put_slice(out->text, p->value);
-    buf_put_char(out->text, ']');
-}
-
 void profile_put_properties(struct buf *out, struct slice profile)
 {
     struct json_iter it = json_iter_object(profile);
@@ -86,6 +85,221 @@ void profile_put_properties(struct buf *out, struct slice profile)
         }
     }
     buf_put_char(out, '}');
+}
+
+/* ---- entries ---- */
+
+static int no_memory(struct err *e)
+{
+    return err_set(e, ERR_NO_MEMORY, "out of memory for a person");
+}
+
+static size_t entry_count(const struct profile *p)
+{
+    return p->entries.len / sizeof(struct entry);
+}
+
+static struct entry *entries_of(const struct profile *p)
+{
+    return (void *)p->entries.ptr;
+}
+
+static struct property property_at(const struct profile *p, size_t i)
+{
+    const struct entry *entry = &entries_of(p)[i];
+
+    return (struct property){.name = slice_of(p->text.ptr + entry->name, entry->name_len),
+                             .value = slice_of(p->text.ptr + entry->value, entry->value_len),
+                             .time_us = entry->time_us};
+}
+
+static size_t entry_bytes(const struct entry *entry)
+{
+    return (size_t)entry->name_len + entry->value_len + strlen("\"\":,");
+}
+
+int profile_load(struct profile *p, struct slice stored, struct err *e)
+{
+    struct json_iter it = json_iter_object(stored);
+
+    *p = (struct profile){.text.limit = UINT32_MAX};
+    buf_put_slice(&p->text, stored);
+    for (struct property q = next_property(&it); q.name.ptr != NULL; q = next_property(&it)) {
+        struct entry entry = {.name = (uint32_t)(q.name.ptr - stored.ptr),
+                              .name_len = (uint32_t)q.name.len,
+                              .value = q.value.len == 0 ? 0 : (uint32_t)(q.value.ptr - stored.ptr),
+                              .value_len = (uint32_t)q.value.len,
+                              .time_us = q.time_us};
+
+        *(q.value.len == 0 ? &p->removed_bytes : &p->bytes) += entry_bytes(&entry);
+        buf_put(&p->entries, &entry, sizeof entry);
+    }
+    if (p->text.failed || p->entries.failed) {
+        profile_free(p);
+        return no_memory(e);
+    }
+    return 0;
+}
+
+/* Removals beyond their own size limit are forgotten, so that they cannot fill a profile. */
+static void forget_removals(struct profile *p)
+{
+    struct entry *entry = entries_of(p);
+    size_t kept = 0, seen_bytes = 0;
+
+    for (size_t i = 0; i < entry_count(p); i++) {
+        seen_bytes += entry[i].value_len == 0 ? entry_bytes(&entry[i]) : 0;
+        if (entry[i].value_len == 0 && seen_bytes > PROFILE_BYTES_MAX) {
+            p->removed_bytes -= entry_bytes(&entry[i]);
+        } else {
+            entry[kept++] = entry[i];
+        }
+    }
+    p->entries.len = kept * sizeof *entry;
+}
+
+void profile_write(struct profile *p, struct buf *out)
+{
+    forget_removals(p);
+    buf_put_char(out, '{');
+    for (size_t i = 0; i < entry_count(p); i++) {
+        struct property q = property_at(p, i);
+
+        put_name(out, q.name);
+        buf_put_char(out, '[');
+        buf_put_i64(out, q.time_us);
+        buf_put_cstr(out, q.value.len == 0 ? "" : ",");
+        buf_put_slice(out, q.value);
+        buf_put_char(out, ']');
+    }
+    buf_put_char(out, '}');
+}
+
+void profile_free(struct profile *p)
+{
+    buf_free(&p->text);
+    buf_free(&p->entries);
+    *p = (struct profile){0};
+}
+
+/* ---- drafts ---- */
+
+static struct draft draft_start(struct profile *p)
+{
+    p->text.limit = UINT32_MAX;
+    return (struct draft){.profile = p,
+                          .text_len = p->text.len,
+                          .bytes = p->bytes,
+                          .removed_bytes = p->removed_bytes};
+}
+
+/* Returns false if the profile has no entry with this name. *out is valid until draft_set. */
+static bool draft_find(struct draft *d, struct slice name, struct property *out)
+{
+    for (size_t end = entry_count(d->profile); d->next < end;) {
+        size_t middle = d->next + (end - d->next) / 2;
+        int order;
+
+        *out = property_at(d->profile, middle);
+        order = compare_names(out->name, name);
+        if (order == 0) {
+            d->next = middle;
+            return true;
+        }
+        if (order < 0) {
+            d->next = middle + 1;
+        } else {
+            end = middle;
+        }
+    }
+    *out = (struct property){.name = name};
+    return false;
+}
+
+static uint32_t append_text(struct profile *p, struct slice text)
+{
+    uint32_t offset = (uint32_t)p->text.len;
+
+    buf_put_slice(&p->text, text);
+    return offset;
+}
+
+/* Gives the property of the last draft_find its new value and time. */
+static void draft_set(struct draft *d, bool found, const struct property *q)
+{
+    struct profile *p = d->profile;
+    struct drafted item = {.position = d->next, .added = !found};
+    bool same_value = q->value.len == 0;
+
+    if (found) {
+        same_value = slice_eq(property_at(p, d->next).value, q->value);
+        item.entry = entries_of(p)[d->next++];
+        if (same_value && item.entry.time_us == q->time_us) {
+            return;
+        }
+        *(item.entry.value_len == 0 ? &d->removed_bytes : &d->bytes) -= entry_bytes(&item.entry);
+    } else {
+        item.entry.name = append_text(p, q->name);
+        item.entry.name_len = (uint32_t)q->name.len;
+        d->added++;
+    }
+    if (!same_value) {
+        item.entry.value = append_text(p, q->value);
+        item.entry.value_len = (uint32_t)q->value.len;
+        d->changed = true;
+    }
+    item.entry.time_us = q->time_us;
+    *(q->value.len == 0 ? &d->removed_bytes : &d->bytes) += entry_bytes(&item.entry);
+    buf_put(&d->list, &item, sizeof item);
+}
+
+/* Works from the last entry to the first, so that each one moves at most once. */
+static void draft_apply(const struct draft *d)
+{
+    struct profile *p = d->profile;
+    const struct drafted *list = (const void *)d->list.ptr;
+    struct entry *entry = entries_of(p);
+    size_t end = entry_count(p), shift = d->added;
+
+    p->entries.len += d->added * sizeof *entry;
+    for (size_t i = d->list.len / sizeof *list; i-- > 0;) {
+        size_t at = list[i].position;
+
+        if (list[i].added) {
+            memmove(&entry[at + shift], &entry[at], (end - at) * sizeof *entry);
+            end = at;
+            at += --shift;
+        }
+        entry[at] = list[i].entry;
+    }
+    p->bytes = d->bytes;
+    p->removed_bytes = d->removed_bytes;
+    p->changed |= d->changed;
+    p->retimed |= d->list.len != 0;
+    if (p->removed_bytes > (size_t)2 * PROFILE_BYTES_MAX) {
+        forget_removals(p);
+    }
+}
+
+static int draft_finish(struct draft *d, struct err *e)
+{
+    struct profile *p = d->profile;
+    int r = 0;
+
+    if (d->bytes >= PROFILE_BYTES_MAX) {
+        r = err_set(e, ERR_CONFLICT, "a person's properties must fit in %u bytes",
+                    PROFILE_BYTES_MAX);
+    } else if (d->list.failed || p->text.failed ||
+               (d->added != 0 && !buf_reserve(&p->entries, d->added * sizeof(struct entry)))) {
+        r = no_memory(e);
+    }
+    if (r == 0) {
+        draft_apply(d);
+    } else {
+        p->text.len = d->text_len;
+    }
+    buf_free(&d->list);
+    return r;
 }
 
 /* ---- updates ---- */
@@ -184,33 +398,26 @@ static void apply_edit(struct property *p, const struct edit *edit,
     p->time_us = outdated ? p->time_us : change->time_us;
 }
 
-bool profile_update(struct slice profile, const struct profile_change *change, struct buf *out)
+int profile_update(struct profile *p, const struct profile_change *change, struct err *e)
 {
-    struct output output = {.text = out};
+    struct draft d = draft_start(p);
     struct arena arena = {0};
     struct buf list = {0};
-    struct json_iter it = json_iter_object(profile);
-    struct property stored = next_property(&it);
     const struct edit *edit = sort_edits(change, &list, &arena);
 
-    out->failed |= edit == NULL;
-    buf_put_char(out, '{');
-    while (edit != NULL && (stored.name.ptr != NULL || edit->name.ptr != NULL)) {
-        struct property p = {.name = edit->name};
+    d.list.failed = edit == NULL;
+    while (edit != NULL && edit->name.ptr != NULL) {
+        struct property q;
+        bool found = draft_find(&d, edit->name, &q);
 
-        if (compare_names(stored.name, edit->name) <= 0) {
-            p = stored;
-            stored = next_property(&it);
+        for (; compare_names(q.name, edit->name) == 0; edit++) {
+            apply_edit(&q, edit, change);
         }
-        for (; compare_names(p.name, edit->name) == 0; edit++) {
-            apply_edit(&p, edit, change);
-        }
-        put_property(&output, &p);
+        draft_set(&d, found, &q);
     }
-    buf_put_char(out, '}');
     buf_free(&list);
     arena_free(&arena);
-    return output.bytes < PROFILE_BYTES_MAX;
+    return draft_finish(&d, e);
 }
 
 /* ---- merges ---- */
@@ -232,22 +439,17 @@ static struct property choose(struct property into, struct property from,
     return winner;
 }
 
-bool profile_merge(struct slice into, struct slice from, const struct profile_change *change,
-                   struct buf *out)
+int profile_merge(struct profile *into, const struct profile *from,
+                  const struct profile_change *change, struct err *e)
 {
-    struct output output = {.text = out};
-    struct json_iter into_it = json_iter_object(into), from_it = json_iter_object(from);
-    struct property a = next_property(&into_it), b = next_property(&from_it);
+    struct draft d = draft_start(into);
 
-    buf_put_char(out, '{');
-    while (a.name.ptr != NULL || b.name.ptr != NULL) {
-        int order = compare_names(a.name, b.name);
-        struct property p = order < 0 ? a : order > 0 ? b : choose(a, b, change);
+    for (size_t i = 0; i < entry_count(from); i++) {
+        struct property q = property_at(from, i), own;
+        bool found = draft_find(&d, q.name, &own);
 
-        put_property(&output, &p);
-        a = order <= 0 ? next_property(&into_it) : a;
-        b = order >= 0 ? next_property(&from_it) : b;
+        q = found ? choose(own, q, change) : q;
+        draft_set(&d, found, &q);
     }
-    buf_put_char(out, '}');
-    return output.bytes < PROFILE_BYTES_MAX;
+    return draft_finish(&d, e);
 }

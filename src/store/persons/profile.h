@@ -6,6 +6,7 @@
 #define STORE_PROFILE_H
 
 #include "base/buf.h"
+#include "base/err.h"
 
 #define PROFILE_BYTES_MAX (64u << 10) /* of the properties, without their times */
 
@@ -16,13 +17,28 @@ struct profile_change {
     bool historical;            /* it yields to values with a later time */
 };
 
-/* These append the new profile to out, and return false if it is too large. */
-bool profile_update(struct slice profile, const struct profile_change *change, struct buf *out);
+/* A profile in memory, where a change costs in proportion to its own size. Zeroed, it is empty. */
+struct profile {
+    struct buf text;    /* the stored form as it was loaded, then new names and values */
+    struct buf entries; /* sorted by name; they point into text */
+    size_t bytes, removed_bytes;
+    bool changed, retimed; /* since the caller cleared them; retimed: a time has changed */
+};
+
+/* These fail with ERR_NO_MEMORY, or with ERR_CONFLICT if the result would be too large. The
+ * properties are then unchanged. */
+int profile_load(struct profile *p, struct slice stored, struct err *e) MUST_CHECK;
+int profile_update(struct profile *p, const struct profile_change *change,
+                   struct err *e) MUST_CHECK;
 /* The values of `into` win, unless the other value was set after a historical merge. */
-bool profile_merge(struct slice into, struct slice from, const struct profile_change *change,
-                   struct buf *out);
+int profile_merge(struct profile *into, const struct profile *from,
+                  const struct profile_change *change, struct err *e) MUST_CHECK;
+/* Appends the stored form. */
+void profile_write(struct profile *p, struct buf *out);
+void profile_free(struct profile *p);
+
 bool profile_change_is_empty(const struct profile_change *change);
-/* Appends the properties as a plain JSON object. */
+/* Appends the properties of a stored form as a plain JSON object. */
 void profile_put_properties(struct buf *out, struct slice profile);
 
 #endif

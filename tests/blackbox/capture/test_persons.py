@@ -65,6 +65,20 @@ def test_property_rules(client):
     client.find("plain", 404)
 
 
+def test_a_batch_applies_its_changes_to_a_wide_profile_in_order(client):
+    wide = {f"prop_{n:04}": 0 for n in range(3000)}
+    client.send(event("wide", set=wide))
+    refused = client.server.metric(REFUSED)
+    client.send(*(event("wide", set={"last": n, f"prop_{n % 3000:04}": n % 7}) for n in range(8000)),
+                event("wide", set={"last": "lost", "large": "x" * 30_000}), event("wide", unset=["prop_0001"]),
+                event("phone", set={"a": 1, "prop_0001": "back", "prop_0002": "lost", "z": 1}),
+                identify("wide", "phone"), event("phone", set_once={"a": 2, "prop_1500x": 2}))
+    wide |= {f"prop_{n % 3000:04}": n % 7 for n in range(8000)}
+    assert client.find("wide")["properties"] == {**wide, "last": 7999, "a": 1, "z": 1, "prop_0001": "back",
+                                                 "prop_1500x": 2}
+    assert client.server.metric(REFUSED) == refused + 1
+
+
 def test_segment_calls(client):
     key = client.request("POST", "keys", {"kind": "segment", "name": "web"}).json["token"]
     batch = [{"type": "identify", "anonymousId": "a", "traits": {"seen": True}},

@@ -1,0 +1,26 @@
+/* person_cache: the persons that one store job has read, so that it loads and saves each of them
+ * once. Start with a zeroed cache, and call person_cache_finish before the job returns. */
+#ifndef STORE_PERSON_CACHE_H
+#define STORE_PERSON_CACHE_H
+
+#include "store/persons/persons.h"
+
+struct person_cache {
+    struct person **slot; /* a hash table by row */
+    size_t count, capacity;
+    size_t bytes; /* an estimate of its memory */
+};
+
+/* Reads the id with id->hash. *out is its person, or NULL, and belongs to the cache. */
+int person_cache_find(struct person_cache *c, struct store *s, int64_t project,
+                      struct person_id *id, struct person **out, struct err *e) MUST_CHECK;
+/* Creates a person with this id. */
+int person_cache_create(struct person_cache *c, struct store *s, int64_t project,
+                        struct person_id *id, struct person **out, struct err *e) MUST_CHECK;
+/* Saves and drops all persons if they take too much memory. Call it when none is in use. */
+int person_cache_trim(struct person_cache *c, struct store *s, struct err *e) MUST_CHECK;
+/* Saves the persons if the job's `result` is 0, and empties the cache. Returns the first error. */
+int person_cache_finish(struct person_cache *c, struct store *s, int result,
+                        struct err *e) MUST_CHECK;
+
+#endif
