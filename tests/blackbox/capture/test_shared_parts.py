@@ -41,6 +41,18 @@ KNOWN = [
     "SELECT count() AS n FROM events WHERE intDiv(1, toYYYYMMDD(received_at) - 20200101) >= 0",
     "SELECT byteSize(session_id) AS x, dumpColumnStructure(event) AS y FROM raw_events",
 ]
+# Ways around a view's expressions. Some are errors, which must not change either.
+BYPASSES = [
+    "SELECT count() AS n FROM events PREWHERE base64Decode(event) != ''",
+    "SELECT count() AS n FROM raw_events FINAL PREWHERE toDateTime64(timestamp, 9) > 0",
+    "SELECT _part_offset AS x FROM raw_events",
+    "SELECT byteSize(session_id.size, sent_at.null) AS x FROM raw_events",
+    "SELECT min(timestamp) AS a, max(timestamp) AS b, max(event_id) AS c, count() AS n FROM raw_events",
+    "SELECT toDateTime64(timestamp, 9) AS x FROM events ORDER BY x DESC LIMIT 1",
+    "SELECT count() AS n FROM events AS e JOIN persons AS p ON base64Decode(e.event) = base64Decode(p.properties)",
+    "SELECT sum(total_rows) AS a, sum(total_bytes) AS b FROM system.tables WHERE database != 'system'",
+    "SELECT sum(data_compressed_bytes) AS n FROM system.columns",
+]
 TEXTS = "time_note, type, event, distinct_id, source, library, library_version, properties"
 SPARSE = "anonymous_id, session_id, message_id, context, raw"
 
@@ -87,7 +99,8 @@ def test_other_projects_change_no_response(engine, count):
         wait_for(lambda: client.request("GET", "/api/v1/query-table").json["state"] == "ready")
         insert(server, f"'{client.name}'", 1, ID, 1, "'2025-01-01'", "'2025-01-01'", "'1234'", "'1234'", 1)
         choices = list(statements(client))
-        queries = KNOWN + [rng.choice(forms) for forms in rng.sample(choices, min(count, len(choices)))]
+        queries = KNOWN + BYPASSES
+        queries += [rng.choice(forms) for forms in rng.sample(choices, min(count, len(choices)))]
         alone = {sql: outcome(client, sql) for sql in queries}
         assert all(alone[sql][0] == 200 and alone[sql][1] for sql in KNOWN)
         assert sum(status == 200 for status, _ in alone.values()) > len(queries) / 2
