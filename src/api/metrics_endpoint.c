@@ -6,6 +6,7 @@
 #include "api/api.h"
 #include "base/metrics.h"
 #include "files/package/backlog.h"
+#include "files/package/kept_copies.h"
 #include "os/os.h"
 #include "store/db.h"
 #include "store/paused.h"
@@ -30,6 +31,7 @@ static bool sample_files(const char *data)
     if (backlog_read(data, &files, &e) < 0) {
         return false;
     }
+    kept_copies_report(data);
     metric_set(METRIC_FILES_WAITING, files.waiting);
     metric_set(METRIC_FILES_WAITING_BYTES, files.waiting_bytes);
     metric_set(METRIC_FILES_RETRYING, files.retrying);

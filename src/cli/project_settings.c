@@ -29,7 +29,8 @@ bool project_settings_given(const struct project_settings *s)
            s->packager != NULL || s->package_target != NULL || s->package_trigger != NULL ||
            s->package_max_wait != NULL || s->metadata_retention != NULL ||
            s->release_grace != NULL || s->metadata.count > 0 || s->no_require_checksum ||
-           s->require_checksum || s->no_require_key || s->require_key;
+           s->require_checksum || s->no_require_key || s->require_key || s->consumers_remove ||
+           s->no_consumers_remove;
 }
 
 /* Of the first "=" of a NAME=TEXT; 0: there is none, or no name. */
@@ -66,6 +67,9 @@ const char *project_settings_mistake(const struct project_settings *s, bool crea
     }
     if (s->no_require_key && s->require_key) {
         return "--require-key and --no-require-key cannot be combined";
+    }
+    if (s->consumers_remove && s->no_consumers_remove) {
+        return "--consumers-remove and --no-consumers-remove cannot be combined";
     }
     if (s->no_require_checksum && s->require_checksum) {
         return "--require-checksum and --no-require-checksum cannot be combined";
@@ -218,6 +222,9 @@ void project_settings_put(struct buf *b, const struct project_settings *s)
     put_text(b, "identifier", s->identifier);
     put_text(b, "remote_name", s->remote_name);
     put_text(b, "retention", s->retention);
+    if (s->consumers_remove || s->no_consumers_remove) {
+        put_flag(b, "consumers_remove", s->consumers_remove);
+    }
     put_text(b, "metadata_retention", s->metadata_retention);
     put_packager(b, s);
     put_text(b, "release_grace", s->release_grace);

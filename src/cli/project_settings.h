@@ -12,7 +12,7 @@ struct project_settings {
     const char *package_target, *package_trigger, *package_max_wait;
     const char *metadata_retention, *release_grace;
     const char *endpoint, *region, *bucket;
-    bool path_style, no_path_style;
+    bool path_style, no_path_style, consumers_remove, no_consumers_remove;
     struct arg_texts metadata; /* NAME=TEXT */
     bool no_require_checksum, require_checksum, no_require_key, require_key;
 };
@@ -79,6 +79,14 @@ struct project_settings {
          .value = "TIME",                                                                         \
          .help = "how long to keep local copies after verified delivery, such as 30d (default: "  \
                  "forever)"},                                                                     \
+        {.name = "consumers-remove",                                                              \
+         .type = ARG_SWITCH,                                                                      \
+         .target = &(s).consumers_remove,                                                         \
+         .help = "delete local copies even if the files are gone from the destination"},          \
+        {.name = "no-consumers-remove",                                                           \
+         .type = ARG_SWITCH,                                                                      \
+         .target = &(s).no_consumers_remove,                                                      \
+         .help = "keep the local copies of such files (the default)"},                            \
         {.name = "packager",                                                                      \
          .type = ARG_TEXT,                                                                        \
          .target = &(s).packager,                                                                 \

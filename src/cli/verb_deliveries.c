@@ -36,7 +36,7 @@ static void print_what(struct slice item)
 
 void deliveries_print_row(void *ctx, struct slice item)
 {
-    static const char *const reasons[] = {"error", "way_out"};
+    static const char *const reasons[] = {"error", "way_out", "purge_error"};
     struct slice value;
 
     (void)ctx;

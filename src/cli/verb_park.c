@@ -19,16 +19,34 @@
 struct park_verb {
     struct client_target target;
     struct deliveries_list list;
-    bool all, waiting, json;
+    bool all, waiting, kept, json;
     struct buf ids; /* of ID_LEN bytes and a NUL each */
     bool failed;
 };
+
+static bool is_selected(const struct park_verb *v, struct slice item)
+{
+    return !v->kept || api_text(item, "purge_error").len > 0;
+}
+
+static void print_row(void *ctx, struct slice item)
+{
+    const struct park_verb *v = ctx;
+
+    if (!is_selected(v, item)) {
+        return;
+    }
+    (v->json ? api_print_json : deliveries_print_row)(NULL, item);
+}
 
 static void collect(void *ctx, struct slice item)
 {
     struct park_verb *v = ctx;
     struct slice id = api_text(item, "object_id");
 
+    if (!is_selected(v, item)) {
+        return;
+    }
     if (id.len != ID_LEN || v->ids.len >= (size_t)IDS_MAX * (ID_LEN + 1)) {
         v->failed = true;
         return;
@@ -47,7 +65,12 @@ static bool ask_one(struct park_verb *v, const char *action, const char *id, int
 
     *code = command_send(&c, &answer);
     if (*code == EXIT_DONE) {
-        output_printf("%s: %s was requested\n", id, retry ? "a retry" : "an identity package");
+        bool check = api_text(buf_slice(&answer.body), "check_first").len > 0;
+
+        output_printf("%s: %s was requested%s\n", id, retry ? "a retry" : "an identity package",
+                      check ? "; the file is verified, and is sent again only if a check of the "
+                              "destination fails"
+                            : "");
         client_answer_free(&answer);
     }
     return *code == EXIT_DONE;
@@ -85,7 +108,7 @@ static int retry_all(struct park_verb *v)
         }
     }
     if (code == EXIT_DONE && v->ids.len == 0) {
-        output_put(SLICE("nothing is parked\n"));
+        output_printf("nothing is %s\n", v->kept ? "kept past its retention" : "parked");
     }
     return result;
 }
@@ -112,8 +135,13 @@ static int run(struct park_verb *v, const struct args *args)
         output_error(VERB, "--waiting goes with retry --all");
         return EXIT_USAGE;
     }
+    if (v->kept && (v->waiting || ids > 0)) {
+        output_error(VERB, "--kept goes with list or retry --all, without --waiting");
+        return EXIT_USAGE;
+    }
+    v->list.state = v->kept ? "verified" : "parked";
     if (strcmp(what, "list") == 0 && ids == 0 && !v->all) {
-        return deliveries_each(&v->list, v->json ? api_print_json : deliveries_print_row, NULL);
+        return deliveries_each(&v->list, print_row, v);
     }
     if (strcmp(what, "retry") == 0 && !v->json && v->all && ids == 0) {
         return retry_all(v);
@@ -130,8 +158,7 @@ static int run(struct park_verb *v, const struct args *args)
 int verb_park(int argc, char **argv)
 {
     struct park_verb v = {
-        .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S},
-        .list = {.state = "parked"}};
+        .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S}};
     const struct arg_option options[] = {
         {.name = "project",
          .type = ARG_TEXT,
@@ -143,6 +170,10 @@ int verb_park(int argc, char **argv)
          .type = ARG_SWITCH,
          .target = &v.waiting,
          .help = "retry --all: also files that are queued or wait for a retry"},
+        {.name = "kept",
+         .type = ARG_SWITCH,
+         .target = &v.kept,
+         .help = "list, retry --all: instead, verified files that are kept past their retention"},
         CLIENT_OPTION_DATA(v.target),
         CLIENT_OPTIONS_URL(v.target),
         CLIENT_OPTION_TIMEOUT(v.target),
@@ -155,10 +186,12 @@ int verb_park(int argc, char **argv)
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "list|retry|identity [ID...]",
-        .about = "Manages files whose delivery needs operator action. list shows the cause and the "
-                 "remedy.\n"
-                 "retry makes another attempt with the project's current settings.\n"
-                 "identity delivers a file unmerged when it cannot be joined with others.\n",
+        .about =
+            "Manages files whose delivery needs operator action. list shows the cause and the "
+            "remedy.\n"
+            "retry makes another attempt with the project's current settings. A verified file is\n"
+            "checked at its destination first, and sent again unless it is intact.\n"
+            "identity delivers a file unmerged when it cannot be joined with others.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options,
         .operands_min = 1,

@@ -60,12 +60,31 @@ static bool print_created(struct slice project)
     return true;
 }
 
+static void print_retention_effect(struct slice project)
+{
+    struct slice effect;
+
+    if (!json_member(project, SLICE("retention_effect"), &effect)) {
+        return;
+    }
+    api_print(effect, "local copies of delivered files to delete, each after a check of the "
+                      "destination:\n  now    {files_now} ({bytes_now} bytes)\n"
+                      "  later  {files_later} ({bytes_later} bytes)\n");
+    if (!slice_eq(api_text(effect, "complete"), SLICE("true"))) {
+        output_put(SLICE("  there may be more: not all files could be counted\n"));
+    }
+}
+
 static bool print_changed(struct slice project)
 {
     api_print(project, "project {id}\n");
     print_cookieless(project, 0);
     print_destination("artifacts ", project);
     project_settings_print(project, 26); /* artifacts.credentials_file */
+    print_retention_effect(project);
+    if (api_text(project, "dry_run").len > 0) {
+        output_put(SLICE("dry run: nothing was changed\n"));
+    }
     print_warning(project);
     return true;
 }
@@ -202,6 +221,7 @@ const struct command_style project_styles[] = {
      .help = "An ID has 1 to 63 lower-case letters, digits, '_' and '-'.\n"},
     {"update-project", .options = update_options, .run = run_update, .print = print_changed,
      .help = "Changes apply to new files, and to undelivered ones after `tallyman park retry`.\n"
+             "A retention also applies to delivered files; --dry-run shows what it would delete.\n"
              "An empty value restores the default.\n"},
     {"delete-project", .run = run_delete},
     {"list-projects", .run = run, .print = list_table, .ignores_other_options = true},

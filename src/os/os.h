@@ -26,6 +26,7 @@ struct os_stat {
     uint64_t device;
     unsigned mode;     /* st_mode, type bits included */
     uint64_t mtime_ms; /* of the last change of content, Unix time */
+    uint64_t links;
 };
 
 struct os_disk {

@@ -91,6 +91,7 @@ static int real_ftruncate(int fd, uint64_t size)
 static void stat_take(struct os_stat *to, const struct stat *from)
 {
     to->size = (uint64_t)from->st_size;
+    to->links = (uint64_t)from->st_nlink;
     to->inode = (uint64_t)from->st_ino;
     to->device = (uint64_t)from->st_dev;
     to->mode = (unsigned)from->st_mode;

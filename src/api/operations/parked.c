@@ -24,6 +24,22 @@ static bool is_sent_alone(const char *data, struct slice id)
     return delivery_view_read(data, id, &v, &ignored) >= 0 && strcmp(v.packager, "identity") == 0;
 }
 
+/* A retry of a verified file checks the destination, and needs the local copy to send it again. */
+static int check_retry(const char *data, struct slice id, bool *verified, struct err *e)
+{
+    struct delivery_view v;
+    struct err ignored;
+
+    *verified =
+        delivery_view_read(data, id, &v, &ignored) >= 0 && v.known && v.state == DELIVERY_VERIFIED;
+    if (*verified && v.purged_at != 0) {
+        return err_set(e, ERR_CONFLICT,
+                       "the file cannot be sent again, because its local copy was deleted after "
+                       "the retention; upload the original with `tallyman put`");
+    }
+    return 0;
+}
+
 static int leave_request(struct call *call, enum request_kind kind, struct err *e)
 {
     struct slice id = upload_id_from_receipt_id(call_input(call, "object_id")->text);
@@ -44,6 +60,10 @@ static int leave_request(struct call *call, enum request_kind kind, struct err *
                        "the file already uses the identity packager; check its delivery status, "
                        "then retry it");
     }
+    bool verified = false;
+    if (r == 0 && kind == REQUEST_RETRY) {
+        r = check_retry(m->data, id, &verified, e);
+    }
     memcpy(request.object_id, id.ptr, UPLOAD_ID_LEN);
     r = r != 0 ? r : request_put(m->data, &request, e);
     if (r == 0) {
@@ -51,6 +71,9 @@ static int leave_request(struct call *call, enum request_kind kind, struct err *
                  kind == REQUEST_RETRY ? "a retry" : "an identity package", SHOWN_ID, id.ptr);
         jw_text(call->out, "object_id", id);
         jw_cstr(call->out, "asked_for", kind == REQUEST_RETRY ? "retry" : "identity");
+        if (verified) {
+            jw_bool(call->out, "check_first", true);
+        }
     }
     return r;
 }
@@ -68,7 +91,11 @@ static int send_alone(struct call *call, struct err *e)
 static const struct field input[] = {PATH_FIELD(TEXT, "object_id", "The file's id"), {0}};
 
 static const struct field output[] = {
-    FIELD(TEXT, "object_id", "The file's id"), FIELD(TEXT, "asked_for", "retry or identity"), {0}};
+    FIELD(TEXT, "object_id", "The file's id"),
+    FIELD(TEXT, "asked_for", "retry or identity"),
+    FIELD(BOOL, "check_first", "The file is verified, and is sent again only if a check fails",
+          .optional = true),
+    {0}};
 
 const struct operation parked_operations[] = {
     // clang-format off

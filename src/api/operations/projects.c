@@ -9,6 +9,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "files/package/deleted_project.h"
+#include "files/package/retention.h"
 #include "os/os.h"
 #include "store/destination/settings.h"
 #include "store/pipelines/exports.h"
@@ -83,6 +84,34 @@ static int create_project(struct call *call, struct err *e)
                                   (int64_t)os_clock_real_ms(), e);
 }
 
+/* The count is advice. If it fails, the change is still made, and `complete` is false. */
+static int check_update(struct call *call, struct err *e)
+{
+    const struct input *artifacts = call_input(call, "artifacts");
+    const struct artifact_sink *given = call->state;
+    struct retention_effect effect;
+    struct slice value;
+    struct err why = {0};
+    int r = manage_settings_check(call, e);
+
+    if (r != 0 || !artifacts->given || !json_member(artifacts->text, SLICE("retention"), &value)) {
+        return r;
+    }
+    if (retention_preview(call->m->data, call_input(call, "id")->text.ptr, given->retention_ms,
+                          &effect, &why) != 0) {
+        log_line(LOG_WARN, "manage", "cannot count the files that a retention deletes: %s",
+                 why.text);
+    }
+    jw_object(call->out, "retention_effect");
+    jw_uint(call->out, "files_now", (uint64_t)effect.files_now);
+    jw_uint(call->out, "bytes_now", (uint64_t)effect.bytes_now);
+    jw_uint(call->out, "files_later", (uint64_t)effect.files_later);
+    jw_uint(call->out, "bytes_later", (uint64_t)effect.bytes_later);
+    jw_bool(call->out, "complete", effect.complete);
+    jw_end_object(call->out);
+    return 0;
+}
+
 static int update_project(struct call *call, struct err *e)
 {
     const struct input *name = call_input(call, "name");
@@ -91,6 +120,9 @@ static int update_project(struct call *call, struct err *e)
 
     if (!name->given && !artifacts->given && !cookieless->given) {
         return err_set(e, ERR_INVALID_REQUEST, "cookieless, name or artifacts is missing");
+    }
+    if (call_input(call, "dry_run")->number != 0) {
+        return control_check_project(call->m->store, call->project, e);
     }
     int r = name->given ? control_rename_project(call->m->store, call->project, name->text, e) : 0;
     if (r == 0 && cookieless->given) {
@@ -113,6 +145,16 @@ static int show_saved_project(struct call *call, struct err *e)
         manage_settings_log(call, call->status == 201 ? "made" : "changed");
     }
     put_project(call, p);
+    return 0;
+}
+
+static int show_updated_project(struct call *call, struct err *e)
+{
+    if (call_input(call, "dry_run")->number == 0) {
+        return show_saved_project(call, e);
+    }
+    jw_bool(call->out, "dry_run", true);
+    put_project(call, call_project(call));
     return 0;
 }
 
@@ -226,6 +268,7 @@ static const struct field settings[] = {
     SETTING(INT, "package_trigger", "Merge once this many bytes are waiting"),
     SETTING(TEXT, "package_max_wait", "Merge once the oldest file has waited this long"),
     SETTING(TEXT, "retention", "How long to keep local copies after verification, such as 30d"),
+    SETTING(BOOL, "consumers_remove", "Delete local copies even if the destination's are gone"),
     SETTING(TEXT, "metadata_retention", "Archive released records this long after verification"),
     SETTING(TEXT, "release_grace", "The least time between release and archival; 30d if unset"),
     SETTING(BOOL, "require_checksum", "Whether uploads must declare a checksum"),
@@ -240,9 +283,22 @@ static const struct field settings[] = {
         FIELD(OBJECT, "artifacts", "File delivery", .members = settings, .nullable = true)
 
 static const struct field project[] = {PROJECT_FIELDS, {0}};
-static const struct field saved[] = {
+#define WARNING_FIELD \
+    FIELD(TEXT, "warning", "Why delivery is likely to fail with these settings", .optional = true)
+static const struct field saved[] = {PROJECT_FIELDS, WARNING_FIELD, {0}};
+static const struct field retention_effect[] = {
+    FIELD(INT, "files_now", "Delivered files whose local copy is past the new retention"),
+    FIELD(INT, "bytes_now", "The disk space they use"),
+    FIELD(INT, "files_later", "Delivered files whose local copy is still within it"),
+    FIELD(INT, "bytes_later", "The disk space they use"),
+    FIELD(BOOL, "complete", "False if counting failed or stopped after three seconds"),
+    {0}};
+static const struct field updated[] = {
     PROJECT_FIELDS,
-    FIELD(TEXT, "warning", "Why delivery is likely to fail with these settings", .optional = true),
+    WARNING_FIELD,
+    FIELD(OBJECT, "retention_effect", "What the given retention deletes",
+          .members = retention_effect, .optional = true),
+    FIELD(BOOL, "dry_run", "Present if nothing was changed", .optional = true),
     {0}};
 static const struct field show_output[] = {
     PROJECT_FIELDS,
@@ -261,6 +317,8 @@ static const struct field update_input[] = {
     FIELD(BOOL, "cookieless", "Give cookieless events a daily visitor ID", .optional = true),
     FIELD(OBJECT, "artifacts", "Settings to change; null restores a default", .members = settings,
           .optional = true),
+    FIELD(BOOL, "dry_run", "Change nothing, and report what a retention would delete",
+          .optional = true),
     {0}};
 
 const struct operation projects_operations[] = {
@@ -276,8 +334,8 @@ const struct operation projects_operations[] = {
      .method = HTTP_PATCH, .path = PROJECT_PATH, .status = 200,
      .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_WRITE,
      .flags = OPERATION_CHANGES_CONTROL | OPERATION_IDEMPOTENT,
-     .input = update_input, .output = saved, .state_size = sizeof(struct artifact_sink),
-     .work = manage_settings_check, .write = update_project, .reply = show_saved_project},
+     .input = update_input, .output = updated, .state_size = sizeof(struct artifact_sink),
+     .work = check_update, .write = update_project, .reply = show_updated_project},
     {.id = "list-projects", .summary = "List the projects you can access",
      .method = HTTP_GET, .path = "/api/v1/projects", .status = 200, .command = "project list",
      .access = ACCESS_FILTERED, .scopes = SCOPES_ALL, .effect = EFFECT_READ,

@@ -13,6 +13,7 @@
 #include "base/metrics.h"
 #include "base/problem.h"
 #include "files/package/delivery.h"
+#include "files/package/kept_copies.h"
 #include "history/cluster/node.h"
 #include "history/journal/seal/seal.h"
 #include "os/os.h"
@@ -498,6 +499,7 @@ static int read_file_deliveries(struct call *call, struct err *e)
               delivery_counts_read(data, &i->counts, &i->e) == 0 &&
               delivery_activity_put(data, &i->activity, &i->e) == 0;
     if (i->read) {
+        kept_copies_report(data);
         buf_put_char(&i->totals, '{');
         i->totals_code = delivery_totals_put(data, &i->totals, &i->totals_e);
     }

@@ -231,6 +231,8 @@ static void end(struct deliver *d, bool left_behind)
                        d->signal_fd, d->finished_fd, d->lock_fd};
 
     delivery_index_close(d->index);
+    buf_free(&d->retention.queue);
+    buf_free(&d->retention.applied);
     if (left_behind) {
         return;
     }

@@ -10,6 +10,7 @@
 #include "files/ledger/ledger.h"
 #include "files/package/delivery_index.h"
 #include "files/package/package_build.h"
+#include "files/package/retention.h"
 #include "files/target/artifact.h"
 
 #define DELIVER_PATH_BYTES 4400
@@ -17,9 +18,10 @@
 #define DELIVER_SHOWN_MAX  1200
 #define DELIVER_BUILDS     2u /* at a time, one of them at most a large one */
 /* Those of builds come first. */
-#define DELIVER_PURGES 1u /* at a time: its thread has memory that is not its slot's */
+#define DELIVER_PURGES      1u /* at a time, not counting stuck ones */
+#define DELIVER_PURGE_SLOTS (DELIVER_PURGES + DELIVER_STUCK_MAX)
 #define DELIVER_SLOTS_MAX \
-    (DELIVER_BUILDS + DELIVER_PURGES + DELIVER_CONCURRENCY_MAX + DELIVER_STUCK_MAX)
+    (DELIVER_BUILDS + DELIVER_PURGE_SLOTS + DELIVER_CONCURRENCY_MAX + DELIVER_STUCK_MAX)
 
 struct deliver;
 struct deliver_slot;
@@ -33,6 +35,13 @@ struct deliver_step {
     void (*run)(struct deliver_slot *s);
     /* The result becomes a row, synced. *again: the work goes on, with s->work as it is now. */
     int (*done)(struct deliver_slot *s, bool *again, struct err *e);
+};
+
+enum purge_outcome {
+    PURGE_DONE,
+    PURGE_RESCHEDULED, /* the retention has not ended, or a requested check has passed */
+    PURGE_KEPT,        /* the slot's verdict says why */
+    PURGE_FAILED       /* the slot's `why` does */
 };
 
 /* A thread, and the piece of work that it has. The thread owns what it works with from its start to
@@ -53,7 +62,8 @@ struct deliver_slot {
     uint64_t shown_bytes, shown_ns, bytes_per_s;
     /* What the thread tells. */
     atomic_bool finished;
-    atomic_bool gave_up; /* the time of the try was over */
+    atomic_bool gave_up;  /* the time of the try was over */
+    atomic_bool checking; /* a purge is waiting for the destination */
     atomic_uint_least64_t alive_ns, bytes;
     atomic_uint file_at; /* which file is under way, from 1; 0: none */
     /* The thread's. */
@@ -62,6 +72,8 @@ struct deliver_slot {
     int result;  /* of a build: 0, ERR_, PACKAGE_STOPPED; of a purge: 0, ERR_ */
     struct err why;
     const char *way_out; /* of a build that only a person can mend; NULL: it is tried again */
+    enum purge_outcome purge;
+    int64_t retention_end_ms; /* of a purge, by the current settings */
     struct package_job build;
     const struct artifact_adapter *adapter;
     unsigned attempt; /* this one, from 1 */
@@ -77,6 +89,16 @@ struct deliver_doubt {
     char last[DELIVERY_NAME_MAX];
 };
 #define DELIVER_DOUBTS 3u
+
+struct deliver_retention {
+    uint64_t due_ns, warn_due_ns;
+    bool current; /* a pass has begun for these settings, and nothing has failed since */
+    uint32_t settings;
+    struct buf queue;   /* names of the projects left in this pass */
+    struct buf applied; /* the checksum of each project's rules */
+    bool in_project;    /* the cursor is in the last project of the queue */
+    struct local_copy_cursor cursor;
+};
 
 struct deliver {
     const struct deliver_options *options;
@@ -106,6 +128,7 @@ struct deliver {
     struct ledger ledger;
     struct archiver *archiver;
     struct deliver_doubt doubt;
+    struct deliver_retention retention;
     struct deliver_slot *slot[DELIVER_SLOTS_MAX]; /* NULL: never needed */
     struct upload_info info;                      /* large; of one scan step */
 };
@@ -184,6 +207,12 @@ extern const struct deliver_step deliver_build_step;
 extern const struct deliver_step deliver_send_step;
 /* A job with the plan's destination, and no files or callbacks yet. */
 struct artifact_job deliver_job_of(const struct deliver *d, const struct delivery_plan *p);
+
+/* Sets the slot's job and adapter from its plan. The adapter is NULL for an unknown sink. */
+void deliver_job_begin(struct deliver_slot *s);
+
+/* deliver_retention.c: one bounded step of applying changed settings to scheduled purges. */
+int deliver_retention_step(struct deliver *d, struct err *e) MUST_CHECK;
 
 /* deliver_ledger.c */
 /* At the start, before proofs and receipts are read. */

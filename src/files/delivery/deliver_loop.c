@@ -40,6 +40,7 @@ static const struct deliver_step *step_of(enum delivery_task task)
     case DELIVERY_VERIFY:
         return &deliver_send_step;
     case DELIVERY_PURGE:
+    case DELIVERY_CHECK:
         return &deliver_purge_step;
     }
     return NULL;
@@ -254,6 +255,7 @@ static void wait_for_work(struct deliver *d)
     wait_ms = d->paused ? wait_ms : until(wait_ms, d->choose_due_ns, now_ns);
     wait_ms = until(wait_ms, d->scan_due_ns, now_ns);
     wait_ms = until(wait_ms, d->request_due_ns, now_ns);
+    wait_ms = until(wait_ms, d->retention.due_ns, now_ns);
     ensure(wait_ms >= 0);
     ensure(wait_ms <= WAIT_MS_MAX + 1);
     (void)os_epoll_wait(d->wait_ep, &event, 1, (int)wait_ms);
@@ -265,6 +267,9 @@ int deliver_turn(struct deliver *d, struct err *e)
 
     if (r == 0 && !deliver_stopping(d)) {
         r = deliver_requests(d, e);
+    }
+    if (r == 0 && !deliver_stopping(d)) {
+        r = deliver_retention_step(d, e);
     }
     if (r == 0 && !deliver_stopping(d)) {
         r = deliver_between(d, e);

@@ -1,14 +1,16 @@
 /* deliver_purge: the local bytes of verified packages go when their retention is over.
  *
- * The proof first, synced; then the bytes, in steps (package/purge.c says which, and what a
- * crash leaves); then the row. If power fails, or the process is killed, in between: the row is due
- * still, and all steps are taken again. One purge at a time, on a thread of its own, which a stop
- * ends between two steps.
+ * A purge reads the current retention and checks the copy at the destination. Then it syncs the
+ * proof, removes the bytes in steps (package/purge.c) and updates the row. After a crash the row is
+ * still due, and a purge that has removed anything is finished without another check. One purge
+ * runs at a time, on its own thread, which is replaced if the destination hangs.
+ *
+ * A retry of a verified package runs only the check, and has the package sent again if that fails.
  *
  * At the start the proofs are read, before the receipts: where the index does not say what a proof
  * says, it was lost or is an older one, and the proof is right (delivery_proven.c).
  *
- * Answers: the index's errors. A purge that fails is tried again in a minute; a proof that cannot
+ * Answers: the index's errors. A purge that fails is tried again later; a proof that cannot
  * be read is logged, and its bytes, if they are here, stay. */
 #include <inttypes.h>
 #include <stdio.h>
@@ -17,19 +19,39 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "files/delivery/deliver_internal.h"
+#include "files/package/kept_copies.h"
 #include "files/package/purge.h"
+#include "files/package/purge_schedule.h"
+#include "files/package/request.h"
 #include "os/os.h"
 
-#define AGAIN_MS     INT64_C(60000)
-#define PROOFS_GROUP 200u
+#define SLOW_FAILURE_NS UINT64_C(10000000000)
+#define PROOFS_GROUP    200u
 
 /* ---- one purge ---- */
 
+static void keep_unchecked(struct deliver_slot *s, enum artifact_scope scope, const char *why)
+{
+    s->purge = PURGE_KEPT;
+    s->verdict = (struct artifact_verdict){.outcome = ARTIFACT_RETRY, .scope = scope};
+    (void)snprintf(s->verdict.text, sizeof s->verdict.text, "%s", why);
+}
+
 static int purge_begin(struct deliver_slot *s, bool *run, struct err *e)
 {
-    (void)s;
     (void)e;
+    deliver_job_begin(s);
+    s->retention_end_ms = RETENTION_NEVER;
     *run = true;
+    for (size_t i = 0; *run && i < DELIVER_SLOTS_MAX; i++) {
+        const struct deliver_slot *other = s->d->slot[i];
+        *run = other == NULL || !other->used || !other->stuck ||
+               strcmp(other->work.plan.project, s->work.plan.project) != 0 ||
+               strcmp(other->work.plan.to.directory, s->work.plan.to.directory) != 0;
+    }
+    if (!*run) {
+        keep_unchecked(s, ARTIFACT_PLACE, "an earlier operation on the destination is stuck");
+    }
     return 0;
 }
 
@@ -50,50 +72,194 @@ static int receipt_again(struct deliver_slot *s, struct delivery_artifact *a)
     return 0;
 }
 
+/* The key file may have moved since the delivery. Only the same bucket gets the new keys. */
+static void check_destination(struct deliver_slot *s)
+{
+    const struct delivery_plan *plan = &s->work.plan;
+    struct artifact_job job = s->job;
+    struct artifact_sink now;
+    struct err ignored = {0};
+
+    if (s->adapter == NULL) {
+        keep_unchecked(s, ARTIFACT_PLACE, "this version does not support its sink");
+        return;
+    }
+    if (artifact_sink_read(s->d->options->data, slice_cstr(plan->project), &now, &ignored) == 0 &&
+        strcmp(now.sink, plan->to.sink) == 0 && s3_location_equal(&now.s3, &plan->to.s3)) {
+        job.credentials_file = now.credentials_file;
+    }
+    atomic_store(&s->checking, true);
+    s->adapter->check(&job, &s->verdict);
+    atomic_store(&s->checking, false);
+    if (s->verdict.outcome == ARTIFACT_STOPPED && !deliver_stopping(s->d)) {
+        keep_unchecked(s, ARTIFACT_THIS, "the check took too long and was aborted");
+    }
+}
+
+static int read_retention(struct deliver_slot *s, struct retention_policy *policy)
+{
+    int r = retention_policy_read(s->d->options->data, &s->work.artifact, policy, &s->why);
+
+    s->retention_end_ms = retention_end_ms(
+        s->work.verified_at, retention_effective_ms(policy, s->work.plan.retention_ms));
+    return r;
+}
+
+/* PURGE_DONE: the local copy may be deleted now. */
+static enum purge_outcome decide(struct deliver_slot *s)
+{
+    bool requested = s->work.task == DELIVERY_CHECK;
+    struct retention_policy policy;
+
+    if (read_retention(s, &policy) != 0) {
+        return PURGE_FAILED;
+    }
+    if (!requested && s->retention_end_ms > deliver_now_ms()) {
+        return PURGE_RESCHEDULED;
+    }
+    check_destination(s);
+    if (read_retention(s, &policy) != 0) { /* again, because a check can take hours */
+        return PURGE_FAILED;
+    }
+    bool intact = s->verdict.outcome == ARTIFACT_VERIFIED;
+    if (requested) {
+        return intact ? PURGE_RESCHEDULED : PURGE_KEPT;
+    }
+    if (s->retention_end_ms > deliver_now_ms()) {
+        return PURGE_RESCHEDULED;
+    }
+    return intact || (s->verdict.missing && policy.consumers_remove) ? PURGE_DONE : PURGE_KEPT;
+}
+
 static void purge_run(struct deliver_slot *s)
 {
-    static struct proof proof; /* large; there is one purge at a time */
     const char *data = s->d->options->data;
     struct delivery_members *m = &s->work.members;
+    struct proof proof = {
+        .plan = s->work.plan, .sent_at = s->work.sent_at, .verified_at = s->work.verified_at};
 
-    proof.plan = s->work.plan;
-    proof.sent_at = s->work.sent_at;
-    proof.verified_at = s->work.verified_at;
     s->why = (struct err){0};
-    s->result = receipt_again(s, &s->work.artifact);
-    for (unsigned i = 0; s->result == 0 && i < m->count; i++) {
-        s->result = receipt_again(s, &m->item[i]);
+    s->purge = PURGE_FAILED;
+    int r = receipt_again(s, &s->work.artifact);
+    for (unsigned i = 0; r == 0 && i < m->count; i++) {
+        r = receipt_again(s, &m->item[i]);
     }
     proof.artifact = s->work.artifact;
     proof.members = *m; /* borrowed */
-    if (s->result == 0) {
-        s->result = proof_write(data, &proof, &s->why);
+    int begun = r != 0 ? r : purge_begun_or_reset(data, &proof, &s->why);
+    if (begun < 0) {
+        return;
     }
-    if (s->result == 0) {
-        s->result = purge_package(data, &s->work.plan, &s->d->stop, NULL, &s->why);
+    s->purge = begun ? PURGE_DONE : decide(s);
+    if (s->purge == PURGE_DONE &&
+        (proof_write(data, &proof, &s->why) != 0 ||
+         purge_package(data, &s->work.plan, &s->d->stop, NULL, &s->why) != 0)) {
+        s->purge = PURGE_FAILED;
     }
+}
+
+/* ---- its result ---- */
+
+static void describe_failure(const struct deliver_slot *s, char out[DELIVERY_ERROR_MAX])
+{
+    const struct artifact_verdict *v = &s->verdict;
+
+    if (s->purge == PURGE_FAILED) {
+        (void)snprintf(out, DELIVERY_ERROR_MAX, "%s", s->why.text);
+        return;
+    }
+    const char *cause = v->missing                      ? KEPT_MISSING
+                        : v->outcome == ARTIFACT_PARKED ? KEPT_CHANGED
+                                                        : KEPT_UNCHECKED;
+    size_t length = strnlen(v->text, DELIVERY_ERROR_MAX - sizeof KEPT_UNCHECKED - 2);
+    while (length > 0 && ((unsigned char)v->text[length] & 0xc0) == 0x80) {
+        length--; /* not inside a character */
+    }
+    (void)snprintf(out, DELIVERY_ERROR_MAX, "%s: %.*s", cause, (int)length, v->text);
+}
+
+/* The retry request applies the project's current settings and makes the package due. If the
+ * request is lost, the package goes to its old destination after the longest backoff. */
+static int redeliver(struct deliver_slot *s, const char *cause, struct err *e)
+{
+    struct request request = {.kind = REQUEST_RETRY};
+    int64_t now_ms = deliver_now_ms();
+    struct err ignored = {0};
+    int r = purge_schedule_redeliver(s->d->index, s->work.package_id,
+                                     now_ms + DELIVER_BACKOFF_MS_MAX, now_ms, cause, e);
+
+    memcpy(request.object_id, s->work.artifact.object_id, sizeof request.object_id);
+    if (r == 0 && request_put(s->d->options->data, &request, &ignored) < 0) {
+        log_line(LOG_WARN, "deliver", "%.*s cannot be sent again at once", DELIVER_SHORT_ID,
+                 request.object_id);
+    }
+    return r;
+}
+
+/* The wait grows with the time since the retention ended. */
+static int postpone(struct deliver_slot *s, const char *cause, struct err *e)
+{
+    const struct artifact_verdict *v = &s->verdict;
+    bool kept = s->purge == PURGE_KEPT;
+    bool unchecked = kept && !v->missing && v->outcome != ARTIFACT_PARKED;
+    int64_t now_ms = deliver_now_ms();
+    int64_t most_ms = unchecked ? DELIVER_BACKOFF_MS_MAX : KEPT_RETRY_MS_MAX;
+    int64_t wait_ms = kept && s->retention_end_ms < now_ms ? now_ms - s->retention_end_ms : 0;
+    int64_t least_ms =
+        (int64_t)deliver_wait_ms(s->d->options->backoff_ms, 1, kept ? v->wait_ms : 0);
+    int r = 0;
+
+    static_assert(DELIVER_WAIT_MS_MAX <= KEPT_RETRY_MS_MAX, "status must find every failed purge");
+    wait_ms = wait_ms < most_ms ? wait_ms : most_ms;
+    int64_t due_ms = now_ms + (wait_ms > least_ms ? wait_ms : least_ms);
+    if (s->work.task == DELIVERY_CHECK) {
+        r = purge_schedule_set(s->d->index, s->work.package_id, due_ms, now_ms, true, e);
+    }
+    /* A destination that times out must not hold up other projects once for each of its files.
+     * The others come first next time, in case only this package is at fault. */
+    bool slow = os_clock_mono_ns() - s->first_ns > SLOW_FAILURE_NS;
+    if (r == 0 && unchecked &&
+        (slow || v->scope == ARTIFACT_PLACE || v->scope == ARTIFACT_FAR_END)) {
+        r = purge_schedule_postpone_all(s->d->index, s->work.package_id, due_ms - 1, now_ms, cause,
+                                        e);
+    }
+    return r != 0 ? r
+                  : delivery_index_purge_retry(s->d->index, s->work.package_id, now_ms / 1000,
+                                               due_ms, cause, e);
 }
 
 static int purge_done(struct deliver_slot *s, bool *again, struct err *e)
 {
-    const char *package_id = s->work.plan.package_id;
+    const char *label = delivery_plan_label(&s->work.plan);
+    bool requested = s->work.task == DELIVERY_CHECK;
     int64_t now_ms = deliver_now_ms();
-    char shown[DELIVER_SHOWN_MAX];
+    char cause[DELIVERY_ERROR_MAX], shown[DELIVER_SHOWN_MAX];
 
     *again = false;
-    if (s->result == 0) {
+    if (s->purge == PURGE_DONE) {
         log_line(LOG_INFO, "deliver", "%.*s: removed the local copy (%" PRIu64 " bytes)",
-                 DELIVER_SHORT_ID, delivery_plan_label(&s->work.plan), s->work.plan.file[0].size);
-        return delivery_index_purged(s->d->index, package_id, now_ms / 1000, e);
+                 DELIVER_SHORT_ID, label, s->work.plan.file[0].size);
+        return delivery_index_purged(s->d->index, s->work.package_id, now_ms / 1000, e);
     }
-    if (s->result == ERR_NOT_READY && deliver_stopping(s->d)) {
+    if (s->purge == PURGE_RESCHEDULED) {
+        struct retention_policy policy;
+        if (requested) {
+            log_line(LOG_INFO, "deliver", "%.*s is intact at the destination", DELIVER_SHORT_ID,
+                     label);
+        }
+        /* On this thread, so that no pass over changed settings comes between. */
+        int64_t due_ms = read_retention(s, &policy) == 0 ? s->retention_end_ms : now_ms;
+        return purge_schedule_set(s->d->index, s->work.package_id, due_ms, now_ms, requested, e);
+    }
+    if (deliver_stopping(s->d)) {
         return 0; /* it is due still */
     }
-    deliver_shown(shown, s->why.text);
-    log_line(LOG_WARN, "deliver", "%.*s: cannot remove the local copy yet: %s", DELIVER_SHORT_ID,
-             delivery_plan_label(&s->work.plan), shown);
-    return delivery_index_purge_retry(s->d->index, package_id, now_ms / 1000, now_ms + AGAIN_MS,
-                                      s->why.text, e);
+    describe_failure(s, cause);
+    deliver_shown(shown, cause);
+    bool resend = requested && s->purge == PURGE_KEPT;
+    log_line(LOG_WARN, "deliver", "%.*s: %s: %s", DELIVER_SHORT_ID, label,
+             resend ? "sending it again" : "cannot remove the local copy yet", shown);
+    return resend ? redeliver(s, cause, e) : postpone(s, cause, e);
 }
 
 const struct deliver_step deliver_purge_step = {purge_begin, purge_run, purge_done};

@@ -49,7 +49,7 @@ struct artifact_job deliver_job_of(const struct deliver *d, const struct deliver
                                  .endpoints = &d->options->endpoints};
 }
 
-static void job_begin(struct deliver_slot *s)
+void deliver_job_begin(struct deliver_slot *s)
 {
     const struct delivery_plan *p = &s->work.plan;
 
@@ -69,6 +69,7 @@ static void job_begin(struct deliver_slot *s)
     s->job.stopping = deliver_slot_stopping;
     s->job.progress = deliver_slot_progress;
     s->job.ctx = s;
+    s->adapter = artifact_adapter(p->to.sink);
 }
 
 static int send_begin(struct deliver_slot *s, bool *run, struct err *e)
@@ -76,8 +77,7 @@ static int send_begin(struct deliver_slot *s, bool *run, struct err *e)
     const struct delivery_plan *p = &s->work.plan;
     int r = 0;
 
-    job_begin(s);
-    s->adapter = artifact_adapter(p->to.sink);
+    deliver_job_begin(s);
     s->attempt = s->work.attempts + (s->work.task == DELIVERY_SEND ? 1 : 0);
     s->job.attempt = s->attempt;
     if (s->work.task == DELIVERY_SEND) {
@@ -162,12 +162,26 @@ static void hold(struct deliver_slot *s, uint64_t least_ms)
     }
 }
 
+/* If the settings cannot be read now, the next pass of deliver_retention.c corrects the time. */
+static void use_current_retention(struct deliver_slot *s)
+{
+    struct retention_policy policy;
+    struct err ignored = {0};
+
+    if (retention_policy_read(s->d->options->data, &s->work.artifact, &policy, &ignored) != 0) {
+        s->d->retention.current = false;
+        buf_clear(&s->d->retention.applied);
+    }
+    s->work.plan.retention_ms = retention_effective_ms(&policy, s->work.plan.retention_ms);
+}
+
 static int note_verified(struct deliver_slot *s, struct err *e)
 {
     const struct delivery_plan *p = &s->work.plan;
     uint64_t took_ms = (os_clock_mono_ns() - s->first_ns) / NS_PER_MS;
-    int r = delivery_index_verified(s->d->index, p, now_s(), e);
 
+    use_current_retention(s);
+    int r = delivery_index_verified(s->d->index, p, now_s(), e);
     if (r == 0) {
         char place[DELIVER_PATH_BYTES + 2 * DELIVERY_NAME_MAX], shown[DELIVER_SHOWN_MAX];
         (void)snprintf(place, sizeof place, "%s/%s/%s",

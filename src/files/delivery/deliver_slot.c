@@ -104,11 +104,12 @@ struct deliver_slot *deliver_slot_free(struct deliver *d, enum delivery_lane lan
     const struct {
         size_t begin, end;
         unsigned most;
-    } of[DELIVERY_LANES] = {
-        [DELIVERY_LANE_BUILD] = {0, DELIVER_BUILDS, DELIVER_BUILDS},
-        [DELIVERY_LANE_PURGE] = {DELIVER_BUILDS, DELIVER_BUILDS + DELIVER_PURGES, DELIVER_PURGES},
-        [DELIVERY_LANE_SEND] = {DELIVER_BUILDS + DELIVER_PURGES, DELIVER_SLOTS_MAX,
-                                d->options->concurrency}};
+    } of[DELIVERY_LANES] = {[DELIVERY_LANE_BUILD] = {0, DELIVER_BUILDS, DELIVER_BUILDS},
+                            [DELIVERY_LANE_PURGE] = {DELIVER_BUILDS,
+                                                     DELIVER_BUILDS + DELIVER_PURGE_SLOTS,
+                                                     DELIVER_PURGES},
+                            [DELIVERY_LANE_SEND] = {DELIVER_BUILDS + DELIVER_PURGE_SLOTS,
+                                                    DELIVER_SLOTS_MAX, d->options->concurrency}};
 
     if (busy(d, lane) >= of[lane].most) {
         return NULL;
@@ -219,8 +220,9 @@ static void look_stuck(struct deliver *d, struct deliver_slot *s, uint64_t now_n
 {
     uint64_t alive_ns = atomic_load(&s->alive_ns);
     uint64_t silent_ns = now_ns > alive_ns ? now_ns - alive_ns : 0;
+    bool remote = s->lane == DELIVERY_LANE_SEND || atomic_load(&s->checking);
 
-    if (s->lane != DELIVERY_LANE_SEND || s->stuck || silent_ns < d->options->stuck_ms * NS_PER_MS ||
+    if (!remote || s->stuck || silent_ns < d->options->stuck_ms * NS_PER_MS ||
         stuck(d) >= DELIVER_STUCK_MAX || atomic_load(&s->finished)) {
         return;
     }

@@ -4,6 +4,7 @@
 #include <stdio.h>
 
 #include "files/package/delivery.h"
+#include "files/package/retention.h"
 #include "files/upload/upload_internal.h"
 #include "os/os.h"
 #include "store/projects/control.h"
@@ -66,8 +67,8 @@ int deleted_project_commit(const char *data, const char *name, int64_t cutoff, s
     (void)snprintf(text, sizeof text, "%lld\n", (long long)cutoff);
     int r = os_mkdir_exist_ok(folder, UPLOAD_DIR_MODE);
     r = r != 0 ? r : os_sync_dir(data);
-    return r != 0 ? err_os(e, r, "create", folder)
-                  : upload_commit_file(temporary, path, folder, slice_cstr(text), e);
+    r = r != 0 ? err_os(e, r, "create", folder) : retention_record_deletion(data, name, cutoff, e);
+    return r != 0 ? r : upload_commit_file(temporary, path, folder, slice_cstr(text), e);
 }
 
 /* ---- undelivered files ---- */

@@ -13,6 +13,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "files/package/delivery_index_internal.h"
+#include "files/package/retention.h"
 
 int index_run(struct delivery_index *ix, enum index_statement which, bool changed, const char *what,
               struct err *e)
@@ -296,19 +297,12 @@ int delivery_index_unseen(struct delivery_index *ix, const struct delivery_plan 
     return change(ix, INDEX_UNSEEN, &c, "record a pending verification", e);
 }
 
-/* When local bytes may go: the second in which it was verified is over, and the retention. */
-static int64_t purge_due_ms(int64_t verified_at, int64_t retention_ms)
-{
-    int64_t end_ms = (verified_at + 1) * 1000;
-
-    return retention_ms > INT64_MAX - end_ms ? INT64_MAX : end_ms + retention_ms;
-}
-
 static int verified_rows(struct delivery_index *ix, const struct delivery_plan *p, int64_t now,
                          struct err *e)
 {
     struct change c = {p->package_id, p->to.sink, now, -1, NULL, NULL};
-    struct change due = {p->package_id, NULL, now, purge_due_ms(now, p->retention_ms), NULL, NULL};
+    struct change due = {p->package_id, NULL, now, retention_end_ms(now, p->retention_ms),
+                         NULL,          NULL};
     int r = change(ix, INDEX_VERIFIED, &c, "record a verified delivery", e);
 
     return r == 0 ? change(ix, INDEX_PURGE_DUE, &due, "schedule a purge", e) : r;

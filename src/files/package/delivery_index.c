@@ -19,6 +19,7 @@
  *   sending, sent         refused    -> parked      D
  *   sending               put off    -> retry_wait  D, attempt not counted: what an earlier try
  *                                                   may have brought is looked for, not sent
+ *   verified              redeliver  -> retry_wait  D, after a requested check has failed
  *   sending               restart    -> retry_wait  due now, attempts kept
  *   parked                restart    -> retry_wait  due now: whoever restarts has looked at it.
  *                                                   What the Archive has refused stays parked until

@@ -87,7 +87,8 @@ enum delivery_task {
     DELIVERY_BUILD,
     DELIVERY_SEND,
     DELIVERY_VERIFY, /* sent, not verified */
-    DELIVERY_PURGE   /* verified, and its local bytes are due to go */
+    DELIVERY_PURGE,  /* verified, and its local bytes are due to go */
+    DELIVERY_CHECK   /* verified, and a retry was requested; loaded like PURGE, and in its lane */
 };
 const char *delivery_task_name(enum delivery_task t);
 enum delivery_lane {
@@ -173,8 +174,8 @@ int delivery_index_show(struct delivery_index *ix, const struct delivery_running
 
 /* ---- what people ask for ---- */
 /* The package of the artifact is due now, whatever it waits for (its holds end, too), and attempts
- * are kept. *found false: the index does not have it. Nothing is changed when it is under way or
- * verified. */
+ * are kept. *found false: the index does not have it. Nothing is changed while it is being
+ * sent. A verified package is due for a check, unless it is purged. */
 int delivery_index_ask(struct delivery_index *ix, const char *object_id, int64_t now_ms,
                        bool *found, struct err *e) MUST_CHECK;
 

@@ -9,6 +9,8 @@
 #include "store/db.h"
 
 #define INDEX_DUE "state IN ('pending', 'retry_wait')"
+/* The next_attempt_ms of a verified delivery whose check was requested. */
+#define INDEX_CHECK_REQUESTED "-1"
 #define INDEX_SMALL                          \
     "packages INDEXED BY packages_due_small" \
     " WHERE state = 'building' AND size_bytes <= " INDEX_TEXT_OF(DELIVERY_SMALL_BYTES)
@@ -89,17 +91,24 @@
     X(ASK_SEND, "UPDATE deliveries SET next_attempt_ms = ?4, way_out = '', updated_at = ?3,"      \
                 " state = iif(state = 'parked', 'retry_wait', state) WHERE package_id = ?1"       \
                 " AND state IN ('pending', 'retry_wait', 'sent', 'parked')")                      \
+    X(ASK_CHECK, "UPDATE deliveries SET next_attempt_ms = " INDEX_CHECK_REQUESTED                 \
+                 " WHERE package_id = ?1 AND +state = 'verified' AND EXISTS(SELECT 1"             \
+                 " FROM packages WHERE package_id = ?1 AND purged_at IS NULL)")                   \
+    X(CHECK_HEAD, "SELECT 0, package_id FROM deliveries INDEXED BY deliveries_state"              \
+                  " CROSS JOIN packages USING (package_id) WHERE deliveries.state = 'verified'"   \
+                  " AND next_attempt_ms = " INDEX_CHECK_REQUESTED " AND purged_at IS NULL")       \
     X(PURGE_DUE, "UPDATE packages SET purge_ms = ?4, updated_at = ?3 WHERE package_id = ?1"       \
                  " AND state = 'sealed' AND purged_at IS NULL")                                   \
     X(PURGE_HEAD, "SELECT purge_ms, package_id FROM packages INDEXED BY packages_purge"           \
                   " WHERE purge_ms IS NOT NULL AND purged_at IS NULL"                             \
-                  " ORDER BY purge_ms, package_id LIMIT 2")                                       \
+                  " ORDER BY purge_ms, package_id")                                               \
     X(PURGE_TIMES, "SELECT sent_at, verified_at FROM deliveries WHERE package_id = ?1"            \
                    " AND state = 'verified'")                                                     \
     X(PURGE_RETRY, "UPDATE packages SET purge_ms = ?4, purge_error = ?5, updated_at = ?3"         \
-                   " WHERE package_id = ?1 AND purge_ms IS NOT NULL AND purged_at IS NULL")       \
-    X(PURGED, "UPDATE packages SET purged_at = ?3, purge_error = '', updated_at = ?3"             \
-              " WHERE package_id = ?1 AND purge_ms IS NOT NULL AND purged_at IS NULL")            \
+                   " WHERE package_id = ?1 AND state = 'sealed' AND purged_at IS NULL")           \
+    X(PURGED, "UPDATE packages SET purged_at = ?3, purge_error = '', updated_at = ?3,"            \
+              " purge_ms = ifnull(purge_ms, ?3 * 1000)"                                           \
+              " WHERE package_id = ?1 AND state = 'sealed' AND purged_at IS NULL")                \
     X(HAS_PROVEN, "SELECT 1 FROM packages p JOIN deliveries d ON d.package_id = p.package_id"     \
                   " WHERE p.package_id = ?1 AND +d.state = 'verified'"                            \
                   " AND p.purge_ms IS NOT NULL")                                                  \

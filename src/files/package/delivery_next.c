@@ -26,11 +26,9 @@
 
 const char *delivery_task_name(enum delivery_task t)
 {
-    static const char *const names[] = {[DELIVERY_NOTHING] = "nothing",
-                                        [DELIVERY_BUILD] = "build",
-                                        [DELIVERY_SEND] = "send",
-                                        [DELIVERY_VERIFY] = "verify",
-                                        [DELIVERY_PURGE] = "purge"};
+    static const char *const names[] = {
+        [DELIVERY_NOTHING] = "nothing", [DELIVERY_BUILD] = "build", [DELIVERY_SEND] = "send",
+        [DELIVERY_VERIFY] = "verify",   [DELIVERY_PURGE] = "purge", [DELIVERY_CHECK] = "check"};
 
     ensure(t >= 0);
     ensure((size_t)t < sizeof names / sizeof *names);
@@ -296,7 +294,7 @@ static int give(const struct search *s, const char *project, const struct head *
                 struct delivery_work *out)
 {
     struct delivery_index *ix = s->ix;
-    bool all = h->task == DELIVERY_BUILD || h->task == DELIVERY_PURGE;
+    bool all = h->task == DELIVERY_BUILD || s->ask->lane == DELIVERY_LANE_PURGE;
     bool merged;
     int r = index_load_package(ix, h->package_id, out, &merged, s->e);
 
@@ -386,9 +384,10 @@ static int load_times(const struct search *s, const char *package_id, struct del
     return r < 0 ? r : 0;
 }
 
-static int next_purge(const struct search *s, struct delivery_work *out)
+static int next_purge(const struct search *s, enum delivery_task task, struct delivery_work *out)
 {
-    struct sqlite3_stmt *st = s->ix->st[INDEX_PURGE_HEAD];
+    struct sqlite3_stmt *st =
+        s->ix->st[task == DELIVERY_CHECK ? INDEX_CHECK_HEAD : INDEX_PURGE_HEAD];
     struct head head = {.task = DELIVERY_NOTHING, .due_ms = INT64_MAX};
     int r = db_step(st, "find a purge", s->e);
 
@@ -397,7 +396,7 @@ static int next_purge(const struct search *s, struct delivery_work *out)
             r = db_step(st, "find a purge", s->e);
             continue;
         }
-        head.task = DELIVERY_PURGE;
+        head.task = task;
         head.due_ms = sqlite3_column_int64(st, 0);
         take(head.package_id, sizeof head.package_id, db_column(st, 1));
     }
@@ -426,7 +425,8 @@ int delivery_index_next(struct delivery_index *ix, int64_t now_ms, const struct 
     out->due_ms = INT64_MAX;
     out->members = (struct delivery_members){0};
     if (ask->lane == DELIVERY_LANE_PURGE) {
-        return next_purge(&s, out);
+        r = next_purge(&s, DELIVERY_CHECK, out);
+        return r != 0 || out->task != DELIVERY_NOTHING ? r : next_purge(&s, DELIVERY_PURGE, out);
     }
     r = sweep(&s, true, &left_out, out);
     if (r == 0 && left_out && out->task == DELIVERY_NOTHING) {

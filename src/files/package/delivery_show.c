@@ -110,6 +110,7 @@ int delivery_index_late(struct delivery_index *ix, uint64_t *count, struct err *
 struct asked {
     char package_id[DELIVERY_PACKAGE_LEN + 1];
     bool sealed;
+    bool verified;
     bool waits; /* there is something that may be made due */
     struct delivery_plan plan;
 };
@@ -129,8 +130,9 @@ static int look_asked(struct delivery_index *ix, const char *object_id, struct a
         memcpy(out->package_id, id.ptr, id.len);
         out->package_id[id.len] = '\0';
         out->sealed = slice_eq(db_column(st, 1), SLICE("sealed"));
-        out->waits = !out->sealed || (!slice_eq(db_column(st, 2), SLICE("sending")) &&
-                                      !slice_eq(db_column(st, 2), SLICE("verified")));
+        out->verified = slice_eq(db_column(st, 2), SLICE("verified"));
+        out->waits =
+            !out->sealed || (!slice_eq(db_column(st, 2), SLICE("sending")) && !out->verified);
         r = out->sealed ? delivery_plan_parse(db_column(st, 3), &out->plan, e) : 0;
     }
     sqlite3_reset(st);
@@ -144,6 +146,10 @@ int delivery_index_ask(struct delivery_index *ix, const char *object_id, int64_t
     struct sqlite3_stmt *st;
     int r = look_asked(ix, object_id, &a, found, e);
 
+    if (r == 0 && *found && a.verified) {
+        db_bind_text(ix->st[INDEX_ASK_CHECK], 1, slice_cstr(a.package_id));
+        return index_run(ix, INDEX_ASK_CHECK, false, "schedule a requested check", e);
+    }
     if (r < 0 || !*found || !a.waits) {
         return r;
     }

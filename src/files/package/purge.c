@@ -76,6 +76,38 @@ static int unlink_one(const char *data, const char *folder, const char *name, co
     return r < 0 && r != -ENOENT ? err_os(e, r, "remove", path) : 0;
 }
 
+/* 1, 0 or an error. */
+static int is_missing(const char *data, const char *folder, const char *name, const char *tail,
+                      struct err *e)
+{
+    char path[PATH_BYTES];
+    struct os_stat st;
+
+    path_of(path, data, folder, name, tail);
+    int r = os_stat(path, &st);
+    return r == 0 ? 0 : r == -ENOENT ? 1 : err_os(e, r, "stat", path);
+}
+
+int purge_begun_or_reset(const char *data, const struct proof *proof, struct err *e)
+{
+    const char *id = proof->plan.package_id;
+    int r = is_missing(data, PROOF_FOLDER, id, PROOF_TAIL, e);
+
+    if (r != 0) {
+        return r < 0 ? r : 0;
+    }
+    r = is_missing(data, DELIVERY_PACKAGES, id, DELIVERY_PLAN_TAIL, e);
+    for (unsigned i = 0; r == 0 && i < DELIVERY_FILES_MAX; i++) {
+        r = is_missing(data, proof->plan.file[i].source, "", "", e);
+    }
+    for (unsigned i = 0; r == 0 && i < proof_count(proof); i++) {
+        r = is_missing(data, "uploads", proof_member(proof, i)->object_id, "", e);
+        r = r != 0 ? r : is_missing(data, "uploads", proof_member(proof, i)->object_id, ".info", e);
+    }
+    r = r != 0 ? r : unlink_one(data, PROOF_FOLDER, id, PROOF_TAIL, e);
+    return r != 0 ? r : sync_folder(data, PROOF_FOLDER, e);
+}
+
 /* Step 1. *proof: to be freed, but after an error. */
 static int may_go(const char *data, const struct delivery_plan *plan, struct proof *proof,
                   struct err *e)

@@ -18,6 +18,9 @@
 
 /* Makes DATA/uploads/.purge/ where it is missing, synced. ERR_IO, ERR_NO_SPACE. */
 int purge_folder(const char *data, struct err *e) MUST_CHECK;
+/* 1 if a purge has written its proof and removed part of the package, so that it must be finished.
+ * Otherwise 0, after a proof without any effect has been removed durably. */
+int purge_begun_or_reset(const char *data, const struct proof *proof, struct err *e) MUST_CHECK;
 /* Takes the package's local files away, if DATA/proofs/PACKAGE.json is there (looked at here once
  * more) and the receipt too: ERR_REFUSED without one of them; nothing is touched then. What is gone
  * already is fine. *freed (may be NULL): bytes that went. ERR_IO, ERR_NO_SPACE, ERR_NO_MEMORY,

@@ -97,6 +97,7 @@ struct artifact_verdict {
     uint64_t bytes;       /* that were brought to the destination by this call */
     uint64_t maybe_files; /* send: those that this call has brought, or may have; of SENT: any */
     enum artifact_scope scope; /* with RETRY, PARKED and a verification's UNSEEN */
+    bool missing;              /* check: the destination responded, and lacks a file */
     bool halted;               /* UNSEEN: the destination has stopped processing it */
     /* RETRY: not before (the runner's own backoff may be longer); UNSEEN: ask again in; 0: the
      * runner decides. */
@@ -111,6 +112,9 @@ struct artifact_adapter {
     void (*send)(const struct artifact_job *job, struct artifact_verdict *out);
     /* After SENT, at any later time: VERIFIED, RETRY (it is then sent again), PARKED, STOPPED. */
     void (*verify)(const struct artifact_job *job, struct artifact_verdict *out);
+    /* Compares a delivered package with the destination, and writes nothing there. VERIFIED,
+     * PARKED (a file differs), RETRY (one is `missing`, or the check failed) or STOPPED. */
+    void (*check)(const struct artifact_job *job, struct artifact_verdict *out);
 };
 
 /* NULL: this program has no such adapter. */

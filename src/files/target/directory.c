@@ -483,5 +483,35 @@ static void directory_verify(const struct artifact_job *job, struct artifact_ver
     out->outcome = ARTIFACT_VERIFIED;
 }
 
-const struct artifact_adapter artifact_directory = {
-    .name = "directory", .send = directory_send, .verify = directory_verify};
+static void directory_check(const struct artifact_job *job, struct artifact_verdict *out)
+{
+    struct paths p;
+    bool missing = false;
+
+    memset(out, 0, sizeof *out);
+    if (!place_there(job, out) || !paths_begin(&p, job, out) || !folder_is_one(&p, out)) {
+        return;
+    }
+    for (unsigned i = 0; i < job->file_count; i++) {
+        enum found found;
+        path_of(&p, &job->file[i]);
+        if (!look(job, &job->file[i], p.file, &found, out)) {
+            return;
+        }
+        if (found == FOUND_OTHER) {
+            (void)say_other(out, p.file);
+            return;
+        }
+        if (found == FOUND_NOTHING && !missing) {
+            missing = true;
+            (void)say(out, ARTIFACT_RETRY, "", "%s", p.file);
+        }
+    }
+    out->missing = missing;
+    out->outcome = missing ? ARTIFACT_RETRY : ARTIFACT_VERIFIED;
+}
+
+const struct artifact_adapter artifact_directory = {.name = "directory",
+                                                    .send = directory_send,
+                                                    .verify = directory_verify,
+                                                    .check = directory_check};

@@ -299,5 +299,45 @@ static void archive_verify(const struct artifact_job *job, struct artifact_verdi
     end(&a);
 }
 
-const struct artifact_adapter artifact_internet_archive = {
-    .name = "internet_archive", .send = archive_send, .verify = archive_verify};
+static void report_check(struct archive *a)
+{
+    const char *absent = NULL;
+
+    for (unsigned i = 0; i < a->job->file_count; i++) {
+        const struct artifact_file *f = &a->job->file[i];
+        if (a->item.seen[i] == ARCHIVE_OTHER) {
+            (void)meet_other(a, f);
+            return;
+        }
+        if (a->item.seen[i] == ARCHIVE_UNDESCRIBED) {
+            (void)archive_say(a, ARTIFACT_RETRY, ARTIFACT_THIS, 0, "",
+                              "the Archive lists %s without its checksum", f->name);
+            return;
+        }
+        absent = absent == NULL && a->item.seen[i] == ARCHIVE_ABSENT ? f->name : absent;
+    }
+    a->out->outcome = ARTIFACT_VERIFIED;
+    if (absent != NULL) {
+        (void)archive_say(a, ARTIFACT_RETRY, ARTIFACT_THIS, 0, "", "%s in the item %s", absent,
+                          a->job->identifier);
+        a->out->missing = true;
+    }
+}
+
+static void archive_check(const struct artifact_job *job, struct artifact_verdict *out)
+{
+    struct archive a;
+
+    begin(&a, job, out);
+    if (archive_look(&a)) {
+        report_check(&a);
+    } else if (out->outcome == ARTIFACT_PARKED) {
+        out->outcome = ARTIFACT_RETRY; /* an item that is hidden or too large to list */
+    }
+    end(&a);
+}
+
+const struct artifact_adapter artifact_internet_archive = {.name = "internet_archive",
+                                                           .send = archive_send,
+                                                           .verify = archive_verify,
+                                                           .check = archive_check};

@@ -60,9 +60,20 @@ static int verify_object(struct s3_file *f, struct err *e)
     return known && strcasecmp(object.etag.text, f->etag.text) == 0 ? 0 : compare_download(f, e);
 }
 
+static int check_file(struct s3_file *f, struct artifact_verdict *out, struct err *e)
+{
+    int r = verify_object(f, e);
+
+    if (r == ERR_NOT_FOUND && !out->missing) {
+        out->missing = true;
+        out->outcome = ARTIFACT_RETRY;
+        (void)snprintf(out->text, sizeof out->text, "s3://%s/%.800s", f->job->s3->bucket, f->key);
+    }
+    return r == ERR_NOT_FOUND ? 0 : r;
+}
+
 static int deliver_file(struct s3_file *f, struct err *e)
 {
-    (void)snprintf(f->key, sizeof f->key, "%s/%s", f->job->identifier, f->file->name);
     int r = verify_object(f, e);
 
     if (r != ERR_NOT_FOUND) {
@@ -73,7 +84,7 @@ static int deliver_file(struct s3_file *f, struct err *e)
 }
 
 static int deliver_files(const struct artifact_job *job, const struct archive_keys *keys,
-                         struct artifact_verdict *out, struct err *e)
+                         bool check_only, struct artifact_verdict *out, struct err *e)
 {
     const struct s3_options options = {.location = job->s3,
                                        .access_key = keys->access,
@@ -90,7 +101,8 @@ static int deliver_files(const struct artifact_job *job, const struct archive_ke
                             .options = &options,
                             .s3 = s3,
                             .sent_bytes = &out->bytes};
-        r = deliver_file(&f, e);
+        (void)snprintf(f.key, sizeof f.key, "%s/%s", job->identifier, f.file->name);
+        r = check_only ? check_file(&f, out, e) : deliver_file(&f, e);
     }
     s3_close(s3);
     return r;
@@ -114,7 +126,7 @@ static void report_failure(const struct artifact_job *job, int code, const struc
     }
 }
 
-static void deliver_package(const struct artifact_job *job, struct artifact_verdict *out)
+static void run_job(const struct artifact_job *job, bool check_only, struct artifact_verdict *out)
 {
     struct archive_keys keys;
     struct err e = {0};
@@ -126,12 +138,25 @@ static void deliver_package(const struct artifact_job *job, struct artifact_verd
         log_line(LOG_WARN, "deliver", "other users can read the key file %s (chmod 600)",
                  job->credentials_file);
     }
-    r = r != 0 ? ERR_FORBIDDEN : deliver_files(job, &keys, out, &e);
+    r = r != 0 ? ERR_FORBIDDEN : deliver_files(job, &keys, check_only, out, &e);
     explicit_bzero(&keys, sizeof keys);
     if (r != 0) {
+        out->missing = false;
         report_failure(job, r, &e, out);
     }
 }
 
-const struct artifact_adapter artifact_s3 = {
-    .name = DESTINATION_S3, .send = deliver_package, .verify = deliver_package};
+static void deliver_package(const struct artifact_job *job, struct artifact_verdict *out)
+{
+    run_job(job, false, out);
+}
+
+static void check_package(const struct artifact_job *job, struct artifact_verdict *out)
+{
+    run_job(job, true, out);
+}
+
+const struct artifact_adapter artifact_s3 = {.name = DESTINATION_S3,
+                                             .send = deliver_package,
+                                             .verify = deliver_package,
+                                             .check = check_package};

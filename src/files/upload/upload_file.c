@@ -109,10 +109,13 @@ int upload_hash_range(int fd, uint64_t from, uint64_t to, struct blake3 *h,
     return r;
 }
 
-int upload_cut_slowly(int fd, uint64_t to, const atomic_bool *stop, struct err *e)
+static int cut_slowly(int fd, uint64_t to, bool spare_links, const atomic_bool *stop, struct err *e)
 {
-    struct os_stat st;
+    struct os_stat st = {0};
     int r = os_fstat(fd, &st);
+    if (r == 0 && spare_links && st.links > 1) {
+        return 0; /* it would also empty a snapshot, or a deduplicated destination */
+    }
     while (r == 0 && st.size > to) {
         uint64_t left = st.size - to;
         if (left > UPLOAD_SYNC_BYTES && atomic_load(stop)) {
@@ -127,7 +130,12 @@ int upload_cut_slowly(int fd, uint64_t to, const atomic_bool *stop, struct err *
     return r < 0 ? err_os(e, r, "truncate", "an upload") : 0;
 }
 
+int upload_cut_slowly(int fd, uint64_t to, const atomic_bool *stop, struct err *e)
+{
+    return cut_slowly(fd, to, false, stop, e);
+}
+
 int upload_truncate_slowly(int fd, const atomic_bool *stop, struct err *e)
 {
-    return upload_cut_slowly(fd, 0, stop, e);
+    return cut_slowly(fd, 0, true, stop, e);
 }

@@ -84,7 +84,7 @@ int upload_hash_range(int fd, uint64_t from, uint64_t to, struct blake3 *h,
 /* Cuts a file to `to`, freeing a large one's blocks step by step: nothing that large may go at
  * once, it would hold up everybody's syncs. */
 int upload_cut_slowly(int fd, uint64_t to, const atomic_bool *stop, struct err *e) MUST_CHECK;
-/* To nothing. */
+/* To nothing, before an unlink. A file with other hard links is left as it is. */
 int upload_truncate_slowly(int fd, const atomic_bool *stop, struct err *e) MUST_CHECK;
 
 /* ---- ID.info (upload_info.c) ---- */

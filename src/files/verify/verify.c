@@ -17,6 +17,7 @@
 #include "base/ensure.h"
 #include "files/package/deleted_project.h"
 #include "files/package/proof.h"
+#include "files/package/retention.h"
 #include "files/verify/verify_parts.h"
 #include "os/os.h"
 
@@ -176,7 +177,8 @@ static int check_cutoff(struct artifact_run *a, const char *name)
 {
     struct err e = {0};
     int64_t cutoff;
-    if (deleted_project_cutoff(a->data, name, &cutoff, &e) != 0) {
+    if (deleted_project_cutoff(a->data, name, &cutoff, &e) != 0 ||
+        retention_check_record(a->data, name, &e) != 0) {
         artifact_tell(a, ARTIFACT_KIND_DELETION, "%s", e.text);
     }
     return 0;

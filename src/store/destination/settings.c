@@ -234,6 +234,12 @@ static int take_require_key(struct artifact_sink *to, struct slice value, struct
     return check_flag(value, "require_key", e);
 }
 
+static int take_consumers_remove(struct artifact_sink *to, struct slice value, struct err *e)
+{
+    to->consumers_remove = json_type_of(value) == JSON_TRUE;
+    return check_flag(value, "consumers_remove", e);
+}
+
 struct member {
     const char *name;
     int (*take)(struct artifact_sink *to, struct slice value, struct err *e);
@@ -250,14 +256,14 @@ static int unknown(struct slice name, struct err *e)
     return err_set(
         e, ERR_INVALID_PROJECT,
         "artifacts.%.*s: unknown field; valid fields are sink, directory, endpoint, region, "
-        "bucket, path_style, credentials_file, identifier, metadata, metadata_retention, "
-        "package_max_wait, "
+        "bucket, path_style, consumers_remove, credentials_file, identifier, metadata, "
+        "metadata_retention, package_max_wait, "
         "package_target, package_trigger, packager, release_grace, remote_name, require_checksum, "
         "require_key and retention",
-        name.len > 60 ? 60 : (int)name.len, name.ptr);
+        name.len > 40 ? 40 : (int)name.len, name.ptr);
 }
 
-int settings_apply(struct artifact_sink *to, struct slice object, struct err *e)
+static int apply(struct artifact_sink *to, struct slice object, bool stored, struct err *e)
 {
     struct json_iter it = json_iter_object(object);
     struct slice name, value;
@@ -271,9 +277,18 @@ int settings_apply(struct artifact_sink *to, struct slice object, struct err *e)
         for (size_t i = 0; i < sizeof members / sizeof *members && m == NULL; i++) {
             m = json_string_is(name, slice_cstr(members[i].name)) ? &members[i] : NULL;
         }
-        r = m == NULL ? unknown(name, e) : m->take(to, value, e);
+        if (stored && json_string_is(name, SLICE("retention_retroactive"))) {
+            to->retention_retroactive = true;
+        } else {
+            r = m == NULL ? unknown(name, e) : m->take(to, value, e);
+        }
     }
     return it.bad ? err_set(e, ERR_INVALID_PROJECT, "artifacts: it must be an object") : r;
+}
+
+int settings_apply(struct artifact_sink *to, struct slice object, struct err *e)
+{
+    return apply(to, object, false, e);
 }
 
 /* ---- and back ---- */
@@ -288,6 +303,14 @@ static void put_given(struct buf *b, const char *name, const char *value)
 {
     if (value[0] != '\0') {
         put_text(b, name, value);
+    }
+}
+
+static void put_true(struct buf *b, const char *name, bool value)
+{
+    if (value) {
+        json_put_name(b, name);
+        buf_put_cstr(b, "true");
     }
 }
 
@@ -325,6 +348,7 @@ void settings_put(struct buf *b, const struct artifact_sink *to)
 {
     buf_put_char(b, '{');
     put_given(b, "bucket", to->s3.bucket);
+    put_true(b, "consumers_remove", to->consumers_remove);
     put_given(b, "credentials_file", to->credentials_file);
     put_given(b, "endpoint", to->s3.endpoint);
     put_given(b, "identifier", to->identifier);
@@ -335,10 +359,7 @@ void settings_put(struct buf *b, const struct artifact_sink *to)
     put_given_duration(b, "metadata_retention", to->metadata_retention_ms);
     put_merging(b, to);
     put_given(b, "packager", to->packager);
-    if (to->s3.path_style) {
-        json_put_name(b, "path_style");
-        buf_put_cstr(b, "true");
-    }
+    put_true(b, "path_style", to->s3.path_style);
     put_given(b, "region", to->s3.region);
     put_given_duration(b, "release_grace", to->release_grace_ms);
     put_given(b, "remote_name", to->remote_name);
@@ -346,12 +367,10 @@ void settings_put(struct buf *b, const struct artifact_sink *to)
         json_put_name(b, "require_checksum");
         buf_put_cstr(b, "false");
     }
-    if (to->key_required) {
-        json_put_name(b, "require_key");
-        buf_put_cstr(b, "true");
-    }
+    put_true(b, "require_key", to->key_required);
     if (to->retention_ms > 0) {
         put_duration(b, "retention", to->retention_ms);
+        put_true(b, "retention_retroactive", to->retention_retroactive);
     }
     buf_put_char(b, '}');
 }
@@ -387,6 +406,7 @@ void settings_put_all(struct buf *b, const struct artifact_sink *to)
         json_put_name(b, "retention");
         buf_put_cstr(b, "null");
     }
+    put_true(b, "consumers_remove", to->consumers_remove);
     put_given_duration(b, "metadata_retention", to->metadata_retention_ms);
     put_given_duration(b, "release_grace", to->release_grace_ms);
     json_put_name(b, "require_checksum");
@@ -421,7 +441,7 @@ int settings_read(struct slice sink, struct slice directory, struct slice text,
         r = copy_column(out->directory, sizeof out->directory, directory, "directory", e);
     }
     if (r == 0) {
-        r = settings_apply(out, text, e);
+        r = apply(out, text, true, e);
     }
     if (r < 0) {
         return r;

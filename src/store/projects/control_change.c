@@ -16,6 +16,7 @@
 #include "store/projects/control_memory.h"
 #include "store/projects/project_deletion.h"
 #include "store/sql.h"
+#include "json/read.h"
 #include "json/write.h"
 
 #define TOKEN_PREFIX 4u
@@ -403,7 +404,9 @@ int control_set_artifacts(struct store *s, int64_t project, struct slice changes
         r = get_destination(s, project, &to, e);
     }
     if (r == 0) {
+        struct slice value;
         r = settings_apply(&to, changes, e);
+        to.retention_retroactive |= json_member(changes, SLICE("retention"), &value);
     }
     if (r == 0) {
         r = settings_check(&to, slice_cstr(name), e);

@@ -2,11 +2,13 @@
 
 Threads that hang are stopped from outside (ptrace), as a dead mount stops them: they neither go on nor look whether they should.
 """
+import contextlib
 import ctypes
 import json
 import os
 import pathlib
 import signal
+import sqlite3
 
 import pytest
 
@@ -93,6 +95,27 @@ def hung_places(world, process, beta):
     assert shown == [("alpha", "send", "directory", hung[0].id, 1), ("gamma", "send", "directory", hung[1].id, 1)]
     assert world.row(behind)[:2] == ("pending", 0)
     assert tree(beta) == {k: v for a in passing for k, v in arrived(a, "a_file.bin").items()}
+
+
+@pytest.mark.slow
+def test_a_hung_check_does_not_hold_up_the_purges_of_other_projects(world):
+    def set_retention(project):
+        with contextlib.closing(sqlite3.connect(world.data / "tallyman.sqlite")) as db, db:
+            db.execute("UPDATE artifact_projects SET settings = ? WHERE project = (SELECT id FROM projects WHERE name = ?)",
+                       ('{"retention":"1s","retention_retroactive":true}', project))
+
+    place, _ = world.destination("alpha"), world.destination("beta")
+    hung, other = world.accept(b"hung")[0], world.accept(b"other", project="beta")[0]
+    world.start()
+    world.all_verified()
+    assert world.end() == 0
+    set_retention("alpha")
+    process = world.start("--stuck-ms", "400", injects=["pread64:delay_enter=15000000:when=1"], paths=[place / hung.id / "a_file.bin"])
+    wait(lambda: "has been stuck for" in world.log, process)
+    set_retention("beta")
+    wait(lambda: world.log.count("removed the local copy") == 2, process)
+    assert world.log.index(f"{other.id[:8]}: removed") < world.log.index("is no longer stuck")
+    assert world.end() == 0
 
 
 def test_a_try_that_takes_too_long(world):

@@ -140,8 +140,9 @@ def test_records_wait_for_every_condition(world):
                Files(world, "--metadata-retention", "1h", "--release-grace", "1s")]
     uploads = [files.upload() for files in waiting]
     merged = Files(world, *ARCHIVE)
-    merged.set("--retention", "1h")
-    unpurged = merged.verified()
+    retained = Files(world, *ARCHIVE)
+    retained.set("--retention", "1h")
+    unpurged = retained.verified()
     warcs = [content for content, _, _ in warc_files(random.Random(1), world.workdir, 2)]
     size = sum(map(len, warcs))
     merged.set("--retention", "1s", "--packager", "mergewarc", "--package-target", size, "--package-trigger", size,
@@ -161,9 +162,9 @@ def test_records_wait_for_every_condition(world):
 @pytest.mark.integration
 def test_nothing_is_removed_until_the_part_is_verified_and_a_withdrawal_still_wins(world):
     files = Files(world, *ARCHIVE)
-    file, withdrawn = files.verified(), files.verified()
+    file, withdrawn = files.purged(files.upload(), files.upload())
     shutil.rmtree(files.place)
-    files.release(withdrawn, *files.purged(file, withdrawn))
+    files.release(withdrawn, file, withdrawn)
     assert str(files.place) in wait_for(lambda: files.ledger()["error"])
     world.receipt_is(withdrawn)
     assert withdrawn.id in [line.get("object_id") for line in read_part((files.chain / PENDING).read_bytes())]

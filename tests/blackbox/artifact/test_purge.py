@@ -74,16 +74,16 @@ def is_purged(world, file):
 
 def test_hole_10_14_bytes_go_after_the_proof_and_the_retention(world):
     rng = random.Random(1)
-    kept = accepted(world, rng, (1000,))[0]  # no retention: for good
+    files = accepted(world, rng, (1000,))
     world.wait_verified()
+    assert show(world, files[0])["local"] == {"present": True, "size_bytes": 1000}
     retention(world, "1s")
-    files = accepted(world, rng, (1, 70000, 3 << 20))
+    files += accepted(world, rng, (1, 70000, 3 << 20))
     wait_purged(world, files)
     for file in files:
         is_purged(world, file)
         shown = show(world, file)
         assert shown["local"]["purged_at"] >= shown["delivery"]["verified_at"]
-    assert show(world, kept)["local"] == {"present": True, "size_bytes": 1000}
     proofs = {json.loads(p.read_bytes())["members"][0]["object_id"]: json.loads(p.read_bytes()) for p in (world.data / "proofs").iterdir()}
     assert proofs.keys() == {file.id for file in files}
     for file in files:
@@ -93,7 +93,7 @@ def test_hole_10_14_bytes_go_after_the_proof_and_the_retention(world):
         assert not list((world.data / "packages").glob(proof["package_id"] + "*"))
     assert list((world.data / "uploads/.purge").iterdir()) == []
     report = world.verify()
-    assert (report["receipts"], report["proofs"], report["remnants"]) == (4, 3, [])
+    assert (report["receipts"], report["proofs"], report["remnants"]) == (4, 4, [])
 
 
 def test_unverified_bytes_stay_whatever_the_retention(world):

@@ -66,6 +66,26 @@ def test_a_ledger_part_goes_to_the_bucket(world):
     assert world.bucket.get(f"{where['identifier']}/{where['remote_name']}") == local.read_bytes()
 
 
+def test_the_bucket_is_checked_before_a_purge(world):
+    project = world.s3_project()
+    missing, changed, intact = files = [world.accept(project, b"first", "a.bin") for _ in range(3)]
+    for file in files:
+        world.wait_state(file, "verified")
+    world.bucket.delete(f"{missing.id}/a.bin")
+    world.bucket.put(f"{changed.id}/a.bin", b"other")
+    moved_keys = world.keys.rename(world.workdir / "moved.keys")
+    world.cli("project", "set", project.name, "--retention=1s", "--sink=s3", "--credentials-file", moved_keys)
+    world.wait_kept(missing, "is missing")
+    world.wait_kept(changed, "has changed")
+    world.wait_purged(intact)
+    assert world.bucket.keys(missing.id) == [f"{missing.id}/a.bin.manifest.jsonl"]
+    world.bucket.delete(f"{changed.id}/a.bin")
+    world.cli("park", "retry", "--all", "--kept", "--project", project.name)
+    for file in files:
+        world.wait_purged(file)
+        world.check_stored(file)
+
+
 @pytest.mark.parametrize("content", [b"", b"some bytes"])
 def test_delivers_below_a_prefix_with_an_aws_credentials_file(world, content):
     project = world.s3_project("--identifier", "in/{{PROJECT}}/{{OBJECT_ID}}")

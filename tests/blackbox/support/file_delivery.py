@@ -35,6 +35,17 @@ class FileDelivery(ArchiveWorld):
         lines = self.server.get("/metrics").body.decode().splitlines()
         return {line.split()[0]: float(line.split()[1]) for line in lines if not line.startswith("#")}
 
+    def local(self, file):
+        return self.server.get(f"/api/v1/artifacts/{file.id}").json["local"]
+
+    def wait_purged(self, file):
+        self.wait(lambda: self.local(file).get("purged_at"), 60)
+        assert not (self.data / "uploads" / file.id).exists()
+
+    def wait_kept(self, file, cause):
+        self.wait(lambda: cause in self.local(file).get("purge_error", ""), 60)
+        assert (self.data / "uploads" / file.id).read_bytes() == file.content
+
     def check_delivered(self, file, directory):
         self.wait_state(file, "verified", timeout=20)
         assert (directory / file.id / file.name).read_bytes() == file.content

@@ -184,7 +184,7 @@ static void test_change(void **state)
         const struct control *c = store_control(k.s);
         assert_true(slice_eq(control_project_by_id(c, id)->artifacts.settings,
                              SLICE("{\"identifier\":\"x-{{OBJECT_ID}}\",\"require_checksum\":false,"
-                                   "\"retention\":\"1d\"}")));
+                                   "\"retention\":\"1d\",\"retention_retroactive\":true}")));
         assert_false(control_requires_checksum(c, id));
         assert_true(control_requires_checksum(c, 99));
         kit_reopen(&k);

@@ -1,0 +1,315 @@
+/* A line of NAME.retention is the JSON array [after, through, ms, retroactive, consumers_remove].
+ * It covers the files accepted in (after, through], and an ms of 0 keeps them forever. */
+#include "files/package/retention.h"
+
+#include <stdio.h>
+
+#include "files/package/deleted_project.h"
+#include "files/package/delivery_reader.h"
+#include "files/upload/upload_internal.h"
+#include "os/file.h"
+#include "os/os.h"
+#include "store/projects/control.h"
+#include "store/sql.h"
+#include "json/read.h"
+
+#define RECORD_BYTES_MAX (1u << 20)
+#define SCAN_PACKAGES    2000
+#define PREVIEW_NS       UINT64_C(3000000000)
+
+enum { AFTER, THROUGH, MS, RETROACTIVE, CONSUMERS_REMOVE, COLUMNS };
+
+/* Leaves *out alone if the project has no destination. */
+static int read_current(const char *data, const char *project, struct retention_policy *out,
+                        struct err *e)
+{
+    struct artifact_sink settings;
+    int r = artifact_sink_read(data, slice_cstr(project), &settings, e);
+
+    if (r == 0) {
+        *out = (struct retention_policy){.known = true,
+                                         .retroactive = settings.retention_retroactive,
+                                         .consumers_remove = settings.consumers_remove,
+                                         .ms = settings.retention_ms};
+    }
+    return r == ERR_NOT_FOUND ? 0 : r;
+}
+
+/* ---- deleted projects ---- */
+
+static void record_path(char out[OS_PATH_BYTES], const char *data, const char *project)
+{
+    (void)snprintf(out, OS_PATH_BYTES, "%s/" DELETED_PROJECTS_FOLDER "/%s.retention", data,
+                   project);
+}
+
+/* Consumes one line of *text. */
+static bool parse_line(struct slice *text, int64_t out[COLUMNS])
+{
+    const char *end = memchr(text->ptr, '\n', text->len);
+    struct slice line, value;
+    uint64_t number;
+
+    if (end == NULL) {
+        return false;
+    }
+    line = slice_of(text->ptr, (size_t)(end - text->ptr));
+    *text = slice_of(end + 1, text->len - line.len - 1);
+    struct json_iter it = json_iter_array(line);
+    for (int i = 0; i < COLUMNS; i++) {
+        if (!json_next_element(&it, &value) || !json_u64(value, &number) || number > INT64_MAX) {
+            return false;
+        }
+        out[i] = (int64_t)number;
+    }
+    return !json_next_element(&it, &value) && !it.bad;
+}
+
+static int read_record(const char *data, const char *project, struct buf *out, struct err *e)
+{
+    char path[OS_PATH_BYTES];
+    int64_t line[COLUMNS];
+
+    *out = (struct buf){0};
+    if (strlen(project) > PROJECT_NAME_MAX || strpbrk(project, "./") != NULL) {
+        return 0;
+    }
+    record_path(path, data, project);
+    int r = upload_read_file(path, RECORD_BYTES_MAX, out, NULL, e);
+    if (r != 0) {
+        *out = (struct buf){0};
+        return r == ERR_NOT_FOUND ? 0 : r;
+    }
+    struct slice rest = buf_slice(out);
+    bool valid = rest.len > 0;
+    while (valid && rest.len > 0) {
+        valid = parse_line(&rest, line);
+    }
+    return valid ? 0
+                 : err_set(e, ERR_CORRUPT, DELETED_PROJECTS_FOLDER "/%s.retention is damaged",
+                           project);
+}
+
+static int read_deleted(const char *data, const char *project, struct retention_rules *out,
+                        struct err *e)
+{
+    int r = deleted_project_cutoff(data, project, &out->cutoff, e);
+
+    return r != 0 ? r : read_record(data, project, &out->deleted, e);
+}
+
+int retention_check_record(const char *data, const char *project, struct err *e)
+{
+    struct buf text;
+    int r = read_record(data, project, &text, e);
+
+    buf_free(&text);
+    return r;
+}
+
+int retention_record_deletion(const char *data, const char *project, int64_t cutoff, struct err *e)
+{
+    char folder[OS_PATH_BYTES], temporary[OS_PATH_BYTES], path[OS_PATH_BYTES];
+    struct retention_rules rules = {0};
+    struct buf text = {0};
+    const struct retention_policy *p = &rules.current;
+    int r = read_current(data, project, &rules.current, e);
+
+    if (r == ERR_CORRUPT) { /* damaged settings do not prevent the deletion; the files stay */
+        rules.current = (struct retention_policy){.known = true};
+        r = 0;
+    }
+    r = r != 0 ? r : read_deleted(data, project, &rules, e);
+    if (r == 0 && p->known) {
+        buf_put_slice(&text, buf_slice(&rules.deleted));
+        buf_printf(&text, "[%lld,%lld,%lld,%d,%d]\n", (long long)rules.cutoff, (long long)cutoff,
+                   (long long)(p->ms > 0 ? p->ms : 0), p->retroactive, p->consumers_remove);
+        record_path(path, data, project);
+        r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a project's retention") : 0;
+        r = r != 0 ? r : path_join(folder, data, DELETED_PROJECTS_FOLDER, e);
+        r = r != 0 ? r : path_join(temporary, folder, ".new", e);
+        r = r != 0 ? r : upload_commit_file(temporary, path, folder, buf_slice(&text), e);
+    }
+    buf_free(&text);
+    retention_rules_free(&rules);
+    return r;
+}
+
+/* ---- policies ---- */
+
+int retention_rules_read(const char *data, const char *project, struct retention_rules *out,
+                         struct err *e)
+{
+    /* A deletion writes the record, then the cutoff, and then removes the settings. Reading in the
+     * opposite order finds the policy in one place or the other. */
+    *out = (struct retention_rules){0};
+    int r = read_current(data, project, &out->current, e);
+    return r != 0 ? r : read_deleted(data, project, out, e);
+}
+
+void retention_rules_free(struct retention_rules *rules)
+{
+    buf_free(&rules->deleted);
+}
+
+uint32_t retention_rules_checksum(const struct retention_rules *rules)
+{
+    const struct retention_policy *p = &rules->current;
+    const int64_t values[] = {rules->cutoff,  (int64_t)rules->deleted.len, p->known, p->ms,
+                              p->retroactive, p->consumers_remove};
+
+    return crc32c(0, values, sizeof values);
+}
+
+struct retention_policy retention_policy_of(const struct retention_rules *rules,
+                                            int64_t accepted_at)
+{
+    struct slice rest = buf_slice(&rules->deleted);
+    int64_t line[COLUMNS];
+
+    while (rest.len > 0 && parse_line(&rest, line)) {
+        if (accepted_at > line[AFTER] && accepted_at <= line[THROUGH]) {
+            return (struct retention_policy){.known = true,
+                                             .retroactive = line[RETROACTIVE] != 0,
+                                             .consumers_remove = line[CONSUMERS_REMOVE] != 0,
+                                             .ms = line[MS]};
+        }
+    }
+    return accepted_at > rules->cutoff ? rules->current : (struct retention_policy){0};
+}
+
+int retention_policy_read(const char *data, const struct delivery_artifact *file,
+                          struct retention_policy *out, struct err *e)
+{
+    struct retention_rules rules;
+    int r = retention_rules_read(data, file->project, &rules, e);
+
+    *out = r == 0 ? retention_policy_of(&rules, file->accepted_at) : (struct retention_policy){0};
+    retention_rules_free(&rules);
+    return r;
+}
+
+int64_t retention_effective_ms(const struct retention_policy *policy, int64_t planned_ms)
+{
+    if (!policy->known) {
+        return planned_ms;
+    }
+    if (policy->ms < 1 || (planned_ms < 0 && !policy->retroactive)) {
+        return -1;
+    }
+    return policy->retroactive || policy->ms > planned_ms ? policy->ms : planned_ms;
+}
+
+/* The retention starts once the second of the verification is over. */
+int64_t retention_end_ms(int64_t verified_at, int64_t retention_ms)
+{
+    int64_t end_ms = (verified_at + 1) * 1000;
+
+    return retention_ms < 0 || retention_ms > RETENTION_NEVER - end_ms ? RETENTION_NEVER
+                                                                       : end_ms + retention_ms;
+}
+
+/* ---- local copies ---- */
+
+static const char scan_sql[] =
+    "SELECT p.package_id, p.created_at, d.verified_at IS NOT NULL AND p.purged_at IS NULL,"
+    " (SELECT a.accepted_at FROM package_members m JOIN artifacts a USING (object_id)"
+    " WHERE m.package_id = p.package_id AND m.ordinal = 1 AND p.purged_at IS NULL), d.verified_at,"
+    " iif(p.purged_at IS NULL AND json_valid(p.plan), json_extract(p.plan, '$.retention_ms'), "
+    "NULL),"
+    " p.purge_ms, p.purge_error <> '', p.member_count,"
+    " p.size_bytes * iif(p.packager = '" DELIVERY_MERGEWARC "', 2, 1)"
+    " FROM packages p LEFT JOIN deliveries d USING (package_id)"
+    " WHERE p.project = ?1 AND (p.created_at, p.package_id) > (?2, ?3)"
+    " ORDER BY p.created_at, p.package_id LIMIT ?4";
+
+struct scan {
+    struct local_copy_cursor *cursor;
+    local_copy_fn *visit;
+    void *ctx;
+};
+
+static int64_t column_or(struct sqlite3_stmt *row, int column, int64_t fallback)
+{
+    return sqlite3_column_type(row, column) == SQLITE_NULL ? fallback
+                                                           : sqlite3_column_int64(row, column);
+}
+
+static int scan_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct scan *scan = ctx;
+    struct local_copy copy = {.accepted_at = sqlite3_column_int64(row, 3),
+                              .verified_at = sqlite3_column_int64(row, 4),
+                              .planned_ms = column_or(row, 5, -1),
+                              .purge_ms = column_or(row, 6, RETENTION_NEVER),
+                              .failed = sqlite3_column_int(row, 7) != 0,
+                              .files = sqlite3_column_int64(row, 8),
+                              .bytes = sqlite3_column_int64(row, 9)};
+
+    delivery_reader_take(copy.package_id, sizeof copy.package_id, db_column(row, 0));
+    memcpy(scan->cursor->package_id, copy.package_id, sizeof copy.package_id);
+    scan->cursor->created_at = sqlite3_column_int64(row, 1);
+    scan->cursor->done = false;
+    return sqlite3_column_int(row, 2) != 0 ? scan->visit(scan->ctx, &copy, e) : 0;
+}
+
+int local_copies_next(struct sqlite3 *db, const char *project, struct local_copy_cursor *cursor,
+                      local_copy_fn *visit, void *ctx, struct err *e)
+{
+    const struct local_copy_cursor after = *cursor;
+    struct scan scan = {cursor, visit, ctx};
+
+    cursor->done = true;
+    return sql_each(db, scan_sql,
+                    SQL_ARGS(SQL_TEXT(slice_cstr(project)), SQL_INT(after.created_at),
+                             SQL_TEXT(slice_cstr(after.package_id)), SQL_INT(SCAN_PACKAGES)),
+                    scan_row, &scan, e);
+}
+
+struct preview {
+    int64_t cutoff, retention_ms, now_ms;
+    struct retention_effect *effect;
+};
+
+static int count_copy(void *ctx, const struct local_copy *copy, struct err *e)
+{
+    const struct preview *p = ctx;
+
+    (void)e;
+    if (copy->accepted_at <= p->cutoff) {
+        return 0;
+    }
+    if (retention_end_ms(copy->verified_at, p->retention_ms) <= p->now_ms) {
+        p->effect->files_now += copy->files;
+        p->effect->bytes_now += copy->bytes;
+    } else {
+        p->effect->files_later += copy->files;
+        p->effect->bytes_later += copy->bytes;
+    }
+    return 0;
+}
+
+int retention_preview(const char *data, const char *project, int64_t ms,
+                      struct retention_effect *out, struct err *e)
+{
+    uint64_t deadline_ns = os_clock_mono_ns() + PREVIEW_NS;
+    struct preview preview = {
+        .retention_ms = ms, .now_ms = (int64_t)os_clock_real_ms(), .effect = out};
+    struct local_copy_cursor cursor = {0};
+    struct sqlite3 *db = NULL;
+    int64_t version = 0;
+
+    *out = (struct retention_effect){.complete = ms < 1};
+    if (out->complete) {
+        return 0;
+    }
+    int r = deleted_project_cutoff(data, project, &preview.cutoff, e);
+    r = r != 0 ? r : delivery_reader_begin(data, &db, &version, e);
+    cursor.done = db == NULL;
+    while (r == 0 && !cursor.done && os_clock_mono_ns() < deadline_ns) {
+        r = local_copies_next(db, project, &cursor, count_copy, &preview, e);
+    }
+    sqlite3_close(db);
+    out->complete = r == 0 && cursor.done;
+    return r;
+}
