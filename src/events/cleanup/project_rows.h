@@ -12,6 +12,9 @@ struct project_rows {
     const char *table;
     char project[PROJECT_NAME_MAX + 1];
     uint64_t started_ns;
+    /* Since when replicas have failed to confirm a deletion (0: they have not), and why. */
+    uint64_t unconfirmed_since_ns, next_confirmation_ns;
+    char unconfirmed[100];
 };
 
 /* Returns 0 once no row is left, 1 if the caller should poll again, or ERR_ENGINE_UNAVAILABLE.

@@ -109,3 +109,33 @@ def test_inserts_need_a_quorum_and_reads_a_replica_that_caught_up(make_server, r
         assert set(quorums) == {"auto"} and set(reads) == {True}
         relay.rewrite = lambda parameters, body: body  # the plain table refuses to sync
         client.get(untouched, 503)
+
+
+def test_a_project_is_deleted_only_once_every_replica_confirms(make_server, replica, clickhouse):
+    plain = make_server("--clickhouse-url", clickhouse.url, name="plain")
+    wait_for(lambda: clickhouse.sql("EXISTS tallyman.events_v2") == "1")
+    plain.stop()
+    lagging, confirmed = [True], []
+
+    def lag(parameters, body):
+        if body.startswith(b"SYSTEM SYNC REPLICA"):
+            return b"SELECT 1 FORMAT Null"
+        if body.endswith(b"mutations_sync = 2") and lagging:
+            return b"SELECT throwIf(1, '', toInt32(341)) SETTINGS allow_custom_error_code_in_throwif = 1"
+        if body.endswith(b"mutations_sync = 2"):
+            confirmed.append(body.split()[2])
+        return body
+
+    with Relay(clickhouse) as relay:
+        relay.route = lambda sql: replica if "system.tables" in sql else clickhouse
+        relay.rewrite = lag
+        client = Client(make_server("--clickhouse-url", relay.url), clickhouse.sql)
+        path = f"/api/v1/projects/{client.name}"
+        client.capture()
+        client.settle()
+        wait_for(lambda: "not every replica" in client.call("delete-project", path, 202).get("last_error", ""))
+        assert client.rows() == []
+        assert client.request("POST", "/api/v1/projects", {"id": client.name}).status == 409
+        lagging.clear()
+        wait_for(lambda: client.request("DELETE", path).status == 204)
+        assert {b"tallyman.events_v2", b"tallyman.persons_v1", b"tallyman.person_ids_v1"} <= set(confirmed)
