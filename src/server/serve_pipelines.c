@@ -7,6 +7,11 @@
 #include "os/os.h"
 #include "store/db.h"
 
+/* A project's deletion removes its pipelines before their objects. */
+#define NEEDS_RELAY                                                                           \
+    "SELECT 1 FROM pipelines UNION ALL SELECT 1 FROM deleted_exports JOIN project_deletions " \
+    "USING (project)"
+
 static int make_command(const struct config *c, struct relay_command *out, struct err *e)
 {
     // clang-format off
@@ -89,8 +94,7 @@ void serve_pipelines_tick(struct serve_pipelines *p, const struct manage *m,
         p->all.clickhouse = m->clickhouse;
     }
     if (p->relay.starts > 0 ||
-        (db_number(store_db(m->store), "SELECT 1 FROM pipelines", 0, &any, &(struct err){0}) == 0 &&
-         any != 0)) {
+        (db_number(store_db(m->store), NEEDS_RELAY, 0, &any, &(struct err){0}) == 0 && any != 0)) {
         child_tick(&p->relay);
     }
     pipelines_tick(&p->all);
