@@ -352,7 +352,9 @@ uint64_t query_table_step(struct worker *worker, void *table)
         return IDLE_MS;
     }
     paused_read(t->target->data, &paused);
-    if ((paused.on && t->enabled) || t->requests != 0 || !script_lock(&s, &t->maintenance)) {
+    /* A restored server starts paused, and an external table may still be the original's. */
+    bool waits = paused.on && (t->enabled || !t->target->embedded);
+    if (waits || t->requests != 0 || !script_lock(&s, &t->maintenance)) {
         return WAIT_MS;
     }
     if (t->enabled) {
