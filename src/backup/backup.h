@@ -13,6 +13,7 @@
 
 #include "backup/backup_list.h"
 #include "client/client.h"
+#include "store/restored.h"
 #include "term/progress.h"
 
 #define BACKUP_ROOT_MAX 4096
@@ -173,6 +174,7 @@ void backup_give_up(struct backup *b);
 struct restore_result {
     struct backup_about about;
     uint64_t files, bytes;
+    struct restored_work work;
 };
 /* Makes `data` of a backup (number 0: the latest), paused. verify: also proves it. ERR_USAGE: data
  * exists, or lies in the backup. ERR_NOT_FOUND, ERR_CORRUPT: no whole, unchanged backup; e->text

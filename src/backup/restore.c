@@ -330,7 +330,7 @@ static int run(struct restore *t, bool verify, struct err *e)
         r = sync_directories(t, e);
     }
     if (r == 0) {
-        r = store_commit_restored(t->data, e);
+        r = store_commit_restored(t->data, &t->out->work, e);
     }
     if (r == 0) {
         r = pause_sinks(t, e);

@@ -293,8 +293,13 @@ static int run(struct parser *p, const struct args *args)
         }
     }
     if (c->op->effect == EFFECT_DESTRUCTIVE && !c->style->no_confirmation &&
-        !find_slot(p, "yes")->given && !confirm(c)) {
-        return EXIT_USAGE;
+        !find_slot(p, "yes")->given) {
+        if (c->style->explain != NULL) {
+            c->style->explain(c);
+        }
+        if (!confirm(c)) {
+            return EXIT_USAGE;
+        }
     }
     return c->style->run != NULL ? c->style->run(c) : command_run(c);
 }

@@ -2,9 +2,11 @@
  * or --credentials-file one that takes artifacts too; `set ID` changes how those are delivered;
  * `list` shows all, `show ID` one with its keys and the state of its delivery. */
 #include <string.h>
+#include <sys/stat.h>
 
 #include "cli/command.h"
 #include "cli/project_settings.h"
+#include "os/os.h"
 #include "term/pause.h"
 
 #define NAME_WIDTH     35 /* delivery.oldest_pending_received_at */
@@ -195,20 +197,100 @@ static int run_update(struct command *c)
     return run(c);
 }
 
+static void explain_line(struct slice object, const char *before, const char *const names[3],
+                         const char *after)
+{
+    struct buf line = {0};
+    struct slice value;
+
+    for (int i = 0; i < 3 && names[i] != NULL; i++) {
+        buf_put_cstr(&line, i == 0 ? "" : "/");
+        if (json_member(object, slice_cstr(names[i]), &value)) {
+            api_put_shown(&line, value);
+        }
+    }
+    output_error("project", "%s %.*s%s", before, (int)line.len, line.len > 0 ? line.ptr : "",
+                 after);
+    buf_free(&line);
+}
+
+static bool is_set(struct command *c, const char *name)
+{
+    return *command_value(c, name) != NULL;
+}
+
+/* Names the destinations. A failure is reported, and the operator may still confirm. */
+static void explain_delete(struct command *c)
+{
+    struct client_target target = c->target;
+    struct client_answer response;
+    struct slice list, item;
+    struct buf path = {0};
+    struct os_stat st;
+    int code;
+
+    if (target.token_file != NULL && os_stat(target.token_file, &st) == 0 && !S_ISREG(st.mode)) {
+        output_error("project", "also deletes its exported objects; the buckets cannot be listed, "
+                                "because a token from a pipe can be read only once");
+        return;
+    }
+    target.retry_s = 0;
+    api_put_path(&path, "/api/v1/projects/", slice_cstr(*command_value(c, "id")));
+    buf_put(&path, "/deletion", sizeof "/deletion");
+    const struct client_request request = {.path = path.ptr, .repeatable = true};
+    if (!path.failed && api_call(&target, &request, &response, &code)) {
+        struct slice body = buf_slice(&response.body);
+
+        if (api_text(body, "clickhouse_url").len > 0 && !is_set(c, "abandon_events")) {
+            explain_line(body, "deletes its events and persons from ClickHouse at",
+                         (const char *[3]){"clickhouse_url", "clickhouse_database"}, "");
+        }
+        if (json_member(body, SLICE("exports"), &list) && !is_set(c, "abandon_exports")) {
+            for (struct json_iter it = json_iter_array(list); json_next_element(&it, &item);) {
+                bool waits = slice_eq(api_text(item, "needs_review"), SLICE("true"));
+
+                explain_line(item, "deletes every object under",
+                             (const char *[3]){"endpoint", "bucket", "prefix"},
+                             waits ? " (restored from a backup; only with --reviewed)" : "");
+            }
+        }
+        client_answer_free(&response);
+    }
+    buf_free(&path);
+}
+
+static bool needs_review(const struct client_answer *response)
+{
+    return api_text(buf_slice(&response->body), "needs_review").len > 0;
+}
+
 /* Waits a few seconds for the clean-up, which continues on the server in any case. */
 static int run_delete(struct command *c)
 {
     struct client_answer response;
     int code = command_send(c, &response);
+    /* A response may still ask for the decision that the request has just made. */
+    bool decides =
+        is_set(c, "reviewed") || is_set(c, "abandon_events") || is_set(c, "abandon_exports");
 
     for (int i = 0; code == EXIT_DONE && response.status == 202 && i < DELETE_POLLS; i++) {
+        if (!decides && needs_review(&response)) {
+            break;
+        }
         client_answer_free(&response);
         pause_ms(DELETE_POLL_MS);
         code = command_send(c, &response);
     }
     if (code == EXIT_DONE && response.status == 202) {
         code = command_print(c, buf_slice(&response.body));
-        output_error("project", "clean-up continues on the server; repeat the command to check");
+        if (needs_review(&response)) {
+            code = command_fail(c, EXIT_FAILED,
+                                "the project is hidden, but its clean-up waits for review; "
+                                "run the command without --yes to list the destinations");
+        } else {
+            output_error("project",
+                         "clean-up continues on the server; repeat the command to check");
+        }
     } else if (code == EXIT_DONE && !c->json) {
         output_printf("project %s deleted\n", *command_value(c, "id"));
     }
@@ -223,7 +305,7 @@ const struct command_style project_styles[] = {
      .help = "Changes apply to new files, and to undelivered ones after `tallyman park retry`.\n"
              "A retention also applies to delivered files; --dry-run shows what it would delete.\n"
              "An empty value restores the default.\n"},
-    {"delete-project", .run = run_delete},
+    {"delete-project", .run = run_delete, .explain = explain_delete},
     {"list-projects", .run = run, .print = list_table, .ignores_other_options = true},
     {"get-project", .run = run, .print = show_one, .ignores_other_options = true},
     {0}};

@@ -24,6 +24,29 @@ static void print_json(const struct restore_result *t, const char *data, bool ve
     buf_free(&b);
 }
 
+static void report_work(const struct restored_work *work)
+{
+    if (work->deletions != 0) {
+        output_error(VERB,
+                     "unfinished project deletions: %lld. They delete nothing from a bucket or an "
+                     "external ClickHouse until you review them; start the server and see "
+                     "`tallyman status`",
+                     (long long)work->deletions);
+    }
+    if (work->mutations != 0) {
+        output_error(VERB,
+                     "pending corrections and deletions of events: %lld. They are applied when "
+                     "deliveries resume; see `tallyman mutation list PROJECT`",
+                     (long long)work->mutations);
+    }
+    if (work->pipelines != 0) {
+        output_error(VERB,
+                     "paused webhooks and exports: %lld. Stop the original server, then run "
+                     "`tallyman pipeline resume PROJECT ID --reviewed` for each",
+                     (long long)work->pipelines);
+    }
+}
+
 static int run(const char *dir, uint64_t number, const char *data, bool verify, bool json)
 {
     struct restore_result result;
@@ -47,6 +70,7 @@ static int run(const char *dir, uint64_t number, const char *data, bool verify, 
         VERB,
         "corrections, deletions and erasures made after %s are not in this backup; repeat them",
         result.about.made_at);
+    report_work(&result.work);
     if (strcmp(result.about.engine, "left_out") == 0) {
         output_error(VERB, "events that were delivered to the embedded engine are not in this "
                            "backup");

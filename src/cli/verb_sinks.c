@@ -21,6 +21,19 @@ static bool print_state(struct slice state)
     return true;
 }
 
+static bool print_resumed(struct slice state)
+{
+    struct slice list, deletion;
+
+    print_state(state);
+    if (json_member(state, SLICE("held_deletions"), &list)) {
+        for (struct json_iter it = json_iter_array(list); json_next_element(&it, &deletion);) {
+            api_print(deletion, "tallyman project delete {id}: {last_error}\n");
+        }
+    }
+    return true;
+}
+
 static bool print_adopted(struct slice state)
 {
     output_printf("the next check accepts the table it finds; tallyman status shows the result\n");
@@ -94,7 +107,7 @@ const struct command_style sinks_styles[] = {
     {"get-sinks", .run = run, .print = print_state},
     {"pause-sinks", .run = run, .print = print_state,
      .help = "A pause lasts across restarts. Ingestion and transfers in progress continue.\n"},
-    {"resume-sinks", .run = run, .print = print_state},
+    {"resume-sinks", .run = run, .print = print_resumed},
     {"wait-for-sinks", .print = print_state},
     {"adopt-clickhouse-table", .print = print_adopted,
      .help =

@@ -87,7 +87,7 @@ static int start_again(struct export_step *x, struct err *e)
 
     pipeline_failed(x->run, e->text, 0);
     w->rows = w->bytes = w->file_count = 0;
-    w->last_uuid = w->files = SLICE("");
+    w->last_uuid = w->files = w->manifest = SLICE("");
     return commit(x, export_run_save, e);
 }
 
@@ -207,6 +207,14 @@ static int advance(struct export_step *x, struct buf *text, struct err *e)
     if (adopting != 0) {
         return adopt(x, manifest_key, text, e);
     }
+    /* Files from before a restore or a pause may have been removed since. */
+    if (closed && x->state->verified_version != x->run->row.version) {
+        r = export_verify_uploaded(x, e);
+        if (r != 0) {
+            return r == ERR_CHECKSUM_MISMATCH ? start_again(x, e) : r;
+        }
+    }
+    x->state->verified_version = x->run->row.version;
     if (closed) {
         return x->window.manifest.len > 0 ? publish(x, manifest_key, text, e)
                                           : write_next(x, text, e);

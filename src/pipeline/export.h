@@ -6,6 +6,7 @@
 #include "pipeline/run.h"
 
 #define EXPORT_PREFIX_MAX  512
+#define EXPORT_ROOT_SIZE   (EXPORT_PREFIX_MAX + 80)
 #define EXPORT_KEY_MAX     256
 #define EXPORT_CREDENTIALS "credentials" /* the secret: the access key, a NUL, the secret key */
 
@@ -20,6 +21,9 @@ extern const struct pipeline_kind export_kind;
 
 void export_settings_put(struct buf *out, const struct export_settings *settings);
 int export_settings_read(const char *json, struct export_settings *out, struct err *e) MUST_CHECK;
+/* Writes "PREFIX/PIPELINE/", with which all of an export's keys begin. */
+void export_root(const struct export_settings *settings, const char *pipeline,
+                 char out[EXPORT_ROOT_SIZE]);
 
 /* On a worker's thread: removes some of a deleted project's exported objects. Returns 0
  * once none are left, 1 if it must be called again, or an error. */

@@ -43,11 +43,17 @@ int export_settings_read(const char *json, struct export_settings *out, struct e
     return 0;
 }
 
+void export_root(const struct export_settings *settings, const char *pipeline,
+                 char out[EXPORT_ROOT_SIZE])
+{
+    (void)snprintf(out, EXPORT_ROOT_SIZE, "%s%s%s/", settings->prefix,
+                   settings->prefix[0] != '\0' ? "/" : "", pipeline);
+}
+
 int export_bucket_open(struct export_bucket *out, const struct pipeline *row,
                        struct slice credentials, s3_transport_fn *transport, void *ctx,
                        struct err *e)
 {
-    const char *prefix = out->settings.prefix;
     const struct s3_options options = {.location = &out->settings.location,
                                        .access_key = credentials.ptr,
                                        .secret_key =
@@ -57,8 +63,7 @@ int export_bucket_open(struct export_bucket *out, const struct pipeline *row,
     int r = export_settings_read(row->settings, &out->settings, e);
 
     out->s3 = NULL;
-    (void)snprintf(out->root, sizeof out->root, "%s%s%s/", prefix, prefix[0] != '\0' ? "/" : "",
-                   row->name);
+    export_root(&out->settings, row->name, out->root);
     return r != 0 ? r : s3_open(&out->s3, &options, e);
 }
 

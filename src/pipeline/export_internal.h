@@ -8,7 +8,6 @@
 
 #define EXPORT_OBJECT_MAX   (256u << 20) /* leaves room for heavily escaped JSON */
 #define EXPORT_MANIFEST_MAX (16u << 20)
-#define EXPORT_ROOT_SIZE    (EXPORT_PREFIX_MAX + 80)
 
 struct export_bucket {
     struct export_settings settings;
@@ -18,7 +17,7 @@ struct export_bucket {
 
 /* Kept between steps, but not across a restart. */
 struct export_state {
-    int64_t probed_version;
+    int64_t probed_version, verified_version;
     int64_t file_rows; /* the most rows to try for the next file; 0: the default */
 };
 
@@ -60,6 +59,8 @@ void export_manifest_put(struct buf *out, const struct export_step *x);
 /* Takes the window's mark and totals from another instance's manifest, once its files verify.
  * ERR_CONFLICT: it cannot be adopted. */
 int export_manifest_adopt(struct export_step *x, struct slice manifest, struct err *e) MUST_CHECK;
+/* Verifies the files that an unpublished window has uploaded. ERR_CHECKSUM_MISMATCH. */
+int export_verify_uploaded(const struct export_step *x, struct err *e) MUST_CHECK;
 /* Deletes the window's data files that the published manifest does not list. */
 int export_remove_unlisted(const struct export_step *x, struct slice manifest,
                            struct err *e) MUST_CHECK;

@@ -97,6 +97,31 @@ int export_manifest_adopt(struct export_step *x, struct slice manifest, struct e
     return r == 0 && (files.bad || w->rows != rows) ? refuse(e, "its file list is incomplete") : r;
 }
 
+int export_verify_uploaded(const struct export_step *x, struct err *e)
+{
+    char key[S3_KEY_MAX + 1], sha256[SHA256_HEX_LEN + 1];
+    struct buf list = {0};
+    struct slice file;
+
+    buf_put_char(&list, '[');
+    buf_put_slice(&list, x->window.files);
+    buf_put_char(&list, ']');
+    if (list.failed) {
+        buf_free(&list);
+        return err_set(e, ERR_NO_MEMORY, "out of memory for a window's files");
+    }
+    struct json_iter files = json_iter_array(buf_slice(&list));
+    int r = 0;
+    while (r == 0 && !files.bad && json_next_element(&files, &file)) {
+        files.bad = !json_member_text(file, SLICE("key"), key, sizeof key) ||
+                    !s3_key_valid(slice_cstr(key)) ||
+                    !json_member_text(file, SLICE("sha256"), sha256, sizeof sha256);
+        r = files.bad ? 0 : export_bucket_verify(&x->bucket, key, sha256, e);
+    }
+    buf_free(&list);
+    return files.bad ? err_set(e, ERR_CHECKSUM_MISMATCH, "the window's file list is damaged") : r;
+}
+
 struct sweep {
     const struct export_step *x;
     struct slice manifest;

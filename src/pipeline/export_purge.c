@@ -4,6 +4,8 @@
 #include "pipeline/export_internal.h"
 #include "pipeline/secrets.h"
 #include "store/paused.h"
+#include "store/projects/project_deletion.h"
+#include "store/projects/review.h"
 
 #define AGAIN    1
 #define SLICE_NS UINT64_C(5000000000) /* then other deletions get a turn */
@@ -14,7 +16,7 @@ struct purge {
     struct arena arena;
     struct pipeline row; /* only project, id, name and settings; id is 0 once none is left */
     struct slice sealed;
-    bool running, found_objects;
+    bool running, needs_review, found_objects;
     struct export_bucket bucket;
     int channel;
     uint64_t deadline_ns;
@@ -27,6 +29,7 @@ static int read_export(void *ctx, struct sqlite3_stmt *row, struct err *e)
     p->row.id = sqlite3_column_int64(row, 0);
     p->row.name = arena_copy(&p->arena, db_column(row, 1));
     p->row.settings = arena_copy(&p->arena, db_column(row, 2));
+    p->needs_review = sqlite3_column_int(row, 4) != 0;
     if (p->row.name == NULL || p->row.settings == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory");
     }
@@ -39,8 +42,9 @@ static int pick_export(void *ctx, struct store *store, struct err *e)
 {
     struct purge *p = ctx;
     int r = sql_each(store_db(store),
-                     "SELECT id, name, settings, sealed FROM deleted_exports"
-                     " WHERE project = ?1 ORDER BY random() LIMIT 1",
+                     "SELECT id, name, settings, sealed, " EXPORT_NEEDS_REVIEW(
+                         "?1", "x.id") " AS held FROM deleted_exports x"
+                                       " WHERE project = ?1 ORDER BY held, random() LIMIT 1",
                      SQL_ARGS(SQL_INT(p->row.project)), read_export, p, e);
 
     for (const struct pipeline_run *run = p->all->runs; run != NULL; run = run->next) {
@@ -107,6 +111,13 @@ int export_purge(struct pipelines *all, struct worker *worker, int64_t project, 
     struct err why = {0};
     int r = worker_commit(worker, pick_export, &p, e);
 
+    if (r == 0 && p.needs_review) {
+        r = err_set(
+            e, ERR_REFUSED,
+            DELETION_HELD
+            "its exports were restored from a backup, and the original server "
+            "may use their objects. --reviewed deletes them; --abandon-exports leaves them");
+    }
     /* A thread that is still running may have an upload in flight. */
     if (r == 0 && p.row.id != 0 && !p.running) {
         r = delete_objects(&p, &why);

@@ -7,6 +7,9 @@
 
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/problem.h"
+#include "events/cleanup/reused_names.h"
+#include "events/clickhouse/foreign_rows.h"
 #include "events/clickhouse/readers/readers.h"
 #include "files/package/deleted_project.h"
 #include "os/os.h"
@@ -20,6 +23,15 @@
 #define POLL_MS    500u
 #define NAP_MS     20
 #define STEP_AGAIN 1 /* the step is waiting for something; poll it */
+
+#define EVENTS_CHOICE ". --reviewed deletes its events there; --abandon-events leaves them"
+
+static const struct problem_kind deletion_held = {
+    .code = "deletion_needs_review",
+    .title = "A project deletion is waiting for review",
+    .remedy = "Check that no other server uses the project's data at the destinations that "
+              "`tallyman project delete ID` lists. Repeat it with `--reviewed` to delete the data, "
+              "or with `--abandon-events` and `--abandon-exports` to leave it."};
 
 typedef int deletion_job_fn(struct store *s, struct project_deletion *d, struct err *e);
 
@@ -107,10 +119,37 @@ static bool is_missing(const char *data, const char *name)
     return os_stat(path, &st) == -ENOENT;
 }
 
+/* Rows in ClickHouse are known only by the project's name, which another server may use too. */
+static int check_rows_are_ours(struct task *t, struct err *e)
+{
+    const struct project_deletion *d = &t->deletion;
+    const struct foreign_search search = {t->m->clickhouse,
+                                          store_reader_db(worker_reader(t->worker)),
+                                          worker_cancel(t->worker), d->project, d->name};
+    int64_t foreign = 0;
+    int r = foreign_rows_count(&search, &foreign, e);
+
+    if (r == 0 && foreign != 0) {
+        return err_set(e, ERR_REFUSED,
+                       DELETION_HELD "ClickHouse has %lld rows with this ID from another server, "
+                                     "or from after a restored backup" EVENTS_CHOICE,
+                       (long long)foreign);
+    }
+    if (d->restored) {
+        return err_set(e, ERR_REFUSED,
+                       DELETION_HELD "it was restored from a backup, and the original server may "
+                                     "use the same ClickHouse" EVENTS_CHOICE);
+    }
+    return r;
+}
+
 static int clear_clickhouse(struct task *t, struct err *e)
 {
     const struct clickhouse_options *target = t->m->clickhouse;
-    const struct project_rows *rows = &t->cleanup->rows;
+    struct project_rows *rows = &t->cleanup->rows;
+    const struct project_deletion *d = &t->deletion;
+    /* While rows are being deleted, this step is only polling. */
+    bool polling = rows->table != NULL && strcmp(rows->project, d->name) == 0;
     struct paused paused;
 
     /* An instance that has never had a ClickHouse must not wait for one. */
@@ -121,18 +160,31 @@ static int clear_clickhouse(struct task *t, struct err *e)
     if (target == NULL) {
         return err_set(e, ERR_NOT_READY, "the engine is off and clickhouse_url is not set");
     }
+    if (!target->embedded && d->abandons_events) {
+        rows->table = polling ? NULL : rows->table;
+        return 0;
+    }
+    if (!target->embedded && !d->reviewed && !polling && check_rows_are_ours(t, e) != 0) {
+        return e->code;
+    }
     paused_read(t->m->data, &paused);
     if (paused.on) {
         return err_set(e, ERR_NOT_READY, "delivery is paused; run `tallyman sinks resume`");
     }
-    /* While rows are being deleted, this step is only polling. */
-    if ((rows->table == NULL || strcmp(rows->project, t->deletion.name) != 0) &&
-        reader_drop(t->m->query.readers, store_reader_db(worker_reader(t->worker)),
-                    t->deletion.name, worker_cancel(t->worker), e) != 0) {
+    if (!polling && reader_drop(t->m->query.readers, store_reader_db(worker_reader(t->worker)),
+                                t->deletion.name, worker_cancel(t->worker), e) != 0) {
         return e->code;
     }
-    return project_rows_delete(&t->cleanup->rows, target, t->deletion.name,
-                               worker_cancel(t->worker), e);
+    int r = project_rows_delete(rows, target, t->deletion.name, worker_cancel(t->worker), e);
+    /* This comes last, so that both copies go after `tallyman clickhouse copy`. */
+    if (r == 0 && target->embedded && d->has_delivered && !d->abandons_events &&
+        !is_missing(t->m->data, "clickhouse-identity")) {
+        return err_set(e, ERR_REFUSED,
+                       DELETION_HELD "this server has used an external ClickHouse. Set "
+                                     "clickhouse_url to delete the events there; "
+                                     "--abandon-events leaves them");
+    }
+    return r;
 }
 
 /* A file may have been accepted just after the request's own check, so this checks again. */
@@ -234,14 +286,27 @@ static uint64_t run_deletions(struct worker *worker, void *ctx)
 
     while (project_deletion_next(db, t.deletion.project, &t.deletion, &failure) == 0 &&
            t.deletion.project != 0) {
-        disk_reserve_release();
+        /* A review can take days, and frees no space meanwhile. */
+        if (!project_deletion_is_held(t.deletion.error)) {
+            disk_reserve_release();
+        }
+        reused_names_forget(t.deletion.name);
         int r = advance(&t, &e);
 
         pending += r != 0;
         polling = polling || r == STEP_AGAIN;
+        if (r < 0 && project_deletion_is_held(e.text)) {
+            problem_raise(&deletion_held, t.deletion.name, "%s", e.text + strlen(DELETION_HELD));
+            continue;
+        }
+        problem_clear(&deletion_held, t.deletion.name);
         if (r < 0) {
             err_set(&failure, r, "project %s: %.200s", t.deletion.name, e.text);
         }
+    }
+    if (!polling && t.m->clickhouse != NULL && !t.m->clickhouse->embedded &&
+        reused_names_check(t.m->clickhouse, worker, &e) != 0 && failure.code == 0) {
+        err_set(&failure, e.code, "cannot check the restored projects: %.200s", e.text);
     }
     metric_set(METRIC_PROJECT_DELETIONS, pending);
     if (failure.code != 0) {

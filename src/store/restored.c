@@ -9,6 +9,7 @@
 
 #include "os/os.h"
 #include "store/pipelines/pipelines.h"
+#include "store/projects/review.h"
 #include "store/sql.h"
 
 #define PATH_BYTES 4400
@@ -36,7 +37,28 @@ static int raise_counters(struct sqlite3 *db, struct err *e)
                 " ON CONFLICT DO UPDATE SET value = max(value, excluded.value)",
                 SQL_ARGS(SQL_INT(now_us)), e);
     r = r != 0 ? r : db_exec(db, "DELETE FROM meta WHERE name = 'persons_target'", e);
+    r = r != 0 ? r : review_begin(db, version, e);
     return r != 0 ? r : db_exec(db, "PRAGMA wal_checkpoint(TRUNCATE)", e);
+}
+
+/* An older schema may lack the table. */
+static int count_rows(struct sqlite3 *db, const char *table, const char *condition, int64_t *count,
+                      struct err *e)
+{
+    char sql[120];
+    int r = sql_numbers(db, "SELECT count(*) FROM sqlite_master WHERE name = ?1",
+                        SQL_ARGS(SQL_CSTR(table)), count, e);
+
+    (void)snprintf(sql, sizeof sql, "SELECT count(*) FROM %s WHERE %s", table, condition);
+    return r != 0 || *count == 0 ? r : db_number(db, sql, 0, count, e);
+}
+
+static int count_unfinished(struct sqlite3 *db, struct restored_work *out, struct err *e)
+{
+    int r = count_rows(db, "project_deletions", "finished_ms IS NULL", &out->deletions, e);
+
+    r = r != 0 ? r : count_rows(db, "mutation_outbox", "true", &out->mutations, e);
+    return r != 0 ? r : count_rows(db, "pipelines", "true", &out->pipelines, e);
 }
 
 /* A backup has no journal, so one that is here is from an interrupted restore. */
@@ -55,7 +77,7 @@ static int remove_journals(const char *data, struct err *e)
     return 0;
 }
 
-int store_commit_restored(const char *data, struct err *e)
+int store_commit_restored(const char *data, struct restored_work *out, struct err *e)
 {
     char path[PATH_BYTES];
     struct os_stat st;
@@ -73,6 +95,7 @@ int store_commit_restored(const char *data, struct err *e)
         (void)sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0, NULL);
         r = pipelines_fence(db, data, e);
         r = r != 0 ? r : raise_counters(db, e);
+        r = r != 0 ? r : count_unfinished(db, out, e);
     }
     sqlite3_close(db);
     return r;

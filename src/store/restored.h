@@ -5,9 +5,15 @@
 #include "store/sql.h"
 #include "store/store.h"
 
+/* What the backup was in the middle of. */
+struct restored_work {
+    int64_t deletions; /* of projects */
+    int64_t mutations, pipelines;
+};
+
 /* Marks DATA/tallyman.sqlite, if there is one, as restored, and raises its event id and revision
  * counters above anything issued after the backup. No server may be running. Durable on return. */
-int store_commit_restored(const char *data, struct err *e) MUST_CHECK;
+int store_commit_restored(const char *data, struct restored_work *out, struct err *e) MUST_CHECK;
 /* Whether ClickHouse may hold events or revisions that this database has no record of. */
 int store_is_partial(struct sqlite3 *db, bool *partial, struct err *e) MUST_CHECK;
 /* Calls fn with (first, end) for each range of event ids that a restore skipped, oldest first.

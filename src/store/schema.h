@@ -22,7 +22,7 @@
  *   receipts_pruned,
  *   receipt_filter         receipts_prune.h, pruned_filter.h
  *   meta                   next_event_id: all ids ever given are below it; last_revision: the
- *                          highest revision issued; partial: restored.h
+ *                          highest revision issued; partial: restored.h; others: review.h
  *   delivery_ready         derived, by triggers: (project, id) of events not in quarantine
  *   project_counters       derived: pending_* and receipts follow each job (account.c),
  *                          quarantined follows by trigger; rejected_* count rejected

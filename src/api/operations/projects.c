@@ -8,13 +8,17 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "events/clickhouse/clickhouse.h"
+#include "events/engine/events_schema.h"
 #include "files/package/deleted_project.h"
 #include "files/package/retention.h"
 #include "os/os.h"
+#include "pipeline/export.h"
 #include "store/destination/settings.h"
 #include "store/pipelines/exports.h"
 #include "store/projects/cookieless.h"
 #include "store/projects/project_deletion.h"
+#include "store/projects/review.h"
 #include "worker/worker.h"
 
 static const struct key *capture_key(const struct control *c, int64_t project)
@@ -198,6 +202,19 @@ static int check_files_delivered(struct call *call, struct err *e)
                                            call_input(call, "id")->text.ptr, &cutoff, e);
 }
 
+/* A NULL decision abandons the exports. */
+static int decide(struct call *call, const char *input, const char *decision, struct err *e)
+{
+    struct project_deletion *d = call->state;
+    struct sqlite3 *db = store_db(call->m->store);
+
+    if (call_input(call, input)->number == 0) {
+        return 0;
+    }
+    return decision != NULL ? review_decide(db, d->project, decision, e)
+                            : exports_abandon(db, d->project, e);
+}
+
 static int delete_project(struct call *call, struct err *e)
 {
     struct project_deletion *d = call->state;
@@ -210,9 +227,9 @@ static int delete_project(struct call *call, struct err *e)
         r = project_deletion_begin(call->m->store, d->project, e);
     }
     r = r != 0 ? r : project_deletion_find(store_db(call->m->store), id, d, e);
-    if (r == 0 && call_input(call, "abandon_exports")->number != 0) {
-        r = exports_abandon(store_db(call->m->store), d->project, e);
-    }
+    r = r != 0 ? r : decide(call, "abandon_exports", NULL, e);
+    r = r != 0 ? r : decide(call, "abandon_events", REVIEW_ABANDON, e);
+    r = r != 0 ? r : decide(call, "reviewed", REVIEW_DELETE, e);
     return r == 0 && d->project == 0 ? err_set(e, ERR_NOT_FOUND, "there is no such project") : r;
 }
 
@@ -222,6 +239,9 @@ void manage_put_deletion(struct buf *b, const struct project_deletion *d)
     jw_cstr(b, "step", d->step);
     if (d->error[0] != '\0') {
         jw_cstr(b, "last_error", d->error);
+    }
+    if (project_deletion_is_held(d->error)) {
+        jw_bool(b, "needs_review", true);
     }
 }
 
@@ -239,9 +259,79 @@ static int show_deletion(struct call *call, struct err *e)
     return 0;
 }
 
+static int put_export(void *out, struct sqlite3_stmt *row, struct err *e)
+{
+    struct export_settings settings;
+    char root[EXPORT_ROOT_SIZE];
+    const char *name = (const char *)sqlite3_column_text(row, 0);
+    const char *json = (const char *)sqlite3_column_text(row, 1);
+
+    if (name == NULL || json == NULL) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory");
+    }
+    int r = export_settings_read(json, &settings, e);
+    if (r == 0) {
+        export_root(&settings, name, root);
+        jw_object(out, NULL);
+        jw_cstr(out, "endpoint", settings.location.endpoint);
+        jw_cstr(out, "bucket", settings.location.bucket);
+        jw_cstr(out, "prefix", root);
+        jw_bool(out, "needs_review", sqlite3_column_int(row, 2) != 0);
+        jw_end_object(out);
+    }
+    return r;
+}
+
+/* Also covers a project whose deletion has begun. */
+static int preview_deletion(struct call *call, struct err *e)
+{
+    const struct clickhouse_options *target = call->m->clickhouse;
+    int64_t project = 0;
+
+    if (call->m->store == NULL) {
+        return err_set(e, ERR_NOT_FOUND, "there is no such project");
+    }
+    struct sqlite3 *db = store_db(call->m->store);
+    int r = sql_numbers(db,
+                        "SELECT id FROM projects WHERE name = ?1"
+                        " UNION ALL SELECT project FROM project_deletions WHERE name = ?1"
+                        " ORDER BY 1 DESC LIMIT 1",
+                        SQL_ARGS(SQL_TEXT(call_input(call, "id")->text)), &project, e);
+    if (r != 0 || project == 0) {
+        return r != 0 ? r : err_set(e, ERR_NOT_FOUND, "there is no such project");
+    }
+    if (target != NULL && !target->embedded) {
+        jw_cstr(call->out, "clickhouse_url", target->url);
+        jw_cstr(call->out, "clickhouse_database",
+                target->database != NULL ? target->database : EVENTS_DATABASE);
+    }
+    jw_array(call->out, "exports");
+    r = exports_each_of_project(db, project, put_export, call->out, e);
+    jw_end_array(call->out);
+    return r;
+}
+
+static const struct field export_fields[] = {
+    FIELD(TEXT, "endpoint", "The S3 server"),
+    FIELD(TEXT, "bucket", "The bucket"),
+    FIELD(TEXT, "prefix", "Every object with this prefix is deleted"),
+    FIELD(BOOL, "needs_review", "It was restored from a backup and has not been reviewed"),
+    {0}};
+
+static const struct field preview_output[] = {
+    FIELD(TEXT, "clickhouse_url", "The external ClickHouse, if any", .optional = true),
+    FIELD(TEXT, "clickhouse_database", "Its database", .optional = true),
+    FIELD(OBJECTS, "exports", "Current and deleted exports", .members = export_fields),
+    {0}};
+
 static const struct field delete_input[] = {
     PATH_FIELD(TEXT, "id", "The project's id", .column = "project"),
     QUERY_FIELD(BOOL, "abandon_exports", "Leave exported objects in their buckets",
+                .optional = true),
+    QUERY_FIELD(BOOL, "abandon_events", "Leave events and persons in an external ClickHouse",
+                .optional = true),
+    QUERY_FIELD(BOOL, "reviewed",
+                "Also delete data that another server may use, as after a restore",
                 .optional = true),
     {0}};
 
@@ -249,6 +339,8 @@ static const struct field delete_output[] = {
     FIELD(TEXT, "id", "The project's id"),
     FIELD(TEXT, "step", "The clean-up step in progress; repeat the request until it returns 204"),
     FIELD(TEXT, "last_error", "Why that step last failed; it is retried", .optional = true),
+    FIELD(BOOL, "needs_review", "Present while the step waits for the choice in last_error",
+          .optional = true),
     {0}};
 
 #define SETTING(...) FIELD(__VA_ARGS__, .optional = true, .nullable = true)
@@ -346,6 +438,11 @@ const struct operation projects_operations[] = {
      .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_READ,
      .output = show_output, .state_size = sizeof(struct manage_delivery),
      .prepare = manage_delivery_prepare, .work = manage_delivery_work, .reply = show_project},
+    {.id = "preview-project-deletion", .summary = "List what deleting a project would clear",
+     .method = HTTP_GET, .path = PROJECT_PATH "/deletion", .status = 200,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
+     .input = FIELDS(PATH_FIELD(TEXT, "id", "The project's id")), .output = preview_output,
+     .reply = preview_deletion},
     {.id = "delete-project", .summary = "Delete a project with its keys and events",
      .method = HTTP_DELETE, .path = PROJECT_PATH, .status = 202, .other_status = 204,
      .command = "project delete",

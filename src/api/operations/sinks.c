@@ -11,6 +11,8 @@
 #include "events/clickhouse/clickhouse.h"
 #include "os/os.h"
 #include "store/paused.h"
+#include "store/projects/project_deletion.h"
+#include "store/projects/review.h"
 #include "worker/worker.h"
 
 #define REASON_DEFAULT "paused by an administrator"
@@ -53,6 +55,31 @@ static int change_file(struct call *call, struct err *e)
     return 0;
 }
 
+/* Resuming does not release these, so the response names them. */
+static void put_held_deletions(struct call *call)
+{
+    struct project_deletion d = {0};
+    struct err ignored;
+    bool any = false;
+
+    while (call->m->store != NULL &&
+           project_deletion_next(store_db(call->m->store), d.project, &d, &ignored) == 0 &&
+           d.project != 0) {
+        if (project_deletion_is_held(d.error)) {
+            if (!any) {
+                jw_array(call->out, "held_deletions");
+            }
+            any = true;
+            jw_object(call->out, NULL);
+            manage_put_deletion(call->out, &d);
+            jw_end_object(call->out);
+        }
+    }
+    if (any) {
+        jw_end_array(call->out);
+    }
+}
+
 static int apply_change(struct call *call, struct err *e)
 {
     struct paused p;
@@ -66,6 +93,10 @@ static int apply_change(struct call *call, struct err *e)
         return e->code;
     }
     log_line(LOG_INFO, "sinks", p.on ? "paused: %s" : "resumed%s", p.on ? p.reason : "");
+    if (!p.on) {
+        put_held_deletions(call);
+        worker_wake(call->m->cleanup);
+    }
     return show_state(call, e);
 }
 
@@ -74,9 +105,15 @@ static int forget_table(struct call *call, struct err *e)
     return clickhouse_forget_table(call->m->data, e);
 }
 
+static int accept_rows(struct call *call, struct err *e)
+{
+    return review_drop_witness(store_db(call->m->store), 0, e);
+}
+
 static int adopt_table(struct call *call, struct err *e)
 {
     log_line(LOG_INFO, "sinks", "the ClickHouse table will be adopted at the next check");
+    worker_wake(call->m->cleanup);
     if (call->m->sink != NULL) {
         sink_recheck(call->m->sink);
     }
@@ -106,6 +143,8 @@ static const struct field output[] = {
     FIELD(BOOL, "paused", "Whether all deliveries are paused"),
     FIELD(TEXT, "reason", "Why they are paused", .optional = true),
     FIELD(TIME, "since", "When they were paused", .optional = true, .nullable = true),
+    FIELD(OBJECTS, "held_deletions", "On resuming, the project deletions that wait for review",
+          .optional = true),
     {0}};
 
 const struct operation sinks_operations[] = {
@@ -129,7 +168,7 @@ const struct operation sinks_operations[] = {
      .method = HTTP_POST, .path = "/api/v1/sinks/adopt", .status = 202, .command = "sinks adopt",
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_HIDDEN | OPERATION_IDEMPOTENT, .output = output,
-     .work = forget_table, .reply = adopt_table},
+     .work = forget_table, .write = accept_rows, .reply = adopt_table},
     {.id = "wait-for-sinks", .summary = "Wait for the event and mutation inserts in progress",
      .method = HTTP_POST, .path = "/api/v1/sinks/wait", .status = 200, .command = "sinks wait",
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,

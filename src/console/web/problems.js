@@ -72,8 +72,8 @@ function* deliveryProblems({ sinks, sink, engine, queue }) {
   } else if (!sink && queue?.pending) {
     yield { title: 'Events have no destination', remedy: 'Turn `engine` on or set `clickhouse_url`, then restart.' };
   }
-  for (const { id, last_error: detail } of queue?.project_deletions ?? []) {
-    if (detail) yield { title: `Deleting ${id} is held up`, detail, remedy: 'It continues once the cause is fixed.' };
+  for (const { id, last_error: detail, needs_review: listed } of queue?.project_deletions ?? []) {
+    if (detail && !listed) yield { title: `Deleting ${id} is held up`, detail, remedy: 'It continues once the cause is fixed.' };
   }
 }
 

@@ -4,6 +4,7 @@
 #include "base/timefmt.h"
 #include "os/os.h"
 #include "store/internal.h"
+#include "store/projects/review.h"
 
 #define RUNS_KEPT 1000
 #define COLUMNS                                                                           \
@@ -107,6 +108,20 @@ int export_run_save(void *run, struct store *s, struct err *e)
                          SQL_TEXT(w.files), SQL_TEXT(w.manifest)),
                 e);
     return r == 0 && w.published_ms != 0 ? advance_cursor(&w, s, e) : r;
+}
+
+int exports_each_of_project(struct sqlite3 *db, int64_t project, sql_row_fn *fn, void *ctx,
+                            struct err *e)
+{
+    // clang-format off
+    static const char sql[] =
+        "SELECT name, settings, held AND " EXPORT_NEEDS_REVIEW("?1", "x.id") " FROM"
+        " (SELECT id, name, settings, true AS held FROM deleted_exports WHERE project = ?1"
+        "  UNION ALL SELECT id, name, settings, paused = '" PAUSED_RESTORED "' FROM pipelines"
+        "  WHERE project = ?1 AND kind = 's3') x ORDER BY id";
+    // clang-format on
+
+    return sql_each(db, sql, SQL_ARGS(SQL_INT(project)), fn, ctx, e);
 }
 
 int exports_abandon(struct sqlite3 *db, int64_t project, struct err *e)

@@ -25,6 +25,10 @@ int export_run_latest(struct sqlite3 *db, int64_t pipeline, struct arena *arena,
 int export_run_obstacle(struct sqlite3 *db, int64_t project, const struct export_run *run,
                         const char **out, struct err *e) MUST_CHECK;
 
+/* Calls fn with (name, settings, needs review) for a project's current and deleted exports. */
+int exports_each_of_project(struct sqlite3 *db, int64_t project, sql_row_fn *fn, void *ctx,
+                            struct err *e) MUST_CHECK;
+
 /* ---- store jobs; `run` is a struct export_run ---- */
 /* Sets the mark and the revision, and saves the run. */
 int export_run_close(void *run, struct store *s, struct err *e) MUST_CHECK;

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "os/os.h"
+#include "store/projects/review.h"
 
 #define SELECT_PIPELINE                                                                           \
     "SELECT l.id, project, version, l.created_ms, grant_key, source_key, attempts,"               \
@@ -119,7 +120,10 @@ int pipeline_save_health(struct sqlite3 *db, const struct pipeline *p, struct er
 
 int pipeline_delete(struct sqlite3 *db, int64_t id, struct err *e)
 {
-    return sql_run(db, "DELETE FROM pipelines WHERE id = ?1", SQL_ARGS(SQL_INT(id)), e);
+    int r = review_carry_exports(db, 0, id, e);
+
+    return r != 0 ? r
+                  : sql_run(db, "DELETE FROM pipelines WHERE id = ?1", SQL_ARGS(SQL_INT(id)), e);
 }
 
 /* A backup copies delivery.sqlite first, so a cursor on its feed can be ahead of the restored feed,

@@ -6,6 +6,7 @@
 
 #include "os/os.h"
 #include "store/internal.h"
+#include "store/projects/review.h"
 #include "store/queue/rejected.h"
 #include "store/sql.h"
 
@@ -57,10 +58,13 @@ bool project_deletion_covers(const char *table)
 
 /* ---- the record ---- */
 
-#define SELECT_DELETION                                           \
-    "SELECT project, name, step, error, finished_ms IS NOT NULL," \
-    " project IN (SELECT project FROM artifact_projects),"        \
-    " project IN (SELECT project FROM delivery_state) FROM project_deletions"
+#define SELECT_DELETION                                                      \
+    "SELECT project, name, step, error, finished_ms IS NOT NULL,"            \
+    " project IN (SELECT project FROM artifact_projects),"                   \
+    " project IN (SELECT project FROM delivery_state)," PROJECT_IS_RESTORED( \
+        "project") "," REVIEW_HAS(REVIEW_DELETE,                             \
+                                  "project") "," REVIEW_HAS(REVIEW_ABANDON,  \
+                                                            "project") " FROM project_deletions"
 
 static void copy_column(char *out, size_t size, struct sqlite3_stmt *row, int column)
 {
@@ -81,6 +85,9 @@ static int read_deletion(void *ctx, struct sqlite3_stmt *row, struct err *e)
     d->finished = sqlite3_column_int(row, 4) != 0;
     d->has_files = sqlite3_column_int(row, 5) != 0;
     d->has_delivered = sqlite3_column_int(row, 6) != 0;
+    d->restored = sqlite3_column_int(row, 7) != 0;
+    d->reviewed = sqlite3_column_int(row, 8) != 0;
+    d->abandons_events = sqlite3_column_int(row, 9) != 0;
     return 1;
 }
 
@@ -117,7 +124,8 @@ int project_deletion_begin(struct store *s, int64_t project, struct err *e)
     if (r != 0 || sqlite3_changes(s->db) == 0) {
         return r;
     }
-    r = run_for(s, project, "DELETE FROM pipelines WHERE project = ?1", e);
+    r = review_carry_exports(s->db, project, 0, e);
+    r = r != 0 ? r : run_for(s, project, "DELETE FROM pipelines WHERE project = ?1", e);
     return r != 0 ? r : run_for(s, project, "DELETE FROM keys WHERE project = ?1", e);
 }
 
@@ -203,6 +211,7 @@ static int finish(struct store *s, int64_t project, struct err *e)
 
     s->account.job.rejected -= rejected;
     r = r != 0 ? r : run_for(s, project, "DELETE FROM receipts_pruned WHERE project = ?1", e);
+    r = r != 0 ? r : review_end(s->db, project, e);
     r = r != 0 ? r : run_for(s, project, "DELETE FROM projects WHERE id = ?1", e);
     if (r != 0) {
         return r;

@@ -10,6 +10,8 @@
 
 #define PROJECT_IS_LIVE(id) id " NOT IN (SELECT project FROM project_deletions)"
 #define DELETION_FIRST_STEP "uploads"
+/* Starts the error of a step that waits for the operator. */
+#define DELETION_HELD "needs review: "
 
 struct project_deletion {
     int64_t project; /* 0: there is none */
@@ -17,7 +19,8 @@ struct project_deletion {
     char step[32];   /* the first one that has not finished */
     char error[200]; /* why that step last failed, or "" */
     bool finished, has_files, has_delivered;
-    int64_t receipts_below; /* for receipts_flush */
+    bool restored, reviewed, abandons_events; /* review.h */
+    int64_t receipts_below;                   /* for receipts_flush */
 };
 
 /* The latest deletion of a name, and the first unfinished one after a project id. */
@@ -25,6 +28,10 @@ int project_deletion_find(struct sqlite3 *db, struct slice name, struct project_
                           struct err *e) MUST_CHECK;
 int project_deletion_next(struct sqlite3 *db, int64_t after, struct project_deletion *out,
                           struct err *e) MUST_CHECK;
+static inline bool project_deletion_is_held(const char *error)
+{
+    return slice_starts(slice_cstr(error), SLICE(DELETION_HELD));
+}
 /* Whether a deletion takes care of this table. */
 bool project_deletion_covers(const char *table);
 

@@ -253,6 +253,69 @@ def test_deleting_the_project_removes_the_objects_of_current_and_deleted_exports
     assert export.bucket.keys() == [unrelated]
 
 
+@pytest.mark.integration
+@pytest.mark.parametrize("choice", ["--abandon-exports", "--reviewed", "resume"])
+def test_a_restored_copy_deletes_no_export_before_review(make_server, workdir, minio, choice):
+    with S3Relay(minio) as relay:
+        export = Export(make_server(*server_flags(workdir), env=ENV), minio, relay)
+        roots = []
+        for _ in range(2):
+            roots.append(f"{export.settings['prefix']}{export.create()['id']}/")
+            export.wait("cursor", "Z")
+            if len(roots) == 1:
+                assert export.request("DELETE", export.path).status == 204
+        export.server.cli("backup", workdir / "backup", check=0)
+        export.server.stop()
+        restored = tallyman("restore", workdir / "backup", "--data", workdir / "copy")
+        assert "paused webhooks and exports: 1" in restored.stderr
+        copy = export.server = make_server(*export.server.args, name="copy", env=ENV)
+        copy.cli("sinks", "resume", check=0)
+        before = export.bucket.keys()
+
+        question = copy.cli("project", "delete", export.name, check=2).stderr
+        for root in roots:
+            assert f"{relay.url}/{export.bucket.name}/{root} (restored" in question
+        if choice == "resume":
+            export.resume(reviewed=True, adopt=True)
+        preview = export.call("preview-project-deletion", "deletion", 200)["exports"]
+        assert [item["needs_review"] for item in preview] == [True, choice != "resume"]
+        assert "--abandon-exports" in wait_for(
+            lambda: export.call("delete-project", f"/api/v1/projects/{export.name}", 202).get("needs_review")
+            and copy.cli("project", "delete", export.name, "--yes", check=1).stdout)
+        if choice == "resume":
+            assert export.bucket.keys() == [key for key in before if key.startswith(roots[0])] != []
+            return
+        assert export.bucket.keys() == before
+        copy.stop()  # no pipeline is left to start the relay process
+        copy.start()
+        copy.cli("project", "delete", export.name, "--yes", choice)
+        wait_for(lambda: export.request("DELETE", f"/api/v1/projects/{export.name}").status == 204)
+        assert export.bucket.keys() == (before if choice == "--abandon-exports" else [])
+
+
+def test_a_window_is_written_again_if_its_files_changed_during_a_pause(export):
+    refused = threading.Event()
+
+    def refuse_manifests(request):
+        if request.command == "PUT" and "manifest" in request.path and uploaded():
+            refused.set()
+            return 503, {}, b""
+        return request.forward()
+
+    def uploaded():
+        return [key for key in export.bucket.keys() if "/part-" in key]
+
+    export.relay.intercept = refuse_manifests
+    event = export.capture()
+    export.create()
+    assert refused.wait(60)
+    export.call("pause-pipeline", f"{export.path}/pause", 200, {})
+    export.bucket.put(uploaded()[0], b"replaced")
+    export.relay.reset()
+    export.resume()
+    export.check_exported([event])
+
+
 def test_abandoned_exports_do_not_block_the_deletion(export):
     export.create()
     export.wait("cursor", "Z")

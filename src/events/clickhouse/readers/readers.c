@@ -6,6 +6,7 @@
 #include "base/thread.h"
 #include "events/clickhouse/clickhouse_ddl.h"
 #include "events/clickhouse/clickhouse_internal.h"
+#include "events/clickhouse/foreign_rows.h"
 #include "events/clickhouse/statement.h"
 #include "os/os.h"
 #include "store/projects/project_deletion.h"
@@ -237,12 +238,32 @@ static int list_tables(struct setup *s, struct err *e)
     return listed ? 0 : writer_failed(s, "list the tables", e);
 }
 
+/* A row policy goes by the project's name, which a later project may have taken. */
+static int check_owner(struct setup *s, struct err *e)
+{
+    const struct foreign_search search = {&s->all->writer, s->db, s->cancel, s->state.project,
+                                          s->account.project};
+    enum row_owner owner = OWNER_UNKNOWN;
+    struct err why = {0};
+
+    if (foreign_rows_owner(&search, &owner, &why) != 0) {
+        log_line(LOG_WARN, "readers", "cannot check a restored project: %s", why.text);
+        return err_set(e, ERR_ENGINE_UNAVAILABLE,
+                       "cannot check this restored project in ClickHouse; see the server's log");
+    }
+    return owner != OWNER_LATER ? 0
+                                : err_set(e, ERR_ENGINE_UNAVAILABLE,
+                                          "ClickHouse holds a later project's events under this "
+                                          "restored project's ID; see tallyman status");
+}
+
 static int test_reader(struct setup *s, struct clickhouse *reader, struct err *e)
 {
     bool first = s->state.tested_ns == 0;
     bool full = first || os_clock_mono_ns() - s->state.tested_ns > RETEST_NS;
     int r = first ? update_schema(s, e) : 0;
 
+    r = r == 0 && full ? check_owner(s, e) : r;
     r = r == 0 && first && s->all->managed ? create_user(s, e) : r;
     r = r == 0 && full ? list_tables(s, e) : r;
     r = r == 0 ? reader_check_rows(reader, s->account.project, s->state.tables, s->cancel, e) : r;

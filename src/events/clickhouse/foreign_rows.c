@@ -1,0 +1,106 @@
+/* Compares a project's rows in ClickHouse with the event ids and times that SQLite knows. */
+#include "events/clickhouse/foreign_rows.h"
+
+#include <inttypes.h>
+
+#include "events/clickhouse/statement.h"
+#include "events/engine/events_schema.h"
+#include "store/projects/review.h"
+#include "store/restored.h"
+
+#define CODE_UNKNOWN_TABLE    60
+#define CODE_UNKNOWN_DATABASE 81
+
+/* Counts the project's rows that meet the condition, which is consumed. Rows with event id 0 were
+ * inserted by an operator. */
+static int count_rows(const struct foreign_search *s, struct buf *condition, const char *limit,
+                      int64_t *count, struct err *e)
+{
+    struct buf sql = {.failed = condition->failed}, row = {0};
+    struct clickhouse *connection = NULL;
+    struct sink_result result = {0};
+    const struct statement select = {
+        .sql = &sql, .output = &row, .cancel = s->cancel, .connection = &connection};
+
+    buf_put_cstr(&sql, "SELECT count() AS n FROM (SELECT 1 FROM " EVENTS_DATABASE "." EVENTS_TABLE
+                       " WHERE project = ");
+    statement_put_string(&sql, slice_cstr(s->name));
+    buf_put_cstr(&sql, " AND event_id > 0 AND (");
+    buf_put_slice(&sql, buf_slice(condition));
+    buf_printf(&sql, ")%s) SETTINGS final = 0", limit);
+    /* With an open connection, statement_run does not check the table. */
+    int r = clickhouse_new(s->target, &connection, e);
+    bool done = r == 0 && statement_run(s->target, &select, &result);
+    if (r == 0 && !done && result.code != CODE_UNKNOWN_TABLE &&
+        result.code != CODE_UNKNOWN_DATABASE) {
+        r = err_set(e, ERR_ENGINE_UNAVAILABLE, "%s", result.text);
+    } else if (done && row.len == 0) {
+        r = err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned no count");
+    }
+    *count = done ? statement_number(buf_slice(&row), "n") : 0;
+    clickhouse_free(connection);
+    buf_free(condition);
+    buf_free(&sql);
+    buf_free(&row);
+    return r;
+}
+
+static int put_gap(void *condition, struct sqlite3_stmt *row, struct err *e)
+{
+    (void)e;
+    buf_printf(condition, " OR event_id >= %lld AND event_id < %lld", sqlite3_column_int64(row, 0),
+               sqlite3_column_int64(row, 1));
+    return 0;
+}
+
+/* Adds the event ids that restores have skipped to the condition. */
+static int count_with_gaps(const struct foreign_search *s, struct buf *condition, int64_t *count,
+                           struct err *e)
+{
+    int r = store_each_gap(s->db, put_gap, condition, e);
+
+    r = r != 0 ? r : count_rows(s, condition, "", count, e);
+    buf_free(condition);
+    return r;
+}
+
+int foreign_rows_count(const struct foreign_search *s, int64_t *count, struct err *e)
+{
+    enum { CREATED_MS, NEXT_EVENT_ID, COLUMNS };
+    int64_t known[COLUMNS] = {0};
+    struct buf condition = {0};
+    int r = sql_numbers(s->db,
+                        "SELECT created_ms, (SELECT value FROM meta WHERE name = 'next_event_id')"
+                        " FROM projects WHERE id = ?1",
+                        SQL_ARGS(SQL_INT(s->project)), known, e);
+
+    if (r != 0) {
+        return r;
+    }
+    buf_printf(&condition,
+               "toUnixTimestamp64Milli(received_at) < %" PRId64 " OR event_id >= %" PRId64,
+               known[CREATED_MS], known[NEXT_EVENT_ID]);
+    return count_with_gaps(s, &condition, count, e);
+}
+
+/* A deletion removes all of a project's rows. So if ClickHouse has events from after the backup and
+ * none from before it, they are another project's. */
+int foreign_rows_owner(const struct foreign_search *s, enum row_owner *owner, struct err *e)
+{
+    struct buf condition = {0};
+    int64_t witness = 0, earlier = 0, later = 0;
+    int r = review_witness(s->db, s->project, &witness, e);
+
+    if (r == 0 && witness != 0) {
+        buf_printf(&condition, "event_id <= %" PRId64, witness);
+        r = count_rows(s, &condition, " LIMIT 1", &earlier, e);
+    }
+    if (r == 0 && witness != 0 && earlier == 0) {
+        struct buf gaps = {0};
+
+        buf_put_cstr(&gaps, "false");
+        r = count_with_gaps(s, &gaps, &later, e);
+    }
+    *owner = earlier != 0 ? OWNER_SAME : later != 0 ? OWNER_LATER : OWNER_UNKNOWN;
+    return r;
+}

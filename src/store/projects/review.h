@@ -1,0 +1,46 @@
+/* review: what a restored database must not assume about a project's destinations.
+ *
+ * The original server may still use the external ClickHouse and the buckets, and may have given a
+ * project's name to another project since the backup. The state is kept in `meta`, because a
+ * restore does not migrate the database. */
+#ifndef STORE_REVIEW_H
+#define STORE_REVIEW_H
+
+#include "store/sql.h"
+
+/* An SQL condition: the project came from a backup. Release 20aeac3 recorded only the time. */
+#define PROJECT_IS_RESTORED(id)                                                    \
+    "coalesce(" id " <= (SELECT value FROM meta WHERE name = 'restored_project')," \
+    " (SELECT created_ms FROM projects WHERE projects.id = " id ") * 1000 <="      \
+    " (SELECT value FROM meta WHERE name = 'persons_floor'), 0)"
+/* SQL conditions: the operator has made this decision since the latest restore. */
+#define REVIEW_HAS(decision, id) \
+    "EXISTS(SELECT 1 FROM meta WHERE name = 'review_" decision "_' || " id ")"
+#define REVIEW_DELETE  "delete"  /* of a project: delete at every destination */
+#define REVIEW_ABANDON "abandon" /* of a project: leave its rows in an external ClickHouse */
+#define REVIEW_EXPORT  "export"  /* of a deleted pipeline: it was not paused as restored */
+/* For a row of deleted_exports, or of pipelines that is paused as restored. */
+#define EXPORT_NEEDS_REVIEW(project, id)                     \
+    "(" PROJECT_IS_RESTORED(project) " AND NOT " REVIEW_HAS( \
+        REVIEW_DELETE, project) " AND NOT " REVIEW_HAS(REVIEW_EXPORT, id) ")"
+
+/* For a restore: withdraws all decisions, and records each project's witness. */
+int review_begin(struct sqlite3 *db, int64_t schema_version, struct err *e) MUST_CHECK;
+/* A witness is the id of the newest event that a project had delivered at the time of the backup.
+ * It is 0 if there was none, or once the project's rows are known to be its own. */
+int review_witness(struct sqlite3 *db, int64_t project, int64_t *event_id,
+                   struct err *e) MUST_CHECK;
+
+/* ---- inside a job ---- */
+/* Takes REVIEW_DELETE or REVIEW_ABANDON. Does nothing unless the project is being deleted. */
+int review_decide(struct sqlite3 *db, int64_t project, const char *decision,
+                  struct err *e) MUST_CHECK;
+/* Call before deleting one pipeline, or all of a project. The other id is 0. */
+int review_carry_exports(struct sqlite3 *db, int64_t project, int64_t pipeline,
+                         struct err *e) MUST_CHECK;
+/* Project 0 stands for all. */
+int review_drop_witness(struct sqlite3 *db, int64_t project, struct err *e) MUST_CHECK;
+/* Removes everything about a project. */
+int review_end(struct sqlite3 *db, int64_t project, struct err *e) MUST_CHECK;
+
+#endif
