@@ -33,6 +33,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "history/cluster/epoch.h"
 #include "history/cluster/membership.h"
 #include "history/journal/cut.h"
 #include "os/os.h"
@@ -215,6 +216,9 @@ static int copy_key(struct backup *b, struct err *e)
     int r = backup_take(b, BACKUP_HEAD_KEY, BACKUP_FRESH, BACKUP_ALL, e);
     if (r == 0) { /* a node's restored directory belongs to the same instance */
         r = backup_take(b, MEMBERSHIP_FILE, BACKUP_FRESH, BACKUP_ALL, e);
+    }
+    if (r == 0 || r == ERR_NOT_FOUND) {
+        r = backup_take(b, EPOCH_FILE, BACKUP_FRESH, BACKUP_ALL, e);
     }
     return r == ERR_NOT_FOUND ? 0 : r;
 }

@@ -22,6 +22,7 @@
 
 #include "backup/backup.h"
 #include "base/ensure.h"
+#include "history/cluster/epoch.h"
 #include "os/os.h"
 #include "os/owner.h"
 #include "store/paused.h"
@@ -331,6 +332,9 @@ static int run(struct restore *t, bool verify, struct err *e)
     }
     if (r == 0) {
         r = store_commit_restored(t->data, &t->out->work, e);
+    }
+    if (r == 0) {
+        r = epoch_renew(t->data, e);
     }
     if (r == 0) {
         r = pause_sinks(t, e);

@@ -1,15 +1,22 @@
 /* tallyman head: asks the server for its signed head (docs/PROTOCOL.md, section 17), checks the
  * signature with the key in it, and prints it: for people, as the JSON to keep elsewhere, or its
- * public key as PEM. */
+ * public key as PEM. It also prints checkpoints and their verifier key. */
 #include <inttypes.h>
+#include <stdio.h>
 
 #include "cli/api.h"
+#include "cli/check.h"
 #include "cli/verbs.h"
 #include "history/ingest/signed_head.h"
 #include "term/args.h"
 #include "term/output.h"
 
 #define VERB "head"
+
+struct wanted {
+    bool json, public_key, vkey, checkpoint;
+    const char *since;
+};
 
 static void print_lines(const struct signed_head *h)
 {
@@ -26,7 +33,51 @@ static void print_lines(const struct signed_head *h)
     output_printf("key id      %.64s\n", hex);
 }
 
-static int show(const struct client_answer *answer, bool public_key, bool json)
+static int fetch_checkpoint(const struct client_target *target, const struct note_verifier *v,
+                            uint64_t size, const struct log_proof *old)
+{
+    char query[64];
+    struct client_answer answer = {0};
+    struct log_proof p = {0};
+    struct err e = {0};
+    int code = EXIT_DONE;
+    bool prove = old != NULL && old->size <= size;
+    int n = snprintf(query, sizeof query, "size=%" PRIu64, size);
+
+    if (prove) {
+        (void)snprintf(query + n, sizeof query - (size_t)n, "&old=%" PRIu64, old->size);
+    }
+    const struct client_request req = {
+        .path = prove ? "/v1/consistency" : "/v1/checkpoint", .query = query, .repeatable = true};
+    if (api_call(target, &req, &answer, &code)) {
+        int r = log_proof_open(buf_slice(&answer.body), v, &p, &e);
+        r = r != 0 || old == NULL ? r : check_since(VERB, &p, old, &e);
+        if (r == 0) {
+            output_put(buf_slice(&answer.body));
+        }
+        code = r == 0 ? EXIT_DONE : check_failure(VERB, r, &e);
+    }
+    log_proof_free(&p);
+    client_answer_free(&answer);
+    return code;
+}
+
+static int show_checkpoint(const struct client_target *target, const struct signed_head *h,
+                           const char *since)
+{
+    struct note_verifier v = note_verifier_of(h->public_key);
+    struct log_proof old = {0};
+    struct err e = {0};
+    int r = since != NULL ? log_proof_load(since, &v, &old, &e) : 0;
+    int code = r != 0 ? check_failure(VERB, r, &e)
+                      : fetch_checkpoint(target, &v, h->events, since != NULL ? &old : NULL);
+
+    log_proof_free(&old);
+    return code;
+}
+
+static int show(const struct client_target *target, const struct client_answer *answer,
+                const struct wanted *w)
 {
     struct signed_head h;
     struct err e = {0};
@@ -40,10 +91,18 @@ static int show(const struct client_answer *answer, bool public_key, bool json)
         output_error(VERB, "the head's signature does not match its key");
         return EXIT_FAILED;
     }
-    if (public_key) {
+    if (w->checkpoint) {
+        return show_checkpoint(target, &h, w->since);
+    }
+    if (w->vkey) {
+        struct note_verifier v = note_verifier_of(h.public_key);
+        note_put_verifier(&pem, &v);
+        buf_put_char(&pem, '\n');
+        output_put(buf_slice(&pem));
+    } else if (w->public_key) {
         ed25519_put_public_pem(&pem, h.public_key);
         output_put(buf_slice(&pem));
-    } else if (json) {
+    } else if (w->json) {
         output_put(buf_slice(&answer->body));
         output_put(SLICE("\n"));
     } else {
@@ -55,22 +114,34 @@ static int show(const struct client_answer *answer, bool public_key, bool json)
 
 int verb_head(int argc, char **argv)
 {
-    bool json = false;
-    bool public_key = false;
+    struct wanted w = {0};
     struct client_target target = {
         .verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S};
     const struct arg_option options[] = {
         {.name = "public-key",
          .type = ARG_SWITCH,
-         .target = &public_key,
+         .target = &w.public_key,
          .help = "print only the public key that heads are signed with, as PEM"},
+        {.name = "vkey",
+         .type = ARG_SWITCH,
+         .target = &w.vkey,
+         .help = "print only the verifier key, for `tallyman check`"},
+        {.name = "checkpoint",
+         .type = ARG_SWITCH,
+         .target = &w.checkpoint,
+         .help = "print the signed checkpoint of the history's Merkle tree"},
+        {.name = "since",
+         .type = ARG_TEXT,
+         .target = &w.since,
+         .value = "OLD",
+         .help = "add a proof that it extends the checkpoint in OLD, or exit with 3"},
         CLIENT_OPTION_DATA(target),
         CLIENT_OPTIONS_URL(target),
         CLIENT_OPTION_TIMEOUT(target),
         CLIENT_OPTION_RETRY(target),
         {.name = "json",
          .type = ARG_SWITCH,
-         .target = &json,
+         .target = &w.json,
          .help = "print the signed object, to be kept elsewhere for `verify --head`"},
     };
     const struct arg_verb verb = {.name = VERB,
@@ -84,10 +155,15 @@ int verb_head(int argc, char **argv)
     if (!args_begin(&verb, argc, argv, &args, &code)) {
         return code;
     }
+    if (w.vkey + w.checkpoint + (w.json || w.public_key) > 1 ||
+        (w.since != NULL && !w.checkpoint)) {
+        output_error(VERB, "choose one of --json, --public-key, --vkey and --checkpoint [--since]");
+        return EXIT_USAGE;
+    }
     const struct client_request req = {.path = "/v1/head", .repeatable = true};
     struct client_answer answer = {0};
     if (api_call(&target, &req, &answer, &code)) {
-        code = show(&answer, public_key, json);
+        code = show(&target, &answer, &w);
     }
     client_answer_free(&answer);
     return output_close(VERB, code);

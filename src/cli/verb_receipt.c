@@ -56,9 +56,14 @@ static int ask(const struct client_target *target, const char *id, const char *p
 
 int verb_receipt(int argc, char **argv)
 {
+    bool is_signed = false;
     struct client_target target = {
         .verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S};
     const struct arg_option options[] = {
+        {.name = "signed",
+         .type = ARG_SWITCH,
+         .target = &is_signed,
+         .help = "print it with the server's signature, for `tallyman check`"},
         CLIENT_OPTION_DATA(target),
         CLIENT_OPTIONS_URL(target),
         CLIENT_OPTION_TIMEOUT(target),
@@ -80,6 +85,7 @@ int verb_receipt(int argc, char **argv)
     }
     struct buf path = {0};
     api_put_path(&path, "/api/v1/receipts/", slice_cstr(args.operand[0]));
+    buf_put_cstr(&path, is_signed ? "/note" : "");
     buf_put_char(&path, '\0');
     if (path.failed) {
         output_error(VERB, "out of memory");

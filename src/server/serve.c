@@ -405,6 +405,8 @@ struct history *serve_new_history(const struct config *c, struct journal *journa
                                  .replay_max_limit = (uint32_t)c->replay_max_limit,
                                  .replays_max = REPLAYS_MAX,
                                  .head_key = key,
+                                 .data = c->data,
+                                 .instance = c->instance,
                                  .followers_max = followers_max(c)};
     return history_new(journal, &ho);
 }
@@ -427,6 +429,7 @@ static int make_doors(struct serve *sv, const struct config *c, struct err *e)
     }
     int r = artifacts_open(&sv->artifacts, c, sv->store, e);
     if (r == 0) {
+        artifact_set_key(sv->artifacts.door, &sv->head.key);
         sv->manage.uploads = artifact_uploads(sv->artifacts.door);
         sv->manage.upload_retention_ms = c->partial_upload_retention_ms;
     }

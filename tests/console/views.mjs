@@ -1,5 +1,6 @@
 // Uses every view as an operator would. The tests build on each other, in order.
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import fs from 'node:fs';
 import http from 'node:http';
 import { after, before, test } from 'node:test';
@@ -183,6 +184,14 @@ test('the history shows new events, filters them and gives the signed head', asy
   await rowCount(3 + 2); // events and streams
   await see('1,003');
   assert.equal(JSON.parse(await downloaded('Download head')).chain_head, (await server.api('/v1/head')).chain_head);
+  await click('latest');
+  fs.writeFileSync(`${work}/proof.json`, await downloaded('Download proof'));
+  const vkey = (await server.cli('head', '--vkey')).trim();
+  assert.match(execFileSync(process.env.TALLYMAN, ['check', `${work}/proof.json`, '--vkey', vkey], { encoding: 'utf8' }),
+    /crm\/accounts latest/);
+  await see('Verify it offline');
+  await audit('proof');
+  await click('Close');
 });
 
 test('a parked file is retried, and has a receipt', async () => {

@@ -7,6 +7,7 @@
  * @property {Record<string, string | number | boolean | undefined | null>} [query] Empty values are left out.
  * @property {Json | string} [body] A string is sent as it is.
  * @property {AbortSignal} [signal]
+ * @property {string} [accept] The media type to ask for.
  * @property {number} [allow] An error status that is returned instead of thrown.
  */
 
@@ -23,13 +24,15 @@ export const can = (...scopes) => scopes.some((scope) => caller.scopes.includes(
 export const projectPath = (project) => `/api/v1/projects/${encodeURIComponent(project)}`;
 
 /** @param {string} path @param {Options} options */
-export async function request(path, { method = 'GET', query = {}, body, signal, allow } = {}) {
+export async function request(path, { method = 'GET', query = {}, body, signal, allow, accept } = {}) {
   const url = new URL(path, location.origin);
   for (const [name, value] of Object.entries(query)) {
     if (value != null && value !== '') url.searchParams.set(name, String(value));
   }
   const token = localStorage.getItem(TOKEN_KEY);
-  const headers = { 'X-Tallyman-CSRF': token ?? '', ...(body ? { 'Content-Type': 'application/json' } : {}) };
+  const headers = {
+    'X-Tallyman-CSRF': token ?? '', Accept: accept ?? '*/*', ...(body ? { 'Content-Type': 'application/json' } : {}),
+  };
   const text = typeof body === 'object' ? JSON.stringify(body) : body;
   const response = await fetch(url, { method, headers, signal, body: text }).catch(() => {
     throw new Error('The server did not respond. Check that it is running.');

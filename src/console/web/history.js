@@ -1,7 +1,8 @@
 // History: a live tail with filters, the streams and the signed head.
-import { api } from './api.js';
+import { api, request } from './api.js';
 import {
-  badge, button, card, code, download, empty, facts, field, form, jsonBlock, pageHeader, preview, table, time,
+  badge, button, card, code, download, empty, facts, failure, field, form, jsonBlock, pageHeader, preview, table,
+  time,
 } from './components.js';
 import { showDetails } from './dialog.js';
 import { div, h, replace } from './dom.js';
@@ -12,10 +13,26 @@ import { PAGE_ROWS, live, pagedTable } from './live.js';
 
 const FILTERS = { source: 'Source', stream: 'Stream', kind: 'Kind', record_key: 'Record key' };
 
+/** @param {Json} event */
+function showEvent(event) {
+  const result = h('div', { role: 'status' });
+  async function downloadProof() {
+    try {
+      const name = `proof-${event.event_id}.json`;
+      download(name, await (await request(`/v1/proofs/${event.event_id}`, { accept: 'application/json' })).blob());
+      replace(result, 'Verify it offline with ', code(`tallyman check ${name} --vkey KEY`), '. ',
+        code('tallyman head --vkey'), ' prints the key.');
+    } catch (error) {
+      replace(result, failure(error));
+    }
+  }
+  showDetails('History event', div('stack', jsonBlock(event), result), button('Download proof', downloadProof));
+}
+
 /** @type {import('./components.js').Column[]} */
 const COLUMNS = [
   ['Record', (event) => [
-    button(event.record_key, () => showDetails('History event', jsonBlock(event)), 'link'),
+    button(event.record_key, () => showEvent(event), 'link'),
     div('muted', `${event.source}/${event.stream}`),
   ]],
   ['Kind', (event) => event.kind],

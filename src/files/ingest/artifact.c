@@ -227,7 +227,7 @@ static void on_files_options(void *ctx, struct http_request *req)
 
 /* ---- /api/v1/receipts ---- */
 
-static void on_receipt(void *ctx, struct http_request *req)
+static void start_receipt(void *ctx, struct http_request *req, bool as_note)
 {
     char id[UPLOAD_ID_LEN + 1];
     if (!path_id(upload_id_from_receipt_id(http_path_part(req, 0)), id)) {
@@ -235,7 +235,17 @@ static void on_receipt(void *ctx, struct http_request *req)
         http_answer_error(req, ERR_NOT_FOUND, "there is no such upload", (struct slice){0});
         return;
     }
-    artifact_receipt(ctx, req, id);
+    artifact_receipt(ctx, req, id, as_note);
+}
+
+static void on_receipt(void *ctx, struct http_request *req)
+{
+    start_receipt(ctx, req, false);
+}
+
+static void on_receipt_note(void *ctx, struct http_request *req)
+{
+    start_receipt(ctx, req, true);
 }
 
 /* ---- routes ---- */
@@ -245,7 +255,8 @@ static void on_receipt(void *ctx, struct http_request *req)
     X("/files", HTTP_POST, TUS, true, on_files, on_files_options, EXPOSE)                \
     X("/files/*", HTTP_GET | HTTP_PATCH | HTTP_POST | HTTP_DELETE, TUS, true, on_upload, \
       on_files_options, EXPOSE)                                                          \
-    X("/api/v1/receipts/*", HTTP_GET, API, false, on_receipt, NULL, NULL)
+    X("/api/v1/receipts/*", HTTP_GET, API, false, on_receipt, NULL, NULL)                \
+    X("/api/v1/receipts/*/note", HTTP_GET, API, false, on_receipt_note, NULL, NULL)
 
 size_t artifact_route_count(void)
 {
@@ -311,6 +322,11 @@ void artifact_attach(struct artifact *a, struct store *store)
 {
     a->store = store;
     a->control = store_control(store);
+}
+
+void artifact_set_key(struct artifact *a, struct ed25519_key *const *key)
+{
+    a->key = key;
 }
 
 void artifact_detach(struct artifact *a)

@@ -9,6 +9,7 @@
 #ifndef INGEST_TUS_ARTIFACT_H
 #define INGEST_TUS_ARTIFACT_H
 
+#include "base/ed25519.h"
 #include "files/upload/upload.h"
 #include "http/forwarded.h"
 #include "http/http.h"
@@ -37,6 +38,8 @@ int artifact_new(const struct artifact_options *options, struct store *store, st
                  struct err *e) MUST_CHECK;
 void artifact_attach(struct artifact *a, struct store *store);
 void artifact_detach(struct artifact *a);
+/* Where to find the key that signs receipts. *key is NULL while there is none. */
+void artifact_set_key(struct artifact *a, struct ed25519_key *const *key);
 size_t artifact_route_count(void);
 void artifact_routes(struct artifact *a, struct http_route *out);
 /* After the server is made: interrupted acceptances are finished, stale uploads and temporary files

@@ -18,8 +18,10 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/note.h"
 #include "files/ingest/internal.h"
 #include "os/os.h"
+#include "json/read.h"
 
 static struct slice id_of(const struct op *op)
 {
@@ -186,6 +188,48 @@ static void receipt_done(void *ctx, struct http_request *req)
     buf_free(&archived);
 }
 
+static void answer_note(const struct artifact *a, struct http_request *req, struct slice receipt)
+{
+    struct buf note = {0};
+    http_add_header(req, "Cache-Control", SLICE("no-store"));
+    if (a->key == NULL || *a->key == NULL) {
+        http_answer_error(req, ERR_INTERNAL_ERROR, "head.key cannot be used; see the server's log",
+                          (struct slice){0});
+        return;
+    }
+    buf_printf(&note, NOTE_RECEIPT_TAG "%.*s\n", (int)receipt.len, receipt.ptr);
+    note_sign(&note, 0, *a->key);
+    if (note.failed) {
+        http_answer_error(req, ERR_OVERLOADED, "out of memory for a signature", (struct slice){0});
+    } else {
+        http_answer(req, 200, "text/plain; charset=utf-8", buf_slice(&note));
+    }
+    buf_free(&note);
+}
+
+/* The record of an archived file still holds its receipt. */
+static void note_done(void *ctx, struct http_request *req)
+{
+    struct op *op = ctx;
+    struct buf archived = {0};
+    struct slice receipt = slice_of(op->out.receipt.json, op->out.receipt.json_len);
+    struct slice record;
+    bool found = op->out.accepted;
+    if (!found && op->out.code == ERR_GONE && op->archived.len > 0) {
+        buf_printf(&archived, "{%.*s}", (int)op->archived.len, op->archived.ptr);
+        found = json_member(buf_slice(&archived), SLICE("record"), &record) &&
+                json_member(record, SLICE("receipt"), &receipt);
+    }
+    if (found) {
+        op_end(op);
+        buf_free(&op->archived);
+        answer_note(op->a, req, receipt);
+    } else {
+        receipt_done(op, req);
+    }
+    buf_free(&archived);
+}
+
 void artifact_head(struct artifact *a, struct http_request *req, const char *id)
 {
     struct op *op = op_new(a, req, id);
@@ -196,11 +240,11 @@ void artifact_head(struct artifact *a, struct http_request *req, const char *id)
     }
 }
 
-void artifact_receipt(struct artifact *a, struct http_request *req, const char *id)
+void artifact_receipt(struct artifact *a, struct http_request *req, const char *id, bool as_note)
 {
     struct op *op = op_new(a, req, id);
     if (op != NULL) {
         op->asks = true;
-        (void)op_start(op, req, ask_work, receipt_done);
+        (void)op_start(op, req, ask_work, as_note ? note_done : receipt_done);
     }
 }

@@ -59,6 +59,7 @@ struct artifact {
     _Atomic uint64_t burst_told_ms;  /* when it was last said that a proxy holds requests back */
     struct artifact_options options; /* its texts are borrowed for the door's life */
     struct uploads *uploads;
+    struct ed25519_key *const *key;
     struct store *store;     /* loop thread; NULL: not open */
     struct control *control; /* loop thread; NULL: not open */
     struct registry registry;
@@ -129,7 +130,7 @@ void artifact_append(struct artifact *a, struct http_request *req, const struct 
                      const char *id);
 void artifact_head(struct artifact *a, struct http_request *req, const char *id);
 void artifact_terminate(struct artifact *a, struct http_request *req, const char *id);
-void artifact_receipt(struct artifact *a, struct http_request *req, const char *id);
+void artifact_receipt(struct artifact *a, struct http_request *req, const char *id, bool as_note);
 
 /* ---- receive.c: on the request's thread ---- */
 /* Takes the body into u, which the holder has open and written to its synced offset; at its end

@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "history/cluster/epoch.h"
 #include "history/journal/verify/verify.h"
 #include "os/file.h"
 #include "os/os.h"
@@ -60,7 +61,11 @@ int membership_leave(const char *data, struct err *e)
 {
     char path[PATH_BYTES];
     (void)snprintf(path, sizeof path, "%s/" MEMBERSHIP_FILE, data);
-    int r = os_unlink(path);
+    int r = epoch_renew(data, e);
+    if (r != 0) {
+        return r;
+    }
+    r = os_unlink(path);
     r = r != 0 ? r : os_sync_dir(data);
     return r == 0 ? 0 : err_os(e, r, "remove", path);
 }

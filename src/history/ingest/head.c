@@ -20,7 +20,7 @@ struct head {
 };
 
 /* Poisoned is asked for second: a rebuild that fails says so before it ends. */
-static int no_count(struct journal *j, struct err *e)
+int history_no_count(struct journal *j, struct err *e)
 {
     struct journal_status st;
     journal_get_status(j, &st);
@@ -41,7 +41,7 @@ static void head_work(void *ctx)
 
     journal_get_frontier(hd->h->journal, &f);
     if (!f.complete) {
-        hd->code = no_count(hd->h->journal, &hd->e);
+        hd->code = history_no_count(hd->h->journal, &hd->e);
         return;
     }
     hd->code = signed_head_make(&f, os_clock_real_ms(), hd->h->options.head_key, &hd->text, &hd->e);

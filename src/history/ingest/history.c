@@ -6,6 +6,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "history/ingest/internal.h"
+#include "history/journal/tree.h"
 #include "json/write.h"
 
 struct history *history_new(struct journal *j, const struct history_options *options)
@@ -17,10 +18,11 @@ struct history *history_new(struct journal *j, const struct history_options *opt
     h->journal = j;
     h->options = *options;
     h->parse = parse_new();
+    h->tree = tree_new(j);
     h->reads = calloc(options->replays_max, sizeof *h->reads);
     STAILQ_INIT(&h->deferred);
     followers_init(h);
-    if (h->parse == NULL || h->reads == NULL) {
+    if (h->parse == NULL || h->tree == NULL || h->reads == NULL) {
         history_free(h);
         return NULL;
     }
@@ -45,6 +47,7 @@ void history_free(struct history *h)
     ensure(h->reads_count == 0);
     ensure(h->replays == 0);
     followers_free(h);
+    tree_free(h->tree);
     parse_free(h->parse);
     buf_free(&h->extra);
     buf_free(&h->text);
@@ -70,6 +73,16 @@ static void events_request(void *ctx, struct http_request *req)
     }
 }
 
+static struct http_route read_route(struct history *h, const char *path, http_fn *on_request)
+{
+    return (struct http_route){.path = path,
+                               .methods = HTTP_GET,
+                               .auth = HTTP_AUTH_HISTORY,
+                               .shape = HTTP_SHAPE_HISTORY,
+                               .on_request = on_request,
+                               .ctx = h};
+}
+
 void history_routes(struct history *h, struct http_route *out)
 {
     out[0] = (struct http_route){.path = "/v1/events",
@@ -80,18 +93,8 @@ void history_routes(struct history *h, struct http_route *out)
                                  .on_head = events_head,
                                  .on_request = events_request,
                                  .ctx = h};
-    out[1] = (struct http_route){.path = "/v1/streams",
-                                 .methods = HTTP_GET,
-                                 .auth = HTTP_AUTH_HISTORY,
-                                 .shape = HTTP_SHAPE_HISTORY,
-                                 .on_request = history_streams_request,
-                                 .ctx = h};
-    out[2] = (struct http_route){.path = "/v1/head",
-                                 .methods = HTTP_GET,
-                                 .auth = HTTP_AUTH_HISTORY,
-                                 .shape = HTTP_SHAPE_HISTORY,
-                                 .on_request = history_head_request,
-                                 .ctx = h};
+    out[1] = read_route(h, "/v1/streams", history_streams_request);
+    out[2] = read_route(h, "/v1/head", history_head_request);
     out[3] = (struct http_route){.path = "/v1/sources/retire",
                                  .methods = HTTP_POST,
                                  .auth = HTTP_AUTH_HISTORY,
@@ -100,6 +103,9 @@ void history_routes(struct history *h, struct http_route *out)
                                  .on_head = history_append_head,
                                  .on_request = history_retire_request,
                                  .ctx = h};
+    out[4] = read_route(h, "/v1/checkpoint", history_checkpoint_request);
+    out[5] = read_route(h, "/v1/proofs/*", history_proof_request);
+    out[6] = read_route(h, "/v1/consistency", history_consistency_request);
 }
 
 void history_stopping(struct history *h)

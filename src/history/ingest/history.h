@@ -17,7 +17,7 @@
 
 #define HISTORY_BODY_MAX   (32u << 20)
 #define HISTORY_RETIRE_MAX (1u << 20) /* body of a retirement */
-#define HISTORY_ROUTES     4
+#define HISTORY_ROUTES     7
 #define HISTORY_READS_KEPT 8 /* of replays_max, for the Unix socket */
 
 struct ed25519_key;
@@ -28,6 +28,7 @@ struct history_options {
     uint32_t replay_default_limit, replay_max_limit;
     uint32_t replays_max; /* reads under way, above HISTORY_READS_KEPT; more are answered 429 */
     const struct ed25519_key *head_key; /* borrowed; NULL: heads are not signed */
+    const char *data, *instance; /* borrowed, for the origin of checkpoints; instance may be "" */
     uint32_t
         followers_max; /* HISTORY_READS_KEPT more on the Unix socket; the rest is answered 429 */
 };

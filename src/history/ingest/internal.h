@@ -45,6 +45,7 @@ struct history_params {
 
 struct history {
     struct journal *journal;
+    struct tree *tree;
     struct history_options options;
     struct parse *parse; /* the loop thread's */
     struct buf extra, text;
@@ -126,6 +127,10 @@ void history_events_request(void *ctx, struct http_request *req);
 void history_put_snapshot(struct buf *b, const struct journal_frontier *f); /* "snapshot":{…} */
 void history_streams_request(void *ctx, struct http_request *req);
 void history_head_request(void *ctx, struct http_request *req);
+/* The error for a request that needs the event count while the frontier is incomplete. */
+int history_no_count(struct journal *j, struct err *e);
+/* proofs.c */
+http_fn history_checkpoint_request, history_proof_request, history_consistency_request;
 
 /* Canonical JSON string (quotes included) of plain text, in the arena. ptr NULL without memory. */
 struct slice history_json_string(struct arena *a, struct slice plain);

@@ -49,6 +49,9 @@ void journal_reader_again(struct journal_reader *r);
  * of the last call is gone. */
 void journal_reader_rest(struct journal_reader *r);
 
+/* Opens a reader and reads the event with this id into *l. ERR_NOT_FOUND if there is none. */
+int journal_reader_open_at(struct journal *j, const struct uuid *id, struct journal_reader **out,
+                           struct line *l, struct err *e) MUST_CHECK;
 /* True when id is a committed event. ERR_ on failure, 1, or 0. */
 int journal_has_event(struct journal *j, const struct uuid *id, struct err *e) MUST_CHECK;
 

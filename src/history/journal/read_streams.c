@@ -132,24 +132,34 @@ int journal_read_streams_range(struct journal *j, const struct uuid *through,
     return code;
 }
 
-int journal_has_event(struct journal *j, const struct uuid *id, struct err *e)
+int journal_reader_open_at(struct journal *j, const struct uuid *id, struct journal_reader **out,
+                           struct line *l, struct err *e)
 {
-    struct journal_reader *r;
     struct uuid before = *id;
     for (int i = 15; i >= 0; i--) { /* the id just below */
         if (before.byte[i]-- != 0) {
             break;
         }
     }
-    int code = journal_reader_open(j, &before, NULL, NULL, NULL, &r, e);
+    int code = journal_reader_open(j, &before, NULL, NULL, NULL, out, e);
     if (code != 0) {
         return code;
     }
-    struct line l;
-    code = journal_reader_next(r, &l, 0, e);
-    if (code == 1) {
-        code = uuid_cmp(&l.id, id) == 0;
+    code = journal_reader_next(*out, l, 0, e);
+    if (code == 1 && uuid_cmp(&l->id, id) == 0) {
+        return 0;
     }
-    journal_reader_close(r);
-    return code;
+    journal_reader_close(*out);
+    return code < 0 ? code : err_set(e, ERR_NOT_FOUND, "there is no such event");
+}
+
+int journal_has_event(struct journal *j, const struct uuid *id, struct err *e)
+{
+    struct journal_reader *r;
+    struct line l;
+    int code = journal_reader_open_at(j, id, &r, &l, e);
+    if (code == 0) {
+        journal_reader_close(r);
+    }
+    return code == 0 ? 1 : code == ERR_NOT_FOUND ? 0 : code;
 }

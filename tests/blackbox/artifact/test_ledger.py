@@ -130,6 +130,9 @@ def test_an_archived_record_is_at_the_destination_and_in_the_410(world):
     assert (files.release(file), files.withdraw(file)) == (["archived"], 409)
     assert where["remote_name"] in world.cli("artifact", file.id, "--wait", "5").stdout
     assert world.cli("receipt", file.id).stdout.strip().encode() == file.receipt
+    note = world.cli("receipt", file.id, "--signed").stdout
+    assert note.splitlines()[1].encode() == file.receipt
+    assert tallyman("check", "-", "--vkey", world.cli("head", "--vkey").stdout, input=note).returncode == 0
     assert not [*world.data.rglob(f"{file.id}*"), *world.data.rglob(f"{record['package_id']}*")]
     assert world.rows("SELECT count(*) FROM artifacts WHERE object_id = ?", file.id) == [(0,)]
 

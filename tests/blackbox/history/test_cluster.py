@@ -15,6 +15,7 @@ import groundhog_dir
 import pytest
 from cluster_kit import SMALL, Instance, LateStatement, Proxy
 from conftest import Server, batch, event, replay_all, tallyman
+from proof_kit import Auditor
 from real_postgres import Postgres, wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -80,6 +81,41 @@ def test_roles_endpoints_and_a_planned_handover(instance, workdir):
     instance.append()
     instance.check()
     assert instance.postgres.password_file.read_text() not in a.log
+
+
+def test_checkpoints_survive_a_takeover_and_leaving_changes_the_origin(instance, workdir, make_server):
+    a, b = instance.first(), instance.node("b", takeover=SOON)
+    instance.append(instance.batch(300))
+    saved = []
+    with instance.load():
+        for _ in range(3):
+            instance.wait_for_appends()
+            saved.append(instance.request("GET", "/v1/checkpoint").body.decode())
+        a.kill()
+        instance.wait_for_appends()
+    assert saved[0].split("\n")[0].endswith("/" + instance.name)
+    for old in saved:
+        assert Auditor(b, workdir).since(old).stderr == ""
+    instance.check()
+    b.cli("cluster", "leave", check=0)
+    assert "the origin changed" in Auditor(make_server(*SMALL, name="b"), workdir).since(saved[-1]).stderr
+
+
+def test_a_checkpoint_does_not_cover_an_unconfirmed_group(instance, proxy):
+    a = instance.first(via=proxy.via)
+    instance.append()
+    before, held, release = instance.request("GET", "/v1/checkpoint").body, threading.Event(), threading.Event()
+    proxy.at("confirmation response", lambda *_: (held.set(), release.wait(90)), forward=True)
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        appended = pool.submit(instance.append)
+        assert held.wait(90)
+        try:
+            with contextlib.suppress(TimeoutError):
+                assert a.get("/v1/checkpoint", timeout=0.3).body == before
+        finally:
+            release.set()
+        appended.result()
+    assert instance.request("GET", "/v1/checkpoint").body.split(b"\n")[1] == b"4"
 
 
 def test_pipelined_requests_keep_their_order_across_full_groups(instance):

@@ -6,6 +6,8 @@ import warnings
 
 import pytest
 from conftest import replay_all, verify
+from proof_kit import Auditor, root_of
+from real_postgres import wait_for
 from world import World, wait_ready
 
 pytestmark = pytest.mark.no_engine
@@ -208,3 +210,23 @@ def test_a_queue_on_a_full_disk(full):
     assert status["pending"] == taken + 1
     assert server.stop() == 0
     assert verify(server.data)["ok"]
+
+
+def test_a_tree_that_cannot_be_saved_stops_neither_appends_nor_proofs(full):
+    server = full.make(*GENERATION, name="disk/data")
+    full.append(full.new(300))
+    auditor = Auditor(server, full.workdir)
+
+    def stalled():
+        problems = server.get("/api/v1/status", unix=True).json["problems"]
+        return "history_tree_stalled" in [problem["code"] for problem in problems]
+
+    fill(full.disk / "filler")
+    auditor.checkpoint()
+    full.append(full.new(300))
+    assert auditor.checkpoint().split("\n")[2] == root_of(replay_all(server))
+    wait_for(stalled, "the problem")
+    (full.disk / "filler").unlink()
+    wait_for(lambda: not stalled(), "the retry")
+    assert (server.data / "index/tree").stat().st_size == 2 * 52
+    full.restart()

@@ -24,6 +24,7 @@
 
 #include "base/buf.h"
 #include "history/journal/index/index_format.h"
+#include "history/journal/tree_file.h"
 #include "os/os.h"
 
 struct index_found {
@@ -235,6 +236,7 @@ int index_forget(const char *dir, struct err *e)
     for (size_t at = 0; at < names.len; at += strlen(names.ptr + at) + 1) {
         index_unlink(dir, names.ptr + at);
     }
+    index_unlink(dir, TREE_FILE);
     buf_free(&names);
     return result == 0 || result == -ENOENT ? 0 : err_os(e, result, "list", dir);
 }

@@ -49,6 +49,18 @@ static enum verify_fault fault_of(enum scan_fault f, enum verify_fault framing)
 
 /* ---- the walk ---- */
 
+static int check_line(void *ctx, const struct line *l)
+{
+    struct verify *v = ctx;
+    if (!tree_comparison_add(&v->tree, l)) {
+        verify_fail(v, VERIFY_TREE, "index/" TREE_FILE, true,
+                    (v->tree.blocks - 1) * sizeof(struct tree_record),
+                    "the Merkle tree differs from the history; if a saved checkpoint or head shows "
+                    "that the history is right, run `tallyman reindex`");
+    }
+    return verify_note_line(v, l);
+}
+
 static void show_batch(const struct verify *v, const struct scan *s, const struct scan_batch *b)
 {
     struct verify_batch shown = {.first_id = b->first_id,
@@ -80,7 +92,7 @@ static int walk(struct verify *v, struct scan *s, struct uuid *first, bool *any,
 {
     struct scan_batch b;
     int r;
-    while ((r = scan_next(s, &b, verify_note_line, v, e)) == 1) {
+    while ((r = scan_next(s, &b, check_line, v, e)) == 1) {
         if (!*any) {
             *first = b.first_id;
             *any = true;
@@ -203,7 +215,7 @@ static int scan_again(struct verify *v, struct scan *s, struct err *e)
 {
     struct scan_batch b;
     buf_clear(&s->window);
-    int r = scan_next(s, &b, verify_note_line, v, e);
+    int r = scan_next(s, &b, check_line, v, e);
     if (r != 1) {
         return r == ERR_CORRUPT ? 0 : r;
     }
@@ -382,7 +394,9 @@ int verify_journal_batches(const char *dir, verify_progress_fn *progress, void *
     verify_lifecycle_start(&v.lifecycle, 0, UINT32_MAX);
     int r = layout_make(&v.layout, dir, e);
     if (r == 0) {
+        tree_comparison_start(&v.tree, v.layout.index);
         r = run(&v, e);
+        tree_comparison_stop(&v.tree);
     }
     if (r == 0) {
         r = report->orphans.failed || report->remnants.failed

@@ -30,6 +30,7 @@
     X(CONTENT, "content_hash_mismatch")   \
     X(EVENT, "event_hash_mismatch")       \
     X(CHAIN, "chain_head_mismatch")       \
+    X(TREE, "tree_mismatch")              \
     X(LIFECYCLE, "lifecycle_invalid")
 
 enum verify_fault {

@@ -9,6 +9,7 @@
 #include "history/journal/origin.h"
 #include "history/journal/scan.h"
 #include "history/journal/seal/segment.h"
+#include "history/journal/tree_file.h"
 #include "history/journal/verify/verify.h"
 #include "history/journal/verify/verify_lifecycle.h"
 
@@ -36,6 +37,7 @@ struct verify {
     struct key16 *keys;
     uint64_t key_count, key_cap;
     struct verify_lifecycle lifecycle;
+    struct tree_comparison tree;
     uint32_t key_low, key_high; /* only keys whose first four bytes are in [low, high] */
 };
 

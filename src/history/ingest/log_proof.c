@@ -1,0 +1,345 @@
+/* Input is untrusted. Each form is parsed strictly, within the limits of log_proof.h. */
+#include "history/ingest/log_proof.h"
+
+#include <inttypes.h>
+
+#include "base/base64.h"
+#include "history/journal/chain.h"
+#include "os/text_file.h"
+#include "json/canon.h"
+#include "json/read.h"
+
+#define INCLUSION_TAG "c2sp.org/tlog-proof@v1\n"
+#define STRICT_BASE64 (BASE64_STANDARD_PADDED | BASE64_ZERO_BITS)
+
+static void put_hash(struct buf *out, const struct merkle_hash *hash)
+{
+    base64_put(out, slice_of(hash->b, SHA256_LEN), STRICT_BASE64);
+    buf_put_char(out, '\n');
+}
+
+void log_proof_put(struct buf *out, const struct log_proof *p, const struct ed25519_key *key)
+{
+    if (p->kind != PROOF_CHECKPOINT) {
+        buf_printf(out, "%s %" PRIu64 "\n",
+                   p->kind == PROOF_INCLUSION ? INCLUSION_TAG "index" : "old", p->position);
+        for (unsigned i = 0; i < p->path.count; i++) {
+            put_hash(out, &p->path.hashes[i]);
+        }
+        buf_put_char(out, '\n');
+    }
+    size_t start = out->len;
+    buf_printf(out, "%s\n%" PRIu64 "\n", p->origin, p->size);
+    put_hash(out, &p->root);
+    note_sign(out, start, key);
+}
+
+/* ---- the text forms ---- */
+
+static int refuse(struct err *e, const char *why)
+{
+    return err_set(e, ERR_CORRUPT, "%s", why);
+}
+
+static int no_memory(struct err *e)
+{
+    return err_set(e, ERR_NO_MEMORY, "out of memory for a proof");
+}
+
+bool log_proof_read_number(struct slice text, uint64_t *out)
+{
+    *out = 0;
+    for (size_t i = 0; i < text.len; i++) {
+        if (text.ptr[i] < '0' || text.ptr[i] > '9') {
+            return false;
+        }
+        *out = *out * 10 + (uint64_t)(text.ptr[i] - '0');
+    }
+    return text.len > 0 && text.len < 20 && (text.len == 1 || text.ptr[0] != '0') &&
+           *out <= MERKLE_SIZE_MAX;
+}
+
+static bool read_hash(struct slice line, struct merkle_hash *out)
+{
+    size_t len = 0;
+
+    return base64_decode(line, STRICT_BASE64, (char *)out->b, SHA256_LEN, &len) &&
+           len == SHA256_LEN;
+}
+
+/* Reads the line with the position, the hashes and the empty line. */
+static int read_path(struct slice *rest, struct slice label, struct log_proof *p, struct err *e)
+{
+    struct slice line = note_take_line(rest);
+
+    if (!slice_starts(line, label) ||
+        !log_proof_read_number(slice_from(line, label.len), &p->position)) {
+        return err_set(e, ERR_CORRUPT, "expected the line \"%.*sNUMBER\"", (int)label.len,
+                       label.ptr);
+    }
+    while ((line = note_take_line(rest)).len > 0) {
+        if (p->path.count == MERKLE_PATH_MAX) {
+            return err_set(e, ERR_CORRUPT, "the proof has more than %d hashes", MERKLE_PATH_MAX);
+        }
+        if (!read_hash(line, &p->path.hashes[p->path.count++])) {
+            return err_set(e, ERR_CORRUPT, "hash %u of the proof is not 32 bytes in base64",
+                           p->path.count);
+        }
+    }
+    return 0;
+}
+
+static bool is_origin(struct slice line, const struct note_verifier *v)
+{
+    for (size_t i = 0; i < line.len; i++) {
+        if (line.ptr[i] <= ' ' || line.ptr[i] > '~') {
+            return false;
+        }
+    }
+    return line.len < PROOF_ORIGIN_MAX && slice_starts(line, slice_cstr(v->name));
+}
+
+static int read_checkpoint(struct slice text, const struct note_verifier *v, struct log_proof *p,
+                           struct err *e)
+{
+    struct slice origin = note_take_line(&text);
+
+    if (!is_origin(origin, v) || !log_proof_read_number(note_take_line(&text), &p->size) ||
+        !read_hash(note_take_line(&text), &p->root) || text.len > 0) {
+        return refuse(e, "the signed text is not a checkpoint");
+    }
+    memcpy(p->origin, origin.ptr, origin.len);
+    return 0;
+}
+
+static int read_lines(struct slice rest, const struct note_verifier *v, struct log_proof *p,
+                      struct err *e)
+{
+    struct slice text = {0};
+    int r = 0;
+
+    if (slice_starts(rest, SLICE(INCLUSION_TAG))) {
+        p->kind = PROOF_INCLUSION;
+        (void)note_take_line(&rest);
+        r = read_path(&rest, SLICE("index "), p, e);
+    } else if (slice_starts(rest, SLICE("old "))) {
+        p->kind = PROOF_CONSISTENCY;
+        r = read_path(&rest, SLICE("old "), p, e);
+    } else if (slice_starts(rest, SLICE(NOTE_RECEIPT_TAG))) {
+        p->kind = PROOF_RECEIPT;
+    } else if (!slice_starts(rest, SLICE("tallyman/"))) {
+        r = refuse(e, "it does not begin like a checkpoint, a proof or a signed receipt");
+    }
+    r = r != 0 ? r : note_open(rest, v, &text, e);
+    if (r != 0 || p->kind != PROOF_RECEIPT) {
+        return r != 0 ? r : read_checkpoint(text, v, p, e);
+    }
+    (void)note_take_line(&text);
+    buf_put_slice(&p->subject, slice_trim(text));
+    return p->subject.failed ? no_memory(e) : 0;
+}
+
+/* Mail and editors add spaces around lines. No line that we sign has any, so they are dropped. */
+static int read_text(struct slice input, const struct note_verifier *v, struct log_proof *p,
+                     struct err *e)
+{
+    struct buf lines = {0};
+
+    if (input.len > PROOF_TEXT_MAX) {
+        return refuse(e, "it is too large: a proof without its event has at most 64 KiB");
+    }
+    if (input.len == 0) {
+        return refuse(e, "it is empty");
+    }
+    for (input = slice_trim(input); input.len > 0;) {
+        buf_put_slice(&lines, slice_trim(note_take_line(&input)));
+        buf_put_char(&lines, '\n');
+    }
+    int r = lines.failed ? no_memory(e) : read_lines(buf_slice(&lines), v, p, e);
+    buf_free(&lines);
+    return r;
+}
+
+/* ---- an event with its proof ---- */
+
+struct event {
+    struct chain_event envelope;
+    struct slice event_hash, payload;
+};
+
+/* Refuses unknown fields, since no hash would cover them. */
+static int read_event(struct slice object, struct event *ev, struct err *e)
+{
+    const struct {
+        const char *name;
+        struct slice *value;
+        bool unquoted, optional;
+    } fields[] = {{"batch_id", &ev->envelope.batch_id, false, false},
+                  {"content_hash", &ev->envelope.content_hash, true, false},
+                  {"event_hash", &ev->event_hash, true, false},
+                  {"event_id", &ev->envelope.event_id, true, false},
+                  {"kind", &ev->envelope.kind, false, false},
+                  {"observed_at", &ev->envelope.observed_at, true, false},
+                  {"occurred_at", &ev->envelope.occurred_at, false, true},
+                  {"payload", &ev->payload, false, true},
+                  {"record_key", &ev->envelope.record_key, false, false},
+                  {"source", &ev->envelope.source, false, false},
+                  {"stream", &ev->envelope.stream, false, false}};
+    struct json_iter it = json_iter_object(object);
+    struct slice name, value;
+    bool more = json_next_member(&it, &name, &value);
+
+    for (size_t i = 0; i < sizeof fields / sizeof *fields; i++) { /* both are sorted */
+        bool found = more && slice_eq(name, slice_cstr(fields[i].name));
+        if (!found && more && slice_cmp(name, slice_cstr(fields[i].name)) < 0) {
+            break;
+        }
+        if (found) {
+            *fields[i].value = value;
+            found = !fields[i].unquoted || json_string_raw(value, fields[i].value);
+            more = json_next_member(&it, &name, &value);
+        }
+        if (!found && !fields[i].optional) {
+            return err_set(e, ERR_CORRUPT, "the event has no valid \"%s\"", fields[i].name);
+        }
+    }
+    return more ? refuse(e, "the event has an unknown field, which no hash covers") : 0;
+}
+
+static bool is_hex_of(struct slice hex, const uint8_t hash[SHA256_LEN])
+{
+    uint8_t given[SHA256_LEN];
+
+    return hex_decode(given, hex, SHA256_LEN) && memcmp(given, hash, SHA256_LEN) == 0;
+}
+
+static int check_event(struct slice object, struct log_proof *p, struct err *e)
+{
+    struct event ev = {0};
+    struct buf scratch = {0};
+    uint8_t hash[SHA256_LEN];
+    int r = read_event(object, &ev, e);
+
+    if (r != 0) {
+        return r;
+    }
+    sha256_once(ev.payload, hash);
+    p->has_payload = is_hex_of(ev.envelope.content_hash, hash);
+    if (!p->has_payload && ev.payload.len > 0 && json_type_of(ev.payload) != JSON_NULL) {
+        return refuse(e, "the payload does not match its content_hash");
+    }
+    bool hashed = chain_event_hash(&ev.envelope, &scratch, hash);
+    buf_free(&scratch);
+    buf_put_slice(&p->subject, object);
+    if (!hashed || p->subject.failed) {
+        return no_memory(e);
+    }
+    if (!is_hex_of(ev.event_hash, hash)) {
+        return refuse(e, "the event does not match its event_hash");
+    }
+    return merkle_includes(p->size, p->root, p->position, merkle_leaf(hash), &p->path)
+               ? 0
+               : refuse(e, "the proof does not lead from the event to the signed root");
+}
+
+static int read_canonical(struct slice object, const struct note_verifier *v, struct log_proof *p,
+                          struct err *e)
+{
+    struct json_iter it = json_iter_object(object);
+    struct slice name, event, value, escaped;
+    struct buf text = {0};
+
+    if (!json_next_member(&it, &name, &event) || !slice_eq(name, SLICE("event")) ||
+        !json_next_member(&it, &name, &value) || !slice_eq(name, SLICE("proof")) ||
+        !json_string_raw(value, &escaped) || json_next_member(&it, &name, &value)) {
+        return refuse(e, "expected a JSON object with only the fields \"event\" and \"proof\"");
+    }
+    json_unescape(escaped, &text);
+    int r = text.failed ? no_memory(e) : read_text(buf_slice(&text), v, p, e);
+    buf_free(&text);
+    if (r == 0 && p->kind != PROOF_INCLUSION) {
+        r = refuse(e, "the field \"proof\" is not an inclusion proof");
+    }
+    return r != 0 ? r : check_event(event, p, e);
+}
+
+/* The canonical form undoes any reformatting, and refuses duplicate fields. */
+static int read_json(struct slice input, const struct note_verifier *v, struct log_proof *p,
+                     struct err *e)
+{
+    struct canon *canon = canon_new();
+    struct canon_error flaw = {0};
+    struct buf object = {0};
+    int r = canon != NULL ? canon_json(canon, input, &object, &flaw) : ERR_NO_MEMORY;
+
+    if (r == 0) {
+        r = read_canonical(buf_slice(&object), v, p, e);
+    } else if (r == ERR_NO_MEMORY) {
+        r = no_memory(e);
+    } else {
+        r = err_set(e, ERR_CORRUPT, "invalid JSON at byte %" PRIu64 ": %s", flaw.offset, flaw.text);
+    }
+    canon_free(canon);
+    buf_free(&object);
+    return r;
+}
+
+int log_proof_open(struct slice input, const struct note_verifier *v, struct log_proof *out,
+                   struct err *e)
+{
+    *out = (struct log_proof){0};
+    if (slice_starts(slice_trim(input), SLICE("{"))) {
+        return read_json(input, v, out, e);
+    }
+    int r = read_text(input, v, out, e);
+    if (r == 0 && out->kind == PROOF_INCLUSION) {
+        r = refuse(e, "the proof comes without its event; use the JSON form that `tallyman proof` "
+                      "prints");
+    }
+    return r;
+}
+
+int log_proof_load(const char *path, const struct note_verifier *v, struct log_proof *out,
+                   struct err *e)
+{
+    struct buf input = {0};
+    struct err cause = {0};
+    int r = strcmp(path, "-") == 0 ? text_file_load_fd(0, path, PROOF_FILE_MAX, &input, e)
+                                   : text_file_load(path, PROOF_FILE_MAX, &input, e);
+
+    *out = (struct log_proof){0};
+    if (r == 0 && log_proof_open(buf_slice(&input), v, out, &cause) != 0) {
+        r = err_set(e, cause.code, "%.120s: %s", path, cause.text);
+    }
+    buf_free(&input);
+    return r == ERR_BODY_TOO_LARGE || r == ERR_INVALID_ENCODING ? ERR_CORRUPT : r;
+}
+
+void log_proof_free(struct log_proof *p)
+{
+    buf_free(&p->subject);
+}
+
+int log_proof_extends(const struct log_proof *p, const struct log_proof *old, struct err *e)
+{
+    static const struct merkle_path no_path;
+    bool proves = p->kind == PROOF_CONSISTENCY && p->position == old->size;
+
+    if (p->kind == PROOF_RECEIPT || old->kind == PROOF_RECEIPT) {
+        return refuse(e, "a signed receipt is not a checkpoint");
+    }
+    if (old->size > p->size) {
+        return err_set(e, ERR_CORRUPT,
+                       "the history has %" PRIu64 " events, but the old checkpoint has %" PRIu64,
+                       p->size, old->size);
+    }
+    if (!proves && old->size != 0 && old->size != p->size) {
+        return err_set(e, ERR_USAGE,
+                       "there is no consistency proof from %" PRIu64
+                       " events; get one with `tallyman head --checkpoint --since OLD`",
+                       old->size);
+    }
+    return merkle_extends(p->size, p->root, old->size, old->root, proves ? &p->path : &no_path)
+               ? 0
+               : refuse(e, "the history does not extend the old checkpoint");
+}

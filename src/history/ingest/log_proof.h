@@ -1,0 +1,48 @@
+/* Writes and verifies the texts of checkpoints and proofs (docs/reference/proofs.md). Nothing here
+ * needs a server or a data directory. */
+#ifndef INGEST_HISTORY_LOG_PROOF_H
+#define INGEST_HISTORY_LOG_PROOF_H
+
+#include "base/note.h"
+#include "history/journal/merkle.h"
+
+#define PROOF_TEXT_MAX   (64u << 10) /* without the event */
+#define PROOF_FILE_MAX   (64u << 20) /* with it, even if indented or escaped */
+#define PROOF_ORIGIN_MAX 128
+
+enum log_proof_kind { PROOF_CHECKPOINT, PROOF_INCLUSION, PROOF_CONSISTENCY, PROOF_RECEIPT };
+
+struct log_proof {
+    enum log_proof_kind kind;
+    char origin[PROOF_ORIGIN_MAX];
+    uint64_t size;
+    struct merkle_hash root;
+    uint64_t position; /* the event's index, or the old size */
+    struct merkle_path path;
+    /* Set by log_proof_open. */
+    struct buf subject; /* the event as canonical JSON, or the receipt */
+    bool has_payload;
+};
+
+/* Appends and signs a checkpoint or a proof. The caller checks out->failed. */
+void log_proof_put(struct buf *out, const struct log_proof *p, const struct ed25519_key *key);
+
+/* Reads a checkpoint, an event with its proof, a consistency response or a signed receipt. It
+ * verifies the signature, and an event's hashes and inclusion. Returns ERR_CORRUPT if the input is
+ * malformed or does not verify, or ERR_NO_MEMORY. Call log_proof_free in every case. */
+int log_proof_open(struct slice input, const struct note_verifier *v, struct log_proof *out,
+                   struct err *e) MUST_CHECK;
+/* The same for a file, as text_file.h reads it. The error names the file. */
+int log_proof_load(const char *path, const struct note_verifier *v, struct log_proof *out,
+                   struct err *e) MUST_CHECK;
+void log_proof_free(struct log_proof *p);
+
+/* Returns 0 if p's tree begins with old's, and ERR_CORRUPT if it does not. Returns ERR_USAGE if p
+ * lacks the consistency proof that would decide it. */
+int log_proof_extends(const struct log_proof *p, const struct log_proof *old,
+                      struct err *e) MUST_CHECK;
+
+/* A decimal size or index without leading zeros. */
+bool log_proof_read_number(struct slice text, uint64_t *out);
+
+#endif

@@ -1,0 +1,213 @@
+/* GET /v1/checkpoint, /v1/proofs/{event_id} and /v1/consistency. They run on a worker like any
+ * read, so the default size covers every append that was acknowledged before the request. */
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "history/cluster/epoch.h"
+#include "history/ingest/internal.h"
+#include "history/ingest/log_proof.h"
+#include "history/journal/tree.h"
+#include "json/write.h"
+
+struct job {
+    struct history *h;
+    const struct ed25519_key *key;
+    struct log_proof proof;
+    struct uuid event;
+    bool has_size, has_old, json;
+    struct buf text, body;
+    struct err e;
+    int code;
+};
+
+static int set_origin(struct job *job, struct err *e)
+{
+    const struct history_options *options = &job->h->options;
+    uint8_t key[ED25519_PUBLIC_LEN];
+    char epoch[EPOCH_LEN + 1] = "";
+    bool clustered = options->instance[0] != '\0';
+    int r = clustered ? 0 : epoch_read(options->data, epoch, e);
+    const char *suffix = clustered ? options->instance : epoch;
+
+    ed25519_public(job->key, key);
+    struct note_verifier v = note_verifier_of(key);
+    (void)snprintf(job->proof.origin, sizeof job->proof.origin, "%s%s%s", v.name,
+                   suffix[0] != '\0' ? "/" : "", suffix);
+    return r;
+}
+
+static int set_size(struct job *job, struct err *e)
+{
+    struct log_proof *p = &job->proof;
+    struct journal_frontier f;
+
+    journal_get_frontier(job->h->journal, &f);
+    if (!f.complete) {
+        return history_no_count(job->h->journal, e);
+    }
+    p->size = job->has_size ? p->size : f.events;
+    if (p->size > f.events) {
+        return err_set(e, ERR_INVALID_REQUEST, "size is larger than the event count, %" PRIu64,
+                       f.events);
+    }
+    if (p->position > p->size) {
+        return err_set(e, ERR_INVALID_REQUEST, "old is larger than the size, %" PRIu64, p->size);
+    }
+    return 0;
+}
+
+static int put_json(struct job *job, struct err *e)
+{
+    struct journal_reader *reader;
+    struct line l;
+    int r = journal_reader_open_at(job->h->journal, &job->event, &reader, &l, e);
+
+    if (r != 0) {
+        return r;
+    }
+    buf_put_cstr(&job->body, "{\"event\":");
+    line_put_event(&job->body, &l);
+    buf_put_cstr(&job->body, ",\"proof\":");
+    json_put_string(&job->body, buf_slice(&job->text));
+    buf_put_cstr(&job->body, "}\n");
+    journal_reader_close(reader);
+    return 0;
+}
+
+static int prove(struct job *job, struct err *e)
+{
+    struct log_proof *p = &job->proof;
+    struct tree_proof found = {0};
+    int r = set_size(job, e);
+    const struct tree_query query = {.size = p->size,
+                                     .event = p->kind == PROOF_INCLUSION ? &job->event : NULL,
+                                     .old = p->position};
+
+    r = r != 0 ? r : set_origin(job, e);
+    r = r != 0 ? r : tree_prove(job->h->tree, &query, &found, e);
+    if (r != 0) {
+        return r;
+    }
+    p->root = found.root;
+    p->path = found.path;
+    p->position = p->kind == PROOF_INCLUSION ? found.index : p->position;
+    log_proof_put(&job->text, p, job->key);
+    r = job->json ? put_json(job, e) : 0;
+    if (r == 0 && (job->text.failed || job->body.failed)) {
+        r = err_set(e, ERR_NO_MEMORY, "out of memory for a proof");
+    }
+    return r;
+}
+
+static void work(void *ctx)
+{
+    struct job *job = ctx;
+
+    job->code = prove(job, &job->e);
+}
+
+static void job_free(struct job *job)
+{
+    job->h->replays--;
+    buf_free(&job->text);
+    buf_free(&job->body);
+    free(job);
+}
+
+static void done(void *ctx, struct http_request *req)
+{
+    struct job *job = ctx;
+    struct slice none = {0};
+
+    if (job->code == 0 && job->json) {
+        http_answer(req, 200, "application/json", buf_slice(&job->body));
+    } else if (job->code == 0) {
+        http_answer(req, 200, "text/plain; charset=utf-8", buf_slice(&job->text));
+    } else if (job->code == ERR_NOT_READY || job->code == ERR_NO_SPACE) {
+        http_answer_error(req, ERR_OVERLOADED, job->e.text, none);
+    } else if (job->code == ERR_WRITER_POISONED) {
+        http_answer_error(req, job->code, job->e.text, none);
+    } else if (job->code == ERR_REFUSED) {
+        http_answer_error(req, ERR_INTERNAL_ERROR, job->e.text, none);
+    } else {
+        history_answer_err(req, &job->e);
+    }
+    job_free(job);
+}
+
+static void refuse(void *ctx, struct http_request *req)
+{
+    http_answer_error(req, ERR_OVERLOADED, "too many reads are in progress", (struct slice){0});
+    job_free(ctx);
+}
+
+static int read_request(struct job *job, struct http_request *req, struct err *e)
+{
+    struct log_proof *p = &job->proof;
+    struct http_pairs pairs = {http_query(req)};
+    struct slice name, value;
+    int r;
+
+    while ((r = http_next_pair(&pairs, http_arena(req), &name, &value)) == 1) {
+        bool old = p->kind == PROOF_CONSISTENCY && slice_eq(name, SLICE("old"));
+        bool *seen = old ? &job->has_old : &job->has_size;
+        if (*seen || (!old && !slice_eq(name, SLICE("size")))) {
+            return err_set(e, ERR_INVALID_REQUEST, "unknown or repeated query parameter");
+        }
+        *seen = true;
+        if (!log_proof_read_number(value, old ? &p->position : &p->size)) {
+            return err_set(e, ERR_INVALID_REQUEST, "%s must be a number of events",
+                           old ? "old" : "size");
+        }
+    }
+    if (r < 0) {
+        return err_set(e, r, "the query string is malformed");
+    }
+    if (p->kind == PROOF_CONSISTENCY && !job->has_old) {
+        return err_set(e, ERR_INVALID_REQUEST, "old is required");
+    }
+    if (p->kind == PROOF_INCLUSION && !uuid7_parse(http_path_part(req, 0), &job->event)) {
+        return err_set(e, ERR_INVALID_REQUEST, "the event id must be a UUIDv7 in canonical form");
+    }
+    job->json = p->kind == PROOF_INCLUSION && history_accepts(req, SLICE("application/json"));
+    return 0;
+}
+
+static void start(struct history *h, struct http_request *req, enum log_proof_kind kind)
+{
+    struct job *job = calloc(1, sizeof *job);
+
+    if (job == NULL) {
+        http_answer_error(req, ERR_OVERLOADED, "out of memory for a proof", (struct slice){0});
+        return;
+    }
+    h->replays++;
+    job->h = h;
+    job->key = h->options.head_key;
+    job->proof.kind = kind;
+    job->code = read_request(job, req, &job->e);
+    if (job->code == 0 && job->key == NULL) {
+        job->code = err_set(&job->e, ERR_REFUSED, "head.key cannot be used; see the server's log");
+    }
+    if (job->code != 0) {
+        done(job, req);
+    } else {
+        history_start_read(h, &(struct read){req, work, done, refuse, job});
+    }
+}
+
+void history_checkpoint_request(void *ctx, struct http_request *req)
+{
+    start(ctx, req, PROOF_CHECKPOINT);
+}
+
+void history_proof_request(void *ctx, struct http_request *req)
+{
+    start(ctx, req, PROOF_INCLUSION);
+}
+
+void history_consistency_request(void *ctx, struct http_request *req)
+{
+    start(ctx, req, PROOF_CONSISTENCY);
+}
