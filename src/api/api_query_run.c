@@ -12,6 +12,7 @@
 #include "api/api_query.h"
 #include "base/ensure.h"
 #include "base/spreadsheet.h"
+#include "events/clickhouse/guard/guard.h"
 #include "events/engine/engine_protocol.h"
 #include "net/net.h"
 #include "os/os.h"
@@ -120,6 +121,13 @@ void manage_query_refused(struct manage_query *q, unsigned status, int number, s
 {
     number = number != 0 ? number : number_in(text);
     q->clickhouse = number;
+    if (guard_is_damage(number, text)) { /* the message may quote the damaged bytes */
+        guard_suspect();
+        manage_query_fail(q, ERR_ENGINE_UNAVAILABLE,
+                          "the query failed because stored data is damaged or unreadable; see "
+                          "tallyman status");
+        return;
+    }
     if (is_limit(number)) {
         q->code = ERR_QUERY_LIMIT;
     } else if (number != 0 && status != 503 && status != 502) {
@@ -352,6 +360,7 @@ void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const s
     } else if (r == ERR_NO_MEMORY || q->body.failed) {
         manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the result");
     } else if (r == ERR_IO && ms >= q->m->query.time_ms) {
+        guard_suspect(); /* ClickHouse can search a damaged block for minutes before it fails */
         (void)snprintf(text, sizeof text, "the query took longer than %llu ms",
                        (unsigned long long)q->m->query.time_ms);
         manage_query_fail(q, ERR_QUERY_LIMIT, text);

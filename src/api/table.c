@@ -27,6 +27,7 @@
     X(sinks) \
     X(readers) \
     X(query_table) \
+    X(engine) \
     X(status) \
     X(activity) \
     X(session) \

@@ -33,6 +33,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "events/clickhouse/guard/inventory.h"
 #include "history/cluster/epoch.h"
 #include "history/cluster/membership.h"
 #include "history/journal/cut.h"
@@ -237,6 +238,10 @@ static int copy_stores(struct backup *b, struct err *e)
     if (r == 0) {
         r = backup_engine(b, e);
     }
+    if (r == 0) {
+        r = backup_take(b, REPAIRS_FILE, BACKUP_SMALL, BACKUP_ALL, e);
+        r = r == ERR_NOT_FOUND ? 0 : r;
+    }
     return r == 0 ? copy_key(b, e) : r;
 }
 
@@ -261,9 +266,13 @@ int backup_run(struct backup *b, const char *data, const char *dir,
     }
     if (r == 0) {
         r = backup_prove(b->tree, &b->about, &b->last, &history_continues, e);
+        r = r == ERR_CORRUPT ? backup_add_remedy(e) : r;
     }
     if (r == 0) {
         r = backup_check_lineage(b, history_continues, e);
+    }
+    if (r == 0) {
+        r = backup_check_engine(b, e);
     }
     if (r == 0) {
         timefmt_ms(b->about.made_at, os_clock_real_ms());

@@ -121,6 +121,19 @@ int backup_journal(struct backup *b, struct err *e) MUST_CHECK;
 int backup_database(struct backup *b, const char *name, struct err *e) MUST_CHECK;
 int backup_artifacts(struct backup *b, struct err *e) MUST_CHECK;
 int backup_engine(struct backup *b, struct err *e) MUST_CHECK;
+/* Of a data directory: a connection to its engine, and the lock on the engine's data, which lasts
+ * until *fd is closed. */
+struct net;
+int backup_open_engine(const char *data, struct net **n, struct err *e) MUST_CHECK;
+int backup_lock_engine(const char *data, int *fd, struct err *e) MUST_CHECK;
+
+/* ---- backup_parts.c: each returns ERR_CORRUPT if delivered events are missing or damaged ---- */
+/* Of the data directory, by its inventory and the sizes of files. */
+int backup_check_engine(const struct backup *b, struct err *e) MUST_CHECK;
+/* Of a copy, by the checksums of every part. */
+int backup_prove_parts(const char *tree, struct err *e) MUST_CHECK;
+/* Says what to do, if *e came from one of these and the damage is in the data directory. */
+int backup_add_remedy(struct err *e) MUST_CHECK;
 
 /* ---- backup_prove.c ---- */
 /* What `tallyman verify` checks, of a directory that nobody works on; fills the position.
@@ -182,6 +195,9 @@ struct restore_result {
  * takes the directory. */
 int restore_run(const char *dir, uint64_t number, const char *data, bool verify,
                 struct restore_result *out, struct err *e) MUST_CHECK;
+/* Copies one file or directory of a backup's tree to `path`, and checks its SHA-256. */
+int restore_entry(const char *tree, const struct backup_entry *entry, const char *path,
+                  struct err *e) MUST_CHECK;
 /* ERR_REFUSED when an interrupted restore left this directory. */
 int restore_check(const char *data, struct err *e) MUST_CHECK;
 

@@ -228,11 +228,11 @@ static void thaw(struct net *n)
     (void)alter_tables(n, "UNFREEZE", &ignored);
 }
 
-static int open_engine(struct backup *b, struct net **n, struct err *e)
+int backup_open_engine(const char *data, struct net **n, struct err *e)
 {
     char path[BACKUP_FULL_MAX];
     const struct net_target target = {.url = "http://engine", .unix_socket = path};
-    int r = backup_join(path, b->data, SOCKET, e);
+    int r = backup_join(path, data, SOCKET, e);
     return r == 0 ? net_open(n, &target, e) : r;
 }
 
@@ -241,7 +241,7 @@ static bool freeze_running(struct backup *b, struct net **n)
 {
     uint64_t began_ns = os_clock_mono_ns();
 
-    if (open_engine(b, n, &b->engine_error) != 0) {
+    if (backup_open_engine(b->data, n, &b->engine_error) != 0) {
         return false;
     }
     int r = freeze(b, *n, &b->engine_error);
@@ -253,10 +253,10 @@ static bool freeze_running(struct backup *b, struct net **n)
     return r == 0;
 }
 
-static int take_lock(struct backup *b, int *fd, struct err *e)
+int backup_lock_engine(const char *data, int *fd, struct err *e)
 {
     char path[BACKUP_FULL_MAX];
-    int r = backup_join(path, b->data, ENGINE_DATA, e);
+    int r = backup_join(path, data, ENGINE_DATA, e);
     if (r != 0) {
         return r;
     }
@@ -266,7 +266,7 @@ static int take_lock(struct backup *b, int *fd, struct err *e)
     }
     r = os_flock(*fd, LOCK_EX | LOCK_NB);
     if (r == -EWOULDBLOCK) {
-        return err_set(e, ERR_LOCKED, "another backup is copying the engine's data");
+        return err_set(e, ERR_LOCKED, "another backup or a recovery is using the engine's data");
     }
     return r < 0 ? err_os(e, r, "lock", path) : 0;
 }
@@ -355,7 +355,7 @@ int backup_engine(struct backup *b, struct err *e)
     if (r == 0) {
         word = "absent";
     } else if (r == 1) {
-        r = take_lock(b, &fd, e);
+        r = backup_lock_engine(b->data, &fd, e);
         if (r == 0) {
             r = copy_engine(b, &word, e);
         }

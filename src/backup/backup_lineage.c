@@ -7,6 +7,7 @@
 #include <fnmatch.h>
 
 #include "backup/backup.h"
+#include "events/clickhouse/guard/inventory.h"
 #include "files/ledger/ledger.h"
 #include "store/lineage.h"
 #include "store/store.h"
@@ -17,6 +18,7 @@ struct comparison {
     struct ledger ledger; /* of the new copy */
     bool had_projects;
     bool other_key;
+    bool repaired; /* all lost events were recovered, perhaps into a new table */
 };
 
 /* Files that stay for the life of an instance; a receipt may move into the ledger.
@@ -82,7 +84,7 @@ static int compare_entry(void *ctx, const struct backup_entry *entry, struct err
         return 0;
     }
     int r = is_kept(c, entry, e);
-    if (r == 0) {
+    if (r == 0 && !(engine && c->repaired)) {
         return err_set(e, ERR_REFUSED, "%.100s is missing",
                        engine ? "the embedded engine's data" : entry->path);
     }
@@ -90,6 +92,14 @@ static int compare_entry(void *ctx, const struct backup_entry *entry, struct err
         return r;
     }
     return strcmp(entry->path, STORE_FILE) == 0 ? compare_database(c, entry, e) : 0;
+}
+
+/* The number of such repairs since the previous backup, or an error. */
+static int count_new_repairs(const struct backup *b, const char *word, struct err *e)
+{
+    int before = inventory_count_repairs(b->old_tree, word, e);
+    int now = before < 0 ? before : inventory_count_repairs(b->tree, word, e);
+    return now < 0 ? now : now > before ? now - before : 0;
 }
 
 static int compare(struct backup *b, bool history_continues, struct err *e)
@@ -103,7 +113,13 @@ static int compare(struct backup *b, bool history_continues, struct err *e)
                              (unsigned long long)b->last.events)
                    : err_set(e, ERR_REFUSED, "it has a different history");
     }
-    int r = backup_each_entry(b->dir, 0, &last, compare_entry, &c, e);
+    int r = count_new_repairs(b, REPAIR_ACCEPTED, e);
+    if (r > 0) {
+        return err_set(e, ERR_REFUSED, "it has lost delivered events that the backup may hold");
+    }
+    r = r < 0 ? r : count_new_repairs(b, REPAIR_RECOVERED, e);
+    c.repaired = r > 0;
+    r = r < 0 ? r : backup_each_entry(b->dir, 0, &last, compare_entry, &c, e);
     ledger_close(&c.ledger);
     if (r == 0 && c.other_key && (c.had_projects || last.events > 0)) {
         return err_set(e, ERR_REFUSED, BACKUP_HEAD_KEY " is missing or different");

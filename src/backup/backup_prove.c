@@ -103,6 +103,9 @@ int backup_prove(const char *data, struct backup_about *about, const struct back
     if (r == 0) {
         r = prove_artifacts(data, &p, e);
     }
+    if (r == 0) {
+        r = backup_prove_parts(data, e);
+    }
     progress_end();
     if (r != 0) {
         struct err why = *e;

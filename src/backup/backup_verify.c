@@ -26,7 +26,7 @@ int backup_verify_file(const char *tree, const struct backup_entry *entry, struc
 {
     char path[BACKUP_FULL_MAX];
     int r = backup_join(path, tree, entry->path, e);
-    if (r != 0) {
+    if (r != 0 || entry->directory) { /* object stores drop empty directories */
         return r;
     }
     int fd = os_open(path, O_RDONLY | O_NOFOLLOW, 0);
@@ -34,7 +34,7 @@ int backup_verify_file(const char *tree, const struct backup_entry *entry, struc
         return fd == -ENOENT ? err_set(e, ERR_CORRUPT, "%.250s is missing", entry->path)
                              : err_os(e, fd, "open", path);
     }
-    r = entry->directory ? 1 : hash_matches(fd, entry);
+    r = hash_matches(fd, entry);
     (void)os_close(fd);
     if (r == 0) {
         return err_set(e, ERR_CORRUPT, "%.250s does not match its SHA-256", entry->path);

@@ -67,7 +67,7 @@ static int check_one(void *ctx, const struct backup_entry *entry, struct err *e)
     char path[BACKUP_FULL_MAX];
     struct os_stat st;
     int r = backup_join(path, t->tree, entry->path, e);
-    if (r != 0) {
+    if (r != 0 || entry->directory) { /* object stores drop empty directories */
         return r;
     }
     r = os_stat(path, &st);
@@ -77,7 +77,7 @@ static int check_one(void *ctx, const struct backup_entry *entry, struct err *e)
     if (r < 0) {
         return err_os(e, r, "stat", path);
     }
-    if (!entry->directory && st.size != entry->size) {
+    if (st.size != entry->size) {
         return err_set(e, ERR_CORRUPT, "the backup was changed: %s has %llu bytes, not %llu",
                        entry->path, (unsigned long long)st.size, (unsigned long long)entry->size);
     }
@@ -229,14 +229,11 @@ static int copy_bytes(struct restore *t, const struct backup_entry *entry, int f
     return r < 0 ? err_os(e, r, "sync", entry->path) : 0;
 }
 
-static int restore_file(struct restore *t, const struct backup_entry *entry, struct err *e)
+static int restore_file(struct restore *t, const struct backup_entry *entry, const char *to,
+                        struct err *e)
 {
     char from[BACKUP_FULL_MAX];
-    char to[BACKUP_FULL_MAX];
     int r = backup_join(from, t->tree, entry->path, e);
-    if (r == 0) {
-        r = backup_join(to, t->data, entry->path, e);
-    }
     if (r != 0) {
         return r;
     }
@@ -263,12 +260,9 @@ static int restore_one(void *ctx, const struct backup_entry *entry, struct err *
 {
     struct restore *t = ctx;
     char path[BACKUP_FULL_MAX];
-    if (!entry->directory) {
-        return restore_file(t, entry, e);
-    }
     int r = backup_join(path, t->data, entry->path, e);
-    if (r != 0) {
-        return r;
+    if (r != 0 || !entry->directory) {
+        return r != 0 ? r : restore_file(t, entry, path, e);
     }
     r = os_mkdir_exist_ok(path, entry->mode | 0700);
     if (r < 0) {
@@ -276,6 +270,25 @@ static int restore_one(void *ctx, const struct backup_entry *entry, struct err *
     }
     buf_put(&t->directories, path, strlen(path) + 1);
     return t->directories.failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : 0;
+}
+
+int restore_entry(const char *tree, const struct backup_entry *entry, const char *path,
+                  struct err *e)
+{
+    struct restore_result totals = {0};
+    struct restore t = {.out = &totals};
+    if (entry->directory) {
+        int made = os_mkdir_exist_ok(path, entry->mode | 0700);
+        return made < 0 ? err_os(e, made, "make", path) : 0;
+    }
+    (void)snprintf(t.tree, sizeof t.tree, "%s", tree);
+    progress_start_silent(&t.progress, "restore", entry->size, 0);
+    t.piece = malloc(PIECE_BYTES);
+    int r = t.piece == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory") : check_one(&t, entry, e);
+    r = r != 0 ? r : restore_file(&t, entry, path, e);
+    progress_end();
+    free(t.piece);
+    return r;
 }
 
 static int sync_directories(struct restore *t, struct err *e)

@@ -126,6 +126,9 @@ static const char *const lines[] = {
     "Backup and integrity:",
     "backup --keep 7 /mnt/backup",
     "restore /mnt/backup --data /srv/restored --verify",
+    "engine check",
+    "engine recover /mnt/backup",
+    "engine accept-loss",
     "verify --data /srv/tallyman",
     "verify --head head.json --public-key key.pem --receipt receipts.ndjson",
 };

@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "cli/verbs.h"
 #include "cli/verify_backup.h"
+#include "cli/verify_engine.h"
 #include "cli/verify_head.h"
 #include "config/config.h"
 #include "files/verify/verify.h"
@@ -217,12 +218,13 @@ struct reports {
     struct verify_report journal;
     struct queue_report queue;
     struct artifact_report artifacts;
+    struct part_inventory engine;
 };
 
 static bool all_ok(const struct reports *all)
 {
     return all->journal.ok && all->queue.result.violations == 0 &&
-           all->artifacts.result.violations == 0 &&
+           all->artifacts.result.violations == 0 && all->engine.losses.len == 0 &&
            (all->head == NULL || all->head->violation_count == 0);
 }
 
@@ -257,6 +259,7 @@ static void put_json(struct buf *b, const struct reports *all, bool chain)
     json_put_string(b, slice_of(hex, sizeof hex));
     put_queue_json(b, &all->queue);
     put_artifacts_json(b, &all->artifacts);
+    verify_engine_put_json(b, &all->engine);
     if (all->head != NULL) {
         verify_head_put_json(b, all->head);
     }
@@ -293,6 +296,7 @@ static void print_lines(const struct reports *all, bool chain)
     }
     print_queue(&all->queue);
     print_artifacts(&all->artifacts);
+    verify_engine_print(&all->engine);
     if (!all_ok(all)) {
         return;
     }
@@ -319,6 +323,9 @@ static int look(const char *data, struct reports *all, struct err *e)
     if (r == 0) {
         r = check_artifacts(data, &all->artifacts, e);
     }
+    if (r == 0) {
+        r = verify_engine(&all->engine, data, all->journal.live, e);
+    }
     if (r != 0) {
         verify_report_free(&all->journal);
     }
@@ -344,6 +351,7 @@ static int run(const char *data, bool chain, bool json, struct verify_head *head
         code = all_ok(&all) ? EXIT_DONE : EXIT_VIOLATION;
         verify_report_free(&all.journal);
     }
+    inventory_close(&all.engine);
     buf_free(&all.queue.violations);
     buf_free(&all.artifacts.violations);
     buf_free(&all.artifacts.remnants);
@@ -387,6 +395,11 @@ static int run_on_backups(const char *dir, uint64_t number, bool json, bool othe
     }
     return verify_backups(dir, number, json);
 }
+
+static const char about[] =
+    "Verifies the journal (framing, order, hashes, digests, keys), the queue (receipts, counters,\n"
+    "indexes), files (receipts, content, deliveries) and the embedded engine's parts.\n"
+    "Changes nothing. Exits with 3 if it finds a violation.\n";
 
 int verb_verify(int argc, char **argv)
 {
@@ -441,10 +454,7 @@ int verb_verify(int argc, char **argv)
     };
     const struct arg_verb verb = {.name = "verify",
                                   .operands = "",
-                                  .about = "Verifies the journal (framing, order, hashes, digests, "
-                                           "keys), the queue (receipts, counters, indexes)\n"
-                                           "and files (receipts, content, deliveries). Changes "
-                                           "nothing. Exits with 3 if it finds a violation.\n",
+                                  .about = about,
                                   .options = options,
                                   .option_count = sizeof options / sizeof *options};
     struct args args;

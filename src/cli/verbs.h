@@ -30,6 +30,7 @@
     X(seal, "Compress closed generations of the history")                     \
     X(backup, "Back up a data directory, even while the server runs")         \
     X(restore, "Restore a backup into a new data directory")                  \
+    X(engine, "Check the embedded engine's data, or recover lost events")     \
     X(reindex, "Rebuild the history's index while the server is stopped")     \
     X(cluster, "Move the history into or out of a PostgreSQL cluster")        \
     X(verify, "Check a data directory or a backup for damage")                \
@@ -37,6 +38,7 @@
 
 /* X(command, summary): the subcommands that are not API operations. */
 #define LOCAL_SUBCOMMANDS(X)                                                   \
+    X("engine recover", "Get lost events back from a backup")                  \
     X("clickhouse copy", "Copy the embedded engine's events and compare them") \
     X("clickhouse ddl", "Print the tables for a replicated cluster")
 
@@ -44,6 +46,7 @@
 #define COMMAND_STYLES(X) \
     X(project)            \
     X(clickhouse)         \
+    X(engine)             \
     X(person)             \
     X(pipeline)           \
     X(key) X(query) X(event) X(rejected) X(artifact) X(deliveries) X(sinks) X(status) X(console)

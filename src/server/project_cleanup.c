@@ -10,6 +10,7 @@
 #include "base/problem.h"
 #include "events/cleanup/reused_names.h"
 #include "events/clickhouse/foreign_rows.h"
+#include "events/clickhouse/guard/guard.h"
 #include "events/clickhouse/readers/readers.h"
 #include "files/package/deleted_project.h"
 #include "os/os.h"
@@ -170,6 +171,9 @@ static int clear_clickhouse(struct task *t, struct err *e)
     paused_read(t->m->data, &paused);
     if (paused.on) {
         return err_set(e, ERR_NOT_READY, "delivery is paused; run `tallyman sinks resume`");
+    }
+    if (guard_is_recovering()) {
+        return STEP_AGAIN;
     }
     if (!polling && reader_drop(t->m->query.readers, store_reader_db(worker_reader(t->worker)),
                                 t->deletion.name, worker_cancel(t->worker), e) != 0) {

@@ -11,6 +11,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "events/clickhouse/guard/guard.h"
 #include "events/clickhouse/query_table/query_table.h"
 #include "events/engine/cold.h"
 #include "events/engine/exit_reason.h"
@@ -183,6 +184,9 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
     if (d->embedded || strcmp(c->query_table, "auto") != 0) {
         r = query_table_start(&d->target, strcmp(c->query_table, "off") != 0, store, server, e);
     }
+    if (r == 0 && d->embedded) {
+        r = guard_start(&d->target, &d->person_sender.stale, store, server, e);
+    }
     r = r != 0 ? r : clickhouse_new(&d->target, &d->clickhouse, e);
     if (r == 0) {
         r = sink_start(&so, &clickhouse_adapter, d->clickhouse, store, server, &d->sink, e);
@@ -250,6 +254,7 @@ int delivery_start(struct delivery *d, const struct config *c, struct spawner *s
     }
     d->spawner = spawner;
     if (d->embedded) {
+        guard_open(c->data, store);
         start_engine(d);
         if (!d->started) {
             log_line(LOG_WARN, "serve",
@@ -261,6 +266,8 @@ int delivery_start(struct delivery *d, const struct config *c, struct spawner *s
                  "the engine is off and there is no clickhouse_url: events stay "
                  "queued");
         return 0;
+    } else {
+        guard_retire(c->data);
     }
     r = start_sink(d, store, server, e);
     return r != 0 ? r : start_readers(d, store, server, e);
@@ -341,6 +348,7 @@ void delivery_engine_status(void *ctx, struct manage_engine *out)
 
 void delivery_stop(struct delivery *d)
 {
+    guard_stop();
     query_table_stop(d->target.query_table);
     worker_stop(d->space_keeper);
     d->space_keeper = NULL;
@@ -367,4 +375,5 @@ void delivery_stop(struct delivery *d)
         child_end(&d->child);
         d->started = false;
     }
+    guard_close();
 }

@@ -8,6 +8,8 @@
 #include "api/operations/erase_cursor.h"
 #include "api/operations/mutations.h"
 #include "api/operations/persons.h"
+#include "events/clickhouse/guard/guard.h"
+#include "events/clickhouse/query_table/query_table.h"
 #include "events/clickhouse/statement.h"
 #include "events/mutations/mutation_row.h"
 #include "os/os.h"
@@ -94,6 +96,26 @@ static int find_delivered(struct call *call, struct err *e)
     return r;
 }
 
+/* The search reads events_v2, so it must not miss events that are lost or only in the query table:
+ * a recovery would bring back the first, and `events` would go on showing the second. */
+static int check_complete(struct call *call, struct err *e)
+{
+    const struct erase_call *c = call->state;
+    const struct clickhouse_options *target = call->m->clickhouse;
+    const struct uuid start = {0};
+
+    if (guard_has_lost_events()) {
+        return err_set(e, ERR_CONFLICT,
+                       "the erasure is incomplete, because delivered events are missing or "
+                       "damaged; repeat it once the problem in tallyman status is settled");
+    }
+    if (target == NULL || uuid_cmp(&c->cursor.after_uuid, &start) != 0) {
+        return 0;
+    }
+    return query_table_drop_orphans(target->query_table, call_input(call, "id")->text,
+                                    c->page.distinct_id, e);
+}
+
 static int find_page(struct call *call, struct err *e)
 {
     static int (*const find_local[])(struct sqlite3 *, struct erase_page *,
@@ -104,7 +126,8 @@ static int find_page(struct call *call, struct err *e)
     struct store_reader *reader;
 
     if (c->cursor.phase == ERASE_DELIVERED) {
-        return find_delivered(call, e);
+        int r = check_complete(call, e);
+        return r != 0 ? r : find_delivered(call, e);
     }
     int r = call_reader(call, &reader, e);
     return r != 0 ? r : find_local[c->cursor.phase](store_reader_db(reader), &c->page, e);

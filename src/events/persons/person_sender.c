@@ -159,7 +159,7 @@ static int send_batch(struct person_sender *sender, struct sqlite3 *db, struct b
 {
     int r = 0;
 
-    if (os_clock_mono_ns() >= sender->next_check_ns) {
+    if (atomic_exchange(&sender->stale, false) || os_clock_mono_ns() >= sender->next_check_ns) {
         r = person_tables_check(sender, e);
         sender->next_check_ns = os_clock_mono_ns() + CHECK_NS;
     }

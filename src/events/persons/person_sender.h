@@ -11,6 +11,7 @@ struct person_sender {
     struct clickhouse *connection; /* the owner frees it after the worker has stopped */
     struct worker *worker;
     uint64_t next_check_ns;
+    atomic_bool stale; /* any thread: check the tables now */
     bool has_views, warned;
 };
 

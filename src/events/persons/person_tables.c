@@ -20,11 +20,12 @@ static const char *const create_events_view[] = {"CREATE DATABASE IF NOT EXISTS 
                                                  CREATE_VIEW("events", EXTERNAL_EVENTS) NULL};
 static const char *const create_views[] = {PERSON_VIEWS(CREATE_VIEW) NULL};
 
-/* Replicas of one table can have different UUIDs. */
+/* Replicas of one table can have different UUIDs. The guard sets a comment after damage. */
 static const char describe_sql[] =
     "WITH name != '" EVENTS_TABLE "' AS ours, startsWith(engine, 'Replicated') AS replica "
     "SELECT countIf(ours) AS tables, countIf(replica) AS replicas, 1 + sumIf(bitShiftRight("
-    "cityHash64(if(replica, engine_full, toString(uuid))), 4), ours) AS target FROM system.tables "
+    "cityHash64(if(replica, engine_full, concat(toString(uuid), comment))), 4), ours) AS target "
+    "FROM system.tables "
     "WHERE database = '" EVENTS_DATABASE "' AND name IN ('" EVENTS_TABLE "', '" PERSONS_TABLE
     "', '" PERSON_IDS_TABLE "')";
 

@@ -3,6 +3,7 @@
  * before it removed the file. Any other overlap could mean two histories, and is refused. */
 #include "history/journal/inventory.h"
 
+#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -122,7 +123,8 @@ int inventory_strangers(const struct layout *l, const struct inventory *inv,
                         int (*fn)(void *ctx, const char *name), void *ctx)
 {
     struct strangers s = {.inv = inv, .fn = fn, .ctx = ctx};
-    return os_list(l->segments, look_at, &s);
+    int r = os_list(l->segments, look_at, &s);
+    return r == -ENOENT ? 0 : r; /* a copy may have dropped the empty directory */
 }
 
 struct lost {

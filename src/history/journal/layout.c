@@ -235,8 +235,8 @@ int layout_list_pending(const struct layout *l, struct layout_generation **out, 
 {
     struct listing ls = {.layout = l, .e = e};
     int r = os_list(l->pending, list_one, &ls);
-    if (r < 0) {
-        r = err_os(e, r, "list", "pending");
+    if (r < 0) { /* a copy may have dropped the empty directory */
+        r = r == -ENOENT ? 0 : err_os(e, r, "list", "pending");
     } else if (r > 0) {
         r = ls.code;
     }

@@ -129,9 +129,46 @@ def test_off_and_a_backfill_that_resumes_after_a_crash(site, rows):
 def test_verify_finds_a_manual_change_and_rebuild_repairs_it(site):
     site.capture()
     site.settle()
-    site.sql(f"ALTER TABLE {TABLE} UPDATE properties = '[]' WHERE 1 SETTINGS mutations_sync = 1")
+    site.sql(f"ALTER TABLE {BY_TIME} UPDATE event = 'other' WHERE is_deleted = 0 SETTINGS mutations_sync = 1")
     assert "query-table rebuild" in site.server.cli("query-table", "verify", check=1).stderr
     site.server.cli("query-table", "rebuild", check=0)
+    site.wait()
+    site.check(1)
+
+
+@integration
+@pytest.mark.parametrize("change", [
+    f"ALTER TABLE {TABLE} DELETE WHERE event = '2025-01-01'",
+    *(pytest.param(change, marks=pytest.mark.slow) for change in [
+        f"DELETE FROM {TABLE} WHERE event = '2025-01-01'",
+        f"ALTER TABLE {TABLE} UPDATE event = '2025-01-02' WHERE event = '2025-01-01'",
+        f"ALTER TABLE {TABLE} DROP PARTITION 202501",
+        f"ALTER TABLE {TABLE} MODIFY TTL toDateTime(received_at) + INTERVAL 30 DAY"])])
+def test_an_operators_change_reaches_queries(site, change):
+    site.generate(3, "2025-01-01")
+    site.capture()
+    site.settle()
+    site.server.cli("query-table", "rebuild", check=0)  # counts the generated rows
+    site.wait()
+    try:
+        site.sql(change)
+        site.restart()
+        wait_for(lambda: site.query("SELECT count()", "event = '2025-01-01'") == "0" and site.uses_query_table())
+        site.check(4 if "UPDATE" in change else 1)
+    finally:
+        if "TTL" in change:
+            site.sql(f"ALTER TABLE {TABLE} REMOVE TTL")
+
+
+@integration
+def test_erase_removes_what_only_the_query_table_holds(site):
+    site.capture(distinct_id="bob")
+    site.capture(distinct_id="ann")
+    site.settle()
+    with site.paused():
+        site.sql(f"ALTER TABLE {TABLE} DELETE WHERE distinct_id = 'bob' SETTINGS mutations_sync = 1")
+        site.erase("bob")
+        assert site.query("SELECT count()", "distinct_id = 'bob'") == "0"
     site.wait()
     site.check(1)
 

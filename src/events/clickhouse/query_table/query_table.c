@@ -72,6 +72,11 @@ void query_table_wake(struct query_table *t)
     }
 }
 
+void query_table_set_damaged(struct query_table *t, bool damaged)
+{
+    t->damaged = damaged;
+}
+
 const char *query_table_state(struct query_table *t, char error[WORKER_ERROR_BYTES])
 {
     static const char *const names[] = {"off", "starting", "building", "ready"};
@@ -116,16 +121,6 @@ int query_table_rebuild(struct query_table *t, struct err *e)
     return end_request(&s, e);
 }
 
-/* Leaves the number of events and their checksum in s->value. */
-static void summarize(struct script *s, const char *table)
-{
-    script_run(s,
-               "SELECT concat(toString(count()), ' ', toString(sum(cityHash64(formatRow("
-               "'RowBinary', " EVENTS_VIEW_COLUMNS
-               "))))) AS value FROM %s FINAL WHERE is_deleted = 0" COPY_SETTINGS(0),
-               table);
-}
-
 int query_table_verify(struct query_table *t, uint64_t *events, struct err *e)
 {
     char expected[VALUE_BYTES] = "";
@@ -138,10 +133,10 @@ int query_table_verify(struct query_table *t, uint64_t *events, struct err *e)
     s.slow = true;
     bool ready = t->state == TABLE_READY;
     if (ready && script_lock(&s, &t->inserts)) {
-        summarize(&s, TABLE_NAME);
+        query_table_summarize(&s, TABLE_NAME, "1");
         *events = script_number(&s);
         memcpy(expected, s.value, sizeof expected);
-        summarize(&s, BY_TIME);
+        query_table_summarize(&s, BY_TIME, "1");
         script_unlock(&t->inserts);
     }
     r = end_request(&s, e);

@@ -19,8 +19,14 @@ void query_table_wake(struct query_table *t);
 /* Returns "off", "starting", "building" or "ready". */
 const char *query_table_state(struct query_table *t, char error[WORKER_ERROR_BYTES]);
 
+/* Any thread: a damaged table is neither built nor taken into use. */
+void query_table_set_damaged(struct query_table *t, bool damaged);
+
 /* ---- other threads; these block ---- */
 
+/* Rebuilds the table if it shows events of this user that events_v2 lacks. NULL is allowed. */
+int query_table_drop_orphans(struct query_table *t, struct slice project, struct slice distinct_id,
+                             struct err *e) MUST_CHECK;
 /* Empties the table and has the worker fill it again. ERR_CONFLICT if it is off. */
 int query_table_rebuild(struct query_table *t, struct err *e) MUST_CHECK;
 /* Compares the table with events_v2 FINAL while inserts wait. ERR_CONFLICT if they differ, or if

@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "events/clickhouse/guard/guard.h"
 #include "events/clickhouse/query_table/query_table_internal.h"
 #include "events/engine/views.h"
 #include "os/os.h"
@@ -37,22 +38,8 @@ struct progress {
 struct catalog {
     uint64_t table, feed, in_use, replicated;
     uint64_t origin, now_ms;
+    uint64_t bytes; /* of events_v2 */
 };
-
-/* Reads numbers separated by spaces from s->value. Returns the rest, or NULL if one is missing. */
-static const char *read_numbers(struct script *s, uint64_t *const *numbers)
-{
-    char *rest = s->value;
-
-    for (; *numbers != NULL; numbers++) {
-        if (*rest < '0' || *rest > '9') {
-            return NULL;
-        }
-        **numbers = strtoull(rest, &rest, 10);
-        rest += *rest == ' ';
-    }
-    return rest;
-}
 
 static struct catalog read_catalog(struct script *s)
 {
@@ -63,12 +50,12 @@ static struct catalog read_catalog(struct script *s)
                "'), countIf(database = 'q' AND position(as_select, '" QUERY_TABLE "') > 0), "
                "countIf(match(engine, '^(Replicated|Shared)')), "
                "sumIf(cityHash64(toString(uuid), '%" PRId64 "'), name = '" EVENTS_TABLE "'), "
-               "toUInt64(" NOW_MS
-               ")], ' ') AS value FROM system.tables WHERE database IN ('q', '" EVENTS_DATABASE
+               "toUInt64(" NOW_MS "), sumIf(ifNull(total_bytes, 0), name = '" EVENTS_TABLE
+               "')], ' ') AS value FROM system.tables WHERE database IN ('q', '" EVENTS_DATABASE
                "') AND name IN ('events', '" EVENTS_TABLE "', '" QUERY_TABLE "', '" FEED "')",
                s->table->last_restore);
-    if (read_numbers(s, (uint64_t *[]){&c.table, &c.feed, &c.in_use, &c.replicated, &c.origin,
-                                       &c.now_ms, NULL}) == NULL) {
+    if (script_numbers(s, (uint64_t *[]){&c.table, &c.feed, &c.in_use, &c.replicated, &c.origin,
+                                         &c.now_ms, &c.bytes, NULL}) == NULL) {
         script_fail(s, "ClickHouse did not list its tables");
     }
     return c;
@@ -80,7 +67,7 @@ static struct progress read_progress(struct script *s)
 
     script_run(s, "SELECT properties AS value FROM " BY_TIME " WHERE project = '' AND "
                   "received_at = " PROGRESS_DATE " ORDER BY revision DESC LIMIT 1" READ_SETTINGS);
-    const char *key = read_numbers(
+    const char *key = script_numbers(
         s, (uint64_t *[]){&p.sequence, &p.origin, &p.phase, &p.period, &p.audited_ms, NULL});
     if (key == NULL || key[strspn(key, "-0123456789abcdefABCDEF")] != '\0' ||
         p.phase > PHASE_DONE) {
@@ -90,14 +77,31 @@ static struct progress read_progress(struct script *s)
     return p;
 }
 
+/* The baseline is saved with the progress, so that a change just before a restart is noticed. */
+static void read_baseline(struct script *s)
+{
+    struct baseline *b = &s->table->baseline;
+
+    script_run(s, "SELECT context AS value FROM " BY_TIME " WHERE project = '' AND "
+                  "received_at = " PROGRESS_DATE " ORDER BY revision DESC LIMIT 1" READ_SETTINGS);
+    b->known = script_numbers(s, (uint64_t *[]){&b->rows, &b->mutation, NULL}) != NULL;
+}
+
 static void save_progress(struct script *s, struct progress *p)
 {
+    const struct baseline *b = &s->table->baseline;
+    char baseline[48] = "";
+
+    if (b->known) {
+        (void)snprintf(baseline, sizeof baseline, "%" PRIu64 " %" PRIu64, b->rows, b->mutation);
+    }
     p->sequence++;
-    script_run(s,
-               "INSERT INTO " BY_TIME
-               " (received_at, is_deleted, revision, properties) SELECT " PROGRESS_DATE
-               ", 1, %" PRIu64 ", '%" PRIu64 " %" PRIu64 " %" PRIu64 " %" PRIu64 " %" PRIu64 " %s'",
-               p->sequence, p->sequence, p->origin, p->phase, p->period, p->audited_ms, p->key);
+    script_run(
+        s,
+        "INSERT INTO " BY_TIME
+        " (received_at, is_deleted, revision, properties, context) SELECT " PROGRESS_DATE
+        ", 1, %" PRIu64 ", '%" PRIu64 " %" PRIu64 " %" PRIu64 " %" PRIu64 " %" PRIu64 " %s', '%s'",
+        p->sequence, p->sequence, p->origin, p->phase, p->period, p->audited_ms, p->key, baseline);
 }
 
 /* The embedded engine points the view back at events_v2 whenever it starts. */
@@ -145,6 +149,7 @@ static void begin(struct script *s, const struct catalog *c, struct progress *p)
     if (!c->table) {
         script_run(s, QUERY_TABLE_CREATE);
     }
+    query_table_take_baseline(s);
     /* No insert is running, so each row is either fed or already there to be copied. */
     if (script_lock(s, &s->table->inserts)) {
         script_run(s, "CREATE MATERIALIZED VIEW " EVENTS_DATABASE "." FEED " TO " BY_TIME
@@ -270,7 +275,7 @@ static bool audit(struct script *s, struct progress *p, uint64_t now_ms)
                " AND inserted_at < %" PRIu64 " ORDER BY inserted_at LIMIT " STEP_ROWS
                ") HAVING count() > 0" READ_SETTINGS,
                p->audited_ms, now_ms);
-    if (read_numbers(s, (uint64_t *[]){&until_ms, &more, NULL}) == NULL) {
+    if (script_numbers(s, (uint64_t *[]){&until_ms, &more, NULL}) == NULL) {
         return false;
     }
     (void)snprintf(source, sizeof source,
@@ -283,12 +288,22 @@ static bool audit(struct script *s, struct progress *p, uint64_t now_ms)
     return more;
 }
 
-static uint64_t maintain(struct script *s, const struct catalog *c, struct progress *p)
+static uint64_t maintain(struct script *s, struct sqlite3 *db, const struct catalog *c,
+                         struct progress *p)
 {
     struct query_table *t = s->table;
     uint64_t start_ns = os_clock_mono_ns();
     bool just_built = t->state == TABLE_BUILDING;
+    const struct baseline before = t->baseline;
 
+    if (!query_table_check_drift(s, db, c->bytes)) {
+        return 0;
+    }
+    /* After inserts, the audit saves the baseline. */
+    if (!before.known || t->baseline.rows < before.rows ||
+        t->baseline.mutation != before.mutation) {
+        save_progress(s, p);
+    }
     if (just_built || (c->in_use && start_ns >= t->next_audit_ns)) {
         if (audit(s, p, c->now_ms) && just_built) {
             return 0;
@@ -299,12 +314,13 @@ static uint64_t maintain(struct script *s, const struct catalog *c, struct progr
         point_view(s, QUERY_TABLE);
     }
     if (!s->failed) {
+        query_table_report_current();
         t->state = TABLE_READY;
     }
     return IDLE_MS;
 }
 
-static uint64_t advance(struct script *s)
+static uint64_t advance(struct script *s, struct sqlite3 *db)
 {
     struct catalog c = read_catalog(s);
     struct progress p = c.table && c.feed ? read_progress(s) : (struct progress){0};
@@ -318,8 +334,11 @@ static uint64_t advance(struct script *s)
     }
     p.phase = p.origin == c.origin ? p.phase : PHASE_NONE;
     s->slow = p.phase != PHASE_NONE;
+    if (p.phase != PHASE_NONE && !s->table->baseline.known) {
+        read_baseline(s);
+    }
     if (p.phase == PHASE_DONE) {
-        return maintain(s, &c, &p);
+        return maintain(s, db, &c, &p);
     }
     s->table->state = TABLE_BUILDING;
     if (s->target->embedded && disk_reserve_reached()) {
@@ -357,8 +376,11 @@ uint64_t query_table_step(struct worker *worker, void *table)
     if (waits || t->requests != 0 || !script_lock(&s, &t->maintenance)) {
         return WAIT_MS;
     }
-    if (t->enabled) {
-        wait_ms = advance(&s);
+    if (t->enabled && t->damaged) { /* until the guard has it emptied */
+        t->state = TABLE_BUILDING;
+        wait_ms = WAIT_MS;
+    } else if (t->enabled) {
+        wait_ms = advance(&s, store_reader_db(worker_reader(worker)));
     } else {
         query_table_clear(&s);
         t->state = s.failed ? TABLE_STARTING : TABLE_OFF;
@@ -367,6 +389,9 @@ uint64_t query_table_step(struct worker *worker, void *table)
     if (!s.failed) {
         worker_succeeded(worker);
         return wait_ms;
+    }
+    if (guard_is_damage(s.result.code, SLICE(""))) {
+        guard_suspect();
     }
     /* The engine is starting or missing, which delivery reports. */
     return s.unreachable && t->target->embedded ? WAIT_MS : worker_failed(worker, s.result.text);

@@ -98,6 +98,7 @@ void query_table_insert(struct clickhouse *c, const struct events_insert *insert
                            result);
     }
     if (t != NULL) {
+        t->inserted += insert->count;
         script_unlock(&t->inserts);
     }
 }

@@ -24,6 +24,13 @@
 
 enum table_state { TABLE_OFF, TABLE_STARTING, TABLE_BUILDING, TABLE_READY };
 
+/* The state of events_v2 when the table was last known to equal it. */
+struct baseline {
+    bool known;
+    uint64_t rows, mutation;
+    uint64_t inserted; /* of struct query_table, at that time */
+};
+
 struct query_table {
     const struct clickhouse_options *target;
     bool enabled;
@@ -35,6 +42,10 @@ struct query_table {
     struct worker *worker;
     struct clickhouse *connection; /* the worker's */
     uint64_t next_audit_ns;
+    atomic_bool damaged;
+    _Atomic uint64_t inserted; /* rows, since startup */
+    struct baseline baseline;
+    uint64_t bytes_seen, next_look_ns, next_compare_ns;
 
     /* Locks, in the order in which they are taken. Only `inserts` is ever shared. */
     pthread_rwlock_t maintenance; /* a step of the worker, a rebuild or a comparison */
@@ -56,6 +67,8 @@ struct script {
 
 bool script_run(struct script *s, const char *format, ...) __attribute__((format(printf, 2, 3)));
 uint64_t script_number(const struct script *s);
+/* Reads numbers separated by spaces from s->value. Returns the rest, or NULL if one is missing. */
+const char *script_numbers(struct script *s, uint64_t *const *numbers);
 void script_fail(struct script *s, const char *text);
 /* Takes the lock exclusively. False if the script has failed or is cancelled meanwhile. */
 bool script_lock(struct script *s, pthread_rwlock_t *lock);
@@ -66,6 +79,12 @@ void script_unlock(pthread_rwlock_t *lock);
 void query_table_hide_duplicates(struct script *s, const char *source, const char *scope);
 /* Points the view at events_v2, stops feeding the table and empties it. */
 void query_table_clear(struct script *s);
+/* Leaves the number of events that meet the condition and their checksum in s->value. */
+void query_table_summarize(struct script *s, const char *table, const char *condition);
+void query_table_take_baseline(struct script *s);
+/* False if the table was outdated and has been emptied. `bytes` is the size of events_v2. */
+bool query_table_check_drift(struct script *s, struct sqlite3 *db, uint64_t bytes);
+void query_table_report_current(void);
 uint64_t query_table_step(struct worker *worker, void *table);
 
 #endif

@@ -72,6 +72,20 @@ uint64_t script_number(const struct script *s)
     return strtoull(s->value, NULL, 10);
 }
 
+const char *script_numbers(struct script *s, uint64_t *const *numbers)
+{
+    char *rest = s->value;
+
+    for (; *numbers != NULL; numbers++) {
+        if (*rest < '0' || *rest > '9') {
+            return NULL;
+        }
+        **numbers = strtoull(rest, &rest, 10);
+        rest += *rest == ' ';
+    }
+    return rest;
+}
+
 bool script_lock(struct script *s, pthread_rwlock_t *lock)
 {
     while (!s->failed) {

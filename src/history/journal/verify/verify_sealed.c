@@ -143,5 +143,5 @@ int verify_note_seals(struct verify *v, struct err *e)
         verify_put_name(&v->report->remnants, path + strlen(v->layout.root) + 1);
     }
     int r = inventory_strangers(&v->layout, inv, note_stranger, v);
-    return r < 0 && r != -ENOENT ? err_os(e, r, "list", "segments") : 0;
+    return r < 0 ? err_os(e, r, "list", "segments") : 0;
 }

@@ -1,0 +1,311 @@
+/* Chooses the backup's parts, copies them into the engine and attaches them there. */
+#include "backup/recover.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "events/clickhouse/guard/guard.h"
+#include "events/clickhouse/guard/inventory.h"
+#include "events/clickhouse/guard/part_check.h"
+#include "events/engine/events_schema.h"
+#include "net/net.h"
+#include "os/os.h"
+#include "os/owner.h"
+#include "term/pause.h"
+
+#define STAGED     RECOVERY_DATABASE "." RECOVERY_TABLE
+#define TIMEOUT_MS (24u * 3600 * 1000)
+
+struct staging {
+    struct recovery *out;
+    const char *data;
+    char tree[BACKUP_FULL_MAX];
+    struct net *engine;
+    struct part_inventory inventory;
+    struct buf found, chosen; /* parts of the backup */
+    struct part source;       /* the backup's table */
+    struct part target;       /* detached/ of the temporary table */
+    bool same_blocks;         /* no repair has moved rows to other blocks since the backup */
+};
+
+static int run(struct staging *s, const char *sql, struct err *e)
+{
+    const struct net_request request = {
+        .post = true, .body = slice_cstr(sql), .total_ms = TIMEOUT_MS};
+    struct net_answer response;
+    int r = net_do(s->engine, &request, &response, e);
+
+    if (r == 0 && response.status != 200) {
+        r = err_set(e, ERR_REFUSED, "the engine returned %u: %.*s", response.status,
+                    (int)(response.body.len < 200 ? response.body.len : 200),
+                    response.body.len != 0 ? response.body.ptr : "");
+    }
+    net_answer_free(&response);
+    return r;
+}
+
+/* ---- choosing parts ---- */
+
+static int check_key(void *ctx, const struct backup_entry *entry, struct err *e)
+{
+    const struct staging *s = ctx;
+    int r = strcmp(entry->path, BACKUP_HEAD_KEY) == 0 ? backup_verify_file(s->data, entry, e) : 0;
+
+    return r == ERR_CORRUPT ? err_set(e, ERR_REFUSED, "the backup is of another instance") : r;
+}
+
+/* A backup that holds a lost table is ours. Otherwise the signing key must show that. */
+static int check_origin(struct staging *s, const char *dir, struct err *e)
+{
+    if (s->source.table_id[0] == '\0') {
+        return err_set(e, ERR_REFUSED, "the backup does not include the engine's data");
+    }
+    FOR_EACH_PART (loss, &s->inventory.losses) {
+        if (strcmp(loss->table_id, s->source.table_id) == 0) {
+            return 0;
+        }
+    }
+    return backup_each_entry(dir, s->out->about.number, &s->out->about, check_key, s, e);
+}
+
+static bool may_hold(const struct staging *s, const struct part *p, const struct part *loss)
+{
+    if (loss->table != ENGINE_EVENTS) {
+        return false;
+    }
+    return loss_is_unknown(loss) ||
+           (s->same_blocks ? part_overlaps(p, loss) : strcmp(p->partition, loss->partition) == 0);
+}
+
+/* The backup's list names the parts, so that one that has vanished from it is noticed. */
+static int list_part(void *ctx, const struct backup_entry *entry, struct err *e)
+{
+    struct staging *s = ctx;
+    struct part p = s->source;
+    const char *id = strstr(entry->path, s->source.table_id);
+
+    (void)e;
+    if (entry->directory && id != NULL && id[UUID_TEXT_LEN] == '/' &&
+        part_parse_name(id + UUID_TEXT_LEN + 1, &p)) {
+        parts_add(&s->found, &p);
+    }
+    return 0;
+}
+
+static int choose(struct staging *s, struct err *e)
+{
+    int before = inventory_count_repairs(s->tree, "", e);
+    int now = before < 0 ? before : inventory_count_repairs(s->data, "", e);
+
+    s->same_blocks = before == now;
+    FOR_EACH_PART (p, &s->found) {
+        bool wanted = false;
+
+        FOR_EACH_PART (loss, &s->inventory.losses) {
+            wanted = wanted || may_hold(s, p, loss);
+        }
+        if (wanted && part_is_active(&s->found, p)) {
+            parts_add(&s->chosen, p);
+        }
+    }
+    FOR_EACH_PART (loss, &s->inventory.losses) {
+        if (s->same_blocks && parts_cover(&s->chosen, loss)) {
+            buf_printf(&s->out->complete, " %s/%s ", loss->table_id, loss->name);
+        }
+    }
+    if (s->found.failed || s->chosen.failed || s->out->complete.failed) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the parts");
+    }
+    return now < 0 ? now : 0;
+}
+
+/* ---- copying and attaching ---- */
+
+static int copy_entry(void *ctx, const struct backup_entry *entry, struct err *e)
+{
+    struct staging *s = ctx;
+    char dir[OS_PATH_BYTES], path[OS_PATH_BYTES];
+    const char *id = strstr(entry->path, s->source.table_id);
+    const char *name = id != NULL && id[UUID_TEXT_LEN] == '/' ? id + UUID_TEXT_LEN + 1 : "";
+
+    FOR_EACH_PART (p, &s->chosen) {
+        if (slice_eq(slice_of(name, strcspn(name, "/")), slice_cstr(p->name))) {
+            part_path(dir, s->data, &s->target);
+            int r = path_join(path, dir, name, e);
+            return r != 0 ? r : restore_entry(s->tree, entry, path, e);
+        }
+    }
+    return 0;
+}
+
+static int attach(struct staging *s, const struct part *p, struct err *e)
+{
+    char dir[OS_PATH_BYTES], sql[256];
+    struct part copy = s->target;
+    struct err why;
+
+    memcpy(copy.name, p->name, sizeof copy.name);
+    part_path(dir, s->data, &copy);
+    int r = part_check(dir, CHECK_CONTENTS, NULL, &why);
+    if (r != 0) {
+        return err_set(e, r, "part %s in the backup: %.150s", p->name, why.text);
+    }
+    (void)snprintf(sql, sizeof sql, "ALTER TABLE " STAGED " ATTACH PART '%s'", p->name);
+    s->out->parts++;
+    return run(s, sql, e);
+}
+
+/* Attaches the parts that were written before block `end` was, and that are not attached yet. */
+static int attach_before(struct staging *s, uint64_t end, struct err *e)
+{
+    int r = 0;
+
+    FOR_EACH_PART (p, &s->chosen) {
+        if (r == 0 && p->place == PLACE_LOCAL && p->first < end && p->mutation < end) {
+            p->place = PLACE_DETACHED;
+            r = attach(s, p, e);
+        }
+    }
+    return r;
+}
+
+/* ---- the operator's own deletions and updates ---- */
+
+struct search {
+    uint64_t after, next;
+};
+
+static int consider_mutation(void *ctx, const char *name)
+{
+    struct search *search = ctx;
+    uint64_t number = backup_number_in(name, "mutation_", ".txt");
+
+    search->next = number > search->after && number < search->next ? number : search->next;
+    return 0;
+}
+
+/* The file has a line `commands: ` with the escaped text of the statement. */
+static void put_commands(struct buf *sql, const char *at)
+{
+    static const char escapes[] = "nrtbf0", bytes[] = "\n\r\t\b\f";
+
+    for (; *at != '\0' && *at != '\n'; at++) {
+        bool escaped = at[0] == '\\' && at[1] != '\0';
+        at += escaped;
+        const char *special = escaped ? strchr(escapes, *at) : NULL;
+        buf_put_char(sql, special != NULL ? bytes[special - escapes] : *at);
+    }
+}
+
+static int repeat_mutation(struct staging *s, const char *dir, uint64_t number, struct err *e)
+{
+    char name[48];
+    struct buf text = {0}, sql = {0};
+
+    (void)snprintf(name, sizeof name, "mutation_%" PRIu64 ".txt", number);
+    int r = part_read_file(dir, name, &text, e);
+    const char *commands = r == 0 ? strstr(text.ptr, "\ncommands: ") : NULL;
+    commands = commands != NULL ? commands + strlen("\ncommands: ") : "";
+    const char *verb = commands + strspn(commands, "(");
+    if (strncmp(verb, "DELETE ", 7) == 0 || strncmp(verb, "UPDATE ", 7) == 0) {
+        buf_put_cstr(&sql, "ALTER TABLE " STAGED " ");
+        put_commands(&sql, commands);
+        buf_put_cstr(&sql, " SETTINGS mutations_sync = 1");
+        buf_put_char(&sql, '\0');
+        r = sql.failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : run(s, sql.ptr, e);
+    }
+    buf_free(&text);
+    buf_free(&sql);
+    return r == ERR_NOT_FOUND ? 0 : r;
+}
+
+/* The engine keeps its latest mutations. Each is repeated on the parts that predate it. */
+static int attach_all(struct staging *s, struct err *e)
+{
+    char dir[OS_PATH_BYTES];
+    struct search search = {0};
+    int r = 0;
+
+    part_path(dir, s->data, &s->source);
+    while (r == 0 && search.after != UINT64_MAX) {
+        search.next = UINT64_MAX;
+        (void)os_list(dir, consider_mutation, &search); /* the table may be gone */
+        r = attach_before(s, search.next, e);
+        if (r == 0 && search.next != UINT64_MAX && s->out->parts != 0) {
+            r = repeat_mutation(s, dir, search.next, e);
+        }
+        search.after = search.next;
+    }
+    return r;
+}
+
+static int fill_table(struct staging *s, const char *dir, struct err *e)
+{
+    static const char drop[] = "DROP DATABASE IF EXISTS " RECOVERY_DATABASE " SYNC";
+    struct err ignored;
+    int r = run(s, drop, e);
+
+    r = r != 0 ? r : run(s, "CREATE DATABASE " RECOVERY_DATABASE " ENGINE = Atomic", e);
+    r = r != 0
+            ? r
+            : run(s,
+                  "CREATE TABLE " STAGED " (" EVENTS_COLUMNS(COLUMN_DEFINITION) EVENTS_TABLE_TAIL,
+                  e);
+    r = r != 0 ? r : parts_find_table(s->data, RECOVERY_DATABASE, RECOVERY_TABLE, &s->target, e);
+    s->target.place = PLACE_DETACHED;
+    r = r != 0 ? r : backup_each_entry(dir, s->out->about.number, &s->out->about, copy_entry, s, e);
+    r = r != 0 ? r : attach_all(s, e);
+    if (r != 0) {
+        (void)run(s, drop, &ignored);
+    }
+    return r;
+}
+
+/* The server may have started a moment ago. */
+static int wait_for_engine(struct staging *s, struct err *e)
+{
+    int r = backup_open_engine(s->data, &s->engine, e);
+
+    r = r != 0 ? r : run(s, "SELECT 1", e);
+    for (int waits = 0; r == ERR_CONNECT && waits < 600; waits++) {
+        pause_ms(100);
+        r = run(s, "SELECT 1", e);
+    }
+    return r == ERR_CONNECT ? err_set(e, r, "the engine is not running; see tallyman status") : r;
+}
+
+int recovery_stage(struct recovery *out, const char *data, const char *dir, uint64_t number,
+                   struct err *e)
+{
+    struct staging s = {.out = out, .data = data};
+    int backup_lock = backup_lock_shared(dir);
+
+    *out = (struct recovery){.lock = -1};
+    os_create_files_as_owner_of(data);
+    int r = backup_each_entry(dir, number, &out->about, NULL, NULL, e);
+    r = r != 0 ? r : backup_join(s.tree, dir, out->about.tree, e);
+    r = r != 0 ? r : parts_find_table(s.tree, EVENTS_DATABASE, EVENTS_TABLE, &s.source, e);
+    r = r != 0 ? r : inventory_load(&s.inventory, data, e);
+    r = r < 0 ? r : check_origin(&s, dir, e);
+    r = r != 0 ? r : backup_each_entry(dir, out->about.number, &out->about, list_part, &s, e);
+    r = r != 0 ? r : choose(&s, e);
+    r = r != 0 ? r : wait_for_engine(&s, e);
+    r = r != 0 ? r : backup_lock_engine(data, &out->lock, e);
+    r = r != 0 ? r : fill_table(&s, dir, e);
+    if (backup_lock >= 0) {
+        (void)os_close(backup_lock);
+    }
+    net_close(s.engine);
+    inventory_close(&s.inventory);
+    buf_free(&s.found);
+    buf_free(&s.chosen);
+    return r;
+}
+
+void recovery_end(struct recovery *recovery)
+{
+    if (recovery->lock >= 0) {
+        (void)os_close(recovery->lock);
+    }
+    buf_free(&recovery->complete);
+}

@@ -1,0 +1,47 @@
+/* guard: watches the embedded engine's data inside the server. It reports lost events as a problem,
+ * and refills the tables that are copies. docs/internals/engine-guard.md explains the design. */
+#ifndef GUARD_GUARD_H
+#define GUARD_GUARD_H
+
+#include "events/clickhouse/clickhouse.h"
+#include "worker/worker.h"
+
+#define RECOVERY_DATABASE "recovery" /* `engine recover` attaches a backup's parts here */
+#define RECOVERY_TABLE    "events"
+
+/* ---- event loop ---- */
+
+/* Call it before the engine starts: a merge could hide a missing part. Failures are retried. */
+void guard_open(const char *data, struct store *store);
+/* Call it instead when events go to an external server, so that engine/ may be removed. */
+void guard_retire(const char *data);
+/* *persons_stale is set when the person tables must be filled again. */
+int guard_start(const struct clickhouse_options *target, atomic_bool *persons_stale,
+                struct store *store, struct http_server *server, struct err *e) MUST_CHECK;
+/* Stop it before the query table, and close it after the engine has ended. */
+void guard_stop(void);
+void guard_close(void);
+
+/* ---- any thread ---- */
+
+/* True if ClickHouse's error means that stored data is unreadable. */
+bool guard_is_damage(int code, struct slice message);
+/* Has all parts checked soon. */
+void guard_suspect(void);
+bool guard_has_lost_events(void);
+/* A project's deletion must wait while this is true. */
+bool guard_is_recovering(void);
+
+/* ---- other threads; these block, and return ERR_CONFLICT without an embedded engine ---- */
+
+struct guard_report {
+    uint64_t parts, lost_parts; /* of events_v2 */
+};
+int guard_check(struct guard_report *out, struct err *e) MUST_CHECK;
+/* Inserts the rows of the recovery table, apart from deleted ones, and drops it. `complete` names
+ * the lost parts whose rows are all there, each as " TABLE_UUID/PART ". If it is NULL, there is no
+ * such table and all losses are accepted. Either way, readable rows are kept. */
+int guard_settle(struct sqlite3 *db, const char *complete, struct guard_report *out,
+                 struct err *e) MUST_CHECK;
+
+#endif

@@ -1,0 +1,308 @@
+"""Damage to the embedded engine's data is reported, kept out of backups and repaired."""
+import json
+import os
+import shutil
+
+import pytest
+from capture_world import Far
+from conftest import tallyman
+from mutation_client import TABLE, Client, wait_for
+from person_client import Persons, event
+
+pytestmark = pytest.mark.integration
+LOST = "engine_events_lost"
+
+
+class Site(Persons):
+    def __init__(self, make_server, workdir):
+        self.make_server, self.place = make_server, workdir / "backup"
+        self.start()
+        super().__init__(self.server, lambda sql: Far(self.server).ask(sql).strip())
+        self.ready()
+        self.sql("SYSTEM STOP MERGES")
+
+    def start(self):
+        self.server = self.make_server()
+
+    def stop(self):
+        assert self.server.stop() == 0
+
+    def ready(self):
+        wait_for(lambda: self.server.get("/api/v1/query-table", unix=True).json == {"state": "ready"})
+
+    def visit(self, user):
+        self.send(*(event(user, "$pageview", set={"name": user}) for _ in range(10)))
+        self.settle()
+
+    def query(self, sql):
+        return self.request("POST", "query", {"sql": sql})
+
+    def users(self, view="events"):
+        response = self.query(f"SELECT distinct_id, count() AS n FROM {view} GROUP BY 1")
+        assert response.status == 200, response.body
+        return {row["distinct_id"]: int(row["n"]) for row in response.json["data"]}
+
+    def expect(self, **users):
+        self.ready()
+        assert self.users() == self.users("raw_events") == users
+
+    def problems(self):
+        return [p["code"] for p in self.server.get("/api/v1/status", unix=True).json["problems"]]
+
+    def table(self, name="events_v2"):
+        definition = next(self.server.data.glob(f"engine/data/store/*/*/{name}.sql")).read_text()
+        uuid = definition.split("'")[1]
+        return self.server.data / "engine/data/store" / uuid[:3] / uuid
+
+    def parts(self, name="events_v2"):
+        """Oldest first, without the query table's progress."""
+        found = [p for p in self.table(name).iterdir()
+                 if (p / "primary.cidx").exists() and not p.name.startswith(("21", "tmp"))]
+        return sorted(found, key=lambda p: [int(n) for n in p.name.split("_")[1:]])
+
+    def run(self, *args, code=0):
+        result = self.server.cli(*map(str, args), check=code)
+        return result.stdout + result.stderr
+
+    def backup(self, *flags, code=0):
+        return self.run("backup", self.place, *flags, code=code)
+
+    def recover(self, code=0):
+        return self.run("engine", "recover", self.place, code=code)
+
+    def expect_healthy(self):
+        wait_for(lambda: self.problems() == [])
+        self.run("verify")
+
+
+@pytest.fixture
+def site(make_server, workdir):
+    return Site(make_server, workdir)
+
+
+def cut(part):
+    os.truncate(part / "data.bin", (part / "data.bin").stat().st_size // 2)
+
+
+def flip(part, name="data.bin", at=0.5):
+    with open(part / name, "r+b") as file:
+        file.seek(int((part / name).stat().st_size * at))
+        byte = file.read(1)
+        file.seek(-1, os.SEEK_CUR)
+        file.write(bytes([byte[0] ^ 1]))
+
+
+def remove_engine(part):
+    shutil.rmtree(part.parents[4])
+
+
+slow = pytest.mark.slow
+
+
+@pytest.mark.parametrize("damage", [
+    cut, *(pytest.param(damage, marks=slow) for damage in (remove_engine, flip, shutil.rmtree))])
+def test_a_loss_is_reported_until_it_is_recovered(site, damage):
+    site.visit("ann")
+    site.visit("bob")
+    site.backup()
+    listing = (site.place / "backup.json").read_text()
+    site.stop()
+    damage(site.parts()[0])
+    assert "violation: engine: part" in site.run("verify", code=3)
+    refused = 1 if damage is remove_engine else 3
+    site.backup(code=refused)
+
+    site.start()
+    wait_for(lambda: LOST in site.problems())
+    site.visit("cy")
+    site.server.kill()
+    site.start()
+    assert LOST in site.problems() and "engine recover" in site.server.log
+    assert "engine recover" in site.run("status", code=1)
+    assert site.server.metric("tallyman_problems_critical") == 1
+    assert not json.loads(site.server.cli("verify", "--json", check=3).stdout)["engine"]["ok"]
+    site.backup(code=refused)
+    assert "engine recover" in site.run("backup", site.place.with_name("second"), code=3)
+    assert (site.place / "backup.json").read_text() == listing
+    assert "erasure is incomplete" in site.run("event", "erase", site.name, "--distinct-id", "ann", "--yes", code=1)
+
+    assert "no events are missing" in site.recover()
+    site.expect(ann=10, bob=10, cy=10)
+    wait_for(lambda: site.users("person_distinct_ids") == {"ann": 1, "bob": 1, "cy": 1})
+    site.expect_healthy()
+    site.backup()
+    assert tallyman("verify", "--backup", str(site.place)).returncode == 0
+
+
+def test_recovery_brings_back_nothing_that_was_deleted(site):
+    gone, reused = Client(site.server, site.sql), Client(site.server, site.sql)
+    for client in gone, reused:
+        client.capture(distinct_id="old")
+        client.settle()
+    for user in "ann", "bob", "o'hara":
+        site.visit(user)
+    site.backup()
+    site.sql("SYSTEM START MERGES")
+    site.erase("ann")
+    site.settle()
+    site.sql(f"ALTER TABLE {TABLE} DELETE WHERE distinct_id = 'o\\'hara' SETTINGS mutations_sync = 1")
+    for client in gone, reused:
+        wait_for(lambda name=client.name: site.request("DELETE", f"/api/v1/projects/{name}").status == 204)
+    site.run("project", "create", reused.name)
+    site.sql(f"OPTIMIZE TABLE {TABLE} FINAL")
+    site.stop()
+    for part in site.parts():
+        shutil.rmtree(part)
+    for mutation in site.table().glob("mutation_*.txt"):
+        if "project" in mutation.read_text():
+            mutation.unlink()
+    site.start()
+    assert "may still be missing" in site.recover(code=3)
+    site.expect(bob=10)
+    assert site.sql(f"SELECT DISTINCT project, distinct_id FROM {TABLE} WHERE is_deleted = 0") == f"{site.name}\tbob"
+
+    assert LOST in site.problems()
+    site.run("engine", "accept-loss", "--yes")
+    site.expect_healthy()
+    assert "--replace" in site.backup(code=1)
+    site.backup("--replace")
+    site.backup()
+
+
+def test_a_query_that_hits_damage_and_the_rows_that_can_still_be_read(site):
+    erased = site.capture(distinct_id="ann")
+    site.settle()
+    site.delete(erased)
+    site.settle()
+    site.sql(f"INSERT INTO {TABLE} (project, uuid, received_at, distinct_id, raw) SELECT '{site.name}', "
+             "generateUUIDv4(), now(), 'bob', repeat('x', 400) FROM numbers(32768)")
+    site.run("engine", "check")
+    _, tombstone, large = site.parts()
+    flip(large, "raw.bin", at=0.6)
+    response = site.query("SELECT sum(length(concat(raw, 'x'))) FROM raw_events")
+    assert (response.status, "damaged" in response.body.decode()) == (503, True), response.body
+    wait_for(lambda: LOST in site.problems())
+    site.backup(code=3)
+    site.stop()
+    shutil.rmtree(tombstone)
+    site.start()
+    site.ready()
+    site.run("engine", "check", code=3)
+    site.run("engine", "accept-loss", "--yes")
+    site.expect(bob=32768 - 8192)
+    site.expect_healthy()
+
+
+def test_damaged_copies_are_filled_again(site):
+    site.visit("ann")
+    wait_for(lambda: site.parts("persons_v1"))
+    site.visit("bob")
+    wait_for(lambda: len(site.parts("persons_v1")) == 2)
+    site.stop()
+    cut(site.parts("events_by_time")[0])
+    flip(site.parts("persons_v1")[0])
+    shutil.rmtree(site.parts("person_ids_v1")[0])
+    assert site.run("verify", code=3).count("violation: engine") == 3
+    site.start()
+    wait_for(lambda: site.server.log.count("is being filled again") == 3)
+    site.expect(ann=10, bob=10)
+    wait_for(lambda: site.users("person_distinct_ids") == {"ann": 1, "bob": 1})
+    wait_for(lambda: site.query("SELECT properties FROM persons").json.get("rows") == 2)
+    site.expect_healthy()
+    assert not list(site.server.data.glob("engine/data/store/*/*/detached/*"))
+
+
+def test_leftovers_and_deletions_raise_no_alarm(site):
+    site.visit("ann")
+    site.visit("bob")
+    for month in 1, 2, 3:
+        site.sql(f"INSERT INTO {TABLE} (project, received_at) VALUES ('x', '2025-0{month}-01')")
+    site.run("engine", "check")
+    site.sql("SYSTEM START MERGES")
+    site.sql(f"ALTER TABLE {TABLE} DROP PARTITION 202501")
+    site.sql(f"ALTER TABLE {TABLE} DETACH PARTITION 202502")
+    site.sql(f"ALTER TABLE {TABLE} DELETE WHERE project = 'x' SETTINGS mutations_sync = 1")
+    site.visit("cy")
+    site.visit("cy")
+    site.sql(f"OPTIMIZE TABLE {TABLE} FINAL")
+    site.run("engine", "check")
+    site.stop()
+    merged = max((p for p in site.parts() if (p / "count.txt").read_text() == "40"),
+                 key=lambda p: int(p.name.split("_")[3]))
+    cut(merged)
+    (site.table() / "tmp_insert_202501_99_99_0").mkdir()
+    site.run("verify")
+    site.start()
+    site.expect(ann=10, bob=10, cy=20)
+    site.run("engine", "check")
+    assert LOST not in site.problems()
+    site.backup()
+
+
+@slow
+def test_an_older_engine_directory_and_putting_the_right_one_back(site, workdir):
+    engine = site.server.data / "engine"
+    site.visit("ann")
+    site.stop()
+    shutil.copytree(engine, workdir / "older", symlinks=True, ignore=shutil.ignore_patterns("*.sock"))
+    site.start()
+    site.visit("bob")
+    site.stop()
+    engine.rename(workdir / "right")
+    (workdir / "older").rename(engine)
+    site.run("sinks", "pause")
+    site.start()
+    assert LOST in site.problems()
+    site.stop()
+    shutil.rmtree(engine)
+    (workdir / "right").rename(engine)
+    site.run("sinks", "resume")
+    site.start()
+    site.expect(ann=10, bob=10)
+    site.expect_healthy()
+
+
+@slow
+def test_a_new_table_without_an_inventory_and_a_backup_of_another_instance(site, make_server, workdir):
+    other = make_server(name="other")
+    other.cli("backup", str(workdir / "foreign"), check=0)
+    site.visit("ann")
+    site.backup()
+    site.stop()
+    shutil.rmtree(site.server.data / "engine")
+    (site.server.data / "engine-parts").unlink()
+    site.start()
+    assert LOST in site.problems()
+    assert "another instance" in site.run("engine", "recover", workdir / "foreign", code=1)
+    site.recover(code=3)
+    site.expect(ann=10)
+
+
+def test_a_backup_survives_transport_but_not_a_changed_part(site, make_server, workdir):
+    site.visit("ann")
+    site.backup("--keep", 2)
+    site.backup()
+    copy = workdir / "copy"
+    for path in site.place.rglob("*"):
+        assert not path.is_symlink()
+        if path.is_file():
+            target = copy / path.relative_to(site.place)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            target.write_bytes(path.read_bytes())
+            target.chmod(0o644)
+    assert not (copy / "tree-000002/journal/pending").exists()
+    for args in ("verify", "--backup", copy), ("restore", copy, "--data", workdir / "restored", "--verify"):
+        result = tallyman(*map(str, args))
+        assert result.returncode == 0, result.stdout + result.stderr
+    assert (workdir / "restored/head.key").stat().st_mode & 0o777 == 0o600
+    site.run("backup", copy)
+
+    flip(site.parts()[0])
+    assert "is damaged" in site.backup(code=3)
+    site.stop()
+    site.server = make_server(name="restored")
+    site.run("sinks", "resume")
+    site.expect(ann=10)
+    site.expect_healthy()
+    next(copy.glob("tree-000003/engine/data/store/*/*/20*/data.bin")).unlink()
+    assert tallyman("verify", "--backup", str(copy)).returncode == 3
