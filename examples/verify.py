@@ -5,6 +5,7 @@ import hashlib, io, json, pathlib, re, shutil, subprocess, sys, tempfile
 FORMAT = b'{"format_id":"groundhog/log","min_reader":1,"min_writer":1,"schema_version":1,"stability":"stable","type":"format"}'
 NAMES = ("batch_digest batch_id batch_len content_hash event_hash event_id kind observed_at occurred_at payload record_key "
          "source stream").split()
+ERASURES = ('"system"', '"tallyman.erasures"')  # a blank payload is valid only if a later event of this stream names it
 sha = lambda data: hashlib.sha256(data if isinstance(data, bytes) else data.encode())
 def need(ok, what):
     if not ok: raise ValueError(what)
@@ -17,17 +18,20 @@ def members(line):  # name -> value of a stored line, spelled as there: what is 
         need(text[at] == ":" and name not in out, "a malformed line")
         start, (_, at) = at + 1, scan(text, at + 1)
         out[name] = text[start:at]
+        if name == "payload" and (blank := re.compile("null +").match(text, start)): out[name], at = blank[0], blank.end()
     need(text[at:] == "}\n" and list(out) == [n for n in NAMES if n in out or n != "occurred_at"], "no stored line")
     return out
 def pick(event, *names): return "{" + ",".join(f'"{n}":{event[n]}' for n in names if n in event) + "}"
 class Journal:
-    head, last, count, keys, wanted, then = sha("groundhog/genesis/v1").digest(), "", 0, {}, None, None
+    head, last, count, keys, wanted, then, blanks = sha("groundhog/genesis/v1").digest(), "", 0, {}, None, None, set()
     def batch(self, events):
         head, last = self.head, self.last
         for e in events:
             same = pick(e, *NAMES[:3], "observed_at", "source") == pick(events[0], *NAMES[:3], "observed_at", "source")
             need(same and e["batch_len"] == str(len(events)), "the lines are not one batch's")
-            need(e["content_hash"] == f'"{sha(e["payload"]).hexdigest()}"', "content_hash is not its payload's")
+            if e["payload"].startswith("null "): self.blanks.add(e["event_id"][1:-1])
+            else: need(e["content_hash"] == f'"{sha(e["payload"]).hexdigest()}"', "content_hash is not its payload's")
+            if (e["source"], e["stream"]) == ERASURES: self.blanks -= set(json.loads(e["payload"])["event_ids"])
             digest = sha(pick(e, "batch_id", "content_hash", *NAMES[5:9], "record_key", "source", "stream"))
             need(e["event_hash"] == f'"{digest.hexdigest()}"', "event_hash is not its event's")
             need(e["event_id"][1:-1] > last, "event ids do not rise")
@@ -69,12 +73,13 @@ if first != FORMAT or not records: sys.exit("manifest.jsonl, byte 0: no format t
 if saved and not shutil.which("openssl"): print("no openssl: the signature of the head is NOT checked", file=sys.stderr)
 elif saved and not signature_ok(saved): sys.exit("the saved head: a wrong signature")
 journal.wanted, journal.then = saved and saved["frontier_event_count"], [journal.head.hex(), None]
-for r in map(json.loads, records[:-1]):
+for r in [r for r in map(json.loads, records[:-1]) if r != {"min_reader": 3, "type": "erasure"}]:
     data = subprocess.run(["zstd", "-dc"], input=(packed := (path := root / r["path"]).read_bytes()), capture_output=1).stdout
     found = [*journal.file(r["path"], data), journal.head.hex(), sha(packed).hexdigest()]
     if found != [r[n] for n in ("first_event_id", "last_event_id", "head", "sha256")]: sys.exit(f"{path}: not as sealed")
 for path in [p for p in sorted((root / "pending").glob("*.ndjson")) if p.stem[37:] > journal.last]:
     if journal.file(path.name, path.read_bytes()) != path.stem.split("_"): sys.exit(f"{path.name}: other ids")
 journal.file("tail.ndjson", (root / "tail.ndjson").read_bytes(), tail=True)
+if journal.blanks: sys.exit(f"event {min(journal.blanks)}: content_hash_mismatch: a blank that no erasure names")
 if saved and journal.then != [saved["chain_head"], saved["frontier_event_id"]]: sys.exit("not the saved head's journal")
 print(f"{journal.count} events, last {journal.last or 'none'}, chain head {journal.head.hex()}")

@@ -60,6 +60,7 @@ struct operation_route {
 /* Filled by serve, borrowed for the server's life; zero what is not there. */
 struct manage {
     struct journal *journal;
+    struct history *history;
     struct node *node; /* NULL unless the history is stored in PostgreSQL */
     const char *version, *revision;
     uint64_t started_ns; /* monotonic */

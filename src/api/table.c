@@ -24,6 +24,7 @@
     X(parked) \
     X(releases) \
     X(seal) \
+    X(erasures) \
     X(sinks) \
     X(readers) \
     X(query_table) \

@@ -159,9 +159,7 @@ static int copy_cut(struct backup *b, struct journal_cut *cut, struct err *e)
         r = copy_tail(b, cut, e);
     }
     if (r == 0) {
-        ensure(cut->manifest_bytes <= cut->manifest.len);
-        r = backup_write(b, layout_relative(l, l->manifest),
-                         slice_of(cut->manifest.ptr, cut->manifest_bytes), &entry, e);
+        r = backup_write(b, layout_relative(l, l->manifest), cut_manifest(cut), &entry, e);
     }
     if (r == 0) {
         backup_put(b, &entry, false);

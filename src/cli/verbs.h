@@ -18,6 +18,7 @@
     X(follow, "Print events as they are committed")                           \
     X(streams, "List the streams and their latest events")                    \
     X(retire, "Close a source to new events permanently")                     \
+    X(erase, "Erase the payloads of history events")                          \
     X(put, "Upload files and print their receipts")                           \
     X(resume, "Resume interrupted uploads")                                   \
     X(packages, "Print packages and deliveries as JSON lines")                \

@@ -423,6 +423,7 @@ static int make_doors(struct serve *sv, const struct config *c, struct err *e)
     }
     fill_manage(sv, c);
     sv->history = serve_new_history(c, sv->journal, sv->head.key);
+    sv->manage.history = sv->history;
     sv->capture = capture_new(sv->store, &co, on_committed, sv);
     if (sv->history == NULL || sv->capture == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the endpoints");

@@ -24,7 +24,7 @@
 #include "server/serve_sandbox.h"
 #include "term/version.h"
 
-#define GATES_MAX (HISTORY_ROUTES + 2)
+#define GATES_MAX (HISTORY_ROUTES + 4)
 
 /* A route that only the active node serves. */
 struct gate {
@@ -83,7 +83,8 @@ static void restrict_route(struct cluster_server *s, struct http_route *route)
             return;
         }
     }
-    if (route->auth == HTTP_AUTH_HISTORY || strcmp(route->path, "/api/v1/seal") == 0) {
+    if (route->auth == HTTP_AUTH_HISTORY || strcmp(route->path, "/api/v1/seal") == 0 ||
+        slice_starts(slice_cstr(route->path), SLICE("/api/v1/erasures"))) {
         ensure(s->gate_count < GATES_MAX);
         s->gates[s->gate_count] = (struct gate){*route, &s->manage};
         route->ctx = &s->gates[s->gate_count++];
@@ -250,6 +251,7 @@ int serve_cluster(const struct config *c, struct err *e)
     }
     if (r == 0) {
         s.history = serve_new_history(c, s.manage.journal, s.key);
+        s.manage.history = s.history;
         r = make_routes(&s, e);
     }
     r = r != 0 ? r : run(&s, c, e);

@@ -6,6 +6,7 @@
  * group is never dropped or replaced, so a statement that arrives late can only store the same. */
 #include "history/cluster/node.h"
 
+#include <errno.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,6 +16,7 @@
 #include "base/metrics.h"
 #include "base/thread.h"
 #include "history/cluster/membership.h"
+#include "history/cluster/row_eraser.h"
 #include "os/os.h"
 
 #define HEARTBEAT_MS_MAX 1000
@@ -25,6 +27,7 @@ enum group_state { GROUP_NONE, GROUP_SUBMITTED, GROUP_CONFIRMED };
 struct node {
     struct node_options o;
     pthread_t thread;
+    struct row_eraser *eraser;
     int wake_fd;
     atomic_bool stop;
     _Atomic enum node_role role;
@@ -224,6 +227,8 @@ static int step(struct node *n, struct err *e)
     struct journal_status journal;
     if (n->role == NODE_STANDBY) {
         journal_tick(n->o.journal);
+    } else {
+        row_eraser_tick(n->eraser);
     }
     journal_get_status(n->o.journal, &journal);
     if (journal.poisoned || journal.no_space) {
@@ -312,8 +317,10 @@ int node_start(const struct node_options *options, struct node **out, struct err
     }
     log_line(LOG_INFO, "cluster", "standby for instance \"%s\"", log->instance);
     r = n->wake_fd < 0 ? n->wake_fd : os_random(log->owner, sizeof log->owner);
-    r = r < 0 ? r : thread_start(&n->thread, "cluster", run, n);
+    n->eraser = row_eraser_new(options->journal, log);
+    r = r < 0 ? r : n->eraser == NULL ? -ENOMEM : thread_start(&n->thread, "cluster", run, n);
     if (r < 0) {
+        row_eraser_free(n->eraser);
         if (n->wake_fd >= 0) {
             (void)os_close(n->wake_fd);
         }
@@ -329,6 +336,7 @@ int node_stop(struct node *n, struct err *e)
     n->stop = true;
     wake_thread(n);
     thread_join(n->thread);
+    row_eraser_free(n->eraser);
     int r = 0;
     if (n->role == NODE_ENDED) {
         *e = n->error;
@@ -356,6 +364,11 @@ void node_get_status(struct node *n, struct node_status *out)
     mutex_lock(&n->lock);
     (void)snprintf(out->error, sizeof out->error, "%s", n->error.text);
     mutex_unlock(&n->lock);
+}
+
+void node_get_erasures(struct node *n, struct erasure_progress *out)
+{
+    row_eraser_get_progress(n->eraser, out);
 }
 
 void node_submit(struct node *n, const struct journal_span *group)

@@ -8,6 +8,7 @@
 #define CLUSTER_NODE_H
 
 #include "history/cluster/shared_log.h"
+#include "history/journal/seal/eraser.h"
 
 struct node;
 
@@ -39,6 +40,8 @@ enum node_role node_role(const struct node *n);
  * that requests wait. The safety of writes depends on no clock. */
 bool node_serving(const struct node *n);
 void node_get_status(struct node *n, struct node_status *out);
+/* How far erasures have been applied to PostgreSQL. */
+void node_get_erasures(struct node *n, struct erasure_progress *out);
 
 /* Replicates a frozen group, retrying until it is confirmed or the node ends. An empty group only
  * confirms that this node is still the owner. One at a time. */

@@ -8,6 +8,7 @@
 #include "history/journal/scan.h"
 
 #define FORMAT          1
+#define FORMAT_ERASED   2 /* entries may hold blanks */
 #define ENTRY_BYTES_MAX (2 * SCAN_BATCH_BYTES_MAX)
 #define BODY_KEEP_BYTES (8u << 20)
 
@@ -129,10 +130,11 @@ int shared_log_head(struct shared_log *log, struct shared_head *head, struct err
                                  .beat = pg_number(pg, 0, 3),
                                  .vacant = pg_number(pg, 0, 4) != 0,
                                  .ours = pg_number(pg, 0, 5) != 0};
-    if (pg_number(pg, 0, 6) != FORMAT) {
+    if (pg_number(pg, 0, 6) != FORMAT && pg_number(pg, 0, 6) != FORMAT_ERASED) {
         return err_set(e, ERR_UNSUPPORTED,
-                       "instance \"%s\" has format %llu, but this version needs format %d",
-                       log->instance, (unsigned long long)pg_number(pg, 0, 6), FORMAT);
+                       "instance \"%s\" has format %llu, but this version needs format %d or %d",
+                       log->instance, (unsigned long long)pg_number(pg, 0, 6), FORMAT,
+                       FORMAT_ERASED);
     }
     if (!slice_eq(pg_bytes(pg, 0, 7), BYTES(log->key_id))) {
         return err_set(e, ERR_UNSUPPORTED,
@@ -207,6 +209,74 @@ int shared_log_beat(struct shared_log *log, uint64_t confirmed, struct journal_p
         *end = position_in(log, 0);
     }
     return confirm(log, rows, e);
+}
+
+static bool describe_row(const struct journal_span *span, struct shared_row *row)
+{
+    *row = (struct shared_row){.first = span->end.events + 1, .last = span->end.events};
+    for (struct slice rest = span->lines; rest.len > 0; row->first--) {
+        const char *lf = memchr(rest.ptr, '\n', rest.len);
+        struct line l;
+        if (lf == NULL || !line_parse_head(slice_of(rest.ptr, (size_t)(lf - rest.ptr)), &l)) {
+            return false;
+        }
+        row->first_id = row->first > row->last ? l.id : row->first_id;
+        row->last_id = l.id;
+        rest = slice_from(rest, (size_t)(lf - rest.ptr) + 1);
+    }
+    return true;
+}
+
+static int require_row(int rows, struct err *e)
+{
+    if (rows == 0) {
+        return err_set(e, ERR_CONFLICT, "this node is no longer active, or an entry has changed");
+    }
+    return rows < 0 ? rows : 0;
+}
+
+/* The old body is part of the condition, so a late statement cannot undo a newer erasure. */
+int shared_log_erase(struct shared_log *log, uint64_t event, const struct erasure_ids *set,
+                     struct shared_row *row, struct err *e)
+{
+    struct journal_span span;
+    uint8_t old[SHA256_LEN];
+    int r = RUN(log, e,
+                "SELECT events, hash, body FROM tm_entry WHERE instance = $1 AND events >= $2"
+                " ORDER BY events LIMIT 1",
+                BIGINT(event));
+    r = require_row(r, e);
+    r = r != 0 ? r : read_entry(log, 0, &span, e);
+    if (r != 0) {
+        return r;
+    }
+    sha256_once(pg_bytes(&log->pg, 0, 2), old);
+    struct buf lines = log->body;
+    log->body = (struct buf){0};
+    lines.len = span.lines.len;
+    bool valid = describe_row(&span, row) && row->first <= event && row->first > 0;
+    int64_t blanked = valid ? erasure_blank_lines(set, &lines) : -1;
+    if (blanked < 0) {
+        r = err_set(e, ERR_CORRUPT, "the row of tm_entry with events = %llu is damaged",
+                    (unsigned long long)span.end.events);
+    } else if (blanked > 0 && (r = compress(log, buf_slice(&lines), e)) == 0) {
+        r = RUN(log, e,
+                "WITH head AS (UPDATE tm_head SET format = $3" OURS " RETURNING 1)"
+                " UPDATE tm_entry SET body = $6 FROM head"
+                " WHERE instance = $1 AND events = $4 AND sha256(body) = $5 RETURNING 1",
+                BYTES(log->owner), BIGINT(FORMAT_ERASED), BIGINT(row->last), BYTES(old),
+                buf_slice(&log->body));
+        r = require_row(r, e);
+    }
+    buf_free(&lines);
+    return r;
+}
+
+int shared_log_confirm_erasure(struct shared_log *log, struct err *e)
+{
+    int rows = RUN(log, e, "UPDATE tm_head SET format = $3" OURS " RETURNING 1", BYTES(log->owner),
+                   BIGINT(FORMAT_ERASED));
+    return require_row(confirm(log, rows, e), e);
 }
 
 void shared_log_release(struct shared_log *log)

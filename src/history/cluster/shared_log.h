@@ -8,6 +8,7 @@
 
 #include "base/buf.h"
 #include "history/cluster/pg.h"
+#include "history/journal/erasure.h"
 #include "history/journal/replica.h"
 
 struct shared_log {
@@ -45,6 +46,18 @@ int shared_log_append(struct shared_log *log, const struct journal_position *fro
 /* Raises the beat if the log is ours, and reports its end, which is then confirmed. */
 int shared_log_beat(struct shared_log *log, uint64_t confirmed, struct journal_position *end,
                     struct err *e) MUST_CHECK;
+
+/* The events of one entry, by number and by id. */
+struct shared_row {
+    uint64_t first, last;
+    struct uuid first_id, last_id;
+};
+/* Blanks the payloads that the set names in the entry that holds event number `event`. Returns
+ * ERR_CONFLICT if the log is not ours or the entry changed meanwhile. Not confirmed. */
+int shared_log_erase(struct shared_log *log, uint64_t event, const struct erasure_ids *set,
+                     struct shared_row *row, struct err *e) MUST_CHECK;
+/* Confirms every erasure that this connection has written or seen, if the log is still ours. */
+int shared_log_confirm_erasure(struct shared_log *log, struct err *e) MUST_CHECK;
 
 /* Lets a standby take over without waiting. Best effort. */
 void shared_log_release(struct shared_log *log);

@@ -170,7 +170,9 @@ static void release(struct history *h, int code)
 {
     for (size_t i = 0; i < h->waiting_count; i++) {
         struct waiting *w = &h->waiting[i];
-        if (code != 0) {
+        if (w->erasure != NULL) {
+            erasure_finish(w->erasure, code, &w->result.first_id);
+        } else if (code != 0) {
             history_answer_failure(w->req, code);
         } else if (w->result.outcome == JOURNAL_COMMITTED ||
                    w->result.outcome == JOURNAL_DUPLICATE) {
@@ -236,7 +238,9 @@ void history_turn(struct history *h)
 {
     if (h->node != NULL) {
         replicate_turn(h);
-    } else if (h->waiting_count > 0) {
+    }
+    while (h->node == NULL && (h->waiting_count > 0 || !STAILQ_EMPTY(&h->erasures))) {
+        erasures_stage(h);
         history_commit(h);
     }
     followers_turn(h);
@@ -275,7 +279,7 @@ static bool remember_names(struct http_request *req, const struct journal_batch 
 }
 
 /* Room for one more waiting request, before anything is staged for it. */
-static bool waiting_reserve(struct history *h)
+bool history_reserve_waiting(struct history *h)
 {
     if (h->waiting_count < h->waiting_cap) {
         return true;
@@ -302,7 +306,7 @@ bool history_try_stage(struct history *h, struct http_request *req, const struct
 {
     struct err e = {0};
     struct journal_result result;
-    if (!waiting_reserve(h)) {
+    if (!history_reserve_waiting(h)) {
         history_answer_failure(req, ERR_NO_MEMORY);
         return true;
     }
@@ -325,7 +329,7 @@ bool history_try_stage(struct history *h, struct http_request *req, const struct
         history_answer_failure(req, r);
         return true;
     }
-    h->waiting[h->waiting_count++] = (struct waiting){req, result};
+    h->waiting[h->waiting_count++] = (struct waiting){.req = req, .result = result};
     return true;
 }
 

@@ -18,6 +18,7 @@
 #include "base/ensure.h"
 #include "base/metrics.h"
 #include "history/ingest/follow_internal.h"
+#include "history/journal/seal/eraser.h"
 #include "os/os.h"
 
 #define SMALL_BYTES 32768u /* what leaves without a worker */
@@ -429,9 +430,23 @@ void followers_tick(struct history *h)
     followers_look(h);
 }
 
+/* The ring may hold erased payloads. Followers that needed it read the files instead. */
+static void drop_erased(struct history *h)
+{
+    struct followers *fs = &h->followers;
+    unsigned erasures = journal_erasure_count(h->journal);
+    if (erasures != fs->erasures && fs->count > 0) {
+        bool emptied = recent_start(&fs->recent, &fs->recent.through);
+        ensure(emptied); /* it has its memory */
+        followers_look(h);
+    }
+    fs->erasures = erasures;
+}
+
 void followers_turn(struct history *h)
 {
     struct followers *fs = &h->followers;
+    drop_erased(h);
     uint64_t now = fs->to_look > 0 ? now_ms() : 0;
     uint32_t spent = 0;
     while (fs->to_look > 0 && !TAILQ_EMPTY(&fs->waiting) && spent < TURN_UNITS) {

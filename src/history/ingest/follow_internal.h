@@ -30,6 +30,7 @@ struct follower {
     struct uuid cursor;  /* every event up to it was put or passed over */
     struct uuid told;    /* the client can go on behind this one, as far as it knows */
     struct uuid last_id; /* of the last event that was put */
+    bool last_erased;    /* its payload was blank */
 
     struct journal_filter filter; /* points into filter_text */
     char *filter_text;

@@ -79,6 +79,7 @@ static void put_line(struct follower *f, const struct line *l)
     follow_begin_event(f, &f->out);
     f->text_at = f->out.len;
     line_put_event(&f->out, l);
+    f->last_erased = erasure_is_blank(l->payload);
     f->text_end = f->out.len;
     follow_finish_event(f, &f->out, f->text_end - f->text_at, &l->id);
     if (f->in_record == f->limit || f->record_bytes >= RECORD_BYTES) {

@@ -97,7 +97,8 @@ int64_t follow_read_rest(struct follower *f, char *p, size_t cap)
     struct err e = {0};
     struct line l;
     int r = journal_reader_next(f->reader, &l, 0, &e);
-    if (r == 1 && uuid_cmp(&l.id, &f->last_id) != 0) {
+    if (r == 1 &&
+        (uuid_cmp(&l.id, &f->last_id) != 0 || erasure_is_blank(l.payload) != f->last_erased)) {
         r = err_set(&e, ERR_CORRUPT, "an event changed while it was being sent");
     }
     size_t whole = r == 1 ? line_event_bytes(&l) : 0;

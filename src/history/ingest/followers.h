@@ -40,6 +40,7 @@ struct followers {
     uint32_t to_look;                  /* of the first ones: something may have changed for them */
     struct followers_shared shared[2]; /* NDJSON, server-sent events */
     bool poisoned;
+    unsigned erasures;           /* journal_erasure_count when the ring was last emptied */
     _Atomic uint64_t held_bytes; /* rests of large events, of all followers */
 };
 

@@ -21,6 +21,7 @@ struct history *history_new(struct journal *j, const struct history_options *opt
     h->tree = tree_new(j);
     h->reads = calloc(options->replays_max, sizeof *h->reads);
     STAILQ_INIT(&h->deferred);
+    STAILQ_INIT(&h->erasures);
     followers_init(h);
     if (h->parse == NULL || h->tree == NULL || h->reads == NULL) {
         history_free(h);

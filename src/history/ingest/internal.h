@@ -6,6 +6,7 @@
 #include <sys/queue.h>
 
 #include "base/buf.h"
+#include "history/ingest/erase.h"
 #include "history/ingest/followers.h"
 #include "history/ingest/history.h"
 #include "history/ingest/parse.h"
@@ -20,6 +21,7 @@
 struct waiting {
     struct http_request *req;
     struct journal_result result;
+    struct history_erasure *erasure; /* if set, it is finished instead of req */
 };
 
 /* A read whose snapshot must not be older than the appends that were asked for before it: it
@@ -56,10 +58,11 @@ struct history {
     uint32_t replays; /* and pages of streams: under way */
     _Atomic bool stopping;
     struct followers followers;
-    struct node *node;                /* NULL without a store */
-    bool frozen;                      /* the staged group waits for the node */
-    bool suspended;                   /* the node may not serve */
-    STAILQ_HEAD(, deferred) deferred; /* behind the frozen group */
+    struct node *node;                       /* NULL without a store */
+    bool frozen;                             /* the staged group waits for the node */
+    bool suspended;                          /* the node may not serve */
+    STAILQ_HEAD(, deferred) deferred;        /* behind the frozen group */
+    STAILQ_HEAD(, history_erasure) erasures; /* checked, and not staged yet */
 };
 
 /* Up to this a body is parsed on the loop; the canonical form is at most GROWTH times the body: a
@@ -103,6 +106,13 @@ bool history_try_stage(struct history *h, struct http_request *req,
 /* Responds to the group's requests, with `code` unless it is 0, and starts the waiting reads. */
 void history_release(struct history *h, int code);
 void history_commit(struct history *h);
+/* Makes room for one more entry in `waiting`. Returns false without memory. */
+bool history_reserve_waiting(struct history *h) MUST_CHECK;
+
+/* erase.c: stages queued erasures until the group is full. The group must not be frozen. */
+void erasures_stage(struct history *h);
+void erasures_abandon(struct history *h);
+void erasure_finish(struct history_erasure *job, int code, const struct uuid *id);
 
 /* replicate.c: what changes when there is a node. */
 void replicate_write(struct history *h, struct http_request *req, const struct journal_batch *batch,

@@ -142,6 +142,7 @@ void history_abandon(struct history *h)
 {
     history_release(h, ERR_CLUSTER_UNAVAILABLE);
     drain(h, true);
+    erasures_abandon(h);
 }
 
 void replicate_turn(struct history *h)
@@ -150,7 +151,11 @@ void replicate_turn(struct history *h)
     if (h->frozen && node_take_confirmation(h->node)) {
         h->frozen = false;
         history_commit(h);
+        erasures_stage(h);
         drain(h, false);
+    }
+    if (!h->frozen && node_serving(h->node)) {
+        erasures_stage(h);
     }
     if (!h->frozen && h->waiting_count > 0) {
         (void)freeze(h);

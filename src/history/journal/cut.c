@@ -25,6 +25,7 @@
 
 #include "base/ensure.h"
 #include "history/journal/chain.h"
+#include "history/journal/manifest.h"
 #include "history/journal/scan.h"
 #include "history/journal/verify/verify.h"
 #include "os/os.h"
@@ -312,8 +313,11 @@ int cut_open(const char *data, cut_frontier_fn *frontier, void *ctx, struct jour
              struct err *e)
 {
     memset(c, 0, sizeof *c);
-    c->tail_fd = -1;
+    c->tail_fd = c->lock_fd = -1;
     int r = layout_make(&c->layout, data, e);
+    if (r == 0 && frontier != NULL) {
+        r = layout_lock_segments(&c->layout, LOCK_SH, &c->lock_fd, e);
+    }
     if (r == 0) {
         r = see_manifest(c, e);
     }
@@ -336,6 +340,22 @@ void cut_close(struct journal_cut *c)
     c->segments = NULL;
     c->segment_count = 0;
     buf_free(&c->manifest);
+    layout_unlock_segments(c->lock_fd);
+    c->lock_fd = -1;
+}
+
+/* The erasure record belongs in the copy even if it follows the last segment copied. */
+struct slice cut_manifest(struct journal_cut *c)
+{
+    struct slice record = SLICE(MANIFEST_ERASURE "\n");
+    ensure(c->manifest_bytes <= c->manifest.len);
+    struct slice rest = slice_from(buf_slice(&c->manifest), c->manifest_bytes);
+    if (memmem(rest.ptr, rest.len, record.ptr, record.len) != NULL) {
+        c->manifest.len = c->manifest_bytes;
+        buf_put_slice(&c->manifest, record);
+        c->manifest_bytes = c->manifest.len;
+    }
+    return slice_of(c->manifest.ptr, c->manifest_bytes);
 }
 
 /* ---- closed generations ---- */

@@ -14,6 +14,7 @@ struct cut_segment;
 
 struct journal_cut {
     struct layout layout;
+    int lock_fd;                      /* of layout_lock_segments */
     struct layout_generation *closed; /* plain ones, in log order; where they were when listed */
     uint32_t closed_count;
     struct buf manifest; /* committed bytes */
@@ -37,6 +38,9 @@ typedef int cut_frontier_fn(void *ctx, struct uuid *last_id, bool *empty, struct
 int cut_open(const char *data, cut_frontier_fn *frontier, void *ctx, struct journal_cut *c,
              struct err *e) MUST_CHECK;
 void cut_close(struct journal_cut *c);
+
+/* The manifest of the copy. Call it after the last cut_path. */
+struct slice cut_manifest(struct journal_cut *c);
 
 /* How many closed generations there are: plain and sealed ones. */
 uint32_t cut_count(const struct journal_cut *c);

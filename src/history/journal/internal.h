@@ -17,6 +17,7 @@
 #include "history/journal/layout.h"
 #include "history/journal/lifecycle.h"
 #include "history/journal/origin.h"
+#include "history/journal/seal/eraser.h"
 #include "history/journal/seal/sealer.h"
 #include "history/journal/spare.h"
 #include "history/journal/streams.h"
@@ -83,6 +84,7 @@ struct journal {
     uint64_t manifest_bytes;             /* committed; whoever holds sealer.work, or the opening */
     char damaged_segment[256];           /* the opening's: of one that could not be made again */
     struct sealer sealer;
+    struct eraser eraser;
     atomic_bool indexing; /* rebuild's thread owns index, streams and batches_in_tail */
 
     struct rebuild rebuild;

@@ -251,3 +251,21 @@ int layout_list_pending(const struct layout *l, struct layout_generation **out, 
     *count = ls.count;
     return 0;
 }
+
+int layout_lock_segments(const struct layout *l, int how, int *fd, struct err *e)
+{
+    *fd = os_open(l->segments, O_RDONLY | O_DIRECTORY, 0);
+    int r = *fd < 0 ? *fd : os_flock(*fd, how);
+    if (r == -EWOULDBLOCK) {
+        return err_set(e, ERR_NOT_READY,
+                       "waiting for a backup or verify to finish with the history");
+    }
+    return r < 0 && r != -ENOENT ? err_os(e, r, "lock", "segments") : 0;
+}
+
+void layout_unlock_segments(int fd)
+{
+    if (fd >= 0) {
+        (void)os_close(fd);
+    }
+}

@@ -66,6 +66,12 @@ bool layout_segment_parse(struct slice name, struct layout_generation *g);
 void layout_generation_path(const struct layout *l, const struct layout_generation *g,
                             char out[LAYOUT_PATH_MAX]);
 
+/* A backup or verify of a running server holds LOCK_SH, so that no erasure replaces a segment while
+ * it reads. The eraser tries LOCK_EX | LOCK_NB and may get ERR_NOT_READY. Pass *fd to
+ * layout_unlock_segments in every case. */
+int layout_lock_segments(const struct layout *l, int how, int *fd, struct err *e) MUST_CHECK;
+void layout_unlock_segments(int fd);
+
 /* The generations in pending/ in log order; *out is the caller's to free(). ERR_CORRUPT for names
  * that are no generations' or that overlap, ERR_IO, ERR_NO_MEMORY. Files whose name ends in ".tmp"
  * are ignored. */

@@ -18,6 +18,7 @@
 
 #include "base/ensure.h"
 #include "base/timefmt.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "json/read.h"
 
@@ -180,7 +181,11 @@ static int take_records(struct manifest *m, struct slice text, struct err *e)
             return 0;
         }
         struct slice record = slice_of(text.ptr, (size_t)(lf - text.ptr));
-        int r = m->good_bytes == 0 ? take_first(record, e) : take_segment(m, record, e);
+        bool erasure = slice_eq(record, SLICE(MANIFEST_ERASURE));
+        int r = m->good_bytes == 0 ? take_first(record, e)
+                : erasure          ? 0
+                                   : take_segment(m, record, e);
+        m->erasure = m->erasure || erasure;
         if (r != 0) {
             return r;
         }
@@ -300,6 +305,22 @@ int manifest_create(const struct layout *l, struct err *e)
     return r < 0 ? err_os(e, r, "write", "manifest.jsonl") : 0;
 }
 
+static int add_record(const struct layout *l, struct slice record, uint64_t *at, bool *uncertain,
+                      struct err *e)
+{
+    int fd = os_open(l->manifest, O_RDWR, 0);
+    int r = fd;
+    if (fd >= 0) {
+        r = put_record(fd, record, *at, uncertain);
+        (void)os_close(fd);
+    }
+    if (r == 0) {
+        *uncertain = false;
+        *at += record.len + 1;
+    }
+    return r < 0 ? err_os(e, r, "write", "manifest.jsonl") : 0;
+}
+
 int manifest_add_segment(const struct layout *l, const struct layout_generation *g,
                          const char *sealed_at, uint64_t *at, bool *uncertain, struct err *e)
 {
@@ -307,20 +328,58 @@ int manifest_add_segment(const struct layout *l, const struct layout_generation 
     *uncertain = false;
     buf_init(&record, MANIFEST_RECORD_MAX);
     manifest_put_segment(g, slice_cstr(sealed_at), &record);
-    if (record.failed) {
-        buf_free(&record);
-        return err_set(e, ERR_NO_MEMORY, "out of memory for a record of the manifest");
-    }
-    int fd = os_open(l->manifest, O_RDWR, 0);
-    int r = fd;
-    if (fd >= 0) {
-        r = put_record(fd, buf_slice(&record), *at, uncertain);
-        (void)os_close(fd);
-    }
-    if (r == 0) {
-        *uncertain = false;
-        *at += record.len + 1;
-    }
+    int r = record.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a record of the manifest")
+                          : add_record(l, buf_slice(&record), at, uncertain, e);
     buf_free(&record);
-    return r < 0 ? err_os(e, r, "write", "manifest.jsonl") : 0;
+    return r;
+}
+
+int manifest_add_erasure(const struct layout *l, uint64_t *at, bool *uncertain, struct err *e)
+{
+    struct manifest m;
+    int r = manifest_read(l, &m, e);
+    *uncertain = false;
+    manifest_free(&m);
+    return r != 0 || m.erasure ? r : add_record(l, SLICE(MANIFEST_ERASURE), at, uncertain, e);
+}
+
+static int read_exactly(const struct layout *l, char *text, uint64_t bytes)
+{
+    int fd = os_open(l->manifest, O_RDONLY, 0);
+    if (fd < 0) {
+        return fd;
+    }
+    int64_t n = os_pread_full(fd, text, (size_t)bytes, 0);
+    (void)os_close(fd);
+    return n < 0 ? (int)n : (uint64_t)n == bytes ? 0 : -EIO;
+}
+
+int manifest_replace_segment(const struct layout *l, uint64_t bytes,
+                             const uint8_t old_sha256[SHA256_LEN],
+                             const uint8_t new_sha256[SHA256_LEN], bool *uncertain, struct err *e)
+{
+    char old[SHA256_HEX_LEN];
+    unsigned found = 0;
+    char *text = malloc((size_t)bytes);
+    int r = text == NULL ? -ENOMEM : read_exactly(l, text, bytes);
+    *uncertain = false;
+    if (r != 0) {
+        free(text);
+        return err_os(e, r, "read", "manifest.jsonl");
+    }
+    hex_encode(old, old_sha256, SHA256_LEN);
+    for (char *at; found <= 2 && (at = memmem(text, (size_t)bytes, old, sizeof old)) != NULL;
+         found++) {
+        hex_encode(at, new_sha256, SHA256_LEN);
+    }
+    if (found != 2) { /* in the path and in sha256 */
+        r = err_set(e, ERR_CORRUPT, "manifest.jsonl has changed since it was read");
+    } else {
+        r = os_replace_in(l->journal, "manifest.jsonl", slice_of(text, (size_t)bytes), e);
+        /* If the old hash is still there, the rename did not happen. */
+        *uncertain = r != 0 && (read_exactly(l, text, bytes) != 0 ||
+                                memmem(text, (size_t)bytes, old, sizeof old) == NULL);
+    }
+    free(text);
+    return r;
 }

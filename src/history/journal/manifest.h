@@ -13,6 +13,9 @@
 
 #define MANIFEST_RECORD_MAX 4096 /* with its line feed; ours have fewer than 800 bytes */
 
+/* Precedes the first erased payload, so that a version without erasure refuses the journal. */
+#define MANIFEST_ERASURE "{\"min_reader\":3,\"type\":\"erasure\"}"
+
 enum manifest_state {
     MANIFEST_MISSING,     /* no file */
     MANIFEST_UNCOMMITTED, /* its first record has no line feed yet */
@@ -24,6 +27,7 @@ struct manifest {
     uint64_t good_bytes, file_bytes;    /* a remnant may stand behind the good ones */
     struct layout_generation *segments; /* in log order */
     uint32_t count, cap;
+    bool erasure; /* it has MANIFEST_ERASURE */
 };
 
 /* ERR_CORRUPT for a malformed committed record, and for records that overlap; ERR_UNSUPPORTED for
@@ -44,6 +48,16 @@ int manifest_create(const struct layout *l, struct err *e) MUST_CHECK;
 int manifest_add_segment(const struct layout *l, const struct layout_generation *g,
                          const char *sealed_at, uint64_t *at, bool *uncertain,
                          struct err *e) MUST_CHECK;
+
+/* The same for MANIFEST_ERASURE, unless it is there already. */
+int manifest_add_erasure(const struct layout *l, uint64_t *at, bool *uncertain,
+                         struct err *e) MUST_CHECK;
+/* Atomically changes a segment's hash, and so its name. The manifest keeps its length, `bytes`.
+ * *uncertain is as above. */
+int manifest_replace_segment(const struct layout *l, uint64_t bytes,
+                             const uint8_t old_sha256[SHA256_LEN],
+                             const uint8_t new_sha256[SHA256_LEN], bool *uncertain,
+                             struct err *e) MUST_CHECK;
 
 /* The record of a segment, without line feed; for tests too. */
 void manifest_put_segment(const struct layout_generation *g, struct slice sealed_at,

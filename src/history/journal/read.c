@@ -36,9 +36,10 @@ struct journal_reader {
     struct bytes_reader bytes;
     struct buf window;
     uint64_t window_offset;
-    size_t next;  /* of the next line in the window */
-    size_t last;  /* length of the line before it, when that was the last one given; else 0 */
-    size_t piece; /* bytes read at a time: small while seeking */
+    size_t next;       /* of the next line in the window */
+    size_t last;       /* length of the line before it, when that was the last one given; else 0 */
+    size_t piece;      /* bytes read at a time: small while seeking */
+    unsigned erasures; /* journal_erasure_count before the file was opened */
 };
 
 /* ---- generations ---- */
@@ -197,6 +198,12 @@ static bool matches(const struct journal_filter *f, const struct line *l)
 /* The next line whatever the filter; moves on to the next generation. */
 static int next_line(struct journal_reader *r, struct line *l, size_t *len, struct err *e)
 {
+    unsigned erasures = atomic_load(&r->j->eraser.count);
+    if (erasures != r->erasures) { /* the window and the open file may hold erased payloads */
+        r->erasures = erasures;
+        let_go(r);
+        place(r, r->generation, r->window_offset + r->next);
+    }
     while (!r->done && r->generation <= r->end_generation) {
         if (r->offset == 0 && r->window.len == 0 &&
             journal_skips(r->j, r->generation, &r->filter)) {
@@ -338,6 +345,7 @@ int journal_reader_open(struct journal *j, const struct uuid *after, const struc
         return err_set(e, ERR_NO_MEMORY, "out of memory for a reader");
     }
     r->j = j;
+    r->erasures = atomic_load(&j->eraser.count);
     r->piece = WINDOW;
     buf_init(&r->window, LINE_MAX_BYTES);
     if (filter != NULL) {

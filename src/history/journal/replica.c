@@ -102,6 +102,16 @@ static int stage_batch(struct journal *j, const struct scan *s, const struct sca
     return 0;
 }
 
+static int mark_if_erased(struct journal *j, const struct scan *s, uint32_t events, struct err *e)
+{
+    for (uint32_t i = 0; i < events; i++) {
+        if (erasure_is_blank(s->lines[i].payload)) {
+            return eraser_mark_manifest(j, e);
+        }
+    }
+    return 0;
+}
+
 static int import_batch(struct journal *j, const struct scan *s, const struct scan_batch *b,
                         struct err *e)
 {
@@ -112,6 +122,7 @@ static int import_batch(struct journal *j, const struct scan *s, const struct sc
         r = journal_commit(j, e);
         r = r != 0 ? r : journal_make_room(j, b->bytes, b->events, e);
     }
+    r = r != 0 ? r : mark_if_erased(j, s, b->events, e);
     return r != 0 ? r : stage_batch(j, s, b, e);
 }
 

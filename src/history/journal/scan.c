@@ -2,6 +2,7 @@
  * agree in batch_digest, batch_id, batch_len and source; each content_hash is that of the payload
  * bytes; each event_hash is that of the envelope; ids follow each other; the digest over all is the
  * one written. Every byte of a line is covered by one of these, so a changed byte anywhere is seen.
+ * The exception is an erased payload (erasure.h), which verify_blanks.c accounts for.
  * Lengths come from line ends inside the limit and from batch_len (at most 10,000); a batch of more
  * than SCAN_BATCH_BYTES_MAX is refused before memory is taken for it. */
 #include "history/journal/scan.h"
@@ -11,6 +12,7 @@
 #include "base/ensure.h"
 #include "base/timefmt.h"
 #include "history/journal/chain.h"
+#include "history/journal/erasure.h"
 #include "history/journal/event_id.h"
 #include "history/journal/journal.h"
 
@@ -191,7 +193,7 @@ static int prove_line(struct scan *s, const struct line *l, uint8_t head[SHA256_
     bool ok = hex_decode(want, l->content_hash, SHA256_LEN);
     ensure(ok);
     sha256_once(l->payload, got);
-    if (memcmp(want, got, SHA256_LEN) != 0) {
+    if (memcmp(want, got, SHA256_LEN) != 0 && !erasure_is_blank(l->payload)) {
         return fault(s, e, SCAN_FAULT_CONTENT, "a payload does not match its content_hash");
     }
     struct chain_event ev = line_envelope(l);

@@ -177,13 +177,21 @@ static int open_closed(struct journal *j, uint32_t ordinal, const struct layout_
     return 0;
 }
 
-/* Under the lock: another one's file, or ours, which is taken over then (*mine is NULL). */
-static bool take_file(struct generation *g, bool sealed, struct bytes_file **mine)
+/* [lock] False if the generation was sealed, or its segment replaced, since `row` was taken. */
+static bool is_at(const struct generation *g, const struct layout_generation *row)
 {
-    if (g->file == NULL && *mine != NULL && in_segment(g) == sealed) {
+    return in_segment(g) == row->sealed &&
+           (!row->sealed || memcmp(g->sha256, row->sha256, SHA256_LEN) == 0);
+}
+
+/* Under the lock: another one's file, or ours, which is taken over then (*mine is NULL). */
+static bool take_file(struct generation *g, const struct layout_generation *row,
+                      struct bytes_file **mine)
+{
+    if (g->file == NULL && *mine != NULL && is_at(g, row)) {
         g->file = *mine;
         *mine = NULL;
-        if (!sealed && !g->cut) {
+        if (!row->sealed && !g->cut) {
             g->file->block_crcs = g->block_crcs;
             g->file->block_count = g->block_count;
             g->file->bytes = g->bytes;
@@ -207,8 +215,8 @@ int journal_hold(struct journal *j, struct generation *g, struct bytes_file **ou
     int r = 0;
     for (;;) {
         mutex_lock(&j->lock);
-        bool changed = in_segment(g) != row.sealed;
-        bool held = take_file(g, row.sealed, &mine);
+        bool changed = !is_at(g, &row);
+        bool held = take_file(g, &row, &mine);
         *out = g->file;
         row = where(g);
         bool cut = g->cut;
@@ -289,7 +297,11 @@ void journal_tick(struct journal *j)
         journal_lookup_rest(j);
     }
     j->lookup_used = false;
-    if (j->poisoned || atomic_load(&j->indexing)) {
+    if (atomic_load(&j->indexing)) {
+        return;
+    }
+    eraser_tick(j);
+    if (j->poisoned) {
         return;
     }
     sealer_tick(j);

@@ -15,6 +15,7 @@ import groundhog_dir
 import pytest
 from cluster_kit import SMALL, Instance, LateStatement, Proxy
 from conftest import Server, batch, event, replay_all, tallyman
+from erasure_kit import SECRET, decompress, holders, ids_of, personal, request_erasure, state_of
 from proof_kit import Auditor
 from real_postgres import Postgres, wait_for
 
@@ -116,6 +117,53 @@ def test_a_checkpoint_does_not_cover_an_unconfirmed_group(instance, proxy):
             release.set()
         appended.result()
     assert instance.request("GET", "/v1/checkpoint").body.split(b"\n")[1] == b"4"
+
+
+def rows_hold_the_secret(instance):
+    frames = instance.postgres.sql(f"SELECT encode(string_agg(body, ''), 'hex') FROM tm_entry WHERE instance = '{instance.name}'")
+    lines = decompress(bytes.fromhex(frames))
+    assert lines.count(b"\n") >= 3
+    return SECRET.encode() in lines
+
+
+def test_an_erasure_reaches_postgresql_and_every_node(instance):
+    a, b, down = instance.first(), instance.node("b"), instance.node("down")
+    with instance.load():
+        for n in range(3):
+            instance.append(personal(f"personal{n}"))
+            instance.wait_for_appends()
+        wait_for(lambda: holders(down.data), "the standby to have the payload")
+        assert down.stop() == 0 and rows_hold_the_secret(instance)
+        assert request_erasure(b, ids_of(a)).json["error"] == "cluster_unavailable"
+        a.cli("erase", "--source", "test", "--record-key", "kim", "--yes", check=0)
+        assert holders(a.data) == [] and not rows_hold_the_secret(instance)
+    assert instance.head_row("format") == "2"
+    instance.other_events = 1
+    empty = instance.node("empty")
+    down.start()
+    for node in b, down, empty:
+        wait_for(lambda: "applied the erasures" in node.log, "the standby's erasure")
+        assert holders(node.data) == [] and '"type":"erasure"' in (node.data / "journal/manifest.jsonl").read_text()
+    instance.check()
+
+
+def test_a_takeover_finishes_an_erasure(instance, postgres):
+    a = instance.first()
+    instance.append(personal("personal"))
+    postgres.sql("CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';"
+                 "CREATE TRIGGER refuse BEFORE UPDATE ON tm_entry FOR EACH ROW EXECUTE FUNCTION refuse()")
+    try:
+        erasure = instance.request("POST", "/api/v1/erasures", {"event_ids": ids_of(a)}).json["erasure_event_id"]
+        wait_for(lambda: "cluster_erasure_stalled" in json.dumps(a.status) and "applied the erasures" in a.log, "a failure")
+        assert state_of(a, erasure)["state"] == "pending" and rows_hold_the_secret(instance)
+        a.kill()
+    finally:
+        postgres.sql("DROP FUNCTION refuse CASCADE")
+    b = instance.node("b", takeover=SOON)
+    wait_for(lambda: instance.request("GET", f"/api/v1/erasures/{erasure}").json["state"] == "erased", "the erasure")
+    assert holders(b.data) == [] and not rows_hold_the_secret(instance)
+    instance.other_events = 1
+    instance.check()
 
 
 def test_pipelined_requests_keep_their_order_across_full_groups(instance):
@@ -393,8 +441,8 @@ def test_a_wrong_key_format_or_entry_stops_the_node(instance, postgres, workdir)
     postgres.sql("UPDATE tm_entry SET body = set_byte(body, 99, get_byte(body, 99) # 255)"
                  f" WHERE instance = '{instance.name}'")
     instance.node("b", wait=False).fails_with("is damaged")
-    postgres.sql(f"UPDATE tm_head SET format = 2 WHERE instance = '{instance.name}'")
-    instance.node("a", wait=False).fails_with("has format 2")
+    postgres.sql(f"UPDATE tm_head SET format = 3 WHERE instance = '{instance.name}'")
+    instance.node("a", wait=False).fails_with("has format 3")
 
 
 def test_an_unsafe_cluster_is_refused_with_the_remedy(instance, postgres):

@@ -109,7 +109,7 @@ static void note_result(struct journal *j, const struct layout_generation *row,
              (unsigned long long)stored_bytes);
 }
 
-static void stop_sealing(struct journal *j)
+void sealer_disable(struct journal *j)
 {
     mutex_lock(&j->sealer.lock);
     j->sealer.stopped = true;
@@ -149,7 +149,7 @@ static int make_segment(struct journal *j, const struct next *next, const struct
         }
     }
     if (uncertain) {
-        stop_sealing(j);
+        sealer_disable(j);
     }
     return r;
 }
@@ -181,7 +181,7 @@ static int seal_next(struct journal *j, const struct next *next, struct journal_
     return r;
 }
 
-static int may_seal(struct journal *j, struct err *e)
+int sealer_check_enabled(struct journal *j, struct err *e)
 {
     mutex_lock(&j->sealer.lock);
     bool stopped = j->sealer.stopped;
@@ -229,7 +229,7 @@ static int seal_one(struct journal *j, uint32_t keep, struct journal_sealed *out
     struct err local = {0};
     e = e != NULL ? e : &local;
     mutex_lock(&j->sealer.work);
-    int r = may_seal(j, e);
+    int r = sealer_check_enabled(j, e);
     if (r == 0 && find_next(j, keep, &next) == 1) {
         r = atomic_load(&j->sealer.stop) ? err_set(e, ERR_NOT_READY, "the journal is being closed")
                                          : seal_next(j, &next, out, e);

@@ -35,6 +35,22 @@ static int damaged(const struct seal_job *job, uint64_t at, const char *why, str
 
 /* ---- 1: writing ---- */
 
+static int add_batch(const struct seal_job *job, struct segment_writer *w,
+                     const struct segment_batch *row, const char *lines, struct err *e)
+{
+    if (job->erase == NULL) {
+        return segment_writer_add(w, row, lines, e);
+    }
+    struct buf copy = {0};
+    buf_put(&copy, lines, (size_t)row->bytes);
+    int64_t blanked = erasure_blank_lines(job->erase, &copy);
+    ensure(blanked >= 0); /* the scan has parsed these lines */
+    int r = copy.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a batch")
+                        : segment_writer_add(w, row, copy.ptr, e);
+    buf_free(&copy);
+    return r;
+}
+
 static int add_batches(const struct seal_job *job, struct scan *s, struct segment_writer *w,
                        struct err *e)
 {
@@ -53,7 +69,7 @@ static int add_batches(const struct seal_job *job, struct scan *s, struct segmen
         if (atomic_load(job->stop)) {
             return err_set(e, ERR_NOT_READY, "the journal is being closed");
         }
-        r = segment_writer_add(w, &row, scan_batch_lines(s, &b), e);
+        r = add_batch(job, w, &row, scan_batch_lines(s, &b), e);
         if (r != 0) {
             return r;
         }
@@ -171,6 +187,23 @@ static int compare_data(const struct seal_job *job, int fd, const struct segment
     return r;
 }
 
+/* A segment with new blanks has no original to compare with, so its hashes are verified instead. */
+static int check_hashes(const struct seal_job *job, int fd, struct segment *segment, struct err *e)
+{
+    struct scan s;
+    struct scan_batch b;
+    int r;
+    scan_start_file(&s, &(struct bytes_file){.fd = fd, .segment = segment, .ordinal = job->ordinal},
+                    segment->plain_bytes, job->before, job->head_before);
+    while ((r = scan_next(&s, &b, NULL, NULL, e)) == 1) {
+    }
+    if (r == 0 && memcmp(s.head, job->expect->head, SHA256_LEN) != 0) {
+        r = err_set(e, ERR_IO, "a segment failed read-back verification");
+    }
+    scan_stop(&s);
+    return bad_write(r, e);
+}
+
 static int compare_rows(int fd, const struct segment *s, struct err *e)
 {
     struct segment_walk w;
@@ -200,7 +233,8 @@ static int read_back(const struct seal_job *job, const char *path, const struct 
         r = err_set(e, ERR_IO, "a segment's trailer failed read-back verification");
     }
     if (r == 0) {
-        r = compare_data(job, fd, s, two, two + SEGMENT_BLOCK_BYTES, e);
+        r = job->erase != NULL ? check_hashes(job, fd, s, e)
+                               : compare_data(job, fd, s, two, two + SEGMENT_BLOCK_BYTES, e);
     }
     if (r == 0) {
         r = bad_write(compare_rows(fd, s, e), e);

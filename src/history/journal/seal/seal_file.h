@@ -7,6 +7,7 @@
 #include <stdbool.h>
 
 #include "history/journal/bytes.h"
+#include "history/journal/erasure.h"
 #include "history/journal/index/index.h"
 #include "history/journal/layout.h"
 
@@ -17,8 +18,9 @@ struct seal_job {
     const struct index_summary *expect; /* what was found when it was closed */
     const struct uuid *before;          /* the event before its first one; NULL: none */
     const uint8_t *head_before;
-    const uint8_t *sha256;   /* what the file must have, or NULL */
-    const atomic_bool *stop; /* set: give up with ERR_NOT_READY */
+    const uint8_t *sha256;           /* what the file must have, or NULL */
+    const struct erasure_ids *erase; /* payloads to blank, or NULL */
+    const atomic_bool *stop;         /* set: give up with ERR_NOT_READY */
 };
 
 /* *out is then the generation as the manifest will name it, *stored_bytes the size of its file.

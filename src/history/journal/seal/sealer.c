@@ -50,6 +50,7 @@ void sealer_stop(struct journal *j)
         thread_join(s->thread);
         s->running = false;
     }
+    eraser_stop(j);
 }
 
 /* Closed generations, and how many of them are sealed. Behind damage none is counted; the one that

@@ -35,6 +35,9 @@ void sealer_free(struct sealer *s);
 /* Once a second, and where a group begins: closes the tail when that was asked for, and asks for
  * what the setting wants. Loop thread, nothing staged. */
 void sealer_tick(struct journal *j);
+/* seal.c: after a sync with an unknown outcome, the segments stay as they are until a restart. */
+void sealer_disable(struct journal *j);
+int sealer_check_enabled(struct journal *j, struct err *e) MUST_CHECK;
 /* seal.c: tells of an attempt that failed. */
 void sealer_note_failure(struct journal *j, int code, const struct err *e);
 /* seal.c: one generation, unless it is one of the newest `keep` closed ones. 1: sealed, 0: there is

@@ -58,7 +58,8 @@ static int check_line(void *ctx, const struct line *l)
                     "the Merkle tree differs from the history; if a saved checkpoint or head shows "
                     "that the history is right, run `tallyman reindex`");
     }
-    return verify_note_line(v, l);
+    int r = verify_note_blank(v, l);
+    return r != 0 ? r : verify_note_line(v, l);
 }
 
 static void show_batch(const struct verify *v, const struct scan *s, const struct scan_batch *b)
@@ -323,6 +324,9 @@ static int run(struct verify *v, struct err *e)
 {
     bool committed = true;
     int r = verify_probe_live(v, e);
+    if (r == 0 && v->report->live) {
+        r = layout_lock_segments(&v->layout, LOCK_SH, &v->lock_fd, e);
+    }
     if (r == 0) {
         r = check_manifest(v, &committed, e);
     }
@@ -361,6 +365,7 @@ static int run(struct verify *v, struct err *e)
         r = check_tail(v, e);
     }
     if (r == 0 && v->report->ok) {
+        verify_check_blanks(v);
         r = verify_all_keys(v, e);
     }
     if (r == 0 && v->report->ok) {
@@ -389,6 +394,7 @@ int verify_journal_batches(const char *dir, verify_progress_fn *progress, void *
                        .batch = batch,
                        .batch_ctx = batch_ctx,
                        .tail_fd = -1,
+                       .lock_fd = -1,
                        .key_high = UINT32_MAX};
     v.lifecycle.max = verify_sources_max;
     verify_lifecycle_start(&v.lifecycle, 0, UINT32_MAX);
@@ -406,6 +412,9 @@ int verify_journal_batches(const char *dir, verify_progress_fn *progress, void *
     verify_forget_inventory(&v);
     verify_lifecycle_free(&v.lifecycle);
     free(v.keys);
+    buf_free(&v.blanks);
+    buf_free(&v.blanks_named);
+    layout_unlock_segments(v.lock_fd);
     if (r != 0) {
         verify_report_free(report);
     }

@@ -4,7 +4,7 @@
  * Everything is read: framing, order, content and event hashes, batch digests, the names of closed
  * generations, that no batch key occurs twice, that retirements and lineage markers hold; the chain
  * head is computed over all of it. Memory is bounded: 4 million batch keys and half a million
- * sources at a time, further ones in further passes. */
+ * sources at a time, further ones in further passes. Each erased payload takes 17 bytes more. */
 #ifndef JOURNAL_VERIFY_H
 #define JOURNAL_VERIFY_H
 

@@ -38,7 +38,9 @@ struct verify {
     uint64_t key_count, key_cap;
     struct verify_lifecycle lifecycle;
     struct tree_comparison tree;
-    uint32_t key_low, key_high; /* only keys whose first four bytes are in [low, high] */
+    struct buf blanks, blanks_named; /* ids, and a byte for each: has an erasure named it? */
+    int lock_fd;                     /* of layout_lock_segments */
+    uint32_t key_low, key_high;      /* only keys whose first four bytes are in [low, high] */
 };
 
 /* Adds a file's name to a list of the report. */
@@ -62,6 +64,10 @@ int verify_take_inventory(struct verify *v, struct err *e) MUST_CHECK;
 void verify_forget_inventory(struct verify *v);
 /* For os_list over the journal directory. */
 int verify_note_orphan(void *ctx, const char *name);
+
+/* verify_blanks.c: notes each line in order, then reports a blank that no erasure names. */
+int verify_note_blank(struct verify *v, const struct line *l) MUST_CHECK;
+void verify_check_blanks(struct verify *v);
 
 /* ---- verify_again.c ---- */
 

@@ -1,0 +1,222 @@
+/* tallyman erase: erases the payloads of history events and waits until they are gone. */
+#include <stdio.h>
+#include <unistd.h>
+
+#include "cli/api.h"
+#include "cli/verbs.h"
+#include "history/journal/erasure.h"
+#include "os/os.h"
+#include "term/args.h"
+#include "term/output.h"
+#include "json/read.h"
+#include "json/writer.h"
+
+#define VERB    "erase"
+#define POLL_MS 100
+
+struct erase {
+    struct client_target target;
+    const char *source, *record_key;
+    uint64_t wait_s;
+    bool yes;
+    struct buf ids;                  /* UUID_TEXT_LEN bytes each */
+    char erasure[UUID_TEXT_LEN + 1]; /* the one to wait for; erasures finish in order */
+};
+
+static bool is_id(struct slice text)
+{
+    return uuid7_parse(text, &(struct uuid){0});
+}
+
+static int fail(int code, const char *message)
+{
+    output_error(VERB, "%s", message);
+    return code;
+}
+
+static int find_record(struct erase *x)
+{
+    struct buf query = {0};
+    char after[UUID_TEXT_LEN + 1] = "";
+    int code = EXIT_DONE;
+
+    for (bool more = true; more && code == EXIT_DONE;) {
+        struct client_answer answer = {0};
+        buf_clear(&query);
+        api_put_path(&query, "source=", slice_cstr(x->source));
+        api_put_path(&query, "&record_key=", slice_cstr(x->record_key));
+        buf_printf(&query, "%s%s%c", after[0] != '\0' ? "&after=" : "", after, '\0');
+        const struct client_request req = {
+            .path = "/v1/events", .query = query.ptr, .repeatable = true};
+        if (query.failed) {
+            code = fail(EXIT_FAILED, "out of memory");
+        } else if (api_call(&x->target, &req, &answer, &code)) {
+            struct slice page = buf_slice(&answer.body);
+            struct json_iter events = json_iter_array(api_text(page, "events"));
+            for (struct slice event; json_next_element(&events, &event);) {
+                buf_put_slice(&x->ids, api_text(event, "event_id"));
+            }
+            more = json_member_text(page, SLICE("next_after"), after, sizeof after) &&
+                   slice_cmp(slice_cstr(after), api_text(page, "snapshot_through_event_id")) < 0;
+            code = events.bad ? fail(EXIT_FAILED, "the server's response is malformed") : EXIT_DONE;
+        }
+        client_answer_free(&answer);
+    }
+    buf_free(&query);
+    return code;
+}
+
+static bool confirm(size_t count)
+{
+    char reply[64] = "";
+
+    if (!output_is_terminal(STDIN_FILENO)) {
+        output_error(VERB, "erasing %zu payloads cannot be undone; add --yes to confirm", count);
+        return false;
+    }
+    output_error(VERB, "Erase %zu payloads? This cannot be undone. Type yes to confirm:", count);
+    return (os_read(STDIN_FILENO, reply, sizeof reply - 1) > 0 && strcmp(reply, "yes\n") == 0) ||
+           fail(false, "cancelled");
+}
+
+static int request(struct erase *x, size_t first, size_t count)
+{
+    struct client_answer answer = {0};
+    struct buf body = {0};
+    int code = EXIT_DONE;
+
+    jw_object(&body, NULL);
+    jw_array(&body, "event_ids");
+    for (size_t i = first; i < first + count; i++) {
+        jw_text(&body, NULL, slice_of(x->ids.ptr + i * UUID_TEXT_LEN, UUID_TEXT_LEN));
+    }
+    jw_end_array(&body);
+    jw_end_object(&body);
+    const struct client_request req = {
+        .path = "/api/v1/erasures", .post = true, .body = buf_slice(&body), .repeatable = true};
+    if (body.failed) {
+        code = fail(EXIT_FAILED, "out of memory");
+    } else if (api_call(&x->target, &req, &answer, &code)) {
+        bool valid = json_member_text(buf_slice(&answer.body), SLICE("erasure_event_id"),
+                                      x->erasure, sizeof x->erasure) &&
+                     is_id(slice_cstr(x->erasure));
+        code = valid ? EXIT_DONE : fail(EXIT_FAILED, "the server's response is malformed");
+    }
+    if (code == EXIT_DONE) {
+        output_printf("recorded erasure %s\n", x->erasure);
+        (void)output_flush();
+    }
+    client_answer_free(&answer);
+    buf_free(&body);
+    return code;
+}
+
+static int wait_until_erased(const struct erase *x)
+{
+    uint64_t deadline = os_clock_mono_ns() + x->wait_s * 1000000000;
+    char path[64];
+    int code = EXIT_DONE;
+
+    (void)snprintf(path, sizeof path, "/api/v1/erasures/%s", x->erasure);
+    const struct client_request req = {.path = path, .repeatable = true};
+    for (struct client_answer answer = {0}; api_call(&x->target, &req, &answer, &code);) {
+        struct slice error = api_text(buf_slice(&answer.body), "error");
+        bool erased = slice_eq(api_text(buf_slice(&answer.body), "state"), SLICE("erased"));
+        bool late = !erased && os_clock_mono_ns() >= deadline;
+        if (late) {
+            output_error(VERB, "the erasure is still pending, and the server will continue%s%.*s",
+                         error.len > 0 ? ": " : "", (int)error.len, error.ptr);
+        }
+        client_answer_free(&answer);
+        if (erased || late) {
+            return erased ? EXIT_DONE : EXIT_FAILED;
+        }
+        (void)os_poll(NULL, 0, POLL_MS);
+    }
+    return code;
+}
+
+static int run(struct erase *x, const struct args *args)
+{
+    bool by_record = x->source != NULL;
+
+    if (by_record != (x->record_key != NULL) || by_record == (args->operand_count > 0)) {
+        return fail(EXIT_USAGE, "give either event ids, or both --source and --record-key");
+    }
+    for (unsigned i = 0; i < args->operand_count; i++) {
+        if (!is_id(slice_cstr(args->operand[i]))) {
+            output_error(VERB, "\"%.60s\" is not an event id: expected a lower-case UUIDv7",
+                         args->operand[i]);
+            return EXIT_USAGE;
+        }
+        buf_put_cstr(&x->ids, args->operand[i]);
+    }
+    int code = by_record ? find_record(x) : EXIT_DONE;
+    size_t count = x->ids.len / UUID_TEXT_LEN;
+    if (code == EXIT_DONE && (x->ids.failed || count == 0)) {
+        code = fail(EXIT_FAILED, x->ids.failed ? "out of memory" : "the record has no events");
+    }
+    if (code == EXIT_DONE && !x->yes && !confirm(count)) {
+        code = EXIT_USAGE;
+    }
+    char latest[sizeof x->erasure] = "";
+    for (size_t at = 0; code == EXIT_DONE && at < count; at += ERASURE_IDS_MAX) {
+        code = request(x, at, count - at < ERASURE_IDS_MAX ? count - at : ERASURE_IDS_MAX);
+        if (strcmp(x->erasure, latest) > 0) { /* a repeated request returns its earlier event */
+            memcpy(latest, x->erasure, sizeof latest);
+        }
+    }
+    memcpy(x->erasure, latest, sizeof latest);
+    code = code != EXIT_DONE ? code : wait_until_erased(x);
+    if (code == EXIT_DONE) {
+        output_printf("erased the payloads of %zu events\n", count);
+    }
+    return code;
+}
+
+int verb_erase(int argc, char **argv)
+{
+    struct erase x = {
+        .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S},
+        .wait_s = 3600};
+    const struct arg_option options[] = {
+        {.name = "source",
+         .type = ARG_TEXT,
+         .target = &x.source,
+         .value = "NAME",
+         .help = "with --record-key: the record's source"},
+        {.name = "record-key",
+         .type = ARG_TEXT,
+         .target = &x.record_key,
+         .value = "KEY",
+         .help = "erase all events of this record, in every stream of the source"},
+        {.name = "wait",
+         .type = ARG_SECONDS,
+         .target = &x.wait_s,
+         .value = "SECONDS",
+         .max = 86400,
+         .help = "exit with 1 if it is still pending after this long (default 3600)"},
+        {.name = "yes", .type = ARG_SWITCH, .target = &x.yes, .help = "do not ask to confirm"},
+        CLIENT_OPTION_DATA(x.target),
+        CLIENT_OPTIONS_URL(x.target),
+        CLIENT_OPTION_TIMEOUT(x.target),
+        CLIENT_OPTION_RETRY(x.target),
+    };
+    const struct arg_verb verb = {
+        .name = VERB,
+        .operands = "[EVENT_ID...]",
+        .about = "Permanently erases the payloads of history events, and waits until they are "
+                 "gone.\nTheir other fields, their hashes and copies in backups remain.\n",
+        .options = options,
+        .option_count = sizeof options / sizeof *options,
+        .operands_max = ARGS_OPERANDS_MAX};
+    struct args args;
+    int code = EXIT_USAGE;
+
+    if (!args_begin(&verb, argc, argv, &args, &code)) {
+        return code;
+    }
+    code = run(&x, &args);
+    buf_free(&x.ids);
+    return output_close(VERB, code);
+}
