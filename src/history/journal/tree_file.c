@@ -2,6 +2,7 @@
 #include "history/journal/tree_file.h"
 
 #include <endian.h>
+#include <errno.h>
 
 #include "os/file.h"
 #include "os/os.h"
@@ -49,6 +50,7 @@ void tree_comparison_start(struct tree_comparison *c, const char *index_dir)
     *c = (struct tree_comparison){.fd = -1};
     if (path_join(path, index_dir, TREE_FILE, NULL) == 0) {
         c->fd = os_open(path, O_RDONLY | O_NONBLOCK, 0);
+        c->failure = c->fd < 0 && c->fd != -ENOENT && c->fd != -ENOTDIR ? c->fd : 0;
     }
 }
 
@@ -64,9 +66,9 @@ bool tree_comparison_add(struct tree_comparison *c, const struct line *l)
         return true;
     }
     struct tree_record expected = tree_record_of(&c->block, &c->previous);
-    bool intact = os_pread_full(c->fd, &stored, sizeof stored, c->blocks++ * sizeof stored) ==
-                      (int64_t)sizeof stored &&
-                  tree_record_follows(&stored, &c->previous);
+    int64_t size = os_pread_full(c->fd, &stored, sizeof stored, c->blocks++ * sizeof stored);
+    bool intact = size == (int64_t)sizeof stored && tree_record_follows(&stored, &c->previous);
+    c->failure = size < 0 ? (int)size : 0;
     if (!intact) {
         tree_comparison_stop(c);
     }

@@ -37,7 +37,8 @@ static inline bool tree_record_equal(const struct tree_record *a, const struct t
 /* Compares the file with the events, which the caller passes in order. The comparison ends at the
  * first missing or damaged record, since a server cuts the file there. */
 struct tree_comparison {
-    int fd; /* negative once it has ended */
+    int fd;      /* negative once it has ended */
+    int failure; /* a negative errno if the file could not be read */
     uint64_t blocks;
     struct tree_record previous;
     struct tree_block block;

@@ -403,6 +403,9 @@ int verify_journal_batches(const char *dir, verify_progress_fn *progress, void *
         tree_comparison_start(&v.tree, v.layout.index);
         r = run(&v, e);
         tree_comparison_stop(&v.tree);
+        if (r == 0 && report->ok && v.tree.failure != 0) {
+            r = err_os(e, v.tree.failure, "read", "index/" TREE_FILE);
+        }
     }
     if (r == 0) {
         r = report->orphans.failed || report->remnants.failed
