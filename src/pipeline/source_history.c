@@ -1,6 +1,7 @@
 /* The source `history`: the instance's journal. A position is an event id. */
 #include "base/timefmt.h"
 #include "history/journal/read.h"
+#include "history/journal/seal/eraser.h"
 #include "pipeline/source.h"
 #include "store/projects/control.h"
 
@@ -51,6 +52,7 @@ static int read_page(struct page *page, struct err *e)
     struct uuid after = {0};
     bool has_after = uuid7_parse(slice_cstr(page->after.text), &after);
 
+    page->revision = journal_erasure_count(page->all->journal);
     journal_get_frontier(page->all->journal, &frontier);
     if (uuid_cmp(&after, &frontier.last_id) >= 0) {
         return 0;
@@ -67,8 +69,14 @@ static int read_page(struct page *page, struct err *e)
     return r < 0 ? r : 0;
 }
 
+static bool is_stale(const struct page *page)
+{
+    return page->revision != journal_erasure_count(page->all->journal);
+}
+
 const struct source history_source = {.name = "history",
                                       .scope = SCOPE_HISTORY_READ,
                                       .head = read_head,
                                       .is_position = is_position,
-                                      .read = read_page};
+                                      .read = read_page,
+                                      .is_stale = is_stale};

@@ -183,6 +183,22 @@ def test_history_and_files_are_sent_and_a_restore_needs_review(start, receiver, 
 
 
 @pytest.mark.integration
+@pytest.mark.no_engine
+def test_a_history_payload_that_is_erased_before_its_turn_is_not_sent(start, receiver):
+    server, receiving_first, erased = start(), threading.Event(), threading.Event()
+    receiver.respond = lambda items: (receiving_first.set(), erased.wait(90), 204)[-1]
+    hook = Hook(Client(server), receiver.url, source="history", batch_max=1)
+    second = server.append(batch("b", event(1), event(2))).json["last_event_id"]
+    try:
+        assert receiving_first.wait(90)
+        server.cli("erase", second, "--yes", check=0)
+    finally:
+        erased.set()
+    hook.wait(delivered=3)
+    assert [item["data"]["payload"] for item in receiver.items[-2:]] == [None, {"event_ids": [second], "v": 1}]
+
+
+@pytest.mark.integration
 @pytest.mark.parametrize("held", ["0", "1GiB"])
 def test_a_backlog_is_the_same_from_either_store_and_skips_deleted_events(start, receiver, held):
     client = Client(start("--webhook-held-bytes-max", held))
