@@ -271,8 +271,8 @@ MUTANTS = [
     ("answer-before-sync", "receipts are made and sent before the group is committed",
      [(DOOR, "    struct err e = {0};\n    history_release(h, journal_commit(h->journal, &e));",
        "    struct err e = {0};\n    (void)journal_commit(h->journal, &e);"),
-      (DOOR, "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n",
-       "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n    release(h, 0);\n    h->waiting_count = 1;\n"),
+      (DOOR, "    h->waiting[h->waiting_count++] = (struct waiting){.req = req, .result = result};\n",
+       "    h->waiting[h->waiting_count++] = (struct waiting){.req = req, .result = result};\n    release(h, 0);\n    h->waiting_count = 1;\n"),
       (DOOR, "    for (size_t i = 0; i < h->waiting_count; i++) {",
        "    for (size_t i = h->waiting_count - 1; i < h->waiting_count; i++) {"),
       ("src/http/server.c", "    if (hooks->turn != NULL) {\n        hooks->turn(hooks->ctx);",
@@ -283,15 +283,15 @@ MUTANTS = [
        "(void)journal_commit(h->journal, &e);\n    history_release(h, 0);")],
      ["sync fails"]),
     ("conflict-before-sync", "a 409 is told although the sync it was decided under fails",
-     [(DOOR, "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n",
+     [(DOOR, "    h->waiting[h->waiting_count++] = (struct waiting){.req = req, .result = result};\n",
        "    if (result.outcome == JOURNAL_BATCH_CONFLICT || result.outcome == JOURNAL_FRONTIER_CONFLICT) {\n"
        "        answer_conflict(h, req, &result);\n        return true;\n    }\n"
-       "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n")],
+       "    h->waiting[h->waiting_count++] = (struct waiting){.req = req, .result = result};\n")],
      ["order"]),
     ("duplicate-before-sync", "a duplicate of a batch in flight is told although the sync fails",
-     [(DOOR, "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n",
+     [(DOOR, "    h->waiting[h->waiting_count++] = (struct waiting){.req = req, .result = result};\n",
        "    if (result.outcome == JOURNAL_DUPLICATE) {\n        answer_receipt(h, req, &result);\n        return true;\n    }\n"
-       "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n")],
+       "    h->waiting[h->waiting_count++] = (struct waiting){.req = req, .result = result};\n")],
      ["order"]),
     ("publish-before-sync", "readers see a group that is not durable",
      [(COMMIT, "    r = os_fdatasync(tail->fd);\n    if (r < 0) {\n        return write_failed(j, r, \"sync\", e);\n    }\n    publish(j);",
@@ -430,7 +430,7 @@ MUTANTS = [
      ["history"]),
     # ---- proof ----
     ("content-hash-not-compared", "a changed payload is served",
-     [(SCAN, "    sha256_once(l->payload, got);\n    if (memcmp(want, got, SHA256_LEN) != 0) {",
+     [(SCAN, "    sha256_once(l->payload, got);\n    if (memcmp(want, got, SHA256_LEN) != 0 && !erasure_is_blank(l->payload)) {",
        "    sha256_once(l->payload, got);\n    if (l->payload.len == SIZE_MAX) {")],
      ["scan"]),
     ("event-hash-not-compared", "a changed envelope is served",
@@ -459,10 +459,10 @@ MUTANTS = [
        "    if (own != NULL && b->count == 0) {\n        r->outcome = JOURNAL_SOURCE_RETIRED;")],
      ["retire"]),
     ("retirement-told-before-sync", "a retirement is answered while its group is not durable",
-     [(DOOR, "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n",
+     [(DOOR, "    h->waiting[h->waiting_count++] = (struct waiting){.req = req, .result = result};\n",
        "    if (result.outcome == JOURNAL_RETIRED || result.outcome == JOURNAL_ALREADY_RETIRED) {\n"
        "        history_answer_lifecycle(h, req, &result);\n        return true;\n    }\n"
-       "    h->waiting[h->waiting_count++] = (struct waiting){req, result};\n")],
+       "    h->waiting[h->waiting_count++] = (struct waiting){.req = req, .result = result};\n")],
      ["retire order"]),
     ("lineage-conflict-ignored", "a successor may name any predecessor and frontier",
      [(RETIRED, "    r->outcome = JOURNAL_LINEAGE_CONFLICT;\n", "    if (p == NULL || p != NULL) {\n        return 0;\n    }\n"
@@ -1226,7 +1226,7 @@ MUTANTS = [
      [("src/history/journal/seal/seal_file.c", "            synced = os_drop_cache(fd);\n", "            synced = 0;\n")],
      ["seal"]),
     ("seal-goes-on-when-uncertain", "records are written behind a manifest of which nobody knows what it holds",
-     [("src/history/journal/seal/seal.c", "    if (uncertain) {\n        stop_sealing(j);\n    }\n", "    if (uncertain && false) {\n        stop_sealing(j);\n    }\n")],
+     [("src/history/journal/seal/seal.c", "    if (uncertain) {\n        sealer_disable(j);\n    }\n", "    if (uncertain && false) {\n        sealer_disable(j);\n    }\n")],
      ["seal"]),
     ("remnant-goes-unchecked", "a plain file that a record covers is removed although its segment is damaged and cannot be made again",
      [("src/history/journal/open_sealed.c", "        if (r == ERR_CORRUPT) {\n            continue;\n        }\n", "        r = r == ERR_CORRUPT ? 0 : r;\n")],
@@ -1307,7 +1307,7 @@ MUTANTS = [
      [("src/history/journal/inventory.c", "    memcpy(lost->name, name, s.len + 1);\n    return 1;", "    return 0;")],
      ["seal"]),
     ("payload-not-hashed", "a payload is taken for what its content_hash says without being hashed",
-     [(SCAN, "    sha256_once(l->payload, got);\n    if (memcmp(want, got, SHA256_LEN) != 0) {",
+     [(SCAN, "    sha256_once(l->payload, got);\n    if (memcmp(want, got, SHA256_LEN) != 0 && !erasure_is_blank(l->payload)) {",
        "    sha256_once(l->payload, got);\n    if (memcmp(want, got, 0) != 0) {")],
      ["rot"]),
     # ---- backup, restore, pause ----

@@ -35,7 +35,7 @@ static int erase_set(struct row_eraser *r, const struct erasure_ids *set, struct
     uint64_t high = events;
 
     for (uint64_t at = 0, probe = 1; at < set->count;) {
-        struct shared_row row;
+        struct shared_row row = {0};
         if (atomic_load(&r->stop)) {
             return err_set(e, ERR_NOT_READY, "the server is stopping");
         }

@@ -239,7 +239,7 @@ static int require_row(int rows, struct err *e)
 int shared_log_erase(struct shared_log *log, uint64_t event, const struct erasure_ids *set,
                      struct shared_row *row, struct err *e)
 {
-    struct journal_span span;
+    struct journal_span span = {0};
     uint8_t old[SHA256_LEN];
     int r = RUN(log, e,
                 "SELECT events, hash, body FROM tm_entry WHERE instance = $1 AND events >= $2"

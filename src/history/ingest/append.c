@@ -238,8 +238,10 @@ void history_turn(struct history *h)
 {
     if (h->node != NULL) {
         replicate_turn(h);
+    } else if (h->waiting_count > 0) {
+        history_commit(h);
     }
-    while (h->node == NULL && (h->waiting_count > 0 || !STAILQ_EMPTY(&h->erasures))) {
+    while (h->node == NULL && !STAILQ_EMPTY(&h->erasures)) {
         erasures_stage(h);
         history_commit(h);
     }

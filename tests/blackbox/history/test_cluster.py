@@ -120,7 +120,8 @@ def test_a_checkpoint_does_not_cover_an_unconfirmed_group(instance, proxy):
 
 
 def rows_hold_the_secret(instance):
-    frames = instance.postgres.sql(f"SELECT encode(string_agg(body, ''), 'hex') FROM tm_entry WHERE instance = '{instance.name}'")
+    frames = instance.postgres.sql(
+        f"SELECT encode(string_agg(body, ''), 'hex') FROM tm_entry WHERE instance = '{instance.name}'")
     lines = decompress(bytes.fromhex(frames))
     assert lines.count(b"\n") >= 3
     return SECRET.encode() in lines
@@ -154,7 +155,8 @@ def test_a_takeover_finishes_an_erasure(instance, postgres):
                  "CREATE TRIGGER refuse BEFORE UPDATE ON tm_entry FOR EACH ROW EXECUTE FUNCTION refuse()")
     try:
         erasure = instance.request("POST", "/api/v1/erasures", {"event_ids": ids_of(a)}).json["erasure_event_id"]
-        wait_for(lambda: "cluster_erasure_stalled" in json.dumps(a.status) and "applied the erasures" in a.log, "a failure")
+        wait_for(lambda: "cluster_erasure_stalled" in json.dumps(a.status), "the failure")
+        wait_for(lambda: "applied the erasures" in a.log, "the local erasure")
         assert state_of(a, erasure)["state"] == "pending" and rows_hold_the_secret(instance)
         a.kill()
     finally:

@@ -44,7 +44,8 @@ def test_payloads_go_and_hashes_receipts_and_proofs_stay(server, workdir):
     assert after == [{**e, "payload": None} if e["record_key"] == "kim" else e for e in before]
     assert (erasure["source"], erasure["stream"], erasure["kind"]) == ("system", "tallyman.erasures", "payloads_erased")
     assert erasure["payload"] == {"event_ids": ids_of(server), "v": 1}
-    assert erasure["batch_id"] == "groundhog/erase/" + erasure["record_key"] == "groundhog/erase/" + erasure["content_hash"]
+    assert erasure["batch_id"] == "groundhog/erase/" + erasure["content_hash"]
+    assert erasure["record_key"] == erasure["content_hash"]
     assert [json.loads(line) for line in server.cli("replay", "--record-key", "kim", check=0).stdout.splitlines()] == \
         [e for e in after if e["payload"] is None]
     assert "matches its content_hash" in auditor.check(proof)
@@ -54,7 +55,8 @@ def test_payloads_go_and_hashes_receipts_and_proofs_stay(server, workdir):
     server.cli("reindex", check=0)
     server.start()
     assert [server.append(body).json for body in sent] == [{**receipt, "status": "duplicate"} for receipt in receipts]
-    assert erasure["event_id"] in server.cli("erase", *reversed(ids_of(server)), ids_of(server)[0], "--yes", check=0).stdout
+    shuffled = [*reversed(ids_of(server)), ids_of(server)[0]]
+    assert erasure["event_id"] in server.cli("erase", *shuffled, "--yes", check=0).stdout
     assert auditor.checkpoint(len(before)) == checkpoint
     auditor.since(checkpoint)
     server.cli("verify", "--chain", "--head", head, check=0)

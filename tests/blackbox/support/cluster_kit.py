@@ -140,7 +140,8 @@ class Instance:
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
             list(pool.map(repeat, list(self.receipts.values())))
         head = self.request("GET", "/v1/head").json
-        assert head["frontier_event_count"] - self.other_events == sum(receipt["events"] for _, receipt in self.receipts.values())
+        acknowledged = sum(receipt["events"] for _, receipt in self.receipts.values())
+        assert head["frontier_event_count"] == acknowledged + self.other_events
         assert self.head_row("events, encode(hash, 'hex')") == f"{head['frontier_event_count']}|{head['chain_head']}"
         for node in self.running():
             wait_for(lambda: node.frontier["event_id"] == head["frontier_event_id"], "the standby to catch up")
