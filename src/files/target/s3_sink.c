@@ -64,6 +64,8 @@ static int check_file(struct s3_file *f, struct artifact_verdict *out, struct er
 {
     int r = verify_object(f, e);
 
+    /* HEAD returns the same 404 for a missing bucket. Only the body of a GET tells them apart. */
+    r = r == ERR_NOT_FOUND ? compare_download(f, e) : r;
     if (r == ERR_NOT_FOUND && !out->missing) {
         out->missing = true;
         out->outcome = ARTIFACT_RETRY;

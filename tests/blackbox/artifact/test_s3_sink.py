@@ -86,6 +86,20 @@ def test_the_bucket_is_checked_before_a_purge(world):
         world.check_stored(file)
 
 
+def test_a_lost_bucket_does_not_count_as_consumed_files(world):
+    project = world.s3_project("--consumers-remove")
+    file = world.accept(project, b"first", "a.bin")
+    world.wait_state(file, "verified")
+    for key in *world.bucket.keys(), "":  # the empty key is the bucket itself
+        world.bucket.delete(key)
+    world.cli("project", "set", project.name, "--retention=1s")
+    world.wait_kept(file, "cannot be checked")
+    assert "the bucket does not exist" in world.local(file)["purge_error"]
+    world.minio.bucket(world.bucket.name)
+    world.cli("project", "set", project.name, "--retention=2s")
+    world.wait_purged(file)
+
+
 @pytest.mark.parametrize("content", [b"", b"some bytes"])
 def test_delivers_below_a_prefix_with_an_aws_credentials_file(world, content):
     project = world.s3_project("--identifier", "in/{{PROJECT}}/{{OBJECT_ID}}")
