@@ -25,6 +25,7 @@
 #include "console/console.h"
 #include "events/cleanup/receipt_pruner.h"
 #include "events/ingest/capture.h"
+#include "files/package/kept_copies.h"
 #include "history/cluster/membership.h"
 #include "history/ingest/history.h"
 #include "history/journal/journal.h"
@@ -62,7 +63,7 @@ struct serve {
     struct serve_pipelines pipelines;
     struct project_cleanup cleanup;
     struct receipt_pruner pruner;
-    struct worker *pruning;
+    struct worker *pruning, *kept_copies;
     struct spawner spawner;
     bool spawner_lost; /* the sandbox forbids starting another, so the server exits */
     struct sandbox_state sandbox;
@@ -101,6 +102,8 @@ static void open_late(struct serve *sv)
 static void start_delivery_late(struct serve *sv)
 {
     struct err e = {0};
+    worker_stop(sv->kept_copies);
+    sv->kept_copies = NULL;
     worker_stop(sv->pruning);
     sv->pruning = NULL;
     delivery_stop(&sv->delivery); /* what a try before left */
@@ -346,6 +349,16 @@ static struct spawner *spawner_of(struct serve *sv)
     return sv->spawner.fd >= 0 ? &sv->spawner : NULL;
 }
 
+/* Puts these problems into the log even if nobody reads the status or the metrics. */
+static uint64_t report_kept_copies(struct worker *worker, void *ctx)
+{
+    const struct serve *sv = ctx;
+
+    (void)worker;
+    kept_copies_report(sv->config->data);
+    return KEPT_REPORT_MS;
+}
+
 static int start_delivery(struct serve *sv, struct err *e)
 {
     int r = delivery_start(&sv->delivery, sv->config, spawner_of(sv), sv->store, sv->server, e);
@@ -366,7 +379,13 @@ static int start_delivery(struct serve *sv, struct err *e)
     if (r == 0) {
         r = project_cleanup_start(&sv->cleanup, &sv->manage, sv->artifacts.door, sv->server, e);
     }
-    return r;
+    const struct worker_options kept = {.name = "kept-copies",
+                                        .data = sv->config->data,
+                                        .store = sv->store,
+                                        .server = sv->server,
+                                        .step = report_kept_copies,
+                                        .ctx = sv};
+    return r != 0 ? r : worker_start(&kept, &sv->kept_copies, e);
 }
 
 static void fill_manage(struct serve *sv, const struct config *c)
@@ -471,6 +490,8 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
                     "the helper process " SPAWNER_NAME
                     " has ended, so child processes cannot be restarted; start the server again");
     }
+    worker_stop(sv->kept_copies);
+    sv->kept_copies = NULL;
     worker_stop(sv->pruning);
     worker_stop(sv->manage.cleanup);
     sv->manage.cleanup = NULL;

@@ -154,6 +154,19 @@ def test_the_archive_is_checked_too(world):
     assert world.puts(unreachable) == ["manifest", "payload"]
 
 
+def test_kept_copies_are_logged_without_a_status_request(world):
+    place = world.directory_project()
+    file = delivered(world, place)
+    shutil.rmtree(place / file.id)
+    change(world, place, "--retention=1s")
+    world.wait_kept(file, "is missing")
+    assert world.server.stop() == 0  # the next report would otherwise be a minute away
+    world.server.start()
+    world.wait(lambda: f"file_copy_missing: {place.name}: " in world.server.log)
+    change(world, place, "--consumers-remove")
+    world.wait_purged(file)
+
+
 def test_a_deleted_project_keeps_its_last_settings(world):
     place, consumed = world.directory_project("--retention=1h"), world.directory_project()
     kept, gone = delivered(world, place), delivered(world, consumed)
