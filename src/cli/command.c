@@ -292,12 +292,13 @@ static int run(struct parser *p, const struct args *args)
             return EXIT_USAGE;
         }
     }
-    if (c->op->effect == EFFECT_DESTRUCTIVE && !c->style->no_confirmation &&
-        !find_slot(p, "yes")->given) {
+    if (c->op->effect == EFFECT_DESTRUCTIVE && !c->style->no_confirmation) {
+        bool confirmed = find_slot(p, "yes")->given;
+
         if (c->style->explain != NULL) {
-            c->style->explain(c);
+            c->style->explain(c, confirmed);
         }
-        if (!confirm(c)) {
+        if (!confirmed && !confirm(c)) {
             return EXIT_USAGE;
         }
     }

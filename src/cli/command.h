@@ -27,9 +27,10 @@ struct command_style {
     const struct arg_option
         *options;                  /* end with {0}; each replaces an input's option of its name */
     int (*run)(struct command *c); /* instead of command_run */
-    void (*explain)(struct command *c); /* says what will be deleted, before the confirmation */
-    bool (*print)(struct slice body);   /* false if the response is malformed */
-    api_row_fn *print_row;              /* of a paged list */
+    /* Says what will be deleted, before the confirmation; `confirmed` if --yes was given. */
+    void (*explain)(struct command *c, bool confirmed);
+    bool (*print)(struct slice body); /* false if the response is malformed */
+    api_row_fn *print_row;            /* of a paged list */
     bool no_retry, no_confirmation;
     bool ignores_other_options; /* of the verb's other commands, which are otherwise an error */
 };

@@ -219,26 +219,43 @@ static bool is_set(struct command *c, const char *name)
     return *command_value(c, name) != NULL;
 }
 
-/* Names the destinations. A failure is reported, and the operator may still confirm. */
-static void explain_delete(struct command *c)
+/* Like api_call, but reports no failure. */
+static bool call_quietly(const struct client_target *target, const struct client_request *request,
+                         struct client_answer *response)
+{
+    struct client *client = NULL;
+    struct err e = {0};
+    bool ok = client_open(&client, target, &e) == 0 &&
+              client_do(client, request, response, &e) == 0 && response->status == 200;
+
+    client_close(client);
+    return ok;
+}
+
+/* Names the destinations. A failure is reported only to an operator who has yet to confirm. */
+static void explain_delete(struct command *c, bool confirmed)
 {
     struct client_target target = c->target;
-    struct client_answer response;
+    struct client_answer response = {0};
     struct slice list, item;
     struct buf path = {0};
     struct os_stat st;
     int code;
 
     if (target.token_file != NULL && os_stat(target.token_file, &st) == 0 && !S_ISREG(st.mode)) {
-        output_error("project", "also deletes its exported objects; the buckets cannot be listed, "
-                                "because a token from a pipe can be read only once");
+        if (!confirmed) {
+            output_error("project",
+                         "also deletes its exported objects; the buckets cannot be listed, "
+                         "because a token from a pipe can be read only once");
+        }
         return;
     }
     target.retry_s = 0;
     api_put_path(&path, "/api/v1/projects/", slice_cstr(*command_value(c, "id")));
     buf_put(&path, "/deletion", sizeof "/deletion");
     const struct client_request request = {.path = path.ptr, .repeatable = true};
-    if (!path.failed && api_call(&target, &request, &response, &code)) {
+    if (!path.failed && (confirmed ? call_quietly(&target, &request, &response)
+                                   : api_call(&target, &request, &response, &code))) {
         struct slice body = buf_slice(&response.body);
 
         if (api_text(body, "clickhouse_url").len > 0 && !is_set(c, "abandon_events")) {
@@ -247,15 +264,16 @@ static void explain_delete(struct command *c)
         }
         if (json_member(body, SLICE("exports"), &list) && !is_set(c, "abandon_exports")) {
             for (struct json_iter it = json_iter_array(list); json_next_element(&it, &item);) {
-                bool waits = slice_eq(api_text(item, "needs_review"), SLICE("true"));
+                bool waits = slice_eq(api_text(item, "needs_review"), SLICE("true")) &&
+                             !is_set(c, "reviewed");
 
                 explain_line(item, "deletes every object under",
                              (const char *[3]){"endpoint", "bucket", "prefix"},
                              waits ? " (restored from a backup; only with --reviewed)" : "");
             }
         }
-        client_answer_free(&response);
     }
+    client_answer_free(&response);
     buf_free(&path);
 }
 
@@ -285,8 +303,10 @@ static int run_delete(struct command *c)
         code = command_print(c, buf_slice(&response.body));
         if (needs_review(&response)) {
             code = command_fail(c, EXIT_FAILED,
-                                "the project is hidden, but its clean-up waits for review; "
-                                "run the command without --yes to list the destinations");
+                                "the project is hidden, but its clean-up waits for review");
+        } else if (api_text(buf_slice(&response.body), "last_error").len > 0) {
+            output_error("project", "the project is hidden, but its data is not deleted yet; the "
+                                    "server retries until the cause in last_error is gone");
         } else {
             output_error("project",
                          "clean-up continues on the server; repeat the command to check");

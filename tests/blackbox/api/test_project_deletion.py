@@ -65,7 +65,7 @@ def test_a_deleted_project_leaves_nothing_and_its_id_can_be_reused(server):
         sql(f"INSERT INTO tallyman.{table} (project) SELECT '{client.name}'")
 
     assert "--yes" in server.cli("project", "delete", client.name, check=2).stderr
-    assert "no such project" in server.cli("project", "delete", "misspelt", "--yes", check=1).stderr
+    assert server.cli("project", "delete", "misspelt", "--yes", check=1).stderr.count("no such project") == 1
     server.cli("project", "delete", client.name, "--yes", check=0)
     wait_deleted(server, client.name)
     for table in tables:
@@ -138,6 +138,17 @@ def test_a_kill_at_each_step(make_server, clickhouse, workdir):
     wait_deleted(server, client.name)
     assert (row_counts(server, 1), client.rows(source=TABLE)) == ({}, [])
     assert (other.rows(), other.delivery(), other.mutations()) == before
+
+
+@pytest.mark.slow  # the command waits ten seconds
+def test_the_command_says_that_a_pause_blocks_the_clean_up(make_server, clickhouse):
+    server = make_server("--clickhouse-url", clickhouse.url)
+    client = Client(server, clickhouse.sql)
+    server.cli("sinks", "pause", check=0)
+    wait_for(lambda: "paused" in delete(server, client.name).json.get("last_error", ""))
+    blocked = server.cli("project", "delete", client.name, "--yes", check=0)
+    assert "sinks resume" in blocked.stdout and "not deleted yet" in blocked.stderr
+    assert f"{clickhouse.url}/tallyman" in blocked.stderr
 
 
 @pytest.mark.integration

@@ -288,7 +288,8 @@ def test_a_restored_copy_deletes_no_export_before_review(make_server, workdir, m
         assert export.bucket.keys() == before
         copy.stop()  # no pipeline is left to start the relay process
         copy.start()
-        copy.cli("project", "delete", export.name, "--yes", choice)
+        listed = copy.cli("project", "delete", export.name, "--yes", choice).stderr
+        assert [f"{root}\n" in listed for root in roots] == [choice == "--reviewed"] * 2
         wait_for(lambda: export.request("DELETE", f"/api/v1/projects/{export.name}").status == 204)
         assert export.bucket.keys() == (before if choice == "--abandon-exports" else [])
 
