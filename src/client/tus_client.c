@@ -68,6 +68,11 @@ static void describe(struct tus_upload *u, const char *method, const struct tus_
         ensure(r == ERR_REFUSED);
         return;
     }
+    if (body.len > 0 && body.ptr[0] == '<') { /* Tallyman sends no HTML error pages */
+        body = a->status == 413 ? SLICE("a proxy limits the size of requests; raise its limit for "
+                                        "/files (in nginx, client_max_body_size)")
+                                : SLICE("an error page from a proxy or another server");
+    }
     tus_first_line(body, line, sizeof line);
     (void)err_set(&u->err, ERR_REFUSED, "%.100s returned %u to %s%s%s", client_where(u->client),
                   a->status, method, line[0] != '\0' ? ": " : "", line);

@@ -319,6 +319,8 @@ HOPELESS = {
     "no location": ([("POST", Tweak(lambda r: without(r, "location")))], b"is not an upload URL", 0, 1),
     "422": ([("PATCH", Instead(422, text("ERR_CHECKSUM_MISMATCH")))], b"ERR_CHECKSUM_MISMATCH", 0, 2),
     "413 in the middle": ([("PATCH", Instead(413, text("ERR_X"), read=70_000))], b"returned 413 to PATCH: ERR_X", 1, 2),
+    "413 from a proxy": ([("PATCH", Instead(413, b"<html>\r\n<head>", read=70_000))], b"client_max_body_size", 1, 2),
+    "403 from a proxy": ([("POST", Instead(403, b"<html>\r\n<head>"))], b"POST: an error page from a proxy", 0, 1),
     "415": ([("PATCH", Instead(415, b"", read=0))], b"returned 415 to PATCH", 1, 2),
     "mismatch found out later": (
         [("PATCH", Lost()), ("HEAD", GONE), ("GET", Instead(410, b'{"error":"gone","message":"checksum mismatch: a is not b"}'))],
