@@ -30,14 +30,14 @@ void serve_disk_tick(const struct store *store, bool embedded_engine)
     if (!queue.no_space && !held) {
         problem_clear(&disk_full, NULL);
     } else if (r.free_inodes < r.inodes) {
-        problem_raise(&disk_full, "", "%s: %llu inodes are free, and %llu must stay free.", effect,
+        problem_raise(&disk_full, "", "%s: %llu inodes are free, and %llu must stay free", effect,
                       (unsigned long long)r.free_inodes, (unsigned long long)r.inodes);
     } else if (r.free_bytes < r.bytes + r.margin_bytes) {
-        problem_raise(&disk_full, "", "%s: %llu KiB are free, and %llu KiB must stay free.", effect,
+        problem_raise(&disk_full, "", "%s: %llu KiB are free, and %llu KiB must stay free", effect,
                       (unsigned long long)(r.free_bytes >> 10),
                       (unsigned long long)((r.bytes + r.margin_bytes) >> 10));
     } else {
-        problem_raise(&disk_full, "", "%s: a write failed for lack of space. Check disk quotas.",
+        problem_raise(&disk_full, "", "%s: a write failed for lack of space; check disk quotas",
                       effect);
     }
 }
