@@ -232,7 +232,8 @@ static int start_readers(struct delivery *d, struct store *store, struct http_se
                                            .data = c->data,
                                            .store = store,
                                            .server = server,
-                                           .step = readers_secret_step,
+                                           .step = readers_step,
+                                           .ctx = &d->readers,
                                            .small_commits = true};
     if (strcmp(c->clickhouse_readers, "off") == 0) {
         return 0;

@@ -250,12 +250,43 @@ def test_outdated_views_are_replaced_or_not_used(make_server, clickhouse):
         client.capture()
         client.settle()
         clickhouse.sql("CREATE OR REPLACE VIEW q.raw_events AS SELECT project, event FROM tallyman.events_v2 FINAL")
+        replace = b"CREATE OR REPLACE VIEW q.raw_events AS SELECT 1"
+        assert "DROP VIEW" in forward(clickhouse, "/", {"X-ClickHouse-User": "writer"}, replace)[1]
         clickhouse.install_readers(server)
+
+        def problems():
+            return [problem["code"] for problem in client.request("GET", "/api/v1/status").json["problems"]]
+
+        server.stop()
+        server.start()
+        wait_for(lambda: problems() == ["views_outdated"])
         assert "grant clickhouse_user DROP VIEW" in client.query("SELECT 1", 503)["message"]
         writer = clickhouse.path / "users.d/writer.xml"
         writer.write_text(writer.read_text().replace("CREATE VIEW", "CREATE VIEW, DROP VIEW"))
         clickhouse.install_readers(server)
         assert client.query("SELECT event, revision FROM raw_events") == [{"event": "original", "revision": 0}]
+        assert problems() == []
+
+
+def test_a_start_replaces_outdated_views_unless_deliveries_are_paused(make_server, clickhouse):
+    server = make_server("--clickhouse-url", clickhouse.url, "--clickhouse-readers", "file")
+    client = Reader(server)
+    client.capture()
+    client.settle()
+
+    def is_current():
+        return "tallyman-strict-" in clickhouse.sql("SELECT as_select FROM system.tables WHERE name = 'raw_events'")
+
+    server.cli("sinks", "pause", check=0)
+    server.stop()
+    clickhouse.sql("CREATE OR REPLACE VIEW q.raw_events AS SELECT project, event FROM tallyman.events_v2 FINAL")
+    server.start()
+    clickhouse.install_readers(server)
+    assert not is_current()
+    server.cli("sinks", "resume", check=0)
+    server.stop()
+    server.start()
+    wait_for(is_current)
 
 
 def test_clickhouse_can_load_the_settings_that_it_stores(make_server, clickhouse):

@@ -3,12 +3,15 @@
 #include "events/clickhouse/readers/readers.h"
 
 #include "base/log.h"
+#include "base/problem.h"
 #include "base/thread.h"
 #include "events/clickhouse/clickhouse_ddl.h"
 #include "events/clickhouse/clickhouse_internal.h"
+#include "events/clickhouse/database_name.h"
 #include "events/clickhouse/foreign_rows.h"
 #include "events/clickhouse/statement.h"
 #include "os/os.h"
+#include "store/paused.h"
 #include "store/projects/project_deletion.h"
 #include "store/projects/reader_secret.h"
 #include "store/sql.h"
@@ -19,9 +22,16 @@
 #define RETEST_NS      (UINT64_C(60) * 1000000000)
 #define STATEMENT_MS   15000
 #define IDLE_MS        3600000u
+#define VIEWS_RETRY_MS 30000u
 #define SECRET_POLL_MS 20
 #define SECRET_POLLS   500
 #define LIVE_PROJECTS  " FROM projects WHERE " PROJECT_IS_LIVE("id")
+
+static const struct problem_kind views_outdated = {
+    .code = "views_outdated",
+    .title = "Queries are refused, because the views in ClickHouse are outdated",
+    .remedy = "Grant `clickhouse_user` `DROP VIEW` on them, or drop them and create them again. No "
+              "restart is needed."};
 
 static pthread_mutex_t state_lock = PTHREAD_MUTEX_INITIALIZER;
 /* Held while a user is created or dropped, so that a late query cannot bring a dropped one back. */
@@ -41,19 +51,6 @@ static int store_secret(void *ctx, struct store *s, struct err *e)
 {
     (void)ctx;
     return reader_secret_create(store_db(s), e);
-}
-
-uint64_t readers_secret_step(struct worker *worker, void *ctx)
-{
-    uint8_t secret[READER_SECRET_BYTES];
-    struct err e = {0};
-
-    if (reader_secret_read(store_reader_db(worker_reader(worker)), secret, &e) != 0 &&
-        worker_commit(worker, store_secret, ctx, &e) != 0) {
-        return worker_failed(worker, e.text);
-    }
-    worker_succeeded(worker);
-    return IDLE_MS;
 }
 
 /* Just after the first start, this waits for the secret's commit. */
@@ -191,20 +188,28 @@ static int create_schema(struct setup *s, struct err *e)
     return r;
 }
 
-/* CREATE OR REPLACE would need more privileges. If this is denied, the self-test reports it. */
+/* CREATE OR REPLACE needs DROP VIEW too. If this is denied, the self-test refuses queries. */
 static int drop_outdated_views(struct setup *s, struct err *e)
 {
     struct buf rows = {0};
     struct slice row;
-    char sql[64];
+    char sql[64], views[DATABASE_NAME_BYTES];
+    bool denied = false;
     bool ok = run_as_writer(
         s, SLICE("SELECT concat('DROP VIEW IF EXISTS q.', name) AS drop" OUTDATED_VIEWS), &rows);
 
     for (struct slice rest = buf_slice(&rows); ok && statement_next_row(&rest, &row);) {
         ok = json_member_text(row, SLICE("drop"), sql, sizeof sql) &&
              (run_as_writer(s, slice_cstr(sql), NULL) || s->result.code == CODE_ACCESS_DENIED);
+        denied = denied || s->result.code == CODE_ACCESS_DENIED;
     }
     buf_free(&rows);
+    if (denied) {
+        database_of_views(s->all->writer.database, views);
+        problem_raise(&views_outdated, "", "the views in database %s cannot be replaced", views);
+    } else if (ok) {
+        problem_clear(&views_outdated, NULL);
+    }
     return ok ? 0 : writer_failed(s, "check the views", e);
 }
 
@@ -219,6 +224,43 @@ static int update_schema(struct setup *s, struct err *e)
     r = r != 0 ? r : create_schema(s, e);
     mutex_unlock(&access_lock);
     return r;
+}
+
+/* Does not wait for a project's query, so that the status after an upgrade shows the problem.
+ * True once no view is outdated. */
+static bool replace_outdated_views(struct setup *s)
+{
+    struct buf rows = {0};
+    struct err e = {0};
+    bool listed = run_as_writer(s, SLICE("SELECT name" OUTDATED_VIEWS), &rows);
+    bool current = listed && rows.len == 0;
+
+    buf_free(&rows);
+    if (current) {
+        problem_clear(&views_outdated, NULL);
+    } else if (listed) {
+        (void)update_schema(s, &e); /* it logs a failure, and the next step checks the result */
+    }
+    return current;
+}
+
+uint64_t readers_step(struct worker *worker, void *ctx)
+{
+    struct setup s = {.all = ctx, .cancel = worker_cancel(worker)};
+    struct paused paused;
+    uint8_t secret[READER_SECRET_BYTES];
+    struct err e = {0};
+
+    if (reader_secret_read(store_reader_db(worker_reader(worker)), secret, &e) != 0 &&
+        worker_commit(worker, store_secret, NULL, &e) != 0) {
+        return worker_failed(worker, e.text);
+    }
+    worker_succeeded(worker);
+    /* A restored copy is paused, and may share the views with the original server. */
+    paused_read(s.all->writer.data, &paused);
+    bool current = !paused.on && replace_outdated_views(&s);
+    clickhouse_free(s.writer);
+    return current ? IDLE_MS : VIEWS_RETRY_MS;
 }
 
 /* The marker and the events table, the first two, are checked whether or not they are listed. */

@@ -30,8 +30,8 @@ struct readers {
     } known[READERS_REMEMBERED]; /* by project id; a collision only repeats work */
 };
 
-/* The step of a worker that stores the secret. */
-uint64_t readers_secret_step(struct worker *worker, void *ctx);
+/* The step of a worker that stores the secret and replaces outdated views. ctx: the readers. */
+uint64_t readers_step(struct worker *worker, void *ctx);
 
 /* The functions below block, and may run on any thread. */
 
