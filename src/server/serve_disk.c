@@ -37,7 +37,8 @@ void serve_disk_tick(const struct store *store, bool embedded_engine)
                       (unsigned long long)(r.free_bytes >> 10),
                       (unsigned long long)((r.bytes + r.margin_bytes) >> 10));
     } else {
-        problem_raise(&disk_full, "", "%s: a write failed for lack of space; check disk quotas",
+        problem_raise(&disk_full, "",
+                      "%s: the last write lacked space; if this persists, check disk quotas",
                       effect);
     }
 }
