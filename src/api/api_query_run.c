@@ -16,12 +16,14 @@
 #include "events/engine/engine_protocol.h"
 #include "net/net.h"
 #include "os/os.h"
+#include "store/disk_reserve.h"
 #include "json/tolerant.h"
 
 #define STARTUP_WAIT_MS 15000u
 #define STARTUP_POLL_MS 100
 #define ERROR_BYTES_MAX (64u << 10)
 #define MESSAGE_MAX     2000u
+#define SPILL_BYTES_MAX (UINT64_C(1) << 40)
 #define MARKER          "__exception__"
 #define MARKER_WITHIN   (64u << 10)
 
@@ -44,7 +46,7 @@ void manage_query_fail(struct manage_query *q, int code, const char *text)
 /* Codes of ClickHouse that say a limit was met: rows or time to read, memory, size of a result. */
 static bool is_limit(int number)
 {
-    static const int limits[] = {158, 159, 160, 201, 241, 307, 394, 396};
+    static const int limits[] = {158, 159, 160, 201, 241, 243, 307, 394, 396};
 
     for (size_t i = 0; i < sizeof limits / sizeof *limits; i++) {
         if (limits[i] == number) {
@@ -91,23 +93,36 @@ static void put_message(struct buf *out, struct slice text)
     buf_put_char(out, '\0');
 }
 
-/* Adds advice for common first mistakes to a NUL-terminated message. */
-static void add_hint(struct buf *message)
+/* Adds advice for common mistakes and for limits to a NUL-terminated message. */
+static void add_hint(struct buf *message, bool embedded)
 {
     static const struct {
         const char *error, *subject, *hint;
+        bool embedded_only;
     } hints[] = {
         {"UNKNOWN_IDENTIFIER", "properties.",
-         "properties is JSON text; use JSONExtractString(properties, 'name')"},
+         "properties is JSON text; use JSONExtractString(properties, 'name')", false},
         {"UNKNOWN_IDENTIFIER", "context.",
-         "context is JSON text; use JSONExtractString(context, 'name')"},
-        {"Illegal type DateTime64", "aggregate function", "use toDateTime(timestamp)"},
-        {"Cannot convert string", "to type DateTime",
-         "use toDateTime64('2026-01-31T12:00:00Z', 6)"},
+         "context is JSON text; use JSONExtractString(context, 'name')", false},
+        {"Illegal type DateTime64", "aggregate function", "use toDateTime(timestamp)", false},
+        {"Cannot convert string", "to type DateTime", "use toDateTime64('2026-01-31T12:00:00Z', 6)",
+         false},
+        {"TIMEOUT_EXCEEDED", "", "read less, or raise the server's query_time_ms", false},
+        {"TOO_MANY_ROWS_OR_BYTES", "Limit for result",
+         "the server's query_rows_max and query_bytes_max limit a result", false},
+        {"TOO_MANY_ROWS_OR_BYTES", "temporary files",
+         "free disk space, or raise the server's query_memory_bytes so that less spills to disk",
+         true},
+        {"NOT_ENOUGH_SPACE", "",
+         "free disk space, or raise the server's query_memory_bytes so that less spills to disk",
+         true},
+        {"MEMORY_LIMIT_EXCEEDED", "Query memory limit",
+         "read less, or raise the server's query_memory_bytes", true},
+        {"MEMORY_LIMIT_EXCEEDED", "", "raise the server's engine_memory_bytes", true},
     };
 
     for (size_t i = 0; i < sizeof hints / sizeof *hints && !message->failed; i++) {
-        if (strstr(message->ptr, hints[i].error) != NULL &&
+        if ((embedded || !hints[i].embedded_only) && strstr(message->ptr, hints[i].error) != NULL &&
             strstr(message->ptr, hints[i].subject) != NULL) {
             message->len--;
             buf_printf(message, " Hint: %s", hints[i].hint);
@@ -139,7 +154,7 @@ void manage_query_refused(struct manage_query *q, unsigned status, int number, s
     put_message(&q->text, text.len != 0
                               ? text
                               : SLICE("the engine rejected the query without an error message"));
-    add_hint(&q->text);
+    add_hint(&q->text, q->m->query.engine_socket != NULL);
 }
 
 /* ---- results ---- */
@@ -375,15 +390,31 @@ void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const s
     }
 }
 
+/* A query's share of the disk for temporary files. Together, the running queries use at most half
+ * of the space that capture could still use. The engine would take 0 for no limit. */
+static uint64_t spill_bytes_max(void)
+{
+    struct disk_reserve r;
+
+    disk_reserve_read(&r);
+    if (r.free_bytes == UINT64_MAX) {
+        return ENGINE_SPILL_BYTES_DEFAULT;
+    }
+    uint64_t kept = r.bytes + r.margin_bytes;
+    uint64_t share = r.free_bytes > kept ? (r.free_bytes - kept) / 2 / MANAGE_QUERIES_MAX : 0;
+    return 1 + (share < SPILL_BYTES_MAX ? share : SPILL_BYTES_MAX);
+}
+
 static void ask(struct manage_query *q, struct net *net)
 {
     const struct manage_query_options *limits = &q->m->query;
-    struct limit_text text[3];
+    struct limit_text text[4];
     const struct net_header headers[] = {
         {ENGINE_PROJECT_HEADER, slice_cstr(q->project)},
         {ENGINE_TIME_HEADER, limit_text(&text[0], limits->time_ms)},
         {ENGINE_ROWS_HEADER, limit_text(&text[1], limits->rows_max)},
         {ENGINE_BYTES_HEADER, limit_text(&text[2], limits->bytes_max)},
+        {ENGINE_SPILL_HEADER, limit_text(&text[3], spill_bytes_max())},
         {"Content-Type", SLICE("text/plain; charset=utf-8")}};
     struct net_answer answer = {0};
     struct buf settings = {0};

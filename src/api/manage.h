@@ -46,6 +46,7 @@ struct manage_query_options {
     bool outside;              /* a ClickHouse of the user's has the events */
     struct readers *readers;   /* to query it; NULL: clickhouse_readers is off */
     uint64_t time_ms, rows_max, bytes_max;
+    unsigned running_max, project_running_max; /* of the embedded engine; 0: there is none */
 };
 
 struct manage_query;

@@ -181,6 +181,23 @@ static int check_proxies(const struct config *c, struct err *e)
                          origin_names[c->origin[CONFIG_TRUSTED_PROXIES]], why.text);
 }
 
+static int check_engine_budget(struct config *c, struct err *e)
+{
+    if (!c->engine || c->clickhouse_url[0] != '\0') {
+        return 0;
+    }
+    if (c->engine_memory_bytes != 0 && c->engine_memory_bytes < (UINT64_C(1) << 30)) {
+        return err_set(e, ERR_USAGE, "engine_memory_bytes must be 0 or at least 1GiB");
+    }
+    if (c->query_memory_bytes != 0 && c->query_memory_bytes < (UINT64_C(64) << 20)) {
+        return err_set(e, ERR_USAGE, "query_memory_bytes must be 0 or at least 64MiB");
+    }
+    c->engine_budget = (struct budget){.memory_bytes = c->engine_memory_bytes,
+                                       .query_bytes = c->query_memory_bytes,
+                                       .threads = c->engine_threads};
+    return budget_fit(&c->engine_budget, machine_measure(""), e);
+}
+
 static int check_together(struct config *c, struct err *e)
 {
     if (c->replay_default_limit > c->replay_max_limit) {
@@ -201,6 +218,7 @@ static int check_together(struct config *c, struct err *e)
             origin_names[c->origin[CONFIG_DATA]], SOCKET_PATH_MAX);
     }
     int r = check_clickhouse(c, e);
+    r = r != 0 ? r : check_engine_budget(c, e);
     if (r == 0) {
         r = outbound_check_proxy(c->outbound_proxy, e);
     }

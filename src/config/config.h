@@ -18,6 +18,7 @@
 #include "base/problem.h"
 #include "base/slice.h"
 #include "config/config_keys.h"
+#include "events/engine/budget.h"
 
 enum config_key {
 #define X(sym, field, type, def, min, max, flag, env, help) CONFIG_##sym,
@@ -44,6 +45,7 @@ struct config {
     struct buf token;               /* content of token_file; empty without one */
     struct buf clickhouse_password; /* content of clickhouse_password_file */
     struct buf store_password;      /* content of store_password_file */
+    struct budget engine_budget;    /* zero without the embedded engine */
     char file[256]; /* --config FILE, cut to fit, for messages; "" when there is none */
 };
 

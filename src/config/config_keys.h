@@ -121,6 +121,12 @@
       "on, off: run the embedded engine when there is no clickhouse_url")                          \
     X(ENGINE_LIBRARY, engine_library, TEXT, "", 0, 4000, "engine-library",                         \
       "TALLYMAN_ENGINE_LIBRARY", "path of libchdb.so; empty: search relative to the program")      \
+    X(ENGINE_MEMORY, engine_memory_bytes, BYTES, "0", 0, UINT64_C(1125899906842624),               \
+      "engine-memory-bytes", "TALLYMAN_ENGINE_MEMORY_BYTES",                                       \
+      "memory of the embedded engine; 0: half of the machine's or cgroup's, more if that is "      \
+      "small")                                                                                     \
+    X(ENGINE_THREADS, engine_threads, UINT, "0", 0, 256, "engine-threads",                         \
+      "TALLYMAN_ENGINE_THREADS", "threads per query in the embedded engine; 0: one per core")      \
     X(COLD_URL, cold_url, TEXT, "", 0, 500, "cold-url", "TALLYMAN_COLD_URL",                       \
       "https://HOST/BUCKET[/PREFIX] to which the embedded engine moves old events; empty: none")   \
     X(COLD_REGION, cold_region, TEXT, "", 0, 63, "cold-region", "TALLYMAN_COLD_REGION",            \
@@ -133,6 +139,9 @@
       "on, off, auto: keep a time-ordered table for fast queries; auto: embedded engine only")     \
     X(QUERY_TIME_MS, query_time_ms, MS, "10s", 10, 3600000, "query-time-ms",                       \
       "TALLYMAN_QUERY_TIME_MS", "time limit for a query")                                          \
+    X(QUERY_MEMORY, query_memory_bytes, BYTES, "0", 0, UINT64_C(1125899906842624),                 \
+      "query-memory-bytes", "TALLYMAN_QUERY_MEMORY_BYTES",                                         \
+      "memory per query in the embedded engine; 0: a share of engine_memory_bytes")                \
     X(QUERY_ROWS_MAX, query_rows_max, UINT, "100000", 1, 100000000, "query-rows-max",              \
       "TALLYMAN_QUERY_ROWS_MAX", "maximum rows in a query result")                                 \
     X(QUERY_BYTES_MAX, query_bytes_max, BYTES, "32MiB", UINT64_C(1024), UINT64_C(1073741824),      \

@@ -367,6 +367,8 @@ static int start_delivery(struct serve *sv, struct err *e)
     sv->manage.mutations = sv->delivery.mutations;
     sv->manage.persons = sv->delivery.persons;
     sv->manage.query.engine_socket = sv->delivery.embedded ? sv->delivery.socket : NULL;
+    sv->manage.query.running_max = sv->config->engine_budget.queries;
+    sv->manage.query.project_running_max = sv->config->engine_budget.project_queries;
     sv->manage.query.readers = sv->delivery.reader_secret != NULL ? &sv->delivery.readers : NULL;
     capture_set_clickhouse(sv->capture, sv->manage.clickhouse);
     if (r == 0 && sv->manage.clickhouse != NULL && sv->config->receipts_max > 0) {

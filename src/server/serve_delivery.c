@@ -74,17 +74,41 @@ static int prepare(struct delivery *d, const struct config *c, struct err *e)
     return r != 0 ? err_os(e, r, "find the program", "/proc/self/exe") : 0;
 }
 
+/* The first free place in the vector. */
+static char **end_of_options(struct delivery *d)
+{
+    char **next = d->argv;
+
+    while (*next != NULL) {
+        next++;
+    }
+    return next;
+}
+
+static void add_budget_options(struct delivery *d)
+{
+    static char flags[][24] = {"--memory-bytes", "--query-memory-bytes", "--threads"};
+    const struct config *c = d->config;
+    const uint64_t values[] = {c->engine_memory_bytes, c->query_memory_bytes, c->engine_threads};
+    char **next = end_of_options(d);
+
+    for (size_t i = 0; i < sizeof flags / sizeof *flags; i++) {
+        (void)snprintf(d->budget_args[i], sizeof d->budget_args[i], "%llu",
+                       (unsigned long long)values[i]);
+        *next++ = flags[i];
+        *next++ = d->budget_args[i];
+    }
+    *next = NULL;
+}
+
 static void add_cold_options(struct delivery *d)
 {
     static char flags[][24] = {"--cold-url", "--cold-region", "--cold-credentials-file"};
     static char days[] = "--cold-after-days";
     const struct config *c = d->config;
     const char *const values[] = {c->cold_url, c->cold_region, c->cold_credentials_file};
-    char **next = d->argv;
+    char **next = end_of_options(d);
 
-    while (*next != NULL) {
-        next++;
-    }
     for (size_t i = 0; i < sizeof flags / sizeof *flags; i++) {
         (void)snprintf(d->cold_args[i], sizeof d->cold_args[i], "%s", values[i]);
         *next++ = flags[i];
@@ -114,6 +138,7 @@ static void make_command(struct delivery *d)
         d->library, parent, parent_fd, d->config->sandbox ? NULL : sandbox,
         off,        NULL};
     memcpy(d->argv, argv, sizeof argv);
+    add_budget_options(d);
     if (d->config->cold_url[0] != '\0') {
         add_cold_options(d);
     }

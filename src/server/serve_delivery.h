@@ -17,7 +17,7 @@
 #include "server/spawner.h"
 
 #define DELIVERY_PATH_MAX 4300
-#define DELIVERY_ARGS_MAX 18
+#define DELIVERY_ARGS_MAX 24
 
 struct delivery {
     const struct config *config;
@@ -32,6 +32,7 @@ struct delivery {
     char data[DELIVERY_PATH_MAX]; /* of the engine */
     char socket[DELIVERY_PATH_MAX];
     char cold_args[3][DELIVERY_PATH_MAX], cold_days[24];
+    char budget_args[3][24];
     char *argv[DELIVERY_ARGS_MAX];
     struct clickhouse_options target;
     struct mutation_sender mutation_sender;

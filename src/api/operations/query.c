@@ -115,8 +115,12 @@ static unsigned count_of(const struct manage_query *list, const char *project)
 
 static bool may_start(const struct manage *m, const struct manage_query *q)
 {
-    return m->running_count < MANAGE_QUERIES_MAX &&
-           count_of(m->running, q->project) < MANAGE_QUERIES_PROJECT_MAX;
+    const struct manage_query_options *o = &m->query;
+    bool engine = o->running_max != 0;
+
+    return m->running_count < (engine ? o->running_max : MANAGE_QUERIES_MAX) &&
+           count_of(m->running, q->project) <
+               (engine ? o->project_running_max : MANAGE_QUERIES_PROJECT_MAX);
 }
 
 /* In order, but for queries of a project that has its share under way. */

@@ -303,8 +303,11 @@ static void test_strict_run(struct engine *engine, struct query as)
 static void self_test(struct engine *engine)
 {
     /* No project has this name: the capital letters keep it apart from all that can be made. */
-    struct query as = {
-        .project = SLICE("SELF-TEST"), .time_ms = 5000, .rows_max = 1000, .bytes_max = 1 << 20};
+    struct query as = {.project = SLICE("SELF-TEST"),
+                       .time_ms = 5000,
+                       .rows_max = 1000,
+                       .bytes_max = 1 << 20,
+                       .budget = &engine->budget};
     struct library_conn c = {0};
     struct query_error e = {0};
 

@@ -15,6 +15,7 @@ struct engine {
     char table_dir[TABLE_DIR_BYTES]; /* of the events, from where the process works */
     char query_table_dir[TABLE_DIR_BYTES];
     char persons_dir[TABLE_DIR_BYTES], person_ids_dir[TABLE_DIR_BYTES];
+    struct budget budget;
     bool tiered;             /* parts may be in S3 */
     bool open;               /* projects may query */
     char closed_reason[512]; /* else why not */

@@ -182,16 +182,16 @@ static int protect_pointers(struct err *e)
     return r != 0 ? err_os(e, r, "prepare", "engine/data/disks/cold") : files_sync_names(e);
 }
 
-static int configure(const struct cold *c, uint64_t memory_bytes, struct err *e)
+static int configure(const struct cold *c, const struct budget *budget, struct err *e)
 {
     char xml[sizeof storage_xml + sizeof *c];
 
     (void)snprintf(xml, sizeof xml, storage_xml, c->location.endpoint, c->location.bucket,
                    c->prefix, c->id, c->location.region);
-    return files_write_config("..", memory_bytes, xml, e);
+    return files_write_config("..", budget, xml, e);
 }
 
-int cold_prepare(struct cold *c, uint64_t memory_bytes, struct err *e)
+int cold_prepare(struct cold *c, const struct budget *budget, struct err *e)
 {
     int r = find_state(c, e);
 
@@ -209,7 +209,7 @@ int cold_prepare(struct cold *c, uint64_t memory_bytes, struct err *e)
     if (r == 0 || (r == ERR_NOT_FOUND && c->state == COLD_NEW)) {
         r = protect_pointers(e);
     }
-    return r != 0 ? r : configure(c, memory_bytes, e);
+    return r != 0 ? r : configure(c, budget, e);
 }
 
 int cold_claim(struct cold *c, struct err *e)

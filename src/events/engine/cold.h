@@ -3,6 +3,7 @@
 #ifndef ENGINE_COLD_H
 #define ENGINE_COLD_H
 
+#include "events/engine/budget.h"
 #include "net/key_file.h"
 #include "net/s3_location.h"
 
@@ -48,7 +49,7 @@ int cold_parse(struct cold *c, struct err *e) MUST_CHECK;
 /* Call before the sandbox and any thread. cold_prepare reports a failure if the keys are needed. */
 void cold_read_keys(struct cold *c);
 /* After files_prepare: sets the state, checks bucket and file system, and configures the disk. */
-int cold_prepare(struct cold *c, uint64_t memory_bytes, struct err *e) MUST_CHECK;
+int cold_prepare(struct cold *c, const struct budget *budget, struct err *e) MUST_CHECK;
 /* Durably records that this data directory uses the bucket. */
 int cold_claim(struct cold *c, struct err *e) MUST_CHECK;
 /* Applies the storage policy and the TTL. Needs the system tables. */

@@ -8,6 +8,8 @@
  * end it too. Ready is when GET /ping on the socket answers 200; the socket is bound only after the
  * engine is up, so a refused connection means "not yet". Exit codes: ENGINE_EXIT_*.
  *
+ * --memory-bytes, --query-memory-bytes and --threads follow the machine if 0 or absent (budget.h).
+ *
  * The cold tier (cold.h) takes --cold-url, --cold-region, --cold-credentials-file and
  * --cold-after-days.
  *
@@ -32,10 +34,10 @@
  * Project queries: POST with ENGINE_PROJECT_HEADER. One reading statement over `events` (also as
  * `q.events`), which holds that project's rows only; the form of the answer by default_format
  * (ENGINE_PROJECT_FORMATS), parameters param_NAME, no settings. Limits by the headers below, else
- * the defaults. Refused by the gate: 403, code 497. Past a limit: codes 158, 159, 241, 307, 396.
- * While isolation is not proven: 503, code 344. Four such queries run at once, three of them of one
- * project, and sixteen wait; more: 503, code 439. One that goes on long past its limit of time
- * cannot be ended alone: it ends the process (ENGINE_EXIT_STUCK). */
+ * the defaults. Refused by the gate: 403, code 497. Past a limit: codes 158, 159, 241, 243, 307,
+ * 396. While isolation is not proven: 503, code 344. The budget says how many such queries run at
+ * once, and sixteen wait; more: 503, code 439. One that goes on long past its limit of time cannot
+ * be ended alone: it ends the process (ENGINE_EXIT_STUCK). */
 #ifndef ENGINE_ENGINE_PROTOCOL_H
 #define ENGINE_ENGINE_PROTOCOL_H
 
@@ -45,10 +47,12 @@
 #define ENGINE_TIME_HEADER    "x-tallyman-time-ms"
 #define ENGINE_ROWS_HEADER    "x-tallyman-rows-max"
 #define ENGINE_BYTES_HEADER   "x-tallyman-bytes-max"
+#define ENGINE_SPILL_HEADER   "x-tallyman-spill-bytes-max" /* of temporary files */
 
-#define ENGINE_TIME_MS_DEFAULT   10000u
-#define ENGINE_ROWS_MAX_DEFAULT  100000u
-#define ENGINE_BYTES_MAX_DEFAULT (32u << 20)
+#define ENGINE_TIME_MS_DEFAULT     10000u
+#define ENGINE_ROWS_MAX_DEFAULT    100000u
+#define ENGINE_BYTES_MAX_DEFAULT   (32u << 20)
+#define ENGINE_SPILL_BYTES_DEFAULT (1u << 30)
 
 /* X(name): forms of an answer that a project may ask for. */
 #define ENGINE_PROJECT_FORMATS(X) \

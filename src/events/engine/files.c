@@ -28,11 +28,11 @@ static const char config_xml[] =
     "<clickhouse>\n"
     "<users_config>../users.xml</users_config>\n"
     "<timezone>UTC</timezone>\n"
-    "<max_server_memory_usage>%llu</max_server_memory_usage>\n"
+    "%s"
+    /* Otherwise every other process in the cgroup would count against the engine's limit. */
+    "<memory_worker_use_cgroup>0</memory_worker_use_cgroup>\n"
     "<max_server_memory_usage_to_ram_ratio>0.9</max_server_memory_usage_to_ram_ratio>\n"
-    "<max_thread_pool_size>200</max_thread_pool_size>\n"
     "<max_thread_pool_free_size>4</max_thread_pool_free_size>\n"
-    "<background_pool_size>2</background_pool_size>\n"
     "<background_merges_mutations_concurrency_ratio>1"
     "</background_merges_mutations_concurrency_ratio>\n"
     "<background_move_pool_size>1</background_move_pool_size>\n"
@@ -43,7 +43,6 @@ static const char config_xml[] =
     "<background_message_broker_schedule_pool_size>1"
     "</background_message_broker_schedule_pool_size>\n"
     "<background_distributed_schedule_pool_size>1</background_distributed_schedule_pool_size>\n"
-    "<mark_cache_size>67108864</mark_cache_size>\n"
     "<uncompressed_cache_size>0</uncompressed_cache_size>\n"
     "<merge_tree>\n"
     "<max_bytes_to_merge_at_max_space_in_pool>%llu</max_bytes_to_merge_at_max_space_in_pool>\n"
@@ -203,19 +202,46 @@ static uint64_t part_bytes_max(const char *dir)
     return known && disk.bytes / 20 < PART_BYTES_MAX ? disk.bytes / 20 : PART_BYTES_MAX;
 }
 
-int files_write_config(const char *dir, uint64_t memory_bytes, const char *extra, struct err *e)
+static void put_budget(struct buf *out, const char *dir, const struct budget *b)
 {
-    struct buf text = {0};
+    const struct {
+        const char *name;
+        uint64_t value;
+    } settings[] = {
+        {"max_server_memory_usage", b->memory_bytes},
+        {"merges_mutations_memory_usage_soft_limit", b->kept_bytes / 3},
+        {"max_temporary_data_on_disk_size", 2 * part_bytes_max(dir)},
+        {"mark_cache_size", b->kept_bytes / 16},
+        {"index_mark_cache_size", b->kept_bytes / 64},
+        {"compiled_expression_cache_size", b->kept_bytes / 64},
+        {"max_thread_pool_size", 200 + 16 * b->threads},
+        {"background_pool_size", b->merge_threads},
+    };
 
-    buf_printf(&text, config_xml, (unsigned long long)memory_bytes,
+    for (size_t i = 0; i < sizeof settings / sizeof *settings; i++) {
+        buf_printf(out, "<%s>%llu</%s>\n", settings[i].name, (unsigned long long)settings[i].value,
+                   settings[i].name);
+    }
+    buf_put_char(out, '\0');
+}
+
+int files_write_config(const char *dir, const struct budget *budget, const char *extra,
+                       struct err *e)
+{
+    struct buf text = {0}, limits = {0};
+
+    put_budget(&limits, dir, budget);
+    buf_printf(&text, config_xml, limits.failed ? "" : limits.ptr,
                (unsigned long long)part_bytes_max(dir), extra);
+    text.failed |= limits.failed;
+    buf_free(&limits);
     int r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the configuration")
                         : write_generated(dir, "config.xml", buf_slice(&text), e);
     buf_free(&text);
     return r;
 }
 
-int files_prepare(const char *dir, uint64_t memory_bytes, struct err *e)
+int files_prepare(const char *dir, const struct budget *budget, struct err *e)
 {
     int r = make_dir(dir, "", e);
 
@@ -226,7 +252,7 @@ int files_prepare(const char *dir, uint64_t memory_bytes, struct err *e)
         r = make_dir(dir, "empty", e);
     }
     if (r == 0) {
-        r = files_write_config(dir, memory_bytes, "", e);
+        r = files_write_config(dir, budget, "", e);
     }
     if (r == 0) {
         r = write_generated(dir, "users.xml", slice_cstr(users_xml), e);

@@ -6,19 +6,18 @@
 #ifndef ENGINE_FILES_H
 #define ENGINE_FILES_H
 
-#include <stdint.h>
-
 #include "base/err.h"
 #include "base/slice.h"
+#include "events/engine/budget.h"
 
 /* Makes DIR and what is in it, and makes DIR/empty the working directory. ERR_IO, ERR_NO_SPACE, or
  * ERR_REFUSED when a directory lies in DIR/empty (files there are removed). */
-int files_prepare(const char *dir, uint64_t memory_bytes, struct err *e) MUST_CHECK;
+int files_prepare(const char *dir, const struct budget *budget, struct err *e) MUST_CHECK;
 
 /* Replaces DIR/name atomically. The caller syncs DIR. */
 int files_write(const char *dir, const char *name, struct slice text, struct err *e) MUST_CHECK;
 /* Replaces DIR/config.xml, adding the XML elements in `extra`. */
-int files_write_config(const char *dir, uint64_t memory_bytes, const char *extra,
+int files_write_config(const char *dir, const struct budget *budget, const char *extra,
                        struct err *e) MUST_CHECK;
 
 /* Syncs the directories that hold the names of what the first start made: DIR's own, DIR, and those

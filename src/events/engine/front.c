@@ -262,6 +262,7 @@ static bool take_headers(struct http_request *req, struct exchange *x, struct qu
     (void)http_header(req, ENGINE_TIME_HEADER, &limits.time_ms, NULL);
     (void)http_header(req, ENGINE_ROWS_HEADER, &limits.rows_max, NULL);
     (void)http_header(req, ENGINE_BYTES_HEADER, &limits.bytes_max, NULL);
+    (void)http_header(req, ENGINE_SPILL_HEADER, &limits.spill_bytes, NULL);
     if (!query_take_project(&x->query, value, &limits, e)) {
         return false;
     }
@@ -289,6 +290,7 @@ static void on_head(void *ctx, struct http_request *req)
     }
     x->front = f;
     x->query.reading = http_method(req) != HTTP_POST;
+    x->query.budget = &f->engine->budget;
     x->query.tiered = f->engine->tiered;
     x->query.sync_dirs[0] = f->engine->table_dir;
     x->query.sync_dirs[1] = f->engine->query_table_dir;
@@ -332,7 +334,8 @@ static bool may_start(const struct front *f, const struct exchange *x)
     {
         own += slice_eq(other->query.project, x->query.project) ? 1 : 0;
     }
-    return f->projects_running < FRONT_PROJECTS_MAX && own < FRONT_PROJECT_MAX;
+    return f->projects_running < f->engine->budget.queries &&
+           own < f->engine->budget.project_queries;
 }
 
 /* The first that may start; NULL: none. */

@@ -10,12 +10,9 @@
 #define FRONT_ROUTES         3
 #define FRONT_BODY_BYTES_MAX (64u << 20)
 
-/* Threads that run statements, and how many of them projects may hold at once: the rest is the
- * deliveries'. */
-#define FRONT_WORKERS      6
-#define FRONT_PROJECTS_MAX 4
-#define FRONT_PROJECT_MAX  3  /* one project alone */
-#define FRONT_WAITING_MAX  16 /* queries of projects beyond those, in order */
+/* Threads that run statements. Two are always left for deliveries. */
+#define FRONT_WORKERS     (BUDGET_QUERIES_MAX + 2)
+#define FRONT_WAITING_MAX 16 /* queries of projects beyond the budget, in order */
 
 /* How long past its limit of time a project's query may go on before it counts as one that does not
  * end. libchdb looks at the time between blocks only, and some functions take hours for one. */

@@ -9,6 +9,7 @@
 
 #include "base/arena.h"
 #include "base/err.h"
+#include "events/engine/budget.h"
 #include "events/engine/library.h"
 
 #define QUERY_SETTINGS_MAX 128
@@ -37,10 +38,13 @@ struct query {
     const char *sync_dirs[4]; /* synced before an insert is answered (run.c); NULL: nothing */
     bool tiered;              /* parts may be in S3 */
 
+    const struct budget *budget;
+
     struct slice project; /* empty: the owner asks */
     uint64_t time_ms;     /* limits of a project's query */
     uint64_t rows_max;
     uint64_t bytes_max;
+    uint64_t spill_bytes;
     bool strict; /* the query's conditions must not reach an index (views.h) */
 };
 
@@ -51,7 +55,7 @@ bool query_take_url(struct query *q, struct slice url_query, struct arena *a,
 /* Takes a project and its limits; text forms of the headers, empty ones being absent. Call after
  * query_take_url. false with *e: a name or number that is none, settings, an unknown format. */
 struct query_limits {
-    struct slice time_ms, rows_max, bytes_max;
+    struct slice time_ms, rows_max, bytes_max, spill_bytes;
 };
 bool query_take_project(struct query *q, struct slice project, const struct query_limits *limits,
                         struct query_error *e);

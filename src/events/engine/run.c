@@ -45,15 +45,13 @@ char *const run_options[] = {option_name, option_path, option_config, NULL};
 #define OWNER_RESULT_BYTES_MAX "268435456"
 #define REWRITES_MAX           8u
 #define ERROR_PART_BYTES       900u
-#define PROJECT_MEMORY_BYTES   "536870912"
 
 /* Settings of a project's query beside its limits. The condition cache is off because it remembers
  * which granules matched a condition, and the view's condition is the same text for every project;
  * statistics are off because they count the rows read, other projects' too. */
 static const char project_settings[] =
-    "', result_overflow_mode = 'throw', timeout_overflow_mode = 'throw', max_threads = 2, "
-    "max_memory_usage = " PROJECT_MEMORY_BYTES ", max_temporary_data_on_disk_size_for_query = "
-    "1073741824, use_query_condition_cache = 0, use_query_cache = 0, implicit_select = 0, "
+    ", result_overflow_mode = 'throw', timeout_overflow_mode = 'throw', "
+    "use_query_condition_cache = 0, use_query_cache = 0, implicit_select = 0, "
     "allow_introspection_functions = 0, allow_ddl = 0, log_queries = 0, "
     "date_time_input_format = 'best_effort', cast_string_to_date_time_mode = 'best_effort', "
     "output_format_write_statistics = 0, output_format_json_validate_utf8 = 1, readonly = 1";
@@ -145,6 +143,33 @@ static bool look(struct library_conn *c, const struct query *q, struct query_err
     return ok;
 }
 
+/* By default ClickHouse drops threads, and starts to spill, according to the engine's free memory
+ * and not the query's limit. A join spills first, because its table stays in memory while the
+ * later steps run, and their thresholds apply to the memory of the whole query. */
+static void put_resources(struct buf *set, const struct query *q)
+{
+    unsigned long long bytes = q->budget->query_bytes;
+
+    buf_printf(set,
+               ", max_threads = %llu, max_final_threads = %llu, "
+               "max_threads_min_free_memory_per_thread = 0, max_memory_usage = %llu, "
+               "max_bytes_before_external_join = %llu, max_bytes_before_external_group_by = %llu, "
+               "max_bytes_before_external_sort = %llu, max_bytes_ratio_before_external_join = 0, "
+               "max_bytes_ratio_before_external_group_by = 0, "
+               "max_bytes_ratio_before_external_sort = 0, "
+               "grace_hash_join_initial_buckets = 16, prefer_external_sort_block_bytes = 1048576, "
+               "max_temporary_data_on_disk_size_for_query = %llu",
+               (unsigned long long)q->budget->threads, (unsigned long long)q->budget->threads,
+               bytes, bytes / 4, bytes / 2, bytes / 4, (unsigned long long)q->spill_bytes);
+    /* That limit applies only to grouping. Sorting obeys this one, and joins only files.c's. */
+    uint64_t free_bytes = 0;
+    uint64_t all_queries = q->spill_bytes * BUDGET_QUERIES_MAX;
+    if (os_free_space(".", &free_bytes) == 0 && free_bytes > all_queries) {
+        buf_printf(set, ", min_free_disk_space_for_temporary_data = %llu",
+                   (unsigned long long)(free_bytes - all_queries));
+    }
+}
+
 bool run_open_project(struct library_conn *c, const struct query *q, struct query_error *e)
 {
     struct buf set = {0};
@@ -164,9 +189,10 @@ bool run_open_project(struct library_conn *c, const struct query *q, struct quer
     }
     buf_printf(&set,
                ", max_execution_time = '%llu.%03llu', max_result_rows = '%llu', "
-               "max_result_bytes = '%llu",
+               "max_result_bytes = '%llu'",
                (unsigned long long)(q->time_ms / 1000), (unsigned long long)(q->time_ms % 1000),
                (unsigned long long)q->rows_max, (unsigned long long)q->bytes_max);
+    put_resources(&set, q);
     buf_put_cstr(&set, project_settings);
     ok = command(c, &set, e) && command_text(c, "SET ROLE NONE", e) &&
          command_text(c, "USE q", e) && look(c, q, e);
@@ -329,8 +355,10 @@ static bool put_settings(struct library_conn *c, const struct query *q, struct q
         ok = command(c, &set, e);
         buf_clear(&set);
     }
-    buf_put_cstr(&set, "SET max_result_bytes = " OWNER_RESULT_BYTES_MAX
-                       ", result_overflow_mode = 'throw', async_insert = 0");
+    buf_printf(&set,
+               "SET max_result_bytes = " OWNER_RESULT_BYTES_MAX
+               ", result_overflow_mode = 'throw', async_insert = 0, max_threads = %llu",
+               (unsigned long long)q->budget->threads);
     for (size_t i = 0; i < q->setting_count; i++) {
         buf_put_cstr(&set, ", ");
         buf_put_slice(&set, q->setting[i].name);

@@ -28,11 +28,11 @@
 #include "os/owner.h"
 #include "os/sandbox.h"
 
-#define END_MS               5000
-#define MEMORY_BYTES_DEFAULT 1610612736u /* 1.5 GiB */
-#define SECRET_MAX           128
-#define PATH_BYTES           4200
-#define PORT_DNS             53
+#define END_MS           5000
+#define MEMORY_BYTES_MIN (256u << 20)
+#define SECRET_MAX       128
+#define PATH_BYTES       4200
+#define PORT_DNS         53
 
 struct options {
     const char *data;
@@ -42,7 +42,7 @@ struct options {
     const char *secret_file;
     uint64_t parent_fd; /* UINT64_MAX: none */
     uint64_t nice;
-    uint64_t memory_bytes;
+    struct budget budget;
     uint64_t sandbox; /* 0: keep all rights */
 };
 
@@ -92,7 +92,9 @@ static bool options_read(struct options *o, int argc, char **argv)
         {"--secret-file", &o->secret_file, NULL, 0},
         {"--parent-fd", NULL, &o->parent_fd, 1023},
         {"--nice", NULL, &o->nice, 19},
-        {"--memory-bytes", NULL, &o->memory_bytes, (uint64_t)1 << 50},
+        {"--memory-bytes", NULL, &o->budget.memory_bytes, (uint64_t)1 << 50},
+        {"--query-memory-bytes", NULL, &o->budget.query_bytes, (uint64_t)1 << 50},
+        {"--threads", NULL, &o->budget.threads, BUDGET_THREADS_MAX},
         {"--sandbox", NULL, &o->sandbox, 1},
         {"--cold-url", &cold.url, NULL, 0},
         {"--cold-region", &cold.region, NULL, 0},
@@ -100,8 +102,7 @@ static bool options_read(struct options *o, int argc, char **argv)
         {"--cold-after-days", NULL, &cold.after_days, COLD_DAYS_MAX},
     };
 
-    *o = (struct options){
-        .parent_fd = UINT64_MAX, .nice = 15, .memory_bytes = MEMORY_BYTES_DEFAULT, .sandbox = 1};
+    *o = (struct options){.parent_fd = UINT64_MAX, .nice = 15, .sandbox = 1};
     for (int i = 1; i + 1 < argc; i += 2) {
         if (!take_option(known, sizeof known / sizeof *known, argv[i], argv[i + 1])) {
             log_line(LOG_ERROR, "engine", "unknown option or invalid value: %.40s", argv[i]);
@@ -109,11 +110,12 @@ static bool options_read(struct options *o, int argc, char **argv)
         }
     }
     if (argc % 2 == 0 || o->data == NULL || o->library == NULL ||
-        (o->listen != NULL) != (o->secret_file != NULL) || o->memory_bytes < (256u << 20)) {
+        (o->listen != NULL) != (o->secret_file != NULL) ||
+        (o->budget.memory_bytes != 0 && o->budget.memory_bytes < MEMORY_BYTES_MIN)) {
         log_line(LOG_ERROR, "engine",
                  "usage: tallyman-engine --data DIR --library FILE [--socket PATH] [--listen "
                  "HOST:PORT --secret-file FILE] [--parent-fd N] [--nice N] [--memory-bytes N] "
-                 "[--sandbox 0|1]");
+                 "[--query-memory-bytes N] [--threads N] [--sandbox 0|1]");
         return false;
     }
     return true;
@@ -360,9 +362,16 @@ static int run(struct options *o, struct err *e)
     struct front front = {.engine = &engine};
     int r = o->secret_file != NULL ? secret_read(o->secret_file, secret, &front.secret, e) : 0;
 
+    r = r != 0 ? r : budget_fit(&o->budget, machine_measure(""), e);
     if (r != 0 || (cold.url != NULL && cold_parse(&cold, e) != 0)) {
         return ENGINE_EXIT_USAGE;
     }
+    engine.budget = o->budget;
+    log_line(LOG_INFO, "engine",
+             "using up to %llu MiB; %u queries at once, each with %llu MiB and %llu threads",
+             (unsigned long long)(o->budget.memory_bytes >> 20), o->budget.queries,
+             (unsigned long long)(o->budget.query_bytes >> 20),
+             (unsigned long long)o->budget.threads);
     if (cold.url != NULL) {
         cold_read_keys(&cold);
     }
@@ -378,10 +387,10 @@ static int run(struct options *o, struct err *e)
     if (library_load(o->library, e) != 0) {
         return ENGINE_EXIT_LIBRARY;
     }
-    if (files_prepare(o->data, o->memory_bytes, e) != 0) {
+    if (files_prepare(o->data, &o->budget, e) != 0) {
         return ENGINE_EXIT_START;
     }
-    r = cold_prepare(&cold, o->memory_bytes, e);
+    r = cold_prepare(&cold, &o->budget, e);
     r = r != 0 ? r : boot_start(&engine, &cold, e);
     cold_report(&cold, r != 0 ? e : NULL);
     if (r != 0) {

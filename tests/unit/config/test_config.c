@@ -160,6 +160,9 @@ static void test_ranges_from_every_origin(void **state)
                 } else if (pair_low || pair_high) {
                     assert_int_equal(r, ERR_USAGE);
                     assert_non_null(strstr(e.text, "must not be above replay_max_limit"));
+                } else if (k == CONFIG_QUERY_MEMORY && t == 1) {
+                    assert_int_equal(r, ERR_USAGE);
+                    assert_non_null(strstr(e.text, "raise engine_memory_bytes"));
                 } else {
                     assert_int_equal(r, 0);
                     assert_int_equal(c.origin[k], origins[o]);

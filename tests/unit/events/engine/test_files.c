@@ -16,6 +16,7 @@
 
 static char directory[64];
 static char data[128];
+static const struct budget budget = {.memory_bytes = 123456789};
 
 static int remove_entry(void *ctx, const char *name)
 {
@@ -79,7 +80,7 @@ static void test_what_is_made(void **state)
 
     (void)state;
     for (int again = 0; again < 2; again++) {
-        assert_int_equal(files_prepare(data, 123456789, &e), 0);
+        assert_int_equal(files_prepare(data, &budget, &e), 0);
     }
     assert_non_null(getcwd(here, sizeof here));
     assert_non_null(strstr(here, "/engine/empty"));
@@ -101,13 +102,13 @@ static void test_something_in_the_way(void **state)
     char path[256];
 
     (void)state;
-    assert_int_equal(files_prepare(data, 1, &e), 0);
+    assert_int_equal(files_prepare(data, &budget, &e), 0);
     (void)snprintf(path, sizeof path, "%s/empty/config.xml", data);
     assert_int_equal(os_close(os_open(path, O_CREAT | O_WRONLY, 0600)), 0);
-    assert_int_equal(files_prepare(data, 1, &e), 0);
+    assert_int_equal(files_prepare(data, &budget, &e), 0);
     assert_int_equal(os_open(path, O_RDONLY, 0), -ENOENT); /* a file is removed */
     assert_int_equal(os_mkdir(path, 0700), 0);
-    assert_int_equal(files_prepare(data, 1, &e), ERR_REFUSED);
+    assert_int_equal(files_prepare(data, &budget, &e), ERR_REFUSED);
     assert_non_null(strstr(e.text, "must be empty"));
 }
 
@@ -118,7 +119,7 @@ static void test_a_path_too_long(void **state)
 
     (void)state;
     memset(path, 'x', sizeof path - 1);
-    assert_int_equal(files_prepare(path, 1, &e), ERR_USAGE);
+    assert_int_equal(files_prepare(path, &budget, &e), ERR_USAGE);
 }
 
 /* Each call fails once; the next attempt then succeeds over what was left. */
@@ -129,16 +130,16 @@ static void test_every_call_fails(void **state)
 
     (void)state;
     faults_install(NULL);
-    assert_int_equal(files_prepare(data, 1, &e), 0);
+    assert_int_equal(files_prepare(data, &budget, &e), 0);
     calls = faults_count();
     assert_true(calls >= 14);
     for (uint64_t k = 1; k <= calls; k++) {
         faults_reset();
         faults_arm(k, EIO, false, FAULT_ERROR);
-        assert_int_equal(files_prepare(data, 1, &e), ERR_IO);
+        assert_int_equal(files_prepare(data, &budget, &e), ERR_IO);
         assert_int_equal(faults_fired(), 1);
         faults_reset();
-        assert_int_equal(files_prepare(data, 1, &e), 0);
+        assert_int_equal(files_prepare(data, &budget, &e), 0);
     }
     faults_uninstall();
 }
@@ -158,7 +159,7 @@ static void test_names_are_synced(void **state)
     uint64_t calls;
 
     (void)state;
-    assert_int_equal(files_prepare(data, 1, &e), 0);
+    assert_int_equal(files_prepare(data, &budget, &e), 0);
     faults_install(NULL);
     assert_int_equal(files_sync_names(&e), 0);
     calls = faults_count(); /* data, DIR, its parent */

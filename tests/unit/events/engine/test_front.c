@@ -36,7 +36,7 @@ static const char *stream_bad; /* inserts fail at their beginning with this */
 static bool wrong_look;        /* a project's connection is not the project's */
 static const char *tree;       /* what EXPLAIN AST prints */
 static unsigned class_answer;  /* of chdb_classify_query_n */
-static char ran[8192];         /* every statement, a line each */
+static char ran[32768];        /* every statement, a line each */
 
 static const char tree_good[] = "SelectWithUnionQuery (children 1)\n"
                                 " ExpressionList (children 1)\n";
@@ -51,8 +51,8 @@ static void count(int *what, int n)
 static void note(const char *sql, size_t n)
 {
     (void)pthread_mutex_lock(&lock);
-    (void)snprintf(ran + strlen(ran), sizeof ran - strlen(ran), "%.*s\n", (int)(n < 800 ? n : 800),
-                   sql);
+    (void)snprintf(ran + strlen(ran), sizeof ran - strlen(ran), "%.*s\n",
+                   (int)(n < 2000 ? n : 2000), sql);
     (void)pthread_mutex_unlock(&lock);
 }
 
@@ -320,11 +320,13 @@ static int setup(void **state)
     if (library_load("", &e) != 0) {
         fail_msg("%s", e.text);
     }
-    engine = (struct engine){.open = true,
-                             .table_dir = "/tmp",
-                             .query_table_dir = "/tmp",
-                             .persons_dir = "/tmp",
-                             .person_ids_dir = "/tmp"};
+    engine = (struct engine){
+        .open = true,
+        .budget = {.query_bytes = 1u << 29, .threads = 2, .queries = 4, .project_queries = 3},
+        .table_dir = "/tmp",
+        .query_table_dir = "/tmp",
+        .persons_dir = "/tmp",
+        .person_ids_dir = "/tmp"};
     front = (struct front){.engine = &engine, .secret = SLICE("a secret")};
     no_connection = no_stream = wrong_look = false;
     stream_bad = NULL;

@@ -1,0 +1,16 @@
+/* machine: the memory and cores that this process may use. */
+#ifndef OS_MACHINE_H
+#define OS_MACHINE_H
+
+#include <stdint.h>
+
+struct machine {
+    uint64_t memory_bytes;
+    uint64_t cores; /* a fractional CPU quota is rounded up */
+};
+
+/* The least of the hardware, the CPU affinity and the limits of the process's cgroups (v1 and v2)
+ * and their ancestors. A value that cannot be read is 0. `root` is "" outside of tests. */
+struct machine machine_measure(const char *root);
+
+#endif
