@@ -15,6 +15,7 @@
 #include <stdlib.h>
 
 #include "bench/tools/capture.h"
+#include "store/queue/event_row.h"
 
 #define LOADS_MAX 64u
 #define PROJECT   1
@@ -138,7 +139,10 @@ static const uint8_t *uuid_column(sqlite3_stmt *s, int column)
 
 static void check_events(void)
 {
-    sqlite3_stmt *s = prepare("SELECT id, project, uuid, text FROM events ORDER BY id");
+    sqlite3_stmt *s = prepare(
+        v.tallyman
+            ? "SELECT id, project, uuid, event_text(text, text_bytes) FROM events ORDER BY id"
+            : "SELECT id, project, uuid, text FROM events ORDER BY id");
     char text[TRAFFIC_EVENT_MAX];
     uint64_t rows = 0;
     for (; step(s); rows++) {
@@ -276,6 +280,9 @@ int main(int argc, char **argv)
     build();
     if (sqlite3_open_v2(v.path, &v.db, SQLITE_OPEN_READWRITE, NULL) != SQLITE_OK) {
         die("%s: %s", v.path, sqlite3_errmsg(v.db));
+    }
+    if (event_row_add_functions(v.db) != SQLITE_OK) {
+        die("%s", sqlite3_errmsg(v.db));
     }
     v.tallyman = number("SELECT count(*) FROM sqlite_master WHERE name = 'receipts_recent'") != 0;
     check_events();

@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/problem.h"
 #include "events/clickhouse/event_parts.h"
 #include "events/clickhouse/statement.h"
 #include "events/engine/events_schema.h"
@@ -61,12 +62,34 @@ struct local_read {
     struct event_parts parts;
 };
 
-static int add_local(void *ctx, int64_t id, const struct queue_event *event, struct err *e)
+/* Ends the page at a damaged copy, and has it completed from ClickHouse. */
+static int replace_damaged(struct page *page, int64_t id)
+{
+    static const struct problem_kind damaged = {
+        .code = "held_event_damaged",
+        .title = "An event held for a webhook is damaged",
+        .remedy = "Check the disk and run `tallyman verify`. The webhook reads the event from "
+                  "ClickHouse instead. A restart clears this problem."};
+
+    problem_raise(&damaged, "", "event %lld has a wrong checksum", (long long)id);
+    if (!page->from_clickhouse && !page->peek) {
+        atomic_fetch_add(&remote_reads, 1);
+    }
+    page->from_clickhouse = page->more = true;
+    return 1;
+}
+
+static int add_local(void *ctx, const struct held_event *held, struct err *e)
 {
     struct local_read *read = ctx;
+    const struct queue_event *event = &held->event;
+    int64_t id = held->id;
 
     if (!page_advance(read->page, position_at(id))) {
         return 1;
+    }
+    if (held->damaged) { /* delivery reports those that are still queued */
+        return held->delivered ? replace_damaged(read->page, id) : 0;
     }
     if (!page_wants(read->page, event->event)) {
         return 0;

@@ -95,7 +95,7 @@ uint64_t account_measure_disk(struct store *s)
     } else if (r.free_inodes >= r.inodes && r.free_bytes >= r.margin_bytes &&
                db_number(s->db, "PRAGMA freelist_count", 0, &pages, &(struct err){0}) == 0 &&
                (uint64_t)pages * PAGE_BYTES >= r.margin_bytes) {
-        /* The file never shrinks, so a queue that filled the disk and drained must reuse it. */
+        /* Until the file shrinks, a queue that filled the disk and drained must reuse it. */
         room = r.margin_bytes;
     }
     s->account.disk_full = room == 0;

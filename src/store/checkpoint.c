@@ -274,6 +274,19 @@ void checkpoint_committed(struct checkpointer *c, uint64_t frames)
     mutex_unlock(&c->lock);
 }
 
+/* Only the writer makes an idle thread want a pass, so none can follow this one before a commit. */
+void checkpoint_if_idle(struct checkpointer *c)
+{
+    struct err e;
+
+    mutex_lock(&c->lock);
+    bool idle = !c->want && !over_limit(c);
+    mutex_unlock(&c->lock);
+    if (idle && checkpoint_pass(c, &e) < 0) {
+        log_line((enum log_level)err_level(e.code), "store", "%s", e.text);
+    }
+}
+
 enum checkpoint_state checkpoint_state(struct checkpointer *c, struct err *why)
 {
     enum checkpoint_state state = CHECKPOINT_GO;

@@ -10,8 +10,10 @@
 #include "store/db.h"
 #include "store/persons/person_statements.h"
 #include "store/projects/control.h"
+#include "store/queue/event_row.h"
 #include "store/queue/queue.h"
 #include "store/queue/receipts.h"
+#include "store/shrink.h"
 #include "store/store.h"
 
 /* X(symbol, text): the statements of the write connection, kept prepared. EVENT_ADD says OR FAIL,
@@ -25,12 +27,9 @@
     X(RELEASE, "RELEASE job")                                                                     \
     X(ROLLBACK_TO, "ROLLBACK TO job")                                                             \
     X(NEXT_ID, "UPDATE meta SET value = ?1 WHERE name = 'next_event_id'")                         \
-    X(EVENT_ADD,                                                                                  \
-      "INSERT OR FAIL INTO events(id, project, uuid, received_ms, timestamp_us,"                  \
-      " timestamp_sent_us, sent_at_ms, time_note, type, event, distinct_id, anonymous_id,"        \
-      " session_id, source, message_id, library, library_version, envelope, text)"                \
-      " VALUES(?1,?2,?3,?4,?5,?6,?7,?8,?9,?10,?11,?12,?13,?14,?15,?16,?17,?18,?19)")              \
-    X(EVENTS_SIZE, "SELECT project, length(text) + length(envelope) FROM events"                  \
+    X(EVENT_ADD, "INSERT OR FAIL INTO events(id, project, " EVENT_ROW_COLUMNS ")"                 \
+                 " VALUES(?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?)")                            \
+    X(EVENTS_SIZE, "SELECT project, " EVENT_ROW_BYTES " FROM events"                              \
                    " WHERE id BETWEEN ?1 AND ?2")                                                 \
     X(EVENTS_REMOVE, "DELETE FROM events WHERE id BETWEEN ?1 AND ?2")                             \
     X(RECENT_ADD, "INSERT INTO receipts_recent(event_id, project, uuid) VALUES(?1, ?2, ?3)")      \
@@ -92,6 +91,7 @@ struct store {
     struct receipts receipts;
     struct store_job merge_job;
     bool merge_queued;
+    struct shrink shrink;
     struct control *control;
     struct checkpointer *checkpointer;
     uint64_t wal_frames; /* as of the last commit */

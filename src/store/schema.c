@@ -13,6 +13,7 @@
 #include "base/log.h"
 #include "store/db.h"
 #include "store/projects/cookieless.h"
+#include "store/queue/event_row.h"
 #include "store/schema_exports.h"
 #include "store/schema_persons.h"
 #include "store/schema_pipelines.h"
@@ -98,10 +99,19 @@ static const char version_6[] =
     "CREATE TABLE receipt_filter(block INTEGER PRIMARY KEY, crc INTEGER NOT NULL,"
     " bits BLOB NOT NULL) STRICT;";
 
+/* See queue/event_row.h. Existing rows are not rewritten, so this needs neither time nor space. 40
+ * is QUARANTINE_DAMAGED. */
+static const char event_rows[] =
+    "ALTER TABLE events ADD COLUMN text_bytes INTEGER;"
+    "ALTER TABLE events ADD COLUMN checksum INTEGER;"
+    "ALTER TABLE events_held ADD COLUMN text_bytes INTEGER;"
+    "ALTER TABLE events_held ADD COLUMN checksum INTEGER;"
+    "CREATE INDEX quarantine_damaged ON delivery_quarantine(code) WHERE code = 40;";
+
 static const char *const steps[SCHEMA_VERSION] = {
-    version_1,         version_2,      version_3,        version_4,
-    version_5,         version_6,      SCHEMA_PIPELINES, SCHEMA_EXPORTS,
-    SCHEMA_SOURCE_KEY, SCHEMA_PERSONS, SCHEMA_COOKIELESS};
+    version_1,         version_2,      version_3,         version_4,
+    version_5,         version_6,      SCHEMA_PIPELINES,  SCHEMA_EXPORTS,
+    SCHEMA_SOURCE_KEY, SCHEMA_PERSONS, SCHEMA_COOKIELESS, event_rows};
 
 static int step_forward(struct sqlite3 *db, int64_t from, struct err *e)
 {
@@ -207,7 +217,7 @@ static int fill_counters(struct sqlite3 *db, struct err *e)
         " SELECT p.id, ifnull(q.n, 0), ifnull(q.bytes, 0), ifnull(s.n, 0),"
         " ifnull(r.n, 0) + ifnull((SELECT receipts FROM receipts_pruned WHERE project = p.id), 0),"
         " ifnull(x.n, 0), ifnull(x.n, 0), ifnull(x.bytes, 0) FROM projects p"
-        " LEFT JOIN (SELECT project, count(*) n, sum(length(text) + length(envelope)) bytes"
+        " LEFT JOIN (SELECT project, count(*) n, sum(" EVENT_ROW_BYTES ") bytes"
         " FROM events GROUP BY project) q ON q.project = p.id"
         " LEFT JOIN (SELECT project, count(*) n FROM delivery_quarantine GROUP BY project) s"
         " ON s.project = p.id"

@@ -27,14 +27,15 @@
  *   project_counters       derived: pending_* and receipts follow each job (account.c),
  *                          quarantined follows by trigger; rejected_* count rejected
  *
- * pending_events counts a project's events, pending_bytes is the sum of length(text) +
- * length(envelope) over them; quarantined ones count in both. */
+ * pending_events counts a project's events, pending_bytes is the sum of EVENT_ROW_BYTES
+ * over them; quarantined ones count in both. */
 #ifndef STORE_SCHEMA_H
 #define STORE_SCHEMA_H
 
 #include "store/store.h"
 
-#define SCHEMA_VERSION        11
+#define SCHEMA_VERSION        12
+#define SCHEMA_EVENT_ROWS     12         /* the version that added checksums and compression */
 #define SCHEMA_APPLICATION_ID 0x544c4c59 /* "TLLY" */
 
 /* Reads the version and changes nothing. ERR_UNSUPPORTED: newer, or another program's. */

@@ -21,6 +21,7 @@
 #include "os/os.h"
 #include "store/internal.h"
 #include "store/persons/person_index.h"
+#include "store/queue/quarantine.h"
 #include "store/schema.h"
 
 #define CACHE_KIB        (64 * 1024)
@@ -166,17 +167,20 @@ static int open_database(struct store *s, const char *path, struct err *e)
         r = schema_check(s->db, &s->schema_version, e);
     }
     if (r == 0) {
-        /* Vacuums nothing by itself: pages are used again. Matters for a new file only. */
-        r = db_exec(s->db, "PRAGMA auto_vacuum=NONE", e);
-    }
-    if (r == 0) {
         r = use_wal(s->db, &s->options, e);
+    }
+    if (r == 0 && s->schema_version == 0) {
+        /* See shrink.h. Before the WAL exists, this would need a rollback journal. */
+        r = db_exec(s->db, "PRAGMA auto_vacuum=INCREMENTAL; VACUUM", e);
     }
     if (r == 0) {
         r = schema_open(s->db, &s->schema_version, e);
     }
     if (r == 0) {
         r = schema_backfill(s->db, e);
+    }
+    if (r == 0) {
+        r = shrink_convert(s, e);
     }
     if (r == 0) {
         r = person_index_open(s->db, e);
@@ -313,6 +317,7 @@ int store_close(struct store *s, struct err *e)
     if (s == NULL) {
         return 0;
     }
+    shrink_close(s);
     if (s->merge_queued) {
         TAILQ_REMOVE(&s->waiting[STORE_BACKGROUND], &s->merge_job, link);
     }
@@ -390,6 +395,8 @@ void store_tick(struct store *s)
         if (store_read_sums(s, &sums, &e) == 0) {
             s->account.committed.quarantined = sums.quarantined;
         }
+        quarantine_report_damaged(s);
+        shrink_tick(s);
     }
     gauges(s);
 }

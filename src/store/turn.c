@@ -190,6 +190,7 @@ static int run_list(struct store *s, enum store_weight weight, uint64_t ns, stru
 
 static int commit(struct store *s, int64_t changes_before, struct err *e)
 {
+    uint64_t frames_before = s->wal_frames; /* shrinking writes pages, but changes no row */
     int r = 0;
 
     if (s->next_id != s->next_id_stored) {
@@ -205,7 +206,7 @@ static int commit(struct store *s, int64_t changes_before, struct err *e)
     s->next_id_stored = s->next_id;
     account_turn_keep(s);
     receipts_turn_keep(s);
-    if (sqlite3_total_changes64(s->db) != changes_before) {
+    if (sqlite3_total_changes64(s->db) != changes_before || s->wal_frames != frames_before) {
         metric_add(METRIC_STORE_COMMITS, 1);
         checkpoint_committed(s->checkpointer, s->wal_frames);
         s->no_space = false;

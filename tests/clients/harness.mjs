@@ -15,6 +15,7 @@ import path from 'node:path'
 import { Proxy } from './proxy.mjs'
 import { eventsOf, refusedOf } from './expect.mjs'
 import { until } from './server.mjs'
+import { queuedText } from './queued_text.mjs'
 
 const tests = []
 
@@ -136,7 +137,7 @@ class Test {
 
   checkStore(db) {
     const { id } = db.prepare('SELECT id FROM projects WHERE name = ?').get(this.project)
-    const rows = db.prepare('SELECT id, lower(hex(uuid)) AS uuid, event, text FROM events WHERE project = ?').all(id)
+    const rows = db.prepare('SELECT id, lower(hex(uuid)) AS uuid, event, text, text_bytes FROM events WHERE project = ?').all(id)
     // Receipts are young in one table and old in the other.
     const receipts = db.prepare(`SELECT count(*) AS n FROM (SELECT uuid FROM receipts WHERE project = ?1
       UNION ALL SELECT uuid FROM receipts_recent WHERE project = ?1)`).get(id).n
@@ -154,7 +155,7 @@ class Test {
     for (const row of rows) {
       const e = events.get(row.uuid.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, '$1-$2-$3-$4-$5'))
       assert.ok(e, `nobody sent ${row.uuid} (${row.event})`)
-      assert.ok(Buffer.from(row.text).equals(e.text), `text of ${e.name}:\n${Buffer.from(row.text)}\n${e.text}`)
+      assert.ok(queuedText(row).equals(e.text), `text of ${e.name}:\n${queuedText(row)}\n${e.text}`)
       e.eventId = row.id
     }
     this.stored = events

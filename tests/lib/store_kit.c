@@ -56,6 +56,11 @@ size_t skit_text(uint32_t number, char out[SKIT_TEXT_MAX])
     size_t n = number >= SKIT_BIG ? 9000 + number * 7 : 40 + number * 37 % 700;
     int head = snprintf(out, SKIT_TEXT_MAX, "{\"event\":\"e%u\",\"pad\":\"", number);
     memset(out + head, 'a' + (int)(number % 26), n - (size_t)head - 2);
+    /* Large texts do not compress, so that they take overflow pages. */
+    for (uint64_t i = (uint64_t)head, state = number; number >= SKIT_BIG && i < n; i++) {
+        state = state * UINT64_C(6364136223846793005) + 1;
+        out[i] = (char)('a' + (state >> 33) % 26);
+    }
     memcpy(out + n - 2, "\"}", 2);
     return n;
 }

@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "store/queue/event_row.h"
 #include "store/verify/verify.h"
 #include "tests/lib/store_kit_internal.h"
 
@@ -257,12 +258,14 @@ bool skit_check(struct store *s, struct skit_ledger *l, bool settle, char why[SK
     }
     f->ledger = l;
     f->why = why;
+    (void)!event_row_add_functions(store_db(s)); /* if that fails, so does the query */
     bool ok =
         check_projects(s, l, settle, why) &&
-        each_row(s,
-                 "SELECT id, project, uuid, text, received_ms, length(text) + length(envelope)"
-                 " FROM events",
-                 f, take_payload) &&
+        each_row(
+            s,
+            "SELECT id, project, uuid, event_text(text, text_bytes), received_ms, " EVENT_ROW_BYTES
+            " FROM events",
+            f, take_payload) &&
         each_row(s, "SELECT event_id, project, uuid FROM receipts", f, take_receipt) &&
         each_row(s, "SELECT event_id, project, uuid FROM receipts_recent", f, take_receipt);
     for (uint32_t n = 0; ok && n < SKIT_EVENTS; n++) {

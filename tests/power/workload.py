@@ -21,6 +21,7 @@ import uuid
 
 from serving import JSON, TUS, Answer, Connection, Server, UnixWire
 from ledger import History, Ledger, Sent, retry_unknown
+from queued_text import queued_text
 
 HISTORY_CLIENTS = 3
 CAPTURE_CLIENTS = 2
@@ -294,7 +295,8 @@ def queue_rows(data):
     """{uuid: (id, text)} of the queue, and the number of projects; read by SQLite's own library."""
     db = sqlite3.connect(f"file:{data}/tallyman.sqlite?mode=ro", uri=True, timeout=60)
     try:
-        rows = {str(uuid.UUID(bytes=name)): (n, bytes(text).decode()) for n, name, text in db.execute("SELECT id, uuid, text FROM events")}
+        rows = {str(uuid.UUID(bytes=name)): (n, queued_text(text, size).decode())
+                for n, name, text, size in db.execute("SELECT id, uuid, text, text_bytes FROM events")}
         return rows, db.execute("SELECT count(*) FROM projects").fetchone()[0]
     finally:
         db.close()

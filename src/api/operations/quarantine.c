@@ -71,12 +71,13 @@ static int wake_sink(struct call *call, struct err *e)
     return 0;
 }
 
-static const struct field entry[] = {FIELD(ID, "event_id", "The event's id"),
-                                     FIELD(TEXT, "uuid", "The event's UUID"),
-                                     FIELD(TIME, "received_at", "When it was accepted"),
-                                     FIELD(TIME, "quarantined_at", "When it was quarantined"),
-                                     FIELD(INT, "error_code", "ClickHouse's error code"),
-                                     {0}};
+static const struct field entry[] = {
+    FIELD(ID, "event_id", "The event's id"),
+    FIELD(TEXT, "uuid", "The event's UUID"),
+    FIELD(TIME, "received_at", "When it was accepted"),
+    FIELD(TIME, "quarantined_at", "When it was quarantined"),
+    FIELD(INT, "error_code", "ClickHouse's error code; 40 if the event is damaged"),
+    {0}};
 
 const struct operation quarantine_operations[] = {
     // clang-format off

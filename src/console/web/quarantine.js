@@ -10,7 +10,7 @@ import { PAGE_ROWS, pagedTable, postButton, refreshAll } from './live.js';
 /** @typedef {import('./api.js').Json} Json */
 
 /** @type {Record<number, string>} */
-const CAUSES = { 469: 'Violates a constraint', 321: 'Value out of range' };
+const CAUSES = { 40: 'Damaged on disk', 469: 'Violates a constraint', 321: 'Value out of range' };
 
 /** @param {Json} row */
 const cause = ({ error_code: errorCode }) => `${CAUSES[errorCode] ?? 'ClickHouse error'} (code ${errorCode})`;

@@ -62,6 +62,23 @@ static void drop_delivered(struct sink *k, struct queue_rows *rows)
     rows->count = kept;
 }
 
+/* Without room or memory for a record, a later selection finds the rows again. */
+static void quarantine_damaged(struct sink *k, struct queue_rows *rows)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < rows->damaged_count; i++) {
+        if (!records_have(k, rows->damaged[i].id)) {
+            rows->damaged[count++] = rows->damaged[i];
+        }
+    }
+    struct record *rec =
+        count != 0 && k->record_count <= RECORDS_MAX ? record_new(k, rows->damaged, count) : NULL;
+    if (rec != NULL) {
+        rec->damaged = true;
+        record_take(k, rec, NULL);
+    }
+}
+
 /* Our own trouble, not the destination's; it waits like one. */
 static enum batch_next fail(struct sink *k, const char *what, const struct err *e)
 {
@@ -110,7 +127,8 @@ static enum batch_next select_rows(struct sink *k, const struct queue_selection 
     if (r != 0) {
         return fail(k, "the queue cannot be read", &e);
     }
-    *had_rows = b->rows.count != 0;
+    *had_rows = b->rows.count != 0 || b->rows.damaged_count != 0;
+    quarantine_damaged(k, &b->rows);
     if (sel->only == 0) {
         k->last_full = b->rows.count >= sel->events_max || b->rows.bytes >= sel->bytes_soft / 2;
     }

@@ -39,6 +39,7 @@ struct record {
     uint64_t retry_ns;       /* under lock */
     size_t at, slice;        /* loop thread: committed, and in the slice under way */
     bool has_cursor;
+    bool damaged;    /* its events failed their checksum, and go to quarantine */
     bool quarantine; /* its one event was rejected with `code`, not delivered */
     int code;
     struct queue_cursor cursor;

@@ -32,6 +32,10 @@ static int run(struct store_job *job, struct store *s, struct err *e)
     int r = 0;
     if (rec->quarantine) {
         r = quarantine_add(s, rec->ids[0], rec->code, (int64_t)os_clock_real_ms(), e);
+    } else if (rec->damaged) {
+        for (size_t i = rec->at; r == 0 && i < rec->at + rec->slice; i++) {
+            r = quarantine_add_damaged(s, rec->ids[i], (int64_t)os_clock_real_ms(), e);
+        }
     } else if (rec->slice != 0) {
         r = queue_delivered(s, rec->ids + rec->at, rec->slice, (int64_t)os_clock_real_ms(), e);
     }

@@ -1,12 +1,9 @@
 /* Triggers keep held_totals.bytes, and remove the held copy of an event when it is deleted. */
 #include "store/pipelines/held.h"
 
+#include "store/queue/event_row.h"
 #include "store/sql.h"
 
-#define COLUMNS                                                                               \
-    "uuid, received_ms, timestamp_us, timestamp_sent_us, sent_at_ms, time_note, type, event," \
-    " distinct_id, anonymous_id, session_id, source, message_id, library, library_version,"   \
-    " envelope, text"
 #define HOLDERS " FROM pipelines p WHERE p.kind = 'webhook' AND p.source = 'events'"
 /* The lowest cursor of the project of row `t`, or NULL. */
 #define PASSED "(SELECT min(CAST(cursor AS INTEGER))" HOLDERS " AND p.project = t.project)"
@@ -24,8 +21,8 @@ int held_keep(struct sqlite3 *db, const int64_t *ids, size_t count, struct err *
         return r;
     }
     r = db_prepare(db,
-                   "INSERT OR FAIL INTO events_held SELECT id, project,"
-                   " length(text) + length(envelope), " COLUMNS
+                   "INSERT OR FAIL INTO events_held SELECT id, project," EVENT_ROW_BYTES
+                   ", " EVENT_ROW_COLUMNS
                    " FROM events t WHERE id BETWEEN ?1 AND ?2 AND id > " PASSED,
                    &st, e);
     for (size_t i = 0; r == 0 && i < count; i++) {
@@ -86,24 +83,15 @@ struct reading {
 static int read_event(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     const struct reading *reading = ctx;
-    struct queue_event ev = {.received_ms = sqlite3_column_int64(row, 2),
-                             .timestamp_us = sqlite3_column_int64(row, 3),
-                             .has_timestamp_sent = sqlite3_column_type(row, 4) != SQLITE_NULL,
-                             .has_sent_at = sqlite3_column_type(row, 5) != SQLITE_NULL,
-                             .timestamp_sent_us = sqlite3_column_int64(row, 4),
-                             .sent_at_ms = sqlite3_column_int64(row, 5)};
-    struct slice *const texts[] = {&ev.time_note,       &ev.type,         &ev.event,
-                                   &ev.distinct_id,     &ev.anonymous_id, &ev.session_id,
-                                   &ev.source,          &ev.message_id,   &ev.library,
-                                   &ev.library_version, &ev.envelope,     &ev.text};
+    struct held_event held = {.id = sqlite3_column_int64(row, 0),
+                              .delivered = sqlite3_column_int(row, sqlite3_column_count(row) - 1)};
+    struct arena arena = {0};
+    int r = event_row_read(row, &arena, &held.event, e);
 
-    for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
-        struct slice text = db_column(row, 6 + (int)i);
-
-        *texts[i] = text.len > 0 ? text : SLICE("");
-    }
-    int r = sql_column_uuid(row, 1, &ev.uuid, e);
-    return r != 0 ? r : reading->fn(reading->ctx, sqlite3_column_int64(row, 0), &ev, e);
+    held.damaged = r == EVENT_ROW_DAMAGED;
+    r = r < 0 ? r : reading->fn(reading->ctx, &held, e);
+    arena_free(&arena);
+    return r;
 }
 
 int held_read(struct sqlite3 *db, int64_t project, int64_t after, int64_t through,
@@ -111,11 +99,13 @@ int held_read(struct sqlite3 *db, int64_t project, int64_t after, int64_t throug
 {
     /* Each part follows an index, so SQLite merges them without sorting. */
     return sql_each(db,
-                    "SELECT id, " COLUMNS " FROM events_held"
+                    "SELECT id, project, " EVENT_ROW_COLUMNS ", 1 FROM events_held"
                     " WHERE project = ?1 AND id > ?2 AND id <= ?3 UNION ALL"
-                    " SELECT r.id, " COLUMNS " FROM delivery_ready r CROSS JOIN events e"
+                    " SELECT r.id, e.project, " EVENT_ROW_COLUMNS ", 0"
+                    " FROM delivery_ready r CROSS JOIN events e"
                     " WHERE r.project = ?1 AND r.id > ?2 AND r.id <= ?3 AND e.id = r.id UNION ALL"
-                    " SELECT event_id, " COLUMNS " FROM delivery_quarantine q CROSS JOIN events e"
+                    " SELECT event_id, e.project, " EVENT_ROW_COLUMNS ", 0"
+                    " FROM delivery_quarantine q CROSS JOIN events e"
                     " WHERE q.project = ?1 AND event_id > ?2 AND event_id <= ?3 AND e.id = event_id"
                     " ORDER BY 1",
                     SQL_ARGS(SQL_INT(project), SQL_INT(after), SQL_INT(through)), read_event,

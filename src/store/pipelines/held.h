@@ -18,9 +18,15 @@ int held_trim(struct sqlite3 *db, uint64_t bytes_max, struct err *e) MUST_CHECK;
 /* ---- any connection ---- */
 /* 0 if it cannot be read. */
 int64_t held_bytes(struct sqlite3 *db);
+struct held_event {
+    int64_t id;
+    bool delivered; /* to ClickHouse; otherwise it is still queued */
+    bool damaged;   /* `event` is then empty */
+    struct queue_event event;
+};
 /* Calls fn for the project's queued and held events in (after, through], by id. It returns 0 to
  * continue, 1 to stop, or an error. The event is valid during the call. */
-typedef int held_event_fn(void *ctx, int64_t id, const struct queue_event *event, struct err *e);
+typedef int held_event_fn(void *ctx, const struct held_event *held, struct err *e);
 int held_read(struct sqlite3 *db, int64_t project, int64_t after, int64_t through,
               held_event_fn *fn, void *ctx, struct err *e) MUST_CHECK;
 

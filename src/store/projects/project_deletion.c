@@ -168,7 +168,7 @@ int project_deletion_clear_queue(struct store *s, struct project_deletion *d, st
                      "DELETE FROM events WHERE id IN ("
                      "SELECT id FROM delivery_ready WHERE project = ?1 UNION ALL"
                      " SELECT event_id FROM delivery_quarantine WHERE project = ?1" SLICE_LIMIT
-                     ") RETURNING project, length(text) + length(envelope)",
+                     ") RETURNING project, " EVENT_ROW_BYTES,
                      SQL_ARGS(SQL_INT(d->project)), subtract_event, s, e);
     }
     return again_if_changed(s, r);

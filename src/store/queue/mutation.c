@@ -128,7 +128,7 @@ static int drop_original(struct store *s, const struct mutation *m, struct err *
     if (r == 0) {
         r = sql_numbers(s->db,
                         "DELETE FROM events WHERE id = ?1"
-                        " RETURNING length(text) + length(envelope)",
+                        " RETURNING " EVENT_ROW_BYTES,
                         SQL_ARGS(SQL_INT(m->event_id)), &bytes, e);
     }
     if (r == 0) {

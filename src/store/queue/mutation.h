@@ -81,7 +81,7 @@ int mutation_each(struct sqlite3 *db, const struct mutation_filter *filter, muta
 /* Copies a payload from the outbox; it is empty if there is none. */
 int mutation_payload(struct sqlite3 *db, int64_t revision, struct arena *arena, struct slice *out,
                      struct err *e) MUST_CHECK;
-/* Copies a queued or quarantined event. out->id is 0 if it is not in the queue. */
+/* Copies a queued or quarantined event. out->id is 0 if it is not in the queue, or is damaged. */
 int mutation_queued_original(struct sqlite3 *db, int64_t project, const struct uuid *uuid,
                              int64_t event_id, struct arena *arena, struct queue_row *out,
                              struct err *e) MUST_CHECK;

@@ -1,5 +1,6 @@
 /* Reads the audit, the outbox, and the queued originals that mutations refer to. */
 #include "base/metrics.h"
+#include "store/queue/event_row.h"
 #include "store/queue/mutation.h"
 #include "store/sql.h"
 
@@ -102,24 +103,13 @@ static int copy_original(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     const struct copy *copy = ctx;
     struct queue_row *out = copy->out;
-    struct queue_event *ev = &out->ev;
-    struct slice *const texts[] = {
-        &out->project,        &ev->time_note,  &ev->type,   &ev->event,      &ev->distinct_id,
-        &ev->anonymous_id,    &ev->session_id, &ev->source, &ev->message_id, &ev->library,
-        &ev->library_version, &ev->envelope,   &ev->text};
-    int r = 0;
+    int r = event_row_read(row, copy->arena, &out->ev, e);
 
-    out->id = sqlite3_column_int64(row, 0);
-    ev->received_ms = sqlite3_column_int64(row, 1);
-    ev->timestamp_us = sqlite3_column_int64(row, 2);
-    ev->has_timestamp_sent = sqlite3_column_type(row, 3) != SQLITE_NULL;
-    ev->timestamp_sent_us = sqlite3_column_int64(row, 3);
-    ev->has_sent_at = sqlite3_column_type(row, 4) != SQLITE_NULL;
-    ev->sent_at_ms = sqlite3_column_int64(row, 4);
-    for (size_t i = 0; r == 0 && i < sizeof texts / sizeof *texts; i++) {
-        r = sql_column_copy(row, 5 + (int)i, copy->arena, texts[i], e);
+    if (r != 0) {
+        return r == EVENT_ROW_DAMAGED ? 0 : r;
     }
-    return r;
+    out->id = sqlite3_column_int64(row, 0);
+    return sql_column_copy(row, sqlite3_column_count(row) - 1, copy->arena, &out->project, e);
 }
 
 int mutation_queued_original(struct sqlite3 *db, int64_t project, const struct uuid *uuid,
@@ -128,9 +118,7 @@ int mutation_queued_original(struct sqlite3 *db, int64_t project, const struct u
 {
     *out = (struct queue_row){.ev = {.project = project, .uuid = *uuid}};
     return sql_each(db,
-                    "SELECT e.id, received_ms, timestamp_us, timestamp_sent_us, sent_at_ms, p.name,"
-                    " time_note, type, event, distinct_id, anonymous_id, session_id, source,"
-                    " message_id, library, library_version, envelope, text"
+                    "SELECT e.id, e.project, " EVENT_ROW_COLUMNS ", p.name"
                     " FROM events e JOIN projects p ON p.id = e.project"
                     " WHERE e.id = ?1 AND e.project = ?2 AND e.uuid = ?3",
                     SQL_ARGS(SQL_INT(event_id), SQL_INT(project), SQL_UUID(uuid)), copy_original,

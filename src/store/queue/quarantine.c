@@ -2,6 +2,7 @@
 #include "store/queue/quarantine.h"
 
 #include "base/ensure.h"
+#include "base/problem.h"
 #include "store/internal.h"
 
 #define VALUES_MAX 4
@@ -41,6 +42,49 @@ int quarantine_add(struct store *s, int64_t event_id, int code, int64_t now_ms, 
                     (const int64_t[VALUES_MAX]){event_id, code, now_ms}, &added, e);
     s->account.job.quarantined += added;
     return r;
+}
+
+int quarantine_add_damaged(struct store *s, int64_t event_id, int64_t now_ms, struct err *e)
+{
+    /* The last choice scans the project's receipts, and is reached only if the UUID is damaged. */
+    static const char restore[] =
+        "UPDATE events AS e SET project = d.project, uuid = coalesce("
+        " (SELECT uuid FROM receipts_recent WHERE event_id = ?1),"
+        " (SELECT uuid FROM receipts WHERE project = d.project AND uuid = e.uuid AND event_id = "
+        "?1),"
+        " (SELECT uuid FROM receipts WHERE project = d.project AND event_id = ?1), e.uuid)"
+        " FROM (SELECT project FROM delivery_ready"
+        " WHERE project IN (SELECT id FROM projects) AND id = ?1) d WHERE e.id = ?1";
+    int64_t changed;
+    int r = execute(s, restore, (const int64_t[VALUES_MAX]){event_id}, &changed, e);
+
+    return r != 0 ? r : quarantine_add(s, event_id, QUARANTINE_DAMAGED, now_ms, e);
+}
+
+void quarantine_report_damaged(struct store *s)
+{
+    static const struct problem_kind damaged = {
+        .code = "queued_events_damaged",
+        .title = "Queued events are damaged",
+        .remedy = "Check the disk and run `tallyman verify`. `tallyman quarantine list` shows the "
+                  "events with code 40. Recover them from a backup, or remove them with "
+                  "`tallyman event delete`.",
+        .critical = true};
+    int64_t count = 0;
+    struct err e;
+
+    static_assert(QUARANTINE_DAMAGED == 40, "the index quarantine_damaged has this condition");
+    if (s->account.committed.quarantined > 0 &&
+        db_number(s->db, "SELECT count(*) FROM delivery_quarantine WHERE code = 40", 0, &count,
+                  &e) != 0) {
+        return;
+    }
+    if (count == 0) {
+        problem_clear(&damaged, NULL);
+    } else {
+        problem_raise(&damaged, "", "events in quarantine for a wrong checksum: %lld",
+                      (long long)count);
+    }
 }
 
 /* Requeues the ids in (after_id, last_id]. */

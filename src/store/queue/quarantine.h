@@ -12,6 +12,15 @@
 /* Does nothing if the event has left the queue or is already quarantined. */
 int quarantine_add(struct store *s, int64_t event_id, int code, int64_t now_ms,
                    struct err *e) MUST_CHECK;
+/* The code of a damaged row. It is ClickHouse's CHECKSUM_DOESNT_MATCH, for which no insert leads to
+ * quarantine. */
+#define QUARANTINE_DAMAGED 40
+/* The same for a damaged row. Restores its project and UUID, so that it can be listed and
+ * deleted. */
+int quarantine_add_damaged(struct store *s, int64_t event_id, int64_t now_ms,
+                           struct err *e) MUST_CHECK;
+/* Between turns: raises or clears the problem for damaged events. */
+void quarantine_report_damaged(struct store *s);
 /* *requeued is false if the event is queued but not quarantined. ERR_NOT_FOUND if it is not in this
  * project's queue. */
 int quarantine_retry(struct store *s, int64_t project, int64_t event_id, bool *requeued,

@@ -90,6 +90,8 @@ struct queue_rows {
     struct queue_row *row;
     size_t count;
     uint64_t bytes;
+    struct queue_row *damaged; /* rows that were passed over; they have only an id */
+    size_t damaged_count;
     struct queue_cursor next; /* where to go on after these */
     /* Project 0, or the first project for which there was no room, or not in this month: where to
      * go on when these are delivered, so that everybody's turn comes. */

@@ -10,38 +10,6 @@
 #include "store/internal.h"
 #include "store/pipelines/held.h"
 
-static void bind_event(struct sqlite3_stmt *st, const struct queue_event *ev, int64_t id)
-{
-    const struct slice texts[] = {ev->time_note,    ev->type,           ev->event,  ev->distinct_id,
-                                  ev->anonymous_id, ev->session_id,     ev->source, ev->message_id,
-                                  ev->library,      ev->library_version};
-    int at = 1;
-
-    db_bind_int(st, at++, id);
-    db_bind_int(st, at++, ev->project);
-    db_bind_blob(st, at++, slice_of(ev->uuid.byte, sizeof ev->uuid.byte));
-    db_bind_int(st, at++, ev->received_ms);
-    db_bind_int(st, at++, ev->timestamp_us);
-    if (ev->has_timestamp_sent) {
-        db_bind_int(st, at, ev->timestamp_sent_us);
-    } else {
-        sqlite3_bind_null(st, at);
-    }
-    at++;
-    if (ev->has_sent_at) {
-        db_bind_int(st, at, ev->sent_at_ms);
-    } else {
-        sqlite3_bind_null(st, at);
-    }
-    at++;
-    for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
-        db_bind_text(st, at++, texts[i]);
-    }
-    db_bind_blob(st, at++, ev->envelope);
-    db_bind_blob(st, at++, ev->text);
-    ensure(at == 20);
-}
-
 /* A request may have been authorized just before its project was deleted. */
 static int live_account(struct store *s, int64_t project, struct account_project **out,
                         struct err *e)
@@ -77,8 +45,7 @@ int queue_put(struct store *s, const struct queue_event *ev, struct queue_receip
         return r;
     }
     ensure(s->next_id < INT64_MAX);
-    bind_event(s->st[ST_EVENT_ADD], ev, s->next_id);
-    r = db_run(s->st[ST_EVENT_ADD], "store an event", e);
+    r = event_row_insert(s->st[ST_EVENT_ADD], s->next_id, ev, e);
     if (r == 0) {
         r = receipts_add(s, ev->project, &ev->uuid, s->next_id, e);
     }

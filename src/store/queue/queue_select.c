@@ -19,10 +19,11 @@
 #include "store/queue/queue.h"
 #include "store/reader.h"
 
-#define ROWS_MAX   65536u
-#define READ_NS    UINT64_C(1000000000)
-#define CLOCK_STEP 64u
-#define DAY_MS     INT64_C(86400000)
+#define ROWS_MAX    65536u
+#define DAMAGED_MAX 256u
+#define READ_NS     UINT64_C(1000000000)
+#define CLOCK_STEP  64u
+#define DAY_MS      INT64_C(86400000)
 
 /* What one project has given so far. */
 struct visit {
@@ -129,46 +130,47 @@ static int next_project(struct choice *c, int64_t above, int64_t *out, struct er
 
 /* ---- rows ---- */
 
-static bool copy(struct choice *c, struct slice *to, int column)
+static int note_damaged(struct choice *c, int64_t id, struct err *e)
 {
-    struct slice from = db_column(c->reader->st[READ_ROWS], column);
-    char *p = arena_copy(&c->out->arena, from);
+    struct queue_rows *out = c->out;
 
-    *to = slice_of(p, from.len);
-    c->out->bytes += from.len;
-    return p != NULL;
+    if (out->damaged == NULL) {
+        out->damaged = arena_calloc(&out->arena, DAMAGED_MAX, sizeof *out->damaged);
+    }
+    if (out->damaged == NULL) {
+        return err_set(e, ERR_NO_MEMORY, "select a batch: out of memory");
+    }
+    out->damaged[out->damaged_count++].id = id;
+    return 0;
 }
 
-static int take_row(struct choice *c, const struct visit *v, struct err *e)
+/* Takes the current row, unless it is damaged or of another month. */
+static int take_row(struct choice *c, struct visit *v, struct err *e)
 {
     struct sqlite3_stmt *st = c->reader->st[READ_ROWS];
     struct queue_row *row = &c->out->row[c->out->count];
-    struct queue_event *ev = &row->ev;
-    struct slice uuid = db_column(st, 1);
-    struct slice *const texts[] = {&ev->time_note,       &ev->type,         &ev->event,
-                                   &ev->distinct_id,     &ev->anonymous_id, &ev->session_id,
-                                   &ev->source,          &ev->message_id,   &ev->library,
-                                   &ev->library_version, &ev->envelope,     &ev->text};
+    const struct queue_event *ev = &row->ev;
 
     *row = (struct queue_row){.id = sqlite3_column_int64(st, 0), .project = v->name};
-    ev->project = v->project;
-    if (uuid.len != sizeof ev->uuid.byte) {
-        return err_set(e, ERR_CORRUPT, "event %lld has a uuid of %zu bytes", (long long)row->id,
-                       uuid.len);
+    int r = event_row_read(st, &c->out->arena, &row->ev, e);
+    if (r < 0) {
+        return r;
     }
-    memcpy(ev->uuid.byte, uuid.ptr, sizeof ev->uuid.byte);
-    ev->received_ms = sqlite3_column_int64(st, 2);
-    ev->timestamp_us = sqlite3_column_int64(st, 3);
-    ev->has_timestamp_sent = sqlite3_column_type(st, 4) != SQLITE_NULL;
-    ev->timestamp_sent_us = sqlite3_column_int64(st, 4);
-    ev->has_sent_at = sqlite3_column_type(st, 5) != SQLITE_NULL;
-    ev->sent_at_ms = sqlite3_column_int64(st, 5);
-    for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
-        if (!copy(c, texts[i], 6 + (int)i)) {
-            return err_set(e, ERR_NO_MEMORY, "select a batch: out of memory");
-        }
+    if (r == EVENT_ROW_DAMAGED || ev->project != v->project) {
+        v->after = row->id;
+        return note_damaged(c, row->id, e);
     }
-    c->out->count++;
+    int month = month_of(ev->received_ms);
+    v->other_month = c->month >= 0 && month != c->month;
+    if (!v->other_month) {
+        c->month = month;
+        v->after = row->id;
+        c->out->bytes += ev->time_note.len + ev->type.len + ev->event.len + ev->distinct_id.len +
+                         ev->anonymous_id.len + ev->session_id.len + ev->source.len +
+                         ev->message_id.len + ev->library.len + ev->library_version.len +
+                         ev->envelope.len + ev->text.len;
+        c->out->count++;
+    }
     return 0;
 }
 
@@ -177,7 +179,8 @@ static bool full(struct choice *c)
     if (c->out->count % CLOCK_STEP == CLOCK_STEP - 1 && os_clock_mono_ns() >= c->until_ns) {
         c->late = true;
     }
-    return c->late || c->out->count >= c->events_max || c->out->bytes >= c->sel->bytes_soft;
+    return c->late || c->out->count >= c->events_max || c->out->bytes >= c->sel->bytes_soft ||
+           c->out->damaged_count == DAMAGED_MAX;
 }
 
 static int find_name(struct choice *c, struct visit *v, struct err *e)
@@ -216,22 +219,14 @@ static int take(struct choice *c, struct visit *v, uint32_t rows, uint64_t bytes
     db_bind_int(st, 3, v->until);
     db_bind_int(st, 4, rows);
     while (taken < rows && !full(c) && (taken == 0 || c->out->bytes < bytes_until)) {
-        int month;
         r = db_step(st, "select a batch", e);
         if (r <= 0) {
             v->ended = r == 0 && taken < rows;
             v->gave = true;
             return r;
         }
-        month = month_of(sqlite3_column_int64(st, 2));
-        if (c->month >= 0 && month != c->month) {
-            v->other_month = true;
-            break;
-        }
-        c->month = month;
-        v->after = sqlite3_column_int64(st, 0);
         r = take_row(c, v, e);
-        if (r < 0) {
+        if (r < 0 || v->other_month) {
             break;
         }
         taken++;

@@ -9,7 +9,9 @@
 
 #include "base/ensure.h"
 #include "store/db.h"
+#include "store/queue/event_row.h"
 #include "store/queue/pruned_filter.h"
+#include "store/schema.h"
 #include "store/verify/verify_internal.h"
 
 /* X(symbol, what it counts): the columns of project_counters. `rejected` counts more than is kept,
@@ -47,20 +49,21 @@ struct source {
     const char *what;
     const char *sql; /* project, how much */
     enum counter rows, bytes;
+    const char *old_sql; /* if it differs before SCHEMA_EVENT_ROWS */
 };
 
 static const struct source sources[] = {
-    {"events", "SELECT project, length(text) + length(envelope) FROM events NOT INDEXED",
-     COUNTER_EVENTS, COUNTER_BYTES},
-    {"quarantine", "SELECT project, 0 FROM delivery_quarantine", COUNTER_QUARANTINED,
-     COUNTER_COUNT},
-    {"receipts", "SELECT project, 0 FROM receipts", COUNTER_RECEIPTS, COUNTER_COUNT},
+    {"events", "SELECT project, " EVENT_ROW_BYTES " FROM events NOT INDEXED", COUNTER_EVENTS,
+     COUNTER_BYTES, "SELECT project, length(text) + length(envelope) FROM events NOT INDEXED"},
+    {"quarantine", "SELECT project, 0 FROM delivery_quarantine", COUNTER_QUARANTINED, COUNTER_COUNT,
+     NULL},
+    {"receipts", "SELECT project, 0 FROM receipts", COUNTER_RECEIPTS, COUNTER_COUNT, NULL},
     {"receipts",
      "SELECT c.project, 0 FROM receipts_recent c WHERE NOT EXISTS(SELECT 1 FROM receipts r"
      " WHERE r.project = c.project AND r.uuid = c.uuid)",
-     COUNTER_RECEIPTS, COUNTER_COUNT},
+     COUNTER_RECEIPTS, COUNTER_COUNT, NULL},
     {"rejected", "SELECT project, length(text) FROM rejected NOT INDEXED", COUNTER_KEPT,
-     COUNTER_KEPT_BYTES},
+     COUNTER_KEPT_BYTES, NULL},
 };
 
 static int sums_add(struct sums *s, const struct project_sums *p)
@@ -134,7 +137,8 @@ static int load(struct verify_run *v, struct sums *s, bool *whole)
 static int add_up(struct verify_run *v, const struct source *source, struct sums *s, bool *whole)
 {
     sqlite3_stmt *st = NULL;
-    int rc = sqlite3_prepare_v2(v->db, source->sql, -1, &st, NULL);
+    bool old = source->old_sql != NULL && v->version < SCHEMA_EVENT_ROWS;
+    int rc = sqlite3_prepare_v2(v->db, old ? source->old_sql : source->sql, -1, &st, NULL);
     while (rc == SQLITE_OK || rc == SQLITE_ROW) {
         rc = sqlite3_step(st);
         struct project_sums *p =
@@ -196,7 +200,7 @@ static int check_pruned(struct verify_run *v, struct sums *s, bool *whole)
 {
     static const struct source pruned = {"receipts_pruned",
                                          "SELECT project, receipts FROM receipts_pruned",
-                                         COUNTER_COUNT, COUNTER_RECEIPTS};
+                                         COUNTER_COUNT, COUNTER_RECEIPTS, NULL};
     struct pruned_filter filter = {0};
     struct err e = {0};
     int64_t projects = 0;

@@ -20,11 +20,11 @@
     " 'dead letter ' || id || ': its webhook does not exist')"             \
     " FROM dead_letters WHERE id > ?1 ORDER BY id LIMIT ?3"
 
-#define VERIFY_EVENTS_HELD                                                                      \
-    "SELECT id, 0, 'held event ' || id || ': ' || CASE"                                         \
-    " WHEN project NOT IN (SELECT project FROM held_totals) THEN 'its project has no total'"    \
-    " WHEN length(uuid) <> 16 OR bytes <> length(text) + length(envelope) THEN 'it is damaged'" \
-    " WHEN id IN (SELECT id FROM events) THEN 'it is also queued'"                              \
+#define VERIFY_EVENTS_HELD(row_bytes)                                                        \
+    "SELECT id, 0, 'held event ' || id || ': ' || CASE"                                      \
+    " WHEN project NOT IN (SELECT project FROM held_totals) THEN 'its project has no total'" \
+    " WHEN length(uuid) <> 16 OR bytes <> " row_bytes " THEN 'it is damaged'"                \
+    " WHEN id IN (SELECT id FROM events) THEN 'it is also queued'"                           \
     " END FROM events_held WHERE id > ?1 ORDER BY id LIMIT ?3"
 
 #endif

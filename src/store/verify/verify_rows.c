@@ -9,6 +9,8 @@
 #include "base/ensure.h"
 #include "base/hash.h"
 #include "store/destination/settings.h"
+#include "store/queue/event_row.h"
+#include "store/schema.h"
 #include "store/schema_exports.h"
 #include "store/schema_persons.h"
 #include "store/verify/verify_internal.h"
@@ -71,6 +73,11 @@ struct walk {
                           "WHERE"                                                                  \
                           " d.project = e.project AND d.id = e.id) THEN " EVENT                    \
                           " || ': neither in delivery_ready nor quarantined' END" FROM_EVENTS
+
+#define CHECKSUMS(table, name)                                                    \
+    "SELECT id, 0, iif((checksum IS NOT NULL OR text_bytes IS NOT NULL) AND"      \
+    " event_is_damaged(id, project, " EVENT_ROW_COLUMNS "), '" name " ' || id ||" \
+    " ': its checksum is wrong', NULL) FROM " table " WHERE id > ?1 ORDER BY id LIMIT ?3"
 
 #define RECEIPT "'receipt of event ' || r.event_id"
 #define RECEIPTS                                                                                   \
@@ -176,6 +183,7 @@ static const struct walk walks[] = {
      EVENTS_2,
      {K(PROJECT), K(IDENTITY), K(RECEIPT), K(NEXT_ID), K(READY)},
      5},
+    {"events", SCHEMA_EVENT_ROWS, INT32_MAX, 1, CHECKSUMS("events", "event"), {K(DAMAGE)}, 1},
     {"receipts", 1, INT32_MAX, 2, RECEIPTS, {K(PROJECT), K(IDENTITY), K(IDENTITY), K(NEXT_ID)}, 4},
     {"receipts",
      2,
@@ -193,7 +201,27 @@ static const struct walk walks[] = {
     {"mutation_outbox", 5, INT32_MAX, 1, VERIFY_MUTATION_OUTBOX, {K(MUTATION)}, 1},
     {"pipelines", 7, INT32_MAX, 1, VERIFY_PIPELINES, {K(PIPELINE)}, 1},
     {"dead_letters", 7, INT32_MAX, 1, VERIFY_DEAD_LETTERS, {K(PIPELINE)}, 1},
-    {"events_held", 7, INT32_MAX, 1, VERIFY_EVENTS_HELD, {K(PIPELINE)}, 1},
+    {"events_held",
+     7,
+     SCHEMA_EVENT_ROWS - 1,
+     1,
+     VERIFY_EVENTS_HELD("length(text) + length(envelope)"),
+     {K(PIPELINE)},
+     1},
+    {"events_held",
+     SCHEMA_EVENT_ROWS,
+     INT32_MAX,
+     1,
+     VERIFY_EVENTS_HELD(EVENT_ROW_BYTES),
+     {K(PIPELINE)},
+     1},
+    {"events_held",
+     SCHEMA_EVENT_ROWS,
+     INT32_MAX,
+     1,
+     CHECKSUMS("events_held", "held event"),
+     {K(DAMAGE)},
+     1},
     {"export_runs", 8, INT32_MAX, 1, VERIFY_EXPORT_RUNS, {K(PIPELINE)}, 1},
     {"deleted_exports", 8, INT32_MAX, 1, VERIFY_DELETED_EXPORTS, {K(PIPELINE)}, 1},
     {"persons", 10, INT32_MAX, 1, VERIFY_PERSONS, {K(PERSON)}, 1},
@@ -393,6 +421,7 @@ int verify_rows(struct verify_run *v)
         rc = sqlite3_create_function_v2(v->db, "artifact_settings", 5, flags, NULL, sql_settings,
                                         NULL, NULL, NULL);
     }
+    rc = rc != SQLITE_OK ? rc : event_row_add_functions(v->db);
     if (rc != SQLITE_OK) {
         return store_err(v->e, v->db, "add a function");
     }

@@ -89,7 +89,8 @@ def test_young_receipts_stay_above_the_limit(make_server, clickhouse):
     server.cli("sinks", "pause", check=0)
     client.capture_all(new_events(30))
     server.stop()
-    edit_database(server, "UPDATE events SET received_ms = received_ms - iif(id <= 10, 8, 6) * 86400000")
+    edit_database(server, "UPDATE events SET checksum = NULL,"
+                          " received_ms = received_ms - iif(id <= 10, 8, 6) * 86400000")
     server.start().cli("sinks", "resume", check=0)
     client.settle()
     server.stop()

@@ -616,7 +616,7 @@ def test_c29_check_and_start_agree(make_server, workdir):
 
 
 def test_c31_a_damaged_event_does_not_silence_the_rest(make_server):
-    """Proves: when the text of one queued event is no JSON any more, those before and behind it are delivered, so is what is left of it,
+    """Proves: when the text of a queued event without a checksum is no JSON any more, those before and behind it are delivered, so is what is left of it,
     in raw, and that is counted and logged; the check names it beforehand."""
     with FakeClickHouse() as far:
         far.faults = [lambda _: Error(241)]
@@ -625,7 +625,7 @@ def test_c31_a_damaged_event_does_not_silence_the_rest(make_server):
         assert project.native([{"event": "e", "properties": {"n": n}} for n in range(105)]).status == 200
         assert door.server.stop() == 0
         db = sqlite3.connect(door.server.data / "tallyman.sqlite")
-        db.execute("UPDATE events SET text = x'7b22', envelope = x'ff00' WHERE id = 50")
+        db.execute("UPDATE events SET checksum = NULL, text = x'7b22', envelope = x'ff00' WHERE id = 50")
         db.commit()
         db.close()
         assert not verify(door.server.data)["queue"]["ok"]

@@ -2,6 +2,7 @@
 
 The far side is a ClickHouse in the test's memory: what is full is the disk of the queue.
 """
+import random
 import time
 
 import pytest
@@ -36,7 +37,8 @@ def full(small_disk, make_server, workdir, far):  # noqa: F811
 
 def put_until_refused(world, size):
     for i in range(4000):
-        request = (world.demo.batch, world.demo.v1, world.demo.native)[i % 3](world.items(4, fill="f" * size))
+        items = world.items(4, fill=random.Random(i).randbytes(size // 2).hex())  # it must not compress
+        request = (world.demo.batch, world.demo.v1, world.demo.native)[i % 3](items)
         answer = world.server.request("POST", request.path, request.body, request.headers, unix=request.unix)
         world.ledger.sending(request)
         world.ledger.answered(request, answer.status, answer.body)
@@ -137,7 +139,7 @@ def test_deliveries_of_a_full_disk_wait_for_their_records(full):
 
 
 def test_a_queue_that_filled_the_disk_reuses_its_pages(full):
-    """Proves: tallyman.sqlite does not shrink, yet capture resumes once the backlog is delivered."""
+    """Proves: whether or not tallyman.sqlite can shrink, capture resumes once the backlog is delivered."""
     (full.disk / "ballast").unlink()
     put_until_refused(full, 16000)
     assert_full_but_alive(full)

@@ -25,7 +25,7 @@ class Site(Client):
         super().__init__(make_server("--engine", "off"), lambda sql: Far(self.server).ask(sql).strip())
         self.old = [self.capture(), self.capture()]
         self.server.stop()
-        edit_database(self.server, f"UPDATE events SET received_ms = {MONTH_START_MS}")
+        edit_database(self.server, f"UPDATE events SET checksum = NULL, received_ms = {MONTH_START_MS}")
         self.start([])
         self.recent = self.capture()
         self.settle()

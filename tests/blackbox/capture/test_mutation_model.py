@@ -149,7 +149,7 @@ def test_queries_equal_the_model(make_server, clickhouse, rounds):
                 for _ in range(30):
                     model.capture()
                 server.stop()
-                edit_database(server, f"UPDATE events SET received_ms = {MONTH_START_MS} + id - 15")
+                edit_database(server, f"UPDATE events SET checksum = NULL, received_ms = {MONTH_START_MS} + id - 15")
                 server.start()
             for _ in range(rounds):
                 model.run_round()

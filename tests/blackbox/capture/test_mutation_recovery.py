@@ -74,7 +74,7 @@ def test_restore_beside_a_surviving_clickhouse(make_server, clickhouse, workdir)
     assert int(client.correct(deleted, {"event": "back again"})["revision"]) > int(revision)
     client.delete(unknown, status=503)
     client.server.stop()
-    edit_database(client.server, f"UPDATE events SET received_ms = {MONTH_START_MS}")
+    edit_database(client.server, f"UPDATE events SET checksum = NULL, received_ms = {MONTH_START_MS}")
 
     client.server = make_server("--clickhouse-url", clickhouse.url, name="restored")
     client.server.cli("sinks", "resume", check=0)

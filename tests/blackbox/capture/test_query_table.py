@@ -262,7 +262,7 @@ def test_uuids_accepted_again_after_a_restore(site, workdir):
     with site.paused():
         site.capture_all([{"event": "again", "uuid": event} for event in events])
         site.server.stop()
-        edit_database(site.server, f"UPDATE events SET received_ms = {MONTH_START_MS} "
+        edit_database(site.server, f"UPDATE events SET checksum = NULL, received_ms = {MONTH_START_MS} "
                                    "WHERE id = (SELECT min(id) + 1 FROM events)")
         site.start(name="new")
     site.wait()

@@ -139,7 +139,8 @@ def test_both_insert_formats_store_the_same_rows(make_server, clickhouse, workdi
     assert queue.stop() == 0
     with contextlib.closing(sqlite3.connect(workdir / "embedded/tallyman.sqlite")) as db, db:
         # Values that capture never stores: times out of range, and bytes that are not UTF-8.
-        db.execute("UPDATE events SET timestamp_us = 1 << 62, timestamp_sent_us = -1, sent_at_ms = -(1 << 62),"
+        db.execute("UPDATE events SET checksum = NULL,"
+                   " timestamp_us = 1 << 62, timestamp_sent_us = -1, sent_at_ms = -(1 << 62),"
                    " library = CAST(x'61ff62e2' AS TEXT), session_id = CAST(x'c3' AS TEXT) WHERE id % 100 = 0")
         (count,) = db.execute("SELECT count(*) FROM events").fetchone()
     shutil.copytree(workdir / "embedded", workdir / "external", ignore=shutil.ignore_patterns("*.sock"))

@@ -141,7 +141,8 @@ def test_late_events_go_to_a_later_window_that_is_split_into_files(external):
     with external.paused():
         late = [external.capture(properties={"text": "x" * 500_000}) for _ in range(70)]
         external.server.stop()
-        edit_database(external.server, "UPDATE events SET received_ms = (SELECT min(start_ms) FROM export_runs)")
+        edit_database(external.server, "UPDATE events SET checksum = NULL,"
+                                       " received_ms = (SELECT min(start_ms) FROM export_runs)")
         external.server.start()
     external.check_exported([first, *late])
     assert [(run["rows"], run["files"]) for run in external.runs() if run["rows"]] == [(1, 1), (70, 2)]

@@ -16,7 +16,7 @@ import threading
 import time
 
 import pytest
-from conftest import ROOT, batch, event, tallyman
+from conftest import ROOT, batch, event, tallyman, verify
 from mutation_client import Client, edit_database, wait_for
 
 
@@ -217,6 +217,24 @@ def test_a_backlog_is_the_same_from_either_store_and_skips_deleted_events(start,
     data = [item["data"] for item in receiver.items]
     assert data[20:] == data[1:20]
     assert data[0]["timestamp_sent"] == "1950-02-03T04:05:06.123456Z"
+
+
+@pytest.mark.integration
+def test_a_damaged_held_event_is_read_from_clickhouse(start, receiver):
+    client = Client(start())
+    hook = Hook(client, receiver.url, batch_max=9)
+    hook.do("pause")
+    sent = [{"n": n, "trail": "/products " * 100} for n in range(5)]
+    client.capture_all([{"event": "e", "properties": properties} for properties in sent])
+    client.settle()
+    client.server.stop()
+    edit_database(client.server, "UPDATE events_held SET event = 'f' WHERE id IN (2, 3)")
+    assert "held event 2: its checksum is wrong" in json.dumps(verify(client.server.data))
+    client.server.start()
+    hook.do("resume")
+    hook.wait(delivered=5)
+    assert [(item["data"]["event"], item["data"]["properties"]) for item in receiver.items] == [("e", p) for p in sent]
+    assert "held_event_damaged" in [p["code"] for p in client.request("GET", "/api/v1/status").json["problems"]]
 
 
 @pytest.mark.integration

@@ -408,7 +408,7 @@ class Queue:
 
     def counted(self):
         """The same, counted anew."""
-        events = self.ask("SELECT count(*), ifnull(sum(length(text) + length(envelope)), 0) FROM events")[0]
+        events = self.ask("SELECT count(*), ifnull(sum(ifnull(text_bytes, length(text)) + length(envelope)), 0) FROM events")[0]
         return (*events, len(self.receipts()))
 
 

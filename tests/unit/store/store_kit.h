@@ -352,7 +352,7 @@ static inline void kit_check(struct kit *k)
         kit_number(k,
                    "SELECT count(*) FROM project_counters c WHERE"
                    " pending_events <> (SELECT count(*) FROM events WHERE project = c.project)"
-                   " OR pending_bytes <> (SELECT ifnull(sum(length(text) + length(envelope)), 0)"
+                   " OR pending_bytes <> (SELECT ifnull(sum(" EVENT_ROW_BYTES "), 0)"
                    " FROM events WHERE project = c.project)"
                    " OR quarantined <> (SELECT count(*) FROM delivery_quarantine WHERE"
                    " project = c.project)"
@@ -368,9 +368,8 @@ static inline void kit_check(struct kit *k)
     assert_int_equal(st.receipts,
                      kit_number(k, "SELECT count(*) FROM (SELECT project, uuid FROM receipts UNION"
                                    " SELECT project, uuid FROM receipts_recent)"));
-    assert_int_equal(
-        st.pending_bytes,
-        kit_number(k, "SELECT ifnull(sum(length(text) + length(envelope)), 0) FROM events"));
+    assert_int_equal(st.pending_bytes,
+                     kit_number(k, "SELECT ifnull(sum(" EVENT_ROW_BYTES "), 0) FROM events"));
     assert_true(kit_number(k, "SELECT value FROM meta WHERE name = 'next_event_id'") >
                 kit_number(k, "SELECT ifnull(max(id), 0) FROM events"));
 }

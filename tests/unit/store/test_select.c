@@ -324,7 +324,11 @@ static void test_damage(void **state)
     kit_start(&k);
     fill(&k, 1, 0, 3, KIT_NOW);
     assert_int_equal(kit_sql(&k, "UPDATE events SET uuid = x'01' WHERE id = 2"), 0);
-    assert_int_equal(queue_select(k.reader, &sel, &rows, &k.e), ERR_CORRUPT);
+    assert_int_equal(queue_select(k.reader, &sel, &rows, &k.e), 0);
+    assert_int_equal(rows.count, 2);
+    assert_int_equal(rows.damaged_count, 1);
+    assert_int_equal(rows.damaged[0].id, 2);
+    queue_rows_free(&rows);
     assert_int_equal(kit_sql(&k, "DELETE FROM projects WHERE id = 1"), 0);
     assert_int_equal(queue_select(k.reader, &sel, &rows, &k.e), ERR_CORRUPT);
     kit_end(&k);

@@ -516,6 +516,8 @@ static void test_going_forward(void **state)
         "DROP TABLE dead_letters; DROP TABLE events_held; DROP TABLE held_totals;"
         "DROP TABLE project_deletions; DROP TABLE receipts_pruned; DROP TABLE receipt_filter;"
         "DROP TABLE mutation_audit; DROP TABLE mutation_outbox;"
+        "ALTER TABLE events DROP COLUMN checksum; ALTER TABLE events DROP COLUMN text_bytes;"
+        "DROP INDEX quarantine_damaged;"
         "DROP TABLE artifact_projects; PRAGMA user_version=2",
         "DELETE FROM delivery_ready; DELETE FROM project_counters",
     };

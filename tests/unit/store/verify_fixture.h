@@ -182,7 +182,8 @@ FIXTURE_MAY void fixture_sha256(sqlite3_context *ctx, int argc, sqlite3_value **
 /* An event as ?1 with id, project, text. */
 #define FIXTURE_EVENT(id, project, text, envelope)                                              \
     "INSERT INTO events VALUES(" id ", " project ", randomblob(16), 1000, 1000000, NULL, NULL," \
-    " '', 'capture', 'e', 'd', '', '', 'default', '', 'lib', '1', " envelope ", " text ");"
+    " '', 'capture', 'e', 'd', '', '', 'default', '', 'lib', '1', " envelope ", " text          \
+    ", NULL, NULL);"
 
 FIXTURE_MAY void fixture_make(struct fixture *f)
 {
