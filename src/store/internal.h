@@ -87,6 +87,7 @@ struct store {
     bool in_job;
     int64_t next_id, next_id_stored;
     int64_t person_version; /* the highest one issued; 0 until persons.c needs it */
+    int64_t person_backlog_left;
     struct account account;
     struct receipts receipts;
     struct store_job merge_job;

@@ -108,10 +108,19 @@ static const char event_rows[] =
     "ALTER TABLE events_held ADD COLUMN checksum INTEGER;"
     "CREATE INDEX quarantine_damaged ON delivery_quarantine(code) WHERE code = 40;";
 
-static const char *const steps[SCHEMA_VERSION] = {
-    version_1,         version_2,      version_3,         version_4,
-    version_5,         version_6,      SCHEMA_PIPELINES,  SCHEMA_EXPORTS,
-    SCHEMA_SOURCE_KEY, SCHEMA_PERSONS, SCHEMA_COOKIELESS, event_rows};
+static const char *const steps[SCHEMA_VERSION] = {version_1,
+                                                  version_2,
+                                                  version_3,
+                                                  version_4,
+                                                  version_5,
+                                                  version_6,
+                                                  SCHEMA_PIPELINES,
+                                                  SCHEMA_EXPORTS,
+                                                  SCHEMA_SOURCE_KEY,
+                                                  SCHEMA_PERSONS,
+                                                  SCHEMA_COOKIELESS,
+                                                  event_rows,
+                                                  SCHEMA_PERSON_BACKLOG};
 
 static int step_forward(struct sqlite3 *db, int64_t from, struct err *e)
 {

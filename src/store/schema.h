@@ -17,6 +17,7 @@
  *   mutation_outbox        mutation.h
  *   persons, person_ids,
  *   identity_dirty         persons.h
+ *   person_backlog         person_backlog.h
  *   person_id_index        person_index.h
  *   project_deletions      project_deletion.h
  *   receipts_pruned,
@@ -34,7 +35,7 @@
 
 #include "store/store.h"
 
-#define SCHEMA_VERSION        12
+#define SCHEMA_VERSION        13
 #define SCHEMA_EVENT_ROWS     12         /* the version that added checksums and compression */
 #define SCHEMA_APPLICATION_ID 0x544c4c59 /* "TLLY" */
 

@@ -23,6 +23,22 @@
     " person INTEGER NOT NULL, id INTEGER NOT NULL) STRICT;"                                     \
     "CREATE TABLE person_builds(project INTEGER PRIMARY KEY, after_id INTEGER NOT NULL) STRICT;"
 
+#define SCHEMA_PERSON_BACKLOG                                                                    \
+    "CREATE TABLE person_backlog(event_id INTEGER PRIMARY KEY, project INTEGER NOT NULL,"        \
+    " historical INTEGER NOT NULL, received_ms INTEGER NOT NULL, timestamp_us INTEGER NOT NULL," \
+    " type TEXT NOT NULL, event TEXT NOT NULL, distinct_id TEXT NOT NULL,"                       \
+    " anonymous_id TEXT NOT NULL, properties TEXT NOT NULL) STRICT;"                             \
+    "CREATE INDEX person_backlog_project ON person_backlog(project);"                            \
+    "CREATE TRIGGER person_backlog_deleted AFTER INSERT ON mutation_audit"                       \
+    " WHEN new.kind = 'deletion' BEGIN DELETE FROM person_backlog"                               \
+    " WHERE event_id = new.event_id AND project = new.project; END;"
+
+#define VERIFY_PERSON_BACKLOG                                                      \
+    "SELECT event_id, 0, 'person change of event ' || event_id || ': ' || CASE"    \
+    " WHEN project NOT IN (SELECT id FROM projects) THEN 'its project is missing'" \
+    " WHEN NOT json_valid(properties) THEN 'it is damaged'"                        \
+    " END FROM person_backlog WHERE event_id > ?1 ORDER BY event_id LIMIT ?3"
+
 #define VERIFY_PERSONS                                                                    \
     "SELECT id, 0, 'person ' || lower(hex(uuid)) || ': ' || CASE"                         \
     " WHEN project NOT IN (SELECT id FROM projects) THEN 'its project is missing'"        \

@@ -201,6 +201,9 @@ static int load(struct store *s, const char *path, struct err *e)
         s->next_id_stored = s->next_id;
     }
     if (r == 0) {
+        r = db_number(s->db, "SELECT 1 FROM person_backlog", 0, &s->person_backlog_left, e);
+    }
+    if (r == 0) {
         r = store_read_sums(s, &s->account.committed, e);
     }
     if (r == 0) {

@@ -12,6 +12,7 @@
 #include "base/metrics.h"
 #include "events/ingest/internal.h"
 #include "events/ingest/static.h"
+#include "store/persons/person_backlog.h"
 
 /* Flags and configuration are the same for everybody; what a body says is not looked at. */
 #define STATIC_BODY_MAX (1u << 20)
@@ -113,6 +114,9 @@ void capture_attach(struct capture *c, struct store *store)
 {
     c->store = store;
     c->control = store_control(store);
+    if (person_backlog_was_left(store)) {
+        capture_start_backlog(c);
+    }
 }
 
 void capture_detach(struct capture *c)

@@ -115,10 +115,43 @@ static int put_rejected(struct capture_batch *b, struct store *s, const struct c
     return b->import ? 0 : queue_put_rejected(s, &r, e);
 }
 
+/* Returns STORE_AGAIN if the response has to wait for the person backlog. */
+static int put_events(struct capture_batch *b, struct store *s, struct err *e)
+{
+    struct person_cache persons = {0};
+    int r = 0;
+    for (size_t i = 0; r == 0 && i < b->count; i++) {
+        struct capture_event *ev = &b->event[i];
+        if (ev->outcome == CAPTURE_STORED) {
+            r = ev->receipt.repeat ? 0 : queue_put(s, &ev->ev, &ev->receipt, e);
+            if (r == 0 && !ev->receipt.repeat) {
+                const struct person_event change = {.event_id = ev->receipt.event_id,
+                                                    .project = b->project->name,
+                                                    .ev = &ev->ev,
+                                                    .historical = b->historical};
+                b->deferred_through = person_cache_is_spent(&persons) ? change.event_id : 0;
+                r = person_rules_capture(s, &persons, change, e);
+            }
+        } else {
+            r = put_rejected(b, s, ev, e);
+        }
+    }
+    r = person_cache_finish(&persons, s, r, e);
+    if (r != 0 || b->deferred_through == 0) {
+        return r;
+    }
+    capture_start_backlog(b->c);
+    return STORE_AGAIN;
+}
+
 static int run(struct store_job *job, struct store *s, struct err *e)
 {
     struct capture_batch *b = (struct capture_batch *)job;
-    int r = b->import ? queue_check_half_empty(s, b->project->id, e) : 0;
+    int r = capture_await_backlog(b, s, b->stored ? b->deferred_through : INT64_MAX, e);
+    if (r != 0 || b->stored) {
+        return r;
+    }
+    r = b->import ? queue_check_half_empty(s, b->project->id, e) : 0;
     r = r != 0 ? r : capture_plan_lookup(b, s, e);
     if (r == 0 && b->lookups == 0) {
         r = capture_apply_cookieless(b, s, e);
@@ -126,22 +159,7 @@ static int run(struct store_job *job, struct store *s, struct err *e)
     if (r == 0 && b->lookups == 0 && b->before_store != NULL) {
         r = b->before_store(b, s, e);
     }
-    if (r != 0 || b->lookups > 0) {
-        return r;
-    }
-    struct person_cache persons = {0};
-    for (size_t i = 0; r == 0 && i < b->count; i++) {
-        struct capture_event *ev = &b->event[i];
-        if (ev->outcome == CAPTURE_STORED) {
-            r = ev->receipt.repeat ? 0 : queue_put(s, &ev->ev, &ev->receipt, e);
-            if (r == 0 && !ev->receipt.repeat) {
-                r = person_rules_capture(s, &persons, b->project->name, &ev->ev, b->historical, e);
-            }
-        } else {
-            r = put_rejected(b, s, ev, e);
-        }
-    }
-    return person_cache_finish(&persons, s, r, e);
+    return r != 0 || b->lookups > 0 ? r : put_events(b, s, e);
 }
 
 static void committed(struct capture_batch *b)
@@ -167,15 +185,18 @@ static void committed(struct capture_batch *b)
 static void done(struct store_job *job, int code, const struct err *e)
 {
     struct capture_batch *b = (struct capture_batch *)job;
-    ensure(code <= 0);
     if (code == 0 && b->lookups > 0) {
         capture_start_lookup(b);
         return;
     }
-    if (code == 0) {
+    if (!b->stored && (code == 0 || (code == STORE_AGAIN && b->deferred_through != 0))) {
+        b->stored = true;
         committed(b);
     }
-    capture_answer(b, code, e);
+    if (code != STORE_AGAIN) {
+        /* The backlog is durable, so a failure to apply it does not fail the request. */
+        capture_answer(b, b->stored ? 0 : code, e);
+    }
 }
 
 static void submit(struct capture_batch *b)

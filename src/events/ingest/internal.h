@@ -14,6 +14,11 @@ struct capture {
     uint64_t full_said_ns; /* when the log last said that the queue is full; 0: never */
     void (*on_committed)(void *ctx);
     void *ctx;
+    struct {
+        struct store_job job;
+        bool queued;
+        int code; /* of its last run; the backlog is empty if that is 0 and it is not queued */
+    } backlog;
     struct capture_at *at; /* what the front's routes point at (capture.c) */
 };
 
@@ -60,7 +65,8 @@ struct capture_batch {
     struct slice sdk, sdk_version; /* v1: of PostHog-Sdk-Info */
     struct capture_event *event;
     size_t count, cap;
-    size_t lookups; /* events with needs_lookup */
+    size_t lookups;           /* events with needs_lookup */
+    int64_t deferred_through; /* the last event id that may be in the person backlog, or 0 */
     int64_t received_ms;
     int64_t head_sent_at_ms; /* v0: `_` or `sent_at` of the query string; v1: of
                                  PostHog-Request-Timestamp; 0: none */
@@ -69,6 +75,7 @@ struct capture_batch {
     bool import;             /* the body is JSON Lines, for import_parse */
     bool beacon;             /* v0: 204 without a body */
     bool single;             /* the request is one event, not a batch: a bad one is a 400 */
+    bool stored;             /* its events have committed */
     bool has_bad_index;      /* native: the answer's "index", of the event that is refused */
     uint32_t bad_index;
     char salvaged_key[KEY_TEXT_MAX]; /* memory for `token` if the body could not be parsed */
@@ -160,6 +167,12 @@ struct slice capture_protocol_name(enum capture_dialect dialect);
 
 /* finish.c: on the loop, when parsing is done: key, identity, the job. */
 void capture_finish(struct capture_batch *b);
+
+/* backlog.c: has the person backlog applied in the background. */
+void capture_start_backlog(struct capture *c);
+/* Inside the job. STORE_AGAIN while the project's backlog has an event up to through_id. */
+int capture_await_backlog(struct capture_batch *b, struct store *s, int64_t through_id,
+                          struct err *e) MUST_CHECK;
 
 /* cookieless.c: called when the request arrives, since a beacon's connection may close soon. */
 void capture_read_client_address(struct capture_batch *b);

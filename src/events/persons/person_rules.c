@@ -5,7 +5,10 @@
 
 #include "base/metrics.h"
 #include "events/clickhouse/event_parts.h"
+#include "os/os.h"
 #include "json/read.h"
+
+#define SLICE_NS UINT64_C(5000000)
 
 #define PERSON_PROPERTIES(X)             \
     X(SET, "$set")                       \
@@ -223,7 +226,7 @@ static int merge(struct store *s, struct effect *f, struct err *e)
     if (f->person != NULL) {
         return f->other->identified && f->kind != FORCED_MERGE
                    ? ERR_CONFLICT
-                   : person_merge(s, f->person, f->other, &f->change, e);
+                   : person_cache_merge(f->cache, s, f->person, f->other, &f->change, e);
     }
     int r = person_add_id(s, f->other, &f->id, e);
     f->person = r == 0 ? f->other : NULL;
@@ -251,10 +254,9 @@ static int change_person(struct store *s, struct effect *f, int64_t event_ms, st
 
 static int find_persons(struct store *s, const char *name, struct effect *f, struct err *e)
 {
-    int r = person_cache_trim(f->cache, s, e);
-
     f->id.hash = person_id_hash(slice_cstr(name), f->id.text);
-    r = r != 0 ? r : person_cache_find(f->cache, s, f->project, &f->id, &f->person, e);
+    int r = person_cache_find(f->cache, s, f->project, &f->id, &f->person, e);
+
     if (r != 0 || f->other_id.text.len == 0) {
         return r;
     }
@@ -296,9 +298,10 @@ int person_rules_apply(struct store *s, struct person_cache *cache, const char *
     return r;
 }
 
-int person_rules_capture(struct store *s, struct person_cache *cache, const char *project,
-                         const struct queue_event *ev, bool historical, struct err *e)
+int person_rules_capture(struct store *s, struct person_cache *cache, struct person_event event,
+                         struct err *e)
 {
+    const struct queue_event *ev = event.ev;
     enum kind kind = kind_of(ev);
 
     if (kind == IGNORED || (kind == UPDATE && !may_update(ev->text))) {
@@ -306,7 +309,36 @@ int person_rules_capture(struct store *s, struct person_cache *cache, const char
     }
     struct event_parts parts = {0};
     int r = event_parts_read(&parts, ev, e);
-    r = r != 0 ? r : person_rules_apply(s, cache, project, ev, parts.properties, historical, e);
+    event.properties = parts.properties;
+    if (r == 0 && person_cache_is_spent(cache)) {
+        r = person_backlog_add(s, &event, e);
+    } else if (r == 0) {
+        r = person_rules_apply(s, cache, event.project, ev, event.properties, event.historical, e);
+    }
     event_parts_free(&parts);
     return r;
+}
+
+struct catching_up {
+    struct store *store;
+    struct person_cache cache;
+    uint64_t until_ns;
+};
+
+static int apply_entry(void *ctx, const struct person_event *event, struct err *e)
+{
+    struct catching_up *c = ctx;
+    int r = person_rules_apply(c->store, &c->cache, event->project, event->ev, event->properties,
+                               event->historical, e);
+
+    return r != 0 ? r : os_clock_mono_ns() >= c->until_ns;
+}
+
+int person_rules_catch_up(struct store *s, struct err *e)
+{
+    struct catching_up c = {.store = s, .until_ns = os_clock_mono_ns() + SLICE_NS};
+    int taken = person_backlog_take(s, apply_entry, &c, e);
+    int r = person_cache_finish(&c.cache, s, taken < 0 ? taken : 0, e);
+
+    return r != 0 ? r : taken;
 }

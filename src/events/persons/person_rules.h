@@ -1,11 +1,11 @@
 /* person_rules: what an event does to persons. Capture and `person build` share the rules, because
- * they are defined on the columns of the events table. Both functions run inside a store job, and
- * leave the saving to person_cache_finish. */
+ * they are defined on the columns of the events table. The functions run inside a store job. With
+ * a cache, they leave the saving to person_cache_finish. */
 #ifndef SINK_PERSON_RULES_H
 #define SINK_PERSON_RULES_H
 
+#include "store/persons/person_backlog.h"
 #include "store/persons/person_cache.h"
-#include "store/queue/queue.h"
 
 /* In SQL: a condition that all relevant events meet. */
 #define PERSON_EVENT_CONDITION                                                        \
@@ -13,11 +13,14 @@
     "'$create_alias', '$merge_dangerously') OR "                                      \
     "multiSearchAny(properties, ['\"$set', '\"$unset', '\\\\u00'])))"
 
-/* Applies a newly queued event. A historical one never recreates a deleted person or overwrites a
- * newer value. A change that is refused is counted, and is not an error. */
-int person_rules_capture(struct store *s, struct person_cache *cache, const char *project,
-                         const struct queue_event *ev, bool historical, struct err *e) MUST_CHECK;
-/* The same with the column `properties` in place of ev->text. */
+/* Applies a newly queued event, or adds it to the backlog once the cache is spent. A historical one
+ * never recreates a deleted person or overwrites a newer value. A change that is refused is
+ * counted, and is not an error. */
+int person_rules_capture(struct store *s, struct person_cache *cache, struct person_event event,
+                         struct err *e) MUST_CHECK;
+/* Applies a slice of the backlog. Returns STORE_AGAIN until it is empty. */
+int person_rules_catch_up(struct store *s, struct err *e) MUST_CHECK;
+/* Applies an event at once, with the column `properties` in place of ev->text. */
 int person_rules_apply(struct store *s, struct person_cache *cache, const char *project,
                        const struct queue_event *ev, struct slice properties, bool historical,
                        struct err *e) MUST_CHECK;

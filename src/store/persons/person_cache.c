@@ -5,8 +5,8 @@
 
 #include "base/ensure.h"
 
-/* What a job's own events add to the profiles is bounded by the size of its request. */
-#define CACHE_BYTES_MAX (64u << 20)
+#define WORK_MAX    (8u << 20)
+#define WORK_PER_ID 1024u /* of moving an id to another person */
 
 static int no_memory(struct err *e)
 {
@@ -69,7 +69,7 @@ static int add(struct person_cache *c, struct store *s, int64_t project, struct 
     }
     *out = *slot_of(c, p->row) = p;
     c->count++;
-    c->bytes += sizeof *p + p->profile.text.cap + p->profile.entries.cap;
+    c->work += p->profile.text.len;
     return 0;
 }
 
@@ -93,9 +93,20 @@ int person_cache_create(struct person_cache *c, struct store *s, int64_t project
     return add(c, s, project, id, out, e);
 }
 
-int person_cache_trim(struct person_cache *c, struct store *s, struct err *e)
+int person_cache_merge(struct person_cache *c, struct store *s, struct person *into,
+                       struct person *from, const struct profile_change *change, struct err *e)
 {
-    return c->bytes > CACHE_BYTES_MAX ? person_cache_finish(c, s, 0, e) : 0;
+    int64_t ids = from->id_count;
+
+    c->work += from->profile.bytes + from->profile.removed_bytes;
+    int r = person_merge(s, into, from, change, e);
+    c->work += r == 0 ? (size_t)ids * WORK_PER_ID : 0;
+    return r;
+}
+
+bool person_cache_is_spent(const struct person_cache *c)
+{
+    return c->work > WORK_MAX;
 }
 
 int person_cache_finish(struct person_cache *c, struct store *s, int result, struct err *e)

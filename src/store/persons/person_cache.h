@@ -8,7 +8,7 @@
 struct person_cache {
     struct person **slot; /* a hash table by row */
     size_t count, capacity;
-    size_t bytes; /* an estimate of its memory */
+    size_t work; /* on stored state, in bytes of profiles or their equivalent */
 };
 
 /* Reads the id with id->hash. *out is its person, or NULL, and belongs to the cache. */
@@ -17,8 +17,12 @@ int person_cache_find(struct person_cache *c, struct store *s, int64_t project,
 /* Creates a person with this id. */
 int person_cache_create(struct person_cache *c, struct store *s, int64_t project,
                         struct person_id *id, struct person **out, struct err *e) MUST_CHECK;
-/* Saves and drops all persons if they take too much memory. Call it when none is in use. */
-int person_cache_trim(struct person_cache *c, struct store *s, struct err *e) MUST_CHECK;
+/* person_merge, with its work counted. */
+int person_cache_merge(struct person_cache *c, struct store *s, struct person *into,
+                       struct person *from, const struct profile_change *change,
+                       struct err *e) MUST_CHECK;
+/* Whether the job has used its budget, which bounds both its time and the cache's memory. */
+bool person_cache_is_spent(const struct person_cache *c);
 /* Saves the persons if the job's `result` is 0, and empties the cache. Returns the first error. */
 int person_cache_finish(struct person_cache *c, struct store *s, int result,
                         struct err *e) MUST_CHECK;

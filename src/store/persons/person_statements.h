@@ -1,4 +1,4 @@
-/* The prepared statements of persons.c and person_index.c, as a part of STORE_STATEMENTS. */
+/* The prepared statements of this folder, as a part of STORE_STATEMENTS. */
 #ifndef STORE_PERSON_STATEMENTS_H
 #define STORE_PERSON_STATEMENTS_H
 
@@ -21,6 +21,8 @@
                      " next = ?5, distinct_id = iif(person = 0 OR ?3 = 0, ?6, distinct_id)"      \
                      " WHERE id = ?1")                                                           \
     X(PERSON_INDEX_ADD, "INSERT OR FAIL INTO person_ids_recent VALUES(?1, ?2)")                  \
+    X(PERSON_BACKLOG_ADD, "INSERT OR FAIL INTO person_backlog VALUES(?,?,?,?,?,?,?,?,?,?)")      \
+    X(PERSON_BACKLOG_FIRST, "SELECT min(event_id) FROM person_backlog WHERE project = ?1")       \
     X(DIRTY_ADD, "INSERT OR FAIL INTO identity_dirty VALUES(?1, ?2, ?3, ?4)")                    \
     X(DIRTY_REMOVE, "DELETE FROM identity_dirty WHERE version = ?1")
 

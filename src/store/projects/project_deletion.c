@@ -24,6 +24,7 @@ static const struct {
     {"identity_dirty", "version"},
     {"person_ids", "id"}, /* triggers remove its index entries */
     {"persons", "id"},
+    {"person_backlog", "event_id"},
     {"person_builds", "project"},
     {"held_totals", "project"},
     {"artifact_projects", "project"},

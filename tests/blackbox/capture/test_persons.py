@@ -1,4 +1,5 @@
 """Identity rules, the person views and operations, and what survives restores and outages."""
+import concurrent.futures
 import contextlib
 import json
 import sqlite3
@@ -77,6 +78,50 @@ def test_a_batch_applies_its_changes_to_a_wide_profile_in_order(client):
     assert client.find("wide")["properties"] == {**wide, "last": 7999, "a": 1, "z": 1, "prop_0001": "back",
                                                  "prop_1500x": 2}
     assert client.server.metric(REFUSED) == refused + 1
+
+
+@pytest.mark.no_engine
+def test_changes_beyond_a_jobs_budget_are_applied_in_order_before_the_response(make_server):
+    client = Persons(make_server())
+    users = [f"u{n}" for n in range(150)]
+    client.send(*(event(user, set={"wide": "x" * 60_000}) for user in users))
+    client.send(*(event(user, set={"n": 1}) for user in users), event("u0", set={"n": 2}), event("u149", set={"n": 3}),
+                identify("u149", "phone"))
+    assert [client.find(user)["properties"]["n"] for user in ("u0", "u1", "u148", "phone")] == [2, 1, 1, 3]
+    client.server.stop()
+    with contextlib.closing(sqlite3.connect(client.server.data / "tallyman.sqlite")) as db:
+        assert db.execute("SELECT count(*) FROM person_backlog").fetchone() == (0,)
+
+
+@pytest.mark.no_engine
+@pytest.mark.integration
+def test_a_backlog_survives_a_kill_and_holds_up_only_its_project(make_server):
+    server = make_server()
+    client, other = Persons(server), Persons(server)
+    # Each merge moves all earlier ids, so the request takes far longer than the checks below.
+    chain = [event(f"u{n + 1}", "$merge_dangerously") for n in range(600)]
+    for n, merge in enumerate(chain):
+        merge["properties"]["alias"] = f"u{n}"
+    erased = {**event("gone", set={"a": 1}), "uuid": "00000000-0000-4000-8000-000000000001"}
+    client.send(*(event(f"u{n}", set={"n": n}) for n in range(601)))
+
+    def waiting():
+        with contextlib.closing(sqlite3.connect(f"file:{server.data}/tallyman.sqlite?mode=ro", uri=True)) as db:
+            return db.execute("SELECT count(*) FROM person_backlog").fetchone()[0]
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        pool.submit(client.send, *chain, erased, event("u0", set={"last": "backlog"}))
+        wait_for(waiting)
+        other.send(event("ann", set={"a": 1}))
+        client.delete(erased["uuid"])
+        server.kill()
+    assert waiting()
+    server.start()
+    client.send(event("u0", set={"last": "later"}))
+    person = client.find("u0")
+    assert (len(person["distinct_ids"]), person["properties"]) == (601, {"n": 600, "last": "later"})
+    client.find("gone", 404)
+    assert verify(server.data)["ok"]
 
 
 def test_segment_calls(client):
