@@ -223,6 +223,23 @@ bool json_enter_object(const struct json_iter *it, struct json_iter *object)
     return true;
 }
 
+bool json_enter_member(const struct json_iter *it, struct slice name, struct json_iter *object)
+{
+    struct json_iter look = *it;
+    if (it->bad || it->ended || !advance(&look) || (size_t)(look.end - look.at) < name.len + 2 ||
+        look.at[0] != '"' || look.at[name.len + 1] != '"' ||
+        memcmp(look.at + 1, name.ptr, name.len) != 0) {
+        return false;
+    }
+    const char *colon = scan_space(look.at + name.len + 2, look.end);
+    if (colon == look.end || *colon != ':') {
+        return false;
+    }
+    look.at = colon + 1;
+    look.first = true;
+    return json_enter_object(&look, object);
+}
+
 void json_leave(struct json_iter *it, const struct json_iter *object)
 {
     ensure(object->inside);

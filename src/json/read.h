@@ -46,6 +46,8 @@ bool json_next_element(struct json_iter *it, struct slice *value);
  * anyway is not scanned twice. false when there is no element or another one. `it` stays where it
  * is: json_next_element would still give the element. */
 bool json_enter_object(const struct json_iter *it, struct json_iter *object);
+/* The same for the next member, if it has this name, written without escapes. */
+bool json_enter_member(const struct json_iter *it, struct slice name, struct json_iter *object);
 /* Goes on behind an object that was entered and walked to its end (object->ended). */
 void json_leave(struct json_iter *it, const struct json_iter *object);
 

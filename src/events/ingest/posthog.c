@@ -199,9 +199,9 @@ static void take_times(const struct capture_batch *b, const struct batch_head *h
 }
 
 static int add_event(struct capture_batch *b, const struct batch_head *head, bool has_key,
-                     struct slice value, uint32_t index, struct err *e)
+                     struct slice value, const struct posthog_object *o, uint32_t index,
+                     struct err *e)
 {
-    struct posthog_object o;
     bool memory = true;
     if (json_type_of(value) != JSON_OBJECT) {
         struct capture_event *other = capture_add(b, index, e);
@@ -212,8 +212,7 @@ static int add_event(struct capture_batch *b, const struct batch_head *head, boo
         capture_reject(b, other, "an event must be an object");
         return 0;
     }
-    posthog_read(value, &o);
-    int r = has_key ? 0 : agree(b, &o, e);
+    int r = has_key ? 0 : agree(b, o, e);
     if (r != 0) {
         return r;
     }
@@ -222,13 +221,13 @@ static int add_event(struct capture_batch *b, const struct batch_head *head, boo
         return e->code;
     }
     ev->ev.text = value;
-    if (posthog_is(o.member[MEMBER_EVENT], "$performance_event")) {
+    if (posthog_is(o->member[MEMBER_EVENT], "$performance_event")) {
         b->single = false; /* PostHog discards these with a 200 */
         capture_reject(b, ev, "$performance_event is not supported");
         return 0;
     }
-    const char *bad = take_fields(b, &o, &ev->ev, &memory);
-    memory = memory && posthog_columns(b, &o, &ev->ev);
+    const char *bad = take_fields(b, o, &ev->ev, &memory);
+    memory = memory && posthog_columns(b, o, &ev->ev);
     if (!memory) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for an event");
     }
@@ -236,7 +235,7 @@ static int add_event(struct capture_batch *b, const struct batch_head *head, boo
         ev->ev.library = head->library;
         ev->ev.library_version = head->library_version;
     }
-    take_times(b, head, &o, &ev->ev);
+    take_times(b, head, o, &ev->ev);
     if (bad != NULL) {
         capture_reject(b, ev, bad);
     }
@@ -261,10 +260,11 @@ static int add_events(struct capture_batch *b, const struct batch_head *head, bo
 {
     struct json_iter it = json_iter_array(array);
     struct slice value;
+    struct posthog_object o = {0};
     uint32_t index = 0;
     int r = 0;
-    while (r == 0 && json_next_element(&it, &value)) {
-        r = add_event(b, head, has_key, value, index, e);
+    while (r == 0 && posthog_read_next(&it, &value, &o)) {
+        r = add_event(b, head, has_key, value, &o, index, e);
         index++;
     }
     return r == 0 && index == 0 && !has_key
@@ -310,7 +310,7 @@ int posthog_parse(struct capture_batch *b, struct slice json, struct err *e)
             r = read_batch(b, &o, e);
         } else {
             b->single = true;
-            r = add_event(b, &none, false, json, 0, e);
+            r = add_event(b, &none, false, json, &o, 0, e);
         }
         break;
     case JSON_BAD:

@@ -14,22 +14,38 @@ static bool is_name(struct slice written, bool escapes, struct slice name)
     return escapes ? json_string_is(written, name) : slice_eq(written, name);
 }
 
+/* Reads one member. Returns the index of its name, n for another name, or -1 at the end. */
+static inline int find_next(struct json_iter *it, const struct slice *names, size_t n,
+                            struct slice *values)
+{
+    struct slice name;
+    struct slice value;
+    if (!json_next_member(it, &name, &value)) {
+        return -1;
+    }
+    bool escapes = name.len > 0 && memchr(name.ptr, '\\', name.len) != NULL;
+    size_t i = 0;
+    while (i < n && !is_name(name, escapes, names[i])) {
+        i++;
+    }
+    if (i < n) {
+        values[i] = json_type_of(value) == JSON_NULL ? (struct slice){0} : value;
+    }
+    return (int)i;
+}
+
+static void find_all(struct json_iter *it, const struct slice *names, size_t n,
+                     struct slice *values)
+{
+    while (find_next(it, names, n, values) >= 0) {
+    }
+}
+
 void posthog_find_members(struct slice object, const struct slice *names, size_t n,
                           struct slice *values)
 {
     struct json_iter it = json_iter_object(object);
-    struct slice name;
-    struct slice value;
-    while (json_next_member(&it, &name, &value)) {
-        bool escapes = name.len > 0 && memchr(name.ptr, '\\', name.len) != NULL;
-        for (size_t i = 0; i < n; i++) {
-            if (is_name(name, escapes, names[i])) {
-                bool null = json_type_of(value) == JSON_NULL;
-                values[i] = null ? (struct slice){0} : value;
-                break;
-            }
-        }
-    }
+    find_all(&it, names, n, values);
 }
 
 #define X(sym, name) {name, sizeof(name) - 1},
@@ -38,21 +54,67 @@ static const struct slice property_names[PROPERTY_COUNT] = {POSTHOG_PROPERTIES(X
 static const struct slice option_names[OPTION_COUNT] = {POSTHOG_OPTIONS(X)};
 #undef X
 
-void posthog_read(struct slice object, struct posthog_object *out)
+/* The text of an object that was entered at `first` and walked. Empty if it is not JSON. */
+static struct slice leave(struct json_iter *it, const char *first, const struct json_iter *object)
 {
+    if (!object->ended) {
+        it->bad = true;
+        return (struct slice){0};
+    }
+    json_leave(it, object);
+    return slice_of(first - 1, (size_t)(object->at - first) + 1);
+}
+
+/* The properties are most of an event, so they are read on the way instead of being skipped. */
+static void read_members(struct json_iter *it, struct posthog_object *out)
+{
+    bool has_properties = false;
+    struct json_iter inner;
     *out = (struct posthog_object){0};
-    posthog_find_members(object, member_names, MEMBER_COUNT, out->member);
+    for (int found = 0; found >= 0;) {
+        if (json_enter_member(it, member_names[MEMBER_PROPERTIES], &inner)) {
+            const char *first = inner.at;
+            memset(out->property, 0, sizeof out->property);
+            find_all(&inner, property_names, PROPERTY_COUNT, out->property);
+            out->member[MEMBER_PROPERTIES] = leave(it, first, &inner);
+            has_properties = true;
+        } else {
+            found = find_next(it, member_names, MEMBER_COUNT, out->member);
+            has_properties = has_properties && found != MEMBER_PROPERTIES;
+        }
+    }
     if (out->member[MEMBER_SENT_AT].len == 0) {
         out->member[MEMBER_SENT_AT] = out->member[MEMBER_SENT_AT_CAMEL];
     }
     struct slice properties = out->member[MEMBER_PROPERTIES];
     struct slice options = out->member[MEMBER_OPTIONS];
-    if (properties.len > 0 && json_type_of(properties) == JSON_OBJECT) {
+    if (!has_properties) {
+        memset(out->property, 0, sizeof out->property);
+    }
+    if (!has_properties && properties.len > 0 && json_type_of(properties) == JSON_OBJECT) {
         posthog_find_members(properties, property_names, PROPERTY_COUNT, out->property);
     }
     if (options.len > 0 && json_type_of(options) == JSON_OBJECT) {
         posthog_find_members(options, option_names, OPTION_COUNT, out->option);
     }
+}
+
+void posthog_read(struct slice object, struct posthog_object *out)
+{
+    struct json_iter it = json_iter_object(object);
+    read_members(&it, out);
+}
+
+bool posthog_read_next(struct json_iter *array, struct slice *value, struct posthog_object *out)
+{
+    struct json_iter object;
+    if (!json_enter_object(array, &object)) {
+        return json_next_element(array, value);
+    }
+    const char *first = object.at;
+    read_members(&object, out);
+    *value = leave(array, first, &object);
+    return value->len != 0;
 }
 
 bool posthog_is(struct slice value, const char *text)

@@ -3,6 +3,7 @@
 #define INGEST_CAPTURE_POSTHOG_FIELDS_H
 
 #include "events/ingest/internal.h"
+#include "json/read.h"
 
 #define POSTHOG_ID_CHARS_MAX 200
 /* Who an event is about when it must not say who. */
@@ -70,6 +71,8 @@ struct posthog_object {
     struct slice option[OPTION_COUNT];     /* of `options` */
 };
 void posthog_read(struct slice object, struct posthog_object *out);
+/* json_next_element, and posthog_read if that is an object, in one pass. */
+bool posthog_read_next(struct json_iter *array, struct slice *value, struct posthog_object *out);
 /* Fills values[i] for the i-th of n names, by the same rules. */
 void posthog_find_members(struct slice object, const struct slice *names, size_t n,
                           struct slice *values);

@@ -73,14 +73,36 @@ static bool skip_past(struct slice *text, char c)
     return at != NULL;
 }
 
+static unsigned char starts_edit_name(const char *p)
+{
+    return (unsigned char)((p[0] == '$') & (((p[1] == 's') & (p[2] == 'e') & (p[3] == 't')) |
+                                            ((p[1] == 'u') & (p[2] == 'n') & (p[3] == 's'))));
+}
+
+/* Looks for "$set" and "$uns". Most of a browser's properties start with a dollar sign, so this
+ * uses blocks without branches, which the compiler vectorizes, instead of memchr. */
+static bool has_edit_name(struct slice text)
+{
+    enum { BLOCK = 32, NAME = 4 };
+    unsigned char found = 0;
+    size_t at = 0;
+
+    for (; at + BLOCK + NAME <= text.len; at += BLOCK) {
+        for (size_t i = 0; i < BLOCK; i++) {
+            found |= starts_edit_name(text.ptr + at + i);
+        }
+    }
+    for (; at + NAME <= text.len; at++) {
+        found |= starts_edit_name(text.ptr + at);
+    }
+    return found != 0;
+}
+
 /* Saves parsing most events. The escapes are those that could hide one of the names. */
 static bool may_update(struct slice text)
 {
-    bool found = false;
+    bool found = has_edit_name(text);
 
-    for (struct slice rest = text; !found && skip_past(&rest, '$');) {
-        found = slice_starts(rest, SLICE("set")) || slice_starts(rest, SLICE("unset"));
-    }
     for (struct slice rest = text; !found && skip_past(&rest, '\\');) {
         found = slice_starts(rest, SLICE("u0024")) || slice_starts(rest, SLICE("u006")) ||
                 slice_starts(rest, SLICE("u007"));
