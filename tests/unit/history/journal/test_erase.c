@@ -208,6 +208,10 @@ static bool run_with_fault(struct scene *s, const struct fault *fault)
     assert_true(r == 0 || (fired && f.e.text[0] != '\0'));
     (void)check_history(s, f.j);
     r = r == 0 ? 0 : journal_apply_erasures(f.j, &f.e); /* the retry may refuse until a restart */
+    if (r != 0) { /* what was not synced may also have reached the disk */
+        recover(s, model_crash(f.m, &(struct model_choice){.how = MODEL_CUT_ALL}));
+        model_use(f.m);
+    }
     fx_crash(&f, &lose_all);
     assert_true(r != 0 || copies(s) == 0);
     if (r != 0) {
