@@ -106,13 +106,19 @@ def proof_time() -> None:
         compare_proofs("sealed", [small, large])
 
 
+def tree_cpu_share(server: Any) -> float:
+    threads = [((task / "comm").read_text().strip(), int((task / "schedstat").read_text().split()[0]))
+               for task in pathlib.Path(f"/proc/{server.process.pid}/task").iterdir()]
+    return sum(ns for name, ns in threads if name == "tree") / sum(ns for _, ns in threads)
+
+
 def append_rate(batch: int, tree: bool) -> float:
     with running() as server:
         if tree:
             wait_for_tree(server)
         rate = float(server.append(16, batch, SECONDS, 0.5)["events_per_s"])
-        if tree and (behind := wait_for_tree(server)) > 1:
-            print(f"append batch={batch} tree_behind_s={behind:.1f}")
+        if tree:
+            print(f"tree batch={batch} behind_s={wait_for_tree(server):.2f} cpu_share={tree_cpu_share(server):.2f}")
         return rate
 
 
