@@ -4,29 +4,50 @@
 #include "base/log.h"
 #include "history/ingest/internal.h"
 
+#define READ_AHEAD_BYTES (64u << 10)
+
+/* Opening a reader costs a search and a decompression, so a nearby event is reached by reading on.
+ * *reader is NULL or stands at an earlier event. It is NULL after a failure. */
+static int move_to(struct journal *j, const struct uuid *id, struct journal_reader **reader,
+                   struct line *l, struct err *e)
+{
+    if (*reader != NULL) {
+        struct err ignored = {0}; /* the new reader reports whatever affects this event */
+        for (size_t bytes = 0;
+             bytes < READ_AHEAD_BYTES && journal_reader_next(*reader, l, 0, &ignored) == 1;
+             bytes += l->replay_rest.len) {
+            if (uuid_cmp(&l->id, id) == 0) {
+                return 0;
+            }
+        }
+        journal_reader_close(*reader);
+    }
+    int r = journal_reader_open_at(j, id, reader, l, e);
+    *reader = r == 0 ? *reader : NULL;
+    return r;
+}
+
 static void check_events(void *ctx, struct http_body *body)
 {
     struct history_erasure *job = ctx;
+    struct journal_reader *reader = NULL;
 
     (void)body;
     for (size_t i = 0; i < job->set.count && job->e.code == 0; i++) {
-        struct journal_reader *reader;
         struct line l;
         char id[UUID_TEXT_LEN];
         uuid_text(id, &job->set.ids[i]);
-        job->e.code =
-            journal_reader_open_at(job->h->journal, &job->set.ids[i], &reader, &l, &job->e);
+        job->e.code = move_to(job->h->journal, &job->set.ids[i], &reader, &l, &job->e);
         if (job->e.code == ERR_NOT_FOUND) {
             (void)err_set(&job->e, ERR_NOT_FOUND, "there is no event %.36s", id);
-        } else if (job->e.code == 0) {
-            if (erasure_is_protected(&l)) {
-                (void)err_set(&job->e, ERR_INVALID_REQUEST,
-                              "event %.36s is a system event or a lineage marker, and cannot be "
-                              "erased",
-                              id);
-            }
-            journal_reader_close(reader);
+        } else if (job->e.code == 0 && erasure_is_protected(&l)) {
+            (void)err_set(&job->e, ERR_INVALID_REQUEST,
+                          "event %.36s is a system event or a lineage marker, and cannot be erased",
+                          id);
         }
+    }
+    if (reader != NULL) {
+        journal_reader_close(reader);
     }
 }
 

@@ -86,6 +86,18 @@ def test_a_refused_request_records_nothing(server):
     contract.check("get-erasure", server.get(f"/api/v1/erasures/{erasure}", unix=True))
 
 
+def test_near_and_distant_ids_in_one_request(server):
+    fill(server, 600, step=100)
+    ids = [e["event_id"] for e in replay_all(server)]
+    chosen = [ids[at] for at in (0, 1, 5, 99, 100, 599)]
+    between_batches = ids[99][:-4] + "ffff"
+    assert ids[99] < between_batches < ids[100]
+    refused = request_erasure(server, [*chosen, between_batches])
+    assert refused.status == 404 and between_batches in refused.json["message"]
+    server.cli("erase", *chosen, "--yes", check=0)
+    assert [e["event_id"] for e in replay_all(server) if e["payload"] is None] == chosen
+
+
 def test_a_record_with_many_events_and_short_payloads(server):
     key = "a&b é"
     server.append(batch("b", *[event(key=key, payload=payload) for payload in [None, 1234, 12345, *[SECRET] * 1100]]))
