@@ -2,12 +2,14 @@
 #include <inttypes.h>
 
 #include "base/base64.h"
+#include "base/timefmt.h"
 #include "cli/api.h"
 #include "cli/check.h"
 #include "cli/verbs.h"
 #include "os/text_file.h"
 #include "term/args.h"
 #include "term/output.h"
+#include "json/read.h"
 
 #define VERB          "check"
 #define VKEY_FILE_MAX 4096
@@ -31,6 +33,29 @@ int check_since(const char *verb, const struct log_proof *p, const struct log_pr
     return log_proof_extends(p, old, e);
 }
 
+/* Two files cannot show which was signed first, so a smaller FILE may be a mistake or a loss. */
+static int check_files(const struct log_proof *p, const struct log_proof *old, struct err *e)
+{
+    int r = check_since(VERB, p, old, e);
+
+    if (r != 0 && p->kind != PROOF_RECEIPT && old->size > p->size) {
+        r = err_set(e, r,
+                    "the file covers %" PRIu64 " events, but the one after --since covers %" PRIu64
+                    ": either they are swapped, or the history has lost events",
+                    p->size, old->size);
+    } else if (r == ERR_USAGE && p->kind == PROOF_INCLUSION && p->position < old->size) {
+        r = err_set(e, r,
+                    "the proof is for %" PRIu64 " events, not for the checkpoint after --since; "
+                    "get one with `tallyman proof EVENT_ID --size %" PRIu64 "`",
+                    p->size, old->size);
+    } else if (r == ERR_USAGE && p->kind == PROOF_INCLUSION) {
+        r = err_set(e, r,
+                    "the event is newer than the checkpoint after --since; first get a later one "
+                    "with `tallyman head --checkpoint --since OLD`");
+    }
+    return r;
+}
+
 static int read_key(const char *key_or_path, struct note_verifier *v, struct err *e)
 {
     struct buf text = {0};
@@ -47,20 +72,36 @@ static int read_key(const char *key_or_path, struct note_verifier *v, struct err
                            "readable file that holds only that key");
 }
 
+static void print_receipt(struct slice receipt)
+{
+    struct slice value;
+    uint64_t seconds = 0;
+    char time[TIMEFMT_MS_LEN + 1];
+
+    api_print(receipt, "verified    file receipt\nobject id   {object_id}\n"
+                       "size        {size_bytes} bytes\nchecksum    {checksum}\n");
+    if (json_member(receipt, SLICE("accepted_at"), &value) && json_u64(value, &seconds) &&
+        seconds < TIMEFMT_MS_END / 1000) {
+        timefmt_ms(time, seconds * 1000);
+        output_printf("accepted    %.19sZ\n", time);
+    }
+    api_print(receipt, "issuer      {issuer}\n");
+}
+
 static void print_result(const struct log_proof *p, const struct log_proof *old)
 {
     struct slice subject = buf_slice(&p->subject);
     char root[BASE64_LEN(SHA256_LEN)];
 
     if (p->kind == PROOF_RECEIPT) {
-        api_print(subject, "verified    file receipt\nobject id   {object_id}\n"
-                           "size        {size_bytes} bytes\nchecksum    {checksum}\n"
-                           "accepted    {accepted_at}\nissuer      {issuer}\n");
+        print_receipt(subject);
         return;
     }
     if (p->kind == PROOF_INCLUSION) {
-        api_print(subject, "verified    event {event_id}\nrecord      {source}/{stream} "
-                           "{record_key}\nkind        {kind}\nobserved    {observed_at}\n");
+        api_print(subject, p->has_payload ? "verified    event {event_id}\n"
+                                          : "verified    event {event_id}, without its payload\n");
+        api_print(subject, "record      {source}/{stream} {record_key}\nkind        {kind}\n"
+                           "observed    {observed_at}\n");
         output_printf("payload     %s\nindex       %" PRIu64 "\n",
                       p->has_payload ? "matches its content_hash"
                                      : "absent (erased or withheld), so not verified",
@@ -76,7 +117,7 @@ static void print_result(const struct log_proof *p, const struct log_proof *old)
     }
 }
 
-static int run(const char *path, const char *key, const char *since)
+static int run(const char *path, const char *key, const char *since, bool require_payload)
 {
     struct note_verifier v;
     struct log_proof p = {0};
@@ -85,9 +126,14 @@ static int run(const char *path, const char *key, const char *since)
     int r = read_key(key, &v, &e);
 
     r = r != 0 ? r : log_proof_load(path, &v, &p, &e);
+    if (r == 0 && require_payload && !p.has_payload) {
+        r = err_set(&e, ERR_CORRUPT, "%.120s: %s", path,
+                    p.kind == PROOF_INCLUSION ? "the payload is absent (erased or withheld)"
+                                              : "it is not the proof of an event");
+    }
     if (r == 0 && since != NULL) {
         r = log_proof_load(since, &v, &old, &e);
-        r = r != 0 ? r : check_since(VERB, &p, &old, &e);
+        r = r != 0 ? r : check_files(&p, &old, &e);
     } else if (r == 0 && p.kind == PROOF_CONSISTENCY) {
         r = err_set(&e, ERR_USAGE,
                     "a consistency proof needs --since with the checkpoint of %" PRIu64 " events",
@@ -105,6 +151,7 @@ int verb_check(int argc, char **argv)
 {
     const char *key = NULL;
     const char *since = NULL;
+    bool require_payload = false;
     const struct arg_option options[] = {
         {.name = "vkey",
          .type = ARG_TEXT,
@@ -116,6 +163,10 @@ int verb_check(int argc, char **argv)
          .target = &since,
          .value = "OLD",
          .help = "also verify that FILE extends the checkpoint in the file OLD"},
+        {.name = "require-payload",
+         .type = ARG_SWITCH,
+         .target = &require_payload,
+         .help = "exit with 3 unless FILE proves an event with its payload"},
     };
     const struct arg_verb verb = {
         .name = VERB,
@@ -137,5 +188,5 @@ int verb_check(int argc, char **argv)
         output_error(VERB, "needs --vkey KEY; `tallyman head --vkey` prints it");
         return EXIT_USAGE;
     }
-    return output_close(VERB, run(args.operand[0], key, since));
+    return output_close(VERB, run(args.operand[0], key, since, require_payload));
 }

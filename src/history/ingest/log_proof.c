@@ -249,6 +249,16 @@ static int read_canonical(struct slice object, const struct note_verifier *v, st
     struct slice name, event, value, escaped;
     struct buf text = {0};
 
+    if (json_member(object, SLICE("chain_head"), &value)) {
+        return refuse(e, "it is a signed head, which `tallyman verify --head` checks; get a "
+                         "checkpoint with `tallyman head --checkpoint`");
+    }
+    if (json_member(object, SLICE("object_id"), &value)) {
+        return refuse(e, "the receipt has no signature; get one with `tallyman receipt --signed`");
+    }
+    if (json_member(object, SLICE("event_hash"), &value)) {
+        return refuse(e, "the event comes without its proof; get both with `tallyman proof`");
+    }
     if (!json_next_member(&it, &name, &event) || !slice_eq(name, SLICE("event")) ||
         !json_next_member(&it, &name, &value) || !slice_eq(name, SLICE("proof")) ||
         !json_string_raw(value, &escaped) || json_next_member(&it, &name, &value)) {

@@ -1,6 +1,7 @@
 """Checkpoints, inclusion and consistency proofs, and `tallyman check`."""
 import concurrent.futures
 import contextlib
+import datetime
 import http.client
 import itertools
 import json
@@ -208,6 +209,30 @@ def test_check_refuses_every_alteration(auditor, make_server, workdir):
     assert endless.returncode == 3 and "/dev/zero" in endless.stderr
 
 
+def test_require_payload_refuses_whatever_does_not_prove_one(auditor):
+    fill(auditor.server, 1)
+    proof = json.loads(auditor.proof(replay_all(auditor.server)[0]))
+    nulled = {**proof, "event": {**proof["event"], "payload": None}}
+    removed = {**proof, "event": {name: value for name, value in proof["event"].items() if name != "payload"}}
+    assert [auditor.check(content).splitlines()[0].endswith("without its payload")
+            for content in (proof, nulled, removed)] == [False, True, True]
+    for content, code, cause in ((proof, 0, ""), (nulled, 3, "absent"), (removed, 3, "absent"),
+                                 (auditor.checkpoint(), 3, "not the proof of an event")):
+        result = tallyman("check", auditor.save(content), "--vkey", auditor.vkey, "--require-payload")
+        assert result.returncode == code and cause in result.stderr and bool(result.stdout) == (code == 0)
+
+
+def test_check_names_the_remedy_for_the_wrong_file(auditor):
+    fill(auditor.server, 9)
+    events, old = replay_all(auditor.server), auditor.checkpoint(4)
+    assert "swapped" in auditor.check(old, since=auditor.checkpoint(), code=3)
+    assert "--size 4`" in auditor.check(auditor.proof(events[3]), since=old, code=2)
+    assert "extends" in auditor.check(auditor.proof(events[3], 4), since=old)
+    assert "event is newer" in auditor.check(auditor.proof(events[4]), since=old, code=2)
+    assert "verify --head" in auditor.check(auditor.get("/v1/head"), code=3)
+    assert "tallyman proof" in auditor.check(events[0], code=3)
+
+
 def test_check_accepts_files_as_people_save_them(auditor):
     payload = '{"name":"Zoë \\u0000 😀","numbers":[1e20,1.2345678901234567e20,1e21,1e-7,-0.0,9007199254740992]}'
     stored = event(key='"é"\u001b', occurred_at="2026-01-01T00:00:00Z", payload="PAYLOAD")
@@ -232,7 +257,10 @@ def signed_receipt(auditor):
 
 def test_a_signed_receipt_is_not_a_checkpoint(auditor):
     note, checkpoint = signed_receipt(auditor), auditor.checkpoint()
-    assert "7 bytes" in auditor.check(note)
+    receipt = json.loads(note.split("\n")[1])
+    accepted = datetime.datetime.fromtimestamp(receipt["accepted_at"], datetime.timezone.utc)
+    assert "7 bytes" in auditor.check(note) and f"accepted    {accepted:%Y-%m-%dT%H:%M:%SZ}\n" in auditor.check(note)
+    assert "--signed" in auditor.check(receipt, code=3)
     auditor.check(note.replace('"size_bytes":7', '"size_bytes":8'), code=3)
     assert "not a checkpoint" in auditor.check(checkpoint, since=note, code=3)
     assert "not a checkpoint" in auditor.check(note, since=checkpoint, code=3)
@@ -265,5 +293,20 @@ def test_go_and_sigstore_accept_our_proofs_and_refuse_altered_ones(auditor):
     for old, size in [(1, 2), (256, 257), (512, 1500), *[(chance.randrange(1, size), size) for size in sizes]]:
         text, checkpoint = auditor.get(f"/v1/consistency?old={old}&size={size}"), auditor.checkpoint(old)
         assert go_accepts(text, checkpoint) and not go_accepts(flip(text, 15), checkpoint)
+    first, second = auditor.get("/v1/consistency?old=0&size=7"), auditor.get("/v1/consistency?old=7")
+    assert go_accepts(first, auditor.checkpoint(0)) and go_accepts(second, first)
+    assert not go_accepts(second.replace("old 7", "old 8"), first) and not go_accepts(second)
+
+    unusual = event(key='"é<\u2028', occurred_at="2026-01-01T00:00:00Z", payload={"a b": ["Zoë <&>\n", 1e21]})
+    auditor.server.append(batch("unusual", unusual))
+    text = auditor.proof(replay_all(auditor.server)[-1])
+    proof = json.loads(text)
+    assert go_accepts(text) and not go_accepts(text.replace('"payload"', '"payload":1,"payload"'))
+
+    def with_field(name, value):
+        return json.dumps({**proof, "event": {**proof["event"], name: value}}, ensure_ascii=False, indent=2)
+
+    assert go_accepts(with_field("payload", proof["event"]["payload"])) and go_accepts(with_field("payload", None))
+    assert [name for name in [*proof["event"], "approved_by"] if go_accepts(with_field(name, "x"))] == []
     note = signed_receipt(auditor)
     assert go_accepts(note) and not go_accepts(flip(note, 30))
