@@ -117,12 +117,16 @@ def prepare(stack: contextlib.ExitStack, build: pathlib.Path, months: int) -> Se
 
 def warm_up(server: Server) -> None:
     """Lets the server finish any background work that the questions cause. A refusal is reported when measuring."""
+    def columns_are_filled() -> bool:
+        return all(column["state"] != "building" for column in server.api("projects/bench/columns")["columns"])
+
     for _ in range(WARMUP):
         for question in questions.EVERYDAY.values():
             with contextlib.suppress(RuntimeError):
                 server.query(questions.on_view(question))
         server.wait_for_query_table()
         server.wait_until_idle()
+        server.wait_until("the property columns are filled", columns_are_filled)
 
 
 def timed(query: Query) -> Sample:

@@ -37,7 +37,8 @@ struct manage_query {
     char project[PROJECT_NAME_MAX + 1];
     struct buf sql;
     struct manage_delivery delivery;
-    struct buf body; /* of the engine's answer */
+    struct buf body;    /* of the engine's answer */
+    uint64_t engine_ms; /* how long the embedded engine took */
     bool too_long;
     int code;        /* 0, or the ERR_ of the answer */
     int clickhouse;  /* ClickHouse's own number; 0: none */

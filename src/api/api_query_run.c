@@ -442,10 +442,11 @@ static void ask(struct manage_query *q, struct net *net)
         start_ns = os_clock_mono_ns();
         r = net_do(net, &req, &answer, &e);
     }
+    q->engine_ms = (os_clock_mono_ns() - start_ns) / 1000000;
     if (r == 0) {
         manage_query_judge(q, &answer);
     } else {
-        manage_query_judge_loss(q, r, (os_clock_mono_ns() - start_ns) / 1000000, &e);
+        manage_query_judge_loss(q, r, q->engine_ms, &e);
     }
     net_answer_free(&answer);
     buf_free(&settings);

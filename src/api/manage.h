@@ -45,6 +45,7 @@ struct manage_query_options {
     const char *engine_socket; /* of the embedded engine; NULL: there is none */
     bool outside;              /* a ClickHouse of the user's has the events */
     struct readers *readers;   /* to query it; NULL: clickhouse_readers is off */
+    uint64_t slow_ms;          /* from which a query gets property columns; 0: never */
     uint64_t time_ms, rows_max, bytes_max;
     unsigned running_max, project_running_max; /* of the embedded engine; 0: there is none */
 };

@@ -28,6 +28,7 @@
     X(sinks) \
     X(readers) \
     X(query_table) \
+    X(columns) \
     X(engine) \
     X(status) \
     X(activity) \

@@ -142,6 +142,8 @@
     X(QUERY_MEMORY, query_memory_bytes, BYTES, "0", 0, UINT64_C(1125899906842624),                 \
       "query-memory-bytes", "TALLYMAN_QUERY_MEMORY_BYTES",                                         \
       "memory per query in the embedded engine; 0: a share of engine_memory_bytes")                \
+    X(SLOW_QUERY_MS, slow_query_ms, MS, "1s", 0, 3600000, "slow-query-ms",                         \
+      "TALLYMAN_SLOW_QUERY_MS", "a query this slow gets columns for its properties; 0: never")     \
     X(QUERY_ROWS_MAX, query_rows_max, UINT, "100000", 1, 100000000, "query-rows-max",              \
       "TALLYMAN_QUERY_ROWS_MAX", "maximum rows in a query result")                                 \
     X(QUERY_BYTES_MAX, query_bytes_max, BYTES, "32MiB", UINT64_C(1024), UINT64_C(1073741824),      \

@@ -409,6 +409,7 @@ static void fill_manage(struct serve *sv, const struct config *c)
                                  .artifact_ctx = &sv->artifacts,
                                  .query = {.outside = outside,
                                            .time_ms = c->query_time_ms,
+                                           .slow_ms = c->slow_query_ms,
                                            .rows_max = c->query_rows_max,
                                            .bytes_max = c->query_bytes_max}};
 }

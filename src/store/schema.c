@@ -12,6 +12,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "store/db.h"
+#include "store/projects/chosen_columns.h"
 #include "store/projects/cookieless.h"
 #include "store/queue/event_row.h"
 #include "store/schema_exports.h"
@@ -120,7 +121,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   SCHEMA_PERSONS,
                                                   SCHEMA_COOKIELESS,
                                                   event_rows,
-                                                  SCHEMA_PERSON_BACKLOG};
+                                                  SCHEMA_PERSON_BACKLOG,
+                                                  SCHEMA_CHOSEN_COLUMNS};
 
 static int step_forward(struct sqlite3 *db, int64_t from, struct err *e)
 {

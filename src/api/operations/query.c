@@ -15,6 +15,7 @@
 
 #include "base/ensure.h"
 #include "base/thread.h"
+#include "events/clickhouse/query_table/query_table.h"
 
 #define NAME(sym, name, clickhouse, type) name,
 #define TYPE(sym, name, clickhouse, type) type,
@@ -73,11 +74,23 @@ static void add_delivery_header(struct manage_query *q)
     buf_free(&b);
 }
 
+static void note_if_slow(const struct manage_query *q)
+{
+    const struct manage *m = q->m;
+
+    if (m->query.slow_ms != 0 && q->engine_ms >= m->query.slow_ms && m->clickhouse != NULL &&
+        !m->stopping && (q->code == 0 || q->code == ERR_QUERY_LIMIT)) {
+        query_table_note_slow_query(m->clickhouse->query_table, q->call->project,
+                                    buf_slice(&q->sql));
+    }
+}
+
 /* Hands the result to the call and frees the query. */
 static void answer(struct manage_query *q)
 {
     struct err e = {0};
 
+    note_if_slow(q);
     if (q->code != 0) {
         describe_failure(q, &e);
     } else if (q->format != MANAGE_QUERY_JSON) {

@@ -25,7 +25,7 @@
 #include "events/engine/views.h"
 #include "os/os.h"
 
-#define VIEW_VERSION "tallyman view 2"
+#define VIEW_VERSION "tallyman view 3"
 
 static const char *const tables[] = {
     "CREATE DATABASE IF NOT EXISTS " EVENTS_DATABASE " ENGINE = Atomic",
@@ -37,23 +37,29 @@ static const char *const tables[] = {
     "CREATE DATABASE IF NOT EXISTS q ENGINE = Atomic",
 };
 
-#define VIEW(name, list, table) VERSIONED(name, EMBEDDED_VIEW(name, list, table))
-#define VERSIONED(name, create)                                                         \
-    {                                                                                   \
-        "SELECT comment FROM system.tables WHERE database = 'q' AND name = '" name "'", \
-            create " COMMENT '" VIEW_VERSION "'"                                        \
+#define VIEW(name, list, table) VERSIONED("q", name, EMBEDDED_VIEW(name, list, table))
+#define VERSIONED(database, name, create)                                                          \
+    {                                                                                              \
+        "SELECT comment FROM system.tables WHERE database = '" database "' AND name = '" name "'", \
+            create " COMMENT '" VIEW_VERSION "'"                                                   \
     }
 
-static const struct {
+struct view {
     const char *read_version, *create;
-} views[] = {
+};
+
+static const struct view views[] = {
     VIEW("events", EVENTS_VIEW_LIST, EVENTS_TABLE),
     VIEW("raw_events", RAW_EVENTS_VIEW_LIST, EVENTS_TABLE),
     VIEW("persons", PERSONS_VIEW_LIST, PERSONS_TABLE),
     VIEW("person_distinct_ids", PERSON_IDS_VIEW_LIST, PERSON_IDS_TABLE),
-    VERSIONED("person_events",
-              "CREATE OR REPLACE VIEW q.person_events DEFINER = viewer SQL SECURITY DEFINER "
-              "AS " PERSON_EVENTS_SELECT("q.events", "q.person_distinct_ids")),
+    VERSIONED("q", "person_events", EMBEDDED_PERSON_EVENTS("q", "")),
+};
+
+static const struct view property_views[] = {
+    VERSIONED(PROPERTY_DATABASE, "events", PROPERTY_EVENTS_VIEW),
+    VERSIONED(PROPERTY_DATABASE, "person_events",
+              EMBEDDED_PERSON_EVENTS(PROPERTY_DATABASE, PLAIN_PROPERTIES)),
 };
 
 /* What stays of the system tables: nothing in them is about rows or other queries. */
@@ -101,9 +107,52 @@ static void add_event_id_index(struct engine *engine)
     buf_free(&missing);
 }
 
-static int make_tables(struct engine *engine, struct err *e)
+static int make_views(struct engine *engine, const struct view *list, size_t count, struct err *e)
 {
     struct buf comment = {0};
+    int r = 0;
+
+    for (size_t i = 0; r == 0 && i < count; i++) {
+        buf_clear(&comment);
+        r = boot_statement(engine, list[i].read_version, &comment, e);
+        if (r == 0 && !slice_eq(buf_slice(&comment), SLICE(VIEW_VERSION "\n"))) {
+            r = boot_statement(engine, list[i].create, NULL, e);
+        }
+    }
+    buf_free(&comment);
+    return r;
+}
+
+/* The server fills the columns. Queries are correct without them, so a failure, as on a full disk,
+ * only postpones this to the next start. */
+static void add_property_columns(struct engine *engine)
+{
+    struct buf found = {0};
+    struct err e = {0};
+    int r = boot_statement(
+        engine, "SELECT 1 FROM " QUERY_TABLE_COLUMNS " AND name = '" PROPERTY_VERSION "'", &found,
+        &e);
+
+    if (r == 0 && found.len == 0) {
+        r = boot_statement(engine, PROPERTY_COLUMNS_ADD, NULL, &e);
+    }
+    if (r == 0) {
+        r = boot_statement(engine,
+                           "CREATE DATABASE IF NOT EXISTS " PROPERTY_DATABASE " ENGINE = Atomic",
+                           NULL, &e);
+    }
+    if (r == 0) {
+        r = make_views(engine, property_views, sizeof property_views / sizeof *property_views, &e);
+    }
+    if (r != 0) {
+        log_line(LOG_WARN, "engine", "cannot add the property columns: %s", e.text);
+    }
+    engine->has_property_views = r == 0;
+    buf_free(&found);
+}
+
+static int make_tables(struct engine *engine, struct err *e)
+{
     int r = 0;
 
     for (size_t i = 0; r == 0 && i < sizeof tables / sizeof *tables; i++) {
@@ -111,15 +160,11 @@ static int make_tables(struct engine *engine, struct err *e)
     }
     if (r == 0) {
         add_event_id_index(engine);
+        r = make_views(engine, views, sizeof views / sizeof *views, e);
     }
-    for (size_t i = 0; r == 0 && i < sizeof views / sizeof *views; i++) {
-        buf_clear(&comment);
-        r = boot_statement(engine, views[i].read_version, &comment, e);
-        if (r == 0 && !slice_eq(buf_slice(&comment), SLICE(VIEW_VERSION "\n"))) {
-            r = boot_statement(engine, views[i].create, NULL, e);
-        }
+    if (r == 0) {
+        add_property_columns(engine);
     }
-    buf_free(&comment);
     return r;
 }
 
@@ -225,9 +270,22 @@ static const struct {
     {"SELECT count() FROM person_events", "0\n"},
     {"SELECT count() FROM q.events", "0\n"},
     {"SELECT count() FROM merge('q', 'events')", "0\n"},
-    {"SELECT count() FROM system.tables WHERE database NOT IN ('q', 'system')", "0\n"},
+    {"SELECT count() FROM system.tables WHERE database NOT IN ('q', '" PROPERTY_DATABASE
+     "', 'system')",
+     "0\n"},
+    {"SELECT count() FROM " QUERY_TABLE_COLUMNS, "0\n"},
     {"SELECT length(currentRoles()), currentUser(), getSetting('readonly')", "0\tdefault\t1\n"},
     {DICTIONARY_PROBE, "a\n"},
+};
+
+/* Each yields 0: no rows of other projects, and no property column with a shared dictionary. */
+static const char *const property_probes[] = {
+    "SELECT count() FROM " PROPERTY_DATABASE ".events",
+    "SELECT count() FROM " PROPERTY_DATABASE ".person_events",
+    "SELECT count() FROM system.columns AS c JOIN system.tables AS t ON c.database = t.database "
+    "AND c.table = t.name WHERE c.database = '" PROPERTY_DATABASE "' AND c.table = 'events' AND "
+    "startsWith(c.name, '" PROPERTY_PREFIX "') AND position(as_select, concat("
+    "'materialize(identity(toString(', c.name, '))) AS ', c.name)) = 0",
 };
 
 /* Conditions that fail on any stored value, including one in a partition key or an index. */
@@ -325,6 +383,14 @@ static void self_test(struct engine *engine)
     for (size_t i = 0; engine->open && i < sizeof walls / sizeof *walls; i++) {
         if (!wall_stands(&c, walls[i].sql, walls[i].answer)) {
             close_engine(engine, "the self-test found that projects can run", walls[i].sql);
+        }
+    }
+    for (size_t i = 0; engine->open && engine->has_property_views &&
+                       i < sizeof property_probes / sizeof *property_probes;
+         i++) {
+        if (!wall_stands(&c, property_probes[i], "0\n")) {
+            close_engine(engine, "the self-test found that property columns are not isolated",
+                         property_probes[i]);
         }
     }
     for (size_t i = 0; engine->open && i < sizeof gates / sizeof *gates; i++) {

@@ -16,6 +16,7 @@ struct engine {
     char query_table_dir[TABLE_DIR_BYTES];
     char persons_dir[TABLE_DIR_BYTES], person_ids_dir[TABLE_DIR_BYTES];
     struct budget budget;
+    bool has_property_views;
     bool tiered;             /* parts may be in S3 */
     bool open;               /* projects may query */
     char closed_reason[512]; /* else why not */

@@ -19,6 +19,7 @@
 
 #include "base/buf.h"
 #include "events/engine/persons_schema.h"
+#include "events/engine/property_schema.h"
 #include "os/os.h"
 
 #define PATH_BYTES     4096
@@ -78,7 +79,10 @@ static const char config_xml[] =
 #define VIEWS(X) \
     X("events") X("raw_events") X("persons") X("person_distinct_ids") X("person_events")
 #define GRANT_VIEW(view) "<query>GRANT SELECT ON q." view "</query>"
-#define VIEW_GRANTS      VIEWS(GRANT_VIEW)
+#define VIEW_GRANTS                                               \
+    VIEWS(GRANT_VIEW)                                             \
+    "<query>GRANT SELECT ON " PROPERTY_DATABASE ".events</query>" \
+    "<query>GRANT SELECT ON " PROPERTY_DATABASE ".person_events</query>"
 
 static const char users_xml[] =
     "<clickhouse>\n"

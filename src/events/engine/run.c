@@ -32,6 +32,7 @@
 #include "events/engine/code.h"
 #include "events/engine/engine_protocol.h"
 #include "events/engine/gate.h"
+#include "events/engine/property_columns.h"
 #include "events/engine/rewrite.h"
 #include "events/engine/sql.h"
 #include "events/engine/views.h"
@@ -288,17 +289,30 @@ static bool admit(struct library_conn *c, const struct query *q, struct slice sq
     return ok;
 }
 
-/* True if the statement passed the gate. */
-static bool run_gated(const struct query *q, struct slice sql, struct run_result *out)
+static bool admit_plan(struct library_conn *c, const struct query *q, struct slice sql,
+                       const struct property_plan *plan, struct query_error *e)
+{
+    struct library_params params = {q->param, q->param_count};
+
+    return admit(c, q, buf_slice(&plan->sql), &params, e) &&
+           (!plan->use.names_may_change ||
+            (admit(c, q, sql, &params, e) && property_plan_keeps_columns(plan, c, sql, &params)));
+}
+
+/* Runs the statement, or its plan unless that is NULL. True if it passed the gate. */
+static bool run_gated(const struct query *q, struct slice sql, const struct property_plan *plan,
+                      struct run_result *out)
 {
     struct library_params params = {q->param, q->param_count};
     struct library_conn c = {0};
     bool admitted = false;
 
     if (run_open_project(&c, q, &out->error)) {
-        admitted = admit(&c, q, sql, &params, &out->error);
+        admitted = plan != NULL ? admit_plan(&c, q, sql, plan, &out->error)
+                                : admit(&c, q, sql, &params, &out->error);
         if (admitted) {
-            library_run(&c, sql, q->format, &params, &out->answer);
+            library_run(&c, plan != NULL ? buf_slice(&plan->sql) : sql, q->format, &params,
+                        &out->answer);
             if (!failed(&out->answer, &out->error) && out->answer.data.len > q->bytes_max) {
                 query_fail(&out->error, CODE_TOO_MANY_ROWS_OR_BYTES,
                            "Limit for result exceeded: the response has %zu bytes, at most %llu",
@@ -312,11 +326,33 @@ static bool run_gated(const struct query *q, struct slice sql, struct run_result
     return admitted;
 }
 
+enum outcome { OUTCOME_REFUSED, OUTCOME_RAN, OUTCOME_NEEDS_PROPERTIES };
+
+/* A failure with property columns is reported only if it is a limit that any run would meet. */
+static enum outcome run_attempt(const struct query *q, struct slice sql, bool columns,
+                                struct run_result *out)
+{
+    struct property_plan plan = {0};
+    enum outcome outcome;
+
+    if (columns && property_plan_make(&plan, q->project, sql)) {
+        bool stands = run_gated(q, sql, &plan, out) && !needs_strict_run(out->error.code) &&
+                      property_plan_holds(&plan, q->project);
+
+        outcome = stands ? OUTCOME_RAN : OUTCOME_NEEDS_PROPERTIES;
+    } else {
+        outcome = run_gated(q, sql, NULL, out) ? OUTCOME_RAN : OUTCOME_REFUSED;
+    }
+    buf_free(&plan.sql);
+    return outcome;
+}
+
 /* All attempts share the query's time limit. */
 static void run_project(const struct query *q, struct run_result *out)
 {
     uint64_t start_ns = os_clock_mono_ns();
     struct query attempt = *q;
+    bool columns = true;
     struct buf sql = {0};
 
     if (!join(q, &sql, &out->error)) {
@@ -324,13 +360,20 @@ static void run_project(const struct query *q, struct run_result *out)
         return;
     }
     rewrite_describe(&sql);
-    for (unsigned rewrites = 0; run_gated(&attempt, sql_trim(buf_slice(&sql)), out);) {
+    for (unsigned rewrites = 0;;) {
+        enum outcome outcome = run_attempt(&attempt, sql_trim(buf_slice(&sql)), columns, out);
         uint64_t spent_ms = (os_clock_mono_ns() - start_ns) / 1000000;
 
+        if (outcome == OUTCOME_REFUSED) {
+            break;
+        }
         if (out->error.code == REWRITE_TIME_CODE && rewrites < REWRITES_MAX &&
             rewrite_time_literal(&sql, out->error.text)) {
             rewrites++;
+        } else if (outcome == OUTCOME_NEEDS_PROPERTIES) {
+            columns = false;
         } else if (!attempt.strict && needs_strict_run(out->error.code)) {
+            columns = false;
             attempt.strict = true;
         } else {
             break;

@@ -8,6 +8,7 @@
 #include <stdbool.h>
 
 #include "events/engine/persons_schema.h"
+#include "events/engine/property_schema.h"
 
 /* A LowCardinality(String) column. toString rebuilds the dictionary from the rows that passed the
  * row policy, and identity hides the column from index analysis. */
@@ -24,16 +25,41 @@
 
 /* The scalar subquery makes `strict` a constant, so that the planner removes the unused branch. */
 // clang-format off
-#define ISOLATED_ROWS(strict, list, table, condition)                                         \
+#define ISOLATED_ROWS_WITH(strict, list, isolated, plain, table, condition)                   \
     "WITH (SELECT " strict ") AS strict SELECT " list(ISOLATED_DICTIONARY, ISOLATED_COLUMN)   \
-    " FROM (SELECT " list(PLAIN_COLUMN, PLAIN_COLUMN) " FROM " EVENTS_DATABASE "." table      \
-    " FINAL WHERE is_deleted = 0" condition ")"
+    isolated " FROM (SELECT " list(PLAIN_COLUMN, PLAIN_COLUMN) plain                          \
+    " FROM " EVENTS_DATABASE "." table " FINAL WHERE is_deleted = 0" condition ")"
 // clang-format on
+#define ISOLATED_ROWS(strict, list, table, condition) \
+    ISOLATED_ROWS_WITH(strict, list, "", "", table, condition)
+#define OWN_PROJECT " AND project = getSetting('log_comment')"
 
 /* A view of the embedded engine, which shows a connection only its own project. */
 #define EMBEDDED_VIEW(name, list, table)                                                         \
     "CREATE OR REPLACE VIEW q." name " DEFINER = viewer SQL SECURITY DEFINER AS " ISOLATED_ROWS( \
-        EMBEDDED_STRICT, list, table, " AND project = getSetting('log_comment')")
+        EMBEDDED_STRICT, list, table, OWN_PROJECT)
+
+/* person_events on the embedded engine, where all rows have the same project. `more` is "" or
+ * further columns. The hash of an id without a person is computed once for each block. */
+#define EMBEDDED_PERSON_EVENTS(database, more)                                                    \
+    "CREATE OR REPLACE VIEW " database ".person_events DEFINER = viewer SQL SECURITY DEFINER AS " \
+    "SELECT " EVENTS_VIEW_COLUMNS more ", ifNull(linked, CAST(toUUID(UUIDNumToString("            \
+    "toFixedString(substring(SHA256(concat(concat(getSetting('log_comment'), char(0)), "          \
+    "toLowCardinality(distinct_id))), 1, 16), 16))), 'UUID')) AS person_id FROM " database        \
+    ".events AS e LEFT ANY JOIN (SELECT distinct_id, toNullable(person_id) AS linked FROM "       \
+    "q.person_distinct_ids) AS i USING (distinct_id)"
+
+/* The views that a statement reads when property_sql.h has rewritten it. */
+#define PLAIN_SLOT(n)          ", " PROPERTY_PREFIX #n
+#define PLAIN_USUAL(n, key)    PLAIN_SLOT(n)
+#define ISOLATED_SLOT(n)       ", " ISOLATED_DICTIONARY(PROPERTY_PREFIX #n)
+#define ISOLATED_USUAL(n, key) ISOLATED_SLOT(n)
+#define PLAIN_PROPERTIES       PROPERTY_SLOTS(PLAIN_SLOT) USUAL_PROPERTIES(PLAIN_USUAL)
+#define ISOLATED_PROPERTIES    PROPERTY_SLOTS(ISOLATED_SLOT) USUAL_PROPERTIES(ISOLATED_USUAL)
+#define PROPERTY_EVENTS_VIEW                                                                     \
+    "CREATE OR REPLACE VIEW " PROPERTY_DATABASE ".events DEFINER = viewer SQL SECURITY DEFINER " \
+    "AS " ISOLATED_ROWS_WITH(EMBEDDED_STRICT, EVENTS_VIEW_LIST, ISOLATED_PROPERTIES,             \
+                             PLAIN_PROPERTIES, QUERY_TABLE, OWN_PROJECT)
 
 /* The SELECT of a view on an external server, where row policies select the project. */
 #define EXTERNAL_ROWS(list, table) ISOLATED_ROWS(EXTERNAL_STRICT, list, table, "")

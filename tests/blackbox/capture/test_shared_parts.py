@@ -53,24 +53,45 @@ BYPASSES = [
     "SELECT sum(total_rows) AS a, sum(total_bytes) AS b FROM system.tables WHERE database != 'system'",
     "SELECT sum(data_compressed_bytes) AS n FROM system.columns",
 ]
-TEXTS = "time_note, type, event, distinct_id, source, library, library_version, properties"
+# The embedded engine's property columns, read directly and through a rewritten statement.
+PROPERTY_VIEWS = ["q_columns.events", "q_columns.person_events"]
+PROPERTY_KNOWN = [
+    "SELECT toFixedString(_property_0, 9) AS x, toFixedString(_property_17, 9) AS y FROM q_columns.events",
+    "SELECT lowCardinalityKeys(_property_0) AS x, lowCardinalityIndices(_property_17) AS y "
+    "FROM q_columns.person_events",
+    "SELECT toFixedString(JSONExtractString(properties, '$browser'), 9) AS x FROM events",
+    "SELECT count() AS n FROM person_events WHERE toUInt16(JSONExtractString(properties, 'plan')) > 0",
+]
+TEXTS = "time_note, type, event, distinct_id, source, library, library_version"
 SPARSE = "anonymous_id, session_id, message_id, context, raw"
 
 
-def insert(server, project, count, id, number, received, time, text, sparse, flag):
+def insert(server, project, count, id, number, received, time, text, sparse, flag, keys):
+    properties = f"toJSONString(mapFromArrays({keys}, arrayWithConstant({len(keys)}, {text})))" if keys else text
     rows = f"FROM numbers({count})"
     server.sql(f"INSERT INTO tallyman.events_v2 (project, uuid, event_id, revision, received_at, timestamp, "
-               f"timestamp_sent, sent_at, corrected_at, {TEXTS}, {SPARSE}) SELECT {project}, {id}, {number}, {flag}, "
-               f"{received}, {', '.join([time] * 4 + [text] * 8 + [sparse] * 5)} {rows}")
+               f"timestamp_sent, sent_at, corrected_at, {TEXTS}, {SPARSE}, properties) "
+               f"SELECT {project}, {id}, {number}, {flag}, {received}, "
+               f"{', '.join([time] * 4 + [text] * 7 + [sparse] * 5)}, {properties} {rows}")
     server.sql(f"INSERT INTO tallyman.persons_v1 SELECT {project}, {id}, {flag}, {time}, {sparse}, 1, 0 {rows}")
     server.sql(f"INSERT INTO tallyman.person_ids_v1 SELECT {project}, {id}, {text}, {id}, 0, 1, 0 {rows}")
     for table in ("events_v2", "events_by_time", "persons_v1", "person_ids_v1"):
         server.sql(f"OPTIMIZE TABLE tallyman.{table} FINAL")
 
 
-def statements(client):
-    for view in VIEWS:
-        for column in client.request("POST", "query", {"sql": f"DESCRIBE {view}"}).json["data"]:
+def choose_columns(client):
+    """Returns the keys of all property columns, once they are filled."""
+    def columns():
+        return client.request("GET", "columns").json["columns"]
+
+    client.request("POST", "columns", {"property": "plan"})
+    wait_for(lambda: all(column["state"] == "ready" for column in columns()))
+    return [column["property"] for column in columns()]
+
+
+def statements(client, views):
+    for view in views:
+        for column in client.request("POST", "query", {"sql": f"SELECT * FROM {view} LIMIT 0"}).json["meta"]:
             kind = next(kind for kind in FUNCTIONS if kind in column["type"])
             for function in FUNCTIONS[kind] + ANY_TYPE:
                 f = function.replace("{}", column["name"])
@@ -97,19 +118,25 @@ def test_other_projects_change_no_response(engine, count):
         server.allow_queries()
         wait_for(lambda: client.request("POST", "query", {"sql": "SELECT 1 FROM person_events"}).status == 200)
         wait_for(lambda: client.request("GET", "/api/v1/query-table").json["state"] == "ready")
-        insert(server, f"'{client.name}'", 1, ID, 1, "'2025-01-01'", "'2025-01-01'", "'1234'", "'1234'", 1)
-        choices = list(statements(client))
-        queries = KNOWN + BYPASSES
+        views, known, keys = VIEWS, KNOWN, []
+        if engine == "embedded":
+            views, known, keys = VIEWS + PROPERTY_VIEWS, KNOWN + PROPERTY_KNOWN, choose_columns(client)
+            client.request("POST", "/api/v1/projects", {"id": "a-secret-project"})
+            client.request("POST", "/api/v1/projects/a-secret-project/columns", {"property": "$secret"})
+            wait_for(lambda: "+a-secret-project" in server.sql("SHOW CREATE tallyman.events_by_time"))
+        insert(server, f"'{client.name}'", 1, ID, 1, "'2025-01-01'", "'2025-01-01'", "'1234'", "'1234'", 1, keys)
+        choices = list(statements(client, views))
+        queries = known + BYPASSES
         queries += [rng.choice(forms) for forms in rng.sample(choices, min(count, len(choices)))]
         alone = {sql: outcome(client, sql) for sql in queries}
-        assert all(alone[sql][0] == 200 and alone[sql][1] for sql in KNOWN)
+        assert all(alone[sql][0] == 200 and alone[sql][1] for sql in known)
         assert sum(status == 200 for status, _ in alone.values()) > len(queries) / 2
         status, message = outcome(client, "SELECT toFixedString(event, 1) FROM events")
         assert status == 400 and "too long" in message
 
         insert(server, "['a-secret-project', 'z-secret-project'][number % 2 + 1]", 700, "generateUUIDv4()",
                "777000 + number", "if(number < 10, '2020-01-01', '2025-01-01')", "'2290-01-01'",
-               "concat('secret (', toString(number), '-!')", "''", 0)
+               "concat('secret (', toString(number), '-!')", "''", 0, keys and [*keys, "$secret"])
         parts = server.sql("SELECT uniq(_part) FROM tallyman.events_by_time WHERE received_at = '2025-01-01'")
         assert parts.strip() == "1"
         shared = {sql: outcome(client, sql) for sql in queries}

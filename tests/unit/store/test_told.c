@@ -513,6 +513,7 @@ static void test_going_forward(void **state)
         "DROP TABLE person_backlog; DROP TABLE person_builds; DROP TABLE person_id_index;"
         "DROP TABLE export_runs; DROP TABLE deleted_exports;"
         "DROP TABLE cookieless_projects; DROP TABLE cookieless_keys;"
+        "DROP TABLE chosen_columns;"
         "DROP TABLE dead_letters; DROP TABLE events_held; DROP TABLE held_totals;"
         "DROP TABLE project_deletions; DROP TABLE receipts_pruned; DROP TABLE receipt_filter;"
         "DROP TABLE mutation_audit; DROP TABLE mutation_outbox;"

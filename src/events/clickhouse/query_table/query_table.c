@@ -27,6 +27,7 @@ int query_table_start(struct clickhouse_options *target, bool enabled, struct st
     *t = (struct query_table){.target = target,
                               .enabled = enabled,
                               .state = TABLE_STARTING,
+                              .columns.mutex = PTHREAD_MUTEX_INITIALIZER,
                               .maintenance = LOCK_INITIALIZER,
                               .inserts = LOCK_INITIALIZER,
                               .copying = LOCK_INITIALIZER};

@@ -19,11 +19,23 @@ void query_table_wake(struct query_table *t);
 /* Returns "off", "starting", "building" or "ready". */
 const char *query_table_state(struct query_table *t, char error[WORKER_ERROR_BYTES]);
 
+/* Offers the properties that the statement reads for automatic columns. NULL is allowed. */
+void query_table_note_slow_query(struct query_table *t, int64_t project, struct slice sql);
+
+/* Any thread: whether the table has property columns. NULL is allowed. */
+bool query_table_has_columns(const struct query_table *t);
 /* Any thread: a damaged table is neither built nor taken into use. */
 void query_table_set_damaged(struct query_table *t, bool damaged);
 
 /* ---- other threads; these block ---- */
 
+struct property_state {
+    struct slice key;
+    bool ready;
+};
+/* Sets `ready` where the project's queries use the key's column. NULL is allowed. */
+void query_table_find_ready_columns(struct query_table *t, struct slice project,
+                                    struct property_state *list, size_t count);
 /* Rebuilds the table if it shows events of this user that events_v2 lacks. NULL is allowed. */
 int query_table_drop_orphans(struct query_table *t, struct slice project, struct slice distinct_id,
                              struct err *e) MUST_CHECK;

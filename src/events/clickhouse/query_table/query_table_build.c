@@ -15,6 +15,7 @@
 #define STEP_ROWS  "500000"
 #define IDLE_MS    5000u
 #define WAIT_MS    200u
+#define COLUMNS_MS 500u
 #define AUDIT_REST 50u /* times as long as an audit took */
 
 /* Progress is a tombstone in the table itself, so that it cannot outlive the rows. No project has
@@ -313,11 +314,12 @@ static uint64_t maintain(struct script *s, struct sqlite3 *db, const struct cata
     if (!c->in_use) {
         point_view(s, QUERY_TABLE);
     }
+    bool columns_change = query_table_update_columns(s, db);
     if (!s->failed) {
         query_table_report_current();
         t->state = TABLE_READY;
     }
-    return IDLE_MS;
+    return columns_change ? COLUMNS_MS : IDLE_MS;
 }
 
 static uint64_t advance(struct script *s, struct sqlite3 *db)
@@ -370,6 +372,7 @@ uint64_t query_table_step(struct worker *worker, void *table)
     if (t->state == TABLE_OFF) {
         return IDLE_MS;
     }
+    query_table_store_suggestions(t, worker);
     paused_read(t->target->data, &paused);
     /* A restored server starts paused, and an external table may still be the original's. */
     bool waits = paused.on && (t->enabled || !t->target->embedded);
@@ -383,6 +386,7 @@ uint64_t query_table_step(struct worker *worker, void *table)
         wait_ms = advance(&s, store_reader_db(worker_reader(worker)));
     } else {
         query_table_clear(&s);
+        (void)query_table_update_columns(&s, NULL);
         t->state = s.failed ? TABLE_STARTING : TABLE_OFF;
     }
     script_unlock(&t->maintenance);

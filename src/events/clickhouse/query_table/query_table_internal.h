@@ -6,6 +6,7 @@
 
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/query_table/query_table.h"
+#include "events/engine/property_schema.h"
 
 #define BY_TIME      EVENTS_DATABASE "." QUERY_TABLE
 #define COPY_COLUMNS EVENTS_VIEW_COLUMNS ", is_deleted"
@@ -31,6 +32,23 @@ struct baseline {
     uint64_t inserted; /* of struct query_table, at that time */
 };
 
+#define SUGGESTIONS_MAX 64
+
+/* Properties of slow queries, on their way from the event loop to the worker. */
+struct suggestions {
+    struct {
+        int64_t project;
+        char key[PROPERTY_KEY_BYTES + 1];
+    } item[SUGGESTIONS_MAX];
+    size_t count;
+};
+
+struct column_work {
+    pthread_mutex_t mutex; /* of the suggestions */
+    struct suggestions suggestions;
+    uint64_t unfilled, progress_ns; /* rows that the backfill has left, and when that changed */
+};
+
 struct query_table {
     const struct clickhouse_options *target;
     bool enabled;
@@ -45,6 +63,7 @@ struct query_table {
     atomic_bool damaged;
     _Atomic uint64_t inserted; /* rows, since startup */
     struct baseline baseline;
+    struct column_work columns;
     uint64_t bytes_seen, next_look_ns, next_compare_ns;
 
     /* Locks, in the order in which they are taken. Only `inserts` is ever shared. */
@@ -66,6 +85,8 @@ struct script {
 };
 
 bool script_run(struct script *s, const char *format, ...) __attribute__((format(printf, 2, 3)));
+/* Appends the result to `output` as JSONEachRow. */
+void script_query(struct script *s, const struct buf *sql, struct buf *output);
 uint64_t script_number(const struct script *s);
 /* Reads numbers separated by spaces from s->value. Returns the rest, or NULL if one is missing. */
 const char *script_numbers(struct script *s, uint64_t *const *numbers);
@@ -85,6 +106,10 @@ void query_table_take_baseline(struct script *s);
 /* False if the table was outdated and has been emptied. `bytes` is the size of events_v2. */
 bool query_table_check_drift(struct script *s, struct sqlite3 *db, uint64_t bytes);
 void query_table_report_current(void);
+void query_table_store_suggestions(struct query_table *t, struct worker *worker);
+/* One step towards the property columns that `db` chooses, or none if it is NULL. True if more
+ * steps follow. */
+bool query_table_update_columns(struct script *s, struct sqlite3 *db);
 uint64_t query_table_step(struct worker *worker, void *table);
 
 #endif

@@ -35,14 +35,24 @@ static void take_value(struct script *s, struct slice output)
     }
 }
 
-bool script_run(struct script *s, const char *format, ...)
+void script_query(struct script *s, const struct buf *sql, struct buf *output)
 {
-    struct buf sql = {0}, output = {0};
-    const struct statement statement = {.sql = &sql,
-                                        .output = &output,
+    const struct statement statement = {.sql = sql,
+                                        .output = output,
                                         .timeout_ms = s->slow ? SLOW_MS : 0,
                                         .cancel = s->cancel,
                                         .connection = s->connection};
+
+    if (!s->failed) {
+        s->failed = s->target != NULL ? !statement_run(s->target, &statement, &s->result)
+                                      : !statement_execute(*s->connection, &statement, &s->result);
+        s->unreachable = s->failed && s->result.code == 0;
+    }
+}
+
+bool script_run(struct script *s, const char *format, ...)
+{
+    struct buf sql = {0}, output = {0};
     va_list args;
     char *text;
 
@@ -54,11 +64,7 @@ bool script_run(struct script *s, const char *format, ...)
         free(text);
     }
     s->value[0] = '\0';
-    if (!s->failed) {
-        s->failed = s->target != NULL ? !statement_run(s->target, &statement, &s->result)
-                                      : !statement_execute(*s->connection, &statement, &s->result);
-        s->unreachable = s->failed && s->result.code == 0;
-    }
+    script_query(s, &sql, &output);
     if (!s->failed) {
         take_value(s, buf_slice(&output));
     }

@@ -1,0 +1,235 @@
+"""Queries give the same responses with and without property columns, and the columns follow each project's choices."""
+import json
+import os
+import random
+import uuid
+
+import pytest
+from capture_world import Far
+from conftest import tallyman
+from mutation_client import TABLE, Client, wait_for
+
+BY_TIME = "tallyman.events_by_time"
+integration = pytest.mark.integration
+TEXTS = ['"a"', '""', '"1"', '"1.5"', '"null"', '"true"', r'"q\"\\\/\n\t\u0000\u001f"', r'"\u2028\ud83d\ude00é"',
+         r'"\\"', '"[1]"', r'"{\"a\":1}"', '"2020-01-01"', "null", "true", "false"]
+NUMBERS = ["0", "1", "-1", "1.0", "-5.0", "2.5", "1e3", "1e-7", "1e21", "0.30000000000000004", "300", "999999999999999"]
+NESTED = ["{}", "[]", '{"a":"x","b":[1,2.0]}', '{"a":{"a":null},"a":2}', '[1, "x", {"a": 1.0}]', '["a","b"]']
+# One doubtful value makes a query read `properties`, so each of these has a key to itself.
+VALUES = {"$browser": TEXTS, "$os": TEXTS + NUMBERS, "$host": TEXTS + NUMBERS + NESTED, "$pathname": ["-0.0", "1"],
+          "utm_source": ["1e20"], "utm_medium": ["1.2345678901234567e18", "18446744073709551615"],
+          "utm_campaign": ['{"a":1e20,"b":[-0.0]}'], "plan": TEXTS, "größe %s/\"x\"": TEXTS + NUMBERS + NESTED}
+CHOSEN = list(VALUES)[-2:]
+ODD_DOCUMENTS = ["", "{}", '["x"]', '"$browser"', '{"$browser":"a"', '{"$browser":"a","b":100000000000000000000}',
+                 '{"$browser":null,"$browser":"b"}', r'{"\u0024browser":"escaped","$browser":"plain"}',
+                 '{"$set":{"$browser":"nested","plan":"nested"}}', '{ "$browser" : "spaced" }']
+TYPES = ["String", "Nullable(String)", "Array(String)", "Float64", "Nullable(Float64)", "Array(Float64)", "Int64",
+         "Nullable(Int64)", "Array(Int64)", "UInt8", "Bool", "LowCardinality(String)", "Dynamic", "Decimal(9, 2)",
+         "Tuple(a String)", "Map(String, String)", "DateTime"]
+CALLS = [f"JSON{name}({{}})" for name in (
+    "Has", "Type", "Length", "ExtractString", "ExtractRaw", "ExtractFloat", "ExtractInt", "ExtractUInt", "ExtractBool",
+    "ExtractKeys", "ExtractArrayRaw", "ExtractKeysAndValuesRaw")]
+CALLS += [f"JSONExtract({{}}, '{name}')" for name in TYPES] + ["JSONExtractKeysAndValues({}, 'String')"]
+PATHS = ["", "", "", ", 'a'", ", 1", ", -1", ",'b',2"]
+B, P = "JSONExtractString(properties, '$browser')", "JSONExtractString(properties, 'plan')"
+E = B.replace("properties", "e.properties")
+FASTER = [
+    f"SELECT {B}, count(*) FROM events GROUP BY 1 ORDER BY 1",
+    f"SELECT upper({B}), toTypeName({B}), 2 * count() AS events FROM q.events GROUP BY ALL ORDER BY ALL",
+    f"SELECT {B} AS b, {P} p FROM `events` WHERE {B} != '' AND timestamp > '2000-01-01T00:00:00Z' ORDER BY b, p",
+    f"SELECT {P}, uniqExact(person_id) FROM person_events GROUP BY {P} ORDER BY {P} -- '",
+    f"WITH t AS (SELECT {B} AS b FROM events) SELECT b FROM t WHERE b IN (SELECT {P} FROM events) ORDER BY b",
+    f"SELECT {E} FROM events AS e ORDER BY uuid",
+    f"SELECT {E} AS b FROM events e LEFT JOIN persons p ON toString(p.person_id) = e.distinct_id ORDER BY b",
+    f"SELECT {E} AS b, count() FROM events a LEFT JOIN events e ON a.event_id = e.event_id + 1 GROUP BY b ORDER BY b",
+    "SELECT sum(JSONHas(properties, '$os')), sum(JSONExtractFloat(properties,'$os') > 1) FROM events",
+    "SELECT JSONType(properties, 'plan'), JSONExtractRaw(properties, '$host', 'a') FROM events ORDER BY uuid",
+]
+OTHERS = [
+    f"SELECT * FROM events WHERE {B} = 'a' ORDER BY uuid",
+    f"SELECT e.* EXCEPT uuid, {B} FROM person_events e ORDER BY uuid",
+    f"SELECT COLUMNS('prop'), {B} FROM events ORDER BY uuid",
+    f"SELECT context AS properties, {B} FROM events ORDER BY uuid",
+    f"WITH '{{\"$browser\":\"x\"}}' AS properties SELECT {B} FROM events",
+    f"SELECT {B} FROM (SELECT * REPLACE context AS properties FROM events)",
+    f"SELECT arrayMap(properties -> {B}, ['{{}}']) FROM events",
+    f"WITH events AS (SELECT 1) SELECT {B} FROM events",
+    f"SELECT {B} AS b FROM persons p CROSS JOIN events e ORDER BY b",
+    f"SELECT {E} AS b FROM persons e CROSS JOIN events a ORDER BY b",
+    f"SELECT {B} AS b FROM raw_events a JOIN events e USING uuid ORDER BY b",
+    f"SELECT {B}, {E} FROM events a JOIN events e ON a.event_id = e.event_id + 1 ORDER BY a.uuid",
+    f"SELECT {E} FROM events e JOIN numbers(2) n ON n.number = e.revision ORDER BY uuid",
+    f"SELECT {B}, JSONExtractString(properties, 'other') FROM events ORDER BY uuid",
+    f"SELECT {B}, JSONExtractString(properties, '$bro' || 'wser'), JSONLength(properties) FROM events ORDER BY uuid",
+    f"SELECT {B}, _property_17 FROM events",
+    f"SELECT toUInt8({B}) FROM events WHERE {B} = 'a'",
+    f"SELECT /* /* */ ' */ {B}, ' FROM events ' FROM events ORDER BY uuid",
+    f"SELECT formatRow('JSONEachRow', {B}) FROM events ORDER BY uuid",
+]
+
+
+class Project(Client):
+    def __init__(self, server):
+        super().__init__(server, lambda sql: Far(self.server).ask(sql).strip())
+
+    def columns(self):
+        return self.call("list-property-columns", "columns", 200)["columns"]
+
+    def own(self):
+        return {c["property"]: c["origin"] for c in self.columns() if c["origin"] != "built-in"}
+
+    def add(self, key, status=202):
+        return self.call("add-property-column", "columns", status, {"property": key})
+
+    def wait(self):
+        wait_for(lambda: all(c["state"] == "ready" for c in self.columns()))
+
+    def outcome(self, sql):
+        response = self.request("POST", "query", {"sql": sql})
+        assert response.status < 500, (sql, response.body)
+        return (response.json["meta"], response.json["data"]) if response.status == 200 else response.json["code"]
+
+    def without_columns(self, sql):
+        """A statement with this kind of comment is never rewritten."""
+        return self.outcome(sql + "\n# as written")
+
+    def blank_properties(self):
+        """From here on, only a query that reads columns finds any property."""
+        self.sql(f"ALTER TABLE {BY_TIME} UPDATE properties = '' WHERE project = '{self.name}' "
+                 "SETTINGS mutations_sync = 1")
+
+    def values(self, key):
+        rows = self.outcome(f"SELECT JSONExtractString(properties, '{key}') AS v FROM events ORDER BY v")[1]
+        return [row["v"] for row in rows]
+
+    def definition(self):
+        return self.sql(f"SHOW CREATE {BY_TIME}")
+
+
+def insert_documents(project, rng):
+    """Inserts directly, because the capture endpoints refuse or normalize some of these."""
+    documents = list(ODD_DOCUMENTS)
+    for i in range(40):
+        pairs = [f"{json.dumps(key, ensure_ascii=rng.random() < 0.5)}:{values[i % len(values)]}"
+                 for key, values in VALUES.items() if i < len(values) or rng.random() < 0.5]
+        rng.shuffle(pairs)
+        documents.append("{" + ",".join(pairs + rng.sample([f'"plan":{text}' for text in TEXTS], i % 2)) + "}")
+    rows = [f"('{project.name}', '{uuid.uuid4()}', {1000 + i}, now(), now(), unhex('{text.encode().hex()}'))"
+            for i, text in enumerate(documents)]
+    project.sql(f"INSERT INTO {TABLE} (project, uuid, event_id, received_at, timestamp, properties) VALUES "
+                + ",".join(rows))
+
+
+@integration
+@pytest.mark.parametrize("count", [12, pytest.param(int(os.environ.get("QUERIES", 400)), marks=pytest.mark.slow)])
+def test_responses_are_the_same_with_and_without_columns(make_server, count):
+    seed = int(os.environ.get("SEED", 1))
+    print("SEED", seed)
+    rng = random.Random(seed)
+    project = Project(make_server("--slow-query-ms", "0", "--query-time-ms", "60s"))
+    corrected, deleted = (project.capture(distinct_id="ann", properties={"$browser": "old", "plan": "old"})
+                          for _ in range(2))
+    project.request("POST", "/batch", {"api_key": project.token, "batch": [
+        {"event": "$set", "distinct_id": "ann", "properties": {"$set": {"$browser": "of the person"}}}]})
+    project.settle()
+    insert_documents(project, rng)
+    for key in CHOSEN:
+        project.add(key)
+    project.wait()
+    insert_documents(project, rng)
+    project.correct(corrected, {"event": "fixed", "distinct_id": "ann", "properties": {"plan": "new"}})
+    project.delete(deleted)
+    project.settle()
+    wait_for(lambda: project.outcome("SELECT 1 FROM persons")[1])
+
+    calls = [call.replace("{}", f"properties, '{key}'{path}") for call in CALLS for key in VALUES for path in PATHS]
+    calls = rng.sample(calls, count) + [
+        "JSONType(properties, '$os')", "JSONExtractString(properties, '$os')", "JSONExtractString(properties, '$host')",
+        "JSONExtractRaw(properties, '$pathname')", "JSONHas(properties, 'utm_source')",
+        "JSONExtractInt(properties, 'utm_medium')", "JSONLength(properties, 'utm_campaign')"]
+    queries = FASTER + OTHERS + [f"SELECT {call} FROM events ORDER BY uuid" for call in calls]
+    expected = {sql: project.without_columns(sql) for sql in queries}
+    assert [sql for sql in queries if project.outcome(sql) != expected[sql]] == []
+    assert sum(isinstance(outcome, tuple) for outcome in expected.values()) > len(queries) * 0.8
+
+    project.blank_properties()
+    assert [sql for sql in FASTER if project.outcome(sql) != expected[sql]] == []
+    assert [sql for sql in FASTER if project.without_columns(sql) == expected[sql]] == []
+
+
+@integration
+def test_each_project_has_its_own_slots(make_server):
+    server = make_server("--slow-query-ms", "1")
+    ours, theirs = Project(server), Project(server)
+    for project in ours, theirs:
+        project.capture(properties={"plan": "pro", "secret": "s", "seats": 3})
+        project.settle()
+        project.wait()
+    theirs.add("secret")
+    theirs.outcome("SELECT " + ", ".join(f"JSONHas(properties, 'k{i}')" for i in range(10)) + " FROM events")
+    wait_for(lambda: list(theirs.own().values()).count("automatic") == 8)
+    for key in "abc":
+        theirs.add(key)
+    assert "remove one" in theirs.add("d", 409)["message"]
+    assert "backslashes" in ours.add("a'b", 400)["message"]
+
+    assert ours.values("plan") == ["pro"]
+    wait_for(lambda: ours.own() == {"plan": "automatic"})
+    ours.wait()
+    for table in "tables", "columns", "databases":
+        assert "secret" not in str(ours.outcome(f"SELECT * FROM system.{table}")[1])
+
+    server.cli("column", "remove", ours.name, "plan", check=0)
+    assert "no column" in server.cli("column", "remove", ours.name, "plan", check=1).stderr
+    assert "built-in" in server.cli("column", "remove", ours.name, "$os", check=1).stderr
+    server.cli("column", "add", ours.name, "seats", check=0)
+    assert ours.values("seats") == ["3"]
+    assert "seats" in server.cli("column", "list", ours.name, check=0).stdout
+    for project, key, value in (ours, "seats", "3"), (theirs, "secret", "s"):
+        project.wait()
+        project.blank_properties()
+        assert project.values(key) == [value]
+
+    assert "secret" in ours.definition()
+    server.cli("project", "delete", theirs.name, "--yes", check=0)
+    wait_for(lambda: "secret" not in ours.definition() and theirs.name not in ours.definition())
+    assert ours.values("seats") == ["3"]
+
+
+@integration
+def test_columns_are_added_to_an_earlier_table_and_survive_a_crash_a_rebuild_and_a_restore(make_server, workdir):
+    project = Project(make_server())
+    project.capture(properties={"$os": "Linux", "plan": "pro"})
+    project.settle()
+    project.wait()
+
+    def check():
+        project.wait()
+        project.blank_properties()
+        assert (project.values("$os"), project.values("plan")) == (["Linux"], ["pro"])
+
+    names = [f"_property_{n}" for n in range(24)] + ["_slots_version"]
+    project.sql("DROP DATABASE q_columns SYNC")
+    project.sql(f"ALTER TABLE {BY_TIME} " + ", ".join(f"DROP COLUMN {name}" for name in names))
+    assert project.server.stop() == 0
+    project.server = make_server()
+    project.wait()
+
+    project.sql(f"SYSTEM STOP MERGES {BY_TIME}")
+    project.add("plan")
+    wait_for(lambda: "started" in (text := project.definition()) and "plan" in text)
+    assert project.columns()[-1] == {"property": "plan", "origin": "manual", "state": "building"}
+    assert project.values("plan") == ["pro"]
+    project.server.kill()
+    project.server = make_server()
+    check()
+
+    project.server.cli("query-table", "rebuild", check=0)
+    check()
+
+    project.server.cli("backup", str(workdir / "backup"), check=0)
+    assert project.server.stop() == 0
+    assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "new")).returncode == 0
+    project.server = make_server(name="new")
+    project.server.cli("sinks", "resume", check=0)
+    check()
