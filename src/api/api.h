@@ -13,6 +13,7 @@ struct http_route operation_http_route(struct operation_route *route);
 struct manage_delivery {
     int64_t project;
     bool enabled;
+    bool paced;      /* events may have been held back until now */
     char error[200]; /* why rows do not go out now */
     struct queue_project_status status;
     struct mutation_counts mutations;

@@ -33,6 +33,8 @@ struct manage_query {
     pthread_t thread;
     bool joined;
     bool engine_expected; /* its process is running, so wait for its socket */
+    bool awaits_persons;
+    int64_t submitted_ms; /* Unix time */
     enum manage_query_format format;
     char project[PROJECT_NAME_MAX + 1];
     struct buf sql;
@@ -44,6 +46,11 @@ struct manage_query {
     int clickhouse;  /* ClickHouse's own number; 0: none */
     struct buf text; /* why, for people; ends in a NUL when it is not empty */
 };
+
+/* Event loop, after manage_delivery_begin: has persons that are held back sent now. */
+void manage_query_hurry(struct manage_query *q);
+/* The query's thread: waits up to two seconds for events and persons that were held back. */
+void manage_query_await(const struct manage_query *q);
 
 /* The query's own thread: reads the delivery state, asks the engine, and makes code, text and
  * body of what comes. Blocks, at most as long as a query may take and a second, after

@@ -458,8 +458,9 @@ void manage_query_run(struct manage_query *q)
                                       .unix_socket = q->m->query.engine_socket};
     struct net *net = NULL;
     struct err e = {0};
-    int r = manage_delivery_read(q->m->data, &q->delivery, &e);
 
+    manage_query_await(q);
+    int r = manage_delivery_read(q->m->data, &q->delivery, &e);
     if (r == 0 && q->m->query.readers != NULL) {
         manage_query_run_external(q, clickhouse_formats[q->format]);
         return;

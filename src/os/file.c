@@ -80,3 +80,8 @@ int os_remove_in(const char *dir, const char *name, struct err *e)
     }
     return r < 0 ? err_os(e, r, "remove", path) : 0;
 }
+
+int os_rename_unhooked(const char *from, const char *to)
+{
+    return renameat(AT_FDCWD, from, AT_FDCWD, to);
+}

@@ -20,4 +20,7 @@ int os_replace_in(const char *dir, const char *name, struct slice bytes, struct 
 /* Removes dir/name if it exists, and syncs dir. */
 int os_remove_in(const char *dir, const char *name, struct err *e) MUST_CHECK;
 
+/* For a program that defines `rename` itself, which os_rename would call. Returns as rename(2). */
+int os_rename_unhooked(const char *from, const char *to);
+
 #endif

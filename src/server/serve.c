@@ -169,9 +169,7 @@ static void on_stopping(void *ctx)
 static void on_committed(void *ctx)
 {
     struct serve *sv = ctx;
-    if (sv->delivery.sink != NULL) {
-        sink_wake(sv->delivery.sink);
-    }
+    delivery_committed(&sv->delivery, sv->store);
 }
 
 /* Stop signals are for the loop's signalfd: blocked before any thread is made, so that none of them

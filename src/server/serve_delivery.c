@@ -202,6 +202,7 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
         .backoff_min_ms = 1000,
         .backoff_max_ms = 30000,
         .paused = paused.on,
+        .paced = d->embedded,
         .shares_disk = d->embedded,
         .starting = d->started,
     };
@@ -297,6 +298,25 @@ int delivery_start(struct delivery *d, const struct config *c, struct spawner *s
     }
     r = start_sink(d, store, server, e);
     return r != 0 ? r : start_readers(d, store, server, e);
+}
+
+void delivery_committed(struct delivery *d, const struct store *store)
+{
+    const struct config *c = d->config;
+    struct store_status queue;
+
+    if (d->sink == NULL) {
+        return;
+    }
+    sink_wake(d->sink);
+    store_get_status(store, &queue);
+    /* Holding events back must not fill a small queue. */
+    if (queue.pending_events >= c->delivery_batch_events_max ||
+        queue.pending_bytes >= c->delivery_batch_bytes_soft ||
+        queue.pending_events >= c->queue_events_max / 8 ||
+        queue.pending_bytes >= c->queue_bytes_max / 8) {
+        (void)sink_hurry(d->sink);
+    }
 }
 
 void delivery_tick(struct delivery *d)

@@ -52,6 +52,8 @@ int delivery_add_commands(const struct config *c, struct spawner *s, struct err 
  * ERR_NO_MEMORY, ERR_IO (a thread, the reader of the store). */
 int delivery_start(struct delivery *d, const struct config *c, struct spawner *spawner,
                    struct store *store, struct http_server *server, struct err *e) MUST_CHECK;
+/* Events were committed to the queue. */
+void delivery_committed(struct delivery *d, const struct store *store);
 /* About once a second. */
 void delivery_tick(struct delivery *d);
 /* For manage: how the engine is. ctx is a struct delivery. */

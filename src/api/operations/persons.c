@@ -168,6 +168,9 @@ static int put_error(struct call *call, struct err *e)
     (void)e;
     if (call->m->persons != NULL) {
         worker_error(call->m->persons, error);
+        if (error[0] == '\0') {
+            worker_wake(call->m->persons); /* the caller may be waiting for the backlog */
+        }
     }
     if (error[0] != '\0') { /* it can name paths and URLs */
         jw_cstr(call->out, "error",

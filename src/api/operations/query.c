@@ -287,6 +287,7 @@ static int submit(struct call *call, struct slice sql, enum manage_query_format 
                           why != NULL ? why : "out of memory for the query");
         answer(q);
     } else {
+        manage_query_hurry(q);
         enter(q);
     }
     return CALL_PENDING;

@@ -53,6 +53,7 @@ void manage_delivery_begin(const struct call *call, struct manage_delivery *d)
         memcpy(d->error, off, sizeof off);
         return;
     }
+    d->paced = sink_hurry(m->sink);
     sink_project_error(m->sink, call->project, d->error);
     get_sink_status(m, &st);
     if (st.paused) {
@@ -269,6 +270,7 @@ static void put_sink(struct buf *b, const struct manage *m)
         buf_put_cstr(b, "null");
         return;
     }
+    (void)sink_hurry(m->sink);
     get_sink_status(m, &st);
     buf_put_char(b, '{');
     jw_cstr(b, "name", m->sink_name);

@@ -1,20 +1,14 @@
-/* ClickHouse keeps the sources of a merge for old_parts_lifetime, so that the new part's name can
- * reach the disk first. They can take several times the space of the data. While the lifetime is
- * shortened, this worker syncs the tables' directories every second instead.
- *
- * The setting is stored with each table, so a crash or a backup may keep the short value. It is
- * therefore read back from the table. Any third value is the operator's, and is left alone. */
+/* Tables are created with the old_parts_lifetime that any ClickHouse needs. The embedded engine can
+ * do with its own, much shorter default (engine/part_sync.h), so the table's setting is removed.
+ * Any other value is the operator's, and is left alone. */
 #include "events/cleanup/engine_space.h"
 
 #include "events/clickhouse/statement.h"
-#include "events/engine/files.h"
 #include "events/engine/persons_schema.h"
-#include "os/file.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
 
 #define USUAL_LIFETIME "old_parts_lifetime = 480" /* as in DURABLE_SETTINGS */
-#define SHORT_LIFETIME "old_parts_lifetime = 7"
 #define SECOND_NS      UINT64_C(1000000000)
 #define STEP_MS        1000u
 #define TIMEOUT_MS     5000u
@@ -63,27 +57,20 @@ static bool read_tables(struct session *s, const char *from, int64_t *found)
     return true;
 }
 
-static bool set_lifetime(struct session *s, bool shorten)
+static bool reset_lifetimes(struct session *s)
 {
     int64_t found = 0;
-    bool done = read_tables(s, shorten ? USUAL_LIFETIME : SHORT_LIFETIME, &found);
+    bool done = read_tables(s, USUAL_LIFETIME, &found);
 
     for (size_t i = 0; i < sizeof tables / sizeof *tables; i++) {
         if (((uint64_t)found >> i & 1u) != 0) {
-            buf_printf(&s->sql, "ALTER TABLE " EVENTS_DATABASE ".%s MODIFY SETTING %s", tables[i],
-                       shorten ? SHORT_LIFETIME : USUAL_LIFETIME);
+            buf_printf(&s->sql,
+                       "ALTER TABLE " EVENTS_DATABASE ".%s RESET SETTING old_parts_lifetime",
+                       tables[i]);
             done = run(s) && done;
         }
     }
     return done;
-}
-
-static bool sync_tables(const char *data)
-{
-    char path[OS_PATH_BYTES];
-
-    return path_join(path, data, "engine/data", &(struct err){0}) == 0 &&
-           files_sync_tables(path) == 0;
 }
 
 uint64_t engine_space_step(struct worker *worker, void *ctx)
@@ -93,19 +80,14 @@ uint64_t engine_space_step(struct worker *worker, void *ctx)
     struct disk_reserve reserve;
     uint64_t now_ns = os_clock_mono_ns();
 
-    disk_reserve_read(&reserve);
-    if (reserve.near) {
-        space->short_until_ns = now_ns + 600 * SECOND_NS;
-    }
-    bool shorten = now_ns < space->short_until_ns && sync_tables(space->target->data);
-    if (now_ns < space->due_ns && shorten == space->shortened) {
+    if (now_ns < space->due_ns) {
         return STEP_MS;
     }
+    disk_reserve_read(&reserve);
     /* A failure means that the engine is down or the disk is full. Both are reported elsewhere. */
-    if (set_lifetime(&s, shorten)) {
-        space->shortened = shorten;
-        space->due_ns = now_ns + (shorten ? 2 : 30) * SECOND_NS;
-    } else if (shorten && reserve.reached) {
+    if (reset_lifetimes(&s)) {
+        space->due_ns = now_ns + (reserve.near ? 2 : 30) * SECOND_NS;
+    } else if (reserve.reached) {
         disk_reserve_release(); /* the engine needs a little space to give any back */
     }
     clickhouse_free(s.connection);

@@ -1,5 +1,5 @@
-/* engine_space: a worker that sizes the disk reserve for the embedded engine, and makes the engine
- * remove replaced parts early while space is short. */
+/* engine_space: a worker that sizes the disk reserve for the embedded engine, and lets the engine
+ * remove replaced parts early. */
 #ifndef CLEANUP_ENGINE_SPACE_H
 #define CLEANUP_ENGINE_SPACE_H
 
@@ -8,9 +8,7 @@
 
 struct engine_space {
     const struct clickhouse_options *target; /* the caller sets this and zeroes the rest */
-    uint64_t short_until_ns;                 /* replaced parts are removed early until then */
     uint64_t due_ns;                         /* of the next statements */
-    bool shortened;                          /* as of the last statements that succeeded */
 };
 
 /* The worker's step; ctx is a struct engine_space. */

@@ -59,6 +59,7 @@ static bool wait_is_over(struct sink *k, unsigned what)
 {
     struct record *rec;
     if (sink_stopping(k) || ((what & WAIT_WAKE) != 0 && atomic_load(&k->woken)) ||
+        ((what & WAIT_HURRY) != 0 && atomic_load(&k->hurried)) ||
         ((what & WAIT_RETRY) != 0 && k->retry_now)) {
         return true;
     }
@@ -233,14 +234,39 @@ static bool gathered(struct sink *k)
     return true;
 }
 
+static uint64_t paced_until_ns(struct sink *k)
+{
+    sink_lock(k);
+    uint64_t until_ns = pace_next_ns(&k->pace, PACE_EVENTS_NS);
+    sink_unlock(k);
+    return until_ns;
+}
+
+/* A backlog is never held back, and neither are rows that were refused or failed before. */
+static bool held_by_pace(struct sink *k)
+{
+    uint64_t until_ns = paced_until_ns(k);
+    if (k->last_full || k->solo_count != 0 || k->failures != 0 || atomic_load(&k->hurried) ||
+        os_clock_mono_ns() >= until_ns) {
+        return false;
+    }
+    sink_wait_until(k, until_ns, WAIT_HURRY | WAIT_RETRY);
+    return true;
+}
+
 /* True: a batch is frozen and may be sent. */
 static bool next_batch(struct sink *k)
 {
-    if (!gathered(k) || !records_wait_room(k)) {
+    if (!gathered(k) || held_by_pace(k) || !records_wait_room(k)) {
         return false;
     }
     switch (batch_next(k)) {
     case BATCH_READY:
+        if (k->options.paced && !k->last_full) {
+            sink_lock(k);
+            pace_count(&k->pace, PACE_EVENTS_NS, k->selected_ns);
+            sink_unlock(k);
+        }
         return true;
     case BATCH_NONE:
         idle(k);
@@ -399,6 +425,17 @@ void sink_wake(struct sink *k)
     if (!atomic_exchange(&k->woken, true)) {
         signal_thread(k);
     }
+}
+
+bool sink_hurry(struct sink *k)
+{
+    if (!k->options.paced) {
+        return false;
+    }
+    if (atomic_load(&k->woken) && !atomic_exchange(&k->hurried, true)) {
+        signal_thread(k);
+    }
+    return paced_until_ns(k) + NS_PER_S > os_clock_mono_ns(); /* the insert may be under way */
 }
 
 void sink_retry_now(struct sink *k)

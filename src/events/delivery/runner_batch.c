@@ -188,6 +188,7 @@ enum batch_next batch_next(struct sink *k)
 {
     bool waits = false;
     /* What comes from here on is found by this selection or by the next wake. */
+    atomic_store(&k->hurried, false);
     atomic_store(&k->woken, false);
     for (int i = 0; i < 2; i++) {
         bool solo = k->solo_turn;

@@ -8,6 +8,7 @@
 #include <pthread.h>
 #include <sys/queue.h>
 
+#include "events/delivery/pace.h"
 #include "events/delivery/sink.h"
 
 #define BATCH_SMALL     100 /* rows, after a rejection */
@@ -84,10 +85,11 @@ struct sink {
     pthread_mutex_t lock;
     pthread_cond_t cond;
     atomic_bool stop;
-    atomic_bool woken;
+    atomic_bool woken, hurried; /* since the last selection */
     atomic_bool starting, recheck, fence;
 
     /* under lock */
+    struct pace pace;
     bool retry_now;
     bool poisoned;
     bool paused;
@@ -122,7 +124,7 @@ void sink_unlock(struct sink *k);
 bool sink_stopping(struct sink *k);
 bool sink_is_paused(struct sink *k);
 /* What ends a wait early, besides the end of the sink. */
-enum sink_wait { WAIT_PLAIN = 0, WAIT_WAKE = 1, WAIT_RECORDS = 2, WAIT_RETRY = 4 };
+enum sink_wait { WAIT_PLAIN = 0, WAIT_WAKE = 1, WAIT_RECORDS = 2, WAIT_RETRY = 4, WAIT_HURRY = 8 };
 void sink_wait_until(struct sink *k, uint64_t until_ns, unsigned what);
 uint64_t sink_backoff_ns(const struct sink *k, unsigned failures);
 /* The destination failed, or works. */

@@ -56,6 +56,7 @@ struct sink_options {
     uint64_t backoff_min_ms, backoff_max_ms; /* 1 s, 30 s */
     uint64_t gather_ms;    /* how long a batch that is not full waits for more (0: 150 ms) */
     uint64_t isolation_ms; /* time limit for splitting one rejected batch (0: 10 s) */
+    bool paced;            /* batches that are not full follow pace.h */
     bool paused;           /* from the start, until sink_pause says otherwise */
     bool shares_disk;      /* the destination writes to our disk, so it stops at the reserve */
     bool starting;         /* the destination is starting: wait for it without reporting an error */
@@ -70,6 +71,9 @@ int sink_start(const struct sink_options *options, const struct sink_adapter *ad
 void sink_stop(struct sink *k);
 /* New events were committed. Cheap: called after every commit. */
 void sink_wake(struct sink *k);
+/* Somebody is waiting for the committed events, or there are enough of them for a batch: they go
+ * out regardless of the pace. Returns true if the pace may have been holding events back. */
+bool sink_hurry(struct sink *k);
 /* The destination came back (the engine was started): the next try is now, whatever the backoff. */
 void sink_retry_now(struct sink *k);
 /* Like sink_retry_now, but prepares the destination again even if it works. */

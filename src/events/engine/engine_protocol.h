@@ -69,5 +69,6 @@
 #define ENGINE_EXIT_START   4 /* the data directory, or the engine in it, would not start */
 #define ENGINE_EXIT_SERVE   5 /* the sockets, or the loop */
 #define ENGINE_EXIT_STUCK   6 /* a project's query does not end: a restart helps */
+#define ENGINE_EXIT_SYNC    7 /* the name of a merged part could not be synced */
 
 #endif

@@ -79,6 +79,9 @@ void exit_reason_read(const char *dir, int exit_code, char *out, size_t size)
     case ENGINE_EXIT_USAGE:
         usual = "invalid options";
         break;
+    case ENGINE_EXIT_SYNC:
+        usual = "the disk failed to sync a merged part";
+        break;
     case ENGINE_EXIT_STUCK:
         usual = "a query ran far past its time limit";
         break;

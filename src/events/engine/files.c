@@ -15,9 +15,11 @@
 
 #include <errno.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/stat.h>
 
 #include "base/buf.h"
+#include "events/engine/library.h"
 #include "events/engine/persons_schema.h"
 #include "events/engine/property_schema.h"
 #include "os/os.h"
@@ -47,6 +49,12 @@ static const char config_xml[] =
     "<uncompressed_cache_size>0</uncompressed_cache_size>\n"
     "<merge_tree>\n"
     "<max_bytes_to_merge_at_max_space_in_pool>%llu</max_bytes_to_merge_at_max_space_in_pool>\n"
+    "<old_parts_lifetime>%u</old_parts_lifetime>\n"
+    /* Each part is merged fewer times, and small parts are not merged into a large one so often. */
+    "<merge_selector_base>10</merge_selector_base>\n"
+    /* A compact part has a fifth of the files. This keeps every inserted part compact. */
+    "<min_bytes_for_wide_part>33554432</min_bytes_for_wide_part>\n"
+    "<auto_statistics_types></auto_statistics_types>\n"
     "<cleanup_delay_period>3</cleanup_delay_period>\n"
     "<max_cleanup_delay_period>3</max_cleanup_delay_period>\n"
     "<cleanup_delay_period_random_add>1</cleanup_delay_period_random_add>\n"
@@ -206,6 +214,12 @@ static uint64_t part_bytes_max(const char *dir)
     return known && disk.bytes / 20 < PART_BYTES_MAX ? disk.bytes / 20 : PART_BYTES_MAX;
 }
 
+/* part_sync.h is known to work with this version of the library. */
+static unsigned replaced_part_seconds(void)
+{
+    return strcmp(library_version(), LIBRARY_VERSION) == 0 ? 1 : 480;
+}
+
 static void put_budget(struct buf *out, const char *dir, const struct budget *b)
 {
     const struct {
@@ -236,7 +250,7 @@ int files_write_config(const char *dir, const struct budget *budget, const char 
 
     put_budget(&limits, dir, budget);
     buf_printf(&text, config_xml, limits.failed ? "" : limits.ptr,
-               (unsigned long long)part_bytes_max(dir), extra);
+               (unsigned long long)part_bytes_max(dir), replaced_part_seconds(), extra);
     text.failed |= limits.failed;
     buf_free(&limits);
     int r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the configuration")
@@ -304,14 +318,9 @@ static int sync_below(void *ctx, const char *name)
     return r == 0 && S_ISDIR(st.mode) ? sync_tree(path, up->depth + 1) : r;
 }
 
-int files_sync_tables(const char *path)
-{
-    return sync_tree(path, 0);
-}
-
 int files_sync_names(struct err *e)
 {
-    int r = files_sync_tables("../data");
+    int r = sync_tree("../data", 0);
 
     r = r != 0 ? r : os_sync_dir("..");
     r = r != 0 ? r : os_sync_dir("../..");

@@ -25,7 +25,5 @@ int files_write_config(const char *dir, const struct budget *budget, const char 
  * insert). From DIR/empty, before the first insert is answered: else a power cut could take the
  * tables with acknowledged rows in them. ERR_IO. */
 int files_sync_names(struct err *e) MUST_CHECK;
-/* Syncs the directories from `path`, which is DIR/data, down to the tables. 0 or -errno. */
-int files_sync_tables(const char *path) MUST_CHECK;
 
 #endif

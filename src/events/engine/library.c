@@ -103,7 +103,7 @@ int library_load(const char *path, struct err *e)
 
 const char *library_version(void)
 {
-    const char *version = lib.version();
+    const char *version = lib.version != NULL ? lib.version() : NULL;
 
     return version != NULL ? version : "";
 }

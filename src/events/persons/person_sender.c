@@ -170,6 +170,18 @@ static int send_batch(struct person_sender *sender, struct sqlite3 *db, struct b
     return r != 0 || b->marks == 0 ? r : worker_commit(sender->worker, clear_marks, b, e);
 }
 
+static uint64_t pause_ms(struct person_sender *s, bool sent)
+{
+    uint64_t now_ns = os_clock_mono_ns();
+
+    if (sent && s->target->embedded) {
+        pace_count(&s->pace, PACE_PERSONS_NS, now_ns);
+    }
+    uint64_t next_ns = pace_next_ns(&s->pace, PACE_PERSONS_NS);
+    uint64_t ms = next_ns > now_ns ? (next_ns - now_ns) / 1000000 : 0;
+    return ms > INTERVAL_MS ? ms : INTERVAL_MS;
+}
+
 uint64_t person_sender_step(struct worker *worker, void *sender)
 {
     struct person_sender *s = sender;
@@ -194,5 +206,5 @@ uint64_t person_sender_step(struct worker *worker, void *sender)
         return worker_failed(worker, e.text);
     }
     worker_succeeded(worker);
-    return b.full ? 0 : INTERVAL_MS;
+    return b.full ? 0 : pause_ms(s, b.marks != 0);
 }

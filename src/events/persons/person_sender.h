@@ -4,6 +4,7 @@
 #define SINK_PERSON_SENDER_H
 
 #include "events/clickhouse/statement.h"
+#include "events/delivery/pace.h"
 #include "worker/worker.h"
 
 struct person_sender {
@@ -12,6 +13,7 @@ struct person_sender {
     struct worker *worker;
     uint64_t next_check_ns;
     atomic_bool stale; /* any thread: check the tables now */
+    struct pace pace;  /* for the embedded engine; worker_wake overrides it */
     bool has_views, warned;
 };
 

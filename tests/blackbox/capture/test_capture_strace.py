@@ -465,6 +465,7 @@ def test_a_merged_part_is_on_the_disk_before_its_sources_go(traced_engine, workd
     engine = traced_engine
     engine.value(f"ALTER TABLE {TABLE} MODIFY SETTING old_parts_lifetime = 1, cleanup_delay_period = 1, max_cleanup_delay_period = 1, "
                  "cleanup_delay_period_random_add = 0, cleanup_thread_preferred_points_per_iteration = 0")
+    table = engine.value("SELECT toString(uuid) FROM system.tables WHERE name = 'events_v2'").strip()
     engine.value(f"DETACH TABLE {TABLE}")  # the thread that removes parts begins anew
     engine.value(f"ATTACH TABLE {TABLE}")
     for i in range(4):
@@ -490,6 +491,7 @@ def test_a_merged_part_is_on_the_disk_before_its_sources_go(traced_engine, workd
         assert sources and min(sources) > renamed, f"a source of {part} was removed before it had its name"
         name = os.path.basename(steps[renamed + 1][1].rstrip("/"))
         assert synced_between(steps, name, steps[renamed][2], steps[min(sources)][2]), f"the folder of {part} is not synced"
+        assert synced_between(steps, table, steps[renamed][2], steps[min(sources)][2]), f"the name of {part} is not synced"
 
 
 @pytest.mark.integration

@@ -30,7 +30,7 @@ class Site(Client):
         self.recent = self.capture()
         self.settle()
         self.verify_query_table()  # A direct INSERT must not overlap the creation of the materialized view.
-        self.sql(insert_old(self.name, 2000, "2025-01-01", raw_bytes=6000))  # large enough for a file per column
+        self.sql(insert_old(self.name, 2000, "2025-01-01", raw_bytes=18000))  # large enough for a file per column
         self.expected = self.query()
         self.start()
         self.wait_cold()

@@ -173,21 +173,20 @@ def test_a_project_is_deleted_on_a_disk_that_something_else_filled(server, small
 @on_ext4
 def test_delivery_waits_and_everything_returns_to_normal(server, small_disk):  # noqa: F811
     client, sql = Client(server), Far(server).ask
-    lifetime = ("SELECT extract(engine_full, 'old_parts_lifetime = ([0-9]+)') FROM system.tables"
-                " WHERE name = 'events_v2'")
+    long_lived = "SELECT count() FROM system.tables WHERE engine_full LIKE '%old_parts_lifetime%'"
     wait_for(lambda: count(client) == 0)
     server.cli("sinks", "pause", check=0)
     assert send(client, events(10)).status == 200
     (small_disk / "other").write_bytes(bytes(free_bytes(server) - 4 * MIB))
     server.cli("sinks", "resume", check=0)
-    wait_for(lambda: int(sql(lifetime)) < 480)
-    assert "disk space" in status(server)["sink"]["error"] and count(client) == 0
+    wait_for(lambda: int(sql(long_lived)) == 0 and "disk space" in status(server)["sink"]["error"])
+    assert count(client) == 0
     (small_disk / "other").unlink()
     wait_for(lambda: count(client) == 10)
     wait_for(lambda: (server.data / "reserve/space").exists())
     assert server.stop() == 0
     server.start()
-    wait_for(lambda: count(client) == 10 and int(sql(lifetime)) == 480)
+    wait_for(lambda: count(client) == 10 and int(sql(long_lived)) == 0)
 
 
 @on_ext4

@@ -174,6 +174,7 @@ def test_a_query_that_hits_damage_and_the_rows_that_can_still_be_read(site):
     site.settle()
     site.delete(erased)
     site.settle()
+    site.sql(f"ALTER TABLE {TABLE} MODIFY SETTING min_bytes_for_wide_part = 10000000")
     site.sql(f"INSERT INTO {TABLE} (project, uuid, received_at, distinct_id, raw) SELECT '{site.name}', "
              "generateUUIDv4(), now(), 'bob', repeat('x', 400) FROM numbers(32768)")
     site.run("engine", "check")
@@ -213,6 +214,7 @@ def test_damaged_copies_are_filled_again(site):
 
 
 def test_leftovers_and_deletions_raise_no_alarm(site):
+    site.sql(f"ALTER TABLE {TABLE} MODIFY SETTING old_parts_lifetime = 600")  # a merge's sources must outlast the test
     site.visit("ann")
     site.visit("bob")
     for month in 1, 2, 3:

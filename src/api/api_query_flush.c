@@ -1,0 +1,73 @@
+/* Under light traffic, events and persons are held back to make fewer inserts (delivery/pace.h). A
+ * query hurries them and briefly waits for them, so that its result does not show the delay. */
+#include <string.h>
+
+#include "api/api_query.h"
+#include "os/os.h"
+#include "store/sql.h"
+#include "worker/worker.h"
+
+#define WAIT_NS UINT64_C(2000000000)
+#define POLL_MS 10
+/* More than this is a backlog, which is not waited for. */
+#define EVENTS_MAX  20000u
+#define PERSONS_MAX "30000"
+
+void manage_query_hurry(struct manage_query *q)
+{
+    const struct manage *m = q->m;
+    char error[WORKER_ERROR_BYTES];
+
+    q->submitted_ms = (int64_t)os_clock_real_ms();
+    if (m->query.engine_socket == NULL || m->persons == NULL || q->delivery.error[0] != '\0') {
+        q->delivery.paced = false;
+        return;
+    }
+    worker_error(m->persons, error);
+    q->awaits_persons = error[0] == '\0' && q->sql.len != 0 &&
+                        memmem(q->sql.ptr, q->sql.len, "person", strlen("person")) != NULL;
+    if (q->awaits_persons) {
+        worker_wake(m->persons);
+    }
+}
+
+static bool lacks_events(const struct manage_query *q, struct store_reader *reader)
+{
+    struct queue_project_status st;
+
+    return q->delivery.paced &&
+           queue_project_status(reader, q->delivery.project, &st, &(struct err){0}) == 0 &&
+           st.pending > st.quarantined && st.oldest_pending_received_ms <= q->submitted_ms &&
+           st.pending - st.quarantined <= EVENTS_MAX;
+}
+
+/* 0 if there is none, or on an error. */
+static int64_t number(struct store_reader *reader, const char *sql, int64_t argument)
+{
+    int64_t n = 0;
+    int r = sql_numbers(store_reader_db(reader), sql, SQL_ARGS(SQL_INT(argument)), &n,
+                        &(struct err){0});
+
+    return r == 0 ? n : 0;
+}
+
+void manage_query_await(const struct manage_query *q)
+{
+    static const char last_change[] =
+        "SELECT max(version) FROM identity_dirty WHERE project = ?1 AND (SELECT max(version) FROM"
+        " identity_dirty) - (SELECT min(version) FROM identity_dirty) < " PERSONS_MAX;
+    static const char unsent[] = "SELECT EXISTS(SELECT 1 FROM identity_dirty WHERE version <= ?1)";
+    uint64_t until_ns = os_clock_mono_ns() + WAIT_NS;
+    struct store_reader *reader = NULL;
+
+    if ((!q->delivery.paced && !q->awaits_persons) ||
+        store_reader_open(q->m->data, &reader, &(struct err){0}) != 0) {
+        return;
+    }
+    int64_t change = q->awaits_persons ? number(reader, last_change, q->delivery.project) : 0;
+    while ((lacks_events(q, reader) || (change != 0 && number(reader, unsent, change) != 0)) &&
+           os_clock_mono_ns() < until_ns && !atomic_load(&q->m->cancel)) {
+        (void)os_poll(NULL, 0, POLL_MS);
+    }
+    store_reader_close(reader);
+}

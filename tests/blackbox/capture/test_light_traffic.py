@@ -1,0 +1,69 @@
+"""Light traffic makes few inserts and leaves few files, and a query does not see the delay."""
+import os
+import time
+
+import pytest
+from capture_world import Far
+from mutation_client import Client, wait_for
+
+pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
+
+BURST, INTERVAL = 10, 8
+
+
+def identify(site, n):
+    body = {"api_key": site.token, "event": "visit", "distinct_id": f"user{n % 500}", "properties": {"$set": {"n": n}}}
+    assert site.request("POST", "/capture", body).status == 200
+
+
+def stored(site):
+    """The engine's own socket does not hurry delivery."""
+    return int(site.sql("SELECT count() FROM tallyman.events_v2 FINAL"))
+
+
+def counted(site, source):
+    return site.request("POST", "query", {"sql": f"SELECT count() AS n FROM {source}"}).json
+
+
+@pytest.fixture
+def site(make_server):
+    server = make_server()
+    client = Client(server, Far(server).ask)
+    wait_for(lambda: client.request("GET", "/api/v1/query-table").json["state"] == "ready")
+    return client
+
+
+def test_steady_traffic_is_batched_and_a_query_flushes_it(site):
+    def inserts():
+        return site.request("GET", "/api/v1/status").json["sink"]["batches"]
+
+    start, sent = time.monotonic(), 0
+    while sent < BURST + 1 + (time.monotonic() - start) / INTERVAL:  # use up the burst
+        sent, last = sent + 1, time.monotonic()
+        identify(site, sent)
+        wait_for(lambda sent=sent: inserts() == sent)
+
+    sent += 1
+    identify(site, sent)
+    time.sleep(0.5)
+    assert stored(site) == sent - 1 or time.monotonic() - last > INTERVAL - 1
+    for source in "events", "persons":
+        asked = time.monotonic()
+        fresh = counted(site, source)["data"] == [{"n": sent}]
+        assert fresh or time.monotonic() - asked > 2 or asked - last > INTERVAL - 1, source
+
+    identify(site, sent + 1)
+    wait_for(lambda: stored(site) == sent + 1)  # with nobody asking
+
+    site.sql("OPTIMIZE TABLE tallyman.events_v2 FINAL")
+    table = site.sql("SELECT toString(uuid) FROM system.tables WHERE name = 'events_v2'").strip()
+    wait_for(lambda: len(list(site.server.data.glob(f"engine/data/store/*/{table}/*_*_*_*"))) == 1)
+
+
+@pytest.mark.slow
+def test_the_files_of_light_traffic_do_not_pile_up(site):
+    """Each flush stands for one interval, so this makes the inserts of half an hour."""
+    for n in range(1800 // INTERVAL):
+        identify(site, n)
+        wait_for(lambda n=n: counted(site, "person_events")["data"] == [{"n": n + 1}])
+    wait_for(lambda: sum(len(dirs) + len(files) for _, dirs, files in os.walk(site.server.data)) < 2000)
