@@ -3,6 +3,7 @@
 #include "base/ensure.h"
 #include "events/engine/property_sql.h"
 #include "events/engine/sql.h"
+#include "events/engine/timeline.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -11,7 +12,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     static const unsigned column[PROPERTY_COLUMN_COUNT] = {0};
     struct property_use use;
     struct buf out = {0};
+    struct slice id;
 
+    if (timeline_rewrite(slice_of(data, size), &id, &out)) {
+        ensure(out.len > size && memchr(id.ptr, '\'', id.len) == NULL);
+    }
+    buf_free(&out);
     if (!property_sql_scan(slice_of(data, size), &use)) {
         return 0;
     }

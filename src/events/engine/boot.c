@@ -58,6 +58,7 @@ static const struct view views[] = {
 
 static const struct view property_views[] = {
     VERSIONED(PROPERTY_DATABASE, "events", PROPERTY_EVENTS_VIEW),
+    VERSIONED(PROPERTY_DATABASE, TIMELINE_NAME, TIMELINE_VIEW),
     VERSIONED(PROPERTY_DATABASE, "person_events",
               EMBEDDED_PERSON_EVENTS(PROPERTY_DATABASE, PLAIN_PROPERTIES)),
 };
@@ -282,6 +283,7 @@ static const struct {
 static const char *const property_probes[] = {
     "SELECT count() FROM " PROPERTY_DATABASE ".events",
     "SELECT count() FROM " PROPERTY_DATABASE ".person_events",
+    "SELECT count() FROM " PROPERTY_DATABASE "." TIMELINE_NAME,
     "SELECT count() FROM system.columns AS c JOIN system.tables AS t ON c.database = t.database "
     "AND c.table = t.name WHERE c.database = '" PROPERTY_DATABASE "' AND c.table = 'events' AND "
     "startsWith(c.name, '" PROPERTY_PREFIX "') AND position(as_select, concat("

@@ -20,8 +20,7 @@
 
 #include "base/buf.h"
 #include "events/engine/library.h"
-#include "events/engine/persons_schema.h"
-#include "events/engine/property_schema.h"
+#include "events/engine/views.h"
 #include "os/os.h"
 
 #define PATH_BYTES     4096
@@ -86,11 +85,11 @@ static const char config_xml[] =
 
 #define VIEWS(X) \
     X("events") X("raw_events") X("persons") X("person_distinct_ids") X("person_events")
-#define GRANT_VIEW(view) "<query>GRANT SELECT ON q." view "</query>"
-#define VIEW_GRANTS                                               \
-    VIEWS(GRANT_VIEW)                                             \
-    "<query>GRANT SELECT ON " PROPERTY_DATABASE ".events</query>" \
-    "<query>GRANT SELECT ON " PROPERTY_DATABASE ".person_events</query>"
+#define GRANT_VIEW(view)      "<query>GRANT SELECT ON q." view "</query>"
+#define GRANT_REWRITTEN(view) "<query>GRANT SELECT ON " PROPERTY_DATABASE "." view "</query>"
+#define VIEW_GRANTS   \
+    VIEWS(GRANT_VIEW) \
+    GRANT_REWRITTEN("events") GRANT_REWRITTEN("person_events") GRANT_REWRITTEN(TIMELINE_NAME)
 
 static const char users_xml[] =
     "<clickhouse>\n"

@@ -48,6 +48,15 @@ static bool read_columns(struct slice project, struct buf *rows)
     return ok;
 }
 
+bool property_table_is_in_use(void)
+{
+    struct buf rows = {0};
+    bool in_use = read_columns(SLICE(ALL_PROJECTS), &rows) && rows.len != 0;
+
+    buf_free(&rows);
+    return in_use;
+}
+
 static bool find_column(struct slice rows, struct slice key, unsigned *column)
 {
     const char *end;

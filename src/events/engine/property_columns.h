@@ -11,6 +11,8 @@ struct property_plan {
     struct buf sql; /* the rewritten statement; the caller frees it */
 };
 
+/* Whether `events` reads the query table, so that the views of PROPERTY_DATABASE are complete. */
+bool property_table_is_in_use(void);
 /* False unless all the properties that `sql` reads have a filled column for this project. */
 bool property_plan_make(struct property_plan *plan, struct slice project, struct slice sql);
 /* After the statement has run: false if one of its slots has been given up meanwhile. */

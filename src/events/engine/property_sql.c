@@ -150,25 +150,6 @@ static bool take_constant(struct sql_reader *r, struct slice *text)
     return t.text.len < 10 && text->len <= t.text.len + 1;
 }
 
-/* sql.h does not know nested comments, `//`, or Unicode quotes and spaces. */
-static bool is_lexed_alike(const char *previous_end, struct sql_token t, struct sql_token next)
-{
-    struct slice gap = slice_of(previous_end, (size_t)(t.text.ptr - previous_end));
-    const char *comment = memmem(gap.ptr, gap.len, "/*", 2);
-
-    if (memchr(gap.ptr, '#', gap.len) != NULL ||
-        (comment != NULL &&
-         memmem(comment + 1, (size_t)(t.text.ptr - comment - 1), "/*", 2) != NULL)) {
-        return false;
-    }
-    for (size_t i = 0; t.kind == SQL_WORD && i < t.text.len; i++) {
-        if ((unsigned char)t.text.ptr[i] >= 0x80) {
-            return false;
-        }
-    }
-    return t.kind != SQL_BROKEN && !(is_sign(t, "/") && is_sign(next, "/"));
-}
-
 static bool is_revealing(struct sql_token t)
 {
     struct slice name = name_of(t);
@@ -383,27 +364,12 @@ static bool walk_statement(struct walk *w, struct property_use *use)
     }
 }
 
-static bool all_lexed_alike(struct slice sql)
-{
-    struct sql_reader r = {sql};
-
-    for (;;) {
-        const char *end = r.rest.ptr;
-        struct sql_token t = sql_next(&r);
-        bool alike = is_lexed_alike(end, t, peek(r));
-
-        if (!alike || t.kind == SQL_END) {
-            return alike;
-        }
-    }
-}
-
 bool property_sql_scan(struct slice sql, struct property_use *out)
 {
     struct walk w = {.reader = {sql}};
 
     *out = (struct property_use){0};
-    if (sql.len == 0 || !all_lexed_alike(sql) || !walk_statement(&w, out)) {
+    if (sql.len == 0 || !sql_is_plainly_lexed(sql) || !walk_statement(&w, out)) {
         return false;
     }
     out->several_sources = w.sources + w.other_sources > 1;

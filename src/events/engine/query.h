@@ -45,7 +45,8 @@ struct query {
     uint64_t rows_max;
     uint64_t bytes_max;
     uint64_t spill_bytes;
-    bool strict; /* the query's conditions must not reach an index (views.h) */
+    struct slice user; /* the distinct_id that TIMELINE_VIEW shows (views.h) */
+    bool strict;       /* the query's conditions must not reach an index (views.h) */
 };
 
 /* Takes the URL's parameters. false with *e: malformed, too many, or one that this front has not

@@ -34,6 +34,7 @@
 #include "events/engine/property_columns.h"
 #include "events/engine/rewrite.h"
 #include "events/engine/sql.h"
+#include "events/engine/timeline.h"
 #include "events/engine/views.h"
 #include "os/os.h"
 
@@ -181,6 +182,10 @@ bool run_open_project(struct library_conn *c, const struct query *q, struct quer
     }
     buf_put_cstr(&set, "SET log_comment = ");
     sql_put_string(&set, q->project);
+    if (q->user.len != 0) {
+        buf_put_cstr(&set, ", " TIMELINE_SETTING " = ");
+        sql_put_string(&set, q->user);
+    }
     if (q->strict) {
         buf_put_cstr(&set, ", " STRICT_SETTING " = 0");
     }
@@ -346,6 +351,32 @@ static enum outcome run_attempt(const struct query *q, struct slice sql, bool co
     return outcome;
 }
 
+/* Repeats a statement that ran out of memory, if it reads one user's events from the query table.
+ * True if *out is then the outcome to report. */
+static bool run_timeline(const struct query *q, struct slice sql, struct run_result *out)
+{
+    struct query attempt = *q;
+    struct buf rewritten = {0};
+    struct run_result second = {.format = out->format};
+    bool stands = timeline_rewrite(sql, &attempt.user, &rewritten) && property_table_is_in_use() &&
+                  run_gated(&attempt, buf_slice(&rewritten), NULL, &second) &&
+                  !needs_strict_run(second.error.code);
+
+    library_answer_free(stands ? &out->answer : &second.answer);
+    if (stands) {
+        *out = second;
+    }
+    buf_free(&rewritten);
+    return stands;
+}
+
+static uint64_t time_left_ms(const struct query *q, uint64_t start_ns)
+{
+    uint64_t spent_ms = (os_clock_mono_ns() - start_ns) / 1000000;
+
+    return spent_ms < q->time_ms ? q->time_ms - spent_ms : 1;
+}
+
 /* All attempts share the query's time limit. */
 static void run_project(const struct query *q, struct run_result *out)
 {
@@ -361,9 +392,11 @@ static void run_project(const struct query *q, struct run_result *out)
     rewrite_describe(&sql);
     for (unsigned rewrites = 0;;) {
         enum outcome outcome = run_attempt(&attempt, sql_trim(buf_slice(&sql)), columns, out);
-        uint64_t spent_ms = (os_clock_mono_ns() - start_ns) / 1000000;
 
-        if (outcome == OUTCOME_REFUSED) {
+        attempt.time_ms = time_left_ms(q, start_ns);
+        if (outcome == OUTCOME_REFUSED ||
+            (out->error.code == CODE_MEMORY_LIMIT && !attempt.strict && outcome == OUTCOME_RAN &&
+             run_timeline(&attempt, sql_trim(buf_slice(&sql)), out))) {
             break;
         }
         if (out->error.code == REWRITE_TIME_CODE && rewrites < REWRITES_MAX &&
@@ -377,7 +410,7 @@ static void run_project(const struct query *q, struct run_result *out)
         } else {
             break;
         }
-        attempt.time_ms = spent_ms < q->time_ms ? q->time_ms - spent_ms : 1;
+        attempt.time_ms = time_left_ms(q, start_ns);
         library_answer_free(&out->answer);
         out->error = (struct query_error){0};
     }

@@ -210,6 +210,40 @@ void sql_shape(struct slice sql, struct sql_shape *out)
     }
 }
 
+static bool is_lexed_alike(const char *previous_end, struct sql_token t, struct sql_token next)
+{
+    struct slice gap = slice_of(previous_end, (size_t)(t.text.ptr - previous_end));
+    const char *comment = memmem(gap.ptr, gap.len, "/*", 2);
+
+    if (memchr(gap.ptr, '#', gap.len) != NULL ||
+        (comment != NULL &&
+         memmem(comment + 1, (size_t)(t.text.ptr - comment - 1), "/*", 2) != NULL)) {
+        return false;
+    }
+    for (size_t i = 0; t.kind == SQL_WORD && i < t.text.len; i++) {
+        if ((unsigned char)t.text.ptr[i] >= 0x80) {
+            return false;
+        }
+    }
+    return t.kind != SQL_BROKEN && !(is_sign(&t, '/') && is_sign(&next, '/'));
+}
+
+bool sql_is_plainly_lexed(struct slice sql)
+{
+    struct sql_reader r = {sql};
+
+    for (;;) {
+        const char *end = r.rest.ptr;
+        struct sql_token t = sql_next(&r);
+        struct sql_reader ahead = r;
+        bool alike = is_lexed_alike(end, t, sql_next(&ahead));
+
+        if (!alike || t.kind == SQL_END) {
+            return alike;
+        }
+    }
+}
+
 struct slice sql_trim(struct slice sql)
 {
     while (sql.len != 0 && (is_space(sql.ptr[sql.len - 1]) || sql.ptr[sql.len - 1] == ';')) {

@@ -45,6 +45,10 @@ struct sql_shape {
 };
 void sql_shape(struct slice sql, struct sql_shape *out);
 
+/* False if ClickHouse may find other tokens in the text, which must not be empty: sql_next does not
+ * know nested comments, `//`, or Unicode quotes and spaces. */
+bool sql_is_plainly_lexed(struct slice sql);
+
 /* sql without white space and semicolons at its end. */
 struct slice sql_trim(struct slice sql);
 

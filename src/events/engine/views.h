@@ -61,6 +61,20 @@
     "AS " ISOLATED_ROWS_WITH(EMBEDDED_STRICT, EVENTS_VIEW_LIST, ISOLATED_PROPERTIES,             \
                              PLAIN_PROPERTIES, QUERY_TABLE, OWN_PROJECT)
 
+/* `events` for the one distinct_id in TIMELINE_SETTING. FINAL holds a block of each overlapping
+ * part in memory, so this selects the rows by their key first, which keeps all their revisions. */
+#define TIMELINE_NAME    "user_events"
+#define TIMELINE_SETTING "insert_deduplication_token"
+// clang-format off
+#define TIMELINE_VIEW                                                                           \
+    "CREATE OR REPLACE VIEW " PROPERTY_DATABASE "." TIMELINE_NAME " DEFINER = viewer SQL "      \
+    "SECURITY DEFINER AS WITH (SELECT " EMBEDDED_STRICT ") AS strict SELECT "                   \
+    EVENTS_VIEW_LIST(ISOLATED_DICTIONARY, ISOLATED_COLUMN) " FROM (SELECT " EVENTS_VIEW_COLUMNS \
+    " FROM " EVENTS_DATABASE "." QUERY_TABLE " FINAL PREWHERE (received_at, uuid) IN (SELECT "  \
+    "received_at, uuid FROM " EVENTS_DATABASE "." QUERY_TABLE " WHERE distinct_id = "           \
+    "getSetting('" TIMELINE_SETTING "')" OWN_PROJECT ") WHERE is_deleted = 0" OWN_PROJECT ")"
+// clang-format on
+
 /* The SELECT of a view on an external server, where row policies select the project. */
 #define EXTERNAL_ROWS(list, table) ISOLATED_ROWS(EXTERNAL_STRICT, list, table, "")
 #define EXTERNAL_EVENTS            EXTERNAL_ROWS(EVENTS_VIEW_LIST, EVENTS_TABLE)

@@ -233,3 +233,28 @@ def test_columns_are_added_to_an_earlier_table_and_survive_a_crash_a_rebuild_and
     project.server = make_server(name="new")
     project.server.cli("sinks", "resume", check=0)
     check()
+
+
+@integration
+def test_a_timeline_fits_in_memory_while_many_days_have_corrections(make_server):
+    server = make_server("--query-memory-bytes", "128MiB", "--query-time-ms", "60s", "--slow-query-ms", "0")
+    project, other = Project(server), Project(server)
+    project.wait()
+    project.sql(f"SYSTEM STOP MERGES {BY_TIME}")
+
+    def insert(name, revision, user, condition, deleted=0):
+        project.sql(f"INSERT INTO {BY_TIME} (project, uuid, revision, is_deleted, received_at, distinct_id, event_id, "
+                    f"context) SELECT '{name}', reinterpretAsUUID(sipHash128(number)), {revision}, {deleted}, "
+                    f"toDateTime('2025-01-01') + 864 * number, {user}, number, repeat('x', 100000) "
+                    f"FROM numbers(2000) WHERE {condition} SETTINGS max_block_size = 500, "
+                    "min_insert_block_size_bytes = 1")
+
+    insert(project.name, 0, "if(number % 100 = 50, 'ann', 'bob')", "1")
+    insert(project.name, 1, "'bob'", "number % 100 IN (1, 98) OR number = 50")
+    insert(project.name, 1, "'ann'", "number = 7")
+    insert(project.name, 1, "'ann'", "number = 150", deleted=1)
+    insert(other.name, 2, "'ann'", "number IN (8, 250)")
+    select = "SELECT event_id, context FROM events WHERE "
+    rows = project.outcome(select + "revision < 9 AND distinct_id = 'ann' ORDER BY event_id")[1]
+    assert [int(row["event_id"]) for row in rows] == [7, *range(250, 2000, 100)]
+    assert project.outcome(select + "distinct_id = 'ann' AND revision < 9 OR event_id % 100 = 3 ORDER BY uuid") == 241
