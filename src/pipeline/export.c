@@ -16,8 +16,9 @@
 #include "pipeline/export_internal.h"
 #include "json/writer.h"
 
-#define BARRIER_POLL_MS 250
-#define QUERY_RETRY_MS  3000
+#define BARRIER_POLL_MS    250
+#define QUERY_RETRY_MS     3000
+#define WINDOW_WAIT_MAX_MS 3600000
 
 static int send_request(void *run, const struct s3_message *message, struct net_answer *response,
                         struct err *e)
@@ -219,7 +220,12 @@ static int advance(struct export_step *x, struct buf *text, struct err *e)
         return x->window.manifest.len > 0 ? publish(x, manifest_key, text, e)
                                           : write_next(x, text, e);
     }
-    return (int64_t)os_clock_real_ms() >= x->window.end_ms ? commit(x, export_run_close, e) : 0;
+    int64_t left_ms = x->window.end_ms - (int64_t)os_clock_real_ms();
+    if (left_ms <= 0) {
+        return commit(x, export_run_close, e);
+    }
+    x->run->wait_ms = left_ms < WINDOW_WAIT_MAX_MS ? (uint64_t)left_ms : WINDOW_WAIT_MAX_MS;
+    return 0;
 }
 
 static int probe_once(struct export_step *x, struct err *e)

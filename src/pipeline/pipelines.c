@@ -1,13 +1,16 @@
-/* Starts and stops the pipelines' threads. A thread notices by itself that its row is gone, so the
- * event loop never waits for a request in flight, except at shutdown. */
+/* Starts, wakes and stops the pipelines' threads. A woken thread notices by itself that its row is
+ * gone, so the event loop never waits for a request in flight, except at shutdown. */
 #include "pipeline/pipelines.h"
 
 #include <stdlib.h>
 
 #include "base/log.h"
 #include "base/thread.h"
+#include "history/journal/journal.h"
 #include "os/os.h"
 #include "pipeline/run.h"
+#include "pipeline/source.h"
+#include "pipeline/watch.h"
 #include "store/pipelines/held.h"
 
 static int start_run(void *ctx, struct sqlite3_stmt *row, struct err *e)
@@ -37,15 +40,81 @@ static int start_run(void *ctx, struct sqlite3_stmt *row, struct err *e)
     return 0;
 }
 
-static void start_new_runs(struct pipelines *all)
+/* A pass over the rows and the runs, which have the same order. */
+struct comparison {
+    struct pipeline_run *run;
+    bool reads_artifacts;
+};
+
+/* Wakes the runs above an id, whose rows are gone. */
+static void pass_deleted(struct comparison *c, int64_t id)
 {
+    for (; c->run != NULL && c->run->id > id; c->run = c->run->next) {
+        worker_wake(c->run->worker);
+    }
+}
+
+static int compare_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    enum { ID, VERSION, PROJECT, SOURCE, LOST_GRANT };
+    struct comparison *c = ctx;
+
+    (void)e;
+    pass_deleted(c, sqlite3_column_int64(row, ID));
+    struct pipeline_run *run = c->run;
+    if (run == NULL || run->id != sqlite3_column_int64(row, ID)) {
+        return 0;
+    }
+    c->run = run->next;
+    if (run->known_version != sqlite3_column_int64(row, VERSION) || run->project == 0) {
+        const char *source = (const char *)sqlite3_column_text(row, SOURCE);
+
+        run->known_version = sqlite3_column_int64(row, VERSION);
+        run->project = sqlite3_column_int64(row, PROJECT);
+        run->source = source_find(source != NULL ? source : "");
+        worker_wake(run->worker);
+    } else if (sqlite3_column_int(row, LOST_GRANT) != 0) {
+        worker_wake(run->worker);
+    }
+    c->reads_artifacts = c->reads_artifacts || run->source == &artifacts_source;
+    return 0;
+}
+
+/* Wakes the runs that were changed, deleted or lost their grant, whichever code did that. */
+static int wake_changed_runs(struct pipelines *all, struct err *e)
+{
+    struct comparison c = {.run = all->runs};
+    int r = sql_each(store_db(all->store),
+                     "SELECT id, version, project, source,"
+                     " paused = '' AND grant_key <> 0 AND (" PIPELINE_GRANT_HOLDS ") IS NOT TRUE"
+                     " FROM pipelines ORDER BY id DESC",
+                     NULL, compare_row, &c, e);
+
+    if (r == 0) {
+        pass_deleted(&c, 0);
+        atomic_store(&all->reads_artifacts, c.reads_artifacts);
+    }
+    return r;
+}
+
+static void follow_rows(struct pipelines *all)
+{
+    int64_t changes = sqlite3_total_changes64(store_db(all->store)) + 1; /* 0 means never */
     struct err e = {0};
 
-    if (all->store != NULL &&
-        sql_each(store_db(all->store), "SELECT id FROM pipelines WHERE id > ?1 ORDER BY id",
-                 SQL_ARGS(SQL_INT(all->started_through)), start_run, all, &e) != 0) {
-        log_line(LOG_WARN, "pipeline", "a pipeline cannot start yet: %s", e.text);
+    if (changes == all->store_changes) {
+        return;
     }
+    int r = sql_each(store_db(all->store), "SELECT id FROM pipelines WHERE id > ?1 ORDER BY id",
+                     SQL_ARGS(SQL_INT(all->started_through)), start_run, all, &e);
+    if (r == 0 && all->runs != NULL && all->watch == NULL) {
+        r = pipeline_watch_start(all, &all->watch, &e);
+    }
+    if (wake_changed_runs(all, &e) != 0 || r != 0) {
+        log_line(LOG_WARN, "pipeline", "a pipeline cannot start or change yet: %s", e.text);
+        return;
+    }
+    all->store_changes = changes;
 }
 
 static void remove_run(struct pipeline_run **link)
@@ -74,7 +143,7 @@ static void trimmed(struct store_job *job, int code, const struct err *e)
 
 void pipelines_tick(struct pipelines *all)
 {
-    start_new_runs(all);
+    follow_rows(all);
     for (struct pipeline_run **link = &all->runs; *link != NULL;) {
         if (atomic_load(&(*link)->finished)) {
             remove_run(link);
@@ -82,12 +151,50 @@ void pipelines_tick(struct pipelines *all)
             link = &(*link)->next;
         }
     }
-    if (all->store != NULL && !all->trimming && held_bytes(store_db(all->store)) > 0) {
+    if (!all->trimming && held_bytes(store_db(all->store)) > 0) {
         all->trimming = true;
         all->trim_job =
             (struct store_job){.run = trim, .done = trimmed, .weight = STORE_BACKGROUND};
         store_submit(all->store, &all->trim_job);
         http_again(all->server);
+    }
+}
+
+void pipelines_turn(struct pipelines *all)
+{
+    struct journal_frontier frontier;
+    struct project_set captured;
+
+    if (all->runs == NULL) {
+        return;
+    }
+    if (store_take_captured(all->store, &captured)) {
+        for (struct pipeline_run *run = all->runs; run != NULL; run = run->next) {
+            if (run->source == &events_source && project_set_has(&captured, run->project)) {
+                worker_notify(run->worker);
+            }
+        }
+    }
+    journal_get_frontier(all->journal, &frontier);
+    if (frontier.events != all->history_events) {
+        all->history_events = frontier.events;
+        pipelines_notify(all, &history_source);
+    }
+}
+
+void pipelines_notify(struct pipelines *all, const struct source *source)
+{
+    for (struct pipeline_run *run = all->runs; run != NULL; run = run->next) {
+        if (run->source == source) {
+            worker_notify(run->worker);
+        }
+    }
+}
+
+void pipelines_wake_all(struct pipelines *all)
+{
+    for (struct pipeline_run *run = all->runs; run != NULL; run = run->next) {
+        worker_wake(run->worker);
     }
 }
 
@@ -102,6 +209,8 @@ void pipelines_changed(struct pipelines *all, int64_t id)
 
 void pipelines_stop(struct pipelines *all)
 {
+    pipeline_watch_stop(all->watch);
+    all->watch = NULL;
     all->store = NULL;
     while (all->runs != NULL) {
         remove_run(&all->runs);

@@ -14,6 +14,8 @@
 #include "store/paused.h"
 
 #define WAIT_MS          1000
+#define PAUSED_WAIT_MS   3600000 /* whatever ends a pause wakes the thread */
+#define KEY_RETRY_MAX_MS 600000  /* so does a changed key file */
 #define BACKOFF_MIN_MS   UINT64_C(1000)
 #define BACKOFF_MAX_MS   3600000
 #define BACKOFF_STEPS    12
@@ -120,17 +122,19 @@ static int check_current(struct pipeline_run *run, struct err *e)
     const struct pipeline *p = &run->row;
     int64_t found[COLUMNS] = {0};
     struct paused sinks;
-    int r = sql_numbers(run->db,
-                        "SELECT 1, (SELECT revoked_ms IS NULL FROM keys WHERE keys.id = grant_key)"
-                        " AND (source_key = 0 OR source_key IN (SELECT id FROM keys))"
-                        " FROM pipelines WHERE id = ?1 AND version = ?2",
-                        SQL_ARGS(SQL_INT(p->id), SQL_INT(p->version)), found, e);
+    int r = sql_numbers(
+        run->db, "SELECT 1, " PIPELINE_GRANT_HOLDS " FROM pipelines WHERE id = ?1 AND version = ?2",
+        SQL_ARGS(SQL_INT(p->id), SQL_INT(p->version)), found, e);
 
     if (found[UNCHANGED] != 0 && p->grant_key != 0 && found[KEY_VALID] == 0) {
         pipeline_pause(run, PAUSED_GRANT_REVOKED,
                        "the creator's key or grant was revoked; resume the pipeline with another");
     }
     paused_read(run->all->data, &sinks);
+    if (sinks.on) {
+        run->sinks_paused = true;
+        atomic_store(&run->all->waiting_for_resume, true);
+    }
     if (r == 0 && (found[UNCHANGED] == 0 || p->paused[0] != '\0' || sinks.on)) {
         return err_set(e, ERR_GONE, "the pipeline was changed or paused");
     }
@@ -177,6 +181,7 @@ static int open_secrets(struct pipeline_run *run, const struct pipeline_kind *ki
         r = secret_get(run->db, &key, &run->row, kind->secrets[i], &run->arena, &run->secrets[i],
                        e);
     }
+    run->key_failures = r == ERR_CONFLICT ? run->key_failures + 1 : 0;
     if (r == ERR_CONFLICT) {
         pipeline_pause(run, PAUSED_KEY_UNAVAILABLE, e->text);
     } else if (r == 0 && run->row.paused[0] != '\0') {
@@ -192,6 +197,7 @@ static int step_if_due(struct pipeline_run *run, struct err *e)
     int64_t due_in_ms = p->next_attempt_ms - (int64_t)os_clock_real_ms();
 
     if (p->paused[0] != '\0' && strcmp(p->paused, PAUSED_KEY_UNAVAILABLE) != 0) {
+        run->wait_ms = PAUSED_WAIT_MS;
         return 0;
     }
     for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
@@ -206,7 +212,7 @@ static int step_if_due(struct pipeline_run *run, struct err *e)
         return r;
     }
     if (due_in_ms > 0 && due_in_ms <= BACKOFF_MAX_MS) { /* more means that the clock was set back */
-        run->wait_ms = due_in_ms < WAIT_MS ? (uint64_t)due_in_ms : WAIT_MS;
+        run->wait_ms = (uint64_t)due_in_ms;
         return 0;
     }
     if (run->state == NULL) {
@@ -219,7 +225,11 @@ static int step_and_commit(struct pipeline_run *run, struct err *e)
 {
     int r = step_if_due(run, e);
 
-    if (r != 0) {
+    if (r == ERR_GONE && run->sinks_paused) {
+        run->wait_ms = PAUSED_WAIT_MS;
+    } else if (r == ERR_CONFLICT && run->key_failures != 0) {
+        run->wait_ms = backoff_ms(run->key_failures, WAIT_MS, KEY_RETRY_MAX_MS);
+    } else if (r != 0) {
         run->wait_ms = WAIT_MS;
     }
     if (r != 0 && r != ERR_GONE && !atomic_load(run->cancel)) {
@@ -241,7 +251,7 @@ uint64_t pipeline_run_step(struct worker *worker, void *ctx)
         r = db_exec(run->db, "PRAGMA cache_size=-256", &e);
     }
     run->wait_ms = WAIT_MS;
-    run->health_changed = false;
+    run->health_changed = run->sinks_paused = false;
     r = r != 0 ? r : pipeline_load(run->db, run->id, &run->arena, &run->row, &e);
     r = r != 0 ? r : step_and_commit(run, &e);
     arena_free(&run->arena);

@@ -11,6 +11,10 @@
 #include "store/pipelines/pipelines.h"
 
 #define PIPELINE_SECRETS_MAX 4
+/* For a row of `pipelines` with a grant_key. */
+#define PIPELINE_GRANT_HOLDS                                          \
+    "(SELECT revoked_ms IS NULL FROM keys WHERE keys.id = grant_key)" \
+    " AND (source_key = 0 OR source_key IN (SELECT id FROM keys))"
 
 struct pipeline_run {
     struct pipelines *all;
@@ -21,14 +25,19 @@ struct pipeline_run {
     struct arena arena;
     struct pipeline row;
     struct slice secrets[PIPELINE_SECRETS_MAX]; /* in the kind's order; a NUL follows each */
-    uint64_t wait_ms;                           /* before the next step; the step may change it */
+    /* Before the next step; the step may change it. Any change to the pipeline or the clock ends
+     * the wait. A new record in its source ends only WORKER_IDLE. */
+    uint64_t wait_ms;
 
     /* Private. */
     struct pipeline_run *next;
     struct worker *worker, *self; /* the same worker, as the event loop and the thread know it */
     int64_t id;
+    int64_t project, known_version; /* these and source belong to the event loop */
+    const struct source *source;
     int channel;
-    bool health_changed;
+    uint64_t key_failures;
+    bool health_changed, sinks_paused;
     char error[sizeof((struct err){0}).text];
     atomic_bool finished;
 };

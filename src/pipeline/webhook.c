@@ -13,7 +13,7 @@
 
 #define TURN_NS        UINT64_C(1000000000)
 #define READ_RETRY_NS  (3 * TURN_NS)
-#define POLL_MS        200
+#define POLL_MS        200 /* while records keep coming, so that they share requests and commits */
 #define PAGE_ITEMS_MIN 100
 #define REFUSALS_MAX   3
 #define ENVELOPE_BYTES 32
@@ -256,6 +256,7 @@ static int step(struct pipeline_run *run, struct err *e)
     struct slice value;
     uint64_t batch_max = 0;
     int64_t due_ms = run->row.next_attempt_ms;
+    size_t scanned = 0;
     bool idle = true;
 
     if (!json_member(slice_cstr(run->row.settings), SLICE("batch_max"), &value) ||
@@ -278,6 +279,10 @@ static int step(struct pipeline_run *run, struct err *e)
             r = take_turn(&turn, e);
         }
         idle = idle && (!has_work || turn.drained);
+        scanned += turn.scanned;
+    }
+    if (r == 0 && idle && scanned == 0) {
+        run->wait_ms = WORKER_IDLE;
     }
     if (r == 0 && idle && run->row.error[0] != '\0') {
         pipeline_clear_failure(run); /* the item that failed was deleted or became a dead letter */

@@ -123,6 +123,7 @@ static void on_turn(void *ctx)
     if (sv->store != NULL && store_turn(sv->store)) {
         http_again(sv->server);
     }
+    pipelines_turn(&sv->pipelines.all);
 }
 
 static void on_tick(void *ctx)

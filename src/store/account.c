@@ -155,6 +155,24 @@ void account_add_event(struct store *s, struct account_project *p, int64_t bytes
     s->account.job.pending_events++;
     s->account.job.pending_bytes += bytes;
     s->account.job.receipts++;
+    s->account.captured.words[(uint64_t)p->id / 64 % 64] |= UINT64_C(1) << (uint64_t)p->id % 64;
+    s->account.any_captured = true;
+}
+
+bool project_set_has(const struct project_set *set, int64_t project)
+{
+    return (set->words[(uint64_t)project / 64 % 64] >> (uint64_t)project % 64 & 1) != 0;
+}
+
+bool store_take_captured(struct store *s, struct project_set *out)
+{
+    if (!s->account.any_captured) {
+        return false;
+    }
+    *out = s->account.captured;
+    s->account.captured = (struct project_set){0};
+    s->account.any_captured = false;
+    return true;
 }
 
 void account_remove_event(struct store *s, struct account_project *p, int64_t bytes)

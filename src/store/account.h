@@ -30,6 +30,8 @@ struct account {
     struct account_sums committed, turn, job;
     struct account_project *project; /* of the running job */
     size_t count, cap, last;
+    struct project_set captured; /* for store_take_captured */
+    bool any_captured;
     uint64_t disk_room; /* left for this turn, if disk_measured */
     bool disk_measured;
     bool disk_full; /* the last measurement found no room above the reserve */

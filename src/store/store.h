@@ -82,6 +82,14 @@ bool store_turn(struct store *s);
 /* About once a second: retries after a full disk, gauges. */
 void store_tick(struct store *s);
 
+/* A set of projects that may hold too many: ids that differ by a multiple of 4,096 share a bit. */
+struct project_set {
+    uint64_t words[64];
+};
+bool project_set_has(const struct project_set *set, int64_t project);
+/* Between turns: the projects that may have got events since the last call. False if none has. */
+bool store_take_captured(struct store *s, struct project_set *out);
+
 /* ---- state ---- */
 struct store_status {
     bool poisoned;

@@ -27,6 +27,7 @@ struct worker {
     struct store_reader *reader;
     pthread_t thread;
     atomic_bool stop, fence;
+    atomic_bool notified; /* since the latest step began */
     uint64_t failures;
     worker_job_fn *run;
     void *run_ctx;
@@ -119,12 +120,18 @@ int worker_commit(struct worker *w, worker_job_fn *run, void *ctx, struct err *e
 
 static void wait_for(struct worker *w, uint64_t ms)
 {
-    uint64_t until_ns = os_clock_mono_ns() + ms * 1000000u;
+    uint64_t until_ns = ms == WORKER_IDLE ? 0 : os_clock_mono_ns() + ms * 1000000u;
     bool early = true;
 
     mutex_lock(&w->lock);
     while (early && !w->woken && !atomic_load(&w->stop)) {
-        early = cond_wait_until(&w->changed, &w->lock, until_ns);
+        if (ms != WORKER_IDLE) {
+            early = cond_wait_until(&w->changed, &w->lock, until_ns);
+        } else if (atomic_load(&w->notified)) {
+            break;
+        } else {
+            cond_wait(&w->changed, &w->lock);
+        }
     }
     w->woken = false;
     mutex_unlock(&w->lock);
@@ -136,6 +143,7 @@ static void *thread_main(void *arg)
 
     while (!atomic_load(&w->stop)) {
         atomic_store(&w->fence, false);
+        atomic_store(&w->notified, false);
         wait_for(w, w->options.step(w, w->options.ctx));
     }
     return NULL;
@@ -189,6 +197,15 @@ void worker_wake(struct worker *w)
     if (w != NULL) {
         mutex_lock(&w->lock);
         w->woken = true;
+        cond_signal(&w->changed);
+        mutex_unlock(&w->lock);
+    }
+}
+
+void worker_notify(struct worker *w)
+{
+    if (!atomic_exchange(&w->notified, true)) {
+        mutex_lock(&w->lock);
         cond_signal(&w->changed);
         mutex_unlock(&w->lock);
     }

@@ -9,6 +9,7 @@
 #include "store/store.h"
 
 #define WORKER_ERROR_BYTES 200
+#define WORKER_IDLE        UINT64_MAX /* from a step: wait for worker_notify or worker_wake */
 
 struct worker;
 
@@ -17,7 +18,7 @@ struct worker_options {
     const char *data; /* the data directory */
     struct store *store;
     struct http_server *server;
-    /* Returns the milliseconds to wait before the next call. */
+    /* Returns the milliseconds to wait before the next call, or WORKER_IDLE. */
     uint64_t (*step)(struct worker *worker, void *ctx);
     void *ctx;
     bool small_commits; /* they join the next transaction, ahead of background work */
@@ -30,6 +31,8 @@ int worker_start(const struct worker_options *options, struct worker **out,
 void worker_stop(struct worker *w);
 /* Ends the current wait, or skips the next one. NULL is allowed. */
 void worker_wake(struct worker *w);
+/* Reports new work. It ends only a WORKER_IDLE wait, so a busy or failing worker keeps its pace. */
+void worker_notify(struct worker *w);
 /* The text of the latest worker_failed, or "" after worker_succeeded. */
 void worker_error(struct worker *w, char out[WORKER_ERROR_BYTES]);
 
