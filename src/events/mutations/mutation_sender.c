@@ -1,4 +1,5 @@
-/* One step sends one batch of mutations of the same project and kind:
+/* One step sends one batch of mutations of the same project and kind. They need not be adjacent in
+ * the outbox, because an event has at most one mutation there.
  *
  *   1. read them, and their queued originals, from SQLite
  *   2. read the events' stored rows from ClickHouse. An original leaves the queue only after
@@ -62,7 +63,7 @@ static int add_entry(void *ctx, const struct mutation *m, struct err *e)
 
     if (b->first != NULL &&
         (m->project != b->first->m.project || m->deletion != b->first->m.deletion)) {
-        return 1;
+        return 0;
     }
     struct entry *entry = arena_calloc(&b->arena, 1, sizeof *entry);
     const char *payload = arena_copy(&b->arena, m->payload);

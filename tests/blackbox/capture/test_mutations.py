@@ -198,6 +198,22 @@ def test_erase_finds_events_everywhere_and_can_be_run_again(client):
     assert len(other.rows()) == 1
 
 
+def test_mixed_mutations_take_one_insert_per_kind(client):
+    events = client.capture_all([{"event": "e"}] * 40)
+    client.settle()
+    client.sql(f"SYSTEM STOP MERGES {TABLE}")
+    try:
+        with client.paused():
+            for n, event in enumerate(events):
+                client.delete(event["uuid"]) if n % 2 else client.correct(event["uuid"], {"event": "fixed"})
+        client.settle()
+        assert client.sql(f"SELECT uniqExact(_part) FROM {TABLE}"
+                          f" WHERE project = '{client.name}' AND revision > 0").strip() == "2"
+    finally:
+        client.sql(f"SYSTEM START MERGES {TABLE}")
+    assert client.rows("uuid, event") == [{"uuid": event["uuid"], "event": "fixed"} for event in events[::2]]
+
+
 def test_erase_follows_corrections(client):
     user = 'a"n/n é'
     anonymous, reassigned = client.capture(distinct_id=user), client.capture(distinct_id=user)
