@@ -1,6 +1,6 @@
 /* Erases one user's events, a page per request.
  *
- * The cursor is PHASE or PHASE:POSITION. Events only move from the queue and the outbox into
+ * Each phase searches for a group of distinct ids at once. Events only move from the queue and the outbox into
  * ClickHouse, so searching ClickHouse last misses none. Starting over is always safe, because
  * deleted events are skipped and the person, which lists the ids, is deleted last. */
 #include "store/queue/erase.h"
@@ -16,11 +16,13 @@
 #include "worker/worker.h"
 
 #define SLICE_NS UINT64_C(5000000)
+/* Of a group's ids. Escaped and listed twice, they stay below ClickHouse's limit on a statement. */
+#define GROUP_BYTES_MAX (24u << 10)
 
 struct erase_call {
     struct erase_cursor cursor;
     struct erase_page page;
-    size_t handled;
+    size_t handled, group_bytes;
     uint64_t deleted, rejected_removed;
 };
 
@@ -28,21 +30,32 @@ static int copy_id(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     struct call *call = ctx;
     struct erase_call *c = call->state;
+    struct erase_ids *ids = &c->page.ids;
 
-    return sql_column_copy(row, 0, call->arena, &c->page.distinct_id, e);
+    c->group_bytes += db_column(row, 0).len;
+    if (ids->count == ERASE_IDS_MAX || (ids->count != 0 && c->group_bytes > GROUP_BYTES_MAX)) {
+        return 1;
+    }
+    return sql_column_copy(row, 0, call->arena, &ids->id[ids->count++], e);
 }
 
-static int select_id(struct call *call, struct err *e)
+/* A group keeps its size once begun: an id that joined later would miss the earlier pages. */
+static int select_ids(struct call *call, struct err *e)
 {
-    const struct erase_call *c = call->state;
+    struct erase_call *c = call->state;
+    bool begun = c->cursor.phase != ERASE_REJECTED || c->cursor.after != 0;
+    int64_t count = c->cursor.id_count != 0 ? c->cursor.id_count : begun ? 1 : ERASE_IDS_MAX;
     struct person p = {0};
     int r = persons_by_uuid(call, "person_id", &p, e);
 
-    r = r != 0 ? r : person_each_id(call->m->store, &p, c->cursor.id_index, 1, copy_id, call, e);
+    r = r != 0 ? r
+               : person_each_id(call->m->store, &p, c->cursor.id_index, count, copy_id, call, e);
     profile_free(&p.profile);
-    if (r == 0 && c->page.distinct_id.len == 0) {
+    if (r == 0 && c->page.ids.count == 0) {
         return err_set(e, ERR_INVALID_REQUEST, "cursor does not belong to this person");
     }
+    c->cursor.id_count = (int64_t)c->page.ids.count;
+    erase_ids_sort(&c->page.ids);
     return r;
 }
 
@@ -53,18 +66,19 @@ static int prepare(struct call *call, struct err *e)
     bool by_person = call_input(call, "person_id")->given;
 
     c->page.project = call->project;
-    c->page.distinct_id = call_input(call, "distinct_id")->text;
+    c->page.ids.id[0] = call_input(call, "distinct_id")->text;
+    c->page.ids.count = by_person ? 0 : 1;
     if (by_person == call_input(call, "distinct_id")->given) {
         return err_set(e, ERR_INVALID_REQUEST, "either distinct_id or person_id is required");
     }
-    if (!by_person && c->page.distinct_id.len == 0) {
+    if (!by_person && c->page.ids.id[0].len == 0) {
         return err_set(e, ERR_INVALID_REQUEST, "distinct_id must not be empty");
     }
     if (cursor->given && !erase_cursor_parse(cursor->text, &c->cursor)) {
         return err_set(e, ERR_INVALID_REQUEST, "cursor must be the next_cursor of a response");
     }
     c->page.after = c->cursor.after;
-    return by_person ? select_id(call, e) : 0;
+    return by_person ? select_ids(call, e) : 0;
 }
 
 static int find_delivered(struct call *call, struct err *e)
@@ -73,12 +87,12 @@ static int find_delivered(struct call *call, struct err *e)
     struct erase_page *page = &c->page;
     struct buf rest = {0};
 
-    buf_put_cstr(&rest, "is_deleted = 0 AND (distinct_id = ");
-    statement_put_string(&rest, page->distinct_id);
+    buf_put_cstr(&rest, "is_deleted = 0 AND (distinct_id IN ");
+    statement_put_strings(&rest, page->ids.id, page->ids.count);
     /* A correction that only removed the user's id left their data in the snapshot. */
     buf_put_cstr(&rest,
-                 " OR distinct_id = '' AND simpleJSONExtractString(original, 'distinct_id') = ");
-    statement_put_string(&rest, page->distinct_id);
+                 " OR distinct_id = '' AND simpleJSONExtractString(original, 'distinct_id') IN ");
+    statement_put_strings(&rest, page->ids.id, page->ids.count);
     buf_put_cstr(&rest, ") AND uuid > ");
     statement_put_uuid(&rest, &c->cursor.after_uuid);
     buf_printf(&rest, " ORDER BY uuid LIMIT %d", ERASE_PAGE_MAX);
@@ -113,7 +127,7 @@ static int check_complete(struct call *call, struct err *e)
         return 0;
     }
     return query_table_drop_orphans(target->query_table, call_input(call, "id")->text,
-                                    c->page.distinct_id, e);
+                                    c->page.ids.id, c->page.ids.count, e);
 }
 
 static int find_page(struct call *call, struct err *e)
@@ -151,9 +165,9 @@ static int erase_match(struct call *call, const struct erase_match *match, struc
     return r == ERR_EVENT_DELETED ? 0 : r;
 }
 
-/* Moves on to the person's next id, or deletes the person. An erasure by id deletes it too,
+/* Moves on to the person's next ids, or deletes the person. An erasure by id deletes it too,
  * because the profile holds values from the erased events. */
-static int finish_id(struct call *call, struct err *e)
+static int finish_ids(struct call *call, struct err *e)
 {
     struct erase_call *c = call->state;
     struct person p = {0};
@@ -161,8 +175,8 @@ static int finish_id(struct call *call, struct err *e)
     int r =
         by_person ? persons_by_uuid(call, "person_id", &p, e) : persons_by_distinct_id(call, &p, e);
 
-    if (r == 0 && by_person && c->cursor.id_index + 1 < p.id_count) {
-        c->cursor = (struct erase_cursor){.id_index = c->cursor.id_index + 1};
+    if (r == 0 && by_person && c->cursor.id_index + c->cursor.id_count < p.id_count) {
+        c->cursor = (struct erase_cursor){.id_index = c->cursor.id_index + c->cursor.id_count};
         c->page.after = 0;
         c->page.more = true;
     } else if (r == 0) {
@@ -193,7 +207,7 @@ static int erase_page(struct call *call, struct err *e)
             return STORE_AGAIN;
         }
     }
-    return c->cursor.phase == ERASE_DELIVERED && !c->page.more ? finish_id(call, e) : 0;
+    return c->cursor.phase == ERASE_DELIVERED && !c->page.more ? finish_ids(call, e) : 0;
 }
 
 static int reply(struct call *call, struct err *e)

@@ -12,12 +12,16 @@ static const char *const phase_names[ERASE_PHASES + 1] = {"rejected", "queued", 
 bool erase_cursor_parse(struct slice text, struct erase_cursor *out)
 {
     const char *slash = text.len != 0 ? memchr(text.ptr, '/', text.len) : NULL;
-    uint64_t index = 0;
+    uint64_t index = 0, count = 0;
 
     if (slash != NULL) {
         size_t digits = (size_t)(slash - text.ptr);
+        const char *plus = memchr(text.ptr, '+', digits);
+        size_t index_digits = plus != NULL ? (size_t)(plus - text.ptr) : digits;
 
-        if (!json_u64(slice_of(text.ptr, digits), &index) || index > INT32_MAX) {
+        if (!json_u64(slice_of(text.ptr, index_digits), &index) || index > INT32_MAX ||
+            (plus != NULL && !json_u64(slice_of(plus + 1, digits - index_digits - 1), &count)) ||
+            count > INT32_MAX) {
             return false;
         }
         text = slice_from(text, digits + 1);
@@ -26,7 +30,7 @@ bool erase_cursor_parse(struct slice text, struct erase_cursor *out)
     struct slice name = colon != NULL ? slice_of(text.ptr, (size_t)(colon - text.ptr)) : text;
     uint64_t after = 0;
 
-    *out = (struct erase_cursor){.id_index = (int64_t)index};
+    *out = (struct erase_cursor){.id_index = (int64_t)index, .id_count = (int64_t)count};
     while (out->phase < ERASE_PHASES && !slice_eq(name, slice_cstr(phase_names[out->phase]))) {
         out->phase++;
     }
@@ -45,13 +49,15 @@ bool erase_cursor_parse(struct slice text, struct erase_cursor *out)
 const char *erase_cursor_next(const struct erase_cursor *cursor, bool more,
                               char text[ERASE_CURSOR_SIZE])
 {
-    char position[UUID_TEXT_LEN + 1] = "", index[24] = "";
+    char position[UUID_TEXT_LEN + 1] = "", index[25] = "";
     const char *phase = phase_names[cursor->phase + !more];
 
     if (phase == NULL) {
         return NULL;
     }
-    if (cursor->id_index != 0) {
+    if (cursor->id_count != 0) {
+        (void)snprintf(index, sizeof index, "%d+%d/", (int)cursor->id_index, (int)cursor->id_count);
+    } else if (cursor->id_index != 0) {
         (void)snprintf(index, sizeof index, "%lld/", (long long)cursor->id_index);
     }
     if (cursor->phase == ERASE_DELIVERED) {

@@ -1,5 +1,6 @@
-/* erase_cursor: how far an erasure has come, written as PHASE or PHASE:POSITION. From a person's
- * second distinct id on, the id's index and a slash come first. */
+/* erase_cursor: how far an erasure has come, written as PHASE or PHASE:POSITION. A person's
+ * distinct ids are searched in groups, so INDEX+COUNT/ may come first. INDEX/ is a group of one,
+ * or one that has not begun; an index of 0 is then left out. */
 #ifndef API_OPERATIONS_ERASE_CURSOR_H
 #define API_OPERATIONS_ERASE_CURSOR_H
 
@@ -11,7 +12,7 @@
 enum erase_phase { ERASE_REJECTED, ERASE_QUEUED, ERASE_CORRECTED, ERASE_DELIVERED, ERASE_PHASES };
 
 struct erase_cursor {
-    int64_t id_index;
+    int64_t id_index, id_count; /* the count is 0 if it is not stated */
     enum erase_phase phase;
     int64_t after;          /* the position in SQLite */
     struct uuid after_uuid; /* the position in ClickHouse */

@@ -112,6 +112,16 @@ void statement_put_string(struct buf *sql, struct slice text)
     buf_put_char(sql, '\'');
 }
 
+void statement_put_strings(struct buf *sql, const struct slice *texts, size_t count)
+{
+    buf_put_char(sql, '(');
+    for (size_t i = 0; i < count; i++) {
+        buf_put_cstr(sql, i == 0 ? "" : ",");
+        statement_put_string(sql, texts[i]);
+    }
+    buf_put_char(sql, ')');
+}
+
 void statement_put_uuid(struct buf *sql, const struct uuid *uuid)
 {
     char text[UUID_TEXT_LEN];

@@ -34,6 +34,8 @@ bool statement_execute(struct clickhouse *c, const struct statement *statement,
 
 /* Append SQL literals. The string may hold any bytes. */
 void statement_put_string(struct buf *sql, struct slice text);
+/* A list for IN, in parentheses. */
+void statement_put_strings(struct buf *sql, const struct slice *texts, size_t count);
 void statement_put_uuid(struct buf *sql, const struct uuid *uuid);
 
 /* Takes the next row from *rest, which starts as the whole output. False at the end. */

@@ -24,29 +24,52 @@ static bool add_row(struct erase_page *page, struct erase_match row, bool matche
     return page->more;
 }
 
-static bool is_user(struct slice value, struct slice distinct_id)
+static int compare_ids(const void *a, const void *b)
+{
+    return slice_cmp(*(const struct slice *)a, *(const struct slice *)b);
+}
+
+void erase_ids_sort(struct erase_ids *ids)
+{
+    qsort(ids->id, ids->count, sizeof *ids->id, compare_ids);
+}
+
+static bool has_id(const struct erase_ids *ids, struct slice text)
+{
+    return text.len != 0 && bsearch(&text, ids->id, ids->count, sizeof text, compare_ids) != NULL;
+}
+
+static bool is_user(struct slice value, const struct erase_ids *ids)
 {
     struct slice inner;
+    bool found = false;
 
-    return json_string_raw(value, &inner)
-               ? json_string_is(inner, distinct_id)
-               : json_type_of(value) == JSON_NUMBER && slice_eq(value, distinct_id);
+    if (!json_string_raw(value, &inner)) {
+        return json_type_of(value) == JSON_NUMBER && has_id(ids, value);
+    }
+    if (inner.len == 0 || memchr(inner.ptr, '\\', inner.len) == NULL) {
+        return has_id(ids, inner);
+    }
+    for (size_t i = 0; i < ids->count && !found; i++) {
+        found = json_string_is(inner, ids->id[i]);
+    }
+    return found;
 }
 
 /* A rejected event was never given a distinct id, so look wherever a protocol can put one. */
-static bool names_user(struct slice object, struct slice distinct_id, bool top_level)
+static bool names_user(struct slice object, const struct erase_ids *ids, bool top_level)
 {
     size_t name_count = top_level ? ID_NAME_COUNT : 1;
     struct json_iter it = json_iter_object(object);
 
     for (struct slice name, value; json_next_member(&it, &name, &value);) {
         for (size_t i = 0; i < name_count; i++) {
-            if (json_string_is(name, slice_cstr(id_names[i])) && is_user(value, distinct_id)) {
+            if (json_string_is(name, slice_cstr(id_names[i])) && is_user(value, ids)) {
                 return true;
             }
         }
         if (top_level && json_string_is(name, SLICE("properties")) &&
-            names_user(value, distinct_id, false)) {
+            names_user(value, ids, false)) {
             return true;
         }
     }
@@ -67,7 +90,7 @@ static struct slice leading_value(const char *text)
     return slice_of(text, text[end] == '"' ? end + 1 : 0);
 }
 
-static bool starts_with_user(const char *text, struct slice distinct_id)
+static bool starts_with_user(const char *text, const struct erase_ids *ids)
 {
     for (size_t i = 0; i < ID_NAME_COUNT; i++) {
         size_t size = strlen(id_names[i]);
@@ -75,13 +98,13 @@ static bool starts_with_user(const char *text, struct slice distinct_id)
         if (strncmp(text, id_names[i], size) == 0 && text[size] == '"') {
             const char *rest = text + size + 1;
 
-            return is_user(leading_value(rest + strspn(rest, ": \t\r\n")), distinct_id);
+            return is_user(leading_value(rest + strspn(rest, ": \t\r\n")), ids);
         }
     }
     return false;
 }
 
-int erase_body_names_user(struct slice body, struct slice distinct_id, struct err *e)
+int erase_body_names_user(struct slice body, const struct erase_ids *ids, struct err *e)
 {
     char *text = calloc(1, body.len + 1);
     size_t size = 0;
@@ -97,7 +120,7 @@ int erase_body_names_user(struct slice body, struct slice distinct_id, struct er
         }
     }
     for (size_t i = 0; i < size && !found; i++) {
-        found = text[i] == '"' && starts_with_user(text + i + 1, distinct_id);
+        found = text[i] == '"' && starts_with_user(text + i + 1, ids);
     }
     free(text);
     return found;
@@ -108,8 +131,8 @@ static int visit_rejected(void *ctx, struct sqlite3_stmt *row, struct err *e)
     struct erase_page *page = ctx;
     struct slice text = db_column(row, 1);
     int r = slice_starts(db_column(row, 2), SLICE(REJECTED_REQUEST_PREFIX))
-                ? erase_body_names_user(text, page->distinct_id, e)
-                : names_user(text, page->distinct_id, true);
+                ? erase_body_names_user(text, &page->ids, e)
+                : names_user(text, &page->ids, true);
 
     return r < 0 ? r
                  : add_row(page, (struct erase_match){.id = sqlite3_column_int64(row, 0)}, r > 0);
@@ -122,26 +145,25 @@ int erase_find_rejected(struct sqlite3 *db, struct erase_page *page, struct err 
         SQL_ARGS(SQL_INT(page->project), SQL_INT(page->after)), visit_rejected, page, e);
 }
 
-static int visit_queued(void *page, struct sqlite3_stmt *row, struct err *e)
+static int visit_queued(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
+    struct erase_page *page = ctx;
     struct erase_match match = {.id = sqlite3_column_int64(row, 0)};
     int r = sql_column_uuid(row, 1, &match.uuid, e);
 
     match.remote.event_id = match.id; /* a held event's receipt may have been pruned */
-    return r != 0 ? r : add_row(page, match, sqlite3_column_int(row, 2) != 0);
+    return r != 0 ? r : add_row(page, match, has_id(&page->ids, db_column(row, 2)));
 }
 
 int erase_find_queued(struct sqlite3 *db, struct erase_page *page, struct err *e)
 {
     return sql_each(
         db,
-        "SELECT id, uuid, project = ?1 AND distinct_id = ?2 FROM events WHERE id > ?3"
-        " UNION ALL SELECT id, uuid, iif(distinct_id = ?2, NOT EXISTS(SELECT 1 FROM mutation_audit "
-        "a"
-        "  WHERE a.project = ?1 AND a.uuid = h.uuid AND a.state <> 'cancelled'), 0)"
-        " FROM events_held h WHERE project = ?1 AND id > ?3 ORDER BY 1",
-        SQL_ARGS(SQL_INT(page->project), SQL_TEXT(page->distinct_id), SQL_INT(page->after)),
-        visit_queued, page, e);
+        "SELECT id, uuid, iif(project = ?1, distinct_id, '') FROM events WHERE id > ?2"
+        " UNION ALL SELECT id, uuid, iif(EXISTS(SELECT 1 FROM mutation_audit a"
+        "  WHERE a.project = ?1 AND a.uuid = h.uuid AND a.state <> 'cancelled'), '', distinct_id)"
+        " FROM events_held h WHERE project = ?1 AND id > ?2 ORDER BY 1",
+        SQL_ARGS(SQL_INT(page->project), SQL_INT(page->after)), visit_queued, page, e);
 }
 
 static int visit_mutation(void *ctx, const struct mutation *m, struct err *e)
@@ -150,7 +172,7 @@ static int visit_mutation(void *ctx, const struct mutation *m, struct err *e)
 
     (void)e;
     return add_row(page, (struct erase_match){.id = m->revision, .uuid = m->uuid},
-                   !m->deletion && names_user(m->payload, page->distinct_id, false));
+                   !m->deletion && names_user(m->payload, &page->ids, false));
 }
 
 int erase_find_corrected(struct sqlite3 *db, struct erase_page *page, struct err *e)

@@ -6,6 +6,14 @@
 #include "store/queue/mutation.h"
 
 #define ERASE_PAGE_MAX 500
+#define ERASE_IDS_MAX  1000
+
+/* The distinct ids that one search looks for. Call erase_ids_sort after filling it. */
+struct erase_ids {
+    size_t count;
+    struct slice id[ERASE_IDS_MAX];
+};
+void erase_ids_sort(struct erase_ids *ids);
 
 struct erase_match {
     int64_t id; /* the row that matched */
@@ -15,7 +23,7 @@ struct erase_match {
 
 struct erase_page {
     int64_t project;
-    struct slice distinct_id;
+    struct erase_ids ids;
     int64_t after; /* the scan starts after this row, and leaves the last one it read here */
     bool more;
     size_t scanned, count;
@@ -24,8 +32,8 @@ struct erase_page {
 
 int erase_find_rejected(struct sqlite3 *db, struct erase_page *page, struct err *e) MUST_CHECK;
 /* Searches the body of a refused request, which may be a batch, malformed or cut off. Returns 1 if
- * it has the user's id at any depth, else 0 or an error. */
-int erase_body_names_user(struct slice body, struct slice distinct_id, struct err *e) MUST_CHECK;
+ * it has one of the ids at any depth, else 0 or an error. */
+int erase_body_names_user(struct slice body, const struct erase_ids *ids, struct err *e) MUST_CHECK;
 /* Includes uncorrected events held for webhooks, which ClickHouse may no longer show. */
 int erase_find_queued(struct sqlite3 *db, struct erase_page *page, struct err *e) MUST_CHECK;
 /* Events that a correction in the outbox assigns to the user. */

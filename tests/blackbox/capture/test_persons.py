@@ -52,6 +52,46 @@ def test_views_follow_merges_and_erasure_within_one_project(client):
     other.find("ann", 404)
 
 
+def erase_pages(client, person, cursor=None, pages=100):
+    """Returns the number of deletions of each page, and the next cursor."""
+    deleted = []
+    while len(deleted) < pages and (cursor or not deleted):
+        page = client.call("erase-events", "erasures", 202, {"person_id": person} | ({"cursor": cursor} if cursor else {}))
+        deleted.append(page["deleted"])
+        cursor = page["next_cursor"]
+    return deleted, cursor
+
+
+def test_a_page_of_an_erasure_covers_many_ids(client):
+    devices = [f"{n:03}" + "é" * 90 for n in range(200)]  # too long for one group
+    client.send(*(identify("ann", device) for device in devices), *map(event, devices), event("bob"))
+    client.settle()
+    invalid = [{"distinct_id": name} for name in (devices[0], devices[199], "bob")]
+    client.request("POST", "/batch/", {"api_key": client.token, "batch": invalid})
+    with client.paused():
+        client.send(event(devices[7]), event(devices[190]))
+        deleted, _ = erase_pages(client, client.find("ann")["person_id"])
+    assert (len(deleted), sum(deleted), deleted[1], deleted[5]) == (8, 402, 1, 1)
+    client.settle()
+    assert [row["distinct_id"] for row in client.view("events")] == ["bob"]
+    assert [json.loads(row["text"]) for row in client.request("GET", "rejected").json["rejected"]] == invalid[2:]
+    client.find("ann", 404)
+
+
+@pytest.mark.parametrize("cursor_without_count", [False, True])
+def test_an_erasure_searches_every_phase_for_an_id_that_joins_late(client, cursor_without_count):
+    client.send(identify("ann", "phone"))
+    person = client.find("ann")["person_id"]
+    with client.paused():
+        _, cursor = erase_pages(client, person, pages=3)
+        client.send(event("tablet"))
+        client.send(identify("tablet", "watch"))
+        client.call("merge-persons", "persons/merge", None, {"from": client.find("tablet")["person_id"], "into": person})
+        erase_pages(client, person, "delivered" if cursor_without_count else cursor)
+    client.settle()
+    assert client.view("events") == []
+
+
 def test_property_rules(client):
     first = event("u", set={"a": 1, "é": 1, "null": None, "big": 2**63 + 1}, set_once={"a": 0, "once": 1})
     client.send(first, {**event("u", set_once={"once": 2, "null": 2}), "$set": {"a": 2}}, first,

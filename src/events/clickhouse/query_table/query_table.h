@@ -36,8 +36,9 @@ struct property_state {
 /* Sets `ready` where the project's queries use the key's column. NULL is allowed. */
 void query_table_find_ready_columns(struct query_table *t, struct slice project,
                                     struct property_state *list, size_t count);
-/* Rebuilds the table if it shows events of this user that events_v2 lacks. NULL is allowed. */
-int query_table_drop_orphans(struct query_table *t, struct slice project, struct slice distinct_id,
+/* Rebuilds the table if it shows events of these ids that events_v2 lacks. NULL is allowed. */
+int query_table_drop_orphans(struct query_table *t, struct slice project,
+                             const struct slice *distinct_ids, size_t count,
                              struct err *e) MUST_CHECK;
 /* Empties the table and has the worker fill it again. ERR_CONFLICT if it is off. */
 int query_table_rebuild(struct query_table *t, struct err *e) MUST_CHECK;

@@ -153,16 +153,17 @@ void query_table_report_current(void)
 static bool shows_orphans(struct script *s, const char *project, const char *user)
 {
     script_run(s,
-               "WITH shown AS (SELECT uuid FROM " BY_TIME " FINAL WHERE project = %s AND "
-               "distinct_id = %s AND is_deleted = 0) SELECT toString(count()) AS value FROM shown "
-               "WHERE uuid NOT IN (SELECT uuid FROM " TABLE_NAME
-               " WHERE project = %s AND distinct_id = %s)" READ_SETTINGS,
+               "WITH shown AS (SELECT uuid, distinct_id FROM " BY_TIME
+               " FINAL WHERE project = %s AND "
+               "distinct_id IN %s AND is_deleted = 0) SELECT toString(count()) AS value FROM shown "
+               "WHERE (uuid, distinct_id) NOT IN (SELECT uuid, distinct_id FROM " TABLE_NAME
+               " WHERE project = %s AND distinct_id IN %s)" READ_SETTINGS,
                project, user, project, user);
     return script_number(s) != 0;
 }
 
-int query_table_drop_orphans(struct query_table *t, struct slice project, struct slice distinct_id,
-                             struct err *e)
+int query_table_drop_orphans(struct query_table *t, struct slice project,
+                             const struct slice *distinct_ids, size_t count, struct err *e)
 {
     struct clickhouse *connection = NULL;
     struct buf name = {0}, user = {0};
@@ -174,7 +175,7 @@ int query_table_drop_orphans(struct query_table *t, struct slice project, struct
     struct script s = {
         .table = t, .target = t->target, .connection = &connection, .cancel = &t->stopping};
     statement_put_string(&name, project);
-    statement_put_string(&user, distinct_id);
+    statement_put_strings(&user, distinct_ids, count);
     buf_put_char(&name, '\0');
     buf_put_char(&user, '\0');
     if (name.failed || user.failed) {
