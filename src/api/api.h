@@ -39,7 +39,7 @@ void manage_put_artifacts(struct buf *b, const struct artifact_destination *d);
 /* Append the members "files" and "keys". */
 struct delivery_view;
 void manage_put_files(struct buf *b, const struct delivery_view *v);
-void manage_put_keys(struct call *call);
+void manage_put_keys(struct call *call, int64_t after);
 extern const struct field manage_key_fields[];
 
 struct project_deletion;

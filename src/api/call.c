@@ -5,8 +5,6 @@
  * failure discards the output; internal causes go to the log, not to the caller. */
 #include "api/call.h"
 
-#include <stdio.h>
-
 #include "base/ensure.h"
 #include "base/log.h"
 #include "store/disk_reserve.h"
@@ -265,28 +263,4 @@ int call_reader(struct call *call, struct store_reader **out, struct err *e)
 
     *out = call->reader;
     return r;
-}
-
-bool call_page_add(struct call *call, int64_t id)
-{
-    call->page_full =
-        call->page_rows == call_input(call, "limit")->number || call->out->len >= CALL_PAGE_BYTES;
-    if (!call->page_full) {
-        call->page_rows++;
-        call->page_last = id;
-    }
-    return !call->page_full;
-}
-
-void call_page_end(struct call *call)
-{
-    char name[64];
-
-    (void)snprintf(name, sizeof name, "next_%s", call->op->cursor);
-    jw_end_array(call->out);
-    if (call->page_full) {
-        jw_id(call->out, name, call->page_last);
-    } else {
-        jw_cstr(call->out, name, NULL);
-    }
 }

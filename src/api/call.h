@@ -25,6 +25,7 @@ struct call_request {
     struct caller caller;
     struct slice path, query; /* valid JSON objects, or empty */
     struct slice body;        /* as it was sent */
+    size_t page_bytes_max;    /* a list ends before the row that would exceed it; 0: no limit */
     /* Runs once on the event loop, possibly before call_start returns. It may keep result->body,
      * and must then zero it. */
     void (*done)(void *ctx, struct call_result *result);
@@ -36,6 +37,13 @@ struct input {
     struct slice
         text;       /* a string, unescaped and followed by a NUL; other values as canonical JSON */
     int64_t number; /* of ID and INT; 0 or 1 for BOOL; the index of a choice; an array's length */
+};
+
+struct call_page {
+    int64_t rows;
+    size_t last_offset;                 /* of the last row in the output */
+    char keys[2][PROJECT_NAME_MAX + 1]; /* of the last two rows, by row number modulo 2 */
+    bool full;
 };
 
 struct call {
@@ -57,8 +65,7 @@ struct call {
     struct input inputs[INPUT_FIELDS_MAX];
     struct store_reader *reader;
     struct err work_error;
-    int64_t page_rows, page_last;
-    bool page_full;
+    struct call_page page;
 };
 
 /* ---- for transports ---- */
@@ -83,8 +90,10 @@ const struct project *call_project(const struct call *call);
 /* In work: a read-only connection that is closed when the phase ends. */
 int call_reader(struct call *call, struct store_reader **out, struct err *e) MUST_CHECK;
 /* Pages by id: open the array, select limit + 1 rows, and write each row that call_page_add
- * accepts. call_page_end closes the array and adds next_CURSOR. */
+ * accepts. call_page_end closes the array and adds next_CURSOR, so write other members first. */
 bool call_page_add(struct call *call, int64_t id);
+/* The same for a list that is ordered by a project's name. */
+bool call_page_add_key(struct call *call, struct slice key);
 void call_page_end(struct call *call);
 /* Return this from prepare to run SQL on the project's events, within the query limits. The later
  * phases find {"meta","data","rows","delivery"} in call->scratch. */

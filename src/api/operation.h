@@ -41,6 +41,16 @@ struct field {
 #define PATH_FIELD(...)  FIELD(__VA_ARGS__, .in = IN_PATH)
 #define LIMIT_FIELD \
     QUERY_FIELD(INT, "limit", "Maximum rows per page", .min = 1, .max = 1000, .fallback = "100")
+/* For a list that is whole by default. Its operation sets no `cursor`. */
+#define OPTIONAL_PAGE_FIELDS(cursor_type, rows)                                           \
+    QUERY_FIELD(INT, "limit", "Maximum number of " rows "; the default is all", .min = 1, \
+                .optional = true),                                                        \
+        AFTER_FIELD(cursor_type)
+#define AFTER_FIELD(cursor_type) \
+    QUERY_FIELD(cursor_type, "after", "The previous response's next_after", .optional = true)
+#define NEXT_AFTER_FIELD(cursor_type)                                               \
+    FIELD(cursor_type, "next_after", "Present if there are more; pass it as after", \
+          .optional = true)
 #define FIELDS(...)        \
     (const struct field[]) \
     {                      \

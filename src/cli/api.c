@@ -210,7 +210,8 @@ static void print_cell(struct slice text, size_t width, bool last)
 
 bool table_end(struct table *t)
 {
-    size_t width[TABLE_COLUMNS_MAX] = {0};
+    size_t own_widths[TABLE_COLUMNS_MAX] = {0};
+    size_t *width = t->widths != NULL ? t->widths : own_widths;
     struct slice text;
     bool ok = !t->text.failed && !t->length.failed;
     struct cells c = {.t = t};

@@ -36,6 +36,7 @@ struct table {
     struct buf text;   /* all cells, one after the other */
     struct buf length; /* uint32_t of each */
     bool failed;
+    size_t *widths; /* optional: the least width of each column, raised to the width used */
 };
 void table_begin(struct table *t, size_t columns);
 void table_cell(struct table *t, struct slice text);

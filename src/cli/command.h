@@ -18,6 +18,7 @@ struct command {
     struct client_request request;        /* a style may set its sink */
     const char *values[INPUT_FIELDS_MAX]; /* of the inputs, as typed; NULL if not given */
     void *row_ctx;                        /* for print_row */
+    size_t *widths; /* of a table that continues over pages; zeroed before its heading */
     bool json;
 };
 

@@ -160,15 +160,18 @@ int command_send(struct command *c, struct client_answer *response)
     return code;
 }
 
-bool command_print_table(const struct field *columns, struct slice rows)
+static bool print_table(const struct field *columns, struct slice rows, size_t *widths)
 {
     struct json_iter it = json_iter_array(rows);
     char name[COMMAND_NAME_SIZE];
     struct table t;
 
     for (table_begin(&t, 0); columns[t.columns].name != NULL; t.columns++) {
-        table_cell(&t, slice_cstr(command_upper_name(&columns[t.columns], name)));
+        if (widths == NULL || widths[0] == 0) {
+            table_cell(&t, slice_cstr(command_upper_name(&columns[t.columns], name)));
+        }
     }
+    t.widths = widths;
     for (struct slice row; json_next_element(&it, &row);) {
         for (size_t i = 0; i < t.columns; i++) {
             table_cell_member(&t, row, columns[i].name);
@@ -177,17 +180,24 @@ bool command_print_table(const struct field *columns, struct slice rows)
     return table_end(&t) && !it.bad;
 }
 
-/* Prints a table for each list and a line for each other field. A page shows only its list. */
-static bool print_fields(const struct operation *op, struct slice body)
+bool command_print_table(const struct field *columns, struct slice rows)
 {
+    return print_table(columns, rows, NULL);
+}
+
+/* Prints a table for each list and a line for each other field. A page shows only its list. */
+static bool print_fields(const struct command *c, struct slice body)
+{
+    const struct operation *op = c->op;
     bool ok = json_type_of(body) == JSON_OBJECT;
 
     for (const struct field *f = op->output; ok && f != NULL && f->name != NULL; f++) {
         struct slice value = api_text(body, f->name);
 
         if (f->type == FIELD_OBJECTS && f->members != NULL && value.len > 0) {
-            ok = command_print_table(f->members, value);
-        } else if (op->cursor == NULL && value.len > 0 && strcmp(f->name, "warning") != 0) {
+            ok = print_table(f->members, value, f == op->output ? c->widths : NULL);
+        } else if (op->cursor == NULL && value.len > 0 && strcmp(f->name, "warning") != 0 &&
+                   strcmp(f->name, "next_after") != 0) {
             output_printf("%-20s ", f->name);
             api_print_member(body, f->name);
             output_put(SLICE("\n"));
@@ -198,7 +208,7 @@ static bool print_fields(const struct operation *op, struct slice body)
 
 int command_print(const struct command *c, struct slice body)
 {
-    struct slice warning = api_text(body, "warning");
+    struct slice warning = api_text(body, "warning"), next = api_text(body, "next_after");
     api_row_fn *print_row = c->json ? api_print_json : c->style->print_row;
     bool ok = true;
 
@@ -212,7 +222,11 @@ int command_print(const struct command *c, struct slice body)
     } else if (c->json) {
         api_print_json(NULL, body);
     } else {
-        ok = c->style->print != NULL ? c->style->print(body) : print_fields(c->op, body);
+        ok = c->style->print != NULL ? c->style->print(body) : print_fields(c, body);
+    }
+    if (c->op->cursor == NULL && !c->json && next.len > 0) {
+        output_error(c->target.verb, "there are more; continue with --after %.*s", (int)next.len,
+                     next.ptr);
     }
     if (warning.len > 0) {
         output_error(c->target.verb, "warning: %.*s", (int)warning.len, warning.ptr);
@@ -224,11 +238,13 @@ int command_run(struct command *c)
 {
     char next[COMMAND_NAME_SIZE];
     struct command page = *c;
+    size_t widths[TABLE_COLUMNS_MAX] = {0};
     char cursor[1024];
     int code = EXIT_DONE;
 
     if (c->op->cursor != NULL) {
         *command_value(&page, "limit") = "500";
+        page.widths = widths;
         (void)snprintf(next, sizeof next, "next_%s", c->op->cursor);
     }
     for (bool more = true; more && output_flush();) {
@@ -236,7 +252,7 @@ int command_run(struct command *c)
 
         code = command_send(&page, &response);
         struct slice body = response.body.len > 0 ? buf_slice(&response.body) : SLICE("");
-        code = code == EXIT_DONE && response.status != 204 ? command_print(c, body) : code;
+        code = code == EXIT_DONE && response.status != 204 ? command_print(&page, body) : code;
         more = code == EXIT_DONE && c->op->cursor != NULL &&
                json_member_text(body, slice_cstr(next), cursor, sizeof cursor) &&
                !slice_eq(api_text(body, "more"), SLICE("false"));

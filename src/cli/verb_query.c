@@ -96,7 +96,8 @@ static bool print_catalog(struct slice body)
         }
     }
     if (count == 0) {
-        output_error("catalog", "no events in this period; use --days to look further back");
+        output_error("catalog",
+                     "no matching events in this period; use --days to look further back");
     }
     return !events.bad;
 }

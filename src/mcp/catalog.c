@@ -24,6 +24,7 @@ static const struct tool {
      discovery_arguments, false},
     {TOOL_READ, "Read from Tallyman",
      "Run an operation that changes nothing, including SQL. Returns {status, body}, up to 256 KiB. "
+     "A longer list ends with a cursor such as next_after. "
      "Example: {\"operation_id\":\"query-events\",\"path\":{\"id\":\"shop\"},"
      "\"body\":{\"sql\":\"SELECT event, count() FROM events GROUP BY event\"}}",
      call_arguments, false},

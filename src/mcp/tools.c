@@ -6,6 +6,7 @@
 #include "json/tolerant.h"
 
 #define RESULT_BYTES_MAX (256u << 10)
+#define ENVELOPE_BYTES   256u /* around a list: the status and the cursor */
 
 static void put_body(struct buf *b, const struct call_result *result)
 {
@@ -161,6 +162,7 @@ static void run_operation(struct exchange *x, const struct operation *op,
         (void)err_set(&e, ERR_INVALID_REQUEST, "operation_id is missing");
         send_failure(x, &e);
     } else if (check_call(x, op, request, &e) == 0) {
+        request->page_bytes_max = RESULT_BYTES_MAX - ENVELOPE_BYTES;
         call_start(x->m, op, request);
     } else if (e.code == ERR_INSUFFICIENT_SCOPE) { /* an HTTP error makes the client reauthorize */
         oauth_add_scope_challenge(x->req, &request->caller, op->scopes);

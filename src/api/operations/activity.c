@@ -85,8 +85,14 @@ static int put_project(void *ctx, struct sqlite3_stmt *row, struct err *e)
     const struct state *state = call->state;
     struct manage_delivery d = {sqlite3_column_int64(row, 0), .enabled = state->has_sink};
     struct store_reader *reader;
-    int r = call_reader(call, &reader, e);
 
+    if (db_column(row, 1).len > PROJECT_NAME_MAX) {
+        return err_set(e, ERR_CORRUPT, "a project's name is damaged");
+    }
+    if (!call_page_add_key(call, db_column(row, 1))) {
+        return 1;
+    }
+    int r = call_reader(call, &reader, e);
     r = r != 0 ? r : queue_project_status(reader, d.project, &d.status, e);
     r = r != 0 ? r : mutation_count(store_reader_db(reader), d.project, &d.mutations, e);
     jw_object(call->out, NULL);
@@ -104,8 +110,9 @@ static int read_disk(struct call *call, struct err *e)
         "SELECT id, name, (SELECT count(*) FROM pipelines p WHERE p.project = projects.id"
         " AND p.paused <> '" PAUSED_BY_REQUEST "' AND (p.paused <> '' OR p.error <> ''"
         " OR EXISTS(SELECT 1 FROM dead_letters WHERE pipeline = p.id)))"
-        " FROM projects WHERE " PROJECT_IS_LIVE("id") " ORDER BY name";
+        " FROM projects WHERE " PROJECT_IS_LIVE("id") " AND name > ?1 ORDER BY name";
     const struct state *state = call->state;
+    const struct input *after = call_input(call, "after");
     struct store_reader *reader;
     uint64_t free_bytes;
     int r = 0;
@@ -116,9 +123,12 @@ static int read_disk(struct call *call, struct err *e)
     jw_array(call->out, "projects");
     if (state->has_store) {
         r = call_reader(call, &reader, e);
-        r = r != 0 ? r : sql_each(store_reader_db(reader), sql, NULL, put_project, call, e);
+        r = r != 0 ? r
+                   : sql_each(store_reader_db(reader), sql,
+                              SQL_ARGS(SQL_TEXT(after->given ? after->text : SLICE(""))),
+                              put_project, call, e);
     }
-    jw_end_array(call->out);
+    call_page_end(call);
     return r;
 }
 
@@ -135,6 +145,7 @@ static const struct field output[] = {
                             FIELD(INT, "pipelines_failing",
                                   "Pipelines with an error, dead letters or an automatic pause"),
                             DELIVERY_FIELD)),
+    NEXT_AFTER_FIELD(TEXT),
     {0}};
 
 const struct operation activity_operations[] = {
@@ -142,6 +153,7 @@ const struct operation activity_operations[] = {
     {.id = "get-activity", .summary = "Show recent traffic, free disk space and all backlogs",
      .method = HTTP_GET, .path = "/api/v1/activity", .status = 200,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
+     .input = FIELDS(OPTIONAL_PAGE_FIELDS(TEXT, "projects")),
      .flags = OPERATION_WITHOUT_STORE, .output = output, .state_size = sizeof(struct state),
      .prepare = put_samples, .work = read_disk},
     // clang-format on

@@ -2,12 +2,9 @@
  *
  * Both run as project queries. The schema therefore lists every view that projects may read; a new
  * view only needs descriptions for its columns below. */
-#include <stdio.h>
-
 #include "api/api.h"
-#include "base/ensure.h"
+#include "events/clickhouse/statement.h"
 
-#define EVENTS_MAX     "1000"
 #define PROPERTIES_MAX "500"
 #define SAMPLE_PER_DAY "100"
 
@@ -45,14 +42,22 @@ static const struct {
 static const char schema_sql[] =
     "SELECT table, name, type FROM system.columns WHERE database = 'q' ORDER BY table, position";
 
-/* Counts are exact. Parsing JSON is the slow part, so properties come from a sample of each day. */
+/* Counts are exact. The names are chosen first, once, with one more to tell whether the list goes
+ * on. Parsing JSON is the slow part, so only their properties are read, from a sample of each day.
+ * The caller defines days, search, skipped and wanted. */
 // clang-format off
 static const char catalog_sql[] =
-    "WITH recent AS (SELECT event, timestamp, properties FROM events "
-    "  WHERE timestamp >= now64() - toIntervalDay(%lld)), "
-    "totals AS (SELECT event, count() AS n, min(timestamp) AS first, max(timestamp) AS last "
-    "  FROM recent GROUP BY event), "
-    "sampled AS (SELECT * FROM recent LIMIT " SAMPLE_PER_DAY " BY event, toDate(timestamp)), "
+    "recent AS (SELECT event, timestamp, properties FROM events "
+    "  WHERE timestamp >= now64() - toIntervalDay(days)), "
+    "(SELECT groupArray((event, n, first, last)) FROM ("
+    "  SELECT CAST(event AS String) AS event, n, first, last FROM ("
+    "  SELECT event, count() AS n, min(timestamp) AS first, max(timestamp) AS last FROM recent "
+    "  GROUP BY event) WHERE positionCaseInsensitiveUTF8(event, search) > 0 OR search = '' "
+    "  ORDER BY n DESC, event LIMIT wanted + 1 OFFSET skipped)) AS chosen, "
+    "totals AS (SELECT t.1 AS event, t.2 AS n, t.3 AS first, t.4 AS last "
+    "  FROM (SELECT arrayJoin(chosen) AS t) ORDER BY n DESC, event LIMIT wanted), "
+    "sampled AS (SELECT * FROM recent WHERE event IN (SELECT event FROM totals) "
+    "  LIMIT " SAMPLE_PER_DAY " BY event, toDate(timestamp)), "
     "typed AS (SELECT event, pair.1 AS key, groupUniqArrayIf(transform(left(pair.2, 1), "
     "    ['\"', '{', '[', 't', 'f'], ['string', 'object', 'array', 'boolean', 'boolean'], "
     "    'number'), pair.2 != 'null') AS types "
@@ -64,8 +69,9 @@ static const char catalog_sql[] =
     "SELECT event AS name, n AS count, "
     "  concat(replaceOne(toString(first), ' ', 'T'), 'Z') AS first_seen, "
     "  concat(replaceOne(toString(last), ' ', 'T'), 'Z') AS last_seen, "
-    "  CAST(pairs, 'Array(Tuple(name String, type String))') AS properties "
-    "FROM totals LEFT JOIN listed USING event ORDER BY n DESC, name LIMIT " EVENTS_MAX;
+    "  CAST(pairs, 'Array(Tuple(name String, type String))') AS properties, "
+    "  toUInt32(length(chosen)) AS found "
+    "FROM totals LEFT JOIN listed USING event ORDER BY n DESC, name";
 // clang-format on
 
 static struct slice member(struct slice object, const char *name)
@@ -130,18 +136,43 @@ static int send_schema(struct call *call, struct err *e)
 
 static int query_catalog(struct call *call, struct err *e)
 {
-    char sql[sizeof catalog_sql + 20];
-    int n = snprintf(sql, sizeof sql, catalog_sql, (long long)call_input(call, "days")->number);
+    struct buf sql = {0};
 
-    ensure(n > 0 && (size_t)n < sizeof sql);
-    return call_query(call, slice_cstr(sql), e);
+    buf_printf(&sql, "WITH %lld AS days, %lld AS skipped, %lld AS wanted, ",
+               (long long)call_input(call, "days")->number,
+               (long long)call_input(call, "after")->number,
+               (long long)call_input(call, "limit")->number);
+    statement_put_string(&sql, call_input(call, "search")->text);
+    buf_printf(&sql, " AS search, %s", catalog_sql);
+    struct slice text = {sql.failed ? NULL : arena_copy(call->arena, buf_slice(&sql)), sql.len};
+    buf_free(&sql);
+    return text.ptr != NULL ? call_query(call, text, e)
+                            : err_set(e, ERR_NO_MEMORY, "out of memory for the query");
 }
 
 static int send_catalog(struct call *call, struct err *e)
 {
+    static const char *const names[] = {"name", "count", "first_seen", "last_seen", "properties"};
+    struct slice result = buf_slice(&call->scratch), row = SLICE("{}");
+    struct json_iter rows = json_iter_array(member(result, "data"));
+    int64_t rank = call_input(call, "after")->number;
+    uint64_t found = 0;
+
     (void)e;
-    jw_raw(call->out, "events", member(buf_slice(&call->scratch), "data"));
-    jw_raw(call->out, "delivery", member(buf_slice(&call->scratch), "delivery"));
+    jw_raw(call->out, "delivery", member(result, "delivery"));
+    jw_array(call->out, "events");
+    while (json_next_element(&rows, &row) && call_page_add(call, ++rank)) {
+        jw_object(call->out, NULL);
+        for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
+            jw_raw(call->out, names[i], member(row, names[i]));
+        }
+        jw_end_object(call->out);
+        (void)json_u64(member(row, "found"), &found);
+    }
+    if (found > (uint64_t)call_input(call, "limit")->number) {
+        (void)call_page_add(call, ++rank); /* past the limit, so it only marks the page as full */
+    }
+    call_page_end(call);
     return 0;
 }
 
@@ -157,10 +188,15 @@ static const struct field schema_output[] = {
     DELIVERY_FIELD,
     {0}};
 
-static const struct field catalog_input[] = {QUERY_FIELD(INT, "days",
-                                                         "How many days to look back, by timestamp",
-                                                         .min = 1, .max = 36500, .fallback = "30"),
-                                             {0}};
+static const struct field catalog_input[] = {
+    QUERY_FIELD(INT, "days", "How many days to look back, by timestamp", .min = 1, .max = 36500,
+                .fallback = "30"),
+    QUERY_FIELD(TEXT, "search", "Only names that contain this text, in any case", .max = 1024,
+                .optional = true),
+    QUERY_FIELD(INT, "limit", "Maximum number of names", .min = 1, .max = 1000, .fallback = "1000"),
+    QUERY_FIELD(ID, "after", "The previous response's next_after", .max = INT32_MAX,
+                .optional = true),
+    {0}};
 static const struct field property[] = {
     FIELD(TEXT, "name", "A top-level key of properties"),
     FIELD(TEXT, "type", "string, number, boolean, object, array, null or mixed"),
@@ -175,7 +211,8 @@ static const struct field event[] = {
           .members = property),
     {0}};
 static const struct field catalog_output[] = {
-    FIELD(OBJECTS, "events", "The " EVENTS_MAX " most frequent names", .members = event),
+    FIELD(OBJECTS, "events", "The most frequent names first", .members = event),
+    NEXT_AFTER_FIELD(ID),
     DELIVERY_FIELD,
     {0}};
 

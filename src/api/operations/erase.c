@@ -1,8 +1,8 @@
 /* Erases one user's events, a page per request.
  *
- * Each phase searches for a group of distinct ids at once. Events only move from the queue and the outbox into
- * ClickHouse, so searching ClickHouse last misses none. Starting over is always safe, because
- * deleted events are skipped and the person, which lists the ids, is deleted last. */
+ * Each phase searches for a group of distinct ids at once. Events only move from the queue and the
+ * outbox into ClickHouse, so searching ClickHouse last misses none. Starting over is always safe,
+ * because deleted events are skipped and the person, which lists the ids, is deleted last. */
 #include "store/queue/erase.h"
 
 #include "api/operations/erase_cursor.h"

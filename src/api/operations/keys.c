@@ -31,7 +31,7 @@ static void put_key(struct buf *b, const struct key *k, const char *token)
     }
 }
 
-void manage_put_keys(struct call *call)
+void manage_put_keys(struct call *call, int64_t after)
 {
     const struct control *c = store_control(call->m->store);
 
@@ -39,20 +39,23 @@ void manage_put_keys(struct call *call)
     for (size_t i = 0; control_key_at(c, call->project, i) != NULL; i++) {
         const struct key *k = control_key_at(c, call->project, i);
 
-        if (k->kind == KEY_GRANT) {
+        if (k->kind == KEY_GRANT || k->id <= after) {
             continue;
+        }
+        if (!call_page_add(call, k->id)) {
+            break;
         }
         jw_object(call->out, NULL);
         put_key(call->out, k, k->kind != KEY_SERVICE ? k->text : NULL);
         jw_end_object(call->out);
     }
-    jw_end_array(call->out);
+    call_page_end(call);
 }
 
 static int list_keys(struct call *call, struct err *e)
 {
     (void)e;
-    manage_put_keys(call);
+    manage_put_keys(call, call_input(call, "after")->number);
     return 0;
 }
 
@@ -147,8 +150,11 @@ static const char *const kinds[] = {"capture", "segment", "service", NULL}; /* a
         FIELD(TEXT, "token", "A service key's token is shown only once", .optional = true)
 
 const struct field manage_key_fields[] = {KEY_FIELDS, {0}};
+static const struct field list_input[] = {OPTIONAL_PAGE_FIELDS(ID, "keys"), {0}};
 static const struct field list_output[] = {
-    FIELD(OBJECTS, "keys", "Including revoked keys", .members = manage_key_fields), {0}};
+    FIELD(OBJECTS, "keys", "Including revoked keys", .members = manage_key_fields),
+    NEXT_AFTER_FIELD(ID),
+    {0}};
 
 static const struct field create_input[] = {
     FIELD(TEXT, "kind", "capture, segment or service", .choices = kinds, .error = ERR_INVALID_KEY),
@@ -182,7 +188,7 @@ const struct operation keys_operations[] = {
     {.id = "list-keys", .summary = "List a project's keys", .command = "key list",
      .method = HTTP_GET, .path = PROJECT_PATH "/keys", .status = 200,
      .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_READ,
-     .output = list_output, .reply = list_keys},
+     .input = list_input, .output = list_output, .reply = list_keys},
     {.id = "revoke-key", .summary = "Revoke a project's key", .command = "key revoke",
      .method = HTTP_DELETE, .path = PROJECT_PATH "/keys/{key_id}", .status = 204,
      .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_DESTRUCTIVE,
@@ -197,7 +203,7 @@ const struct operation keys_operations[] = {
     {.id = "list-instance-keys", .summary = "List the instance keys",
      .method = HTTP_GET, .path = "/api/v1/keys", .status = 200, .command = "key list --instance",
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
-     .output = list_output, .reply = list_keys},
+     .input = list_input, .output = list_output, .reply = list_keys},
     {.id = "revoke-instance-key", .summary = "Revoke an instance key",
      .method = HTTP_DELETE, .path = "/api/v1/keys/{key_id}", .status = 204,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_DESTRUCTIVE,

@@ -57,10 +57,15 @@ static void put_reference(struct buf *out, const struct person *p)
     jw_id(out, "version", p->version);
 }
 
-static int put_id(void *out, struct sqlite3_stmt *row, struct err *e)
+static int put_id(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
+    struct call *call = ctx;
+
     (void)e;
-    jw_text(out, NULL, db_column(row, 0));
+    if (!call_page_add(call, call_input(call, "after")->number + call->page.rows + 1)) {
+        return 1;
+    }
+    jw_text(call->out, NULL, db_column(row, 0));
     return 0;
 }
 
@@ -76,8 +81,9 @@ static int find_person(struct call *call, struct err *e)
         json_put_name(call->out, "properties");
         profile_put_properties(call->out, buf_slice(&p.profile.text));
         jw_array(call->out, "distinct_ids");
-        r = person_each_id(call->m->store, &p, 0, -1, put_id, call->out, e);
-        jw_end_array(call->out);
+        r = person_each_id(call->m->store, &p, call_input(call, "after")->number, -1, put_id, call,
+                           e);
+        call_page_end(call);
     }
     profile_free(&p.profile);
     return r;
@@ -196,6 +202,7 @@ static const struct field profile[] = {
     FIELD(TIME, "created_at", "The time of the earliest event that changed the person"),
     FIELD(OBJECT, "properties", "The profile"),
     FIELD(TEXTS, "distinct_ids", "In the order in which they were added"),
+    NEXT_AFTER_FIELD(ID),
     {0}};
 
 const struct operation persons_operations[] = {
@@ -203,7 +210,8 @@ const struct operation persons_operations[] = {
     {.id = "find-person", .summary = "Show the person that has a distinct id",
      .method = HTTP_GET, .path = PROJECT_PATH "/persons", .status = 200, .command = "person find",
      .access = ACCESS_PROJECT, .scopes = SCOPE_QUERY_READ, .effect = EFFECT_READ,
-     .input = FIELDS(QUERY_FIELD(TEXT, "distinct_id", "Any of the person's ids", .operand = true)),
+     .input = FIELDS(QUERY_FIELD(TEXT, "distinct_id", "Any of the person's ids", .operand = true),
+                     OPTIONAL_PAGE_FIELDS(ID, "distinct ids")),
      .output = profile, .prepare = find_person},
     {.id = "get-person-status", .summary = "Show whether the person views are up to date",
      .method = HTTP_GET, .path = PROJECT_PATH "/persons/status", .status = 200,

@@ -52,20 +52,24 @@ static void put_project(struct call *call, const struct project *p)
 static int list_projects(struct call *call, struct err *e)
 {
     const struct control *c = call->m->store == NULL ? NULL : store_control(call->m->store);
+    int64_t after = call_input(call, "after")->number;
 
     (void)e;
     jw_array(call->out, "projects");
     for (size_t i = 0; c != NULL && control_project_at(c, i) != NULL; i++) {
         const struct project *p = control_project_at(c, i);
 
-        if (caller_has(call->caller, SCOPE_PROJECTS_ADMIN) ||
-            auth_allows(call->m->store, call->caller, p, call->op->scopes)) {
+        if (p->id > after && (caller_has(call->caller, SCOPE_PROJECTS_ADMIN) ||
+                              auth_allows(call->m->store, call->caller, p, call->op->scopes))) {
+            if (!call_page_add(call, p->id)) {
+                break;
+            }
             jw_object(call->out, NULL);
             put_project(call, p);
             jw_end_object(call->out);
         }
     }
-    jw_end_array(call->out);
+    call_page_end(call);
     return 0;
 }
 
@@ -166,9 +170,9 @@ static int show_project(struct call *call, struct err *e)
 {
     (void)e;
     put_project(call, call_project(call));
-    manage_put_keys(call);
     json_put_name(call->out, "delivery");
     manage_put_delivery(call->out, call->state);
+    manage_put_keys(call, 0);
     return 0;
 }
 
@@ -395,6 +399,8 @@ static const struct field updated[] = {
 static const struct field show_output[] = {
     PROJECT_FIELDS,
     FIELD(OBJECTS, "keys", "Its keys", .members = manage_key_fields),
+    FIELD(ID, "next_after", "Present if not all keys fit an MCP result; continue with list-keys",
+          .optional = true),
     DELIVERY_FIELD,
     {0}};
 
@@ -431,7 +437,9 @@ const struct operation projects_operations[] = {
     {.id = "list-projects", .summary = "List the projects you can access",
      .method = HTTP_GET, .path = "/api/v1/projects", .status = 200, .command = "project list",
      .access = ACCESS_FILTERED, .scopes = SCOPES_ALL, .effect = EFFECT_READ,
-     .output = FIELDS(FIELD(OBJECTS, "projects", "Oldest first", .members = project)),
+     .input = FIELDS(OPTIONAL_PAGE_FIELDS(ID, "projects")),
+     .output = FIELDS(FIELD(OBJECTS, "projects", "Oldest first", .members = project),
+                      NEXT_AFTER_FIELD(ID)),
      .reply = list_projects},
     {.id = "get-project", .summary = "Show a project with its keys and delivery progress",
      .method = HTTP_GET, .path = PROJECT_PATH, .status = 200, .command = "project show",

@@ -56,7 +56,8 @@ def erase_pages(client, person, cursor=None, pages=100):
     """Returns the number of deletions of each page, and the next cursor."""
     deleted = []
     while len(deleted) < pages and (cursor or not deleted):
-        page = client.call("erase-events", "erasures", 202, {"person_id": person} | ({"cursor": cursor} if cursor else {}))
+        body = {"person_id": person} | ({"cursor": cursor} if cursor else {})
+        page = client.call("erase-events", "erasures", 202, body)
         deleted.append(page["deleted"])
         cursor = page["next_cursor"]
     return deleted, cursor
@@ -81,12 +82,13 @@ def test_a_page_of_an_erasure_covers_many_ids(client):
 @pytest.mark.parametrize("cursor_without_count", [False, True])
 def test_an_erasure_searches_every_phase_for_an_id_that_joins_late(client, cursor_without_count):
     client.send(identify("ann", "phone"))
+    client.settle()
     person = client.find("ann")["person_id"]
     with client.paused():
         _, cursor = erase_pages(client, person, pages=3)
         client.send(event("tablet"))
         client.send(identify("tablet", "watch"))
-        client.call("merge-persons", "persons/merge", None, {"from": client.find("tablet")["person_id"], "into": person})
+        client.cli("merge", "--from", client.find("tablet")["person_id"], "--into", person, "--yes")
         erase_pages(client, person, "delivered" if cursor_without_count else cursor)
     client.settle()
     assert client.view("events") == []

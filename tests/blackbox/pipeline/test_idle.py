@@ -37,7 +37,7 @@ def wait_until_asleep(server, threads, meanwhile=lambda: None):
     wait_for(asleep, 45)
 
 
-def test_a_webhook_sleeps_until_its_source_has_a_record(start, receiver, workdir):
+def test_a_webhook_sleeps_until_its_source_has_a_record(start, receiver, workdir):  # noqa: F811
     client = Client(start())
     server, other = client.server, Client(client.server)
     (workdir / "files").mkdir()
@@ -57,7 +57,7 @@ def test_a_webhook_sleeps_until_its_source_has_a_record(start, receiver, workdir
     wait_for(lambda: paused.show()["delivered"] > 0)
 
 
-def test_a_sleeping_webhook_notices_changes_around_it(start, receiver, workdir):
+def test_a_sleeping_webhook_notices_changes_around_it(start, receiver, workdir):  # noqa: F811
     client = Client(start())
     server = client.server
     key = client.request("POST", "keys", {"kind": "service", "name": "k", "scopes": ["projects:admin", "query:read"]})
