@@ -57,7 +57,7 @@ OTHERS = [
     f"SELECT {B} AS b FROM persons p CROSS JOIN events e ORDER BY b",
     f"SELECT {E} AS b FROM persons e CROSS JOIN events a ORDER BY b",
     f"SELECT {B} AS b FROM raw_events a JOIN events e USING uuid ORDER BY b",
-    f"SELECT {B}, {E} FROM events a JOIN events e ON a.event_id = e.event_id + 1 ORDER BY a.uuid",
+    f"SELECT {B}, {E} FROM events a JOIN events e ON a.event_id = e.event_id + 1 ORDER BY a.uuid, e.uuid",
     f"SELECT {E} FROM events e JOIN numbers(2) n ON n.number = e.revision ORDER BY uuid",
     f"SELECT {B}, JSONExtractString(properties, 'other') FROM events ORDER BY uuid",
     f"SELECT {B}, JSONExtractString(properties, '$bro' || 'wser'), JSONLength(properties) FROM events ORDER BY uuid",
