@@ -73,6 +73,12 @@ void sink_wake(struct sink *k)
     (void)k;
 }
 
+bool sink_hurry(struct sink *k)
+{
+    (void)k;
+    return false;
+}
+
 void sink_recheck(struct sink *k)
 {
     (void)k;
