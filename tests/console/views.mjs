@@ -294,6 +294,15 @@ test('an issuer outage needs attention', async () => {
   await audit('issuer');
 });
 
+test('lost events need attention', async () => {
+  await server.stop();
+  fs.rmSync(`${server.data}/engine`, { recursive: true });
+  await server.start();
+  await page.goto((await server.cli('console')).trim());
+  await see('tallyman engine recover', page.locator('li.bad').filter({ hasText: 'Delivered events are missing' }));
+  await audit('lost-events');
+});
+
 test('a session survives a reload, and a stopped server is reported', async () => {
   await open('overview');
   await see('Free disk space');

@@ -1,6 +1,7 @@
 """The embedded engine's cold tier against a real MinIO."""
 import contextlib
 import os
+import shutil
 import ssl
 import subprocess
 import threading
@@ -129,6 +130,23 @@ def test_a_backup_restores_without_the_bucket(site, bucket, workdir):
     site.wait_cold()
     assert site.query() == site.expected
     assert not bucket.keys(f"events/{old_id}")
+    site.verify_query_table()
+    site.server.cli("backup", backup, check=0)
+
+
+@pytest.mark.slow
+def test_lost_cold_and_local_parts_are_recovered(site, workdir):
+    backup = str(workdir / "backup")
+    site.server.cli("backup", backup, check=0)
+    site.server.stop()
+    for pattern in "disks/cold/store/*/*/20*", "store/*/*/20????_*":
+        for part in list((site.server.data / "engine/data").glob(pattern)):
+            shutil.rmtree(part)
+    site.start()
+    site.server.cli("engine", "check", check=3)
+    site.server.cli("engine", "recover", backup, check=0)
+    assert site.query() == site.expected
+    site.wait_cold()
     site.verify_query_table()
     site.server.cli("backup", backup, check=0)
 
