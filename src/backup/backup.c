@@ -267,10 +267,10 @@ int backup_run(struct backup *b, const char *data, const char *dir,
         r = r == ERR_CORRUPT ? backup_add_remedy(e) : r;
     }
     if (r == 0) {
-        r = backup_check_lineage(b, history_continues, e);
+        r = backup_check_engine(b, e);
     }
     if (r == 0) {
-        r = backup_check_engine(b, e);
+        r = backup_check_lineage(b, history_continues, e);
     }
     if (r == 0) {
         timefmt_ms(b->about.made_at, os_clock_real_ms());

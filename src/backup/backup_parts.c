@@ -2,6 +2,7 @@
  * again, so only events_v2 counts. */
 #include "backup/backup.h"
 #include "events/clickhouse/guard/inventory.h"
+#include "events/engine/events_schema.h"
 
 #define PREFIX "engine: "
 
@@ -28,14 +29,29 @@ int backup_add_remedy(struct err *e)
                         : err_set(e, ERR_CORRUPT, "%.120s. No backup was made. " LOSS_REMEDY, loss);
 }
 
+/* 1 if the operator has removed the engine or moved to an external ClickHouse, 0, or an error. */
+static int has_left_engine(const struct backup *b, struct err *e)
+{
+    struct part table;
+    int r = parts_find_table(b->tree, EVENTS_DATABASE, EVENTS_TABLE, &table, e);
+
+    if (r != 0) {
+        return r;
+    }
+    return table.table_id[0] == '\0' ? 1 : backup_exists(b->data, "clickhouse-identity", e);
+}
+
+/* --replace does not excuse a loss in a table that is in use. A merge hides the gap, so a restore
+ * or a recovery would take such a backup as complete. */
 int backup_check_engine(const struct backup *b, struct err *e)
 {
     struct part_inventory v;
+    int r = b->options.replace ? has_left_engine(b, e) : 0;
 
-    if (b->options.replace) {
-        return 0;
+    if (r != 0) {
+        return r < 0 ? r : 0;
     }
-    int r = inventory_load(&v, b->data, e);
+    r = inventory_load(&v, b->data, e);
     r = r < 0 ? r : inventory_survey(&v, !b->live, e);
     r = r != 0 ? r : inventory_review(&v, NULL, e);
     r = first_loss(&v, r, e);

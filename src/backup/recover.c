@@ -25,7 +25,7 @@ struct staging {
     struct buf found, chosen; /* parts of the backup */
     struct part source;       /* the backup's table */
     struct part target;       /* detached/ of the temporary table */
-    bool same_blocks;         /* no repair has moved rows to other blocks since the backup */
+    bool same_blocks;         /* see inventory_shares_blocks */
 };
 
 static int run(struct staging *s, const char *sql, struct err *e)
@@ -94,10 +94,9 @@ static int list_part(void *ctx, const struct backup_entry *entry, struct err *e)
 
 static int choose(struct staging *s, struct err *e)
 {
-    int before = inventory_count_repairs(s->tree, "", e);
-    int now = before < 0 ? before : inventory_count_repairs(s->data, "", e);
+    int shared = inventory_shares_blocks(s->data, s->tree, s->out->about.made_at, e);
 
-    s->same_blocks = before == now;
+    s->same_blocks = shared == 1;
     FOR_EACH_PART (p, &s->found) {
         bool wanted = false;
 
@@ -116,7 +115,7 @@ static int choose(struct staging *s, struct err *e)
     if (s->found.failed || s->chosen.failed || s->out->complete.failed) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the parts");
     }
-    return now < 0 ? now : 0;
+    return shared < 0 ? shared : 0;
 }
 
 /* ---- copying and attaching ---- */

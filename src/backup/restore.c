@@ -22,6 +22,7 @@
 
 #include "backup/backup.h"
 #include "base/ensure.h"
+#include "events/clickhouse/guard/inventory.h"
 #include "history/cluster/epoch.h"
 #include "os/os.h"
 #include "os/owner.h"
@@ -345,6 +346,9 @@ static int run(struct restore *t, bool verify, struct err *e)
     }
     if (r == 0) {
         r = store_commit_restored(t->data, &t->out->work, e);
+    }
+    if (r == 0) {
+        r = inventory_commit_restore(t->data, t->out->about.made_at, e);
     }
     if (r == 0) {
         r = epoch_renew(t->data, e);

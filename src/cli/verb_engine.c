@@ -42,9 +42,14 @@ static int insert_staged(const struct client_target *target, const struct recove
     if (code != EXIT_DONE) {
         return code;
     }
-    output_printf("recovered %llu parts from backup %llu of %s\n",
-                  (unsigned long long)recovery->parts, (unsigned long long)recovery->about.number,
+    output_printf("backup %llu of %s: ", (unsigned long long)recovery->about.number,
                   recovery->about.made_at);
+    if (recovery->parts == 0) {
+        output_printf("it has none of the parts that were still missing\n");
+    } else {
+        output_printf("recovered %llu part%s\n", (unsigned long long)recovery->parts,
+                      recovery->parts == 1 ? "" : "s");
+    }
     if (lost) {
         output_error(VERB,
                      "events may still be missing, such as those delivered after this backup. "

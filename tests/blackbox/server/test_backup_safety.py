@@ -125,9 +125,14 @@ def test_an_engine_that_started_again_from_nothing_is_refused(server, place):
     server.stop()
     backup(server.data, place)
     shutil.rmtree(server.data / "engine")
+    assert_refused(server.data, place, "engine recover", code=3)
+    (server.data / "engine-parts").unlink()
     assert_refused(server.data, place, "engine's data is missing")
     server.start()
     Artifacts.wait(lambda: count_is(0), 60, "the engine")
+    assert_refused(server.data, place, "engine recover", code=3)
+    server.stop()
+    (server.data / "engine-parts").unlink()
     assert_refused(server.data, place, "engine's data is missing")
 
 

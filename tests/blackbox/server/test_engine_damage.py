@@ -109,8 +109,7 @@ def test_a_loss_is_reported_until_it_is_recovered(site, damage):
     site.stop()
     damage(site.parts()[0])
     assert "violation: engine: part" in site.run("verify", code=3)
-    refused = 1 if damage is remove_engine else 3
-    site.backup(code=refused)
+    assert "engine recover" in site.backup(code=3)
 
     site.start()
     wait_for(lambda: LOST in site.problems())
@@ -121,7 +120,8 @@ def test_a_loss_is_reported_until_it_is_recovered(site, damage):
     assert "engine recover" in site.run("status", code=1)
     assert site.server.metric("tallyman_problems_critical") == 1
     assert not json.loads(site.server.cli("verify", "--json", check=3).stdout)["engine"]["ok"]
-    site.backup(code=refused)
+    site.backup(code=3)
+    site.backup("--replace", code=3)
     assert "engine recover" in site.run("backup", site.place.with_name("second"), code=3)
     assert (site.place / "backup.json").read_text() == listing
     assert "erasure is incomplete" in site.run("event", "erase", site.name, "--distinct-id", "ann", "--yes", code=1)
@@ -239,6 +239,86 @@ def test_leftovers_and_deletions_raise_no_alarm(site):
     site.run("engine", "check")
     assert LOST not in site.problems()
     site.backup()
+
+
+def test_a_backup_from_after_the_restored_one_is_not_taken_as_complete(site, make_server, workdir):
+    site.visit("ann")
+    site.backup("--keep", 2)
+    site.visit("bob")
+    site.backup()
+    site.stop()
+    assert tallyman("restore", str(site.place), "--number", "1", "--data", str(workdir / "restored")).returncode == 0
+    site.server = make_server(name="restored")
+    site.run("sinks", "resume")
+    site.ready()
+    site.sql("SYSTEM STOP MERGES")
+    site.visit("cy")  # in the block that holds bob's events in backup 2
+    site.stop()
+    for part in site.parts():
+        shutil.rmtree(part)
+    site.server = make_server(name="restored")
+    assert "may still be missing" in site.recover(code=3)
+    site.run("engine", "recover", site.place, "--number", 1, code=3)
+    assert site.run("engine", "check", code=3).split()[3] == "1"  # ann's part is settled, cy's is not
+
+
+@slow
+def test_a_removed_engine_can_be_left_out_on_purpose(site):
+    site.visit("ann")
+    site.backup()
+    site.stop()
+    remove_engine(site.parts()[0])
+    site.backup("--replace")
+
+
+@slow
+@pytest.mark.parametrize("damage", [lambda file: file.write_text(""), os.unlink], ids=["empty", "removed"])
+def test_putting_back_the_table_definition_keeps_newer_events(site, damage):
+    site.visit("ann")
+    site.backup()
+    site.visit("bob")
+    site.stop()
+    [definition] = site.server.data.glob("engine/data/store/*/*/events_v2.sql")
+    damage(definition)
+    site.start()
+    assert LOST in site.problems()
+    wait_for(lambda: "child_failing" in site.problems() or site.query("SELECT 1").status == 200)
+    site.stop()
+    shutil.copy(site.place / "tree-000001" / definition.relative_to(site.server.data), definition)
+    site.start()
+    site.expect(ann=10, bob=10)
+    site.expect_healthy()
+
+
+@slow
+def test_recovery_repeats_a_lightweight_delete(site):
+    site.visit("ann")
+    site.visit("bob")
+    site.backup()
+    site.sql("SYSTEM START MERGES")
+    site.sql(f"DELETE FROM {TABLE} WHERE distinct_id = 'ann'")
+    site.stop()
+    for part in site.parts():
+        shutil.rmtree(part)
+    site.start()
+    site.recover()
+    site.expect(bob=10)
+
+
+def test_checksums_of_real_parts_in_every_case_of_the_hash(site):
+    for rows in range(1, 9):
+        site.sql(f"INSERT INTO {TABLE} (project, received_at, uuid) SELECT 'x', '2025-0{rows}-01', "
+                 f"reinterpretAsUUID(sipHash128(number)) FROM numbers({rows ** 3})")
+    site.stop()
+    assert len(site.parts()) == 8
+    site.run("verify")
+    files = [file for part in site.parts() for file in part.iterdir()
+             if file.suffix not in (".txt", ".json") or file.name == "count.txt"]
+    for low, high in (1, 3), (4, 8), (9, 16), (17, 127), (128, 2048), (2049, 1 << 20):
+        file = next(file for file in files if low <= file.stat().st_size <= high)
+        flip(file.parent, file.name)
+        assert f"{file.parent.name} of events_v2 is damaged" in site.run("verify", code=3)
+        flip(file.parent, file.name)
 
 
 @slow

@@ -9,7 +9,7 @@
 #include "events/clickhouse/guard/parts.h"
 
 #define INVENTORY_FILE "engine-parts"
-/* Has a line for each loss of events that was settled. Backups include it. */
+/* Has a line for each loss of events that was settled, and for each restore. Backups include it. */
 #define REPAIRS_FILE     "engine-repairs"
 #define REPAIR_ACCEPTED  "accepted"
 #define REPAIR_RECOVERED "recovered"
@@ -31,9 +31,15 @@ void inventory_close(struct part_inventory *v);
 int inventory_load(struct part_inventory *v, const char *data, struct err *e) MUST_CHECK;
 void inventory_parse(struct part_inventory *v, struct slice text);
 void inventory_put(const struct part_inventory *v, struct buf *out);
-/* Counts the lines of REPAIRS_FILE that contain the word; "" counts all. */
+/* Counts the lines of REPAIRS_FILE that end with the word. */
 int inventory_count_repairs(const char *data, const char *word, struct err *e) MUST_CHECK;
 int inventory_commit_repair(const char *data, const char *word, struct err *e) MUST_CHECK;
+/* Records that `data` continues from the backup made at this time, if it has the engine's table. */
+int inventory_commit_restore(const char *data, const char *made_at, struct err *e) MUST_CHECK;
+/* 1 if a block number means the same rows in `data` as in the backup at `tree`, 0 if a repair has
+ * moved rows or a restore has used the numbers again, or an error. */
+int inventory_shares_blocks(const char *data, const char *tree, const char *made_at,
+                            struct err *e) MUST_CHECK;
 
 /* ---- inventory.c ---- */
 /* Compares the inventory with the engine's directories and updates it in memory. Only the file

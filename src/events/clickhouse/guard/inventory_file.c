@@ -8,10 +8,13 @@
 #include "base/timefmt.h"
 #include "events/clickhouse/guard/inventory.h"
 #include "events/clickhouse/guard/part_check.h"
+#include "events/engine/events_schema.h"
 #include "os/os.h"
 
 #define HEADER  "tallyman engine parts 1\n"
 #define TRAILER "end\n"
+/* In a line of REPAIRS_FILE, between its own time and that of the backup. */
+#define RESTORED "restored from "
 
 static const char *const state_names[] = {"sound", "missing", "damaged"};
 
@@ -124,5 +127,46 @@ int inventory_commit_repair(const char *data, const char *word, struct err *e)
                         : os_replace_in(data, REPAIRS_FILE, buf_slice(&text), e);
     }
     buf_free(&text);
+    return r;
+}
+
+int inventory_commit_restore(const char *data, const char *made_at, struct err *e)
+{
+    char words[sizeof RESTORED + TIMEFMT_MS_LEN];
+    struct part table;
+    int r = parts_find_table(data, EVENTS_DATABASE, EVENTS_TABLE, &table, e);
+
+    (void)snprintf(words, sizeof words, RESTORED "%s", made_at);
+    return r != 0 || table.table_id[0] == '\0' ? r : inventory_commit_repair(data, words, e);
+}
+
+/* True if each line is a restore of the backup made at this time, or of a later one. */
+static bool only_restores_since(const char *lines, const char *made_at)
+{
+    while (*lines != '\0') {
+        const char *end = lines + strcspn(lines, "\n"), *words = strstr(lines, RESTORED);
+
+        if (words == NULL || words > end ||
+            strncmp(words + strlen(RESTORED), made_at, TIMEFMT_MS_LEN) < 0) {
+            return false;
+        }
+        lines = end + (*end != '\0');
+    }
+    return true;
+}
+
+int inventory_shares_blocks(const char *data, const char *tree, const char *made_at, struct err *e)
+{
+    struct buf before = {0}, now = {0};
+    int r = part_read_file(tree, REPAIRS_FILE, &before, e);
+
+    r = r != 0 && r != ERR_NOT_FOUND ? r : part_read_file(data, REPAIRS_FILE, &now, e);
+    if (r == 0 || r == ERR_NOT_FOUND) {
+        r = now.len == 0 ? before.len == 0
+                         : (before.len == 0 || slice_starts(buf_slice(&now), buf_slice(&before))) &&
+                               only_restores_since(now.ptr + before.len, made_at);
+    }
+    buf_free(&before);
+    buf_free(&now);
     return r;
 }
