@@ -14,11 +14,14 @@
 #include "events/engine/files.h"
 
 #include <errno.h>
+#include <fnmatch.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 
 #include "base/buf.h"
+#include "base/log.h"
+#include "events/engine/events_schema.h"
 #include "events/engine/library.h"
 #include "events/engine/views.h"
 #include "os/os.h"
@@ -203,6 +206,44 @@ static int enter_empty(const char *dir, struct err *e)
     return r != 0 ? err_os(e, r, "chdir", path) : 0;
 }
 
+struct walk {
+    const char *path;
+    unsigned depth;
+};
+
+/* A CREATE on a full disk can leave an empty definition, with which ClickHouse does not start.
+ * Everything is created again except the events: a new table would hide the old one's parts. */
+static int remove_empty_definition(void *ctx, const char *name)
+{
+    const struct walk *up = ctx;
+    char path[PATH_BYTES];
+    struct os_stat st;
+    int n = snprintf(path, sizeof path, "%s/%s", up->path, name);
+
+    if (n < 0 || (size_t)n >= sizeof path) {
+        return -ENAMETOOLONG;
+    }
+    if (up->depth > 0) {
+        int r = os_list(path, remove_empty_definition, &(struct walk){path, up->depth - 1});
+        return r == -ENOENT || r == -ENOTDIR ? 0 : r;
+    }
+    bool empty = fnmatch("*.sql", name, 0) == 0 && strcmp(name, EVENTS_DATABASE ".sql") != 0 &&
+                 strcmp(name, EVENTS_TABLE ".sql") != 0 && os_stat(path, &st) == 0 && st.size == 0;
+    if (empty) {
+        log_line(LOG_WARN, "engine", "removing the empty definition %s", name);
+    }
+    return empty ? os_unlink(path) : 0;
+}
+
+/* Databases are defined in data/metadata, and their tables in data/store/PREFIX/DATABASE. */
+static int remove_empty_definitions(const char *dir, struct err *e)
+{
+    int r = remove_empty_definition(&(struct walk){dir, 1}, "data/metadata");
+
+    r = r != 0 ? r : remove_empty_definition(&(struct walk){dir, 3}, "data/store");
+    return r != 0 ? err_os(e, r, "check the definitions in", dir) : 0;
+}
+
 /* ClickHouse rewrites a part for a deletion only if 110% of its size is free, and the disk reserve
  * (store/disk_reserve.c) keeps a 16th of the disk for that. */
 static uint64_t part_bytes_max(const char *dir)
@@ -269,6 +310,9 @@ int files_prepare(const char *dir, const struct budget *budget, struct err *e)
         r = make_dir(dir, "empty", e);
     }
     if (r == 0) {
+        r = remove_empty_definitions(dir, e);
+    }
+    if (r == 0) {
         r = files_write_config(dir, budget, "", e);
     }
     if (r == 0) {
@@ -283,11 +327,6 @@ int files_prepare(const char *dir, const struct budget *budget, struct err *e)
 
 /* DIR/data/store/PREFIX/TABLE: parts lie below. */
 #define TABLE_DEPTH 3
-
-struct walk {
-    const char *path;
-    unsigned depth;
-};
 
 static int sync_below(void *ctx, const char *name);
 

@@ -213,6 +213,21 @@ def test_damaged_copies_are_filled_again(site):
     assert not list(site.server.data.glob("engine/data/store/*/*/detached/*"))
 
 
+def test_empty_definitions_of_copies_do_not_stop_the_engine(site):
+    """As a CREATE leaves them on a full disk."""
+    site.visit("ann")
+    site.stop()
+    engine = site.server.data / "engine/data"
+    (engine / "metadata/recovery.sql").touch()
+    for name in "person_ids_v1", "events_by_time":
+        next(engine.glob(f"store/*/*/{name}.sql")).write_text("")
+    site.start()
+    site.visit("bob")
+    site.expect(ann=10, bob=10)
+    wait_for(lambda: site.users("person_distinct_ids") == {"ann": 1, "bob": 1})
+    site.expect_healthy()
+
+
 def test_leftovers_and_deletions_raise_no_alarm(site):
     site.sql(f"ALTER TABLE {TABLE} MODIFY SETTING old_parts_lifetime = 600")  # a merge's sources must outlast the test
     site.visit("ann")
