@@ -18,8 +18,8 @@
 static const struct problem_kind oversized = {
     .code = "queue_file_oversized",
     .title = "The queue's file is mostly unused",
-    .remedy = "Restart the server to shrink it. That needs free disk space of twice the size in "
-              "use, and only once: afterwards the file shrinks by itself."};
+    .remedy = "Free disk space of a little over twice the size in use, and restart the server to "
+              "shrink it. That is needed only once: afterwards the file shrinks by itself."};
 
 struct usage {
     int64_t used, free; /* bytes */
@@ -52,6 +52,15 @@ static void log_failure(const struct err *e)
 
 /* ---- older files ---- */
 
+/* A VACUUM that runs out of space leaves a WAL that has filled the disk. */
+static bool has_room(const struct store *s, const struct usage *u)
+{
+    uint64_t disk_free = 0;
+
+    return os_free_space(s->data, &disk_free) == 0 &&
+           disk_free >= (uint64_t)(2 * u->used + u->used / 8); /* the copy, and the WAL */
+}
+
 static int vacuum(struct store *s, const struct usage *u, struct err *e)
 {
     log_line(LOG_INFO, "store", "shrinking %s, of which %lld MiB are in use", STORE_FILE,
@@ -74,12 +83,9 @@ int shrink_convert(struct store *s, struct err *e)
 {
     struct usage u;
     struct err why;
-    uint64_t disk_free = 0;
     int r = read_usage(s, &u, e);
 
-    if (r != 0 || u.incremental || !is_due(&u) || u.used <= VACUUM_MAX ||
-        os_free_space(s->data, &disk_free) != 0 ||
-        disk_free < (uint64_t)(2 * u.used + u.used / 8)) { /* the copy, and the WAL */
+    if (r != 0 || u.incremental || !is_due(&u) || u.used <= VACUUM_MAX || !has_room(s, &u)) {
         return r;
     }
     r = vacuum_on_disk(s, &u, &why);
@@ -162,7 +168,7 @@ void shrink_tick(struct store *s)
     if (checkpoint_state(s->checkpointer, &e) != CHECKPOINT_GO || read_usage(s, &u, &e) != 0) {
         return;
     }
-    if (is_due(&u) && !u.incremental && u.used > VACUUM_MAX) {
+    if (is_due(&u) && !u.incremental && (u.used > VACUUM_MAX || !has_room(s, &u))) {
         problem_raise(&oversized, "", "%lld MiB are in use, and %lld MiB are not",
                       (long long)(u.used / MIB), (long long)(u.free / MIB));
         return;

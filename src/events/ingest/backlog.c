@@ -2,9 +2,15 @@
  *
  * A project's requests wait while it has a backlog, so changes keep their order and the backlog
  * holds at most one request of each project. Other projects do not wait. */
-#include "base/log.h"
+#include "base/problem.h"
 #include "events/ingest/internal.h"
 #include "events/persons/person_rules.h"
+
+static const struct problem_kind stalled = {
+    .code = "person_changes_stalled",
+    .title = "Stored changes to persons cannot be applied",
+    .remedy = "Remove the cause, such as a full disk, or run `tallyman verify`. The projects "
+              "concerned refuse events until then. Their next request, or a restart, tries again."};
 
 static int run(struct store_job *job, struct store *s, struct err *e)
 {
@@ -19,7 +25,9 @@ static void done(struct store_job *job, int code, const struct err *e)
     c->backlog.queued = code == STORE_AGAIN;
     c->backlog.code = code < 0 ? code : 0;
     if (code < 0) {
-        log_line(LOG_WARN, "capture", "changes to persons must wait: %s", e->text);
+        problem_raise(&stalled, "", "%s", e->text);
+    } else {
+        problem_clear(&stalled, NULL);
     }
 }
 

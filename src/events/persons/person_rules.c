@@ -3,10 +3,12 @@
 
 #include <ctype.h>
 
+#include "base/log.h"
 #include "base/metrics.h"
 #include "events/clickhouse/event_parts.h"
 #include "os/os.h"
 #include "json/read.h"
+#include "json/tolerant.h"
 
 #define SLICE_NS UINT64_C(5000000)
 
@@ -286,10 +288,12 @@ static int find_persons(struct store *s, const char *name, struct effect *f, str
     return person_cache_find(f->cache, s, f->project, &f->other_id, &f->other, e);
 }
 
-int person_rules_apply(struct store *s, struct person_cache *cache, const char *project,
-                       const struct queue_event *ev, struct slice properties, bool historical,
-                       struct err *e)
+/* `deferred`: the event comes from the backlog. */
+static int apply(struct store *s, struct person_cache *cache, const struct person_event *event,
+                 bool deferred, struct err *e)
 {
+    const struct queue_event *ev = event->ev;
+    bool historical = event->historical;
     /* A client's clock must not date a change after its receipt, or before 1970. */
     int64_t event_us =
         ev->timestamp_us < ev->received_ms * 1000 ? ev->timestamp_us : ev->received_ms * 1000;
@@ -302,7 +306,7 @@ int person_rules_apply(struct store *s, struct person_cache *cache, const char *
         .change = {.historical = historical,
                    .time_us = historical ? event_us : person_live_time(ev->received_ms)}};
     bool relevant = f.kind != IGNORED && f.id.text.len != 0 && !is_cookieless(f.id.text) &&
-                    read_effect(&f, ev, properties);
+                    read_effect(&f, ev, event->properties);
     int r = 0;
 
     if (f.other_text.failed) {
@@ -310,14 +314,28 @@ int person_rules_apply(struct store *s, struct person_cache *cache, const char *
     } else if (relevant && f.id.text.len > PERSON_ID_BYTES_MAX) {
         r = count_refusal(ERR_CONFLICT);
     } else if (relevant) {
-        r = find_persons(s, project, &f, e);
-        if (r == 0 &&
+        r = find_persons(s, event->project, &f, e);
+        /* A deletion that overtook the event would have removed its effect too. */
+        int64_t received_us = person_live_time(ev->received_ms);
+        bool overtaken =
+            deferred && (f.id.deleted_us > received_us || f.other_id.deleted_us > received_us);
+        if (r == 0 && !overtaken &&
             !(historical && (was_deleted(&f.id, event_us) || was_deleted(&f.other_id, event_us)))) {
             r = change_person(s, &f, event_us / 1000, e);
         }
     }
     buf_free(&f.other_text);
     return r;
+}
+
+int person_rules_apply(struct store *s, struct person_cache *cache, const char *project,
+                       const struct queue_event *ev, struct slice properties, bool historical,
+                       struct err *e)
+{
+    const struct person_event event = {
+        .project = project, .ev = ev, .properties = properties, .historical = historical};
+
+    return apply(s, cache, &event, false, e);
 }
 
 int person_rules_capture(struct store *s, struct person_cache *cache, struct person_event event,
@@ -335,7 +353,7 @@ int person_rules_capture(struct store *s, struct person_cache *cache, struct per
     if (r == 0 && person_cache_is_spent(cache)) {
         r = person_backlog_add(s, &event, e);
     } else if (r == 0) {
-        r = person_rules_apply(s, cache, event.project, ev, event.properties, event.historical, e);
+        r = apply(s, cache, &event, false, e);
     }
     event_parts_free(&parts);
     return r;
@@ -350,9 +368,18 @@ struct catching_up {
 static int apply_entry(void *ctx, const struct person_event *event, struct err *e)
 {
     struct catching_up *c = ctx;
-    int r = person_rules_apply(c->store, &c->cache, event->project, event->ev, event->properties,
-                               event->historical, e);
+    struct slice json;
+    int r = 0;
 
+    if (json_tolerant_check(event->properties, &json, NULL) == 0) {
+        r = apply(c->store, &c->cache, event, true, e);
+    } else {
+        log_line(LOG_WARN, "capture",
+                 "the person change of event %lld is damaged; `tallyman person build` applies it "
+                 "from the event",
+                 (long long)event->event_id);
+        metric_add(METRIC_PERSON_REFUSALS, 1);
+    }
     return r != 0 ? r : os_clock_mono_ns() >= c->until_ns;
 }
 

@@ -1,4 +1,4 @@
-/* The checksum is checked before a text is expanded, and rows without one are expanded safely. */
+/* The checksum is checked before a text is expanded, and expanding is safe for any bytes. */
 #include "store/queue/event_row.h"
 
 #include <endian.h>
@@ -174,8 +174,10 @@ static bool parse(struct sqlite3_value **value, struct stored *row)
     for (int i = 0; i < TEXTS; i++) {
         *text_of(&row->ev, i) = bytes_of(value[COLUMN_FIRST_TEXT + i]);
     }
-    return is_null(value[COLUMN_CHECKSUM]) ||
-           sqlite3_value_int64(value[COLUMN_CHECKSUM]) == checksum(row);
+    /* Rows from before checksums were never compressed. */
+    return is_null(value[COLUMN_CHECKSUM])
+               ? row->text_bytes == 0
+               : sqlite3_value_int64(value[COLUMN_CHECKSUM]) == checksum(row);
 }
 
 /* `size` is at most COMPRESSED_MAX. */

@@ -54,7 +54,8 @@ def test_damaged_events_are_quarantined_and_the_rest_is_delivered(make_server):
     sent = client.capture_all([page_view(n) for n in range(400)])
     server.stop()
     changes = ["text = CAST(substr(text, 1, length(text) - 3) || '9}}' AS BLOB)", "distinct_id = 'user-x'",
-               "received_ms = 5", "timestamp_us = timestamp_us + 1", "sent_at_ms = 0", "uuid = zeroblob(16)",
+               "checksum = NULL, received_ms = 5", "timestamp_us = timestamp_us + 1", "sent_at_ms = 0",
+               "uuid = zeroblob(16)",
                "checksum = checksum + 1", f"project = (SELECT id FROM projects WHERE name = '{other.name}'), type = ''"]
     edit_database(server, "".join(f"UPDATE events SET {change} WHERE id = {n};" for n, change in enumerate(changes, 1))
                   + "UPDATE events SET event = 'lost' WHERE id > 100 AND id < 400")
