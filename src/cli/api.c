@@ -62,11 +62,6 @@ struct slice api_text(struct slice object, const char *name)
     return json_string_raw(value, &inner) ? inner : value;
 }
 
-static bool is_control(unsigned char c)
-{
-    return c < 0x20 || c == 0x7f;
-}
-
 void api_put_shown(struct buf *out, struct slice value)
 {
     struct slice inner;
@@ -76,16 +71,8 @@ void api_put_shown(struct buf *out, struct slice value)
     } else {
         json_unescape(inner, out);
     }
-    for (size_t i = start; i < out->len; i++) {
-        unsigned char c = (unsigned char)out->ptr[i];
-        /* U+0080 to U+009F, two bytes in UTF-8, are control characters too. */
-        bool c1 = c == 0xc2 && i + 1 < out->len && (unsigned char)out->ptr[i + 1] < 0xa0;
-        if (c1) {
-            out->ptr[i++] = '?';
-        }
-        if (c1 || is_control(c)) {
-            out->ptr[i] = '?';
-        }
+    if (out->len > start) {
+        output_mask_controls(out->ptr + start, out->len - start);
     }
 }
 

@@ -129,6 +129,28 @@ void output_progress(struct slice line)
     standard.progress = line.len > 0;
 }
 
+/* The length of the control character that starts at p, or 0. */
+static size_t control_length(const unsigned char *p, size_t left)
+{
+    if (p[0] < 0x20 || p[0] == 0x7f) {
+        return 1;
+    }
+    if (left >= 2 && p[0] == 0xc2 && (p[1] & 0xe0) == 0x80) {
+        return 2; /* U+0080 to U+009F */
+    }
+    bool reorders = left >= 3 && p[0] == 0xe2 &&
+                    ((p[1] == 0x80 && p[2] >= 0xaa && p[2] <= 0xae) || /* U+202A to U+202E */
+                     (p[1] == 0x81 && p[2] >= 0xa6 && p[2] <= 0xa9));  /* U+2066 to U+2069 */
+    return reorders ? 3 : 0;
+}
+
+void output_mask_controls(char *text, size_t len)
+{
+    for (size_t i = 0; i < len; i++) {
+        memset(text + i, '?', control_length((const unsigned char *)text + i, len - i));
+    }
+}
+
 void output_error(const char *verb, const char *fmt, ...)
 {
     (void)output_flush();
@@ -143,13 +165,7 @@ void output_error(const char *verb, const char *fmt, ...)
     n = vsnprintf(line + at, sizeof line - 1 - at, fmt, ap);
     va_end(ap);
     size_t len = strlen(line);
-    for (size_t i = 0; i < len; i++) {
-        if ((unsigned char)line[i] < 0x20 || line[i] == 0x7f) {
-            line[i] = '?';
-        } else if (line[i] == '\xc2' && ((unsigned char)line[i + 1] & 0xe0) == 0x80) {
-            memset(line + i, '?', 2); /* U+0080 to U+009F */
-        }
-    }
+    output_mask_controls(line, len);
     line[len] = '\n';
     write_stderr(slice_of(line, len + 1));
 }

@@ -32,6 +32,8 @@ bool output_flush(void);
  * `code` when every byte went out, else EXIT_PIPE or EXIT_FAILED. */
 int output_close(const char *verb, int code);
 
+/* Overwrites control characters, and bidirectional overrides, embeddings and isolates, with '?'. */
+void output_mask_controls(char *text, size_t len);
 /* One line on standard error, `tallyman VERB: text`. Control characters become '?'; at most 4 KiB.
  * Standard output is flushed first, so that lines of both keep their order on a terminal. */
 void output_error(const char *verb, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
