@@ -3,7 +3,8 @@
  *
  * The whole list is checked, also the pairs that mean nothing to us: it is given back on HEAD as it
  * was sent. Used are project, checksum and filename. A filename is never a reason to refuse: one
- * that is too long, or no UTF-8, or has a NUL in it counts as none. Nothing here gets near a path.
+ * that is too long counts as none, and a NUL or a byte that is not UTF-8 becomes '_'. Nothing here
+ * gets near a path.
  *
  * Everything is an answer to a client. Cost: keys are compared with each other, so their number is
  * bounded. */
@@ -23,6 +24,21 @@ static void take_text(struct slice text, char *out, size_t cap)
     if (!base64_decode(text, BASE64_STANDARD_PADDED, out, cap - 1, &len) ||
         memchr(out, '\0', len) != NULL || !utf8_valid(slice_of(out, len), NULL)) {
         len = 0;
+    }
+    out[len] = '\0';
+}
+
+static void take_filename(struct slice text, char out[UPLOAD_FILENAME_MAX + 1])
+{
+    size_t len = 0, bad = 0;
+    if (!base64_decode(text, BASE64_STANDARD_PADDED, out, UPLOAD_FILENAME_MAX, &len)) {
+        len = 0;
+    }
+    for (size_t at = 0; !utf8_valid(slice_of(out + at, len - at), &bad); at += bad + 1) {
+        out[at + bad] = '_';
+    }
+    for (char *nul; (nul = memchr(out, '\0', len)) != NULL;) {
+        *nul = '_';
     }
     out[len] = '\0';
 }
@@ -47,7 +63,7 @@ static void take(struct slice key, struct slice text, struct metadata *out)
         out->has_checksum = true;
         take_checksum(text, out->checksum);
     } else if (slice_eq(key, SLICE("filename"))) {
-        take_text(text, out->filename, sizeof out->filename);
+        take_filename(text, out->filename);
     }
 }
 

@@ -482,9 +482,9 @@ static void test_filenames(void **state)
         assert_string_equal(m.filename, kept[i]);
     }
     with("filename", "a\0b", 3, &m);
-    assert_string_equal(m.filename, "");
-    with("filename", "\xff", 1, &m);
-    assert_string_equal(m.filename, "");
+    assert_string_equal(m.filename, "a_b");
+    with("filename", "\xff\xc3\xa4\xe9.txt\xc3", 9, &m);
+    assert_string_equal(m.filename, "_\xc3\xa4_.txt_");
     with("filename", "", 0, &m);
     assert_string_equal(m.filename, "");
     memset(longest, 'n', sizeof longest);
