@@ -82,6 +82,12 @@ static void print_state(struct slice delivery)
         api_print(delivery, ", next at {next_attempt_at}");
     }
     output_put(SLICE("\n"));
+    struct slice hold;
+    if (object_member(delivery, "hold", &hold)) {
+        print_name("");
+        api_print(hold, "held until {until} after a failure (scope: {scope})");
+        api_print(hold, has(hold, "error") ? ": {error}\n" : "\n");
+    }
     static const char *const reasons[] = {"error", "way_out"};
     for (size_t i = 0; i < sizeof reasons / sizeof *reasons; i++) {
         if (has(delivery, reasons[i])) {
@@ -111,6 +117,10 @@ static void print_delivery(struct slice artifact)
         print_state(delivery);
     }
     print_files(delivery);
+    if (has(delivery, "location")) {
+        print_name("");
+        api_print(delivery, "in {location}\n");
+    }
     print_name("verified");
     if (has(delivery, "verified_at")) {
         api_print(delivery, "{verified_at}\n");
@@ -216,10 +226,32 @@ static int run(struct command *c)
     return code;
 }
 
+static int run_release(struct command *c)
+{
+    struct client_answer answer;
+    size_t missed = 0;
+    int code = command_send(c, &answer);
+
+    code = code == EXIT_DONE ? command_print(c, buf_slice(&answer.body)) : code;
+    if (code == EXIT_DONE) {
+        struct json_iter it = json_iter_array(api_text(buf_slice(&answer.body), "results"));
+
+        for (struct slice row; json_next_element(&it, &row);) {
+            struct slice status = api_text(row, "status");
+            missed += slice_eq(status, SLICE("not_verified")) || slice_eq(status, SLICE("unknown"));
+        }
+    }
+    client_answer_free(&answer);
+    return missed > 0 ? command_fail(c, EXIT_FAILED, "files not released: %zu", missed) : code;
+}
+
 static const struct arg_option options[] = {
     {"wait", ARG_SECONDS_MAYBE, &wait_s, "[SECONDS]", .min = 1, .max = 999999999, .given = &waits,
      .help = "wait until it is verified or parked; exit code 1 unless it is verified"},
     {0}};
 
 const struct command_style artifact_styles[] = {
-    {"get-artifact", .options = options, .run = run, .print = print_lines}, {0}};
+    {"get-artifact", .options = options, .run = run, .print = print_lines},
+    {"release-artifacts", .run = run_release,
+     .help = "Exits with 1 unless every file is released or archived.\n"},
+    {0}};

@@ -27,6 +27,7 @@ struct look {
     char id[UPLOAD_ID_LEN + 1];
     bool declared; /* info is there; offset and expires_ms, too, when it is not accepted */
     bool accepted;
+    bool admin;           /* may see the server's paths, and errors of other files */
     bool local;           /* uploads/ID is there */
     bool delivery_unread; /* delivery.sqlite could not be read now */
     uint64_t local_bytes, offset;
@@ -227,6 +228,18 @@ static void put_delivery(struct buf *b, const struct look *l)
     if (d->way_out[0] != '\0') {
         jw_cstr(b, "way_out", d->way_out);
     }
+    if (d->hold_until != 0) {
+        jw_object(b, "hold");
+        jw_cstr(b, "scope", d->hold_scope);
+        jw_time(b, "until", d->hold_until * 1000);
+        if (l->admin) {
+            jw_cstr(b, "error", d->hold_error);
+        }
+        jw_end_object(b);
+    }
+    if (l->admin && d->location[0] != '\0') {
+        jw_cstr(b, "location", d->location);
+    }
     if (d->sent_at != 0) {
         jw_time(b, "sent_at", d->sent_at * 1000);
     }
@@ -315,7 +328,8 @@ static int describe(struct call *call, struct slice id, const char *only_project
     if (call->m->uploads == NULL || !upload_id_ok(id)) {
         return err_set(e, ERR_NOT_FOUND, "there is no such artifact");
     }
-    *l = (struct look){.m = call->m};
+    *l =
+        (struct look){.m = call->m, .admin = caller_is_granted(call->caller, SCOPE_INSTANCE_ADMIN)};
     memcpy(l->id, id.ptr, UPLOAD_ID_LEN);
     int r = read_all(l, views);
     int archived = read_ledger(call, only_project, ledger, e);

@@ -85,6 +85,10 @@ struct delivery_view {
     char purge_error[DELIVERY_ERROR_MAX];
     char error[DELIVERY_ERROR_MAX]; /* of the last try or build; "" */
     char way_out[200];              /* of PARKED: what a person can do */
+    char location[4100]; /* the plan's directory or bucket, for administrators only; or "" */
+    /* Of delivery_look_at: the hold that keeps it waiting. Its error may concern another file. */
+    char hold_scope[16], hold_error[DELIVERY_ERROR_MAX];
+    int64_t hold_until; /* Unix seconds; 0: none */
     unsigned file_count;
     struct delivery_file file[DELIVERY_FILES_MAX];
 };

@@ -13,6 +13,7 @@
 
 #include "base/ensure.h"
 #include "files/package/delivery_plan.h"
+#include "os/os.h"
 
 /* %s: the last line. */
 #define LOOK_SQL                                                                                 \
@@ -25,6 +26,12 @@
     " ifnull(g.artifacts, 0), ifnull(g.bytes, 0), ifnull(g.trigger_bytes, 0),"               \
     " ifnull(g.until_ms, 0) FROM artifacts a LEFT JOIN packaging g ON g.project = a.project" \
     " WHERE a.object_id = ?1 AND a.waiting = 1"
+/* The last to end of the holds on credentials ?1, on project ?2, or at sink ?3 under identifier ?4. */
+#define HOLD_SQL                                                                   \
+    "SELECT scope, until_ms, text FROM holds WHERE until_ms > ?5 AND"              \
+    " ((scope = 'project' AND key = ?2) OR (sink = ?3 AND (scope = 'far_end'"      \
+    " OR (scope = 'item' AND key = ?4) OR (scope = 'credentials' AND key = ?1))))" \
+    " ORDER BY until_ms DESC LIMIT 1"
 
 /* ---- one row ---- */
 
@@ -48,6 +55,12 @@ static int take_plan(struct sqlite3_stmt *st, struct delivery_view *out, struct 
         return r;
     }
     delivery_reader_take(out->identifier, sizeof out->identifier, slice_cstr(plan.identifier));
+    if (plan.to.s3.bucket[0] != '\0') {
+        (void)snprintf(out->location, sizeof out->location, "s3://%s at %s", plan.to.s3.bucket,
+                       plan.to.s3.endpoint);
+    } else {
+        delivery_reader_take(out->location, sizeof out->location, slice_cstr(plan.to.directory));
+    }
     out->file_count = DELIVERY_FILES_MAX;
     for (unsigned i = 0; i < DELIVERY_FILES_MAX; i++) {
         struct delivery_file *f = &out->file[i];
@@ -196,6 +209,30 @@ static int look_at_waiting(struct delivery_look *l, struct slice object_id,
     return r < 0 ? r : 0;
 }
 
+static int look_at_hold(struct delivery_look *l, struct delivery_view *out, struct err *e)
+{
+    struct delivery_plan plan = {0};
+    struct sqlite3_stmt *st = NULL;
+    int r = out->built ? delivery_plan_parse(db_column(l->st, VIEW_PLAN), &plan, e) : 0;
+
+    r = r < 0 ? r : db_prepare(l->db, HOLD_SQL, &st, e);
+    if (r == 0) {
+        db_bind_text(st, 1, slice_cstr(plan.to.credentials_file));
+        db_bind_text(st, 2, slice_cstr(out->project));
+        db_bind_text(st, 3, slice_cstr(out->sink));
+        db_bind_text(st, 4, slice_cstr(out->identifier));
+        db_bind_int(st, 5, (int64_t)os_clock_real_ms());
+        r = db_step(st, "read held deliveries", e);
+    }
+    if (r > 0) {
+        VIEW_TAKE(out->hold_scope, st, 0);
+        out->hold_until = delivery_reader_seconds(sqlite3_column_int64(st, 1));
+        VIEW_TAKE(out->hold_error, st, 2);
+    }
+    sqlite3_finalize(st);
+    return r < 0 ? r : 0;
+}
+
 int delivery_look_at(struct delivery_look *l, struct slice object_id, struct delivery_view *out,
                      struct err *e)
 {
@@ -209,6 +246,9 @@ int delivery_look_at(struct delivery_look *l, struct slice object_id, struct del
     r = db_step(l->st, "read a delivery", e);
     if (r > 0) {
         r = delivery_view_take(l->st, out, e);
+        if (r == 0 && l->waiting != NULL && out->state == DELIVERY_PENDING) {
+            r = look_at_hold(l, out, e);
+        }
     } else if (r == 0 && l->waiting != NULL) {
         r = look_at_waiting(l, object_id, out, e);
     }

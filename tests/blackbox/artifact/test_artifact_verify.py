@@ -121,6 +121,7 @@ def test_artifact(door):
     assert (door.files / door.id / "report.txt").read_bytes() == b"all of it\n" * 1000
     told = json.loads(door.cli("artifact", door.id, "--json"))
     assert told["delivery"]["state"] == "verified" and told["release"] is None and told["archive"] is None
+    assert told["delivery"].pop("location") == str(door.files) and f"in {door.files}" in text["delivered"]
     over = tallyman("artifact", door.id, "--json", "--url", door.server.url)
     assert over.returncode == 0 and json.loads(over.stdout) == told, over.stderr
 

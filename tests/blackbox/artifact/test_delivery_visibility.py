@@ -51,6 +51,21 @@ def test_gauges_follow_the_backlog(world):
     world.check_delivered(stuck, good)
 
 
+def test_a_held_file_shows_the_hold(world):
+    gone = world.directory_project()
+    gone.rmdir()
+    world.wait_state(world.accept(gone), "retry_wait")
+    files = [world.accept(gone) for _ in range(8)]
+
+    def shown(text):
+        return [file for file in files if text in world.cli("artifact", file.id).stdout]
+
+    world.wait(lambda: shown("after a failure (scope: project): "))
+    for file in files:
+        delivery = world.server.get(f"/api/v1/artifacts/{file.id}").json["delivery"] or {}
+        assert "location" not in delivery and "error" not in delivery.get("hold", {})
+
+
 def test_a_receipt_id_works_wherever_an_object_id_does(world):
     file = world.accept(world.directory_project())
     receipt_id = json.loads(file.receipt)["id"]
