@@ -7,6 +7,8 @@
 #include "os/os.h"
 #include "store/destination/destination.h"
 
+#define NAME_SUFFIX ".{{FILENAME}}"
+
 uint64_t ledger_now_ms(void)
 {
     return os_clock_mono_ns() / 1000000;
@@ -23,6 +25,18 @@ int ledger_plan(const struct ledger_part *part, const char *project, const struc
     (void)snprintf(file.project, sizeof file.project, "%s", project);
     (void)snprintf(file.filename, sizeof file.filename, "%s", part->name);
     int r = delivery_plan_begin(out, &file, to, e);
+    if (r == 0 && strstr(out->file[0].name, part->name) == NULL) {
+        /* The template drops the name. Without it the part would pass for one more upload. */
+        struct artifact_sink named = *to;
+        size_t len = strlen(named.remote_name);
+
+        if (len + sizeof NAME_SUFFIX > sizeof named.remote_name) {
+            return err_set(e, ERR_INVALID_PROJECT,
+                           "the project's remote_name is too long for a ledger part");
+        }
+        memcpy(named.remote_name + len, NAME_SUFFIX, sizeof NAME_SUFFIX);
+        r = delivery_plan_begin(out, &file, &named, e);
+    }
     out->file[0].size = part->bytes.len;
     out->file[0].digests = part->digests;
     return r;

@@ -90,6 +90,16 @@ class Files(Client):
         return self.call("query-artifacts", "/api/v1/artifacts/query", 200, body, key)["artifacts"][0]
 
 
+def test_a_part_keeps_its_name_whatever_the_template(world):
+    files = Files(world, *ARCHIVE, "--remote-name", "{{OBJECT_ID}}.warc.zst")
+    file = files.verified()
+    files.release(file)
+    files.archived(file)
+    (part,) = files.place.glob("*/*.ledger-*-0001.jsonl.zst")
+    assert read_part(part.read_bytes())[1]["object_id"] == file.id
+    assert [path.name for path in files.place.glob("*/*.warc.zst")] == [f"{file.id}.warc.zst"]
+
+
 def test_a_release_needs_a_verified_file_of_the_keys_project(world):
     files, other = Files(world), Files(world)
     own, foreign = files.key("artifacts:release"), other.key("artifacts:release", "artifacts:read", "projects:admin")
@@ -102,6 +112,8 @@ def test_a_release_needs_a_verified_file_of_the_keys_project(world):
     first = files.show(file)["release"]["released_at"]
     assert (files.release(file, key=foreign), files.withdraw(file, foreign)) == (["unknown"], 404)
     assert "already_released" in world.cli("release", file.id).stdout
+    for other_id in (waiting.id, "0" * 32):
+        assert "files not released: 1" in world.server.cli("release", f"{file.id},{other_id}", check=1).stderr
     assert f"released   {first}" in world.cli("artifact", file.id).stdout
     assert files.ledger() == {"released": 1, "parts": 0, "records": 0, "error": None}
     assert [files.withdraw(file, own), files.withdraw(file, own)] == [204, 204]
