@@ -30,40 +30,101 @@ static bool check_names(const struct tus_job *j, const struct args *args)
     return false;
 }
 
+/* Returns how many receipts were printed. With j->defer, appends the files to *later instead. */
+static size_t put_each(struct tus_job *j, struct client *c, struct slice files, struct buf *later)
+{
+    size_t printed = 0;
+
+    for (const char *path, *name; put_input_next(&files, &path, &name);) {
+        j->deferred = false;
+        if (interrupt_came()) {
+            tus_job_skip(j, j->spool != NULL ? "-" : path);
+        } else if (tus_job_put(j, c, path, name) && !j->deferred) {
+            printed++;
+        } else if (j->deferred) {
+            put_input_append(later, path, name);
+        }
+    }
+    return printed;
+}
+
+static void report_unfinished(const struct tus_job *j, size_t missing, size_t count, bool saved)
+{
+    bool custom = saved && j->session_given != NULL;
+
+    if (j->spool != NULL) {
+        output_error(VERB, "until it is uploaded, standard input is kept in %s", j->spool);
+    }
+    output_error(VERB, "%zu of %zu files were not %s; %s%s%s", missing, count,
+                 j->verified ? "verified" : "uploaded",
+                 saved ? "to finish, repeat this command or run: tallyman resume"
+                       : "nothing was saved for resume",
+                 custom ? " --session " : "", custom ? j->session_given : "");
+}
+
 static int put_files(struct tus_job *j, struct client *c, struct slice files, size_t count)
 {
     struct tus_kept list = {.fd = -1};
+    struct buf later = {.limit = PUT_LIST_BYTES_MAX};
     struct tus_session target;
     struct err e = {0};
-    size_t accepted = 0;
     bool repeated = false;
+    bool has_state = j->dir.len > 0 && tus_job_target(j, c, &target);
 
-    interrupt_catch();
-    if (count > 1 && j->dir.len > 0 && tus_job_target(j, c, &target) &&
-        put_list_save(j->dir.ptr, &target, files, &list, &repeated, &e) != 0) {
+    if (has_state && put_list_save(j->dir.ptr, &target, files, &list, &repeated, &e) != 0) {
         output_error(VERB, "%s; this command cannot be resumed", e.text);
     }
-    for (const char *path, *name; put_input_next(&files, &path, &name);) {
-        if (interrupt_came()) {
-            tus_job_skip(j, path);
-        } else {
-            accepted += tus_job_put(j, c, path, j->filename != NULL ? j->filename : name);
-        }
-    }
-    if (!j->started && !repeated && !interrupt_came()) { /* probably a wrong project or server */
-        tus_session_remove(&list);
+    /* Upload everything before waiting, because a merged package may wait for the other files. */
+    j->defer = j->verified && count > 1;
+    size_t done = put_each(j, c, files, &later);
+    j->defer = false;
+    done += put_each(j, c, buf_slice(&later), &later);
+    buf_free(&later);
+    if (!j->resumable && !repeated && j->spool == NULL && !interrupt_came()) {
+        tus_session_remove(&list); /* a wrong project or path, which resume could never finish */
     }
     bool saved = list.fd >= 0;
-    tus_session_leave(&list);
-    bool resumable = j->dir.len > 0 && put_list_clean(j->dir.ptr) > 0 && saved;
-    if (count > 1 && accepted < count) {
-        bool custom = resumable && j->session_given != NULL;
-        output_error(VERB, "%zu of %zu files were not uploaded%s%s%s", count - accepted, count,
-                     resumable ? "; to send them all, repeat this command or run: tallyman resume"
-                               : "",
-                     custom ? " --session " : "", custom ? j->session_given : "");
+    if (has_state && done == count) {
+        put_list_supersede(j->dir.ptr, &target, files);
     }
-    return accepted < count || interrupt_came() ? EXIT_FAILED : EXIT_DONE;
+    tus_session_leave(&list);
+    if (has_state) {
+        (void)put_list_clean(j->dir.ptr);
+    }
+    if (done < count) {
+        report_unfinished(j, count - done, count, saved);
+    }
+    return done < count ? EXIT_FAILED : EXIT_DONE;
+}
+
+/* Applies --filename, and replaces - with a copy of standard input. */
+static int put_one(struct tus_job *j, struct client *c, struct slice files)
+{
+    char spool[TUS_PATH_MAX];
+    const char *path = "", *name = "";
+    struct tus_session target;
+    struct buf entry = {0};
+    struct err e = {0};
+
+    (void)put_input_next(&files, &path, &name);
+    name = j->filename != NULL ? j->filename : name;
+    if (strcmp(path, "-") == 0) {
+        (void)tus_job_target(j, c, &target); /* tus_job_put reports a name that is too long */
+        (void)snprintf(target.filename, sizeof target.filename, "%s", name);
+        int r = j->dir.len > 0
+                    ? put_input_spool(j->dir.ptr, c, &target, spool, &e)
+                    : err_set(&e, ERR_USAGE, "standard input needs a writable --session DIR");
+        if (r != 0) {
+            tus_job_fail(j, path, &e);
+            return EXIT_FAILED;
+        }
+        path = j->spool = spool;
+    }
+    put_input_append(&entry, path, name);
+    int code = put_files(j, c, buf_slice(&entry), 1);
+    j->spool = NULL;
+    buf_free(&entry);
+    return code;
 }
 
 static int put_operands(struct tus_job *j, struct client *c, const struct args *args)
@@ -89,7 +150,9 @@ static int put_operands(struct tus_job *j, struct client *c, const struct args *
     }
     int code = r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
     if (r == 0) {
-        code = put_files(j, c, buf_slice(&files), count);
+        interrupt_catch();
+        code = count == 1 ? put_one(j, c, buf_slice(&files))
+                          : put_files(j, c, buf_slice(&files), count);
     } else {
         output_error(VERB, "%s", e.text);
     }
@@ -137,6 +200,10 @@ int verb_put(int argc, char **argv)
          .target = &job.filename,
          .value = "NAME",
          .help = "file name to declare (default: the local name; \"\" for none)"},
+        {.name = "verified",
+         .type = ARG_SWITCH,
+         .target = &job.verified,
+         .help = "print each receipt only once its file is verified at the destination"},
         TUS_JOB_OPTIONS(job),
     };
     const struct arg_verb verb = {

@@ -120,6 +120,8 @@ static int resume_all(struct tus_job *j, const struct names *n)
         path_of(j, n, i, path, sizeof path);
         ok = resume_unlisted(&r, path) && ok;
     }
+    (void)put_list_clean(j->dir.ptr);
+    ok = ok && put_input_report_spools(j->dir.ptr) == 0;
     if (ok && n->count == 0 && r.tried.len == 0) {
         output_error(VERB, "there is nothing to resume in %.1500s", j->dir.ptr);
     }
@@ -138,11 +140,11 @@ static bool resume_operand(struct tus_job *j, const struct names *n, const char 
     struct tus_session session;
     struct err e = {0};
     bool absolute = tus_job_absolute(operand, file);
-    for (size_t i = 0; absolute && i < n->count && !interrupt_came(); i++) {
+    for (size_t i = 0; absolute && i < n->count; i++) {
         path_of(j, n, i, path, sizeof path);
         if (tus_session_peek(path, &session, &e) == 0 && strcmp(session.file, file) == 0) {
             found = true;
-            done = tus_job_resume(j, path) && done;
+            done = !interrupt_came() && tus_job_resume(j, path) && done;
         }
     }
     if (found) {
@@ -177,6 +179,7 @@ static int run(struct tus_job *j, const struct args *args)
         for (unsigned i = 0; i < args->operand_count; i++) {
             if (interrupt_came()) {
                 tus_job_skip(j, args->operand[i]);
+                code = EXIT_FAILED;
             } else if (!resume_operand(j, &names, args->operand[i])) {
                 code = EXIT_FAILED;
             }
@@ -188,7 +191,7 @@ static int run(struct tus_job *j, const struct args *args)
                      pending);
     }
     buf_free(&names.text);
-    return interrupt_came() ? EXIT_FAILED : code;
+    return code;
 }
 
 int verb_resume(int argc, char **argv)
@@ -208,8 +211,8 @@ int verb_resume(int argc, char **argv)
             "Each goes to the server it began with, unless --data or --url names where that\n"
             "server is now. Prints one receipt per line. Exit code 0: all are accepted; 1: one is\n"
             "not, the reason is on standard error.\n"
-            "If a partial upload has expired or its file has changed, put the file again.\n"
-            "Files from a put of several files start again automatically.\n",
+            "Without operands, a file that has changed or whose partial upload has expired is\n"
+            "sent from the beginning.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options,
         .operands_max = ARGS_OPERANDS_MAX};

@@ -132,7 +132,8 @@ int put_input_add(struct buf *files, const char *operand, const char *session_di
     return r == 0 ? 0 : err_os(e, r, "list", w.path);
 }
 
-static int copy_stdin(int fd, const char *path, struct client *c, struct err *e)
+static int copy_stdin(int fd, const char *path, struct client *c, struct sha256 *hash,
+                      struct err *e)
 {
     char chunk[65536];
 
@@ -155,26 +156,74 @@ static int copy_stdin(int fd, const char *path, struct client *c, struct err *e)
         if (r != 0 || n == 0) {
             return r == 0 ? 0 : err_os(e, r, "write", path);
         }
+        sha256_add(hash, chunk, (size_t)n);
         size += (uint64_t)n;
     }
 }
 
-int put_input_spool(const char *dir, struct client *c, char path[TUS_PATH_MAX], struct err *e)
+int put_input_spool(const char *dir, struct client *c, const struct tus_session *target,
+                    char path[TUS_PATH_MAX], struct err *e)
 {
+    char temp[TUS_PATH_MAX], name[TUS_SESSION_NAME_LEN + 1], hex[SHA256_HEX_LEN + 1];
+    uint8_t digest[SHA256_LEN];
     unsigned long long salt = 0;
+    struct sha256 hash;
 
     (void)os_random(&salt, sizeof salt); /* O_EXCL catches a collision */
-    (void)snprintf(path, TUS_PATH_MAX, "%s/" SPOOL_PREFIX "%016llx", dir, salt);
-    int fd = os_open(path, O_WRONLY | O_CREAT | O_EXCL, 0600);
+    (void)snprintf(temp, sizeof temp, "%s/" SPOOL_PREFIX "%016llx.incomplete", dir, salt);
+    int fd = os_open(temp, O_WRONLY | O_CREAT | O_EXCL, 0600);
     if (fd < 0) {
-        return err_os(e, fd, "create", path);
+        return err_os(e, fd, "create", temp);
     }
-    int r = copy_stdin(fd, path, c, e);
-    (void)os_close(fd); /* it is synced, or has failed */
+    (void)os_flock(fd, LOCK_EX | LOCK_NB); /* only keeps resume from reporting it */
+    tus_session_name(target, name);
+    sha256_start(&hash);
+    sha256_add(&hash, name, sizeof name);
+    int r = copy_stdin(fd, temp, c, &hash, e);
+    sha256_end(&hash, digest);
+    hex_encode(hex, digest, SHA256_LEN);
+    (void)snprintf(path, TUS_PATH_MAX, "%s/" SPOOL_PREFIX "%.32s", dir, hex);
+    if (r == 0 && (r = os_rename(temp, path)) != 0) { /* saving the list syncs the directory */
+        r = err_os(e, r, "rename", temp);
+    }
     if (r != 0) {
-        (void)os_unlink(path);
+        (void)os_unlink(temp);
     }
+    (void)os_close(fd); /* it is synced, or has failed */
     return r;
+}
+
+bool put_input_is_spool(const char *path)
+{
+    const char *name = strrchr(path, '/');
+
+    return name != NULL && slice_starts(slice_cstr(name + 1), SLICE(SPOOL_PREFIX));
+}
+
+size_t put_input_report_spools(const char *dir)
+{
+    struct buf names = {.limit = PUT_LIST_BYTES_MAX};
+    char path[TUS_PATH_MAX];
+    size_t count = 0;
+
+    (void)os_list(dir, collect_name, &names); /* resume has reported an unreadable directory */
+    struct slice rest = buf_slice(&names);
+    for (const char *name; take_field(&rest, &name);) {
+        (void)snprintf(path, sizeof path, "%s/%s", dir, name);
+        int fd = put_input_is_spool(path) ? os_open(path, O_RDONLY | O_NONBLOCK, 0) : -1;
+        if (fd < 0) {
+            continue;
+        }
+        if (os_flock(fd, LOCK_SH | LOCK_NB) == 0) {
+            output_error("resume",
+                         "%s: standard input that was not uploaded; put this file or remove it",
+                         path);
+            count++;
+        }
+        (void)os_close(fd);
+    }
+    buf_free(&names);
+    return count;
 }
 
 void put_input_remove_spool(const char *dir, const char *path)
@@ -182,7 +231,7 @@ void put_input_remove_spool(const char *dir, const char *path)
     const char *name = strrchr(path, '/');
     char spool[TUS_PATH_MAX];
 
-    if (name != NULL && slice_starts(slice_cstr(name), SLICE("/" SPOOL_PREFIX)) &&
+    if (put_input_is_spool(path) &&
         snprintf(spool, sizeof spool, "%s%s", dir, name) < TUS_PATH_MAX &&
         is_same_file(spool, path)) {
         (void)os_unlink(spool);

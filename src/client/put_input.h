@@ -14,9 +14,14 @@ bool put_input_next(struct slice *files, const char **path, const char **filenam
 int put_input_add(struct buf *files, const char *operand, const char *session_dir,
                   struct err *e) MUST_CHECK;
 
-/* Copies standard input to a new file in dir: the server needs its size and checksum up front. */
-int put_input_spool(const char *dir, struct client *c, char path[TUS_PATH_MAX],
-                    struct err *e) MUST_CHECK;
+/* Copies standard input to a file in dir: the server needs its size and checksum up front. The
+ * file is named after *target and the content, so a repeated command continues the same upload. */
+int put_input_spool(const char *dir, struct client *c, const struct tus_session *target,
+                    char path[TUS_PATH_MAX], struct err *e) MUST_CHECK;
+/* True if the path has the name of such a copy. */
+bool put_input_is_spool(const char *path);
+/* Reports each copy in dir that is not being written, and returns their number. */
+size_t put_input_report_spools(const char *dir);
 /* Removes the file if put_input_spool created it in dir. */
 void put_input_remove_spool(const char *dir, const char *path);
 

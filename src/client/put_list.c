@@ -11,14 +11,16 @@
 #include "os/os.h"
 #include "term/output.h"
 
-#define FORMAT_TAG "tallyman put list 1"
-#define KEY_LEN    (PUT_KEY_SIZE - 1)
+#define FORMAT_TAG   "tallyman put list 1"
+#define VERIFIED_TAG "tallyman put list 2" /* the same format, from put --verified */
+#define KEY_LEN      (PUT_KEY_SIZE - 1)
 
 struct list {
     struct tus_kept kept;
     struct buf text;
     struct slice rest;
     struct tus_session file; /* the current entry */
+    bool too_long;           /* its name was cut, so it must not be sent */
 };
 
 void put_key(const struct tus_session *s, char key[PUT_KEY_SIZE])
@@ -71,13 +73,10 @@ int put_list_save(const char *dir, const struct tus_session *target, struct slic
     struct sha256 hash;
     struct os_stat st;
 
-    buf_put(&text, FORMAT_TAG, sizeof FORMAT_TAG);
+    buf_put(&text, target->verified ? VERIFIED_TAG : FORMAT_TAG, sizeof FORMAT_TAG);
     put_input_append(&text, target->server, target->project);
     for (const char *file, *filename; put_input_next(&files, &file, &filename);) {
-        if (os_stat(file, &st) == 0 && S_ISREG(st.mode) && strlen(filename) <= TUS_FILENAME_MAX &&
-            tus_job_absolute(file, path)) {
-            put_input_append(&text, path, filename);
-        }
+        put_input_append(&text, tus_job_absolute(file, path) ? path : file, filename);
     }
     sha256_start(&hash);
     sha256_add(&hash, text.ptr, text.len);
@@ -107,7 +106,9 @@ static bool list_open(struct list *l, const char *dir, const char *key)
         return false;
     }
     l->rest = slice_from(slice_of(l->text.ptr, st.size), sizeof FORMAT_TAG);
-    if (l->text.ptr[st.size - 1] != '\0' || strcmp(l->text.ptr, FORMAT_TAG) != 0 ||
+    l->file.verified = memcmp(l->text.ptr, VERIFIED_TAG, sizeof VERIFIED_TAG) == 0;
+    if (l->text.ptr[st.size - 1] != '\0' ||
+        (!l->file.verified && strcmp(l->text.ptr, FORMAT_TAG) != 0) ||
         !put_input_next(&l->rest, &server, &project)) {
         return false;
     }
@@ -130,7 +131,8 @@ static bool list_next(struct list *l)
         return false;
     }
     (void)snprintf(l->file.file, sizeof l->file.file, "%s", file);
-    (void)snprintf(l->file.filename, sizeof l->file.filename, "%s", filename);
+    l->too_long =
+        snprintf(l->file.filename, sizeof l->file.filename, "%s", filename) > TUS_FILENAME_MAX;
     return true;
 }
 
@@ -138,8 +140,15 @@ static bool is_done(const char *dir, const struct tus_session *file)
 {
     char path[TUS_PATH_MAX];
     struct os_stat st;
+    struct tus_session done;
+    struct err e = {0};
 
-    return os_stat(done_path(dir, file, path), &st) == 0;
+    if (put_input_is_spool(file->file) && os_stat(file->file, &st) == -ENOENT) {
+        return true; /* uploaded by another command, or given up */
+    }
+    done_path(dir, file, path);
+    return file->verified ? tus_session_peek(path, &done, &e) == 0 && done.verified
+                          : os_stat(path, &st) == 0;
 }
 
 struct keys {
@@ -179,9 +188,15 @@ bool put_list_resume(const char *dir, put_list_fn *visit, void *ctx)
             problem = "another tallyman is working on it";
         }
         while (problem == NULL && list_next(&l)) {
-            complete = (is_done(dir, &l.file) || visit(ctx, &l.file)) && complete;
+            if (l.too_long) {
+                output_error("resume", "%.200s: its name is too long", l.file.file);
+            }
+            complete = !l.too_long && (is_done(dir, &l.file) || visit(ctx, &l.file)) && complete;
         }
-        problem = complete ? problem : "is unfinished; resume again, or remove it to give up";
+        problem =
+            complete
+                ? problem
+                : "is unfinished; resume again, repeat the put command, or remove it to give up";
         if (problem != NULL && l.kept.fd != -ENOENT) {
             output_error("resume", "%s: %s", l.kept.path, problem);
             ok = false;
@@ -201,7 +216,11 @@ static size_t clean_list(struct list *l, const char *dir, struct buf *needed)
     while (list_next(l)) {
         put_key(&l->file, key);
         buf_put(needed, key, sizeof key);
-        pending += !is_done(dir, &l->file);
+        if (is_done(dir, &l->file)) {
+            put_input_remove_spool(dir, l->file.file); /* if a crash left it */
+        } else {
+            pending++;
+        }
     }
     if (os_flock(l->kept.fd, LOCK_SH | LOCK_NB) != 0) {
         return 0;
@@ -219,6 +238,88 @@ static int compare_keys(const void *a, const void *b)
     return strcmp(a, b);
 }
 
+static bool is_gone(const struct list *l)
+{
+    struct os_stat st;
+    int r = os_stat(l->file.file, &st);
+
+    return r == 0 ? !S_ISREG(st.mode) : r == -ENOENT || r == -ENOTDIR || r == -ELOOP;
+}
+
+static void supersede(struct list *l, const char *dir, const struct buf *sent)
+{
+    const struct slice entries = l->rest;
+    char key[PUT_KEY_SIZE];
+    bool shared = false;
+
+    while (list_next(l)) {
+        if (!is_done(dir, &l->file) && !is_gone(l)) {
+            return;
+        }
+        put_key(&l->file, key);
+        shared = shared || bsearch(key, sent->ptr, sent->len / PUT_KEY_SIZE, PUT_KEY_SIZE,
+                                   compare_keys) != NULL;
+    }
+    if (!shared || os_flock(l->kept.fd, LOCK_SH | LOCK_NB) != 0) {
+        return;
+    }
+    for (l->rest = entries; list_next(l);) {
+        if (!is_done(dir, &l->file)) {
+            output_error("put", "%s: is gone and was not uploaded; no longer waiting for it",
+                         l->file.file);
+        }
+    }
+    tus_session_remove(&l->kept);
+    (void)os_sync_dir(dir); /* if the list reappears, resume reports it */
+}
+
+void put_list_supersede(const char *dir, const struct tus_session *target, struct slice files)
+{
+    struct keys lists = {.suffix = ".list"};
+    struct tus_session file = *target;
+    struct buf sent = {0};
+    char key[PUT_KEY_SIZE];
+    struct list l;
+
+    for (const char *path, *name; put_input_next(&files, &path, &name);) {
+        (void)tus_job_absolute(path, file.file); /* it was sent, so it fits */
+        (void)snprintf(file.filename, sizeof file.filename, "%s", name);
+        put_key(&file, key);
+        buf_put(&sent, key, sizeof key);
+    }
+    if (sent.len > 0 && os_list(dir, collect_key, &lists) == 0) {
+        qsort(sent.ptr, sent.len / PUT_KEY_SIZE, PUT_KEY_SIZE, compare_keys);
+        for (size_t at = 0; at < lists.text.len; at += PUT_KEY_SIZE) {
+            if (list_open(&l, dir, lists.text.ptr + at)) {
+                supersede(&l, dir, &sent);
+            }
+            list_close(&l);
+        }
+    }
+    buf_free(&sent);
+    buf_free(&lists.text);
+}
+
+/* Removes the partial uploads of files that changed and were then accepted. */
+static void remove_outdated_sessions(const char *dir)
+{
+    struct keys sessions = {.suffix = ".json"};
+    char path[TUS_PATH_MAX];
+    struct tus_session s;
+    struct tus_kept kept;
+    struct err e = {0};
+
+    (void)os_list(dir, collect_key, &sessions); /* what is missed, resume reports */
+    for (size_t at = 0; at < sessions.text.len; at += PUT_KEY_SIZE) {
+        (void)snprintf(path, sizeof path, "%s/%s.json", dir, sessions.text.ptr + at);
+        if (tus_session_peek(path, &s, &e) == 0 && is_done(dir, &s) &&
+            tus_session_read(path, &s, &kept, &e) == 0) {
+            tus_session_remove(&kept);
+        }
+    }
+    buf_free(&sessions.text);
+}
+
 size_t put_list_clean(const char *dir)
 {
     struct keys done = {.suffix = ".done"}, lists = {.suffix = ".list"};
@@ -229,6 +330,7 @@ size_t put_list_clean(const char *dir)
     /* In this order, the list behind every KEY.done is seen even if another put starts now. */
     bool ok = os_list(dir, collect_key, &done) == 0 && os_list(dir, collect_key, &lists) == 0;
 
+    remove_outdated_sessions(dir);
     for (size_t at = 0; at < lists.text.len; at += PUT_KEY_SIZE) {
         if (list_open(&l, dir, lists.text.ptr + at)) {
             pending += clean_list(&l, dir, &needed);

@@ -23,6 +23,10 @@ bool put_list_resume(const char *dir, put_list_fn *visit, void *ctx);
 /* Removes finished lists and unneeded KEY.done files. Returns how many files idle lists await. */
 size_t put_list_clean(const char *dir);
 
+/* After a command has succeeded, removes the lists of its earlier attempts: those that share a file
+ * with `files` and wait only for files that are gone. Each such file is reported. */
+void put_list_supersede(const char *dir, const struct tus_session *target, struct slice files);
+
 /* Closes the session and keeps it as KEY.done. */
 void put_mark_done(const char *dir, const struct tus_session *s, struct tus_kept *kept);
 /* Moves KEY.done back to session_path if the content is unchanged, and removes it otherwise. */

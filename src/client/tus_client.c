@@ -30,9 +30,12 @@
 #include "os/os.h"
 #include "term/interrupt.h"
 #include "term/output.h"
+#include "json/read.h"
 
 #define SIZE_CHECK_BYTES (32u << 20)
 #define NOTE_MS          1500 /* longer waits are announced */
+#define POLL_FIRST_MS    100
+#define POLL_MAX_MS      5000
 
 #define TUS_HEADER "Tus-Resumable: 1.0.0"
 
@@ -167,26 +170,34 @@ static enum step take_receipt_header(struct tus_upload *u, const struct tus_answ
     return step;
 }
 
-/* GET of the receipt. ACCEPTED, AGAIN, REFUSED (410 after a mismatch), STOPPED; FAILED for all
- * other answers: a->status says which. */
-static enum step fetch_receipt(struct tus_upload *u, struct tus_answer *a)
+/* GET of the upload's resource below `collection`. */
+static enum tus_outcome get_resource(struct tus_upload *u, const char *collection,
+                                     struct tus_answer *a)
 {
     static const char *const headers[] = {"Accept: application/json", NULL};
     struct buf url;
     buf_init(&url, 0);
     buf_put_cstr(&url, u->client->base);
-    buf_put_cstr(&url, "/api/v1/receipts/");
+    buf_put_cstr(&url, collection);
     buf_put_cstr(&url, strrchr(u->session.upload_url, '/') + 1); /* escaped already */
     buf_put_char(&url, '\0');
     if (url.failed) {
         (void)err_set(&u->err, ERR_NO_MEMORY, "out of memory");
         *a = (struct tus_answer){0};
-        return FAILED;
+        return TUS_NO_MEMORY;
     }
     url.ptr[strcspn(url.ptr, "?")] = '\0'; /* of the upload, not of the receipt */
     const struct tus_request req = {.method = TUS_GET, .url = url.ptr, .headers = headers};
     enum tus_outcome out = tus_exchange(u->client, &req, a, &u->err);
     buf_free(&url);
+    return out;
+}
+
+/* GET of the receipt. ACCEPTED, AGAIN, REFUSED (410 after a mismatch), STOPPED; FAILED for all
+ * other answers: a->status says which. */
+static enum step fetch_receipt(struct tus_upload *u, struct tus_answer *a)
+{
+    enum tus_outcome out = get_resource(u, "/api/v1/receipts/", a);
     if (out != TUS_ANSWERED) {
         return without_answer(u, out);
     }
@@ -202,10 +213,20 @@ static enum step fetch_receipt(struct tus_upload *u, struct tus_answer *a)
     return a->status != 409 && worth_waiting(a) ? AGAIN : FAILED;
 }
 
+static bool is_archived(const struct tus_answer *a, struct slice *record)
+{
+    return a->status == 410 && a->body.len > 0 &&
+           json_member(buf_slice(&a->body), SLICE("record"), record);
+}
+
 /* The upload is unknown. It may be accepted and its bytes released: then the receipt is there. */
 static enum step after_gone(struct tus_upload *u, struct tus_answer *receipt)
 {
     enum step step = fetch_receipt(u, receipt);
+    struct slice record, archived;
+    if (is_archived(receipt, &record) && json_member(record, SLICE("receipt"), &archived)) {
+        return take_receipt(u, archived);
+    }
     bool none = receipt->status == 404 || receipt->status == 409 || receipt->status == 410;
     return step == FAILED && none ? GONE : step;
 }
@@ -358,6 +379,64 @@ enum tus_end tus_send(struct tus_upload *u)
     }
 }
 
+/* ---- waiting for the delivery ---- */
+
+/* AT_ONCE: it is still on its way, and u->err says how far it is. */
+static enum step judge_delivery(struct tus_upload *u, const struct tus_answer *a)
+{
+    char state[32] = "pending", error[1024] = "";
+    struct slice delivery;
+
+    if (is_archived(a, &delivery)) { /* only verified files are archived */
+        return ACCEPTED;
+    }
+    if (a->status != 200 || a->body.len == 0) {
+        describe(u, "GET of the file's status", a);
+        return worth_waiting(a) ? AGAIN : FAILED;
+    }
+    if (!json_member(buf_slice(&a->body), SLICE("delivery"), &delivery)) {
+        (void)err_set(&u->err, ERR_REFUSED, "the server sent an invalid file status");
+        return FAILED;
+    }
+    if (json_type_of(delivery) == JSON_OBJECT) {
+        (void)json_member_text(delivery, SLICE("state"), state, sizeof state);
+        (void)json_member_text(delivery, SLICE("error"), error, sizeof error);
+    }
+    (void)err_set(&u->err, ERR_REFUSED, "accepted as %.40s, but its delivery is %s%s%.200s",
+                  u->session.object_id, state, error[0] != '\0' ? ": " : "", error);
+    return strcmp(state, "verified") == 0 ? ACCEPTED
+           : strcmp(state, "parked") == 0 ? FAILED
+                                          : AT_ONCE;
+}
+
+enum tus_end tus_await_verified(struct tus_upload *u)
+{
+    struct err reported = {0};
+    enum step step = AT_ONCE;
+
+    for (uint64_t pause = POLL_FIRST_MS; step == AT_ONCE;) {
+        struct tus_answer a;
+        uint64_t started_ns = os_clock_mono_ns();
+        enum tus_outcome out = get_resource(u, "/api/v1/artifacts/", &a);
+
+        step = out == TUS_ANSWERED ? judge_delivery(u, &a) : without_answer(u, out);
+        tus_answer_free(&a);
+        if (step == AGAIN) {
+            step = wait_again(u, started_ns, 0);
+        } else if (step == AT_ONCE) {
+            u->tries = 0;
+            u->failing_since_ns = 0;
+            if (pause >= NOTE_MS && strcmp(reported.text, u->err.text) != 0) {
+                output_error(u->client->verb, "%.200s: %s; waiting", u->content->name, u->err.text);
+                reported = u->err;
+            }
+            step = interrupt_pause_ms(pause) ? AT_ONCE : STOPPED;
+            pause = pause * 2 < POLL_MAX_MS ? pause * 2 : POLL_MAX_MS;
+        }
+    }
+    return end_of(step);
+}
+
 /* ---- creating ---- */
 
 int tus_check_size(struct client *c, const char *name, uint64_t size, struct err *e)
@@ -406,6 +485,7 @@ static enum step judge_created(struct tus_upload *u, const char *url, const stru
         return named ? ACCEPTED : FAILED;
     }
     describe(u, "POST", a);
+    u->rejected = a->status == 400 || a->status == 404 || a->status == 413;
     bool needs_key = slice_starts(buf_slice(&a->body), SLICE("ERR_UNAUTHORIZED:"));
     if (needs_key && u->client->authorization.len == 0) {
         const struct err refusal = u->err;

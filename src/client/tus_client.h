@@ -52,6 +52,7 @@ struct tus_session {
     char filename[TUS_FILENAME_MAX + 1]; /* "": none */
     char checksum[TUS_CHECKSUM_LEN + 1];
     uint64_t size_bytes;
+    bool verified; /* the receipt is withheld until the delivery is verified */
 };
 
 /* A session's file, locked for this process; -1 and "" without one. */
@@ -104,6 +105,7 @@ struct tus_upload {
     char
         expires[64]; /* until when the server keeps an unaccepted upload; "" when it says nothing */
     struct err err;  /* after every other end: why, for people */
+    bool rejected;   /* tus_create failed because of the project or the file's size */
     /* private */
     uint64_t offset; /* the server has said that it holds these */
     bool fresh;      /* created just now: it holds nothing, and need not be asked */
@@ -123,6 +125,9 @@ enum tus_end tus_create(struct tus_upload *u);
 /* Sends what the server does not have, and again after every interruption, until the receipt is
  * there, or for as long as the client's retry_s allows without progress. */
 enum tus_end tus_send(struct tus_upload *u);
+/* After TUS_ACCEPTED, polls until the delivery is verified (TUS_ACCEPTED) or parked (TUS_FAILED).
+ * retry_s limits only the time for which the server does not respond. */
+enum tus_end tus_await_verified(struct tus_upload *u);
 /* Puts a session's upload on the server that the client talks to: `moved` says that it need not be
  * the one that it began with. ERR_REFUSED: the session's URL is of another server. */
 int tus_session_place(struct tus_session *s, const struct client *c, bool moved,

@@ -2,8 +2,8 @@
  *
  * One JSON object in a file DIR/HASH.json, where HASH is of what the upload is for (server, file,
  * project, filename, checksum): `put` of the same finds it without a search. The members are those
- * of Canner's Go client, and `server` and `file`; a file name that is not UTF-8 stands in
- * `file_base64` besides. It is written before the first byte of content is sent and removed when
+ * of Canner's Go client, and `server` and `file`; a path or name that is not UTF-8 is
+ * also in `NAME_base64`. It is written before the first byte of content is sent and removed when
  * the receipt is printed. While a process works on it, it holds a lock (flock) on the file: a
  * second one leaves it alone. The lock is taken on the temporary file, before the rename shows it.
  *
@@ -85,6 +85,11 @@ static void put_text(struct buf *b, const char *name, const char *text)
 {
     json_put_name(b, name);
     json_put_string(b, slice_cstr(text));
+    if (!utf8_valid(slice_cstr(text), NULL)) {
+        buf_printf(b, ",\"%s_base64\":\"", name);
+        base64_put(b, slice_cstr(text), BASE64_STANDARD_PADDED);
+        buf_put_char(b, '"');
+    }
 }
 
 static void put_session(struct buf *b, const struct tus_session *s)
@@ -101,11 +106,8 @@ static void put_session(struct buf *b, const struct tus_session *s)
     buf_put_u64(b, s->size_bytes);
     put_text(b, "server", s->server);
     put_text(b, "file", s->file);
-    if (!utf8_valid(slice_cstr(s->file), NULL)) {
-        json_put_name(b, "file_base64");
-        buf_put_char(b, '"');
-        base64_put(b, slice_cstr(s->file), BASE64_STANDARD_PADDED);
-        buf_put_char(b, '"');
+    if (s->verified) {
+        buf_put_cstr(b, ",\"verified\":true");
     }
     buf_put_cstr(b, "}\n");
 }
@@ -180,12 +182,14 @@ static bool take_text(struct slice object, struct slice name, char *out, size_t 
     return ok;
 }
 
-static bool take_file(struct slice object, char *out, size_t size)
+static bool take_bytes(struct slice object, const char *name, char *out, size_t size)
 {
     char encoded[TUS_PATH_MAX * 4 / 3 + 8];
     struct buf text;
-    if (!take_text(object, SLICE("file_base64"), encoded, sizeof encoded)) {
-        return take_text(object, SLICE("file"), out, size);
+    char member[32];
+    (void)snprintf(member, sizeof member, "%s_base64", name);
+    if (!take_text(object, slice_cstr(member), encoded, sizeof encoded)) {
+        return take_text(object, slice_cstr(name), out, size);
     }
     buf_init(&text, size);
     bool ok =
@@ -205,16 +209,17 @@ static bool parse_session(struct slice object, struct tus_session *s)
     char id[TUS_ID_MAX];
     uint8_t digest[BLAKE3_LEN];
     *s = (struct tus_session){0};
+    s->verified = json_type_of(object) == JSON_OBJECT &&
+                  json_member(object, SLICE("verified"), &value) && slice_eq(value, SLICE("true"));
     const struct slice prefix = SLICE(TUS_CHECKSUM_PREFIX);
     return json_type_of(object) == JSON_OBJECT &&
-           take_text(object, SLICE("server"), s->server, sizeof s->server) &&
-           s->server[0] != '\0' && take_file(object, s->file, sizeof s->file) &&
-           s->file[0] == '/' &&
+           take_bytes(object, "server", s->server, sizeof s->server) && s->server[0] != '\0' &&
+           take_bytes(object, "file", s->file, sizeof s->file) && s->file[0] == '/' &&
            take_text(object, SLICE("upload_url"), s->upload_url, sizeof s->upload_url) &&
            take_text(object, SLICE("object_id"), s->object_id, sizeof s->object_id) &&
            take_text(object, SLICE("project"), s->project, sizeof s->project) &&
            (!json_member(object, SLICE("filename"), &value) ||
-            take_text(object, SLICE("filename"), s->filename, sizeof s->filename)) &&
+            take_bytes(object, "filename", s->filename, sizeof s->filename)) &&
            take_text(object, SLICE("checksum"), s->checksum, sizeof s->checksum) &&
            slice_starts(slice_cstr(s->checksum), prefix) &&
            hex_decode(digest, slice_from(slice_cstr(s->checksum), prefix.len), BLAKE3_LEN) &&

@@ -154,12 +154,15 @@ static const char *const codes[] = {[TUS_ACCEPTED] = "",
                                     [TUS_REFUSED] = "refused",
                                     [TUS_STOPPED] = TUS_CODE_STOPPED};
 
-static bool conclude(const struct tus_job *j, const struct tus_upload *u, struct tus_kept *kept,
+static bool conclude(const struct tus_job *j, struct tus_upload *u, struct tus_kept *kept,
                      enum tus_end end)
 {
     const char *verb = j->target.verb;
     const char *name = u->content->name;
     bool done = false;
+    if (end == TUS_ACCEPTED && u->session.verified) {
+        end = tus_await_verified(u);
+    }
     if (end != TUS_ACCEPTED) {
         bool over = end == TUS_REFUSED || end == TUS_GONE;
         tell_failure(j, name, codes[end], u->err.text, u, over ? NULL : kept);
@@ -167,7 +170,7 @@ static bool conclude(const struct tus_job *j, const struct tus_upload *u, struct
     switch (end) {
     case TUS_ACCEPTED:
         done = print_receipt(j, u);
-        if (done && !j->json) {
+        if (done && !j->json && !u->session.verified) {
             print_hint(j, u);
         }
         if (done && j->dir.len > 0) {
@@ -199,7 +202,7 @@ static bool conclude(const struct tus_job *j, const struct tus_upload *u, struct
 bool tus_job_target(const struct tus_job *j, const struct client *c, struct tus_session *s)
 {
     const char *data = j->target.data != NULL ? j->target.data : config_default_data();
-    *s = (struct tus_session){0};
+    *s = (struct tus_session){.verified = j->verified};
     bool ok = c->socket_path != NULL
                   ? tus_job_absolute(data, s->server)
                   : snprintf(s->server, sizeof s->server, "%s", c->base) < (int)sizeof s->server;
@@ -230,6 +233,12 @@ static int find_session(const struct tus_job *j, struct tus_session *s, struct t
         output_error(j->target.verb, "%.300s is damaged and is not used", path);
         return ERR_NOT_FOUND; /* the new one takes its place */
     }
+    if (r == 0 && found.verified != s->verified) { /* the latest command decides */
+        struct tus_kept old = *kept;
+        found.verified = s->verified;
+        r = tus_session_write(j->dir.ptr, &found, kept, e);
+        tus_session_leave(&old);
+    }
     if (r == 0) {
         *s = found;
     }
@@ -240,6 +249,10 @@ static enum tus_end make_upload(const struct tus_job *j, struct tus_upload *u,
                                 struct tus_kept *kept)
 {
     struct err e = {0};
+    if (!utf8_valid(slice_cstr(u->session.filename), NULL)) {
+        output_error(j->target.verb, "%.200s: the name is not UTF-8; each invalid byte becomes _",
+                     u->content->name);
+    }
     enum tus_end end = tus_create(u);
     if (end == TUS_ACCEPTED && j->dir.len > 0 &&
         tus_session_write(j->dir.ptr, &u->session, kept, &e) != 0) {
@@ -274,7 +287,6 @@ static bool put_content(struct tus_job *j, struct tus_upload *u)
                 break;
             }
         }
-        j->started = true;
         end = tus_send(u);
         if (end == TUS_GONE && made < MADE_MAX) {
             output_error(j->target.verb,
@@ -282,6 +294,12 @@ static bool put_content(struct tus_job *j, struct tus_upload *u)
                          u->content->name, u->err.text);
             tus_session_remove(&kept);
         }
+    }
+    j->resumable = j->resumable || !u->rejected;
+    j->deferred = j->defer && end == TUS_ACCEPTED && kept.fd >= 0;
+    if (j->deferred) {
+        tus_session_leave(&kept);
+        return true;
     }
     return conclude(j, u, &kept, end);
 }
@@ -320,30 +338,22 @@ static bool put_file(struct tus_job *j, struct client *c, const struct tus_sessi
     return done;
 }
 
+void tus_job_fail(const struct tus_job *j, const char *file, const struct err *e)
+{
+    (void)fail_file(j, file, TUS_CODE_FILE, e);
+}
+
 bool tus_job_put(struct tus_job *j, struct client *c, const char *file, const char *filename)
 {
-    bool piped = strcmp(file, "-") == 0;
-    char spool[TUS_PATH_MAX];
+    const char *name = j->spool != NULL ? "-" : file;
     struct tus_session s;
     struct err e = {0};
-    int r = 0;
-    if (piped) {
-        r = j->dir.len > 0
-                ? put_input_spool(j->dir.ptr, c, spool, &e)
-                : err_set(&e, ERR_USAGE, "standard input needs a writable --session DIR");
+    if (!tus_job_target(j, c, &s) || !tus_job_absolute(file, s.file) ||
+        snprintf(s.filename, sizeof s.filename, "%s", filename) > TUS_FILENAME_MAX) {
+        (void)err_set(&e, ERR_USAGE, "%.200s: a name or path is too long", name);
+        return fail_file(j, name, TUS_CODE_FILE, &e);
     }
-    if (r == 0 && (!tus_job_target(j, c, &s) || !tus_job_absolute(piped ? spool : file, s.file) ||
-                   snprintf(s.filename, sizeof s.filename, "%s", filename) > TUS_FILENAME_MAX)) {
-        r = err_set(&e, ERR_USAGE, "%.200s: a name or path is too long", file);
-    }
-    if (r != 0) {
-        return fail_file(j, file, TUS_CODE_FILE, &e);
-    }
-    bool done = put_file(j, c, &s, file);
-    if (piped && !done) {
-        output_error(j->target.verb, "until it is uploaded, standard input is kept in %s", s.file);
-    }
-    return done;
+    return put_file(j, c, &s, name);
 }
 
 /* ---- resume ---- */

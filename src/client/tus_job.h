@@ -10,8 +10,12 @@ struct tus_job {
     const char *session_given;      /* --session, or NULL */
     const char *project, *filename; /* of put; filename NULL: the file's own name */
     bool json;
-    bool started;   /* the server has created an upload */
-    struct buf dir; /* where sessions are; empty: none are kept */
+    bool verified;  /* put --verified */
+    bool defer;     /* leave an accepted file's session for a second call to wait for and print */
+    bool deferred;  /* the last file was left so */
+    bool resumable; /* a file got further than a mistake in the command allows */
+    const char *spool; /* the copy of standard input, if that is the file */
+    struct buf dir;    /* where sessions are; empty: none are kept */
 };
 
 #define TUS_JOB_RETRY_S 600
@@ -63,9 +67,11 @@ void tus_job_free(struct tus_job *j);
 /* Sends the file and prints its receipt; goes on with an upload of the same file, project and name
  * that was begun before. False: the reason is on standard error. */
 bool tus_job_put(struct tus_job *j, struct client *c, const char *file, const char *filename);
-/* The same for an entry of a saved list, which names its own server and project. */
+/* Reports that the file failed before it could be sent. */
+void tus_job_fail(const struct tus_job *j, const char *file, const struct err *e);
+/* The same as tus_job_put for an entry of a saved list, which names its own server and project. */
 bool tus_job_put_listed(struct tus_job *j, const struct tus_session *file);
-/* Clears *s and sets its server and project. False if one is too long. */
+/* Clears *s and sets its server, project and `verified`. False if one is too long. */
 bool tus_job_target(const struct tus_job *j, const struct client *c, struct tus_session *s);
 /* Goes on with the upload of a session. False: the reason is on standard error. */
 bool tus_job_resume(struct tus_job *j, const char *session);

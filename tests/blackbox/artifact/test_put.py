@@ -8,6 +8,7 @@ import os
 import pathlib
 import re
 import resource
+import shutil
 import signal
 import socket
 import stat
@@ -58,6 +59,9 @@ class Sender:
 
     def left(self):
         return sorted(self.sessions.glob("*")) if self.sessions.exists() else []
+
+    def partial(self):
+        return sorted(self.sessions.glob("*.json"))
 
 
 @pytest.fixture
@@ -123,8 +127,8 @@ def test_json_and_several_files(sender, tmp_path):
     said = done.stderr.decode().splitlines()
     assert [s.split(": ", 1)[1] for s in said] == [
         f"{tmp_path}/pipe: is not a regular file", f"open {tmp_path}/missing: No such file or directory",
-        "2 of 4 files were not uploaded"]
-    assert sender.left() == []
+        "2 of 4 files were not uploaded; to finish, repeat this command or run: tallyman resume"]
+    assert sorted(path.suffix for path in sender.left()) == [".done", ".done", ".list"]
 
 
 @pytest.mark.parametrize("options, name", [([], b"data.bin"), (["--filename", "n\u00fc/x"], "n\u00fc/x".encode()),
@@ -348,7 +352,7 @@ def test_gives_up(sender, tmp_path, faults, words, kept, requests):
     assert done.returncode == 1 and done.stdout == b""
     assert words in done.stderr, done.stderr
     assert len(fake.requests) == requests, fake.log()
-    assert len(sender.left()) == kept
+    assert len(sender.partial()) == kept
     assert (b"continue with: tallyman resume " + os.fsencode(sender.sessions) in done.stderr) == bool(kept)
 
 
@@ -360,7 +364,7 @@ def test_bad_location(sender, location):
     with FakeTus() as fake:
         fake.location = location.replace("{host}", fake.options[1].removeprefix("http://"))
         done = sender.put(fake, sender.file())
-    assert done.returncode == 1 and fake.log() == ["POST"] and sender.left() == []
+    assert done.returncode == 1 and fake.log() == ["POST"] and sender.partial() == []
     assert b"leads to another server" in done.stderr or b"is not an upload URL" in done.stderr
 
 
@@ -373,7 +377,7 @@ def test_patience_ends(sender, tmp_path, faults, options, words):
     with FakeTus(tmp_path, faults) as fake:
         done = sender.put(fake, sender.file(), *options)
     assert done.returncode == 1 and done.stdout == b"" and words in done.stderr
-    assert len(sender.left()) == fake.log().count("POST") - (fake.log() == ["POST"])
+    assert len(sender.partial()) == fake.log().count("POST") - (fake.log() == ["POST"])
 
 
 def test_progress_renews_patience(sender, tmp_path):
@@ -408,7 +412,7 @@ def test_gone_twice(sender, tmp_path):
     with FakeTus(tmp_path, [("PATCH", GONE)] * 2 + [("GET", Instead(404))] * 2) as fake:
         done = sender.put(fake, sender.file())
     assert done.returncode == 1 and b"put it again" in done.stderr
-    assert fake.log() == ["POST", "PATCH", "GET"] * 2 and sender.left() == []
+    assert fake.log() == ["POST", "PATCH", "GET"] * 2 and sender.partial() == []
 
 
 def test_file_becomes_shorter(sender, tmp_path):
@@ -417,7 +421,7 @@ def test_file_becomes_shorter(sender, tmp_path):
         fake.before_body = lambda request: request.method == "POST" and os.truncate(file, 1000)
         done = sender.put(fake, file)
     assert done.returncode == 1 and b"was truncated while it was sent" in done.stderr
-    assert len(sender.left()) == 1
+    assert len(sender.partial()) == 1
 
 
 def test_no_room_for_sessions(sender, tmp_path):
@@ -434,7 +438,7 @@ def test_no_room_for_sessions(sender, tmp_path):
 
 def test_session_that_cannot_be_written(sender, tmp_path):
     with FakeTus(tmp_path) as fake:
-        fake.before_body = lambda request: request.method == "POST" and sender.sessions.rmdir()
+        fake.before_body = lambda request: request.method == "POST" and shutil.rmtree(sender.sessions)
         done = sender.put(fake, sender.file())
     assert done.returncode == 0 and b"if interrupted, this upload will restart from the beginning" in done.stderr
     assert len(receipts(done)) == 1
@@ -468,7 +472,7 @@ def test_receipt_that_cannot_be_printed(sender, tmp_path):
         with open("/dev/full", "wb") as full:
             command, env = sender.command("put", "--project", "demo", *fake.options, file)
             done = subprocess.run(command, env=env, stdout=full, stderr=subprocess.PIPE, timeout=60)
-        assert done.returncode == 1 and b"cannot write to standard output" in done.stderr and len(sender.left()) == 1
+        assert done.returncode == 1 and b"cannot write to standard output" in done.stderr and len(sender.partial()) == 1
         check_accepted(fake, sender.put(fake, file), sender)
     assert fake.log() == ["POST", "PATCH", "HEAD"]
 
@@ -490,7 +494,7 @@ def test_session_of_a_killed_put(sender, tmp_path):
     file = sender.file(content=BODY)
     with FakeTus(tmp_path) as fake:
         process = stalled(sender, fake, file)
-        session, = sender.left()
+        session, = sender.partial()
         assert stat.S_IMODE(session.stat().st_mode) == 0o600
         assert stat.S_IMODE(session.parent.stat().st_mode) == 0o700
         name, = fake.uploads
@@ -518,7 +522,7 @@ def test_resume(sender, tmp_path, operand, tcp):
         process = stalled(sender, fake, file)
         process.kill()
         process.communicate()
-        operands = {"all": [], "file": [file], "relative": [file.name], "session": sender.left()}[operand]
+        operands = {"all": [], "file": [file], "relative": [file.name], "session": sender.partial()}[operand]
         done = sender.run("resume", *operands, cwd=tmp_path)
         check_accepted(fake, done, sender, BODY)
         assert fake.log() == ["POST", "PATCH", "HEAD", "PATCH"]
@@ -536,7 +540,7 @@ def test_signal_leaves_the_session(sender, tmp_path, number):
         process.send_signal(number)
         out, said = process.communicate(timeout=20)
         assert process.returncode == 1 and out == b""
-        session, = sender.left()
+        session, = sender.partial()
         assert f"continue with: tallyman resume {session}\n".encode() in said
         if number == signal.SIGINT:  # no answer had told it when the upload expires but the 201
             assert b"the server keeps the partial upload until Sat, 28 Nov 2093 10:00:00 GMT" in said
@@ -592,16 +596,16 @@ def test_only_the_same_is_gone_on_with(sender, tmp_path):
         process.communicate()
         for args in (["--project", "other"], ["--project", "demo", "--filename", "x"]):
             assert sender.run("put", *args, *fake.options, file).returncode == 0
-        assert fake.log().count("POST") == 3 and len(sender.left()) == 1
+        assert fake.log().count("POST") == 3 and len(sender.partial()) == 1
         file.write_bytes(BODY[:-1] + b"!")
-        changed = sender.run("resume")
+        changed = sender.run("resume", file)
         assert changed.returncode == 1 and b"has changed since its upload began" in changed.stderr
         file.write_bytes(BODY + b"!")
         assert sender.run("resume", file).returncode == 1
-        assert len(sender.left()) == 1
+        assert len(sender.partial()) == 1
         file.unlink()
         missing = sender.run("resume")
-        assert missing.returncode == 1 and b"No such file" in missing.stderr and len(sender.left()) == 1
+        assert missing.returncode == 1 and b"No such file" in missing.stderr and len(sender.partial()) == 1
 
 
 def test_resume_of_a_forgotten_upload(sender, tmp_path):
@@ -611,9 +615,10 @@ def test_resume_of_a_forgotten_upload(sender, tmp_path):
         process.kill()
         process.communicate()
         fake.uploads.clear()
-        done = sender.run("resume")
-        assert done.returncode == 1 and b"put it again" in done.stderr and sender.left() == []
+        done = sender.run("resume", file)
+        assert done.returncode == 1 and b"put it again" in done.stderr and sender.partial() == []
         assert fake.log().count("POST") == 1
+        check_accepted(fake, sender.run("resume"), sender, BODY)
 
 
 def test_server_that_moved(sender, tmp_path):
@@ -639,7 +644,7 @@ def test_damaged_session(sender, tmp_path, change):
         process = stalled(sender, fake, file)
         process.kill()
         process.communicate()
-        session, = sender.left()
+        session, = sender.partial()
         seen = json.loads(session.read_bytes())
         if change is None:
             session.write_bytes(b"{")
@@ -660,7 +665,7 @@ def test_resume_of_several(sender, tmp_path):
             process = stalled(sender, fake, file)
             process.kill()
             process.communicate()
-        assert len(sender.left()) == 3
+        assert len(sender.partial()) == 3
         done = sender.run("resume", "--json")
         assert done.returncode == 0 and sender.left() == []
         assert sorted(r["file"] for r in receipts(done)) == sorted(map(str, files))
@@ -674,7 +679,7 @@ def test_session_of_something_else_does_not_stop_a_put(sender, tmp_path, name, v
         process = stalled(sender, fake, file)
         process.kill()
         process.communicate()
-        session, = sender.left()
+        session, = sender.partial()
         seen = json.loads(session.read_bytes())
         seen[name] = value.replace("{id}", seen["object_id"]) if isinstance(value, str) else value
         session.write_text(json.dumps(seen))
@@ -687,7 +692,7 @@ def test_damaged_session_does_not_stop_a_put(sender, tmp_path):
         process = stalled(sender, fake, file)
         process.kill()
         process.communicate()
-        sender.left()[0].write_bytes(b"\0" * 300)
+        sender.partial()[0].write_bytes(b"\0" * 300)
         done = sender.put(fake, file)
     assert b"is damaged and is not used" in done.stderr
     check_accepted(fake, done, sender, BODY, uploads=2)

@@ -126,3 +126,112 @@ def test_size_limit_is_checked_before_reading_everything(sender, make_server, wo
         assert stream.tell() <= 1 << 25
     assert json.loads(server.cli(*put, "-", input="abc", check=0).stdout)["size_bytes"] == 3
     assert sender.left() == []
+
+
+@pytest.mark.parametrize("glob", [False, True])
+@pytest.mark.parametrize("repaired", [False, True])
+def test_bad_file_in_a_folder_duplicates_nothing(sender, workdir, glob, repaired):
+    folder = workdir / "scans"
+    folder.mkdir()
+    files = [sender.file("scans/a.txt", b"a")]
+    (folder / "b.txt").symlink_to("nowhere")
+    with FakeTus() as fake:
+        def put():
+            return sender.put(fake, *(sorted(folder.iterdir()) if glob else [folder])).returncode
+
+        assert [put(), put()] == [1, 1]
+        (folder / "b.txt").unlink()
+        assert sender.run("resume").returncode == 1
+        if repaired:
+            files.append(sender.file("scans/b.txt", b"b"))
+        assert put() == 0
+    assert_each_stored_once(sender, fake, files)
+
+
+@pytest.mark.parametrize("piped", [False, True])
+def test_resume_finishes_a_put_that_never_reached_the_server(sender, workdir, piped):
+    file = sender.file()
+    for _ in range(2):
+        result = tallyman("put", "-" if piped else file, "--filename", "db.sql", "--project", "demo", "--data", workdir,
+                          "--session", sender.sessions, "--json", input="abc")
+        assert result.returncode == 1 and json.loads(result.stdout)["error"]["code"] == "failed"
+    assert sender.run("resume").returncode == 1
+    with FakeTus(workdir) as fake:
+        assert sender.run("resume").returncode == 0
+    assert fake.accepted[0].metadata["filename"] == b"db.sql"
+    assert_each_stored_once(sender, fake, [file])
+
+
+def test_resume_reports_input_that_no_command_lists(sender):
+    sender.sessions.mkdir(parents=True)
+    kept = sender.sessions / "tallyman-stdin-0123456789abcdef"
+    kept.write_text("dump")
+    result = sender.run("resume")
+    assert result.returncode == 1 and bytes(kept) in result.stderr
+    with FakeTus() as fake:
+        assert sender.put(fake, kept).returncode == 0
+    assert sender.left() == []
+
+
+def test_changed_file_leaves_no_session_behind(sender):
+    with FakeTus() as fake:
+        files, _ = interrupt_third_of_six(sender, fake)
+        files[2].write_bytes(b"changed")
+        assert sender.run("resume").returncode == 0
+    assert_each_stored_once(sender, fake, files)
+
+
+def test_resume_recognizes_a_name_that_is_not_utf8(sender):
+    file = sender.file("caf\udce9.txt")
+    with FakeTus(None, [("PATCH", Instead(403))]) as fake:
+        assert b"the name is not UTF-8" in sender.put(fake, file).stderr
+        assert sender.run("resume").returncode == 0
+    assert_each_stored_once(sender, fake, [file])
+
+
+@pytest.fixture
+def server(make_server, workdir):
+    server = make_server()
+    (workdir / "out").mkdir()
+    server.cli("project", "create", "demo", "--directory", workdir / "out", check=0)
+    return server
+
+
+def test_unusual_names_are_delivered_and_shown_safely(sender, server, workdir):
+    files = [sender.file("caf\udce9.txt"), sender.file("a\u202eb\u2067.txt")]
+    result = sender.run("put", "--project", "demo", "--url", server.url, "--verified", *files)
+    latin, reordered = (receipt["object_id"] for receipt in receipts(result))
+    assert (workdir / "out" / latin / "caf_.txt").read_bytes() == b"abc"
+    assert "a???b???.txt (project" in server.cli("artifact", reordered, check=0).stdout
+    assert sender.left() == []
+
+
+def test_verified_withholds_receipts_until_delivery(sender, server, workdir):
+    files = [sender.file(name, name.encode()) for name in "ab"]
+    server.cli("sinks", "pause", check=0)
+    with sender.start("put", "--project", "demo", "--url", server.url, "--verified", *files) as process:
+        try:
+            assert b"its delivery is pending; waiting" in process.stderr.readline()
+        finally:
+            process.terminate()
+        assert process.communicate(timeout=30)[0] == b"" and process.returncode == 1
+    assert len(sender.partial()) == 2
+    with sender.start("resume") as process:
+        try:
+            assert b"; waiting" in process.stderr.readline()
+            server.cli("sinks", "resume", check=0)
+            printed = process.communicate(timeout=60)[0]
+        finally:
+            process.kill()
+    ids = [json.loads(line)["object_id"] for line in printed.splitlines()]
+    assert [(workdir / "out" / id / name).read_text() for id, name in zip(ids, "ab", strict=True)] == ["a", "b"]
+    assert process.returncode == 0 and sender.left() == [] and len(list((workdir / "out").glob("*/[ab]"))) == 2
+
+
+def test_verified_fails_for_a_parked_delivery(sender):
+    parked = Instead(200, b'{"delivery":{"state":"parked","error":"no such bucket"}}')
+    with FakeTus(None, [("GET", parked), ("GET", Instead(410, b'{"record":{}}'))]) as fake:
+        result = sender.put(fake, sender.file(), "--verified")
+        assert (result.returncode, result.stdout) == (1, b"") and b"parked: no such bucket" in result.stderr
+        assert receipts(sender.run("resume")) == [upload.receipt for upload in fake.accepted]
+    assert len(fake.accepted) == 1 and sender.left() == []
