@@ -26,7 +26,7 @@
     " ifnull(g.artifacts, 0), ifnull(g.bytes, 0), ifnull(g.trigger_bytes, 0),"               \
     " ifnull(g.until_ms, 0) FROM artifacts a LEFT JOIN packaging g ON g.project = a.project" \
     " WHERE a.object_id = ?1 AND a.waiting = 1"
-/* The last to end of the holds on credentials ?1, on project ?2, or at sink ?3 under identifier ?4. */
+/* The last hold to end, of those on credentials ?1, project ?2, sink ?3 and identifier ?4. */
 #define HOLD_SQL                                                                   \
     "SELECT scope, until_ms, text FROM holds WHERE until_ms > ?5 AND"              \
     " ((scope = 'project' AND key = ?2) OR (sink = ?3 AND (scope = 'far_end'"      \

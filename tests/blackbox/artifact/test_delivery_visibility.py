@@ -8,6 +8,7 @@ import pytest
 from archive_world import ENV
 from fake_archive import Fault
 from file_delivery import running
+from mutation_client import wait_for
 
 
 @pytest.fixture
@@ -51,19 +52,22 @@ def test_gauges_follow_the_backlog(world):
     world.check_delivered(stuck, good)
 
 
-def test_a_held_file_shows_the_hold(world):
-    gone = world.directory_project()
-    gone.rmdir()
-    world.wait_state(world.accept(gone), "retry_wait")
-    files = [world.accept(gone) for _ in range(8)]
+def test_a_held_file_shows_the_hold(make_server, workdir):
+    server, out = make_server(), workdir / "out"
+    out.mkdir()
+    server.cli("project", "create", "p", "--directory", out, check=0)
+    out.rmdir()
 
-    def shown(text):
-        return [file for file in files if text in world.cli("artifact", file.id).stdout]
+    def put_until(text):
+        receipt = server.cli("put", "-", "--project", "p", "--session", workdir / "state", input="a", check=0).stdout
+        object_id = json.loads(receipt)["object_id"]
+        wait_for(lambda: text in server.cli("artifact", object_id, check=0).stdout)
+        return object_id
 
-    world.wait(lambda: shown("after a failure (scope: project): "))
-    for file in files:
-        delivery = world.server.get(f"/api/v1/artifacts/{file.id}").json["delivery"] or {}
-        assert "location" not in delivery and "error" not in delivery.get("hold", {})
+    put_until("retry_wait")
+    held = put_until(f"after a failure (scope: project): the directory {out} does not exist")
+    public = server.get(f"/api/v1/artifacts/{held}").json["delivery"]
+    assert "location" not in public and list(public["hold"]) == ["scope", "until"]
 
 
 def test_a_receipt_id_works_wherever_an_object_id_does(world):
