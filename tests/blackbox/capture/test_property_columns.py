@@ -197,6 +197,27 @@ def test_each_project_has_its_own_slots(make_server):
 
 
 @integration
+def test_verify_finds_a_wrong_value_in_a_column(make_server):
+    server = make_server()
+    ours, theirs = Project(server), Project(server)
+    for project, key in (ours, "plan"), (theirs, "100% \"größe\""):
+        project.capture(properties={"$os": "Linux", "plan": "pro", key: 1.5})
+        project.settle()
+        project.add(key)
+        project.wait()
+
+    def update(assignment):
+        ours.sql(f"ALTER TABLE {BY_TIME} UPDATE {assignment} WHERE project = '{ours.name}' SETTINGS mutations_sync = 1")
+
+    server.cli("query-table", "verify", check=0)
+    for column, right in ("_property_0", "1.5"), ("_property_18", '"Linux"'):
+        update(f"{column} = ''")
+        assert "property column differs" in server.cli("query-table", "verify", check=1).stderr
+        update(f"{column} = '{right}'")
+        server.cli("query-table", "verify", check=0)
+
+
+@integration
 def test_columns_are_added_to_an_earlier_table_and_survive_a_crash_a_rebuild_and_a_restore(make_server, workdir):
     project = Project(make_server())
     project.capture(properties={"$os": "Linux", "plan": "pro"})

@@ -62,17 +62,24 @@ PROPERTY_KNOWN = [
     "SELECT toFixedString(JSONExtractString(properties, '$browser'), 9) AS x FROM events",
     "SELECT count() AS n FROM person_events WHERE toUInt16(JSONExtractString(properties, 'plan')) > 0",
 ]
-TEXTS = "time_note, type, event, distinct_id, source, library, library_version"
+# Read directly, this view shows the events with an empty distinct_id, so it gets a project of its own.
+TIMELINE_VIEW = "q_columns.user_events"
+TIMELINE_KNOWN = [
+    f"SELECT toFixedString(event, 9) AS x, lowCardinalityIndices(library) AS y FROM {TIMELINE_VIEW}",
+    f"SELECT count() AS n FROM {TIMELINE_VIEW} WHERE toDateTime64(timestamp, 9) > 0",
+    f"SELECT byteSize(session_id) AS x, dumpColumnStructure(event) AS y FROM {TIMELINE_VIEW}",
+]
+TEXTS = "time_note, type, event, source, library, library_version"
 SPARSE = "anonymous_id, session_id, message_id, context, raw"
 
 
-def insert(server, project, count, id, number, received, time, text, sparse, flag, keys):
+def insert(server, project, count, id, number, received, time, text, sparse, flag, keys, user=None):
     properties = f"toJSONString(mapFromArrays({keys}, arrayWithConstant({len(keys)}, {text})))" if keys else text
     rows = f"FROM numbers({count})"
     server.sql(f"INSERT INTO tallyman.events_v2 (project, uuid, event_id, revision, received_at, timestamp, "
-               f"timestamp_sent, sent_at, corrected_at, {TEXTS}, {SPARSE}, properties) "
+               f"timestamp_sent, sent_at, corrected_at, distinct_id, {TEXTS}, {SPARSE}, properties) "
                f"SELECT {project}, {id}, {number}, {flag}, {received}, "
-               f"{', '.join([time] * 4 + [text] * 7 + [sparse] * 5)}, {properties} {rows}")
+               f"{', '.join([time] * 4 + [user or text] + [text] * 6 + [sparse] * 5)}, {properties} {rows}")
     server.sql(f"INSERT INTO tallyman.persons_v1 SELECT {project}, {id}, {flag}, {time}, {sparse}, 1, 0 {rows}")
     server.sql(f"INSERT INTO tallyman.person_ids_v1 SELECT {project}, {id}, {text}, {id}, 0, 1, 0 {rows}")
     for table in ("events_v2", "events_by_time", "persons_v1", "person_ids_v1"):
@@ -128,7 +135,16 @@ def test_other_projects_change_no_response(engine, count):
         choices = list(statements(client, views))
         queries = known + BYPASSES
         queries += [rng.choice(forms) for forms in rng.sample(choices, min(count, len(choices)))]
-        alone = {sql: outcome(client, sql) for sql in queries}
+        clients = dict.fromkeys(queries, client)
+        if engine == "embedded":
+            nameless = Client(server)
+            insert(server, f"'{nameless.name}'", 1, ID, 1, "'2025-01-01'", "'2025-01-01'", "'1234'", "'1234'", 1, keys,
+                   user="''")
+            choices = list(statements(nameless, [TIMELINE_VIEW]))
+            sample = [rng.choice(forms) for forms in rng.sample(choices, min(count // 4, len(choices)))]
+            clients |= dict.fromkeys(TIMELINE_KNOWN + sample, nameless)
+            known, queries = known + TIMELINE_KNOWN, list(clients)
+        alone = {sql: outcome(clients[sql], sql) for sql in queries}
         assert all(alone[sql][0] == 200 and alone[sql][1] for sql in known)
         assert sum(status == 200 for status, _ in alone.values()) > len(queries) / 2
         status, message = outcome(client, "SELECT toFixedString(event, 1) FROM events")
@@ -136,10 +152,11 @@ def test_other_projects_change_no_response(engine, count):
 
         insert(server, "['a-secret-project', 'z-secret-project'][number % 2 + 1]", 700, "generateUUIDv4()",
                "777000 + number", "if(number < 10, '2020-01-01', '2025-01-01')", "'2290-01-01'",
-               "concat('secret (', toString(number), '-!')", "''", 0, keys and [*keys, "$secret"])
+               "concat('secret (', toString(number), '-!')", "''", 0, keys and [*keys, "$secret"],
+               user="if(number % 7 = 0, '', concat('secret (', toString(number), '-!'))")
         parts = server.sql("SELECT uniq(_part) FROM tallyman.events_by_time WHERE received_at = '2025-01-01'")
         assert parts.strip() == "1"
-        shared = {sql: outcome(client, sql) for sql in queries}
+        shared = {sql: outcome(clients[sql], sql) for sql in queries}
         assert {sql: (alone[sql], shared[sql]) for sql in queries if alone[sql] != shared[sql]} == {}
 
 

@@ -140,10 +140,16 @@ int query_table_verify(struct query_table *t, uint64_t *events, struct err *e)
         query_table_summarize(&s, BY_TIME, "1");
         script_unlock(&t->inserts);
     }
+    bool same = strcmp(expected, s.value) == 0;
+    bool columns_differ = ready && same && query_table_columns_differ(&s);
     r = end_request(&s, e);
     if (r == 0 && !ready) {
         r = err_set(e, ERR_CONFLICT, "the query table is not ready; see tallyman query-table show");
-    } else if (r == 0 && strcmp(expected, s.value) != 0) {
+    } else if (r == 0 && columns_differ) {
+        r = err_set(e, ERR_CONFLICT,
+                    "a property column differs from the events' properties; run tallyman "
+                    "query-table rebuild");
+    } else if (r == 0 && !same) {
         r = err_set(e, ERR_CONFLICT,
                     "the query table (%" PRIu64 " events) differs from " EVENTS_TABLE " (%" PRIu64
                     " events); run tallyman query-table rebuild",

@@ -23,6 +23,8 @@ _Static_assert(CHOSEN_SLOTS == PROPERTY_SLOT_COUNT, "each slot needs a column");
 #define STARTED    "started" /* the comment of PROPERTY_VERSION, once the backfill is submitted */
 #define ALTER      "ALTER TABLE " BY_TIME " "
 
+#define VERIFY_SQL_BYTES 65536 /* one more slot must stay below ClickHouse's 256 KiB */
+
 static const struct problem_kind stalled = {
     "property_columns_stalled", "Property columns are not being filled",
     "Queries are correct but slower. Free disk space, or run `tallyman query-table rebuild`.",
@@ -351,6 +353,63 @@ static void fill(struct script *s, struct columns *c, const struct backfill *b)
     if (unfilled == 0) {
         publish(s, c, b);
     }
+}
+
+/* ---- verifying ---- */
+
+/* Appends " OR " and a condition for the rows in which a ready column is wrong. */
+static void put_mismatch(struct buf *sql, unsigned column, const struct buf *comment)
+{
+    struct buf ready = {0}, projects = {0};
+    struct line line;
+
+    for (struct slice rest = buf_slice(comment); next_line(&rest, &line);) {
+        if (line.ready && column >= PROPERTY_SLOT_COUNT) {
+            buf_printf(sql, " OR " PROPERTY_PREFIX "%u != " PROPERTY_MAP "[", column);
+            statement_put_string(sql, line.key);
+            buf_put_char(sql, ']');
+        } else if (line.ready) {
+            put_line(&ready, true, line.project, line.key);
+            buf_put_cstr(&projects, projects.len != 0 ? ", " : "");
+            statement_put_string(&projects, line.project);
+        }
+    }
+    if (projects.len != 0) {
+        buf_printf(sql, " OR (project IN (%.*s) AND " PROPERTY_PREFIX "%u != ", (int)projects.len,
+                   projects.ptr, column);
+        put_expression(sql, &ready);
+        buf_put_char(sql, ')');
+    }
+    sql->failed |= ready.failed || projects.failed;
+    buf_free(&ready);
+    buf_free(&projects);
+}
+
+bool query_table_columns_differ(struct script *s)
+{
+    struct columns c = {0};
+    struct buf sql = {0};
+    bool differ = false;
+
+    if (!query_table_has_columns(s->table)) {
+        return false;
+    }
+    read_columns(s, &c);
+    for (unsigned i = 0; i < PROPERTY_COLUMN_COUNT && !s->failed && !differ; i++) {
+        if (sql.len == 0) {
+            buf_put_cstr(&sql, "SELECT toString(countIf(0");
+        }
+        put_mismatch(&sql, i, &c.comment[i]);
+        /* Each statement parses all events, so it takes as many columns as fit. */
+        if (sql.len > VERIFY_SQL_BYTES || i + 1 == PROPERTY_COLUMN_COUNT) {
+            buf_printf(&sql, ")) AS value FROM " BY_TIME " WHERE is_deleted = 0" COPY_SETTINGS(0));
+            run(s, &sql);
+            differ = !s->failed && script_number(s) != 0;
+        }
+    }
+    buf_free(&sql);
+    free_columns(&c);
+    return differ;
 }
 
 /* ---- properties of slow queries ---- */

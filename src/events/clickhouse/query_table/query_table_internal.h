@@ -110,6 +110,8 @@ void query_table_store_suggestions(struct query_table *t, struct worker *worker)
 /* One step towards the property columns that `db` chooses, or none if it is NULL. True if more
  * steps follow. */
 bool query_table_update_columns(struct script *s, struct sqlite3 *db);
+/* True if a ready property column differs from `properties`. Needs the lock `maintenance`. */
+bool query_table_columns_differ(struct script *s);
 uint64_t query_table_step(struct worker *worker, void *table);
 
 #endif
