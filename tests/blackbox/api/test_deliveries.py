@@ -60,6 +60,7 @@ def test_lists_and_the_feed(world):
     rows = asked.json["artifacts"]
     assert rows[1]["error"] == "not_found" and asked.json["not_read"] == []
     for file, row in ((files[2], rows[0]), (files[0], rows[2])):
+        assert row["delivery"].pop("location").endswith("/place"), "only administrators see it"
         assert row == world.server.get(f"/api/v1/artifacts/{file.id}").json
 
 
