@@ -407,11 +407,16 @@ def test_a_clean_restart_keeps_everything(fresh):
     assert fresh.stop() == 0
 
 
+def view_version(engine):
+    """The engine replaces a view with any other comment at its next start."""
+    return engine.value("SELECT comment FROM system.tables WHERE database = 'q' AND name = 'events'").strip()
+
+
 def test_queries_are_closed_unless_the_self_test_passes(fresh):
     """Somebody with all rights has broken the view: project queries stop, deliveries go on, a repair opens them again."""
     fresh.start()
     fresh.value("CREATE OR REPLACE VIEW q.events DEFINER = viewer SQL SECURITY DEFINER AS SELECT 1 AS project "
-                "COMMENT 'tallyman view 2'")
+                f"COMMENT '{view_version(fresh)}'")
     fresh.stop()
     fresh.start()
     status = fresh.request("GET", "/status").json
@@ -430,7 +435,7 @@ def test_the_self_test_notices_a_view_that_exposes_an_index(fresh):
     fresh.start()
     assert fresh.insert([row("p", 1)]).status == 200
     fresh.value("CREATE OR REPLACE VIEW q.events DEFINER = viewer SQL SECURITY DEFINER AS SELECT * FROM "
-                "tallyman.events_v2 COMMENT 'tallyman view 2'")
+                f"tallyman.events_v2 COMMENT '{view_version(fresh)}'")
     fresh.stop()
     fresh.start()
     assert "other projects' rows affect" in fresh.request("GET", "/status").json["reason"]
@@ -441,7 +446,7 @@ def test_the_row_policy_holds_without_the_view(fresh):
     fresh.start()
     assert fresh.insert([row("p", 1), row("zz", 2)]).status == 200
     fresh.value("CREATE OR REPLACE VIEW q.events DEFINER = viewer SQL SECURITY DEFINER AS SELECT * FROM "
-                "tallyman.events_v2 COMMENT 'tallyman view 2'")
+                f"tallyman.events_v2 COMMENT '{view_version(fresh)}'")
     assert fresh.value("SELECT groupArray(event_id) FROM events", project="p", default_format="TabSeparated") == "[1]\n"
 
 
@@ -488,7 +493,7 @@ def test_kill_keeps_what_was_acknowledged(fresh):
 def test_an_insert_and_a_merge_are_synced_before_they_are_answered(fresh, tmp_path):
     """Each file of a new part, its directory, and the directory that holds its new name."""
     trace = tmp_path / "trace"
-    fresh.wrapper = ["strace", "-D", "-qq", "-f", "-y", "-o", str(trace), "-e", "trace=fsync,fdatasync,rename,sendmsg,sendto"]
+    fresh.wrapper = ["strace", "-D", "-qq", "-f", "-y", "-o", str(trace), "-e", "trace=fsync,fdatasync,renameat,sendmsg,sendto"]
     fresh.start()
     table = os.path.realpath(fresh.data / "empty" / fresh.value(
         "SELECT data_paths[1] FROM system.tables WHERE name = 'events_v2' FORMAT TSVRaw").strip())
@@ -513,7 +518,7 @@ def test_an_insert_and_a_merge_are_synced_before_they_are_answered(fresh, tmp_pa
                 break
             assert time.monotonic() < end, "the trace does not show the answer"
             time.sleep(0.01)
-        renamed = next(i for i, line in enumerate(lines) if "rename(" in line)
+        renamed = next(i for i, line in enumerate(lines) if "renameat(" in line)
         assert renamed < answer
         return ([line for line in lines[:renamed] if "sync(" in line],
                 [line for line in lines[renamed:answer] if "sync(" in line])
