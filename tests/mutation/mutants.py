@@ -125,7 +125,7 @@ SUITES = {
     "lost answer": engine("tests/blackbox/capture/test_capture_delivery.py", "-k", "lost_acknowledgement or between_insert"),
     "engine disk": engine("tests/blackbox/capture/test_capture_strace.py", "-k", "insert_is_on_the_disk or merged_part"),
     "engine locks": engine("tests/blackbox/capture/test_engine.py", "-k", "row_policy or unless_the_self_test or replace_by_revision"),
-    "shared parts": pytest("tests/blackbox/capture/test_shared_parts.py", "-m", "not slow"),
+    "shared parts": engine("tests/blackbox/capture/test_shared_parts.py", "-m", "not slow"),
     "readers": pytest("tests/blackbox/capture/test_readers.py", "-m", "not slow"),
     "clickhouse copy": pytest("tests/blackbox/capture/test_clickhouse_copy.py", "-k", "differences"),
     "replicas": pytest("tests/blackbox/capture/test_replicated_clickhouse.py"),

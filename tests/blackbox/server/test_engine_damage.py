@@ -136,10 +136,11 @@ def test_a_loss_is_reported_until_it_is_recovered(site, damage):
 
 def test_recovery_brings_back_nothing_that_was_deleted(site):
     gone, reused = Client(site.server, site.sql), Client(site.server, site.sql)
-    for client in gone, reused:
+    site.visit("ann")
+    for client in gone, reused:  # between other events, so that the lost part spans their blocks
         client.capture(distinct_id="old")
         client.settle()
-    for user in "ann", "bob", "o'hara":
+    for user in "bob", "o'hara":
         site.visit(user)
     site.backup()
     site.sql("SYSTEM START MERGES")
