@@ -54,8 +54,8 @@ static int64_t number(struct store_reader *reader, const char *sql, int64_t argu
 void manage_query_await(const struct manage_query *q)
 {
     static const char last_change[] =
-        "SELECT max(version) FROM identity_dirty WHERE project = ?1 AND (SELECT max(version) FROM"
-        " identity_dirty) - (SELECT min(version) FROM identity_dirty) < " PERSONS_MAX;
+        "SELECT max(version) FROM identity_dirty WHERE project = ?1 AND NOT EXISTS"
+        " (SELECT 1 FROM identity_dirty LIMIT 1 OFFSET " PERSONS_MAX ")";
     static const char unsent[] = "SELECT EXISTS(SELECT 1 FROM identity_dirty WHERE version <= ?1)";
     uint64_t until_ns = os_clock_mono_ns() + WAIT_NS;
     struct store_reader *reader = NULL;

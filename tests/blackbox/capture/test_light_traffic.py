@@ -67,3 +67,12 @@ def test_the_files_of_light_traffic_do_not_pile_up(site):
         identify(site, n)
         wait_for(lambda n=n: counted(site, "person_events")["data"] == [{"n": n + 1}])
     wait_for(lambda: sum(len(dirs) + len(files) for _, dirs, files in os.walk(site.server.data)) < 2000)
+
+
+def test_a_query_waits_for_person_changes_made_at_different_times(site):
+    for n in range(1, 7):
+        identify(site, n)
+        time.sleep(0.1)
+        if n % 3 == 0:
+            asked = time.monotonic()
+            assert counted(site, "persons")["data"] == [{"n": n}] or time.monotonic() - asked > 2
