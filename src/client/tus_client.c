@@ -250,8 +250,8 @@ static enum step judge_patch(struct tus_upload *u, const struct tus_answer *a,
         return fetch_receipt(u, receipt);
     }
     describe(u, "PATCH", a);
-    if (a->status == 417 && !u->no_expect) { /* libcurl has not got over it by itself */
-        u->no_expect = true;
+    if (a->status == 417 && u->no_expect < 2) { /* libcurl retries only some by itself */
+        u->no_expect++;
         return AT_ONCE;
     }
     if (a->status == 422) {
