@@ -162,7 +162,7 @@ int files_write(const char *dir, const char *name, struct slice text, struct err
     return r != 0 ? err_os(e, r, "rename", path) : 0;
 }
 
-/* For files that every start writes anew. On a full disk it reuses the old file's blocks. */
+/* For files that every start rewrites. On a full disk it reuses the old file's blocks. */
 static int write_generated(const char *dir, const char *name, struct slice text, struct err *e)
 {
     char path[PATH_BYTES];

@@ -44,7 +44,7 @@ struct artifact_sink {
     int64_t package_max_wait_ms;
     int64_t metadata_retention_ms; /* of records after verification; 0: they are never archived */
     int64_t release_grace_ms;      /* between release and archival; 0: SETTINGS_RELEASE_GRACE_MS */
-    int64_t retention_ms; /* of local bytes after verification; below 1: they are kept for good */
+    int64_t retention_ms; /* of local bytes after verification; below 1: they are kept forever */
     bool retention_retroactive; /* see files/package/retention.h; stored, but not in the API */
     bool consumers_remove;      /* a file missing at the destination does not prevent a purge */
     bool checksum_optional;     /* an upload may come without a checksum */
