@@ -73,7 +73,10 @@ static const char *infer_sink(struct command *c)
         command_has(c, "path_style")) {
         return "s3";
     }
-    return command_has(c, "credentials_file") ? "internet_archive" : NULL;
+    /* An existing project that only gets new keys keeps its sink. */
+    bool new_destination = c->op->method == HTTP_POST || command_has(c, "identifier");
+
+    return new_destination && command_has(c, "credentials_file") ? "internet_archive" : NULL;
 }
 
 const char *project_settings_complete(struct command *c, const struct arg_texts *metadata,

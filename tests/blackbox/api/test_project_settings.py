@@ -33,6 +33,23 @@ def shown(door, project):
     return json.loads(door.cli("project", "show", project, "--json"))["artifacts"]
 
 
+@pytest.mark.parametrize("sink, flags", [
+    ("s3", ["--endpoint", "http://127.0.0.1:9000", "--region", "r", "--bucket", "files", "--credentials-file", "old"]),
+    ("internet_archive", ["--credentials-file", "old"]),
+    ("directory", ["--directory", "files"])])
+def test_a_credentials_file_alone_never_changes_the_sink(door, sink, flags):
+    name = f"keys-{sink}"
+    door.cli("project", "create", name, "--identifier", ITEM, *flags)
+    expected = shown(door, name)
+    result = door.server.cli("project", "set", name, "--credentials-file", str(door.path / "new"))
+    if sink == "directory":
+        assert result.returncode == 1 and "the sink directory does not use it" in result.stderr
+    else:
+        assert result.returncode == 0, result.stderr
+        expected["credentials_file"] = str(door.path / "new")
+    assert shown(door, name) == expected and expected["sink"] == sink
+
+
 def test_every_setting(door):
     keys = door.path / "keys"
     made = door.cli("project", "create", "news", "--credentials-file", "keys", "--identifier", ITEM,

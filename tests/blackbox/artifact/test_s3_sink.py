@@ -325,7 +325,9 @@ def test_only_the_instance_administrator_changes_the_destination(world):
 
 def test_a_new_key_file_does_not_switch_the_project_to_the_archive(world):
     project = world.s3_project("--identifier", "x-{{OBJECT_ID}}")
-    assert '"s3"' in world.server.cli("project", "set", project.name, "--credentials-file", world.keys, check=1).stderr
+    before = project.show()
+    world.cli("project", "set", project.name, "--credentials-file", f"{world.keys}.new")
+    assert project.show() == {**before, "credentials_file": f"{world.keys}.new"}
     world.cli("project", "set", project.name, "--directory", world.new_directory())
     assert "bucket" not in project.show()
 
