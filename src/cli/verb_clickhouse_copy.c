@@ -8,12 +8,16 @@
 #include "config/config.h"
 #include "events/clickhouse/clickhouse_copy.h"
 #include "history/cluster/membership.h"
+#include "os/os.h"
 #include "os/owner.h"
 #include "store/paused.h"
+#include "json/read.h"
 
 #define VERB                "clickhouse copy"
 #define BATCH_BYTES_DEFAULT (32u << 20)
 #define BATCH_BYTES_MAX     (64u << 20)
+#define ENGINE_POLL_MS      250
+#define ENGINE_WAIT_S       60
 
 struct copy_command {
     struct client_target server;
@@ -66,6 +70,54 @@ static bool stop_deliveries(const struct copy_command *c, struct paused *paused,
     return post(c, "/api/v1/sinks/wait", SLICE("{}"), code);
 }
 
+/* Asks the server whether its engine is starting. If not, it prints why the engine is unusable. */
+static bool engine_is_starting(const struct copy_command *c, int *code)
+{
+    const struct client_request request = {.path = "/api/v1/status", .repeatable = true};
+    struct client_answer response;
+    struct slice engine = {0};
+
+    if (!api_call(&c->server, &request, &response, code)) {
+        output_error(VERB, "the server must be running on its embedded engine");
+        return false;
+    }
+    (void)json_member(buf_slice(&response.body), SLICE("engine"), &engine);
+    struct slice state = api_text(engine, "state"), detail = api_text(engine, "detail");
+    bool starting = slice_eq(state, SLICE("starting")) || slice_eq(state, SLICE("running"));
+
+    if (!starting) {
+        output_error(VERB, "the server's embedded engine is %.*s%s%.*s", (int)state.len, state.ptr,
+                     detail.len > 0 ? ": " : "", (int)detail.len, detail.ptr);
+    }
+    client_answer_free(&response);
+    return starting;
+}
+
+/* The engine opens its socket some time after the server does. */
+static bool wait_for_engine(const struct copy_command *c, const struct clickhouse_options *engine,
+                            int *code)
+{
+    uint64_t deadline_ns = os_clock_mono_ns() + ENGINE_WAIT_S * UINT64_C(1000000000);
+    struct sink_result result;
+    struct err e = {0};
+
+    for (bool first = true; clickhouse_copy_prepare(engine, &result, &e) != 0; first = false) {
+        if (!engine_is_starting(c, code)) {
+            return false;
+        }
+        if (os_clock_mono_ns() > deadline_ns) {
+            output_error(VERB, "the embedded engine is not ready; see `tallyman status`: %s",
+                         e.text);
+            return false;
+        }
+        if (first) {
+            output_error(VERB, "waiting for the embedded engine: %s", e.text);
+        }
+        (void)os_poll(NULL, 0, ENGINE_POLL_MS);
+    }
+    return true;
+}
+
 static int conclude(const struct copy_command *c, const struct paused *before)
 {
     struct paused now;
@@ -94,7 +146,7 @@ static int conclude(const struct copy_command *c, const struct paused *before)
 
 static int copy(struct copy_command *c, const struct config *config)
 {
-    char socket[4200], warning[256];
+    char socket[4200];
     const struct copy_options options = {
         .source = {.url = "http://engine", .unix_socket = socket, .user = "", .embedded = true},
         .destination = {.data = config->data,
@@ -105,6 +157,7 @@ static int copy(struct copy_command *c, const struct config *config)
         .batch_bytes = c->batch_bytes,
         .report = print_month,
         .ctx = c};
+    struct sink_result prepared;
     struct paused paused = {0};
     struct err e = {0};
     int code = EXIT_FAILED;
@@ -116,12 +169,15 @@ static int copy(struct copy_command *c, const struct config *config)
     }
     (void)snprintf(socket, sizeof socket, "%s/engine/engine.sock", config->data);
     os_create_files_as_owner_of(config->data);
-    if (clickhouse_copy_prepare(&options, warning, sizeof warning, &e) != 0) {
-        output_error(VERB, "%s", e.text);
+    if (!wait_for_engine(c, &options.source, &code)) {
+        return code;
+    }
+    if (clickhouse_copy_prepare(&options.destination, &prepared, &e) != 0) {
+        output_error(VERB, "the destination: %s", e.text);
         return EXIT_FAILED;
     }
-    if (warning[0] != '\0') {
-        output_error(VERB, "%s", warning);
+    if (prepared.text[0] != '\0') {
+        output_error(VERB, "%s", prepared.text);
     }
     if (c->final && !stop_deliveries(c, &paused, &code)) {
         return code;

@@ -222,31 +222,19 @@ int clickhouse_copy(const struct copy_options *options, struct err *e)
     return r;
 }
 
-static int prepare_side(const struct clickhouse_options *target, const char *problem,
-                        struct sink_result *result, struct err *e)
+int clickhouse_copy_prepare(const struct clickhouse_options *side, struct sink_result *result,
+                            struct err *e)
 {
     struct clickhouse *connection = NULL;
-    int r = clickhouse_new(target, &connection, e);
+    int r = clickhouse_new(side, &connection, e);
 
     if (r != 0) {
         return r;
     }
+    *result = (struct sink_result){0};
     clickhouse_adapter.prepare(connection, NULL, result);
     clickhouse_free(connection);
     return result->verdict == SINK_DELIVERED
                ? 0
-               : err_set(e, ERR_ENGINE_UNAVAILABLE, "%s: %s", problem, result->text);
-}
-
-int clickhouse_copy_prepare(const struct copy_options *options, char *warning, size_t size,
-                            struct err *e)
-{
-    struct sink_result result = {0};
-    int r = prepare_side(
-        &options->source,
-        "the server must be running on its embedded engine, without clickhouse_url", &result, e);
-
-    r = r != 0 ? r : prepare_side(&options->destination, "the destination", &result, e);
-    (void)snprintf(warning, size, "%s", r == 0 ? result.text : "");
-    return r;
+               : err_set(e, ERR_ENGINE_UNAVAILABLE, "%s", result->text);
 }

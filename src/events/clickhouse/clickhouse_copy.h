@@ -22,8 +22,8 @@ struct copy_options {
     void *ctx;
 };
 
-/* Checks both sides and creates the destination's table. `warning` is "" if there is none. */
-int clickhouse_copy_prepare(const struct copy_options *options, char *warning, size_t size,
+/* Checks one side and creates its table. After success, result->text is a warning or "". */
+int clickhouse_copy_prepare(const struct clickhouse_options *side, struct sink_result *result,
                             struct err *e) MUST_CHECK;
 /* Reports each month of either side. A difference is not an error. ERR_ENGINE_UNAVAILABLE. */
 int clickhouse_copy(const struct copy_options *options, struct err *e) MUST_CHECK;

@@ -1,6 +1,7 @@
 """Moving from the embedded engine to an external ClickHouse, and restoring both stores."""
 import concurrent.futures
 import shutil
+import subprocess
 import threading
 import uuid
 
@@ -8,7 +9,7 @@ import pytest
 from both_engines import serving
 from capture_world import Far
 from clickhouse_relay import Relay
-from conftest import free_port, tallyman, verify
+from conftest import BINARY, free_port, tallyman, verify
 from mutation_client import TABLE, Client, wait_for
 from person_client import Persons, event, identify
 from real_clickhouse import RealClickHouse
@@ -119,6 +120,28 @@ def test_mistakes_do_not_pause_deliveries(source, clickhouse, workdir):
     stopped = tallyman("clickhouse", "copy", "--clickhouse-url", clickhouse.url, "--data", str(workdir))
     assert stopped.returncode == 1 and "must be running" in stopped.stderr
     assert source.cli("sinks", "show").stdout == "not paused\n"
+
+
+def test_an_engine_that_is_not_running_is_explained(make_server, clickhouse, workdir):
+    for n, (flags, cause) in enumerate([
+            (["--engine", "off"], "engine is off: switched off"),
+            (["--engine-library", str(workdir / "none.so")], "engine is absent: libchdb.so is missing"),
+            (["--clickhouse-url", clickhouse.url], "engine is off: events go to clickhouse_url")]):
+        error = copy(make_server(*flags, name=f"data{n}"), clickhouse.url, check=1).stderr
+        assert cause in error and ("clickhouse_url" in error) == ("clickhouse_url" in cause)
+
+
+def test_a_copy_waits_for_the_engine(source, clickhouse):
+    """The engine's socket is missing, as just after a start."""
+    source.fill(1)
+    socket = source.data / "engine/engine.sock"
+    hidden = socket.rename(socket.with_name("hidden"))
+    command = [BINARY, "clickhouse", "copy", "--clickhouse-url", clickhouse.url, "--data", source.data]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        message = process.stderr.readline()
+        hidden.rename(socket)
+        assert "waiting for the embedded engine" in message
+        assert "Sent 1 of 1 rows" in process.communicate(timeout=120)[0] and process.returncode == 0
 
 
 def test_wait_returns_after_the_insert_in_progress(make_server, clickhouse):
