@@ -118,7 +118,7 @@ static const char *const lines[] = {
     "reindex --data /srv/tallyman",
     "adopt --data /srv/canner",
     "cluster adopt --store postgres://tallyman@db1,db2,db3/tallyman --instance main",
-    "cluster leave",
+    "cluster leave --config /etc/tallyman/tallyman.json",
 
     "Files:",
     "put films reel-1.mov reel-2.mov",

@@ -131,24 +131,47 @@ static int adopt(const struct config *c, struct err *e)
     return 0;
 }
 
-static int leave(const struct config *c, struct err *e)
+static int leave(const struct config *c, bool force, struct err *e)
 {
-    uint64_t events = 0;
-    int r = cluster_leave(c, &events, e);
-    if (r == 0) {
-        output_printf("The directory is standalone, with %llu events in its history. Remove store "
-                      "and instance from its settings. PostgreSQL is unchanged, and has later data "
-                      "unless this node was the last active one.\n",
-                      (unsigned long long)events);
+    struct cluster_left left;
+    int r = cluster_leave(c, force, &left, e);
+    if (r != 0) {
+        return r;
     }
-    return r;
+    if (left.unverified.code == ERR_CONFLICT) {
+        output_error("cluster", "warning: %s", left.unverified.text);
+    } else if (left.unverified.code != 0) {
+        output_error("cluster",
+                     "warning: unless this node was the last active one, the directory may lack "
+                     "data. It was not compared with PostgreSQL: %s",
+                     left.unverified.text);
+    }
+    output_printf("The directory is standalone, with %llu events in its history. Remove store "
+                  "and instance from its settings. PostgreSQL is unchanged.\n",
+                  (unsigned long long)left.events);
+    return 0;
+}
+
+static bool check_action(const char *action, bool capture, bool force)
+{
+    bool adopting = strcmp(action, "adopt") == 0, leaving = strcmp(action, "leave") == 0;
+    if (!adopting && !leaving && strcmp(action, "snapshot") != 0) {
+        output_error("cluster", "expected adopt, leave or snapshot, not \"%.60s\"", action);
+    } else if (capture && !adopting) {
+        output_error("cluster", "--capture belongs to adopt");
+    } else if (force && !leaving) {
+        output_error("cluster", "--force belongs to leave");
+    } else {
+        return true;
+    }
+    return false;
 }
 
 int verb_cluster(int argc, char **argv)
 {
     const char *flags[CONFIG_KEY_COUNT] = {0};
     const char *file = NULL;
-    bool capture = false;
+    bool capture = false, force = false;
     const struct arg_option options[] = {
         SETTING_OPTION(flags, CONFIG_DATA, "DIR"),
         SETTING_OPTION(flags, CONFIG_STORE, "URL"),
@@ -159,6 +182,10 @@ int verb_cluster(int argc, char **argv)
          .type = ARG_SWITCH,
          .target = &capture,
          .help = "with adopt: also replicate projects, keys and captured events"},
+        {.name = "force",
+         .type = ARG_SWITCH,
+         .target = &force,
+         .help = "with leave: go on even if the directory is behind PostgreSQL"},
         {.name = "config",
          .type = ARG_TEXT,
          .target = &file,
@@ -169,7 +196,8 @@ int verb_cluster(int argc, char **argv)
         .name = "cluster",
         .operands = "adopt|leave|snapshot",
         .about = "adopt verifies the history and uploads it to PostgreSQL as a new instance.\n"
-                 "leave lets a node's directory run without --store again.\n"
+                 "leave lets a node's directory run without --store again. Given --store and\n"
+                 "--instance, it refuses a directory that is behind PostgreSQL.\n"
                  "Stop the server first. An interrupted adopt resumes when it is run again.\n"
                  "snapshot has a running node replace the queue's snapshot and prune its log.\n",
         .options = options,
@@ -183,15 +211,8 @@ int verb_cluster(int argc, char **argv)
     if (!args_begin(&verb, argc, argv, &args, &code)) {
         return code;
     }
-    bool adopting = strcmp(args.operand[0], "adopt") == 0;
-    bool leaving = strcmp(args.operand[0], "leave") == 0;
-    if (!adopting && !leaving && strcmp(args.operand[0], "snapshot") != 0) {
-        output_error(verb.name, "expected adopt, leave or snapshot, not \"%.60s\"",
-                     args.operand[0]);
-        return EXIT_USAGE;
-    }
-    if (capture && !adopting) {
-        output_error(verb.name, "--capture belongs to adopt");
+    const char *action = args.operand[0];
+    if (!check_action(action, capture, force)) {
         return EXIT_USAGE;
     }
     if (file == NULL && flags[CONFIG_DATA] == NULL) {
@@ -200,7 +221,10 @@ int verb_cluster(int argc, char **argv)
     log_set_level(LOG_WARN);
     int r = config_load(&c, flags, file, &e);
     if (r == 0) {
-        r = (capture ? adopt_with_capture : adopting ? adopt : leaving ? leave : snapshot)(&c, &e);
+        r = strcmp(action, "leave") == 0      ? leave(&c, force, &e)
+            : strcmp(action, "snapshot") == 0 ? snapshot(&c, &e)
+            : capture                         ? adopt_with_capture(&c, &e)
+                                              : adopt(&c, &e);
     }
     if (r != 0) {
         output_error(verb.name, "%s%s", e.text, r == ERR_LOCKED ? "; stop the server first" : "");

@@ -35,7 +35,7 @@
     X(engine, "Check the embedded engine's data, or recover lost events")     \
     X(reindex, "Rebuild the history's index while the server is stopped")     \
     X(adopt, "Convert a data directory of Canner")                            \
-    X(cluster, "Move the history into or out of a PostgreSQL cluster")        \
+    X(cluster, "Create or leave a cluster, or request its snapshot")          \
     X(verify, "Check a data directory or a backup for damage")                \
     X(version, "Print the version and revision")
 

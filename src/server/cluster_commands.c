@@ -127,7 +127,55 @@ int cluster_adopt(const struct config *c, bool capture, struct cluster_adopted *
     return close_journal(journal, r, e);
 }
 
-int cluster_leave(const struct config *c, uint64_t *events, struct err *e)
+static int require_end(const char *what, uint64_t local, uint64_t shared, struct err *e)
+{
+    return local >= shared
+               ? 0
+               : err_set(e, ERR_CONFLICT, "this directory has %llu of the instance's %llu %s",
+                         (unsigned long long)local, (unsigned long long)shared, what);
+}
+
+static int compare_queue(struct queue_copy *q, struct err *e)
+{
+    struct shared_head head;
+    int r = pg_connect(&q->log.pg, e);
+
+    r = r != 0 ? r : shared_log_head(&q->log, &head, e);
+    r = r != 0 ? r : replica_open(&q->replica, e);
+    if (r == 0 && q->replica.db == NULL) {
+        return err_set(e, ERR_CONFLICT, STORE_FILE " is missing or was restored from a backup");
+    }
+    return r != 0 ? r
+                  : require_end("queue entries", q->replica.position.entries, head.end.events, e);
+}
+
+/* ERR_CONFLICT: the directory is behind. Any other error leaves that unknown. */
+static int compare_with_store(const struct config *c, uint64_t events, struct err *e)
+{
+    struct serve_cluster cluster = {0};
+    struct ed25519_key *key = NULL;
+    struct shared_head head;
+    int r = require_store(c, e);
+
+    if (r == 0 && membership_check(c->data, c->instance, e) != 1) {
+        r = err_set(e, ERR_REFUSED, "it does not belong to instance \"%s\"", c->instance);
+    }
+    r = r != 0 ? r : serve_cluster_check(c, e);
+    r = r != 0 ? r : head_key_open(c->data, &key, &(bool){false}, e);
+    if (r != 0) {
+        return r;
+    }
+    serve_cluster_init(&cluster, c, key);
+    r = pg_connect(&cluster.log.pg, e);
+    r = r != 0 ? r : shared_log_head(&cluster.log, &head, e);
+    r = r != 0 ? r : require_end("history events", events, head.end.events, e);
+    r = r != 0 || !head.capture ? r : compare_queue(&cluster.queue, e);
+    serve_cluster_close(&cluster);
+    ed25519_free(key);
+    return r;
+}
+
+int cluster_leave(const struct config *c, bool force, struct cluster_left *out, struct err *e)
 {
     struct journal *journal = NULL;
 
@@ -138,9 +186,16 @@ int cluster_leave(const struct config *c, uint64_t *events, struct err *e)
     int r = restore_check(c->data, e);
     r = r != 0 ? r : serve_open_journal(c, false, &journal, e);
     if (r == 0) {
-        *events = journal_position(journal).events;
-        r = replica_end(c->data, e);
+        *out = (struct cluster_left){.events = journal_position(journal).events};
+        if (compare_with_store(c, out->events, &out->unverified) == ERR_CONFLICT && !force) {
+            r = err_set(
+                e, ERR_CONFLICT,
+                "%.120s. Leave on the node that was last active, serve here until this node "
+                "is active, or pass --force to go on without the later data",
+                out->unverified.text);
+        }
     }
+    r = r != 0 ? r : replica_end(c->data, e);
     r = r != 0 ? r : membership_leave(c->data, e);
     return close_journal(journal, r, e);
 }
