@@ -142,13 +142,15 @@ def field_rows(schema: Object, section: str, described: dict[str, str], prefix: 
             yield from field_rows(nested, section, described, prefix + name + ("[]." if "items" in field else "."))
 
 
-def access(operation: Object) -> str:
+def access(operation: Object, scopes: set[str]) -> str:
     if operation["x-access"] == "public":
         return "No key is needed."
+    if set(operation["x-scopes"]) == scopes:
+        return "Scope: any."
     return f"Scope: {code(operation['x-scopes'], ' or ')}."
 
 
-def operation_section(operation: Object, described: dict[str, str]) -> Iterator[str]:
+def operation_section(operation: Object, described: dict[str, str], scopes: set[str]) -> Iterator[str]:
     def body_rows(message: Object) -> list[Row]:
         schema = message.get("content", {}).get("application/json", {}).get("schema", {})
         return list(field_rows(schema, operation["operationId"], described))
@@ -157,7 +159,7 @@ def operation_section(operation: Object, described: dict[str, str]) -> Iterator[
     command = f" Command: `tallyman {operation['x-command']}`." if operation.get("x-command") else ""
     yield f"## {operation['operationId']}"
     yield f"`{operation['request']}`"
-    yield f"{operation['summary']}. Returns {' or '.join(statuses)}. {access(operation)}{command}"
+    yield f"{operation['summary']}. Returns {' or '.join(statuses)}. {access(operation, scopes)}{command}"
     inputs = [[f"`{p['name']}` ({p['in']})", field_type(p["schema"], p["required"]), p["schema"]["description"]]
               for p in operation["parameters"]] + body_rows(operation.get("requestBody", {}))
     for heading, rows in ("Request", inputs), ("Response", body_rows(operation["responses"][statuses[0]])):
@@ -169,8 +171,9 @@ def api_page(operations: list[Object]) -> Iterator[str]:
     contents = ([f"[`{o['request']}`](#{o['operationId']})", o["summary"]] for o in operations)
     yield table(["Request", "Purpose"], contents)
     described: dict[str, str] = {}
+    scopes = {scope for o in operations for scope in o.get("x-scopes", ())}
     for operation in operations:
-        yield from operation_section(operation, described)
+        yield from operation_section(operation, described, scopes)
 
 
 def generate(build: Path) -> dict[str, str]:

@@ -12,6 +12,8 @@
 #include "cli/verbs.h"
 #include "os/os.h"
 
+#define HELP_SIZE 256
+
 struct parser {
     struct command command;
     const struct operation *ops[32]; /* of the verb */
@@ -19,6 +21,7 @@ struct parser {
     struct arg_option options[ARGS_OPTIONS_MAX];
     struct slot {
         char name[COMMAND_NAME_SIZE];
+        char help[HELP_SIZE];
         const char *text;
         bool given;
         bool member;  /* of a nested input; never ignored */
@@ -62,7 +65,9 @@ static struct slot *add_option(struct parser *p, uint32_t ops, struct arg_option
 
     if (slot->ops == 0) {
         (void)snprintf(slot->name, sizeof slot->name, "%s", option.name);
+        (void)snprintf(slot->help, sizeof slot->help, "%s", option.help);
         option.name = slot->name;
+        option.help = slot->help;
         option.given = option.given != NULL ? option.given : &slot->given;
         if (option.target == NULL) {
             option.target = option.type == ARG_SWITCH ? (void *)&slot->given : (void *)&slot->text;
@@ -106,14 +111,34 @@ static const char *placeholder_of(const struct field *f)
     return f->secret ? "FILE" : f->size ? "SIZE" : f->path ? "PATH" : by_type[f->type];
 }
 
+/* The field's help, followed by its choices and its default. */
+static const char *describe(const struct field *f, char out[HELP_SIZE])
+{
+    struct buf b = {0};
+
+    buf_put_cstr(&b, f->help);
+    for (size_t i = 0; f->choices != NULL && f->choices[i] != NULL; i++) {
+        buf_put_cstr(&b, i == 0 ? " (" : f->choices[i + 1] != NULL ? ", " : " or ");
+        buf_put_cstr(&b, f->choices[i]);
+    }
+    if (f->fallback != NULL) {
+        buf_printf(&b, "%sdefault %s", f->choices != NULL ? "; " : " (", f->fallback);
+    }
+    buf_put_cstr(&b, f->choices != NULL || f->fallback != NULL ? ")" : "");
+    buf_put_char(&b, '\0');
+    (void)snprintf(out, HELP_SIZE, "%s", b.failed ? f->help : b.ptr);
+    buf_free(&b);
+    return out;
+}
+
 static void add_input(struct parser *p, uint32_t bit, const struct operation *op, size_t index)
 {
     const struct field *f = command_input(op, index);
     bool member = command_is_member(op, index);
-    char name[COMMAND_NAME_SIZE];
+    char name[COMMAND_NAME_SIZE], help[HELP_SIZE];
     struct arg_option option = {option_name(op, f, name),
                                 f->type == FIELD_BOOL ? ARG_SWITCH : ARG_TEXT,
-                                .value = placeholder_of(f), .help = f->help};
+                                .value = placeholder_of(f), .help = describe(f, help)};
 
     if (f == command_project(op)) {
         option.value = "ID";

@@ -177,7 +177,7 @@ static const struct field list_output[] = {
     {0}};
 
 static const struct field create_input[] = {
-    FIELD(TEXT, "kind", "capture, segment or service", .choices = kinds, .error = ERR_INVALID_KEY),
+    FIELD(TEXT, "kind", "What the key is for", .choices = kinds, .error = ERR_INVALID_KEY),
     FIELD(TEXT, "name", "The key's name, recorded as the source of its events", .optional = true),
     FIELD(TEXTS, "scopes", "The rights of a service key, such as query:read", .optional = true,
           .words = true),

@@ -110,7 +110,7 @@ const struct operation parked_operations[] = {
      .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_IDEMPOTENT | OPERATION_WITHOUT_STORE,
      .input = input, .output = output, .work = retry},
-    {.id = "send-artifact-alone", .summary = "Deliver a file that cannot be merged by itself",
+    {.id = "send-artifact-alone", .summary = "Deliver a file alone if it cannot be merged",
      .method = HTTP_POST, .path = "/api/v1/artifacts/{object_id}/identity", .status = 202,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_IDEMPOTENT | OPERATION_WITHOUT_STORE,

@@ -319,17 +319,17 @@ static int delete_pipeline(struct call *call, struct err *e)
 static const char *const formats[] = {"parquet", "jsonl", NULL};
 static const char *const manifest_names[] = {"manifest.json", "_manifest.json", NULL};
 #define EXPORT_FIELD(type, name, ...) FIELD(type, name, "Export: " __VA_ARGS__, .optional = true)
-#define EXPORT_FIELDS                                                                             \
-    EXPORT_FIELD(TEXT, "endpoint", "the S3 server, as https://HOST[:PORT][/PATH]"),               \
-        EXPORT_FIELD(TEXT, "region", "the bucket's region"),                                      \
-        EXPORT_FIELD(TEXT, "bucket", "an existing bucket"),                                       \
-        EXPORT_FIELD(BOOL, "path_style", "put the bucket in the URL path, not the host name"),    \
-        EXPORT_FIELD(TEXT, "prefix", "the folder in the bucket"),                                 \
-        EXPORT_FIELD(TEXT, "format", "parquet (the default) or jsonl", .choices = formats),       \
-        EXPORT_FIELD(TEXT, "manifest_name", "manifest.json (the default) or _manifest.json",      \
-                     .choices = manifest_names),                                                  \
-        EXPORT_FIELD(BOOL, "allow_unconditional_writes", "accept a store without If-None-Match"), \
-        EXPORT_FIELD(TEXT, "every", "the length of a window, 1m to 1d; 1h by default"),           \
+#define EXPORT_FIELDS                                                                              \
+    EXPORT_FIELD(TEXT, "endpoint", "the S3 server, as https://HOST[:PORT][/PATH]"),                \
+        EXPORT_FIELD(TEXT, "region", "the bucket's region"),                                       \
+        EXPORT_FIELD(TEXT, "bucket", "an existing bucket"),                                        \
+        EXPORT_FIELD(BOOL, "path_style", "put the bucket in the URL path, not the host name"),     \
+        EXPORT_FIELD(TEXT, "prefix", "the folder in the bucket"),                                  \
+        EXPORT_FIELD(TEXT, "format", "the files' format, parquet by default", .choices = formats), \
+        EXPORT_FIELD(TEXT, "manifest_name", "the manifest's name, manifest.json by default",       \
+                     .choices = manifest_names),                                                   \
+        EXPORT_FIELD(BOOL, "allow_unconditional_writes", "accept a store without If-None-Match"),  \
+        EXPORT_FIELD(TEXT, "every", "the length of a window, 1m to 1d; 1h by default"),            \
         EXPORT_FIELD(TEXT, "start", "a date or UTC time in the first window; now by default")
 
 static const struct field blocked[] = {
@@ -391,10 +391,9 @@ static const struct field pipeline[] = {
 
 static const char *const sources[] = {"events", "history", "artifacts", NULL};
 static const struct field create_input[] = {
-    FIELD(TEXT, "kind", "webhook, or s3 for a scheduled export", .choices = kinds,
+    FIELD(TEXT, "kind", "The kind of destination; s3 is a scheduled export", .choices = kinds,
           .fallback = "webhook"),
-    FIELD(TEXT, "source", "Webhook: events, history or artifacts", .choices = sources,
-          .fallback = "events"),
+    FIELD(TEXT, "source", "Webhook: what to send", .choices = sources, .fallback = "events"),
     EXPORT_FIELDS,
     CHANGEABLE_FIELDS,
     {0}};

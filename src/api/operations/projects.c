@@ -467,7 +467,7 @@ static const struct field show_output[] = {
 
 #define CAPTURE_FIELDS                                                                        \
     FIELD(BOOL, "cookieless", "Give cookieless events a daily visitor ID", .optional = true), \
-        FIELD(TEXT, "cookieless_day", "Whose midnight changes that ID: visitor or utc",       \
+        FIELD(TEXT, "cookieless_day", "Whose midnight changes that ID",                       \
               .choices = cookieless_days, .optional = true),                                  \
         FIELD(BOOL, "enrich", "Add the country and profile values to PostHog events",         \
               .optional = true)

@@ -18,6 +18,12 @@ def commands_in(text):
     return re.findall(r"^  ([a-z].*?)  ", text, re.M)
 
 
+def test_options_name_their_choices_and_defaults():
+    assert "(hour, day, week or month; default day)\n" in help_of("analyze trend")
+    assert "(pending, applied, rejected, cancelled or superseded)\n" in help_of("mutation list")
+    assert "by timestamp (default 30)\n" in help_of("catalog")
+
+
 def test_every_command_is_listed_once_under_a_heading():
     overview = help_of("")
     grouped = commands_in("".join(re.findall(r"^[A-Z].*:\n(?:  .*\n)+", overview, re.M)))
