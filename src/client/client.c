@@ -416,6 +416,9 @@ static const char *describe_refusal(const struct client *c, const struct client_
     text_member(buf_slice(&answer->body), SLICE("error"), code, sizeof code);
     text_member(buf_slice(&answer->body), SLICE("message"), message,
                 message_size < sizeof message ? message_size : sizeof message);
+    if (answer->status / 100 == 3) {
+        (void)snprintf(message, sizeof message, CLIENT_REDIRECT_HINT);
+    }
     (void)snprintf(out, REFUSAL_SIZE, "%.100s returned %u%s%s%s%s", c->where, answer->status,
                    code[0] != '\0' ? " " : "", code, message[0] != '\0' ? ": " : "", message);
     return out;

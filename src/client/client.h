@@ -98,6 +98,9 @@ int client_do(struct client *c, const struct client_request *req, struct client_
               struct err *e) MUST_CHECK;
 void client_answer_free(struct client_answer *answer);
 
+/* Typically from a proxy that sends http:// to https://. */
+#define CLIENT_REDIRECT_HINT "redirects are not followed; check the URL, which may need https://"
+
 /* Turns an answer that is no 200 into an error: ERR_REFUSED, "SERVER answered 409
  * batch_id_conflict: message". */
 int client_refusal(const struct client *c, const struct client_answer *answer,

@@ -80,7 +80,9 @@ static void describe(struct tus_upload *u, const char *method, const struct tus_
         ensure(r == ERR_REFUSED);
         return;
     }
-    if (body.len > 0 && body.ptr[0] == '<') { /* Tallyman sends no HTML error pages */
+    if (a->status / 100 == 3) {
+        body = SLICE(CLIENT_REDIRECT_HINT);
+    } else if (body.len > 0 && body.ptr[0] == '<') { /* Tallyman sends no HTML error pages */
         body = a->status == 413 ? SLICE("a proxy limits the size of requests; raise its limit for "
                                         "/files (in nginx, client_max_body_size)")
                                 : SLICE("an error page from a proxy or another server");

@@ -319,7 +319,7 @@ HOPELESS = {
     "413": ([("POST", Instead(413, b""))], b"returned 413 to POST\n", 0, 1),
     "json": ([("POST", Instead(401, b'{"error":"unauthorized","message":"who?"}'))], b"returned 401 unauthorized: who?", 0, 1),
     "no issuer": ([("POST", Instead(503, text("ERR_NO_ISSUER")))], b"ERR_NO_ISSUER", 0, 1),
-    "redirect": ([("POST", Instead(307, b"", [("Location", "/files/")]))], b"returned 307 to POST", 0, 1),
+    "redirect": ([("POST", Instead(307, b"", [("Location", "/files/")]))], b"returned 307 to POST: redirects are not", 0, 1),
     "no location": ([("POST", Tweak(lambda r: without(r, "location")))], b"is not an upload URL", 0, 1),
     "422": ([("PATCH", Instead(422, text("ERR_CHECKSUM_MISMATCH")))], b"ERR_CHECKSUM_MISMATCH", 0, 2),
     "413 in the middle": ([("PATCH", Instead(413, text("ERR_X"), read=70_000))], b"returned 413 to PATCH: ERR_X", 1, 2),

@@ -401,7 +401,7 @@ def test_append_bad_events_are_told_by_line(tmp_path):
     (error(401, "unauthorized"), b"returned 401 unauthorized"),
     (error(503, "writer_poisoned"), b"returned 503 writer_poisoned"),
     (Reply(502, b"<html>"), b"returned 502"),
-    (Reply(302, b"", [("Location", "http://127.0.0.1:1/")]), b"returned 302"),
+    (Reply(302, b"", [("Location", "http://127.0.0.1:1/")]), b"returned 302: redirects are not followed"),
     (Reply(200, b""), b"is not a receipt for these events"),
     (Reply(200, b"<html>ok</html>"), b"is not a receipt for these events"),
     (Reply(200, {"status": "committed", "batch_digest": "d", "first_event_id": "a", "last_event_id": "b", "events": 4}),
