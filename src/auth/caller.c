@@ -172,7 +172,9 @@ int auth_check_project(const struct caller *caller, const struct project *projec
     if (project == NULL || project->id != caller->project) {
         return err_set(e, ERR_FORBIDDEN, "%s",
                        caller->token.expires_ms != 0 ? "the subject has no grant for this project"
-                                                     : "this key belongs to a different project");
+                       : caller->project == PROJECT_NONE
+                           ? "this key belongs to no project; use one of the project's keys"
+                           : "this key belongs to a different project");
     }
     return auth_check_scopes(caller, scopes, e);
 }

@@ -35,6 +35,8 @@ def test_other_credentials_are_refused_and_store_nothing(world):
         assert create(world, token).fits(401, "unauthorized").headers["www-authenticate"] == "Bearer"
     for key in (new_key(world, project="other"), new_key(world, "events:write,artifacts:read,projects:admin")):
         create(world, key["token"]).fits(403, "forbidden")
+    instance_key = world.server.cli("key", "create", "--instance", "--scopes", "history:write", "--json", check=0)
+    assert b"belongs to no project" in create(world, json.loads(instance_key.stdout)["token"]).fits(403).body
     world.post(world.creation(1, None, ("Content-Type", BODY["Content-Type"])), b"x").fits(401)
     world.post(world.creation(None, None, ("Upload-Defer-Length", 1))).fits(401)
     assert tree(world.data / "uploads") == before
