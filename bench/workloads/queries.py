@@ -38,6 +38,7 @@ Rows = list[dict[str, Any]]
 class Query(NamedTuple):
     server: Server
     run: Callable[[], Rows]
+    prepare: Callable[[], object] = lambda: None
 
 
 class Sample(NamedTuple):
@@ -132,6 +133,7 @@ def warm_up(server: Server) -> None:
 
 
 def timed(query: Query) -> Sample:
+    query.prepare()
     clock = query.server.engine_clock()
     wall, cpu = time.monotonic(), time.clock_gettime(clock)
     query.run()
@@ -182,8 +184,14 @@ def measure_traffic(server: Server) -> bool:
     report = Query(server, lambda: [server.api("projects/bench/traffic", request)])
     baselines = {name: as_owner(server, questions.on_tuned(q)) for name, q in questions.EVERYDAY.items()}
     slowest = max(baselines, key=lambda name: statistics.median(timed(baselines[name]).wall for _ in range(ROUNDS)))
-    if not section(("traffic report", slowest), {"traffic": (report, baselines[slowest], None)}):
-        return False
+
+    def without_summaries(condition: str) -> Query:
+        """New events have the same effect on a day's summaries, but would change the other questions' answers."""
+        return report._replace(prepare=lambda: server.sql(f"ALTER TABLE summaries.activity DELETE WHERE {condition}"))
+
+    for name, condition in (("first load", "true"), ("last day changed", f"day = toDate('{last_day}')")):
+        if not section(("traffic report", slowest), {name: (without_summaries(condition), baselines[slowest], None)}):
+            return False
     print(f"target: a ratio of at most {TRAFFIC_RATIO_TARGET}")
     views = {page["value"]: page["count"] for page in report.run()[0]["pages"]}
     top = baselines["top pages"].run()[0]

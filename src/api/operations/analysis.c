@@ -3,7 +3,9 @@
 
 #include <stdio.h>
 
+#include "api/api_query.h"
 #include "base/timefmt.h"
+#include "events/engine/activity_schema.h"
 #include "events/engine/sql.h"
 #include "os/os.h"
 
@@ -25,20 +27,17 @@ static const struct {
     [INTERVAL_MONTH] = {730, "toRelativeMonthNum(t, zone) - toRelativeMonthNum(d)",
                         "toString(addMonths(toStartOfMonth(d), n))"}};
 
-#define IN_CONTEXT(path) "JSONExtractString(context, " path ")"
 static const struct {
     const char *key, *sql;
 } segment_properties[] = {{"$current_url", IN_CONTEXT("'page', 'url'")},
-                          {"$pathname", IN_CONTEXT("'page', 'path'")},
-                          {"$referrer", IN_CONTEXT("'page', 'referrer'")},
-                          {"$referring_domain",
-                           "if(JSONExtractRaw(context, 'page', 'referrer') = '\"\"', '$direct', "
-                           "domain(" IN_CONTEXT("'page', 'referrer'") "))"},
+                          {"$pathname", CONTEXT_PATH},
+                          {"$referrer", CONTEXT_REFERRER},
+                          {"$referring_domain", CONTEXT_DOMAIN},
                           {"$os", IN_CONTEXT("'os', 'name'")},
-                          {"$device_type", IN_CONTEXT("'device', 'type'")},
-                          {"utm_source", IN_CONTEXT("'campaign', 'source'")},
-                          {"utm_medium", IN_CONTEXT("'campaign', 'medium'")},
-                          {"utm_campaign", IN_CONTEXT("'campaign', 'name'")}};
+                          {"$device_type", CONTEXT_DEVICE},
+                          {"utm_source", CONTEXT_SOURCE},
+                          {"utm_medium", CONTEXT_MEDIUM},
+                          {"utm_campaign", CONTEXT_CAMPAIGN}};
 
 /* Leaves *day unchanged if the input is absent. */
 static int read_day(const struct call *call, const char *name, int64_t *day, struct err *e)
@@ -71,18 +70,21 @@ static bool is_zone_name(struct slice name)
 
 static int count_days(const struct call *call, int64_t *days, struct err *e)
 {
+    struct analysis *a = call->state;
     int64_t first = 0, last = (int64_t)(os_clock_real_ms() / DAY_MS);
     int r = read_day(call, "from", &first, e);
 
     r = r != 0 ? r : read_day(call, "to", &last, e);
     *days = call_input(call, "days")->number;
+    a->last_day = last;
+    a->days = *days;
     if (r != 0 || !call_input(call, "from")->given) {
         return r;
     }
     if (call_input(call, "days")->given) {
         return err_set(e, ERR_INVALID_REQUEST, "give either from or days");
     }
-    *days = last - first + 1;
+    a->days = *days = last - first + 1;
     /* Today in the time zone may be tomorrow in UTC. */
     if (*days < (call_input(call, "to")->given ? 1 : 0)) {
         return err_set(e, ERR_INVALID_REQUEST, "from must not be after %s",
@@ -154,7 +156,7 @@ static void put_extract(struct buf *sql, struct slice key)
     buf_put_char(sql, ')');
 }
 
-const char *analysis_context_sql(struct slice key)
+static const char *context_sql(struct slice key)
 {
     for (size_t i = 0; i < sizeof segment_properties / sizeof *segment_properties; i++) {
         if (slice_eq(key, slice_cstr(segment_properties[i].key))) {
@@ -167,7 +169,7 @@ const char *analysis_context_sql(struct slice key)
 void analysis_put_property(struct call *call, struct slice key)
 {
     struct buf *sql = &call->scratch;
-    const char *fallback = analysis_context_sql(key);
+    const char *fallback = context_sql(key);
 
     if (fallback == NULL) {
         put_extract(sql, key);
@@ -191,14 +193,36 @@ int analysis_read_filter(struct call *call, struct slice *name, struct slice *va
     return r != 0 ? r : call_unescape(call, *value, value, e);
 }
 
-int analysis_run(struct call *call, struct err *e)
+static int run(struct call *call, struct slice parameters, struct err *e)
 {
     struct analysis *a = call->state;
     struct slice sql = buf_slice(&call->scratch);
 
     a->sql = (struct slice){call->scratch.failed ? NULL : arena_copy(call->arena, sql), sql.len};
-    return a->sql.ptr != NULL ? call_query(call, a->sql, e)
-                              : err_set(e, ERR_NO_MEMORY, "out of memory for the query");
+    if (a->sql.ptr == NULL) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the query");
+    }
+    return manage_query_submit(call,
+                               &(struct query_request){.sql = a->sql, .parameters = parameters}, e);
+}
+
+int analysis_run(struct call *call, struct err *e)
+{
+    return run(call, SLICE(""), e);
+}
+
+/* The margins are a day for the time zone's offset, and a day by which its today can differ. */
+int analysis_run_on_summaries(struct call *call, struct err *e)
+{
+    const struct analysis *a = call->state;
+    long long margin = call_input(call, "to")->given ? 1 : 2;
+    char parameter[64] = "";
+
+    if (!call->m->query.outside) {
+        (void)snprintf(parameter, sizeof parameter, ACTIVITY_DAYS_PARAMETER "=%lld-%lld",
+                       a->last_day - 2 * a->days + 1 - margin, a->last_day + margin);
+    }
+    return run(call, slice_cstr(parameter), e);
 }
 
 struct json_iter analysis_rows(const struct call *call)

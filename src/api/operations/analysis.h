@@ -31,7 +31,8 @@ extern const char *const analysis_intervals[];
 
 /* The operation's state. */
 struct analysis {
-    struct slice sql; /* in the call's arena */
+    struct slice sql;       /* in the call's arena */
+    int64_t last_day, days; /* of the period, with today's date in UTC */
 };
 
 /* These append to call->scratch, which holds the statement until analysis_run. */
@@ -44,14 +45,14 @@ int analysis_put_period(struct call *call, int64_t *days, struct err *e) MUST_CH
 int analysis_put_intervals(struct call *call, int64_t intervals_max, struct err *e) MUST_CHECK;
 /* A property as text. For a Segment event, some fall back to the context. */
 void analysis_put_property(struct call *call, struct slice key);
-/* The expression of that fallback, or NULL. */
-const char *analysis_context_sql(struct slice key);
 /* Reads one member of a filter object, whose name is still escaped. */
 int analysis_read_filter(struct call *call, struct slice *name, struct slice *value,
                          struct err *e) MUST_CHECK;
 
 /* Return this from prepare. */
 int analysis_run(struct call *call, struct err *e) MUST_CHECK;
+/* The same for a statement that reads ACTIVITY_SQL of the period and the one before. */
+int analysis_run_on_summaries(struct call *call, struct err *e) MUST_CHECK;
 /* In reply. */
 struct json_iter analysis_rows(const struct call *call);
 void analysis_put_delivery(struct call *call);

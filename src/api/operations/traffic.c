@@ -1,139 +1,115 @@
-/* The traffic report: two periods and all top lists from two scans in one statement.
+/* The traffic report: two periods and all top lists in one statement.
  *
- * `by_event` counts pages, event names and intervals, for which sessions do not matter.
- * `by_session` counts sessions and their origins. One scan would have to collect each session's
- * paths in an array, which takes longer than reading again. A filter adds up to two scans, which
- * find the sessions and the persons to keep.
+ * It scans `activity` (activity_schema.h) three times: for the intervals, for pages and event
+ * names, and for sessions and their origins. A filter adds up to two scans, which find the sessions
+ * and the persons to keep.
  *
- * The time goes to what is done for each event. So persons, sessions and labels are 64-bit hashes,
- * and an origin is one string that is parsed only after grouping. */
+ * The time goes to what is done for each row. So persons and sessions are 64-bit hashes, and an
+ * origin is one string that is parsed only after grouping. */
 #include "api/operations/analysis.h"
 
 #include "events/clickhouse/statement.h"
+#include "events/engine/activity_schema.h"
 
 #define INTERVALS_MAX 1000
 
-/* X(position in `origin`, filter, list, property) */
-#define ORIGINS(X)                                      \
-    X(1, "referrer", "referrers", "$referring_domain")  \
-    X(2, "source", "sources", "utm_source")             \
-    X(3, "medium", "mediums", "utm_medium")             \
-    X(4, "campaign", "campaigns", "utm_campaign")       \
-    X(5, "country", "countries", "$geoip_country_code") \
-    X(6, "device", "devices", "$device_type")           \
-    X(7, "browser", "browsers", "$browser")
-
-#define FILTER_NAME(n, filter, list, property) filter,
-#define FILTER_TEXT(n, filter, list, property) filter ", "
-#define LIST_NAME(n, filter, list, property)   "'" list "', "
-#define PROPERTY(n, filter, list, property)    property,
-#define FILTER_NAMES                           "page, " ORIGINS(FILTER_TEXT) "event"
+#define FILTER_NAME(n, filter, list, property, context) filter,
+#define FILTER_TEXT(n, filter, list, property, context) filter ", "
+#define LIST_NAME(n, filter, list, property, context)   "'" list "', "
+#define FILTER_NAMES                                    "page, " ORIGINS(FILTER_TEXT) "event"
 static const char *const filter_names[] = {"page", ORIGINS(FILTER_NAME) "event"};
-static const char *const origin_properties[] = {ORIGINS(PROPERTY)};
 enum { FILTER_PAGE, FILTER_EVENT = sizeof filter_names / sizeof *filter_names - 1, FILTER_COUNT };
-enum { ORIGIN_COUNT = sizeof origin_properties / sizeof *origin_properties };
 
 // clang-format off
 
-/* While the period is running, the one before is cut at the same local time. */
+/* While the period is running, the one before is cut at the end of the same quarter of an hour. */
 static const char periods_sql[] =
     "first_day - (last_day - first_day + 1) AS earlier_day, toDateTime(now(), zone) AS present,\n"
-    "if(present >= since AND present < until, addDays(present, earlier_day - first_day), since) "
-    "AS cut,\n"
-    "t -> toDateTime64(t, 6) AS exactly,\n";
+    "if(present >= since AND present < until,\n"
+    "  toStartOfFifteenMinutes(addDays(present, earlier_day - first_day)) + 900, since) AS cut,\n"
+    "t -> toDateTime64(t, 6) AS exactly,\n"
+    "(p, n) -> if(JSONExtractString(p[n]) = '', p[n + 7], JSONExtractString(p[n])) "
+    "AS origin_part,\n";
 
-/* A person has another hash in each period. A stream is a session, or the events of one device
- * without a session id, which are `timed`. A slot is an interval and its period. */
+/* A person has another hash in each period. A stream is a session, or the `timed` events of one
+ * device. A slot is an interval and its period. */
 static const char seen_sql[] =
     "seen AS (SELECT timestamp >= exactly(since) AS recent, "
     "toUnixTimestamp64Micro(timestamp) AS micros,\n"
     "  if(recent, interval_of(timestamp, first_day), interval_of(timestamp, earlier_day)) * 2 "
     "+ recent AS slot,\n"
-    "  if(linked = 0, sender, linked) + recent AS person, empty(session_id) AS timed,\n"
-    "  intHash64(person) + if(timed, cityHash64(anonymous_id) + 1, cityHash64(session_id)) "
-    "AS stream,\n"
-    "  event IN ('$pageview', '$screen') OR type IN ('page', 'screen') AS viewed, event, type,\n  ";
-
-static const char source_sql[] =
-    "\n  FROM events LEFT ANY JOIN (SELECT cityHash64(distinct_id) AS id, "
-    "cityHash64(person_id) AS linked\n"
-    "    FROM person_distinct_ids) AS ids ON (cityHash64(distinct_id) AS sender) = id\n"
+    "  actor + recent AS person, intHash64(person) + session_key AS stream,\n"
+    "  views > 0 AS viewed, began, ended, timed, sent, views, titles, origin FROM activity\n"
     "  WHERE timestamp >= exactly(toDateTime(earlier_day, zone)) AND timestamp < exactly(until)\n"
     "    AND (recent OR timestamp < exactly(cut))),\n";
 
 /* One row for each session, where `visit` is (slot of its first counted view, counted views,
- * `first` of its first view, times of its events if it is timed). */
-#define VISITS(rows, counted, first)                                                               \
+ * origin, times of its rows if it is timed). Rows can overlap in time, so a pause is found by
+ * sorting their beginnings and their ends separately. */
+#define VISITS(rows, counted)                                                                      \
     "(SELECT stream, who, arrayJoin(if(empty(steps), [(opened, n, entry, [])], arrayMap(s -> (\n"  \
-    "    arrayFirst(x -> x.3, s).4, toUInt64(arrayCount(x -> x.3, s)), "                           \
+    "    arrayFirst(x -> x.3 > 0, s).4, arraySum(x -> toUInt64(x.3), s), "                         \
     "arrayFirst(x -> x.2, s).5, s.1),\n"                                                           \
-    "    arraySplit((x, y) -> x.1 - y.1 > 1800000000, arraySort(x -> x.1, steps) AS sorted, "      \
-    "arrayRotateRight(sorted, 1))))) AS visit\n"                                                   \
-    "  FROM (SELECT stream, any(person) AS who, minIf(slot, " counted ") AS opened, "              \
-    "countIf(" counted ") AS n,\n"                                                                 \
-    "    argMinIf(" first ", micros, viewed) AS entry, "                                           \
-    "groupArrayIf((micros, viewed, " counted ", slot, " first "), timed) AS steps\n"               \
+    "    arraySplit((x, b, e) -> b - e > 1800000000, arraySort(x -> x.1, steps), "                 \
+    "arraySort(steps.6),\n      arrayRotateRight(arraySort(steps.7), 1))))) AS visit\n"            \
+    "  FROM (SELECT stream, any(person) AS who, minIf(slot, " counted " > 0) AS opened, "          \
+    "sum(" counted ") AS n,\n"                                                                     \
+    "    argMinIf(origin, micros, viewed) AS entry,\n"                                             \
+    "    groupArrayIf((micros, viewed, " counted ", slot, origin, began, ended), timed) AS steps\n"\
     "    FROM " rows " WHERE viewed OR timed GROUP BY stream))"
 
-/* A mark identifies a session, or one event of a timed stream. As scalars, the two arrays are
+/* A mark identifies a session, or one row of a timed stream. As scalars, the two arrays are
  * computed only once. */
 static const char kept_marks_sql[] =
     "(SELECT groupArrayArray(if(empty(visit.4), [stream], "
     "arrayMap(t -> cityHash64(stream, t), visit.4))) FROM\n  "
-    VISITS("seen", "viewed", "matches") " WHERE visit.3) AS kept_marks,\n";
+    VISITS("seen", "views") "\n  WHERE visit.2 > 0";
 #define MARK_IS_KEPT \
-    " AND if(timed, cityHash64(stream, micros), stream) IN (SELECT arrayJoin(kept_marks))"
-#define ROW  "recent, micros, slot, person, timed, stream, viewed, event, type, path, origin"
-#define NAME "if(event = '', type, event)"
+    " * (if(timed, cityHash64(stream, micros), stream) IN (SELECT arrayJoin(kept_marks)))"
+#define ROW \
+    "recent, micros, slot, person, stream, viewed, began, ended, timed, sent, titles, origin"
 
-/* Each branch yields groups of one kind, with their persons, their count, and the keys
- * (list, value, k) of the result's rows to which they add. The periods are lists too, where k is 0
- * for the totals and then counts the intervals. The label is 0 for an event in no list. It is
- * chosen by multiplying, because `if` would first copy the strings of each branch. */
+/* Each branch yields groups of one kind, with their persons, views or events (n), all events (m),
+ * and the keys (list, value, k) of the result's rows to which they add. The periods are lists too,
+ * where k is 0 for the totals and then counts the intervals. */
 static const char groups_sql[] =
     "s -> arrayMap(k -> (if(s % 2, 'current', 'previous'), '', k), [0, intDiv(s, 2) + 1]) "
     "AS keys_of,\n"
-    "by_event AS (SELECT if(grouping(label) = 0, 'label', if(cell % 2, 'views', 'others')) "
-    "AS kind,\n"
-    "  uniqExactState(person) AS people, count() AS n, "
-    "if(kind != 'label', keys_of(intDiv(cell, 2)), [if(any(viewed),\n"
-    "    ('pages', any(path), 0), ('events', if(any(event) = '', any(type), any(event)), 0))]) "
-    "AS keys\n"
-    "  FROM tracked GROUP BY GROUPING SETS ((slot * 2 + counted AS cell), "
-    "(recent * (counted * cityHash64(path) +\n"
-    "    (NOT viewed) * (notEmpty(event) * cityHash64(event) + empty(event) * cityHash64(type) "
-    "+ 1)) AS label))\n  "
-    "HAVING kind != 'label' OR label != 0),\n"
-    "(p, n) -> if(JSONExtractString(p[n]) = '', p[n + 7], JSONExtractString(p[n])) "
-    "AS origin_part,\n"
+    "by_slot AS (SELECT if(cell % 2, 'views', 'others') AS kind, "
+    "uniqExactState(person) AS people,\n"
+    "  sum(counted) AS n, sum(sent) AS m, keys_of(intDiv(cell, 2)) AS keys\n"
+    "  FROM tracked GROUP BY slot * 2 + (counted > 0) AS cell),\n"
+    "by_title AS (SELECT 'title' AS kind, uniqExactState(person) AS people, count() AS n, 0 AS m,\n"
+    "  [(if(startsWith(title, 'p'), 'pages', 'events'), substring(title, 2), 0)] AS keys\n"
+    "  FROM tracked ARRAY JOIN titles AS title WHERE recent AND listed GROUP BY title),\n"
     "by_session AS (SELECT if(grouping(parts) = 0, 'origin', 'starts') AS kind, "
     "uniqExactState(who) AS people,\n"
-    "  if(kind = 'starts', count(), sum(visit.2)) AS n, if(kind = 'starts', keys_of(opening), "
-    "arrayMap((list, i) ->\n"
+    "  if(kind = 'starts', count(), sum(visit.2)) AS n, 0 AS m, "
+    "if(kind = 'starts', keys_of(opening), arrayMap((list, i) ->\n"
     "    (list, origin_part(splitByChar('\\xFF', parts), i), 0), "
     "[" ORIGINS(LIST_NAME) "''], range(1, 9))) AS keys\n"
-    "  FROM " VISITS("tracked", "counted", "origin") " WHERE visit.2 > 0\n"
+    "  FROM " VISITS("tracked", "counted") " WHERE visit.2 > 0\n"
     "  GROUP BY GROUPING SETS ((visit.1 AS opening), (if(visit.1 % 2, visit.3, '') AS parts))),\n"
-    "blanks AS (SELECT 'blank' AS kind, uniqExactState(toUInt64(0)) AS people, 0 AS n, "
+    "blanks AS (SELECT 'blank' AS kind, uniqExactState(toUInt64(0)) AS people, 0 AS n, 0 AS m, "
     "arrayConcat(\n"
     "  arrayMap(k -> ('current', '', k), range(interval_of(until - 1, first_day) + 2)),\n"
     "  arrayMap(k -> ('previous', '', k), range(interval_of(since - 1, earlier_day) + 2))) "
     "AS keys),\n";
 
-#define GROUPS(branch) "SELECT kind, people, n, keys FROM " branch
+#define GROUPS(branch) "SELECT kind, people, n, m, keys FROM " branch
 
-/* A label is the only group of its row, so its persons need no merging. */
+/* A title is the only group of its row, so its persons need no merging. */
 static const char report_sql[] =
     "totals AS (SELECT key.1 AS list, key.2 AS item, key.3 AS k,\n"
     "  uniqExactMergeIf(people, kind IN ('views', 'origin')) + "
-    "sumIf(finalizeAggregation(people), kind = 'label') AS visitors,\n"
-    "  sumIf(n, kind IN ('views', 'origin', 'label')) AS amount, "
+    "sumIf(finalizeAggregation(people), kind = 'title') AS visitors,\n"
+    "  sumIf(n, kind IN ('views', 'origin', 'title')) AS amount, "
     "sumIf(n, kind = 'starts') AS session_count,\n"
     "  uniqExactMergeIf(people, kind IN ('views', 'others')) AS person_count, "
-    "sumIf(n, kind IN ('views', 'others')) AS event_count\n"
-    "  FROM (" GROUPS("by_event") " UNION ALL " GROUPS("by_session") "\n"
-    "    UNION ALL " GROUPS("blanks") ") ARRAY JOIN keys AS key\n"
-    "  WHERE list IN ('current', 'previous') OR (list != '' AND item != '') "
+    "sum(m) AS event_count\n"
+    "  FROM (" GROUPS("by_slot") " UNION ALL " GROUPS("by_title") "\n"
+    "    UNION ALL " GROUPS("by_session") " UNION ALL " GROUPS("blanks") ")\n"
+    "  ARRAY JOIN keys AS key WHERE list IN ('current', 'previous') OR (list != '' AND item != '') "
     "GROUP BY list, item, k)\n"
     "SELECT list, if(k = 0, item, start_of(k - 1, if(list = 'current', first_day, earlier_day))) "
     "AS value,\n"
@@ -168,71 +144,53 @@ static int read_filters(struct call *call, struct slice *values, struct err *e)
     return 0;
 }
 
-/* The properties' JSON texts, then those from Segment's context as plain text. The separator cannot
- * occur in UTF-8. */
-static void put_origin(struct buf *sql)
+/* Defines kept_marks and returns true, if an origin is filtered. */
+static bool put_kept_marks(struct buf *sql, const struct slice *filters)
 {
-    buf_put_cstr(sql, "concat(");
-    for (size_t i = 0; i < ORIGIN_COUNT; i++) {
-        buf_printf(sql, "JSONExtractRaw(properties, '%s'), '\\xFF',\n    ", origin_properties[i]);
-    }
-    buf_put_cstr(sql, "if(context = '{}', '', concat(");
-    for (size_t i = 0; i < ORIGIN_COUNT; i++) {
-        const char *text = analysis_context_sql(slice_cstr(origin_properties[i]));
-
-        buf_printf(sql, "%s%s", i == 0 ? "" : ", '\\xFF',\n    ", text != NULL ? text : "''");
-    }
-    buf_put_cstr(sql, "))) AS origin");
-}
-
-/* Returns whether an origin is filtered. */
-static bool put_seen(struct call *call, const struct slice *filters)
-{
-    struct buf *sql = &call->scratch;
     bool filtered = false;
 
-    buf_put_cstr(sql, seen_sql);
-    analysis_put_property(call, SLICE("$pathname"));
-    buf_put_cstr(sql, " AS path,\n  ");
-    put_origin(sql);
-    for (size_t i = 0; i < ORIGIN_COUNT; i++) {
-        if (filters[FILTER_PAGE + 1 + i].ptr != NULL) {
-            buf_put_cstr(sql, filtered ? " AND " : ",\n  ");
-            analysis_put_property(call, slice_cstr(origin_properties[i]));
-            buf_put_cstr(sql, " = ");
-            statement_put_string(sql, filters[FILTER_PAGE + 1 + i]);
+    for (size_t i = FILTER_PAGE + 1; i < FILTER_EVENT; i++) {
+        if (filters[i].ptr != NULL) {
+            buf_printf(sql, "%s AND origin_part(splitByChar('\\xFF', visit.3), %zu) = ",
+                       filtered ? "" : kept_marks_sql, i);
+            statement_put_string(sql, filters[i]);
             filtered = true;
         }
     }
-    buf_printf(sql, "%s%s", filtered ? " AS matches" : "", source_sql);
+    buf_put_cstr(sql, filtered ? ") AS kept_marks,\n" : "");
     return filtered;
 }
 
-/* `tracked` has the events of the persons who pass the filters. Views that pass are `counted`. */
-static void put_tracked(struct buf *sql, const struct slice *filters, bool by_origin)
+static void put_title(struct buf *sql, char kind, struct slice text, const char *name)
 {
-    struct slice page = filters[FILTER_PAGE], event = filters[FILTER_EVENT];
-    bool by_view = by_origin || page.ptr != NULL;
-
-    buf_printf(sql, "%smarked AS (SELECT " ROW ", viewed%s", by_origin ? kept_marks_sql : "",
-               by_origin ? MARK_IS_KEPT : "");
-    if (page.ptr != NULL) {
-        buf_put_cstr(sql, " AND path = ");
-        statement_put_string(sql, page);
+    if (text.ptr != NULL) {
+        buf_printf(sql, "concat('%c', ", kind);
+        statement_put_string(sql, text);
+        buf_printf(sql, ") AS %s,\n", name);
     }
-    buf_put_cstr(sql, " AS counted FROM seen),\n"
-                      "tracked AS (SELECT " ROW ", counted FROM marked");
-    if (by_view || event.ptr != NULL) {
+}
+
+/* `tracked` has the rows of the persons who pass the filters, with the number of views that pass as
+ * `counted`. A title is `listed` unless it is of a view that does not pass. */
+static void put_tracked(struct buf *sql, const struct slice *filters)
+{
+    bool by_page = filters[FILTER_PAGE].ptr != NULL, by_event = filters[FILTER_EVENT].ptr != NULL;
+    bool by_origin = put_kept_marks(sql, filters), by_view = by_origin || by_page;
+
+    put_title(sql, 'p', filters[FILTER_PAGE], "kept_page");
+    put_title(sql, 'e', filters[FILTER_EVENT], "kept_event");
+    buf_printf(sql, "%s%s AS listed,\n", by_view ? "startsWith(title, 'e') OR counted > 0" : "true",
+               by_page ? " AND title = kept_page" : "");
+    buf_printf(sql,
+               "marked AS (SELECT " ROW ",\n  %s%s AS counted FROM seen),\n"
+               "tracked AS (SELECT " ROW ", counted FROM marked",
+               by_page ? "countEqual(titles, kept_page)" : "views", by_origin ? MARK_IS_KEPT : "");
+    if (by_view || by_event) {
         buf_printf(sql,
                    " WHERE person IN (SELECT arrayJoin((SELECT groupArray(person)\n"
-                   "  FROM (SELECT person FROM marked GROUP BY person HAVING %s",
-                   by_view ? "max(counted)" : "1");
-        if (event.ptr != NULL) {
-            buf_put_cstr(sql, " AND max(NOT viewed AND " NAME " = ");
-            statement_put_string(sql, event);
-            buf_put_char(sql, ')');
-        }
-        buf_put_cstr(sql, "))))");
+                   "  FROM (SELECT person FROM marked GROUP BY person HAVING %s AND %s))))",
+                   by_view ? "max(counted) > 0" : "true",
+                   by_event ? "max(has(titles, kept_event))" : "true");
     }
     buf_put_cstr(sql, "),\n");
 }
@@ -247,10 +205,12 @@ static int query_traffic(struct call *call, struct err *e)
         return r;
     }
     buf_put_cstr(&call->scratch, periods_sql);
-    put_tracked(&call->scratch, filters, put_seen(call, filters));
+    buf_put_cstr(&call->scratch, "activity AS (" ACTIVITY_SQL "),\n");
+    buf_put_cstr(&call->scratch, seen_sql);
+    put_tracked(&call->scratch, filters);
     buf_put_cstr(&call->scratch, groups_sql);
     buf_put_cstr(&call->scratch, report_sql);
-    return analysis_run(call, e);
+    return analysis_run_on_summaries(call, e);
 }
 
 static bool next_row(struct json_iter *rows, const char *list, struct slice *row)
@@ -326,7 +286,7 @@ static int send_traffic(struct call *call, struct err *e)
     FIELD(INT, "persons", "Persons with any event"),                 \
     FIELD(INT, "events", "All events, including views")
 #define LIST_FIELD(name, help) FIELD(OBJECTS, name, help, .members = entry)
-#define ORIGIN_FIELD(n, filter, list, property) \
+#define ORIGIN_FIELD(n, filter, list, property, context) \
     LIST_FIELD(list, "By the " property " of each session's first view"),
 
 static const struct field point[] = {

@@ -10,6 +10,7 @@
 #include "events/clickhouse/guard/parts.h"
 #include "events/clickhouse/query_table/query_table.h"
 #include "events/clickhouse/statement.h"
+#include "events/engine/activity_schema.h"
 #include "events/engine/persons_schema.h"
 #include "events/mutations/mutation_row.h"
 #include "os/os.h"
@@ -144,7 +145,7 @@ static int merge(const struct erasure_purge *p, const char *table, struct err *e
     struct buf sql = {0};
 
     buf_printf(&sql,
-               "OPTIMIZE TABLE " EVENTS_DATABASE ".%s FINAL"
+               "OPTIMIZE TABLE " EVENTS_DATABASE ".%s FINAL" DISCARD_SUMMARIES
                " SETTINGS optimize_throw_if_noop = 1, optimize_skip_merged_partitions = 0",
                table);
     return run(p, table, &sql, NULL, e);

@@ -9,6 +9,7 @@
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/query_table/query_table.h"
 #include "events/clickhouse/statement.h"
+#include "events/engine/activity_schema.h"
 #include "events/engine/persons_schema.h"
 #include "os/os.h"
 
@@ -76,7 +77,7 @@ static int run_delete(struct session *s, const char *table, const char *project,
 {
     buf_printf(&s->sql, "ALTER TABLE " EVENTS_DATABASE ".%s DELETE WHERE project = ", table);
     statement_put_string(&s->sql, slice_cstr(project));
-    buf_printf(&s->sql, " SETTINGS mutations_sync = %d", sync);
+    buf_printf(&s->sql, DISCARD_SUMMARIES " SETTINGS mutations_sync = %d", sync);
     return run(s, e);
 }
 

@@ -19,6 +19,7 @@
 
 #include "base/buf.h"
 #include "base/log.h"
+#include "events/engine/activity.h"
 #include "events/engine/code.h"
 #include "events/engine/files.h"
 #include "events/engine/run.h"
@@ -167,6 +168,7 @@ static int make_tables(struct engine *engine, struct err *e)
     }
     if (r == 0) {
         add_property_columns(engine);
+        activity_start(&engine->base);
     }
     return r;
 }
@@ -175,7 +177,7 @@ static int make_tables(struct engine *engine, struct err *e)
     "SELECT data_paths[1] FROM system.tables WHERE database = '" EVENTS_DATABASE \
     "' AND name = '" table "'"
 
-/* Where the events' parts lie: run.c syncs that directory after an insert. */
+/* Where the events' parts lie: run_owner.c syncs that directory after an insert. */
 static int find_table(struct engine *engine, const char *sql, char dir[TABLE_DIR_BYTES],
                       struct err *e)
 {
@@ -242,6 +244,7 @@ static const struct {
     {"SELECT count() FROM " EVENTS_DATABASE "." QUERY_TABLE "_feed", NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." PERSONS_TABLE, NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." PERSON_IDS_TABLE, NULL},
+    {"SELECT count() FROM " ACTIVITY_TABLE, NULL},
     {"SELECT * FROM merge('" EVENTS_DATABASE "', '.*') LIMIT 1", NULL},
     {"SELECT * FROM mergeTreeIndex('" EVENTS_DATABASE "', '" EVENTS_TABLE "') LIMIT 1", NULL},
     {"SELECT * FROM mergeTreeProjection('" EVENTS_DATABASE "', '" EVENTS_TABLE "', 'x') LIMIT 1",

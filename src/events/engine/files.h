@@ -21,7 +21,7 @@ int files_write_config(const char *dir, const struct budget *budget, const char 
                        struct err *e) MUST_CHECK;
 
 /* Syncs the directories that hold the names of what the first start made: DIR's own, DIR, and those
- * of DIR/data down to the tables (not the parts in them: run.c syncs the events' table after each
+ * of DIR/data down to the tables (not the parts in them: run_owner.c syncs the table after each
  * insert). From DIR/empty, before the first insert is answered: else a power cut could take the
  * tables with acknowledged rows in them. ERR_IO. */
 int files_sync_names(struct err *e) MUST_CHECK;

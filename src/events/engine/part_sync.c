@@ -25,7 +25,7 @@ static size_t name_start(const char *path)
     return n;
 }
 
-/* An inserted part replaces nothing, and run.c syncs its name. */
+/* An inserted part replaces nothing, and run_owner.c syncs its name. */
 static bool replaces_parts(const char *path)
 {
     struct slice name = slice_cstr(path + name_start(path));

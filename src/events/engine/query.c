@@ -8,6 +8,7 @@
 
 #include <stdio.h>
 
+#include "events/engine/activity_schema.h"
 #include "events/engine/code.h"
 #include "events/engine/engine_protocol.h"
 #include "http/http.h"
@@ -93,6 +94,47 @@ static bool take_param(struct query *q, struct slice name, struct slice value,
     return true;
 }
 
+/* Digits to a number of at least 1; an absent one is the default. */
+static bool take_limit(struct slice text, uint64_t standard, uint64_t *out, struct query_error *e)
+{
+    uint64_t v = 0;
+
+    if (text.len == 0) {
+        *out = standard;
+        return true;
+    }
+    for (size_t i = 0; i < text.len; i++) {
+        if (text.ptr[i] < '0' || text.ptr[i] > '9' || i >= 15) {
+            v = 0;
+            break;
+        }
+        v = v * 10 + (uint64_t)(text.ptr[i] - '0');
+    }
+    if (v == 0) {
+        query_fail(e, CODE_BAD_ARGUMENTS, "a limit of the query is not a number");
+        return false;
+    }
+    *out = v;
+    return true;
+}
+
+static bool take_days(struct query *q, struct slice value, struct query_error *e)
+{
+    const char *dash = value.len != 0 ? memchr(value.ptr, '-', value.len) : NULL;
+    size_t n = dash != NULL ? (size_t)(dash - value.ptr) : 0;
+    uint64_t first = 0, last = 0;
+
+    if (dash == NULL || !take_limit(slice_of(value.ptr, n), 0, &first, e) ||
+        !take_limit(slice_from(value, n + 1), 0, &last, e) || first > last ||
+        last > ACTIVITY_DAY_MAX) {
+        query_fail(e, CODE_BAD_ARGUMENTS, ACTIVITY_DAYS_PARAMETER " is not a range of days");
+        return false;
+    }
+    q->first_day = (unsigned)first;
+    q->last_day = (unsigned)last;
+    return true;
+}
+
 static bool take_pair(struct query *q, struct slice name, struct slice value, struct query_error *e)
 {
     if (slice_eq(name, SLICE("query"))) {
@@ -103,6 +145,8 @@ static bool take_pair(struct query *q, struct slice name, struct slice value, st
         q->format = value;
     } else if (slice_eq(name, SLICE("query_id"))) {
         q->id = value;
+    } else if (slice_eq(name, SLICE(ACTIVITY_DAYS_PARAMETER))) {
+        return take_days(q, value, e);
     } else if (slice_starts(name, SLICE("param_"))) {
         return take_param(q, slice_from(name, 6), value, e);
     } else if (slice_eq(name, SLICE("compress")) || slice_eq(name, SLICE("decompress"))) {
@@ -153,30 +197,6 @@ static bool is_project(struct slice s)
         }
     }
     return s.len != 0 && s.len <= QUERY_PROJECT_MAX;
-}
-
-/* Digits to a number of at least 1; an absent one is the default. */
-static bool take_limit(struct slice text, uint64_t standard, uint64_t *out, struct query_error *e)
-{
-    uint64_t v = 0;
-
-    if (text.len == 0) {
-        *out = standard;
-        return true;
-    }
-    for (size_t i = 0; i < text.len; i++) {
-        if (text.ptr[i] < '0' || text.ptr[i] > '9' || i >= 15) {
-            v = 0;
-            break;
-        }
-        v = v * 10 + (uint64_t)(text.ptr[i] - '0');
-    }
-    if (v == 0) {
-        query_fail(e, CODE_BAD_ARGUMENTS, "a limit of the query is not a number");
-        return false;
-    }
-    *out = v;
-    return true;
 }
 
 bool query_take_project(struct query *q, struct slice project, const struct query_limits *limits,

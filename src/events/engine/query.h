@@ -35,7 +35,7 @@ struct query {
     struct library_param setting[QUERY_SETTINGS_MAX];
     size_t setting_count;
 
-    const char *sync_dirs[4]; /* synced before an insert is answered (run.c); NULL: nothing */
+    const char *sync_dirs[4]; /* synced before an insert is answered (run_owner.c); NULL: nothing */
     bool tiered;              /* parts may be in S3 */
 
     const struct budget *budget;
@@ -45,8 +45,9 @@ struct query {
     uint64_t rows_max;
     uint64_t bytes_max;
     uint64_t spill_bytes;
-    struct slice user; /* the distinct_id that TIMELINE_VIEW shows (views.h) */
-    bool strict;       /* the query's conditions must not reach an index (views.h) */
+    unsigned first_day, last_day; /* of ACTIVITY_DAYS_PARAMETER; 0 without it */
+    struct slice user;            /* the distinct_id that TIMELINE_VIEW shows (views.h) */
+    bool strict;                  /* the query's conditions must not reach an index (views.h) */
 };
 
 /* Takes the URL's parameters. false with *e: malformed, too many, or one that this front has not

@@ -11,15 +11,8 @@
  * connection lays the role down, and no SELECT can take it up again: only SET ROLE could, a
  * statement, which the gate refuses three times over.
  *
- * Invariant: nothing is run on a project's connection before the look has shown no role, readonly
- * = 1 and this project's name.
- *
- * Power failure: ClickHouse writes a part under a temporary name, syncs its files and its
- * directory, renames it, and syncs the directory again; the directory that holds the new name it
- * does not sync, and a part whose name is lost is thrown away at the next start. So after a
- * statement that wrote rows the table's directory is synced here, and only then is it answered.
- * part_sync.h does the same for merged parts.
- * Before the answer the outcome is unknown to the client, who sends the same rows again.
+ * Invariant: no text of a request is run on a project's connection before the look has shown no
+ * role, readonly = 1 and this project's name.
  *
  * Answers: every failure of a statement. Aborts: none. */
 #include "events/engine/run.h"
@@ -28,11 +21,13 @@
 
 #include "base/buf.h"
 #include "base/ensure.h"
+#include "events/engine/activity.h"
 #include "events/engine/code.h"
 #include "events/engine/engine_protocol.h"
 #include "events/engine/gate.h"
 #include "events/engine/property_columns.h"
 #include "events/engine/rewrite.h"
+#include "events/engine/run_internal.h"
 #include "events/engine/sql.h"
 #include "events/engine/timeline.h"
 #include "events/engine/views.h"
@@ -43,9 +38,8 @@ static char option_path[] = "--path=../data";
 static char option_config[] = "--config-file=../config.xml";
 char *const run_options[] = {option_name, option_path, option_config, NULL};
 
-#define OWNER_RESULT_BYTES_MAX "268435456"
-#define REWRITES_MAX           8u
-#define ERROR_PART_BYTES       900u
+#define REWRITES_MAX     8u
+#define ERROR_PART_BYTES 900u
 
 /* Settings of a project's query beside its limits. The condition cache is off because it remembers
  * which granules matched a condition, and the view's condition is the same text for every project;
@@ -53,9 +47,9 @@ char *const run_options[] = {option_name, option_path, option_config, NULL};
 static const char project_settings[] =
     ", result_overflow_mode = 'throw', timeout_overflow_mode = 'throw', "
     "use_query_condition_cache = 0, use_query_cache = 0, implicit_select = 0, "
-    "allow_introspection_functions = 0, allow_ddl = 0, log_queries = 0, "
+    "allow_introspection_functions = 0, log_queries = 0, "
     "date_time_input_format = 'best_effort', cast_string_to_date_time_mode = 'best_effort', "
-    "output_format_write_statistics = 0, output_format_json_validate_utf8 = 1, readonly = 1";
+    "output_format_write_statistics = 0, output_format_json_validate_utf8 = 1";
 
 static size_t character_start(struct slice text, size_t at)
 {
@@ -65,8 +59,7 @@ static size_t character_start(struct slice text, size_t at)
     return at;
 }
 
-/* Hands the library's own error over, or tells of a missing answer. */
-static bool failed(const struct library_answer *a, struct query_error *e)
+bool run_failed(const struct library_answer *a, struct query_error *e)
 {
     if (a->error.len == 0) {
         return false;
@@ -84,7 +77,7 @@ static bool failed(const struct library_answer *a, struct query_error *e)
     return true;
 }
 
-static bool command(struct library_conn *c, const struct buf *sql, struct query_error *e)
+bool run_command(struct library_conn *c, const struct buf *sql, struct query_error *e)
 {
     struct library_answer a;
     bool ok;
@@ -94,23 +87,23 @@ static bool command(struct library_conn *c, const struct buf *sql, struct query_
         return false;
     }
     library_run(c, buf_slice(sql), SLICE("TSVRaw"), NULL, &a);
-    ok = !failed(&a, e);
+    ok = !run_failed(&a, e);
     library_answer_free(&a);
     return ok;
 }
 
-static bool command_text(struct library_conn *c, const char *sql, struct query_error *e)
+bool run_command_text(struct library_conn *c, const char *sql, struct query_error *e)
 {
     struct buf text = {0};
     bool ok;
 
     buf_put_cstr(&text, sql);
-    ok = command(c, &text, e);
+    ok = run_command(c, &text, e);
     buf_free(&text);
     return ok;
 }
 
-static bool open_conn(struct library_conn *c, struct query_error *e)
+bool run_open(struct library_conn *c, struct query_error *e)
 {
     struct err why = {0};
 
@@ -134,7 +127,7 @@ static bool look(struct library_conn *c, const struct query *q, struct query_err
                 SLICE("SELECT length(currentRoles()) + length(enabledRoles()), "
                       "getSetting('readonly'), getSetting('log_comment'), currentDatabase()"),
                 SLICE("TSVRaw"), NULL, &a);
-    ok = !failed(&a, e);
+    ok = !run_failed(&a, e);
     if (ok && (want.failed || !slice_eq(a.data, buf_slice(&want)))) {
         query_fail(e, CODE_SUPPORT_IS_DISABLED, "the connection is not restricted to the project");
         ok = false;
@@ -171,15 +164,14 @@ static void put_resources(struct buf *set, const struct query *q)
     }
 }
 
-bool run_open_project(struct library_conn *c, const struct query *q, struct query_error *e)
+/* `more` is "" or further settings. */
+static bool set_project(struct library_conn *c, const struct query *q, const char *more,
+                        struct query_error *e)
 {
     struct buf set = {0};
     bool ok;
 
     ensure(q->project.len != 0);
-    if (!open_conn(c, e)) {
-        return false;
-    }
     buf_put_cstr(&set, "SET log_comment = ");
     sql_put_string(&set, q->project);
     if (q->user.len != 0) {
@@ -199,9 +191,24 @@ bool run_open_project(struct library_conn *c, const struct query *q, struct quer
                (unsigned long long)q->rows_max, (unsigned long long)q->bytes_max);
     put_resources(&set, q);
     buf_put_cstr(&set, project_settings);
-    ok = command(c, &set, e) && command_text(c, "SET ROLE NONE", e) &&
-         command_text(c, "USE q", e) && look(c, q, e);
+    buf_put_cstr(&set, more);
+    ok = run_command(c, &set, e);
     buf_free(&set);
+    return ok;
+}
+
+static bool restrict_to_project(struct library_conn *c, const struct query *q,
+                                struct query_error *e)
+{
+    return set_project(c, q, ", allow_ddl = 0, readonly = 1", e) &&
+           run_command_text(c, "SET ROLE NONE", e) && run_command_text(c, "USE q", e) &&
+           look(c, q, e);
+}
+
+bool run_open_project(struct library_conn *c, const struct query *q, struct query_error *e)
+{
+    bool ok = run_open(c, e) && restrict_to_project(c, q, e);
+
     if (!ok) {
         library_close(c);
     }
@@ -243,7 +250,7 @@ bool run_gate(struct library_conn *c, struct slice sql, const struct library_par
         return false;
     }
     library_run(c, buf_slice(&explain), SLICE("TSVRaw"), params, &a);
-    ok = !failed(&a, e);
+    ok = !run_failed(&a, e);
     if (ok && !gate_tree(a.data, reason)) {
         query_fail(e, CODE_ACCESS_DENIED, "%s", reason);
         ok = false;
@@ -253,8 +260,7 @@ bool run_gate(struct library_conn *c, struct slice sql, const struct library_par
     return ok;
 }
 
-/* The statement of a request: what is in the URL, then what is in the body. */
-static bool join(const struct query *q, struct buf *sql, struct query_error *e)
+bool run_join(const struct query *q, struct buf *sql, struct query_error *e)
 {
     buf_put_slice(sql, q->sql);
     if (q->sql.len != 0 && q->body.len != 0) {
@@ -304,27 +310,35 @@ static bool admit_plan(struct library_conn *c, const struct query *q, struct sli
 }
 
 /* Runs the statement, or its plan unless that is NULL. True if it passed the gate. */
+static bool run_restricted(struct library_conn *c, const struct query *q, struct slice sql,
+                           const struct property_plan *plan, struct run_result *out)
+{
+    struct library_params params = {q->param, q->param_count};
+
+    if (!(plan != NULL ? admit_plan(c, q, sql, plan, &out->error)
+                       : admit(c, q, sql, &params, &out->error))) {
+        return false;
+    }
+    library_run(c, plan != NULL ? buf_slice(&plan->sql) : sql, q->format, &params, &out->answer);
+    if (!run_failed(&out->answer, &out->error) && out->answer.data.len > q->bytes_max) {
+        query_fail(&out->error, CODE_TOO_MANY_ROWS_OR_BYTES,
+                   "Limit for result exceeded: the response has %zu bytes, at most %llu",
+                   out->answer.data.len, (unsigned long long)q->bytes_max);
+    }
+    out->answer.rows_read = 0; /* of all projects */
+    out->answer.bytes_read = 0;
+    return true;
+}
+
+/* The same on a new connection. */
 static bool run_gated(const struct query *q, struct slice sql, const struct property_plan *plan,
                       struct run_result *out)
 {
-    struct library_params params = {q->param, q->param_count};
     struct library_conn c = {0};
     bool admitted = false;
 
     if (run_open_project(&c, q, &out->error)) {
-        admitted = plan != NULL ? admit_plan(&c, q, sql, plan, &out->error)
-                                : admit(&c, q, sql, &params, &out->error);
-        if (admitted) {
-            library_run(&c, plan != NULL ? buf_slice(&plan->sql) : sql, q->format, &params,
-                        &out->answer);
-            if (!failed(&out->answer, &out->error) && out->answer.data.len > q->bytes_max) {
-                query_fail(&out->error, CODE_TOO_MANY_ROWS_OR_BYTES,
-                           "Limit for result exceeded: the response has %zu bytes, at most %llu",
-                           out->answer.data.len, (unsigned long long)q->bytes_max);
-            }
-            out->answer.rows_read = 0; /* of all projects */
-            out->answer.bytes_read = 0;
-        }
+        admitted = run_restricted(&c, q, sql, plan, out);
         library_close(&c);
     }
     return admitted;
@@ -377,6 +391,30 @@ static uint64_t time_left_ms(const struct query *q, uint64_t start_ns)
     return spent_ms < q->time_ms ? q->time_ms - spent_ms : 1;
 }
 
+/* Runs a traffic report on summaries. True if *out is then the outcome to report. */
+static bool run_summarized(const struct query *q, struct slice sql, struct run_result *out)
+{
+    uint64_t start_ns = os_clock_mono_ns();
+    struct query attempt = *q;
+    struct library_conn c = {0};
+    struct buf rewritten = {0};
+    bool stands = q->last_day != 0 && activity_rewrite(sql, &rewritten) &&
+                  run_open(&c, &out->error) && set_project(&c, q, "", &out->error) &&
+                  run_command_text(&c, "USE q", &out->error) && activity_attach(&c, q);
+
+    attempt.time_ms = time_left_ms(q, start_ns);
+    stands = stands && restrict_to_project(&c, &attempt, &out->error) &&
+             run_restricted(&c, &attempt, buf_slice(&rewritten), NULL, out) &&
+             !needs_strict_run(out->error.code);
+    library_close(&c);
+    buf_free(&rewritten);
+    if (!stands) {
+        library_answer_free(&out->answer);
+        out->error = (struct query_error){0};
+    }
+    return stands;
+}
+
 /* All attempts share the query's time limit. */
 static void run_project(const struct query *q, struct run_result *out)
 {
@@ -385,10 +423,11 @@ static void run_project(const struct query *q, struct run_result *out)
     bool columns = true;
     struct buf sql = {0};
 
-    if (!join(q, &sql, &out->error)) {
+    if (!run_join(q, &sql, &out->error) || run_summarized(q, buf_slice(&sql), out)) {
         buf_free(&sql);
         return;
     }
+    attempt.time_ms = time_left_ms(q, start_ns);
     rewrite_describe(&sql);
     for (unsigned rewrites = 0;;) {
         enum outcome outcome = run_attempt(&attempt, sql_trim(buf_slice(&sql)), columns, out);
@@ -415,106 +454,6 @@ static void run_project(const struct query *q, struct run_result *out)
         out->error = (struct query_error){0};
     }
     buf_free(&sql);
-}
-
-/* ---- the owner ---- */
-
-static bool put_settings(struct library_conn *c, const struct query *q, struct query_error *e)
-{
-    struct buf set = {0};
-    bool ok = true;
-
-    if (q->database.len != 0) {
-        buf_put_cstr(&set, "USE ");
-        sql_put_name(&set, q->database);
-        ok = command(c, &set, e);
-        buf_clear(&set);
-    }
-    buf_printf(&set,
-               "SET max_result_bytes = " OWNER_RESULT_BYTES_MAX
-               ", result_overflow_mode = 'throw', async_insert = 0, max_threads = %llu",
-               (unsigned long long)q->budget->threads);
-    for (size_t i = 0; i < q->setting_count; i++) {
-        buf_put_cstr(&set, ", ");
-        buf_put_slice(&set, q->setting[i].name);
-        buf_put_cstr(&set, " = ");
-        sql_put_string(&set, q->setting[i].value);
-    }
-    ok = ok && command(c, &set, e);
-    buf_free(&set);
-    return ok && (!q->reading || command_text(c, "SET readonly = 2", e));
-}
-
-static bool may_change_schema(struct slice sql)
-{
-    struct sql_reader r = {sql};
-    struct sql_token first = sql_next(&r);
-
-    return memchr(sql.ptr, ';', sql.len) != NULL ||
-           !(sql_is_word(&first, "SELECT") || sql_is_word(&first, "WITH") ||
-             sql_is_word(&first, "INSERT"));
-}
-
-static void run_statement(struct library_conn *c, struct query *q, struct run_result *out)
-{
-    struct library_params params = {q->param, q->param_count};
-    struct slice head = q->sql.len != 0 ? q->sql : q->body;
-    struct sql_shape shape;
-    struct buf joined = {0};
-
-    sql_shape(head, &shape);
-    if (shape.insert_rows && (q->sql.len == 0 || sql_trim(shape.rows).len == 0)) {
-        struct slice rows = q->sql.len != 0 ? q->body : shape.rows;
-
-        library_insert(c, shape.head, shape.format, &params, rows, &out->answer);
-        (void)failed(&out->answer, &out->error);
-        return;
-    }
-    if (shape.format.len != 0) {
-        out->format = shape.format;
-    }
-    if (join(q, &joined, &out->error)) {
-        bool changes = may_change_schema(buf_slice(&joined));
-
-        if (changes) {
-            property_change_begin();
-        }
-        library_run(c, buf_slice(&joined), q->format, &params, &out->answer);
-        if (changes) {
-            property_change_end();
-        }
-        (void)failed(&out->answer, &out->error);
-    }
-    buf_free(&joined);
-}
-
-static void sync_commit(const struct query *q, struct run_result *out)
-{
-    /* ALTER ... DELETE writes no rows, but records its work in the same directory. */
-    bool wrote = out->answer.rows_written != 0 || slice_starts(q->body, SLICE("ALTER "));
-
-    for (size_t i = 0; i < sizeof q->sync_dirs / sizeof *q->sync_dirs; i++) {
-        if (out->error.code == 0 && wrote && q->sync_dirs[i] != NULL &&
-            os_sync_dir(q->sync_dirs[i]) != 0) {
-            query_fail(&out->error, CODE_CANNOT_FSYNC,
-                       "the table's directory could not be synced: whether the rows are kept is "
-                       "not known");
-        }
-    }
-}
-
-static void run_owner(struct query *q, struct run_result *out)
-{
-    struct library_conn c = {0};
-
-    if (!open_conn(&c, &out->error)) {
-        return;
-    }
-    if (put_settings(&c, q, &out->error)) {
-        run_statement(&c, q, out);
-    }
-    library_close(&c);
-    sync_commit(q, out);
 }
 
 void run_query(struct query *q, struct run_result *out)

@@ -72,6 +72,9 @@ def test_expired_events_are_deleted(make_server, request, external):
     site.other.capture("0")  # a rebuild would reset its inserted_at
     site.other.settle()
     mark = site.sql(inserted)
+    summarized = f"SELECT sum(sent) FROM summaries.activity WHERE project = '{shop.name}'"
+    if not external:
+        wait_for(lambda: shop.call("get-traffic", "traffic", 200, {}) and site.sql(summarized) == "5")
 
     assert shop.call("preview-event-retention", "event-retention/preview?days=30", 200)["events"] == 3
     assert "deletes 3 events received before" in site.cli("set", "--days", "30", check=2).stderr
@@ -83,6 +86,9 @@ def test_expired_events_are_deleted(make_server, request, external):
         assert (site.state(), site.ages()) == ("paused", [0, 10, 50, 100, 100])
     site.wait([0, 10])
     site.wait([0, 0, 10, 50], site.other)
+    if not external:
+        assert site.sql(summarized) == "5"  # a daily deletion must not discard them
+        assert (shop.call("get-traffic", "traffic", 200, {})["current"]["events"], site.sql(summarized)) == (2, "2")
     wait_for(lambda: 0 < shop.call("get-project-limits", "limits", 200)["stored_bytes"] < size / 2)
 
     assert [row["uuid"] for row in shop.rows("uuid, is_deleted", TABLE) if row["is_deleted"]] == [deleted]

@@ -6,6 +6,7 @@
 
 #include "events/clickhouse/guard/guard.h"
 #include "events/clickhouse/query_table/query_table_internal.h"
+#include "events/engine/activity_schema.h"
 #include "events/engine/views.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
@@ -116,7 +117,7 @@ static void point_view(struct script *s, const char *table)
         if (!columns) {
             script_run(s, EMBEDDED_DERIVED("sessions", SESSIONS_FROM_JSON));
         }
-        script_run(s, EMBEDDED_VIEW("events", EVENTS_VIEW_LIST, "%s"), table);
+        script_run(s, EMBEDDED_VIEW("events", EVENTS_VIEW_LIST, "%s") DISCARD_SUMMARIES, table);
         if (columns) {
             script_run(s, EMBEDDED_DERIVED("sessions", SESSIONS_FROM_COLUMNS));
         }
