@@ -343,8 +343,11 @@ class Run:
 
     def kill_engine(self, project, user):
         self.sql("SELECT 1")
-        [engine] = [pid for pid in children(self.server.process.pid) if program(pid) == "tallyman-engine"]
-        os.kill(engine, signal.SIGKILL)
+        # After a crash, the previous server's engine may have answered that, and this one's waits for a restart.
+        [engine] = wait_for(lambda: [pid for pid in children(self.server.process.pid)
+                                     if program(pid) == "tallyman-engine"])
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(engine, signal.SIGKILL)
         wait_for(lambda: engine not in children(self.server.process.pid))
 
     def crash(self, project, user):
