@@ -189,7 +189,7 @@ def measure_traffic(server: Server) -> bool:
         """New events have the same effect on a day's summaries, but would change the other questions' answers."""
         return report._replace(prepare=lambda: server.sql(f"ALTER TABLE summaries.activity DELETE WHERE {condition}"))
 
-    for name, condition in (("first load", "true"), ("last day changed", f"day = toDate('{last_day}')")):
+    for name, condition in (("first load", "true"), ("last day changed", f"toDate(day) = '{last_day}'")):
         if not section(("traffic report", slowest), {name: (without_summaries(condition), baselines[slowest], None)}):
             return False
     print(f"target: a ratio of at most {TRAFFIC_RATIO_TARGET}")
