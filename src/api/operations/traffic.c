@@ -28,6 +28,7 @@ static const char periods_sql[] =
     "if(present >= since AND present < until,\n"
     "  toStartOfFifteenMinutes(addDays(present, earlier_day - first_day)) + 900, since) AS cut,\n"
     "t -> toDateTime64(t, 6) AS exactly,\n"
+    "o -> splitByChar('\\xFF', origin_text(o)) AS parts_of,\n"
     "(p, n) -> if(JSONExtractString(p[n]) = '', p[n + 7], JSONExtractString(p[n])) "
     "AS origin_part,\n";
 
@@ -39,7 +40,8 @@ static const char seen_sql[] =
     "  if(recent, interval_of(timestamp, first_day), interval_of(timestamp, earlier_day)) * 2 "
     "+ recent AS slot,\n"
     "  actor + recent AS person, intHash64(person) + session_key AS stream,\n"
-    "  views > 0 AS viewed, began, ended, timed, sent, views, titles, origin FROM activity\n"
+    "  views > 0 AS viewed, began, ended, timed, sent, views, titles, "
+    "origin_key AS origin FROM activity\n"
     "  WHERE timestamp >= exactly(toDateTime(earlier_day, zone)) AND timestamp < exactly(until)\n"
     "    AND (recent OR timestamp < exactly(cut))),\n";
 
@@ -86,10 +88,11 @@ static const char groups_sql[] =
     "uniqExactState(who) AS people,\n"
     "  if(kind = 'starts', count(), sum(visit.2)) AS n, 0 AS m, "
     "if(kind = 'starts', keys_of(opening), arrayMap((list, i) ->\n"
-    "    (list, origin_part(splitByChar('\\xFF', parts), i), 0), "
+    "    (list, origin_part(parts_of(parts), i), 0), "
     "[" ORIGINS(LIST_NAME) "''], range(1, 9))) AS keys\n"
     "  FROM " VISITS("tracked", "counted") " WHERE visit.2 > 0\n"
-    "  GROUP BY GROUPING SETS ((visit.1 AS opening), (if(visit.1 % 2, visit.3, '') AS parts))),\n"
+    "  GROUP BY GROUPING SETS ((visit.1 AS opening),\n"
+    "    (if(visit.1 % 2, visit.3, defaultValueOfArgumentType(visit.3)) AS parts))),\n"
     "blanks AS (SELECT 'blank' AS kind, uniqExactState(toUInt64(0)) AS people, 0 AS n, 0 AS m, "
     "arrayConcat(\n"
     "  arrayMap(k -> ('current', '', k), range(interval_of(until - 1, first_day) + 2)),\n"
@@ -151,7 +154,7 @@ static bool put_kept_marks(struct buf *sql, const struct slice *filters)
 
     for (size_t i = FILTER_PAGE + 1; i < FILTER_EVENT; i++) {
         if (filters[i].ptr != NULL) {
-            buf_printf(sql, "%s AND origin_part(splitByChar('\\xFF', visit.3), %zu) = ",
+            buf_printf(sql, "%s AND origin_part(parts_of(visit.3), %zu) = ",
                        filtered ? "" : kept_marks_sql, i);
             statement_put_string(sql, filters[i]);
             filtered = true;
@@ -205,7 +208,7 @@ static int query_traffic(struct call *call, struct err *e)
         return r;
     }
     buf_put_cstr(&call->scratch, periods_sql);
-    buf_put_cstr(&call->scratch, "activity AS (" ACTIVITY_SQL "),\n");
+    buf_put_cstr(&call->scratch, ACTIVITY_SQL);
     buf_put_cstr(&call->scratch, seen_sql);
     put_tracked(&call->scratch, filters);
     buf_put_cstr(&call->scratch, groups_sql);

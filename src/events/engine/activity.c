@@ -28,6 +28,18 @@ static const char create_table[] =
     "session_key UInt64, sent UInt32, views UInt32, titles Array(LowCardinality(String)), "
     "origin LowCardinality(String), digest UInt64) ENGINE = Memory";
 
+// clang-format off
+#define ATTACH \
+    "CREATE TEMPORARY TABLE " ATTACHED_TABLE " ENGINE = Memory AS " WITH_PERSONS(                  \
+        "SELECT * FROM " ACTIVITY_TABLE " WHERE " OWN_DAYS,                                        \
+        "origin, CAST(cityHash64(origin), 'UInt64') AS origin_key")
+// clang-format on
+
+static const char attached_sql[] =
+    "activity AS (SELECT * FROM " ATTACHED_TABLE "), (SELECT (groupArray(cityHash64(origin)), "
+    "groupArray(origin)) FROM (SELECT DISTINCT origin FROM " ATTACHED_TABLE ")) AS origins, "
+    "o -> transform(o, origins.1, origins.2, '') AS origin_text, ";
+
 /* One thread at a time uses the table. */
 static struct {
     pthread_mutex_t lock;
@@ -105,7 +117,7 @@ bool activity_rewrite(struct slice sql, struct buf *out)
         return false;
     }
     buf_put(out, sql.ptr, (size_t)(at - sql.ptr));
-    buf_put_cstr(out, "SELECT * FROM " ATTACHED_TABLE);
+    buf_put_cstr(out, attached_sql);
     buf_put_slice(out, slice_from(sql, (size_t)(at - sql.ptr) + strlen(ACTIVITY_SQL)));
     return !out->failed;
 }
@@ -276,10 +288,7 @@ bool activity_attach(struct library_conn *c, const struct query *q)
               update(&w, q, buf_slice(&plan.sql), days.ptr);
     if (ok) { /* without squashing, the two tables share their blocks */
         ok = run_text(c, "SET min_insert_block_size_rows = 0, min_insert_block_size_bytes = 0");
-        buf_printf(&w.sql,
-                   "CREATE TEMPORARY TABLE " ATTACHED_TABLE " ENGINE = Memory AS " WITH_PERSONS(
-                       "SELECT * FROM " ACTIVITY_TABLE " WHERE " OWN_DAYS),
-                   q->first_day, q->last_day);
+        buf_printf(&w.sql, ATTACH, q->first_day, q->last_day);
         ok = run(&w, NULL) && ok;
     }
     buf_free(&plan.sql);

@@ -1,6 +1,6 @@
 /* The rows that the traffic report reads.
  *
- * ACTIVITY_SQL has one row for each event. The embedded engine replaces it with summaries, in
+ * `activity` has one row for each event. The embedded engine replaces it with summaries, in
  * which a row stands for the events of one sender and session in a quarter of an hour
  * (activity.h). So a report must give the same result for both, and divide time no finer. */
 #ifndef ENGINE_ACTIVITY_SCHEMA_H
@@ -67,12 +67,15 @@
     ORIGIN_SQL " AS origin, " ACTIVITY_DIGEST " AS digest\n  FROM events"
 
 /* Replaces the sender with a hash of the person, who can change after a summary is made. */
-#define WITH_PERSONS(rows)                                                                         \
+#define WITH_PERSONS(rows, origin)                                                                 \
     "SELECT timestamp, began, ended, if(linked = 0, sender, linked) AS actor, timed, session_key, "\
-    "sent, views, titles, origin\n  FROM (" rows ") AS sent_rows\n"                                \
+    "sent, views, titles, " origin "\n  FROM (" rows ") AS sent_rows\n"                            \
     "  LEFT ANY JOIN (SELECT cityHash64(distinct_id) AS id, cityHash64(person_id) AS linked\n"     \
     "    FROM person_distinct_ids) AS ids ON sender = id"
-#define ACTIVITY_SQL WITH_PERSONS(ACTIVITY_ROWS)
+/* Part of a WITH clause. With summaries, origin_key is a number, which is much faster to group. */
+#define ACTIVITY_SQL                                                           \
+    "activity AS (" WITH_PERSONS(ACTIVITY_ROWS, "origin AS origin_key") "),\n" \
+    "o -> o AS origin_text,\n"
 
 // clang-format on
 
