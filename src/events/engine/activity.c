@@ -1,4 +1,4 @@
-/* All state but the lock is in the table: a day's rows say which events they summarize. */
+/* The table describes itself: a day's rows say which events they summarize. */
 #include "events/engine/activity.h"
 
 #include <stdlib.h>
@@ -45,8 +45,9 @@ static struct {
     pthread_mutex_t lock;
     pthread_cond_t released;
     bool exists, busy;
-    bool outdated; /* the table must be emptied */
-} table = {.lock = PTHREAD_MUTEX_INITIALIZER};
+    bool outdated;         /* the table must be emptied */
+    uint64_t batch_events; /* belongs to the thread that uses the table */
+} table = {.lock = PTHREAD_MUTEX_INITIALIZER, .batch_events = BATCH_EVENTS};
 
 /* A sequence of statements. After the first failure, the rest are skipped. */
 struct work {
@@ -253,23 +254,33 @@ static bool could_fit(char *days, const struct query *q)
     return events <= q->budget->summary_bytes / EVENT_BYTES;
 }
 
-/* Each run of stale days is summarized in batches, which stay if a later one fails. */
+/* Each run of stale days is summarized in batches, which stay if a later one fails. If the first
+ * fails, a retry would fail too, so batches shrink until an update gets through more events. */
 static bool update(struct work *w, const struct query *q, struct slice rows, char *days)
 {
     struct day day = {0};
     bool more = next_day(&days, &day);
+    uint64_t done = 0;
 
     while (more) {
         struct day first = day, last = day;
         uint64_t events = day.events;
 
         while ((more = next_day(&days, &day)) && day.stale == first.stale &&
-               (events += day.events) <= BATCH_EVENTS) {
+               events + day.events <= table.batch_events) {
+            events += day.events;
             last = day;
         }
         if (first.stale && !summarize(w, q, rows, first.number, last.number)) {
+            if (done == 0 && last.number != first.number) {
+                table.batch_events = events / 4;
+            }
             return false;
         }
+        done += first.stale ? events : 0;
+    }
+    if (done > table.batch_events) {
+        table.batch_events = done < BATCH_EVENTS ? done : BATCH_EVENTS;
     }
     return true;
 }

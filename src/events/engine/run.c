@@ -394,12 +394,13 @@ static uint64_t time_left_ms(const struct query *q, uint64_t start_ns)
 /* Runs a traffic report on summaries. True if *out is then the outcome to report. */
 static bool run_summarized(const struct query *q, struct slice sql, struct run_result *out)
 {
+    enum { TIMEOUT_EXCEEDED = 159 };
     uint64_t start_ns = os_clock_mono_ns();
     struct query attempt = *q;
     struct library_conn c = {0};
     struct buf rewritten = {0};
-    bool stands = q->last_day != 0 && activity_rewrite(sql, &rewritten) &&
-                  run_open(&c, &out->error) && set_project(&c, q, "", &out->error) &&
+    bool wanted = q->last_day != 0 && activity_rewrite(sql, &rewritten);
+    bool stands = wanted && run_open(&c, &out->error) && set_project(&c, q, "", &out->error) &&
                   run_command_text(&c, "USE q", &out->error) && activity_attach(&c, q);
 
     attempt.time_ms = time_left_ms(q, start_ns);
@@ -408,6 +409,14 @@ static bool run_summarized(const struct query *q, struct slice sql, struct run_r
              !needs_strict_run(out->error.code);
     library_close(&c);
     buf_free(&rewritten);
+    /* ClickHouse's own message would give the remaining time as the limit. */
+    if (stands ? out->error.code == TIMEOUT_EXCEEDED : wanted && time_left_ms(q, start_ns) == 1) {
+        query_fail(&out->error, TIMEOUT_EXCEEDED,
+                   "The report took more than %llu ms. A retry can be faster, because the days "
+                   "summarized so far are kept. (TIMEOUT_EXCEEDED)",
+                   (unsigned long long)q->time_ms);
+        return true;
+    }
     if (!stands) {
         library_answer_free(&out->answer);
         out->error = (struct query_error){0};

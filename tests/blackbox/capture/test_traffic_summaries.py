@@ -163,6 +163,26 @@ def test_a_full_table_makes_room_or_is_not_used(server):
     site.sql(f"TRUNCATE TABLE {SUMMARIES}")
 
 
+@pytest.mark.integration
+def test_a_retry_gets_further_and_a_timeout_names_the_limit():
+    with serving("embedded") as server:
+        site = Site(server)
+        site.send(view("ann", 100), view("bob", 1500))
+        wait_for(lambda: site.report() and site.summarized())
+        table = site.sql(f"SHOW CREATE TABLE {SUMMARIES} FORMAT TSVRaw")
+        site.sql(f"DROP TABLE {SUMMARIES}")
+        fault = "CONSTRAINT fault CHECK day != toUInt16(toDate('2025-03-03'))"  # the second of the two days
+        site.sql(table.replace("`digest` UInt64", f"digest UInt64, {fault}"))
+        assert [(site.totals(), site.summarized()) for _ in range(2)] == [((2, 2, 2), 0), ((2, 2, 2), 1)]
+
+        assert server.stop() == 0
+        server.args += ["--query-time-ms", "10"]
+        server.start()
+        wait_for(lambda: "more than 10 ms. A retry" in site.request("POST", "traffic", PERIOD).json.get("message", ""))
+        error = site.call("get-traffic", "traffic", 422, PERIOD)
+        assert error["error"] == "query_limit" and "query_time_ms" in error["message"]
+
+
 def test_no_statement_of_a_project_reaches_the_summaries(server):
     site = Site(server)
     site.send(view("ann", 100))
