@@ -76,6 +76,11 @@ export function analyticsTests() {
     const tips = await page.locator('.chart rect').evaluateAll((all) => all.map(({ dataset }) => JSON.parse(dataset.tip)));
     const today = tips.findIndex(([title]) => title.endsWith('(so far)'));
     assert.deepEqual(tips.map(([, values]) => values.length), tips.map((_, at) => Number(at <= today)), 'the future is blank');
+
+    await post('/batch', { api_key: backend, batch: [{ event: 'invoice', distinct_id: 'a', timestamp: `${day(-11)}T12:00:00Z` }] });
+    await server.drained();
+    await click('Refresh');
+    await see(/, until \w+ \d+ \d\d:(00|15|30|45)$/, page.locator('.legend'));
   });
 
   test('trends, funnels and retention are built from choices', async () => {
@@ -110,6 +115,11 @@ export function analyticsTests() {
     await choose('Break down by', 'plan');
     await see(MARKUP, page.locator('h2'));
     await audit('retention');
+
+    for (const route of ['trends?event=singup', 'funnels?step=signup&step=singup', 'retention?event=signup&return=singup']) {
+      await open(`projects/site/${route}&${WEEK}`);
+      await shows(page.getByText('No recent event'), ['No recent event is named “singup”. Check the spelling.']);
+    }
   });
 
   test('a person is found by email, and shown with all ids', async () => {

@@ -76,14 +76,24 @@ const groups = (rows) => groupBy(rows, ({ value }) => value);
 const omitted = ({ breakdown_values: total }) =>
   total > SERIES_MAX && div('muted', `Showing the ${SERIES_MAX} largest of ${count(total, 'value')}.`);
 
+/** Explains an empty result whose link names events that the catalog lacks. @param {Catalog} catalog @param {URLSearchParams} params */
+const unknownEvents = ({ names }, params) => [...new Set(['event', 'return', 'step'].flatMap((key) => params.getAll(key)))]
+  .filter((name) => !names.includes(name))
+  .map((name) => div('muted', `No recent event is named “${name}”. Check the spelling.`));
+
 /**
  * @param {(catalog: Catalog) => Parameters<typeof analysis>[2]} page
  * @returns {import('./projects.js').Tab}
  */
 const withCatalog = (page) => async (signal, { id }) => {
   const catalog = await loadCatalog(signal, id);
-  return catalog.names.length ? analysis(signal, id, page(catalog)) : div('card', empty('No events yet',
-    'This page works with the events that you send.', link('Connect an SDK', `projects/${id}/setup`, 'button primary')));
+  if (catalog.names.length === 0) {
+    return div('card', empty('No events yet', 'This page works with the events that you send.',
+      link('Connect an SDK', `projects/${id}/setup`, 'button primary')));
+  }
+  const view = page(catalog);
+  return analysis(signal, id, { ...view,
+    render: (result, params, update) => [result.hint && unknownEvents(catalog, params), view.render(result, params, update)].flat() });
 };
 
 /** @param {Json} result @param {URLSearchParams} params */

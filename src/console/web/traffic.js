@@ -59,9 +59,11 @@ function overTime({ current, previous }, metrics, params, update) {
   const starts = now.map(({ start }) => start);
   const dates = (/** @type {Json} */ { from, to }) =>
     [...new Set([from, to])].map((day) => intervalLabel(day, 'day', true)).join(' – ');
+  const [lastDay, lastTime] = previous.until?.split(' ') ?? [];
+  const until = lastDay ? `, until ${lastDay === previous.to ? '' : `${intervalLabel(lastDay, 'day', true)} `}${lastTime.slice(0, 5)}` : '';
   const series = [
     { name: `${capitalize(metric)}, ${dates(current)}`, values: now.map((point) => point[metric]) },
-    { name: dates(previous), values: before.map((point) => point[metric]),
+    { name: dates(previous) + until, values: before.map((point) => point[metric]),
       labels: before.map(({ start }) => intervalLabel(start, interval)) },
   ];
   return div('card',
