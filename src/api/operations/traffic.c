@@ -78,14 +78,15 @@ static const char groups_sql[] =
     "s -> arrayMap(k -> (if(s % 2, 'current', 'previous'), '', k), [0, intDiv(s, 2) + 1]) "
     "AS keys_of,\n"
     "by_slot AS (SELECT if(cell % 2, 'views', 'others') AS kind, "
-    "uniqExactState(person) AS people,\n"
+    "arrayReduce('groupArrayState', groupUniqArray(person)) AS people,\n"
     "  sum(counted) AS n, sum(sent) AS m, keys_of(intDiv(cell, 2)) AS keys\n"
     "  FROM tracked GROUP BY slot * 2 + (counted > 0) AS cell),\n"
-    "by_title AS (SELECT 'title' AS kind, uniqExactState(person) AS people, count() AS n, 0 AS m,\n"
+    "by_title AS (SELECT 'title' AS kind, groupArrayState(person) AS people, "
+    "count() AS n, 0 AS m,\n"
     "  [(if(startsWith(title, 'p'), 'pages', 'events'), substring(title, 2), 0)] AS keys\n"
     "  FROM tracked ARRAY JOIN titles AS title WHERE recent AND listed GROUP BY title),\n"
     "by_session AS (SELECT if(grouping(parts) = 0, 'origin', 'starts') AS kind, "
-    "uniqExactState(who) AS people,\n"
+    "groupArrayState(who) AS people,\n"
     "  if(kind = 'starts', count(), sum(visit.2)) AS n, 0 AS m, "
     "if(kind = 'starts', keys_of(opening), arrayMap((list, i) ->\n"
     "    (list, origin_part(parts_of(parts), i), 0), "
@@ -93,7 +94,7 @@ static const char groups_sql[] =
     "  FROM " VISITS("tracked", "counted") " WHERE visit.2 > 0\n"
     "  GROUP BY GROUPING SETS ((visit.1 AS opening),\n"
     "    (if(visit.1 % 2, visit.3, defaultValueOfArgumentType(visit.3)) AS parts))),\n"
-    "blanks AS (SELECT 'blank' AS kind, uniqExactState(toUInt64(0)) AS people, 0 AS n, 0 AS m, "
+    "blanks AS (SELECT 'blank' AS kind, groupArrayState(toUInt64(0)) AS people, 0 AS n, 0 AS m, "
     "arrayConcat(\n"
     "  arrayMap(k -> ('current', '', k), range(interval_of(until - 1, first_day) + 2)),\n"
     "  arrayMap(k -> ('previous', '', k), range(interval_of(since - 1, earlier_day) + 2))) "
@@ -101,14 +102,13 @@ static const char groups_sql[] =
 
 #define GROUPS(branch) "SELECT kind, people, n, m, keys FROM " branch
 
-/* A title is the only group of its row, so its persons need no merging. */
+/* Collecting persons in arrays and counting them once is much faster than merging sets. */
 static const char report_sql[] =
     "totals AS (SELECT key.1 AS list, key.2 AS item, key.3 AS k,\n"
-    "  uniqExactMergeIf(people, kind IN ('views', 'origin')) + "
-    "sumIf(finalizeAggregation(people), kind = 'title') AS visitors,\n"
+    "  arrayUniq(groupArrayMergeIf(people, kind IN ('views', 'origin', 'title'))) AS visitors,\n"
     "  sumIf(n, kind IN ('views', 'origin', 'title')) AS amount, "
     "sumIf(n, kind = 'starts') AS session_count,\n"
-    "  uniqExactMergeIf(people, kind IN ('views', 'others')) AS person_count, "
+    "  arrayUniq(groupArrayMergeIf(people, kind IN ('views', 'others'))) AS person_count, "
     "sum(m) AS event_count\n"
     "  FROM (" GROUPS("by_slot") " UNION ALL " GROUPS("by_title") "\n"
     "    UNION ALL " GROUPS("by_session") " UNION ALL " GROUPS("blanks") ")\n"
