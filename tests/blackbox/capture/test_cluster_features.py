@@ -361,7 +361,8 @@ SUITES = {
     "capture/test_user_erasure.py": "embedded or engine_that_is_starting",
     "pipeline/test_exports.py": "each_process_is_killed or restored",
     "pipeline/test_webhook_recovery.py": "restore",
-    "pipeline/test_webhooks.py": "lost_key or restore or damaged_held or despite_kills or rebuilt_feed or starting_engine",
+    "pipeline/test_webhooks.py": "lost_key or restore or damaged_held or despite_kills or rebuilt_feed "
+                                 "or starting_engine",
 }
 
 
