@@ -812,7 +812,7 @@ MUTANTS = [
      [("src/events/clickhouse/clickhouse_copy.c", " && a->checksum == b->checksum", "")], ["clickhouse copy"]),
     ("insert-without-quorum", "an event leaves the queue while one replica has it",
      [("src/events/clickhouse/clickhouse.c", "&insert_quorum=auto", "")], ["replicas"]),
-    ("summaries-of-all-projects", "a traffic report counts other projects' summaries",
+    ("summaries-of-all-projects", "a traffic report reads and replaces other projects' summaries",
      [("src/events/engine/activity.c", "project = getSetting('log_comment') AND day", "day")], ["traffic summaries"]),
     ("engine-no-isolation", "a project sees the events of all",
      [("src/events/engine/files.c", "<filter>project = getSetting('log_comment')</filter>", "<filter>1</filter>"),

@@ -111,7 +111,7 @@ def test_the_report_follows_every_change(server, seed):
         site.settle()
         filters = rng.choice(({}, {"page": "/a"}, {"browser": "A"}, {"event": "signup", "browser": "B"}))
         assert site.check(interval="hour", filters=filters)["current"]["views"] > 0
-    assert site.summarized() >= len(sent)
+    assert site.summarized() >= len(sent) and other.summarized() == 20
     assert other.report()["current"] == before["current"]
 
 
