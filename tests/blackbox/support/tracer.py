@@ -78,7 +78,8 @@ class Call:
 
     def close(self, text, line):
         match = RESULT.match(text)
-        if not match:
+        if not match:  # the last line of a running process's trace, before the call has returned
+            self.args += text
             return
         self.args += match[1]
         self.outcome = outcome = match[2]
