@@ -324,7 +324,7 @@ def test_failed_syncs_touch_no_append(make_server, workdir):
                       calls="fsync"):
             seal(server)
             end = time.monotonic() + 30
-            while not sealing(server)["stopped"]:
+            while not (status := sealing(server))["stopped"] or status["active"]:
                 assert time.monotonic() < end, sealing(server)
                 time.sleep(0.02)
             fill(server, 100, 2)

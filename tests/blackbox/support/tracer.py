@@ -32,7 +32,7 @@ class Attached:
     """with Attached(server, trace, "fdatasync:error=EIO"): ... ; paths restrict trace and faults to calls on these files."""
 
     def __init__(self, server, trace, *injects, paths=(), calls=CALLS):
-        self.trace = trace
+        self.trace, self.traced = trace, server.process
         self.messages = str(trace) + ".messages"
         self.command = [*options(trace, injects, paths, calls, 32), "-p", str(server.process.pid)]
 
@@ -52,7 +52,8 @@ class Attached:
         except subprocess.TimeoutExpired:
             self.process.kill()  # what it held is then let go
             self.process.wait(10)
-            raise
+            # strace can hang when it detaches from a process that is just being killed. If the process lives, this raises.
+            self.traced.wait(10)
 
     def calls(self, *names):
         return parse(self.trace, *names)
