@@ -131,10 +131,10 @@ static int adopt(const struct config *c, struct err *e)
     return 0;
 }
 
-static int leave(const struct config *c, bool force, struct err *e)
+static int leave(const struct config *c, struct err *e)
 {
     struct cluster_left left;
-    int r = cluster_leave(c, force, &left, e);
+    int r = cluster_leave(c, &left, e);
     if (r != 0) {
         return r;
     }
@@ -152,15 +152,13 @@ static int leave(const struct config *c, bool force, struct err *e)
     return 0;
 }
 
-static bool check_action(const char *action, bool capture, bool force)
+static bool check_action(const char *action, bool capture)
 {
     bool adopting = strcmp(action, "adopt") == 0, leaving = strcmp(action, "leave") == 0;
     if (!adopting && !leaving && strcmp(action, "snapshot") != 0) {
         output_error("cluster", "expected adopt, leave or snapshot, not \"%.60s\"", action);
     } else if (capture && !adopting) {
         output_error("cluster", "--capture belongs to adopt");
-    } else if (force && !leaving) {
-        output_error("cluster", "--force belongs to leave");
     } else {
         return true;
     }
@@ -171,7 +169,7 @@ int verb_cluster(int argc, char **argv)
 {
     const char *flags[CONFIG_KEY_COUNT] = {0};
     const char *file = NULL;
-    bool capture = false, force = false;
+    bool capture = false;
     const struct arg_option options[] = {
         SETTING_OPTION(flags, CONFIG_DATA, "DIR"),
         SETTING_OPTION(flags, CONFIG_STORE, "URL"),
@@ -182,10 +180,6 @@ int verb_cluster(int argc, char **argv)
          .type = ARG_SWITCH,
          .target = &capture,
          .help = "with adopt: also replicate projects, keys and captured events"},
-        {.name = "force",
-         .type = ARG_SWITCH,
-         .target = &force,
-         .help = "with leave: go on even if the directory is behind PostgreSQL"},
         {.name = "config",
          .type = ARG_TEXT,
          .target = &file,
@@ -197,7 +191,7 @@ int verb_cluster(int argc, char **argv)
         .operands = "adopt|leave|snapshot",
         .about = "adopt verifies the history and uploads it to PostgreSQL as a new instance.\n"
                  "leave lets a node's directory run without --store again. Given --store and\n"
-                 "--instance, it refuses a directory that is behind PostgreSQL.\n"
+                 "--instance, it warns if the directory is behind PostgreSQL.\n"
                  "Stop the server first. An interrupted adopt resumes when it is run again.\n"
                  "snapshot has a running node replace the queue's snapshot and prune its log.\n",
         .options = options,
@@ -212,7 +206,7 @@ int verb_cluster(int argc, char **argv)
         return code;
     }
     const char *action = args.operand[0];
-    if (!check_action(action, capture, force)) {
+    if (!check_action(action, capture)) {
         return EXIT_USAGE;
     }
     if (file == NULL && flags[CONFIG_DATA] == NULL) {
@@ -221,7 +215,7 @@ int verb_cluster(int argc, char **argv)
     log_set_level(LOG_WARN);
     int r = config_load(&c, flags, file, &e);
     if (r == 0) {
-        r = strcmp(action, "leave") == 0      ? leave(&c, force, &e)
+        r = strcmp(action, "leave") == 0      ? leave(&c, &e)
             : strcmp(action, "snapshot") == 0 ? snapshot(&c, &e)
             : capture                         ? adopt_with_capture(&c, &e)
                                               : adopt(&c, &e);

@@ -175,7 +175,7 @@ static int compare_with_store(const struct config *c, uint64_t events, struct er
     return r;
 }
 
-int cluster_leave(const struct config *c, bool force, struct cluster_left *out, struct err *e)
+int cluster_leave(const struct config *c, struct cluster_left *out, struct err *e)
 {
     struct journal *journal = NULL;
 
@@ -187,15 +187,9 @@ int cluster_leave(const struct config *c, bool force, struct cluster_left *out, 
     r = r != 0 ? r : serve_open_journal(c, false, &journal, e);
     if (r == 0) {
         *out = (struct cluster_left){.events = journal_position(journal).events};
-        if (compare_with_store(c, out->events, &out->unverified) == ERR_CONFLICT && !force) {
-            r = err_set(
-                e, ERR_CONFLICT,
-                "%.120s. Leave on the node that was last active, serve here until this node "
-                "is active, or pass --force to go on without the later data",
-                out->unverified.text);
-        }
+        (void)compare_with_store(c, out->events, &out->unverified);
+        r = replica_end(c->data, e);
     }
-    r = r != 0 ? r : replica_end(c->data, e);
     r = r != 0 ? r : membership_leave(c->data, e);
     return close_journal(journal, r, e);
 }
