@@ -116,7 +116,7 @@ static int apply_patchset(struct replica *r, struct slice patchset, struct err *
     case SQLITE_OK:
         return r->state_changed ? node_state_apply(r->db, r->data, e) : 0;
     case SQLITE_FULL:
-        return err_set(e, ERR_NO_SPACE, "no space is left for " STORE_FILE);
+        return ERR_NO_SPACE;
     case SQLITE_NOMEM:
     case SQLITE_IOERR:
         return err_set(e, ERR_IO, "cannot write " STORE_FILE ": %s", sqlite3_errstr(rc));
@@ -153,7 +153,10 @@ int replica_apply(struct replica *r, struct slice entry, struct err *e)
     } else if (sqlite3_get_autocommit(r->db) == 0) {
         (void)sqlite3_exec(r->db, "ROLLBACK", NULL, NULL, NULL);
     }
-    return code;
+    return code != ERR_NO_SPACE
+               ? code
+               : err_set(e, code, "the disk of %s is full; free space and start this node again",
+                         r->data);
 }
 
 int replica_shrink(struct replica *r, struct err *e)

@@ -113,7 +113,7 @@ class CaptureInstance(Instance):
         assert response.status == 200, response.body
         self.events += events
 
-    def check_events(self, client):
+    def check_events(self, client, again=None):
         """Each acknowledged event arrives with one id, also if it is sent again, and all nodes agree. Stops them."""
         def delivered():
             path = f"/api/v1/projects/{client.name}/status"
@@ -123,7 +123,7 @@ class CaptureInstance(Instance):
 
         expected = sorted({event["uuid"] for event in self.events})
         assert delivered() == expected
-        self.capture(client, *self.events)
+        self.capture(client, *(again or self.events))
         assert delivered() == expected
         active = self.active()
         standbys = [node for node in self.running() if node is not active]

@@ -84,7 +84,7 @@ class Instance:
                               f" WHERE instance = '{self.name}' AND substr(owner, 17) = int8send(1800000)")
         node = Node(self.workdir / name, *self.postgres.flags(self.name, *via), "--takeover-ms", takeover,
                     *(flags or SMALL))
-        node.port = 0
+        node.port, node.log_path = 0, self.workdir / f"serve-{node.data.name}.log"
         if not node.data.exists():
             node.give_key((self.workdir / "a/head.key").read_bytes())
         self.nodes.append(node)
