@@ -24,8 +24,8 @@ def engine(*words):
     return BOTH, [*PYTEST, *words], NOTICED
 
 
-def unit(path):
-    return [f"build/unit/{path}"], [f"build/unit/{path}"], r"\[  FAILED  \]|ensure"
+def unit(path, *variables):
+    return [f"build/unit/{path}"], ["env", *variables, f"build/unit/{path}"], r"\[  FAILED  \]|ensure"
 
 
 def crash(*words):
@@ -90,7 +90,7 @@ SUITES = {
     # ---- the queue, delivery, the engine ----
     "store": unit("store/test_store"),
     "queue": unit("store/test_queue"),
-    "store faults": unit("store/test_store_faults"),
+    "store faults": unit("store/test_store_faults", "STEP=61"),  # the default sweep takes minutes
     "receipts": unit("store/test_receipts"),
     "capture": unit("events/ingest/test_capture"),
     "upload-keys": pytest("tests/blackbox/artifact/test_upload_keys.py"),
