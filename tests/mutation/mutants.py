@@ -69,7 +69,6 @@ SUITES = {
     "recover": unit("history/journal/test_recover"),
     "append": unit("history/journal/test_append"),
     "verify": unit("history/journal/test_verify"),
-    "seal": unit("history/journal/test_seal"),
     "rot": (["build/crash/crash_rot"], ["build/crash/crash_rot", "--step", "113", "--whole", "40"], r"^VIOLATION|ensure"),
     "retire": unit("history/journal/test_retire"),
     "rebuild": unit("history/journal/test_rebuild"),
@@ -166,7 +165,7 @@ SUITES = {
     "ledger": pytest("tests/blackbox/artifact/test_ledger.py"),
     "purge": unit("files/package/test_purge"),
     "pages": unit("files/package/test_delivery_pages"),
-    "retention": pytest("tests/blackbox/artifact/test_retention.py"),
+    "file retention": pytest("tests/blackbox/artifact/test_retention.py"),
     "purge index": pytest("tests/blackbox/artifact/test_purge.py", "-k", "index_is_lost"),
     "proofs": unit("files/verify/test_artifact_verify"),
     "artifact verify told": unit("files/verify/test_artifact_verify_told"),
@@ -572,7 +571,7 @@ MUTANTS = [
      [(PUT, "    if (r != 0) {\n        out->repeat = r > 0;\n        return r < 0 ? r : 0;\n    }\n",
        "    if (r > 0) {\n        out->repeat = true;\n        db_bind_int(s->st[ST_EVENTS_REMOVE], 1, out->event_id);\n"
        "        db_bind_int(s->st[ST_EVENTS_REMOVE], 2, out->event_id);\n        r = db_run(s->st[ST_EVENTS_REMOVE], \"remove\", e);\n        if (r == 0) {\n"
-       "            bind_event(s->st[ST_EVENT_ADD], ev, out->event_id);\n            r = db_run(s->st[ST_EVENT_ADD], \"again\", e);\n"
+       "            r = event_row_insert(s->st[ST_EVENT_ADD], out->event_id, ev, e);\n"
        "        }\n        return r;\n    }\n    if (r < 0) {\n        return r;\n    }\n")],
      ["queue", "capture"]),
     ("queue-counters-not-undone", "a refused request stays in the budget",
@@ -1195,13 +1194,13 @@ MUTANTS = [
      ["purge index"]),
     ("purge-without-a-check", "the last copy is deleted although the destination has lost the file",
      [("src/files/delivery/deliver_purge.c", "intact || (s->verdict.missing && policy.consumers_remove)", "true")],
-     ["retention"]),
+     ["file retention"]),
     ("purge-after-an-upgrade", "a retention stored by version 0.1.0 deletes files that it did not cover",
      [("src/files/package/retention.c", ".retroactive = settings.retention_retroactive,", ".retroactive = true,")],
-     ["retention"]),
+     ["file retention"]),
     ("purge-empties-hard-links", "a purge truncates a file that has another name",
      [("src/files/upload/upload_file.c", "spare_links && st.links > 1", "spare_links && false")],
-     ["retention"]),
+     ["file retention"]),
     ("purge-proofs-not-read", "a lost index does not know what went away",
      [("src/files/delivery/deliver_purge.c", "    r = os_list(path, each, &p);\n    if (r < 0 && e->code == 0) {", "    (void)each;\n    if (r < 0 && e->code == 0) {")],
      ["purge index"]),
