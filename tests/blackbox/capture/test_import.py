@@ -32,6 +32,7 @@ def line(name="e", **members):
 def run(server, project, *args, check=0, **kw):
     """Returns (imported, duplicates, invalid) and the messages."""
     result = server.cli("import", "--project", project.name, "--json", *args, check=check, **kw)
+    assert result.stdout, result.stderr
     totals = json.loads(result.stdout)
     assert totals.pop("complete") == (check != 1)
     return tuple(totals.values()), result.stderr
@@ -84,14 +85,14 @@ def test_every_invalid_line_is_reported_with_its_number(shared, workdir):
 
 
 def test_an_unreadable_file_does_not_stop_the_others(shared, workdir):
-    files = {"cut": gzip.compress((line() + line("partial")).encode(), 0)[:-20], "columns": b"PAR1\0",
+    files = {"cut": gzip.compress((line() + line("partial")).encode(), 0)[:-20],
              "list": f"[{line('listed')},{{".encode()}
     for name, content in files.items():
         (workdir / name).write_bytes(content)
     totals, messages = run(shared.server, shared.project(), *(workdir / name for name in [*files, "absent"]),
                            SAMPLES[0], check=1)
     assert totals == (5, 0, 0)
-    assert all(word in messages for word in ("gzip", "Parquet", "list is truncated", "absent")), messages
+    assert all(word in messages for word in ("gzip", "list is truncated", "absent")), messages
 
 
 def test_archives_and_tables_are_named_instead_of_being_read_as_lines(shared, workdir):

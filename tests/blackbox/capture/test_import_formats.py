@@ -51,13 +51,15 @@ def test_compressed_lines_are_read_and_damage_is_named_once(shared, workdir, suf
         assert totals[::2] == (0, 0) and messages.count(f"the {name} data is {reason}") == 1
 
 
+@pytest.mark.no_asan  # the command loads libchdb, which crashes under a sanitizer
 def test_parquet_gives_the_same_events_as_json_lines(shared, workdir):
     project = shared.project()
     for name in (f"{INTERVAL}.parquet.zst", "copy {1,2}*.parquet.br"):
         shutil.copy(PARQUET, workdir / name)
     (workdir / "cut.parquet").write_bytes(PARQUET.read_bytes()[:-100])
-    totals, messages = run(shared.server, project, *sorted(workdir.glob("*.parquet*")), check=1)
-    assert totals == (2, 2, 0) and messages.count("cannot read the Parquet file") == 1
+    (workdir / "columns").write_bytes(b"PAR1\0")
+    totals, messages = run(shared.server, project, workdir / "columns", *sorted(workdir.glob("*.parquet*")), check=1)
+    assert totals == (2, 2, 0) and messages.count("cannot read the Parquet file") == 2
     rows = project.rows()
     assert [(row["timestamp"], row["distinct_id"]) for row in rows] == [("2024-01-31 12:00:00.123456", "zoë")] * 2
     assert [json.loads(row["properties"]) for row in rows] == [
