@@ -70,13 +70,14 @@ def test_a_change_applies_to_delivered_files_in_both_directions(world):
 def test_a_retention_from_the_release_deletes_nothing_until_it_is_set_again(world):
     places = [world.directory_project(), world.directory_project("--retention=1h")]
     files = [delivered(world, place) for place in places]
+    scheduled = [world.local(file) for file in files]
     with stopped(world, "tallyman.sqlite") as db:  # as version 0.1.0 stores `project set --retention 1s`
         for place in places:
             db.execute("""UPDATE artifact_projects SET settings = '{"retention":"1s"}' WHERE directory = ?""",
                        (str(place),))
     change(world, places[0], "--require-checksum")
     world.wait_purged(world.accept(places[0], name="a.bin"))
-    assert all(world.local(file)["present"] for file in files)
+    assert [world.local(file) for file in files] == scheduled and all(copy["present"] for copy in scheduled)
     for place in places:
         assert "now    1 " in change(world, place, "--retention=1s")
     for file in files:
