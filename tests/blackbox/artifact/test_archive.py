@@ -190,9 +190,7 @@ def test_a_redirect_to_somebody_else_gets_neither_keys_nor_body(far):
         project = far.project(next(names))
         file = far.made(project)
         away = f"{elsewhere.s3.replace('127.0.0.1', 'localhost.example')}/{file.item}/x"
-        far.archive.faults.append(Fault(status=307, headers=[("Location", away)], item=file.item, read=0))
-        far.finish(file)
-        delivery = far.wait_state(file, "retry_wait", "parked")
+        delivery = far.failure_under(Fault(status=307, headers=[("Location", away)], read=0), file, "parked")
         assert "localhost.example" in delivery["error"], delivery
         assert elsewhere.requests == []
         far.retry(file)
@@ -246,11 +244,8 @@ def test_T26_a_ration_is_asked_for_before_anything_is_sent(far):
                          ids=["500", "not JSON", "no members", "reset"])
 def test_T26_a_check_that_fails_is_neither_leave_nor_overload(far, fault):
     file = far.made(far.project(next(names)))
-    fault.item = file.item
-    far.archive.faults.append(fault)
-    far.finish(file)
-    delivery = far.wait_state(file, "retry_wait")
-    assert far.puts(file, None) == [] and fault not in far.archive.faults
+    delivery = far.failure_under(fault, file)
+    assert far.puts(file, None) == []
     assert not any(words in delivery["error"] for words in ("request rate", "overload", "exceeds", "busy", "SlowDown")), delivery
     far.retry(file)
     far.wait_state(file, "verified")
@@ -598,9 +593,7 @@ def test_hole_9_an_etag_that_is_not_ours_is_not_sent(far):
     project = far.project(next(names))
     file = far.made(project, name="some.bin")
     tag = hashlib.md5(b"others").hexdigest()
-    far.archive.faults.append(Fault(item=file.item, key="some.bin", status=200, headers=[("ETag", f'"{tag}"')]))
-    far.finish(file)
-    delivery = far.wait_state(file, "retry_wait", "parked")
+    delivery = far.failure_under(Fault(key="some.bin", status=200, headers=[("ETag", f'"{tag}"')]), file, "parked")
     assert tag in delivery["error"], delivery
     far.retry(file)
     far.wait_state(file, "verified")

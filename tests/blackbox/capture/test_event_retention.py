@@ -68,7 +68,7 @@ def test_expired_events_are_deleted(make_server, request, external):
     shop.call("set-project-limits", "limits", 200, {"stored_size": "1MB"})
     wait_for(lambda: not shop.call("get-project-limits", "limits", 200)["measuring"])
     size = shop.call("get-project-limits", "limits", 200)["stored_bytes"]
-    inserted = f"SELECT sum(inserted_at) FROM {BY_TIME} WHERE project = '{site.other.name}'"
+    inserted = f"SELECT max(inserted_at) FROM {BY_TIME} WHERE project = '{site.other.name}'"
     site.other.capture("0")  # a rebuild would reset its inserted_at
     site.other.settle()
     mark = site.sql(inserted)

@@ -2,6 +2,7 @@
 import base64
 import hashlib
 import json
+import math
 import os
 import re
 import threading
@@ -115,6 +116,15 @@ class ArchiveWorld(Artifacts):
             return self.wait(there, timeout)
         except AssertionError:
             raise AssertionError(f"{file.item} is not {states}: {self.delivery(file)}; {self.archive.requests[-20:]}") from None
+
+    def failure_under(self, fault, file, *states):
+        """Finishes the file and returns its failed delivery. The fault lasts until then, since a retry may follow at once."""
+        fault.item, fault.times = file.item, math.inf
+        self.archive.faults.append(fault)
+        self.finish(file)
+        delivery = self.wait_state(file, "retry_wait", *states)
+        self.archive.faults.remove(fault)
+        return delivery
 
     def retry(self, file):
         """A person asks for it, now."""

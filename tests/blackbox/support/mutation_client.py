@@ -38,13 +38,13 @@ class Client:
         self.name = "p" + uuid.uuid4().hex[:8]
         self.token = self.request("POST", "/api/v1/projects", {"id": self.name}).json["capture_token"]
 
-    def request(self, method, path, body=None, key=None):
+    def request(self, method, path, body=None, key=None, **options):
         headers = {} if body is None else {"Content-Type": "application/json"}
         if key:
             headers["Authorization"] = f"Bearer {key}"
         target = path if path.startswith("/") else f"/api/v1/projects/{self.name}/{path}"
         data = body if body is None or isinstance(body, bytes) else json.dumps(body)
-        return self.server.request(method, target, data, headers, unix=not key)
+        return self.server.request(method, target, data, headers, unix=not key, **options)
 
     def call(self, operation, path, status, body=None, key=None):
         response = self.request(self.contract.operations[operation]["method"], path, body, key)

@@ -20,8 +20,9 @@ def identify(user, anonymous, **more):
 
 
 class Persons(Client):
-    def send(self, *events, old=False):
-        response = self.request("POST", "/batch", {"api_key": self.token, "batch": events, "historical_migration": old})
+    def send(self, *events, old=False, **options):
+        body = {"api_key": self.token, "batch": events, "historical_migration": old}
+        response = self.request("POST", "/batch", body, **options)
         assert response.status == 200 and not response.json.get("rejected"), response.body
 
     def find(self, user, status=200):
