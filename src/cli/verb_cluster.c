@@ -146,8 +146,8 @@ static int leave(const struct config *c, struct err *e)
                      "data. It was not compared with PostgreSQL: %s",
                      left.unverified.text);
     }
-    output_printf("The directory is standalone, with %llu events in its history. Remove store "
-                  "and instance from its settings. PostgreSQL is unchanged.\n",
+    output_printf("The directory is standalone, with %llu events in its history. Remove store, "
+                  "store_password_file and instance from its settings. PostgreSQL is unchanged.\n",
                   (unsigned long long)left.events);
     return 0;
 }
@@ -189,10 +189,11 @@ int verb_cluster(int argc, char **argv)
     const struct arg_verb verb = {
         .name = "cluster",
         .operands = "adopt|leave|snapshot",
-        .about = "adopt verifies the history and uploads it to PostgreSQL as a new instance.\n"
+        .about = "adopt verifies the history and uploads it to PostgreSQL as a new instance;\n"
+                 "with --capture, also projects and queued events. Run it again to resume.\n"
                  "leave lets a node's directory run without --store again. Given --store and\n"
                  "--instance, it warns if the directory is behind PostgreSQL.\n"
-                 "Stop the server first. An interrupted adopt resumes when it is run again.\n"
+                 "Stop the server before adopt or leave.\n"
                  "snapshot has a running node replace the queue's snapshot and prune its log.\n",
         .options = options,
         .option_count = sizeof options / sizeof *options,

@@ -131,7 +131,8 @@ static int require_end(const char *what, uint64_t local, uint64_t shared, struct
 {
     return local >= shared
                ? 0
-               : err_set(e, ERR_CONFLICT, "this directory has %llu of the instance's %llu %s",
+               : err_set(e, ERR_CONFLICT,
+                         "this directory is behind: it has %llu of the instance's %llu %s",
                          (unsigned long long)local, (unsigned long long)shared, what);
 }
 
@@ -143,13 +144,15 @@ static int compare_queue(struct queue_copy *q, struct err *e)
     r = r != 0 ? r : shared_log_head(&q->log, &head, e);
     r = r != 0 ? r : replica_open(&q->replica, e);
     if (r == 0 && q->replica.db == NULL) {
-        return err_set(e, ERR_CONFLICT, STORE_FILE " is missing or was restored from a backup");
+        return err_set(e, ERR_CONFLICT,
+                       STORE_FILE
+                       " is missing or was restored from a backup, so it may lack recent events");
     }
     return r != 0 ? r
                   : require_end("queue entries", q->replica.position.entries, head.end.events, e);
 }
 
-/* ERR_CONFLICT: the directory is behind. Any other error leaves that unknown. */
+/* ERR_CONFLICT: the directory is behind, or soon may be. Any other error leaves that unknown. */
 static int compare_with_store(const struct config *c, uint64_t events, struct err *e)
 {
     struct serve_cluster cluster = {0};
@@ -170,6 +173,11 @@ static int compare_with_store(const struct config *c, uint64_t events, struct er
     r = r != 0 ? r : shared_log_head(&cluster.log, &head, e);
     r = r != 0 ? r : require_end("history events", events, head.end.events, e);
     r = r != 0 || !head.capture ? r : compare_queue(&cluster.queue, e);
+    if (r == 0 && !head.vacant) {
+        r = err_set(e, ERR_CONFLICT,
+                    "a node is still active, or did not stop cleanly; this directory will lack "
+                    "whatever the instance accepts from now on");
+    }
     serve_cluster_close(&cluster);
     ed25519_free(key);
     return r;
@@ -180,7 +188,9 @@ int cluster_leave(const struct config *c, struct cluster_left *out, struct err *
     struct journal *journal = NULL;
 
     if (backup_exists(c->data, MEMBERSHIP_FILE, NULL) == 0) {
-        return err_set(e, ERR_REFUSED, "%.200s belongs to no instance", c->data);
+        return err_set(e, ERR_REFUSED, "%.200s %s", c->data,
+                       backup_exists(c->data, ".", NULL) == 0 ? "does not exist"
+                                                              : "belongs to no instance");
     }
     os_create_files_as_owner_of(c->data);
     int r = restore_check(c->data, e);

@@ -50,7 +50,8 @@ int replica_check_replaceable(const struct replica *r, struct err *e)
 
     if (code == 0 && projects != 0) {
         return err_set(e, ERR_REFUSED,
-                       STORE_FILE " has projects that are not part of this instance; join with a "
+                       STORE_FILE " has projects that are not part of this instance. To serve them "
+                                  "alone, remove the store settings; to join, use a "
                                   "directory that contains only head.key");
     }
     return code;

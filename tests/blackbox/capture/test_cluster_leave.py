@@ -31,9 +31,18 @@ def test_a_stale_directory_leaves_with_a_warning(instance, workdir):
     assert "restored from a backup" in warning(instance.command("leave", name="restored"))
     assert "not compared" in warning(instance.command("leave", name="unreachable", via=[free_port()]))
     assert "--store and --instance" in warning(tallyman("cluster", "leave", "--data", str(workdir / "unset")))
+    shutil.copytree(a.data, workdir / "current")
+    # A real owner might log an entry first, and the directory would then be behind.
+    instance.postgres.sql(f"UPDATE tm_head SET owner = 'another node' WHERE instance = '{instance.name}'")
+    assert "a node is still active" in warning(instance.command("leave", name="current"))
+    instance.vacate()
 
     assert warning(instance.command("leave")) == ""
     b = instance.node("b")
     assert instance.active() is b and b.stop() == 0
     left = instance.command("leave", name="b")
-    assert warning(left) == "" and "2 events" in left.stdout
+    assert warning(left) == "" and "2 events" in left.stdout and "store_password_file" in left.stdout
+    b.start(wait=False).fails_with("To serve them alone, remove the store settings")
+    for name, cause in ("b", "belongs to no instance"), ("misspelt", "does not exist"):
+        refused = instance.command("leave", name=name)
+        assert refused.returncode == 1 and cause in refused.stderr
