@@ -272,7 +272,9 @@ test('a pipeline shows its dead letters, which can be retried', async () => {
   await see('whsec_', dialog);
   await capture('refund');
   await open('overview');
-  await page.getByRole('link', { name: 'Review pipelines' }).click();
+  // The pipeline may also be listed as failing, with the same link.
+  const problem = page.getByRole('listitem').filter({ hasText: 'items that its receiver refused' });
+  await problem.getByRole('link', { name: 'Review pipelines' }).click();
   await see(url);
   await audit('pipelines');
   await page.getByRole('link', { name: url }).click();
