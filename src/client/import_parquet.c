@@ -44,7 +44,9 @@ static bool find_library(const struct import_parquet *p, char path[OS_PATH_BYTES
 static int start_engine(struct import_parquet *p, struct err *e)
 {
     static char program[] = "tallyman";
-    char *const options[] = {program, NULL};
+    /* A file that cannot exist. Otherwise libchdb reads ./config.xml, or one in HOME or /etc. */
+    static char no_config[] = "--config-file=/dev/null/config.xml";
+    char *const options[] = {program, no_config, NULL};
     char path[OS_PATH_BYTES];
 
     if (!find_library(p, path)) {

@@ -27,6 +27,9 @@ SCRATCH.mkdir(parents=True, exist_ok=True)
 # A file runs on one worker. These start first, so that none of them runs alone at the end.
 LONG_FILES = {"test_20aeac3.py", "test_capture_kill.py", "test_cli.py", "test_cluster.py", "test_console_browser.py",
               "test_examples.py", "test_history.py", "test_http_front.py", "test_product_model.py"}
+# The host must not change an answer, so every program that a test starts gets a zone far from UTC and a decimal comma.
+# The messages of other programs stay English.
+HOST = {"TZ": "Pacific/Chatham", "LANG": "de_DE.UTF-8", "LC_MESSAGES": "C"}
 
 
 class UnixConnection(http.client.HTTPConnection):
@@ -241,6 +244,10 @@ def pytest_runtest_makereport(item, call):
 
 
 def pytest_configure(config):
+    for name in [name for name in os.environ if name.startswith("LC_")]:
+        del os.environ[name]
+    os.environ.update(HOST)
+    time.tzset()
     if os.environ.get("IN_CLUSTER"):
         config.pluginmanager.import_plugin("in_cluster")
     # Compiling the test modules takes each worker several seconds.

@@ -10,6 +10,8 @@ import path from 'node:path'
 
 export const TALLYMAN = path.resolve(process.env.TALLYMAN ?? 'build/tallyman')
 const ENGINE = path.join(path.dirname(TALLYMAN), 'tallyman-engine')
+// The host's time zone and locale must not change an answer.
+const HOST = { ...process.env, TZ: 'Pacific/Chatham', LC_ALL: 'de_DE.UTF-8' }
 
 export const sleep = (ms) => new Promise((done) => setTimeout(done, ms))
 
@@ -86,7 +88,7 @@ export class Process {
   async launch(program, args, ready) {
     if (Process.over) throw new Error('the suite is ending')
     const fd = fs.openSync(this.logPath, 'a')
-    this.child = spawn(program, args, { stdio: ['ignore', fd, fd] })
+    this.child = spawn(program, args, { env: HOST, stdio: ['ignore', fd, fd] })
     fs.closeSync(fd)
     this.ended = new Promise((done) => {
       this.child.on('exit', (code, signal) => done(code ?? signal))
@@ -127,7 +129,7 @@ export class Tallyman extends Process {
 
   // A verb of the command line; its standard output.
   async cli(...args) {
-    const child = spawn(TALLYMAN, [...args, '--data', this.data], { stdio: ['ignore', 'pipe', 'pipe'] })
+    const child = spawn(TALLYMAN, [...args, '--data', this.data], { env: HOST, stdio: ['ignore', 'pipe', 'pipe'] })
     const late = setTimeout(() => child.kill('SIGKILL'), 90000)
     let out = ''
     let err = ''

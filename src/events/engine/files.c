@@ -32,7 +32,6 @@
 static const char config_xml[] =
     "<clickhouse>\n"
     "<users_config>../users.xml</users_config>\n"
-    "<timezone>UTC</timezone>\n"
     "%s"
     /* Otherwise every other process in the cgroup would count against the engine's limit. */
     "<memory_worker_use_cgroup>0</memory_worker_use_cgroup>\n"

@@ -13,6 +13,7 @@
 #include "events/engine/library.h"
 
 #include <dlfcn.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "base/ensure.h"
@@ -85,6 +86,10 @@ static int find_call(void *handle, const char *name, void *into, struct err *e)
 
 int library_load(const char *path, struct err *e)
 {
+    /* libchdb ignores <timezone> in its configuration, and reads TZ or else /etc/localtime. */
+    if (setenv("TZ", "UTC", 1) != 0) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the environment");
+    }
     void *handle = dlopen(path, RTLD_NOW | RTLD_LOCAL);
     int r = 0;
 

@@ -20,7 +20,7 @@
 #define LIBRARY_SYSTEM "../lib/tallyman/libchdb.so"
 
 /* Loads the library and finds its calls, its signal handlers switched off. ERR_UNSUPPORTED with the
- * loader's reason or the name of the missing call. */
+ * loader's reason or the name of the missing call. Sets the process's time zone to UTC. */
 int library_load(const char *path, struct err *e) MUST_CHECK;
 /* After library_load; lives as long as the process. */
 const char *library_version(void);

@@ -14,7 +14,7 @@ from contract import Contract
 from mutation_client import Client, wait_for
 from test_cli import on_terminal
 
-YESTERDAY = datetime.date.today() - datetime.timedelta(days=1)
+YESTERDAY = datetime.datetime.now(datetime.timezone.utc).date() - datetime.timedelta(days=1)
 
 
 def capture(project, name, time=f"{YESTERDAY}T01:00:00Z", **properties):

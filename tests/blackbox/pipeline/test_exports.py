@@ -105,7 +105,7 @@ def test_a_wrong_endpoint_is_named_in_the_status(export):
 def test_the_command_line_backfills_daily_windows(export, workdir):
     secret = workdir / "secret.txt"
     secret.write_text(export.settings.pop("secret_access_key") + "\r\n", "utf-8-sig")
-    start = str(datetime.date.today() - datetime.timedelta(4))
+    start = str(datetime.datetime.now(datetime.timezone.utc).date() - datetime.timedelta(4))
     settings = export.settings | {"every": "1d", "start": start, "secret_access_key_file": secret}
     flags = [f"--{name.replace('_', '-')}={value}" for name, value in settings.items()]
     created = json.loads(export.server.cli("pipeline", "create", export.name, *flags, "--json", check=0).stdout)

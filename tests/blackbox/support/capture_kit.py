@@ -2,6 +2,7 @@
 what they sent. A server is used by many tests, so each test makes its own project; serving() stops it in the end and judges it.
 """
 import base64
+import calendar
 import contextlib
 import gzip
 import itertools
@@ -189,4 +190,4 @@ def rfc3339(seconds):
 def seconds_of(text):
     """Epoch seconds of a DateTime64 as ClickHouse gets it."""
     whole, _, part = text.partition(".")
-    return time.mktime(time.strptime(whole + " UTC", "%Y-%m-%d %H:%M:%S %Z")) - time.timezone + float("0." + (part or "0"))
+    return calendar.timegm(time.strptime(whole, "%Y-%m-%d %H:%M:%S")) + float("0." + (part or "0"))
