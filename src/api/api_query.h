@@ -28,13 +28,13 @@ enum manage_query_format {
 
 struct query_request {
     struct slice sql;
-    struct slice parameters; /* param_NAME=VALUE pairs, as in a URL */
+    struct slice parameters; /* param_NAME=VALUE pairs and session_timezone, as in a URL */
     enum manage_query_format format;
     /* If set, ClickHouse's name of a format to use instead. The result is not examined, and encode
      * replaces it on the query's thread. Both pointers must stay valid until the call ends. */
     const char *raw_format;
-    int (*encode)(const void *ctx, struct buf *body, struct err *e);
-    const void *encode_ctx;
+    int (*encode)(void *ctx, uint64_t rows, struct buf *body, struct err *e);
+    void *encode_ctx;
 };
 /* Return this from an operation's prepare. The later phases find the result in call->scratch. */
 int manage_query_submit(struct call *call, const struct query_request *request,
@@ -56,8 +56,8 @@ struct manage_query {
     enum manage_query_format format;
     char project[PROJECT_NAME_MAX + 1];
     const char *raw_format; /* these three as in query_request */
-    int (*encode)(const void *ctx, struct buf *body, struct err *e);
-    const void *encode_ctx;
+    int (*encode)(void *ctx, uint64_t rows, struct buf *body, struct err *e);
+    void *encode_ctx;
     struct buf sql, parameters;
     struct manage_delivery delivery;
     struct buf body;    /* of the engine's answer */

@@ -112,6 +112,7 @@ static void drop_suggestion(struct buf *message)
 
 #define PERSON_ID_HINT \
     "person_id is a column of person_events, which is otherwise the same as events"
+#define RAW_HINT "raw is a column of raw_events, which is otherwise the same as events"
 
 /* Adds advice for common mistakes and for limits to a NUL-terminated message. */
 static void add_hint(struct buf *message, bool embedded)
@@ -123,6 +124,9 @@ static void add_hint(struct buf *message, bool embedded)
         {"UNKNOWN_IDENTIFIER", "`person_id` in scope", PERSON_ID_HINT, false},
         {"UNKNOWN_IDENTIFIER", "'person_id' in scope", PERSON_ID_HINT, false},
         {"UNKNOWN_IDENTIFIER", "person_id' cannot be resolved", PERSON_ID_HINT, false},
+        {"UNKNOWN_IDENTIFIER", "`raw` in scope", RAW_HINT, false},
+        {"UNKNOWN_IDENTIFIER", "'raw' in scope", RAW_HINT, false},
+        {"UNKNOWN_IDENTIFIER", ".raw' cannot be resolved", RAW_HINT, false},
         {"UNKNOWN_IDENTIFIER", "`person.",
          "join person_events with persons USING (person_id), and use "
          "JSONExtractString(persons.properties, 'name')",
@@ -142,6 +146,8 @@ static void add_hint(struct buf *message, bool embedded)
         {"Illegal type DateTime64", "aggregate function", "use toDateTime(timestamp)", false},
         {"Cannot convert string", "to type DateTime", "use toDateTime64('2026-01-31T12:00:00Z', 6)",
          false},
+        {"READONLY", "'session_timezone'",
+         "this reader's time zone is fixed; see docs/operations/clickhouse-readers.md", false},
         {"TIMEOUT_EXCEEDED", "", "read less, or raise the server's query_time_ms", false},
         {"TOO_MANY_ROWS_OR_BYTES", "Limit for result",
          "the server's query_rows_max and query_bytes_max limit a result", false},
@@ -345,7 +351,7 @@ static void encode_raw(struct manage_query *q, const struct net_answer *a)
                           "ClickHouse did not report the number of rows");
     } else if (rows > q->m->query.rows_max) {
         too_many_rows(q);
-    } else if (q->encode(q->encode_ctx, &q->body, &e) != 0) {
+    } else if (q->encode(q->encode_ctx, rows, &q->body, &e) != 0) {
         manage_query_fail(q, e.code, e.text);
     }
 }

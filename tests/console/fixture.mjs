@@ -18,7 +18,7 @@ export const browser = await chromium.launch({
   args: ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking',
     '--disable-component-update', '--disable-sync'],
 });
-export const page = await browser.newPage({ viewport: DESKTOP, timezoneId: 'Europe/Berlin' });
+export const page = await browser.newPage({ viewport: DESKTOP, timezoneId: 'Europe/Berlin', locale: 'en-US' });
 page.setDefaultTimeout(20000);
 
 const errors = [];

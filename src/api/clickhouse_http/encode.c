@@ -75,9 +75,8 @@ static void move(struct buf *to, struct buf *from)
     *from = (struct buf){0};
 }
 
-int encode_result(const void *ctx, struct buf *body, struct err *e)
+int encode_result(const struct encoding *encoding, struct buf *body, struct err *e)
 {
-    const struct encoding *encoding = ctx;
     struct buf next = {0};
     int r = 0;
 

@@ -11,7 +11,7 @@ struct encoding {
     bool gzip;
 };
 
-/* Replaces *body. ctx is a struct encoding. Returns 0, ERR_INVALID_QUERY or ERR_NO_MEMORY. */
-int encode_result(const void *ctx, struct buf *body, struct err *e) MUST_CHECK;
+/* Replaces *body. Returns 0, ERR_INVALID_QUERY or ERR_NO_MEMORY. */
+int encode_result(const struct encoding *encoding, struct buf *body, struct err *e) MUST_CHECK;
 
 #endif

@@ -1,6 +1,6 @@
 /* A request becomes a call like query-events, so it has the same authorization, allowlist, queue
  * and limits. Nothing that the client sends reaches ClickHouse except the statement, its
- * parameters and the name of a format. */
+ * parameters, its time zone and the name of a format. */
 #include "api/clickhouse_http/listener.h"
 
 #include <stdio.h>
@@ -19,6 +19,7 @@
 struct exchange {
     struct http_request *req;
     struct client_query query;
+    uint64_t rows; /* of the result */
 };
 
 static void refuse(struct http_request *req, unsigned status, unsigned code, const char *message)
@@ -111,14 +112,29 @@ static bool authorize(struct manage *m, struct http_request *req, struct caller 
 
 /* ---- the call ---- */
 
+/* Runs on the query's thread. */
+static int finish_result(void *ctx, uint64_t rows, struct buf *body, struct err *e)
+{
+    struct exchange *x = ctx;
+
+    x->rows = rows;
+    if (x->query.rows_max != 0 && rows > x->query.rows_max) {
+        return err_set(e, ERR_QUERY_LIMIT,
+                       "the result has more than the %llu rows that limit or max_result_rows "
+                       "allows: add a LIMIT",
+                       (unsigned long long)x->query.rows_max);
+    }
+    return encode_result(&x->query.encoding, body, e);
+}
+
 static int run_query(struct call *call, struct err *e)
 {
     struct client_query *q = &((struct exchange *)call->request.ctx)->query;
     const struct query_request request = {.sql = buf_slice(&q->sql),
                                           .parameters = buf_slice(&q->parameters),
                                           .raw_format = q->format,
-                                          .encode = encode_result,
-                                          .encode_ctx = &q->encoding};
+                                          .encode = finish_result,
+                                          .encode_ctx = call->request.ctx};
 
     return manage_query_submit(call, &request, e);
 }
@@ -151,6 +167,19 @@ static unsigned code_for(int error)
     }
 }
 
+/* The Java client reads no rows unless this counts some. What was read would include other
+ * projects' rows, so it is reported as 0. */
+static void add_summary(struct http_request *req, uint64_t rows)
+{
+    char text[128];
+
+    (void)snprintf(text, sizeof text,
+                   "{\"read_rows\":\"0\",\"read_bytes\":\"0\",\"written_rows\":\"0\","
+                   "\"written_bytes\":\"0\",\"result_rows\":\"%llu\"}",
+                   (unsigned long long)rows);
+    http_add_header(req, "X-ClickHouse-Summary", slice_cstr(text));
+}
+
 /* The status is that of query-events: clients retry ClickHouse's own 500 for a mistaken query. */
 static void respond(void *ctx, struct call_result *result)
 {
@@ -164,7 +193,8 @@ static void respond(void *ctx, struct call_result *result)
         return;
     }
     http_add_header(req, "X-ClickHouse-Format", slice_cstr(x->query.format));
-    http_add_header(req, "X-ClickHouse-Timezone", SLICE("UTC"));
+    http_add_header(req, "X-ClickHouse-Timezone", x->query.zone);
+    add_summary(req, x->rows);
     if (x->query.encoding.gzip) {
         http_add_header(req, "Content-Encoding", SLICE("gzip"));
     }

@@ -1,6 +1,7 @@
 /* A setting that could change a result is refused rather than ignored. */
 #include "api/clickhouse_http/request.h"
 
+#include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -13,13 +14,18 @@
 #include "os/os.h"
 #include "json/read.h"
 
-#define ID_BYTES_MAX 128u
-#define SHOWN(text)  (int)((text).len < 80 ? (text).len : 80), (text).ptr
+#define ID_BYTES_MAX   128u
+#define ZONE_BYTES_MAX 64u
+#define SHOWN(text)    (int)((text).len < 80 ? (text).len : 80), (text).ptr
 
-/* X(name, value): settings that clients may send, and their values in system.settings. Apart from
- * the first, they have no effect. */
+/* X(name, value): settings that clients may send, and their values in system.settings. Only those
+ * that take_pair names have an effect. */
 #define ACCEPTED_SETTINGS(X)                               \
     X("enable_http_compression", "0")                      \
+    X("session_timezone", "UTC")                           \
+    X("limit", "0")                                        \
+    X("max_result_rows", "0")                              \
+    X("result_overflow_mode", "throw")                     \
     X("http_zlib_compression_level", "1")                  \
     X("network_compression_method", "LZ4")                 \
     X("cancel_http_readonly_queries_on_client_close", "0") \
@@ -64,7 +70,8 @@ static const char settings_table[] =
 /* The URL's parameters, after the headers that they override. */
 struct options {
     struct slice sql, format, database;
-    bool http_compression;
+    uint64_t limit, max_result_rows;
+    bool http_compression, may_overflow;
 };
 
 int client_fail(struct client_error *e, unsigned code, const char *format, ...)
@@ -103,10 +110,35 @@ static int check_setting(struct slice name, struct slice value, struct client_er
             return 0;
         }
     }
-    return find(name, ignored) != NULL
+    const char *known = find(name, ignored);
+
+    return known != NULL && is(name, known) /* take_pair would miss `LIMIT` */
                ? 0
                : client_fail(e, CODE_READONLY, "the setting %.*s cannot be changed here; remove it",
                              SHOWN(name));
+}
+
+static int take_number(struct slice name, struct slice value, uint64_t *out, struct client_error *e)
+{
+    return json_u64(value, out)
+               ? 0
+               : client_fail(e, CODE_BAD_ARGUMENTS, "%.*s is not a number", SHOWN(name));
+}
+
+/* ClickHouse checks that the zone exists. */
+static int take_zone(struct client_query *q, struct slice zone, struct client_error *e)
+{
+    bool fits = zone.len <= ZONE_BYTES_MAX;
+
+    for (size_t i = 0; fits && i < zone.len; i++) {
+        char c = zone.ptr[i];
+
+        fits = isalnum((unsigned char)c) || (i != 0 && c != '\0' && strchr("/_+-", c) != NULL);
+    }
+    q->zone = zone.len != 0 ? zone : SLICE("UTC");
+    return fits ? 0
+                : client_fail(e, CODE_BAD_ARGUMENTS,
+                              "session_timezone must be a name like Europe/Berlin");
 }
 
 static int take_pair(struct client_query *q, struct options *o, struct slice name,
@@ -127,9 +159,15 @@ static int take_pair(struct client_query *q, struct options *o, struct slice nam
     } else if (is(name, "enable_http_compression")) {
         o->http_compression = is_on(value);
     } else if (is(name, "client_protocol_version")) {
-        if (!json_u64(value, &q->encoding.revision)) {
-            return client_fail(e, CODE_BAD_ARGUMENTS, "client_protocol_version is not a number");
-        }
+        return take_number(name, value, &q->encoding.revision, e);
+    } else if (is(name, "limit")) {
+        return take_number(name, value, &o->limit, e);
+    } else if (is(name, "max_result_rows")) {
+        return take_number(name, value, &o->max_result_rows, e);
+    } else if (is(name, "result_overflow_mode")) {
+        o->may_overflow = is(value, "break"); /* ClickHouse too may then send more rows */
+    } else if (is(name, "session_timezone")) {
+        return take_zone(q, value, e);
     } else if (slice_starts(name, SLICE("param_"))) {
         if (name.len >= sizeof key || !sql_is_identifier(name)) {
             return client_fail(e, CODE_BAD_ARGUMENTS, "a parameter's name is not an identifier");
@@ -166,6 +204,13 @@ static int read_options(struct client_query *q, struct http_request *req, struct
     if (o->database.len != 0 && !is(o->database, "q") && !is(o->database, "default")) {
         return client_fail(e, CODE_UNKNOWN_DATABASE, "there is no database %.*s; use q",
                            SHOWN(o->database));
+    }
+    q->rows_max = o->may_overflow ? 0 : o->max_result_rows;
+    if (o->limit != 0 && (q->rows_max == 0 || o->limit < q->rows_max)) {
+        q->rows_max = o->limit;
+    }
+    if (!is(q->zone, "UTC")) {
+        net_put_query(&q->parameters, "session_timezone", q->zone);
     }
     q->encoding.gzip = o->http_compression && http_header(req, "accept-encoding", &value, NULL) &&
                        memmem(value.ptr, value.len, "gzip", 4) != NULL;
@@ -223,6 +268,7 @@ int client_query_read(struct client_query *q, struct http_request *req, struct s
     struct options o = {.format = SLICE("TabSeparated")};
     struct slice type;
 
+    q->zone = SLICE("UTC");
     if (read_options(q, req, &o, e) != 0) {
         return ERR_INVALID_QUERY;
     }

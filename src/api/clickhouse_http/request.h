@@ -15,9 +15,11 @@ int client_fail(struct client_error *e, unsigned code, const char *format, ...)
 
 struct client_query {
     struct buf sql;        /* without its FORMAT clause */
-    struct buf parameters; /* param_NAME=VALUE pairs, as in a URL */
+    struct buf parameters; /* as in struct query_request */
     const char *format;    /* one of ENGINE_PROJECT_FORMATS */
     struct slice id;       /* in the request's arena, and safe in a header */
+    struct slice zone;     /* likewise */
+    uint64_t rows_max;     /* the client's own limit; 0: none */
     struct encoding encoding;
 };
 

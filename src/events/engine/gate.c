@@ -145,8 +145,7 @@ static const char *const telling[] = {
 };
 
 static const char *const table_functions[] = {
-    "numbers",        "numbers_mt",      "zeros",  "zeros_mt",
-    "generateseries", "generate_series", "primes", "values",
+    "numbers", "numbers_mt", "generateseries", "generate_series", "primes", "values",
 };
 
 static const char *const plain_types[] = {
@@ -387,6 +386,7 @@ bool gate_tree(struct slice tree, char reason[GATE_REASON_BYTES])
 static bool table_passes(const struct node *n, const char *views)
 {
     static const char *const system_tables[] = {"system.one", "system.tables", "system.columns"};
+    static const char *const their_columns[] = {"system.tables.", "system.columns."};
     struct slice rest = find(n->name, ".");
     struct slice database = slice_of(n->name.ptr, n->name.len - rest.len);
     /* In `x IN system.processes`, the table is a plain identifier. */
@@ -394,7 +394,9 @@ static bool table_passes(const struct node *n, const char *views)
                  (slice_eq(n->kind, SLICE("Identifier")) && slice_eq(database, SLICE("system")));
 
     return !table || rest.len == 0 || slice_eq(database, slice_cstr(views)) ||
-           is_among(n->name, system_tables, COUNT(system_tables), false);
+           is_among(n->name, system_tables, COUNT(system_tables), false) ||
+           (slice_eq(n->kind, SLICE("Identifier")) &&
+            is_among(n->name, their_columns, COUNT(their_columns), true));
 }
 
 bool gate_tables(struct slice tree, const char *views, char reason[GATE_REASON_BYTES])

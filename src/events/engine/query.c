@@ -214,6 +214,10 @@ bool query_take_project(struct query *q, struct slice project, const struct quer
         query_fail(e, CODE_BAD_ARGUMENTS, "a project's query must use POST");
         return false;
     }
+    if (q->setting_count == 1 && slice_eq(q->setting[0].name, SLICE("session_timezone"))) {
+        q->zone = q->setting[0].value;
+        q->setting_count = 0;
+    }
     if (q->setting_count != 0 || q->database.len != 0) {
         query_fail(e, CODE_READONLY, "a project's query cannot set settings or a database");
         return false;

@@ -47,6 +47,7 @@ struct query {
     uint64_t spill_bytes;
     unsigned first_day, last_day; /* of ACTIVITY_DAYS_PARAMETER; 0 without it */
     struct slice user;            /* the distinct_id that TIMELINE_VIEW shows (views.h) */
+    struct slice zone;            /* session_timezone; empty: UTC */
     bool strict;                  /* the query's conditions must not reach an index (views.h) */
 };
 

@@ -81,9 +81,12 @@ static void put_tables_query(struct buf *out, struct sql_reader *r)
 
 static void put_exists_query(struct buf *out, struct sql_reader *r)
 {
+    bool database = take(r, "DATABASE");
     struct slice name = take_view(r);
 
-    if (name.len != 0) {
+    if (database && name.len != 0) {
+        buf_printf(out, "SELECT %d AS result", slice_eq(name, SLICE("q")));
+    } else if (name.len != 0) {
         buf_put_cstr(
             out,
             "SELECT count() > 0 AS result FROM system.tables WHERE database = 'q' AND name = ");
@@ -122,28 +125,86 @@ void rewrite_describe(struct buf *sql)
     (void)replace(sql, &query);
 }
 
-/* Consumes what a client may ask about the server, and returns the text that stands for it. */
-static const char *take_server_fact(struct sql_reader *r, bool at_table, const char *settings)
+/* Consumes `system.NAME` and returns NAME. Otherwise empty. */
+static struct slice take_system_table(struct sql_reader *r)
 {
-    struct slice first = take_name(r);
+    return slice_eq(take_name(r), SLICE("system")) && take(r, ".") ? take_name(r) : SLICE("");
+}
 
-    if (at_table && slice_eq(first, SLICE("system")) && take(r, ".")) {
-        struct slice table = take_name(r);
+/* The alias at the start of `r`, which follows a table. Empty if there is none. */
+static struct slice alias_at(struct sql_reader r)
+{
+    static const char *const clauses[] = {"WHERE", "ON",    "USING", "JOIN",  "INNER",
+                                          "LEFT",  "RIGHT", "FULL",  "CROSS", "ANY",
+                                          "GROUP", "ORDER", "LIMIT", "UNION"};
 
-        if (slice_eq(table, SLICE("databases"))) {
-            return "(SELECT 'q' AS name, 'Atomic' AS engine, '' AS comment)";
+    (void)take(&r, "AS");
+    struct sql_token t = sql_next(&r);
+    for (size_t i = 0; i < sizeof clauses / sizeof *clauses; i++) {
+        if (sql_is_word(&t, clauses[i])) {
+            return SLICE("");
         }
-        return slice_eq(table, SLICE("settings")) ? settings : NULL;
     }
-    return slice_eq(first, SLICE("displayName")) && take(r, "(") && take(r, ")") ? "'tallyman'"
-                                                                                 : NULL;
+    return t.kind == SQL_WORD || t.kind == SQL_QUOTED ? t.text : SLICE("");
+}
+
+struct client_facts {
+    const char *settings;
+    struct slice databases; /* what the statement calls system.databases */
+    bool joins_tables;      /* it also reads system.tables or system.columns */
+};
+
+static void survey(struct sql_reader r, struct client_facts *facts)
+{
+    for (enum sql_kind kind = SQL_WORD; kind != SQL_END && kind != SQL_BROKEN;
+         kind = sql_next(&r).kind) {
+        struct sql_reader ahead = r;
+        struct slice table = take_system_table(&ahead);
+
+        if (slice_eq(table, SLICE("databases")) && alias_at(ahead).len != 0) {
+            facts->databases = alias_at(ahead);
+        }
+        facts->joins_tables |=
+            slice_eq(table, SLICE("tables")) || slice_eq(table, SLICE("columns"));
+    }
+}
+
+/* Consumes what a client may ask about the server, and appends the text that stands for it. */
+static bool take_server_fact(struct sql_reader *r, bool at_table, const struct client_facts *facts,
+                             struct buf *out)
+{
+    struct sql_reader start = *r;
+    struct slice table = take_system_table(r);
+
+    if (slice_eq(table, SLICE("databases")) && take(r, ".")) {
+        buf_printf(out, "%.*s.", (int)facts->databases.len, facts->databases.ptr);
+    } else if (slice_eq(table, SLICE("databases")) && at_table) {
+        /* On an external server, system.tables may have another name for q. */
+        buf_printf(out, "(SELECT %s AS name, 'Atomic' AS engine, '' AS comment)%s",
+                   facts->joins_tables ? "currentDatabase()" : "'q'",
+                   alias_at(*r).len == 0 ? " AS databases" : "");
+    } else if (slice_eq(table, SLICE("settings")) && at_table) {
+        buf_put_cstr(out, facts->settings);
+    } else {
+        *r = start;
+        struct slice first = take_name(r);
+
+        if (slice_eq(first, SLICE("displayName")) && take(r, "(") && take(r, ")")) {
+            buf_put_cstr(out, "'tallyman'");
+        } else if (facts->joins_tables && slice_eq(first, SLICE("database")) && take(r, "LIKE") &&
+                   take(r, "'q'")) {
+            buf_put_cstr(out, "database = 'q'"); /* the form that database_name.h renames */
+        }
+    }
+    return out->len != 0;
 }
 
 void rewrite_for_client(struct buf *sql, const char *settings)
 {
     struct sql_reader r = {buf_slice(sql)};
-    struct buf query = {0};
+    struct buf query = {.limit = 2 * GATE_SQL_BYTES_MAX}; /* a long alias may be repeated */
     const char *copied = sql->ptr;
+    struct client_facts facts = {.settings = settings, .databases = SLICE("databases")};
     bool at_table = false;
 
     if (take(&r, "DESCRIBE") || take(&r, "DESC")) {
@@ -153,20 +214,23 @@ void rewrite_for_client(struct buf *sql, const char *settings)
         (void)replace(sql, &query);
         return;
     }
-    for (;;) {
+    survey(r, &facts);
+    while (!query.failed) {
         struct sql_reader ahead = r;
+        struct buf text = {0};
         struct sql_token t = sql_next(&r);
         if (t.kind == SQL_END || t.kind == SQL_BROKEN) {
             break;
         }
-        const char *text = take_server_fact(&ahead, at_table, settings);
-        if (text != NULL) {
+        if (take_server_fact(&ahead, at_table, &facts, &text)) {
             buf_put(&query, copied, (size_t)(t.text.ptr - copied));
-            buf_printf(&query, " %s ", text);
+            buf_printf(&query, " %.*s ", (int)text.len, text.ptr);
             r = ahead;
             copied = r.rest.ptr;
         }
-        at_table = sql_is_word(&t, "FROM") || sql_is_word(&t, "JOIN");
+        buf_free(&text);
+        at_table =
+            sql_is_word(&t, "FROM") || sql_is_word(&t, "JOIN") || slice_eq(t.text, SLICE(","));
     }
     if (query.len > 0) {
         buf_put_slice(&query, slice_from(buf_slice(sql), (size_t)(copied - sql->ptr)));

@@ -178,6 +178,10 @@ static bool set_project(struct library_conn *c, const struct query *q, const cha
         buf_put_cstr(&set, ", " TIMELINE_SETTING " = ");
         sql_put_string(&set, q->user);
     }
+    if (q->zone.len != 0) {
+        buf_put_cstr(&set, ", session_timezone = ");
+        sql_put_string(&set, q->zone);
+    }
     if (q->strict) {
         buf_put_cstr(&set, ", " STRICT_SETTING " = 0");
     }

@@ -101,7 +101,7 @@ def test_formats_and_parameters(shop):
     assert shop.send("SELECT event FROM events FORMAT Parquet").data.startswith(b"PAR1")
     assert shop.send("SELECT 'é', unhex('ff') FORMAT RowBinary").data == b"\x02\xc3\xa9\x01\xff"
     response = shop.send("SELECT 1", query_id="a\r\nb: c")
-    assert "b" not in response.headers and "X-ClickHouse-Summary" not in response.headers
+    assert "b" not in response.headers
 
 
 def test_compression(shop):
@@ -120,6 +120,66 @@ def test_start_up_and_schema_queries(shop):
     assert shop.text('DESC TABLE "q"."events"').startswith("project\tLowCardinality(String)\t\t\t\t\t\nuuid\t")
     assert (shop.text("EXISTS TABLE q.sessions"), shop.text("EXISTS events_v2")) == ("1\n", "0\n")
     assert shop.text('SELECT count() FROM "q"."events"', database="q", max_execution_time=64) == "3\n"
+
+
+def test_jdbc_lists_the_views(shop):
+    """The first statement has the shape of the JDBC driver's getTables."""
+    views = "events groups person_distinct_ids person_events persons raw_events sessions".split()
+    for tables in ("system.tables t JOIN system.databases d", "`system`.`databases` AS `d b` JOIN system.tables t",
+                   "system.tables t JOIN system.databases"):
+        for pattern in ("q", "%"):
+            rows = shop.text("SELECT t.database, t.name, if(t.is_temporary = 1, '', t.engine), t.comment, "
+                             f"empty(t.data_paths), system.databases.engine FROM {tables} "
+                             "ON system.tables.database = system.databases.name "
+                             f"WHERE t.database LIKE '{pattern}' AND t.name LIKE '%' ORDER BY t.name").splitlines()
+            assert [row.split("\t")[1] for row in rows] == views
+    schema = rows[0].split("\t")[0]
+    assert shop.text(f"SELECT count() FROM `{schema}`.`events`") == "3\n"
+    assert shop.text("SELECT count() FROM system.tables t, system.databases d WHERE t.database = d.name") == "7\n"
+    for name in ("q", schema):
+        assert shop.text(f"SELECT type FROM system.columns WHERE database LIKE '{name}' AND table LIKE 'events' "
+                         "AND name LIKE 'uuid'") == "UUID\n"
+    assert (shop.text("EXISTS DATABASE `q`"), shop.text("EXISTS DATABASE tallyman")) == ("1\n", "0\n")
+
+
+def test_the_summary_counts_only_the_rows_of_the_result(shop):
+    response = shop.send("SELECT event FROM events GROUP BY event", default_format="RowBinaryWithNamesAndTypes")
+    assert json.loads(response.headers["X-ClickHouse-Summary"]) == {
+        "read_rows": "0", "read_bytes": "0", "written_rows": "0", "written_bytes": "0", "result_rows": "2"}
+
+
+def test_row_limits_of_the_client(shop):
+    sql = "SELECT 1 FROM events"
+    for settings in ({"limit": 3}, {"max_result_rows": 3}, {"limit": 0, "max_result_rows": 0},
+                     {"max_result_rows": 2, "result_overflow_mode": "break"}):
+        assert shop.text(sql, **settings) == "1\n" * 3
+    for settings in ({"limit": 2, "max_result_rows": 9}, {"limit": 9, "max_result_rows": 2}):
+        assert shop.refusal(sql, **settings) == (422, 396)
+    assert shop.refusal("SELECT 1 FROM numbers(1001)", max_result_rows=5000, result_overflow_mode="break")[1] == 396
+    assert (shop.refusal(sql, limit="many"), shop.refusal(sql, LIMIT=1)) == ((400, 36), (400, 164))
+
+
+def test_session_timezone(shop):
+    sql = "SELECT timezone(), countIf(timestamp > toDateTime('2026-01-05 12:00:00')) FROM events"
+    if shop.server.clickhouse:
+        assert b"clickhouse-readers.md" in shop.send(sql, session_timezone="Asia/Tokyo").data
+        shop.server.allow_queries(
+            lambda xml: xml.replace("<session_timezone><const/>", "<session_timezone><changeable_in_readonly/>"))
+        wait_for(lambda: shop.send(sql).status == 200)
+    response = shop.send(sql, session_timezone="Asia/Tokyo")
+    assert (response.data, response.headers["X-ClickHouse-Timezone"]) == (b"Asia/Tokyo\t3\n", "Asia/Tokyo")
+    assert shop.text(sql) == shop.text(sql, session_timezone="UTC") == shop.text(sql, session_timezone="") == "UTC\t0\n"
+    for zone in ("Mars/Olympus", "a\r\nb: c", "UTC', readonly = '0", "/etc/localtime"):
+        assert shop.refusal(sql, session_timezone=zone) == (400, 36)
+
+
+def test_errors_name_the_cause(shop):
+    for call in ("numbers(1)", "numbers_mt(1)", "generate_series(1, 1)", "generateSeries(1, 1)", "primes(1)", "values(1)"):
+        assert shop.text(f"SELECT count() FROM {call}") == "1\n"
+    for name in ("zeros", "zeros_mt"):
+        assert f"this table function is not allowed: {name}".encode() in shop.send(f"SELECT * FROM {name}(1)").data
+    for sql in ("raw FROM events", "e.raw FROM events e", "length(raw) FROM person_events"):
+        assert b"Hint: raw is a column of raw_events" in shop.send("SELECT " + sql).data
 
 
 def test_the_restrictions_and_limits_of_queries_apply(shop):

@@ -127,7 +127,7 @@ def test_every_table_function(world, outside):
     assert len(functions) > 80
     refused, answered = try_all(world, [f"SELECT * FROM {f}({a})" for f in functions for a in arguments])
     assert {sql.split("(")[0].split()[-1] for sql, _, _ in answered} <= {
-        "numbers", "numbers_mt", "zeros", "zeros_mt", "generateSeries", "generate_series", "primes", "values"}
+        "numbers", "numbers_mt", "generateSeries", "generate_series", "primes", "values"}
     assert not [sql for sql, _, _ in answered if "DEFAULT" in sql.split(", ")[0]]
     assert len(answered) >= 8
     # As the right side of IN a table function needs no FROM.

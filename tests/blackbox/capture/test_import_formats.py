@@ -52,8 +52,10 @@ def test_compressed_lines_are_read_and_damage_is_named_once(shared, workdir, suf
 
 
 @pytest.mark.no_asan  # the command loads libchdb, which crashes under a sanitizer
-def test_parquet_gives_the_same_events_as_json_lines(shared, workdir):
+def test_parquet_gives_the_same_events_as_json_lines(shared, workdir, monkeypatch):
     project = shared.project()
+    (workdir / "config.xml").write_text("<of another program")
+    monkeypatch.chdir(workdir)
     for name in (f"{INTERVAL}.parquet.zst", "copy {1,2}*.parquet.br"):
         shutil.copy(PARQUET, workdir / name)
     (workdir / "cut.parquet").write_bytes(PARQUET.read_bytes()[:-100])

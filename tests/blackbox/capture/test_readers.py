@@ -371,7 +371,8 @@ def test_provisioning_statements_parse_and_run_in_a_safe_order(make_server, clic
         for _ in range(2):
             assert client.query("SELECT event FROM events") == [{"event": "original"}]
         sent = list(filter(ACCESS.match, seen))
-        assert sent == server.cli("clickhouse", "readers", "--format", "sql", check=0).stdout.splitlines()
+        printed = server.cli("clickhouse", "readers", "--format", "sql", check=0).stdout
+        assert sent == printed.replace("'UTC' CONST", "'UTC' CHANGEABLE_IN_READONLY").splitlines()
         assert [sql for sql in sent if sql.startswith("GRANT")] == sent[-1:]
         tables = re.findall(r"ON (`tallyman`\.\w+)", sent[-1])
         for kind in ("permissive", "restrictive"):
@@ -386,6 +387,30 @@ def test_provisioning_statements_parse_and_run_in_a_safe_order(make_server, clic
         wait_for(lambda: client.request("DELETE", f"/api/v1/projects/{client.name}").status == 204)
         changes = [sql for sql in seen if sql.startswith(("DROP", "ALTER"))]
         assert changes[0].startswith("DROP USER") and clickhouse.physical() == 0
+
+
+@pytest.mark.integration
+def test_a_server_without_changeable_settings_gets_a_reader_in_utc(make_server, workdir):
+    seen = []
+
+    def run_only_changeable(parameters, body):
+        seen.append(body)
+        if b"CHANGEABLE_IN_READONLY" in body:
+            return body.replace(b"ALTER USER ", b"CREATE USER new_")
+        return b"SELECT 1 FORMAT Null" if ACCESS.match(body.decode()) else body
+
+    old = ("<access_control_improvements><settings_constraints_replace_previous>0"
+           "</settings_constraints_replace_previous></access_control_improvements>")
+    admin = "<admin><password/><access_management>1</access_management></admin>"
+    with RealClickHouse(workdir / "clickhouse", free_port(), config=old) as clickhouse, Relay(clickhouse) as relay:
+        (clickhouse.path / "users.d").mkdir()
+        (clickhouse.path / "users.d/admin.xml").write_text(f"<clickhouse><users>{admin}</users></clickhouse>")
+        server = make_server("--clickhouse-url", relay.url, "--clickhouse-user", "admin", "--clickhouse-readers", "sql")
+        client = Reader(server)
+        clickhouse.install_readers(server)
+        relay.rewrite = run_only_changeable
+        assert client.query("SELECT timezone() AS zone") == [{"zone": "UTC"}]
+        assert [b"'UTC' CONST" in sql for sql in seen if sql.startswith(b"ALTER USER")] == [False, True]
 
 
 @pytest.mark.slow

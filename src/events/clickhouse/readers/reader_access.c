@@ -146,6 +146,15 @@ static void put_sql_setting(struct buf *out, const char *name, const char *value
     buf_put_cstr(out, strcmp(name, "readonly") == 0 ? " CONST" : " CONST, "); /* the last one */
 }
 
+static void put_sql_setting_with_free_zone(struct buf *out, const char *name, const char *value)
+{
+    if (strcmp(name, "session_timezone") == 0) {
+        buf_printf(out, "%s = '%s' CHANGEABLE_IN_READONLY, ", name, value);
+    } else {
+        put_sql_setting(out, name, value);
+    }
+}
+
 /* The permissive policy shows the project's rows. The restrictive one keeps any other permissive
  * policy, such as one for all users, from adding to them. */
 static const char *const policy_kinds[] = {"restrictive", "permissive"};
@@ -179,7 +188,8 @@ void reader_put_create(struct buf *out, const struct reader_account *a,
     buf_printf(out, "CREATE USER IF NOT EXISTS %s IDENTIFIED WITH sha256_hash BY '", a->user);
     put_password_hash(out, a);
     buf_printf(out, "';\nALTER USER %s SETTINGS ", a->user);
-    put_settings(out, profile, put_sql_setting);
+    put_settings(out, profile,
+                 profile->free_zone ? put_sql_setting_with_free_zone : put_sql_setting);
     buf_put_cstr(out, ";\n");
     for (const struct reader_table *t = reader_tables; t->name != NULL; t++) {
         put_policies(out, a, t->name, false, writer);

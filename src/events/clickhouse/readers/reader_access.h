@@ -20,6 +20,7 @@ struct reader_limits {
 struct reader_profile {
     struct reader_limits limits;
     struct slice server_settings; /* holds each name in double quotes; empty: assume all */
+    bool free_zone; /* SQL only: queries may set session_timezone. Some servers refuse this. */
 };
 
 struct reader_account {

@@ -17,7 +17,8 @@
 #include "store/sql.h"
 #include "json/read.h"
 
-#define CODE_UNKNOWN_TABLE 60
+#define CODE_NOT_IMPLEMENTED 48
+#define CODE_UNKNOWN_TABLE   60
 
 #define RETEST_NS      (UINT64_C(60) * 1000000000)
 #define STATEMENT_MS   15000
@@ -157,6 +158,13 @@ static int create_user(struct setup *s, struct err *e)
     mutex_lock(&access_lock);
     r = r != 0 ? r : find_project(s, &id, e);
     if (r == 0) {
+        profile.free_zone = true;
+        reader_put_create(&script, &s->account, &profile, s->all->writer.user);
+        r = change_access(s, &script, e);
+    }
+    if (r != 0 && s->result.code == CODE_NOT_IMPLEMENTED) {
+        *e = (struct err){0};
+        profile.free_zone = false; /* the server has settings_constraints_replace_previous off */
         reader_put_create(&script, &s->account, &profile, s->all->writer.user);
         r = change_access(s, &script, e);
     }
