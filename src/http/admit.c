@@ -11,11 +11,33 @@
  * An answer that refuses a request whose body has not been read in full always ends the connection:
  * what follows can then not be mistaken for a request. Everything here is an answer; a connection
  * for which there is no memory is closed. */
+#include "http/admit.h"
+
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "base/ensure.h"
 #include "base/metrics.h"
 #include "http/conn.h"
+
+static char outage_seconds[24] = "1";
+
+void http_set_outage_ms(uint64_t ms)
+{
+    (void)snprintf(outage_seconds, sizeof outage_seconds, "%llu",
+                   (unsigned long long)((ms + 999) / 1000));
+}
+
+/* SDKs give up after a few attempts, so those must span the outage. Other clients retry until a
+ * deadline, and should notice the end of the outage early. */
+static const char *outage_retry_after(const struct http_route *route)
+{
+    bool for_sdks = route != NULL &&
+                    (route->shape == HTTP_SHAPE_POSTHOG || route->shape == HTTP_SHAPE_POSTHOG_V1 ||
+                     route->shape == HTTP_SHAPE_SEGMENT);
+
+    return for_sdks ? outage_seconds : "1";
+}
 
 static const char *message_of(int code)
 {
@@ -222,7 +244,7 @@ static void admit(struct http_conn *c, struct http_request *req)
 
     if (code == ERR_CLUSTER_UNAVAILABLE) {
         leave_body(c, req);
-        http_add_header(req, "Retry-After", SLICE("1"));
+        http_add_header(req, "Retry-After", slice_cstr(outage_retry_after(req->route)));
         http_answer_error(req, code, req->unavailable, (struct slice){0});
         return;
     }

@@ -8,10 +8,18 @@
 
 struct ed25519_key;
 
+/* A job that changes nothing, and shows that the store still runs jobs. */
+struct store_probe {
+    struct store_job job;
+    uint64_t since_ms; /* since when it has waited; 0: it is not submitted */
+};
+
 struct serve_cluster {
     struct shared_log log;
     struct queue_copy queue;
     bool capture; /* false: the instance has only the history */
+    struct store_probe probe;
+    uint64_t next_check_ms; /* for obstacles */
 };
 
 /* Before anything is written. */

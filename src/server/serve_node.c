@@ -1,12 +1,17 @@
 /* A node of a cluster starts as a standby, without the store, and opens it when it has taken over.
- * It has no uploads. Any failure of a store ends it, so that another node can serve. */
+ * It has no uploads. Any failure of a store ends it, so that another node can serve. A node
+ * that can still serve reads has an obstacle instead, and ends only if a standby has none. */
 #include "base/metrics.h"
 #include "base/problem.h"
 #include "history/ingest/head_key.h"
+#include "http/admit.h"
+#include "os/os.h"
 #include "pipeline/secrets.h"
 #include "server/serve_internal.h"
 #include "store/disk_reserve.h"
 #include "store/takeover.h"
+
+#define CHECK_MS 500
 
 static const struct problem_kind other_destination = {
     .code = "cluster_destination_differs",
@@ -47,6 +52,36 @@ int serve_node_open(struct serve *sv, struct err *e)
     return r;
 }
 
+static uint64_t now_ms(void)
+{
+    return os_clock_mono_ns() / 1000000;
+}
+
+/* A standby needs more room than capture does. Otherwise the space that a node frees by restarting,
+ * such as its WAL, could make two full nodes hand over to each other. */
+static bool standby_lacks_space(void)
+{
+    struct disk_reserve r;
+
+    disk_reserve_read(&r);
+    return r.free_bytes < r.bytes + 3 * r.margin_bytes || r.free_inodes < r.inodes + r.inodes / 2;
+}
+
+static const char *find_obstacle(const struct serve *sv, const struct store_status *queue)
+{
+    struct journal_status journal;
+    uint64_t probe_ms = sv->cluster.probe.since_ms;
+
+    if (sv->store != NULL ? queue->no_space : standby_lacks_space()) {
+        return "its disk is full";
+    }
+    if (probe_ms != 0 && now_ms() - probe_ms >= sv->config->takeover_ms) {
+        return "its commits are stuck";
+    }
+    journal_get_status(sv->journal, &journal);
+    return journal.index_full && !journal.indexing ? "it cannot write the history's index" : NULL;
+}
+
 /* After listening, so that a node that cannot serve never takes over. */
 int serve_node_start(struct serve *sv, struct err *e)
 {
@@ -55,16 +90,19 @@ int serve_node_start(struct serve *sv, struct err *e)
                                          .log = &sv->cluster.log,
                                          .queue = captures(sv) ? &sv->cluster.queue : NULL,
                                          .takeover_ms = sv->config->takeover_ms,
+                                         .obstacle = find_obstacle(sv, &(struct store_status){0}),
                                          .wake = serve_wake,
                                          .ctx = sv};
     int r = node_start(&options, &sv->manage.node, e);
 
+    http_set_outage_ms(options.takeover_ms);
     history_set_node(sv->history, sv->manage.node);
     return r;
 }
 
 static int take_over_queue(struct serve *sv, struct err *e)
 {
+    node_note_opening(sv->manage.node);
     queue_copy_lock(&sv->cluster.queue);
     int r = serve_open_store(sv, e);
     queue_copy_unlock(&sv->cluster.queue);
@@ -83,10 +121,43 @@ static int take_over_queue(struct serve *sv, struct err *e)
     return r;
 }
 
+static int run_probe(struct store_job *job, struct store *s, struct err *e)
+{
+    (void)job;
+    (void)s;
+    (void)e;
+    return 0;
+}
+
+static void end_probe(struct store_job *job, int code, const struct err *e)
+{
+    (void)code;
+    (void)e;
+    ((struct store_probe *)job)->since_ms = 0;
+}
+
+/* The event loop keeps running while commits wait for a checkpoint, which may hang. Time without
+ * PostgreSQL does not count. */
+static void probe_store(struct serve *sv)
+{
+    struct store_probe *probe = &sv->cluster.probe;
+    bool serving = node_serving(sv->manage.node);
+
+    if (probe->since_ms == 0 && serving && !sv->manage.stopping && !store_is_waiting(sv->store)) {
+        probe->job =
+            (struct store_job){.run = run_probe, .done = end_probe, .weight = STORE_BACKGROUND};
+        probe->since_ms = now_ms();
+        store_submit(sv->store, &probe->job);
+    } else if (probe->since_ms != 0 && !serving) {
+        probe->since_ms = now_ms();
+    }
+}
+
 void serve_node_tick(struct serve *sv)
 {
     uint64_t entries = 0;
 
+    probe_store(sv);
     delivery_follow_pause(&sv->delivery);
     if (node_state_erased(store_db(sv->store), &entries, &(struct err){0}) == 0) {
         sv->cluster.queue.erased_entries = entries;
@@ -105,6 +176,11 @@ void serve_node_turn(struct serve *sv)
     }
     if (sv->store != NULL) {
         store_get_status(sv->store, &queue);
+    }
+    node_note_progress(sv->manage.node);
+    if (now_ms() >= sv->cluster.next_check_ms) {
+        sv->cluster.next_check_ms = now_ms() + CHECK_MS;
+        node_set_obstacle(sv->manage.node, find_obstacle(sv, &queue));
     }
     if (running && queue.poisoned) {
         err_set(&sv->node_error, ERR_IO, "this node cannot write its queue: %s", queue.cause);

@@ -25,6 +25,11 @@
 
 #define HEARTBEAT_MS_MAX 1000
 #define POLL_MS_MAX      100
+#define IDLE_MS          2000 /* an idle event loop runs at least twice in this time */
+#define OPENING_FACTOR   5
+#define OFFER_MS         500  /* between a standby's offers */
+#define OBSTACLE_MS      3000 /* that an obstacle must last before the active node hands over */
+#define HEAD_START_MS    1000 /* for standbys of versions that make no offers */
 
 enum group_state { GROUP_NONE, GROUP_SUBMITTED, GROUP_CONFIRMED };
 
@@ -41,6 +46,8 @@ struct node {
     atomic_bool stop;
     _Atomic enum node_role role;
     _Atomic uint64_t serve_until_ms;
+    _Atomic uint64_t progress_due_ms; /* after this, the event loop is stuck */
+    const char *_Atomic obstacle;
     _Atomic enum group_state group_state;
     struct journal_span group; /* the thread's while it is submitted */
     pthread_mutex_t lock;
@@ -52,6 +59,9 @@ struct node {
     bool compared;               /* `at` was found in the log, with no failure since */
     bool unknown;                /* the group may be in the log already */
     uint64_t beat, beat_seen_ms; /* when the beat last changed; 0: not watched */
+    uint64_t offered_ms;
+    uint64_t yielding_ms; /* since when an obstacle has been a reason to yield; 0: it is not */
+    bool stuck;           /* as last logged */
 };
 
 static uint64_t now_ms(void)
@@ -67,6 +77,35 @@ static bool is_queue(const struct node *n)
 static bool has_lease(const struct node *n)
 {
     return n->role == NODE_ACTIVE && now_ms() < n->serve_until_ms;
+}
+
+static uint64_t patience_ms(const struct node *n)
+{
+    return n->o.takeover_ms + IDLE_MS;
+}
+
+/* The history decides who is active, so only its node watches the event loop. */
+static bool is_stuck(struct node *n)
+{
+    bool stuck = !is_queue(n) && now_ms() > n->progress_due_ms;
+    if (stuck && !n->stuck) {
+        log_line(LOG_WARN, "cluster",
+                 "the event loop is stuck, so another node may take over; check this node's disk");
+    } else if (!stuck && n->stuck) {
+        log_line(LOG_INFO, "cluster", "the event loop is running again");
+    }
+    n->stuck = stuck;
+    return stuck;
+}
+
+/* True once `condition` has held at every call for `ms`. */
+static bool has_lasted(struct node *n, bool condition, uint64_t ms)
+{
+    if (!condition || n->yielding_ms == 0) {
+        n->yielding_ms = condition ? now_ms() : 0;
+        return false;
+    }
+    return now_ms() - n->yielding_ms >= ms;
 }
 
 static struct journal_position position(const struct node *n)
@@ -169,6 +208,7 @@ static int finish_takeover(struct node *n, struct err *e)
         replica_close(&n->o.queue->replica);
     }
     n->serve_until_ms = started_ms + n->o.takeover_ms / 2;
+    n->yielding_ms = 0;
     n->active = true;
     n->role = NODE_ACTIVE;
     if (n->queue != NULL) {
@@ -187,6 +227,29 @@ static bool may_claim(const struct node *n, const struct shared_head *head)
     uint64_t wait_ms = head->takeover_ms > n->o.takeover_ms ? head->takeover_ms : n->o.takeover_ms;
     return (head->vacant || now_ms() - n->beat_seen_ms >= wait_ms) &&
            (n->queue == NULL || n->queue->up_to_date);
+}
+
+/* For an up-to-date standby. One with an obstacle claims only what no other standby wants. */
+static int offer_or_claim(struct node *n, const struct shared_head *head, struct err *e)
+{
+    bool able = !is_stuck(n), hindered = n->obstacle != NULL;
+    bool claim = able && may_claim(n, head);
+    bool waited = has_lasted(n, claim && hindered, HEAD_START_MS);
+    if (claim && hindered) {
+        int r = waited ? shared_log_has_offer(n->o.log, e) : 1;
+        if (r != 0) {
+            return r < 0 ? r : 0;
+        }
+    }
+    if (claim) {
+        return shared_log_claim(n->o.log, head->beat, n->o.takeover_ms, e);
+    }
+    if (is_queue(n) || !able || hindered || (n->queue != NULL && !n->queue->up_to_date) ||
+        now_ms() - n->offered_ms < OFFER_MS) {
+        return 0;
+    }
+    n->offered_ms = now_ms();
+    return shared_log_offer(n->o.log, e);
 }
 
 static int standby_step(struct node *n, struct err *e)
@@ -227,7 +290,7 @@ static int standby_step(struct node *n, struct err *e)
     if (head.ours) {
         return finish_takeover(n, e);
     }
-    return may_claim(n, &head) ? shared_log_claim(n->o.log, head.beat, n->o.takeover_ms, e) : 0;
+    return offer_or_claim(n, &head, e);
 }
 
 /* The new owner may have started from a log that lost events, which only this node can notice. */
@@ -265,12 +328,28 @@ static int replicate(struct node *n, const struct journal_span *group, struct er
     return journal_position_equal(&end, &n->at) ? 0 : diverged(n, e);
 }
 
+/* Ends the node, which releases the log, if it has an obstacle and a standby has none. */
+static int hand_over(struct node *n, struct err *e)
+{
+    const char *obstacle = n->obstacle;
+    int r = has_lasted(n, obstacle != NULL, OBSTACLE_MS) ? shared_log_has_offer(n->o.log, e) : 0;
+    if (r <= 0) {
+        return r;
+    }
+    return err_set(e, ERR_IO,
+                   "this node has handed instance \"%s\" over because %s; restart it as a standby",
+                   n->o.log->instance, obstacle);
+}
+
 static int active_step(struct node *n, struct err *e)
 {
     bool submitted = n->group_state == GROUP_SUBMITTED;
     struct journal_span group = submitted ? n->group : (struct journal_span){.end = n->at};
     uint64_t started_ms = 0;
     int r = 0;
+    if (!submitted && is_stuck(n)) {
+        return 0;
+    }
     while (r == 0 && !n->stop) {
         started_ms = now_ms();
         r = replicate(n, &group, e);
@@ -284,7 +363,7 @@ static int active_step(struct node *n, struct err *e)
         n->group_state = GROUP_CONFIRMED;
         n->o.wake(n->o.ctx);
     }
-    return 0;
+    return hand_over(n, e);
 }
 
 /* Returns 1 while the journal cannot take part yet. */
@@ -356,6 +435,7 @@ static void *run(void *ctx)
             n->compared = false; /* the next connection may reach another primary */
             n->up_to_date = false;
             n->beat_seen_ms = 0; /* the owner may have had the same outage */
+            n->yielding_ms = 0;
             pause_thread(n, POLL_MS_MAX);
         } else if (r == 0) {
             pause_thread(n, n->role == NODE_ACTIVE ? HEARTBEAT_MS_MAX : POLL_MS_MAX);
@@ -409,6 +489,7 @@ static int make_node(const struct node_options *options, bool member, struct nod
         .lock = PTHREAD_MUTEX_INITIALIZER,
         .member = member};
     *out = n;
+    node_note_progress(n);
     /* An owner should replace a dead connection before a standby replaces the owner. */
     int third_ms = (int)(options->takeover_ms / 3);
     if (third_ms < log->pg.timeout_ms) {
@@ -454,6 +535,7 @@ int node_start(const struct node_options *options, struct node **out, struct err
     if (r < 0) {
         r = err_os(e, r, "start", "the cluster thread");
     } else {
+        n->obstacle = options->obstacle;
         r = options->queue != NULL ? start_queue(n, e) : 0;
     }
     if (r == 0 && n != NULL) {
@@ -545,6 +627,21 @@ void node_get_status(struct node *n, struct node_status *out)
 void node_get_erasures(struct node *n, struct erasure_progress *out)
 {
     row_eraser_get_progress(n->eraser, out);
+}
+
+void node_note_progress(struct node *n)
+{
+    n->progress_due_ms = now_ms() + patience_ms(n);
+}
+
+void node_note_opening(struct node *n)
+{
+    n->progress_due_ms = now_ms() + OPENING_FACTOR * patience_ms(n);
+}
+
+void node_set_obstacle(struct node *n, const char *obstacle)
+{
+    n->obstacle = obstacle;
 }
 
 void node_submit(struct node *n, const struct journal_span *group)

@@ -23,6 +23,7 @@ struct node_options {
     struct shared_log *log;
     struct queue_copy *queue; /* opened; NULL if the instance has only the history */
     uint64_t takeover_ms;
+    const char *obstacle;    /* until the first node_set_obstacle */
     void (*wake)(void *ctx); /* on a node's thread: a write is confirmed, or its role changed */
     void *ctx;
 };
@@ -48,6 +49,15 @@ bool node_serving(const struct node *n);
 void node_get_status(struct node *n, struct node_status *out);
 /* How far erasures have been applied to PostgreSQL. */
 void node_get_erasures(struct node *n, struct erasure_progress *out);
+
+/* Call it at least once a second. A node whose event loop has not called it for takeover_ms and two
+ * seconds sends no heartbeats and claims nothing, until the next call. */
+void node_note_progress(struct node *n);
+/* The same before opening the store, which may take several times as long. */
+void node_note_opening(struct node *n);
+/* Why this node would refuse writes, as a string constant, or NULL. With an obstacle, a standby
+ * lets other standbys go first, and an active node ends as soon as one of them could serve. */
+void node_set_obstacle(struct node *n, const char *obstacle);
 
 /* Replicates a frozen group, retrying until it is confirmed or the node ends. An empty group only
  * confirms that this node is still the owner. One at a time. */

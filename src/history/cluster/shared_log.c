@@ -300,6 +300,30 @@ int shared_log_confirm_erasure(struct shared_log *log, struct err *e)
     return require_row(confirm(log, rows, e), e);
 }
 
+/* An offer is a shared advisory lock whose key is the instance and PostgreSQL's current second. So
+ * it needs no table and no write, and that of a suspended or unreachable node expires. */
+#define OFFER_CLASS  "hashtext('tallyman offer ' || $1::text)"
+#define OFFER_SECOND "floor(extract(epoch FROM now()))::bigint"
+
+int shared_log_offer(struct shared_log *log, struct err *e)
+{
+    int r = RUN(log, e,
+                "SELECT pg_advisory_unlock_all(),"
+                " pg_try_advisory_lock_shared((" OFFER_CLASS "::bigint << 32) | " OFFER_SECOND ")",
+                {0});
+    return r < 0 ? r : 0;
+}
+
+int shared_log_has_offer(struct shared_log *log, struct err *e)
+{
+    return RUN(log, e,
+               "SELECT 1 FROM pg_locks JOIN pg_database d ON d.oid = database"
+               " WHERE datname = current_database() AND locktype = 'advisory'"
+               " AND pid <> pg_backend_pid() AND classid = " OFFER_CLASS "::oid"
+               " AND objid::bigint >= " OFFER_SECOND " - 2 LIMIT 1",
+               {0});
+}
+
 void shared_log_release(struct shared_log *log)
 {
     struct err ignored;

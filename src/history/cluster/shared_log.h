@@ -68,6 +68,12 @@ int shared_log_erase(struct shared_log *log, uint64_t event, const struct erasur
 /* Confirms every erasure that this connection has written or seen, if the log is still ours. */
 int shared_log_confirm_erasure(struct shared_log *log, struct err *e) MUST_CHECK;
 
+/* Tells the other nodes that this standby could serve. The offer ends with the connection, or after
+ * two to three seconds. It releases the connection's other advisory locks. */
+int shared_log_offer(struct shared_log *log, struct err *e) MUST_CHECK;
+/* Returns 1 if another node has a current offer. */
+int shared_log_has_offer(struct shared_log *log, struct err *e) MUST_CHECK;
+
 /* Lets a standby take over without waiting. Best effort. */
 void shared_log_release(struct shared_log *log);
 /* Stops all writers permanently. Not confirmed, since the replicas may be what is missing. */

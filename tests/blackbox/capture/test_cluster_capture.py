@@ -43,9 +43,11 @@ def test_a_standby_takes_over_with_everything_that_was_acknowledged(instance):
     assert client.request("DELETE", f"keys/{revoked['id']}").status in (200, 204)
     client.settle()
     assert b.status["cluster"].items() >= {"state": "standby", "capture": True}.items()
-    for response in (b.request("POST", "/batch/", "{}", {"Origin": "https://example.com"}),
-                     b.get("/api/v1/projects", headers={"Authorization": f"Bearer {kept}"})):
-        assert (response.status, response.headers["retry-after"]) == (503, "1")
+    for path in "/batch/", "/e/", "/i/v1/analytics/events", "/v1/batch":
+        response = b.request("POST", path, "{}", {"Origin": "https://example.com"})
+        assert (response.status, response.headers["retry-after"]) == (503, "1800"), path  # takeover_ms
+    response = b.get("/api/v1/projects", headers={"Authorization": f"Bearer {kept}"})
+    assert (response.status, response.headers["retry-after"]) == (503, "1")
     response = a.request("POST", "/files/", None, {"Tus-Resumable": "1.0.0", "Upload-Length": "1"})
     assert response.status == 501 and b"files are not replicated" in response.body
     a.cli("sinks", "pause", "--reason", "maintenance", check=0)

@@ -1,13 +1,17 @@
-"""Nodes on a disk that is really full, and snapshots of more than one chunk, with events as SDKs send them."""
+"""Nodes on a disk that is full or hangs, and snapshots of more than one chunk, with events as SDKs send them."""
+import concurrent.futures
+import contextlib
 import itertools
 import json
 import pathlib
+import signal
+import sqlite3
 import subprocess
 
 import capture_cluster
 import cluster_kit
 import pytest
-from capture_cluster import position_of, send
+from capture_cluster import pageview, position_of, send
 from conftest import BINARY
 from real_postgres import wait_for
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
@@ -18,6 +22,7 @@ on_ext4 = pytest.mark.parametrize("small_disk", ["ext4"], indirect=True)
 DISK_MIB = 192
 TRAFFIC = pathlib.Path(BINARY).parent / "bench/traffic"
 EVENTS = 12000
+FULL = (*cluster_kit.SMALL, "--disk-reserve-bytes", "1000000GiB")
 
 
 def batches():
@@ -111,11 +116,124 @@ def test_the_active_nodes_disk_fills(instance, small_disk):  # noqa: F811
         instance.events += refused
     else:
         pytest.fail("a full disk accepted every batch")
-    wait_for(lambda: a.process.poll() is not None
-             or "disk_full" in [problem["code"] for problem in a.status["problems"]], "the problem")
-    a.stop()
+    assert a.process.wait(90) == 1  # at the reserve, or at a write that failed first
+    a.process = None
     assert instance.active() is b
     instance.capture(client, *refused)
     (small_disk / "ballast").unlink()
     a.start()
     check(instance, client)
+
+
+def wait_for_beats(instance, count):
+    """An idle active node with a long takeover_ms sends one a second."""
+    target = int(instance.head_row("beat")) + count
+    wait_for(lambda: int(instance.head_row("beat")) >= target, "heartbeats")
+
+
+def offers(postgres):
+    return postgres.sql("SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ShareLock'").split()
+
+
+def test_a_full_node_serves_only_while_no_standby_can(instance, postgres):
+    assert instance.adopt().returncode == 0
+    a = instance.node("a", *FULL)
+    wait_for(lambda: "disk_full" in [problem["code"] for problem in a.status["problems"]], "the problem")
+    client = capture_cluster.Client(a, instance.clickhouse.sql)
+    b = instance.node("b", *FULL)
+    instance.compare(a, b)
+    owner = instance.head_row("owner")
+    wait_for_beats(instance, 5)
+    assert instance.head_row("owner") == owner and send(a, client, pageview()) is None
+    assert a.get("/api/v1/projects").status == 200
+
+    c = instance.node("c")
+    a.fails_with("over because its disk is full")
+    assert instance.active() is c and b.status["cluster"]["state"] == "standby"
+    instance.capture(client)
+
+    d = instance.node("d")
+    instance.compare(c, d)
+    wait_for(lambda: offers(postgres), "an offer")
+    d.process.send_signal(signal.SIGSTOP)  # its connection and its lock remain
+    assert c.stop() == 0
+    wait_for(lambda: b.status["cluster"]["state"] == "active", "the full standby to take over")
+    wait_for_beats(instance, 5)
+    assert offers(postgres) and b.get("/api/v1/projects").status == 200
+    d.process.send_signal(signal.SIGCONT)
+    b.fails_with("over because its disk is full")
+    instance.check_events(client)
+
+
+@contextlib.contextmanager
+def frozen(disk):
+    assert disk.is_mount()
+    subprocess.run(["fsfreeze", "--freeze", disk], check=True)
+    try:
+        yield
+    finally:
+        subprocess.run(["fsfreeze", "--unfreeze", disk], check=True)
+
+
+@on_ext4
+def test_a_node_whose_disk_hangs_is_replaced(instance, small_disk):  # noqa: F811
+    assert instance.adopt().returncode == 0
+    a = node_on(instance, small_disk, takeover="3s")
+    client = instance.client()
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        with frozen(small_disk):  # without a standby, it continues afterwards
+            instance.events.append(pageview())
+            waiting = pool.submit(send, a, client, instance.events[-1])
+            wait_for(lambda: "the event loop is stuck" in a.log, "the warning")
+        assert waiting.result().status == 200
+        instance.capture(client)
+
+        b = instance.node("b", takeover="3s")
+        instance.compare(a, b)
+        with frozen(small_disk):
+            instance.events.append(pageview())
+            pool.submit(send, a, client, instance.events[-1])
+            wait_for(b.ready, "the takeover")
+            instance.events.append(pageview())
+            assert send(b, client, instance.events[-1]).status == 200
+    a.fails_with("another node has taken over")
+    assert a.start().status["cluster"]["state"] == "standby"
+    instance.check_events(client)
+
+
+@on_ext4
+def test_a_node_whose_checkpoints_cannot_finish_hands_over(instance, small_disk):  # noqa: F811
+    assert instance.adopt().returncode == 0
+    a = node_on(instance, small_disk, takeover="3s")
+    client = instance.client()
+    b = instance.node("b", takeover="3s")
+    a.cli("sinks", "pause", check=0)
+    with concurrent.futures.ThreadPoolExecutor() as pool, contextlib.closing(
+            sqlite3.connect(f"file:{a.data}/tallyman.sqlite?mode=ro", uri=True)) as reader:
+        reader.execute("BEGIN")
+        reader.execute("SELECT * FROM node_state").fetchall()  # commits wait once the WAL is at its limit
+        sending = pool.submit(lambda: [instance.capture(client, *events) for events in batches()])
+        wait_for(b.ready, "the takeover")
+        reader.rollback()
+        sending.result()
+    a.fails_with("over because its commits are stuck")
+    check(instance, client)
+
+
+def test_waiting_for_postgresql_is_no_reason_to_hand_over(instance, postgres):
+    a = instance.first(takeover="4s")
+    client = instance.client()
+    b = instance.node("b", takeover="4s")
+    instance.compare(a, b)
+    owner = instance.head_row("owner")
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        try:
+            postgres.stop(*postgres.replicas)
+            sending = pool.submit(instance.capture, client)
+            assert not concurrent.futures.wait([sending], 10).done  # longer than any of the node's limits
+        finally:
+            postgres.start_replicas()
+        sending.result()
+    wait_for_beats(instance, 12)
+    assert instance.head_row("owner") == owner and "stuck" not in a.log
+    instance.check_events(client)
