@@ -216,6 +216,9 @@ bool http_bearer(const struct http_request *req, struct slice *credentials);
 struct slice http_body(const struct http_request *req); /* valid until answered */
 struct arena *http_arena(struct http_request *req);     /* freed when answered */
 struct http_server *http_server_of(const struct http_request *req);
+/* True once the client has closed the connection. Over TCP that cannot be told from closing only
+ * its sending side, so such a client may still read the response. */
+bool http_client_has_left(const struct http_request *req);
 /* The door's own pointer, NULL at first. */
 void http_set_user(struct http_request *req, void *user);
 void *http_user(const struct http_request *req);

@@ -255,6 +255,11 @@ struct http_server *http_server_of(const struct http_request *req)
     return req->server;
 }
 
+bool http_client_has_left(const struct http_request *req)
+{
+    return req->conn == NULL || req->conn->eof;
+}
+
 void http_set_user(struct http_request *req, void *user)
 {
     req->user = user;

@@ -1,10 +1,10 @@
 /* POST /api/v1/projects/{id}/query: SQL over the delivered events of one project.
  *
  * At most MANAGE_QUERIES_MAX are under way, each on a thread of its own, so that slow queries take
- * neither the loop's time nor the workers'; a few more wait behind them in order, and the rest is
- * 429. One project never has all of these places. A result is held whole (bounded by bytes_max)
- * before the first byte is sent, so that an error in the middle of it is a status and not half an
- * answer; it is then streamed from where it is.
+ * neither the loop's time nor the workers'; a few more wait behind them, and the rest is 429. One
+ * project never has all of these places, and projects take turns. A result is held whole (bounded
+ * by bytes_max) before the first byte is sent, so that an error in the middle of it is a status and
+ * not half an answer; it is then streamed from where it is.
  *
  * The thread comes back by http_post_job and is joined by the loop. manage_end joins what is left;
  * what those posted is then taken by http_free, when their clients have gone. Nothing here is
@@ -21,6 +21,9 @@
 #define TYPE(sym, name, clickhouse, type) type,
 static const char *const format_names[] = {MANAGE_QUERY_FORMATS(NAME) NULL};
 static const char *const media_types[] = {MANAGE_QUERY_FORMATS(TYPE) NULL};
+
+/* A project may have this many queries waiting even if others have filled the queue. */
+#define WAITING_RESERVED 4u
 
 static void start(struct manage_query *q);
 
@@ -137,20 +140,64 @@ static bool may_start(const struct manage *m, const struct manage_query *q)
                (engine ? o->project_running_max : MANAGE_QUERIES_PROJECT_MAX);
 }
 
-/* In order, but for queries of a project that has its share under way. */
-static void start_waiting(struct manage *m)
+static void append(struct manage_query **list, struct manage_query *q)
 {
-    struct manage_query *q = m->waiting;
+    while (*list != NULL) {
+        list = &(*list)->next;
+    }
+    *list = q;
+}
 
-    while (q != NULL) {
-        struct manage_query *next = q->next;
-
-        if (may_start(m, q)) {
+static void drop_abandoned(struct manage *m)
+{
+    for (struct manage_query *q = m->waiting, *next; q != NULL; q = next) {
+        next = q->next;
+        if (http_client_has_left(q->call->request.carrier)) {
             take_out(&m->waiting, q);
             m->waiting_count--;
-            start(q);
+            manage_query_fail(q, ERR_OVERLOADED,
+                              "the client closed the connection while the query was waiting");
+            answer(q);
         }
-        q = next;
+    }
+}
+
+/* Moves the waiting queries of a project that has had its turn behind all others. */
+static void end_turn(struct manage *m, const char *project)
+{
+    struct manage_query *own = NULL;
+
+    for (struct manage_query *q = m->waiting, *next; q != NULL; q = next) {
+        next = q->next;
+        if (strcmp(q->project, project) == 0) {
+            take_out(&m->waiting, q);
+            append(&own, q);
+        }
+    }
+    append(&m->waiting, own);
+}
+
+/* The first query of the projects that have the fewest running; NULL if none may start. */
+static struct manage_query *next_to_start(const struct manage *m)
+{
+    struct manage_query *best = NULL;
+
+    for (struct manage_query *q = m->waiting; q != NULL; q = q->next) {
+        if (may_start(m, q) && (best == NULL || count_of(m->running, q->project) <
+                                                    count_of(m->running, best->project))) {
+            best = q;
+        }
+    }
+    return best;
+}
+
+static void start_waiting(struct manage *m)
+{
+    drop_abandoned(m);
+    for (struct manage_query *q = next_to_start(m); q != NULL; q = next_to_start(m)) {
+        take_out(&m->waiting, q);
+        m->waiting_count--;
+        start(q);
     }
 }
 
@@ -164,6 +211,7 @@ static void finished(void *ctx)
         take_out(&m->running, q);
         m->running_count--;
     }
+    end_turn(m, q->project);
     answer(q);
     start_waiting(m);
 }
@@ -196,22 +244,20 @@ static void start(struct manage_query *q)
 static void enter(struct manage_query *q)
 {
     struct manage *m = q->m;
-    struct manage_query **end = &m->waiting;
 
     if (may_start(m, q)) { /* nobody who waits may: finished has seen to that */
         start(q);
         return;
     }
-    if (m->waiting_count == MANAGE_QUERIES_WAIT_MAX ||
-        count_of(m->waiting, q->project) == MANAGE_QUERIES_WAIT_PROJECT_MAX) {
+    drop_abandoned(m);
+    unsigned own = count_of(m->waiting, q->project);
+    if ((m->waiting_count >= MANAGE_QUERIES_WAIT_MAX && own >= WAITING_RESERVED) ||
+        own == MANAGE_QUERIES_WAIT_PROJECT_MAX) {
         manage_query_fail(q, ERR_OVERLOADED, "too many queries are in progress");
         answer(q);
         return;
     }
-    while (*end != NULL) {
-        end = &(*end)->next;
-    }
-    *end = q;
+    append(&m->waiting, q);
     m->waiting_count++;
 }
 

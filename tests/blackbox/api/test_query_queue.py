@@ -1,0 +1,74 @@
+"""The queue of queries: projects take turns, and a query that nobody waits for does not run."""
+import base64
+import contextlib
+import http.client
+import json
+import select
+import socket
+
+import pytest
+from access_kit import tool_call
+from both_engines import serving
+from conftest import free_port
+from mutation_client import Client
+
+SLOW = "SELECT sum(number) FROM numbers(1000000000000)"
+
+
+@pytest.fixture(scope="module")
+def server():
+    port = free_port()
+    with serving("embedded", "--engine-memory-bytes", "2GiB", "--query-time-ms", "500ms",  # two slots
+                 "--clickhouse-listen", f"127.0.0.1:{port}") as server:
+        server.listener = port
+        yield server
+
+
+class Project(Client):
+    def __init__(self, server):
+        super().__init__(server)
+        self.secret = self.key("query:read")
+
+    def send(self, stack, sql, protocol="api"):
+        """Returns the connection, without reading the response."""
+        port, headers = self.server.port, {"Authorization": f"Bearer {self.secret}", "Content-Type": "application/json"}
+        if protocol == "api":
+            path, body = f"/api/v1/projects/{self.name}/query", json.dumps({"sql": sql})
+        elif protocol == "mcp":
+            path, body = "/mcp", json.dumps(tool_call("sql", project=self.name, sql=sql))
+        else:
+            port, path, body = self.server.listener, "/?cancel_http_readonly_queries_on_client_close=1", sql
+            headers = {"Authorization": "Basic " + base64.b64encode(f"{self.name}:{self.secret}".encode()).decode()}
+        connection = stack.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)))
+        connection.request("POST", path, body, headers)
+        return connection
+
+
+def responded(connections, timeout=0):
+    return select.select([connection.sock for connection in connections], [], [], timeout)[0]
+
+
+@pytest.mark.parametrize("protocol", ["api", "mcp", "clickhouse"])
+def test_abandoned_queries_do_not_run(server, protocol):
+    project = Project(server)
+    with contextlib.ExitStack() as stack:
+        connections = []
+        for _ in range(20):
+            connections.append(project.send(stack, SLOW, protocol))
+            connections[-1].sock.shutdown(socket.SHUT_WR)  # the server sees a close, and the test sees the response
+        bodies = [connection.getresponse().read() for connection in connections]
+        # One that finds the slot free starts at once.
+        assert sum(b"the client closed the connection" in body for body in bodies) >= 15, bodies
+        assert project.send(stack, "SELECT 1").getresponse().status == 200
+
+
+def test_two_busy_projects_do_not_shut_out_a_third(server):
+    a, b, c = (Project(server) for _ in range(3))
+    with contextlib.ExitStack() as stack:
+        busy = [project.send(stack, SLOW) for _ in range(20) for project in (a, b)]
+        assert responded(busy[-2:], 60)  # the queue is full
+        panels = [c.send(stack, "SELECT 1") for _ in range(4)]
+        before = len(responded(busy))
+        assert panels[0].getresponse().status == 200
+        assert len(responded(busy)) - before <= 8  # refusals on their way, and the two that were running
+        assert [panel.getresponse().status for panel in panels[1:]] == [200] * 3
