@@ -13,7 +13,8 @@
 #include "json/read.h"
 #include "json/tolerant.h"
 
-#define SLICE_NS UINT64_C(5000000)
+#define LISTED_IDS_MAX 100 /* read from one event; PostHog lists one */
+#define SLICE_NS       UINT64_C(5000000)
 
 #define PERSON_PROPERTIES(X)             \
     X(SET, "$set")                       \
@@ -400,7 +401,35 @@ int person_rules_import(struct store *s, struct person_cache *cache,
     return r > 0 ? 0 : r;
 }
 
-/* Applies the person_id and person_properties of an imported event. Returns as apply_exported. */
+/* Joins the distinct ids that an event's `person` lists. Returns as apply_exported. */
+static int apply_listed(struct store *s, struct person_cache *cache,
+                        const struct person_event *event, const struct exported_person *person,
+                        bool deferred, struct err *e)
+{
+    struct json_iter it = json_iter_array(person->distinct_ids);
+    struct slice value;
+    int r = 0;
+
+    for (int n = 0; r == 0 && n < LISTED_IDS_MAX && json_next_element(&it, &value); n++) {
+        struct effect f = start_effect(cache, event);
+        struct buf memory = {0};
+        struct slice id = id_from_json(value, &memory);
+
+        f.link.id.text = id;
+        if (memory.failed) {
+            r = err_set(e, ERR_NO_MEMORY, "out of memory for a distinct id");
+        } else if (id.len != 0 && !is_placeholder(id) && !is_cookieless(id) &&
+                   !slice_eq(id, event->ev->distinct_id)) {
+            r = apply_exported(s, event, &f, &(struct exported_person){.id = person->id}, deferred,
+                               e);
+        }
+        buf_free(&memory);
+        buf_free(&f.other_text);
+    }
+    return r;
+}
+
+/* Applies the person that an imported event states. Returns as apply_exported. */
 static int apply_stated(struct store *s, struct person_cache *cache,
                         const struct person_event *event, bool deferred, struct err *e)
 {
@@ -412,6 +441,9 @@ static int apply_stated(struct store *s, struct person_cache *cache,
             : memory.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a person")
                             : 0;
 
+    if (r == 0 && person.id.len != 0 && person.distinct_ids.len != 0) {
+        r = apply_listed(s, cache, event, &person, deferred, e);
+    }
     buf_free(&memory);
     buf_free(&f.other_text);
     return r;

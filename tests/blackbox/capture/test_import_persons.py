@@ -97,6 +97,31 @@ def test_a_rebuild_reads_the_stated_persons_from_the_events(server, clickhouse):
     assert verify(server.data)["ok"]
 
 
+def test_the_person_of_the_events_api_joins_ids_and_sets_values(server, clickhouse):
+    def row(user, ids, **properties):
+        person = {"is_identified": True, "distinct_ids": ids, "properties": properties}
+        return {**event(user, at=PAST), "person": person}
+
+    rows = [row("a", ["a", "b"], email="x@example.com"), row("b", ["a", "b"], email="x@example.com"),
+            # PostHog lists only the first id, which need not have an event.
+            row("pc", ["zoë"], name="Zoë"), row("phone", ["zoë"], name="Zoë"),
+            row("tablet", [7, "null", "", None, "x"]),
+            *(row(f"odd-{i}", ids, a=1) for i, ids in enumerate(([], [""], [None], "a", None))),
+            {**event("odd-5", at=PAST), "person": None}]
+    users = ["a", "b", "pc", "phone", "tablet", "null", *(f"odd-{i}" for i in range(6))]
+    expected = {"a b": {"email": "x@example.com"}, "pc phone zoë": {"name": "Zoë"}, "7 tablet x": {}}
+    for order in (rows, rows[::-1]):
+        client = Persons(server, clickhouse.sql)
+        assert load(client, order) == (len(rows), 0, 0)
+        assert found(client, *users) == expected
+    client.settle()
+    client.cli("rebuild", "--yes")
+    assert found(client, *users) == expected
+    server.cli("event", "erase", client.name, "--person-id", client.find("pc")["person_id"], "--yes", check=0)
+    load(client, [row("laptop", ["zoë"], name="Zoë")])
+    assert found(client, "pc", "laptop") == {}
+
+
 def test_live_values_and_erasures_outlast_an_import(server):
     client = Persons(server)
     client.send(event("ann", set={"plan": "live"}, set_once={"ref": "$direct"}), event("back", set={"a": 1}))
