@@ -24,8 +24,8 @@ void manage_delivery_begin(const struct call *call, struct manage_delivery *d);
 /* Any thread; blocks. */
 int manage_delivery_read(const char *data, struct manage_delivery *d, struct err *e) MUST_CHECK;
 void manage_put_delivery(struct buf *b, const struct manage_delivery *d); /* one JSON object */
-/* Phases that keep a manage_delivery as the call's state. */
-operation_fn manage_delivery_prepare, manage_delivery_work;
+/* For a call that keeps a manage_delivery as its state. */
+operation_fn manage_delivery_prepare;
 extern const struct field manage_delivery_fields[];
 #define DELIVERY_FIELD \
     FIELD(OBJECT, "delivery", "Progress of event delivery", .members = manage_delivery_fields)

@@ -189,3 +189,32 @@ void status_summary_print(struct slice status, struct slice problems, const char
         print_server(status, server);
     }
 }
+
+/* A string field as it was sent, so that control characters stay escaped. */
+static struct slice text_of(struct slice object, const char *name)
+{
+    struct slice value, text;
+
+    return json_member(object, slice_cstr(name), &value) && json_string_raw(value, &text)
+               ? text
+               : SLICE("");
+}
+
+bool status_report_problems(const char *verb, struct slice problems, bool quiet)
+{
+    struct slice problem;
+    bool critical = false;
+
+    for (struct json_iter it = json_iter_array(problems); json_next_element(&it, &problem);) {
+        struct slice title = text_of(problem, "title"), subject = text_of(problem, "subject");
+        struct slice detail = text_of(problem, "detail"), remedy = text_of(problem, "remedy");
+
+        if (!quiet) {
+            output_error(verb, "%.*s%s%.*s: %.*s. %.*s", (int)subject.len, subject.ptr,
+                         subject.len > 0 ? ": " : "", (int)title.len, title.ptr, (int)detail.len,
+                         detail.ptr, (int)remedy.len, remedy.ptr);
+        }
+        critical = critical || slice_eq(field(problem, "critical"), SLICE("true"));
+    }
+    return critical;
+}

@@ -216,20 +216,33 @@ static bool settled(struct slice artifact, bool *verified)
     return *verified || slice_eq(state, SLICE("parked")) || has(artifact, "adopted");
 }
 
+/* Says it once, also while the command waits. */
+static void report_pause(struct slice artifact, bool *reported)
+{
+    if (!*reported && has(artifact, "deliveries_paused")) {
+        output_error("artifact", "deliveries are paused until `tallyman sinks resume`");
+        *reported = true;
+    }
+}
+
 static int run(struct command *c)
 {
     uint64_t start = os_clock_mono_ns();
     struct client_answer answer;
-    bool verified = false;
+    bool verified = false, pause_reported = false;
     int code = command_send(c, &answer);
 
     while (code == EXIT_DONE && waits && !settled(buf_slice(&answer.body), &verified) &&
            (wait_s == 0 || (os_clock_mono_ns() - start) / 1000000000 < wait_s)) {
+        report_pause(buf_slice(&answer.body), &pause_reported);
         client_answer_free(&answer);
         pause_ms(PAUSE_MS);
         code = command_send(c, &answer);
     }
-    code = code == EXIT_DONE ? command_print(c, buf_slice(&answer.body)) : code;
+    if (code == EXIT_DONE) {
+        code = command_print(c, buf_slice(&answer.body));
+        report_pause(buf_slice(&answer.body), &pause_reported);
+    }
     client_answer_free(&answer);
     if (code == EXIT_DONE && waits && !verified) {
         return command_fail(c, EXIT_FAILED, "%s is not verified at its destination",

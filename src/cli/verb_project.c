@@ -6,6 +6,7 @@
 
 #include "cli/command.h"
 #include "cli/project_settings.h"
+#include "cli/status_summary.h"
 #include "os/os.h"
 #include "term/pause.h"
 
@@ -148,10 +149,14 @@ static bool show_one(struct slice body)
         }
     }
     output_put(SLICE("\n"));
-    return command_print_table(FIELDS({"id", .column = "KEY"}, {.name = "kind"}, {.name = "name"},
-                                      {.name = "scopes"}, {.name = "token"},
-                                      {"revoked_at", .column = "REVOKED"}),
-                               keys);
+    bool printed = command_print_table(
+        FIELDS({"id", .column = "KEY"}, {.name = "kind"}, {.name = "name"}, {.name = "scopes"},
+               {.name = "token"}, {"revoked_at", .column = "REVOKED"}),
+        keys);
+    if (json_member(body, SLICE("problems"), &value)) {
+        (void)status_report_problems("project", value, false);
+    }
+    return printed;
 }
 
 static bool changes_anything(struct command *c)
@@ -274,7 +279,8 @@ static int report_pending(struct command *c, const struct client_answer *respons
     output_error(
         "project",
         "the deletion is still pending: the project is hidden, but its data is not deleted "
-        "yet. The server %s; repeat the command with --wait SECONDS to see it finish",
+        "yet. The server %s. To wait for the end, repeat the command with --wait SECONDS; until "
+        "then, `tallyman status --all` lists it under queue.project_deletions",
         failing ? "retries until the cause in last_error is gone" : "continues with it");
     return must_finish ? EXIT_FAILED : code;
 }

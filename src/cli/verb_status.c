@@ -128,36 +128,6 @@ static bool cluster_unavailable(struct slice status)
            slice_eq(state, SLICE("\"unavailable\""));
 }
 
-/* A string field as it was sent, so that control characters stay escaped. */
-static struct slice text_of(struct slice object, const char *name)
-{
-    struct slice value, text;
-
-    return json_member(object, slice_cstr(name), &value) && json_string_raw(value, &text)
-               ? text
-               : SLICE("");
-}
-
-/* Returns true if a problem is critical. Unless `quiet`, prints each on standard error. */
-static bool report_problems(struct slice list, bool quiet)
-{
-    struct slice problem;
-    bool critical = false;
-
-    for (struct json_iter it = json_iter_array(list); json_next_element(&it, &problem);) {
-        struct slice title = text_of(problem, "title"), subject = text_of(problem, "subject");
-        struct slice detail = text_of(problem, "detail"), remedy = text_of(problem, "remedy");
-
-        if (!quiet) {
-            output_error(VERB, "%.*s%s%.*s: %.*s. %.*s", (int)subject.len, subject.ptr,
-                         subject.len > 0 ? ": " : "", (int)title.len, title.ptr, (int)detail.len,
-                         detail.ptr, (int)remedy.len, remedy.ptr);
-        }
-        critical = flag_set(problem, SLICE("critical")) || critical;
-    }
-    return critical;
-}
-
 /* For a server that is too old to list its problems, as during an upgrade. */
 static int judge(const struct client *client, struct slice status)
 {
@@ -196,7 +166,7 @@ static int show(const struct client *client, struct slice status, bool json)
     if (!listed) {
         return judge(client, status);
     }
-    return report_problems(problems, summary) ? EXIT_FAILED : EXIT_DONE;
+    return status_report_problems(VERB, problems, summary) ? EXIT_FAILED : EXIT_DONE;
 }
 
 static int run(struct command *c)

@@ -98,7 +98,6 @@ struct store {
     int64_t person_version; /* the highest one issued; 0 until persons.c needs it */
     int64_t person_backlog_left;
     struct account account;
-    struct refusals refusals;
     struct receipts receipts;
     struct store_job merge_job;
     bool merge_queued;

@@ -38,58 +38,29 @@ static const struct {
                                60},
 };
 
-static size_t find(const struct refusals *all, enum refusal_kind kind, int64_t project)
-{
-    size_t i = 0;
-
-    while (i < all->count && (all->item[i].kind != kind || all->item[i].project != project)) {
-        i++;
-    }
-    return i;
-}
-
-static void remove_at(struct refusals *all, size_t i)
-{
-    problem_clear(&kinds[all->item[i].kind].problem, all->item[i].name);
-    all->item[i] = all->item[--all->count];
-}
-
 int refusals_report(struct store *s, enum refusal_kind kind, int64_t project, const struct err *why)
 {
-    struct refusals *all = &s->refusals;
     const struct project *p = control_project_by_id(s->control, project);
-    size_t i = find(all, kind, project);
 
-    if (p != NULL && i < REFUSALS_MAX) {
-        struct reported_refusal *item = &all->item[i];
-
-        all->count += i == all->count;
-        item->kind = kind;
-        item->project = project;
-        item->until_ns = os_clock_mono_ns() + kinds[kind].minutes * MINUTE_NS;
-        memcpy(item->name, p->name, sizeof item->name);
-        problem_raise(&kinds[kind].problem, p->name, "%s", why->text);
+    if (p != NULL) {
+        problem_raise_until(&kinds[kind].problem, p->name, why->text,
+                            os_clock_mono_ns() + kinds[kind].minutes * MINUTE_NS);
     }
     return why->code;
 }
 
 void refusals_forget(struct store *s, enum refusal_kind kind, int64_t project)
 {
-    size_t i = find(&s->refusals, kind, project);
+    const struct project *p = control_project_by_id(s->control, project);
 
-    if (i < s->refusals.count) {
-        remove_at(&s->refusals, i);
+    if (p != NULL) {
+        problem_clear(&kinds[kind].problem, p->name);
     }
 }
 
-void refusals_tick(struct store *s)
+void refusals_forget_project(const char *name)
 {
-    struct refusals *all = &s->refusals;
-
-    for (size_t i = all->count; i-- > 0;) {
-        if (os_clock_mono_ns() >= all->item[i].until_ns ||
-            control_project_by_id(s->control, all->item[i].project) == NULL) {
-            remove_at(all, i);
-        }
+    for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++) {
+        problem_clear(&kinds[i].problem, name);
     }
 }

@@ -6,8 +6,6 @@
 #include "store/projects/control.h"
 #include "store/store.h"
 
-#define REFUSALS_MAX 32
-
 enum refusal_kind {
     REFUSAL_QUEUE,
     REFUSAL_OUTBOX,
@@ -16,21 +14,11 @@ enum refusal_kind {
     REFUSAL_REJECTED_LIST
 };
 
-struct refusals {
-    struct reported_refusal {
-        enum refusal_kind kind;
-        int64_t project;
-        char name[PROJECT_NAME_MAX + 1];
-        uint64_t until_ns;
-    } item[REFUSALS_MAX];
-    size_t count;
-};
-
 /* The problem's detail is why->text. Returns why->code. */
 int refusals_report(struct store *s, enum refusal_kind kind, int64_t project,
                     const struct err *why);
 /* Call it when the operator has applied the remedy. */
 void refusals_forget(struct store *s, enum refusal_kind kind, int64_t project);
-void refusals_tick(struct store *s);
+void refusals_forget_project(const char *name);
 
 #endif

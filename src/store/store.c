@@ -18,6 +18,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/problem.h"
 #include "os/os.h"
 #include "store/internal.h"
 #include "store/persons/person_index.h"
@@ -414,7 +415,7 @@ void store_tick(struct store *s)
         shrink_tick(s);
         turn_log_tick(s);
     }
-    refusals_tick(s);
+    problem_expire(os_clock_mono_ns());
     gauges(s);
 }
 

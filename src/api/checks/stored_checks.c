@@ -131,6 +131,7 @@ struct visit {
     const struct problem_kind *kind;
     checks_problem_fn *fn;
     void *ctx;
+    unsigned scopes;
 };
 
 static int visit_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
@@ -151,7 +152,7 @@ static int run_check(const struct check *c, struct sqlite3 *db, const char *proj
 {
     return db == NULL ? 0
                       : sql_each(db, c->sql, SQL_ARGS(SQL_TEXT(slice_cstr(project))), visit_row,
-                                 &(struct visit){&c->kind, fn, ctx}, e);
+                                 &(struct visit){.kind = &c->kind, .fn = fn, .ctx = ctx}, e);
 }
 
 /* *db is NULL until the delivery process has created or upgraded its database. */
@@ -167,16 +168,15 @@ static int open_files(const char *data, struct sqlite3 **db, struct err *e)
     return r;
 }
 
-static void raise_found(void *sweep, const struct problem *p)
+static void raise_found(void *ctx, const struct problem *p)
 {
+    (void)ctx;
     problem_raise(p->kind, p->subject, "%s", p->detail);
-    problem_sweep_keep(sweep, p->kind, p->subject);
 }
 
 void checks_stored(const char *data)
 {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-    static struct problem_sweep sweep;
     struct store_reader *reader = NULL;
     struct sqlite3 *db[DATABASES] = {0};
     bool readable[DATABASES];
@@ -191,11 +191,11 @@ void checks_stored(const char *data)
     } else if (e.code != ERR_STORE_BUSY) {
         problem_raise(&files_unreadable, "", "%s", e.text);
     }
-    problem_sweep_begin(&sweep);
+    uint64_t sweep = problem_sweep_begin();
     for (const struct check *c = checks; c < checks + CHECKS; c++) {
         if (readable[c->database] &&
-            run_check(c, db[c->database], "", raise_found, &sweep, &e) == 0) {
-            problem_sweep_end(&sweep, &c->kind);
+            run_check(c, db[c->database], "", raise_found, NULL, &e) == 0) {
+            problem_sweep_end(sweep, &c->kind);
         }
     }
     sqlite3_close(db[FILES]);
@@ -204,18 +204,14 @@ void checks_stored(const char *data)
     kept_copies_report(data);
 }
 
-static void visit_listed(const char *project, unsigned scopes, checks_problem_fn *fn, void *ctx)
+static void visit_raised(void *ctx, const struct problem *p)
 {
-    struct problem listed[PROBLEMS_MAX];
-    unsigned count = problem_list(listed);
+    const struct visit *v = ctx;
 
-    for (const struct problem *p = listed; p < listed + count; p++) {
-        for (size_t i = 0; i < sizeof raised_elsewhere / sizeof *raised_elsewhere; i++) {
-            if ((raised_elsewhere[i].scopes & scopes) != 0 && strcmp(p->subject, project) == 0 &&
-                slice_starts(slice_cstr(p->kind->code),
-                             slice_cstr(raised_elsewhere[i].code_prefix))) {
-                fn(ctx, p);
-            }
+    for (size_t i = 0; i < sizeof raised_elsewhere / sizeof *raised_elsewhere; i++) {
+        if ((raised_elsewhere[i].scopes & v->scopes) != 0 &&
+            slice_starts(slice_cstr(p->kind->code), slice_cstr(raised_elsewhere[i].code_prefix))) {
+            v->fn(v->ctx, p);
         }
     }
 }
@@ -237,6 +233,6 @@ int checks_project(const char *data, struct sqlite3 *db, const char *project, un
         }
     }
     sqlite3_close(databases[FILES]);
-    visit_listed(project, scopes, fn, ctx);
+    problem_each(project, visit_raised, &(struct visit){.fn = fn, .ctx = ctx, .scopes = scopes});
     return r;
 }

@@ -18,6 +18,7 @@
 #include "files/package/request.h"
 #include "files/upload/upload.h"
 #include "os/os.h"
+#include "store/paused.h"
 
 #define PATH_MAX_BYTES 4200
 #define SHOWN_ID       8
@@ -32,6 +33,7 @@ struct look {
     bool local;           /* uploads/ID is there */
     bool retry_pending;   /* the delivery's state predates a requested retry */
     bool delivery_unread; /* delivery.sqlite could not be read now */
+    struct paused paused; /* read only while its delivery is unfinished */
     uint64_t local_bytes, offset;
     int64_t expires_ms;
     struct upload_info info;
@@ -131,6 +133,10 @@ static int read_all(struct look *l, struct delivery_look *views)
         memset(&l->delivery, 0, sizeof l->delivery);
         l->delivery_unread = true;
         log_line(LOG_WARN, "manage", "read the delivery of an artifact: %s", e.text);
+    }
+    if (l->accepted && l->info.adopted[0] == '\0' &&
+        (l->delivery.verified_at == 0 || l->retry_pending)) {
+        paused_read(l->m->data, &l->paused);
     }
     return r;
 }
@@ -314,6 +320,9 @@ static void put_artifact(struct buf *b, const struct look *l)
         jw_cstr(b, "release", NULL);
     }
     jw_cstr(b, "archive", NULL);
+    if (l->paused.on) { /* without the reason, since anyone with the id may ask */
+        jw_bool(b, "deliveries_paused", true);
+    }
 }
 
 /* Read last, so that a record that is archived meanwhile is found in one place or the other. For an
@@ -443,6 +452,8 @@ static const struct field artifact[] = {
     FIELD(OBJECT, "release", "When it was released", .nullable = true),
     FIELD(OBJECT, "archive", "Null; an archived file gets 410 with record and archive",
           .nullable = true),
+    FIELD(BOOL, "deliveries_paused", "True if its delivery waits for `tallyman sinks resume`",
+          .optional = true),
     {0}};
 
 static const struct field query_output[] = {

@@ -1,26 +1,13 @@
 /* A project's status: its problems, events, files and pipelines. The last two are left out for a
  * key that may not read them. */
+#include <stdio.h>
+
 #include "api/checks/checks.h"
 #include "api/operations/status.h"
 #include "base/ensure.h"
 #include "files/package/backlog.h"
 #include "store/pipelines/pipelines.h"
 #include "store/sql.h"
-
-struct project_status {
-    struct manage_delivery delivery;
-    char name[PROJECT_NAME_MAX + 1];
-};
-
-static int prepare(struct call *call, struct err *e)
-{
-    struct project_status *s = call->state;
-
-    (void)e;
-    manage_delivery_begin(call, &s->delivery);
-    memcpy(s->name, call_project(call)->name, sizeof s->name);
-    return 0;
-}
 
 static void put_files(struct call *call, const char *project)
 {
@@ -65,48 +52,57 @@ static int put_problems(struct call *call, struct sqlite3 *db, struct err *e)
         .code = "events_waiting",
         .title = "Events are waiting",
         .remedy = "They are stored, and are delivered once the cause is fixed."};
-    const struct project_status *s = call->state;
-    const struct manage_delivery *d = &s->delivery;
+    const struct manage_delivery *d = call->state;
+    const char *name = call_input(call, "id")->text.ptr;
+    struct buf *out = &call->scratch;
 
-    jw_array(call->out, "problems");
+    jw_array(out, "problems");
     if ((d->status.pending != 0 || d->mutations.pending != 0) && d->error[0] != '\0') {
         struct problem p = {.kind = &waiting};
 
-        static_assert(sizeof s->name <= sizeof p.subject && sizeof d->error <= sizeof p.detail,
-                      "they fit");
-        memcpy(p.subject, s->name, sizeof s->name);
+        static_assert(sizeof d->error <= sizeof p.detail, "it fits");
+        (void)snprintf(p.subject, sizeof p.subject, "%s", name);
         memcpy(p.detail, d->error, sizeof d->error);
-        manage_put_problem(call->out, &p);
+        manage_put_problem(out, &p);
     }
-    int r = checks_project(call->m->data, db, s->name, call->caller->scopes, manage_put_problem,
-                           call->out, e);
-    jw_end_array(call->out);
-    return r;
+    int r =
+        checks_project(call->m->data, db, name, call->caller->scopes, manage_put_problem, out, e);
+    jw_end_array(out);
+    return r == 0 && out->failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : r;
+}
+
+int manage_read_project_state(struct call *call, struct err *e)
+{
+    struct manage_delivery *d = call->state;
+    struct store_reader *reader;
+    int r = call_reader(call, &reader, e);
+
+    r = r != 0 ? r : queue_project_status(reader, call->project, &d->status, e);
+    r = r != 0 ? r : mutation_count(store_reader_db(reader), call->project, &d->mutations, e);
+    return r != 0 ? r : put_problems(call, store_reader_db(reader), e);
 }
 
 static int read_status(struct call *call, struct err *e)
 {
-    struct project_status *s = call->state;
+    const char *name = call_input(call, "id")->text.ptr;
     struct store_reader *reader;
-    int r = call_reader(call, &reader, e);
+    int r = manage_read_project_state(call, e);
 
+    r = r != 0 ? r : call_reader(call, &reader, e);
     if (r != 0) {
         return r;
     }
-    struct sqlite3 *db = store_reader_db(reader);
-    r = queue_project_status(reader, call->project, &s->delivery.status, e);
-    r = r != 0 ? r : mutation_count(db, call->project, &s->delivery.mutations, e);
-    if (r != 0) {
-        return r;
-    }
-    jw_cstr(call->out, "project", s->name);
+    jw_cstr(call->out, "project", name);
     json_put_name(call->out, "delivery");
-    manage_put_delivery(call->out, &s->delivery);
+    manage_put_delivery(call->out, call->state);
     if (caller_has(call->caller, SCOPES_FILE_STATUS)) {
-        put_files(call, s->name);
+        put_files(call, name);
     }
-    r = caller_has(call->caller, SCOPES_PIPELINE_STATUS) ? put_pipelines(call, db, e) : 0;
-    return r != 0 ? r : put_problems(call, db, e);
+    if (caller_has(call->caller, SCOPES_PIPELINE_STATUS)) {
+        r = put_pipelines(call, store_reader_db(reader), e);
+    }
+    jw_raw(call->out, NULL, buf_slice(&call->scratch));
+    return r;
 }
 
 static const struct field output[] = {
@@ -116,8 +112,7 @@ static const struct field output[] = {
           .optional = true),
     FIELD(OBJECT, "pipelines", "Webhooks and exports by state; needs project:manage",
           .optional = true),
-    FIELD(OBJECTS, "problems", "The project's conditions that need action",
-          .members = manage_problem_fields),
+    PROJECT_PROBLEMS_FIELD,
     {0}};
 
 const struct operation project_status_operations[] = {
@@ -125,7 +120,7 @@ const struct operation project_status_operations[] = {
     {.id = "get-project-status", .summary = "Show a project's problems and delivery progress",
      .method = HTTP_GET, .path = PROJECT_PATH "/status", .status = 200, .effect = EFFECT_READ,
      .access = ACCESS_PROJECT, .scopes = SCOPE_EVENTS_READ | SCOPE_QUERY_READ, .output = output,
-     .state_size = sizeof(struct project_status), .prepare = prepare, .work = read_status,
-     .command = "status --project"},
+     .state_size = sizeof(struct manage_delivery), .prepare = manage_delivery_prepare,
+     .work = read_status, .command = "status --project"},
     // clang-format on
     {0}};

@@ -6,6 +6,7 @@
  * What it may say of its artifacts: api_settings.c. */
 #include "api/api.h"
 
+#include "api/operations/status.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "events/clickhouse/clickhouse.h"
@@ -20,6 +21,7 @@
 #include "store/projects/enrichment.h"
 #include "store/projects/project_deletion.h"
 #include "store/projects/review.h"
+#include "store/refusals.h"
 #include "worker/worker.h"
 
 static const char *const cookieless_days[] = {"utc", "visitor", NULL};
@@ -209,6 +211,7 @@ static int show_project(struct call *call, struct err *e)
     put_project(call, call_project(call));
     json_put_name(call->out, "delivery");
     manage_put_delivery(call->out, call->state);
+    jw_raw(call->out, NULL, buf_slice(&call->scratch));
     manage_put_keys(call, 0);
     return 0;
 }
@@ -289,8 +292,12 @@ void manage_put_deletion(struct buf *b, const struct project_deletion *d)
 static int show_deletion(struct call *call, struct err *e)
 {
     const struct project_deletion *d = call->state;
+    struct slice name = call_input(call, "id")->text;
 
     (void)e;
+    if (control_project(store_control(call->m->store), name) == NULL) {
+        refusals_forget_project(name.ptr);
+    }
     if (d->finished) {
         call->status = 204;
     } else {
@@ -463,6 +470,7 @@ static const struct field show_output[] = {
     FIELD(ID, "next_after", "Present if not all keys fit an MCP result; continue with list-keys",
           .optional = true),
     DELIVERY_FIELD,
+    PROJECT_PROBLEMS_FIELD,
     {0}};
 
 #define CAPTURE_FIELDS                                                                        \
@@ -515,7 +523,7 @@ const struct operation projects_operations[] = {
      .method = HTTP_GET, .path = PROJECT_PATH, .status = 200, .command = "project show",
      .access = ACCESS_PROJECT, .scopes = SCOPE_PROJECT_MANAGE, .effect = EFFECT_READ,
      .output = show_output, .state_size = sizeof(struct manage_delivery),
-     .prepare = manage_delivery_prepare, .work = manage_delivery_work, .reply = show_project},
+     .prepare = manage_delivery_prepare, .work = manage_read_project_state, .reply = show_project},
     {.id = "preview-project-deletion", .summary = "List what deleting a project would clear",
      .method = HTTP_GET, .path = PROJECT_PATH "/deletion", .status = 200,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,

@@ -127,11 +127,6 @@ int manage_delivery_prepare(struct call *call, struct err *e)
     return 0;
 }
 
-int manage_delivery_work(struct call *call, struct err *e)
-{
-    return manage_delivery_read(call->m->data, call->state, e);
-}
-
 /* ---- the instance ---- */
 
 /* On the disk, of lines and segments. Behind damage there may be segments whose lines are not

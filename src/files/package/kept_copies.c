@@ -30,37 +30,35 @@ static const char query[] =
 
 static int raise_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
-    struct problem_sweep *sweep = ctx;
     const struct problem_kind *kind = &kinds[sqlite3_column_int(row, 1)];
-    char project[sizeof sweep->stale->subject];
+    char project[sizeof((struct problem){0}).subject];
     long long files = sqlite3_column_int64(row, 2);
 
+    (void)ctx;
     (void)e;
     delivery_reader_take(project, sizeof project, db_column(row, 0));
     problem_raise(kind, project, "%lld local %s (%lld bytes) kept past the retention", files,
                   files == 1 ? "file" : "files", (long long)sqlite3_column_int64(row, 3));
-    problem_sweep_keep(sweep, kind, project);
     return 0;
 }
 
 void kept_copies_report(const char *data)
 {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-    static struct problem_sweep sweep;
     struct sqlite3 *db = NULL;
     struct err e = {0};
     int64_t version = 0;
 
     mutex_lock(&lock);
-    problem_sweep_begin(&sweep);
+    uint64_t sweep = problem_sweep_begin();
     int r = delivery_reader_begin(data, &db, &version, &e);
     if (r == 0 && db != NULL) {
         r = sql_each(db, query, SQL_ARGS(SQL_INT((int64_t)os_clock_real_ms() + KEPT_RETRY_MS_MAX)),
-                     raise_row, &sweep, &e);
+                     raise_row, NULL, &e);
     }
     sqlite3_close(db);
     for (size_t k = 0; r == 0 && k < KINDS; k++) {
-        problem_sweep_end(&sweep, &kinds[k]);
+        problem_sweep_end(sweep, &kinds[k]);
     }
     mutex_unlock(&lock);
 }

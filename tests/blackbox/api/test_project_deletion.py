@@ -150,7 +150,9 @@ def test_the_command_says_that_a_pause_blocks_the_clean_up(make_server, clickhou
     blocked = server.cli("project", "delete", client.name, "--yes", check=0)
     assert "sinks resume" in blocked.stdout and "not deleted yet" in blocked.stderr
     assert f"{clickhouse.url}/tallyman" in blocked.stderr
-    assert "deletion pending" in blocked.stdout
+    assert "deletion pending" in blocked.stdout and "queue.project_deletions" in blocked.stderr
+    status = server.cli("status", "--all", check=0).stdout.splitlines()
+    assert any(line.startswith("queue.project_deletions") and client.name in line for line in status)
     assert "still pending" in server.cli("project", "delete", client.name, "--yes", "--wait", "1", check=1).stderr
     server.cli("sinks", "resume", check=0)
     assert "deleted" in server.cli("project", "delete", client.name, "--yes", "--wait", "90", check=0).stdout

@@ -32,7 +32,9 @@ def test_gauges_follow_the_backlog(world):
     world.wait_state(stuck, "retry_wait")
     world.wait_state(world.accept(world.archive_project()), "parked")
     world.cli("sinks", "pause")
-    world.accept(gone, b"67")
+    waiting = world.accept(gone, b"67")
+    assert "deliveries are paused" in world.cli("artifact", waiting.id).stderr
+    assert "Files cannot be delivered" in world.cli("project", "show", gone.name).stderr
     token = world.server.get(f"/api/v1/projects/{gone.name}", unix=True).json["capture_token"]
     event = json.dumps({"api_key": token, "event": "e", "distinct_id": "u"})
     assert world.server.request("POST", "/capture/", event, {"Content-Type": "application/json"}).status == 200
@@ -50,6 +52,9 @@ def test_gauges_follow_the_backlog(world):
     world.cli("sinks", "resume")
     wait_for_gauges(world, files_waiting=0, files_parked=0, files_oldest_age_seconds=0, sinks_paused=0)
     world.check_delivered(stuck, good)
+    world.cli("sinks", "pause")
+    assert world.cli("artifact", stuck.id).stderr == ""
+    world.cli("sinks", "resume")
 
 
 def test_a_held_file_shows_the_hold(make_server, workdir):

@@ -57,6 +57,32 @@ def test_the_rate_limit(server):
     assert (busy.batch([EVENT]).status, busy.delivery()["pending"], problems(server)) == (200, 202, set())
 
 
+def test_every_project_sees_its_refusals_when_the_servers_list_is_full(make_server):
+    server = make_server()
+    door = Door(server)
+    projects = [door.project() for _ in range(70)]
+    for project in projects:
+        limit(server, project, "--events-per-minute", "1")
+        assert [project.batch([EVENT] * 5).status for _ in range(2)] == [200, 503]
+
+    def own(name):
+        listed = server.get(f"/api/v1/projects/{name}/status", unix=True).json["problems"]
+        return [p["code"] for p in listed if p["code"] != "events_waiting"]
+
+    assert [own(project.name) for project in projects] == [["project_rate_limited"]] * 70
+    listed = server.get("/api/v1/status", unix=True).json["problems"]
+    hidden = 70 - sum(p["code"] == "project_rate_limited" for p in listed)
+    assert (len(listed), listed[-1]["code"]) == (64, "problems_left_out")
+    assert listed[-1]["detail"] == f"{hidden} more problems are not shown"
+
+    last = projects[-1].name
+    shown = server.cli("project", "show", last, check=0)
+    assert "over its rate limit" in shown.stderr and "rate limit" not in shown.stdout
+    for project in projects[-10:]:
+        server.cli("project", "delete", project.name, "--yes", "--wait", "0")
+    assert problems(server) == {("project_rate_limited", project.name) for project in projects[:-10]}
+
+
 def test_the_retention_of_files_points_to_that_of_events(server):
     project = Door(server).project()
     assert "event-retention" in server.cli("project", "set", project.name, "--retention", "30d", check=1).stderr
