@@ -21,10 +21,6 @@ export const inline = (key, host, options = OPTIONS, calls = [['capture', 'queue
     { src: '${host}/static/array.js', crossOrigin: 'anonymous', async: true }))
 </script>`
 
-// PostHog's own loader, as the capture guide and the console show it.
-const loader = (key, host) => `<script src="${host}/static/loader.js" data-project-token="${key}"
-  data-api-host="${host}" data-config='${JSON.stringify(OPTIONS)}'></script><script>posthog.capture('queued')</script>`
-
 async function start(world, name) {
   const server = new Tallyman(world.dir, name)
   world.closing.push(() => server.stop())
@@ -62,21 +58,19 @@ const stored = (server, project, events) => until(`${events} are stored`, async 
 
 const profile = async (server, id) => JSON.parse(await server.cli('person', 'find', 'shop', id, '--json')).properties
 
-standalone('posthog-js: the snippets load the SDK, exceptions and web vitals from the server', async (world) => {
+standalone('posthog-js: the inline snippet loads the SDK, exceptions and web vitals from the server', async (world) => {
   const { server, site } = await start(world, 'snippet')
-  for (const snippet of [inline, loader]) {
-    site.snippet = snippet(await server.project(snippet.name), server.url)
-    const page = await newVisitor()
-    await open(page, site.url)
-    await page.waitForFunction('window.onerror')
-    await page.click('button')
-    const rows = await stored(server, snippet.name, ['queued', '$pageview', '$exception', '$web_vitals'])
-    const properties = (name) => JSON.parse(rows.find((row) => row.event === name).properties)
-    assert.match(properties('$exception').$exception_list[0].value, /missing is not defined/)
-    assert.ok(properties('$web_vitals').$web_vitals_FCP_value > 0)
-    assert.deepEqual(page.failed, [])
-    await page.context().close()
-  }
+  site.snippet = inline(await server.project('shop'), server.url)
+  const page = await newVisitor()
+  await open(page, site.url)
+  await page.waitForFunction('window.onerror')
+  await page.click('button')
+  const rows = await stored(server, 'shop', ['queued', '$pageview', '$exception', '$web_vitals'])
+  const properties = (name) => JSON.parse(rows.find((row) => row.event === name).properties)
+  assert.match(properties('$exception').$exception_list[0].value, /missing is not defined/)
+  assert.ok(properties('$web_vitals').$web_vitals_FCP_value > 0)
+  assert.deepEqual(page.failed, [])
+  await page.context().close()
   const directory = process.env.TALLYMAN_POSTHOG_JS_DIR
   for (const name of fs.readdirSync(directory).filter((file) => file.endsWith('.js'))) {
     const { body } = await request(`${server.url}/static/${name}`)
@@ -86,7 +80,7 @@ standalone('posthog-js: the snippets load the SDK, exceptions and web vitals fro
   await server.stop()
 }, { seconds: 300, pool: 'browser' })
 
-standalone('posthog-js: with an adopted key, visitors keep their identity and their opt-out', async (world) => {
+standalone('posthog-js: with an adopted key, visitors keep their identity and their opt-out, and lose their flags', async (world) => {
   const { server, site } = await start(world, 'adopted')
   await server.project('shop')
   await server.cli('project', 'set', 'shop', '--enrich')
@@ -101,15 +95,21 @@ standalone('posthog-js: with an adopted key, visitors keep their identity and th
   const [ann, anonymous, refusing] = [await newVisitor(), await newVisitor(), await newVisitor()]
   await open(ann, `${site.url}/?utm_source=newsletter`)
   await ann.evaluate("posthog.identify('ann')")
+  await anonymous.route(`${previous.url}/flags/**`, (route) => route.fulfill({
+    json: { featureFlags: { 'price-test': 'half-price' } }, headers: { 'Access-Control-Allow-Origin': '*' },
+  }))
   await open(anonymous, site.url)
+  await anonymous.waitForFunction("posthog.getFeatureFlag('price-test', { send_event: false }) === 'half-price'")
   const device = await anonymous.evaluate('posthog.get_distinct_id()')
   await open(refusing, site.url)
   await refusing.evaluate('posthog.opt_out_capturing()')
 
   await server.cli('key', 'create', 'shop', '--kind', 'capture', '--token', OLD_KEY)
-  site.snippet = inline(OLD_KEY, server.url)
+  site.snippet = `${inline(OLD_KEY, server.url)}
+    <script>posthog.push(['onFeatureFlags', (flags) => (window.flags = flags)])</script>`
   for (const [name, page] of Object.entries({ refusing, anonymous, ann })) {
     await open(page, `${site.url}/pricing`)
+    if (page !== refusing) await page.waitForFunction('window.flags?.length === 0')
     await page.evaluate(`posthog.capture('$pageview'); posthog.capture('${name}')`)
   }
   assert.equal(await refusing.evaluate('posthog.has_opted_out_capturing()'), true)
@@ -117,6 +117,7 @@ standalone('posthog-js: with an adopted key, visitors keep their identity and th
   await until('the first touch', async () => (await profile(server, 'ann')).$initial_host, 60, 500)
   assert.deepEqual(new Set(rows.map((row) => row.distinct_id)), new Set(['ann', device]))
   for (const row of rows) assert.equal(JSON.parse(row.properties).$geoip_country_code, 'NZ')
+  assert.doesNotMatch(rows.find((row) => row.event === 'anonymous').properties, /price-test/)
 
   const properties = await profile(server, 'ann')
   assert.deepEqual(

@@ -1,11 +1,10 @@
 /* static: flags, configuration and settings for SDKs that ask (spec/capture.md A7, client-wire.md 3
  * and 4).
  *
- * There are no feature flags, no recordings, no surveys here, and these answers say so, which keeps
- * the SDKs from asking for more. They hold nothing about projects and are given for every key,
- * valid or not: an SDK that gets an error here gives up, or asks again for ever, while with a wrong
- * key it learns of it from the 401 to its first events. The analytics path is not named, so that
- * SDKs stay with their own.
+ * There are no feature flags, no recordings, no surveys here, and these answers say so. They hold
+ * nothing about projects and are given for every key, valid or not: an SDK that gets an error here
+ * gives up, or asks again for ever, while with a wrong key it learns of it from the 401 to its
+ * first events. The analytics path is not named, so that SDKs stay with their own.
  *
  * The key and Host are echoed, so both must be plain characters; a key that is not is 404. */
 #include "events/ingest/static.h"
@@ -18,9 +17,10 @@
 #include "os/os.h"
 
 /* What PostHog's configuration says, beside the key (spec/capture.md A7). autocapture_opt_out must
- * be there: without it autocapture stays off for new visitors. */
+ * be there: without it autocapture stays off for new visitors. hasFeatureFlags makes the SDK
+ * request the empty list of flags, which runs its callbacks and replaces the flags it has stored. */
 #define CONFIG_MEMBERS                                                                             \
-    "\"supportedCompression\":[\"gzip\",\"gzip-js\"],\"hasFeatureFlags\":false,"                   \
+    "\"supportedCompression\":[\"gzip\",\"gzip-js\"],\"hasFeatureFlags\":true,"                    \
     "\"sessionRecording\":false,\"surveys\":false,\"heatmaps\":false,\"captureDeadClicks\":false," \
     "\"capturePerformance\":false,\"autocaptureExceptions\":false,\"autocapture_opt_out\":false,"  \
     "\"isAuthenticated\":false,\"toolbarParams\":{},\"editorParams\":{},\"siteApps\":[],"          \

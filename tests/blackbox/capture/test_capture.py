@@ -197,7 +197,7 @@ def test_flags_and_configuration(project):
         assert get(f"/decide{slash}?v=3").json["featureFlags"] == {}
         assert get(f"/decide{slash}").json["featureFlags"] == []
         config = get(f"/array/{project.token}/config{slash}").json
-        assert config["token"] == project.token and config["hasFeatureFlags"] is False and config["surveys"] is False
+        assert config["token"] == project.token and config["hasFeatureFlags"] is True and config["surveys"] is False
         script = get(f"/array/{project.token}/config.js{slash}")
         assert script.headers["content-type"].startswith("application/javascript")
         assert f'_POSTHOG_REMOTE_CONFIG["{project.token}"]' in script.body.decode()

@@ -63,7 +63,7 @@ static void assert_no_member(struct slice object, const char *name)
 static void assert_config(struct slice c)
 {
     assert_member(c, "supportedCompression", "[\"gzip\",\"gzip-js\"]");
-    assert_member(c, "hasFeatureFlags", "false");
+    assert_member(c, "hasFeatureFlags", "true");
     assert_member(c, "sessionRecording", "false");
     assert_member(c, "surveys", "false");
     assert_member(c, "heatmaps", "false");
