@@ -64,6 +64,26 @@ void put_reopen_done(const char *dir, const struct tus_session *s, const char *s
     }
 }
 
+bool put_forget_if_changed(const char *dir, const struct tus_session *s)
+{
+    char path[TUS_PATH_MAX];
+    struct tus_session done;
+    struct os_stat file, record;
+    struct err e = {0};
+
+    if (tus_session_peek(done_path(dir, s, path), &done, &e) != 0 || os_stat(path, &record) != 0 ||
+        os_stat(s->file, &file) != 0) {
+        return false;
+    }
+    /* The record was written after the file was hashed. */
+    bool untouched = file.size == done.size_bytes && file.mtime_ms < record.mtime_ms;
+    if (untouched || !tus_content_differs(s->file, done.checksum)) {
+        return false;
+    }
+    (void)os_unlink(path);
+    return true;
+}
+
 int put_list_save(const char *dir, const struct tus_session *target, struct slice files,
                   struct tus_kept *kept, bool *existed, struct err *e)
 {
@@ -168,6 +188,26 @@ static int collect_key(void *ctx, const char *name)
     return keys->text.failed ? -ENOMEM : 0;
 }
 
+static bool resume_list(struct list *l, const char *dir, put_list_fn *visit, void *ctx)
+{
+    const struct slice entries = l->rest;
+    bool complete = true;
+
+    while (list_next(l)) {
+        if (l->too_long) {
+            output_error("resume", "%.200s: its name is too long", l->file.file);
+        }
+        complete = !l->too_long && (is_done(dir, &l->file) || visit(ctx, &l->file)) && complete;
+    }
+    /* Last, because the uploads and waits above can take hours. */
+    for (l->rest = entries; list_next(l);) {
+        if (put_forget_if_changed(dir, &l->file)) {
+            complete = visit(ctx, &l->file) && complete;
+        }
+    }
+    return complete;
+}
+
 bool put_list_resume(const char *dir, put_list_fn *visit, void *ctx)
 {
     struct keys lists = {.suffix = ".list"};
@@ -180,23 +220,15 @@ bool put_list_resume(const char *dir, put_list_fn *visit, void *ctx)
     }
     for (size_t at = 0; at < lists.text.len; at += PUT_KEY_SIZE) {
         const char *problem = NULL;
-        bool complete = true;
 
         if (!list_open(&l, dir, lists.text.ptr + at)) {
             problem = "cannot read this list of files; repeat the put command or remove the list";
         } else if (os_flock(l.kept.fd, LOCK_EX | LOCK_NB) != 0) {
             problem = "another tallyman is working on it";
+        } else if (!resume_list(&l, dir, visit, ctx)) {
+            problem =
+                "is unfinished; resume again, repeat the put command, or remove it to give up";
         }
-        while (problem == NULL && list_next(&l)) {
-            if (l.too_long) {
-                output_error("resume", "%.200s: its name is too long", l.file.file);
-            }
-            complete = !l.too_long && (is_done(dir, &l.file) || visit(ctx, &l.file)) && complete;
-        }
-        problem =
-            complete
-                ? problem
-                : "is unfinished; resume again, repeat the put command, or remove it to give up";
         if (problem != NULL && l.kept.fd != -ENOENT) {
             output_error("resume", "%s: %s", l.kept.path, problem);
             ok = false;

@@ -16,8 +16,8 @@ void put_key(const struct tus_session *s, char key[PUT_KEY_SIZE]);
 /* Saves and locks a list of put_input entries for the server and project of *target. */
 int put_list_save(const char *dir, const struct tus_session *target, struct slice files,
                   struct tus_kept *kept, bool *existed, struct err *e) MUST_CHECK;
-/* Visits each listed file that is not accepted yet. False if a list is in use or unreadable, which
- * is reported, or if a visit returned false. */
+/* Visits each listed file that is not accepted yet, or has changed since. False if a list is in use
+ * or unreadable, which is reported, or if a visit returned false. */
 typedef bool put_list_fn(void *ctx, const struct tus_session *file);
 bool put_list_resume(const char *dir, put_list_fn *visit, void *ctx);
 /* Removes finished lists and unneeded KEY.done files. Returns how many files idle lists await. */
@@ -31,5 +31,8 @@ void put_list_supersede(const char *dir, const struct tus_session *target, struc
 void put_mark_done(const char *dir, const struct tus_session *s, struct tus_kept *kept);
 /* Moves KEY.done back to session_path if the content is unchanged, and removes it otherwise. */
 void put_reopen_done(const char *dir, const struct tus_session *s, const char *session_path);
+/* Removes KEY.done and returns true if the file has changed since its receipt. A file with the same
+ * size and an earlier modification time than its upload is not read. */
+bool put_forget_if_changed(const char *dir, const struct tus_session *s);
 
 #endif

@@ -29,7 +29,7 @@
 struct tus_content {
     int fd; /* -1: closed */
     const char *name;
-    uint64_t size, mtime_ms;
+    uint64_t size, mtime_ms, inode;
     char checksum[TUS_CHECKSUM_LEN + 1];
 };
 
@@ -38,6 +38,9 @@ struct tus_content {
  * came. name is borrowed. tus_content_close in any case. */
 int tus_content_open(struct tus_content *c, const char *name, struct err *e) MUST_CHECK;
 void tus_content_close(struct tus_content *c);
+/* Whether the file at `path` now has other content than `checksum`, or cannot be read to find out.
+ * A file that is gone has not changed. */
+bool tus_content_differs(const char *path, const char *checksum);
 
 /* ---- sessions: tus_client_session.c ---- */
 

@@ -3,6 +3,7 @@
  * The second pass, when the bytes are sent, is not hashed again: the server does that, and refuses
  * (422) what changed between the two. Reading goes by pread, so that the descriptor has no position
  * that an interrupted upload could leave somewhere. Nothing is written. */
+#include <errno.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 
@@ -66,6 +67,7 @@ int tus_content_open(struct tus_content *c, const char *name, struct err *e)
     if (r == 0) {
         c->size = st.size;
         c->mtime_ms = st.mtime_ms;
+        c->inode = st.inode;
         blake3_start(&h);
         r = read_all(c, &h, piece, e);
     }
@@ -86,6 +88,16 @@ int tus_content_open(struct tus_content *c, const char *name, struct err *e)
     hex_encode(c->checksum + sizeof TUS_CHECKSUM_PREFIX - 1, digest, sizeof digest);
     ensure(c->checksum[TUS_CHECKSUM_LEN] == '\0');
     return 0;
+}
+
+bool tus_content_differs(const char *path, const char *checksum)
+{
+    struct tus_content now;
+    struct err e = {0};
+    bool differs = tus_content_open(&now, path, &e) == 0 ? strcmp(now.checksum, checksum) != 0
+                                                         : e.os_errno != ENOENT;
+    tus_content_close(&now);
+    return differs;
 }
 
 void tus_content_close(struct tus_content *c)

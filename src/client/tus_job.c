@@ -37,11 +37,13 @@ void tus_job_init(struct tus_job *j, const char *verb)
                               .retry_s = TUS_JOB_RETRY_S,
                           }};
     buf_init(&j->dir, 0);
+    buf_init(&j->deferred_files, PUT_LIST_BYTES_MAX);
 }
 
 void tus_job_free(struct tus_job *j)
 {
     buf_free(&j->dir);
+    buf_free(&j->deferred_files);
 }
 
 bool tus_job_absolute(const char *name, char out[TUS_PATH_MAX])
@@ -154,6 +156,26 @@ static const char *const codes[] = {[TUS_ACCEPTED] = "",
                                     [TUS_REFUSED] = "refused",
                                     [TUS_STOPPED] = TUS_CODE_STOPPED};
 
+/* After --verified the user deletes the file, so its times are not trusted then. */
+static bool has_changed(const struct tus_upload *u)
+{
+    const struct tus_content *c = u->content;
+    struct os_stat st;
+    bool untouched = os_stat(u->session.file, &st) == 0 && st.size == c->size &&
+                     st.mtime_ms == c->mtime_ms && st.inode == c->inode;
+
+    return (u->session.verified || !untouched) && tus_content_differs(u->session.file, c->checksum);
+}
+
+static void report_change(const struct tus_job *j, const char *name)
+{
+    static const char why[] = "the file changed after it was read, so the server has only its "
+                              "earlier content; put it again";
+
+    output_error(j->target.verb, "%.200s: %s", name, why);
+    tell_failure(j, name, TUS_CODE_FILE, why, NULL, NULL);
+}
+
 static bool conclude(const struct tus_job *j, struct tus_upload *u, struct tus_kept *kept,
                      enum tus_end end)
 {
@@ -162,6 +184,15 @@ static bool conclude(const struct tus_job *j, struct tus_upload *u, struct tus_k
     bool done = false;
     if (end == TUS_ACCEPTED && u->session.verified) {
         end = tus_await_verified(u);
+    }
+    if (end == TUS_ACCEPTED && has_changed(u)) {
+        if (!interrupt_came()) {
+            report_change(j, name);
+            tus_session_remove(kept);
+            return false;
+        }
+        end = TUS_STOPPED;
+        (void)err_set(&u->err, ERR_REFUSED, "stopped before the file was read again");
     }
     if (end != TUS_ACCEPTED) {
         bool over = end == TUS_REFUSED || end == TUS_GONE;
@@ -343,6 +374,26 @@ void tus_job_fail(const struct tus_job *j, const char *file, const struct err *e
     (void)fail_file(j, file, TUS_CODE_FILE, e);
 }
 
+/* A file can also change after its receipt, while the command waits for the files behind it. */
+static bool recheck_deferred(const struct tus_job *j, struct tus_session *s)
+{
+    struct slice files = buf_slice(&j->deferred_files);
+    bool unchanged = !j->deferred_files.failed;
+
+    if (!unchanged) {
+        output_error(j->target.verb, "out of memory; cannot check whether the files have changed");
+    }
+    for (const char *file, *filename; put_input_next(&files, &file, &filename);) {
+        (void)tus_job_absolute(file, s->file); /* it was sent, so it fits */
+        (void)snprintf(s->filename, sizeof s->filename, "%s", filename);
+        if (put_forget_if_changed(j->dir.ptr, s)) {
+            report_change(j, file);
+            unchanged = false;
+        }
+    }
+    return unchanged;
+}
+
 bool tus_job_put(struct tus_job *j, struct client *c, const char *file, const char *filename)
 {
     const char *name = j->spool != NULL ? "-" : file;
@@ -353,7 +404,14 @@ bool tus_job_put(struct tus_job *j, struct client *c, const char *file, const ch
         (void)err_set(&e, ERR_USAGE, "%.200s: a name or path is too long", name);
         return fail_file(j, name, TUS_CODE_FILE, &e);
     }
-    return put_file(j, c, &s, name);
+    bool done = put_file(j, c, &s, name);
+    if (j->deferred) {
+        put_input_append(&j->deferred_files, file, filename);
+        j->deferred_count++;
+    } else if (!j->defer && j->deferred_count > 0 && --j->deferred_count == 0) {
+        done = recheck_deferred(j, &s) && done;
+    }
+    return done;
 }
 
 /* ---- resume ---- */

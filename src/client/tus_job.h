@@ -14,8 +14,10 @@ struct tus_job {
     bool defer;     /* leave an accepted file's session for a second call to wait for and print */
     bool deferred;  /* the last file was left so */
     bool resumable; /* a file got further than a mistake in the command allows */
-    const char *spool; /* the copy of standard input, if that is the file */
-    struct buf dir;    /* where sessions are; empty: none are kept */
+    const char *spool;         /* the copy of standard input, if that is the file */
+    struct buf dir;            /* where sessions are; empty: none are kept */
+    struct buf deferred_files; /* as put_input_append writes them */
+    size_t deferred_count;     /* those that still await their second call */
 };
 
 #define TUS_JOB_RETRY_S 600

@@ -68,6 +68,74 @@ def test_file_that_changed_since_its_receipt_is_sent_again(sender):
     assert len(fake.accepted) == 7 and fake.accepted[3].data == b"content X"
 
 
+def test_resume_sends_a_file_that_changed_since_its_receipt(sender):
+    with FakeTus() as fake:
+        files, _ = interrupt_third_of_six(sender, fake)
+        files[0].write_bytes(b"content X")
+        files[1].touch()
+        assert sender.run("resume").returncode == 0
+    assert len(fake.accepted) == 7 and fake.accepted[6].data == b"content X" and sender.left() == []
+
+
+def meanwhile(action):
+    def change(reply):
+        action()
+        return reply
+    return Tweak(change)
+
+
+def rewrite_keeping_the_time(file):
+    before = file.stat()
+    file.write_bytes(b"xyz")
+    os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+
+@pytest.mark.parametrize("change, code", [(lambda file: file.write_bytes(b"abcdef"), 1),
+                                          (lambda file: os.utime(file, (1, 1)), 0), (os.unlink, 0)])
+def test_file_that_changes_during_its_upload_fails(sender, change, code):
+    file = sender.file()
+    with FakeTus(None, [("PATCH", meanwhile(lambda: change(file)))]) as fake:
+        result = sender.put(fake, file)
+    assert (result.returncode, len(receipts(result))) == (code, 1 - code)
+
+
+def test_verified_fails_for_files_that_change_while_it_waits(sender, server, workdir):
+    files = [sender.file(name) for name in "abc"]
+    server.cli("sinks", "pause", check=0)
+    with sender.start("put", "--project", "demo", "--url", server.url, "--verified", "--json", *files) as process:
+        try:
+            assert b"; waiting" in process.stderr.readline()
+            rewrite_keeping_the_time(files[0])
+            server.cli("sinks", "resume", check=0)
+            lines = [json.loads(line) for line in process.communicate(timeout=60)[0].splitlines()]
+        finally:
+            process.kill()
+    assert process.returncode == 1 and [line.get("error", {}).get("code") for line in lines] == ["file", None, None]
+    result = sender.run("resume")
+    (receipt,) = receipts(result)
+    assert (workdir / "out" / receipt["object_id"] / "a").read_bytes() == b"xyz"
+    assert result.returncode == 0 and sender.left() == []
+
+
+def test_verified_fails_for_a_file_that_changes_while_it_waits_for_the_next(sender):
+    first, second = sender.file("a"), sender.file("b")
+    with FakeTus() as fake:
+        verified = Instead(200, b'{"delivery":{"state":"verified"}}')
+        pending = Instead(200, b'{"delivery":{"state":"pending"}}')
+        fake.faults = [("GET", verified)] + [("GET", pending)] * 1000
+        with sender.start("put", "--project", "demo", *fake.options, "--verified", first, second) as process:
+            try:
+                assert b"; waiting" in process.stderr.readline()
+                first.write_bytes(b"xyz")
+                fake.faults = [("GET", verified)] * 2
+                message = process.communicate(timeout=60)[1]
+            finally:
+                process.kill()
+        assert process.returncode == 1 and b"/a: the file changed after it was read" in message
+        assert sender.run("resume").returncode == 0
+    assert [upload.data for upload in fake.accepted] == [b"abc", b"abc", b"xyz"] and sender.left() == []
+
+
 def test_resume_reports_a_missing_file_and_a_damaged_list(sender):
     with FakeTus() as fake:
         files, _ = interrupt_third_of_six(sender, fake)
