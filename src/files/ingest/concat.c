@@ -1,8 +1,8 @@
 /* The final request of a tus concatenation copies complete parts into a new upload and accepts it.
  *
- * The upload's id is a hash of the parts' ids and the metadata, so a repeated request finds the
- * upload of the first. The parts stay until they expire, because a client that retries asks for
- * their offsets first, and would upload missing parts again under new ids.
+ * The upload's id is a hash of the parts' ids, the metadata and the project, so a repeated request
+ * finds the upload of the first. The parts stay until they expire, because a client that retries
+ * asks for their offsets first, and would upload missing parts again under new ids.
  *
  * No offset is saved during the copy. After a crash the final upload is empty, or complete and
  * verified by its declared checksum. The client learns its id only with the receipt. */
@@ -19,7 +19,7 @@ struct concat {
     uint64_t offset[UPLOAD_PARTS_MAX]; /* of each part in the final upload */
 };
 
-static void derive_id(struct upload_info *info)
+static void derive_id(struct upload_info *info, bool project_in_url)
 {
     static const char domain[] = "tallyman-concat-v1";
     uint8_t digest[BLAKE3_LEN];
@@ -29,6 +29,9 @@ static void derive_id(struct upload_info *info)
     blake3_add(&hash, domain, sizeof domain);
     blake3_add(&hash, info->metadata, strlen(info->metadata) + 1);
     blake3_add(&hash, info->parts.id, info->parts.count * sizeof info->parts.id[0]);
+    if (project_in_url) {
+        blake3_add(&hash, info->project, strlen(info->project));
+    }
     blake3_end(&hash, digest);
     hex_encode(info->id, digest, UPLOAD_ID_LEN / 2);
     info->id[UPLOAD_ID_LEN] = '\0';
@@ -209,7 +212,7 @@ void concat_work(void *ctx, struct http_body *body)
     struct op *op = ctx;
     struct concat c = {.op = op, .declared = op->info};
 
-    derive_id(&c.declared);
+    derive_id(&c.declared, op->project_in_url);
     memcpy(op->holder.id, c.declared.id, sizeof op->holder.id);
     op->holder.body = body;
     op->holder.address = op->address;

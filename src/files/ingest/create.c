@@ -117,8 +117,31 @@ struct creation {
     struct tus_creation size;
     struct checksum sum;
     bool is_part;
+    bool project_in_url;
     struct upload_parts parts;
 };
+
+/* The parameter `project` stands in for metadata that names none. The query is otherwise the
+ * client's own, so anything that is not a possible project name is ignored. */
+static bool take_project_from_url(struct http_request *req, struct metadata *m)
+{
+    struct http_pairs pairs = {http_query(req)};
+    struct slice name, value;
+    struct err e = {0};
+
+    while (!m->has_project && http_next_pair(&pairs, http_arena(req), &name, &value) == 1) {
+        if (slice_eq(name, SLICE("project")) && value.len < sizeof m->project) {
+            (void)snprintf(m->project, sizeof m->project, "%.*s", (int)value.len, value.ptr);
+            m->has_project = true;
+            if (strlen(m->project) == value.len && metadata_project(m, &e) == 0) {
+                return true;
+            }
+            m->has_project = false;
+            m->project[0] = '\0';
+        }
+    }
+    return false;
+}
 
 /* All that can be refused before there is an upload. */
 static int check(const struct artifact *a, struct http_request *req, const struct tus_head *h,
@@ -133,7 +156,11 @@ static int check(const struct artifact *a, struct http_request *req, const struc
         r = metadata_parse(h->metadata, m, e);
     }
     if (r == 0) {
+        c->project_in_url = take_project_from_url(req, m);
         r = check_project(a, req, m, c->is_part, e);
+    }
+    if (c->is_part && c->project_in_url) {
+        m->project[0] = '\0'; /* the final request's metadata may still name another project */
     }
     if (r == 0 && !c->is_part && (m->has_checksum || needs_checksum(a, m))) {
         r = metadata_checksum(m, e);
@@ -314,6 +341,7 @@ void artifact_create(struct artifact *a, struct http_request *req, const struct 
     op->has_info = true;
     op->info.is_part = c.is_part;
     op->info.parts = c.parts;
+    op->project_in_url = c.project_in_url;
     op->info.withhold_receipt = p != NULL && !c.is_part && p->artifacts.withhold_receipt;
     op->info.size = c.size.deferred ? UPLOAD_SIZE_DEFERRED : c.size.length;
     op->awaits_receipt = op->info.size == 0 || c.parts.count > 0; /* no PATCH can follow */

@@ -92,7 +92,8 @@ struct op {
     struct holder holder; /* id: of the path */
     /* POST: what is to be made. HEAD: what was found. */
     struct upload_info info;
-    int64_t project; /* of a POST */
+    int64_t project;     /* of a POST */
+    bool project_in_url; /* of a POST: not in the metadata */
     bool has_info;
     bool info_unreadable;           /* of an accepted upload, for now */
     bool head;                      /* HEAD, not the receipt's route */

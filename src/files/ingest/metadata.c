@@ -134,7 +134,8 @@ int metadata_parse(struct slice list, struct metadata *out, struct err *e)
 int metadata_project(const struct metadata *m, struct err *e)
 {
     if (!m->has_project) {
-        return err_set(e, ERR_INVALID_PROJECT, "Upload-Metadata has no project");
+        return err_set(e, ERR_INVALID_PROJECT,
+                       "Upload-Metadata has no project, and the URL has no valid ?project=NAME");
     }
     for (const char *p = m->project; *p != '\0'; p++) {
         bool fit = (*p >= 'a' && *p <= 'z') || (*p >= 'A' && *p <= 'Z') ||

@@ -122,6 +122,37 @@ def test_parts_need_a_key_obey_the_limits_and_survive_a_restart(own):  # noqa: F
     check_joined(world, file, parts, **writer)
 
 
+def test_the_url_names_the_project_unless_the_metadata_does(own, workdir):  # noqa: F811
+    world = own(*ALONE)
+    for name, *options in ["open"], ["other"], ["locked", "--require-key"]:
+        (workdir / name).mkdir()
+        world.server.cli("project", "create", name, "--directory", workdir / name, "--no-require-checksum", *options,
+                         check=0)
+
+    def part(query):
+        return world.say("POST", f"/files/?{query}", {**PARTIAL, "Upload-Length": 3}, b"abc")
+
+    def project_of(query, headers, body=b""):
+        location = world.say("POST", f"/files/?{query}", headers, body).fits(201).headers["location"]
+        return json.loads(world.server.get(location.replace("/files", "/api/v1/artifacts")).body)["project"]
+
+    part("project=missing").fits(400, "invalid_project")
+    part("x=1&project=%6cocked").fits(401)
+    assert not list((world.data / "uploads").iterdir())
+    final = {**TUS, "Upload-Concat": "final;" + part("project=open").fits(201).headers["location"]}
+    assert [project_of(f"project={name}", final) for name in ("open", "other")] == ["open", "other"]
+    assert project_of("project=open", {**final, "Upload-Metadata": words({"project": "other"})}) == "other"
+
+    whole = {**BODY, "Upload-Length": 3}
+    assert project_of("project=open", whole, b"abc") == "open"
+    unusable = ["x=%zz", "project", "project=a+b", "project=locked%00", "project=" + "a" * 200]
+    for query in ["project=missing", "project=locked", *unusable]:
+        assert project_of(query, {**whole, "Upload-Metadata": words({"project": "other"})}, b"abc") == "other"
+    for query in unusable:
+        part(query).fits(201)
+        world.say("POST", f"/files/?{query}", whole, b"abc").fits(400, "invalid_project")
+
+
 def test_complete_parts_expire(own):  # noqa: F811
     world = own(*ALONE, "--partial-upload-retention-ms", "1000")
     make_part(world, b"complete")
