@@ -1,9 +1,10 @@
 // Unmodified Uppy with its tus plugin in headless Chromium, on another origin than the server.
 import assert from 'node:assert/strict'
 import path from 'node:path'
-import { withPage } from './browser.mjs'
+import { bundle, withPage } from './browser.mjs'
+import { isUpload, printedSnippets, withAddress } from './printed.mjs'
 import { standalone } from './standalone.mjs'
-import { POOL, arrived, newFile, throughProxy } from './tus_kit.mjs'
+import { POOL, api, arrived, idOf, newFile, throughProxy, tusServer } from './tus_kit.mjs'
 
 const source = `import Uppy from '@uppy/core'
 import Tus from '@uppy/tus'
@@ -68,6 +69,39 @@ withUppy('a project that requires a key', [], async (t) => {
   const refusal = async (options) => (await t.upload([1000], options))[0].error
   assert.match(await refusal({}), /ERR_UNAUTHORIZED: .*artifacts:write/)
   assert.match(await refusal({ parallelUploads: 2 }), /ERR_UNAUTHORIZED: .*artifacts:write/)
-  await delivered(t, await t.upload([1000], { headers, parallelUploads: 2 }))
+  const named = { endpoint: `${t.endpoint}/?project=${t.project}`, parallelUploads: 2 }
+  const before = t.proxy.requests.length
+  assert.match(await refusal(named), /ERR_UNAUTHORIZED: .*artifacts:write/)
+  assert.ok(t.proxy.requests.slice(before).every((r) => r.passed === 0), 'no bytes were sent')
+  await delivered(t, await t.upload([1000], { ...named, headers }))
   await delivered(t, await t.upload([1000], { headers }))
 })
+
+standalone('Uppy in Chromium: the printed snippets send a file again, to the same project or another', async (world) => {
+  const t = await tusServer(world)
+  for (const name of ['videos', 'clips']) {
+    await t.server.cli('project', 'create', name, '--directory', t.directory, '--no-require-checksum', '--json')
+  }
+  const snippets = printedSnippets().filter(isUpload)
+  assert.ok(snippets.length > 0)
+  const { page, leave } = await withPage(source)
+  try {
+    for (const { where, code } of snippets) {
+      const file = await newFile(t, 1000)
+      const urls = new Set()
+      for (const project of ['videos', 'clips', 'videos']) {
+        await page.reload()
+        await page.setInputFiles('#file', file.path)
+        const printed = withAddress(code, t.server.url).replaceAll('videos', project)
+        await page.addScriptTag({ content: await bundle(`${printed}\nwindow.uppy = uppy`) })
+        const url = await page.evaluate('uppy.addFile(file.files[0]); uppy.upload().then((r) => r.successful[0].uploadURL)')
+        assert.equal(JSON.parse((await api(t, 'artifacts', idOf(url))).text).project, project, where)
+        await arrived(t, url, file, { name: path.basename(file.path) })
+        urls.add(url)
+      }
+      assert.equal(urls.size, 3, where)
+    }
+  } finally {
+    await leave()
+  }
+}, { pool: POOL })

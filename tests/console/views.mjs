@@ -55,7 +55,7 @@ test('a project is created by keyboard, and shows its snippets', async () => {
   await page.keyboard.type('shop\n');
   await see('Connect an SDK');
   token = (await server.api('/api/v1/projects/shop')).capture_token;
-  await see(`posthog.init('${token}', { api_host: '${server.url}' })`);
+  await see(`posthog.init('${token}', { api_host: '${server.url}', defaults: '2025-05-24' })`);
   await audit('setup');
 });
 

@@ -6,11 +6,12 @@ import { div, replace } from './dom.js';
 const snippets = (token, host) => ({
   'PostHog, browser': `import posthog from 'posthog-js';
 
-posthog.init('${token}', { api_host: '${host}' });
+posthog.init('${token}', { api_host: '${host}', defaults: '2025-05-24' });
 posthog.capture('signup', { plan: 'pro' });`,
   'PostHog, HTML': `<script src="${host}/static/loader.js"
   data-project-token="${token}"
-  data-api-host="${host}"></script>`,
+  data-api-host="${host}"
+  data-defaults="2025-05-24"></script>`,
   'PostHog, Node.js': `import { PostHog } from 'posthog-node';
 
 const posthog = new PostHog('${token}', { host: '${host}' });
@@ -24,7 +25,20 @@ posthog.shutdown()`,
   'Segment, browser': `import { AnalyticsBrowser } from '@segment/analytics-next';
 
 const analytics = AnalyticsBrowser.load({ writeKey: '${token}', cdnURL: '${host}' });
-analytics.track('signup', { plan: 'pro' });`,
+analytics.track('signup', { plan: 'pro' });
+
+// Record the first page, and each later page of a single-page app.
+let path;
+function recordView() {
+  if (path !== location.pathname) analytics.page();
+  path = location.pathname;
+}
+for (const method of ['pushState', 'replaceState']) {
+  const original = history[method].bind(history);
+  history[method] = (...args) => { original(...args); recordView(); };
+}
+addEventListener('popstate', recordView);
+recordView();`,
   'Segment, Node.js': `import { Analytics } from '@segment/analytics-node';
 
 const analytics = new Analytics({ writeKey: '${token}', host: '${host}' });
