@@ -89,6 +89,7 @@ standalone('printed snippets: each records every view of a single-page site and 
     if (!snippet.code.includes('cookieless_mode')) {
       assert.equal(new Set(views.map((view) => view.distinct_id)).size, 1, `${snippet.where}: one visitor`)
     }
+    if (snippet.code.includes('capture_exceptions')) await snippet.page.waitForFunction('window.onerror')
     await snippet.page.context().close()
   }
   assert.deepEqual(failures, [])

@@ -18,7 +18,7 @@
 
 /* What PostHog's configuration says, beside the key (spec/capture.md A7). autocapture_opt_out must
  * be there: without it autocapture stays off for new visitors. hasFeatureFlags makes the SDK
- * request the empty list of flags, which runs its callbacks and replaces the flags it has stored. */
+ * request the empty list of flags, which runs its callbacks and replaces its stored flags. */
 #define CONFIG_MEMBERS                                                                             \
     "\"supportedCompression\":[\"gzip\",\"gzip-js\"],\"hasFeatureFlags\":true,"                    \
     "\"sessionRecording\":false,\"surveys\":false,\"heatmaps\":false,\"captureDeadClicks\":false," \
