@@ -174,7 +174,8 @@ def test_session_timezone(shop):
 
 
 def test_errors_name_the_cause(shop):
-    for call in ("numbers(1)", "numbers_mt(1)", "generate_series(1, 1)", "generateSeries(1, 1)", "primes(1)", "values(1)"):
+    for call in ("numbers(1)", "numbers_mt(1)", "generate_series(1, 1)", "generateSeries(1, 1)", "primes(1)",
+                 "values(1)"):
         assert shop.text(f"SELECT count() FROM {call}") == "1\n"
     for name in ("zeros", "zeros_mt"):
         assert f"this table function is not allowed: {name}".encode() in shop.send(f"SELECT * FROM {name}(1)").data
