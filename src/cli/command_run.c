@@ -6,6 +6,7 @@
 #include "base/ensure.h"
 #include "base/units.h"
 #include "cli/command_form.h"
+#include "net/key_file.h"
 #include "net/net.h"
 #include "os/text_file.h"
 #include "json/tolerant.h"
@@ -121,6 +122,7 @@ static int put_member(struct buf *body, const struct field *f, const char *value
         while (text.len > 0 && isspace((unsigned char)text.ptr[text.len - 1])) {
             text.len--;
         }
+        text = f->secret ? key_file_value(text) : text;
     }
     if (f->nullable && value[0] == '\0') {
         jw_cstr(body, f->name, NULL);

@@ -4,6 +4,8 @@
 
 #include <string.h>
 
+#include "net/key_file.h"
+#include "os/os.h"
 #include "json/write.h"
 
 static struct slice key_of(const struct arg_texts *pairs, unsigned i)
@@ -112,6 +114,27 @@ const char *project_settings_complete(struct command *c, const struct arg_texts 
 static bool artifacts_of(struct slice project, struct slice *out)
 {
     return json_member(project, SLICE("artifacts"), out) && json_type_of(*out) == JSON_OBJECT;
+}
+
+void project_settings_check_keys(struct command *c, struct slice project)
+{
+    const char *path = *command_value(c, "credentials_file");
+    struct archive_keys keys;
+    struct slice artifacts;
+    struct os_stat st;
+    struct err e = {0};
+    bool open_to_others;
+
+    if (path == NULL || os_stat(path, &st) != 0 || !artifacts_of(project, &artifacts)) {
+        return;
+    }
+    bool s3 = slice_eq(api_text(artifacts, "sink"), SLICE("s3"));
+    int r = key_file_read(path, s3 ? &key_file_aws : &key_file_archive, &keys, &open_to_others, &e);
+
+    if (r == ERR_USAGE || r == ERR_INVALID_ENCODING) {
+        output_error(c->target.verb, "warning: %s; files will wait until this is fixed", e.text);
+    }
+    explicit_bzero(&keys, sizeof keys);
 }
 
 void project_settings_put_short(struct buf *out, struct slice project)

@@ -10,6 +10,10 @@
 const char *project_settings_complete(struct command *c, const struct arg_texts *metadata,
                                       struct buf *json);
 
+/* Warns if the given key file does not suit the saved project's sink. The server never opens that
+ * file, so this checks it only where the command can read it. */
+void project_settings_check_keys(struct command *c, struct slice project);
+
 /* Appends "directory: /srv/files" or "internet_archive: IDENTIFIER", or nothing for a project that
  * takes no artifacts. */
 void project_settings_put_short(struct buf *out, struct slice project);

@@ -169,6 +169,19 @@ static bool changes_anything(struct command *c)
     return given > (command_has(c, "dry_run") ? 2u : 1u); /* the project is always given */
 }
 
+static int save(struct command *c)
+{
+    struct client_answer response;
+    int code = command_send(c, &response);
+
+    if (code == EXIT_DONE) {
+        code = command_print(c, buf_slice(&response.body));
+        project_settings_check_keys(c, buf_slice(&response.body));
+    }
+    client_answer_free(&response);
+    return code;
+}
+
 static int run_save(struct command *c)
 {
     struct buf json = {0};
@@ -179,7 +192,7 @@ static int run_save(struct command *c)
     }
     int code = json.failed       ? command_fail(c, EXIT_FAILED, "out of memory")
                : mistake != NULL ? command_fail(c, EXIT_USAGE, "%s", mistake)
-                                 : command_run(c);
+                                 : save(c);
     buf_free(&json);
     return code;
 }

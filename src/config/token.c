@@ -86,7 +86,15 @@ int token_from_file(const char *path, struct buf *out, struct err *e)
 
 int bearer_from_file(const char *path, struct buf *out, struct err *e)
 {
-    return read_token(path, BEARER_BYTES_MAX, out, e);
+    int r = read_token(path, BEARER_BYTES_MAX, out, e);
+    const char *key = r == 0 ? memmem(out->ptr, out->len, "tms_", 4) : NULL;
+
+    if (key != NULL && key > out->ptr && strchr("\"'=", key[-1]) != NULL) {
+        token_forget(out);
+        r = err_set(e, ERR_USAGE, "token file %s: write the key alone, without quotes or a name",
+                    path);
+    }
+    return r;
 }
 
 int password_from_file(const char *setting, const char *path, struct buf *out, struct err *e)

@@ -12,6 +12,7 @@
 const struct key_file_format key_file_aws = {"AWS credentials file", "[default]",
                                              "aws_access_key_id", "aws_secret_access_key",
                                              "aws_session_token"};
+const struct key_file_format key_file_archive = {"ia.ini", "[s3]", "access", "secret", NULL};
 
 /* The next line without its blanks. */
 static struct slice next_line(struct slice *text)
@@ -46,25 +47,60 @@ static bool take_key(struct slice line, char out[ARCHIVE_KEY_MAX + 1])
     return take_word(line, out, ARCHIVE_KEY_MAX + 1) && strchr(out, ':') == NULL;
 }
 
-static bool parse_two_lines(struct slice text, struct archive_keys *out)
+static struct slice unquoted(struct slice s)
 {
-    bool ok = take_key(next_line(&text), out->access) && take_key(next_line(&text), out->secret);
+    bool quoted =
+        s.len >= 2 && (s.ptr[0] == '"' || s.ptr[0] == '\'') && s.ptr[s.len - 1] == s.ptr[0];
 
-    while (ok && text.len > 0) {
-        ok = next_line(&text).len == 0;
-    }
-    return ok;
+    return quoted ? slice_of(s.ptr + 1, s.len - 2) : s;
 }
 
-/* Sets *value if the line is "name = value" or "name: value". */
-static void match_option(struct slice line, struct slice name, struct slice *value)
+/* False for an assignment, a comment, CSV or markup. Base64 may end in '='. A secret can be any
+ * password, so only the access key shows what kind of file this is. */
+static bool is_bare_key(const char *key)
 {
-    if (slice_starts(line, name)) {
-        struct slice rest = slice_trim(slice_from(line, name.len));
-        if (slice_starts(rest, SLICE("=")) || slice_starts(rest, SLICE(":"))) {
-            *value = slice_trim(slice_from(rest, 1));
-        }
+    const char *rest = key + strcspn(key, "=,;#|\"'`<{");
+
+    return rest[strspn(rest, "=")] == '\0';
+}
+
+static bool parse_two_lines(struct slice text, struct archive_keys *out)
+{
+    bool ok = take_key(unquoted(next_line(&text)), out->access) && is_bare_key(out->access) &&
+              take_key(unquoted(next_line(&text)), out->secret);
+
+    return ok && slice_trim(text).len == 0;
+}
+
+/* Removes the prefix, in either case, and the blanks after it. */
+static bool skip(struct slice *line, const char *prefix)
+{
+    size_t n = strlen(prefix);
+
+    if (line->len < n || !slice_eq_fold(slice_of(line->ptr, n), slice_cstr(prefix))) {
+        return false;
     }
+    *line = slice_trim(slice_from(*line, n));
+    return true;
+}
+
+/* Sets *value if the line is "name = value", "name: value" or "export NAME=value". */
+static void match_option(struct slice line, const char *name, struct slice *value)
+{
+    (void)skip(&line, "export ");
+    if (name != NULL && skip(&line, name) && (skip(&line, "=") || skip(&line, ":"))) {
+        *value = line;
+    }
+}
+
+struct slice key_file_value(struct slice text)
+{
+    struct slice value = slice_trim(text);
+
+    match_option(value, key_file_aws.access, &value);
+    match_option(value, key_file_aws.secret, &value);
+    match_option(value, key_file_aws.token, &value);
+    return unquoted(value);
 }
 
 bool key_file_parse(struct slice text, const struct key_file_format *format,
@@ -76,20 +112,23 @@ bool key_file_parse(struct slice text, const struct key_file_format *format,
     for (struct slice rest = text; rest.len > 0;) {
         struct slice line = next_line(&rest);
         if (line.len > 0 && line.ptr[0] == '[' && line.ptr[line.len - 1] == ']') {
-            section = line;
-        } else if (slice_eq(section, slice_cstr(format->section))) {
-            match_option(line, slice_cstr(format->access), &access);
-            match_option(line, slice_cstr(format->secret), &secret);
-            if (format->token != NULL) {
-                match_option(line, slice_cstr(format->token), &token);
+            if (section.len == 0) { /* options outside a section count only if there is none */
+                access = secret = token = (struct slice){0};
             }
+            section = line;
+        } else if (section.len == 0 || slice_eq(section, slice_cstr(format->section))) {
+            match_option(line, format->access, &access);
+            match_option(line, format->secret, &secret);
+            match_option(line, format->token, &token);
         }
     }
-    if (token.len > 0 && !take_word(token, out->token, sizeof out->token)) {
-        return false;
+    if (section.len == 0 && access.ptr == NULL && secret.ptr == NULL && token.ptr == NULL) {
+        return parse_two_lines(text, out);
     }
-    return section.len == 0 ? parse_two_lines(text, out)
-                            : take_key(access, out->access) && take_key(secret, out->secret);
+    token = unquoted(token);
+    return (token.len == 0 || take_word(token, out->token, sizeof out->token)) &&
+           take_key(unquoted(access), out->access) && strpbrk(out->access, "\"'") == NULL &&
+           take_key(unquoted(secret), out->secret);
 }
 
 int key_file_read(const char *path, const struct key_file_format *format, struct archive_keys *out,

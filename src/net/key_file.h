@@ -1,4 +1,4 @@
-/* Reads a destination's access key and secret from two lines, or from an INI file. */
+/* Reads a destination's access key and secret from two lines, an INI file or an environment file. */
 #ifndef NET_KEY_FILE_H
 #define NET_KEY_FILE_H
 
@@ -20,8 +20,10 @@ struct key_file_format {
     const char *token; /* NULL: the format has none */
 };
 
-extern const struct key_file_format key_file_aws;
+extern const struct key_file_format key_file_aws, key_file_archive;
 
+/* The value in a file that holds only one, without quotes or an AWS option's name. */
+struct slice key_file_value(struct slice text);
 bool key_file_parse(struct slice text, const struct key_file_format *format,
                     struct archive_keys *out);
 /* The error names the file, never a key. *open_to_others: its group or everybody may read it. */

@@ -6,15 +6,13 @@
  * The keys never leave the process but in the Archive's requests: no text of ours has them. */
 #include "files/target/internet_archive_internal.h"
 
-static const struct key_file_format ia_ini = {"ia.ini", "[s3]", "access", "secret", NULL};
-
 bool archive_keys_parse(struct slice text, struct archive_keys *out)
 {
-    return key_file_parse(text, &ia_ini, out);
+    return key_file_parse(text, &key_file_archive, out);
 }
 
 int archive_keys_read(const char *path, struct archive_keys *out, bool *open_to_others,
                       struct err *e)
 {
-    return key_file_read(path, &ia_ini, out, open_to_others, e);
+    return key_file_read(path, &key_file_archive, out, open_to_others, e);
 }

@@ -99,3 +99,10 @@ def test_a_destination_that_cannot_work_gives_a_warning(make_server, workdir):
 
     archive = ["--credentials-file", str(workdir / "ia.ini"), "--identifier", "a-{{OBJECT_ID}}"]
     assert "ia.ini: No such file" in server.cli("project", "create", "a", *archive, check=0).stderr
+
+    (workdir / "ia.ini").write_text("AWS_ACCESS_KEY_ID=AKID\nAWS_SECRET_ACCESS_KEY=hidden\n")
+    warning = server.cli("project", "set", "a", *archive[:2], "--json", check=0).stderr
+    assert "ia.ini must hold two lines" in warning and "hidden" not in warning
+    s3 = ["--endpoint", "http://127.0.0.1:9000", "--region", "r", "--bucket", "files"]
+    assert server.cli("project", "create", "b", *archive, *s3, check=0).stderr == ""
+    assert server.cli("project", "set", "b", *archive[:2], check=0).stderr == ""

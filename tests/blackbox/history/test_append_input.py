@@ -107,3 +107,10 @@ def test_commands_find_the_server_through_its_settings(server, workdir):
     lost = tallyman("status", "--config", settings, "--data", workdir)
     assert lost.returncode == 1 and "--data, --config or TALLYMAN_DATA" in lost.stderr
     assert tallyman("status", "--config", workdir / "missing").returncode == 2
+
+
+@pytest.mark.parametrize("text", ['"tms_hidden"', "TALLYMAN_TOKEN=tms_hidden"])
+def test_a_wrapped_service_key_is_refused_before_any_request(workdir, text):
+    (workdir / "key").write_text(text + "\n")
+    result = tallyman("status", "--url", "http://127.0.0.1:1", "--token-file", str(workdir / "key"), "--retry", "0")
+    assert result.returncode == 2 and "write the key alone" in result.stderr and "hidden" not in result.stderr
