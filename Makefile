@@ -23,7 +23,7 @@ CC ?= cc
 AR ?= ar
 PREFIX ?= /usr/local
 
-VERSION := 0.2.0
+VERSION := 0.3.0
 REVISION := $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 
 WARN := -Wall -Wextra $(if $(filter 1,$(WERROR)),-Werror) -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
