@@ -1,4 +1,4 @@
-/* Reads a destination's access key and secret from two lines, an INI file or an environment file. */
+/* Reads a destination's access key and secret from two lines, or an INI or environment file. */
 #ifndef NET_KEY_FILE_H
 #define NET_KEY_FILE_H
 

@@ -7,7 +7,6 @@ from conftest import tallyman
 from contract import Contract
 
 FIXED = ("method", "path", "x-access", "x-scopes")
-LATER_SCOPES = {"metrics:read"}
 
 
 def schema_facts(schema, name, is_request):
@@ -52,9 +51,9 @@ def operations(server):
     return {name: describe(operation) for name, operation in Contract(server).operations.items()}
 
 
-def operation_changes(old, new):
+def operation_changes(old, new, later_scopes):
     # No released key has a scope that was added later, so such a scope changes nobody's rights.
-    new = {**new, "x-scopes": [scope for scope in new["x-scopes"] if scope not in LATER_SCOPES]}
+    new = {**new, "x-scopes": [scope for scope in new["x-scopes"] if scope not in later_scopes]}
     yield from (f"{key} is now {new[key]}" for key in FIXED if new[key] != old[key])
     for side in ("request", "response"):
         for field, facts in old[side].items():
@@ -68,9 +67,9 @@ def operation_changes(old, new):
             yield f"new request field {field} is required"
 
 
-def breaking_changes(released, current):
+def breaking_changes(released, current, later_scopes=()):
     return [f"{name}: {change}" for name, old in released.items()
-            for change in (operation_changes(old, current[name]) if name in current else ["missing"])]
+            for change in (operation_changes(old, current[name], later_scopes) if name in current else ["missing"])]
 
 
 def help_text(command):

@@ -110,10 +110,7 @@ def write_data(directory, proxy, minio, bucket):
         support.wait_for_engine(server)
         write_pending_work(Shop(server, stored), stored)
         server.cli("backup", "backup", check=0)
-    for key in bucket.keys():
-        path = directory / "bucket" / key
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(bucket.get(key))
+    support.save_bucket(bucket, directory)
     proxy.receiver.respond = lambda items: 204
     proxy.receiver.items.clear()
     return stored

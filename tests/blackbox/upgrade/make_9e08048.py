@@ -131,13 +131,17 @@ def write_data(directory):
     return keys, {"batches": batches, "captures": captures, "receipts": receipts, "upload": upload}
 
 
+def assert_portable(content, directory):
+    for private in (str(directory), str(CHECKOUT)):
+        found = re.search(rb"\b" + re.escape(private.lstrip("/").encode()) + rb"\b", content)
+        assert not found, f"the fixture names this machine: {content[found.start() - 200:found.end() + 80]}"
+
+
 def pack(release, directory, *members):
     content = subprocess.check_output(
         ["tar", "-c", "--sort=name", "--exclude=*.sock", "--owner=0", "--group=0", "--numeric-owner",
          "data", "backup", "destination", *members], cwd=directory)
-    for private in (str(directory), str(CHECKOUT)):
-        found = re.search(rb"\b" + re.escape(private.lstrip("/").encode()) + rb"\b", content)
-        assert not found, f"the fixture names this machine: {content[found.start() - 200:found.end() + 80]}"
+    assert_portable(content, directory)
     (support.FIXTURES / f"{release}.tar.xz").write_bytes(lzma.compress(content))
 
 

@@ -1,14 +1,15 @@
-"""The current build keeps the settings and error codes of every release."""
+"""The current build keeps the settings, error codes and commands of every release."""
 import json
 
 import pytest
 
+import interface
 import upgrade_support as support
 from conftest import ROOT
 from upgrade_support import assert_contains
 
 
-@pytest.fixture(params=["9e08048", "20aeac3"])
+@pytest.fixture(params=["9e08048", "20aeac3", "bbfbfa79"])
 def released(request):
     return support.recording(request.param)
 
@@ -28,3 +29,18 @@ def test_released_settings_are_read_from_file_flags_and_environment(released, wo
 def test_released_error_codes_keep_their_status_and_retry_advice(released):
     current = support.error_codes(ROOT)
     assert [row for row in released["errors"] if row not in current] == []
+
+
+@pytest.mark.parametrize("release", ["20aeac3", "bbfbfa79"])
+def test_released_commands_and_flags_exist(release):
+    commands = support.recording(release)["commands"]
+    assert set(commands) - set(interface.listed_commands()) == set()
+    for command, released in commands.items():
+        text = interface.help_text(command)
+        forms = {interface.required_arguments(form) for form in interface.command_forms(text)}
+        assert {interface.required_arguments(form) for form in released["forms"]} - forms == set(), command
+        # The parser accepts the flags of a whole group, while the help lists those of one subcommand.
+        assert {flag.split()[0] for flag in released["flags"]} - set(interface.listed_flags(text)) == set(), command
+        assert interface.accepts(command, *released["flags"]), command
+    for command in {command.split()[0] for command in commands}:
+        assert not interface.accepts(command, "--never-released"), f"cannot detect a removed flag of {command}"

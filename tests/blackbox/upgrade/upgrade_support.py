@@ -42,6 +42,22 @@ def unpack(release, directory):
     subprocess.run(["tar", "-xf", archive, "-C", directory, "--touch", "--no-same-owner"], check=True)
 
 
+def save_bucket(bucket, directory):
+    for key in bucket.keys():
+        path = directory / "bucket" / key
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(bucket.get(key))
+
+
+def load_bucket(bucket, directory):
+    """Upload the fixture's objects, and return them by key."""
+    root = directory / "bucket"
+    objects = {str(path.relative_to(root)): path.read_bytes() for path in root.rglob("*") if path.is_file()}
+    for key, content in objects.items():
+        bucket.put(key, content)
+    return objects
+
+
 class FixtureServer(Server):
     """Runs inside the unpacked fixture and uses relative paths, so the fixture works in any location.
 
@@ -65,7 +81,11 @@ class FixtureServer(Server):
         return connection
 
     def cli(self, *args, check=None):
-        result = tallyman(*args, "--data", self.data.name, executable=PROGRAM, cwd=self.data.parent,
+        return self.offline(*args, "--data", self.data.name, check=check)
+
+    def offline(self, *args, check=None):
+        """For commands that take no data directory."""
+        result = tallyman(*args, executable=PROGRAM, cwd=self.data.parent,
                           env={**os.environ, "XDG_STATE_HOME": str(self.data.parent / "state")})
         assert check in (None, result.returncode), (args, result.stdout, result.stderr)
         return result
