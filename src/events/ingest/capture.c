@@ -54,14 +54,15 @@
     X("/api/v1/projects/*/events", WRITE, NATIVE, PLAIN, "", native_parse, true)
 
 /* X(path, methods, shape, function) */
-#define STATIC_ROUTES(X)                                     \
-    X("/flags", BOTH, POSTHOG, static_flags)                 \
-    X("/decide", BOTH, POSTHOG, static_decide)               \
-    X("/array/*/config", READ, POSTHOG, static_config)       \
-    X("/array/*/config.js", READ, POSTHOG, static_config_js) \
-    X("/static/*", READ, POSTHOG, send_sdk_file)             \
-    X("/static/*/*", READ, POSTHOG, send_sdk_file)           \
-    X("/sourceConfig", READ, SEGMENT, static_source_config)  \
+#define STATIC_ROUTES(X)                                                \
+    X("/flags", BOTH, POSTHOG, static_flags)                            \
+    X("/decide", BOTH, POSTHOG, static_decide)                          \
+    X("/api/early_access_features", READ, POSTHOG, static_early_access) \
+    X("/array/*/config", READ, POSTHOG, static_config)                  \
+    X("/array/*/config.js", READ, POSTHOG, static_config_js)            \
+    X("/static/*", READ, POSTHOG, send_sdk_file)                        \
+    X("/static/*/*", READ, POSTHOG, send_sdk_file)                      \
+    X("/sourceConfig", READ, SEGMENT, static_source_config)             \
     X("/v1/projects/*/settings", READ, SEGMENT, static_settings)
 
 #define X(...) +1

@@ -109,6 +109,15 @@ void static_decide(void *ctx, struct http_request *req)
     answer_flags(req, flags, true);
 }
 
+/* The SDK keeps its stored list, and runs no callback, unless it gets a new one. */
+void static_early_access(void *ctx, struct http_request *req)
+{
+    struct buf out = {0};
+    (void)ctx;
+    buf_put_cstr(&out, "{\"earlyAccessFeatures\":[]}");
+    answer(req, "application/json", &out);
+}
+
 /* ---- remote configuration ---- */
 
 /* The key in the path, or answers 404. */

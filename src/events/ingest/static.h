@@ -8,6 +8,7 @@
 /* on_request functions; ctx is the door's. */
 http_fn static_flags;         /* POST /flags */
 http_fn static_decide;        /* POST /decide */
+http_fn static_early_access;  /* GET /api/early_access_features */
 http_fn static_config;        /* GET /array/KEY/config */
 http_fn static_config_js;     /* GET /array/KEY/config.js */
 http_fn static_settings;      /* GET /v1/projects/KEY/settings */

@@ -196,6 +196,7 @@ def test_flags_and_configuration(project):
         assert get(f"/decide{slash}?v=4", "POST", body).json["flags"] == {}
         assert get(f"/decide{slash}?v=3").json["featureFlags"] == {}
         assert get(f"/decide{slash}").json["featureFlags"] == []
+        assert get(f"/api/early_access_features{slash}?token={project.token}").json == {"earlyAccessFeatures": []}
         config = get(f"/array/{project.token}/config{slash}").json
         assert config["token"] == project.token and config["hasFeatureFlags"] is True and config["surveys"] is False
         script = get(f"/array/{project.token}/config.js{slash}")
