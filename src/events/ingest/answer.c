@@ -55,11 +55,11 @@ static const char *wait_of(int code)
     case ERR_STORAGE_LIMIT:
     case ERR_NO_SPACE:
     case ERR_STORE_POISONED:
+    case ERR_ENGINE_UNAVAILABLE:
         return WAIT_FULL;
     case ERR_STORE_BUSY:
     case ERR_OVERLOADED:
     case ERR_INTERNAL_ERROR:
-    case ERR_ENGINE_UNAVAILABLE:
         return WAIT_BUSY;
     default:
         return NULL;

@@ -72,7 +72,7 @@ def test_only_lookups_fail_in_an_outage_and_unconfirmed_events_keep_their_receip
     clickhouse.kill()
     try:
         refused = client.request("POST", "/batch", {"api_key": client.token, "batch": fresh + pruned})
-        assert (refused.status, refused.headers["retry-after"]) == (503, "2")
+        assert (refused.status, refused.headers["retry-after"]) == (503, "30")
         assert [result["status"] for result in client.capture_all(kept + fresh)] == ["duplicate"] * 2 + ["accepted"]
         client.delete(pruned[0]["uuid"], status=503)
         client.delete(uuid.uuid4(), status=404)
