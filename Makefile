@@ -69,7 +69,7 @@ Q := $(if $(VERBOSE),,@)
 say = $(if $(VERBOSE)$(findstring s,$(firstword -$(MAKEFLAGS))),,@printf '  %-5s %s\n' $(1) $(2))
 
 # Layers, lowest first. A layer may include only itself and those before it (scripts/tidy checks).
-LAYERS := base os json net http store auth worker history events files pipeline api mcp console term config client backup server cli
+LAYERS := base os json net http store auth worker history cluster events files pipeline api mcp console term config client backup jobs server cli
 TEST_LAYERS := $(LAYERS)
 
 layer_src = $(filter-out src/cli/tallyman.c src/events/engine/tallyman_engine.c,$(sort $(shell find src/$(1) -name '*.c' 2>/dev/null)))

@@ -5,8 +5,8 @@
 #include "events/clickhouse/readers/readers.h"
 #include "events/engine/gate.h"
 #include "events/engine/rewrite.h"
-#include "events/engine/sql.h"
-#include "events/engine/views.h"
+#include "events/schema/sql.h"
+#include "events/schema/views.h"
 #include "os/os.h"
 
 #define REWRITES_MAX     8u

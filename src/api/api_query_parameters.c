@@ -3,7 +3,7 @@
 #include <stdio.h>
 
 #include "api/api_query.h"
-#include "events/engine/sql.h"
+#include "events/schema/sql.h"
 
 #define NAME_BYTES_MAX 100
 

@@ -7,7 +7,7 @@
 #include "api/api.h"
 #include "api/metrics_endpoint.h"
 #include "base/ensure.h"
-#include "history/cluster/node.h"
+#include "cluster/node.h"
 
 static void healthz(void *ctx, struct http_request *req)
 {

@@ -34,10 +34,10 @@
 
 #include "backup/data_loss.h"
 #include "base/ensure.h"
-#include "events/clickhouse/guard/inventory.h"
-#include "history/cluster/epoch.h"
-#include "history/cluster/membership.h"
+#include "cluster/membership.h"
+#include "events/guard/inventory.h"
 #include "history/journal/cut.h"
+#include "history/journal/epoch.h"
 #include "os/os.h"
 #include "store/copy.h"
 #include "store/store.h"

@@ -7,7 +7,7 @@
 
 #include "base/log.h"
 #include "events/engine/cold.h"
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "os/text_file.h"
 

@@ -25,7 +25,7 @@
 #include "backup/backup.h"
 #include "backup/backup_cold.h"
 #include "base/ensure.h"
-#include "events/engine/persons_schema.h"
+#include "events/schema/persons_schema.h"
 #include "net/net.h"
 #include "os/os.h"
 #include "term/pause.h"

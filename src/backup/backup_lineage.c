@@ -7,7 +7,7 @@
 #include <fnmatch.h>
 
 #include "backup/backup.h"
-#include "events/clickhouse/guard/inventory.h"
+#include "events/guard/inventory.h"
 #include "files/ledger/ledger.h"
 #include "store/lineage.h"
 #include "store/store.h"

@@ -1,8 +1,8 @@
 /* backup_parts: the contents of the embedded engine's parts. A restore fills the other tables
  * again, so only events_v2 counts. */
 #include "backup/backup.h"
-#include "events/clickhouse/guard/inventory.h"
-#include "events/engine/events_schema.h"
+#include "events/guard/inventory.h"
+#include "events/schema/events_schema.h"
 
 #define PREFIX "engine: "
 

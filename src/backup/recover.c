@@ -4,10 +4,10 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#include "events/clickhouse/guard/guard.h"
-#include "events/clickhouse/guard/inventory.h"
-#include "events/clickhouse/guard/part_check.h"
-#include "events/engine/events_schema.h"
+#include "events/guard/guard.h"
+#include "events/guard/inventory.h"
+#include "events/guard/part_check.h"
+#include "events/schema/events_schema.h"
 #include "net/net.h"
 #include "os/os.h"
 #include "os/owner.h"

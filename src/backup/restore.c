@@ -22,8 +22,8 @@
 
 #include "backup/backup.h"
 #include "base/ensure.h"
-#include "events/clickhouse/guard/inventory.h"
-#include "history/cluster/epoch.h"
+#include "events/guard/inventory.h"
+#include "history/journal/epoch.h"
 #include "os/os.h"
 #include "os/owner.h"
 #include "store/paused.h"

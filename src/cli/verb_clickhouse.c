@@ -5,7 +5,7 @@
 #include "cli/verbs.h"
 #include "events/clickhouse/clickhouse_ddl.h"
 #include "events/clickhouse/database_name.h"
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 
 static bool print_and_free(struct buf *text)
 {

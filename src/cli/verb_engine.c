@@ -6,7 +6,7 @@
 #include "cli/help.h"
 #include "cli/verbs.h"
 #include "config/config.h"
-#include "events/clickhouse/guard/inventory.h"
+#include "events/guard/inventory.h"
 #include "json/writer.h"
 
 #define VERB      "engine recover"

@@ -2,7 +2,7 @@
 #include "backup/offsite/offsite.h"
 #include "cli/backup_location.h"
 #include "cli/verbs.h"
-#include "history/cluster/membership.h"
+#include "cluster/membership.h"
 #include "term/args.h"
 #include "term/output.h"
 #include "json/write.h"

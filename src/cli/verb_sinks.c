@@ -7,8 +7,8 @@
 
 #include "backup/backup.h"
 #include "cli/command.h"
+#include "cluster/membership.h"
 #include "config/config.h"
-#include "history/cluster/membership.h"
 #include "os/os.h"
 #include "os/owner.h"
 #include "store/paused.h"

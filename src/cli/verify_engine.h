@@ -2,7 +2,7 @@
 #ifndef CLI_VERIFY_ENGINE_H
 #define CLI_VERIFY_ENGINE_H
 
-#include "events/clickhouse/guard/inventory.h"
+#include "events/guard/inventory.h"
 
 /* Reads every part. Call inventory_close in any case. */
 int verify_engine(struct part_inventory *v, const char *data, bool live, struct err *e) MUST_CHECK;

@@ -10,11 +10,11 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "cluster/membership.h"
 #include "config/config_internal.h"
 #include "config/token.h"
 #include "events/clickhouse/database_name.h"
 #include "events/engine/cold.h"
-#include "history/cluster/membership.h"
 #include "http/forwarded.h"
 #include "net/address_guard.h"
 #include "net/outbound.h"

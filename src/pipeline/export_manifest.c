@@ -1,7 +1,7 @@
 /* Writes manifests, and checks those found in the bucket, which others may have changed. */
 #include <stdio.h>
 
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "pipeline/export_internal.h"
 #include "json/read.h"

@@ -8,7 +8,7 @@
 #include <zlib.h>
 
 #include "events/clickhouse/statement.h"
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "pipeline/export_internal.h"
 #include "pipeline/parquet.h"

@@ -10,7 +10,7 @@
 #include "base/problem.h"
 #include "events/clickhouse/event_parts.h"
 #include "events/clickhouse/statement.h"
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 #include "pipeline/event_item.h"
 #include "store/pipelines/held.h"
 #include "store/projects/control.h"

@@ -5,9 +5,9 @@
 
 #include "backup/backup.h"
 #include "backup/data_loss.h"
-#include "events/clickhouse/guard/parts.h"
-#include "history/cluster/membership.h"
-#include "history/cluster/snapshot_keeper.h"
+#include "cluster/membership.h"
+#include "cluster/snapshot_keeper.h"
+#include "events/guard/parts.h"
 #include "history/ingest/head_key.h"
 #include "os/owner.h"
 #include "server/serve.h"

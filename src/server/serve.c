@@ -21,7 +21,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/thread.h"
-#include "history/cluster/membership.h"
+#include "cluster/membership.h"
 #include "history/journal/journal.h"
 #include "http/http.h"
 #include "os/os.h"

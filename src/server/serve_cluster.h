@@ -3,8 +3,8 @@
 #define SERVER_SERVE_CLUSTER_H
 
 #include "api/manage.h"
+#include "cluster/node.h"
 #include "config/config.h"
-#include "history/cluster/node.h"
 
 struct ed25519_key;
 

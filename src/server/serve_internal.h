@@ -6,13 +6,13 @@
 #include "events/cleanup/receipt_pruner.h"
 #include "events/ingest/capture.h"
 #include "history/ingest/history.h"
-#include "server/project_cleanup.h"
+#include "jobs/project_cleanup.h"
+#include "jobs/user_erasures.h"
 #include "server/serve_artifacts.h"
 #include "server/serve_cluster.h"
 #include "server/serve_delivery.h"
 #include "server/serve_head.h"
 #include "server/serve_pipelines.h"
-#include "server/user_erasures.h"
 
 struct serve {
     struct journal *journal;

@@ -96,7 +96,9 @@ int serve_node_start(struct serve *sv, struct err *e)
     int r = node_start(&options, &sv->manage.node, e);
 
     http_set_outage_ms(options.takeover_ms);
-    history_set_node(sv->history, sv->manage.node);
+    history_set_node(sv->history,
+                     (struct history_replication){sv->manage.node, node_submit,
+                                                  node_take_confirmation, node_serving});
     return r;
 }
 

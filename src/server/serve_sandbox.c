@@ -13,7 +13,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "history/cluster/pg.h"
+#include "cluster/pg.h"
 #include "net/net.h"
 #include "net/outbound.h"
 #include "os/os.h"

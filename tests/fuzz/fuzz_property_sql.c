@@ -1,9 +1,9 @@
 /* The input is a statement. One that passes the scan is rewritten into complete tokens, and no
  * longer reads `properties`. */
 #include "base/ensure.h"
-#include "events/engine/property_sql.h"
-#include "events/engine/sql.h"
 #include "events/engine/timeline.h"
+#include "events/schema/property_sql.h"
+#include "events/schema/sql.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

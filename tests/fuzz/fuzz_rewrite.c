@@ -2,7 +2,7 @@
  * string, quoted name or semicolon, and a statement that is not rewritten stays as it is. */
 #include "base/ensure.h"
 #include "events/engine/rewrite.h"
-#include "events/engine/sql.h"
+#include "events/schema/sql.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

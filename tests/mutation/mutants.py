@@ -236,8 +236,8 @@ VERDICT = "src/events/clickhouse/clickhouse_verdict.c"
 SINK = "src/events/clickhouse/clickhouse.c"
 SEND = "src/events/delivery/runner_send.c"
 ENCODE = "src/events/clickhouse/clickhouse_encode.c"
-SCHEMA = "src/events/engine/events_schema.h"
-VIEWS = "src/events/engine/views.h"
+SCHEMA = "src/events/schema/events_schema.h"
+VIEWS = "src/events/schema/views.h"
 BOOT = "src/events/engine/boot.c"
 HEAD_KEY = "src/history/ingest/head_key.c"
 UPLOAD = "src/files/upload/upload_"
@@ -730,7 +730,7 @@ MUTANTS = [
     ("erasure-during-a-rebuild", "an erasure misses the ids that a rebuild has not joined yet",
      [("src/api/operations/person_lookup.c", "rebuilding != 0", "rebuilding < 0")], ["person identity"]),
     ("erasure-ignores-the-profile", "an erasure is done while ClickHouse still shows the profile",
-     [("src/server/user_erasures.c", "backlog.deletions == 0 && backlog.persons == 0", "backlog.deletions == 0")], ["user erasure"]),
+     [("src/jobs/user_erasures.c", "backlog.deletions == 0 && backlog.persons == 0", "backlog.deletions == 0")], ["user erasure"]),
     ("erasure-loses-the-link", "the other ids cannot be found after one id was erased",
      [("src/store/queue/user_erasure.c", "r == 0 && left.row != 0", "r == 0 && left.row < 0")], ["user erasure"]),
     ("restore-recreates-a-person", "a deleted person comes back after a restore",
@@ -792,7 +792,7 @@ MUTANTS = [
     ("timeline-not-isolated", "the view of one user's events shows another project's values",
      [(VIEWS, "EVENTS_VIEW_LIST(ISOLATED_DICTIONARY, ISOLATED_COLUMN)", "EVENTS_VIEW_COLUMNS")], ["shared parts"]),
     ("derived-view-reads-all-projects", "the view of groups shows another project's groups",
-     [("src/events/engine/derived_views.h", "FROM q.events WHERE type", "FROM tallyman.events_v2 WHERE type"),
+     [("src/events/schema/derived_views.h", "FROM q.events WHERE type", "FROM tallyman.events_v2 WHERE type"),
       ("src/events/engine/files.c", "<filter>project = getSetting('log_comment')</filter>", "<filter>1</filter>")],
      ["derived views"]),
     ("listener-accepts-any-scope", "a key without query:read can query through clickhouse_listen",
@@ -1376,7 +1376,7 @@ MUTANTS = [
      [("src/events/cleanup/expiry.c", "%s is_deleted = 0 AND ", "%s ")],
      ["retention"]),
     ("retention-rebuilds-query-table", "an unfinished deletion is taken for drift",
-     [("src/events/clickhouse/query_table/query_table_drift.c",
+     [("src/events/query_table/query_table_drift.c",
        "    buf_put_slice(&condition, buf_slice(&expired));\n", "")],
      ["retention"]),
     ("reserve-never-released", "no project can be deleted on a disk that something else filled",
@@ -1522,17 +1522,17 @@ MUTANTS = [
      [(FOLLOW, "    if (fs->count > 0 && uuid_cmp(&st.frontier.last_id,", "    if (fs->count > 9 && uuid_cmp(&st.frontier.last_id,")],
      ["followers"]),
     ("cluster-commit-not-confirmed", "a commit is acknowledged although no replica has it",
-     [("src/history/cluster/shared_log.c", "rows > 0 ? pg_confirm(&log->pg, e) : 0;", "0;")], ["cluster replicas"]),
+     [("src/cluster/shared_log.c", "rows > 0 ? pg_confirm(&log->pg, e) : 0;", "0;")], ["cluster replicas"]),
     ("cluster-archiver-confirms", "a WAL archiver counts as a replica",
-     [("src/history/cluster/pg.c", "replay_lsn IS NOT NULL", "true")], ["cluster archiver"]),
+     [("src/cluster/pg.c", "replay_lsn IS NOT NULL", "true")], ["cluster archiver"]),
     ("cluster-subscriber-confirms", "a logical subscriber counts as a replica",
-     [("src/history/cluster/pg.c", " WHERE datid IS NULL", "")], ["cluster subscriber"]),
+     [("src/cluster/pg.c", " WHERE datid IS NULL", "")], ["cluster subscriber"]),
     ("cluster-quorum-of-one", "one replica confirms a commit that needs two",
-     [("src/history/cluster/pg.c", " HAVING count(*) = n", "")], ["cluster archiver"]),
+     [("src/cluster/pg.c", " HAVING count(*) = n", "")], ["cluster archiver"]),
     ("forwarded-request-is-local", "a proxy's clients can use the history without a credential",
      [("src/http/route.c", "proxy_authenticates && http_was_forwarded(req);", "proxy_authenticates && false;")], ["proxy"]),
     ("cluster-owner-not-checked", "a node that was replaced can still write",
-     [("src/history/cluster/shared_log.c", "AND substr(owner, 1, 16) = $2 AND", "AND $2::bytea IS NOT NULL AND")], ["cluster fence"]),
+     [("src/cluster/shared_log.c", "AND substr(owner, 1, 16) = $2 AND", "AND $2::bytea IS NOT NULL AND")], ["cluster fence"]),
     ("queue-commits-unconfirmed", "a turn is committed here before the log confirms it",
      [("src/store/turn.c", "s->log.waiting && log->take_confirmation(log->ctx);", "s->log.waiting;")], ["queue replica"]),
     ("queue-wakes-too-early", "a webhook looks for an event before its commit, and then sleeps",
@@ -1542,11 +1542,11 @@ MUTANTS = [
     ("queue-exchange-stops-standby", "rows that exchange unique values stop every standby",
      [("src/store/patchset.c", "operation != SQLITE_UPDATE", "true")], ["queue replica"]),
     ("queue-chain-not-checked", "a standby applies an altered entry",
-     [("src/history/cluster/queue_copy.c", "memcmp(entry->end.head, end.hash, SHA256_LEN) != 0", "false")], ["queue entry"]),
+     [("src/cluster/queue_copy.c", "memcmp(entry->end.head, end.hash, SHA256_LEN) != 0", "false")], ["queue entry"]),
     ("queue-snapshot-not-checked", "a standby loads an altered snapshot",
-     [("src/history/cluster/snapshot.c", "memcmp(sha256, s->sha256, SHA256_LEN) == 0 ?", "true ?")], ["queue chunk"]),
+     [("src/cluster/snapshot.c", "memcmp(sha256, s->sha256, SHA256_LEN) == 0 ?", "true ?")], ["queue chunk"]),
     ("queue-origin-not-checked", "a directory whose adoption was interrupted passes for a copy of the instance",
-     [("src/history/cluster/queue_copy.c", "return at_start ?", "return at_start && false ?")], ["queue adoption"]),
+     [("src/cluster/queue_copy.c", "return at_start ?", "return at_start && false ?")], ["queue adoption"]),
     ("queue-standby-serves", "a node that does not own both logs serves requests",
      [("src/server/serve_cluster.c", "if (manage_is_serving(m) ||", "if (true ||")], ["queue claims"]),
     ("replicated-group-undone", "a full disk takes back a group that PostgreSQL has",
@@ -1584,7 +1584,7 @@ MUTANTS = [
     ("recovery-across-a-restore", "a backup with other events in the same blocks counts as complete",
      [("src/backup/recover.c", "s->same_blocks = shared == 1;", "s->same_blocks = true;")], ["engine damage"]),
     ("recovery-of-deleted-projects", "a recovery gives a deleted project's events to a new one of its name",
-     [("src/events/clickhouse/guard/guard_repair.c", "created_ms, 0)", "0, 0)")], ["engine damage"]),
+     [("src/events/guard/guard_repair.c", "created_ms, 0)", "0, 0)")], ["engine damage"]),
     ("checksums-of-the-first-block", "blocks have checksums of other bytes",
      [("src/history/journal/index/index_summary_write.c", "crc32c(0, p + i, len);", "crc32c(0, p, len);")],
      ["rebuild"]),

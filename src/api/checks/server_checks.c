@@ -7,7 +7,7 @@
 #include "auth/issuer.h"
 #include "auth/oauth.h"
 #include "base/metrics.h"
-#include "history/cluster/node.h"
+#include "cluster/node.h"
 #include "history/ingest/head_key.h"
 #include "history/journal/seal/seal.h"
 #include "os/file.h"

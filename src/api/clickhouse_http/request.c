@@ -9,7 +9,7 @@
 #include "events/engine/code.h"
 #include "events/engine/engine_protocol.h"
 #include "events/engine/rewrite.h"
-#include "events/engine/sql.h"
+#include "events/schema/sql.h"
 #include "net/net.h"
 #include "os/os.h"
 #include "json/read.h"

@@ -5,8 +5,8 @@
 
 #include "api/api_query.h"
 #include "base/timefmt.h"
-#include "events/engine/activity_schema.h"
-#include "events/engine/sql.h"
+#include "events/schema/activity_schema.h"
+#include "events/schema/sql.h"
 #include "os/os.h"
 
 #define DAY_MS 86400000

@@ -1,6 +1,6 @@
 /* Checking the embedded engine's data, and settling a loss. */
 #include "api/api.h"
-#include "events/clickhouse/guard/guard.h"
+#include "events/guard/guard.h"
 
 #define COMPLETE_BYTES_MAX (4u << 20)
 

@@ -1,4 +1,4 @@
-/* Requests and reports of user erasures. server/user_erasures.c does the work. */
+/* Requests and reports of user erasures. jobs/user_erasures.c does the work. */
 #include <stdio.h>
 
 #include "api/operations/mutations.h"

@@ -1,7 +1,7 @@
 /* Erasing the payloads of history events. */
 #include "api/api.h"
 
-#include "history/cluster/node.h"
+#include "cluster/node.h"
 #include "history/ingest/erase.h"
 #include "history/journal/read.h"
 #include "history/journal/seal/eraser.h"

@@ -5,7 +5,7 @@
 #include "base/log.h"
 #include "events/clickhouse/foreign_rows.h"
 #include "events/clickhouse/statement.h"
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 #include "store/paused.h"
 #include "worker/worker.h"
 

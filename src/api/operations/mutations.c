@@ -4,8 +4,8 @@
 #include <stdio.h>
 
 #include "events/clickhouse/statement.h"
-#include "events/engine/events_schema.h"
 #include "events/ingest/identity.h"
+#include "events/schema/events_schema.h"
 #include "worker/worker.h"
 
 #define LOOKUP_MS        25000

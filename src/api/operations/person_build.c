@@ -5,8 +5,8 @@
  * are delivered. Its row in person_rebuilds lasts until the last page, whichever operation
  * requests it. */
 #include "api/operations/mutations.h"
-#include "events/clickhouse/guard/guard.h"
 #include "events/clickhouse/statement.h"
+#include "events/guard/guard.h"
 #include "events/mutations/mutation_row.h"
 #include "events/persons/person_rules.h"
 #include "os/os.h"

@@ -10,7 +10,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "events/clickhouse/clickhouse.h"
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 #include "files/package/deleted_project.h"
 #include "files/package/retention.h"
 #include "os/os.h"

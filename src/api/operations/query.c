@@ -15,7 +15,7 @@
 
 #include "base/ensure.h"
 #include "base/thread.h"
-#include "events/clickhouse/query_table/query_table.h"
+#include "events/query_table/query_table.h"
 
 #define NAME(sym, name, clickhouse, type) name,
 #define TYPE(sym, name, clickhouse, type) type,

@@ -1,5 +1,5 @@
 /* Showing, rebuilding and verifying the time-ordered table that queries read. */
-#include "events/clickhouse/query_table/query_table.h"
+#include "events/query_table/query_table.h"
 
 #include "api/api.h"
 

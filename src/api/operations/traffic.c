@@ -9,7 +9,7 @@
 #include "api/operations/analysis.h"
 
 #include "events/clickhouse/statement.h"
-#include "events/engine/activity_schema.h"
+#include "events/schema/activity_schema.h"
 
 #define INTERVALS_MAX 1000
 

@@ -5,7 +5,7 @@
 
 #include "base/metrics.h"
 #include "events/clickhouse/statement.h"
-#include "events/engine/persons_schema.h"
+#include "events/schema/persons_schema.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
 

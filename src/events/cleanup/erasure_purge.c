@@ -6,13 +6,13 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "events/clickhouse/guard/guard.h"
-#include "events/clickhouse/guard/parts.h"
-#include "events/clickhouse/query_table/query_table.h"
 #include "events/clickhouse/statement.h"
-#include "events/engine/activity_schema.h"
-#include "events/engine/persons_schema.h"
+#include "events/guard/guard.h"
+#include "events/guard/parts.h"
 #include "events/mutations/mutation_row.h"
+#include "events/query_table/query_table.h"
+#include "events/schema/activity_schema.h"
+#include "events/schema/persons_schema.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
 

@@ -5,8 +5,8 @@
 #include <stdio.h>
 
 #include "base/timefmt.h"
-#include "events/clickhouse/guard/parts.h"
 #include "events/engine/cold.h"
+#include "events/guard/parts.h"
 #include "os/os.h"
 #include "store/backup_record.h"
 #include "store/takeover.h"

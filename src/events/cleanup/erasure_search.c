@@ -1,11 +1,11 @@
 /* Searches events_v2 for a group of distinct ids. */
 #include "events/cleanup/erasure_search.h"
 
-#include "events/clickhouse/guard/guard.h"
-#include "events/clickhouse/query_table/query_table.h"
 #include "events/clickhouse/statement.h"
-#include "events/engine/events_schema.h"
+#include "events/guard/guard.h"
 #include "events/mutations/mutation_row.h"
+#include "events/query_table/query_table.h"
+#include "events/schema/events_schema.h"
 
 #define POSTHOG_ID_CHARS 200 /* as in ingest/posthog_fields.h */
 #define ORIGINAL_ID      "simpleJSONExtractString(original, 'distinct_id')"

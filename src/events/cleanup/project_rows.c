@@ -7,10 +7,10 @@
 #include <sys/param.h>
 
 #include "events/clickhouse/clickhouse_internal.h"
-#include "events/clickhouse/query_table/query_table.h"
 #include "events/clickhouse/statement.h"
-#include "events/engine/activity_schema.h"
-#include "events/engine/persons_schema.h"
+#include "events/query_table/query_table.h"
+#include "events/schema/activity_schema.h"
+#include "events/schema/persons_schema.h"
 #include "os/os.h"
 
 /* Every ClickHouse table with a `project` column. Add new tables here, after any that feed them.

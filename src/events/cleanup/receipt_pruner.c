@@ -12,7 +12,7 @@
 
 #include "base/log.h"
 #include "events/clickhouse/statement.h"
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "store/queue/receipts_prune.h"
 #include "store/sql.h"

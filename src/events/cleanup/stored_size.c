@@ -4,7 +4,7 @@
 #include "events/cleanup/stored_size.h"
 
 #include "events/clickhouse/statement.h"
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 #include "store/projects/project_deletion.h"
 #include "store/sql.h"
 

@@ -17,8 +17,8 @@
 
 #include "base/ensure.h"
 #include "events/clickhouse/clickhouse_internal.h"
-#include "events/clickhouse/query_table/query_table.h"
-#include "events/engine/events_schema.h"
+#include "events/query_table/query_table.h"
+#include "events/schema/events_schema.h"
 #include "store/takeover.h"
 
 #define CONNECT_MS 5000

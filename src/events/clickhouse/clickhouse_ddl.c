@@ -4,7 +4,7 @@
 #include "events/clickhouse/database_name.h"
 #include "events/clickhouse/readers/reader_access.h"
 #include "events/clickhouse/statement.h"
-#include "events/engine/views.h"
+#include "events/schema/views.h"
 
 #define ENGINE "ReplacingMergeTree("
 

@@ -15,7 +15,7 @@
 #include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/event_parts.h"
 #include "events/clickhouse/native_block.h"
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 #include "json/write.h"
 
 #define US_PER_SECOND INT64_C(1000000)

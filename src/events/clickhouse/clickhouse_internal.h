@@ -4,7 +4,7 @@
 
 #include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/database_name.h"
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 #include "net/net.h"
 
 #define TABLE_NAME EVENTS_DATABASE "." EVENTS_TABLE

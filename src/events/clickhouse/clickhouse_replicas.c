@@ -3,7 +3,7 @@
 #include <stdio.h>
 
 #include "events/clickhouse/clickhouse_internal.h"
-#include "events/engine/sql.h"
+#include "events/schema/sql.h"
 #include "os/os.h"
 
 #define SESSION_TRIES       32

@@ -12,7 +12,7 @@
 
 #include "base/log.h"
 #include "events/clickhouse/clickhouse_internal.h"
-#include "events/engine/views.h"
+#include "events/schema/views.h"
 #include "os/os.h"
 #include "json/read.h"
 

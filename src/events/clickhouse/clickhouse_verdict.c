@@ -16,7 +16,7 @@
 
 #include "base/ensure.h"
 #include "events/clickhouse/clickhouse_internal.h"
-#include "events/engine/sql.h"
+#include "events/schema/sql.h"
 #include "json/read.h"
 
 enum {

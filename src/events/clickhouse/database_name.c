@@ -3,8 +3,8 @@
 
 #include <stdio.h>
 
-#include "events/engine/sql.h"
-#include "events/engine/views.h"
+#include "events/schema/sql.h"
+#include "events/schema/views.h"
 
 #define VIEW_NAME(name, select) name,
 const char *const view_names[] = {"events", "raw_events", PERSON_VIEWS(VIEW_NAME) NULL};

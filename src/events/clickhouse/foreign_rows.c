@@ -4,7 +4,7 @@
 #include <inttypes.h>
 
 #include "events/clickhouse/statement.h"
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 #include "store/projects/review.h"
 #include "store/restored.h"
 

@@ -2,7 +2,7 @@
 #include "events/clickhouse/statement.h"
 
 #include "events/clickhouse/clickhouse_internal.h"
-#include "events/clickhouse/query_table/query_table.h"
+#include "events/query_table/query_table.h"
 #include "json/read.h"
 
 /* These override whatever the user's profile on an external server sets. */

@@ -5,9 +5,9 @@
 
 #include "base/log.h"
 #include "base/thread.h"
-#include "events/engine/activity_schema.h"
 #include "events/engine/code.h"
 #include "events/engine/property_columns.h"
+#include "events/schema/activity_schema.h"
 #include "os/os.h"
 
 #define ATTACHED_TABLE  "summarized"

@@ -23,7 +23,7 @@
 #include "events/engine/code.h"
 #include "events/engine/files.h"
 #include "events/engine/run.h"
-#include "events/engine/views.h"
+#include "events/schema/views.h"
 #include "os/os.h"
 
 #define VIEW_VERSION "tallyman view 3"

@@ -5,8 +5,8 @@
 
 #include "events/engine/boot.h"
 #include "events/engine/cold.h"
-#include "events/engine/events_schema.h"
 #include "events/engine/files.h"
+#include "events/schema/events_schema.h"
 #include "os/os.h"
 
 #define ALTER "ALTER TABLE " EVENTS_DATABASE "." EVENTS_TABLE " "

@@ -21,9 +21,9 @@
 
 #include "base/buf.h"
 #include "base/log.h"
-#include "events/engine/events_schema.h"
 #include "events/engine/library.h"
-#include "events/engine/views.h"
+#include "events/schema/events_schema.h"
+#include "events/schema/views.h"
 #include "os/os.h"
 
 #define PATH_BYTES     4096

@@ -22,7 +22,7 @@
 #include "events/engine/gate.h"
 
 #include "base/buf.h"
-#include "events/engine/sql.h"
+#include "events/schema/sql.h"
 
 #define DEPTH_MAX 1000u /* the engine's own max_ast_depth */
 

@@ -7,7 +7,7 @@
 #include "base/thread.h"
 #include "events/engine/gate.h"
 #include "events/engine/run.h"
-#include "events/engine/sql.h"
+#include "events/schema/sql.h"
 
 /* The last result of query_columns, which takes longer than a small query does. */
 static struct {

@@ -2,8 +2,8 @@
 #ifndef ENGINE_PROPERTY_COLUMNS_H
 #define ENGINE_PROPERTY_COLUMNS_H
 
-#include "events/engine/property_sql.h"
 #include "events/engine/query.h"
+#include "events/schema/property_sql.h"
 
 struct property_plan {
     struct property_use use;

@@ -8,9 +8,9 @@
 
 #include <stdio.h>
 
-#include "events/engine/activity_schema.h"
 #include "events/engine/code.h"
 #include "events/engine/engine_protocol.h"
+#include "events/schema/activity_schema.h"
 #include "http/http.h"
 
 void query_fail(struct query_error *e, unsigned code, const char *fmt, ...)

@@ -2,7 +2,7 @@
 #include "events/engine/rewrite.h"
 
 #include "events/engine/gate.h"
-#include "events/engine/sql.h"
+#include "events/schema/sql.h"
 
 /* Consumes the next token if it is this word or sign. */
 static bool take(struct sql_reader *r, const char *text)

@@ -28,9 +28,9 @@
 #include "events/engine/property_columns.h"
 #include "events/engine/rewrite.h"
 #include "events/engine/run_internal.h"
-#include "events/engine/sql.h"
 #include "events/engine/timeline.h"
-#include "events/engine/views.h"
+#include "events/schema/sql.h"
+#include "events/schema/views.h"
 #include "os/os.h"
 
 static char option_name[] = "tallyman-engine";

@@ -10,7 +10,7 @@
 #include "events/engine/code.h"
 #include "events/engine/property_columns.h"
 #include "events/engine/run_internal.h"
-#include "events/engine/sql.h"
+#include "events/schema/sql.h"
 #include "os/os.h"
 
 #define OWNER_RESULT_BYTES_MAX "268435456"

@@ -3,8 +3,8 @@
  * and no alias of that name. */
 #include "events/engine/timeline.h"
 
-#include "events/engine/sql.h"
-#include "events/engine/views.h"
+#include "events/schema/sql.h"
+#include "events/schema/views.h"
 
 static bool is_any(const struct sql_token *t, const char *const *words)
 {

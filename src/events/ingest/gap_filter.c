@@ -3,9 +3,9 @@
  * They go into a Bloom filter, so that capture looks up only likely duplicates. The filter is in
  * memory and is read again at each start. It ignores projects; the lookup does not. */
 #include "events/clickhouse/statement.h"
-#include "events/engine/events_schema.h"
 #include "events/ingest/internal.h"
 #include "events/mutations/mutation_row.h"
+#include "events/schema/events_schema.h"
 #include "store/restored.h"
 #include "worker/worker.h"
 

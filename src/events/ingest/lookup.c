@@ -8,9 +8,9 @@
 #include "base/log.h"
 #include "base/metrics.h"
 #include "events/clickhouse/statement.h"
-#include "events/engine/events_schema.h"
 #include "events/ingest/internal.h"
 #include "events/mutations/mutation_row.h"
+#include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "store/queue/receipts_prune.h"
 

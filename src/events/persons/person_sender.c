@@ -10,7 +10,7 @@
 #include "base/backoff.h"
 #include "base/problem.h"
 #include "base/timefmt.h"
-#include "events/engine/persons_schema.h"
+#include "events/schema/persons_schema.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
 #include "store/paused.h"

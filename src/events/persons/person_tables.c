@@ -2,8 +2,8 @@
  * identifies the tables that hold every unmarked row. It is saved last, so a crash starts over. */
 #include "base/hash.h"
 #include "base/log.h"
-#include "events/engine/views.h"
 #include "events/persons/person_sender.h"
+#include "events/schema/views.h"
 #include "store/persons/persons.h"
 #include "store/projects/project_deletion.h"
 #include "json/read.h"

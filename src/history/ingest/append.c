@@ -236,12 +236,12 @@ void history_commit(struct history *h)
 
 void history_turn(struct history *h)
 {
-    if (h->node != NULL) {
+    if (h->cluster.node != NULL) {
         replicate_turn(h);
     } else if (h->waiting_count > 0) {
         history_commit(h);
     }
-    while (h->node == NULL && !STAILQ_EMPTY(&h->erasures)) {
+    while (h->cluster.node == NULL && !STAILQ_EMPTY(&h->erasures)) {
         erasures_stage(h);
         history_commit(h);
     }
@@ -338,7 +338,7 @@ bool history_try_stage(struct history *h, struct http_request *req, const struct
 void history_stage(struct history *h, struct http_request *req, const struct journal_batch *b,
                    struct slice retired)
 {
-    if (h->node != NULL) {
+    if (h->cluster.node != NULL) {
         replicate_write(h, req, b, retired);
     } else if (!history_try_stage(h, req, b, retired)) {
         history_commit(h);

@@ -36,9 +36,9 @@ void history_set_head_key(struct history *h, const struct ed25519_key *key)
     h->options.head_key = key;
 }
 
-void history_set_node(struct history *h, struct node *node)
+void history_set_node(struct history *h, struct history_replication replication)
 {
-    h->node = node;
+    h->cluster = replication;
 }
 
 void history_free(struct history *h)

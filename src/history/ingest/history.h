@@ -22,7 +22,16 @@
 
 struct ed25519_key;
 struct history;
+struct journal_span;
 struct node;
+
+/* What the group commit needs from a cluster's node; cluster/node.h describes each function. */
+struct history_replication {
+    struct node *node;
+    void (*submit)(struct node *n, const struct journal_span *group);
+    bool (*take_confirmation)(struct node *n);
+    bool (*serving)(const struct node *n);
+};
 
 struct history_options {
     uint32_t replay_default_limit, replay_max_limit;
@@ -38,7 +47,7 @@ struct history *history_new(struct journal *j, const struct history_options *opt
 /* The key that heads are signed with, when it was not there at first. */
 void history_set_head_key(struct history *h, const struct ed25519_key *key);
 /* From now on, each group is replicated through the node before it is committed. */
-void history_set_node(struct history *h, struct node *node);
+void history_set_node(struct history *h, struct history_replication replication);
 /* Fails the requests that wait for the node. Their group may still be committed. */
 void history_abandon(struct history *h);
 /* After the HTTP server is gone. */

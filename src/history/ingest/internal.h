@@ -58,7 +58,7 @@ struct history {
     uint32_t replays; /* and pages of streams: under way */
     _Atomic bool stopping;
     struct followers followers;
-    struct node *node;                       /* NULL without a store */
+    struct history_replication cluster;      /* its node is NULL without a store */
     bool frozen;                             /* the staged group waits for the node */
     bool suspended;                          /* the node may not serve */
     STAILQ_HEAD(, deferred) deferred;        /* behind the frozen group */

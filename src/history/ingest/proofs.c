@@ -4,9 +4,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "history/cluster/epoch.h"
 #include "history/ingest/internal.h"
 #include "history/ingest/log_proof.h"
+#include "history/journal/epoch.h"
 #include "history/journal/tree.h"
 #include "json/write.h"
 

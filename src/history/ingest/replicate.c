@@ -4,8 +4,8 @@
  * Nothing can be staged behind a frozen group. Requests that arrive meanwhile are parsed and wait
  * in order, within the body budget, to form the next group. Reads wait in the same queue, so that
  * they see the appends sent before them. */
-#include "history/cluster/node.h"
 #include "history/ingest/internal.h"
+#include "history/journal/replica.h"
 
 /* Lives in its request's arena. */
 struct deferred {
@@ -76,7 +76,7 @@ static bool freeze(struct history *h)
     struct journal_span group;
     h->frozen = journal_freeze(h->journal, &group);
     if (h->frozen) {
-        node_submit(h->node, &group);
+        h->cluster.submit(h->cluster.node, &group);
     } else {
         history_commit(h);
     }
@@ -148,19 +148,19 @@ void history_abandon(struct history *h)
 void replicate_turn(struct history *h)
 {
     bool was_suspended = h->suspended;
-    if (h->frozen && node_take_confirmation(h->node)) {
+    if (h->frozen && h->cluster.take_confirmation(h->cluster.node)) {
         h->frozen = false;
         history_commit(h);
         erasures_stage(h);
         drain(h, false);
     }
-    if (!h->frozen && node_serving(h->node)) {
+    if (!h->frozen && h->cluster.serving(h->cluster.node)) {
         erasures_stage(h);
     }
     if (!h->frozen && h->waiting_count > 0) {
         (void)freeze(h);
     }
-    h->suspended = !node_serving(h->node);
+    h->suspended = !h->cluster.serving(h->cluster.node);
     if (h->suspended) {
         history_abandon(h);
     }

@@ -7,8 +7,8 @@
 #include <sys/param.h>
 
 #include "events/clickhouse/database_name.h"
-#include "events/engine/persons_schema.h"
-#include "events/engine/sql.h"
+#include "events/schema/persons_schema.h"
+#include "events/schema/sql.h"
 
 /* Per project and hour. One query takes three statements. */
 #define QUOTA_STATEMENTS "100000"

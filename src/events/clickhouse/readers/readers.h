@@ -8,7 +8,7 @@
 
 #include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/readers/reader_access.h"
-#include "events/engine/views.h"
+#include "events/schema/views.h"
 #include "net/net.h"
 #include "worker/worker.h"
 

@@ -1,7 +1,7 @@
 /* The ClickHouse adapter against a far side that misbehaves: what counts as delivered, what every
  * other answer means, what is sent, and what the table must be. */
 #include "events/clickhouse/clickhouse.h"
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 #include "tests/unit/net/peer_kit.h"
 
 #define SUMMARY "X-ClickHouse-Summary: {\"written_rows\":\"3\"}\r\n"

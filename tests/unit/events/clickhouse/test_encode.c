@@ -8,7 +8,7 @@
 #include <cmocka.h>
 
 #include "events/clickhouse/clickhouse.h"
-#include "events/engine/events_schema.h"
+#include "events/schema/events_schema.h"
 #include "json/read.h"
 #include "json/tolerant.h"
 

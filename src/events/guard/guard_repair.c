@@ -1,0 +1,362 @@
+/* Settles losses. Every step can be repeated, because an inserted row replaces an equal one, and
+ * the loss stays in the inventory until the last step. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "base/log.h"
+#include "events/clickhouse/statement.h"
+#include "events/guard/guard_internal.h"
+#include "events/guard/part_check.h"
+#include "os/os.h"
+#include "store/projects/project_deletion.h"
+#include "store/sql.h"
+
+#define STAGED      RECOVERY_DATABASE "." RECOVERY_TABLE
+#define DELETIONS   RECOVERY_DATABASE ".deletions"
+#define PROJECTS    RECOVERY_DATABASE ".projects"
+#define ALL_COLUMNS COPY_COLUMNS ", raw, original"
+
+#define PAGE_ROWS "2000"
+/* A part is read in granules of up to this many rows, and a failed read is slow. */
+#define GRANULE_ROWS 8192
+
+struct repair {
+    struct guard *guard;
+    struct script script;
+    struct sqlite3 *db;
+    const char *complete; /* NULL: the operator accepts the loss */
+    struct buf page;
+    int64_t after;
+};
+
+static struct script new_script(struct guard *g)
+{
+    return (struct script){
+        .target = g->target, .connection = &g->connection, .cancel = &g->stopping, .slow = true};
+}
+
+static int result_of(const struct script *s, struct err *e)
+{
+    return s->failed ? err_set(e, ERR_ENGINE_UNAVAILABLE, "the engine failed: %s", s->result.text)
+                     : 0;
+}
+
+static bool overlaps_loss(const struct part_inventory *v, const struct part *p, bool settled_only)
+{
+    FOR_EACH_PART (loss, &v->losses) {
+        if (part_overlaps(loss, p) && (!settled_only || loss->state == PART_SOUND)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* 1 if the engine uses the part although it is damaged, 0 if not, or an error. */
+static int is_damaged(struct guard *g, const struct part *p, struct err *e)
+{
+    char dir[OS_PATH_BYTES];
+
+    if (p->place != PLACE_LOCAL || !overlaps_loss(&g->inventory, p, false)) {
+        return 0;
+    }
+    part_path(dir, g->inventory.data, p);
+    int r = part_check(dir, CHECK_CONTENTS, &g->stopping, e);
+    return r == ERR_CORRUPT ? 1 : r == ERR_NOT_FOUND ? 0 : r;
+}
+
+/* Removes what is left of the losses marked PART_SOUND. No erasure could reach it. */
+static int remove_remains(struct guard *g, enum engine_table table, struct err *e)
+{
+    struct buf found = {0};
+    int r = parts_list(g->inventory.data, table, &found, e);
+
+    FOR_EACH_PART (p, &found) {
+        if (r == 0 && p->place == PLACE_DETACHED && overlaps_loss(&g->inventory, p, true)) {
+            r = part_remove(g->inventory.data, p, e);
+        }
+    }
+    buf_free(&found);
+    return r;
+}
+
+/* ---- copies ---- */
+
+static int refill(struct guard *g, enum engine_table table, struct err *e)
+{
+    const char *name = engine_table_names[table];
+    struct script s = new_script(g);
+    int r = 0;
+
+    if (table == ENGINE_QUERY_TABLE) {
+        r = query_table_rebuild(g->target->query_table, e);
+        return r == ERR_CONFLICT ? 0 : r; /* it is off, and emptied */
+    }
+    FOR_EACH_PART (p, &g->inventory.parts) {
+        r = r < 0 || p->table != table ? r : is_damaged(g, p, e);
+        if (r == 1) {
+            script_run(&s, "ALTER TABLE " EVENTS_DATABASE ".%s DROP PART '%s'", name, p->name);
+            r = 0;
+        }
+    }
+    /* The comment is part of the table's identity, so the sender marks every row again. */
+    script_run(&s, "ALTER TABLE " EVENTS_DATABASE ".%s MODIFY COMMENT 'refilled at %" PRIu64 "'",
+               name, os_clock_real_ms());
+    *g->persons_stale = true;
+    return r != 0 ? r : result_of(&s, e);
+}
+
+static void set_states(struct part_inventory *v, enum engine_table table, enum part_state state)
+{
+    FOR_EACH_PART (loss, &v->losses) {
+        loss->state = loss->table == table ? state : loss->state;
+    }
+}
+
+static int repair_copy(struct guard *g, enum engine_table table, struct err *e)
+{
+    struct script s = new_script(g);
+
+    script_run(&s, "SELECT '' AS value"); /* a starting engine may still detach parts */
+    int r = result_of(&s, e);
+    r = r != 0 ? r : inventory_survey(&g->inventory, false, e);
+    r = r != 0 ? r : refill(g, table, e);
+    r = r != 0 ? r : inventory_survey(&g->inventory, false, e);
+    if (r != 0) {
+        return r;
+    }
+    set_states(&g->inventory, table, PART_SOUND);
+    r = remove_remains(g, table, e);
+    inventory_drop_settled(&g->inventory);
+    log_line(LOG_INFO, "guard", "%s is being filled again", engine_table_names[table]);
+    return r;
+}
+
+int guard_repair_copies(struct guard *g, struct err *e)
+{
+    int r = 0;
+
+    for (int table = ENGINE_EVENTS + 1; r == 0 && table < ENGINE_TABLES; table++) {
+        if (inventory_count_losses(&g->inventory, (enum engine_table)table) != 0) {
+            r = repair_copy(g, (enum engine_table)table, e);
+        }
+    }
+    return r != 0 ? r : guard_commit(g, e);
+}
+
+/* ---- what must not come back ---- */
+
+/* A name can be used again after a deletion, so such a project's rows must be newer than it. */
+static const char projects_sql[] =
+    "SELECT id, name, x'', iif(name IN (SELECT name FROM project_deletions), created_ms, 0)"
+    " FROM projects WHERE id > ?1 AND " PROJECT_IS_LIVE("id") " ORDER BY id LIMIT " PAGE_ROWS;
+static const char deletions_sql[] =
+    "SELECT a.revision, p.name, a.uuid, a.accepted_ms FROM mutation_audit a CROSS JOIN projects p"
+    " WHERE a.revision > ?1 AND p.id = a.project AND a.kind = 'deletion'"
+    " AND a.state <> 'cancelled' ORDER BY a.revision LIMIT " PAGE_ROWS;
+
+static int add_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct repair *t = ctx;
+    struct uuid uuid = {0};
+
+    t->after = sqlite3_column_int64(row, 0);
+    buf_printf(&t->page, "(%" PRId64 ",", t->after);
+    statement_put_string(&t->page, db_column(row, 1));
+    buf_put_char(&t->page, ',');
+    int r = db_column(row, 2).len == 0 ? 0 : sql_column_uuid(row, 2, &uuid, e);
+    statement_put_uuid(&t->page, &uuid);
+    buf_printf(&t->page, ",%lld),", sqlite3_column_int64(row, 3));
+    return r;
+}
+
+static int load_table(struct repair *t, const char *table, const char *sql, struct err *e)
+{
+    int r = 0;
+
+    script_run(&t->script,
+               "CREATE OR REPLACE TABLE %s (id UInt64, project String, uuid UUID, ms Int64) "
+               "ENGINE = MergeTree ORDER BY (project, uuid)",
+               table);
+    t->after = 0;
+    do {
+        buf_clear(&t->page);
+        r = sql_each(t->db, sql, SQL_ARGS(SQL_INT(t->after)), add_row, t, e);
+        r = r == 0 && t->page.failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : r;
+        if (r == 0 && t->page.len != 0) {
+            script_run(&t->script, "INSERT INTO %s VALUES %.*s", table, (int)t->page.len - 1,
+                       t->page.ptr);
+        }
+    } while (r == 0 && t->page.len != 0 && !t->script.failed);
+    return r;
+}
+
+static void insert_staged(struct repair *t)
+{
+    script_run(&t->script,
+               "INSERT INTO " TABLE_NAME " (" ALL_COLUMNS ") SELECT " ALL_COLUMNS " FROM " STAGED
+               " AS e JOIN (SELECT project AS live, ms FROM " PROJECTS ") AS p ON project = live"
+               " WHERE toUnixTimestamp64Milli(received_at) >= ms AND (is_deleted = 1 OR"
+               " (project, uuid) NOT IN (SELECT project, uuid FROM " DELETIONS
+               "))" COPY_SETTINGS(0));
+}
+
+/* A lost part may have held the tombstones of events whose originals have survived. */
+static void insert_tombstones(struct repair *t)
+{
+    script_run(&t->script,
+               "INSERT INTO " TABLE_NAME " (project, uuid, revision, is_deleted, event_id, "
+               "received_at, timestamp, corrected_at) SELECT project, uuid, id, 1, event_id, "
+               "received_at, received_at AS time, fromUnixTimestamp64Milli(ms, 'UTC') FROM (SELECT "
+               "project, uuid, received_at, max(event_id) AS event_id, max(revision) AS newest "
+               "FROM " TABLE_NAME " WHERE (project, uuid) IN (SELECT project, uuid FROM " DELETIONS
+               ") GROUP BY ALL) AS e JOIN " DELETIONS
+               " AS d USING (project, uuid) WHERE newest < id" COPY_SETTINGS(0));
+}
+
+/* ---- damaged parts ---- */
+
+/* Inserts the readable rows of a range again. True if that is all of them. Only a failure to read
+ * counts as damage; any other, such as a full disk, stops the repair before the part is dropped. */
+static bool salvage(struct script *s, const struct part *p, int64_t first, int64_t end)
+{
+    if (s->failed) {
+        return false;
+    }
+    if (script_run(s,
+                   "INSERT INTO " TABLE_NAME " (" ALL_COLUMNS ") SELECT " ALL_COLUMNS
+                   " FROM " TABLE_NAME " WHERE _part = '%s' AND _part_offset >= %" PRId64
+                   " AND _part_offset < %" PRId64 COPY_SETTINGS(0),
+                   p->name, first, end)) {
+        return true;
+    }
+    s->failed = !guard_is_damage(s->result.code, SLICE("store/"));
+    if (end - first <= GRANULE_ROWS) {
+        return false;
+    }
+    int64_t middle = first + (end - first + GRANULE_ROWS - 1) / GRANULE_ROWS / 2 * GRANULE_ROWS;
+    bool lower = salvage(s, p, first, middle), upper = salvage(s, p, middle, end);
+    return lower && upper;
+}
+
+static bool is_restored(const struct repair *t, const struct part *loss)
+{
+    char key[sizeof loss->table_id + sizeof loss->name + 4];
+
+    (void)snprintf(key, sizeof key, " %s/%s ", loss->table_id, loss->name);
+    return t->complete != NULL && strstr(t->complete, key) != NULL;
+}
+
+static struct part *find_loss(const struct part_inventory *v, const struct part *p)
+{
+    FOR_EACH_PART (loss, &v->losses) {
+        if (part_contains(loss, p)) {
+            return loss;
+        }
+    }
+    return NULL;
+}
+
+/* Takes a damaged part out of use, after saving the rows that the backup lacks. */
+static void retire_part(struct repair *t, const struct part *p, struct buf *salvaged)
+{
+    const struct part *loss = find_loss(&t->guard->inventory, p);
+    struct script *s = &t->script;
+
+    if (loss == NULL || !is_restored(t, loss)) {
+        script_run(s,
+                   "SELECT toString(count()) AS value FROM " TABLE_NAME
+                   " WHERE _part = '%s' SETTINGS apply_deleted_mask = 0",
+                   p->name);
+        if (salvage(s, p, 0, (int64_t)script_number(s)) && loss != NULL && part_contains(p, loss)) {
+            parts_add(salvaged, p);
+        }
+    }
+    script_run(s, "ALTER TABLE " TABLE_NAME " DROP PART '%s'", p->name);
+}
+
+/* ---- events ---- */
+
+static int write_rows(struct repair *t, struct buf *salvaged, struct err *e)
+{
+    struct guard *g = t->guard;
+    struct script *s = &t->script;
+
+    script_run(s, "CREATE DATABASE IF NOT EXISTS " RECOVERY_DATABASE " ENGINE = Atomic");
+    int r = result_of(s, e);
+    r = r != 0 ? r : inventory_survey(&g->inventory, false, e); /* the engine has started by now */
+    r = r != 0 ? r : load_table(t, PROJECTS, projects_sql, e);
+    r = r != 0 ? r : load_table(t, DELETIONS, deletions_sql, e);
+    if (r == 0 && t->complete != NULL) {
+        insert_staged(t);
+    }
+    FOR_EACH_PART (p, &g->inventory.parts) {
+        r = r != 0 || p->table != ENGINE_EVENTS ? r : is_damaged(g, p, e);
+        if (r == 1) {
+            retire_part(t, p, salvaged);
+            r = 0;
+        }
+    }
+    if (r == 0) {
+        insert_tombstones(t);
+    }
+    script_run(s, "DROP DATABASE " RECOVERY_DATABASE " SYNC");
+    return r != 0 ? r : result_of(s, e);
+}
+
+static int settle(struct repair *t, const struct buf *salvaged, struct err *e)
+{
+    struct part_inventory *v = &t->guard->inventory;
+    bool open = false, given_up = false;
+    struct buf before = {0};
+
+    buf_put_slice(&before, buf_slice(&v->losses));
+    if (before.failed) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory");
+    }
+    FOR_EACH_PART (loss, &v->losses) {
+        if (loss->table == ENGINE_EVENTS) {
+            bool whole = is_restored(t, loss) || parts_cover(salvaged, loss);
+
+            given_up = given_up || !whole;
+            loss->state = whole || t->complete == NULL ? PART_SOUND : PART_MISSING;
+            open = open || loss->state != PART_SOUND;
+        }
+    }
+    int r =
+        open ? 0
+             : inventory_commit_repair(v->data, given_up ? REPAIR_ACCEPTED : REPAIR_RECOVERED, e);
+    r = r != 0 ? r : remove_remains(t->guard, ENGINE_EVENTS, e);
+    buf_free(r == 0 ? &before : &v->losses);
+    v->losses = r == 0 ? v->losses : before;
+    inventory_drop_settled(v);
+    return r != 0 ? r : guard_commit(t->guard, e);
+}
+
+static int repair_events(struct guard *g, void *ctx, struct err *e)
+{
+    struct repair *t = ctx;
+    struct buf salvaged = {0};
+
+    if (inventory_count_losses(&g->inventory, ENGINE_EVENTS) == 0) {
+        return 0;
+    }
+    t->guard = g;
+    t->script = new_script(g);
+    /* Set before the projects are read: a deletion is then either seen here, or waits. */
+    g->recovering = true;
+    int r = write_rows(t, &salvaged, e);
+    g->recovering = false;
+    r = r != 0 ? r : refill(g, ENGINE_QUERY_TABLE, e);
+    r = r != 0 ? r : inventory_survey(&g->inventory, false, e);
+    r = r != 0 ? r : settle(t, &salvaged, e);
+    buf_free(&salvaged);
+    buf_free(&t->page);
+    return r;
+}
+
+int guard_settle(struct sqlite3 *db, const char *complete, struct guard_report *out, struct err *e)
+{
+    struct repair t = {.db = db, .complete = complete};
+
+    return guard_request(repair_events, &t, out, e);
+}

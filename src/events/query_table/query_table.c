@@ -1,0 +1,169 @@
+/* The query table's lifetime, and what other parts of the server ask of it. */
+#include <inttypes.h>
+
+#include "events/query_table/query_table_internal.h"
+#include "store/restored.h"
+
+/* A waiting writer goes first, so that a stream of inserts cannot starve it. */
+#define LOCK_INITIALIZER PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP
+
+static int add_gap(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct query_table *t = ctx;
+    int64_t first = sqlite3_column_int64(row, 0);
+
+    t->last_restore = sqlite3_column_int64(row, 1);
+    buf_printf(&t->gaps, " OR event_id >= %" PRId64 " AND event_id < %" PRId64, first,
+               t->last_restore);
+    return t->gaps.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the query table") : 0;
+}
+
+int query_table_start(struct clickhouse_options *target, bool enabled, struct store *store,
+                      struct http_server *server, struct err *e)
+{
+    static struct query_table table; /* static, because a request's thread may outlive delivery */
+    struct query_table *t = &table;
+
+    *t = (struct query_table){.target = target,
+                              .enabled = enabled,
+                              .state = TABLE_STARTING,
+                              .columns.mutex = PTHREAD_MUTEX_INITIALIZER,
+                              .maintenance = LOCK_INITIALIZER,
+                              .inserts = LOCK_INITIALIZER,
+                              .copying = LOCK_INITIALIZER};
+    target->query_table = t;
+    const struct worker_options options = {.name = "query-table",
+                                           .data = target->data,
+                                           .store = store,
+                                           .server = server,
+                                           .step = query_table_step,
+                                           .ctx = t};
+    int r = store_each_gap(store_db(store), add_gap, t, e);
+    return r != 0 ? r : worker_start(&options, &t->worker, e);
+}
+
+void query_table_stop(struct query_table *t)
+{
+    struct script s = {0};
+
+    if (t == NULL) {
+        return;
+    }
+    t->stopping = true;
+    worker_stop(t->worker);
+    t->worker = NULL;
+    if (script_lock(&s, &t->maintenance)) {
+        clickhouse_free(t->connection);
+        t->connection = NULL;
+        script_unlock(&t->maintenance);
+    }
+}
+
+void query_table_free(struct query_table *t)
+{
+    if (t != NULL) {
+        buf_free(&t->gaps);
+    }
+}
+
+void query_table_wake(struct query_table *t)
+{
+    if (t != NULL) {
+        worker_wake(t->worker);
+    }
+}
+
+void query_table_set_damaged(struct query_table *t, bool damaged)
+{
+    t->damaged = damaged;
+}
+
+const char *query_table_state(struct query_table *t, char error[WORKER_ERROR_BYTES])
+{
+    static const char *const names[] = {"off", "starting", "building", "ready"};
+
+    error[0] = '\0';
+    if (t != NULL && t->worker != NULL) {
+        worker_error(t->worker, error);
+    }
+    return names[t != NULL ? t->state : TABLE_OFF];
+}
+
+/* Keeps the worker waiting until end_request. */
+static int begin_request(struct query_table *t, struct script *s, struct err *e)
+{
+    if (t == NULL || !t->enabled) {
+        return err_set(e, ERR_CONFLICT, "the query table is off; set query_table to on");
+    }
+    *s = (struct script){
+        .table = t, .target = t->target, .connection = &t->connection, .cancel = &t->stopping};
+    t->requests++;
+    bool locked = script_lock(s, &t->maintenance);
+    t->requests--;
+    return locked ? 0 : err_set(e, ERR_NOT_READY, "%s", s->result.text);
+}
+
+static int end_request(struct script *s, struct err *e)
+{
+    script_unlock(&s->table->maintenance);
+    return s->failed ? err_set(e, ERR_ENGINE_UNAVAILABLE, "%s", s->result.text) : 0;
+}
+
+int query_table_rebuild(struct query_table *t, struct err *e)
+{
+    struct script s = {0};
+    int r = begin_request(t, &s, e);
+
+    if (r != 0) {
+        return r;
+    }
+    t->state = TABLE_BUILDING;
+    query_table_clear(&s);
+    return end_request(&s, e);
+}
+
+int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *events, struct err *e)
+{
+    struct script s = {0};
+    uint64_t copied = 0;
+    bool same = false;
+    int r = begin_request(t, &s, e);
+
+    if (r != 0) {
+        return r;
+    }
+    s.slow = true;
+    bool ready = t->state == TABLE_READY;
+    if (ready && script_lock(&s, &t->inserts)) {
+        /* The second comparison leaves out a deletion that began during the first. */
+        for (int attempt = 0; attempt < 2 && !same; attempt++) {
+            same = query_table_equal(&s, db, events, &copied);
+        }
+        script_unlock(&t->inserts);
+    }
+    bool columns_differ = ready && same && query_table_columns_differ(&s);
+    r = end_request(&s, e);
+    if (r == 0 && !ready) {
+        r = err_set(e, ERR_CONFLICT, "the query table is not ready; see tallyman query-table show");
+    } else if (r == 0 && columns_differ) {
+        r = err_set(e, ERR_CONFLICT,
+                    "a property column differs from the events' properties; run tallyman "
+                    "query-table rebuild");
+    } else if (r == 0 && !same) {
+        r = err_set(e, ERR_CONFLICT,
+                    "the query table (%" PRIu64 " events) differs from " EVENTS_TABLE " (%" PRIu64
+                    " events); run tallyman query-table rebuild",
+                    copied, *events);
+    }
+    return r;
+}
+
+bool query_table_wait_for_copy(struct query_table *t, const atomic_bool *cancel)
+{
+    struct script s = {.cancel = cancel};
+
+    if (t != NULL && script_lock(&s, &t->copying)) {
+        script_unlock(&t->copying);
+    }
+    return !s.failed;
+}

@@ -1,0 +1,414 @@
+/* The worker of the query table. Each step reads the progress from ClickHouse, does a bounded piece
+ * of work that is safe to repeat, and saves the progress. */
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "events/guard/guard.h"
+#include "events/query_table/query_table_internal.h"
+#include "events/schema/activity_schema.h"
+#include "events/schema/views.h"
+#include "os/os.h"
+#include "store/disk_reserve.h"
+#include "store/paused.h"
+#include "store/takeover.h"
+
+#define FEED       QUERY_TABLE "_feed"
+#define STEP_ROWS  "500000"
+#define IDLE_MS    5000u
+#define WAIT_MS    200u
+#define COLUMNS_MS 500u
+#define AUDIT_REST 50u /* times as long as an audit took */
+
+/* Progress is a tombstone in the table itself, so that it cannot outlive the rows. No project has
+ * an empty name, and the date keeps it out of the events' partitions. */
+#define PROGRESS_DATE "'2100-01-01 00:00:00'"
+
+/* A position in events_v2 is a UUID followed by the project in hexadecimal. */
+#define FIRST_KEY "00000000-0000-0000-0000-000000000000"
+
+enum phase { PHASE_NONE, PHASE_COPY, PHASE_DEDUPLICATE, PHASE_MERGE, PHASE_DONE };
+
+struct progress {
+    uint64_t sequence;
+    uint64_t origin; /* identifies events_v2 and the latest restore */
+    uint64_t phase;
+    uint64_t period;     /* the month being copied (YYYYMM), or the last day merged (YYYYMMDD) */
+    uint64_t audited_ms; /* rows inserted until then have been checked for duplicates */
+    char key[VALUE_BYTES];
+};
+
+struct catalog {
+    uint64_t table, feed, in_use, replicated;
+    uint64_t origin, now_ms;
+    uint64_t bytes; /* of events_v2 */
+};
+
+static struct catalog read_catalog(struct script *s)
+{
+    struct catalog c = {0};
+
+    script_run(s,
+               "SELECT arrayStringConcat([countIf(name = '" QUERY_TABLE "'), countIf(name = '" FEED
+               "'), countIf(database = 'q' AND position(as_select, '" QUERY_TABLE "') > 0), "
+               "countIf(match(engine, '^(Replicated|Shared)')), "
+               "sumIf(cityHash64(toString(uuid), '%" PRId64 "'), name = '" EVENTS_TABLE "'), "
+               "toUInt64(" NOW_MS "), sumIf(ifNull(total_bytes, 0), name = '" EVENTS_TABLE
+               "')], ' ') AS value FROM system.tables WHERE database IN ('q', '" EVENTS_DATABASE
+               "') AND name IN ('events', '" EVENTS_TABLE "', '" QUERY_TABLE "', '" FEED "')",
+               s->table->last_restore);
+    if (script_numbers(s, (uint64_t *[]){&c.table, &c.feed, &c.in_use, &c.replicated, &c.origin,
+                                         &c.now_ms, &c.bytes, NULL}) == NULL) {
+        script_fail(s, "ClickHouse did not list its tables");
+    }
+    return c;
+}
+
+static struct progress read_progress(struct script *s)
+{
+    struct progress p = {0};
+
+    script_run(s, "SELECT properties AS value FROM " BY_TIME " WHERE project = '' AND "
+                  "received_at = " PROGRESS_DATE " ORDER BY revision DESC LIMIT 1" READ_SETTINGS);
+    const char *key = script_numbers(
+        s, (uint64_t *[]){&p.sequence, &p.origin, &p.phase, &p.period, &p.audited_ms, NULL});
+    if (key == NULL || key[strspn(key, "-0123456789abcdefABCDEF")] != '\0' ||
+        p.phase > PHASE_DONE) {
+        return (struct progress){0};
+    }
+    (void)snprintf(p.key, sizeof p.key, "%s", key);
+    return p;
+}
+
+/* The baseline is saved with the progress, so that a change just before a restart is noticed. */
+static void read_baseline(struct script *s)
+{
+    struct baseline *b = &s->table->baseline;
+
+    script_run(s, "SELECT context AS value FROM " BY_TIME " WHERE project = '' AND "
+                  "received_at = " PROGRESS_DATE " ORDER BY revision DESC LIMIT 1" READ_SETTINGS);
+    b->known = script_numbers(s, (uint64_t *[]){&b->rows, &b->mutation, NULL}) != NULL;
+}
+
+static void save_progress(struct script *s, struct progress *p)
+{
+    const struct baseline *b = &s->table->baseline;
+    char baseline[48] = "";
+
+    if (b->known) {
+        (void)snprintf(baseline, sizeof baseline, "%" PRIu64 " %" PRIu64, b->rows, b->mutation);
+    }
+    p->sequence++;
+    script_run(
+        s,
+        "INSERT INTO " BY_TIME
+        " (received_at, is_deleted, revision, properties, context) SELECT " PROGRESS_DATE
+        ", 1, %" PRIu64 ", '%" PRIu64 " %" PRIu64 " %" PRIu64 " %" PRIu64 " %" PRIu64 " %s', '%s'",
+        p->sequence, p->sequence, p->origin, p->phase, p->period, p->audited_ms, p->key, baseline);
+}
+
+/* The embedded engine points the views back at events_v2 whenever it starts. `sessions` reads the
+ * property columns only while `events` reads their table, even if a statement here fails. */
+static void point_view(struct script *s, const char *table)
+{
+    if (s->table->target->embedded) {
+        bool columns = strcmp(table, QUERY_TABLE) == 0;
+
+        if (!columns) {
+            script_run(s, EMBEDDED_DERIVED("sessions", SESSIONS_FROM_JSON));
+        }
+        script_run(s, EMBEDDED_VIEW("events", EVENTS_VIEW_LIST, "%s") DISCARD_SUMMARIES, table);
+        if (columns) {
+            script_run(s, EMBEDDED_DERIVED("sessions", SESSIONS_FROM_COLUMNS));
+        }
+    } else {
+        script_run(s, "CREATE OR REPLACE VIEW q.events AS " EXTERNAL_ROWS(EVENTS_VIEW_LIST, "%s"),
+                   table);
+    }
+}
+
+void query_table_clear(struct script *s)
+{
+    struct catalog c = read_catalog(s);
+
+    if (c.in_use) {
+        point_view(s, EVENTS_TABLE);
+    }
+    if (c.feed && script_lock(s, &s->table->inserts)) {
+        script_run(s, "DROP VIEW IF EXISTS " EVENTS_DATABASE "." FEED " SYNC");
+        script_unlock(&s->table->inserts);
+    }
+    if (c.table) {
+        script_run(s, "TRUNCATE TABLE " BY_TIME " SETTINGS max_table_size_to_drop = 0");
+    }
+}
+
+/* ---- building ---- */
+
+static void next_month(struct script *s, struct progress *p)
+{
+    script_run(s,
+               "SELECT toString(toYYYYMM(min(received_at))) AS value FROM " TABLE_NAME
+               " WHERE toYYYYMM(received_at) > %" PRIu64 " HAVING count() > 0" READ_SETTINGS,
+               p->period);
+    p->period = script_number(s);
+}
+
+static void begin(struct script *s, const struct catalog *c, struct progress *p)
+{
+    *p = (struct progress){.origin = c->origin, .audited_ms = c->now_ms, .key = FIRST_KEY};
+    query_table_clear(s);
+    if (!c->table) {
+        script_run(s, QUERY_TABLE_CREATE);
+    }
+    query_table_take_baseline(s);
+    /* No insert is running, so each row is either fed or already there to be copied. */
+    if (script_lock(s, &s->table->inserts)) {
+        script_run(s, "CREATE MATERIALIZED VIEW " EVENTS_DATABASE "." FEED " TO " BY_TIME
+                      " AS SELECT " COPY_COLUMNS ", " NOW_MS " AS inserted_at FROM " TABLE_NAME);
+        next_month(s, p);
+        script_unlock(&s->table->inserts);
+    }
+    p->phase = p->period != 0 ? PHASE_COPY : PHASE_DONE;
+}
+
+#define RANGE_BYTES (6 * VALUE_BYTES)
+
+static void add_bound(char range[RANGE_BYTES], const char *comparison, const char *key)
+{
+    const char *project = key + strnlen(key, UUID_TEXT_LEN);
+    size_t used = strlen(range);
+
+    (void)snprintf(
+        range + used, RANGE_BYTES - used,
+        " AND (project %c unhex('%.476s') OR project = unhex('%.476s') AND uuid %s '%.36s')",
+        comparison[0], project, project, comparison, key);
+}
+
+/* Narrows the condition `range` to the next rows from p->key on. True if they are the last. */
+static bool next_range(struct script *s, struct progress *p, char range[RANGE_BYTES])
+{
+    add_bound(range, ">=", p->key);
+    script_run(s,
+               "SELECT concat(toString(uuid), hex(project)) AS value FROM (SELECT project, uuid "
+               "FROM " TABLE_NAME " WHERE %s ORDER BY project, uuid LIMIT 1 OFFSET " STEP_ROWS
+               ")" READ_SETTINGS,
+               range);
+    bool last = s->value[0] == '\0';
+    if (!last) {
+        add_bound(range, "<", s->value);
+    }
+    (void)snprintf(p->key, sizeof p->key, "%s", last ? FIRST_KEY : s->value);
+    return last;
+}
+
+/* The copy must not fill the disk that intake needs. */
+static void check_space(struct script *s)
+{
+    script_run(s, "SELECT toString(filesystemAvailable() + sumIf(total_bytes, name = '" QUERY_TABLE
+                  "') < 2 * sumIf(total_bytes, name = '" EVENTS_TABLE "')) AS value "
+                  "FROM system.tables WHERE database = '" EVENTS_DATABASE "'");
+    if (script_number(s) != 0) {
+        script_fail(
+            s, "building the query table needs free disk space of twice the size of " EVENTS_TABLE
+               "; free some, or set query_table to off");
+    }
+}
+
+static void copy(struct script *s, struct progress *p)
+{
+    char range[RANGE_BYTES];
+
+    if (s->table->target->embedded) {
+        check_space(s);
+    }
+    (void)snprintf(range, sizeof range, "toYYYYMM(received_at) = %" PRIu64, p->period);
+    bool last = next_range(s, p, range);
+    if (script_lock(s, &s->table->copying)) {
+        /* FINAL leaves out tombstones, which must still hide an original that arrives late. */
+        script_run(s,
+                   "INSERT INTO " BY_TIME " (" COPY_COLUMNS ") SELECT * FROM (SELECT " COPY_COLUMNS
+                   " FROM " TABLE_NAME " FINAL WHERE %s UNION ALL SELECT " COPY_COLUMNS
+                   " FROM " TABLE_NAME " PREWHERE is_deleted = 1 WHERE %s)" COPY_SETTINGS(1),
+                   range, range);
+        script_unlock(&s->table->copying);
+    }
+    if (last) {
+        next_month(s, p);
+        p->phase = p->period != 0 ? PHASE_COPY : PHASE_DEDUPLICATE;
+    }
+}
+
+/* Months were copied separately, so a UUID that is stored in two of them was copied twice. */
+static void deduplicate(struct script *s, struct progress *p)
+{
+    char range[RANGE_BYTES] = "1", source[RANGE_BYTES + 64];
+
+    if (next_range(s, p, range)) {
+        p->phase = PHASE_MERGE;
+    }
+    (void)snprintf(source, sizeof source, TABLE_NAME " WHERE %s", range);
+    query_table_hide_duplicates(s, source, "1");
+}
+
+/* The copied parts overlap in time, and FINAL is fast only where they do not. */
+static void merge(struct script *s, struct progress *p)
+{
+    script_run(s,
+               "SELECT toString(toYYYYMMDD(min(received_at))) AS value FROM " BY_TIME
+               " WHERE toYYYYMMDD(received_at) > %" PRIu64 " AND toYYYYMMDD(received_at) < 21000101"
+               " HAVING count() > 0" READ_SETTINGS,
+               p->period);
+    p->period = script_number(s);
+    if (p->period == 0) {
+        p->phase = PHASE_DONE;
+    } else {
+        script_run(s,
+                   "OPTIMIZE TABLE " BY_TIME " PARTITION %" PRIu64
+                   " FINAL SETTINGS optimize_skip_merged_partitions = 1",
+                   p->period);
+    }
+}
+
+/* ---- a complete table ---- */
+
+/* Compares the rows inserted since the last audit with all others. True if some are left. */
+static bool audit(struct script *s, struct progress *p, uint64_t now_ms)
+{
+    char source[256];
+    uint64_t until_ms = 0, more = 0;
+
+    if (script_lock(s, &s->table->inserts)) { /* waits for inserts that began before now_ms */
+        script_unlock(&s->table->inserts);
+    }
+    script_run(s,
+               "SELECT concat(toString(max(inserted_at)), ' ', toString(count() = " STEP_ROWS
+               ")) AS value FROM (SELECT inserted_at FROM " BY_TIME " WHERE inserted_at > %" PRIu64
+               " AND inserted_at < %" PRIu64 " ORDER BY inserted_at LIMIT " STEP_ROWS
+               ") HAVING count() > 0" READ_SETTINGS,
+               p->audited_ms, now_ms);
+    if (script_numbers(s, (uint64_t *[]){&until_ms, &more, NULL}) == NULL) {
+        return false;
+    }
+    (void)snprintf(source, sizeof source,
+                   BY_TIME " WHERE uuid IN (SELECT uuid FROM " BY_TIME
+                           " WHERE inserted_at > %" PRIu64 " AND inserted_at <= %" PRIu64 ")",
+                   p->audited_ms, until_ms);
+    query_table_hide_duplicates(s, source, "1");
+    p->audited_ms = until_ms;
+    save_progress(s, p);
+    return more;
+}
+
+static uint64_t maintain(struct script *s, struct sqlite3 *db, const struct catalog *c,
+                         struct progress *p)
+{
+    struct query_table *t = s->table;
+    uint64_t start_ns = os_clock_mono_ns();
+    bool just_built = t->state == TABLE_BUILDING;
+    const struct baseline before = t->baseline;
+
+    if (!query_table_check_drift(s, db, c->bytes)) {
+        return 0;
+    }
+    /* After inserts, the audit saves the baseline. */
+    if (!before.known || t->baseline.rows < before.rows ||
+        t->baseline.mutation != before.mutation) {
+        save_progress(s, p);
+    }
+    if (just_built || (c->in_use && start_ns >= t->next_audit_ns)) {
+        if (audit(s, p, c->now_ms) && just_built) {
+            return 0;
+        }
+        t->next_audit_ns = just_built ? 0 : start_ns + (os_clock_mono_ns() - start_ns) * AUDIT_REST;
+    }
+    if (!c->in_use) {
+        point_view(s, QUERY_TABLE);
+    }
+    bool columns_change = query_table_update_columns(s, db);
+    if (!s->failed) {
+        query_table_report_current();
+        t->state = TABLE_READY;
+    }
+    return columns_change ? COLUMNS_MS : IDLE_MS;
+}
+
+static uint64_t advance(struct script *s, struct sqlite3 *db)
+{
+    struct catalog c = read_catalog(s);
+    struct progress p = c.table && c.feed ? read_progress(s) : (struct progress){0};
+
+    if (c.replicated) {
+        script_fail(s,
+                    "the query table does not support replicated tables; set query_table to off");
+    }
+    if (s->failed) {
+        return 0;
+    }
+    p.phase = p.origin == c.origin ? p.phase : PHASE_NONE;
+    s->slow = p.phase != PHASE_NONE;
+    if (p.phase != PHASE_NONE && !s->table->baseline.known) {
+        read_baseline(s);
+    }
+    if (p.phase == PHASE_DONE) {
+        return maintain(s, db, &c, &p);
+    }
+    s->table->state = TABLE_BUILDING;
+    if (s->target->embedded && disk_reserve_reached()) {
+        return WAIT_MS;
+    }
+    if (p.phase == PHASE_NONE) {
+        begin(s, &c, &p);
+    } else if (p.phase == PHASE_COPY) {
+        copy(s, &p);
+    } else if (p.phase == PHASE_DEDUPLICATE) {
+        deduplicate(s, &p);
+    } else {
+        merge(s, &p);
+    }
+    save_progress(s, &p);
+    return 0;
+}
+
+uint64_t query_table_step(struct worker *worker, void *table)
+{
+    struct query_table *t = table;
+    struct script s = {.table = t,
+                       .target = t->target,
+                       .connection = &t->connection,
+                       .cancel = worker_cancel(worker)};
+    struct paused paused;
+    uint64_t wait_ms = IDLE_MS;
+
+    if (t->state == TABLE_OFF) {
+        return IDLE_MS;
+    }
+    query_table_store_suggestions(t, worker);
+    paused_read(t->target->data, &paused);
+    /* A restored server starts paused, and an external table may still be the original's. */
+    bool waits = paused.on && (t->enabled || !t->target->embedded);
+    waits = waits || takeover_unsettled_ms() > 0; /* a deposed node could still empty the table */
+    if (waits || t->requests != 0 || !script_lock(&s, &t->maintenance)) {
+        return WAIT_MS;
+    }
+    if (t->enabled && t->damaged) { /* until the guard has it emptied */
+        t->state = TABLE_BUILDING;
+        wait_ms = WAIT_MS;
+    } else if (t->enabled) {
+        wait_ms = advance(&s, store_reader_db(worker_reader(worker)));
+    } else {
+        query_table_clear(&s);
+        (void)query_table_update_columns(&s, NULL);
+        t->state = s.failed ? TABLE_STARTING : TABLE_OFF;
+    }
+    script_unlock(&t->maintenance);
+    if (!s.failed) {
+        worker_succeeded(worker);
+        return wait_ms;
+    }
+    if (guard_is_damage(s.result.code, SLICE(""))) {
+        guard_suspect();
+    }
+    /* The engine is starting or missing, which delivery reports. */
+    return s.unreachable && t->target->embedded ? WAIT_MS : worker_failed(worker, s.result.text);
+}

@@ -1,0 +1,524 @@
+/* Makes the property columns follow the table chosen_columns, and fills them. All progress is in
+ * the columns' comments (property_schema.h), so each step can follow a crash or a restore.
+ *
+ * Slots are redefined only while nothing is being filled, so at most one backfill runs. */
+#include <inttypes.h>
+
+#include "base/log.h"
+#include "base/problem.h"
+#include "base/thread.h"
+#include "events/clickhouse/statement.h"
+#include "events/query_table/query_table_internal.h"
+#include "events/schema/property_sql.h"
+#include "os/os.h"
+#include "store/disk_reserve.h"
+#include "store/projects/chosen_columns.h"
+#include "store/projects/project_deletion.h"
+#include "store/sql.h"
+#include "json/read.h"
+
+_Static_assert(CHOSEN_SLOTS == PROPERTY_SLOT_COUNT, "each slot needs a column");
+
+#define STALLED_NS (UINT64_C(1800) * 1000000000)
+#define STARTED    "started" /* the comment of PROPERTY_VERSION, once the backfill is submitted */
+#define ALTER      "ALTER TABLE " BY_TIME " "
+
+#define VERIFY_SQL_BYTES 65536 /* one more slot must stay below ClickHouse's 256 KiB */
+
+static const struct problem_kind stalled = {
+    "property_columns_stalled", "Property columns are not being filled",
+    "Queries are correct but slower. Free disk space, or run `tallyman query-table rebuild`.",
+    false};
+
+/* One line of a comment. */
+struct line {
+    bool ready;
+    struct slice project, key;
+};
+
+struct columns {
+    struct buf comment[PROPERTY_COLUMN_COUNT];
+    unsigned found; /* columns, including PROPERTY_VERSION */
+    uint64_t version;
+    bool started;
+};
+
+static bool next_line(struct slice *rest, struct line *line)
+{
+    if (rest->len == 0) {
+        return false;
+    }
+    const char *end = memchr(rest->ptr, '\n', rest->len);
+    struct slice text = slice_of(rest->ptr, end != NULL ? (size_t)(end - rest->ptr) : rest->len);
+    const char *space = memchr(text.ptr, ' ', text.len);
+
+    *rest = slice_from(*rest, text.len + (end != NULL));
+    if (space == NULL || space == text.ptr) {
+        return false;
+    }
+    *line = (struct line){.ready = slice_starts(text, SLICE(COLUMN_READY)),
+                          .project = slice_of(text.ptr + 1, (size_t)(space - text.ptr) - 1),
+                          .key = slice_from(text, (size_t)(space - text.ptr) + 1)};
+    return true;
+}
+
+static void put_line(struct buf *comment, bool ready, struct slice project, struct slice key)
+{
+    buf_printf(comment, "%s%s%.*s %.*s", comment->len != 0 ? "\n" : "",
+               ready ? COLUMN_READY : COLUMN_FILLING, (int)project.len, project.ptr, (int)key.len,
+               key.ptr);
+}
+
+static bool is_ready(const struct buf *comment, struct slice project, struct slice key)
+{
+    struct slice rest = buf_slice(comment);
+    struct line line;
+
+    while (next_line(&rest, &line)) {
+        if (slice_eq(line.project, project) && slice_eq(line.key, key)) {
+            return line.ready;
+        }
+    }
+    return false;
+}
+
+/* Runs the statement, and frees it. */
+static void run(struct script *s, struct buf *sql)
+{
+    if (sql->failed) {
+        script_fail(s, "out of memory");
+    }
+    script_run(s, "%.*s", (int)sql->len, sql->ptr);
+    buf_free(sql);
+}
+
+static void take_column(struct columns *c, struct slice row)
+{
+    struct slice member = {0}, hex = {0};
+    int64_t number = statement_number(row, "number");
+
+    (void)(json_member(row, SLICE("text"), &member) && json_string_raw(member, &hex));
+    c->found++;
+    if (number >= PROPERTY_COLUMN_COUNT) {
+        c->version = (uint64_t)statement_number(row, "version");
+        c->started = hex.len != 0;
+        return;
+    }
+    for (size_t i = 0; i + 1 < hex.len; i += 2) {
+        buf_put_char(&c->comment[number],
+                     (char)(hex_digit(hex.ptr[i]) * 16 + hex_digit(hex.ptr[i + 1])));
+    }
+}
+
+static void read_columns(struct script *s, struct columns *c)
+{
+    struct buf sql = {0}, output = {0};
+    struct slice row;
+
+    buf_put_cstr(&sql, "SELECT toUInt8OrDefault(replaceOne(name, '" PROPERTY_PREFIX
+                       "', ''), toUInt8(255)) AS number, hex(comment) AS text, "
+                       "toUInt64OrZero(default_expression) AS version FROM " QUERY_TABLE_COLUMNS
+                       " AND startsWith(name, '_')");
+    script_query(s, &sql, &output);
+    for (struct slice rest = buf_slice(&output); !s->failed && statement_next_row(&rest, &row);) {
+        take_column(c, row);
+    }
+    for (size_t i = 0; i < PROPERTY_COLUMN_COUNT; i++) {
+        if (c->comment[i].failed) {
+            script_fail(s, "out of memory");
+        }
+    }
+    buf_free(&sql);
+    buf_free(&output);
+}
+
+static void free_columns(struct columns *c)
+{
+    for (size_t i = 0; i < PROPERTY_COLUMN_COUNT; i++) {
+        buf_free(&c->comment[i]);
+    }
+    *c = (struct columns){0};
+}
+
+/* ---- defining slots ---- */
+
+/* The slot's value for a row: the property that the row's project has chosen. */
+static void put_expression(struct buf *sql, const struct buf *comment)
+{
+    struct line line;
+
+    if (comment->len == 0) {
+        buf_put_cstr(sql, "''");
+        return;
+    }
+    buf_put_cstr(sql, PROPERTY_MAP "[transform(CAST(project, 'String')");
+    for (int keys = 0; keys <= 1; keys++) {
+        const char *separator = ", [";
+
+        for (struct slice rest = buf_slice(comment); next_line(&rest, &line); separator = ", ") {
+            buf_put_cstr(sql, separator);
+            statement_put_string(sql, keys ? line.key : line.project);
+        }
+        buf_put_char(sql, ']');
+    }
+    buf_put_cstr(sql, ", '')]");
+}
+
+struct redefinition {
+    const struct columns *now;
+    struct columns wanted;
+};
+
+static int add_choice(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct redefinition *r = ctx;
+    int64_t slot = sqlite3_column_int64(row, 0);
+    struct slice project = db_column(row, 1), key = db_column(row, 2);
+
+    if (slot < 0 || slot >= PROPERTY_SLOT_COUNT || !property_key_is_valid(key)) {
+        return err_set(e, ERR_CORRUPT, "the table chosen_columns has an invalid row");
+    }
+    put_line(&r->wanted.comment[slot], is_ready(&r->now->comment[slot], project, key), project,
+             key);
+    return r->wanted.comment[slot].failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : 0;
+}
+
+/* True if a slot has changed. Without `db`, all slots become empty. */
+static bool redefine(struct script *s, struct sqlite3 *db, const struct columns *c)
+{
+    struct redefinition r = {.now = c};
+    struct err e = {0};
+    bool changed = false;
+
+    if (db != NULL &&
+        sql_each(db,
+                 "SELECT slot, name, property FROM chosen_columns JOIN projects ON id = project"
+                 " WHERE " PROJECT_IS_LIVE("id") " ORDER BY id",
+                 NULL, add_choice, &r, &e) != 0) {
+        script_fail(s, e.text);
+    }
+    for (unsigned i = 0; i < PROPERTY_SLOT_COUNT; i++) {
+        const struct buf *comment = &r.wanted.comment[i];
+        struct buf sql = {0};
+
+        if (slice_eq(buf_slice(comment), buf_slice(&c->comment[i]))) {
+            continue;
+        }
+        changed = true;
+        buf_printf(&sql,
+                   ALTER "COMMENT COLUMN " PROPERTY_VERSION " '', MODIFY COLUMN " PROPERTY_PREFIX
+                         "%u " PROPERTY_TYPE " DEFAULT ",
+                   i);
+        put_expression(&sql, comment);
+        buf_put_cstr(&sql, " COMMENT ");
+        statement_put_string(&sql, buf_slice(comment));
+        run(s, &sql);
+    }
+    free_columns(&r.wanted);
+    return changed;
+}
+
+/* ---- filling ---- */
+
+struct backfill {
+    bool column[PROPERTY_COLUMN_COUNT];
+    bool usual;          /* some usual column is among them */
+    struct buf projects; /* ", 'name'" for each project with a slot to fill */
+};
+
+static bool find_backfill(const struct columns *c, struct backfill *b)
+{
+    struct line line;
+
+    for (size_t i = 0; i < PROPERTY_COLUMN_COUNT; i++) {
+        for (struct slice rest = buf_slice(&c->comment[i]); next_line(&rest, &line);) {
+            b->column[i] |= !line.ready;
+            b->usual |= !line.ready && i >= PROPERTY_SLOT_COUNT;
+            if (!line.ready && i < PROPERTY_SLOT_COUNT) {
+                buf_put_cstr(&b->projects, ", ");
+                statement_put_string(&b->projects, line.project);
+            }
+        }
+    }
+    return b->usual || b->projects.len != 0 || b->projects.failed;
+}
+
+/* Rows in parts that predate the columns, and rows whose slots have an earlier definition. */
+static uint64_t count_unfilled(struct script *s, const struct backfill *b, uint64_t version)
+{
+    struct buf sql = {.failed = b->projects.failed};
+
+    buf_put_cstr(
+        &sql,
+        "SELECT toString(ifNull((SELECT sum(rows_in_granule) FROM mergeTreeIndex('" EVENTS_DATABASE
+        "', '" QUERY_TABLE "', with_marks = true) WHERE isNull(`" PROPERTY_VERSION
+        ".mark`.1)), 0)");
+    if (b->projects.len != 0) {
+        buf_printf(&sql,
+                   " + ifNull((SELECT count() FROM " BY_TIME " WHERE " PROPERTY_VERSION
+                   " != %" PRIu64 " AND project IN (%.*s)), 0)",
+                   version, (int)b->projects.len - 2, b->projects.ptr + 2);
+    }
+    buf_put_cstr(&sql, ") AS value" READ_SETTINGS);
+    run(s, &sql);
+    return script_number(s);
+}
+
+/* ClickHouse runs the mutation in the background, part by part, and resumes it after a restart. */
+static void submit(struct script *s, const struct columns *c, const struct backfill *b,
+                   uint64_t version)
+{
+    struct buf sql = {0};
+
+    buf_printf(&sql, ALTER "UPDATE " PROPERTY_VERSION " = %" PRIu64, version);
+    for (unsigned i = 0; i < PROPERTY_COLUMN_COUNT; i++) {
+        if (!b->column[i]) {
+            continue;
+        }
+        buf_printf(&sql, ", " PROPERTY_PREFIX "%u = ", i);
+        if (i < PROPERTY_SLOT_COUNT) {
+            put_expression(&sql, &c->comment[i]);
+        } else { /* reading the missing columns computes them all from one parse */
+            buf_printf(&sql, PROPERTY_PREFIX "%u", i);
+        }
+    }
+    if (b->usual || b->projects.len == 0) {
+        buf_put_cstr(&sql, " WHERE 1");
+    } else {
+        buf_printf(&sql, " WHERE project IN (%.*s)", (int)b->projects.len - 2, b->projects.ptr + 2);
+    }
+    buf_put_cstr(&sql, " SETTINGS mutations_sync = 0");
+    run(s, &sql);
+}
+
+static void start(struct script *s, const struct columns *c, const struct backfill *b)
+{
+    uint64_t version = c->version + 1;
+
+    /* The lock waits for inserts that use the earlier definitions. */
+    if (script_lock(s, &s->table->inserts)) {
+        script_run(s, ALTER "MODIFY COLUMN " PROPERTY_VERSION " UInt64 DEFAULT %" PRIu64, version);
+        script_unlock(&s->table->inserts);
+    }
+    if (count_unfilled(s, b, version) != 0) {
+        submit(s, c, b, version);
+    }
+    script_run(s, ALTER "COMMENT COLUMN " PROPERTY_VERSION " '" STARTED "'");
+}
+
+static void publish(struct script *s, const struct columns *c, const struct backfill *b)
+{
+    struct buf sql = {0}, comment = {0};
+    struct line line;
+
+    for (unsigned i = 0; i < PROPERTY_COLUMN_COUNT; i++) {
+        if (b->column[i]) {
+            for (struct slice rest = buf_slice(&c->comment[i]); next_line(&rest, &line);) {
+                put_line(&comment, true, line.project, line.key);
+            }
+            buf_printf(&sql, "%sCOMMENT COLUMN " PROPERTY_PREFIX "%u ", sql.len != 0 ? ", " : ALTER,
+                       i);
+            statement_put_string(&sql, buf_slice(&comment));
+            sql.failed |= comment.failed;
+            buf_free(&comment);
+        }
+        /* A slot's comment can be long, so each has its own statement. */
+        if (sql.len != 0 && (i < PROPERTY_SLOT_COUNT || i + 1 == PROPERTY_COLUMN_COUNT)) {
+            run(s, &sql);
+        }
+    }
+}
+
+static void fill(struct script *s, struct columns *c, const struct backfill *b)
+{
+    struct column_work *w = &s->table->columns;
+    uint64_t now_ns = os_clock_mono_ns();
+
+    if (!c->started && !disk_reserve_reached()) {
+        start(s, c, b);
+        c->version++;
+        c->started = true;
+    }
+    uint64_t unfilled = c->started ? count_unfilled(s, b, c->version) : UINT64_MAX;
+    if (s->failed) {
+        return;
+    }
+    if (unfilled != w->unfilled || unfilled == 0) {
+        w->unfilled = unfilled;
+        w->progress_ns = now_ns;
+        problem_clear(&stalled, NULL);
+    } else if (now_ns - w->progress_ns > STALLED_NS) {
+        problem_raise(&stalled, "", "the backfill has made no progress for 30 minutes");
+    }
+    if (unfilled == 0) {
+        publish(s, c, b);
+    }
+}
+
+/* ---- verifying ---- */
+
+/* Appends " OR " and a condition for the rows in which a ready column is wrong. */
+static void put_mismatch(struct buf *sql, unsigned column, const struct buf *comment)
+{
+    struct buf ready = {0}, projects = {0};
+    struct line line;
+
+    for (struct slice rest = buf_slice(comment); next_line(&rest, &line);) {
+        if (line.ready && column >= PROPERTY_SLOT_COUNT) {
+            buf_printf(sql, " OR " PROPERTY_PREFIX "%u != " PROPERTY_MAP "[", column);
+            statement_put_string(sql, line.key);
+            buf_put_char(sql, ']');
+        } else if (line.ready) {
+            put_line(&ready, true, line.project, line.key);
+            buf_put_cstr(&projects, projects.len != 0 ? ", " : "");
+            statement_put_string(&projects, line.project);
+        }
+    }
+    if (projects.len != 0) {
+        buf_printf(sql, " OR (project IN (%.*s) AND " PROPERTY_PREFIX "%u != ", (int)projects.len,
+                   projects.ptr, column);
+        put_expression(sql, &ready);
+        buf_put_char(sql, ')');
+    }
+    sql->failed |= ready.failed || projects.failed;
+    buf_free(&ready);
+    buf_free(&projects);
+}
+
+bool query_table_columns_differ(struct script *s)
+{
+    struct columns c = {0};
+    struct buf sql = {0};
+    bool differ = false;
+
+    if (!query_table_has_columns(s->table)) {
+        return false;
+    }
+    read_columns(s, &c);
+    for (unsigned i = 0; i < PROPERTY_COLUMN_COUNT && !s->failed && !differ; i++) {
+        if (sql.len == 0) {
+            buf_put_cstr(&sql, "SELECT toString(countIf(0");
+        }
+        put_mismatch(&sql, i, &c.comment[i]);
+        /* Each statement parses all events, so it takes as many columns as fit. */
+        if (sql.len > VERIFY_SQL_BYTES || i + 1 == PROPERTY_COLUMN_COUNT) {
+            buf_printf(&sql, ")) AS value FROM " BY_TIME " WHERE is_deleted = 0" COPY_SETTINGS(0));
+            run(s, &sql);
+            differ = !s->failed && script_number(s) != 0;
+        }
+    }
+    buf_free(&sql);
+    free_columns(&c);
+    return differ;
+}
+
+/* ---- properties of slow queries ---- */
+
+static int store_suggestions(void *ctx, struct store *store, struct err *e)
+{
+    const struct suggestions *list = ctx;
+
+    for (size_t i = 0; i < list->count; i++) {
+        struct err why = {0};
+        int r = chosen_columns_add(store, list->item[i].project, slice_cstr(list->item[i].key),
+                                   true, &why);
+
+        if (r != 0 && r != ERR_CONFLICT && r != ERR_NOT_FOUND) {
+            *e = why;
+            return r;
+        }
+    }
+    return 0;
+}
+
+void query_table_note_slow_query(struct query_table *t, int64_t project, struct slice sql)
+{
+    struct property_use use;
+
+    if (!query_table_has_columns(t) || t->state != TABLE_READY || !property_sql_scan(sql, &use)) {
+        return;
+    }
+    struct suggestions *list = &t->columns.suggestions;
+    mutex_lock(&t->columns.mutex);
+    for (size_t i = 0; i < use.count && list->count < SUGGESTIONS_MAX; i++) {
+        if (!property_key_is_usual(use.key[i])) {
+            list->item[list->count].project = project;
+            memcpy(list->item[list->count].key, use.key[i].ptr, use.key[i].len);
+            list->item[list->count++].key[use.key[i].len] = '\0';
+        }
+    }
+    bool waiting = list->count != 0;
+    mutex_unlock(&t->columns.mutex);
+    if (waiting) {
+        query_table_wake(t);
+    }
+}
+
+void query_table_store_suggestions(struct query_table *t, struct worker *worker)
+{
+    struct err e = {0};
+
+    mutex_lock(&t->columns.mutex);
+    struct suggestions list = t->columns.suggestions;
+    t->columns.suggestions.count = 0;
+    mutex_unlock(&t->columns.mutex);
+    /* The next slow query suggests them again. */
+    if (list.count != 0 && worker_commit(worker, store_suggestions, &list, &e) != 0) {
+        log_line(LOG_WARN, "query-table", "cannot choose property columns: %s", e.text);
+    }
+}
+
+/* ---- the step ---- */
+
+bool query_table_update_columns(struct script *s, struct sqlite3 *db)
+{
+    struct columns c = {0};
+    struct backfill b = {0};
+    bool busy = false;
+
+    if (!s->table->target->embedded) {
+        return false;
+    }
+    read_columns(s, &c);
+    if (s->failed || (db == NULL && c.found == 0)) {
+        busy = false;
+    } else if (c.found <= PROPERTY_COLUMN_COUNT) {
+        busy = script_run(s, "%s", PROPERTY_COLUMNS_ADD);
+    } else if (db != NULL && find_backfill(&c, &b)) {
+        busy = true;
+        fill(s, &c, &b);
+    } else {
+        busy = redefine(s, db, &c);
+    }
+    buf_free(&b.projects);
+    free_columns(&c);
+    return busy;
+}
+
+bool query_table_has_columns(const struct query_table *t)
+{
+    return t != NULL && t->enabled && t->target->embedded;
+}
+
+void query_table_find_ready_columns(struct query_table *t, struct slice project,
+                                    struct property_state *list, size_t count)
+{
+    struct clickhouse *connection = NULL;
+    struct columns c = {0};
+
+    if (!query_table_has_columns(t) || t->state != TABLE_READY) {
+        return;
+    }
+    struct script s = {
+        .table = t, .target = t->target, .connection = &connection, .cancel = &t->stopping};
+    read_columns(&s, &c);
+    for (size_t i = 0; i < count; i++) {
+        for (size_t column = 0; !s.failed && column < PROPERTY_COLUMN_COUNT; column++) {
+            list[i].ready |=
+                is_ready(&c.comment[column],
+                         column < PROPERTY_SLOT_COUNT ? project : SLICE(ALL_PROJECTS), list[i].key);
+        }
+    }
+    free_columns(&c);
+    clickhouse_free(connection);
+}

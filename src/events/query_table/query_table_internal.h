@@ -1,0 +1,120 @@
+/* What the files of the query table share. */
+#ifndef SINK_QUERY_TABLE_INTERNAL_H
+#define SINK_QUERY_TABLE_INTERNAL_H
+
+#include <pthread.h>
+
+#include "events/clickhouse/clickhouse_internal.h"
+#include "events/query_table/query_table.h"
+#include "events/schema/property_schema.h"
+
+#define BY_TIME      EVENTS_DATABASE "." QUERY_TABLE
+#define COPY_COLUMNS EVENTS_VIEW_COLUMNS ", is_deleted"
+#define VALUE_BYTES  512
+
+#define NOW_MS "toUnixTimestamp64Milli(now64(3))"
+
+/* These override the user's profile, and leave a core and most of the memory to queries. */
+#define READ_SETTINGS " SETTINGS final = 0, max_threads = 1"
+#define COPY_SETTINGS(within_partitions)                                               \
+    READ_SETTINGS ", max_block_size = 8192, min_insert_block_size_bytes = 100000000, " \
+                  "max_partitions_per_insert_block = 0, "                              \
+                  "do_not_merge_across_partitions_select_final = " #within_partitions
+
+#define CODE_UNKNOWN_TABLE 60
+
+enum table_state { TABLE_OFF, TABLE_STARTING, TABLE_BUILDING, TABLE_READY };
+
+/* The state of events_v2 when the table was last known to equal it. */
+struct baseline {
+    bool known;
+    uint64_t rows, mutation;
+    uint64_t inserted; /* of struct query_table, at that time */
+};
+
+#define SUGGESTIONS_MAX 64
+
+/* Properties of slow queries, on their way from the event loop to the worker. */
+struct suggestions {
+    struct {
+        int64_t project;
+        char key[PROPERTY_KEY_BYTES + 1];
+    } item[SUGGESTIONS_MAX];
+    size_t count;
+};
+
+struct column_work {
+    pthread_mutex_t mutex; /* of the suggestions */
+    struct suggestions suggestions;
+    uint64_t unfilled, progress_ns; /* rows that the backfill has left, and when that changed */
+};
+
+struct query_table {
+    const struct clickhouse_options *target;
+    bool enabled;
+    struct buf gaps;      /* " OR ..." for each range of event ids that a restore has forgotten */
+    int64_t last_restore; /* the end of the latest such range, or 0 */
+    _Atomic enum table_state state;
+    atomic_uint requests; /* rebuilds and comparisons that are waiting */
+    atomic_bool stopping;
+    struct worker *worker;
+    struct clickhouse *connection; /* the worker's */
+    uint64_t next_audit_ns;
+    atomic_bool damaged;
+    _Atomic uint64_t inserted; /* rows, since startup */
+    struct baseline baseline;
+    struct column_work columns;
+    uint64_t bytes_seen, next_look_ns, next_compare_ns;
+
+    /* Locks, in the order in which they are taken. Only `inserts` is ever shared. */
+    pthread_rwlock_t maintenance; /* a step of the worker, a rebuild or a comparison */
+    pthread_rwlock_t inserts;     /* shared by inserts into events_v2 */
+    pthread_rwlock_t copying;     /* statements that write rows they have read */
+};
+
+/* A sequence of statements. After the first failure, the rest are skipped and return false. */
+struct script {
+    struct query_table *table;
+    const struct clickhouse_options *target; /* NULL: *connection is open, and stays open */
+    struct clickhouse **connection;
+    const atomic_bool *cancel;
+    bool slow; /* statements may take an hour */
+    bool failed, unreachable;
+    struct sink_result result;
+    char value[VALUE_BYTES]; /* the String column `value` of the last statement's first row */
+};
+
+bool script_run(struct script *s, const char *format, ...) __attribute__((format(printf, 2, 3)));
+/* Appends the result to `output` as JSONEachRow. */
+void script_query(struct script *s, const struct buf *sql, struct buf *output);
+uint64_t script_number(const struct script *s);
+/* Reads numbers separated by spaces from s->value. Returns the rest, or NULL if one is missing. */
+const char *script_numbers(struct script *s, uint64_t *const *numbers);
+void script_fail(struct script *s, const char *text);
+/* Takes the lock exclusively. False if the script has failed or is cancelled meanwhile. */
+bool script_lock(struct script *s, pthread_rwlock_t *lock);
+void script_unlock(pthread_rwlock_t *lock);
+
+/* Finds events that have several receipt times among the rows `FROM source`, and hides the copies
+ * that events_v2 FINAL does not return. Only rows that meet the condition `scope` are hidden. */
+void query_table_hide_duplicates(struct script *s, const char *source, const char *scope);
+/* Points the view at events_v2, stops feeding the table and empties it. */
+void query_table_clear(struct script *s);
+/* Leaves the number of events that meet the condition and their checksum in s->value. */
+void query_table_summarize(struct script *s, const char *table, const char *condition);
+/* Compares all events but those that are being deleted, and counts each table's. */
+bool query_table_equal(struct script *s, struct sqlite3 *db, uint64_t *in_source,
+                       uint64_t *in_copy);
+void query_table_take_baseline(struct script *s);
+/* False if the table was outdated and has been emptied. `bytes` is the size of events_v2. */
+bool query_table_check_drift(struct script *s, struct sqlite3 *db, uint64_t bytes);
+void query_table_report_current(void);
+void query_table_store_suggestions(struct query_table *t, struct worker *worker);
+/* One step towards the property columns that `db` chooses, or none if it is NULL. True if more
+ * steps follow. */
+bool query_table_update_columns(struct script *s, struct sqlite3 *db);
+/* True if a ready property column differs from `properties`. Needs the lock `maintenance`. */
+bool query_table_columns_differ(struct script *s);
+uint64_t query_table_step(struct worker *worker, void *table);
+
+#endif

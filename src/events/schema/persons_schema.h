@@ -1,0 +1,46 @@
+/* The ClickHouse tables and views of persons. They are a copy of store/persons.h. */
+#ifndef BASE_PERSONS_SCHEMA_H
+#define BASE_PERSONS_SCHEMA_H
+
+#include "events/schema/events_schema.h"
+
+#define PERSONS_TABLE    "persons_v1"
+#define PERSON_IDS_TABLE "person_ids_v1"
+
+#define PERSON_TABLE_DEFINITION(columns, key)                                           \
+    " (project LowCardinality(String), " columns ", version UInt64, is_deleted UInt8) " \
+    "ENGINE = ReplacingMergeTree(version, is_deleted) ORDER BY (project, " key          \
+    ") " DURABLE_SETTINGS
+
+#define PERSONS_DEFINITION                                                                         \
+    PERSON_TABLE_DEFINITION("person_id UUID, is_identified Bool, created_at DateTime64(3,'UTC'), " \
+                            "properties String CODEC(ZSTD(1))",                                    \
+                            "person_id")
+/* The key is a hash, so that a tombstone need not keep the id of an erased user. */
+#define PERSON_IDS_DEFINITION                                                                      \
+    PERSON_TABLE_DEFINITION("id_hash UUID, distinct_id String, person_id UUID, deleted_us UInt64", \
+                            "id_hash")
+
+// clang-format off
+#define PERSONS_VIEW_LIST(D, C) \
+    D("project") ", " C("person_id") ", " C("is_identified") ", " C("created_at") ", " \
+    C("properties")
+// clang-format on
+#define PERSON_IDS_VIEW_LIST(D, C) D("project") ", " C("distinct_id") ", " C("person_id")
+
+/* Adds person_id to rows with a project and a distinct_id. `ids` is the view person_distinct_ids.
+ * An id without a person gets its own hash, as in person_id_hash. */
+#define PERSON_ID_COLUMN                                   \
+    "ifNull(linked, toUUID(UUIDNumToString(toFixedString(" \
+    "substring(SHA256(concat(project, char(0), distinct_id)), 1, 16), 16)))) AS person_id"
+#define PERSON_JOIN(rows, ids)                                \
+    rows " AS e LEFT ANY JOIN (SELECT project, distinct_id, " \
+         "toNullable(person_id) AS linked FROM " ids ") AS i USING (project, distinct_id)"
+#define PERSON_EVENTS_SELECT(events, ids) \
+    "SELECT " EVENTS_VIEW_COLUMNS ", " PERSON_ID_COLUMN " FROM " PERSON_JOIN(events, ids)
+
+/* X(name, definition) */
+#define PERSON_TABLES(X) \
+    X(PERSONS_TABLE, PERSONS_DEFINITION) X(PERSON_IDS_TABLE, PERSON_IDS_DEFINITION)
+
+#endif

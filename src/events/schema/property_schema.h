@@ -1,0 +1,64 @@
+/* The property columns of the query table, on the embedded engine.
+ *
+ * A column holds the JSON text of one property, or '' if the event lacks it. The usual columns hold
+ * the same key for all projects. Each project assigns its own keys to the slots.
+ *
+ * A column's comment has one line for each key: COLUMN_READY or COLUMN_FILLING, the project or
+ * ALL_PROJECTS, a space and the key. docs/internals/property-columns.md explains the design. */
+#ifndef SCHEMA_PROPERTY_SCHEMA_H
+#define SCHEMA_PROPERTY_SCHEMA_H
+
+#include "events/schema/events_schema.h"
+
+/* X(number, key). A released number keeps its key. */
+#define USUAL_PROPERTIES(X)      \
+    X(12, "$current_url")        \
+    X(13, "$pathname")           \
+    X(14, "$host")               \
+    X(15, "$referrer")           \
+    X(16, "$referring_domain")   \
+    X(17, "$browser")            \
+    X(18, "$os")                 \
+    X(19, "$device_type")        \
+    X(20, "$geoip_country_code") \
+    X(21, "utm_source")          \
+    X(22, "utm_medium")          \
+    X(23, "utm_campaign")
+#define PROPERTY_SLOTS(X)     X(0) X(1) X(2) X(3) X(4) X(5) X(6) X(7) X(8) X(9) X(10) X(11)
+#define PROPERTY_SLOT_COUNT   12
+#define PROPERTY_COLUMN_COUNT 24
+
+#define PROPERTY_PREFIX    "_property_"
+#define PROPERTY_VERSION   "_slots_version" /* of the slots' definitions that filled the row */
+#define PROPERTY_DATABASE  "q_columns"      /* `events` and `person_events` with these columns */
+#define PROPERTY_KEY_BYTES 100
+
+#define COLUMN_READY   "+"
+#define COLUMN_FILLING "-"
+#define ALL_PROJECTS   "*"
+
+#define PROPERTY_TYPE "LowCardinality(String)"
+/* An insert parses each row once for all columns. Of duplicate keys the first counts, as in
+ * JSONExtract. */
+#define PROPERTY_MAP "CAST(JSONExtractKeysAndValuesRaw(properties), 'Map(String, String)')"
+
+#define ADD_USUAL_COLUMN(n, key)                                                               \
+    " ADD COLUMN IF NOT EXISTS " PROPERTY_PREFIX #n " " PROPERTY_TYPE " DEFAULT " PROPERTY_MAP \
+    "['" key "'] COMMENT '" COLUMN_FILLING ALL_PROJECTS " " key "',"
+#define ADD_SLOT_COLUMN(n) " ADD COLUMN IF NOT EXISTS " PROPERTY_PREFIX #n " " PROPERTY_TYPE ","
+// clang-format off
+#define PROPERTY_COLUMNS_ADD                                                \
+    "ALTER TABLE " EVENTS_DATABASE "." QUERY_TABLE                          \
+    PROPERTY_SLOTS(ADD_SLOT_COLUMN) USUAL_PROPERTIES(ADD_USUAL_COLUMN)      \
+    " ADD COLUMN IF NOT EXISTS " PROPERTY_VERSION " UInt64 DEFAULT 0"
+// clang-format on
+
+#define QUERY_TABLE_COLUMNS \
+    "system.columns WHERE database = '" EVENTS_DATABASE "' AND table = '" QUERY_TABLE "'"
+/* The columns `number` and `line`, for each line of each column's comment. */
+#define PROPERTY_LINES                                                               \
+    "(SELECT toUInt8OrZero(replaceOne(name, '" PROPERTY_PREFIX "', '')) AS number, " \
+    "arrayJoin(splitByChar('\\n', comment)) AS line FROM " QUERY_TABLE_COLUMNS       \
+    " AND startsWith(name, '" PROPERTY_PREFIX "') AND comment != '')"
+
+#endif
