@@ -18,8 +18,7 @@
 #include <time.h>
 
 #include "base/ensure.h"
-
-#define NS_PER_S 1000000000ull
+#include "os/os.h"
 
 #define METER_SUB_BITS 6
 #define METER_SUB      (1u << METER_SUB_BITS)

@@ -4,8 +4,6 @@
 #include "base/hash.h"
 #include "os/os.h"
 
-#define SECOND_NS UINT64_C(1000000000)
-
 struct entry {
     uint8_t hash[SHA256_LEN];
     uint64_t expires; /* 0 in an unused entry */
@@ -74,7 +72,7 @@ int session_create_code(const struct caller *caller, uint64_t now, char code[SES
         return ERR_INTERNAL_ERROR;
     }
     struct entry *entry = allocate(codes, caller, now);
-    *entry = (struct entry){.expires = now + SESSION_CODE_SECONDS * SECOND_NS, .caller = *caller};
+    *entry = (struct entry){.expires = now + SESSION_CODE_SECONDS * NS_PER_S, .caller = *caller};
     sha256_once(slice_cstr(code), entry->hash);
     return 0;
 }
@@ -100,8 +98,8 @@ int session_create(const struct caller *caller, uint64_t now, struct session_sec
         return ERR_INTERNAL_ERROR;
     }
     struct entry *entry = allocate(sessions, caller, now);
-    *entry = (struct entry){.expires = now + SESSION_IDLE_SECONDS * SECOND_NS,
-                            .expires_max = now + SESSION_MAX_SECONDS * SECOND_NS,
+    *entry = (struct entry){.expires = now + SESSION_IDLE_SECONDS * NS_PER_S,
+                            .expires_max = now + SESSION_MAX_SECONDS * NS_PER_S,
                             .caller = *caller};
     entry->caller.session = ++last_id;
     hash_pair(slice_cstr(out->cookie), slice_cstr(out->csrf), entry->hash);
@@ -110,7 +108,7 @@ int session_create(const struct caller *caller, uint64_t now, struct session_sec
 
 bool session_find(struct slice cookie, struct slice csrf, uint64_t now, struct caller *out)
 {
-    uint64_t idle_end = now + SESSION_IDLE_SECONDS * SECOND_NS;
+    uint64_t idle_end = now + SESSION_IDLE_SECONDS * NS_PER_S;
     uint8_t hash[SHA256_LEN];
 
     hash_pair(cookie, csrf, hash);

@@ -5,8 +5,7 @@
 #include "os/os.h"
 #include "term/pause.h"
 
-#define POLL_MS  100
-#define NS_PER_S UINT64_C(1000000000)
+#define POLL_MS 100
 
 struct progress {
     uint64_t deleted, deadline_ns;

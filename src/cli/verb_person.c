@@ -3,8 +3,7 @@
 #include "os/os.h"
 #include "term/pause.h"
 
-#define POLL_MS  200
-#define NS_PER_S UINT64_C(1000000000)
+#define POLL_MS 200
 
 static int build(struct command *c)
 {

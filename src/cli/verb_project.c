@@ -13,7 +13,6 @@
 #define NAME_WIDTH     35 /* delivery.oldest_pending_received_at */
 #define DELETE_WAIT_S  10
 #define DELETE_POLL_MS 250
-#define NS_PER_S       UINT64_C(1000000000)
 
 static struct arg_texts metadata;
 static const struct arg_option options[] = {

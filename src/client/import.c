@@ -15,7 +15,6 @@
 #define BATCH_LINES 1000
 #define BATCH_BYTES (1u << 20)
 #define RETRY_MS    200
-#define NS_PER_S    UINT64_C(1000000000)
 #define NOTICE_NS   (30 * NS_PER_S)
 
 struct batch {

@@ -2,7 +2,6 @@
  *
  * The settings file is located relative to the program. A binary in a build directory, and so any
  * test, therefore never reaches a service installed on the same machine. */
-#include <errno.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -10,14 +9,8 @@
 
 #include "config/config.h"
 #include "config/setup_settings.h"
+#include "os/file.h"
 #include "os/os.h"
-
-/* A path that cannot be examined is not missing: the command should report why. */
-static bool is_missing(const char *path)
-{
-    struct os_stat st;
-    return os_stat(path, &st) == -ENOENT;
-}
 
 /* PREFIX/bin/tallyman uses PREFIX/etc, except that /usr uses /etc. */
 bool config_installed_settings(char *out, size_t size)
@@ -35,7 +28,7 @@ bool config_installed_settings(char *out, size_t size)
     *end = '\0';
     const char *root = strcmp(prefix, "/usr") == 0 ? "" : prefix;
     return (size_t)snprintf(out, size, "%s/etc/tallyman/tallyman.json", root) < size &&
-           !is_missing(out);
+           !path_is_missing(out);
 }
 
 /* ./data still wins, because a command meant for it must never change the service's data. */
@@ -77,5 +70,5 @@ const char *config_default_data(void)
         log_line(LOG_WARN, "config", "ignoring the installed settings: %s", e.text);
         return local;
     }
-    return is_missing(directory) ? local : directory;
+    return path_is_missing(directory) ? local : directory;
 }

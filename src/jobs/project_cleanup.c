@@ -2,7 +2,6 @@
  * must be safe to repeat. A deletion that waits or fails does not delay the others. */
 #include "jobs/project_cleanup.h"
 
-#include <errno.h>
 #include <stdio.h>
 
 #include "base/log.h"
@@ -13,6 +12,7 @@
 #include "events/clickhouse/readers/readers.h"
 #include "events/guard/guard.h"
 #include "files/package/deleted_project.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "pipeline/export.h"
 #include "store/disk_reserve.h"
@@ -120,15 +120,6 @@ static int wait_for_senders(struct task *t, struct err *e)
     return r;
 }
 
-static bool is_missing(const char *data, const char *name)
-{
-    char path[4400];
-    struct os_stat st;
-
-    (void)snprintf(path, sizeof path, "%s/%s", data, name);
-    return os_stat(path, &st) == -ENOENT;
-}
-
 /* Rows in ClickHouse are known only by the project's name, which another server may use too. */
 static int check_rows_are_ours(struct task *t, struct err *e)
 {
@@ -164,7 +155,8 @@ static int clear_clickhouse(struct task *t, struct err *e)
 
     /* An instance that has never had a ClickHouse must not wait for one. */
     if ((target == NULL || target->embedded) && !t->deletion.has_delivered &&
-        is_missing(t->m->data, "engine/data") && is_missing(t->m->data, "clickhouse-identity")) {
+        os_is_missing(t->m->data, "engine/data") &&
+        os_is_missing(t->m->data, "clickhouse-identity")) {
         return 0;
     }
     if (target == NULL) {
@@ -194,7 +186,7 @@ static int clear_clickhouse(struct task *t, struct err *e)
     }
     /* This comes last, so that both copies go after `tallyman clickhouse copy`. */
     if (r == 0 && target->embedded && d->has_delivered && !d->abandons_events &&
-        !is_missing(t->m->data, "clickhouse-identity")) {
+        !os_is_missing(t->m->data, "clickhouse-identity")) {
         return err_set(e, ERR_REFUSED,
                        DELETION_HELD "this server has used an external ClickHouse. Set "
                                      "clickhouse_url to delete the events there; "

@@ -24,7 +24,6 @@
 #include "net/reply.h"
 #include "os/os.h"
 
-#define NS_PER_MS      UINT64_C(1000000)
 #define POLL_MS        100
 #define PROGRESS_MS    100
 #define READ_BYTES     16384

@@ -69,6 +69,20 @@ int os_replace_in(const char *dir, const char *name, struct slice bytes, struct 
     return r != 0 ? r : os_replace_file(temp, path, dir, bytes, 0600, e);
 }
 
+bool path_is_missing(const char *path)
+{
+    struct os_stat st;
+
+    return os_stat(path, &st) == -ENOENT;
+}
+
+bool os_is_missing(const char *dir, const char *name)
+{
+    char path[OS_PATH_BYTES];
+
+    return path_join(path, dir, name, NULL) == 0 && path_is_missing(path);
+}
+
 int os_remove_in(const char *dir, const char *name, struct err *e)
 {
     char path[OS_PATH_BYTES];

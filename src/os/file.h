@@ -10,6 +10,11 @@
 /* Writes "dir/name". Returns ERR_IO if the path is too long. */
 int path_join(char out[OS_PATH_BYTES], const char *dir, const char *name, struct err *e) MUST_CHECK;
 
+/* Whether the path, or dir/name, certainly does not exist. One that cannot be examined is not
+ * missing, so that its next use reports why. */
+bool path_is_missing(const char *path);
+bool os_is_missing(const char *dir, const char *name);
+
 /* Writes and syncs temp, renames it to path, and syncs dir, which holds both. A crash leaves the
  * old file or the whole new one, and perhaps temp. A leftover temp is replaced, never followed or
  * reused. If only the last sync fails, the new file is in place but may not survive a power cut. */

@@ -20,6 +20,9 @@
 
 #include "os/os_calls.h"
 
+#define NS_PER_MS UINT64_C(1000000)
+#define NS_PER_S  UINT64_C(1000000000)
+
 struct os_stat {
     uint64_t size;
     uint64_t inode;

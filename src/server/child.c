@@ -28,7 +28,6 @@
 #include "base/problem.h"
 #include "os/os.h"
 
-#define NS_PER_MS     1000000u
 #define END_STEP_MS   20
 #define KILL_AGAIN_MS 1000
 

@@ -10,7 +10,6 @@
 #include "store/disk_reserve.h"
 
 #define USUAL_LIFETIME "old_parts_lifetime = 480" /* as in DURABLE_SETTINGS */
-#define SECOND_NS      UINT64_C(1000000000)
 #define STEP_MS        1000u
 #define TIMEOUT_MS     5000u
 
@@ -89,7 +88,7 @@ uint64_t engine_space_step(struct worker *worker, void *ctx)
     disk_reserve_read(&reserve);
     /* A failure means that the engine is down or the disk is full. Both are reported elsewhere. */
     if (reset_lifetimes(&s)) {
-        space->due_ns = now_ns + (reserve.near ? 2 : 30) * SECOND_NS;
+        space->due_ns = now_ns + (reserve.near ? 2 : 30) * NS_PER_S;
     } else if (reserve.reached) {
         disk_reserve_release(); /* the engine needs a little space to give any back */
     }

@@ -7,6 +7,7 @@
 #include "base/timefmt.h"
 #include "events/engine/cold.h"
 #include "events/guard/parts.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "store/backup_record.h"
 #include "store/takeover.h"
@@ -27,14 +28,6 @@ static void put_place(struct buf *out, const char *place, const char *state, int
     jw_end_object(out);
 }
 
-static bool has_file(const char *data, const char *name)
-{
-    char path[OS_PATH_BYTES];
-    struct os_stat st;
-
-    return path_join(path, data, name, NULL) == 0 && os_stat(path, &st) == 0;
-}
-
 static void put_erased(const struct erasure_report *report, struct buf *out)
 {
     const struct user_erasure *x = report->erasure;
@@ -44,7 +37,7 @@ static void put_erased(const struct erasure_report *report, struct buf *out)
     put_place(out, "rejected", state, x->count[ERASED_REJECTED], "rejected events and requests");
     put_place(out, "events_table", state, x->count[ERASED_DELIVERED], "delivered events");
     put_place(out, "query_table", state, UNCOUNTED, "its copies of those events");
-    if (report->target->embedded && has_file(report->target->data, "engine/" COLD_ID_FILE)) {
+    if (report->target->embedded && !os_is_missing(report->target->data, "engine/" COLD_ID_FILE)) {
         put_place(out, "cold_tier", state, UNCOUNTED,
                   "counted with the events table; a versioned bucket keeps old objects");
     }
@@ -95,7 +88,7 @@ static int put_bytes(const struct erasure_report *report, struct buf *out, struc
     }
     put_place(out, "clickhouse_server", "kept", UNCOUNTED,
               "its logs, backups and detached parts; other replicas were not checked");
-    if (has_file(target->data, "engine/data")) {
+    if (!os_is_missing(target->data, "engine/data")) {
         put_place(out, "unused_engine", "kept", UNCOUNTED,
                   "engine/ in the data directory has the events from before the external server");
     }

@@ -26,7 +26,6 @@
 #include "store/takeover.h"
 
 #define HOUR_MS            UINT64_C(3600000)
-#define NS_PER_MS          UINT64_C(1000000)
 #define WAIT_MS            1000u
 #define POLL_MS_MIN        100u
 #define POLL_MS_MAX        30000u

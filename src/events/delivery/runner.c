@@ -35,9 +35,6 @@
 #include "os/os.h"
 #include "store/disk_reserve.h"
 
-#define NS_PER_MS UINT64_C(1000000)
-#define NS_PER_S  UINT64_C(1000000000)
-
 void sink_lock(struct sink *k)
 {
     mutex_lock(&k->lock);

@@ -22,7 +22,6 @@
 
 #define ATTEMPTS_MAX 32 /* including the insert of the whole batch */
 #define DEADLINE_MS  10000
-#define NS_PER_MS    UINT64_C(1000000)
 
 struct range {
     size_t first, count;

@@ -20,8 +20,6 @@
 #include "os/os.h"
 #include "store/queue/quarantine.h"
 
-#define NS_PER_MS UINT64_C(1000000)
-
 /* ---- loop thread ---- */
 
 static int run(struct store_job *job, struct store *s, struct err *e)

@@ -14,7 +14,6 @@
 #define BATCH_EVENTS    500000u /* of one insert, unless a single day has more */
 #define EVENT_BYTES     16u     /* about the least that a site's event takes in a summary */
 #define WAIT_FOR_USE_MS 1000u
-#define NS_PER_MS       UINT64_C(1000000)
 
 #define EVENT_DAY "toUInt16(intDiv(toUInt32(timestamp), 86400))"
 #define IN_DAYS                                     \

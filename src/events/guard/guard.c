@@ -6,15 +6,15 @@
 #include "base/problem.h"
 #include "base/thread.h"
 #include "events/guard/guard_internal.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "store/paused.h"
 #include "store/sql.h"
 
-#define MS_NS           UINT64_C(1000000)
 #define STEP_MS         2000u
 #define RETRY_MS        500u
-#define SCRUB_STEP_NS   (100 * MS_NS)
-#define SCRUB_PERIOD_NS (UINT64_C(24) * 3600 * 1000 * MS_NS)
+#define SCRUB_STEP_NS   (100 * NS_PER_MS)
+#define SCRUB_PERIOD_NS (UINT64_C(24) * 3600 * 1000 * NS_PER_MS)
 #define SCRUB_REST      50u /* times as long as the reading took */
 
 static const struct problem_kind lost_events = {
@@ -183,14 +183,6 @@ static bool has_changed(const struct guard *g)
     return g->surveyed_ms == 0 || g->surveyed_ms > os_clock_real_ms();
 }
 
-static bool exists(const char *data, const char *name)
-{
-    char path[OS_PATH_BYTES];
-    struct os_stat st;
-
-    return path_join(path, data, name, NULL) != 0 || os_stat(path, &st) != -ENOENT;
-}
-
 /* Without an inventory, as after an upgrade or a restore, the queue shows what to expect. */
 static int check_table_exists(struct guard *g, struct store *store, struct err *e)
 {
@@ -198,7 +190,7 @@ static int check_table_exists(struct guard *g, struct store *store, struct err *
     int64_t delivered = 0;
     struct part table;
 
-    if (exists(data, INVENTORY_FILE) || exists(data, "clickhouse-identity")) {
+    if (!os_is_missing(data, INVENTORY_FILE) || !os_is_missing(data, "clickhouse-identity")) {
         return 0;
     }
     int r = parts_find_table(data, EVENTS_DATABASE, EVENTS_TABLE, &table, e);

@@ -47,12 +47,6 @@ struct adoption {
     int failed; /* in a listing */
 };
 
-static bool exists(const char *path)
-{
-    struct os_stat st;
-    return os_stat(path, &st) != -ENOENT;
-}
-
 /* ---- files that are only in a package ---- */
 
 static int copy_member(int from, uint64_t offset, int to, const struct receipt *receipt,
@@ -94,7 +88,7 @@ static int unpack(struct adoption *a, struct sqlite3_stmt *row, const struct rec
     struct slice name = db_column(row, PACKAGE_FILE);
 
     upload_path(a->uploads, path, receipt->object_id, "");
-    if (exists(path)) {
+    if (!path_is_missing(path)) {
         return 0;
     }
     if (name.len == 0 || name.len > 255 || memchr(name.ptr, '/', name.len) != NULL) {
@@ -240,7 +234,7 @@ static int count_receipt(void *ctx, const char *name)
         a->failed = r;
     } else if (r == 0 && info.adopted[0] != '\0') {
         a->counts->delivered++;
-    } else if (r == 0 && exists(path)) {
+    } else if (r == 0 && !path_is_missing(path)) {
         a->counts->undelivered++;
     } else {
         a->counts->untraced++;
@@ -280,9 +274,9 @@ static int convert(struct adoption *a, struct err *e)
 
     int r = path_join(index, a->data, DELIVERY_FILE, e);
     r = r != 0 ? r : path_join(kept, a->data, CANNER_INDEX_KEPT, e);
-    bool has_index = r == 0 && exists(index);
+    bool has_index = r == 0 && !path_is_missing(index);
     if (has_index) {
-        r = exists(kept)
+        r = !path_is_missing(kept)
                 ? err_set(e, ERR_REFUSED, CANNER_INDEX_KEPT " exists already; move it away")
                 : adopt_rows(a, index, e);
     }

@@ -15,15 +15,6 @@
 #define APPLICATION_ID_AT 68
 #define PIECE_BYTES       65536
 
-static bool is_missing(const char *data, const char *name)
-{
-    char path[OS_PATH_BYTES];
-    struct os_stat st;
-    struct err ignored;
-
-    return path_join(path, data, name, &ignored) == 0 && os_stat(path, &st) == -ENOENT;
-}
-
 static int open_in(const char *data, const char *name)
 {
     char path[OS_PATH_BYTES];
@@ -67,16 +58,16 @@ bool canner_owns(const char *data)
 {
     static const char *const only_ours[] = {STORE_FILE, "journal", "index", "engine", "proofs"};
 
-    if (!is_missing(data, DELIVERY_FILE)) {
+    if (!os_is_missing(data, DELIVERY_FILE)) {
         return lacks_application_id(data) &&
                (names_index(data, DELIVERY_FILE) || names_index(data, DELIVERY_FILE "-wal"));
     }
     for (size_t i = 0; i < sizeof only_ours / sizeof *only_ours; i++) {
-        if (!is_missing(data, only_ours[i])) {
+        if (!os_is_missing(data, only_ours[i])) {
             return false;
         }
     }
-    return !is_missing(data, "uploads") && !is_missing(data, "receipts");
+    return !os_is_missing(data, "uploads") && !os_is_missing(data, "receipts");
 }
 
 int canner_refuse(const char *data, struct err *e)

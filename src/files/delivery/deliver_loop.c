@@ -20,7 +20,6 @@
 #include "os/os.h"
 #include "store/paused.h"
 
-#define NS_PER_MS         UINT64_C(1000000)
 #define SCAN_EVERY_MS     UINT64_C(3600000)
 #define SCAN_UNWATCHED_MS UINT64_C(5000)
 #define SCAN_SHARE        10u /* of millions of receipts: most of the time is for delivering them */

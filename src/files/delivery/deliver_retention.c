@@ -14,7 +14,6 @@
 #include "store/sql.h"
 #include "store/store.h"
 
-#define NS_PER_MS UINT64_C(1000000)
 #define POLL_MS   2000
 #define NAME_SIZE (UPLOAD_PROJECT_MAX + 1)
 

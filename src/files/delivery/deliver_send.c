@@ -28,8 +28,7 @@
 #include "files/package/request.h"
 #include "os/os.h"
 
-#define NS_PER_MS UINT64_C(1000000)
-#define DAY_NS    (UINT64_C(86400) * 1000000000)
+#define DAY_NS (UINT64_C(86400) * 1000000000)
 
 static int64_t now_s(void)
 {

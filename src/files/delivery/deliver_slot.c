@@ -21,8 +21,6 @@
 #include "files/delivery/deliver_internal.h"
 #include "os/os.h"
 
-#define NS_PER_MS     UINT64_C(1000000)
-#define NS_PER_S      UINT64_C(1000000000)
 #define SHOW_EVERY_NS NS_PER_S
 #define WARN_EVERY_NS (60 * NS_PER_S)
 

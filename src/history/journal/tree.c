@@ -10,7 +10,6 @@
 #include "os/os.h"
 
 #define NICE            10
-#define SECOND_NS       UINT64_C(1000000000)
 #define WAIT_BLOCKS_MAX 8192 /* more cannot be hashed in a second, so waiting only holds a worker */
 
 static const struct problem_kind tree_stalled = {
@@ -281,7 +280,7 @@ static void *run(void *ctx)
     (void)os_set_nice(NICE);
     while (!atomic_load(&t->stop)) {
         build(t);
-        uint64_t deadline = os_clock_mono_ns() + SECOND_NS;
+        uint64_t deadline = os_clock_mono_ns() + NS_PER_S;
         mutex_lock(&t->lock);
         while (!t->wanted && cond_wait_until(&t->wake, &t->lock, deadline)) {
         }
@@ -316,7 +315,7 @@ int tree_mark_stale(struct tree *t, struct err *e)
 
 int tree_wait(struct tree *t, uint64_t blocks, struct err *e)
 {
-    uint64_t deadline = os_clock_mono_ns() + SECOND_NS;
+    uint64_t deadline = os_clock_mono_ns() + NS_PER_S;
     int r = 0;
 
     if (!t->threads) {
