@@ -159,6 +159,12 @@ class Server:
         return self.request("POST", "/v1/events", body,
                             {"Content-Type": "application/json", **(headers or {})}, unix, timeout)
 
+    def settle(self, project=None, seconds=90):
+        """`tallyman wait`: returns once the engine is ready and everything accepted so far is applied."""
+        body = json.dumps({"timeout_seconds": seconds, **({"project": project} if project else {})})
+        response = self.request("POST", "/api/v1/wait", body, {"Content-Type": "application/json"}, True, seconds + 30)
+        assert response.status == 200, response.body
+
     def metric(self, name):
         for line in self.get("/metrics").body.decode().splitlines():
             if line.startswith(name + " "):

@@ -1,0 +1,17 @@
+"""The one polling loop of the black-box tests. To wait for delivery and background jobs, use `Server.settle`."""
+import os
+import time
+
+
+def wait_for(condition, what=None, seconds=90):
+    """Calls `condition` until its result is true, and returns that result. `what` is a text, or a function that
+    gives one at the timeout."""
+    deadline, pause = time.monotonic() + seconds, 0.005
+    while not (result := condition()):
+        if time.monotonic() > deadline:
+            code = getattr(condition, "__code__", None)
+            place = f"{os.path.basename(code.co_filename)}:{code.co_firstlineno}" if code else repr(condition)
+            raise AssertionError(f"timed out waiting for {(what() if callable(what) else what) or place}")
+        time.sleep(pause)
+        pause = min(pause * 1.5, 0.1)
+    return result
