@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from bench.peers.engine_server import request
-from tests.blackbox.support.real_postgres import wait_for
+from tests.blackbox.support.waiting import wait_for
 
 
 class Node:
@@ -42,7 +42,7 @@ class Node:
         return int(json.loads(status)["queue"]["pending"])
 
     def wait_until_delivered(self) -> None:
-        wait_for(lambda: not self.pending(), "delivery", timeout=600)
+        wait_for(lambda: not self.pending(), "delivery", seconds=600)
 
     def standby(self, name: str) -> "Node":
         """Another node, with an empty directory and this node's key."""
@@ -83,4 +83,4 @@ class Node:
 
     def catch_up_with(self, other: "Node") -> None:
         frontier = other.frontier()
-        wait_for(lambda: self.frontier() == frontier, "the standby", timeout=600)
+        wait_for(lambda: self.frontier() == frontier, "the standby", seconds=600)

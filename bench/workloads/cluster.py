@@ -22,7 +22,8 @@ from typing import NamedTuple
 from bench.peers.cluster_node import Node
 from tests.blackbox.support.patroni_kit import Patroni, children, free_ports
 from tests.blackbox.support.real_clickhouse import TABLE, RealClickHouse
-from tests.blackbox.support.real_postgres import Postgres, wait_for
+from tests.blackbox.support.real_postgres import Postgres
+from tests.blackbox.support.waiting import wait_for
 
 BUILD = pathlib.Path(sys.argv[1])
 PROGRAM = os.environ.get("TALLYMAN", str(BUILD / "tallyman"))
@@ -142,7 +143,7 @@ def wait_until_idle(pids: list[int]) -> None:
         time.sleep(1)
         return cpu_seconds(pids) - before < 0.1
 
-    wait_for(idle, "the standby and ClickHouse to finish", timeout=600)
+    wait_for(idle, "the standby and ClickHouse to finish", seconds=600)
 
 
 def capture_round(postgres: Patroni | None, clickhouse: RealClickHouse) -> dict[str, float]:

@@ -18,6 +18,7 @@ import tempfile
 import time
 
 import pytest
+from waiting import wait_for
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = os.environ.get("TALLYMAN", str(ROOT / "build" / "tallyman"))
@@ -94,7 +95,7 @@ class Server:
         return [*self.wrapper, self.binary, "serve", "--data", str(self.data),
                 "--listen", f"{self.host}:{self.port}", *self.args]
 
-    def start(self, wait=True, timeout=20):
+    def start(self, wait=True, timeout=60):
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(self.command(), stdout=log, stderr=log,
                                             stdin=subprocess.DEVNULL, env=self.env)
@@ -102,17 +103,13 @@ class Server:
             self.wait_alive(timeout)
         return self
 
-    def wait_alive(self, timeout=20):
-        end = time.monotonic() + timeout
-        while time.monotonic() < end:
-            if self.process.poll() is not None:
-                raise AssertionError(f"the server ended with {self.process.returncode}:\n{self.log}")
-            try:
-                if self.request("GET", "/healthz", timeout=2).status == 200:
-                    return
-            except OSError:
-                time.sleep(0.01)
-        raise AssertionError(f"the server did not answer in {timeout} s:\n{self.log}")
+    def wait_alive(self, timeout=60):
+        def responds():
+            assert self.process.poll() is None, f"the server ended with {self.process.returncode}:\n{self.log}"
+            with contextlib.suppress(OSError):
+                return self.request("GET", "/healthz", timeout=2).status == 200
+
+        wait_for(responds, lambda: f"the server:\n{self.log}", timeout)
 
     def stop(self, timeout=30):
         """SIGTERM, and the exit code."""

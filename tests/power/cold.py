@@ -12,8 +12,8 @@ sys.path += [str(device.ROOT / "tests/blackbox"), str(device.ROOT / "tests/black
 from cold_tier import DISKS, TABLE, cold_flags, insert_old  # noqa: E402
 from conftest import free_port  # noqa: E402
 from engine_world import Engine  # noqa: E402
-from mutation_client import wait_for  # noqa: E402
 from real_minio import Minio, S3Relay  # noqa: E402
+from waiting import wait_for  # noqa: E402
 
 SUMMARY = f"SELECT count(), sum(cityHash64(uuid, event, raw)) FROM {TABLE} WHERE project = 'kept'"
 

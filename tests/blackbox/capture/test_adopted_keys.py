@@ -3,7 +3,8 @@ import json
 
 import pytest
 
-from capture_kit import serving, wait
+from capture_kit import serving
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -53,7 +54,7 @@ def check_token_moves(shared):
     assert send(shared, token) == 200
     assert (len(first.rows()), len(second.rows())) == (0, 1)
     assert shared.call("DELETE", second.api).status in (202, 204)
-    wait(lambda: adopt(first, token).status == 201, "the deletion")
+    wait_for(lambda: adopt(first, token).status == 201, "the deletion")
 
 
 def test_adopting_needs_rights_beyond_the_project(shared):

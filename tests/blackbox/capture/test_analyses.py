@@ -8,8 +8,9 @@ import pytest
 import sample_visits
 from access_kit import tool_call, unpack
 from both_engines import engines, serving
-from mutation_client import Client, wait_for
+from mutation_client import Client
 from sample_visits import ODD, Sample
+from waiting import wait_for
 
 SAMPLE = Sample(seed=1, people=240)
 BERLIN = {"from": "2025-03-24", "to": "2025-04-08", "timezone": "Europe/Berlin"}

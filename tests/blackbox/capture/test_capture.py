@@ -12,10 +12,11 @@ import uuid
 
 import pytest
 
-from capture_kit import JSON, Door, assert_sound, b64, basic, drain, packed, quote, rfc3339, serving, wait
+from capture_kit import JSON, Door, assert_sound, b64, basic, drain, packed, quote, rfc3339, serving
 from capture_world import derived
 from conftest import verify
 from fake_clickhouse import Error, FakeClickHouse
+from waiting import wait_for
 from world import SANITIZED
 
 ORIGIN = {"Origin": "https://shop.example"}
@@ -672,7 +673,7 @@ def test_a_crowd_of_all_dialects(make_server):
         threads = [threading.Thread(target=client, args=(seed,)) for seed in range(64)]
         for thread in threads:
             thread.start()
-        wait(lambda: verify(door.server.data)["queue"]["ok"] or not any(t.is_alive() for t in threads), "a look at the queue")
+        wait_for(lambda: verify(door.server.data)["queue"]["ok"] or not any(t.is_alive() for t in threads), "a look at the queue")
         for thread in threads:
             thread.join(120)
         assert not failures, failures[0]

@@ -17,10 +17,11 @@ import zlib
 import pytest
 
 from capture_kit import (JSON, Door, Project, assert_sound, b64, basic, drain, environment, packed, quote, rfc3339, seconds_of,
-                         serving, wait)
+                         serving)
 from capture_world import Far, children, wait_gone
 from conftest import tallyman, verify
 from fake_clickhouse import DROP_AFTER_COMMIT, Answer, Error, FakeClickHouse, Hang, first, script
+from waiting import wait_for
 from world import SANITIZED
 
 pytestmark = pytest.mark.integration
@@ -310,7 +311,7 @@ def test_c17_unknown_table_is_waited_for(make_server):
         door = delivering(make_server, far)
         project = door.project()
         assert project.native([{"event": "e", "message_id": f"m{n}"} for n in range(200)]).status == 200
-        wait(lambda: project.delivery().get("error"), "an error")
+        wait_for(lambda: project.delivery().get("error"), "an error")
         time.sleep(1)
         d = project.delivery()
         assert d["pending"] == 200 and not far.rows and "last_success" not in d
@@ -318,7 +319,7 @@ def test_c17_unknown_table_is_waited_for(make_server):
         assert len(project.rows()) == 200
         far.faults = [first(3, Error(60, "Table tallyman.events_v2 does not exist"))]
         assert project.native([{"event": "late"}]).status == 200
-        wait(lambda: "unknown table" in door.status()["sink"]["error"], "the reason")
+        wait_for(lambda: "unknown table" in door.status()["sink"]["error"], "the reason")
         assert project.delivery()["pending"] == 1
         assert len(project.rows()) == 201
 
@@ -333,7 +334,7 @@ def test_c19_a_refused_event_stops_nobody_else(make_server):
         for n in range(10):
             assert good.native([{"event": "fine", "properties": {"n": n}}] * 10).status == 200
         assert len(good.rows()) == 100
-        wait(lambda: bad.delivery()["quarantined"] == 1, "the quarantine")
+        wait_for(lambda: bad.delivery()["quarantined"] == 1, "the quarantine")
         d = bad.delivery()
         assert d["pending"] == 1 and "abc-secret" not in json.dumps(d) + door.server.log
         assert "error" not in good.delivery()
@@ -352,12 +353,12 @@ def test_c20_lost_acknowledgement(make_server):
         project = door.project()
         far.faults = [script(DROP_AFTER_COMMIT, DROP_AFTER_COMMIT)]
         assert project.native([{"event": "e", "properties": {"n": n}} for n in range(100)]).status == 200
-        wait(lambda: len(far.inserts) >= 2, "a second try")
+        wait_for(lambda: len(far.inserts) >= 2, "a second try")
         assert far.inserts[0].hash == far.inserts[1].hash
         far.faults = [first(1000, DROP_AFTER_COMMIT)]
         assert project.native([{"event": "e", "properties": {"n": n}} for n in range(100, 200)]).status == 200
         seen = len(far.inserts)
-        wait(lambda: len(far.inserts) > seen, "another try")
+        wait_for(lambda: len(far.inserts) > seen, "another try")
         door.server.kill()
         far.faults = []
         door.server.start()
@@ -426,7 +427,7 @@ def engine():
 
 def ask(project, sql):
     """Rows of a query when all is delivered."""
-    wait(lambda: project.delivery()["pending"] == 0, "delivery")
+    wait_for(lambda: project.delivery()["pending"] == 0, "delivery")
     answer = project.door.call("POST", project.api + "/query", {"sql": sql})
     assert answer.status == 200, answer.body
     assert answer.json["delivery"]["pending"] == 0
@@ -782,7 +783,7 @@ def test_c49_one_row_an_event(engine):
     same = {"event": "same", "distinct_id": "d", "timestamp": "2026-01-01T00:00:00Z", "properties": {"a": 1}}
     for _ in range(3):
         assert project.batch([{**same, "uuid": str(uuid.uuid4())}, {**same, "uuid": str(uuid.uuid4())}]).json == {"status": "Ok"}
-        wait(lambda: project.delivery()["pending"] == 0, "delivery")
+        wait_for(lambda: project.delivery()["pending"] == 0, "delivery")
     far = Far(engine.server)
     far.ask("OPTIMIZE TABLE tallyman.events_v2 FINAL")
     assert ask(project, "select count() as n, uniqExact(uuid) as u from events") == [{"n": 6, "u": 6}]

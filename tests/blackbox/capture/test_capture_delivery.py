@@ -15,6 +15,7 @@ from capture_world import TABLE, Capture, Far, is_alive, wait_gone
 from conftest import free_port
 from engine_world import ENGINE, LIBCHDB, Engine
 from tracer import Attached
+from waiting import wait_for
 
 LIBRARY = os.environ.get("TALLYMAN_ENGINE_LIBRARY") or LIBCHDB
 NO_MERGES = f"ALTER TABLE {TABLE} MODIFY SETTING max_bytes_to_merge_at_max_space_in_pool = 1, max_bytes_to_merge_at_min_space_in_pool = 1"
@@ -146,7 +147,7 @@ def test_a_lost_acknowledgement_makes_two_physical_rows_and_one_logical(make_wor
         world = outside(make_world("--clickhouse-url", f"http://127.0.0.1:{proxy.port}", "--clickhouse-user", "owner",
                                    "--clickhouse-password-file", str(workdir / "secret")), engine)
         world.put(200, text="ünï \u2028 \"x\"")
-        world.wait(lambda: proxy.dropped == 1, what="a lost answer")
+        wait_for(lambda: proxy.dropped == 1, what="a lost answer")
         world.put(50)  # comes in while the first batch has no answer: no part of its repeat
         world.wait_delivered()
         assert world.server.stop() == 0
@@ -216,7 +217,7 @@ def test_a_killed_engine_is_an_outage_and_no_loss(make_world):
         engine = world.engine_pid()
         os.kill(engine, signal.SIGKILL)
         world.put(60)
-        world.wait(lambda: "error" in world.delivery() or world.delivery()["pending"] == 0, what="a word about the outage")
+        wait_for(lambda: "error" in world.delivery() or world.delivery()["pending"] == 0, what="a word about the outage")
         d, e = world.delivery(), world.delivery(world.projects["other"])
         if d["pending"]:  # it is delivered again within seconds
             assert d["pending"] == 60 and d["oldest_pending_received_at"] and d["enabled"]
@@ -286,7 +287,7 @@ def test_a_library_that_is_none_is_told_and_stops_nobody(make_world, workdir):
     library.write_bytes(b"not a library")
     world = make_world("--engine-library", str(library))
     world.put(10)
-    world.wait(lambda: world.status()["engine"]["restarts"] >= 1, what="a second try")
+    wait_for(lambda: world.status()["engine"]["restarts"] >= 1, what="a second try")
     engine = world.status()["engine"]
     assert engine["state"] in ("restarting", "running") and "exit code 3" in engine["detail"], engine
     assert world.delivery()["pending"] == 10 and world.delivery()["error"]

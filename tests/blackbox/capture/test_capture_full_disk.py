@@ -10,6 +10,8 @@ from capture_world import Capture, Queue
 from conftest import batch
 from fake_clickhouse import Error, FakeClickHouse
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
+from waiting import wait_for
+from world import wait_ready
 
 SMALL = ("--generation-bytes", "1MiB")
 
@@ -61,13 +63,6 @@ def assert_full_but_alive(world):
     world.repeat(world.ledger.acked()[:200])
 
 
-def wait_ready(world, timeout=20):
-    end = time.monotonic() + timeout
-    while world.server.get("/readyz").status != 200:
-        assert time.monotonic() < end, (world.server.get("/readyz").body, world.status())
-        time.sleep(0.05)
-
-
 def check_far(world):
     """Every acknowledged event is one logical row with its bytes."""
     rows = {(row["project"], row["uuid"]): row for row in world.sink.logical()}
@@ -98,7 +93,7 @@ def test_a_full_disk_refuses_and_keeps_everything(full):
     (full.disk / "more ballast").unlink()
     full.retry_unknown()
     full.put(1)
-    wait_ready(full)
+    wait_ready(full.server)
     full.down[0] = False
     full.wait_delivered()
     check_far(full)
@@ -120,7 +115,7 @@ def test_deliveries_of_a_full_disk_wait_for_their_records(full):
     put_until_refused(full, 4000)
     assert_full_but_alive(full)
     full.down[0] = False
-    full.wait(lambda: full.sink.rows, what="a delivery")
+    wait_for(lambda: full.sink.rows, what="a delivery")
     time.sleep(3)
     inserts = len([insert for insert in full.sink.inserts if insert.committed])
     time.sleep(3)
@@ -132,7 +127,7 @@ def test_deliveries_of_a_full_disk_wait_for_their_records(full):
     full.wait_delivered()
     full.retry_unknown()
     full.put(50)
-    wait_ready(full)
+    wait_ready(full.server)
     full.wait_delivered()
     check_far(full)
     full.verify()
@@ -145,7 +140,7 @@ def test_a_queue_that_filled_the_disk_reuses_its_pages(full):
     assert_full_but_alive(full)
     full.down[0] = False
     full.wait_delivered()
-    wait_ready(full)
+    wait_ready(full.server)
     full.retry_unknown()
     full.put(50)
     full.wait_delivered()

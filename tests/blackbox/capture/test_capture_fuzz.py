@@ -16,8 +16,9 @@ import time
 import uuid
 import zlib
 
-from capture_kit import Door, assert_sound, basic, quote, wait
+from capture_kit import Door, assert_sound, basic, quote
 from fake_clickhouse import FakeClickHouse
+from waiting import wait_for
 
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
 REQUESTS = int(os.environ.get("FUZZ_REQUESTS") or 2000)
@@ -258,6 +259,6 @@ def test_damaged_requests(make_server):
         assert door.server.process.poll() is None, door.server.log[-3000:]
         # It was no test when nothing came through, or when nothing was refused.
         assert statuses.get(200, 0) > next_one[0] // 10 and statuses.get(400, 0) > next_one[0] // 20, statuses
-        wait(lambda: maker.project.delivery()["pending"] == 0, "delivery of all that was taken")
+        wait_for(lambda: maker.project.delivery()["pending"] == 0, "delivery of all that was taken")
         assert len(far.logical(maker.project.name)) == door.receipts()
         assert_sound(door.server)

@@ -16,6 +16,8 @@ from capture_world import TABLE, Capture, Queue, traced
 from conftest import batch, event
 from engine_world import Engine, row
 from tracer import Attached, parse, wrapper
+from waiting import wait_for
+from world import wait_ready
 
 UUID = r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}"
 QUOTED = re.compile(r'\\"(' + UUID + r')\\"')
@@ -327,10 +329,7 @@ def test_no_space_for_the_log_is_told_undone_and_passes(make_world, error):
         assert world.server.append(batch("history")).status == 200
         world.verify()
     assert any(c.injected for c in fault.calls("pwrite64"))
-    end = time.monotonic() + 15
-    while world.server.get("/readyz").status != 200:
-        assert time.monotonic() < end, world.server.get("/readyz").body
-        time.sleep(0.05)
+    wait_ready(world.server)
     world.put(3)
     again, there = world.retry_unknown()
     assert again == 13 and there == 0, "something of what was refused was stored"
@@ -474,12 +473,7 @@ def test_a_merged_part_is_on_the_disk_before_its_sources_go(traced_engine, workd
     trace = workdir / "trace"
     source = re.compile(r"/(?:delete_tmp_)?\d{6}_(\d+)_(\d+)_1(?:/|$)")
     gone = lambda: [i for i, (what, name, _) in enumerate(steps) if what == "remove" and source.search(name)]
-    end = time.monotonic() + 40
-    steps = []
-    while not gone():
-        assert time.monotonic() < end, "nothing was removed: nothing is proven"
-        time.sleep(0.5)
-        steps = engine_steps(trace)
+    wait_for(lambda: any(what == "remove" and source.search(name) for what, name, _ in engine_steps(trace)), "a removal")
     assert engine.stop() == 0
     steps = engine_steps(trace)
     merged = sorted({m[1] for what, name, _ in steps if what == "rename" and (m := re.search(r"/(tmp_merge_[^/]+)", name))})
@@ -511,7 +505,7 @@ def test_the_servers_engine_takes_faults_of_its_disk_for_an_unknown_outcome(make
 
     with Attached(Holder, workdir / "trace", "fsync:error=EIO", "fdatasync:error=EIO", calls=ENGINE_CALLS):
         world.put(30)
-        world.wait(lambda: "error" in world.delivery(), what="an error of the engine")
+        wait_for(lambda: "error" in world.delivery(), what="an error of the engine")
         assert world.delivery()["pending"] == 30
     try:
         os.kill(engine, signal.SIGKILL)  # ClickHouse ends itself on some of these errors

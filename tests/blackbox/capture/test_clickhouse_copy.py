@@ -10,9 +10,10 @@ from both_engines import serving
 from capture_world import Far
 from clickhouse_relay import Relay
 from conftest import BINARY, free_port, tallyman, verify
-from mutation_client import TABLE, Client, wait_for
+from mutation_client import TABLE, Client
 from person_client import Persons, event, identify
 from real_clickhouse import RealClickHouse
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 

@@ -16,7 +16,7 @@ from capture_cluster import has_receipt, pageview, send, tables_of, uuid_of
 from cluster_kit import SOON, LateStatement, Proxy, locked
 from conftest import tallyman, verify
 from mutation_client import Client, edit_database
-from real_postgres import wait_for
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow

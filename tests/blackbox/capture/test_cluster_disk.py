@@ -13,8 +13,8 @@ import cluster_kit
 import pytest
 from capture_cluster import pageview, position_of, send
 from conftest import BINARY
-from real_postgres import wait_for
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 postgres, instance = cluster_kit.postgres, capture_cluster.instance

@@ -16,7 +16,7 @@ from clickhouse_relay import Relay
 from cluster_kit import Proxy
 from conftest import ROOT, tallyman, verify
 from export_client import Export, server_flags
-from mutation_client import MONTH_START_MS, TABLE, Client, edit_database, wait_for
+from mutation_client import MONTH_START_MS, TABLE, Client, edit_database
 from person_client import event
 from real_minio import S3Relay
 from real_postgres import Postgres
@@ -24,6 +24,7 @@ from stored_text import holders
 from test_backup_offsite import Remote
 from test_user_erasure import Erasures, places
 from test_webhooks import Hook, receiving
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 TABLES = ("events_v2", "events_by_time", "persons_v1", "person_ids_v1")

@@ -13,8 +13,8 @@ from cluster_kit import Instance
 from conftest import tallyman, verify
 from erasure_kit import decompress
 from mutation_client import Client
-from real_postgres import wait_for
 from upgrade.upgrade_support import unpack
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow

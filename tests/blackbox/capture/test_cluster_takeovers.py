@@ -15,9 +15,10 @@ import time
 
 import pytest
 from conftest import BINARY, verify
-from patroni_kit import Patroni, wait_for
+from patroni_kit import Patroni
 from person_client import event, identify
 from real_clickhouse import TABLE
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 TRAFFIC = pathlib.Path(BINARY).parent / "bench/traffic"

@@ -13,8 +13,9 @@ from conftest import tallyman
 from engine_world import Engine
 from export_client import ENV, Export, server_flags
 from live_files import live_paths
-from mutation_client import MONTH_START_MS, Client, edit_database, wait_for
+from mutation_client import MONTH_START_MS, Client, edit_database
 from real_minio import S3Relay, credentials_file
+from waiting import wait_for
 
 SUMMARY = "SELECT count() AS n, sum(cityHash64(uuid, event, raw)) AS hash FROM raw_events"
 
@@ -209,7 +210,7 @@ def test_an_outage_leaves_delivery_and_recent_queries_working(site, relay, workd
     assert wait_for(site.problem)
     assert b"needs the cold tier's bucket" in site.request("POST", "query", {"sql": SUMMARY}).body
     relay.reset()
-    wait_for(lambda: site.request("POST", "query", {"sql": SUMMARY}).status == 200 and not site.problem(), 120)
+    wait_for(lambda: site.request("POST", "query", {"sql": SUMMARY}).status == 200 and not site.problem(), seconds=120)
     site.wait_cold()
     assert site.count("raw_events") == 2006
 
@@ -251,7 +252,7 @@ def test_delivery_survives_a_restart_in_an_outage_after_parts_were_rewritten_in_
     spare = cached(202401)
     site.sql(f"ALTER TABLE {TABLE} MODIFY SETTING old_parts_lifetime = 1")
     site.sql(f"ALTER TABLE {TABLE} DROP PARTITION 202401")
-    wait_for(lambda: not spare.exists(), 120)
+    wait_for(lambda: not spare.exists(), seconds=120)
 
 
 def test_a_failing_new_tier_is_a_problem_and_starts_once_it_works(make_server, bucket, relay, workdir):

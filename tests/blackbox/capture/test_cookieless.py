@@ -8,8 +8,9 @@ import uuid
 
 import pytest
 
-from capture_kit import seconds_of, serving, wait
+from capture_kit import seconds_of, serving
 from mutation_client import edit_database
+from waiting import wait_for
 
 ADDRESS, AGENT, EXTRA, HOST = "203.0.113.77", "PrivateBrowser/9", "private-extra", "shop.example"
 INPUTS = {"$ip": ADDRESS, "$host": HOST, "$raw_user_agent": AGENT, "$cookieless_extra": EXTRA}
@@ -109,7 +110,7 @@ def test_personal_inputs_are_stored_nowhere(shared):
     assert shared.post("/e", {**visit(event=""), "api_key": project.token}).status == 400
     exported = {**visit(), "distinct_id": "cookieless_old", "timestamp": "2024-01-01T00:00:00Z"}
     shared.server.cli("import", "--project", project.name, "-", input=json.dumps(exported), check=0)
-    wait(lambda: len(project.rejected()) == len(invalid) + 2, "the refusals")
+    wait_for(lambda: len(project.rejected()) == len(invalid) + 2, "the refusals")
 
     live, imported = project.rows()
     assert json.loads(live["raw"])["properties"] == {
@@ -130,7 +131,7 @@ def test_keys_and_the_setting_survive_a_kill_and_old_keys_expire():
                               f" ({today - 2}, randomblob(32))")
         server.start()
         project.batch([visit()])
-        wait(lambda: today - 2 not in keys(server), "expiry")
+        wait_for(lambda: today - 2 not in keys(server), "expiry")
         assert today - 1 in keys(server) or time.time() // DAY > today
         untrusted = project.batch([visit({"$ip": None})], {"X-Forwarded-For": ADDRESS})
         assert "trusted_proxies" in untrusted.json["errors"][0]["reason"]

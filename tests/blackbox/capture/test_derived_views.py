@@ -3,7 +3,8 @@ import json
 
 import pytest
 from both_engines import engines, serving
-from mutation_client import Client, wait_for
+from mutation_client import Client
+from waiting import wait_for
 
 SHOP = "https://shop.example"
 LAPTOP = {"$browser": "Firefox", "$os": "Linux", "$device_type": "Desktop", "$geoip_country_code": "NZ"}

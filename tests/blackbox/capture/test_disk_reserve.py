@@ -9,8 +9,9 @@ import uuid
 import pytest
 from capture_world import Far, children
 from conftest import batch, verify
-from mutation_client import Client, wait_for
+from mutation_client import Client
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
+from waiting import wait_for
 
 DISK_MIB = 120
 MIB = 1 << 20
@@ -75,7 +76,7 @@ def two_projects(server):
 def delete(client):
     path = f"/api/v1/projects/{client.name}"
     assert client.request("DELETE", path).status == 202
-    wait_for(lambda: client.request("DELETE", path).status == 204, 240)
+    wait_for(lambda: client.request("DELETE", path).status == 204, seconds=240)
 
 
 def kill_engine(server):
@@ -106,8 +107,8 @@ def flood_until_full(flood, quiet):
         while send(flood, events(1000)).status == 200:
             accepted += send(quiet, events(1)).status == 200
         try:
-            wait_for(lambda: flood.server.get("/readyz").status == 503, 3)
-            wait_for(lambda: flood.server.get("/readyz").status == 200, 15)
+            wait_for(lambda: flood.server.get("/readyz").status == 503, seconds=3)
+            wait_for(lambda: flood.server.get("/readyz").status == 200, seconds=15)
         except AssertionError:
             if flood.server.get("/readyz").status == 503:
                 return accepted

@@ -11,10 +11,10 @@ import threading
 import time
 
 import pytest
-from capture_world import children, program
+from capture_world import children, program, wait_gone
 from engine_world import ENGINE, LIBCHDB, TABLE, Engine, row
-from mutation_client import wait_for
 from tracer import Attached
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
 
@@ -516,14 +516,11 @@ def test_an_insert_and_a_merge_are_synced_before_they_are_answered(fresh, tmp_pa
         before = settled()
         assert fresh.ask(sql, **kw).status == 200
         # The answer is here before the tracer has written down that it left.
-        end = time.monotonic() + 60
-        while True:
+        def up_to_the_answer():
             lines = trace.read_text(errors="replace")[before:].splitlines()
-            answer = next((i for i, line in enumerate(lines) if re.search(r"\bsend(msg|to)\(", line) and "HTTP/1.1 200" in line), None)
-            if answer is not None:
-                break
-            assert time.monotonic() < end, "the trace does not show the answer"
-            time.sleep(0.01)
+            return next(((lines, i) for i, line in enumerate(lines) if re.search(r"\bsend(msg|to)\(.*HTTP/1.1 200", line)), None)
+
+        lines, answer = wait_for(up_to_the_answer, "the answer in the trace")
         renamed = next(i for i, line in enumerate(lines) if "renameat(" in line)
         assert renamed < answer
         return ([line for line in lines[:renamed] if "sync(" in line],
@@ -589,21 +586,11 @@ def test_it_ends_when_its_parent_is_killed(fresh, tmp_path):
     parent = subprocess.Popen([sys.executable, "-c", script, *fresh.command()], stdout=subprocess.PIPE, text=True)
     try:
         pid = int(parent.stdout.readline())
-        end = time.monotonic() + 60
-        while True:
-            try:
-                assert fresh.request("GET", "/ping").status == 200
-                break
-            except OSError:
-                assert time.monotonic() < end
-                time.sleep(0.05)
+        wait_for(fresh.responds)
     finally:
         parent.kill()
         parent.wait(10)
-    end = time.monotonic() + 15
-    while os.path.exists(f"/proc/{pid}") and "Z" not in open(f"/proc/{pid}/stat").read().split()[2]:
-        assert time.monotonic() < end, "the engine outlived its parent"
-        time.sleep(0.05)
+    wait_gone(pid)
 
 
 def test_it_ends_though_a_query_runs(fresh):

@@ -2,7 +2,8 @@
 import pytest
 from conftest import tallyman
 from engine_world import Engine
-from mutation_client import Client, wait_for
+from mutation_client import Client
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
 

@@ -4,7 +4,8 @@ import json
 import pytest
 from capture_world import Far
 from conftest import tallyman, verify
-from mutation_client import TABLE, Client, edit_database, wait_for
+from mutation_client import TABLE, Client, edit_database
+from waiting import wait_for
 
 BY_TIME = "tallyman.events_by_time"
 DAY_MS = 86_400_000

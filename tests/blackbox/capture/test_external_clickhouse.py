@@ -8,6 +8,7 @@ from conftest import free_port, tallyman
 from fake_clickhouse import CUT, DROP_AFTER_COMMIT, Answer, script
 from real_clickhouse import TABLE, RealClickHouse
 from test_sink import World
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -42,7 +43,7 @@ def world(make_server, clickhouse):
 
 
 def wait_error(world, text):
-    world.wait(lambda: text in world.sink()["error"], what=text)
+    wait_for(lambda: text in world.sink()["error"], what=text)
 
 
 def finish(world):
@@ -148,7 +149,7 @@ def test_tables_made_by_operators(world, clickhouse):
         clickhouse.sql(original.replace(old, new).replace("CREATE", "CREATE OR REPLACE"))
         (world.server.data / "clickhouse-identity").unlink(missing_ok=True)
         world.server.start()
-        world.wait(lambda: world.sink()["connected"] or world.sink()["error"])
+        wait_for(lambda: world.sink()["connected"] or world.sink()["error"])
         assert re.fullmatch(expected, world.sink()["error"]), new
 
 

@@ -4,7 +4,8 @@ import subprocess
 
 import pytest
 from both_engines import engines, serving
-from mutation_client import Client, wait_for
+from mutation_client import Client
+from waiting import wait_for
 
 
 def test_the_zone_and_locale_of_the_tests_exist():

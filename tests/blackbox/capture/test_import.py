@@ -9,12 +9,13 @@ import time
 
 import pytest
 
-from capture_kit import rfc3339, serving, wait
+from capture_kit import rfc3339, serving
 from conftest import BINARY, ROOT, tallyman
 from export_client import ENV, Export, server_flags
-from mutation_client import Client, wait_for
+from mutation_client import Client
 from person_client import Persons, event, identify
 from real_minio import S3Relay
+from waiting import wait_for
 
 SAMPLES = [ROOT / "tests/fuzz/corpus/import" / name for name in ("posthog", "segment", "tallyman")]
 
@@ -143,7 +144,7 @@ def waiting_import(server, project, path):
     command = [BINARY, "import", "--data", server.data, "--project", project.name, path]
     with log.open("w") as errors, subprocess.Popen(command, stderr=errors) as process:
         try:
-            wait(lambda: "the queue must drain" in log.read_text(), "a full queue")
+            wait_for(lambda: "the queue must drain" in log.read_text(), "a full queue")
             yield process
         finally:
             process.kill()

@@ -4,7 +4,8 @@ import time
 import pytest
 from capture_world import Far
 from live_files import live_paths
-from mutation_client import Client, wait_for
+from mutation_client import Client
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
 

@@ -6,7 +6,8 @@ import pytest
 from clickhouse_relay import Relay
 from conftest import free_port, tallyman, verify
 from fake_clickhouse import DROP_AFTER_COMMIT, Error, script
-from mutation_client import MONTH_START_MS, Client, edit_database, wait_for
+from mutation_client import MONTH_START_MS, Client, edit_database
+from waiting import wait_for
 
 
 def test_mutations_are_accepted_while_clickhouse_is_down(make_server, clickhouse):

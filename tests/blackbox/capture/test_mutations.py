@@ -6,7 +6,8 @@ import uuid
 import pytest
 from both_engines import engines, serving
 from conftest import verify
-from mutation_client import TABLE, Client, wait_for
+from mutation_client import TABLE, Client
+from waiting import wait_for
 
 
 @pytest.fixture(scope="module", params=engines(pytest.mark.slow))

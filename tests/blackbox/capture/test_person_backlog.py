@@ -5,9 +5,10 @@ import time
 
 import pytest
 from conftest import tallyman, verify
-from mutation_client import edit_database, wait_for
+from mutation_client import edit_database
 from person_client import Persons, event
 from test_queue_storage import ask, problems
+from waiting import wait_for
 
 STALL = ("CREATE TRIGGER stall BEFORE DELETE ON person_backlog WHEN old.event = 'stall'"
          " BEGIN SELECT RAISE(FAIL, 'x'); END;")

@@ -4,8 +4,9 @@ import json
 import pytest
 from both_engines import engines, serving
 from conftest import verify
-from mutation_client import edit_database, wait_for
+from mutation_client import edit_database
 from person_client import Persons, event, identify
+from waiting import wait_for
 
 PAST = 1_600_000_000
 

@@ -7,9 +7,10 @@ import sqlite3
 import pytest
 from both_engines import engines, serving
 from conftest import free_port, tallyman, verify
-from mutation_client import edit_database, wait_for
+from mutation_client import edit_database
 from person_client import Persons, event, identify
 from real_clickhouse import RealClickHouse
+from waiting import wait_for
 
 REFUSED = "tallyman_person_changes_refused_total"
 PAST = 1_600_000_000

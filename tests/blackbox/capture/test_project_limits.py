@@ -7,7 +7,8 @@ import uuid
 import pytest
 from capture_kit import Door
 from conftest import verify
-from mutation_client import Client, edit_database, wait_for
+from mutation_client import Client, edit_database
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 EVENT = {"event": "e", "distinct_id": "d"}

@@ -7,7 +7,8 @@ import uuid
 import pytest
 from capture_world import Far
 from conftest import tallyman
-from mutation_client import TABLE, Client, wait_for
+from mutation_client import TABLE, Client
+from waiting import wait_for
 
 BY_TIME = "tallyman.events_by_time"
 integration = pytest.mark.integration

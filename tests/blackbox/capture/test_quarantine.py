@@ -5,10 +5,11 @@ import sqlite3
 import time
 
 import pytest
-from capture_kit import Door, wait
+from capture_kit import Door
 from capture_world import TABLE, Far
 from conftest import tallyman, verify
 from contract import Contract
+from waiting import wait_for
 
 ADD_CONSTRAINT = f"ALTER TABLE {TABLE} ADD CONSTRAINT no_secret CHECK event != 'secret-value'"
 DROP_CONSTRAINT = f"ALTER TABLE {TABLE} DROP CONSTRAINT no_secret"
@@ -23,7 +24,7 @@ def send(project, count, bad=()):
 
 
 def settle(project, quarantined):
-    wait(lambda: [project.delivery()[name] for name in ("pending", "quarantined")] == [quarantined] * 2, "isolation")
+    wait_for(lambda: [project.delivery()[name] for name in ("pending", "quarantined")] == [quarantined] * 2)
 
 
 def call(project, method, suffix="", body=None, **options):
@@ -37,7 +38,7 @@ def queryable(project):
 
 def connected(server):
     door = Door(server)
-    wait(lambda: door.status()["sink"]["connected"], "the destination")
+    wait_for(lambda: door.status()["sink"]["connected"], "the destination")
     return door
 
 
@@ -58,7 +59,7 @@ def test_997_of_1000_are_delivered_and_three_survive_until_they_are_retried(serv
     assert "quarantine retry" in project.delivery()["repair"]
     assert other.delivery()["quarantined"] == 0
     assert door.status()["queue"]["quarantined"] == 3
-    wait(lambda: server.metric("tallyman_queue_quarantined") == 3, "the gauge")
+    wait_for(lambda: server.metric("tallyman_queue_quarantined") == 3, "the gauge")
     assert "secret-value" not in json.dumps([listed, project.delivery(), door.status()]) + server.log
     repeat = project.native([{"event": "good", "distinct_id": "d", "uuid": bad[0]["uuid"]}])
     assert repeat.json["events"][0]["status"] == "duplicate"
@@ -99,7 +100,7 @@ def test_a_10000_row_batch_is_finished_despite_a_kill(make_server, clickhouse):
     server.cli("sinks", "pause", check=0)
     bad = [event["uuid"] for i in range(10) for event in send(project, 1000, bad=[i * 100] if i % 2 else [])]
     server.cli("sinks", "resume", check=0)
-    wait(lambda: project.delivery()["pending"] < 10000, "the first part")
+    wait_for(lambda: project.delivery()["pending"] < 10000, "the first part")
     server.kill()
     server.start()
     settle(project, 5)

@@ -8,7 +8,8 @@ from capture_world import Far, children, program
 from clickhouse_relay import Relay
 from conftest import free_port, tallyman
 from fake_clickhouse import DROP_AFTER_COMMIT, script
-from mutation_client import MONTH_START_MS, TABLE, Client, edit_database, wait_for
+from mutation_client import MONTH_START_MS, TABLE, Client, edit_database
+from waiting import wait_for
 
 BY_TIME = "tallyman.events_by_time"
 COLUMNS = ("project, uuid, event_id, revision, received_at, timestamp, timestamp_sent, sent_at, time_note, type, "

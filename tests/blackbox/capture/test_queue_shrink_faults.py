@@ -5,9 +5,10 @@ import subprocess
 import pytest
 import tracer
 from conftest import verify
-from mutation_client import Client, edit_database, wait_for
+from mutation_client import Client, edit_database
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
 from test_queue_storage import MIB, ask, file_size, make_older, page_view, problems
+from waiting import wait_for
 
 DISK_MIB = 64
 SMALL = ("--generation-bytes", "1MiB", "--min-free-bytes", "1MiB")

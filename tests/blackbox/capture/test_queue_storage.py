@@ -7,8 +7,9 @@ import sqlite3
 
 import pytest
 from conftest import verify
-from mutation_client import Client, edit_database, wait_for
+from mutation_client import Client, edit_database
 from queued_text import DICTIONARY, queued_text
+from waiting import wait_for
 
 MIB = 1 << 20
 

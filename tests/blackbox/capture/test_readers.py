@@ -15,8 +15,9 @@ import pytest
 from both_engines import serving
 from clickhouse_relay import Relay, forward
 from conftest import free_port, tallyman
-from mutation_client import Client, wait_for
+from mutation_client import Client
 from real_clickhouse import RealClickHouse
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 

@@ -4,9 +4,10 @@ import time
 import uuid
 
 import pytest
-from capture_kit import serving, wait
+from capture_kit import serving
 from contract import Contract
 from mutation_client import Client, edit_database
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 VALID = {"event": "e", "distinct_id": "d"}
@@ -20,7 +21,7 @@ def api():
 
 
 def only_entry(project):
-    wait(project.rejected, "the entry")
+    wait_for(project.rejected, "the entry")
     entry, = project.rejected()
     return entry["id"]
 

@@ -6,8 +6,9 @@ import pytest
 from clickhouse_relay import Relay
 from conftest import free_port, tallyman
 from fake_clickhouse import Error, script
-from mutation_client import Client, wait_for
+from mutation_client import Client
 from real_clickhouse import RealClickHouse
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 

@@ -5,7 +5,8 @@ import re
 
 import pytest
 from both_engines import engines, serving
-from mutation_client import Client, wait_for
+from mutation_client import Client
+from waiting import wait_for
 
 VIEWS = ["events", "raw_events", "persons", "person_distinct_ids", "person_events", "sessions", "groups"]
 ID = "'11111111-1111-1111-1111-111111111111'"

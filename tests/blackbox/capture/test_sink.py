@@ -9,6 +9,7 @@ import pytest
 from clickhouse_relay import Relay
 from fake_clickhouse import (BODY_200, CUT, DROP, DROP_AFTER_COMMIT, EXCEPTION_200, PROXY_503, TOO_LARGE, Error,
                              FakeClickHouse, Hang, first, script)
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -47,15 +48,9 @@ class World:
     def sink(self):
         return self.server.get("/api/v1/status", unix=True).json["sink"]
 
-    def wait(self, condition, seconds=90, what="it"):
-        end = time.monotonic() + seconds
-        while not condition():
-            assert time.monotonic() < end, f"{what} did not happen; {self.sink()}"
-            time.sleep(0.02)
-
     def drained(self, *projects, seconds=90):
         names = projects or list(self.sent)
-        self.wait(lambda: all(self.delivery(p)["pending"] == 0 for p in names), seconds, "delivery")
+        wait_for(lambda: all(self.delivery(p)["pending"] == 0 for p in names), self.sink, seconds)
 
     def check(self, *projects):
         """One logical row an event, with its payload."""
@@ -93,9 +88,9 @@ def test_c20_unclear_answers_are_repeated_with_the_same_bytes(world, fault):
     far = world.far
     far.faults = [script(fault, fault)]
     world.put("demo", 200)
-    world.wait(lambda: len(far.inserts) >= 1, what="a first try")
+    wait_for(lambda: len(far.inserts) >= 1, what="a first try")
     world.put("demo", 50)  # not part of the frozen batch
-    world.wait(lambda: world.delivery("demo").get("error"), what="an error in the status")
+    wait_for(lambda: world.delivery("demo").get("error"), what="an error in the status")
     world.drained()
     world.check()
     frozen = far.inserts[0]
@@ -119,7 +114,7 @@ def test_c17_unknown_table(make_server):
         world = World(make_server("--clickhouse-url", far.url), far)
         world.project("demo")
         world.put("demo", 100)
-        world.wait(lambda: "error" in world.delivery("demo"), what="an error")
+        wait_for(lambda: "error" in world.delivery("demo"), what="an error")
         assert world.delivery("demo")["pending"] == 100
         assert not far.rows
         far.tables = True
@@ -131,7 +126,7 @@ def test_c17_unknown_table(make_server):
 def test_c17_a_table_that_goes_away(world):
     world.far.faults = [first(3, Error(60, "Table does not exist"))]
     world.put("demo", 100)
-    world.wait(lambda: "unknown table" in world.sink()["error"], what="the reason in the status")
+    wait_for(lambda: "unknown table" in world.sink()["error"], what="the reason in the status")
     world.drained()
     world.check()
 
@@ -148,7 +143,7 @@ def test_refused_project_waits_alone(world):
     world.drained("other")
     world.check("other")
     assert world.delivery("demo")["pending"] == 60
-    world.wait(lambda: world.delivery("demo")["quarantined"] == 60, what="the quarantine")
+    wait_for(lambda: world.delivery("demo")["quarantined"] == 60, what="the quarantine")
     assert "secret-value" not in json.dumps(world.delivery("demo")) + world.server.log
     assert "error" not in world.delivery("other")
     world.put("other", 300)
@@ -166,7 +161,7 @@ def test_c34_a_dead_destination_slows_nobody(make_server):
         world = World(make_server("--clickhouse-url", far.url), far)
         world.project("demo")
         world.put("demo", 10)
-        world.wait(lambda: far.inserts, what="a try")
+        wait_for(lambda: far.inserts, what="a try")
         started = time.monotonic()
         for _ in range(50):
             world.put("demo", 10)
@@ -219,7 +214,7 @@ def test_c49_a_table_without_uuid_in_its_key_is_refused(make_server):
         world = World(make_server("--clickhouse-url", far.url), far)
         world.project("demo")
         world.put("demo", 10)
-        world.wait(lambda: "uuid" in world.sink()["error"], what="the reason in the status")
+        wait_for(lambda: "uuid" in world.sink()["error"], what="the reason in the status")
         assert not far.inserts
         far.engine = far.engine.replace("(project, event)", "(project, uuid)")
         world.drained(seconds=40)
@@ -237,7 +232,7 @@ def test_killed_in_the_middle(world, fault):
         seen = len(far.inserts)
         for _ in range(5):
             world.put("demo", 100)
-        world.wait(lambda: len(far.inserts) > seen, what="an insert")
+        wait_for(lambda: len(far.inserts) > seen, what="an insert")
         world.server.kill()
         world.server.start()
     far.faults = []
@@ -260,7 +255,7 @@ def test_credentials_go_in_headers(make_server, workdir):
         world.check()
         far.password = "changed"
         world.put("demo", 10)
-        world.wait(lambda: "refused" in world.sink()["error"], what="the reason in the status")
+        wait_for(lambda: "refused" in world.sink()["error"], what="the reason in the status")
         assert secret not in world.server.log + json.dumps(world.sink())
         far.password = secret
         world.drained()
@@ -275,7 +270,7 @@ def test_nobody_there_at_first(make_server):
     world = World(server, None)
     world.project("demo")
     world.put("demo", 20)
-    world.wait(lambda: "cannot connect" in world.sink()["error"], what="the reason in the status")
+    wait_for(lambda: "cannot connect" in world.sink()["error"], what="the reason in the status")
     with FakeClickHouse(port=port) as far:
         world.far = far
         world.drained()

@@ -5,7 +5,8 @@ import uuid
 
 import pytest
 from both_engines import serving
-from mutation_client import Client, wait_for
+from mutation_client import Client
+from waiting import wait_for
 
 SUMMARIES = "summaries.activity"
 PERIOD = {"from": "2025-03-03", "to": "2025-03-04", "timezone": "Asia/Kathmandu"}

@@ -9,8 +9,9 @@ import pytest
 from both_engines import engines, serving
 from conftest import verify
 from live_files import live_contents
-from mutation_client import TABLE, edit_database, wait_for
+from mutation_client import TABLE, edit_database
 from person_client import Persons, event, identify
+from waiting import wait_for
 
 
 @pytest.fixture(scope="module", params=engines(pytest.mark.slow))

@@ -9,6 +9,7 @@ import threading
 
 from artifact_world import Artifacts, File
 from live_files import live_contents
+from waiting import wait_for
 
 # Looks for what is visible come 20 ms apart at first, later a second: parts of the patience for answers.
 ENV = {"TALLYMAN_ENGINE": "off", "TALLYMAN_DELIVERY_BACKOFF_MS": "100", "TALLYMAN_ARCHIVE_ANSWER_MS": "3000",
@@ -113,7 +114,7 @@ class ArchiveWorld(Artifacts):
             delivery = self.delivery(file)
             return delivery if delivery.get("state") in states else None
         try:
-            return self.wait(there, timeout)
+            return wait_for(there, seconds=timeout)
         except AssertionError:
             raise AssertionError(f"{file.item} is not {states}: {self.delivery(file)}; {self.archive.requests[-20:]}") from None
 

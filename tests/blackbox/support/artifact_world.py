@@ -17,6 +17,7 @@ import time
 from capture_world import is_alive
 from conftest import tallyman
 from live_files import live_paths
+from waiting import wait_for
 
 PROJECT = "files"
 ENV = {"TALLYMAN_ENGINE": "off", "TALLYMAN_DELIVERY_BACKOFF_MS": "100"}
@@ -189,7 +190,7 @@ class Artifacts:
 
     def wait_deliver(self, timeout=60):
         """Until a delivery process has its signals and its watch; its id."""
-        return self.wait(lambda: self.server.log.count("deliver: ready") > 0 and self.deliver_pid(), timeout, "a delivery process")
+        return wait_for(lambda: self.server.log.count("deliver: ready") > 0 and self.deliver_pid(), "a delivery process", timeout)
 
     def rows(self, sql, *args):
         """Of delivery.sqlite; [] while it cannot be read."""
@@ -210,7 +211,7 @@ class Artifacts:
         """Until all receipts are delivered and verified."""
         want = len(self.receipts())
         done = lambda: self.rows("SELECT count(*) FROM deliveries WHERE state = 'verified'") == [(want,)]
-        self.wait(done, timeout, f"{want} verified deliveries")
+        wait_for(done, f"{want} verified deliveries", timeout)
 
     @staticmethod
     def wait(condition, timeout=60, what="it"):

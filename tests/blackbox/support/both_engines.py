@@ -7,8 +7,8 @@ import pytest
 from capture_kit import environment
 from capture_world import Far
 from conftest import SCRATCH, Server, free_port
-from mutation_client import wait_for
 from real_clickhouse import RealClickHouse
+from waiting import wait_for
 
 
 def engines(external_tier):

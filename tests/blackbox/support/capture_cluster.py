@@ -9,7 +9,7 @@ import pytest
 from cluster_kit import NEVER, Instance
 from conftest import tallyman, verify
 from mutation_client import TABLE, Client
-from real_postgres import wait_for
+from waiting import wait_for
 
 
 def pageview(user="ann", **properties):

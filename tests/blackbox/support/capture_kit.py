@@ -17,6 +17,7 @@ import urllib.parse
 
 from conftest import ROOT, SCRATCH, Server, verify
 from fake_clickhouse import FakeClickHouse
+from waiting import wait_for
 
 JSON = {"Content-Type": "application/json"}
 WAIT_S = 60
@@ -151,7 +152,7 @@ class Project:
 
     def rows(self):
         """All is delivered: the logical rows, oldest first."""
-        wait(lambda: self.delivery()["pending"] == 0, "delivery")
+        wait_for(lambda: self.delivery()["pending"] == 0, "delivery")
         return sorted(self.door.far.logical(self.name), key=lambda row: row["event_id"])
 
     def row(self):
@@ -161,7 +162,7 @@ class Project:
 
     def empty(self, rejected=0):
         """Nothing was ever stored, and the rejected list has this many entries."""
-        wait(lambda: self.delivery()["rejected"] >= rejected, "refusals, which are recorded after their response")
+        wait_for(lambda: self.delivery()["rejected"] >= rejected, "refusals, which are recorded after their response")
         d = self.delivery()
         return d["pending"] == 0 and d["rejected"] == rejected and "last_success" not in d and not self.rows()
 

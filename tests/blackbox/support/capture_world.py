@@ -19,6 +19,7 @@ import time
 import uuid as uuids
 
 from conftest import UnixConnection, verify
+from waiting import wait_for
 from world import SANITIZED
 
 JSON = {"Content-Type": "application/json"}
@@ -295,12 +296,12 @@ class Capture:
             time.sleep(0.02)
 
     def wait_connected(self):
-        self.wait(lambda: self.status()["sink"]["connected"], what="delivery")
+        wait_for(lambda: self.status()["sink"]["connected"], what="delivery")
 
     def wait_delivered(self, seconds=ENGINE_WAIT_S):
         """Fails after `seconds` without progress, since a busy machine also leaves a larger backlog."""
         while pending := self.status()["queue"]["pending"]:
-            self.wait(lambda: self.status()["queue"]["pending"] < pending, seconds, "further delivery")
+            wait_for(lambda: self.status()["queue"]["pending"] < pending, lambda: f"further delivery: {self.status()}", seconds)
 
     def engine_pid(self):
         """The engine that this server runs now, or None."""
@@ -453,7 +454,4 @@ def is_alive(pid):
 
 
 def wait_gone(pid, seconds=15):
-    end = time.monotonic() + seconds
-    while is_alive(pid):
-        assert time.monotonic() < end, f"process {pid} is still there"
-        time.sleep(0.005)
+    wait_for(lambda: not is_alive(pid), f"the end of process {pid}", seconds)

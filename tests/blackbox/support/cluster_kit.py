@@ -16,7 +16,8 @@ import uuid
 import pytest
 from conftest import Server, batch, event, tallyman, verify
 from erasure_kit import decompress
-from real_postgres import Postgres, wait_for
+from real_postgres import Postgres
+from waiting import wait_for
 
 NEVER = "30min"  # a takeover timeout that no test reaches
 SOON = "1s"

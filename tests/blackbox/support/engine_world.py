@@ -2,16 +2,17 @@
 
 ENGINE names the binary (default build/tallyman-engine), LIBCHDB the library (default: where scripts/engine puts it).
 """
+import contextlib
 import http.client
 import json
 import os
 import pathlib
 import signal
 import subprocess
-import time
 import urllib.parse
 
 from conftest import Answer, UnixConnection
+from waiting import wait_for
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 ENGINE = os.environ.get("ENGINE", str(ROOT / "build" / "tallyman-engine"))
@@ -42,17 +43,15 @@ class Engine:
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(self.command(), stdout=log, stderr=log, stdin=subprocess.DEVNULL,
                                             pass_fds=pass_fds)
-        end = time.monotonic() + timeout
-        while wait:
-            if self.process.poll() is not None:
-                raise AssertionError(f"the engine ended with {self.process.returncode}:\n{self.log}")
-            try:
-                if self.request("GET", "/ping").status == 200:
-                    break
-            except OSError:
-                time.sleep(0.02)
-            assert time.monotonic() < end, f"the engine did not answer in {timeout} s:\n{self.log}"
+        if wait:
+            wait_for(self.responds, lambda: f"the engine:\n{self.log}", timeout)
         return self
+
+    def responds(self):
+        ended = self.process and self.process.poll()
+        assert ended is None, f"the engine ended with {ended}:\n{self.log}"
+        with contextlib.suppress(OSError):
+            return self.request("GET", "/ping").status == 200
 
     def stop(self, timeout=30):
         """SIGTERM, and the exit code."""

@@ -9,7 +9,8 @@ import json
 import subprocess
 
 from conftest import ROOT, tallyman
-from mutation_client import Client, wait_for
+from mutation_client import Client
+from waiting import wait_for
 
 ENV = {"TALLYMAN_EXPORT_SHORT_WINDOWS": "1"}
 
@@ -54,7 +55,7 @@ class Export(Client):
 
     def wait_status(self, condition):
         try:
-            return wait_for(lambda: condition(status := self.show()) and status, 60)
+            return wait_for(lambda: condition(status := self.show()) and status, seconds=60)
         except AssertionError as error:
             raise AssertionError(self.show()) from error
 

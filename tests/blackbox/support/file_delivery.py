@@ -8,6 +8,7 @@ import os
 from archive_world import FLAGS, ArchiveWorld, env_of
 from conftest import Server
 from fake_archive import FakeArchive
+from waiting import wait_for
 
 NAMES = (f"project{n}" for n in itertools.count())
 
@@ -39,11 +40,11 @@ class FileDelivery(ArchiveWorld):
         return self.server.get(f"/api/v1/artifacts/{file.id}").json["local"]
 
     def wait_purged(self, file):
-        self.wait(lambda: self.local(file).get("purged_at"), 60)
+        wait_for(lambda: self.local(file).get("purged_at"), seconds=60)
         assert not (self.data / "uploads" / file.id).exists()
 
     def wait_kept(self, file, cause):
-        self.wait(lambda: cause in self.local(file).get("purge_error", ""), 60)
+        wait_for(lambda: cause in self.local(file).get("purge_error", ""), seconds=60)
         assert (self.data / "uploads" / file.id).read_bytes() == file.content
 
     def check_delivered(self, file, directory):

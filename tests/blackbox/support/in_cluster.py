@@ -19,7 +19,8 @@ from capture_cluster import CaptureInstance, position_of
 from cluster_kit import NEVER, Node
 from conftest import SCRATCH, Server, free_port, tallyman
 from real_clickhouse import RealClickHouse
-from real_postgres import Postgres, wait_for
+from real_postgres import Postgres
+from waiting import wait_for
 
 plain = {name: getattr(Server, name) for name in ("start", "stop", "kill")}
 standbys, engines, compared = {}, {}, []

@@ -13,7 +13,8 @@ import socket
 import subprocess
 from typing import Any
 
-from tests.blackbox.support.real_postgres import Postgres, wait_for
+from tests.blackbox.support.real_postgres import Postgres
+from tests.blackbox.support.waiting import wait_for
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 PATRONI = pathlib.Path("/usr/bin/patroni")
@@ -167,8 +168,8 @@ class Patroni(Postgres):
 
         try:
             wait_for(healthy, "a primary with synchronous replicas", 180)
-        except TimeoutError as error:
-            raise TimeoutError(f"{error}\n{self.logs()}") from None
+        except AssertionError as error:
+            raise AssertionError(f"{error}\n{self.logs()}") from None
 
     def logs(self) -> str:
         def tail(path: pathlib.Path) -> str:

@@ -6,7 +6,8 @@ import urllib.parse
 import uuid
 
 from capture_kit import rfc3339
-from mutation_client import Client, wait_for
+from mutation_client import Client
+from waiting import wait_for
 
 
 def event(user, name="e", at=None, **properties):

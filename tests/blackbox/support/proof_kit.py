@@ -5,7 +5,7 @@ import itertools
 import json
 
 from conftest import batch, event, tallyman
-from real_postgres import wait_for
+from waiting import wait_for
 
 
 def root_of(events):

@@ -6,7 +6,7 @@ import socket
 import subprocess
 
 from conftest import Answer, free_port
-from real_postgres import wait_for
+from waiting import wait_for
 
 
 class Nginx:

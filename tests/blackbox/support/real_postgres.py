@@ -11,11 +11,11 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable, Iterator
-from typing import Any, Self, TypeVar
+from collections.abc import Iterator
+from typing import Any, Self
 
-T = TypeVar("T")
+from tests.blackbox.support.waiting import wait_for
+
 SETTINGS = """
 listen_addresses = '127.0.0.1'
 synchronous_standby_names = 'ANY 1 (*)'
@@ -23,15 +23,6 @@ wal_keep_size = 1GB
 wal_retrieve_retry_interval = 100ms
 dynamic_shared_memory_type = mmap
 """
-
-
-def wait_for(condition: Callable[[], T], what: str, timeout: float = 90) -> T:
-    deadline = time.monotonic() + timeout
-    while not (result := condition()):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"waited {timeout} s for {what}")
-        time.sleep(0.03)
-    return result
 
 
 class Postgres:

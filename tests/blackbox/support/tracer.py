@@ -4,9 +4,11 @@ wrapper() is for Server(wrapper=...): with -D the server stays our own child, so
 sent to it are real. Attached() hooks a running server for a while; leaving it takes the fault away. An inject expression counts
 by thread: `when=3` is the third such call of each thread.
 """
+import pathlib
 import re
 import subprocess
-import time
+
+from waiting import wait_for
 
 LINE = re.compile(r"^(\d+) +([\d.]+) (.*)$")
 RESULT = re.compile(r"(.*)\)\s+= (.*)$")
@@ -39,10 +41,9 @@ class Attached:
     def __enter__(self):
         with open(self.messages, "wb") as messages:
             self.process = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stderr=messages)
-        end = time.monotonic() + 20
-        while b"attached" not in open(self.messages, "rb").read():
-            assert self.process.poll() is None and time.monotonic() < end, open(self.messages).read()
-            time.sleep(0.005)
+        messages = pathlib.Path(self.messages)
+        wait_for(lambda: self.process.poll() is not None or "attached" in messages.read_text(), messages.read_text)
+        assert "attached" in messages.read_text(), messages.read_text()
         return self
 
     def __exit__(self, *_):

@@ -1,9 +1,13 @@
 """The one polling loop of the black-box tests. To wait for delivery and background jobs, use `Server.settle`."""
 import os
 import time
+from collections.abc import Callable
+from typing import TypeVar
+
+T = TypeVar("T")
 
 
-def wait_for(condition, what=None, seconds=90):
+def wait_for(condition: Callable[[], T], what: object = None, seconds: float = 90) -> T:
     """Calls `condition` until its result is true, and returns that result. `what` is a text, or a function that
     gives one at the timeout."""
     deadline, pause = time.monotonic() + seconds, 0.005

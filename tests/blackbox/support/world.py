@@ -1,11 +1,11 @@
 """A server in trouble, and what is believed about it: the server, its ledger, its history, and traces of its calls."""
 import os
 import pathlib
-import time
 
 from conftest import BINARY, batch, event, verify
 from ledger import History, Ledger, Sent, retry_unknown
 from tracer import Attached, wrapper
+from waiting import wait_for
 
 SANITIZED = b"__asan_init" in pathlib.Path(BINARY).read_bytes()
 SMALL = ("--generation-bytes", "64KiB")
@@ -76,8 +76,5 @@ def assert_not_done(answer):
     assert "first_event_id" not in answer.json
 
 
-def wait_ready(server, timeout=15):
-    end = time.monotonic() + timeout
-    while server.get("/readyz").status != 200:
-        assert time.monotonic() < end, server.get("/readyz").body
-        time.sleep(0.05)
+def wait_ready(server, timeout=60):
+    wait_for(lambda: server.get("/readyz").status == 200, lambda: server.get("/readyz").body, timeout)

@@ -17,10 +17,10 @@ from capture_world import Far
 from conftest import batch, free_port, tallyman
 from export_client import ENV, now
 from make_9e08048 import SHOP, bearer, pack, running, save, succeed, write_file
-from mutation_client import wait_for
 from person_client import event, identify
 from real_minio import Minio
 from test_webhooks import Hook
+from waiting import wait_for
 from world_20aeac3 import S3_ADDRESS, WEBHOOK_ADDRESS, Shop, destinations
 
 # These depend on the time, or on whether the data was restored.

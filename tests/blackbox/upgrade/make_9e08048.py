@@ -22,6 +22,7 @@ import uuid
 import upgrade_support as support
 from conftest import BINARY, batch, event, tallyman
 from upgrade_support import TUS, send
+from waiting import wait_for
 
 CHECKOUT = pathlib.Path(BINARY).parents[1]
 SHOP = "/api/v1/projects/shop"
@@ -116,7 +117,7 @@ def write_data(directory):
                     write_file(server, "purged", "purged.txt", b"purged\n"),
                     write_file(server, "merged", "merged.warc.zst", warc)]
         support.wait_for_delivery(server, receipts)
-        support.wait_for(lambda: len(list(server.data.glob("uploads/*.info"))) == 1, "the purge")
+        wait_for(lambda: len(list(server.data.glob("uploads/*.info"))) == 1, "the purge")
         server.cli("sinks", "pause", check=0)
     # After a restart, every process has seen the pause.
     with running(directory) as server:

@@ -8,8 +8,8 @@ import pytest
 
 import upgrade_support as support
 from conftest import tallyman
-from mutation_client import wait_for
 from upgrade_support import PARTIAL_CONTENT, PARTIAL_OFFSET, TUS, assert_contains, send
+from waiting import wait_for
 
 RELEASED = support.recording("9e08048")
 

@@ -5,10 +5,10 @@ import os
 import pathlib
 import re
 import subprocess
-import time
 
 from conftest import BINARY, Server, UnixConnection, tallyman
 from live_files import live_contents
+from waiting import wait_for
 
 PROGRAM = os.path.abspath(BINARY)
 FIXTURES = pathlib.Path(__file__).parent
@@ -89,13 +89,6 @@ class FixtureServer(Server):
                           env={**os.environ, "XDG_STATE_HOME": str(self.data.parent / "state")})
         assert check in (None, result.returncode), (args, result.stdout, result.stderr)
         return result
-
-
-def wait_for(condition, what):
-    deadline = time.monotonic() + 90
-    while not condition():
-        assert time.monotonic() < deadline, f"timed out waiting for {what}"
-        time.sleep(0.05)
 
 
 def send(server, method, path, body=None, headers=None):

@@ -7,10 +7,10 @@ import threading
 import upgrade_support as support
 from contract import Contract
 from export_client import Export
-from mutation_client import wait_for
 from person_client import Persons
 from test_archive_tls import pump
 from test_webhooks import Hook, receiving
+from waiting import wait_for
 
 # The fixture stores these addresses, but nothing connects to them: the proxy maps each to a port of the current run.
 WEBHOOK_ADDRESS, S3_ADDRESS = "127.0.0.1:1", "127.0.0.1:2"

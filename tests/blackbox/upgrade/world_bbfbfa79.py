@@ -1,6 +1,6 @@
 """Steps on the data of release bbfbfa79, shared by its test and the script that writes it."""
 import upgrade_support as support
-from mutation_client import wait_for
+from waiting import wait_for
 from world_20aeac3 import Shop
 
 DAYS = "--from 2026-01-05 --to 2026-01-07"
