@@ -5,9 +5,10 @@ import tempfile
 
 import pytest
 from access_kit import PROGRAMS, node, program, sdk_client, use_tool
-from capture_kit import Door, environment, wait
+from capture_kit import Door, environment
 from capture_world import TABLE, Far
 from conftest import BINARY, SCRATCH, Server, free_port
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -19,7 +20,7 @@ def api():
         try:
             door.server.start()
             door.admin = door.call("POST", "/api/v1/keys", {}).json["token"]
-            wait(lambda: door.status()["sink"]["connected"], "the engine")
+            wait_for(lambda: door.status()["sink"]["connected"], "the engine")
             yield door
         finally:
             door.server.stop()
@@ -31,7 +32,7 @@ def test_an_agent_queries_events_and_retries_a_quarantined_one(api, sdk, transpo
     project = api.project()
     Far(api.server).ask(f"ALTER TABLE {TABLE} ADD CONSTRAINT no_refund CHECK event != 'refund'")
     project.native([{"event": name, "distinct_id": "d"} for name in ("signup", "refund")])
-    wait(lambda: [project.delivery()[name] for name in ("pending", "quarantined")] == [1, 1], "the quarantine")
+    wait_for(lambda: [project.delivery()[name] for name in ("pending", "quarantined")] == [1, 1], "the quarantine")
     Far(api.server).ask(f"ALTER TABLE {TABLE} DROP CONSTRAINT no_refund")
     options = {"http": {"url": api.server.url + "/mcp", "key": api.admin},
                "stdio": {"command": BINARY, "args": ["mcp", "--write", "--data", str(api.server.data)]}}
@@ -56,7 +57,7 @@ def test_an_agent_queries_events_and_retries_a_quarantined_one(api, sdk, transpo
         [event] = read("list-quarantined-events")["events"]
         assert call("call", operation_id="retry-quarantined-event",
                     path={"id": project.name, "event_id": event["event_id"]})[1]["requeued"]
-        wait(lambda: events() == [{"event": "refund"}, {"event": "signup"}], "the retried event")
+        wait_for(lambda: events() == [{"event": "refund"}, {"event": "signup"}], "the retried event")
 
 
 def test_query_results_arrive_whole_or_not_at_all(api):

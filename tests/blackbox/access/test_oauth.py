@@ -10,9 +10,10 @@ import urllib.request
 
 import pytest
 from access_kit import bearer, message, program, sdk_client, tool_call, use_tool
-from capture_kit import Door, wait
+from capture_kit import Door
 from conftest import batch, free_port, tallyman, verify
 from contract import Contract
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -79,7 +80,7 @@ def make_api(make_server, issuer, workdir):
         (workdir / "token").touch(0o600)
         (workdir / "token").write_text("history-token")
         server = make_server("--token-file", str(workdir / "token"), *flags, "--oauth-issuer", issuer.url)
-        wait(lambda: "2 usable signing keys" in server.log, "the issuer's keys")
+        wait_for(lambda: "2 usable signing keys" in server.log, "the issuer's keys")
         return Api(server, issuer)
     return make
 
@@ -252,7 +253,7 @@ def test_grants_survive_a_restore_but_not_their_project(api, make_server, workdi
     api.server = make_server(*api.server.args, name="restored", port=api.server.port, start=False)
     api.server.cli("restore", str(workdir / "backup"), check=0)
     api.server.start()
-    wait(lambda: api.get(token).status == 200, "the restored grant")
+    wait_for(lambda: api.get(token).status == 200, "the restored grant")
     api.server.cli("project", "delete", "shop", "--yes", check=0)
     assert api.get(token).status == 403
     assert [grant["id"] for grant in api.call("GET", "/api/v1/grants").json["grants"]] == [kept]
@@ -281,10 +282,10 @@ def test_removing_a_grant_pauses_the_pipelines_it_created(make_api, workdir):
         return api.call("GET", f"{SHOP}/pipelines/{created['id']}").json
 
     api.shop.batch([api.shop.event()])
-    wait(lambda: pipeline()["delivered"] == 1, "the delivery")
+    wait_for(lambda: pipeline()["delivered"] == 1, "the delivery")
     api.remove(grant)
     api.shop.batch([api.shop.event()])
-    wait(lambda: pipeline()["reason"] == "grant_revoked", "the pause")
+    wait_for(lambda: pipeline()["reason"] == "grant_revoked", "the pause")
     assert (pipeline()["state"], pipeline()["delivered"]) == ("paused", 1)
 
 
@@ -300,9 +301,9 @@ def test_a_history_webhook_depends_on_both_of_its_grants(make_api, workdir, remo
     assert api.post(SHOP + "/pipelines", hook, bearer(api.token("project:manage"))).status == 403
     path = f"{SHOP}/pipelines/{api.post(SHOP + '/pipelines', hook, token).json['id']}"
     api.server.append(batch("b"), headers=bearer("history-token"))
-    wait(lambda: api.call("GET", path).json["delivered"] == 1, "the delivery")
+    wait_for(lambda: api.call("GET", path).json["delivered"] == 1, "the delivery")
     api.remove(grants[removed])
-    wait(lambda: api.call("GET", path).json["reason"] == "grant_revoked", "the pause")
+    wait_for(lambda: api.call("GET", path).json["reason"] == "grant_revoked", "the pause")
 
 
 def test_a_console_session_ends_with_its_token(api):
@@ -311,7 +312,7 @@ def test_a_console_session_ends_with_its_token(api):
     session = api.post("/api/v1/session", {"code": link.split("#")[1]}, {"Origin": api.server.url})
     headers = {"Cookie": session.headers["set-cookie"].split(";")[0], "X-Tallyman-CSRF": session.json["csrf_token"]}
     assert api.server.get(SHOP + READ, headers=headers).status == 200
-    wait(lambda: api.server.get(SHOP + READ, headers=headers).status == 401, "the expiry", 10)
+    wait_for(lambda: api.server.get(SHOP + READ, headers=headers).status == 401, "the expiry", 10)
 
 
 def test_key_rotation(api, issuer):
@@ -322,7 +323,7 @@ def test_key_rotation(api, issuer):
     new = api.token()
     first = api.get(new)
     assert (first.status, first.headers["retry-after"]) == (503, "1")
-    wait(lambda: api.get(new).status == 200, "the new key")
+    wait_for(lambda: api.get(new).status == 200, "the new key")
     assert {api.get(old).status for _ in range(20)} == {401}
     assert issuer.control("fetches") == fetches + 1
 
@@ -334,8 +335,8 @@ def test_an_issuer_outage(api, issuer):
     assert healthy["issuer"] == issuer.url and healthy["keys"] > 0 and healthy["error"] == ""
     issuer.control("outage", True)
     assert api.get(api.custom_token({"kid": "unknown"})).status == 503
-    wait(lambda: "cannot fetch the issuer's keys" in api.server.log, "the failed fetch")
-    wait(lambda: api.status()["oauth"]["error"], "the error in the status")
+    wait_for(lambda: "cannot fetch the issuer's keys" in api.server.log, "the failed fetch")
+    wait_for(lambda: api.status()["oauth"]["error"], "the error in the status")
     assert api.status()["oauth"]["keys"] == healthy["keys"]
     assert api.get(token).status == 200
     assert api.server.stop() == 0
@@ -346,7 +347,7 @@ def test_an_issuer_outage(api, issuer):
     assert api.get(key).status == api.get("history-token", "/v1/events").status == 200
     assert api.status()["oauth"]["keys"] == 0
     issuer.control("outage", False)
-    wait(lambda: api.get(token).status == 200, "the recovery")
+    wait_for(lambda: api.get(token).status == 200, "the recovery")
     assert api.status()["oauth"]["error"] == ""
 
 
@@ -355,12 +356,12 @@ def test_a_grant_belongs_to_one_issuer(api, issuer):
     api.server.stop()
     api.server.args[-1] += "/"
     api.server.start()
-    wait(lambda: "must equal the metadata's issuer" in api.server.log, "the explanation")
+    wait_for(lambda: "must equal the metadata's issuer" in api.server.log, "the explanation")
     api.server.stop()
     api.server.args += ["--oauth-jwks-url", issuer.url + "/jwks"]
     api.server.start()
     token = api.custom_token(iss=issuer.url + "/")
-    wait(lambda: api.get(token).status != 503, "the keys")
+    wait_for(lambda: api.get(token).status != 503, "the keys")
     assert api.get(token).status == 403
 
 

@@ -11,7 +11,8 @@ import urllib.parse
 import pytest
 from both_engines import engines, serving
 from conftest import ROOT, free_port
-from mutation_client import Client, wait_for
+from mutation_client import Client
+from waiting import wait_for
 
 PROGRAMS = ROOT / "build/dashboards"
 GO = {"default_format": "Native", "client_protocol_version": 54460}

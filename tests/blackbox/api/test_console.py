@@ -3,9 +3,10 @@ import json
 
 import pytest
 
-from capture_kit import Door, wait
+from capture_kit import Door
 from conftest import ROOT, batch
 from contract import Contract
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 SESSION = "/api/v1/session"
@@ -89,7 +90,7 @@ def test_activity_and_newest_first(server, workdir):
 
     shop = Door(server).project("shop")
     shop.batch([shop.event(), *[{"event": "no user"}] * 3])
-    wait(lambda: server.get("/api/v1/activity", unix=True).json["samples"][-1]["events_pending"], "the gauge")
+    wait_for(lambda: server.get("/api/v1/activity", unix=True).json["samples"][-1]["events_pending"], "the gauge")
     activity = Contract(server).check("get-activity", server.get("/api/v1/activity", unix=True)).json
     assert [activity["samples"][-1][f"events_{name}"] for name in ("accepted", "rejected", "pending")] == [1, 3, 1]
     assert activity["projects"][0]["delivery"]["pending"] == 1 and activity["disk_free_bytes"] > 0
@@ -102,7 +103,8 @@ def test_activity_and_newest_first(server, workdir):
         (workdir / name).write_text(name)
         server.cli("put", str(workdir / name), "--project", "files", check=0)
     assert [event["batch_id"] for event in server.get("/v1/events?last=2").json["events"]] == ["b", "c"]
-    wait(lambda: len(server.get("/api/v1/deliveries?state=verified", unix=True).json["deliveries"]) == 3, "delivery")
+    wait_for(lambda: len(server.get("/api/v1/deliveries?state=verified", unix=True).json["deliveries"]) == 3,
+             "delivery")
     oldest_first = [row["filename"] for row in server.get("/api/v1/deliveries", unix=True).json["deliveries"]]
     for path in ("/api/v1/deliveries?", "/api/v1/deliveries?state=verified&"):
         assert [row["filename"] for row in pages(path, "deliveries", "after")] == oldest_first[::-1]

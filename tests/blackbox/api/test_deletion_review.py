@@ -2,7 +2,8 @@
 import pytest
 from both_engines import serving
 from conftest import tallyman, verify
-from mutation_client import Client, edit_database, wait_for
+from mutation_client import Client, edit_database
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 

@@ -4,6 +4,7 @@ import random
 
 import pytest
 from artifact_world import ENV, Artifacts, content_of
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -76,7 +77,8 @@ def test_parked_and_retried(world):
         for name in ("file_0.bin", "file_1.bin"):
             (world.place / file.id / name).write_bytes(b"another")
     world.server.cli("sinks", "resume", check=0)
-    parked = world.wait(lambda: (rows := lines(world, "park", "list", "--json")) and len(rows) == 2 and rows, 60, "two parked")
+    parked = wait_for(lambda: (rows := lines(world, "park", "list", "--json")) and len(rows) == 2 and rows,
+                      "two parked")
     assert {row["object_id"] for row in parked} == {f.id for f in files}
     assert all(row["error"] and row["way_out"] for row in parked)
     text = world.server.cli("park", "list", check=0).stdout
@@ -90,7 +92,7 @@ def test_parked_and_retried(world):
             path.unlink()
     failed = world.server.cli("park", "retry", "0" * 32, files[0].id, check=1)  # one stops no other
     assert "not_found" in failed.stderr and files[0].id in failed.stdout
-    world.wait(lambda: len(lines(world, "park", "list", "--json")) == 1, 60, "one mended")
+    wait_for(lambda: len(lines(world, "park", "list", "--json")) == 1, "one mended")
     assert files[1].id in world.server.cli("park", "retry", "--all", "--project", "files", check=0).stdout
     world.wait_verified()
     assert lines(world, "park", "list", "--json") == []

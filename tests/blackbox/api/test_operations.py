@@ -14,9 +14,10 @@ import jsonschema
 import pytest
 
 from artifact_world import Artifacts
-from capture_kit import Door, environment, wait
+from capture_kit import Door, environment
 from conftest import ROOT, SCRATCH, Server, batch, tallyman, verify
 from contract import Contract
+from waiting import wait_for
 
 PROJECT_SCOPES = {"events:write", "events:read", "events:edit", "query:read", "artifacts:release", "project:manage",
                   "deliveries:read", "artifacts:write"}
@@ -99,8 +100,8 @@ def test_every_operation_refuses_missing_and_wrong_keys(api):
 
 def test_an_instance_key_gets_documented_responses(api):
     api.other.batch([api.other.event(), {"event": "no distinct_id"}])
-    wait(lambda: api("list-deliveries", api.admin, query="?state=verified").json["deliveries"], "the delivery")
-    wait(lambda: api("query-events", api.admin, {"sql": "select 1"}).status == 200, "the engine")
+    wait_for(lambda: api("list-deliveries", api.admin, query="?state=verified").json["deliveries"], "the delivery")
+    wait_for(lambda: api("query-events", api.admin, {"sql": "select 1"}).status == 200, "the engine")
     assert api("list-rejected-events", api.admin, id="other").json["rejected"]
     bodies = {"create-project": {"id": "new"}, "update-project": {"artifacts": {"retention": "9d"}},
               "query-events": {"sql": "select 1", "format": "csv"}, "query-artifacts": {"object_ids": [api.file.id]}}
@@ -136,7 +137,7 @@ def test_project_manage_sets_no_host_path(api):
 @pytest.mark.parametrize("scope, project, sees", [("deliveries:read", "files", True), ("artifacts:read", "other", True),
                                                   ("deliveries:read", "other", False)])
 def test_deliveries_read_keeps_to_its_project(api, scope, project, sees):
-    wait(lambda: api("list-deliveries", api.admin, query="?state=verified").json["deliveries"], "the delivery")
+    wait_for(lambda: api("list-deliveries", api.admin, query="?state=verified").json["deliveries"], "the delivery")
     token = api.key(scope, project=project)
     for query in ("", "?state=verified"):
         assert bool(api("list-deliveries", token, query=query).json["deliveries"]) == sees

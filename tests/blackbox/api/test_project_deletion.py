@@ -12,7 +12,8 @@ from artifact_world import BODY, ENV, TUS, Artifacts
 from capture_world import Far
 from clickhouse_relay import Relay
 from conftest import tallyman, verify
-from mutation_client import TABLE, Client, edit_database, wait_for
+from mutation_client import TABLE, Client, edit_database
+from waiting import wait_for
 
 STEPS = ["uploads", "queue", "senders", "clickhouse", "files", "tables"]
 
@@ -22,7 +23,7 @@ def delete(server, name):
 
 
 def wait_deleted(server, name):
-    wait_for(lambda: delete(server, name).status == 204, 40)
+    wait_for(lambda: delete(server, name).status == 204, seconds=40)
 
 
 def create_again(client):
@@ -127,7 +128,7 @@ def test_a_kill_at_each_step(make_server, clickhouse, workdir):
         server.start()
         if step == STEPS[0]:
             client.call("delete-project", f"/api/v1/projects/{client.name}", 202)
-        wait_for(lambda step=step: f"at {step}" in server.log, 30)
+        wait_for(lambda step=step: f"at {step}" in server.log, seconds=30)
         assert delete(server, client.name).json["step"] == step
         assert "being deleted" in create_again(client).json["message"]
         assert client.request("GET", "status").status == 404
@@ -284,7 +285,7 @@ def test_files_block_deletion_until_verified_and_never_pass_to_a_new_project(mak
         path.unlink()
     server.start()
     server.cli("sinks", "resume", check=0)
-    wait_for(lambda: deliveries("state=verified") and "project was deleted" in str(deliveries("limit=9")), 30)
+    wait_for(lambda: deliveries("state=verified") and "project was deleted" in str(deliveries("limit=9")), seconds=30)
     assert [path.name for path in place.glob("[!.]*")] == [new.id]
     assert [d["object_id"] for d in server.get("/api/v1/deliveries", headers=headers).json["deliveries"]] == [new.id]
     found = server.request("POST", "/api/v1/artifacts/query", json.dumps({"object_ids": [old.id, new.id]}), headers)

@@ -14,9 +14,10 @@ import uuid
 
 import pytest
 
-from capture_kit import Door, assert_sound, environment, serving, wait
+from capture_kit import Door, assert_sound, environment, serving
 from conftest import BINARY, SCRATCH, Server, tallyman
 from fake_clickhouse import Error
+from waiting import wait_for
 
 ALL_SCOPES = ["artifacts:read", "artifacts:release", "events:edit", "events:read", "events:write", "projects:admin", "query:read"]
 
@@ -279,7 +280,7 @@ def test_status_of_a_project(door, project, cli):
     door.far.faults = [lambda i: Error(241) if project.name in i.projects else None]
     try:
         assert project.native([{"event": "e"}] * 3).status == 200
-        wait(lambda: project.delivery().get("error"), "an error")
+        wait_for(lambda: project.delivery().get("error"), "an error")
         waiting = door.server.cli("status", "--project", project.name, check=0)
         assert "Events are waiting" in waiting.stderr
         shown = dict(line.split(None, 1) for line in waiting.stdout.splitlines())
@@ -340,7 +341,7 @@ def asked(engine):
              {"event": "page", "distinct_id": "b", "properties": {"price": None}}, {"event": "buy", "distinct_id": "a"}]
     for n, item in enumerate(items):
         assert project.native([{**item, "timestamp": f"2026-11-0{n + 1}T00:00:00Z"}]).status == 200
-    wait(lambda: project.delivery()["pending"] == 0, "delivery")
+    wait_for(lambda: project.delivery()["pending"] == 0, "delivery")
     return project
 
 
@@ -424,7 +425,7 @@ def test_query_sees_one_project(engine, asked):
     other = engine.project(fresh())
     secret = "secret-" + uuid.uuid4().hex
     assert other.native([{"event": secret, "properties": {"s": secret}}]).status == 200
-    wait(lambda: other.delivery()["pending"] == 0, "delivery")
+    wait_for(lambda: other.delivery()["pending"] == 0, "delivery")
     assert engine.call("POST", other.api + "/query", {"sql": "select event from events"}).json["data"] == [{"event": secret}]
     attempts = ["select * from events", "select * from q.events", "select * from tallyman.events_v2", "select * from tallyman.events_v2 final",
                 "select * from events union all select * from q.events", f"select * from events where project = '{other.name}'",
@@ -456,7 +457,7 @@ def test_large_answers(make_server):
     server = make_server(env=environment())
     door = Door(server)
     project = door.project(fresh())
-    wait(lambda: door.call("POST", project.api + "/query", {"sql": "select 1"}).status == 200, "the engine")
+    wait_for(lambda: door.call("POST", project.api + "/query", {"sql": "select 1"}).status == 200, "the engine")
     cli = Cli(server)
     sql = "select number, repeat('x', 200) as x from numbers(100000)"
     for form, lines in (("ndjson", 100000), ("csv", 100001)):

@@ -8,11 +8,12 @@ import random
 import pytest
 
 from both_engines import engines, serving
-from capture_kit import Door, wait
+from capture_kit import Door
 from conftest import BINARY
 from contract import Contract
-from mutation_client import Client, wait_for
+from mutation_client import Client
 from test_cli import on_terminal
+from waiting import wait_for
 
 YESTERDAY = datetime.datetime.now(datetime.timezone.utc).date() - datetime.timedelta(days=1)
 
@@ -37,9 +38,9 @@ def server(request):
         capture(shop, "buy", f"{YESTERDAY}T02:00:00Z", total=-2, code=7, gift=None)
         capture(shop, "view")
         capture(shop, "old", "2020-01-01T10:00:00Z")
-        wait(lambda: shop.delivery()["pending"] == 0, "delivery")
+        wait_for(lambda: shop.delivery()["pending"] == 0, "delivery")
         server.allow_queries()
-        wait(lambda: query(server, "select count() n from events", check=None).stdout == '"n"\n4\n', "delivery")
+        wait_for(lambda: query(server, "select count() n from events", check=None).stdout == '"n"\n4\n', "delivery")
         yield server
 
 

@@ -4,7 +4,8 @@ import sqlite3
 from urllib.parse import quote
 
 from conftest import Server, tallyman
-from mutation_client import Client, wait_for
+from mutation_client import Client
+from waiting import wait_for
 
 NAME, SQL = "Sales / \"Q1\" & <b>é", "SELECT '\\' AS x\n-- a comment\n"
 

@@ -11,7 +11,7 @@ import subprocess
 import pytest
 from artifact_world import BODY, ENV, TUS, File
 from conftest import BINARY, tallyman
-from mutation_client import wait_for
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 

@@ -23,6 +23,7 @@ from fake_archive import Fault, FakeArchive, bad_gateway, cut, lost_answer, slow
 from live_files import live_paths
 from test_artifact_kill import end
 from test_merged_packages import check_payload, warc_files
+from waiting import wait_for
 from world import SANITIZED
 
 pytestmark = pytest.mark.integration
@@ -217,7 +218,7 @@ def test_T26_rations_hold_what_they_should_and_nothing_else(far, reason, scope):
     for file in goes_on:
         far.wait_state(file, "verified")
     for file in waits:
-        far.wait(lambda file=file: far.delivery(file).get("state"), what="a delivery")
+        wait_for(lambda file=file: far.delivery(file).get("state"), "a delivery")
         if file not in goes_on:
             assert far.delivery(file)["state"] == "pending", far.delivery(file)
             assert [r for r in far.archive.requests[before:] if r.kind == "PUT" and (r.item, r.key) in file.keys] == []
@@ -378,7 +379,7 @@ def test_T29_a_refusal_in_words_that_nobody_knows_ends(far):
         far.wait_state(far.accept(far.project(next(names), like=project)), "verified")
         puts = len(far.puts(file, None))
         far.retry(file)
-        far.wait(lambda puts=puts: len(far.puts(file, None)) > puts, what="the next try")
+        wait_for(lambda puts=puts: len(far.puts(file, None)) > puts, "the next try")
     delivery = far.wait_state(file, "parked")
     assert "the stars are not right" in delivery["error"] and delivery["way_out"], delivery
     assert far.rows("SELECT 1 FROM holds WHERE scope = 'credentials' AND key = ?", str(project.keys)) == []
@@ -396,22 +397,22 @@ def test_an_item_that_cannot_be_looked_at_holds_itself_and_several_hold_all(far)
     for n, file in enumerate(files[:2]):
         far.finish(file)
         far.wait_state(file, "retry_wait")
-        far.wait(lambda n=n: len(far.holds(*files)) > n, what="a hold")
+        wait_for(lambda n=n: len(far.holds(*files)) > n, "a hold")
         assert [scope for scope, _ in far.holds(*files)] == ["item"] * (n + 1)
     far.wait_state(far.accept(far.project(next(names))), "verified")  # and that is the end of the row
     for file in files[:2]:
         far.archive.faults.append(Fault("METADATA", status=500, body="<html>oops", item=file.item))
         looks = far.looks(file)
         far.retry(file)
-        far.wait(lambda file=file, looks=looks: far.looks(file) > looks, what="the next try")
+        wait_for(lambda file=file, looks=looks: far.looks(file) > looks, "the next try")
         far.wait_state(file, "retry_wait")
     far.finish(files[2])
     assert "500" in far.wait_state(files[2], "retry_wait")["error"]
-    far.wait(lambda: len(far.holds(*files)) == 3, what="the third hold")
+    wait_for(lambda: len(far.holds(*files)) == 3, "the third hold")
     (_, text), = [hold for hold in far.holds(*files) if hold[0] == "far_end"]
     assert "500" in text
     far.finish(files[3])
-    far.wait(lambda: far.delivery(files[3]).get("state"), what="a delivery")
+    wait_for(lambda: far.delivery(files[3]).get("state"), "a delivery")
     assert far.delivery(files[3])["state"] == "pending" and far.asked(files[3]) == []
     for file in files[:3]:
         far.retry(file)
@@ -421,7 +422,7 @@ def test_an_item_that_cannot_be_looked_at_holds_itself_and_several_hold_all(far)
     far.archive.faults.append(Fault("METADATA", status=429, item=last.item))
     far.finish(last)
     far.wait_state(last, "retry_wait")
-    far.wait(lambda: any(scope == "far_end" and "429" in text for scope, text in far.holds()), what="the hold")
+    wait_for(lambda: any(scope == "far_end" and "429" in text for scope, text in far.holds()), "the hold")
     far.retry(last)
     far.wait_state(last, "verified")
 
@@ -441,7 +442,7 @@ def test_T32_hole_10_what_is_accepted_and_not_visible_is_waited_for_and_holds_no
     far.wait_state(seen, "verified")
     for file in unseen:
         looks = far.looks(file)
-        far.wait(lambda: far.looks(file) >= looks + 2, what="further looks")
+        wait_for(lambda: far.looks(file) >= looks + 2, "further looks")
         delivery = far.delivery(file)
         assert delivery["state"] == "sent" and not delivery.get("verified_at"), delivery
         assert (far.data / "uploads" / file.id).read_bytes() == file.content
@@ -581,7 +582,7 @@ def test_hole_9_what_the_archive_has_is_compared(far):
     far.archive.showing = Showing(wrong_looks=1 << 30)
     file = far.accept(far.project(next(names), retention="1s"))
     far.wait_state(file, "sent", "parked")
-    far.wait(lambda: far.looks(file) >= 4 or far.delivery(file)["state"] == "parked", what="further looks")
+    wait_for(lambda: far.looks(file) >= 4 or far.delivery(file)["state"] == "parked", "further looks")
     assert far.delivery(file)["state"] in ("sent", "parked")
     assert (far.data / "uploads" / file.id).read_bytes() == file.content
     for staged in far.archive.items[file.item].staged:
@@ -636,7 +637,7 @@ def test_hole_11_hole_12_the_upload_is_the_only_copy_and_stays_until_it_is_verif
         others = [p for folder in ("uploads", "packages", "receipts") for p in live_paths(far.data / folder) if p != path]
         assert [p for p in others if p.stat().st_size > 10000] == [], "a second copy"
 
-    far.wait(lambda: (file.item, "some.bin") in far.archive.stored(), what="the bytes at the Archive")
+    wait_for(lambda: (file.item, "some.bin") in far.archive.stored(), "the bytes at the Archive")
     assert far.delivery(file)["state"] == "sending"
     only_copy()
     pid = far.wait_deliver()
@@ -646,7 +647,7 @@ def test_hole_11_hole_12_the_upload_is_the_only_copy_and_stays_until_it_is_verif
     far.archive.items[file.item].staged[-1].showing = Showing()  # it shows now, the manifest does not
     go.set()
     looks = far.looks(file)
-    far.wait(lambda: far.looks(file) >= looks + 2, what="further looks")
+    wait_for(lambda: far.looks(file) >= looks + 2, "further looks")
     only_copy()
     for staged in far.archive.items[file.item].staged:
         staged.showing = Showing()
@@ -669,13 +670,13 @@ def test_a_kill_between_the_last_byte_and_its_answer_sends_nothing_twice(own, wh
     key = dict(zip(("manifest", "payload"), (key for _, key in file.keys)))[which]
     far.archive.faults.append(Fault(item=file.item, key=key, delay=go))
     far.finish(file)
-    far.wait(lambda: (file.item, key) in far.archive.stored(), what="the bytes at the Archive")
+    wait_for(lambda: (file.item, key) in far.archive.stored(), "the bytes at the Archive")
     pid = far.wait_deliver()
     end(pid)
     wait_gone(pid)
     go.set()
     looks = far.looks(file)
-    far.wait(lambda: far.looks(file) >= looks + 2, what="further looks")
+    wait_for(lambda: far.looks(file) >= looks + 2, "further looks")
     assert "may have uploaded" in far.wait_state(file, "retry_wait")["error"]
     far.archive.showing = Showing()
     for staged in far.archive.items[file.item].staged:
@@ -685,7 +686,7 @@ def test_a_kill_between_the_last_byte_and_its_answer_sends_nothing_twice(own, wh
         far.is_there(file)
     else:  # whether the payload had begun nobody knows: it is waited for as well
         looks = far.looks(file)
-        far.wait(lambda: far.looks(file) >= looks + 2, what="further looks")
+        wait_for(lambda: far.looks(file) >= looks + 2, "further looks")
     assert far.puts(file, None) == (["manifest", "payload"] if which == "payload" else ["manifest"])
     assert far.server.stop() == 0
     far.archive.no_violations()
@@ -695,7 +696,7 @@ def test_a_kill_between_the_last_byte_and_its_answer_sends_nothing_twice(own, wh
 def kill_round(world, rng, project, victim):
     for _ in range(rng.randint(1, 4)):
         world.accept(project, content_of(rng, any_size(rng)))
-    deliver = world.wait(world.deliver_pid, what="a delivery process")
+    deliver = wait_for(world.deliver_pid, "a delivery process")
     time.sleep(rng.uniform(0, 0.25))
     if victim != "server" and is_alive(deliver):
         end(deliver)

@@ -8,23 +8,15 @@ import socket
 import ssl
 import subprocess
 import threading
-import time
 
 import pytest
 from artifact_world import BODY, TUS, blake3
 from fake_archive import FakeArchive
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
 ACCESS, SECRET = "TheAccessKey", "TheSecretOfIt"
-
-
-def wait(condition, what, timeout=60):
-    end = time.monotonic() + timeout
-    while not (value := condition()):
-        assert time.monotonic() < end, f"{what} did not come about"
-        time.sleep(0.02)
-    return value
 
 
 def certificate(folder, name):
@@ -115,7 +107,7 @@ def test_delivered_over_tls(make_server, workdir, archive):
     server = start(make_server, s3.url, front.url, cert)
     content = os.urandom(3 * 2**20 + 1)
     object_id = deliver_one(server, workdir, content)
-    wait(lambda: delivery(server, object_id).get("state") == "verified", "its verification")
+    wait_for(lambda: delivery(server, object_id).get("state") == "verified", "its verification")
     assert archive.stored()[f"tls-{object_id}", "a.bin"].data == content
     assert "info deliver: sandbox: " in server.log
     agents = {r.get("user-agent") for r in archive.requests}
@@ -133,7 +125,7 @@ def test_a_certificate_that_does_not_hold_gets_nothing(make_server, workdir, arc
     s3 = Tls(archive.s3, cert, key)
     server = start(make_server, s3.url, archive.front, bundle)
     object_id = deliver_one(server, workdir, b"content")
-    wait(lambda: delivery(server, object_id).get("state") == "retry_wait", "its failure")
+    wait_for(lambda: delivery(server, object_id).get("state") == "retry_wait", "its failure")
     assert "certificate" in delivery(server, object_id)["error"]
     assert archive.requests == []
     assert server.stop() == 0

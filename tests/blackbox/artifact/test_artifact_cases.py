@@ -45,6 +45,7 @@ from artifact_world import BODY, ENV, TUS, Artifacts, blake3
 from conftest import ROOT, free_port
 from real_nginx import Nginx
 from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
+from waiting import wait_for
 from world import wait_ready
 
 pytestmark = pytest.mark.integration
@@ -61,8 +62,8 @@ def test_T01_a_lost_client_is_taken_over(door):
     with door.begin(file, 0, file.size) as dead:
         dead.sendall(file.content[:sent])
         silent = time.monotonic()
-        door.wait(lambda: door.received() >= before + 10 * MIB, what="the bytes at the server")
-        door.wait(lambda: door.head(file) == sent, 20, "the offset of what came")
+        wait_for(lambda: door.received() >= before + 10 * MIB, "the bytes at the server")
+        wait_for(lambda: door.head(file) == sent, "the offset of what came", 20)
         took_s = time.monotonic() - silent
         assert 0.5 < took_s < 10, f"taken over after {took_s:.2f} s"
         assert door.append(file, sent, file.content[sent:]).fits(204).offset == file.size
@@ -77,7 +78,7 @@ def test_T01_a_patch_takes_over_by_itself(door):
     file = door.make(os.urandom(70000))
     with door.begin(file, 0, file.size) as dead:
         dead.sendall(file.content[:30000])
-        door.wait(lambda: door.append(file, 30000, file.content[30000:]).status == 204, 20, "the takeover")
+        wait_for(lambda: door.append(file, 30000, file.content[30000:]).status == 204, "the takeover", 20)
     door.receipt_is(file)
 
 
@@ -467,9 +468,9 @@ def test_T20_the_shipped_configuration(door, nginx):
         before = door.received()
         with socket.create_connection((proxy.host, proxy.port), 30) as killed:
             killed.sendall(head_of("PATCH", file.path, {**BODY, "Upload-Offset": 0, "Content-Length": len(content)}) + content[:half])
-            door.wait(lambda: door.received() == before + half, what="half of it at the server, before there is more")
+            wait_for(lambda: door.received() == before + half, "half of it at the server, before there is more")
             killed.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        door.wait(lambda: door.head(file) == half, 20, "the offset of what came")
+        wait_for(lambda: door.head(file) == half, "the offset of what came", 20)
         answer = proxy.say("PATCH", file.path, [*BODY.items(), ("Upload-Offset", 0)], content).fits(409, "mismatched_offset")
         assert answer.offset == half
         answer = proxy.say("PATCH", file.path, [*BODY.items(), ("Upload-Offset", half)], content[half:]).fits(204)
@@ -483,7 +484,8 @@ def test_T20_the_shipped_configuration(door, nginx):
             sock.sendall(head_of("PATCH", paced.path, {**BODY, "Upload-Offset": 0, "Content-Length": paced.size}))
             for at in range(0, paced.size, 2 * MIB):  # no line is faster than the bound: 16 MiB in 25 ms
                 sock.sendall(paced.content[at:at + 2 * MIB])
-                door.wait(lambda before=before, at=at: door.received() >= before + len(content) + at, what="these bytes at the server")
+                wait_for(lambda before=before, at=at: door.received() >= before + len(content) + at,
+                         "these bytes at the server")
                 time.sleep(0.02)
             assert b"204" in sock.recv(64)
         assert door.server.metric("tallyman_artifact_proxy_bursts_total") == bursts
@@ -584,7 +586,8 @@ def test_T23_ten_uploads_of_a_fifth_of_the_disk(small_disk, make_server, workdir
         if rounds == 1:
             world.server.kill()
             world.server.start()
-            world.wait(lambda: world.server.metric("tallyman_artifact_reserved_bytes") >= fifth // 2 * len(under_way), what="the promises")
+            wait_for(lambda: world.server.metric("tallyman_artifact_reserved_bytes") >= fifth // 2 * len(under_way),
+                     "the promises")
             late = world.create(world.new(os.urandom(fifth)))
             assert late.status == 429, late.status
         with concurrent.futures.ThreadPoolExecutor(4) as pool:
@@ -652,7 +655,7 @@ def test_T23_a_full_disk(small_disk, make_server, workdir):  # noqa: F811
         server.start()
     (small_disk / "ballast").unlink()
     (small_disk / "more ballast").unlink()
-    world.wait(lambda: world.post(world.creation(10)).status == 201, what="space")
+    wait_for(lambda: world.post(world.creation(10)).status == 201, "space")
     for file in files:
         world.finish(file)
         assert world.stored(file) == file.content
@@ -680,7 +683,7 @@ def test_T23_a_start_on_the_last_blocks(small_disk, make_server, workdir):
         world.receipt_is(file)
     (small_disk / "ballast").unlink()
     wait_ready(server)
-    world.wait(lambda: world.post(world.creation(10)).status == 201, what="space")
+    wait_for(lambda: world.post(world.creation(10)).status == 201, "space")
     world.finish(world.make(os.urandom(1000)))
     assert server.stop() == 0
     world.verify()

@@ -9,6 +9,7 @@ from artifact_raw import door, own  # noqa: F401 (fixtures)
 from artifact_raw import ALONE, MIB, UNKNOWN, Raw, attached, chunked, head_of, read_all, tree
 from artifact_world import BODY, TUS
 from conftest import free_port, tallyman
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -44,7 +45,7 @@ def test_hole_1_a_start_finishes_what_was_cut_off(own):
     complete(world, file)
     world.server.kill()
     world.server.start()
-    world.wait(lambda: (world.data / "receipts" / f"{file.id}.json").exists(), what="the receipt, unasked")
+    wait_for(lambda: (world.data / "receipts" / f"{file.id}.json").exists(), "the receipt, unasked")
     world.receipt_is(file)
     for call, where in (("rename", "receipts/.receipt-{}"), ("fsync", "receipts")):
         file = world.make(os.urandom(70000), sent=20000)
@@ -53,7 +54,7 @@ def test_hole_1_a_start_finishes_what_was_cut_off(own):
                 world.say("PATCH", file.path, {**BODY, "Upload-Offset": 20000}, file.content[20000:])
             assert world.server.process.wait(20) == -9
         world.server.start()
-        world.wait(lambda file=file: (world.data / "receipts" / f"{file.id}.json").exists(), what="the receipt, unasked")
+        wait_for(lambda file=file: (world.data / "receipts" / f"{file.id}.json").exists(), "the receipt, unasked")
         world.receipt_is(file)
         assert world.stored(file) == file.content
     assert world.server.stop() == 0
@@ -69,7 +70,7 @@ def test_hole_2_a_long_finish(door):
     with attached(door, "fsync:delay_exit=8000000:when=1", paths=[door.data / "receipts"], calls="fsync"), \
             concurrent.futures.ThreadPoolExecutor(3) as pool:
         patch = pool.submit(door.say, "PATCH", file.path, {**BODY, "Upload-Offset": 0}, file.content)
-        door.wait(receipt.exists, what="the rename")
+        wait_for(receipt.exists, "the rename")
         head = pool.submit(door.say, "HEAD", file.path, TUS)
         asked = pool.submit(door.say, "GET", f"/api/v1/receipts/{file.id}")
         assert head.result().fits(200).offset < file.size and "artifact-receipt" not in head.result().headers
@@ -86,7 +87,7 @@ def test_hole_3_locks_end_with_their_holder(own):
     file = world.make(os.urandom(50000), sent=100)
     with world.begin(file, 100, file.size - 100) as sock:
         sock.sendall(file.content[100:20000])
-        world.wait(lambda: world.server.metric("tallyman_artifact_uploads_receiving") == 1, what="a writer")
+        wait_for(lambda: world.server.metric("tallyman_artifact_uploads_receiving") == 1, "a writer")
         second = tallyman("serve", "--data", str(world.data), "--listen", f"127.0.0.1:{free_port()}", *ALONE, timeout=30)
         print(second.stderr)
         assert second.returncode == 1 and "another" in second.stderr, second.stderr
@@ -126,7 +127,8 @@ def test_hole_4_torn_descriptions_stop_nothing(own):
     world.server.stop()
     world.server.args = [*ALONE, "--partial-upload-retention-ms", "1000"]
     world.server.start()
-    world.wait(lambda: not [p for f in (stale, *torn) for p in os.listdir(world.data / "uploads") if p.startswith(f.id)], 30, "their end")
+    wait_for(lambda: not [p for f in (stale, *torn) for p in os.listdir(world.data / "uploads") if p.startswith(f.id)],
+             "their end", 30)
     world.say("HEAD", stale.path, TUS).fits(404)
     assert world.head(good) == world.head(late) == 1000
     assert world.server.get("/healthz").status == 200
@@ -151,7 +153,7 @@ def test_hole_5_hole_22_what_crashes_leave_is_removed_and_no_second_copy_is_made
     for path in kept:
         path.write_bytes(b"an operator's")
     world.server.start()
-    world.wait(lambda: not any(path.exists() for path in leavings), 30, "the end of what was left")
+    wait_for(lambda: not any(path.exists() for path in leavings), "the end of what was left", 30)
     assert all(path.read_bytes() == b"an operator's" for path in kept)
     lines = [line for line in world.server.log.splitlines() if "unrecognized files" in line]  # reported once, not at each round
     assert [("2 unrecognized files" in line, "1 unrecognized files" in line) for line in lines] == [(True, False), (False, True)], lines
@@ -193,7 +195,7 @@ def test_hole_16_every_spelling_of_an_append_counts(door, slash, method):
     with door.dial() as sock:
         sock.sendall(head_of(method, file.path + slash, [*BODY.items(), ("Upload-Offset", 0), ("Content-Length", 3000), ("Connection", "close"),
                                                          *override]) + file.content[:1000])
-        door.wait(lambda: door.server.metric("tallyman_artifact_uploads_receiving") == 1, what="a writer")
+        wait_for(lambda: door.server.metric("tallyman_artifact_uploads_receiving") == 1, "a writer")
         stop = threading.Event()
 
         def trickle(at=1000):  # never silent for long
@@ -217,7 +219,7 @@ def test_hole_16_every_spelling_of_an_append_counts(door, slash, method):
             thread.join()
         file.hears(Raw(read_all(sock)).fits(204))
     assert file.receipt is not None and door.stored(file) == file.content
-    door.wait(lambda: door.server.metric("tallyman_artifact_uploads_receiving") == 0, what="no writer")
+    wait_for(lambda: door.server.metric("tallyman_artifact_uploads_receiving") == 0, "no writer")
 
 
 def test_hole_17_busy_answers_are_for_pages_too(own):
@@ -228,7 +230,7 @@ def test_hole_17_busy_answers_are_for_pages_too(own):
     file, other = world.make(os.urandom(1000)), world.make(os.urandom(1000))
     with world.begin(file, 0, file.size) as sock:
         sock.sendall(file.content[:500])
-        world.wait(lambda: world.server.metric("tallyman_artifact_uploads_receiving") == 1, what="a writer")
+        wait_for(lambda: world.server.metric("tallyman_artifact_uploads_receiving") == 1, "a writer")
         answer = world.append(other, 0, other.content).fits(503, "uploads_busy")
         assert int(answer.headers["retry-after"]) >= 1
         answer = world.post([*BODY.items(), *other.creation().items()], other.content).fits(503, "uploads_busy")

@@ -25,6 +25,7 @@ from artifact_world import ENV, Artifacts, any_size, content_of
 from capture_world import is_alive, wait_gone
 from conftest import ROOT
 from live_files import live_copy
+from waiting import wait_for
 from world import SANITIZED
 
 pytestmark = pytest.mark.no_engine
@@ -186,7 +187,7 @@ def one_round(world, rng, open_files, victim, report):
     gone = False
     try:
         if victim in ("deliver", "both"):
-            world.wait(world.deliver_pid, what="a delivery process")
+            wait_for(world.deliver_pid, "a delivery process")
         time.sleep(rng.uniform(0.02, 0.3))
         gone = strike(world, rng, report, victim)
         if not gone:

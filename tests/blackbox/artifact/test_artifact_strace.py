@@ -15,6 +15,7 @@ from artifact_world import BODY, ENV, PROJECT, TUS, Artifacts, Reply, blake3, ch
 from capture_world import traced
 from conftest import BINARY, Server
 from tracer import Attached, parse, wrapper
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -212,7 +213,7 @@ def test_a_slow_sync_delays_the_answer(door):
             concurrent.futures.ThreadPoolExecutor(1) as pool:
         begun = time.monotonic()
         patch = pool.submit(Reply, door.line(), "PATCH", file.path, file.content[:1000], {**BODY, "Upload-Offset": "0"})
-        door.wait(lambda: (door.data / "uploads" / file.id).stat().st_size == 1000, what="the bytes")
+        wait_for(lambda: (door.data / "uploads" / file.id).stat().st_size == 1000, "the bytes")
         head = Reply(door.line(), "HEAD", file.path, headers=TUS)
         head_s = time.monotonic() - begun
         answer = patch.result()
@@ -360,11 +361,11 @@ def test_a_failing_destination_is_not_a_delivery(delivering):
         with attached(world, f"{fault}:error=EIO", paths=[str(world.place / name.format(file.id, file.package)).rstrip("/")],
                       process=world.wait_deliver()) as trace:
             world.finish(file)
-            told = world.wait(lambda: (d := world.delivery(file)).get("attempts", 0) >= 2 and d["state"] != "sending" and d,
-                              what="two tries")
+            told = wait_for(lambda: (d := world.delivery(file)).get("attempts", 0) >= 2 and d["state"] != "sending" and d,
+                            "two tries")
             assert told["state"] == "retry_wait" and "Input/output error" in told["error"] and "verified_at" not in told, told
             assert injected(trace)
-        told = world.wait(lambda: (d := world.delivery(file))["state"] == "verified" and d, what="the delivery")
+        told = wait_for(lambda: (d := world.delivery(file))["state"] == "verified" and d, "the delivery")
         assert told["attempts"] >= 3 and sorted(os.listdir(world.place / file.id)) == ["arrives.bin", "arrives.bin.manifest.jsonl"]
     world.wait_verified()
     assert world.server.stop() == 0
@@ -399,7 +400,8 @@ def test_verified_is_what_was_read_back(make_server, workdir):
         other = world.new(content(11), "other.bin")
         world.create(other, other.content)
         process = deliver(workdir / "trace.other", "pread64:retval=0", paths=[world.place / other.id / "other.bin"])
-        told = world.wait(lambda: (d := world.delivery(other)).get("state") in ("parked", "verified") and d, what="the delivery")
+        told = wait_for(lambda: (d := world.delivery(other)).get("state") in ("parked", "verified") and d,
+                        "the delivery")
         assert told["state"] == "parked" and "a different file exists at the destination" in told["error"], told
         end(process)
     finally:
@@ -462,10 +464,11 @@ def test_what_must_not_be_delivered_is_parked(make_server, workdir):
             with open(log, "wb") as out:
                 processes.append(subprocess.Popen([BINARY, "deliver", "--data", str(server.data)], stdin=subprocess.DEVNULL, stdout=out,
                                                   stderr=out, env={**os.environ, **ENV}))
-            world.wait(lambda: processes[-1].poll() is not None or b"deliver: ready" in log.read_bytes(), what="a start")
+            wait_for(lambda: processes[-1].poll() is not None or b"deliver: ready" in log.read_bytes(), "a start")
         assert processes[0].poll() is None and processes[1].wait(30) == 1, "two deliverers are at work"
         assert b"another tallyman deliver is running" in logs[1].read_bytes()
-        told = {file: world.wait(lambda: (d := world.delivery(file)).get("state") in ("parked", "verified") and d, what="an end")
+        told = {file: wait_for(lambda: (d := world.delivery(file)).get("state") in ("parked", "verified") and d,
+                               "an end")
                 for file in (rotten, same, longer, good)}
         processes[0].terminate()
         assert processes[0].wait(30) == 0

@@ -11,6 +11,7 @@ import pytest
 from artifact_raw import door  # noqa: F401 (a fixture)
 from artifact_raw import UNKNOWN, Raw, b64, chunked, head_of, read_all, usual
 from artifact_world import BODY, TUS, blake3
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -305,7 +306,8 @@ def test_T25_an_aborted_request_with_a_checksum(door):
                 sock.sendall(rest[:len(rest) // 2] if way != "all but one" else rest[:-1])
                 if way == "silent":
                     begun = time.monotonic()
-                    door.wait(lambda begun=begun: door.head(file) == 1000 and time.monotonic() - begun > 1.2, 20, "a second of silence")
+                    wait_for(lambda begun=begun: door.head(file) == 1000 and time.monotonic() - begun > 1.2,
+                             "a second of silence", 20)
                 else:
                     sock.shutdown(socket.SHUT_WR)
                 answer = Raw(read_all(sock)).fits(400, "upload_interrupted")
@@ -374,7 +376,7 @@ def test_termination_of_an_upload_that_is_being_written(door, way):
         with door.begin(file, 0, file.size) as sock:
             sock.sendall(file.content[:2_000_000])
             if way == "alive and silent":
-                door.wait(lambda before=before: door.received() > before, what="a byte at the server")
+                wait_for(lambda before=before: door.received() > before, "a byte at the server")
             if way == "reset":
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
             if way in ("closed", "reset"):
@@ -384,7 +386,7 @@ def test_termination_of_an_upload_that_is_being_written(door, way):
                 answer = Raw(read_all(sock)).fits(404, "upload_not_found")
                 assert not {"upload-offset", "upload-expires"} & set(answer.headers)
         door.say("HEAD", file.path, TUS).fits(404)
-        door.wait(lambda file=file: not list((door.data / "uploads").glob(f"*{file.id}*")), 20, "the end of its files")
+        wait_for(lambda file=file: not list((door.data / "uploads").glob(f"*{file.id}*")), "the end of its files", 20)
         door.files.remove(file)
 
 

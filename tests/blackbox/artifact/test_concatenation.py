@@ -8,6 +8,7 @@ import os
 import pytest
 from artifact_raw import ALONE, MIB, UNKNOWN, attached, door, own, words  # noqa: F401
 from artifact_world import BODY, TUS
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 PARTIAL = {**BODY, "Upload-Concat": "partial"}
@@ -156,7 +157,7 @@ def test_the_url_names_the_project_unless_the_metadata_does(own, workdir):  # no
 def test_complete_parts_expire(own):  # noqa: F811
     world = own(*ALONE, "--partial-upload-retention-ms", "1000")
     make_part(world, b"complete")
-    world.wait(lambda: not list((world.data / "uploads").iterdir()))
+    wait_for(lambda: not list((world.data / "uploads").iterdir()))
     assert world.receipts() == []
 
 

@@ -20,6 +20,7 @@ import pytest
 from conftest import BINARY, Server, tallyman
 from live_files import live_contents
 from tracer import wrapper
+from waiting import wait_for
 from world import SANITIZED
 
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
@@ -27,18 +28,6 @@ BACKOFF_MS = "200"
 READY = " info deliver: ready"
 ACCEPTED_AT = 1795996800
 PROJECTS = ("alpha", "beta", "gamma")
-
-
-def wait(condition, process=None, timeout=60):
-    """The first true value of condition()."""
-    end = time.monotonic() + timeout
-    while True:
-        value = condition()
-        if value:
-            return value
-        assert process is None or process.poll() is None, f"deliver ended with {process.returncode}"
-        assert time.monotonic() < end, "it did not come about in time"
-        time.sleep(0.01)
 
 
 @pytest.fixture(scope="module")
@@ -152,7 +141,7 @@ class World:
         return self.log_path.read_text(errors="replace")
 
     def until_ready(self):
-        wait(lambda: self.log.count(READY) > self.ready, self.process)
+        wait_for(lambda: self.log.count(READY) > self.ready, lambda: self.log)
 
     def end(self, signal_number=signal.SIGTERM):
         """A signal to a process that can take it, and the exit code."""
@@ -181,7 +170,7 @@ class World:
         return rows[0] if rows else ("unknown", 0, "", "")
 
     def until(self, a, *states):
-        return wait(lambda: self.row(a)[0] in states and self.row(a), self.process)
+        return wait_for(lambda: self.row(a)[0] in states and self.row(a), lambda: self.log)
 
     def all_verified(self):
         for a in self.artifacts:
@@ -281,8 +270,8 @@ def test_hole_6_18_an_absent_directory_is_waited_for_and_never_made_and_holds_no
         world.until(a, "verified")
     state, attempts, error, way_out = world.until(waiting[0], "retry_wait")
     assert attempts >= 1 and error == f"the directory {absent} does not exist" and way_out == ""
-    assert "the project gamma has no destination" in wait(lambda: world.row(homeless)[2], world.process)
-    wait(lambda: sum(world.row(a)[1] for a in waiting) >= 3, world.process)
+    assert "the project gamma has no destination" in wait_for(lambda: world.row(homeless)[2], lambda: world.log)
+    wait_for(lambda: sum(world.row(a)[1] for a in waiting) >= 3, lambda: world.log)
     assert not absent.exists()
     assert len(tree(place)) == 16
     absent.mkdir()
@@ -429,7 +418,7 @@ def test_kill_at_random_points(world):
             time.sleep(dice.uniform(0.005, 0.06))
         else:  # somewhere after some more files have come
             goal = min(len(world.artifacts), folders() + dice.randrange(1, 5))
-            wait(lambda: folders() >= goal, process)
+            wait_for(lambda: folders() >= goal)
             time.sleep(dice.uniform(0, 0.03))
         process.kill()
         process.wait(10)
@@ -508,7 +497,8 @@ def test_hole_20_what_is_no_receipt_is_left_out_and_logged_once(world):
     for _ in range(2):
         world.start()
         world.until(good, "verified")
-        wait(lambda: world.log.count("was skipped") == 6 and "222....json cannot be read now" in world.log, world.process)
+        wait_for(lambda: world.log.count("was skipped") == 6 and "222....json cannot be read now" in world.log,
+                 lambda: world.log)
         assert world.end() == 0
     assert world.log.count("was skipped") == 6
     assert not re.search("[0-9a-f]{32}", world.log), "a whole id"
@@ -531,7 +521,7 @@ def test_faults_of_a_disk_are_tried_again(world, fault):
     temp = folder / f".tallyman-{a.package}.part"
     # What is read there is read by name, after the rename.
     world.start(injects=[f"{fault}:when=1..2"], paths=[folder / "a_file.bin" if fault.startswith("pread") else temp])
-    state, attempts, error, _ = wait(lambda: world.row(a)[0] == "verified" and world.row(a), world.process)
+    state, attempts, error, _ = wait_for(lambda: world.row(a)[0] == "verified" and world.row(a), lambda: world.log)
     assert attempts == 3
     assert tree(place) == arrived(a, "a_file.bin")
     assert world.log.count("could not be delivered: ") == 2
@@ -575,7 +565,7 @@ def test_the_end_cancels_a_copy(world, end):
     try:
         world.start("--parent-fd", str(ours), injects=["pwrite64:delay_enter=300000"], paths=[temp], pass_fds=[ours])
         os.close(ours)
-        wait(temp.exists, world.process)
+        wait_for(temp.exists, lambda: world.log)
         if end == "SIGTERM":
             assert world.end() == 0
         else:
@@ -608,7 +598,7 @@ def test_a_server_and_its_deliverer(make_server, workdir):
     def delivery():
         return server.get(f"/api/v1/artifacts/{receipt['object_id']}").json["delivery"]
 
-    wait(lambda: (delivery() or {}).get("state") == "verified")
+    wait_for(lambda: (delivery() or {}).get("state") == "verified")
     folder = place / receipt["object_id"]
     assert {p.name for p in folder.iterdir()} == {"my_file.txt", "my_file.txt.manifest.jsonl"}
     assert (folder / "my_file.txt").read_bytes() == file.read_bytes()
@@ -622,10 +612,10 @@ def test_a_server_and_its_deliverer(make_server, workdir):
         with open(workdir / "alone.log", "wb") as log:
             process = subprocess.Popen([BINARY, "deliver", "--data", str(server.data)], stdin=subprocess.DEVNULL, stderr=log)
         try:
-            wait(lambda: process.poll() is not None or READY in (workdir / "alone.log").read_text())
+            wait_for(lambda: process.poll() is not None or READY in (workdir / "alone.log").read_text())
             return process.poll() is None
         finally:
             process.kill()
             process.wait(10)
 
-    wait(alone)
+    wait_for(alone)

@@ -12,7 +12,8 @@ import sqlite3
 
 import pytest
 
-from test_deliver import World, arrived, control, tree, wait, world  # noqa: F401 (fixtures)
+from test_deliver import World, arrived, control, tree, world  # noqa: F401 (fixtures)
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -58,7 +59,7 @@ def test_a_hung_destination_holds_up_its_own_project_only(world):
     process = world.start("--concurrency", "2", "--stuck-ms", "400", "--grace-ms", "300")
     early = world.accept(b"early")[0]
     world.until(early, "verified")
-    stopped = wait(lambda: len(both := deliverers(process)) == 2 and both, process)
+    stopped = wait_for(lambda: len(both := deliverers(process)) == 2 and both)
     for tid in stopped:
         stop_thread(tid)
     try:
@@ -84,14 +85,14 @@ def hung_places(world, process, beta):
     hung = world.accept(b"hangs") + world.accept(b"hangs too", project="gamma")
     for a in hung:
         assert world.until(a, "sending")[1] == 1
-    wait(lambda: world.log.count("has been stuck for") == 2, process)
+    wait_for(lambda: world.log.count("has been stuck for") == 2)
     passing = world.accept(*(b"%d" % i for i in range(6)), project="beta")
     behind = world.accept(b"behind")[0]
     for a in passing:
         world.until(a, "verified")
     world.until(behind, "pending")  # built, and it waits
-    shown = wait(lambda: (rows := world.rows("SELECT project, task, sink, identifier, stuck FROM running ORDER BY project"))
-                 and len(rows) == 2 and rows, world.process)
+    shown = wait_for(lambda: (rows := world.rows("SELECT project, task, sink, identifier, stuck FROM running ORDER BY project"))
+                     and len(rows) == 2 and rows, lambda: world.log)
     assert shown == [("alpha", "send", "directory", hung[0].id, 1), ("gamma", "send", "directory", hung[1].id, 1)]
     assert world.row(behind)[:2] == ("pending", 0)
     assert tree(beta) == {k: v for a in passing for k, v in arrived(a, "a_file.bin").items()}
@@ -111,9 +112,9 @@ def test_a_hung_check_does_not_hold_up_the_purges_of_other_projects(world):
     assert world.end() == 0
     set_retention("alpha")
     process = world.start("--stuck-ms", "400", injects=["pread64:delay_enter=15000000:when=1"], paths=[place / hung.id / "a_file.bin"])
-    wait(lambda: "has been stuck for" in world.log, process)
+    wait_for(lambda: "has been stuck for" in world.log)
     set_retention("beta")
-    wait(lambda: world.log.count("removed the local copy") == 2, process)
+    wait_for(lambda: world.log.count("removed the local copy") == 2)
     assert world.log.index(f"{other.id[:8]}: removed") < world.log.index("is no longer stuck")
     assert world.end() == 0
 
@@ -157,12 +158,12 @@ def test_what_people_ask_for(world):
     world.until(other, "verified")
     (place / a.id / "a_file.bin").rename(place / "moved away")
     ask(world, f"{a.id}.retry")
-    wait(lambda: not any((world.data / "requests").iterdir()), world.process)
+    wait_for(lambda: not any((world.data / "requests").iterdir()), lambda: world.log)
     assert world.row(a)[0] != "parked"  # what is asked for is removed when it is done
     assert world.until(a, "verified")[1] == 2
     for name in (f"{other.id}.retry", f"{'0' * 32}.retry", f"{a.id}.riddle", "README"):
         ask(world, name)
-    wait(lambda: not any((world.data / "requests").iterdir()), world.process)
+    wait_for(lambda: not any((world.data / "requests").iterdir()), lambda: world.log)
     assert f"{'0' * 8}: ignoring a request for an unknown artifact" in world.log
     assert f"{a.id[:8]}....riddle is not a recognized request" in world.log and "README is not a recognized request" in world.log
     assert world.row(other)[:2] == ("verified", 1)
@@ -175,7 +176,7 @@ def test_what_people_ask_for(world):
     assert world.end() == 0
     ask(world, f"{b.id}.retry")
     world.start()
-    wait(lambda: not any((world.data / "requests").iterdir()), world.process)
+    wait_for(lambda: not any((world.data / "requests").iterdir()), lambda: world.log)
     assert world.row(b)[0] in ("parked", "sending", "retry_wait") and world.row(b)[1] >= 1
     assert world.end() == 0
 
@@ -197,15 +198,15 @@ def test_a_person_asks_the_server(make_server, workdir):
     def held():
         return json.loads(server.cli("status", "--json", check=0).stdout)["artifacts"]["delivery"]
 
-    wait(lambda: delivery().get("state") == "retry_wait")
-    status = wait(lambda: (s := held()) and s["holds"] and s)
+    wait_for(lambda: delivery().get("state") == "retry_wait")
+    status = wait_for(lambda: (s := held()) and s["holds"] and s)
     assert [(h["scope"], h["key"], h["text"]) for h in status["holds"]] == \
         [("project", "demo", f"the directory {place} does not exist")]
     assert status["running"] == [] and status["late"] == 0
     place.mkdir()
     answer = server.request("POST", f"/api/v1/artifacts/{id}/retry", body=b"{}", headers={"Content-Type": "application/json"}, unix=True)
     assert answer.status == 202 and answer.json == {"object_id": id, "asked_for": "retry"}
-    wait(lambda: delivery().get("state") == "verified")
+    wait_for(lambda: delivery().get("state") == "verified")
     assert delivery()["attempts"] == 2
-    wait(lambda: held()["holds"] == [])
+    wait_for(lambda: held()["holds"] == [])
     assert list((server.data / "requests").iterdir()) == []

@@ -8,7 +8,7 @@ import pytest
 from archive_world import ENV
 from fake_archive import Fault
 from file_delivery import running
-from mutation_client import wait_for
+from waiting import wait_for
 
 
 @pytest.fixture
@@ -19,7 +19,7 @@ def world(workdir):
 
 def wait_for_gauges(world, **expected):
     wanted = {f"tallyman_{name}": value for name, value in expected.items()}
-    world.wait(lambda: wanted.items() <= world.metrics().items(), 20, wanted)
+    wait_for(lambda: wanted.items() <= world.metrics().items(), wanted, 20)
 
 
 def test_gauges_follow_the_backlog(world):
@@ -40,7 +40,7 @@ def test_gauges_follow_the_backlog(world):
     assert world.server.request("POST", "/capture/", event, {"Content-Type": "application/json"}).status == 200
 
     wait_for_gauges(world, files_waiting=2, files_waiting_bytes=7, files_retrying=1, files_parked=1, sinks_paused=1)
-    world.wait(lambda: world.metrics()["tallyman_queue_oldest_age_seconds"] >= 1)
+    wait_for(lambda: world.metrics()["tallyman_queue_oldest_age_seconds"] >= 1)
     gauges = world.metrics()
     assert 1 <= gauges["tallyman_files_oldest_age_seconds"] <= time.time() - started + 1
     assert gauges["tallyman_queue_oldest_age_seconds"] <= time.time() - started

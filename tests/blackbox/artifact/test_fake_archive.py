@@ -16,6 +16,7 @@ import pytest
 from archive_items import COLLECTION, OWNER, REASONS, Refused, Showing, decode_metadata
 from conftest import ROOT
 from fake_archive import Fault, FakeArchive, bad_gateway, cut, lost_answer, slow_down
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
 
@@ -87,13 +88,6 @@ def code(answer):
 
 def resource(answer):
     return answer.body.decode().partition("<Resource>")[2].partition("<")[0]
-
-
-def until(condition):
-    end = time.monotonic() + 20
-    while not condition():
-        assert time.monotonic() < end
-        time.sleep(0.005)
 
 
 def look(archive, item=ID):
@@ -518,7 +512,7 @@ def test_an_answer_waits_for_the_test(archive):
     archive.faults.append(Fault(delay=go))
     with connect(archive.s3) as s:
         s.sendall(head("PUT", f"/{ID}/a", [LOW, MAKE, ("Content-Length", 1), ("Connection", "close")]) + b"x")
-        until(lambda: (ID, "a") in archive.stored())
+        wait_for(lambda: (ID, "a") in archive.stored())
         assert archive.puts() == []
         go.set()
         assert Answered(read_all(s)).status == 200
@@ -567,7 +561,7 @@ def test_what_no_client_may_do_is_told(archive):
     ask(archive.s3, "GET", "/?check_limit=1&accesskey=ACCESSKEY&secret=SECRETKEY")
     ask(archive.s3, "GET", "/?check_limit=1&x=SECRET%4bEY")
     assert kinds() == ["secret in the URL"] * 2
-    until(lambda: all(r.ended_at is not None for r in archive.requests))
+    wait_for(lambda: all(r.ended_at is not None for r in archive.requests))
     assert "SECRETKEY" not in json.dumps([r.dump() for r in archive.requests]) and all(not r.credentials for r in archive.requests)
     ask(archive.s3, "PUT", f"/{ID}/%zz", b"", LOW)
     assert kinds() == ["path"]
@@ -582,7 +576,7 @@ def test_what_no_client_may_do_is_told(archive):
 def test_a_put_that_is_broken_off_leaves_nothing(archive):
     with connect(archive.s3) as s:
         s.sendall(head("PUT", f"/{ID}/a", [LOW, MAKE, ("Content-Length", 100)]) + b"x" * 99)
-    until(lambda: archive.requests and archive.requests[0].ended_at is not None)
+    wait_for(lambda: archive.requests and archive.requests[0].ended_at is not None)
     assert archive.stored() == {} and archive.requests[0].status is None and archive.requests[0].body_bytes == 99
 
 

@@ -15,9 +15,10 @@ from artifact_world import TUS, blake3
 from conftest import ROOT, SCRATCH, tallyman
 from file_delivery import running
 from live_files import live_paths
-from mutation_client import Client, wait_for
+from mutation_client import Client
 from test_merged_packages import warc_files
 from test_webhooks import Hook, receiving
+from waiting import wait_for
 
 ARCHIVE = ("--metadata-retention", "1s", "--release-grace", "1s")
 PENDING = "pending.jsonl.zst"

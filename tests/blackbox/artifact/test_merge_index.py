@@ -9,6 +9,7 @@ import pytest
 from artifact_world import ENV, PROJECT, Artifacts
 from conftest import BINARY
 from live_files import live_paths
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -48,7 +49,7 @@ def package(world, file):
 
 
 def wait_all(world, files, state="verified"):
-    world.wait(lambda: all(world.delivery(f).get("state") == state for f in files), 60, f"all {state}")
+    wait_for(lambda: all(world.delivery(f).get("state") == state for f in files), f"all {state}")
 
 
 def packages(world):
@@ -76,15 +77,17 @@ def test_holes_18_19_20_chosen_shown_and_back_without_the_database(world):
     contents = [warc(i) for i in range(7)]
     merging(world, 3 * SIZE, 6 * SIZE, "1h")
     files = accepted(world, contents[:2])
-    waiting = world.wait(lambda: (p := package(world, files[1])).get("until") and p["artifacts"] == 2 and p, what="what waits")
+    waiting = wait_for(lambda: (p := package(world, files[1])).get("until") and p["artifacts"] == 2 and p, "what waits")
     assert waiting["state"] == "waiting" and waiting["bytes"] == sum(f.size for f in files)
     assert waiting["trigger_bytes"] == 6 * SIZE and waiting["since"] < waiting["until"]
-    status = world.wait(lambda: (world.server.get("/api/v1/status", unix=True).json["artifacts"].get("delivery") or {}).get("packaging"), what="it in status")
+    status = wait_for(lambda: (world.server.get("/api/v1/status", unix=True).json["artifacts"].get("delivery") or {}).get("packaging"),
+                      "it in status")
     assert status[0]["project"] == PROJECT and status[0]["artifacts"] == 2 and not status[0]["draining"]
     assert status[0]["bytes_to_trigger"] == 6 * SIZE - sum(f.size for f in files)
     assert places(world) == []
     files += accepted(world, contents[2:])
-    world.wait(lambda: len(packages(world)) == 2 and package(world, files[6]).get("state"), what="two packages, and one that waits")
+    wait_for(lambda: len(packages(world)) == 2 and package(world, files[6]).get("state"),
+             "two packages, and one that waits")
     sent = [f for f in files if package(world, f)["state"] != "waiting"]
     wait_all(world, sent)
     check_places(world, sent)
@@ -146,7 +149,7 @@ def test_hole_6_7_a_bad_file_stops_no_other_and_is_sent_as_it_is_when_asked_for(
 def test_a_project_that_merges_no_more_sends_what_waits_one_by_one(world):
     merging(world, 1 << 20, 1 << 20, "1h")
     files = accepted(world, [warc(0), warc(1)])
-    world.wait(lambda: package(world, files[1]).get("state") == "waiting", what="what waits")
+    wait_for(lambda: package(world, files[1]).get("state") == "waiting", "what waits")
     world.server.cli("project", "set", PROJECT, "--packager", "identity", check=0)
     more = accepted(world, [warc(2)])
     wait_all(world, files + more)
@@ -159,13 +162,13 @@ def test_a_member_without_its_receipt_keeps_no_other(world):
     merging(world, 1 << 20, 1 << 20, "1s")
     world.server.cli("sinks", "pause", "--reason", "look", check=0)
     files = accepted(world, [warc(i) for i in range(3)])
-    world.wait(lambda: package(world, files[2]).get("state") == "waiting", what="what waits")
+    wait_for(lambda: package(world, files[2]).get("state") == "waiting", "what waits")
     path = world.data / "receipts" / f"{files[1].id}.json"
     receipt = path.read_bytes()
     path.unlink()
     world.server.cli("sinks", "resume", check=0)
     failed = lambda: world.rows("SELECT state, member_count, build_error FROM packages WHERE build_error <> ''")
-    assert world.wait(failed, what="a build that fails") == [("blocked", 1, "its receipt is missing")]
+    assert wait_for(failed, "a build that fails") == [("blocked", 1, "its receipt is missing")]
     wait_all(world, [files[0], files[2]])
     check_places(world, [files[0], files[2]])
     path.write_bytes(receipt)
@@ -191,7 +194,7 @@ def test_hole_19_a_plan_that_cannot_be_read_now_is_not_packed_around(world):
     with open(log, "wb") as out:
         process = subprocess.Popen([BINARY, "deliver", "--data", str(world.data)], stdout=out, stderr=out, env={**os.environ, **ENV})
     try:
-        world.wait(lambda: process.poll() is not None or "deliver: ready" in log.read_text(), what="the end, or the start")
+        wait_for(lambda: process.poll() is not None or "deliver: ready" in log.read_text(), "the end, or the start")
         assert process.returncode and "cannot be read" in log.read_text(), log.read_text()
     finally:
         process.kill()

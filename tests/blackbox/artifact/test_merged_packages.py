@@ -8,10 +8,12 @@ import json
 import os
 import random
 import subprocess
+import time
 
 import pytest
 from artifact_world import ENV, Artifacts
 from conftest import BINARY, tallyman
+from waiting import wait_for
 from world import SANITIZED
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -77,7 +79,7 @@ class Warcs(Artifacts):
         want = {f.id for f in files}
         there = lambda: {row[0] for row in self.rows("SELECT m.object_id FROM package_members m JOIN deliveries d"
                                                      " ON d.package_id = m.package_id WHERE d.state = 'verified'")}
-        self.wait(lambda: want <= there(), timeout, f"the verification of {len(want)} artifacts")
+        wait_for(lambda: want <= there(), f"the verification of {len(want)} artifacts", timeout)
 
 
 @pytest.fixture
@@ -134,7 +136,7 @@ def test_hole_7_9_11_many_files_go_as_one(world, workdir):
     good = {f.id for f in files}
     sealed = lambda: {row[0] for row in world.rows("SELECT m.object_id FROM package_members m JOIN packages p"
                                                    " ON p.package_id = m.package_id WHERE p.state = 'sealed'")}
-    world.wait(lambda: good <= sealed(), 60, "30 packaged files")
+    wait_for(lambda: good <= sealed(), "30 packaged files")
     world.check_disk()
     packages = world.members()
     assert len(packages) > 2
@@ -154,7 +156,7 @@ def test_hole_7_9_11_many_files_go_as_one(world, workdir):
     world.wait_all_verified(files + [bad])
     assert check_destination(world, files) == len(packages) - 1
     # They go after the retention, the uploads and the payloads; what is known of them stays.
-    world.wait(lambda: world.rows("SELECT count(*) FROM packages WHERE purged_at IS NULL") == [(0,)], 60, "the purges")
+    wait_for(lambda: world.rows("SELECT count(*) FROM packages WHERE purged_at IS NULL") == [(0,)], "the purges")
     assert [p.name for p in (world.data / "packages").iterdir()] == []
     assert sorted(p.name for p in (world.data / "uploads").iterdir()) == [".purge"]
     proofs = [json.loads(p.read_bytes()) for p in (world.data / "proofs").iterdir()]
@@ -170,7 +172,7 @@ def test_hole_7_9_11_many_files_go_as_one(world, workdir):
 def test_verify_sees_what_is_wrong_with_a_payload(world):
     world.fill(1 << 20, 1 << 20, "1s")
     files = accept_warcs(world, random.Random(SEED), 3)
-    world.wait(lambda: world.states() == {"sealed": 1}, 60, "a package")
+    wait_for(lambda: world.states() == {"sealed": 1}, "a package")
     world.server.stop()
     package, = world.members()
     path = world.data / "packages" / f"{package}.warc.zst"
@@ -216,7 +218,12 @@ def test_kills_and_a_lost_index_leave_each_file_in_one_package(make_server, work
         with deliverer(world):
             before = {name: set(packages.glob(name)) for name in steps}
             seen = rng.choice(steps)
-            world.wait(lambda: set(packages.glob(seen)) - before[seen] or set(packages.glob(steps[3])) - before[steps[3]], 60, seen)
+
+            def begun():  # A step is brief, so each call looks many times.
+                return any(set(packages.glob(name)) - before[name] or time.sleep(0.001)
+                           for name in (seen, steps[3]) * 500)
+
+            wait_for(begun, seen)
         if turn % 2 == 1:
             for path in world.data.glob("delivery.sqlite*"):
                 path.unlink()

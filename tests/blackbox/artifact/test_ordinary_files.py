@@ -6,6 +6,7 @@ import pytest
 from archive_world import ArchiveFile
 from artifact_world import BODY, TUS
 from file_delivery import running
+from waiting import wait_for
 
 
 @pytest.fixture(scope="module")
@@ -55,7 +56,7 @@ def test_an_empty_upload_is_accepted_when_it_is_created(world, body):
 def test_an_empty_upload_is_still_checked(world):
     file = ArchiveFile(b"x", "a", world.directory_project())
     headers = {**BODY, **file.creation(), "Upload-Length": "0"}
-    world.wait((world.data / "uploads/.purge").exists)
+    wait_for((world.data / "uploads/.purge").exists)
     before = set((world.data / "uploads").iterdir())
     assert world.server.request("POST", "/files/", b"", headers).status == 422
     assert world.server.request("POST", "/files/", b"x", headers).status == 413
@@ -84,7 +85,7 @@ def test_put_sends_an_empty_file(world):
 @pytest.mark.parametrize("content", [b"", b"content"])
 def test_a_purge_keeps_the_receipt_and_drops_the_metadata(world, content):
     file = world.accept(world.directory_project("--retention", "1s"), content)
-    world.wait(lambda: not (world.data / "uploads" / f"{file.id}.info").exists())
+    wait_for(lambda: not (world.data / "uploads" / f"{file.id}.info").exists())
     headers = world.ask(file, "HEAD", headers=TUS).headers
     assert headers["upload-length"] == headers["upload-offset"] == str(len(content))
     assert "artifact-receipt" in headers

@@ -16,6 +16,7 @@ import pytest
 from artifact_world import ENV, Artifacts, content_of
 from capture_world import wait_gone
 from conftest import BINARY, tallyman
+from waiting import wait_for
 from world import SANITIZED
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -55,7 +56,7 @@ def seconds(text):
 
 def wait_purged(world, files):
     for file in files:
-        world.wait(lambda: show(world, file)["local"].get("purged_at"), 120, f"the purge of {file.id}")
+        wait_for(lambda: show(world, file)["local"].get("purged_at"), f"the purge of {file.id}", 120)
 
 
 def is_purged(world, file):
@@ -100,7 +101,7 @@ def test_unverified_bytes_stay_whatever_the_retention(world):
     retention(world, "1s")
     world.place.rename(world.workdir / "away")
     file = accepted(world, random.Random(2), (5000,))[0]
-    world.wait(lambda: world.delivery(file).get("state") == "retry_wait", 60, "a try that failed")
+    wait_for(lambda: world.delivery(file).get("state") == "retry_wait", "a try that failed")
     time.sleep(1.5)  # more than the retention: nothing is due
     assert (world.data / "uploads" / file.id).stat().st_size == file.size
     assert not (world.data / "proofs").exists() or list((world.data / "proofs").iterdir()) == []
@@ -115,7 +116,7 @@ def test_a_proof_says_what_the_receipt_says_now(world):
     retention(world, "1s")
     world.place.rename(world.workdir / "away")
     file = accepted(world, random.Random(6), (5000,))[0]
-    world.wait(lambda: world.delivery(file).get("state") == "retry_wait", 60, "a try that failed")
+    wait_for(lambda: world.delivery(file).get("state") == "retry_wait", "a try that failed")
     world.server.stop()
     with contextlib.closing(sqlite3.connect(world.data / "delivery.sqlite")) as db, db:
         db.execute("UPDATE artifacts SET accepted_at = accepted_at - 7")
@@ -139,7 +140,7 @@ def test_hole_19_20_the_index_is_lost_before_and_after_the_purge(world):
         path.unlink()
     assert world.verify()["violations"] == []
     world.server.start()
-    world.wait(lambda: world.rows("SELECT count(*) FROM deliveries WHERE state = 'verified'") == [(3,)], 60, "the rows")
+    wait_for(lambda: world.rows("SELECT count(*) FROM deliveries WHERE state = 'verified'") == [(3,)], "the rows")
     # The proofs are read before anything else: what they speak for is due to go, or gone.
     assert world.rows("SELECT count(*) FROM packages WHERE purge_ms < ?", (time.time() + 60) * 1000) == [(2,)]
     wait_purged(world, gone)

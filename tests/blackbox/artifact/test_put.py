@@ -20,6 +20,7 @@ import pytest
 
 from fake_tus import Cut, FakeTus, Instead, Lost, Raw, Slow, Stall, Tweak, encode, text, without
 from test_cli import TALLYMAN, clean_environment, on_terminal
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -67,14 +68,6 @@ class Sender:
 @pytest.fixture
 def sender(tmp_path):
     return Sender(tmp_path)
-
-
-def until(condition, process=None, seconds=30):
-    end = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < end, "it did not come to that"
-        assert process is None or process.poll() is None, process.communicate()
-        time.sleep(0.01)
 
 
 def receipts(done):
@@ -486,7 +479,7 @@ def stalled(sender, fake, file, keep=400_000, verb="put", *args):
     fake.faults = [("PATCH", Stall(keep))]
     have = sum(len(u.data) for u in fake.uploads.values())
     process = sender.start(verb, *args)
-    until(lambda: sum(len(u.data) for u in fake.uploads.values()) == have + keep, process)
+    wait_for(lambda: sum(len(u.data) for u in fake.uploads.values()) == have + keep)
     return process
 
 
@@ -551,7 +544,7 @@ def test_json_tells_what_a_signal_left(sender, tmp_path):
     first, second = sender.file("first", BODY), sender.file("second")
     with FakeTus(tmp_path, [("PATCH", Stall(1000))]) as fake:
         process = sender.start("put", "--project", "demo", *fake.options, "--json", first, second)
-        until(lambda: fake.log() == ["POST", "PATCH"], process)
+        wait_for(lambda: fake.log() == ["POST", "PATCH"])
         process.send_signal(signal.SIGTERM)
         out, _ = process.communicate(timeout=30)
     lines = [json.loads(line) for line in out.splitlines()]
@@ -567,7 +560,7 @@ def test_json_of_resume(sender, tmp_path):
         sender.put(fake, *files)
         assert sorted(path.suffix for path in sender.left()) == [".json", ".json", ".list"]
         process = sender.start("resume", "--json")
-        until(lambda: fake.log().count("PATCH") == 3, process)
+        wait_for(lambda: fake.log().count("PATCH") == 3)
         process.send_signal(signal.SIGTERM)
         out, _ = process.communicate(timeout=30)
         lines = [json.loads(line) for line in out.splitlines()]
@@ -840,7 +833,7 @@ def test_real_door_killed_in_the_middle(door, sender):
     file = large_file(sender, size)
     with Gate(door.port, 100 << 20) as gate:
         process = sender.start("put", "--project", "demo", "--url", gate.url, file)
-        until(lambda: gate.through > 98 << 20, process)
+        wait_for(lambda: gate.through > 98 << 20)
         door.kill()
         gate.opened.set()
         gate.through = 0
@@ -858,7 +851,7 @@ def test_real_door_resumed(door, sender):
     file = large_file(sender, size)
     with Gate(door.port, 100 << 20) as gate:
         process = sender.start("put", "--project", "demo", "--url", gate.url, file)
-        until(lambda: gate.through > 98 << 20, process)
+        wait_for(lambda: gate.through > 98 << 20)
         process.kill()
         process.communicate()
     with Gate(door.port, 60 << 20) as gate:

@@ -7,7 +7,8 @@ import pytest
 
 from conftest import tallyman
 from fake_tus import FakeTus, Instead, Stall, Tweak
-from test_put import Sender, receipts, until
+from test_put import Sender, receipts
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -22,7 +23,7 @@ def interrupt_third_of_six(sender, fake, number=signal.SIGKILL):
     fake.faults = [("PATCH", Tweak(lambda reply: reply))] * 2 + [("PATCH", Stall(2))]
     with sender.start("put", "--project", "demo", *fake.options, *files) as process:
         try:
-            until(lambda: any(len(upload.data) == 2 for upload in list(fake.uploads.values())), process)
+            wait_for(lambda: any(len(upload.data) == 2 for upload in list(fake.uploads.values())))
         finally:
             process.send_signal(number)
         return files, process.communicate(timeout=30)[1]

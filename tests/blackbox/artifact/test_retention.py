@@ -11,6 +11,7 @@ import pytest
 from fake_archive import Fault
 from file_delivery import running
 from test_merged_packages import warc_files
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -56,10 +57,10 @@ def test_a_change_applies_to_delivered_files_in_both_directions(world):
     file = delivered(world, place, b"x" * 700)
     before = world.local(file)["purge_after"]
     assert "now    0 (0 bytes)\n  later  1 (700 bytes)" in change(world, place, "--retention=2h")
-    world.wait(lambda: world.local(file)["purge_after"] > before)
+    wait_for(lambda: world.local(file)["purge_after"] > before)
     assert "later  0 " in change(world, place, "--retention=")
-    world.wait(lambda: "purge_after" not in world.local(file))
-    world.wait(lambda: "now    1 (700 bytes)" in change(world, place, "--retention=1s", "--dry-run"))
+    wait_for(lambda: "purge_after" not in world.local(file))
+    wait_for(lambda: "now    1 (700 bytes)" in change(world, place, "--retention=1s", "--dry-run"))
     assert json.loads(world.cli("project", "show", place.name, "--json").stdout)["artifacts"]["retention"] is None
     assert "now    1 (700 bytes)" in change(world, place, "--retention=1s")
     world.wait_purged(file)
@@ -163,7 +164,7 @@ def test_kept_copies_are_logged_without_a_status_request(world):
     world.wait_kept(file, "is missing")
     assert world.server.stop() == 0  # the next report would otherwise be a minute away
     world.server.start()
-    world.wait(lambda: f"file_copy_missing: {place.name}: " in world.server.log)
+    wait_for(lambda: f"file_copy_missing: {place.name}: " in world.server.log)
     change(world, place, "--consumers-remove")
     world.wait_purged(file)
 

@@ -12,6 +12,7 @@ from conftest import BINARY
 from fake_archive import Fault, lost_answer
 from file_delivery import running
 from test_merged_packages import warc_files
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 
@@ -55,8 +56,8 @@ def test_retry_leaves_a_delivered_file_alone(world):
     before = world.wait_state(file, "verified")
     world.cli("project", "set", old.name, "--directory", new)
     world.retry(file)
-    world.wait(lambda: not list((world.data / "requests").iterdir()))
-    world.wait(lambda: "retry_pending" not in world.delivery(file))
+    wait_for(lambda: not list((world.data / "requests").iterdir()))
+    wait_for(lambda: "retry_pending" not in world.delivery(file))
     assert world.delivery(file) == before
     assert not list(new.iterdir())
 
@@ -66,7 +67,7 @@ def test_a_corrected_collection_frees_the_whole_project(world):
     files = [world.accept(project)]
     assert COLLECTION in world.wait_state(files[0], "parked")["error"]
     files += [world.accept(project) for _ in range(4)]
-    world.wait(lambda: world.rows("SELECT count(*) FROM deliveries WHERE project = ?", project.name) == [(5,)])
+    wait_for(lambda: world.rows("SELECT count(*) FROM deliveries WHERE project = ?", project.name) == [(5,)])
     world.cli("project", "set", project.name, "--metadata", "collection=test_collection")
     world.wait_state(world.accept(project), "verified", timeout=20)
     world.cli("park", "retry", "--all", "--project", project.name)
@@ -136,9 +137,9 @@ def test_a_halted_task_is_shown_at_once(world):
     halted = Fault(on="METADATA", skip=1, times=10**6, status=200, body='{"has_redrow":true,"tasks":[{}]}')
     world.archive.faults.append(halted)
     file = world.accept(world.archive_project())
-    world.wait(lambda: "has halted" in (world.delivery(file).get("error") or ""))
+    wait_for(lambda: "has halted" in (world.delivery(file).get("error") or ""))
     assert world.server.get("/api/v1/status", unix=True).json["artifacts"]["delivery"]["late"] == 1
-    world.wait(lambda: world.metrics()["tallyman_files_late"] == 1)
+    wait_for(lambda: world.metrics()["tallyman_files_late"] == 1)
     world.archive.faults.clear()
     world.wait_state(file, "verified")
 
@@ -159,7 +160,7 @@ def test_rate_limits_hold_every_archive_project(world, request_kind, skip, statu
     world.archive.faults.append(Fault(request_kind, skip=skip, status=status, headers=[("Retry-After", retry_after)]))
     first = world.accept(world.archive_project())
     held = "SELECT 1 FROM holds WHERE scope = 'far_end' AND until_ms / 1000 - ? BETWEEN -2 AND 50"
-    world.wait(lambda: world.rows(held, until), 20)
+    wait_for(lambda: world.rows(held, until), seconds=20)
     second = world.accept(world.archive_project())
     world.wait_state(world.accept(world.directory_project()), "verified")
     assert world.asked(second) == []

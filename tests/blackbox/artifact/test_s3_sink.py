@@ -16,6 +16,7 @@ from artifact_world import BODY, TUS, Reply
 from conftest import SCRATCH, Server
 from file_delivery import NAMES, FileDelivery
 from real_minio import S3Relay, credentials_file
+from waiting import wait_for
 
 TWO_PARTS = (64 << 20) + 1
 
@@ -31,7 +32,7 @@ class S3Delivery(FileDelivery):
         return Project(self, name, None, self.keys, {})
 
     def wait_state(self, file, state):
-        return self.wait(lambda: (found := self.delivery(file)).get("state") == state and found, 60)
+        return wait_for(lambda: (found := self.delivery(file)).get("state") == state and found)
 
     def check_stored(self, file):
         self.wait_state(file, "verified")
@@ -66,7 +67,7 @@ def test_a_ledger_part_goes_to_the_bucket(world):
     file = world.accept(project)
     world.wait_state(file, "verified")
     world.cli("release", file.id)
-    where = world.wait(lambda: world.server.get(f"/api/v1/receipts/{file.id}").json.get("archive"))
+    where = wait_for(lambda: world.server.get(f"/api/v1/receipts/{file.id}").json.get("archive"))
     local = world.data / "ledger" / project.name / where["part"]
     assert world.bucket.get(f"{where['identifier']}/{where['remote_name']}") == local.read_bytes()
 
@@ -365,7 +366,7 @@ def test_receipt_after_verified_withholds_the_receipt_until_the_bucket_has_the_f
                    [("PATCH", path, b"?", {**BODY, "Upload-Offset": "6"}), final,
                     ("POST", "/files/", None, {**headers, "Upload-Length": "0"})]]
         put = pool.submit(world.cli, "put", source, "--project", project.name)
-        world.wait(lambda: len(world.receipts()) == accepted + 3)
+        wait_for(lambda: len(world.receipts()) == accepted + 3)
         world.cli("project", "set", project.name, "--receipt-after=accepted")  # only for new uploads
         for status, args in (200, ("HEAD", path)), (409, ("PATCH", path, b"c", {**BODY, "Upload-Offset": "0"})):
             response = request(world, *args)

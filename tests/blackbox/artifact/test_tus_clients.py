@@ -20,6 +20,7 @@ from tusclient.client import TusClient
 from tusclient.exceptions import TusCommunicationError, TusUploadFailed
 from tusclient.fingerprint.fingerprint import Fingerprint
 from tusclient.storage.filestorage import FileStorage
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -83,7 +84,7 @@ class Files:
     def arrived(self, object_id, path, name=None, receipt=None):
         """The receipt's facts, the bytes here, and, soon, the bytes there (delivery has a low priority)."""
         sent = self.accepted(object_id, path, receipt)
-        until("the file is verified at its destination", lambda: self.delivery(object_id) == "verified", 90)
+        wait_for(lambda: self.delivery(object_id) == "verified", "the file is verified at its destination")
         assert (self.directory / object_id / (name or path.name)).read_bytes() == sent
 
     def accepted(self, object_id, path, receipt=None):
@@ -107,13 +108,6 @@ class Files:
 @pytest.fixture
 def files(make_server, workdir):
     return Files(make_server, workdir)
-
-
-def until(what, ask, seconds=30):
-    end = time.monotonic() + seconds
-    while not ask():
-        assert time.monotonic() < end, f"after {seconds} s, still not: {what}"
-        time.sleep(0.02)
 
 
 def metadata(checksum, **more):
@@ -454,7 +448,7 @@ def test_canner_outlives_a_kill_in_mid_body(files):
         def synced():
             return int(files.head(session["object_id"]).headers["upload-offset"])
 
-        until("64 MiB are synced", lambda: synced() >= 64 * MIB, 60)
+        wait_for(lambda: synced() >= 64 * MIB, "64 MiB are synced")
         files.server.kill()
         files.server.start()
 

@@ -7,6 +7,7 @@ import pytest
 from artifact_raw import door, tree  # noqa: F401
 from artifact_world import BODY, TUS
 from conftest import tallyman
+from waiting import wait_for
 
 
 @pytest.fixture(scope="module")
@@ -55,7 +56,7 @@ def test_the_setting_can_be_removed_and_survives_other_changes_and_a_restart(wor
     world.server.cli("project", "set", "files", "--retention", "1d", check=0)
     assert world.server.stop() == 0
     world.server.start()
-    world.wait(lambda: create(world).status != 503)
+    wait_for(lambda: create(world).status != 503)
     create(world).fits(401)
 
 

@@ -5,6 +5,7 @@ import os
 from artifact_raw import MIB, Cases
 from artifact_world import ENV
 from conftest import Server
+from waiting import wait_for
 
 
 def test_one_receiver_works_while_the_other_is_down_and_uploads_resume(minio, workdir, request):
@@ -31,7 +32,7 @@ def test_one_receiver_works_while_the_other_is_down_and_uploads_resume(minio, wo
     interrupted, undisturbed = create(a, 3 * MIB), create(b, MIB)
     with a.begin(interrupted, 100, interrupted.size - 100) as connection:
         connection.sendall(interrupted.content[100:2 * MIB])
-        a.wait(lambda: len(a.stored(interrupted)) >= MIB)
+        wait_for(lambda: len(a.stored(interrupted)) >= MIB)
         accepted = a.finish(create(a, MIB))
         a.server.kill()
 

@@ -19,7 +19,7 @@ from conftest import batch, event, replay_all, tallyman
 from erasure_kit import SECRET, decompress, holders, ids_of, personal, request_erasure, state_of
 from mutation_client import Client
 from proof_kit import Auditor
-from real_postgres import wait_for
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 postgres, proxy = cluster_kit.postgres, cluster_kit.proxy

@@ -13,6 +13,8 @@ import time
 
 import pytest
 
+from waiting import wait_for
+
 pytestmark = pytest.mark.no_engine
 
 TOP = pathlib.Path(__file__).resolve().parents[3]
@@ -183,13 +185,9 @@ def served(tmp_path):
         server = subprocess.Popen([TALLYMAN, "serve", "--data", data, "--listen", f"127.0.0.1:{port}"],
                                   stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     try:
-        until = time.monotonic() + 30
-        while True:
-            status = subprocess.run([TALLYMAN, "status", "--data", data], capture_output=True, timeout=30)
-            if status.returncode == 0:
-                break
-            assert server.poll() is None and time.monotonic() < until, (tmp_path / "server.log").read_text()
-            time.sleep(0.05)
+        status = [TALLYMAN, "status", "--data", data]
+        wait_for(lambda: subprocess.run(status, capture_output=True, timeout=30).returncode == 0,
+                 (tmp_path / "server.log").read_text)
         yield data
     finally:
         server.send_signal(signal.SIGTERM)

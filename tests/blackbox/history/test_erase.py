@@ -11,7 +11,7 @@ from conftest import BINARY, ROOT, batch, event, replay_all, tallyman, verify
 from contract import Contract
 from erasure_kit import SECRET, holders, ids_of, personal, request_erasure, state_of
 from proof_kit import Auditor, fill
-from real_postgres import wait_for
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 SMALL = ("--generation-bytes", "64KiB", "--no-deliver")

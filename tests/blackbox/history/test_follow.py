@@ -17,6 +17,7 @@ import types
 import pytest
 from conftest import BINARY, SCRATCH, Server, batch, event, free_port, replay_all
 from follower import Follower
+from waiting import wait_for
 from world import SANITIZED, SMALL, World
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -24,13 +25,6 @@ pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 SEED = int(os.environ.get("SEED") or random.SystemRandom().randrange(1 << 32))
 BOTH = pytest.mark.parametrize("sse", [False, True], ids=["ndjson", "sse"])
 UNKNOWN = "ffffffff-ffff-7fff-bfff-ffffffffffff"
-
-
-def wait(condition, timeout=30):
-    end = time.monotonic() + timeout
-    while not condition():
-        assert time.monotonic() < end, "waited in vain"
-        time.sleep(0.01)
 
 
 def append(server, name, *events, **more):
@@ -270,7 +264,7 @@ def test_L26_no_gap_and_no_double_from_the_files_to_the_ring(make_server):
     for thread in threads:
         thread.start()
     time.sleep(3)
-    wait(lambda: len(load.ranges) > 200, 60)
+    wait_for(lambda: len(load.ranges) > 200)
     last = load.end()
     over.set()
     append(server, "wake", event(1), source="s0")  # whoever waits sees that it is over
@@ -376,7 +370,7 @@ def test_large_events_are_not_held_for_clients_that_stop(make_server):
         f.until(lambda x: x.cursor == more)
     for f in stuck:
         f.close()
-    wait(lambda: server.metric("tallyman_history_followers") == 0)
+    wait_for(lambda: server.metric("tallyman_history_followers") == 0)
 
 
 class Crowd:
@@ -420,7 +414,7 @@ def test_a_thousand_followers_cost_little(make_server):
     before, files = rss_bytes(server), open_descriptors(server)
     crowd = Crowd(server, count, after=start)
     crowd.until(lambda f: f.caught_up is not None)
-    wait(lambda: open_descriptors(server) <= files + count)  # fewer: something was open for a moment before
+    wait_for(lambda: open_descriptors(server) <= files + count)  # fewer: something was open for a moment before
     each = (rss_bytes(server) - before) / count
     load = Load(server, events=1, threads=1, pause=0.02)
     time.sleep(1)
@@ -525,7 +519,7 @@ def test_a_client_that_has_gone_leaves_nothing(server):
     crowd.until(lambda f: f.caught_up is not None)
     assert server.metric("tallyman_history_followers") == 20
     crowd.close()
-    wait(lambda: server.metric("tallyman_history_followers") == 0)
+    wait_for(lambda: server.metric("tallyman_history_followers") == 0)
 
 
 @pytest.mark.no_asan
@@ -657,7 +651,7 @@ def test_L50_events_pass_nginx_with_its_buffering_on(make_server, workdir):
             return False
 
     try:
-        wait(listens)
+        wait_for(listens)
         f = Follower(proxy, sse=True).until_caught_up()
         for n in range(5):
             last = append(server, f"live{n}", event(10 + n))["last_event_id"]

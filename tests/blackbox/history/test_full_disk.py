@@ -7,7 +7,7 @@ import warnings
 import pytest
 from conftest import replay_all, verify
 from proof_kit import Auditor, root_of
-from real_postgres import wait_for
+from waiting import wait_for
 from world import World, wait_ready
 
 pytestmark = pytest.mark.no_engine
@@ -155,11 +155,8 @@ def test_L14_a_first_start_on_a_full_disk(full):
     full.restart()
 
 
-def wait_signed(server, timeout=30):
-    end = time.monotonic() + timeout
-    while server.get("/v1/head").status != 200:
-        assert time.monotonic() < end, server.log
-        time.sleep(0.05)
+def wait_signed(server):
+    wait_for(lambda: server.get("/v1/head").status == 200, lambda: server.log)
 
 
 def test_a_queue_on_a_full_disk(full):

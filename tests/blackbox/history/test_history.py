@@ -5,7 +5,6 @@ import json
 import re
 import signal
 import threading
-import time
 import urllib.parse
 
 import pytest
@@ -753,8 +752,7 @@ def test_verify_beside_a_running_server_under_load(make_server):
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         done = pool.submit(load)
         reports = []
-        end = time.monotonic() + 60
-        while len(reports) < 15 or (len(sent) <= 50 and time.monotonic() < end):
+        while len(reports) < 15 or (len(sent) <= 50 and not done.done()):
             reports.append(verify(server.data))
         stop.set()
         done.result(30)

@@ -2,6 +2,7 @@
 rotation, reads that are cut, many at once, and what all of that leaves behind (memory, descriptors, free places)."""
 import collections
 import concurrent.futures
+import itertools
 import json
 import os
 import random
@@ -13,6 +14,7 @@ import time
 
 import pytest
 from conftest import batch, event, replay_all, verify
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -115,16 +117,6 @@ def memory(server, field="VmRSS"):
 def forget_peak(server):
     with open(f"/proc/{server.process.pid}/clear_refs", "w", encoding="ascii") as f:
         f.write("5")
-
-
-def until_none(what, left, seconds=60):
-    """Waits until left() is empty or 0. The pauses grow: what the question itself has begun comes to its end between."""
-    end, pause, asked = time.monotonic() + seconds, 0.01, 0
-    while found := left():
-        asked += 1
-        assert time.monotonic() < end, f"{what}: after {seconds} s and {asked} looks still {found}"
-        time.sleep(pause)
-        pause = min(pause * 1.5, 1)
 
 
 def sanitized(server):
@@ -357,7 +349,7 @@ def test_a_match_behind_a_long_search(long_log):
         with Wire(long_log) as wire:
             wire.send(request_bytes("GET", "/v1/events?record_key=none"))
     assert long_log.append(batch("beside", large(1))).status == 200
-    until_none("places that replays hold", lambda: refused_replays(long_log))
+    wait_for_free_replays(long_log)
 
 
 def open_replays(server, count):
@@ -380,6 +372,12 @@ def refused_replays(server):
     return collections.Counter(head[0] for head, _ in opened if head[0] != 200)
 
 
+def wait_for_free_replays(server):
+    """Each attempt occupies the places itself, so the pause after it grows until they are free again."""
+    pauses = (min(0.01 * 1.5 ** n, 1) for n in itertools.count())
+    wait_for(lambda: not refused_replays(server) or time.sleep(next(pauses)), "free places for replays")
+
+
 def test_too_many_replays_at_once(long_log):
     opened = open_replays(long_log, REPLAYS_MAX + 16)
     refused = [head for head, _ in opened if head[0] != 200]
@@ -393,8 +391,8 @@ def test_too_many_replays_at_once(long_log):
     assert long_log.append(batch("beside", event(1))).status == 200
     for _, wire in opened:
         wire.close()
-    until_none("descriptors", lambda: left_open(long_log))
-    until_none("places that replays hold", lambda: refused_replays(long_log))
+    wait_for(lambda: not left_open(long_log), lambda: left_open(long_log))
+    wait_for_free_replays(long_log)
 
 
 def test_replays_cut_by_the_client(long_log):
@@ -409,8 +407,8 @@ def test_replays_cut_by_the_client(long_log):
         if i % 3 == 0:  # a reset instead of an end
             wire.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
         wire.close()
-    until_none("descriptors", lambda: left_open(long_log))
-    until_none("places that replays hold", lambda: refused_replays(long_log))
+    wait_for(lambda: not left_open(long_log), lambda: left_open(long_log))
+    wait_for_free_replays(long_log)
 
 
 def test_appends_whose_clients_have_gone(make_server):
@@ -431,8 +429,8 @@ def test_appends_whose_clients_have_gone(make_server):
 
     with concurrent.futures.ThreadPoolExecutor(8) as pool:
         list(pool.map(send, range(len(bodies))))
-    until_none("descriptors", lambda: left_open(server))
-    until_none("bytes of bodies", lambda: server.metric("tallyman_http_body_bytes_in_flight"))
+    wait_for(lambda: not left_open(server), lambda: left_open(server))
+    wait_for(lambda: server.metric("tallyman_http_body_bytes_in_flight") == 0)
     stored = {e["payload"]["n"] for e in server.get("/v1/events", headers=NDJSON).lines[:-1]}
     assert whole <= stored <= {i for i in range(len(bodies)) if i % 2 == 0}
     statuses = [server.append(body).json["status"] for body in bodies]
@@ -583,7 +581,7 @@ def test_memory_and_descriptors_stay_flat(server):
     rounds, answered = int(os.environ.get("LOAD_ROUNDS", "1500")), server.metric("tallyman_http_requests_total")
     all_at_once(rounds)
     assert server.metric("tallyman_http_requests_total") - answered >= 4 * rounds * len(round_of)
-    until_none("descriptors", lambda: left_open(server))
+    wait_for(lambda: not left_open(server), lambda: left_open(server))
     if not sanitized(server):
         assert memory(server) - before < 2 << 20
     assert len(replay_all(server)) == 2

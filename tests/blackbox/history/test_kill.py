@@ -13,6 +13,7 @@ ROUNDS (default 200; 6 with QUICK, 12 with a sanitized binary) and SEED, which i
 scripts/kill is for thousands. Two directories, each with its server and clients, are at work at a time: half of a round is waiting.
 """
 import concurrent.futures
+import contextlib
 import http.client
 import itertools
 import os
@@ -26,6 +27,7 @@ import pytest
 from conftest import ROOT, event, verify
 from ledger import History, Ledger, Sent, Wire, retry_unknown
 from live_files import live_copy
+from waiting import wait_for
 from world import SANITIZED
 
 pytestmark = [pytest.mark.no_engine, pytest.mark.no_asan]
@@ -167,14 +169,13 @@ def start_again(server, rng, report):
             report["killed while starting"] += 1
     begun = time.monotonic()
     server.start(wait=False)
-    while True:
+
+    def ready():
         assert server.process.poll() is None, f"the server ended with {server.process.returncode}:\n{server.log[-4000:]}"
-        assert time.monotonic() - begun < 30, "the server does not get ready"
-        try:
-            if server.get("/readyz", timeout=5).status == 200:
-                break
-        except OSError:
-            time.sleep(0.002)
+        with contextlib.suppress(OSError):
+            return server.get("/readyz", timeout=5).status == 200
+
+    wait_for(ready, "a ready server")
     report["restart ms"].append(1000 * (time.monotonic() - begun))
 
 

@@ -4,7 +4,8 @@ import signal
 
 import pytest
 from cluster_kit import Instance
-from patroni_kit import Patroni, send_signal, wait_for
+from patroni_kit import Patroni, send_signal
+from waiting import wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.no_engine]
 

@@ -12,7 +12,7 @@ import subprocess
 import pytest
 from conftest import ROOT, batch, event, replay_all, tallyman, verify
 from proof_kit import Auditor, fill, root_of
-from real_postgres import wait_for
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 SMALL = ("--generation-bytes", "256KiB", "--no-deliver")

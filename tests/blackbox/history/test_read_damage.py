@@ -1,7 +1,7 @@
 """Damage that appears while the server runs is never served, and the operator learns which file has it."""
 import pytest
-from artifact_world import Artifacts
 from conftest import batch, event, replay_all, verify
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -55,7 +55,7 @@ def test_closing_a_damaged_tail_does_not_give_it_valid_checksums(make_server):
     append(server, 0, 40000)
     change_last_amount(server.data / "journal" / "tail.ndjson")
     append(server, 1, 40000)
-    Artifacts.wait(lambda: journal_status(server)["damaged"], 30, "the damage to be found")
+    wait_for(lambda: journal_status(server)["damaged"], "the damage to be found", 30)
     assert_replay_reports_damage(server)
 
 

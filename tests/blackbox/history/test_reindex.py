@@ -1,10 +1,10 @@
 """A start without the index of the history: reads at once, appends wait; killed in the middle, and again; tallyman reindex."""
 import shutil
-import time
 
 import pytest
 from conftest import batch, event, replay_all, tallyman
 from tracer import wrapper
+from waiting import wait_for
 from world import wait_ready
 
 pytestmark = pytest.mark.no_engine
@@ -58,10 +58,7 @@ def test_a_generation_that_cannot_be_read_is_told(large, workdir):
     first = sorted((server.data / "journal" / "pending").iterdir())[0]
     plain, server.wrapper = server.wrapper, wrapper(workdir / "trace", "pread64:error=EIO", paths=[first], calls="pread64,openat")
     server.start()
-    end = time.monotonic() + 60
-    while (answer := server.get("/v1/head")).status == 429:
-        assert time.monotonic() < end, answer.body
-        time.sleep(0.05)
+    answer = wait_for(lambda: (head := server.get("/v1/head")).status != 429 and head)
     assert (answer.status, answer.json["error"]) == (503, "writer_poisoned"), answer.body
     assert "could not be built" in answer.json["message"] and "Input/output error" in answer.json["message"]
     assert server.append(batch("b0", event(1))).status == 503

@@ -13,6 +13,7 @@ import time
 import pytest
 from conftest import BINARY, batch, event, replay_all, tallyman, verify
 from tracer import Attached
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -368,9 +369,7 @@ def test_a_full_disk_undoes_a_staged_retirement(make_server, workdir):
         pipe.post((RETIRE, {"source": "old"}), (RETIRE, {"source": "old"}))
         assert [s for s, _ in (pipe.answer() for _ in range(2))] == [429, 429]
         pipe.close()
-    end = time.monotonic() + 30
-    while (answer := server.append(batch("b", event(2), source="old"))).status == 429 and time.monotonic() < end:
-        time.sleep(0.05)
+    answer = wait_for(lambda: (sent := server.append(batch("b", event(2), source="old"))).status != 429 and sent)
     assert answer.json["status"] == "committed"
     told = retire(server, "old").json
     assert (told["status"], told["final_frontier"]) == ("retired", answer.json["last_event_id"])
@@ -456,9 +455,7 @@ def test_killed_while_sources_are_retired(make_server):
     threads = [threading.Thread(target=work, args=(w,)) for w in range(4)]
     for t in threads:
         t.start()
-    end = time.monotonic() + 30
-    while len(told) < 120 and time.monotonic() < end:
-        time.sleep(0.01)
+    wait_for(lambda: len(told) >= 120 or not any(t.is_alive() for t in threads))
     server.kill()
     stop.set()
     for t in threads:

@@ -19,6 +19,7 @@ from follower import Follower
 from ledger import GENESIS, History, Ledger, retry_unknown
 from test_kill import Load, start_again
 from tracer import Attached
+from waiting import wait_for
 from world import SANITIZED, SMALL, wait_ready
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -52,15 +53,15 @@ def sealing(server):
 
 def wait_sealed(server):
     """Until nothing is to be sealed any more."""
-    end = time.monotonic() + 60
-    while True:
+    def finished():
         status = sealing(server)
         if not status["active"] and (status["possible"] == 0 or status["failure"]):
             return status
-        assert time.monotonic() < end, status
         if not status["active"]:
             seal(server)
-        time.sleep(0.02)
+        return None
+
+    return wait_for(finished, lambda: sealing(server))
 
 
 def records(data):
@@ -113,9 +114,7 @@ def test_seal_under_load(make_server, workdir):
     presser.start()
     try:
         time.sleep(2 if SANITIZED else 1.5)
-        deadline = time.monotonic() + 120
-        while not load.failures and max(sealed, default=0) <= 3 and time.monotonic() < deadline:
-            time.sleep(0.05)
+        wait_for(lambda: load.failures or max(sealed, default=0) > 3, "four sealed generations", 120)
     finally:
         load.end()
         presser.join(60)
@@ -306,10 +305,7 @@ def test_by_the_setting(make_server):
     """Proves: with seal_after_generations the newest closed generations stay plain and the others are sealed, unasked."""
     server = make_server(*SMALL, "--seal-after-generations", "2")
     fill(server, 0, 120)
-    end = time.monotonic() + 60
-    while len(pending(server.data)) > 2:
-        assert time.monotonic() < end, sealing(server)
-        time.sleep(0.05)
+    wait_for(lambda: len(pending(server.data)) <= 2, lambda: sealing(server))
     assert len(segments(server.data)) > 2
     assert verify(server.data)["ok"]
 
@@ -323,10 +319,7 @@ def test_failed_syncs_touch_no_append(make_server, workdir):
         with Attached(server, workdir / f"trace{number}", "fsync:error=EIO:when=1+", paths=[journal(server.data) / where],
                       calls="fsync"):
             seal(server)
-            end = time.monotonic() + 30
-            while not (status := sealing(server))["stopped"] or status["active"]:
-                assert time.monotonic() < end, sealing(server)
-                time.sleep(0.02)
+            wait_for(lambda: (now := sealing(server))["stopped"] and not now["active"], lambda: sealing(server))
             fill(server, 100, 2)
         status = sealing(server)
         assert "error" in status["failure"] and not status["active"] and status["sealed"] == 0

@@ -4,6 +4,7 @@ Each test says in one sentence what it proves. Faults are injected into the runn
 strace; nothing is rebuilt. `retval` makes a call a lie (success that was not done), `error` makes it fail without being done.
 """
 import concurrent.futures
+import contextlib
 import http.client
 import json
 import os
@@ -16,6 +17,7 @@ import pytest
 from conftest import batch, event, replay_all, verify
 from ledger import NDJSON, Wire
 from tracer import Attached, parse, wrapper
+from waiting import wait_for
 from world import SMALL, World, assert_not_done, wait_ready
 
 pytestmark = pytest.mark.no_engine
@@ -585,13 +587,12 @@ def start_under(world, *injects, paths=()):
     server.log_path.write_text("")
     server.wrapper = wrapper(trace, *injects, paths=paths)
     server.start(wait=False)
-    end = time.monotonic() + 20
-    while server.process.poll() is None and time.monotonic() < end:
-        try:
-            if server.get("/healthz", timeout=2).status == 200:
-                break
-        except OSError:
-            time.sleep(0.01)
+
+    def ended_or_alive():
+        with contextlib.suppress(OSError):
+            return server.process.poll() is not None or server.get("/healthz", timeout=2).status == 200
+
+    wait_for(ended_or_alive, lambda: server.log)
     code = server.process.poll()
     if code is not None:
         server.process.wait(10)
@@ -723,9 +724,7 @@ def test_kill_at_each_call_of_a_clean_stop(world):
 
 
 def wait_for_spare(server):
-    end = time.monotonic() + 10
-    while not (server.data / "journal" / "tail.next").exists() and time.monotonic() < end:
-        time.sleep(0.01)
+    wait_for((server.data / "journal" / "tail.next").exists, "the spare file")
 
 
 @pytest.mark.integration

@@ -11,8 +11,9 @@ import threading
 import pytest
 from conftest import SCRATCH, Server, tallyman, verify
 from export_client import ENV, Export, server_flags
-from mutation_client import Client, edit_database, wait_for
+from mutation_client import Client, edit_database
 from real_minio import S3Relay
+from waiting import wait_for
 
 
 @pytest.fixture(scope="module")
@@ -327,9 +328,8 @@ def test_a_restored_copy_deletes_no_export_before_review(make_server, workdir, m
             export.resume(reviewed=True, adopt=True)
         preview = export.call("preview-project-deletion", "deletion", 200)["exports"]
         assert [item["needs_review"] for item in preview] == [True, choice != "resume"]
-        assert "--abandon-exports" in wait_for(
-            lambda: export.call("delete-project", f"/api/v1/projects/{export.name}", 202).get("needs_review")
-            and copy.cli("project", "delete", export.name, "--yes", check=1).stdout)
+        wait_for(lambda: export.call("delete-project", f"/api/v1/projects/{export.name}", 202).get("needs_review"))
+        assert "--abandon-exports" in copy.cli("project", "delete", export.name, "--yes", check=1).stdout
         if choice == "resume":
             assert export.bucket.keys() == [key for key in before if key.startswith(roots[0])] != []
             return

@@ -6,8 +6,9 @@ import time
 
 import pytest
 from conftest import batch, event
-from mutation_client import Client, wait_for
+from mutation_client import Client
 from test_webhooks import Hook, receiver, start  # noqa: F401
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -34,7 +35,7 @@ def wait_until_asleep(server, threads, meanwhile=lambda: None):
         time.sleep(1.2)
         return switches(server) == before
 
-    wait_for(asleep, 45)
+    wait_for(asleep, seconds=45)
 
 
 def test_a_webhook_sleeps_until_its_source_has_a_record(start, receiver, workdir):  # noqa: F811

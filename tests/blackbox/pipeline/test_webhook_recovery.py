@@ -5,8 +5,9 @@ import threading
 
 import pytest
 import test_webhooks
-from mutation_client import Client, wait_for
+from mutation_client import Client
 from test_webhooks import Hook
+from waiting import wait_for
 
 receiver, start = test_webhooks.receiver, test_webhooks.start
 pytestmark = pytest.mark.integration

@@ -18,7 +18,8 @@ import uuid
 
 import pytest
 from conftest import ROOT, batch, event, tallyman, verify
-from mutation_client import Client, edit_database, wait_for
+from mutation_client import Client, edit_database
+from waiting import wait_for
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -82,15 +83,15 @@ class Hook:
         return self.client.call("get-pipeline", self.path, 200)
 
     def wait(self, **expected):
-        wait_for(lambda: expected.items() <= self.show().items(), 45)
+        wait_for(lambda: expected.items() <= self.show().items(), seconds=45)
 
     def wait_for_error(self, text):
-        wait_for(lambda: text in (self.show()["error"] or ""), 45)
+        wait_for(lambda: text in (self.show()["error"] or ""), seconds=45)
 
 
 def wait_for_metrics(server, **expected):
     lines = {f"tallyman_{name} {value}" for name, value in expected.items()}
-    wait_for(lambda: lines <= set(server.request("GET", "/metrics", unix=True).body.decode().splitlines()), 45)
+    wait_for(lambda: lines <= set(server.request("GET", "/metrics", unix=True).body.decode().splitlines()), seconds=45)
 
 
 @pytest.mark.no_engine
@@ -353,7 +354,7 @@ def test_an_empty_filter_with_whitespace_sends_everything(start, receiver):
     client = Client(start())
     client.call("create-pipeline", "pipelines", 201, f'{{"url": "{receiver.url}", "names": [\n ]}}'.encode())
     uuid = client.capture()
-    assert wait_for(lambda: receiver.items, 45)[0]["data"]["uuid"] == uuid
+    assert wait_for(lambda: receiver.items, seconds=45)[0]["data"]["uuid"] == uuid
 
 
 @pytest.mark.integration
@@ -524,7 +525,7 @@ def test_a_replay_sends_only_the_current_revisions(start, receiver):
     client.settle()
     hook = Hook(client, receiver.url)
     hook.do("replay", 202)
-    wait_for(lambda: "replay" not in hook.show(), 45)
+    wait_for(lambda: "replay" not in hook.show(), seconds=45)
     assert [(item["data"]["uuid"], item["data"]["event"]) for item in receiver.items] == [
         (corrected, "corrected"), (kept, "original")]
 
@@ -554,7 +555,7 @@ def test_background_work_waits_for_a_starting_engine_without_a_warning(start, re
         time.sleep(2.5)  # pipelines start at the server's first tick
     finally:
         os.kill(engine, signal.SIGCONT)
-    wait_for(lambda: "replay" not in hook.show(), 45)
+    wait_for(lambda: "replay" not in hook.show(), seconds=45)
     wait_for(lambda: doomed.request("DELETE", f"/api/v1/projects/{doomed.name}").status == 204)
     warned = {line.split()[2] for line in server.log.splitlines() if " warn " in line and "engine.sock" in line}
     assert not warned or "clickhouse:" in warned  # a very slow start is an outage, which delivery reports too

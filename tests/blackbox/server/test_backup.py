@@ -23,15 +23,12 @@ from conftest import BINARY, batch, event, tallyman, verify
 from fake_clickhouse import FakeClickHouse
 from ledger import History, Ledger, Sent
 from tracer import parse, wrapper
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 
 SMALL = ("--generation-bytes", "64KiB")
 WATCH_S = 1.5  # how long it is watched that nothing leaves
-
-
-def wait(condition, timeout=60, what="it"):
-    return Artifacts.wait(condition, timeout, what)
 
 
 def backup(server_or_data, place, code=0, under=(), **kw):
@@ -185,8 +182,8 @@ def test_L53_a_backup_of_a_server_in_use_comes_back_whole_and_delivers_nothing_u
     server, place = world.server, workdir / "backup"
     kept = world.partial()
     world.load()
-    wait(lambda: list((server.data / "journal" / "segments").iterdir()) and len(world.acked) >= 20 and len(world.files.files) >= 6,
-         what="some load")
+    wait_for(lambda: list((server.data / "journal" / "segments").iterdir()) and len(world.acked) >= 20 and len(world.files.files) >= 6,
+             "some load")
     rotated, made = False, 0
     while not rotated or made < 2:  # one of them has a rotation in it, and the last one has a last one to build on
         before, told = server.metric("tallyman_journal_rotations_total"), world.told()
@@ -216,7 +213,7 @@ def test_L53_a_backup_of_a_server_in_use_comes_back_whole_and_delivers_nothing_u
         there.__dict__.update(world.files.__dict__, server=restored, data=restored.data)
         check_files(there, files)
 
-        wait(lambda: "deliver: paused: restored" in restored.log, what="the deliverer")
+        wait_for(lambda: "deliver: paused: restored" in restored.log, "the deliverer")
         new = there.new(b"of the restored server")
         there.create(new, new.content)
         known = there.rows("SELECT count(*) FROM deliveries WHERE state = 'verified'")
@@ -238,9 +235,9 @@ def test_L53_a_backup_of_a_server_in_use_comes_back_whole_and_delivers_nothing_u
         assert shown["paused"] and shown == status["sinks"]
         resumed = json.loads(restored.cli("sinks", "resume", "--json", check=0).stdout)
         assert resumed == {"paused": False}
-        wait(lambda: restored.metric("tallyman_queue_events") == 0, what="the queue's delivery")
+        wait_for(lambda: restored.metric("tallyman_queue_events") == 0, "the queue's delivery")
         assert set(acked) <= {row["uuid"] for row in far.rows}
-        wait(lambda: (there.place / new.id / new.name.replace(" ", "_")).exists(), what="the file's delivery")
+        wait_for(lambda: (there.place / new.id / new.name.replace(" ", "_")).exists(), "the file's delivery")
         assert restored.stop() == 0
     final = verify(restored.data)
     assert final["ok"], final
@@ -252,7 +249,7 @@ def test_deliveries_pause_and_resume_while_the_server_runs(make_server, workdir)
     with FakeClickHouse() as far:
         w = World(make_server("--clickhouse-url", far.url, env=ENV), workdir)
         w.capture()
-        wait(lambda: w.server.metric("tallyman_queue_events") == 0, what="a delivery")
+        wait_for(lambda: w.server.metric("tallyman_queue_events") == 0, "a delivery")
         paused = json.loads(w.server.cli("sinks", "pause", "--reason", "moving \"house\"", "--json", check=0).stdout)
         assert paused["paused"] and paused["reason"] == 'moving "house"'
         inserts = len(far.inserts)
@@ -267,7 +264,7 @@ def test_deliveries_pause_and_resume_while_the_server_runs(make_server, workdir)
         assert again["reason"] == "paused by tallyman sinks pause"
         w.server.cli("sinks", "resume", check=0)
         w.server.cli("sinks", "resume", check=0)
-        wait(lambda: w.server.metric("tallyman_queue_events") == 0, what="the delivery")
+        wait_for(lambda: w.server.metric("tallyman_queue_events") == 0, "the delivery")
         # Nobody but the administrator, and only with a body that is understood.
         assert w.server.request("POST", "/api/v1/sinks/pause", "{}", {"Content-Type": "application/json"}).status == 404
         for body in ("[]", '{"reason":1}', '{"why":"x"}', "{"):

@@ -3,19 +3,16 @@ import json
 import sqlite3
 import subprocess
 import threading
-import time
 import uuid as uuids
 
 import pytest
 
-from artifact_world import Artifacts
 from capture_world import Capture, Far
 from conftest import BINARY, tallyman
 from live_files import live_paths
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
-
-wait = Artifacts.wait
 
 
 def backup(server, place, code=0):
@@ -65,15 +62,15 @@ def test_delivered_events_come_back_although_the_engine_merged_and_took_more_mea
 
     assert tallyman("restore", str(place), "--data", str(workdir / "restored"), "--verify").returncode == 0
     restored = make_server(name="restored")
-    wait(lambda: json.loads(restored.cli("status", "--json").stdout)["engine"]["state"] == "running", what="the engine")
-    seen = wait(lambda: answers(restored), what="the engine's answer")
+    wait_for(lambda: json.loads(restored.cli("status", "--json").stdout)["engine"]["state"] == "running", "the engine")
+    seen = wait_for(lambda: answers(restored), "the engine's answer")
     waiting = {uuid: str(event_id) for (_, uuid), event_id in receipts(restored).items()}
     for uuid, event_id in told.items():
         assert uuid in seen or uuid in waiting, f"{uuid} was acknowledged before, and is nowhere"
         assert seen.get(uuid, event_id) == event_id
     assert len(seen) >= 60, "what was delivered before is in the engine"
     restored.cli("sinks", "resume", check=0)
-    wait(lambda: restored.metric("tallyman_queue_events") == 0, what="the rest's delivery")
+    wait_for(lambda: restored.metric("tallyman_queue_events") == 0, "the rest's delivery")
     assert rows(restored).items() >= told.items()
 
 
@@ -89,7 +86,6 @@ def answers(server):
     try:
         return rows(server)
     except (OSError, AssertionError):
-        time.sleep(0.05)
         return None
 
 
@@ -122,5 +118,5 @@ def test_an_engine_that_does_not_answer_is_left_out_loudly_and_copied_without_a_
     assert report["engine"] == "copied" and words == ""
     assert tallyman("restore", str(place), "--data", str(workdir / "restored"), "--verify").returncode == 0
     again = make_server(name="restored")
-    seen = wait(lambda: answers(again), what="the engine's answer")
+    seen = wait_for(lambda: answers(again), "the engine's answer")
     assert len(seen) == 10

@@ -16,6 +16,7 @@ from conftest import BINARY, batch, event, replay_all, tallyman
 from erasure_kit import holders, personal
 from real_minio import S3Relay
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 DAY_MS = 86_400_000
@@ -329,9 +330,9 @@ def test_a_schedule_reports_failures_and_recovers(server, remote):
     command = [BINARY, "backup", *remote.args(), "--data", server.data, "--every", "1s"]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         try:
-            Artifacts.wait(lambda: problems(server) == {("backup_failing", "offsite")})
+            wait_for(lambda: problems(server) == {("backup_failing", "offsite")})
             remote.credentials.write_text(credentials)
-            Artifacts.wait(lambda: len(remote.numbers()) >= 2)
+            wait_for(lambda: len(remote.numbers()) >= 2)
         finally:
             process.kill()
     assert problems(server) == set() and server.metric("tallyman_offsite_age_seconds") > 0
@@ -374,7 +375,7 @@ def test_the_status_shows_local_backups(server, workdir):
     assert 1 <= server.get("/api/v1/status", unix=True).json["backup"]["local"]["age_seconds"] < 600
     edit(server.data / "last-local-backup", started_ms=int(time.time() * 1000) - 3 * DAY_MS)
     server.cli("backup", str(workdir / "no/such/parent"), check=1)
-    Artifacts.wait(lambda: server.metric("tallyman_backup_failing") == 1)
+    wait_for(lambda: server.metric("tallyman_backup_failing") == 1)
     assert server.metric("tallyman_backup_age_seconds") >= 3 * 86400
     assert problems(server) == {("backup_stale", "local"), ("backup_failing", "local")}
     server.cli("backup", str(workdir / "b"), check=0)
@@ -422,7 +423,7 @@ def test_a_directory_lost_under_load_keeps_the_promise(make_server, remote, work
     thread = threading.Thread(target=load)
     thread.start()
     try:
-        Artifacts.wait(lambda: count(server, 1) == 1)
+        wait_for(lambda: count(server, 1) == 1)
         remote.backup(server.data)
         promised = len(acknowledged)
         assert not remote.backup(server.data)["full"]
@@ -437,7 +438,7 @@ def test_a_directory_lost_under_load_keeps_the_promise(make_server, remote, work
     server.data = data
     server.cli("sinks", "resume", check=0)
     server.start()
-    Artifacts.wait(lambda: count(server, promised) == promised)
+    wait_for(lambda: count(server, promised) == promised)
 
 
 @pytest.mark.slow

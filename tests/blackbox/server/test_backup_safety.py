@@ -13,6 +13,7 @@ from artifact_world import ENV, Artifacts
 from capture_world import traced
 from conftest import BINARY, batch, tallyman
 from tracer import wrapper
+from waiting import wait_for
 
 
 def run(*args, code=0):
@@ -120,7 +121,7 @@ def test_an_engine_that_started_again_from_nothing_is_refused(server, place):
         return server.cli(*query).stdout.split()[-1:] == [str(n)]
 
     capture(server, create_project(server))
-    Artifacts.wait(lambda: count_is(1), 60, "delivery")
+    wait_for(lambda: count_is(1), "delivery")
     backup(server.data, place)
     server.stop()
     backup(server.data, place)
@@ -129,7 +130,7 @@ def test_an_engine_that_started_again_from_nothing_is_refused(server, place):
     (server.data / "engine-parts").unlink()
     assert_refused(server.data, place, "engine's data is missing")
     server.start()
-    Artifacts.wait(lambda: count_is(0), 60, "the engine")
+    wait_for(lambda: count_is(0), "the engine")
     assert_refused(server.data, place, "engine recover", code=3)
     server.stop()
     (server.data / "engine-parts").unlink()

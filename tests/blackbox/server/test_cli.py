@@ -2,6 +2,7 @@
 
 TALLYMAN names the binary under test.
 """
+import contextlib
 import json
 import os
 import pathlib
@@ -15,6 +16,7 @@ import time
 import pytest
 
 from fake_server import Cut, Drip, Fake, Hang, Journal, Reply, Reset, error, event_id
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -591,9 +593,8 @@ def test_token_is_not_in_argv_while_running(tmp_path):
     with Fake(lambda r: Hang()) as fake:
         process = subprocess.Popen([TALLYMAN, "replay", *fake.options], env=clean_environment({"TALLYMAN_TOKEN": secret}),
                                    stdout=subprocess.PIPE, stderr=subprocess.PIPE)
-        while not fake.requests:
-            assert process.poll() is None
-            time.sleep(0.01)
+        wait_for(lambda: fake.requests, "a request")
+        assert process.poll() is None
         assert secret.encode() not in pathlib.Path(f"/proc/{process.pid}/cmdline").read_bytes()
         process.kill()
         process.communicate(timeout=10)
@@ -955,15 +956,8 @@ def on_terminal(command, stdout_too=True, stdout=None):
                                env=clean_environment())
     os.close(slave)
     shown = b""
-    end = time.monotonic() + 30
-    while time.monotonic() < end:
-        if select.select([master], [], [], 1)[0]:
-            try:
-                got = os.read(master, 65536)
-            except OSError:
-                break
-            if not got:
-                break
+    with contextlib.suppress(OSError):  # EIO once the command has ended
+        while select.select([master], [], [], 30)[0] and (got := os.read(master, 65536)):
             shown += got
     os.close(master)
     return process.wait(10), shown

@@ -3,8 +3,8 @@ import os
 import shutil
 
 import pytest
-from artifact_world import Artifacts
 from conftest import batch, event, replay_all, tallyman, verify
+from waiting import wait_for
 
 OTHER_USER = 54321
 
@@ -81,6 +81,6 @@ def test_root_gives_new_files_to_the_directorys_owner(make_server, workdir):
         assert tallyman(*command, "--data", data).returncode == 0, command
         assert foreign_files() == [], command
     server = make_server(name="restored")
-    Artifacts.wait(lambda: server.cli("query", "select 1", "--project", "web").returncode == 0, 60, "the engine")
+    wait_for(lambda: server.cli("query", "select 1", "--project", "web").returncode == 0, "the engine")
     assert server.stop() == 0
     assert foreign_files() == []

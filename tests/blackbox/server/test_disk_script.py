@@ -4,11 +4,11 @@ import os
 import shutil
 import subprocess
 import threading
-import time
 
 import pytest
 
 from conftest import BINARY, ROOT
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -43,10 +43,7 @@ def test_receipts_that_hold_and_receipts_that_do_not(make_server, workdir):
     kept = workdir / "receipts-1"
     sending = threading.Thread(target=script, args=("send", kept, "--data", server.data))
     sending.start()
-    end = time.monotonic() + 60
-    while not kept.exists() or kept.read_text().count("\n") < 100:
-        assert time.monotonic() < end, "hardly any receipts came"
-        time.sleep(0.01)
+    wait_for(lambda: kept.exists() and kept.read_text().count("\n") >= 100, "100 receipts")
     server.kill()
     sending.join(60)
     assert not sending.is_alive()

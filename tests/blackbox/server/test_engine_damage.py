@@ -7,9 +7,10 @@ import pytest
 from capture_world import Far
 from conftest import tallyman
 from live_files import live_paths
-from mutation_client import TABLE, Client, wait_for
+from mutation_client import TABLE, Client
 from person_client import Persons, event
 from test_backup_offsite import Remote
+from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 LOST = "engine_events_lost"

@@ -22,6 +22,7 @@ import time
 import pytest
 
 from smuggling_cases import CASES, GET, HOST, POST, SMUGGLED
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -104,14 +105,8 @@ class Probe:
     def stats(self):
         return json.loads(self.ask(b"GET /stats HTTP/1.1\r\n" + HOST + b"Connection: close\r\n\r\n").body)
 
-    def wait_for(self, check, what):
-        end = time.monotonic() + PATIENCE
-        while time.monotonic() < end:
-            stats = self.stats()
-            if check(stats):
-                return stats
-            time.sleep(0.02)
-        raise AssertionError(f"{what}: {stats}")
+    def wait_stats(self, check, what):
+        return wait_for(lambda: check(stats := self.stats()) and stats, lambda: f"{what}: {self.stats()}", PATIENCE)
 
     def memory_kib(self):
         with open(f"/proc/{self.process.pid}/status", encoding="ascii") as file:
@@ -604,7 +599,7 @@ def test_a_request_runs_to_its_end_without_its_client(probe):
         client.send(request("POST /worker?ms=150", body=b"x"))
         time.sleep(0.05)
         client.socket.close()
-    probe.wait_for(lambda s: s["served"] == served + 4 and s["connections"] == 1, "requests of gone clients")
+    probe.wait_stats(lambda s: s["served"] == served + 4 and s["connections"] == 1, "requests of gone clients")
 
 
 def test_gone_clients_cost_no_time(probe):
@@ -657,9 +652,9 @@ def test_client_gone_in_mid_stream(probe):
                 client.exactly(100)
                 end(client)
                 count += 1
-    after = probe.wait_for(lambda s: s["sources_closed"] == before["sources_closed"] + count, "sources closed")
+    after = probe.wait_stats(lambda s: s["sources_closed"] == before["sources_closed"] + count, "sources closed")
     assert after["sources_opened"] == after["sources_closed"]
-    probe.wait_for(lambda s: s["connections"] == 1, "connections closed")
+    probe.wait_stats(lambda s: s["connections"] == 1, "connections closed")
 
 
 # ---- slowness ----
@@ -731,10 +726,10 @@ def test_a_client_that_does_not_read_is_dropped(probe_binary):
     with Probe(probe_binary, "--write_stall_ms=500") as probe:
         with probe.connect() as client:
             client.send(request("GET /stream?bytes=900000000"))
-            probe.wait_for(lambda s: s["sources_closed"] == 1, "the stream's end")
+            probe.wait_stats(lambda s: s["sources_closed"] == 1, "the stream's end")
         with probe.connect() as client:
             client.send(request("GET /fetch?bytes=30000000"))
-            probe.wait_for(lambda s: s["timeouts"] == 2, "the answer's end")
+            probe.wait_stats(lambda s: s["timeouts"] == 2, "the answer's end")
 
 
 def test_stream_backpressure(probe_binary):
@@ -753,7 +748,7 @@ def test_stream_backpressure(probe_binary):
         assert probe.grew_less_than(before, 8)
         for client in clients:
             client.socket.close()
-        stats = probe.wait_for(lambda s: s["sources_closed"] == 8, "all streams")
+        stats = probe.wait_stats(lambda s: s["sources_closed"] == 8, "all streams")
         assert stats["stream_bytes_made"] < made + (8 * 16 << 20)
 
 
@@ -801,7 +796,7 @@ def test_body_budget(probe_binary):
         big = request("POST /large", "Content-Length: 800000")
         with probe.connect() as first, probe.connect() as second, probe.connect() as third:
             first.send(big + b"x")
-            probe.wait_for(lambda s: s["body_bytes"] == 800000, "the first body")
+            probe.wait_stats(lambda s: s["body_bytes"] == 800000, "the first body")
             start = time.monotonic()
             second.send(request("POST /large", "Expect: 100-continue", "Content-Length: 800000"))
             answer = second.answer()
@@ -837,10 +832,10 @@ def test_large_bodies_that_do_not_arrive_leave_room_for_small_ones(probe_binary)
         clients = [probe.connect() for _ in range(4)]
         for client in clients[:3]:  # two find room, the third waits
             client.send(request("POST /large", "Content-Length: 400000"))
-        probe.wait_for(lambda s: s["body_bytes"] == 800000, "two bodies")
+        probe.wait_stats(lambda s: s["body_bytes"] == 800000, "two bodies")
         clients[3].send(request("POST /large", "Transfer-Encoding: chunked"))
         clients[3].send((b"10000\r\n" + b"x" * 65536 + b"\r\n") * 10)  # waits before it takes the share
-        probe.wait_for(lambda s: s["body_bytes"] == 865536, "a first step of the last")
+        probe.wait_stats(lambda s: s["body_bytes"] == 865536, "a first step of the last")
         start = time.monotonic()
         for _ in range(10):
             assert probe.ask(request("POST /large", body=b"x" * 65536)).body == b"65536"
@@ -866,7 +861,7 @@ def test_refusal_of_an_endless_body_ends(probe):
         with pytest.raises((BrokenPipeError, ConnectionResetError)):
             while time.monotonic() - start < PATIENCE:
                 client.send(b"x" * 65536)
-    probe.wait_for(lambda s: s["connections"] == 1, "the connection's end")
+    probe.wait_stats(lambda s: s["connections"] == 1, "the connection's end")
 
 
 def test_work_queue_is_bounded(probe_binary):
@@ -988,9 +983,7 @@ def test_many_connections(probe_binary):
         assert all(client.answer().status == 200 for client in clients)
         for client in clients:
             client.socket.close()
-        end = time.monotonic() + PATIENCE
-        while probe.ask(request("GET /open")).status == 503:
-            assert time.monotonic() < end
+        wait_for(lambda: probe.ask(request("GET /open")).status != 503, "a free connection", PATIENCE)
 
 
 def test_crowds_of_refused_connections(probe_binary):
@@ -1030,7 +1023,7 @@ def test_a_client_that_never_closes_is_closed(probe_binary):
         with probe.connect() as client:
             client.send(request("GET /open", "Connection: close"))
             assert client.answer().status == 200
-            probe.wait_for(lambda s: s["connections"] == 1, "the end of lingering")
+            probe.wait_stats(lambda s: s["connections"] == 1, "the end of lingering")
 
 
 def test_unix_socket_has_room_when_tcp_is_full(probe_binary, tmp_path):

@@ -10,8 +10,9 @@ import pytest
 from conftest import tallyman
 from fake_archive import FakeArchive
 from fake_clickhouse import FakeClickHouse
-from test_archive_tls import ACCESS, SECRET, Tls, certificate, deliver_one, delivery, pump, wait
+from test_archive_tls import ACCESS, SECRET, Tls, certificate, deliver_one, delivery, pump
 from test_sink import World
+from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
 
@@ -66,7 +67,7 @@ def test_private_authority_and_proxy(make_server, workdir, proxy, variable, tunn
         object_id = deliver_one(server, workdir, b"content")
         world.drained()
         world.check()
-        wait(lambda: delivery(server, object_id).get("state") == "verified", "verification", 30)
+        wait_for(lambda: delivery(server, object_id).get("state") == "verified", "verification", 30)
         assert proxy.requests == {url.replace("https://", "CONNECT ") for url in urls if tunnel}
         command = "streams", "--url", secured(server.url)
         assert tallyman(*command, env={**os.environ, **env}).returncode == 0

@@ -9,8 +9,9 @@ import time
 
 import pytest
 from conftest import BINARY, ROOT, tallyman
-from mutation_client import Client, edit_database, wait_for
+from mutation_client import Client, edit_database
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
+from waiting import wait_for
 
 
 def problems(server, path="/api/v1/status", key=None):
@@ -100,7 +101,7 @@ def test_stored_conditions_are_found_after_a_restart(server):
     server.stop()
     edit_database(server, "INSERT INTO person_rebuilds SELECT id, 0, 0 FROM projects")
     server.start()
-    wait_for(lambda: "person_rebuild_unfinished" in server.log, 20)
+    wait_for(lambda: "person_rebuild_unfinished" in server.log, seconds=20)
     assert set(problems(server)) == {("person_rebuild_unfinished", shop.name), ("deliveries_paused", "")}
     assert 'moving "house"?' in on_a_terminal(server)
 

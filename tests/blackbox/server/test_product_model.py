@@ -19,12 +19,13 @@ from capture_world import Far, children, program
 from conftest import batch, replay_all, tallyman, verify
 from contract import Contract
 from export_client import ENV, Export, now, server_flags
-from mutation_client import TABLE, edit_database, wait_for
+from mutation_client import TABLE, edit_database
 from person_client import Persons
 from real_minio import S3Relay
 from real_postgres import Postgres
 from stored_text import holders
 from test_webhooks import Hook, receiving
+from waiting import wait_for
 
 USERS = ("ann", "bob", "cat")  # the same in all projects
 SENT = ["view", "$identify", "imported", "old", "bad", "poison"]  # the webhooks' filter, which omits "quiet"

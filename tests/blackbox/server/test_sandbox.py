@@ -7,7 +7,6 @@ import pathlib
 import signal
 import socket
 import subprocess
-import time
 
 import pytest
 from artifact_world import PROJECT, TUS, command_line
@@ -15,19 +14,12 @@ from capture_world import children, is_alive
 from conftest import BINARY, batch, event, verify
 from live_files import live_paths
 from tracer import Attached, parse, wrapper
+from waiting import wait_for
 from world import SANITIZED, wait_ready
 
 pytestmark = pytest.mark.integration
 
 ENV = {"TALLYMAN_ENGINE": "off", "TALLYMAN_DELIVERY_BACKOFF_MS": "100"}
-
-
-def wait(condition, timeout=60, what="it"):
-    end = time.monotonic() + timeout
-    while not (value := condition()):
-        assert time.monotonic() < end, f"{what} did not come about"
-        time.sleep(0.02)
-    return value
 
 
 def state(pid):
@@ -58,7 +50,7 @@ def status(server):
 @pytest.fixture
 def ready(make_server):
     server = make_server(env=ENV)
-    wait(lambda: "deliver: ready" in server.log, what="a delivery process")
+    wait_for(lambda: "deliver: ready" in server.log, "a delivery process")
     return server
 
 
@@ -96,8 +88,8 @@ def test_all_processes_are_in_it(ready):
 @pytest.mark.parametrize("how", [dict(args=("--no-sandbox",)), dict(env={**ENV, "TALLYMAN_SANDBOX": "off"})])
 def test_switched_off(make_server, how):
     server = make_server(*how.get("args", ()), env=how.get("env", ENV))
-    pid = wait(lambda: deliver_pid(server))
-    wait(lambda: "deliver: ready" in server.log)
+    pid = wait_for(lambda: deliver_pid(server))
+    wait_for(lambda: "deliver: ready" in server.log)
     assert state(server.process.pid) == (0, 0) and state(pid) == (0, 0) and spawner_pid(server) is None
     assert status(server)["sandbox"] == {"wanted": False, "landlock": 0, "seccomp": False, "detail": ""}
     assert " sandbox: " not in server.log
@@ -167,7 +159,7 @@ def test_threads_that_began_early_are_in_it(make_server, workdir):
     os.symlink(workdir / "index", server.data / "index")
     for n in range(24):
         assert server.append(batch(f"b{n}", {**event(), "payload": "x" * 9000})).status == 200
-    wait(lambda: "index: " in server.log, what="a line of the index")
+    wait_for(lambda: "index: " in server.log, "a line of the index")
     assert list((workdir / "index").iterdir()) == [] and server.append(batch("b")).status == 200
     assert server.stop() == 0
 
@@ -190,17 +182,17 @@ def test_delivery_to_a_directory_that_is_named_later(ready, workdir):
     content = os.urandom(100000)
     place = project(ready, workdir / "later")
     assert upload(ready, content).status == 204
-    found = wait(lambda: live_paths(place, "a.bin"), what="the delivery")
+    found = wait_for(lambda: live_paths(place, "a.bin"), "the delivery")
     assert found[0].read_bytes() == content
 
 
 def test_children_are_started_again(ready):
     for _ in range(2):
-        pid = wait(lambda: deliver_pid(ready))
+        pid = wait_for(lambda: deliver_pid(ready))
         seen = ready.log.count("deliver: ready")
         os.kill(pid, signal.SIGKILL)
-        new = wait(lambda: (p := deliver_pid(ready)) and p != pid and p, what="another one")
-        wait(lambda: ready.log.count("deliver: ready") > seen)
+        new = wait_for(lambda: (p := deliver_pid(ready)) and p != pid and p, "another one")
+        wait_for(lambda: ready.log.count("deliver: ready") > seen)
         assert state(new) == (1, 2)
     assert status(ready)["artifacts"]["deliver"]["state"] == "running"
 
@@ -210,7 +202,7 @@ def test_nobody_outlives_the_server(ready, end):
     pids = [deliver_pid(ready), spawner_pid(ready)]
     assert all(pids)
     assert getattr(ready, end)() in (0, None)
-    wait(lambda: not any(map(is_alive, pids)), what="their end")
+    wait_for(lambda: not any(map(is_alive, pids)), "their end")
 
 
 def test_the_server_fails_without_its_spawner(ready):
@@ -238,7 +230,7 @@ def test_a_spawner_that_hangs_is_killed(ready):
 def test_tracers_attach_from_outside(ready, workdir):
     with Attached(ready, workdir / "trace") as tracer:
         assert ready.append(batch("b")).status == 200
-        wait(lambda: any(c.result == 0 for c in tracer.calls("fdatasync")), what="a sync in the trace")
+        wait_for(lambda: any(c.result == 0 for c in tracer.calls("fdatasync")), "a sync in the trace")
 
 
 @pytest.mark.skipif(SANITIZED, reason="a sanitizer's cores are as large as its address space")
@@ -264,8 +256,8 @@ def test_a_relative_data_directory(make_server, workdir):
     with open(server.log_path, "ab") as log:
         server.process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=server.env,
                                           cwd=workdir / "here")
-    wait(lambda: server.data.joinpath("tallyman.sock").exists())
-    wait(lambda: server.get("/readyz", unix=True).status == 200)
+    wait_for(lambda: server.data.joinpath("tallyman.sock").exists())
+    wait_for(lambda: server.get("/readyz", unix=True).status == 200)
     for n in range(12):
         assert server.append(batch(f"b{n}", {**event(), "payload": "x" * 9000}), unix=True).status == 200
     assert server.stop() == 0

@@ -10,7 +10,7 @@ import subprocess
 
 import pytest
 from conftest import BINARY, ROOT, Answer, batch, free_port, tallyman
-from real_postgres import wait_for
+from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 URL = "https://tally.example"
