@@ -15,12 +15,15 @@
 #   make sabotage   builds with one protection removed each; all must be killed
 #
 # V picks the variant (release, asan, tsan, cov), CC the compiler, B the build folder.
-# WERROR=1 makes warnings errors, as the test tiers do.
+# WERROR=1 makes warnings errors, as the test tiers do. ccache is used if it is installed; CCACHE= turns it off.
+
+MAKEFLAGS += -r
 
 V ?= release
 B ?= build$(if $(filter-out release,$(V)),/$(V))
 CC ?= cc
 AR ?= ar
+CCACHE := $(shell command -v ccache)
 PREFIX ?= /usr/local
 
 VERSION := 0.3.0
@@ -72,7 +75,8 @@ say = $(if $(VERBOSE)$(findstring s,$(firstword -$(MAKEFLAGS))),,@printf '  %-5s
 LAYERS := base os json net http store auth worker history cluster events files pipeline api mcp console term config client backup jobs server cli
 TEST_LAYERS := $(LAYERS)
 
-layer_src = $(filter-out src/cli/tallyman.c src/events/engine/tallyman_engine.c,$(sort $(shell find src/$(1) -name '*.c' 2>/dev/null)))
+LIB_SRC := $(filter-out src/cli/tallyman.c src/events/engine/tallyman_engine.c,$(sort $(shell find src -name '*.c')))
+layer_src = $(filter src/$(1)/%,$(LIB_SRC))
 layer_obj = $(patsubst src/%.c,$(B)/obj/%.o,$(call layer_src,$(1)))
 upto = $(if $(2),,$(error $(1) is not in LAYERS))$(if $(filter $(1),$(firstword $(2))),$(firstword $(2)),$(firstword $(2)) $(call upto,$(1),$(wordlist 2,99,$(2))))
 reverse = $(if $(1),$(call reverse,$(wordlist 2,99,$(1))) $(firstword $(1)))
@@ -94,7 +98,12 @@ $(foreach l,$(LAYERS),$(eval $(call layer_rules,$(l))))
 $(B)/obj/%.o: src/%.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
-	$(Q)$(CC) $(ALL_CFLAGS) -MMD -MP -c $< -o $@
+	$(Q)$(CCACHE) $(CC) $(ALL_CFLAGS) -MMD -MP -c $< -o $@
+
+# Under a sanitizer, optimizing the layers above the three products takes longer than it saves.
+ifneq ($(filter asan tsan,$(V)),)
+$(foreach l,$(filter-out $(call upto,files,$(LAYERS)),$(LAYERS)),$(B)/obj/$(l)/%.o): ALL_CFLAGS += -O0
+endif
 
 # Neither -MMD nor ccache sees the files that the assembler embeds.
 $(B)/obj/console/console.o: $(wildcard src/console/web/*)
@@ -103,7 +112,7 @@ $(B)/obj/base/blake3.o: ALL_CFLAGS += $(BLAKE3_CFLAGS)
 $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
-	$(Q)$(CC) -std=c17 -O2 -g -w $(filter -fsanitize=address%,$(CFLAGS_$(V))) $(BLAKE3_CFLAGS) -c $< -o $@
+	$(Q)$(CCACHE) $(CC) -std=c17 -O2 -g -w $(filter -fsanitize=address%,$(CFLAGS_$(V))) $(BLAKE3_CFLAGS) -c $< -o $@
 $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.S $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,AS,$@)
@@ -112,7 +121,7 @@ $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.S $(B)/flags
 $(B)/obj/tests/%.o: tests/%.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
-	$(Q)$(CC) $(ALL_CFLAGS) -I. -MMD -MP -c $< -o $@
+	$(Q)$(CCACHE) $(CC) $(ALL_CFLAGS) -I. -MMD -MP -c $< -o $@
 
 # A changed compiler or flag rebuilds everything, except -Werror, which does not affect the output.
 RECORDED_FLAGS := $(CC) $(filter-out -Werror,$(ALL_CFLAGS))
@@ -138,10 +147,11 @@ $(B)/tallyman: $(B)/obj/cli/tallyman.o $(call libs_for,cli)
 # libchdb brings an allocator of its own and dies under a sanitizer, so that the sanitizers' variants
 # get the plain program (its parts are under the sanitizers in the unit tests).
 ifneq ($(filter asan tsan fuzz,$(V)),)
+PLAIN := $(if $(filter build/asan build/tsan,$(B)),build,$(B)/plain)
 $(B)/tallyman-engine: FORCE
-	$(Q)$(MAKE) -s V=release B=$(B)/plain $(B)/plain/tallyman-engine
+	$(Q)$(MAKE) -s V=release B=$(PLAIN) $(PLAIN)/tallyman-engine
 	@mkdir -p $(@D)
-	@cmp -s $(B)/plain/tallyman-engine $@ || cp $(B)/plain/tallyman-engine $@
+	@cmp -s $(PLAIN)/tallyman-engine $@ || cp $(PLAIN)/tallyman-engine $@
 else
 ENGINE_LIBS := $(foreach l,events http net json os base,$(B)/lib/$(l).a)
 $(B)/tallyman-engine: $(B)/obj/events/engine/tallyman_engine.o $(ENGINE_LIBS)
@@ -167,13 +177,13 @@ UNIT_BIN := $(patsubst tests/unit/%.c,$(B)/unit/%,$(UNIT_SRC))
 
 # Optimizing the test cases would take longer than running them, and gold links in half the time.
 $(B)/obj/tests/unit/%.o: ALL_CFLAGS += -O0 -g1 -U_FORTIFY_SOURCE
-UNIT_LINKER := $(if $(shell command -v ld.gold),-fuse-ld=gold)
+TEST_LINKER := $(if $(shell command -v ld.gold),-fuse-ld=gold)
 
 define unit_rules
 $(B)/unit/$(1)/%: $(B)/obj/tests/unit/$(1)/%.o $(TESTLIB) $(call libs_for,$(1))
 	@mkdir -p $$(@D)
 	$$(call say,LINK,$$@)
-	$$(Q)$(CC) $(UNIT_LINKER) -o $$@ $$(filter %.o,$$^) $(TESTLIB) $(call libs_for,$(1)) $$(ALL_LDFLAGS) $(LIBS) -lcmocka -lm
+	$$(Q)$(CC) $(TEST_LINKER) -o $$@ $$(filter %.o,$$^) $(TESTLIB) $(call libs_for,$(1)) $$(ALL_LDFLAGS) $(LIBS) -lcmocka -lm
 endef
 $(foreach l,$(TEST_LAYERS),$(eval $(call unit_rules,$(l))))
 
@@ -191,10 +201,12 @@ unit: $(UNIT_BIN)
 
 # ---- crash tests and fuzz targets: whole-program C tests over the model disk ----
 CRASH_BIN := $(patsubst tests/crash/%.c,$(B)/crash/%,$(sort $(wildcard tests/crash/crash_*.c)))
+.PHONY: crash-programs
+crash-programs: $(CRASH_BIN) $(B)/unit/store/test_store_faults
 $(B)/crash/%: $(B)/obj/tests/crash/%.o $(TESTLIB) $(call libs_for,files)
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)
-	$(Q)$(CC) -o $@ $< $(TESTLIB) $(call libs_for,files) $(ALL_LDFLAGS) $(LIBS) -lm
+	$(Q)$(CC) $(TEST_LINKER) -o $@ $< $(TESTLIB) $(call libs_for,files) $(ALL_LDFLAGS) $(LIBS) -lm
 
 FUZZ_BIN := $(patsubst tests/fuzz/fuzz_%.c,$(B)/fuzz/%,$(sort $(wildcard tests/fuzz/fuzz_*.c)))
 $(B)/fuzz/%: $(B)/obj/tests/fuzz/fuzz_%.o $(call libs_for,cli)
@@ -206,7 +218,7 @@ $(B)/fuzz/%: $(B)/obj/tests/fuzz/fuzz_%.o $(call libs_for,cli)
 $(B)/replay/%: $(B)/obj/tests/fuzz/fuzz_%.o $(B)/obj/tests/fuzz/replay.o $(call libs_for,cli)
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)
-	$(Q)$(CC) -o $@ $^ $(ALL_LDFLAGS) $(LIBS) -lm
+	$(Q)$(CC) $(TEST_LINKER) -o $@ $^ $(ALL_LDFLAGS) $(LIBS) -lm
 
 # ---- generated pages of docs/reference ----
 $(B)/reference-tables: scripts/reference/tables.c $(B)/flags
@@ -221,7 +233,7 @@ vpath %.c bench/tools bench/peers
 $(B)/obj/bench/%.o: %.c $(B)/flags
 	@mkdir -p $(@D)
 	$(call say,CC,$@)
-	$(Q)$(CC) $(ALL_CFLAGS) -I. -MMD -MP -c $< -o $@
+	$(Q)$(CCACHE) $(CC) $(ALL_CFLAGS) -I. -MMD -MP -c $< -o $@
 $(B)/bench/%: $(B)/obj/bench/%.o $(call libs_for,files)
 	@mkdir -p $(@D)
 	$(call say,LINK,$@)
