@@ -70,13 +70,6 @@ uint64_t client_retry_after_s(struct slice value, uint64_t otherwise)
     return digits > 0 && i == value.len ? v : otherwise;
 }
 
-static unsigned status_of(struct client *c)
-{
-    long status = 0;
-    (void)curl_easy_getinfo(c->curl, CURLINFO_RESPONSE_CODE, &status);
-    return status > 0 ? (unsigned)status : 0;
-}
-
 static size_t on_header(char *p, size_t size, size_t n, void *ctx)
 {
     struct attempt *t = ctx;
@@ -99,7 +92,7 @@ static size_t on_body(char *p, size_t size, size_t n, void *ctx)
 {
     struct attempt *t = ctx;
     size_t len = size * n;
-    if (t->req->sink != NULL && status_of(t->client) == 200) {
+    if (t->req->sink != NULL && outbound_status(t->client->curl) == 200) {
         t->sunk = true;
         t->stopped = !t->req->sink(t->req->sink_ctx, slice_of(p, len));
         return t->stopped ? CURL_WRITEFUNC_ERROR : len;
@@ -126,26 +119,14 @@ static int on_progress(void *ctx, curl_off_t down_total, curl_off_t down, curl_o
     return t->silent ? 1 : 0;
 }
 
-CURLcode client_set_common(struct client *c, char error[CURL_ERROR_SIZE], const char *url,
-                           struct curl_slist *headers)
+bool client_configure(struct client *c, struct outbound_request request)
 {
-    CURL *h = c->curl;
-    CURLcode r = CURLE_OK;
-#define SET(option, value) r = r == CURLE_OK ? curl_easy_setopt(h, option, value) : r
-    SET(CURLOPT_ERRORBUFFER, error);
-    SET(CURLOPT_URL, url);
-    if (c->socket_path != NULL) {
-        SET(CURLOPT_UNIX_SOCKET_PATH, c->socket_path);
-    }
-    SET(CURLOPT_PROTOCOLS_STR, "http,https");
-    r = r == CURLE_OK ? outbound_configure(c->curl, c->socket_path != NULL) : r;
-    SET(CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
-    SET(CURLOPT_NOSIGNAL, 1L);
-    SET(CURLOPT_HTTPHEADER, headers);
-    SET(CURLOPT_USERAGENT, c->agent);
-    SET(CURLOPT_CONNECTTIMEOUT,
-        (long)(c->timeout_s < CONNECT_TIMEOUT_S ? c->timeout_s : CONNECT_TIMEOUT_S));
-    return r;
+    request.unix_socket = c->socket_path;
+    request.user_agent = c->agent;
+    request.connect_ms =
+        1000 * (long)(c->timeout_s < CONNECT_TIMEOUT_S ? c->timeout_s : CONNECT_TIMEOUT_S);
+    curl_easy_reset(c->curl);
+    return outbound_configure(c->curl, &request);
 }
 
 static bool set_request(struct client *c, struct attempt *t, const char *url,
@@ -153,23 +134,20 @@ static bool set_request(struct client *c, struct attempt *t, const char *url,
 {
     CURL *h = c->curl;
     const struct client_request *req = t->req;
-    curl_easy_reset(h); /* keeps the connection */
-    CURLcode r = client_set_common(c, t->error, url, headers);
-    SET(CURLOPT_NOPROGRESS, 0L);
-    SET(CURLOPT_XFERINFOFUNCTION, on_progress);
-    SET(CURLOPT_XFERINFODATA, (void *)t);
-    SET(CURLOPT_HEADERFUNCTION, on_header);
-    SET(CURLOPT_HEADERDATA, (void *)t);
-    SET(CURLOPT_WRITEFUNCTION, on_body);
-    SET(CURLOPT_WRITEDATA, (void *)t);
-    if (req->post) {
-        SET(CURLOPT_POST, 1L);
-        SET(CURLOPT_POSTFIELDS, req->body.ptr); /* borrowed, not copied */
-        SET(CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)req->body.len);
+    const struct outbound_request common = {.url = url,
+                                            .headers = headers,
+                                            .error = t->error,
+                                            .on_header = on_header,
+                                            .on_body = on_body,
+                                            .on_progress = on_progress,
+                                            .ctx = t};
+    bool ok = client_configure(c, common);
+    if (ok && req->post) {
+        ok = OUTBOUND_SET(h, POST, 1L) &&
+             OUTBOUND_SET(h, POSTFIELDS, req->body.ptr) && /* borrowed, not copied */
+             OUTBOUND_SET(h, POSTFIELDSIZE_LARGE, (curl_off_t)req->body.len);
     }
-    SET(CURLOPT_CUSTOMREQUEST, req->method);
-#undef SET
-    return r == CURLE_OK;
+    return ok && OUTBOUND_SET(h, CUSTOMREQUEST, req->method);
 }
 
 /* NULL without memory. */
@@ -180,15 +158,15 @@ static struct curl_slist *make_headers(struct client *c, const struct client_req
     struct curl_slist *list = NULL;
     buf_printf(&line, "Accept: %s", req->accept != NULL ? req->accept : "application/json");
     buf_put_char(&line, '\0');
-    bool ok = !line.failed && client_add_header(&list, line.ptr);
-    ok = ok && (!req->post || client_add_header(&list, "Content-Type: application/json"));
-    ok = ok && (c->authorization.len == 0 || client_add_header(&list, c->authorization.ptr));
+    bool ok = !line.failed && outbound_add_header(&list, line.ptr);
+    ok = ok && (!req->post || outbound_add_header(&list, "Content-Type: application/json"));
+    ok = ok && (c->authorization.len == 0 || outbound_add_header(&list, c->authorization.ptr));
     for (size_t i = 0; ok && req->headers != NULL && req->headers[i] != NULL; i++) {
-        ok = client_add_header(&list, req->headers[i]);
+        ok = outbound_add_header(&list, req->headers[i]);
     }
     buf_free(&line);
     if (!ok) {
-        client_free_headers(list);
+        outbound_free_headers(list);
         return NULL;
     }
     return list;
@@ -273,7 +251,7 @@ static enum outcome try_once(struct client *c, struct attempt *t, struct err *e)
     CURLcode r = CURLE_OUT_OF_MEMORY;
     if (headers != NULL && !url.failed && set_request(c, t, url.ptr, headers)) {
         r = curl_easy_perform(c->curl);
-        t->answer->status = status_of(c);
+        t->answer->status = outbound_status(c->curl);
         out = classify(t, r, t->answer->status);
         const char *why = t->silent             ? "the request timed out"
                           : t->too_big          ? "the response exceeds this client's size limit"
@@ -285,7 +263,7 @@ static enum outcome try_once(struct client *c, struct attempt *t, struct err *e)
         /* The handle must not keep a pointer to this frame's memory. */
         curl_easy_reset(c->curl);
     }
-    client_free_headers(headers);
+    outbound_free_headers(headers);
     buf_free(&url);
     if (out == NO_MEMORY) {
         (void)err_set(e, ERR_NO_MEMORY, "out of memory");

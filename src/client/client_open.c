@@ -15,24 +15,6 @@
 
 #define SOCKET_NAME "tallyman.sock"
 
-bool client_add_header(struct curl_slist **list, const char *line)
-{
-    struct curl_slist *longer = curl_slist_append(*list, line);
-    if (longer == NULL) {
-        return false;
-    }
-    *list = longer;
-    return true;
-}
-
-void client_free_headers(struct curl_slist *list)
-{
-    for (struct curl_slist *l = list; l != NULL; l = l->next) {
-        explicit_bzero(l->data, strlen(l->data));
-    }
-    curl_slist_free_all(list);
-}
-
 /* Only what cannot hide a secret or change where the token goes: scheme, host, port, path. */
 static int check_url(const char *url, struct err *e)
 {
@@ -141,8 +123,8 @@ int client_open(struct client **out, const struct client_target *target, struct 
         r = use_socket(c, target->data != NULL ? target->data : config_default_data(), e);
     }
     r = r == 0 ? use_token(c, target->token_file, e) : r;
-    if (r == 0 && curl_global_init(CURL_GLOBAL_DEFAULT) == CURLE_OK) {
-        c->curl = curl_easy_init();
+    if (r == 0) {
+        c->curl = outbound_new_handle();
     }
     bool whole = c->curl != NULL && c->base != NULL && c->where != NULL &&
                  (target->url != NULL || c->socket_path != NULL);
@@ -165,7 +147,7 @@ int client_copy(struct client **out, const struct client *from, struct err *e)
         return err_set(e, ERR_NO_MEMORY, "out of memory");
     }
     *c = *from;
-    c->curl = curl_easy_init();
+    c->curl = outbound_new_handle();
     c->socket_path = from->socket_path != NULL ? strdup(from->socket_path) : NULL;
     c->base = strdup(from->base);
     c->where = strdup(from->where);

@@ -41,13 +41,6 @@ struct exchange {
     char error[CURL_ERROR_SIZE];
 };
 
-static unsigned status_of(const struct exchange *x)
-{
-    long status = 0;
-    (void)curl_easy_getinfo(x->client->curl, CURLINFO_RESPONSE_CODE, &status);
-    return status > 0 ? (unsigned)status : 0;
-}
-
 static void forget_headers(struct tus_answer *a)
 {
     a->has_offset = false;
@@ -96,7 +89,7 @@ static size_t on_header(char *p, size_t size, size_t n, void *ctx)
     if (slice_starts(line, SLICE("HTTP/"))) {
         forget_headers(x->answer); /* those of a 100 do not count */
     } else if (slice_trim(line).len == 0) {
-        x->head_done = status_of(x) >= 200;
+        x->head_done = outbound_status(x->client->curl) >= 200;
     } else if (colon != NULL) {
         size_t len = (size_t)(colon - line.ptr);
         take_header(x->answer, slice_of(line.ptr, len), slice_trim(slice_from(line, len + 1)));
@@ -177,36 +170,29 @@ static bool set_request(struct exchange *x, struct curl_slist *headers)
 {
     CURL *h = x->client->curl;
     const struct tus_request *req = x->req;
-    curl_easy_reset(h); /* keeps the connection */
-    CURLcode r = client_set_common(x->client, x->error, req->url, headers);
-#define SET(option, value) r = r == CURLE_OK ? curl_easy_setopt(h, option, value) : r
-    SET(CURLOPT_NOPROGRESS, 0L);
-    SET(CURLOPT_XFERINFOFUNCTION, on_progress);
-    SET(CURLOPT_XFERINFODATA, (void *)x);
-    SET(CURLOPT_HEADERFUNCTION, on_header);
-    SET(CURLOPT_HEADERDATA, (void *)x);
-    SET(CURLOPT_WRITEFUNCTION, on_body);
-    SET(CURLOPT_WRITEDATA, (void *)x);
+    const struct outbound_request common = {.url = req->url,
+                                            .headers = headers,
+                                            .error = x->error,
+                                            .on_header = on_header,
+                                            .on_body = on_body,
+                                            .on_progress = on_progress,
+                                            .ctx = x};
+    bool ok = client_configure(x->client, common);
     if (req->method == TUS_HEAD) {
-        SET(CURLOPT_NOBODY, 1L);
+        ok = ok && OUTBOUND_SET(h, NOBODY, 1L);
     } else if (req->method == TUS_OPTIONS) {
-        SET(CURLOPT_CUSTOMREQUEST, "OPTIONS");
+        ok = ok && OUTBOUND_SET(h, CUSTOMREQUEST, "OPTIONS");
     } else if (req->method == TUS_POST) {
-        SET(CURLOPT_POST, 1L);
-        SET(CURLOPT_POSTFIELDS, "");
-        SET(CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)0);
+        ok = ok && OUTBOUND_SET(h, POST, 1L) && OUTBOUND_SET(h, POSTFIELDS, "") &&
+             OUTBOUND_SET(h, POSTFIELDSIZE_LARGE, (curl_off_t)0);
     } else if (req->method == TUS_PATCH) {
-        SET(CURLOPT_UPLOAD, 1L);
-        SET(CURLOPT_CUSTOMREQUEST, "PATCH");
-        SET(CURLOPT_INFILESIZE_LARGE, (curl_off_t)(x->end - x->at));
-        SET(CURLOPT_UPLOAD_BUFFERSIZE, (long)TUS_BUFFER_BYTES);
-        SET(CURLOPT_READFUNCTION, on_read);
-        SET(CURLOPT_READDATA, (void *)x);
-        SET(CURLOPT_SEEKFUNCTION, on_seek);
-        SET(CURLOPT_SEEKDATA, (void *)x);
+        ok = ok && OUTBOUND_SET(h, UPLOAD, 1L) && OUTBOUND_SET(h, CUSTOMREQUEST, "PATCH") &&
+             OUTBOUND_SET(h, INFILESIZE_LARGE, (curl_off_t)(x->end - x->at)) &&
+             OUTBOUND_SET(h, UPLOAD_BUFFERSIZE, (long)TUS_BUFFER_BYTES) &&
+             OUTBOUND_SET(h, READFUNCTION, on_read) && OUTBOUND_SET(h, READDATA, x) &&
+             OUTBOUND_SET(h, SEEKFUNCTION, on_seek) && OUTBOUND_SET(h, SEEKDATA, x);
     }
-#undef SET
-    return r == CURLE_OK;
+    return ok;
 }
 
 static enum tus_outcome judge(struct exchange *x, CURLcode r)
@@ -214,7 +200,7 @@ static enum tus_outcome judge(struct exchange *x, CURLcode r)
     static const enum tus_outcome of[] = {
         [CLIENT_ABSENT] = TUS_ABSENT, [CLIENT_LOST] = TUS_LOST, [CLIENT_BROKEN] = TUS_BROKEN};
     struct tus_answer *a = x->answer;
-    a->status = status_of(x);
+    a->status = outbound_status(x->client->curl);
     a->moved_ns = x->moved > 0 ? x->moved_at_ns : 0;
     a->all_sent = x->req->content != NULL && x->at == x->end;
     if (r == CURLE_OK || (x->head_done && a->status >= 300 && r != CURLE_OUT_OF_MEMORY)) {
@@ -258,17 +244,17 @@ enum tus_outcome tus_exchange(struct client *c, const struct tus_request *req,
     progress_start_silent(&x.progress, "sending", x.end, x.at);
     bool ok = true;
     for (const char *const *line = req->headers; ok && *line != NULL; line++) {
-        ok = client_add_header(&headers, *line);
+        ok = outbound_add_header(&headers, *line);
     }
     if (ok && req->method == TUS_POST && c->uploads_need_key) {
-        ok = client_add_header(&headers, c->authorization.ptr);
+        ok = outbound_add_header(&headers, c->authorization.ptr);
     }
     if (ok && set_request(&x, headers)) {
         out = judge(&x, curl_easy_perform(c->curl));
     }
     c->answered = c->answered || out == TUS_ANSWERED;
     curl_easy_reset(c->curl); /* the handle must not keep a pointer to this frame */
-    client_free_headers(headers);
+    outbound_free_headers(headers);
     progress_end();
     if (out == TUS_NO_MEMORY) {
         (void)err_set(e, ERR_NO_MEMORY, "out of memory");

@@ -52,21 +52,14 @@ struct exchange {
 
 int net_open(struct net **out, const struct net_target *target, struct err *e)
 {
-    if (!net_curl_ready()) {
-        return err_set(e, ERR_NO_MEMORY, "cannot initialize libcurl");
-    }
     struct net *n = calloc(1, sizeof *n);
     if (n == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for a client");
     }
     n->kept = CURL_SOCKET_BAD;
-    int r = net_set_target(n, target, e);
-    if (r == 0) {
-        n->easy = curl_easy_init();
-        if (n->easy == NULL) {
-            r = err_set(e, ERR_NO_MEMORY, "out of memory for a client");
-        }
-    }
+    n->easy = outbound_new_handle();
+    int r = n->easy != NULL ? net_set_target(n, target, e)
+                            : err_set(e, ERR_NO_MEMORY, "out of memory for a client");
     if (r != 0) {
         net_close(n);
         return r;
@@ -116,11 +109,6 @@ static bool refuse(struct exchange *x, const char *why)
     return false;
 }
 
-static bool line_name_is(struct slice name, const char *lower)
-{
-    return strlen(lower) == name.len && strncasecmp(name.ptr, lower, name.len) == 0;
-}
-
 static void note_length(struct exchange *x, struct slice value)
 {
     uint64_t v = 0;
@@ -134,11 +122,6 @@ static void note_length(struct exchange *x, struct slice value)
     }
     x->length = v;
     x->lengths++;
-}
-
-static bool value_is(struct slice value, const char *lower)
-{
-    return value.len == strlen(lower) && strncasecmp(value.ptr, lower, value.len) == 0;
 }
 
 static void start_head(struct exchange *x)
@@ -159,12 +142,12 @@ static void note_line(struct exchange *x, struct slice line)
     }
     struct slice name = slice_of(line.ptr, (size_t)(colon - line.ptr));
     struct slice value = slice_trim(slice_of(colon + 1, line.len - name.len - 1));
-    if (line_name_is(name, "content-length")) {
+    if (slice_eq_fold(name, SLICE("content-length"))) {
         note_length(x, value);
-    } else if (line_name_is(name, "transfer-encoding")) {
-        x->chunked = value_is(value, "chunked");
-    } else if (line_name_is(name, "connection")) {
-        x->closing = !value_is(value, "keep-alive");
+    } else if (slice_eq_fold(name, SLICE("transfer-encoding"))) {
+        x->chunked = slice_eq_fold(value, SLICE("chunked"));
+    } else if (slice_eq_fold(name, SLICE("connection"))) {
+        x->closing = !slice_eq_fold(value, SLICE("keep-alive"));
     }
     for (size_t i = 0; i < name.len; i++) {
         char c = name.ptr[i];
@@ -198,9 +181,7 @@ static bool take_body(struct exchange *x, struct slice bytes)
 {
     const struct net_request *req = x->req;
     struct buf *body = &x->answer->body;
-    long status = 0;
-    (void)curl_easy_getinfo(x->net->easy, CURLINFO_RESPONSE_CODE, &status);
-    if (req->sink != NULL && status == 200) {
+    if (req->sink != NULL && outbound_status(x->net->easy) == 200) {
         return req->sink(req->sink_ctx, bytes) || refuse(x, "the response's reader has stopped");
     }
     if (bytes.len > x->body_max - body->len) {
@@ -237,7 +218,7 @@ static int on_debug(CURL *easy, curl_infotype type, char *text, size_t n, void *
 
 /* ---- the request ---- */
 
-static bool header_is_clean(const struct net_header *h)
+bool net_header_is_clean(const struct net_header *h)
 {
     return h->name[0] != '\0' && strpbrk(h->name, ": \r\n") == NULL &&
            (h->value.len == 0 || (memchr(h->value.ptr, '\r', h->value.len) == NULL &&
@@ -245,23 +226,14 @@ static bool header_is_clean(const struct net_header *h)
                                   memchr(h->value.ptr, '\0', h->value.len) == NULL));
 }
 
-static bool add_line(struct curl_slist **list, const char *line)
-{
-    struct curl_slist *grown = curl_slist_append(*list, line);
-    if (grown != NULL) {
-        *list = grown;
-    }
-    return grown != NULL;
-}
-
 static int put_headers(const struct net_request *req, struct curl_slist **list, struct err *e)
 {
     bool typed = false;
-    bool ok = add_line(list, "Expect:");
+    bool ok = outbound_add_header(list, "Expect:");
     for (size_t i = 0; ok && i < req->header_count; i++) {
         const struct net_header *h = &req->headers[i];
         struct buf line = {0};
-        if (!header_is_clean(h)) {
+        if (!net_header_is_clean(h)) {
             return err_set(e, ERR_REFUSED, "header %.40s cannot be sent", h->name);
         }
         typed = typed || strcasecmp(h->name, "content-type") == 0;
@@ -269,59 +241,41 @@ static int put_headers(const struct net_request *req, struct curl_slist **list, 
         buf_put_cstr(&line, h->value.len == 0 ? ";" : ": "); /* libcurl's form of an empty one */
         buf_put_slice(&line, h->value);
         buf_put_char(&line, '\0');
-        ok = !line.failed && add_line(list, line.ptr);
+        ok = !line.failed && outbound_add_header(list, line.ptr);
         if (line.ptr != NULL) {
             explicit_bzero(line.ptr, line.len);
         }
         buf_free(&line);
     }
     if (ok && req->post && !typed) {
-        ok = add_line(list, "Content-Type:");
+        ok = outbound_add_header(list, "Content-Type:");
     }
     return ok ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for headers");
-}
-
-static bool set_fixed(struct net *n)
-{
-    CURL *c = n->easy;
-    curl_easy_reset(c);
-    return curl_easy_setopt(c, CURLOPT_NOSIGNAL, 1L) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_PROTOCOLS_STR, "http,https") == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_FOLLOWLOCATION, 0L) == CURLE_OK &&
-           outbound_configure(c, n->unix_socket != NULL) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_NETRC, (long)CURL_NETRC_IGNORED) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_UPLOAD_BUFFERSIZE, UPLOAD_BUFFER) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_TCP_KEEPALIVE, 1L) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_USERAGENT, "tallyman") == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_ERRORBUFFER, n->detail) == CURLE_OK &&
-           (n->unix_socket == NULL ||
-            curl_easy_setopt(c, CURLOPT_UNIX_SOCKET_PATH, n->unix_socket) == CURLE_OK);
 }
 
 static bool set_request(struct exchange *x, const char *url, struct curl_slist *headers)
 {
     CURL *c = x->net->easy;
     const struct net_request *req = x->req;
-    long connect_ms = req->connect_ms == 0 ? CONNECT_MS : (long)req->connect_ms;
+    const struct outbound_request common = {
+        .url = url,
+        .unix_socket = x->net->unix_socket,
+        .user_agent = "tallyman",
+        .headers = headers,
+        .connect_ms = req->connect_ms == 0 ? CONNECT_MS : (long)req->connect_ms,
+        .error = x->net->detail,
+        .on_header = on_header,
+        .on_body = on_body,
+        .ctx = x};
     long total_ms = req->total_ms == 0 ? TOTAL_MS : (long)req->total_ms;
-    bool ok = curl_easy_setopt(c, CURLOPT_URL, url) == CURLE_OK &&
-              curl_easy_setopt(c, CURLOPT_HTTPHEADER, headers) == CURLE_OK &&
-              curl_easy_setopt(c, CURLOPT_CONNECTTIMEOUT_MS, connect_ms) == CURLE_OK &&
-              curl_easy_setopt(c, CURLOPT_TIMEOUT_MS, total_ms) == CURLE_OK &&
-              curl_easy_setopt(c, CURLOPT_HEADERFUNCTION, on_header) == CURLE_OK &&
-              curl_easy_setopt(c, CURLOPT_HEADERDATA, x) == CURLE_OK &&
-              curl_easy_setopt(c, CURLOPT_WRITEFUNCTION, on_body) == CURLE_OK &&
-              curl_easy_setopt(c, CURLOPT_WRITEDATA, x) == CURLE_OK &&
-              curl_easy_setopt(c, CURLOPT_DEBUGFUNCTION, on_debug) == CURLE_OK &&
-              curl_easy_setopt(c, CURLOPT_DEBUGDATA, x) == CURLE_OK &&
-              curl_easy_setopt(c, CURLOPT_VERBOSE, 1L) == CURLE_OK;
+    bool ok = outbound_configure(c, &common) && OUTBOUND_SET(c, TIMEOUT_MS, total_ms) &&
+              OUTBOUND_SET(c, UPLOAD_BUFFERSIZE, UPLOAD_BUFFER) &&
+              OUTBOUND_SET(c, TCP_KEEPALIVE, 1L) && OUTBOUND_SET(c, DEBUGFUNCTION, on_debug) &&
+              OUTBOUND_SET(c, DEBUGDATA, x) && OUTBOUND_SET(c, VERBOSE, 1L);
     if (ok && req->post) {
         /* The length sent is the length given: libcurl reads exactly so many bytes. */
-        ok = curl_easy_setopt(c, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)req->body.len) ==
-                 CURLE_OK &&
-             curl_easy_setopt(c, CURLOPT_POSTFIELDS, req->body.len == 0 ? "" : req->body.ptr) ==
-                 CURLE_OK;
+        ok = OUTBOUND_SET(c, POSTFIELDSIZE_LARGE, (curl_off_t)req->body.len) &&
+             OUTBOUND_SET(c, POSTFIELDS, req->body.len == 0 ? "" : req->body.ptr);
     }
     return ok;
 }
@@ -402,8 +356,7 @@ static int judge(struct exchange *x, CURLcode ended, struct err *e)
 {
     struct net *n = x->net;
     long value = 0;
-    (void)curl_easy_getinfo(n->easy, CURLINFO_RESPONSE_CODE, &value);
-    x->answer->status = value > 0 ? (unsigned)value : 0;
+    x->answer->status = outbound_status(n->easy);
     (void)curl_easy_getinfo(n->easy, CURLINFO_REQUEST_SIZE, &value);
     x->answer->sent = value > 0;
     if (ended == CURLE_OK) {
@@ -462,7 +415,7 @@ int net_do(struct net *n, const struct net_request *req, struct net_answer *answ
     }
     buf_put_char(&url, '\0');
     int r = put_headers(req, &headers, e);
-    if (r == 0 && (url.failed || !set_fixed(n) || !set_request(&x, url.ptr, headers))) {
+    if (r == 0 && (url.failed || !set_request(&x, url.ptr, headers))) {
         r = err_set(e, ERR_NO_MEMORY, "%s: out of memory for a request", n->name);
     }
     if (r == 0) {
@@ -470,10 +423,7 @@ int net_do(struct net *n, const struct net_request *req, struct net_answer *answ
     }
     /* The handle must not keep pointers into what the caller owns. */
     curl_easy_reset(n->easy);
-    for (struct curl_slist *h = headers; h != NULL; h = h->next) {
-        explicit_bzero(h->data, strlen(h->data));
-    }
-    curl_slist_free_all(headers);
+    outbound_free_headers(headers);
     buf_free(&url);
     return r;
 }

@@ -17,8 +17,8 @@ struct net {
     char detail[CURL_ERROR_SIZE];
 };
 
-/* Starts libcurl, once a process; false: it does not start. Any thread. */
-bool net_curl_ready(void);
+/* False if the name or value would break the header line. */
+bool net_header_is_clean(const struct net_header *h);
 /* ERR_USAGE: not a URL that we take. ERR_NO_MEMORY. */
 int net_set_target(struct net *n, const struct net_target *target, struct err *e) MUST_CHECK;
 

@@ -3,7 +3,6 @@
 
 #include "base/backoff.h"
 #include "base/ensure.h"
-#include "net/net_internal.h"
 #include "net/outbound.h"
 #include "net/retry_after.h"
 #include "net/s3_internal.h"
@@ -18,8 +17,6 @@
 #define THROTTLED_MAX_MS UINT64_C(86400000)
 #define BUFFER_BYTES     (256L << 10)
 #define WORD             "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_."
-
-#define SET(option, value) (curl_easy_setopt(x->s3->easy, option, value) == CURLE_OK)
 
 struct s3 {
     struct s3_options options;
@@ -51,12 +48,12 @@ int s3_open(struct s3 **out, const struct s3_options *options, struct err *e)
         (options->session_token != NULL && strpbrk(options->session_token, "\r\n") != NULL)) {
         return err_set(e, ERR_FORBIDDEN, "the access key or session token contains a line break");
     }
-    struct s3 *s3 = net_curl_ready() ? calloc(1, sizeof *s3) : NULL;
+    struct s3 *s3 = malloc(sizeof *s3);
     if (s3 != NULL) {
-        *s3 =
-            (struct s3){.options = *options, .multi = curl_multi_init(), .easy = curl_easy_init()};
+        *s3 = (struct s3){.options = *options, .easy = outbound_new_handle()};
+        s3->multi = s3->easy != NULL ? curl_multi_init() : NULL;
     }
-    if (s3 == NULL || s3->multi == NULL || s3->easy == NULL) {
+    if (s3 == NULL || s3->multi == NULL) {
         s3_close(s3);
         return err_set(e, ERR_NO_MEMORY, "out of memory for an S3 client");
     }
@@ -86,14 +83,6 @@ void s3_set_attributes(struct s3 *s3, const struct s3_attributes *attributes)
 uint64_t s3_throttled_ms(const struct s3 *s3)
 {
     return s3->throttled_ms;
-}
-
-static long status_of(const struct exchange *x)
-{
-    long status = 0;
-
-    (void)curl_easy_getinfo(x->s3->easy, CURLINFO_RESPONSE_CODE, &status);
-    return status;
 }
 
 static size_t on_read(char *out, size_t size, size_t count, void *ctx)
@@ -126,7 +115,7 @@ static size_t on_write(char *bytes, size_t size, size_t count, void *ctx)
     struct exchange *x = ctx;
     struct slice piece = slice_of(bytes, size * count);
 
-    if (x->request->receive != NULL && status_of(x) == 200) {
+    if (x->request->receive != NULL && outbound_status(x->s3->easy) == 200) {
         x->received = true;
         x->stopped = !x->request->receive(x->request->ctx, piece);
     } else {
@@ -136,43 +125,39 @@ static size_t on_write(char *bytes, size_t size, size_t count, void *ctx)
     return x->stopped || x->document.failed ? 0 : piece.len;
 }
 
-static bool set_url_and_headers(struct exchange *x)
-{
-    struct buf lines = {0};
-
-    s3_sign(&lines, &x->s3->options, x->request, os_clock_real_ms());
-    if (x->request->body != NULL && x->request->body->size < BUFFER_BYTES) {
-        buf_put(&lines, "Expect:", sizeof "Expect:"); /* saves a round trip */
-    }
-    bool ok = !lines.failed && SET(CURLOPT_URL, lines.ptr);
-    size_t at = ok ? strlen(lines.ptr) + 1 : 0;
-    for (; ok && at < lines.len; at += strlen(lines.ptr + at) + 1) {
-        struct curl_slist *longer = curl_slist_append(x->headers, lines.ptr + at);
-        ok = longer != NULL;
-        x->headers = ok ? longer : x->headers;
-    }
-    buf_free(&lines);
-    return ok && SET(CURLOPT_HTTPHEADER, x->headers);
-}
-
 static bool set_options(struct exchange *x)
 {
     const struct s3_body *body = x->request->body;
-    bool ok = set_url_and_headers(x) && SET(CURLOPT_NOSIGNAL, 1L) &&
-              SET(CURLOPT_PROTOCOLS_STR, "http,https") && SET(CURLOPT_PATH_AS_IS, 1L) &&
-              SET(CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1) &&
-              SET(CURLOPT_USERAGENT, "tallyman") && SET(CURLOPT_CONNECTTIMEOUT_MS, CONNECT_MS) &&
-              SET(CURLOPT_NOBODY, (long)(strcmp(x->request->method, "HEAD") == 0)) &&
-              SET(CURLOPT_CUSTOMREQUEST, x->request->method) &&
-              SET(CURLOPT_WRITEFUNCTION, on_write) && SET(CURLOPT_WRITEDATA, x);
+    CURL *h = x->s3->easy;
+    struct buf lines = {0};
 
-    if (ok && body != NULL) {
-        ok = SET(CURLOPT_UPLOAD, 1L) && SET(CURLOPT_INFILESIZE_LARGE, (curl_off_t)body->size) &&
-             SET(CURLOPT_UPLOAD_BUFFERSIZE, BUFFER_BYTES) && SET(CURLOPT_READFUNCTION, on_read) &&
-             SET(CURLOPT_READDATA, x) && SET(CURLOPT_SEEKFUNCTION, on_seek) &&
-             SET(CURLOPT_SEEKDATA, x);
+    s3_sign(&lines, &x->s3->options, x->request, os_clock_real_ms());
+    if (body != NULL && body->size < BUFFER_BYTES) {
+        buf_put(&lines, "Expect:", sizeof "Expect:"); /* saves a round trip */
     }
-    return ok && outbound_configure(x->s3->easy, false) == CURLE_OK;
+    bool ok = !lines.failed;
+    size_t at = ok ? strlen(lines.ptr) + 1 : 0;
+    for (; ok && at < lines.len; at += strlen(lines.ptr + at) + 1) {
+        ok = outbound_add_header(&x->headers, lines.ptr + at);
+    }
+    const struct outbound_request common = {.url = lines.ptr,
+                                            .user_agent = "tallyman",
+                                            .headers = x->headers,
+                                            .connect_ms = CONNECT_MS,
+                                            .on_body = on_write,
+                                            .ctx = x};
+    ok = ok && outbound_configure(h, &common) && OUTBOUND_SET(h, PATH_AS_IS, 1L) &&
+         OUTBOUND_SET(h, NOBODY, (long)(strcmp(x->request->method, "HEAD") == 0)) &&
+         OUTBOUND_SET(h, CUSTOMREQUEST, x->request->method);
+    buf_free(&lines);
+    if (ok && body != NULL) {
+        ok = OUTBOUND_SET(h, UPLOAD, 1L) &&
+             OUTBOUND_SET(h, INFILESIZE_LARGE, (curl_off_t)body->size) &&
+             OUTBOUND_SET(h, UPLOAD_BUFFERSIZE, BUFFER_BYTES) &&
+             OUTBOUND_SET(h, READFUNCTION, on_read) && OUTBOUND_SET(h, READDATA, x) &&
+             OUTBOUND_SET(h, SEEKFUNCTION, on_seek) && OUTBOUND_SET(h, SEEKDATA, x);
+    }
+    return ok;
 }
 
 static CURLcode perform(struct exchange *x)
@@ -309,7 +294,7 @@ static int send_directly(struct exchange *x, struct err *e)
         result = perform(x);
         (void)curl_multi_remove_handle(s3->multi, s3->easy);
     }
-    x->status = status_of(x);
+    x->status = outbound_status(x->s3->easy);
     if (curl_easy_header(s3->easy, "Retry-After", 0, CURLH_HEADER, -1, &header) == CURLHE_OK) {
         (void)retry_after_parse_ms(slice_cstr(header->value), os_clock_real_ms(),
                                    &x->retry_after_ms);
@@ -318,7 +303,7 @@ static int send_directly(struct exchange *x, struct err *e)
         describe_object(s3->easy, x->request->object);
     }
     curl_easy_reset(s3->easy);
-    curl_slist_free_all(x->headers);
+    outbound_free_headers(x->headers);
     return classify(x, result, e);
 }
 

@@ -67,7 +67,7 @@ static void enter(struct talk *k, enum phase phase)
 
 static int on_progress(void *ctx, curl_off_t a, curl_off_t b, curl_off_t c, curl_off_t d)
 {
-    const struct transfer *t = ctx;
+    const struct transfer *t = ((struct talk *)ctx)->t;
 
     (void)a;
     (void)b;
@@ -78,20 +78,14 @@ static int on_progress(void *ctx, curl_off_t a, curl_off_t b, curl_off_t c, curl
 
 static bool set_options(struct talk *k)
 {
-    CURL *c = k->curl;
+    const struct outbound_request common = {.url = k->place,
+                                            .connect_ms = (long)k->t->connect_ms,
+                                            .error = k->detail,
+                                            .on_progress = on_progress,
+                                            .ctx = k};
 
-    return curl_easy_setopt(c, CURLOPT_URL, k->place) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_CONNECT_ONLY, 1L) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_NOSIGNAL, 1L) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_PROTOCOLS_STR, "http,https") == CURLE_OK &&
-           outbound_configure(c, false) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_TCP_KEEPALIVE, 1L) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_CONNECTTIMEOUT_MS, (long)k->t->connect_ms) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_ERRORBUFFER, k->detail) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_NOPROGRESS, 0L) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_XFERINFOFUNCTION, on_progress) == CURLE_OK &&
-           curl_easy_setopt(c, CURLOPT_XFERINFODATA, k->t) == CURLE_OK;
+    return outbound_configure(k->curl, &common) && OUTBOUND_SET(k->curl, CONNECT_ONLY, 1L) &&
+           OUTBOUND_SET(k->curl, TCP_KEEPALIVE, 1L);
 }
 
 static enum transfer_end connect_to(struct talk *k, struct err *e)
@@ -99,7 +93,7 @@ static enum transfer_end connect_to(struct talk *k, struct err *e)
     curl_socket_t fd = CURL_SOCKET_BAD;
     CURLcode c;
 
-    k->curl = net_curl_ready() ? curl_easy_init() : NULL;
+    k->curl = outbound_new_handle();
     if (k->curl == NULL || !set_options(k)) {
         (void)err_set(e, ERR_NO_MEMORY, "%s: out of memory for a connection", k->place);
         return TRANSFER_NO_MEMORY;
@@ -122,14 +116,6 @@ static enum transfer_end connect_to(struct talk *k, struct err *e)
 }
 
 /* ---- the head ---- */
-
-static bool is_clean(const struct net_header *h)
-{
-    return h->name[0] != '\0' && strpbrk(h->name, ": \r\n") == NULL &&
-           (h->value.len == 0 || (memchr(h->value.ptr, '\r', h->value.len) == NULL &&
-                                  memchr(h->value.ptr, '\n', h->value.len) == NULL &&
-                                  memchr(h->value.ptr, '\0', h->value.len) == NULL));
-}
 
 /* Host without the port that the scheme has anyway, as everybody sends it. */
 static void put_host(struct buf *out, const char *place)
@@ -163,7 +149,7 @@ static bool make_head(struct talk *k)
     put_host(b, k->place);
     buf_put_cstr(b, "\r\nConnection: close\r\nAccept: */*\r\n");
     for (size_t i = 0; i < t->header_count; i++) {
-        if (!is_clean(&t->header[i])) {
+        if (!net_header_is_clean(&t->header[i])) {
             return false;
         }
         buf_put_cstr(b, t->header[i].name);

@@ -13,7 +13,6 @@
 #define CONNECT_MS 10000L
 #define BODY_WAIT_NS \
     UINT64_C(200000000) /* with status_only; a whole response keeps the connection */
-#define SET(option, value) (curl_easy_setopt(curl, CURLOPT_##option, value) == CURLE_OK)
 
 struct attempt {
     const struct relay_options *options;
@@ -126,11 +125,10 @@ static bool list_headers(struct attempt *a)
 {
     char *text = strndup(a->request->headers.ptr, a->request->headers.len), *rest = NULL;
 
-    a->headers = curl_slist_append(NULL, "Expect:");
-    bool ok = text != NULL && a->headers != NULL;
+    bool ok = text != NULL && outbound_add_header(&a->headers, "Expect:");
     for (char *line = ok ? strtok_r(text, "\n", &rest) : NULL; ok && line != NULL;
          line = strtok_r(NULL, "\n", &rest)) {
-        ok = curl_slist_append(a->headers, line) != NULL;
+        ok = outbound_add_header(&a->headers, line);
     }
     free(text);
     return ok;
@@ -140,29 +138,32 @@ static bool configure(CURL *curl, struct attempt *a)
 {
     const struct relay_request *q = a->request;
     bool has_body = strcmp(q->method, "POST") == 0 || strcmp(q->method, "PUT") == 0;
+    bool listed = list_headers(a);
+    const struct outbound_request common = {.url = q->url,
+                                            .user_agent = a->options->user_agent,
+                                            .headers = a->headers,
+                                            .connect_ms = CONNECT_MS,
+                                            .on_header = on_header,
+                                            .on_body = on_body,
+                                            .on_progress = on_progress,
+                                            .ctx = a};
 
-    // clang-format off
-    return list_headers(a) && outbound_configure(curl, false) == CURLE_OK &&
-           SET(URL, q->url) && SET(PATH_AS_IS, 1L) && SET(CONNECT_TO, a->pinned) &&
-           SET(CUSTOMREQUEST, q->method) && SET(NOBODY, (long)(strcmp(q->method, "HEAD") == 0)) &&
-           SET(HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1) && SET(NOSIGNAL, 1L) &&
-           SET(HTTPHEADER, a->headers) && SET(USERAGENT, a->options->user_agent) &&
-           SET(TIMEOUT_MS, (long)q->timeout_ms) && SET(CONNECTTIMEOUT_MS, CONNECT_MS) &&
-           SET(OPENSOCKETFUNCTION, open_socket) && SET(OPENSOCKETDATA, a) &&
-           SET(HEADERFUNCTION, on_header) && SET(HEADERDATA, a) &&
-           SET(SUPPRESS_CONNECT_HEADERS, 1L) &&
-           SET(WRITEFUNCTION, on_body) && SET(WRITEDATA, a) &&
-           SET(XFERINFOFUNCTION, on_progress) && SET(XFERINFODATA, a) && SET(NOPROGRESS, 0L) &&
-           (!has_body ||
-            (SET(POSTFIELDSIZE_LARGE, (curl_off_t)q->body.len) && SET(POSTFIELDS, q->body.ptr)));
-    // clang-format on
+    return listed && outbound_configure(curl, &common) && OUTBOUND_SET(curl, PATH_AS_IS, 1L) &&
+           OUTBOUND_SET(curl, CONNECT_TO, a->pinned) &&
+           OUTBOUND_SET(curl, CUSTOMREQUEST, q->method) &&
+           OUTBOUND_SET(curl, NOBODY, (long)(strcmp(q->method, "HEAD") == 0)) &&
+           OUTBOUND_SET(curl, TIMEOUT_MS, (long)q->timeout_ms) &&
+           OUTBOUND_SET(curl, OPENSOCKETFUNCTION, open_socket) &&
+           OUTBOUND_SET(curl, OPENSOCKETDATA, a) &&
+           OUTBOUND_SET(curl, SUPPRESS_CONNECT_HEADERS, 1L) &&
+           (!has_body || (OUTBOUND_SET(curl, POSTFIELDSIZE_LARGE, (curl_off_t)q->body.len) &&
+                          OUTBOUND_SET(curl, POSTFIELDS, q->body.ptr)));
 }
 
 const char *relay_perform(void *curl, int channel, const struct relay_options *options,
                           const struct relay_request *request, struct net_answer *response)
 {
     struct attempt a = {options, request, response, .channel = channel};
-    long status = 0;
 
     if (guard_check_url(&options->guard, request->url, &a.url, NULL) != 0) {
         return a.url.port == 0 ? "the URL is malformed" : guard_refusal(a.url.tls);
@@ -171,13 +172,12 @@ const char *relay_perform(void *curl, int channel, const struct relay_options *o
     if (r == CURLE_OK) {
         r = configure(curl, &a) ? curl_easy_perform(curl) : CURLE_OUT_OF_MEMORY;
     }
-    (void)curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, &status);
-    response->status = (unsigned)status;
+    response->status = outbound_status(curl);
     response->complete = r == CURLE_OK;
     curl_easy_reset(curl); /* keeps the connection */
-    curl_slist_free_all(a.headers);
+    outbound_free_headers(a.headers);
     curl_slist_free_all(a.pinned);
-    if (r == CURLE_OK || a.truncated || (a.decided_ns != 0 && status >= 200)) {
+    if (r == CURLE_OK || a.truncated || (a.decided_ns != 0 && response->status >= 200)) {
         return NULL;
     }
     return a.refused && !a.allowed ? guard_refusal(a.url.tls) : curl_easy_strerror(r);
