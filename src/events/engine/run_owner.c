@@ -85,10 +85,20 @@ static void run_statement(struct library_conn *c, struct query *q, struct run_re
     buf_free(&joined);
 }
 
+static bool is_alter(const struct query *q)
+{
+    struct sql_token first = sql_next(&(struct sql_reader){q->sql});
+
+    if (first.kind == SQL_END) {
+        first = sql_next(&(struct sql_reader){q->body});
+    }
+    return sql_is_word(&first, "ALTER");
+}
+
 static void sync_commit(const struct query *q, struct run_result *out)
 {
     /* ALTER ... DELETE writes no rows, but records its work in the same directory. */
-    bool wrote = out->answer.rows_written != 0 || slice_starts(q->body, SLICE("ALTER "));
+    bool wrote = out->answer.rows_written != 0 || is_alter(q);
 
     for (size_t i = 0; i < sizeof q->sync_dirs / sizeof *q->sync_dirs; i++) {
         if (out->error.code == 0 && wrote && q->sync_dirs[i] != NULL &&

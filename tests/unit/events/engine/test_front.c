@@ -459,6 +459,25 @@ static void test_an_insert_that_cannot_be_synced(void **state)
     has(send_one("POST /", OWNER, "SELECT 1"), "HTTP/1.1 200 OK");
 }
 
+static void test_an_alter_is_synced_however_it_is_written(void **state)
+{
+    static const char *const requests[][2] = {
+        {"POST /", "ALTER TABLE t DELETE WHERE 1"},
+        {"POST /", "alter\ttable t delete where 1"},
+        {"POST /", " -- why\n/* who */ Alter TABLE t DELETE WHERE 1"},
+        {"POST /?query=ALTER+TABLE+t+DELETE+WHERE+1", ""},
+        {"POST /?query=alter+table+t", "DELETE WHERE 1"},
+        {"POST /?query=--+why", "ALTER TABLE t DELETE WHERE 1"}};
+
+    (void)state;
+    (void)snprintf(engine.table_dir, sizeof engine.table_dir, "/nowhere/at/all");
+    for (size_t i = 0; i < sizeof requests / sizeof *requests; i++) {
+        has(send_one(requests[i][0], OWNER, requests[i][1]), "Exception-Code: 204\r\n");
+    }
+    has(send_one("POST /", OWNER, "/* ALTER */ SELECT 1"), "HTTP/1.1 200 OK");
+    has(send_one("POST /?query=SELECT+1+AS", OWNER, "ALTER FROM t"), "HTTP/1.1 200 OK");
+}
+
 #define PROJECT OWNER "X-Tallyman-Project: demo\r\n"
 
 static void test_projects(void **state)
@@ -553,6 +572,8 @@ int main(void)
         cmocka_unit_test_setup_teardown(test_large, setup, teardown),
         cmocka_unit_test_setup_teardown(test_inserts, setup, teardown),
         cmocka_unit_test_setup_teardown(test_an_insert_that_cannot_be_synced, setup, teardown),
+        cmocka_unit_test_setup_teardown(test_an_alter_is_synced_however_it_is_written, setup,
+                                        teardown),
         cmocka_unit_test_setup_teardown(test_projects, setup, teardown),
         cmocka_unit_test_setup_teardown(test_projects_refused, setup, teardown),
         cmocka_unit_test_setup_teardown(test_passwords, setup, teardown),
