@@ -5,6 +5,7 @@
 #include "base/ensure.h"
 
 #define MS_PER_DAY UINT64_C(86400000)
+#define EPOCH_S    (UINT64_C(719468) * 86400) /* from 0000-03-01 to 1970 */
 
 static void put_digits(char *p, unsigned v, int n)
 {
@@ -15,12 +16,15 @@ static void put_digits(char *p, unsigned v, int n)
     ensure(v == 0);
 }
 
-void timefmt_ms(char out[TIMEFMT_MS_LEN + 1], uint64_t ms)
+struct civil {
+    unsigned year, month, day, hour, minute, second;
+};
+
+/* `seconds` counts from 0000-03-01. */
+static struct civil civil_of(uint64_t seconds)
 {
-    ensure(ms < TIMEFMT_MS_END);
-    uint64_t days = ms / MS_PER_DAY;
-    unsigned rest = (unsigned)(ms % MS_PER_DAY);
-    uint64_t z = days + 719468;
+    uint64_t z = seconds / 86400;
+    unsigned rest = (unsigned)(seconds % 86400);
     uint64_t era = z / 146097;
     unsigned doe = (unsigned)(z - era * 146097);
     unsigned yoe = (doe - doe / 1460 + doe / 36524 - doe / 146096) / 365;
@@ -29,19 +33,40 @@ void timefmt_ms(char out[TIMEFMT_MS_LEN + 1], uint64_t ms)
     unsigned day = doy - (153 * mp + 2) / 5 + 1;
     unsigned month = mp < 10 ? mp + 3 : mp - 9;
     unsigned year = yoe + (unsigned)era * 400 + (month <= 2 ? 1 : 0);
-    memcpy(out, "0000-00-00T00:00:00.000Z", TIMEFMT_MS_LEN + 1);
-    put_digits(out, year, 4);
-    put_digits(out + 5, month, 2);
-    put_digits(out + 8, day, 2);
-    put_digits(out + 11, rest / 3600000, 2);
-    put_digits(out + 14, rest / 60000 % 60, 2);
-    put_digits(out + 17, rest / 1000 % 60, 2);
-    put_digits(out + 20, rest % 1000, 3);
+    return (struct civil){year, month, day, rest / 3600, rest / 60 % 60, rest % 60};
 }
 
-struct civil {
-    unsigned year, month, day, hour, minute, second;
-};
+static void put_time(char *out, struct civil c, unsigned fraction, int digits)
+{
+    memcpy(out, "0000-00-00T00:00:00.", sizeof "0000-00-00T00:00:00.");
+    put_digits(out, c.year, 4);
+    put_digits(out + 5, c.month, 2);
+    put_digits(out + 8, c.day, 2);
+    put_digits(out + 11, c.hour, 2);
+    put_digits(out + 14, c.minute, 2);
+    put_digits(out + 17, c.second, 2);
+    put_digits(out + 20, fraction, digits);
+    memcpy(out + 20 + digits, "Z", sizeof "Z");
+}
+
+void timefmt_ms(char out[TIMEFMT_MS_LEN + 1], uint64_t ms)
+{
+    ensure(ms < TIMEFMT_MS_END);
+    put_time(out, civil_of(EPOCH_S + ms / 1000), (unsigned)(ms % 1000), 3);
+}
+
+void timefmt_us(char out[TIMEFMT_US_LEN + 1], int64_t us)
+{
+    uint64_t since = EPOCH_S * 1000000 + (uint64_t)us;
+    ensure(since / 1000 < EPOCH_S * 1000 + TIMEFMT_MS_END);
+    put_time(out, civil_of(since / 1000000), (unsigned)(since % 1000000), 6);
+}
+
+uint64_t timefmt_months(uint64_t ms)
+{
+    struct civil c = civil_of(EPOCH_S + ms / 1000);
+    return (c.year - UINT64_C(1970)) * 12 + c.month - 1;
+}
 
 static bool get_digits(const char *p, int n, unsigned *out)
 {

@@ -12,26 +12,18 @@
     X(event)            \
     X(distinct_id)      \
     X(anonymous_id) X(session_id) X(source) X(message_id) X(library) X(library_version)
-#define FOUR_CENTURIES_US (UINT64_C(146097) * 86400 * 1000000)
+#define TIME_MIN_US (INT64_C(-12622780800) * 1000000) /* the year 1570 */
+#define TIME_END_US (INT64_C(240779520000) * 1000000) /* the year 9600 */
 
-/* RFC 3339 with microseconds. Event times begin in 1900 but timefmt in 1970, so this formats the
- * same date 400 years later, when the calendar repeats, and corrects the century. */
 static void put_time(struct buf *b, const char *name, bool known, int64_t us)
 {
-    uint64_t shifted = (uint64_t)us + FOUR_CENTURIES_US;
-    char text[] = "0000-00-00T00:00:00.000000Z";
+    char text[TIMEFMT_US_LEN + 1];
 
-    if (!known || shifted / 1000 >= TIMEFMT_MS_END) {
+    if (!known || us < TIME_MIN_US || us >= TIME_END_US) {
         jw_cstr(b, name, NULL);
         return;
     }
-    timefmt_ms(text, shifted / 1000);
-    int century = (text[0] - '0') * 10 + (text[1] - '0') - 4;
-    text[0] = (char)('0' + century / 10);
-    text[1] = (char)('0' + century % 10);
-    for (size_t i = 25; i >= 23; i--, shifted /= 10) {
-        text[i] = (char)('0' + shifted % 10);
-    }
+    timefmt_us(text, us);
     jw_cstr(b, name, text);
 }
 

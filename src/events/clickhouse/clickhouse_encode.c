@@ -12,6 +12,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/timefmt.h"
 #include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/event_parts.h"
 #include "events/clickhouse/native_block.h"
@@ -24,14 +25,6 @@
 
 /* ---- times ---- */
 
-static void put_digits(char *p, unsigned v, int n)
-{
-    for (int i = n - 1; i >= 0; i--) {
-        p[i] = (char)('0' + v % 10);
-        v /= 10;
-    }
-}
-
 static int64_t clamp_us(int64_t us)
 {
     return us < US_MIN ? US_MIN : us > US_MAX ? US_MAX : us;
@@ -40,26 +33,9 @@ static int64_t clamp_us(int64_t us)
 /* With quotes. digits: 3 or 6 behind the point. */
 static void put_time(struct buf *out, int64_t us, int digits)
 {
-    char text[] = "\"0000-00-00 00:00:00.000000\"";
-    /* From 1900 on everything is positive. */
-    uint64_t since = (uint64_t)(clamp_us(us) - US_MIN);
-    uint64_t second = since / (uint64_t)US_PER_SECOND;
-    unsigned fraction = (unsigned)(since % (uint64_t)US_PER_SECOND);
-    unsigned of_day = (unsigned)(second % 86400);
-    unsigned z = (unsigned)(second / 86400) + 693901; /* days since 0000-03-01 */
-    unsigned era = z / 146097;
-    unsigned doe = z - era * 146097;
-    unsigned yoe = (doe - doe / 1460 + doe / 36524 - doe / 146096) / 365;
-    unsigned doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
-    unsigned mp = (5 * doy + 2) / 153;
-    unsigned month = mp < 10 ? mp + 3 : mp - 9;
-    put_digits(text + 1, yoe + era * 400 + (month <= 2 ? 1 : 0), 4);
-    put_digits(text + 6, month, 2);
-    put_digits(text + 9, doy - (153 * mp + 2) / 5 + 1, 2);
-    put_digits(text + 12, of_day / 3600, 2);
-    put_digits(text + 15, of_day / 60 % 60, 2);
-    put_digits(text + 18, of_day % 60, 2);
-    put_digits(text + 21, fraction, 6);
+    char text[1 + TIMEFMT_US_LEN + 1] = "\"";
+    timefmt_us(text + 1, clamp_us(us));
+    text[11] = ' ';
     text[21 + digits] = '"';
     buf_put(out, text, (size_t)(22 + digits));
 }

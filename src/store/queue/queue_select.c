@@ -15,6 +15,7 @@
  * Bounds: events_max rows, bytes_soft bytes (all of a row's texts count; one row may pass), a
  * second. One snapshot, given up at the end. Answers: all errors, with nothing selected. */
 #include "base/ensure.h"
+#include "base/timefmt.h"
 #include "os/os.h"
 #include "store/queue/queue.h"
 #include "store/reader.h"
@@ -23,7 +24,6 @@
 #define DAMAGED_MAX 256u
 #define READ_NS     UINT64_C(1000000000)
 #define CLOCK_STEP  64u
-#define DAY_MS      INT64_C(86400000)
 
 /* What one project has given so far. */
 struct visit {
@@ -45,20 +45,12 @@ struct choice {
     bool late; /* the second is over */
 };
 
-/* Months since 1970, UTC (H. Hinnant's days to civil date). */
+/* Months since 1970, UTC. */
 static int month_of(int64_t ms)
 {
-    int64_t days = ms / DAY_MS - (ms % DAY_MS < 0 ? 1 : 0) + 719468;
-    int64_t era = (days >= 0 ? days : days - 146096) / 146097;
-    int64_t doe = days - era * 146097;
-    int64_t yoe = (doe - doe / 1460 + doe / 36524 - doe / 146096) / 365;
-    int64_t doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
-    int64_t mp = (5 * doy + 2) / 153;
-    int64_t month = mp < 10 ? mp + 3 : mp - 9;
-    int64_t year = yoe + era * 400 + (month <= 2 ? 1 : 0);
-    int64_t n = (year - 1970) * 12 + month - 1;
+    uint64_t n = ms < 0 ? 0 : timefmt_months((uint64_t)ms);
 
-    return n < 0 || n > 1000000 ? 0 : (int)n;
+    return n > 1000000 ? 0 : (int)n;
 }
 
 static bool skipped(const struct queue_selection *sel, int64_t project)

@@ -79,6 +79,28 @@ static void test_every_day(void **state)
     }
 }
 
+static void test_microseconds_and_months(void **state)
+{
+    char text[TIMEFMT_US_LEN + 1], expected[32];
+    struct tm tm;
+
+    (void)state;
+    timefmt_us(text, -1);
+    assert_string_equal(text, "1969-12-31T23:59:59.999999Z");
+    /* From the year 1570 to 9999. */
+    for (time_t t = -12622780800; t < (time_t)(TIMEFMT_MS_END / 1000); t += 1000003) {
+        assert_non_null(gmtime_r(&t, &tm));
+        assert_int_equal(strftime(expected, sizeof expected, "%Y-%m-%dT%H:%M:%S.000042Z", &tm),
+                         TIMEFMT_US_LEN);
+        timefmt_us(text, t * 1000000 + 42);
+        assert_string_equal(text, expected);
+        if (t >= 0) {
+            assert_int_equal(timefmt_months((uint64_t)t * 1000),
+                             (tm.tm_year - 70) * 12 + tm.tm_mon);
+        }
+    }
+}
+
 static void test_parse_refused(void **state)
 {
     (void)state;
@@ -211,9 +233,13 @@ static void test_L44_fractions_and_offsets(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_format),           cmocka_unit_test(test_every_day),
-        cmocka_unit_test(test_parse_refused),    cmocka_unit_test(test_occurred_at),
-        cmocka_unit_test(test_L43_leap_seconds), cmocka_unit_test(test_L44_fractions_and_offsets),
+        cmocka_unit_test(test_format),
+        cmocka_unit_test(test_every_day),
+        cmocka_unit_test(test_microseconds_and_months),
+        cmocka_unit_test(test_parse_refused),
+        cmocka_unit_test(test_occurred_at),
+        cmocka_unit_test(test_L43_leap_seconds),
+        cmocka_unit_test(test_L44_fractions_and_offsets),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
