@@ -136,23 +136,18 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   SCHEMA_SAVED_QUERIES,
                                                   SCHEMA_USER_ERASURES};
 
-/* Runs the steps from version `from` to version `to` in one transaction. */
-static int step_forward(struct sqlite3 *db, int64_t from, int64_t to, struct err *e)
+int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
+                 int64_t version, struct err *e)
 {
     char set[96];
     int r = db_exec(db, "BEGIN IMMEDIATE", e);
 
-    if (r < 0) {
-        return r;
-    }
-    ensure(from >= 0);
-    ensure(from < to && to <= SCHEMA_VERSION);
-    for (int64_t step = from; r == 0 && step < to; step++) {
-        r = db_exec(db, steps[step], e);
+    for (int64_t i = 0; r == 0 && i < count; i++) {
+        r = db_exec(db, scripts[i], e);
     }
     if (r == 0) {
         sqlite3_snprintf((int)sizeof set, set, "PRAGMA application_id=%d; PRAGMA user_version=%d",
-                         SCHEMA_APPLICATION_ID, (int)to);
+                         application_id, (int)version);
         r = db_exec(db, set, e);
     }
     if (r == 0) {
@@ -161,7 +156,8 @@ static int step_forward(struct sqlite3 *db, int64_t from, int64_t to, struct err
     return r;
 }
 
-int schema_check(struct sqlite3 *db, int64_t *version, struct err *e)
+int schema_check_file(struct sqlite3 *db, const char *file, int application_id, int latest,
+                      int64_t *version, struct err *e)
 {
     int64_t application, tables;
     int r = db_number(db, "PRAGMA user_version", 0, version, e);
@@ -175,15 +171,20 @@ int schema_check(struct sqlite3 *db, int64_t *version, struct err *e)
     if (r < 0) {
         return r;
     }
-    if (tables == 0 ? application != 0 || *version != 0 : application != SCHEMA_APPLICATION_ID) {
-        return err_set(e, ERR_UNSUPPORTED, "%s is another program's database", STORE_FILE);
+    if (tables == 0 ? application != 0 || *version != 0 : application != application_id) {
+        return err_set(e, ERR_UNSUPPORTED, "%s is another program's database", file);
     }
-    if (*version < 0 || *version > SCHEMA_VERSION) {
+    if (*version < 0 || *version > latest) {
         return err_set(e, ERR_UNSUPPORTED,
-                       "%s has schema version %lld; this program supports up to %d", STORE_FILE,
-                       (long long)*version, SCHEMA_VERSION);
+                       "%s has schema version %lld; this program supports up to %d", file,
+                       (long long)*version, latest);
     }
     return 0;
+}
+
+int schema_check(struct sqlite3 *db, int64_t *version, struct err *e)
+{
+    return schema_check_file(db, STORE_FILE, SCHEMA_APPLICATION_ID, SCHEMA_VERSION, version, e);
 }
 
 int schema_migrate(struct sqlite3 *db, int64_t *version, int64_t last, struct err *e)
@@ -198,7 +199,8 @@ int schema_migrate(struct sqlite3 *db, int64_t *version, int64_t last, struct er
             log_line(LOG_INFO, "store", "migrating %s from schema version %lld to %lld", STORE_FILE,
                      (long long)*version, (long long)*version + 1);
         }
-        r = step_forward(db, *version, to, e);
+        ensure(*version >= 0 && to <= SCHEMA_VERSION);
+        r = schema_apply(db, steps + *version, to - *version, SCHEMA_APPLICATION_ID, to, e);
         *version = to;
     }
     return r;

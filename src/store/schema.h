@@ -41,6 +41,13 @@
 #define SCHEMA_EVENT_ROWS     12         /* the version that added checksums and compression */
 #define SCHEMA_APPLICATION_ID 0x544c4c59 /* "TLLY" */
 
+/* These two also serve delivery.sqlite. The first is schema_check for any file. The second runs
+ * `count` scripts and sets the version in one transaction, which a failure leaves open. */
+int schema_check_file(struct sqlite3 *db, const char *file, int application_id, int latest,
+                      int64_t *version, struct err *e) MUST_CHECK;
+int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
+                 int64_t version, struct err *e) MUST_CHECK;
+
 /* Reads the version and changes nothing. ERR_UNSUPPORTED: newer, or another program's. */
 int schema_check(struct sqlite3 *db, int64_t *version, struct err *e) MUST_CHECK;
 /* Reads the version of an open database and brings it forward; makes everything in an empty one.

@@ -31,6 +31,7 @@
 #include "base/log.h"
 #include "files/package/delivery.h"
 #include "files/package/delivery_listing.h"
+#include "store/schema.h"
 
 static const char version_1[] =
     "CREATE TABLE artifacts(object_id TEXT PRIMARY KEY, project TEXT NOT NULL,"
@@ -167,31 +168,13 @@ static const char version_3[] =
     "ALTER TABLE deliveries ADD COLUMN maybe_files INTEGER NOT NULL DEFAULT 0;"
     "ALTER TABLE deliveries ADD COLUMN maybe_at INTEGER NOT NULL DEFAULT 0;";
 
-static const char *const version_4[] = {SCHEMA_LISTING, NULL};
+/* Version 4 consists of all scripts after the third. */
+static const char *const scripts[] = {version_1, version_2, version_3, SCHEMA_LISTING};
 
 int delivery_schema_check(struct sqlite3 *db, int64_t *version, struct err *e)
 {
-    int64_t application, tables;
-    int r = db_number(db, "PRAGMA user_version", 0, version, e);
-
-    if (r == 0) {
-        r = db_number(db, "PRAGMA application_id", 0, &application, e);
-    }
-    if (r == 0) {
-        r = db_number(db, "SELECT count(*) FROM sqlite_master", 0, &tables, e);
-    }
-    if (r < 0) {
-        return r;
-    }
-    if (tables == 0 ? application != 0 || *version != 0 : application != DELIVERY_APPLICATION_ID) {
-        return err_set(e, ERR_UNSUPPORTED, "%s is another program's database", DELIVERY_FILE);
-    }
-    if (*version < 0 || *version > DELIVERY_SCHEMA) {
-        return err_set(e, ERR_UNSUPPORTED,
-                       "%s has schema version %lld; this program supports up to %d", DELIVERY_FILE,
-                       (long long)*version, DELIVERY_SCHEMA);
-    }
-    return 0;
+    return schema_check_file(db, DELIVERY_FILE, DELIVERY_APPLICATION_ID, DELIVERY_SCHEMA, version,
+                             e);
 }
 
 int delivery_schema_forward(struct sqlite3 *db, int64_t version, struct err *e)
@@ -201,37 +184,15 @@ int delivery_schema_forward(struct sqlite3 *db, int64_t version, struct err *e)
 
 int delivery_schema_migrate(struct sqlite3 *db, int64_t version, int target, struct err *e)
 {
-    char set[96];
+    int64_t end = target == DELIVERY_SCHEMA ? (int64_t)(sizeof scripts / sizeof *scripts) : target;
     struct err ignored;
-    int r;
 
     ensure(version >= 0);
     ensure(version <= target);
     if (version == target) {
         return 0;
     }
-    r = db_exec(db, "BEGIN IMMEDIATE", e);
-    if (r < 0) {
-        return r;
-    }
-    r = version == 0 ? db_exec(db, version_1, e) : 0;
-    if (r == 0 && version < 2) {
-        r = db_exec(db, version_2, e);
-    }
-    if (r == 0 && version < 3) {
-        r = db_exec(db, version_3, e);
-    }
-    for (size_t i = 0; r == 0 && version < 4 && target >= 4 && version_4[i] != NULL; i++) {
-        r = db_exec(db, version_4[i], e);
-    }
-    if (r == 0) {
-        sqlite3_snprintf((int)sizeof set, set, "PRAGMA application_id=%d; PRAGMA user_version=%d",
-                         DELIVERY_APPLICATION_ID, target);
-        r = db_exec(db, set, e);
-    }
-    if (r == 0) {
-        r = db_exec(db, "COMMIT", e);
-    }
+    int r = schema_apply(db, scripts + version, end - version, DELIVERY_APPLICATION_ID, target, e);
     if (r < 0 && sqlite3_get_autocommit(db) == 0 && db_exec(db, "ROLLBACK", &ignored) < 0) {
         log_line(LOG_WARN, "deliver", "roll back table creation: %s", ignored.text);
     }
