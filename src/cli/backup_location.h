@@ -7,30 +7,17 @@
 
 #define OFFSITE_RETRY_S 30
 
-#define OFFSITE_OPTIONS(t)                                                                         \
-    {.name = "endpoint",                                                                           \
-     .type = ARG_TEXT,                                                                             \
-     .target = &(t).endpoint,                                                                      \
-     .value = "URL",                                                                               \
-     .help = "for s3://: the service, such as https://s3.eu-west-1.amazonaws.com"},                \
-        {.name = "region",                                                                         \
-         .type = ARG_TEXT,                                                                         \
-         .target = &(t).region,                                                                    \
-         .value = "NAME",                                                                          \
-         .help = "for s3://: the bucket's region"},                                                \
-        {.name = "path-style",                                                                     \
-         .type = ARG_SWITCH,                                                                       \
-         .target = &(t).path_style,                                                                \
-         .help = "for s3://: put the bucket in the path instead of the host name"},                \
-        {.name = "credentials-file",                                                               \
-         .type = ARG_TEXT,                                                                         \
-         .target = &(t).credentials_file,                                                          \
-         .value = "FILE",                                                                          \
-         .help = "for s3://: an AWS credentials file, or the access key and secret on two lines"}, \
-    {                                                                                              \
-        .name = "encryption-key-file", .type = ARG_TEXT, .target = &(t).key_file, .value = "FILE", \
-        .help = "for s3://: the encryption key, from `openssl rand -hex 32`"                       \
-    }
+#define OFFSITE_OPTIONS(t)                                                                    \
+    OPTION_TEXT("endpoint", &(t).endpoint, "URL",                                             \
+                "for s3://: the service, such as https://s3.eu-west-1.amazonaws.com"),        \
+        OPTION_TEXT("region", &(t).region, "NAME", "for s3://: the bucket's region"),         \
+        OPTION_SWITCH("path-style", &(t).path_style,                                          \
+                      "for s3://: put the bucket in the path instead of the host name"),      \
+        OPTION_TEXT(                                                                          \
+            "credentials-file", &(t).credentials_file, "FILE",                                \
+            "for s3://: an AWS credentials file, or the access key and secret on two lines"), \
+        OPTION_TEXT("encryption-key-file", &(t).key_file, "FILE",                             \
+                    "for s3://: the encryption key, from `openssl rand -hex 32`")
 
 bool offsite_options_given(const struct offsite_target *target);
 /* Sets target->url if the operand is an s3:// URL. Prints an error and returns false if the options

@@ -66,11 +66,7 @@ int verb_adopt(int argc, char **argv)
     const char *data = config_default_data();
     int code = EXIT_DONE;
     const struct arg_option options[] = {
-        {.name = "data",
-         .type = ARG_TEXT,
-         .target = &data,
-         .value = "DIR",
-         .help = "Canner's data directory"},
+        OPTION_TEXT("data", &data, "DIR", "Canner's data directory"),
     };
     const struct arg_verb verb = {
         .name = "adopt",
@@ -78,8 +74,7 @@ int verb_adopt(int argc, char **argv)
         .about =
             "Converts a data directory of Canner in place. Stop Canner first. If the command is\n"
             "interrupted, run it again.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options};
+        ARG_OPTIONS(options)};
     struct args args;
 
     if (!args_begin(&verb, argc, argv, &args, &code)) {

@@ -366,32 +366,14 @@ int verb_append(int argc, char **argv)
     a->target = (struct client_target){
         .verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S};
     const struct arg_option options[] = {
-        {.name = "source",
-         .type = ARG_TEXT,
-         .target = &a->source,
-         .value = "NAME",
-         .help = "source the events belong to (required)"},
-        {.name = "prefix",
-         .type = ARG_TEXT,
-         .target = &a->prefix,
-         .value = "TEXT",
-         .help =
-             "batch ids are TEXT@INDEX, where INDEX counts the events before the batch (required)"},
-        {.name = "batch-events",
-         .type = ARG_U64,
-         .target = &a->batch_events,
-         .value = "N",
-         .min = 1,
-         .max = BATCHES_EVENTS_MAX,
-         .help = "events per batch (default 1000)"},
-        CLIENT_OPTION_DATA(a->target),
-        CLIENT_OPTIONS_URL(a->target),
-        CLIENT_OPTION_TIMEOUT(a->target),
-        CLIENT_OPTION_RETRY(a->target),
-        {.name = "json",
-         .type = ARG_SWITCH,
-         .target = &a->json,
-         .help = "print receipts as JSON, one per line"},
+        OPTION_TEXT("source", &a->source, "NAME", "source the events belong to (required)"),
+        OPTION_TEXT(
+            "prefix", &a->prefix, "TEXT",
+            "batch ids are TEXT@INDEX, where INDEX counts the events before the batch (required)"),
+        OPTION_U64("batch-events", &a->batch_events, "N", 1, BATCHES_EVENTS_MAX,
+                   "events per batch (default 1000)"),
+        CLIENT_OPTIONS(a->target),
+        OPTION_SWITCH("json", &a->json, "print receipts as JSON, one per line"),
     };
     const struct arg_verb verb = {
         .name = VERB,
@@ -401,8 +383,7 @@ int verb_append(int argc, char **argv)
             "in UTF-8 or UTF-16, plain or gzipped. Prints a receipt for each stored batch.\n"
             "Events from a pipe are sent within about a second, and when a signal arrives.\n"
             "Running it again on the same input is safe, even if the input has grown.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
+        ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};
     struct args args;

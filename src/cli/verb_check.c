@@ -153,20 +153,11 @@ int verb_check(int argc, char **argv)
     const char *since = NULL;
     bool require_payload = false;
     const struct arg_option options[] = {
-        {.name = "vkey",
-         .type = ARG_TEXT,
-         .target = &key,
-         .value = "KEY",
-         .help = "the server's verifier key, or a file that holds it"},
-        {.name = "since",
-         .type = ARG_TEXT,
-         .target = &since,
-         .value = "OLD",
-         .help = "also verify that FILE extends the checkpoint in the file OLD"},
-        {.name = "require-payload",
-         .type = ARG_SWITCH,
-         .target = &require_payload,
-         .help = "exit with 3 unless FILE proves an event with its payload"},
+        OPTION_TEXT("vkey", &key, "KEY", "the server's verifier key, or a file that holds it"),
+        OPTION_TEXT("since", &since, "OLD",
+                    "also verify that FILE extends the checkpoint in the file OLD"),
+        OPTION_SWITCH("require-payload", &require_payload,
+                      "exit with 3 unless FILE proves an event with its payload"),
     };
     const struct arg_verb verb = {
         .name = VERB,
@@ -174,8 +165,7 @@ int verb_check(int argc, char **argv)
         .about = "Verifies the output of `proof`, `head --checkpoint` or `receipt --signed`.\n"
                  "It needs no server or data directory. FILE may be - for standard input.\n"
                  "Exits with 3 if the file is malformed or does not verify.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
+        ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};
     struct args args;

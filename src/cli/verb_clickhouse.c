@@ -22,23 +22,15 @@ int verb_clickhouse(int argc, char **argv)
 {
     const char *cluster = "", *database = EVENTS_DATABASE;
     const struct arg_option options[] = {
-        {.name = "cluster",
-         .type = ARG_TEXT,
-         .target = &cluster,
-         .value = "NAME",
-         .help = "the cluster, as in system.clusters"},
-        {.name = "database",
-         .type = ARG_TEXT,
-         .target = &database,
-         .value = "NAME",
-         .help = "the value of clickhouse_database (default " EVENTS_DATABASE ")"},
+        OPTION_TEXT("cluster", &cluster, "NAME", "the cluster, as in system.clusters"),
+        OPTION_TEXT("database", &database, "NAME",
+                    "the value of clickhouse_database (default " EVENTS_DATABASE ")"),
     };
     const struct arg_verb verb = {
         .name = "clickhouse ddl",
         .operands = "",
         .about = "Prints the statements that create replicated tables and their views.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options};
+        ARG_OPTIONS(options)};
     struct args args;
     struct buf ddl = {0};
     int code;

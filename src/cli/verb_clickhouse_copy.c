@@ -197,17 +197,17 @@ int verb_clickhouse_copy(int argc, char **argv)
     const char *flags[CONFIG_KEY_COUNT] = {0};
     const struct arg_option options[] = {
         CLIENT_OPTION_DATA(c.server),
-        {"clickhouse-url", ARG_TEXT, &flags[CONFIG_CLICKHOUSE_URL], "URL",
-         .help = "the destination's HTTP endpoint (required)"},
+        OPTION_TEXT("clickhouse-url", &flags[CONFIG_CLICKHOUSE_URL], "URL",
+                    "the destination's HTTP endpoint (required)"),
         SETTING_OPTION(flags, CONFIG_CLICKHOUSE_USER, "NAME"),
         SETTING_OPTION(flags, CONFIG_CLICKHOUSE_PASSWORD_FILE, "FILE"),
         SETTING_OPTION(flags, CONFIG_CLICKHOUSE_DATABASE, "NAME"),
-        {"final", ARG_SWITCH, &c.final,
-         .help = "pause deliveries first, and exit with 3 if the tables differ"},
-        {"batch-bytes", ARG_U64, &c.batch_bytes, "N", .min = 1, .max = BATCH_BYTES_MAX,
-         .help = "approximate bytes per insert (default 33554432)"},
-        {"token-file", ARG_TEXT, &c.server.token_file, "FILE",
-         .help = "token or key, if the socket requires one (else TALLYMAN_TOKEN)"},
+        OPTION_SWITCH("final", &c.final,
+                      "pause deliveries first, and exit with 3 if the tables differ"),
+        OPTION_U64("batch-bytes", &c.batch_bytes, "N", 1, BATCH_BYTES_MAX,
+                   "approximate bytes per insert (default 33554432)"),
+        OPTION_TEXT("token-file", &c.server.token_file, "FILE",
+                    "token or key, if the socket requires one (else TALLYMAN_TOKEN)"),
     };
     const struct arg_verb verb = {
         .name = VERB,
@@ -215,8 +215,7 @@ int verb_clickhouse_copy(int argc, char **argv)
         .about =
             "Copies the embedded engine's events to an external ClickHouse and compares them.\n"
             "The server must be running. A repeated run sends only the batches that differ.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options};
+        ARG_OPTIONS(options)};
     struct args args;
     struct config config;
     struct err e = {0};

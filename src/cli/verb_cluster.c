@@ -176,15 +176,9 @@ int verb_cluster(int argc, char **argv)
         SETTING_OPTION(flags, CONFIG_STORE_PASSWORD_FILE, "FILE"),
         SETTING_OPTION(flags, CONFIG_INSTANCE, "NAME"),
         SETTING_OPTION(flags, CONFIG_CLICKHOUSE_URL, "URL"),
-        {.name = "capture",
-         .type = ARG_SWITCH,
-         .target = &capture,
-         .help = "with adopt: also replicate projects, keys and captured events"},
-        {.name = "config",
-         .type = ARG_TEXT,
-         .target = &file,
-         .value = "FILE",
-         .help = "read these settings from the server's settings file"},
+        OPTION_SWITCH("capture", &capture,
+                      "with adopt: also replicate projects, keys and captured events"),
+        OPTION_TEXT("config", &file, "FILE", "read these settings from the server's settings file"),
     };
     const struct arg_verb verb = {
         .name = "cluster",
@@ -195,8 +189,7 @@ int verb_cluster(int argc, char **argv)
                  "--instance, it warns if the directory is behind PostgreSQL.\n"
                  "Stop the server before adopt or leave.\n"
                  "snapshot has a running node replace the queue's snapshot and prune its log.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
+        ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};
     struct args args;

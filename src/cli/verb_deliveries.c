@@ -146,23 +146,15 @@ int verb_packages(int argc, char **argv)
     struct deliveries_list l = {.target = &target};
     bool failed = false;
     const struct arg_option options[] = {
-        {.name = "project",
-         .type = ARG_TEXT,
-         .target = &l.project,
-         .value = "ID",
-         .help = "only this project"},
-        CLIENT_OPTION_DATA(target),
-        CLIENT_OPTIONS_URL(target),
-        CLIENT_OPTION_TIMEOUT(target),
-        CLIENT_OPTION_RETRY(target),
+        OPTION_TEXT("project", &l.project, "ID", "only this project"),
+        CLIENT_OPTIONS(target),
     };
     const struct arg_verb verb = {.name = "packages",
                                   .operands = "[PROJECT]",
                                   .about = "Prints JSON lines: first {\"type\":\"package\",...} "
                                            "for all packages, then {\"type\":\"delivery\",...}\n"
                                            "for all deliveries.\n",
-                                  .options = options,
-                                  .option_count = sizeof options / sizeof *options,
+                                  ARG_OPTIONS(options),
                                   .operands_max = 1};
     struct args args;
     int code = EXIT_USAGE;

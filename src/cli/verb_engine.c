@@ -110,18 +110,10 @@ int verb_engine(int argc, char **argv)
     struct offsite_target bucket = {.retry_s = OFFSITE_RETRY_S};
     const struct arg_option options[] = {
         CLIENT_OPTION_DATA(target),
-        {.name = "token-file",
-         .type = ARG_TEXT,
-         .target = &target.token_file,
-         .value = "FILE",
-         .help = "file with the token, if the socket requires it (else TALLYMAN_TOKEN)"},
-        {.name = "number",
-         .type = ARG_U64,
-         .target = &number,
-         .value = "N",
-         .min = 1,
-         .max = UINT32_MAX,
-         .help = "read backup N instead of the latest; verify --backup lists them"},
+        OPTION_TEXT("token-file", &target.token_file, "FILE",
+                    "file with the token, if the socket requires it (else TALLYMAN_TOKEN)"),
+        OPTION_U64("number", &number, "N", 1, UINT32_MAX,
+                   "read backup N instead of the latest; verify --backup lists them"),
         OFFSITE_OPTIONS(bucket),
     };
     const struct arg_verb verb = {
@@ -132,8 +124,7 @@ int verb_engine(int argc, char **argv)
             "server runs. Newer events stay. Erased events and deleted projects do not return.\n"
             "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
             "Exits with 3 if events may still be missing, or if the backup is damaged.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
+        ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};
     struct args args;

@@ -180,35 +180,20 @@ int verb_erase(int argc, char **argv)
         .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S},
         .wait_s = 3600};
     const struct arg_option options[] = {
-        {.name = "source",
-         .type = ARG_TEXT,
-         .target = &x.source,
-         .value = "NAME",
-         .help = "with --record-key: the record's source"},
-        {.name = "record-key",
-         .type = ARG_TEXT,
-         .target = &x.record_key,
-         .value = "KEY",
-         .help = "erase all events of this record, in every stream of the source"},
-        {.name = "wait",
-         .type = ARG_SECONDS,
-         .target = &x.wait_s,
-         .value = "SECONDS",
-         .max = 86400,
-         .help = "exit with 1 if it is still pending after this long (default 3600)"},
-        {.name = "yes", .type = ARG_SWITCH, .target = &x.yes, .help = "do not ask to confirm"},
-        CLIENT_OPTION_DATA(x.target),
-        CLIENT_OPTIONS_URL(x.target),
-        CLIENT_OPTION_TIMEOUT(x.target),
-        CLIENT_OPTION_RETRY(x.target),
+        OPTION_TEXT("source", &x.source, "NAME", "with --record-key: the record's source"),
+        OPTION_TEXT("record-key", &x.record_key, "KEY",
+                    "erase all events of this record, in every stream of the source"),
+        OPTION_SECONDS("wait", &x.wait_s, "SECONDS", 0, 86400,
+                       "exit with 1 if it is still pending after this long (default 3600)"),
+        OPTION_SWITCH("yes", &x.yes, "do not ask to confirm"),
+        CLIENT_OPTIONS(x.target),
     };
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "[EVENT_ID...]",
         .about = "Permanently erases the payloads of history events, and waits until they are "
                  "gone.\nTheir other fields, their hashes and copies in backups remain.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
+        ARG_OPTIONS(options),
         .operands_max = ARGS_OPERANDS_MAX};
     struct args args;
     int code = EXIT_USAGE;

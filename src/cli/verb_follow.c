@@ -334,35 +334,13 @@ int verb_follow(int argc, char **argv)
     struct follow f = {
         .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S}};
     const struct arg_option options[] = {
-        {.name = "source",
-         .type = ARG_TEXT,
-         .target = &f.source,
-         .value = "NAME",
-         .help = "only events of this source"},
-        {.name = "stream",
-         .type = ARG_TEXT,
-         .target = &f.stream,
-         .value = "NAME",
-         .help = "only events of this stream"},
-        {.name = "kind",
-         .type = ARG_TEXT,
-         .target = &f.kind,
-         .value = "KIND",
-         .help = "only events of this kind"},
-        {.name = "record-key",
-         .type = ARG_TEXT,
-         .target = &f.record_key,
-         .value = "KEY",
-         .help = "only events of this record"},
-        {.name = "after",
-         .type = ARG_TEXT,
-         .target = &f.after,
-         .value = "ID",
-         .help = "only events after this event id"},
-        {.name = "until-caught-up",
-         .type = ARG_SWITCH,
-         .target = &f.until_caught_up,
-         .help = "stop after the events that existed when the command started"},
+        OPTION_TEXT("source", &f.source, "NAME", "only events of this source"),
+        OPTION_TEXT("stream", &f.stream, "NAME", "only events of this stream"),
+        OPTION_TEXT("kind", &f.kind, "KIND", "only events of this kind"),
+        OPTION_TEXT("record-key", &f.record_key, "KEY", "only events of this record"),
+        OPTION_TEXT("after", &f.after, "ID", "only events after this event id"),
+        OPTION_SWITCH("until-caught-up", &f.until_caught_up,
+                      "stop after the events that existed when the command started"),
         CLIENT_OPTION_DATA(f.target),
         CLIENT_OPTIONS_URL(f.target),
         CLIENT_OPTION_RETRY(f.target),
@@ -373,8 +351,7 @@ int verb_follow(int argc, char **argv)
         .about = "Prints events as JSON lines in journal order, then prints new events as they are "
                  "committed.\n"
                  "Reconnects when the server restarts. An event must match all filters exactly.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options};
+        ARG_OPTIONS(options)};
     struct args args;
     int code = EXIT_USAGE;
     return args_begin(&verb, argc, argv, &args, &code) ? run(&f) : code;

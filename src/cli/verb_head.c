@@ -118,38 +118,22 @@ int verb_head(int argc, char **argv)
     struct client_target target = {
         .verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S};
     const struct arg_option options[] = {
-        {.name = "public-key",
-         .type = ARG_SWITCH,
-         .target = &w.public_key,
-         .help = "print only the public key that heads are signed with, as PEM"},
-        {.name = "vkey",
-         .type = ARG_SWITCH,
-         .target = &w.vkey,
-         .help = "print only the verifier key, for `tallyman check`"},
-        {.name = "checkpoint",
-         .type = ARG_SWITCH,
-         .target = &w.checkpoint,
-         .help = "print the signed checkpoint of the history's Merkle tree"},
-        {.name = "since",
-         .type = ARG_TEXT,
-         .target = &w.since,
-         .value = "OLD",
-         .help = "add a proof that it extends the checkpoint in OLD, or exit with 3"},
-        CLIENT_OPTION_DATA(target),
-        CLIENT_OPTIONS_URL(target),
-        CLIENT_OPTION_TIMEOUT(target),
-        CLIENT_OPTION_RETRY(target),
-        {.name = "json",
-         .type = ARG_SWITCH,
-         .target = &w.json,
-         .help = "print the signed object, to be kept elsewhere for `verify --head`"},
+        OPTION_SWITCH("public-key", &w.public_key,
+                      "print only the public key that heads are signed with, as PEM"),
+        OPTION_SWITCH("vkey", &w.vkey, "print only the verifier key, for `tallyman check`"),
+        OPTION_SWITCH("checkpoint", &w.checkpoint,
+                      "print the signed checkpoint of the history's Merkle tree"),
+        OPTION_TEXT("since", &w.since, "OLD",
+                    "add a proof that it extends the checkpoint in OLD, or exit with 3"),
+        CLIENT_OPTIONS(target),
+        OPTION_SWITCH("json", &w.json,
+                      "print the signed object, to be kept elsewhere for `verify --head`"),
     };
     const struct arg_verb verb = {.name = VERB,
                                   .operands = "",
                                   .about = "Prints the journal's head, signed by the server: last "
                                            "event, count, chain hash and time.\n",
-                                  .options = options,
-                                  .option_count = sizeof options / sizeof *options};
+                                  ARG_OPTIONS(options)};
     struct args args;
     int code = EXIT_USAGE;
     if (!args_begin(&verb, argc, argv, &args, &code)) {

@@ -78,17 +78,13 @@ int verb_import(int argc, char **argv)
         .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S},
         .files = {.verb = VERB, .totals = &run.totals}};
     const struct arg_option options[] = {
-        {"project", ARG_TEXT, &run.project, "ID",
-         .help = "the project, instead of the argument PROJECT"},
-        {"source", ARG_TEXT, &run.source, "NAME",
-         .help = "source of PostHog and Segment events (default import)"},
-        {"engine-library", ARG_TEXT, &run.files.parquet.library, "FILE",
-         .help = "path of libchdb.so, for Parquet (default: found as by serve)"},
-        CLIENT_OPTION_DATA(run.target),
-        CLIENT_OPTIONS_URL(run.target),
-        CLIENT_OPTION_TIMEOUT(run.target),
-        CLIENT_OPTION_RETRY(run.target),
-        {"json", ARG_SWITCH, &run.json, .help = "print the totals as JSON"},
+        OPTION_TEXT("project", &run.project, "ID", "the project, instead of the argument PROJECT"),
+        OPTION_TEXT("source", &run.source, "NAME",
+                    "source of PostHog and Segment events (default import)"),
+        OPTION_TEXT("engine-library", &run.files.parquet.library, "FILE",
+                    "path of libchdb.so, for Parquet (default: found as by serve)"),
+        CLIENT_OPTIONS(run.target),
+        OPTION_SWITCH("json", &run.json, "print the totals as JSON"),
     };
     const struct arg_verb verb = {
         .name = VERB,
@@ -97,8 +93,7 @@ int verb_import(int argc, char **argv)
                  "or zstd), Parquet and API pages. FILE may be a folder, or - for standard input.\n"
                  "Running it again creates no duplicates. Invalid lines are reported and skipped,\n"
                  "and make the exit status 4.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
+        ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = ARGS_OPERANDS_MAX};
     struct args args;

@@ -184,17 +184,14 @@ int verb_mcp(int argc, char **argv)
                             .input_status = 1};
     struct client_target target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S};
     const struct arg_option options[] = {
-        {"write", ARG_SWITCH, &bridge.write, .help = "also offer operations that change or delete"},
-        CLIENT_OPTION_DATA(target),
-        CLIENT_OPTIONS_URL(target),
-        CLIENT_OPTION_TIMEOUT(target)};
+        OPTION_SWITCH("write", &bridge.write, "also offer operations that change or delete"),
+        CLIENT_OPTION_DATA(target), CLIENT_OPTIONS_URL(target), CLIENT_OPTION_TIMEOUT(target)};
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "",
         .about = "Connects an MCP client to a running server over standard input and output.\n"
                  "It is read-only unless you give --write.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options};
+        ARG_OPTIONS(options)};
     struct args args;
     struct err e = {0};
     int code = EXIT_USAGE;

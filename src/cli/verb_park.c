@@ -162,28 +162,15 @@ int verb_park(int argc, char **argv)
     struct park_verb v = {
         .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S}};
     const struct arg_option options[] = {
-        {.name = "project",
-         .type = ARG_TEXT,
-         .target = &v.list.project,
-         .value = "ID",
-         .help = "only this project"},
-        {.name = "all", .type = ARG_SWITCH, .target = &v.all, .help = "retry: all parked files"},
-        {.name = "waiting",
-         .type = ARG_SWITCH,
-         .target = &v.waiting,
-         .help = "retry --all: also files that are queued or wait for a retry"},
-        {.name = "kept",
-         .type = ARG_SWITCH,
-         .target = &v.kept,
-         .help = "list, retry --all: instead, verified files that are kept past their retention"},
-        CLIENT_OPTION_DATA(v.target),
-        CLIENT_OPTIONS_URL(v.target),
-        CLIENT_OPTION_TIMEOUT(v.target),
-        CLIENT_OPTION_RETRY(v.target),
-        {.name = "json",
-         .type = ARG_SWITCH,
-         .target = &v.json,
-         .help = "list: print JSON, one artifact per line"},
+        OPTION_TEXT("project", &v.list.project, "ID", "only this project"),
+        OPTION_SWITCH("all", &v.all, "retry: all parked files"),
+        OPTION_SWITCH("waiting", &v.waiting,
+                      "retry --all: also files that are queued or wait for a retry"),
+        OPTION_SWITCH(
+            "kept", &v.kept,
+            "list, retry --all: instead, verified files that are kept past their retention"),
+        CLIENT_OPTIONS(v.target),
+        OPTION_SWITCH("json", &v.json, "list: print JSON, one artifact per line"),
     };
     const struct arg_verb verb = {
         .name = VERB,
@@ -195,8 +182,7 @@ int verb_park(int argc, char **argv)
             "checked at its destination first, and sent again unless it is intact.\n"
             "identity delivers a file unmerged when it cannot be joined with others.\n"
             "list and retry --all take a PROJECT instead of IDs.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
+        ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = ARGS_OPERANDS_MAX};
     struct args args;

@@ -23,8 +23,9 @@ static const struct arg_option options[] = {
 static uint64_t wait_s = DELETE_WAIT_S;
 static bool must_finish;
 static const struct arg_option delete_options[] = {
-    {"wait", ARG_SECONDS, &wait_s, "SECONDS", .max = UINT32_MAX, .given = &must_finish,
-     .help = "Wait this long, and exit with 1 if the deletion is still pending"},
+    OPTION_SECONDS("wait", &wait_s, "SECONDS", 0, UINT32_MAX,
+                   "Wait this long, and exit with 1 if the deletion is still pending",
+                   .given = &must_finish),
     {0}};
 
 static void print_capture_settings(struct slice project, int width)

@@ -24,25 +24,16 @@ int verb_proof(int argc, char **argv)
     struct client_target target = {
         .verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S};
     const struct arg_option options[] = {
-        {.name = "size",
-         .type = ARG_U64,
-         .target = &size,
-         .value = "N",
-         .min = 1,
-         .max = INT64_MAX,
-         .help = "prove it against the checkpoint of the first N events instead of the latest"},
-        CLIENT_OPTION_DATA(target),
-        CLIENT_OPTIONS_URL(target),
-        CLIENT_OPTION_TIMEOUT(target),
-        CLIENT_OPTION_RETRY(target),
+        OPTION_U64("size", &size, "N", 1, INT64_MAX,
+                   "prove it against the checkpoint of the first N events instead of the latest"),
+        CLIENT_OPTIONS(target),
     };
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "EVENT_ID",
         .about = "Prints a history event with a signed proof that it is in the history, as JSON.\n"
                  "`tallyman check` verifies it without a server.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
+        ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};
     struct args args;

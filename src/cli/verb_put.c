@@ -192,20 +192,11 @@ int verb_put(int argc, char **argv)
     int code = EXIT_USAGE;
     tus_job_init(&job, VERB);
     const struct arg_option options[] = {
-        {.name = "project",
-         .type = ARG_TEXT,
-         .target = &job.project,
-         .value = "ID",
-         .help = "the project, instead of the argument PROJECT"},
-        {.name = "filename",
-         .type = ARG_TEXT,
-         .target = &job.filename,
-         .value = "NAME",
-         .help = "file name to declare (default: the local name; \"\" for none)"},
-        {.name = "verified",
-         .type = ARG_SWITCH,
-         .target = &job.verified,
-         .help = "print each receipt only once its file is verified at the destination"},
+        OPTION_TEXT("project", &job.project, "ID", "the project, instead of the argument PROJECT"),
+        OPTION_TEXT("filename", &job.filename, "NAME",
+                    "file name to declare (default: the local name; \"\" for none)"),
+        OPTION_SWITCH("verified", &job.verified,
+                      "print each receipt only once its file is verified at the destination"),
         TUS_JOB_OPTIONS(job),
     };
     const struct arg_verb verb = {
@@ -226,8 +217,7 @@ int verb_put(int argc, char **argv)
             "If the server no longer has a partial upload, the file is sent from the beginning.\n"
             "Unfinished uploads are recorded in $XDG_STATE_HOME/tallyman/uploads, or else in\n"
             "~/.local/state/tallyman/uploads.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
+        ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = ARGS_OPERANDS_MAX};
     if (args_begin(&verb, argc, argv, &args, &code)) {

@@ -60,22 +60,16 @@ int verb_receipt(int argc, char **argv)
     struct client_target target = {
         .verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S};
     const struct arg_option options[] = {
-        {.name = "signed",
-         .type = ARG_SWITCH,
-         .target = &is_signed,
-         .help = "print it with the server's signature, for `tallyman check`"},
-        CLIENT_OPTION_DATA(target),
-        CLIENT_OPTIONS_URL(target),
-        CLIENT_OPTION_TIMEOUT(target),
-        CLIENT_OPTION_RETRY(target),
+        OPTION_SWITCH("signed", &is_signed,
+                      "print it with the server's signature, for `tallyman check`"),
+        CLIENT_OPTIONS(target),
     };
     const struct arg_verb verb = {.name = VERB,
                                   .operands = "ID",
                                   .about = "Prints the receipt of an uploaded file, which confirms "
                                            "that the server has stored all of it.\n"
                                            "Exits with 1 if there is no receipt yet.\n",
-                                  .options = options,
-                                  .option_count = sizeof options / sizeof *options,
+                                  ARG_OPTIONS(options),
                                   .operands_min = 1,
                                   .operands_max = 1};
     struct args args;

@@ -78,18 +78,13 @@ int verb_reindex(int argc, char **argv)
     const char *data = NULL;
     int code = EXIT_DONE;
     const struct arg_option options[] = {
-        {.name = "data",
-         .type = ARG_TEXT,
-         .target = &data,
-         .value = "DIR",
-         .help = "the data directory"},
+        OPTION_TEXT("data", &data, "DIR", "the data directory"),
     };
     const struct arg_verb verb = {.name = "reindex",
                                   .operands = "",
                                   .about = "Rebuilds the history's index and verifies the history "
                                            "while reading it. Stop the server first.\n",
-                                  .options = options,
-                                  .option_count = sizeof options / sizeof *options};
+                                  ARG_OPTIONS(options)};
     struct args args;
     if (!args_begin(&verb, argc, argv, &args, &code)) {
         return code;

@@ -42,16 +42,15 @@ int verb_relay(int argc, char **argv)
     const char *allow = "", *proxy = "", *bypass = OUTBOUND_BYPASS_DEFAULT;
     bool unconfined = false;
     const struct arg_option options[] = {
-        {"allow", ARG_TEXT, &allow, "LIST", .help = "the server's pipeline_allow"},
-        {"outbound-proxy", ARG_TEXT, &proxy, "URL", .help = "the server's outbound_proxy"},
-        {"outbound-proxy-bypass", ARG_TEXT, &bypass, "LIST", .help = "hosts reached directly"},
-        {"no-sandbox", ARG_SWITCH, &unconfined, .help = "run without Landlock and seccomp"}};
+        OPTION_TEXT("allow", &allow, "LIST", "the server's pipeline_allow"),
+        OPTION_TEXT("outbound-proxy", &proxy, "URL", "the server's outbound_proxy"),
+        OPTION_TEXT("outbound-proxy-bypass", &bypass, "LIST", "hosts reached directly"),
+        OPTION_SWITCH("no-sandbox", &unconfined, "run without Landlock and seccomp")};
     const struct arg_verb verb = {
         .name = "relay",
         .operands = "",
         .about = "Makes the HTTP requests of pipelines. The server starts it.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options};
+        ARG_OPTIONS(options)};
     char user_agent[64];
     struct relay_options relay = {.user_agent = user_agent};
     struct args args;

@@ -95,24 +95,13 @@ int verb_restore(int argc, char **argv)
     const char *data = NULL;
     struct offsite_target bucket = {.retry_s = OFFSITE_RETRY_S};
     const struct arg_option options[] = {
-        {.name = "data",
-         .type = ARG_TEXT,
-         .target = &data,
-         .value = "DIR",
-         .help = "the data directory to create; it must be new or empty"},
-        {.name = "number",
-         .type = ARG_U64,
-         .target = &number,
-         .value = "N",
-         .min = 1,
-         .max = UINT32_MAX,
-         .help = "restore backup N instead of the latest; verify --backup lists them"},
-        {.name = "verify",
-         .type = ARG_SWITCH,
-         .target = &verify,
-         .help = "check the new directory with tallyman verify before making it usable"},
+        OPTION_TEXT("data", &data, "DIR", "the data directory to create; it must be new or empty"),
+        OPTION_U64("number", &number, "N", 1, UINT32_MAX,
+                   "restore backup N instead of the latest; verify --backup lists them"),
+        OPTION_SWITCH("verify", &verify,
+                      "check the new directory with tallyman verify before making it usable"),
         OFFSITE_OPTIONS(bucket),
-        {.name = "json", .type = ARG_SWITCH, .target = &json, .help = "print one JSON object"},
+        OPTION_SWITCH("json", &json, "print one JSON object"),
     };
     const struct arg_verb verb = {
         .name = VERB,
@@ -123,8 +112,7 @@ int verb_restore(int argc, char **argv)
             "are paused until `tallyman sinks resume`. An interrupted restore can be repeated.\n"
             "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
             "Exits with 3 if the backup is incomplete or was modified.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
+        ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};
     struct args args;

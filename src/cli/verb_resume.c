@@ -213,8 +213,7 @@ int verb_resume(int argc, char **argv)
             "not, the reason is on standard error.\n"
             "Without operands, a file that has changed or whose partial upload has expired is\n"
             "sent from the beginning.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
+        ARG_OPTIONS(options),
         .operands_max = ARGS_OPERANDS_MAX};
     if (args_begin(&verb, argc, argv, &args, &code)) {
         code = output_close(VERB, run(&job, &args));

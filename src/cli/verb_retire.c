@@ -78,11 +78,8 @@ int verb_retire(int argc, char **argv)
         .verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S};
     bool yes = false;
     const struct arg_option options[] = {
-        {.name = "yes", .type = ARG_SWITCH, .target = &yes, .help = "do not ask for confirmation"},
-        CLIENT_OPTION_DATA(target),
-        CLIENT_OPTIONS_URL(target),
-        CLIENT_OPTION_TIMEOUT(target),
-        CLIENT_OPTION_RETRY(target),
+        OPTION_SWITCH("yes", &yes, "do not ask for confirmation"),
+        CLIENT_OPTIONS(target),
     };
     const struct arg_verb verb = {
         .name = VERB,
@@ -93,8 +90,7 @@ int verb_retire(int argc, char **argv)
         .more = "A new source may name it as its predecessor in its first batch. Exits with 0 even "
                 "if it was\n"
                 "already retired, and with 1 if it has no events or the server refuses.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options,
+        ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};
     struct args args;

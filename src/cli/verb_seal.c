@@ -200,22 +200,11 @@ int verb_seal(int argc, char **argv)
         .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S}};
     const struct arg_option options[] = {
         CLIENT_OPTION_DATA(v.target),
-        {.name = "token-file",
-         .type = ARG_TEXT,
-         .target = &v.target.token_file,
-         .value = "FILE",
-         .help = "file with the token, if the socket requires it (else TALLYMAN_TOKEN)"},
-        {.name = "keep",
-         .type = ARG_U64,
-         .target = &v.keep,
-         .value = "N",
-         .min = 0,
-         .max = UINT32_MAX,
-         .help = "leave the newest N closed generations uncompressed (default 0)"},
-        {.name = "keep-tail",
-         .type = ARG_SWITCH,
-         .target = &v.keep_tail,
-         .help = "do not close and seal the active generation"},
+        OPTION_TEXT("token-file", &v.target.token_file, "FILE",
+                    "file with the token, if the socket requires it (else TALLYMAN_TOKEN)"),
+        OPTION_U64("keep", &v.keep, "N", 0, UINT32_MAX,
+                   "leave the newest N closed generations uncompressed (default 0)"),
+        OPTION_SWITCH("keep-tail", &v.keep_tail, "do not close and seal the active generation"),
         CLIENT_OPTION_TIMEOUT(v.target),
         CLIENT_OPTION_RETRY(v.target),
     };
@@ -225,8 +214,7 @@ int verb_seal(int argc, char **argv)
         .about = "Closes the history's active generation and compresses all closed generations.\n"
                  "A running server does this in the background. Exits with 1 if there is nothing "
                  "to seal.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options};
+        ARG_OPTIONS(options)};
     struct args args;
     int code = EXIT_USAGE;
     if (!args_begin(&verb, argc, argv, &args, &code)) {

@@ -163,40 +163,18 @@ int verb_setup(int argc, char **argv)
     struct setup s = {.proxy_file = {.comment = "#"}};
     const char *url = NULL, *proxy = "caddy", *config = NULL;
     const struct arg_option options[] = {
-        {.name = "public-url",
-         .type = ARG_TEXT,
-         .target = &url,
-         .value = "URL",
-         .help = "the address that clients use: https://HOST or https://HOST:PORT"},
-        {.name = "proxy",
-         .type = ARG_TEXT,
-         .target = &proxy,
-         .value = "NAME",
-         .help = "caddy (default), nginx, or none to write only the settings"},
-        {.name = "proxy-config",
-         .type = ARG_TEXT,
-         .target = &s.proxy_file.path,
-         .value = "FILE",
-         .help = "default: /etc/caddy/Caddyfile or /etc/nginx/conf.d/tallyman.conf"},
-        {.name = "certificate",
-         .type = ARG_TEXT,
-         .target = &s.site.certificate,
-         .value = "FILE",
-         .help = "your own certificate chain; default: Caddy obtains one, nginx uses certbot's"},
-        {.name = "certificate-key",
-         .type = ARG_TEXT,
-         .target = &s.site.key,
-         .value = "FILE",
-         .help = "its private key"},
-        {.name = "config",
-         .type = ARG_TEXT,
-         .target = &config,
-         .value = "FILE",
-         .help = "the server's settings file; default: the installed one"},
-        {.name = "dry-run",
-         .type = ARG_SWITCH,
-         .target = &s.dry_run,
-         .help = "show the changes and write nothing"},
+        OPTION_TEXT("public-url", &url, "URL",
+                    "the address that clients use: https://HOST or https://HOST:PORT"),
+        OPTION_TEXT("proxy", &proxy, "NAME",
+                    "caddy (default), nginx, or none to write only the settings"),
+        OPTION_TEXT("proxy-config", &s.proxy_file.path, "FILE",
+                    "default: /etc/caddy/Caddyfile or /etc/nginx/conf.d/tallyman.conf"),
+        OPTION_TEXT("certificate", &s.site.certificate, "FILE",
+                    "your own certificate chain; default: Caddy obtains one, nginx uses certbot's"),
+        OPTION_TEXT("certificate-key", &s.site.key, "FILE", "its private key"),
+        OPTION_TEXT("config", &config, "FILE",
+                    "the server's settings file; default: the installed one"),
+        OPTION_SWITCH("dry-run", &s.dry_run, "show the changes and write nothing"),
     };
     const struct arg_verb verb = {
         .name = "setup",
@@ -205,8 +183,7 @@ int verb_setup(int argc, char **argv)
             "Prepares the server for a public address. Creates a token if there is none, and adds\n"
             "one marked section to the settings and one to the proxy's configuration. It keeps\n"
             "the rest of both files, and refuses to replace a section that you have edited.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options};
+        ARG_OPTIONS(options)};
     struct args args;
     struct err e = {0};
     int code = EXIT_DONE;

@@ -16,11 +16,7 @@
 static bool all_fields;
 
 static const struct arg_option options[] = {
-    {.name = "all",
-     .type = ARG_SWITCH,
-     .target = &all_fields,
-     .help = "print every field, as when the output is piped"},
-    {0}};
+    OPTION_SWITCH("all", &all_fields, "print every field, as when the output is piped"), {0}};
 
 static bool ends_with(const char *s, const char *tail)
 {

@@ -202,27 +202,16 @@ int verb_streams(int argc, char **argv)
     struct streams s = {
         .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S}};
     const struct arg_option options[] = {
-        {.name = "source",
-         .type = ARG_TEXT,
-         .target = &s.source,
-         .value = "NAME",
-         .help = "only streams of this source"},
-        CLIENT_OPTION_DATA(s.target),
-        CLIENT_OPTIONS_URL(s.target),
-        CLIENT_OPTION_TIMEOUT(s.target),
-        CLIENT_OPTION_RETRY(s.target),
-        {.name = "json",
-         .type = ARG_SWITCH,
-         .target = &s.json,
-         .help = "print JSON, one stream per line"},
+        OPTION_TEXT("source", &s.source, "NAME", "only streams of this source"),
+        CLIENT_OPTIONS(s.target),
+        OPTION_SWITCH("json", &s.json, "print JSON, one stream per line"),
     };
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "",
         .about = "Lists each stream's source, name, event count and last event id.\n"
                  "Prints a table on a terminal, and tab-separated values otherwise.\n",
-        .options = options,
-        .option_count = sizeof options / sizeof *options};
+        ARG_OPTIONS(options)};
     struct args args;
     int code = EXIT_USAGE;
     return args_begin(&verb, argc, argv, &args, &code) ? run(&s) : code;

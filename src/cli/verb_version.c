@@ -9,13 +9,12 @@ int verb_version(int argc, char **argv)
     bool json = false;
     int code = EXIT_DONE;
     const struct arg_option options[] = {
-        {.name = "json", .type = ARG_SWITCH, .target = &json, .help = "print a JSON object"},
+        OPTION_SWITCH("json", &json, "print a JSON object"),
     };
     const struct arg_verb verb = {.name = "version",
                                   .operands = "",
                                   .about = "Prints version and revision of this build.\n",
-                                  .options = options,
-                                  .option_count = sizeof options / sizeof *options};
+                                  ARG_OPTIONS(options)};
     struct args args;
     if (!args_begin(&verb, argc, argv, &args, &code)) {
         return code;

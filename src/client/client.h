@@ -32,33 +32,20 @@ struct client_target {
 #define CLIENT_RETRY_S   120
 
 /* Rows for a verb's option table. */
-#define CLIENT_OPTION_DATA(t)                                                  \
-    {                                                                          \
-        .name = "data", .type = ARG_TEXT, .target = &(t).data, .value = "DIR", \
-        .help = "data directory; connects to DIR/tallyman.sock"                \
-    }
-#define CLIENT_OPTIONS_URL(t)                                                               \
-    {.name = "url",                                                                         \
-     .type = ARG_TEXT,                                                                      \
-     .target = &(t).url,                                                                    \
-     .value = "URL",                                                                        \
-     .help = "connect to http://HOST:PORT instead of the socket"},                          \
-    {                                                                                       \
-        .name = "token-file", .type = ARG_TEXT, .target = &(t).token_file, .value = "FILE", \
-        .help = "file with the token or key (else TALLYMAN_TOKEN)"                          \
-    }
-#define CLIENT_OPTION_TIMEOUT(t)                                                              \
-    {                                                                                         \
-        .name = "timeout", .type = ARG_SECONDS, .target = &(t).timeout_s, .value = "SECONDS", \
-        .min = 1, .max = 86400,                                                               \
-        .help = "abort an attempt after this long without data (default 60)"                  \
-    }
-#define CLIENT_OPTION_RETRY(t)                                                            \
-    {                                                                                     \
-        .name = "retry", .type = ARG_SECONDS, .target = &(t).retry_s, .value = "SECONDS", \
-        .min = 0, .max = 86400,                                                           \
-        .help = "retry for this long when the server is busy or down (default 120)"       \
-    }
+#define CLIENT_OPTION_DATA(t) \
+    OPTION_TEXT("data", &(t).data, "DIR", "data directory; connects to DIR/tallyman.sock")
+#define CLIENT_OPTIONS_URL(t)                                                                 \
+    OPTION_TEXT("url", &(t).url, "URL", "connect to http://HOST:PORT instead of the socket"), \
+        OPTION_TEXT("token-file", &(t).token_file, "FILE",                                    \
+                    "file with the token or key (else TALLYMAN_TOKEN)")
+#define CLIENT_OPTION_TIMEOUT(t)                                   \
+    OPTION_SECONDS("timeout", &(t).timeout_s, "SECONDS", 1, 86400, \
+                   "abort an attempt after this long without data (default 60)")
+#define CLIENT_OPTION_RETRY(t)                                 \
+    OPTION_SECONDS("retry", &(t).retry_s, "SECONDS", 0, 86400, \
+                   "retry for this long when the server is busy or down (default 120)")
+#define CLIENT_OPTIONS(t) \
+    CLIENT_OPTION_DATA(t), CLIENT_OPTIONS_URL(t), CLIENT_OPTION_TIMEOUT(t), CLIENT_OPTION_RETRY(t)
 
 /* Makes a client; connects to nothing yet. ERR_USAGE (URL, token, socket path, with the option's
  * name), ERR_NO_MEMORY. */

@@ -23,45 +23,20 @@ struct tus_job {
 #define TUS_JOB_RETRY_S 600
 
 /* Rows for the verbs' option tables. */
-#define TUS_JOB_OPTIONS(j)                                                              \
-    {.name = "data",                                                                    \
-     .type = ARG_TEXT,                                                                  \
-     .target = &(j).target.data,                                                        \
-     .value = "DIR",                                                                    \
-     .help = "data directory; connects to DIR/tallyman.sock"},                          \
-        {.name = "url",                                                                 \
-         .type = ARG_TEXT,                                                              \
-         .target = &(j).target.url,                                                     \
-         .value = "URL",                                                                \
-         .help = "connect to http://HOST:PORT instead of the socket"},                  \
-        {.name = "token-file",                                                          \
-         .type = ARG_TEXT,                                                              \
-         .target = &(j).target.token_file,                                              \
-         .value = "FILE",                                                               \
-         .help = "file with a key, if the project requires one (else TALLYMAN_TOKEN)"}, \
-        {.name = "session",                                                             \
-         .type = ARG_TEXT,                                                              \
-         .target = &(j).session_given,                                                  \
-         .value = "DIR",                                                                \
-         .help = "records of unfinished uploads (default ~/.local/state/...)"},         \
-        {.name = "timeout",                                                             \
-         .type = ARG_SECONDS,                                                           \
-         .target = &(j).target.timeout_s,                                               \
-         .value = "SECONDS",                                                            \
-         .min = 1,                                                                      \
-         .max = 86400,                                                                  \
-         .help = "abort an attempt after this long without data (default 60)"},         \
-        {.name = "retry",                                                               \
-         .type = ARG_SECONDS,                                                           \
-         .target = &(j).target.retry_s,                                                 \
-         .value = "SECONDS",                                                            \
-         .min = 0,                                                                      \
-         .max = 86400,                                                                  \
-         .help = "give up after this long without progress (default 600)"},             \
-    {                                                                                   \
-        .name = "json", .type = ARG_SWITCH, .target = &(j).json,                        \
-        .help = "print {\"file\":..,\"receipt\":..} or {..,\"error\":..}, one per line" \
-    }
+#define TUS_JOB_OPTIONS(j)                                                                         \
+    OPTION_TEXT("data", &(j).target.data, "DIR", "data directory; connects to DIR/tallyman.sock"), \
+        OPTION_TEXT("url", &(j).target.url, "URL",                                                 \
+                    "connect to http://HOST:PORT instead of the socket"),                          \
+        OPTION_TEXT("token-file", &(j).target.token_file, "FILE",                                  \
+                    "file with a key, if the project requires one (else TALLYMAN_TOKEN)"),         \
+        OPTION_TEXT("session", &(j).session_given, "DIR",                                          \
+                    "records of unfinished uploads (default ~/.local/state/...)"),                 \
+        OPTION_SECONDS("timeout", &(j).target.timeout_s, "SECONDS", 1, 86400,                      \
+                       "abort an attempt after this long without data (default 60)"),              \
+        OPTION_SECONDS("retry", &(j).target.retry_s, "SECONDS", 0, 86400,                          \
+                       "give up after this long without progress (default 600)"),                  \
+        OPTION_SWITCH("json", &(j).json,                                                           \
+                      "print {\"file\":..,\"receipt\":..} or {..,\"error\":..}, one per line")
 
 void tus_job_init(struct tus_job *j, const char *verb);
 void tus_job_free(struct tus_job *j);

@@ -40,6 +40,25 @@ struct arg_option {
     bool *given;       /* may be NULL */
 };
 
+/* Table rows that check the target's type. The last argument is the help, which `.given = &flag`
+ * may follow. */
+// clang-format off
+#define ARG_TARGET(type, pointer) _Generic(pointer, type *: pointer)
+#define OPTION_SWITCH(name, target, ...) \
+    {name, ARG_SWITCH, ARG_TARGET(bool, target), .help = __VA_ARGS__}
+#define OPTION_TEXT(name, target, value, ...) \
+    {name, ARG_TEXT, ARG_TARGET(const char *, target), value, .help = __VA_ARGS__}
+#define OPTION_U64(name, target, value, low, high, ...) \
+    {name, ARG_U64, ARG_TARGET(uint64_t, target), value, .min = (low), .max = (high), \
+     .help = __VA_ARGS__}
+#define OPTION_SECONDS(name, target, value, low, high, ...) \
+    {name, ARG_SECONDS, ARG_TARGET(uint64_t, target), value, .min = (low), .max = (high), \
+     .help = __VA_ARGS__}
+// clang-format on
+
+/* The two fields of arg_verb that describe an array of options. */
+#define ARG_OPTIONS(array) .options = (array), .option_count = sizeof(array) / sizeof *(array)
+
 struct arg_verb {
     const char *name;     /* "append" */
     const char *operands; /* "FILE|-", "" for none */
