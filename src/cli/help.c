@@ -116,7 +116,6 @@ static const char *const lines[] = {
     "erase --source crm --record-key cus_1",
     "seal",
     "reindex --data /srv/tallyman",
-    "adopt --data /srv/canner",
     "cluster adopt --store postgres://tallyman@db1,db2,db3/tallyman --instance main",
     "cluster leave --config /etc/tallyman/tallyman.json",
 
@@ -135,6 +134,7 @@ static const char *const lines[] = {
     "ledger show films",
     "ledger parts films",
     "deliver --data /srv/tallyman",
+    "adopt --data /srv/canner",
 
     "Pipelines:",
     "pipeline keygen /etc/tallyman/pipeline.key",

@@ -227,7 +227,7 @@ static const struct field output[] = {
 
 const struct operation erase_operations[] = {
     // clang-format off
-    {.id = "erase-events", .summary = "Delete all events of one user, page by page",
+    {.id = "erase-events", .summary = "Delete the events of one distinct ID or one person",
      .method = HTTP_POST, .path = PROJECT_PATH "/erasures", .status = 202,
      .command = "event erase",
      .access = ACCESS_PROJECT, .scopes = SCOPE_EVENTS_EDIT, .effect = EFFECT_DESTRUCTIVE,

@@ -1,5 +1,6 @@
-/* city_hash: our own implementation of the CityHash128 algorithm in version 1.0.2, which ClickHouse
- * uses for its checksums. test_engine_damage.py checks it against real parts. */
+/* city_hash: our own implementation of CityHash128 version 1.0.2, an algorithm by Geoff Pike and
+ * Jyrki Alakuijala. ClickHouse uses it for its checksums. test_engine_damage.py checks it against
+ * real parts. */
 #ifndef GUARD_CITY_HASH_H
 #define GUARD_CITY_HASH_H
 
