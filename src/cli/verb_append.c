@@ -369,7 +369,7 @@ int verb_append(int argc, char **argv)
         OPTION_TEXT("source", &a->source, "NAME", "source the events belong to (required)"),
         OPTION_TEXT(
             "prefix", &a->prefix, "TEXT",
-            "batch ids are TEXT@INDEX, where INDEX counts the events before the batch (required)"),
+            "batch IDs are TEXT@INDEX, where INDEX counts the events before the batch (required)"),
         OPTION_U64("batch-events", &a->batch_events, "N", 1, BATCHES_EVENTS_MAX,
                    "events per batch (default 1000)"),
         CLIENT_OPTIONS(a->target),

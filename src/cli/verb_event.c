@@ -173,7 +173,7 @@ static int erase_events(struct command *c)
 const struct command_style event_styles[] = {
     {.operation = "erase-events",
      .run = erase_events,
-     .help = "`event erase --distinct-id` leaves the person's other ids; `tallyman person erase` "
+     .help = "`event erase --distinct-id` leaves the person's other IDs; `tallyman person erase` "
              "erases them\nall. Both wait until the erasure is done, and are safe to run again.\n"},
     {.operation = "erase-user", .run = erase_user},
     {0}};

@@ -338,7 +338,7 @@ int verb_follow(int argc, char **argv)
         OPTION_TEXT("stream", &f.stream, "NAME", "only events of this stream"),
         OPTION_TEXT("kind", &f.kind, "KIND", "only events of this kind"),
         OPTION_TEXT("record-key", &f.record_key, "KEY", "only events of this record"),
-        OPTION_TEXT("after", &f.after, "ID", "only events after this event id"),
+        OPTION_TEXT("after", &f.after, "ID", "only events after this event ID"),
         OPTION_SWITCH("until-caught-up", &f.until_caught_up,
                       "stop after the events that existed when the command started"),
         CLIENT_OPTION_DATA(f.target),

@@ -326,7 +326,7 @@ int verb_replay(int argc, char **argv)
         OPTION_TEXT("stream", &p.stream, "NAME", "only events of this stream"),
         OPTION_TEXT("kind", &p.kind, "KIND", "only events of this kind"),
         OPTION_TEXT("record-key", &p.record_key, "KEY", "only events of this record"),
-        OPTION_TEXT("after", &p.after, "ID", "only events after this event id"),
+        OPTION_TEXT("after", &p.after, "ID", "only events after this event ID"),
         OPTION_U64("limit", &p.limit, "N", 1, UINT64_MAX, "stop after N events",
                    .given = &p.has_limit),
         OPTION_U64("last", &p.last, "N", 1, UINT64_MAX, "the last N events, oldest first",

@@ -209,7 +209,7 @@ int verb_streams(int argc, char **argv)
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "",
-        .about = "Lists each stream's source, name, event count and last event id.\n"
+        .about = "Lists each stream's source, name, event count and last event ID.\n"
                  "Prints a table on a terminal, and tab-separated values otherwise.\n",
         ARG_OPTIONS(options)};
     struct args args;
