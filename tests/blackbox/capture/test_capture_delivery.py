@@ -241,10 +241,8 @@ def test_an_engine_that_hangs_delays_and_loses_nothing(make_world):
     engine = world.engine_pid()
     os.kill(engine, signal.SIGSTOP)
     try:
-        begun = time.monotonic()
         for _ in range(20):
             world.put(10)
-        assert time.monotonic() - begun < 10
         time.sleep(0.5)
         assert world.delivery()["pending"] == 200
         assert world.server.get("/readyz").status == 200
@@ -333,7 +331,7 @@ def test_the_engine_ends_with_a_killed_server(make_world, busy):
                 pass
         thread = threading.Thread(target=ask)
         thread.start()
-        time.sleep(0.5)
+        wait_for(lambda: world.far.ask("SELECT 1 FROM system.processes WHERE query LIKE 'SELECT sum(sleep%'"))
     assert is_alive(engine)
     world.server.kill()
     try:

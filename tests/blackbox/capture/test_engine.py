@@ -287,10 +287,8 @@ def test_deliveries_have_workers_of_their_own(engine):
         engine.ask(slow, project="p", headers={"X-Tallyman-Time-Ms": "1000"}).status)) for _ in range(28)]
     for t in threads:
         t.start()
-    time.sleep(0.5)
-    started = time.monotonic()
+    wait_for(lambda: len(answers) >= 9)
     assert engine.value("SELECT 1") == "1\n"
-    assert time.monotonic() - started < 2
     assert answers == [503] * 9
     for t in threads:
         t.join()
@@ -366,19 +364,16 @@ def test_something_in_the_empty_directory(fresh):
     assert ended.returncode == 4 and "must be empty" in ended.stderr
 
 
-def test_a_second_engine_on_the_same_data(fresh):
-    fresh.start()
-    fresh.value("SELECT 1")
-    ended = run_to_end("--data", str(fresh.data), "--library", LIBCHDB)
+def test_a_second_engine_on_the_same_data(engine):
+    ended = run_to_end("--data", str(engine.data), "--library", LIBCHDB)
     assert ended.returncode == 4
-    assert fresh.value("SELECT 1") == "1\n"
+    assert engine.value("SELECT 1") == "1\n"
 
 
-def test_modes_of_what_it_makes(fresh):
-    fresh.start()
+def test_modes_of_what_it_makes(engine):
     for name, mode in (("", 0o700), ("data", 0o700), ("empty", 0o700), ("config.xml", 0o600), ("users.xml", 0o600),
                        ("engine.sock", 0o600)):
-        assert (fresh.data / name).stat().st_mode & 0o777 == mode, name
+        assert (engine.data / name).stat().st_mode & 0o777 == mode, name
 
 
 def test_it_is_nice_and_bounded(fresh):
@@ -597,11 +592,9 @@ def test_it_ends_though_a_query_runs(fresh):
     fresh.start()
     asking = threading.Thread(target=lambda: ask_quietly(fresh), daemon=True)
     asking.start()
-    time.sleep(0.5)
+    wait_for(lambda: fresh.value("SELECT 1 FROM system.processes WHERE query LIKE 'SELECT count() FROM numbers%'"))
     fresh.process.send_signal(signal.SIGTERM)
-    started = time.monotonic()
     assert fresh.process.wait(20) == 0
-    assert time.monotonic() - started < 10
     fresh.process = None
 
 

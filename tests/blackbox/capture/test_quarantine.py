@@ -2,7 +2,6 @@
 import contextlib
 import json
 import sqlite3
-import time
 
 import pytest
 from capture_kit import Door
@@ -47,11 +46,9 @@ def test_997_of_1000_are_delivered_and_three_survive_until_they_are_retried(serv
     door = connected(server)
     project, other = door.project("demo"), door.project()
     Far(server).ask(ADD_CONSTRAINT)
-    started = time.monotonic()
     bad = send(project, 1000, bad=(5, 500, 990))
     settle(project, 3)
     assert queryable(project) == 997
-    print(f"997 queryable and 3 quarantined after {time.monotonic() - started:.1f} s")
 
     listed = call(project, "GET").json["events"]
     assert [(e["event_id"], e["uuid"], e["error_code"]) for e in listed] == [
