@@ -598,7 +598,8 @@ def test_restart_keeps_everything(make_server):
 
         def state():
             shown = door.call("GET", project.api).json
-            shown["delivery"].pop("error", None)
+            shown["delivery"].pop("error", None)  # both appear with the first failed insert of each start
+            shown["problems"] = [p for p in shown["problems"] if p["code"] != "events_waiting"]
             return (shown, project.rejected(), door.receipts(),
                     door.server.get(project.api + "/status", headers={"Authorization": f"Bearer {service}"}).status,
                     door.post("/e/", {"api_key": gone, "event": "e", "distinct_id": "d"}).status)

@@ -17,7 +17,7 @@ import zlib
 import pytest
 
 from capture_kit import (JSON, Door, Project, assert_sound, b64, basic, drain, environment, packed, quote, rfc3339, seconds_of,
-                         serving)
+                         serving, skip_backoff)
 from capture_world import Far, children, wait_gone
 from conftest import tallyman, verify
 from fake_clickhouse import DROP_AFTER_COMMIT, Answer, Error, FakeClickHouse, Hang, first, script
@@ -316,11 +316,15 @@ def test_c17_unknown_table_is_waited_for(make_server):
         d = project.delivery()
         assert d["pending"] == 200 and not far.rows and "last_success" not in d
         far.tables = True
+        skip_backoff(door.server)
         assert len(project.rows()) == 200
+        failures = door.status()["sink"]["failures"]
         far.faults = [first(3, Error(60, "Table tallyman.events_v2 does not exist"))]
         assert project.native([{"event": "late"}]).status == 200
         wait_for(lambda: "unknown table" in door.status()["sink"]["error"], "the reason")
         assert project.delivery()["pending"] == 1
+        for more in (2, 3):
+            skip_backoff(door.server, failures + more)
         assert len(project.rows()) == 201
 
 

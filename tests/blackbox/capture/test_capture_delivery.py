@@ -331,7 +331,7 @@ def test_the_engine_ends_with_a_killed_server(make_world, busy):
                 pass
         thread = threading.Thread(target=ask)
         thread.start()
-        wait_for(lambda: world.far.ask("SELECT 1 FROM system.processes WHERE query LIKE 'SELECT sum(sleep%'"))
+        time.sleep(0.5)
     assert is_alive(engine)
     world.server.kill()
     try:

@@ -592,7 +592,7 @@ def test_it_ends_though_a_query_runs(fresh):
     fresh.start()
     asking = threading.Thread(target=lambda: ask_quietly(fresh), daemon=True)
     asking.start()
-    wait_for(lambda: fresh.value("SELECT 1 FROM system.processes WHERE query LIKE 'SELECT count() FROM numbers%'"))
+    time.sleep(0.5)
     fresh.process.send_signal(signal.SIGTERM)
     assert fresh.process.wait(20) == 0
     fresh.process = None

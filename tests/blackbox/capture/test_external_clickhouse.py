@@ -3,6 +3,7 @@ import json
 import re
 
 import pytest
+from capture_kit import skip_backoff
 from clickhouse_relay import Relay
 from conftest import free_port, tallyman
 from fake_clickhouse import CUT, DROP_AFTER_COMMIT, Answer, script
@@ -48,8 +49,7 @@ def wait_error(world, text):
 
 def finish(world):
     """Skips the backoff, and checks that every event arrives."""
-    world.server.cli("sinks", "pause", check=0)
-    world.server.cli("sinks", "resume", check=0)
+    skip_backoff(world.server)
     world.drained()
     world.check()
 

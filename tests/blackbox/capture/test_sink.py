@@ -6,6 +6,7 @@ import uuid
 
 import pytest
 
+from capture_kit import skip_backoff
 from clickhouse_relay import Relay
 from fake_clickhouse import (BODY_200, CUT, DROP, DROP_AFTER_COMMIT, EXCEPTION_200, PROXY_503, TOO_LARGE, Error,
                              FakeClickHouse, Hang, first, script)
@@ -91,6 +92,8 @@ def test_c20_unclear_answers_are_repeated_with_the_same_bytes(world, fault):
     wait_for(lambda: len(far.inserts) >= 1, what="a first try")
     world.put("demo", 50)  # not part of the frozen batch
     wait_for(lambda: world.delivery("demo").get("error"), what="an error in the status")
+    if fault not in (DROP, DROP_AFTER_COMMIT):  # on a reused connection, the first of these is retried at once
+        skip_backoff(world.server, 2)
     world.drained()
     world.check()
     frozen = far.inserts[0]
@@ -127,6 +130,8 @@ def test_c17_a_table_that_goes_away(world):
     world.far.faults = [first(3, Error(60, "Table does not exist"))]
     world.put("demo", 100)
     wait_for(lambda: "unknown table" in world.sink()["error"], what="the reason in the status")
+    for failures in (2, 3):
+        skip_backoff(world.server, failures)
     world.drained()
     world.check()
 

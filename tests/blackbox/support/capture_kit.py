@@ -59,6 +59,14 @@ def assert_sound(server):
     assert " error " not in server.log, server.log[-3000:]
 
 
+def skip_backoff(server, failures=0):
+    """Once delivery has failed this often in all, has it retried at once."""
+    wait_for(lambda: server.get("/api/v1/status", unix=True).json["sink"]["failures"] >= failures)
+    for action in ("pause", "resume"):
+        response = server.request("POST", f"/api/v1/sinks/{action}", "{}", JSON, unix=True)
+        assert response.status == 200, response.body
+
+
 def wait(condition, what, seconds=WAIT_S):
     end = time.monotonic() + seconds
     while not condition():
