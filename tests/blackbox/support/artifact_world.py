@@ -12,7 +12,6 @@ import random
 import sqlite3
 import subprocess
 import threading
-import time
 
 from capture_world import is_alive
 from conftest import tallyman
@@ -212,16 +211,6 @@ class Artifacts:
         want = len(self.receipts())
         done = lambda: self.rows("SELECT count(*) FROM deliveries WHERE state = 'verified'") == [(want,)]
         wait_for(done, f"{want} verified deliveries", timeout)
-
-    @staticmethod
-    def wait(condition, timeout=60, what="it"):
-        end = time.monotonic() + timeout
-        while True:
-            value = condition()
-            if value:
-                return value
-            assert time.monotonic() < end, f"{what} did not come about in {timeout} s"
-            time.sleep(0.01)
 
     # ---- the oracle ----
 

@@ -20,7 +20,6 @@ from fake_clickhouse import FakeClickHouse
 from waiting import wait_for
 
 JSON = {"Content-Type": "application/json"}
-WAIT_S = 60
 COUNTER = itertools.count(1)
 
 
@@ -65,13 +64,6 @@ def skip_backoff(server, failures=0):
     for action in ("pause", "resume"):
         response = server.request("POST", f"/api/v1/sinks/{action}", "{}", JSON, unix=True)
         assert response.status == 200, response.body
-
-
-def wait(condition, what, seconds=WAIT_S):
-    end = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < end, f"{what}: not in {seconds} s"
-        time.sleep(0.01)
 
 
 class Door:

@@ -288,13 +288,6 @@ class Capture:
     def delivery(self, project=None):
         return self.server.get(f"/api/v1/projects/{(project or self.demo).name}/status", unix=True).json["delivery"]
 
-    def wait(self, condition, seconds=ENGINE_WAIT_S, what="it"):
-        end = time.monotonic() + seconds
-        while not condition():
-            assert self.server.process.poll() is None, f"the server ended:\n{self.server.log[-3000:]}"
-            assert time.monotonic() < end, f"{what} did not happen in {seconds} s: {self.status()}"
-            time.sleep(0.02)
-
     def wait_connected(self):
         wait_for(lambda: self.status()["sink"]["connected"], what="delivery")
 

@@ -1,28 +1,14 @@
 """One project of a running server, with the requests that the mutation tests make."""
 import contextlib
 import json
-import os
 import sqlite3
-import time
 import uuid
 
 from contract import Contract
+from waiting import wait_for
 
 TABLE = "tallyman.events_v2"
 MONTH_START_MS = 1_748_736_000_000  # 2025-06-01 00:00 UTC
-
-
-def condition_text(condition):
-    code = getattr(condition, "__code__", None)
-    return f"{os.path.basename(code.co_filename)}:{code.co_firstlineno}" if code else repr(condition)
-
-
-def wait_for(condition, seconds=90):
-    deadline = time.monotonic() + seconds
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"timed out waiting for {condition_text(condition)}"
-        time.sleep(0.03)
-    return result
 
 
 def edit_database(server, sql):

@@ -1,4 +1,5 @@
 """Describes a build's operations and commands, so that two builds can be compared."""
+import functools
 import json
 import re
 
@@ -72,6 +73,7 @@ def breaking_changes(released, current, later_scopes=()):
             for change in (operation_changes(old, current[name], later_scopes) if name in current else ["missing"])]
 
 
+@functools.cache
 def help_text(command):
     result = tallyman(*command.split(), "--help")
     assert result.returncode == 0, (command, result.stderr)
