@@ -3,10 +3,12 @@ import contextlib
 import sqlite3
 from urllib.parse import quote
 
-from conftest import Server, tallyman
+import pytest
+from conftest import tallyman
 from mutation_client import Client
 from waiting import wait_for
 
+pytestmark = pytest.mark.no_engine
 NAME, SQL = "Sales / \"Q1\" & <b>é", "SELECT '\\' AS x\n-- a comment\n"
 
 
@@ -48,17 +50,14 @@ def test_limits(server):
     assert names(client) == [f"{number:03}" for number in range(200)]
 
 
-def test_a_backup_has_them_and_deleting_the_project_removes_them(server, tmp_path):
+def test_a_backup_has_them_and_deleting_the_project_removes_them(server, make_server, workdir):
     client = Client(server)
     save(client, NAME, SQL)
-    server.cli("backup", str(tmp_path / "backup"), check=0)
+    server.cli("backup", str(workdir / "backup"), check=0)
     server.cli("project", "delete", client.name, "--yes", check=0)
     with contextlib.closing(sqlite3.connect(f"file:{server.data}/tallyman.sqlite?mode=ro", uri=True)) as db:
         wait_for(lambda: db.execute("SELECT count(*) FROM saved_queries").fetchall() == [(0,)])
 
-    assert tallyman("restore", str(tmp_path / "backup"), "--data", str(tmp_path / "restored")).returncode == 0
-    client.server = Server(tmp_path / "restored").start()
-    try:
-        assert get(client, NAME)["sql"] == SQL
-    finally:
-        client.server.stop()
+    assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "restored")).returncode == 0
+    client.server = make_server(name="restored")
+    assert get(client, NAME)["sql"] == SQL

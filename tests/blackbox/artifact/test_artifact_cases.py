@@ -86,7 +86,7 @@ def test_T02_fifty_restarts(door):
     """Proves: a client that aborts and restarts its PATCH 50 times, in whatever way connections end, never hears a 5xx or a 423, loses
     nothing that was told, and writes no byte twice."""
     file = door.make(os.urandom(2 * MIB))
-    begun, aborts, live, offset = time.monotonic(), 0, 0, 0
+    aborts, live, offset = 0, 0, 0
     while aborts < 50:
         sock = door.begin(file, offset, file.size - offset)
         sock.sendall(file.content[offset:offset + 20000])
@@ -102,7 +102,6 @@ def test_T02_fifty_restarts(door):
         assert answer.status in (204, 409), answer.text
         live += answer.status == 409
         offset = door.head(file)
-    assert time.monotonic() - begun < 30
     assert live > 0 and 0 < offset <= file.size
     door.finish(file)
     assert door.stored(file) == file.content

@@ -57,6 +57,7 @@ def test_gauges_follow_the_backlog(world):
     world.cli("sinks", "resume")
 
 
+@pytest.mark.no_engine
 def test_a_held_file_shows_the_hold(make_server, workdir):
     server, out = make_server(), workdir / "out"
     out.mkdir()

@@ -87,9 +87,13 @@ def check_page(text, make_server, directory, seconds=180):
 
 
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/guides/*.md")), *sorted(ROOT.glob("docs/operations/*.md"))]
+WITHOUT_EVENTS = {"console", "erasure", "file-delivery", "history", "internet-archive", "ledger", "projects-and-keys",
+                  "proofs", "s3-delivery", "signed-heads", "uploads"}
 
 
-@pytest.mark.parametrize("page", [p for p in PAGES if examples_in(p.read_text())], ids=lambda page: page.stem)
+@pytest.mark.parametrize("page", [
+    pytest.param(page, id=page.stem, marks=[pytest.mark.no_engine] * (page.stem in WITHOUT_EVENTS))
+    for page in PAGES if examples_in(page.read_text())])
 def test_examples_work_as_written(page, make_server, workdir):
     check_page(page.read_text(), make_server, workdir)
 

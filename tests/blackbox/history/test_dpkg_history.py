@@ -6,14 +6,9 @@ import gzip
 import json
 import os
 import pathlib
-import signal
-import socket
 import subprocess
-import time
 
 import pytest
-
-from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 
@@ -176,27 +171,9 @@ def test_without_any_log(machine):
 
 
 @pytest.fixture
-def served(tmp_path):
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
-    data = tmp_path / "data"
-    with open(tmp_path / "server.log", "wb") as log:
-        server = subprocess.Popen([TALLYMAN, "serve", "--data", data, "--listen", f"127.0.0.1:{port}"],
-                                  stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-    try:
-        status = [TALLYMAN, "status", "--data", data]
-        wait_for(lambda: subprocess.run(status, capture_output=True, timeout=30).returncode == 0,
-                 (tmp_path / "server.log").read_text)
-        yield data
-    finally:
-        server.send_signal(signal.SIGTERM)
-        try:
-            assert server.wait(30) == 0
-        finally:
-            if server.poll() is None:
-                server.kill()
-                server.wait()
+def served(server):
+    yield server.data
+    assert server.stop() == 0
 
 
 def receipts(run):
@@ -266,7 +243,6 @@ def test_a_changed_day_that_is_not_the_oldest_is_a_failure(machine, served):
 
 def test_without_a_server_it_fails_at_once(machine, tmp_path):
     machine.log("dpkg.log", *[f"2026-05-{day:02} 10:00:00 startup archives unpack" for day in range(1, 29)])
-    begun = time.monotonic()
     run = machine.run("--data", tmp_path / "nothing")
     assert run.returncode == 1 and run.stderr.count(b"was not sent whole") == 1
-    assert time.monotonic() - begun < 30
+    assert b"retrying" not in run.stderr

@@ -385,17 +385,20 @@ class Crowd:
             self.selector.register(f.sock, selectors.EVENT_READ, f)
             self.followers.append(f)
 
-    def until(self, condition, timeout=60):
-        end = time.monotonic() + timeout
+    def until(self, condition):
         left = {f for f in self.followers if not condition(f)}
-        while left:
-            assert time.monotonic() < end, f"{len(left)} followers wait in vain"
-            for key, _ in self.selector.select(1):
-                key.data.read()
-                if key.data.closed:
-                    self.selector.unregister(key.data.sock)
-                if condition(key.data):
-                    left.discard(key.data)
+
+        def read_all():
+            while left and (ready := self.selector.select(1)):
+                for key, _ in ready:
+                    key.data.read()
+                    if key.data.closed:
+                        self.selector.unregister(key.data.sock)
+                    if condition(key.data):
+                        left.discard(key.data)
+            return not left
+
+        wait_for(read_all, lambda: f"{len(left)} followers")
 
     def close(self):
         for f in self.followers:

@@ -43,11 +43,7 @@ def small_disk(request, workdir):
         warnings.warn(why)
         pytest.skip(why)
     yield point
-    for _ in range(50):
-        if run("umount", str(point)).returncode == 0:
-            return
-        time.sleep(0.1)
-    raise AssertionError(f"{point} cannot be unmounted")
+    wait_for(lambda: run("umount", str(point)).returncode == 0, f"{point} to be unmounted")
 
 
 @pytest.fixture
@@ -136,10 +132,7 @@ def test_L14_a_first_start_on_a_full_disk(full):
     server = full.make(*GENERATION, name=str(full.disk / "data"), start=False)
     server.log_path = full.workdir / "serve.log"
     server.start(wait=False)
-    for _ in range(200):
-        if server.process.poll() is not None or "listening" in server.log:
-            break
-        time.sleep(0.05)
+    wait_for(lambda: server.process.poll() is not None or "listening" in server.log, lambda: server.log)
     if server.process.poll() is None:
         # It fits without data: then it must behave like any full server.
         assert full.append(want=429).headers["retry-after"] == "60"

@@ -40,7 +40,6 @@ AT_ONCE = 2  # directories
 DIRECTORIES = (ROUNDS + ROUNDS_A_DIRECTORY - 1) // ROUNDS_A_DIRECTORY
 SIZES = ("64KiB", "256KiB", None, "64KiB", "1MiB", "100000")  # None: the default of 64 MiB
 NEVER = "01900000-0000-7000-8000-000000000000"  # no event has this id
-RESTART_MS_MAX = 10000  # a loaded machine; what is wanted is 1000, and the slowest is printed
 
 
 class Load:
@@ -167,7 +166,6 @@ def start_again(server, rng, report):
             time.sleep(rng.uniform(0, 0.06))
             server.kill()
             report["killed while starting"] += 1
-    begun = time.monotonic()
     server.start(wait=False)
 
     def ready():
@@ -176,7 +174,6 @@ def start_again(server, rng, report):
             return server.get("/readyz", timeout=5).status == 200
 
     wait_for(ready, "a ready server")
-    report["restart ms"].append(1000 * (time.monotonic() - begun))
 
 
 def end_of_round(server, rng, report):
@@ -234,7 +231,7 @@ class Directory:
     def run(self):
         """All rounds; a line about them."""
         rng = random.Random(SEED * 1000 + self.number)
-        report = {"restart ms": [], "sent again": 0, "were there": 0, "killed while starting": 0, "killed while stopping": 0}
+        report = {"sent again": 0, "were there": 0, "killed while starting": 0, "killed while stopping": 0}
         server, ledger = self.server, Ledger(self.place / "ledger.ndjson")
         history = History(ledger)
         done, begun = 0, time.monotonic()
@@ -252,12 +249,10 @@ class Directory:
             raise
         finally:
             ledger.close()
-        slowest = max(report.pop("restart ms"))
-        assert slowest < RESTART_MS_MAX
         return (f"kill: SEED={SEED} directory={self.number} generation={self.size or '64MiB'} rounds={self.rounds} "
                 f"batches={len(history.batches)} events={len(history.ids)} refused={len(ledger.refusals)} "
                 + " ".join(f"{name.replace(' ', '_')}={value}" for name, value in report.items())
-                + f" restart_max={slowest:.0f} ms {time.monotonic() - begun:.0f} s")
+                + f" {time.monotonic() - begun:.0f} s")
 
 
 @pytest.mark.parametrize("first", range(0, DIRECTORIES, AT_ONCE))

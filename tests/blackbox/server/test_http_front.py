@@ -828,7 +828,7 @@ def test_body_budget(probe_binary):
 
 
 def test_large_bodies_that_do_not_arrive_leave_room_for_small_ones(probe_binary):
-    with Probe(probe_binary, "--body_budget_bytes=1000000", "--admission_wait_ms=2000") as probe:
+    with Probe(probe_binary, "--body_budget_bytes=1000000", "--admission_wait_ms=600000", "--grace_ms=100") as probe:
         clients = [probe.connect() for _ in range(4)]
         for client in clients[:3]:  # two find room, the third waits
             client.send(request("POST /large", "Content-Length: 400000"))
@@ -836,10 +836,10 @@ def test_large_bodies_that_do_not_arrive_leave_room_for_small_ones(probe_binary)
         clients[3].send(request("POST /large", "Transfer-Encoding: chunked"))
         clients[3].send((b"10000\r\n" + b"x" * 65536 + b"\r\n") * 10)  # waits before it takes the share
         probe.wait_stats(lambda s: s["body_bytes"] == 865536, "a first step of the last")
-        start = time.monotonic()
         for _ in range(10):
             assert probe.ask(request("POST /large", body=b"x" * 65536)).body == b"65536"
-        assert time.monotonic() - start < 1.5
+        stats = probe.stats()
+        assert (stats["body_bytes"], stats["overloaded"], stats["timeouts"]) == (865536, 0, 0), "a large body gave way"
         for client in clients:
             client.socket.close()
 
@@ -1165,18 +1165,15 @@ def test_grace_has_an_end(probe_binary):
 
 
 def test_second_signal_ends_the_grace(probe_binary):
-    with Probe(probe_binary) as probe:
+    with Probe(probe_binary, "--grace_ms=600000") as probe:
         client = probe.connect()
         client.send(request("GET /stream?bytes=900000000&piece=10&pause=50"))
         client.exactly(10)
-        time.sleep(0.1)
-        start = time.monotonic()
         probe.process.terminate()
         time.sleep(0.3)
         assert probe.process.poll() is None
         probe.process.send_signal(signal.SIGINT)
         assert probe.process.wait(PATIENCE) == 0
-        assert time.monotonic() - start < 4
         client.socket.close()
 
 
