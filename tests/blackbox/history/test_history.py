@@ -1,14 +1,17 @@
 """The history door, as its contract says (spec/history.md sections 2 to 10), over real sockets."""
 import concurrent.futures
+import contextlib
 import hashlib
 import json
 import re
 import signal
+import tempfile
 import threading
 import urllib.parse
+import uuid
 
 import pytest
-from conftest import batch, event, replay_all, tallyman, verify
+from conftest import SCRATCH, Server, batch, event, replay_all, tallyman, verify
 
 pytestmark = pytest.mark.no_engine
 
@@ -22,6 +25,30 @@ def canonical(value):
 
 def sha(data):
     return hashlib.sha256(data).hexdigest()
+
+
+@contextlib.contextmanager
+def running():
+    with tempfile.TemporaryDirectory(prefix="t-", dir=SCRATCH) as path:
+        server = Server(f"{path}/data", env={"TALLYMAN_ENGINE": "off"})
+        try:
+            yield server.start()
+        finally:
+            server.stop()
+
+
+@pytest.fixture(scope="module")
+def empty():
+    """One server for the tests that store nothing."""
+    with running() as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def shared():
+    """One server for the tests that do not depend on what else it stores."""
+    with running() as server:
+        yield server
 
 
 # ---- receipts, formulas, chain ----
@@ -271,12 +298,12 @@ def bad_event(**change):
     ({"batch_id": "b", "source": "s", "events": [{**GOOD, "stream": "groundhog.source_lineage"}]},
      "invalid_source_lineage"),
 ])
-def test_refused_batches(server, body, code):
-    answer = server.append(body)
+def test_refused_batches(empty, body, code):
+    answer = empty.append(body)
     assert answer.status == 400, answer.body
     assert answer.json["error"] == code, answer.body
     assert answer.json["message"]
-    assert server.get("/v1/events").json["events"] == []
+    assert empty.get("/v1/events").json["events"] == []
 
 
 @pytest.mark.parametrize("bad", [
@@ -293,14 +320,14 @@ def test_refused_batches(server, body, code):
     bad_event(occurred_at="2018-02-14t00:28:07z"), bad_event(occurred_at="2024-01-01T24:00:00Z"),
     bad_event(occurred_at="2020-01-01T00:00:00-00:30"),
 ])
-def test_refused_events_name_their_index(server, bad):
-    answer = server.append(batch("b", GOOD, bad, GOOD))
+def test_refused_events_name_their_index(empty, bad):
+    answer = empty.append(batch("b", GOOD, bad, GOOD))
     assert answer.status == 400
     assert answer.json["error"] == "invalid_events"
     assert [e["index"] for e in answer.json["errors"]] == [1]
     assert answer.json["errors"][0]["code"] == "invalid_event"
     assert answer.json["errors"][0]["message"]
-    assert server.get("/v1/events").json["events"] == []
+    assert empty.get("/v1/events").json["events"] == []
 
 
 def test_up_to_a_hundred_bad_events_are_named(server):
@@ -340,19 +367,20 @@ def test_payload_nesting(server, depth, status):
     ("4.50", "4.5"), ("2e-3", "0.002"), ("0.000001", "0.000001"), ("1e-7", "1e-7"), ("1e-400", "0"),
     ("5.6843418860808015e-14", "5.684341886080802e-14"), ("1e21", "1e+21"),
 ])
-def test_L35_L38_numbers_taken(server, literal, stored):
-    body = '{"batch_id":"b","source":"s","events":[{"stream":"s","record_key":"k","kind":"u","payload":%s}]}' % literal
-    assert server.append(body).status == 200
-    assert b'"payload":%s,' % stored.encode() in server.get("/v1/events").body
+def test_L35_L38_numbers_taken(shared, literal, stored):
+    source = uuid.uuid4().hex
+    body = '{"batch_id":"b","source":"%s","events":[{"stream":"s","record_key":"k","kind":"u","payload":%s}]}'
+    assert shared.append(body % (source, literal)).status == 200
+    assert b'"payload":%s,' % stored.encode() in shared.get(f"/v1/events?source={source}").body
 
 
 @pytest.mark.parametrize("literal", [
     "9007199254740993", "18446744073709551616", "18446744073709551617", "1" + "0" * 21, "1e999", "9" * 400, "01",
     "1.", ".5", "+1", "NaN", "Infinity", "0x1", "--1", "1491926160718000001",
 ])
-def test_L35_L38_numbers_refused(server, literal):
+def test_L35_L38_numbers_refused(empty, literal):
     body = '{"batch_id":"b","source":"s","events":[{"stream":"s","record_key":"k","kind":"u","payload":%s}]}' % literal
-    answer = server.append(body)
+    answer = empty.append(body)
     assert answer.status == 400 and answer.json["error"] == "invalid_request"
 
 
@@ -413,8 +441,8 @@ def test_a_body_of_32_mib_and_one_that_grows(server):
     ({"Content-Type": "application/json", "Content-Encoding": "gzip"}, 415),
     ({"Content-Type": "application/json", "Content-Encoding": "identity"}, 415),
 ])
-def test_media_type(server, headers, status):
-    answer = server.request("POST", "/v1/events", json.dumps(batch("b")), headers)
+def test_media_type(shared, headers, status):
+    answer = shared.request("POST", "/v1/events", json.dumps(batch(uuid.uuid4().hex)), headers)
     assert answer.status == status
     if status == 415:
         assert answer.json["error"] == "unsupported_media_type"
@@ -546,18 +574,18 @@ def test_empty_log(server):
     ("source=nobody", lambda e: False),
     ("stream=Not%20a%20name", lambda e: False),
 ])
-def test_filters(server, query, keep):
+def test_filters(shared, query, keep):
     for i in range(10):
         events = [{**event(10 * i + k, stream=f"s{k % 3}"), "kind": "odd" if k % 2 else "even"} for k in range(10)]
-        server.append(batch(f"a{i}", *events, source=f"src{i % 2}"))
-    everything = replay_all(server)
+        shared.append(batch(f"a{i}", *events, source=f"src{i % 2}"))
+    everything = replay_all(shared)
     want = [e for e in everything if keep(e)]
-    page = server.get(f"/v1/events?limit=1000&{query}").json
+    page = shared.get(f"/v1/events?limit=1000&{query}").json
     assert page["events"] == want
     assert page["next_after"] == page["snapshot_through_event_id"]
     ids, after = [], ""
     while True:  # in pages of two: foreign events are passed over
-        page = server.get(f"/v1/events?limit=2&{query}{after}").json
+        page = shared.get(f"/v1/events?limit=2&{query}{after}").json
         ids += [e["event_id"] for e in page["events"]]
         if page["next_after"] == page["snapshot_through_event_id"]:
             break
@@ -587,8 +615,8 @@ def test_L29_cursors_at_and_past_the_end(filled):
     ("unknown=1", "invalid_request"), ("limit=1&limit=1", "invalid_request"), ("stream=%zz", "invalid_request"),
     ("stream=%f", "invalid_request"), ("last=0", "invalid_replay_request"), ("stream=%ff", "invalid_request"),
 ])
-def test_refused_replays(server, query, code):
-    answer = server.get(f"/v1/events?{query}")
+def test_refused_replays(empty, query, code):
+    answer = empty.get(f"/v1/events?{query}")
     assert answer.status == 400
     assert answer.json["error"] == code
 
@@ -673,9 +701,9 @@ def test_streams_pages_and_anchor(make_server):
     ("through=01900000-0000-7000-8000-000000000000", "stream_anchor_unavailable"),
     ("x=1", "invalid_request"), ("limit=1&limit=2", "invalid_request"),
 ])
-def test_refused_streams(server, query, code):
-    server.append(batch("b"))
-    answer = server.get(f"/v1/streams?{query}")
+def test_refused_streams(shared, query, code):
+    shared.append(batch("b"))
+    answer = shared.get(f"/v1/streams?{query}")
     assert answer.status == 400 and answer.json["error"] == code
 
 

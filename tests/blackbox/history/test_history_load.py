@@ -14,6 +14,7 @@ import time
 
 import pytest
 from conftest import batch, event, replay_all, verify
+from test_history import shared  # noqa: F401 (a fixture)
 from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_engine]
@@ -508,10 +509,10 @@ def test_head_is_get_without_the_body(server):
     ("&".join(f"source{i}=x" for i in range(500)), 400, "invalid_request"), ("follow", 400, "invalid_replay_request"),
     ("limit=5;source=a", 400, "invalid_replay_request"),
 ])
-def test_odd_queries(server, query, status, code):
-    server.append(batch("b", event(1), event(2)))
+def test_odd_queries(shared, query, status, code):
+    shared.append(batch("b", event(1), event(2)))
     for method in ("GET", "HEAD"):
-        with Wire(server) as wire:
+        with Wire(shared) as wire:
             wire.send(request_bytes(method, "/v1/events?" + query), request_bytes("GET", "/healthz"))
             got, _, body = wire.answer(bodyless=method == "HEAD")
             assert got == status

@@ -12,6 +12,7 @@ import time
 
 import pytest
 from conftest import BINARY, batch, event, replay_all, tallyman, verify
+from test_history import empty, running  # noqa: F401 (a fixture)
 from tracer import Attached
 from waiting import wait_for
 
@@ -189,11 +190,11 @@ def test_retirements_survive_rotation_kill_and_loss_of_the_index(make_server):
     (b'{"source":"' + b"a" * 100000 + b'"}', "invalid_source_retirement"),
     (b'{"source":"a","y":' + b"[" * 200 + b"]" * 200 + b"}", "invalid_request"),
 ])
-def test_refused_retirements(server, body, code):
-    answer = server.request("POST", RETIRE, body, JSON)
+def test_refused_retirements(empty, body, code):
+    answer = empty.request("POST", RETIRE, body, JSON)
     assert (answer.status, answer.json["error"]) == (400, code)
     assert answer.json["message"]
-    assert replay_all(server) == []
+    assert replay_all(empty) == []
 
 
 def test_the_rules_of_the_route(server):
@@ -304,11 +305,11 @@ F = "01a3185c-5000-7000-8000-000012340000"
     [marker("old", F, payload={"v": 1, "predecessor_source": "old", "predecessor_final_frontier": F, "x": 1})],
     [marker("old", F, payload=None)],
 ])
-def test_malformed_markers(server, events):
-    answer = server.append(batch("b", *events, source="new"))
+def test_malformed_markers(empty, events):
+    answer = empty.append(batch("b", *events, source="new"))
     assert (answer.status, answer.json["error"]) == (400, "invalid_source_lineage")
     assert answer.json["message"]
-    assert replay_all(server) == []
+    assert replay_all(empty) == []
 
 
 def test_a_bad_event_is_named_before_a_bad_marker(server):
@@ -491,16 +492,24 @@ def rewrite(server, change):
     path.write_bytes(out)
 
 
-@pytest.fixture
-def told_story(make_server):
+@pytest.fixture(scope="module")
+def stopped_server():
     """old: two events, retired; new: succeeds it. One event a batch."""
-    server = make_server()
-    server.append(batch("a", event(1), source="old"))
-    server.append(batch("b", event(2), source="old"))
-    frontier = retire(server, "old").json["final_frontier"]
-    server.append(successor("s", "old", frontier))
-    assert server.stop() == 0
-    return server
+    with running() as server:
+        server.append(batch("a", event(1), source="old"))
+        server.append(batch("b", event(2), source="old"))
+        frontier = retire(server, "old").json["final_frontier"]
+        server.append(successor("s", "old", frontier))
+        assert server.stop() == 0
+        yield server
+
+
+@pytest.fixture
+def told_story(stopped_server):
+    tail = stopped_server.data / "journal" / "tail.ndjson"
+    original = tail.read_bytes()
+    yield stopped_server
+    tail.write_bytes(original)
 
 
 def swapped(lines, i, k):

@@ -1,4 +1,5 @@
 """Every command's help ends with examples, which are listed in src/cli/help.c."""
+import functools
 import re
 
 import pytest
@@ -8,6 +9,7 @@ from test_cli import run
 pytestmark = pytest.mark.no_engine
 
 
+@functools.cache
 def help_of(command):
     done = run(*command.split(), "--help")
     assert (done.returncode, done.stderr) == (0, b""), command
