@@ -151,6 +151,7 @@ void sandbox_allow_libraries(struct sandbox *s)
     }
 #ifdef SANDBOX_SANITIZED
     sandbox_allow(s, "/usr", SANDBOX_EXECUTE); /* a sanitizer's symbolizer */
+    sandbox_allow(s, "/proc/self/exe", SANDBOX_READ);
 #endif
 }
 
