@@ -5,7 +5,7 @@
 #include "api/api_query.h"
 #include "os/os.h"
 #include "store/sql.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 #define WAIT_NS UINT64_C(2000000000)
 #define POLL_MS 10
@@ -16,18 +16,16 @@
 void manage_query_hurry(struct manage_query *q)
 {
     const struct manage *m = q->m;
-    char error[WORKER_ERROR_BYTES];
 
     q->submitted_ms = (int64_t)os_clock_real_ms();
-    if (m->query.engine_socket == NULL || m->persons == NULL || q->delivery.error[0] != '\0') {
+    if (m->query.engine_socket == NULL || m->sink == NULL || q->delivery.error[0] != '\0') {
         q->delivery.paced = false;
         return;
     }
-    worker_error(m->persons, error);
-    q->awaits_persons = error[0] == '\0' && q->sql.len != 0 &&
+    q->awaits_persons = job_status(JOB_PERSONS).error[0] == '\0' && q->sql.len != 0 &&
                         memmem(q->sql.ptr, q->sql.len, "person", strlen("person")) != NULL;
     if (q->awaits_persons) {
-        worker_wake(m->persons);
+        job_wake(JOB_PERSONS);
     }
 }
 

@@ -72,14 +72,9 @@ struct manage {
     const char *data;        /* the data directory, for readers of the store */
     struct sink *sink;       /* NULL: nothing is delivered */
     const char *sink_name;   /* of its adapter */
-    /* For sink/statement.h, and the workers that send changes. NULL when sink is. */
-    const struct clickhouse_options *clickhouse;
-    struct worker *mutations, *persons;
-    struct worker *expiry; /* of events; it also measures projects */
+    const struct clickhouse_options *clickhouse; /* NULL when sink is */
     struct pipelines *pipelines;
     struct capture *capture;
-    struct worker *erasures; /* of users */
-    struct worker *cleanup;  /* of deleted projects */
     /* How the embedded engine is; NULL: there is none. */
     void (*engine_status)(void *ctx, struct manage_engine *out);
     void *engine_ctx;

@@ -1,30 +1,29 @@
 /* Takes each deletion through the list `steps`, and commits a checkpoint after each one. A step
  * must be safe to repeat. A deletion that waits or fails does not delay the others. */
-#include "jobs/project_cleanup.h"
-
 #include <stdio.h>
+#include <sys/param.h>
 
+#include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
 #include "base/problem.h"
-#include "events/cleanup/reused_names.h"
+#include "events/cleanup/cleanup.h"
+#include "events/cleanup/deleter.h"
 #include "events/clickhouse/foreign_rows.h"
 #include "events/clickhouse/readers/readers.h"
-#include "events/guard/guard.h"
+#include "events/schema/activity_schema.h"
+#include "events/schema/persons_schema.h"
+#include "files/ingest/artifact.h"
 #include "files/package/deleted_project.h"
+#include "jobs/jobs.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "pipeline/export.h"
 #include "store/disk_reserve.h"
-#include "store/paused.h"
 #include "store/projects/project_deletion.h"
-#include "store/takeover.h"
-#include "worker/worker.h"
 
-#define IDLE_MS    60000u
-#define POLL_MS    500u
-#define NAP_MS     20
-#define STEP_AGAIN 1 /* the step is waiting for something; poll it */
+#define POLL_MS 500u
+#define NAP_MS  20
 
 #define EVENTS_CHOICE ". --reviewed deletes its events there; --abandon-events leaves them"
 
@@ -35,19 +34,22 @@ static const struct problem_kind deletion_held = {
               "`tallyman project delete ID` lists. Repeat it with `--reviewed` to delete the data, "
               "or with `--abandon-events` and `--abandon-exports` to leave it."};
 
+/* Every ClickHouse table with a `project` column. Add new tables here, after any that feed them. */
+static const char *const project_tables[] = {EVENTS_TABLE, QUERY_TABLE, PERSONS_TABLE,
+                                             PERSON_IDS_TABLE, NULL};
+
 typedef int deletion_job_fn(struct store *s, struct project_deletion *d, struct err *e);
 
 struct task {
-    struct project_cleanup *cleanup;
-    struct manage *m;
-    struct worker *worker;
+    struct job *job;
+    const struct job_env *env;
     struct project_deletion deletion;
-    deletion_job_fn *job;
+    deletion_job_fn *change;
 };
 
 static int check_running(struct task *t, struct err *e)
 {
-    bool stopping = atomic_load(worker_cancel(t->worker));
+    bool stopping = atomic_load(worker_cancel(t->job->worker));
 
     return stopping ? err_set(e, ERR_NOT_READY, "the server is stopping") : 0;
 }
@@ -63,13 +65,13 @@ static int run_job(void *ctx, struct store *s, struct err *e)
     struct task *t = ctx;
     int r = check_running(t, e);
 
-    return r != 0 ? r : t->job(s, &t->deletion, e);
+    return r != 0 ? r : t->change(s, &t->deletion, e);
 }
 
-static int commit(struct task *t, deletion_job_fn *job, struct err *e)
+static int commit(struct task *t, deletion_job_fn *change, struct err *e)
 {
-    t->job = job;
-    return worker_commit(t->worker, run_job, t, e);
+    t->change = change;
+    return worker_commit(t->job->worker, run_job, t, e);
 }
 
 /* ---- the steps ---- */
@@ -77,14 +79,14 @@ static int commit(struct task *t, deletion_job_fn *job, struct err *e)
 /* A node of a cluster has none, whatever the project's settings say. */
 static bool has_files(const struct task *t)
 {
-    return t->deletion.has_files && t->m->uploads != NULL;
+    return t->deletion.has_files && t->env->uploads != NULL;
 }
 
 static int remove_uploads(struct task *t, struct err *e)
 {
     const struct project_deletion *d = &t->deletion;
 
-    return has_files(t) ? artifact_abandon_uploads(t->cleanup->tus, d->project, d->name, e) : 0;
+    return has_files(t) ? artifact_abandon_uploads(t->env->tus, d->project, d->name, e) : 0;
 }
 
 static int clear_queue(struct task *t, struct err *e)
@@ -95,28 +97,24 @@ static int clear_queue(struct task *t, struct err *e)
 /* Waits until no thread holds anything that it read before the queue was cleared. */
 static int wait_for_senders(struct task *t, struct err *e)
 {
-    /* Add every worker that sends a project's data here. */
-    struct worker *const senders[] = {
-        t->m->mutations,
-        t->m->persons,
-        t->m->erasures,
-    };
     int r = 0;
 
-    for (size_t i = 0; i < sizeof senders / sizeof(struct worker *); i++) {
-        worker_fence(senders[i]);
-        while (r == 0 && !worker_passed_fence(senders[i])) {
+    for (enum job_id id = 0; id < JOB_COUNT; id++) {
+        struct job_status sender = job_status(id);
+
+        while (r == 0 && (sender.flags & JOB_SENDS) != 0 &&
+               job_status(id).finished < sender.begun) {
             r = nap(t, e);
         }
     }
-    if (t->m->sink != NULL) {
-        sink_fence(t->m->sink);
-        while (r == 0 && !sink_passed_fence(t->m->sink)) {
+    if (t->env->sink != NULL) {
+        sink_fence(t->env->sink);
+        while (r == 0 && !sink_passed_fence(t->env->sink)) {
             r = nap(t, e);
         }
     }
-    worker_wake(t->m->expiry); /* it may have reported a problem of this project */
-    t->cleanup->rows.quiet_since_ns = os_clock_mono_ns();
+    job_wake(JOB_RETENTION); /* it may have reported a problem of this project */
+    t->job->deleter->quiet_since_ns = 0;
     return r;
 }
 
@@ -124,9 +122,8 @@ static int wait_for_senders(struct task *t, struct err *e)
 static int check_rows_are_ours(struct task *t, struct err *e)
 {
     const struct project_deletion *d = &t->deletion;
-    const struct foreign_search search = {t->m->clickhouse,
-                                          store_reader_db(worker_reader(t->worker)),
-                                          worker_cancel(t->worker), d->project, d->name};
+    const struct foreign_search search = {t->env->clickhouse, t->job->db,
+                                          worker_cancel(t->job->worker), d->project, d->name};
     int64_t foreign = 0;
     int r = foreign_rows_count(&search, &foreign, e);
 
@@ -144,49 +141,52 @@ static int check_rows_are_ours(struct task *t, struct err *e)
     return r;
 }
 
+static int delete_rows(struct task *t, const struct buf *condition, struct err *e)
+{
+    const struct clickhouse_options *target = t->env->clickhouse;
+    const struct project_deletion *d = &t->deletion;
+    bool external = target != NULL && !target->embedded;
+    /* While rows are being deleted, this step is only polling. */
+    bool polling = deleter_is_running(t->job->deleter, condition);
+
+    if (external && d->abandons_events) {
+        t->job->deleter->table = polling ? NULL : t->job->deleter->table;
+        return 0;
+    }
+    if (external && !d->reviewed && !polling && check_rows_are_ours(t, e) != 0) {
+        return e->code;
+    }
+    if (!script_may(t->job->clickhouse, USE_DELETE)) {
+        return JOB_AGAIN;
+    }
+    if (!polling &&
+        reader_drop(t->env->readers, t->job->db, d->name, worker_cancel(t->job->worker), e) != 0) {
+        return e->code;
+    }
+    return deleter_run(t->job,
+                       &(struct deletion){project_tables, condition, .needs_processes = true}, e);
+}
+
 static int clear_clickhouse(struct task *t, struct err *e)
 {
-    const struct clickhouse_options *target = t->m->clickhouse;
-    struct project_rows *rows = &t->cleanup->rows;
+    const struct clickhouse_options *target = t->env->clickhouse;
     const struct project_deletion *d = &t->deletion;
-    /* While rows are being deleted, this step is only polling. */
-    bool polling = rows->table != NULL && strcmp(rows->project, d->name) == 0;
-    struct paused paused;
+    bool was_external = !os_is_missing(t->env->data, "clickhouse-identity");
+    struct buf condition = {0};
 
     /* An instance that has never had a ClickHouse must not wait for one. */
-    if ((target == NULL || target->embedded) && !t->deletion.has_delivered &&
-        os_is_missing(t->m->data, "engine/data") &&
-        os_is_missing(t->m->data, "clickhouse-identity")) {
+    if ((target == NULL || target->embedded) && !d->has_delivered && !was_external &&
+        os_is_missing(t->env->data, "engine/data")) {
         return 0;
     }
-    if (target == NULL) {
-        return err_set(e, ERR_NOT_READY, "the engine is off and clickhouse_url is not set");
-    }
-    if (!target->embedded && d->abandons_events) {
-        rows->table = polling ? NULL : rows->table;
-        return 0;
-    }
-    if (!target->embedded && !d->reviewed && !polling && check_rows_are_ours(t, e) != 0) {
-        return e->code;
-    }
-    paused_read(t->m->data, &paused);
-    if (paused.on) {
-        return err_set(e, ERR_NOT_READY, "delivery is paused; run `tallyman sinks resume`");
-    }
-    if (guard_is_recovering()) {
-        return STEP_AGAIN;
-    }
-    if (!polling && reader_drop(t->m->query.readers, store_reader_db(worker_reader(t->worker)),
-                                t->deletion.name, worker_cancel(t->worker), e) != 0) {
-        return e->code;
-    }
-    int r = project_rows_delete(rows, target, t->deletion.name, worker_cancel(t->worker), e);
-    if (r < 0 && clickhouse_is_starting(target)) {
-        return STEP_AGAIN;
-    }
+    buf_put_cstr(&condition, "project = ");
+    statement_put_string(&condition, slice_cstr(d->name));
+    buf_put_cstr(&condition, DISCARD_SUMMARIES);
+    int r = delete_rows(t, &condition, e);
+    buf_free(&condition);
     /* This comes last, so that both copies go after `tallyman clickhouse copy`. */
-    if (r == 0 && target->embedded && d->has_delivered && !d->abandons_events &&
-        !os_is_missing(t->m->data, "clickhouse-identity")) {
+    if (r == 0 && t->env->clickhouse->embedded && d->has_delivered && !d->abandons_events &&
+        was_external) {
         return err_set(e, ERR_REFUSED,
                        DELETION_HELD "this server has used an external ClickHouse. Set "
                                      "clickhouse_url to delete the events there; "
@@ -204,8 +204,8 @@ static int detach_files(struct task *t, struct err *e)
     if (!has_files(t)) {
         return 0;
     }
-    int r = deleted_project_check_delivered(t->m->data, t->m->uploads, name, &cutoff, e);
-    r = r != 0 ? r : deleted_project_commit(t->m->data, name, cutoff, e);
+    int r = deleted_project_check_delivered(t->env->data, t->env->uploads, name, &cutoff, e);
+    r = r != 0 ? r : deleted_project_commit(t->env->data, name, cutoff, e);
     /* The files of a new project must be accepted after the cutoff. */
     while (r == 0 && (int64_t)(os_clock_real_ms() / 1000) == cutoff) {
         r = nap(t, e);
@@ -218,7 +218,7 @@ static int detach_files(struct task *t, struct err *e)
 
 static int remove_exports(struct task *t, struct err *e)
 {
-    return export_purge(t->m->pipelines, t->worker, t->deletion.project, e);
+    return export_purge(t->env->pipelines, t->job->worker, t->deletion.project, e);
 }
 
 static int clear_tables(struct task *t, struct err *e)
@@ -227,7 +227,7 @@ static int clear_tables(struct task *t, struct err *e)
 }
 
 /* Add new steps here, before "tables", which removes the project's settings and frees its name.
- * A step returns 0 when it is done, STEP_AGAIN, or an error to show to the administrator. */
+ * A step returns 0 when it is done, JOB_AGAIN, or an error to show to the administrator. */
 static const struct {
     const char *name;
     int (*run)(struct task *t, struct err *e);
@@ -245,15 +245,26 @@ static const struct {
 #define STEP_COUNT  (sizeof steps / sizeof *steps)
 #define LOCAL_STEPS 3 /* the first ones, which touch no destination */
 
-/* A deposed node's late insert would outlive the deletion, and its late DELETE could hit a new
- * project of the same name. */
+/* A hold that needs the operator is shown as the deletion's error. The wait after a takeover covers
+ * the files and exports too. */
 static int run_step(struct task *t, size_t i, struct err *e)
 {
-    if (i >= LOCAL_STEPS && takeover_unsettled_ms() > 0) {
-        t->cleanup->rows.quiet_since_ns = os_clock_mono_ns();
-        return STEP_AGAIN;
+    struct script *s = t->job->clickhouse;
+    enum hold hold = HOLD_TAKEOVER;
+    int r = JOB_AGAIN;
+
+    ensure(i < STEP_COUNT);
+    if (i < LOCAL_STEPS || hold_of(s->target, USE_DELETE) != HOLD_TAKEOVER) {
+        s->use = USE_DELETE;
+        r = steps[i].run(t, e);
+        hold = r != 0 ? s->hold : HOLD_NONE;
+        script_reset(s, false);
     }
-    return steps[i].run(t, e);
+    if (hold == HOLD_NONE) {
+        return r;
+    }
+    return hold_ends_by_itself(hold) ? job_waits(t->job, POLL_MS, hold_text(hold))
+                                     : err_set(e, ERR_NOT_READY, "%s", hold_text(hold));
 }
 
 /* ---- running them ---- */
@@ -295,16 +306,15 @@ static int advance(struct task *t, struct err *e)
     }
 }
 
-static uint64_t run_deletions(struct worker *worker, void *ctx)
+int project_cleanup_step(struct job *job, struct err *failure)
 {
-    struct project_cleanup *cleanup = ctx;
-    struct task t = {.cleanup = cleanup, .m = cleanup->m, .worker = worker};
-    struct sqlite3 *db = store_reader_db(worker_reader(worker));
-    struct err e = {0}, failure = {0};
-    uint64_t pending = 0, wait_ms = IDLE_MS;
+    const struct clickhouse_options *target = job->env->clickhouse;
+    struct task t = {.job = job, .env = job->env};
+    struct err e = {0};
+    uint64_t pending = 0;
     bool polling = false;
 
-    while (project_deletion_next(db, t.deletion.project, &t.deletion, &failure) == 0 &&
+    while (project_deletion_next(job->db, t.deletion.project, &t.deletion, failure) == 0 &&
            t.deletion.project != 0) {
         /* A review can take days, and frees no space meanwhile. */
         if (!project_deletion_is_held(t.deletion.error)) {
@@ -314,39 +324,24 @@ static uint64_t run_deletions(struct worker *worker, void *ctx)
         int r = advance(&t, &e);
 
         pending += r != 0;
-        polling = polling || r == STEP_AGAIN;
+        polling = polling || r == JOB_AGAIN;
         if (r < 0 && project_deletion_is_held(e.text)) {
             problem_raise(&deletion_held, t.deletion.name, "%s", e.text + strlen(DELETION_HELD));
+            (void)job_waits(job, job->next_ms, e.text);
             continue;
         }
         problem_clear(&deletion_held, t.deletion.name);
         if (r < 0) {
-            err_set(&failure, r, "project %s: %.200s", t.deletion.name, e.text);
+            err_set(failure, r, "project %s: %.200s", t.deletion.name, e.text);
         }
     }
-    if (!polling && t.m->clickhouse != NULL && !t.m->clickhouse->embedded &&
-        reused_names_check(t.m->clickhouse, worker, &e) != 0 && failure.code == 0) {
-        err_set(&failure, e.code, "cannot check the restored projects: %.200s", e.text);
+    if (!polling && target != NULL && !target->embedded && reused_names_check(job, &e) != 0 &&
+        failure->code == 0) {
+        err_set(failure, e.code, "cannot check the restored projects: %.200s", e.text);
     }
     metric_set(METRIC_PROJECT_DELETIONS, pending);
-    if (failure.code != 0) {
-        wait_ms = worker_failed(worker, failure.text);
-    } else {
-        worker_succeeded(worker);
+    if (polling) {
+        job->next_ms = MIN(job->next_ms, POLL_MS);
     }
-    return polling ? POLL_MS : wait_ms;
-}
-
-int project_cleanup_start(struct project_cleanup *c, struct manage *m, struct artifact *tus,
-                          struct http_server *server, struct err *e)
-{
-    const struct worker_options options = {.name = "deletions",
-                                           .data = m->data,
-                                           .store = m->store,
-                                           .server = server,
-                                           .step = run_deletions,
-                                           .ctx = c};
-
-    *c = (struct project_cleanup){.m = m, .tus = tus, .rows.quiet_since_ns = os_clock_mono_ns()};
-    return worker_start(&options, &m->cleanup, e);
+    return failure->code != 0 || !polling ? failure->code : JOB_AGAIN;
 }

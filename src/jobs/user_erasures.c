@@ -1,25 +1,25 @@
-/* Each round takes every unfinished erasure one page or step further, and commits its position
- * together with its changes. Every step is safe to repeat.
+/* Each round takes every unfinished erasure one page or step further through `steps`, and commits
+ * its position together with its changes. Every step is safe to repeat.
  *
  * Events only move from the queue and the outbox into ClickHouse, so searching ClickHouse last
  * misses none. The person, which lists the ids, is deleted after all searches. The job's own copy
  * of the ids is deleted before SQLite's free space is cleared. */
-#include "jobs/user_erasures.h"
-
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/param.h>
 
+#include "base/ensure.h"
 #include "base/log.h"
 #include "base/problem.h"
+#include "events/cleanup/deleter.h"
+#include "events/cleanup/erasure_purge.h"
 #include "events/cleanup/erasure_report.h"
 #include "events/cleanup/erasure_search.h"
+#include "jobs/jobs.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
-#include "store/paused.h"
 #include "store/shrink.h"
 #include "store/takeover.h"
-#include "worker/worker.h"
 
 #define POLL_MS    100u
 #define SLOW_MS    1000u /* between polls of ClickHouse, and while something is in the way */
@@ -27,9 +27,6 @@
 #define SLICE_NS   UINT64_C(5000000)
 #define WAKE_NS    UINT64_C(2000000000)
 #define FILL_BYTES (256 << 10)
-#define POLL       1 /* from a step: call it again later */
-
-#define PAUSED "deliveries are paused; run `tallyman sinks resume`"
 
 static const struct problem_kind stalled = {
     .code = "erasure_stalled",
@@ -37,16 +34,27 @@ static const struct problem_kind stalled = {
     .remedy = "Fix the cause; the server retries. If ClickHouse rejected deletions, repeat the "
               "erasure afterwards. `tallyman person erasures PROJECT` lists the erasures."};
 
+/* One erasure at a time runs the physical steps. Zeros are a correct state at any of them. */
+struct purging {
+    int64_t id, version;
+    struct erasure_purge purge;
+    bool fenced, filling, scrubbing;
+};
+
+struct erasures {
+    uint64_t next_wake_ns; /* of the sender of persons */
+    struct purging purging;
+};
+
 struct task {
-    struct user_erasures *all;
-    struct manage *m;
-    struct worker *worker;
-    struct sqlite3 *db;
+    struct job *job;
+    struct erasures *all;
+    enum erasure_step step; /* at the start of this round */
     struct user_erasure x;
     char waiting[sizeof((struct user_erasure){0}).waiting]; /* what the step found */
     bool blocked;
-    bool postponed;     /* for a known time, which is no stall */
-    worker_job_fn *job; /* gets the task */
+    bool postponed;        /* by something that ends by itself, which is no stall */
+    worker_job_fn *change; /* gets the task */
     struct erase_page page;
     size_t handled;
     struct buf places;
@@ -56,7 +64,7 @@ struct task {
 static int wait_for(struct task *t, const char *what)
 {
     (void)snprintf(t->waiting, sizeof t->waiting, "%.*s", (int)sizeof t->waiting - 1, what);
-    return POLL;
+    return JOB_AGAIN;
 }
 
 /* ---- commits ---- */
@@ -67,27 +75,30 @@ static int count_refusals(struct store *s, int64_t project, int64_t *count, stru
                        SQL_ARGS(SQL_INT(project)), count, e);
 }
 
+static bool may_follow(const struct task *t);
+
 /* Saving comes last, and undoes the job if the erasure was started again meanwhile. */
 static int run_job(void *ctx, struct store *s, struct err *e)
 {
     struct task *t = ctx;
     int64_t before = 0, after = 0;
     int r = count_refusals(s, t->x.project, &before, e);
-    int result = r != 0 || t->job == NULL ? r : t->job(t, s, e);
+    int result = r != 0 || t->change == NULL ? r : t->change(t, s, e);
 
     r = result < 0 ? result : count_refusals(s, t->x.project, &after, e);
     t->x.count[ERASED_REFUSALS] += before - after;
+    ensure(t->change == NULL || may_follow(t));
     t->x.blocked = t->blocked;
     memcpy(t->x.waiting, t->waiting, sizeof t->waiting);
     r = r != 0 ? r : user_erasure_save(s, &t->x, e);
     return r != 0 ? r : result;
 }
 
-static int commit(struct task *t, worker_job_fn *job, struct err *e)
+static int commit(struct task *t, worker_job_fn *change, struct err *e)
 {
-    t->job = job;
+    t->change = change;
     disk_reserve_release();
-    return worker_commit(t->worker, run_job, t, e);
+    return worker_commit(t->job->worker, run_job, t, e);
 }
 
 static int finish_job(void *ctx, struct store *s, struct err *e)
@@ -99,7 +110,7 @@ static int finish_job(void *ctx, struct store *s, struct err *e)
 
 static int finish(struct task *t, struct err *e)
 {
-    const struct erasure_report report = {&t->x, t->m->clickhouse, t->db,
+    const struct erasure_report report = {&t->x, t->job->clickhouse->target, t->job->db,
                                           t->scrub == SCRUB_REWRITTEN};
     int r = erasure_report_put(&report, &t->places, e);
 
@@ -113,28 +124,16 @@ static int finish(struct task *t, struct err *e)
 
 /* ---- waiting for ClickHouse ---- */
 
-static int check_delivering(struct task *t)
-{
-    struct paused paused;
-
-    if (t->m->clickhouse == NULL) {
-        return wait_for(t, "the engine is off and clickhouse_url is not set");
-    }
-    paused_read(t->m->data, &paused);
-    return paused.on ? wait_for(t, PAUSED) : 0;
-}
-
 static int await_backlog(struct task *t, struct err *e)
 {
     struct erasure_backlog backlog;
-    char error[WORKER_ERROR_BYTES];
-    int r = user_erasure_backlog(t->db, &t->x, &backlog, e);
+    int r = user_erasure_backlog(t->job->db, &t->x, &backlog, e);
 
     if (r != 0 || (backlog.deletions == 0 && backlog.persons == 0)) {
         return r;
     }
-    if (check_delivering(t) != 0) {
-        return POLL;
+    if (!script_may(t->job->clickhouse, USE_WRITE)) {
+        return JOB_AGAIN;
     }
     if (backlog.deletions != 0 && backlog.rejected == backlog.deletions) {
         t->blocked = true;
@@ -142,22 +141,21 @@ static int await_backlog(struct task *t, struct err *e)
                        "deletions that ClickHouse rejected: %lld; see `tallyman mutation list %s "
                        "--state rejected`",
                        (long long)backlog.rejected, t->x.project_name);
-        return POLL;
+        return JOB_AGAIN;
     }
-    worker_error(backlog.deletions != 0 ? t->m->mutations : t->m->persons, error);
-    if (error[0] != '\0') {
+    if (job_status(backlog.deletions != 0 ? JOB_MUTATIONS : JOB_PERSONS).error[0] != '\0') {
         return wait_for(t, "ClickHouse does not accept the tombstones; `tallyman status` says why");
     }
     /* The sender of persons can rest for half a minute. */
     if (backlog.persons != 0 && os_clock_mono_ns() >= t->all->next_wake_ns) {
         t->all->next_wake_ns = os_clock_mono_ns() + WAKE_NS;
-        worker_wake(t->m->persons);
+        job_wake(JOB_PERSONS);
     }
     /* A row of a person that is refused alone is no failure of the sender. */
     return (int64_t)os_clock_real_ms() - t->x.requested_ms > STALLED_MS && backlog.persons != 0
                ? wait_for(t,
                           "ClickHouse does not have the person's tombstone; see `tallyman status`")
-               : POLL;
+               : JOB_AGAIN;
 }
 
 static int forget_ids_job(void *ctx, struct store *s, struct err *e)
@@ -170,9 +168,12 @@ static int forget_ids_job(void *ctx, struct store *s, struct err *e)
 
 static int await_tombstones(struct task *t, struct err *e)
 {
-    int r = t->m->clickhouse == NULL ? check_delivering(t) : await_backlog(t, e);
+    int r = await_backlog(t, e);
 
-    return r != 0 ? r : t->x.physical ? commit(t, forget_ids_job, e) : finish(t, e);
+    if (r != 0) {
+        return r;
+    }
+    return t->x.physical ? commit(t, forget_ids_job, e) : finish(t, e);
 }
 
 /* ---- searching ---- */
@@ -263,13 +264,14 @@ static int delete_page_job(void *ctx, struct store *s, struct err *e)
 
 static int find_delivered(struct task *t, struct err *e)
 {
-    const struct erasure_search search = {t->m->clickhouse, worker_cancel(t->worker),
-                                          slice_cstr(t->x.project_name)};
-    int r = erasure_find_delivered(&search, &t->x.after_uuid, &t->page, e);
+    struct script *s = t->job->clickhouse;
+    struct slice project = slice_cstr(t->x.project_name);
+    int r = erasure_find_delivered(s, project, &t->x.after_uuid, &t->page, e);
 
-    return r != 0 || t->page.more
-               ? r
-               : erasure_count_reassigned(&search, &t->page.ids, &t->page.reassigned, e);
+    if (r != 0 || t->page.more) {
+        return r;
+    }
+    return erasure_count_reassigned(s, project, &t->page.ids, &t->page.reassigned, e);
 }
 
 static int search_page(struct task *t, struct err *e)
@@ -285,20 +287,19 @@ static int search_page(struct task *t, struct err *e)
 
     t->page.project = t->x.project;
     t->page.after = t->x.after;
-    r = r != 0 || local || t->m->clickhouse != NULL ? r : check_delivering(t);
-    r = r != 0 ? r : user_erasure_group(t->db, &t->x, &arena, &t->page.ids, e);
+    r = r != 0 ? r : user_erasure_group(t->job->db, &t->x, &arena, &t->page.ids, e);
     if (r == 0 && t->page.ids.count != 0) {
-        r = local ? find_local[t->x.step](t->db, &t->page, e) : find_delivered(t, e);
+        r = local ? find_local[t->x.step](t->job->db, &t->page, e) : find_delivered(t, e);
     }
     r = r != 0 ? r : commit(t, delete_page_job, e);
     arena_free(&arena);
     if (t->handled != 0) {
-        worker_wake(t->m->mutations);
+        job_wake(JOB_MUTATIONS);
     }
     if (r == 0 && t->x.step == ERASURE_TOMBSTONES) {
-        worker_wake(t->m->persons);
+        job_wake(JOB_PERSONS);
     }
-    return r == 0 && t->waiting[0] != '\0' ? POLL : r;
+    return r == 0 && t->waiting[0] != '\0' ? JOB_AGAIN : r;
 }
 
 /* ---- removing the bytes ---- */
@@ -314,18 +315,24 @@ static int next_step_job(void *ctx, struct store *s, struct err *e)
 /* A batch that was selected before the deletions could insert an original after the purge. */
 static int purge_rows(struct task *t, struct err *e)
 {
-    struct user_erasures *all = t->all;
+    struct purging *p = &t->all->purging;
 
-    if (takeover_unsettled_ms() > 0) {
-        t->postponed = true;
-        return wait_for(t, "the previous active node's inserts may still arrive; it continues "
-                           "takeover_settle_ms after the takeover");
+    if (!p->fenced) {
+        sink_fence(t->job->env->sink);
+        t->job->deleter->quiet_since_ns = 0;
+        p->fenced = true;
     }
-    if (!all->fenced) {
-        sink_fence(t->m->sink);
-        all->fenced = true;
+    if (!sink_passed_fence(t->job->env->sink)) {
+        return JOB_AGAIN;
     }
-    int r = sink_passed_fence(t->m->sink) ? erasure_purge_rows(&all->purge, &t->x, e) : POLL;
+    int r = erasure_purge_rows(t->job, &p->purge, &t->x, e);
+    return r != 0 ? r : commit(t, next_step_job, e);
+}
+
+static int await_parts(struct task *t, struct err *e)
+{
+    int r = erasure_purge_parts(t->job, &t->all->purging.purge, e);
+
     return r != 0 ? r : commit(t, next_step_job, e);
 }
 
@@ -357,16 +364,15 @@ static int scrub_job(void *ctx, struct store *s, struct err *e)
     if (r != 0 || sqlite3_changes(store_db(s)) != 0) {
         return r != 0 ? r : STORE_AGAIN;
     }
-    t->scrub = shrink_scrub(s, !t->all->scrubbing);
-    t->all->scrubbing = true;
+    t->scrub = shrink_scrub(s, !t->all->purging.scrubbing);
+    t->all->purging.scrubbing = true;
     return 0;
 }
 
-static int scrub_database(struct task *t, struct err *e)
+static int fill_pages(struct task *t, struct err *e)
 {
-    int r = worker_commit(t->worker, scrub_job, t, e);
-
-    return r != 0 ? r : t->scrub < SCRUB_EMPTIED ? POLL : finish(t, e);
+    t->all->purging.filling = true;
+    return commit(t, fill_job, e);
 }
 
 static int fill_again_job(void *ctx, struct store *s, struct err *e)
@@ -378,52 +384,75 @@ static int fill_again_job(void *ctx, struct store *s, struct err *e)
 }
 
 /* Each node has its own free pages, so the node that finishes must have filled them itself. */
-static int clear_database(struct task *t, struct err *e)
+static int scrub_database(struct task *t, struct err *e)
 {
-    if (t->x.step == ERASURE_FREE_PAGES) {
-        t->all->filling = true;
-        return commit(t, fill_job, e);
+    if (takeover_is_clustered() && !t->all->purging.filling) {
+        return commit(t, fill_again_job, e);
     }
-    return takeover_is_clustered() && !t->all->filling ? commit(t, fill_again_job, e)
-                                                       : scrub_database(t, e);
+    int r = worker_commit(t->job->worker, scrub_job, t, e);
+    if (r != 0) {
+        return r;
+    }
+    return t->scrub < SCRUB_EMPTIED ? JOB_AGAIN : finish(t, e);
 }
 
-static void end_purge(struct user_erasures *all)
+/* ---- the steps ---- */
+
+/* A step returns 0 after progress, JOB_AGAIN or an error. It ends in itself, in the next one, or in
+ * `also`. It does not begin while its use of ClickHouse has a hold. */
+static const struct {
+    const char *name;
+    int (*run)(struct task *t, struct err *e);
+    unsigned use;
+    enum erasure_step also;
+} steps[ERASURE_DONE] = {
+    // clang-format off
+    [ERASURE_REJECTED]   = {"rejected events",  search_page,      0,          ERASURE_REJECTED},
+    [ERASURE_QUEUED]     = {"queued events",    search_page,      0,          ERASURE_QUEUED},
+    [ERASURE_CORRECTED]  = {"corrections",      search_page,      0,          ERASURE_CORRECTED},
+    [ERASURE_DELIVERED]  = {"delivered events", search_page,      USE_READ,   ERASURE_REJECTED},
+    [ERASURE_TOMBSTONES] = {"tombstones",       await_tombstones, USE_READ,   ERASURE_DONE},
+    [ERASURE_ROWS]       = {"rows",             purge_rows,       USE_DELETE, ERASURE_ROWS},
+    [ERASURE_PARTS]      = {"replaced parts",   await_parts,      USE_WRITE,  ERASURE_PARTS},
+    [ERASURE_FREE_PAGES] = {"free pages",       fill_pages,       USE_WRITE,  ERASURE_FREE_PAGES},
+    [ERASURE_DATABASE]   = {"database",         scrub_database,   USE_WRITE,  ERASURE_FREE_PAGES},
+    // clang-format on
+};
+
+/* Only an erasure that is not physical may end at its tombstones. */
+static bool may_follow(const struct task *t)
 {
-    erasure_purge_reset(&all->purge);
-    all->purging = 0;
-    all->fenced = all->filling = all->scrubbing = false;
+    if (t->step == ERASURE_TOMBSTONES && t->x.step != t->step) {
+        return t->x.step == (t->x.physical ? ERASURE_ROWS : ERASURE_DONE);
+    }
+    return t->x.step == t->step || t->x.step == t->step + 1 || t->x.step == steps[t->step].also;
 }
 
-static int purge(struct task *t, struct err *e)
+static int run_step(struct task *t, struct err *e)
 {
-    struct user_erasures *all = t->all;
-    int r = check_delivering(t);
+    struct purging *p = &t->all->purging;
+    struct script *s = t->job->clickhouse;
 
-    if (r != 0 || (all->purging != 0 && all->purging != t->x.id)) {
-        return POLL;
+    ensure(t->step < ERASURE_DONE);
+    s->use = steps[t->step].use;
+    if (s->use != 0 && !script_may(s, s->use)) {
+        return JOB_AGAIN;
     }
-    all->purging = t->x.id;
-    all->purging_version = t->x.version;
-    all->purge.target = t->m->clickhouse;
-    all->purge.cancel = worker_cancel(t->worker);
-    if (t->x.step == ERASURE_ROWS) {
-        return purge_rows(t, e);
+    if (t->step >= ERASURE_ROWS) {
+        if (p->id != 0 && p->id != t->x.id) {
+            return JOB_AGAIN;
+        }
+        p->id = t->x.id;
+        p->version = t->x.version;
     }
-    if (t->x.step == ERASURE_PARTS) {
-        r = erasure_purge_parts(&all->purge, e);
-        return r != 0 ? r : commit(t, next_step_job, e);
-    }
-    return clear_database(t, e);
+    return steps[t->step].run(t, e);
 }
-
-/* ---- the worker ---- */
 
 /* Records what the erasure waits for. After a failure, t->x may hold changes that were undone. */
 static int save_waiting(struct task *t, struct err *e)
 {
     int64_t id = t->x.id, version = t->x.version;
-    int r = user_erasure_next(t->db, id - 1, &t->x, e);
+    int r = user_erasure_next(t->job->db, id - 1, &t->x, e);
     bool changed = r == 0 && t->x.id == id && t->x.version == version &&
                    (t->x.blocked != t->blocked || strcmp(t->x.waiting, t->waiting) != 0);
 
@@ -435,103 +464,94 @@ static int save_waiting(struct task *t, struct err *e)
 /* Returns the time until its next step. A failure goes to *failure. */
 static uint64_t advance(struct task *t, struct err *failure)
 {
-    enum erasure_step step = t->x.step;
     struct err e = {0};
-    int r = step < ERASURE_TOMBSTONES    ? search_page(t, &e)
-            : step == ERASURE_TOMBSTONES ? await_tombstones(t, &e)
-                                         : purge(t, &e);
+    int r = run_step(t, &e);
+    enum hold hold = t->job->clickhouse->hold;
 
+    script_reset(t->job->clickhouse, false);
     if (r == 0 || r == ERR_GONE) {
         return 0;
     }
-    if (r == ERR_ENGINE_UNAVAILABLE && clickhouse_is_starting(t->m->clickhouse)) {
+    if (hold == HOLD_STARTING) {
         return SLOW_MS;
+    }
+    if (hold != HOLD_NONE) {
+        t->postponed = hold_ends_by_itself(hold);
+        r = wait_for(t, hold_text(hold));
+    } else if (r == ERR_CONFLICT) {
+        (void)wait_for(t, e.text);
+    } else if (r == ERR_ENGINE_UNAVAILABLE) { /* the cause can name paths and URLs */
+        (void)wait_for(t, "a request to ClickHouse failed; `tallyman status` says why");
+    } else if (r < 0) {
+        (void)wait_for(t, "a step failed; `tallyman status` says why");
     }
     if (r < 0) {
         err_set(failure, r, "erasure %lld: %.200s", (long long)t->x.id, e.text);
-        /* The cause can name paths and URLs. */
-        (void)wait_for(t, r == ERR_CONFLICT ? e.text
-                          : r == ERR_ENGINE_UNAVAILABLE
-                              ? "a request to ClickHouse failed; `tallyman status` says why"
-                              : "a step failed; `tallyman status` says why");
     }
     if (save_waiting(t, &e) != 0 && failure->code == 0) {
         *failure = e;
     }
-    return r < 0 ? WORKER_IDLE : t->waiting[0] != '\0' || step == ERASURE_ROWS ? SLOW_MS : POLL_MS;
+    if (r < 0) {
+        return WORKER_IDLE;
+    }
+    return t->waiting[0] != '\0' || t->step == ERASURE_ROWS ? SLOW_MS : POLL_MS;
 }
 
-static uint64_t run_erasures(struct worker *worker, void *ctx)
+/* Names what an unfinished erasure waits for. True if it has stalled. */
+static bool report(struct task *t)
 {
-    struct user_erasures *all = ctx;
-    struct sqlite3 *db = store_reader_db(worker_reader(worker));
+    (void)snprintf(t->job->waiting, sizeof t->job->waiting,
+                   "erasure %lld, at the step \"%s\"%s%.140s", (long long)t->x.id,
+                   steps[t->step].name, t->waiting[0] != '\0' ? ": " : "", t->waiting);
+    if (t->waiting[0] == '\0' || t->postponed ||
+        (!t->blocked && (int64_t)os_clock_real_ms() - t->x.requested_ms <= STALLED_MS)) {
+        return false;
+    }
+    problem_raise(&stalled, "", "erasure %lld of project %s: %s", (long long)t->x.id,
+                  t->x.project_name, t->waiting);
+    return true;
+}
+
+int user_erasures_step(struct job *job, struct err *e)
+{
+    struct erasures *all = JOB_STATE(job, struct erasures);
+    const atomic_bool *cancel = worker_cancel(job->worker);
     struct task *t = calloc(1, sizeof *t);
-    struct err failure = {0};
     uint64_t wait_ms = WORKER_IDLE;
     bool is_stalled = false, purges = false;
 
     if (t == NULL) {
-        return worker_failed(worker, "out of memory for an erasure");
+        return err_set(e, ERR_NO_MEMORY, "out of memory for an erasure");
     }
-    for (int64_t after = 0; !atomic_load(worker_cancel(worker)); after = t->x.id) {
+    for (int64_t after = 0; !atomic_load(cancel); after = t->x.id) {
         memset(t, 0, sizeof *t);
+        t->job = job;
         t->all = all;
-        t->m = all->m;
-        t->worker = worker;
-        t->db = db;
-        if (user_erasure_next(db, after, &t->x, &failure) != 0 || t->x.id == 0) {
+        if (user_erasure_next(job->db, after, &t->x, e) != 0 || t->x.id == 0) {
             break;
         }
-        if (t->x.id == all->purging && t->x.version != all->purging_version) {
-            end_purge(all);
+        t->step = t->x.step;
+        if (t->x.id == all->purging.id && t->x.version != all->purging.version) {
+            all->purging = (struct purging){0};
         }
-        uint64_t next_ms = advance(t, &failure);
+        uint64_t next_ms = advance(t, e);
         wait_ms = MIN(wait_ms, next_ms);
-        purges = purges || t->x.id == all->purging;
+        purges = purges || t->x.id == all->purging.id;
         buf_free(&t->places);
-        if (!is_stalled && t->waiting[0] != '\0' && !t->postponed &&
-            (t->blocked || (int64_t)os_clock_real_ms() - t->x.requested_ms > STALLED_MS)) {
-            is_stalled = true;
-            problem_raise(&stalled, "", "erasure %lld of project %s: %s", (long long)t->x.id,
-                          t->x.project_name, t->waiting);
-        }
+        is_stalled = is_stalled || report(t);
     }
     free(t);
     if (!purges) {
-        end_purge(all);
+        all->purging = (struct purging){0};
     }
-    if (failure.code != 0 && !atomic_load(worker_cancel(worker))) {
-        uint64_t backoff_ms = worker_failed(worker, failure.text);
-
-        problem_raise(&stalled, "", "%s", failure.text);
-        return wait_ms == 0 ? 0 : MIN(MAX(wait_ms, SLOW_MS), backoff_ms);
+    job->next_ms = wait_ms;
+    if (e->code != 0 && !atomic_load(cancel)) {
+        problem_raise(&stalled, "", "%s", e->text);
+        job->next_ms = wait_ms == 0 ? 0 : MAX(wait_ms, SLOW_MS);
+        return e->code;
     }
-    worker_succeeded(worker);
     if (!is_stalled) {
         problem_clear(&stalled, NULL);
     }
-    return wait_ms;
-}
-
-int user_erasures_start(struct user_erasures *all, struct manage *m, struct http_server *server,
-                        struct err *e)
-{
-    const struct worker_options options = {.name = "erasures",
-                                           .data = m->data,
-                                           .store = m->store,
-                                           .server = server,
-                                           .step = run_erasures,
-                                           .ctx = all};
-
-    *all = (struct user_erasures){.m = m};
-    return worker_start(&options, &m->erasures, e);
-}
-
-void user_erasures_stop(struct user_erasures *all)
-{
-    if (all->m != NULL) {
-        worker_stop(all->m->erasures);
-        all->m->erasures = NULL;
-        end_purge(all);
-    }
+    return wait_ms == WORKER_IDLE ? 0 : JOB_AGAIN;
 }

@@ -1,5 +1,6 @@
 /* Removes the exported objects of a deleted project, including those of pipelines deleted earlier.
  * A window's manifest sorts before its files, so no manifest is left that lists a missing file. */
+#include "events/clickhouse/hold.h"
 #include "os/os.h"
 #include "pipeline/export_internal.h"
 #include "pipeline/secrets.h"
@@ -89,7 +90,7 @@ static int delete_objects(struct purge *p, struct err *e)
 
     paused_read(p->all->data, &sinks);
     if (sinks.on) {
-        return err_set(e, ERR_NOT_READY, "delivery is paused; run `tallyman sinks resume`");
+        return err_set(e, ERR_NOT_READY, "%s", hold_text(HOLD_PAUSED));
     }
     p->channel = pipelines_open_channel(p->all);
     if (p->channel < 0) {

@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <zlib.h>
 
-#include "events/clickhouse/statement.h"
+#include "events/clickhouse/script.h"
 #include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "pipeline/export_internal.h"
@@ -38,44 +38,32 @@ static atomic_int readers;
 
 struct reading {
     struct export_step *x;
-    struct clickhouse *connection;
-    struct buf sql, result;
+    struct script script;
     int64_t earliest_ms;
 };
 
 static int run_query(struct reading *q, bool verbatim, struct err *e)
 {
-    const struct pipeline_run *run = q->x->run;
-    const struct statement statement = {.sql = &q->sql,
-                                        .output = &q->result,
-                                        .verbatim = verbatim,
-                                        .output_bytes_max = EXPORT_OBJECT_MAX,
-                                        .cancel = run->cancel,
-                                        .connection = &q->connection};
-    struct sink_result result;
-    bool ok = statement_run(run->all->clickhouse, &statement, &result);
+    struct script *s = &q->script;
 
-    buf_clear(&q->sql);
-    if (!ok && result.code == CODE_MEMORY_LIMIT) {
+    s->target = q->x->run->all->clickhouse;
+    s->cancel = q->x->run->cancel;
+    s->verbatim = verbatim;
+    s->output_bytes_max = EXPORT_OBJECT_MAX;
+    if (script_send(s) && s->output.len == 0) {
+        script_fail(s, "the result is empty");
+    }
+    if (s->failed && s->result.code == CODE_MEMORY_LIMIT) {
         q->x->state->file_rows = q->x->state->file_rows / 2 + 1;
     }
-    if (!ok || q->result.len == 0) {
-        return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse: %s",
-                       ok ? "the result is empty" : result.text);
-    }
-    return 0;
-}
-
-static int64_t number(const struct reading *q, const char *column)
-{
-    return statement_number(buf_slice(&q->result), column);
+    return script_error(s, "ClickHouse: ", e);
 }
 
 static void put_comparison(struct reading *q, const char *left, struct slice value)
 {
     if (value.len > 0) {
-        buf_put_cstr(&q->sql, left);
-        statement_put_string(&q->sql, value);
+        buf_put_cstr(&q->script.sql, left);
+        statement_put_string(&q->script.sql, value);
     }
 }
 
@@ -88,15 +76,15 @@ static int find_earliest(struct reading *q, struct err *e)
     if (w->mark == w->previous_mark || w->start_ms == q->x->bucket.settings.start_ms) {
         return 0;
     }
-    buf_printf(&q->sql,
+    buf_printf(&q->script.sql,
                "SELECT count() AS n, toUnixTimestamp64Milli(min(received_at)) AS ms FROM " TABLE
                " WHERE event_id > %" PRId64 " AND event_id <= %" PRId64 " AND received_at >= " TIME
                " AND received_at < " TIME,
                w->previous_mark, w->mark, q->x->bucket.settings.start_ms, w->start_ms);
     put_comparison(q, " AND project = ", slice_cstr(q->x->run->row.project_name));
     int r = run_query(q, false, e);
-    if (number(q, "n") > 0) {
-        q->earliest_ms = number(q, "ms");
+    if (script_column(&q->script, "n") > 0) {
+        q->earliest_ms = script_column(&q->script, "ms");
     }
     return r;
 }
@@ -114,7 +102,7 @@ int export_is_outdated(struct export_step *x, bool *outdated, struct err *e)
                     &mutated, e);
 
     if (r == 0 && mutated != 0) {
-        buf_printf(&q.sql,
+        buf_printf(&q.script.sql,
                    "SELECT count() AS n FROM " TABLE " WHERE revision > %" PRId64
                    " AND event_id <= %" PRId64 " AND received_at >= " TIME
                    " AND received_at < " TIME " AND (received_at >= " TIME " OR event_id > %" PRId64
@@ -124,10 +112,8 @@ int export_is_outdated(struct export_step *x, bool *outdated, struct err *e)
         put_comparison(&q, " AND project = ", slice_cstr(x->run->row.project_name));
         r = run_query(&q, false, e);
     }
-    *outdated = r == 0 && number(&q, "n") != 0;
-    clickhouse_free(q.connection);
-    buf_free(&q.sql);
-    buf_free(&q.result);
+    *outdated = r == 0 && script_column(&q.script, "n") != 0;
+    script_end(&q.script);
     return r;
 }
 
@@ -136,13 +122,13 @@ static void put_window(struct reading *q, struct slice after_uuid)
 {
     const struct export_run *w = &q->x->window;
 
-    buf_printf(&q->sql,
+    buf_printf(&q->script.sql,
                " FROM " TABLE " FINAL PREWHERE received_at >= " TIME " AND received_at < " TIME
                " WHERE is_deleted = 0 AND event_id <= %" PRId64 " AND (received_at >= " TIME
                " OR event_id > %" PRId64 ")",
                q->earliest_ms, w->end_ms, w->mark, w->start_ms, w->previous_mark);
     /* Under FINAL, a condition on the time alone does not skip other months. */
-    buf_printf(&q->sql,
+    buf_printf(&q->script.sql,
                " AND _partition_id >= toString(toYYYYMM(" TIME "))"
                " AND _partition_id <= toString(toYYYYMM(" TIME "))",
                q->earliest_ms, w->end_ms);
@@ -156,18 +142,18 @@ static int measure_range(struct reading *q, struct export_file *out, struct err 
     int64_t *limit = &q->x->state->file_rows;
 
     *limit = *limit > 0 && *limit < FILE_ROWS ? *limit : FILE_ROWS;
-    buf_printf(&q->sql,
+    buf_printf(&q->script.sql,
                "SELECT count() AS n, max(uuid) AS last FROM ("
                "SELECT uuid, sum(size) OVER (ORDER BY uuid) - size AS before FROM ("
                "SELECT uuid, byteSize(" EVENTS_VIEW_COLUMNS ") + %d AS size",
                ROW_OVERHEAD);
     put_window(q, q->x->window.last_uuid);
-    buf_printf(&q->sql,
+    buf_printf(&q->script.sql,
                " ORDER BY project, uuid LIMIT %" PRId64 ")) WHERE before < %" PRId64 SETTINGS,
                *limit, FILE_BYTES);
     int r = run_query(q, false, e);
-    out->rows = number(q, "n");
-    if (r == 0 && !json_member_text(buf_slice(&q->result), SLICE("last"), out->last_uuid,
+    out->rows = script_column(&q->script, "n");
+    if (r == 0 && !json_member_text(buf_slice(&q->script.output), SLICE("last"), out->last_uuid,
                                     sizeof out->last_uuid)) {
         return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse: the result is malformed");
     }
@@ -177,11 +163,11 @@ static int measure_range(struct reading *q, struct export_file *out, struct err 
 /* Deletions may lower the count while a window is written, but nothing may raise it. */
 static int check_total(struct reading *q, struct err *e)
 {
-    buf_put_cstr(&q->sql, "SELECT count() AS n");
+    buf_put_cstr(&q->script.sql, "SELECT count() AS n");
     put_window(q, SLICE(""));
-    buf_put_cstr(&q->sql, SETTINGS);
+    buf_put_cstr(&q->script.sql, SETTINGS);
     int r = run_query(q, false, e);
-    if (r == 0 && number(q, "n") > q->x->window.rows) {
+    if (r == 0 && script_column(&q->script, "n") > q->x->window.rows) {
         return err_set(e, ERR_CHECKSUM_MISMATCH, "ClickHouse has more rows than were written");
     }
     return r;
@@ -223,16 +209,16 @@ static int encode_range(struct reading *q, struct export_file *out, struct err *
     bool parquet = q->x->bucket.settings.parquet;
 
     /* Parquet readers and ClickHouse versions disagree on the UUID type. */
-    buf_put_cstr(&q->sql,
+    buf_put_cstr(&q->script.sql,
                  "SELECT * REPLACE(toString(uuid) AS uuid) FROM (SELECT " EVENTS_VIEW_COLUMNS);
     put_window(q, q->x->window.last_uuid);
     put_comparison(q, " AND uuid <= ", slice_cstr(out->last_uuid));
-    buf_printf(&q->sql, ")" SETTINGS "%s", parquet ? AS_PARQUET : AS_JSON_LINES);
+    buf_printf(&q->script.sql, ")" SETTINGS "%s", parquet ? AS_PARQUET : AS_JSON_LINES);
     int r = run_query(q, true, e);
     if (r != 0) {
         return r;
     }
-    struct slice bytes = buf_slice(&q->result);
+    struct slice bytes = buf_slice(&q->script.output);
     if ((parquet ? parquet_row_count(bytes) : count_lines(bytes)) != out->rows) {
         return err_set(e, ERR_ENGINE_UNAVAILABLE,
                        "ClickHouse: a file does not hold the %" PRId64 " rows counted before",
@@ -242,8 +228,7 @@ static int encode_range(struct reading *q, struct export_file *out, struct err *
     if (!parquet) {
         return gzip(bytes, &out->bytes, e);
     }
-    out->bytes = q->result;
-    q->result = (struct buf){0};
+    script_take_output(&q->script, &out->bytes);
     return 0;
 }
 
@@ -267,9 +252,7 @@ int export_next_file(struct export_step *x, struct export_file *out, struct err 
     } else if (r == 0 && x->window.file_count > 0) {
         r = check_total(&q, e);
     }
-    clickhouse_free(q.connection);
-    buf_free(&q.sql);
-    buf_free(&q.result);
+    script_end(&q.script);
     atomic_fetch_sub(&readers, 1);
     return r;
 }

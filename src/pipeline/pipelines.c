@@ -10,8 +10,8 @@
 #include "os/os.h"
 #include "pipeline/run.h"
 #include "pipeline/source.h"
-#include "pipeline/watch.h"
 #include "store/pipelines/held.h"
+#include "worker/job.h"
 
 static int start_run(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
@@ -107,8 +107,8 @@ static void follow_rows(struct pipelines *all)
     }
     int r = sql_each(store_db(all->store), "SELECT id FROM pipelines WHERE id > ?1 ORDER BY id",
                      SQL_ARGS(SQL_INT(all->started_through)), start_run, all, &e);
-    if (r == 0 && all->runs != NULL && all->watch == NULL) {
-        r = pipeline_watch_start(all, &all->watch, &e);
+    if (all->runs != NULL && !atomic_exchange(&all->watched, true)) {
+        job_wake(JOB_PIPELINE_WATCH);
     }
     if (wake_changed_runs(all, &e) != 0 || r != 0) {
         log_line(LOG_WARN, "pipeline", "a pipeline cannot start or change yet: %s", e.text);
@@ -210,8 +210,6 @@ void pipelines_changed(struct pipelines *all, int64_t id)
 
 void pipelines_stop(struct pipelines *all)
 {
-    pipeline_watch_stop(all->watch);
-    all->watch = NULL;
     all->store = NULL;
     while (all->runs != NULL) {
         remove_run(&all->runs);

@@ -24,13 +24,13 @@ struct pipelines {
     int relay;                  /* the control socket, or -1 */
 
     /* For the watcher (watch.h). Any thread. */
+    atomic_bool watched;            /* a pipeline has started */
     atomic_bool waiting_for_resume; /* a pipeline found all deliveries paused */
     atomic_bool reads_artifacts;    /* a pipeline has that source */
 
     /* Event loop only. */
     struct pipeline_run *runs; /* by falling id */
-    struct pipeline_watch *watch;
-    int64_t store_changes; /* when the runs were last compared with their rows */
+    int64_t store_changes;     /* when the runs were last compared with their rows */
     uint64_t history_events;
     int64_t started_through; /* ids only rise */
     bool trimming;

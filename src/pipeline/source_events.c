@@ -9,7 +9,7 @@
 
 #include "base/problem.h"
 #include "events/clickhouse/event_parts.h"
-#include "events/clickhouse/statement.h"
+#include "events/clickhouse/script.h"
 #include "events/schema/events_schema.h"
 #include "pipeline/event_item.h"
 #include "store/pipelines/held.h"
@@ -149,32 +149,25 @@ static void put_range(struct buf *sql, const struct page *page, int64_t through)
 /* Reads the events up to *through, and lowers it if they are too many. */
 static int query_remote(const struct page *page, int64_t *through, struct buf *rows, struct err *e)
 {
-    struct sink_result result = {.text = "none is configured"};
-    struct buf sql = {0};
+    struct script s = {.target = page->all->clickhouse, .cancel = page->cancel};
     struct slice row = {0};
     size_t limit = REMOTE_ROWS_MAX, count = 0;
 
     /* A result that is too large fails, so try again with fewer rows. */
-    for (limit = page->all->clickhouse != NULL ? limit : 0; limit > 0; limit /= 10) {
-        const struct statement statement = {.sql = &sql,
-                                            .output = rows,
-                                            .cancel = page->cancel,
-                                            .output_bytes_max = limit > 1 ? REMOTE_BYTES_MAX
-                                                                          : REMOTE_ROW_BYTES_MAX};
-
-        buf_clear(rows);
-        buf_clear(&sql);
-        buf_put_cstr(&sql, "SELECT " EVENT_ITEM_SELECT ", is_deleted");
-        put_range(&sql, page, *through);
-        buf_printf(&sql, " LIMIT %zu", limit);
-        if (statement_run(page->all->clickhouse, &statement, &result)) {
+    for (; limit > 0; limit /= 10) {
+        script_recover(&s);
+        s.output_bytes_max = limit > 1 ? REMOTE_BYTES_MAX : REMOTE_ROW_BYTES_MAX;
+        buf_put_cstr(&s.sql, "SELECT " EVENT_ITEM_SELECT ", is_deleted");
+        put_range(&s.sql, page, *through);
+        buf_printf(&s.sql, " LIMIT %zu", limit);
+        if (script_send(&s)) {
             break;
         }
     }
-    buf_free(&sql);
-    if (limit == 0) {
-        return err_set(e, ERR_ENGINE_UNAVAILABLE, "cannot read past events from ClickHouse: %s",
-                       result.text);
+    script_take_output(&s, rows);
+    script_end(&s);
+    if (s.failed) {
+        return script_error(&s, "cannot read past events from ClickHouse: ", e);
     }
     for (struct slice rest = buf_slice(rows); statement_next_row(&rest, &row);) {
         count++;

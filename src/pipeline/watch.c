@@ -6,6 +6,7 @@
 #include "files/package/delivery.h"
 #include "os/file.h"
 #include "os/os.h"
+#include "pipeline/pipelines.h"
 #include "pipeline/secrets.h"
 #include "pipeline/source.h"
 #include "store/paused.h"
@@ -19,7 +20,6 @@
 
 struct pipeline_watch {
     struct pipelines *all;
-    struct worker *worker;
     bool wake_due;
     struct pipeline_key key; /* zeroed while it cannot be loaded */
     int64_t clock_offset_ms;
@@ -97,50 +97,24 @@ static void check_feed(struct pipeline_watch *w, uint64_t now_ms)
     }
 }
 
-static uint64_t step(struct worker *worker, void *ctx)
+int pipeline_watch_step(struct job *job, struct err *e)
 {
-    struct pipeline_watch *w = ctx;
-    uint64_t now_ms = os_clock_mono_ns() / 1000000;
+    struct pipeline_watch *w = JOB_STATE(job, struct pipeline_watch);
+    uint64_t now_ms = os_clock_mono_ns() / NS_PER_MS;
 
-    (void)worker;
+    (void)e;
+    w->all = job->env->pipelines;
+    if (!atomic_load(&w->all->watched)) {
+        return 0;
+    }
     w->wake_due = clock_stepped(w, now_ms) || w->wake_due;
     w->wake_due = key_changed(w) || w->wake_due;
     w->wake_due = resumed(w) || w->wake_due;
     w->wake_due = w->wake_due && !http_post(w->all->server, wake_all, w->all);
-    if (!atomic_load(&w->all->reads_artifacts)) {
-        return CHECK_MS;
+    job->next_ms = CHECK_MS;
+    if (atomic_load(&w->all->reads_artifacts)) {
+        check_feed(w, now_ms);
+        job->next_ms = FEED_CHECK_MS;
     }
-    check_feed(w, now_ms);
-    return FEED_CHECK_MS;
-}
-
-int pipeline_watch_start(struct pipelines *all, struct pipeline_watch **out, struct err *e)
-{
-    struct pipeline_watch *w = calloc(1, sizeof *w);
-    const struct worker_options options = {.name = "pipeline-watch",
-                                           .data = all->data,
-                                           .store = all->store,
-                                           .server = all->server,
-                                           .step = step,
-                                           .ctx = w};
-
-    if (w == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "out of memory");
-    }
-    w->all = all;
-    int r = worker_start(&options, &w->worker, e);
-    if (r != 0) {
-        free(w);
-        return r;
-    }
-    *out = w;
     return 0;
-}
-
-void pipeline_watch_stop(struct pipeline_watch *watch)
-{
-    if (watch != NULL) {
-        worker_stop(watch->worker);
-        free(watch);
-    }
 }

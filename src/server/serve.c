@@ -24,6 +24,7 @@
 #include "cluster/membership.h"
 #include "history/journal/journal.h"
 #include "http/http.h"
+#include "jobs/jobs.h"
 #include "os/os.h"
 #include "os/owner.h"
 #include "server/serve_capture.h"
@@ -60,12 +61,8 @@ static void open_late(struct serve *sv)
 static void start_delivery_late(struct serve *sv)
 {
     struct err e = {0};
-    worker_stop(sv->checks);
-    sv->checks = NULL;
-    worker_stop(sv->pruning);
-    sv->pruning = NULL;
-    worker_stop(sv->gap_filter);
-    sv->gap_filter = NULL;
+    delivery_cancel(&sv->delivery);
+    jobs_stop();
     delivery_stop(&sv->delivery); /* what a try before left */
     if (serve_start_delivery(sv, &e) == 0) {
         sv->delivery_due = false;
@@ -260,52 +257,33 @@ static struct spawner *spawner_of(struct serve *sv)
     return sv->spawner.fd >= 0 ? &sv->spawner : NULL;
 }
 
-/* Puts their problems into the log even if nobody reads the status or the metrics. */
-static uint64_t check_databases(struct worker *worker, void *ctx)
-{
-    const struct serve *sv = ctx;
-
-    (void)worker;
-    checks_stored(sv->config->data);
-    return CHECKS_STORED_INTERVAL_MS;
-}
-
 int serve_start_delivery(struct serve *sv, struct err *e)
 {
     int r = delivery_start(&sv->delivery, sv->config, spawner_of(sv), sv->store, sv->server, e);
     sv->manage.sink = sv->delivery.sink;
     sv->manage.clickhouse = r == 0 && sv->delivery.sink != NULL ? &sv->delivery.target : NULL;
-    sv->manage.mutations = sv->delivery.mutations;
-    sv->manage.persons = sv->delivery.persons;
-    sv->manage.expiry = sv->delivery.expirer;
     sv->manage.query.engine_socket = sv->delivery.embedded ? sv->delivery.socket : NULL;
     sv->manage.query.running_max = sv->config->engine_budget.queries;
     sv->manage.query.project_running_max = sv->config->engine_budget.project_queries;
-    sv->manage.query.readers = sv->delivery.reader_secret != NULL ? &sv->delivery.readers : NULL;
+    sv->manage.query.readers = sv->delivery.has_readers ? &sv->delivery.readers : NULL;
     capture_set_clickhouse(sv->capture, sv->manage.clickhouse);
-    if (r == 0 && sv->manage.clickhouse != NULL && sv->config->receipts_max > 0) {
-        sv->pruner = (struct receipt_pruner){.target = sv->manage.clickhouse,
-                                             .store = sv->store,
-                                             .receipts_max = sv->config->receipts_max,
-                                             .min_age_ms = sv->config->receipts_min_age_ms};
-        r = receipt_pruner_start(&sv->pruner, sv->server, &sv->pruning, e);
+    struct job_env env = {.data = sv->config->data,
+                          .store = sv->store,
+                          .server = sv->server,
+                          .clickhouse = sv->manage.clickhouse,
+                          .sink = sv->manage.sink,
+                          .readers = sv->manage.query.readers,
+                          .capture = sv->capture,
+                          .pipelines = sv->manage.pipelines,
+                          .tus = sv->artifacts.door,
+                          .uploads = sv->manage.uploads,
+                          .tiered = sv->config->cold_url[0] != '\0',
+                          .receipts_max = sv->config->receipts_max,
+                          .receipts_min_age_ms = sv->config->receipts_min_age_ms};
+    if (env.clickhouse != NULL && !sv->delivery.embedded) {
+        r = capture_find_gaps(sv->capture, &env.restored, e);
     }
-    if (r == 0 && sv->manage.clickhouse != NULL && !sv->delivery.embedded) {
-        r = capture_start_gap_filter(sv->capture, sv->server, &sv->gap_filter, e);
-    }
-    if (r == 0) {
-        r = user_erasures_start(&sv->erasures, &sv->manage, sv->server, e);
-    }
-    if (r == 0) {
-        r = project_cleanup_start(&sv->cleanup, &sv->manage, sv->artifacts.door, sv->server, e);
-    }
-    const struct worker_options checks = {.name = "checks",
-                                          .data = sv->config->data,
-                                          .store = sv->store,
-                                          .server = sv->server,
-                                          .step = check_databases,
-                                          .ctx = sv};
-    return r != 0 ? r : worker_start(&checks, &sv->checks, e);
+    return r != 0 ? r : jobs_start(&env, e);
 }
 
 static void fill_manage(struct serve *sv, const struct config *c)
@@ -383,13 +361,8 @@ static void stop_workers(struct serve *sv)
     if (sv->store != NULL) {
         store_finish(sv->store); /* no loop is left to wake a turn that waits */
     }
-    worker_stop(sv->checks);
-    sv->checks = NULL;
-    worker_stop(sv->pruning);
-    worker_stop(sv->gap_filter);
-    worker_stop(sv->manage.cleanup);
-    sv->manage.cleanup = NULL;
-    user_erasures_stop(&sv->erasures);
+    delivery_cancel(&sv->delivery);
+    jobs_stop();
 }
 
 /* From open stores to the end of the loop. */
@@ -432,7 +405,6 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
     artifacts_stop(&sv->artifacts);
     delivery_stop(&sv->delivery);
     sv->manage.sink = NULL;
-    sv->manage.mutations = sv->manage.persons = sv->manage.expiry = NULL;
     manage_end(&sv->manage);
     if (sv->store != NULL) {
         /* What clients that were cut off had asked for: their requests go with the server. */

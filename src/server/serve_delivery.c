@@ -180,40 +180,6 @@ static void start_engine(struct delivery *d)
     log_line(LOG_INFO, "serve", "engine library %s", d->library);
 }
 
-static int start_expiry(struct delivery *d, struct store *store, struct http_server *server,
-                        struct err *e)
-{
-    const struct worker_options options = {.name = "retention",
-                                           .data = d->config->data,
-                                           .store = store,
-                                           .server = server,
-                                           .starting = &d->starting,
-                                           .step = expiry_step,
-                                           .ctx = &d->expiry};
-
-    d->expiry = (struct expiry){.target = &d->target, .tiered = d->config->cold_url[0] != '\0'};
-    return worker_start(&options, &d->expirer, e);
-}
-
-static int start_senders(struct delivery *d, struct store *store, struct http_server *server,
-                         struct err *e)
-{
-    struct worker_options options = {.name = "mutations",
-                                     .data = d->config->data,
-                                     .store = store,
-                                     .server = server,
-                                     .starting = &d->starting,
-                                     .step = mutation_sender_step,
-                                     .ctx = &d->mutation_sender};
-
-    d->mutation_sender.target = d->person_sender.target = &d->target;
-    int r = worker_start(&options, &d->mutations, e);
-    options.name = "persons";
-    options.step = person_sender_step;
-    options.ctx = &d->person_sender;
-    return r != 0 ? r : worker_start(&options, &d->persons, e);
-}
-
 static int start_sink(struct delivery *d, struct store *store, struct http_server *server,
                       struct err *e)
 {
@@ -244,50 +210,27 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
     };
     int r = 0;
     if (d->embedded || strcmp(c->query_table, "auto") != 0) {
-        r = query_table_start(&d->target, strcmp(c->query_table, "off") != 0, store, server, e);
+        r = query_table_open(&d->target, strcmp(c->query_table, "off") != 0, store, e);
     }
     if (r == 0 && d->embedded) {
-        r = guard_start(&d->target, &d->person_sender.stale, store, server, e);
+        guard_attach(&d->target);
     }
     r = r != 0 ? r : clickhouse_new(&d->target, &d->clickhouse, e);
     if (r == 0) {
         r = sink_start(&so, &clickhouse_adapter, d->clickhouse, store, server, &d->sink, e);
     }
-    r = r != 0 ? r : start_senders(d, store, server, e);
-    r = r != 0 ? r : start_expiry(d, store, server, e);
-    if (r == 0 && d->embedded) {
-        const struct worker_options wo = {.name = "engine-space",
-                                          .data = c->data,
-                                          .store = store,
-                                          .server = server,
-                                          .step = engine_space_step,
-                                          .ctx = &d->space};
-        d->space.target = &d->target;
-        r = worker_start(&wo, &d->space_keeper, e);
-    }
     return r;
 }
 
-static int start_readers(struct delivery *d, struct store *store, struct http_server *server,
-                         struct err *e)
+static void prepare_readers(struct delivery *d)
 {
     const struct config *c = d->config;
-    const struct worker_options options = {.name = "readers",
-                                           .data = c->data,
-                                           .store = store,
-                                           .server = server,
-                                           .step = readers_step,
-                                           .ctx = &d->readers,
-                                           .small_commits = true};
-    if (strcmp(c->clickhouse_readers, "off") == 0) {
-        return 0;
-    }
+
+    d->has_readers = strcmp(c->clickhouse_readers, "off") != 0;
     d->readers.writer = d->target;
-    d->readers.writer.query_table = NULL;
     d->readers.limits =
         (struct reader_limits){c->query_time_ms, c->query_rows_max, c->query_bytes_max};
     d->readers.managed = strcmp(c->clickhouse_readers, "sql") == 0;
-    return worker_start(&options, &d->reader_secret, e);
 }
 
 int delivery_start(struct delivery *d, const struct config *c, struct spawner *spawner,
@@ -315,7 +258,8 @@ int delivery_start(struct delivery *d, const struct config *c, struct spawner *s
         guard_retire(c->data);
     }
     r = start_sink(d, store, server, e);
-    return r != 0 ? r : start_readers(d, store, server, e);
+    prepare_readers(d);
+    return r;
 }
 
 void delivery_committed(struct delivery *d, const struct store *store)
@@ -394,10 +338,7 @@ void delivery_tick(struct delivery *d)
     }
     if (d->wakes_left > 0 && d->sink != NULL) {
         d->wakes_left--;
-        worker_wake(d->mutations);
-        worker_wake(d->persons);
-        worker_wake(d->expirer);
-        query_table_wake(d->target.query_table);
+        jobs_wake();
         sink_get_status(d->sink, &st);
         if (!st.connected) {
             sink_retry_now(d->sink);
@@ -450,24 +391,14 @@ void delivery_engine_status(void *ctx, struct manage_engine *out)
     }
 }
 
-void delivery_stop(struct delivery *d)
+void delivery_cancel(struct delivery *d)
 {
-    worker_stop(d->expirer);
-    d->expirer = NULL;
     guard_stop();
     query_table_stop(d->target.query_table);
-    worker_stop(d->space_keeper);
-    d->space_keeper = NULL;
-    worker_stop(d->reader_secret);
-    d->reader_secret = NULL;
-    worker_stop(d->persons);
-    d->persons = NULL;
-    clickhouse_free(d->person_sender.connection);
-    d->person_sender.connection = NULL;
-    worker_stop(d->mutations);
-    d->mutations = NULL;
-    clickhouse_free(d->mutation_sender.connection);
-    d->mutation_sender.connection = NULL;
+}
+
+void delivery_stop(struct delivery *d)
+{
     if (d->sink != NULL) {
         sink_stop(d->sink);
         d->sink = NULL;

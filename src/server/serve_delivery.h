@@ -8,12 +8,8 @@
 
 #include "api/manage.h"
 #include "config/config.h"
-#include "events/cleanup/engine_space.h"
-#include "events/cleanup/expiry.h"
 #include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/readers/readers.h"
-#include "events/mutations/mutation_sender.h"
-#include "events/persons/person_sender.h"
 #include "server/child.h"
 #include "server/spawner.h"
 
@@ -37,14 +33,8 @@ struct delivery {
     char budget_args[3][24];
     char *argv[DELIVERY_ARGS_MAX];
     struct clickhouse_options target;
-    struct mutation_sender mutation_sender;
-    struct readers readers;       /* queries may use it after delivery_stop */
-    struct worker *reader_secret; /* NULL: clickhouse_readers is off */
-    struct person_sender person_sender;
-    struct engine_space space;
-    struct expiry expiry;
-    struct worker *expirer;
-    struct worker *mutations, *persons, *space_keeper;
+    struct readers readers; /* queries may use it after delivery_stop */
+    bool has_readers;       /* clickhouse_readers is not off */
     struct clickhouse *clickhouse;
     struct sink *sink; /* NULL: nothing is delivered (engine off and no clickhouse_url) */
 };
@@ -64,7 +54,9 @@ void delivery_tick(struct delivery *d);
 void delivery_follow_pause(struct delivery *d);
 /* For manage: how the engine is. ctx is a struct delivery. */
 void delivery_engine_status(void *ctx, struct manage_engine *out);
-/* The sink ends first (what it delivered is recorded), then the engine. After http_run. */
+/* Cancels the work that jobs share with requests. Call it before jobs_stop. */
+void delivery_cancel(struct delivery *d);
+/* The sink ends first (what it delivered is recorded), then the engine. After jobs_stop. */
 void delivery_stop(struct delivery *d);
 
 #endif

@@ -3,11 +3,8 @@
 #define SERVER_SERVE_INTERNAL_H
 
 #include "api/manage.h"
-#include "events/cleanup/receipt_pruner.h"
 #include "events/ingest/capture.h"
 #include "history/ingest/history.h"
-#include "jobs/project_cleanup.h"
-#include "jobs/user_erasures.h"
 #include "server/serve_artifacts.h"
 #include "server/serve_cluster.h"
 #include "server/serve_delivery.h"
@@ -28,10 +25,6 @@ struct serve {
     struct delivery delivery;
     struct artifacts artifacts;
     struct serve_pipelines pipelines;
-    struct project_cleanup cleanup;
-    struct user_erasures erasures;
-    struct receipt_pruner pruner;
-    struct worker *pruning, *gap_filter, *checks;
     struct spawner spawner;
     bool spawner_lost; /* the sandbox forbids starting another, so the server exits */
     struct sandbox_state sandbox;

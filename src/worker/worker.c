@@ -27,7 +27,7 @@ struct worker {
     struct worker_options options;
     struct store_reader *reader;
     pthread_t thread;
-    atomic_bool stop, fence;
+    atomic_bool stop;
     atomic_bool notified; /* since the latest step began */
     uint64_t failures;
     worker_job_fn *run;
@@ -143,7 +143,6 @@ static void *thread_main(void *arg)
     struct worker *w = arg;
 
     while (!atomic_load(&w->stop)) {
-        atomic_store(&w->fence, false);
         if (w->options.store != NULL && !store_is_current(w->options.store)) {
             wait_for(w, OUTAGE_POLL_MS);
             continue;
@@ -216,19 +215,6 @@ void worker_notify(struct worker *w)
     }
 }
 
-void worker_fence(struct worker *w)
-{
-    if (w != NULL) {
-        atomic_store(&w->fence, true);
-        worker_wake(w);
-    }
-}
-
-bool worker_passed_fence(struct worker *w)
-{
-    return w == NULL || !atomic_load(&w->fence);
-}
-
 struct store_reader *worker_reader(struct worker *w)
 {
     return w->reader;
@@ -243,9 +229,6 @@ const atomic_bool *worker_cancel(struct worker *w)
 
 uint64_t worker_failed(struct worker *w, const char *text)
 {
-    if (w->options.starting != NULL && atomic_load(w->options.starting)) {
-        return BACKOFF_MIN_MS;
-    }
     mutex_lock(&w->lock);
     bool changed = strncmp(w->error, text, sizeof w->error - 1) != 0;
     (void)snprintf(w->error, sizeof w->error, "%s", text);

@@ -21,9 +21,6 @@ struct worker_options {
     /* Returns the milliseconds to wait before the next call, or WORKER_IDLE. */
     uint64_t (*step)(struct worker *worker, void *ctx);
     void *ctx;
-    /* Optional. While it is true, what the step needs is still starting, so failures are retried
-     * without being recorded. */
-    const atomic_bool *starting;
     bool small_commits; /* they join the next transaction, ahead of background work */
 };
 
@@ -32,17 +29,14 @@ int worker_start(const struct worker_options *options, struct worker **out,
                  struct err *e) MUST_CHECK;
 /* Cancels the step, joins the thread and frees the worker. NULL is allowed. */
 void worker_stop(struct worker *w);
+
+/* ---- any thread ---- */
 /* Ends the current wait, or skips the next one. NULL is allowed. */
 void worker_wake(struct worker *w);
 /* Reports new work. It ends only a WORKER_IDLE wait, so a busy or failing worker keeps its pace. */
 void worker_notify(struct worker *w);
 /* The text of the latest worker_failed, or "" after worker_succeeded. */
 void worker_error(struct worker *w, char out[WORKER_ERROR_BYTES]);
-
-/* ---- any other thread ---- */
-/* The fence is passed once the step that is running now has returned. NULL is allowed. */
-void worker_fence(struct worker *w);
-bool worker_passed_fence(struct worker *w);
 
 /* ---- inside a step ---- */
 struct store_reader *worker_reader(struct worker *w);

@@ -1373,7 +1373,7 @@ MUTANTS = [
      [("src/store/projects/event_retention.c", '" THEN 1 WHEN', '" THEN 0 WHEN')],
      ["retention"]),
     ("retention-drops-tombstones", "a deleted event can return after its tombstone expired",
-     [("src/events/cleanup/expiry.c", "%s is_deleted = 0 AND ", "%s ")],
+     [("src/events/cleanup/expiry.c", '"is_deleted = 0 AND "', '""')],
      ["retention"]),
     ("retention-rebuilds-query-table", "an unfinished deletion is taken for drift",
      [("src/events/query_table/query_table_drift.c",

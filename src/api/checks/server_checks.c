@@ -15,7 +15,7 @@
 #include "store/backup_record.h"
 #include "store/disk_reserve.h"
 #include "store/paused.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 #define LOW_DISK_BYTES_MAX (UINT64_C(5) << 30)
 #define REFUSALS_MIN       10
@@ -162,7 +162,7 @@ static void check_delivery(const struct manage *m, uint64_t pending, bool disk_f
 {
     struct sink_status sink = {0};
     struct paused paused;
-    char persons[WORKER_ERROR_BYTES] = "";
+    struct job_status persons = {0};
 
     paused_read(m->data, &paused);
     REPORT(paused.on, deliveries_paused, "", "%s", paused.reason);
@@ -170,15 +170,15 @@ static void check_delivery(const struct manage *m, uint64_t pending, bool disk_f
            (unsigned long long)pending);
     if (!check_engine(m) && !paused.on && !disk_full && m->sink != NULL) {
         sink_get_status(m->sink, &sink);
-        if (sink.error[0] == '\0' && m->mutations != NULL) {
-            worker_error(m->mutations, sink.error);
+        if (sink.error[0] == '\0') {
+            memcpy(sink.error, job_status(JOB_MUTATIONS).error, sizeof sink.error);
         }
-        if (sink.error[0] == '\0' && m->persons != NULL) {
-            worker_error(m->persons, persons);
+        if (sink.error[0] == '\0') {
+            persons = job_status(JOB_PERSONS);
         }
     }
     REPORT(sink.error[0] != '\0', event_delivery_failing, "", "%s", sink.error);
-    REPORT(persons[0] != '\0', person_delivery_failing, "", "%s", persons);
+    REPORT(persons.error[0] != '\0', person_delivery_failing, "", "%s", persons.error);
 }
 
 static void check_uploads(const struct manage *m)

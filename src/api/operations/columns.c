@@ -4,6 +4,7 @@
 #include "events/schema/property_sql.h"
 #include "store/projects/chosen_columns.h"
 #include "store/sql.h"
+#include "worker/job.h"
 
 struct listing {
     struct arena *arena;
@@ -99,8 +100,9 @@ static int remove_column(struct call *call, struct err *e)
 
 static int wake(struct call *call, struct err *e)
 {
+    (void)call;
     (void)e;
-    query_table_wake(table_of(call));
+    job_wake(JOB_QUERY_TABLE);
     return 0;
 }
 

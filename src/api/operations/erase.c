@@ -11,7 +11,7 @@
 #include "events/cleanup/erasure_search.h"
 #include "os/os.h"
 #include "store/queue/user_erasure.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 #define SLICE_NS UINT64_C(5000000)
 
@@ -84,10 +84,11 @@ static int prepare(struct call *call, struct err *e)
 static int find_delivered(struct call *call, struct err *e)
 {
     struct erase_call *c = call->state;
-    const struct erasure_search search = {call->m->clickhouse, &call->m->cancel,
-                                          call_input(call, "id")->text};
-    int r = erasure_find_delivered(&search, &c->cursor.after_uuid, &c->page, e);
+    struct script s = {.target = call->m->clickhouse, .cancel = &call->m->cancel};
+    int r = erasure_find_delivered(&s, call_input(call, "id")->text, &c->cursor.after_uuid,
+                                   &c->page, e);
 
+    script_end(&s);
     return r == ERR_ENGINE_UNAVAILABLE && !caller_has(call->caller, SCOPE_INSTANCE_ADMIN)
                ? err_set(e, r, "delivered events cannot be read from ClickHouse: retry later")
                : r;
@@ -207,7 +208,7 @@ static int reply(struct call *call, struct err *e)
     jw_uint(call->out, "deleted", c->deleted);
     jw_uint(call->out, "rejected_removed", c->rejected_removed);
     jw_cstr(call->out, "next_cursor", erase_cursor_next(&next, c->page.more, text));
-    worker_wake(call->m->persons);
+    job_wake(JOB_PERSONS);
     return mutations_wake(call, e);
 }
 

@@ -6,7 +6,7 @@
 #include "events/cleanup/erasure_search.h"
 #include "events/ingest/identity.h"
 #include "store/queue/user_erasure.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 #define NAMED_IDS_MAX 100
 
@@ -147,7 +147,7 @@ static int store_request(struct call *call, struct err *e)
 
 static int wake(struct call *call, struct err *e)
 {
-    worker_wake(call->m->erasures);
+    job_wake(JOB_ERASURES);
     return mutations_wake(call, e);
 }
 

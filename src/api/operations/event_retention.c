@@ -4,10 +4,10 @@
 #include "api/api.h"
 #include "base/log.h"
 #include "events/clickhouse/foreign_rows.h"
-#include "events/clickhouse/statement.h"
+#include "events/clickhouse/script.h"
 #include "events/schema/events_schema.h"
 #include "store/paused.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 struct preview {
     int64_t cutoff_ms, events, foreign_rows;
@@ -63,30 +63,27 @@ static int count_foreign_rows(struct call *call, struct preview *p, struct err *
 static int count_expired(struct call *call, struct err *e)
 {
     struct preview *p = call->state;
-    struct buf sql = {0};
-    struct sink_result result;
-    const struct statement select = {
-        .sql = &sql, .output = &call->scratch, .cancel = &call->m->cancel};
+    struct script s = {.target = call->m->clickhouse, .cancel = &call->m->cancel};
 
     if (call->m->clickhouse == NULL) {
         return err_set(e, ERR_CONFLICT, "an event retention needs the engine or clickhouse_url");
     }
     p->cutoff_ms = event_retention_cutoff(call_input(call, "days")->number);
-    buf_put_cstr(&sql, "SELECT count() AS n FROM " EVENTS_DATABASE "." EVENTS_TABLE
-                       " FINAL WHERE is_deleted = 0 AND project = ");
-    statement_put_string(&sql, call_input(call, "id")->text);
-    buf_printf(&sql, " AND received_at < fromUnixTimestamp64Milli(toInt64(%lld))",
+    buf_put_cstr(&s.sql, "SELECT count() AS n FROM " EVENTS_DATABASE "." EVENTS_TABLE
+                         " FINAL WHERE is_deleted = 0 AND project = ");
+    statement_put_string(&s.sql, call_input(call, "id")->text);
+    buf_printf(&s.sql, " AND received_at < fromUnixTimestamp64Milli(toInt64(%lld))",
                (long long)p->cutoff_ms);
-    bool done = statement_run(call->m->clickhouse, &select, &result);
-    buf_free(&sql);
+    bool done = script_send(&s);
+    p->events = script_column(&s, "n");
+    script_end(&s);
     if (!done || (!call->m->clickhouse->embedded && count_foreign_rows(call, p, e) != 0)) {
         /* The cause can name paths and URLs. */
         bool explain = !done && caller_has(call->caller, SCOPE_INSTANCE_ADMIN);
 
         return err_set(e, ERR_ENGINE_UNAVAILABLE, "cannot count the events in ClickHouse: %s",
-                       explain ? result.text : "retry later");
+                       explain ? s.result.text : "retry later");
     }
-    p->events = statement_number(buf_slice(&call->scratch), "n");
     return 0;
 }
 
@@ -120,7 +117,7 @@ static int report_set(struct call *call, struct err *e)
     log_line(LOG_INFO, "retention", "%s set project %s to keep events for %lld days; %lld expire",
              call->caller->name, call_input(call, "id")->text.ptr,
              (long long)call_input(call, "days")->number, (long long)p->events);
-    worker_wake(call->m->expiry);
+    job_wake(JOB_RETENTION);
     int r = show(call, e);
     return r != 0 ? r : put_preview(call, e);
 }
@@ -134,7 +131,7 @@ static int report_cleared(struct call *call, struct err *e)
 {
     log_line(LOG_INFO, "retention", "%s cleared the event retention of project %s",
              call->caller->name, call_input(call, "id")->text.ptr);
-    worker_wake(call->m->expiry);
+    job_wake(JOB_RETENTION);
     return show(call, e);
 }
 

@@ -9,6 +9,7 @@
 #include "events/mutations/mutation_row.h"
 #include "store/queue/receipts_prune.h"
 #include "store/restored.h"
+#include "events/clickhouse/clickhouse.h"
 
 struct event_call {
     struct uuid uuid;

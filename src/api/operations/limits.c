@@ -3,7 +3,7 @@
 #include "base/log.h"
 #include "base/units.h"
 #include "store/projects/project_limits.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 static int show_limits(struct call *call, struct err *e)
 {
@@ -40,7 +40,7 @@ static int report_change(struct call *call, struct err *e)
 {
     log_line(LOG_INFO, "manage", "%s changed the limits of project %s", call->caller->name,
              call_input(call, "id")->text.ptr);
-    worker_wake(call->m->expiry);
+    job_wake(JOB_RETENTION);
     return show_limits(call, e);
 }
 

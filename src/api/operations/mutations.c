@@ -3,10 +3,11 @@
 
 #include <stdio.h>
 
+#include "events/clickhouse/script.h"
 #include "events/clickhouse/statement.h"
 #include "events/ingest/identity.h"
 #include "events/schema/events_schema.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 #define LOOKUP_MS        25000
 #define LOOKUP_BYTES_MAX (32u << 20)
@@ -22,31 +23,29 @@ void mutations_put_uuid(struct buf *b, const struct uuid *uuid)
 int mutations_select(struct call *call, const char *columns, bool final, struct buf *rest,
                      struct err *e)
 {
-    struct sink_result result = {.text = "delivery is off"};
-    struct buf sql = {.failed = rest->failed};
-    const struct statement select = {.sql = &sql,
-                                     .output = &call->scratch,
-                                     .output_bytes_max = LOOKUP_BYTES_MAX,
-                                     .timeout_ms = LOOKUP_MS,
-                                     .cancel = &call->m->cancel};
+    struct script s = {.target = call->m->clickhouse,
+                       .cancel = &call->m->cancel,
+                       .timeout_ms = LOOKUP_MS,
+                       .output_bytes_max = LOOKUP_BYTES_MAX,
+                       .sql.failed = rest->failed};
 
-    buf_printf(&sql,
+    buf_printf(&s.sql,
                "SELECT %s FROM " EVENTS_DATABASE "." EVENTS_TABLE "%s WHERE project = ", columns,
                final ? " FINAL" : "");
-    statement_put_string(&sql, call_input(call, "id")->text);
-    buf_put_cstr(&sql, " AND ");
-    buf_put_slice(&sql, buf_slice(rest));
-    buf_put_cstr(&sql, " SETTINGS final = 0");
-    bool done = call->m->clickhouse != NULL && statement_run(call->m->clickhouse, &select, &result);
-    buf_free(&sql);
+    statement_put_string(&s.sql, call_input(call, "id")->text);
+    buf_put_cstr(&s.sql, " AND ");
+    buf_put_slice(&s.sql, buf_slice(rest));
+    buf_put_cstr(&s.sql, " SETTINGS final = 0");
+    bool done = script_send(&s);
+    script_take_output(&s, &call->scratch);
+    script_end(&s);
     buf_free(rest);
     if (done) {
         return 0;
     }
-    buf_clear(&call->scratch);
     /* The cause can name paths and URLs. */
     return err_set(e, ERR_ENGINE_UNAVAILABLE, "delivered events cannot be read from ClickHouse: %s",
-                   caller_has(call->caller, SCOPE_INSTANCE_ADMIN) ? result.text : "retry later");
+                   caller_has(call->caller, SCOPE_INSTANCE_ADMIN) ? s.result.text : "retry later");
 }
 
 struct event_head mutations_remote_head(struct slice row)
@@ -87,8 +86,9 @@ int mutations_accept(struct call *call, const struct event_head *head, struct mu
 
 int mutations_wake(struct call *call, struct err *e)
 {
+    (void)call;
     (void)e;
-    worker_wake(call->m->mutations);
+    job_wake(JOB_MUTATIONS);
     return 0;
 }
 

@@ -4,7 +4,7 @@
 
 #include "events/ingest/identity.h"
 #include "os/os.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 #include "json/tolerant.h"
 
 struct targets {
@@ -236,8 +236,9 @@ static int detach_id(struct call *call, struct err *e)
 
 static int wake_sender(struct call *call, struct err *e)
 {
+    (void)call;
     (void)e;
-    worker_wake(call->m->persons);
+    job_wake(JOB_PERSONS);
     return 0;
 }
 
@@ -266,16 +267,13 @@ static int count_pending(struct call *call, struct err *e)
 
 static int put_error(struct call *call, struct err *e)
 {
-    char error[WORKER_ERROR_BYTES] = "delivery is off";
+    struct job_status sender = job_status(JOB_PERSONS);
+    const char *error = sender.name != NULL ? sender.error : "delivery is off";
 
     (void)e;
-    if (call->m->persons != NULL) {
-        worker_error(call->m->persons, error);
-        if (error[0] == '\0') {
-            worker_wake(call->m->persons); /* the caller may be waiting for the backlog */
-        }
-    }
-    if (error[0] != '\0') { /* it can name paths and URLs */
+    if (error[0] == '\0') {
+        job_wake(JOB_PERSONS); /* the caller may be waiting for the backlog */
+    } else {                   /* it can name paths and URLs */
         jw_cstr(call->out, "error",
                 caller_has(call->caller, SCOPE_INSTANCE_ADMIN) ? error
                                                                : "ClickHouse is unavailable");

@@ -22,7 +22,7 @@
 #include "store/projects/project_deletion.h"
 #include "store/projects/review.h"
 #include "store/refusals.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 static const char *const cookieless_days[] = {"utc", "visitor", NULL};
 
@@ -301,7 +301,7 @@ static int show_deletion(struct call *call, struct err *e)
     if (d->finished) {
         call->status = 204;
     } else {
-        worker_wake(call->m->cleanup);
+        job_wake(JOB_DELETIONS);
         manage_put_deletion(call->out, d);
     }
     return 0;

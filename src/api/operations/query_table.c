@@ -2,6 +2,7 @@
 #include "events/query_table/query_table.h"
 
 #include "api/api.h"
+#include "worker/job.h"
 
 static struct query_table *table_of(const struct call *call)
 {
@@ -10,12 +11,12 @@ static struct query_table *table_of(const struct call *call)
 
 static int show(struct call *call, struct err *e)
 {
-    char error[WORKER_ERROR_BYTES];
+    struct job_status job = job_status(JOB_QUERY_TABLE);
 
     (void)e;
-    jw_cstr(call->out, "state", query_table_state(table_of(call), error));
-    if (error[0] != '\0') {
-        jw_cstr(call->out, "error", error);
+    jw_cstr(call->out, "state", query_table_state(table_of(call)));
+    if (job.error[0] != '\0') {
+        jw_cstr(call->out, "error", job.error);
     }
     return 0;
 }
@@ -27,7 +28,7 @@ static int clear(struct call *call, struct err *e)
 
 static int start_building(struct call *call, struct err *e)
 {
-    query_table_wake(table_of(call));
+    job_wake(JOB_QUERY_TABLE);
     return show(call, e);
 }
 

@@ -13,7 +13,7 @@
 #include "store/paused.h"
 #include "store/projects/project_deletion.h"
 #include "store/projects/review.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 #define REASON_DEFAULT "paused by an administrator"
 #define WAIT_NS        UINT64_C(30000000000)
@@ -95,8 +95,7 @@ static int apply_change(struct call *call, struct err *e)
     log_line(LOG_INFO, "sinks", p.on ? "paused: %s" : "resumed%s", p.on ? p.reason : "");
     if (!p.on) {
         put_held_deletions(call);
-        worker_wake(call->m->expiry);
-        worker_wake(call->m->cleanup);
+        jobs_wake();
     }
     return show_state(call, e);
 }
@@ -114,7 +113,7 @@ static int accept_rows(struct call *call, struct err *e)
 static int adopt_table(struct call *call, struct err *e)
 {
     log_line(LOG_INFO, "sinks", "the ClickHouse table will be adopted at the next check");
-    worker_wake(call->m->cleanup);
+    job_wake(JOB_DELETIONS);
     if (call->m->sink != NULL) {
         sink_recheck(call->m->sink);
     }
@@ -130,8 +129,8 @@ static int wait_for_inserts(struct call *call, struct err *e)
         return 0;
     }
     sink_fence(m->sink);
-    worker_fence(m->mutations);
-    while (!sink_passed_fence(m->sink) || !worker_passed_fence(m->mutations)) {
+    uint64_t begun = job_status(JOB_MUTATIONS).begun;
+    while (!sink_passed_fence(m->sink) || job_status(JOB_MUTATIONS).finished < begun) {
         if (atomic_load(&m->cancel) || os_clock_mono_ns() > deadline_ns) {
             return err_set(e, ERR_OVERLOADED, "an insert into ClickHouse is still in progress");
         }

@@ -19,7 +19,7 @@
 #include "store/backup_record.h"
 #include "store/paused.h"
 #include "store/projects/project_deletion.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 #define REPAIR                                                                           \
     "ClickHouse rejected these events; they count as pending until they are corrected, " \
@@ -30,8 +30,8 @@ static void get_sink_status(const struct manage *m, struct sink_status *out)
 {
     static_assert(sizeof out->error >= WORKER_ERROR_BYTES, "a worker's error fits");
     sink_get_status(m->sink, out);
-    if (out->error[0] == '\0' && m->mutations != NULL) {
-        worker_error(m->mutations, out->error);
+    if (out->error[0] == '\0') {
+        memcpy(out->error, job_status(JOB_MUTATIONS).error, WORKER_ERROR_BYTES);
     }
 }
 
@@ -266,13 +266,9 @@ static void put_sink(struct buf *b, const struct manage *m)
     jw_uint(b, "failures", st.failures);
     jw_uint(b, "retry_in_ms", st.retry_in_ms);
     jw_cstr(b, "error", st.error);
-    if (m->persons != NULL) {
-        char error[WORKER_ERROR_BYTES];
-
-        worker_error(m->persons, error);
-        if (error[0] != '\0') {
-            jw_cstr(b, "person_error", error);
-        }
+    struct job_status persons = job_status(JOB_PERSONS);
+    if (persons.error[0] != '\0') {
+        jw_cstr(b, "person_error", persons.error);
     }
     jw_end_object(b);
 }

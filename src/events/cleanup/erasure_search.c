@@ -1,7 +1,6 @@
 /* Searches events_v2 for a group of distinct ids. */
 #include "events/cleanup/erasure_search.h"
 
-#include "events/clickhouse/statement.h"
 #include "events/guard/guard.h"
 #include "events/mutations/mutation_row.h"
 #include "events/query_table/query_table.h"
@@ -40,46 +39,36 @@ static void put_select(struct buf *sql, const char *columns, struct slice projec
     buf_put_cstr(sql, " AND is_deleted = 0 AND ");
 }
 
-/* Frees sql. */
-static int run(const struct erasure_search *search, struct buf *sql, struct buf *rows,
-               struct err *e)
+static int send_select(struct script *s, struct err *e)
 {
-    struct sink_result result = {.text = "delivery is off"};
-    const struct statement select = {.sql = sql, .output = rows, .cancel = search->cancel};
-    bool done = search->target != NULL && statement_run(search->target, &select, &result);
-
-    buf_free(sql);
-    return done ? 0
-                : err_set(e, ERR_ENGINE_UNAVAILABLE,
-                          "delivered events cannot be read from ClickHouse: %s", result.text);
+    (void)script_send(s);
+    return script_error(s, "delivered events cannot be read from ClickHouse: ", e);
 }
 
-int erasure_find_delivered(const struct erasure_search *search, const struct uuid *after,
+int erasure_find_delivered(struct script *s, struct slice project, const struct uuid *after,
                            struct erase_page *page, struct err *e)
 {
     const struct erase_ids *ids = &page->ids;
-    struct buf sql = {0}, found = {0};
     int r = erasure_check_possible(e);
 
     /* `events` would go on showing events that are only in the query table. */
-    if (r == 0 && search->target != NULL && uuid_is_zero(after)) {
-        r = query_table_drop_orphans(search->target->query_table, search->project, ids->id,
-                                     ids->count, e);
+    if (r == 0 && s->target != NULL && uuid_is_zero(after)) {
+        r = query_table_drop_orphans(s->target->query_table, project, ids->id, ids->count, e);
     }
     if (r != 0) {
         return r;
     }
-    put_select(&sql, "uuid, event_id, revision", search->project);
-    buf_put_cstr(&sql, "(distinct_id IN ");
-    statement_put_strings(&sql, ids->id, ids->count);
+    put_select(&s->sql, "uuid, event_id, revision", project);
+    buf_put_cstr(&s->sql, "(distinct_id IN ");
+    statement_put_strings(&s->sql, ids->id, ids->count);
     /* A correction that only removed the user's id left their data in the snapshot. */
-    buf_put_cstr(&sql, " OR distinct_id = '' AND " ORIGINAL_ID " IN ");
-    statement_put_strings(&sql, ids->id, ids->count);
-    buf_put_cstr(&sql, ") AND uuid > ");
-    statement_put_uuid(&sql, after);
-    buf_printf(&sql, " ORDER BY uuid LIMIT %d", ERASE_PAGE_MAX);
-    r = run(search, &sql, &found, e);
-    struct slice rows = buf_slice(&found);
+    buf_put_cstr(&s->sql, " OR distinct_id = '' AND " ORIGINAL_ID " IN ");
+    statement_put_strings(&s->sql, ids->id, ids->count);
+    buf_put_cstr(&s->sql, ") AND uuid > ");
+    statement_put_uuid(&s->sql, after);
+    buf_printf(&s->sql, " ORDER BY uuid LIMIT %d", ERASE_PAGE_MAX);
+    r = send_select(s, e);
+    struct slice rows = buf_slice(&s->output);
     for (struct slice row; r == 0 && !page->more && statement_next_row(&rows, &row);) {
         struct erase_match *match = &page->matches[page->count++];
 
@@ -90,22 +79,18 @@ int erasure_find_delivered(const struct erasure_search *search, const struct uui
         }
         page->more = page->count == ERASE_PAGE_MAX;
     }
-    buf_free(&found);
     return r;
 }
 
-int erasure_count_reassigned(const struct erasure_search *search, const struct erase_ids *ids,
+int erasure_count_reassigned(struct script *s, struct slice project, const struct erase_ids *ids,
                              int64_t *count, struct err *e)
 {
-    struct buf sql = {0}, row = {0};
-
-    put_select(&sql, "count() AS n", search->project);
-    buf_put_cstr(&sql, "distinct_id != '' AND " ORIGINAL_ID " IN ");
-    statement_put_strings(&sql, ids->id, ids->count);
-    buf_put_cstr(&sql, " AND distinct_id NOT IN ");
-    statement_put_strings(&sql, ids->id, ids->count);
-    int r = run(search, &sql, &row, e);
-    *count += r == 0 ? statement_number(buf_slice(&row), "n") : 0;
-    buf_free(&row);
+    put_select(&s->sql, "count() AS n", project);
+    buf_put_cstr(&s->sql, "distinct_id != '' AND " ORIGINAL_ID " IN ");
+    statement_put_strings(&s->sql, ids->id, ids->count);
+    buf_put_cstr(&s->sql, " AND distinct_id NOT IN ");
+    statement_put_strings(&s->sql, ids->id, ids->count);
+    int r = send_select(s, e);
+    *count += script_column(s, "n");
     return r;
 }

@@ -1,4 +1,6 @@
-/* A sweep removes the oldest receipts until about 90% of the limit remain. The table is ordered by
+/* The job that keeps the number of stored receipts near a limit.
+ *
+ * A sweep removes the oldest receipts until about 90% of the limit remain. The table is ordered by
  * UUID, and an index by age would slow down intake, so a sweep reads it three times:
  *
  *   1. sample event ids, to choose the newest one to remove
@@ -6,25 +8,23 @@
  *   3. remove them
  *
  * An interruption leaves at worst receipts that are both stored and in the filter. */
-#include "events/cleanup/receipt_pruner.h"
-
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "base/log.h"
-#include "events/clickhouse/statement.h"
+#include "events/cleanup/cleanup.h"
+#include "events/clickhouse/script.h"
 #include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "store/queue/receipts_prune.h"
 #include "store/sql.h"
 
 #define SAMPLES_MAX 8192
-#define CHECK_MS    1000u
 #define REST_MAX_MS 3600000u
 #define REST_FACTOR 4u /* sweeps take at most a fifth of the time */
 
 struct sweep {
-    struct receipt_pruner *pruner;
-    struct worker *worker;
+    struct job *job;
     struct pruned_filter *filter;
     int64_t below_id, through_id, block;
     uint64_t stride, seen;
@@ -35,7 +35,7 @@ struct sweep {
 
 static int check_running(struct sweep *sweep, struct err *e)
 {
-    bool stopping = atomic_load(worker_cancel(sweep->worker));
+    bool stopping = atomic_load(worker_cancel(sweep->job->worker));
 
     return stopping ? err_set(e, ERR_NOT_READY, "the server is stopping") : 0;
 }
@@ -43,29 +43,20 @@ static int check_running(struct sweep *sweep, struct err *e)
 /* Receipts hold no time, but event ids rise with it, and ClickHouse knows both. */
 static int find_newest_old_enough(struct sweep *sweep, struct err *e)
 {
-    struct buf sql = {0}, row = {0};
-    struct sink_result result;
-    const struct statement select = {
-        .sql = &sql, .output = &row, .cancel = worker_cancel(sweep->worker)};
-    int r = 0;
+    struct script *s = sweep->job->clickhouse;
 
-    buf_printf(&sql,
+    buf_printf(&s->sql,
                "SELECT max(event_id) AS id FROM " EVENTS_DATABASE "." EVENTS_TABLE
                " WHERE received_at <= fromUnixTimestamp64Milli(toInt64(%lld)) SETTINGS final = 0",
-               (long long)os_clock_real_ms() - (long long)sweep->pruner->min_age_ms);
-    if (statement_run(sweep->pruner->target, &select, &result)) {
-        sweep->through_id = statement_number(buf_slice(&row), "id");
-    } else {
-        r = err_set(e, ERR_ENGINE_UNAVAILABLE, "cannot prune: %s", result.text);
-    }
-    buf_free(&sql);
-    buf_free(&row);
-    return r;
+               (long long)os_clock_real_ms() - (long long)sweep->job->env->receipts_min_age_ms);
+    (void)script_send(s);
+    sweep->through_id = script_column(s, "id");
+    return script_error(s, "cannot prune: ", e);
 }
 
 static int scan(struct sweep *sweep, int (*visit)(struct sweep *, struct err *), struct err *e)
 {
-    struct sqlite3 *db = store_reader_db(worker_reader(sweep->worker));
+    struct sqlite3 *db = sweep->job->db;
     int r;
 
     sweep->page.last = (struct receipt){0};
@@ -123,7 +114,7 @@ static int prune_job(void *page, struct store *s, struct err *e)
 
 static int prune_page(struct sweep *sweep, struct err *e)
 {
-    return worker_commit(sweep->worker, prune_job, &sweep->page, e);
+    return worker_commit(sweep->job->worker, prune_job, &sweep->page, e);
 }
 
 static int compare_ids(const void *left, const void *right)
@@ -140,7 +131,7 @@ static int run_sweep(struct sweep *sweep, uint64_t stored, struct err *e)
     if (r != 0 || sweep->through_id == 0) {
         return r;
     }
-    r = worker_commit(sweep->worker, flush_job, sweep, e);
+    r = worker_commit(sweep->job->worker, flush_job, sweep, e);
     if (sweep->through_id >= sweep->below_id) {
         sweep->through_id = sweep->below_id - 1;
     }
@@ -149,13 +140,13 @@ static int run_sweep(struct sweep *sweep, uint64_t stored, struct err *e)
     if (r != 0 || sweep->sample_count == 0) {
         return r;
     }
-    uint64_t last = (stored - sweep->pruner->receipts_max * 9 / 10 - 1) / sweep->stride;
+    uint64_t last = (stored - sweep->job->env->receipts_max * 9 / 10 - 1) / sweep->stride;
     if (last + 1 < sweep->sample_count) {
         qsort(sweep->sample, sweep->sample_count, sizeof *sweep->sample, compare_ids);
         sweep->through_id = sweep->sample[last];
     }
     r = scan(sweep, add_page, e);
-    r = r != 0 ? r : worker_commit(sweep->worker, save_job, sweep, e);
+    r = r != 0 ? r : worker_commit(sweep->job->worker, save_job, sweep, e);
     if (r != 0) {
         return r;
     }
@@ -164,53 +155,27 @@ static int run_sweep(struct sweep *sweep, uint64_t stored, struct err *e)
     return scan(sweep, prune_page, e);
 }
 
-static int sweep_once(struct worker *worker, struct receipt_pruner *pruner, uint64_t stored,
-                      struct err *e)
+int receipt_pruner_step(struct job *job, struct err *e)
 {
-    struct sweep *sweep = calloc(1, sizeof *sweep);
+    uint64_t started_ns = os_clock_mono_ns();
+    int64_t stored = 0;
+    int r =
+        sql_numbers(job->db, "SELECT " RECEIPTS_STORED " FROM project_counters", NULL, &stored, e);
 
+    if (r != 0 || stored <= (int64_t)job->env->receipts_max) {
+        return r;
+    }
+    struct sweep *sweep = calloc(1, sizeof *sweep);
     if (sweep == NULL) {
         return err_set(e, ERR_NO_MEMORY, "not enough memory to prune receipts");
     }
-    sweep->pruner = pruner;
-    sweep->worker = worker;
-    sweep->filter = store_pruned_filter(pruner->store);
-    int r = run_sweep(sweep, stored, e);
+    sweep->job = job;
+    sweep->filter = store_pruned_filter(job->env->store);
+    r = run_sweep(sweep, (uint64_t)stored, e);
     free(sweep);
+    if (r == 0) {
+        job->next_ms = MIN(job->env->receipts_min_age_ms, REST_MAX_MS) +
+                       (os_clock_mono_ns() - started_ns) / NS_PER_MS * REST_FACTOR;
+    }
     return r;
-}
-
-static uint64_t step(struct worker *worker, void *ctx)
-{
-    struct receipt_pruner *pruner = ctx;
-    uint64_t started_ns = os_clock_mono_ns();
-    int64_t stored = 0;
-    struct err e = {0};
-    int r = sql_numbers(store_reader_db(worker_reader(worker)),
-                        "SELECT " RECEIPTS_STORED " FROM project_counters", NULL, &stored, &e);
-
-    if (r == 0 && stored <= (int64_t)pruner->receipts_max) {
-        return CHECK_MS;
-    }
-    if (r != 0 || sweep_once(worker, pruner, (uint64_t)stored, &e) != 0) {
-        return worker_failed(worker, e.text);
-    }
-    worker_succeeded(worker);
-    uint64_t sweep_ms = (os_clock_mono_ns() - started_ns) / 1000000;
-    return (pruner->min_age_ms < REST_MAX_MS ? pruner->min_age_ms : REST_MAX_MS) +
-           sweep_ms * REST_FACTOR;
-}
-
-int receipt_pruner_start(struct receipt_pruner *pruner, struct http_server *server,
-                         struct worker **out, struct err *e)
-{
-    const struct worker_options options = {.name = "receipts",
-                                           .data = pruner->target->data,
-                                           .store = pruner->store,
-                                           .server = server,
-                                           .starting = pruner->target->starting,
-                                           .step = step,
-                                           .ctx = pruner};
-
-    return worker_start(&options, out, e);
 }

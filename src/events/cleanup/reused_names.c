@@ -1,11 +1,10 @@
 /* Checks each restored project until its rows in ClickHouse are known to be its own. */
-#include "events/cleanup/reused_names.h"
-
 #include <stdio.h>
 
 #include "base/problem.h"
+#include "events/cleanup/cleanup.h"
 #include "events/clickhouse/foreign_rows.h"
-#include "store/paused.h"
+#include "events/clickhouse/script.h"
 #include "store/projects/project_deletion.h"
 #include "store/projects/review.h"
 
@@ -39,13 +38,11 @@ static int drop_witness(void *candidate, struct store *s, struct err *e)
     return review_drop_witness(store_db(s), ((struct candidate *)candidate)->id, e);
 }
 
-static int check_project(const struct clickhouse_options *target, struct worker *worker,
-                         struct candidate *c, struct err *e)
+static int check_project(struct job *job, struct candidate *c, struct err *e)
 {
-    const struct foreign_search search = {target, store_reader_db(worker_reader(worker)),
-                                          worker_cancel(worker), c->id, c->name};
+    const struct script *s = job->clickhouse;
+    const struct foreign_search search = {s->target, job->db, s->cancel, c->id, c->name};
     enum row_owner owner = OWNER_UNKNOWN;
-    struct paused paused;
     int r = c->has_witness ? foreign_rows_owner(&search, &owner, e) : 0;
 
     if (r != 0) {
@@ -59,16 +56,14 @@ static int check_project(const struct clickhouse_options *target, struct worker 
     } else {
         problem_clear(&name_reused, c->name);
     }
-    if (owner != OWNER_SAME) {
+    /* Until deliveries are resumed, the original server may still be running. */
+    if (owner != OWNER_SAME || hold_of(s->target, USE_WRITE) != HOLD_NONE) {
         return 0;
     }
-    /* Until deliveries are resumed, the original server may still be running. */
-    paused_read(target->data, &paused);
-    return paused.on ? 0 : worker_commit(worker, drop_witness, c, e);
+    return worker_commit(job->worker, drop_witness, c, e);
 }
 
-int reused_names_check(const struct clickhouse_options *target, struct worker *worker,
-                       struct err *e)
+int reused_names_check(struct job *job, struct err *e)
 {
     struct candidate c = {0};
     int r;
@@ -78,7 +73,7 @@ int reused_names_check(const struct clickhouse_options *target, struct worker *w
 
         c.id = 0;
         r = sql_each(
-            store_reader_db(worker_reader(worker)),
+            job->db,
             "SELECT id, name, " PROJECT_IS_LIVE(
                 "id") " AND EXISTS"
                       "(SELECT 1 FROM meta WHERE meta.name = 'witness_' || p.id)"
@@ -86,7 +81,7 @@ int reused_names_check(const struct clickhouse_options *target, struct worker *w
                       " AND id <= (SELECT value FROM meta WHERE meta.name = 'restored_project')"
                       " ORDER BY id",
             SQL_ARGS(SQL_INT(after)), read_candidate, &c, e);
-        r = r != 0 || c.id == 0 ? r : check_project(target, worker, &c, e);
+        r = r != 0 || c.id == 0 ? r : check_project(job, &c, e);
     } while (r == 0 && c.id != 0);
     return r;
 }

@@ -1,19 +1,16 @@
 /* Capture adds each event to the stored size, so a measurement is needed only when a limit is set
  * or events have expired. It reads the delivered events that are older than the queue, adds the
  * queue, and keeps what capture has added meanwhile. */
-#include "events/cleanup/stored_size.h"
-
-#include "events/clickhouse/statement.h"
+#include "events/cleanup/cleanup.h"
+#include "events/clickhouse/script.h"
 #include "events/schema/events_schema.h"
 #include "store/projects/project_deletion.h"
 #include "store/sql.h"
 
-#define TIMEOUT_MS 3600000u
-
 struct measurement {
     int64_t project, request;
     int64_t change; /* of stored_bytes */
-    struct buf sql;
+    struct script script;
 };
 
 static int read_request(void *ctx, struct sqlite3_stmt *row, struct err *e)
@@ -24,11 +21,12 @@ static int read_request(void *ctx, struct sqlite3_stmt *row, struct err *e)
     m->project = sqlite3_column_int64(row, 0);
     m->request = sqlite3_column_int64(row, 1);
     m->change = sqlite3_column_int64(row, 2);
-    buf_put_cstr(&m->sql, "SELECT sum(byteSize(uuid, timestamp, event, distinct_id, anonymous_id,"
-                          " session_id, message_id, properties, context)) AS bytes"
-                          " FROM " EVENTS_DATABASE "." EVENTS_TABLE " WHERE project = ");
-    statement_put_string(&m->sql, db_column(row, 3));
-    buf_printf(&m->sql,
+    buf_put_cstr(&m->script.sql,
+                 "SELECT sum(byteSize(uuid, timestamp, event, distinct_id, anonymous_id,"
+                 " session_id, message_id, properties, context)) AS bytes"
+                 " FROM " EVENTS_DATABASE "." EVENTS_TABLE " WHERE project = ");
+    statement_put_string(&m->script.sql, db_column(row, 3));
+    buf_printf(&m->script.sql,
                " AND is_deleted = 0 AND event_id < %lld"
                " SETTINGS final = 0, max_threads = 1, max_block_size = 8192",
                sqlite3_column_int64(row, 4));
@@ -45,15 +43,13 @@ static int save(void *ctx, struct store *s, struct err *e)
                    SQL_ARGS(SQL_INT(m->project), SQL_INT(m->request), SQL_INT(m->change)), e);
 }
 
-int stored_size_measure_next(const struct clickhouse_options *target, struct worker *worker,
-                             struct err *e)
+int stored_size_measure_next(struct job *job, struct err *e)
 {
-    struct measurement m = {0};
-    struct buf row = {0};
-    struct sink_result result;
-    const struct statement select = {
-        .sql = &m.sql, .output = &row, .timeout_ms = TIMEOUT_MS, .cancel = worker_cancel(worker)};
-    int r = sql_each(store_reader_db(worker_reader(worker)),
+    struct measurement m = {.script = {.target = job->clickhouse->target,
+                                       .cancel = job->clickhouse->cancel,
+                                       .use = USE_READ,
+                                       .timeout_ms = SCRIPT_SLOW_MS}};
+    int r = sql_each(job->db,
                      "SELECT l.project, measure_request, pending_bytes - stored_bytes,"
                      " (SELECT name FROM projects WHERE id = l.project),"
                      " ifnull((SELECT min(id) FROM delivery_ready WHERE project = l.project),"
@@ -63,13 +59,14 @@ int stored_size_measure_next(const struct clickhouse_options *target, struct wor
                      " event_retention WHERE deleting_ms > 0) AND " PROJECT_IS_LIVE("l.project"),
                      NULL, read_request, &m, e);
 
-    if (r == 0 && m.project != 0 && !statement_run(target, &select, &result)) {
-        r = err_set(e, ERR_ENGINE_UNAVAILABLE, "cannot measure a project's size: %s", result.text);
-    } else if (r == 0 && m.project != 0) {
-        m.change += statement_number(buf_slice(&row), "bytes");
-        r = worker_commit(worker, save, &m, e);
+    if (r == 0 && m.project != 0 && script_send(&m.script)) {
+        m.change += script_column(&m.script, "bytes");
+        r = worker_commit(job->worker, save, &m, e);
     }
-    buf_free(&m.sql);
-    buf_free(&row);
-    return r != 0 ? r : m.project != 0;
+    r = r != 0 ? r : script_error(&m.script, "cannot measure a project's size: ", e);
+    if (m.script.hold != HOLD_NONE) {
+        job->clickhouse->hold = m.script.hold;
+    }
+    script_end(&m.script);
+    return r != 0 || m.project == 0 ? r : JOB_AGAIN;
 }

@@ -17,7 +17,6 @@
 
 #include "base/ensure.h"
 #include "events/clickhouse/clickhouse_internal.h"
-#include "events/query_table/query_table.h"
 #include "events/schema/events_schema.h"
 #include "store/takeover.h"
 
@@ -79,6 +78,7 @@ int clickhouse_new(const struct clickhouse_options *options, struct clickhouse *
     c->database = options->database != NULL ? options->database : EVENTS_DATABASE;
     c->embedded = options->embedded;
     c->query_table = options->query_table;
+    c->insert_events = options->insert_events;
     c->user = strdup(options->user);
     buf_put_slice(&c->password, options->password);
     make_insert(c, &c->insert, c->query_table != NULL);
@@ -192,6 +192,18 @@ void clickhouse_execute(struct clickhouse *c, const char *query, struct slice bo
     }
 }
 
+void clickhouse_insert_events(struct clickhouse *c, const struct events_insert *insert,
+                              struct sink_result *result)
+{
+    *result = (struct sink_result){.verdict = SINK_UNKNOWN};
+    if (c->insert_events != NULL) {
+        c->insert_events(c, insert, result);
+    } else {
+        clickhouse_execute(c, insert->query, insert->rows, insert->count, insert->cancel, NULL,
+                           result);
+    }
+}
+
 static int encode(void *ctx, const struct queue_rows *rows, size_t first, size_t count,
                   struct buf *out, struct err *e)
 {
@@ -233,7 +245,7 @@ static void send_rows(void *ctx, struct slice body, size_t count, const atomic_b
     ensure(body.len != 0);
     const struct events_insert insert = {
         .query = c->insert.ptr, .rows = body, .count = count, .cancel = cancel};
-    query_table_insert(c, &insert, result);
+    clickhouse_insert_events(c, &insert, result);
 }
 
 const struct sink_adapter clickhouse_adapter = {

@@ -6,6 +6,18 @@
 
 #include "events/delivery/sink.h"
 
+struct clickhouse;
+
+struct events_insert {
+    const char *query; /* the URL's query string */
+    struct slice rows;
+    size_t count;
+    bool mutations;
+    const atomic_bool *cancel;
+};
+typedef void events_insert_fn(struct clickhouse *c, const struct events_insert *insert,
+                              struct sink_result *result);
+
 struct clickhouse_options {
     const char *data;                /* borrowed; where the table's identity is kept, or NULL */
     const char *url;                 /* borrowed; http://HOST:PORT; for the engine http://engine */
@@ -14,7 +26,9 @@ struct clickhouse_options {
     const char *user;                /* "" : none */
     struct slice password;           /* borrowed; empty: none */
     bool embedded;                   /* the engine makes database, table and views itself */
-    struct query_table *query_table; /* set by query_table_start, or NULL */
+    struct query_table *query_table; /* set by query_table_open, or NULL */
+    events_insert_fn *insert_events; /* set with it; takes over the inserts into events_v2 */
+    const atomic_bool *recovering;   /* true while lost events are put back; may be NULL */
     const atomic_bool *starting;     /* true during the engine's first start; may be NULL */
 };
 
@@ -24,7 +38,6 @@ static inline bool clickhouse_is_starting(const struct clickhouse_options *targe
     return target != NULL && target->starting != NULL && atomic_load(target->starting);
 }
 
-struct clickhouse;
 int clickhouse_new(const struct clickhouse_options *options, struct clickhouse **out,
                    struct err *e) MUST_CHECK;
 void clickhouse_free(struct clickhouse *c);

@@ -6,7 +6,6 @@
 #include <stdio.h>
 
 #include "events/clickhouse/clickhouse_internal.h"
-#include "events/clickhouse/statement.h"
 #include "json/read.h"
 
 #define SCAN_ROWS_MIN      1024
@@ -22,8 +21,7 @@
 
 struct side {
     const char *name;
-    const struct clickhouse_options *target;
-    struct clickhouse *connection;
+    struct script script;
 };
 
 struct copy {
@@ -39,23 +37,31 @@ struct digest {
     int64_t rows, checksum;
 };
 
-/* Runs c->sql and clears it. */
-static int run(struct copy *c, struct side *side, struct statement statement, struct err *e)
+/* Gives the side c->sql, which is then empty. */
+static struct script *prepare(struct copy *c, struct side *side, bool verbatim)
 {
-    struct sink_result result;
+    side->script.sql = c->sql;
+    c->sql = (struct buf){0};
+    side->script.verbatim = verbatim;
+    side->script.output_bytes_max = RESPONSE_BYTES_MAX;
+    side->script.timeout_ms = TIMEOUT_MS;
+    return &side->script;
+}
 
-    statement.sql = &c->sql;
-    statement.connection = &side->connection;
-    statement.output_bytes_max = RESPONSE_BYTES_MAX;
-    statement.timeout_ms = TIMEOUT_MS;
-    if (statement.output != NULL) {
-        buf_free(statement.output);
-    }
-    bool done = statement_run(side->target, &statement, &result);
-    buf_clear(&c->sql);
-    return done ? 0
-                : err_set(e, ERR_ENGINE_UNAVAILABLE, "%s: %s%s", side->name, result.text,
-                          result.smaller ? "; try a smaller --batch-bytes" : "");
+static int failure(const struct side *side, struct err *e)
+{
+    const struct sink_result *result = &side->script.result;
+
+    return err_set(e, ERR_ENGINE_UNAVAILABLE, "%s: %s%s", side->name, result->text,
+                   result->smaller ? "; try a smaller --batch-bytes" : "");
+}
+
+static int run(struct copy *c, struct side *side, bool verbatim, struct buf *output, struct err *e)
+{
+    buf_free(output);
+    bool done = script_send(prepare(c, side, verbatim));
+    script_take_output(&side->script, output);
+    return done ? 0 : failure(side, e);
 }
 
 static int unexpected_result(const struct side *side, struct err *e)
@@ -94,7 +100,7 @@ static int next_range(struct copy *c, struct err *e)
     /* These optimizations would hold the scanned rows in memory, instead of their sizes. */
     buf_put_cstr(&c->sql, ", query_plan_execute_functions_after_sorting = 0"
                           ", query_plan_optimize_lazy_materialization = 0");
-    int r = run(c, &c->source, (struct statement){.output = &c->output}, e);
+    int r = run(c, &c->source, false, &c->output, e);
     if (r != 0) {
         return r;
     }
@@ -120,7 +126,7 @@ static int read_digest(struct copy *c, struct side *side, struct digest *out, st
                ALL_COLUMNS);
     put_range(c);
     buf_put_cstr(&c->sql, " GROUP BY uuid)" READ_SETTINGS);
-    int r = run(c, side, (struct statement){.output = &c->output}, e);
+    int r = run(c, side, false, &c->output, e);
     if (r != 0) {
         return r;
     }
@@ -140,14 +146,15 @@ static int send_range(struct copy *c, int64_t rows, struct err *e)
     put_range(c);
     buf_put_cstr(&c->sql, " ORDER BY uuid, " MERGE_RANK " DESC LIMIT 1 BY uuid" READ_SETTINGS
                           " FORMAT RowBinary");
-    int r = run(c, &c->source, (struct statement){.output = &c->output, .verbatim = true}, e);
+    int r = run(c, &c->source, true, &c->output, e);
     if (r != 0 || c->output.len == 0) {
         return r;
     }
     c->month.sent_rows += rows;
     buf_printf(&c->sql, "INSERT INTO " TABLE_NAME " (%s) FORMAT RowBinary", ALL_COLUMNS);
-    return run(c, &c->destination,
-               (struct statement){.rows = buf_slice(&c->output), .row_count = (size_t)rows}, e);
+    bool done = script_insert(prepare(c, &c->destination, false), buf_slice(&c->output),
+                              (size_t)rows, true);
+    return done ? 0 : failure(&c->destination, e);
 }
 
 static int copy_range(struct copy *c, struct err *e)
@@ -191,7 +198,7 @@ static int copy_months(struct copy *c, struct side *side, struct slice done, str
 {
     buf_put_cstr(&c->sql, "SELECT toYYYYMM(received_at) AS month, project FROM " TABLE_NAME
                           " GROUP BY month, project ORDER BY month, project" READ_SETTINGS);
-    int r = run(c, side, (struct statement){.output = months}, e);
+    int r = run(c, side, false, months, e);
     struct slice rest = buf_slice(months), row;
 
     while (r == 0 && statement_next_row(&rest, &row)) {
@@ -204,17 +211,18 @@ static int copy_months(struct copy *c, struct side *side, struct slice done, str
 
 int clickhouse_copy(const struct copy_options *options, struct err *e)
 {
-    struct copy c = {.options = options,
-                     .source = {.name = "the embedded engine", .target = &options->source},
-                     .destination = {.name = "the destination", .target = &options->destination}};
+    struct copy c = {
+        .options = options,
+        .source = {.name = "the embedded engine", .script.target = &options->source},
+        .destination = {.name = "the destination", .script.target = &options->destination}};
     struct buf source_months = {0}, destination_months = {0};
     int r = copy_months(&c, &c.source, (struct slice){0}, &source_months, e);
 
     if (r == 0) {
         r = copy_months(&c, &c.destination, buf_slice(&source_months), &destination_months, e);
     }
-    clickhouse_free(c.source.connection);
-    clickhouse_free(c.destination.connection);
+    script_end(&c.source.script);
+    script_end(&c.destination.script);
     buf_free(&c.sql);
     buf_free(&c.output);
     buf_free(&source_months);

@@ -2,8 +2,8 @@
 #ifndef SINK_CLICKHOUSE_INTERNAL_H
 #define SINK_CLICKHOUSE_INTERNAL_H
 
-#include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/database_name.h"
+#include "events/clickhouse/script.h"
 #include "events/schema/events_schema.h"
 #include "net/net.h"
 
@@ -17,13 +17,13 @@
 
 #define CODE_SESSION_NOT_FOUND     372
 #define CODE_SESSION_IS_LOCKED     373
-#define CODE_ACCESS_DENIED         497
 #define CODE_NO_ACCESS_STORAGE     514
 #define CODE_AUTHENTICATION_FAILED 516
 
 struct clickhouse {
     const char *url, *data, *database; /* as in the options */
     struct query_table *query_table;
+    events_insert_fn *insert_events;
     struct net *net;
     char *user;
     struct buf password;
@@ -59,6 +59,8 @@ bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
  * number of rows it must write. `output`, unless NULL, is replaced by the result of a query. */
 void clickhouse_execute(struct clickhouse *c, const char *query, struct slice body, size_t count,
                         const atomic_bool *cancel, struct buf *output, struct sink_result *r);
+/* Every insert into events_v2 must go through here. */
+events_insert_fn clickhouse_insert_events;
 /* Picks a name that no server has seen, so only the one that receives it next has the session. */
 void clickhouse_new_session(struct clickhouse *c);
 

@@ -3,12 +3,11 @@
 
 #include <inttypes.h>
 
-#include "events/clickhouse/statement.h"
+#include "events/clickhouse/script.h"
 #include "events/schema/events_schema.h"
 #include "store/projects/review.h"
 #include "store/restored.h"
 
-#define CODE_UNKNOWN_TABLE    60
 #define CODE_UNKNOWN_DATABASE 81
 
 /* Counts the project's rows that meet the condition, which is consumed. Rows with event id 0 were
@@ -16,33 +15,26 @@
 static int count_rows(const struct foreign_search *s, struct buf *condition, const char *limit,
                       int64_t *count, struct err *e)
 {
-    struct buf sql = {.failed = condition->failed}, row = {0};
-    struct clickhouse *connection = NULL;
-    struct sink_result result = {0};
-    const struct statement select = {
-        .sql = &sql, .output = &row, .cancel = s->cancel, .connection = &connection};
+    struct script script = {.target = s->target,
+                            .cancel = s->cancel,
+                            .unchecked = true,
+                            .sql.failed = condition->failed};
 
-    buf_put_cstr(&sql, "SELECT count() AS n FROM (SELECT 1 FROM " EVENTS_DATABASE "." EVENTS_TABLE
-                       " WHERE project = ");
-    statement_put_string(&sql, slice_cstr(s->name));
-    buf_put_cstr(&sql, " AND event_id > 0 AND (");
-    buf_put_slice(&sql, buf_slice(condition));
-    buf_printf(&sql, ")%s) SETTINGS final = 0", limit);
-    /* With an open connection, statement_run does not check the table. */
-    int r = clickhouse_new(s->target, &connection, e);
-    bool done = r == 0 && statement_run(s->target, &select, &result);
-    if (r == 0 && !done && result.code != CODE_UNKNOWN_TABLE &&
-        result.code != CODE_UNKNOWN_DATABASE) {
-        r = err_set(e, ERR_ENGINE_UNAVAILABLE, "%s", result.text);
-    } else if (done && row.len == 0) {
-        r = err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned no count");
+    buf_put_cstr(&script.sql, "SELECT count() AS n FROM (SELECT 1 FROM " EVENTS_DATABASE
+                              "." EVENTS_TABLE " WHERE project = ");
+    statement_put_string(&script.sql, slice_cstr(s->name));
+    buf_put_cstr(&script.sql, " AND event_id > 0 AND (");
+    buf_put_slice(&script.sql, buf_slice(condition));
+    buf_printf(&script.sql, ")%s) SETTINGS final = 0", limit);
+    if (script_send(&script) && script.output.len == 0) {
+        script_fail(&script, "ClickHouse returned no count");
     }
-    *count = done ? statement_number(buf_slice(&row), "n") : 0;
-    clickhouse_free(connection);
+    (void)script_allow(&script, CODE_UNKNOWN_TABLE);
+    (void)script_allow(&script, CODE_UNKNOWN_DATABASE);
+    *count = script_column(&script, "n");
+    script_end(&script);
     buf_free(condition);
-    buf_free(&sql);
-    buf_free(&row);
-    return r;
+    return script_error(&script, "", e);
 }
 
 static int put_gap(void *condition, struct sqlite3_stmt *row, struct err *e)

@@ -1,4 +1,4 @@
-/* The guard's lifetime and its worker. An idle step only looks at the times of four directories. */
+/* The guard's lifetime and its job. An idle step only looks at the times of four directories. */
 #include <errno.h>
 #include <stdio.h>
 
@@ -8,10 +8,8 @@
 #include "events/guard/guard_internal.h"
 #include "os/file.h"
 #include "os/os.h"
-#include "store/paused.h"
 #include "store/sql.h"
 
-#define STEP_MS         2000u
 #define RETRY_MS        500u
 #define SCRUB_STEP_NS   (100 * NS_PER_MS)
 #define SCRUB_PERIOD_NS (UINT64_C(24) * 3600 * 1000 * NS_PER_MS)
@@ -28,7 +26,6 @@ static const struct problem_kind unchecked = {
 
 /* Static, because a request's thread may outlive delivery. */
 static struct guard guard = {.lock = PTHREAD_MUTEX_INITIALIZER};
-static struct worker *guard_worker;
 
 bool guard_is_damage(int code, struct slice message)
 {
@@ -56,9 +53,9 @@ bool guard_has_lost_events(void)
     return guard.lost_events;
 }
 
-bool guard_is_recovering(void)
+bool guard_take_persons_stale(void)
 {
-    return guard.recovering;
+    return atomic_exchange(&guard.persons_stale, false);
 }
 
 /* ---- the inventory ---- */
@@ -283,63 +280,58 @@ static int scrub(struct guard *g, struct err *e)
     return r != 0 ? r : 1;
 }
 
-static uint64_t step(struct worker *worker, void *ctx)
+/* Its failures are problems of their own. */
+int guard_step(struct job *job, struct err *e)
 {
-    struct guard *g = ctx;
-    struct paused paused;
-    struct err e = {0};
+    struct guard *g = &guard;
 
-    (void)worker;
     if (pthread_mutex_trylock(&g->lock) != 0) {
-        return STEP_MS;
+        return 0;
     }
     bool changed = has_changed(g);
-    int r = changed ? survey(g, false, &e) : 0;
-    r = r != 0 ? r : scrub(g, &e);
+    int r = changed ? survey(g, false, e) : 0;
+    r = r != 0 ? r : scrub(g, e);
     if (r == 1 || (r == 0 && changed)) {
-        r = guard_commit(g, &e);
+        r = guard_commit(g, e);
     }
     if (r == 0) {
         problem_clear(&unchecked, NULL);
     } else if (!g->stopping) {
         g->surveyed_ms = 0;
         report(g);
-        problem_raise(&unchecked, "", "%s", e.text);
+        problem_raise(&unchecked, "", "%s", e->text);
     }
-    uint64_t wait_ms = g->urgent && r == 0 ? 0 : STEP_MS;
-    if (parts_count(&g->inventory.losses) > inventory_count_losses(&g->inventory, ENGINE_EVENTS)) {
-        paused_read(g->inventory.data, &paused);
-        wait_ms = !paused.on && guard_repair_copies(g, &e) != 0 ? RETRY_MS : wait_ms;
+    if (g->urgent && r == 0) {
+        job->next_ms = 0;
     }
+    bool repairs =
+        parts_count(&g->inventory.losses) > inventory_count_losses(&g->inventory, ENGINE_EVENTS);
+    r = repairs && guard_repair_copies(g, job->clickhouse, e) != 0
+            ? job_waits(job, RETRY_MS, e->text)
+            : 0;
     mutex_unlock(&g->lock);
-    return wait_ms;
+    return r;
 }
 
-int guard_start(const struct clickhouse_options *target, atomic_bool *persons_stale,
-                struct store *store, struct http_server *server, struct err *e)
+static void note_failure(int code)
 {
-    const struct worker_options options = {.name = "guard",
-                                           .data = target->data,
-                                           .store = store,
-                                           .server = server,
-                                           .step = step,
-                                           .ctx = &guard};
+    if (guard_is_damage(code, SLICE(""))) {
+        guard_suspect();
+    }
+}
 
+void guard_attach(struct clickhouse_options *target)
+{
     guard.target = target;
-    guard.persons_stale = persons_stale;
+    guard.stopping = false;
+    target->recovering = &guard.recovering;
+    target->query_table->failed = note_failure;
     report(&guard);
-    return worker_start(&options, &guard_worker, e);
 }
 
 void guard_stop(void)
 {
     guard.stopping = true;
-    worker_stop(guard_worker);
-    guard_worker = NULL;
-    mutex_lock(&guard.lock); /* waits for a request to notice */
-    clickhouse_free(guard.connection);
-    guard.connection = NULL;
-    mutex_unlock(&guard.lock);
 }
 
 void guard_close(void)
@@ -347,12 +339,14 @@ void guard_close(void)
     struct guard *g = &guard;
     struct err e = {0};
 
+    mutex_lock(&g->lock); /* waits for a request to notice the stop */
     if (g->loaded && (survey(g, false, &e) != 0 || guard_commit(g, &e) != 0)) {
         log_line(LOG_WARN, "guard", "%s", e.text);
     }
     inventory_close(&g->inventory);
     buf_free(&g->saved);
     g->loaded = false;
+    mutex_unlock(&g->lock);
 }
 
 /* ---- requests ---- */

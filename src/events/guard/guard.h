@@ -4,7 +4,7 @@
 #define GUARD_GUARD_H
 
 #include "events/clickhouse/clickhouse.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 #define RECOVERY_DATABASE "recovery" /* `engine recover` attaches a backup's parts here */
 #define RECOVERY_TABLE    "events"
@@ -15,10 +15,10 @@
 void guard_open(const char *data, struct store *store);
 /* Call it instead when events go to an external server, so that engine/ may be removed. */
 void guard_retire(const char *data);
-/* *persons_stale is set when the person tables must be filled again. */
-int guard_start(const struct clickhouse_options *target, atomic_bool *persons_stale,
-                struct store *store, struct http_server *server, struct err *e) MUST_CHECK;
-/* Stop it before the query table, and close it after the engine has ended. */
+/* Call it after query_table_open, and before any job starts. Sets target->recovering. */
+void guard_attach(struct clickhouse_options *target);
+job_step_fn guard_step;
+/* Cancels its work. Close it after the engine has ended. */
 void guard_stop(void);
 void guard_close(void);
 
@@ -29,8 +29,8 @@ bool guard_is_damage(int code, struct slice message);
 /* Has all parts checked soon. */
 void guard_suspect(void);
 bool guard_has_lost_events(void);
-/* A project's deletion must wait while this is true. */
-bool guard_is_recovering(void);
+/* True, once, when the person tables must be filled again. */
+bool guard_take_persons_stale(void);
 
 /* ---- other threads; these block, and return ERR_CONFLICT without an embedded engine ---- */
 

@@ -8,8 +8,7 @@
 
 struct guard {
     const struct clickhouse_options *target; /* NULL without an embedded engine */
-    atomic_bool *persons_stale;
-    atomic_bool stopping, suspected, lost_events, recovering;
+    atomic_bool stopping, suspected, lost_events, recovering, persons_stale;
 
     pthread_mutex_t lock; /* of the rest */
     struct part_inventory inventory;
@@ -19,7 +18,6 @@ struct guard {
     struct part scrubbed; /* the last part that the running pass has read */
     bool scrubbing, urgent;
     uint64_t next_scrub_ns, next_urgent_ns;
-    struct clickhouse *connection;
 };
 
 /* Runs `work` with the lock held, after reading every part. */
@@ -29,6 +27,6 @@ int guard_request(guard_work_fn *work, void *ctx, struct guard_report *out,
 /* Reports the inventory's losses and makes it durable. */
 int guard_commit(struct guard *g, struct err *e) MUST_CHECK;
 /* Repairs the tables that are copies of other data. */
-int guard_repair_copies(struct guard *g, struct err *e) MUST_CHECK;
+int guard_repair_copies(struct guard *g, struct script *s, struct err *e) MUST_CHECK;
 
 #endif

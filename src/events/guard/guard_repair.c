@@ -4,7 +4,6 @@
 #include <stdio.h>
 
 #include "base/log.h"
-#include "events/clickhouse/statement.h"
 #include "events/guard/guard_internal.h"
 #include "events/guard/part_check.h"
 #include "os/os.h"
@@ -29,16 +28,9 @@ struct repair {
     int64_t after;
 };
 
-static struct script new_script(struct guard *g)
-{
-    return (struct script){
-        .target = g->target, .connection = &g->connection, .cancel = &g->stopping, .slow = true};
-}
-
 static int result_of(const struct script *s, struct err *e)
 {
-    return s->failed ? err_set(e, ERR_ENGINE_UNAVAILABLE, "the engine failed: %s", s->result.text)
-                     : 0;
+    return script_error(s, "the engine failed: ", e);
 }
 
 static bool overlaps_loss(const struct part_inventory *v, const struct part *p, bool settled_only)
@@ -81,10 +73,9 @@ static int remove_remains(struct guard *g, enum engine_table table, struct err *
 
 /* ---- copies ---- */
 
-static int refill(struct guard *g, enum engine_table table, struct err *e)
+static int refill(struct guard *g, struct script *s, enum engine_table table, struct err *e)
 {
     const char *name = engine_table_names[table];
-    struct script s = new_script(g);
     int r = 0;
 
     if (table == ENGINE_QUERY_TABLE) {
@@ -94,15 +85,16 @@ static int refill(struct guard *g, enum engine_table table, struct err *e)
     FOR_EACH_PART (p, &g->inventory.parts) {
         r = r < 0 || p->table != table ? r : is_damaged(g, p, e);
         if (r == 1) {
-            script_run(&s, "ALTER TABLE " EVENTS_DATABASE ".%s DROP PART '%s'", name, p->name);
+            script_run(s, "ALTER TABLE " EVENTS_DATABASE ".%s DROP PART '%s'", name, p->name);
             r = 0;
         }
     }
     /* The comment is part of the table's identity, so the sender marks every row again. */
-    script_run(&s, "ALTER TABLE " EVENTS_DATABASE ".%s MODIFY COMMENT 'refilled at %" PRIu64 "'",
+    script_run(s, "ALTER TABLE " EVENTS_DATABASE ".%s MODIFY COMMENT 'refilled at %" PRIu64 "'",
                name, os_clock_real_ms());
-    *g->persons_stale = true;
-    return r != 0 ? r : result_of(&s, e);
+    g->persons_stale = true;
+    job_wake(JOB_PERSONS);
+    return r != 0 ? r : result_of(s, e);
 }
 
 static void set_states(struct part_inventory *v, enum engine_table table, enum part_state state)
@@ -112,14 +104,12 @@ static void set_states(struct part_inventory *v, enum engine_table table, enum p
     }
 }
 
-static int repair_copy(struct guard *g, enum engine_table table, struct err *e)
+static int repair_copy(struct guard *g, struct script *s, enum engine_table table, struct err *e)
 {
-    struct script s = new_script(g);
-
-    script_run(&s, "SELECT '' AS value"); /* a starting engine may still detach parts */
-    int r = result_of(&s, e);
+    script_run(s, "SELECT '' AS value"); /* a starting engine may still detach parts */
+    int r = result_of(s, e);
     r = r != 0 ? r : inventory_survey(&g->inventory, false, e);
-    r = r != 0 ? r : refill(g, table, e);
+    r = r != 0 ? r : refill(g, s, table, e);
     r = r != 0 ? r : inventory_survey(&g->inventory, false, e);
     if (r != 0) {
         return r;
@@ -131,13 +121,14 @@ static int repair_copy(struct guard *g, enum engine_table table, struct err *e)
     return r;
 }
 
-int guard_repair_copies(struct guard *g, struct err *e)
+int guard_repair_copies(struct guard *g, struct script *s, struct err *e)
 {
     int r = 0;
 
+    s->timeout_ms = SCRIPT_SLOW_MS;
     for (int table = ENGINE_EVENTS + 1; r == 0 && table < ENGINE_TABLES; table++) {
         if (inventory_count_losses(&g->inventory, (enum engine_table)table) != 0) {
-            r = repair_copy(g, (enum engine_table)table, e);
+            r = repair_copy(g, s, (enum engine_table)table, e);
         }
     }
     return r != 0 ? r : guard_commit(g, e);
@@ -341,16 +332,18 @@ static int repair_events(struct guard *g, void *ctx, struct err *e)
         return 0;
     }
     t->guard = g;
-    t->script = new_script(g);
+    t->script =
+        (struct script){.target = g->target, .cancel = &g->stopping, .timeout_ms = SCRIPT_SLOW_MS};
     /* Set before the projects are read: a deletion is then either seen here, or waits. */
     g->recovering = true;
     int r = write_rows(t, &salvaged, e);
     g->recovering = false;
-    r = r != 0 ? r : refill(g, ENGINE_QUERY_TABLE, e);
+    r = r != 0 ? r : refill(g, &t->script, ENGINE_QUERY_TABLE, e);
     r = r != 0 ? r : inventory_survey(&g->inventory, false, e);
     r = r != 0 ? r : settle(t, &salvaged, e);
     buf_free(&salvaged);
     buf_free(&t->page);
+    script_end(&t->script);
     return r;
 }
 

@@ -12,6 +12,7 @@
 #include "http/http.h"
 #include "store/projects/control.h"
 #include "store/queue/queue.h"
+#include "worker/job.h"
 
 struct capture;
 
@@ -41,11 +42,9 @@ bool capture_has_country_source(const struct capture *c);
 struct clickhouse_options;
 void capture_set_clickhouse(struct capture *c, const struct clickhouse_options *target);
 /* For an external ClickHouse, after capture_set_clickhouse. If the data was restored, events that
- * ClickHouse got after the backup count as duplicates, and *out is a worker to stop before
- * capture_free. */
-struct worker;
-int capture_start_gap_filter(struct capture *c, struct http_server *server, struct worker **out,
-                             struct err *e) MUST_CHECK;
+ * ClickHouse got after the backup count as duplicates, and the job below must read them. */
+int capture_find_gaps(struct capture *c, bool *found, struct err *e) MUST_CHECK;
+job_step_fn gap_filter_step;
 /* The loop has ended: what workers still bring is answered as by a store that is busy. */
 void capture_detach(struct capture *c);
 void capture_free(struct capture *c);

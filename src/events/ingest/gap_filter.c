@@ -2,12 +2,11 @@
  *
  * They go into a Bloom filter, so that capture looks up only likely duplicates. The filter is in
  * memory and is read again at each start. It ignores projects; the lookup does not. */
-#include "events/clickhouse/statement.h"
+#include "events/clickhouse/script.h"
 #include "events/ingest/internal.h"
 #include "events/mutations/mutation_row.h"
 #include "events/schema/events_schema.h"
 #include "store/restored.h"
-#include "worker/worker.h"
 
 #define PAGE_ROWS     100000
 #define ROW_BYTES_MAX 100
@@ -39,41 +38,26 @@ static int add_rows(struct gap_filter *g, struct slice rows, struct err *e)
     return 0;
 }
 
-static int read_page(struct worker *worker, struct gap_filter *g, struct err *e)
+int gap_filter_step(struct job *job, struct err *e)
 {
-    struct buf sql = {0}, rows = {0};
-    struct sink_result result;
-    const struct statement select = {.sql = &sql,
-                                     .output = &rows,
-                                     .output_bytes_max = (uint64_t)PAGE_ROWS * ROW_BYTES_MAX,
-                                     .cancel = worker_cancel(worker),
-                                     .unchecked = true};
+    struct gap_filter *g = &job->env->capture->gaps;
+    struct script *s = job->clickhouse;
 
-    buf_put_cstr(&sql, "SELECT uuid, event_id FROM " EVENTS_DATABASE "." EVENTS_TABLE " WHERE (0");
-    int r = store_each_gap(store_reader_db(worker_reader(worker)), put_gap, &sql, e);
-    buf_printf(&sql, ") AND event_id > %lld ORDER BY event_id LIMIT %d SETTINGS final = 0",
+    if (g->complete) {
+        return 0;
+    }
+    s->output_bytes_max = (uint64_t)PAGE_ROWS * ROW_BYTES_MAX;
+    s->unchecked = true;
+    buf_put_cstr(&s->sql,
+                 "SELECT uuid, event_id FROM " EVENTS_DATABASE "." EVENTS_TABLE " WHERE (0");
+    int r = store_each_gap(job->db, put_gap, &s->sql, e);
+    buf_printf(&s->sql, ") AND event_id > %lld ORDER BY event_id LIMIT %d SETTINGS final = 0",
                (long long)g->last_id, PAGE_ROWS);
-    if (r == 0) {
-        r = statement_run(g->target, &select, &result)
-                ? add_rows(g, buf_slice(&rows), e)
-                : err_set(e, ERR_ENGINE_UNAVAILABLE,
-                          "cannot read the UUIDs of events from after the backup: %s", result.text);
+    if (r == 0 && !script_send(s)) {
+        r = script_error(s, "cannot read the UUIDs of events from after the backup: ", e);
     }
-    buf_free(&sql);
-    buf_free(&rows);
-    return r;
-}
-
-static uint64_t step(struct worker *worker, void *ctx)
-{
-    struct gap_filter *g = ctx;
-    struct err e = {0};
-
-    if (!g->complete && read_page(worker, g, &e) != 0) {
-        return worker_failed(worker, e.text);
-    }
-    worker_succeeded(worker);
-    return g->complete ? WORKER_IDLE : 0;
+    r = r != 0 ? r : add_rows(g, buf_slice(&s->output), e);
+    return r != 0 || g->complete ? r : JOB_AGAIN;
 }
 
 static int note_gap(void *found, struct sqlite3_stmt *row, struct err *e)
@@ -84,19 +68,12 @@ static int note_gap(void *found, struct sqlite3_stmt *row, struct err *e)
     return 0;
 }
 
-int capture_start_gap_filter(struct capture *c, struct http_server *server, struct worker **out,
-                             struct err *e)
+int capture_find_gaps(struct capture *c, bool *found, struct err *e)
 {
-    const struct worker_options options = {.name = "restored-uuids",
-                                           .data = c->clickhouse->data,
-                                           .store = c->store,
-                                           .server = server,
-                                           .step = step,
-                                           .ctx = &c->gaps};
     int r = store_each_gap(store_db(c->store), note_gap, &c->gaps.active, e);
 
-    c->gaps.target = c->clickhouse;
-    return r != 0 || !c->gaps.active ? r : worker_start(&options, out, e);
+    *found = c->gaps.active;
+    return r;
 }
 
 bool gap_filter_maybe(const struct gap_filter *g, const struct uuid *uuid)

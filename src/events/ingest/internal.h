@@ -29,7 +29,6 @@ struct gap_filter {
     bool active;          /* the data was restored, and ClickHouse is external */
     atomic_bool complete; /* until then, any UUID may be in a gap */
     struct pruned_filter uuids;
-    const struct clickhouse_options *target;
     int64_t last_id; /* read so far */
 };
 

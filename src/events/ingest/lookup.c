@@ -7,7 +7,7 @@
 
 #include "base/log.h"
 #include "base/metrics.h"
-#include "events/clickhouse/statement.h"
+#include "events/clickhouse/script.h"
 #include "events/ingest/internal.h"
 #include "events/mutations/mutation_row.h"
 #include "events/schema/events_schema.h"
@@ -22,8 +22,7 @@
 
 struct lookup {
     struct capture_batch *batch;
-    const struct clickhouse_options *target;
-    struct clickhouse *connection;
+    struct script script;
     bool succeeded;
     size_t count;
     struct capture_event *event[]; /* by UUID */
@@ -87,28 +86,19 @@ static bool apply_rows(struct slice rows, struct capture_event **event, size_t c
 
 static bool ask(struct lookup *l, struct capture_event **event, size_t count)
 {
-    struct buf sql = {0}, rows = {0};
-    struct sink_result result;
-    const struct statement select = {.sql = &sql,
-                                     .output = &rows,
-                                     .timeout_ms =
-                                         l->batch->lookup_required ? LOOKUP_MS : GAP_LOOKUP_MS,
-                                     .unchecked = !l->batch->lookup_required,
-                                     .connection = &l->connection};
+    struct script *s = &l->script;
 
-    buf_put_cstr(&sql, "SELECT uuid, min(event_id) AS id FROM " EVENTS_DATABASE "." EVENTS_TABLE
-                       " WHERE project = ");
-    statement_put_string(&sql, slice_cstr(l->batch->project->name));
+    s->timeout_ms = l->batch->lookup_required ? LOOKUP_MS : GAP_LOOKUP_MS;
+    s->unchecked = !l->batch->lookup_required;
+    buf_put_cstr(&s->sql, "SELECT uuid, min(event_id) AS id FROM " EVENTS_DATABASE "." EVENTS_TABLE
+                          " WHERE project = ");
+    statement_put_string(&s->sql, slice_cstr(l->batch->project->name));
     for (size_t i = 0; i < count; i++) {
-        buf_put_cstr(&sql, i == 0 ? " AND uuid IN (" : ",");
-        statement_put_uuid(&sql, &event[i]->ev.uuid);
+        buf_put_cstr(&s->sql, i == 0 ? " AND uuid IN (" : ",");
+        statement_put_uuid(&s->sql, &event[i]->ev.uuid);
     }
-    buf_put_cstr(&sql, ") GROUP BY uuid ORDER BY toString(uuid) SETTINGS final = 0");
-    bool succeeded =
-        statement_run(l->target, &select, &result) && apply_rows(buf_slice(&rows), event, count);
-    buf_free(&sql);
-    buf_free(&rows);
-    return succeeded;
+    buf_put_cstr(&s->sql, ") GROUP BY uuid ORDER BY toString(uuid) SETTINGS final = 0");
+    return script_send(s) && apply_rows(buf_slice(&s->output), event, count);
 }
 
 static int compare_uuids(const void *left, const void *right)
@@ -131,7 +121,7 @@ static void run_lookup(void *ctx, struct http_body *body)
         l->succeeded =
             ask(l, l->event + i, left < UUIDS_PER_STATEMENT ? left : UUIDS_PER_STATEMENT);
     }
-    clickhouse_free(l->connection);
+    script_end(&l->script);
 }
 
 static void refuse(struct capture_batch *b, int code)
@@ -175,7 +165,7 @@ void capture_start_lookup(struct capture_batch *b)
         refuse(b, ERR_NO_MEMORY);
         return;
     }
-    *l = (struct lookup){.batch = b, .target = c->clickhouse};
+    *l = (struct lookup){.batch = b, .script.target = c->clickhouse};
     for (size_t i = 0; i < b->count; i++) {
         if (b->event[i].needs_lookup) {
             l->event[l->count++] = &b->event[i];

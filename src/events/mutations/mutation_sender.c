@@ -15,14 +15,13 @@
 
 #include "base/log.h"
 #include "base/problem.h"
-#include "events/clickhouse/statement.h"
+#include "events/clickhouse/script.h"
+#include "events/delivery/doubt.h"
 #include "events/mutations/mutation_row.h"
 #include "events/schema/events_schema.h"
 #include "os/os.h"
-#include "store/paused.h"
 #include "store/sql.h"
 
-#define IDLE_MS          1000u
 #define CORRECTIONS_MAX  32u /* in a batch; each may need megabytes */
 #define LOOKUP_BYTES_MAX (128u << 20)
 #define COMMIT_SLICE_NS  UINT64_C(5000000)
@@ -34,6 +33,14 @@ static const struct problem_kind rejected = {
     .title = "A correction or deletion was rejected",
     .remedy = "See `tallyman mutation list PROJECT --state rejected`. Fix the cause and run "
               "`tallyman mutation retry`, or cancel a correction. Other mutations continue."};
+
+struct mutation_sender {
+    int64_t after_revision; /* the next batch starts after this one */
+    size_t batch_max;       /* lowered by failures; 0: no limit of its own */
+    struct doubt doubt;
+    int64_t doubted_ms; /* when doubt.failed last rose */
+    unsigned misses;    /* failures since the last backoff */
+};
 
 /* The newest row of an event under one receipt time. Only a restore makes more than one. */
 struct copy {
@@ -50,12 +57,12 @@ struct entry {
 
 struct batch {
     struct mutation_sender *sender;
-    struct worker *worker;
+    struct job *job;
     struct arena arena;
     struct slice project;
     struct entry *first, *last, *uncommitted;
     size_t count;
-    struct buf stored, rows;
+    struct buf rows;
     size_t row_count;
     bool in_doubt; /* its one mutation failed, and may be at fault */
 };
@@ -98,7 +105,7 @@ static int copy_project_name(void *ctx, struct sqlite3_stmt *row, struct err *e)
 
 static int select_batch(struct batch *b, struct err *e)
 {
-    struct sqlite3 *db = store_reader_db(worker_reader(b->worker));
+    struct sqlite3 *db = b->job->db;
     struct mutation_filter filter = {
         .outbox = true, .state = SLICE("pending"), .after_revision = b->sender->after_revision};
     int r = mutation_each(db, &filter, add_entry, b, e);
@@ -118,14 +125,6 @@ static int select_batch(struct batch *b, struct err *e)
                      SQL_ARGS(SQL_INT(b->first->m.project)), copy_project_name, b, e);
     }
     return r;
-}
-
-static bool run(struct batch *b, struct statement statement, struct sink_result *result)
-{
-    statement.cancel = worker_cancel(b->worker);
-    statement.connection = &b->sender->connection;
-    statement.output_bytes_max = LOOKUP_BYTES_MAX;
-    return statement_run(b->sender->target, &statement, result);
 }
 
 static int add_copy(struct batch *b, struct slice row, struct err *e)
@@ -153,26 +152,23 @@ static int add_copy(struct batch *b, struct slice row, struct err *e)
 
 static int find_copies(struct batch *b, struct err *e)
 {
-    struct sink_result result;
-    struct buf sql = {0};
-    int r = 0;
+    struct script *s = b->job->clickhouse;
 
-    buf_printf(&sql,
+    script_recover(s);
+    s->output_bytes_max = LOOKUP_BYTES_MAX;
+    buf_printf(&s->sql,
                "SELECT toUnixTimestamp64Milli(received_at) AS received_ms, %s FROM " TABLE
                " WHERE project = ",
                b->first->m.deletion ? "uuid, revision, is_deleted" : "*");
-    statement_put_string(&sql, b->project);
+    statement_put_string(&s->sql, b->project);
     for (const struct entry *entry = b->first; entry != NULL; entry = entry->next) {
-        buf_put_cstr(&sql, entry == b->first ? " AND uuid IN (" : ",");
-        statement_put_uuid(&sql, &entry->m.uuid);
+        buf_put_cstr(&s->sql, entry == b->first ? " AND uuid IN (" : ",");
+        statement_put_uuid(&s->sql, &entry->m.uuid);
     }
-    buf_put_cstr(&sql, ") ORDER BY revision DESC, received_at LIMIT 1 BY uuid, received_at"
-                       " SETTINGS final = 0");
-    if (!run(b, (struct statement){.sql = &sql, .output = &b->stored}, &result)) {
-        r = err_set(e, ERR_ENGINE_UNAVAILABLE, "%s", result.text);
-    }
-    buf_free(&sql);
-    for (struct slice rest = buf_slice(&b->stored), row;
+    buf_put_cstr(&s->sql, ") ORDER BY revision DESC, received_at LIMIT 1 BY uuid, received_at"
+                          " SETTINGS final = 0");
+    int r = script_send(s) ? 0 : script_error(s, "", e);
+    for (struct slice rest = buf_slice(&s->output), row;
          r == 0 && statement_next_row(&rest, &row);) {
         r = add_copy(b, row, e);
     }
@@ -257,24 +253,31 @@ static int build_rows(struct batch *b, struct err *e)
     return r == 0 && b->rows.failed ? no_memory(e) : r;
 }
 
+static struct sink_result insert_once(struct batch *b)
+{
+    struct script *s = b->job->clickhouse;
+
+    script_recover(s);
+    buf_put_cstr(&s->sql, "INSERT INTO " TABLE " FORMAT JSONEachRow");
+    (void)script_insert(s, buf_slice(&b->rows), b->row_count, true);
+    return s->result;
+}
+
 static struct sink_result insert_rows(struct batch *b)
 {
-    struct sink_result result = {.verdict = SINK_DELIVERED};
-    struct buf sql = {0};
-    const struct statement insert = {
-        .sql = &sql, .rows = buf_slice(&b->rows), .row_count = b->row_count};
-
-    buf_put_cstr(&sql, "INSERT INTO " TABLE " FORMAT JSONEachRow");
-    if (b->row_count != 0 && !run(b, insert, &result) && doubt_concerns_rows(&result) &&
-        b->count == 1) {
+    if (b->row_count == 0) {
+        return (struct sink_result){.verdict = SINK_DELIVERED};
+    }
+    struct sink_result result = insert_once(b);
+    if (result.verdict != SINK_DELIVERED && doubt_concerns_rows(&result) && b->count == 1) {
         int first_code = result.code;
 
-        if (!run(b, insert, &result) && result.code != first_code) {
+        result = insert_once(b);
+        if (result.verdict != SINK_DELIVERED && result.code != first_code) {
             result.verdict = SINK_RETRY;
             result.unclassified = false;
         }
     }
-    buf_free(&sql);
     return result;
 }
 
@@ -320,8 +323,8 @@ static int note_deliveries(struct batch *b, struct err *e)
     int r = 0;
 
     if (sender->doubt.failed != sender->doubt.outlasted) {
-        r = db_number(store_reader_db(worker_reader(b->worker)),
-                      "SELECT max(last_success_ms) FROM delivery_state", 0, &last_ms, e);
+        r = db_number(b->job->db, "SELECT max(last_success_ms) FROM delivery_state", 0, &last_ms,
+                      e);
     }
     if (last_ms > sender->doubted_ms + RECORD_LAG_MS) {
         doubt_succeeded(&sender->doubt);
@@ -368,7 +371,7 @@ static int send_batch(struct batch *b, struct err *e)
         r = set_aside(b, &result, e);
     }
     b->uncommitted = b->first;
-    return r != 0 ? r : worker_commit(b->worker, record_outcomes, b, e);
+    return r != 0 ? r : worker_commit(b->job->worker, record_outcomes, b, e);
 }
 
 /* Whether to try the next mutation without a backoff. */
@@ -377,7 +380,7 @@ static bool moves_on(struct batch *b)
     int64_t later = 0;
 
     if (b->in_doubt && ++b->sender->misses < DOUBT_MISSES_MAX &&
-        sql_numbers(store_reader_db(worker_reader(b->worker)),
+        sql_numbers(b->job->db,
                     "SELECT 1 FROM mutation_outbox CROSS JOIN mutation_audit USING (revision)"
                     " WHERE revision > ?1 AND state = 'pending' LIMIT 1",
                     SQL_ARGS(SQL_INT(b->sender->after_revision)), &later, &(struct err){0}) == 0 &&
@@ -396,11 +399,11 @@ static int raise_rejected(void *found, struct sqlite3_stmt *row, struct err *e)
     return 1;
 }
 
-static void report_rejected(struct worker *worker)
+static void report_rejected(struct sqlite3 *db)
 {
     bool found = false;
     int r = sql_each(
-        store_reader_db(worker_reader(worker)),
+        db,
         "SELECT printf('revision %d of project %s, with code %d', revision, name, error_code)"
         " FROM mutation_outbox o CROSS JOIN mutation_audit USING (revision)"
         " CROSS JOIN projects p WHERE p.id = o.project AND state = 'rejected'"
@@ -412,33 +415,24 @@ static void report_rejected(struct worker *worker)
     }
 }
 
-uint64_t mutation_sender_step(struct worker *worker, void *sender)
+int mutation_sender_step(struct job *job, struct err *e)
 {
-    struct batch b = {.sender = sender, .worker = worker};
-    struct paused paused = {0};
-    struct err e = {0};
-    uint64_t wait_ms = IDLE_MS;
-    int r = select_batch(&b, &e);
+    struct batch b = {.sender = JOB_STATE(job, struct mutation_sender), .job = job};
+    int r = select_batch(&b, e);
 
     if (r == 0 && b.first != NULL && b.project.len != 0) {
-        paused_read(b.sender->target->data, &paused);
-        if (!paused.on) {
-            r = send_batch(&b, &e);
-            wait_ms = 0;
-        }
+        r = send_batch(&b, e);
+        r = r != 0 ? r : JOB_AGAIN;
     }
-    if (r == 0) {
-        worker_succeeded(worker);
-    } else {
+    if (r < 0 && job->clickhouse->hold == HOLD_NONE) {
         b.sender->after_revision = b.first != NULL ? b.first->m.revision : 0;
         b.sender->batch_max = 1;
-        wait_ms = moves_on(&b) ? 0 : worker_failed(worker, e.text);
+        r = moves_on(&b) ? JOB_RETRY : r;
     }
-    if (wait_ms != 0) {
-        report_rejected(worker);
+    if (r <= 0) {
+        report_rejected(job->db);
     }
     arena_free(&b.arena);
-    buf_free(&b.stored);
     buf_free(&b.rows);
-    return wait_ms;
+    return r;
 }

@@ -10,10 +10,9 @@
 #include "base/backoff.h"
 #include "base/problem.h"
 #include "base/timefmt.h"
+#include "events/guard/guard.h"
 #include "events/schema/persons_schema.h"
 #include "os/os.h"
-#include "store/disk_reserve.h"
-#include "store/paused.h"
 #include "store/persons/persons.h"
 #include "store/projects/project_deletion.h"
 #include "json/writer.h"
@@ -186,21 +185,20 @@ static int clear_marks(void *ctx, struct store *s, struct err *e)
 static int insert(struct person_sender *sender, struct batch *b, const struct rows *rows,
                   struct err *e)
 {
-    const struct statement data = {.rows = buf_slice(&rows->text), .row_count = rows->count};
+    struct script *s = sender->job->clickhouse;
     struct doubt *doubt = &sender->doubts[rows == &b->ids];
 
     if (rows->count == 0) {
         return 0;
     }
-    int r = person_tables_run(
-        sender, rows == &b->ids ? INSERT(PERSON_IDS_TABLE) : INSERT(PERSONS_TABLE), data, e);
-    if (r == 0) {
+    buf_put_cstr(&s->sql, rows == &b->ids ? INSERT(PERSON_IDS_TABLE) : INSERT(PERSONS_TABLE));
+    if (script_insert(s, buf_slice(&rows->text), rows->count, false)) {
         doubt_succeeded(doubt);
-    } else if (doubt_concerns_rows(&sender->result)) {
+    } else if (doubt_concerns_rows(&s->result)) {
         doubt_failed(doubt, b->last_mark);
         b->doubt = doubt;
     }
-    return r;
+    return script_error(s, PERSON_TABLES_FAILED, e);
 }
 
 static int send_batch(struct person_sender *sender, struct sqlite3 *db, struct batch *b,
@@ -208,7 +206,7 @@ static int send_batch(struct person_sender *sender, struct sqlite3 *db, struct b
 {
     int r = 0;
 
-    if (atomic_exchange(&sender->stale, false) || os_clock_mono_ns() >= sender->next_check_ns) {
+    if (guard_take_persons_stale() || os_clock_mono_ns() >= sender->next_check_ns) {
         r = person_tables_check(sender, e);
         sender->next_check_ns = os_clock_mono_ns() + CHECK_NS;
     }
@@ -216,7 +214,7 @@ static int send_batch(struct person_sender *sender, struct sqlite3 *db, struct b
     /* Ids go first, because a restore learns of deletions from them. */
     r = r != 0 ? r : insert(sender, b, &b->ids, e);
     r = r != 0 ? r : insert(sender, b, &b->persons, e);
-    return r != 0 || b->marks == 0 ? r : worker_commit(sender->worker, clear_marks, b, e);
+    return r != 0 || b->marks == 0 ? r : worker_commit(sender->job->worker, clear_marks, b, e);
 }
 
 static void begin_batch(struct person_sender *s, struct batch *b)
@@ -233,7 +231,8 @@ static void begin_batch(struct person_sender *s, struct batch *b)
 /* After a failure that a row may have caused. Returns false if it is time to back off. */
 static bool narrow(struct person_sender *s, const struct batch *b)
 {
-    bool certain = s->result.verdict == SINK_REJECTED && !s->result.ambiguous;
+    const struct sink_result *result = &s->job->clickhouse->result;
+    bool certain = result->verdict == SINK_REJECTED && !result->ambiguous;
 
     if (b->marks > 1) {
         s->marks_max = b->marks / 2;
@@ -246,11 +245,11 @@ static bool narrow(struct person_sender *s, const struct batch *b)
     if (!certain && !doubt_blames(b->doubt, b->last_mark)) {
         s->misses = (s->misses + 1) % DOUBT_MISSES_MAX;
         (void)snprintf(s->failure, sizeof s->failure, "cannot update the person tables: %.160s",
-                       s->result.text);
+                       result->text);
         return s->misses != 0;
     }
     if (!s->blamed) {
-        problem_raise(&refused, "", "%s: %s", b->subject, s->result.text);
+        problem_raise(&refused, "", "%s: %s", b->subject, result->text);
     }
     s->blamed = true;
     return true;
@@ -272,7 +271,7 @@ static uint64_t pause_ms(struct person_sender *s, bool sent)
 {
     uint64_t now_ns = os_clock_mono_ns();
 
-    if (sent && s->target->embedded) {
+    if (sent && s->job->clickhouse->target->embedded) {
         pace_count(&s->pace, PACE_PERSONS_NS, now_ns);
     }
     uint64_t next_ns = pace_next_ns(&s->pace, PACE_PERSONS_NS);
@@ -280,43 +279,39 @@ static uint64_t pause_ms(struct person_sender *s, bool sent)
     return ms > INTERVAL_MS ? ms : INTERVAL_MS;
 }
 
-uint64_t person_sender_step(struct worker *worker, void *sender)
+int person_sender_step(struct job *job, struct err *e)
 {
-    struct person_sender *s = sender;
-    struct sqlite3 *db = store_reader_db(worker_reader(worker));
+    enum { IN_USE, UNSENT, COLUMNS };
+    struct person_sender *s = JOB_STATE(job, struct person_sender);
     struct batch b = {0};
-    struct paused paused = {0};
-    struct err e = {0};
-    int64_t in_use;
-    int r = db_number(db, "SELECT EXISTS(SELECT 1 FROM person_ids)", 0, &in_use, &e);
+    int64_t found[COLUMNS] = {0};
+    int r = sql_numbers(
+        job->db, "SELECT EXISTS(SELECT 1 FROM person_ids), EXISTS(SELECT 1 FROM identity_dirty)",
+        NULL, found, e);
 
-    s->worker = worker;
-    if (r == 0 && in_use != 0) {
-        paused_read(s->target->data, &paused);
-        bool full = s->target->embedded && disk_reserve_reached();
-        if (!paused.on && !full) {
-            begin_batch(s, &b);
-            r = send_batch(s, db, &b, &e);
+    s->job = job;
+    if (r == 0 && found[IN_USE] != 0) {
+        if (!script_may(job->clickhouse, job->clickhouse->use)) {
+            return found[UNSENT] != 0 ? JOB_AGAIN : 0;
         }
+        begin_batch(s, &b);
+        r = send_batch(s, job->db, &b, e);
     }
     buf_free(&b.persons.text);
     buf_free(&b.ids.text);
     buf_free(&b.properties);
     if (b.doubt != NULL && narrow(s, &b)) {
-        return 0;
+        return JOB_RETRY;
     }
     if (r != 0) {
         s->next_check_ns = 0;
-        return worker_failed(worker, e.text);
+        return r;
     }
-    if (b.marks_max != 0 || in_use == 0) {
-        note_success(s, &b);
-    }
+    note_success(s, &b);
+    job->next_ms = b.full ? 0 : pause_ms(s, b.marks != 0);
     /* Rows failed, and none has passed since: this may be an outage. */
     if (b.marks == 0 && s->passed != 0 && !s->blamed && s->failure[0] != '\0') {
-        (void)worker_failed(worker, s->failure);
-        return INTERVAL_MS;
+        return err_set(e, ERR_ENGINE_UNAVAILABLE, "%s", s->failure);
     }
-    worker_succeeded(worker);
-    return b.full ? 0 : pause_ms(s, b.marks != 0);
+    return b.full ? JOB_AGAIN : 0;
 }

@@ -3,19 +3,15 @@
 #ifndef SINK_PERSON_SENDER_H
 #define SINK_PERSON_SENDER_H
 
-#include "events/clickhouse/statement.h"
+#include "events/clickhouse/script.h"
 #include "events/delivery/doubt.h"
 #include "events/delivery/pace.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 struct person_sender {
-    const struct clickhouse_options *target;
-    struct clickhouse *connection; /* the owner frees it after the worker has stopped */
-    struct worker *worker;
+    struct job *job;
     uint64_t next_check_ns;
-    atomic_bool stale;         /* any thread: check the tables now */
-    struct pace pace;          /* for the embedded engine; worker_wake overrides it */
-    struct sink_result result; /* of the last statement */
+    struct pace pace; /* for the embedded engine; job_wake overrides it */
     /* Marks up to `passed` belong to rows that failed alone. They are sent again at recheck_ns. */
     int64_t passed;
     uint64_t recheck_ns, rechecks;
@@ -27,12 +23,10 @@ struct person_sender {
     bool has_views, warned;
 };
 
-/* A worker's step; `sender` is a struct person_sender. */
-uint64_t person_sender_step(struct worker *worker, void *sender);
+job_step_fn person_sender_step;
 
 /* ---- person_tables.c, for the step ---- */
-int person_tables_run(struct person_sender *sender, const char *sql, struct statement statement,
-                      struct err *e) MUST_CHECK;
+#define PERSON_TABLES_FAILED "cannot set up or update the person tables: "
 /* Creates missing tables. After a restore, or if they are not the tables that were used before, it
  * adopts their deletions and marks every row to be sent again. */
 int person_tables_check(struct person_sender *sender, struct err *e) MUST_CHECK;

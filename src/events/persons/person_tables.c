@@ -29,57 +29,44 @@ static const char describe_sql[] =
     "WHERE database = '" EVENTS_DATABASE "' AND name IN ('" EVENTS_TABLE "', '" PERSONS_TABLE
     "', '" PERSON_IDS_TABLE "')";
 
-int person_tables_run(struct person_sender *sender, const char *sql, struct statement statement,
-                      struct err *e)
+/* Appends to the script's SQL and sends it, whatever failed before. */
+static int run(struct script *s, const char *sql, struct err *e)
 {
-    struct buf text = {0};
-
-    buf_put_cstr(&text, sql);
-    statement.sql = &text;
-    statement.cancel = worker_cancel(sender->worker);
-    statement.connection = &sender->connection;
-    if (statement.output != NULL) {
-        buf_clear(statement.output);
-    }
-    bool done = statement_run(sender->target, &statement, &sender->result);
-    buf_free(&text);
-    return done ? 0
-                : err_set(e, ERR_ENGINE_UNAVAILABLE,
-                          "cannot set up or update the person tables: %s", sender->result.text);
+    script_recover(s);
+    buf_put_cstr(&s->sql, sql);
+    return script_send(s) ? 0 : script_error(s, PERSON_TABLES_FAILED, e);
 }
 
-static int run_all(struct person_sender *sender, const char *const *sql, struct err *e)
+static int run_all(struct script *s, const char *const *sql, struct err *e)
 {
     int r = 0;
 
     for (; r == 0 && *sql != NULL; sql++) {
-        r = person_tables_run(sender, *sql, (struct statement){0}, e);
+        r = run(s, *sql, e);
     }
     return r;
 }
 
 static int find_tables(struct person_sender *sender, int64_t *target, struct err *e)
 {
-    struct buf row = {0};
-    const struct statement describe = {.output = &row};
-    int r = person_tables_run(sender, describe_sql, describe, e);
-    int64_t replicas = statement_number(buf_slice(&row), "replicas");
+    struct script *s = sender->job->clickhouse;
+    int r = run(s, describe_sql, e);
+    int64_t replicas = script_column(s, "replicas");
 
     if (r == 0 && replicas != 0 && replicas != 3) {
         r = err_set(e, ERR_ENGINE_UNAVAILABLE,
                     "create " PERSONS_TABLE " and " PERSON_IDS_TABLE
                     " as replicated tables if and only if " EVENTS_TABLE " is one");
     }
-    if (r == 0 && statement_number(buf_slice(&row), "tables") != 2) {
+    if (r == 0 && script_column(s, "tables") != 2) {
         sender->has_views = false;
-        r = run_all(sender, create_tables, e);
-        r = r != 0 ? r : person_tables_run(sender, describe_sql, describe, e);
+        r = run_all(s, create_tables, e);
+        r = r != 0 ? r : run(s, describe_sql, e);
     }
-    if (r == 0 && statement_number(buf_slice(&row), "tables") != 2) {
+    if (r == 0 && script_column(s, "tables") != 2) {
         r = err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse does not list the person tables");
     }
-    *target = statement_number(buf_slice(&row), "target");
-    buf_free(&row);
+    *target = script_column(s, "target");
     return r;
 }
 
@@ -118,27 +105,24 @@ static int adopt_slice(void *ctx, struct store *s, struct err *e)
 static int adopt_deletions(struct person_sender *sender, struct err *e)
 {
     struct deletions d = {0};
-    struct buf sql = {0}, rows = {0};
+    struct script *s = sender->job->clickhouse;
     int r;
 
     do {
-        buf_clear(&sql);
-        buf_put_cstr(&sql, "SELECT project, replaceAll(toString(id_hash), '-', '') AS hash, "
-                           "max(deleted_us) AS deleted FROM " EVENTS_DATABASE "." PERSON_IDS_TABLE
-                           " WHERE deleted_us > 0 AND (project, hash) > (");
-        statement_put_string(&sql, slice_cstr(d.project));
-        buf_printf(&sql,
+        buf_put_cstr(&s->sql, "SELECT project, replaceAll(toString(id_hash), '-', '') AS hash, "
+                              "max(deleted_us) AS deleted FROM " EVENTS_DATABASE
+                              "." PERSON_IDS_TABLE " WHERE deleted_us > 0 AND (project, hash) > (");
+        statement_put_string(&s->sql, slice_cstr(d.project));
+        buf_printf(&s->sql,
                    ", '%s') GROUP BY project, hash ORDER BY project, hash LIMIT " SLICE_ROWS
                    " SETTINGS final = 0",
                    d.hash);
-        buf_put_char(&sql, '\0');
-        r = sql.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a statement")
-                       : person_tables_run(sender, sql.ptr, (struct statement){.output = &rows}, e);
-        d.rows = buf_slice(&rows);
-        r = r != 0 || rows.len == 0 ? r : worker_commit(sender->worker, adopt_slice, &d, e);
-    } while (r == 0 && rows.len != 0);
-    buf_free(&sql);
-    buf_free(&rows);
+        r = run(s, "", e);
+        d.rows = buf_slice(&s->output);
+        if (d.rows.len != 0) {
+            r = worker_commit(sender->job->worker, adopt_slice, &d, e);
+        }
+    } while (r == 0 && s->output.len != 0);
     return r;
 }
 
@@ -190,20 +174,22 @@ static int mark_slice(void *ctx, struct store *s, struct err *e)
 
 int person_tables_check(struct person_sender *sender, struct err *e)
 {
+    struct script *s = sender->job->clickhouse;
     struct resend resend = {.more = true};
     int64_t known = 0;
-    int r = db_number(store_reader_db(worker_reader(sender->worker)),
-                      "SELECT value FROM meta WHERE name = 'persons_target'", 0, &known, e);
+    int r = db_number(sender->job->db, "SELECT value FROM meta WHERE name = 'persons_target'", 0,
+                      &known, e);
 
     r = r != 0 ? r : find_tables(sender, &resend.target, e);
-    if (r == 0 && !sender->target->embedded && !sender->has_views) {
+    if (r == 0 && !s->target->embedded && !sender->has_views) {
         /* Event delivery may not have created these yet, or an operator may own them. */
-        (void)run_all(sender, create_events_view, e);
-        sender->has_views = run_all(sender, create_views, e) == 0;
+        (void)run_all(s, create_events_view, e);
+        sender->has_views = run_all(s, create_views, e) == 0;
         if (!sender->has_views && !sender->warned) {
             sender->warned = true;
             log_line(LOG_WARN, "persons", "the views may be missing: %s", e->text);
         }
+        script_recover(s);
     }
     if (r != 0 || resend.target == known) {
         return r;
@@ -211,11 +197,11 @@ int person_tables_check(struct person_sender *sender, struct err *e)
     r = adopt_deletions(sender, e);
     r = r != 0
             ? r
-            : sql_numbers(store_reader_db(worker_reader(sender->worker)),
+            : sql_numbers(sender->job->db,
                           "SELECT (SELECT max(id) FROM persons), (SELECT max(id) FROM person_ids)",
                           NULL, resend.end, e);
     while (r == 0 && resend.more) {
-        r = worker_commit(sender->worker, mark_slice, &resend, e);
+        r = worker_commit(sender->job->worker, mark_slice, &resend, e);
     }
     return r;
 }

@@ -1,6 +1,8 @@
 /* The query table's lifetime, and what other parts of the server ask of it. */
 #include <inttypes.h>
+#include <time.h>
 
+#include "base/ensure.h"
 #include "events/query_table/query_table_internal.h"
 #include "store/restored.h"
 
@@ -18,8 +20,30 @@ static int add_gap(void *ctx, struct sqlite3_stmt *row, struct err *e)
     return t->gaps.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the query table") : 0;
 }
 
-int query_table_start(struct clickhouse_options *target, bool enabled, struct store *store,
-                      struct http_server *server, struct err *e)
+bool script_lock(struct script *s, pthread_rwlock_t *lock)
+{
+    while (!s->failed) {
+        struct timespec until;
+
+        (void)timespec_get(&until, TIME_UTC);
+        until.tv_sec++;
+        if (s->cancel != NULL && atomic_load(s->cancel)) {
+            script_fail(s, "the server is stopping");
+        } else if (pthread_rwlock_timedwrlock(lock, &until) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void script_unlock(pthread_rwlock_t *lock)
+{
+    int r = pthread_rwlock_unlock(lock);
+    ensure(r == 0);
+}
+
+int query_table_open(struct clickhouse_options *target, bool enabled, struct store *store,
+                     struct err *e)
 {
     static struct query_table table; /* static, because a request's thread may outlive delivery */
     struct query_table *t = &table;
@@ -32,30 +56,14 @@ int query_table_start(struct clickhouse_options *target, bool enabled, struct st
                               .inserts = LOCK_INITIALIZER,
                               .copying = LOCK_INITIALIZER};
     target->query_table = t;
-    const struct worker_options options = {.name = "query-table",
-                                           .data = target->data,
-                                           .store = store,
-                                           .server = server,
-                                           .step = query_table_step,
-                                           .ctx = t};
-    int r = store_each_gap(store_db(store), add_gap, t, e);
-    return r != 0 ? r : worker_start(&options, &t->worker, e);
+    target->insert_events = query_table_insert;
+    return store_each_gap(store_db(store), add_gap, t, e);
 }
 
 void query_table_stop(struct query_table *t)
 {
-    struct script s = {0};
-
-    if (t == NULL) {
-        return;
-    }
-    t->stopping = true;
-    worker_stop(t->worker);
-    t->worker = NULL;
-    if (script_lock(&s, &t->maintenance)) {
-        clickhouse_free(t->connection);
-        t->connection = NULL;
-        script_unlock(&t->maintenance);
+    if (t != NULL) {
+        t->stopping = true;
     }
 }
 
@@ -66,26 +74,15 @@ void query_table_free(struct query_table *t)
     }
 }
 
-void query_table_wake(struct query_table *t)
-{
-    if (t != NULL) {
-        worker_wake(t->worker);
-    }
-}
-
 void query_table_set_damaged(struct query_table *t, bool damaged)
 {
     t->damaged = damaged;
 }
 
-const char *query_table_state(struct query_table *t, char error[WORKER_ERROR_BYTES])
+const char *query_table_state(const struct query_table *t)
 {
     static const char *const names[] = {"off", "starting", "building", "ready"};
 
-    error[0] = '\0';
-    if (t != NULL && t->worker != NULL) {
-        worker_error(t->worker, error);
-    }
     return names[t != NULL ? t->state : TABLE_OFF];
 }
 
@@ -95,8 +92,7 @@ static int begin_request(struct query_table *t, struct script *s, struct err *e)
     if (t == NULL || !t->enabled) {
         return err_set(e, ERR_CONFLICT, "the query table is off; set query_table to on");
     }
-    *s = (struct script){
-        .table = t, .target = t->target, .connection = &t->connection, .cancel = &t->stopping};
+    *s = (struct script){.target = t->target, .cancel = &t->stopping};
     t->requests++;
     bool locked = script_lock(s, &t->maintenance);
     t->requests--;
@@ -105,8 +101,9 @@ static int begin_request(struct query_table *t, struct script *s, struct err *e)
 
 static int end_request(struct script *s, struct err *e)
 {
-    script_unlock(&s->table->maintenance);
-    return s->failed ? err_set(e, ERR_ENGINE_UNAVAILABLE, "%s", s->result.text) : 0;
+    script_unlock(&table_of(s)->maintenance);
+    script_end(s);
+    return script_error(s, "", e);
 }
 
 int query_table_rebuild(struct query_table *t, struct err *e)
@@ -132,7 +129,7 @@ int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *even
     if (r != 0) {
         return r;
     }
-    s.slow = true;
+    s.timeout_ms = SCRIPT_SLOW_MS;
     bool ready = t->state == TABLE_READY;
     if (ready && script_lock(&s, &t->inserts)) {
         /* The second comparison leaves out a deletion that began during the first. */

@@ -4,20 +4,20 @@
 #define SINK_QUERY_TABLE_H
 
 #include "events/clickhouse/clickhouse.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 /* ---- event loop ---- */
 
-/* Starts the worker that builds the table or, if not `enabled`, empties it. Sets
- * target->query_table, so call it before anything else connects to the target. */
-int query_table_start(struct clickhouse_options *target, bool enabled, struct store *store,
-                      struct http_server *server, struct err *e) MUST_CHECK;
-/* Stop it before the threads that insert, and free it after them. These four accept NULL. */
+/* Sets target->query_table, so call it before anything else connects to the target. */
+int query_table_open(struct clickhouse_options *target, bool enabled, struct store *store,
+                     struct err *e) MUST_CHECK;
+/* Builds the table or, if it is not `enabled`, empties it. */
+job_step_fn query_table_step;
+/* Cancels requests. Free it after the threads that insert have ended. These three accept NULL. */
 void query_table_stop(struct query_table *t);
 void query_table_free(struct query_table *t);
-void query_table_wake(struct query_table *t);
 /* Returns "off", "starting", "building" or "ready". */
-const char *query_table_state(struct query_table *t, char error[WORKER_ERROR_BYTES]);
+const char *query_table_state(const struct query_table *t);
 
 /* Offers the properties that the statement reads for automatic columns. NULL is allowed. */
 void query_table_note_slow_query(struct query_table *t, int64_t project, struct slice sql);
@@ -49,16 +49,5 @@ int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *even
 /* Call it between deleting rows from events_v2 and from the query table: a copy that is running may
  * have read them already. False if cancelled. NULL is allowed. */
 bool query_table_wait_for_copy(struct query_table *t, const atomic_bool *cancel) MUST_CHECK;
-
-struct events_insert {
-    const char *query; /* the URL's query string */
-    struct slice rows;
-    size_t count;
-    bool mutations;
-    const atomic_bool *cancel;
-};
-/* Every insert into events_v2 must go through here, whether or not there is a query table. */
-void query_table_insert(struct clickhouse *c, const struct events_insert *insert,
-                        struct sink_result *result);
 
 #endif

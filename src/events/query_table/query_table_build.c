@@ -1,21 +1,16 @@
-/* The worker of the query table. Each step reads the progress from ClickHouse, does a bounded piece
+/* The job of the query table. Each step reads the progress from ClickHouse, does a bounded piece
  * of work that is safe to repeat, and saves the progress. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "events/guard/guard.h"
 #include "events/query_table/query_table_internal.h"
 #include "events/schema/activity_schema.h"
 #include "events/schema/views.h"
 #include "os/os.h"
-#include "store/disk_reserve.h"
-#include "store/paused.h"
-#include "store/takeover.h"
 
 #define FEED       QUERY_TABLE "_feed"
 #define STEP_ROWS  "500000"
-#define IDLE_MS    5000u
 #define WAIT_MS    200u
 #define COLUMNS_MS 500u
 #define AUDIT_REST 50u /* times as long as an audit took */
@@ -56,7 +51,7 @@ static struct catalog read_catalog(struct script *s)
                "toUInt64(" NOW_MS "), sumIf(ifNull(total_bytes, 0), name = '" EVENTS_TABLE
                "')], ' ') AS value FROM system.tables WHERE database IN ('q', '" EVENTS_DATABASE
                "') AND name IN ('events', '" EVENTS_TABLE "', '" QUERY_TABLE "', '" FEED "')",
-               s->table->last_restore);
+               table_of(s)->last_restore);
     if (script_numbers(s, (uint64_t *[]){&c.table, &c.feed, &c.in_use, &c.replicated, &c.origin,
                                          &c.now_ms, &c.bytes, NULL}) == NULL) {
         script_fail(s, "ClickHouse did not list its tables");
@@ -83,7 +78,7 @@ static struct progress read_progress(struct script *s)
 /* The baseline is saved with the progress, so that a change just before a restart is noticed. */
 static void read_baseline(struct script *s)
 {
-    struct baseline *b = &s->table->baseline;
+    struct baseline *b = &table_of(s)->baseline;
 
     script_run(s, "SELECT context AS value FROM " BY_TIME " WHERE project = '' AND "
                   "received_at = " PROGRESS_DATE " ORDER BY revision DESC LIMIT 1" READ_SETTINGS);
@@ -92,7 +87,7 @@ static void read_baseline(struct script *s)
 
 static void save_progress(struct script *s, struct progress *p)
 {
-    const struct baseline *b = &s->table->baseline;
+    const struct baseline *b = &table_of(s)->baseline;
     char baseline[48] = "";
 
     if (b->known) {
@@ -111,7 +106,7 @@ static void save_progress(struct script *s, struct progress *p)
  * property columns only while `events` reads their table, even if a statement here fails. */
 static void point_view(struct script *s, const char *table)
 {
-    if (s->table->target->embedded) {
+    if (s->target->embedded) {
         bool columns = strcmp(table, QUERY_TABLE) == 0;
 
         if (!columns) {
@@ -134,9 +129,9 @@ void query_table_clear(struct script *s)
     if (c.in_use) {
         point_view(s, EVENTS_TABLE);
     }
-    if (c.feed && script_lock(s, &s->table->inserts)) {
+    if (c.feed && script_lock(s, &table_of(s)->inserts)) {
         script_run(s, "DROP VIEW IF EXISTS " EVENTS_DATABASE "." FEED " SYNC");
-        script_unlock(&s->table->inserts);
+        script_unlock(&table_of(s)->inserts);
     }
     if (c.table) {
         script_run(s, "TRUNCATE TABLE " BY_TIME " SETTINGS max_table_size_to_drop = 0");
@@ -163,11 +158,11 @@ static void begin(struct script *s, const struct catalog *c, struct progress *p)
     }
     query_table_take_baseline(s);
     /* No insert is running, so each row is either fed or already there to be copied. */
-    if (script_lock(s, &s->table->inserts)) {
+    if (script_lock(s, &table_of(s)->inserts)) {
         script_run(s, "CREATE MATERIALIZED VIEW " EVENTS_DATABASE "." FEED " TO " BY_TIME
                       " AS SELECT " COPY_COLUMNS ", " NOW_MS " AS inserted_at FROM " TABLE_NAME);
         next_month(s, p);
-        script_unlock(&s->table->inserts);
+        script_unlock(&table_of(s)->inserts);
     }
     p->phase = p->period != 0 ? PHASE_COPY : PHASE_DONE;
 }
@@ -219,19 +214,19 @@ static void copy(struct script *s, struct progress *p)
 {
     char range[RANGE_BYTES];
 
-    if (s->table->target->embedded) {
+    if (s->target->embedded) {
         check_space(s);
     }
     (void)snprintf(range, sizeof range, "toYYYYMM(received_at) = %" PRIu64, p->period);
     bool last = next_range(s, p, range);
-    if (script_lock(s, &s->table->copying)) {
+    if (script_lock(s, &table_of(s)->copying)) {
         /* FINAL leaves out tombstones, which must still hide an original that arrives late. */
         script_run(s,
                    "INSERT INTO " BY_TIME " (" COPY_COLUMNS ") SELECT * FROM (SELECT " COPY_COLUMNS
                    " FROM " TABLE_NAME " FINAL WHERE %s UNION ALL SELECT " COPY_COLUMNS
                    " FROM " TABLE_NAME " PREWHERE is_deleted = 1 WHERE %s)" COPY_SETTINGS(1),
                    range, range);
-        script_unlock(&s->table->copying);
+        script_unlock(&table_of(s)->copying);
     }
     if (last) {
         next_month(s, p);
@@ -278,8 +273,8 @@ static bool audit(struct script *s, struct progress *p, uint64_t now_ms)
     char source[256];
     uint64_t until_ms = 0, more = 0;
 
-    if (script_lock(s, &s->table->inserts)) { /* waits for inserts that began before now_ms */
-        script_unlock(&s->table->inserts);
+    if (script_lock(s, &table_of(s)->inserts)) { /* waits for inserts that began before now_ms */
+        script_unlock(&table_of(s)->inserts);
     }
     script_run(s,
                "SELECT concat(toString(max(inserted_at)), ' ', toString(count() = " STEP_ROWS
@@ -300,16 +295,16 @@ static bool audit(struct script *s, struct progress *p, uint64_t now_ms)
     return more;
 }
 
-static uint64_t maintain(struct script *s, struct sqlite3 *db, const struct catalog *c,
-                         struct progress *p)
+static int maintain(struct job *job, const struct catalog *c, struct progress *p)
 {
-    struct query_table *t = s->table;
+    struct script *s = job->clickhouse;
+    struct query_table *t = table_of(s);
     uint64_t start_ns = os_clock_mono_ns();
     bool just_built = t->state == TABLE_BUILDING;
     const struct baseline before = t->baseline;
 
-    if (!query_table_check_drift(s, db, c->bytes)) {
-        return 0;
+    if (!query_table_check_drift(s, job->db, c->bytes)) {
+        return JOB_AGAIN;
     }
     /* After inserts, the audit saves the baseline. */
     if (!before.known || t->baseline.rows < before.rows ||
@@ -318,23 +313,26 @@ static uint64_t maintain(struct script *s, struct sqlite3 *db, const struct cata
     }
     if (just_built || (c->in_use && start_ns >= t->next_audit_ns)) {
         if (audit(s, p, c->now_ms) && just_built) {
-            return 0;
+            return JOB_AGAIN;
         }
         t->next_audit_ns = just_built ? 0 : start_ns + (os_clock_mono_ns() - start_ns) * AUDIT_REST;
     }
     if (!c->in_use) {
         point_view(s, QUERY_TABLE);
     }
-    bool columns_change = query_table_update_columns(s, db);
+    bool columns_change = query_table_update_columns(s, job->db);
     if (!s->failed) {
         query_table_report_current();
         t->state = TABLE_READY;
     }
-    return columns_change ? COLUMNS_MS : IDLE_MS;
+    return columns_change && !s->failed
+               ? job_waits(job, COLUMNS_MS, "property columns are being filled")
+               : 0;
 }
 
-static uint64_t advance(struct script *s, struct sqlite3 *db)
+static int advance(struct job *job)
 {
+    struct script *s = job->clickhouse;
     struct catalog c = read_catalog(s);
     struct progress p = c.table && c.feed ? read_progress(s) : (struct progress){0};
 
@@ -346,16 +344,16 @@ static uint64_t advance(struct script *s, struct sqlite3 *db)
         return 0;
     }
     p.phase = p.origin == c.origin ? p.phase : PHASE_NONE;
-    s->slow = p.phase != PHASE_NONE;
-    if (p.phase != PHASE_NONE && !s->table->baseline.known) {
+    s->timeout_ms = p.phase != PHASE_NONE ? SCRIPT_SLOW_MS : 0;
+    if (p.phase != PHASE_NONE && !table_of(s)->baseline.known) {
         read_baseline(s);
     }
     if (p.phase == PHASE_DONE) {
-        return maintain(s, db, &c, &p);
+        return maintain(job, &c, &p);
     }
-    s->table->state = TABLE_BUILDING;
-    if (s->target->embedded && disk_reserve_reached()) {
-        return WAIT_MS;
+    table_of(s)->state = TABLE_BUILDING;
+    if (!script_may(s, USE_SPACE)) {
+        return JOB_AGAIN;
     }
     if (p.phase == PHASE_NONE) {
         begin(s, &c, &p);
@@ -367,48 +365,46 @@ static uint64_t advance(struct script *s, struct sqlite3 *db)
         merge(s, &p);
     }
     save_progress(s, &p);
-    return 0;
+    return JOB_AGAIN;
 }
 
-uint64_t query_table_step(struct worker *worker, void *table)
+int query_table_step(struct job *job, struct err *e)
 {
-    struct query_table *t = table;
-    struct script s = {.table = t,
-                       .target = t->target,
-                       .connection = &t->connection,
-                       .cancel = worker_cancel(worker)};
-    struct paused paused;
-    uint64_t wait_ms = IDLE_MS;
+    struct script *s = job->clickhouse;
+    struct query_table *t = table_of(s);
+    int r = 0;
 
     if (t->state == TABLE_OFF) {
-        return IDLE_MS;
+        return 0;
     }
-    query_table_store_suggestions(t, worker);
-    paused_read(t->target->data, &paused);
-    /* A restored server starts paused, and an external table may still be the original's. */
-    bool waits = paused.on && (t->enabled || !t->target->embedded);
-    waits = waits || takeover_unsettled_ms() > 0; /* a deposed node could still empty the table */
-    if (waits || t->requests != 0 || !script_lock(&s, &t->maintenance)) {
-        return WAIT_MS;
+    query_table_store_suggestions(t, job->worker);
+    if (!t->enabled && s->target->embedded) {
+        s->use = USE_READ; /* no other server uses this table, so it is emptied during a pause */
     }
-    if (t->enabled && t->damaged) { /* until the guard has it emptied */
+    if (!script_may(s, s->use)) {
+        return t->state == TABLE_BUILDING ? JOB_AGAIN : 0;
+    }
+    if (t->requests != 0 || !script_lock(s, &t->maintenance)) {
+        job->next_ms = WAIT_MS;
+        return JOB_RETRY;
+    }
+    if (t->enabled && t->damaged) {
         t->state = TABLE_BUILDING;
-        wait_ms = WAIT_MS;
+        r = job_waits(job, WAIT_MS, "a damaged table is being emptied");
     } else if (t->enabled) {
-        wait_ms = advance(&s, store_reader_db(worker_reader(worker)));
+        r = advance(job);
     } else {
-        query_table_clear(&s);
-        (void)query_table_update_columns(&s, NULL);
-        t->state = s.failed ? TABLE_STARTING : TABLE_OFF;
+        query_table_clear(s);
+        (void)query_table_update_columns(s, NULL);
+        t->state = s->failed ? TABLE_STARTING : TABLE_OFF;
     }
     script_unlock(&t->maintenance);
-    if (!s.failed) {
-        worker_succeeded(worker);
-        return wait_ms;
+    if (s->unreachable && s->target->embedded) { /* delivery reports that */
+        job->next_ms = WAIT_MS;
+        return JOB_RETRY;
     }
-    if (guard_is_damage(s.result.code, SLICE(""))) {
-        guard_suspect();
+    if (s->failed && t->failed != NULL) {
+        t->failed(s->result.code);
     }
-    /* The engine is starting or missing, which delivery reports. */
-    return s.unreachable && t->target->embedded ? WAIT_MS : worker_failed(worker, s.result.text);
+    return s->failed ? script_error(s, "", e) : r;
 }

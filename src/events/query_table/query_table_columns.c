@@ -7,11 +7,9 @@
 #include "base/log.h"
 #include "base/problem.h"
 #include "base/thread.h"
-#include "events/clickhouse/statement.h"
 #include "events/query_table/query_table_internal.h"
 #include "events/schema/property_sql.h"
 #include "os/os.h"
-#include "store/disk_reserve.h"
 #include "store/projects/chosen_columns.h"
 #include "store/projects/project_deletion.h"
 #include "store/sql.h"
@@ -112,15 +110,14 @@ static void take_column(struct columns *c, struct slice row)
 
 static void read_columns(struct script *s, struct columns *c)
 {
-    struct buf sql = {0}, output = {0};
     struct slice row;
 
-    buf_put_cstr(&sql, "SELECT toUInt8OrDefault(replaceOne(name, '" PROPERTY_PREFIX
-                       "', ''), toUInt8(255)) AS number, hex(comment) AS text, "
-                       "toUInt64OrZero(default_expression) AS version FROM " QUERY_TABLE_COLUMNS
-                       " AND startsWith(name, '_')");
-    script_query(s, &sql, &output);
-    for (struct slice rest = buf_slice(&output); !s->failed && statement_next_row(&rest, &row);) {
+    buf_put_cstr(&s->sql, "SELECT toUInt8OrDefault(replaceOne(name, '" PROPERTY_PREFIX
+                          "', ''), toUInt8(255)) AS number, hex(comment) AS text, "
+                          "toUInt64OrZero(default_expression) AS version FROM " QUERY_TABLE_COLUMNS
+                          " AND startsWith(name, '_')");
+    (void)script_send(s);
+    for (struct slice rest = buf_slice(&s->output); statement_next_row(&rest, &row);) {
         take_column(c, row);
     }
     for (size_t i = 0; i < PROPERTY_COLUMN_COUNT; i++) {
@@ -128,8 +125,6 @@ static void read_columns(struct script *s, struct columns *c)
             script_fail(s, "out of memory");
         }
     }
-    buf_free(&sql);
-    buf_free(&output);
 }
 
 static void free_columns(struct columns *c)
@@ -296,9 +291,9 @@ static void start(struct script *s, const struct columns *c, const struct backfi
     uint64_t version = c->version + 1;
 
     /* The lock waits for inserts that use the earlier definitions. */
-    if (script_lock(s, &s->table->inserts)) {
+    if (script_lock(s, &table_of(s)->inserts)) {
         script_run(s, ALTER "MODIFY COLUMN " PROPERTY_VERSION " UInt64 DEFAULT %" PRIu64, version);
-        script_unlock(&s->table->inserts);
+        script_unlock(&table_of(s)->inserts);
     }
     if (count_unfilled(s, b, version) != 0) {
         submit(s, c, b, version);
@@ -331,10 +326,10 @@ static void publish(struct script *s, const struct columns *c, const struct back
 
 static void fill(struct script *s, struct columns *c, const struct backfill *b)
 {
-    struct column_work *w = &s->table->columns;
+    struct column_work *w = &table_of(s)->columns;
     uint64_t now_ns = os_clock_mono_ns();
 
-    if (!c->started && !disk_reserve_reached()) {
+    if (!c->started && hold_of(s->target, USE_SPACE) == HOLD_NONE) {
         start(s, c, b);
         c->version++;
         c->started = true;
@@ -391,7 +386,7 @@ bool query_table_columns_differ(struct script *s)
     struct buf sql = {0};
     bool differ = false;
 
-    if (!query_table_has_columns(s->table)) {
+    if (!query_table_has_columns(table_of(s))) {
         return false;
     }
     read_columns(s, &c);
@@ -450,7 +445,7 @@ void query_table_note_slow_query(struct query_table *t, int64_t project, struct 
     bool waiting = list->count != 0;
     mutex_unlock(&t->columns.mutex);
     if (waiting) {
-        query_table_wake(t);
+        job_wake(JOB_QUERY_TABLE);
     }
 }
 
@@ -476,7 +471,7 @@ bool query_table_update_columns(struct script *s, struct sqlite3 *db)
     struct backfill b = {0};
     bool busy = false;
 
-    if (!s->table->target->embedded) {
+    if (!s->target->embedded) {
         return false;
     }
     read_columns(s, &c);
@@ -503,14 +498,12 @@ bool query_table_has_columns(const struct query_table *t)
 void query_table_find_ready_columns(struct query_table *t, struct slice project,
                                     struct property_state *list, size_t count)
 {
-    struct clickhouse *connection = NULL;
     struct columns c = {0};
 
     if (!query_table_has_columns(t) || t->state != TABLE_READY) {
         return;
     }
-    struct script s = {
-        .table = t, .target = t->target, .connection = &connection, .cancel = &t->stopping};
+    struct script s = {.target = t->target, .cancel = &t->stopping};
     read_columns(&s, &c);
     for (size_t i = 0; i < count; i++) {
         for (size_t column = 0; !s.failed && column < PROPERTY_COLUMN_COUNT; column++) {
@@ -520,5 +513,5 @@ void query_table_find_ready_columns(struct query_table *t, struct slice project,
         }
     }
     free_columns(&c);
-    clickhouse_free(connection);
+    script_end(&s);
 }

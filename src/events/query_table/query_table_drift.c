@@ -4,7 +4,6 @@
 #include <inttypes.h>
 
 #include "base/problem.h"
-#include "events/clickhouse/statement.h"
 #include "events/query_table/query_table_internal.h"
 #include "os/os.h"
 #include "store/projects/event_retention.h"
@@ -23,7 +22,7 @@ static void read_signs(struct script *s, struct baseline *b)
 {
     uint64_t mutation = 0, finished = 0;
 
-    if (!script_lock(s, &s->table->inserts)) {
+    if (!script_lock(s, &table_of(s)->inserts)) {
         return;
     }
     script_run(s,
@@ -31,9 +30,10 @@ static void read_signs(struct script *s, struct baseline *b)
                "SELECT concat(toString(sum(rows_in_granule)), ' ', toString(max(mutation)), ' ', "
                "toString(min(greatest(mutation, toUInt64OrZero(name[2]))) >= max(mutation))) AS "
                "value FROM mergeTreeIndex('%s', '" EVENTS_TABLE "')" READ_SETTINGS,
-               (*s->connection)->database);
-    if (s->failed && !s->unreachable) { /* an external server may not offer that function */
-        s->failed = false;
+               s->target->database != NULL ? s->target->database : EVENTS_DATABASE);
+    /* An external server may not offer that function. */
+    if (s->failed && !s->unreachable && s->hold == HOLD_NONE) {
+        script_recover(s);
         script_run(
             s, "SELECT concat(toString(count()), ' 0 0') AS value FROM " TABLE_NAME READ_SETTINGS);
     }
@@ -42,8 +42,8 @@ static void read_signs(struct script *s, struct baseline *b)
     }
     b->known = true;
     b->mutation = finished && mutation > b->mutation ? mutation : b->mutation;
-    b->inserted = s->table->inserted;
-    script_unlock(&s->table->inserts);
+    b->inserted = table_of(s)->inserted;
+    script_unlock(&table_of(s)->inserts);
 }
 
 void query_table_take_baseline(struct script *s)
@@ -53,7 +53,7 @@ void query_table_take_baseline(struct script *s)
     if (!s->failed) {
         read_signs(s, &now);
     }
-    s->table->baseline = s->failed ? (struct baseline){0} : now;
+    table_of(s)->baseline = s->failed ? (struct baseline){0} : now;
 }
 
 void query_table_summarize(struct script *s, const char *table, const char *condition)
@@ -146,24 +146,24 @@ static bool differ_up_to(struct script *s, struct sqlite3 *db, uint64_t event_id
 static bool differ(struct script *s, struct sqlite3 *db)
 {
     script_run(s, "SELECT toString(max(event_id)) AS value FROM " BY_TIME READ_SETTINGS);
-    if (!differ_up_to(s, db, script_number(s)) || !script_lock(s, &s->table->inserts)) {
+    if (!differ_up_to(s, db, script_number(s)) || !script_lock(s, &table_of(s)->inserts)) {
         return false;
     }
     bool different = differ_up_to(s, db, UINT64_MAX);
-    script_unlock(&s->table->inserts);
+    script_unlock(&table_of(s)->inserts);
     return different;
 }
 
 static void discard(struct script *s)
 {
     problem_raise(&outdated, "", "rows of " EVENTS_TABLE " were deleted or changed directly");
-    s->table->state = TABLE_BUILDING;
+    table_of(s)->state = TABLE_BUILDING;
     query_table_clear(s);
 }
 
 bool query_table_check_drift(struct script *s, struct sqlite3 *db, uint64_t bytes)
 {
-    struct query_table *t = s->table;
+    struct query_table *t = table_of(s);
     struct baseline before = t->baseline, now = before;
     uint64_t start_ns = os_clock_mono_ns();
 
@@ -214,15 +214,13 @@ static bool shows_orphans(struct script *s, const char *project, const char *use
 int query_table_drop_orphans(struct query_table *t, struct slice project,
                              const struct slice *distinct_ids, size_t count, struct err *e)
 {
-    struct clickhouse *connection = NULL;
     struct buf name = {0}, user = {0};
     bool found = false;
 
     if (t == NULL || !t->enabled) {
         return 0;
     }
-    struct script s = {
-        .table = t, .target = t->target, .connection = &connection, .cancel = &t->stopping};
+    struct script s = {.target = t->target, .cancel = &t->stopping};
     statement_put_string(&name, project);
     statement_put_strings(&user, distinct_ids, count);
     buf_put_char(&name, '\0');
@@ -233,10 +231,10 @@ int query_table_drop_orphans(struct query_table *t, struct slice project,
         found = shows_orphans(&s, name.ptr, user.ptr);
         script_unlock(&t->inserts);
     }
-    clickhouse_free(connection);
+    script_end(&s);
     buf_free(&name);
     buf_free(&user);
-    if (s.failed && s.result.code != CODE_UNKNOWN_TABLE) {
+    if (!script_allow(&s, CODE_UNKNOWN_TABLE)) {
         return err_set(e, ERR_ENGINE_UNAVAILABLE, "cannot read the query table; see the status");
     }
     if (found) {

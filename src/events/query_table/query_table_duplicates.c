@@ -18,7 +18,7 @@
 void query_table_hide_duplicates(struct script *s, const char *source, const char *scope)
 {
     script_run(s, "SELECT toString(count()) AS value FROM (" DUPLICATES ")" READ_SETTINGS, source);
-    if (script_number(s) == 0 || !script_lock(s, &s->table->copying)) {
+    if (script_number(s) == 0 || !script_lock(s, &table_of(s)->copying)) {
         return;
     }
     script_run(s,
@@ -37,7 +37,7 @@ void query_table_hide_duplicates(struct script *s, const char *source, const cha
         " WHERE (%s) AND is_deleted = 1 AND (project, uuid, received_at) IN winners)" COPY_SETTINGS(
             0),
         source, scope);
-    script_unlock(&s->table->copying);
+    script_unlock(&table_of(s)->copying);
 }
 
 /* Compares the new rows with each other, and with the events that a restore has forgotten. */
@@ -48,7 +48,7 @@ static void check_new_rows(struct script *s, uint64_t since_ms)
 
     (void)snprintf(recent, sizeof recent, "inserted_at >= %" PRIu64, since_ms);
     buf_put_cstr(&scope, recent);
-    buf_put_slice(&scope, buf_slice(&s->table->gaps));
+    buf_put_slice(&scope, buf_slice(&table_of(s)->gaps));
     buf_put_char(&scope, '\0');
     buf_printf(&source, BY_TIME " WHERE (%s) AND uuid IN (SELECT uuid FROM " BY_TIME " WHERE %s)",
                scope.failed ? "" : scope.ptr, recent);
@@ -65,17 +65,17 @@ static void check_new_rows(struct script *s, uint64_t since_ms)
 static void insert_and_check(struct clickhouse *c, const struct events_insert *insert,
                              struct sink_result *result)
 {
-    struct script s = {.table = c->query_table, .connection = &c, .cancel = insert->cancel};
+    struct script s = {.connection = c, .borrowed = true, .cancel = insert->cancel};
 
     if (script_run(&s, "SELECT toString(" NOW_MS ") AS value")) {
         clickhouse_execute(c, insert->query, insert->rows, insert->count, insert->cancel, NULL,
                            result);
-        if (result->verdict != SINK_DELIVERED) {
-            return;
+        if (result->verdict == SINK_DELIVERED) {
+            check_new_rows(&s, script_number(&s));
         }
-        check_new_rows(&s, script_number(&s));
     }
-    if (s.failed && s.result.code != CODE_UNKNOWN_TABLE) {
+    script_end(&s);
+    if (!script_allow(&s, CODE_UNKNOWN_TABLE)) {
         *result = s.result;
         result->verdict = SINK_UNKNOWN; /* the rows are not at fault, so they are sent again */
     }
@@ -85,20 +85,15 @@ void query_table_insert(struct clickhouse *c, const struct events_insert *insert
                         struct sink_result *result)
 {
     struct query_table *t = c->query_table;
+    int r = pthread_rwlock_rdlock(&t->inserts);
 
-    *result = (struct sink_result){.verdict = SINK_UNKNOWN};
-    if (t != NULL) {
-        int r = pthread_rwlock_rdlock(&t->inserts);
-        ensure(r == 0);
-    }
-    if (t != NULL && t->enabled && (insert->mutations || t->gaps.len != 0)) {
+    ensure(r == 0);
+    if (t->enabled && (insert->mutations || t->gaps.len != 0)) {
         insert_and_check(c, insert, result);
     } else {
         clickhouse_execute(c, insert->query, insert->rows, insert->count, insert->cancel, NULL,
                            result);
     }
-    if (t != NULL) {
-        t->inserted += insert->count;
-        script_unlock(&t->inserts);
-    }
+    t->inserted += insert->count;
+    script_unlock(&t->inserts);
 }

@@ -10,7 +10,6 @@
 
 #define BY_TIME      EVENTS_DATABASE "." QUERY_TABLE
 #define COPY_COLUMNS EVENTS_VIEW_COLUMNS ", is_deleted"
-#define VALUE_BYTES  512
 
 #define NOW_MS "toUnixTimestamp64Milli(now64(3))"
 
@@ -20,8 +19,6 @@
     READ_SETTINGS ", max_block_size = 8192, min_insert_block_size_bytes = 100000000, " \
                   "max_partitions_per_insert_block = 0, "                              \
                   "do_not_merge_across_partitions_select_final = " #within_partitions
-
-#define CODE_UNKNOWN_TABLE 60
 
 enum table_state { TABLE_OFF, TABLE_STARTING, TABLE_BUILDING, TABLE_READY };
 
@@ -57,10 +54,9 @@ struct query_table {
     _Atomic enum table_state state;
     atomic_uint requests; /* rebuilds and comparisons that are waiting */
     atomic_bool stopping;
-    struct worker *worker;
-    struct clickhouse *connection; /* the worker's */
     uint64_t next_audit_ns;
     atomic_bool damaged;
+    void (*failed)(int code);  /* optional: the guard hears of each failed step */
     _Atomic uint64_t inserted; /* rows, since startup */
     struct baseline baseline;
     struct column_work columns;
@@ -72,25 +68,12 @@ struct query_table {
     pthread_rwlock_t copying;     /* statements that write rows they have read */
 };
 
-/* A sequence of statements. After the first failure, the rest are skipped and return false. */
-struct script {
-    struct query_table *table;
-    const struct clickhouse_options *target; /* NULL: *connection is open, and stays open */
-    struct clickhouse **connection;
-    const atomic_bool *cancel;
-    bool slow; /* statements may take an hour */
-    bool failed, unreachable;
-    struct sink_result result;
-    char value[VALUE_BYTES]; /* the String column `value` of the last statement's first row */
-};
+/* The functions below take a script whose target has the table, or that borrows a connection. */
+static inline struct query_table *table_of(const struct script *s)
+{
+    return s->borrowed ? s->connection->query_table : s->target->query_table;
+}
 
-bool script_run(struct script *s, const char *format, ...) __attribute__((format(printf, 2, 3)));
-/* Appends the result to `output` as JSONEachRow. */
-void script_query(struct script *s, const struct buf *sql, struct buf *output);
-uint64_t script_number(const struct script *s);
-/* Reads numbers separated by spaces from s->value. Returns the rest, or NULL if one is missing. */
-const char *script_numbers(struct script *s, uint64_t *const *numbers);
-void script_fail(struct script *s, const char *text);
 /* Takes the lock exclusively. False if the script has failed or is cancelled meanwhile. */
 bool script_lock(struct script *s, pthread_rwlock_t *lock);
 void script_unlock(pthread_rwlock_t *lock);
@@ -115,6 +98,6 @@ void query_table_store_suggestions(struct query_table *t, struct worker *worker)
 bool query_table_update_columns(struct script *s, struct sqlite3 *db);
 /* True if a ready property column differs from `properties`. Needs the lock `maintenance`. */
 bool query_table_columns_differ(struct script *s);
-uint64_t query_table_step(struct worker *worker, void *table);
+events_insert_fn query_table_insert;
 
 #endif

@@ -9,24 +9,19 @@
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/database_name.h"
 #include "events/clickhouse/foreign_rows.h"
-#include "events/clickhouse/statement.h"
 #include "os/os.h"
-#include "store/paused.h"
 #include "store/projects/project_deletion.h"
 #include "store/projects/reader_secret.h"
 #include "store/sql.h"
 #include "json/read.h"
 
 #define CODE_NOT_IMPLEMENTED 48
-#define CODE_UNKNOWN_TABLE   60
-
-#define RETEST_NS      (UINT64_C(60) * 1000000000)
-#define STATEMENT_MS   15000
-#define IDLE_MS        3600000u
-#define VIEWS_RETRY_MS 30000u
-#define SECRET_POLL_MS 20
-#define SECRET_POLLS   500
-#define LIVE_PROJECTS  " FROM projects WHERE " PROJECT_IS_LIVE("id")
+#define RETEST_NS            (UINT64_C(60) * 1000000000)
+#define STATEMENT_MS         15000
+#define VIEWS_RETRY_MS       30000u
+#define SECRET_POLL_MS       20
+#define SECRET_POLLS         500
+#define LIVE_PROJECTS        " FROM projects WHERE " PROJECT_IS_LIVE("id")
 
 static const struct problem_kind views_outdated = {
     .code = "views_outdated",
@@ -44,8 +39,7 @@ struct setup {
     const atomic_bool *cancel;
     struct reader_account account;
     struct reader_state state;
-    struct clickhouse *writer;
-    struct sink_result result;
+    struct script writer;
 };
 
 static int store_secret(void *ctx, struct store *s, struct err *e)
@@ -96,28 +90,29 @@ static int find_project(struct setup *s, int64_t *id, struct err *e)
 
 static bool run_as_writer(struct setup *s, struct slice text, struct buf *output)
 {
-    struct buf sql = {0};
+    struct script *writer = &s->writer;
 
-    buf_put_slice(&sql, text);
-    const struct statement statement = {.sql = &sql,
-                                        .output = output,
-                                        .timeout_ms = STATEMENT_MS,
-                                        .cancel = s->cancel,
-                                        .connection = &s->writer};
-    bool done = statement_run(&s->all->writer, &statement, &s->result);
-    buf_free(&sql);
-    return done;
+    script_recover(writer);
+    writer->target = &s->all->writer;
+    writer->cancel = s->cancel;
+    writer->timeout_ms = STATEMENT_MS;
+    buf_put_slice(&writer->sql, text);
+    if (script_send(writer) && output != NULL) {
+        script_take_output(writer, output);
+    }
+    return !writer->failed;
 }
 
 /* The details may name hosts, so they go to the log alone. */
 static int writer_failed(const struct setup *s, const char *action, struct err *e)
 {
-    log_line(LOG_WARN, "readers", "cannot %s: %s", action, s->result.text);
-    if (s->result.code == CODE_ACCESS_DENIED || s->result.code == CODE_NO_ACCESS_STORAGE) {
+    log_line(LOG_WARN, "readers", "cannot %s: %s", action, s->writer.result.text);
+    if (s->writer.result.code == CODE_ACCESS_DENIED ||
+        s->writer.result.code == CODE_NO_ACCESS_STORAGE) {
         return err_set(e, ERR_ENGINE_UNAVAILABLE,
                        "ClickHouse does not let clickhouse_user %s (code %d); grant that, or set "
                        "clickhouse_readers to file",
-                       action, s->result.code);
+                       action, s->writer.result.code);
     }
     return err_set(e, ERR_ENGINE_UNAVAILABLE, "cannot %s in ClickHouse; see the server's log",
                    action);
@@ -162,7 +157,7 @@ static int create_user(struct setup *s, struct err *e)
         reader_put_create(&script, &s->account, &profile, s->all->writer.user);
         r = change_access(s, &script, e);
     }
-    if (r != 0 && s->result.code == CODE_NOT_IMPLEMENTED) {
+    if (r != 0 && s->writer.result.code == CODE_NOT_IMPLEMENTED) {
         *e = (struct err){0};
         profile.free_zone = false; /* the server has settings_constraints_replace_previous off */
         reader_put_create(&script, &s->account, &profile, s->all->writer.user);
@@ -180,15 +175,15 @@ static int create_schema(struct setup *s, struct err *e)
     struct buf script = {0};
     struct slice line;
     int r = 0;
-    bool replicated = s->writer != NULL && s->writer->replicated;
+    bool replicated = s->writer.replicated;
 
     clickhouse_put_ddl(&script, s->all->writer.database, NULL);
     for (struct slice rest = buf_slice(&script); r == 0 && statement_next_row(&rest, &line);) {
         if (replicated && slice_starts(line, SLICE("CREATE TABLE"))) {
             continue;
         }
-        if (!run_as_writer(s, line, NULL) && s->result.code != CODE_ACCESS_DENIED &&
-            s->result.code != CODE_UNKNOWN_TABLE) {
+        if (!run_as_writer(s, line, NULL) && s->writer.result.code != CODE_ACCESS_DENIED &&
+            s->writer.result.code != CODE_UNKNOWN_TABLE) {
             r = writer_failed(s, "create the views", e);
         }
     }
@@ -208,8 +203,9 @@ static int drop_outdated_views(struct setup *s, struct err *e)
 
     for (struct slice rest = buf_slice(&rows); ok && statement_next_row(&rest, &row);) {
         ok = json_member_text(row, SLICE("drop"), sql, sizeof sql) &&
-             (run_as_writer(s, slice_cstr(sql), NULL) || s->result.code == CODE_ACCESS_DENIED);
-        denied = denied || s->result.code == CODE_ACCESS_DENIED;
+             (run_as_writer(s, slice_cstr(sql), NULL) ||
+              s->writer.result.code == CODE_ACCESS_DENIED);
+        denied = denied || s->writer.result.code == CODE_ACCESS_DENIED;
     }
     buf_free(&rows);
     if (denied) {
@@ -252,23 +248,22 @@ static bool replace_outdated_views(struct setup *s)
     return current;
 }
 
-uint64_t readers_step(struct worker *worker, void *ctx)
+int readers_step(struct job *job, struct err *e)
 {
-    struct setup s = {.all = ctx, .cancel = worker_cancel(worker)};
-    struct paused paused;
+    struct setup s = {.all = job->env->readers,
+                      .cancel = job->clickhouse->cancel,
+                      .writer.use = job->clickhouse->use};
     uint8_t secret[READER_SECRET_BYTES];
-    struct err e = {0};
 
-    if (reader_secret_read(store_reader_db(worker_reader(worker)), secret, &e) != 0 &&
-        worker_commit(worker, store_secret, NULL, &e) != 0) {
-        return worker_failed(worker, e.text);
+    if (reader_secret_read(job->db, secret, e) != 0 &&
+        worker_commit(job->worker, store_secret, NULL, e) != 0) {
+        return e->code;
     }
-    worker_succeeded(worker);
-    /* A restored copy is paused, and may share the views with the original server. */
-    paused_read(s.all->writer.data, &paused);
-    bool current = !paused.on && replace_outdated_views(&s);
-    clickhouse_free(s.writer);
-    return current ? IDLE_MS : VIEWS_RETRY_MS;
+    if (!replace_outdated_views(&s)) {
+        job->next_ms = VIEWS_RETRY_MS;
+    }
+    script_end(&s.writer);
+    return 0;
 }
 
 /* The marker and the events table, the first two, are checked whether or not they are listed. */
@@ -372,7 +367,7 @@ int reader_open(struct readers *all, const char *project, const atomic_bool *can
         clickhouse_free(*out);
         *out = NULL;
     }
-    clickhouse_free(s.writer);
+    script_end(&s.writer);
     store_reader_close(store);
     explicit_bzero(&s.account, sizeof s.account);
     return r;
@@ -381,7 +376,7 @@ int reader_open(struct readers *all, const char *project, const atomic_bool *can
 int reader_drop(struct readers *all, struct sqlite3 *db, const char *project,
                 const atomic_bool *cancel, struct err *e)
 {
-    struct setup s = {.all = all, .db = db, .cancel = cancel};
+    struct setup s = {.all = all, .db = db, .cancel = cancel, .writer.use = USE_DELETE};
     struct buf script = {0};
 
     if (all == NULL || !all->managed) {
@@ -394,7 +389,7 @@ int reader_drop(struct readers *all, struct sqlite3 *db, const char *project,
         r = change_access(&s, &script, e);
         mutex_unlock(&access_lock);
     }
-    clickhouse_free(s.writer);
+    script_end(&s.writer);
     return r;
 }
 
@@ -426,7 +421,7 @@ int readers_print(struct readers *all, struct sqlite3 *db, bool sql, struct buf 
     const struct reader_account *accounts = (const void *)l.accounts.ptr;
     size_t count = r == 0 ? l.accounts.len / sizeof *accounts : 0;
     if (count != 0 && !load_profile(&l.setup, &names, &profile)) {
-        log_line(LOG_WARN, "readers", "cannot list the settings: %s", l.setup.result.text);
+        log_line(LOG_WARN, "readers", "cannot list the settings: %s", l.setup.writer.result.text);
         buf_printf(out,
                    "%s ClickHouse could not be asked for its settings. This needs "
                    "ClickHouse " READER_SETTINGS_RELEASE " or later%s\n",
@@ -441,7 +436,7 @@ int readers_print(struct readers *all, struct sqlite3 *db, bool sql, struct buf 
     if (r == 0 && (l.accounts.failed || out->failed)) {
         r = err_set(e, ERR_NO_MEMORY, "out of memory for the readers");
     }
-    clickhouse_free(l.setup.writer);
+    script_end(&l.setup.writer);
     buf_free(&names);
     buf_free(&l.accounts);
     return r;

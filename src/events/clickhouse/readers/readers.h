@@ -10,7 +10,7 @@
 #include "events/clickhouse/readers/reader_access.h"
 #include "events/schema/views.h"
 #include "net/net.h"
-#include "worker/worker.h"
+#include "worker/job.h"
 
 #define READERS_REMEMBERED 1024
 
@@ -30,8 +30,8 @@ struct readers {
     } known[READERS_REMEMBERED]; /* by project id; a collision only repeats work */
 };
 
-/* The step of a worker that stores the secret and replaces outdated views. ctx: the readers. */
-uint64_t readers_step(struct worker *worker, void *ctx);
+/* Stores the secret and replaces outdated views. */
+job_step_fn readers_step;
 
 /* The functions below block, and may run on any thread. */
 

@@ -1,0 +1,247 @@
+/* Rows are removed with ALTER TABLE ... DELETE, which rewrites only the parts that hold them and
+ * leaves every part's block range covered, so the engine guard sees no loss. It runs in the
+ * background and is polled, because waiting for it would hold up inserts on the embedded engine.
+ *
+ * A deletion is complete when no insert from before it is still running, each table counts zero
+ * such rows, and every replica has finished. */
+#include "events/cleanup/deleter.h"
+
+#include <stdio.h>
+#include <sys/param.h>
+
+#include "base/ensure.h"
+#include "base/log.h"
+#include "events/query_table/query_table.h"
+#include "events/schema/events_schema.h"
+#include "os/os.h"
+#include "store/disk_reserve.h"
+
+#define POLL_MS_MIN          100u
+#define POLL_MS_MAX          30000u
+#define INSERTS_POLL_MS      500u
+#define STALL_NS             (600 * NS_PER_S) /* without a fall in the count */
+#define CONFIRM_MS           30000
+#define CONFIRM_PAUSE_MAX_NS (1800 * NS_PER_S)
+
+/* An insert can still be running after a timeout or a crash on our side. The embedded engine has
+ * no system.processes, and ends together with the server. */
+static int await_inserts(struct job *job, const struct deletion *deletion, struct err *e)
+{
+    struct script *s = job->clickhouse;
+
+    if (s->target->embedded) {
+        return 0;
+    }
+    buf_printf(&s->sql,
+               "SELECT count() AS n FROM system.processes WHERE user = currentUser()"
+               " AND startsWith(replaceAll(query, '`', ''), 'INSERT INTO %s.')"
+               " AND elapsed * 1e9 >= %llu",
+               s->target->database,
+               (unsigned long long)(os_clock_mono_ns() - job->deleter->quiet_since_ns));
+    if (!script_send(s) && script_allow(s, CODE_ACCESS_DENIED) && deletion->needs_processes) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE,
+                       "the ClickHouse user needs SELECT on system.processes");
+    }
+    if (script_column(s, "n") != 0) {
+        return job_waits(job, INSERTS_POLL_MS, "an earlier insert is still running in ClickHouse");
+    }
+    return script_error(s, "", e);
+}
+
+/* Ends the statement in s->sql with the condition, and sends it. */
+static int send_where(struct script *s, const char *table, const struct buf *condition,
+                      const char *settings, struct err *e)
+{
+    ensure(condition->len != 0 || condition->failed);
+    s->sql.failed |= condition->failed;
+    buf_put_slice(&s->sql, buf_slice(condition));
+    buf_printf(&s->sql, " SETTINGS %s", settings);
+    if (!script_send(s) && strcmp(table, EVENTS_TABLE) != 0) {
+        (void)script_allow(s, CODE_UNKNOWN_TABLE);
+    }
+    return script_error(s, "", e);
+}
+
+/* Returns the number of rows, or an error. */
+static int64_t count(struct script *s, const char *table, const struct buf *condition,
+                     struct err *e)
+{
+    buf_printf(&s->sql, "SELECT count() AS n FROM " EVENTS_DATABASE ".%s WHERE ", table);
+    int r = send_where(s, table, condition, "final = 0", e);
+    return r != 0 ? r : script_column(s, "n");
+}
+
+static int send_delete(struct script *s, const char *table, const struct buf *condition, bool wait,
+                       struct err *e)
+{
+    if (s->target->embedded) {
+        disk_reserve_release();
+    }
+    buf_printf(&s->sql, "ALTER TABLE " EVENTS_DATABASE ".%s DELETE WHERE ", table);
+    return send_where(s, table, condition, wait ? "mutations_sync = 2" : "mutations_sync = 0", e);
+}
+
+static int poll_later(struct job *job)
+{
+    uint64_t waited_ms = (os_clock_mono_ns() - job->deleter->sent_ns) / NS_PER_MS;
+
+    return job_waits(job, MIN(POLL_MS_MIN + waited_ms / 4, POLL_MS_MAX),
+                     "ClickHouse is deleting rows");
+}
+
+bool deleter_is_running(const struct deleter *d, const struct buf *condition)
+{
+    return d->table != NULL && slice_starts(buf_slice(&d->condition), buf_slice(condition));
+}
+
+/* Returns 0 once no statement is in progress. A stalled one may have been killed, or have missed a
+ * late row, so it is repeated at doubling intervals. Another deletion's may be obsolete by then. */
+static int await_statement(struct job *job, const struct deletion *deletion, struct err *e)
+{
+    struct deleter *d = job->deleter;
+    int64_t rows = d->table != NULL ? count(job->clickhouse, d->table, &d->condition, e) : 0;
+    uint64_t now_ns = os_clock_mono_ns();
+
+    if (rows < 0) {
+        return (int)rows;
+    }
+    if (rows < d->rows) {
+        d->rows = rows;
+        d->progress_ns = now_ns;
+        d->patience_ns = STALL_NS;
+    }
+    bool stalled = now_ns - d->progress_ns >= STALL_NS;
+    if (rows == 0 || (stalled && !deleter_is_running(d, deletion->condition))) {
+        d->table = NULL;
+        return 0;
+    }
+    if (!stalled) {
+        return poll_later(job);
+    }
+    if (now_ns - d->progress_ns >= d->patience_ns) {
+        if (send_delete(job->clickhouse, d->table, &d->condition, false, e) != 0) {
+            return e->code;
+        }
+        d->patience_ns *= 2;
+    }
+    return err_set(e, ERR_ENGINE_UNAVAILABLE,
+                   "ClickHouse has not finished deleting from %s; it may lack disk space",
+                   d->table);
+}
+
+static int put_condition(const struct deletion *deletion, const char *table, struct buf *out,
+                         struct err *e)
+{
+    *out = (struct buf){.failed = deletion->condition->failed};
+    buf_put_slice(out, buf_slice(deletion->condition));
+    return deletion->narrow != NULL ? deletion->narrow(deletion->ctx, table, out, e) : 0;
+}
+
+static int start_statement(struct job *job, const char *table, struct buf *condition, int64_t rows,
+                           struct err *e)
+{
+    struct deleter *d = job->deleter;
+
+    ensure(d->table == NULL);
+    d->unconfirmed = true;
+    if (send_delete(job->clickhouse, table, condition, false, e) != 0) {
+        return e->code;
+    }
+    log_line(LOG_INFO, job->name, "deleting %lld rows from %s", (long long)rows, table);
+    buf_free(&d->condition);
+    d->condition = *condition;
+    *condition = (struct buf){0};
+    d->table = table;
+    d->rows = rows;
+    d->sent_ns = d->progress_ns = os_clock_mono_ns();
+    d->patience_ns = STALL_NS;
+    return poll_later(job);
+}
+
+static int delete_from(struct job *job, const struct deletion *deletion, const char *table,
+                       struct err *e)
+{
+    struct script *s = job->clickhouse;
+    struct buf condition;
+
+    /* A backfill may have read rows before they were deleted from events_v2. */
+    if (strcmp(table, QUERY_TABLE) == 0 &&
+        !query_table_wait_for_copy(s->target->query_table, s->cancel)) {
+        return JOB_AGAIN;
+    }
+    int r = put_condition(deletion, table, &condition, e);
+    int64_t rows = r != 0 ? r : count(s, table, &condition, e);
+    r = rows <= 0 ? (int)rows : await_statement(job, deletion, e);
+    if (rows > 0 && r == 0) {
+        r = start_statement(job, table, &condition, rows, e);
+    }
+    buf_free(&condition);
+    return r;
+}
+
+/* A count covers one replica. Each replica runs mutations in order, so one more that waits for all
+ * of them proves the rest. A failed attempt stays in every replica's queue, which ClickHouse
+ * limits, so the pause between attempts doubles. */
+static int confirm_on_replicas(struct job *job, const struct deletion *deletion, struct err *e)
+{
+    struct deleter *d = job->deleter;
+    struct script *s = job->clickhouse;
+
+    if (os_clock_mono_ns() >= d->next_confirmation_ns) {
+        int r = 0;
+
+        for (const char *const *table = deletion->tables; r == 0 && *table != NULL; table++) {
+            struct buf condition;
+
+            r = put_condition(deletion, *table, &condition, e);
+            s->timeout_ms = CONFIRM_MS;
+            r = r != 0 ? r : send_delete(s, *table, &condition, true, e);
+            s->timeout_ms = 0;
+            buf_free(&condition);
+        }
+        if (r == 0 || s->hold != HOLD_NONE) {
+            d->failing_since_ns = 0;
+            return r;
+        }
+        uint64_t now_ns = os_clock_mono_ns();
+        if (d->failing_since_ns == 0) {
+            d->failing_since_ns = now_ns;
+        }
+        d->next_confirmation_ns = now_ns + MIN(now_ns - d->failing_since_ns, CONFIRM_PAUSE_MAX_NS);
+        (void)snprintf(d->failure, sizeof d->failure, "%.99s", e->text);
+        script_recover(s); /* this is no outage */
+    }
+    return err_set(e, ERR_ENGINE_UNAVAILABLE,
+                   "not every replica has finished deleting; see system.mutations on each: %s",
+                   d->failure);
+}
+
+int deleter_run(struct job *job, const struct deletion *deletion, struct err *e)
+{
+    struct deleter *d = job->deleter;
+    struct script *s = job->clickhouse;
+
+    ensure(s->use == USE_DELETE);
+    if (!script_may(s, USE_DELETE)) {
+        return JOB_AGAIN;
+    }
+    if (d->quiet_since_ns == 0) {
+        d->quiet_since_ns = os_clock_mono_ns();
+    }
+    int r = await_inserts(job, deletion, e);
+    if (r == 0 && deleter_is_running(d, deletion->condition)) {
+        r = await_statement(job, deletion, e);
+    }
+    for (const char *const *table = deletion->tables; r == 0 && *table != NULL; table++) {
+        r = delete_from(job, deletion, *table, e);
+    }
+    if (r == 0 && s->replicated && (d->unconfirmed || !deletion->recurring)) {
+        r = confirm_on_replicas(job, deletion, e);
+    }
+    if (r == 0) {
+        ensure(!deleter_is_running(d, deletion->condition));
+        d->unconfirmed = false;
+        d->quiet_since_ns = 0;
+    }
+    return r;
+}

@@ -1,0 +1,40 @@
+/* deleter: removes rows from ClickHouse for project deletions, retention and physical erasures. */
+#ifndef CLEANUP_DELETER_H
+#define CLEANUP_DELETER_H
+
+#include "events/clickhouse/script.h"
+#include "worker/job.h"
+
+struct deletion {
+    /* In this order; ends with NULL. Any but events_v2 may be missing. */
+    const char *const *tables;
+    const struct buf *condition;
+    /* Optional: appends " AND ..." to select the next rows of a table, or " AND 0" at its end. */
+    int (*narrow)(void *ctx, const char *table, struct buf *condition, struct err *e);
+    void *ctx;
+    bool recurring;       /* it will run again, so replicas are asked only if it found rows */
+    bool needs_processes; /* fail, instead of going on, if running inserts cannot be listed */
+};
+
+/* A job's deletions share this, and send one statement at a time. Zeros are always correct. Times
+ * are monotonic. */
+struct deleter {
+    /* No later insert holds rows to delete. Zero it when a deletion's senders have finished. */
+    uint64_t quiet_since_ns;
+    /* The statement in progress, unless table is NULL. */
+    const char *table;
+    struct buf condition;
+    int64_t rows;
+    uint64_t sent_ns, progress_ns, patience_ns;
+    /* Whether replicas have yet to confirm a statement; since when they fail to, and why. */
+    bool unconfirmed;
+    uint64_t failing_since_ns, next_confirmation_ns;
+    char failure[100];
+};
+
+/* Returns 0 once no replica has such a row, JOB_AGAIN, or an error, which includes a stall. */
+int deleter_run(struct job *job, const struct deletion *deletion, struct err *e) MUST_CHECK;
+/* Whether the statement in progress belongs to the deletion with this condition. */
+bool deleter_is_running(const struct deleter *d, const struct buf *condition);
+
+#endif

@@ -1,0 +1,260 @@
+/* One statement is one POST. The SQL travels in the body, except for an insert, whose rows do. */
+#include "events/clickhouse/script.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/ensure.h"
+#include "events/clickhouse/clickhouse_internal.h"
+#include "json/read.h"
+
+/* These override whatever the user's profile on an external server sets. */
+#define INSERT_SETTINGS                                                     \
+    "wait_end_of_query=1&async_insert=0&input_format_skip_unknown_fields=0" \
+    "&input_format_allow_errors_num=0&input_format_allow_errors_ratio=0"    \
+    "&input_format_parallel_parsing=0&date_time_input_format=basic"         \
+    "&max_partitions_per_insert_block=0"
+#define QUERY_SETTINGS                                                              \
+    "wait_end_of_query=1&default_format=JSONEachRow&date_time_output_format=simple" \
+    "&output_format_json_quote_64bit_integers=0&output_format_json_validate_utf8=0" \
+    "&output_format_json_escape_forward_slashes=0&use_query_cache=0"                \
+    "&result_overflow_mode=throw&read_overflow_mode=throw&timeout_overflow_mode=throw"
+
+/* False if an exception follows the first rows, or if something other than ClickHouse responded. */
+static bool holds_only_rows(struct slice body)
+{
+    struct slice row;
+
+    while (statement_next_row(&body, &row)) {
+        if (!slice_starts(row, SLICE("{\"")) || row.ptr[row.len - 1] != '}' ||
+            slice_starts(row, SLICE("{\"exception\":"))) {
+            return false;
+        }
+    }
+    return body.len == 0;
+}
+
+static void execute(struct script *s, struct events_insert *insert, bool into_events)
+{
+    struct clickhouse *c = s->connection;
+    struct buf query = {0}, body = {0};
+
+    buf_put_cstr(&query, insert != NULL ? INSERT_SETTINGS : QUERY_SETTINGS);
+    if (insert != NULL) {
+        clickhouse_put_query(c, &query, buf_slice(&s->sql));
+    } else {
+        database_rename(&body, buf_slice(&s->sql), c->database);
+    }
+    buf_put_char(&query, '\0');
+    if (query.failed || body.failed || s->sql.failed) {
+        script_fail(s, "out of memory");
+    } else if (insert != NULL && into_events) {
+        insert->query = query.ptr;
+        clickhouse_insert_events(c, insert, &s->result);
+    } else if (insert != NULL) {
+        clickhouse_execute(c, query.ptr, insert->rows, insert->count, s->cancel, NULL, &s->result);
+    } else if (!c->replicated ||
+               clickhouse_sync_replica(c, buf_slice(&s->sql), s->cancel, &s->result)) {
+        clickhouse_execute(c, query.ptr, buf_slice(&body), 0, s->cancel, &s->output, &s->result);
+    }
+    if (c->replicated) {
+        s->replicated = true;
+        c->session[0] = '\0';
+    }
+    buf_free(&query);
+    buf_free(&body);
+    if (s->result.verdict == SINK_DELIVERED && insert == NULL && !s->verbatim &&
+        !holds_only_rows(buf_slice(&s->output))) {
+        s->result =
+            (struct sink_result){.verdict = SINK_UNKNOWN, .text = "the result is incomplete"};
+    }
+}
+
+static void disconnect(struct script *s)
+{
+    if (!s->borrowed) {
+        clickhouse_free(s->connection);
+        s->connection = NULL;
+        s->checked = false;
+    }
+}
+
+/* An external table is checked once for each connection. */
+static bool open_connection(struct script *s)
+{
+    if (s->connection == NULL && clickhouse_new(s->target, &s->connection, &(struct err){0}) != 0) {
+        script_fail(s, "out of memory");
+        return false;
+    }
+    s->connection->timeout_ms = s->timeout_ms;
+    s->connection->response_bytes_max = s->output_bytes_max;
+    if (s->checked || s->unchecked || s->target->embedded) {
+        return true;
+    }
+    s->checked = clickhouse_recheck_table(s->connection, s->cancel, &s->result);
+    return s->checked;
+}
+
+static bool send_statement(struct script *s, struct events_insert *insert, bool into_events)
+{
+    if (insert == NULL) {
+        buf_free(&s->output);
+    }
+    if (!s->failed && (s->borrowed || script_may(s, s->use))) {
+        if (s->borrowed || open_connection(s)) {
+            execute(s, insert, into_events);
+        }
+        s->failed = s->result.verdict != SINK_DELIVERED;
+        s->unreachable = s->failed && s->result.code == 0;
+        if (s->failed && clickhouse_is_starting(s->target)) {
+            s->hold = HOLD_STARTING;
+        }
+        if (s->result.prepare) {
+            disconnect(s);
+        }
+    }
+    if (s->failed && insert == NULL) {
+        buf_free(&s->output);
+    }
+    buf_free(&s->sql);
+    return !s->failed;
+}
+
+bool script_send(struct script *s)
+{
+    return send_statement(s, NULL, false);
+}
+
+bool script_insert(struct script *s, struct slice rows, size_t count, bool into_events)
+{
+    struct events_insert insert = {
+        .rows = rows, .count = count, .mutations = true, .cancel = s->cancel};
+
+    ensure(s->use != USE_READ);
+    return send_statement(s, &insert, into_events);
+}
+
+bool script_run(struct script *s, const char *format, ...)
+{
+    struct slice row, member, value;
+    va_list args;
+    char *text;
+
+    va_start(args, format);
+    if (vasprintf(&text, format, args) < 0) {
+        s->sql.failed = true;
+    } else {
+        buf_put_cstr(&s->sql, text);
+        free(text);
+    }
+    va_end(args);
+    s->value[0] = '\0';
+    (void)script_send(s);
+    struct slice output = buf_slice(&s->output);
+    if (!statement_next_row(&output, &row)) {
+        return !s->failed;
+    }
+    if (json_member(row, SLICE("value"), &member) && json_string_raw(member, &value) &&
+        value.len < sizeof s->value) {
+        (void)snprintf(s->value, sizeof s->value, "%.*s", (int)value.len, value.ptr);
+    } else {
+        script_fail(s, "ClickHouse returned an unexpected row");
+    }
+    return !s->failed;
+}
+
+/* ---- results ---- */
+
+int64_t script_column(const struct script *s, const char *name)
+{
+    return statement_number(buf_slice(&s->output), name);
+}
+
+uint64_t script_number(const struct script *s)
+{
+    return strtoull(s->value, NULL, 10);
+}
+
+const char *script_numbers(struct script *s, uint64_t *const *numbers)
+{
+    char *rest = s->value;
+
+    for (; *numbers != NULL; numbers++) {
+        if (*rest < '0' || *rest > '9') {
+            return NULL;
+        }
+        **numbers = strtoull(rest, &rest, 10);
+        rest += *rest == ' ';
+    }
+    return rest;
+}
+
+void script_take_output(struct script *s, struct buf *out)
+{
+    buf_free(out);
+    *out = s->output;
+    s->output = (struct buf){0};
+}
+
+/* ---- failures ---- */
+
+bool script_may(struct script *s, unsigned use)
+{
+    enum hold hold = hold_of(s->target, use);
+
+    if (hold != HOLD_NONE && !s->failed) {
+        script_fail(s, hold_text(hold));
+        s->hold = hold;
+    }
+    return hold == HOLD_NONE;
+}
+
+void script_fail(struct script *s, const char *text)
+{
+    if (!s->failed) {
+        s->failed = true;
+        s->result = (struct sink_result){.verdict = SINK_RETRY};
+        (void)snprintf(s->result.text, sizeof s->result.text, "%.*s",
+                       (int)sizeof s->result.text - 1, text);
+    }
+}
+
+void script_recover(struct script *s)
+{
+    s->failed = s->unreachable = false;
+    s->hold = HOLD_NONE;
+}
+
+bool script_allow(struct script *s, int code)
+{
+    if (s->result.code == code) {
+        script_recover(s);
+    }
+    return !s->failed;
+}
+
+int script_error(const struct script *s, const char *prefix, struct err *e)
+{
+    return s->failed ? err_set(e, ERR_ENGINE_UNAVAILABLE, "%s%s", prefix, s->result.text) : 0;
+}
+
+void script_reset(struct script *s, bool keep_connection)
+{
+    if (!keep_connection) {
+        disconnect(s);
+    }
+    buf_free(&s->sql);
+    buf_free(&s->output);
+    *s = (struct script){.target = s->target,
+                         .cancel = s->cancel,
+                         .connection = s->connection,
+                         .checked = s->checked};
+}
+
+void script_end(struct script *s)
+{
+    disconnect(s);
+    buf_free(&s->sql);
+    buf_free(&s->output);
+}

@@ -1,0 +1,77 @@
+/* script: runs our own SQL statements with the writer's credentials, on the embedded engine or on
+ * an external ClickHouse. After the first failure, the rest are skipped and return false.
+ *
+ * It blocks, so use it in a job or on a request's thread, never on the event loop. The writer sees
+ * all projects: each statement must filter by project itself. Statements name the default
+ * databases, which are renamed here (database_name.h). */
+#ifndef CLICKHOUSE_SCRIPT_H
+#define CLICKHOUSE_SCRIPT_H
+
+#include "events/clickhouse/hold.h"
+#include "events/clickhouse/statement.h"
+
+#define SCRIPT_SLOW_MS 3600000u
+#define VALUE_BYTES    512
+
+#define CODE_UNKNOWN_TABLE 60
+#define CODE_ACCESS_DENIED 497
+
+/* Zero what is not needed, and end with script_end. */
+struct script {
+    const struct clickhouse_options *target; /* NULL: there is no ClickHouse, so statements fail */
+    const atomic_bool *cancel;
+    unsigned use; /* enum clickhouse_use: a statement fails while that has a hold */
+    /* These may change between statements. */
+    unsigned timeout_ms;       /* 0: 110 s */
+    uint64_t output_bytes_max; /* 0: 1 MiB */
+    bool verbatim;             /* the SQL names another format, so the caller validates it */
+    bool unchecked; /* skips the check of an external table, which could create or adopt it */
+
+    struct buf sql; /* of the next statement, up to 256 KiB; sending clears it */
+    /* The last result as JSONEachRow, with 64-bit integers unquoted and strings byte for byte. It
+     * is empty after a failure, and an insert leaves it alone. */
+    struct buf output;
+    char value[VALUE_BYTES]; /* see script_run */
+    bool failed;
+    bool unreachable;          /* a statement failed without an error code from ClickHouse */
+    enum hold hold;            /* if that is the reason */
+    struct sink_result result; /* its text holds no row data, but can name paths and URLs */
+
+    struct clickhouse *connection;
+    bool borrowed; /* the caller's connection, which is used as it is, without a target */
+    bool checked;
+    bool replicated; /* some statement has found events_v2 to be */
+};
+
+/* Sends s->sql. */
+bool script_send(struct script *s);
+/* Appends to s->sql and sends it. A result must have the String column `value`, whose first row
+ * goes to s->value. */
+bool script_run(struct script *s, const char *format, ...) __attribute__((format(printf, 2, 3)));
+/* Sends s->sql, an INSERT ... FORMAT, with its rows. Those for events_v2 must say so. */
+bool script_insert(struct script *s, struct slice rows, size_t count, bool into_events);
+
+/* A non-negative integer column of the result's first row, or 0. */
+int64_t script_column(const struct script *s, const char *name);
+uint64_t script_number(const struct script *s);
+/* Reads numbers separated by spaces from s->value. Returns the rest, or NULL if one is missing. */
+const char *script_numbers(struct script *s, uint64_t *const *numbers);
+/* Replaces *out with the result, so that it outlives the next statement. */
+void script_take_output(struct script *s, struct buf *out);
+
+/* False, and the script fails, if this use has a hold. */
+bool script_may(struct script *s, unsigned use);
+void script_fail(struct script *s, const char *text);
+/* Forgets a failure, so that statements run again. */
+void script_recover(struct script *s);
+/* The same if ClickHouse refused the statement with this code. True unless it has still failed. */
+bool script_allow(struct script *s, int code);
+/* Returns 0, or ERR_ENGINE_UNAVAILABLE with the prefix and the cause. */
+int script_error(const struct script *s, const char *prefix, struct err *e) MUST_CHECK;
+
+/* Starts again with only the target, `cancel` and, if asked, the connection. */
+void script_reset(struct script *s, bool keep_connection);
+/* Frees the buffers and the connection. The outcome can still be read. */
+void script_end(struct script *s);
+
+#endif
