@@ -34,6 +34,7 @@
     X(seal) \
     X(erasures) \
     X(sinks) \
+    X(wait) \
     X(readers) \
     X(query_table) \
     X(columns) \

@@ -16,6 +16,8 @@ static const char *const lines[] = {
     "console",
     "status",
     "status shop",
+    "wait",
+    "wait shop --timeout 60",
     "sinks show",
     "sinks pause --reason 'ClickHouse maintenance'",
     "sinks resume",

@@ -54,6 +54,7 @@
     X(clickhouse)         \
     X(engine)             \
     X(person)             \
+    X(wait)               \
     X(pipeline)           \
     X(key) X(query) X(event) X(rejected) X(artifact) X(deliveries) X(sinks) X(status) X(console)
 

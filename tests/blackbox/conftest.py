@@ -158,7 +158,7 @@ class Server:
 
     def settle(self, project=None, seconds=90):
         """`tallyman wait`: returns once the engine is ready and everything accepted so far is applied."""
-        body = json.dumps({"timeout_seconds": seconds, **({"project": project} if project else {})})
+        body = json.dumps({"timeout": seconds, **({"project": project} if project else {})})
         response = self.request("POST", "/api/v1/wait", body, {"Content-Type": "application/json"}, True, seconds + 30)
         assert response.status == 200, response.body
 
