@@ -1,14 +1,16 @@
 /* tallyman wait: --timeout is the server's, so the client allows a little more. */
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "cli/command.h"
 
 static int run(struct command *c)
 {
-    const char *timeout = *command_value(c, "timeout");
+    const struct field *field = operation_input(c->op, 1);
+    const char *given = *command_value(c, field->name);
+    uint64_t seconds = strtoull(given != NULL ? given : field->fallback, NULL, 10);
 
-    c->target.timeout_s +=
-        strtoul(timeout != NULL ? timeout : operation_input(c->op, 1)->fallback, NULL, 10);
+    c->target.timeout_s += MIN(seconds, (uint64_t)field->max); /* the server validates it */
     return command_run(c);
 }
 

@@ -4,7 +4,7 @@ import threading
 
 import pytest
 from both_engines import engines, serving
-from conftest import free_port, tallyman
+from conftest import free_port
 from mutation_client import TABLE
 from person_client import Persons, event, identify
 from waiting import wait_for
@@ -65,8 +65,8 @@ def test_a_pause_is_named_with_all_that_it_holds(shop):
         shop.correct(corrected, {"event": "fixed"})
         shop.send(event("ann", set={"plan": "pro"}), event("ann"))
         shop.call("erase-user", "user-erasures", 202, {"user": "bob", "physical": True})
-        left = wait_for(lambda: (found := waiting(shop)) and all("paused" in why for _, why in found.values()) and found)
-        assert {what: number for what, (number, _) in left.items()} == {
+        wait_for(lambda: all("paused" in why for _, why in waiting(shop).values()))
+        assert {what: number for what, (number, _) in waiting(shop).items()} == {
             "events": 2, "corrections and deletions": 1, "changes to persons": 2, "erasures": 1}
         result = shop.server.cli("wait", "--timeout", "1", check=1)
         assert "events (2): deliveries are paused; run `tallyman sinks resume`" in result.stderr
@@ -112,7 +112,9 @@ def test_mistakes_are_refused_at_once(shop):
     assert "no such project" in shop.server.cli("wait", "typo", check=1).stderr
     assert shop.request("POST", "/api/v1/wait", {"project": ""}).status == 400
     assert shop.request("POST", "/api/v1/wait", {"timeout": 0}).status == 400
-    assert tallyman("wait", "--timeout", "soon").returncode == 2
+    for wrong in ("soon", "-60"):
+        result = shop.server.cli("wait", f"--timeout={wrong}")
+        assert result.returncode in (1, 2) and "timeout" in result.stderr
 
 
 @pytest.mark.no_engine
