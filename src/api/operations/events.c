@@ -3,13 +3,13 @@
  * SQLite normally knows every event's id and revision, so mutations are accepted while ClickHouse
  * is down. ClickHouse is asked for content, and when SQLite's record is partial. */
 #include "api/operations/mutations.h"
+#include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/statement.h"
 #include "events/ingest/correction.h"
 #include "events/ingest/identity.h"
 #include "events/mutations/mutation_row.h"
 #include "store/queue/receipts_prune.h"
 #include "store/restored.h"
-#include "events/clickhouse/clickhouse.h"
 
 struct event_call {
     struct uuid uuid;
