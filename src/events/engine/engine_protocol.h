@@ -33,11 +33,11 @@
  *
  * Project queries: POST with ENGINE_PROJECT_HEADER. One reading statement over `events` (also as
  * `q.events`), which holds that project's rows only; the form of the answer by default_format
- * (ENGINE_PROJECT_FORMATS), parameters param_NAME, no setting but session_timezone. Limits by the headers below, else
- * the defaults. Refused by the gate: 403, code 497. Past a limit: codes 158, 159, 241, 243, 307,
- * 396. While isolation is not proven: 503, code 344. The budget says how many such queries run at
- * once, and sixteen wait; more: 503, code 439. One that goes on long past its limit of time cannot
- * be ended alone: it ends the process (ENGINE_EXIT_STUCK). */
+ * (ENGINE_PROJECT_FORMATS), parameters param_NAME, no setting but session_timezone. Limits by the
+ * headers below, else the defaults. Refused by the gate: 403, code 497. Past a limit: codes 158,
+ * 159, 241, 243, 307, 396. While isolation is not proven: 503, code 344. The budget says how many
+ * such queries run at once, and sixteen wait; more: 503, code 439. One that goes on long past its
+ * limit of time cannot be ended alone: it ends the process (ENGINE_EXIT_STUCK). */
 #ifndef ENGINE_ENGINE_PROTOCOL_H
 #define ENGINE_ENGINE_PROTOCOL_H
 
