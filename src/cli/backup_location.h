@@ -15,7 +15,7 @@
                       "for s3://: put the bucket in the path instead of the host name"),      \
         OPTION_TEXT(                                                                          \
             "credentials-file", &(t).credentials_file, "FILE",                                \
-            "for s3://: an AWS credentials file, or the access key and secret on two lines"), \
+            "for s3://: an AWS credentials file, a .env file, or the two keys on two lines"), \
         OPTION_TEXT("encryption-key-file", &(t).key_file, "FILE",                             \
                     "for s3://: the encryption key, from `openssl rand -hex 32`")
 

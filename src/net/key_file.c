@@ -2,6 +2,7 @@
 #include "net/key_file.h"
 
 #include <errno.h>
+#include <stdio.h>
 
 #include "os/os.h"
 #include "os/text_file.h"
@@ -13,6 +14,11 @@ const struct key_file_format key_file_aws = {"AWS credentials file", "[default]"
                                              "aws_access_key_id", "aws_secret_access_key",
                                              "aws_session_token"};
 const struct key_file_format key_file_archive = {"ia.ini", "[s3]", "access", "secret", NULL};
+
+/* Where a file is invalid, if one line is to blame. Without `why`, the error lists the forms. */
+struct fault {
+    const char *at, *why;
+};
 
 /* The next line without its blanks. */
 static struct slice next_line(struct slice *text)
@@ -55,6 +61,32 @@ static struct slice unquoted(struct slice s)
     return quoted ? slice_of(s.ptr + 1, s.len - 2) : s;
 }
 
+static struct slice uncommented(struct slice s)
+{
+    for (size_t i = 1; i < s.len; i++) {
+        if (s.ptr[i] == '#' && (s.ptr[i - 1] == ' ' || s.ptr[i - 1] == '\t')) {
+            return slice_trim(slice_of(s.ptr, i));
+        }
+    }
+    return s;
+}
+
+/* Why a shell would read another value, or NULL. */
+static const char *env_fault(struct slice value)
+{
+    bool quoted = unquoted(value).len != value.len;
+
+    for (size_t i = 0; i < value.len; i++) {
+        if (!quoted && (value.ptr[i] == '"' || value.ptr[i] == '\'')) {
+            return "has an unclosed quote, or text outside its quotes";
+        }
+        if (value.ptr[i] == '$' && value.ptr[0] != '\'') {
+            return "has a variable, which is not expanded; put a literal $ in single quotes";
+        }
+    }
+    return NULL;
+}
+
 /* False for an assignment, a comment, CSV or markup. Base64 may end in '='. A secret can be any
  * password, so only the access key shows what kind of file this is. */
 static bool is_bare_key(const char *key)
@@ -64,11 +96,15 @@ static bool is_bare_key(const char *key)
     return rest[strspn(rest, "=")] == '\0';
 }
 
-static bool parse_two_lines(struct slice text, struct archive_keys *out)
+static bool parse_two_lines(struct slice text, struct archive_keys *out, struct fault *fault)
 {
-    bool ok = take_key(unquoted(next_line(&text)), out->access) && is_bare_key(out->access) &&
-              take_key(unquoted(next_line(&text)), out->secret);
-
+    fault->at = text.ptr;
+    if (!take_key(unquoted(next_line(&text)), out->access) || !is_bare_key(out->access)) {
+        return false;
+    }
+    fault->at = text.ptr;
+    bool ok = take_key(unquoted(next_line(&text)), out->secret);
+    fault->at = ok ? slice_trim(text).ptr : fault->at;
     return ok && slice_trim(text).len == 0;
 }
 
@@ -89,7 +125,7 @@ static void match_option(struct slice line, const char *name, struct slice *valu
 {
     (void)skip(&line, "export ");
     if (name != NULL && skip(&line, name) && (skip(&line, "=") || skip(&line, ":"))) {
-        *value = line;
+        *value = uncommented(line);
     }
 }
 
@@ -103,8 +139,8 @@ struct slice key_file_value(struct slice text)
     return unquoted(value);
 }
 
-bool key_file_parse(struct slice text, const struct key_file_format *format,
-                    struct archive_keys *out)
+static bool parse(struct slice text, const struct key_file_format *format, struct archive_keys *out,
+                  struct fault *fault)
 {
     struct slice section = {0}, access = {0}, secret = {0}, token = {0};
 
@@ -117,18 +153,55 @@ bool key_file_parse(struct slice text, const struct key_file_format *format,
             }
             section = line;
         } else if (section.len == 0 || slice_eq(section, slice_cstr(format->section))) {
+            line = section.len == 0 ? uncommented(line) : line; /* INI values may start with # */
             match_option(line, format->access, &access);
             match_option(line, format->secret, &secret);
             match_option(line, format->token, &token);
         }
     }
     if (section.len == 0 && access.ptr == NULL && secret.ptr == NULL && token.ptr == NULL) {
-        return parse_two_lines(text, out);
+        return parse_two_lines(text, out, fault);
     }
-    token = unquoted(token);
-    return (token.len == 0 || take_word(token, out->token, sizeof out->token)) &&
-           take_key(unquoted(access), out->access) && strpbrk(out->access, "\"'") == NULL &&
-           take_key(unquoted(secret), out->secret);
+    const struct slice values[] = {access, secret, token};
+    for (size_t i = 0; section.len == 0 && i < sizeof values / sizeof *values; i++) {
+        *fault = (struct fault){values[i].ptr, env_fault(values[i])};
+        if (fault->why != NULL) {
+            return false;
+        }
+    }
+    if (unquoted(token).len != 0 && !take_word(unquoted(token), out->token, sizeof out->token)) {
+        *fault = (struct fault){token.ptr, "must hold a session token of at most 4096 characters"};
+        return false;
+    }
+    bool ok = take_key(unquoted(access), out->access) && strpbrk(out->access, "\"'") == NULL;
+    fault->at = ok ? secret.ptr : access.ptr;
+    return ok && take_key(unquoted(secret), out->secret);
+}
+
+bool key_file_parse(struct slice text, const struct key_file_format *format,
+                    struct archive_keys *out)
+{
+    return parse(text, format, out, &(struct fault){0});
+}
+
+static int refuse(const char *path, const struct key_file_format *format, const char *text,
+                  struct fault fault, struct err *e)
+{
+    char where[32];
+    unsigned line = 1;
+
+    while (fault.at != NULL && text < fault.at) {
+        line += *text++ == '\n';
+    }
+    if (fault.why != NULL) {
+        return err_set(e, ERR_USAGE, "line %u of the key file %s %s", line, path, fault.why);
+    }
+    (void)snprintf(where, sizeof where, "line %u is invalid: ", line);
+    return err_set(e, ERR_USAGE,
+                   "%sthe key file %s must hold two lines (the access key and the secret), or set "
+                   "%s and %s as a .env file or in the %s section of an %s",
+                   fault.at != NULL ? where : "", path, format->access, format->secret,
+                   format->section, format->name);
 }
 
 int key_file_read(const char *path, const struct key_file_format *format, struct archive_keys *out,
@@ -137,6 +210,7 @@ int key_file_read(const char *path, const struct key_file_format *format, struct
     char bytes[FILE_BYTES_MAX];
     struct buf text = {.ptr = bytes, .cap = sizeof bytes, .limit = sizeof bytes};
     struct os_stat st = {0};
+    struct fault fault = {0};
     int r;
     int fd = os_open(path, O_RDONLY | O_NONBLOCK, 0);
 
@@ -151,12 +225,8 @@ int key_file_read(const char *path, const struct key_file_format *format, struct
               : text_file_load_fd(fd, path, sizeof bytes, &text, e);
     (void)os_close(fd);
     *open_to_others = (st.mode & OTHERS) != 0;
-    if (r == ERR_BODY_TOO_LARGE || (r == 0 && !key_file_parse(buf_slice(&text), format, out))) {
-        r = err_set(e, ERR_USAGE,
-                    "the key file %s must hold two lines (the access key and the secret), or be an "
-                    "%s with %s and %s in its %s section%s",
-                    path, format->name, format->access, format->secret, format->section,
-                    format->token != NULL ? "; a session token may have 4096 characters" : "");
+    if (r == ERR_BODY_TOO_LARGE || (r == 0 && !parse(buf_slice(&text), format, out, &fault))) {
+        r = refuse(path, format, bytes, fault, e);
     }
     explicit_bzero(bytes, sizeof bytes);
     return r;
