@@ -434,23 +434,32 @@ static enum step judge_delivery(struct tus_upload *u, const struct tus_answer *a
 enum tus_end tus_await_verified(struct tus_upload *u)
 {
     struct err reported = {0};
+    const char *reported_why = NULL;
     enum step step = AT_ONCE;
 
     for (uint64_t pause = POLL_FIRST_MS; step == AT_ONCE;) {
         struct tus_answer a;
         uint64_t started_ns = os_clock_mono_ns();
         enum tus_outcome out = get_resource(u, "/api/v1/artifacts/", &a);
+        const char *why = "";
 
         step = out == TUS_ANSWERED ? judge_delivery(u, &a) : without_answer(u, out);
+        if (step == AT_ONCE && out == TUS_ANSWERED &&
+            json_member(buf_slice(&a.body), SLICE("deliveries_paused"), &(struct slice){0})) {
+            why = ", because deliveries are paused until `tallyman sinks resume`";
+        }
         tus_answer_free(&a);
         if (step == AGAIN) {
             step = wait_again(u, started_ns, 0);
         } else if (step == AT_ONCE) {
             u->tries = 0;
             u->failing_since_ns = 0;
-            if (pause >= NOTE_MS && strcmp(reported.text, u->err.text) != 0) {
-                output_error(u->client->verb, "%.200s: %s; waiting", u->content->name, u->err.text);
+            if (pause >= NOTE_MS &&
+                (strcmp(reported.text, u->err.text) != 0 || why != reported_why)) {
+                output_error(u->client->verb, "%.200s: %s; waiting%s", u->content->name,
+                             u->err.text, why);
                 reported = u->err;
+                reported_why = why;
             }
             step = interrupt_pause_ms(pause) ? AT_ONCE : STOPPED;
             pause = pause * 2 < POLL_MAX_MS ? pause * 2 : POLL_MAX_MS;

@@ -34,6 +34,8 @@ def test_gauges_follow_the_backlog(world):
     world.cli("sinks", "pause")
     waiting = world.accept(gone, b"67")
     assert "deliveries are paused" in world.cli("artifact", waiting.id).stderr
+    result = world.server.cli("artifact", waiting.id, "--wait", "1", check=1)
+    assert (result.stdout + result.stderr).count("paused") == 1, result
     assert "Files cannot be delivered" in world.cli("project", "show", gone.name).stderr
     token = world.server.get(f"/api/v1/projects/{gone.name}", unix=True).json["capture_token"]
     event = json.dumps({"api_key": token, "event": "e", "distinct_id": "u"})

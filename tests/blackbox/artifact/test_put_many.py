@@ -280,7 +280,7 @@ def test_verified_withholds_receipts_until_delivery(sender, server, workdir):
     server.cli("sinks", "pause", check=0)
     with sender.start("put", "--project", "demo", "--url", server.url, "--verified", *files) as process:
         try:
-            assert b"its delivery is pending; waiting" in process.stderr.readline()
+            assert b"its delivery is pending; waiting, because deliveries are paused" in process.stderr.readline()
         finally:
             process.terminate()
         assert process.communicate(timeout=30)[0] == b"" and process.returncode == 1
