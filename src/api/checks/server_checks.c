@@ -91,6 +91,9 @@ static void check_cluster(struct node *node)
     struct node_status st;
 
     node_get_status(node, &st);
+    if (node_role(node) == NODE_ENDED) {
+        return; /* the server is about to exit with the node's own error */
+    }
     bool standby = strcmp(st.state, "standby") == 0;
     REPORT(strcmp(st.state, "unavailable") == 0, cluster_unavailable, "", "%s",
            st.error[0] != '\0' ? st.error : "the last write is not confirmed yet");

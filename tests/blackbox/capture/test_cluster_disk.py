@@ -197,6 +197,7 @@ def test_a_node_whose_disk_hangs_is_replaced(instance, small_disk):  # noqa: F81
             instance.events.append(pageview())
             assert send(b, client, instance.events[-1]).status == 200
     a.fails_with("another node has taken over")
+    assert not any("cluster_unavailable" in line and "taken over" in line for line in a.log.splitlines())
     assert a.start().status["cluster"]["state"] == "standby"
     instance.check_events(client)
 
