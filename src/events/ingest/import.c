@@ -19,6 +19,7 @@
     X(DISTINCT_ID, "distinct_id")             \
     X(TIMESTAMP, "timestamp")                 \
     X(ELEMENTS_CHAIN, "elements_chain")       \
+    X(PERSON, "person")                       \
     X(PERSON_ID, "person_id")                 \
     X(DISTINCT_IDS, "distinct_ids")           \
     X(TYPE, "type")                           \
@@ -265,6 +266,10 @@ static const char *read_line(struct row *row, struct slice line)
     if (invalid != NULL) {
         return invalid;
     }
+    /* Other text is a display name. Expanded last, so that a derived UUID does not depend on it. */
+    if (slice_starts(row->member[ROW_PERSON], SLICE("\"{")) && !expand_object(row, ROW_PERSON)) {
+        return "person must be an object, or the JSON text of one";
+    }
     restore_elements_chain(row);
     return read_time(row);
 }
@@ -289,7 +294,7 @@ int import_parse(struct capture_batch *b, struct slice lines, struct err *e)
             r = e->code;
             break;
         }
-        b->arena.limit_bytes += 4 * line.len + sizeof *e; /* rewritten texts, or a reason */
+        b->arena.limit_bytes += 5 * line.len + sizeof *e; /* rewritten texts, or a reason */
         struct row row = {.batch = b, .event = &ev->ev, .scratch = &scratch, .memory = true};
         const char *invalid = read_line(&row, line);
         if (!row.memory) {

@@ -107,7 +107,8 @@ def test_the_person_of_the_events_api_joins_ids_and_sets_values(server, clickhou
             row("pc", ["zoë"], name="Zoë"), row("phone", ["zoë"], name="Zoë"),
             row("tablet", [7, "null", "", None, "x"]),
             *(row(f"odd-{i}", ids, a=1) for i, ids in enumerate(([], [""], [None], "a", None))),
-            {**event("odd-5", at=PAST), "person": None}]
+            {**event("odd-5", at=PAST), "person": None}, {**event("odd-5", at=PAST), "person": "A Name"}]
+    rows[4]["person"] = json.dumps(rows[4]["person"])
     users = ["a", "b", "pc", "phone", "tablet", "null", *(f"odd-{i}" for i in range(6))]
     expected = {"a b": {"email": "x@example.com"}, "pc phone zoë": {"name": "Zoë"}, "7 tablet x": {}}
     for order in (rows, rows[::-1]):
@@ -120,6 +121,7 @@ def test_the_person_of_the_events_api_joins_ids_and_sets_values(server, clickhou
     server.cli("event", "erase", client.name, "--person-id", client.find("pc")["person_id"], "--yes", check=0)
     load(client, [row("laptop", ["zoë"], name="Zoë")])
     assert found(client, "pc", "laptop") == {}
+    assert load(client, [{**event("odd-6", at=PAST), "person": "{'distinct_ids': []}"}], check=4) == (0, 0, 1)
 
 
 def test_live_values_and_erasures_outlast_an_import(server):
