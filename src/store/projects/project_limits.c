@@ -85,9 +85,12 @@ int project_limits_charge(struct store *s, int64_t project, struct project_limit
     }
     if (limits->events_per_minute > 0 && rate != RATE_EXEMPT) {
         if (rate == RATE_FIRST_EVENT && limits->allowance < EVENT_UNITS) {
-            err_set(e, ERR_RATE_LIMITED, "the project is over its limit of %lld events per minute",
-                    (long long)limits->events_per_minute);
-            return refusals_report(s, REFUSAL_RATE, project, e);
+            struct err limit;
+            err_set(&limit, ERR_RATE_LIMITED, "%lld event%s per minute",
+                    (long long)limits->events_per_minute,
+                    limits->events_per_minute == 1 ? "" : "s");
+            err_set(e, ERR_RATE_LIMITED, "the project is over its limit of %s", limit.text);
+            return refusals_report(s, REFUSAL_RATE, project, &limit);
         }
         limits->allowance -= EVENT_UNITS;
     }

@@ -43,6 +43,7 @@ def test_the_rate_limit(server):
     assert busy.batch(known).json["duplicates"] == 100
     assert quiet.batch([EVENT] * 100).status == 200
     assert problems(server) == {("project_rate_limited", busy.name)}
+    assert "rate limit: 2 events per minute" in server.cli("project", "show", busy.name).stderr
     assert "tallyman_capture_limited_total 4" in server.request("GET", "/metrics", unix=True).body.decode()
 
     for minutes, status in ((20, 503), (40, 200)):
