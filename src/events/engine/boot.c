@@ -296,10 +296,10 @@ static const char *const property_probes[] = {
     "SELECT count() FROM " PROPERTY_DATABASE ".events",
     "SELECT count() FROM " PROPERTY_DATABASE ".person_events",
     "SELECT count() FROM " PROPERTY_DATABASE "." TIMELINE_NAME,
-    "SELECT count() FROM system.columns AS c JOIN system.tables AS t ON c.database = t.database "
-    "AND c.table = t.name WHERE c.database = '" PROPERTY_DATABASE "' AND c.table = 'events' AND "
-    "startsWith(c.name, '" PROPERTY_PREFIX "') AND position(as_select, concat("
-    "'materialize(identity(toString(', c.name, '))) AS ', c.name)) = 0",
+    "SELECT count() = 0 OR min(position(as_select, concat('materialize(identity(toString(', "
+    "c.name, '))) AS ', c.name))) = 0 FROM system.columns AS c JOIN system.tables AS t "
+    "ON c.database = t.database AND c.table = t.name WHERE c.database = '" PROPERTY_DATABASE
+    "' AND c.table = 'events' AND startsWith(c.name, '" PROPERTY_PREFIX "')",
 };
 
 /* Conditions that fail on any stored value, including one in a partition key or an index. */
@@ -376,8 +376,7 @@ static void test_strict_run(struct engine *engine, struct query as)
 
 static void self_test(struct engine *engine, uint64_t time_ms)
 {
-    /* No project has this name: the capital letters keep it apart from all that can be made. */
-    struct query as = {.project = SLICE("SELF-TEST"),
+    struct query as = {.project = SLICE(RUN_SELF_TEST),
                        .time_ms = time_ms,
                        .rows_max = 1000,
                        .bytes_max = 1 << 20,

@@ -51,6 +51,14 @@ static const char project_settings[] =
     "date_time_input_format = 'best_effort', cast_string_to_date_time_mode = 'best_effort', "
     "output_format_write_statistics = 0, output_format_json_validate_utf8 = 1";
 
+/* The filter only keeps internal views out of schema listings. The self-test inspects them. */
+#define LISTED                                                                                     \
+    "'database != ''" PROPERTY_DATABASE "'' OR getSetting(''log_comment'') = ''" RUN_SELF_TEST "'" \
+    "'"                                                                                            \
+    "'"
+static const char restrictions[] = ", allow_ddl = 0, readonly = 1, additional_table_filters = "
+                                   "{'system.tables': " LISTED ", 'system.columns': " LISTED "}";
+
 static size_t character_start(struct slice text, size_t at)
 {
     while (at > 0 && ((unsigned char)text.ptr[at] & 0xc0) == 0x80) {
@@ -204,9 +212,8 @@ static bool set_project(struct library_conn *c, const struct query *q, const cha
 static bool restrict_to_project(struct library_conn *c, const struct query *q,
                                 struct query_error *e)
 {
-    return set_project(c, q, ", allow_ddl = 0, readonly = 1", e) &&
-           run_command_text(c, "SET ROLE NONE", e) && run_command_text(c, "USE q", e) &&
-           look(c, q, e);
+    return set_project(c, q, restrictions, e) && run_command_text(c, "SET ROLE NONE", e) &&
+           run_command_text(c, "USE q", e) && look(c, q, e);
 }
 
 bool run_open_project(struct library_conn *c, const struct query *q, struct query_error *e)

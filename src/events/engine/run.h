@@ -7,6 +7,8 @@
 #include "events/engine/library.h"
 #include "events/engine/query.h"
 
+#define RUN_SELF_TEST "SELF-TEST" /* as a project: no real one has capital letters */
+
 /* The options every connection is opened with (the process works in its empty directory). */
 extern char *const run_options[];
 
