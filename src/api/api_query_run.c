@@ -110,9 +110,25 @@ static void drop_suggestion(struct buf *message)
     }
 }
 
+/* Puts the hint before the final " (CODE_NAME)", because clients drop what follows that. */
+static void put_hint(struct buf *message, const char *hint)
+{
+    const char *last = strrchr(message->ptr, ' ');
+    char name[80] = "";
+
+    if (last != NULL && last[1] == '(' && strlen(last) < sizeof name &&
+        strcmp(last + 2 + strspn(last + 2, "ABCDEFGHIJKLMNOPQRSTUVWXYZ_"), ")") == 0) {
+        (void)snprintf(name, sizeof name, "%s", last);
+    }
+    message->len -= strlen(name) + 1;
+    buf_printf(message, " Hint: %s%s", hint, name);
+    buf_put_char(message, '\0');
+}
+
 #define PERSON_ID_HINT \
     "person_id is a column of person_events, which is otherwise the same as events"
-#define RAW_HINT "raw is a column of raw_events, which is otherwise the same as events"
+#define SETTINGS_HINT "leave out SETTINGS; dashboards can send session_timezone in the URL"
+#define RAW_HINT      "raw is a column of raw_events, which is otherwise the same as events"
 
 /* Adds advice for common mistakes and for limits to a NUL-terminated message. */
 static void add_hint(struct buf *message, bool embedded)
@@ -146,8 +162,12 @@ static void add_hint(struct buf *message, bool embedded)
         {"Illegal type DateTime64", "aggregate function", "use toDateTime(timestamp)", false},
         {"Cannot convert string", "to type DateTime", "use toDateTime64('2026-01-31T12:00:00Z', 6)",
          false},
+        {"ACCESS_DENIED", "not allowed: Set.", SETTINGS_HINT, false},
+        {"READONLY", "Cannot modify", SETTINGS_HINT, true},
         {"READONLY", "'session_timezone'",
-         "this reader's time zone is fixed; see docs/operations/clickhouse-readers.md", false},
+         "session_timezone must be a URL parameter, and this reader must allow it; see "
+         "docs/operations/clickhouse-readers.md",
+         false},
         {"TIMEOUT_EXCEEDED", "", "read less, or raise the server's query_time_ms", false},
         {"TOO_MANY_ROWS_OR_BYTES", "Limit for result",
          "the server's query_rows_max and query_bytes_max limit a result", false},
@@ -166,9 +186,7 @@ static void add_hint(struct buf *message, bool embedded)
         if ((embedded || !hints[i].embedded_only) && strstr(message->ptr, hints[i].error) != NULL &&
             strstr(message->ptr, hints[i].subject) != NULL) {
             drop_suggestion(message);
-            message->len--;
-            buf_printf(message, " Hint: %s", hints[i].hint);
-            buf_put_char(message, '\0');
+            put_hint(message, hints[i].hint);
             return;
         }
     }
@@ -192,6 +210,10 @@ void manage_query_refused(struct manage_query *q, unsigned status, int number, s
     } else {
         q->code = status >= 400 && status < 500 ? ERR_INVALID_QUERY : ERR_ENGINE_UNAVAILABLE;
     }
+    char twice[80]; /* the embedded engine repeats the prefix of an error in SETTINGS */
+    int n = snprintf(twice, sizeof twice,
+                     "Code: %d. DB::Exception: Code: %d. DB::Exception: ", number, number);
+    text = slice_starts(text, slice_cstr(twice)) ? slice_from(text, (size_t)n / 2) : text;
     buf_clear(&q->text);
     put_message(&q->text, text.len != 0
                               ? text

@@ -140,6 +140,8 @@ def test_jdbc_lists_the_views(shop):
     for name in ("q", schema):
         assert shop.text(f"SELECT type FROM system.columns WHERE database LIKE '{name}' AND table LIKE 'events' "
                          "AND name LIKE 'uuid'") == "UUID\n"
+    assert shop.text("SELECT count() FROM system.tables t JOIN system.columns c ON c.table = t.name "
+                     "WHERE t.name IN ('events', 'user_events')") == "21\n"
     assert (shop.text("EXISTS DATABASE `q`"), shop.text("EXISTS DATABASE tallyman")) == ("1\n", "0\n")
 
 
@@ -172,6 +174,8 @@ def test_session_timezone(shop):
     assert shop.text(sql) == shop.text(sql, session_timezone="UTC") == shop.text(sql, session_timezone="") == "UTC\t0\n"
     for zone in ("Mars/Olympus", "a\r\nb: c", "UTC', readonly = '0", "/etc/localtime"):
         assert shop.refusal(sql, session_timezone=zone) == (400, 36)
+    error = shop.send("SELECT now() SETTINGS session_timezone = 'Asia/Tokyo'").data
+    assert error.count(b"DB::Exception") == 1 and b"SETTINGS" in error and b"reader" not in error, error
 
 
 def test_errors_name_the_cause(shop):
@@ -181,7 +185,8 @@ def test_errors_name_the_cause(shop):
     for name in ("zeros", "zeros_mt"):
         assert f"this table function is not allowed: {name}".encode() in shop.send(f"SELECT * FROM {name}(1)").data
     for sql in ("raw FROM events", "e.raw FROM events e", "length(raw) FROM person_events"):
-        assert b"Hint: raw is a column of raw_events" in shop.send("SELECT " + sql).data
+        error = shop.send("SELECT " + sql).data
+        assert b"Hint: raw is a column of raw_events" in error and error.endswith(b"events (UNKNOWN_IDENTIFIER)\n")
 
 
 def test_the_restrictions_and_limits_of_queries_apply(shop):
