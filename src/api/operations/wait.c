@@ -323,7 +323,7 @@ const struct operation wait_operations[] = {
     // clang-format off
     {.id = "wait", .summary = "Wait until everything accepted so far is applied in ClickHouse",
      .method = HTTP_POST, .path = "/api/v1/wait", .status = 200, .command = "wait",
-     .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_READ,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
      .input = FIELDS(
          FIELD(TEXT, "project", "Ignore the events, persons and erasures of other projects",
                .optional = true, .max = PROJECT_NAME_MAX),
