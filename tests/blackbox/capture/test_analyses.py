@@ -10,7 +10,6 @@ from access_kit import tool_call, unpack
 from both_engines import engines, serving
 from mutation_client import Client
 from sample_visits import ODD, Sample
-from waiting import wait_for
 
 SAMPLE = Sample(seed=1, people=240)
 BERLIN = {"from": "2025-03-24", "to": "2025-04-08", "timezone": "Europe/Berlin"}
@@ -21,8 +20,6 @@ slow = pytest.mark.slow
 def send(client, sample):
     assert client.request("POST", "/batch", {"api_key": client.token, "batch": sample.posthog}).status == 200
     assert client.request("POST", "/v1/batch", {"writeKey": client.token, "batch": sample.segment}).status == 200
-    client.settle()
-    wait_for(lambda: client.request("GET", "persons/status").json["pending"] == 0)
 
 
 @pytest.fixture(scope="module", params=engines(slow))
@@ -33,7 +30,7 @@ def client(request):
         server.allow_queries()
         send(other, Sample(seed=2, people=30))
         send(client, SAMPLE)
-        wait_for(lambda: client.request("GET", "/api/v1/query-table").json["state"] == "ready")
+        server.settle()
         yield client
 
 

@@ -53,7 +53,7 @@ def test_duplicates_and_mutations_after_pruning(make_server):
     client.settle()
     assert client.rows() == []
     assert verify(server.data)["ok"]
-    wait_for(lambda: client.request("DELETE", f"/api/v1/projects/{client.name}").status == 204)
+    client.delete_project()
     assert stored(other) == 1
     assert verify(server.data)["ok"]
 

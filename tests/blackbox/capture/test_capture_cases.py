@@ -431,7 +431,7 @@ def engine():
 
 def ask(project, sql):
     """Rows of a query when all is delivered."""
-    wait_for(lambda: project.delivery()["pending"] == 0, "delivery")
+    project.door.server.settle(project.name)
     answer = project.door.call("POST", project.api + "/query", {"sql": sql})
     assert answer.status == 200, answer.body
     assert answer.json["delivery"]["pending"] == 0
@@ -774,7 +774,7 @@ def test_c49_one_row_an_event(engine):
     same = {"event": "same", "distinct_id": "d", "timestamp": "2026-01-01T00:00:00Z", "properties": {"a": 1}}
     for _ in range(3):
         assert project.batch([{**same, "uuid": str(uuid.uuid4())}, {**same, "uuid": str(uuid.uuid4())}]).json == {"status": "Ok"}
-        wait_for(lambda: project.delivery()["pending"] == 0, "delivery")
+        project.door.server.settle(project.name)
     far = Far(engine.server)
     far.ask("OPTIMIZE TABLE tallyman.events_v2 FINAL")
     assert ask(project, "select count() as n, uniqExact(uuid) as u from events") == [{"n": 6, "u": 6}]

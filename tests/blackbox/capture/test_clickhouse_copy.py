@@ -31,7 +31,7 @@ def merged(sql, table=TABLE):
 @pytest.fixture(scope="module")
 def engine():
     with serving("embedded", "--query-table", "off") as server:
-        wait_for(lambda: server.get("/api/v1/status", unix=True).json["sink"]["connected"])
+        server.settle()
         yield server
 
 

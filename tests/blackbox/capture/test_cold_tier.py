@@ -110,7 +110,7 @@ def test_mutations_and_project_deletion_reach_cold_parts(site, bucket):
     site.wait_cold()
     largest = max(bucket.keys(), key=lambda key: len(bucket.minio.request("GET", f"/{bucket.name}/{key}")[2]))
     site.sql(f"ALTER TABLE {TABLE} MODIFY SETTING old_parts_lifetime = 1")
-    wait_for(lambda: site.request("DELETE", f"/api/v1/projects/{site.name}").status == 204)
+    site.delete_project()
     if not os.environ.get("QUICK"):  # ClickHouse removes old parts about twice a minute.
         wait_for(lambda: largest not in bucket.keys())
     assert site.sql(f"SELECT project, count(), sum(length(raw)) FROM {TABLE} GROUP BY ALL") == "other\t10\t100"

@@ -4,7 +4,6 @@ import json
 import pytest
 from both_engines import engines, serving
 from mutation_client import Client
-from waiting import wait_for
 
 SHOP = "https://shop.example"
 LAPTOP = {"$browser": "Firefox", "$os": "Linux", "$device_type": "Desktop", "$geoip_country_code": "NZ"}
@@ -69,7 +68,6 @@ def rows(client, sql):
 def send(client, posthog_events, segment_events):
     assert client.request("POST", "/batch", {"api_key": client.token, "batch": posthog_events}).status == 200
     assert client.request("POST", "/v1/batch", {"writeKey": client.token, "batch": segment_events}).status == 200
-    client.settle()
 
 
 @pytest.mark.parametrize("engine", engines(pytest.mark.integration))
@@ -81,8 +79,7 @@ def test_sessions_and_groups(engine):
                      company("20T00:00:00", "acme", **{"$group_set": {"plan": "secret"}})],
              [segment("10T10:45:00", "page", "/secret")])
         send(client, POSTHOG, SEGMENT)
-        wait_for(lambda: client.request("GET", "/api/v1/query-table").json["state"] == "ready")
-        wait_for(lambda: rows(client, "SELECT 1 FROM person_distinct_ids WHERE distinct_id = 'device'"))
+        server.settle()
 
         assert rows(client, f"SELECT {COLUMNS} FROM sessions ORDER BY started_at") == SESSIONS
         everything = rows(client, "SELECT * FROM sessions ORDER BY started_at")

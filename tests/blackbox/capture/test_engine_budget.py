@@ -3,7 +3,6 @@ import pytest
 from conftest import tallyman
 from engine_world import Engine
 from mutation_client import Client
-from waiting import wait_for
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
 
@@ -46,7 +45,8 @@ def test_errors_name_the_setting_and_inserts_go_on(make_server):
     response = site.request("POST", "query", {"sql": "SELECT number FROM numbers(1e6)"})
     assert b"query_rows_max" in response.body
     count = {"sql": "SELECT count() AS n FROM events"}
-    wait_for(lambda: site.request("POST", "query", count).json["data"] == [{"n": 1}])
+    site.server.settle()
+    assert site.request("POST", "query", count).json["data"] == [{"n": 1}]
 
 
 @pytest.mark.parametrize("flags, message", [

@@ -22,8 +22,7 @@ class Site:
                        for client in self.clients][0]
         self.restart(f"UPDATE events SET checksum = NULL, received_ms = received_ms - event * {DAY_MS};"
                      "UPDATE projects SET created_ms = 1")
-        for client in self.clients:
-            client.settle()
+        self.server.settle()
 
     def sql(self, text):
         return (self.clickhouse.sql if self.clickhouse else Far(self.server).ask)(text).strip()
@@ -34,8 +33,6 @@ class Site:
             edit_database(self.server, edit)
         flags = ["--clickhouse-url", self.clickhouse.url, "--query-table", "on"] if self.clickhouse else []
         self.server = self.shop.server = self.other.server = self.make_server(*flags, name=name)
-        if name == "data":
-            self.wait_for_query_table()
 
     def wait_for_query_table(self):
         wait_for(lambda: self.shop.request("GET", "/api/v1/query-table").json["state"] == "ready")
@@ -52,7 +49,8 @@ class Site:
         return v2 if v2 == by_time else (v2, by_time)
 
     def wait(self, ages, client=None):
-        wait_for(lambda: self.ages(client) == ages and self.state(client) == "active")
+        self.server.settle()
+        assert (self.ages(client), self.state(client)) == (ages, "active")
 
     def problems(self):
         return [p["code"] for p in self.shop.request("GET", "/api/v1/status").json["problems"]
@@ -67,7 +65,8 @@ def test_expired_events_are_deleted(make_server, request, external):
     shop.delete(deleted)
     shop.settle()
     shop.call("set-project-limits", "limits", 200, {"stored_size": "1MB"})
-    wait_for(lambda: not shop.call("get-project-limits", "limits", 200)["measuring"])
+    site.server.settle()
+    assert not shop.call("get-project-limits", "limits", 200)["measuring"]
     size = shop.call("get-project-limits", "limits", 200)["stored_bytes"]
     inserted = f"SELECT max(inserted_at) FROM {BY_TIME} WHERE project = '{site.other.name}'"
     site.other.capture("0")  # a rebuild would reset its inserted_at
@@ -90,7 +89,7 @@ def test_expired_events_are_deleted(make_server, request, external):
     if not external:
         assert site.sql(summarized) == "5"  # a daily deletion must not discard them
         assert (shop.call("get-traffic", "traffic", 200, {})["current"]["events"], site.sql(summarized)) == (2, "2")
-    wait_for(lambda: 0 < shop.call("get-project-limits", "limits", 200)["stored_bytes"] < size / 2)
+    assert 0 < shop.call("get-project-limits", "limits", 200)["stored_bytes"] < size / 2
 
     assert [row["uuid"] for row in shop.rows("uuid, is_deleted", TABLE) if row["is_deleted"]] == [deleted]
     resent = shop.capture_all([{"event": "0", "uuid": event} for event in (plain, deleted)])
@@ -103,6 +102,7 @@ def test_expired_events_are_deleted(make_server, request, external):
     site.wait([0])
     assert (site.state(site.other), site.ages(site.other)) == ("off", [0, 0, 10, 50])
     site.restart()
+    site.server.settle()
     site.server.cli("query-table", "verify", check=0)
     assert site.sql(inserted) == mark != "0"
     assert site.problems() == [] and "query_table_outdated" not in site.server.log_path.read_text()
@@ -156,6 +156,7 @@ def test_a_restore_or_a_jump_of_the_clock_holds_the_retention(make_server, workd
         site.server.cli("backup", str(workdir / "backup"), check=0)
     site.wait([0, 10, 50])
     site.restart("UPDATE event_retention SET days = 20")  # the cutoff moves as if 50 days had passed
+    site.wait_for_query_table()
     wait_for(lambda: site.problems() == ["event_retention_held"])
     assert (site.state(), site.ages()) == ("held", [0, 10, 50])
     site.cli("clear")

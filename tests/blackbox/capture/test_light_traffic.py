@@ -30,7 +30,7 @@ def counted(site, source):
 def site(make_server):
     server = make_server()
     client = Client(server, Far(server).ask)
-    wait_for(lambda: client.request("GET", "/api/v1/query-table").json["state"] == "ready")
+    server.settle()
     return client
 
 

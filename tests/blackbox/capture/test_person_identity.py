@@ -100,7 +100,7 @@ def test_refusals_are_listed_bounded_and_erased(client):
     other.send(*(identify(f"u{n}", "null") for n in range(1005)))
     assert [row["distinct_id"] for row in other.refusals()] == [f"u{n}" for n in range(5, 1005)]
     assert len(client.refusals()) == 1
-    wait_for(lambda: other.request("DELETE", f"/api/v1/projects/{other.name}").status == 204)
+    other.delete_project()
 
 
 def test_every_person_id_of_a_view_works_in_the_commands(client):

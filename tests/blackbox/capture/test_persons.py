@@ -257,7 +257,7 @@ def test_build_resumes_after_a_crash(make_server, clickhouse):
         assert json.loads(client.cli("build", "--page-size", "2", "--json").stdout) == {"events": events}
     client.settle()
     assert client.profiles() == {"a ann": {"first": 1, "plan": "pro"}}
-    wait_for(lambda: client.request("DELETE", f"/api/v1/projects/{client.name}").status == 204)
+    client.delete_project()
     assert clickhouse.sql("SELECT count() FROM merge('tallyman', '^person')") == "0"
     assert verify(client.server.data)["ok"]
 

@@ -84,7 +84,8 @@ class Project(Client):
         return self.call("add-property-column", "columns", status, {"property": key})
 
     def wait(self):
-        wait_for(lambda: all(c["state"] == "ready" for c in self.columns()))
+        self.server.settle(self.name)
+        assert all(c["state"] == "ready" for c in self.columns())
 
     def outcome(self, sql):
         response = self.request("POST", "query", {"sql": sql})
@@ -141,8 +142,8 @@ def test_responses_are_the_same_with_and_without_columns(make_server, count):
     insert_documents(project, rng)
     project.correct(corrected, {"event": "fixed", "distinct_id": "ann", "properties": {"plan": "new"}})
     project.delete(deleted)
-    project.settle()
-    wait_for(lambda: project.outcome("SELECT 1 FROM persons")[1])
+    project.wait()
+    assert project.outcome("SELECT 1 FROM persons")[1]
 
     calls = [call.replace("{}", f"properties, '{key}'{path}") for call in CALLS for key in VALUES for path in PATHS]
     calls = rng.sample(calls, count) + [
@@ -166,7 +167,6 @@ def test_each_project_has_its_own_slots(make_server):
     ours, theirs = Project(server), Project(server)
     for project in ours, theirs:
         project.capture(properties={"plan": "pro", "secret": "s", "seats": 3})
-        project.settle()
         project.wait()
     theirs.add("secret")
     theirs.outcome("SELECT " + ", ".join(f"JSONHas(properties, 'k{i}')" for i in range(10)) + " FROM events")
@@ -225,7 +225,6 @@ def test_verify_finds_a_wrong_value_in_a_column(make_server):
 def test_columns_are_added_to_an_earlier_table_and_survive_a_crash_a_rebuild_and_a_restore(make_server, workdir):
     project = Project(make_server())
     project.capture(properties={"$os": "Linux", "plan": "pro"})
-    project.settle()
     project.wait()
 
     def check():

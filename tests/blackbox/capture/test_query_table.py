@@ -4,6 +4,7 @@ import os
 import signal
 
 import pytest
+from both_engines import serving
 from capture_world import Far, children, program
 from clickhouse_relay import Relay
 from conftest import free_port, tallyman
@@ -44,7 +45,8 @@ class Site(Client):
         return self.call("get-query-table", "/api/v1/query-table", 200)
 
     def wait(self, state="ready"):
-        wait_for(lambda: self.state() == {"state": state})
+        self.server.settle(self.name)
+        assert self.state() == {"state": state}
 
     def uses_query_table(self):
         return BY_TIME in self.sql("SHOW CREATE q.events")
@@ -75,6 +77,20 @@ class Site(Client):
 @pytest.fixture(params=["embedded", pytest.param("external", marks=integration)])
 def site(request, make_server):
     return Site(make_server, request.getfixturevalue("clickhouse") if request.param == "external" else None)
+
+
+@pytest.fixture(scope="module")
+def embedded():
+    """Stands in for `make_server` in tests that never restart the server."""
+    with serving("embedded") as server:
+        yield lambda *flags, name: server
+
+
+@pytest.fixture(params=["embedded", "external"])
+def shared_site(request, make_server):
+    if request.param == "embedded":
+        return Site(request.getfixturevalue("embedded"))
+    return Site(make_server, request.getfixturevalue("clickhouse"))
 
 
 def test_corrections_and_deletions(site):
@@ -127,7 +143,8 @@ def test_off_and_a_backfill_that_resumes_after_a_crash(site, rows):
 
 
 @integration
-def test_verify_finds_a_manual_change_and_rebuild_repairs_it(site):
+def test_verify_finds_a_manual_change_and_rebuild_repairs_it(shared_site):
+    site = shared_site
     site.capture()
     site.settle()
     site.sql(f"ALTER TABLE {BY_TIME} UPDATE event = 'other' WHERE is_deleted = 0 SETTINGS mutations_sync = 1")
@@ -162,7 +179,8 @@ def test_an_operators_change_reaches_queries(site, change):
 
 
 @integration
-def test_erase_removes_what_only_the_query_table_holds(site):
+def test_erase_removes_what_only_the_query_table_holds(shared_site):
+    site = shared_site
     site.capture(distinct_id="bob")
     site.capture(distinct_id="ann")
     site.settle()
@@ -203,7 +221,7 @@ def test_a_deleted_project_leaves_no_rows(site):
         site.check(100)
         if rebuilding:
             site.call("rebuild-query-table", "/api/v1/query-table/rebuild", 202, {})
-        wait_for(lambda: site.request("DELETE", f"/api/v1/projects/{site.name}").status == 204)
+        site.delete_project()
         site.wait()
         assert site.sql(f"SELECT project, count() FROM {BY_TIME} WHERE project != '' GROUP BY ALL") == "other\t7"
         assert site.request("POST", "/api/v1/projects", {"id": site.name}).status == 201
@@ -211,7 +229,8 @@ def test_a_deleted_project_leaves_no_rows(site):
 
 
 @integration
-def test_a_rejected_row_reaches_neither_table(site):
+def test_a_rejected_row_reaches_neither_table(shared_site):
+    site = shared_site
     with site.constraint("event != 'bad'"):
         site.capture_all([{"event": "good"}, {"event": "bad"}])
         site.check(1)
@@ -237,8 +256,7 @@ def test_the_engine_is_killed_during_delivery(make_server):
         site.capture_all([{"event": "e", **OLD}] * 50)
         if batch == 10:
             os.kill(engine, signal.SIGKILL)
-    site.settle()
-    wait_for(site.uses_query_table)
+    site.wait()
     site.check(1000)
 
 
@@ -311,8 +329,8 @@ def test_a_restored_backup_answers_at_once_and_rebuilds(make_server, workdir):
 
 
 @integration
-def test_a_project_sees_only_its_own_rows(make_server):
-    site = Site(make_server)
+def test_a_project_sees_only_its_own_rows(embedded):
+    site = Site(embedded)
     site.generate(3, "2025-01-01")
     site.generate(5, "2025-01-02", project="other")
     site.generate(5, "2025-01-01", project="other2")

@@ -16,7 +16,6 @@ import pytest
 from capture_dialects import send
 from capture_kit import Door, environment, rfc3339
 from capture_world import Far
-from waiting import wait_for
 
 EVENTS = 250
 NESTED_NAMES = ["a", "b", "$set", "$set_once", "$unset", "groupId", "previousId", "category", "traits", "$window_id",
@@ -100,7 +99,7 @@ def check_read_back(instance, read_rows):
         assert response.status == 200, response.body
         refused = refused_indexes(response.json)
         assert {entry["index"] for entry in project.rejected()} == refused
-        wait_for(lambda: project.delivery()["pending"] == 0, "delivery")
+        instance.server.settle(project.name)
         rows = read_rows(project)
         for event, row in zip([e for i, e in enumerate(events) if i not in refused], rows, strict=True):
             if row["raw"]:
@@ -147,7 +146,8 @@ def test_both_insert_formats_store_the_same_rows(make_server, clickhouse, workdi
     shutil.copytree(workdir / "embedded", workdir / "external", ignore=shutil.ignore_patterns("*.sock"))
     embedded = make_server(name="embedded", env=environment())
     external = make_server("--clickhouse-url", clickhouse.url, name="external")
-    wait_for(lambda: not any(Door(s).status()["queue"]["pending"] for s in (embedded, external)), "delivery")
+    embedded.settle()
+    external.settle()
     rows = "SELECT hex(formatRow('RowBinary', *)) FROM tallyman.events_v2 FINAL ORDER BY event_id"
     groups = "SELECT count() AS n FROM tallyman.events_v2 FINAL GROUP BY project, type, event ORDER BY n"
     assert len(clickhouse.sql(rows).split()) == count > EVENTS

@@ -93,9 +93,7 @@ def projects():
         mine.settle()
         mine.correct(corrected, {"event": "visible"})
         mine.delete(deleted)
-        mine.settle()
-        other.settle()
-        wait_for(lambda: mine.request("GET", "/api/v1/query-table").json["state"] == "ready")
+        server.settle()
         assert other.query("SELECT event FROM events") == [{"event": "secret"}]
         server.sql(f"INSERT INTO eu.persons_v1 (project, properties) VALUES ('{other.name}', 'secret')")
         yield made
@@ -342,13 +340,12 @@ def test_status_rows_of_a_replicated_database_are_ignored(make_server, clickhous
         server = make_server("--clickhouse-url", relay.url, "--clickhouse-readers", "file", "--query-table", "on")
         client = Reader(server)
         client.capture()
-        client.settle()
-        wait_for(lambda: client.request("GET", "/api/v1/query-table").json["state"] == "ready")
+        server.settle()
         assert "unexpected body" not in server.log
         clickhouse.install_readers(server)
         assert client.query("SELECT event FROM person_events") == [{"event": "original"}]
         server.cli("project", "delete", client.name, "--yes", check=0)
-        wait_for(lambda: client.request("DELETE", f"/api/v1/projects/{client.name}").status == 204)
+        client.delete_project()
         assert clickhouse.physical() == 0 and "unexpected body" not in server.log
 
 
@@ -385,7 +382,7 @@ def test_provisioning_statements_parse_and_run_in_a_safe_order(make_server, clic
         assert "ACCESS_STORAGE_" in forward(clickhouse, "/", {"X-ClickHouse-User": "writer"}, settings)[1]
         seen.clear()
         server.cli("project", "delete", client.name, "--yes", check=0)
-        wait_for(lambda: client.request("DELETE", f"/api/v1/projects/{client.name}").status == 204)
+        client.delete_project()
         changes = [sql for sql in seen if sql.startswith(("DROP", "ALTER"))]
         assert changes[0].startswith("DROP USER") and clickhouse.physical() == 0
 
@@ -427,4 +424,4 @@ def test_provisioning_on_a_full_server(make_server):
     for client in clients:
         assert client.query("SELECT project FROM person_events") == [{"project": client.name}]
         server.cli("project", "delete", client.name, "--yes", check=0)
-        wait_for(lambda: client.request("DELETE", f"/api/v1/projects/{client.name}").status == 204)
+        client.delete_project()

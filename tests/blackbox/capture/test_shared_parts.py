@@ -6,7 +6,6 @@ import re
 import pytest
 from both_engines import engines, serving
 from mutation_client import Client
-from waiting import wait_for
 
 VIEWS = ["events", "raw_events", "persons", "person_distinct_ids", "person_events", "sessions", "groups"]
 ID = "'11111111-1111-1111-1111-111111111111'"
@@ -95,7 +94,8 @@ def choose_columns(client):
         return client.request("GET", "columns").json["columns"]
 
     client.request("POST", "columns", {"property": "plan"})
-    wait_for(lambda: all(column["state"] == "ready" for column in columns()))
+    client.server.settle()
+    assert all(column["state"] == "ready" for column in columns())
     return [column["property"] for column in columns()]
 
 
@@ -126,14 +126,14 @@ def test_other_projects_change_no_response(engine, count):
     with serving(engine, "--query-table", "on", "--query-time-ms", "60s") as server:
         client = Client(server)
         server.allow_queries()
-        wait_for(lambda: client.request("POST", "query", {"sql": "SELECT 1 FROM person_events"}).status == 200)
-        wait_for(lambda: client.request("GET", "/api/v1/query-table").json["state"] == "ready")
+        server.settle()
         views, known, keys = VIEWS, KNOWN, []
         if engine == "embedded":
             views, known, keys = VIEWS + PROPERTY_VIEWS, KNOWN + PROPERTY_KNOWN, choose_columns(client)
             client.request("POST", "/api/v1/projects", {"id": "a-secret-project"})
             client.request("POST", "/api/v1/projects/a-secret-project/columns", {"property": "$secret"})
-            wait_for(lambda: "+a-secret-project" in server.sql("SHOW CREATE tallyman.events_by_time"))
+            server.settle()
+            assert "+a-secret-project" in server.sql("SHOW CREATE tallyman.events_by_time")
         insert(server, f"'{client.name}'", 1, ID, 1, "'2025-01-01'", "'2025-01-01'", "'1234'", "'1234'", 1, keys)
         choices = list(statements(client, views))
         queries = known + BYPASSES
@@ -168,9 +168,8 @@ def test_views_keep_the_types_and_indexes_of_their_tables(engine):
     with serving(engine) as server:
         client = Client(server)
         server.allow_queries()
-        wait_for(lambda: client.request("POST", "query", {"sql": "SELECT 1 FROM person_events"}).status == 200)
         client.capture()
-        client.settle()
+        server.settle()
         for view, table in (("raw_events", "events_v2"), ("persons", "persons_v1")):
             columns = {f"{c['name']}\t{c['type']}" for c in outcome(client, f"DESCRIBE {view}")[1]}
             assert columns < set(server.sql("SELECT name, type FROM system.columns WHERE database = 'tallyman' "

@@ -37,12 +37,7 @@ class Site(Client):
 
     def send(self, *events):
         assert self.request("POST", "/batch", {"api_key": self.token, "batch": events}).status == 200
-        self.settle()
-
-    def settle(self):
-        self.call("query-events", "query", 200, {"sql": "SELECT 1"})  # ends the senders' pacing
-        super().settle()
-        wait_for(lambda: self.request("GET", "persons/status").json["pending"] == 0)
+        self.server.settle(self.name)
 
     def report(self, **request):
         return self.call("get-traffic", "traffic", 200, PERIOD | request)
@@ -109,7 +104,7 @@ def test_the_report_follows_every_change(server, seed):
     changes = [correct, merge, lambda: site.delete(sent.pop(rng.randrange(len(sent)))), capture]
     for change in (capture, *rng.sample(changes, len(changes))):
         change()
-        site.settle()
+        server.settle(site.name)
         filters = rng.choice(({}, {"page": "/a"}, {"browser": "A"}, {"event": "signup", "browser": "B"}))
         assert site.check(interval="hour", filters=filters)["current"]["views"] > 0
     assert site.summarized() >= len(sent) and other.summarized() == 20
@@ -123,7 +118,7 @@ def test_a_pause_is_measured_from_the_latest_event_of_any_id_of_the_person(serve
     site = Site(server)
     batch = [page(120), page(121, userId="ann", type="identify"), page(134), page(160), page(191)]
     assert site.request("POST", "/v1/batch", {"writeKey": site.token, "batch": batch}).status == 200
-    site.settle()
+    server.settle(site.name)
     assert site.totals() == (1, 4, 2)
 
 
@@ -146,7 +141,7 @@ def test_an_update_by_the_owner_and_a_restart_are_followed(server):
     wait_for(lambda: site.totals() == (1, 2, 1) and site.summarized() == 2)
     assert server.stop() == 0
     server.start()
-    wait_for(lambda: site.request("POST", "query", {"sql": "SELECT 1"}).status == 200)
+    server.settle()
     assert site.summarized() == 0
     wait_for(lambda: site.totals() == (1, 2, 1) and site.summarized() == 2)
 

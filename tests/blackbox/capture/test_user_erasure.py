@@ -35,10 +35,6 @@ class Erasures(Persons):
     def wait(self, erasure, state="done"):
         return wait_for(lambda: (found := self.show(erasure))["state"] == state and found)
 
-    def settle(self):
-        self.view("persons")  # a query ends the senders' pacing
-        return super().settle()
-
     def view(self, name):
         return self.request("POST", "query", {"sql": f"SELECT * FROM {name}"}).json["data"]
 
@@ -156,7 +152,7 @@ def test_it_says_that_deliveries_are_paused_and_survives_a_crash(client):
         client.server.start()
     report = client.wait(erasure)
     assert (places(report, "erased")["queue"], report["deleted"], client.users()) == (1, 2, ["bob"])
-    wait_for(lambda: doomed.request("DELETE", f"/api/v1/projects/{doomed.name}").status == 204)
+    doomed.delete_project()
 
 
 @pytest.mark.integration
@@ -213,7 +209,7 @@ def test_a_physical_erasure_leaves_no_marker_in_any_file(client, erased_before):
                                        "batch": [{"distinct_id": user, "note": secret * 2000}]})
     client.correct(client.capture(distinct_id=user, properties={"note": secret}), {"event": "e", "distinct_id": user})
     client.settle()
-    wait_for(lambda: external or len(client.rows("uuid", "tallyman.events_by_time FINAL")) == 4)
+    assert external or len(client.rows("uuid", "tallyman.events_by_time FINAL")) == 4
     for table in tables if external else ():
         client.sql(f"ALTER TABLE tallyman.{table} MODIFY SETTING old_parts_lifetime = 1")
     if erased_before:

@@ -8,7 +8,6 @@ from capture_kit import environment
 from capture_world import Far
 from conftest import SCRATCH, Server, free_port
 from real_clickhouse import RealClickHouse
-from waiting import wait_for
 
 
 def engines(external_tier):
@@ -25,7 +24,7 @@ class EngineServer(Server):
     def allow_queries(self, *edit):
         """Call this after creating projects."""
         if self.clickhouse:
-            wait_for(lambda: self.get("/api/v1/status", unix=True).json["sink"]["connected"])
+            self.settle()
             self.clickhouse.install_readers(self, *edit)
 
 

@@ -68,6 +68,13 @@ class Client:
         return self.server.cli("event", "erase", self.name, "--distinct-id", user, "--yes", "--json",
                                *flags, check=check)
 
+    def delete_project(self):
+        """Returns once the deletion is complete."""
+        path = f"/api/v1/projects/{self.name}"
+        if self.request("DELETE", path).status != 204:
+            self.server.settle(self.name)
+            assert self.request("DELETE", path).status == 204
+
     def delivery(self):
         return self.request("GET", "status").json["delivery"]
 
@@ -100,7 +107,7 @@ class Client:
 
     @contextlib.contextmanager
     def constraint(self, condition):
-        wait_for(lambda: self.request("GET", "/api/v1/status").json["sink"]["connected"])
+        self.server.settle(self.name)
         self.sql(f"ALTER TABLE {TABLE} ADD CONSTRAINT c_test CHECK {condition}")
         try:
             yield

@@ -46,8 +46,16 @@ class Persons(Client):
         return self.call("list-person-refusals", "persons/refusals?limit=1000", 200)["refusals"]
 
     def settle(self):
+        """Also waits for the persons."""
+        state = super().settle()
+        if state["pending"] + state["pending_mutations"]:  # the server's wait fails on what is set aside
+            self.wait_for_persons()
+        else:
+            self.server.settle(self.name)
+        return state
+
+    def wait_for_persons(self):
         wait_for(lambda: self.status() | {"refusals": 0} == {"pending": 0, "refusals": 0})
-        return super().settle()
 
     def view(self, name):
         if self.sql:

@@ -71,6 +71,11 @@ class Shop(Persons, Export):
         return {path: sorted(support.response_shape(self.request("GET", path)))
                 for path in ("/api/v1/status", "/api/v1/projects/shop/status", "/api/v1/projects/films/status")}
 
+    def settle(self):
+        """Polls, because the released binaries that write the fixtures cannot wait."""
+        self.wait_for_persons()
+        return Export.settle(self)
+
     def resume_work(self):
         """Resume deliveries, retry the quarantined event, and wait until the engine has everything."""
         self.server.cli("sinks", "resume", check=0)
