@@ -20,7 +20,7 @@ def api():
         try:
             door.server.start()
             door.admin = door.call("POST", "/api/v1/keys", {}).json["token"]
-            wait_for(lambda: door.status()["sink"]["connected"], "the engine")
+            door.server.settle()
             yield door
         finally:
             door.server.stop()
@@ -57,7 +57,8 @@ def test_an_agent_queries_events_and_retries_a_quarantined_one(api, sdk, transpo
         [event] = read("list-quarantined-events")["events"]
         assert call("call", operation_id="retry-quarantined-event",
                     path={"id": project.name, "event_id": event["event_id"]})[1]["requeued"]
-        wait_for(lambda: events() == [{"event": "refund"}, {"event": "signup"}], "the retried event")
+        api.server.settle(project.name)
+        assert events() == [{"event": "refund"}, {"event": "signup"}]
 
 
 def test_query_results_arrive_whole_or_not_at_all(api):

@@ -28,7 +28,7 @@ class Project(Client):
         super().__init__(server)
         self.password = self.key("query:read")
         self.capture_all([{"event": event, "timestamp": "2026-01-05T10:00:00Z"} for event in events])
-        self.settle()
+        server.settle(self.name)
 
     def send(self, sql=None, login=None, headers=(), path="/", port=None, **parameters):
         """Returns the response, with its body in `data`."""

@@ -152,7 +152,8 @@ def test_a_restored_project_does_not_read_a_later_project_of_its_id(make_server,
 def test_a_paused_copy_does_not_empty_the_originals_query_table(make_server, workdir, clickhouse):
     shop = Client(make_server("--clickhouse-url", clickhouse.url, "--query-table", "on"), clickhouse.sql)
     deliver(shop, 3)
-    wait_for(lambda: shop.request("GET", "/api/v1/query-table").json["state"] == "ready")
+    shop.server.settle()
+    assert shop.request("GET", "/api/v1/query-table").json["state"] == "ready"
     shop.server.cli("backup", workdir / "backup", check=0)
     shop.server.stop()
     restore(workdir, "copy")

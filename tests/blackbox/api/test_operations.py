@@ -101,7 +101,7 @@ def test_every_operation_refuses_missing_and_wrong_keys(api):
 def test_an_instance_key_gets_documented_responses(api):
     api.other.batch([api.other.event(), {"event": "no distinct_id"}])
     wait_for(lambda: api("list-deliveries", api.admin, query="?state=verified").json["deliveries"], "the delivery")
-    wait_for(lambda: api("query-events", api.admin, {"sql": "select 1"}).status == 200, "the engine")
+    api.server.settle("other")
     assert api("list-rejected-events", api.admin, id="other").json["rejected"]
     bodies = {"create-project": {"id": "new"}, "update-project": {"artifacts": {"retention": "9d"}},
               "query-events": {"sql": "select 1", "format": "csv"}, "query-artifacts": {"object_ids": [api.file.id]}}

@@ -68,7 +68,8 @@ def test_a_deleted_project_leaves_nothing_and_its_id_can_be_reused(server):
     assert "--yes" in server.cli("project", "delete", client.name, check=2).stderr
     assert server.cli("project", "delete", "misspelt", "--yes", check=1).stderr.count("no such project") == 1
     server.cli("project", "delete", client.name, "--yes", check=0)
-    wait_deleted(server, client.name)
+    server.settle()
+    assert delete(server, client.name).status == 204
     for table in tables:
         count = sql(f"SELECT count() FROM tallyman.{table} WHERE project = '{client.name}'")
         assert int(count) == 0, f"add {table} to project_tables in events/cleanup/project_rows.c"
@@ -82,7 +83,7 @@ def test_a_deleted_project_leaves_nothing_and_its_id_can_be_reused(server):
     assert send_batch(client, [{"event": "e", "distinct_id": "u"}]).status == 401
     assert client.mutations() == []
     client.capture("new", uuid=event)
-    client.settle()
+    server.settle()
     assert client.rows("event") == [{"event": "new"}]
     assert verify(server.data)["ok"]
 
@@ -208,7 +209,8 @@ def test_the_clean_up_waits_for_an_insert_in_flight(make_server, clickhouse, kin
         wait_for(lambda: delete(server, client.name).json["step"] == "senders")
         assert {delete(server, client.name).json["step"] for _ in range(50)} == {"senders"}
         released.set()
-        wait_deleted(server, client.name)
+        server.settle()
+        assert delete(server, client.name).status == 204
         assert (len(relay.rows), client.rows(source=TABLE)) == (2, [])
 
 

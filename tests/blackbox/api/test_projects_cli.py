@@ -341,7 +341,7 @@ def asked(engine):
              {"event": "page", "distinct_id": "b", "properties": {"price": None}}, {"event": "buy", "distinct_id": "a"}]
     for n, item in enumerate(items):
         assert project.native([{**item, "timestamp": f"2026-11-0{n + 1}T00:00:00Z"}]).status == 200
-    wait_for(lambda: project.delivery()["pending"] == 0, "delivery")
+    engine.server.settle(project.name)
     return project
 
 
@@ -425,7 +425,7 @@ def test_query_sees_one_project(engine, asked):
     other = engine.project(fresh())
     secret = "secret-" + uuid.uuid4().hex
     assert other.native([{"event": secret, "properties": {"s": secret}}]).status == 200
-    wait_for(lambda: other.delivery()["pending"] == 0, "delivery")
+    engine.server.settle(other.name)
     assert engine.call("POST", other.api + "/query", {"sql": "select event from events"}).json["data"] == [{"event": secret}]
     attempts = ["select * from events", "select * from q.events", "select * from tallyman.events_v2", "select * from tallyman.events_v2 final",
                 "select * from events union all select * from q.events", f"select * from events where project = '{other.name}'",
@@ -457,7 +457,7 @@ def test_large_answers(make_server):
     server = make_server(env=environment())
     door = Door(server)
     project = door.project(fresh())
-    wait_for(lambda: door.call("POST", project.api + "/query", {"sql": "select 1"}).status == 200, "the engine")
+    server.settle()
     cli = Cli(server)
     sql = "select number, repeat('x', 200) as x from numbers(100000)"
     for form, lines in (("ndjson", 100000), ("csv", 100001)):

@@ -38,7 +38,7 @@ def server(request):
         capture(shop, "buy", f"{YESTERDAY}T02:00:00Z", total=-2, code=7, gift=None)
         capture(shop, "view")
         capture(shop, "old", "2020-01-01T10:00:00Z")
-        wait_for(lambda: shop.delivery()["pending"] == 0, "delivery")
+        server.settle()
         server.allow_queries()
         wait_for(lambda: query(server, "select count() n from events", check=None).stdout == '"n"\n4\n', "delivery")
         yield server
@@ -155,7 +155,7 @@ def test_the_catalog_tells_unnamed_calls_apart(server):
     project.request("POST", "/v1/batch", {"writeKey": project.token, "batch": [
         *[{"type": "page", "anonymousId": "a", "properties": {"path": "/"}}] * 2,
         {"type": "identify", "userId": "u", "traits": {"plan": "pro"}}]})
-    project.settle()
+    server.settle(project.name)
     server.allow_queries()
     events = wait_for(lambda: project.request("GET", "catalog").json.get("events"))
     assert [(e["name"], e["type"], e["count"], [p["name"] for p in e["properties"]]) for e in events] == [

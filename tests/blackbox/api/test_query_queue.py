@@ -21,6 +21,7 @@ def server():
     with serving("embedded", "--engine-memory-bytes", "2GiB", "--query-time-ms", "500ms",  # two slots
                  "--clickhouse-listen", f"127.0.0.1:{port}") as server:
         server.listener = port
+        server.settle()
         yield server
 
 

@@ -13,13 +13,6 @@ import pytest
 from conftest import BINARY, ROOT, free_port, tallyman
 
 ADDRESS = "127.0.0.1:8080"
-PRELUDE = """set -e -o pipefail
-wait_for_delivery() {
-    until tallyman status --json |
-        jq -e '(.sink.connected and .queue.pending == .queue.quarantined) or .sinks.paused or .sink == null' >/dev/null
-    do sleep 0.1; done
-}
-"""
 
 
 @dataclasses.dataclass
@@ -72,12 +65,14 @@ def check_page(text, make_server, directory, seconds=180):
                          env={"TALLYMAN_ARCHIVE_S3_URL": unused, "TALLYMAN_ARCHIVE_METADATA_URL": unused})
     (directory / "examples").symlink_to(ROOT / "examples")
     examples = examples_in(text.replace(ADDRESS, f"{server.host}:{server.port}"))
-    script = "".join(f"wait_for_delivery\n{{\n{e.command}}} >.output-{e.line} 2>&1\ntouch .passed-{e.line}\n"
+    # An example may have exported a key of its own.
+    wait = "" if server.env.get("TALLYMAN_ENGINE") == "off" else 'env -i PATH="$PATH" tallyman wait --data ~/data'
+    script = "".join(f"{wait}\n{{\n{e.command}}} >.output-{e.line} 2>&1\ntouch .passed-{e.line}\n"
                      for e in examples)
-    status = run_script(PRELUDE + script, directory, seconds)
+    status = run_script("set -e -o pipefail\n" + script, directory, seconds)
     for example in examples:
         path = directory / f".output-{example.line}"
-        output = path.read_text() if path.exists() else "(not run: queued events were not delivered)"
+        output = path.read_text() if path.exists() else "(not run: `tallyman wait` failed)"
         context = f"the example at line {example.line}:\n{example.command}\n{output}"
         assert (directory / f".passed-{example.line}").exists(), f"exit status {status} from {context}"
         for line in example.expected:

@@ -64,7 +64,7 @@ def test_exports_the_current_rows_of_its_own_project(export, file_format):
     kept = export.capture("käuf", properties=properties, timestamp="2024-02-29T01:02:03.456Z")
     corrected, deleted = export.capture(), export.capture()
     Client(export.server).capture("foreign")
-    export.settle()
+    export.server.settle(export.name)
     export.correct(corrected, {"event": "fixed"})
     export.delete(deleted)
     export.create(format=file_format)

@@ -159,14 +159,14 @@ def test_content_that_was_corrected_away_is_not_sent(start, receiver):
     hook = Hook(client, receiver.url)
     hook.do("pause")
     sent = client.capture_all([{"event": name, "distinct_id": "ann"} for name in ("first", "held", "read", "last")])
-    client.settle()
+    client.server.settle()
     client.correct(sent[1]["uuid"], {"event": "fixed 1", "distinct_id": "bob"})
-    client.settle()
+    client.server.settle()
 
     def correct_during_the_first_request(items):
         if names(items) == ["first"]:
             client.correct(sent[2]["uuid"], {"event": "fixed 2", "distinct_id": "bob"})
-            client.settle()
+            client.server.settle()
         return 204
 
     receiver.respond = correct_during_the_first_request

@@ -209,7 +209,7 @@ def test_a_backlog_is_the_same_from_either_store_and_skips_deleted_events(start,
     late.do("pause")
     sent = client.capture_all([{"event": 'é"', "timestamp": "1950-02-03T04:05:06.123456Z"}] * 20)
     first.wait(delivered=20)
-    client.settle()
+    client.server.settle()
     client.delete(sent[0]["uuid"])
     receiver.respond = lambda items: 503
     late.do("resume")
@@ -229,7 +229,7 @@ def test_a_damaged_held_event_is_read_from_clickhouse(start, receiver):
     hook.do("pause")
     sent = [{"n": n, "trail": "/products " * 100} for n in range(5)]
     client.capture_all([{"event": "e", "properties": properties} for properties in sent])
-    client.settle()
+    client.server.settle()
     client.server.stop()
     edit_database(client.server, "UPDATE events_held SET event = 'f' WHERE id IN (2, 3)")
     assert "held event 2: its checksum is wrong" in json.dumps(verify(client.server.data))
@@ -291,7 +291,7 @@ def test_deleting_the_project_removes_its_pipelines_and_held_events(start, recei
     client = Client(start())
     Hook(client, receiver.url).do("pause")
     client.capture()
-    client.settle()
+    client.server.settle()
 
     def counts():
         with contextlib.closing(sqlite3.connect(f"file:{client.server.data}/tallyman.sqlite?mode=ro", uri=True)) as db:
@@ -399,7 +399,7 @@ def test_replays_and_retries_read_clickhouse_and_keep_their_ids(start, receiver)
     client.capture_all([{"event": f"e{n}"} for n in range(10)])
     for hook in hooks:
         hook.wait(delivered=9, dead_letters=1)
-    client.settle()
+    client.server.settle()
     wait_for_metrics(client.server, pipelines=6, webhook_held_bytes=0)
     originals = {item["id"]: item for _, _, items in receiver.requests for item in items}
     ids = {item["data"]["event"]: item["data"]["event_id"] for item in receiver.items}
@@ -457,7 +457,7 @@ def test_events_resent_after_a_restore_have_no_effects(start, receiver, clickhou
     hook.do("pause")
     ann = {"event": "e", "distinct_id": "ann", "properties": {"$set": {"email": "ann@example.com"}}}
     erased, kept = client.capture(**ann), client.capture("first")
-    client.settle()
+    client.server.settle()
     client.erase("ann")
     client.server.stop()
     assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "restored")).returncode == 0
@@ -477,7 +477,7 @@ def test_events_resent_after_a_restore_have_no_effects(start, receiver, clickhou
     assert send(*resent) == 2
     wait_for(new_event_needs_no_lookup)
     assert send(*resent, {"event": "last", "distinct_id": "bob", "uuid": str(uuid.uuid4())}) == 2
-    client.settle()
+    client.server.settle()
     wait_for(lambda: '"last"' in json.dumps(receiver.items))
     assert erased not in json.dumps(receiver.items) and kept not in json.dumps(receiver.items)
     assert clickhouse.sql(f"SELECT event FROM tallyman.events_v2 FINAL WHERE uuid = '{kept}'").strip() == "first"
@@ -494,7 +494,7 @@ def test_deletions_repeated_after_a_restore_remove_held_events(start, receiver, 
     client.capture("erased", distinct_id="ann")
     deleted = client.capture("deleted")
     client.correct(client.capture("reassigned", distinct_id="ann"), {"event": "e", "distinct_id": "bob"})
-    client.settle()
+    client.server.settle()
     client.server.cli("backup", str(workdir / "backup"), check=0)
     client.delete(deleted)
     client.erase("ann")
@@ -519,10 +519,10 @@ def test_deletions_repeated_after_a_restore_remove_held_events(start, receiver, 
 def test_a_replay_sends_only_the_current_revisions(start, receiver):
     client = Client(start())
     corrected, deleted, kept = (client.capture() for _ in range(3))
-    client.settle()
+    client.server.settle()
     client.correct(corrected, {"event": "corrected"})
     client.delete(deleted)
-    client.settle()
+    client.server.settle()
     hook = Hook(client, receiver.url)
     hook.do("replay", 202)
     wait_for(lambda: "replay" not in hook.show(), seconds=45)
@@ -536,8 +536,7 @@ def test_background_work_waits_for_a_starting_engine_without_a_warning(start, re
     client, doomed = Client(server), Client(server)
     client.capture()
     doomed.capture()
-    client.settle()
-    doomed.settle()
+    server.settle()
     hook = Hook(client, receiver.url)
     server.cli("sinks", "pause", check=0)
     client.capture_all([{"event": "e"}] * 3)
@@ -556,6 +555,7 @@ def test_background_work_waits_for_a_starting_engine_without_a_warning(start, re
     finally:
         os.kill(engine, signal.SIGCONT)
     wait_for(lambda: "replay" not in hook.show(), seconds=45)
-    wait_for(lambda: doomed.request("DELETE", f"/api/v1/projects/{doomed.name}").status == 204)
+    server.settle()
+    assert doomed.request("DELETE", f"/api/v1/projects/{doomed.name}").status == 204
     warned = {line.split()[2] for line in server.log.splitlines() if " warn " in line and "engine.sock" in line}
     assert not warned or "clickhouse:" in warned  # a very slow start is an outage, which delivery reports too

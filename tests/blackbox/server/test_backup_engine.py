@@ -33,7 +33,7 @@ def test_delivered_events_come_back_although_the_engine_merged_and_took_more_mea
     w = Capture(make_server(), workdir)
     for _ in range(3):
         w.put(20)
-        w.wait_delivered()
+        w.server.settle()
     far = Far(w.server)
     stop = threading.Event()
     failed = []
@@ -70,7 +70,7 @@ def test_delivered_events_come_back_although_the_engine_merged_and_took_more_mea
         assert seen.get(uuid, event_id) == event_id
     assert len(seen) >= 60, "what was delivered before is in the engine"
     restored.cli("sinks", "resume", check=0)
-    wait_for(lambda: restored.metric("tallyman_queue_events") == 0, "the rest's delivery")
+    restored.settle()
     assert rows(restored).items() >= told.items()
 
 
@@ -93,7 +93,7 @@ def test_backup_waits_for_an_engine_that_is_starting(make_server, workdir):
     server = make_server()
     w = Capture(server, workdir)
     w.put(10)
-    w.wait_delivered()
+    w.server.settle()
     assert server.stop() == 0
     server.start()
     report, words = backup(server, workdir / "backup")
@@ -105,7 +105,7 @@ def test_an_engine_that_does_not_answer_is_left_out_loudly_and_copied_without_a_
     server = make_server()
     w = Capture(server, workdir)
     w.put(10)
-    w.wait_delivered()
+    w.server.settle()
     assert server.stop() == 0
     server.env["TALLYMAN_ENGINE_LIBRARY"] = str(workdir / "none.so")
     server.start()

@@ -423,7 +423,9 @@ def test_a_directory_lost_under_load_keeps_the_promise(make_server, remote, work
     thread = threading.Thread(target=load)
     thread.start()
     try:
-        wait_for(lambda: count(server, 1) == 1)
+        wait_for(lambda: acknowledged)
+        server.settle()
+        assert count(server, 1) == 1
         remote.backup(server.data)
         promised = len(acknowledged)
         assert not remote.backup(server.data)["full"]
@@ -438,7 +440,8 @@ def test_a_directory_lost_under_load_keeps_the_promise(make_server, remote, work
     server.data = data
     server.cli("sinks", "resume", check=0)
     server.start()
-    wait_for(lambda: count(server, promised) == promised)
+    server.settle()
+    assert count(server, promised) == promised
 
 
 @pytest.mark.slow

@@ -121,7 +121,8 @@ def test_an_engine_that_started_again_from_nothing_is_refused(server, place):
         return server.cli(*query).stdout.split()[-1:] == [str(n)]
 
     capture(server, create_project(server))
-    wait_for(lambda: count_is(1), "delivery")
+    server.settle()
+    assert count_is(1)
     backup(server.data, place)
     server.stop()
     backup(server.data, place)

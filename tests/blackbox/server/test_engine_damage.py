@@ -31,11 +31,12 @@ class Site(Persons):
         assert self.server.stop() == 0
 
     def ready(self):
-        wait_for(lambda: self.server.get("/api/v1/query-table", unix=True).json == {"state": "ready"})
+        self.server.settle()
+        assert self.server.get("/api/v1/query-table", unix=True).json == {"state": "ready"}
 
     def visit(self, user):
         self.send(*(event(user, "$pageview", set={"name": user}) for _ in range(10)))
-        self.settle()
+        self.server.settle()
 
     def query(self, sql):
         return self.request("POST", "query", {"sql": sql})
@@ -154,7 +155,7 @@ def test_a_loss_is_reported_until_it_is_recovered(site, damage):
 
     assert "no events are missing" in site.recover()
     site.expect(ann=10, bob=10, cy=10)
-    wait_for(lambda: site.users("person_distinct_ids") == {"ann": 1, "bob": 1, "cy": 1})
+    assert site.users("person_distinct_ids") == {"ann": 1, "bob": 1, "cy": 1}
     site.expect_healthy()
     site.backup()
     assert tallyman("verify", "--backup", str(site.place)).returncode == 0
@@ -174,7 +175,9 @@ def test_recovery_brings_back_nothing_that_was_deleted(site):
     site.settle()
     site.sql(f"ALTER TABLE {TABLE} DELETE WHERE distinct_id = 'o\\'hara' SETTINGS mutations_sync = 1")
     for client in gone, reused:
-        wait_for(lambda name=client.name: site.request("DELETE", f"/api/v1/projects/{name}").status == 204)
+        site.request("DELETE", f"/api/v1/projects/{client.name}")
+        site.server.settle()
+        assert site.request("DELETE", f"/api/v1/projects/{client.name}").status == 204
     site.run("project", "create", reused.name)
     site.sql(f"OPTIMIZE TABLE {TABLE} FINAL")
     site.stop()
@@ -223,9 +226,8 @@ def test_a_query_that_hits_damage_and_the_rows_that_can_still_be_read(site):
 
 def test_damaged_copies_are_filled_again(site):
     site.visit("ann")
-    wait_for(lambda: site.parts("persons_v1"))
     site.visit("bob")
-    wait_for(lambda: len(site.parts("persons_v1")) == 2)
+    assert len(site.parts("persons_v1")) == 2
     site.stop()
     cut(site.parts("events_by_time")[0])
     flip(site.parts("persons_v1")[0])
@@ -234,8 +236,8 @@ def test_damaged_copies_are_filled_again(site):
     site.start()
     wait_for(lambda: site.server.log.count("is being filled again") == 3)
     site.expect(ann=10, bob=10)
-    wait_for(lambda: site.users("person_distinct_ids") == {"ann": 1, "bob": 1})
-    wait_for(lambda: site.query("SELECT properties FROM persons").json.get("rows") == 2)
+    assert site.users("person_distinct_ids") == {"ann": 1, "bob": 1}
+    assert site.query("SELECT properties FROM persons").json.get("rows") == 2
     site.expect_healthy()
     assert not live_paths(site.server.data, "engine/data/store/*/*/detached/*")
 
@@ -251,7 +253,7 @@ def test_empty_definitions_of_copies_do_not_stop_the_engine(site):
     site.start()
     site.visit("bob")
     site.expect(ann=10, bob=10)
-    wait_for(lambda: site.users("person_distinct_ids") == {"ann": 1, "bob": 1})
+    assert site.users("person_distinct_ids") == {"ann": 1, "bob": 1}
     site.expect_healthy()
 
 

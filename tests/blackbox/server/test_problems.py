@@ -169,9 +169,9 @@ def test_a_filling_disk_is_reported_before_writes_are_refused(make_server, small
 def test_a_healthy_restart_reports_nothing(make_server):
     shop = Client(make_server())
     shop.capture_all([{"event": "$set", "properties": {"$set": {"plan": "free"}}}])
-    shop.settle()
+    shop.server.settle()
     shop.server.stop()
-    shop.server.start()
+    shop.server.start().settle()
     wait_for(lambda: shop.server.metric("tallyman_engine_bytes") > 0)
     assert problems(shop.server) == {} and "cannot connect" not in shop.server.log
     assert shop.server.metric("tallyman_background_failures_total") == shop.server.metric("tallyman_engine_down") == 0

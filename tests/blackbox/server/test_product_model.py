@@ -91,7 +91,6 @@ class Project(Export, Persons):
         return keys
 
     def check_tables(self):
-        self.settle()
         expected = {(key, *content) for key, content in self.model.events.items()}
         for rows in self.rows(), self.rows(source="tallyman.events_by_time FINAL"), self.view("events"):
             assert sorted(map(version, rows)) == sorted(expected)
@@ -275,8 +274,8 @@ class Run:
         if all(name != "old" for name, *_ in project.model.events.values()):
             self.send_old(project, user)
         self.deliver()
-        project.settle()
-        self.wait_for_query_table()
+        project.settle()  # Quarantined events may remain, so the server cannot settle.
+        wait_for(lambda: project.request("GET", "/api/v1/query-table").json["state"] == "ready")
         expired = project.remove_events(lambda key, name, *_: name == "old")
         assert project.call("set-event-retention", "event-retention", 200, {"days": 30})["events"] == len(expired)
 
@@ -365,13 +364,14 @@ class Run:
             project.hook.do("resume")
             project.resume()
 
-    def wait_for_query_table(self):
-        wait_for(lambda: self.projects[0].request("GET", "/api/v1/query-table").json["state"] == "ready")
+    def settle(self):
+        self.server.settle()
+        assert self.server.get("/api/v1/query-table", unix=True).json["state"] == "ready"
 
     def check(self):
         self.recover()
         until = now()
-        self.wait_for_query_table()
+        self.settle()
         for project in self.projects:
             project.check_tables()
             project.check_receiver()
@@ -401,9 +401,8 @@ class ClusterRun(Run):
 
         self.instance = instance
         super().__init__(seed, start_nodes, *more)
-        self.wait_for_query_table()
         Persons(self.server).send({"event": "e", "distinct_id": "d", "properties": {"$set": {"a": 1}}})
-        wait_for(lambda: self.sql("EXISTS q.persons") == "1")
+        self.settle()
         for table in "events_v2", "events_by_time", "persons_v1", "person_ids_v1":
             self.sql(f"ALTER TABLE tallyman.{table} MODIFY SETTING old_parts_lifetime = 1, cleanup_delay_period = 1, "
                      "max_cleanup_delay_period = 1, cleanup_delay_period_random_add = 0")
@@ -420,9 +419,6 @@ class ClusterRun(Run):
         self.instance.lose(lost)
         self.server = self.instance.active()
         self.standby = self.instance.node(lost.data.name, *self.flags)
-
-    def wait_for_query_table(self):
-        wait_for(lambda: self.server.get("/api/v1/query-table").json["state"] == "ready")
 
     def recover(self, *_):
         super().recover()
