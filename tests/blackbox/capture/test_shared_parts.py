@@ -6,6 +6,7 @@ import re
 import pytest
 from both_engines import engines, serving
 from mutation_client import Client
+from waiting import wait_for
 
 VIEWS = ["events", "raw_events", "persons", "person_distinct_ids", "person_events", "sessions", "groups"]
 ID = "'11111111-1111-1111-1111-111111111111'"
@@ -126,6 +127,7 @@ def test_other_projects_change_no_response(engine, count):
     with serving(engine, "--query-table", "on", "--query-time-ms", "60s") as server:
         client = Client(server)
         server.allow_queries()
+        wait_for(lambda: client.request("POST", "query", {"sql": "SELECT 1 FROM person_events"}).status == 200)
         server.settle()
         views, known, keys = VIEWS, KNOWN, []
         if engine == "embedded":
@@ -168,6 +170,7 @@ def test_views_keep_the_types_and_indexes_of_their_tables(engine):
     with serving(engine) as server:
         client = Client(server)
         server.allow_queries()
+        wait_for(lambda: client.request("POST", "query", {"sql": "SELECT 1 FROM person_events"}).status == 200)
         client.capture()
         server.settle()
         for view, table in (("raw_events", "events_v2"), ("persons", "persons_v1")):

@@ -13,6 +13,15 @@ import pytest
 from conftest import BINARY, ROOT, free_port, tallyman
 
 ADDRESS = "127.0.0.1:8080"
+# `tallyman wait` also waits for quarantined events, which one page leaves for its next example.
+PRELUDE = """set -e -o pipefail
+wait_for_delivery() {
+    local seconds=0
+    until tallyman wait --timeout $((++seconds)) 2>.waiting ||
+        tallyman status --json | jq -e '.queue | .quarantined > 0 and .pending == .quarantined' >/dev/null
+    do sleep 0.1; done
+}
+"""
 
 
 @dataclasses.dataclass
@@ -65,14 +74,14 @@ def check_page(text, make_server, directory, seconds=180):
                          env={"TALLYMAN_ARCHIVE_S3_URL": unused, "TALLYMAN_ARCHIVE_METADATA_URL": unused})
     (directory / "examples").symlink_to(ROOT / "examples")
     examples = examples_in(text.replace(ADDRESS, f"{server.host}:{server.port}"))
-    # An example may have exported a key of its own.
-    wait = "" if server.env.get("TALLYMAN_ENGINE") == "off" else 'env -i PATH="$PATH" tallyman wait --data ~/data'
+    wait = "" if server.env.get("TALLYMAN_ENGINE") == "off" else "wait_for_delivery"
+    (directory / ".waiting").touch()
     script = "".join(f"{wait}\n{{\n{e.command}}} >.output-{e.line} 2>&1\ntouch .passed-{e.line}\n"
                      for e in examples)
-    status = run_script("set -e -o pipefail\n" + script, directory, seconds)
+    status = run_script(PRELUDE + script, directory, seconds)
     for example in examples:
         path = directory / f".output-{example.line}"
-        output = path.read_text() if path.exists() else "(not run: `tallyman wait` failed)"
+        output = path.read_text() if path.exists() else f"(not run: {(directory / '.waiting').read_text()})"
         context = f"the example at line {example.line}:\n{example.command}\n{output}"
         assert (directory / f".passed-{example.line}").exists(), f"exit status {status} from {context}"
         for line in example.expected:
