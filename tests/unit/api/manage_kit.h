@@ -79,6 +79,11 @@ bool sink_hurry(struct sink *k)
     return false;
 }
 
+void sink_retry_now(struct sink *k)
+{
+    (void)k;
+}
+
 void sink_recheck(struct sink *k)
 {
     (void)k;
