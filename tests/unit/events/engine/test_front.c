@@ -488,7 +488,8 @@ static void test_projects(void **state)
     has(a, "\r\n\r\nJSON");
     has(a, "\"read_rows\":\"0\",\"read_bytes\":\"0\"");
     was_run("SET log_comment = 'demo', max_execution_time = '1.500', max_result_rows = '100000'");
-    was_run("readonly = 1\nSET ROLE NONE\nUSE q\nSELECT length(currentRoles())");
+    was_run(", allow_ddl = 0, readonly = 1, additional_table_filters = {'system.tables': ");
+    was_run("'}\nSET ROLE NONE\nUSE q\nSELECT length(currentRoles())");
     was_run("EXPLAIN AST SELECT 1\nSELECT 1\n");
     has(send_one("POST /", PROJECT "X-Tallyman-Bytes-Max: 1000\r\n", "SELECT big"),
         "Exception-Code: 396\r\n");
