@@ -52,7 +52,7 @@ static const struct job_kind {
         {"mutations", mutation_sender_step, CLICKHOUSE, USE_WRITE, SECOND, SENDER},
     [JOB_PERSONS] =
         {"persons", person_sender_step, CLICKHOUSE, USE_WRITE | USE_SPACE, SECOND,
-         SENDER | AWAITED},
+         SENDER | JOB_AWAITED},
     [JOB_RETENTION] =
         {"retention", expiry_step, CLICKHOUSE, USE_DELETE, HOUR, AWAITED},
     [JOB_ENGINE_SPACE] =

@@ -99,9 +99,9 @@ static int begin_request(struct query_table *t, struct script *s, struct err *e)
     return locked ? 0 : err_set(e, ERR_NOT_READY, "%s", s->result.text);
 }
 
-static int end_request(struct script *s, struct err *e)
+static int end_request(struct query_table *t, struct script *s, struct err *e)
 {
-    script_unlock(&table_of(s)->maintenance);
+    script_unlock(&t->maintenance);
     script_end(s);
     return script_error(s, "", e);
 }
@@ -116,7 +116,7 @@ int query_table_rebuild(struct query_table *t, struct err *e)
     }
     t->state = TABLE_BUILDING;
     query_table_clear(&s);
-    return end_request(&s, e);
+    return end_request(t, &s, e);
 }
 
 int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *events, struct err *e)
@@ -139,7 +139,7 @@ int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *even
         script_unlock(&t->inserts);
     }
     bool columns_differ = ready && same && query_table_columns_differ(&s);
-    r = end_request(&s, e);
+    r = end_request(t, &s, e);
     if (r == 0 && !ready) {
         r = err_set(e, ERR_CONFLICT, "the query table is not ready; see tallyman query-table show");
     } else if (r == 0 && columns_differ) {
