@@ -60,6 +60,10 @@ def test_everything_is_applied_when_it_returns(shop):
 def test_a_pause_is_named_with_all_that_it_holds(shop):
     corrected = shop.capture()
     shop.server.settle()
+    if shop.server.clickhouse:  # a physical erasure waits for replaced parts, which stay for minutes by default
+        for table in shop.sql("SELECT name FROM system.tables WHERE database = 'tallyman' "
+                              "AND engine LIKE '%MergeTree'").split():
+            shop.sql(f"ALTER TABLE tallyman.{table} MODIFY SETTING old_parts_lifetime = 1")
     with shop.paused():
         shop.server.settle()  # nothing waits yet
         shop.correct(corrected, {"event": "fixed"})
