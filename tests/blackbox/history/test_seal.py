@@ -182,7 +182,7 @@ def test_kill_during_sealing(make_server, workdir, capsys):
     server = make_server(*SMALL)
     ledger = Ledger(workdir / "ledger.ndjson")
     history = History(ledger)
-    report = {"restart ms": [], "killed while starting": 0, "in the middle": 0}
+    report = {"killed while starting": 0, "in the middle": 0}
     try:
         for number in range(ROUNDS):
             one_round(server, ledger, history, rng, number, report)
@@ -198,10 +198,9 @@ def test_kill_during_sealing(make_server, workdir, capsys):
         raise
     finally:
         ledger.close()
-    slowest = max(report.pop("restart ms"))
     with capsys.disabled():
         print(f"\nseal: SEED={SEED} rounds={ROUNDS} events={len(history.ids)} segments={len(segments(server.data))} "
-              + " ".join(f"{name.replace(' ', '_')}={value}" for name, value in report.items()) + f" restart_max={slowest:.0f} ms")
+              + " ".join(f"{name.replace(' ', '_')}={value}" for name, value in report.items()))
     assert history.heads[0] == GENESIS and len(segments(server.data)) > 0
 
 
