@@ -67,10 +67,6 @@ static int copy_view(struct copying *c, const char *to)
 {
     if (sqlite3_exec(c->from, "BEGIN; SELECT count(*) FROM sqlite_master", NULL, NULL, NULL) !=
         SQLITE_OK) {
-        /* A running server may have shortened its WAL since this reader indexed it. */
-        if (sqlite3_extended_errcode(c->from) == SQLITE_IOERR_SHORT_READ) {
-            return VERIFY_AGAIN;
-        }
         return verify_unreadable(c->from, "read the database", c->e);
     }
     int r = db_open(to, SQLITE_OPEN_READWRITE, COPY_KIB, &c->into, c->e);

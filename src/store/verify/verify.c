@@ -75,11 +75,13 @@ static int tell_all(struct verify_run *v, void (*found)(void *ctx, const char *t
 }
 
 /* The index of a WAL whose server is just coming or going, or is stopped in the midst of changing
- * it: a reader that may not write the index gets these where another would wait or mend it. */
+ * it: a reader that may not write the index gets these where another would wait or mend it. A
+ * short read means that the server has shortened its WAL since this reader indexed it. */
 static bool is_passing(struct sqlite3 *db)
 {
     int rc = sqlite3_extended_errcode(db) & 0xff;
-    return rc == SQLITE_BUSY || rc == SQLITE_PROTOCOL || rc == SQLITE_READONLY;
+    return rc == SQLITE_BUSY || rc == SQLITE_PROTOCOL || rc == SQLITE_READONLY ||
+           sqlite3_extended_errcode(db) == SQLITE_IOERR_SHORT_READ;
 }
 
 int verify_failed(struct verify_run *v, const char *what)

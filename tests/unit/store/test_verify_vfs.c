@@ -84,6 +84,14 @@ static void beside_a_server(void **state)
     struct sum sum = sweep(f, true);
     assert_true(sum.failed > 5);
     assert_true(sum.healed > 20);
+    /* The server may shorten its WAL before any read of it. */
+    for (unsigned at = 1, fired = 1; fired > 0; at++) {
+        failing_arm(&(struct failing){
+            .call = FAILING_READ, .file = FAILING_LOG, .at = at, .code = SQLITE_IOERR_SHORT_READ});
+        fixture_verified(f);
+        fired = failing_state(NULL).fired;
+        assert_true(fired > 0 || at > 1);
+    }
     failing_unregister();
     fixture_kill(f, child);
 }
