@@ -8,12 +8,16 @@
 #include <errno.h>
 #include <fnmatch.h>
 #include <lz4.h>
+#include <zstd.h>
 
 #include "os/file.h"
 #include "os/os.h"
 
 #define VERSION_LINE    "checksums format version: 4\n"
+#define METHOD_NONE     0x02
 #define METHOD_LZ4      0x82
+#define METHOD_ZSTD     0x90
+#define HASH_BYTES      16u
 #define BLOCK_HEADER    25u
 #define SMALL_BYTES_MAX (4u << 20)
 #define HASH_PIECE      2048u
@@ -102,25 +106,46 @@ static bool take_hash(struct slice *rest, struct city128 *out)
     return ok;
 }
 
-static bool take_block(struct slice *rest, struct buf *out)
+/* 1 if `stored` gave exactly `size` bytes, 0 if not, or -1 for an unknown method. */
+static int decompress(uint8_t method, struct slice stored, char *out, uint32_t size)
 {
-    uint8_t header[BLOCK_HEADER];
-    uint32_t sizes[2];
+    switch (method) {
+    case METHOD_LZ4:
+        return LZ4_decompress_safe(stored.ptr, out, (int)stored.len, (int)size) == (int)size;
+    case METHOD_ZSTD:
+        return ZSTD_decompress(out, size, stored.ptr, stored.len) == size;
+    case METHOD_NONE:
+        return stored.len == size && take(&stored, out, size);
+    default:
+        return -1;
+    }
+}
 
-    if (!take(rest, header, sizeof header) || header[16] != METHOD_LZ4) {
+/* Sets *unknown if the block is intact, but its method cannot be read. */
+static bool take_block(struct slice *rest, struct buf *out, bool *unknown)
+{
+    struct slice block = *rest;
+    struct city128 expected;
+    uint32_t sizes[2];
+    uint8_t method;
+
+    if (!take_hash(rest, &expected) || !take(rest, &method, 1) ||
+        !take(rest, sizes, sizeof sizes)) {
         return false;
     }
-    memcpy(sizes, header + 17, sizeof sizes);
-    uint32_t stored = le32toh(sizes[0]) - 9, original = le32toh(sizes[1]);
+    uint32_t stored = le32toh(sizes[0]) - (BLOCK_HEADER - HASH_BYTES), original = le32toh(sizes[1]);
     if (stored > rest->len || original == 0 || original > SMALL_BYTES_MAX - out->len ||
-        !buf_reserve(out, original) ||
-        LZ4_decompress_safe(rest->ptr, out->ptr + out->len, (int)stored, (int)original) !=
-            (int)original) {
+        !buf_reserve(out, original)) {
         return false;
     }
-    out->len += original;
+    int r = decompress(method, slice_of(rest->ptr, stored), out->ptr + out->len, original);
+    if (r < 0) {
+        struct city128 hash = city_hash128_unseeded(block.ptr + HASH_BYTES, le32toh(sizes[0]));
+        *unknown = hash.low == expected.low && hash.high == expected.high;
+    }
+    out->len += r == 1 ? original : 0;
     *rest = slice_from(*rest, stored);
-    return true;
+    return r == 1;
 }
 
 static bool take_file(struct slice *rest, struct part_file *file)
@@ -143,12 +168,17 @@ int part_each_checksum(struct slice checksums, part_file_fn *fn, void *ctx, stru
     struct buf content = {0};
     struct part_file file;
     uint64_t count = 0;
-    bool ok = slice_starts(checksums, SLICE(VERSION_LINE));
+    bool ok = slice_starts(checksums, SLICE(VERSION_LINE)), unknown = false;
     struct slice rest = ok ? slice_from(checksums, strlen(VERSION_LINE)) : checksums;
     int r = 0;
 
     while (ok && rest.len != 0) {
-        ok = take_block(&rest, &content);
+        ok = take_block(&rest, &content, &unknown);
+    }
+    if (unknown) {
+        r = err_set(e, ERR_UNSUPPORTED,
+                    "a part cannot be checked, because its checksums.txt has an unknown codec; use "
+                    "the engine library that belongs to this version");
     }
     rest = buf_slice(&content);
     ok = ok && take_number(&rest, &count);

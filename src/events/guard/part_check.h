@@ -12,7 +12,7 @@
 enum part_depth { CHECK_SIZES, CHECK_CONTENTS };
 
 /* ERR_CORRUPT names the damaged file. ERR_NOT_FOUND: the part was removed meanwhile, as after a
- * merge. ERR_NOT_READY: cancelled. `cancel` may be NULL. */
+ * merge. ERR_UNSUPPORTED: an unknown codec. ERR_NOT_READY: cancelled. `cancel` may be NULL. */
 int part_check(const char *dir, enum part_depth depth, const atomic_bool *cancel,
                struct err *e) MUST_CHECK;
 
