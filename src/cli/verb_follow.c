@@ -46,7 +46,8 @@ struct follow {
     bool until_caught_up;
     struct client_target target;
     struct client *client;
-    struct buf partial; /* the beginning of a line whose end has not come yet */
+    struct client_answer answer; /* that is arriving */
+    struct buf partial;          /* the beginning of a line whose end has not come yet */
     /* of the frame that is arriving */
     struct buf data;
     bool has_data;
@@ -54,6 +55,7 @@ struct follow {
     char id[UUID_TEXT_LEN + 1];   /* "" for none */
     char last[UUID_TEXT_LEN + 1]; /* of the last whole frame */
     bool connected;               /* an answer has begun, now or before */
+    bool warned;                  /* that --after is unknown */
     bool moved;                   /* an id has come in this answer */
     uint64_t began_ns;            /* its first byte; 0: none */
     enum ending ending;
@@ -168,9 +170,27 @@ static bool take_line(struct follow *f, struct slice line)
            fail(f, "the response is not an event stream");
 }
 
+/* --after may name any position, but an id that the server sent must still exist. */
+static bool check_cursor(struct follow *f)
+{
+    bool given = f->after != NULL && strcmp(f->after, f->last) == 0;
+    if (!given || !f->warned) {
+        f->warned = true;
+        output_error(VERB, CLIENT_CURSOR_UNKNOWN, f->last);
+    }
+    if (!given) {
+        f->ending = END_FAILED;
+        f->failure.code = 0;
+    }
+    return given;
+}
+
 static bool sink(void *ctx, struct slice bytes)
 {
     struct follow *f = ctx;
+    if (f->began_ns == 0 && f->answer.cursor_unknown && !check_cursor(f)) {
+        return false;
+    }
     f->connected = true;
     f->began_ns = f->began_ns != 0 ? f->began_ns : os_clock_mono_ns();
     while (bytes.len > 0) {
@@ -211,7 +231,6 @@ static void put_filter(struct buf *query, const char *name, const char *value)
 static int follow_once(struct follow *f)
 {
     struct buf query = {0};
-    struct client_answer answer = {0};
     struct err e = {0};
     net_put_query(&query, "follow", SLICE("true"));
     put_filter(&query, "source", f->source);
@@ -237,10 +256,10 @@ static int follow_once(struct follow *f)
                                        .accept = "text/event-stream",
                                        .sink = sink,
                                        .sink_ctx = f};
-    int r = client_do(f->client, &req, &answer, &e);
+    int r = client_do(f->client, &req, &f->answer, &e);
     buf_free(&query);
-    if (r == 0 && answer.status != 200) {
-        r = client_refusal(f->client, &answer, &e);
+    if (r == 0 && f->answer.status != 200) {
+        r = client_refusal(f->client, &f->answer, &e);
         ensure(r != 0);
         f->ending = END_FAILED;
         f->failure = e;
@@ -254,7 +273,7 @@ static int follow_once(struct follow *f)
             f->ending = END_FAILED;
         }
     }
-    client_answer_free(&answer);
+    client_answer_free(&f->answer);
     return 0;
 }
 
@@ -262,7 +281,7 @@ static int follow_once(struct follow *f)
 static void print_broken(const struct follow *f)
 {
     if (f->failure.code == 0) {
-        return; /* standard output has gone; output_close tells */
+        return; /* reported already, or by output_close if standard output has gone */
     }
     if (f->damaged) {
         output_error(VERB, "%s: the history is damaged; run `tallyman verify` on the server",

@@ -224,6 +224,9 @@ static enum page get_page(struct replay *p, const char *after, uint64_t page_eve
                                        .sink = sink,
                                        .sink_ctx = p};
     int r = client_do(p->client, &req, &answer, &e);
+    if (answer.cursor_unknown) {
+        output_error(VERB, CLIENT_CURSOR_UNKNOWN, after);
+    }
     if (r != 0) {
         if (p->failure.code != 0) {
             print_broken(p, p->failure.text);
@@ -240,7 +243,7 @@ static enum page get_page(struct replay *p, const char *after, uint64_t page_eve
         }
     } else if (!p->ended || p->partial.len > 0) {
         print_broken(p, "the response was truncated");
-    } else {
+    } else if (!answer.cursor_unknown || p->end.text[0] == '\0') { /* --after need not exist */
         out = PAGE_DONE;
     }
     client_answer_free(&answer);

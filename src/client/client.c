@@ -75,7 +75,11 @@ static size_t on_header(char *p, size_t size, size_t n, void *ctx)
     struct attempt *t = ctx;
     static const char name[] = "retry-after:";
     static const char delivery[] = "tallyman-delivery:";
+    static const char cursor[] = "tallyman-cursor: unknown";
     size_t len = size * n, skip = sizeof delivery - 1;
+    if (len >= sizeof cursor - 1 && strncasecmp(p, cursor, sizeof cursor - 1) == 0) {
+        t->answer->cursor_unknown = true;
+    }
     if (len > skip && strncasecmp(p, delivery, skip) == 0) {
         (void)snprintf(t->answer->delivery, sizeof t->answer->delivery, "%.*s", (int)(len - skip),
                        p + skip);

@@ -74,7 +74,11 @@ struct client_answer {
     unsigned status;
     struct buf body;     /* what no sink took, at most CLIENT_BODY_MAX; of the last try */
     char delivery[1024]; /* the Tallyman-Delivery header, or "" */
+    bool cursor_unknown; /* the Tallyman-Cursor header; set before a sink is called */
 };
+#define CLIENT_CURSOR_UNKNOWN                                                                   \
+    "the history has no event %s. If it was restored or rolled back, rebuild what you derived " \
+    "from it"
 #define CLIENT_BODY_MAX (16u << 20)
 
 /* Sends and waits. 0: a whole answer of any status is in *answer (client_answer_free it).

@@ -338,36 +338,65 @@ static void answer(struct follower *f, struct http_request *req)
     f->h->followers.count++;
     metric_add(METRIC_HISTORY_FOLLOWERS, 1);
     http_add_header(req, "Cache-Control", SLICE("no-store"));
+    if (f->cursor_unknown) {
+        http_add_header(req, HISTORY_CURSOR_HEADER, SLICE("unknown"));
+    }
     if (f->sse) {
         http_add_header(req, "X-Accel-Buffering", SLICE("no"));
     }
     http_answer_stream(req, 200, f->sse ? "text/event-stream" : "application/x-ndjson", &source, f);
 }
 
+static void refuse(struct follower *f, struct http_request *req, const struct err *e)
+{
+    history_answer_err(req, e);
+    if (f != NULL) {
+        free(f->filter_text);
+        free(f);
+    }
+}
+
+static void admit(void *ctx, struct http_request *req)
+{
+    struct follower *f = ctx;
+    struct history *h = f->h;
+    struct err e = {0};
+    uint32_t kept = http_on_unix_socket(req) ? HISTORY_READS_KEPT : 0;
+    if (h->followers.count >= h->options.followers_max + kept) {
+        (void)err_set(&e, ERR_OVERLOADED, "too many followers are connected");
+    } else if (!start_ring(h)) {
+        (void)err_set(&e, ERR_OVERLOADED, "out of memory for followers");
+    } else {
+        answer(f, req);
+        return;
+    }
+    refuse(f, req, &e);
+}
+
+static void check_cursor(void *ctx)
+{
+    struct follower *f = ctx;
+    f->cursor_unknown = history_cursor_unknown(f->h->journal, &f->cursor);
+}
+
 void follow_start(struct history *h, struct http_request *req, const struct history_params *params)
 {
     struct err e = {0};
-    uint32_t kept = http_on_unix_socket(req) ? HISTORY_READS_KEPT : 0;
+    struct journal_frontier now;
     struct follower *f = make(h, params);
     int r = f == NULL ? err_set(&e, ERR_OVERLOADED, "out of memory for a follower") : 0;
     if (r == 0) {
         f->sse = history_accepts(req, SLICE("text/event-stream"));
         r = f->sse ? read_last_event_id(req, f, &e) : 0;
     }
-    if (r == 0 && h->followers.count >= h->options.followers_max + kept) {
-        r = err_set(&e, ERR_OVERLOADED, "too many followers are connected");
-    }
-    if (r == 0 && !start_ring(h)) {
-        r = err_set(&e, ERR_OVERLOADED, "out of memory for followers");
-    }
-    if (r == 0) {
-        answer(f, req);
-        return;
-    }
-    history_answer_err(req, &e);
-    if (f != NULL) {
-        free(f->filter_text);
-        free(f);
+    journal_get_frontier(h->journal, &now);
+    if (r != 0) {
+        refuse(f, req, &e);
+    } else if (uuid_is_zero(&f->cursor) || uuid_cmp(&f->cursor, &now.last_id) == 0) {
+        admit(f, req);
+    } else if (!http_work(req, check_cursor, admit, f)) {
+        (void)err_set(&e, ERR_OVERLOADED, "too many reads are in progress");
+        refuse(f, req, &e);
     }
 }
 

@@ -16,6 +16,7 @@ struct follower {
 
     bool sse;
     bool filtered;
+    bool cursor_unknown;
     bool live;          /* caught_up was put */
     bool begun;         /* a snapshot record was put */
     bool open;          /* a record is: events may be added, and it has to be closed */

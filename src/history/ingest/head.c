@@ -20,7 +20,7 @@ struct head {
 };
 
 /* Poisoned is asked for second: a rebuild that fails says so before it ends. */
-int history_no_count(struct journal *j, struct err *e)
+static int no_count(struct journal *j, struct err *e)
 {
     struct journal_status st;
     journal_get_status(j, &st);
@@ -34,17 +34,44 @@ int history_no_count(struct journal *j, struct err *e)
                    "the index is being built; the event count is not available yet");
 }
 
+/* In a cluster, the origin belongs to the instance, whose history is in PostgreSQL. */
+int history_signable(struct history *h, struct journal_frontier *f, char epoch[EPOCH_LEN + 1],
+                     struct err *e)
+{
+    epoch[0] = '\0';
+    journal_get_frontier(h->journal, f);
+    if (!f->complete) {
+        return no_count(h->journal, e);
+    }
+    return h->options.instance[0] != '\0' ? 0 : mark_advance(&h->mark, f, epoch, e);
+}
+
+void history_answer_unsigned(struct http_request *req, const struct err *e)
+{
+    struct slice none = {0};
+
+    if (e->code == ERR_NOT_READY || e->code == ERR_NO_SPACE) {
+        http_answer_error(req, ERR_OVERLOADED, e->text, none);
+    } else if (e->code == ERR_WRITER_POISONED) {
+        http_answer_error(req, e->code, e->text, none);
+    } else if (e->code == ERR_REFUSED) {
+        http_answer_error(req, ERR_INTERNAL_ERROR, e->text, none);
+    } else {
+        history_answer_err(req, e);
+    }
+}
+
 static void head_work(void *ctx)
 {
     struct head *hd = ctx;
     struct journal_frontier f;
+    char epoch[EPOCH_LEN + 1];
 
-    journal_get_frontier(hd->h->journal, &f);
-    if (!f.complete) {
-        hd->code = history_no_count(hd->h->journal, &hd->e);
-        return;
+    hd->code = history_signable(hd->h, &f, epoch, &hd->e);
+    if (hd->code == 0) {
+        hd->code = signed_head_make(&f, epoch, os_clock_real_ms(), hd->h->options.head_key,
+                                    &hd->text, &hd->e);
     }
-    hd->code = signed_head_make(&f, os_clock_real_ms(), hd->h->options.head_key, &hd->text, &hd->e);
 }
 
 static void head_free(struct head *hd)
@@ -60,11 +87,9 @@ static void head_done(void *ctx, struct http_request *req)
 
     if (hd->code == ERR_NOT_READY) {
         http_add_header(req, "Retry-After", SLICE("1"));
-        http_answer_error(req, ERR_OVERLOADED, hd->e.text, (struct slice){0});
-    } else if (hd->code == ERR_WRITER_POISONED) {
-        http_answer_error(req, ERR_WRITER_POISONED, hd->e.text, (struct slice){0});
-    } else if (hd->code != 0) {
-        history_answer_err(req, &hd->e);
+    }
+    if (hd->code != 0) {
+        history_answer_unsigned(req, &hd->e);
     } else {
         http_answer(req, 200, "application/json", buf_slice(&hd->text));
     }

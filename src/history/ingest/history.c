@@ -5,9 +5,29 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/thread.h"
 #include "history/ingest/internal.h"
 #include "history/journal/tree.h"
+#include "os/os.h"
 #include "json/write.h"
+
+#define MARK_INTERVAL_NS (60 * NS_PER_S)
+
+/* Also runs when nothing is signed, so that the next start notices a loss. */
+static void update_mark(struct history *h)
+{
+    struct journal_frontier f;
+    char epoch[EPOCH_LEN + 1];
+    struct err e = {0};
+    int r = history_signable(h, &f, epoch, &e);
+
+    if (f.complete) {
+        h->mark_due_ns = os_clock_mono_ns() + MARK_INTERVAL_NS;
+        if (r != 0) {
+            log_line(LOG_WARN, "history", "heads and checkpoints are not signed: %s", e.text);
+        }
+    }
+}
 
 struct history *history_new(struct journal *j, const struct history_options *options)
 {
@@ -17,6 +37,8 @@ struct history *history_new(struct journal *j, const struct history_options *opt
     }
     h->journal = j;
     h->options = *options;
+    h->mark = (struct mark){.data = options->data, .journal = j};
+    mutex_init(&h->mark.lock);
     h->parse = parse_new();
     h->tree = tree_new(j);
     h->reads = calloc(options->replays_max, sizeof *h->reads);
@@ -27,6 +49,7 @@ struct history *history_new(struct journal *j, const struct history_options *opt
         history_free(h);
         return NULL;
     }
+    update_mark(h);
     return h;
 }
 
@@ -47,6 +70,8 @@ void history_free(struct history *h)
         0; /* staged after the last turn: nobody waits for it any more, and it was never written */
     ensure(h->reads_count == 0);
     ensure(h->replays == 0);
+    update_mark(h);
+    mutex_destroy(&h->mark.lock);
     followers_free(h);
     tree_free(h->tree);
     parse_free(h->parse);
@@ -118,6 +143,23 @@ void history_stopping(struct history *h)
 void history_tick(struct history *h)
 {
     followers_tick(h);
+    if (os_clock_mono_ns() >= h->mark_due_ns) {
+        update_mark(h);
+    }
+}
+
+/* Events beyond damage are not lost, and a failed read shows in the response itself. */
+bool history_cursor_unknown(struct journal *j, const struct uuid *cursor)
+{
+    struct journal_status status;
+    struct err ignored;
+
+    journal_get_status(j, &status);
+    int order = uuid_cmp(cursor, &status.frontier.last_id);
+    if (order >= 0) {
+        return order > 0 && !status.poisoned;
+    }
+    return journal_has_event(j, cursor, &ignored) == 0;
 }
 
 struct slice history_json_string(struct arena *a, struct slice plain)

@@ -11,6 +11,7 @@
 #include "history/ingest/history.h"
 #include "history/ingest/parse.h"
 #include "history/journal/journal.h"
+#include "history/journal/mark.h"
 #include "history/journal/read.h"
 #include "http/http.h"
 
@@ -48,6 +49,8 @@ struct history_params {
 struct history {
     struct journal *journal;
     struct tree *tree;
+    struct mark mark;
+    uint64_t mark_due_ns;
     struct history_options options;
     struct parse *parse; /* the loop thread's */
     struct buf extra, text;
@@ -137,8 +140,14 @@ void history_events_request(void *ctx, struct http_request *req);
 void history_put_snapshot(struct buf *b, const struct journal_frontier *f); /* "snapshot":{…} */
 void history_streams_request(void *ctx, struct http_request *req);
 void history_head_request(void *ctx, struct http_request *req);
-/* The error for a request that needs the event count while the frontier is incomplete. */
-int history_no_count(struct journal *j, struct err *e);
+/* Gives a complete frontier that may be signed, and its epoch, which may be "". Blocks. */
+int history_signable(struct history *h, struct journal_frontier *f, char epoch[EPOCH_LEN + 1],
+                     struct err *e) MUST_CHECK;
+/* Responds with the error of a request that needed a signature. */
+void history_answer_unsigned(struct http_request *req, const struct err *e);
+/* True if no event has this id, as after a rollback. Blocks. */
+bool history_cursor_unknown(struct journal *j, const struct uuid *cursor);
+#define HISTORY_CURSOR_HEADER "Tallyman-Cursor"
 /* proofs.c */
 http_fn history_checkpoint_request, history_proof_request, history_consistency_request;
 

@@ -6,7 +6,6 @@
 
 #include "history/ingest/internal.h"
 #include "history/ingest/log_proof.h"
-#include "history/journal/epoch.h"
 #include "history/journal/tree.h"
 #include "json/write.h"
 
@@ -21,31 +20,29 @@ struct job {
     int code;
 };
 
-static int set_origin(struct job *job, struct err *e)
+static void set_origin(struct job *job, const char *epoch)
 {
-    const struct history_options *options = &job->h->options;
+    const char *instance = job->h->options.instance;
+    const char *suffix = instance[0] != '\0' ? instance : epoch;
     uint8_t key[ED25519_PUBLIC_LEN];
-    char epoch[EPOCH_LEN + 1] = "";
-    bool clustered = options->instance[0] != '\0';
-    int r = clustered ? 0 : epoch_read(options->data, epoch, e);
-    const char *suffix = clustered ? options->instance : epoch;
 
     ed25519_public(job->key, key);
     struct note_verifier v = note_verifier_of(key);
     (void)snprintf(job->proof.origin, sizeof job->proof.origin, "%s%s%s", v.name,
                    suffix[0] != '\0' ? "/" : "", suffix);
-    return r;
 }
 
-static int set_size(struct job *job, struct err *e)
+static int set_origin_and_size(struct job *job, struct err *e)
 {
     struct log_proof *p = &job->proof;
     struct journal_frontier f;
+    char epoch[EPOCH_LEN + 1];
+    int r = history_signable(job->h, &f, epoch, e);
 
-    journal_get_frontier(job->h->journal, &f);
-    if (!f.complete) {
-        return history_no_count(job->h->journal, e);
+    if (r != 0) {
+        return r;
     }
+    set_origin(job, epoch);
     p->size = job->has_size ? p->size : f.events;
     if (p->size > f.events) {
         return err_set(e, ERR_INVALID_REQUEST, "size is larger than the event count, %" PRIu64,
@@ -79,12 +76,11 @@ static int prove(struct job *job, struct err *e)
 {
     struct log_proof *p = &job->proof;
     struct tree_proof found = {0};
-    int r = set_size(job, e);
+    int r = set_origin_and_size(job, e);
     const struct tree_query query = {.size = p->size,
                                      .event = p->kind == PROOF_INCLUSION ? &job->event : NULL,
                                      .old = p->position};
 
-    r = r != 0 ? r : set_origin(job, e);
     r = r != 0 ? r : tree_prove(job->h->tree, &query, &found, e);
     if (r != 0) {
         return r;
@@ -118,20 +114,14 @@ static void job_free(struct job *job)
 static void done(void *ctx, struct http_request *req)
 {
     struct job *job = ctx;
-    struct slice none = {0};
 
     if (job->code == 0 && job->json) {
         http_answer(req, 200, "application/json", buf_slice(&job->body));
     } else if (job->code == 0) {
         http_answer(req, 200, "text/plain; charset=utf-8", buf_slice(&job->text));
-    } else if (job->code == ERR_NOT_READY || job->code == ERR_NO_SPACE) {
-        http_answer_error(req, ERR_OVERLOADED, job->e.text, none);
-    } else if (job->code == ERR_WRITER_POISONED) {
-        http_answer_error(req, job->code, job->e.text, none);
-    } else if (job->code == ERR_REFUSED) {
-        http_answer_error(req, ERR_INTERNAL_ERROR, job->e.text, none);
     } else {
-        history_answer_err(req, &job->e);
+        job->e.code = job->code;
+        history_answer_unsigned(req, &job->e);
     }
     job_free(job);
 }

@@ -19,7 +19,7 @@
 struct replay {
     struct history *h;
     struct history_params params;
-    bool ndjson;
+    bool ndjson, cursor_unknown;
 
     struct journal_reader *reader;
     struct journal_frontier snapshot;
@@ -199,6 +199,8 @@ static void replay_close(void *ctx)
 static void open_work(void *ctx)
 {
     struct replay *rp = ctx;
+    rp->cursor_unknown =
+        rp->params.has_after && history_cursor_unknown(rp->h->journal, &rp->params.after);
     rp->code = journal_reader_open(rp->h->journal, rp->params.has_after ? &rp->params.after : NULL,
                                    NULL, &rp->params.filter, &rp->snapshot, &rp->reader, &rp->e);
     if (rp->code == 0 && rp->params.last != 0) {
@@ -214,6 +216,9 @@ static void open_done(void *ctx, struct http_request *req)
         history_answer_err(req, &rp->e);
         replay_close(rp);
         return;
+    }
+    if (rp->cursor_unknown) {
+        http_add_header(req, HISTORY_CURSOR_HEADER, SLICE("unknown"));
     }
     http_answer_stream(req, 200, rp->ndjson ? "application/x-ndjson" : "application/json", &source,
                        rp);

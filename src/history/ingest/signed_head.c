@@ -6,6 +6,8 @@
  * error, and so is one that is given twice. */
 #include "history/ingest/signed_head.h"
 
+#include <stdio.h>
+
 #include "base/ensure.h"
 #include "json/read.h"
 #include "json/write.h"
@@ -36,6 +38,10 @@ static void put(struct buf *b, const struct signed_head *h, const uint8_t *signa
 
     buf_put_char(b, '{');
     put_hex(b, "chain_head", h->head, sizeof h->head);
+    if (h->epoch[0] != '\0') {
+        json_put_name(b, "epoch");
+        json_put_string(b, slice_cstr(h->epoch));
+    }
     json_put_name(b, "frontier_event_count");
     buf_put_u64(b, h->events);
     json_put_name(b, "frontier_event_id");
@@ -57,13 +63,14 @@ static void put(struct buf *b, const struct signed_head *h, const uint8_t *signa
     buf_put_cstr(b, ",\"type\":\"tallyman/head\",\"v\":1}");
 }
 
-int signed_head_make(const struct journal_frontier *f, uint64_t now_ms,
+int signed_head_make(const struct journal_frontier *f, const char *epoch, uint64_t now_ms,
                      const struct ed25519_key *key, struct buf *out, struct err *e)
 {
     struct signed_head h = {.empty = f->empty, .last_id = f->last_id, .events = f->events};
     struct buf text = {0};
 
     memcpy(h.head, f->head, sizeof h.head);
+    (void)snprintf(h.epoch, sizeof h.epoch, "%s", epoch);
     timefmt_ms(h.signed_at, now_ms < TIMEFMT_MS_END ? now_ms : TIMEFMT_MS_END - 1);
     ed25519_public(key, h.public_key);
     put(&text, &h, NULL);
@@ -115,12 +122,23 @@ static bool read_id(struct slice value, struct signed_head *h)
     return h->empty || (json_string_raw(value, &inner) && uuid7_parse(inner, &h->last_id));
 }
 
+static bool read_epoch(struct slice value, struct signed_head *h)
+{
+    struct slice inner;
+
+    if (!json_string_raw(value, &inner) || inner.len != EPOCH_LEN || !hex_is(inner)) {
+        return false;
+    }
+    memcpy(h->epoch, inner.ptr, EPOCH_LEN);
+    return true;
+}
+
 static bool read_key_id(struct slice value, uint8_t out[SHA256_LEN])
 {
     return read_hex(value, out, SHA256_LEN);
 }
 
-/* One of the nine members; *bit is its place in the sorted object. */
+/* One of the nine required members, or the epoch; *bit is its place in `names`. */
 static bool read_member(struct slice name, struct slice value, struct signed_head *h,
                         uint8_t key_id[SHA256_LEN], unsigned *bit)
 {
@@ -132,7 +150,8 @@ static bool read_member(struct slice name, struct slice value, struct signed_hea
                                         "signature",
                                         "signed_at",
                                         "type",
-                                        "v"};
+                                        "v",
+                                        "epoch"};
     uint64_t version = 0;
 
     for (*bit = 0; *bit < sizeof names / sizeof *names; (*bit)++) {
@@ -159,6 +178,8 @@ static bool read_member(struct slice name, struct slice value, struct signed_hea
         return slice_eq(value, SLICE("\"tallyman/head\""));
     case 8:
         return json_u64(value, &version) && version == 1;
+    case 9:
+        return read_epoch(value, h);
     default:
         return false;
     }
@@ -185,7 +206,7 @@ int signed_head_read(struct slice text, struct signed_head *out, struct err *e)
         }
         seen |= 1u << bit;
     }
-    if (it.bad || seen != (1u << 9) - 1) {
+    if (it.bad || (seen | 1u << 9) != (1u << 10) - 1) {
         return err_set(e, ERR_JSON, "it is malformed or lacks fields of a signed head");
     }
     sha256_once(slice_of(out->public_key, sizeof out->public_key), key_id);

@@ -30,7 +30,7 @@ static int setup(void **state)
     memset(f.head, 0xab, sizeof f.head);
     ed25519_public(m.key, m.public);
     *state = &m;
-    return signed_head_make(&f, NOW, m.key, &m.text, &e);
+    return signed_head_make(&f, "", NOW, m.key, &m.text, &e);
 }
 
 static int teardown(void **state)
@@ -109,7 +109,7 @@ static void test_an_empty_journal(void **state)
     struct err e = {0};
 
     memcpy(f.head, chain_genesis, sizeof f.head);
-    assert_int_equal(signed_head_make(&f, UINT64_MAX, m->key, &text, &e), 0);
+    assert_int_equal(signed_head_make(&f, "", UINT64_MAX, m->key, &text, &e), 0);
     assert_int_equal(signed_head_read(buf_slice(&text), &h, &e), 0);
     assert_true(h.empty);
     assert_string_equal(h.signed_at, "9999-12-31T23:59:59.999Z");
@@ -171,7 +171,7 @@ static void test_without_memory(void **state)
     struct err e = {0};
 
     buf_init(&small, 20);
-    assert_int_equal(signed_head_make(&f, NOW, m->key, &small, &e), ERR_NO_MEMORY);
+    assert_int_equal(signed_head_make(&f, "", NOW, m->key, &small, &e), ERR_NO_MEMORY);
     buf_free(&small);
 }
 

@@ -1,0 +1,114 @@
+"""A journal that was cut or replaced gets a new origin, and consumers learn that their cursor is gone."""
+import json
+import shutil
+import subprocess
+
+import pytest
+from conftest import BINARY, replay_all, tallyman
+from proof_kit import Auditor, fill
+from waiting import wait_for
+
+pytestmark = pytest.mark.no_engine
+SMALL = ("--generation-bytes", "64KiB", "--no-deliver")
+
+
+def origin(server, workdir):
+    return Auditor(server, workdir).checkpoint().split("\n")[0]
+
+
+def reported(server):
+    return "history_rolled_back" in [p["code"] for p in server.get("/api/v1/status", unix=True).json["problems"]]
+
+
+def put_back(data, older):
+    shutil.rmtree(data / "journal")
+    shutil.copytree(older / "journal", data / "journal")
+
+
+def start_again(data, older):
+    shutil.rmtree(data / "journal")
+    (data / "journal").mkdir(0o700)
+
+
+@pytest.mark.parametrize("change", [
+    put_back, start_again, lambda data, older: min(data.glob("journal/pending/*")).unlink(),
+    lambda data, older: (data / "history-mark").write_text("damaged")], ids=["older", "empty", "first", "mark"])
+def test_a_replaced_journal_gets_a_new_origin(make_server, workdir, change):
+    server = make_server(*SMALL)
+    fill(server, 300, step=100)
+    server.cli("backup", str(workdir / "backup"), check=0)
+    fill(server, 10, "later")
+    before, head = origin(server, workdir), server.get("/v1/head").json
+    fill(server, 400, "unsigned", step=100)
+    server.kill()
+    change(server.data, workdir / "backup/tree-000001")
+    server.start()
+    fill(server, 310, "new")
+    after = origin(server, workdir)
+    assert "epoch" not in head and after == before + "/" + server.get("/v1/head").json["epoch"]
+    assert reported(server) and "The history is not the one" in server.log
+
+    saved = workdir / "head.json"
+    saved.write_text(server.cli("head", "--json", check=0).stdout)
+    server.cli("verify", "--head", str(saved), check=0)
+    saved.write_text(json.dumps({**json.loads(saved.read_text()), "epoch": "0" * 16}))
+    server.cli("verify", "--head", str(saved), check=3)
+
+
+def test_crashes_and_repaired_damage_keep_the_origin_but_no_loss_is_silent(make_server, workdir):
+    server = make_server(*SMALL)
+    fill(server, 300, step=100)
+    first = origin(server, workdir)
+    fill(server, 310, "unsigned", step=100)
+    server.kill()
+    server.start()
+    assert origin(server, workdir) == first
+    server.stop()
+    shutil.copytree(server.data / "journal", workdir / "older/journal")
+    last = max(server.data.glob("journal/pending/*"))
+    last.write_bytes(last.read_bytes().replace(b"upserted", b"upsetted", 1))
+    shutil.rmtree(server.data / "index")
+    server.start()
+    assert server.get("/readyz").json["cause"] == "damaged"
+    server.stop()
+    put_back(server.data, workdir / "older")
+    server.start()
+    assert origin(server, workdir) == first and not reported(server)
+
+    fill(server, 1, "never signed")
+    server.stop()
+    put_back(server.data, workdir / "older")
+    server.start()
+    second = origin(server, workdir)
+    assert reported(server) and second != first
+    server.stop()
+    server.start()
+    assert origin(server, workdir) == second and not reported(server)
+    (server.data / "epoch").unlink()
+    assert origin(server, workdir) not in (first, second)
+
+
+def test_consumers_learn_that_their_cursor_is_gone(make_server, workdir):
+    server, printed = make_server(*SMALL), workdir / "printed"
+    fill(server, 5)
+    server.cli("backup", str(workdir / "backup"), check=0)
+    fill(server, 3, "lost")
+    ids = [event["event_id"] for event in replay_all(server)]
+    with printed.open("w") as out, subprocess.Popen([BINARY, "follow", "--url", server.url], stdout=out,
+                                                    stderr=subprocess.PIPE, text=True) as follow:
+        try:
+            wait_for(lambda: printed.read_text().count("\n") == 8)
+            server.stop()
+            shutil.rmtree(server.data)
+            assert tallyman("restore", str(workdir / "backup"), "--data", str(server.data)).returncode == 0
+            server.start()
+            assert server.get(f"/v1/events?after={ids[7]}").headers["tallyman-cursor"] == "unknown"
+            fill(server, 3, "new")
+            assert follow.wait(60) == 1 and f"has no event {ids[7]}" in follow.stderr.read()
+        finally:
+            follow.kill()
+    assert printed.read_text().count("\n") == 8
+    for cursor, gone in (ids[2], False), (ids[4], False), (ids[5], True), (ids[7], True):
+        assert ("tallyman-cursor" in server.get(f"/v1/events?after={cursor}").headers) == gone
+        for command in ["replay"], ["follow", "--until-caught-up"]:
+            assert ("has no event" in server.cli(*command, "--after", cursor, check=0).stderr) == gone
