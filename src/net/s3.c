@@ -87,7 +87,7 @@ static int send_if_absent(struct s3 *s3, struct s3_request request, struct err *
     int r = s3_send(s3, &request, &why);
     if (r == ERR_UNSUPPORTED && !s3_options_of(s3)->require_condition) {
         why = (struct err){0};
-        r = look_up(s3, request.key, &why);
+        r = request.by_content ? ERR_NOT_FOUND : look_up(s3, request.key, &why);
         request.only_if_absent = false;
         if (r == 0 || r == ERR_NOT_FOUND) {
             return r == 0 ? taken(s3, e) : s3_send(s3, &request, e);
@@ -101,6 +101,14 @@ int s3_put_new(struct s3 *s3, const char *key, const struct s3_body *body, struc
     return send_if_absent(
         s3, (struct s3_request){.method = "PUT", .key = key, .body = body, .begins_object = true},
         e);
+}
+
+int s3_put_by_content(struct s3 *s3, const char *key, const struct s3_body *body, struct err *e)
+{
+    const struct s3_request request = {
+        .method = "PUT", .key = key, .body = body, .begins_object = true, .by_content = true};
+
+    return send_if_absent(s3, request, e);
 }
 
 int s3_head(struct s3 *s3, const char *key, struct s3_object *out, struct err *e)

@@ -3,6 +3,7 @@
  * The region and keys are always explicit: neither the environment nor a metadata service is
  * consulted. Redirects are errors, and no call overwrites an object. If the server does not
  * implement If-None-Match, the client looks for the object and then writes without the condition.
+ * It remembers that for its lifetime.
  *
  * Errors, whose texts hold the S3 error code but no other part of a response:
  *   ERR_NOT_FOUND  no such object or upload
@@ -93,9 +94,14 @@ s3_receive_fn s3_receive_into_buf;
 
 int s3_put_new(struct s3 *s3, const char *key, const struct s3_body *body,
                struct err *e) MUST_CHECK;
+/* For a key that is named after its content: without conditional writes, it skips the lookup. */
+int s3_put_by_content(struct s3 *s3, const char *key, const struct s3_body *body,
+                      struct err *e) MUST_CHECK;
 int s3_head(struct s3 *s3, const char *key, struct s3_object *out, struct err *e) MUST_CHECK;
 int s3_get(struct s3 *s3, const char *key, s3_receive_fn *receive, void *ctx,
            struct err *e) MUST_CHECK;
+/* Whether a deletion has left an old version, because the bucket is versioned. */
+bool s3_keeps_versions(const struct s3 *s3);
 /* Succeeds for an absent object too. */
 int s3_delete(struct s3 *s3, const char *key, struct err *e) MUST_CHECK;
 /* Visits every key that begins with the prefix, on all pages. */

@@ -9,7 +9,7 @@ struct s3_request {
     const char *key;            /* NULL: the bucket */
     const struct buf *query;    /* optional; from net_put_query, sorted by name */
     const struct s3_body *body; /* optional */
-    bool only_if_absent;
+    bool only_if_absent, by_content;
     bool begins_object;                     /* it carries the client's attributes */
     const struct s3_attributes *attributes; /* set by s3_send */
     s3_receive_fn *receive;                 /* optional; takes a successful response's body */

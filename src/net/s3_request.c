@@ -24,6 +24,7 @@ struct s3 {
     CURL *easy;
     const struct s3_attributes *attributes;
     uint64_t throttled_ms;
+    bool lacks_conditions, keeps_versions;
 };
 
 struct exchange {
@@ -83,6 +84,11 @@ void s3_set_attributes(struct s3 *s3, const struct s3_attributes *attributes)
 uint64_t s3_throttled_ms(const struct s3 *s3)
 {
     return s3->throttled_ms;
+}
+
+bool s3_keeps_versions(const struct s3 *s3)
+{
+    return s3->keeps_versions;
 }
 
 static size_t on_read(char *out, size_t size, size_t count, void *ctx)
@@ -198,6 +204,8 @@ static const struct refusal {
                 {"ExpiredToken", 0, ERR_FORBIDDEN, "; the session token has expired"},
                 {"InvalidToken", 0, ERR_FORBIDDEN, "; check the session token"},
                 {"InvalidTokenId", 0, ERR_FORBIDDEN, "; check the session token"},
+                {"InvalidObjectState", 0, ERR_FORBIDDEN,
+                 "; the object is archived: restore it, and remove the lifecycle rule"},
                 {"RequestTimeTooSkewed", 0, ERR_IO, "; check this host's clock"},
                 {"RequestTimeout", 0, ERR_IO, ""},
                 {"IncompleteBody", 0, ERR_IO, ""},
@@ -212,6 +220,11 @@ static const struct refusal {
                 {"", 412, ERR_CONFLICT, "; the object exists already"},
                 {"", 501, ERR_USAGE, "; the server does not implement this request"},
                 {"", 0, ERR_IO, ""}};
+
+static int no_conditions(struct err *e)
+{
+    return err_set(e, ERR_UNSUPPORTED, "the server does not implement If-None-Match");
+}
 
 static int refused(const struct exchange *x, struct err *e)
 {
@@ -231,7 +244,8 @@ static int refused(const struct exchange *x, struct err *e)
         x->s3->throttled_ms = ms < THROTTLED_MAX_MS ? ms : THROTTLED_MAX_MS;
     }
     if (x->request->only_if_absent && (status == 501 || strcmp(code, "NotImplemented") == 0)) {
-        return err_set(e, ERR_UNSUPPORTED, "the server does not implement If-None-Match");
+        x->s3->lacks_conditions = x->request->begins_object; /* some lack it only for multipart */
+        return no_conditions(e);
     }
     /* S3 names every error, except in response to HEAD. */
     bool foreign = status == 404 && code[0] == '\0' && strcmp(x->request->method, "HEAD") != 0;
@@ -298,6 +312,11 @@ static int send_directly(struct exchange *x, struct err *e)
     if (curl_easy_header(s3->easy, "Retry-After", 0, CURLH_HEADER, -1, &header) == CURLHE_OK) {
         (void)retry_after_parse_ms(slice_cstr(header->value), os_clock_real_ms(),
                                    &x->retry_after_ms);
+    }
+    if (strcmp(x->request->method, "DELETE") == 0 &&
+        curl_easy_header(s3->easy, "x-amz-delete-marker", 0, CURLH_HEADER, -1, &header) ==
+            CURLHE_OK) {
+        s3->keeps_versions |= strcmp(header->value, "true") == 0;
     }
     if (x->request->object != NULL) {
         describe_object(s3->easy, x->request->object);
@@ -402,6 +421,9 @@ int s3_send(struct s3 *s3, const struct s3_request *request, struct err *e)
     struct s3_request full = *request;
     uint64_t deadline_ms = 0;
 
+    if (request->only_if_absent && s3->lacks_conditions && !s3->options.require_condition) {
+        return no_conditions(e);
+    }
     full.attributes = request->begins_object ? s3->attributes : NULL;
     for (uint64_t failures = 1;; failures++) {
         struct err why = {0};
