@@ -21,6 +21,7 @@ USER 900:900
 ENV TALLYMAN_LISTEN=0.0.0.0:8080 TALLYMAN_TOKEN_FILE=/run/secrets/tallyman-token
 VOLUME /var/lib/tallyman /var/lib/tallyman-keys /var/spool/tallyman
 EXPOSE 8080
-HEALTHCHECK CMD ["tallyman", "status"]
+# The exit code of `status` also covers problems that a restart cannot fix, such as a stale backup.
+HEALTHCHECK CMD tallyman status --json | grep -qv '"poisoned":true'
 ENTRYPOINT ["/usr/lib/tallyman/container-entrypoint"]
 CMD ["serve", "--config", "/etc/tallyman/tallyman.json"]

@@ -15,7 +15,7 @@ struct problem_kind {
     const char *code; /* part of the interface; docs/reference/status.md lists them */
     const char *title;
     const char *remedy; /* commands and settings go in backticks */
-    bool critical;      /* data is lost or at risk, or a store has failed; `status` exits with 1 */
+    bool critical;      /* data is lost, at risk or refused by a store; `status` exits with 1 */
 };
 
 struct problem {

@@ -33,7 +33,7 @@ KIND(cluster_unavailable, true, "PostgreSQL confirms no writes, so nothing is se
      "Start a primary and its synchronous replicas. Service resumes by itself.");
 KIND(cluster_failing, false, "This standby cannot use PostgreSQL",
      "Check the primary, its synchronous replicas and the network.");
-KIND(history_no_space, false, "Appends are refused for lack of disk space", FREE_SPACE);
+KIND(history_no_space, true, "Appends are refused for lack of disk space", FREE_SPACE);
 KIND(history_index_unwritable, false, "The history index cannot be written",
      "Check the space and permissions of `index/` in the data directory.");
 KIND(history_indexing, false, "The history index is being rebuilt",
@@ -61,7 +61,7 @@ KIND(person_delivery_failing, false, "Persons are not reaching ClickHouse",
      "Check ClickHouse and the permissions of its user. The changes are kept and retried.");
 KIND(oauth_keys_unavailable, false, "The OAuth issuer's keys cannot be fetched",
      "Check the issuer, the network and `oauth_issuer`. Service keys still work.");
-KIND(queue_full, false, "A full queue is refusing events",
+KIND(queue_full, true, "A full queue is refusing events",
      "Fix delivery. To gain time, raise `queue_events_max` and `queue_bytes_max` and restart.");
 KIND(capture_refused, false, "Capture requests are being refused",
      "Check that your SDKs use a valid capture token, and see `tallyman rejected --project ID`.");

@@ -50,6 +50,14 @@ static const struct check checks[] = {
      SCOPES_ALL,
      "SELECT p.name, printf('%d event%s', quarantined, iif(quarantined = 1, '', 's'))" OF_PROJECTS(
          "project_counters") " AND quarantined > 0"},
+    {{"size_limit_near", "A project is close to its size limit, where events are refused",
+      "Raise it with `tallyman limit set PROJECT --stored-size SIZE`, or delete old events with "
+      "`tallyman event-retention set PROJECT --days N`.",
+      false},
+     QUEUE,
+     SCOPES_ALL,
+     "SELECT p.name, printf('%,d of %,d bytes', stored_bytes, stored_bytes_max)" OF_PROJECTS(
+         "project_limits") " AND stored_bytes_max BETWEEN 1 AND 1.25 * stored_bytes"},
     {{"person_rebuild_unfinished", "A rebuild of persons has not finished",
       "Unless it is still running, run `tallyman person rebuild PROJECT` again. It continues where "
       "it stopped.",

@@ -120,7 +120,7 @@ def test_only_frequent_refusals_are_listed(server):
     assert [send("wrong", good) for _ in range(9)] == [401] * 9 and send(token, good, *[bad] * 9) == 200
     assert listed() == {}
     server.cli("limit", "set", "shop", "--stored-size", "1", check=0)
-    assert send(token, good) == 503 and set(listed()) == {"project_storage_full"}
+    assert send(token, good) == 503 and set(listed()) == {"project_storage_full", "size_limit_near"}
     server.cli("limit", "set", "shop", "--stored-size", "0", check=0)
     assert send("wrong", good) == 401 and send(token, good, bad) == 200
     assert listed() == {"capture_refused": "10 of 13 in the last 5 minutes",
