@@ -42,8 +42,11 @@
 #include "store/copy.h"
 #include "store/store.h"
 #include "term/output.h"
+#include "term/pause.h"
 #include "term/version.h"
 #include "json/read.h"
+
+#define SERVER_PAUSE_MS 100
 
 /* ---- the server ---- */
 
@@ -171,7 +174,16 @@ static int copy_cut(struct backup *b, struct journal_cut *cut, struct err *e)
 int backup_journal(struct backup *b, struct err *e)
 {
     struct journal_cut cut;
-    int r = cut_open(b->data, b->live ? ask_frontier : NULL, b, &cut, e);
+    uint64_t deadline_ns = os_clock_mono_ns() + b->target.retry_s * NS_PER_S;
+    int r = find_server(b, e);
+    r = r != 0 ? r : cut_open(b->data, b->live ? ask_frontier : NULL, b, &cut, e);
+    /* A server holds the lock before it listens, and after it has stopped listening. */
+    while (r == ERR_CONNECT && os_clock_mono_ns() < deadline_ns) {
+        pause_ms(SERVER_PAUSE_MS);
+        (void)os_close(b->data_fd);
+        r = find_server(b, e);
+        r = r != 0 ? r : cut_open(b->data, b->live ? ask_frontier : NULL, b, &cut, e);
+    }
     if (r == 0) {
         r = copy_cut(b, &cut, e);
         cut_close(&cut);
@@ -256,6 +268,18 @@ static int copy_stores(struct backup *b, struct err *e)
     return r == 0 ? copy_key(b, e) : r;
 }
 
+/* The last intact backup may have the only good copy of a damaged file. A bucket retains it too, as
+ * its latest verified one. */
+static int check_files(struct backup *b, struct err *e)
+{
+    int r = backup_prove_files(b->tree, b->options.quick, &b->violations, e);
+    b->about.file_violations = b->violations.count;
+    if (b->violations.count > 0 && !b->options.staging) {
+        b->about.last_intact = b->last.last_intact != 0 ? b->last.last_intact : b->last.number;
+    }
+    return r;
+}
+
 int backup_run(struct backup *b, const char *data, const char *dir,
                const struct client_target *target, const struct backup_options *options,
                struct err *e)
@@ -270,9 +294,6 @@ int backup_run(struct backup *b, const char *data, const char *dir,
         r = backup_begin(b, dir, e);
     }
     if (r == 0) {
-        r = find_server(b, e);
-    }
-    if (r == 0) {
         r = copy_stores(b, e);
     }
     if (r == 0 && options->quick && backup_extend_position(b)) {
@@ -281,6 +302,9 @@ int backup_run(struct backup *b, const char *data, const char *dir,
     } else if (r == 0) {
         r = backup_prove(b->tree, &b->about, &b->last, &history_continues, e);
         r = r == ERR_CORRUPT ? backup_add_remedy(e) : r;
+    }
+    if (r == 0) {
+        r = check_files(b, e);
     }
     if (r == 0) {
         r = backup_check_engine(b, e);

@@ -38,6 +38,12 @@ struct backup_options {
     bool quick;    /* trust the previous copy, and verify only the history appended since */
 };
 
+/* Damage to uploads and their records, which does not prevent a backup of everything else. */
+struct file_violations {
+    uint64_t count;
+    struct buf text; /* one line each, up to a limit */
+};
+
 struct backup {
     struct backup_options options;
     struct backup_about last; /* the previous backup; number 0 if there is none */
@@ -59,6 +65,7 @@ struct backup {
     bool named;     /* the list may name the new tree: it stays, whatever fails */
     uint64_t moved; /* bytes, for progress */
     uint64_t copied_files, copied_bytes, kept_files, kept_bytes;
+    struct file_violations violations;
     bool engine_expected;    /* the server runs an engine, which may still be starting */
     struct err engine_error; /* why the engine's data was left out */
 };
@@ -89,7 +96,9 @@ enum backup_kind {
 #define BACKUP_ALL UINT64_MAX
 int backup_copy(struct backup *b, const char *path, enum backup_kind kind, uint64_t limit,
                 struct backup_entry *out, bool *kept, struct err *e) MUST_CHECK;
-/* The same of DATA/from. */
+/* Whether the last backup has a file of this name and size. */
+bool backup_knows(const struct backup *b, const char *path, uint64_t size);
+/* As backup_copy, of DATA/from. */
 int backup_copy_from(struct backup *b, const char *from, const char *path, enum backup_kind kind,
                      uint64_t limit, struct backup_entry *out, bool *kept,
                      struct err *e) MUST_CHECK;
@@ -145,11 +154,17 @@ int backup_prove_parts(const char *tree, struct err *e) MUST_CHECK;
 int backup_add_remedy(struct err *e) MUST_CHECK;
 
 /* ---- backup_prove.c ---- */
-/* What `tallyman verify` checks, of a directory that nobody works on; fills the position.
+/* What `tallyman verify` checks but for files, of a directory nobody works on; fills the position.
  * *includes is true if the history passes through the position of `earlier`. ERR_CORRUPT: the first
  * violation. */
 int backup_prove(const char *data, struct backup_about *about, const struct backup_about *earlier,
                  bool *includes, struct err *e) MUST_CHECK;
+
+/* Checks the files, and adds what it finds to *found. */
+int backup_prove_files(const char *data, bool sizes_only, struct file_violations *found,
+                       struct err *e) MUST_CHECK;
+/* Prints and counts a violation, unless the id before its colon has one already. */
+void backup_add_violation(struct file_violations *found, const char *text);
 
 /* ---- backup_extend.c ---- */
 /* Fills the position of the new copy. False if its history cannot be shown to continue the previous

@@ -20,6 +20,8 @@
 #include "backup/backup.h"
 #include "files/ledger/ledger.h"
 #include "files/package/deleted_project.h"
+#include "files/package/given_up.h"
+#include "files/package/package_load.h"
 #include "files/package/proof.h"
 #include "files/upload/upload.h"
 #include "os/os.h"
@@ -118,13 +120,45 @@ static int take_bytes(struct walk *w, const char *path)
     return named == 1 ? r : named;
 }
 
+static void leave_out(struct walk *w, const char *kind, const char *id, const char *why)
+{
+    char text[sizeof w->e->text + NAME_MAX_];
+    (void)snprintf(text, sizeof text, "%s %.64s: %s", kind, id, why);
+    backup_add_violation(&w->b->violations, text);
+}
+
+/* Later runs keep a copy by its name and size, so damaged bytes must never get in. */
+static int take_intact(struct walk *w, const char *path, uint64_t size, const char *blake3_hex,
+                       const char *kind, const char *id)
+{
+    char full[BACKUP_FULL_MAX];
+    struct os_stat st;
+    struct err why = {0};
+    bool kept = backup_knows(w->b, path, size) && backup_join(full, w->b->data, path, NULL) == 0 &&
+                os_stat(full, &st) == 0 && st.size == size;
+    if (kept || upload_check_content(w->b->data, path, size, blake3_hex, &why) != ERR_CORRUPT) {
+        return take_bytes(w, path);
+    }
+    if (backup_exists(w->b->data, path, NULL) == 1) { /* else it was purged meanwhile */
+        leave_out(w, kind, id, why.text);
+    }
+    return 0;
+}
+
 /* Of a merged package; an identity package has none. */
 static int take_payload(struct walk *w, struct slice package)
 {
     char path[NAME_MAX_ + 64];
     (void)snprintf(path, sizeof path, "%s/%.*s" DELIVERY_PAYLOAD_TAIL, w->folder, (int)package.len,
                    package.ptr);
-    return take_bytes(w, path);
+    static struct delivery_plan plan; /* large; a backup has one thread */
+    char id[DELIVERY_PACKAGE_LEN + 1];
+    (void)snprintf(id, sizeof id, "%.*s", (int)package.len, package.ptr);
+    if (backup_exists(w->b->data, path, NULL) != 1 ||
+        package_read_plan(w->b->tree, id, &plan, &(struct err){0}) != 0) {
+        return take_bytes(w, path);
+    }
+    return take_intact(w, path, plan.file[0].size, plan.file[0].digests.blake3, "package", id);
 }
 
 /* Manifest and payload come with their plan, which gets its name after them: one that has none yet
@@ -163,8 +197,15 @@ static int take_accepted(struct walk *w, const char *id)
         r = backup_take(w->b, path, BACKUP_SMALL, BACKUP_ALL, w->e);
         r = r == ERR_NOT_FOUND ? 0 : r;
     }
+    if (r != 0 || given_up_has(w->b->data, id)) {
+        return r;
+    }
+    struct receipt receipt;
     name_of(path, "uploads", id, "");
-    return r == 0 ? take_bytes(w, path) : r;
+    if (receipt_load(w->copied, slice_cstr(id), &receipt, &(struct err){0}) != 0) {
+        return take_bytes(w, path);
+    }
+    return take_intact(w, path, receipt.size_bytes, receipt.checksum, "receipt", id);
 }
 
 static int see_receipt(struct walk *w, const char *name)
@@ -271,7 +312,8 @@ static int take_partial(struct walk *w, const char *id)
             return r;
         }
     }
-    return err_set(w->e, ERR_STORE_BUSY, "upload %.8s... changes faster than it can be copied", id);
+    leave_out(w, "upload", id, "its unfinished file is shorter than its synced offset");
+    return 0;
 }
 
 static int see_upload(struct walk *w, const char *name)
@@ -350,14 +392,14 @@ static int copy_ledger(struct backup *b, struct err *e)
 
 static int make_folders(struct backup *b, bool *any, struct err *e)
 {
-    static const char *const folders[] = {DELETED_PROJECTS_FOLDER, "packages", "proofs", "receipts",
-                                          "uploads"};
+    static const char *const folders[] = {
+        DELETED_PROJECTS_FOLDER, GIVEN_UP_FOLDER, "packages", "proofs", "receipts", "uploads"};
     int r = 0;
     *any = true;
     for (size_t i = 0; i < sizeof folders / sizeof *folders && r == 0; i++) {
         r = backup_directory(b, folders[i], e);
         if (r == ERR_NOT_FOUND) {
-            *any = *any && i < 3; /* these are created on first use */
+            *any = *any && i < 4; /* these are created on first use */
             r = 0;
         }
     }
@@ -376,6 +418,9 @@ static int walk_all(struct walk *w)
     if (r == 0) {
         r = walk_folder(w, DELETED_PROJECTS_FOLDER, see_package);
     }
+    if (r == 0) {
+        r = walk_folder(w, GIVEN_UP_FOLDER, see_package);
+    }
     return r == 0 ? walk_folder(w, "proofs", see_proof) : r;
 }
 
@@ -384,6 +429,11 @@ static int copy_files(struct backup *b, struct err *e)
     struct walk w = {.b = b, .e = e};
     bool any;
     int r = backup_database(b, DELIVERY_FILE, e);
+    if (r == ERR_CORRUPT) { /* it can be rebuilt */
+        backup_drop(b, DELIVERY_FILE);
+        leave_out(&w, "index", DELIVERY_FILE, e->text);
+        r = 0;
+    }
     if (r == 0) {
         r = make_folders(b, &any, e);
     }

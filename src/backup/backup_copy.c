@@ -115,6 +115,12 @@ static const struct backup_known *find_known(const struct backup *b, const char 
                : bsearch(digest, b->known, b->known_count, sizeof *b->known, known_cmp);
 }
 
+bool backup_knows(const struct backup *b, const char *path, uint64_t size)
+{
+    const struct backup_known *known = find_known(b, path);
+    return known != NULL && known->size == size;
+}
+
 /* True: the tree has the last backup's file, and its bytes are what its list says. */
 static bool keep(struct backup *b, const char *path, const struct backup_known *known,
                  struct err *e)

@@ -312,6 +312,7 @@ void backup_free(struct backup *b)
     free(b->known);
     free(b->piece);
     buf_free(&b->directories);
+    buf_free(&b->violations.text);
     for (size_t i = 0; i < sizeof fds / sizeof *fds; i++) {
         if (fds[i] >= 0) {
             (void)os_close(fds[i]);

@@ -5,10 +5,12 @@
  * that normal operation never removes are checked. The signing key serves as the instance id: every
  * instance creates its own, and every backup includes it. */
 #include <fnmatch.h>
+#include <string.h>
 
 #include "backup/backup.h"
 #include "events/guard/inventory.h"
 #include "files/ledger/ledger.h"
+#include "files/package/given_up.h"
 #include "store/lineage.h"
 #include "store/store.h"
 #include "term/output.h"
@@ -66,6 +68,12 @@ static int is_kept(struct comparison *c, const struct backup_entry *entry, struc
     }
     const char *name = entry->path + strlen("receipts/");
     memcpy(id, name, strnlen(name, UPLOAD_ID_LEN));
+    /* A loss that this run has named does not displace the last intact backup. */
+    struct slice named = buf_slice(&c->b->violations.text);
+    if (given_up_has(c->b->tree, id) ||
+        (named.len > 0 && memmem(named.ptr, named.len, id, strlen(id)) != NULL)) {
+        return 1;
+    }
     r = ledger_open_read_only(&c->ledger, e);
     return r != 0 ? r : ledger_is_archived(&c->ledger, id, e);
 }

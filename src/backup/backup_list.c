@@ -131,6 +131,10 @@ static void put_about(struct buf *b, const struct backup_about *a)
     if (a->keep > 1) {
         put_number(b, "keep", a->keep);
     }
+    if (a->file_violations > 0) {
+        put_number(b, "file_violations", a->file_violations);
+        put_number(b, "last_intact", a->last_intact);
+    }
 }
 
 int backup_writer_sync(struct backup_writer *w, const struct backup_about *about, struct err *e)
@@ -276,6 +280,8 @@ static bool tree_ok(const char *tree)
 static bool get_about(struct slice object, struct backup_about *a)
 {
     (void)get_number(object, "keep", &a->keep); /* optional */
+    (void)get_number(object, "file_violations", &a->file_violations);
+    (void)get_number(object, "last_intact", &a->last_intact);
     return get_number(object, "number", &a->number) &&
            get_text(object, "tree", a->tree, sizeof a->tree) && tree_ok(a->tree) &&
            get_text(object, "made_at", a->made_at, sizeof a->made_at) &&

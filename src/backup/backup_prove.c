@@ -1,16 +1,21 @@
 /* backup: the proof of a copy: what `tallyman verify` does, on a directory that nobody works on.
  *
  * So it is complete, never cut short, and whatever is wrong is an error: a backup that does not
- * verify is not committed, and a restore that does not is not taken into service. */
+ * verify is not committed, and a restore that does not is not taken into service. Damage to
+ * uploads is the exception: it concerns one file, so the backup names it and holds the rest. */
 #include <stdio.h>
 #include <string.h>
 
 #include "backup/backup.h"
 #include "backup/data_loss.h"
+#include "files/upload/upload.h"
 #include "files/verify/verify.h"
 #include "history/journal/verify/verify.h"
 #include "store/verify/verify.h"
+#include "term/output.h"
 #include "term/progress.h"
+
+#define VIOLATIONS_BYTES (64u << 10)
 
 /* The first violation, and how many. */
 struct proof {
@@ -18,6 +23,7 @@ struct proof {
     char first[200];
     const struct backup_about *earlier;
     bool includes_earlier;
+    struct file_violations *files;
 };
 
 static void on_batch(void *ctx, const struct verify_batch *batch)
@@ -78,14 +84,37 @@ static int prove_queue(const char *data, struct proof *p, struct err *e)
                : r;
 }
 
-static int prove_artifacts(const char *data, struct proof *p, struct err *e)
+void backup_add_violation(struct file_violations *found, const char *text)
 {
+    size_t subject = strcspn(text, ":") + 1;
+    if (subject > UPLOAD_ID_LEN && found->text.len > 0 &&
+        memmem(found->text.ptr, found->text.len, text, subject) != NULL) {
+        return;
+    }
+    found->count++;
+    if (found->text.len < VIOLATIONS_BYTES) {
+        buf_printf(&found->text, "%s\n", text);
+        output_error("backup", "incomplete: %s", text);
+    }
+}
+
+static void on_file_violation(void *ctx, const char *text)
+{
+    struct proof *p = ctx;
+    backup_add_violation(p->files, text);
+}
+
+int backup_prove_files(const char *data, bool sizes_only, struct file_violations *found,
+                       struct err *e)
+{
+    struct proof p = {.files = found};
     struct artifact_verify_result result;
-    const struct artifact_verify_hooks hooks = {on_violation, on_remnant, on_progress, p};
-    progress_start(&p->progress, "verify artifacts", PROGRESS_BYTES, 0);
+    const struct artifact_verify_hooks hooks = {on_file_violation, on_remnant, on_progress, &p,
+                                                sizes_only};
+    progress_start(&p.progress, "verify artifacts", PROGRESS_BYTES, 0);
     int r = artifact_verify(data, &hooks, &result, e);
-    return r == 0 && result.violations > 0 ? err_set(e, ERR_CORRUPT, "artifacts: %.200s", p->first)
-                                           : r;
+    progress_end();
+    return r;
 }
 
 int backup_prove(const char *data, struct backup_about *about, const struct backup_about *earlier,
@@ -99,9 +128,6 @@ int backup_prove(const char *data, struct backup_about *about, const struct back
     }
     if (r == 0) {
         r = prove_queue(data, &p, e);
-    }
-    if (r == 0) {
-        r = prove_artifacts(data, &p, e);
     }
     if (r == 0) {
         r = backup_prove_parts(data, e);

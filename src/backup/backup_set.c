@@ -138,7 +138,7 @@ int backup_retain_last(struct backup *b, struct err *e)
     char path[BACKUP_FULL_MAX];
     struct backup_writer writer = {.fd = -1};
     struct backup_about last;
-    if (b->last.number == 0 || b->about.keep <= 1) {
+    if (b->last.number == 0 || (b->about.keep <= 1 && b->about.last_intact != b->last.number)) {
         return 0;
     }
     int r = backup_join(temp, b->tree, BACKUP_LIST, e);
@@ -165,7 +165,7 @@ static int remove_expired_list(void *ctx, const char *name)
     const struct pruning *p = ctx;
     char path[BACKUP_FULL_MAX];
     uint64_t number = backup_number_in(name, "backup-", ".json");
-    if (number == 0 || number >= p->latest->number ||
+    if (number == 0 || number >= p->latest->number || number == p->latest->last_intact ||
         p->latest->number - number < p->latest->keep) {
         return 0;
     }

@@ -74,10 +74,17 @@ int backup_verify(const char *dir, uint64_t number, struct backup_about *about, 
 int backup_verify_contents(const char *data, const struct backup_about *listed, struct err *e)
 {
     struct backup_about found = {0};
+    struct file_violations files = {0};
     bool includes = false;
     int r = backup_prove(data, &found, listed, &includes, e);
     if (r == 0 && (!includes || found.events != listed->events)) {
         return err_set(e, ERR_CORRUPT, "the journal does not end at the backup's position");
     }
+    r = r != 0 ? r : backup_prove_files(data, false, &files, e);
+    if (r == 0 && files.count > 0 && listed->file_violations == 0) {
+        r = err_set(e, ERR_CORRUPT, "the copy failed verification: artifacts: %.*s",
+                    (int)files.text.len - 1, files.text.len > 0 ? files.text.ptr : "");
+    }
+    buf_free(&files.text);
     return r;
 }

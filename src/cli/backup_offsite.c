@@ -3,6 +3,7 @@
 #include "cli/backup_offsite.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 
 #include "base/backoff.h"
 #include "cli/backup_location.h"
@@ -34,6 +35,7 @@ static void print_json(const char *url, const struct offsite_result *r)
     jw_uint(&b, "sent_objects", r->sent_objects);
     jw_uint(&b, "sent_bytes", r->sent_bytes);
     jw_uint(&b, "repaired_objects", r->repaired_objects);
+    jw_uint(&b, "file_violations", r->about.file_violations);
     jw_cstr(&b, "engine", r->about.engine);
     jw_end_object(&b);
     buf_put_char(&b, '\n');
@@ -41,22 +43,53 @@ static void print_json(const char *url, const struct offsite_result *r)
     buf_free(&b);
 }
 
-static void print_result(const char *url, const struct offsite_result *r, bool json)
+static void describe_faults(const struct offsite_result *r, char out[BACKUP_WARNING_BYTES])
 {
+    const struct {
+        bool present;
+        const char *text;
+    } faults[] = {
+        {r->about.file_violations > 0, BACKUP_FILES_WARNING},
+        {(r->faults & FAULT_VANISHED) != 0, "backups have vanished from the bucket"},
+        {(r->faults & FAULT_DAMAGED) != 0,
+         "objects in the bucket were missing or damaged, so older backups may be unusable"},
+        {(r->faults & (FAULT_VANISHED | FAULT_DAMAGED)) != 0,
+         "check its lifecycle rules and who can write to it"},
+        {(r->faults & FAULT_UNDELETED) != 0,
+         "expired backups could not be deleted, so erased data stays in the bucket"}};
+    int n = 0;
+
+    out[0] = '\0';
+    for (size_t i = 0; i < sizeof faults / sizeof *faults; i++) {
+        if (faults[i].present) {
+            n += snprintf(out + n, BACKUP_WARNING_BYTES - (size_t)n, "%s%s", n > 0 ? "; " : "",
+                          faults[i].text);
+        }
+    }
+}
+
+static void print_result(const char *url, const struct offsite_result *r, const char *warning,
+                         bool json)
+{
+    const char *kind = r->full ? "verified" : "incremental";
+
     if (json) {
         print_json(url, r);
     } else {
         output_printf("backup %" PRIu64 " in %s, %s: %" PRIu64 " files, %" PRIu64
                       " bytes; sent %" PRIu64 " bytes in %" PRIu64 " objects\n",
-                      r->about.number, url, r->full ? "verified" : "incremental", r->about.files,
-                      r->about.bytes, r->sent_bytes, r->sent_objects);
+                      r->about.number, url, r->about.file_violations > 0 ? "incomplete" : kind,
+                      r->about.files, r->about.bytes, r->sent_bytes, r->sent_objects);
     }
     if (r->repaired_objects > 0) {
-        output_error(VERB,
-                     "replaced %" PRIu64
-                     " damaged objects; run `tallyman verify --backup` to check "
-                     "the rest",
-                     r->repaired_objects);
+        output_error(VERB, "replaced %" PRIu64 " missing or damaged objects", r->repaired_objects);
+    }
+    if (warning[0] != '\0') {
+        output_error(VERB, "%s", warning);
+    }
+    if (r->versioned && r->full) {
+        output_error(VERB, "the bucket is versioned: deleted and erased data stays in it unless a "
+                           "lifecycle rule expires noncurrent versions");
     }
     if (r->prune_error.code != 0) {
         output_error(VERB, "expired backups remain in the bucket: %s", r->prune_error.text);
@@ -95,12 +128,14 @@ int backup_offsite(const struct offsite_job *job, const char *data,
 
         if (r == 0) {
             uint64_t stale_ms = plan_after_success(&s, every_ms, result.full, took_ms);
-            if (backup_record_success(data, BACKUP_OFFSITE, result.started_ms, stale_ms,
+            char warning[BACKUP_WARNING_BYTES];
+            describe_faults(&result, warning);
+            if (backup_record_success(data, BACKUP_OFFSITE, result.started_ms, stale_ms, warning,
                                       &unrecorded) != 0) {
                 output_error(VERB, "the status will not show this backup: %s", unrecorded.text);
             }
             offsite_fetch_sweep(data);
-            print_result(job->target.url, &result, json);
+            print_result(job->target.url, &result, warning, json);
         } else {
             s.gap_ms = took_ms + backoff_ms(++s.failures, RETRY_MIN_MS, every_ms);
             output_error(VERB, "%s", e.text);
@@ -110,7 +145,8 @@ int backup_offsite(const struct offsite_job *job, const char *data,
             }
         }
         if (every_ms == 0 || !output_flush()) {
-            return r == 0 ? EXIT_DONE : backup_exit_code(r);
+            int made = result.about.file_violations > 0 ? EXIT_LEFT_OUT : EXIT_DONE;
+            return r == 0 ? made : backup_exit_code(r);
         }
         pause_ms(s.gap_ms > took_ms ? s.gap_ms - took_ms : 0);
     }

@@ -53,7 +53,7 @@ static int run(const char *data)
                   counts.delivered, counts.undelivered, counts.unfinished);
     if (counts.untraced > 0) {
         output_printf("Receipts without a file or a delivery: %" PRIu64
-                      ". They are still served.\n",
+                      ". They are still served, and their files are given up.\n",
                       counts.untraced);
     }
     output_printf("Start the server, and create each project under the name it had in Canner.\n"

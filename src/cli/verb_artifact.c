@@ -198,6 +198,9 @@ static bool print_lines(struct slice artifact)
         print_purge(local);
         output_put(SLICE("\n"));
     }
+    if (has(artifact, "given_up")) {
+        print_line("given up", artifact, "yes\n");
+    }
     if (has(artifact, "release")) {
         print_line("released", api_text(artifact, "release"), "{released_at}\n");
     }
@@ -213,7 +216,8 @@ static bool settled(struct slice artifact, bool *verified)
         state = api_text(delivery, "state");
     }
     *verified = slice_eq(state, SLICE("verified")) || has(artifact, "archive");
-    return *verified || slice_eq(state, SLICE("parked")) || has(artifact, "adopted");
+    return *verified || slice_eq(state, SLICE("parked")) || has(artifact, "adopted") ||
+           has(artifact, "given_up");
 }
 
 /* Says it once, also while the command waits. */

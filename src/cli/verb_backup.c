@@ -64,6 +64,7 @@ static void print_json(const struct backup *k)
     put_member(&b, "copied_bytes", k->copied_bytes);
     put_member(&b, "kept_files", k->kept_files);
     put_member(&b, "kept_bytes", k->kept_bytes);
+    put_member(&b, "file_violations", a->file_violations);
     json_put_name(&b, "engine");
     json_put_string(&b, slice_cstr(a->engine));
     json_put_name(&b, "same_file_system");
@@ -79,8 +80,8 @@ static void print_lines(const struct backup *k)
     char id[UUID_TEXT_LEN];
     hex_encode(hex, a->head, SHA256_LEN);
     uuid_text(id, &a->last_id);
-    output_printf("backup %llu of %s in %s/%s, verified\n", (unsigned long long)a->number, k->data,
-                  k->dir, a->tree);
+    output_printf("backup %llu of %s in %s/%s, %s\n", (unsigned long long)a->number, k->data,
+                  k->dir, a->tree, a->file_violations > 0 ? "incomplete" : "verified");
     output_printf("position: %llu events", (unsigned long long)a->events);
     if (!a->empty) {
         output_printf(", the last is %.36s", id);
@@ -99,14 +100,15 @@ static void print_lines(const struct backup *k)
 /* For the server's status. The directory may be read-only, so a failure here is not reported. */
 static void record(const struct backup *k, uint64_t started_ms, const char *failure)
 {
+    const char *warning = k->about.file_violations > 0 ? BACKUP_FILES_WARNING : "";
     struct err ignored;
     if (backup_exists(k->data, "lock", NULL) != 1) {
         return; /* no server has used it */
     }
     os_create_files_as_owner_of(k->data);
-    ignored.code = failure != NULL
-                       ? backup_record_failure(k->data, BACKUP_LOCAL, failure, &ignored)
-                       : backup_record_success(k->data, BACKUP_LOCAL, started_ms, 0, &ignored);
+    ignored.code = failure != NULL ? backup_record_failure(k->data, BACKUP_LOCAL, failure, &ignored)
+                                   : backup_record_success(k->data, BACKUP_LOCAL, started_ms, 0,
+                                                           warning, &ignored);
 }
 
 static int run(const char *dir, const char *data, const struct client_target *target,
@@ -133,6 +135,10 @@ static int run(const char *dir, const char *data, const struct client_target *ta
     }
     if (r != ERR_USAGE && r != ERR_LOCKED) {
         record(&b, started_ms, r != 0 ? e.text : code == EXIT_LEFT_OUT ? left_out : NULL);
+    }
+    if (r == 0 && b.about.file_violations > 0) {
+        output_error(VERB, BACKUP_FILES_WARNING);
+        code = EXIT_LEFT_OUT;
     }
     backup_free(&b);
     return code;
@@ -215,7 +221,8 @@ int verb_backup(int argc, char **argv)
                  "Later runs copy only what is new. They refuse a data directory that belongs to\n"
                  "another instance or has lost data that the latest backup holds.\n"
                  "Exit code 3: the copy or the latest backup is damaged.\n"
-                 "Exit code 4: the backup is complete except for the embedded engine's data.\n",
+                 "Exit code 4: the backup was made without damaged files, or without the engine's "
+                 "data.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};

@@ -55,19 +55,33 @@ static void collect(void *ctx, struct slice item)
     buf_put_char(&v->ids, '\0');
 }
 
-/* action: retry or identity. */
-static bool ask_one(struct park_verb *v, const char *action, const char *id, int *code)
+static const struct action {
+    const char *name, *operation, *outcome;
+} actions[] = {{"retry", "retry-artifact", "a retry was requested"},
+               {"identity", "send-artifact-alone", "an identity package was requested"},
+               {"give-up", "give-up-artifact", "given up; any bytes stay in uploads/"}};
+
+static const struct action *find_action(const char *name)
 {
-    bool retry = strcmp(action, "retry") == 0;
-    struct command c = {operation_find(retry ? "retry-artifact" : "send-artifact-alone"),
-                        .target = v->target, .values = {id}};
+    for (size_t i = 0; i < sizeof actions / sizeof *actions; i++) {
+        if (strcmp(actions[i].name, name) == 0) {
+            return &actions[i];
+        }
+    }
+    return NULL;
+}
+
+static bool ask_one(struct park_verb *v, const char *name, const char *id, int *code)
+{
+    const struct action *action = find_action(name);
+    struct command c = {operation_find(action->operation), .target = v->target, .values = {id}};
     struct client_answer answer;
 
     *code = command_send(&c, &answer);
     if (*code == EXIT_DONE) {
         bool check = api_text(buf_slice(&answer.body), "check_first").len > 0;
 
-        output_printf("%s: %s was requested%s\n", id, retry ? "a retry" : "an identity package",
+        output_printf("%s: %s%s\n", id, action->outcome,
                       check ? "; the file is verified, and is sent again only if a check of the "
                               "destination fails"
                             : "");
@@ -148,12 +162,11 @@ static int run(struct park_verb *v, const struct args *args)
     if (strcmp(what, "retry") == 0 && !v->json && v->all && ids == 0) {
         return retry_all(v);
     }
-    if ((strcmp(what, "retry") == 0 || strcmp(what, "identity") == 0) && !v->json && !v->all &&
-        ids > 0 && v->list.project == NULL) {
+    if (find_action(what) != NULL && !v->json && !v->all && ids > 0 && v->list.project == NULL) {
         return ask_named(v, args);
     }
-    output_error(VERB, "expected list [PROJECT], retry ID..., retry [PROJECT] --all or identity "
-                       "ID...; --json goes with list");
+    output_error(VERB, "expected list [PROJECT], retry ID..., retry [PROJECT] --all, identity "
+                       "ID... or give-up ID...; --json goes with list");
     return EXIT_USAGE;
 }
 
@@ -174,13 +187,14 @@ int verb_park(int argc, char **argv)
     };
     const struct arg_verb verb = {
         .name = VERB,
-        .operands = "list|retry|identity [ID...]",
+        .operands = "list|retry|identity|give-up [ID...]",
         .about =
             "Manages files whose delivery needs operator action. list shows the cause and the "
             "remedy.\n"
             "retry makes another attempt with the project's current settings. A verified file is\n"
             "checked at its destination first, and sent again unless it is intact.\n"
             "identity delivers a file unmerged when it cannot be joined with others.\n"
+            "give-up stops delivering, verifying and backing up a lost, damaged or parked file.\n"
             "list and retry --all take a PROJECT instead of IDs.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,

@@ -118,7 +118,7 @@ static void on_artifact_progress(void *ctx, uint64_t done, uint64_t total)
 static int check_artifacts(const char *data, struct artifact_report *a, struct err *e)
 {
     const struct artifact_verify_hooks hooks = {on_artifact_violation, on_artifact_remnant,
-                                                on_artifact_progress, a};
+                                                on_artifact_progress, a, false};
     progress_start(&a->progress, "verify artifacts", PROGRESS_BYTES, 0);
     int r = artifact_verify(data, &hooks, &a->result, e);
     progress_end();

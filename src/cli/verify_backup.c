@@ -29,6 +29,7 @@ static void put_json(struct buf *b, const struct backup_about *a, const char *vi
     json_put_string(b, slice_cstr(a->made_at));
     json_put_name(b, "engine");
     json_put_string(b, slice_cstr(a->engine));
+    buf_printf(b, ",\"file_violations\":%llu", (unsigned long long)a->file_violations);
     if (violation != NULL) {
         json_put_name(b, "violation");
         json_put_string(b, slice_cstr(violation));
@@ -51,10 +52,11 @@ static int verify_one(const char *dir, uint64_t *number, struct report *report, 
     if (report->json) {
         put_json(&report->rows, &a, r == 0 ? NULL : e->text);
     } else if (r == 0) {
-        output_printf("backup %llu of %s: ok, %llu history events, %llu files, %llu bytes%s\n",
+        output_printf("backup %llu of %s: ok, %llu history events, %llu files, %llu bytes%s%s\n",
                       (unsigned long long)a.number, a.made_at, (unsigned long long)a.events,
                       (unsigned long long)a.files, (unsigned long long)a.bytes,
-                      strcmp(a.engine, "left_out") == 0 ? ", without the engine's data" : "");
+                      strcmp(a.engine, "left_out") == 0 ? ", without the engine's data" : "",
+                      a.file_violations > 0 ? ", without files that were damaged" : "");
     } else if (a.number == 0) {
         output_printf("violation: latest backup: %s\n", e->text);
     } else {

@@ -414,6 +414,9 @@ static enum step judge_delivery(struct tus_upload *u, const struct tus_answer *a
         (void)err_set(&u->err, ERR_REFUSED, "the server sent an invalid file status");
         return FAILED;
     }
+    if (json_member(buf_slice(&a->body), SLICE("given_up"), &cause)) {
+        (void)snprintf(state, sizeof state, "given up");
+    }
     if (json_type_of(delivery) == JSON_OBJECT) {
         (void)json_member_text(delivery, SLICE("state"), state, sizeof state);
         (void)json_member_text(delivery, SLICE("error"), error, sizeof error);
@@ -426,9 +429,10 @@ static enum step judge_delivery(struct tus_upload *u, const struct tus_answer *a
     }
     (void)err_set(&u->err, ERR_REFUSED, "accepted as %.40s, but its delivery is %s%s%.200s",
                   u->session.object_id, state, error[0] != '\0' ? ": " : "", error);
-    return strcmp(state, "verified") == 0 ? ACCEPTED
-           : strcmp(state, "parked") == 0 ? FAILED
-                                          : AT_ONCE;
+    if (strcmp(state, "parked") == 0 || strcmp(state, "given up") == 0) {
+        return FAILED;
+    }
+    return strcmp(state, "verified") == 0 ? ACCEPTED : AT_ONCE;
 }
 
 enum tus_end tus_await_verified(struct tus_upload *u)

@@ -1,6 +1,8 @@
 /* A record is one JSON object. One that is missing or unreadable counts as no backup. */
 #include "store/backup_record.h"
 
+#include <stdio.h>
+
 #include "base/metrics.h"
 #include "base/problem.h"
 #include "base/timefmt.h"
@@ -28,12 +30,20 @@ static const struct problem_kind stale = {
     .code = "backup_stale",
     .title = "The last good backup is too old",
     .remedy = "Check the job that runs `tallyman backup`, for example with `systemctl status "
-              "tallyman-backup`." DISMISS};
+              "tallyman-backup`." DISMISS,
+    .critical = true};
+
+static const struct problem_kind impaired = {
+    .code = "backup_impaired",
+    .title = "The last backup was made, but found a fault",
+    .remedy = "Fix the cause given here. A fault of a bucket is listed until the next full run, "
+              "which `tallyman backup --verify-every 0` starts."};
 
 struct record {
     uint64_t started_ms; /* of the last good backup; 0: none */
     uint64_t stale_ms;
     char error[1024]; /* of a later run */
+    char warning[BACKUP_WARNING_BYTES];
 };
 
 static uint64_t time_in(struct slice object, const char *name)
@@ -64,6 +74,9 @@ static void load(const char *data, enum backup_place place, struct record *out)
     if (!json_member_text(object, SLICE("error"), out->error, sizeof out->error)) {
         out->error[0] = '\0';
     }
+    if (!json_member_text(object, SLICE("warning"), out->warning, sizeof out->warning)) {
+        out->warning[0] = '\0';
+    }
 }
 
 static int save(const char *data, enum backup_place place, const struct record *record,
@@ -75,6 +88,7 @@ static int save(const char *data, enum backup_place place, const struct record *
     jw_uint(&b, "started_ms", record->started_ms);
     jw_uint(&b, "stale_ms", record->stale_ms);
     jw_cstr(&b, "error", error);
+    jw_cstr(&b, "warning", record->warning);
     jw_end_object(&b);
     int r = b.failed ? err_set(e, ERR_NO_MEMORY, "out of memory")
                      : os_replace_in(data, files[place], buf_slice(&b), e);
@@ -83,12 +97,13 @@ static int save(const char *data, enum backup_place place, const struct record *
 }
 
 int backup_record_success(const char *data, enum backup_place place, uint64_t started_ms,
-                          uint64_t stale_ms, struct err *e)
+                          uint64_t stale_ms, const char *warning, struct err *e)
 {
     struct record record;
 
     load(data, place, &record);
     record.started_ms = started_ms;
+    (void)snprintf(record.warning, sizeof record.warning, "%s", warning);
     record.stale_ms = stale_ms != 0 ? stale_ms : record.stale_ms;
     return save(data, place, &record, "", e);
 }
@@ -132,6 +147,11 @@ static void update_problems(const struct record *record, const char *name, uint6
         problem_raise(&failing, name, "%s", record->error);
     } else {
         problem_clear(&failing, name);
+    }
+    if (record->warning[0] != '\0') {
+        problem_raise(&impaired, name, "%s", record->warning);
+    } else {
+        problem_clear(&impaired, name);
     }
     if (record->started_ms != 0 && now_ms > due_ms) {
         timefmt_ms(started, record->started_ms);

@@ -6,11 +6,17 @@
 #include "base/buf.h"
 #include "base/err.h"
 
+#define BACKUP_WARNING_BYTES 512
+#define BACKUP_FILES_WARNING                                                                     \
+    "damaged or missing files were left out: restore each that `tallyman verify` names, or run " \
+    "`tallyman park give-up ID`"
+
 enum backup_place { BACKUP_LOCAL, BACKUP_OFFSITE, BACKUP_PLACES };
 
-/* `stale_ms` is the age at which a schedule is overdue, or 0 without a schedule. */
+/* `stale_ms` is the age at which a schedule is overdue, or 0 without a schedule. `warning` says
+ * what is wrong although the backup was made, or is "". */
 int backup_record_success(const char *data, enum backup_place place, uint64_t started_ms,
-                          uint64_t stale_ms, struct err *e) MUST_CHECK;
+                          uint64_t stale_ms, const char *warning, struct err *e) MUST_CHECK;
 /* Keeps the time of the last success. */
 int backup_record_failure(const char *data, enum backup_place place, const char *cause,
                           struct err *e) MUST_CHECK;

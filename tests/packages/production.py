@@ -112,7 +112,7 @@ def scrape():
     with running("env", f"SSL_CERT_FILE={AUTHORITY}/root.crt", "prometheus", "--storage.tsdb.path=/tmp/prometheus",
                  "--config.file=/etc/prometheus/prometheus.yml"):
         eventually(lambda: sh(query('tallyman_offsite_age_seconds{job="tallyman"} > 0')), "a scrape")
-        assert "TallymanBackupStale" in sh("curl -fsS 127.0.0.1:9090/api/v1/rules")
+        assert "TallymanCriticalProblem" in sh("curl -fsS 127.0.0.1:9090/api/v1/rules")
 
 
 def state(receipts):
@@ -167,8 +167,8 @@ def restore(_minio):
     steps, resume = blocks("Restore on a new machine")
     sh(steps)
     wait_until_public()
-    eventually(lambda: backups() == 1, "a backup of the restored server")
     sh(resume)
+    eventually(lambda: backups() == 1, "a backup of the restored server")
     eventually(events, "the engine")
     assert state(receipts) == promised
     sh(f"tallyman artifact {receipts[1]['object_id']} --wait 120; cmp reel-2.mov /var/spool/tallyman/*/reel-2.mov")

@@ -15,6 +15,7 @@
 #include "files/ledger/ledger.h"
 #include "files/package/deleted_project.h"
 #include "files/package/delivery.h"
+#include "files/package/given_up.h"
 #include "files/package/request.h"
 #include "files/upload/upload.h"
 #include "os/os.h"
@@ -29,6 +30,7 @@ struct look {
     char id[UPLOAD_ID_LEN + 1];
     bool declared; /* info is there; offset and expires_ms, too, when it is not accepted */
     bool accepted;
+    bool given_up;
     bool admin;           /* may see the server's paths, and errors of other files */
     bool local;           /* uploads/ID is there */
     bool retry_pending;   /* the delivery's state predates a requested retry */
@@ -128,13 +130,14 @@ static int read_all(struct look *l, struct delivery_look *views)
     if (info != 0 && !(l->accepted && (info == ERR_NOT_FOUND || info == ERR_CORRUPT))) {
         return info;
     }
+    l->given_up = given_up_has(l->m->data, l->id);
     r = read_files(l);
     if (r == 0 && l->accepted && read_delivery(l, views, &e) != 0) {
         memset(&l->delivery, 0, sizeof l->delivery);
         l->delivery_unread = true;
         log_line(LOG_WARN, "manage", "read the delivery of an artifact: %s", e.text);
     }
-    if (l->accepted && l->info.adopted[0] == '\0' &&
+    if (l->accepted && l->info.adopted[0] == '\0' && !l->given_up &&
         (l->delivery.verified_at == 0 || l->retry_pending)) {
         paused_read(l->m->data, &l->paused);
     }
@@ -304,6 +307,9 @@ static void put_artifact(struct buf *b, const struct look *l)
     if (l->declared && l->info.adopted[0] != '\0') {
         jw_raw(b, "adopted", slice_cstr(l->info.adopted));
     }
+    if (l->given_up) {
+        jw_bool(b, "given_up", true);
+    }
     if (l->delivery_unread) {
         jw_text(b, "delivery_error", SLICE(DELIVERY_FILE " cannot be read now"));
     }
@@ -448,6 +454,7 @@ static const struct field artifact[] = {
     FIELD(OBJECT, "delivery", "State, destination and package", .nullable = true),
     FIELD(TEXT, "delivery_error", "Why the delivery cannot be shown", .optional = true),
     FIELD(OBJECT, "adopted", "Where and when Canner delivered it", .optional = true),
+    FIELD(BOOL, "given_up", "True if the operator has given the file up", .optional = true),
     FIELD(OBJECT, "local", "The copy on this server"),
     FIELD(OBJECT, "release", "When it was released", .nullable = true),
     FIELD(OBJECT, "archive", "Null; an archived file gets 410 with record and archive",

@@ -9,8 +9,11 @@
  * are 429; a disk that fails is 500, and nothing was promised. */
 #include "api/api.h"
 
+#include <stdio.h>
+
 #include "base/log.h"
 #include "files/package/delivery.h"
+#include "files/package/given_up.h"
 #include "files/package/request.h"
 
 #define SHOWN_ID 8
@@ -71,6 +74,9 @@ static int leave_request(struct call *call, enum request_kind kind, struct err *
         r = check_retry(m->data, id, &verified, e);
     }
     memcpy(request.object_id, id.ptr, UPLOAD_ID_LEN);
+    if (r == 0 && given_up_has(m->data, request.object_id)) {
+        return err_set(e, ERR_CONFLICT, "the file was given up; upload it with `tallyman put`");
+    }
     r = r != 0 ? r : request_put(m->data, &request, e);
     if (r == 0) {
         log_line(LOG_INFO, "manage", "%s of %.*s was requested",
@@ -94,11 +100,64 @@ static int send_alone(struct call *call, struct err *e)
     return leave_request(call, REQUEST_IDENTITY, e);
 }
 
+/* A file that can still reach its destination is not given up. */
+static int check_lost(const struct manage *m, const char *id, struct err *e)
+{
+    char name[sizeof "uploads/" + UPLOAD_ID_LEN];
+    struct delivery_view v = {0};
+    struct upload_info info;
+    struct receipt receipt;
+    int r = delivery_view_read(m->data, slice_cstr(id), &v, e);
+
+    if (r != 0 || (v.known && v.state == DELIVERY_PARKED) || given_up_has(m->data, id)) {
+        return r;
+    }
+    r = receipt_load(m->uploads, slice_cstr(id), &receipt, e);
+    if (r == ERR_NOT_FOUND && !v.known) {
+        return err_set(e, r, "there is no such artifact");
+    }
+    if (v.built && v.state != DELIVERY_VERIFIED && strcmp(v.packager, "identity") != 0) {
+        return err_set(e, ERR_CONFLICT, "the file is in a package that is still being delivered");
+    }
+    if (r == 0 && v.purged_at == 0) {
+        (void)snprintf(name, sizeof name, "uploads/%s", id);
+        r = upload_load(m->uploads, slice_cstr(id), &info, e);
+        r = r != 0 ? r
+                   : upload_check_content(m->data, name, receipt.size_bytes, receipt.checksum, e);
+    }
+    if (r == 0) {
+        return err_set(e, ERR_CONFLICT, "the file is neither lost, damaged nor parked");
+    }
+    return r == ERR_NOT_FOUND || r == ERR_CORRUPT ? 0 : r;
+}
+
+/* Any request makes the deliverer remove a file that was given up. */
+static int give_up(struct call *call, struct err *e)
+{
+    struct slice id = upload_id_from_receipt_id(call_input(call, "object_id")->text);
+    struct request request = {.kind = REQUEST_RETRY};
+    const struct manage *m = call->m;
+
+    if (m->uploads == NULL || !upload_id_ok(id)) {
+        return err_set(e, ERR_NOT_FOUND, "there is no such artifact");
+    }
+    memcpy(request.object_id, id.ptr, UPLOAD_ID_LEN);
+    int r = check_lost(m, request.object_id, e);
+    r = r != 0 ? r : given_up_commit(m->data, request.object_id, e);
+    r = r != 0 ? r : request_put(m->data, &request, e);
+    if (r == 0) {
+        log_line(LOG_WARN, "manage", "the file %.*s was given up", SHOWN_ID, id.ptr);
+        jw_text(call->out, "object_id", id);
+        jw_cstr(call->out, "asked_for", "give-up");
+    }
+    return r;
+}
+
 static const struct field input[] = {PATH_FIELD(TEXT, "object_id", "The file's id"), {0}};
 
 static const struct field output[] = {
     FIELD(TEXT, "object_id", "The file's id"),
-    FIELD(TEXT, "asked_for", "retry or identity"),
+    FIELD(TEXT, "asked_for", "retry, identity or give-up"),
     FIELD(BOOL, "check_first", "The file is verified, and is sent again only if a check fails",
           .optional = true),
     {0}};
@@ -115,5 +174,10 @@ const struct operation parked_operations[] = {
      .access = ACCESS_INSTANCE, .scopes = SCOPE_PROJECTS_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_IDEMPOTENT | OPERATION_WITHOUT_STORE,
      .input = input, .output = output, .work = send_alone},
+    {.id = "give-up-artifact", .summary = "Give up a file that is lost, damaged or parked",
+     .method = HTTP_POST, .path = "/api/v1/artifacts/{object_id}/give-up", .status = 202,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_DESTRUCTIVE,
+     .flags = OPERATION_IDEMPOTENT | OPERATION_WITHOUT_STORE,
+     .input = input, .output = output, .work = give_up},
     // clang-format on
     {0}};

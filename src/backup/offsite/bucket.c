@@ -143,7 +143,10 @@ int bucket_put(const struct bucket *b, struct s3 *client, const char *path, stru
 
     if (r == 0) {
         const struct s3_body body = s3_body_of(buf_slice(&stored));
-        r = describe(b, s3_put_new(client, key_of(b, path, key), &body, e), "write", path, e);
+        r = slice_starts(slice_cstr(path), SLICE("backups/"))
+                ? s3_put_new(client, key_of(b, path, key), &body, e)
+                : s3_put_by_content(client, key_of(b, path, key), &body, e);
+        r = describe(b, r, "write", path, e);
     }
     *sent_bytes = r == 0 ? stored.len : 0;
     buf_free(&stored);

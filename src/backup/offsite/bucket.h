@@ -3,6 +3,7 @@
  *   blocks/NAME         up to BLOCK_BYTES of a file, from a multiple of that offset
  *   files/NAME          the SHA-256 of each block of a file that has several
  *   backups/NNNNNNNNNN  a header line and backup.json; writing it is the commit
+ *   damaged/NNNNNNNNNN  a reader found that backup damaged
  *
  * Blocks and indexes are named after the SHA-256 of their block or file, which backup.json lists.
  * No object is overwritten. Everything blocks, and one thread calls it. */
@@ -71,7 +72,7 @@ int bucket_open(struct bucket **out, const struct offsite_target *target, struct
 void bucket_close(struct bucket *b);
 
 /* ---- single objects, by their path below the prefix ---- */
-/* ERR_CONFLICT if it exists. */
+/* ERR_CONFLICT if it exists. A store without conditional writes may rewrite a block or index. */
 int bucket_put(const struct bucket *b, struct s3 *client, const char *path, struct slice plain,
                size_t *sent_bytes, struct err *e) MUST_CHECK;
 /* ERR_NOT_FOUND, or an error of object_decode. */

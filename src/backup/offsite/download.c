@@ -7,6 +7,7 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
+#include "term/output.h"
 
 struct download {
     struct bucket *bucket;
@@ -96,6 +97,9 @@ static int end(struct download *d, int r, struct err *e)
         snapshot_get(d->bucket, d->snapshot.number, &again, &why) == ERR_NOT_FOUND) {
         r = err_set(e, ERR_NOT_FOUND,
                     "the backup expired while it was being read; use a later one");
+    }
+    if (r == ERR_CORRUPT) {
+        offsite_report_damage(d->bucket, d->snapshot.number);
     }
     d->bucket->batch_count = 0;
     snapshot_free(&again);
@@ -239,8 +243,8 @@ static int fetch_engine(struct download *d, const char *dir, const char *tree, s
     return r != 0 ? r : os_replace_in(dir, BACKUP_LIST, d->snapshot.list, e);
 }
 
-/* Keeps other recoveries from the directory, and removes what an interrupted one left. */
-static int claim(struct offsite_fetch *f, const char *data, struct err *e)
+/* Locks out backups and other recoveries, and removes what an interrupted recovery left. */
+static int claim(struct offsite_fetch *f, const char *data, bool wait, struct err *e)
 {
     char parent[BACKUP_FULL_MAX];
     int r = backup_join(parent, data, OFFSITE_DIR, e);
@@ -252,9 +256,12 @@ static int claim(struct offsite_fetch *f, const char *data, struct err *e)
     r = os_mkdir_exist_ok(parent, 0700);
     f->lock = r != 0 ? r : os_open(parent, O_RDONLY | O_DIRECTORY, 0);
     r = f->lock < 0 ? f->lock : os_flock(f->lock, LOCK_EX | LOCK_NB);
+    if (r == -EWOULDBLOCK && wait) {
+        output_error("engine", "waiting for the off-site backup or recovery that is running");
+        r = os_flock(f->lock, LOCK_EX);
+    }
     if (r < 0) {
-        return r == -EWOULDBLOCK ? err_set(e, ERR_LOCKED, "another recovery is running")
-                                 : err_os(e, r, "open", parent);
+        return err_os(e, r, "lock", parent);
     }
     r = backup_join(f->dir, parent, "recovery", e);
     return r != 0 ? r : backup_remove(f->dir, e);
@@ -272,7 +279,7 @@ int offsite_fetch_engine(struct offsite_fetch *out, const struct offsite_target 
         return r;
     }
     r = begin(&d, number, &about, e);
-    r = r != 0 ? r : claim(out, data, e);
+    r = r != 0 ? r : claim(out, data, true, e);
     r = r != 0 ? r : fetch_engine(&d, out->dir, about.tree, e);
     out->number = d.snapshot.number;
     r = end(&d, r, e);
@@ -297,6 +304,6 @@ void offsite_fetch_sweep(const char *data)
     struct offsite_fetch f = {.lock = -1};
     struct err ignored; /* the next run tries again */
 
-    ignored.code = claim(&f, data, &ignored);
+    ignored.code = claim(&f, data, false, &ignored);
     offsite_fetch_end(&f);
 }

@@ -17,6 +17,7 @@
 
 #include "os/os.h"
 #include "os/owner.h"
+#include "store/paused.h"
 
 #define COPY_DIR          "copy"
 #define DEFAULT_KEEP_DAYS 7
@@ -28,7 +29,7 @@ struct run {
     struct bucket *bucket;
     struct offsite_state state;
     struct snapshot snapshot; /* the new one */
-    struct name_set used;
+    struct name_set used, expected;
     struct backup copy;
     char copy_dir[BACKUP_FULL_MAX];
     int lock;
@@ -61,8 +62,48 @@ static int refuse(const struct run *run, const struct snapshot *latest, int r, s
     }
     return err_set(e, ERR_REFUSED,
                    "this data directory neither wrote nor was restored from backup %" PRIu64
-                   ", the latest in %.100s. Restore it, use another prefix, or pass --replace",
-                   latest->number, run->bucket->url);
+                   ", the latest in %.100s. %s",
+                   latest->number, run->bucket->url,
+                   run->state.full_runs > 0
+                       ? "If this is the live server, stop any other writer and pass --replace"
+                       : "Restore it, use another prefix, or pass --replace");
+}
+
+/* A restored copy may be a drill, which must not take the bucket from the live server. */
+static int check_resumed(const struct run *run, struct err *e)
+{
+    struct paused paused;
+
+    paused_read(run->data, &paused);
+    return !paused.on ? 0
+                      : err_set(e, ERR_REFUSED,
+                                "this data directory was restored from %.100s, and writes to it "
+                                "only after `tallyman sinks resume`, or with --replace",
+                                run->bucket->url);
+}
+
+/* A fault stays listed until a full run no longer finds it. */
+static int plan_run(struct run *run, const struct snapshot *ours, struct err *e)
+{
+    struct offsite_state *state = &run->state;
+    struct offsite_result *out = run->out;
+    uint64_t now_ms = out->started_ms;
+    int r = offsite_check_health(run->bucket, ours, state, &out->faults, e);
+    bool known = ours != NULL && state->full_ms != 0 &&
+                 name_set_load(&run->expected, state->dir, state->names_file);
+
+    out->full = !known || run->options->replace || out->faults != 0 || state->read_all ||
+                now_ms < state->full_ms ||
+                now_ms - state->full_ms >= run->options->verify_every_s * 1000;
+    if (!out->full) {
+        run->used = run->expected;
+        run->expected = (struct name_set){0};
+    }
+    if (!out->full || state->full_ms == 0) { /* an unfinished full run has not reported them */
+        out->faults |= state->faults;
+    }
+    state->faults = out->faults;
+    return r;
 }
 
 /* Fills the header of the new snapshot, and decides whether this is a full run. */
@@ -73,8 +114,7 @@ static int follow_latest(struct run *run, struct err *e)
     uint64_t now_ms = run->out->started_ms;
     struct snapshot latest;
     int r = snapshot_get(run->bucket, 0, &latest, e);
-    bool ours = r == 0 && (memcmp(latest.digest, state->last, SHA256_LEN) == 0 ||
-                           memcmp(latest.digest, state->next, SHA256_LEN) == 0);
+    enum state_claim claim = r == 0 ? offsite_state_claim(state, latest.digest) : CLAIM_NONE;
 
     run->snapshot = (struct snapshot){.number = latest.number + 1,
                                       .started_ms = now_ms,
@@ -82,18 +122,16 @@ static int follow_latest(struct run *run, struct err *e)
                                       .keep_days = options->keep_days_given ? options->keep_days
                                                    : r == 0                 ? latest.keep_days
                                                                             : DEFAULT_KEEP_DAYS};
-    if (ours) {
+    if (claim != CLAIM_NONE) {
         memcpy(state->last, latest.digest, SHA256_LEN);
+        r = claim == CLAIM_RESTORED && !options->replace ? check_resumed(run, e) : 0;
     } else if (r == 0 || r == ERR_CORRUPT) {
         r = options->replace ? 0 : refuse(run, &latest, r, e);
     } else if (r == ERR_NOT_FOUND && latest.number == 0) {
         r = 0;
     }
+    r = r != 0 ? r : plan_run(run, claim != CLAIM_NONE ? &latest : NULL, e);
     snapshot_free(&latest);
-    run->out->full = !ours || options->replace || now_ms < state->full_ms ||
-                     now_ms - state->full_ms >= options->verify_every_s * 1000 ||
-                     state->full_ms == 0 ||
-                     !name_set_load(&run->used, state->dir, state->names_file);
     return r;
 }
 
@@ -116,22 +154,46 @@ static int make_copy(struct run *run, const struct client_target *server, struct
     return r;
 }
 
+/* Damage in the share that was read back is a reason to read the rest. */
+static int upload(struct run *run, struct err *e)
+{
+    static const struct name_set none;
+    struct offsite_state *state = &run->state;
+    struct offsite_upload u = {.bucket = run->bucket,
+                               .tree = run->copy.tree,
+                               .full = run->out->full,
+                               .read_all = state->read_all != 0,
+                               .full_runs = state->full_runs,
+                               .expected = &run->expected,
+                               .used = &run->used};
+    int r = offsite_upload(&u, run->snapshot.list, e);
+
+    if (r != 0 || run->bucket->repaired_objects == 0) {
+        return r;
+    }
+    state->faults |= FAULT_DAMAGED;
+    if (u.read_all) {
+        return 0;
+    }
+    state->read_all = u.read_all = true;
+    u.expected = &none;
+    name_set_free(&run->used);
+    r = offsite_state_save(state, e);
+    return r != 0 ? r : offsite_upload(&u, run->snapshot.list, e);
+}
+
 static int commit(struct run *run, struct err *e)
 {
     struct offsite_state *state = &run->state;
-    const struct offsite_upload upload = {.bucket = run->bucket,
-                                          .tree = run->copy.tree,
-                                          .full = run->out->full,
-                                          .full_runs = state->full_runs,
-                                          .used = &run->used};
+    bool full = run->out->full;
     char list[BACKUP_FULL_MAX];
     int r = backup_join(list, run->copy_dir, BACKUP_LIST, e);
 
-    if (upload.full) {
+    if (full && run->copy.about.file_violations == 0) {
         run->snapshot.verified = run->snapshot.number;
     }
     r = r != 0 ? r : snapshot_build(&run->snapshot, list, e);
-    r = r != 0 ? r : offsite_upload(&upload, run->snapshot.list, e);
+    r = r != 0 ? r : upload(run, e);
     r = r != 0 ? r : name_set_save(&run->used, state->dir, state->names_file, e);
     if (r != 0) {
         return r;
@@ -143,9 +205,29 @@ static int commit(struct run *run, struct err *e)
         return r;
     }
     memcpy(state->last, state->next, SHA256_LEN);
-    state->full_ms = upload.full ? run->out->started_ms : state->full_ms;
-    state->full_runs += upload.full;
+    state->full_ms = full ? run->out->started_ms : state->full_ms;
+    state->full_runs += full;
+    state->read_all = 0;
+    state->backups = 1; /* until prune has counted them */
     return offsite_state_save(state, e);
+}
+
+static void prune(struct run *run)
+{
+    struct offsite_result *out = run->out;
+    struct err ignored; /* the saved state is valid too */
+
+    out->prune_error.code =
+        out->full ? offsite_prune(run->bucket, &run->snapshot, &run->used, &out->prune_error)
+                  : offsite_expire(run->bucket, &run->snapshot, &out->prune_error);
+    run->state.faults |= out->prune_error.code != 0 ? FAULT_UNDELETED : 0;
+    out->faults = run->state.faults;
+    for (unsigned i = 0; i < BUCKET_CLIENTS; i++) {
+        out->versioned |= s3_keeps_versions(run->bucket->clients[i]);
+    }
+    if (offsite_count_backups(run->bucket, &run->state.backups, &ignored) == 0) {
+        ignored.code = offsite_state_save(&run->state, &ignored);
+    }
 }
 
 static int require_full_run(struct run *run, struct err *e)
@@ -173,9 +255,7 @@ static int back_up(struct run *run, const struct client_target *server, struct e
     if (r != 0) {
         return r;
     }
-    out->prune_error.code =
-        out->full ? offsite_prune(run->bucket, &run->snapshot, &run->used, &out->prune_error)
-                  : offsite_expire(run->bucket, &run->snapshot, &out->prune_error);
+    prune(run);
     out->about = run->copy.about;
     out->about.number = run->snapshot.number;
     out->keep_days = run->snapshot.keep_days;
@@ -212,6 +292,7 @@ int offsite_backup(const struct offsite_target *to, const char *data,
     }
     snapshot_free(&run->snapshot);
     name_set_free(&run->used);
+    name_set_free(&run->expected);
     bucket_close(run->bucket);
     free(run);
     return r;

@@ -2,7 +2,8 @@
  * the blocks that the bucket lacks, and commits by writing a snapshot (bucket.h).
  *
  * A full run verifies the whole copy, compares it with a listing of the bucket and deletes unused
- * blocks. The runs in between trust what the last one found, so they read only what is new. */
+ * blocks. The runs in between trust what the last one found, unless health.c finds damage, which
+ * makes a run full and has it read back every object. */
 #ifndef OFFSITE_OFFSITE_H
 #define OFFSITE_OFFSITE_H
 
@@ -17,11 +18,15 @@ struct offsite_options {
     bool keep_days_given, replace;
 };
 
+/* What is wrong with a bucket although a backup was made. The values are stored. */
+enum offsite_fault { FAULT_DAMAGED = 1, FAULT_VANISHED = 2, FAULT_UNDELETED = 4 };
+
 struct offsite_result {
     struct backup_about about;
     uint64_t started_ms, keep_days;
     uint64_t sent_objects, sent_bytes, repaired_objects;
-    bool full;
+    uint64_t faults; /* found since the last full run began */
+    bool full, versioned;
     struct err prune_error; /* the backup is committed regardless */
 };
 
@@ -49,8 +54,8 @@ void offsite_fetch_end(struct offsite_fetch *f);
 /* Removes what an interrupted recovery left, which may hold events that were erased since. */
 void offsite_fetch_sweep(const char *data);
 
-/* ---- state.c: what a data directory knows about one bucket and prefix ---- */
-#define STATE_NAME_BYTES 40
+/* ---- state.c: what a data directory knows about one endpoint, bucket and prefix ---- */
+#define STATE_NAME_BYTES 48
 struct offsite_state {
     char dir[BACKUP_FULL_MAX];
     char file[STATE_NAME_BYTES], names_file[STATE_NAME_BYTES];
@@ -59,18 +64,35 @@ struct offsite_state {
     uint8_t last[SHA256_LEN], next[SHA256_LEN];
     uint64_t full_ms;   /* when the last full run started; 0: the next run must be one */
     uint64_t full_runs; /* selects the objects to read back */
+    uint64_t backups;   /* that the bucket had after the last run, or a lower bound */
+    uint64_t reports;   /* of damage, that it had then */
+    uint64_t faults;
+    uint64_t read_all; /* not 0 until a full run has read back every object */
 };
 /* Creates DATA/offsite. A missing or malformed file gives an empty state. */
 int offsite_state_open(struct offsite_state *s, const char *data, const struct bucket *b,
                        struct err *e) MUST_CHECK;
 int offsite_state_save(const struct offsite_state *s, struct err *e) MUST_CHECK;
+enum state_claim { CLAIM_NONE, CLAIM_RESTORED, CLAIM_WROTE };
+/* How this directory knows the snapshot. The states of other endpoints count too, because the
+ * bucket may have been moved; *s then starts afresh. */
+enum state_claim offsite_state_claim(struct offsite_state *s, const uint8_t digest[SHA256_LEN]);
+
+/* ---- health.c ---- */
+/* Adds to *faults, and sets state->read_all after damage. `latest` may be NULL. */
+int offsite_check_health(struct bucket *b, const struct snapshot *latest,
+                         struct offsite_state *state, uint64_t *faults, struct err *e) MUST_CHECK;
+int offsite_count_backups(struct bucket *b, uint64_t *count, struct err *e) MUST_CHECK;
+/* Makes the next run, on whichever machine, read back every object. */
+void offsite_report_damage(struct bucket *b, uint64_t number);
 
 /* ---- upload.c ---- */
 struct offsite_upload {
     struct bucket *bucket;
     const char *tree;
-    bool full;
+    bool full, read_all;
     uint64_t full_runs;
+    const struct name_set *expected; /* in a full run: a missing one counts as damaged */
     /* Objects that are in the bucket and that the backups since the last full run use. With each
      * index it has that file's blocks. Invalid after a failure. */
     struct name_set *used;

@@ -3,14 +3,15 @@
 #include "backup/offsite/offsite.h"
 #include "os/os.h"
 
-#define READ_BACK_SHARES 32 /* each full run reads back one share of the stored objects */
+#define READ_BACK_SHARES  32  /* each full run reads back one share of the stored objects */
+#define SHARE_OBJECTS_MIN 256 /* a small bucket has fewer shares */
 
 struct uploading {
     const struct offsite_upload *u;
     struct name_set listed; /* in a full run */
     struct buf block, index;
     struct progress progress;
-    uint64_t bytes;
+    uint64_t bytes, shares;
 };
 
 static int note_listed(void *ctx, const struct object_id *id, struct err *e)
@@ -31,9 +32,10 @@ static int offer(struct uploading *w, enum object_kind kind, const uint8_t diges
     if (r != 1) {
         return r;
     }
-    if (listed && id.name[0] % READ_BACK_SHARES != w->u->full_runs % READ_BACK_SHARES) {
+    if (listed && id.name[0] % w->shares != w->u->full_runs % w->shares) {
         return 0;
     }
+    b->repaired_objects += !listed && name_set_has(w->u->expected, object_short_name(&id));
     struct block_transfer *t = blocks_add(b, listed ? TRANSFER_REPAIR : TRANSFER_PUT, &id);
     buf_put_slice(&t->plain, plain);
     if (t->plain.failed) {
@@ -117,6 +119,8 @@ int offsite_upload(const struct offsite_upload *u, struct slice list, struct err
     if (r == 0 && u->full) {
         r = blocks_list(u->bucket, note_listed, &w.listed, e);
     }
+    w.shares = u->read_all ? 1 : 1 + w.listed.count / SHARE_OBJECTS_MIN;
+    w.shares = w.shares < READ_BACK_SHARES ? w.shares : READ_BACK_SHARES;
     progress_start_silent(&w.progress, "upload", 0, 0);
     r = r != 0 ? r : backup_each_listed(list, &about, upload_entry, &w, e);
     r = r != 0 ? r : blocks_run(u->bucket, e);

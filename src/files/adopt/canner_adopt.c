@@ -13,6 +13,7 @@
 #include "base/log.h"
 #include "files/adopt/canner.h"
 #include "files/package/delivery.h"
+#include "files/package/given_up.h"
 #include "files/upload/upload_internal.h"
 #include "os/file.h"
 #include "os/os.h"
@@ -240,6 +241,7 @@ static int count_receipt(void *ctx, const char *name)
         a->counts->untraced++;
         log_line(LOG_WARN, "adopt",
                  "receipt %s: its upload is missing, and Canner has no record of a delivery", id);
+        a->failed = given_up_commit(a->data, id, a->e);
     }
     return a->failed != 0;
 }

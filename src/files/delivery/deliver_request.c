@@ -12,6 +12,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "files/delivery/deliver_internal.h"
+#include "files/package/given_up.h"
 #include "files/package/request.h"
 #include "os/os.h"
 
@@ -103,7 +104,15 @@ static int each(void *ctx, const char *name)
         clean(a->d, name);
         return 0;
     }
-    if (request_parse(name, &request)) {
+    bool known = request_parse(name, &request);
+    if (known && given_up_has(a->d->options->data, request.object_id)) {
+        a->r = given_up_remove(a->d->index, a->d->options->data, request.object_id, a->e);
+        a->d->news = a->d->choose_now = true;
+        if (a->r == ERR_NOT_READY) {
+            a->d->request_due_ns = os_clock_mono_ns() + SOON_NS;
+            return a->r = 0; /* the file stays for a later pass */
+        }
+    } else if (known) {
         if (request.kind == REQUEST_RETRY && !ready_to_retry(a->d, request.object_id)) {
             return 0; /* the file stays for a later pass */
         }

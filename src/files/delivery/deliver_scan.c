@@ -21,6 +21,7 @@
 #include "base/log.h"
 #include "files/delivery/deliver_internal.h"
 #include "files/package/deleted_project.h"
+#include "files/package/given_up.h"
 #include "files/package/package_load.h"
 #include "os/os.h"
 
@@ -185,7 +186,8 @@ static int each(void *ctx, const char *name)
     memcpy(id, name, UPLOAD_ID_LEN);
     id[UPLOAD_ID_LEN] = '\0';
     r = delivery_index_has(s->d->index, id, &known, s->e);
-    if (r == 0 && !known && !deliver_is_archived(s->d, id)) {
+    if (r == 0 && !known && !deliver_is_archived(s->d, id) &&
+        !given_up_has(s->d->options->data, id)) {
         r = take(s, name, slice_cstr(id));
     }
     if (r == 0 && s->in_group == SCAN_GROUP) {

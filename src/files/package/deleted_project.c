@@ -4,6 +4,7 @@
 #include <stdio.h>
 
 #include "files/package/delivery.h"
+#include "files/package/given_up.h"
 #include "files/package/retention.h"
 #include "files/upload/upload_internal.h"
 #include "os/os.h"
@@ -126,7 +127,8 @@ static int count_file(void *ctx, const struct upload_seen *seen)
     }
     scan->error.code = read_file_state(scan, slice_cstr(seen->id), &view, &scan->error);
     if (strcmp(view.project, scan->project) == 0 && view.accepted_at > scan->previous_cutoff) {
-        scan->undelivered += !view.known || view.state != DELIVERY_VERIFIED;
+        scan->undelivered +=
+            (!view.known || view.state != DELIVERY_VERIFIED) && !given_up_has(scan->data, seen->id);
         scan->newest = view.accepted_at > scan->newest ? view.accepted_at : scan->newest;
     }
     return scan->error.code;

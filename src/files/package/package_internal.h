@@ -6,7 +6,7 @@
 
 #define PACKAGE_PATH_BYTES  4400
 #define PACKAGE_OPEN_SOURCE (O_RDONLY | O_NOFOLLOW | O_NONBLOCK)
-#define PACKAGE_WAY_OUT     "restore the original file, then: tallyman park retry"
+#define PACKAGE_WAY_OUT     "restore the original file, then: tallyman park retry; or: park give-up"
 
 struct package_hashes {
     struct blake3 blake3;

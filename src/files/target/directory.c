@@ -43,7 +43,7 @@
 #define TELL_NS      UINT64_C(100000000)
 #define OPEN_LOOK    (O_RDONLY | O_NOFOLLOW | O_NONBLOCK) /* a pipe there must not hold us up */
 
-#define WAY_OUT_LOCAL "restore the original file, then: tallyman park retry"
+#define WAY_OUT_LOCAL "restore the original file, then: tallyman park retry; or: park give-up"
 #define WAY_OUT_NAME  "move the other file away, then: tallyman park retry"
 
 /* Steps return true to go on; false: the verdict is in out. */

@@ -25,7 +25,7 @@
 #define NUMBERS_BYTES 64
 #define NOT_EXPECTED  417
 
-#define WAY_OUT_LOCAL "restore the original file, then: tallyman park retry"
+#define WAY_OUT_LOCAL "restore the original file, then: tallyman park retry; or: park give-up"
 
 struct put {
     struct archive *a;

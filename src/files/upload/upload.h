@@ -148,6 +148,11 @@ bool upload_gone(struct uploads *us, struct slice id, char reason[UPLOAD_REASON_
 int upload_synced_offset(struct uploads *us, struct slice id, uint64_t *offset,
                          struct err *e) MUST_CHECK;
 
+/* Reads DATA/name whole. ERR_CORRUPT says how it differs from this size and BLAKE3, or that it is
+ * unreadable. ERR_NOT_FOUND, ERR_NO_MEMORY; ERR_IO if it cannot be opened. */
+int upload_check_content(const char *data, const char *name, uint64_t size, const char *blake3_hex,
+                         struct err *e) MUST_CHECK;
+
 /* ---- writing: one thread, one upload ---- */
 struct upload {
     struct upload_info info;

@@ -6,9 +6,11 @@
  *
  * Answers: every failure. A file that is longer than its bound is no file of ours: ERR_CORRUPT. */
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "base/ensure.h"
+#include "base/hash.h"
 #include "files/upload/upload_internal.h"
 #include "os/file.h"
 #include "os/os.h"
@@ -138,4 +140,34 @@ int upload_cut_slowly(int fd, uint64_t to, const atomic_bool *stop, struct err *
 int upload_truncate_slowly(int fd, const atomic_bool *stop, struct err *e)
 {
     return cut_slowly(fd, 0, true, stop, e);
+}
+
+int upload_check_content(const char *data, const char *name, uint64_t size, const char *blake3_hex,
+                         struct err *e)
+{
+    char path[UPLOADS_PATH_MAX], hex[BLAKE3_HEX_LEN];
+    uint8_t digest[BLAKE3_LEN];
+    struct blake3 hash;
+    struct os_stat st;
+
+    (void)snprintf(path, sizeof path, "%s/%s", data, name);
+    int fd = os_open(path, O_RDONLY | O_NONBLOCK, 0);
+    if (fd < 0) {
+        return fd == -ENOENT ? err_set(e, ERR_NOT_FOUND, "its file is missing")
+                             : err_os(e, fd, "open", path);
+    }
+    blake3_start(&hash);
+    int r = os_fstat(fd, &st) == 0 && st.size != size
+                ? err_set(e, ERR_CORRUPT, "its file has %llu bytes, not %llu",
+                          (unsigned long long)st.size, (unsigned long long)size)
+                : upload_hash_range(fd, 0, size, &hash, NULL, NULL, e);
+    (void)os_close(fd);
+    blake3_end(&hash, digest);
+    hex_encode(hex, digest, sizeof digest);
+    if (r == ERR_IO) {
+        return err_set(e, ERR_CORRUPT, "its file is unreadable");
+    }
+    return r == 0 && memcmp(hex, blake3_hex, sizeof hex) != 0
+               ? err_set(e, ERR_CORRUPT, "its file does not match its checksum")
+               : r;
 }

@@ -16,6 +16,7 @@
 
 #include "base/ensure.h"
 #include "files/package/deleted_project.h"
+#include "files/package/given_up.h"
 #include "files/package/proof.h"
 #include "files/package/retention.h"
 #include "files/verify/verify_parts.h"
@@ -37,6 +38,15 @@ void artifact_tell(struct artifact_run *a, enum artifact_kind kind, const char *
     (void)vsnprintf(text, sizeof text, fmt, args);
     va_end(args);
     a->hooks->found(a->hooks->ctx, text);
+}
+
+void artifact_no_receipt(struct artifact_run *a, enum artifact_kind kind, const char *package_id,
+                         const char *id)
+{
+    if (!given_up_has(a->data, id)) {
+        artifact_tell(a, kind, "%s %s: there is no receipt %s",
+                      kind == ARTIFACT_KIND_PROOF ? "proof" : "package", package_id, id);
+    }
 }
 
 void artifact_remnant(struct artifact_run *a, const char *dir, const char *name)

@@ -22,6 +22,7 @@ struct artifact_verify_hooks {
     /* Bytes read, and of how many. */
     void (*progress)(void *ctx, uint64_t done, uint64_t total);
     void *ctx;
+    bool sizes_only; /* do not read the contents of uploads and payloads */
 };
 
 struct artifact_verify_result {

@@ -15,6 +15,7 @@
 
 #include "files/package/delivery_listing.h"
 #include "files/package/delivery_schema.h"
+#include "files/package/given_up.h"
 #include "files/package/proof.h"
 #include "files/verify/verify_parts.h"
 #include "os/os.h"
@@ -159,6 +160,9 @@ static int see_artifact(struct verify_run *v, const char *const column[3])
     int r = artifact_id_of(column[0], "", id) ? artifact_read_receipt(&a->us, id, &receipt, &e)
                                               : ERR_NOT_FOUND;
     a->out->deliveries++;
+    if (given_up_has(a->data, column[0])) {
+        return 0;
+    }
     if (r == ERR_NOT_FOUND) {
         verify_tell(v, VERIFY_KIND_DELIVERY, "artifact %.80s has no receipt", column[0]);
         return 0;

@@ -17,6 +17,7 @@
 #include <string.h>
 
 #include "base/hash.h"
+#include "files/package/given_up.h"
 #include "files/package/purge.h"
 #include "files/verify/verify_parts.h"
 #include "os/os.h"
@@ -127,6 +128,8 @@ static int check_open_bytes(struct artifact_run *a, const struct receipt *receip
         (void)snprintf(text, sizeof text, "its file has %llu bytes, not %llu",
                        (unsigned long long)st.size, (unsigned long long)receipt->size_bytes);
         return tell_open_bytes(a, receipt->object_id, text);
+    } else if (a->hooks->sizes_only) {
+        return 0;
     } else {
         r = artifact_hash(a, fd, st.size, hex, &e);
     }
@@ -207,6 +210,9 @@ static int see_receipt(struct artifact_run *a, const char *name)
         return 0;
     }
     a->out->receipts++;
+    if (given_up_has(a->data, id)) {
+        return 0;
+    }
     if (r == ERR_CORRUPT) {
         artifact_tell(a, ARTIFACT_KIND_RECEIPT, "receipt %s: %s", id, e.text);
         return 0;

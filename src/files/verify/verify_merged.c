@@ -48,6 +48,8 @@ static int check_open_payload(struct artifact_run *a, const struct delivery_plan
         (void)snprintf(text, sizeof text, "its payload has %llu bytes, not %llu",
                        (unsigned long long)st.size, (unsigned long long)f->size);
         return tell_payload(a, plan, text);
+    } else if (a->hooks->sizes_only) {
+        return 0;
     } else {
         a->total += st.size;
         r = artifact_hash(a, fd, st.size, hex, &e);
@@ -91,8 +93,7 @@ static int check_member(struct artifact_run *a, const struct delivery_plan *plan
     int r = artifact_read_receipt(&a->us, m->object_id, &receipt, &e);
 
     if (r == ERR_NOT_FOUND) {
-        artifact_tell(a, ARTIFACT_KIND_PACKAGE, "package %s: there is no receipt %s",
-                      plan->package_id, m->object_id);
+        artifact_no_receipt(a, ARTIFACT_KIND_PACKAGE, plan->package_id, m->object_id);
         return 0;
     }
     if (r != 0) {

@@ -71,7 +71,10 @@ int artifact_stat(struct artifact_run *a, const char *path, struct os_stat *st) 
  * ERR_NO_MEMORY. Tells nothing. */
 int artifact_read_receipt(const struct uploads *us, const char *id, struct receipt *out,
                           struct err *e) MUST_CHECK;
-/* The same for ID.info. */
+/* Reports that a package or proof names a file without a receipt, unless it was given up. */
+void artifact_no_receipt(struct artifact_run *a, enum artifact_kind kind, const char *package_id,
+                         const char *id);
+/* As artifact_read_receipt, for ID.info. */
 int artifact_read_info(const struct uploads *us, const char *id, struct upload_info *out,
                        struct err *e) MUST_CHECK;
 /* Reads all of it from the device, a piece at a time, so that progress can be shown. ERR_IO,

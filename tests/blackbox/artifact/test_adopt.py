@@ -197,3 +197,12 @@ def test_an_interrupted_adoption_can_be_repeated(make_server, workdir, call):
         if result.returncode == 0:
             break
     assert result.returncode == 0 and count > 1
+
+
+def test_a_receipt_without_a_trace_is_given_up(workdir):
+    canner = Canner(workdir / "data", "packages")
+    lost = canner.accept("lost.warc", "delivered", local=False)
+    canner.db.execute("DELETE FROM artifacts WHERE object_id = ?", [lost.id])
+    assert "given up" in adopt(canner.stop().data)
+    check_intact(canner.data)
+    assert tallyman("backup", str(workdir / "backup"), "--data", str(canner.data)).returncode == 0

@@ -12,15 +12,16 @@ import zlib
 
 import pytest
 from artifact_world import ENV, Artifacts
-from conftest import BINARY, batch, event, replay_all, tallyman
+from conftest import BINARY, batch, event, free_port, replay_all, tallyman
 from erasure_kit import holders, personal
-from real_minio import S3Relay
+from real_minio import S3Relay, chosen_store
 from test_full_disk import small_disk  # noqa: F401 (a fixture)
 from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
 DAY_MS = 86_400_000
 BLOCK = 256 * 1024
+IMPAIRED = {("backup_impaired", "offsite")}
 DISK_MIB = 288  # for small_disk; a run leaves 256 MiB free
 
 
@@ -184,15 +185,13 @@ def test_damaged_and_missing_objects_are_reported_and_sent_again(server, remote,
     remote.bucket.put(head_key, remote.bucket.get(remote.keys("backups/")[0]))
     assert "is damaged" in run("restore", *remote.args(), "--data", workdir / "bad", code=3).stderr
     assert (workdir / "bad/restoring").exists()
-    [state] = (server.data / "offsite").glob("*.json")
-    edit(state, full_runs=int(head_key[-64:-62], 16))  # selects the share that is read back
-    assert remote.backup(server.data, "--verify-every", 0)["repaired_objects"] == 1
+    assert remote.backup(server.data)["repaired_objects"] == 1
     remote.verify()
 
     for key in remote.keys("files/"):
         remote.bucket.delete(key)
     assert "is missing" in remote.verify(code=3)["backups"][0]["violation"]
-    remote.backup(server.data, "--verify-every", 0)
+    assert remote.backup(server.data)["full"]
     remote.verify("--number", 1)
 
     remote.bucket.put(remote.keys("backups/")[-1], b"damaged")
@@ -209,9 +208,12 @@ def test_only_the_directory_that_holds_the_latest_backup_continues(make_server, 
     assert "neither wrote nor was restored from backup 1" in remote.fails(empty.data)
     assert remote.keys() == before and problems(empty) == {("backup_failing", "offsite")}
     (first, _), (second, _) = remote.restore(), remote.restore()
+    assert "only after `tallyman sinks resume`" in remote.fails(first)
+    for copy in first, second:
+        run("sinks", "resume", "--data", copy)
     assert remote.backup(first)["number"] == 2
     remote.fails(second)
-    remote.fails(server.data)
+    assert "If this is the live server" in remote.fails(server.data)
     assert remote.backup(empty.data, "--replace")["number"] == 3
     assert problems(empty) == set() and remote.restore("--number", 2)[1] == 1
 
@@ -219,6 +221,7 @@ def test_only_the_directory_that_holds_the_latest_backup_continues(make_server, 
 def test_a_race_for_the_commit_has_one_winner(server, remote, minio):
     remote.backup(server.data)
     rival, _ = remote.restore()
+    run("sinks", "resume", "--data", rival)
 
     def let_the_rival_commit(request):
         if request.command == "PUT" and "/backups/" in request.path:
@@ -263,9 +266,11 @@ def test_an_endpoint_below_a_path(server, remote, minio):
 
 
 def test_a_store_without_conditional_writes_and_a_session_token(server, remote, minio):
-    tokens = set()
+    tokens, requests = set(), []
+    append(server, "large", 16 * BLOCK)
 
     def no_conditions(request):
+        requests.append((request.command, "/blocks/" in request.path, "If-None-Match" in request.headers))
         if "If-None-Match" in request.headers:
             return 501, {}, b"<Error><Code>NotImplemented</Code></Error>"
         return request.forward()
@@ -277,6 +282,8 @@ def test_a_store_without_conditional_writes_and_a_session_token(server, remote, 
     with S3Relay(minio) as relay:
         relay.intercept, remote.endpoint = no_conditions, relay.url
         remote.backup(server.data)
+        assert sum(conditional for *_, conditional in requests) <= 4  # one for each connection
+        assert ("GET", True, False) not in requests
         remote.verify()
         relay.intercept = note_token
         remote.credentials.write_text("[default]\naws_access_key_id=a\naws_secret_access_key=b\naws_session_token=c\n")
@@ -322,6 +329,93 @@ def test_a_refused_deletion_is_a_warning(server, remote, minio):
         denied = 403, {}, b"<Error><Code>AccessDenied</Code></Error>"
         relay.intercept, remote.endpoint = lambda r: denied if r.command == "DELETE" else r.forward(), relay.url
         assert "expired backups remain" in remote.backup(server.data)["stderr"]
+        assert not remote.backup(server.data)["full"] and problems(server) == IMPAIRED
+        relay.reset()
+        assert remote.backup(server.data, "--verify-every", 0)["stderr"] == "" and problems(server) == set()
+
+
+def test_a_run_notices_what_the_bucket_has_lost(server, remote):
+    append(server, "a", 4 * BLOCK)
+    remote.backup(server.data)
+    first = remote.keys()
+    remote.backup(server.data)
+    for lost, words in [(first, "were missing or damaged"), (None, "have vanished")]:
+        for key in lost or remote.keys():
+            remote.bucket.delete(key)
+        report = remote.backup(server.data)
+        assert report["full"] and words in report["stderr"] and remote.restore()[1] == 1
+        assert not remote.backup(server.data)["full"] and problems(server) == IMPAIRED
+        remote.backup(server.data, "--verify-every", 0)
+        assert problems(server) == set()
+    remote.bucket.delete(remote.keys("backups/")[0])
+    assert "have vanished" in remote.backup(server.data)["stderr"]
+
+
+def test_one_damaged_block_makes_a_full_run_read_all(make_server, remote, workdir):
+    server = make_server(env=ENV)
+    content = random.Random(3).randbytes(20 * BLOCK)
+    upload(server, workdir, content)
+    remote.backup(server.data)
+    for n in range(256):  # so that a full run reads back half of the objects
+        remote.bucket.put(f"site/one/blocks/{n + 1:032x}{0:032x}", b"")
+    names = [hashlib.sha256(content[at:at + BLOCK]).hexdigest() for at in range(0, len(content), BLOCK)]
+    for half in 0, 1:
+        remote.bucket.put("site/one/blocks/" + next(name for name in names if int(name[:2], 16) % 2 == half), b"x")
+    assert remote.backup(server.data, "--verify-every", 0)["repaired_objects"] == 2
+    remote.verify()
+
+
+def test_a_damaged_upload_is_named_by_every_run(make_server, remote, workdir):
+    server = make_server(env=ENV)
+    id = upload(server, workdir, b"content")
+    remote.backup(server.data)
+    (server.data / "uploads" / id).unlink()
+    for options in [], ["--verify-every", 0], *[[]] * 11:
+        assert id in remote.fails(server.data, *options, code=4)
+    assert IMPAIRED < problems(server) and not (remote.restore()[0] / "uploads" / id).exists()
+    assert (remote.restore("--number", 1)[0] / "uploads" / id).read_bytes() == b"content"
+    server.cli("park", "give-up", id, check=0)
+    assert not remote.backup(server.data)["full"] and not IMPAIRED & problems(server)
+
+
+def test_a_versioned_bucket_and_archived_objects_are_named(server, remote, minio):
+    def archived(request):
+        if request.command == "GET" and "/blocks/" in request.path:
+            return 403, {}, b"<Error><Code>InvalidObjectState</Code></Error>"
+        return request.forward()
+
+    versioning = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+    remote.bucket.call("PUT", "", versioning, {"versioning": ""})
+    remote.bucket.put("site/one/blocks/" + "1" * 64, b"unused")
+    with S3Relay(minio) as relay:
+        remote.endpoint = relay.url
+        assert "noncurrent versions" in remote.backup(server.data)["stderr"]
+        relay.intercept = archived
+        assert "is archived: restore it, and remove the lifecycle rule" in remote.fails(server.data)
+
+
+def test_two_providers_with_the_same_bucket_name(server, remote, minio, workdir):
+    with chosen_store()(workdir / "other", free_port()) as other:
+        second = Remote(other, workdir / "other")
+        other.bucket(remote.bucket.name)
+        second.url = remote.url
+        reports = [place.backup(server.data) for place in (remote, second, remote, second)]
+    assert [(r["number"], r["full"], r["stderr"]) for r in reports] == [(1, True, "")] * 2 + [(2, False, "")] * 2
+    with S3Relay(minio) as moved:
+        remote.endpoint = moved.url
+        assert remote.backup(server.data)["number"] == 3
+
+
+def test_a_backup_waits_for_a_server_that_holds_the_lock(server, remote):
+    socket = server.data / "tallyman.sock"
+    hidden = socket.rename(server.data / "hidden")
+    assert "no server answers" in remote.fails(server.data, "--retry", 0)
+    shutil.rmtree(server.data / "offsite")
+    with subprocess.Popen([BINARY, "backup", *remote.args(), "--data", server.data]) as process:
+        wait_for((server.data / "offsite/copy/backup.json.tmp").exists)
+        hidden.rename(socket)
+        assert process.wait(60) == 0
+    assert problems(server) == set()
 
 
 def test_a_schedule_reports_failures_and_recovers(server, remote):
@@ -447,12 +541,12 @@ def test_a_directory_lost_under_load_keeps_the_promise(make_server, remote, work
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [[], ["--verify-every", "0"]], ids=["incremental", "full"])
 def test_a_kill_at_every_request_leaves_restorable_backups(server, remote, minio, options):
-    events = 0
-    for events in range(1, 13):
-        append(server, f"b{events}", 2 * BLOCK if events == 1 else 0)
-        remote.backup(server.data)
-
     with S3Relay(minio) as relay:
+        remote.endpoint = relay.url  # throughout, because a change of endpoint starts a full run
+        for events in range(1, 13):
+            append(server, f"b{events}", 2 * BLOCK if events == 1 else 0)
+            remote.backup(server.data)
+
         for limit in range(200):
             append(server, f"k{limit}")
             requests, started = itertools.count(), threading.Event()
@@ -464,10 +558,11 @@ def test_a_kill_at_every_request_leaves_restorable_backups(server, remote, minio
                     process.kill()
                 return response
 
-            relay.intercept, remote.endpoint = kill_after, relay.url
+            relay.intercept = kill_after
             process = subprocess.Popen([BINARY, "backup", *remote.args(), "--data", server.data, *options])
             started.set()
-            code, remote.endpoint = process.wait(120), minio.url
+            code = process.wait(120)
+            relay.reset()
             assert remote.restore()[1] in (events, events + 1)
             remote.verify("--number", remote.numbers()[0])
             events += 1

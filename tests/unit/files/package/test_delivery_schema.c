@@ -351,7 +351,8 @@ static void on_progress(void *ctx, uint64_t bytes, uint64_t total)
 
 static void nothing_is_wrong(void)
 {
-    static const struct artifact_verify_hooks hooks = {on_found, on_remnant, on_progress, NULL};
+    static const struct artifact_verify_hooks hooks = {on_found, on_remnant, on_progress, NULL,
+                                                       false};
     struct artifact_verify_result result;
 
     done(artifact_verify(dir, &hooks, &result, &e));

@@ -290,7 +290,7 @@ static inline void on_progress(void *ctx, uint64_t done, uint64_t total)
 
 static inline int verify(struct world *w)
 {
-    const struct artifact_verify_hooks hooks = {on_found, on_remnant, on_progress, w};
+    const struct artifact_verify_hooks hooks = {on_found, on_remnant, on_progress, w, false};
     w->told[0] = w->remnants[0] = '\0';
     w->remnant_lines = 0;
     w->progress_done = w->progress_total = 0;

@@ -1,0 +1,126 @@
+"""A lost or damaged file stops no backup, and the operator can give it up."""
+import json
+import os
+import random
+
+import pytest
+from artifact_world import ENV, Artifacts
+from conftest import tallyman
+from test_backup import flip
+from test_backup_offsite import problems
+from test_merged_packages import Warcs, warc_files
+from waiting import wait_for
+
+pytestmark = pytest.mark.no_engine
+
+
+def accept(files, count):
+    made = [files.new(os.urandom(5000)) for _ in range(count)]
+    for file in made:
+        assert files.create(file, file.content).status == 201
+    return made
+
+
+def backup(server, place, code):
+    result = server.cli("backup", str(place), check=code)
+    return place / json.loads((place / "backup.json").read_text())["tree"], result.stdout + result.stderr
+
+
+def status(server, file):
+    return server.get(f"/api/v1/artifacts/{file.id}").json
+
+
+def test_bad_files_are_named_left_out_and_given_up(make_server, workdir):
+    server = make_server(env=ENV)
+    server.cli("sinks", "pause", check=0)
+    files, place, uploads = Artifacts(server, workdir), workdir / "backup", server.data / "uploads"
+    good, missing, cut, no_receipt, bad_receipt = accept(files, 5)
+    wait_for(lambda: all(status(server, file)["delivery"] for file in files.files))
+    intact, _ = backup(server, place, 0)
+    changed, repaired = accept(files, 2)
+    bad = [missing, cut, no_receipt, bad_receipt, changed]
+    (uploads / missing.id).unlink()
+    os.truncate(uploads / cut.id, 10)
+    (server.data / "receipts" / f"{no_receipt.id}.json").unlink()
+    (server.data / "receipts" / f"{bad_receipt.id}.json").write_text("damaged")
+    flip(uploads / changed.id)
+    flip(uploads / repaired.id)
+
+    tree, printed = backup(server, place, 4)
+    assert all(file.id in printed for file in [*bad, repaired]) and good.id not in printed
+    assert ", incomplete" in printed and not (tree / "uploads" / changed.id).exists()
+    assert ("backup_impaired", "local") in problems(server)
+    (uploads / repaired.id).write_bytes(repaired.content)
+    tree, printed = backup(server, place, 4)
+    assert repaired.id not in printed and (tree / "uploads" / repaired.id).read_bytes() == repaired.content
+    assert sorted(place.glob("tree-*")) == [intact, tree]
+    assert (intact / "uploads" / missing.id).read_bytes() == missing.content
+    assert "without files that were damaged" in tallyman("verify", "--backup", str(place)).stdout
+    assert tallyman("restore", str(place), "--data", str(workdir / "partial"), "--verify").returncode == 0
+    assert (workdir / "partial/uploads" / good.id).read_bytes() == good.content
+
+    assert "neither lost" in server.cli("park", "give-up", good.id, check=1).stderr
+    assert "no such artifact" in server.cli("park", "give-up", "0" * 32, check=1).stderr
+    for _ in range(2):
+        server.cli("park", "give-up", *(file.id for file in bad), check=0)
+    wait_for(lambda: files.rows("SELECT count(*) FROM artifacts") == [(2,)])
+    assert "given up" in server.cli("park", "retry", cut.id, check=1).stderr
+    assert "given up" in server.cli("artifact", cut.id, "--wait", check=1).stdout
+    files.receipt_is(cut)
+    server.cli("verify", check=0)
+    tree, _ = backup(server, place, 0)
+    assert list(place.glob("tree-*")) == [tree]
+
+    server.cli("sinks", "resume", check=0)
+    for file in good, repaired:
+        server.cli("artifact", file.id, "--wait", "60", check=0)
+    assert problems(server) == set()
+    server.cli("project", "delete", "files", "--yes", check=0)
+
+    assert tallyman("restore", str(place), "--data", str(workdir / "copy"), "--verify").returncode == 0
+    (workdir / "copy/delivery.sqlite").unlink()
+    copy = make_server(name="copy", env=ENV)
+    wait_for(lambda: status(copy, good)["delivery"])
+    assert status(copy, changed)["given_up"] and status(copy, changed)["delivery"] is None
+
+
+def test_a_short_partial_upload_and_a_damaged_index_stop_no_backup(make_server, workdir):
+    server = make_server(env=ENV)
+    files = Artifacts(server, workdir)
+    partial = files.new(os.urandom(5000))
+    files.create(partial)
+    assert files.patch(partial, 0, partial.content[:4000]).status == 204
+    wait_for((server.data / "delivery.sqlite").exists)
+    server.stop()
+    os.truncate(server.data / "uploads" / partial.id, 10)
+    (server.data / "delivery.sqlite-wal").unlink(missing_ok=True)
+    (server.data / "delivery.sqlite").write_bytes(b"damaged" * 1000)
+    _, printed = backup(server, workdir / "backup", 4)
+    assert partial.id in printed and "delivery.sqlite" in printed, printed
+    assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "copy"), "--verify").returncode == 0
+
+
+@pytest.mark.integration
+def test_giving_up_a_member_of_a_damaged_package_delivers_the_others(make_server, workdir):
+    server = make_server(env=ENV)
+    files = Warcs(server, workdir)
+    contents = [content for content, *_ in warc_files(random.Random(1), workdir, 3)]
+    size = sum(map(len, contents))
+    files.fill(size, size, "1h")
+    lost, *others = files.accept(contents)
+    wait_for(lambda: status(server, lost)["delivery"] and status(server, lost)["delivery"]["state"] == "retry_wait")
+    [payload] = server.data.glob("packages/*.warc.zst")
+    flip(server.data / "uploads" / lost.id)
+    assert "still being delivered" in server.cli("park", "give-up", lost.id, check=1).stderr
+    flip(payload)
+    tree, printed = backup(server, workdir / "backup", 4)
+    assert payload.name[:64] in printed and not list(tree.glob("packages/*.warc.zst"))
+    files.place.mkdir()
+    server.cli("park", "retry", lost.id, check=0)
+    wait_for(lambda: status(server, lost)["delivery"]["state"] == "parked")
+    files.fill(size, size, "1s")
+    server.cli("park", "give-up", lost.id, check=0)
+    wait_for(lambda: all(status(server, file)["delivery"]["state"] == "verified" for file in others))
+    assert problems(server) == {("backup_impaired", "local")} and not payload.exists()
+    server.cli("verify", check=0)
+    backup(server, workdir / "backup", 0)
