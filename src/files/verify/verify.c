@@ -40,13 +40,22 @@ void artifact_tell(struct artifact_run *a, enum artifact_kind kind, const char *
     a->hooks->found(a->hooks->ctx, text);
 }
 
-void artifact_no_receipt(struct artifact_run *a, enum artifact_kind kind, const char *package_id,
-                         const char *id)
+int artifact_is_given_up(struct artifact_run *a, const char *id)
 {
-    if (!given_up_has(a->data, id)) {
+    char path[UPLOADS_PATH_MAX];
+    (void)snprintf(path, sizeof path, "%s/" GIVEN_UP_FOLDER "/%s", a->data, id);
+    return artifact_stat(a, path, &(struct os_stat){0});
+}
+
+int artifact_no_receipt(struct artifact_run *a, enum artifact_kind kind, const char *package_id,
+                        const char *id)
+{
+    int r = artifact_is_given_up(a, id);
+    if (r == 0) {
         artifact_tell(a, kind, "%s %s: there is no receipt %s",
                       kind == ARTIFACT_KIND_PROOF ? "proof" : "package", package_id, id);
     }
+    return r < 0 ? r : 0;
 }
 
 void artifact_remnant(struct artifact_run *a, const char *dir, const char *name)

@@ -15,7 +15,6 @@
 
 #include "files/package/delivery_listing.h"
 #include "files/package/delivery_schema.h"
-#include "files/package/given_up.h"
 #include "files/package/proof.h"
 #include "files/verify/verify_parts.h"
 #include "os/os.h"
@@ -160,12 +159,12 @@ static int see_artifact(struct verify_run *v, const char *const column[3])
     int r = artifact_id_of(column[0], "", id) ? artifact_read_receipt(&a->us, id, &receipt, &e)
                                               : ERR_NOT_FOUND;
     a->out->deliveries++;
-    if (given_up_has(a->data, column[0])) {
-        return 0;
-    }
     if (r == ERR_NOT_FOUND) {
-        verify_tell(v, VERIFY_KIND_DELIVERY, "artifact %.80s has no receipt", column[0]);
-        return 0;
+        r = upload_id_ok(slice_cstr(column[0])) ? artifact_is_given_up(a, id) : 0;
+        if (r == 0) {
+            verify_tell(v, VERIFY_KIND_DELIVERY, "artifact %.80s has no receipt", column[0]);
+        }
+        return r < 0 ? err_set(v->e, r, "%s", a->e->text) : 0;
     }
     if (r != 0) {
         return r == ERR_CORRUPT ? 0 : err_set(v->e, r, "%s", e.text); /* the receipt was told */

@@ -17,7 +17,6 @@
 #include <string.h>
 
 #include "base/hash.h"
-#include "files/package/given_up.h"
 #include "files/package/purge.h"
 #include "files/verify/verify_parts.h"
 #include "os/os.h"
@@ -210,8 +209,9 @@ static int see_receipt(struct artifact_run *a, const char *name)
         return 0;
     }
     a->out->receipts++;
-    if (given_up_has(a->data, id)) {
-        return 0;
+    int given_up = artifact_is_given_up(a, id);
+    if (given_up != 0) {
+        return given_up < 0 ? given_up : 0;
     }
     if (r == ERR_CORRUPT) {
         artifact_tell(a, ARTIFACT_KIND_RECEIPT, "receipt %s: %s", id, e.text);

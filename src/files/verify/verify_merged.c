@@ -93,8 +93,7 @@ static int check_member(struct artifact_run *a, const struct delivery_plan *plan
     int r = artifact_read_receipt(&a->us, m->object_id, &receipt, &e);
 
     if (r == ERR_NOT_FOUND) {
-        artifact_no_receipt(a, ARTIFACT_KIND_PACKAGE, plan->package_id, m->object_id);
-        return 0;
+        return artifact_no_receipt(a, ARTIFACT_KIND_PACKAGE, plan->package_id, m->object_id);
     }
     if (r != 0) {
         return r == ERR_CORRUPT ? 0 : err_set(a->e, r, "%s", e.text); /* the receipt was told */

@@ -112,8 +112,7 @@ static int check_plan(struct artifact_run *a, const struct delivery_plan *plan, 
     bool whole;
     int r = load_artifact(a, plan->object_id, &artifact, &whole, &e);
     if (r == ERR_NOT_FOUND) {
-        artifact_no_receipt(a, ARTIFACT_KIND_PACKAGE, plan->package_id, plan->object_id);
-        return 0;
+        return artifact_no_receipt(a, ARTIFACT_KIND_PACKAGE, plan->package_id, plan->object_id);
     }
     if (r == ERR_CORRUPT) {
         return 0; /* the receipt was told */

@@ -71,10 +71,7 @@ int artifact_stat(struct artifact_run *a, const char *path, struct os_stat *st) 
  * ERR_NO_MEMORY. Tells nothing. */
 int artifact_read_receipt(const struct uploads *us, const char *id, struct receipt *out,
                           struct err *e) MUST_CHECK;
-/* Reports that a package or proof names a file without a receipt, unless it was given up. */
-void artifact_no_receipt(struct artifact_run *a, enum artifact_kind kind, const char *package_id,
-                         const char *id);
-/* As artifact_read_receipt, for ID.info. */
+/* The same for ID.info. */
 int artifact_read_info(const struct uploads *us, const char *id, struct upload_info *out,
                        struct err *e) MUST_CHECK;
 /* Reads all of it from the device, a piece at a time, so that progress can be shown. ERR_IO,
@@ -95,6 +92,10 @@ int artifact_check_delivery(struct artifact_run *a) MUST_CHECK;
 int artifact_check_ledger(struct artifact_run *a) MUST_CHECK;
 /* 1, 0 or an error. */
 int artifact_is_archived(struct artifact_run *a, const char *id) MUST_CHECK;
+int artifact_is_given_up(struct artifact_run *a, const char *id) MUST_CHECK;
+/* Reports that a package or proof names a file without a receipt, unless it was given up. */
+int artifact_no_receipt(struct artifact_run *a, enum artifact_kind kind, const char *package_id,
+                        const char *id) MUST_CHECK;
 /* delivery.sqlite says that the artifact was verified at its destination. */
 bool artifact_is_verified(struct artifact_run *a, const char *id);
 /* verify_merged.c: a merged package by its plan: manifest, receipts, payload. */

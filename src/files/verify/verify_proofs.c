@@ -48,8 +48,7 @@ static int check_member(struct artifact_run *a, const struct proof *p,
     int r = artifact_read_receipt(&a->us, m->object_id, &receipt, &e);
 
     if (r == ERR_NOT_FOUND) {
-        artifact_no_receipt(a, ARTIFACT_KIND_PROOF, package, m->object_id);
-        return 0;
+        return artifact_no_receipt(a, ARTIFACT_KIND_PROOF, package, m->object_id);
     }
     if (r == ERR_CORRUPT) {
         return 0; /* the receipt is told */
