@@ -15,7 +15,8 @@
 #define PROJECTS    RECOVERY_DATABASE ".projects"
 #define ALL_COLUMNS COPY_COLUMNS ", raw, original"
 
-#define PAGE_ROWS "2000"
+#define PAGE_ROWS         "2000"
+#define CODE_NO_SUCH_PART 232
 /* A part is read in granules of up to this many rows, and a failed read is slow. */
 #define GRANULE_ROWS 8192
 
@@ -71,6 +72,26 @@ static int remove_remains(struct guard *g, enum engine_table table, struct err *
     return r;
 }
 
+/* The engine goes on using a part whose directory was removed while it ran. */
+static void drop_vanished(struct guard *g, struct script *s, enum engine_table table)
+{
+    char dir[OS_PATH_BYTES];
+
+    FOR_EACH_PART (loss, &g->inventory.losses) {
+        struct part cold = *loss;
+
+        cold.place = PLACE_COLD;
+        part_path(dir, g->inventory.data, &cold);
+        bool gone = loss->table == table && !loss_is_unknown(loss) && path_is_missing(dir);
+        part_path(dir, g->inventory.data, loss);
+        if (gone && path_is_missing(dir) && !s->failed) {
+            script_run(s, "ALTER TABLE " EVENTS_DATABASE ".%s DROP PART '%s'",
+                       engine_table_names[table], loss->name);
+            (void)script_allow(s, CODE_NO_SUCH_PART);
+        }
+    }
+}
+
 /* ---- copies ---- */
 
 static int refill(struct guard *g, struct script *s, enum engine_table table, struct err *e)
@@ -82,6 +103,7 @@ static int refill(struct guard *g, struct script *s, enum engine_table table, st
         r = query_table_rebuild(g->target->query_table, e);
         return r == ERR_CONFLICT ? 0 : r; /* it is off, and emptied */
     }
+    drop_vanished(g, s, table);
     FOR_EACH_PART (p, &g->inventory.parts) {
         r = r < 0 || p->table != table ? r : is_damaged(g, p, e);
         if (r == 1) {
@@ -288,10 +310,18 @@ static int write_rows(struct repair *t, struct buf *salvaged, struct err *e)
         }
     }
     if (r == 0) {
+        drop_vanished(g, s, ENGINE_EVENTS);
         insert_tombstones(t);
     }
     script_run(s, "DROP DATABASE " RECOVERY_DATABASE " SYNC");
     return r != 0 ? r : result_of(s, e);
+}
+
+/* Opens every part that the engine uses, which its files alone do not show. */
+static int check_readable(struct script *s, struct err *e)
+{
+    script_run(s, "SELECT toString(sum(is_deleted)) AS value FROM " TABLE_NAME READ_SETTINGS);
+    return script_error(s, "the events cannot be read; restart the server and repeat this: ", e);
 }
 
 static int settle(struct repair *t, const struct buf *salvaged, struct err *e)
@@ -338,6 +368,7 @@ static int repair_events(struct guard *g, void *ctx, struct err *e)
     g->recovering = true;
     int r = write_rows(t, &salvaged, e);
     g->recovering = false;
+    r = r != 0 ? r : check_readable(&t->script, e);
     r = r != 0 ? r : refill(g, &t->script, ENGINE_QUERY_TABLE, e);
     r = r != 0 ? r : inventory_survey(&g->inventory, false, e);
     r = r != 0 ? r : settle(t, &salvaged, e);
