@@ -203,6 +203,8 @@ int backup_find_older(const char *dir, uint64_t below, uint64_t *number, struct 
 int backup_lock_shared(const char *dir);
 /* Saves the previous list under its number if it is to be retained. The caller syncs b->dir. */
 int backup_retain_last(struct backup *b, struct err *e) MUST_CHECK;
+/* Has the previous backup retained, because the new one does not continue it. */
+void backup_retain_replaced(struct backup *b);
 /* Removes the backups that `latest` does not retain, and the trees of interrupted runs. */
 int backup_prune(const char *dir, const struct backup_about *latest, struct err *e) MUST_CHECK;
 
@@ -218,7 +220,7 @@ void backup_give_up(struct backup *b);
 /* ---- restore.c ---- */
 struct restore_result {
     struct backup_about about;
-    uint64_t files, bytes;
+    uint64_t files, bytes, captured;
     struct restored_work work;
 };
 /* Makes `data` of a backup (number 0: the latest), paused. verify: also proves it. ERR_USAGE: data

@@ -222,6 +222,11 @@ int backup_begin(struct backup *b, const char *dir, struct err *e)
     }
     b->about.number = b->last.number + 1;
     b->about.keep = b->options.keep != 0 ? b->options.keep : b->last.keep;
+    if (!b->options.staging && b->last.replaced_ms + REPLACED_KEEP_MS > os_clock_real_ms()) {
+        b->about.replaced_ms = b->last.replaced_ms;
+        b->about.replaced_first = b->last.replaced_first;
+        b->about.replaced_last = b->last.replaced_last;
+    }
     return r == 0 ? make_tree(b, e) : r;
 }
 
@@ -270,6 +275,7 @@ static int rename_list(struct backup *b, struct err *e)
 
 int backup_commit(struct backup *b, struct err *e)
 {
+    b->about.captured = store_count_captured(b->tree);
     int r = backup_retain_last(b, e);
     if (r == 0) {
         r = sync_directories(b, e);

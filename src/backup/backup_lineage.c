@@ -137,10 +137,13 @@ static int compare(struct backup *b, bool history_continues, struct err *e)
 
 int backup_check_lineage(struct backup *b, bool history_continues, struct err *e)
 {
-    if (b->last.number == 0 || b->options.replace) {
+    int r = b->last.number == 0 ? 0 : compare(b, history_continues, e);
+    if (b->options.replace) {
+        if (r != 0 || b->options.staging) {
+            backup_retain_replaced(b);
+        }
         return 0;
     }
-    int r = compare(b, history_continues, e);
     if (r == ERR_REFUSED) {
         struct err why = *e;
         return err_set(e, r,

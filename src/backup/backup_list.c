@@ -135,6 +135,14 @@ static void put_about(struct buf *b, const struct backup_about *a)
         put_number(b, "file_violations", a->file_violations);
         put_number(b, "last_intact", a->last_intact);
     }
+    if (a->captured != 0) {
+        put_number(b, "captured_events", a->captured);
+    }
+    if (a->replaced_ms != 0) {
+        put_number(b, "replaced_ms", a->replaced_ms);
+        put_number(b, "replaced_first", a->replaced_first);
+        put_number(b, "replaced_last", a->replaced_last);
+    }
 }
 
 int backup_writer_sync(struct backup_writer *w, const struct backup_about *about, struct err *e)
@@ -279,7 +287,11 @@ static bool tree_ok(const char *tree)
 
 static bool get_about(struct slice object, struct backup_about *a)
 {
-    (void)get_number(object, "keep", &a->keep); /* optional */
+    (void)get_number(object, "keep", &a->keep); /* these are optional */
+    (void)get_number(object, "captured_events", &a->captured);
+    (void)get_number(object, "replaced_ms", &a->replaced_ms);
+    (void)get_number(object, "replaced_first", &a->replaced_first);
+    (void)get_number(object, "replaced_last", &a->replaced_last);
     (void)get_number(object, "file_violations", &a->file_violations);
     (void)get_number(object, "last_intact", &a->last_intact);
     return get_number(object, "number", &a->number) &&

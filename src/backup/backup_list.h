@@ -16,6 +16,8 @@
 #define BACKUP_PATH_MAX 1024 /* of a file below the data directory, with its NUL */
 #define BACKUP_TREE_MAX 32
 
+#define REPLACED_KEEP_MS (UINT64_C(7) * 24 * 3600 * 1000)
+
 struct backup_entry {
     char path[BACKUP_PATH_MAX]; /* below the tree and the data directory; never leads out of it */
     unsigned mode;              /* permissions */
@@ -39,6 +41,10 @@ struct backup_about {
     uint64_t file_violations; /* of uploads and their records, found when it was made */
     uint64_t last_intact;     /* with violations: the last backup without any, which is retained */
     char engine[16];          /* "absent", "copied", "left_out" */
+    uint64_t captured; /* events that the projects had accepted; 0 in lists of 0.2.0 */
+    /* When --replace last started a new line of backups, or 0. A directory retains those from
+     * `replaced_first` to `replaced_last` for REPLACED_KEEP_MS. */
+    uint64_t replaced_ms, replaced_first, replaced_last;
 };
 
 /* ---- writing ---- */

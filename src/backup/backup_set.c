@@ -130,6 +130,22 @@ static int copy_entry(void *ctx, const struct backup_entry *entry, struct err *e
     return 0;
 }
 
+void backup_retain_replaced(struct backup *b)
+{
+    struct backup_about *a = &b->about;
+
+    a->replaced_ms = os_clock_real_ms();
+    a->replaced_first = a->replaced_first != 0 ? a->replaced_first : b->last.number;
+    a->replaced_last = b->last.number;
+}
+
+static bool is_retained(const struct backup_about *latest, uint64_t number)
+{
+    return number >= latest->number || latest->number - number < latest->keep ||
+           number == latest->last_intact ||
+           (number >= latest->replaced_first && number <= latest->replaced_last);
+}
+
 /* The list is copied because some file systems have no hard links. Until the rename the copy lies
  * in the new tree, which is removed after a crash. */
 int backup_retain_last(struct backup *b, struct err *e)
@@ -138,7 +154,7 @@ int backup_retain_last(struct backup *b, struct err *e)
     char path[BACKUP_FULL_MAX];
     struct backup_writer writer = {.fd = -1};
     struct backup_about last;
-    if (b->last.number == 0 || (b->about.keep <= 1 && b->about.last_intact != b->last.number)) {
+    if (b->last.number == 0 || !is_retained(&b->about, b->last.number)) {
         return 0;
     }
     int r = backup_join(temp, b->tree, BACKUP_LIST, e);
@@ -165,8 +181,7 @@ static int remove_expired_list(void *ctx, const char *name)
     const struct pruning *p = ctx;
     char path[BACKUP_FULL_MAX];
     uint64_t number = backup_number_in(name, "backup-", ".json");
-    if (number == 0 || number >= p->latest->number || number == p->latest->last_intact ||
-        p->latest->number - number < p->latest->keep) {
+    if (number == 0 || is_retained(p->latest, number)) {
         return 0;
     }
     if (backup_join(path, p->dir, name, p->e) != 0) {

@@ -26,6 +26,7 @@
 #include "history/journal/epoch.h"
 #include "os/os.h"
 #include "os/owner.h"
+#include "store/backup_record.h"
 #include "store/paused.h"
 #include "store/restored.h"
 
@@ -328,9 +329,17 @@ static int sync_directories(struct restore *t, struct err *e)
 static int pause_sinks(struct restore *t, struct err *e)
 {
     char reason[PAUSED_REASON_MAX];
-    (void)snprintf(reason, sizeof reason, "restored from the backup of %s, at %llu events",
-                   t->out->about.made_at, (unsigned long long)t->out->about.events);
+    (void)snprintf(reason, sizeof reason, "restored from the backup of %s", t->out->about.made_at);
     return paused_write(t->data, slice_cstr(reason), NULL, e);
+}
+
+/* The status then gives the age of this backup, until the next one is made. */
+static int record_backup(struct restore *t, struct err *e)
+{
+    uint64_t made_ms = 0;
+    (void)timefmt_parse_ms(slice_cstr(t->out->about.made_at), &made_ms);
+    return backup_record_success(t->data, t->source != NULL ? BACKUP_OFFSITE : BACKUP_LOCAL,
+                                 made_ms, 0, e);
 }
 
 static int end(struct restore *t, struct err *e)
@@ -362,6 +371,7 @@ static int run(struct restore *t, bool verify, struct err *e)
         r = sync_directories(t, e);
     }
     if (r == 0) {
+        t->out->captured = store_count_captured(t->data);
         r = store_commit_restored(t->data, &t->out->work, e);
     }
     if (r == 0) {
@@ -372,6 +382,9 @@ static int run(struct restore *t, bool verify, struct err *e)
     }
     if (r == 0) {
         r = pause_sinks(t, e);
+    }
+    if (r == 0) {
+        r = record_backup(t, e);
     }
     if (r == 0 && verify) {
         r = backup_verify_contents(t->data, &t->out->about, e);

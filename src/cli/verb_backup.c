@@ -82,7 +82,7 @@ static void print_lines(const struct backup *k)
     uuid_text(id, &a->last_id);
     output_printf("backup %llu of %s in %s/%s, %s\n", (unsigned long long)a->number, k->data,
                   k->dir, a->tree, a->file_violations > 0 ? "incomplete" : "verified");
-    output_printf("position: %llu events", (unsigned long long)a->events);
+    output_printf("position: %llu history events", (unsigned long long)a->events);
     if (!a->empty) {
         output_printf(", the last is %.36s", id);
     }

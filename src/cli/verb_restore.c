@@ -1,6 +1,7 @@
 /* tallyman restore: a new data directory of a backup, with every sink paused (backup/backup.h). */
 #include "backup/offsite/offsite.h"
 #include "cli/backup_location.h"
+#include "cli/restore_list.h"
 #include "cli/verbs.h"
 #include "cluster/membership.h"
 #include "term/args.h"
@@ -18,10 +19,10 @@ static void print_json(const struct restore_result *t, const char *data, bool ve
     json_put_string(&b, slice_cstr(data));
     buf_printf(&b,
                ",\"files\":%llu,\"bytes\":%llu,\"frontier_event_count\":%llu,\"chain_head\":"
-               "\"%.64s\",\"verified\":%s,\"engine\":\"%s\"}\n",
+               "\"%.64s\",\"verified\":%s,\"engine\":\"%s\",\"captured_events\":%llu}\n",
                (unsigned long long)t->files, (unsigned long long)t->bytes,
                (unsigned long long)t->about.events, hex, verified ? "true" : "false",
-               t->about.engine);
+               t->about.engine, (unsigned long long)t->captured);
     output_put(buf_slice(&b));
     buf_free(&b);
 }
@@ -63,10 +64,11 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
     if (json) {
         print_json(&result, data, verify);
     } else {
-        output_printf("restored %s%s: %llu files, %llu bytes, the backup of %s at %llu events\n",
+        output_printf("restored %s%s: %llu files, %llu bytes, the backup of %s with %llu history "
+                      "events and %llu captured events\n",
                       data, verify ? ", verified" : "", (unsigned long long)result.files,
                       (unsigned long long)result.bytes, result.about.made_at,
-                      (unsigned long long)result.about.events);
+                      (unsigned long long)result.about.events, (unsigned long long)result.captured);
         output_printf("deliveries are paused until you run: tallyman sinks resume --data %s\n",
                       data);
     }
@@ -92,16 +94,18 @@ int verb_restore(int argc, char **argv)
     uint64_t number = 0;
     bool json = false;
     bool verify = false;
+    bool list = false;
     const char *data = NULL;
     struct offsite_target bucket = {.retry_s = OFFSITE_RETRY_S};
     const struct arg_option options[] = {
         OPTION_TEXT("data", &data, "DIR", "the data directory to create; it must be new or empty"),
         OPTION_U64("number", &number, "N", 1, UINT32_MAX,
-                   "restore backup N instead of the latest; verify --backup lists them"),
+                   "restore backup N instead of the latest"),
+        OPTION_SWITCH("list", &list, "only list the backups, without downloading them"),
         OPTION_SWITCH("verify", &verify,
                       "check the new directory with tallyman verify before making it usable"),
         OFFSITE_OPTIONS(bucket),
-        OPTION_SWITCH("json", &json, "print one JSON object"),
+        OPTION_SWITCH("json", &json, "print one JSON object; with --list, one for each backup"),
     };
     const struct arg_verb verb = {
         .name = VERB,
@@ -120,12 +124,12 @@ int verb_restore(int argc, char **argv)
     if (!args_begin(&verb, argc, argv, &args, &code)) {
         return code;
     }
-    if (data == NULL || data[0] == '\0') {
+    if (!list && (data == NULL || data[0] == '\0')) {
         output_error(VERB, "needs --data DIR");
         return EXIT_USAGE;
     }
     if (!backup_location_parse(VERB, args.operand[0], &bucket)) {
         return EXIT_USAGE;
     }
-    return output_close(VERB, run(args.operand[0], &bucket, number, data, verify, json));
+    return output_close(VERB, list ? restore_list(args.operand[0], &bucket, json) : run(args.operand[0], &bucket, number, data, verify, json));
 }

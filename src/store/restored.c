@@ -12,6 +12,7 @@
 #include "store/pipelines/pipelines.h"
 #include "store/projects/review.h"
 #include "store/sql.h"
+#include "store/verify/verify_internal.h"
 
 #define PATH_BYTES 4400
 
@@ -106,6 +107,20 @@ int store_commit_restored(const char *data, struct restored_work *out, struct er
     }
     sqlite3_close(db);
     return r;
+}
+
+uint64_t store_count_captured(const char *data)
+{
+    char path[PATH_BYTES];
+    struct sqlite3 *db = NULL;
+    struct err ignored;
+    int64_t count = 0;
+
+    (void)snprintf(path, sizeof path, "%s/" STORE_FILE, data);
+    bool known = verify_open_read_only(path, STORE_FILE, &db, &ignored) == 0 &&
+                 db_number(db, "SELECT sum(receipts) FROM project_counters", 0, &count, &ignored) == 0;
+    sqlite3_close(db);
+    return known ? (uint64_t)count : 0;
 }
 
 int store_each_gap(struct sqlite3 *db, sql_row_fn *fn, void *ctx, struct err *e)

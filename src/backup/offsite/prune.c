@@ -1,18 +1,23 @@
 /* Retention. A snapshot is deleted before its objects, so every remaining one is whole after a
  * crash. Objects are deleted only after every remaining snapshot has been read without an error. */
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "backup/offsite/offsite.h"
 
 #define KEEP_LATEST 12
-#define DAY_MS      (UINT64_C(24) * 3600 * 1000)
+#define HOURLY_DAYS 2
+#define HOUR_MS     (UINT64_C(3600) * 1000)
+#define DAY_MS      (24 * HOUR_MS)
 
 struct pruning {
     struct bucket *bucket;
     const struct snapshot *latest;
     struct name_set *used; /* NULL: only snapshots are deleted */
     struct buf index;
-    uint64_t newer_day; /* of the snapshot that was examined last */
+    /* Of the snapshot that was examined last. */
+    uint64_t newer_ms;
+    bool newer_replaces;
 };
 
 static int mark_file(void *ctx, const struct backup_entry *file, struct err *e)
@@ -35,27 +40,42 @@ static int mark_file(void *ctx, const struct backup_entry *file, struct err *e)
     return r < 0 ? r : 0;
 }
 
-static bool is_retained(const struct pruning *p, const struct snapshot *s)
+static bool is_within(const struct pruning *p, uint64_t started_ms, uint64_t days)
 {
-    bool last_of_day = s->started_ms / DAY_MS != p->newer_day;
+    return started_ms + days * DAY_MS > p->latest->started_ms;
+}
+
+/* A snapshot that --replace wrote stays as long as the one before it, which only it marks. */
+static bool is_retained(const struct pruning *p, const struct snapshot *s, bool replaces)
+{
+    bool last_of_day = s->started_ms / DAY_MS != p->newer_ms / DAY_MS;
+    bool last_of_hour = s->started_ms / HOUR_MS != p->newer_ms / HOUR_MS;
+    uint64_t days = p->latest->keep_days;
 
     return s->number == p->latest->verified ||
-           (last_of_day && s->started_ms + p->latest->keep_days * DAY_MS > p->latest->started_ms);
+           ((last_of_day || replaces) && is_within(p, s->started_ms, days)) ||
+           (last_of_hour && is_within(p, s->started_ms, MIN(days, HOURLY_DAYS))) ||
+           (p->newer_replaces && is_within(p, p->newer_ms, days));
 }
 
 /* `rank` is 0 for the newest. A damaged snapshot has no known date, and expires by its rank. */
 static int examine(struct pruning *p, uint64_t number, size_t rank, struct err *e)
 {
-    struct backup_about about;
+    struct backup_about about = {0};
     struct snapshot s;
     int r = snapshot_get(p->bucket, number, &s, e);
 
-    if (rank >= KEEP_LATEST && (r == ERR_CORRUPT || (r == 0 && !is_retained(p, &s)))) {
+    r = r != 0 ? r : backup_each_listed(s.list, &about, NULL, NULL, e);
+    bool replaces = about.replaced_ms != 0;
+    if (rank >= KEEP_LATEST && (r == ERR_CORRUPT || (r == 0 && !is_retained(p, &s, replaces)))) {
         r = snapshot_delete(p->bucket, number, e);
     } else if (r == 0 && p->used != NULL) {
         r = backup_each_listed(s.list, &about, mark_file, p, e);
     }
-    p->newer_day = s.list.len > 0 ? s.started_ms / DAY_MS : p->newer_day;
+    if (s.list.len > 0) {
+        p->newer_ms = s.started_ms;
+        p->newer_replaces = replaces;
+    }
     snapshot_free(&s);
     return r;
 }

@@ -1,0 +1,10 @@
+/* restore --list: the backups of a directory or bucket, read from their lists alone. */
+#ifndef CLI_RESTORE_LIST_H
+#define CLI_RESTORE_LIST_H
+
+#include "backup/offsite/bucket.h"
+
+/* Prints one line for each, newest first. Returns the exit code. */
+int restore_list(const char *dir, const struct offsite_target *bucket, bool json);
+
+#endif
