@@ -265,6 +265,10 @@ static int copy_stores(struct backup *b, struct err *e)
         r = backup_take(b, REPAIRS_FILE, BACKUP_SMALL, BACKUP_ALL, e);
         r = r == ERR_NOT_FOUND ? 0 : r;
     }
+    if (r == 0) {
+        r = backup_take(b, UNREVIEWED_FILE, BACKUP_SMALL, BACKUP_ALL, e);
+        r = r == ERR_NOT_FOUND ? 0 : r;
+    }
     return r == 0 ? copy_key(b, e) : r;
 }
 

@@ -13,6 +13,7 @@
 
 #include "backup/backup_list.h"
 #include "client/client.h"
+#include "store/carried.h"
 #include "store/restored.h"
 #include "term/progress.h"
 
@@ -222,6 +223,10 @@ struct restore_result {
     struct backup_about about;
     uint64_t files, bytes, captured;
     struct restored_work work;
+    uint64_t newest; /* the number of a newer backup at the same place, or 0 */
+    char newest_made_at[TIMEFMT_MS_LEN + 1];
+    struct carried carried;
+    struct err unreviewed; /* why some of its decisions may not have been carried forward */
 };
 /* Makes `data` of a backup (number 0: the latest), paused. verify: also proves it. ERR_USAGE: data
  * exists, or lies in the backup. ERR_NOT_FOUND, ERR_CORRUPT: no whole, unchanged backup; e->text
@@ -239,11 +244,14 @@ struct restore_source {
     int (*finish)(void *ctx, const char *data, struct err *e);
     void *ctx;
 };
-int restore_run_from(const struct restore_source *source, const char *data, bool verify,
-                     struct restore_result *out, struct err *e) MUST_CHECK;
-/* Copies one file or directory of a backup's tree to `path`, and checks its SHA-256. */
-int restore_entry(const char *tree, const struct backup_entry *entry, const char *path,
-                  struct err *e) MUST_CHECK;
+struct newest_backup;
+int restore_run_from(const struct restore_source *source, const struct newest_backup *newest,
+                     const char *data, bool verify, struct restore_result *out,
+                     struct err *e) MUST_CHECK;
+/* Copies one file or directory of a backup to `path`, and checks its SHA-256. It reads `tree` if
+ * `source` is NULL. */
+int restore_entry(const struct restore_source *source, const char *tree,
+                  const struct backup_entry *entry, const char *path, struct err *e) MUST_CHECK;
 /* ERR_REFUSED when an interrupted restore left this directory. */
 int restore_check(const char *data, struct err *e) MUST_CHECK;
 

@@ -3,7 +3,9 @@
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 
+#include "base/log.h"
 #include "events/guard/guard.h"
 #include "events/guard/inventory.h"
 #include "events/guard/part_check.h"
@@ -14,13 +16,15 @@
 #include "term/pause.h"
 
 #define STAGED     RECOVERY_DATABASE "." RECOVERY_TABLE
+#define DROP       "DROP DATABASE IF EXISTS " RECOVERY_DATABASE " SYNC"
 #define TIMEOUT_MS (24u * 3600 * 1000)
+#define POLL_MS    100
+#define POLLS_MAX  600
 
 struct staging {
     struct recovery *out;
-    const char *data;
+    const char *data; /* of the engine */
     char tree[BACKUP_FULL_MAX];
-    struct net *engine;
     struct part_inventory inventory;
     struct buf found, chosen; /* parts of the backup */
     struct part source;       /* the backup's table */
@@ -28,12 +32,12 @@ struct staging {
     bool same_blocks;         /* see inventory_shares_blocks */
 };
 
-static int run(struct staging *s, const char *sql, struct err *e)
+static int run(const struct recovery *recovery, const char *sql, struct err *e)
 {
     const struct net_request request = {
         .post = true, .body = slice_cstr(sql), .total_ms = TIMEOUT_MS};
     struct net_answer response;
-    int r = net_do(s->engine, &request, &response, e);
+    int r = net_do(recovery->engine, &request, &response, e);
 
     if (r == 0 && response.status != 200) {
         r = err_set(e, ERR_REFUSED, "the engine returned %u: %.*s", response.status,
@@ -49,7 +53,8 @@ static int run(struct staging *s, const char *sql, struct err *e)
 static int check_key(void *ctx, const struct backup_entry *entry, struct err *e)
 {
     const struct staging *s = ctx;
-    int r = strcmp(entry->path, BACKUP_HEAD_KEY) == 0 ? backup_verify_file(s->data, entry, e) : 0;
+    int r =
+        strcmp(entry->path, BACKUP_HEAD_KEY) == 0 ? backup_verify_file(s->out->data, entry, e) : 0;
 
     return r == ERR_CORRUPT ? err_set(e, ERR_REFUSED, "the backup is of another instance") : r;
 }
@@ -92,7 +97,27 @@ static int list_part(void *ctx, const struct backup_entry *entry, struct err *e)
     return 0;
 }
 
-static int choose(struct staging *s, struct err *e)
+static uint64_t month_of(uint64_t ms)
+{
+    uint64_t months = timefmt_months(ms);
+
+    return (1970 + months / 12) * 100 + months % 12 + 1;
+}
+
+static int choose_period(struct staging *s, struct err *e)
+{
+    FOR_EACH_PART (p, &s->found) {
+        uint64_t month = strtoull(p->partition, NULL, 10);
+
+        if (month >= month_of(s->out->from_ms) && month <= month_of(s->out->until_ms - 1) &&
+            part_is_active(&s->found, p)) {
+            parts_add(&s->chosen, p);
+        }
+    }
+    return s->found.failed || s->chosen.failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : 0;
+}
+
+static int choose_lost(struct staging *s, struct err *e)
 {
     int shared = inventory_shares_blocks(s->data, s->tree, s->out->about.made_at, e);
 
@@ -120,6 +145,18 @@ static int choose(struct staging *s, struct err *e)
 
 /* ---- copying and attaching ---- */
 
+/* The server needs the rest of the disk. */
+static int check_space(const char *dir, uint64_t bytes, struct err *e)
+{
+    uint64_t free_bytes = 0;
+
+    return os_free_space(dir, &free_bytes) == 0 && free_bytes < bytes + BACKUP_SPARE_BYTES
+               ? err_set(e, ERR_NO_SPACE,
+                         "copying the backup's events would leave less than 256 MiB free; free "
+                         "some space, or recover a month at a time with --from and --until")
+               : 0;
+}
+
 static int copy_entry(void *ctx, const struct backup_entry *entry, struct err *e)
 {
     struct staging *s = ctx;
@@ -131,7 +168,8 @@ static int copy_entry(void *ctx, const struct backup_entry *entry, struct err *e
         if (slice_eq(slice_of(name, strcspn(name, "/")), slice_cstr(p->name))) {
             part_path(dir, s->data, &s->target);
             int r = path_join(path, dir, name, e);
-            return r != 0 ? r : restore_entry(s->tree, entry, path, e);
+            r = r != 0 || s->out->until_ms == 0 ? r : check_space(s->data, entry->size, e);
+            return r != 0 ? r : restore_entry(NULL, s->tree, entry, path, e);
         }
     }
     return 0;
@@ -151,7 +189,7 @@ static int attach(struct staging *s, const struct part *p, struct err *e)
     }
     (void)snprintf(sql, sizeof sql, "ALTER TABLE " STAGED " ATTACH PART '%s'", p->name);
     s->out->parts++;
-    return run(s, sql, e);
+    return run(s->out, sql, e);
 }
 
 /* Attaches the parts that were written before block `end` was, and that are not attached yet. */
@@ -211,7 +249,7 @@ static int repeat_mutation(struct staging *s, const char *dir, uint64_t number, 
         put_commands(&sql, commands);
         buf_put_cstr(&sql, " SETTINGS mutations_sync = 1");
         buf_put_char(&sql, '\0');
-        r = sql.failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : run(s, sql.ptr, e);
+        r = sql.failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : run(s->out, sql.ptr, e);
     }
     buf_free(&text);
     buf_free(&sql);
@@ -240,61 +278,76 @@ static int attach_all(struct staging *s, struct err *e)
 
 static int fill_table(struct staging *s, const char *dir, struct err *e)
 {
-    static const char drop[] = "DROP DATABASE IF EXISTS " RECOVERY_DATABASE " SYNC";
-    struct err ignored;
-    int r = run(s, drop, e);
+    int r = run(s->out, DROP, e);
 
-    r = r != 0 ? r : run(s, "CREATE DATABASE " RECOVERY_DATABASE " ENGINE = Atomic", e);
+    r = r != 0 ? r : run(s->out, "CREATE DATABASE " RECOVERY_DATABASE " ENGINE = Atomic", e);
     r = r != 0
             ? r
-            : run(s,
+            : run(s->out,
                   "CREATE TABLE " STAGED " (" EVENTS_COLUMNS(COLUMN_DEFINITION) EVENTS_TABLE_TAIL,
                   e);
     r = r != 0 ? r : parts_find_table(s->data, RECOVERY_DATABASE, RECOVERY_TABLE, &s->target, e);
     s->target.place = PLACE_DETACHED;
     r = r != 0 ? r : backup_each_entry(dir, s->out->about.number, &s->out->about, copy_entry, s, e);
-    r = r != 0 ? r : attach_all(s, e);
-    if (r != 0) {
-        (void)run(s, drop, &ignored);
+    if (r != 0 || s->out->until_ms == 0) {
+        return r != 0 ? r : attach_all(s, e);
     }
-    return r;
+    /* Later deletions are not repeated here, since one of them is the mistake. */
+    r = run(s->out, "SYSTEM STOP MERGES " STAGED, e);
+    return r != 0 ? r : attach_before(s, UINT64_MAX, e);
 }
 
 /* The server may have started a moment ago. */
 static int wait_for_engine(struct staging *s, struct err *e)
 {
-    int r = backup_open_engine(s->data, &s->engine, e);
+    int r = backup_open_engine(s->data, &s->out->engine, e);
 
-    r = r != 0 ? r : run(s, "SELECT 1", e);
-    for (int waits = 0; r == ERR_CONNECT && waits < 600; waits++) {
-        pause_ms(100);
-        r = run(s, "SELECT 1", e);
+    r = r != 0 ? r : run(s->out, "SELECT 1", e);
+    for (int waits = 0; r == ERR_CONNECT && waits < POLLS_MAX; waits++) {
+        pause_ms(POLL_MS);
+        r = run(s->out, "SELECT 1", e);
     }
     return r == ERR_CONNECT ? err_set(e, r, "the engine is not running; see tallyman status") : r;
 }
 
-int recovery_stage(struct recovery *out, const char *data, const char *dir, uint64_t number,
-                   struct err *e)
+/* A scheduled backup holds the lock for a moment. */
+static int wait_for_lock(struct staging *s, struct err *e)
 {
-    struct staging s = {.out = out, .data = data};
+    int *lock = &s->out->lock;
+    int r = ERR_LOCKED;
+
+    for (int waits = 0; r == ERR_LOCKED && waits < POLLS_MAX; waits++) {
+        pause_ms(waits == 0 ? 0 : POLL_MS);
+        r = backup_lock_engine(s->data, lock, e);
+        if (r != 0 && *lock >= 0) {
+            (void)os_close(*lock);
+            *lock = -1;
+        }
+    }
+    return r;
+}
+
+int recovery_stage(struct recovery *out, const char *dir, uint64_t number, struct err *e)
+{
+    struct staging s = {.out = out, .data = out->engine_data};
     int backup_lock = backup_lock_shared(dir);
 
-    *out = (struct recovery){.lock = -1};
-    os_create_files_as_owner_of(data);
+    os_create_files_as_owner_of(out->data);
     int r = backup_each_entry(dir, number, &out->about, NULL, NULL, e);
     r = r != 0 ? r : backup_join(s.tree, dir, out->about.tree, e);
     r = r != 0 ? r : parts_find_table(s.tree, EVENTS_DATABASE, EVENTS_TABLE, &s.source, e);
-    r = r != 0 ? r : inventory_load(&s.inventory, data, e);
+    r = r != 0 ? r : inventory_load(&s.inventory, out->data, e);
     r = r < 0 ? r : check_origin(&s, dir, e);
     r = r != 0 ? r : backup_each_entry(dir, out->about.number, &out->about, list_part, &s, e);
-    r = r != 0 ? r : choose(&s, e);
+    if (r == 0) {
+        r = out->until_ms == 0 ? choose_lost(&s, e) : choose_period(&s, e);
+    }
     r = r != 0 ? r : wait_for_engine(&s, e);
-    r = r != 0 ? r : backup_lock_engine(data, &out->lock, e);
+    r = r != 0 ? r : wait_for_lock(&s, e);
     r = r != 0 ? r : fill_table(&s, dir, e);
     if (backup_lock >= 0) {
         (void)os_close(backup_lock);
     }
-    net_close(s.engine);
     inventory_close(&s.inventory);
     buf_free(&s.found);
     buf_free(&s.chosen);
@@ -303,8 +356,16 @@ int recovery_stage(struct recovery *out, const char *data, const char *dir, uint
 
 void recovery_end(struct recovery *recovery)
 {
+    struct err e;
+
     if (recovery->lock >= 0) {
+        if (run(recovery, DROP, &e) != 0) {
+            log_line(LOG_WARN, "backup", "the staged events remain until the next recovery: %s",
+                     e.text);
+        }
         (void)os_close(recovery->lock);
     }
+    net_close(recovery->engine);
     buf_free(&recovery->complete);
+    *recovery = (struct recovery){.lock = -1};
 }

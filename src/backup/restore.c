@@ -6,7 +6,8 @@
  *   3 directories synced                                   the same
  *   4 DATA/paused, durable                                 the same
  *   5 with --verify: the proof                             the same
- *   6 DATA/restoring removed, DATA synced: the commit      a whole directory, every sink paused
+ *   6 a newer backup's decisions are repeated (carry.h)    the same
+ *   7 DATA/restoring removed, DATA synced: the commit      a whole directory, every sink paused
  *
  * The marker says which backup it is of: a repeat with another one is refused, since what the first
  * one left could otherwise stay between the files of the second.
@@ -21,6 +22,7 @@
 #include <sys/stat.h>
 
 #include "backup/backup.h"
+#include "backup/carry.h"
 #include "base/ensure.h"
 #include "events/guard/inventory.h"
 #include "history/journal/epoch.h"
@@ -34,6 +36,7 @@
 
 struct restore {
     const struct restore_source *source; /* NULL: the backup is in `dir` */
+    const struct newest_backup *newest;
     char dir[BACKUP_ROOT_MAX];
     char tree[BACKUP_ROOT_MAX + BACKUP_TREE_MAX + 1];
     const char *data;
@@ -165,6 +168,7 @@ static int mark(struct restore *t, struct err *e)
                 ? write_marker(path, buf_slice(&text), t->data, e)
                 : err_set(e, ERR_USAGE,
                           "%.200s is an interrupted restore of another backup: remove it", t->data);
+        r = r != 0 || !same ? r : carry_reset(t->data, e);
     } else if (os_list(t->data, one_name, NULL) != 0) {
         r = err_set(e, ERR_USAGE, "%.200s is not empty: restore into a new or empty directory",
                     t->data);
@@ -291,11 +295,11 @@ static int restore_one(void *ctx, const struct backup_entry *entry, struct err *
     return t->directories.failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : 0;
 }
 
-int restore_entry(const char *tree, const struct backup_entry *entry, const char *path,
-                  struct err *e)
+int restore_entry(const struct restore_source *source, const char *tree,
+                  const struct backup_entry *entry, const char *path, struct err *e)
 {
     struct restore_result totals = {0};
-    struct restore t = {.out = &totals};
+    struct restore t = {.source = source, .out = &totals};
     if (entry->directory) {
         int made = os_mkdir_exist_ok(path, entry->mode | 0700);
         return made < 0 ? err_os(e, made, "make", path) : 0;
@@ -303,7 +307,8 @@ int restore_entry(const char *tree, const struct backup_entry *entry, const char
     (void)snprintf(t.tree, sizeof t.tree, "%s", tree);
     progress_start_silent(&t.progress, "restore", entry->size, 0);
     t.piece = malloc(PIECE_BYTES);
-    int r = t.piece == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory") : check_one(&t, entry, e);
+    int r = t.piece == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory") : 0;
+    r = r != 0 || source != NULL ? r : check_one(&t, entry, e);
     r = r != 0 ? r : restore_file(&t, entry, path, e);
     progress_end();
     free(t.piece);
@@ -389,16 +394,19 @@ static int run(struct restore *t, bool verify, struct err *e)
     if (r == 0 && verify) {
         r = backup_verify_contents(t->data, &t->out->about, e);
     }
+    if (r == 0) {
+        r = carry_forward(t->data, t->newest, t->out, e);
+    }
     if (r == 0 && t->source != NULL) {
         r = t->source->finish(t->source->ctx, t->data, e);
     }
     return r == 0 ? end(t, e) : r;
 }
 
-int restore_run_from(const struct restore_source *source, const char *data, bool verify,
-                     struct restore_result *out, struct err *e)
+int restore_run_from(const struct restore_source *source, const struct newest_backup *newest,
+                     const char *data, bool verify, struct restore_result *out, struct err *e)
 {
-    struct restore t = {.source = source, .data = data, .out = out};
+    struct restore t = {.source = source, .newest = newest, .data = data, .out = out};
     memset(out, 0, sizeof *out);
     os_create_files_as_owner_of(data);
     int r = run(&t, verify, e);
@@ -409,7 +417,9 @@ int restore_run_from(const struct restore_source *source, const char *data, bool
 int restore_run(const char *dir, uint64_t number, const char *data, bool verify,
                 struct restore_result *out, struct err *e)
 {
-    struct restore t = {.data = data, .out = out};
+    struct newest_backup newest = {0};
+    struct backup_about latest;
+    struct restore t = {.newest = &newest, .data = data, .out = out};
     memset(out, 0, sizeof *out);
     int r = real_path(dir, t.dir, e);
     if (r == 0) {
@@ -422,6 +432,10 @@ int restore_run(const char *dir, uint64_t number, const char *data, bool verify,
     os_create_files_as_owner_of(data);
     /* The lock keeps a scheduled backup from removing the tree; a restore never waits for it. */
     int lock = backup_lock_shared(t.dir);
+    newest.dir = t.dir;
+    if (number != 0 && backup_each_entry(t.dir, 0, &latest, NULL, NULL, &newest.error) == 0) {
+        newest = (struct newest_backup){latest.number != number ? latest.number : 0, .dir = t.dir};
+    }
     t.piece = malloc(PIECE_BYTES);
     r = t.piece == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory") : run(&t, verify, e);
     if (lock >= 0) {

@@ -306,16 +306,20 @@ static int assign_operands(struct command *c, const struct args *args)
                : command_report_surplus(c->op, args->operand[0], args->operand[next]);
 }
 
-static bool confirm(const struct command *c)
+bool command_read_yes(void)
 {
     char reply[64] = "";
 
+    return os_read(STDIN_FILENO, reply, sizeof reply - 1) > 0 && strcmp(reply, "yes\n") == 0;
+}
+
+static bool confirm(const struct command *c)
+{
     if (!output_is_terminal(STDIN_FILENO)) {
         return command_fail(c, false, "this cannot be undone; add --yes to confirm");
     }
     output_error(c->target.verb, "%s? This cannot be undone. Type yes to confirm:", c->op->summary);
-    return (os_read(STDIN_FILENO, reply, sizeof reply - 1) > 0 && strcmp(reply, "yes\n") == 0) ||
-           command_fail(c, false, "cancelled");
+    return command_read_yes() || command_fail(c, false, "cancelled");
 }
 
 static int run(struct parser *p, const struct args *args)

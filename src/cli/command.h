@@ -49,6 +49,8 @@ int command_send(struct command *c, struct client_answer *response);
 int command_print(const struct command *c, struct slice body);
 /* Like command_run, and then warns of events that the result lacks. In verb_query.c. */
 int query_run_and_warn(struct command *c);
+/* Reads the reply to a question from standard input. */
+bool command_read_yes(void);
 #define command_fail(c, exit_code, ...) (output_error((c)->target.verb, __VA_ARGS__), exit_code)
 
 /* Prints a JSON array of objects. False if it is malformed. */

@@ -163,6 +163,7 @@ static const char *const lines[] = {
     "restore /mnt/backup --data /srv/restored --verify",
     "engine check",
     "engine recover /mnt/backup",
+    "engine recover /mnt/backup --project shop --number 12",
     "engine accept-loss",
     "verify --data /srv/tallyman",
     "verify --head head.json --public-key key.pem --receipt receipts.ndjson",

@@ -22,10 +22,11 @@ static int print_backup(struct listing *l, uint64_t number, const struct backup_
     } else if (r == ERR_CORRUPT) {
         output_error("restore", "backup %" PRIu64 ": %s", number, e->text);
     } else if (r == 0) {
-        output_printf(l->json ? "{\"number\":%" PRIu64 ",\"made_at\":\"%s\",\"frontier_event_count\":"
-                                "%" PRIu64 ",\"captured_events\":%" PRIu64 ",\"bytes\":%" PRIu64 "}\n"
-                              : "backup %" PRIu64 " of %s: %" PRIu64 " history events, %" PRIu64
-                                " captured events, %" PRIu64 " bytes\n",
+        output_printf(l->json
+                          ? "{\"number\":%" PRIu64 ",\"made_at\":\"%s\",\"frontier_event_count\":"
+                            "%" PRIu64 ",\"captured_events\":%" PRIu64 ",\"bytes\":%" PRIu64 "}\n"
+                          : "backup %" PRIu64 " of %s: %" PRIu64 " history events, %" PRIu64
+                            " captured events, %" PRIu64 " bytes\n",
                       number, a->made_at, a->events, a->captured, a->bytes);
     }
     l->damaged = l->damaged || r == ERR_CORRUPT;

@@ -1,15 +1,14 @@
-/* tallyman engine: checks the embedded engine's data, and recovers lost events from a backup. */
-#include "backup/offsite/offsite.h"
-#include "backup/recover.h"
+/* tallyman engine: checks the embedded engine's data, and recovers events from a backup. */
 #include "cli/backup_location.h"
 #include "cli/command.h"
 #include "cli/help.h"
+#include "cli/recover_project.h"
 #include "cli/verbs.h"
 #include "config/config.h"
 #include "events/guard/inventory.h"
 #include "json/writer.h"
 
-#define VERB      "engine recover"
+#define VERB      RECOVER_VERB
 #define TIMEOUT_S 86400 /* the server reads all parts before it responds */
 
 static bool has_losses(struct slice report)
@@ -62,68 +61,60 @@ static int insert_staged(const struct client_target *target, const struct recove
     return EXIT_DONE;
 }
 
-static int stage_from_bucket(struct recovery *recovery, const char *data,
-                             const struct offsite_target *bucket, uint64_t number, struct err *e)
+static int recover_lost(const struct recover_options *o, struct recovery *recovery)
 {
-    struct offsite_fetch fetched;
-    int r = offsite_fetch_engine(&fetched, bucket, number, data, e);
-
-    *recovery = (struct recovery){.lock = -1};
-    r = r != 0 ? r : recovery_stage(recovery, data, fetched.dir, 0, e);
-    recovery->about.number = fetched.number;
-    offsite_fetch_end(&fetched);
-    return r;
-}
-
-static int recover(const struct client_target *target, const char *dir,
-                   const struct offsite_target *bucket, uint64_t number)
-{
-    const char *data = target->data != NULL ? target->data : config_default_data();
-    struct recovery recovery;
-    struct err e = {0};
     bool lost = false;
-    int code = post(target, "/api/v1/engine/check", SLICE("{}"), &lost);
+    int code = post(&o->server, "/api/v1/engine/check", SLICE("{}"), &lost);
 
-    if (code != EXIT_DONE) {
-        return code;
-    }
-    if (!lost) {
+    if (code == EXIT_DONE && !lost) {
         output_printf("no events are missing; nothing was changed\n");
+        output_error(VERB, "to get back events that a command deleted, add --project ID");
         return EXIT_DONE;
     }
-    int r = bucket->url != NULL ? stage_from_bucket(&recovery, data, bucket, number, &e)
-                                : recovery_stage(&recovery, data, dir, number, &e);
-    if (r != 0) {
-        output_error(VERB, "%s", e.text);
+    code = code != EXIT_DONE ? code : recover_stage(o, recovery);
+    return code != EXIT_DONE ? code : insert_staged(&o->server, recovery);
+}
+
+static int recover(const struct recover_options *o)
+{
+    const char *data = o->server.data != NULL ? o->server.data : config_default_data();
+    struct recovery recovery = {.data = data, .engine_data = data, .lock = -1};
+
+    if (o->project == NULL && (o->into != NULL || o->from != NULL || o->until != NULL)) {
+        output_error(VERB, "--into, --from and --until need --project");
+        return EXIT_USAGE;
     }
-    code = r == 0             ? insert_staged(target, &recovery)
-           : r == ERR_CORRUPT ? EXIT_VIOLATION
-                              : EXIT_FAILED;
+    int code = o->project != NULL ? recover_project(o, &recovery) : recover_lost(o, &recovery);
     recovery_end(&recovery);
     return code;
 }
 
 int verb_engine(int argc, char **argv)
 {
-    uint64_t number = 0;
-    struct client_target target = {.verb = VERB, .timeout_s = TIMEOUT_S};
-    struct offsite_target bucket = {.retry_s = OFFSITE_RETRY_S};
+    struct recover_options o = {.server = {.verb = VERB, .timeout_s = TIMEOUT_S},
+                                .bucket.retry_s = OFFSITE_RETRY_S};
     const struct arg_option options[] = {
-        CLIENT_OPTION_DATA(target),
-        OPTION_TEXT("token-file", &target.token_file, "FILE",
+        CLIENT_OPTION_DATA(o.server),
+        OPTION_TEXT("token-file", &o.server.token_file, "FILE",
                     "file with the token, if the socket requires it (else TALLYMAN_TOKEN)"),
-        OPTION_U64("number", &number, "N", 1, UINT32_MAX,
-                   "read backup N instead of the latest; verify --backup lists them"),
-        OFFSITE_OPTIONS(bucket),
+        OPTION_U64("number", &o.number, "N", 1, UINT32_MAX,
+                   "read backup N instead of the latest; restore --list shows them"),
+        OPTION_TEXT("project", &o.project, "ID", "recover this project's deleted events"),
+        OPTION_TEXT("into", &o.into, "ID", "put them into this project, such as a new one"),
+        OPTION_TEXT("from", &o.from, "TIME", "only those received from this UTC date or time on"),
+        OPTION_TEXT("until", &o.until, "TIME", "only those received before this one"),
+        OPTION_SWITCH("yes", &o.yes, "do not ask for confirmation after the count"),
+        OFFSITE_OPTIONS(o.bucket),
     };
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "BACKUP",
         .about =
-            "Copies the events that the embedded engine has lost from a backup, while the\n"
-            "server runs. Newer events stay. Erased events and deleted projects do not return.\n"
+            "Copies events back from a backup while the server runs: those that the embedded\n"
+            "engine has lost or, with --project, those that a retention or a project's deletion\n"
+            "removed. Newer events stay. Erased, deleted and corrected events do not return.\n"
             "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
-            "Exits with 3 if events may still be missing, or if the backup is damaged.\n",
+            "Exits with 3 if lost events may still be missing, or if the backup is damaged.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};
@@ -140,9 +131,9 @@ int verb_engine(int argc, char **argv)
     if (!args_begin(&verb, argc - 1, argv + 1, &args, &code)) {
         return code;
     }
-    return backup_location_parse(VERB, args.operand[0], &bucket)
-               ? output_close(VERB, recover(&target, args.operand[0], &bucket, number))
-               : EXIT_USAGE;
+    o.dir = args.operand[0];
+    return backup_location_parse(VERB, o.dir, &o.bucket) ? output_close(VERB, recover(&o))
+                                                         : EXIT_USAGE;
 }
 
 static int run_and_judge(struct command *c)

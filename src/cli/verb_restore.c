@@ -50,6 +50,37 @@ static void report_work(const struct restored_work *work)
     }
 }
 
+static void report_decisions(const struct restore_result *t)
+{
+    const struct carried *c = &t->carried;
+    bool complete = t->newest != 0 && t->unreviewed.code == 0;
+
+    if (complete || c->keys + c->events + c->ids + c->payloads != 0) {
+        output_error(VERB,
+                     "carried forward from backup %llu: revoked keys and grants: %lld, erased user "
+                     "IDs: %lld, deleted events: %lld, erased history payloads: %lld",
+                     (unsigned long long)t->newest, (long long)c->keys, (long long)c->ids,
+                     (long long)c->events, (long long)c->payloads);
+    }
+    if (c->ids + c->events != 0) {
+        output_error(VERB, "queries can show those events until deliveries resume");
+    }
+    if (c->corrections != 0) {
+        output_error(VERB, "later corrections of events are undone: %lld; repeat them",
+                     (long long)c->corrections);
+    }
+    if (t->unreviewed.code != 0) {
+        output_error(VERB,
+                     "cannot carry forward from the newest backup: %s. The status lists this "
+                     "until you run `tallyman sinks resume --reviewed`",
+                     t->unreviewed.text);
+    }
+    output_error(VERB,
+                 "corrections, deletions, erasures and key revocations made after %s are not in "
+                 "this backup; repeat them",
+                 complete ? t->newest_made_at : t->about.made_at);
+}
+
 static int run(const char *dir, const struct offsite_target *bucket, uint64_t number,
                const char *data, bool verify, bool json)
 {
@@ -72,10 +103,7 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
         output_printf("deliveries are paused until you run: tallyman sinks resume --data %s\n",
                       data);
     }
-    output_error(
-        VERB,
-        "corrections, deletions and erasures made after %s are not in this backup; repeat them",
-        result.about.made_at);
+    report_decisions(&result);
     report_work(&result.work);
     if (strcmp(result.about.engine, "left_out") == 0) {
         output_error(VERB, "events that were delivered to the embedded engine are not in this "
@@ -99,8 +127,7 @@ int verb_restore(int argc, char **argv)
     struct offsite_target bucket = {.retry_s = OFFSITE_RETRY_S};
     const struct arg_option options[] = {
         OPTION_TEXT("data", &data, "DIR", "the data directory to create; it must be new or empty"),
-        OPTION_U64("number", &number, "N", 1, UINT32_MAX,
-                   "restore backup N instead of the latest"),
+        OPTION_U64("number", &number, "N", 1, UINT32_MAX, "restore backup N instead of the latest"),
         OPTION_SWITCH("list", &list, "only list the backups, without downloading them"),
         OPTION_SWITCH("verify", &verify,
                       "check the new directory with tallyman verify before making it usable"),
@@ -114,6 +141,7 @@ int verb_restore(int argc, char **argv)
             "Restores a backup into a new data directory and checks every file's checksum. "
             "Deliveries\n"
             "are paused until `tallyman sinks resume`. An interrupted restore can be repeated.\n"
+            "Erasures, deletions and revocations are carried forward from the newest backup.\n"
             "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
             "Exits with 3 if the backup is incomplete or was modified.\n",
         ARG_OPTIONS(options),
@@ -131,5 +159,6 @@ int verb_restore(int argc, char **argv)
     if (!backup_location_parse(VERB, args.operand[0], &bucket)) {
         return EXIT_USAGE;
     }
-    return output_close(VERB, list ? restore_list(args.operand[0], &bucket, json) : run(args.operand[0], &bucket, number, data, verify, json));
+    return output_close(VERB, list ? restore_list(args.operand[0], &bucket, json)
+                                   : run(args.operand[0], &bucket, number, data, verify, json));
 }

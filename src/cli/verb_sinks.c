@@ -9,6 +9,7 @@
 #include "cli/command.h"
 #include "cluster/membership.h"
 #include "config/config.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
 #include "store/paused.h"
@@ -42,7 +43,7 @@ static bool print_adopted(struct slice state)
 }
 
 /* reason: NULL unless the command pauses. */
-static int by_hand(const struct command *c, const char *data, const char *reason)
+static int by_hand(struct command *c, const char *data, const char *reason)
 {
     struct err e = {0};
     struct paused p;
@@ -55,6 +56,10 @@ static int by_hand(const struct command *c, const char *data, const char *reason
     if (c->op->effect != EFFECT_READ &&
         (reason != NULL ? paused_write(data, slice_cstr(reason), NULL, &e)
                         : paused_remove(data, &e)) != 0) {
+        return command_fail(c, EXIT_FAILED, "%s", e.text);
+    }
+    if (c->op->effect != EFFECT_READ && reason == NULL && command_has(c, "reviewed") &&
+        os_remove_in(data, UNREVIEWED_FILE, &e) != 0) {
         return command_fail(c, EXIT_FAILED, "%s", e.text);
     }
     paused_read(data, &p);
@@ -91,15 +96,16 @@ static int run(struct command *c)
 {
     const char *data = c->target.data != NULL ? c->target.data : config_default_data();
     const char **reason = &c->values[0];
+    bool pauses = strcmp(c->op->id, "pause-sinks") == 0;
     struct err e = {0};
     int fd = -1;
     int code = EXIT_FAILED;
-    if (c->op->input != NULL && (*reason == NULL || **reason == '\0')) {
+    if (pauses && (*reason == NULL || **reason == '\0')) {
         *reason = REASON;
     }
     int r = c->target.url != NULL ? ERR_LOCKED : take_lock(data, &fd, &e);
     if (r == 0) {
-        code = by_hand(c, data, *reason);
+        code = by_hand(c, data, pauses ? *reason : NULL);
     } else if (r != ERR_LOCKED) {
         output_error(c->target.verb, "%s", e.text);
     }

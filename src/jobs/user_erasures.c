@@ -27,6 +27,7 @@
 #define SLICE_NS   UINT64_C(5000000)
 #define WAKE_NS    UINT64_C(2000000000)
 #define FILL_BYTES (256 << 10)
+#define USE_SEARCH (USE_READ | USE_ALL_ROWS)
 
 static const struct problem_kind stalled = {
     .code = "erasure_stalled",
@@ -410,7 +411,7 @@ static const struct {
     [ERASURE_REJECTED]   = {"rejected events",  search_page,      0,          ERASURE_REJECTED},
     [ERASURE_QUEUED]     = {"queued events",    search_page,      0,          ERASURE_QUEUED},
     [ERASURE_CORRECTED]  = {"corrections",      search_page,      0,          ERASURE_CORRECTED},
-    [ERASURE_DELIVERED]  = {"delivered events", search_page,      USE_READ,   ERASURE_REJECTED},
+    [ERASURE_DELIVERED]  = {"delivered events", search_page,      USE_SEARCH, ERASURE_REJECTED},
     [ERASURE_TOMBSTONES] = {"tombstones",       await_tombstones, USE_READ,   ERASURE_DONE},
     [ERASURE_ROWS]       = {"rows",             purge_rows,       USE_DELETE, ERASURE_ROWS},
     [ERASURE_PARTS]      = {"replaced parts",   await_parts,      USE_WRITE,  ERASURE_PARTS},

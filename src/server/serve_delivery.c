@@ -180,6 +180,19 @@ static void start_engine(struct delivery *d)
     log_line(LOG_INFO, "serve", "engine library %s", d->library);
 }
 
+int delivery_start_engine(struct delivery *d, const struct config *c, struct err *e)
+{
+    int r = prepare(d, c, e);
+    if (r != 0) {
+        return r;
+    }
+    start_engine(d);
+    return d->started ? 0
+                      : err_set(e, ERR_NOT_FOUND,
+                                "reading a backup's events needs the engine's library; install it, "
+                                "or set TALLYMAN_ENGINE_LIBRARY");
+}
+
 static int start_sink(struct delivery *d, struct store *store, struct http_server *server,
                       struct err *e)
 {
@@ -196,6 +209,7 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
         .password = buf_slice(&c->clickhouse_password),
         .embedded = d->embedded,
         .starting = &d->starting,
+        .recovering = &guard_recovering,
     };
     struct sink_options so = {
         .data = c->data,

@@ -46,6 +46,8 @@ int delivery_add_commands(const struct config *c, struct spawner *s, struct err 
  * ERR_NO_MEMORY, ERR_IO (a thread, the reader of the store). */
 int delivery_start(struct delivery *d, const struct config *c, struct spawner *spawner,
                    struct store *store, struct http_server *server, struct err *e) MUST_CHECK;
+/* Starts only an engine on c->data, for a command. End it with child_end(&d->child). */
+int delivery_start_engine(struct delivery *d, const struct config *c, struct err *e) MUST_CHECK;
 /* Events were committed to the queue. */
 void delivery_committed(struct delivery *d, const struct store *store);
 /* About once a second. */

@@ -117,8 +117,9 @@ uint64_t store_count_captured(const char *data)
     int64_t count = 0;
 
     (void)snprintf(path, sizeof path, "%s/" STORE_FILE, data);
-    bool known = verify_open_read_only(path, STORE_FILE, &db, &ignored) == 0 &&
-                 db_number(db, "SELECT sum(receipts) FROM project_counters", 0, &count, &ignored) == 0;
+    bool known =
+        verify_open_read_only(path, STORE_FILE, &db, &ignored) == 0 &&
+        db_number(db, "SELECT sum(receipts) FROM project_counters", 0, &count, &ignored) == 0;
     sqlite3_close(db);
     return known ? (uint64_t)count : 0;
 }

@@ -19,6 +19,7 @@
 #include "store/projects/project_limits.h"
 #include "store/projects/saved_queries.h"
 #include "store/queue/event_row.h"
+#include "store/queue/suppression.h"
 #include "store/queue/user_erasure.h"
 #include "store/schema_exports.h"
 #include "store/schema_persons.h"
@@ -134,7 +135,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   SCHEMA_PERSON_ORIGINS,
                                                   SCHEMA_PROJECT_LIMITS SCHEMA_EVENT_RETENTION,
                                                   SCHEMA_SAVED_QUERIES,
-                                                  SCHEMA_USER_ERASURES};
+                                                  SCHEMA_USER_ERASURES,
+                                                  SCHEMA_SUPPRESSIONS};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

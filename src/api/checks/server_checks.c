@@ -12,7 +12,9 @@
 #include "history/journal/seal/seal.h"
 #include "os/file.h"
 #include "os/os.h"
+#include "os/text_file.h"
 #include "store/backup_record.h"
+#include "store/carried.h"
 #include "store/disk_reserve.h"
 #include "store/paused.h"
 #include "worker/job.h"
@@ -61,6 +63,9 @@ KIND(person_delivery_failing, false, "Persons are not reaching ClickHouse",
      "Check ClickHouse and the permissions of its user. The changes are kept and retried.");
 KIND(oauth_keys_unavailable, false, "The OAuth issuer's keys cannot be fetched",
      "Check the issuer, the network and `oauth_issuer`. Service keys still work.");
+KIND(restore_unreviewed, false, "A restore may have undone erasures and revocations",
+     "Repeat the erasures, deletions and key revocations since that backup. Then run `tallyman "
+     "sinks resume --reviewed`.");
 KIND(queue_full, true, "A full queue is refusing events",
      "Fix delivery. To gain time, raise `queue_events_max` and `queue_bytes_max` and restart.");
 KIND(capture_refused, false, "Capture requests are being refused",
@@ -133,6 +138,21 @@ static void check_first_backup(const char *data)
                os_stat(path, &key) == 0 && key.mtime_ms + FIRST_BACKUP_MS < os_clock_real_ms();
 
     REPORT(due, backup_missing, "", "it has been in use for over a day");
+}
+
+/* A node of a cluster serves the cluster's data, not the backup's. */
+static void check_restore(const struct manage *m)
+{
+    char path[OS_PATH_BYTES];
+    struct buf text = {0};
+    struct err e = {0};
+    bool due = m->node == NULL && !os_is_missing(m->data, UNREVIEWED_FILE);
+    bool read = due && path_join(path, m->data, UNREVIEWED_FILE, &e) == 0 &&
+                text_file_load(path, sizeof path, &text, &e) == 0 && text.len != 0;
+    struct slice detail = read ? slice_trim(buf_slice(&text)) : slice_cstr(e.text);
+
+    REPORT(due, restore_unreviewed, "", "%.*s", (int)detail.len, detail.ptr);
+    buf_free(&text);
 }
 
 /* Returns true while the child is down. */
@@ -252,6 +272,7 @@ void checks_server(const struct manage *m)
     }
     REPORT(queue.poisoned, store_poisoned, "queue", "%s", queue.cause);
     check_first_backup(m->data);
+    check_restore(m);
     check_delivery(m, queue.pending_events, delivery_held);
     check_capture(m);
     if (m->artifact_status != NULL) {

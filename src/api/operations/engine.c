@@ -1,6 +1,10 @@
-/* Checking the embedded engine's data, and settling a loss. */
+/* Checking the embedded engine's data, settling a loss, and recovering a project's events. */
 #include "api/api.h"
+#include "base/timefmt.h"
 #include "events/guard/guard.h"
+#include "events/guard/project_recovery.h"
+#include "store/projects/review.h"
+#include "worker/job.h"
 
 #define COMPLETE_BYTES_MAX (4u << 20)
 
@@ -40,6 +44,59 @@ static int accept_loss(struct call *call, struct err *e)
     return settle(call, NULL, e);
 }
 
+static int recover_project(struct call *call, struct err *e)
+{
+    struct project_recovery *request = call->state;
+    const struct input *until = call_input(call, "until_ms");
+    struct store_reader *reader;
+    int r = call_reader(call, &reader, e);
+
+    *request = (struct project_recovery){
+        .step = (enum recovery_step)call_input(call, "step")->number,
+        .project = call_input(call, "project")->text,
+        .into = call_input(call, "into")->text,
+        .from_ms = call_input(call, "from_ms")->number,
+        .until_ms = until->given ? until->number : (int64_t)TIMEFMT_MS_END};
+    if (r == 0 && request->project.len == 0) {
+        r = err_set(e, ERR_INVALID_REQUEST, "project must not be empty");
+    }
+    return r != 0 ? r
+                  : project_recovery_run(request, call->m->clickhouse, store_reader_db(reader),
+                                         &call->m->cancel, e);
+}
+
+static int record_recovery(struct call *call, struct err *e)
+{
+    const struct project_recovery *request = call->state;
+    struct sqlite3 *db = store_db(call->m->store);
+
+    if (request->step != RECOVERY_INSERT) {
+        return 0;
+    }
+    int r = control_check_project(call->m->store, request->into_id, e);
+    r = r != 0 || request->into.len == 0 ? r : review_note_recovered(db, request->into_id, e);
+    return r != 0 ? r
+                  : sql_run(db,
+                            "UPDATE project_limits SET measure_request = measure_request + 1"
+                            " WHERE stored_bytes_max > 0 AND project = ?1",
+                            SQL_ARGS(SQL_INT(request->into_id)), e);
+}
+
+static int report_recovery(struct call *call, struct err *e)
+{
+    const struct project_recovery *request = call->state;
+
+    (void)e;
+    job_wake(JOB_RETENTION); /* it measures the stored size */
+    jw_bool(call->out, "embedded", call->m->clickhouse->embedded);
+    jw_uint(call->out, "missing", request->missing);
+    jw_uint(call->out, "present", request->present);
+    jw_uint(call->out, "suppressed", request->suppressed);
+    return 0;
+}
+
+static const char *const steps[] = {"check", "count", "insert", NULL};
+
 static const struct field output[] = {
     FIELD(INT, "parts", "Parts of events_v2 that hold rows"),
     FIELD(INT, "lost_parts", "Parts of events_v2 that are missing or damaged"),
@@ -60,6 +117,25 @@ const struct operation engine_operations[] = {
      .input = FIELDS(FIELD(TEXT, "complete", "The lost parts that the backup holds in full",
                            .max = COMPLETE_BYTES_MAX)),
      .output = output, .work = recover},
+    {.id = "recover-project-events",
+     .summary = "Count or insert a project's events that `tallyman engine recover` has staged",
+     .method = HTTP_POST, .path = "/api/v1/engine/recover-project", .status = 200,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
+     .flags = OPERATION_SLOW_WORK | OPERATION_NO_MCP,
+     .input = FIELDS(
+         FIELD(TEXT, "step", "`check` needs no staged events", .choices = steps),
+         FIELD(TEXT, "project", "The project's id in the backup", .max = PROJECT_NAME_MAX),
+         FIELD(TEXT, "into", "The project that gets the events", .optional = true,
+               .max = PROJECT_NAME_MAX),
+         FIELD(INT, "from_ms", "The earliest receipt time", .optional = true),
+         FIELD(INT, "until_ms", "The first receipt time to leave out", .optional = true)),
+     .output = FIELDS(
+         FIELD(BOOL, "embedded", "Whether the events are staged in the server's own engine"),
+         FIELD(INT, "missing", "Events that the project lacked"),
+         FIELD(INT, "present", "Events that it had"),
+         FIELD(INT, "suppressed", "Events that were erased, deleted or corrected since")),
+     .state_size = sizeof(struct project_recovery), .work = recover_project,
+     .write = record_recovery, .reply = report_recovery},
     {.id = "accept-engine-loss", .summary = "Give up the events that the embedded engine has lost",
      .method = HTTP_POST, .path = "/api/v1/engine/accept-loss", .status = 200,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_DESTRUCTIVE,

@@ -10,6 +10,7 @@
 #include "api/operations/persons.h"
 #include "events/cleanup/erasure_search.h"
 #include "os/os.h"
+#include "store/queue/suppression.h"
 #include "store/queue/user_erasure.h"
 #include "worker/job.h"
 
@@ -140,7 +141,8 @@ static int remove_ids(struct call *call, struct err *e)
     for (size_t i = 0; r >= 0 && i < ids->count; i++) {
         const struct uuid hash = person_id_hash(call_input(call, "id")->text, ids->id[i]);
 
-        r = user_erasure_remove_id(call->m->store, call->project, &hash, e);
+        r = suppression_add_id(store_db(call->m->store), call->project, &hash, false, e);
+        r = r != 0 ? r : user_erasure_remove_id(call->m->store, call->project, &hash, e);
     }
     return r < 0 ? r : 0;
 }

@@ -9,7 +9,9 @@
 #include "base/log.h"
 #include "base/thread.h"
 #include "events/clickhouse/clickhouse.h"
+#include "os/file.h"
 #include "os/os.h"
+#include "store/carried.h"
 #include "store/paused.h"
 #include "store/projects/project_deletion.h"
 #include "store/projects/review.h"
@@ -50,6 +52,9 @@ static int change_file(struct call *call, struct err *e)
                                      NULL, failure);
     } else {
         failure->code = paused_remove(call->m->data, failure);
+        if (failure->code == 0 && call_input(call, "reviewed")->number != 0) {
+            failure->code = os_remove_in(call->m->data, UNREVIEWED_FILE, failure);
+        }
     }
     mutex_unlock(&file_lock);
     return 0;
@@ -165,6 +170,8 @@ const struct operation sinks_operations[] = {
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_HIDDEN | OPERATION_WITHOUT_STORE | OPERATION_IDEMPOTENT |
               OPERATION_NODE_STATE, .output = output,
+     .input = FIELDS(QUERY_FIELD(BOOL, "reviewed", "Confirm that what a restore undid was repeated",
+                                 .optional = true)),
      .state_size = sizeof(struct err), .work = change_file, .reply = apply_change},
     {.id = "adopt-clickhouse-table", .summary = "Deliver to a replaced ClickHouse server or table",
      .method = HTTP_POST, .path = "/api/v1/sinks/adopt", .status = 202, .command = "sinks adopt",

@@ -2,6 +2,7 @@
  * ahead of its reader by a batch, so small files are downloaded in parallel too. */
 #include <errno.h>
 
+#include "backup/offsite/newest.h"
 #include "backup/offsite/offsite.h"
 #include "base/log.h"
 #include "os/file.h"
@@ -134,7 +135,10 @@ int offsite_restore(const struct offsite_target *from, uint64_t number, const ch
     if (r == 0) {
         const struct restore_source source = {
             .list = d.snapshot.list, .read = read_block, .finish = record_origin, .ctx = &d};
-        r = restore_run_from(&source, data, verify, out, e);
+        struct offsite_newest newest;
+        offsite_newest_open(&newest, d.bucket, number);
+        r = restore_run_from(&source, &newest.backup, data, verify, out, e);
+        offsite_newest_close(&newest);
         out->about.number = about.number;
     }
     r = end(&d, r, e);

@@ -2,9 +2,12 @@
  * user. Tombstones stay. The person tables are merged. */
 #include "events/cleanup/erasure_purge.h"
 
+#include <errno.h>
 #include <stdio.h>
 
 #include "events/cleanup/deleter.h"
+#include "events/engine/cold.h"
+#include "events/guard/guard.h"
 #include "events/guard/parts.h"
 #include "events/mutations/mutation_row.h"
 #include "events/schema/activity_schema.h"
@@ -89,6 +92,51 @@ int erasure_purge_rows(struct job *job, struct erasure_purge *p, const struct us
     return r != 0 ? r : merge(job->clickhouse, PERSON_IDS_TABLE, e);
 }
 
+/* ---- abandoned copies ---- */
+
+/* Paths are below the data directory. A command holds `lock` while it uses the copy. */
+static const struct copy {
+    const char *dir, *name, *lock;
+    const char *statement; /* NULL: the files are removed */
+} copies[] = {
+    {"engine/data/shadow", "tallyman_backup", "engine/data", NULL},
+    {"engine", COLD_BACKUP_DIR, "engine/data", NULL},
+    {"engine/data/metadata", RECOVERY_DATABASE ".sql", "engine/data",
+     "DROP DATABASE IF EXISTS " RECOVERY_DATABASE " SYNC"},
+    {"offsite", "recovery", "offsite", NULL},
+    {".", RECOVERY_DIR, ".", NULL},
+};
+
+static int remove_copy(struct job *job, const struct copy *copy, struct err *e)
+{
+    char dir[OS_PATH_BYTES], lock[OS_PATH_BYTES];
+    struct script *s = job->clickhouse;
+    int r = path_join(dir, job->env->data, copy->dir, e);
+
+    r = r != 0 ? r : path_join(lock, job->env->data, copy->lock, e);
+    if (r != 0 || os_is_missing(dir, copy->name) ||
+        (copy->statement != NULL && !s->target->embedded)) {
+        return r;
+    }
+    int fd = os_open(lock, O_RDONLY | O_DIRECTORY, 0);
+    r = fd < 0 ? fd : os_flock(fd, LOCK_EX | LOCK_NB);
+    if (r == -EWOULDBLOCK) {
+        s->hold = HOLD_COPY;
+        r = JOB_AGAIN;
+    } else if (r < 0) {
+        r = err_os(e, r, "lock", copy->lock);
+    } else if (copy->statement != NULL) {
+        script_run(s, "%s", copy->statement);
+        r = script_error(s, "", e);
+    } else {
+        r = parts_remove_tree(dir, copy->name, e);
+    }
+    if (fd >= 0) {
+        (void)os_close(fd);
+    }
+    return r;
+}
+
 /* ---- replaced parts ---- */
 
 static int list_replaced(const char *data, struct buf *replaced, struct err *e)
@@ -151,6 +199,12 @@ static int await_external(struct script *s, struct erasure_purge *p, struct err 
 
 int erasure_purge_parts(struct job *job, struct erasure_purge *p, struct err *e)
 {
+    for (size_t i = 0; !p->listed && i < sizeof copies / sizeof *copies; i++) {
+        int r = remove_copy(job, &copies[i], e);
+        if (r != 0) {
+            return r;
+        }
+    }
     if (!job->clickhouse->target->embedded) {
         return await_external(job->clickhouse, p, e);
     }

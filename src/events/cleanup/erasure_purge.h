@@ -16,7 +16,8 @@ struct erasure_purge {
 /* Removes the rows of all the project's deleted events, and all outdated rows of persons. */
 int erasure_purge_rows(struct job *job, struct erasure_purge *p, const struct user_erasure *x,
                        struct err *e) MUST_CHECK;
-/* Waits until the parts that have been replaced so far are gone. */
+/* Removes the copies that an interrupted backup or recovery left, and waits until the parts that
+ * have been replaced so far are gone. */
 int erasure_purge_parts(struct job *job, struct erasure_purge *p, struct err *e) MUST_CHECK;
 
 #endif

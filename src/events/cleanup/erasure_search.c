@@ -39,6 +39,16 @@ static void put_select(struct buf *sql, const char *columns, struct slice projec
     buf_put_cstr(sql, " AND is_deleted = 0 AND ");
 }
 
+static void put_match(struct buf *sql, const char *column, const struct erase_ids *ids)
+{
+    buf_printf(sql,
+               ids->hashed_in.len == 0
+                   ? "%s IN "
+                   : "lower(hex(substring(SHA256(concat(project, char(0), %s)), 1, 16))) IN ",
+               column);
+    statement_put_strings(sql, ids->id, ids->count);
+}
+
 static int send_select(struct script *s, struct err *e)
 {
     (void)script_send(s);
@@ -59,11 +69,15 @@ int erasure_find_delivered(struct script *s, struct slice project, const struct 
         return r;
     }
     put_select(&s->sql, "uuid, event_id, revision", project);
-    buf_put_cstr(&s->sql, "(distinct_id IN ");
-    statement_put_strings(&s->sql, ids->id, ids->count);
+    if (ids->through_ms != 0) {
+        buf_printf(&s->sql, "toUnixTimestamp64Milli(received_at) <= %lld AND ",
+                   (long long)ids->through_ms);
+    }
+    buf_put_char(&s->sql, '(');
+    put_match(&s->sql, "distinct_id", ids);
     /* A correction that only removed the user's id left their data in the snapshot. */
-    buf_put_cstr(&s->sql, " OR distinct_id = '' AND " ORIGINAL_ID " IN ");
-    statement_put_strings(&s->sql, ids->id, ids->count);
+    buf_put_cstr(&s->sql, " OR distinct_id = '' AND ");
+    put_match(&s->sql, ORIGINAL_ID, ids);
     buf_put_cstr(&s->sql, ") AND uuid > ");
     statement_put_uuid(&s->sql, after);
     buf_printf(&s->sql, " ORDER BY uuid LIMIT %d", ERASE_PAGE_MAX);

@@ -62,8 +62,10 @@ int foreign_rows_count(const struct foreign_search *s, int64_t *count, struct er
     int64_t known[COLUMNS] = {0};
     struct buf condition = {0};
     int r = sql_numbers(s->db,
-                        "SELECT created_ms, (SELECT value FROM meta WHERE name = 'next_event_id')"
-                        " FROM projects WHERE id = ?1",
+                        "SELECT iif(" PROJECT_HAS_RECOVERED(
+                            "?1") ", 0, created_ms),"
+                                  " (SELECT value FROM meta WHERE name = 'next_event_id')"
+                                  " FROM projects WHERE id = ?1",
                         SQL_ARGS(SQL_INT(s->project)), known, e);
 
     if (r != 0) {

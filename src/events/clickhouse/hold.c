@@ -26,7 +26,8 @@ enum hold hold_of(const struct clickhouse_options *target, unsigned use)
         return HOLD_PAUSED;
     }
     /* A recovery could insert rows again that a deletion has just removed. */
-    if (deletes && target->recovering != NULL && atomic_load(target->recovering)) {
+    if ((deletes || (use & USE_ALL_ROWS) != 0) && target->recovering != NULL &&
+        atomic_load(target->recovering)) {
         return HOLD_RECOVERY;
     }
     if ((use & USE_SPACE) != 0 && target->embedded && disk_reserve_reached()) {
@@ -45,6 +46,7 @@ const char *hold_text(enum hold hold)
         [HOLD_TAKEOVER] = ("the previous active node's inserts may still arrive; it continues "
                            "takeover_settle_ms after the takeover"),
         [HOLD_RECOVERY] = "`tallyman engine recover` is running",
+        [HOLD_COPY] = "a backup or `tallyman engine recover` is using a copy of the events",
         [HOLD_STARTING] = "the engine is starting"};
 
     return texts[hold];

@@ -10,7 +10,8 @@ enum clickhouse_use {
     USE_READ = 1,
     USE_WRITE = 2 | USE_READ,
     USE_DELETE = 4 | USE_WRITE,
-    USE_SPACE = 8 /* it takes disk space, and can wait for some */
+    USE_SPACE = 8,    /* it takes disk space, and can wait for some */
+    USE_ALL_ROWS = 16 /* it must not miss rows that a recovery is inserting */
 };
 
 enum hold {
@@ -22,6 +23,7 @@ enum hold {
     /* These end by themselves. */
     HOLD_TAKEOVER,
     HOLD_RECOVERY,
+    HOLD_COPY,    /* set by the step that would remove the copy */
     HOLD_STARTING /* known only once a statement has failed */
 };
 

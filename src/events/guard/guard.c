@@ -27,6 +27,15 @@ static const struct problem_kind unchecked = {
 /* Static, because a request's thread may outlive delivery. */
 static struct guard guard = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
+atomic_bool guard_recovering;
+
+int guard_begin_recovery(struct err *e)
+{
+    return atomic_exchange(&guard_recovering, true)
+               ? err_set(e, ERR_CONFLICT, "the server is still running another recovery")
+               : 0;
+}
+
 bool guard_is_damage(int code, struct slice message)
 {
     /* Failures to open, read, decompress or verify a file. A query's own input can cause some of
@@ -324,7 +333,6 @@ void guard_attach(struct clickhouse_options *target)
 {
     guard.target = target;
     guard.stopping = false;
-    target->recovering = &guard.recovering;
     target->query_table->failed = note_failure;
     report(&guard);
 }

@@ -8,6 +8,7 @@
 
 #define RECOVERY_DATABASE "recovery" /* `engine recover` attaches a backup's parts here */
 #define RECOVERY_TABLE    "events"
+#define RECOVERY_DIR      "recovery" /* in DATA: its own engine, if the server has none */
 
 /* ---- event loop ---- */
 
@@ -15,7 +16,7 @@
 void guard_open(const char *data, struct store *store);
 /* Call it instead when events go to an external server, so that engine/ may be removed. */
 void guard_retire(const char *data);
-/* Call it after query_table_open, and before any job starts. Sets target->recovering. */
+/* Call it after query_table_open, and before any job starts. */
 void guard_attach(struct clickhouse_options *target);
 job_step_fn guard_step;
 /* Cancels its work. Close it after the engine has ended. */
@@ -24,6 +25,11 @@ void guard_close(void);
 
 /* ---- any thread ---- */
 
+/* True while rows from a backup are inserted, into the engine or an external server. Deletions and
+ * erasures wait for it (hold.h), so a recovery either sees them or precedes them. */
+extern atomic_bool guard_recovering;
+/* Sets it, and the caller clears it. ERR_CONFLICT if it is set. */
+int guard_begin_recovery(struct err *e) MUST_CHECK;
 /* True if ClickHouse's error means that stored data is unreadable. */
 bool guard_is_damage(int code, struct slice message);
 /* Has all parts checked soon. */

@@ -5,10 +5,17 @@
 #include "events/guard/guard.h"
 #include "events/guard/inventory.h"
 #include "events/query_table/query_table_internal.h"
+#include "store/projects/review.h"
+
+#define STAGED RECOVERY_DATABASE "." RECOVERY_TABLE
+/* An SQL condition on `projects`: events from before it, with its name, are a deleted project's. */
+#define PROJECT_ID_WAS_USED                                                         \
+    "(name IN (SELECT name FROM project_deletions) AND NOT " PROJECT_HAS_RECOVERED( \
+        "projects.id") ")"
 
 struct guard {
     const struct clickhouse_options *target; /* NULL without an embedded engine */
-    atomic_bool stopping, suspected, lost_events, recovering, persons_stale;
+    atomic_bool stopping, suspected, lost_events, persons_stale;
 
     pthread_mutex_t lock; /* of the rest */
     struct part_inventory inventory;

@@ -8,10 +8,11 @@
 #include "events/guard/part_check.h"
 #include "os/os.h"
 #include "store/projects/project_deletion.h"
+#include "store/queue/suppression.h"
 #include "store/sql.h"
 
-#define STAGED      RECOVERY_DATABASE "." RECOVERY_TABLE
 #define DELETIONS   RECOVERY_DATABASE ".deletions"
+#define ERASED      RECOVERY_DATABASE ".erased"
 #define PROJECTS    RECOVERY_DATABASE ".projects"
 #define ALL_COLUMNS COPY_COLUMNS ", raw, original"
 
@@ -158,14 +159,18 @@ int guard_repair_copies(struct guard *g, struct script *s, struct err *e)
 
 /* ---- what must not come back ---- */
 
-/* A name can be used again after a deletion, so such a project's rows must be newer than it. */
 static const char projects_sql[] =
-    "SELECT id, name, x'', iif(name IN (SELECT name FROM project_deletions), created_ms, 0)"
+    "SELECT id, name, x'', iif(" PROJECT_ID_WAS_USED ", created_ms, 0)"
     " FROM projects WHERE id > ?1 AND " PROJECT_IS_LIVE("id") " ORDER BY id LIMIT " PAGE_ROWS;
 static const char deletions_sql[] =
     "SELECT a.revision, p.name, a.uuid, a.accepted_ms FROM mutation_audit a CROSS JOIN projects p"
     " WHERE a.revision > ?1 AND p.id = a.project AND a.kind = 'deletion'"
     " AND a.state <> 'cancelled' ORDER BY a.revision LIMIT " PAGE_ROWS;
+/* No deletion names an erased user's events that had expired before. */
+static const char erased_sql[] =
+    "SELECT row_number() OVER (ORDER BY project_name, hash, created_ms), project_name, hash,"
+    " until_ms FROM suppressions WHERE kind >= " SUPPRESSED_ID " ORDER BY 1 LIMIT " PAGE_ROWS
+    " OFFSET ?1";
 
 static int add_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
@@ -210,7 +215,11 @@ static void insert_staged(struct repair *t)
                " AS e JOIN (SELECT project AS live, ms FROM " PROJECTS ") AS p ON project = live"
                " WHERE toUnixTimestamp64Milli(received_at) >= ms AND (is_deleted = 1 OR"
                " (project, uuid) NOT IN (SELECT project, uuid FROM " DELETIONS
-               "))" COPY_SETTINGS(0));
+               ") AND (project, uuid) NOT IN (SELECT s.project, s.uuid FROM " STAGED
+               " AS s JOIN " ERASED
+               " AS x ON s.project = x.project AND x.uuid = toUUID(UUIDNumToString(toFixedString("
+               "substring(SHA256(concat(s.project, char(0), s.distinct_id)), 1, 16), 16)))"
+               " WHERE toUnixTimestamp64Milli(s.received_at) <= x.ms))" COPY_SETTINGS(0));
 }
 
 /* A lost part may have held the tombstones of events whose originals have survived. */
@@ -299,6 +308,7 @@ static int write_rows(struct repair *t, struct buf *salvaged, struct err *e)
     r = r != 0 ? r : inventory_survey(&g->inventory, false, e); /* the engine has started by now */
     r = r != 0 ? r : load_table(t, PROJECTS, projects_sql, e);
     r = r != 0 ? r : load_table(t, DELETIONS, deletions_sql, e);
+    r = r != 0 ? r : load_table(t, ERASED, erased_sql, e);
     if (r == 0 && t->complete != NULL) {
         insert_staged(t);
     }
@@ -364,10 +374,11 @@ static int repair_events(struct guard *g, void *ctx, struct err *e)
     t->guard = g;
     t->script =
         (struct script){.target = g->target, .cancel = &g->stopping, .timeout_ms = SCRIPT_SLOW_MS};
-    /* Set before the projects are read: a deletion is then either seen here, or waits. */
-    g->recovering = true;
-    int r = write_rows(t, &salvaged, e);
-    g->recovering = false;
+    int r = guard_begin_recovery(e);
+    if (r == 0) {
+        r = write_rows(t, &salvaged, e);
+        guard_recovering = false;
+    }
     r = r != 0 ? r : check_readable(&t->script, e);
     r = r != 0 ? r : refill(g, &t->script, ENGINE_QUERY_TABLE, e);
     r = r != 0 ? r : inventory_survey(&g->inventory, false, e);

@@ -207,6 +207,16 @@ static int remove_entry(void *dir, const char *name)
     return r == -ENOENT ? 0 : r;
 }
 
+int parts_remove_tree(const char *dir, const char *name, struct err *e)
+{
+    char parent[OS_PATH_BYTES];
+
+    (void)snprintf(parent, sizeof parent, "%s", dir);
+    int r = remove_entry(parent, name);
+    r = r != 0 ? r : os_sync_dir(dir);
+    return r != 0 ? err_os(e, r, "remove", name) : 0;
+}
+
 int part_remove(const char *data, const struct part *p, struct err *e)
 {
     char dir[OS_PATH_BYTES];
@@ -214,7 +224,5 @@ int part_remove(const char *data, const struct part *p, struct err *e)
 
     place.name[0] = '\0';
     part_path(dir, data, &place);
-    int r = remove_entry(dir, p->name);
-    r = r != 0 ? r : os_sync_dir(dir);
-    return r != 0 ? err_os(e, r, "remove", p->name) : 0;
+    return parts_remove_tree(dir, p->name, e);
 }

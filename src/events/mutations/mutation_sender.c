@@ -22,7 +22,8 @@
 #include "os/os.h"
 #include "store/sql.h"
 
-#define CORRECTIONS_MAX  32u /* in a batch; each may need megabytes */
+#define CORRECTIONS_MAX  32u   /* in a batch; each may need megabytes */
+#define DELETIONS_MAX    2000u /* a restore can add more than the outbox's limit */
 #define LOOKUP_BYTES_MAX (128u << 20)
 #define COMMIT_SLICE_NS  UINT64_C(5000000)
 #define RECORD_LAG_MS    2000 /* a delivery recorded sooner may have preceded the failure */
@@ -93,7 +94,8 @@ static int add_entry(void *ctx, const struct mutation *m, struct err *e)
     *(b->last != NULL ? &b->last->next : &b->first) = entry;
     b->last = entry;
     b->count++;
-    return b->count == b->sender->batch_max || (!m->deletion && b->count == CORRECTIONS_MAX);
+    return b->count == b->sender->batch_max ||
+           b->count == (m->deletion ? DELETIONS_MAX : CORRECTIONS_MAX);
 }
 
 static int copy_project_name(void *ctx, struct sqlite3_stmt *row, struct err *e)

@@ -2,6 +2,7 @@
  *
  *   restored_project     the highest project id in the backup
  *   review_DECISION_ID   the id of the project that the decision belongs to
+ *   recovered_PROJECT    the id of the project
  *   witness_PROJECT      an event id */
 #include "store/projects/review.h"
 
@@ -51,6 +52,12 @@ int review_carry_exports(struct sqlite3 *db, int64_t project, int64_t pipeline, 
                    SQL_ARGS(SQL_INT(project), SQL_INT(pipeline)), e);
 }
 
+int review_note_recovered(struct sqlite3 *db, int64_t project, struct err *e)
+{
+    return sql_run(db, "REPLACE INTO meta VALUES('recovered_' || ?1, ?1), ('partial', 1)",
+                   SQL_ARGS(SQL_INT(project)), e);
+}
+
 int review_drop_witness(struct sqlite3 *db, int64_t project, struct err *e)
 {
     return sql_run(db, "DELETE FROM meta WHERE name GLOB 'witness_' || iif(?1, ?1, '*')",
@@ -59,7 +66,9 @@ int review_drop_witness(struct sqlite3 *db, int64_t project, struct err *e)
 
 int review_end(struct sqlite3 *db, int64_t project, struct err *e)
 {
-    int r = sql_run(db, "DELETE FROM meta WHERE name GLOB 'review_*' AND value = ?1",
+    int r = sql_run(db,
+                    "DELETE FROM meta WHERE (name GLOB 'recovered_*' OR name GLOB 'review_*')"
+                    " AND value = ?1",
                     SQL_ARGS(SQL_INT(project)), e);
 
     return r != 0 ? r : review_drop_witness(db, project, e);

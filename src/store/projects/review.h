@@ -20,6 +20,9 @@
 #define REVIEW_ABANDON   "abandon"   /* of a project: leave its rows in an external ClickHouse */
 #define REVIEW_EXPORT    "export"    /* of a deleted pipeline: it was not paused as restored */
 #define REVIEW_RETENTION "retention" /* of a project: its event retention may delete */
+/* An SQL condition: the project was given the events of another one, which can predate it. */
+#define PROJECT_HAS_RECOVERED(id) \
+    "EXISTS(SELECT 1 FROM meta WHERE meta.name = 'recovered_' || " id ")"
 /* For a row of deleted_exports, or of pipelines that is paused as restored. */
 #define EXPORT_NEEDS_REVIEW(project, id)                     \
     "(" PROJECT_IS_RESTORED(project) " AND NOT " REVIEW_HAS( \
@@ -39,6 +42,8 @@ int review_decide(struct sqlite3 *db, int64_t project, const char *decision,
 /* Call before deleting one pipeline, or all of a project. The other id is 0. */
 int review_carry_exports(struct sqlite3 *db, int64_t project, int64_t pipeline,
                          struct err *e) MUST_CHECK;
+/* Records that ClickHouse holds events of the project for which it has no receipts. */
+int review_note_recovered(struct sqlite3 *db, int64_t project, struct err *e) MUST_CHECK;
 /* Project 0 stands for all. */
 int review_drop_witness(struct sqlite3 *db, int64_t project, struct err *e) MUST_CHECK;
 /* Removes everything about a project. */

@@ -3,10 +3,15 @@
 
 #include <stdlib.h>
 
+#include "base/hash.h"
+#include "store/persons/persons.h"
 #include "store/sql.h"
 #include "json/read.h"
 
 #define SCAN_ROWS_MAX 100000 /* a long read would hold up checkpoints */
+#define IN_TIME       "(?3 = 0 OR received_ms <= ?3)"
+#define PAGE_ARGS(page) \
+    SQL_ARGS(SQL_INT((page)->project), SQL_INT((page)->after), SQL_INT((page)->ids.through_ms))
 
 static const char *const id_names[] = {"distinct_id", "$distinct_id", "userId", "anonymousId"};
 #define ID_NAME_COUNT (sizeof id_names / sizeof *id_names)
@@ -35,6 +40,14 @@ void erase_ids_sort(struct erase_ids *ids)
 
 static bool has_id(const struct erase_ids *ids, struct slice text)
 {
+    char hex[2 * sizeof(struct uuid)];
+
+    if (ids->hashed_in.len != 0 && text.len != 0) {
+        const struct uuid hash = person_id_hash(ids->hashed_in, text);
+
+        hex_encode(hex, hash.byte, sizeof hash.byte);
+        text = slice_of(hex, sizeof hex);
+    }
     return text.len != 0 && bsearch(&text, ids->id, ids->count, sizeof text, compare_ids) != NULL;
 }
 
@@ -48,6 +61,14 @@ static bool is_user(struct slice value, const struct erase_ids *ids)
     }
     if (inner.len == 0 || memchr(inner.ptr, '\\', inner.len) == NULL) {
         return has_id(ids, inner);
+    }
+    if (ids->hashed_in.len != 0) {
+        struct buf text = {0};
+
+        json_unescape(inner, &text);
+        found = has_id(ids, buf_slice(&text));
+        buf_free(&text);
+        return found;
     }
     for (size_t i = 0; i < ids->count && !found; i++) {
         found = json_string_is(inner, ids->id[i]);
@@ -141,9 +162,10 @@ static int visit_rejected(void *ctx, struct sqlite3_stmt *row, struct err *e)
 
 int erase_find_rejected(struct sqlite3 *db, struct erase_page *page, struct err *e)
 {
-    return sql_each(db, "SELECT id, text FROM rejected WHERE project = ?1 AND id > ?2 ORDER BY id",
-                    SQL_ARGS(SQL_INT(page->project), SQL_INT(page->after)), visit_rejected, page,
-                    e);
+    return sql_each(db,
+                    "SELECT id, text FROM rejected WHERE project = ?1 AND id > ?2 AND " IN_TIME
+                    " ORDER BY id",
+                    PAGE_ARGS(page), visit_rejected, page, e);
 }
 
 static int visit_queued(void *ctx, struct sqlite3_stmt *row, struct err *e)
@@ -160,11 +182,12 @@ int erase_find_queued(struct sqlite3 *db, struct erase_page *page, struct err *e
 {
     return sql_each(
         db,
-        "SELECT id, uuid, iif(project = ?1, distinct_id, '') FROM events WHERE id > ?2"
+        "SELECT id, uuid, iif(project = ?1 AND " IN_TIME
+        ", distinct_id, '') FROM events WHERE id > ?2"
         " UNION ALL SELECT id, uuid, iif(EXISTS(SELECT 1 FROM mutation_audit a"
         "  WHERE a.project = ?1 AND a.uuid = h.uuid AND a.state <> 'cancelled'), '', distinct_id)"
-        " FROM events_held h WHERE project = ?1 AND id > ?2 ORDER BY 1",
-        SQL_ARGS(SQL_INT(page->project), SQL_INT(page->after)), visit_queued, page, e);
+        " FROM events_held h WHERE project = ?1 AND id > ?2 AND " IN_TIME " ORDER BY 1",
+        PAGE_ARGS(page), visit_queued, page, e);
 }
 
 static int visit_mutation(void *ctx, const struct mutation *m, struct err *e)
@@ -173,7 +196,9 @@ static int visit_mutation(void *ctx, const struct mutation *m, struct err *e)
 
     (void)e;
     return add_row(page, (struct erase_match){.id = m->revision, .uuid = m->uuid},
-                   !m->deletion && has_distinct_id(m->payload, &page->ids));
+                   !m->deletion &&
+                       (page->ids.through_ms == 0 || m->accepted_ms <= page->ids.through_ms) &&
+                       has_distinct_id(m->payload, &page->ids));
 }
 
 int erase_find_corrected(struct sqlite3 *db, struct erase_page *page, struct err *e)

@@ -14,6 +14,8 @@
 struct erase_ids {
     size_t count;
     struct slice id[ERASE_IDS_MAX];
+    struct slice hashed_in; /* a project's name, if these are the ids' hashes in hex */
+    int64_t through_ms;     /* unless it is 0, what was received later is left alone */
 };
 void erase_ids_sort(struct erase_ids *ids);
 

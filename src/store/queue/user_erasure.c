@@ -7,6 +7,7 @@
 #include "store/node_state.h"
 #include "store/persons/person_refusals.h"
 #include "store/projects/project_deletion.h"
+#include "store/queue/suppression.h"
 
 /* The column `search`. */
 #define UNSEARCHED "0"
@@ -18,7 +19,7 @@
     "SELECT id, project, requested_ms, finished_ms, version, revision, after, ids, other_ids," \
     " rejected, queued, delivered, held, profiles, refusals, reassigned, step, whole,"         \
     " physical, blocked, (SELECT name FROM projects p WHERE p.id = x.project), waiting,"       \
-    " actor, reason, after_uuid, places FROM user_erasures x"
+    " actor, reason, after_uuid, places, subject = zeroblob(16) FROM user_erasures x"
 
 /* ---- reading ---- */
 
@@ -58,6 +59,7 @@ static int read_erasure(void *ctx, struct sqlite3_stmt *row, struct err *e)
     copy_text(x.waiting, sizeof x.waiting, db_column(row, column++));
     copy_text(x.actor, sizeof x.actor, db_column(row, column++));
     copy_text(x.reason, sizeof x.reason, db_column(row, column++));
+    x.carried = sqlite3_column_int(row, column + 2) != 0;
     int r = sql_column_uuid(row, column, &x.after_uuid, e);
     return r != 0 ? r : visit->fn(visit->ctx, &x, db_column(row, column + 1), e);
 }
@@ -103,6 +105,8 @@ int user_erasure_group(struct sqlite3 *db, const struct user_erasure *x, struct 
                        struct erase_ids *out, struct err *e)
 {
     out->count = 0;
+    out->hashed_in = slice_cstr(x->carried ? x->project_name : "");
+    out->through_ms = x->carried ? x->requested_ms : 0;
     int r = sql_each(db,
                      "SELECT distinct_id FROM user_erasure_ids WHERE erasure = ?1"
                      " AND search = " IN_GROUP " LIMIT ?2",
@@ -191,13 +195,18 @@ struct change {
 static int add_id(struct change *c, const struct uuid *hash, struct slice text, bool root,
                   struct err *e)
 {
-    return sql_run(store_db(c->s),
-                   "INSERT INTO user_erasure_ids VALUES(NULL, ?1, ?2, ?3, ?4, ?5, " UNSEARCHED ")"
-                   " ON CONFLICT DO UPDATE SET root = max(root, ?5),"
-                   " distinct_id = max(distinct_id, ?4) WHERE ?5 OR distinct_id = ''",
-                   SQL_ARGS(SQL_INT(c->x->project), SQL_INT(c->x->id), SQL_UUID(hash),
-                            SQL_TEXT(text), SQL_INT(root)),
-                   e);
+    int r = suppression_add_id(store_db(c->s), c->x->project, hash, c->x->physical, e);
+
+    return r != 0
+               ? r
+               : sql_run(store_db(c->s),
+                         "INSERT INTO user_erasure_ids VALUES(NULL, ?1, ?2, ?3, ?4, ?5, " UNSEARCHED
+                         ")"
+                         " ON CONFLICT DO UPDATE SET root = max(root, ?5),"
+                         " distinct_id = max(distinct_id, ?4) WHERE ?5 OR distinct_id = ''",
+                         SQL_ARGS(SQL_INT(c->x->project), SQL_INT(c->x->id), SQL_UUID(hash),
+                                  SQL_TEXT(text), SQL_INT(root)),
+                         e);
 }
 
 static int add_text(struct change *c, struct slice text, bool root, struct err *e)
@@ -302,6 +311,7 @@ static int remove_id(void *ctx, struct sqlite3_stmt *row, struct err *e)
     struct uuid hash;
     int r = sql_column_uuid(row, 0, &hash, e);
 
+    r = r != 0 ? r : suppression_add_id(store_db(c->s), c->x->project, &hash, c->x->physical, e);
     r = r != 0 ? r : user_erasure_remove_id(c->s, c->x->project, &hash, e);
     c->x->count[ERASED_PROFILES] += r > 0;
     return r < 0 ? r : 0;
@@ -351,7 +361,7 @@ int user_erasure_end_group(struct store *s, struct user_erasure *x, struct err *
         return r < 0 ? r : 0;
     }
     x->step = ERASURE_TOMBSTONES;
-    return remove_persons(&c, e);
+    return x->carried ? 0 : remove_persons(&c, e);
 }
 
 int user_erasure_save(struct store *s, const struct user_erasure *x, struct err *e)

@@ -240,6 +240,7 @@ static const struct walk walks[] = {
     {"user_erasure_ids", 21, INT32_MAX, 1, VERIFY_USER_ERASURE_IDS, {K(ERASURE)}, 1},
     {"erased_id_links", 21, INT32_MAX, 2, VERIFY_ERASED_ID_LINKS, {K(ERASURE)}, 1},
     {"erasure_filler", 21, INT32_MAX, 1, VERIFY_ERASURE_FILLER, {K(ERASURE)}, 1},
+    {"suppressions", 22, INT32_MAX, 2, VERIFY_SUPPRESSIONS, {K(ERASURE)}, 1},
     {"projects", 1, INT32_MAX, 1, PROJECTS, {K(PROJECT)}, 0},
     {"keys", 1, INT32_MAX, 1, KEYS, {K(PROJECT), K(KEY)}, 2},
     {"project_deletions", 6, INT32_MAX, 1, DELETIONS, {K(PROJECT)}, 1},

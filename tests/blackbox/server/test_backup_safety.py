@@ -68,7 +68,7 @@ def test_another_history_needs_replace(make_server, place):
     assert_refused(new.data, place, "a different history")
     backup(new.data, place, "--replace")
     backup(new.data, place)
-    assert results(place) == {4: "ok"}
+    assert results(place) == {4: "ok", 2: "ok"}  # the last one before --replace stays for a week
 
 
 @pytest.mark.no_engine

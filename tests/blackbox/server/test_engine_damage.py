@@ -1,4 +1,5 @@
 """Damage to the embedded engine's data is reported, kept out of backups and repaired."""
+import fcntl
 import json
 import os
 import shutil
@@ -9,6 +10,7 @@ from conftest import tallyman
 from live_files import live_paths
 from mutation_client import TABLE, Client
 from person_client import Persons, event
+from stored_text import holders
 from test_backup_offsite import Remote
 from waiting import wait_for
 
@@ -159,6 +161,42 @@ def test_a_loss_is_reported_until_it_is_recovered(site, damage):
     site.expect_healthy()
     site.backup()
     assert tallyman("verify", "--backup", str(site.place)).returncode == 0
+
+
+def test_parts_that_vanish_while_the_engine_runs(site):
+    site.visit("ann")
+    site.visit("bob")
+    site.backup()
+    site.run("engine", "check")
+    for table in "events_v2", "persons_v1":
+        shutil.rmtree(site.parts(table)[0])
+    assert "no events are missing" in site.recover()
+    site.sql("SYSTEM START MERGES")
+    site.expect(ann=10, bob=10)
+    assert site.query("SELECT properties FROM persons").json.get("rows") == 2
+    site.backup()
+    site.expect_healthy()
+
+
+def test_a_physical_erasure_removes_abandoned_copies(site):
+    """As a killed backup and killed recoveries leave them."""
+    site.visit("ann-4f9c1e7b")
+    data = site.server.data
+    site.sql(f"ALTER TABLE {TABLE} FREEZE WITH NAME 'tallyman_backup'")
+    site.sql("CREATE DATABASE recovery ENGINE = Atomic")
+    site.sql(f"CREATE TABLE recovery.events ENGINE = MergeTree ORDER BY uuid AS SELECT * FROM {TABLE}")
+    for folder in "offsite/recovery", "recovery", "engine/cold-backup":
+        shutil.copytree(site.parts()[0], data / folder / "engine/part")
+    site.sql("SYSTEM START MERGES")
+    lock = os.open(data / "engine/data", os.O_RDONLY)
+    fcntl.flock(lock, fcntl.LOCK_EX)  # a backup that is still running
+    job = site.call("erase-user", "user-erasures", 202, {"user": "ann-4f9c1e7b", "physical": True})
+    wait_for(lambda: "a backup" in (site.request("GET", f"user-erasures/{job['erasure_id']}").json["waiting_for"] or ""))
+    assert (data / "engine/data/shadow/tallyman_backup").exists()
+    os.close(lock)
+    site.server.settle()
+    assert holders(data, ["ann-4f9c1e7b"]) == set()
+    site.backup()
 
 
 def test_recovery_brings_back_nothing_that_was_deleted(site):

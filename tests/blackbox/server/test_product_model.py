@@ -46,6 +46,7 @@ class Model:
     users: dict
     events: dict = dataclasses.field(default_factory=dict)  # UUID: (event, distinct_id, version)
     gone: dict = dataclasses.field(default_factory=dict)  # erased UUID: the receiver's requests until then
+    keys: dict = dataclasses.field(default_factory=dict)  # (ID, token): whether it is valid
 
 
 class Project(Export, Persons):
@@ -65,6 +66,11 @@ class Project(Export, Persons):
         self.model = Model({user: run.new_user(user) for user in USERS})
         self.versions = set()  # every (UUID, event, distinct_id, version) that was acknowledged
         self.optional = set()  # UUIDs that may have been removed before a pipeline reached them
+        self.add_key()
+
+    def add_key(self):
+        key = self.request("POST", "keys", {"kind": "service", "name": "k", "scopes": ["events:read"]}).json
+        self.model.keys[key["id"], key["token"]] = True
 
     @property
     def server(self):
@@ -89,6 +95,15 @@ class Project(Export, Persons):
             del self.model.events[key]
         self.optional.update(keys)
         return keys
+
+    def remove_user(self, user):
+        erased = self.remove_events(lambda key, name, distinct_id, _: distinct_id in (user.name, user.device))
+        self.model.gone |= dict.fromkeys(erased, len(self.receiver.requests))
+        self.model.users[user.name] = self.run.new_user(user.name)
+
+    def check_keys(self):
+        for (_, token), valid in self.model.keys.items():
+            assert self.request("GET", "mutations", key=token).status == (200 if valid else 401)
 
     def check_tables(self):
         expected = {(key, *content) for key, content in self.model.events.items()}
@@ -150,6 +165,7 @@ class Run:
         self.contract, self.relay = Contract(self.server), stack.enter_context(S3Relay(minio))
         self.relay.intercept = lambda request: None if "bucket" in self.down else request.forward()
         self.down, self.saved = set(), None
+        self.decisions = []  # since the backup, as functions that change the models
         self.history = {}  # record key: payload, or None once erased
         self.removed = set()  # markers that a physical erasure has covered
         self.projects = [Project(self, name) for name in ("shop", "blog")]
@@ -175,6 +191,10 @@ class Run:
         fill = "x" * self.rng.choice([0, 900])  # The queue compresses long events.
         return {"uuid": key, "event": name, "distinct_id": distinct_id,
                 "properties": {"version": text, "note": user.note, "fill": fill, **properties}}
+
+    def decide(self, change):
+        change()
+        self.decisions.append(change)
 
     def deliver(self):
         if "sinks" in self.down:
@@ -228,14 +248,23 @@ class Run:
     def delete(self, project, user):
         key, revision = self.pick_event(project, user)
         project.delete(key, revision)
-        project.remove_events(lambda other, *_: other == key)
+        self.decide(lambda: project.remove_events(lambda other, *_: other == key))
+
+    def revoke(self, project, user):
+        for key in [key for key, valid in project.model.keys.items() if valid]:
+            assert project.request("DELETE", f"keys/{key[0]}").status in (200, 204)
+        self.forget_keys(project)
+        project.add_key()
+
+    def forget_keys(self, project):
+        self.decide(lambda: project.model.keys.update(dict.fromkeys(project.model.keys, False)))
 
     def erase(self, project, user, physical=False):
         ids, markers = [user.name, user.device], {user.device, user.note}
         for key, payload in self.history.items():
             if payload == {"note": user.note}:
                 self.server.cli("erase", "--source", "test", "--record-key", key, "--yes", check=0)
-                self.history[key] = None
+                self.decide(lambda key=key: key in self.history and self.history.update({key: None}))
         # Without a link, the device is a user of its own. The rejected list is searched for the user's name.
         requests = [self.rng.choice(ids)] if user.profile else ids
         jobs = [project.call("erase-user", "user-erasures", 202, {"user": name, "physical": physical and last})
@@ -247,22 +276,22 @@ class Run:
             path = f"user-erasures/{job['erasure_id']}"
             with explained(lambda: project.request("GET", path).json):
                 wait_for(lambda: project.request("GET", path).json["state"] == "done")
-        erased = project.remove_events(lambda key, name, distinct_id, _: distinct_id in ids)
-        project.model.gone |= dict.fromkeys(erased, len(project.receiver.requests))
-        project.model.users[user.name] = self.new_user(user.name)
+        self.decide(lambda: project.remove_user(user))
         if physical:
-            self.removed |= markers
+            self.decide(lambda: self.removed.update(markers))
             assert holders(self.server.data, markers) == set()
 
     def erase_physically(self, project, user):
         self.capture(project, user)
         self.erase(project, user, physical=True)
 
-    def send_old(self, project, user):
-        """No request sets a receipt time, so this edits the queue of a crashed server."""
-        self.pause(project, user)
+    def send_old(self, project, *users):
+        """No request sets a receipt time, so this edits the queue of a crashed server.
+
+        The events are of devices, since an earlier erasure of a user's name would cover such a time."""
+        self.pause(project, users[0])
         self.server.cli("sinks", "wait", check=0)
-        events = [self.new_event(project, user, "old", fill="") for _ in range(3)]
+        events = [self.new_event(project, user, "old", user.device, fill="") for user in (users * 3)[:3]]
         project.send(*events)
         project.optional.update(event["uuid"] for event in events)  # They precede the export's start.
         self.server.kill()
@@ -286,6 +315,24 @@ class Run:
         wait_for(finished)
         self.server.cli("event-retention", "clear", project.name, check=0)
 
+    def undo_retention(self, project, user):
+        """A user who is erased in between has no old events at that time."""
+        self.send_old(project, *project.model.users.values())
+        self.deliver()
+        project.settle()
+        self.back_up(project, user)
+        before = dict(project.model.events)
+        self.expire(project, user)
+        expired = {key: content for key, content in before.items() if key not in project.model.events}
+        self.capture(project, user)
+        self.erase(project, user)
+        back = {key: content for key, content in expired.items() if content[1] not in (user.name, user.device)}
+        self.sql("SELECT 1")
+        result = self.server.cli("engine", "recover", str(self.workdir / "backup"), "--project", project.name,
+                                 "--into", project.name, "--yes", check=0)
+        assert f"recovered {len(back)} events" in result.stdout
+        project.model.events |= back
+
     def quarantine(self, project, user):
         self.sql(f"ALTER TABLE {TABLE} ADD CONSTRAINT IF NOT EXISTS c_test CHECK event != 'bad'")
         project.send(*(self.new_event(project, user, name) for name in ("view", "bad", "view")))
@@ -306,28 +353,51 @@ class Run:
         self.server.cli("project", "delete", project.name, "--yes", "--wait", "90", check=0)
         assert project.bucket.keys() == []
         project.optional.update(key for key, *_ in project.versions)
+        self.forget_keys(project)
         self.projects[self.projects.index(project)] = Project(self, project.name)
 
-    def back_up(self, project, user):
+    def write_backup(self):
         self.sql("SELECT 1")
-        self.server.cli("backup", "--replace", str(self.workdir / "backup"), check=0)
+        result = self.server.cli("backup", "--replace", "--keep", "2", "--json", str(self.workdir / "backup"), check=0)
+        return json.loads(result.stdout)["number"]
+
+    def back_up(self, project, user):
+        self.write_backup()
+        self.decisions = []
         self.saved = list(self.projects), copy.deepcopy(([p.model for p in self.projects], self.history, self.removed))
 
-    def restore(self, project, user):
+    def roll_back(self, project, user):
+        """Restores the older of two backups. Erasures, deletions and revocations in between must hold."""
+        if not self.saved:
+            self.back_up(project, user)
+        self.erase(project, user, physical=self.rng.random() < 0.5)
+        self.revoke(project, user)
+        self.restore(project, user, number=self.write_backup() - 1)
+        self.back_up(project, user)
+
+    def restore(self, project, user, number=None):
         if not self.saved:
             self.back_up(project, user)
             self.capture(project, user)
         assert self.server.stop() == 0
         shutil.rmtree(self.server.data)
-        result = tallyman("restore", str(self.workdir / "backup"), "--data", str(self.server.data))
+        result = tallyman("restore", str(self.workdir / "backup"), "--data", str(self.server.data),
+                          *(["--number", str(number)] if number else []))
         assert result.returncode == 0, result.stderr
         self.projects = list(self.saved[0])
         models, self.history, self.removed = copy.deepcopy(self.saved[1])
+        for restored, model in zip(self.projects, models):
+            restored.model = model
+        for change in self.decisions if number else []:
+            change()
+        self.decisions = []
         self.server.start()
         self.down.add("sinks")
         self.deliver()
-        for restored, model in zip(self.projects, models):
-            restored.model = model
+        for restored in self.projects:
+            restored.check_keys()
+            wait_for(lambda: all(erasure["state"] == "done"
+                                 for erasure in restored.request("GET", "user-erasures").json["erasures"]))
             restored.hook.do("resume", reviewed=True)
             restored.resume(reviewed=True, adopt=True)
 
@@ -373,6 +443,7 @@ class Run:
         until = now()
         self.settle()
         for project in self.projects:
+            project.check_keys()
             project.check_tables()
             project.check_receiver()
             project.check_bucket(until)
@@ -432,9 +503,10 @@ class ClusterRun(Run):
 WRITES = [Run.capture, Run.identify, Run.send_invalid, Run.import_file, Run.append_history, Run.correct, Run.delete]
 OTHERS = [Run.erase, Run.erase_physically, Run.send_old, Run.expire, Run.quarantine, Run.poison, Run.replay,
           Run.recreate, Run.back_up, Run.restore, Run.pause, Run.lose_receivers, Run.lose_bucket, Run.kill_engine,
-          Run.crash, Run.recover]
+          Run.crash, Run.recover, Run.revoke, Run.undo_retention, Run.roll_back]
 # The other steps edit or replace the data directory, which no single node of a cluster may do.
-IN_CLUSTER = [step for step in OTHERS if step not in (Run.send_old, Run.expire, Run.back_up, Run.restore)]
+IN_CLUSTER = [step for step in OTHERS if step not in (
+    Run.send_old, Run.expire, Run.undo_retention, Run.back_up, Run.restore, Run.roll_back)]
 SEEDS = [int(seed) for seed in os.environ.get("SEED", "").split()] or [
     1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 21))]
 

@@ -1,0 +1,246 @@
+/* The newest backup's database, and each file of its history that has later events, are copied into
+ * a scratch directory and checked against its list. Either can be unreadable without the other. */
+#include "backup/carry.h"
+
+#include <fnmatch.h>
+#include <stdio.h>
+#include <sys/param.h>
+
+#include "cluster/membership.h"
+#include "history/journal/read.h"
+#include "history/journal/scan.h"
+#include "history/journal/seal/eraser.h"
+#include "history/journal/seal/segment.h"
+#include "os/file.h"
+#include "os/os.h"
+
+#define SCRATCH_DIR "newest-backup"
+
+struct carry {
+    const char *data;
+    const struct newest_backup *newest;
+    struct restore_result *out;
+    struct backup_about about;
+    char tree[BACKUP_FULL_MAX], scratch[BACKUP_FULL_MAX];
+    char database[BACKUP_FULL_MAX]; /* "" unless it is ready */
+    struct buf erased;              /* ids of history events */
+    bool same_key;
+};
+
+int carry_reset(const char *data, struct err *e)
+{
+    static const char *const names[] = {SCRATCH_DIR, "journal", "log", "index"};
+    char path[BACKUP_FULL_MAX];
+    int r = os_is_missing(data, UNREVIEWED_FILE) ? 0 : os_remove_in(data, UNREVIEWED_FILE, e);
+
+    for (size_t i = 0; r == 0 && i < sizeof names / sizeof *names; i++) {
+        r = backup_join(path, data, names[i], e);
+        r = r != 0 ? r : backup_remove(path, e);
+    }
+    return r;
+}
+
+/* ---- reading the newest backup ---- */
+
+static int collect_line(void *ctx, const struct line *l)
+{
+    struct carry *c = ctx;
+
+    if (!erasure_is_request(l) || uuid_cmp(&l->id, &c->out->about.last_id) <= 0) {
+        return 0;
+    }
+    if (!buf_reserve(&c->erased, ERASURE_IDS_MAX * sizeof(struct uuid))) {
+        return ERR_NO_MEMORY;
+    }
+    struct erasure_ids set = {(struct uuid *)(void *)(c->erased.ptr + c->erased.len), 0};
+    (void)erasure_read_request(l, &set); /* the backup was verified */
+    c->erased.len += set.count * sizeof(struct uuid);
+    return 0;
+}
+
+static int collect_erasures(struct carry *c, const char *path, uint64_t size, struct err *e)
+{
+    struct bytes_file *file;
+    struct scan_batch batch;
+    struct scan s;
+    int r = bytes_file_open(path, 0, &file, e);
+
+    if (r != 0) {
+        return r;
+    }
+    scan_start_file(&s, file, file->segment != NULL ? file->segment->plain_bytes : size, NULL,
+                    c->about.head);
+    s.framing_only = true;
+    do {
+        r = scan_next(&s, &batch, collect_line, c, e);
+    } while (r == 1);
+    scan_stop(&s);
+    bytes_file_close(file);
+    return r;
+}
+
+/* The name of a closed generation gives its first and last id. */
+static bool has_later_history(const struct carry *c, const char *path, const char *name)
+{
+    struct uuid last;
+
+    if (c->out->about.empty ||
+        (fnmatch("journal/*", path, 0) != 0 && fnmatch("log/*", path, 0) != 0)) {
+        return false;
+    }
+    return strcmp(name, "tail.ndjson") == 0 ||
+           (strlen(name) > 2 * UUID_TEXT_LEN &&
+            uuid7_parse(slice_of(name + UUID_TEXT_LEN + 1, UUID_TEXT_LEN), &last) &&
+            uuid_cmp(&last, &c->out->about.last_id) > 0);
+}
+
+static int read_entry(void *ctx, const struct backup_entry *entry, struct err *e)
+{
+    struct carry *c = ctx;
+    const char *name = strrchr(entry->path, '/');
+    bool database = strcmp(entry->path, STORE_FILE) == 0;
+    char path[BACKUP_FULL_MAX];
+    struct err why = {0};
+
+    name = name != NULL ? name + 1 : entry->path;
+    if (entry->directory || (!database && !has_later_history(c, entry->path, name))) {
+        return 0;
+    }
+    int r = backup_join(path, c->scratch, name, &why);
+    r = r != 0 ? r
+               : restore_entry(c->newest->dir == NULL ? &c->newest->source : NULL, c->tree, entry,
+                               path, &why);
+    if (r == 0) {
+        r = database ? store_prepare_newer(path, &why)
+                     : collect_erasures(c, path, entry->size, &why);
+    }
+    if (r != 0) {
+        c->out->unreviewed = why;
+    }
+    if (r == 0 && database) {
+        memcpy(c->database, path, sizeof path);
+        return 0;
+    }
+    return os_remove_in(c->scratch, name, e);
+}
+
+static int compare_key(void *ctx, const struct backup_entry *entry, struct err *e)
+{
+    struct carry *c = ctx;
+
+    (void)e;
+    if (strcmp(entry->path, BACKUP_HEAD_KEY) == 0) {
+        c->same_key = backup_verify_file(c->data, entry, NULL) == 0;
+    }
+    return 0;
+}
+
+static int each_entry(struct carry *c, backup_entry_fn *fn, struct err *e)
+{
+    const struct newest_backup *n = c->newest;
+
+    return n->dir != NULL ? backup_each_entry(n->dir, n->number, &c->about, fn, c, e)
+                          : backup_each_listed(n->source.list, &c->about, fn, c, e);
+}
+
+static int read_newest(struct carry *c, struct err *e)
+{
+    if (!os_is_missing(c->data, MEMBERSHIP_FILE)) {
+        return err_set(e, ERR_REFUSED, "the data of a cluster's node must stay as it was");
+    }
+    int r = each_entry(c, compare_key, e);
+    if (r == 0 && !c->same_key) {
+        return err_set(e, ERR_REFUSED,
+                       "it is of another instance, or " BACKUP_HEAD_KEY " was replaced");
+    }
+    if (r == 0 && c->newest->dir != NULL) {
+        r = backup_join(c->tree, c->newest->dir, c->about.tree, e);
+    }
+    if (r != 0) {
+        return r;
+    }
+    r = os_mkdir(c->scratch, 0700);
+    return r < 0 ? err_os(e, r, "create", c->scratch) : each_entry(c, read_entry, e);
+}
+
+/* ---- changing the restored directory ---- */
+
+static int append_erasure(struct journal *j, const struct erasure_ids *set, struct err *e)
+{
+    struct buf text = {0};
+    struct journal_event event;
+    struct journal_batch batch;
+    struct journal_result result;
+    int r = erasure_make_batch(set, &text, &event, &batch)
+                ? journal_append(j, &batch, &result, e)
+                : err_set(e, ERR_NO_MEMORY, "out of memory for an erasure");
+
+    buf_free(&text);
+    return r != 0 ? r : journal_commit(j, e);
+}
+
+static int erase_in(struct journal *j, struct erasure_ids *all, struct carried *out, struct err *e)
+{
+    size_t kept = 0;
+    int r = 0;
+
+    for (size_t i = 0; r >= 0 && i < all->count; i++) {
+        r = journal_has_event(j, &all->ids[i], e);
+        all->ids[kept] = all->ids[i];
+        kept += r == 1;
+    }
+    out->payloads = (int64_t)kept;
+    for (size_t at = 0; r >= 0 && at < kept; at += ERASURE_IDS_MAX) {
+        r = append_erasure(j, &(struct erasure_ids){all->ids + at, MIN(kept - at, ERASURE_IDS_MAX)},
+                           e);
+    }
+    return r < 0 ? r : journal_apply_erasures(j, e);
+}
+
+static int erase_payloads(struct carry *c, struct err *e)
+{
+    struct erasure_ids all = {(struct uuid *)(void *)c->erased.ptr,
+                              c->erased.len / sizeof(struct uuid)};
+    struct journal *j;
+    struct err closing = {0};
+    int r = journal_open(c->data, &(struct journal_options){0}, &j, e);
+
+    if (r != 0) {
+        return r;
+    }
+    erasure_sort(&all);
+    r = erase_in(j, &all, &c->out->carried, e);
+    int closed = journal_close(j, r == 0 ? e : &closing);
+    return r != 0 ? r : closed;
+}
+
+static int mark_unreviewed(const struct carry *c, struct err *e)
+{
+    char text[sizeof e->text + 100];
+
+    (void)snprintf(text, sizeof text, "the restored backup is of %s; the newest one: %s\n",
+                   c->out->about.made_at, c->out->unreviewed.text);
+    return os_replace_in(c->data, UNREVIEWED_FILE, slice_cstr(text), e);
+}
+
+int carry_forward(const char *data, const struct newest_backup *newest, struct restore_result *out,
+                  struct err *e)
+{
+    struct carry c = {.data = data, .newest = newest, .out = out};
+    struct err why = {0};
+    int r = backup_join(c.scratch, data, SCRATCH_DIR, e);
+
+    out->unreviewed = newest->error;
+    if (r == 0 && newest->number != 0 && read_newest(&c, &why) != 0) {
+        out->unreviewed = why;
+    }
+    out->newest = newest->number;
+    memcpy(out->newest_made_at, c.about.made_at, sizeof out->newest_made_at);
+    if (r == 0 && c.database[0] != '\0' && !os_is_missing(data, STORE_FILE)) {
+        r = store_carry_decisions(data, c.database, &out->carried, e);
+    }
+    r = r != 0 || c.erased.len == 0 ? r : erase_payloads(&c, e);
+    r = r != 0 || out->unreviewed.code == 0 ? r : mark_unreviewed(&c, e);
+    buf_free(&c.erased);
+    return r != 0 ? r : backup_remove(c.scratch, e);
+}

@@ -1,0 +1,340 @@
+/* The staged events are read by month, in pages of UUIDs. An event is inserted unless it is
+ * suppressed or the destination has any row of it, so nothing newer is replaced and a repeated run
+ * inserts only the rest. The rows take the path of mutations, which also feeds the query table. */
+#include "events/guard/project_recovery.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/hash.h"
+#include "base/timefmt.h"
+#include "events/guard/guard_internal.h"
+#include "store/projects/event_retention.h"
+#include "store/projects/project_deletion.h"
+#include "store/queue/suppression.h"
+#include "json/read.h"
+
+#define PAGE_ROWS        4000 /* their UUIDs fit in one statement */
+#define BATCH_BYTES      (8u << 20)
+#define OUTPUT_BYTES_MAX (128u << 20)
+
+#define HEX_UUID                "replaceAll(toString(uuid), '-', '') AS id"
+#define COLUMN_NAME(name, type) ", " name
+#define ALL_COLUMNS             (&EVENTS_COLUMNS(COLUMN_NAME)[2])
+
+struct candidate {
+    struct uuid uuid; /* first, for compare_uuids */
+    int64_t received_ms;
+    bool present;
+};
+
+struct run {
+    struct project_recovery *request;
+    struct sqlite3 *db;
+    struct sqlite3_stmt *suppression;
+    struct script source, destination;
+    struct returning_event event;
+    int64_t created_ms; /* older events are of a deleted project */
+    int64_t expired_ms; /* the retention deletes older events */
+    uint64_t month;
+    bool has_after; /* event.uuid is the last one that was read in this month */
+    size_t count, row_count;
+    struct buf rows;
+    struct candidate page[PAGE_ROWS];
+};
+
+static int compare_uuids(const void *a, const void *b)
+{
+    return uuid_cmp(a, b);
+}
+
+static bool read_hex(struct slice row, const char *name, struct uuid *out)
+{
+    char hex[2 * sizeof *out + 1];
+
+    return json_member_text(row, slice_cstr(name), hex, sizeof hex) &&
+           hex_decode(out->byte, slice_cstr(hex), sizeof *out);
+}
+
+static int unexpected_row(struct err *e)
+{
+    return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned an unexpected row");
+}
+
+/* ---- the destination ---- */
+
+static void note_retention(void *ctx, const struct event_retention *retention)
+{
+    struct run *t = ctx;
+    int64_t cutoff_ms = retention->days > 0 ? event_retention_cutoff(retention->days) : 0;
+
+    t->expired_ms = cutoff_ms > retention->deleting_ms ? cutoff_ms : retention->deleting_ms;
+}
+
+static int check_destination(struct run *t, struct err *e)
+{
+    struct slice name = t->event.project[1];
+    int64_t found[2] = {0};
+    int r = sql_numbers(t->db,
+                        "SELECT id, iif(" PROJECT_ID_WAS_USED ", created_ms, 0) FROM projects"
+                        " WHERE name = ?1 AND " PROJECT_IS_LIVE("id"),
+                        SQL_ARGS(SQL_TEXT(name)), found, e);
+
+    if (r == 0 && found[0] == 0) {
+        return err_set(e, ERR_NOT_FOUND,
+                       "there is no project %.*s; create one, and name it with --into",
+                       (int)name.len, name.ptr);
+    }
+    t->request->into_id = found[0];
+    t->created_ms = t->request->into.len == 0 ? found[1] : 0;
+    if (r == 0 && !script_may(&t->destination, t->destination.use)) {
+        return err_set(e, ERR_CONFLICT, "%s", t->destination.result.text);
+    }
+    return r != 0 ? r : event_retention_each(t->db, found[0], note_retention, t, e);
+}
+
+static int check_age(const struct run *t, int64_t received_ms, struct err *e)
+{
+    char time[TIMEFMT_MS_LEN + 1];
+
+    if (received_ms < t->created_ms) {
+        return err_set(e, ERR_CONFLICT,
+                       "the backup has events of a deleted project with this ID. To give them to "
+                       "the present one, name it with --into");
+    }
+    if (received_ms < t->expired_ms) {
+        timefmt_ms(time, (uint64_t)t->expired_ms);
+        return err_set(e, ERR_CONFLICT,
+                       "the project's retention would delete some of the events again. Lengthen or "
+                       "clear it and run `tallyman wait`, or leave them out with --from %.10s",
+                       time);
+    }
+    return 0;
+}
+
+static void put_missing_uuids(const struct run *t, struct buf *sql)
+{
+    const char *separator = " AND uuid IN (";
+
+    for (const struct candidate *c = t->page; c < t->page + t->count; c++) {
+        if (!c->present) {
+            buf_put_cstr(sql, separator);
+            statement_put_uuid(sql, &c->uuid);
+            separator = ",";
+        }
+    }
+    buf_put_char(sql, ')');
+}
+
+/* Returns the number of the page's events that the destination lacks, or an error. */
+static int find_missing(struct run *t, struct err *e)
+{
+    struct script *s = &t->destination;
+    int missing = 0, r = 0;
+
+    buf_put_cstr(&s->sql, "SELECT DISTINCT " HEX_UUID " FROM " TABLE_NAME " WHERE project = ");
+    statement_put_string(&s->sql, t->event.project[1]);
+    put_missing_uuids(t, &s->sql);
+    buf_put_cstr(&s->sql, READ_SETTINGS);
+    if (!script_send(s)) {
+        return script_error(s, "", e);
+    }
+    qsort(t->page, t->count, sizeof *t->page, compare_uuids);
+    for (struct slice rest = buf_slice(&s->output), row; statement_next_row(&rest, &row);) {
+        struct uuid uuid;
+        struct candidate *c = read_hex(row, "id", &uuid)
+                                  ? bsearch(&uuid, t->page, t->count, sizeof *c, compare_uuids)
+                                  : NULL;
+        if (c == NULL) {
+            return unexpected_row(e);
+        }
+        c->present = true;
+        t->request->present++;
+    }
+    for (const struct candidate *c = t->page; r == 0 && c < t->page + t->count; c++) {
+        missing += !c->present;
+        r = c->present ? 0 : check_age(t, c->received_ms, e);
+    }
+    return r != 0 ? r : missing;
+}
+
+static int insert_rows(struct run *t, struct err *e)
+{
+    struct script *s = &t->destination;
+
+    if (t->row_count != 0) {
+        buf_printf(&s->sql, "INSERT INTO " TABLE_NAME " (%s) FORMAT RowBinary", ALL_COLUMNS);
+        s->sql.failed |= t->rows.failed;
+        (void)script_insert(s, buf_slice(&t->rows), t->row_count, true);
+    }
+    buf_clear(&t->rows);
+    t->row_count = 0;
+    return script_error(s, "", e);
+}
+
+/* ---- the backup ---- */
+
+/* Continues a SELECT with the staged events whose month compares to t->month in this way. */
+static void put_staged(struct run *t, const char *comparison)
+{
+    struct buf *sql = &t->source.sql;
+
+    buf_put_cstr(sql, " FROM " STAGED " FINAL WHERE is_deleted = 0 AND project = ");
+    statement_put_string(sql, t->event.project[0]);
+    buf_printf(sql,
+               " AND toYYYYMM(received_at) %s %" PRIu64 " AND toUnixTimestamp64Milli(received_at)"
+               " BETWEEN %" PRId64 " AND %" PRId64,
+               comparison, t->month, t->request->from_ms, t->request->until_ms - 1);
+}
+
+static int read_source(struct run *t, struct err *e)
+{
+    (void)script_send(&t->source);
+    return script_error(&t->source, "cannot read the backup's events: ", e);
+}
+
+static int select_page(struct run *t, struct err *e)
+{
+    struct buf *sql = &t->source.sql;
+
+    buf_printf(sql,
+               "SELECT " HEX_UUID
+               ", revision, toUnixTimestamp64Milli(received_at) AS ms, byteSize(%s) AS "
+               "bytes",
+               t->request->step == RECOVERY_INSERT ? ALL_COLUMNS : "uuid");
+    for (int i = 0; i < 2; i++) {
+        buf_put_cstr(sql, ", lower(hex(substring(SHA256(concat(");
+        statement_put_string(sql, t->event.project[i]);
+        buf_printf(sql,
+                   ", char(0), if(distinct_id = '', simpleJSONExtractString(original, "
+                   "'distinct_id'), distinct_id))), 1, 16))) AS hash%d",
+                   i);
+    }
+    put_staged(t, "=");
+    if (t->has_after) {
+        buf_put_cstr(sql, " AND uuid > ");
+        statement_put_uuid(sql, &t->event.uuid);
+    }
+    buf_printf(sql, " ORDER BY uuid LIMIT %d" READ_SETTINGS ", max_block_size = %d", PAGE_ROWS,
+               PAGE_ROWS);
+    return read_source(t, e);
+}
+
+/* Fills the page with events that may return. Returns 1, 0 at the end of the month, or an error. */
+static int read_page(struct run *t, struct err *e)
+{
+    struct returning_event *event = &t->event;
+    int64_t bytes = 0;
+    int r = select_page(t, e);
+    struct slice rest = buf_slice(&t->source.output), row;
+
+    t->count = 0;
+    while (r >= 0 && t->count < PAGE_ROWS && bytes < BATCH_BYTES &&
+           statement_next_row(&rest, &row)) {
+        if (!read_hex(row, "id", &event->uuid) || !read_hex(row, "hash0", &event->id_hash[0]) ||
+            !read_hex(row, "hash1", &event->id_hash[1])) {
+            return unexpected_row(e);
+        }
+        event->revision = statement_number(row, "revision");
+        event->received_ms = statement_number(row, "ms");
+        r = suppression_covers(t->db, &t->suppression, event, e);
+        if (r == 0) {
+            t->page[t->count++] = (struct candidate){event->uuid, event->received_ms, false};
+            bytes += statement_number(row, "bytes");
+        }
+        t->request->suppressed += r == 1;
+    }
+    t->has_after = t->source.output.len != 0;
+    return r < 0 ? r : t->has_after;
+}
+
+static int fetch_missing(struct run *t, size_t count, struct err *e)
+{
+    struct script *s = &t->source;
+
+    buf_put_cstr(&s->sql, "SELECT ");
+    statement_put_string(&s->sql, t->event.project[1]);
+    buf_put_cstr(&s->sql, ", * EXCEPT project");
+    put_staged(t, "=");
+    put_missing_uuids(t, &s->sql);
+    buf_put_cstr(&s->sql, READ_SETTINGS " FORMAT RowBinary");
+    s->verbatim = true;
+    int r = read_source(t, e);
+    s->verbatim = false;
+    buf_put_slice(&t->rows, buf_slice(&s->output));
+    t->row_count += count;
+    return r != 0 || t->rows.len < BATCH_BYTES ? r : insert_rows(t, e);
+}
+
+static int recover_month(struct run *t, struct err *e)
+{
+    int r;
+
+    while ((r = read_page(t, e)) == 1) {
+        r = t->count == 0 ? 0 : find_missing(t, e);
+        t->request->missing += r > 0 ? (uint64_t)r : 0;
+        if (r > 0 && t->request->step == RECOVERY_INSERT) {
+            r = fetch_missing(t, (size_t)r, e);
+        }
+        if (r < 0) {
+            return r;
+        }
+    }
+    return r != 0 ? r : insert_rows(t, e);
+}
+
+static int recover(struct run *t, struct err *e)
+{
+    int r = check_destination(t, e);
+
+    while (r == 0 && t->request->step != RECOVERY_CHECK) {
+        buf_put_cstr(&t->source.sql, "SELECT min(toYYYYMM(received_at)) AS month");
+        put_staged(t, ">");
+        r = read_source(t, e);
+        t->month = (uint64_t)script_column(&t->source, "month");
+        if (r != 0 || t->month == 0) {
+            break;
+        }
+        r = recover_month(t, e);
+    }
+    return r;
+}
+
+int project_recovery_run(struct project_recovery *request, const struct clickhouse_options *target,
+                         struct sqlite3 *db, const atomic_bool *cancel, struct err *e)
+{
+    char socket[OS_PATH_BYTES];
+    const struct clickhouse_options own = {
+        .url = "http://engine", .unix_socket = socket, .user = "", .embedded = true};
+
+    if (target == NULL) {
+        return err_set(e, ERR_CONFLICT, "%s", hold_text(HOLD_OFF));
+    }
+    int r = path_join(socket, target->data, RECOVERY_DIR "/engine/engine.sock", e);
+    struct run *t = r != 0 ? NULL : calloc(1, sizeof *t);
+    if (t == NULL) {
+        return r != 0 ? r : err_set(e, ERR_NO_MEMORY, "out of memory for a recovery");
+    }
+    t->request = request;
+    t->db = db;
+    t->event.project[0] = request->project;
+    t->event.project[1] = request->into.len != 0 ? request->into : request->project;
+    t->source = (struct script){.target = target->embedded ? target : &own,
+                                .cancel = cancel,
+                                .timeout_ms = SCRIPT_SLOW_MS,
+                                .output_bytes_max = OUTPUT_BYTES_MAX};
+    t->destination =
+        (struct script){.target = target, .cancel = cancel, .use = USE_WRITE | USE_SPACE};
+    r = guard_begin_recovery(e);
+    if (r == 0) {
+        r = recover(t, e);
+        guard_recovering = false;
+    }
+    sqlite3_finalize(t->suppression);
+    script_end(&t->source);
+    script_end(&t->destination);
+    buf_free(&t->rows);
+    free(t);
+    return r;
+}

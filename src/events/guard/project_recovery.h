@@ -1,0 +1,25 @@
+/* project_recovery: puts one project's events back from the table in which `engine recover` has
+ * staged a backup. The destination is the embedded engine or an external ClickHouse. */
+#ifndef GUARD_PROJECT_RECOVERY_H
+#define GUARD_PROJECT_RECOVERY_H
+
+#include "events/clickhouse/clickhouse.h"
+
+enum recovery_step { RECOVERY_CHECK, RECOVERY_COUNT, RECOVERY_INSERT };
+
+struct project_recovery {
+    enum recovery_step step; /* each includes those before it */
+    struct slice project;    /* in the backup */
+    struct slice into;       /* empty: the same project */
+    int64_t from_ms, until_ms;
+    /* The results. */
+    int64_t into_id;
+    uint64_t missing, present, suppressed;
+};
+
+/* Blocks. ERR_NOT_FOUND: there is no project to insert into. ERR_CONFLICT: the operator must do
+ * something first. After any failure it can be repeated. */
+int project_recovery_run(struct project_recovery *request, const struct clickhouse_options *target,
+                         struct sqlite3 *db, const atomic_bool *cancel, struct err *e) MUST_CHECK;
+
+#endif

@@ -1,0 +1,22 @@
+/* carried: repeats in a restored tallyman.sqlite the revocations, deletions and erasures that only
+ * a newer copy of it has. No server may be running. */
+#ifndef STORE_CARRIED_H
+#define STORE_CARRIED_H
+
+#include "store/store.h"
+
+/* In DATA, with the reason: a restore could not do this. The operator removes it by confirming. */
+#define UNREVIEWED_FILE "restore-unreviewed"
+
+struct carried {
+    int64_t keys, events, ids, payloads;
+    int64_t corrections; /* these are only counted, since their content is in ClickHouse */
+};
+
+/* Migrates and changes the newer copy, for store_carry_decisions. */
+int store_prepare_newer(const char *path, struct err *e) MUST_CHECK;
+/* Migrates DATA/tallyman.sqlite, unless only revocations have to be repeated. Durable on return. */
+int store_carry_decisions(const char *data, const char *newer, struct carried *out,
+                          struct err *e) MUST_CHECK;
+
+#endif

@@ -1,0 +1,46 @@
+/* The table suppressions. */
+#include "store/queue/suppression.h"
+
+#include "os/os.h"
+
+int suppression_add_id(struct sqlite3 *db, int64_t project, const struct uuid *hash, bool physical,
+                       struct err *e)
+{
+    return sql_run(db,
+                   "INSERT INTO suppressions SELECT name, ?2, created_ms, " SUPPRESSED_ID
+                   " + ?3, 0, ?4 FROM projects WHERE id = ?1" SUPPRESSION_UPSERT,
+                   SQL_ARGS(SQL_INT(project), SQL_UUID(hash), SQL_INT(physical),
+                            SQL_INT((int64_t)os_clock_real_ms())),
+                   e);
+}
+
+static int note_found(void *found, struct sqlite3_stmt *row, struct err *e)
+{
+    (void)row;
+    (void)e;
+    *(bool *)found = true;
+    return 1;
+}
+
+int suppression_covers(struct sqlite3 *db, struct sqlite3_stmt **kept,
+                       const struct returning_event *event, struct err *e)
+{
+    static const char sql[] =
+        "SELECT 1 FROM suppressions WHERE project_name IN (?1, ?2) AND hash IN (?3, ?4, ?5)"
+        " AND (kind >= " SUPPRESSED_ID " OR revision > ?6) AND until_ms >= ?7"
+        " UNION ALL SELECT 1 FROM projects p CROSS JOIN mutation_audit a INDEXED BY mutation_heads"
+        " WHERE p.name IN (?1, ?2) AND a.project = p.id AND uuid = ?5 AND revision > ?6"
+        " AND (kind = 'deletion' OR state <> 'cancelled')";
+    bool found = false;
+    int r = *kept != NULL ? 0 : db_prepare(db, sql, kept, e);
+
+    r = r != 0
+            ? r
+            : sql_each_prepared(*kept,
+                                SQL_ARGS(SQL_TEXT(event->project[0]), SQL_TEXT(event->project[1]),
+                                         SQL_UUID(&event->id_hash[0]), SQL_UUID(&event->id_hash[1]),
+                                         SQL_UUID(&event->uuid), SQL_INT(event->revision),
+                                         SQL_INT(event->received_ms)),
+                                note_found, &found, e);
+    return r != 0 ? r : found;
+}

@@ -1,0 +1,61 @@
+/* suppression: what must not come back from a backup.
+ *
+ * A row names an erased distinct id by its hash, or a corrected or deleted event by its UUID.
+ * Events enter only when mutation_audit loses them, to a project's deletion or a restore. The rows
+ * outlive their project, as its backups do, so they give its name and creation time, not its id. */
+#ifndef STORE_SUPPRESSION_H
+#define STORE_SUPPRESSION_H
+
+#include "store/sql.h"
+
+/* The column `kind`. */
+#define SUPPRESSED_CORRECTION "0"
+#define SUPPRESSED_DELETION   "1"
+#define SUPPRESSED_ID         "2"
+#define SUPPRESSED_PHYSICALLY "3"
+
+#define SUPPRESSION_UPSERT                                        \
+    " ON CONFLICT DO UPDATE SET kind = max(kind, excluded.kind)," \
+    " revision = max(revision, excluded.revision), until_ms = max(until_ms, excluded.until_ms)"
+
+/* A row covers the events received up to until_ms, and of one event the revisions below its own. A
+ * mutation that is cancelled without an error was pending when its project was deleted. Earlier
+ * erasures left hashes only for the ids of persons. */
+#define SCHEMA_SUPPRESSIONS                                                                        \
+    "CREATE TABLE suppressions(project_name TEXT NOT NULL, hash BLOB NOT NULL,"                    \
+    " created_ms INTEGER NOT NULL, kind INTEGER NOT NULL, revision INTEGER NOT NULL,"              \
+    " until_ms INTEGER NOT NULL, PRIMARY KEY(project_name, hash, created_ms))"                     \
+    " STRICT, WITHOUT ROWID;"                                                                      \
+    "CREATE TRIGGER mutation_suppressed AFTER DELETE ON mutation_audit WHEN old.kind = 'deletion'" \
+    " OR old.state <> 'cancelled' OR old.error_code IS NULL BEGIN INSERT INTO suppressions"        \
+    " SELECT name, old.uuid, created_ms, old.kind = 'deletion', old.revision, old.accepted_ms"     \
+    " FROM projects WHERE id = old.project" SUPPRESSION_UPSERT "; END;"                            \
+    "INSERT INTO suppressions SELECT p.name, i.hash, p.created_ms, 2 + x.physical, 0,"             \
+    " i.deleted_us / 1000 FROM person_ids i CROSS JOIN user_erasures x CROSS JOIN projects p"      \
+    " WHERE i.deleted_us > 0 AND x.project = i.project AND p.id = i.project"                       \
+    " AND i.deleted_us / 1000 BETWEEN x.requested_ms AND iif(x.finished_ms, x.finished_ms, "       \
+    "1e15)" SUPPRESSION_UPSERT ";"
+
+#define VERIFY_SUPPRESSIONS                                                                   \
+    "SELECT project_name, hash, 0, 'suppression of project ' || project_name || ': ' || CASE" \
+    " WHEN length(hash) <> 16 OR max(kind NOT BETWEEN 0 AND 3) THEN 'it is damaged'"          \
+    " END FROM suppressions WHERE (project_name, hash) > (?1, ?2)"                            \
+    " GROUP BY project_name, hash ORDER BY project_name, hash LIMIT ?3"
+
+/* Inside a store job: covers the id's events up to now. */
+int suppression_add_id(struct sqlite3 *db, int64_t project, const struct uuid *hash, bool physical,
+                       struct err *e) MUST_CHECK;
+
+/* An event from a backup, on its way from one project into another or the same. */
+struct returning_event {
+    struct slice project[2];
+    struct uuid id_hash[2]; /* of its distinct id, in each of them */
+    struct uuid uuid;
+    int64_t revision, received_ms;
+};
+/* Returns 1 if either project has erased, deleted or corrected it, 0 if not, or an error. *kept
+ * starts as NULL, and the caller finalizes it. */
+int suppression_covers(struct sqlite3 *db, struct sqlite3_stmt **kept,
+                       const struct returning_event *event, struct err *e) MUST_CHECK;
+
+#endif

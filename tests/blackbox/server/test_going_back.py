@@ -1,0 +1,263 @@
+"""A mistake is undone from a backup, and neither that nor a restore undoes an erasure or a revocation."""
+import json
+import shutil
+import subprocess
+import time
+import zlib
+
+import pytest
+from capture_world import Far
+from conftest import replay_all, tallyman, verify
+from erasure_kit import holders as payload_holders, personal
+from mutation_client import TABLE, Client, edit_database
+from person_client import Persons, identify
+from stored_text import holders
+from test_backup_offsite import DAY_MS, Remote, append, problems, run
+from waiting import wait_for
+
+pytestmark = pytest.mark.integration
+ANN, EVE = "ann-7d41c09e", "eve-52b8e6f3"  # Ann has a person, and Eve has only events
+
+
+class Shop(Persons):
+    """Each event is named after its age in days. Another project has the same users."""
+
+    def __init__(self, make_server, workdir):
+        self.make_server, self.place = make_server, [workdir / "backup"]
+        super().__init__(make_server("--engine", "off"), lambda sql: Far(self.server).ask(sql).strip())
+        self.other = Client(self.server, self.sql)
+        self.other.capture("100", distinct_id="bob")
+        self.old = {user: self.capture("100", distinct_id=user) for user in (ANN, EVE, "bob", "fixed", "deleted")}
+        self.capture("20", distinct_id="bob")
+        self.send(identify(ANN, "device", set={"name": ANN}))
+        self.request("POST", "/batch", {"api_key": self.token, "batch": [{"distinct_id": EVE}]})
+        self.server.stop()
+        edit_database(self.server, f"UPDATE events SET checksum = NULL, received_ms = received_ms - event * {DAY_MS};"
+                                   "UPDATE projects SET created_ms = 1")
+        self.start()
+        self.server.settle()
+
+    def start(self, *flags, name="data"):
+        self.server = self.other.server = self.make_server(*flags, name=name)
+
+    def run(self, *args, code=0):
+        result = self.server.cli(*map(str, args), check=code)
+        return result.stdout + result.stderr
+
+    def recover(self, *flags, code=0):
+        return self.run("engine", "recover", *self.place, "--project", self.name, *flags, code=code)
+
+    def expire(self):
+        self.run("event-retention", "set", self.name, "--days", 3, "--yes")
+        self.server.settle()
+
+    def users(self, name=None):
+        self.server.settle()
+        self.run("query-table", "verify")
+        return self.sql(f"SELECT distinct_id FROM {TABLE} FINAL WHERE project = '{name or self.name}' ORDER BY 1").split()
+
+    def decide(self):
+        """Ann and Eve have no old events left when they are erased."""
+        self.correct(self.old["fixed"], {"event": "fixed", "distinct_id": "fixed"})
+        self.delete(self.old["deleted"])
+        self.server.settle()
+        self.expire()
+        self.run("person", "erase", self.name, ANN, "--yes")
+        self.run("person", "erase", self.name, EVE, "--physical", "--yes")
+
+
+@pytest.fixture
+def shop(make_server, workdir):
+    return Shop(make_server, workdir)
+
+
+def test_a_wrong_retention_and_a_wrong_project_deletion_are_undone(shop, minio, workdir):
+    shop.place = Remote(minio, workdir).args()
+    shop.run("backup", *shop.place)
+    shop.decide()
+    shop.capture("0", distinct_id="newer")
+    assert "retention would delete" in shop.recover("--yes", code=1)
+    shop.run("event-retention", "clear", shop.name)
+    assert "2 events to recover, 0 already there, 5 erased, deleted or corrected since" in shop.recover(code=2)
+    assert shop.users() == ["newer"]
+    day = shop.sql("SELECT toString(today() - 50)")
+    assert "recovered 1 events" in shop.recover("--from", day, "--yes")
+    assert "1 events to recover, 1 already there" in shop.recover("--yes")
+    assert "recovered 0 events" in shop.recover()
+    assert shop.users() == ["bob", "bob", "newer"] and shop.users(shop.other.name) == ["bob"]
+    assert "no such events" in shop.recover("--until", "2001-01-01", code=1)
+
+    shop.delete_project()
+    assert "there is no project" in shop.recover("--yes", code=1)
+    shop.run("project", "create", shop.name)
+    assert "a deleted project with this ID" in shop.recover("--yes", code=1)
+    shop.run("project", "create", "second")
+    for name in "second", shop.name:
+        assert f"recovered 2 events into {name}" in shop.recover("--into", name, "--yes")
+        assert shop.users(name) == ["bob", "bob"]
+    assert holders(shop.server.data / "engine", [ANN, EVE]) == set()
+
+    # The recovered events are the new project's own, although they are older than it.
+    shop.delete(shop.old["bob"])
+    shop.server.settle()
+    shop.run("backup", workdir / "later")
+    shop.server.stop()
+    shutil.rmtree(shop.server.data / "engine")
+    shop.start()
+    shop.run("engine", "recover", workdir / "later")
+    assert shop.users() == ["bob"]
+    shop.run("verify")
+
+
+@pytest.mark.slow
+def test_the_recovery_of_a_lost_engine_leaves_out_users_whose_events_had_expired(shop):
+    shop.run("backup", *shop.place)
+    shop.decide()
+    shop.run("event-retention", "clear", shop.name)
+    shop.server.stop()
+    shutil.rmtree(shop.server.data / "engine")
+    shop.start()
+    shop.run("engine", "recover", *shop.place, code=3)
+    assert shop.sql(f"SELECT count() FROM {TABLE} WHERE distinct_id IN ('{ANN}', '{EVE}', 'deleted')") == "0"
+    assert shop.sql(f"SELECT count() FROM {TABLE} WHERE distinct_id = 'bob' AND event = '100'") == "2"
+
+
+def test_recovery_into_an_external_clickhouse(shop, clickhouse):
+    shop.run("backup", *shop.place)
+    shop.run("clickhouse", "copy", "--clickhouse-url", clickhouse.url, "--final")
+    shop.server.stop()
+    shutil.rmtree(shop.server.data / "engine")
+    shop.sql = clickhouse.sql
+    shop.start("--clickhouse-url", clickhouse.url, "--query-table", "on")
+    assert "deliveries are paused" in shop.recover("--yes", code=1)
+    shop.run("sinks", "resume")
+    before = [row for row in shop.rows() if row["distinct_id"] != EVE]
+    shop.expire()
+    shop.run("person", "erase", shop.name, EVE, "--yes")
+    shop.run("event-retention", "clear", shop.name)
+    assert "5 events to recover, 1 already there, 1 erased" in shop.recover("--yes")
+    assert len(shop.users()) == 6 and shop.rows() == before
+    assert not (shop.server.data / "recovery").exists()
+    shop.run("backup", *shop.place, "--replace")
+    assert "does not include the engine's data" in shop.recover("--yes", code=1)
+
+
+def test_a_restore_carries_erasures_and_revocations_forward(shop, workdir):
+    leaked, kept = shop.key("events:read"), shop.key("events:read")
+    shop.run("backup", *shop.place, "--keep", 2)
+    shop.decide()
+    shop.run("key", "revoke", shop.name, shop.request("GET", "keys").json["keys"][-2]["id"], "--yes")
+    shop.run("backup", *shop.place)
+    shop.server.stop()
+    result = run("restore", *shop.place, "--number", 1, "--data", workdir / "restored", "--verify")
+    assert "0 history events and 8 captured events" in result.stdout
+    assert "revoked keys and grants: 1, erased user IDs: 3, deleted events: 2" in result.stderr
+    assert "corrections of events are undone: 1" in result.stderr
+    assert verify(workdir / "restored")["ok"]
+
+    shop.start(name="restored")
+    assert [shop.request("GET", "mutations", key=key).status for key in (leaked, kept)] == [401, 200]
+    shop.find(ANN, 404)
+    assert shop.server.get("/api/v1/status", unix=True).json["backup"]["age_seconds"] > 0
+    shop.send(identify("device", "tablet"))  # An erased user may come back.
+    shop.run("sinks", "resume")
+    assert shop.users() == ["bob", "bob", "device", "fixed"] and shop.find("device")
+    [erasure] = shop.request("GET", "user-erasures").json["erasures"]
+    assert (erasure["state"], erasure["physical"], erasure["erasure_id"]) == ("done", True, "3")
+    assert holders(shop.server.data, [ANN, EVE]) == set() and problems(shop.server) == set()
+
+
+@pytest.mark.no_engine
+def test_erased_payloads_and_a_newest_backup_that_cannot_be_read(make_server, minio, workdir):
+    server, remote = make_server(), Remote(minio, workdir)
+    server.append(personal("a"))
+    remote.backup(server.data)
+    server.append(personal("b"))
+    server.cli("erase", "--source", "test", "--record-key", "kim", "--yes", check=0)
+    append(server, "later")
+    server.cli("seal", check=0)
+    remote.backup(server.data)
+    listed = run("restore", *remote.args(), "--list", "--json").stdout.splitlines()
+    assert [json.loads(line)["number"] for line in listed] == [2, 1]
+
+    data, _ = remote.restore("--number", 1)
+    assert payload_holders(data) == [] and verify(data)["ok"]
+    made_at = json.loads(listed[1])["made_at"]
+    (data / "restoring").write_text(f'{{"backup":"tree-000001 {made_at}"}}\n')  # as if it was killed at the end
+    run("restore", *remote.args(), "--number", 1, "--data", data)
+    restored = make_server(name=data.name)
+    assert replay_all(restored)[-1]["kind"] == "payloads_erased"
+    assert problems(restored) == {("deliveries_paused", "")}
+    assert payload_holders(data) == [] and verify(data)["ok"]
+
+    remote.bucket.put(remote.keys("backups/")[-1], b"damaged")
+    assert "backup 1 of" in run("restore", *remote.args(), "--list", code=3).stdout
+    restored = make_server(name=remote.restore("--number", 1)[0].name)
+    restored.cli("sinks", "resume", check=0)
+    assert problems(restored) == {("restore_unreviewed", "")}
+    restored.cli("backup", str(workdir / "next"), check=0)
+    run("restore", workdir / "next", "--data", workdir / "again")
+    assert (workdir / "again/restore-unreviewed").exists()
+    run("sinks", "resume", "--reviewed", "--data", workdir / "again")
+    assert not (workdir / "again/restore-unreviewed").exists()
+    restored.cli("sinks", "resume", "--reviewed", check=0)
+    wait_for(lambda: problems(restored) == set())
+
+
+@pytest.mark.no_engine
+def test_more_deletions_than_the_outbox_holds_are_carried_forward(make_server, clickhouse, workdir):
+    client = Client(make_server("--clickhouse-url", clickhouse.url), clickhouse.sql)
+    with client.paused():
+        for _ in range(6):
+            client.capture_all([{"event": "e", "distinct_id": "ann"}] * 1000)
+        client.server.cli("backup", str(workdir / "b"), "--keep", "2", check=0)
+    client.erase("ann")
+    client.server.cli("backup", str(workdir / "b"), check=0)
+    client.server.stop()
+    clickhouse.reset()
+    assert "deleted events: 6000" in run("restore", workdir / "b", "--number", 1, "--data", workdir / "r").stderr
+    run("sinks", "resume", "--data", workdir / "r")
+    client.server = make_server("--clickhouse-url", clickhouse.url, name="r")
+    client.server.settle()
+    assert clickhouse.sql(f"SELECT count(), sum(is_deleted) FROM {TABLE}").split() == ["6000", "6000"]
+
+
+@pytest.mark.no_engine
+def test_a_directory_keeps_the_last_backup_before_a_replacement(make_server, workdir):
+    server, place = make_server(), workdir / "backup"
+    append(server, "a")
+    for _ in range(2):
+        server.cli("backup", str(place), "--replace", check=0)  # This replaces nothing.
+    empty = make_server(name="empty")
+    for flags in ["--replace"], [], []:
+        empty.cli("backup", str(place), *flags, check=0)
+    assert [line.split()[1] for line in tallyman("restore", str(place), "--list").stdout.splitlines()] == ["5", "2"]
+    assert "another instance" in run("restore", place, "--number", 2, "--data", workdir / "r", "--verify").stderr
+
+
+def set_start(remote, number, started_ms):
+    key = f"site/one/backups/{number:010}"
+    text = subprocess.run(["zstd", "-d"], input=remote.bucket.get(key), capture_output=True, check=True).stdout
+    line, rest = text.split(b"\n", 1)
+    header = json.loads(line) | {"started_ms": started_ms}
+    del header["crc32"]
+    start = json.dumps(header, separators=(",", ":")).encode()[:-1]
+    text = start + b',"crc32":%d}\n' % zlib.crc32(start) + rest
+    command = ["zstd", f"--stream-size={len(text)}"]
+    remote.bucket.put(key, subprocess.run(command, input=text, capture_output=True, check=True).stdout)
+
+
+@pytest.mark.no_engine
+def test_a_bucket_keeps_hourly_backups_and_the_last_one_before_a_replacement(server, minio, workdir):
+    remote, hour = Remote(minio, workdir), 3_600_000
+    for number in range(1, 11):
+        remote.backup(server.data, *(["--replace"] if number == 3 else []))
+    today = int(time.time() * 1000) // DAY_MS * DAY_MS
+    for number, (days, hours) in enumerate([(5, 1), (5, 1), (5, 1), (5, 2), (5, 3), (1, 1), (1, 1), (1, 2), (1, 3)], 1):
+        set_start(remote, number, today - days * DAY_MS + hours * hour + number)
+    for _ in range(11):
+        remote.backup(server.data)
+    remote.backup(server.data, "--verify-every", 0)
+    assert [n for n in remote.numbers() if n < 10] == [2, 3, 5, 7, 8, 9]
+    remote.backup(server.data, "--verify-every", 0, "--keep-days", 4)
+    assert [n for n in remote.numbers() if n < 10] == [7, 8, 9]
