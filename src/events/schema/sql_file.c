@@ -1,3 +1,4 @@
+/* Expands the named parts of a .sql file. */
 #include "events/schema/sql_file.h"
 
 #include "base/ensure.h"
