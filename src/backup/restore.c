@@ -344,7 +344,7 @@ static int record_backup(struct restore *t, struct err *e)
     uint64_t made_ms = 0;
     (void)timefmt_parse_ms(slice_cstr(t->out->about.made_at), &made_ms);
     return backup_record_success(t->data, t->source != NULL ? BACKUP_OFFSITE : BACKUP_LOCAL,
-                                 made_ms, 0, e);
+                                 made_ms, 0, "", e);
 }
 
 static int end(struct restore *t, struct err *e)
