@@ -61,7 +61,7 @@ struct manage_query {
     struct buf sql, parameters;
     struct manage_delivery delivery;
     struct buf body;    /* of the engine's answer */
-    uint64_t engine_ms; /* how long the embedded engine took */
+    uint64_t engine_ms; /* how long ClickHouse took */
     bool too_long;
     int code;        /* 0, or the ERR_ of the answer */
     int clickhouse;  /* ClickHouse's own number; 0: none */

@@ -1,25 +1,26 @@
-/* A query on an external ClickHouse. It runs as the project's reader (sink/readers.h), after the
+/* A query on an external ClickHouse. It runs as the project's reader (readers.h), after the
  * same rewrites and the same gate that the embedded engine applies in its own process. */
 #include "api/api_query.h"
 #include "events/clickhouse/database_name.h"
 #include "events/clickhouse/readers/readers.h"
+#include "events/clickhouse/script.h"
 #include "events/engine/gate.h"
+#include "events/engine/property_plan.h"
 #include "events/engine/rewrite.h"
+#include "events/query_table/query_table.h"
 #include "events/schema/sql.h"
 #include "events/schema/views.h"
 #include "os/os.h"
 
-#define REWRITES_MAX     8u
 #define TREE_BYTES_MAX   (16u << 20)
 #define ERROR_BYTES_MAX  (1u << 20)
 #define ERROR_PART_BYTES ((size_t)900)
-#define EXPLAIN          "EXPLAIN AST "
 
 struct attempt {
     struct manage_query *q;
     struct clickhouse *reader;
     uint64_t start_ns; /* all attempts share the query's time limit */
-    bool strict;       /* the query's conditions must not reach an index (views.h) */
+    struct retry retry;
     struct net_answer response;
 };
 
@@ -57,23 +58,30 @@ static bool is_outage(int code)
     return code == 0 || code == 202 || code == 372 || code == 373 || code == 439 || code == 516;
 }
 
-/* True if a->response is a complete 200 of at most bytes_max. Otherwise the query has failed. */
-static bool post(struct attempt *a, struct slice sql, const char *format, uint64_t bytes_max)
+/* Sends `verb` and the statement. True if a->response is a complete 200 of at most bytes_max.
+ * Otherwise the query has failed. */
+static bool post(struct attempt *a, const char *verb, struct slice sql, const char *format,
+                 uint64_t bytes_max)
 {
     struct manage_query *q = a->q;
+    struct buf text = {0};
+
+    buf_put_cstr(&text, verb);
+    database_rename_query(&text, sql, q->m->query.readers->writer.database);
     uint64_t limit_ms = q->m->query.time_ms, spent = spent_ms(a);
     const struct reader_request request = {
-        .sql = sql,
+        .sql = buf_slice(&text),
         .format = format,
         .parameters = buf_slice(&q->parameters),
-        .strict = a->strict,
+        .strict = a->retry.strict,
         .timeout_ms = (unsigned)(spent < limit_ms ? limit_ms - spent : 0) + QUERY_GRACE_MS,
         .bytes_max = bytes_max > ERROR_BYTES_MAX ? bytes_max : ERROR_BYTES_MAX,
         .cancel = &q->m->cancel};
     struct err e = {0};
 
     net_answer_free(&a->response);
-    int r = reader_post(a->reader, &request, &a->response, &e);
+    int r = text.failed ? ERR_NO_MEMORY : reader_post(a->reader, &request, &a->response, &e);
+    buf_free(&text);
     if (r == 0 && a->response.status != 200) {
         shorten_error(&a->response.body);
         manage_query_judge(q, &a->response);
@@ -85,14 +93,14 @@ static bool post(struct attempt *a, struct slice sql, const char *format, uint64
     return q->code == 0;
 }
 
-static bool passes_gate(struct attempt *a, struct slice explain, struct slice sql)
+static bool passes_gate(struct attempt *a, struct slice sql)
 {
     char reason[GATE_REASON_BYTES], views[DATABASE_NAME_BYTES];
     struct buf message = {0};
 
     database_of_views(a->q->m->query.readers->writer.database, views);
     if (gate_text(sql, reason)) {
-        if (!post(a, explain, "TSVRaw", TREE_BYTES_MAX)) {
+        if (!post(a, "EXPLAIN AST ", sql, "TSVRaw", TREE_BYTES_MAX)) {
             return false;
         }
         struct slice tree = buf_slice(&a->response.body);
@@ -106,43 +114,103 @@ static bool passes_gate(struct attempt *a, struct slice explain, struct slice sq
     return false;
 }
 
-/* True if the statement passed the gate. */
-static bool run_once(struct attempt *a, const char *format)
+/* The columns' comments are read as the writer. */
+static bool ask_writer(void *ctx, struct slice sql, struct buf *rows)
+{
+    const struct manage *m = ((struct attempt *)ctx)->q->m;
+    struct script s = {.target = m->clickhouse,
+                       .cancel = &m->cancel,
+                       .timeout_ms = (unsigned)m->query.time_ms,
+                       .verbatim = true,
+                       .unchecked = true};
+
+    buf_printf(&s.sql, "%.*s FORMAT TSVRaw", (int)sql.len, sql.ptr);
+    bool ok = script_send(&s);
+    buf_put_slice(rows, buf_slice(&s.output));
+    script_end(&s);
+    return ok;
+}
+
+static bool ask_reader(void *ctx, struct slice sql, struct buf *rows)
+{
+    struct attempt *a = ctx;
+    bool ok = post(a, "", sql, "TSVRaw", TREE_BYTES_MAX);
+
+    buf_put_slice(rows, buf_slice(&a->response.body));
+    return ok;
+}
+
+/* For a statement that has passed the gate. */
+static void run(struct attempt *a, struct slice sql, const char *format)
 {
     struct manage_query *q = a->q;
-    struct buf explain = {0};
     struct slice header;
 
+    if (!post(a, "", sql, format, q->m->query.bytes_max)) {
+        return;
+    }
+    buf_free(&q->body);
+    q->body = a->response.body;
+    a->response.body = (struct buf){0};
+    if (net_header(&a->response, "x-clickhouse-summary", &header)) {
+        manage_query_judge(q, &a->response);
+    } else { /* a proxy's empty 200 would pass for a result without rows */
+        manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, "the response is not from ClickHouse");
+    }
+}
+
+/* True if the outcome is the one to report. */
+static bool run_plan(struct attempt *a, const struct property_plan *plan, struct slice sql,
+                     const char *format)
+{
+    struct manage_query *q = a->q;
+    const struct query_table *table = q->m->clickhouse->query_table;
+    bool admitted =
+        passes_gate(a, buf_slice(&plan->sql)) &&
+        (!plan->use.names_may_change ||
+         (passes_gate(a, sql) &&
+          property_plan_keeps_columns(plan, (struct property_source){ask_reader, a}, sql)));
+
+    if (admitted) {
+        run(a, buf_slice(&plan->sql), format);
+    }
+    if (q->code == 0 || q->clickhouse == CODE_ACCESS_DENIED) {
+        query_table_note_reader(table, q->code != 0 && !q->text.failed &&
+                                           strstr(q->text.ptr, PROPERTY_SUFFIX ".") != NULL);
+    }
+    return admitted && property_plan_stands(plan, (unsigned)q->clickhouse);
+}
+
+/* True if another attempt must follow. */
+static bool run_attempt(struct attempt *a, const char *format)
+{
+    struct manage_query *q = a->q;
+    struct slice sql = sql_trim(buf_slice(&q->sql));
+    struct property_plan plan = {0};
+    bool needs_properties = false, admitted = true;
+
     q->code = q->clickhouse = 0;
-    buf_put_cstr(&explain, EXPLAIN);
-    database_rename_query(&explain, sql_trim(buf_slice(&q->sql)),
-                          q->m->query.readers->writer.database);
-    if (explain.failed) {
-        manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the query");
-        buf_free(&explain);
-        return false;
+    if (!a->retry.as_written && query_table_has_columns(q->m->clickhouse->query_table) &&
+        property_plan_build(&plan, (struct property_source){ask_writer, a}, slice_cstr(q->project),
+                            sql)) {
+        needs_properties = !run_plan(a, &plan, sql, format);
+    } else if (passes_gate(a, sql)) {
+        run(a, sql, format);
+    } else {
+        admitted = false;
     }
-    struct slice sql = slice_from(buf_slice(&explain), strlen(EXPLAIN));
-    bool admitted = passes_gate(a, buf_slice(&explain), sql);
-    if (admitted && post(a, sql, format, q->m->query.bytes_max)) {
-        buf_free(&q->body);
-        q->body = a->response.body;
-        a->response.body = (struct buf){0};
-        if (net_header(&a->response, "x-clickhouse-summary", &header)) {
-            manage_query_judge(q, &a->response);
-        } else { /* a proxy's empty 200 would pass for a result without rows */
-            manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, "the response is not from ClickHouse");
-        }
-    }
-    buf_free(&explain);
-    return admitted;
+    buf_free(&plan.sql);
+    unsigned code = is_outage(q->clickhouse) ? 0 : (unsigned)q->clickhouse;
+    return admitted && rewrite_for_retry(&a->retry, &q->sql, needs_properties, code,
+                                         code != 0 && !q->text.failed ? q->text.ptr : "");
 }
 
 void manage_query_run_external(struct manage_query *q, const char *format)
 {
     struct attempt a = {.q = q};
     struct err e = {0};
-    int r = reader_open(q->m->query.readers, q->project, &q->m->cancel, &a.reader, &e);
+    int r = reader_open(q->m->query.readers, q->project, buf_slice(&q->sql), &q->m->cancel,
+                        &a.reader, &e);
 
     if (r != 0) {
         manage_query_fail(q, r, e.text);
@@ -150,17 +218,9 @@ void manage_query_run_external(struct manage_query *q, const char *format)
     }
     a.start_ns = os_clock_mono_ns();
     rewrite_describe(&q->sql);
-    for (unsigned rewrites = 0; run_once(&a, format);) {
-        if (q->clickhouse == REWRITE_TIME_CODE && rewrites < REWRITES_MAX && !q->text.failed &&
-            rewrite_time_literal(&q->sql, q->text.ptr)) {
-            rewrites++;
-        } else if (!a.strict && !is_outage(q->clickhouse) &&
-                   needs_strict_run((unsigned)q->clickhouse)) {
-            a.strict = true;
-        } else {
-            break;
-        }
+    while (run_attempt(&a, format)) {
     }
+    q->engine_ms = spent_ms(&a);
     net_answer_free(&a.response);
     clickhouse_free(a.reader);
 }

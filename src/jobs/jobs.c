@@ -24,7 +24,7 @@
 #define SENDER  (JOB_SENDS | JOB_ON_DEMAND | JOB_CONNECTED)
 #define AWAITED (JOB_AWAITED | JOB_ON_DEMAND)
 
-enum condition { ALWAYS, CLICKHOUSE, EMBEDDED, BY_TIME, READERS, RECEIPTS_MAX, RESTORED };
+enum condition { ALWAYS, CLICKHOUSE, EMBEDDED, READERS, RECEIPTS_MAX, RESTORED };
 
 /* Puts their problems into the log even if nobody reads the status or the metrics. */
 static int check_databases(struct job *job, struct err *e)
@@ -44,7 +44,7 @@ static const struct job_kind {
 } kinds[JOB_COUNT] = {
     // clang-format off
     [JOB_QUERY_TABLE] =
-        {"query-table", query_table_step, BY_TIME, USE_DELETE, 5 * SECOND,
+        {"query-table", query_table_step, CLICKHOUSE, USE_DELETE, 5 * SECOND,
          AWAITED | JOB_CONNECTED},
     [JOB_GUARD] =
         {"guard", guard_step, EMBEDDED, USE_WRITE, 2 * SECOND, AWAITED},
@@ -164,7 +164,6 @@ int jobs_start(const struct job_env *env, struct err *e)
     const bool holds[] = {[ALWAYS] = true,
                           [CLICKHOUSE] = target != NULL,
                           [EMBEDDED] = target != NULL && target->embedded,
-                          [BY_TIME] = target != NULL && target->query_table != NULL,
                           [READERS] = env->readers != NULL,
                           [RECEIPTS_MAX] = target != NULL && env->receipts_max > 0,
                           [RESTORED] = env->restored};

@@ -222,10 +222,7 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
         .shares_disk = d->embedded,
         .starting = d->started,
     };
-    int r = 0;
-    if (d->embedded || strcmp(c->query_table, "auto") != 0) {
-        r = query_table_open(&d->target, strcmp(c->query_table, "off") != 0, store, e);
-    }
+    int r = query_table_open(&d->target, c->query_table, store, e);
     if (r == 0 && d->embedded) {
         guard_attach(&d->target);
     }

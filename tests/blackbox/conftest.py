@@ -314,8 +314,10 @@ def shared_clickhouse():
 
 @pytest.fixture
 def clickhouse(shared_clickhouse):
-    """ClickHouse's own HTTP server, without our databases. Pass its `url` as --clickhouse-url."""
+    """ClickHouse's own HTTP server, without our tables. Pass its `url` as --clickhouse-url. The database exists, so
+    only `--query-table on` pays for the query table."""
     shared_clickhouse.reset()
+    shared_clickhouse.sql("CREATE DATABASE tallyman")
     return shared_clickhouse
 
 

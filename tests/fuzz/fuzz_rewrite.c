@@ -31,7 +31,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     buf_put_char(&error, '\0');
     struct sql_reader before = {slice_of(end + 1, size - error.len)};
     buf_put_slice(&sql, before.rest);
-    bool changed = rewrite_time_literal(&sql, error.ptr);
+    bool changed = rewrite_for_retry(&(struct retry){.strict = true}, &sql, false, 53, error.ptr);
     ensure(changed != slice_eq(before.rest, buf_slice(&sql)));
     struct sql_reader after = {buf_slice(&sql)};
     struct slice token;

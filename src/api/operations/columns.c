@@ -49,7 +49,7 @@ static int list_columns(struct call *call, struct err *e)
         return r;
     }
     query_table_find_ready_columns(table_of(call), slice_cstr(call->state), l.item, l.count);
-    const char *otherwise = query_table_has_columns(table_of(call)) ? "building" : "off";
+    const char *otherwise = query_table_has_slots(table_of(call)) ? "building" : "off";
     jw_array(call->out, "columns");
     for (size_t i = 0; i < l.count; i++) {
         jw_object(call->out, NULL);
@@ -73,9 +73,10 @@ static int add_column(struct call *call, struct err *e)
 {
     struct slice key = call_input(call, "property")->text;
 
-    if (!query_table_has_columns(table_of(call))) {
-        return err_set(e, ERR_CONFLICT,
-                       "property columns need the embedded engine and its query table");
+    if (!query_table_has_slots(table_of(call))) {
+        return err_set(
+            e, ERR_CONFLICT,
+            "property columns need the query table, unreplicated and with the rights to alter it");
     }
     if (!property_key_is_valid(key)) {
         return err_set(e, ERR_INVALID_REQUEST,

@@ -23,13 +23,15 @@ const displayName = ({ properties: { name, email, $name, $email } = {}, distinct
 /** @param {Json} person */
 const kindBadge = ({ is_identified: identified }) => (identified ? badge('Identified', 'good') : badge('Anonymous'));
 
-/** The persons of the latest events. */
-const LATEST_SQL = `SELECT toString(person_id) AS person_id, is_identified, distinct_ids, last_seen, profile
-  FROM (
-    SELECT person_id, groupUniqArray(3)(distinct_id) AS distinct_ids, max(timestamp) AS last_seen
+/** The persons of the latest events. Only their profiles are joined, because all of them may not fit in memory. */
+const LATEST_SQL = `WITH (SELECT groupArray((person_id, ids, latest)) FROM (
+    SELECT person_id, groupUniqArray(3)(distinct_id) AS ids, max(timestamp) AS latest
     FROM (SELECT person_id, distinct_id, timestamp FROM person_events ORDER BY timestamp DESC LIMIT 2000)
-    GROUP BY person_id ORDER BY last_seen DESC LIMIT ${PAGE_ROWS}) AS seen
-  LEFT JOIN (SELECT person_id, is_identified, properties AS profile FROM persons) AS known USING person_id
+    GROUP BY person_id ORDER BY latest DESC LIMIT ${PAGE_ROWS})) AS recent
+  SELECT toString(id) AS person_id, is_identified, distinct_ids, last_seen, profile
+  FROM (SELECT one.1 AS id, one.2 AS distinct_ids, one.3 AS last_seen FROM (SELECT arrayJoin(recent) AS one)) AS seen
+  LEFT JOIN (SELECT person_id AS id, is_identified, properties AS profile FROM persons
+             WHERE person_id IN (SELECT tupleElement(arrayJoin(recent), 1))) AS known USING id
   ORDER BY last_seen DESC`;
 
 /** @param {string} project @param {string} text @param {AbortSignal} signal @returns {Promise<Json[]>} */

@@ -79,6 +79,7 @@ int clickhouse_new(const struct clickhouse_options *options, struct clickhouse *
     c->embedded = options->embedded;
     c->query_table = options->query_table;
     c->insert_events = options->insert_events;
+    c->table_checked = options->table_checked;
     c->user = strdup(options->user);
     buf_put_slice(&c->password, options->password);
     make_insert(c, &c->insert, c->query_table != NULL);

@@ -18,6 +18,10 @@ struct events_insert {
 typedef void events_insert_fn(struct clickhouse *c, const struct events_insert *insert,
                               struct sink_result *result);
 
+struct query_table;
+/* Hears of each external table that passes its check, as a JSON object. Any thread. */
+typedef void table_checked_fn(struct query_table *t, struct slice description);
+
 struct clickhouse_options {
     const char *data;                /* borrowed; where the table's identity is kept, or NULL */
     const char *url;                 /* borrowed; http://HOST:PORT; for the engine http://engine */
@@ -28,6 +32,7 @@ struct clickhouse_options {
     bool embedded;                   /* the engine makes database, table and views itself */
     struct query_table *query_table; /* set by query_table_open, or NULL */
     events_insert_fn *insert_events; /* set with it; takes over the inserts into events_v2 */
+    table_checked_fn *table_checked; /* set with it */
     const atomic_bool *recovering;   /* true while lost events are put back; may be NULL */
     const atomic_bool *starting;     /* true during the engine's first start; may be NULL */
 };

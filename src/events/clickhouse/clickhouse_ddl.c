@@ -1,58 +1,98 @@
 /* One list of objects, in the order of their dependencies, serves both forms of the DDL. */
 #include "events/clickhouse/clickhouse_ddl.h"
 
+#include <stdio.h>
+
 #include "events/clickhouse/database_name.h"
 #include "events/clickhouse/readers/reader_access.h"
 #include "events/clickhouse/statement.h"
 #include "events/schema/views.h"
 
-#define ENGINE "ReplacingMergeTree("
+#define CODE_UNKNOWN_DATABASE 81
 
-#define TABLE(name, definition) {"TABLE", EVENTS_DATABASE "." name, definition, name},
-#define VIEW(name, select)      {"VIEW", "q." name, " AS " select, NULL},
+#define TABLE(name, definition) {"TABLE", EVENTS_DATABASE, name, definition, ALWAYS},
+#define VIEW(name, select)      {"VIEW", "q", name, " AS " select, ALWAYS},
+
+// clang-format off
+#define PROPERTY_EVENTS                                                                      \
+    " AS " ISOLATED_ROWS_WITH(EXTERNAL_STRICT, EVENTS_VIEW_LIST, ISOLATED_PROPERTIES,        \
+                              PLAIN_PROPERTIES, QUERY_TABLE, "")
+#define PROPERTY_PERSON_EVENTS                                                               \
+    " AS SELECT " EVENTS_VIEW_COLUMNS PLAIN_PROPERTIES ", " PERSON_ID_COLUMN " FROM "        \
+    PERSON_JOIN(PROPERTY_DATABASE ".events", "q.person_distinct_ids")
+// clang-format on
+
+/* When clickhouse_create_missing creates an object. The table check creates the events table, which
+ * must not replace a lost one unnoticed, and the query table's job creates its own tables. */
+enum occasion { ALWAYS, WITH_COLUMNS, NEVER };
 
 static const struct object {
-    const char *kind, *name, *definition, *table;
+    const char *kind, *database, *name, *definition; /* a database has the name "" */
+    enum occasion occasion;
 } objects[] = {
     // clang-format off
-    {"DATABASE", EVENTS_DATABASE, "", NULL},
-    {"DATABASE", "q", "", NULL},
-    TABLE(EVENTS_TABLE, " (" EVENTS_COLUMNS(COLUMN_DEFINITION) EVENTS_TABLE_TAIL)
+    {"DATABASE", EVENTS_DATABASE, "", "", NEVER},
+    {"DATABASE", "q", "", "", ALWAYS},
+    {"DATABASE", PROPERTY_DATABASE, "", "", WITH_COLUMNS},
+    {"TABLE", EVENTS_DATABASE, EVENTS_TABLE,
+     " (" EVENTS_COLUMNS(COLUMN_DEFINITION) EVENTS_TABLE_TAIL, NEVER},
     PERSON_TABLES(TABLE)
-    {"VIEW", EVENTS_DATABASE "." MARKER_VIEW, " AS SELECT materialize('') AS project", NULL},
+    {"TABLE", EVENTS_DATABASE, QUERY_TABLE, EXTERNAL_QUERY_TABLE, NEVER},
+    {"MATERIALIZED VIEW", EVENTS_DATABASE, QUERY_TABLE_FEED, FEED_DEFINITION, NEVER},
+    {"VIEW", EVENTS_DATABASE, MARKER_VIEW, " AS SELECT materialize('') AS project", ALWAYS},
     VIEW("events", EXTERNAL_EVENTS)
     VIEW("raw_events", EXTERNAL_RAW_EVENTS)
     PERSON_VIEWS(VIEW)
+    {"VIEW", PROPERTY_DATABASE, "events", PROPERTY_EVENTS, WITH_COLUMNS},
+    {"VIEW", PROPERTY_DATABASE, "person_events", PROPERTY_PERSON_EVENTS, WITH_COLUMNS},
     // clang-format on
 };
+#define OBJECTS_END (objects + sizeof objects / sizeof *objects)
 
-/* The path has no {shard}, so every server of the cluster holds all rows. */
-static void put_replicated(struct buf *sql, const struct object *o, const char *database)
+static bool is_table(const struct object *o)
 {
-    const char *engine = strstr(o->definition, ENGINE);
+    return strcmp(o->kind, "TABLE") == 0;
+}
+
+static void put_create(struct buf *sql, const struct object *o)
+{
+    buf_printf(sql, "CREATE %s IF NOT EXISTS %s%s%s", o->kind, o->database,
+               o->name[0] != '\0' ? "." : "", o->name);
+}
+
+/* The definition has "MergeTree(" and ends with settings. The path has no {shard}, so every server
+ * of the cluster holds all rows. */
+static void put_replicated(struct buf *sql, const struct object *o, const char *database,
+                           const char *cluster)
+{
+    const char *engine = strstr(o->definition, "ENGINE = ") + strlen("ENGINE = ");
+    const char *arguments = strchr(engine, '(') + 1;
 
     buf_printf(sql,
-               "%.*sReplicated" ENGINE "'/clickhouse/tables/%s/%s', '{replica}', %s, "
+               "%.*sReplicated%.*s'/clickhouse/tables/%s/%s', '{replica}'%s%s, "
                "min_compressed_bytes_to_fsync_after_fetch = 1",
-               (int)(engine - o->definition), o->definition, database, o->table,
-               engine + strlen(ENGINE));
+               (int)(engine - o->definition), o->definition, (int)(arguments - engine), engine,
+               database, o->name, arguments[0] == ')' ? "" : ", ", arguments);
+    if (o->occasion == NEVER && strcmp(o->name, EVENTS_TABLE) != 0) {
+        char comment[256];
+
+        /* The job may insert the same rows again, and must repeat its DDL on every server. */
+        (void)snprintf(comment, sizeof comment, CLUSTER_COMMENT "%s", cluster);
+        buf_put_cstr(sql, ", replicated_deduplication_window = 0 COMMENT ");
+        statement_put_string(sql, slice_cstr(comment));
+    }
 }
 
 void clickhouse_put_ddl(struct buf *out, const char *database, const char *cluster)
 {
     struct buf sql = {0};
 
-    for (const struct object *o = objects; o < objects + sizeof objects / sizeof *o; o++) {
-        if (cluster == NULL && o->table != NULL && strcmp(o->table, EVENTS_TABLE) == 0) {
-            continue;
-        }
-        buf_printf(&sql, "CREATE %s IF NOT EXISTS %s", o->kind, o->name);
-        if (cluster != NULL) {
-            buf_put_cstr(&sql, " ON CLUSTER ");
-            statement_put_string(&sql, slice_cstr(cluster));
-        }
-        if (cluster != NULL && o->table != NULL) {
-            put_replicated(&sql, o, database);
+    for (const struct object *o = objects; o < OBJECTS_END; o++) {
+        put_create(&sql, o);
+        buf_put_cstr(&sql, " ON CLUSTER ");
+        statement_put_string(&sql, slice_cstr(cluster));
+        if (is_table(o)) {
+            put_replicated(&sql, o, database, cluster);
         } else {
             buf_put_cstr(&sql, o->definition);
         }
@@ -61,4 +101,38 @@ void clickhouse_put_ddl(struct buf *out, const char *database, const char *clust
     database_rename(out, buf_slice(&sql), database);
     out->failed = out->failed || sql.failed;
     buf_free(&sql);
+}
+
+static bool all_exist(struct script *s, enum occasion occasion)
+{
+    int64_t wanted = 0;
+
+    buf_put_cstr(&s->sql, "SELECT count() AS n FROM system.tables WHERE database IN ('q', "
+                          "'" PROPERTY_DATABASE "', '" EVENTS_DATABASE "') AND (0");
+    for (const struct object *o = objects; o < OBJECTS_END; o++) {
+        if (o->occasion <= occasion && o->name[0] != '\0') {
+            buf_printf(&s->sql, " OR database = '%s' AND name = '%s'", o->database, o->name);
+            wanted++;
+        }
+    }
+    buf_put_char(&s->sql, ')');
+    return script_send(s) && script_column(s, "n") == wanted;
+}
+
+bool clickhouse_create_missing(struct script *s, bool columns)
+{
+    enum occasion occasion = columns ? WITH_COLUMNS : ALWAYS;
+
+    if (all_exist(s, occasion)) {
+        return true;
+    }
+    for (const struct object *o = objects; o < OBJECTS_END && !s->failed; o++) {
+        if (o->occasion <= occasion && !(s->replicated && is_table(o))) {
+            put_create(&s->sql, o);
+            buf_put_cstr(&s->sql, o->definition);
+            (void)(script_send(s) || script_allow(s, CODE_ACCESS_DENIED) ||
+                   script_allow(s, CODE_UNKNOWN_TABLE) || script_allow(s, CODE_UNKNOWN_DATABASE));
+        }
+    }
+    return all_exist(s, occasion);
 }

@@ -2,11 +2,16 @@
 #ifndef SINK_CLICKHOUSE_DDL_H
 #define SINK_CLICKHOUSE_DDL_H
 
-#include "base/buf.h"
+#include "events/clickhouse/script.h"
 
-/* Appends CREATE ... IF NOT EXISTS statements, one per line. With a cluster, they run ON CLUSTER
- * and the tables are replicated. Without one, the events table is left to the table check, which
- * must not replace a lost table unnoticed. */
+/* Starts the comment of a replicated query table. The name of its cluster follows. */
+#define CLUSTER_COMMENT "cluster "
+
+/* Appends CREATE ... IF NOT EXISTS ... ON CLUSTER statements for replicated tables, one per line. */
 void clickhouse_put_ddl(struct buf *out, const char *database, const char *cluster);
+/* Creates the tables of persons and the views, with `columns` also those of PROPERTY_DATABASE.
+ * True if all exist. The script does not fail where they are left to an operator: if a statement is
+ * denied, or a replicated table is missing. */
+bool clickhouse_create_missing(struct script *s, bool columns);
 
 #endif

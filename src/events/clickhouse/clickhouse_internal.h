@@ -15,6 +15,7 @@
 #define IDENTITY_MAX        128
 #define IDENTITY_REPLICATED "replicated"
 
+#define CODE_SYNTAX_ERROR          62
 #define CODE_SESSION_NOT_FOUND     372
 #define CODE_SESSION_IS_LOCKED     373
 #define CODE_NO_ACCESS_STORAGE     514
@@ -24,6 +25,7 @@ struct clickhouse {
     const char *url, *data, *database; /* as in the options */
     struct query_table *query_table;
     events_insert_fn *insert_events;
+    table_checked_fn *table_checked;
     struct net *net;
     char *user;
     struct buf password;
@@ -70,7 +72,7 @@ void clickhouse_new_session(struct clickhouse *c);
 int clickhouse_post_to_session(struct clickhouse *c, const char *query, struct slice body,
                                const atomic_bool *cancel, struct net_answer *a,
                                struct err *e) MUST_CHECK;
-/* If `sql` is a query, waits until one replica has all rows of its tables, and sets c->session. */
+/* If `sql` reads tables, waits until one replica has all rows of its tables, and sets c->session. */
 bool clickhouse_sync_replica(struct clickhouse *c, struct slice sql, const atomic_bool *cancel,
                              struct sink_result *r);
 

@@ -61,7 +61,7 @@ bool clickhouse_sync_replica(struct clickhouse *c, struct slice sql, const atomi
     struct slice synced = {0};
     struct sql_token t = sql_next(&reader);
 
-    if (!sql_is_word(&t, "SELECT") && !sql_is_word(&t, "WITH")) {
+    if (!sql_is_word(&t, "SELECT") && !sql_is_word(&t, "WITH") && !sql_is_word(&t, "INSERT")) {
         return true;
     }
     for (; t.kind != SQL_END && t.kind != SQL_BROKEN; t = sql_next(&reader)) {

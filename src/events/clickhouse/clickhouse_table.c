@@ -22,9 +22,17 @@
 #define FROM_COLUMNS \
     "FROM system.columns WHERE database = '" EVENTS_DATABASE "' AND table = '" EVENTS_TABLE "'"
 
+/* The comment of a database that Tallyman created, and so may add the query table to. */
+#define CREATED_HERE "'Created by Tallyman'"
+
 static const char describe_sql[] =
     "SELECT engine, engine_full, sorting_key, partition_key, uuid, serverUUID() AS server, "
     "toString(getSetting('insert_quorum')) AS quorum, "
+    "toUInt32(least(ifNull(total_rows, 0), 4000000000)) AS rows, "
+    "(SELECT toUInt8(count()) FROM system.tables WHERE database = 'q' AND name = 'events' AND "
+    "position(as_select, '" QUERY_TABLE "') > 0) AS in_use, "
+    "has(dependencies_table, '" QUERY_TABLE_FEED "') OR database IN "
+    "(SELECT name FROM system.databases WHERE comment = " CREATED_HERE ") AS consent, "
     "timezone() AS zone, (SELECT groupArray(name) " FROM_COLUMNS ") AS columns, "
     "(SELECT mapFromArrays(groupArray(name), groupArray(type)) " FROM_COLUMNS ") AS types "
     "FROM system.tables WHERE database = '" EVENTS_DATABASE "' AND name = '" EVENTS_TABLE "' "
@@ -66,7 +74,8 @@ static bool run(struct clickhouse *c, const char *label, const char *sql, const 
 static void create_table(struct clickhouse *c, const atomic_bool *cancel, struct sink_result *r)
 {
     /* A user who may not create the database may still be allowed to create the table. */
-    if (run(c, "CREATE DATABASE", "CREATE DATABASE IF NOT EXISTS " EVENTS_DATABASE, cancel, NULL,
+    if (run(c, "CREATE DATABASE",
+            "CREATE DATABASE IF NOT EXISTS " EVENTS_DATABASE " COMMENT " CREATED_HERE, cancel, NULL,
             r) ||
         r->code != 0) {
         (void)run(c, "CREATE TABLE", create_table_sql, cancel, NULL, r);
@@ -196,6 +205,9 @@ bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
 {
     struct buf description = {0};
     check(c, cancel, &description, r);
+    if (r->verdict == SINK_DELIVERED && c->table_checked != NULL) {
+        c->table_checked(c->query_table, buf_slice(&description));
+    }
     buf_free(&description);
     rename_in_message(c, r);
     r->prepare = true;

@@ -8,6 +8,7 @@
 
 #define VIEW_NAME(name, select) name,
 const char *const view_names[] = {"events", "raw_events", PERSON_VIEWS(VIEW_NAME) NULL};
+const char *const property_view_names[] = {"events", "person_events", SESSION_PARTS, NULL};
 
 bool database_is_valid(const char *database)
 {
@@ -62,7 +63,23 @@ static bool names_database(const struct sql_token *before, struct sql_reader aft
         return is(&dot, ".") || sql_is_word(before, "EXISTS");
     }
     return (sql_is_word(before, "FROM") || sql_is_word(before, "JOIN")) && is(&dot, ".") &&
-           is_view(&table);
+           (is_view(&table) || is_name(&table, SESSION_PARTS));
+}
+
+/* What follows the database's own name in place of this token, or NULL if it names none of ours. */
+static const char *suffix_for(const struct sql_token *t, bool ours)
+{
+    static const char *const names[][2] = {
+        {EVENTS_DATABASE, ""}, {"q", "_q"}, {PROPERTY_DATABASE, "_q" PROPERTY_SUFFIX}};
+    bool quoted = t->kind == SQL_STRING || (t->kind == SQL_QUOTED && !ours);
+    struct slice name = quoted ? slice_of(t->text.ptr + 1, t->text.len - 2) : t->text;
+
+    for (size_t i = t->kind == SQL_QUOTED; i < sizeof names / sizeof *names; i++) {
+        if (slice_eq(name, slice_cstr(names[i][0]))) {
+            return names[i][1];
+        }
+    }
+    return NULL;
 }
 
 static void put_renamed(struct buf *out, struct slice sql, const char *database, bool ours)
@@ -78,13 +95,12 @@ static void put_renamed(struct buf *out, struct slice sql, const char *database,
             break;
         }
         bool literal = t.kind == SQL_STRING;
-        bool views = literal ? is(&t, "'q'") : ours ? is(&t, "q") : is_name(&t, "q");
-        bool tables = is(&t, literal ? "'" EVENTS_DATABASE "'" : EVENTS_DATABASE);
-        if ((views || tables) && (literal ? compared : names_database(&before, reader, ours))) {
+        const char *suffix = suffix_for(&t, ours);
+        if (suffix != NULL && (literal ? compared : names_database(&before, reader, ours))) {
             char quote = literal ? '\'' : '`';
 
             buf_put(out, sql.ptr + copied, (size_t)(t.text.ptr - sql.ptr) - copied);
-            buf_printf(out, "%c%s%s%c", quote, database, views ? "_q" : "", quote);
+            buf_printf(out, "%c%s%s%c", quote, database, suffix, quote);
             copied = sql.len - reader.rest.len;
         }
         in_list = in_list ? literal || is(&t, "(") || is(&t, ",")

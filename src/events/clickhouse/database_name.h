@@ -1,19 +1,22 @@
 /* database_name: applies the setting clickhouse_database to a statement.
  *
  * Statements are written for the default databases: `tallyman` for tables and `q` for views. With
- * another name they become NAME and NAME_q. Renaming works on tokens, so data is never changed. It
- * covers `tallyman.x`, `q.x`, `EXISTS q`, `database = 'q'` and `database IN ('q', ...)`. */
+ * another name they become NAME and NAME_q, and `q_columns` becomes NAME_q_columns. Renaming works
+ * on tokens, so data is never changed. It covers `tallyman.x`, `q.x`, `EXISTS q`, `database = 'q'` and `database IN ('q', ...)`. */
 #ifndef SINK_DATABASE_NAME_H
 #define SINK_DATABASE_NAME_H
 
 #include "base/buf.h"
 
-#define DATABASE_NAME_BYTES 72
+#define DATABASE_NAME_BYTES 80
 #define DATABASE_RULE \
     "must be 1 to 64 of a-z, 0-9 and _; system, q and names that end in _q are reserved"
 
 /* The views that projects query. Ends with NULL. */
 extern const char *const view_names[];
+/* Those in PROPERTY_DATABASE, which the query table's job creates. */
+#define SESSION_PARTS "session_parts"
+extern const char *const property_view_names[];
 
 bool database_is_valid(const char *database);
 bool database_is_default(const char *database);

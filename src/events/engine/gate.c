@@ -22,6 +22,7 @@
 #include "events/engine/gate.h"
 
 #include "base/buf.h"
+#include "events/schema/property_schema.h"
 #include "events/schema/sql.h"
 
 #define DEPTH_MAX 1000u /* the engine's own max_ast_depth */
@@ -392,8 +393,11 @@ static bool table_passes(const struct node *n, const char *views)
     /* In `x IN system.processes`, the table is a plain identifier. */
     bool table = slice_eq(n->kind, SLICE("TableIdentifier")) ||
                  (slice_eq(n->kind, SLICE("Identifier")) && slice_eq(database, SLICE("system")));
+    bool of_views = slice_starts(database, slice_cstr(views)) &&
+                    (database.len == strlen(views) ||
+                     slice_eq(slice_from(database, strlen(views)), SLICE(PROPERTY_SUFFIX)));
 
-    return !table || rest.len == 0 || slice_eq(database, slice_cstr(views)) ||
+    return !table || rest.len == 0 || of_views ||
            is_among(n->name, system_tables, COUNT(system_tables), false) ||
            (slice_eq(n->kind, SLICE("Identifier")) &&
             is_among(n->name, their_columns, COUNT(their_columns), true));

@@ -21,7 +21,8 @@ bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES]);
  * kinds of nodes, without functions and table functions that reach beyond the rows. */
 bool gate_tree(struct slice tree, char reason[GATE_REASON_BYTES]);
 /* For a user who has rights on the tables behind the views: the tree may name no database but
- * `views`, apart from a few system tables. PREWHERE on a table would show replaced revisions. */
+ * `views` and its property columns' one, apart from a few system tables. PREWHERE on a table would
+ * show replaced revisions. */
 bool gate_tables(struct slice tree, const char *views, char reason[GATE_REASON_BYTES]);
 
 #endif

@@ -3,6 +3,10 @@
 
 #include "events/engine/gate.h"
 #include "events/schema/sql.h"
+#include "events/schema/views.h"
+
+#define REWRITES_MAX  8u
+#define TYPE_MISMATCH 53
 
 /* Consumes the next token if it is this word or sign. */
 static bool take(struct sql_reader *r, const char *text)
@@ -238,7 +242,9 @@ void rewrite_for_client(struct buf *sql, const char *settings)
     (void)replace(sql, &query);
 }
 
-bool rewrite_time_literal(struct buf *sql, const char *error)
+/* ClickHouse ignores date_time_input_format in index conditions and IN lists. If `error` says that
+ * it could not convert an ISO 8601 literal, this converts it explicitly and returns true. */
+static bool rewrite_time_literal(struct buf *sql, const char *error)
 {
     static const char before[] = "Cannot convert string ";
     const char *found = strstr(error, before), *copied = sql->ptr;
@@ -263,4 +269,20 @@ bool rewrite_time_literal(struct buf *sql, const char *error)
         buf_put_slice(&query, slice_from(buf_slice(sql), (size_t)(copied - sql->ptr)));
     }
     return replace(sql, &query);
+}
+
+bool rewrite_for_retry(struct retry *retry, struct buf *sql, bool needs_properties, unsigned code,
+                       const char *error)
+{
+    if (code == TYPE_MISMATCH && retry->rewrites < REWRITES_MAX &&
+        rewrite_time_literal(sql, error)) {
+        retry->rewrites++;
+    } else if (needs_properties) {
+        retry->as_written = true;
+    } else if (!retry->strict && needs_strict_run(code)) {
+        retry->as_written = retry->strict = true;
+    } else {
+        return false;
+    }
+    return true;
 }

@@ -38,7 +38,6 @@ static char option_path[] = "--path=../data";
 static char option_config[] = "--config-file=../config.xml";
 char *const run_options[] = {option_name, option_path, option_config, NULL};
 
-#define REWRITES_MAX     8u
 #define ERROR_PART_BYTES 900u
 
 /* Settings of a project's query beside its limits. The condition cache is off because it remembers
@@ -317,7 +316,7 @@ static bool admit_plan(struct library_conn *c, const struct query *q, struct sli
 
     return admit(c, q, buf_slice(&plan->sql), &params, e) &&
            (!plan->use.names_may_change ||
-            (admit(c, q, sql, &params, e) && property_plan_keeps_columns(plan, c, sql, &params)));
+            (admit(c, q, sql, &params, e) && property_plan_matches(plan, c, sql, &params)));
 }
 
 /* Runs the statement, or its plan unless that is NULL. True if it passed the gate. */
@@ -357,7 +356,6 @@ static bool run_gated(const struct query *q, struct slice sql, const struct prop
 
 enum outcome { OUTCOME_REFUSED, OUTCOME_RAN, OUTCOME_NEEDS_PROPERTIES };
 
-/* A failure with property columns is reported only if it is a limit that any run would meet. */
 static enum outcome run_attempt(const struct query *q, struct slice sql, bool columns,
                                 struct run_result *out)
 {
@@ -365,8 +363,7 @@ static enum outcome run_attempt(const struct query *q, struct slice sql, bool co
     enum outcome outcome;
 
     if (columns && property_plan_make(&plan, q->project, sql)) {
-        bool stands = run_gated(q, sql, &plan, out) && !needs_strict_run(out->error.code) &&
-                      property_plan_holds(&plan, q->project);
+        bool stands = run_gated(q, sql, &plan, out) && property_plan_stands(&plan, out->error.code);
 
         outcome = stands ? OUTCOME_RAN : OUTCOME_NEEDS_PROPERTIES;
     } else {
@@ -440,7 +437,7 @@ static void run_project(const struct query *q, struct run_result *out)
 {
     uint64_t start_ns = os_clock_mono_ns();
     struct query attempt = *q;
-    bool columns = true;
+    struct retry retry = {.strict = q->strict};
     struct buf sql = {0};
 
     if (!run_join(q, &sql, &out->error) || run_summarized(q, buf_slice(&sql), out)) {
@@ -449,8 +446,9 @@ static void run_project(const struct query *q, struct run_result *out)
     }
     attempt.time_ms = time_left_ms(q, start_ns);
     rewrite_describe(&sql);
-    for (unsigned rewrites = 0;;) {
-        enum outcome outcome = run_attempt(&attempt, sql_trim(buf_slice(&sql)), columns, out);
+    for (;;) {
+        enum outcome outcome =
+            run_attempt(&attempt, sql_trim(buf_slice(&sql)), !retry.as_written, out);
 
         attempt.time_ms = time_left_ms(q, start_ns);
         if (outcome == OUTCOME_REFUSED ||
@@ -458,17 +456,11 @@ static void run_project(const struct query *q, struct run_result *out)
              run_timeline(&attempt, sql_trim(buf_slice(&sql)), out))) {
             break;
         }
-        if (out->error.code == REWRITE_TIME_CODE && rewrites < REWRITES_MAX &&
-            rewrite_time_literal(&sql, out->error.text)) {
-            rewrites++;
-        } else if (outcome == OUTCOME_NEEDS_PROPERTIES) {
-            columns = false;
-        } else if (!attempt.strict && needs_strict_run(out->error.code)) {
-            columns = false;
-            attempt.strict = true;
-        } else {
+        if (!rewrite_for_retry(&retry, &sql, outcome == OUTCOME_NEEDS_PROPERTIES, out->error.code,
+                               out->error.text)) {
             break;
         }
+        attempt.strict = retry.strict;
         attempt.time_ms = time_left_ms(q, start_ns);
         library_answer_free(&out->answer);
         out->error = (struct query_error){0};

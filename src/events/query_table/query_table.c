@@ -42,21 +42,24 @@ void script_unlock(pthread_rwlock_t *lock)
     ensure(r == 0);
 }
 
-int query_table_open(struct clickhouse_options *target, bool enabled, struct store *store,
+int query_table_open(struct clickhouse_options *target, const char *mode, struct store *store,
                      struct err *e)
 {
     static struct query_table table; /* static, because a request's thread may outlive delivery */
     struct query_table *t = &table;
+    bool automatic = !target->embedded && strcmp(mode, "auto") == 0;
 
     *t = (struct query_table){.target = target,
-                              .enabled = enabled,
-                              .state = TABLE_STARTING,
+                              .enabled = !automatic && strcmp(mode, "off") != 0,
+                              .automatic = automatic,
+                              .state = automatic ? TABLE_OFF : TABLE_STARTING,
                               .columns.mutex = PTHREAD_MUTEX_INITIALIZER,
                               .maintenance = LOCK_INITIALIZER,
                               .inserts = LOCK_INITIALIZER,
                               .copying = LOCK_INITIALIZER};
     target->query_table = t;
     target->insert_events = query_table_insert;
+    target->table_checked = query_table_note_check;
     return store_each_gap(store_db(store), add_gap, t, e);
 }
 

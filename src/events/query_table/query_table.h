@@ -8,10 +8,11 @@
 
 /* ---- event loop ---- */
 
-/* Sets target->query_table, so call it before anything else connects to the target. */
-int query_table_open(struct clickhouse_options *target, bool enabled, struct store *store,
+/* `mode` is the setting query_table. Sets target->query_table, so call it before anything else
+ * connects to the target. */
+int query_table_open(struct clickhouse_options *target, const char *mode, struct store *store,
                      struct err *e) MUST_CHECK;
-/* Builds the table or, if it is not `enabled`, empties it. */
+/* Builds the table or, if it is off, empties it. */
 job_step_fn query_table_step;
 /* Cancels requests. Free it after the threads that insert have ended. These three accept NULL. */
 void query_table_stop(struct query_table *t);
@@ -24,6 +25,10 @@ void query_table_note_slow_query(struct query_table *t, int64_t project, struct 
 
 /* Any thread: whether the table has property columns. NULL is allowed. */
 bool query_table_has_columns(const struct query_table *t);
+/* The same for projects' own columns, which a replicated table lacks. */
+bool query_table_has_slots(const struct query_table *t);
+/* Any thread: whether an external server has just denied a reader the property columns. */
+void query_table_note_reader(const struct query_table *t, bool denied);
 /* Any thread: a damaged table is neither built nor taken into use. */
 void query_table_set_damaged(struct query_table *t, bool damaged);
 

@@ -4,12 +4,13 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "events/clickhouse/clickhouse_ddl.h"
 #include "events/query_table/query_table_internal.h"
 #include "events/schema/activity_schema.h"
 #include "events/schema/views.h"
 #include "os/os.h"
 
-#define FEED       QUERY_TABLE "_feed"
+#define FEED       QUERY_TABLE_FEED
 #define STEP_ROWS  "500000"
 #define WAIT_MS    200u
 #define COLUMNS_MS 500u
@@ -34,27 +35,42 @@ struct progress {
 };
 
 struct catalog {
-    uint64_t table, feed, in_use, replicated;
+    uint64_t table, feed, in_use;
+    uint64_t replicated; /* events_v2 is; 2 if its DDL must name a cluster */
     uint64_t origin, now_ms;
     uint64_t bytes; /* of events_v2 */
 };
 
 static struct catalog read_catalog(struct script *s)
 {
+    struct query_table *t = table_of(s);
     struct catalog c = {0};
 
-    script_run(s,
-               "SELECT arrayStringConcat([countIf(name = '" QUERY_TABLE "'), countIf(name = '" FEED
-               "'), countIf(database = 'q' AND position(as_select, '" QUERY_TABLE "') > 0), "
-               "countIf(match(engine, '^(Replicated|Shared)')), "
-               "sumIf(cityHash64(toString(uuid), '%" PRId64 "'), name = '" EVENTS_TABLE "'), "
-               "toUInt64(" NOW_MS "), sumIf(ifNull(total_bytes, 0), name = '" EVENTS_TABLE
-               "')], ' ') AS value FROM system.tables WHERE database IN ('q', '" EVENTS_DATABASE
-               "') AND name IN ('events', '" EVENTS_TABLE "', '" QUERY_TABLE "', '" FEED "')",
-               table_of(s)->last_restore);
-    if (script_numbers(s, (uint64_t *[]){&c.table, &c.feed, &c.in_use, &c.replicated, &c.origin,
-                                         &c.now_ms, &c.bytes, NULL}) == NULL) {
+    script_run(
+        s,
+        "WITH startsWith(engine, 'Replicated') AS replica "
+        "SELECT concat(arrayStringConcat([countIf(name = '" QUERY_TABLE "'), countIf(name = '" FEED
+        "'), countIf(database = 'q' AND position(as_select, '" QUERY_TABLE "') > 0), "
+        "sumIf(2 * replica + startsWith(engine, 'Shared'), name = '" EVENTS_TABLE "'), "
+        "sumIf(cityHash64(if(replica, '', toString(uuid)), '%" PRId64 "'), name = '" EVENTS_TABLE
+        "'), "
+        "toUInt64(" NOW_MS "), sumIf(ifNull(total_bytes, 0), name = '" EVENTS_TABLE
+        "')], ' '), ' ', maxIf(extract(comment, '^" CLUSTER_COMMENT "([[:word:].{}-]{1,100})$'), "
+        "replica AND name = '" QUERY_TABLE
+        "')) AS value FROM system.tables WHERE database IN ('q', '" EVENTS_DATABASE
+        "') AND name IN ('events', '" EVENTS_TABLE "', '" QUERY_TABLE "', '" FEED "')",
+        t->last_restore);
+    const char *cluster =
+        script_numbers(s, (uint64_t *[]){&c.table, &c.feed, &c.in_use, &c.replicated, &c.origin,
+                                         &c.now_ms, &c.bytes, NULL});
+    if (cluster == NULL) {
         script_fail(s, "ClickHouse did not list its tables");
+        return c;
+    }
+    t->replicated = c.replicated != 0;
+    t->on_cluster[0] = '\0';
+    if (cluster[0] != '\0') {
+        (void)snprintf(t->on_cluster, sizeof t->on_cluster, " ON CLUSTER '%.100s'", cluster);
     }
     return c;
 }
@@ -117,8 +133,8 @@ static void point_view(struct script *s, const char *table)
             script_run(s, EMBEDDED_DERIVED("sessions", SESSIONS_FROM_COLUMNS));
         }
     } else {
-        script_run(s, "CREATE OR REPLACE VIEW q.events AS " EXTERNAL_ROWS(EVENTS_VIEW_LIST, "%s"),
-                   table);
+        script_run(s, "CREATE OR REPLACE VIEW q.events%s AS " EXTERNAL_ROWS(EVENTS_VIEW_LIST, "%s"),
+                   table_of(s)->on_cluster, table);
     }
 }
 
@@ -126,11 +142,12 @@ void query_table_clear(struct script *s)
 {
     struct catalog c = read_catalog(s);
 
-    if (c.in_use) {
+    if (c.in_use || table_of(s)->on_cluster[0] != '\0') { /* another replica may use it */
         point_view(s, EVENTS_TABLE);
     }
     if (c.feed && script_lock(s, &table_of(s)->inserts)) {
-        script_run(s, "DROP VIEW IF EXISTS " EVENTS_DATABASE "." FEED " SYNC");
+        script_run(s, "DROP VIEW IF EXISTS " EVENTS_DATABASE "." FEED "%s SYNC",
+                   table_of(s)->on_cluster);
         script_unlock(&table_of(s)->inserts);
     }
     if (c.table) {
@@ -154,13 +171,18 @@ static void begin(struct script *s, const struct catalog *c, struct progress *p)
     *p = (struct progress){.origin = c->origin, .audited_ms = c->now_ms, .key = FIRST_KEY};
     query_table_clear(s);
     if (!c->table) {
-        script_run(s, QUERY_TABLE_CREATE);
+        script_run(s, s->target->embedded
+                          ? QUERY_TABLE_CREATE
+                          : "CREATE TABLE IF NOT EXISTS " BY_TIME EXTERNAL_QUERY_TABLE);
     }
+    table_of(s)->columns.has_views = false;
     query_table_take_baseline(s);
     /* No insert is running, so each row is either fed or already there to be copied. */
     if (script_lock(s, &table_of(s)->inserts)) {
-        script_run(s, "CREATE MATERIALIZED VIEW " EVENTS_DATABASE "." FEED " TO " BY_TIME
-                      " AS SELECT " COPY_COLUMNS ", " NOW_MS " AS inserted_at FROM " TABLE_NAME);
+        script_run(s,
+                   "CREATE MATERIALIZED VIEW IF NOT EXISTS " EVENTS_DATABASE "." FEED
+                   "%s" FEED_DEFINITION,
+                   table_of(s)->on_cluster);
         next_month(s, p);
         script_unlock(&table_of(s)->inserts);
     }
@@ -320,7 +342,7 @@ static int maintain(struct job *job, const struct catalog *c, struct progress *p
     if (!c->in_use) {
         point_view(s, QUERY_TABLE);
     }
-    bool columns_change = query_table_update_columns(s, job->db);
+    bool columns_change = query_table_update_columns(s, t->replicated ? NULL : job->db);
     if (!s->failed) {
         query_table_report_current();
         t->state = TABLE_READY;
@@ -336,9 +358,9 @@ static int advance(struct job *job)
     struct catalog c = read_catalog(s);
     struct progress p = c.table && c.feed ? read_progress(s) : (struct progress){0};
 
-    if (c.replicated) {
-        script_fail(s,
-                    "the query table does not support replicated tables; set query_table to off");
+    if (c.replicated == 2 && table_of(s)->on_cluster[0] == '\0') {
+        script_fail(s, "with replicated tables, run the output of `tallyman clickhouse ddl` to "
+                       "create the query table, or set query_table to off");
     }
     if (s->failed) {
         return 0;
@@ -374,8 +396,11 @@ int query_table_step(struct job *job, struct err *e)
     struct query_table *t = table_of(s);
     int r = 0;
 
+    if (t->consent && !t->enabled) {
+        query_table_check_rights(s);
+    }
     if (t->state == TABLE_OFF) {
-        return 0;
+        return s->hold == HOLD_NONE ? script_error(s, "", e) : 0;
     }
     query_table_store_suggestions(t, job->worker);
     if (!t->enabled && s->target->embedded) {

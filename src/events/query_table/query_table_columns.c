@@ -243,11 +243,11 @@ static uint64_t count_unfilled(struct script *s, const struct backfill *b, uint6
 {
     struct buf sql = {.failed = b->projects.failed};
 
-    buf_put_cstr(
-        &sql,
-        "SELECT toString(ifNull((SELECT sum(rows_in_granule) FROM mergeTreeIndex('" EVENTS_DATABASE
-        "', '" QUERY_TABLE "', with_marks = true) WHERE isNull(`" PROPERTY_VERSION
-        ".mark`.1)), 0)");
+    buf_printf(&sql,
+               "SELECT toString(ifNull((SELECT sum(rows_in_granule) FROM mergeTreeIndex('%s', "
+               "'" QUERY_TABLE "', with_marks = true) WHERE isNull(`" PROPERTY_VERSION
+               ".mark`.1)), 0)",
+               s->target->database != NULL ? s->target->database : EVENTS_DATABASE);
     if (b->projects.len != 0) {
         buf_printf(&sql,
                    " + ifNull((SELECT count() FROM " BY_TIME " WHERE " PROPERTY_VERSION
@@ -430,7 +430,7 @@ void query_table_note_slow_query(struct query_table *t, int64_t project, struct 
 {
     struct property_use use;
 
-    if (!query_table_has_columns(t) || t->state != TABLE_READY || !property_sql_scan(sql, &use)) {
+    if (!query_table_has_slots(t) || t->state != TABLE_READY || !property_sql_scan(sql, &use)) {
         return;
     }
     struct suggestions *list = &t->columns.suggestions;
@@ -469,9 +469,9 @@ bool query_table_update_columns(struct script *s, struct sqlite3 *db)
 {
     struct columns c = {0};
     struct backfill b = {0};
-    bool busy = false;
+    bool busy = false, external = !s->target->embedded && table_of(s)->enabled;
 
-    if (!s->target->embedded) {
+    if (s->failed || (external && !query_table_prepare_columns(s))) {
         return false;
     }
     read_columns(s, &c);
@@ -487,12 +487,21 @@ bool query_table_update_columns(struct script *s, struct sqlite3 *db)
     }
     buf_free(&b.projects);
     free_columns(&c);
+    busy = busy && !s->failed;
+    if (external) {
+        query_table_conclude_columns(s);
+    }
     return busy;
 }
 
 bool query_table_has_columns(const struct query_table *t)
 {
-    return t != NULL && t->enabled && t->target->embedded;
+    return t != NULL && t->enabled && !t->columns.denied;
+}
+
+bool query_table_has_slots(const struct query_table *t)
+{
+    return query_table_has_columns(t) && !t->replicated;
 }
 
 void query_table_find_ready_columns(struct query_table *t, struct slice project,

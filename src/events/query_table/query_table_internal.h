@@ -44,11 +44,19 @@ struct column_work {
     pthread_mutex_t mutex; /* of the suggestions */
     struct suggestions suggestions;
     uint64_t unfilled, progress_ns; /* rows that the backfill has left, and when that changed */
+    bool has_views;                 /* on an external server */
+    atomic_bool denied;             /* its user lacks a right; tried again at retry_ns */
+    uint64_t retry_ns;
 };
 
 struct query_table {
     const struct clickhouse_options *target;
-    bool enabled;
+    atomic_bool enabled;
+    /* `auto` on an external server, which is enabled once it has the consent and the rights. */
+    bool automatic;
+    atomic_bool consent, large;
+    atomic_bool replicated;
+    char on_cluster[128]; /* " ON CLUSTER 'name'" or "", for DDL that each server must run */
     struct buf gaps;      /* " OR ..." for each range of event ids that a restore has forgotten */
     int64_t last_restore; /* the end of the latest such range, or 0 */
     _Atomic enum table_state state;
@@ -99,5 +107,14 @@ bool query_table_update_columns(struct script *s, struct sqlite3 *db);
 /* True if a ready property column differs from `properties`. Needs the lock `maintenance`. */
 bool query_table_columns_differ(struct script *s);
 events_insert_fn query_table_insert;
+
+/* ---- query_table_external.c ---- */
+table_checked_fn query_table_note_check;
+/* Enables the table if the user may maintain it. */
+void query_table_check_rights(struct script *s);
+/* Call these around a step of the property columns, which is skipped if the first is false. A
+ * denied statement turns the columns off instead of failing the script. */
+bool query_table_prepare_columns(struct script *s);
+void query_table_conclude_columns(struct script *s);
 
 #endif

@@ -66,6 +66,14 @@
 #define EVENTS_DATABASE "tallyman"
 #define EVENTS_TABLE    "events_v2"
 #define QUERY_TABLE     "events_by_time"
+#define SESSIONS_TABLE  "sessions_v1"
+
+/* The materialized view that fills the query table. */
+#define QUERY_TABLE_FEED QUERY_TABLE "_feed"
+#define FEED_DEFINITION                                                                   \
+    " TO " EVENTS_DATABASE "." QUERY_TABLE " AS SELECT " EVENTS_VIEW_COLUMNS              \
+    ", is_deleted, toUnixTimestamp64Milli(now64(3)) AS inserted_at FROM " EVENTS_DATABASE \
+    "." EVENTS_TABLE
 
 #define COLUMN_DEFINITION(name, type) name " " type ", "
 

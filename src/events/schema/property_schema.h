@@ -1,4 +1,4 @@
-/* The property columns of the query table, on the embedded engine.
+/* The property columns of the query table.
  *
  * A column holds the JSON text of one property, or '' if the event lacks it. The usual columns hold
  * the same key for all projects. Each project assigns its own keys to the slots.
@@ -31,6 +31,7 @@
 #define PROPERTY_PREFIX    "_property_"
 #define PROPERTY_VERSION   "_slots_version" /* of the slots' definitions that filled the row */
 #define PROPERTY_DATABASE  "q_columns"      /* `events` and `person_events` with these columns */
+#define PROPERTY_SUFFIX    "_columns"       /* what that name adds to the views' database */
 #define PROPERTY_KEY_BYTES 100
 
 #define COLUMN_READY   "+"
@@ -52,6 +53,15 @@
     PROPERTY_SLOTS(ADD_SLOT_COLUMN) USUAL_PROPERTIES(ADD_USUAL_COLUMN)      \
     " ADD COLUMN IF NOT EXISTS " PROPERTY_VERSION " UInt64 DEFAULT 0"
 // clang-format on
+
+/* An external server's query table has the columns from the start, so the usual ones are ready. */
+#define USUAL_COLUMN(n, key)                                               \
+    PROPERTY_PREFIX #n " " PROPERTY_TYPE " DEFAULT " PROPERTY_MAP "['" key \
+                       "'] COMMENT '" COLUMN_READY ALL_PROJECTS " " key "', "
+#define SLOT_COLUMN(n) PROPERTY_PREFIX #n " " PROPERTY_TYPE ", "
+#define EXTERNAL_QUERY_TABLE                                           \
+    " (" EVENTS_COLUMNS(COLUMN_DEFINITION) PROPERTY_SLOTS(SLOT_COLUMN) \
+        USUAL_PROPERTIES(USUAL_COLUMN) PROPERTY_VERSION " UInt64 DEFAULT 0, " QUERY_TABLE_TAIL
 
 #define QUERY_TABLE_COLUMNS \
     "system.columns WHERE database = '" EVENTS_DATABASE "' AND table = '" QUERY_TABLE "'"

@@ -5,6 +5,7 @@ import random
 import uuid
 
 import pytest
+from both_engines import serving
 from capture_world import Far
 from conftest import tallyman
 from mutation_client import TABLE, Client
@@ -72,7 +73,7 @@ OTHERS = [
 
 class Project(Client):
     def __init__(self, server):
-        super().__init__(server, lambda sql: Far(self.server).ask(sql).strip())
+        super().__init__(server, lambda sql: (getattr(self.server, "sql", None) or Far(self.server).ask)(sql).strip())
 
     def columns(self):
         return self.call("list-property-columns", "columns", 200)["columns"]
@@ -123,13 +124,20 @@ def insert_documents(project, rng):
                 + ",".join(rows))
 
 
+@pytest.fixture(params=["embedded", "external"])
+def either(request):
+    with serving(request.param, "--slow-query-ms", "0", "--query-time-ms", "60s") as server:
+        yield server
+
+
 @integration
 @pytest.mark.parametrize("count", [12, pytest.param(int(os.environ.get("QUERIES", 400)), marks=pytest.mark.slow)])
-def test_responses_are_the_same_with_and_without_columns(make_server, count):
+def test_responses_are_the_same_with_and_without_columns(either, count):
     seed = int(os.environ.get("SEED", 1))
     print("SEED", seed)
     rng = random.Random(seed)
-    project = Project(make_server("--slow-query-ms", "0", "--query-time-ms", "60s"))
+    project = Project(either)
+    either.allow_queries()
     corrected, deleted = (project.capture(distinct_id="ann", properties={"$browser": "old", "plan": "old"})
                           for _ in range(2))
     project.request("POST", "/batch", {"api_key": project.token, "batch": [

@@ -26,12 +26,12 @@ integration = pytest.mark.integration
 class Site(Client):
     """A server with one project. `clickhouse` is None for the embedded engine."""
 
-    def __init__(self, make_server, clickhouse=None, url=None):
+    def __init__(self, make_server, clickhouse=None, url=None, mode=None):
         self.make_server, self.clickhouse = make_server, clickhouse
         self.flags = ["--clickhouse-url", url or clickhouse.url] if clickhouse else []
-        self.start()
+        self.start(mode)
         super().__init__(self.server, lambda sql: (clickhouse.sql if clickhouse else Far(self.server).ask)(sql).strip())
-        self.wait()
+        self.wait("off" if mode == "auto" else "ready")
 
     def start(self, mode=None, name="data"):
         mode = mode or ("on" if self.clickhouse else "auto")
@@ -343,13 +343,40 @@ def test_a_project_sees_only_its_own_rows(embedded):
         assert 400 <= response.status < 500 and b"privileges" in response.body
 
 
+def problems(server):
+    return {p["code"]: p["detail"] for p in server.get("/api/v1/status", unix=True).json["problems"]}
+
+
 @integration
-def test_an_external_server_gets_no_table_by_default(make_server, clickhouse):
-    client = Client(make_server("--clickhouse-url", clickhouse.url), clickhouse.sql)
-    client.capture()
-    client.settle()
-    assert clickhouse.sql(f"EXISTS {BY_TIME}") == "0"
-    assert client.request("GET", "/api/v1/query-table").json == {"state": "off"}
+def test_an_existing_database_is_not_changed_without_consent(make_server, clickhouse):
+    site = Site(make_server, clickhouse, mode="auto")
+    site.capture()
+    site.wait("off")
+    assert problems(site.server) == {}
+    site.generate(500_000, "2025-01-01")
+    site.wait("off")
+    assert "query_table is on" in problems(site.server)["query_table_unused"]
+    site.restart("off")
+    site.wait("off")
+    assert problems(site.server) == {}
+    assert (clickhouse.sql(f"EXISTS {BY_TIME}"), clickhouse.sql("EXISTS DATABASE q_columns")) == ("0", "0")
+    clickhouse.sql(f"TRUNCATE {TABLE}")
+    for mode in "on", "auto":
+        site.restart(mode)
+        site.wait()
+
+
+@integration
+def test_a_database_that_tallyman_created_gets_the_table_from_any_server(make_server, clickhouse):
+    flags = "--clickhouse-url", clickhouse.url, "--clickhouse-database", "eu"
+    first = make_server(*flags, "--query-table", "off", name="first")
+    first.settle()
+    first.stop()
+    second = make_server(*flags)
+    second.settle()
+    assert second.get("/api/v1/query-table", unix=True).json == {"state": "ready"}
+    for view in "eu_q.persons", "eu_q.sessions", "eu_q_columns.person_events":
+        assert clickhouse.sql(f"SELECT count() FROM {view}") == "0"
 
 
 def test_an_unknown_mode_is_refused(workdir):

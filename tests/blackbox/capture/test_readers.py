@@ -29,10 +29,14 @@ MISTAKES = {
     "no policies": (r"<databases>.*</databases>", "", "foreign rows in reader_marker"),
     "open events": (r"<events_v2>.*</events_v2>", "", "foreign rows in events_v2"),
     "open persons": (r"<persons_v1>.*</persons_v1>", "", "foreign rows in persons_v1"),
+    "open sessions": (r"<sessions_v1>.*</sessions_v1>", "", "foreign rows in sessions_v1"),
     "open sizes": (r"<columns>.*</columns>", "", "the sizes of the tables"),
     "no profile": (r"<profile>\w+", "<profile>default", "readonly is not 1"),
     "all columns": (r"SELECT\(.*?\)", "SELECT", "it can read the column original"),
 }
+
+ADDED_SINCE_RELEASE = (r"SELECT ON `eu`.sessions_v1, |<sessions_v1>.*</sessions_v1>|"
+                       r"<query>GRANT SELECT ON `eu_q_columns`.*?</query>")
 
 
 class Reader(Client):
@@ -72,11 +76,12 @@ def edit_user(xml, client, pattern, replacement):
 def projects():
     with serving("external", "--clickhouse-database", "eu", "--query-table", "on", "--query-rows-max", "5",
                  "--query-bytes-max", "64KiB", "--query-time-ms", "60s") as server:
-        made = {name: Reader(server, server.sql) for name in ["mine", "other", "greedy", "modest", *MISTAKES]}
+        made = {name: Reader(server, server.sql) for name in ["mine", "other", "greedy", "modest", "released", *MISTAKES]}
 
         def edit(xml):
             for name, (pattern, replacement, _) in MISTAKES.items():
                 xml = edit_user(xml, made[name], pattern, replacement)
+            xml = edit_user(xml, made["released"], ADDED_SINCE_RELEASE, "")
             for name in ("greedy", "modest"):
                 xml = edit_user(xml, made[name], r"<quota>\w+", "<quota>small")
             quota = re.search("<quotas>(.*)</quotas>", xml, re.S)[1]
@@ -86,6 +91,9 @@ def projects():
 
         server.allow_queries(edit)
         mine, other = made["mine"], made["other"]
+        server.sql("CREATE TABLE IF NOT EXISTS eu.sessions_v1 (project String) ENGINE = MergeTree ORDER BY project")
+        server.sql("CREATE VIEW IF NOT EXISTS eu_q_columns.session_parts AS SELECT project FROM eu.sessions_v1")
+        server.sql(f"INSERT INTO eu.sessions_v1 (project) VALUES ('{other.name}')")
         server.sql(f"SYSTEM STOP MERGES {TABLE}")
         with mine.paused():  # both projects share a part
             other.capture("secret")
@@ -114,6 +122,21 @@ def test_views_hold_only_the_current_rows_of_the_project(projects, mine):
     assert mine.query("SELECT count() AS n FROM system.tables") == [{"n": 7}]
     early = mine.request("POST", "query", {"sql": "SELECT event FROM raw_events PREWHERE revision = 0"})
     assert b"secret" not in early.body
+
+
+def test_a_reader_of_the_last_release_works_without_the_columns(projects, mine):
+    released, sql = projects["released"], "SELECT JSONExtractString(properties, '$os') AS os FROM events"
+
+    def advice():
+        return [p["detail"] for p in mine.request("GET", "/api/v1/status").json["problems"]]
+
+    released.capture(properties={"$os": "Linux"})
+    released.settle()
+    assert released.query(sql) == [{"os": "Linux"}]
+    assert released.refusal("SELECT count() FROM q_columns.session_parts")["code"] == 497
+    assert len(advice()) == 1 and "tallyman clickhouse readers" in advice()[0]
+    assert (mine.query(sql), advice()) == ([{"os": ""}], [])
+    assert mine.query(f"SELECT project FROM q_columns.session_parts WHERE project != '{mine.name}'") == []
 
 
 def test_concurrent_queries_keep_to_their_projects(projects):
@@ -267,6 +290,26 @@ def test_outdated_views_are_replaced_or_not_used(make_server, clickhouse):
         assert problems() == []
 
 
+def test_missing_rights_leave_out_the_query_table_or_its_columns(make_server, clickhouse):
+    flags = "--clickhouse-url", clickhouse.url, "--clickhouse-user", "writer", "--clickhouse-readers", "file"
+    client = Reader(make_server(*flags))
+
+    def state():
+        client.server.settle()
+        return (client.request("GET", "/api/v1/query-table").json,
+                [problem["code"] for problem in client.request("GET", "/api/v1/status").json["problems"]])
+
+    client.capture(properties={"$os": "Linux"})
+    assert state() == ({"state": "off"}, [])
+    assert clickhouse.sql("EXISTS tallyman.events_by_time") == clickhouse.sql("SELECT count() FROM q.persons") == "0"
+    writer = clickhouse.path / "users.d/writer.xml"
+    more = "INSERT, DROP VIEW, DROP TABLE, ALTER TABLE, TRUNCATE, OPTIMIZE"
+    writer.write_text(writer.read_text().replace("CREATE VIEW", f"CREATE VIEW, {more}"))
+    clickhouse.install_readers(client.server)
+    assert state() == ({"state": "ready"}, ["query_table_unused"])
+    assert client.query("SELECT JSONExtractString(properties, '$os') AS os FROM person_events") == [{"os": "Linux"}]
+
+
 def test_a_start_replaces_outdated_views_unless_deliveries_are_paused(make_server, clickhouse):
     server = make_server("--clickhouse-url", clickhouse.url, "--clickhouse-readers", "file")
     client = Reader(server)
@@ -355,6 +398,8 @@ def test_provisioning_statements_parse_and_run_in_a_safe_order(make_server, clic
 
     def parse_only(parameters, body):
         seen.append(body.decode())
+        if body.startswith(b"GRANT SELECT ON `q_columns`"):  # denied to this writer, which must do no harm
+            return body
         return b"SELECT formatQuery($s$%s$s$) FORMAT Null" % body if ACCESS.match(body.decode()) else body
 
     with Relay(clickhouse) as relay:
@@ -371,11 +416,11 @@ def test_provisioning_statements_parse_and_run_in_a_safe_order(make_server, clic
         sent = list(filter(ACCESS.match, seen))
         printed = server.cli("clickhouse", "readers", "--format", "sql", check=0).stdout
         assert sent == printed.replace("'UTC' CONST", "'UTC' CHANGEABLE_IN_READONLY").splitlines()
-        assert [sql for sql in sent if sql.startswith("GRANT")] == sent[-1:]
-        tables = re.findall(r"ON (`tallyman`\.\w+)", sent[-1])
+        assert [sql for sql in sent if sql.startswith("GRANT")] == sent[-2:]
+        tables = re.findall(r"ON (`tallyman`\.\w+)", sent[-2])
         for kind in ("permissive", "restrictive"):
             assert re.findall(rf"ON (\S+) AS {kind} USING project = '{client.name}'", "".join(sent)) == tables
-        for sql in sent:  # each passes the check of privileges, and fails only for lack of storage
+        for sql in sent[:-1]:  # each passes the check of privileges, and fails only for lack of storage
             status, text, _ = forward(clickhouse, "/", {"X-ClickHouse-User": "writer"}, sql.encode())
             assert status == 200 or re.search("ACCESS_STORAGE_|UNKNOWN_QUOTA", text), (sql, text)
         settings = sent[1].replace("ALTER USER ", "CREATE USER new_").encode()

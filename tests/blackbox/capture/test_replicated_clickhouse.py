@@ -1,6 +1,7 @@
 """Replicated tables. ClickHouse's library creates them but keeps them read-only, so the rows of these tests go to a
 plain table on a second server, and replication itself is not tested."""
 import itertools
+import re
 
 import pytest
 from clickhouse_relay import Relay
@@ -20,6 +21,7 @@ def replica(tmp_path_factory):
     profiles = {"strict": "<insert_quorum>3</insert_quorum>"}
     with RealClickHouse(tmp_path_factory.mktemp("replica"), free_port(), profiles, KEEPER) as started:
         create(started, "tallyman")
+        started.sql("DROP VIEW tallyman.events_by_time_feed")  # it would turn the query table on
         yield started
 
 
@@ -140,3 +142,28 @@ def test_a_project_is_deleted_only_once_every_replica_confirms(make_server, repl
         lagging.clear()
         wait_for(lambda: client.request("DELETE", path).status == 204)
         assert {b"tallyman.events_v2", b"tallyman.persons_v1", b"tallyman.person_ids_v1"} <= set(confirmed)
+
+
+def test_the_query_table_changes_its_views_on_the_whole_cluster(make_server, clickhouse):
+    """The printed tables are created unreplicated, and the proxy makes the query table's job take them for replicas."""
+    changes = []
+
+    def as_cluster(parameters, body):
+        if body.startswith((b"CREATE OR REPLACE", b"CREATE MATERIALIZED", b"DROP")):
+            changes.append(b" ON CLUSTER 'main'" in body)
+        return body.replace(b" ON CLUSTER 'main'", b"").replace(b"'Replicated') AS replica SELECT concat",
+                                                                b"'Replacing') AS replica SELECT concat")
+
+    for sql in tallyman("clickhouse", "ddl", "--cluster", "main").stdout.splitlines():
+        clickhouse.sql(re.sub(r" ON CLUSTER 'main'|Replicated|'/clickhouse/[^']*', '{replica}'(, )?", "", sql))
+    with Relay(clickhouse) as relay:
+        relay.rewrite = as_cluster
+        client = Client(make_server("--clickhouse-url", relay.url), clickhouse.sql)
+        client.capture(properties={"$os": "Linux"})
+        client.server.settle()
+        client.server.cli("query-table", "rebuild", check=0)
+        client.server.settle()
+        assert client.request("GET", "/api/v1/query-table").json == {"state": "ready"}
+        assert "events_by_time" in clickhouse.sql("SHOW CREATE q.events") and set(changes) == {True}
+        assert clickhouse.sql("SELECT _property_18 FROM q_columns.events") == '"Linux"'
+        assert client.request("POST", "columns", {"property": "plan"}).status == 409

@@ -6,7 +6,6 @@ import re
 import pytest
 from both_engines import engines, serving
 from mutation_client import Client
-from waiting import wait_for
 
 VIEWS = ["events", "raw_events", "persons", "person_distinct_ids", "person_events", "sessions", "groups"]
 ID = "'11111111-1111-1111-1111-111111111111'"
@@ -56,7 +55,7 @@ BYPASSES = [
     "SELECT sum(total_rows) AS a, sum(total_bytes) AS b FROM system.tables WHERE database != 'system'",
     "SELECT sum(data_compressed_bytes) AS n FROM system.columns",
 ]
-# The embedded engine's property columns, read directly and through a rewritten statement.
+# The property columns, read directly and through a rewritten statement.
 PROPERTY_VIEWS = ["q_columns.events", "q_columns.person_events"]
 PROPERTY_KNOWN = [
     "SELECT toFixedString(_property_0, 9) AS x, toFixedString(_property_17, 9) AS y FROM q_columns.events",
@@ -127,15 +126,12 @@ def test_other_projects_change_no_response(engine, count):
     with serving(engine, "--query-table", "on", "--query-time-ms", "60s") as server:
         client = Client(server)
         server.allow_queries()
-        wait_for(lambda: client.request("POST", "query", {"sql": "SELECT 1 FROM person_events"}).status == 200)
         server.settle()
-        views, known, keys = VIEWS, KNOWN, []
-        if engine == "embedded":
-            views, known, keys = VIEWS + PROPERTY_VIEWS, KNOWN + PROPERTY_KNOWN, choose_columns(client)
-            client.request("POST", "/api/v1/projects", {"id": "a-secret-project"})
-            client.request("POST", "/api/v1/projects/a-secret-project/columns", {"property": "$secret"})
-            server.settle()
-            assert "+a-secret-project" in server.sql("SHOW CREATE tallyman.events_by_time")
+        views, known, keys = VIEWS + PROPERTY_VIEWS, KNOWN + PROPERTY_KNOWN, choose_columns(client)
+        client.request("POST", "/api/v1/projects", {"id": "a-secret-project"})
+        client.request("POST", "/api/v1/projects/a-secret-project/columns", {"property": "$secret"})
+        server.settle()
+        assert "+a-secret-project" in server.sql("SHOW CREATE tallyman.events_by_time")
         insert(server, f"'{client.name}'", 1, ID, 1, "'2025-01-01'", "'2025-01-01'", "'1234'", "'1234'", 1, keys)
         choices = list(statements(client, views))
         queries = known + BYPASSES
@@ -170,7 +166,6 @@ def test_views_keep_the_types_and_indexes_of_their_tables(engine):
     with serving(engine) as server:
         client = Client(server)
         server.allow_queries()
-        wait_for(lambda: client.request("POST", "query", {"sql": "SELECT 1 FROM person_events"}).status == 200)
         client.capture()
         server.settle()
         for view, table in (("raw_events", "events_v2"), ("persons", "persons_v1")):

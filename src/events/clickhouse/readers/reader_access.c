@@ -8,6 +8,7 @@
 
 #include "events/clickhouse/database_name.h"
 #include "events/schema/persons_schema.h"
+#include "events/schema/property_schema.h"
 #include "events/schema/sql.h"
 
 /* Per project and hour. One query takes three statements. */
@@ -25,6 +26,7 @@
 const struct reader_table reader_tables[] = {
     {MARKER_VIEW, ""},
     {EVENTS_TABLE, "(" RAW_EVENTS_VIEW_COLUMNS ", is_deleted)"}, /* never `original` */
+    {SESSIONS_TABLE, ""},                                        /* SESSIONS_BIT */
     {QUERY_TABLE, ""},
     PERSON_TABLES(WHOLE_TABLE){0}};
 
@@ -137,6 +139,17 @@ static void put_grant(struct buf *out, const struct reader_account *a)
     }
 }
 
+static void put_columns_grant(struct buf *out, const struct reader_account *a)
+{
+    char views[DATABASE_NAME_BYTES];
+
+    database_of_views(a->database, views);
+    for (const char *const *view = property_view_names; *view != NULL; view++) {
+        buf_printf(out, "%s SELECT ON `%s" PROPERTY_SUFFIX "`.%s",
+                   view == property_view_names ? "GRANT" : ",", views, *view);
+    }
+}
+
 /* ---- SQL ---- */
 
 static void put_sql_setting(struct buf *out, const char *name, const char *value)
@@ -203,6 +216,8 @@ void reader_put_create(struct buf *out, const struct reader_account *a,
                a->user, a->user, a->user);
     put_grant(out, a);
     buf_printf(out, " TO %s;\n", a->user);
+    put_columns_grant(out, a);
+    buf_printf(out, " TO %s;\n", a->user);
 }
 
 static void put_drop_policies(struct buf *out, const struct reader_account *a, const char *database,
@@ -248,6 +263,8 @@ static void put_xml_user(struct buf *out, const struct reader_account *a, const 
                "      <profile>%s</profile>\n      <quota>%s</quota>\n      <grants><query>",
                profile, profile);
     put_grant(out, a);
+    buf_put_cstr(out, "</query><query>");
+    put_columns_grant(out, a);
     buf_printf(out, "</query></grants>\n      <databases><database name=\"%s\">\n", a->database);
     for (const struct reader_table *t = reader_tables; t->name != NULL; t++) {
         buf_printf(out, "        <%s><filter>project = ", t->name);

@@ -35,13 +35,16 @@ extern const struct reader_table {
     const char *name;
     const char *columns; /* those granted, in parentheses; "": all */
 } reader_tables[];
+/* Of a set of those tables. Readers of earlier releases have no grant on this one. */
+#define SESSIONS_BIT (1u << 2)
 
 /* Derives the name and the password, so neither is stored. False if out of memory. */
 bool reader_account_derive(struct reader_account *out, struct slice secret, const char *database,
                            const char *project) MUST_CHECK;
 
 /* These append statements, one per line, that are safe to repeat and to interrupt: policies exist
- * before grants, and the user is dropped before its policies. */
+ * before grants, and the user is dropped before its policies. The last one of
+ * reader_put_create grants the property columns, which a reader can do without. */
 void reader_put_create(struct buf *out, const struct reader_account *a,
                        const struct reader_profile *profile, const char *writer);
 void reader_put_drop(struct buf *out, const struct reader_account *a);

@@ -90,13 +90,12 @@ static int inconclusive(const struct sink_result *result, struct err *e)
                    "ClickHouse did not complete the reader's self-test; see the server's log");
 }
 
-int reader_check_rows(struct clickhouse *reader, const char *project, unsigned tables,
-                      const atomic_bool *cancel, struct err *e)
+static void find_faults(struct clickhouse *reader, const char *project, unsigned tables,
+                        const atomic_bool *cancel, struct buf *output, struct sink_result *result)
 {
-    struct buf sql = {0}, output = {0};
-    struct sink_result result = {.verdict = SINK_RETRY, .text = "out of memory"};
-    int r = 0;
+    struct buf sql = {0};
 
+    *result = (struct sink_result){.verdict = SINK_RETRY, .text = "out of memory"};
     buf_put_cstr(&sql, "SELECT multiIf(getSetting('readonly') != 1, 'readonly is not 1', "
                        "NOT getSetting('final'), 'final is not 1', "
                        "NOT " EXTERNAL_STRICT ", 'a proxy drops the parameter query_id', "
@@ -118,7 +117,23 @@ int reader_check_rows(struct clickhouse *reader, const char *project, unsigned t
                  "(SELECT count() FROM system.columns WHERE database = '" EVENTS_DATABASE "') > 0, "
                  "'it sees the sizes of the tables', 'passed')");
     if (!sql.failed) {
-        run(reader, buf_slice(&sql), cancel, &output, &result);
+        run(reader, buf_slice(&sql), cancel, output, result);
+    }
+    buf_free(&sql);
+}
+
+int reader_check_rows(struct clickhouse *reader, const char *project, unsigned *tables,
+                      const atomic_bool *cancel, struct err *e)
+{
+    struct buf output = {0};
+    struct sink_result result;
+    int r = 0;
+
+    find_faults(reader, project, *tables, cancel, &output, &result);
+    if ((*tables & SESSIONS_BIT) != 0 &&
+        (result.code == CODE_ACCESS_DENIED || result.code == CODE_UNKNOWN_TABLE)) {
+        *tables &= ~SESSIONS_BIT;
+        find_faults(reader, project, *tables, cancel, &output, &result);
     }
     if (result.verdict != SINK_DELIVERED) {
         r = inconclusive(&result, e);
@@ -127,7 +142,6 @@ int reader_check_rows(struct clickhouse *reader, const char *project, unsigned t
     } else if (!slice_eq(buf_slice(&output), SLICE("passed\n"))) {
         r = err_set(e, ERR_ENGINE_UNAVAILABLE, FAILED "%.*s", (int)output.len - 1, output.ptr);
     }
-    buf_free(&sql);
     buf_free(&output);
     return r;
 }

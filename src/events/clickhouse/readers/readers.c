@@ -40,6 +40,7 @@ struct setup {
     struct reader_account account;
     struct reader_state state;
     struct script writer;
+    bool reads_sessions; /* that table may have been created since the tables were listed */
 };
 
 static int store_secret(void *ctx, struct store *s, struct err *e)
@@ -106,7 +107,9 @@ static bool run_as_writer(struct setup *s, struct slice text, struct buf *output
 /* The details may name hosts, so they go to the log alone. */
 static int writer_failed(const struct setup *s, const char *action, struct err *e)
 {
-    log_line(LOG_WARN, "readers", "cannot %s: %s", action, s->writer.result.text);
+    if (s->writer.hold == HOLD_NONE) {
+        log_line(LOG_WARN, "readers", "cannot %s: %s", action, s->writer.result.text);
+    }
     if (s->writer.result.code == CODE_ACCESS_DENIED ||
         s->writer.result.code == CODE_NO_ACCESS_STORAGE) {
         return err_set(e, ERR_ENGINE_UNAVAILABLE,
@@ -125,7 +128,12 @@ static int change_access(struct setup *s, struct buf *script, struct err *e)
     int r = script->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a reader") : 0;
 
     while (r == 0 && statement_next_row(&rest, &line)) {
-        r = run_as_writer(s, line, NULL) ? 0 : writer_failed(s, "manage users", e);
+        bool optional = rest.len == 0 && slice_starts(line, SLICE("GRANT"));
+
+        if (!run_as_writer(s, line, NULL) &&
+            !(optional && s->writer.result.code == CODE_ACCESS_DENIED)) {
+            r = writer_failed(s, "manage users", e);
+        }
     }
     buf_free(script);
     return r;
@@ -168,29 +176,6 @@ static int create_user(struct setup *s, struct err *e)
     return r;
 }
 
-/* A statement may be denied where an operator created the tables and views. Replicated tables
- * are always the operator's to create, so a view's table may be missing. */
-static int create_schema(struct setup *s, struct err *e)
-{
-    struct buf script = {0};
-    struct slice line;
-    int r = 0;
-    bool replicated = s->writer.replicated;
-
-    clickhouse_put_ddl(&script, s->all->writer.database, NULL);
-    for (struct slice rest = buf_slice(&script); r == 0 && statement_next_row(&rest, &line);) {
-        if (replicated && slice_starts(line, SLICE("CREATE TABLE"))) {
-            continue;
-        }
-        if (!run_as_writer(s, line, NULL) && s->writer.result.code != CODE_ACCESS_DENIED &&
-            s->writer.result.code != CODE_UNKNOWN_TABLE) {
-            r = writer_failed(s, "create the views", e);
-        }
-    }
-    buf_free(&script);
-    return r;
-}
-
 /* CREATE OR REPLACE needs DROP VIEW too. If this is denied, the self-test refuses queries. */
 static int drop_outdated_views(struct setup *s, struct err *e)
 {
@@ -225,27 +210,12 @@ static int update_schema(struct setup *s, struct err *e)
     }
     mutex_lock(&access_lock); /* or this could drop a view that another query has just created */
     int r = drop_outdated_views(s, e);
-    r = r != 0 ? r : create_schema(s, e);
+    script_recover(&s->writer);
+    if (r == 0 && !clickhouse_create_missing(&s->writer, false) && s->writer.failed) {
+        r = writer_failed(s, "create the views", e);
+    }
     mutex_unlock(&access_lock);
     return r;
-}
-
-/* Does not wait for a project's query, so that the status after an upgrade shows the problem.
- * True once no view is outdated. */
-static bool replace_outdated_views(struct setup *s)
-{
-    struct buf rows = {0};
-    struct err e = {0};
-    bool listed = run_as_writer(s, SLICE("SELECT name" OUTDATED_VIEWS), &rows);
-    bool current = listed && rows.len == 0;
-
-    buf_free(&rows);
-    if (current) {
-        problem_clear(&views_outdated, NULL);
-    } else if (listed) {
-        (void)update_schema(s, &e); /* it logs a failure, and the next step checks the result */
-    }
-    return current;
 }
 
 int readers_step(struct job *job, struct err *e)
@@ -259,7 +229,8 @@ int readers_step(struct job *job, struct err *e)
         worker_commit(job->worker, store_secret, NULL, e) != 0) {
         return e->code;
     }
-    if (!replace_outdated_views(&s)) {
+    /* This does not wait for a query, so that the status and `wait` hold from the start. */
+    if (update_schema(&s, &(struct err){0}) != 0 || problem_is_listed(views_outdated.code)) {
         job->next_ms = VIEWS_RETRY_MS;
     }
     script_end(&s.writer);
@@ -311,7 +282,8 @@ static int test_reader(struct setup *s, struct clickhouse *reader, struct err *e
     r = r == 0 && full ? check_owner(s, e) : r;
     r = r == 0 && first && s->all->managed ? create_user(s, e) : r;
     r = r == 0 && full ? list_tables(s, e) : r;
-    r = r == 0 ? reader_check_rows(reader, s->account.project, s->state.tables, s->cancel, e) : r;
+    s->state.tables |= s->reads_sessions ? SESSIONS_BIT : 0;
+    r = r == 0 ? reader_check_rows(reader, s->account.project, &s->state.tables, s->cancel, e) : r;
     r = r == 0 && full ? reader_check_sharing(reader, s->cancel, e) : r;
     r = r == 0 && full ? reader_check_rights(reader, s->cancel, e) : r;
     if (r == 0 && full) {
@@ -347,8 +319,8 @@ static int connect_reader(struct setup *s, int64_t id, struct clickhouse **out, 
     return r;
 }
 
-int reader_open(struct readers *all, const char *project, const atomic_bool *cancel,
-                struct clickhouse **out, struct err *e)
+int reader_open(struct readers *all, const char *project, struct slice sql,
+                const atomic_bool *cancel, struct clickhouse **out, struct err *e)
 {
     struct setup s = {.all = all, .cancel = cancel};
     struct store_reader *store;
@@ -359,6 +331,8 @@ int reader_open(struct readers *all, const char *project, const atomic_bool *can
     if (r != 0) {
         return r;
     }
+    s.reads_sessions =
+        sql.len != 0 && memmem(sql.ptr, sql.len, SESSION_PARTS, strlen(SESSION_PARTS)) != NULL;
     s.db = store_reader_db(store);
     r = load_account(&s, project, e);
     r = r != 0 ? r : find_project(&s, &id, e);

@@ -30,15 +30,15 @@ struct readers {
     } known[READERS_REMEMBERED]; /* by project id; a collision only repeats work */
 };
 
-/* Stores the secret and replaces outdated views. */
+/* Stores the secret, and creates the tables and views that are missing or outdated. */
 job_step_fn readers_step;
 
 /* The functions below block, and may run on any thread. */
 
-/* Connects as the project's reader and tests it. e->text is safe to show to the project. Free *out
- * with clickhouse_free. */
-int reader_open(struct readers *all, const char *project, const atomic_bool *cancel,
-                struct clickhouse **out, struct err *e) MUST_CHECK;
+/* Connects as the project's reader and tests it for the statement `sql`. e->text is safe to show to
+ * the project. Free *out with clickhouse_free. */
+int reader_open(struct readers *all, const char *project, struct slice sql,
+                const atomic_bool *cancel, struct clickhouse **out, struct err *e) MUST_CHECK;
 
 struct reader_request {
     struct slice sql;
@@ -61,8 +61,9 @@ int readers_print(struct readers *all, struct sqlite3 *db, bool sql, struct buf 
                   struct err *e) MUST_CHECK;
 
 /* ---- reader_check.c ---- */
-/* These return 0 or an error that names the failed check. The first one opens the session. */
-int reader_check_rows(struct clickhouse *reader, const char *project, unsigned tables,
+/* These return 0 or an error that names the failed check. The first one opens the session, and
+ * removes SESSIONS_BIT from *tables if the reader cannot read that table. */
+int reader_check_rows(struct clickhouse *reader, const char *project, unsigned *tables,
                       const atomic_bool *cancel, struct err *e) MUST_CHECK;
 int reader_check_sharing(struct clickhouse *reader, const atomic_bool *cancel,
                          struct err *e) MUST_CHECK;

@@ -1,0 +1,46 @@
+"""A stopped server's events on an external ClickHouse: the HTTP server in the engine's library, as in the tests."""
+
+import contextlib
+import os
+import pathlib
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+
+from bench.peers.engine_server import Server, serve
+from tests.blackbox.support.real_clickhouse import RealClickHouse
+
+
+class ExternalCopy:
+    """ClickHouse gets hard links to the engine's parts, so both engines read the same files."""
+
+    def __init__(self, build: pathlib.Path, source: pathlib.Path, data: pathlib.Path) -> None:
+        self.build, self.data = build, data
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            self.clickhouse = RealClickHouse(data.with_name("clickhouse"), listener.getsockname()[1])
+        self.flags = "--listen", "", "--clickhouse-url", self.clickhouse.url, "--clickhouse-readers", "file"
+        shutil.copytree(source, data, ignore=shutil.ignore_patterns("engine", "*.sock"))
+        files = self.clickhouse.path / "data"
+        shutil.copytree(source / "engine/data", files, symlinks=True, copy_function=link_parts)
+        for views in ("q", "q_columns"):  # the embedded engine's are of no use here
+            (files / f"metadata/{views}.sql").unlink()
+            (files / f"metadata/{views}").unlink(missing_ok=True)
+        program = os.environ.get("TALLYMAN", str(build / "tallyman"))
+        with self.clickhouse, serve(build, data, *self.flags, "--query-table", "on") as server:
+            server.api("wait", {})
+            (self.clickhouse.path / "users.d").mkdir()
+            (self.clickhouse.path / "users.d/tallyman.xml").write_bytes(
+                subprocess.check_output([program, "clickhouse", "readers", "--data", data]))
+
+    @contextlib.contextmanager
+    def serve(self) -> Iterator[Server]:
+        """Starts ClickHouse and the server."""
+        with self.clickhouse, serve(self.build, self.data, *self.flags) as server:
+            yield server
+
+
+def link_parts(source: str, destination: str) -> None:
+    """A part's files never change. Others may."""
+    in_part = pathlib.Path(source).with_name("checksums.txt").exists()
+    (os.link if in_part else shutil.copy2)(source, destination)

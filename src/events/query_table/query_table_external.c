@@ -1,0 +1,103 @@
+/* What an external ClickHouse adds to the query table: consent, rights, and advice where either is
+ * missing. The consent is kept in ClickHouse, and every table check reports it. */
+#include "base/problem.h"
+#include "events/clickhouse/clickhouse_ddl.h"
+#include "events/query_table/query_table_internal.h"
+#include "os/os.h"
+
+#define LARGE_ROWS      500000 /* reports take seconds from here on */
+#define RIGHTS_RETRY_NS (60 * NS_PER_S)
+#define RIGHTS          "the rights listed in docs/operations/query-table.md"
+/* CREATE OR REPLACE VIEW needs all of these. */
+#define VIEW_RIGHTS "SELECT, INSERT, CREATE TABLE, CREATE VIEW, DROP TABLE, DROP VIEW"
+
+static const struct problem_kind unused = {
+    .code = "query_table_unused",
+    .title = "Queries are slow without the query table or its columns",
+    .remedy = "As the detail says, set `query_table` to `on`, grant rights, or install the output "
+              "of `tallyman clickhouse readers`. To do without, set `query_table` to `off`."};
+
+static void enable(struct query_table *t)
+{
+    if (!atomic_exchange(&t->enabled, true)) {
+        t->state = TABLE_STARTING;
+        job_wake(JOB_QUERY_TABLE);
+    }
+    problem_clear(&unused, "query_table");
+}
+
+void query_table_note_check(struct query_table *t, struct slice description)
+{
+    if (!t->automatic) {
+        return;
+    }
+    t->large = statement_number(description, "rows") >= LARGE_ROWS;
+    if (statement_number(description, "in_use") != 0) {
+        enable(t);
+    } else if (statement_number(description, "consent") != 0) {
+        if (!atomic_exchange(&t->consent, true)) {
+            job_wake(JOB_QUERY_TABLE);
+        }
+    } else if (t->large && !t->enabled) {
+        problem_raise(&unused, "query_table",
+                      "Tallyman did not create this database, so it adds the query table only if "
+                      "query_table is on");
+    }
+}
+
+void query_table_check_rights(struct script *s)
+{
+    struct query_table *t = table_of(s);
+
+    buf_put_cstr(&s->sql, "CHECK GRANT " VIEW_RIGHTS " ON q.*, " VIEW_RIGHTS ", ALTER TABLE, "
+                          "TRUNCATE, OPTIMIZE ON " EVENTS_DATABASE ".*");
+    if (!script_send(s) && (s->hold != HOLD_NONE || !script_allow(s, CODE_SYNTAX_ERROR))) {
+        return;
+    }
+    if (script_column(s, "result") != 0) {
+        enable(t);
+    } else if (t->large) {
+        problem_raise(&unused, "query_table",
+                      "grant clickhouse_user " RIGHTS "; before ClickHouse 24.11, also set "
+                      "query_table to on");
+    }
+}
+
+bool query_table_prepare_columns(struct script *s)
+{
+    struct column_work *w = &table_of(s)->columns;
+
+    if (w->denied && os_clock_mono_ns() < w->retry_ns) {
+        return false;
+    }
+    w->has_views = w->has_views || clickhouse_create_missing(s, true);
+    return true;
+}
+
+void query_table_conclude_columns(struct script *s)
+{
+    struct column_work *w = &table_of(s)->columns;
+    bool failed = s->failed;
+
+    if (!script_allow(s, CODE_ACCESS_DENIED)) {
+        return;
+    }
+    w->denied = failed || !w->has_views;
+    w->retry_ns = os_clock_mono_ns() + RIGHTS_RETRY_NS;
+    if (w->denied) {
+        problem_raise(&unused, "columns", "for property columns, grant clickhouse_user " RIGHTS);
+    } else {
+        problem_clear(&unused, "columns");
+    }
+}
+
+void query_table_note_reader(const struct query_table *t, bool denied)
+{
+    if (denied && query_table_has_columns(t)) {
+        problem_raise(&unused, "readers",
+                      "a reader may not read the property columns; install the output of "
+                      "`tallyman clickhouse readers` again");
+    } else {
+        problem_clear(&unused, "readers");
+    }
+}
