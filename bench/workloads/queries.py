@@ -1,4 +1,4 @@
-"""Eight everyday questions on `events` against a table tuned by hand, two more by person, and the traffic report.
+"""Eight everyday questions on `events` against a table tuned by hand, and two more by person.
 
     python3 -m bench.workloads.queries BUILD
 
@@ -6,7 +6,6 @@ scripts/bench lists the settings, and bench/README.md describes the method.
 """
 
 import contextlib
-import datetime
 import functools
 import json
 import os
@@ -31,14 +30,12 @@ STEPS = os.environ.get("STEPS", "measure").split()
 
 LOAD_STEP = 500_000
 CORRECTIONS = 5
-TRAFFIC_RATIO_TARGET = 3
 Rows = list[dict[str, Any]]
 
 
 class Query(NamedTuple):
     server: Server
     run: Callable[[], Rows]
-    prepare: Callable[[], object] = lambda: None
 
 
 class Sample(NamedTuple):
@@ -133,7 +130,6 @@ def warm_up(server: Server) -> None:
 
 
 def timed(query: Query) -> Sample:
-    query.prepare()
     clock = query.server.engine_clock()
     wall, cpu = time.monotonic(), time.clock_gettime(clock)
     query.run()
@@ -177,29 +173,6 @@ def section(titles: tuple[str, str], cases: dict[str, tuple[Query, Query, Query 
     return True
 
 
-def measure_traffic(server: Server) -> bool:
-    """Times the one request of the console's traffic page against the slowest question on the tuned table."""
-    last_day = datetime.datetime.fromtimestamp(questions.END_SECONDS - 1, datetime.UTC).date()
-    request = {"to": str(last_day), "days": 30, "limit": 100}
-    report = Query(server, lambda: [server.api("projects/bench/traffic", request)])
-    baselines = {name: as_owner(server, questions.on_tuned(q)) for name, q in questions.EVERYDAY.items()}
-    slowest = max(baselines, key=lambda name: statistics.median(timed(baselines[name]).wall for _ in range(ROUNDS)))
-
-    def without_summaries(condition: str) -> Query:
-        """New events have the same effect on a day's summaries, but would change the other questions' answers."""
-        return report._replace(prepare=lambda: server.sql(f"ALTER TABLE summaries.activity DELETE WHERE {condition}"))
-
-    for name, condition in (("first load", "true"), ("last day changed", f"toDate(day) = '{last_day}'")):
-        if not section(("traffic report", slowest), {name: (without_summaries(condition), baselines[slowest], None)}):
-            return False
-    print(f"target: a ratio of at most {TRAFFIC_RATIO_TARGET}")
-    views = {page["value"]: page["count"] for page in report.run()[0]["pages"]}
-    top = baselines["top pages"].run()[0]
-    if views.get(top["path"]) != int(top["n"]):
-        sys.exit(f"traffic: the answers differ:\n{views}\n{top}")
-    return True
-
-
 def measure(server: Server) -> bool:
     def view(question: str, table: str = "events", who: str = "distinct_id") -> Query:
         return as_user(server, questions.on_view(question, table, who))
@@ -212,8 +185,7 @@ def measure(server: Server) -> bool:
                 {name: (view(q), tuned(q), tuned(q)) for name, q in questions.EVERYDAY.items()}),
         section(("person_events", "events"),
                 {f"{name} by person": (view(q, "person_events", "person_id"), view(q), tuned(q, by_person=True))
-                 for name, q in questions.BY_PERSON.items()}),
-        measure_traffic(server)]
+                 for name, q in questions.BY_PERSON.items()})]
     if "raw" in STEPS:
         answered.append(section(("raw_events", "events"), {name: (view(q, "raw_events"), view(q), view(q))
                                                            for name, q in questions.EVERYDAY.items()}))
@@ -229,8 +201,6 @@ def measure_months(short: Server, long: Server) -> bool:
 def main(build: pathlib.Path) -> None:
     with contextlib.ExitStack() as stack:
         servers = [prepare(stack, build, months) for months in sorted({1, MONTHS})]
-        if "traffic" in STEPS and not measure_traffic(servers[0]):
-            sys.exit("the traffic report was refused")
         if "measure" not in STEPS:
             return
         for server in servers:

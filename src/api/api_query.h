@@ -26,9 +26,21 @@ enum manage_query_format {
 
 #define QUERY_PARAMETER_BYTES_MAX 15000u /* so that they fit into a URL to the engine */
 
+/* A report's statements continue a WITH clause that defines `share` and, for on_parts, `parts`. */
+struct query_report {
+    struct slice on_events, on_parts; /* the latter is empty if the session table cannot serve */
+    struct slice matches;             /* as in struct session_period */
+    int64_t since_s, until_s;         /* they enclose the times that it reads */
+    bool exact;
+    unsigned share; /* the result: one in this many persons was counted */
+};
+/* Appends the whole statement: on `parts`, or on the events if that is NULL. */
+void query_report_put(struct buf *sql, const struct query_report *report, const struct buf *parts);
+
 struct query_request {
     struct slice sql;
-    struct slice parameters; /* param_NAME=VALUE pairs and session_timezone, as in a URL */
+    struct query_report *report; /* if set, it must stay valid until the call ends */
+    struct slice parameters;     /* param_NAME=VALUE pairs and session_timezone, as in a URL */
     enum manage_query_format format;
     /* If set, ClickHouse's name of a format to use instead. The result is not examined, and encode
      * replaces it on the query's thread. Both pointers must stay valid until the call ends. */
@@ -58,11 +70,14 @@ struct manage_query {
     const char *raw_format; /* these three as in query_request */
     int (*encode)(void *ctx, uint64_t rows, struct buf *body, struct err *e);
     void *encode_ctx;
+    struct query_report *report;
     struct buf sql, parameters;
+    uint64_t rows_max;
     struct manage_delivery delivery;
     struct buf body;    /* of the engine's answer */
     uint64_t engine_ms; /* how long ClickHouse took */
-    bool too_long;
+    bool too_long, timed_out;
+    bool damaged;    /* ClickHouse could not read stored data */
     int code;        /* 0, or the ERR_ of the answer */
     int clickhouse;  /* ClickHouse's own number; 0: none */
     struct buf text; /* why, for people; ends in a NUL when it is not empty */
@@ -77,6 +92,10 @@ void manage_query_await(const struct manage_query *q);
  * body of what comes. Blocks, at most as long as a query may take and a second, after
  * waiting for an engine that is starting. */
 void manage_query_run(struct manage_query *q);
+/* Its part that chooses between the session table and the events, and a sample of persons. */
+void manage_query_choose(struct manage_query *q);
+/* Runs q->sql, and replaces any earlier outcome. */
+void manage_query_execute(struct manage_query *q);
 /* Its part for an external ClickHouse. `format` is ClickHouse's name. */
 void manage_query_run_external(struct manage_query *q, const char *format);
 

@@ -198,6 +198,7 @@ void manage_query_refused(struct manage_query *q, unsigned status, int number, s
     q->clickhouse = number;
     if (guard_is_damage(number, text)) { /* the message may quote the damaged bytes */
         guard_suspect();
+        q->damaged = true;
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE,
                           "the query failed because stored data is damaged or unreadable; see "
                           "tallyman status");
@@ -294,7 +295,7 @@ static void too_many_rows(struct manage_query *q)
     char text[120];
 
     (void)snprintf(text, sizeof text, "the result has more than %llu rows: add a LIMIT",
-                   (unsigned long long)q->m->query.rows_max);
+                   (unsigned long long)q->rows_max);
     manage_query_fail(q, ERR_QUERY_LIMIT, text);
 }
 
@@ -319,7 +320,7 @@ static void shape_json(struct manage_query *q)
         wrong_format(q);
         return;
     }
-    if (count > q->m->query.rows_max) {
+    if (count > q->rows_max) {
         too_many_rows(q);
         return;
     }
@@ -345,7 +346,7 @@ void manage_query_shape(struct manage_query *q)
         manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the response");
     } else if (q->format == MANAGE_QUERY_JSON) {
         shape_json(q);
-    } else if (count_rows(q) > q->m->query.rows_max) {
+    } else if (count_rows(q) > q->rows_max) {
         too_many_rows(q);
     } else if (q->format == MANAGE_QUERY_SPREADSHEET) {
         struct buf sheet = {0};
@@ -371,7 +372,7 @@ static void encode_raw(struct manage_query *q, const struct net_answer *a)
         !json_u64(digits, &rows)) {
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE,
                           "ClickHouse did not report the number of rows");
-    } else if (rows > q->m->query.rows_max) {
+    } else if (rows > q->rows_max) {
         too_many_rows(q);
     } else if (q->encode(q->encode_ctx, rows, &q->body, &e) != 0) {
         manage_query_fail(q, e.code, e.text);
@@ -464,6 +465,7 @@ void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const s
         manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the result");
     } else if (r == ERR_IO && ms >= q->m->query.time_ms) {
         guard_suspect(); /* ClickHouse can search a damaged block for minutes before it fails */
+        q->timed_out = true;
         (void)snprintf(text, sizeof text, "the query took longer than %llu ms",
                        (unsigned long long)q->m->query.time_ms);
         manage_query_fail(q, ERR_QUERY_LIMIT, text);
@@ -500,7 +502,7 @@ static void ask(struct manage_query *q, struct net *net)
     const struct net_header headers[] = {
         {ENGINE_PROJECT_HEADER, slice_cstr(q->project)},
         {ENGINE_TIME_HEADER, limit_text(&text[0], limits->time_ms)},
-        {ENGINE_ROWS_HEADER, limit_text(&text[1], limits->rows_max)},
+        {ENGINE_ROWS_HEADER, limit_text(&text[1], q->rows_max)},
         {ENGINE_BYTES_HEADER, limit_text(&text[2], limits->bytes_max)},
         {ENGINE_SPILL_HEADER, limit_text(&text[3], spill_bytes_max())},
         {"Content-Type", SLICE("text/plain; charset=utf-8")}};
@@ -541,26 +543,37 @@ static void ask(struct manage_query *q, struct net *net)
     buf_free(&settings);
 }
 
-void manage_query_run(struct manage_query *q)
+void manage_query_execute(struct manage_query *q)
 {
     const struct net_target target = {.url = "http://engine",
                                       .unix_socket = q->m->query.engine_socket};
     struct net *net = NULL;
     struct err e = {0};
 
-    manage_query_await(q);
-    int r = manage_delivery_read(q->m->data, &q->delivery, &e);
-    if (r == 0 && q->m->query.readers != NULL) {
+    q->code = q->clickhouse = 0;
+    q->too_long = q->timed_out = q->damaged = false;
+    buf_free(&q->body);
+    buf_free(&q->text);
+    if (q->sql.failed) {
+        manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the query");
+    } else if (q->m->query.readers != NULL) {
         manage_query_run_external(q, format_of(q));
-        return;
+    } else if (net_open(&net, &target, &e) != 0) {
+        manage_query_fail(q, e.code, e.text);
+    } else {
+        ask(q, net);
+        net_close(net);
     }
-    if (r == 0) {
-        r = net_open(&net, &target, &e);
+}
+
+void manage_query_run(struct manage_query *q)
+{
+    struct err e = {0};
+
+    manage_query_await(q);
+    if (manage_delivery_read(q->m->data, &q->delivery, &e) != 0) {
+        manage_query_fail(q, e.code, e.text);
+    } else {
+        manage_query_choose(q);
     }
-    if (r != 0) {
-        manage_query_fail(q, r, e.text);
-        return;
-    }
-    ask(q, net);
-    net_close(net);
 }

@@ -1,4 +1,6 @@
 /* The output of `analyze` and `saved-query show`. Only --json has an analysis's SQL. */
+#include <stdlib.h>
+
 #include "cli/command.h"
 #include "cli/verbs.h"
 
@@ -22,6 +24,18 @@ static bool has_text(struct slice object, const char *name)
     return json_member(object, slice_cstr(name), &value) && json_type_of(value) == JSON_STRING;
 }
 
+static void warn_if_sampled(struct slice body)
+{
+    struct slice share;
+
+    if (json_member(body, SLICE("sample_share"), &share) && !slice_eq(share, SLICE("1"))) {
+        output_error("analyze",
+                     "the counts are estimates from a sample of %.3g%% of the persons; --exact "
+                     "counts all, if that fits the time limit",
+                     100 * strtod(share.ptr, NULL));
+    }
+}
+
 static bool print_analysis(const char *operation, struct slice body)
 {
     const struct field *first = operation_find(operation)->output;
@@ -42,6 +56,7 @@ static bool print_analysis(const char *operation, struct slice body)
 
         output_error("analyze", "%.*s", (int)hint.len, hint.ptr);
     }
+    warn_if_sampled(body);
     return ok;
 }
 
@@ -77,6 +92,7 @@ static bool print_traffic(struct slice body)
             ok = print_list(f->members, value, f->name);
         }
     }
+    warn_if_sampled(body);
     return ok;
 }
 

@@ -11,7 +11,6 @@
 #include "events/cleanup/deleter.h"
 #include "events/clickhouse/foreign_rows.h"
 #include "events/clickhouse/readers/readers.h"
-#include "events/schema/activity_schema.h"
 #include "events/schema/persons_schema.h"
 #include "files/ingest/artifact.h"
 #include "files/package/deleted_project.h"
@@ -35,8 +34,8 @@ static const struct problem_kind deletion_held = {
               "or with `--abandon-events` and `--abandon-exports` to leave it."};
 
 /* Every ClickHouse table with a `project` column. Add new tables here, after any that feed them. */
-static const char *const project_tables[] = {EVENTS_TABLE, QUERY_TABLE, PERSONS_TABLE,
-                                             PERSON_IDS_TABLE, NULL};
+static const char *const project_tables[] = {EVENTS_TABLE,  QUERY_TABLE,      SESSIONS_TABLE,
+                                             PERSONS_TABLE, PERSON_IDS_TABLE, NULL};
 
 typedef int deletion_job_fn(struct store *s, struct project_deletion *d, struct err *e);
 
@@ -181,7 +180,6 @@ static int clear_clickhouse(struct task *t, struct err *e)
     }
     buf_put_cstr(&condition, "project = ");
     statement_put_string(&condition, slice_cstr(d->name));
-    buf_put_cstr(&condition, DISCARD_SUMMARIES);
     int r = delete_rows(t, &condition, e);
     buf_free(&condition);
     /* This comes last, so that both copies go after `tallyman clickhouse copy`. */

@@ -1,142 +1,258 @@
-/* Trends, funnels and retention, by person. Each reads the events once, into `matched`.
+/* Trends, funnels and retention, by person. analyses.sql has their statements.
  *
- * A result's columns are those of the response's rows, in order, and then value_count. */
+ * Each is written for the events and, if the session table has all the properties that it names,
+ * again for that table. */
 #include "api/operations/analysis.h"
 
 #include <stdio.h>
 
 #include "events/clickhouse/statement.h"
+#include "events/schema/derived.h"
+#include "events/schema/sql.h"
+
+SQL_FILE(analyses_sql, "src/api/operations/analyses.sql");
 
 #define STEPS_MAX               10
 #define TREND_INTERVALS_MAX     1000
 #define RETENTION_INTERVALS_MAX 100
 
-#define IN_PERIOD "\n  FROM person_events WHERE timestamp >= since AND timestamp < until"
+enum source { SOURCE_EVENTS, SOURCE_EVENTS_OF_PARTS, SOURCE_PARTS };
 
-// clang-format off
+struct writer {
+    struct call *call;
+    enum source source;
+    bool needs_events, needs_each_event; /* what the properties so far ask of the source */
+    struct buf value, conditions;
+    struct buf matches; /* the events of a part that have one of the names */
+};
 
-/* Position 0 holds the totals. Without a breakdown, a row of zeros stands in for no events. */
-static const char trend_sql[] =
-    "counted AS (SELECT value, arrayJoin([0, i + 1]) AS k, count() AS n, "
-    "uniqExact(person_id) AS u\n"
-    "  FROM matched GROUP BY value, k UNION ALL SELECT '', 0, 0, 0 WHERE NOT broken_down),\n"
-    "interval_of(until - 1, first_day) + 2 AS size,\n"
-    "chosen AS (SELECT value, sumMap(map(toUInt32(k), n)) AS ns, "
-    "sumMap(map(toUInt32(k), u)) AS us,\n"
-    "  count() OVER () AS value_count FROM counted GROUP BY value\n"
-    "  ORDER BY us[0] DESC, value LIMIT wanted)\n"
-    "SELECT value, if(k = 0, NULL, start_of(k - 1, first_day)) AS start, event_count, "
-    "person_count, value_count\n"
-    "FROM (SELECT value, value_count, us[0] AS total, filled(ns, size) AS n, "
-    "filled(us, size) AS u FROM chosen)\n"
-    "ARRAY JOIN range(size) AS k, n AS event_count, u AS person_count\n"
-    "ORDER BY total DESC, value, k";
+/* How the events and the session table give these properties. */
+static const struct {
+    const char *key, *on_events, *column;
+} usual_properties[] = {
+    {"$current_url", "{{$current_url or context}}", NULL},
+    {"$referrer", "{{$referrer or context}}", NULL},
+    {"$pathname", "{{$pathname or context}}", "pathname"},
+    {"$host", "{{$host}}", "host"},
+    {"$referring_domain", "{{$referring_domain or context}}", "referring_domain"},
+    {"$browser", "{{$browser}}", "browser"},
+    {"$os", "{{$os or context}}", "os"},
+    {"$device_type", "{{$device_type or context}}", "device_type"},
+    {"$geoip_country_code", "{{$geoip_country_code}}", "country"},
+    {"utm_source", "{{utm_source or context}}", "utm_source"},
+    {"utm_medium", "{{utm_medium or context}}", "utm_medium"},
+    {"utm_campaign", "{{utm_campaign or context}}", "utm_campaign"}};
 
-/* An event becomes one row for each step that it matches. The low byte of its time orders those
- * rows from the last step to the first, so that one event cannot complete two steps, and orders
- * simultaneous events by their first step. */
-static const char funnel_sql[] =
-    "reached AS (SELECT argMinIf(value, timestamp, s = 1) AS first_value,\n"
-    "  windowFunnel(span)(toUInt64(toUnixTimestamp64Micro(timestamp) * 256 + "
-    "indexOf(hits, 1) * 16 - s),\n"
-    "  s = 1, s = 2, s = 3, s = 4, s = 5, s = 6, s = 7, s = 8, s = 9, s = 10) AS level\n"
-    "  FROM matched ARRAY JOIN arrayFilter((n, hit) -> hit, arrayEnumerate(hits), hits) AS s\n"
-    "  GROUP BY person_id HAVING level > 0 UNION ALL SELECT '', 0 WHERE NOT broken_down),\n"
-    "chosen AS (SELECT first_value AS value, "
-    "sumForEach(arrayMap(n -> level >= n, arrayEnumerate(names))) AS counts,\n"
-    "  count() OVER () AS value_count FROM reached GROUP BY value\n"
-    "  ORDER BY counts[1] DESC, value LIMIT wanted)\n"
-    "SELECT value, step, names[step] AS name, counts[step] AS person_count,\n"
-    "  round(100 * person_count / greatest(counts[1], 1), 1) AS percent, value_count\n"
-    "FROM chosen ARRAY JOIN arrayEnumerate(counts) AS step ORDER BY counts[1] DESC, value, step";
-
-static const char retention_sql[] =
-    "people AS (SELECT argMinIf(value, timestamp, started) AS first_value, "
-    "minIf(i, started) AS cohort,\n"
-    "  groupUniqArrayIf(i, came_back) AS seen FROM matched GROUP BY person_id "
-    "HAVING max(started)),\n"
-    "cohorts AS (SELECT first_value AS value, cohort, count() AS person_count, "
-    "sumMap(tally(seen)) AS counts,\n"
-    "  sum(person_count) OVER (PARTITION BY value) AS total FROM people GROUP BY value, cohort),\n"
-    "ranked AS (SELECT value, cohort, person_count, counts, "
-    "dense_rank() OVER (ORDER BY total DESC, value) AS place,\n"
-    "  uniqExact(value) OVER () AS value_count FROM cohorts)\n"
-    "SELECT value, start_of(cohort, first_day) AS start, person_count,\n"
-    "  arraySlice(filled(counts, interval_of(until - 1, first_day) + 1), cohort + 1) AS returned, "
-    "value_count\n"
-    "FROM ranked WHERE place <= wanted ORDER BY place, cohort";
-
-// clang-format on
-
-/* Names are those of the catalog, and PostHog's names of views also match Segment's calls. */
-static void put_event(struct buf *sql, struct slice name)
+static void put_property(struct writer *w, struct buf *sql, struct slice key)
 {
-    buf_put_cstr(sql, "(if(event = '', type, event) = ");
-    statement_put_string(sql, name);
-    buf_put_cstr(sql, slice_eq(name, SLICE("$pageview")) ? " OR type = 'page')"
-                      : slice_eq(name, SLICE("$screen")) ? " OR type = 'screen')"
-                                                         : ")");
-}
+    size_t i = 0, count = sizeof usual_properties / sizeof *usual_properties;
 
-static void put_optional_event(struct buf *sql, const struct input *name)
-{
-    if (name->given) {
-        put_event(sql, name->text);
+    while (i < count && !slice_eq(key, slice_cstr(usual_properties[i].key))) {
+        i++;
+    }
+    w->needs_events |= i == count || usual_properties[i].column == NULL;
+    w->needs_each_event |= slice_eq(key, SLICE("$pathname"));
+    if (i == count) {
+        buf_put_cstr(sql, "JSONExtractString(properties, ");
+        sql_put_string(sql, key);
+        buf_put_char(sql, ')');
+    } else if (w->source == SOURCE_EVENTS) {
+        sql_expand(sql, usual_properties[i].on_events, &derived_from_json);
     } else {
-        buf_put_char(sql, '1');
+        buf_put_cstr(sql, usual_properties[i].column);
     }
 }
 
+/* Names are those of the catalog, and PostHog's names of views also match Segment's calls. Without
+ * a name, all events match. */
+static void put_name(struct buf *sql, enum source source, struct slice name)
+{
+    const char *all = source == SOURCE_PARTS ? "length(offsets)" : "1";
+
+    if (name.ptr == NULL) {
+        buf_put_cstr(sql, all);
+        return;
+    }
+    if (slice_eq(name, SLICE("$pageview")) || slice_eq(name, SLICE("$screen"))) {
+        buf_printf(sql, "if(type = '%s', %s, ", name.ptr[1] == 'p' ? "page" : "screen", all);
+    } else {
+        buf_put_char(sql, '(');
+    }
+    if (source == SOURCE_PARTS) {
+        buf_put_cstr(sql, "countEqual(names, ");
+    } else {
+        sql_expand(sql, source == SOURCE_EVENTS ? "equals({{event name}}, " : "equals(name, ",
+                   &derived_from_json);
+    }
+    statement_put_string(sql, name);
+    buf_put_cstr(sql, "))");
+}
+
+static void put_event(struct writer *w, struct slice name)
+{
+    put_name(&w->conditions, w->source, name);
+    buf_put_cstr(&w->matches, w->matches.len != 0 ? " + " : "");
+    put_name(&w->matches, SOURCE_PARTS, name);
+}
+
+static struct slice optional_text(const struct call *call, const char *name)
+{
+    const struct input *input = call_input(call, name);
+
+    return input->given ? input->text : (struct slice){0};
+}
+
 /* Extends a condition. `filters` is a JSON object, or empty. */
-static int put_filters(struct call *call, struct slice filters, struct err *e)
+static int put_filters(struct writer *w, struct slice filters, struct err *e)
 {
     struct json_iter members = json_iter_object(filters.len != 0 ? filters : SLICE("{}"));
 
     for (struct slice name, value; json_next_member(&members, &name, &value);) {
-        if (analysis_read_filter(call, &name, &value, e) != 0) {
+        struct buf property = {0};
+
+        if (analysis_read_filter(w->call, &name, &value, e) != 0) {
             return e->code;
         }
-        buf_put_cstr(&call->scratch, " AND ");
-        analysis_put_property(call, name);
-        buf_put_cstr(&call->scratch, " = ");
-        statement_put_string(&call->scratch, value);
+        put_property(w, &property, name);
+        buf_put_cstr(&w->conditions, w->source == SOURCE_PARTS ? " * " : " AND ");
+        analysis_put_equals(&w->conditions, buf_slice(&property), value);
+        w->conditions.failed |= property.failed;
+        buf_free(&property);
     }
     return 0;
 }
 
-static void begin_matched(struct call *call)
+/* `names` are those that w->conditions defines, and a row is needed if `any` holds. */
+static int write_statement(struct writer *w, const char *report, const char *names, const char *any,
+                           const struct sql_value more[3], struct err *e)
 {
-    const struct input *breakdown = call_input(call, "breakdown");
+    static const char *const sources[] = {"{{matched events}}", "{{matched events of parts}}",
+                                          "{{matched parts}}"};
+    struct query_report *out = &((struct analysis *)w->call->state)->report;
 
-    buf_printf(&call->scratch, "%d AS broken_down,\nmatched AS (SELECT person_id, timestamp, ",
-               breakdown->given);
-    if (breakdown->given) {
-        analysis_put_property(call, breakdown->text);
-    } else {
-        buf_put_cstr(&call->scratch, "''");
+    return analysis_write(
+        w->call, analyses_sql, "{{source}}\n{{report}}",
+        SQL_VALUES({"source", .sql = sources[w->source]}, {"report", .sql = report},
+                   {"value", .text = &w->value}, {"conditions", .text = &w->conditions},
+                   {"condition names", .sql = names}, {"any condition", .sql = any},
+                   {"broken down", .sql = call_input(w->call, "breakdown")->given ? "1" : "0"},
+                   more[0], more[1], more[2]),
+        w->source == SOURCE_EVENTS ? &out->on_events : &out->on_parts, e);
+}
+
+static int write_trend(struct writer *w, struct err *e)
+{
+    bool many = call_input(w->call, "breakdown")->given && w->source != SOURCE_PARTS;
+
+    put_event(w, optional_text(w->call, "event"));
+    int r = put_filters(w, call_input(w->call, "filters")->text, e);
+    buf_put_cstr(&w->conditions, " AS hits");
+    const struct sql_value more[3] = {
+        {"counts", .sql = many ? "{{counts of the top values}}" : "{{counts of all values}}"}};
+    return r != 0 ? r : write_statement(w, "{{trend}}", "hits", "hits > 0", more, e);
+}
+
+static int write_funnel(struct writer *w, struct err *e)
+{
+    const struct input *step_filters = call_input(w->call, "step_filters");
+    struct json_iter steps = json_iter_array(call_input(w->call, "steps")->text);
+    struct json_iter filters =
+        json_iter_array(step_filters->given ? step_filters->text : SLICE("[]"));
+    struct buf names = {0}, tests = {0};
+    struct slice name, filter;
+    char window[24];
+    int r = 0;
+
+    w->needs_each_event = true;
+    for (unsigned i = 0; r == 0 && json_next_element(&steps, &name); i++) {
+        r = call_unescape(w->call, name, &name, e);
+        buf_put_cstr(&names, i == 0 ? "" : ", ");
+        statement_put_string(&names, name);
+        buf_printf(&tests, "%ss = %u", i == 0 ? "" : ", ", i);
+        buf_printf(&w->conditions, "%s%u * (", i == 0 ? "toUInt16(" : ")\n      + ", 1u << i);
+        put_event(w, name);
+        if (r == 0 && i == 0) {
+            r = put_filters(w, call_input(w->call, "filters")->text, e);
+        }
+        if (r == 0 && json_next_element(&filters, &filter)) {
+            r = put_filters(w, filter, e);
+        }
     }
-    buf_put_cstr(&call->scratch, " AS value,\n  ");
+    buf_put_cstr(&w->conditions, ")) AS steps");
+    (void)snprintf(window, sizeof window, "%lld",
+                   (long long)call_input(w->call, "window_seconds")->number);
+    const struct sql_value more[3] = {
+        {"step names", .text = &names}, {"step tests", .text = &tests}, {"window", .sql = window}};
+    r = r != 0 ? r : write_statement(w, "{{funnel}}", "steps", "steps > 0", more, e);
+    buf_free(&names);
+    buf_free(&tests);
+    return r;
+}
+
+static int write_retention(struct writer *w, struct err *e)
+{
+    bool broken_down = call_input(w->call, "breakdown")->given;
+    struct slice first = optional_text(w->call, "event");
+    struct slice again = optional_text(w->call, "return_event");
+
+    w->needs_each_event |= broken_down;
+    put_event(w, first);
+    int r = put_filters(w, call_input(w->call, "filters")->text, e);
+    buf_put_cstr(&w->conditions, " AS started,\n      ");
+    put_event(w, again.ptr != NULL ? again : first);
+    buf_put_cstr(&w->conditions, " AS came_back");
+    const struct sql_value more[3] = {{broken_down ? NULL : "first value", .sql = "''"}};
+    return r != 0 ? r
+                  : write_statement(w, "{{retention}}", "started, came_back",
+                                    "started > 0 OR came_back > 0", more, e);
+}
+
+typedef int write_fn(struct writer *w, struct err *e);
+
+static int write_for_source(struct writer *w, write_fn *write, struct err *e)
+{
+    const struct input *breakdown = call_input(w->call, "breakdown");
+    struct query_report *report = &((struct analysis *)w->call->state)->report;
+
+    if (breakdown->given) {
+        put_property(w, &w->value, breakdown->text);
+    } else {
+        buf_put_cstr(&w->value, "''");
+    }
+    int r = write(w, e);
+    if (r == 0 && w->source == SOURCE_EVENTS && !w->matches.failed) {
+        const char *copy = arena_copy(w->call->arena, buf_slice(&w->matches));
+
+        report->matches = slice_of(copy, copy != NULL ? w->matches.len : 0);
+    }
+    buf_free(&w->value);
+    buf_free(&w->conditions);
+    buf_free(&w->matches);
+    return r;
+}
+
+static int query_with(struct call *call, write_fn *write, int64_t intervals_max, struct err *e)
+{
+    struct writer w = {.call = call, .source = SOURCE_EVENTS};
+    int r = analysis_begin(call, intervals_max, 1, e);
+
+    r = r != 0 ? r : write_for_source(&w, write, e);
+    if (r == 0 && !w.needs_events) {
+        w.source = w.needs_each_event ? SOURCE_EVENTS_OF_PARTS : SOURCE_PARTS;
+        r = write_for_source(&w, write, e);
+    }
+    return r != 0 ? r : analysis_run(call, e);
 }
 
 static int query_trend(struct call *call, struct err *e)
 {
-    struct buf *sql = &call->scratch;
-    int r = analysis_put_intervals(call, TREND_INTERVALS_MAX, e);
-
-    begin_matched(call);
-    buf_put_cstr(sql, "interval_of(timestamp, first_day) AS i" IN_PERIOD " AND ");
-    put_optional_event(sql, call_input(call, "event"));
-    r = r != 0 ? r : put_filters(call, call_input(call, "filters")->text, e);
-    buf_printf(sql, "),\n%s", trend_sql);
-    return r != 0 ? r : analysis_run(call, e);
+    return query_with(call, write_trend, TREND_INTERVALS_MAX, e);
 }
 
-static int read_steps(struct call *call, struct slice *names, struct err *e)
+static int query_funnel(struct call *call, struct err *e)
 {
     const struct input *steps = call_input(call, "steps"),
                        *filters = call_input(call, "step_filters");
-    struct json_iter it = json_iter_array(steps->text);
-    int r = 0;
 
     if (steps->number < 2) {
         return err_set(e, ERR_INVALID_REQUEST, "steps must have 2 to %d event names", STEPS_MAX);
@@ -145,55 +261,12 @@ static int read_steps(struct call *call, struct slice *names, struct err *e)
         return err_set(e, ERR_INVALID_REQUEST,
                        "step_filters must have one object for each step; use {} for no filter");
     }
-    for (struct slice name; r == 0 && json_next_element(&it, &name);) {
-        r = call_unescape(call, name, names++, e);
-    }
-    return r;
-}
-
-static int query_funnel(struct call *call, struct err *e)
-{
-    const struct input *step_filters = call_input(call, "step_filters");
-    struct json_iter filters =
-        json_iter_array(step_filters->given ? step_filters->text : SLICE("[]"));
-    int64_t count = call_input(call, "steps")->number, days = 0;
-    struct slice names[STEPS_MAX] = {{0}}, filter;
-    struct buf *sql = &call->scratch;
-    int r = read_steps(call, names, e);
-
-    r = r != 0 ? r : analysis_put_period(call, &days, e);
-    for (int64_t i = 0; r == 0 && i < count; i++) {
-        buf_put_cstr(sql, i == 0 ? "[" : ", ");
-        statement_put_string(sql, names[i]);
-    }
-    buf_printf(sql, "] AS names, %lld * 256000000 + 200 AS span, ",
-               (long long)call_input(call, "window_seconds")->number);
-    begin_matched(call);
-    for (int64_t i = 0; r == 0 && i < count; i++) {
-        buf_put_cstr(sql, i == 0 ? "[" : ",\n  ");
-        put_event(sql, names[i]);
-        r = i == 0 ? put_filters(call, call_input(call, "filters")->text, e) : 0;
-        r = r != 0 || !json_next_element(&filters, &filter) ? r : put_filters(call, filter, e);
-    }
-    buf_printf(sql, "] AS hits" IN_PERIOD " AND has(hits, 1)),\n%s", funnel_sql);
-    return r != 0 ? r : analysis_run(call, e);
+    return query_with(call, write_funnel, 0, e);
 }
 
 static int query_retention(struct call *call, struct err *e)
 {
-    const struct input *first = call_input(call, "event"),
-                       *again = call_input(call, "return_event");
-    struct buf *sql = &call->scratch;
-    int r = analysis_put_intervals(call, RETENTION_INTERVALS_MAX, e);
-
-    begin_matched(call);
-    buf_put_cstr(sql, "interval_of(timestamp, first_day) AS i,\n  ");
-    put_optional_event(sql, first);
-    r = r != 0 ? r : put_filters(call, call_input(call, "filters")->text, e);
-    buf_put_cstr(sql, " AS started,\n  ");
-    put_optional_event(sql, again->given ? again : first);
-    buf_printf(sql, " AS came_back" IN_PERIOD " AND (started OR came_back)),\n%s", retention_sql);
-    return r != 0 ? r : analysis_run(call, e);
+    return query_with(call, write_retention, RETENTION_INTERVALS_MAX, e);
 }
 
 static bool is_total(struct slice row)
@@ -293,7 +366,7 @@ static int send_rows(struct call *call, struct err *e)
     FIELD(OBJECT, "filters", "Properties that " event " must have, as text: {\"plan\":\"pro\"}",   \
           .optional = true),                                                                       \
     NAME_FIELD("breakdown", "A property of " event " by which to split the result"),               \
-    TOP_FIELD("Maximum number of breakdown values"), PERIOD_FIELDS
+    TOP_FIELD("Maximum number of breakdown values"), PERIOD_FIELDS, EXACT_FIELD
 #define VALUE_FIELD \
     FIELD(TEXT, "value", "The breakdown property as text; empty if it is not set", .nullable = true)
 #define START_FIELD FIELD(TEXT, "start", "The interval's first day, or for an hour its local time")

@@ -3,41 +3,28 @@
 
 #include <stdio.h>
 
-#include "api/api_query.h"
 #include "base/timefmt.h"
-#include "events/schema/activity_schema.h"
-#include "events/schema/sql.h"
+#include "events/clickhouse/statement.h"
+#include "events/schema/derived.h"
 #include "os/os.h"
 
-#define DAY_MS 86400000
+SQL_FILE(analysis_sql, "src/api/operations/analysis.sql");
+
+#define DAY_S            86400
+#define DAY_MS           86400000
+#define LABEL_CHARACTERS "200"
+#define LABEL_BYTES_MIN  200
+#define ELLIPSIS         "\xe2\x80\xa6"
 
 const char *const analysis_intervals[] = {"hour", "day", "week", "month", NULL};
 
-/* Hours count from local midnight, so a day has 23 or 25 when the clocks change. */
 static const struct {
     int64_t hours; /* the usual length */
     const char *number, *start;
-} intervals[] = {
-    [INTERVAL_HOUR] = {1, "intDiv(toUInt32(t) - toUInt32(toDateTime(d, zone)), 3600)",
-                       "replaceRegexpOne(formatDateTime(addHours(toDateTime(d, zone), n), "
-                       "'%FT%T%z'), '(..)$', ':\\\\1')"},
-    [INTERVAL_DAY] = {24, "toDate(t, zone) - d", "toString(addDays(d, n))"},
-    [INTERVAL_WEEK] = {168, "intDiv(toDate(t, zone) - toMonday(d), 7)",
-                       "toString(addWeeks(toMonday(d), n))"},
-    [INTERVAL_MONTH] = {730, "toRelativeMonthNum(t, zone) - toRelativeMonthNum(d)",
-                        "toString(addMonths(toStartOfMonth(d), n))"}};
-
-static const struct {
-    const char *key, *sql;
-} segment_properties[] = {{"$current_url", IN_CONTEXT("'page', 'url'")},
-                          {"$pathname", CONTEXT_PATH},
-                          {"$referrer", CONTEXT_REFERRER},
-                          {"$referring_domain", CONTEXT_DOMAIN},
-                          {"$os", IN_CONTEXT("'os', 'name'")},
-                          {"$device_type", CONTEXT_DEVICE},
-                          {"utm_source", CONTEXT_SOURCE},
-                          {"utm_medium", CONTEXT_MEDIUM},
-                          {"utm_campaign", CONTEXT_CAMPAIGN}};
+} intervals[] = {[INTERVAL_HOUR] = {1, "{{hour number}}", "{{hour start}}"},
+                 [INTERVAL_DAY] = {24, "{{day number}}", "{{day start}}"},
+                 [INTERVAL_WEEK] = {168, "{{week number}}", "{{week start}}"},
+                 [INTERVAL_MONTH] = {730, "{{month number}}", "{{month start}}"}};
 
 /* Leaves *day unchanged if the input is absent. */
 static int read_day(const struct call *call, const char *name, int64_t *day, struct err *e)
@@ -68,23 +55,21 @@ static bool is_zone_name(struct slice name)
     return name.ptr[0] >= 'A' && name.ptr[0] <= 'Z' && strspn(name.ptr, allowed) == name.len;
 }
 
-static int count_days(const struct call *call, int64_t *days, struct err *e)
+static int count_days(const struct call *call, int64_t *last, int64_t *days, struct err *e)
 {
-    struct analysis *a = call->state;
-    int64_t first = 0, last = (int64_t)(os_clock_real_ms() / DAY_MS);
-    int r = read_day(call, "from", &first, e);
+    int64_t first = 0;
 
-    r = r != 0 ? r : read_day(call, "to", &last, e);
+    *last = (int64_t)(os_clock_real_ms() / DAY_MS);
+    int r = read_day(call, "from", &first, e);
+    r = r != 0 ? r : read_day(call, "to", last, e);
     *days = call_input(call, "days")->number;
-    a->last_day = last;
-    a->days = *days;
     if (r != 0 || !call_input(call, "from")->given) {
         return r;
     }
     if (call_input(call, "days")->given) {
         return err_set(e, ERR_INVALID_REQUEST, "give either from or days");
     }
-    a->days = *days = last - first + 1;
+    *days = *last - first + 1;
     /* Today in the time zone may be tomorrow in UTC. */
     if (*days < (call_input(call, "to")->given ? 1 : 0)) {
         return err_set(e, ERR_INVALID_REQUEST, "from must not be after %s",
@@ -97,89 +82,96 @@ static int count_days(const struct call *call, int64_t *days, struct err *e)
     return 0;
 }
 
-int analysis_put_period(struct call *call, int64_t *days, struct err *e)
+static int keep(struct call *call, struct slice *out, struct err *e)
+{
+    struct slice sql = buf_slice(&call->scratch);
+
+    *out = (struct slice){call->scratch.failed ? NULL : arena_copy(call->arena, sql), sql.len};
+    buf_free(&call->scratch);
+    return out->ptr != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for the query");
+}
+
+static void put_period(struct call *call, int64_t days, bool with_intervals)
 {
     const struct input *from = call_input(call, "from"), *to = call_input(call, "to");
-    struct slice zone = call_input(call, "timezone")->text;
-    struct buf *sql = &call->scratch;
-    int r = count_days(call, days, e);
+    int64_t unit = with_intervals ? call_input(call, "interval")->number : INTERVAL_DAY;
+    char zone[80], first[48], last[80], limit[24];
+
+    (void)snprintf(zone, sizeof zone, "'%s'", call_input(call, "timezone")->text.ptr);
+    (void)snprintf(limit, sizeof limit, "%lld", (long long)call_input(call, "limit")->number);
+    if (to->given) {
+        (void)snprintf(last, sizeof last, "toDate('%s')", to->text.ptr);
+    } else {
+        (void)snprintf(last, sizeof last, "greatest(toDate(now(), zone), %s)",
+                       from->given ? "first_day" : "toDate(0)");
+    }
+    if (from->given) {
+        (void)snprintf(first, sizeof first, "toDate('%s')", from->text.ptr);
+    } else {
+        (void)snprintf(first, sizeof first, "last_day - %lld", (long long)days - 1);
+    }
+    const struct sql_scope scope = {analysis_sql,
+                                    SQL_VALUES({"zone", .sql = zone}, {"first day", .sql = first},
+                                               {"last day", .sql = last}, {"limit", .sql = limit},
+                                               {"label characters", .sql = LABEL_CHARACTERS},
+                                               {"interval number", .sql = intervals[unit].number},
+                                               {"interval start", .sql = intervals[unit].start}),
+                                    NULL};
+    sql_expand(&call->scratch, with_intervals ? "{{period}}\n{{intervals}}" : "{{period}}", &scope);
+    buf_put_char(&call->scratch, '\n');
+}
+
+int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, struct err *e)
+{
+    struct analysis *a = call->state;
+    int64_t last = 0, days = 0;
+    int r = count_days(call, &last, &days, e);
 
     if (r != 0) {
         return r;
     }
-    if (!is_zone_name(zone)) {
+    if (!is_zone_name(call_input(call, "timezone")->text)) {
         return err_set(e, ERR_INVALID_REQUEST, "timezone must be a name like Europe/Berlin or UTC");
     }
-    buf_printf(sql, "WITH '%s' AS zone, ", zone.ptr);
-    if (to->given) {
-        buf_printf(sql, "toDate('%s') AS last_day, ", to->text.ptr);
-    } else {
-        buf_printf(sql, "greatest(toDate(now(), zone), %s) AS last_day, ",
-                   from->given ? "first_day" : "toDate(0)");
-    }
-    if (from->given) {
-        buf_printf(sql, "toDate('%s') AS first_day,\n", from->text.ptr);
-    } else {
-        buf_printf(sql, "last_day - %lld AS first_day,\n", (long long)*days - 1);
-    }
-    buf_printf(sql,
-               "toDateTime(first_day, zone) AS since, toDateTime(last_day + 1, zone) AS until, "
-               "%lld AS wanted,\n",
-               (long long)call_input(call, "limit")->number);
-    return 0;
-}
-
-int analysis_put_intervals(struct call *call, int64_t intervals_max, struct err *e)
-{
-    int64_t unit = call_input(call, "interval")->number, days = 0;
-    int r = analysis_put_period(call, &days, e);
-
-    if (r == 0 && days * 24 > intervals_max * intervals[unit].hours) {
+    int64_t unit = intervals_max != 0 ? call_input(call, "interval")->number : INTERVAL_DAY;
+    if (intervals_max != 0 && days * 24 > intervals_max * intervals[unit].hours) {
         return err_set(e, ERR_INVALID_REQUEST,
                        "the period has more than %lld %ss; shorten it or choose a longer interval",
                        (long long)intervals_max, analysis_intervals[unit]);
     }
-    buf_printf(&call->scratch,
-               "(t, d) -> toUInt32(%s) AS interval_of,\n"
-               "(n, d) -> %s AS start_of,\n"
-               "a -> mapFromArrays(a, arrayWithConstant(length(a), 1)) AS tally,\n"
-               "(m, n) -> mapValues(mapSort(mapUpdate(mapFromArrays(range(toUInt32(n)), "
-               "arrayWithConstant(n, toUInt64(0))), m))) AS filled,\n",
-               intervals[unit].number, intervals[unit].start);
-    return r;
+    /* Another time zone shifts the days by less than one, and its today by up to one more. */
+    int64_t margin = call_input(call, "to")->given ? 1 : 2;
+    margin *= !slice_eq(call_input(call, "timezone")->text, SLICE("UTC"));
+    a->report = (struct query_report){
+        .since_s = (last + 1 - periods * (days + margin)) * DAY_S,
+        .until_s = (last + 1 + margin + !call_input(call, "to")->given) * DAY_S,
+        .exact = call_input(call, "exact")->number != 0};
+    put_period(call, days, intervals_max != 0);
+    return keep(call, &a->period, e);
 }
 
-static void put_extract(struct buf *sql, struct slice key)
+int analysis_write(struct call *call, const char *file, const char *sql,
+                   const struct sql_value *values, struct slice *out, struct err *e)
 {
-    buf_put_cstr(sql, "JSONExtractString(properties, ");
-    sql_put_string(sql, key);
-    buf_put_char(sql, ')');
+    const struct analysis *a = call->state;
+    const struct sql_scope shared = {analysis_sql, NULL, &derived_from_json};
+
+    buf_put_slice(&call->scratch, a->period);
+    sql_expand(&call->scratch, sql, &(struct sql_scope){file, values, &shared});
+    return keep(call, out, e);
 }
 
-static const char *context_sql(struct slice key)
+void analysis_put_equals(struct buf *sql, struct slice subject, struct slice value)
 {
-    for (size_t i = 0; i < sizeof segment_properties / sizeof *segment_properties; i++) {
-        if (slice_eq(key, slice_cstr(segment_properties[i].key))) {
-            return segment_properties[i].sql;
-        }
+    bool shortened = value.len > LABEL_BYTES_MIN &&
+                     slice_eq(slice_from(value, value.len - strlen(ELLIPSIS)), SLICE(ELLIPSIS));
+
+    buf_printf(sql, shortened ? "(label(%.*s) = " : "(%.*s = ", (int)subject.len, subject.ptr);
+    statement_put_string(sql, value);
+    if (shortened) {
+        buf_printf(sql, " OR %.*s = ", (int)subject.len, subject.ptr);
+        statement_put_string(sql, value);
     }
-    return NULL;
-}
-
-void analysis_put_property(struct call *call, struct slice key)
-{
-    struct buf *sql = &call->scratch;
-    const char *fallback = context_sql(key);
-
-    if (fallback == NULL) {
-        put_extract(sql, key);
-        return;
-    }
-    /* Behind AND, the property would be extracted lazily, which is much slower. */
-    buf_put_cstr(sql, "if(empty(");
-    put_extract(sql, key);
-    buf_printf(sql, ") AND context != '{}', %s, ", fallback);
-    put_extract(sql, key);
     buf_put_char(sql, ')');
 }
 
@@ -193,36 +185,12 @@ int analysis_read_filter(struct call *call, struct slice *name, struct slice *va
     return r != 0 ? r : call_unescape(call, *value, value, e);
 }
 
-static int run(struct call *call, struct slice parameters, struct err *e)
-{
-    struct analysis *a = call->state;
-    struct slice sql = buf_slice(&call->scratch);
-
-    a->sql = (struct slice){call->scratch.failed ? NULL : arena_copy(call->arena, sql), sql.len};
-    if (a->sql.ptr == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "out of memory for the query");
-    }
-    return manage_query_submit(call,
-                               &(struct query_request){.sql = a->sql, .parameters = parameters}, e);
-}
-
 int analysis_run(struct call *call, struct err *e)
 {
-    return run(call, SLICE(""), e);
-}
+    struct analysis *a = call->state;
 
-/* The margins are a day for the time zone's offset, and a day by which its today can differ. */
-int analysis_run_on_summaries(struct call *call, struct err *e)
-{
-    const struct analysis *a = call->state;
-    long long margin = call_input(call, "to")->given ? 1 : 2;
-    char parameter[64] = "";
-
-    if (!call->m->query.outside) {
-        (void)snprintf(parameter, sizeof parameter, ACTIVITY_DAYS_PARAMETER "=%lld-%lld",
-                       a->last_day - 2 * a->days + 1 - margin, a->last_day + margin);
-    }
-    return run(call, slice_cstr(parameter), e);
+    return manage_query_submit(
+        call, &(struct query_request){.sql = a->report.on_events, .report = &a->report}, e);
 }
 
 struct json_iter analysis_rows(const struct call *call)
@@ -245,7 +213,14 @@ void analysis_put_delivery(struct call *call)
 void analysis_put_statement(struct call *call)
 {
     const struct analysis *a = call->state;
+    struct buf sql = {0};
+    char share[32];
 
-    jw_text(call->out, "sql", a->sql);
+    query_report_put(&sql, &a->report, NULL);
+    call->out->failed |= sql.failed;
+    jw_text(call->out, "sql", buf_slice(&sql));
+    buf_free(&sql);
     analysis_put_delivery(call);
+    (void)snprintf(share, sizeof share, "%.12g", 1.0 / a->report.share);
+    jw_raw(call->out, "sample_share", slice_cstr(share));
 }

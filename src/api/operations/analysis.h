@@ -1,12 +1,13 @@
-/* analysis: builds the one SQL statement of a traffic report, trend, funnel or retention table.
+/* analysis: builds the SQL of a traffic report, trend, funnel or retention table.
  *
- * A request's values enter the statement only as escaped string literals or checked numbers, so the
- * statement can be run again as it is. To keep using the property columns (property_sql.h), it must
- * have no `SELECT *` and no alias named `persons` or `events`. */
+ * A request's values enter a statement only as escaped string literals or checked numbers, so the
+ * statement can be run again as it is. To keep using the property columns (property_sql.h), one that
+ * reads `events` must have no `SELECT *` and no alias named `persons` or `events`. */
 #ifndef API_OPERATIONS_ANALYSIS_H
 #define API_OPERATIONS_ANALYSIS_H
 
-#include "api/api.h"
+#include "api/api_query.h"
+#include "events/schema/sql_file.h"
 
 #define ANALYSIS_DAYS_MAX   3660
 #define ANALYSIS_TEXT_BYTES 2048
@@ -26,33 +27,36 @@ extern const char *const analysis_intervals[];
     FIELD(TEXT, "interval", "The unit of time; weeks start on Monday",                             \
           .choices = analysis_intervals, .fallback = "day")
 #define TOP_FIELD(help) FIELD(INT, "limit", help, .min = 1, .max = 100, .fallback = "10")
-#define STATEMENT_FIELDS FIELD(TEXT, "sql", "The statement that was run"), DELIVERY_FIELD
+#define EXACT_FIELD                                                                                \
+    FIELD(BOOL, "exact", "Count all persons, even if that exceeds the time limit", .optional = true)
+#define STATEMENT_FIELDS                                                                           \
+    FIELD(TEXT, "sql", "A statement that gives this result from the events"), DELIVERY_FIELD,      \
+    FIELD(NUMBER, "sample_share", "The share of persons that was read. Below 1, the counts are "   \
+          "estimates; exact turns that off")
 // clang-format on
 
 /* The operation's state. */
 struct analysis {
-    struct slice sql;       /* in the call's arena */
-    int64_t last_day, days; /* of the period, with today's date in UTC */
+    struct query_report report;
+    struct slice period; /* its part of the WITH clause, in the call's arena */
 };
 
-/* These append to call->scratch, which holds the statement until analysis_run. */
-
-/* Starts a WITH clause that defines zone, first_day, last_day, the times since and until, and
- * wanted (the limit). */
-int analysis_put_period(struct call *call, int64_t *days, struct err *e) MUST_CHECK;
-/* The same, and the functions interval_of(time, first_day), start_of(interval, first_day),
- * tally(array) and filled(map, length). Intervals count from 0. */
-int analysis_put_intervals(struct call *call, int64_t intervals_max, struct err *e) MUST_CHECK;
-/* A property as text. For a Segment event, some fall back to the context. */
-void analysis_put_property(struct call *call, struct slice key);
+/* Checks the period, and the number of its intervals unless intervals_max is 0. The report reads
+ * `periods` times as many days. */
+int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods,
+                   struct err *e) MUST_CHECK;
+/* Sets *out to the period and the expanded `sql`, in the call's arena. `file` may also use the parts
+ * of analysis.sql and derived.sql. */
+int analysis_write(struct call *call, const char *file, const char *sql,
+                   const struct sql_value *values, struct slice *out, struct err *e) MUST_CHECK;
+/* Appends a condition that `subject` is `value`, or has it as its shortened label. */
+void analysis_put_equals(struct buf *sql, struct slice subject, struct slice value);
 /* Reads one member of a filter object, whose name is still escaped. */
 int analysis_read_filter(struct call *call, struct slice *name, struct slice *value,
                          struct err *e) MUST_CHECK;
 
-/* Return this from prepare. */
+/* Return this from prepare, once the report's statements are written. */
 int analysis_run(struct call *call, struct err *e) MUST_CHECK;
-/* The same for a statement that reads ACTIVITY_SQL of the period and the one before. */
-int analysis_run_on_summaries(struct call *call, struct err *e) MUST_CHECK;
 /* In reply. */
 struct json_iter analysis_rows(const struct call *call);
 void analysis_put_delivery(struct call *call);

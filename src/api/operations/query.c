@@ -328,6 +328,8 @@ int manage_query_submit(struct call *call, const struct query_request *request, 
     *q = (struct manage_query){.m = call->m,
                                .call = call,
                                .format = request->format,
+                               .report = request->report,
+                               .rows_max = call->m->query.rows_max,
                                .raw_format = request->raw_format,
                                .encode = request->encode,
                                .encode_ctx = request->encode_ctx};

@@ -1,128 +1,38 @@
-/* The traffic report: two periods and all top lists in one statement.
- *
- * It scans `activity` (activity_schema.h) three times: for the intervals, for pages and event
- * names, and for sessions and their origins. A filter adds up to two scans, which find the sessions
- * and the persons to keep.
- *
- * The time goes to what is done for each row. So persons and sessions are 64-bit hashes, and an
- * origin is one string that is parsed only after grouping. */
+/* The traffic report. traffic.sql has its statement. */
 #include "api/operations/analysis.h"
 
-#include "events/clickhouse/statement.h"
-#include "events/schema/activity_schema.h"
+#include "events/schema/derived.h"
+
+SQL_FILE(traffic_sql, "src/api/operations/traffic.sql");
 
 #define INTERVALS_MAX 1000
 
-#define FILTER_NAME(n, filter, list, property, context) filter,
-#define FILTER_TEXT(n, filter, list, property, context) filter ", "
-#define LIST_NAME(n, filter, list, property, context)   "'" list "', "
-#define FILTER_NAMES                                    "page, " ORIGINS(FILTER_TEXT) "event"
+/* X(filter, list, column of a part, what it is) */
+#define ORIGINS(X)                                                                     \
+    X("referrer", "referrers", "origin_owner", "referring host, or its owner's name,") \
+    X("source", "sources", "utm_source", "utm_source")                                 \
+    X("medium", "mediums", "utm_medium", "utm_medium")                                 \
+    X("campaign", "campaigns", "utm_campaign", "utm_campaign")                         \
+    X("country", "countries", "country", "$geoip_country_code")                        \
+    X("device", "devices", "device_type", "$device_type")                              \
+    X("browser", "browsers", "browser", "$browser")
+
+#define FIRST_OF(column)                       "argMin(" column ", {{by beginning}})"
+#define FILTER_NAME(filter, list, column, ...) filter,
+#define FILTER_TEXT(filter, list, column, ...) filter ", "
+#define FILTERED(filter, list, column, ...)    FIRST_OF(column),
+#define FIRST_VALUE(filter, list, column, ...) ",\n      " FIRST_OF(column) " AS " filter "_value"
+#define VALUE_NAME(filter, list, column, ...)  ", " filter "_value"
+#define LIST_ROW(filter, list, column, ...)    "('" list "', " filter "_value, 0), "
+#define FILTER_NAMES                           "page, " ORIGINS(FILTER_TEXT) "event"
+
 static const char *const filter_names[] = {"page", ORIGINS(FILTER_NAME) "event"};
-enum { FILTER_PAGE, FILTER_EVENT = sizeof filter_names / sizeof *filter_names - 1, FILTER_COUNT };
-
-// clang-format off
-
-/* While the period is running, the one before is cut at the end of the same quarter of an hour. */
-static const char periods_sql[] =
-    "first_day - (last_day - first_day + 1) AS earlier_day, toDateTime(now(), zone) AS present,\n"
-    "if(present >= since AND present < until,\n"
-    "  toStartOfFifteenMinutes(addDays(present, earlier_day - first_day)) + 900, since) AS cut,\n"
-    "t -> toDateTime64(t, 6) AS exactly,\n"
-    "o -> splitByChar('\\xFF', origin_text(o)) AS parts_of,\n"
-    "(p, n) -> if(JSONExtractString(p[n]) = '', p[n + 7], JSONExtractString(p[n])) "
-    "AS origin_part,\n";
-
-/* A person has another hash in each period. A stream is a session, or the `timed` events of one
- * device. A slot is an interval and its period. */
-static const char seen_sql[] =
-    "seen AS (SELECT timestamp >= exactly(since) AS recent, "
-    "toUnixTimestamp64Micro(timestamp) AS micros,\n"
-    "  if(recent, interval_of(timestamp, first_day), interval_of(timestamp, earlier_day)) * 2 "
-    "+ recent AS slot,\n"
-    "  actor + recent AS person, intHash64(person) + session_key AS stream,\n"
-    "  views > 0 AS viewed, began, ended, timed, sent, views, titles, "
-    "origin_key AS origin FROM activity\n"
-    "  WHERE timestamp >= exactly(toDateTime(earlier_day, zone)) AND timestamp < exactly(until)\n"
-    "    AND (recent OR timestamp < exactly(cut))),\n";
-
-/* One row for each session, where `visit` is (slot of its first counted view, counted views,
- * origin, times of its rows if it is timed). Rows can overlap in time, so a pause is found by
- * sorting their beginnings and their ends separately. */
-#define VISITS(rows, counted)                                                                      \
-    "(SELECT stream, who, arrayJoin(if(empty(steps), [(opened, n, entry, [])], arrayMap(s -> (\n"  \
-    "    arrayFirst(x -> x.3 > 0, s).4, arraySum(x -> toUInt64(x.3), s), "                         \
-    "arrayFirst(x -> x.2, s).5, s.1),\n"                                                           \
-    "    arraySplit((x, b, e) -> b - e > 1800000000, arraySort(x -> x.1, steps), "                 \
-    "arraySort(steps.6),\n      arrayRotateRight(arraySort(steps.7), 1))))) AS visit\n"            \
-    "  FROM (SELECT stream, any(person) AS who, minIf(slot, " counted " > 0) AS opened, "          \
-    "sum(" counted ") AS n,\n"                                                                     \
-    "    argMinIf(origin, micros, viewed) AS entry,\n"                                             \
-    "    groupArrayIf((micros, viewed, " counted ", slot, origin, began, ended), timed) AS steps\n"\
-    "    FROM " rows " WHERE viewed OR timed GROUP BY stream))"
-
-/* A mark identifies a session, or one row of a timed stream. As scalars, the two arrays are
- * computed only once. */
-static const char kept_marks_sql[] =
-    "(SELECT groupArrayArray(if(empty(visit.4), [stream], "
-    "arrayMap(t -> cityHash64(stream, t), visit.4))) FROM\n  "
-    VISITS("seen", "views") "\n  WHERE visit.2 > 0";
-#define MARK_IS_KEPT \
-    " * (if(timed, cityHash64(stream, micros), stream) IN (SELECT arrayJoin(kept_marks)))"
-#define ROW \
-    "recent, micros, slot, person, stream, viewed, began, ended, timed, sent, titles, origin"
-
-/* Each branch yields groups of one kind, with their persons, views or events (n), all events (m),
- * and the keys (list, value, k) of the result's rows to which they add. The periods are lists too,
- * where k is 0 for the totals and then counts the intervals. */
-static const char groups_sql[] =
-    "s -> arrayMap(k -> (if(s % 2, 'current', 'previous'), '', k), [0, intDiv(s, 2) + 1]) "
-    "AS keys_of,\n"
-    "by_slot AS (SELECT if(cell % 2, 'views', 'others') AS kind, "
-    "arrayReduce('groupArrayState', groupUniqArray(person)) AS people,\n"
-    "  sum(counted) AS n, sum(sent) AS m, keys_of(intDiv(cell, 2)) AS keys\n"
-    "  FROM tracked GROUP BY slot * 2 + (counted > 0) AS cell),\n"
-    "by_title AS (SELECT 'title' AS kind, groupArrayState(person) AS people, "
-    "count() AS n, 0 AS m,\n"
-    "  [(if(startsWith(title, 'p'), 'pages', 'events'), substring(title, 2), 0)] AS keys\n"
-    "  FROM tracked ARRAY JOIN titles AS title WHERE recent AND listed GROUP BY title),\n"
-    "by_session AS (SELECT if(grouping(parts) = 0, 'origin', 'starts') AS kind, "
-    "groupArrayState(who) AS people,\n"
-    "  if(kind = 'starts', count(), sum(visit.2)) AS n, 0 AS m, "
-    "if(kind = 'starts', keys_of(opening), arrayMap((list, i) ->\n"
-    "    (list, origin_part(parts_of(parts), i), 0), "
-    "[" ORIGINS(LIST_NAME) "''], range(1, 9))) AS keys\n"
-    "  FROM " VISITS("tracked", "counted") " WHERE visit.2 > 0\n"
-    "  GROUP BY GROUPING SETS ((visit.1 AS opening),\n"
-    "    (if(visit.1 % 2, visit.3, defaultValueOfArgumentType(visit.3)) AS parts))),\n"
-    "blanks AS (SELECT 'blank' AS kind, groupArrayState(toUInt64(0)) AS people, 0 AS n, 0 AS m, "
-    "arrayConcat(\n"
-    "  arrayMap(k -> ('current', '', k), range(interval_of(until - 1, first_day) + 2)),\n"
-    "  arrayMap(k -> ('previous', '', k), range(interval_of(since - 1, earlier_day) + 2))) "
-    "AS keys),\n";
-
-#define GROUPS(branch) "SELECT kind, people, n, m, keys FROM " branch
-
-/* Collecting persons in arrays and counting them once is much faster than merging sets. */
-static const char report_sql[] =
-    "totals AS (SELECT key.1 AS list, key.2 AS item, key.3 AS k,\n"
-    "  arrayUniq(groupArrayMergeIf(people, kind IN ('views', 'origin', 'title'))) AS visitors,\n"
-    "  sumIf(n, kind IN ('views', 'origin', 'title')) AS amount, "
-    "sumIf(n, kind = 'starts') AS session_count,\n"
-    "  arrayUniq(groupArrayMergeIf(people, kind IN ('views', 'others'))) AS person_count, "
-    "sum(m) AS event_count\n"
-    "  FROM (" GROUPS("by_slot") " UNION ALL " GROUPS("by_title") "\n"
-    "    UNION ALL " GROUPS("by_session") " UNION ALL " GROUPS("blanks") ")\n"
-    "  ARRAY JOIN keys AS key WHERE list IN ('current', 'previous') OR (list != '' AND item != '') "
-    "GROUP BY list, item, k)\n"
-    "SELECT list, if(k = 0, item, start_of(k - 1, if(list = 'current', first_day, earlier_day))) "
-    "AS value,\n"
-    "  visitors, amount, session_count, person_count, event_count,\n"
-    "  if(list = 'previous', earlier_day, first_day) AS first_date, "
-    "if(list = 'previous', first_day - 1, last_day) AS last_date,\n"
-    "  if(list = 'previous' AND cut < since, formatDateTime(cut, '%F %T', zone), NULL) "
-    "AS counted_until\n"
-    "FROM totals ORDER BY list, k, visitors DESC, amount DESC, item LIMIT wanted BY list, k";
-// clang-format on
+enum {
+    FILTER_PAGE,
+    FILTER_REFERRER,
+    FILTER_EVENT = sizeof filter_names / sizeof *filter_names - 1,
+    FILTER_COUNT
+};
 
 /* A filter that is not given keeps a null pointer. */
 static int read_filters(struct call *call, struct slice *values, struct err *e)
@@ -147,73 +57,97 @@ static int read_filters(struct call *call, struct slice *values, struct err *e)
     return 0;
 }
 
-/* Defines kept_marks and returns true, if an origin is filtered. */
-static bool put_kept_marks(struct buf *sql, const struct slice *filters)
+static void put_first_equals(struct buf *sql, const char *first, struct slice value)
 {
-    bool filtered = false;
+    struct buf subject = {0};
 
-    for (size_t i = FILTER_PAGE + 1; i < FILTER_EVENT; i++) {
-        if (filters[i].ptr != NULL) {
-            buf_printf(sql, "%s AND origin_part(parts_of(visit.3), %zu) = ",
-                       filtered ? "" : kept_marks_sql, i);
-            statement_put_string(sql, filters[i]);
-            filtered = true;
+    sql_expand(&subject, first, &derived_from_json);
+    analysis_put_equals(sql, buf_slice(&subject), value);
+    sql->failed |= subject.failed;
+    buf_free(&subject);
+}
+
+/* A referrer is a name from the list, or a host. */
+static void put_origin_filters(struct buf *sql, const struct slice *filters)
+{
+    static const char *const firsts[] = {"", ORIGINS(FILTERED)};
+
+    for (size_t i = FILTER_REFERRER; i < FILTER_EVENT; i++) {
+        if (filters[i].ptr == NULL) {
+            continue;
         }
-    }
-    buf_put_cstr(sql, filtered ? ") AS kept_marks,\n" : "");
-    return filtered;
-}
-
-static void put_title(struct buf *sql, char kind, struct slice text, const char *name)
-{
-    if (text.ptr != NULL) {
-        buf_printf(sql, "concat('%c', ", kind);
-        statement_put_string(sql, text);
-        buf_printf(sql, ") AS %s,\n", name);
+        buf_put_cstr(sql, " AND (");
+        put_first_equals(sql, firsts[i], filters[i]);
+        if (i == FILTER_REFERRER) {
+            buf_put_cstr(sql, " OR ");
+            put_first_equals(sql, FIRST_OF("origin"), filters[i]);
+        }
+        buf_put_char(sql, ')');
     }
 }
 
-/* `tracked` has the rows of the persons who pass the filters, with the number of views that pass as
- * `counted`. A title is `listed` unless it is of a view that does not pass. */
-static void put_tracked(struct buf *sql, const struct slice *filters)
-{
-    bool by_page = filters[FILTER_PAGE].ptr != NULL, by_event = filters[FILTER_EVENT].ptr != NULL;
-    bool by_origin = put_kept_marks(sql, filters), by_view = by_origin || by_page;
+struct conditions {
+    struct buf origins, page, name;
+};
 
-    put_title(sql, 'p', filters[FILTER_PAGE], "kept_page");
-    put_title(sql, 'e', filters[FILTER_EVENT], "kept_event");
-    buf_printf(sql, "%s%s AS listed,\n", by_view ? "startsWith(title, 'e') OR counted > 0" : "true",
-               by_page ? " AND title = kept_page" : "");
-    buf_printf(sql,
-               "marked AS (SELECT " ROW ",\n  %s%s AS counted FROM seen),\n"
-               "tracked AS (SELECT " ROW ", counted FROM marked",
-               by_page ? "countEqual(titles, kept_page)" : "views", by_origin ? MARK_IS_KEPT : "");
-    if (by_view || by_event) {
-        buf_printf(sql,
-                   " WHERE person IN (SELECT arrayJoin((SELECT groupArray(person)\n"
-                   "  FROM (SELECT person FROM marked GROUP BY person HAVING %s AND %s))))",
-                   by_view ? "max(counted) > 0" : "true",
-                   by_event ? "max(has(titles, kept_event))" : "true");
-    }
-    buf_put_cstr(sql, "),\n");
+static int write_statements(struct call *call, const struct conditions *c, struct err *e)
+{
+    struct query_report *report = &((struct analysis *)call->state)->report;
+    bool by_page = c->page.len != 0, by_view = by_page || c->origins.len != 0;
+    bool by_event = c->name.len != 0;
+    const struct sql_value *filters =
+        SQL_VALUES({"rows", .sql = "seen"}, {"origin filters", .text = &c->origins},
+                   {"page is kept", .text = &c->page}, {"name is kept", .text = &c->name});
+    struct buf kept = {0};
+
+    sql_expand(&kept, by_view ? "{{kept sessions}}" : "",
+               &(struct sql_scope){traffic_sql, filters, &derived_from_json});
+    const struct sql_value *values = SQL_VALUES(
+        filters[2], filters[3], {"session filter", .text = &kept},
+        {"event filter", .sql = by_event ? "{{kept senders}}" : ""},
+        {"views of a part",
+         .sql = by_page ? "arrayCount(page -> {{page is kept}}, pages)" : "length(offsets)"},
+        {"and the page is kept", .sql = by_page ? " AND {{page is kept}}" : ""},
+        {"if the session is kept", .sql = c->origins.len != 0 ? "{{in a kept session}}" : ""},
+        {"and a session is kept", .sql = by_view ? "{{with a kept session}}" : ""},
+        {"and the event was sent", .sql = by_event ? "{{with the kept event}}" : ""},
+        {"first origins", .sql = ORIGINS(FIRST_VALUE)},
+        {"origin names", .sql = ORIGINS(VALUE_NAME)},
+        {"list entries", .sql = ORIGINS(LIST_ROW) "('', '', 0)"});
+    int r = analysis_write(call, traffic_sql, "{{traffic}}", values, &report->on_parts, e);
+
+    r = r != 0 ? r
+               : analysis_write(call, traffic_sql, "parts AS ({{event parts}}),\n{{traffic}}",
+                                values, &report->on_events, e);
+    report->matches = SLICE("length(offsets)");
+    buf_free(&kept);
+    return r;
 }
 
 static int query_traffic(struct call *call, struct err *e)
 {
     struct slice filters[FILTER_COUNT] = {{0}};
+    struct conditions c = {0};
     int r = read_filters(call, filters, e);
 
-    r = r != 0 ? r : analysis_put_intervals(call, INTERVALS_MAX, e);
+    r = r != 0 ? r : analysis_begin(call, INTERVALS_MAX, 2, e);
     if (r != 0) {
         return r;
     }
-    buf_put_cstr(&call->scratch, periods_sql);
-    buf_put_cstr(&call->scratch, ACTIVITY_SQL);
-    buf_put_cstr(&call->scratch, seen_sql);
-    put_tracked(&call->scratch, filters);
-    buf_put_cstr(&call->scratch, groups_sql);
-    buf_put_cstr(&call->scratch, report_sql);
-    return analysis_run_on_summaries(call, e);
+    put_origin_filters(&c.origins, filters);
+    if (filters[FILTER_PAGE].ptr != NULL) {
+        analysis_put_equals(&c.page, SLICE("page"), filters[FILTER_PAGE]);
+    }
+    if (filters[FILTER_EVENT].ptr != NULL) {
+        analysis_put_equals(&c.name, SLICE("name"), filters[FILTER_EVENT]);
+    }
+    r = c.origins.failed || c.page.failed || c.name.failed
+            ? err_set(e, ERR_NO_MEMORY, "out of memory for the query")
+            : write_statements(call, &c, e);
+    buf_free(&c.origins);
+    buf_free(&c.page);
+    buf_free(&c.name);
+    return r != 0 ? r : analysis_run(call, e);
 }
 
 static bool next_row(struct json_iter *rows, const char *list, struct slice *row)
@@ -289,8 +223,8 @@ static int send_traffic(struct call *call, struct err *e)
     FIELD(INT, "persons", "Persons with any event"),                 \
     FIELD(INT, "events", "All events, including views")
 #define LIST_FIELD(name, help) FIELD(OBJECTS, name, help, .members = entry)
-#define ORIGIN_FIELD(n, filter, list, property, context) \
-    LIST_FIELD(list, "By the " property " of each session's first view"),
+#define ORIGIN_FIELD(filter, list, column, what) \
+    LIST_FIELD(list, "By the " what " of each session's first view"),
 
 static const struct field point[] = {
     FIELD(TEXT, "start", "The interval's first day, or for an hour its local time"), COUNT_FIELDS,
@@ -301,7 +235,8 @@ static const struct field period[] = {
           "local time", .nullable = true), COUNT_FIELDS,
     FIELD(OBJECTS, "series", "Every interval", .members = point), {0}};
 static const struct field entry[] = {
-    FIELD(TEXT, "value", "Can be passed as a filter"), FIELD(INT, "visitors", "Persons"),
+    FIELD(TEXT, "value", "Can be passed as a filter, also if it was shortened"),
+    FIELD(INT, "visitors", "Persons"),
     FIELD(INT, "count", "Views, or in the list events, events"), {0}};
 
 const struct operation traffic_operations[] = {
@@ -312,7 +247,7 @@ const struct operation traffic_operations[] = {
      .input = FIELDS(PERIOD_FIELDS, INTERVAL_FIELD,
                      FIELD(OBJECT, "filters", "A value for any of " FILTER_NAMES
                            ", exactly as listed: {\"country\":\"DE\"}", .optional = true),
-                     TOP_FIELD("Maximum rows of each list")),
+                     TOP_FIELD("Maximum rows of each list"), EXACT_FIELD),
      .output = FIELDS(FIELD(OBJECT, "current", "The period", .members = period),
                       FIELD(OBJECT, "previous", "As many days before it", .members = period),
                       LIST_FIELD("pages", "By path, most visitors first"), ORIGINS(ORIGIN_FIELD)

@@ -99,6 +99,11 @@ const footnote = (project, { sql, delivery: { pending, quarantined = 0, error } 
     quarantined > 0 && `${count(quarantined, 'event')} in quarantine and not included.`),
   link('Open as SQL', withParams(`query/${project}`, { sql })));
 
+/** @param {Json} result @param {Update} update */
+const sampleNote = ({ sample_share: share }, update) => share < 1 && div('footnote',
+  div('muted', `Estimated from a sample of ${Number((100 * share).toPrecision(3))}% of persons.`),
+  button('Count exactly', () => update({ exact: '1' })));
+
 /**
  * A page that shows the result of one operation for the parameters in the URL.
  * @param {AbortSignal} signal @param {string} project
@@ -130,19 +135,20 @@ export function analysis(signal, project, page) {
     running = new AbortController();
     const current = AbortSignal.any([signal, running.signal]);
     const params = routeParams();
-    const body = JSON.stringify(page.request(params));
+    const body = JSON.stringify({ ...page.request(params), exact: params.has('exact') || undefined });
     output.ariaBusy = String(!fresh);
     try {
       const result = !fresh && latest?.body === body ? latest.result
         : await api(`${projectPath(project)}/${page.operation}`, { method: 'POST', body, signal: current });
       if (current.aborted) return;
       latest = { body, result };
-      redraw(output, page.render(result, params, update), footnote(project, result));
+      redraw(output, sampleNote(result, update), page.render(result, params, update), footnote(project, result));
       // Analyses are too costly to repeat, except while a project waits for its first event.
       if (!result.delivery.last_success) timer = setTimeout(() => signal.aborted || load(true), WAITING_REFRESH_MS);
     } catch (error) {
       if (current.aborted) return;
-      replace(output, failure(error, () => load(true)));
+      replace(output, failure(error, () => load(true)),
+        params.has('exact') && button('Allow a sample', () => update({ exact: '' })));
     }
     output.ariaBusy = null;
   }

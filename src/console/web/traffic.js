@@ -35,8 +35,18 @@ const HINTS = {
   countries: 'Countries need enrichment: `tallyman project set ID --enrich`.',
 };
 
+/** @param {string} path */
+function decoded(path) {
+  try {
+    return decodeURI(path).replace(/\p{C}/gu, encodeURIComponent);
+  } catch {
+    return path;
+  }
+}
+
 /** @param {string} filter @param {string} value */
 function valueLabel(filter, value) {
+  if (filter === 'page') return decoded(value);
   if (filter === 'referrer' && value === '$direct') return 'Direct or unknown';
   return filter === 'country' && /^[A-Z]{2}$/.test(value) ? REGIONS.of(value) : value;
 }

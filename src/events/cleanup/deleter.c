@@ -164,8 +164,8 @@ static int delete_from(struct job *job, const struct deletion *deletion, const c
     struct script *s = job->clickhouse;
     struct buf condition;
 
-    /* A backfill may have read rows before they were deleted from events_v2. */
-    if (strcmp(table, QUERY_TABLE) == 0 &&
+    /* A copy may have read rows before they were deleted from its source. */
+    if ((strcmp(table, QUERY_TABLE) == 0 || strcmp(table, SESSIONS_TABLE) == 0) &&
         !query_table_wait_for_copy(s->target->query_table, s->cancel)) {
         return JOB_AGAIN;
     }

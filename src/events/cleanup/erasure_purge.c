@@ -10,7 +10,7 @@
 #include "events/guard/guard.h"
 #include "events/guard/parts.h"
 #include "events/mutations/mutation_row.h"
-#include "events/schema/activity_schema.h"
+#include "events/query_table/session_table.h"
 #include "events/schema/persons_schema.h"
 #include "os/file.h"
 #include "os/os.h"
@@ -66,7 +66,7 @@ static int merge(struct script *s, const char *table, struct err *e)
 {
     s->timeout_ms = SCRIPT_SLOW_MS;
     script_run(s,
-               "OPTIMIZE TABLE " EVENTS_DATABASE ".%s FINAL" DISCARD_SUMMARIES
+               "OPTIMIZE TABLE " EVENTS_DATABASE ".%s FINAL"
                " SETTINGS optimize_throw_if_noop = 1, optimize_skip_merged_partitions = 0%s",
                table, s->replicated ? ", alter_sync = 2" : "");
     s->timeout_ms = 0;
@@ -84,9 +84,12 @@ int erasure_purge_rows(struct job *job, struct erasure_purge *p, const struct us
     struct search search = {job->clickhouse, x, p->began_ms};
     buf_put_cstr(&condition, "project = ");
     statement_put_string(&condition, slice_cstr(x->project_name));
+    size_t project_only = condition.len;
     buf_put_cstr(&condition, " AND " HAS_CONTENT);
     int r =
         deleter_run(job, &(struct deletion){tables, &condition, find_hidden, .ctx = &search}, e);
+    condition.len = project_only;
+    r = r != 0 ? r : session_table_repair(job, &condition, false, e);
     buf_free(&condition);
     r = r != 0 ? r : merge(job->clickhouse, PERSONS_TABLE, e);
     return r != 0 ? r : merge(job->clickhouse, PERSON_IDS_TABLE, e);
@@ -191,7 +194,8 @@ static int await_external(struct script *s, struct erasure_purge *p, struct err 
         &s->sql, slice_cstr(s->target->database != NULL ? s->target->database : EVENTS_DATABASE));
     buf_printf(&s->sql,
                " AND table IN ('" EVENTS_TABLE "', '" QUERY_TABLE "', '" PERSONS_TABLE
-               "', '" PERSON_IDS_TABLE "') AND toUnixTimestamp(remove_time) <= %lld",
+               "', '" PERSON_IDS_TABLE "', '" SESSIONS_TABLE
+               "') AND toUnixTimestamp(remove_time) <= %lld",
                (long long)p->replaced_s);
     (void)script_send(s);
     return script_column(s, "n") != 0 ? JOB_AGAIN : script_error(s, "system.parts: ", e);

@@ -8,6 +8,7 @@
 #include "base/problem.h"
 #include "events/cleanup/cleanup.h"
 #include "events/cleanup/deleter.h"
+#include "events/query_table/session_table.h"
 #include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "store/projects/control.h"
@@ -59,6 +60,7 @@ static int delete_expired(struct job *job, struct err *e)
         buf_put_cstr(&condition, "is_deleted = 0 AND ");
         buf_put_slice(&condition, buf_slice(&expired));
         r = deleter_run(job, &(struct deletion){tables, &condition, .recurring = true}, e);
+        r = r != 0 ? r : session_table_repair(job, &expired, true, e);
         r = r != 0 ? r : worker_commit(job->worker, finish_job, &expired, e);
     }
     buf_free(&expired);

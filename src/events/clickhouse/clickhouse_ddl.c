@@ -45,6 +45,8 @@ static const struct object {
     PERSON_VIEWS(VIEW)
     {"VIEW", PROPERTY_DATABASE, "events", PROPERTY_EVENTS, WITH_COLUMNS},
     {"VIEW", PROPERTY_DATABASE, "person_events", PROPERTY_PERSON_EVENTS, WITH_COLUMNS},
+    {"TABLE", EVENTS_DATABASE, SESSIONS_TABLE, " {{session table}}", NEVER},
+    {"VIEW", PROPERTY_DATABASE, SESSION_PARTS_VIEW, " AS {{stored parts}}", NEVER},
     // clang-format on
 };
 #define OBJECTS_END (objects + sizeof objects / sizeof *objects)
@@ -92,9 +94,19 @@ void clickhouse_put_ddl(struct buf *out, const char *database, const char *clust
         buf_put_cstr(&sql, " ON CLUSTER ");
         statement_put_string(&sql, slice_cstr(cluster));
         if (is_table(o)) {
-            put_replicated(&sql, o, database, cluster);
+            struct buf definition = {0};
+            struct object table = *o;
+
+            derived_put_line(&definition, o->definition, false);
+            buf_put_char(&definition, '\0');
+            table.definition = definition.ptr;
+            sql.failed |= definition.failed;
+            if (!definition.failed) {
+                put_replicated(&sql, &table, database, cluster);
+            }
+            buf_free(&definition);
         } else {
-            buf_put_cstr(&sql, o->definition);
+            derived_put_line(&sql, o->definition, false);
         }
         buf_put_cstr(&sql, ";\n");
     }
@@ -119,6 +131,16 @@ static bool all_exist(struct script *s, enum occasion occasion)
     return script_send(s) && script_column(s, "n") == wanted;
 }
 
+void clickhouse_renew_sessions(struct script *s)
+{
+    script_run(s, "SELECT toString(count()) AS value FROM system.tables WHERE database = 'q' AND "
+                  "name = 'sessions' AND position(as_select, 'session_key') = 0");
+    if (script_number(s) != 0) {
+        derived_put_line(&s->sql, "CREATE OR REPLACE VIEW q.sessions AS {{sessions}}", false);
+        (void)(script_send(s) || script_allow(s, CODE_ACCESS_DENIED));
+    }
+}
+
 bool clickhouse_create_missing(struct script *s, bool columns)
 {
     enum occasion occasion = columns ? WITH_COLUMNS : ALWAYS;
@@ -129,7 +151,7 @@ bool clickhouse_create_missing(struct script *s, bool columns)
     for (const struct object *o = objects; o < OBJECTS_END && !s->failed; o++) {
         if (o->occasion <= occasion && !(s->replicated && is_table(o))) {
             put_create(&s->sql, o);
-            buf_put_cstr(&s->sql, o->definition);
+            derived_put_line(&s->sql, o->definition, false);
             (void)(script_send(s) || script_allow(s, CODE_ACCESS_DENIED) ||
                    script_allow(s, CODE_UNKNOWN_TABLE) || script_allow(s, CODE_UNKNOWN_DATABASE));
         }

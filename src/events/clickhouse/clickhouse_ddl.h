@@ -13,5 +13,7 @@ void clickhouse_put_ddl(struct buf *out, const char *database, const char *clust
  * True if all exist. The script does not fail where they are left to an operator: if a statement is
  * denied, or a replicated table is missing. */
 bool clickhouse_create_missing(struct script *s, bool columns);
+/* Replaces the view `sessions` of an earlier release, if the user may. */
+void clickhouse_renew_sessions(struct script *s);
 
 #endif

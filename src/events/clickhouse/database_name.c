@@ -8,7 +8,7 @@
 
 #define VIEW_NAME(name, select) name,
 const char *const view_names[] = {"events", "raw_events", PERSON_VIEWS(VIEW_NAME) NULL};
-const char *const property_view_names[] = {"events", "person_events", SESSION_PARTS, NULL};
+const char *const property_view_names[] = {"events", "person_events", SESSION_PARTS_VIEW, NULL};
 
 bool database_is_valid(const char *database)
 {
@@ -63,7 +63,7 @@ static bool names_database(const struct sql_token *before, struct sql_reader aft
         return is(&dot, ".") || sql_is_word(before, "EXISTS");
     }
     return (sql_is_word(before, "FROM") || sql_is_word(before, "JOIN")) && is(&dot, ".") &&
-           (is_view(&table) || is_name(&table, SESSION_PARTS));
+           (is_view(&table) || is_name(&table, SESSION_PARTS_VIEW));
 }
 
 /* What follows the database's own name in place of this token, or NULL if it names none of ours. */

@@ -15,7 +15,6 @@
 /* The views that projects query. Ends with NULL. */
 extern const char *const view_names[];
 /* Those in PROPERTY_DATABASE, which the query table's job creates. */
-#define SESSION_PARTS "session_parts"
 extern const char *const property_view_names[];
 
 bool database_is_valid(const char *database);

@@ -19,14 +19,13 @@
 
 #include "base/buf.h"
 #include "base/log.h"
-#include "events/engine/activity.h"
 #include "events/engine/code.h"
 #include "events/engine/files.h"
 #include "events/engine/run.h"
 #include "events/schema/views.h"
 #include "os/os.h"
 
-#define VIEW_VERSION "tallyman view 3"
+#define VIEW_VERSION "tallyman view 4"
 
 static const char *const tables[] = {
     "CREATE DATABASE IF NOT EXISTS " EVENTS_DATABASE " ENGINE = Atomic",
@@ -55,8 +54,8 @@ static const struct view views[] = {
     VIEW("persons", PERSONS_VIEW_LIST, PERSONS_TABLE),
     VIEW("person_distinct_ids", PERSON_IDS_VIEW_LIST, PERSON_IDS_TABLE),
     VERSIONED("q", "person_events", EMBEDDED_PERSON_EVENTS("q", "")),
-    VERSIONED("q", "sessions", EMBEDDED_DERIVED("sessions", SESSIONS_FROM_JSON)),
-    VERSIONED("q", "groups", EMBEDDED_DERIVED("groups", GROUPS_SELECT)),
+    VERSIONED("q", "sessions", EMBEDDED_DERIVED("sessions", "{{sessions}}")),
+    VERSIONED("q", "groups", EMBEDDED_DERIVED("groups", "{{groups}}")),
 };
 
 static const struct view property_views[] = {
@@ -113,16 +112,21 @@ static void add_event_id_index(struct engine *engine)
 
 static int make_views(struct engine *engine, const struct view *list, size_t count, struct err *e)
 {
-    struct buf comment = {0};
+    struct buf comment = {0}, create = {0};
     int r = 0;
 
     for (size_t i = 0; r == 0 && i < count; i++) {
         buf_clear(&comment);
         r = boot_statement(engine, list[i].read_version, &comment, e);
         if (r == 0 && !slice_eq(buf_slice(&comment), SLICE(VIEW_VERSION "\n"))) {
-            r = boot_statement(engine, list[i].create, NULL, e);
+            buf_clear(&create);
+            derived_put_line(&create, list[i].create, true);
+            buf_put_char(&create, '\0');
+            r = create.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a view")
+                              : boot_statement(engine, create.ptr, NULL, e);
         }
     }
+    buf_free(&create);
     buf_free(&comment);
     return r;
 }
@@ -168,7 +172,6 @@ static int make_tables(struct engine *engine, struct err *e)
     }
     if (r == 0) {
         add_property_columns(engine);
-        activity_start(&engine->base);
     }
     return r;
 }
@@ -244,7 +247,7 @@ static const struct {
     {"SELECT count() FROM " EVENTS_DATABASE "." QUERY_TABLE "_feed", NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." PERSONS_TABLE, NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." PERSON_IDS_TABLE, NULL},
-    {"SELECT count() FROM " ACTIVITY_TABLE, NULL},
+    {"SELECT count() FROM " EVENTS_DATABASE "." SESSIONS_TABLE, NULL},
     {"SELECT * FROM merge('" EVENTS_DATABASE "', '.*') LIMIT 1", NULL},
     {"SELECT * FROM mergeTreeIndex('" EVENTS_DATABASE "', '" EVENTS_TABLE "') LIMIT 1", NULL},
     {"SELECT * FROM mergeTreeProjection('" EVENTS_DATABASE "', '" EVENTS_TABLE "', 'x') LIMIT 1",

@@ -22,7 +22,6 @@ int budget_fit(struct budget *b, struct machine machine, struct err *e)
         b->memory_bytes = clamp(SMALL_ENGINE_BYTES, all / 2, all / 4 * 3);
     }
     b->kept_bytes = clamp(SMALL_KEPT_BYTES, b->memory_bytes / 4, b->memory_bytes / 2);
-    b->summary_bytes = b->kept_bytes / 4;
     uint64_t shared = b->memory_bytes - b->kept_bytes;
     if (b->query_bytes == 0) {
         b->query_bytes = clamp(SMALL_QUERY_BYTES, shared / BUDGET_QUERIES_MAX, shared / 2);

@@ -19,9 +19,8 @@ struct budget {
     uint64_t query_bytes;  /* of one project query */
     uint64_t threads;      /* of one query */
 
-    uint64_t kept_bytes;    /* what project queries leave */
-    uint64_t summary_bytes; /* the part of it for the traffic summaries */
-    unsigned queries;       /* how many project queries run at once */
+    uint64_t kept_bytes; /* what project queries leave */
+    unsigned queries;    /* how many project queries run at once */
     unsigned project_queries;
     unsigned merge_threads;
 };

@@ -78,7 +78,8 @@ static const char config_xml[] =
     "<profile>default</profile><quota>default</quota>"
 
 /* The tables that views read. Each has a column `project`. */
-#define VIEWER_TABLES(X) X(EVENTS_TABLE) X(QUERY_TABLE) X(PERSONS_TABLE) X(PERSON_IDS_TABLE)
+#define VIEWER_TABLES(X) \
+    X(EVENTS_TABLE) X(QUERY_TABLE) X(SESSIONS_TABLE) X(PERSONS_TABLE) X(PERSON_IDS_TABLE)
 
 #define GRANT(table)   "<query>GRANT SELECT ON " EVENTS_DATABASE "." table "</query>"
 #define FILTER(table)  "<" table "><filter>project = getSetting('log_comment')</filter></" table ">"
@@ -92,9 +93,11 @@ static const char config_xml[] =
 // clang-format on
 #define GRANT_VIEW(view)      "<query>GRANT SELECT ON q." view "</query>"
 #define GRANT_REWRITTEN(view) "<query>GRANT SELECT ON " PROPERTY_DATABASE "." view "</query>"
-#define VIEW_GRANTS   \
-    VIEWS(GRANT_VIEW) \
-    GRANT_REWRITTEN("events") GRANT_REWRITTEN("person_events") GRANT_REWRITTEN(TIMELINE_NAME)
+#define VIEW_GRANTS                  \
+    VIEWS(GRANT_VIEW)                \
+    GRANT_REWRITTEN("events")        \
+    GRANT_REWRITTEN("person_events") \
+    GRANT_REWRITTEN(TIMELINE_NAME) GRANT_REWRITTEN(SESSION_PARTS_VIEW)
 
 static const char users_xml[] =
     "<clickhouse>\n"

@@ -10,7 +10,6 @@
 
 #include "events/engine/code.h"
 #include "events/engine/engine_protocol.h"
-#include "events/schema/activity_schema.h"
 #include "http/http.h"
 
 void query_fail(struct query_error *e, unsigned code, const char *fmt, ...)
@@ -118,23 +117,6 @@ static bool take_limit(struct slice text, uint64_t standard, uint64_t *out, stru
     return true;
 }
 
-static bool take_days(struct query *q, struct slice value, struct query_error *e)
-{
-    const char *dash = value.len != 0 ? memchr(value.ptr, '-', value.len) : NULL;
-    size_t n = dash != NULL ? (size_t)(dash - value.ptr) : 0;
-    uint64_t first = 0, last = 0;
-
-    if (dash == NULL || !take_limit(slice_of(value.ptr, n), 0, &first, e) ||
-        !take_limit(slice_from(value, n + 1), 0, &last, e) || first > last ||
-        last > ACTIVITY_DAY_MAX) {
-        query_fail(e, CODE_BAD_ARGUMENTS, ACTIVITY_DAYS_PARAMETER " is not a range of days");
-        return false;
-    }
-    q->first_day = (unsigned)first;
-    q->last_day = (unsigned)last;
-    return true;
-}
-
 static bool take_pair(struct query *q, struct slice name, struct slice value, struct query_error *e)
 {
     if (slice_eq(name, SLICE("query"))) {
@@ -145,8 +127,6 @@ static bool take_pair(struct query *q, struct slice name, struct slice value, st
         q->format = value;
     } else if (slice_eq(name, SLICE("query_id"))) {
         q->id = value;
-    } else if (slice_eq(name, SLICE(ACTIVITY_DAYS_PARAMETER))) {
-        return take_days(q, value, e);
     } else if (slice_starts(name, SLICE("param_"))) {
         return take_param(q, slice_from(name, 6), value, e);
     } else if (slice_eq(name, SLICE("compress")) || slice_eq(name, SLICE("decompress"))) {

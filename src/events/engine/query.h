@@ -45,10 +45,9 @@ struct query {
     uint64_t rows_max;
     uint64_t bytes_max;
     uint64_t spill_bytes;
-    unsigned first_day, last_day; /* of ACTIVITY_DAYS_PARAMETER; 0 without it */
-    struct slice user;            /* the distinct_id that TIMELINE_VIEW shows (views.h) */
-    struct slice zone;            /* session_timezone; empty: UTC */
-    bool strict;                  /* the query's conditions must not reach an index (views.h) */
+    struct slice user; /* the distinct_id that TIMELINE_VIEW shows (views.h) */
+    struct slice zone; /* session_timezone; empty: UTC */
+    bool strict;       /* the query's conditions must not reach an index (views.h) */
 };
 
 /* Takes the URL's parameters. false with *e: malformed, too many, or one that this front has not

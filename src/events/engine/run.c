@@ -21,7 +21,6 @@
 
 #include "base/buf.h"
 #include "base/ensure.h"
-#include "events/engine/activity.h"
 #include "events/engine/code.h"
 #include "events/engine/engine_protocol.h"
 #include "events/engine/gate.h"
@@ -171,9 +170,7 @@ static void put_resources(struct buf *set, const struct query *q)
     }
 }
 
-/* `more` is "" or further settings. */
-static bool set_project(struct library_conn *c, const struct query *q, const char *more,
-                        struct query_error *e)
+static bool set_project(struct library_conn *c, const struct query *q, struct query_error *e)
 {
     struct buf set = {0};
     bool ok;
@@ -202,22 +199,16 @@ static bool set_project(struct library_conn *c, const struct query *q, const cha
                (unsigned long long)q->rows_max, (unsigned long long)q->bytes_max);
     put_resources(&set, q);
     buf_put_cstr(&set, project_settings);
-    buf_put_cstr(&set, more);
+    buf_put_cstr(&set, restrictions);
     ok = run_command(c, &set, e);
     buf_free(&set);
     return ok;
 }
 
-static bool restrict_to_project(struct library_conn *c, const struct query *q,
-                                struct query_error *e)
-{
-    return set_project(c, q, restrictions, e) && run_command_text(c, "SET ROLE NONE", e) &&
-           run_command_text(c, "USE q", e) && look(c, q, e);
-}
-
 bool run_open_project(struct library_conn *c, const struct query *q, struct query_error *e)
 {
-    bool ok = run_open(c, e) && restrict_to_project(c, q, e);
+    bool ok = run_open(c, e) && set_project(c, q, e) && run_command_text(c, "SET ROLE NONE", e) &&
+              run_command_text(c, "USE q", e) && look(c, q, e);
 
     if (!ok) {
         library_close(c);
@@ -399,39 +390,6 @@ static uint64_t time_left_ms(const struct query *q, uint64_t start_ns)
     return spent_ms < q->time_ms ? q->time_ms - spent_ms : 1;
 }
 
-/* Runs a traffic report on summaries. True if *out is then the outcome to report. */
-static bool run_summarized(const struct query *q, struct slice sql, struct run_result *out)
-{
-    enum { TIMEOUT_EXCEEDED = 159 };
-    uint64_t start_ns = os_clock_mono_ns();
-    struct query attempt = *q;
-    struct library_conn c = {0};
-    struct buf rewritten = {0};
-    bool wanted = q->last_day != 0 && activity_rewrite(sql, &rewritten);
-    bool stands = wanted && run_open(&c, &out->error) && set_project(&c, q, "", &out->error) &&
-                  run_command_text(&c, "USE q", &out->error) && activity_attach(&c, q);
-
-    attempt.time_ms = time_left_ms(q, start_ns);
-    stands = stands && restrict_to_project(&c, &attempt, &out->error) &&
-             run_restricted(&c, &attempt, buf_slice(&rewritten), NULL, out) &&
-             !needs_strict_run(out->error.code);
-    library_close(&c);
-    buf_free(&rewritten);
-    /* ClickHouse's own message would give the remaining time as the limit. */
-    if (stands ? out->error.code == TIMEOUT_EXCEEDED : wanted && time_left_ms(q, start_ns) == 1) {
-        query_fail(&out->error, TIMEOUT_EXCEEDED,
-                   "The report took more than %llu ms. A retry can be faster, because the days "
-                   "summarized so far are kept. (TIMEOUT_EXCEEDED)",
-                   (unsigned long long)q->time_ms);
-        return true;
-    }
-    if (!stands) {
-        library_answer_free(&out->answer);
-        out->error = (struct query_error){0};
-    }
-    return stands;
-}
-
 /* All attempts share the query's time limit. */
 static void run_project(const struct query *q, struct run_result *out)
 {
@@ -440,11 +398,10 @@ static void run_project(const struct query *q, struct run_result *out)
     struct retry retry = {.strict = q->strict};
     struct buf sql = {0};
 
-    if (!run_join(q, &sql, &out->error) || run_summarized(q, buf_slice(&sql), out)) {
+    if (!run_join(q, &sql, &out->error)) {
         buf_free(&sql);
         return;
     }
-    attempt.time_ms = time_left_ms(q, start_ns);
     rewrite_describe(&sql);
     for (;;) {
         enum outcome outcome =

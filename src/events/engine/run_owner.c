@@ -6,7 +6,6 @@
  * statement that wrote rows the table's directory is synced here, and only then is it answered.
  * part_sync.h does the same for merged parts.
  * Before the answer the outcome is unknown to the client, who sends the same rows again. */
-#include "events/engine/activity.h"
 #include "events/engine/code.h"
 #include "events/engine/property_columns.h"
 #include "events/engine/run_internal.h"
@@ -78,7 +77,6 @@ static void run_statement(struct library_conn *c, struct query *q, struct run_re
         library_run(c, buf_slice(&joined), q->format, &params, &out->answer);
         if (changes) {
             property_change_end();
-            activity_note_change(c, buf_slice(&joined));
         }
         (void)run_failed(&out->answer, &out->error);
     }

@@ -6,6 +6,7 @@
 #include "base/log.h"
 #include "events/guard/guard_internal.h"
 #include "events/guard/part_check.h"
+#include "events/query_table/session_table.h"
 #include "os/os.h"
 #include "store/projects/project_deletion.h"
 #include "store/queue/suppression.h"
@@ -100,6 +101,10 @@ static int refill(struct guard *g, struct script *s, enum engine_table table, st
     const char *name = engine_table_names[table];
     int r = 0;
 
+    if (table == ENGINE_SESSIONS) {
+        session_table_clear(s);
+        return result_of(s, e);
+    }
     if (table == ENGINE_QUERY_TABLE) {
         r = query_table_rebuild(g->target->query_table, e);
         return r == ERR_CONFLICT ? 0 : r; /* it is off, and emptied */

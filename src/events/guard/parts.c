@@ -12,7 +12,7 @@
 #define DIGITS "0123456789"
 
 const char *const engine_table_names[ENGINE_TABLES] = {EVENTS_TABLE, QUERY_TABLE, PERSONS_TABLE,
-                                                       PERSON_IDS_TABLE};
+                                                       PERSON_IDS_TABLE, SESSIONS_TABLE};
 
 void parts_add(struct buf *list, const struct part *p)
 {

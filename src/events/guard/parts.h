@@ -12,7 +12,14 @@
 #include "os/file.h"
 
 /* Only the first holds data that exists nowhere else. */
-enum engine_table { ENGINE_EVENTS, ENGINE_QUERY_TABLE, ENGINE_PERSONS, ENGINE_IDS, ENGINE_TABLES };
+enum engine_table {
+    ENGINE_EVENTS,
+    ENGINE_QUERY_TABLE,
+    ENGINE_PERSONS,
+    ENGINE_IDS,
+    ENGINE_SESSIONS,
+    ENGINE_TABLES
+};
 extern const char *const engine_table_names[ENGINE_TABLES];
 
 enum part_state { PART_SOUND, PART_MISSING, PART_DAMAGED };

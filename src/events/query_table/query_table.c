@@ -126,7 +126,7 @@ int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *even
 {
     struct script s = {0};
     uint64_t copied = 0;
-    bool same = false;
+    bool same = false, sessions_differ = false;
     int r = begin_request(t, &s, e);
 
     if (r != 0) {
@@ -139,6 +139,7 @@ int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *even
         for (int attempt = 0; attempt < 2 && !same; attempt++) {
             same = query_table_equal(&s, db, events, &copied);
         }
+        sessions_differ = same && session_table_differs(&s);
         script_unlock(&t->inserts);
     }
     bool columns_differ = ready && same && query_table_columns_differ(&s);
@@ -149,6 +150,9 @@ int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *even
         r = err_set(e, ERR_CONFLICT,
                     "a property column differs from the events' properties; run tallyman "
                     "query-table rebuild");
+    } else if (r == 0 && sessions_differ) {
+        r = err_set(e, ERR_CONFLICT,
+                    "the session table differs from the events; run tallyman query-table rebuild");
     } else if (r == 0 && !same) {
         r = err_set(e, ERR_CONFLICT,
                     "the query table (%" PRIu64 " events) differs from " EVENTS_TABLE " (%" PRIu64

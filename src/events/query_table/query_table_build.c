@@ -6,7 +6,7 @@
 
 #include "events/clickhouse/clickhouse_ddl.h"
 #include "events/query_table/query_table_internal.h"
-#include "events/schema/activity_schema.h"
+#include "events/query_table/session_table.h"
 #include "events/schema/views.h"
 #include "os/os.h"
 
@@ -35,7 +35,7 @@ struct progress {
 };
 
 struct catalog {
-    uint64_t table, feed, in_use;
+    uint64_t table, feed, in_use, sessions, sessions_view;
     uint64_t replicated; /* events_v2 is; 2 if its DDL must name a cluster */
     uint64_t origin, now_ms;
     uint64_t bytes; /* of events_v2 */
@@ -46,28 +46,32 @@ static struct catalog read_catalog(struct script *s)
     struct query_table *t = table_of(s);
     struct catalog c = {0};
 
-    script_run(
-        s,
-        "WITH startsWith(engine, 'Replicated') AS replica "
-        "SELECT concat(arrayStringConcat([countIf(name = '" QUERY_TABLE "'), countIf(name = '" FEED
-        "'), countIf(database = 'q' AND position(as_select, '" QUERY_TABLE "') > 0), "
-        "sumIf(2 * replica + startsWith(engine, 'Shared'), name = '" EVENTS_TABLE "'), "
-        "sumIf(cityHash64(if(replica, '', toString(uuid)), '%" PRId64 "'), name = '" EVENTS_TABLE
-        "'), "
-        "toUInt64(" NOW_MS "), sumIf(ifNull(total_bytes, 0), name = '" EVENTS_TABLE
-        "')], ' '), ' ', maxIf(extract(comment, '^" CLUSTER_COMMENT "([[:word:].{}-]{1,100})$'), "
-        "replica AND name = '" QUERY_TABLE
-        "')) AS value FROM system.tables WHERE database IN ('q', '" EVENTS_DATABASE
-        "') AND name IN ('events', '" EVENTS_TABLE "', '" QUERY_TABLE "', '" FEED "')",
-        t->last_restore);
-    const char *cluster =
-        script_numbers(s, (uint64_t *[]){&c.table, &c.feed, &c.in_use, &c.replicated, &c.origin,
-                                         &c.now_ms, &c.bytes, NULL});
+    script_run(s,
+               "WITH startsWith(engine, 'Replicated') AS replica "
+               "SELECT concat(arrayStringConcat([countIf(name = '" SESSIONS_TABLE
+               "'), countIf(name = '" SESSION_PARTS_VIEW "'), countIf(name = '" QUERY_TABLE
+               "'), countIf(name = '" FEED
+               "'), countIf(database = 'q' AND position(as_select, '" QUERY_TABLE "') > 0), "
+               "sumIf(2 * replica + startsWith(engine, 'Shared'), name = '" EVENTS_TABLE "'), "
+               "sumIf(cityHash64(if(replica, '', toString(uuid)), '%" PRId64
+               "'), name = '" EVENTS_TABLE "'), "
+               "toUInt64(" NOW_MS "), sumIf(ifNull(total_bytes, 0), name = '" EVENTS_TABLE
+               "')], ' '), ' ', maxIf(extract(comment, '^" CLUSTER_COMMENT
+               "([[:word:].{}-]{1,100})$'), "
+               "replica AND name = '" QUERY_TABLE
+               "')) AS value FROM system.tables WHERE database IN ('q', '" PROPERTY_DATABASE
+               "', '" EVENTS_DATABASE "') AND name IN ('events', '" EVENTS_TABLE "', '" QUERY_TABLE
+               "', '" FEED "', '" SESSIONS_TABLE "', '" SESSION_PARTS_VIEW "')",
+               t->last_restore);
+    const char *cluster = script_numbers(s, (uint64_t *[]){&c.sessions, &c.sessions_view, &c.table,
+                                                           &c.feed, &c.in_use, &c.replicated,
+                                                           &c.origin, &c.now_ms, &c.bytes, NULL});
     if (cluster == NULL) {
         script_fail(s, "ClickHouse did not list its tables");
         return c;
     }
     t->replicated = c.replicated != 0;
+    t->sessions.exists = c.sessions != 0;
     t->on_cluster[0] = '\0';
     if (cluster[0] != '\0') {
         (void)snprintf(t->on_cluster, sizeof t->on_cluster, " ON CLUSTER '%.100s'", cluster);
@@ -118,20 +122,11 @@ static void save_progress(struct script *s, struct progress *p)
         p->sequence, p->sequence, p->origin, p->phase, p->period, p->audited_ms, p->key, baseline);
 }
 
-/* The embedded engine points the views back at events_v2 whenever it starts. `sessions` reads the
- * property columns only while `events` reads their table, even if a statement here fails. */
+/* The embedded engine points the view back at events_v2 whenever it starts. */
 static void point_view(struct script *s, const char *table)
 {
     if (s->target->embedded) {
-        bool columns = strcmp(table, QUERY_TABLE) == 0;
-
-        if (!columns) {
-            script_run(s, EMBEDDED_DERIVED("sessions", SESSIONS_FROM_JSON));
-        }
-        script_run(s, EMBEDDED_VIEW("events", EVENTS_VIEW_LIST, "%s") DISCARD_SUMMARIES, table);
-        if (columns) {
-            script_run(s, EMBEDDED_DERIVED("sessions", SESSIONS_FROM_COLUMNS));
-        }
+        script_run(s, EMBEDDED_VIEW("events", EVENTS_VIEW_LIST, "%s"), table);
     } else {
         script_run(s, "CREATE OR REPLACE VIEW q.events%s AS " EXTERNAL_ROWS(EVENTS_VIEW_LIST, "%s"),
                    table_of(s)->on_cluster, table);
@@ -142,6 +137,9 @@ void query_table_clear(struct script *s)
 {
     struct catalog c = read_catalog(s);
 
+    if (c.sessions) {
+        session_table_clear(s);
+    }
     if (c.in_use || table_of(s)->on_cluster[0] != '\0') { /* another replica may use it */
         point_view(s, EVENTS_TABLE);
     }
@@ -346,6 +344,12 @@ static int maintain(struct job *job, const struct catalog *c, struct progress *p
     if (!s->failed) {
         query_table_report_current();
         t->state = TABLE_READY;
+    }
+    if (query_table_has_columns(t) && session_table_update(s, c->sessions_view != 0)) {
+        return JOB_AGAIN;
+    }
+    if (s->failed && !s->target->embedded) {
+        query_table_conclude_columns(s);
     }
     return columns_change && !s->failed
                ? job_waits(job, COLUMNS_MS, "property columns are being filled")

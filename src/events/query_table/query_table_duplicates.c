@@ -6,6 +6,7 @@
 
 #include "base/ensure.h"
 #include "events/query_table/query_table_internal.h"
+#include "events/query_table/session_table.h"
 
 #define DUPLICATES                                                                    \
     "SELECT project, uuid FROM %s GROUP BY project, uuid HAVING min(received_at) != " \
@@ -21,6 +22,7 @@ void query_table_hide_duplicates(struct script *s, const char *source, const cha
     if (script_number(s) == 0 || !script_lock(s, &table_of(s)->copying)) {
         return;
     }
+    session_table_clear(s); /* it would not notice these rows, which keep their inserted_at */
     script_run(s,
                "INSERT INTO " BY_TIME " (project, received_at, uuid, revision, event_id, "
                "inserted_at, timestamp, is_deleted) " WITH_WINNERS
@@ -95,5 +97,8 @@ void query_table_insert(struct clickhouse *c, const struct events_insert *insert
                            result);
     }
     t->inserted += insert->count;
+    if (insert->mutations) {
+        t->sessions.changed = true;
+    }
     script_unlock(&t->inserts);
 }

@@ -7,6 +7,7 @@
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/query_table/query_table.h"
 #include "events/schema/property_schema.h"
+#include "store/projects/control.h"
 
 #define BY_TIME      EVENTS_DATABASE "." QUERY_TABLE
 #define COPY_COLUMNS EVENTS_VIEW_COLUMNS ", is_deleted"
@@ -49,6 +50,16 @@ struct column_work {
     uint64_t retry_ns;
 };
 
+struct session_work {
+    atomic_bool exists;
+    atomic_bool suspect, doubted; /* a reader met damage; its plan failed or missed rows */
+    atomic_bool changed;          /* events were corrected or deleted since the last round began */
+    atomic_uint deletions;        /* of rows, counted before each one begins */
+    bool in_round, has_project;
+    char project[PROJECT_NAME_MAX + 1]; /* the round has come this far */
+    uint64_t rows_seen, next_round_ns;  /* of events_v2 when it began */
+};
+
 struct query_table {
     const struct clickhouse_options *target;
     atomic_bool enabled;
@@ -68,6 +79,7 @@ struct query_table {
     _Atomic uint64_t inserted; /* rows, since startup */
     struct baseline baseline;
     struct column_work columns;
+    struct session_work sessions;
     uint64_t bytes_seen, next_look_ns, next_compare_ns;
 
     /* Locks, in the order in which they are taken. Only `inserts` is ever shared. */
@@ -116,5 +128,11 @@ void query_table_check_rights(struct script *s);
  * denied statement turns the columns off instead of failing the script. */
 bool query_table_prepare_columns(struct script *s);
 void query_table_conclude_columns(struct script *s);
+
+/* ---- session_build.c ---- */
+/* One step towards a current session table. True if more steps follow. */
+bool session_table_update(struct script *s, bool has_view);
+/* True if it differs from the query table. Needs the locks `maintenance` and `inserts`. */
+bool session_table_differs(struct script *s);
 
 #endif

@@ -34,6 +34,8 @@
 #define PROPERTY_SUFFIX    "_columns"       /* what that name adds to the views' database */
 #define PROPERTY_KEY_BYTES 100
 
+#define SESSION_PARTS_VIEW "session_parts" /* in that database: the rows of the session table */
+
 #define COLUMN_READY   "+"
 #define COLUMN_FILLING "-"
 #define ALL_PROJECTS   "*"

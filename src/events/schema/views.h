@@ -7,7 +7,7 @@
 
 #include <stdbool.h>
 
-#include "events/schema/derived_views.h"
+#include "events/schema/derived.h"
 #include "events/schema/persons_schema.h"
 #include "events/schema/property_schema.h"
 
@@ -85,13 +85,14 @@
 #define EXTERNAL_EVENTS            EXTERNAL_ROWS(EVENTS_VIEW_LIST, EVENTS_TABLE)
 #define EXTERNAL_RAW_EVENTS        EXTERNAL_ROWS(RAW_EVENTS_VIEW_LIST, EVENTS_TABLE)
 
-/* X(name, select): the views on an external server that follow the tables of persons. */
+/* X(name, select): the views on an external server that follow the tables of persons.
+ * Expand them with derived.h. */
 #define PERSON_VIEWS(X)                                                             \
     X("persons", EXTERNAL_ROWS(PERSONS_VIEW_LIST, PERSONS_TABLE))                   \
     X("person_distinct_ids", EXTERNAL_ROWS(PERSON_IDS_VIEW_LIST, PERSON_IDS_TABLE)) \
     X("person_events", PERSON_EVENTS_SELECT("q.events", "q.person_distinct_ids"))   \
-    X("sessions", SESSIONS_FROM_JSON)                                               \
-    X("groups", GROUPS_SELECT)
+    X("sessions", "{{sessions}}")                                                   \
+    X("groups", "{{groups}}")
 
 /* For the self-tests. Yields 'a', or fails if a filtered row's value stays in the dictionary. */
 // clang-format off

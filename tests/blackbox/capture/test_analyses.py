@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 import pytest
 import sample_visits
 from access_kit import tool_call, unpack
-from both_engines import engines, serving
+from both_engines import EAGER, engines, serving
 from mutation_client import Client
 from sample_visits import ODD, Sample
 
@@ -24,7 +24,8 @@ def send(client, sample):
 
 @pytest.fixture(scope="module", params=engines(slow))
 def client(request):
-    with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", "--slow-query-ms", "0") as server:
+    with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", "--slow-query-ms", "0",
+                 env=EAGER) as server:
         client, other = Client(server), Client(server)
         client.empty, client.recent = Client(server), Client(server)
         server.allow_queries()

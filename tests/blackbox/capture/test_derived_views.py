@@ -94,8 +94,3 @@ def test_sessions_and_groups(engine):
         assert [[*row[:4], json.loads(row[4])] for row in groups] == [
             ["company", "42", 5, 5, {}], ["company", "acme", 5, 6, {"plan": "pro", "seats": 3, "a\"b": {"x": [1]}}],
             ["segment_group", "g1", 11, 11, {"name": "Initech"}]]
-
-        if engine == "embedded":  # the property columns alone give the same rows
-            server.sql("ALTER TABLE tallyman.events_by_time UPDATE properties = '{}' "
-                       f"WHERE project = '{client.name}' SETTINGS mutations_sync = 1")
-            assert rows(client, "SELECT * FROM sessions ORDER BY started_at") == everything

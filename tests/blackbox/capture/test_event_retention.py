@@ -2,9 +2,11 @@
 import json
 
 import pytest
+from both_engines import EAGER
 from capture_world import Far
 from conftest import tallyman, verify
 from mutation_client import TABLE, Client, edit_database
+from session_checks import stored_events
 from waiting import wait_for
 
 BY_TIME = "tallyman.events_by_time"
@@ -14,8 +16,8 @@ DAY_MS = 86_400_000
 class Site:
     """Two projects, each with events named after their age in days: three of 100, and one each of 50, 10 and 0."""
 
-    def __init__(self, make_server, clickhouse=None):
-        self.make_server, self.clickhouse = make_server, clickhouse
+    def __init__(self, make_server, clickhouse=None, env=None):
+        self.make_server, self.clickhouse, self.env = make_server, clickhouse, env
         self.server = make_server("--engine", "off")
         self.shop, self.other = self.clients = [Client(self.server, self.sql) for _ in range(2)]
         self.events = [[client.capture(str(age), distinct_id="ann") for age in (100, 100, 100, 50, 10, 0)]
@@ -32,7 +34,7 @@ class Site:
         if edit:
             edit_database(self.server, edit)
         flags = ["--clickhouse-url", self.clickhouse.url, "--query-table", "on"] if self.clickhouse else []
-        self.server = self.shop.server = self.other.server = self.make_server(*flags, name=name)
+        self.server = self.shop.server = self.other.server = self.make_server(*flags, name=name, env=self.env)
 
     def wait_for_query_table(self):
         wait_for(lambda: self.shop.request("GET", "/api/v1/query-table").json["state"] == "ready")
@@ -59,7 +61,7 @@ class Site:
 
 @pytest.mark.parametrize("external", [False, pytest.param(True, marks=[pytest.mark.integration, pytest.mark.slow])])
 def test_expired_events_are_deleted(make_server, request, external):
-    site = Site(make_server, request.getfixturevalue("clickhouse") if external else None)
+    site = Site(make_server, request.getfixturevalue("clickhouse") if external else None, EAGER)
     shop, (corrected, deleted, plain, *_) = site.shop, site.events
     shop.correct(corrected, {"event": "100", "distinct_id": "bob"})
     shop.delete(deleted)
@@ -72,9 +74,7 @@ def test_expired_events_are_deleted(make_server, request, external):
     site.other.capture("0")  # a rebuild would reset its inserted_at
     site.other.settle()
     mark = site.sql(inserted)
-    summarized = f"SELECT sum(sent) FROM summaries.activity WHERE project = '{shop.name}'"
-    if not external:
-        wait_for(lambda: shop.call("get-traffic", "traffic", 200, {}) and site.sql(summarized) == "5")
+    assert stored_events(shop) == 5
 
     assert shop.call("preview-event-retention", "event-retention/preview?days=30", 200)["events"] == 3
     assert "deletes 3 events received before" in site.cli("set", "--days", "30", check=2).stderr
@@ -86,9 +86,7 @@ def test_expired_events_are_deleted(make_server, request, external):
         assert (site.state(), site.ages()) == ("paused", [0, 10, 50, 100, 100])
     site.wait([0, 10])
     site.wait([0, 0, 10, 50], site.other)
-    if not external:
-        assert site.sql(summarized) == "5"  # a daily deletion must not discard them
-        assert (shop.call("get-traffic", "traffic", 200, {})["current"]["events"], site.sql(summarized)) == (2, "2")
+    assert stored_events(shop) == 2
     assert 0 < shop.call("get-project-limits", "limits", 200)["stored_bytes"] < size / 2
 
     assert [row["uuid"] for row in shop.rows("uuid, is_deleted", TABLE) if row["is_deleted"]] == [deleted]

@@ -9,6 +9,8 @@ from capture_world import Far
 from conftest import SCRATCH, Server, free_port
 from real_clickhouse import RealClickHouse
 
+EAGER = {"TALLYMAN_SESSIONS_EAGER": "1"}  # stores sessions however few events there are
+
 
 def engines(external_tier):
     return ["embedded", pytest.param("external", marks=external_tier)]
@@ -29,10 +31,10 @@ class EngineServer(Server):
 
 
 @contextlib.contextmanager
-def serving(engine, *flags):
+def serving(engine, *flags, env=None):
     with contextlib.ExitStack() as stack:
         path = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(dir=SCRATCH)))
-        server = EngineServer(path / "data", *flags, env=environment())
+        server = EngineServer(path / "data", *flags, env=environment() | (env or {}))
         if engine == "external":
             server.clickhouse = stack.enter_context(RealClickHouse(path / "clickhouse", free_port()))
             server.args += ["--clickhouse-url", server.clickhouse.url, "--clickhouse-readers", "file"]

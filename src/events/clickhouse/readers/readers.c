@@ -211,6 +211,7 @@ static int update_schema(struct setup *s, struct err *e)
     mutex_lock(&access_lock); /* or this could drop a view that another query has just created */
     int r = drop_outdated_views(s, e);
     script_recover(&s->writer);
+    clickhouse_renew_sessions(&s->writer);
     if (r == 0 && !clickhouse_create_missing(&s->writer, false) && s->writer.failed) {
         r = writer_failed(s, "create the views", e);
     }
@@ -331,8 +332,8 @@ int reader_open(struct readers *all, const char *project, struct slice sql,
     if (r != 0) {
         return r;
     }
-    s.reads_sessions =
-        sql.len != 0 && memmem(sql.ptr, sql.len, SESSION_PARTS, strlen(SESSION_PARTS)) != NULL;
+    s.reads_sessions = sql.len != 0 && memmem(sql.ptr, sql.len, SESSION_PARTS_VIEW,
+                                              strlen(SESSION_PARTS_VIEW)) != NULL;
     s.db = store_reader_db(store);
     r = load_account(&s, project, e);
     r = r != 0 ? r : find_project(&s, &id, e);

@@ -1,0 +1,171 @@
+"""The six reports on 100 million events while more arrive, and a start, a backup, an erasure and `verify` at that size.
+
+    python3 -m bench.workloads.large_reports BUILD
+
+The events are generated inside the engine, with only the properties that the reports read.
+scripts/bench lists the settings, and bench/README.md describes the method.
+"""
+
+import contextlib
+import datetime
+import functools
+import os
+import pathlib
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from typing import Any
+
+from bench.peers.engine_server import Server, data_directory, serve
+from bench.workloads import reports
+
+EVENTS = int(os.environ.get("EVENTS", 40_000 if os.environ.get("SMOKE", "0") != "0" else 100_000_000))
+STEPS = os.environ.get("STEPS", "measure operate").split()
+VISITORS = EVENTS * 31 // 1000  # of whom 96% come
+LOAD_STEP = 1_000_000
+SPAN_S = 29 * 86400
+LOGIN = "visitor % 10 = 0"
+DEVICE_ID = "toString(reinterpretAsUUID(sipHash128(visitor)))"
+USER_ID = "concat('user-', toString(visitor))"
+EVENT_COLUMNS = "project, uuid, event_id, received_at, timestamp, type, event, distinct_id, session_id, properties, context"
+COLUMNS = {key: f"_property_{number}" for number, key in enumerate((
+    "$current_url", "$pathname", "$host", "$referrer", "$referring_domain", "$browser", "$os", "$device_type",
+    "$geoip_country_code", "utm_source", "utm_medium", "utm_campaign"), 12)}
+
+
+def pick(values: list[str], number: str) -> str:
+    return f"{values}[1 + {number} % {len(values)}]"
+
+
+def insert_events(server: Server, first: int, count: int, end_s: int) -> None:
+    """A session has ten events, half a minute apart. A tenth of the visitors use two IDs."""
+    campaign = "intHash32(session + 2) % 10 = 0"
+    properties = {
+        "$pathname": "path", "$current_url": "concat('https://shop.example', path)", "$host": "'shop.example'",
+        "$referring_domain": pick(["$direct"] * 4 + ["www.google.com"] * 3 + [reports.REFERRER, "t.co", "blog.example"],
+                                  "intHash32(session + 1)"),
+        "utm_source": f"if({campaign}, 'newsletter', '')", "utm_medium": f"if({campaign}, 'email', '')",
+        "utm_campaign": f"if({campaign}, concat('issue-', toString(session % 20)), '')",
+        "$geoip_country_code": pick(["US", "US", "DE", "GB", "FR", "IN", "BR"], "intHash32(visitor)"),
+        "$device_type": pick(["Desktop", "Mobile", "Mobile"], "visitor"),
+        "$browser": pick(["Chrome", "Chrome", "Safari", "Firefox", "Edge"], "intHash32(visitor + 1)")}
+    members = ", ',', ".join(f"""'"{key}":', {column}""" for key, column in COLUMNS.items() if key in properties)
+    values = ", ".join(f"""concat('"', {properties[key]}, '"') AS {column}""" if key in properties else "''"
+                       for key, column in COLUMNS.items())
+    server.sql(f"""INSERT INTO bench.generated ({EVENT_COLUMNS}, {", ".join(COLUMNS.values())})
+        WITH intDiv(number, 10) AS session, intHash64(session) % {VISITORS} AS visitor, intHash32(number) % 100 AS kind,
+            concat('/products/', toString(toUInt32(pow(2000, intHash64(number) % 1000 / 1000)))) AS path,
+            fromUnixTimestamp64Milli(toInt64(({end_s - SPAN_S - 400} + session * {SPAN_S * 10 / EVENTS}
+                + number % 10 * 30) * 1000 + kind * 7)) AS time
+        SELECT 'bench', reinterpretAsUUID(bitShiftLeft(toUInt128(number), 64) + intHash64(number)), number + 1e12,
+            time + 1, time, 'capture',
+            multiIf(number % 10 = 0 OR kind < 35, '$pageview', kind < 80, '$autocapture', kind < 96, '$pageleave',
+                    kind < 99, 'signup', 'purchase'),
+            if({LOGIN} AND session % 2 = 0, {USER_ID}, {DEVICE_ID}),
+            toString(reinterpretAsUUID(sipHash128(session, 1))), concat('{{', {members}, '}}'), '{{}}', {values}
+        FROM numbers({first}, {count}) SETTINGS min_insert_block_size_rows = {count}, min_insert_block_size_bytes = 0""")
+
+
+def create_staging(server: Server) -> None:
+    """Fills both tables without parsing the properties again, which would take most of the time."""
+    for statement in (
+            "DATABASE IF NOT EXISTS bench",
+            "TABLE IF NOT EXISTS bench.generated AS tallyman.events_by_time ENGINE = Null",
+            "TABLE IF NOT EXISTS bench.events AS tallyman.events_v2",
+            f"MATERIALIZED VIEW IF NOT EXISTS bench.first TO bench.events AS SELECT {EVENT_COLUMNS} FROM bench.generated",
+            "MATERIALIZED VIEW IF NOT EXISTS bench.second TO tallyman.events_by_time AS SELECT * FROM bench.generated"):
+        server.sql(f"CREATE {statement}")
+
+
+def load(server: Server) -> int:
+    """Continues where an earlier run stopped, and returns the Unix time at which the events end."""
+    if not server.api("projects")["projects"]:
+        server.api("projects", {"id": "bench"})
+    progress = server.data.with_name("loaded")
+    loaded, end_s = map(int, progress.read_text().split()) if progress.exists() else (0, int(time.time()))
+    create_staging(server)
+    for first in range(loaded, EVENTS, LOAD_STEP):
+        count = min(LOAD_STEP, EVENTS - first)
+        insert_events(server, first, count, end_s)
+        progress.write_text(f"{first + count} {end_s}")
+    for month in server.sql("SELECT DISTINCT _partition_id FROM bench.events").split():
+        server.sql(f"ALTER TABLE bench.events MOVE PARTITION {month} TO TABLE tallyman.events_v2")
+    server.sql("DROP DATABASE bench SYNC")
+    if server.sql("SELECT count() FROM tallyman.person_ids_v1") == "0":
+        server.sql(f"""INSERT INTO tallyman.person_ids_v1 (project, id_hash, distinct_id, person_id, version)
+            SELECT 'bench', reinterpretAsUUID(sipHash128(id)), arrayJoin([{DEVICE_ID}, {USER_ID}]) AS id,
+                reinterpretAsUUID(sipHash128(visitor, 2)), 1
+            FROM (SELECT number AS visitor FROM numbers({VISITORS})) WHERE {LOGIN}""")
+    server.api("wait", {"timeout": 3600})
+    return end_s
+
+
+@contextlib.contextmanager
+def receiving(build: pathlib.Path, server: Server) -> Iterator[None]:
+    """Posts browser events of the last minutes, at the site's usual rate."""
+    token = server.api("projects/bench")["capture_token"]
+    with subprocess.Popen([build / "bench/traffic", "--url=http://localhost/batch", f"--token={token}", "--identify=0",
+                           f"--socket={server.data / 'tallyman.sock'}", "--events=100000", "--days=0.01", "--batch=4",
+                           "--conns=1", f"--rate={max(4, EVENTS // SPAN_S)}", f"--seed={time.time_ns() % 10**9}"],
+                          stdout=subprocess.DEVNULL) as sender:
+        try:
+            yield
+        finally:
+            sender.terminate()
+
+
+def totals(answer: dict[str, Any]) -> list[int]:
+    if "current" in answer:
+        return [answer["current"][name] for name in ("visitors", "views", "sessions", "persons", "events")]
+    rows = answer.get("totals") or answer.get("steps") or answer.get("cohorts") or []
+    return [row["persons"] for row in rows]
+
+
+def measure(build: pathlib.Path, data: pathlib.Path, last_day: datetime.date) -> None:
+    answers = {}
+    for name, report in reports.reports(last_day).items():
+        with serve(build, data, "--listen", "") as server, receiving(build, server):
+            server.api("wait", {})
+            began = time.monotonic()
+            answers[name] = report(server)
+            print(f"{name:24}{time.monotonic() - began:8.2f} s, share {answers[name].get('sample_share', 1)}", flush=True)
+    with serve(build, data, "--listen", "", "--query-time-ms", "10min") as server:
+        for name, report in reports.reports(last_day).items():
+            if answers[name].get("sample_share", 1) < 1:
+                began, exact = time.monotonic(), report(server)
+                errors = [abs(a / b - 1) for a, b in zip(totals(answers[name]), totals(exact))]
+                print(f"{name:24}{time.monotonic() - began:8.2f} s with share {exact['sample_share']}; "
+                      f"the sampled totals differ by up to {max(errors):.2%}", flush=True)
+
+
+def operate(build: pathlib.Path, data: pathlib.Path) -> None:
+    def run(*words: object) -> None:
+        command = [str(word) for word in (build / "tallyman", *words, "--data", data)]
+        took = reports.seconds(functools.partial(subprocess.run, command, check=True, stdout=subprocess.DEVNULL))
+        print(f"{' '.join(command[1:-2]):48.48}{took:8.1f} s", flush=True)
+
+    began = time.monotonic()
+    with data_directory(build) as backup, serve(build, data, "--listen", "") as server:
+        print(f"{'start, until the query table is in use':48}{time.monotonic() - began:8.1f} s", flush=True)
+        run("backup", backup)
+        user = server.query("SELECT distinct_id FROM events WHERE distinct_id LIKE '%-%-%' LIMIT 1")[0]["distinct_id"]
+        run("person", "erase", "bench", user, "--physical", "--yes")
+    run("verify")
+
+
+def main(build: pathlib.Path) -> None:
+    with data_directory(build, f"reports-{EVENTS}") as data:
+        with serve(build, data, "--listen", "") as server:
+            last_day = datetime.datetime.fromtimestamp(load(server), datetime.UTC).date()
+            server.wait_until_idle()
+            print(server.sql("SELECT name, total_rows, formatReadableSize(total_bytes) FROM system.tables "
+                             "WHERE database = 'tallyman' AND total_rows > 0"), flush=True)
+        if "measure" in STEPS:
+            measure(build, data, last_day)
+        if "operate" in STEPS:
+            operate(build, data)
+
+
+if __name__ == "__main__":
+    main(pathlib.Path(sys.argv[1]))

@@ -1,0 +1,159 @@
+/* Runs a report, or a query of the view `sessions`, on the session table where it can. The statement
+ * on the events gives the same result, and is run after any failure but a limit. */
+#include "api/api_query.h"
+#include "events/query_table/session_table.h"
+#include "events/schema/derived.h"
+#include "events/schema/session_sql.h"
+#include "base/log.h"
+#include "events/clickhouse/script.h"
+
+/* A report reads all persons up to this many events for each thread and millisecond of its time
+ * limit, and beyond that a sample with a quarter as many. A rare event is always counted. */
+#define EVENTS_PER_MS 2200u
+#define SAMPLE_MARGIN 4u
+#define RARE          8u
+#define RETRY_SHARE   8u /* times smaller, if the limit is met after all */
+#define SHARE_MAX     4096u
+#define TOTALS_ROWS   100u /* beyond the points of a trend */
+
+#define CODE_TIMEOUT 159
+#define CODE_MEMORY  241
+
+static struct query_table *query_table_of(const struct manage_query *q)
+{
+    return q->m->clickhouse != NULL ? q->m->clickhouse->query_table : NULL;
+}
+
+/* Runs `sql` in place of q->sql, and frees it. True if that is the outcome to report. */
+static bool try_stored(struct manage_query *q, struct buf *sql, const struct session_source *source)
+{
+    struct buf original = q->sql;
+
+    q->sql = *sql;
+    manage_query_execute(q);
+    buf_free(&q->sql);
+    q->sql = original;
+    q->engine_ms = 0; /* it asks for no property columns */
+    if (q->damaged) {
+        session_table_suspect(query_table_of(q));
+    }
+    return (q->code == 0 || q->code == ERR_QUERY_LIMIT) &&
+           session_table_held(query_table_of(q), source);
+}
+
+void query_report_put(struct buf *sql, const struct query_report *report, const struct buf *parts)
+{
+    buf_printf(sql, "WITH %u AS share,\n", report->share);
+    if (parts != NULL) {
+        buf_put_cstr(sql, "parts AS (");
+        buf_put_slice(sql, buf_slice(parts));
+        buf_put_cstr(sql, "),\n");
+        sql->failed |= parts->failed;
+    }
+    buf_put_slice(sql, parts != NULL ? report->on_parts : report->on_events);
+}
+
+static void run_report_once(struct manage_query *q, const struct session_source *source)
+{
+    struct buf sql = {0};
+
+    if (source->sql.len != 0 && q->report->on_parts.len != 0) {
+        query_report_put(&sql, q->report, &source->sql);
+        if (try_stored(q, &sql, source)) {
+            return;
+        }
+        if (q->clickhouse == CODE_ACCESS_DENIED) {
+            query_table_note_reader(query_table_of(q), true);
+        } else if (q->code != 0) {
+            log_line(LOG_WARN, "query", "a report failed on the session table with code %d",
+                     q->clickhouse);
+        }
+    }
+    buf_free(&q->sql);
+    query_report_put(&q->sql, q->report, NULL);
+    manage_query_execute(q);
+}
+
+static unsigned choose_share(const struct session_source *source, uint64_t events_max)
+{
+    unsigned share = 1;
+
+    if (source->events > events_max && source->matching > events_max / RARE) {
+        while (share < SHARE_MAX && source->events / share > events_max / SAMPLE_MARGIN) {
+            share *= 2;
+        }
+    }
+    return share;
+}
+
+/* Without a code from ClickHouse, the server's own deadline has passed. */
+static bool was_too_large(const struct manage_query *q)
+{
+    return q->code == ERR_QUERY_LIMIT &&
+           (q->clickhouse == CODE_TIMEOUT || q->clickhouse == CODE_MEMORY || q->timed_out);
+}
+
+static void run_report(struct manage_query *q)
+{
+    struct query_report *report = q->report;
+    struct session_source source;
+    struct buf matches = {0};
+
+    buf_put_slice(&matches, report->matches);
+    const struct session_period period = {.project = q->project,
+                                          .since_s = report->since_s,
+                                          .until_s = report->until_s,
+                                          .matches =
+                                              report->exact || matches.len == 0 ? NULL : &matches,
+                                          .events_max = EVENTS_PER_MS * q->m->query.time_ms};
+    session_table_read(query_table_of(q), &period, &q->m->cancel, &source);
+    q->rows_max += TOTALS_ROWS;
+    report->share = choose_share(&source, period.events_max * source.threads);
+    run_report_once(q, &source);
+    if (!report->exact && was_too_large(q)) {
+        report->share *= RETRY_SHARE;
+        run_report_once(q, &source);
+    }
+    buf_free(&matches);
+    buf_free(&source.sql);
+}
+
+/* A session that meets a condition on its start has a part that began then. */
+#define SESSIONS_THAT_BEGAN                                                              \
+    "(SELECT * FROM ({{source}}) WHERE session_key IN (SELECT session_key FROM (SELECT " \
+    "session_key, began AS started_at FROM ({{source}})) WHERE {{condition}}))"
+
+static bool run_on_sessions(struct manage_query *q)
+{
+    const struct session_period all = {q->project, SESSION_TIME_MIN, SESSION_TIME_MAX, NULL, 0};
+    struct session_source source = {0};
+    struct buf rest = {0}, condition = {0}, sql = {0};
+    bool done = false;
+
+    if (session_sql_split(buf_slice(&q->sql), &rest, &condition)) {
+        session_table_read(query_table_of(q), &all, &q->m->cancel, &source);
+    }
+    if (source.sql.len != 0) {
+        const struct sql_value *values =
+            SQL_VALUES({"source", .text = &source.sql}, {"condition", .text = &condition},
+                       {"rest", .text = &rest},
+                       {"rows", .sql = condition.len != 0 ? SESSIONS_THAT_BEGAN : "({{source}})"});
+
+        sql_expand(&sql, "WITH sessions AS ({{sessions}}){{rest}}",
+                   &(struct sql_scope){NULL, values, &derived_from_json});
+        done = try_stored(q, &sql, &source);
+    }
+    buf_free(&source.sql);
+    buf_free(&rest);
+    buf_free(&condition);
+    return done;
+}
+
+void manage_query_choose(struct manage_query *q)
+{
+    if (q->report != NULL) {
+        run_report(q);
+    } else if (!run_on_sessions(q)) {
+        manage_query_execute(q);
+    }
+}

@@ -1,0 +1,135 @@
+-- The traffic report: two periods and all lists in one statement, from `parts` (derived.sql).
+--
+-- Each branch of `figures` gives rows of a list. The periods are the lists 'current' and 'previous', in
+-- which k is 0 for the totals and then counts the intervals.
+
+-- name: traffic
+first_day - (last_day - first_day + 1) AS earlier_day,
+toDateTime(now(), zone) AS present,
+-- While the period is running, the one before is cut at the end of the same quarter of an hour.
+if(present >= since AND present < until,
+  toStartOfFifteenMinutes(addDays(present, earlier_day - first_day)) + 900, since) AS cut,
+-- A person has another hash in each period.
+seen AS (
+  SELECT *,
+    began >= toDateTime64(since, 6) AS recent,
+    if(recent, interval_of(began, first_day), interval_of(began, earlier_day)) + 1 AS slot,
+    actor + recent AS person,
+    intHash64(person) + session_key AS stream,
+    viewed * {{views of a part}} AS views
+  FROM ({{parts of persons}})
+  WHERE recent OR began < toDateTime64(cut, 6)),
+{{session filter}}{{event filter}}
+tracked AS (
+  SELECT *, views{{if the session is kept}} AS counted
+  FROM seen
+  WHERE 1{{and a session is kept}}{{and the event was sent}}),
+figures AS (
+  {{periods}}
+  UNION ALL
+  {{pages}}
+  UNION ALL
+  {{event names}}
+  UNION ALL
+  {{sessions and origins}}
+  UNION ALL
+  {{empty intervals}})
+SELECT list,
+  if(k = 0, label(item), start_of(k - 1, if(list = 'current', first_day, earlier_day))) AS value,
+  sum(visitor_part) * share AS visitors,
+  sum(amount_part) * share AS amount,
+  sum(session_part) * share AS session_count,
+  sum(person_part) * share AS person_count,
+  sum(event_part) * share AS event_count,
+  if(list = 'previous', earlier_day, first_day) AS first_date,
+  if(list = 'previous', first_day - 1, last_day) AS last_date,
+  if(list = 'previous' AND cut < since, formatDateTime(cut, '%F %T', zone), NULL) AS counted_until
+FROM figures
+WHERE list IN ('current', 'previous') OR item != ''
+GROUP BY list, item, k
+ORDER BY list, k, visitors DESC, amount DESC, item
+LIMIT wanted BY list, k
+
+-- name: earliest
+toDateTime(earlier_day, zone)
+-- name: period name
+if(recent, 'current', 'previous')
+
+-- name: periods
+SELECT {{period name}} AS list, '' AS item, slot AS k,
+  uniqExactIf(person, counted > 0) AS visitor_part,
+  sum(counted) AS amount_part,
+  0 AS session_part,
+  uniqExactIf(person, by_person) AS person_part,
+  sum(length(offsets)) AS event_part
+FROM tracked
+GROUP BY GROUPING SETS ((recent), (recent, slot))
+
+-- name: top of the list
+ORDER BY visitor_part DESC, amount_part DESC, item LIMIT wanted
+
+-- name: pages
+(SELECT 'pages', page AS item, 0, uniqExact(person) AS visitor_part, count() AS amount_part, 0, 0, 0
+FROM (SELECT person, pages FROM tracked WHERE recent AND counted > 0)
+ARRAY JOIN pages AS page
+WHERE page != ''{{and the page is kept}}
+GROUP BY page
+{{top of the list}})
+
+-- name: event names
+(SELECT 'events', name AS item, 0, uniqExactIf(person, by_person) AS visitor_part, count() AS amount_part, 0, 0, 0
+FROM (SELECT person, by_person, names FROM tracked WHERE recent AND NOT viewed)
+ARRAY JOIN names AS name
+GROUP BY name
+{{top of the list}})
+
+-- A session counts in the interval of its first counted view, and has the origin of its first view.
+-- name: sessions and origins
+SELECT key.1, key.2, key.3, uniqExactArrayIf(people, listed), sumIf(view_count, listed), sumIf(starts, NOT listed), 0, 0
+FROM (
+  SELECT opening, groupArray(who) AS people, sum(n) AS view_count, count() AS starts,
+    if(grouping(opening) = 0, [({{period name}}, '', 0), ({{period name}}, '', opening)],
+      arrayFilter(entry -> recent, [{{list entries}}])) AS keys
+  FROM (
+    SELECT any(recent) AS recent, any(person) AS who, minIf(slot, counted > 0) AS opening, sum(counted) AS n
+      {{first origins}}
+    FROM ({{rows with sessions}})
+    WHERE viewed
+    GROUP BY stream, opened
+    HAVING n > 0)
+  GROUP BY GROUPING SETS ((recent, opening), (recent{{origin names}})))
+ARRAY JOIN keys AS key, arrayMap(entry -> entry.1 NOT IN ('current', 'previous'), keys) AS listed
+GROUP BY key
+-- name: rows
+tracked
+-- name: stream
+stream
+
+-- name: empty intervals
+SELECT 'current', '', arrayJoin(range(interval_of(until - 1, first_day) + 2)), 0, 0, 0, 0, 0
+UNION ALL
+SELECT 'previous', '', arrayJoin(range(interval_of(since - 1, earlier_day) + 2)), 0, 0, 0, 0, 0
+
+-- ---- Filters. As scalars, their results are computed once. ----
+
+-- name: mark
+intHash64(stream) + first_id
+
+-- name: kept sessions
+(SELECT (groupArrayArray(marks), groupArray(who))
+  FROM (
+    SELECT groupArray({{mark}}) AS marks, any(person) AS who
+    FROM ({{rows with sessions}})
+    WHERE viewed
+    GROUP BY stream, opened
+    HAVING sum(views) > 0{{origin filters}})) AS kept,
+-- name: in a kept session
+ * ({{mark}} IN (SELECT arrayJoin(kept.1)))
+-- name: with a kept session
+ AND person IN (SELECT arrayJoin(kept.2))
+
+-- name: kept senders
+(SELECT groupUniqArray(person) FROM seen
+  WHERE NOT viewed AND by_person AND arrayExists(name -> {{name is kept}}, names)) AS senders,
+-- name: with the kept event
+ AND person IN (SELECT arrayJoin(senders))

@@ -1,0 +1,301 @@
+/* Building and repairing the session table. Parts are inserted before the state that covers them,
+ * and marked as stale before they are deleted, so every statement leaves correct answers. */
+#include <stdlib.h>
+#include <sys/param.h>
+
+#include "base/log.h"
+#include "events/query_table/session_plan.h"
+#include "events/schema/views.h"
+#include "os/os.h"
+
+#define ENV_EAGER  "TALLYMAN_SESSIONS_EAGER" /* for tests: stores every event at once */
+#define ROWS_MIN   10000u /* fewer events are quick to read, and not worth an insert */
+#define ROWS_MAX   "250000"
+#define QUIET_MS   "3000"
+#define ROUND_ROWS 2000u /* new events that start a round */
+#define ROUND_REST 20u   /* times as long as the search for a project took */
+
+struct build {
+    struct script *s;
+    struct session_plan plan;
+    char checked[NUMBER_BYTES], version[NUMBER_BYTES];
+};
+
+static uint64_t rows_min(void)
+{
+    return getenv(ENV_EAGER) != NULL ? 1 : ROWS_MIN;
+}
+
+static bool run(struct build *b, const char *sql, const struct sql_value *more)
+{
+    session_plan_put(&b->s->sql, &b->plan, sql, more);
+    return script_run(b->s, "%s", "");
+}
+
+/* The deleter and the search for duplicates wait for these statements. */
+static void insert(struct build *b, const char *sql, const char *range)
+{
+    struct query_table *t = table_of(b->s);
+
+    if (script_lock(b->s, &t->copying)) {
+        run(b, sql,
+            SQL_VALUES({"version", .sql = b->version}, {"checked", .sql = b->checked},
+                       {"range", .sql = range}));
+        script_unlock(&t->copying);
+    }
+}
+
+static void save_state(struct build *b)
+{
+    insert(b, "{{insert state}}", "");
+    memcpy(b->plan.last_version, b->version, sizeof b->version);
+    number_text(b->version, atoll(b->version) + 1);
+}
+
+/* Stores the next events from *from_ms on that meet the condition, unless they are fewer than
+ * `least`. */
+static bool store_stretch(struct build *b, const char *condition, uint64_t *from_ms, uint64_t least,
+                          const char *quiet_ms)
+{
+    char range[256];
+    uint64_t end_ms = 0, rows = 0;
+    int n = snprintf(range, sizeof range,
+                     "%s AND received_at >= fromUnixTimestamp64Milli(toInt64(%llu))", condition,
+                     (unsigned long long)*from_ms);
+
+    run(b, "{{next stretch}}",
+        SQL_VALUES({"range", .sql = range}, {"rows max", .sql = ROWS_MAX},
+                   {"quiet ms", .sql = quiet_ms}));
+    if (script_numbers(b->s, (uint64_t *[]){&end_ms, &rows, NULL}) == NULL || rows < least) {
+        return false;
+    }
+    (void)snprintf(range + n, sizeof range - (size_t)n,
+                   " AND received_at < fromUnixTimestamp64Milli(toInt64(%llu))",
+                   (unsigned long long)end_ms);
+    insert(b, "{{insert parts}}", range);
+    *from_ms = end_ms;
+    return !b->s->failed;
+}
+
+static void repair(struct build *b)
+{
+    uint64_t from_ms = 0;
+
+    save_state(b);
+    table_of(b->s)->sessions.deletions++;
+    run(b, "{{delete stale parts}}", NULL);
+    if (b->plan.hours[0] != '\0') {
+        while (store_stretch(b, "{{in a stale hour}}", &from_ms, 1, "0")) {
+        }
+        b->plan.hours[0] = '\0';
+        save_state(b);
+    }
+}
+
+/* Every insert that began before b->checked has ended, so the plan takes account of it. */
+static void begin(struct build *b, const char *project, const struct buf *unwanted)
+{
+    struct script *s = b->s;
+
+    script_run(s, "SELECT toString(" NOW_MS ") AS value");
+    int64_t now_ms = (int64_t)script_number(s);
+    if (script_lock(s, &table_of(s)->inserts)) {
+        script_unlock(&table_of(s)->inserts);
+    }
+    session_plan_read(s, &b->plan, project, NULL, unwanted);
+    number_text(b->checked, now_ms);
+    number_text(b->version, MAX(now_ms, atoll(b->plan.last_version) + 1));
+}
+
+/* True if it has changed something. */
+static bool update_project(struct script *s, const char *project, const struct buf *unwanted,
+                           bool extend)
+{
+    struct build b = {.s = s};
+
+    begin(&b, project, unwanted);
+    uint64_t until_ms = strtoull(b.plan.until, NULL, 10);
+    bool changed = !s->failed;
+    if (changed && !b.plan.intact) {
+        log_line(LOG_WARN, "query-table", "the session table has lost rows, and is rebuilt");
+        session_table_clear(s);
+    } else if (changed && b.plan.needs_repair) {
+        repair(&b);
+    } else if (extend && store_stretch(&b, "received_at <= now64(3)", &until_ms, rows_min(),
+                                       rows_min() == 1 ? "0" : QUIET_MS)) {
+        number_text(b.plan.until, (int64_t)until_ms);
+        save_state(&b);
+    } else {
+        changed = false;
+    }
+    buf_free(&b.plan.project);
+    return changed && !s->failed;
+}
+
+/* Advances `project` to the first result of `sql`. False at the end. */
+static bool next_project(struct script *s, const char *sql, const struct buf *scope,
+                         char project[PROJECT_NAME_MAX + 1])
+{
+    struct build b = {.s = s};
+    char least[NUMBER_BYTES];
+
+    statement_put_string(&b.plan.project, slice_cstr(project));
+    run(&b, sql,
+        SQL_VALUES({"rows min", .sql = number_text(least, (int64_t)rows_min())},
+                   {"scope", "1", scope}));
+    buf_free(&b.plan.project);
+    /* Only rows inserted by hand can have a longer name. They are passed over. */
+    bool whole = strlen(s->value) <= PROJECT_NAME_MAX;
+    (void)snprintf(project, PROJECT_NAME_MAX + 1, "%.*s%s", PROJECT_NAME_MAX - !whole, s->value,
+                   whole ? "" : "\x7f");
+    return !s->failed && project[0] != '\0';
+}
+
+static bool find_table(struct script *s)
+{
+    script_run(s, "SELECT toString(count()) AS value FROM system.tables WHERE database = "
+                  "'" EVENTS_DATABASE "' AND name = '" SESSIONS_TABLE "'");
+    return script_number(s) != 0;
+}
+
+void session_table_clear(struct script *s)
+{
+    struct query_table *t = table_of(s);
+
+    if (t != NULL) {
+        t->sessions.deletions++;
+        t->sessions.changed = true;
+    }
+    if (find_table(s)) {
+        script_run(s, "TRUNCATE TABLE " EVENTS_DATABASE "." SESSIONS_TABLE
+                      " SETTINGS max_table_size_to_drop = 0");
+    }
+}
+
+static void create(struct script *s)
+{
+    bool embedded = s->target->embedded;
+
+    derived_put_line(&s->sql,
+                     "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." SESSIONS_TABLE
+                     " {{session table}}",
+                     embedded);
+    (void)script_send(s);
+    buf_printf(&s->sql, "CREATE VIEW IF NOT EXISTS " PROPERTY_DATABASE "." SESSION_PARTS_VIEW " %s",
+               embedded ? "DEFINER = viewer SQL SECURITY DEFINER " : "");
+    derived_put_line(&s->sql, "AS {{stored parts}}", embedded);
+    table_of(s)->sessions.exists = script_send(s);
+}
+
+static void repair_projects(struct script *s, const struct buf *scope, const struct buf *unwanted)
+{
+    char project[PROJECT_NAME_MAX + 1] = "";
+
+    while (next_project(s, "{{next stored project}}", scope, project)) {
+        (void)update_project(s, project, unwanted, false);
+    }
+}
+
+static bool round_is_due(const struct query_table *t)
+{
+    const struct session_work *w = &t->sessions;
+    uint64_t rows = t->baseline.rows;
+    uint64_t difference = rows > w->rows_seen ? rows - w->rows_seen : w->rows_seen - rows;
+
+    if (!w->exists) {
+        return rows >= rows_min() && t->on_cluster[0] == '\0'; /* else `clickhouse ddl` has it */
+    }
+    if (rows_min() == 1) {
+        return true;
+    }
+    return w->changed || (difference >= ROUND_ROWS && os_clock_mono_ns() >= w->next_round_ns);
+}
+
+bool session_table_update(struct script *s, bool has_view)
+{
+    struct query_table *t = table_of(s);
+    struct session_work *w = &t->sessions;
+
+    if (w->exists && !s->failed && atomic_exchange(&w->doubted, false)) {
+        repair_projects(s, NULL, NULL);
+    }
+    if (w->suspect) {
+        log_line(LOG_WARN, "query-table", "the session table may be damaged, and is rebuilt");
+        session_table_clear(s);
+        w->suspect = s->failed;
+    }
+    if (!w->in_round && (round_is_due(t) || (w->exists && !has_view))) {
+        /* Reports read the events meanwhile, and the disk's own problem is in the status. */
+        if (s->failed || hold_of(s->target, USE_SPACE) != HOLD_NONE) {
+            return false;
+        }
+        if (!w->exists || !has_view) {
+            create(s);
+        }
+        w->in_round = true;
+        w->changed = w->has_project = false;
+        w->project[0] = '\0';
+        w->rows_seen = t->baseline.rows;
+    }
+    while (w->in_round && !s->failed) {
+        uint64_t start_ns = os_clock_mono_ns();
+
+        if (!w->has_project) {
+            w->in_round = w->has_project = next_project(s, "{{next project}}", NULL, w->project);
+            w->next_round_ns = start_ns + (os_clock_mono_ns() - start_ns) * ROUND_REST;
+        } else if (update_project(s, w->project, NULL,
+                                  hold_of(s->target, USE_SPACE) == HOLD_NONE)) {
+            return true;
+        } else {
+            w->has_project = false;
+            w->rows_seen = 0; /* its last events may not have settled yet */
+        }
+    }
+    w->in_round = false;
+    if (s->failed) {
+        w->changed = true;
+    }
+    return w->changed && w->exists;
+}
+
+int session_table_repair(struct job *job, const struct buf *scope, bool expired, struct err *e)
+{
+    struct script *s = job->clickhouse;
+    struct query_table *t = table_of(s);
+
+    if (t == NULL) {
+        session_table_clear(s);
+    } else if (find_table(s)) {
+        t->requests++;
+        bool locked = script_lock(s, &t->maintenance);
+        t->requests--;
+        s->timeout_ms = SCRIPT_SLOW_MS;
+        repair_projects(s, scope, expired ? scope : NULL);
+        s->timeout_ms = 0;
+        t->sessions.changed = true;
+        if (locked) {
+            script_unlock(&t->maintenance);
+        }
+    }
+    return script_error(s, "cannot update the session table: ", e);
+}
+
+bool session_table_differs(struct script *s)
+{
+    char project[PROJECT_NAME_MAX + 1] = "", stored[VALUE_BYTES];
+    struct build b = {.s = s};
+    bool differs = false;
+
+    while (table_of(s)->sessions.exists && !differs &&
+           next_project(s, "{{next stored project}}", NULL, project)) {
+        session_plan_read(s, &b.plan, project, NULL, NULL);
+        run(&b, "{{checksum}}",
+            SQL_VALUES({"rows", .sql = "(SELECT * {{own parts}} AND NOT {{stale}})"}));
+        memcpy(stored, s->value, sizeof stored);
+        run(&b, "{{checksum}}",
+            SQL_VALUES({"rows", .sql = "({{event parts}})"}, {"range", .sql = "NOT {{stale}}"}));
+        differs = !s->failed && (!b.plan.intact || strcmp(stored, s->value) != 0);
+    }
+    buf_free(&b.plan.project);
+    return differs;
+}

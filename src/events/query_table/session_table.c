@@ -1,0 +1,159 @@
+/* Reading the session table: which of its rows are up to date, and which events have none. */
+#include "events/query_table/session_plan.h"
+#include "os/os.h"
+#include "json/read.h"
+
+SQL_FILE(session_table_sql, "src/events/query_table/session_table.sql");
+
+#define PLAN_MS        5000u
+#define START_MS       5000u
+#define WAKE_MS        100u
+#define POLL_MS        10
+#define TEXT_OF(macro) QUOTED(macro)
+#define QUOTED(text)   #text
+
+void session_plan_put(struct buf *out, const struct session_plan *plan, const char *sql,
+                      const struct sql_value *more)
+{
+    const struct sql_scope own = {
+        session_table_sql,
+        SQL_VALUES(
+            {"project", .text = &plan->project}, {"last version", .sql = plan->last_version},
+            {"until", .sql = plan->until}, {"hours", .sql = plan->hours},
+            {"hours max", .sql = TEXT_OF(STALE_HOURS_MAX)},
+            {"in stale hours", .sql = plan->hours[0] != '\0'
+                                          ? " OR toRelativeHourNum(received_at) IN ({{hours}})"
+                                          : ""}),
+        &derived_from_columns};
+
+    sql_expand(out, sql, &(struct sql_scope){NULL, more, &own});
+}
+
+static bool send_for_period(struct script *s, const struct session_plan *plan, const char *sql,
+                            const struct session_period *period, struct sql_value more)
+{
+    char since[NUMBER_BYTES], before[NUMBER_BYTES];
+
+    session_plan_put(&s->sql, plan, sql,
+                     SQL_VALUES({"since", .sql = number_text(since, period->since_s)},
+                                {"before", .sql = number_text(before, period->until_s)}, more));
+    return script_send(s);
+}
+
+void session_plan_read(struct script *s, struct session_plan *plan, const char *project,
+                       const struct session_period *period, const struct buf *unwanted)
+{
+    struct slice row;
+
+    buf_free(&plan->project);
+    *plan = (struct session_plan){0};
+    statement_put_string(&plan->project, slice_cstr(project));
+    if (!send_for_period(s, plan, "{{plan}}", period != NULL ? period : &(struct session_period){0},
+                         (struct sql_value){"unwanted", "0", unwanted})) {
+        return;
+    }
+    struct slice rows = buf_slice(&s->output);
+    if (!statement_next_row(&rows, &row) ||
+        !json_member_text(row, SLICE("stale"), plan->hours, sizeof plan->hours) ||
+        plan->hours[strspn(plan->hours, "0123456789,")] != '\0') {
+        plan->hours[0] = '\0';
+        script_fail(s, "ClickHouse did not describe the session table");
+    }
+    number_text(plan->last_version, script_column(s, "last_version"));
+    number_text(plan->until, script_column(s, "until_ms"));
+    plan->intact = script_column(s, "intact") != 0;
+    plan->needs_repair = script_column(s, "needs_repair") != 0;
+    plan->incomplete = script_column(s, "incomplete") != 0;
+    plan->events = (uint64_t)script_column(s, "event_total");
+    plan->parts = (uint64_t)script_column(s, "parts_before");
+    plan->threads = (uint64_t)script_column(s, "threads");
+}
+
+/* Reading the events instead could take longer than the job needs to look at the tables. */
+static void await_start(const struct query_table *t, const atomic_bool *cancel)
+{
+    for (unsigned waited_ms = 0; t != NULL && t->enabled && t->target->embedded &&
+                                 t->state == TABLE_STARTING && waited_ms < START_MS;
+         waited_ms += POLL_MS) {
+        if (atomic_load(cancel) || job_status(JOB_QUERY_TABLE).error[0] != '\0' ||
+            hold_of(t->target, USE_DELETE) != HOLD_NONE) {
+            return;
+        }
+        if (waited_ms % WAKE_MS == 0) {
+            job_wake(JOB_QUERY_TABLE);
+        }
+        (void)os_poll(NULL, 0, POLL_MS);
+    }
+}
+
+/* An external table keeps its place in the views while the job is held after a start. */
+static bool is_usable(const struct query_table *t)
+{
+    if (!query_table_has_columns(t) || t->damaged || t->sessions.suspect) {
+        return false;
+    }
+    if (t->state == TABLE_STARTING) {
+        return !t->target->embedded;
+    }
+    return t->state == TABLE_READY && t->sessions.exists;
+}
+
+static void put_source(struct buf *out, const struct script *s, const struct session_plan *plan)
+{
+    session_plan_put(out, plan, VALID_PARTS(PROPERTY_DATABASE "." SESSION_PARTS_VIEW), NULL);
+    if (s->replicated) {
+        char parts[NUMBER_BYTES];
+
+        session_plan_put(
+            out, plan, " AND {{replica is current}}",
+            SQL_VALUES({"parts before", .sql = number_text(parts, (int64_t)plan->parts)}));
+    }
+    if (plan->incomplete) {
+        session_plan_put(out, plan, " {{and unstored events}}",
+                         SQL_VALUES({"events", .sql = PROPERTY_DATABASE ".events"}));
+    }
+}
+
+void session_table_read(struct query_table *t, const struct session_period *period,
+                        const atomic_bool *cancel, struct session_source *out)
+{
+    struct session_plan plan = {0};
+
+    *out = (struct session_source){0};
+    await_start(t, cancel);
+    if (!is_usable(t)) {
+        return;
+    }
+    struct script s = {
+        .target = t->target, .cancel = cancel, .timeout_ms = PLAN_MS, .unchecked = true};
+    out->deletions = t->sessions.deletions;
+    session_plan_read(&s, &plan, period->project, period, NULL);
+    out->threads = plan.threads;
+    if (period->matches != NULL && plan.events > period->events_max * plan.threads &&
+        send_for_period(&s, &plan, "{{estimate}}", period,
+                        (struct sql_value){"matches", .text = period->matches})) {
+        out->events = (uint64_t)script_column(&s, "total");
+        out->matching = (uint64_t)script_column(&s, "matching");
+    }
+    if (!s.failed && !plan.intact) {
+        t->sessions.doubted = true;
+        job_wake(JOB_QUERY_TABLE);
+    } else if (!s.failed && strcmp(plan.last_version, "0") != 0) {
+        put_source(&out->sql, &s, &plan);
+    } else if (s.failed && !s.unreachable && s.result.code != CODE_UNKNOWN_TABLE) {
+        t->sessions.doubted = true;
+    }
+    script_end(&s);
+    buf_free(&plan.project);
+}
+
+bool session_table_held(const struct query_table *t, const struct session_source *source)
+{
+    return t->sessions.deletions == source->deletions;
+}
+
+void session_table_suspect(struct query_table *t)
+{
+    t->sessions.suspect = true;
+    job_wake(JOB_QUERY_TABLE);
+}

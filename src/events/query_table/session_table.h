@@ -1,0 +1,40 @@
+/* session_table: sessions_v1, which holds the events of the query table grouped into parts of
+ * sessions. docs/internals/session-table.md explains the design. These calls block. */
+#ifndef QUERY_TABLE_SESSION_TABLE_H
+#define QUERY_TABLE_SESSION_TABLE_H
+
+#include "events/query_table/query_table.h"
+
+#define SESSION_TIME_MIN INT64_C(-2208988800) /* the range of ClickHouse's times */
+#define SESSION_TIME_MAX INT64_C(10413791999)
+
+/* What a reader asks for. The times are Unix seconds. */
+struct session_period {
+    const char *project;
+    int64_t since_s, until_s;
+    /* How many events of a part count, from its columns type and names. NULL: no estimate. */
+    const struct buf *matches;
+    uint64_t events_max; /* for each thread of a query; a smaller project needs no estimate */
+};
+
+struct session_source {
+    struct buf sql; /* a SELECT of {{part columns}} that a project may run; the caller frees it */
+    uint64_t events, matching, threads; /* the first two are estimates, or 0 */
+    unsigned deletions;
+};
+
+/* out->sql stays empty if the project has no usable rows in the table. `t` may be NULL. */
+void session_table_read(struct query_table *t, const struct session_period *period,
+                        const atomic_bool *cancel, struct session_source *out);
+/* After the statement has run: false if rows that it needed may have been replaced meanwhile. */
+bool session_table_held(const struct query_table *t, const struct session_source *source);
+/* Has the table rebuilt. The second empties it now, if it exists. */
+void session_table_suspect(struct query_table *t);
+void session_table_clear(struct script *s);
+
+/* For a job that has deleted events. In each project that has a part in `scope`, it replaces the
+ * parts that are out of date, and with `expired` also those in `scope`. */
+int session_table_repair(struct job *job, const struct buf *scope, bool expired,
+                         struct err *e) MUST_CHECK;
+
+#endif

@@ -1,0 +1,136 @@
+-- The session table. docs/internals/session-table.md explains the design.
+
+-- name: own state
+FROM tallyman.sessions_v1 WHERE project = {{project}} AND is_state = 1
+-- name: own parts
+FROM tallyman.sessions_v1 WHERE project = {{project}} AND is_state = 0
+-- name: own events
+FROM tallyman.events_by_time WHERE project = {{project}}
+
+-- Whether a part is out of date, or an event has no part.
+-- name: stale
+(received_at >= fromUnixTimestamp64Milli(toInt64({{until}})){{in stale hours}})
+
+-- name: in a stale hour
+received_at < fromUnixTimestamp64Milli(toInt64({{until}})) AND {{stale}}
+
+-- A query can run on a replica that lags behind the one that made the plan. It then fails.
+-- name: replica is current
+NOT throwIf((SELECT count() FROM q_columns.session_parts
+  WHERE received_at < fromUnixTimestamp64Milli(toInt64({{until}}))) != {{parts before}})
+
+-- The events that no part stands for, as parts of their own.
+-- name: and unstored events
+UNION ALL
+SELECT {{part columns}} FROM ({{event parts}} WHERE {{stale}})
+
+-- name: plan
+WITH
+  (SELECT (max(version), toUnixTimestamp64Milli(argMax(received_at, version)), argMax(checked_ms, version),
+    argMax(part_count, version), argMax(stale_hours, version)) {{own state}}) AS state,
+  fromUnixTimestamp64Milli(state.2) AS stored_until,
+  (SELECT groupUniqArray(toRelativeHourNum(received_at))
+    {{own events}} AND received_at < stored_until AND inserted_at >= state.3) AS changed_hours,
+  arrayDistinct(arrayConcat(state.5, changed_hours, groupUniqArrayIf(toRelativeHourNum(received_at), {{unwanted}})))
+    AS hours,
+  length(hours) > {{hours max}} AS too_many,
+  countIf(received_at < stored_until AND NOT has(state.5, toRelativeHourNum(received_at))) AS counted
+SELECT state.1 AS last_version,
+  if(too_many, toInt64(arrayMin(hours)) * 3600000, state.2) AS until_ms,
+  if(too_many, '', arrayStringConcat(hours, ',')) AS stale,
+  countIf(received_at < stored_until) AS parts_before,
+  toUInt8(counted = state.4) AS intact,
+  toUInt8(notEmpty(hours) OR count() > counted) AS needs_repair,
+  toUInt8(notEmpty(hours) OR (SELECT count() {{own events}} AND received_at >= stored_until
+    AND timestamp >= toDateTime64({{since}}, 6) AND timestamp < toDateTime64({{before}}, 6)) > 0) AS incomplete,
+  sum(length(offsets)) AS event_total,
+  toUInt64(getSetting('max_threads')) AS threads
+{{own parts}}
+SETTINGS final = 0, use_query_condition_cache = 0
+
+-- name: began in period
+began >= toDateTime64({{since}}, 6) AND began < toDateTime64({{before}}, 6)
+
+-- name: estimate
+SELECT toUInt64(sum(length(offsets))) AS total,
+  toUInt64(total * (SELECT ifNotFinite(sum({{matches}}) / sum(length(offsets)), 0)
+    FROM (SELECT type, names, offsets {{own parts}} AND {{began in period}} LIMIT 100000))) AS matching
+{{own parts}} AND {{began in period}}
+
+-- The next project, in the order of their names, that has enough new events or a change to stored ones.
+-- name: next project
+SELECT project AS value
+FROM (
+  SELECT project
+  FROM tallyman.events_by_time AS e
+  LEFT ANY JOIN (
+    SELECT project, argMax(received_at, version) AS stored_until, argMax(checked_ms, version) AS checked
+    FROM tallyman.sessions_v1 WHERE is_state = 1 GROUP BY project) AS s USING (project)
+  WHERE project > {{project}} AND (received_at >= stored_until OR inserted_at >= checked)
+  GROUP BY project
+  HAVING count() >= {{rows min}} OR min(received_at) < any(stored_until)
+  UNION ALL
+  SELECT project FROM tallyman.sessions_v1
+  WHERE project > {{project}} AND is_state = 1
+  GROUP BY project
+  HAVING notEmpty(argMax(stale_hours, version)))
+ORDER BY project
+LIMIT 1
+SETTINGS final = 0, max_threads = 1, join_use_nulls = 0, use_query_condition_cache = 0
+
+-- name: next stored project
+SELECT project AS value FROM tallyman.sessions_v1 WHERE project > {{project}} AND ({{scope}})
+GROUP BY project ORDER BY project LIMIT 1
+
+-- Where the next stretch of {{range}} ends, and how many events it has. While events are arriving it
+-- stays two seconds behind them, since they do not arrive quite in order.
+-- name: next stretch
+WITH groupArray(toUnixTimestamp64Milli(received_at)) AS times,
+  length(times) = {{rows max}} OR max(inserted_at) + {{quiet ms}} <= toUnixTimestamp64Milli(now64(3)) AS settled,
+  arrayMax(times) + if(settled, 1, -2000) AS end_ms
+SELECT concat(toString(greatest(end_ms, 0)), ' ', toString(arrayCount(t -> t < end_ms, times))) AS value
+FROM (SELECT received_at, inserted_at {{own events}} AND {{range}} ORDER BY received_at LIMIT {{rows max}})
+SETTINGS final = 0, max_threads = 1
+
+-- name: events
+(SELECT * FROM tallyman.events_by_time FINAL
+  WHERE project = {{project}} AND is_deleted = 0 AND {{range}})
+
+-- A part stays within a quarter of an hour, so it belongs to one day in every time zone, and within an
+-- hour of arrival, which is what a repair replaces.
+-- name: insert parts
+INSERT INTO tallyman.sessions_v1 ({{part columns}}, version)
+SELECT {{part key}},
+  min(received_at), min(began) AS earliest, max(ended),
+  argMin(first_id, {{by beginning}} AS place), argMax(last_id, place),
+  groupArray(names[1]), groupArray(pathnames[1]), groupArray(pages[1]),
+  arrayMap(t -> toUInt32(t - toUnixTimestamp64Micro(earliest)), groupArray(toUnixTimestamp64Micro(began))),
+  argMin(site, place), argMin(referrer, place), argMin(origin, place), argMin(origin_owner, place),
+  argMin(first_url, place), argMax(last_url, place), argMin(first_page, place), argMax(last_page, place),
+  {{version}}
+FROM ({{event parts}})
+GROUP BY {{part key}}, first_url = '', first_page = '',
+  floor(toUnixTimestamp64Micro(began) / 900000000), toRelativeHourNum(received_at)
+SETTINGS max_threads = 1, max_block_size = 8192, max_partitions_per_insert_block = 0,
+  max_bytes_before_external_group_by = 268435456, do_not_merge_across_partitions_select_final = 1,
+  insert_deduplicate = 0
+
+-- Writes nothing if the project's rows have been removed since {{last version}}. It does not count the rows
+-- of an insert that was given up and ended later, so those show as damage.
+-- name: insert state
+INSERT INTO tallyman.sessions_v1 (project, is_state, version, received_at, checked_ms, stale_hours, part_count)
+SELECT {{project}}, 1, {{version}}, fromUnixTimestamp64Milli(toInt64({{until}})), {{checked}}, [{{hours}}],
+  countIf(is_state = 0 AND NOT {{stale}} AND (version <= {{last version}} OR version = {{version}}))
+FROM tallyman.sessions_v1
+WHERE project = {{project}}
+HAVING {{last version}} = 0 OR countIf(is_state = 1 AND version = {{last version}}) > 0
+
+-- name: delete stale parts
+ALTER TABLE tallyman.sessions_v1
+DELETE WHERE project = {{project}} AND if(is_state, version < {{last version}}, {{stale}})
+SETTINGS mutations_sync = 2
+
+-- name: checksum
+SELECT toString(sum(cityHash64({{part key}}, name, pathname, page, toUnixTimestamp64Micro(began) + delay))) AS value
+FROM {{rows}}
+ARRAY JOIN names AS name, pathnames AS pathname, pages AS page, offsets AS delay

@@ -1,0 +1,32 @@
+#include "events/schema/derived.h"
+#include "events/schema/views.h"
+
+SQL_FILE(derived_sql, "src/events/schema/derived.sql");
+
+#define FROM_JSON(n, key)                                     \
+    {key, .sql = "JSONExtractString(properties, '" key "')"}, \
+        {key " as JSON", .sql = "JSONExtractRaw(properties, '" key "')"},
+#define FROM_COLUMN(n, key)                                    \
+    {key, .sql = "JSONExtractString(" PROPERTY_PREFIX #n ")"}, \
+        {key " as JSON", .sql = PROPERTY_PREFIX #n},
+
+static const struct sql_value from_json[] = {USUAL_PROPERTIES(FROM_JSON){0}};
+static const struct sql_value from_columns[] = {USUAL_PROPERTIES(FROM_COLUMN){0}};
+
+const struct sql_scope derived_from_json = {derived_sql, from_json, NULL};
+const struct sql_scope derived_from_columns = {derived_sql, from_columns, NULL};
+
+void derived_put_line(struct buf *out, const char *sql, bool embedded)
+{
+    const struct sql_value *engine =
+        SQL_VALUES({"strict", .sql = embedded ? EMBEDDED_STRICT : EXTERNAL_STRICT},
+                   {"own project", .sql = embedded ? OWN_PROJECT : ""});
+    size_t start = out->len;
+
+    sql_expand(out, sql, &(struct sql_scope){NULL, engine, &derived_from_json});
+    for (size_t i = start; i < out->len; i++) {
+        if (out->ptr[i] == '\n') {
+            out->ptr[i] = ' ';
+        }
+    }
+}

@@ -1,0 +1,14 @@
+/* derived: the definitions of derived.sql. The views `sessions` and `groups` store nothing and read
+ * only other views, which isolate them (views.h). */
+#ifndef SCHEMA_DERIVED_H
+#define SCHEMA_DERIVED_H
+
+#include "events/schema/sql_file.h"
+
+/* The usual properties come from `properties`, or from their columns. */
+extern const struct sql_scope derived_from_json, derived_from_columns;
+
+/* Expands a definition for one kind of engine, into one line. */
+void derived_put_line(struct buf *out, const char *sql, bool embedded);
+
+#endif

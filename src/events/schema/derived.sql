@@ -1,0 +1,291 @@
+-- Sessions, pages, origins and groups. The reports and the views share these definitions.
+-- docs/internals/session-table.md explains the design.
+--
+-- {{$key}} is a property as text, from its column or from the JSON (derived.c).
+
+-- ---- Properties that Segment's SDKs send in the context ----
+
+-- name: $current_url or context
+if(empty({{$current_url}}) AND context != '{}', JSONExtractString(context, 'page', 'url'), {{$current_url}})
+-- name: $pathname or context
+if(empty({{$pathname}}) AND context != '{}', JSONExtractString(context, 'page', 'path'), {{$pathname}})
+-- name: $referrer or context
+if(empty({{$referrer}}) AND context != '{}', JSONExtractString(context, 'page', 'referrer'), {{$referrer}})
+-- name: $referring_domain or context
+if(empty({{$referring_domain}}) AND context != '{}',
+  if(JSONExtractRaw(context, 'page', 'referrer') = '""', '$direct',
+    domain(JSONExtractString(context, 'page', 'referrer'))),
+  {{$referring_domain}})
+-- name: $os or context
+if(empty({{$os}}) AND context != '{}', JSONExtractString(context, 'os', 'name'), {{$os}})
+-- name: $device_type or context
+if(empty({{$device_type}}) AND context != '{}', JSONExtractString(context, 'device', 'type'), {{$device_type}})
+-- name: utm_source or context
+if(empty({{utm_source}}) AND context != '{}', JSONExtractString(context, 'campaign', 'source'), {{utm_source}})
+-- name: utm_medium or context
+if(empty({{utm_medium}}) AND context != '{}', JSONExtractString(context, 'campaign', 'medium'), {{utm_medium}})
+-- name: utm_campaign or context
+if(empty({{utm_campaign}}) AND context != '{}', JSONExtractString(context, 'campaign', 'name'), {{utm_campaign}})
+
+-- ---- Parts of sessions ----
+
+-- name: event name
+if(event = '', type, event)
+
+-- Server SDKs send this event under an ID of the group.
+-- name: by a person
+event != '$groupidentify'
+
+-- name: page
+multiIf(
+  url != '' AND position(url, '#/') > 0 AND startsWith(fragment(url), '/'),
+    concat(if(pathname = '', path(url), pathname), '#', cutQueryString(fragment(url))),
+  pathname != '', pathname,
+  url != '' AND path(url) != '', path(url),
+  domain(url) != '', '/',
+  NOT viewed, '',
+  JSONExtractString(properties, 'path') != '', JSONExtractString(properties, 'path'),
+  event = '$screen', JSONExtractString(properties, '$screen_name'),
+  type IN ('page', 'screen'), event,
+  '')
+
+-- name: referrer
+if({{$referrer or context}} = ''
+    AND ({{$referrer as JSON}} = '""' OR context != '{}' AND JSONExtractRaw(context, 'page', 'referrer') = '""'),
+  '$direct', {{$referrer or context}})
+
+-- The host that the visitor came from. The site's own counts as direct.
+-- name: origin
+multiIf(
+  referring_domain = '' AND referrer = '$direct', '$direct',
+  site != '' AND {{bare referring host}} = if(startsWith(site, 'www.'), substring(site, 5), site), '$direct',
+  {{referring host}})
+-- name: bare referring host
+substring(splitByChar(':', {{referring host}})[1], if(startsWith({{referring host}}, 'www.'), 5, 1))
+-- name: referring host
+if(referring_domain = '', domain(referrer), referring_domain)
+
+-- A name for all hosts and apps of a large source, or else `origin` itself.
+-- name: origin's owner
+ifNull(nullIf(transform(
+  extract(origin, '^(?:(?:www|m|l|lm|out|old|web|[a-z]{2}|(?:[a-z]{2}[.])?search)[.])?([a-z]+)[.](?:com|(?:com?[.])?[a-z]{2})$'),
+  ['google', 'bing', 'duckduckgo', 'yahoo', 'yandex', 'baidu', 'facebook', 'instagram', 'linkedin', 'reddit',
+    'youtube', 'pinterest', 'twitter'],
+  ['Google', 'Bing', 'DuckDuckGo', 'Yahoo', 'Yandex', 'Baidu', 'Facebook', 'Instagram', 'LinkedIn', 'Reddit',
+    'YouTube', 'Pinterest', 'X'],
+  ''), ''), transform(origin,
+  ['com.google.android.googlequicksearchbox', 'com.linkedin.android', 'lnkd.in', 'com.reddit.frontpage',
+    't.co', 'x.com', 'com.twitter.android'],
+  ['Google', 'LinkedIn', 'LinkedIn', 'Reddit', 'X', 'X', 'X']))
+
+-- A part holds events that have all of these in common.
+-- name: part key
+project, distinct_id, anonymous_id, session_id, sender, session_key, timed, type, viewed, by_person,
+host, referring_domain, utm_source, utm_medium, utm_campaign, country, device_type, browser, os
+
+-- The rest of a part's columns. The arrays have an element for each event, and `offsets` are microseconds
+-- after `began`. The four from `site` on are those of the first event.
+-- name: part columns
+{{part key}},
+received_at, began, ended, first_id, last_id, names, pathnames, pages, offsets,
+site, referrer, origin, origin_owner, first_url, last_url, first_page, last_page
+
+-- Each of {{events}} as a part of its own. A `timed` session has no ID, and ends with a pause.
+-- name: event parts
+WITH {{$current_url or context}} AS url,
+  {{$pathname or context}} AS pathname,
+  {{page}} AS page
+SELECT project, distinct_id, anonymous_id, session_id,
+  cityHash64(distinct_id) AS sender,
+  multiIf(session_id != '', cityHash64(session_id), anonymous_id != '', cityHash64(anonymous_id) + 1, sender + 2)
+    AS session_key,
+  empty(session_id) AS timed,
+  type,
+  event IN ('$pageview', '$screen') OR type IN ('page', 'screen') AS viewed,
+  {{by a person}} AS by_person,
+  {{$host}} AS host,
+  {{$referring_domain or context}} AS referring_domain,
+  {{utm_source or context}} AS utm_source,
+  {{utm_medium or context}} AS utm_medium,
+  {{utm_campaign or context}} AS utm_campaign,
+  {{$geoip_country_code}} AS country,
+  {{$device_type or context}} AS device_type,
+  {{$browser}} AS browser,
+  {{$os or context}} AS os,
+  received_at, timestamp AS began, timestamp AS ended, event_id AS first_id, event_id AS last_id,
+  [{{event name}}] AS names,
+  [pathname] AS pathnames,
+  [page] AS pages,
+  [toUInt32(0)] AS offsets,
+  if(host = '', domain(url), splitByChar(':', host)[1]) AS site,
+  {{referrer}} AS referrer,
+  {{origin}} AS origin,
+  {{origin's owner}} AS origin_owner,
+  url AS first_url, url AS last_url, page AS first_page, page AS last_page
+FROM {{events}}
+
+-- Orders parts by their first or last event. argMin is much faster on a number than on a tuple.
+-- name: by beginning
+bitShiftLeft(toInt128(toUnixTimestamp64Micro(began)), 64) + first_id
+-- name: by end
+bitShiftLeft(toInt128(toUnixTimestamp64Micro(ended)), 64) + last_id
+
+-- ---- Stored parts ----
+
+-- No part of the table holds two projects, so they share no dictionary. Parts stay small, because a
+-- repair rewrites them. A row with is_state says which events the others stand for.
+-- name: session table
+(
+  project LowCardinality(String),
+  distinct_id String,
+  anonymous_id String,
+  session_id String,
+  sender UInt64 CODEC(LZ4),
+  session_key UInt64 CODEC(LZ4),
+  timed UInt8,
+  type LowCardinality(String),
+  viewed UInt8,
+  by_person UInt8,
+  host LowCardinality(String),
+  referring_domain LowCardinality(String),
+  utm_source LowCardinality(String),
+  utm_medium LowCardinality(String),
+  utm_campaign LowCardinality(String),
+  country LowCardinality(String),
+  device_type LowCardinality(String),
+  browser LowCardinality(String),
+  os LowCardinality(String),
+  received_at DateTime64(3, 'UTC') CODEC(Delta, LZ4),
+  began DateTime64(6, 'UTC') CODEC(Delta, LZ4),
+  ended DateTime64(6, 'UTC') CODEC(Delta, LZ4),
+  first_id UInt64 CODEC(Delta, LZ4),
+  last_id UInt64 CODEC(Delta, LZ4),
+  names Array(LowCardinality(String)),
+  pathnames Array(LowCardinality(String)),
+  pages Array(LowCardinality(String)),
+  offsets Array(UInt32),
+  site LowCardinality(String),
+  referrer String CODEC(ZSTD(1)),
+  origin LowCardinality(String),
+  origin_owner LowCardinality(String),
+  first_url String CODEC(ZSTD(1)),
+  last_url String CODEC(ZSTD(1)),
+  first_page LowCardinality(String),
+  last_page LowCardinality(String),
+  version UInt64,
+  is_state UInt8,
+  checked_ms UInt64,
+  part_count UInt64,
+  stale_hours Array(UInt32))
+ENGINE = MergeTree()
+PARTITION BY (cityHash64(project), if(is_state, 0, toYYYYMM(received_at)))
+ORDER BY (project, began)
+SETTINGS fsync_after_insert = 1, fsync_part_directory = 1, min_rows_to_fsync_after_merge = 1,
+  max_bytes_to_merge_at_max_space_in_pool = 134217728
+
+-- Indexes are hidden as in the other views (views.h).
+-- name: stored parts
+WITH (SELECT {{strict}}) AS strict
+SELECT * REPLACE (
+  if(strict, identity(project), project) AS project,
+  if(strict, identity(began), began) AS began,
+  identity(received_at) AS received_at)
+FROM (SELECT {{part columns}} FROM tallyman.sessions_v1 WHERE is_state = 0{{own project}})
+
+-- ---- Sessions ----
+
+-- Adds `opened` to {{rows}}. With {{stream}} it identifies a session.
+-- name: rows with sessions
+SELECT *, toInt64(0) AS opened FROM {{rows}} WHERE NOT timed
+UNION ALL
+SELECT * EXCEPT opens, max(opens) OVER (PARTITION BY {{stream}} ORDER BY began) AS opened
+FROM (
+  SELECT *, toUnixTimestamp64Micro(began) * (began > addMinutes(max(ended) OVER (
+    PARTITION BY {{stream}} ORDER BY began ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), 30)) AS opens
+  FROM {{rows}} WHERE timed)
+
+-- A session has the origin of its first view, or else of its first event.
+-- name: by entry
+{{by beginning}} - bitShiftLeft(toInt128(viewed), 126)
+
+-- The view `sessions`, from {{parts}}. Events without a session ID or a device are a session only with a view.
+-- name: sessions
+SELECT project, id AS session_id, distinct_id,
+  ifNull(linked, toUUID(UUIDNumToString(toFixedString(
+    substring(SHA256(concat(project, char(0), distinct_id)), 1, 16), 16)))) AS person_id,
+  started_at, ended_at,
+  intDiv(toUnixTimestamp64Micro(ended_at) - toUnixTimestamp64Micro(started_at), 1000000) AS duration,
+  event_count, pageview_count,
+  CAST(if(pageview_count = 0, NULL, pageview_count = 1 AND NOT clicked AND duration < 10), 'Nullable(Bool)')
+    AS is_bounce,
+  entry_url, entry_path, exit_url, exit_path, s_referrer AS referrer, s_origin AS referring_domain,
+  s_source AS utm_source, s_medium AS utm_medium, s_campaign AS utm_campaign,
+  s_browser AS browser, s_os AS os, s_device AS device_type, s_country AS country
+FROM ({{session rows}}) AS s
+LEFT ANY JOIN (SELECT project, distinct_id, toNullable(person_id) AS linked FROM q.person_distinct_ids) AS i
+  USING (project, distinct_id)
+
+-- name: session rows
+SELECT project,
+  any(if(NOT timed, p.session_id, concat(if(anonymous_id = '', p.distinct_id, anonymous_id), '-',
+    toString(intDiv(opened, 1000))))) AS id,
+  argMax(p.distinct_id, {{by end}} AS by_end) AS distinct_id,
+  min(began) AS started_at,
+  max(ended) AS ended_at,
+  sum(length(offsets)) AS event_count,
+  sumIf(length(offsets), viewed) AS pageview_count,
+  max(has(names, '$autocapture')) AS clicked,
+  argMinIf(first_url, {{by beginning}} AS by_beginning, first_url != '') AS entry_url,
+  argMinIf(first_page, by_beginning, first_page != '') AS entry_path,
+  argMaxIf(last_url, by_end, last_url != '') AS exit_url,
+  argMaxIf(last_page, by_end, last_page != '') AS exit_path,
+  argMin(referrer, {{by entry}} AS by_entry) AS s_referrer,
+  argMin(origin, by_entry) AS s_origin,
+  argMin(utm_source, by_entry) AS s_source,
+  argMin(utm_medium, by_entry) AS s_medium,
+  argMin(utm_campaign, by_entry) AS s_campaign,
+  argMin(browser, by_entry) AS s_browser,
+  argMin(os, by_entry) AS s_os,
+  argMin(device_type, by_entry) AS s_device,
+  argMin(country, by_entry) AS s_country
+FROM ({{rows with sessions}}) AS p
+GROUP BY project, session_key, opened
+HAVING max(viewed OR NOT timed OR anonymous_id != '')
+
+-- These defaults make {{sessions}} read all events.
+-- name: stream
+project, session_key
+-- name: rows
+({{parts}})
+-- name: parts
+{{event parts}}
+-- name: events
+q.events
+
+-- ---- Groups ----
+
+-- Each call adds a pair without a value, so that a group without properties has a row too.
+-- name: group calls
+SELECT project, timestamp,
+  bitShiftLeft(toInt128(toUnixTimestamp64Micro(timestamp)), 64) + event_id AS place,
+  type = 'group' AS segment,
+  if(segment, 'segment_group', JSONExtractString(properties, '$group_type')) AS group_type,
+  if(segment, JSONExtractRaw(properties, 'groupId'), JSONExtractRaw(properties, '$group_key')) AS raw_key,
+  if(match(raw_key, '^[-0-9]'), raw_key, JSONExtractString(raw_key)) AS group_key,
+  arrayJoin(arrayPushBack(if(segment,
+    arrayFilter(p -> p.1 != 'groupId', JSONExtractKeysAndValuesRaw(properties)),
+    JSONExtractKeysAndValuesRaw(properties, '$group_set')), ('', ''))) AS pair
+FROM q.events
+WHERE type = 'group' OR event = '$groupidentify'
+
+-- name: groups
+SELECT project, group_type, group_key, min(earliest) AS created_at, max(latest) AS updated_at,
+  concat('{', arrayStringConcat(arraySort(groupArrayIf(concat(toJSONString(name), ':', value), value != '')), ','), '}')
+    AS properties
+FROM (
+  SELECT project, group_type, group_key, pair.1 AS name, argMaxIf(pair.2, place, pair.2 != '') AS value,
+    min(timestamp) AS earliest, max(timestamp) AS latest
+  FROM ({{group calls}})
+  WHERE group_type != '' AND group_key != ''
+  GROUP BY project, group_type, group_key, name)
+GROUP BY project, group_type, group_key

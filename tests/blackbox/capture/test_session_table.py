@@ -1,0 +1,274 @@
+"""Reports and the view `sessions` read the session table, and must equal their statements run on the events."""
+import datetime as dt
+import random
+import uuid
+
+import pytest
+from both_engines import EAGER, engines, serving
+from mutation_client import Client
+from session_checks import STORED, check_against_events, stored_events
+from waiting import wait_for
+
+PERIOD = {"from": "2025-03-03", "to": "2025-03-04", "timezone": "Asia/Kathmandu"}
+START = dt.datetime(2025, 3, 2, 17, tzinfo=dt.UTC)  # the period begins 75 minutes later
+integration, slow = pytest.mark.integration, pytest.mark.slow
+
+
+@pytest.fixture(scope="module", params=engines(integration))
+def server(request):
+    with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as running:
+        running.sites = [Site(running) for _ in range(24)]  # an external server's readers are installed once
+        running.allow_queries()
+        yield running
+
+
+def view(user, minutes, path="/", session="s", event="$pageview", **properties):
+    return {"event": event, "distinct_id": user, "uuid": str(uuid.uuid4()),
+            "timestamp": (START + dt.timedelta(minutes=minutes)).isoformat(),
+            "properties": {"$pathname": path, **({"$session_id": session} if session else {}), **properties}}
+
+
+class Site(Client):
+    def __init__(self, server):
+        super().__init__(server, lambda statement: server.sql(statement).strip())
+
+    def send(self, *events, segment=()):
+        assert self.request("POST", "/batch", {"api_key": self.token, "batch": events}).status == 200
+        if segment:
+            assert self.request("POST", "/v1/batch", {"writeKey": self.token, "batch": segment}).status == 200
+        self.server.settle(self.name)
+
+    def report(self, kind="traffic", **request):
+        return self.call(f"get-{kind}", kind, 200, PERIOD | request)
+
+    def totals(self):
+        current = self.report()["current"]
+        return current["visitors"], current["views"], current["sessions"]
+
+    def query(self, sql):
+        return [tuple(row.values()) for row in self.call("query-events", "query", 200, {"sql": sql})["data"]]
+
+    def tamper(self, change):
+        self.sql(f"ALTER TABLE {STORED} UPDATE {change} WHERE project = '{self.name}' AND is_state = 0 "
+                 "SETTINGS mutations_sync = 1")
+
+    def insert(self, count, received, first=1):
+        """Views of `count` visitors that bypass the server, as many as no test could send."""
+        self.sql("INSERT INTO tallyman.events_v2 (project, uuid, event_id, received_at, timestamp, type, event, "
+                 f"distinct_id, session_id, properties, context) SELECT '{self.name}', generateUUIDv4(), number, "
+                 f"{received}, toDateTime('2025-03-03 12:00:00', 'UTC'), 'capture', '$pageview', toString(number), "
+                 f"toString(number), '{{\"$pathname\":\"/\"}}', '{{}}' FROM numbers({first}, {count})")
+
+
+def listed(report, name):
+    return {row["value"]: row["count"] for row in report[name]}
+
+
+def test_every_report_reads_the_table_and_verify_notices_a_wrong_row(server):
+    site, firefox = server.sites.pop(), {"$browser": "Firefox"}
+    site.send(view("ann", 100, **firefox), view("ann", 101, event="signup", **firefox))
+    site.tamper("browser = 'stored'")
+    by_browser = {"breakdown": "$browser"}
+    assert listed(site.report(), "browsers") == listed(site.report(filters={"browser": "stored"}), "browsers") == {
+        "stored": 1}
+    assert site.report("trend", **by_browser)["totals"][0]["value"] == "stored"
+    assert site.report("funnel", steps=["$pageview", "signup"], **by_browser)["steps"][1]["value"] == "stored"
+    assert site.report("retention", filters={"$browser": "stored"})["cohorts"][0]["persons"] == 1
+    assert site.query("SELECT browser FROM q.sessions WHERE started_at > '2025-03-02'") == [("stored",)]
+    assert site.report("trend", filters={"plan": ""}, **by_browser)["totals"][0]["value"] == "Firefox"
+    assert "session table differs" in server.cli("query-table", "verify", check=1).stderr
+    site.tamper("browser = 'Firefox'")
+    server.cli("query-table", "verify", check=0)
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=slow) for seed in range(2, 7))])
+def test_the_answers_follow_every_change(server, seed):
+    site, other, rng, sent = server.sites.pop(), server.sites.pop(), random.Random(seed), []
+
+    def any_event():
+        minutes = rng.choice((0, 360, 1440)) + rng.uniform(0, 150)
+        return view(f"u{rng.randrange(6)}", minutes, rng.choice(("/", "/a", "")), rng.choice(("s1", "s2", "", "")),
+                    rng.choice(("$pageview", "$pageview", "signup")), **{"$browser": rng.choice(("A", "B"))})
+
+    def capture():
+        events = [any_event() for _ in range(40)]
+        sent.extend(event["uuid"] for event in events)
+        site.send(*events)
+
+    def correct():
+        event = any_event()
+        site.correct(sent.pop(rng.randrange(len(sent))), {key: event[key] for key in event.keys() - {"uuid"}})
+
+    def merge():
+        user, device = rng.sample(range(6), 2)
+        site.send(view(f"u{user}", 100, event="$identify", **{"$anon_distinct_id": f"u{device}"}))
+
+    other.send(*(any_event() for _ in range(20)))
+    before = other.report()["current"]
+    changes = [correct, merge, lambda: site.delete(sent.pop(rng.randrange(len(sent)))), capture]
+    capture()
+    for change in rng.sample(changes, len(changes)):
+        change()
+        server.settle(site.name)
+        filters = rng.choice(({}, {"page": "/a"}, {"browser": "A"}, {"event": "signup", "browser": "B"}))
+        assert check_against_events(site, PERIOD | {"interval": "hour"}, filters)["current"]["views"] > 0
+    assert stored_events(site) == site.query("SELECT count() FROM events")[0][0]
+    assert stored_events(other) == 20 and other.report()["current"] == before
+
+
+def test_the_answers_do_not_wait_for_the_table(server):
+    """A pause holds the job, so it sees neither a late event, a new one, a deletion nor a build's leftovers."""
+    site = server.sites.pop()
+    site.send(view("ann", 100), view("bob", 100, session="t"), view("cat", 100, session="u"))
+    with site.paused():
+        site.insert(1, "now64(3)")
+        assert site.totals() == (4, 4, 4)
+        site.insert(1, "now64(3) - INTERVAL 3 DAY", first=2)
+        assert site.totals() == (5, 5, 5)
+        site.sql("INSERT INTO tallyman.events_v2 (project, uuid, received_at, revision, is_deleted) SELECT project, "
+                 f"uuid, received_at, 1, 1 FROM tallyman.events_v2 WHERE project = '{site.name}' AND distinct_id = 'ann'")
+        site.sql(f"INSERT INTO {STORED} SELECT * REPLACE (now64(3) AS received_at) FROM {STORED} "
+                 f"WHERE project = '{site.name}' AND is_state = 0")
+        assert site.totals() == (4, 4, 4) and stored_events(site) == 6
+        check_against_events(site, PERIOD)
+    server.settle()
+    assert site.totals() == (4, 4, 4) and stored_events(site) == 4
+
+
+def test_pages_referrers_and_persons_as_sdks_send_them(server):
+    def sent(user, event="$pageview", **properties):
+        return view(user, 100, event=event) | {"properties": properties}
+
+    def call(kind, user, **more):
+        return {"type": kind, "userId": user, "timestamp": view("", 100)["timestamp"], **more}
+
+    def landing(user, domain):
+        return sent(user, **{"$pathname": "/", "$host": "shop.example:8443", "$referring_domain": domain})
+
+    site = server.sites.pop()
+    google = ("www.google.com", "www.google.co.uk", "com.google.android.googlequicksearchbox")
+    site.send(sent("app", "$screen", **{"$screen_name": "Home"}), sent("node", **{"$current_url": "https://a.example/n?q"}),
+              sent("router", **{"$pathname": "/", "$current_url": "https://a.example/#/pricing?x=1"}),
+              sent("anchor", **{"$pathname": "/", "$current_url": "https://a.example/#top"}),
+              *(landing(domain, domain) for domain in (*google, "mail.google.com", "l.facebook.com", "www.shop.example")),
+              sent("$company_acme", "$groupidentify", **{"$group_type": "company", "$group_key": "acme"}),
+              segment=[call("page", "s1", properties={"path": "/plans"}), call("screen", "s2", name="Cart")])
+    report = check_against_events(site, PERIOD)
+    pages = {"Home": 1, "/n": 1, "/#/pricing": 1, "/": 7, "/plans": 1, "Cart": 1}
+    assert listed(report, "pages") == pages == dict(site.query("SELECT entry_path, count() FROM sessions GROUP BY 1"))
+    assert listed(report, "referrers") == {"Google": 3, "mail.google.com": 1, "Facebook": 1, "$direct": 1}
+    assert site.query("SELECT distinct_id FROM sessions WHERE referring_domain = '$direct'") == [("www.shop.example",)]
+    assert [site.report(filters={"referrer": name})["current"]["views"] for name in ("Google", google[0])] == [3, 1]
+    assert [report["current"][name] for name in ("sessions", "persons", "events")] == [12, 12, 13]
+    assert site.report("trend")["totals"] == [{"value": None, "events": 13, "persons": 12}]
+    assert site.report("retention")["cohorts"][0]["persons"] == 12
+
+
+def test_a_visit_without_ids_ends_with_a_pause_in_the_report_and_in_the_view(server):
+    def page(minutes, **user):
+        return {"type": "page", "anonymousId": "phone", "timestamp": view("", minutes)["timestamp"], **user}
+
+    site = server.sites.pop()
+    site.send(*(view("cookieless", minutes, f"/{minutes}", "") for minutes in (100, 125, 150, 181)),
+              view("server", 100, event="paid", session=""),
+              segment=[page(120), page(121, userId="ann", type="identify"), page(134), page(160), page(191)])
+    assert site.totals() == (2, 8, 4)
+    sql = "SELECT pageview_count, duration, exit_path FROM sessions {} ORDER BY started_at"
+    visits = [(3, 3000, "/150"), (3, 2400, ""), (1, 0, "/181"), (1, 0, "")]
+    assert site.query(sql.format("")) == visits
+    for condition, kept in (("started_at >= '2025-03-02 19:00:00'", visits[1:]),
+                            ("started_at BETWEEN '2025-03-02 18:00:00' AND '2025-03-02 18:45:00' AND 1", visits[:1]),
+                            ("started_at > now() OR duration = 3000", visits[:1]),
+                            ("duration > 0 AND toDate(started_at) = '2025-03-02'", visits[:2])):
+        assert site.query(sql.format(f"WHERE {condition}")) == kept, condition
+    assert site.query("SELECT ended_at AS started_at FROM sessions WHERE started_at = '2025-03-02 19:30:00'")
+
+
+def test_a_long_value_is_shortened_and_still_filters(server):
+    site, path = server.sites.pop(), "/" + "é" * 100_000
+    site.send(view("ann", 100, path), view("bob", 100, "/" + "x" * 199))
+    label = path[:200] + "…"
+    assert listed(site.report(), "pages") == {label: 1, "/" + "x" * 199: 1}
+    assert site.report(filters={"page": label})["current"]["views"] == 1
+    assert site.report("trend", breakdown="$pathname", filters={"$pathname": label})["totals"] == [
+        {"value": label, "events": 1, "persons": 1}]
+
+
+@integration
+def test_the_longest_trend_with_the_most_values_is_answered(server):
+    site = server.sites.pop()
+    site.send(*(view("ann", 100, f"/{n}") for n in range(101)))
+    trend = site.call("get-trend", "trend", 200, {"to": "2025-03-04", "days": 1000, "limit": 100, "breakdown": "$pathname"})
+    assert (len(trend["points"]), trend["breakdown_values"]) == (100_000, 101)
+
+
+def test_erasure_and_project_deletion_reach_the_table(server):
+    site = server.sites.pop()
+    site.send(view("ann", 100, "/ann"), view("bob", 100))
+    rows = f"SELECT count() FROM {STORED} WHERE project = '{site.name}'"
+    assert site.sql(f"{rows} AND has(pages, '/ann')") == "1"
+    if not server.clickhouse:  # an external server keeps replaced parts for minutes
+        server.cli("person", "erase", site.name, "ann", "--physical", "--yes", check=0)
+        assert (site.sql(f"{rows} AND has(pages, '/ann')"), site.totals(), stored_events(site)) == ("0", (1, 1, 1), 1)
+    server.cli("project", "delete", site.name, "--yes", check=0)
+    wait_for(lambda: site.sql(rows) == "0")
+
+
+@integration
+@pytest.mark.parametrize("loss", ["ALTER TABLE {} DELETE WHERE distinct_id = 'lost' SETTINGS mutations_sync = 1",
+                                  "DROP TABLE {} SYNC", "DROP VIEW q_columns.session_parts"])
+def test_what_is_missing_is_built_again(server, loss):
+    site = server.sites.pop()
+    site.send(view("lost", 100), view("bob", 100))
+    site.sql(loss.format(STORED))
+    assert site.totals() == (2, 2, 2)
+    server.settle()
+    site.tamper("browser = 'stored'")
+    assert listed(site.report(), "browsers") == {"stored": 2}
+    site.tamper("browser = ''")
+
+
+def test_no_statement_of_a_project_reaches_another_project_s_rows(server):
+    site, other = server.sites.pop(), server.sites.pop()
+    other.send(view("secret", 100, "/secret"))
+    site.send(view("ann", 200))
+    assert site.request("POST", "query", {"sql": f"SELECT count() FROM {STORED}"}).status in (400, 403)
+    own = "FROM q_columns.session_parts"
+    assert site.query(f"SELECT distinct_id, pages {own}") == [("ann", ["/"])]
+    for probe in ("toFixedString(project, 9) != ''", "toFixedString(pages[1], 1) != ''",
+                  "intDiv(1, toUInt8(began > '2025-03-02 19:00:00')) = 1"):
+        assert site.query(f"SELECT count() {own} WHERE {probe}") == [(1,)]
+
+
+@integration
+def test_a_damaged_table_and_a_killed_build_give_no_wrong_answer():
+    with serving("embedded", env=EAGER) as server:
+        site = Site(server)
+        site.insert(20_000, "now64(3) - INTERVAL 1 HOUR")
+        wait_for(lambda: site.sql(f"EXISTS {STORED}") == "1")
+        server.kill()
+        server.start()
+        assert site.totals() == (20_000,) * 3
+        server.settle()
+        assert site.totals() == (20_000,) * 3 and stored_events(site) == 20_000
+        folder = site.sql("SELECT toString(uuid) FROM system.tables WHERE name = 'sessions_v1'")
+        assert server.stop() == 0
+        for file in server.data.glob(f"engine/data/store/*/{folder}/*-2*/*.bin"):
+            file.write_bytes(bytes(file.stat().st_size))
+        server.start()
+        assert site.totals() == (20_000,) * 3
+        wait_for(lambda: server.settle() or server.cli("query-table", "verify").returncode == 0)
+        assert stored_events(site) == 20_000
+
+
+@integration
+def test_a_small_project_is_not_stored_and_a_large_one_is():
+    with serving("embedded") as server:
+        small, large = Site(server), Site(server)
+        small.send(view("ann", 100))
+        assert small.sql(f"EXISTS {STORED}") == "0"
+        large.insert(10_000, "now64(3) - INTERVAL 1 HOUR")
+        wait_for(lambda: server.settle() or small.sql(f"EXISTS {STORED}") == "1" and stored_events(large) == 10_000)
+        large.send(view("bob", 100))
+        assert (stored_events(small), stored_events(large)) == (0, 10_000)
+        assert (small.totals(), large.totals()) == ((1, 1, 1), (10_001,) * 3)

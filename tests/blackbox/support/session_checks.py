@@ -1,0 +1,40 @@
+"""Compares what a project reads from the session table with the same questions asked of its events."""
+STORED = "tallyman.sessions_v1"
+LISTS = ("pages", "referrers", "sources", "mediums", "campaigns", "countries", "devices", "browsers", "events")
+
+
+def stored_events(client):
+    return int(client.sql(f"SELECT sum(length(offsets)) FROM {STORED} WHERE project = '{client.name}'"))
+
+
+def ask(client, path, body):
+    response = client.request("POST", path, body)
+    assert response.status == 200, response.body
+    return response.json
+
+
+def check_against_events(client, period, filters=None, event="$pageview"):
+    """Returns the traffic report. A response's `sql` reads the events, as does a query in parentheses."""
+    def both(kind, **request):
+        report = ask(client, kind, period | request)
+        return report, ask(client, "query", {"sql": report["sql"]})["data"]
+
+    traffic, rows = both("traffic", filters=filters or {})
+    for name in LISTS:
+        assert [tuple(row.values()) for row in traffic[name]] == [
+            (row["value"], row["visitors"], row["amount"]) for row in rows if row["list"] == name]
+    for name in ("current", "previous"):
+        assert [[point[key] for key in ("visitors", "views", "sessions", "persons", "events")]
+                for point in (traffic[name], *traffic[name]["series"])] == [
+            [row[key] for key in ("visitors", "amount", "session_count", "person_count", "event_count")]
+            for row in rows if row["list"] == name]
+    trend, rows = both("trend", event=event, breakdown="$browser")
+    assert [tuple(point.values()) for point in trend["points"]] == [tuple(row.values())[:4] for row in rows if row["start"]]
+    period = {key: value for key, value in period.items() if key != "interval"}
+    funnel, rows = both("funnel", steps=[event, event], step_filters=[{}, {"$pathname": "/a"}], breakdown="$browser")
+    assert [step["persons"] for step in funnel["steps"]] == [row["person_count"] for row in rows]
+    retention, rows = both("retention", event=event)
+    assert [cohort["returned"] for cohort in retention["cohorts"]] == [row["returned"] for row in rows]
+    sessions = "SELECT * FROM sessions ORDER BY session_id"
+    assert ask(client, "query", {"sql": sessions})["data"] == ask(client, "query", {"sql": f"({sessions})"})["data"]
+    return traffic
