@@ -28,15 +28,20 @@ static const char search_sql[] =
 static int query_persons(struct call *call, struct err *e)
 {
     struct slice text = slice_trim(call_input(call, "text")->text);
+    struct buf sql = {0};
 
     if (text.len == 0) {
         return err_set(e, ERR_INVALID_REQUEST, "text is empty");
     }
-    buf_printf(&call->scratch, "WITH %lld AS wanted, ",
-               (long long)call_input(call, "limit")->number);
-    statement_put_string(&call->scratch, text);
-    buf_printf(&call->scratch, " AS needle, %s", search_sql);
-    return analysis_run(call, e);
+    buf_printf(&sql, "WITH %lld AS wanted, ", (long long)call_input(call, "limit")->number);
+    statement_put_string(&sql, text);
+    buf_printf(&sql, " AS needle, %s", search_sql);
+    struct slice kept = {sql.failed ? NULL : arena_copy(call->arena, buf_slice(&sql)), sql.len};
+    buf_free(&sql);
+    if (kept.ptr == NULL) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the query");
+    }
+    return call_query(call, kept, e);
 }
 
 static int put_person(struct call *call, struct slice row, struct err *e)
@@ -95,6 +100,6 @@ const struct operation person_search_operations[] = {
                                  .fallback = "20")),
      .output = FIELDS(FIELD(OBJECTS, "persons", "Exact matches first", .members = person),
                       DELIVERY_FIELD),
-     .state_size = sizeof(struct analysis), .prepare = query_persons, .reply = send_persons},
+     .prepare = query_persons, .reply = send_persons},
     // clang-format on
     {0}};
