@@ -41,7 +41,7 @@ struct backup_about {
     uint64_t file_violations; /* of uploads and their records, found when it was made */
     uint64_t last_intact;     /* with violations: the last backup without any, which is retained */
     char engine[16];          /* "absent", "copied", "left_out" */
-    uint64_t captured; /* events that the projects had accepted; 0 in lists of 0.2.0 */
+    uint64_t captured;        /* events that the projects had accepted; 0 in lists of 0.2.0 */
     /* When --replace last started a new line of backups, or 0. A directory retains those from
      * `replaced_first` to `replaced_last` for REPLACED_KEEP_MS. */
     uint64_t replaced_ms, replaced_first, replaced_last;

@@ -7,7 +7,7 @@
 /* Starts the comment of a replicated query table. The name of its cluster follows. */
 #define CLUSTER_COMMENT "cluster "
 
-/* Appends CREATE ... IF NOT EXISTS ... ON CLUSTER statements for replicated tables, one per line. */
+/* Appends CREATE ... IF NOT EXISTS ... ON CLUSTER for each replicated table, one per line. */
 void clickhouse_put_ddl(struct buf *out, const char *database, const char *cluster);
 /* Creates the tables of persons and the views, with `columns` also those of PROPERTY_DATABASE.
  * True if all exist. The script does not fail where they are left to an operator: if a statement is

@@ -72,7 +72,7 @@ void clickhouse_new_session(struct clickhouse *c);
 int clickhouse_post_to_session(struct clickhouse *c, const char *query, struct slice body,
                                const atomic_bool *cancel, struct net_answer *a,
                                struct err *e) MUST_CHECK;
-/* If `sql` reads tables, waits until one replica has all rows of its tables, and sets c->session. */
+/* If `sql` reads tables, waits until one replica has all their rows, and sets c->session. */
 bool clickhouse_sync_replica(struct clickhouse *c, struct slice sql, const atomic_bool *cancel,
                              struct sink_result *r);
 

@@ -2,7 +2,8 @@
  *
  * Statements are written for the default databases: `tallyman` for tables and `q` for views. With
  * another name they become NAME and NAME_q, and `q_columns` becomes NAME_q_columns. Renaming works
- * on tokens, so data is never changed. It covers `tallyman.x`, `q.x`, `EXISTS q`, `database = 'q'` and `database IN ('q', ...)`. */
+ * on tokens, so data is never changed. It covers `tallyman.x`, `q.x`, `EXISTS q`,
+ * `database = 'q'` and `database IN ('q', ...)`. */
 #ifndef SINK_DATABASE_NAME_H
 #define SINK_DATABASE_NAME_H
 
