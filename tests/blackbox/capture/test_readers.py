@@ -12,7 +12,7 @@ import uuid
 from xml.etree import ElementTree
 
 import pytest
-from both_engines import serving
+from both_engines import EAGER, serving
 from clickhouse_relay import Relay, forward
 from conftest import free_port, tallyman
 from mutation_client import Client
@@ -75,7 +75,7 @@ def edit_user(xml, client, pattern, replacement):
 @pytest.fixture(scope="module")
 def projects():
     with serving("external", "--clickhouse-database", "eu", "--query-table", "on", "--query-rows-max", "5",
-                 "--query-bytes-max", "64KiB", "--query-time-ms", "60s") as server:
+                 "--query-bytes-max", "64KiB", "--query-time-ms", "60s", env=EAGER) as server:
         made = {name: Reader(server, server.sql) for name in ["mine", "other", "greedy", "modest", "released", *MISTAKES]}
 
         def edit(xml):
@@ -91,9 +91,6 @@ def projects():
 
         server.allow_queries(edit)
         mine, other = made["mine"], made["other"]
-        server.sql("CREATE TABLE IF NOT EXISTS eu.sessions_v1 (project String) ENGINE = MergeTree ORDER BY project")
-        server.sql("CREATE VIEW IF NOT EXISTS eu_q_columns.session_parts AS SELECT project FROM eu.sessions_v1")
-        server.sql(f"INSERT INTO eu.sessions_v1 (project) VALUES ('{other.name}')")
         server.sql(f"SYSTEM STOP MERGES {TABLE}")
         with mine.paused():  # both projects share a part
             other.capture("secret")
@@ -103,6 +100,7 @@ def projects():
         mine.delete(deleted)
         server.settle()
         assert other.query("SELECT event FROM events") == [{"event": "secret"}]
+        assert server.sql(f"SELECT names FROM eu.sessions_v1 WHERE project = '{other.name}' AND is_state = 0")
         server.sql(f"INSERT INTO eu.persons_v1 (project, properties) VALUES ('{other.name}', 'secret')")
         yield made
 
