@@ -244,6 +244,7 @@ def test_no_statement_of_a_project_reaches_another_project_s_rows(server):
 def test_a_damaged_table_and_a_killed_build_give_no_wrong_answer():
     with serving("embedded", env=EAGER) as server:
         site = Site(server)
+        server.settle()
         site.insert(20_000, "now64(3) - INTERVAL 1 HOUR")
         wait_for(lambda: site.sql(f"EXISTS {STORED}") == "1")
         server.kill()
