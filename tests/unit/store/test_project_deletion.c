@@ -16,11 +16,12 @@ static int check_table(void *count, struct sqlite3_stmt *row, struct err *e)
     return 0;
 }
 
+/* The two exceptions outlive the project on purpose. */
 static void every_table_with_a_project_column_is_listed(void **state)
 {
     static const char sql[] =
         "SELECT t.name FROM sqlite_master t, pragma_table_info(t.name) c WHERE t.type = 'table'"
-        " AND c.name LIKE 'project%' AND t.name <> 'project_deletions'";
+        " AND c.name LIKE 'project%' AND t.name NOT IN ('project_deletions', 'suppressions')";
     struct kit k;
     int count = 0;
 
