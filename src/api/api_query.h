@@ -28,14 +28,16 @@ enum manage_query_format {
 
 /* A report's statements continue a WITH clause that defines `share` and, for on_parts, `parts`. */
 struct query_report {
-    struct slice on_events, on_parts; /* the latter is empty if the session table cannot serve */
-    struct slice matches;             /* as in struct session_period */
-    int64_t since_s, until_s;         /* they enclose the times that it reads */
+    struct slice on_events;   /* empty: on_parts, with each event as a part */
+    struct slice on_parts;    /* empty if the session table cannot serve */
+    struct slice matches;     /* as in struct session_period */
+    int64_t since_s, until_s; /* they enclose the times that it reads */
+    unsigned cost;            /* of reading an event, in those of a trend */
     bool exact;
     unsigned share; /* the result: one in this many persons was counted */
 };
-/* Appends the whole statement: on `parts`, or on the events if that is NULL. */
-void query_report_put(struct buf *sql, const struct query_report *report, const struct buf *parts);
+/* Appends the whole statement: on `parts` (session_source), or on the events if that is NULL. */
+void query_report_put(struct buf *sql, const struct query_report *report, const char *parts);
 
 struct query_request {
     struct slice sql;
@@ -72,7 +74,6 @@ struct manage_query {
     void *encode_ctx;
     struct query_report *report;
     struct buf sql, parameters;
-    uint64_t rows_max;
     struct manage_delivery delivery;
     struct buf body;    /* of the engine's answer */
     uint64_t engine_ms; /* how long ClickHouse took */

@@ -295,7 +295,7 @@ static void too_many_rows(struct manage_query *q)
     char text[120];
 
     (void)snprintf(text, sizeof text, "the result has more than %llu rows: add a LIMIT",
-                   (unsigned long long)q->rows_max);
+                   (unsigned long long)q->m->query.rows_max);
     manage_query_fail(q, ERR_QUERY_LIMIT, text);
 }
 
@@ -320,7 +320,7 @@ static void shape_json(struct manage_query *q)
         wrong_format(q);
         return;
     }
-    if (count > q->rows_max) {
+    if (count > q->m->query.rows_max) {
         too_many_rows(q);
         return;
     }
@@ -346,7 +346,7 @@ void manage_query_shape(struct manage_query *q)
         manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the response");
     } else if (q->format == MANAGE_QUERY_JSON) {
         shape_json(q);
-    } else if (count_rows(q) > q->rows_max) {
+    } else if (count_rows(q) > q->m->query.rows_max) {
         too_many_rows(q);
     } else if (q->format == MANAGE_QUERY_SPREADSHEET) {
         struct buf sheet = {0};
@@ -372,7 +372,7 @@ static void encode_raw(struct manage_query *q, const struct net_answer *a)
         !json_u64(digits, &rows)) {
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE,
                           "ClickHouse did not report the number of rows");
-    } else if (rows > q->rows_max) {
+    } else if (rows > q->m->query.rows_max) {
         too_many_rows(q);
     } else if (q->encode(q->encode_ctx, rows, &q->body, &e) != 0) {
         manage_query_fail(q, e.code, e.text);
@@ -502,7 +502,7 @@ static void ask(struct manage_query *q, struct net *net)
     const struct net_header headers[] = {
         {ENGINE_PROJECT_HEADER, slice_cstr(q->project)},
         {ENGINE_TIME_HEADER, limit_text(&text[0], limits->time_ms)},
-        {ENGINE_ROWS_HEADER, limit_text(&text[1], q->rows_max)},
+        {ENGINE_ROWS_HEADER, limit_text(&text[1], limits->rows_max)},
         {ENGINE_BYTES_HEADER, limit_text(&text[2], limits->bytes_max)},
         {ENGINE_SPILL_HEADER, limit_text(&text[3], spill_bytes_max())},
         {"Content-Type", SLICE("text/plain; charset=utf-8")}};

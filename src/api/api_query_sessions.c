@@ -1,11 +1,11 @@
-/* Runs a report, or a query of the view `sessions`, on the session table where it can. The statement
- * on the events gives the same result, and is run after any failure but a limit. */
+/* Runs a report, or a query of the view `sessions`, on the session table where it can. The
+ * statement on the events gives the same result, and is run after any failure but a limit. */
 #include "api/api_query.h"
+#include "base/log.h"
+#include "events/clickhouse/script.h"
 #include "events/query_table/session_table.h"
 #include "events/schema/derived.h"
 #include "events/schema/session_sql.h"
-#include "base/log.h"
-#include "events/clickhouse/script.h"
 
 /* A report reads all persons up to this many events for each thread and millisecond of its time
  * limit, and beyond that a sample with a quarter as many. A rare event is always counted. */
@@ -14,7 +14,6 @@
 #define RARE          8u
 #define RETRY_SHARE   8u /* times smaller, if the limit is met after all */
 #define SHARE_MAX     4096u
-#define TOTALS_ROWS   100u /* beyond the points of a trend */
 
 #define CODE_TIMEOUT 159
 #define CODE_MEMORY  241
@@ -41,16 +40,28 @@ static bool try_stored(struct manage_query *q, struct buf *sql, const struct ses
            session_table_held(query_table_of(q), source);
 }
 
-void query_report_put(struct buf *sql, const struct query_report *report, const struct buf *parts)
+static void put_parts(struct buf *sql, const char *parts, const struct buf *columns)
 {
+    sql_expand(sql, parts,
+               &(struct sql_scope){NULL, SQL_VALUES({"part columns", .text = columns}),
+                                   &derived_from_json});
+}
+
+void query_report_put(struct buf *sql, const struct query_report *report, const char *parts)
+{
+    struct buf columns = {0};
+
     buf_printf(sql, "WITH %u AS share,\n", report->share);
-    if (parts != NULL) {
-        buf_put_cstr(sql, "parts AS (");
-        buf_put_slice(sql, buf_slice(parts));
-        buf_put_cstr(sql, "),\n");
-        sql->failed |= parts->failed;
+    if (parts == NULL && report->on_events.len != 0) {
+        buf_put_slice(sql, report->on_events);
+        return;
     }
-    buf_put_slice(sql, parts != NULL ? report->on_parts : report->on_events);
+    derived_put_columns(&columns, report->on_parts);
+    buf_put_cstr(sql, "parts AS (");
+    put_parts(sql, parts != NULL ? parts : "{{event parts}}", &columns);
+    buf_put_cstr(sql, "),\n");
+    buf_put_slice(sql, report->on_parts);
+    buf_free(&columns);
 }
 
 static void run_report_once(struct manage_query *q, const struct session_source *source)
@@ -58,7 +69,7 @@ static void run_report_once(struct manage_query *q, const struct session_source 
     struct buf sql = {0};
 
     if (source->sql.len != 0 && q->report->on_parts.len != 0) {
-        query_report_put(&sql, q->report, &source->sql);
+        query_report_put(&sql, q->report, source->sql.ptr);
         if (try_stored(q, &sql, source)) {
             return;
         }
@@ -100,14 +111,13 @@ static void run_report(struct manage_query *q)
     struct buf matches = {0};
 
     buf_put_slice(&matches, report->matches);
-    const struct session_period period = {.project = q->project,
-                                          .since_s = report->since_s,
-                                          .until_s = report->until_s,
-                                          .matches =
-                                              report->exact || matches.len == 0 ? NULL : &matches,
-                                          .events_max = EVENTS_PER_MS * q->m->query.time_ms};
+    const struct session_period period = {
+        .project = q->project,
+        .since_s = report->since_s,
+        .until_s = report->until_s,
+        .matches = report->exact || matches.len == 0 ? NULL : &matches,
+        .events_max = EVENTS_PER_MS * q->m->query.time_ms / report->cost};
     session_table_read(query_table_of(q), &period, &q->m->cancel, &source);
-    q->rows_max += TOTALS_ROWS;
     report->share = choose_share(&source, period.events_max * source.threads);
     run_report_once(q, &source);
     if (!report->exact && was_too_large(q)) {
@@ -118,27 +128,32 @@ static void run_report(struct manage_query *q)
     buf_free(&source.sql);
 }
 
-/* A session that meets a condition on its start has a part that began then. */
-#define SESSIONS_THAT_BEGAN                                                              \
-    "(SELECT * FROM ({{source}}) WHERE session_key IN (SELECT session_key FROM (SELECT " \
-    "session_key, began AS started_at FROM ({{source}})) WHERE {{condition}}))"
+/* A session that meets a condition on its start has a part that began then. There are usually few
+ * of them, and then one pass is quicker than planning two. */
+#define SESSIONS_THAT_BEGAN                             \
+    "(SELECT * FROM ({{source}}) WHERE session_key IN " \
+    "(SELECT session_key FROM ({{starts}}) WHERE {{condition}}))"
 
 static bool run_on_sessions(struct manage_query *q)
 {
     const struct session_period all = {q->project, SESSION_TIME_MIN, SESSION_TIME_MAX, NULL, 0};
     struct session_source source = {0};
-    struct buf rest = {0}, condition = {0}, sql = {0};
+    struct buf rest = {0}, condition = {0}, columns = {0}, starts = {0}, sql = {0};
     bool done = false;
 
     if (session_sql_split(buf_slice(&q->sql), &rest, &condition)) {
         session_table_read(query_table_of(q), &all, &q->m->cancel, &source);
     }
     if (source.sql.len != 0) {
-        const struct sql_value *values =
-            SQL_VALUES({"source", .text = &source.sql}, {"condition", .text = &condition},
-                       {"rest", .text = &rest},
-                       {"rows", .sql = condition.len != 0 ? SESSIONS_THAT_BEGAN : "({{source}})"});
+        const struct sql_value *values = SQL_VALUES(
+            {"source", .sql = source.sql.ptr}, {"condition", .text = &condition},
+            {"rest", .text = &rest}, {"starts", .text = &starts},
+            {"rows", .sql = condition.len != 0 ? SESSIONS_THAT_BEGAN : "({{source}})"},
+            {condition.len != 0 ? "rows with sessions" : NULL, .sql = "{{rows with pauses}}"},
+            {"may pause", .sql = "1"});
 
+        buf_put_cstr(&columns, "session_key, began AS started_at");
+        put_parts(&starts, source.sql.ptr, &columns);
         sql_expand(&sql, "WITH sessions AS ({{sessions}}){{rest}}",
                    &(struct sql_scope){NULL, values, &derived_from_json});
         done = try_stored(q, &sql, &source);
@@ -146,6 +161,8 @@ static bool run_on_sessions(struct manage_query *q)
     buf_free(&source.sql);
     buf_free(&rest);
     buf_free(&condition);
+    buf_free(&columns);
+    buf_free(&starts);
     return done;
 }
 

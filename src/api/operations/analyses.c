@@ -21,7 +21,7 @@ enum source { SOURCE_EVENTS, SOURCE_EVENTS_OF_PARTS, SOURCE_PARTS };
 struct writer {
     struct call *call;
     enum source source;
-    bool needs_events, needs_each_event; /* what the properties so far ask of the source */
+    bool needs_events, needs_each_event, needs_paths; /* what the properties so far need */
     struct buf value, conditions;
     struct buf matches; /* the events of a part that have one of the names */
 };
@@ -51,7 +51,7 @@ static void put_property(struct writer *w, struct buf *sql, struct slice key)
         i++;
     }
     w->needs_events |= i == count || usual_properties[i].column == NULL;
-    w->needs_each_event |= slice_eq(key, SLICE("$pathname"));
+    w->needs_paths |= slice_eq(key, SLICE("$pathname"));
     if (i == count) {
         buf_put_cstr(sql, "JSONExtractString(properties, ");
         sql_put_string(sql, key);
@@ -67,7 +67,7 @@ static void put_property(struct writer *w, struct buf *sql, struct slice key)
  * a name, all events match. */
 static void put_name(struct buf *sql, enum source source, struct slice name)
 {
-    const char *all = source == SOURCE_PARTS ? "length(offsets)" : "1";
+    const char *all = source == SOURCE_PARTS ? "part_size" : "1";
 
     if (name.ptr == NULL) {
         buf_put_cstr(sql, all);
@@ -136,7 +136,8 @@ static int write_statement(struct writer *w, const char *report, const char *nam
                    {"value", .text = &w->value}, {"conditions", .text = &w->conditions},
                    {"condition names", .sql = names}, {"any condition", .sql = any},
                    {"broken down", .sql = call_input(w->call, "breakdown")->given ? "1" : "0"},
-                   more[0], more[1], more[2]),
+                   {"and paths", .sql = w->needs_paths ? ", pathnames AS pathname" : ""}, more[0],
+                   more[1], more[2]),
         w->source == SOURCE_EVENTS ? &out->on_events : &out->on_parts, e);
 }
 
@@ -209,7 +210,7 @@ static int write_retention(struct writer *w, struct err *e)
 
 typedef int write_fn(struct writer *w, struct err *e);
 
-static int write_for_source(struct writer *w, write_fn *write, struct err *e)
+static int write_for_source(struct writer *w, write_fn *writer, struct err *e)
 {
     const struct input *breakdown = call_input(w->call, "breakdown");
     struct query_report *report = &((struct analysis *)w->call->state)->report;
@@ -219,7 +220,7 @@ static int write_for_source(struct writer *w, write_fn *write, struct err *e)
     } else {
         buf_put_cstr(&w->value, "''");
     }
-    int r = write(w, e);
+    int r = writer(w, e);
     if (r == 0 && w->source == SOURCE_EVENTS && !w->matches.failed) {
         const char *copy = arena_copy(w->call->arena, buf_slice(&w->matches));
 
@@ -231,15 +232,15 @@ static int write_for_source(struct writer *w, write_fn *write, struct err *e)
     return r;
 }
 
-static int query_with(struct call *call, write_fn *write, int64_t intervals_max, struct err *e)
+static int query_with(struct call *call, write_fn *writer, int64_t intervals_max, struct err *e)
 {
     struct writer w = {.call = call, .source = SOURCE_EVENTS};
     int r = analysis_begin(call, intervals_max, 1, e);
 
-    r = r != 0 ? r : write_for_source(&w, write, e);
+    r = r != 0 ? r : write_for_source(&w, writer, e);
     if (r == 0 && !w.needs_events) {
-        w.source = w.needs_each_event ? SOURCE_EVENTS_OF_PARTS : SOURCE_PARTS;
-        r = write_for_source(&w, write, e);
+        w.source = w.needs_each_event || w.needs_paths ? SOURCE_EVENTS_OF_PARTS : SOURCE_PARTS;
+        r = write_for_source(&w, writer, e);
     }
     return r != 0 ? r : analysis_run(call, e);
 }
@@ -269,23 +270,16 @@ static int query_retention(struct call *call, struct err *e)
     return query_with(call, write_retention, RETENTION_INTERVALS_MAX, e);
 }
 
-static bool is_total(struct slice row)
-{
-    struct slice start;
-
-    return json_member(row, SLICE("start"), &start) && json_type_of(start) == JSON_NULL;
-}
-
-/* A null column is one that the list does not have. */
-static void put_row(struct call *call, const struct field *member, struct slice row)
+/* The members take the columns in order, without the `skipped` ones after the first. */
+static void put_row(struct call *call, const struct field *member, struct slice row, int skipped)
 {
     struct json_iter columns = json_iter_object(row);
     bool broken_down = call_input(call, "breakdown")->given;
+    struct slice name, value;
 
     jw_object(call->out, NULL);
-    for (struct slice name, value;
-         member->name != NULL && json_next_member(&columns, &name, &value);) {
-        if (json_type_of(value) != JSON_NULL) {
+    for (int i = 0; member->name != NULL && json_next_member(&columns, &name, &value); i++) {
+        if (i == 0 || i > skipped) {
             jw_raw(call->out, member->name,
                    member->nullable && !broken_down ? SLICE("null") : value);
             member++;
@@ -339,7 +333,7 @@ static void put_hint(struct call *call)
 /* The first list of the output takes the rows, and a second one takes the totals. */
 static int send_rows(struct call *call, struct err *e)
 {
-    struct slice count = SLICE("0");
+    struct slice count = SLICE("0"), total;
 
     (void)e;
     for (const struct field *list = call->op->output; list->type == FIELD_OBJECTS; list++) {
@@ -347,8 +341,11 @@ static int send_rows(struct call *call, struct err *e)
 
         jw_array(call->out, list->name);
         for (struct slice row; json_next_element(&rows, &row);) {
-            if (is_total(row) == (list != call->op->output)) {
-                put_row(call, list->members, row);
+            if (list == call->op->output) {
+                put_row(call, list->members, row, 0);
+            } else if (json_member(row, SLICE("total_events"), &total) &&
+                       json_type_of(total) != JSON_NULL) {
+                put_row(call, list->members, row, 3);
             }
             (void)json_member(row, SLICE("value_count"), &count);
         }

@@ -18,23 +18,25 @@ matched AS (
 -- A condition is then the number of the part's events that meet it.
 -- name: matched parts
 matched AS (
-  SELECT actor AS person, by_person, began AS time, toUnixTimestamp64Micro(began) AS micros, {{value}} AS value,
+  SELECT {{actor}} AS actor, actor AS person, by_person, began AS time, toUnixTimestamp64Micro(began) AS micros,
+    {{value}} AS value,
     {{conditions}}
-  FROM ({{parts of persons}})
-  WHERE {{any condition}}),
+  FROM parts {{join persons}}
+  WHERE {{in the period}} AND ({{any condition}})),
 
 -- name: matched events of parts
 matched AS (
-  SELECT actor AS person, by_person, began AS time, toUnixTimestamp64Micro(began) + delay AS micros,
+  SELECT {{actor}} AS actor, actor AS person, by_person, began AS time, toUnixTimestamp64Micro(began) + delay AS micros,
     {{value}} AS value,
     {{conditions}}
-  FROM ({{parts of persons}})
-  ARRAY JOIN names AS name, pathnames AS pathname, offsets AS delay
-  WHERE {{any condition}}),
+  FROM parts {{join persons}}
+  ARRAY JOIN names AS name, offsets AS delay{{and paths}}
+  WHERE {{in the period}} AND ({{any condition}})),
 
 -- ---- Trend ----
 
--- k is 0 for the totals. Without a breakdown, a row of zeros stands in for no events.
+-- k is 0 for the totals, which the result has in a value's first row. Without a breakdown, a row of zeros
+-- stands in for no events.
 -- name: trend
 counted AS (
   {{counts}}
@@ -48,19 +50,22 @@ chosen AS (
   GROUP BY value
   ORDER BY person_counts[0] DESC, value
   LIMIT wanted)
-SELECT label(item) AS value, if(k = 0, NULL, start_of(k - 1, first_day)) AS start,
-  n * share AS event_count, u * share AS person_count, value_count
+SELECT label(item) AS value, start_of(k - 1, first_day) AS start, n * share AS event_count, u * share AS person_count,
+  if(k = 1, all_n * share, NULL) AS total_events, if(k = 1, all_u * share, NULL) AS total_persons, value_count
 FROM (
-  SELECT item, value_count, person_counts[0] AS total, filled(event_counts, size) AS ns, filled(person_counts, size) AS us
+  SELECT item, value_count, event_counts[0] AS all_n, person_counts[0] AS all_u,
+    filled(event_counts, size) AS ns, filled(person_counts, size) AS us
   FROM chosen)
 ARRAY JOIN range(size) AS k, ns AS n, us AS u
-ORDER BY total DESC, item, k
+WHERE k > 0
+ORDER BY all_u DESC, item, k
 
 -- name: counts of all values
 SELECT value, interval_of(time, first_day) + 1 AS k, sum(hits) AS n, uniqExactIf(person, by_person) AS u,
   0 AS known_values
 FROM matched
-GROUP BY GROUPING SETS ((value), (value, k))
+GROUP BY value, k WITH ROLLUP
+HAVING grouping(value) = 0
 
 -- For a property that may have very many values: only the top ones get a series.
 -- name: counts of the top values

@@ -16,6 +16,7 @@ SQL_FILE(analysis_sql, "src/api/operations/analysis.sql");
 #define LABEL_BYTES_MIN  200
 #define ELLIPSIS         "\xe2\x80\xa6"
 
+const struct sql_scope analysis_scope = {analysis_sql, NULL, &derived_from_json};
 const char *const analysis_intervals[] = {"hour", "day", "week", "month", NULL};
 
 static const struct {
@@ -145,6 +146,7 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
     a->report = (struct query_report){
         .since_s = (last + 1 - periods * (days + margin)) * DAY_S,
         .until_s = (last + 1 + margin + !call_input(call, "to")->given) * DAY_S,
+        .cost = 1,
         .exact = call_input(call, "exact")->number != 0};
     put_period(call, days, intervals_max != 0);
     return keep(call, &a->period, e);
@@ -154,10 +156,9 @@ int analysis_write(struct call *call, const char *file, const char *sql,
                    const struct sql_value *values, struct slice *out, struct err *e)
 {
     const struct analysis *a = call->state;
-    const struct sql_scope shared = {analysis_sql, NULL, &derived_from_json};
 
     buf_put_slice(&call->scratch, a->period);
-    sql_expand(&call->scratch, sql, &(struct sql_scope){file, values, &shared});
+    sql_expand(&call->scratch, sql, &(struct sql_scope){file, values, &analysis_scope});
     return keep(call, out, e);
 }
 
@@ -188,9 +189,9 @@ int analysis_read_filter(struct call *call, struct slice *name, struct slice *va
 int analysis_run(struct call *call, struct err *e)
 {
     struct analysis *a = call->state;
+    struct slice sql = a->report.on_events.len != 0 ? a->report.on_events : a->report.on_parts;
 
-    return manage_query_submit(
-        call, &(struct query_request){.sql = a->report.on_events, .report = &a->report}, e);
+    return manage_query_submit(call, &(struct query_request){.sql = sql, .report = &a->report}, e);
 }
 
 struct json_iter analysis_rows(const struct call *call)

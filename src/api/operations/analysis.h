@@ -1,8 +1,8 @@
 /* analysis: builds the SQL of a traffic report, trend, funnel or retention table.
  *
  * A request's values enter a statement only as escaped string literals or checked numbers, so the
- * statement can be run again as it is. To keep using the property columns (property_sql.h), one that
- * reads `events` must have no `SELECT *` and no alias named `persons` or `events`. */
+ * statement can be run again as it is. To keep using the property columns (property_sql.h), one
+ * that reads `events` must have no `SELECT *` and no alias named `persons` or `events`. */
 #ifndef API_OPERATIONS_ANALYSIS_H
 #define API_OPERATIONS_ANALYSIS_H
 
@@ -14,6 +14,7 @@
 
 enum analysis_interval { INTERVAL_HOUR, INTERVAL_DAY, INTERVAL_WEEK, INTERVAL_MONTH };
 extern const char *const analysis_intervals[];
+extern const struct sql_scope analysis_scope; /* the parts of analysis.sql and derived.sql */
 
 // clang-format off
 #define PERIOD_FIELDS                                                                              \
@@ -45,8 +46,7 @@ struct analysis {
  * `periods` times as many days. */
 int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods,
                    struct err *e) MUST_CHECK;
-/* Sets *out to the period and the expanded `sql`, in the call's arena. `file` may also use the parts
- * of analysis.sql and derived.sql. */
+/* Sets *out to the period and `sql`, expanded from `file` and analysis_scope. */
 int analysis_write(struct call *call, const char *file, const char *sql,
                    const struct sql_value *values, struct slice *out, struct err *e) MUST_CHECK;
 /* Appends a condition that `subject` is `value`, or has it as its shortened label. */

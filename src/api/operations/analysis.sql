@@ -34,13 +34,13 @@ toString(addMonths(toStartOfMonth(d), n))
 -- name: actor
 if(linked = 0, sender, linked)
 -- name: join persons
-LEFT ANY JOIN (SELECT cityHash64(distinct_id) AS sender, cityHash64(person_id) AS linked FROM person_distinct_ids)
-  AS ids USING (sender)
+LEFT ANY JOIN (
+  SELECT cityHash64(distinct_id) AS sender, cityHash64(person_id) AS linked FROM person_distinct_ids
+  WHERE share = 1 OR sender % share = 0 OR linked % share = 0) AS ids USING (sender)
 -- name: in the sample
 (share = 1 OR actor % share = 0)
 
--- name: parts of persons
-SELECT *, {{actor}} AS actor FROM parts {{join persons}}
-WHERE began >= toDateTime64({{earliest}}, 6) AND began < toDateTime64(until, 6) AND {{in the sample}}
+-- name: in the period
+began >= toDateTime64({{earliest}}, 6) AND began < toDateTime64(until, 6) AND {{in the sample}}
 -- name: earliest
 since

@@ -329,7 +329,6 @@ int manage_query_submit(struct call *call, const struct query_request *request, 
                                .call = call,
                                .format = request->format,
                                .report = request->report,
-                               .rows_max = call->m->query.rows_max,
                                .raw_format = request->raw_format,
                                .encode = request->encode,
                                .encode_ctx = request->encode_ctx};

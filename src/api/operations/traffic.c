@@ -6,25 +6,23 @@
 SQL_FILE(traffic_sql, "src/api/operations/traffic.sql");
 
 #define INTERVALS_MAX 1000
+#define COST          3 /* times that of a trend */
 
-/* X(filter, list, column of a part, what it is) */
-#define ORIGINS(X)                                                                     \
-    X("referrer", "referrers", "origin_owner", "referring host, or its owner's name,") \
-    X("source", "sources", "utm_source", "utm_source")                                 \
-    X("medium", "mediums", "utm_medium", "utm_medium")                                 \
-    X("campaign", "campaigns", "utm_campaign", "utm_campaign")                         \
-    X("country", "countries", "country", "$geoip_country_code")                        \
-    X("device", "devices", "device_type", "$device_type")                              \
+/* X(filter, list, SQL on the columns of `origins`, what it is) */
+#define ORIGINS(X)                                                                           \
+    X("referrer", "referrers", "{{origin's owner}}", "referring host, or its owner's name,") \
+    X("source", "sources", "utm_source", "utm_source")                                       \
+    X("medium", "mediums", "utm_medium", "utm_medium")                                       \
+    X("campaign", "campaigns", "utm_campaign", "utm_campaign")                               \
+    X("country", "countries", "country", "$geoip_country_code")                              \
+    X("device", "devices", "device_type", "$device_type")                                    \
     X("browser", "browsers", "browser", "$browser")
 
-#define FIRST_OF(column)                       "argMin(" column ", {{by beginning}})"
-#define FILTER_NAME(filter, list, column, ...) filter,
-#define FILTER_TEXT(filter, list, column, ...) filter ", "
-#define FILTERED(filter, list, column, ...)    FIRST_OF(column),
-#define FIRST_VALUE(filter, list, column, ...) ",\n      " FIRST_OF(column) " AS " filter "_value"
-#define VALUE_NAME(filter, list, column, ...)  ", " filter "_value"
-#define LIST_ROW(filter, list, column, ...)    "('" list "', " filter "_value, 0), "
-#define FILTER_NAMES                           "page, " ORIGINS(FILTER_TEXT) "event"
+#define FILTER_NAME(filter, list, sql, ...) filter,
+#define FILTER_TEXT(filter, list, sql, ...) filter ", "
+#define FILTERED(filter, list, sql, ...)    sql,
+#define LIST_ROW(filter, list, sql, ...)    "\n      ('" list "', " sql ", 0),"
+#define FILTER_NAMES                        "page, " ORIGINS(FILTER_TEXT) "event"
 
 static const char *const filter_names[] = {"page", ORIGINS(FILTER_NAME) "event"};
 enum {
@@ -57,11 +55,11 @@ static int read_filters(struct call *call, struct slice *values, struct err *e)
     return 0;
 }
 
-static void put_first_equals(struct buf *sql, const char *first, struct slice value)
+static void put_equals(struct buf *sql, const char *column, struct slice value)
 {
     struct buf subject = {0};
 
-    sql_expand(&subject, first, &derived_from_json);
+    sql_expand(&subject, column, &derived_from_json);
     analysis_put_equals(sql, buf_slice(&subject), value);
     sql->failed |= subject.failed;
     buf_free(&subject);
@@ -70,17 +68,17 @@ static void put_first_equals(struct buf *sql, const char *first, struct slice va
 /* A referrer is a name from the list, or a host. */
 static void put_origin_filters(struct buf *sql, const struct slice *filters)
 {
-    static const char *const firsts[] = {"", ORIGINS(FILTERED)};
+    static const char *const columns[] = {"", ORIGINS(FILTERED)};
 
     for (size_t i = FILTER_REFERRER; i < FILTER_EVENT; i++) {
         if (filters[i].ptr == NULL) {
             continue;
         }
-        buf_put_cstr(sql, " AND (");
-        put_first_equals(sql, firsts[i], filters[i]);
+        buf_put_cstr(sql, sql->len != 0 ? " AND (" : "(");
+        put_equals(sql, columns[i], filters[i]);
         if (i == FILTER_REFERRER) {
             buf_put_cstr(sql, " OR ");
-            put_first_equals(sql, FIRST_OF("origin"), filters[i]);
+            put_equals(sql, "origin", filters[i]);
         }
         buf_put_char(sql, ')');
     }
@@ -96,30 +94,28 @@ static int write_statements(struct call *call, const struct conditions *c, struc
     bool by_page = c->page.len != 0, by_view = by_page || c->origins.len != 0;
     bool by_event = c->name.len != 0;
     const struct sql_value *filters =
-        SQL_VALUES({"rows", .sql = "seen"}, {"origin filters", .text = &c->origins},
-                   {"page is kept", .text = &c->page}, {"name is kept", .text = &c->name});
+        SQL_VALUES({"page is kept", .text = &c->page},
+                   {"views of a part",
+                    .sql = by_page ? "arrayCount(page -> {{page is kept}}, pages)" : "part_size"},
+                   {"origin is kept", "1", c->origins.len != 0 ? &c->origins : NULL},
+                   {"rows", .sql = "candidates"}, {"may pause", .sql = "timed OR viewed"});
     struct buf kept = {0};
 
     sql_expand(&kept, by_view ? "{{kept sessions}}" : "",
-               &(struct sql_scope){traffic_sql, filters, &derived_from_json});
+               &(struct sql_scope){traffic_sql, filters, &analysis_scope});
     const struct sql_value *values = SQL_VALUES(
-        filters[2], filters[3], {"session filter", .text = &kept},
+        filters[0], filters[1], {"name is kept", .text = &c->name},
+        {"session filter", .text = &kept},
         {"event filter", .sql = by_event ? "{{kept senders}}" : ""},
-        {"views of a part",
-         .sql = by_page ? "arrayCount(page -> {{page is kept}}, pages)" : "length(offsets)"},
         {"and the page is kept", .sql = by_page ? " AND {{page is kept}}" : ""},
         {"if the session is kept", .sql = c->origins.len != 0 ? "{{in a kept session}}" : ""},
         {"and a session is kept", .sql = by_view ? "{{with a kept session}}" : ""},
         {"and the event was sent", .sql = by_event ? "{{with the kept event}}" : ""},
-        {"first origins", .sql = ORIGINS(FIRST_VALUE)},
-        {"origin names", .sql = ORIGINS(VALUE_NAME)},
-        {"list entries", .sql = ORIGINS(LIST_ROW) "('', '', 0)"});
+        {"list entries", .sql = ORIGINS(LIST_ROW) " ('', '', 0)"});
     int r = analysis_write(call, traffic_sql, "{{traffic}}", values, &report->on_parts, e);
 
-    r = r != 0 ? r
-               : analysis_write(call, traffic_sql, "parts AS ({{event parts}}),\n{{traffic}}",
-                                values, &report->on_events, e);
-    report->matches = SLICE("length(offsets)");
+    report->matches = SLICE("part_size");
+    report->cost = COST;
     buf_free(&kept);
     return r;
 }

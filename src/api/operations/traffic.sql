@@ -9,21 +9,11 @@ toDateTime(now(), zone) AS present,
 -- While the period is running, the one before is cut at the end of the same quarter of an hour.
 if(present >= since AND present < until,
   toStartOfFifteenMinutes(addDays(present, earlier_day - first_day)) + 900, since) AS cut,
--- A person has another hash in each period.
-seen AS (
-  SELECT *,
-    began >= toDateTime64(since, 6) AS recent,
-    if(recent, interval_of(began, first_day), interval_of(began, earlier_day)) + 1 AS slot,
-    actor + recent AS person,
-    intHash64(person) + session_key AS stream,
-    viewed * {{views of a part}} AS views
-  FROM ({{parts of persons}})
-  WHERE recent OR began < toDateTime64(cut, 6)),
 {{session filter}}{{event filter}}
 tracked AS (
-  SELECT *, views{{if the session is kept}} AS counted
-  FROM seen
-  WHERE 1{{and a session is kept}}{{and the event was sent}}),
+  SELECT *, {{counted columns}}, views{{if the session is kept}} AS counted
+  FROM parts {{join persons}}
+  WHERE {{in a period}}{{and a session is kept}}{{and the event was sent}}),
 figures AS (
   {{periods}}
   UNION ALL
@@ -50,6 +40,16 @@ GROUP BY list, item, k
 ORDER BY list, k, visitors DESC, amount DESC, item
 LIMIT wanted BY list, k
 
+-- A person has another hash in each period.
+-- name: counted columns
+began >= toDateTime64(since, 6) AS recent,
+interval_of(began, if(recent, first_day, earlier_day)) + 1 AS slot,
+{{actor}} AS actor,
+actor + recent AS person,
+intHash64(person) + session_key AS stream,
+viewed * {{views of a part}} AS views
+-- name: in a period
+{{in the period}} AND (recent OR began < toDateTime64(cut, 6))
 -- name: earliest
 toDateTime(earlier_day, zone)
 -- name: period name
@@ -61,9 +61,10 @@ SELECT {{period name}} AS list, '' AS item, slot AS k,
   sum(counted) AS amount_part,
   0 AS session_part,
   uniqExactIf(person, by_person) AS person_part,
-  sum(length(offsets)) AS event_part
+  sum(part_size) AS event_part
 FROM tracked
-GROUP BY GROUPING SETS ((recent), (recent, slot))
+GROUP BY recent, slot WITH ROLLUP
+HAVING grouping(recent) = 0
 
 -- name: top of the list
 ORDER BY visitor_part DESC, amount_part DESC, item LIMIT wanted
@@ -85,20 +86,21 @@ GROUP BY name
 
 -- A session counts in the interval of its first counted view, and has the origin of its first view.
 -- name: sessions and origins
-SELECT key.1, key.2, key.3, uniqExactArrayIf(people, listed), sumIf(view_count, listed), sumIf(starts, NOT listed), 0, 0
+SELECT key.1, key.2, key.3, uniqExactArrayIf(people, is_list), sumIf(view_count, is_list), sumIf(starts, NOT is_list), 0, 0
 FROM (
-  SELECT opening, groupArray(who) AS people, sum(n) AS view_count, count() AS starts,
-    if(grouping(opening) = 0, [({{period name}}, '', 0), ({{period name}}, '', opening)],
-      arrayFilter(entry -> recent, [{{list entries}}])) AS keys
+  WITH if(is_list, first_origins, '[]') AS origins, {{columns of origins}}
+  SELECT groupArray(who) AS people, sum(n) AS view_count, count() AS starts, opening = 0 AS is_list,
+    if(is_list, arrayFilter(entry -> recent, [{{list entries}}]),
+      [({{period name}}, '', 0), ({{period name}}, '', opening)]) AS keys
   FROM (
-    SELECT any(recent) AS recent, any(person) AS who, minIf(slot, counted > 0) AS opening, sum(counted) AS n
-      {{first origins}}
+    SELECT any(recent) AS recent, any(person) AS who, minIf(slot, counted > 0) AS opening, sum(counted) AS n,
+      argMin(origins, {{by beginning}}) AS first_origins
     FROM ({{rows with sessions}})
     WHERE viewed
-    GROUP BY stream, opened
+    GROUP BY stream + intHash64(opened)
     HAVING n > 0)
-  GROUP BY GROUPING SETS ((recent, opening), (recent{{origin names}})))
-ARRAY JOIN keys AS key, arrayMap(entry -> entry.1 NOT IN ('current', 'previous'), keys) AS listed
+  GROUP BY GROUPING SETS ((recent, opening), (recent, first_origins)))
+ARRAY JOIN keys AS key
 GROUP BY key
 -- name: rows
 tracked
@@ -113,23 +115,30 @@ SELECT 'previous', '', arrayJoin(range(interval_of(since - 1, earlier_day) + 2))
 -- ---- Filters. As scalars, their results are computed once. ----
 
 -- name: mark
-intHash64(stream) + first_id
+if(timed, intHash64(stream) + first_id, stream)
 
+-- Only sessions that have a matching view are put together, to see whether it is their first.
 -- name: kept sessions
+candidates AS (
+  SELECT *, {{counted columns}}
+  FROM parts {{join persons}}
+  WHERE {{in a period}}
+    AND session_key IN (SELECT session_key FROM parts WHERE viewed AND {{origin is kept}} AND {{views of a part}} > 0)),
 (SELECT (groupArrayArray(marks), groupArray(who))
   FROM (
     SELECT groupArray({{mark}}) AS marks, any(person) AS who
-    FROM ({{rows with sessions}})
+    FROM ({{rows with pauses}})
     WHERE viewed
     GROUP BY stream, opened
-    HAVING sum(views) > 0{{origin filters}})) AS kept,
+    HAVING sum(views) > 0 AND argMin({{origin is kept}}, {{by beginning}}))) AS kept,
 -- name: in a kept session
  * ({{mark}} IN (SELECT arrayJoin(kept.1)))
 -- name: with a kept session
  AND person IN (SELECT arrayJoin(kept.2))
 
 -- name: kept senders
-(SELECT groupUniqArray(person) FROM seen
-  WHERE NOT viewed AND by_person AND arrayExists(name -> {{name is kept}}, names)) AS senders,
+(WITH {{counted columns}}
+  SELECT groupUniqArray(person) FROM parts {{join persons}}
+  WHERE {{in a period}} AND NOT viewed AND by_person AND arrayExists(name -> {{name is kept}}, names)) AS senders,
 -- name: with the kept event
  AND person IN (SELECT arrayJoin(senders))

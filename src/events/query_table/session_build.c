@@ -49,7 +49,7 @@ static void save_state(struct build *b)
 {
     insert(b, "{{insert state}}", "");
     memcpy(b->plan.last_version, b->version, sizeof b->version);
-    number_text(b->version, atoll(b->version) + 1);
+    number_text(b->version, strtoll(b->version, NULL, 10) + 1);
 }
 
 /* Stores the next events from *from_ms on that meet the condition, unless they are fewer than
@@ -104,7 +104,7 @@ static void begin(struct build *b, const char *project, const struct buf *unwant
     }
     session_plan_read(s, &b->plan, project, NULL, unwanted);
     number_text(b->checked, now_ms);
-    number_text(b->version, MAX(now_ms, atoll(b->plan.last_version) + 1));
+    number_text(b->version, MAX(now_ms, strtoll(b->plan.last_version, NULL, 10) + 1));
 }
 
 /* True if it has changed something. */

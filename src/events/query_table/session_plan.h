@@ -27,9 +27,6 @@ void session_plan_read(struct script *s, struct session_plan *plan, const char *
 /* Expands `sql` with the plan's values and `more`, which may be NULL. */
 void session_plan_put(struct buf *out, const struct session_plan *plan, const char *sql,
                       const struct sql_value *more);
-/* The parts that are up to date. */
-#define VALID_PARTS(table) \
-    "SELECT {{part columns}} FROM " table " WHERE project = {{project}} AND NOT {{stale}}"
 
 static inline const char *number_text(char out[NUMBER_BYTES], int64_t n)
 {

@@ -100,18 +100,23 @@ static bool is_usable(const struct query_table *t)
 
 static void put_source(struct buf *out, const struct script *s, const struct session_plan *plan)
 {
-    session_plan_put(out, plan, VALID_PARTS(PROPERTY_DATABASE "." SESSION_PARTS_VIEW), NULL);
-    if (s->replicated) {
-        char parts[NUMBER_BYTES];
+    struct buf later = {0};
+    char parts[NUMBER_BYTES];
 
-        session_plan_put(
-            out, plan, " AND {{replica is current}}",
-            SQL_VALUES({"parts before", .sql = number_text(parts, (int64_t)plan->parts)}));
+    buf_put_cstr(&later, "{{part columns}}");
+    session_plan_put(
+        out, plan, "{{current parts}}",
+        SQL_VALUES({"part columns", .text = &later},
+                   {"view", .sql = PROPERTY_DATABASE "." SESSION_PARTS_VIEW},
+                   {"events", .sql = PROPERTY_DATABASE ".events"},
+                   {"parts before", .sql = number_text(parts, (int64_t)plan->parts)},
+                   {"if replicated", .sql = s->replicated ? " AND {{replica is current}}" : ""},
+                   {"if incomplete", .sql = plan->incomplete ? "{{and unstored events}}" : ""}));
+    buf_put_char(out, '\0');
+    if (out->failed) {
+        buf_free(out);
     }
-    if (plan->incomplete) {
-        session_plan_put(out, plan, " {{and unstored events}}",
-                         SQL_VALUES({"events", .sql = PROPERTY_DATABASE ".events"}));
-    }
+    buf_free(&later);
 }
 
 void session_table_read(struct query_table *t, const struct session_period *period,

@@ -12,13 +12,15 @@
 struct session_period {
     const char *project;
     int64_t since_s, until_s;
-    /* How many events of a part count, from its columns type and names. NULL: no estimate. */
+    /* How many events of a part count, from type, names and part_size. NULL: no estimate. */
     const struct buf *matches;
     uint64_t events_max; /* for each thread of a query; a smaller project needs no estimate */
 };
 
 struct session_source {
-    struct buf sql; /* a SELECT of {{part columns}} that a project may run; the caller frees it */
+    /* A SELECT that a project may run, with {{part columns}} still to expand. It ends in a NUL, and
+     * the caller frees it. */
+    struct buf sql;
     uint64_t events, matching, threads; /* the first two are estimates, or 0 */
     unsigned deletions;
 };

@@ -14,6 +14,10 @@ FROM tallyman.events_by_time WHERE project = {{project}}
 -- name: in a stale hour
 received_at < fromUnixTimestamp64Milli(toInt64({{until}})) AND {{stale}}
 
+-- name: current parts
+SELECT {{part columns}} FROM {{view}} WHERE project = {{project}} AND NOT {{stale}}{{if replicated}}
+{{if incomplete}}
+
 -- A query can run on a replica that lags behind the one that made the plan. It then fails.
 -- name: replica is current
 NOT throwIf((SELECT count() FROM q_columns.session_parts
@@ -22,7 +26,7 @@ NOT throwIf((SELECT count() FROM q_columns.session_parts
 -- The events that no part stands for, as parts of their own.
 -- name: and unstored events
 UNION ALL
-SELECT {{part columns}} FROM ({{event parts}} WHERE {{stale}})
+({{event parts}} WHERE {{stale}})
 
 -- name: plan
 WITH
@@ -31,10 +35,10 @@ WITH
   fromUnixTimestamp64Milli(state.2) AS stored_until,
   (SELECT groupUniqArray(toRelativeHourNum(received_at))
     {{own events}} AND received_at < stored_until AND inserted_at >= state.3) AS changed_hours,
-  arrayDistinct(arrayConcat(state.5, changed_hours, groupUniqArrayIf(toRelativeHourNum(received_at), {{unwanted}})))
-    AS hours,
+  arrayFilter(hour -> hour > 0, groupUniqArray(if({{unwanted}}, toRelativeHourNum(received_at), 0))) AS unwanted_hours,
+  arrayDistinct(arrayConcat(state.5, changed_hours, unwanted_hours)) AS hours,
   length(hours) > {{hours max}} AS too_many,
-  countIf(received_at < stored_until AND NOT has(state.5, toRelativeHourNum(received_at))) AS counted
+  countIf(received_at < stored_until AND (empty(state.5) OR NOT has(state.5, toRelativeHourNum(received_at)))) AS counted
 SELECT state.1 AS last_version,
   if(too_many, toInt64(arrayMin(hours)) * 3600000, state.2) AS until_ms,
   if(too_many, '', arrayStringConcat(hours, ',')) AS stale,
@@ -43,7 +47,7 @@ SELECT state.1 AS last_version,
   toUInt8(notEmpty(hours) OR count() > counted) AS needs_repair,
   toUInt8(notEmpty(hours) OR (SELECT count() {{own events}} AND received_at >= stored_until
     AND timestamp >= toDateTime64({{since}}, 6) AND timestamp < toDateTime64({{before}}, 6)) > 0) AS incomplete,
-  sum(length(offsets)) AS event_total,
+  sum(part_size) AS event_total,
   toUInt64(getSetting('max_threads')) AS threads
 {{own parts}}
 SETTINGS final = 0, use_query_condition_cache = 0
@@ -52,9 +56,9 @@ SETTINGS final = 0, use_query_condition_cache = 0
 began >= toDateTime64({{since}}, 6) AND began < toDateTime64({{before}}, 6)
 
 -- name: estimate
-SELECT toUInt64(sum(length(offsets))) AS total,
-  toUInt64(total * (SELECT ifNotFinite(sum({{matches}}) / sum(length(offsets)), 0)
-    FROM (SELECT type, names, offsets {{own parts}} AND {{began in period}} LIMIT 100000))) AS matching
+SELECT toUInt64(sum(part_size)) AS total,
+  toUInt64(total * (SELECT ifNotFinite(sum({{matches}}) / sum(part_size), 0)
+    FROM (SELECT type, names, part_size {{own parts}} AND {{began in period}} LIMIT 100000))) AS matching
 {{own parts}} AND {{began in period}}
 
 -- The next project, in the order of their names, that has enough new events or a change to stored ones.
@@ -101,11 +105,11 @@ SETTINGS final = 0, max_threads = 1
 -- name: insert parts
 INSERT INTO tallyman.sessions_v1 ({{part columns}}, version)
 SELECT {{part key}},
-  min(received_at), min(began) AS earliest, max(ended),
-  argMin(first_id, {{by beginning}} AS place), argMax(last_id, place),
+  {{origins}}, min(received_at), min(began) AS earliest, max(ended),
+  argMin(first_id, {{by beginning}} AS place), argMax(last_id, place), count(),
   groupArray(names[1]), groupArray(pathnames[1]), groupArray(pages[1]),
   arrayMap(t -> toUInt32(t - toUnixTimestamp64Micro(earliest)), groupArray(toUnixTimestamp64Micro(began))),
-  argMin(site, place), argMin(referrer, place), argMin(origin, place), argMin(origin_owner, place),
+  argMin(site, place), argMin(referrer, place),
   argMin(first_url, place), argMax(last_url, place), argMin(first_page, place), argMax(last_page, place),
   {{version}}
 FROM ({{event parts}})
@@ -131,6 +135,6 @@ DELETE WHERE project = {{project}} AND if(is_state, version < {{last version}}, 
 SETTINGS mutations_sync = 2
 
 -- name: checksum
-SELECT toString(sum(cityHash64({{part key}}, name, pathname, page, toUnixTimestamp64Micro(began) + delay))) AS value
+SELECT toString(sum(cityHash64({{part key}}, origins, name, pathname, page, toUnixTimestamp64Micro(began) + delay))) AS value
 FROM {{rows}}
 ARRAY JOIN names AS name, pathnames AS pathname, pages AS page, offsets AS delay

@@ -1,3 +1,4 @@
+/* Gives derived.sql the values that depend on the source and on the kind of engine. */
 #include "events/schema/derived.h"
 #include "events/schema/views.h"
 
@@ -29,4 +30,23 @@ void derived_put_line(struct buf *out, const char *sql, bool embedded)
             out->ptr[i] = ' ';
         }
     }
+}
+
+void derived_put_columns(struct buf *out, struct slice sql)
+{
+    struct buf all = {0};
+    size_t start = out->len;
+
+    sql_expand(&all, "{{part columns}}", &derived_from_json);
+    buf_put_char(&all, '\0');
+    for (const char *name = all.failed ? "" : all.ptr; *name != '\0';) {
+        size_t len = strcspn(name, ", \n");
+
+        if (memmem(sql.ptr, sql.len, name, len) != NULL) {
+            buf_printf(out, "%s%.*s", out->len > start ? ", " : "", (int)len, name);
+        }
+        name += len + strspn(name + len, ", \n");
+    }
+    out->failed |= all.failed;
+    buf_free(&all);
 }

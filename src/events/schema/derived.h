@@ -10,5 +10,7 @@ extern const struct sql_scope derived_from_json, derived_from_columns;
 
 /* Expands a definition for one kind of engine, into one line. */
 void derived_put_line(struct buf *out, const char *sql, bool embedded);
+/* Appends the list of those part columns whose names occur in `sql`. Each takes time to plan. */
+void derived_put_columns(struct buf *out, struct slice sql);
 
 #endif

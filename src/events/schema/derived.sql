@@ -78,51 +78,60 @@ ifNull(nullIf(transform(
     't.co', 'x.com', 'com.twitter.android'],
   ['Google', 'LinkedIn', 'LinkedIn', 'Reddit', 'X', 'X', 'X']))
 
+-- What a session takes from its first view, as one text, because each argMin of a text is slow.
+-- name: origins
+toString([origin, utm_source, utm_medium, utm_campaign, country, device_type, browser, os])
+-- name: columns of origins
+CAST(origins, 'Array(String)') AS listed, listed[1] AS origin,
+listed[2] AS utm_source, listed[3] AS utm_medium, listed[4] AS utm_campaign,
+listed[5] AS country, listed[6] AS device_type, listed[7] AS browser, listed[8] AS os
+
 -- A part holds events that have all of these in common.
 -- name: part key
 project, distinct_id, anonymous_id, session_id, sender, session_key, timed, type, viewed, by_person,
-host, referring_domain, utm_source, utm_medium, utm_campaign, country, device_type, browser, os
+host, referring_domain, origin, utm_source, utm_medium, utm_campaign, country, device_type, browser, os
 
 -- The rest of a part's columns. The arrays have an element for each event, and `offsets` are microseconds
--- after `began`. The four from `site` on are those of the first event.
+-- after `began`. `site` and `referrer` are those of the first event.
 -- name: part columns
 {{part key}},
-received_at, began, ended, first_id, last_id, names, pathnames, pages, offsets,
-site, referrer, origin, origin_owner, first_url, last_url, first_page, last_page
+origins, received_at, began, ended, first_id, last_id, part_size, names, pathnames, pages, offsets,
+site, referrer, first_url, last_url, first_page, last_page
 
 -- Each of {{events}} as a part of its own. A `timed` session has no ID, and ends with a pause.
+-- ClickHouse plans only the aliases that are selected. They have the types of the stored columns,
+-- which a union would otherwise convert.
 -- name: event parts
 WITH {{$current_url or context}} AS url,
   {{$pathname or context}} AS pathname,
-  {{page}} AS page
-SELECT project, distinct_id, anonymous_id, session_id,
+  {{page}} AS page,
   cityHash64(distinct_id) AS sender,
   multiIf(session_id != '', cityHash64(session_id), anonymous_id != '', cityHash64(anonymous_id) + 1, sender + 2)
     AS session_key,
   empty(session_id) AS timed,
-  type,
   event IN ('$pageview', '$screen') OR type IN ('page', 'screen') AS viewed,
   {{by a person}} AS by_person,
-  {{$host}} AS host,
-  {{$referring_domain or context}} AS referring_domain,
-  {{utm_source or context}} AS utm_source,
-  {{utm_medium or context}} AS utm_medium,
-  {{utm_campaign or context}} AS utm_campaign,
-  {{$geoip_country_code}} AS country,
-  {{$device_type or context}} AS device_type,
-  {{$browser}} AS browser,
-  {{$os or context}} AS os,
-  received_at, timestamp AS began, timestamp AS ended, event_id AS first_id, event_id AS last_id,
-  [{{event name}}] AS names,
-  [pathname] AS pathnames,
-  [page] AS pages,
+  toLowCardinality({{$host}}) AS host,
+  toLowCardinality({{$referring_domain or context}}) AS referring_domain,
+  toLowCardinality({{origin}}) AS origin,
+  toLowCardinality({{utm_source or context}}) AS utm_source,
+  toLowCardinality({{utm_medium or context}}) AS utm_medium,
+  toLowCardinality({{utm_campaign or context}}) AS utm_campaign,
+  toLowCardinality({{$geoip_country_code}}) AS country,
+  toLowCardinality({{$device_type or context}}) AS device_type,
+  toLowCardinality({{$browser}}) AS browser,
+  toLowCardinality({{$os or context}}) AS os,
+  toLowCardinality({{origins}}) AS origins,
+  timestamp AS began, timestamp AS ended, event_id AS first_id, event_id AS last_id,
+  toUInt32(1) AS part_size,
+  CAST([{{event name}}], 'Array(LowCardinality(String))') AS names,
+  CAST([pathname], 'Array(LowCardinality(String))') AS pathnames,
+  CAST([page], 'Array(LowCardinality(String))') AS pages,
   [toUInt32(0)] AS offsets,
   if(host = '', domain(url), splitByChar(':', host)[1]) AS site,
   {{referrer}} AS referrer,
-  {{origin}} AS origin,
-  {{origin's owner}} AS origin_owner,
   url AS first_url, url AS last_url, page AS first_page, page AS last_page
-FROM {{events}}
+SELECT {{part columns}} FROM {{events}}
 
 -- Orders parts by their first or last event. argMin is much faster on a number than on a tuple.
 -- name: by beginning
@@ -148,6 +157,7 @@ bitShiftLeft(toInt128(toUnixTimestamp64Micro(ended)), 64) + last_id
   by_person UInt8,
   host LowCardinality(String),
   referring_domain LowCardinality(String),
+  origin LowCardinality(String),
   utm_source LowCardinality(String),
   utm_medium LowCardinality(String),
   utm_campaign LowCardinality(String),
@@ -155,19 +165,19 @@ bitShiftLeft(toInt128(toUnixTimestamp64Micro(ended)), 64) + last_id
   device_type LowCardinality(String),
   browser LowCardinality(String),
   os LowCardinality(String),
+  origins LowCardinality(String),
   received_at DateTime64(3, 'UTC') CODEC(Delta, LZ4),
   began DateTime64(6, 'UTC') CODEC(Delta, LZ4),
   ended DateTime64(6, 'UTC') CODEC(Delta, LZ4),
   first_id UInt64 CODEC(Delta, LZ4),
   last_id UInt64 CODEC(Delta, LZ4),
+  part_size UInt32,
   names Array(LowCardinality(String)),
   pathnames Array(LowCardinality(String)),
   pages Array(LowCardinality(String)),
   offsets Array(UInt32),
   site LowCardinality(String),
   referrer String CODEC(ZSTD(1)),
-  origin LowCardinality(String),
-  origin_owner LowCardinality(String),
   first_url String CODEC(ZSTD(1)),
   last_url String CODEC(ZSTD(1)),
   first_page LowCardinality(String),
@@ -198,17 +208,21 @@ FROM (SELECT {{part columns}} FROM tallyman.sessions_v1 WHERE is_state = 0{{own 
 -- name: rows with sessions
 SELECT *, toInt64(0) AS opened FROM {{rows}} WHERE NOT timed
 UNION ALL
+{{rows with pauses}}
+-- name: rows with pauses
 SELECT * EXCEPT opens, max(opens) OVER (PARTITION BY {{stream}} ORDER BY began) AS opened
 FROM (
-  SELECT *, toUnixTimestamp64Micro(began) * (began > addMinutes(max(ended) OVER (
+  SELECT *, timed * toUnixTimestamp64Micro(began) * (began > addMinutes(max(ended) OVER (
     PARTITION BY {{stream}} ORDER BY began ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), 30)) AS opens
-  FROM {{rows}} WHERE timed)
+  FROM {{rows}} WHERE {{may pause}})
+-- name: may pause
+timed
 
 -- A session has the origin of its first view, or else of its first event.
 -- name: by entry
 {{by beginning}} - bitShiftLeft(toInt128(viewed), 126)
 
--- The view `sessions`, from {{parts}}. Events without a session ID or a device are a session only with a view.
+-- The view `sessions`, from {{rows}}. Events without a session ID or a device are a session only with a view.
 -- name: sessions
 SELECT project, id AS session_id, distinct_id,
   ifNull(linked, toUUID(UUIDNumToString(toFixedString(
@@ -232,8 +246,8 @@ SELECT project,
   argMax(p.distinct_id, {{by end}} AS by_end) AS distinct_id,
   min(began) AS started_at,
   max(ended) AS ended_at,
-  sum(length(offsets)) AS event_count,
-  sumIf(length(offsets), viewed) AS pageview_count,
+  sum(part_size) AS event_count,
+  sumIf(part_size, viewed) AS pageview_count,
   max(has(names, '$autocapture')) AS clicked,
   argMinIf(first_url, {{by beginning}} AS by_beginning, first_url != '') AS entry_url,
   argMinIf(first_page, by_beginning, first_page != '') AS entry_path,
@@ -256,9 +270,7 @@ HAVING max(viewed OR NOT timed OR anonymous_id != '')
 -- name: stream
 project, session_key
 -- name: rows
-({{parts}})
--- name: parts
-{{event parts}}
+({{event parts}})
 -- name: events
 q.events
 

@@ -67,7 +67,7 @@ def listed(report, name):
 def test_every_report_reads_the_table_and_verify_notices_a_wrong_row(server):
     site, firefox = server.sites.pop(), {"$browser": "Firefox"}
     site.send(view("ann", 100, **firefox), view("ann", 101, event="signup", **firefox))
-    site.tamper("browser = 'stored'")
+    site.tamper("browser = 'stored', origins = replaceOne(origins, 'Firefox', 'stored')")
     by_browser = {"breakdown": "$browser"}
     assert listed(site.report(), "browsers") == listed(site.report(filters={"browser": "stored"}), "browsers") == {
         "stored": 1}
@@ -77,7 +77,7 @@ def test_every_report_reads_the_table_and_verify_notices_a_wrong_row(server):
     assert site.query("SELECT browser FROM q.sessions WHERE started_at > '2025-03-02'") == [("stored",)]
     assert site.report("trend", filters={"plan": ""}, **by_browser)["totals"][0]["value"] == "Firefox"
     assert "session table differs" in server.cli("query-table", "verify", check=1).stderr
-    site.tamper("browser = 'Firefox'")
+    site.tamper("browser = 'Firefox', origins = replaceOne(origins, 'stored', 'Firefox')")
     server.cli("query-table", "verify", check=0)
 
 
@@ -223,9 +223,9 @@ def test_what_is_missing_is_built_again(server, loss):
     site.sql(loss.format(STORED))
     assert site.totals() == (2, 2, 2)
     server.settle()
-    site.tamper("browser = 'stored'")
+    site.tamper("browser = 'stored', origins = toString(['', '', '', '', '', '', 'stored', ''])")
     assert listed(site.report(), "browsers") == {"stored": 2}
-    site.tamper("browser = ''")
+    site.tamper("browser = '', origins = toString(arrayWithConstant(8, ''))")
 
 
 def test_no_statement_of_a_project_reaches_another_project_s_rows(server):
