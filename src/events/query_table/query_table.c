@@ -136,10 +136,10 @@ int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *even
     bool ready = t->state == TABLE_READY;
     if (ready && script_lock(&s, &t->inserts)) {
         /* The second comparison leaves out a deletion that began during the first. */
-        for (int attempt = 0; attempt < 2 && !same; attempt++) {
+        for (int attempt = 0; attempt < 2 && (!same || sessions_differ); attempt++) {
             same = query_table_equal(&s, db, events, &copied);
+            sessions_differ = same && query_table_sessions_differ(&s, db);
         }
-        sessions_differ = same && session_table_differs(&s);
         script_unlock(&t->inserts);
     }
     bool columns_differ = ready && same && query_table_columns_differ(&s);

@@ -91,18 +91,41 @@ static int exclude(put_condition_fn *put, struct sqlite3 *db, struct buf *condit
     return r;
 }
 
+/* Appends a condition for the rows that no running deletion covers. */
+static void put_kept(struct script *s, struct sqlite3 *db, struct buf *condition)
+{
+    struct err e = {.text = "out of memory"};
+
+    buf_put_cstr(condition, "true");
+    int r = exclude_deleted_projects(db, condition, &e);
+    r = r != 0 ? r : exclude(event_retention_put_deleting, db, condition, &e);
+    if (r != 0) {
+        script_fail(s, e.text);
+    }
+}
+
+bool query_table_sessions_differ(struct script *s, struct sqlite3 *db)
+{
+    struct buf scope = {0};
+
+    buf_put_cstr(&scope, "project NOT IN (SELECT project FROM " EVENTS_DATABASE "." SESSIONS_TABLE
+                         " WHERE NOT (");
+    put_kept(s, db, &scope);
+    buf_put_cstr(&scope, "))");
+    bool differs = session_table_differs(s, &scope);
+    buf_free(&scope);
+    return differs;
+}
+
 bool query_table_equal(struct script *s, struct sqlite3 *db, uint64_t *in_source, uint64_t *in_copy)
 {
     char expected[VALUE_BYTES];
     struct buf condition = {0};
-    struct err e = {.text = "out of memory"};
 
-    buf_put_cstr(&condition, "true");
-    int r = exclude_deleted_projects(db, &condition, &e);
-    r = r != 0 ? r : exclude(event_retention_put_deleting, db, &condition, &e);
+    put_kept(s, db, &condition);
     buf_put_char(&condition, '\0');
-    if (r != 0 || condition.failed) {
-        script_fail(s, e.text);
+    if (condition.failed) {
+        script_fail(s, "out of memory");
     }
     query_table_summarize(s, TABLE_NAME, s->failed ? "" : condition.ptr);
     *in_source = script_number(s);

@@ -133,6 +133,8 @@ void query_table_conclude_columns(struct script *s);
 /* One step towards a current session table. True if more steps follow. */
 bool session_table_update(struct script *s, bool has_view);
 /* True if it differs from the query table. Needs the locks `maintenance` and `inserts`. */
-bool session_table_differs(struct script *s);
+bool session_table_differs(struct script *s, const struct buf *scope);
+/* The same for all projects but those whose events are being deleted. */
+bool query_table_sessions_differ(struct script *s, struct sqlite3 *db);
 
 #endif

@@ -280,14 +280,14 @@ int session_table_repair(struct job *job, const struct buf *scope, bool expired,
     return script_error(s, "cannot update the session table: ", e);
 }
 
-bool session_table_differs(struct script *s)
+bool session_table_differs(struct script *s, const struct buf *scope)
 {
     char project[PROJECT_NAME_MAX + 1] = "", stored[VALUE_BYTES];
     struct build b = {.s = s};
     bool differs = false;
 
     while (table_of(s)->sessions.exists && !differs &&
-           next_project(s, "{{next stored project}}", NULL, project)) {
+           next_project(s, "{{next stored project}}", scope, project)) {
         session_plan_read(s, &b.plan, project, NULL, NULL);
         run(&b, "{{checksum}}",
             SQL_VALUES({"rows", .sql = "(SELECT * {{own parts}} AND NOT {{stale}})"}));
