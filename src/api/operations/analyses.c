@@ -270,6 +270,13 @@ static int query_retention(struct call *call, struct err *e)
     return query_with(call, write_retention, RETENTION_INTERVALS_MAX, e);
 }
 
+static bool is_null(struct slice row, const char *column)
+{
+    struct slice value;
+
+    return json_member(row, slice_cstr(column), &value) && json_type_of(value) == JSON_NULL;
+}
+
 /* The members take the columns in order, without the `skipped` ones after the first. */
 static void put_row(struct call *call, const struct field *member, struct slice row, int skipped)
 {
@@ -333,7 +340,7 @@ static void put_hint(struct call *call)
 /* The first list of the output takes the rows, and a second one takes the totals. */
 static int send_rows(struct call *call, struct err *e)
 {
-    struct slice count = SLICE("0"), total;
+    struct slice count = SLICE("0");
 
     (void)e;
     for (const struct field *list = call->op->output; list->type == FIELD_OBJECTS; list++) {
@@ -341,11 +348,10 @@ static int send_rows(struct call *call, struct err *e)
 
         jw_array(call->out, list->name);
         for (struct slice row; json_next_element(&rows, &row);) {
-            if (list == call->op->output) {
+            if (list == call->op->output && !is_null(row, "start")) {
                 put_row(call, list->members, row, 0);
-            } else if (json_member(row, SLICE("total_events"), &total) &&
-                       json_type_of(total) != JSON_NULL) {
-                put_row(call, list->members, row, 3);
+            } else if (list != call->op->output && !is_null(row, "total_events")) {
+                put_row(call, list->members, row, 4);
             }
             (void)json_member(row, SLICE("value_count"), &count);
         }

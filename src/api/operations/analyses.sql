@@ -35,8 +35,8 @@ matched AS (
 
 -- ---- Trend ----
 
--- k is 0 for the totals, which the result has in a value's first row. Without a breakdown, a row of zeros
--- stands in for no events.
+-- k is 0 for the totals. They are a row, and also columns of the next one, because the longest trend has no
+-- rows to spare within the default limit. Without a breakdown, a row of zeros stands in for no events.
 -- name: trend
 counted AS (
   {{counts}}
@@ -50,14 +50,15 @@ chosen AS (
   GROUP BY value
   ORDER BY person_counts[0] DESC, value
   LIMIT wanted)
-SELECT label(item) AS value, start_of(k - 1, first_day) AS start, n * share AS event_count, u * share AS person_count,
-  if(k = 1, all_n * share, NULL) AS total_events, if(k = 1, all_u * share, NULL) AS total_persons, value_count
+SELECT label(item) AS value, if(k = 0, NULL, start_of(k - 1, first_day)) AS start,
+  n * share AS event_count, u * share AS person_count, value_count,
+  if(k = 1, all_n * share, NULL) AS total_events, if(k = 1, all_u * share, NULL) AS total_persons
 FROM (
   SELECT item, value_count, event_counts[0] AS all_n, person_counts[0] AS all_u,
     filled(event_counts, size) AS ns, filled(person_counts, size) AS us
   FROM chosen)
 ARRAY JOIN range(size) AS k, ns AS n, us AS u
-WHERE k > 0
+WHERE k > 0 OR wanted * size <= 100000
 ORDER BY all_u DESC, item, k
 
 -- name: counts of all values

@@ -4,6 +4,9 @@
  * view only needs descriptions for its columns below. */
 #include "api/api.h"
 #include "events/clickhouse/statement.h"
+#include "events/schema/sql_file.h"
+
+SQL_FILE(discovery_sql, "src/api/operations/discovery.sql");
 
 #define PROPERTIES_MAX "500"
 #define SAMPLE_PER_DAY "100"
@@ -67,44 +70,6 @@ static const struct {
 
 static const char schema_sql[] =
     "SELECT table, name, type FROM system.columns WHERE database = 'q' ORDER BY table, position";
-
-/* Counts are exact. The names are chosen first, once, with one more to tell whether the list goes
- * on. Parsing JSON is the slow part, so only their properties are read, from a sample of each day.
- * An event without a name is labelled with a NUL, which no name has, and its type.
- * The caller defines days, search, skipped and wanted. */
-// clang-format off
-#define LABEL "if(event = '', concat(char(0), type), event)"
-static const char catalog_sql[] =
-    "recent AS (SELECT event, type, timestamp, properties FROM events "
-    "  WHERE timestamp >= now64() - toIntervalDay(days)), "
-    "(SELECT groupArray((event, n, first, last)) FROM ("
-    "  SELECT label AS event, sum(c) AS n, min(earliest) AS first, max(latest) AS last FROM ("
-    "  SELECT CAST(" LABEL " AS String) AS label, count() AS c, min(timestamp) AS earliest, "
-    "  max(timestamp) AS latest FROM recent GROUP BY event, type) "
-    "  WHERE positionCaseInsensitiveUTF8(label, search) > 0 OR search = '' GROUP BY label "
-    "  ORDER BY n DESC, event LIMIT wanted + 1 OFFSET skipped)) AS chosen, "
-    "totals AS (SELECT t.1 AS event, t.2 AS n, t.3 AS first, t.4 AS last "
-    "  FROM (SELECT arrayJoin(chosen) AS t) ORDER BY n DESC, event LIMIT wanted), "
-    "sampled AS (SELECT label AS event, properties FROM ("
-    "  SELECT " LABEL " AS label, timestamp, properties FROM recent) "
-    "  WHERE label IN (SELECT event FROM totals) "
-    "  LIMIT " SAMPLE_PER_DAY " BY label, toDate(timestamp)), "
-    "typed AS (SELECT event, pair.1 AS key, groupUniqArrayIf(transform(left(pair.2, 1), "
-    "    ['\"', '{', '[', 't', 'f'], ['string', 'object', 'array', 'boolean', 'boolean'], "
-    "    'number'), pair.2 != 'null') AS types "
-    "  FROM sampled ARRAY JOIN JSONExtractKeysAndValuesRaw(properties) AS pair "
-    "  GROUP BY event, key ORDER BY count() DESC, key LIMIT " PROPERTIES_MAX " BY event), "
-    "listed AS (SELECT event, arraySort(groupArray((key, "
-    "    multiIf(empty(types), 'null', length(types) > 1, 'mixed', types[1])))) AS pairs "
-    "  FROM typed GROUP BY event) "
-    "SELECT if(startsWith(event, char(0)), '', event) AS name, "
-    "  if(name = '', substring(event, 2), '') AS type, n AS count, "
-    "  concat(replaceOne(toString(first), ' ', 'T'), 'Z') AS first_seen, "
-    "  concat(replaceOne(toString(last), ' ', 'T'), 'Z') AS last_seen, "
-    "  CAST(pairs, 'Array(Tuple(name String, type String))') AS properties, "
-    "  toUInt32(length(chosen)) AS found "
-    "FROM totals LEFT JOIN listed USING event ORDER BY n DESC, name, type";
-// clang-format on
 
 static struct slice member(struct slice object, const char *name)
 {
@@ -175,7 +140,11 @@ static int query_catalog(struct call *call, struct err *e)
                (long long)call_input(call, "after")->number,
                (long long)call_input(call, "limit")->number);
     statement_put_string(&sql, call_input(call, "search")->text);
-    buf_printf(&sql, " AS search, %s", catalog_sql);
+    sql_expand(&sql, " AS search,\n{{catalog}}",
+               &(struct sql_scope){discovery_sql,
+                                   SQL_VALUES({"properties max", .sql = PROPERTIES_MAX},
+                                              {"sample per day", .sql = SAMPLE_PER_DAY}),
+                                   NULL});
     struct slice text = {sql.failed ? NULL : arena_copy(call->arena, buf_slice(&sql)), sql.len};
     buf_free(&sql);
     return text.ptr != NULL ? call_query(call, text, e)

@@ -93,12 +93,13 @@ static int write_statements(struct call *call, const struct conditions *c, struc
     struct query_report *report = &((struct analysis *)call->state)->report;
     bool by_page = c->page.len != 0, by_view = by_page || c->origins.len != 0;
     bool by_event = c->name.len != 0;
-    const struct sql_value *filters =
-        SQL_VALUES({"page is kept", .text = &c->page},
-                   {"views of a part",
-                    .sql = by_page ? "arrayCount(page -> {{page is kept}}, pages)" : "part_size"},
-                   {"origin is kept", "1", c->origins.len != 0 ? &c->origins : NULL},
-                   {"rows", .sql = "candidates"}, {"may pause", .sql = "timed OR viewed"});
+    const struct sql_value *filters = SQL_VALUES(
+        {"page is kept", .text = &c->page},
+        {"views of a part",
+         .sql = by_page ? "arrayCount(page -> {{page is kept}}, pages)" : "part_size"},
+        {"origin is kept", "1", c->origins.len != 0 ? &c->origins : NULL},
+        {"may be kept", "{{views of a part}} > 0", c->origins.len != 0 ? &c->origins : NULL},
+        {"rows", .sql = "candidates"}, {"may pause", .sql = "timed OR viewed"});
     struct buf kept = {0};
 
     sql_expand(&kept, by_view ? "{{kept sessions}}" : "",
@@ -111,6 +112,9 @@ static int write_statements(struct call *call, const struct conditions *c, struc
         {"if the session is kept", .sql = c->origins.len != 0 ? "{{in a kept session}}" : ""},
         {"and a session is kept", .sql = by_view ? "{{with a kept session}}" : ""},
         {"and the event was sent", .sql = by_event ? "{{with the kept event}}" : ""},
+        {"kept rows with sessions",
+         .sql = by_view || by_event ? "{{rows with pauses}}" : "{{rows with sessions}}"},
+        {"may pause", .sql = by_view || by_event ? "timed OR viewed" : "timed"},
         {"list entries", .sql = ORIGINS(LIST_ROW) " ('', '', 0)"});
     int r = analysis_write(call, traffic_sql, "{{traffic}}", values, &report->on_parts, e);
 

@@ -95,7 +95,7 @@ FROM (
   FROM (
     SELECT any(recent) AS recent, any(person) AS who, minIf(slot, counted > 0) AS opening, sum(counted) AS n,
       argMin(origins, {{by beginning}}) AS first_origins
-    FROM ({{rows with sessions}})
+    FROM ({{kept rows with sessions}})
     WHERE viewed
     GROUP BY stream + intHash64(opened)
     HAVING n > 0)
@@ -123,7 +123,7 @@ candidates AS (
   SELECT *, {{counted columns}}
   FROM parts {{join persons}}
   WHERE {{in a period}}
-    AND session_key IN (SELECT session_key FROM parts WHERE viewed AND {{origin is kept}} AND {{views of a part}} > 0)),
+    AND session_key IN (SELECT session_key FROM parts WHERE viewed AND {{may be kept}})),
 (SELECT (groupArrayArray(marks), groupArray(who))
   FROM (
     SELECT groupArray({{mark}}) AS marks, any(person) AS who

@@ -17,7 +17,7 @@ integration, slow = pytest.mark.integration, pytest.mark.slow
 @pytest.fixture(scope="module", params=engines(integration))
 def server(request):
     with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as running:
-        running.sites = [Site(running) for _ in range(24)]  # an external server's readers are installed once
+        running.sites = [Site(running) for _ in range(25)]  # an external server's readers are installed once
         running.allow_queries()
         yield running
 
@@ -200,6 +200,43 @@ def test_the_longest_trend_with_the_most_values_is_answered(server):
     site.send(*(view("ann", 100, f"/{n}") for n in range(101)))
     trend = site.call("get-trend", "trend", 200, {"to": "2025-03-04", "days": 1000, "limit": 100, "breakdown": "$pathname"})
     assert (len(trend["points"]), trend["breakdown_values"]) == (100_000, 101)
+
+
+def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
+    site, people = server.sites.pop(), 320
+    site.send(*(event for n in range(people) for event in (
+        view(f"device{n}", 100, session=f"s{n}"),
+        view(f"user{n}", 101, session=f"s{n}", event="$identify", **{"$anon_distinct_id": f"device{n}"}))))
+    assert site.report()["sample_share"] == 1
+    # The estimate is the sum of part_size. This is a little more than a minute allows for a traffic report.
+    threads = int(site.sql("SELECT getSetting('max_threads')"))
+    site.tamper(f"part_size = {50_000_000 * threads // (2 * people)}")
+    sampled = site.report()
+    visitors = sampled["current"]["visitors"]
+    assert site.query(f"SELECT max(visitors) FROM ({sampled['sql']})") == [(visitors,)]
+    assert sampled["sample_share"] == 1 / 8 and visitors % 8 == 0 and people / 3 < visitors < people * 2
+    assert sampled["current"]["persons"] == sampled["events"][0]["visitors"] == visitors
+    exact = site.report(exact=True)
+    assert (exact["sample_share"], exact["current"]["visitors"]) == (1, people)
+    command = ("analyze", "traffic", site.name, "--from", PERIOD["from"], "--to", PERIOD["to"])
+    assert "sample of 12.5% of the persons" in server.cli(*command, check=0).stderr
+    assert server.cli(*command, "--exact", check=0).stderr == ""
+    site.tamper("part_size = length(offsets)")
+
+
+@integration
+def test_the_catalog_answers_with_millions_of_property_names():
+    with serving("embedded", "--query-memory-bytes", "384MiB", "--query-time-ms", "120s") as server:
+        site = Site(server)
+        server.settle()
+        site.sql("INSERT INTO tallyman.events_v2 (project, uuid, event_id, received_at, timestamp, type, event, "
+                 f"distinct_id, properties, context) SELECT '{site.name}', generateUUIDv4(), number + 1, now(), "
+                 "now() - number % 20 * 86400, 'capture', concat('e', toString(intDiv(number, 2000))), 'ann', "
+                 "concat('{\"plan\":1', arrayStringConcat(arrayMap(n -> format(',\"seen_{}_{}\":true', number, n), "
+                 "range(100))), '}'), '{}' FROM numbers(20000)")
+        events = site.request("GET", "catalog").json["events"]
+        assert [(event["count"], len(event["properties"])) for event in events] == [(2000, 500)] * 10
+        assert events[0]["properties"][0] == {"name": "plan", "type": "number"}
 
 
 def test_erasure_and_project_deletion_reach_the_table(server):

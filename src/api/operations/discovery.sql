@@ -1,0 +1,57 @@
+-- The catalog. Counts are exact. The names are chosen first, once, with one more to tell whether the list
+-- goes on. Parsing JSON is the slow part, so only their properties are read, from a sample of each day.
+
+-- This continues a WITH clause that defines days, skipped, wanted and search.
+-- name: catalog
+recent AS (SELECT event, type, timestamp, properties FROM events WHERE timestamp >= now64() - toIntervalDay(days)),
+(SELECT groupArray((event, n, first, last)) FROM ({{chosen names}})) AS chosen,
+totals AS (
+  SELECT t.1 AS event, t.2 AS n, t.3 AS first, t.4 AS last
+  FROM (SELECT arrayJoin(chosen) AS t)
+  ORDER BY n DESC, event
+  LIMIT wanted),
+sampled AS (
+  SELECT label AS event, properties
+  FROM (SELECT {{label}} AS label, timestamp, properties FROM recent)
+  WHERE label IN (SELECT event FROM totals)
+  LIMIT {{sample per day}} BY label, toDate(timestamp)),
+listed AS (
+  SELECT event, arraySort(groupArray((key, multiIf(kinds = 0, 'null', bitCount(kinds) > 1, 'mixed',
+    ['number', 'string', 'object', 'array', 'boolean'][bitPositionsToArray(kinds)[1] + 1])))) AS pairs
+  FROM ({{frequent properties}})
+  GROUP BY event)
+SELECT if(startsWith(event, char(0)), '', event) AS name,
+  if(name = '', substring(event, 2), '') AS type,
+  n AS count,
+  concat(replaceOne(toString(first), ' ', 'T'), 'Z') AS first_seen,
+  concat(replaceOne(toString(last), ' ', 'T'), 'Z') AS last_seen,
+  CAST(pairs, 'Array(Tuple(name String, type String))') AS properties,
+  toUInt32(length(chosen)) AS found
+FROM totals LEFT JOIN listed USING event
+ORDER BY n DESC, name, type
+
+-- An event without a name is labelled with a NUL, which no name has, and its type.
+-- name: label
+if(event = '', concat(char(0), type), event)
+
+-- name: chosen names
+SELECT label AS event, sum(c) AS n, min(earliest) AS first, max(latest) AS last
+FROM (
+  SELECT CAST({{label}} AS String) AS label, count() AS c, min(timestamp) AS earliest, max(timestamp) AS latest
+  FROM recent
+  GROUP BY event, type)
+WHERE positionCaseInsensitiveUTF8(label, search) > 0 OR search = ''
+GROUP BY label
+ORDER BY n DESC, event
+LIMIT wanted + 1 OFFSET skipped
+
+-- There can be millions of names, if they contain IDs. So each has only a count and a bit for each JSON type.
+-- name: frequent properties
+SELECT event, pair.1 AS key,
+  groupBitOr(toUInt8(transform(substring(pair.2, 1, 1), ['n', '"', '{', '[', 't', 'f'], [0, 2, 4, 8, 16, 16], 1)))
+    AS kinds
+FROM (SELECT toLowCardinality(event) AS event, JSONExtractKeysAndValuesRaw(properties) AS pairs FROM sampled)
+ARRAY JOIN pairs AS pair
+GROUP BY event, key
+ORDER BY event, count() DESC, key
+LIMIT {{properties max}} BY event
