@@ -94,20 +94,22 @@ static int check_destination(struct run *t, struct err *e)
     return r != 0 ? r : event_retention_each(t->db, found[0], note_retention, t, e);
 }
 
-static int check_age(const struct run *t, int64_t received_ms, struct err *e)
+/* An expired event can be present while its deletion is in progress. */
+static int check_age(const struct run *t, const struct candidate *c, struct err *e)
 {
     char time[TIMEFMT_MS_LEN + 1];
 
-    if (received_ms < t->created_ms) {
+    if (!c->present && c->received_ms < t->created_ms) {
         return err_set(e, ERR_CONFLICT,
                        "the backup has events of a deleted project with this ID. To give them to "
                        "the present one, name it with --into");
     }
-    if (received_ms < t->expired_ms) {
+    if (c->received_ms < t->expired_ms) {
         timefmt_ms(time, (uint64_t)t->expired_ms);
         return err_set(e, ERR_CONFLICT,
-                       "the project's retention would delete some of the events again. Lengthen or "
-                       "clear it and run `tallyman wait`, or leave them out with --from %.10s",
+                       "the project's retention would delete some of the events, or is still "
+                       "deleting them. Lengthen or clear it and run `tallyman wait`, or leave them "
+                       "out with --from %.10s",
                        time);
     }
     return 0;
@@ -154,7 +156,7 @@ static int find_missing(struct run *t, struct err *e)
     }
     for (const struct candidate *c = t->page; r == 0 && c < t->page + t->count; c++) {
         missing += !c->present;
-        r = c->present ? 0 : check_age(t, c->received_ms, e);
+        r = check_age(t, c, e);
     }
     return r != 0 ? r : missing;
 }

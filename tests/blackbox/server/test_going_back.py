@@ -74,6 +74,11 @@ def shop(make_server, workdir):
 def test_a_wrong_retention_and_a_wrong_project_deletion_are_undone(shop, minio, workdir):
     shop.place = Remote(minio, workdir).args()
     shop.run("backup", *shop.place)
+    assert "8 captured events" in run("restore", *shop.place, "--list").stdout
+    # A held retention stands in for a deletion that has not reached the rows yet.
+    edit_database(shop.server, "INSERT INTO event_retention SELECT id, 3, 0, 0 FROM projects"
+                               f" WHERE name = '{shop.name}'")
+    assert "still deleting" in shop.recover("--yes", code=1)
     shop.decide()
     shop.capture("0", distinct_id="newer")
     assert "retention would delete" in shop.recover("--yes", code=1)
