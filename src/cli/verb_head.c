@@ -14,7 +14,7 @@
 #define VERB "head"
 
 struct wanted {
-    bool json, public_key, vkey, checkpoint;
+    bool json, public_key, vkey, checkpoint, epoch;
     const char *since;
 };
 
@@ -31,6 +31,9 @@ static void print_lines(const struct signed_head *h)
     output_printf("signed at   %s\n", h->signed_at);
     signed_head_key_id(h->public_key, hex);
     output_printf("key id      %.64s\n", hex);
+    if (h->epoch[0] != '\0') {
+        output_printf("epoch       %s\n", h->epoch);
+    }
 }
 
 static int fetch_checkpoint(const struct client_target *target, const struct note_verifier *v,
@@ -125,6 +128,7 @@ int verb_head(int argc, char **argv)
                       "print the signed checkpoint of the history's Merkle tree"),
         OPTION_TEXT("since", &w.since, "OLD",
                     "add a proof that it extends the checkpoint in OLD, or exit with 3"),
+        OPTION_SWITCH("epoch", &w.epoch, "also sign the epoch, which a restore or loss changes"),
         CLIENT_OPTIONS(target),
         OPTION_SWITCH("json", &w.json,
                       "print the signed object, to be kept elsewhere for `verify --head`"),
@@ -144,7 +148,8 @@ int verb_head(int argc, char **argv)
         output_error(VERB, "choose one of --json, --public-key, --vkey and --checkpoint [--since]");
         return EXIT_USAGE;
     }
-    const struct client_request req = {.path = "/v1/head", .repeatable = true};
+    const struct client_request req = {
+        .path = "/v1/head", .query = w.epoch ? "epoch=true" : NULL, .repeatable = true};
     struct client_answer answer = {0};
     if (api_call(&target, &req, &answer, &code)) {
         code = show(&target, &answer, &w);

@@ -38,18 +38,19 @@ def test_a_replaced_journal_gets_a_new_origin(make_server, workdir, change):
     fill(server, 300, step=100)
     server.cli("backup", str(workdir / "backup"), check=0)
     fill(server, 10, "later")
-    before, head = origin(server, workdir), server.get("/v1/head").json
+    before, head = origin(server, workdir), server.get("/v1/head?epoch=true").json
     fill(server, 400, "unsigned", step=100)
     server.kill()
     change(server.data, workdir / "backup/tree-000001")
     server.start()
     fill(server, 310, "new")
     after = origin(server, workdir)
-    assert "epoch" not in head and after == before + "/" + server.get("/v1/head").json["epoch"]
+    assert "epoch" not in head and after == before + "/" + server.get("/v1/head?epoch=true").json["epoch"]
+    assert server.get("/v1/head").json.keys() == head.keys()  # released verifiers refuse any other field
     assert reported(server) and "The history is not the one" in server.log
 
     saved = workdir / "head.json"
-    saved.write_text(server.cli("head", "--json", check=0).stdout)
+    saved.write_text(server.cli("head", "--json", "--epoch", check=0).stdout)
     server.cli("verify", "--head", str(saved), check=0)
     saved.write_text(json.dumps({**json.loads(saved.read_text()), "epoch": "0" * 16}))
     server.cli("verify", "--head", str(saved), check=3)
