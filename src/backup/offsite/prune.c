@@ -16,7 +16,7 @@ struct pruning {
     struct name_set *used; /* NULL: only snapshots are deleted */
     struct buf index;
     /* Of the snapshot that was examined last. */
-    uint64_t newer_ms;
+    uint64_t newer_ms, newer_violations;
     bool newer_replaces;
 };
 
@@ -45,14 +45,17 @@ static bool is_within(const struct pruning *p, uint64_t started_ms, uint64_t day
     return started_ms + days * DAY_MS > p->latest->started_ms;
 }
 
-/* A snapshot that --replace wrote stays as long as the one before it, which only it marks. */
-static bool is_retained(const struct pruning *p, const struct snapshot *s, bool replaces)
+/* A snapshot that --replace wrote stays as long as the one before it, which only it marks. The last
+ * one before a file was damaged may have the only copy. */
+static bool is_retained(const struct pruning *p, const struct snapshot *s,
+                        const struct backup_about *about)
 {
+    bool replaces = about->replaced_ms != 0;
     bool last_of_day = s->started_ms / DAY_MS != p->newer_ms / DAY_MS;
     bool last_of_hour = s->started_ms / HOUR_MS != p->newer_ms / HOUR_MS;
     uint64_t days = p->latest->keep_days;
 
-    return s->number == p->latest->verified ||
+    return s->number == p->latest->verified || about->file_violations < p->newer_violations ||
            ((last_of_day || replaces) && is_within(p, s->started_ms, days)) ||
            (last_of_hour && is_within(p, s->started_ms, MIN(days, HOURLY_DAYS))) ||
            (p->newer_replaces && is_within(p, p->newer_ms, days));
@@ -66,15 +69,15 @@ static int examine(struct pruning *p, uint64_t number, size_t rank, struct err *
     int r = snapshot_get(p->bucket, number, &s, e);
 
     r = r != 0 ? r : backup_each_listed(s.list, &about, NULL, NULL, e);
-    bool replaces = about.replaced_ms != 0;
-    if (rank >= KEEP_LATEST && (r == ERR_CORRUPT || (r == 0 && !is_retained(p, &s, replaces)))) {
+    if (rank >= KEEP_LATEST && (r == ERR_CORRUPT || (r == 0 && !is_retained(p, &s, &about)))) {
         r = snapshot_delete(p->bucket, number, e);
     } else if (r == 0 && p->used != NULL) {
         r = backup_each_listed(s.list, &about, mark_file, p, e);
     }
     if (s.list.len > 0) {
         p->newer_ms = s.started_ms;
-        p->newer_replaces = replaces;
+        p->newer_replaces = about.replaced_ms != 0;
+        p->newer_violations = about.file_violations;
     }
     snapshot_free(&s);
     return r;

@@ -367,13 +367,14 @@ def test_one_damaged_block_makes_a_full_run_read_all(make_server, remote, workdi
 
 def test_a_damaged_upload_is_named_by_every_run(make_server, remote, workdir):
     server = make_server(env=ENV)
-    id = upload(server, workdir, b"content")
     remote.backup(server.data)
+    id = upload(server, workdir, b"content")
+    assert not remote.backup(server.data)["full"]
     (server.data / "uploads" / id).unlink()
     for options in [], ["--verify-every", 0], *[[]] * 11:
         assert id in remote.fails(server.data, *options, code=4)
     assert IMPAIRED < problems(server) and not (remote.restore()[0] / "uploads" / id).exists()
-    assert (remote.restore("--number", 1)[0] / "uploads" / id).read_bytes() == b"content"
+    assert (remote.restore("--number", 2)[0] / "uploads" / id).read_bytes() == b"content"
     server.cli("park", "give-up", id, check=0)
     assert not remote.backup(server.data)["full"] and not IMPAIRED & problems(server)
 
