@@ -22,12 +22,20 @@ static int print_backup(struct listing *l, uint64_t number, const struct backup_
     } else if (r == ERR_CORRUPT) {
         output_error("restore", "backup %" PRIu64 ": %s", number, e->text);
     } else if (r == 0) {
-        output_printf(l->json
-                          ? "{\"number\":%" PRIu64 ",\"made_at\":\"%s\",\"frontier_event_count\":"
-                            "%" PRIu64 ",\"captured_events\":%" PRIu64 ",\"bytes\":%" PRIu64 "}\n"
-                          : "backup %" PRIu64 " of %s: %" PRIu64 " history events, %" PRIu64
-                            " captured events, %" PRIu64 " bytes\n",
-                      number, a->made_at, a->events, a->captured, a->bytes);
+        output_printf(l->json ? "{\"number\":%" PRIu64 ",\"made_at\":\"%s\","
+                                "\"frontier_event_count\":%" PRIu64 ",\"bytes\":%" PRIu64
+                              : "backup %" PRIu64 " of %s: %" PRIu64 " history events, %" PRIu64
+                                " bytes",
+                      number, a->made_at, a->events, a->bytes);
+        if (a->captured > 0) { /* the lists of 0.2.0 lack the number */
+            output_printf(l->json ? ",\"captured_events\":%" PRIu64
+                                  : ", %" PRIu64 " captured events",
+                          a->captured);
+        }
+        if (a->file_violations > 0) {
+            output_printf("%s", l->json ? ",\"incomplete\":true" : ", without damaged files");
+        }
+        output_printf("%s\n", l->json ? "}" : "");
     }
     l->damaged = l->damaged || r == ERR_CORRUPT;
     return r == ERR_CORRUPT ? 0 : r;

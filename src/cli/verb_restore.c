@@ -109,6 +109,10 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
         output_error(VERB, "events that were delivered to the embedded engine are not in this "
                            "backup");
     }
+    if (result.about.file_violations > 0) {
+        output_error(VERB, "this backup lacks files that were damaged or missing; `tallyman "
+                           "verify` names them, and an older backup may have them");
+    }
     if (backup_exists(data, MEMBERSHIP_FILE, NULL) == 1) {
         output_error(VERB, "this is a backup of a cluster node, so the notes above apply only "
                            "after `tallyman cluster leave`. Otherwise it rejoins the cluster with "

@@ -56,7 +56,11 @@ def test_bad_files_are_named_left_out_and_given_up(make_server, workdir):
     assert sorted(place.glob("tree-*")) == [intact, tree]
     assert (intact / "uploads" / missing.id).read_bytes() == missing.content
     assert "without files that were damaged" in tallyman("verify", "--backup", str(place)).stdout
-    assert tallyman("restore", str(place), "--data", str(workdir / "partial"), "--verify").returncode == 0
+    listed = tallyman("restore", str(place), "--list").stdout
+    assert ["without damaged files" in line for line in listed.splitlines()] == [True, False]
+    assert "captured" not in listed
+    restored = tallyman("restore", str(place), "--data", str(workdir / "partial"), "--verify")
+    assert restored.returncode == 0 and "this backup lacks files" in restored.stderr
     assert (workdir / "partial/uploads" / good.id).read_bytes() == good.content
 
     assert "neither lost" in server.cli("park", "give-up", good.id, check=1).stderr
