@@ -17,7 +17,8 @@ static const struct problem_kind rolled_back = {
     .code = "history_rolled_back",
     .title = "The history is not the one that this server had before",
     .remedy = "Checkpoints now have a new origin. Unless the loss is intended, put the right "
-              "`journal/` back. Otherwise reset its consumers. A restart clears this entry."};
+              "`journal/` back. Otherwise reset its consumers and repeat later erasures of "
+              "payloads. A restart clears this entry."};
 
 static void compute_checksum(const struct mark_record *record, uint8_t out[SHA256_LEN])
 {

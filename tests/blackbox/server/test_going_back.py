@@ -1,5 +1,7 @@
 """A mistake is undone from a backup, and neither that nor a restore undoes an erasure or a revocation."""
+import fcntl
 import json
+import os
 import shutil
 import subprocess
 import time
@@ -7,7 +9,7 @@ import zlib
 
 import pytest
 from capture_world import Far
-from conftest import replay_all, tallyman, verify
+from conftest import BINARY, replay_all, tallyman, verify
 from erasure_kit import holders as payload_holders, personal
 from mutation_client import TABLE, Client, edit_database
 from person_client import Persons, identify
@@ -88,7 +90,15 @@ def test_a_wrong_retention_and_a_wrong_project_deletion_are_undone(shop, minio, 
     day = shop.sql("SELECT toString(today() - 50)")
     assert "recovered 1 events" in shop.recover("--from", day, "--yes")
     assert "1 events to recover, 1 already there" in shop.recover("--yes")
-    assert "recovered 0 events" in shop.recover()
+    lock, log = os.open(shop.server.data / "offsite", os.O_RDONLY), workdir / "recover.log"
+    fcntl.flock(lock, fcntl.LOCK_EX)  # as a running backup does
+    command = [BINARY, "engine", "recover", *shop.place, "--project", shop.name, "--data", shop.server.data]
+    with log.open("w") as out, subprocess.Popen(command, stdout=out, stderr=out) as repeated:
+        try:
+            wait_for(lambda: "waiting for the off-site backup" in log.read_text())
+        finally:
+            os.close(lock)
+        assert repeated.wait(60) == 0 and "recovered 0 events" in log.read_text()
     assert shop.users() == ["bob", "bob", "newer"] and shop.users(shop.other.name) == ["bob"]
     assert "no such events" in shop.recover("--until", "2001-01-01", code=1)
 
