@@ -56,7 +56,8 @@ class Shop(Persons):
     def users(self, name=None):
         self.server.settle()
         self.run("query-table", "verify")
-        return self.sql(f"SELECT distinct_id FROM {TABLE} FINAL WHERE project = '{name or self.name}' ORDER BY 1").split()
+        name = name or self.name
+        return self.sql(f"SELECT distinct_id FROM {TABLE} FINAL WHERE project = '{name}' ORDER BY 1").split()
 
     def decide(self):
         """Ann and Eve have no old events left when they are erased."""
