@@ -26,7 +26,7 @@ enum manage_query_format {
 
 #define QUERY_PARAMETER_BYTES_MAX 15000u /* so that they fit into a URL to the engine */
 
-/* A report's statements continue a WITH clause that defines `share` and, for on_parts, `parts`. */
+/* A report's statements continue a WITH clause that defines `share`, `links` and `parts`. */
 struct query_report {
     struct slice on_events;   /* empty: on_parts, with each event as a part */
     struct slice on_parts;    /* empty if the session table cannot serve */

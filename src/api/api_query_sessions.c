@@ -1,5 +1,7 @@
 /* Runs a report, or a query of the view `sessions`, on the session table where it can. The
  * statement on the events gives the same result, and is run after any failure but a limit. */
+#include <stdio.h>
+
 #include "api/api_query.h"
 #include "base/log.h"
 #include "events/clickhouse/script.h"
@@ -40,26 +42,26 @@ static bool try_stored(struct manage_query *q, struct buf *sql, const struct ses
            session_table_held(query_table_of(q), source);
 }
 
-static void put_parts(struct buf *sql, const char *parts, const struct buf *columns)
-{
-    sql_expand(sql, parts,
-               &(struct sql_scope){NULL, SQL_VALUES({"part columns", .text = columns}),
-                                   &derived_from_json});
-}
-
 void query_report_put(struct buf *sql, const struct query_report *report, const char *parts)
 {
+    bool sampled = report->share > 1;
     struct buf columns = {0};
+    char share[16];
+    const struct sql_scope scope = {
+        NULL,
+        SQL_VALUES({"share", .sql = share}, {"part columns", .text = &columns},
+                   {"source", .sql = parts != NULL ? parts : "{{event parts}}"}),
+        &derived_from_json};
 
-    buf_printf(sql, "WITH %u AS share,\n", report->share);
+    (void)snprintf(share, sizeof share, "%u", report->share);
+    sql_expand(sql, sampled ? "{{sampled persons}}\n" : "{{all persons}}\n", &scope);
     if (parts == NULL && report->on_events.len != 0) {
         buf_put_slice(sql, report->on_events);
         return;
     }
     derived_put_columns(&columns, report->on_parts);
-    buf_put_cstr(sql, "parts AS (");
-    put_parts(sql, parts != NULL ? parts : "{{event parts}}", &columns);
-    buf_put_cstr(sql, "),\n");
+    sql_expand(sql, sampled ? "parts AS ({{sampled parts}}),\n" : "parts AS ({{source}}),\n",
+               &scope);
     buf_put_slice(sql, report->on_parts);
     buf_free(&columns);
 }
@@ -153,7 +155,8 @@ static bool run_on_sessions(struct manage_query *q)
             {"may pause", .sql = "1"});
 
         buf_put_cstr(&columns, "session_key, began AS started_at");
-        put_parts(&starts, source.sql.ptr, &columns);
+        sql_expand(&starts, source.sql.ptr,
+                   &(struct sql_scope){NULL, SQL_VALUES({"part columns", .text = &columns}), NULL});
         sql_expand(&sql, "WITH sessions AS ({{sessions}}){{rest}}",
                    &(struct sql_scope){NULL, values, &derived_from_json});
         done = try_stored(q, &sql, &source);

@@ -1,5 +1,5 @@
--- What the reports share. The period's parts continue a WITH clause, in which `share` is already
--- defined: one in that many persons is counted.
+-- What the reports share. The period's parts continue a WITH clause, in which `share` and `links` are
+-- already defined (derived.sql).
 
 -- name: period
 {{zone}} AS zone, {{last day}} AS last_day, {{first day}} AS first_day,
@@ -34,9 +34,7 @@ toString(addMonths(toStartOfMonth(d), n))
 -- name: actor
 if(linked = 0, sender, linked)
 -- name: join persons
-LEFT ANY JOIN (
-  SELECT cityHash64(distinct_id) AS sender, cityHash64(person_id) AS linked FROM person_distinct_ids
-  WHERE share = 1 OR sender % share = 0 OR linked % share = 0) AS ids USING (sender)
+LEFT ANY JOIN links USING (sender)
 -- name: in the sample
 (share = 1 OR actor % share = 0)
 

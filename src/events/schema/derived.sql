@@ -274,6 +274,23 @@ project, session_key
 -- name: events
 q.events
 
+-- ---- The beginning of a report: one in `share` persons is counted ----
+
+-- name: all persons
+WITH 1 AS share,
+links AS ({{person links}}),
+-- name: person links
+SELECT cityHash64(distinct_id) AS sender, cityHash64(person_id) AS linked FROM person_distinct_ids
+
+-- The few links that matter to a sample fit in two arrays, which select its parts before any join.
+-- name: sampled persons
+WITH {{share}} AS share,
+(SELECT (groupArray(sender), groupArray(linked)) FROM ({{person links}})
+  WHERE sender % share = 0 OR linked % share = 0) AS known,
+links AS (SELECT sender, linked FROM (SELECT 1) ARRAY JOIN known.1 AS sender, known.2 AS linked),
+-- name: sampled parts
+SELECT * FROM ({{source}}) WHERE transform(sender, known.1, known.2, sender) % share = 0
+
 -- ---- Groups ----
 
 -- Each call adds a pair without a value, so that a group without properties has a row too.

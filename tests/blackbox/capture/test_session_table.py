@@ -216,11 +216,17 @@ def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
     assert site.query(f"SELECT max(visitors) FROM ({sampled['sql']})") == [(visitors,)]
     assert sampled["sample_share"] == 1 / 8 and visitors % 8 == 0 and people / 3 < visitors < people * 2
     assert sampled["current"]["persons"] == sampled["events"][0]["visitors"] == visitors
+    trend, retention = site.report("trend"), site.report("retention")
+    assert trend["sample_share"] == retention["sample_share"] == 1
     exact = site.report(exact=True)
     assert (exact["sample_share"], exact["current"]["visitors"]) == (1, people)
     command = ("analyze", "traffic", site.name, "--from", PERIOD["from"], "--to", PERIOD["to"])
     assert "sample of 12.5% of the persons" in server.cli(*command, check=0).stderr
     assert server.cli(*command, "--exact", check=0).stderr == ""
+    site.tamper("part_size = part_size * 3")
+    assert site.report("trend")["totals"][0]["persons"] == site.report("retention")["cohorts"][0]["persons"] == visitors
+    assert site.report("trend", filters={"plan": ""})["totals"][0]["persons"] == visitors
+    assert site.report("funnel", steps=["$pageview", "$identify"])["sample_share"] == 1  # its events are rare
     site.tamper("part_size = length(offsets)")
 
 
