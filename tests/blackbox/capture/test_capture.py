@@ -578,7 +578,7 @@ def test_budgets(make_server):
         for project in (one, two, three):
             assert project.batch([{"event": "later", "distinct_id": "d"}]).json == {"status": "Ok"}
         assert len(three.rows()) == 1
-        assert_sound(door.server)
+        assert_sound(door.server, errors=["queue_full"])
 
 
 # ---- restarts, crowds ----

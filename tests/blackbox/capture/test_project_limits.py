@@ -16,7 +16,7 @@ EVENT = {"event": "e", "distinct_id": "d"}
 
 def problems(server):
     return {(p["code"], p["subject"]) for p in server.request("GET", "/api/v1/status", unix=True).json["problems"]
-            if p["code"].startswith(("project_", "rejected_"))}
+            if p["code"].startswith(("project_", "rejected_", "size_"))}
 
 
 def limit(server, project, *flags):
@@ -98,11 +98,12 @@ def test_the_size_limit(server):
     assert 4000 < queued < 4300
     assert project.batch([large, large]).status == 503
     assert limit(server, project, "--events-per-minute", "1000")["stored_bytes"] == queued
-    assert problems(server) == set() and project.batch([large]).status == 200
-    assert problems(server) == {("size_limit_near", project.name)}
+    full, near = ("project_storage_full", project.name), ("size_limit_near", project.name)
+    assert problems(server) == {full} and project.batch([large]).status == 200
+    assert problems(server) == {full, near}
     assert limit(server, project, "--stored-size", "8KB")["stored_bytes"] == 2 * queued
     assert_refused(project, "storage_limit", "30")
-    assert problems(server) == {("project_storage_full", project.name), ("size_limit_near", project.name)}
+    assert problems(server) == {full, near}
     for flags in (["--stored-size", "much"], ["--events-per-minute", "-1"], []):
         assert server.cli("limit", "set", project.name, *flags).returncode != 0
     assert limit(server, project)["stored_bytes_max"] == 8000

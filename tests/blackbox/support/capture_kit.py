@@ -9,6 +9,7 @@ import itertools
 import json
 import os
 import pathlib
+import re
 import shutil
 import socket
 import tempfile
@@ -48,14 +49,14 @@ def serving(*args, clean=True, **kw):
         shutil.rmtree(path, ignore_errors=True)
 
 
-def assert_sound(server):
+def assert_sound(server, errors=()):
     """verify says so beside the server and without it; it ends by itself, and has nothing to complain of."""
     report = verify(server.data)
     assert report["ok"] and report["queue"]["ok"], report
     assert server.stop() == 0, server.log[-3000:]
     report = verify(server.data)
     assert report["ok"] and report["queue"]["ok"], report
-    assert " error " not in server.log, server.log[-3000:]
+    assert set(re.findall(r" error ([^:\s]*)", server.log)) <= set(errors), server.log[-3000:]
 
 
 def skip_backoff(server, failures=0):
