@@ -8,11 +8,13 @@ import time
 import zlib
 
 import pytest
+from both_engines import EAGER
 from capture_world import Far
 from conftest import BINARY, replay_all, tallyman, verify
 from erasure_kit import holders as payload_holders, personal
 from mutation_client import TABLE, Client, edit_database
 from person_client import Persons, identify
+from session_checks import ask, stored_events
 from stored_text import holders
 from test_backup_offsite import DAY_MS, Remote, append, problems, run
 from waiting import wait_for
@@ -40,7 +42,7 @@ class Shop(Persons):
         self.server.settle()
 
     def start(self, *flags, name="data"):
-        self.server = self.other.server = self.make_server(*flags, name=name)
+        self.server = self.other.server = self.make_server(*flags, name=name, env=EAGER)
 
     def run(self, *args, code=0):
         result = self.server.cli(*map(str, args), check=code)
@@ -58,6 +60,13 @@ class Shop(Persons):
         self.run("query-table", "verify")
         name = name or self.name
         return self.sql(f"SELECT distinct_id FROM {TABLE} FINAL WHERE project = '{name}' ORDER BY 1").split()
+
+    def reported(self):
+        """The events in the traffic report, which must all come from the session table."""
+        self.server.settle()
+        count = ask(self, "traffic", {"days": 200})["current"]["events"]
+        assert stored_events(self) == count
+        return count
 
     def decide(self):
         """Ann and Eve have no old events left when they are erased."""
@@ -87,7 +96,7 @@ def test_a_wrong_retention_and_a_wrong_project_deletion_are_undone(shop, minio, 
     assert "retention would delete" in shop.recover("--yes", code=1)
     shop.run("event-retention", "clear", shop.name)
     assert "2 events to recover, 0 already there, 5 erased, deleted or corrected since" in shop.recover(code=2)
-    assert shop.users() == ["newer"]
+    assert shop.users() == ["newer"] and shop.reported() == 1
     day = shop.sql("SELECT toString(today() - 50)")
     assert "recovered 1 events" in shop.recover("--from", day, "--yes")
     assert "1 events to recover, 1 already there" in shop.recover("--yes")
@@ -101,6 +110,7 @@ def test_a_wrong_retention_and_a_wrong_project_deletion_are_undone(shop, minio, 
             os.close(lock)
         assert repeated.wait(60) == 0 and "recovered 0 events" in log.read_text()
     assert shop.users() == ["bob", "bob", "newer"] and shop.users(shop.other.name) == ["bob"]
+    assert shop.reported() == 3
     assert "no such events" in shop.recover("--until", "2001-01-01", code=1)
 
     shop.delete_project()
@@ -121,7 +131,7 @@ def test_a_wrong_retention_and_a_wrong_project_deletion_are_undone(shop, minio, 
     shutil.rmtree(shop.server.data / "engine")
     shop.start()
     shop.run("engine", "recover", workdir / "later")
-    assert shop.users() == ["bob"]
+    assert shop.users() == ["bob"] and shop.reported() == 1
     shop.run("verify")
 
 

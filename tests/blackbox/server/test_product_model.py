@@ -14,6 +14,7 @@ import string
 import uuid
 
 import pytest
+from both_engines import EAGER
 from capture_cluster import CaptureInstance
 from capture_world import Far, children, program
 from conftest import batch, replay_all, tallyman, verify
@@ -23,12 +24,14 @@ from mutation_client import TABLE, edit_database
 from person_client import Persons
 from real_minio import S3Relay
 from real_postgres import Postgres
+from session_checks import check_against_events, stored_events
 from stored_text import holders
 from test_webhooks import Hook, receiving
 from waiting import wait_for
 
 USERS = ("ann", "bob", "cat")  # the same in all projects
-SENT = ["view", "$identify", "imported", "old", "bad", "poison"]  # the webhooks' filter, which omits "quiet"
+VIEW = "$pageview"
+SENT = [VIEW, "$identify", "imported", "old", "bad", "poison"]  # the webhooks' filter, which omits "quiet"
 CANARY = "not-erased-" * 20  # Any compression hides it from a plain search.
 
 
@@ -112,6 +115,11 @@ class Project(Export, Persons):
         assert self.profiles() == {" ".join(sorted([user.name, user.device])): user.profile
                                    for user in self.model.users.values() if user.profile}
 
+    def check_reports(self):
+        assert stored_events(self) == len(self.model.events)
+        current = check_against_events(self, {"days": 2})["current"]
+        assert current["views"] == sum(name == VIEW for name, *_ in self.model.events.values())
+
     def view(self, name):
         if isinstance(self.run, ClusterRun):  # its ClickHouse has no readers
             return Persons.view(self, name)
@@ -161,7 +169,7 @@ class Run:
     def __init__(self, seed, make_server, workdir, minio, stack):
         self.rng, self.workdir, self.minio, self.stack = random.Random(seed), workdir, minio, stack
         held = self.rng.choice([[], ["--webhook-held-bytes-max", "0"]])
-        self.server = make_server(*server_flags(workdir), *held, env=ENV)
+        self.server = make_server(*server_flags(workdir), *held, env=ENV | EAGER)
         self.contract, self.relay = Contract(self.server), stack.enter_context(S3Relay(minio))
         self.relay.intercept = lambda request: None if "bucket" in self.down else request.forward()
         self.down, self.saved = set(), None
@@ -190,7 +198,7 @@ class Run:
         project.record(key, name, distinct_id, text)
         fill = "x" * self.rng.choice([0, 900])  # The queue compresses long events.
         return {"uuid": key, "event": name, "distinct_id": distinct_id,
-                "properties": {"version": text, "note": user.note, "fill": fill, **properties}}
+                "properties": {"version": text, "$pathname": user.note, "fill": fill, **properties}}
 
     def decide(self, change):
         change()
@@ -204,7 +212,7 @@ class Run:
     # Steps. Each gets a random project and one of its users.
 
     def capture(self, project, user):
-        events = [self.new_event(project, user, self.rng.choice(["view", "view", "quiet"])) for _ in range(4)]
+        events = [self.new_event(project, user, self.rng.choice([VIEW, VIEW, "quiet"])) for _ in range(4)]
         project.send(*events)
         project.send(events[0])
 
@@ -238,7 +246,7 @@ class Run:
     def correct(self, project, user):
         key, revision = self.pick_event(project, user)
         (name, distinct_id, _), text = project.model.events[key], self.text()
-        name = "view" if name == "bad" else name
+        name = VIEW if name == "bad" else name
         content = {"event": name, "distinct_id": distinct_id, "properties": {"version": text}}
         response = project.request("PUT", f"events/{key}", {"expected_revision": revision, "event": content})
         if b"mutation_pending" not in response.body:
@@ -335,7 +343,7 @@ class Run:
 
     def quarantine(self, project, user):
         self.sql(f"ALTER TABLE {TABLE} ADD CONSTRAINT IF NOT EXISTS c_test CHECK event != 'bad'")
-        project.send(*(self.new_event(project, user, name) for name in ("view", "bad", "view")))
+        project.send(*(self.new_event(project, user, name) for name in (VIEW, "bad", VIEW)))
         self.deliver()
         assert project.settle()["quarantined"] > 0
 
@@ -445,6 +453,8 @@ class Run:
         for project in self.projects:
             project.check_keys()
             project.check_tables()
+            if not isinstance(self, ClusterRun):  # its ClickHouse has no readers
+                project.check_reports()
             project.check_receiver()
             project.check_bucket(until)
         self.server.cli("query-table", "verify", check=0)
@@ -531,7 +541,7 @@ def test_every_destination_agrees_with_the_model(seed, make_server, workdir, min
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_cluster_agrees_with_the_model_through_takeovers(seed, workdir, minio, clickhouse, monkeypatch):
-    for name, value in ENV.items():
+    for name, value in (ENV | EAGER).items():
         monkeypatch.setenv(name, value)
     with Postgres() as postgres, contextlib.ExitStack() as stack:
         instance = CaptureInstance(postgres, workdir, clickhouse)
