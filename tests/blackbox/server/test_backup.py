@@ -537,12 +537,13 @@ def test_every_file_and_directory_is_synced_before_a_restore_ends(filled, workdi
     assert done.returncode == 0, done
     calls = parse(trace)
     commit, = (call for call in calls if call.name == "unlink" and call.args.endswith('/restoring"'))
-    epoch, paused = (call for call in calls if call.name == "rename" and call.result == 0)
-    check_synced(calls, [p for p in data.rglob("*") if p.name not in ("epoch", "paused")]
-                 + [data, data / "epoch.tmp", data / "paused.tmp", data / "restoring"], commit)
+    renamed = "epoch", "paused", "last-local-backup"
+    epoch, _, last = (call for call in calls if call.name == "rename" and call.result == 0)
+    check_synced(calls, [p for p in data.rglob("*") if p.name not in renamed]
+                 + [data, data / "restoring", *(data / f"{name}.tmp" for name in renamed)], commit)
     assert "/epoch" in epoch.args
     synced = [(path, call) for path, call in opened(calls) if call.name == "fsync" and call.result == 0]
-    assert any(path == str(data) and paused.end < call.begin and call.end < commit.begin for path, call in synced)
+    assert any(path == str(data) and last.end < call.begin and call.end < commit.begin for path, call in synced)
     assert any(path == str(data) and call.begin > commit.end for path, call in synced)
 
 
