@@ -76,7 +76,8 @@ def edit_user(xml, client, pattern, replacement):
 def projects():
     with serving("external", "--clickhouse-database", "eu", "--query-table", "on", "--query-rows-max", "5",
                  "--query-bytes-max", "64KiB", "--query-time-ms", "60s", env=EAGER) as server:
-        made = {name: Reader(server, server.sql) for name in ["mine", "other", "greedy", "modest", "released", *MISTAKES]}
+        made = {name: Reader(server, server.sql)
+                for name in ["mine", "other", "greedy", "modest", "released", *MISTAKES]}
 
         def edit(xml):
             for name, (pattern, replacement, _) in MISTAKES.items():

@@ -126,7 +126,8 @@ def test_the_answers_do_not_wait_for_the_table(server):
         site.insert(1, "now64(3) - INTERVAL 3 DAY", first=2)
         assert site.totals() == (5, 5, 5)
         site.sql("INSERT INTO tallyman.events_v2 (project, uuid, received_at, revision, is_deleted) SELECT project, "
-                 f"uuid, received_at, 1, 1 FROM tallyman.events_v2 WHERE project = '{site.name}' AND distinct_id = 'ann'")
+                 f"uuid, received_at, 1, 1 FROM tallyman.events_v2 WHERE project = '{site.name}' "
+                 "AND distinct_id = 'ann'")
         site.sql(f"INSERT INTO {STORED} SELECT * REPLACE (now64(3) AS received_at) FROM {STORED} "
                  f"WHERE project = '{site.name}' AND is_state = 0")
         assert site.totals() == (4, 4, 4) and stored_events(site) == 6
@@ -147,10 +148,12 @@ def test_pages_referrers_and_persons_as_sdks_send_them(server):
 
     site = server.sites.pop()
     google = ("www.google.com", "www.google.co.uk", "com.google.android.googlequicksearchbox")
-    site.send(sent("app", "$screen", **{"$screen_name": "Home"}), sent("node", **{"$current_url": "https://a.example/n?q"}),
+    site.send(sent("app", "$screen", **{"$screen_name": "Home"}),
+              sent("node", **{"$current_url": "https://a.example/n?q"}),
               sent("router", **{"$pathname": "/", "$current_url": "https://a.example/#/pricing?x=1"}),
               sent("anchor", **{"$pathname": "/", "$current_url": "https://a.example/#top"}),
-              *(landing(domain, domain) for domain in (*google, "mail.google.com", "l.facebook.com", "www.shop.example")),
+              *(landing(domain, domain)
+                for domain in (*google, "mail.google.com", "l.facebook.com", "www.shop.example")),
               sent("$company_acme", "$groupidentify", **{"$group_type": "company", "$group_key": "acme"}),
               segment=[call("page", "s1", properties={"path": "/plans"}), call("screen", "s2", name="Cart")])
     report = check_against_events(site, PERIOD)
@@ -198,7 +201,8 @@ def test_a_long_value_is_shortened_and_still_filters(server):
 def test_the_longest_trend_with_the_most_values_is_answered(server):
     site = server.sites.pop()
     site.send(*(view("ann", 100, f"/{n}") for n in range(101)))
-    trend = site.call("get-trend", "trend", 200, {"to": "2025-03-04", "days": 1000, "limit": 100, "breakdown": "$pathname"})
+    trend = site.call("get-trend", "trend", 200,
+                      {"to": "2025-03-04", "days": 1000, "limit": 100, "breakdown": "$pathname"})
     assert (len(trend["points"]), trend["breakdown_values"]) == (100_000, 101)
 
 

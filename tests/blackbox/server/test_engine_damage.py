@@ -191,7 +191,8 @@ def test_a_physical_erasure_removes_abandoned_copies(site):
     lock = os.open(data / "engine/data", os.O_RDONLY)
     fcntl.flock(lock, fcntl.LOCK_EX)  # a backup that is still running
     job = site.call("erase-user", "user-erasures", 202, {"user": "ann-4f9c1e7b", "physical": True})
-    wait_for(lambda: "a backup" in (site.request("GET", f"user-erasures/{job['erasure_id']}").json["waiting_for"] or ""))
+    path = f"user-erasures/{job['erasure_id']}"
+    wait_for(lambda: "a backup" in (site.request("GET", path).json["waiting_for"] or ""))
     assert (data / "engine/data/shadow/tallyman_backup").exists()
     os.close(lock)
     site.server.settle()

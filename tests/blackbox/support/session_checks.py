@@ -29,7 +29,8 @@ def check_against_events(client, period, filters=None, event="$pageview"):
             [row[key] for key in ("visitors", "amount", "session_count", "person_count", "event_count")]
             for row in rows if row["list"] == name]
     trend, rows = both("trend", event=event, breakdown="$browser")
-    assert [tuple(point.values()) for point in trend["points"]] == [tuple(row.values())[:4] for row in rows if row["start"]]
+    assert [tuple(point.values()) for point in trend["points"]] == [
+        tuple(row.values())[:4] for row in rows if row["start"]]
     period = {key: value for key, value in period.items() if key != "interval"}
     funnel, rows = both("funnel", steps=[event, event], step_filters=[{}, {"$pathname": "/a"}], breakdown="$browser")
     assert [step["persons"] for step in funnel["steps"]] == [row["person_count"] for row in rows]
