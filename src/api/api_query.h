@@ -30,6 +30,7 @@ enum manage_query_format {
 struct query_report {
     struct slice on_events;   /* empty: on_parts, with each event as a part */
     struct slice on_parts;    /* empty if the session table cannot serve */
+    struct slice columns;     /* a text that names the part columns that it reads */
     struct slice matches;     /* as in struct session_period */
     int64_t since_s, until_s; /* they enclose the times that it reads */
     unsigned cost;            /* of reading an event, in those of a trend */

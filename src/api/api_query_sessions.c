@@ -11,11 +11,12 @@
 
 /* A report reads all persons up to this many events for each thread and millisecond of its time
  * limit, and beyond that a sample with a quarter as many. A rare event is always counted. */
-#define EVENTS_PER_MS 2200u
-#define SAMPLE_MARGIN 4u
-#define RARE          8u
-#define RETRY_SHARE   8u /* times smaller, if the limit is met after all */
-#define SHARE_MAX     4096u
+#define EVENTS_PER_MS     2200u
+#define SAMPLE_MARGIN     4u
+#define RARE              8u
+#define RETRY_SHARE       8u      /* times smaller, if the limit is met after all */
+#define SAMPLE_EVENTS_MIN 500000u /* with fewer, the size was not why a limit was met */
+#define SHARE_MAX         4096u
 
 #define CODE_TIMEOUT 159
 #define CODE_MEMORY  241
@@ -59,7 +60,7 @@ void query_report_put(struct buf *sql, const struct query_report *report, const 
         buf_put_slice(sql, report->on_events);
         return;
     }
-    derived_put_columns(&columns, report->on_parts);
+    derived_put_columns(&columns, report->columns);
     sql_expand(sql, sampled ? "parts AS ({{sampled parts}}),\n" : "parts AS ({{source}}),\n",
                &scope);
     buf_put_slice(sql, report->on_parts);
@@ -70,7 +71,8 @@ static void run_report_once(struct manage_query *q, const struct session_source 
 {
     struct buf sql = {0};
 
-    if (source->sql.len != 0 && q->report->on_parts.len != 0) {
+    if (source->sql.len != 0 && q->report->on_parts.len != 0 &&
+        (source->stored != 0 || q->report->on_events.len == 0)) {
         query_report_put(&sql, q->report, source->sql.ptr);
         if (try_stored(q, &sql, source)) {
             return;
@@ -122,7 +124,7 @@ static void run_report(struct manage_query *q)
     session_table_read(query_table_of(q), &period, &q->m->cancel, &source);
     report->share = choose_share(&source, period.events_max * source.threads);
     run_report_once(q, &source);
-    if (!report->exact && was_too_large(q)) {
+    if (!report->exact && source.stored >= SAMPLE_EVENTS_MIN && was_too_large(q)) {
         report->share *= RETRY_SHARE;
         run_report_once(q, &source);
     }

@@ -234,6 +234,7 @@ static int write_for_source(struct writer *w, write_fn *writer, struct err *e)
 
 static int query_with(struct call *call, write_fn *writer, int64_t intervals_max, struct err *e)
 {
+    struct query_report *report = &((struct analysis *)call->state)->report;
     struct writer w = {.call = call, .source = SOURCE_EVENTS};
     int r = analysis_begin(call, intervals_max, 1, e);
 
@@ -241,6 +242,7 @@ static int query_with(struct call *call, write_fn *writer, int64_t intervals_max
     if (r == 0 && !w.needs_events) {
         w.source = w.needs_each_event || w.needs_paths ? SOURCE_EVENTS_OF_PARTS : SOURCE_PARTS;
         r = write_for_source(&w, writer, e);
+        report->columns = report->on_parts;
     }
     return r != 0 ? r : analysis_run(call, e);
 }

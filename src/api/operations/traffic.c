@@ -118,6 +118,9 @@ static int write_statements(struct call *call, const struct conditions *c, struc
         {"list entries", .sql = ORIGINS(LIST_ROW) " ('', '', 0)"});
     int r = analysis_write(call, traffic_sql, "{{traffic}}", values, &report->on_parts, e);
 
+    r = r != 0 ? r
+               : analysis_write(call, traffic_sql, "{{columns}} {{origin is kept}}", filters,
+                                &report->columns, e);
     report->matches = SLICE("part_size");
     report->cost = COST;
     buf_free(&kept);

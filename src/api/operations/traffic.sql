@@ -40,6 +40,9 @@ GROUP BY list, item, k
 ORDER BY list, k, visitors DESC, amount DESC, item
 LIMIT wanted BY list, k
 
+-- name: columns
+sender, session_key, timed, viewed, by_person, origins, began, ended, first_id, part_size, names, pages
+
 -- A person has another hash in each period.
 -- name: counted columns
 began >= toDateTime64(since, 6) AS recent,

@@ -87,17 +87,13 @@ static void await_start(const struct query_table *t, const atomic_bool *cancel)
 }
 
 /* An external table keeps its place in the views while the job is held after a start. */
-static bool is_usable(const struct query_table *t)
+static bool has_columns(const struct query_table *t)
 {
-    if (!query_table_has_columns(t) || t->damaged || t->sessions.suspect) {
-        return false;
-    }
-    if (t->state == TABLE_STARTING) {
-        return !t->target->embedded;
-    }
-    return t->state == TABLE_READY && t->sessions.exists;
+    return query_table_has_columns(t) && !t->damaged &&
+           (t->state == TABLE_READY || (t->state == TABLE_STARTING && !t->target->embedded));
 }
 
+/* Without a script, all parts are made from the events. */
 static void put_source(struct buf *out, const struct script *s, const struct session_plan *plan)
 {
     struct buf later = {0};
@@ -105,12 +101,13 @@ static void put_source(struct buf *out, const struct script *s, const struct ses
 
     buf_put_cstr(&later, "{{part columns}}");
     session_plan_put(
-        out, plan, "{{current parts}}",
+        out, plan, s != NULL ? "{{current parts}}" : "{{event parts}}",
         SQL_VALUES({"part columns", .text = &later},
                    {"view", .sql = PROPERTY_DATABASE "." SESSION_PARTS_VIEW},
                    {"events", .sql = PROPERTY_DATABASE ".events"},
                    {"parts before", .sql = number_text(parts, (int64_t)plan->parts)},
-                   {"if replicated", .sql = s->replicated ? " AND {{replica is current}}" : ""},
+                   {"if replicated",
+                    .sql = s != NULL && s->replicated ? " AND {{replica is current}}" : ""},
                    {"if incomplete", .sql = plan->incomplete ? "{{and unstored events}}" : ""}));
     buf_put_char(out, '\0');
     if (out->failed) {
@@ -126,14 +123,19 @@ void session_table_read(struct query_table *t, const struct session_period *peri
 
     *out = (struct session_source){0};
     await_start(t, cancel);
-    if (!is_usable(t)) {
+    if (!has_columns(t)) {
+        return;
+    }
+    out->deletions = t->sessions.deletions;
+    if (t->sessions.suspect || (t->state == TABLE_READY && !t->sessions.exists)) {
+        put_source(&out->sql, NULL, &plan);
         return;
     }
     struct script s = {
         .target = t->target, .cancel = cancel, .timeout_ms = PLAN_MS, .unchecked = true};
-    out->deletions = t->sessions.deletions;
     session_plan_read(&s, &plan, period->project, period, NULL);
     out->threads = plan.threads;
+    out->stored = plan.events;
     if (period->matches != NULL && plan.events > period->events_max * plan.threads &&
         send_for_period(&s, &plan, "{{estimate}}", period,
                         (struct sql_value){"matches", .text = period->matches})) {
@@ -147,6 +149,9 @@ void session_table_read(struct query_table *t, const struct session_period *peri
         put_source(&out->sql, &s, &plan);
     } else if (s.failed && !s.unreachable && s.result.code != CODE_UNKNOWN_TABLE) {
         t->sessions.doubted = true;
+    }
+    if (out->sql.len == 0) {
+        put_source(&out->sql, NULL, &plan);
     }
     script_end(&s);
     buf_free(&plan.project);

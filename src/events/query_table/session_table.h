@@ -22,10 +22,11 @@ struct session_source {
      * the caller frees it. */
     struct buf sql;
     uint64_t events, matching, threads; /* the first two are estimates, or 0 */
+    uint64_t stored;                    /* events of the whole project in the table */
     unsigned deletions;
 };
 
-/* out->sql stays empty if the project has no usable rows in the table. `t` may be NULL. */
+/* out->sql stays empty if the query table and its columns are not in use. `t` may be NULL. */
 void session_table_read(struct query_table *t, const struct session_period *period,
                         const atomic_bool *cancel, struct session_source *out);
 /* After the statement has run: false if rows that it needed may have been replaced meanwhile. */

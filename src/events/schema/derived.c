@@ -32,6 +32,22 @@ void derived_put_line(struct buf *out, const char *sql, bool embedded)
     }
 }
 
+static bool is_word_byte(char c)
+{
+    return c == '_' || (c >= 'a' && c <= 'z');
+}
+
+static bool has_word(struct slice text, struct slice word)
+{
+    for (size_t i = 0, end = word.len; end <= text.len; i++, end++) {
+        if (slice_starts(slice_from(text, i), word) && (i == 0 || !is_word_byte(text.ptr[i - 1])) &&
+            (end == text.len || !is_word_byte(text.ptr[end]))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void derived_put_columns(struct buf *out, struct slice sql)
 {
     struct buf all = {0};
@@ -42,7 +58,7 @@ void derived_put_columns(struct buf *out, struct slice sql)
     for (const char *name = all.failed ? "" : all.ptr; *name != '\0';) {
         size_t len = strcspn(name, ", \n");
 
-        if (memmem(sql.ptr, sql.len, name, len) != NULL) {
+        if (has_word(sql, slice_of(name, len))) {
             buf_printf(out, "%s%.*s", out->len > start ? ", " : "", (int)len, name);
         }
         name += len + strspn(name + len, ", \n");

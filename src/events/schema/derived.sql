@@ -5,27 +5,28 @@
 
 -- ---- Properties that Segment's SDKs send in the context ----
 
+-- ClickHouse plans every mention of an alias anew, and a report reads the parts several times. So this file
+-- says ifNull(nullIf(a, ''), b) for "a, or else b", which mentions each once.
+
 -- name: $current_url or context
-if(empty({{$current_url}}) AND context != '{}', JSONExtractString(context, 'page', 'url'), {{$current_url}})
+ifNull(nullIf({{$current_url}}, ''), JSONExtractString(context, 'page', 'url'))
 -- name: $pathname or context
-if(empty({{$pathname}}) AND context != '{}', JSONExtractString(context, 'page', 'path'), {{$pathname}})
+ifNull(nullIf({{$pathname}}, ''), JSONExtractString(context, 'page', 'path'))
 -- name: $referrer or context
-if(empty({{$referrer}}) AND context != '{}', JSONExtractString(context, 'page', 'referrer'), {{$referrer}})
+ifNull(nullIf({{$referrer}}, ''), JSONExtractString(context, 'page', 'referrer'))
 -- name: $referring_domain or context
-if(empty({{$referring_domain}}) AND context != '{}',
-  if(JSONExtractRaw(context, 'page', 'referrer') = '""', '$direct',
-    domain(JSONExtractString(context, 'page', 'referrer'))),
-  {{$referring_domain}})
+ifNull(nullIf({{$referring_domain}}, ''), if(JSONExtractRaw(context, 'page', 'referrer') = '""', '$direct',
+  domain(JSONExtractString(context, 'page', 'referrer'))))
 -- name: $os or context
-if(empty({{$os}}) AND context != '{}', JSONExtractString(context, 'os', 'name'), {{$os}})
+ifNull(nullIf({{$os}}, ''), JSONExtractString(context, 'os', 'name'))
 -- name: $device_type or context
-if(empty({{$device_type}}) AND context != '{}', JSONExtractString(context, 'device', 'type'), {{$device_type}})
+ifNull(nullIf({{$device_type}}, ''), JSONExtractString(context, 'device', 'type'))
 -- name: utm_source or context
-if(empty({{utm_source}}) AND context != '{}', JSONExtractString(context, 'campaign', 'source'), {{utm_source}})
+ifNull(nullIf({{utm_source}}, ''), JSONExtractString(context, 'campaign', 'source'))
 -- name: utm_medium or context
-if(empty({{utm_medium}}) AND context != '{}', JSONExtractString(context, 'campaign', 'medium'), {{utm_medium}})
+ifNull(nullIf({{utm_medium}}, ''), JSONExtractString(context, 'campaign', 'medium'))
 -- name: utm_campaign or context
-if(empty({{utm_campaign}}) AND context != '{}', JSONExtractString(context, 'campaign', 'name'), {{utm_campaign}})
+ifNull(nullIf({{utm_campaign}}, ''), JSONExtractString(context, 'campaign', 'name'))
 
 -- ---- Parts of sessions ----
 
@@ -37,33 +38,25 @@ if(event = '', type, event)
 event != '$groupidentify'
 
 -- name: page
-multiIf(
-  url != '' AND position(url, '#/') > 0 AND startsWith(fragment(url), '/'),
-    concat(if(pathname = '', path(url), pathname), '#', cutQueryString(fragment(url))),
-  pathname != '', pathname,
-  url != '' AND path(url) != '', path(url),
-  domain(url) != '', '/',
-  NOT viewed, '',
-  JSONExtractString(properties, 'path') != '', JSONExtractString(properties, 'path'),
-  event = '$screen', JSONExtractString(properties, '$screen_name'),
-  type IN ('page', 'screen'), event,
-  '')
+if(empty(pathname) AND empty(url),
+  if(viewed, {{page without a URL}}, ''),
+  concat(
+    ifNull(nullIf(pathname, ''), ifNull(nullIf(path(url), ''), if(domain(url) = '', '', '/'))),
+    extract(url, '^[^#]*(#/[^?]*)')))
+-- name: page without a URL
+ifNull(nullIf(JSONExtractString(properties, 'path'), ''),
+  multiIf(event = '$screen', JSONExtractString(properties, '$screen_name'), type IN ('page', 'screen'), event, ''))
 
 -- name: referrer
-if({{$referrer or context}} = ''
-    AND ({{$referrer as JSON}} = '""' OR context != '{}' AND JSONExtractRaw(context, 'page', 'referrer') = '""'),
-  '$direct', {{$referrer or context}})
+ifNull(nullIf({{$referrer or context}}, ''),
+  if({{$referrer as JSON}} = '""' OR JSONExtractRaw(context, 'page', 'referrer') = '""', '$direct', ''))
 
 -- The host that the visitor came from. The site's own counts as direct.
 -- name: origin
-multiIf(
-  referring_domain = '' AND referrer = '$direct', '$direct',
-  site != '' AND {{bare referring host}} = if(startsWith(site, 'www.'), substring(site, 5), site), '$direct',
-  {{referring host}})
--- name: bare referring host
-substring(splitByChar(':', {{referring host}})[1], if(startsWith({{referring host}}, 'www.'), 5, 1))
+if(nullIf(replaceRegexpAll(referring_host, '^www[.]|:.*', ''), '') = replaceRegexpOne(toLowCardinality(site), '^www[.]', ''),
+  '$direct', referring_host)
 -- name: referring host
-if(referring_domain = '', domain(referrer), referring_domain)
+ifNull(nullIf(referring_domain, ''), if(referrer = '$direct', '$direct', domain(referrer)))
 
 -- A name for all hosts and apps of a large source, or else `origin` itself.
 -- name: origin's owner
@@ -113,6 +106,7 @@ WITH {{$current_url or context}} AS url,
   {{by a person}} AS by_person,
   toLowCardinality({{$host}}) AS host,
   toLowCardinality({{$referring_domain or context}}) AS referring_domain,
+  toLowCardinality({{referring host}}) AS referring_host,
   toLowCardinality({{origin}}) AS origin,
   toLowCardinality({{utm_source or context}}) AS utm_source,
   toLowCardinality({{utm_medium or context}}) AS utm_medium,
@@ -128,7 +122,7 @@ WITH {{$current_url or context}} AS url,
   CAST([pathname], 'Array(LowCardinality(String))') AS pathnames,
   CAST([page], 'Array(LowCardinality(String))') AS pages,
   [toUInt32(0)] AS offsets,
-  if(host = '', domain(url), splitByChar(':', host)[1]) AS site,
+  splitByChar(':', ifNull(nullIf(host, ''), domain(url)))[1] AS site,
   {{referrer}} AS referrer,
   url AS first_url, url AS last_url, page AS first_page, page AS last_page
 SELECT {{part columns}} FROM {{events}}
