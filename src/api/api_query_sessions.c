@@ -16,6 +16,7 @@
 #define RARE              8u
 #define RETRY_SHARE       8u      /* times smaller, if the limit is met after all */
 #define SAMPLE_EVENTS_MIN 500000u /* with fewer, the size was not why a limit was met */
+#define ONE_PASS_EVENTS   10000000u
 #define SHARE_MAX         4096u
 
 #define CODE_TIMEOUT 159
@@ -74,12 +75,15 @@ static void run_report_once(struct manage_query *q, const struct session_source 
     if (source->sql.len != 0 && q->report->on_parts.len != 0 &&
         (source->stored != 0 || q->report->on_events.len == 0)) {
         query_report_put(&sql, q->report, source->sql.ptr);
-        if (try_stored(q, &sql, source)) {
+        bool done = try_stored(q, &sql, source);
+
+        if (q->code == 0 || q->clickhouse == CODE_ACCESS_DENIED) {
+            query_table_note_reader(query_table_of(q), q->code != 0);
+        }
+        if (done) {
             return;
         }
-        if (q->clickhouse == CODE_ACCESS_DENIED) {
-            query_table_note_reader(query_table_of(q), true);
-        } else if (q->code != 0) {
+        if (q->clickhouse != 0 && q->clickhouse != CODE_ACCESS_DENIED) {
             log_line(LOG_WARN, "query", "a report failed on the session table with code %d",
                      q->clickhouse);
         }
@@ -132,8 +136,8 @@ static void run_report(struct manage_query *q)
     buf_free(&source.sql);
 }
 
-/* A session that meets a condition on its start has a part that began then. There are usually few
- * of them, and then one pass is quicker than planning two. */
+/* A session that meets a condition on its start has a part that began then. Up to ONE_PASS_EVENTS
+ * there are few of them, and sorting all is quicker than planning a second pass. */
 #define SESSIONS_THAT_BEGAN                             \
     "(SELECT * FROM ({{source}}) WHERE session_key IN " \
     "(SELECT session_key FROM ({{starts}}) WHERE {{condition}}))"
@@ -153,7 +157,8 @@ static bool run_on_sessions(struct manage_query *q)
             {"source", .sql = source.sql.ptr}, {"condition", .text = &condition},
             {"rest", .text = &rest}, {"starts", .text = &starts},
             {"rows", .sql = condition.len != 0 ? SESSIONS_THAT_BEGAN : "({{source}})"},
-            {condition.len != 0 ? "rows with sessions" : NULL, .sql = "{{rows with pauses}}"},
+            {condition.len != 0 && source.stored < ONE_PASS_EVENTS ? "rows with sessions" : NULL,
+             .sql = "{{rows with pauses}}"},
             {"may pause", .sql = "1"});
 
         buf_put_cstr(&columns, "session_key, began AS started_at");

@@ -321,7 +321,8 @@ static void put_hint(struct call *call)
     char cause[40] = "no matching events", hint[160];
 
     for (struct slice row; json_next_element(&rows, &row); n++) {
-        reached += n % steps == reached && counts_anyone(row, "person_count");
+        reached += n % steps == reached &&
+                   (counts_anyone(row, "person_count") || counts_anyone(row, "event_count"));
         returned = returned || counts_anyone(row, "returned");
     }
     if (reached == steps && returned) {

@@ -13,6 +13,7 @@ SQL_FILE(analysis_sql, "src/api/operations/analysis.sql");
 #define DAY_S            86400
 #define DAY_MS           86400000
 #define LABEL_CHARACTERS "200"
+#define LABEL_DIGITS     8 /* as in analysis.sql */
 #define LABEL_BYTES_MIN  200
 #define ELLIPSIS         "\xe2\x80\xa6"
 
@@ -165,7 +166,8 @@ int analysis_write(struct call *call, const char *file, const char *sql,
 void analysis_put_equals(struct buf *sql, struct slice subject, struct slice value)
 {
     bool shortened = value.len > LABEL_BYTES_MIN &&
-                     slice_eq(slice_from(value, value.len - strlen(ELLIPSIS)), SLICE(ELLIPSIS));
+                     slice_starts(slice_from(value, value.len - LABEL_DIGITS - strlen(ELLIPSIS)),
+                                  SLICE(ELLIPSIS));
 
     buf_printf(sql, shortened ? "(label(%.*s) = " : "(%.*s = ", (int)subject.len, subject.ptr);
     statement_put_string(sql, value);

@@ -4,7 +4,9 @@
 -- name: period
 {{zone}} AS zone, {{last day}} AS last_day, {{first day}} AS first_day,
 toDateTime(first_day, zone) AS since, toDateTime(last_day + 1, zone) AS until, {{limit}} AS wanted,
-text -> if(lengthUTF8(text) > {{label characters}}, concat(leftUTF8(text, {{label characters}}), '…'), text) AS label,
+-- A shortened value ends with a hash of the whole, so that it names one value.
+text -> if(lengthUTF8(text) <= {{label characters}}, text,
+  concat(leftUTF8(text, {{label characters}}), '…', left(hex(SHA256(text)), 8))) AS label,
 
 -- Intervals count from 0. `filled` turns a map of counts into an array of length n.
 -- name: intervals

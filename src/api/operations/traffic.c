@@ -108,7 +108,7 @@ static int write_statements(struct call *call, const struct conditions *c, struc
         filters[0], filters[1], {"name is kept", .text = &c->name},
         {"session filter", .text = &kept},
         {"event filter", .sql = by_event ? "{{kept senders}}" : ""},
-        {"and the page is kept", .sql = by_page ? " AND {{page is kept}}" : ""},
+        {"and the page is kept", .sql = by_page ? " AND (NOT viewed OR {{page is kept}})" : ""},
         {"if the session is kept", .sql = c->origins.len != 0 ? "{{in a kept session}}" : ""},
         {"and a session is kept", .sql = by_view ? "{{with a kept session}}" : ""},
         {"and the event was sent", .sql = by_event ? "{{with the kept event}}" : ""},

@@ -17,9 +17,7 @@ tracked AS (
 figures AS (
   {{periods}}
   UNION ALL
-  {{pages}}
-  UNION ALL
-  {{event names}}
+  {{pages and events}}
   UNION ALL
   {{sessions and origins}}
   UNION ALL
@@ -69,23 +67,14 @@ FROM tracked
 GROUP BY recent, slot WITH ROLLUP
 HAVING grouping(recent) = 0
 
--- name: top of the list
-ORDER BY visitor_part DESC, amount_part DESC, item LIMIT wanted
-
--- name: pages
-(SELECT 'pages', page AS item, 0, uniqExact(person) AS visitor_part, count() AS amount_part, 0, 0, 0
-FROM (SELECT person, pages FROM tracked WHERE recent AND counted > 0)
-ARRAY JOIN pages AS page
+-- name: pages and events
+(SELECT if(viewed, 'pages', 'events'), page, 0, uniqExactIf(person, by_person) AS visitor_part, count() AS amount_part, 0, 0, 0
+FROM (SELECT person, by_person, viewed, if(viewed, pages, names) AS items FROM tracked WHERE recent AND (counted > 0 OR NOT viewed))
+ARRAY JOIN items AS page
 WHERE page != ''{{and the page is kept}}
-GROUP BY page
-{{top of the list}})
-
--- name: event names
-(SELECT 'events', name AS item, 0, uniqExactIf(person, by_person) AS visitor_part, count() AS amount_part, 0, 0, 0
-FROM (SELECT person, by_person, names FROM tracked WHERE recent AND NOT viewed)
-ARRAY JOIN names AS name
-GROUP BY name
-{{top of the list}})
+GROUP BY viewed, page
+ORDER BY visitor_part DESC, amount_part DESC, page
+LIMIT wanted BY viewed)
 
 -- A session counts in the interval of its first counted view, and has the origin of its first view.
 -- name: sessions and origins
@@ -126,7 +115,7 @@ candidates AS (
   SELECT *, {{counted columns}}
   FROM parts {{join persons}}
   WHERE {{in a period}}
-    AND session_key IN (SELECT session_key FROM parts WHERE viewed AND {{may be kept}})),
+    AND (share > 1 OR session_key IN (SELECT session_key FROM parts WHERE viewed AND {{may be kept}}))),
 (SELECT (groupArrayArray(marks), groupArray(who))
   FROM (
     SELECT groupArray({{mark}}) AS marks, any(person) AS who

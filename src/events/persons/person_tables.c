@@ -33,7 +33,7 @@ static const char describe_sql[] =
 static int run(struct script *s, const char *sql, struct err *e)
 {
     script_recover(s);
-    buf_put_cstr(&s->sql, sql);
+    derived_put_line(&s->sql, sql, s->target->embedded);
     return script_send(s) ? 0 : script_error(s, PERSON_TABLES_FAILED, e);
 }
 

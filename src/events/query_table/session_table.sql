@@ -14,8 +14,9 @@ FROM tallyman.events_by_time WHERE project = {{project}}
 -- name: in a stale hour
 received_at < fromUnixTimestamp64Milli(toInt64({{until}})) AND {{stale}}
 
+-- The view or a row policy selects the project.
 -- name: current parts
-SELECT {{part columns}} FROM {{view}} WHERE project = {{project}} AND NOT {{stale}}{{if replicated}}
+SELECT {{part columns}} FROM {{view}} WHERE NOT {{stale}}{{if replicated}}
 {{if incomplete}}
 
 -- A query can run on a replica that lags behind the one that made the plan. It then fails.
@@ -55,11 +56,12 @@ SETTINGS final = 0, use_query_condition_cache = 0
 -- name: began in period
 began >= toDateTime64({{since}}, 6) AND began < toDateTime64({{before}}, 6)
 
+-- The count comes from the primary key alone. State rows have no time, and so are not in it.
 -- name: estimate
-SELECT toUInt64(sum(part_size)) AS total,
-  toUInt64(total * (SELECT ifNotFinite(sum({{matches}}) / sum(part_size), 0)
-    FROM (SELECT type, names, part_size {{own parts}} AND {{began in period}} LIMIT 100000))) AS matching
-{{own parts}} AND {{began in period}}
+WITH (SELECT count() FROM tallyman.sessions_v1 WHERE project = {{project}} AND {{began in period}}) AS parts
+SELECT toUInt64(parts * ifNotFinite(avg(part_size), 0)) AS total,
+  toUInt64(parts * ifNotFinite(avg({{matches}}), 0)) AS matching
+FROM (SELECT type, names, part_size {{own parts}} AND {{began in period}} LIMIT 100000)
 
 -- The next project, in the order of their names, that has enough new events or a change to stored ones.
 -- name: next project

@@ -42,9 +42,9 @@ if(empty(pathname) AND empty(url),
   if(viewed, {{page without a URL}}, ''),
   concat(
     ifNull(nullIf(pathname, ''), ifNull(nullIf(path(url), ''), if(domain(url) = '', '', '/'))),
-    extract(url, '^[^#]*(#/[^?]*)')))
+    extract(url, '^[^#]*(#!?/[^?]*)')))
 -- name: page without a URL
-ifNull(nullIf(JSONExtractString(properties, 'path'), ''),
+coalesce(nullIf(JSONExtractString(properties, 'path'), ''), nullIf(path(JSONExtractString(properties, 'url')), ''),
   multiIf(event = '$screen', JSONExtractString(properties, '$screen_name'), type IN ('page', 'screen'), event, ''))
 
 -- name: referrer
@@ -61,7 +61,7 @@ ifNull(nullIf(referring_domain, ''), if(referrer = '$direct', '$direct', domain(
 -- A name for all hosts and apps of a large source, or else `origin` itself.
 -- name: origin's owner
 ifNull(nullIf(transform(
-  extract(origin, '^(?:(?:www|m|l|lm|out|old|web|[a-z]{2}|(?:[a-z]{2}[.])?search)[.])?([a-z]+)[.](?:com|(?:com?[.])?[a-z]{2})$'),
+  extract(lower(origin), '^(?:(?:www|m|l|lm|out|old|web|[a-z]{2}|(?:[a-z]{2}[.])?search)[.])?([a-z]+)[.](?:com|(?:com?[.])?[a-z]{2})$'),
   ['google', 'bing', 'duckduckgo', 'yahoo', 'yandex', 'baidu', 'facebook', 'instagram', 'linkedin', 'reddit',
     'youtube', 'pinterest', 'twitter'],
   ['Google', 'Bing', 'DuckDuckGo', 'Yahoo', 'Yandex', 'Baidu', 'Facebook', 'Instagram', 'LinkedIn', 'Reddit',

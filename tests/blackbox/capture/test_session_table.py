@@ -1,5 +1,6 @@
 """Reports and the view `sessions` read the session table, and must equal their statements run on the events."""
 import datetime as dt
+import hashlib
 import random
 import uuid
 
@@ -147,24 +148,27 @@ def test_pages_referrers_and_persons_as_sdks_send_them(server):
         return sent(user, **{"$pathname": "/", "$host": "shop.example:8443", "$referring_domain": domain})
 
     site = server.sites.pop()
-    google = ("www.google.com", "www.google.co.uk", "com.google.android.googlequicksearchbox")
+    google = ("www.google.com", "WWW.Google.co.uk", "com.google.android.googlequicksearchbox")
     site.send(sent("app", "$screen", **{"$screen_name": "Home"}),
               sent("node", **{"$current_url": "https://a.example/n?q"}),
               sent("router", **{"$pathname": "/", "$current_url": "https://a.example/#/pricing?x=1"}),
+              sent("bang", **{"$pathname": "/", "$current_url": "https://a.example/#!/old"}),
               sent("anchor", **{"$pathname": "/", "$current_url": "https://a.example/#top"}),
               *(landing(domain, domain)
                 for domain in (*google, "mail.google.com", "l.facebook.com", "www.shop.example")),
               sent("$company_acme", "$groupidentify", **{"$group_type": "company", "$group_key": "acme"}),
-              segment=[call("page", "s1", properties={"path": "/plans"}), call("screen", "s2", name="Cart")])
+              segment=[call("page", "s1", properties={"path": "/plans"}), call("screen", "s2", name="Cart"),
+                       call("page", "s3", properties={"url": "https://a.example/by-url"})])
     report = check_against_events(site, PERIOD)
-    pages = {"Home": 1, "/n": 1, "/#/pricing": 1, "/": 7, "/plans": 1, "Cart": 1}
+    pages = {"Home": 1, "/n": 1, "/#/pricing": 1, "/": 7, "/plans": 1, "Cart": 1, "/#!/old": 1, "/by-url": 1}
     assert listed(report, "pages") == pages == dict(site.query("SELECT entry_path, count() FROM sessions GROUP BY 1"))
     assert listed(report, "referrers") == {"Google": 3, "mail.google.com": 1, "Facebook": 1, "$direct": 1}
     assert site.query("SELECT distinct_id FROM sessions WHERE referring_domain = '$direct'") == [("www.shop.example",)]
     assert [site.report(filters={"referrer": name})["current"]["views"] for name in ("Google", google[0])] == [3, 1]
-    assert [report["current"][name] for name in ("sessions", "persons", "events")] == [12, 12, 13]
-    assert site.report("trend")["totals"] == [{"value": None, "events": 13, "persons": 12}]
-    assert site.report("retention")["cohorts"][0]["persons"] == 12
+    assert [report["current"][name] for name in ("sessions", "persons", "events")] == [14, 14, 15]
+    assert site.report("trend")["totals"] == [{"value": None, "events": 15, "persons": 14}]
+    assert site.report("trend", event="$groupidentify")["hint"] is None
+    assert site.report("retention")["cohorts"][0]["persons"] == 14
 
 
 def test_a_visit_without_ids_ends_with_a_pause_in_the_report_and_in_the_view(server):
@@ -189,9 +193,10 @@ def test_a_visit_without_ids_ends_with_a_pause_in_the_report_and_in_the_view(ser
 
 def test_a_long_value_is_shortened_and_still_filters(server):
     site, path = server.sites.pop(), "/" + "é" * 100_000
-    site.send(view("ann", 100, path), view("bob", 100, "/" + "x" * 199))
-    label = path[:200] + "…"
-    assert listed(site.report(), "pages") == {label: 1, "/" + "x" * 199: 1}
+    site.send(view("ann", 100, path), view("cy", 100, path + "2"), view("bob", 100, "/" + "x" * 199))
+    label, second = (text[:200] + "…" + hashlib.sha256(text.encode()).hexdigest()[:8].upper()
+                     for text in (path, path + "2"))
+    assert listed(site.report(), "pages") == {label: 1, second: 1, "/" + "x" * 199: 1}
     assert site.report(filters={"page": label})["current"]["views"] == 1
     assert site.report("trend", breakdown="$pathname", filters={"$pathname": label})["totals"] == [
         {"value": label, "events": 1, "persons": 1}]
@@ -212,6 +217,7 @@ def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
         view(f"device{n}", 100, session=f"s{n}"),
         view(f"user{n}", 101, session=f"s{n}", event="$identify", **{"$anon_distinct_id": f"device{n}"}))))
     assert site.report()["sample_share"] == 1
+    assert "syntax error" not in server.log  # delivering persons also creates the views
     # The estimate is the sum of part_size. This is a little more than a minute allows for a traffic report.
     threads = int(site.sql("SELECT getSetting('max_threads')"))
     site.tamper(f"part_size = {50_000_000 * threads // (2 * people)}")
