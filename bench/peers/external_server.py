@@ -42,5 +42,7 @@ class ExternalCopy:
 
 def link_parts(source: str, destination: str) -> None:
     """A part's files never change. Others may."""
-    in_part = pathlib.Path(source).with_name("checksums.txt").exists()
-    (os.link if in_part else shutil.copy2)(source, destination)
+    if pathlib.Path(source).with_name("checksums.txt").exists():
+        os.link(source, destination)
+    else:
+        shutil.copy2(source, destination)

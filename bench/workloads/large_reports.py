@@ -28,7 +28,8 @@ SPAN_S = 29 * 86400
 LOGIN = "visitor % 10 = 0"
 DEVICE_ID = "toString(reinterpretAsUUID(sipHash128(visitor)))"
 USER_ID = "concat('user-', toString(visitor))"
-EVENT_COLUMNS = "project, uuid, event_id, received_at, timestamp, type, event, distinct_id, session_id, properties, context"
+EVENT_COLUMNS = ("project, uuid, event_id, received_at, timestamp, type, event, distinct_id, session_id, properties, "
+                 "context")
 COLUMNS = {key: f"_property_{number}" for number, key in enumerate((
     "$current_url", "$pathname", "$host", "$referrer", "$referring_domain", "$browser", "$os", "$device_type",
     "$geoip_country_code", "utm_source", "utm_medium", "utm_campaign"), 12)}
@@ -64,7 +65,8 @@ def insert_events(server: Server, first: int, count: int, end_s: int) -> None:
                     kind < 99, 'signup', 'purchase'),
             if({LOGIN} AND session % 2 = 0, {USER_ID}, {DEVICE_ID}),
             toString(reinterpretAsUUID(sipHash128(session, 1))), concat('{{', {members}, '}}'), '{{}}', {values}
-        FROM numbers({first}, {count}) SETTINGS min_insert_block_size_rows = {count}, min_insert_block_size_bytes = 0""")
+        FROM numbers({first}, {count})
+        SETTINGS min_insert_block_size_rows = {count}, min_insert_block_size_bytes = 0""")
 
 
 def create_staging(server: Server) -> None:
@@ -73,7 +75,8 @@ def create_staging(server: Server) -> None:
             "DATABASE IF NOT EXISTS bench",
             "TABLE IF NOT EXISTS bench.generated AS tallyman.events_by_time ENGINE = Null",
             "TABLE IF NOT EXISTS bench.events AS tallyman.events_v2",
-            f"MATERIALIZED VIEW IF NOT EXISTS bench.first TO bench.events AS SELECT {EVENT_COLUMNS} FROM bench.generated",
+            f"MATERIALIZED VIEW IF NOT EXISTS bench.first TO bench.events "
+            f"AS SELECT {EVENT_COLUMNS} FROM bench.generated",
             "MATERIALIZED VIEW IF NOT EXISTS bench.second TO tallyman.events_by_time AS SELECT * FROM bench.generated"):
         server.sql(f"CREATE {statement}")
 
@@ -129,7 +132,8 @@ def measure(build: pathlib.Path, data: pathlib.Path, last_day: datetime.date) ->
             server.api("wait", {})
             began = time.monotonic()
             answers[name] = report(server)
-            print(f"{name:24}{time.monotonic() - began:8.2f} s, share {answers[name].get('sample_share', 1)}", flush=True)
+            took = time.monotonic() - began
+            print(f"{name:24}{took:8.2f} s, share {answers[name].get('sample_share', 1)}", flush=True)
     with serve(build, data, "--listen", "", "--query-time-ms", "10min") as server:
         for name, report in reports.reports(last_day).items():
             if answers[name].get("sample_share", 1) < 1:

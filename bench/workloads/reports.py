@@ -50,7 +50,8 @@ def create_baseline(server: Server) -> None:
         SELECT toDate(min(timestamp)) AS day, cityHash64(any(distinct_id)) AS visitor, {origins},
             CAST(groupArrayIf(JSONExtractString(properties, '$pathname'), event = '$pageview'),
                  'Array(LowCardinality(String))') AS pages,
-            CAST(groupArray(event), 'Array(LowCardinality(String))') AS names, groupArray(toDateTime(timestamp)) AS times
+            CAST(groupArray(event), 'Array(LowCardinality(String))') AS names,
+            groupArray(toDateTime(timestamp)) AS times
         FROM tallyman.events_by_time FINAL WHERE is_deleted = 0 GROUP BY session_id""")
 
 
@@ -112,7 +113,8 @@ def main(build: pathlib.Path) -> None:
             floor = {name: time_baseline(server, statements) for name, statements in baselines(last_day).items()}
             print(server.sql(f"SELECT name, round(total_bytes / {queries.EVENTS}, 1), 'bytes per event' "
                              "FROM system.tables WHERE name IN ('sessions', 'sessions_v1') AND total_bytes > 0"))
-        print(f"{'seconds':24}{'baseline':>10}" + "".join(f"{name:>10}{'ratio':>10}" for name in ("embedded", "external")))
+        print(f"{'seconds':24}{'baseline':>10}" +
+              "".join(f"{name:>10}{'ratio':>10}" for name in ("embedded", "external")))
         for name, report in reports(last_day).items():
             rounds = [[first_request(start, report) for start in (embedded, external)] for _ in range(queries.ROUNDS)]
             if len({answer for pair in rounds for _, answer in pair}) != 1:

@@ -29,7 +29,8 @@ extern const struct sql_scope analysis_scope; /* the parts of analysis.sql and d
           .choices = analysis_intervals, .fallback = "day")
 #define TOP_FIELD(help) FIELD(INT, "limit", help, .min = 1, .max = 100, .fallback = "10")
 #define EXACT_FIELD                                                                                \
-    FIELD(BOOL, "exact", "Never estimate from a sample; a large report may then time out", .optional = true)
+    FIELD(BOOL, "exact", "Never estimate from a sample; a large report may then time out",         \
+          .optional = true)
 #define STATEMENT_FIELDS                                                                           \
     FIELD(TEXT, "sql", "A statement that gives this result from the events"), DELIVERY_FIELD,      \
     FIELD(NUMBER, "sample_share", "The share of persons that was read. Below 1, the counts are "   \
