@@ -276,14 +276,13 @@ links AS ({{person links}}),
 -- name: person links
 SELECT cityHash64(distinct_id) AS sender, cityHash64(person_id) AS linked FROM person_distinct_ids
 
--- The few links that matter to a sample fit in two arrays, which select its parts before any join.
+-- Only these links matter to a sample. They select its parts before any join.
 -- name: sampled persons
 WITH {{share}} AS share,
-(SELECT (groupArray(sender), groupArray(linked)) FROM ({{person links}})
-  WHERE sender % share = 0 OR linked % share = 0) AS known,
-links AS (SELECT sender, linked FROM (SELECT 1) ARRAY JOIN known.1 AS sender, known.2 AS linked),
+links AS ({{person links}}
+  WHERE sender % share = 0 OR linked % share = 0),
 -- name: sampled parts
-SELECT * FROM ({{source}}) WHERE transform(sender, known.1, known.2, sender) % share = 0
+SELECT * FROM ({{source}}) WHERE sender % share = 0 OR sender IN (SELECT sender FROM links)
 
 -- ---- Groups ----
 
