@@ -35,7 +35,8 @@ struct query_report {
     int64_t since_s, until_s; /* they enclose the times that it reads */
     unsigned cost;            /* of reading an event, in those of a trend */
     bool exact;
-    unsigned share; /* the result: one in this many persons was counted */
+    bool scans_once; /* a sample's parts are kept in memory, which older ClickHouse cannot do */
+    unsigned share;  /* the result: one in this many persons was counted */
 };
 /* Appends the whole statement: on `parts` (session_source), or on the events if that is NULL. */
 void query_report_put(struct buf *sql, const struct query_report *report, const char *parts);

@@ -505,6 +505,7 @@ static void ask(struct manage_query *q, struct net *net)
         {ENGINE_ROWS_HEADER, limit_text(&text[1], limits->rows_max)},
         {ENGINE_BYTES_HEADER, limit_text(&text[2], limits->bytes_max)},
         {ENGINE_SPILL_HEADER, limit_text(&text[3], spill_bytes_max())},
+        {ENGINE_REPORT_HEADER, q->report != NULL ? SLICE("1") : SLICE("0")},
         {"Content-Type", SLICE("text/plain; charset=utf-8")}};
     struct net_answer answer = {0};
     struct buf settings = {0};

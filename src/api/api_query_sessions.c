@@ -48,21 +48,27 @@ void query_report_put(struct buf *sql, const struct query_report *report, const 
 {
     bool sampled = report->share > 1;
     struct buf columns = {0};
-    char share[16];
+    char share[16], period[128];
     const struct sql_scope scope = {
         NULL,
         SQL_VALUES({"share", .sql = share}, {"part columns", .text = &columns},
+                   {"near the period", .sql = period},
+                   {"once", .sql = parts != NULL && report->scans_once ? "MATERIALIZED " : ""},
                    {"source", .sql = parts != NULL ? parts : "{{event parts}}"}),
         &derived_from_json};
 
     (void)snprintf(share, sizeof share, "%u", report->share);
+    (void)snprintf(period, sizeof period,
+                   "began >= toDateTime64(%lld, 6) AND began < toDateTime64(%lld, 6)",
+                   (long long)report->since_s, (long long)report->until_s);
     sql_expand(sql, sampled ? "{{sampled persons}}\n" : "{{all persons}}\n", &scope);
     if (parts == NULL && report->on_events.len != 0) {
         buf_put_slice(sql, report->on_events);
         return;
     }
     derived_put_columns(&columns, report->columns);
-    sql_expand(sql, sampled ? "parts AS ({{sampled parts}}),\n" : "parts AS ({{source}}),\n",
+    sql_expand(sql,
+               sampled ? "parts AS {{once}}({{sampled parts}}),\n" : "parts AS ({{source}}),\n",
                &scope);
     buf_put_slice(sql, report->on_parts);
     buf_free(&columns);
@@ -126,6 +132,7 @@ static void run_report(struct manage_query *q)
         .matches = report->exact || matches.len == 0 ? NULL : &matches,
         .events_max = EVENTS_PER_MS * q->m->query.time_ms / report->cost};
     session_table_read(query_table_of(q), &period, &q->m->cancel, &source);
+    report->scans_once = report->cost > 1 && source.stored != 0 && q->m->clickhouse->embedded;
     report->share = choose_share(&source, period.events_max * source.threads);
     run_report_once(q, &source);
     if (!report->exact && source.stored >= SAMPLE_EVENTS_MIN && was_too_large(q)) {

@@ -47,6 +47,7 @@ struct query {
     uint64_t spill_bytes;
     struct slice user; /* the distinct_id that TIMELINE_VIEW shows (views.h) */
     struct slice zone; /* session_timezone; empty: UTC */
+    bool report;       /* the server wrote the statement */
     bool strict;       /* the query's conditions must not reach an index (views.h) */
 };
 

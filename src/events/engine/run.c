@@ -189,6 +189,9 @@ static bool set_project(struct library_conn *c, const struct query *q, struct qu
     if (q->strict) {
         buf_put_cstr(&set, ", " STRICT_SETTING " = 0");
     }
+    if (q->report) { /* the feature is too new to offer to any statement */
+        buf_put_cstr(&set, ", enable_materialized_cte = 1");
+    }
     if (q->tiered) { /* a filter on received_at must skip cold months */
         buf_put_cstr(&set, ", defer_partition_pruning_after_final = 0");
     }

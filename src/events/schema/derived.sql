@@ -282,7 +282,8 @@ WITH {{share}} AS share,
 links AS ({{person links}}
   WHERE sender % share = 0 OR linked % share = 0),
 -- name: sampled parts
-SELECT * FROM ({{source}}) WHERE sender % share = 0 OR sender IN (SELECT sender FROM links)
+SELECT * FROM ({{source}})
+WHERE (sender % share = 0 OR sender IN (SELECT sender FROM links)) AND {{near the period}}
 
 -- ---- Groups ----
 

@@ -226,6 +226,9 @@ def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
     assert site.query(f"SELECT max(visitors) FROM ({sampled['sql']})") == [(visitors,)]
     assert sampled["sample_share"] == 1 / 8 and visitors % 8 == 0 and people / 3 < visitors < people * 2
     assert sampled["current"]["persons"] == sampled["events"][0]["visitors"] == visitors
+    assert site.report(filters={"page": "/", "event": "$identify"})["current"]["visitors"] == visitors
+    assert site.report(filters={"country": ""})["current"] == sampled["current"]
+    assert "failed on the session table" not in server.log
     trend, retention = site.report("trend"), site.report("retention")
     assert trend["sample_share"] == retention["sample_share"] == 1
     exact = site.report(exact=True)
