@@ -30,13 +30,13 @@ enum manage_query_format {
 struct query_report {
     struct slice on_events;   /* empty: on_parts, with each event as a part */
     struct slice on_parts;    /* empty if the session table cannot serve */
+    struct slice in_memory;   /* if set, it replaces on_parts for a sample in the embedded engine */
     struct slice columns;     /* a text that names the part columns that it reads */
     struct slice matches;     /* as in struct session_period */
     int64_t since_s, until_s; /* they enclose the times that it reads */
     unsigned cost;            /* of reading an event, in those of a trend */
     bool exact;
-    bool scans_once; /* a sample's parts are kept in memory, which older ClickHouse cannot do */
-    unsigned share;  /* the result: one in this many persons was counted */
+    unsigned share; /* the result: one in this many persons was counted */
 };
 /* Appends the whole statement: on `parts` (session_source), or on the events if that is NULL. */
 void query_report_put(struct buf *sql, const struct query_report *report, const char *parts);

@@ -47,13 +47,14 @@ static bool try_stored(struct manage_query *q, struct buf *sql, const struct ses
 void query_report_put(struct buf *sql, const struct query_report *report, const char *parts)
 {
     bool sampled = report->share > 1;
+    bool in_memory = sampled && parts != NULL && report->in_memory.len != 0;
     struct buf columns = {0};
     char share[16], period[128];
     const struct sql_scope scope = {
         NULL,
         SQL_VALUES({"share", .sql = share}, {"part columns", .text = &columns},
                    {"near the period", .sql = period},
-                   {"once", .sql = parts != NULL && report->scans_once ? "MATERIALIZED " : ""},
+                   {"once", .sql = in_memory ? "MATERIALIZED " : ""},
                    {"source", .sql = parts != NULL ? parts : "{{event parts}}"}),
         &derived_from_json};
 
@@ -70,7 +71,7 @@ void query_report_put(struct buf *sql, const struct query_report *report, const 
     sql_expand(sql,
                sampled ? "parts AS {{once}}({{sampled parts}}),\n" : "parts AS ({{source}}),\n",
                &scope);
-    buf_put_slice(sql, report->on_parts);
+    buf_put_slice(sql, in_memory ? report->in_memory : report->on_parts);
     buf_free(&columns);
 }
 
@@ -132,7 +133,9 @@ static void run_report(struct manage_query *q)
         .matches = report->exact || matches.len == 0 ? NULL : &matches,
         .events_max = EVENTS_PER_MS * q->m->query.time_ms / report->cost};
     session_table_read(query_table_of(q), &period, &q->m->cancel, &source);
-    report->scans_once = report->cost > 1 && source.stored != 0 && q->m->clickhouse->embedded;
+    if (source.stored == 0 || !q->m->clickhouse->embedded) {
+        report->in_memory.len = 0; /* AS MATERIALIZED needs a recent ClickHouse and a setting */
+    }
     report->share = choose_share(&source, period.events_max * source.threads);
     run_report_once(q, &source);
     if (!report->exact && source.stored >= SAMPLE_EVENTS_MIN && was_too_large(q)) {

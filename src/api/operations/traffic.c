@@ -88,7 +88,8 @@ struct conditions {
     struct buf origins, page, name;
 };
 
-static int write_statements(struct call *call, const struct conditions *c, struct err *e)
+static int write_statement(struct call *call, const struct conditions *c, bool in_memory,
+                           struct err *e)
 {
     struct query_report *report = &((struct analysis *)call->state)->report;
     bool by_page = c->page.len != 0, by_view = by_page || c->origins.len != 0;
@@ -102,12 +103,17 @@ static int write_statements(struct call *call, const struct conditions *c, struc
         {"rows", .sql = "candidates"}, {"may pause", .sql = "timed OR viewed"});
     struct buf kept = {0};
 
-    sql_expand(&kept, by_view ? "{{kept sessions}}" : "",
-               &(struct sql_scope){traffic_sql, filters, &analysis_scope});
+    if (by_view) {
+        sql_expand(&kept, in_memory ? "{{sessions in memory}}" : "{{sessions as a scalar}}",
+                   &(struct sql_scope){traffic_sql, filters, &analysis_scope});
+    }
     const struct sql_value *values = SQL_VALUES(
         filters[0], filters[1], {"name is kept", .text = &c->name},
         {"session filter", .text = &kept},
-        {"event filter", .sql = by_event ? "{{kept senders}}" : ""},
+        {"event filter", .sql = by_event && !in_memory ? "{{senders as a scalar}}" : ""},
+        {"senders", .sql = in_memory ? "{{kept senders}}" : "SELECT arrayJoin(senders)"},
+        {"kept marks", .sql = in_memory ? "arrayJoin(marks) FROM kept" : "arrayJoin(kept.1)"},
+        {"kept persons", .sql = in_memory ? "who FROM kept" : "arrayJoin(kept.2)"},
         {"and the page is kept", .sql = by_page ? " AND (NOT viewed OR {{page is kept}})" : ""},
         {"if the session is kept", .sql = c->origins.len != 0 ? "{{in a kept session}}" : ""},
         {"and a session is kept", .sql = by_view ? "{{with a kept session}}" : ""},
@@ -116,7 +122,8 @@ static int write_statements(struct call *call, const struct conditions *c, struc
          .sql = by_view || by_event ? "{{rows with pauses}}" : "{{rows with sessions}}"},
         {"may pause", .sql = by_view || by_event ? "timed OR viewed" : "timed"},
         {"list entries", .sql = ORIGINS(LIST_ROW) " ('', '', 0)"});
-    int r = analysis_write(call, traffic_sql, "{{traffic}}", values, &report->on_parts, e);
+    int r = analysis_write(call, traffic_sql, "{{traffic}}", values,
+                           in_memory ? &report->in_memory : &report->on_parts, e);
 
     r = r != 0 ? r
                : analysis_write(call, traffic_sql, "{{columns}} {{origin is kept}}", filters,
@@ -146,7 +153,8 @@ static int query_traffic(struct call *call, struct err *e)
     }
     r = c.origins.failed || c.page.failed || c.name.failed
             ? err_set(e, ERR_NO_MEMORY, "out of memory for the query")
-            : write_statements(call, &c, e);
+            : write_statement(call, &c, false, e);
+    r = r != 0 ? r : write_statement(call, &c, true, e);
     buf_free(&c.origins);
     buf_free(&c.page);
     buf_free(&c.name);

@@ -104,33 +104,42 @@ SELECT 'current', '', arrayJoin(range(interval_of(until - 1, first_day) + 2)), 0
 UNION ALL
 SELECT 'previous', '', arrayJoin(range(interval_of(since - 1, earlier_day) + 2)), 0, 0, 0, 0, 0
 
--- ---- Filters. As scalars, their results are computed once. ----
+-- ---- Filters. Their results are computed once: as scalars, or beside a sample that is kept in memory,
+-- which a scalar cannot read. ----
 
 -- name: mark
 if(timed, intHash64(stream) + first_id, stream)
 
 -- Only sessions that have a matching view are put together, to see whether it is their first.
--- name: kept sessions
+-- name: candidates
 candidates AS (
-  SELECT *, {{counted columns}}
+  SELECT *, {{counted columns}}, {{origin is kept}} AS wanted_origin
   FROM parts {{join persons}}
   WHERE {{in a period}}
-    AND (share > 1 OR session_key IN (SELECT session_key FROM parts WHERE viewed AND {{may be kept}}))),
-(SELECT (groupArrayArray(marks), groupArray(who))
-  FROM (
-    SELECT groupArray({{mark}}) AS marks, any(person) AS who
-    FROM ({{rows with pauses}})
-    WHERE viewed
-    GROUP BY stream, opened
-    HAVING sum(views) > 0 AND argMin({{origin is kept}}, {{by beginning}}))) AS kept,
+    AND (share > 1 OR session_key IN (SELECT session_key FROM parts WHERE share = 1 AND viewed AND {{may be kept}}))),
+-- name: kept sessions
+SELECT groupArray({{mark}}) AS marks, any(person) AS who
+FROM ({{rows with pauses}})
+WHERE viewed
+GROUP BY stream, opened
+HAVING sum(views) > 0 AND argMin(wanted_origin, {{by beginning}})
+
+-- name: sessions as a scalar
+{{candidates}}
+(SELECT (groupArrayArray(marks), groupArray(who)) FROM ({{kept sessions}})) AS kept,
+-- name: sessions in memory
+{{candidates}}
+kept AS MATERIALIZED ({{kept sessions}}),
 -- name: in a kept session
- * ({{mark}} IN (SELECT arrayJoin(kept.1)))
+ * ({{mark}} IN (SELECT {{kept marks}}))
 -- name: with a kept session
- AND person IN (SELECT arrayJoin(kept.2))
+ AND person IN (SELECT {{kept persons}})
 
 -- name: kept senders
-(WITH {{counted columns}}
-  SELECT groupUniqArray(person) FROM parts {{join persons}}
-  WHERE {{in a period}} AND NOT viewed AND by_person AND arrayExists(name -> {{name is kept}}, names)) AS senders,
+WITH {{counted columns}}
+SELECT person FROM parts {{join persons}}
+WHERE {{in a period}} AND NOT viewed AND by_person AND arrayExists(name -> {{name is kept}}, names)
+-- name: senders as a scalar
+(SELECT groupUniqArray(person) FROM ({{kept senders}})) AS senders,
 -- name: with the kept event
- AND person IN (SELECT arrayJoin(senders))
+ AND person IN ({{senders}})
