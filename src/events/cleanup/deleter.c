@@ -158,6 +158,21 @@ static int start_statement(struct job *job, const char *table, struct buf *condi
     return poll_later(job);
 }
 
+/* The session table's job can add a project's state row after the statement was sent, and polling
+ * would take that for a stall. The table is small, so this waits, and the next count repeats it. */
+static int delete_sessions(struct job *job, const struct buf *condition, struct err *e)
+{
+    struct script *s = job->clickhouse;
+
+    job->deleter->unconfirmed = true;
+    if (s->target->embedded) {
+        disk_reserve_release();
+    }
+    buf_put_cstr(&s->sql, "ALTER TABLE " EVENTS_DATABASE "." SESSIONS_TABLE " DELETE WHERE ");
+    int r = send_where(s, SESSIONS_TABLE, condition, "mutations_sync = 1", e);
+    return r != 0 ? r : job_waits(job, POLL_MS_MIN, "ClickHouse is deleting rows");
+}
+
 static int delete_from(struct job *job, const struct deletion *deletion, const char *table,
                        struct err *e)
 {
@@ -172,7 +187,9 @@ static int delete_from(struct job *job, const struct deletion *deletion, const c
     int r = put_condition(deletion, table, &condition, e);
     int64_t rows = r != 0 ? r : count(s, table, &condition, e);
     r = rows <= 0 ? (int)rows : await_statement(job, deletion, e);
-    if (rows > 0 && r == 0) {
+    if (rows > 0 && r == 0 && strcmp(table, SESSIONS_TABLE) == 0) {
+        r = delete_sessions(job, &condition, e);
+    } else if (rows > 0 && r == 0) {
         r = start_statement(job, table, &condition, rows, e);
     }
     buf_free(&condition);
