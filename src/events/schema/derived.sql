@@ -5,7 +5,7 @@
 
 -- ---- Properties that Segment's SDKs send in the context ----
 
--- ClickHouse plans every mention of an alias anew, and a report reads the parts several times. So this file
+-- ClickHouse plans an alias again at each mention, and a report reads the parts several times. So this file
 -- says ifNull(nullIf(a, ''), b) for "a, or else b", which mentions each once.
 
 -- name: $current_url or context
