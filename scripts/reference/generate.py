@@ -147,6 +147,8 @@ def access(operation: Object, scopes: set[str]) -> str:
         return "No key is needed."
     if set(operation["x-scopes"]) == scopes:
         return "Scope: any."
+    if set(operation["x-scopes"]) == scopes - {"reports:read"}:
+        return "Scope: any but `reports:read`."
     return f"Scope: {code(operation['x-scopes'], ' or ')}."
 
 

@@ -68,6 +68,7 @@ struct manage_query {
     bool joined;
     bool engine_expected; /* its process is running, so wait for its socket */
     bool awaits_persons;
+    bool viewer;          /* see caller_is_viewer */
     int64_t submitted_ms; /* Unix time */
     enum manage_query_format format;
     char project[PROJECT_NAME_MAX + 1];

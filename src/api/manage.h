@@ -89,7 +89,8 @@ struct manage {
     struct manage_query_options query;
     /* manage's own: queries under way and behind them, in order. */
     struct manage_query *running, *waiting;
-    unsigned running_count, waiting_count;
+    unsigned running_count;
+    uint64_t viewers_due_ns[64]; /* the rate limit of viewers, by project ID modulo the length */
     atomic_bool cancel;
     struct operation_route routes[MANAGE_ROUTES_MAX];
 };

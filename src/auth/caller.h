@@ -62,7 +62,13 @@ static inline bool caller_has(const struct caller *caller, unsigned scopes)
     return (caller->scopes & scopes) != 0;
 }
 
-/* The same, but also counts granted scopes that the access token lacks. Use it to decide which
+/* True if the caller may read reports, but not the events and persons behind them. */
+static inline bool caller_is_viewer(const struct caller *caller)
+{
+    return caller_has(caller, SCOPE_REPORTS_READ) && !caller_has(caller, SCOPE_QUERY_READ);
+}
+
+/* Like caller_has, but also counts granted scopes that the access token lacks. Use it to decide which
  * projects a caller reaches, never what it may do there. */
 static inline bool caller_is_granted(const struct caller *caller, unsigned scopes)
 {

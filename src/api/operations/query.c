@@ -6,6 +6,9 @@
  * by bytes_max) before the first byte is sent, so that an error in the middle of it is a status and
  * not half an answer; it is then streamed from where it is.
  *
+ * Viewers, who may be anyone with a link, have their own places: one of their queries runs at a time
+ * in the whole server, and it starts only if no other query can.
+ *
  * The thread comes back by http_post_job and is joined by the loop. manage_end joins what is left;
  * what those posted is then taken by http_free, when their clients have gone. Nothing here is
  * durable; everything is an answer. */
@@ -16,6 +19,7 @@
 #include "base/ensure.h"
 #include "base/thread.h"
 #include "events/query_table/query_table.h"
+#include "os/os.h"
 
 #define NAME(sym, name, clickhouse, type) name,
 #define TYPE(sym, name, clickhouse, type) type,
@@ -24,6 +28,9 @@ static const char *const media_types[] = {MANAGE_QUERY_FORMATS(TYPE) NULL};
 
 /* A project may have this many queries waiting even if others have filled the queue. */
 #define WAITING_RESERVED 4u
+/* A project's viewers get a report a second, and a burst, so that a reader's quota outlasts them. */
+#define VIEWER_BURST       60u
+#define VIEWER_WAITING_MAX 8u
 
 static void start(struct manage_query *q);
 
@@ -48,7 +55,10 @@ static void add_engine_state(struct manage_query *q)
 
 static void describe_failure(struct manage_query *q, struct err *e)
 {
-    if (q->code == ERR_ENGINE_UNAVAILABLE && !atomic_load(&q->m->cancel)) {
+    if (q->viewer && q->clickhouse != 0) { /* ClickHouse may quote the SQL, or stored values */
+        manage_query_fail(q, q->code,
+                          "the report failed; check the time zone or shorten the period");
+    } else if (!q->viewer && q->code == ERR_ENGINE_UNAVAILABLE && !atomic_load(&q->m->cancel)) {
         add_engine_state(q);
     }
     if (q->clickhouse != 0) {
@@ -120,12 +130,13 @@ static void take_out(struct manage_query **list, struct manage_query *q)
     q->next = NULL;
 }
 
-static unsigned count_of(const struct manage_query *list, const char *project)
+/* Counts the queries of viewers, or else of all others. A NULL project means any. */
+static unsigned count_of(const struct manage_query *list, const char *project, bool viewer)
 {
     unsigned n = 0;
 
     for (const struct manage_query *q = list; q != NULL; q = q->next) {
-        n += strcmp(q->project, project) == 0 ? 1 : 0;
+        n += q->viewer == viewer && (project == NULL || strcmp(q->project, project) == 0) ? 1 : 0;
     }
     return n;
 }
@@ -135,9 +146,14 @@ static bool may_start(const struct manage *m, const struct manage_query *q)
     const struct manage_query_options *o = &m->query;
     bool engine = o->running_max != 0;
 
-    return m->running_count < (engine ? o->running_max : MANAGE_QUERIES_MAX) &&
-           count_of(m->running, q->project) <
-               (engine ? o->project_running_max : MANAGE_QUERIES_PROJECT_MAX);
+    if (m->running_count >= (engine ? o->running_max : MANAGE_QUERIES_MAX)) {
+        return false;
+    }
+    if (q->viewer) {
+        return count_of(m->running, NULL, true) == 0;
+    }
+    return count_of(m->running, q->project, false) <
+           (engine ? o->project_running_max : MANAGE_QUERIES_PROJECT_MAX);
 }
 
 static void append(struct manage_query **list, struct manage_query *q)
@@ -154,7 +170,6 @@ static void drop_abandoned(struct manage *m)
         next = q->next;
         if (http_client_has_left(q->call->request.carrier)) {
             take_out(&m->waiting, q);
-            m->waiting_count--;
             manage_query_fail(q, ERR_OVERLOADED,
                               "the client closed the connection while the query was waiting");
             answer(q);
@@ -177,14 +192,18 @@ static void end_turn(struct manage *m, const char *project)
     append(&m->waiting, own);
 }
 
+static unsigned rank_of(const struct manage *m, const struct manage_query *q)
+{
+    return q->viewer ? m->running_count + 1 : count_of(m->running, q->project, false);
+}
+
 /* The first query of the projects that have the fewest running; NULL if none may start. */
 static struct manage_query *next_to_start(const struct manage *m)
 {
     struct manage_query *best = NULL;
 
     for (struct manage_query *q = m->waiting; q != NULL; q = q->next) {
-        if (may_start(m, q) && (best == NULL || count_of(m->running, q->project) <
-                                                    count_of(m->running, best->project))) {
+        if (may_start(m, q) && (best == NULL || rank_of(m, q) < rank_of(m, best))) {
             best = q;
         }
     }
@@ -196,7 +215,6 @@ static void start_waiting(struct manage *m)
     drop_abandoned(m);
     for (struct manage_query *q = next_to_start(m); q != NULL; q = next_to_start(m)) {
         take_out(&m->waiting, q);
-        m->waiting_count--;
         start(q);
     }
 }
@@ -241,24 +259,45 @@ static void start(struct manage_query *q)
     m->running_count++;
 }
 
+static bool may_wait(struct manage *m, const struct manage_query *q)
+{
+    drop_abandoned(m);
+    unsigned own = count_of(m->waiting, q->project, q->viewer);
+    bool full = count_of(m->waiting, NULL, q->viewer) >= MANAGE_QUERIES_WAIT_MAX;
+
+    if (q->viewer) {
+        return !full && own < VIEWER_WAITING_MAX;
+    }
+    return own < (full ? WAITING_RESERVED : MANAGE_QUERIES_WAIT_PROJECT_MAX);
+}
+
+static bool take_viewer_token(struct manage *m, int64_t project)
+{
+    size_t count = sizeof m->viewers_due_ns / sizeof *m->viewers_due_ns;
+    uint64_t *due = &m->viewers_due_ns[(uint64_t)project % count], now = os_clock_mono_ns();
+
+    if (*due >= now + VIEWER_BURST * NS_PER_S) {
+        return false;
+    }
+    *due = (*due > now ? *due : now) + NS_PER_S;
+    return true;
+}
+
 static void enter(struct manage_query *q)
 {
     struct manage *m = q->m;
+    bool starts = may_start(m, q); /* nobody who waits may: finished has seen to that */
 
-    if (may_start(m, q)) { /* nobody who waits may: finished has seen to that */
-        start(q);
-        return;
-    }
-    drop_abandoned(m);
-    unsigned own = count_of(m->waiting, q->project);
-    if ((m->waiting_count >= MANAGE_QUERIES_WAIT_MAX && own >= WAITING_RESERVED) ||
-        own == MANAGE_QUERIES_WAIT_PROJECT_MAX) {
-        manage_query_fail(q, ERR_OVERLOADED, "too many queries are in progress");
+    if (!(starts || may_wait(m, q)) || (q->viewer && !take_viewer_token(m, q->call->project))) {
+        manage_query_fail(q, ERR_OVERLOADED,
+                          q->viewer ? "too many viewers are loading reports; retry in a few seconds"
+                                    : "too many queries are in progress");
         answer(q);
-        return;
+    } else if (starts) {
+        start(q);
+    } else {
+        append(&m->waiting, q);
     }
-    append(&m->waiting, q);
-    m->waiting_count++;
 }
 
 void manage_stopping(struct manage *m)
@@ -269,7 +308,6 @@ void manage_stopping(struct manage *m)
         struct manage_query *q = m->waiting;
 
         take_out(&m->waiting, q);
-        m->waiting_count--;
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, "the server is stopping");
         answer(q);
     }
@@ -327,6 +365,7 @@ int manage_query_submit(struct call *call, const struct query_request *request, 
     }
     *q = (struct manage_query){.m = call->m,
                                .call = call,
+                               .viewer = caller_is_viewer(call->caller),
                                .format = request->format,
                                .report = request->report,
                                .raw_format = request->raw_format,

@@ -42,6 +42,11 @@ static int identify(struct call *call, struct caller *out, struct err *e)
         return err_set(e, ERR_UNAUTHORIZED,
                        "this key is unknown, revoked, or not a service key (tms_...)");
     }
+    if (key->given && !caller_has(out, SCOPES_BUT_REPORTS)) { /* it could fill the session table */
+        return err_set(e, ERR_FORBIDDEN,
+                       "a key with only reports:read cannot sign in; open %s/console/#/shared/KEY",
+                       origin_get());
+    }
     if (code->given && !(session_redeem_code(code->text, os_clock_mono_ns(), out) &&
                          auth_is_current(call->m->store, out))) {
         return err_set(e, ERR_UNAUTHORIZED,
@@ -76,11 +81,18 @@ static int sign_in(struct call *call, struct err *e)
 static int show_caller(struct call *call, struct err *e)
 {
     const struct caller *caller = call->caller;
+    const struct project *project =
+        caller->project != PROJECT_NONE
+            ? control_project_by_id(store_control(call->m->store), caller->project)
+            : NULL;
     char scopes[SCOPES_TEXT_SIZE];
 
     (void)e;
     jw_cstr(call->out, "name", caller->name);
     jw_cstr(call->out, "project", caller->project != PROJECT_NONE ? caller->project_name : NULL);
+    if (project != NULL) {
+        jw_cstr(call->out, "project_name", project->title);
+    }
     jw_words(call->out, "scopes", scopes_text(caller->scopes, " ", scopes));
     return 0;
 }
@@ -99,7 +111,7 @@ const struct operation session_operations[] = {
     // clang-format off
     {.id = "create-console-link", .summary = "Create a one-time sign-in link for the web console",
      .method = HTTP_POST, .path = SESSION_PATH "/links", .status = 201, .command = "console",
-     .access = ACCESS_FILTERED, .scopes = SCOPES_ALL, .effect = EFFECT_WRITE,
+     .access = ACCESS_FILTERED, .scopes = SCOPES_BUT_REPORTS, .effect = EFFECT_WRITE,
      .flags = OPERATION_NO_MCP | OPERATION_IDEMPOTENT | OPERATION_WITHOUT_STORE,
      .output = FIELDS(FIELD(TEXT, "url", "Signs in once, with the caller's rights"),
                       FIELD(INT, "expires_in", "Seconds until it expires")),
@@ -116,11 +128,12 @@ const struct operation session_operations[] = {
      .access = ACCESS_FILTERED, .scopes = SCOPES_ALL, .effect = EFFECT_READ,
      .output = FIELDS(FIELD(TEXT, "name", "The credential's name"),
                       FIELD(TEXT, "project", "The project it belongs to", .nullable = true),
+                      FIELD(TEXT, "project_name", "That project's display name", .optional = true),
                       FIELD(TEXTS, "scopes", "Its scopes, including implied ones")),
      .reply = show_caller},
     {.id = "delete-session", .summary = "Sign out of the web console",
      .method = HTTP_DELETE, .path = SESSION_PATH, .status = 204,
-     .access = ACCESS_FILTERED, .scopes = SCOPES_ALL, .effect = EFFECT_WRITE,
+     .access = ACCESS_FILTERED, .scopes = SCOPES_BUT_REPORTS, .effect = EFFECT_WRITE,
      .flags = OPERATION_NO_MCP | OPERATION_WITHOUT_STORE, .reply = sign_out},
     // clang-format on
     {0}};

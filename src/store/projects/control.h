@@ -22,6 +22,7 @@
     X(EVENTS_READ, "events:read")             \
     X(EVENTS_EDIT, "events:edit")             \
     X(QUERY_READ, "query:read")               \
+    X(REPORTS_READ, "reports:read")           \
     X(ARTIFACTS_READ, "artifacts:read")       \
     X(ARTIFACTS_WRITE, "artifacts:write")     \
     X(ARTIFACTS_RELEASE, "artifacts:release") \
@@ -45,6 +46,8 @@ enum scope {
 #undef X
 };
 #define SCOPES_ALL ((1u << SCOPE_COUNT) - 1)
+/* A key with only reports:read may be public, so it must not open what any other key does. */
+#define SCOPES_BUT_REPORTS (SCOPES_ALL & ~(unsigned)SCOPE_REPORTS_READ)
 /* Scopes that reach beyond one project: those of the instance, and two that span all projects. */
 #define SCOPES_INSTANCE \
     (SCOPE_INSTANCE_ADMIN | SCOPE_HISTORY_READ | SCOPE_HISTORY_WRITE | SCOPE_METRICS_READ)

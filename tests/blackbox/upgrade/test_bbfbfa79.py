@@ -56,7 +56,7 @@ def check_history_continues(server):
 def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgraded):
     site = open_whole(upgraded)
     assert_contains(support.metric_types(upgraded), RELEASED["metrics"], "metrics")
-    assert interface.breaking_changes(RELEASED["operations"], interface.operations(upgraded)) == []
+    assert interface.breaking_changes(RELEASED["operations"], interface.operations(upgraded), {"reports:read"}) == []
     changes = {command: piped_output.difference(piped_output.run(upgraded, command.format(**RELEASED)), released,
                                                 may_grow=command.startswith(GROWING))
                for command, released in RELEASED["output"].items()}
