@@ -18,6 +18,7 @@
 #include "base/backoff.h"
 #include "base/ensure.h"
 #include "base/uuid.h"
+#include "cli/event_filter.h"
 #include "cli/verbs.h"
 #include "client/client.h"
 #include "net/net.h"
@@ -42,7 +43,8 @@ enum ending {
 };
 
 struct follow {
-    const char *source, *stream, *kind, *record_key, *after;
+    struct event_filter filter;
+    const char *after;
     bool until_caught_up;
     struct client_target target;
     struct client *client;
@@ -220,24 +222,13 @@ static bool sink(void *ctx, struct slice bytes)
     return true;
 }
 
-static void put_filter(struct buf *query, const char *name, const char *value)
-{
-    if (value != NULL && value[0] != '\0') {
-        net_put_query(query, name, slice_cstr(value));
-    }
-}
-
 /* One connection, to its end. 0: ending says how it was; else an error that is told already. */
 static int follow_once(struct follow *f)
 {
     struct buf query = {0};
     struct err e = {0};
     net_put_query(&query, "follow", SLICE("true"));
-    put_filter(&query, "source", f->source);
-    put_filter(&query, "stream", f->stream);
-    put_filter(&query, "kind", f->kind);
-    put_filter(&query, "record_key", f->record_key);
-    put_filter(&query, "after", f->last);
+    event_filter_put(&f->filter, f->last, &query);
     buf_put_char(&query, '\0');
     if (query.failed) {
         output_error(VERB, "out of memory");
@@ -351,12 +342,10 @@ static int run(struct follow *f)
 int verb_follow(int argc, char **argv)
 {
     struct follow f = {
+        .filter.ignore_empty = true,
         .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S}};
     const struct arg_option options[] = {
-        OPTION_TEXT("source", &f.source, "NAME", "only events of this source"),
-        OPTION_TEXT("stream", &f.stream, "NAME", "only events of this stream"),
-        OPTION_TEXT("kind", &f.kind, "KIND", "only events of this kind"),
-        OPTION_TEXT("record-key", &f.record_key, "KEY", "only events of this record"),
+        EVENT_FILTER_OPTIONS(f.filter),
         OPTION_TEXT("after", &f.after, "ID", "only events after this event ID"),
         OPTION_SWITCH("until-caught-up", &f.until_caught_up,
                       "stop after the events that existed when the command started"),
@@ -369,7 +358,7 @@ int verb_follow(int argc, char **argv)
         .operands = "",
         .about = "Prints events as JSON lines in journal order, then prints new events as they are "
                  "committed.\n"
-                 "Reconnects when the server restarts. An event must match all filters exactly.\n",
+                 "Reconnects when the server restarts. The filters are those of replay.\n",
         ARG_OPTIONS(options)};
     struct args args;
     int code = EXIT_USAGE;

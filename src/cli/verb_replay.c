@@ -12,6 +12,7 @@
 
 #include "base/ensure.h"
 #include "base/uuid.h"
+#include "cli/event_filter.h"
 #include "cli/verbs.h"
 #include "client/client.h"
 #include "net/net.h"
@@ -30,7 +31,8 @@ struct id {
 };
 
 struct replay {
-    const char *source, *stream, *kind, *record_key, *after;
+    struct event_filter filter;
+    const char *after;
     uint64_t limit, last;
     bool has_limit, has_last, all;
     struct client_target target;
@@ -160,13 +162,6 @@ static bool sink(void *ctx, struct slice bytes)
     return true;
 }
 
-static void put_filter(struct buf *query, const char *name, const char *value)
-{
-    if (value != NULL) {
-        net_put_query(query, name, slice_cstr(value));
-    }
-}
-
 static void put_number(struct buf *query, const char *name, uint64_t value)
 {
     char text[24];
@@ -178,11 +173,7 @@ static void put_number(struct buf *query, const char *name, uint64_t value)
 static void make_query(const struct replay *p, const char *after, uint64_t page_events,
                        struct buf *query)
 {
-    put_filter(query, "source", p->source);
-    put_filter(query, "stream", p->stream);
-    put_filter(query, "kind", p->kind);
-    put_filter(query, "record_key", p->record_key);
-    put_filter(query, "after", after[0] != '\0' ? after : NULL);
+    event_filter_put(&p->filter, after, query);
     if (p->has_last) {
         put_number(query, "last", p->last);
     } else if (page_events > 0) {
@@ -325,10 +316,7 @@ int verb_replay(int argc, char **argv)
     struct replay p = {
         .target = {.verb = VERB, .timeout_s = CLIENT_TIMEOUT_S, .retry_s = CLIENT_RETRY_S}};
     const struct arg_option options[] = {
-        OPTION_TEXT("source", &p.source, "NAME", "only events of this source"),
-        OPTION_TEXT("stream", &p.stream, "NAME", "only events of this stream"),
-        OPTION_TEXT("kind", &p.kind, "KIND", "only events of this kind"),
-        OPTION_TEXT("record-key", &p.record_key, "KEY", "only events of this record"),
+        EVENT_FILTER_OPTIONS(p.filter),
         OPTION_TEXT("after", &p.after, "ID", "only events after this event ID"),
         OPTION_U64("limit", &p.limit, "N", 1, UINT64_MAX, "stop after N events",
                    .given = &p.has_limit),
@@ -341,7 +329,7 @@ int verb_replay(int argc, char **argv)
         .name = VERB,
         .operands = "",
         .about = "Prints the events committed so far as JSON lines, in journal order.\n"
-                 "An event must match all filters exactly.\n",
+                 "An event must match each filter, or one value of a repeated filter.\n",
         ARG_OPTIONS(options)};
     struct args args;
     int code = EXIT_USAGE;

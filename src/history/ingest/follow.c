@@ -251,12 +251,6 @@ static void follow_close(void *ctx)
 
 /* ---- beginning ---- */
 
-static bool is_filtered(const struct journal_filter *f)
-{
-    return f->source.ptr != NULL || f->stream.ptr != NULL || f->record_key.ptr != NULL ||
-           f->kind.ptr != NULL;
-}
-
 static void move_text(struct slice *s, char **to)
 {
     if (s->ptr != NULL) {
@@ -270,8 +264,8 @@ static void move_text(struct slice *s, char **to)
 static bool keep_filter(struct follower *f, const struct journal_filter *from)
 {
     f->filter = *from;
-    f->filtered = is_filtered(from);
-    if (!f->filtered) {
+    f->filtered = filter_has_values(from) || from->since_ms != 0;
+    if (!filter_has_values(from)) {
         return true;
     }
     f->filter_text =

@@ -1,6 +1,12 @@
-/* The query of /v1/events (spec/history.md section 8): each name at most once, names and values
- * checked before anything is read. What is wrong is an answer, 400. */
+/* The query of /v1/events (spec/history.md section 8): names and values are checked before
+ * anything is read. What is wrong is an answer, 400. */
+#include <stdio.h>
+
+#include "base/timefmt.h"
 #include "history/ingest/internal.h"
+#include "json/write.h"
+
+#define VALUES_MAX 32 /* of one filter; the event loop compares them for each follower */
 
 static int bad(struct err *e, const char *text)
 {
@@ -9,7 +15,7 @@ static int bad(struct err *e, const char *text)
 
 /* X(name, bit) */
 #define REPLAY_PARAMS(X) \
-    X(source) X(stream) X(record_key) X(kind) X(after) X(limit) X(follow) X(last)
+    X(source) X(stream) X(record_key) X(kind) X(after) X(limit) X(follow) X(last) X(since)
 
 enum replay_param {
 #define X(name) PARAM_##name,
@@ -32,11 +38,68 @@ static enum replay_param find_param(struct slice name)
     return (enum replay_param)i;
 }
 
-static int set_filter(struct history_params *p, struct slice *out, struct slice value,
+/* Adds an alternative to one of the filter's lists. */
+static int set_filter(struct history_params *p, struct slice *list, struct slice value,
                       struct err *e)
 {
-    *out = history_json_string(&p->arena, value);
-    return out->ptr == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory for a filter") : 0;
+    struct buf b = {0};
+    unsigned count = 0;
+    for (struct slice rest = *list; rest.len > 0; count++) {
+        buf_put_slice(&b, filter_take(&rest));
+        buf_put_char(&b, '\n');
+    }
+    json_put_string(&b, value);
+    *list = (struct slice){b.failed ? NULL : arena_copy(&p->arena, buf_slice(&b)), b.len};
+    buf_free(&b);
+    if (count == VALUES_MAX) {
+        return err_set(e, ERR_INVALID_REPLAY_REQUEST, "a filter can have at most %d values",
+                       VALUES_MAX);
+    }
+    return list->ptr == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory for a filter") : 0;
+}
+
+/* Removes "Z" or an offset such as "+01:00" from the end of a time. */
+static bool take_offset(struct slice *time, int64_t *offset_ms)
+{
+    char text[TIMEFMT_MS_LEN + 1];
+    uint64_t ms = 0;
+    const char *offset = time->ptr + time->len - 6;
+    if (offset[5] == 'Z') {
+        time->len--;
+        return true;
+    }
+    (void)snprintf(text, sizeof text, "1970-01-01T%.5s:00.000Z", offset + 1);
+    bool valid = (*offset == '+' || *offset == '-') && timefmt_parse_ms(slice_cstr(text), &ms);
+    *offset_ms = *offset == '-' ? -(int64_t)ms : (int64_t)ms;
+    time->len -= 6;
+    return valid;
+}
+
+/* A UTC date or an RFC 3339 time, rounded up to the milliseconds that observed_at has. */
+static bool parse_since(struct slice v, uint64_t *out)
+{
+    char utc[48];
+    char fraction[] = "000000000";
+    int64_t offset_ms = 0;
+    uint64_t ms = 0;
+    bool is_date = v.len == strlen("2026-01-31");
+    if (!is_date && (v.len < 20 || v.len > 40 || !take_offset(&v, &offset_ms))) {
+        return false;
+    }
+    (void)snprintf(utc, sizeof utc, "%.*s%sZ", (int)v.len, v.ptr, is_date ? "T00:00:00" : "");
+    if (memchr(v.ptr, '\0', v.len) != NULL || !timefmt_valid_occurred_at(slice_cstr(utc))) {
+        return false;
+    }
+    if (v.len > 20) {
+        memcpy(fraction, v.ptr + 20, v.len - 20);
+    }
+    (void)snprintf(utc + 19, sizeof utc - 19, ".%.3sZ", fraction);
+    if (timefmt_parse_ms(slice_cstr(utc), &ms)) { /* else it is before 1970 */
+        int64_t at = (int64_t)ms - offset_ms + (strcmp(fraction + 3, "000000") != 0);
+        ms = at > 0 ? (uint64_t)at : 0;
+    }
+    *out = ms < TIMEFMT_MS_END ? ms : TIMEFMT_MS_END - 1;
+    return true;
 }
 
 static int set_param(const struct history *h, struct history_params *p, enum replay_param which,
@@ -71,6 +134,11 @@ static int set_param(const struct history *h, struct history_params *p, enum rep
                    ? 0
                    : err_set(e, ERR_INVALID_REPLAY_REQUEST, "last must be a number from 1 to %u",
                              h->options.replay_max_limit);
+    case PARAM_since:
+        return parse_since(v, &p->filter.since_ms)
+                   ? 0
+                   : bad(e, "since must be like 2026-01-31, 2026-01-31T12:00:00Z or "
+                            "2026-01-31T12:00:00+01:00 (in a URL, + is %2B)");
     case PARAM_COUNT:
         break;
     }
@@ -89,7 +157,8 @@ static int read_all(const struct history *h, struct http_request *req, struct hi
         if (which == PARAM_COUNT) {
             return err_set(e, ERR_INVALID_REQUEST, "unknown query parameter");
         }
-        if ((*seen & (1u << which)) != 0) {
+        bool repeatable = which == PARAM_source || which == PARAM_stream || which == PARAM_kind;
+        if (!repeatable && (*seen & (1u << which)) != 0) {
             return err_set(e, ERR_INVALID_REQUEST, "a query parameter is given twice");
         }
         *seen |= 1u << which;

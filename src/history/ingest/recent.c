@@ -10,6 +10,7 @@
 
 #include "base/buf.h"
 #include "base/ensure.h"
+#include "history/journal/event_id.h"
 #include "history/journal/line.h"
 
 static_assert((RECENT_EVENTS & (RECENT_EVENTS - 1)) == 0, "numbers are taken modulo RECENT_EVENTS");
@@ -151,8 +152,7 @@ uint64_t recent_find(const struct recent *r, const struct uuid *cursor)
 
 static bool part_is(struct slice text, struct recent_part part, struct slice want)
 {
-    return want.ptr == NULL ||
-           (part.len == want.len && memcmp(text.ptr + part.at, want.ptr, want.len) == 0);
+    return filter_allows(want, slice_of(text.ptr + part.at, part.len));
 }
 
 bool recent_matches(const struct recent *r, const struct recent_event *ev,
@@ -160,5 +160,7 @@ bool recent_matches(const struct recent *r, const struct recent_event *ev,
 {
     struct slice text = recent_text(r, ev);
     return part_is(text, ev->source, f->source) && part_is(text, ev->stream, f->stream) &&
-           part_is(text, ev->kind, f->kind) && part_is(text, ev->record_key, f->record_key);
+           part_is(text, ev->kind, f->kind) && part_is(text, ev->record_key, f->record_key) &&
+           /* A new event's id holds its observed_at. */
+           (f->since_ms == 0 || event_id_split(&ev->id).ms >= f->since_ms);
 }

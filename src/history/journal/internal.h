@@ -19,6 +19,7 @@
 #include "history/journal/origin.h"
 #include "history/journal/seal/eraser.h"
 #include "history/journal/seal/sealer.h"
+#include "history/journal/skip.h"
 #include "history/journal/spare.h"
 #include "history/journal/streams.h"
 #include "history/journal/tail_sums.h"
@@ -46,8 +47,11 @@ struct generation {
     struct tail_sums *sums; /* NULL unless it has been the tail since the journal was opened */
     bool counted; /* [lock] events is known; until then it is 1, or what the manifest says */
     bool cut;     /* [lock] behind bytes there is damage: the checksums do not say what bytes has */
-    struct index_record_filter filter; /* [lock] of its summary */
+    struct index_postings postings; /* [lock] of its summary */
+    bool outdated;                  /* rebuild.c's: it had a summary without postings */
 };
+
+#define REBUILD_NICE 5
 
 /* What is proven or summarized so far, from the first generation on. */
 struct rebuild {
@@ -85,6 +89,7 @@ struct journal {
     char damaged_segment[256];           /* the opening's: of one that could not be made again */
     struct sealer sealer;
     struct eraser eraser;
+    struct skip_tail skip_tail;
     atomic_bool indexing; /* rebuild's thread owns index, streams and batches_in_tail */
 
     struct rebuild rebuild;
@@ -209,6 +214,10 @@ int64_t journal_index_read(void *ctx, uint32_t generation, uint64_t at, void *p,
 int journal_index_keys(void *ctx, uint32_t generation, struct index_generation *id,
                        index_key_fn *fn, void *fn_ctx, struct err *e);
 void journal_note_summary(void *ctx, const struct index_summary *s);
+/* Rewrites the outdated summaries with postings, while reads and appends continue. */
+void *journal_renew_summaries(void *journal);
+/* Runs that on rebuild's thread, unless the thread is running and will get to it. */
+void journal_renew_start(struct journal *j);
 
 /* lookup.c: 1 when the batch's key is committed or staged (*r is then its outcome), 0 when it is
  * new, negative when that cannot be known. */

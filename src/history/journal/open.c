@@ -284,6 +284,8 @@ static void free_journal(struct journal *j)
     if (j->lock_fd >= 0) {
         (void)os_close(j->lock_fd);
     }
+    postings_free(&j->skip_tail.postings);
+    mutex_destroy(&j->skip_tail.lock);
     mutex_destroy(&j->lock);
     sealer_free(&j->sealer);
     free(j);
@@ -308,6 +310,7 @@ int journal_open(const char *dir, const struct journal_options *options, struct 
         j->options.group_bytes = JOURNAL_GROUP_BYTES;
     }
     mutex_init(&j->lock);
+    mutex_init(&j->skip_tail.lock);
     sealer_init(&j->sealer);
     atomic_init(&j->poisoned, false);
     atomic_init(&j->indexing, false);
@@ -355,6 +358,7 @@ int journal_open(const char *dir, const struct journal_options *options, struct 
         free_journal(j);
         return r;
     }
+    journal_renew_start(j);
     *out = j;
     return 0;
 }

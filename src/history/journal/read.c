@@ -3,44 +3,20 @@
  * is behind the next LF.
  *
  * Lines are taken apart on the way out; a line that does not parse is ERR_CORRUPT and ends the
- * reading: nothing is skipped. */
+ * reading. Only lines that the index rules out (skip.h) are skipped. */
 #include "history/journal/read.h"
 
 #include <stdlib.h>
 
 #include "base/ensure.h"
 #include "base/thread.h"
-#include "history/journal/internal.h"
+#include "history/journal/read_internal.h"
 #include "history/journal/scan.h"
-#include "history/journal/skip.h"
 
 #define WINDOW         (256u << 10)
 #define SEEK_PIECE     (8u << 10)
-#define LAST_CHUNK     (64u << 10)
 #define REST_PIECE     (64u << 10) /* of a reader that rests: more would be read twice */
 #define LINE_MAX_BYTES (SCAN_BATCH_BYTES_MAX)
-
-struct journal_reader {
-    struct journal *j;
-    struct journal_filter filter;
-    struct journal_frontier snapshot;
-    struct uuid through;
-    uint32_t end_generation; /* ordinal of the last one to read */
-    uint64_t end_offset;     /* bytes of it that belong to the snapshot */
-    bool stop_at_through;    /* end by id: `through` was given */
-    bool done;
-    uint32_t generation;
-    uint64_t offset;
-    struct generation *held; /* its file is ours to read */
-    struct bytes_file *file;
-    struct bytes_reader bytes;
-    struct buf window;
-    uint64_t window_offset;
-    size_t next;       /* of the next line in the window */
-    size_t last;       /* length of the line before it, when that was the last one given; else 0 */
-    size_t piece;      /* bytes read at a time: small while seeking */
-    unsigned erasures; /* journal_erasure_count before the file was opened */
-};
 
 /* ---- generations ---- */
 
@@ -154,6 +130,9 @@ static int fill_line(struct journal_reader *r, uint64_t limit, size_t *len, stru
             r->next = 0;
         }
         uint64_t want = have < r->piece ? r->piece : have;
+        if (at < r->plan.covered && have < POSTINGS_BLOCK_BYTES) {
+            want = POSTINGS_BLOCK_BYTES - at % POSTINGS_BLOCK_BYTES; /* the next may be skipped */
+        }
         if (want > LINE_MAX_BYTES - have) {
             want = LINE_MAX_BYTES - have;
         }
@@ -174,8 +153,17 @@ static int fill_line(struct journal_reader *r, uint64_t limit, size_t *len, stru
     }
 }
 
-static void place(struct journal_reader *r, uint32_t generation, uint64_t offset)
+static void drop_plan(struct journal_reader *r)
 {
+    skip_plan_free(&r->plan);
+    r->planned = false;
+}
+
+void reader_place(struct journal_reader *r, uint32_t generation, uint64_t offset)
+{
+    if (generation != r->generation) {
+        drop_plan(r);
+    }
     r->generation = generation;
     r->offset = offset;
     r->window_offset = offset;
@@ -187,55 +175,106 @@ static void place(struct journal_reader *r, uint32_t generation, uint64_t offset
     buf_clear(&r->window);
 }
 
-static bool matches(const struct journal_filter *f, const struct line *l)
+void reader_release(struct journal_reader *r)
 {
-    return (f->source.ptr == NULL || slice_eq(f->source, l->source)) &&
-           (f->stream.ptr == NULL || slice_eq(f->stream, l->stream)) &&
-           (f->kind.ptr == NULL || slice_eq(f->kind, l->kind)) &&
-           (f->record_key.ptr == NULL || slice_eq(f->record_key, l->record_key));
+    let_go(r);
+    drop_plan(r);
 }
 
-/* The next line whatever the filter; moves on to the next generation. */
-static int next_line(struct journal_reader *r, struct line *l, size_t *len, struct err *e)
+int reader_hold(struct journal_reader *r, uint64_t *limit, struct err *e)
+{
+    int code = hold(r, r->generation, e);
+    *limit = code == 0 ? generation_limit(r, r->held) : 0;
+    return code;
+}
+
+int reader_take_line(struct journal_reader *r, uint64_t limit, struct line *l, struct err *e)
+{
+    size_t len;
+    int code = fill_line(r, limit, &len, e);
+    if (code <= 0) {
+        return code;
+    }
+    if (!line_parse(slice_of(r->window.ptr + r->next, len - 1), l)) {
+        return corrupt(r, r->window_offset + r->next, e);
+    }
+    r->next += len;
+    r->last = len;
+    r->offset = r->window_offset + r->next;
+    return 1;
+}
+
+static bool is_too_early(const struct journal_reader *r, const struct line *l)
+{
+    return r->filter.since_ms != 0 && memcmp(l->observed_at.ptr, r->since, TIMEFMT_MS_LEN) < 0;
+}
+
+bool reader_matches(const struct journal_reader *r, const struct line *l)
+{
+    const struct journal_filter *f = &r->filter;
+    return filter_allows(f->record_key, l->record_key) && filter_allows(f->stream, l->stream) &&
+           filter_allows(f->source, l->source) && filter_allows(f->kind, l->kind) &&
+           !is_too_early(r, l);
+}
+
+void reader_plan(struct journal_reader *r)
+{
+    if (r->planned || !filter_has_values(&r->filter)) {
+        return;
+    }
+    const struct generation *g = generation_at(r->j, r->generation);
+    if (g != NULL) {
+        r->plan_limit = generation_limit(r, g);
+        r->plan = skip_plan_make(r->j, g->ordinal, &r->filter, r->offset, r->plan_limit);
+    }
+    r->planned = true;
+}
+
+/* Moves to the next line that may match. False if the generation has none. */
+static bool skip_ahead(struct journal_reader *r)
+{
+    reader_plan(r);
+    uint64_t offset = skip_plan_next(&r->plan, r->offset);
+    if (offset == r->offset) {
+        return true;
+    }
+    if (offset < r->window_offset + r->window.len) {
+        r->next = (size_t)(offset - r->window_offset);
+        r->offset = offset;
+    } else {
+        reader_place(r, r->generation, offset);
+    }
+    return offset < r->plan_limit;
+}
+
+/* The next line that the plan does not rule out; moves on to the next generation. */
+static int next_line(struct journal_reader *r, struct line *l, struct err *e)
 {
     unsigned erasures = atomic_load(&r->j->eraser.count);
     if (erasures != r->erasures) { /* the window and the open file may hold erased payloads */
         r->erasures = erasures;
         let_go(r);
-        place(r, r->generation, r->window_offset + r->next);
+        reader_place(r, r->generation, r->window_offset + r->next);
     }
     while (!r->done && r->generation <= r->end_generation) {
-        if (r->offset == 0 && r->window.len == 0 &&
-            journal_skips(r->j, r->generation, &r->filter)) {
-            place(r, r->generation + 1, 0);
-            continue;
-        }
-        int code = hold(r, r->generation, e);
-        if (code != 0) {
-            return code;
-        }
-        /* Where it ends is only asked when the window does: that takes the writer's lock. */
-        code = has_line(r, len) ? 1 : fill_line(r, generation_limit(r, r->held), len, e);
-        if (code < 0) {
-            return code;
+        int code = 0;
+        if (skip_ahead(r)) {
+            size_t len;
+            uint64_t limit = 0;
+            /* Where it ends is only asked when the window does: that takes the writer's lock. */
+            code = has_line(r, &len) ? 0 : reader_hold(r, &limit, e);
+            code = code != 0 ? code : reader_take_line(r, limit, l, e);
         }
         if (code == 0) {
-            place(r, r->generation + 1, 0);
-            continue;
-        }
-        if (!line_parse(slice_of(r->window.ptr + r->next, *len - 1), l)) {
-            return corrupt(r, r->window_offset + r->next, e);
-        }
-        if (r->stop_at_through && uuid_cmp(&l->id, &r->through) > 0) {
+            reader_place(r, r->generation + 1, 0);
+        } else if (code == 1 && r->stop_at_through && uuid_cmp(&l->id, &r->through) > 0) {
             break;
+        } else {
+            return code;
         }
-        r->next += *len;
-        r->last = *len;
-        r->offset = r->window_offset + r->next;
-        return 1;
     }
     r->done = true;
-    let_go(r);
+    reader_release(r);
     return 0;
 }
 
@@ -244,12 +283,11 @@ int journal_reader_next(struct journal_reader *r, struct line *l, uint64_t budge
 {
     uint64_t looked = 0;
     for (;;) {
-        size_t len = 0;
-        int code = next_line(r, l, &len, e);
-        if (code != 1 || matches(&r->filter, l)) {
+        int code = next_line(r, l, e);
+        if (code != 1 || reader_matches(r, l)) {
             return code;
         }
-        looked += len;
+        looked += r->last;
         if (budget_bytes != 0 && looked >= budget_bytes) {
             return ERR_NOT_READY;
         }
@@ -258,81 +296,82 @@ int journal_reader_next(struct journal_reader *r, struct line *l, uint64_t budge
 
 /* ---- seeking ---- */
 
-/* Start and id of the first line at or behind byte `at` of the held generation, below limit. 0:
- * none begins there. */
-static int line_from(struct journal_reader *r, uint64_t at, uint64_t limit, uint64_t *start,
-                     struct uuid *id, struct err *e)
+int reader_take_line_from(struct journal_reader *r, uint64_t at, uint64_t limit, struct line *l,
+                          struct err *e)
 {
-    place(r, r->generation, at == 0 ? 0 : at - 1);
-    size_t len;
+    reader_place(r, r->generation, at == 0 ? 0 : at - 1);
     if (at > 0) {
+        size_t len;
         int code = fill_line(r, limit, &len, e); /* up to the LF that ends the line before */
         if (code <= 0) {
             return code;
         }
         r->next += len;
     }
-    int code = fill_line(r, limit, &len, e);
-    if (code <= 0) {
-        return code;
-    }
-    struct line l;
-    if (!line_parse(slice_of(r->window.ptr + r->next, len - 1), &l)) {
-        return corrupt(r, r->window_offset + r->next, e);
-    }
-    *start = r->window_offset + r->next;
-    *id = l.id;
-    return 1;
+    return reader_take_line(r, limit, l, e);
 }
 
-/* Offset of the first line with an id above `after` in the held generation. */
-static int seek_in_generation(struct journal_reader *r, const struct uuid *after, uint64_t limit,
-                              uint64_t *offset, struct err *e)
+/* Moves to the current generation's first line that is after the id, if one is given, and not too
+ * early. Neither ids nor times decrease. */
+static int seek_in_generation(struct journal_reader *r, const struct uuid *after, struct err *e)
 {
-    uint64_t lo = 0; /* every line that starts below lo is not above `after` */
+    uint64_t limit;
+    int code = reader_hold(r, &limit, e);
+    uint64_t lo = 0; /* every line that starts below lo is passed over */
     uint64_t hi = limit;
-    while (lo < hi) {
+    uint64_t found = limit;
+    while (code >= 0 && lo < hi) {
         uint64_t mid = lo + (hi - lo) / 2;
-        uint64_t start;
-        struct uuid id;
-        int code = line_from(r, mid, limit, &start, &id, e);
+        struct line l;
+        code = reader_take_line_from(r, mid, limit, &l, e);
+        if (code != 1) {
+            hi = mid;
+        } else if ((after != NULL && uuid_cmp(&l.id, after) <= 0) || is_too_early(r, &l)) {
+            lo = r->offset;
+        } else {
+            hi = mid;
+            found = r->offset - r->last;
+        }
+    }
+    reader_place(r, r->generation, found);
+    return code < 0 ? code : 0;
+}
+
+/* Advances *n to the last generation whose first line is too early, if there is one. It reads the
+ * lines, because another program's ids say nothing about the time. */
+static int find_time(struct journal_reader *r, uint32_t *n, struct err *e)
+{
+    for (uint32_t hi = r->end_generation; *n < hi;) {
+        uint32_t mid = hi - (hi - *n) / 2;
+        uint64_t limit;
+        struct line l;
+        reader_place(r, mid, 0);
+        int code = reader_hold(r, &limit, e);
+        code = code != 0 ? code : reader_take_line(r, limit, &l, e);
         if (code < 0) {
             return code;
         }
-        if (code == 0 || uuid_cmp(&id, after) > 0) {
-            hi = mid;
+        if (code == 1 && is_too_early(r, &l)) {
+            *n = mid;
         } else {
-            lo = start + 1;
+            hi = mid - 1;
         }
     }
-    /* lo is at most one line start away from the first line above. */
-    uint64_t start;
-    struct uuid id;
-    int code = line_from(r, lo, limit, &start, &id, e);
-    if (code < 0) {
-        return code;
-    }
-    *offset = code == 0 ? limit : start;
     return 0;
 }
 
 static int seek(struct journal_reader *r, const struct uuid *after, struct err *e)
 {
-    uint32_t n = find_generation(r->j, r->end_generation, after);
+    uint32_t n = after != NULL ? find_generation(r->j, r->end_generation, after) : 0;
     if (n > r->end_generation) {
         r->done = true;
         return 0;
     }
-    place(r, n, 0);
-    int code = hold(r, n, e);
-    if (code != 0) {
-        return code;
-    }
-    uint64_t offset = 0;
     r->piece = SEEK_PIECE;
-    code = seek_in_generation(r, after, generation_limit(r, r->held), &offset, e);
+    int code = r->filter.since_ms != 0 ? find_time(r, &n, e) : 0;
+    reader_place(r, n, 0);
+    code = code != 0 ? code : seek_in_generation(r, after, e);
     r->piece = WINDOW;
-    place(r, n, offset);
     return code;
 }
 
@@ -350,6 +389,7 @@ int journal_reader_open(struct journal *j, const struct uuid *after, const struc
     buf_init(&r->window, LINE_MAX_BYTES);
     if (filter != NULL) {
         r->filter = *filter;
+        timefmt_ms(r->since, filter->since_ms);
     }
     mutex_lock(&j->lock);
     r->snapshot = j->frontier;
@@ -365,7 +405,7 @@ int journal_reader_open(struct journal *j, const struct uuid *after, const struc
         r->through = *through;
         r->snapshot.last_id = *through;
     }
-    int code = after != NULL && !r->done ? seek(r, after, e) : 0;
+    int code = (after != NULL || r->filter.since_ms != 0) && !r->done ? seek(r, after, e) : 0;
     let_go(r);
     if (code != 0) {
         journal_reader_close(r);
@@ -380,7 +420,7 @@ int journal_reader_open(struct journal *j, const struct uuid *after, const struc
 
 void journal_reader_close(struct journal_reader *r)
 {
-    let_go(r);
+    reader_release(r);
     buf_free(&r->window);
     free(r);
 }
@@ -388,108 +428,15 @@ void journal_reader_close(struct journal_reader *r)
 void journal_reader_again(struct journal_reader *r)
 {
     ensure(r->last > 0);
-    place(r, r->generation, r->offset - r->last);
+    reader_place(r, r->generation, r->offset - r->last);
 }
 
 void journal_reader_rest(struct journal_reader *r)
 {
     size_t last = r->last;
-    let_go(r);
+    reader_release(r);
     r->piece = REST_PIECE;
-    place(r, r->generation, r->window_offset + r->next);
+    reader_place(r, r->generation, r->window_offset + r->next);
     r->last = last;
     buf_free(&r->window);
-}
-
-/* ---- the last n ---- */
-
-/* Counts matching lines of [from, limit) of the held generation, from a line's start. With skip not
- * negative it stops at the matching line with that number and puts its start into *start. */
-static int count_matches(struct journal_reader *r, uint64_t from, uint64_t limit, int64_t skip,
-                         uint64_t *count, uint64_t *start, struct err *e)
-{
-    struct line l;
-    size_t len;
-    int code;
-    *count = 0;
-    place(r, r->generation, from);
-    while ((code = fill_line(r, limit, &len, e)) == 1) {
-        if (!line_parse(slice_of(r->window.ptr + r->next, len - 1), &l)) {
-            return corrupt(r, r->window_offset + r->next, e);
-        }
-        if (matches(&r->filter, &l)) {
-            if (skip >= 0 && *count == (uint64_t)skip) {
-                *start = r->window_offset + r->next;
-                return 0;
-            }
-            (*count)++;
-        }
-        r->next += len;
-    }
-    return code;
-}
-
-struct last_search {
-    uint64_t wanted; /* matches still to find */
-    bool any;
-    uint32_t generation; /* of the oldest match so far */
-    uint64_t offset;
-};
-
-/* Takes the last wanted matches of [from, limit). The reader will end with the newest piece that
- * has any, so that it does not scan the rest again. */
-static int last_in_piece(struct journal_reader *r, uint64_t from, uint64_t limit,
-                         struct last_search *s, struct err *e)
-{
-    uint64_t total, again;
-    int code = count_matches(r, from, limit, -1, &total, &s->offset, e);
-    if (code != 0 || total == 0) {
-        return code;
-    }
-    if (!s->any) {
-        r->end_generation = r->generation;
-        r->end_offset = limit;
-    }
-    uint64_t found = total < s->wanted ? total : s->wanted;
-    s->any = true;
-    s->wanted -= found;
-    s->generation = r->generation;
-    return count_matches(r, from, limit, (int64_t)(total - found), &again, &s->offset, e);
-}
-
-/* Goes backward in pieces that do not overlap, so the cost follows the distance to the matches. */
-static int last_in_generation(struct journal_reader *r, uint32_t n, struct last_search *s,
-                              struct err *e)
-{
-    place(r, n, 0);
-    int code = hold(r, n, e);
-    uint64_t limit = code == 0 ? generation_limit(r, r->held) : 0;
-    for (uint64_t chunk = LAST_CHUNK; code == 0 && limit > 0 && s->wanted > 0; chunk *= 2) {
-        struct uuid id;
-        uint64_t from = limit > chunk ? limit - chunk : 0;
-        code = from > 0 ? line_from(r, from, limit, &from, &id, e) : 1;
-        if (code == 1) {
-            code = last_in_piece(r, from, limit, s, e);
-            limit = from;
-        }
-    }
-    return code;
-}
-
-int journal_reader_last(struct journal_reader *r, uint64_t n, struct err *e)
-{
-    if (r->done) {
-        return 0;
-    }
-    struct last_search s = {.wanted = n};
-    for (uint32_t g = r->end_generation + 1; g-- > 0 && s.wanted > 0;) {
-        int code = journal_skips(r->j, g, &r->filter) ? 0 : last_in_generation(r, g, &s, e);
-        if (code != 0) {
-            return code;
-        }
-    }
-    let_go(r);
-    r->done = !s.any;
-    place(r, s.generation, s.offset);
-    return 0;
 }

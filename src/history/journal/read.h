@@ -12,21 +12,17 @@
 
 #include "base/err.h"
 #include "base/uuid.h"
+#include "history/journal/filter.h"
 #include "history/journal/index/index.h"
 #include "history/journal/journal.h"
 #include "history/journal/line.h"
 
 struct journal_reader;
 
-/* Canonical JSON strings with quotes, borrowed for the reader's life; ptr NULL: no filter. All must
- * match. */
-struct journal_filter {
-    struct slice source, stream, record_key, kind;
-};
-
 /* Opens at the event behind `after` (NULL: the first). The snapshot is the frontier of now, or
  * `through` when given (an id not above the frontier). *snapshot (may be NULL) is that frontier;
- * with `through` only its last_id is filled. ERR_NO_MEMORY, ERR_IO, ERR_CORRUPT. */
+ * with `through` only its last_id is filled. The filter's texts are borrowed for the reader's life.
+ * ERR_NO_MEMORY, ERR_IO, ERR_CORRUPT. */
 int journal_reader_open(struct journal *j, const struct uuid *after, const struct uuid *through,
                         const struct journal_filter *filter, struct journal_frontier *snapshot,
                         struct journal_reader **out, struct err *e) MUST_CHECK;

@@ -32,7 +32,6 @@
 #include "history/journal/scan.h"
 #include "os/os.h"
 
-#define REBUILD_NICE          5
 #define REBUILD_AT_ONCE_BYTES (UINT64_C(16) << 20)
 #define REBUILD_ROOM_MS       100
 
@@ -184,6 +183,7 @@ static int summary_of(struct journal *j, struct generation *g, struct index_summ
         return 0;
     }
     journal_note_summary(j, sum);
+    g->outdated = sum->postings.blocks == 0 && j->rebuild.keys_known[g->ordinal];
     return 1;
 }
 
@@ -471,7 +471,7 @@ static void *rebuild_thread(void *arg)
     }
     finish(j);
     atomic_store(&j->indexing, false);
-    return NULL;
+    return journal_renew_summaries(j);
 }
 
 int journal_rebuild_start(struct journal *j, struct err *e)

@@ -1,74 +1,152 @@
-/* skip: may a closed generation hold matches of a filter?
+/* A plan combines postings block by block: the earliest start among a field's values, and the
+ * latest among the fields.
  *
- * Two things that the index keeps of it can deny that. The filter over (source, record_key), of
- * which one block of 4 KiB is read; and the table of (source, stream), which is read with the
- * summary. A generation without a summary, the tail, and whatever cannot be read or does not hold
- * is read: skipping is an economy, and no reading depends on it. `kind` is known of lines only. */
+ * A closed generation has its postings in its summary. Those of the tail are collected by the
+ * readers that need them, each continuing where the last one stopped, so appends do no work for
+ * them and a restart has nothing to recover. Skipping only saves time; no result depends on it. */
 #include "history/journal/skip.h"
+
+#include <stdlib.h>
 
 #include "base/metrics.h"
 #include "base/thread.h"
 #include "history/journal/internal.h"
 
-#define SOURCES_TRIED_MAX 256 /* with more, a false positive is likely anyway */
+#define PIECE_BYTES (256u << 10)
 
-/* Some stream of the generation has the names that are asked for. */
-static bool streams_maybe(const struct index_summary *s, const struct journal_filter *f)
+/* Exactly one of `memory` and `stored` is set. */
+struct lookup {
+    const struct postings *memory;
+    const struct index_postings *stored;
+    const char *dir;
+    uint32_t generation;
+};
+
+static bool find_values(const struct lookup *in, enum postings_field field, struct slice values,
+                        struct postings_starts *starts)
 {
-    for (uint32_t i = 0; i < s->stream_count; i++) {
-        if ((f->source.ptr == NULL || slice_eq(line_inner(f->source), s->streams[i].source)) &&
-            (f->stream.ptr == NULL || slice_eq(line_inner(f->stream), s->streams[i].stream))) {
-            return true;
+    memset(starts->offset, 0xff, starts->blocks * sizeof *starts->offset);
+    while (values.len > 0) {
+        uint32_t hash = postings_hash(field, filter_take(&values));
+        if (in->memory != NULL) {
+            postings_find(in->memory, hash, starts);
+        } else if (!postings_find_stored(in->dir, in->generation, in->stored, hash, starts)) {
+            return false;
         }
     }
-    return false;
+    return true;
 }
 
-/* The filter is keyed by source, so a record key alone is tried with each of them. */
-static bool any_source_maybe(const char *index, const struct generation *g,
-                             const struct index_summary *s, struct slice record_key)
+static struct skip_plan combine(const struct lookup *in, const struct journal_filter *f,
+                                uint64_t covered)
 {
-    struct buf quoted = {0};
-    bool maybe = false;
-    for (uint32_t i = 0, tried = 0; i < s->stream_count && !maybe; i++) {
-        struct slice source = s->streams[i].source;
-        if (i == 0 || !slice_eq(source, s->streams[i - 1].source)) {
-            buf_clear(&quoted);
-            buf_printf(&quoted, "\"%.*s\"", (int)source.len, source.ptr);
-            maybe =
-                quoted.failed || ++tried > SOURCES_TRIED_MAX ||
-                index_record_maybe(index, g->ordinal, &g->filter, buf_slice(&quoted), record_key);
+    const struct slice values[POSTINGS_FIELDS] = {[POSTINGS_RECORD_KEY] = f->record_key,
+                                                  [POSTINGS_STREAM] = f->stream,
+                                                  [POSTINGS_KIND] = f->kind,
+                                                  [POSTINGS_SOURCE] = f->source};
+    uint32_t blocks = (uint32_t)index_summary_blocks(covered);
+    uint32_t *all = blocks > 0 ? calloc(2 * (size_t)blocks, sizeof *all) : NULL;
+    bool any = true;
+
+    if (all == NULL) {
+        return (struct skip_plan){0};
+    }
+    struct postings_starts one = {all + blocks, blocks};
+    for (unsigned field = 0; any && field < POSTINGS_FIELDS; field++) {
+        if (values[field].ptr == NULL) {
+            continue;
+        }
+        if (!find_values(in, (enum postings_field)field, values[field], &one)) {
+            free(all);
+            return (struct skip_plan){0};
+        }
+        any = false;
+        for (uint32_t i = 0; i < blocks; i++) {
+            all[i] = one.offset[i] > all[i] ? one.offset[i] : all[i];
+            any = any || all[i] != POSTINGS_NONE;
         }
     }
-    buf_free(&quoted);
-    return maybe;
+    metric_add(METRIC_JOURNAL_GENERATIONS_SKIPPED, !any && in->stored != NULL);
+    return (struct skip_plan){.starts = {all, blocks}, .covered = covered};
 }
 
-bool journal_skips(struct journal *j, uint32_t n, const struct journal_filter *f)
+/* Stops at a read error, which the reader then meets and reports itself. */
+static void catch_up(struct journal *j, struct skip_tail *tail, uint64_t limit)
 {
-    if (f->source.ptr == NULL && f->stream.ptr == NULL && f->record_key.ptr == NULL) {
-        return false;
+    struct postings *p = &tail->postings;
+    struct err ignored;
+
+    if (p->covered + POSTINGS_BLOCK_BYTES > limit) {
+        return; /* the reader scans so little just as fast */
     }
+    char *piece = malloc(PIECE_BYTES);
+    while (piece != NULL && !p->failed && p->covered + p->partial.len < limit) {
+        uint64_t at = p->covered + p->partial.len;
+        uint64_t want = PIECE_BYTES - at % PIECE_BYTES;
+        int64_t got = journal_index_read(j, tail->generation, at, piece,
+                                         (size_t)(want < limit - at ? want : limit - at), &ignored);
+        if (got <= 0) {
+            break;
+        }
+        postings_add(p, slice_of(piece, (size_t)got));
+    }
+    free(piece);
+}
+
+/* Also serves a generation that has just been closed, until its summary is written. */
+static struct skip_plan plan_from_memory(struct journal *j, const struct generation *g,
+                                         const struct journal_filter *f, uint64_t limit)
+{
+    struct skip_tail *tail = &j->skip_tail;
+    struct skip_plan plan = {0};
+
+    mutex_lock(&tail->lock);
+    if (g->ordinal > tail->generation) {
+        postings_free(&tail->postings);
+        tail->generation = g->ordinal;
+    }
+    if (g->ordinal == tail->generation) {
+        catch_up(j, tail, limit);
+        uint64_t covered = tail->postings.covered < limit ? tail->postings.covered : limit;
+        plan = combine(&(struct lookup){.memory = &tail->postings}, f, covered);
+    }
+    mutex_unlock(&tail->lock);
+    return plan;
+}
+
+struct skip_plan skip_plan_make(struct journal *j, uint32_t n, const struct journal_filter *f,
+                                uint64_t from, uint64_t limit)
+{
     mutex_lock(&j->lock);
-    bool closed = n < j->generation_count && j->generations[n]->counted;
-    struct generation g = closed ? *j->generations[n] : (struct generation){0};
+    bool usable = n < j->generation_count && !j->generations[n]->cut;
+    struct generation g = usable ? *j->generations[n] : (struct generation){0};
     mutex_unlock(&j->lock);
-    if (!closed) {
-        return false;
+    if (g.postings.blocks > 0) {
+        const struct lookup in = {.stored = &g.postings, .dir = j->layout.index, .generation = n};
+        return combine(&in, f, limit);
     }
-    bool maybe = true;
-    if (f->source.ptr != NULL && f->record_key.ptr != NULL) {
-        maybe = index_record_maybe(j->layout.index, n, &g.filter, f->source, f->record_key);
+    if (g.sums != NULL && from + POSTINGS_BLOCK_BYTES < limit) {
+        return plan_from_memory(j, &g, f, limit);
     }
-    struct index_generation expect = {g.first_id, g.last_id, g.bytes};
-    struct index_summary s;
-    if (maybe && index_summary_load(j->layout.index, n, &expect, &s, NULL) == 0) {
-        maybe = streams_maybe(&s, f);
-        if (maybe && f->source.ptr == NULL && f->record_key.ptr != NULL) {
-            maybe = any_source_maybe(j->layout.index, &g, &s, f->record_key);
+    return (struct skip_plan){0};
+}
+
+void skip_plan_free(struct skip_plan *plan)
+{
+    free(plan->starts.offset);
+    *plan = (struct skip_plan){0};
+}
+
+uint64_t skip_plan_next(const struct skip_plan *plan, uint64_t offset)
+{
+    if (offset >= plan->covered) {
+        return offset;
+    }
+    for (uint64_t block = offset / POSTINGS_BLOCK_BYTES; block < plan->starts.blocks; block++) {
+        uint64_t start = plan->starts.offset[block];
+        if (start != POSTINGS_NONE && start < plan->covered) {
+            return start > offset ? start : offset;
         }
-        index_summary_free(&s);
     }
-    metric_add(METRIC_JOURNAL_GENERATIONS_SKIPPED, !maybe);
-    return !maybe;
+    return plan->covered;
 }

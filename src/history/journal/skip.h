@@ -1,14 +1,33 @@
-/* skip: which closed generations a filtered reading need not look at. */
+/* skip: which parts of a generation a filtered read must look at. Any thread; blocks. */
 #ifndef JOURNAL_SKIP_H
 #define JOURNAL_SKIP_H
 
-#include <stdbool.h>
-#include <stdint.h>
+#include <pthread.h>
 
-#include "history/journal/read.h"
+#include "history/journal/filter.h"
+#include "history/journal/index/index_postings.h"
 
-/* True: no event of generation n passes the filter; certain. False: read it. Costs nothing without
- * a filter, else one or two small reads. Any thread; blocks. */
-bool journal_skips(struct journal *j, uint32_t n, const struct journal_filter *f);
+struct journal;
+
+/* The postings of the newest generation that a filtered read has met as the tail. */
+struct skip_tail {
+    pthread_mutex_t lock; /* taken before the journal's, and never by the event loop */
+    uint32_t generation;
+    struct postings postings;
+};
+
+/* A zeroed plan skips nothing. */
+struct skip_plan {
+    struct postings_starts starts;
+    uint64_t covered; /* nothing is known of the lines from this offset on */
+};
+
+/* Plans a read of generation n between two line boundaries. It cannot fail: without postings or
+ * memory, the plan skips nothing. */
+struct skip_plan skip_plan_make(struct journal *j, uint32_t n, const struct journal_filter *f,
+                                uint64_t from, uint64_t limit);
+void skip_plan_free(struct skip_plan *plan);
+/* Given the start of a line, returns that of the first line from there on that may match. */
+uint64_t skip_plan_next(const struct skip_plan *plan, uint64_t offset);
 
 #endif

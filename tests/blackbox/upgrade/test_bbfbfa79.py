@@ -11,6 +11,7 @@ import piped_output
 import upgrade_support as support
 from stored_text import holders
 from upgrade_support import assert_contains
+from waiting import wait_for
 from world_20aeac3 import destinations
 from world_bbfbfa79 import GROWING, Site, bucket_options
 
@@ -53,8 +54,16 @@ def check_history_continues(server):
     server.offline("check", "later.txt", "--vkey", "vkey.txt", "--since", "checkpoint.txt", check=0)
 
 
+def check_summaries_are_rewritten(server):
+    """Without a rebuild, during which appends would be refused."""
+    summaries = list((server.data / "index").glob("*.sum"))
+    wait_for(lambda: {path.read_bytes()[8] for path in summaries} == {3})
+    assert "rebuilding the index" not in server.log
+
+
 def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgraded):
     site = open_whole(upgraded)
+    check_summaries_are_rewritten(upgraded)
     assert_contains(support.metric_types(upgraded), RELEASED["metrics"], "metrics")
     assert interface.breaking_changes(RELEASED["operations"], interface.operations(upgraded), {"reports:read"}) == []
     changes = {command: piped_output.difference(piped_output.run(upgraded, command.format(**RELEASED)), released,

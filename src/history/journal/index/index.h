@@ -47,8 +47,8 @@ struct index_stream {
     uint64_t events;
 };
 
-/* Where to ask whether a generation may hold a (source, record_key). */
-struct index_record_filter {
+/* Where a summary has its generation's postings (index_postings.h). */
+struct index_postings {
     uint32_t at;         /* byte of the summary file */
     uint32_t blocks;     /* 0: nothing is known */
     uint32_t header_crc; /* of the file that was loaded */
@@ -64,7 +64,7 @@ struct index_summary {
     /* Of a summary that was written or loaded: */
     uint32_t *block_crcs; /* CRC32C of each 64 KiB of the generation's bytes */
     uint32_t block_count;
-    struct index_record_filter filter;
+    struct index_postings postings;
     void *memory; /* holds all of the above; free with index_summary_free */
 };
 
@@ -127,7 +127,7 @@ int index_find(struct index *ix, const uint8_t fingerprint[16], index_visit_fn *
                void *ctx) MUST_CHECK;
 
 /* The active generation is closed: its table is set aside and written as a run, and its summary
- * with it: block_crcs and the filter are made from the generation's bytes, which are
+ * with it: block_crcs and the postings are made from the generation's bytes, which are
  * final. s->streams are copied. with_keys false: only the summary. The caller then goes on
  * inserting keys of the next one. */
 int index_close_generation(struct index *ix, const struct index_summary *s, bool with_keys,
@@ -144,11 +144,6 @@ void index_retry(struct index *ix);
 int index_summary_load(const char *dir, uint32_t n, const struct index_generation *expect,
                        struct index_summary *out, struct err *e) MUST_CHECK;
 void index_summary_free(struct index_summary *s);
-/* False: no event of (source, record_key) is in the generation; canonical JSON strings with quotes.
- * One read of 4 KiB. What cannot be read says "maybe"; a summary whose filter does not hold is
- * removed as well, for the next start to make again. Any thread. */
-bool index_record_maybe(const char *dir, uint32_t generation, const struct index_record_filter *f,
-                        struct slice source, struct slice record_key);
 /* Number of checksums that a generation of so many bytes has. */
 static inline uint64_t index_summary_blocks(uint64_t bytes)
 {

@@ -46,7 +46,7 @@
  *
  * Summary file, gen-NNNNNNNN.sum:
  *      0   8  "TLYSUMM\n"
- *      8   4  version, 2
+ *      8   4  version, 3
  *     12   4  generation
  *     16   8  size of this file
  *     24  16  first event id
@@ -58,7 +58,7 @@
  *    112  32  SHA-256 of the generation's bytes
  *    144   4  number of streams
  *    148   4  number of checksums: bytes / 65536, rounded up
- *    152   4  number of filter blocks
+ *    152   4  number of posting blocks; 0 if the postings are not known
  *    156   4  length of the front: header, streams, checksums, and its own checksum
  *    160   4  CRC32C of bytes 0 to 159
  *    164      streams, ascending strictly by source, then stream (as bytes):
@@ -69,9 +69,16 @@
  *              28      source, stream
  *             checksums: the CRC32C of each 64 KiB of the generation's bytes, 4 bytes each
  *    front-4  4  CRC32C of bytes 0 to front-5
- *    front       filter blocks: signed, each with 63 lines (4032 bytes) of one filter over the
- *                fingerprints of (source, record_key) of all events, then zeros. None: not known.
- *   Version 1 had neither checksums nor filter; it is rebuilt. */
+ *    front       posting blocks: signed, each with 511 postings; bytes 0xff fill the last one
+ *
+ *   A posting, one for each hash that occurs among the lines that start in a 64 KiB block:
+ *      0   4  hash: 0x9e3779b1 times the CRC32C of a field's canonical JSON string, begun with the
+ *             field's number (0 record_key, 1 stream, 2 kind, 3 source)
+ *      4   4  offset of the first of those lines
+ *   Postings ascend by the upper 16 bits of their hash.
+ *
+ *   Version 2 has a Bloom filter in place of the postings. Its front is used, and the file is
+ *   rewritten in the background. Version 1 had no checksums; it is rebuilt. */
 #ifndef JOURNAL_INDEX_FORMAT_H
 #define JOURNAL_INDEX_FORMAT_H
 
@@ -86,6 +93,7 @@
 #define INDEX_RUN_MAGIC      "TLYKEYS\n"
 #define INDEX_SUM_MAGIC      "TLYSUMM\n"
 #define INDEX_VERSION        2u
+#define INDEX_SUM_VERSION    3u
 #define INDEX_GENERATION_MAX 99999999u /* eight decimal digits in file names */
 
 #define INDEX_FINGERPRINT_LEN 16
@@ -95,6 +103,8 @@
 #define INDEX_BLOCK_BYTES     4096u
 #define INDEX_KEY_BYTES       32u
 #define INDEX_BLOCK_KEYS      127u
+#define INDEX_POSTING_BYTES   8u
+#define INDEX_BLOCK_POSTINGS  511u
 #define INDEX_BLOCK_NUMBER_AT 4088u
 #define INDEX_BLOCK_CRC_AT    4092u
 
@@ -130,7 +140,7 @@
 #define INDEX_SUM_UNUSED_BYTES   32u /* older programs: SHA-256 of the generation's bytes */
 #define INDEX_SUM_STREAMS_AT     144u
 #define INDEX_SUM_CRCS_AT        148u
-#define INDEX_SUM_FILTERS_AT     152u
+#define INDEX_SUM_POSTINGS_AT    152u
 #define INDEX_SUM_FRONT_AT       156u
 #define INDEX_SUM_HEADER_CRC_AT  160u
 #define INDEX_SUM_HEADER_BYTES   164u
@@ -138,6 +148,7 @@
 #define INDEX_SUM_TEXT_BYTES_MAX 65535u
 
 static_assert(INDEX_BLOCK_KEYS * INDEX_KEY_BYTES <= INDEX_BLOCK_NUMBER_AT, "keys fit a block");
+static_assert(INDEX_BLOCK_POSTINGS * INDEX_POSTING_BYTES == INDEX_BLOCK_NUMBER_AT, "postings fill");
 static_assert(INDEX_BLOCK_NUMBER_AT + 4 == INDEX_BLOCK_CRC_AT, "number, then checksum");
 static_assert(INDEX_BLOCK_CRC_AT + 4 == INDEX_BLOCK_BYTES, "the checksum ends a block");
 static_assert(INDEX_FINGERPRINT_LEN + 4 * 4 == INDEX_KEY_BYTES, "a key has no holes");

@@ -3,7 +3,7 @@
  * Invariants: a summary that was loaded is byte for byte what was written, and speaks of the
  * generation that the journal has under that ordinal now: ordinal, first and last event id and
  * length agree, and there are as many checksums as the generation has blocks. Streams ascend, so
- * that readers can search and merge them. The filter is read block by block when it is asked, and
+ * that readers can search and merge them. Postings are read block by block when needed, and
  * each block is checked then: a start reads some kilobytes a generation.
  *
  * Power failure: nothing is written here.
@@ -16,7 +16,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "history/journal/index/index_filter.h"
 #include "history/journal/index/index_format.h"
 #include "os/os.h"
 
@@ -101,13 +100,14 @@ static int index_summary_check_header(const uint8_t *header, uint64_t size, cons
 {
     uint64_t streams = index_get_u32(header + INDEX_SUM_STREAMS_AT);
     uint64_t crcs = index_get_u32(header + INDEX_SUM_CRCS_AT);
-    uint64_t filters = index_get_u32(header + INDEX_SUM_FILTERS_AT);
+    uint64_t blocks = index_get_u32(header + INDEX_SUM_POSTINGS_AT);
+    uint32_t version = index_get_u32(header + INDEX_SUM_VERSION_AT);
     uint64_t front = index_get_u32(header + INDEX_SUM_FRONT_AT);
 
     if (memcmp(header, INDEX_SUM_MAGIC, INDEX_MAGIC_LEN) != 0) {
         return err_set_at(e, ERR_CORRUPT, 0, "%s: not a summary file", name);
     }
-    if (index_get_u32(header + INDEX_SUM_VERSION_AT) != INDEX_VERSION) {
+    if (version != INDEX_SUM_VERSION && version != 2) {
         return err_set_at(e, ERR_CORRUPT, 0, "%s: unknown version", name);
     }
     if (index_get_u32(header + INDEX_SUM_HEADER_CRC_AT) !=
@@ -116,7 +116,7 @@ static int index_summary_check_header(const uint8_t *header, uint64_t size, cons
     }
     /* The last line bounds what is allocated by what is there. */
     if (index_get_u64(header + INDEX_SUM_SIZE_AT) != size ||
-        size != front + filters * INDEX_BLOCK_BYTES ||
+        size != front + blocks * INDEX_BLOCK_BYTES ||
         crcs != index_summary_blocks(index_get_u64(header + INDEX_SUM_BYTES_AT)) ||
         front < INDEX_SUM_HEADER_BYTES + 4 + streams * INDEX_SUM_STREAM_BYTES + crcs * 4) {
         return err_set_at(e, ERR_CORRUPT, 0, "%s: incomplete", name);
@@ -124,7 +124,7 @@ static int index_summary_check_header(const uint8_t *header, uint64_t size, cons
     return 0;
 }
 
-/* Reads header, streams and checksums, most often with one call; not the filter. */
+/* Reads header, streams and checksums, most often with one call; not the postings. */
 static int index_summary_read(int fd, uint64_t size, const char *name, struct index_summary *s,
                               struct index_front *f, struct err *e)
 {
@@ -215,10 +215,10 @@ static int index_summary_decode(struct index_summary *s, const struct index_fron
     s->batches = index_get_u64(p + INDEX_SUM_BATCHES_AT);
     s->bytes = index_get_u64(p + INDEX_SUM_BYTES_AT);
     memcpy(s->head, p + INDEX_SUM_HEAD_AT, SHA256_LEN);
-    s->filter =
-        (struct index_record_filter){.at = f->size,
-                                     .blocks = index_get_u32(p + INDEX_SUM_FILTERS_AT),
-                                     .header_crc = index_get_u32(p + INDEX_SUM_HEADER_CRC_AT)};
+    if (index_get_u32(p + INDEX_SUM_VERSION_AT) == INDEX_SUM_VERSION) {
+        s->postings = (struct index_postings){f->size, index_get_u32(p + INDEX_SUM_POSTINGS_AT),
+                                              index_get_u32(p + INDEX_SUM_HEADER_CRC_AT)};
+    }
     if (generation != s->generation || uuid_cmp(&s->first_id, &expect->first_id) != 0 ||
         uuid_cmp(&s->last_id, &expect->last_id) != 0 || s->bytes != expect->bytes) {
         return err_set(e, ERR_CORRUPT, "%s: belongs to another generation", name);
@@ -270,61 +270,4 @@ out:
         index_summary_free(&s);
     }
     return result;
-}
-
-/* ---- asking ---- */
-
-void index_record_fingerprint(struct slice source, struct slice record_key, uint8_t out[16])
-{
-    uint8_t full[SHA256_LEN];
-    struct sha256 h;
-
-    sha256_start(&h);
-    sha256_add(&h, source.ptr, source.len);
-    sha256_add(&h, "", 1);
-    sha256_add(&h, record_key.ptr, record_key.len);
-    sha256_end(&h, full);
-    memcpy(out, full, INDEX_FINGERPRINT_LEN);
-}
-
-bool index_record_maybe(const char *dir, uint32_t generation, const struct index_record_filter *f,
-                        struct slice source, struct slice record_key)
-{
-    uint8_t fingerprint[INDEX_FINGERPRINT_LEN];
-    uint8_t block[INDEX_BLOCK_BYTES];
-    char name[INDEX_NAME_MAX];
-    char path[PATH_MAX];
-    uint32_t line;
-    uint32_t number;
-    int64_t got;
-    int fd;
-
-    if (f->blocks == 0) {
-        return true;
-    }
-    index_record_fingerprint(source, record_key, fingerprint);
-    line = index_filter_line(f->blocks * INDEX_FILTER_LINES, fingerprint);
-    number = line / INDEX_FILTER_LINES;
-    index_summary_name(name, generation);
-    index_path(path, dir, name);
-    fd = os_open(path, O_RDONLY, 0);
-    if (fd < 0) {
-        return true;
-    }
-    got = os_pread_full(fd, block, sizeof block, f->at + (uint64_t)number * INDEX_BLOCK_BYTES);
-    (void)os_close(fd);
-    if (got < 0) {
-        return true;
-    }
-    if (got != (int64_t)sizeof block || !index_block_holds(block, number, f->header_crc)) {
-        struct err e;
-
-        (void)err_set(&e, ERR_CORRUPT,
-                      "block %u of the filter is damaged; the next start rebuilds it", number);
-        index_failed("ask", name, &e);
-        index_unlink(dir, name);
-        return true;
-    }
-    return index_filter_line_maybe(
-        block + (size_t)(line % INDEX_FILTER_LINES) * INDEX_FILTER_LINE_BYTES, fingerprint);
 }

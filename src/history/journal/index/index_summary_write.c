@@ -1,10 +1,9 @@
 /* index_summary_write: making the summary of a closed generation out of its bytes.
  *
- * The generation is read once: CRC32C of each 64 KiB, and the record keys of its
- * lines into a filter. A generation with something that is no line has no filter; the summary then
- * says nothing of record keys.
+ * The generation is read once, for the CRC32C of each 64 KiB and the postings of its lines. If a
+ * line is invalid or memory is short, the summary has no postings.
  *
- * Memory: 12 bits an event for the filter, 4 bytes for each 64 KiB, and the longest line.
+ * Memory: the postings, 4 bytes for each 64 KiB, and the longest line.
  *
  * Power failure: the file appears whole under its name or not at all (index_file.c); without it
  * the journal reads the generation and has it written again.
@@ -14,25 +13,22 @@
 #include <string.h>
 
 #include "base/buf.h"
-#include "history/journal/index/index_filter.h"
 #include "history/journal/index/index_format.h"
+#include "history/journal/index/index_postings.h"
 #include "history/journal/index/index_summary.h"
-#include "history/journal/line.h"
-#include "history/journal/scan.h"
 #include "os/os.h"
 
-#define INDEX_READ_BYTES        (256u << 10)
-#define INDEX_RECORD_BLOCKS_MAX 65536u /* 256 MiB; a generation of 4 GiB has at most 4000 */
+#define INDEX_READ_BYTES (256u << 10)
 
 static_assert(INDEX_READ_BYTES % INDEX_SUMMARY_BLOCK_BYTES == 0, "reads begin with a block");
 
 static void index_summary_put_header(const struct index_summary *s, uint8_t *p)
 {
     memcpy(p, INDEX_SUM_MAGIC, INDEX_MAGIC_LEN);
-    index_put_u32(p + INDEX_SUM_VERSION_AT, INDEX_VERSION);
+    index_put_u32(p + INDEX_SUM_VERSION_AT, INDEX_SUM_VERSION);
     index_put_u32(p + INDEX_SUM_GENERATION_AT, s->generation);
     index_put_u64(p + INDEX_SUM_SIZE_AT,
-                  s->filter.at + (uint64_t)s->filter.blocks * INDEX_BLOCK_BYTES);
+                  s->postings.at + (uint64_t)s->postings.blocks * INDEX_BLOCK_BYTES);
     memcpy(p + INDEX_SUM_FIRST_ID_AT, s->first_id.byte, 16);
     memcpy(p + INDEX_SUM_LAST_ID_AT, s->last_id.byte, 16);
     index_put_u64(p + INDEX_SUM_EVENTS_AT, s->events);
@@ -42,8 +38,8 @@ static void index_summary_put_header(const struct index_summary *s, uint8_t *p)
     memset(p + INDEX_SUM_UNUSED_AT, 0, INDEX_SUM_UNUSED_BYTES);
     index_put_u32(p + INDEX_SUM_STREAMS_AT, s->stream_count);
     index_put_u32(p + INDEX_SUM_CRCS_AT, s->block_count);
-    index_put_u32(p + INDEX_SUM_FILTERS_AT, s->filter.blocks);
-    index_put_u32(p + INDEX_SUM_FRONT_AT, s->filter.at);
+    index_put_u32(p + INDEX_SUM_POSTINGS_AT, s->postings.blocks);
+    index_put_u32(p + INDEX_SUM_FRONT_AT, s->postings.at);
     index_put_u32(p + INDEX_SUM_HEADER_CRC_AT, crc32c(0, p, INDEX_SUM_HEADER_CRC_AT));
 }
 
@@ -66,7 +62,7 @@ static void index_summary_put_streams(const struct index_summary *s, struct buf 
     }
 }
 
-/* The front's bytes; s->filter says where it ends and what follows. False: no memory, or too many
+/* The front's bytes; s->postings says where it ends and what follows. False: no memory, or too many
  * streams for the format. */
 static bool index_summary_encode(struct index_summary *s, struct buf *out)
 {
@@ -82,9 +78,9 @@ static bool index_summary_encode(struct index_summary *s, struct buf *out)
     if (out->failed || out->len > UINT32_MAX - sizeof number) {
         return false;
     }
-    s->filter.at = (uint32_t)(out->len + sizeof number);
+    s->postings.at = (uint32_t)(out->len + sizeof number);
     index_summary_put_header(s, header);
-    s->filter.header_crc = index_get_u32(header + INDEX_SUM_HEADER_CRC_AT);
+    s->postings.header_crc = index_get_u32(header + INDEX_SUM_HEADER_CRC_AT);
     memcpy(out->ptr, header, sizeof header);
     index_put_u32(number, crc32c(0, out->ptr, out->len));
     buf_put(out, number, sizeof number);
@@ -93,65 +89,11 @@ static bool index_summary_encode(struct index_summary *s, struct buf *out)
 
 /* ---- the generation's bytes ---- */
 
-/* One reading of a generation: checksums, and the filter of its lines. */
+/* One reading of a generation: checksums, and the postings of its lines. */
 struct index_reading {
     struct index_summary *s;
-    struct buf window; /* what was read and not yet taken apart */
-    uint8_t *filter;   /* lines of the filter, without the blocks' ends; NULL: there is none */
-    uint32_t lines;
+    struct postings postings;
 };
-
-static void index_reading_start(struct index_reading *r, struct index_summary *s)
-{
-    uint64_t bits = s->events * INDEX_FILTER_KEY_BITS;
-    uint64_t blocks = bits / (INDEX_FILTER_BYTES * 8) + 1;
-
-    *r = (struct index_reading){.s = s};
-    buf_init(&r->window, SCAN_BATCH_BYTES_MAX + INDEX_READ_BYTES);
-    s->filter = (struct index_record_filter){.blocks = 0};
-    if (blocks <= INDEX_RECORD_BLOCKS_MAX) {
-        r->filter = calloc(blocks, INDEX_FILTER_BYTES);
-    }
-    if (r->filter != NULL) {
-        s->filter.blocks = (uint32_t)blocks;
-        r->lines = (uint32_t)blocks * INDEX_FILTER_LINES;
-    }
-}
-
-/* A line that cannot be taken apart: the filter would deny what it holds, so there is none. */
-static void index_reading_no_filter(struct index_reading *r)
-{
-    free(r->filter);
-    r->filter = NULL;
-    r->s->filter.blocks = 0;
-    buf_free(&r->window);
-}
-
-/* Notes the record keys of all whole lines in the window, and keeps the rest of it. */
-static void index_reading_lines(struct index_reading *r)
-{
-    size_t at = 0;
-    const char *lf;
-
-    while ((lf = memchr(r->window.ptr + at, '\n', r->window.len - at)) != NULL) {
-        uint8_t fingerprint[INDEX_FINGERPRINT_LEN];
-        size_t end = (size_t)(lf - r->window.ptr);
-        struct line l;
-
-        if (!line_parse(slice_of(r->window.ptr + at, end - at), &l)) {
-            index_reading_no_filter(r);
-            return;
-        }
-        index_record_fingerprint(l.source, l.record_key, fingerprint);
-        index_filter_add(r->filter, r->lines, fingerprint);
-        at = end + 1;
-    }
-    memmove(r->window.ptr, r->window.ptr + at, r->window.len - at);
-    r->window.len -= at;
-    if (r->window.len > SCAN_BATCH_BYTES_MAX) {
-        index_reading_no_filter(r);
-    }
-}
 
 /* Takes the next n bytes, which begin at a multiple of the blocks' size. */
 static void index_reading_take(struct index_reading *r, const uint8_t *p, size_t n, uint64_t at)
@@ -161,15 +103,7 @@ static void index_reading_take(struct index_reading *r, const uint8_t *p, size_t
 
         r->s->block_crcs[(at + i) / INDEX_SUMMARY_BLOCK_BYTES] = crc32c(0, p + i, len);
     }
-    if (r->filter == NULL) {
-        return;
-    }
-    buf_put(&r->window, p, n);
-    if (r->window.failed) {
-        index_reading_no_filter(r); /* it costs a reading of the generation, now and then */
-        return;
-    }
-    index_reading_lines(r);
+    postings_add(&r->postings, slice_of(p, n));
 }
 
 /* Takes the whole generation, piece by piece; a piece fits the buffer. */
@@ -212,29 +146,12 @@ static int index_read_generation(struct index_reading *r, const struct index_opt
     if (result != 0) {
         return result;
     }
-    if (r->filter != NULL && r->window.len > 0) {
-        index_reading_no_filter(r); /* its end is no line */
-    }
+    r->s->postings.blocks =
+        r->postings.covered == r->s->bytes ? postings_file_blocks(&r->postings) : 0;
     return 0;
 }
 
 /* ---- the file ---- */
-
-static int index_summary_put_filter(const struct index_reading *r, int fd, const char *name,
-                                    struct err *e)
-{
-    const struct index_record_filter *f = &r->s->filter;
-    uint8_t block[INDEX_BLOCK_BYTES] = {0};
-    int result = 0;
-
-    for (uint32_t i = 0; i < f->blocks && result == 0; i++) {
-        memcpy(block, r->filter + (size_t)i * INDEX_FILTER_BYTES, INDEX_FILTER_BYTES);
-        index_sign_block(block, i, f->header_crc);
-        result =
-            os_pwrite_all(fd, block, sizeof block, f->at + (uint64_t)i * INDEX_BLOCK_BYTES, NULL);
-    }
-    return result != 0 ? err_os(e, result, "write", name) : 0;
-}
 
 static int index_summary_put(const struct index_reading *r, const char *dir, struct err *e)
 {
@@ -251,9 +168,11 @@ static int index_summary_put(const struct index_reading *r, const char *dir, str
     result = index_file_create(&file, dir, name, e);
     if (result == 0) {
         result = os_pwrite_all(file.fd, front.ptr, front.len, 0, NULL);
-        result = result != 0 ? err_os(e, result, "write", name)
-                             : index_summary_put_filter(r, file.fd, name, e);
+        if (result == 0 && r->s->postings.blocks > 0) {
+            result = postings_write(&r->postings, file.fd, &r->s->postings);
+        }
         if (result != 0) {
+            result = err_os(e, result, "write", name);
             index_file_discard(&file);
         }
     }
@@ -271,16 +190,14 @@ static int index_summary_put(const struct index_reading *r, const char *dir, str
 int index_summary_write(const char *dir, struct index_summary *s, const struct index_options *o,
                         struct err *e)
 {
-    struct index_reading r;
+    struct index_reading r = {.s = s};
     int result;
 
     ensure(s->block_count == index_summary_blocks(s->bytes));
-    index_reading_start(&r, s);
     result = index_read_generation(&r, o, e);
     if (result == 0) {
         result = index_summary_put(&r, dir, e);
     }
-    free(r.filter);
-    buf_free(&r.window);
+    postings_free(&r.postings);
     return result;
 }

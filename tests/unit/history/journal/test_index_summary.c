@@ -43,7 +43,7 @@ static void test_summary_bytes(void **state)
     prepare(&k, 2);
     s = ikit_summary(&k, 1);
     ikit_write_file(&k, 1, s.bytes);
-    memcpy(want, "TLYSUMM\n\2\0\0\0\1\0\0\0\314\0\0\0\0\0\0\0", 24);
+    memcpy(want, "TLYSUMM\n\3\0\0\0\1\0\0\0\314\0\0\0\0\0\0\0", 24);
     memcpy(want + 24, s.first_id.byte, 16);
     memcpy(want + 40, s.last_id.byte, 16);
     want[56] = 101;

@@ -493,10 +493,11 @@ static void test_looked_at(void **state)
     struct fx f;
     struct journal_reader *r;
     struct line l;
-    struct journal_filter none = {.kind = SLICE("\"no such kind\"")}; /* none can be skipped */
+    struct journal_filter none = {.kind = SLICE("\"no such kind\"")};
     uint64_t n;
     fx_start(&f, false);
     fill(&f);
+    assert_int_equal(index_forget(f.layout.index, &f.e), 0); /* none can be skipped */
     struct uuid *ids = all_ids(&f, &n);
     uint64_t at = 0;
     int code;

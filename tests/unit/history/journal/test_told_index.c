@@ -9,6 +9,7 @@
 #include <errno.h>
 
 #include "history/journal/index/index_merge.h"
+#include "history/journal/index/index_postings.h"
 #include "history/journal/index/index_summary.h"
 #include "history/journal/line.h"
 #include "tests/lib/faults.h"
@@ -18,7 +19,7 @@
 #define KEYS        9000u /* 71 blocks: more than are written at a time */
 #define INPUT_KEYS  2200u /* more than are read at a time */
 #define STREAMS     500u  /* a front that is longer than the first read of it */
-#define EVENTS      6000u /* a filter of three blocks */
+#define EVENTS      6000u
 #define LARGE       (2 * UINT64_C(8) << 20)
 #define GENERATIONS 8u
 
@@ -66,7 +67,7 @@ static void make_keys(void)
 static void make_lines(void)
 {
     static const char hex[] = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
-    for (uint32_t i = 0; i < 100; i++) {
+    for (uint32_t i = 0; i < 1100; i++) { /* three blocks of postings */
         char key[32];
         int n = snprintf(key, sizeof key, "\"key-%u\"", i);
         struct line l = {.batch_digest = slice_of(hex, 64),
@@ -180,7 +181,7 @@ static int setup(void **state)
     empty_disk = model_snapshot(m);
     assert_int_equal(copy_summary(&world.summary), 0);
     assert_int_equal(index_summary_write(dir, &world.summary, &options, &e), 0);
-    assert_int_equal(world.summary.filter.blocks, 3);
+    assert_int_equal(world.summary.postings.blocks, 3);
     index_summary_free(&world.summary);
     m = settled(m);
     summary_disk = model_snapshot(m);
@@ -498,9 +499,9 @@ static int run_loading(void *ctx, struct err *e)
 
 static void test_summaries(void **state)
 {
-    /* The summary does without its filter where there is no memory for that. */
+    /* The summary does without its postings where there is no memory for that. */
     const struct told_op writing[] = {
-        {"write a summary", begin_summary, run_summary, end, {"close"}, false, 0, 3}};
+        {"write a summary", begin_summary, run_summary, end, {"close"}, false, 0, 4}};
     const struct told_op loading[] = {
         {"load a summary", begin, run_loading, end_reading, {"close"}, false, 0, 0}};
     (void)state;
@@ -511,7 +512,21 @@ static void test_summaries(void **state)
     told_sweep(loading, &world);
 }
 
-/* A filter that cannot be read denies nothing, and stays. */
+static bool may_hold(const char *key)
+{
+    uint32_t offsets[256];
+    struct postings_starts starts = {offsets, 256};
+    memset(offsets, 0xff, sizeof offsets);
+    bool maybe =
+        !postings_find_stored(dir, 0, &world.summary.postings,
+                              postings_hash(POSTINGS_RECORD_KEY, slice_cstr(key)), &starts);
+    for (uint32_t i = 0; i < starts.blocks; i++) {
+        maybe = maybe || offsets[i] != POSTINGS_NONE;
+    }
+    return maybe;
+}
+
+/* Postings that cannot be read deny nothing, and stay. */
 static void test_asking(void **state)
 {
     static const enum os_call calls[] = {OS_CALL_open, OS_CALL_pread};
@@ -521,19 +536,16 @@ static void test_asking(void **state)
     world.disk = summary_disk;
     begin(&world);
     assert_int_equal(run_loading(&world, &e), 0);
-    const struct index_record_filter *f = &world.summary.filter;
-    for (unsigned i = 0; i < 1000; i++) { /* some are denied, and none that is there */
+    for (unsigned i = 0; i < 1500; i++) {
         char key[16];
-        int n = snprintf(key, sizeof key, "\"key-%u\"", i);
-        bool maybe = index_record_maybe(dir, 0, f, SLICE("\"s\""), slice_of(key, (size_t)n));
-        assert_true(maybe || i >= 100);
-        assert_false(maybe && i >= 100 && i < 500 && i % 100 == 7);
+        (void)snprintf(key, sizeof key, "\"key-%u\"", i);
+        assert_int_equal(may_hold(key), i < 1100);
     }
     for (size_t i = 0; i < sizeof calls / sizeof *calls; i++) {
         faults_install(NULL);
         faults_count_only(calls[i], "gen-");
         faults_arm(1, EIO, true, FAULT_ERROR);
-        assert_true(index_record_maybe(dir, 0, f, SLICE("\"s\""), SLICE("\"key-107\"")));
+        assert_true(may_hold("\"key-1107\""));
         assert_true(faults_fired() > 0);
         faults_uninstall();
         assert_int_equal(metric_get(METRIC_INDEX_FAILURES), before);

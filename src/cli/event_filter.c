@@ -1,0 +1,30 @@
+/* Turns the options into the query of GET /v1/events. The server validates the values. */
+#include "cli/event_filter.h"
+
+#include "net/net.h"
+
+static void put_value(const struct event_filter *f, const char *name, const char *value,
+                      struct buf *query)
+{
+    if (value != NULL && (value[0] != '\0' || !f->ignore_empty)) {
+        net_put_query(query, name, slice_cstr(value));
+    }
+}
+
+static void put_values(const struct event_filter *f, const char *name,
+                       const struct arg_texts *values, struct buf *query)
+{
+    for (unsigned i = 0; i < values->count; i++) {
+        put_value(f, name, values->item[i], query);
+    }
+}
+
+void event_filter_put(const struct event_filter *f, const char *after, struct buf *query)
+{
+    put_values(f, "source", &f->source, query);
+    put_values(f, "stream", &f->stream, query);
+    put_values(f, "kind", &f->kind, query);
+    put_value(f, "record_key", f->record_key, query);
+    put_value(f, "since", f->since, query);
+    put_value(f, "after", after[0] != '\0' ? after : NULL, query);
+}

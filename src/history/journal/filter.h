@@ -1,0 +1,47 @@
+/* filter: which events a read returns. An event must meet every condition that is set. */
+#ifndef JOURNAL_FILTER_H
+#define JOURNAL_FILTER_H
+
+#include <stdint.h>
+#include <string.h>
+
+#include "base/slice.h"
+
+/* Each field is a list of alternatives: canonical JSON strings with their quotes, separated by line
+ * feeds, which such strings cannot contain. A NULL ptr allows any value. */
+struct journal_filter {
+    struct slice source, stream, record_key, kind;
+    uint64_t since_ms; /* the earliest observed_at */
+};
+
+/* Removes the first value from a list that is not empty, and returns it. */
+static inline struct slice filter_take(struct slice *list)
+{
+    const char *lf = memchr(list->ptr, '\n', list->len);
+    struct slice value = lf != NULL ? slice_of(list->ptr, (size_t)(lf - list->ptr)) : *list;
+
+    *list = slice_from(*list, value.len + (lf != NULL));
+    return value;
+}
+
+static inline bool filter_allows(struct slice list, struct slice value)
+{
+    if (list.ptr == NULL) {
+        return true;
+    }
+    while (list.len > value.len) {
+        if (slice_eq(filter_take(&list), value)) {
+            return true;
+        }
+    }
+    return slice_eq(list, value);
+}
+
+/* Whether any condition other than the time is set. */
+static inline bool filter_has_values(const struct journal_filter *f)
+{
+    return f->source.ptr != NULL || f->stream.ptr != NULL || f->record_key.ptr != NULL ||
+           f->kind.ptr != NULL;
+}
+
+#endif
