@@ -105,11 +105,12 @@ static size_t extension_offset(struct slice name)
     return offset;
 }
 
-/* Returns the number of bytes written, at most `room`. */
-static size_t clean_stem(struct slice stem, bool ascii, char *out, size_t room)
+/* Returns the number of bytes written, at most `room`. *cut is set if the stem did not fit. */
+static size_t clean_stem(struct slice stem, bool ascii, char *out, size_t room, bool *cut)
 {
     size_t size = 0;
 
+    *cut = false;
     while (stem.len > 0) {
         const char *start = stem.ptr;
         uint32_t c = take_character(&stem);
@@ -124,6 +125,7 @@ static size_t clean_stem(struct slice stem, bool ascii, char *out, size_t room)
             continue;
         }
         if (text.len > room - size) {
+            *cut = true;
             break;
         }
         memcpy(out + size, text.ptr, text.len);
@@ -139,8 +141,17 @@ void filename_clean(struct slice declared, const char *fallback, unsigned option
     struct slice extension = slice_from(declared, stem.len);
     const char *mark = (options & FILENAME_MARK_STEM) != 0 ? "_" : "";
     size_t room = DELIVERY_FILENAME_MAX - extension.len - strlen(mark);
-    size_t size = clean_stem(stem, (options & FILENAME_ASCII) != 0, out, room);
+    size_t size;
 
+    for (;;) { /* outer folders give way to the file's own name */
+        bool cut;
+        size = clean_stem(stem, (options & FILENAME_ASCII) != 0, out, room, &cut);
+        const char *slash = cut ? memchr(stem.ptr, '/', stem.len - 1) : NULL;
+        if (slash == NULL) {
+            break;
+        }
+        stem = slice_from(stem, (size_t)(slash - stem.ptr) + 1);
+    }
     (void)snprintf(out + size, DELIVERY_FILENAME_MAX + 1 - size, "%s%s%.*s",
                    size == 0 ? fallback : "", mark, (int)extension.len, extension.ptr);
 }

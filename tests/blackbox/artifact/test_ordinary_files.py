@@ -29,8 +29,10 @@ def world(tmp_path_factory):
         ("a\u202efdp.exe", "a_fdp.exe", "a_fdp.exe"),
         ("x" * 115 + ".warc.zst", "x" * 111 + ".warc.zst", "x" * 111 + ".warc.zst"),
         ("é" * 70 + ".jpeg", "é" * 57 + ".jpeg", "e" * 70 + ".jpeg"),
+        ("a" * 70 + "/" + "b" * 70 + "/box/page-1.tif", "b" * 70 + "_box_page-1.tif", "b" * 70 + "_box_page-1.tif"),
+        ("folder/" + "x" * 130 + ".tif", "x" * 116 + ".tif", "x" * 116 + ".tif"),
     ],
-    ids=range(11),
+    ids=range(13),
 )
 def test_names_stay_recognizable(world, declared, in_directory, at_archive):
     directory = world.directory_project()
