@@ -210,10 +210,18 @@ static void restore_promise(struct artifact *a, const struct upload_seen *seen)
     registry_leave(&a->registry, &h);
 }
 
+static bool awaits_other_parts(struct artifact *a, const char *id)
+{
+    char address[HTTP_ADDRESS_MAX];
+    return attempts_is_waiting(&a->attempts, id, address) &&
+           registry_receives_part(&a->registry, address);
+}
+
 /* By its files, which say it of nearly all, and by attempts that were put off. */
 static bool is_seen_over(struct artifact *a, const struct upload_seen *seen)
 {
-    return is_over(a, seen->activity_ms) && is_over(a, cleaner_activity_ms(a, seen->id));
+    return is_over(a, seen->activity_ms) && !awaits_other_parts(a, seen->id) &&
+           is_over(a, cleaner_activity_ms(a, seen->id));
 }
 
 static int on_seen(void *ctx, const struct upload_seen *seen)

@@ -237,6 +237,9 @@ void concat_work(void *ctx, struct http_body *body)
             assemble(&c);
         }
     }
+    for (unsigned i = 0; op->out.accepted && i < c.declared.parts.count; i++) {
+        attempts_end_waiting(&op->a->attempts, c.declared.parts.id[i]);
+    }
     registry_leave(&op->a->registry, &op->holder);
     memcpy(op->info.id, c.declared.id, sizeof op->info.id);
     op->out.has_offset = op->out.accepted;

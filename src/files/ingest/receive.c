@@ -184,6 +184,10 @@ static void keep(struct receive *rx, int wrote, struct err *e)
     int r = settle(rx, wrote, e);
     out->has_offset = rx->end != ERR_UPLOAD_NOT_FOUND;
     out->offset = upload_promised(rx->u);
+    if (rx->u->info.is_part && out->offset > rx->op->offset) {
+        attempts_note_part(&rx->op->a->attempts, rx->u->info.id, rx->op->address,
+                           out->offset == rx->u->info.size);
+    }
     /* What the cleaner goes by: a body without a byte puts nothing off. */
     out->expires_ms = expires_from(rx->op->a, cleaner_activity_ms(rx->op->a, rx->u->info.id));
     if (r == ERR_GONE) {

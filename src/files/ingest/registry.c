@@ -277,6 +277,20 @@ void registry_set_state(struct registry *g, struct holder *h, enum holder_state 
     mutex_unlock(&g->lock);
 }
 
+bool registry_receives_part(struct registry *g, const char *address)
+{
+    const struct holder *h;
+    bool found = false;
+    mutex_lock(&g->lock);
+    LIST_FOREACH(h, &g->holders, link)
+    {
+        found = found || (h->writer && h->info != NULL && h->info->is_part &&
+                          strcmp(h->address != NULL ? h->address : "", address) == 0);
+    }
+    mutex_unlock(&g->lock);
+    return found;
+}
+
 void registry_leave(struct registry *g, struct holder *h)
 {
     mutex_lock(&g->lock);

@@ -88,6 +88,8 @@ void registry_name(struct registry *g, struct holder *h, const char *id);
 void registry_opened(struct registry *g, struct holder *h, const struct upload_info *info,
                      uint64_t promised);
 void registry_set_state(struct registry *g, struct holder *h, enum holder_state state);
+/* Whether a request from this address is writing a part of a parallel upload. */
+bool registry_receives_part(struct registry *g, const char *address);
 /* Fine for one that holds nothing. */
 void registry_leave(struct registry *g, struct holder *h);
 

@@ -161,6 +161,23 @@ def test_complete_parts_expire(own):  # noqa: F811
     assert world.receipts() == []
 
 
+def test_a_complete_part_waits_for_a_slower_one(own):  # noqa: F811
+    world = own(*ALONE, "--partial-upload-retention-ms", "1000")
+    uploads = world.data / "uploads"
+    used, used_parts = split(world)
+    check_joined(world, used, used_parts)
+    file = world.new(os.urandom(30))
+    slow = make_part(world, file.content[10:], 0)
+    connection = world.server.connection()
+    connection.request("PATCH", slow, file.content[10:20], {**BODY, "Upload-Offset": "0", "Content-Length": "20"})
+    fast = make_part(world, file.content[:10])
+    abandoned = make_part(world, b"younger, and incomplete", 5)
+    wait_for(lambda: not any((uploads / part.split("/")[-1]).exists() for part in [abandoned, *used_parts]))
+    connection.send(file.content[20:])
+    assert connection.getresponse().status == 204
+    check_joined(world, file, [fast, slow])
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("call", ["pwrite64", "fdatasync", "fsync", "rename"])
 def test_a_kill_during_the_final_request_leaves_one_file(own, call):  # noqa: F811
