@@ -1155,8 +1155,8 @@ MUTANTS = [
      [("src/files/package/delivery_merge.c", "    if (!all_different(m)) {", "    if (m->count == 0 && !all_different(m)) {")],
      ["merged rows"]),
     ("merge-identity-forgotten", "a lost index joins what was sent as it is",
-     [("src/files/delivery/deliver_scan.c", "    *merges = s->merges && !package_identity_planned(s->d->options->data, a);\n",
-       "    *merges = s->merges;\n")],
+     [("src/files/delivery/deliver_scan.c", "(!s->merges && !s->missing) || package_identity_planned(s->d->options->data, a)",
+       "!s->merges && !s->missing")],
      ["merged index"]),
     # ---- artifacts: local bytes go ----
     ("asked-folder-not-synced", "what a person asks for is lost with the folder that another one made and did not sync",

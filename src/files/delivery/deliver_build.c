@@ -14,6 +14,7 @@
 #include "files/package/deleted_project.h"
 #include "files/package/package_load.h"
 
+#define REGROUPED       (PACKAGE_STOPPED + 1)
 #define WAY_OUT_RECEIPT "restore the receipt file, then: tallyman park retry ID"
 
 /* ---- the build ---- */
@@ -117,14 +118,41 @@ static void build_run(struct deliver_slot *s)
 
 /* ---- before and after ---- */
 
+/* A file that was found before its project had a destination takes the project's packager. All such
+ * files are regrouped at once, or the oldest would be packaged while the others still wait. */
+static int await_project(struct deliver_slot *s, struct err *e)
+{
+    struct delivery_index *ix = s->d->index;
+    const char *project = s->work.artifact.project;
+    struct delivery_merge_rule rule;
+    struct err missing = {0};
+
+    (void)artifact_sink_missing(slice_cstr(project), &missing);
+    int r = delivery_index_build_failed_with(ix, s->work.package_id, missing.text, e);
+    if (r <= 0) {
+        return r;
+    }
+    s->result = deliver_merge_rule(s->d, project, &rule, &s->why);
+    if (s->result != 0) {
+        return 0;
+    }
+    if (rule.target == 0) { /* a running build must not be regrouped */
+        return delivery_index_build_note(ix, s->work.package_id, deliver_now_ms() / 1000, "", e);
+    }
+    s->result = REGROUPED;
+    s->d->choose_now = true;
+    return delivery_index_regroup(ix, missing.text, e);
+}
+
 static int build_begin(struct deliver_slot *s, bool *run, struct err *e)
 {
-    (void)e;
     s->way_out = NULL;
     s->why = (struct err){0};
     s->build = (struct package_job){0};
-    *run = true;
-    return 0;
+    s->result = 0;
+    int r = s->work.members.count == 0 ? await_project(s, e) : 0;
+    *run = s->result == 0;
+    return r;
 }
 
 /* A package whose members are all good is made of them again. */
@@ -181,7 +209,7 @@ static int build_done(struct deliver_slot *s, bool *again, struct err *e)
     int r;
 
     *again = false;
-    if (s->result == PACKAGE_STOPPED) {
+    if (s->result == PACKAGE_STOPPED || s->result == REGROUPED) {
         r = 0;
     } else if (s->result == ERR_CORRUPT && s->build.bad_count > 0) {
         r = isolate(s, e);

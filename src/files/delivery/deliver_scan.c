@@ -37,6 +37,7 @@ struct scan {
     unsigned in_group;
     char project[UPLOAD_PROJECT_MAX + 1]; /* whose artifacts are merged or not, as of this scan */
     bool merges;
+    bool missing; /* it has no destination */
 };
 
 static int skip(struct scan *s, const char *name, const char *reason)
@@ -67,8 +68,10 @@ static int later(struct scan *s, const char *name, const struct err *why)
     return 0;
 }
 
+enum packaging { ALONE, MERGED, UNDECIDED };
+
 /* Into which kind of package. What an identity package was made of already stays that. */
-static int ask_project(struct scan *s, const struct delivery_artifact *a, bool *merges,
+static int ask_project(struct scan *s, const struct delivery_artifact *a, enum packaging *out,
                        struct err *why)
 {
     struct delivery_merge_rule rule;
@@ -81,29 +84,42 @@ static int ask_project(struct scan *s, const struct delivery_artifact *a, bool *
         }
         memcpy(s->project, a->project, sizeof s->project);
         s->merges = r == 0 && rule.target > 0;
+        s->missing = r == ERR_NOT_FOUND;
     }
-    *merges = s->merges && !package_identity_planned(s->d->options->data, a);
-    r = *merges ? deleted_project_check_file(s->d->options->data, a->project, a->accepted_at, why)
-                : 0;
-    *merges = *merges && r == 0;
+    if ((!s->merges && !s->missing) || package_identity_planned(s->d->options->data, a)) {
+        return 0;
+    }
+    r = deleted_project_check_file(s->d->options->data, a->project, a->accepted_at, why);
+    if (r == 0) {
+        *out = s->merges ? MERGED : UNDECIDED;
+    }
     return r == ERR_NOT_FOUND ? 0 : r;
 }
 
 static int add(struct scan *s, const char *name, const struct delivery_artifact *a)
 {
+    char package_id[DELIVERY_PACKAGE_LEN + 1];
     struct err why = {0};
-    bool merges = false;
+    enum packaging packaging = ALONE;
 
-    if (ask_project(s, a, &merges, &why) < 0) {
+    if (ask_project(s, a, &packaging, &why) < 0) {
         return later(s, name, &why);
     }
     s->added++;
     s->in_group++;
-    if (!merges) {
-        return delivery_index_add(s->d->index, a, deliver_now_ms(), s->e);
+    if (packaging == MERGED) {
+        s->d->choose_now = true;
+        return delivery_index_add_waiting(s->d->index, a, s->e);
     }
-    s->d->choose_now = true;
-    return delivery_index_add_waiting(s->d->index, a, s->e);
+    int r = delivery_index_add(s->d->index, a, deliver_now_ms(), s->e);
+    if (r != 0 || packaging == ALONE) {
+        return r;
+    }
+    /* The build decides once the project exists (deliver_build.c). */
+    delivery_package_id(a, package_id);
+    (void)artifact_sink_missing(slice_cstr(a->project), &why);
+    return delivery_index_build_note(s->d->index, package_id, deliver_now_ms() / 1000, why.text,
+                                     s->e);
 }
 
 static int take(struct scan *s, const char *name, struct slice id)

@@ -155,5 +155,7 @@ int delivery_totals_put(const char *data, struct buf *b, struct err *e) MUST_CHE
  * artifacts. */
 int artifact_sink_read(const char *data, struct slice project, struct artifact_sink *out,
                        struct err *e) MUST_CHECK;
+/* Sets that ERR_NOT_FOUND. Stored, its text marks the packages that wait for the project. */
+int artifact_sink_missing(struct slice project, struct err *e);
 
 #endif

@@ -264,6 +264,14 @@ int delivery_index_build_retry(struct delivery_index *ix, const char *package_id
     return change(ix, INDEX_BUILD_RETRY, &c, "postpone a build", e);
 }
 
+int delivery_index_build_note(struct delivery_index *ix, const char *package_id, int64_t now,
+                              const char *text, struct err *e)
+{
+    struct change c = {package_id, NULL, now, -1, text, NULL};
+
+    return change(ix, INDEX_BUILD_NOTE, &c, "note a build's error", e);
+}
+
 int delivery_index_build_park(struct delivery_index *ix, const char *package_id, int64_t now,
                               const char *text, const char *way_out, struct err *e)
 {

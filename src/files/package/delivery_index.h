@@ -184,6 +184,14 @@ int delivery_index_seal(struct delivery_index *ix, const struct delivery_plan *p
                         int64_t due_ms, struct err *e) MUST_CHECK;
 int delivery_index_build_retry(struct delivery_index *ix, const char *package_id, int64_t now,
                                int64_t due_ms, const char *text, struct err *e) MUST_CHECK;
+/* Sets a build's error without counting an attempt. */
+int delivery_index_build_note(struct delivery_index *ix, const char *package_id, int64_t now,
+                              const char *text, struct err *e) MUST_CHECK;
+/* Returns 1 if that is the build's error, 0 if not, or an error. */
+int delivery_index_build_failed_with(struct delivery_index *ix, const char *package_id,
+                                     const char *text, struct err *e) MUST_CHECK;
+/* Dissolves each identity package whose build has that error; its file waits to be merged. */
+int delivery_index_regroup(struct delivery_index *ix, const char *text, struct err *e) MUST_CHECK;
 int delivery_index_build_park(struct delivery_index *ix, const char *package_id, int64_t now,
                               const char *text, const char *way_out, struct err *e) MUST_CHECK;
 

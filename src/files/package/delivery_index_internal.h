@@ -54,6 +54,11 @@
     X(DROP_PACKAGE, "DELETE FROM packages WHERE package_id = ?1 AND state <> 'sealed'")           \
     X(MEMBER_OF, "SELECT p.package_id, p.state, p.packager FROM package_members m"                \
                  " JOIN packages p ON p.package_id = m.package_id WHERE m.object_id = ?1")        \
+    X(BUILD_NOTE, "UPDATE packages SET updated_at = ?3, build_error = ?5 WHERE package_id = ?1")  \
+    X(FAILED_WITH,                                                                                \
+      "SELECT package_id FROM packages WHERE state = 'building' AND build_error <> ''"            \
+      " AND build_error = ?5 AND packager = '" DELIVERY_PACKAGER "' LIMIT 1")                     \
+    X(HAS_ERROR, "SELECT 1 FROM packages WHERE package_id = ?1 AND build_error = ?5")             \
     X(HAS_PACKAGE, "SELECT 1 FROM packages WHERE package_id = ?1")                                \
     X(PACKAGE, "SELECT packager, size_bytes FROM packages WHERE package_id = ?1")                 \
     X(MEMBERS, INDEX_ARTIFACT_COLUMNS " FROM package_members m JOIN artifacts a"                  \

@@ -11,6 +11,7 @@
  *
  *   waiting               choose     -> member of one that is building
  *   member, building      isolate    -> waiting, or of a blocked package of its own
+ *   member, building      regroup    -> waiting, if it had no project when it was packaged alone
  *   member, blocked       identity   -> of an identity package, unless there is a plan already; the
  *                                       others wait
  *   waiting               identity   -> of an identity package
@@ -24,6 +25,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "files/package/delivery_index_internal.h"
+#include "files/package/delivery_reader.h"
 #include "files/package/package_load.h"
 
 #define IDENTITY_GROUP 500u
@@ -281,6 +283,37 @@ int delivery_index_isolate(struct delivery_index *ix, const char *package_id,
             r = delivery_index_build_park(ix, id, now_ms / 1000, bad[i].text, bad[i].way_out, e);
         }
     }
+    return end(ix, r, e);
+}
+
+int delivery_index_build_failed_with(struct delivery_index *ix, const char *package_id,
+                                     const char *text, struct err *e)
+{
+    struct sqlite3_stmt *st = ix->st[INDEX_HAS_ERROR];
+
+    db_bind_text(st, 1, slice_cstr(package_id));
+    db_bind_text(st, 5, slice_cstr(text));
+    int r = db_step(st, "read a build's error", e);
+    sqlite3_reset(st);
+    return r;
+}
+
+int delivery_index_regroup(struct delivery_index *ix, const char *text, struct err *e)
+{
+    struct sqlite3_stmt *st = ix->st[INDEX_FAILED_WITH];
+    char id[DELIVERY_PACKAGE_LEN + 1];
+    int r = delivery_index_begin(ix, e);
+
+    if (r < 0) {
+        return r;
+    }
+    db_bind_text(st, 5, slice_cstr(text));
+    while (r == 0 && (r = db_step(st, "find a failed build", e)) > 0) {
+        delivery_reader_take(id, sizeof id, db_column(st, 0));
+        sqlite3_reset(st);
+        r = dissolve(ix, id, e);
+    }
+    sqlite3_reset(st);
     return end(ix, r, e);
 }
 

@@ -61,10 +61,12 @@ int artifact_sink_read(const char *data, struct slice project, struct artifact_s
         r = db == NULL ? ERR_NOT_FOUND : look(db, project, out, e);
     }
     sqlite3_close(db);
-    if (r == ERR_NOT_FOUND) {
-        return err_set(e, ERR_NOT_FOUND, "the project %.*s has no destination for artifacts",
-                       (int)(project.len < UPLOAD_PROJECT_MAX ? project.len : UPLOAD_PROJECT_MAX),
-                       project.ptr);
-    }
-    return r;
+    return r == ERR_NOT_FOUND ? artifact_sink_missing(project, e) : r;
+}
+
+int artifact_sink_missing(struct slice project, struct err *e)
+{
+    return err_set(e, ERR_NOT_FOUND, "the project %.*s has no destination for artifacts",
+                   (int)(project.len < UPLOAD_PROJECT_MAX ? project.len : UPLOAD_PROJECT_MAX),
+                   project.ptr);
 }
