@@ -107,9 +107,10 @@ endif
 
 # Neither -MMD nor ccache sees the files that the assembler embeds.
 $(B)/obj/console/console.o: $(wildcard src/console/web/*)
+$(B)/obj/api/operations/openapi.o: src/api/operations/openapi_routes.json
 SQL_OBJ := $(patsubst src/%.sql,$(B)/obj/%.o,$(shell find src -name '*.sql'))
 $(SQL_OBJ): $(B)/obj/%.o: src/%.sql
-$(SQL_OBJ) $(B)/obj/console/console.o: export CCACHE_DISABLE = 1
+$(SQL_OBJ) $(B)/obj/console/console.o $(B)/obj/api/operations/openapi.o: export CCACHE_DISABLE = 1
 $(B)/obj/base/blake3.o: ALL_CFLAGS += $(BLAKE3_CFLAGS)
 $(B)/obj/blake3/%.o: $(BLAKE3_DIR)/%.c $(B)/flags
 	@mkdir -p $(@D)

@@ -58,7 +58,8 @@ def read_operations(program: Path) -> list[Object]:
             finally:
                 server.terminate()
     return [{**operation, "request": f"{method.upper()} {path}"}
-            for path, methods in json.loads(text)["paths"].items() for method, operation in methods.items()]
+            for path, methods in json.loads(text)["paths"].items() for method, operation in methods.items()
+            if "x-access" in operation]
 
 
 def table(headings: Row, rows: Iterable[Row]) -> str:

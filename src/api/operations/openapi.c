@@ -1,7 +1,13 @@
-/* Describes the operation table as an OpenAPI 3.1 document. */
+/* Describes the operation table as an OpenAPI 3.1 document. openapi_routes.json adds the history
+ * and the uploads, which are not in that table. */
 #include <ctype.h>
 
 #include "api/call.h"
+#include "base/ensure.h"
+#include "events/schema/sql_file.h"
+#include "json/read.h"
+
+SQL_FILE(openapi_routes, "src/api/operations/openapi_routes.json");
 
 static const struct field error_fields[] = {FIELD(TEXT, "error", "A stable error code"),
                                             FIELD(TEXT, "message", "The cause, for people"),
@@ -177,19 +183,34 @@ static void put_path(struct buf *b, size_t first)
     jw_end_object(b);
 }
 
+/* Writes the contents of one of the file's objects. */
+static void put_routes(struct buf *b, const char *name)
+{
+    struct slice object;
+    bool found = json_member(slice_cstr(openapi_routes), slice_cstr(name), &object);
+
+    ensure(found);
+    buf_put(b, object.ptr + 1, object.len - 2);
+}
+
 static int describe(struct call *call, struct err *e)
 {
     struct buf *b = call->out;
 
     (void)e;
-    buf_put_cstr(b, "\"openapi\":\"3.1.0\",\"info\":{\"title\":\"Tallyman management API\"");
+    buf_put_cstr(b, "\"openapi\":\"3.1.0\",\"info\":{\"title\":\"Tallyman API\"");
     jw_cstr(b, "version", call->m->version);
     buf_put_cstr(b, "},\"paths\":{");
+    put_routes(b, "paths");
     for (size_t i = 0; operation_at(i) != NULL; i++) {
         put_path(b, i);
     }
-    buf_put_cstr(b, "},\"components\":{\"securitySchemes\":{\"bearer\":{\"type\":\"http\","
-                    "\"scheme\":\"bearer\"}},\"responses\":{\"Error\":{\"description\":\"Failed\"");
+    buf_put_cstr(b, "},\"components\":{");
+    put_routes(b, "components");
+    buf_put_cstr(b, ",\"securitySchemes\":{\"bearer\":{\"type\":\"http\",\"scheme\":\"bearer\"}},"
+                    "\"responses\":{");
+    put_routes(b, "responses");
+    buf_put_cstr(b, ",\"Error\":{\"description\":\"Failed\"");
     put_content(b, error_fields, NULL);
     buf_put_cstr(b, "}}}");
     return 0;
@@ -197,7 +218,7 @@ static int describe(struct call *call, struct err *e)
 
 const struct operation openapi_operations[] = {
     // clang-format off
-    {.id = "get-openapi", .summary = "Get the OpenAPI description of the management API",
+    {.id = "get-openapi", .summary = "Get the OpenAPI description of this server",
      .method = HTTP_GET, .path = "/api/v1/openapi.json", .status = 200,
      .access = ACCESS_PUBLIC, .effect = EFFECT_READ, .work = describe},
     // clang-format on

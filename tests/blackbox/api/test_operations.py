@@ -231,6 +231,7 @@ def test_the_document_is_valid_openapi(api):
 
     subprocess.run([ROOT / "scripts/npm-install", "build/openapi", "tests/openapi"], check=True, timeout=300)
     document = json.loads(api("get-openapi", None).body, object_pairs_hook=check_object)
-    assert len(api.contract.operations) == sum(map(len, document["paths"].values())), "an id occurs twice"
+    ids = [operation["operationId"] for methods in document["paths"].values() for operation in methods.values()]
+    assert len(ids) == len(set(ids)), "an id occurs twice"
     assert validate(document) == {"valid": True, "version": "3.1"}
     assert not validate({**document, "info": {}})["valid"]

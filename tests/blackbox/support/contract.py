@@ -18,7 +18,8 @@ class Contract:
         self.document = server.get("/api/v1/openapi.json").json
         self.operations = {
             operation["operationId"]: {**operation, "method": method.upper(), "path": path}
-            for path, methods in self.document["paths"].items() for method, operation in methods.items()}
+            for path, methods in self.document["paths"].items() for method, operation in methods.items()
+            if "x-access" in operation}  # the management API
 
     def check(self, operation_id, response):
         """Asserts that the document describes this response, and returns it."""
