@@ -1,0 +1,46 @@
+"""examples/sqlite-view.py applies each event once, however often it is killed."""
+import contextlib
+import json
+import random
+import sqlite3
+import subprocess
+import sys
+
+import pytest
+from conftest import ROOT, batch, event
+from waiting import wait_for
+
+pytestmark = pytest.mark.no_engine
+
+
+def test_the_view_survives_kills(server, workdir):
+    command = [sys.executable, ROOT / "examples/sqlite-view.py", workdir / "view.sqlite", server.url]
+    chance, expected = random.Random(1), {}
+
+    def query(sql):
+        with contextlib.closing(sqlite3.connect(workdir / "view.sqlite", isolation_level=None)) as db:
+            return db.execute(sql).fetchall() if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'cursor'").fetchall() else []
+
+    def run_past(event_id):
+        with subprocess.Popen(command) as process:
+            try:
+                wait_for(lambda: query(f"SELECT 1 FROM cursor WHERE after >= '{event_id}'"))
+            finally:
+                process.kill()
+
+    for turn in range(5):
+        events = [{**event(n, key=f"k{chance.randrange(50)}"), "kind": chance.choices(["upserted", "deleted", "noted"], [500, 1, 50])[0]}
+                  for n in range(10000)]
+        for e in events:
+            if e["kind"] == "deleted":
+                expected.pop(e["record_key"], None)
+            elif e["kind"] == "upserted":
+                expected[e["record_key"]] = e["payload"], expected.get(e["record_key"], (None, 0))[1] + 1
+        receipt = server.append(batch(f"b{turn}", *events)).json
+        run_past(receipt["first_event_id"])  # it is killed while it applies the rest
+    run_past(receipt["last_event_id"])
+    assert {key: (json.loads(payload), changes) for key, payload, changes in
+            query("SELECT record_key, payload, changes FROM records")} == expected
+
+    query("UPDATE cursor SET after = '018f0000-0000-7000-8000-000000000000'")
+    assert "rolled back" in subprocess.run(command, capture_output=True, text=True, timeout=30).stderr
