@@ -1,0 +1,154 @@
+"""The cost of reading one record or stream, against a scan and at a tenth of the events; appends against another build.
+
+    BASELINE=PROGRAM python3 -m bench.workloads.records BUILD
+
+scripts/bench lists the settings, and bench/README.md describes the method.
+"""
+
+import contextlib
+import http.client
+import json
+import os
+import pathlib
+import random
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from typing import Any, Iterator
+
+from bench.peers import peers
+from bench.workloads.history import CORES, Server
+
+BUILD = pathlib.Path(sys.argv[1]).resolve()
+SMOKE = os.environ.get("SMOKE", "0") != "0"
+EVENTS = int(os.environ.get("EVENTS", 50_000 if SMOKE else 1_000_000))
+SECONDS = float(os.environ.get("SECONDS", 0.5 if SMOKE else 2))
+ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 6))
+MATCHES = 10
+SAMPLES = 300
+EVENT = '{"stream":"order-%d","record_key":"%d","kind":"upserted","payload":"%s"}'
+QUERIES = {"record": "source=shop&record_key=%d", "stream": "stream=order-%d"}
+untyped: Any = Server
+
+
+def request(server: Any, method: str, query: str, body: str | None = None, accept: str = "*/*") -> bytes:
+    server.connection.request(method, f"/v1/events{query}", body, {"Accept": accept})
+    response = server.connection.getresponse()
+    content: bytes = response.read()
+    if response.status != 200:
+        sys.exit(f"a request failed: {content!r}")
+    return content
+
+
+def connect(server: Any) -> None:
+    server.connection = http.client.HTTPConnection("127.0.0.1", server.port)
+
+
+@contextlib.contextmanager
+def filled(events: int, program: str | None = None) -> Iterator[Any]:
+    """A server whose orders each have MATCHES events, in random order."""
+    parent = pathlib.Path(os.environ.get("DATA", BUILD / "bench-data"))
+    parent.mkdir(parents=True, exist_ok=True)
+    make_settings: Any = peers.Settings
+    chance = random.Random(1)
+    orders = list(range(events // MATCHES)) * MATCHES
+    chance.shuffle(orders)
+    with tempfile.TemporaryDirectory(dir=parent) as directory:
+        settings = make_settings(BUILD, directory, *CORES)
+        settings.tallyman = program or settings.tallyman
+        server = untyped(settings)
+        server.start()
+        try:
+            connect(server)
+            for at in range(0, len(orders), 1000):
+                batch = ",".join(EVENT % (n, n, chance.randbytes(100).hex()) for n in orders[at:at + 1000])
+                request(server, "POST", "", f'{{"source":"shop","batch_id":"{at}","events":[{batch}]}}')
+            server.events = len(orders)
+            server.settle()
+            yield server
+        finally:
+            server.stop()
+
+
+def cpu_ms(server: Any) -> float:
+    tasks = pathlib.Path(f"/proc/{server.process.pid}/task").iterdir()
+    return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks) / 1e6
+
+
+def scan_ms(server: Any) -> float:
+    """The least CPU time of three replays of everything."""
+    times = []
+    for _ in range(3):
+        before, after, count = cpu_ms(server), "", 0
+        while count < server.events:
+            page = request(server, "GET", f"?limit=100000{after}", accept="application/x-ndjson")
+            count += page.count(b"\n") - 1
+            after = "&after=" + json.loads(page[page.rindex(b'{"type":"page"'):])["next_after"]
+        times.append(cpu_ms(server) - before)
+    return min(times)
+
+
+def read_ms(server: Any, query: str, samples: int = SAMPLES) -> tuple[float, float]:
+    """The mean CPU time and the median latency."""
+    before, latencies = cpu_ms(server), []
+    for order in random.choices(range(server.events // MATCHES), k=samples):
+        start = time.monotonic()
+        page = request(server, "GET", "?" + query % order)
+        latencies.append((time.monotonic() - start) * 1000)
+        if [event["record_key"] for event in json.loads(page)["events"]] != [str(order)] * MATCHES:
+            sys.exit(f"order {order} has the wrong events")
+    return (cpu_ms(server) - before) / samples, statistics.median(latencies)
+
+
+def compare_reads(state: str, small: Any, large: Any) -> None:
+    connect(small)
+    connect(large)
+    first = [read_ms(server, QUERIES["record"], 1)[0] for server in (small, large)]
+    print(f"first_read {state} cpu_ms={first[1]:.1f} tenth_cpu_ms={first[0]:.1f}")
+    scan = scan_ms(large)
+    connect(small)
+    for name, query in QUERIES.items():
+        tenth, (cpu, latency) = read_ms(small, query)[0], read_ms(large, query)
+        print(f"read {name} {state} events={large.events} cpu_ms={cpu:.2f} p50_ms={latency:.2f} scan_cpu_ms={scan:.0f} "
+              f"scan_ratio={scan / cpu:.0f} tenth_cpu_ms={tenth:.2f} growth_ratio={cpu / tenth:.2f}", flush=True)
+
+
+def append_cost(server: Any, batch: int) -> tuple[float, float]:
+    """Events per second, and per second of CPU time until the index is written."""
+    cpu_seconds: Any = peers.cpu_seconds
+    before, events = cpu_seconds(server.process.pid), server.events
+    rate = server.append(16, batch, SECONDS)["events_per_s"]
+    server.settle()
+    return rate, (server.events - events) / (cpu_seconds(server.process.pid) - before)
+
+
+def compare_appends(events: int, baseline: str) -> None:
+    with filled(events) as ours, filled(events, baseline) as theirs:
+        for batch in 1, 100:
+            rounds = [{server: append_cost(server, batch) for server in (ours, theirs)[::-1 if n % 2 else 1]}
+                      for n in range(ROUNDS)]
+            rates, cpus = ([costs[ours][i] / costs[theirs][i] for costs in rounds] for i in (0, 1))
+            print(f"append first_events={events} batch={batch} "
+                  f"events_per_s={statistics.median(costs[ours][0] for costs in rounds):.0f} "
+                  f"ratio={statistics.median(rates):.2f} [{min(rates):.2f}..{max(rates):.2f}] "
+                  f"ratio_by_cpu={statistics.median(cpus):.2f} [{min(cpus):.2f}..{max(cpus):.2f}]", flush=True)
+
+
+def main() -> None:
+    with filled(EVENTS // 10) as small, filled(EVENTS) as large:
+        compare_reads("plain", small, large)
+        for server in small, large:
+            subprocess.run([server.s.tallyman, "seal", "--data", server.dir / "data"], check=True, capture_output=True)
+            server.settle()
+        compare_reads("sealed", small, large)
+    if "BASELINE" not in os.environ:
+        print("append not measured: set BASELINE to the tallyman program to compare with")
+        return
+    for events in EVENTS // 10, EVENTS:
+        compare_appends(events, os.environ["BASELINE"])
+
+
+if __name__ == "__main__":
+    main()
