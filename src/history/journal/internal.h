@@ -216,7 +216,7 @@ int journal_index_keys(void *ctx, uint32_t generation, struct index_generation *
 void journal_note_summary(void *ctx, const struct index_summary *s);
 /* Rewrites the outdated summaries with postings, while reads and appends continue. */
 void *journal_renew_summaries(void *journal);
-/* Runs that on rebuild's thread, unless the thread is running and will get to it. */
+/* Starts rebuild's thread for that alone, if any summary is outdated. */
 void journal_renew_start(struct journal *j);
 
 /* lookup.c: 1 when the batch's key is committed or staged (*r is then its outcome), 0 when it is

@@ -358,7 +358,6 @@ int journal_open(const char *dir, const struct journal_options *options, struct 
         free_journal(j);
         return r;
     }
-    journal_renew_start(j);
     *out = j;
     return 0;
 }

@@ -477,6 +477,7 @@ static void *rebuild_thread(void *arg)
 int journal_rebuild_start(struct journal *j, struct err *e)
 {
     if (!atomic_load(&j->indexing)) {
+        journal_renew_start(j);
         return 0;
     }
     int r = thread_start(&j->rebuild.thread, "index-rebuild", rebuild_thread, j);

@@ -4,8 +4,8 @@
  * while the journal is open. A generation that was closed keeps its bytes; once set, what is noted
  * of it does not change until the journal is closed.
  *
- * Power failure: a summary is replaced whole. Answers: all failures; without memory for the checksums
- * the generation is read unchecked, and a restart tries again. */
+ * Power failure: a summary is replaced whole. Answers: all failures; without memory for the
+ * checksums the generation is read unchecked, and a restart tries again. */
 #include <stdlib.h>
 #include <string.h>
 

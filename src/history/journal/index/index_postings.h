@@ -1,8 +1,8 @@
 /* index_postings: where each source, stream, kind and record key occurs in a generation.
  *
  * A posting is the hash of a field's value and the offset of the first line with that hash in a
- * block of POSTINGS_BLOCK_BYTES. A line belongs to the block in which it starts. Hashes can collide,
- * so a posting is only a hint; its absence is certain.
+ * block of POSTINGS_BLOCK_BYTES. A line belongs to the block in which it starts. Hashes can
+ * collide, so a posting is only a hint; its absence is certain.
  *
  * Postings are collected in memory, at 12 bytes each and at most four for an event, and are stored
  * in the generation's summary (index_format.h). The caller provides any locking. */
