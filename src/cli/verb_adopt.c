@@ -1,12 +1,14 @@
-/* tallyman adopt: converts a data directory of Canner in place. */
+/* tallyman adopt: converts a data directory of Canner or Groundhog in place. */
 #include <inttypes.h>
+#include <string.h>
 
+#include "base/log.h"
 #include "cli/verbs.h"
+#include "client/import_parquet.h"
 #include "config/config.h"
 #include "files/adopt/canner.h"
-#include "history/journal/journal.h"
+#include "history/adopt/groundhog.h"
 #include "os/file.h"
-#include "os/os.h"
 #include "os/owner.h"
 #include "store/store.h"
 #include "term/args.h"
@@ -14,12 +16,9 @@
 
 static int report_other_directory(const char *data)
 {
-    char path[OS_PATH_BYTES];
-    struct os_stat st;
-    struct err e;
-
-    if (path_join(path, data, STORE_FILE, &e) != 0 || os_stat(path, &st) != 0) {
-        output_error("adopt", "%s is not a data directory of Canner; check --data", data);
+    if (os_is_missing(data, STORE_FILE) && os_is_missing(data, "journal/manifest.jsonl")) {
+        output_error("adopt", "%s is not a data directory of Canner or Groundhog; check --data",
+                     data);
         return EXIT_FAILED;
     }
     output_printf("This is already a data directory of Tallyman.\n");
@@ -31,22 +30,62 @@ static int create_journal(const char *data, struct err *e)
 {
     struct journal *journal = NULL;
 
-    int r = journal_open(data, &(struct journal_options){0}, &journal, e);
+    int r = journal_open(data, &(struct journal_options){.generation_bytes = 65536}, &journal, e);
     return r != 0 ? r : journal_close(journal, e);
 }
 
-static int run(const char *data)
+static int read_parquet(void *ctx, int fd, const char *columns, library_rows_fn *rows,
+                        void *rows_ctx, struct err *e)
 {
+    struct import_parquet *parquet = ctx;
+
+    parquet->columns = columns;
+    return import_parquet_read(parquet, fd, "of this segment", rows, rows_ctx, e);
+}
+
+static int adopt_groundhog(const char *data, struct import_parquet *parquet)
+{
+    struct journal_frontier frontier;
+    char head[SHA256_HEX_LEN];
+    struct err e = {0};
+
+    log_set_level(LOG_WARN);
+    int r = groundhog_adopt(data, read_parquet, parquet, &frontier, &e);
+    import_parquet_close(parquet);
+    if (r < 0) {
+        output_error("adopt", "%s", e.text);
+        return EXIT_FAILED;
+    }
+    if (r == 0) {
+        output_printf("log/ has no Parquet segments, so the server uses it as it is.\n");
+        return EXIT_DONE;
+    }
+    hex_encode(head, frontier.head, SHA256_LEN);
+    output_printf("Adopted and verified %" PRIu64 " events. The chain head is %.64s.\n"
+                  "Groundhog's files are in " GROUNDHOG_KEPT "/, which you can delete.\n",
+                  frontier.events, head);
+    return EXIT_DONE;
+}
+
+static void print_project(void *ctx, const char *name, const char *new_name)
+{
+    (void)ctx;
+    if (strcmp(name, new_name) == 0) {
+        output_printf("Project %s\n", name);
+    } else {
+        output_printf("Project %s, which was %s: change the name in its clients\n", new_name, name);
+    }
+}
+
+static int adopt_canner(const char *data, const struct arg_texts *renames)
+{
+    const struct canner_options options = {renames->item, renames->count, print_project, NULL};
     struct canner_counts counts;
     struct err e = {0};
 
-    if (!canner_owns(data)) {
-        return report_other_directory(data);
-    }
-    os_create_files_as_owner_of(data);
-    if (canner_adopt(data, &counts, &e) != 0 || create_journal(data, &e) != 0) {
+    if (canner_adopt(data, &options, &counts, &e) != 0 || create_journal(data, &e) != 0) {
         output_error("adopt", "%s", e.text);
-        return EXIT_FAILED;
+        return e.code == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
     }
     output_printf("Adopted %" PRIu64 " delivered, %" PRIu64 " undelivered and %" PRIu64
                   " unfinished uploads.\n",
@@ -56,29 +95,50 @@ static int run(const char *data)
                       ". They are still served, and their files are given up.\n",
                       counts.untraced);
     }
-    output_printf("Start the server, and create each project under the name it had in Canner.\n"
+    output_printf("Start the server, and create each of these projects.\n"
                   "Then deliver the waiting files with: tallyman park retry --all --waiting\n");
     return EXIT_DONE;
+}
+
+static int run(const char *data, const struct arg_texts *renames, struct import_parquet *parquet)
+{
+    bool is_canners = canner_owns(data);
+
+    if (!is_canners && os_is_missing(data, "log/manifest.jsonl")) {
+        return report_other_directory(data);
+    }
+    if (!is_canners && renames->count > 0) {
+        output_error("adopt", "--rename applies only to a directory of Canner");
+        return EXIT_USAGE;
+    }
+    os_create_files_as_owner_of(data);
+    return is_canners ? adopt_canner(data, renames) : adopt_groundhog(data, parquet);
 }
 
 int verb_adopt(int argc, char **argv)
 {
     const char *data = config_default_data();
+    struct arg_texts renames = {0};
+    struct import_parquet parquet = {0};
     int code = EXIT_DONE;
     const struct arg_option options[] = {
-        OPTION_TEXT("data", &data, "DIR", "Canner's data directory"),
+        OPTION_TEXT("data", &data, "DIR", "the data directory"),
+        {"rename", ARG_TEXTS, &renames, "OLD=NEW",
+         .help = "rename a project of Canner; repeatable"},
+        OPTION_TEXT("engine-library", &parquet.library, "FILE",
+                    "path of libchdb.so, for Parquet (default: found as by serve)"),
     };
     const struct arg_verb verb = {
         .name = "adopt",
         .operands = "",
         .about =
-            "Converts a data directory of Canner in place. Stop Canner first. If the command is\n"
-            "interrupted, run it again.\n",
+            "Converts a data directory of Canner or Groundhog in place. Stop that program first.\n"
+            "If the command is interrupted, run it again with the same options.\n",
         ARG_OPTIONS(options)};
     struct args args;
 
     if (!args_begin(&verb, argc, argv, &args, &code)) {
         return code;
     }
-    return output_close("adopt", run(data));
+    return output_close("adopt", run(data, &renames, &parquet));
 }

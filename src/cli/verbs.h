@@ -34,7 +34,7 @@
     X(restore, "Restore a backup into a new data directory")                  \
     X(engine, "Check the embedded engine's data, or recover lost events")     \
     X(reindex, "Rebuild the history's index while the server is stopped")     \
-    X(adopt, "Convert a data directory of Canner")                            \
+    X(adopt, "Convert a data directory of Canner or Groundhog")               \
     X(cluster, "Create or leave a cluster, or request its snapshot")          \
     X(verify, "Check a data directory or a backup for damage")                \
     X(version, "Print the version and revision")

@@ -11,7 +11,7 @@
  * take PostHog's suffix, as in .parquet.zst, for the compression of the whole file. Descriptors
  * are reused, so nothing may be cached by name. JSON columns stay text, which keeps them exact. */
 #define SELECT_ROWS                                                                           \
-    "SELECT * FROM file('/proc/self/fd/%d', Parquet) SETTINGS"                                \
+    "SELECT %.100s FROM file('/proc/self/fd/%d', Parquet) SETTINGS"                           \
     " schema_inference_use_cache_for_file = 0, use_parquet_metadata_cache = 0,"               \
     " input_format_parquet_enable_json_parsing = 0, input_format_parquet_preserve_order = 1," \
     " max_threads = 1, max_parsing_threads = 1, output_format_parallel_formatting = 0,"       \
@@ -61,11 +61,11 @@ static int start_engine(struct import_parquet *p, struct err *e)
 int import_parquet_read(struct import_parquet *p, int fd, const char *name, library_rows_fn *fn,
                         void *ctx, struct err *e)
 {
-    char sql[sizeof SELECT_ROWS + 16];
+    char sql[sizeof SELECT_ROWS + 128];
     struct err why = {0};
     int r = p->connection.handle == NULL ? start_engine(p, &why) : 0;
 
-    (void)snprintf(sql, sizeof sql, SELECT_ROWS, fd);
+    (void)snprintf(sql, sizeof sql, SELECT_ROWS, p->columns != NULL ? p->columns : "*", fd);
     r = r != 0 ? r : library_stream(&p->connection, sql, "JSONEachRow", fn, ctx, &why);
     return r == 0 ? 0 : err_set(e, r, "cannot read the Parquet file %.200s: %s", name, why.text);
 }

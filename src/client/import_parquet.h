@@ -7,6 +7,7 @@
 
 struct import_parquet {
     const char *library; /* NULL: TALLYMAN_ENGINE_LIBRARY, or search relative to the program */
+    const char *columns; /* a SELECT list of up to 100 bytes; NULL for all */
     struct library_conn connection;
 };
 

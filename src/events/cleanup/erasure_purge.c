@@ -14,6 +14,7 @@
 #include "events/schema/persons_schema.h"
 #include "os/file.h"
 #include "os/os.h"
+#include "os/tree.h"
 
 #define UUIDS_PER_STATEMENT "4000"
 /* The query table also hides duplicates with rows that are marked as deleted. */
@@ -132,7 +133,7 @@ static int remove_copy(struct job *job, const struct copy *copy, struct err *e)
         script_run(s, "%s", copy->statement);
         r = script_error(s, "", e);
     } else {
-        r = parts_remove_tree(dir, copy->name, e);
+        r = os_remove_tree(dir, copy->name, e);
     }
     if (fd >= 0) {
         (void)os_close(fd);

@@ -8,6 +8,7 @@
 #include "events/guard/part_check.h"
 #include "events/schema/persons_schema.h"
 #include "os/os.h"
+#include "os/tree.h"
 
 #define DIGITS "0123456789"
 
@@ -195,28 +196,6 @@ uint64_t part_fingerprint(const char *data, const struct part *p)
     return hash.low;
 }
 
-static int remove_entry(void *dir, const char *name)
-{
-    char path[OS_PATH_BYTES];
-    int r = path_join(path, dir, name, NULL) != 0 ? -ENAMETOOLONG : os_unlink(path);
-
-    if (r == -EISDIR) {
-        r = os_list(path, remove_entry, path);
-        r = r != 0 ? r : os_rmdir(path);
-    }
-    return r == -ENOENT ? 0 : r;
-}
-
-int parts_remove_tree(const char *dir, const char *name, struct err *e)
-{
-    char parent[OS_PATH_BYTES];
-
-    (void)snprintf(parent, sizeof parent, "%s", dir);
-    int r = remove_entry(parent, name);
-    r = r != 0 ? r : os_sync_dir(dir);
-    return r != 0 ? err_os(e, r, "remove", name) : 0;
-}
-
 int part_remove(const char *data, const struct part *p, struct err *e)
 {
     char dir[OS_PATH_BYTES];
@@ -224,5 +203,5 @@ int part_remove(const char *data, const struct part *p, struct err *e)
 
     place.name[0] = '\0';
     part_path(dir, data, &place);
-    return parts_remove_tree(dir, p->name, e);
+    return os_remove_tree(dir, p->name, e);
 }

@@ -76,7 +76,5 @@ int parts_list(const char *data, enum engine_table table, struct buf *out,
 int64_t part_rows(const char *data, const struct part *p);
 uint64_t part_fingerprint(const char *data, const struct part *p);
 int part_remove(const char *data, const struct part *p, struct err *e) MUST_CHECK;
-/* Durably removes dir/name with everything in it. A missing `name` is no error. */
-int parts_remove_tree(const char *dir, const char *name, struct err *e) MUST_CHECK;
 
 #endif

@@ -21,7 +21,16 @@ struct canner_counts {
     uint64_t delivered, undelivered, unfinished;
     uint64_t untraced; /* receipts with neither a file nor a record of a delivery */
 };
-/* Can be interrupted at any point and called again. ERR_LOCKED: Canner is running. */
-int canner_adopt(const char *data, struct canner_counts *out, struct err *e) MUST_CHECK;
+struct canner_options {
+    const char *const *renames; /* of projects, as "OLD=NEW" */
+    unsigned rename_count;
+    /* Called for each project once all checks have passed. */
+    void (*project)(void *ctx, const char *name, const char *new_name);
+    void *ctx;
+};
+/* Checks everything before its first change. Can be interrupted at any point and called again.
+ * ERR_LOCKED: Canner is running. ERR_USAGE: a rename is wrong. */
+int canner_adopt(const char *data, const struct canner_options *options, struct canner_counts *out,
+                 struct err *e) MUST_CHECK;
 
 #endif

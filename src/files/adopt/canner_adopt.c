@@ -1,9 +1,12 @@
 /* Converts Canner's directory. Every step is durable and can be repeated. The last one renames
  * Canner's database, and until then the server refuses the directory.
  *
+ * A first pass over the rows and uploads only checks them, so that a refusal changes nothing.
+ *
  * Canner has two schemas: a row for each file, or packages. In the second, a file leaves uploads/
  * as soon as it is in a package, so the files of undelivered packages are copied back. */
 #include <errno.h>
+#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -11,7 +14,7 @@
 
 #include "base/hash.h"
 #include "base/log.h"
-#include "files/adopt/canner.h"
+#include "files/adopt/canner_projects.h"
 #include "files/package/delivery.h"
 #include "files/package/given_up.h"
 #include "files/upload/upload_internal.h"
@@ -19,6 +22,10 @@
 #include "os/os.h"
 #include "store/sql.h"
 #include "store/store.h"
+
+#define FILE_OVERHEAD_BYTES 4096
+#define DATABASE_BYTES      (2u << 20) /* of a new tallyman.sqlite and its log */
+#define PROJECT_BYTES_MAX   (1u << 20)
 
 enum column { OBJECT_ID, PROJECT, FILENAME, LOCATION, PACKAGE_FILE, PACKAGE_OFFSET };
 
@@ -42,6 +49,10 @@ static const char package_rows[] = "SELECT a.object_id, a.project, a.filename, "
 
 struct adoption {
     const char *data;
+    const struct canner_options *options;
+    bool checking;         /* the first pass */
+    struct buf projects;   /* that it found */
+    uint64_t needed_bytes; /* to unpack files */
     struct uploads *uploads;
     struct canner_counts *counts;
     struct err *e;
@@ -50,6 +61,7 @@ struct adoption {
 
 /* ---- files that are only in a package ---- */
 
+/* With a negative `to`, only verifies. */
 static int copy_member(int from, uint64_t offset, int to, const struct receipt *receipt,
                        struct err *e)
 {
@@ -66,7 +78,10 @@ static int copy_member(int from, uint64_t offset, int to, const struct receipt *
         if (got == 0) {
             break;
         }
-        int r = got < 0 ? (int)got : os_pwrite_all(to, piece, (size_t)got, at, NULL);
+        int r = got < 0 ? (int)got : 0;
+        if (r == 0 && to >= 0) {
+            r = os_pwrite_all(to, piece, (size_t)got, at, NULL);
+        }
         if (r < 0) {
             return err_os(e, r, "copy", "a file out of its package");
         }
@@ -78,7 +93,7 @@ static int copy_member(int from, uint64_t offset, int to, const struct receipt *
     if (memcmp(hex, receipt->checksum, sizeof hex) != 0) {
         return err_set(e, ERR_CORRUPT, "its bytes in packages/ do not match its receipt");
     }
-    int r = os_fdatasync(to);
+    int r = to >= 0 ? os_fdatasync(to) : 0;
     return r < 0 ? err_os(e, r, "sync", "a file from a package") : 0;
 }
 
@@ -101,10 +116,15 @@ static int unpack(struct adoption *a, struct sqlite3_stmt *row, const struct rec
     if (from < 0) {
         return err_os(e, from, "open", package);
     }
+    uint64_t offset = (uint64_t)sqlite3_column_int64(row, PACKAGE_OFFSET);
+    if (a->checking) {
+        int r = copy_member(from, offset, -1, receipt, e);
+        (void)os_close(from); /* read only */
+        a->needed_bytes += receipt->size_bytes + FILE_OVERHEAD_BYTES;
+        return r;
+    }
     int to = os_open(temp, O_WRONLY | O_CREAT | O_TRUNC, UPLOAD_FILE_MODE);
-    int r = to < 0 ? err_os(e, to, "create", temp)
-                   : copy_member(from, (uint64_t)sqlite3_column_int64(row, PACKAGE_OFFSET), to,
-                                 receipt, e);
+    int r = to < 0 ? err_os(e, to, "create", temp) : copy_member(from, offset, to, receipt, e);
     (void)os_close(from); /* read only */
     if (to >= 0) {
         (void)os_close(to); /* synced, or removed below */
@@ -142,6 +162,24 @@ static int rebuild_info(struct sqlite3_stmt *row, const struct receipt *receipt,
     return 0;
 }
 
+/* Stores the .info under its project's new name. The first pass only validates it. */
+static int store_info(struct adoption *a, struct upload_info *info, struct err *e)
+{
+    const char *name = canner_projects_new_name(a->options, info->project);
+    struct buf json = {.limit = UPLOAD_INFO_MAX};
+
+    if (!a->checking) {
+        memmove(info->project, name, strlen(name) + 1);
+        return upload_store_info(a->uploads, info, e);
+    }
+    canner_projects_add(&a->projects, info->project);
+    a->needed_bytes += FILE_OVERHEAD_BYTES;
+    upload_info_format(a->uploads, info, &json);
+    int r = upload_info_parse(buf_slice(&json), info, e);
+    buf_free(&json);
+    return r;
+}
+
 static int adopt_file(struct adoption *a, struct sqlite3_stmt *row, struct err *e)
 {
     struct slice id = db_column(row, OBJECT_ID);
@@ -165,8 +203,7 @@ static int adopt_file(struct adoption *a, struct sqlite3_stmt *row, struct err *
     if (r == 0 && info.adopted[0] == '\0') {
         r = unpack(a, row, &receipt, e);
     }
-    r = r != 0 ? r : upload_store_info(a->uploads, &info, e);
-    return r != 0 ? r : upload_load(a->uploads, id, &info, e); /* validates the row's values */
+    return r != 0 ? r : store_info(a, &info, e);
 }
 
 static int adopt_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
@@ -186,12 +223,14 @@ static int adopt_rows(struct adoption *a, const char *path, struct err *e)
 {
     struct sqlite3 *db = NULL;
     int64_t packaged = 0;
+    /* An interrupted change of mode leaves a journal, which only a writer can roll back. */
+    bool read_only = a->checking && os_is_missing(a->data, DELIVERY_FILE "-journal");
 
-    int r = db_open(path, SQLITE_OPEN_READWRITE, 2048, &db, e);
+    int r = db_open(path, read_only ? SQLITE_OPEN_READONLY : SQLITE_OPEN_READWRITE, 2048, &db, e);
     r = r != 0 ? r
                : db_number(db, "SELECT count(*) FROM sqlite_master WHERE name = 'packages'", 0,
                            &packaged, e);
-    r = r != 0 ? r : db_exec(db, "PRAGMA journal_mode=DELETE", e);
+    r = r != 0 || a->checking ? r : db_exec(db, "PRAGMA journal_mode=DELETE", e);
     if (r == ERR_STORE_BUSY) {
         r = err_set(e, ERR_LOCKED, DELIVERY_FILE " is in use; stop Canner first");
     }
@@ -216,6 +255,27 @@ static int remove_marker(void *ctx, const char *name)
     struct adoption *a = ctx;
 
     a->failed = is_canners_marker(name) ? os_remove_in(a->uploads->uploads, name, a->e) : 0;
+    return a->failed != 0;
+}
+
+/* Finds or renames the project of an upload, whether or not the database knows it. */
+static int visit_info(void *ctx, const char *name)
+{
+    struct adoption *a = ctx;
+    char id[UPLOAD_ID_LEN + 1];
+    struct upload_info info;
+
+    if (strlen(name) < UPLOAD_ID_LEN || strcmp(name + UPLOAD_ID_LEN, ".info") != 0 ||
+        !upload_id_copy(id, slice_of(name, UPLOAD_ID_LEN))) {
+        return 0;
+    }
+    int r = upload_load(a->uploads, slice_cstr(id), &info, a->e);
+    if (r == 0) {
+        canner_projects_add(&a->projects, info.project);
+        bool renamed = canner_projects_new_name(a->options, info.project) != info.project;
+        r = renamed ? store_info(a, &info, a->e) : 0;
+    }
+    a->failed = r == ERR_NOT_FOUND || r == ERR_CORRUPT ? 0 : r;
     return a->failed != 0;
 }
 
@@ -270,6 +330,27 @@ static int create_database(const char *data, struct err *e)
     return r != 0 ? r : store_close(store, e);
 }
 
+static int check(struct adoption *a, const char *index, struct err *e)
+{
+    uint64_t free_bytes = UINT64_MAX;
+
+    a->checking = true;
+    int r = index != NULL ? adopt_rows(a, index, e) : 0;
+    r = r != 0 ? r : list(a, a->uploads->uploads, visit_info);
+    r = r != 0 ? r : canner_projects_check(&a->projects, a->options, e);
+    if (r == 0 && os_free_space(a->uploads->uploads, &free_bytes) == 0 &&
+        free_bytes < a->needed_bytes + DATABASE_BYTES) {
+        r = err_set(e, ERR_NO_SPACE, "the conversion needs %" PRIu64 " MiB of free space",
+                    ((a->needed_bytes + DATABASE_BYTES) >> 20) + 1);
+    }
+    for (size_t at = 0; r == 0 && at < a->projects.len; at += strlen(a->projects.ptr + at) + 1) {
+        const char *name = a->projects.ptr + at;
+        a->options->project(a->options->ctx, name, canner_projects_new_name(a->options, name));
+    }
+    a->checking = false;
+    return r;
+}
+
 static int convert(struct adoption *a, struct err *e)
 {
     char index[OS_PATH_BYTES], kept[OS_PATH_BYTES];
@@ -277,11 +358,12 @@ static int convert(struct adoption *a, struct err *e)
     int r = path_join(index, a->data, DELIVERY_FILE, e);
     r = r != 0 ? r : path_join(kept, a->data, CANNER_INDEX_KEPT, e);
     bool has_index = r == 0 && !path_is_missing(index);
-    if (has_index) {
-        r = !path_is_missing(kept)
-                ? err_set(e, ERR_REFUSED, CANNER_INDEX_KEPT " exists already; move it away")
-                : adopt_rows(a, index, e);
+    if (has_index && !path_is_missing(kept)) {
+        r = err_set(e, ERR_REFUSED, CANNER_INDEX_KEPT " exists already; move it away");
     }
+    r = r != 0 ? r : check(a, has_index ? index : NULL, e);
+    r = r != 0 || !has_index ? r : adopt_rows(a, index, e);
+    r = r != 0 ? r : list(a, a->uploads->uploads, visit_info);
     r = r != 0 ? r : list(a, a->uploads->uploads, remove_marker);
     r = r != 0 ? r : list(a, a->uploads->receipts, count_receipt);
     r = r != 0 ? r : uploads_scan(a->uploads, count_unfinished, a, e);
@@ -294,10 +376,15 @@ static int convert(struct adoption *a, struct err *e)
     return r < 0 ? err_os(e, r, "rename", index) : 0;
 }
 
-int canner_adopt(const char *data, struct canner_counts *out, struct err *e)
+int canner_adopt(const char *data, const struct canner_options *options, struct canner_counts *out,
+                 struct err *e)
 {
-    const struct uploads_options options = {.data = data, .issuer = ""};
-    struct adoption a = {.data = data, .counts = out, .e = e};
+    const struct uploads_options storage = {.data = data, .issuer = ""};
+    struct adoption a = {.data = data,
+                         .options = options,
+                         .projects.limit = PROJECT_BYTES_MAX,
+                         .counts = out,
+                         .e = e};
     char path[OS_PATH_BYTES];
 
     *out = (struct canner_counts){0};
@@ -314,9 +401,10 @@ int canner_adopt(const char *data, struct canner_counts *out, struct err *e)
         r = r == -EWOULDBLOCK ? err_set(e, ERR_LOCKED, DELIVERY_LOCK " is held; stop Canner first")
                               : err_os(e, r, "lock", path);
     }
-    r = r != 0 ? r : uploads_open(&options, &a.uploads, e);
+    r = r != 0 ? r : uploads_open(&storage, &a.uploads, e);
     r = r != 0 ? r : convert(&a, e);
     uploads_close(a.uploads);
+    buf_free(&a.projects);
     (void)os_close(lock); /* nothing was written through it */
     return r;
 }

@@ -132,6 +132,13 @@ static int take_first(struct slice record, struct err *e)
     return err_set_at(e, ERR_CORRUPT, 0, "manifest.jsonl: the first record is not a format record");
 }
 
+static int refuse_parquet(const struct manifest *m, struct err *e)
+{
+    return err_set_at(e, ERR_UNSUPPORTED, m->good_bytes,
+                      "manifest.jsonl lists Groundhog's Parquet segments; stop Groundhog and "
+                      "convert them with `tallyman adopt --data DIR`");
+}
+
 static int take_segment(struct manifest *m, struct slice record, struct err *e)
 {
     struct layout_generation g;
@@ -143,9 +150,7 @@ static int take_segment(struct manifest *m, struct slice record, struct err *e)
     struct slice parquet = SLICE(".parquet");
     if (r == ERR_UNSUPPORTED && get_text(record, SLICE("path"), &path) && path.len > parquet.len &&
         slice_eq(slice_from(path, path.len - parquet.len), parquet)) {
-        return err_set_at(e, r, m->good_bytes,
-                          "manifest.jsonl: Groundhog's Parquet segments are not supported: %.*s",
-                          (int)path.len, path.ptr);
+        return refuse_parquet(m, e);
     }
     if (r == ERR_UNSUPPORTED) {
         return err_set_at(e, r, m->good_bytes,
@@ -215,7 +220,9 @@ static int read_all(int fd, struct manifest *m, struct err *e)
             break;
         }
         if (r == 0 && m->good_bytes == from) {
-            r = err_set_at(e, ERR_CORRUPT, from, "manifest.jsonl: unterminated record");
+            r = slice_starts(slice_of(text, piece), SLICE("{\"batches\":["))
+                    ? refuse_parquet(m, e)
+                    : err_set_at(e, ERR_CORRUPT, from, "manifest.jsonl: unterminated record");
         }
     }
     free(text);

@@ -15,6 +15,7 @@
 #include "store/internal.h"
 #include "store/projects/control_memory.h"
 #include "store/projects/project_deletion.h"
+#include "store/projects/project_id.h"
 #include "store/sql.h"
 #include "json/read.h"
 #include "json/write.h"
@@ -61,6 +62,11 @@ static int check_project(struct slice name, struct slice title, struct err *e)
                        "a project's name must be UTF-8 without control characters");
     }
     return 0;
+}
+
+int project_id_check(struct slice id, struct err *e)
+{
+    return check_project(id, id, e);
 }
 
 static int check_destination(const struct artifact_destination *d, struct slice project,

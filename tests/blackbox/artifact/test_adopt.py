@@ -4,6 +4,7 @@ import contextlib
 import fcntl
 import json
 import os
+import random
 import shutil
 import sqlite3
 import subprocess
@@ -11,6 +12,7 @@ import subprocess
 import pytest
 from artifact_world import BODY, ENV, TUS, File
 from conftest import BINARY, tallyman
+from test_merged_packages import warc_files
 from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
@@ -37,31 +39,31 @@ class Canner:
         self.partial = self.upload("partial.warc", 400)
         (data / "uploads" / f"{self.partial.id}.attempt").touch()
 
-    def upload(self, name, length):
-        file = File(os.urandom(1000), name)
+    def upload(self, name, length, project="files", content=None):
+        file = File(content or os.urandom(1000), name)
         file.id = os.urandom(16).hex()
         if length is not None:
             (self.data / "uploads" / file.id).write_bytes(file.content[:length])
             (self.data / "uploads" / f"{file.id}.info").write_text(json.dumps({
                 "ID": file.id, "Size": file.size, "SizeIsDeferred": False, "Offset": 0,
-                "MetaData": {"checksum": f"blake3:{file.blake3}", "filename": name, "project": "files"},
+                "MetaData": {"checksum": f"blake3:{file.blake3}", "filename": name, "project": project},
                 "IsPartial": False, "IsFinal": False, "PartialUploads": None,
                 "Storage": {"Path": f"data/uploads/{file.id}", "Type": "filestore"}}))
         return file
 
-    def accept(self, name, state, local):
-        file = self.upload(name, 1000 if local else None)
+    def accept(self, name, state, local, project="files", content=None):
+        file = self.upload(name, 1 << 20 if local else None, project, content)
         file.receipt = json.dumps({"id": f"receipt:{file.id}", "issuer": "https://canner.example", "object_id": file.id,
                                    "checksum": f"blake3:{file.blake3}", "size_bytes": file.size,
                                    "accepted_at": 1700000000}, separators=(",", ":")).encode()
         (self.data / "receipts" / f"{file.id}.json").write_bytes(file.receipt)
         item, at = ("item-" + file.id, 1700000060) if state == "delivered" else (None, None)
         if self.schema == "files":
-            self.insert("deliveries", file.id, "files", name, state, item, item and "remote.warc", at)
+            self.insert("deliveries", file.id, project, name, state, item, item and "remote.warc", at)
             return file
         package, payload = "p" + file.id, f"files-{file.id[:24]}.warc.zst"
         plan = {"files": {"remote.warc.manifest.jsonl": payload + ".manifest.jsonl", "remote.warc": payload}}
-        self.insert("artifacts", file.id, "files", name)
+        self.insert("artifacts", file.id, project, name)
         self.insert("packages", package, payload, "sealed")
         self.insert("package_members", package, file.id, 5)
         self.insert("deliveries", package, state, json.dumps(plan), item, at)
@@ -85,8 +87,12 @@ def snapshot(data):
     return {path: path.is_file() and path.read_bytes() for path in data.rglob("*")}
 
 
-def adopt(data, code=0):
-    result = tallyman("adopt", "--data", str(data))
+def uploads_and_database(data):
+    return {path: content for path, content in snapshot(data).items() if path.suffix not in (".lock", ".sqlite-shm")}
+
+
+def adopt(data, code=0, renames=()):
+    result = tallyman("adopt", "--data", str(data), *(f"--rename={rename}" for rename in renames))
     assert result.returncode == code, result.stderr
     return result.stdout + result.stderr
 
@@ -162,7 +168,9 @@ def test_a_running_canner_or_a_damaged_package_stops_the_adoption(workdir):
     package = next((canner.data / "packages").iterdir())
     content = package.read_bytes()
     package.write_bytes(content[:500])
+    before = uploads_and_database(canner.data)
     assert f"file {canner.waiting.id}: its bytes in packages/ do not match" in adopt(canner.data, 1)
+    assert uploads_and_database(canner.data) == before
     package.write_bytes(content)
     assert "2 delivered" in adopt(canner.data)
 
@@ -206,3 +214,53 @@ def test_a_receipt_without_a_trace_is_given_up(workdir):
     assert "given up" in adopt(canner.stop().data)
     check_intact(canner.data)
     assert tallyman("backup", str(workdir / "backup"), "--data", str(canner.data)).returncode == 0
+
+
+def test_projects_that_cannot_be_created_must_be_renamed(make_server, workdir):
+    canner = Canner(workdir / "data", "packages")
+    packaged = canner.accept("a.warc", "retry_wait", local=False, project="SinaVideo")
+    purged = canner.accept("b.warc", "delivered", local=False, project="Example.org")
+    partial = canner.upload("c.warc", 400, project="SinaVideo")
+    before = uploads_and_database(canner.stop().data)
+    refusal = adopt(canner.data, 1)
+    assert "project SinaVideo: " in refusal and "project Example.org: " in refusal and "--rename OLD=NEW" in refusal
+    renames = ["SinaVideo=sina", "Example.org=example"]
+    assert "SinaVideo" not in adopt(canner.data, 1, renames[:1])
+    for wrong, message in [("files", "OLD=NEW"), ("files=Files", "a-z"), ("flies=x", "no file belongs"),
+                           ("sina=x", "only once"), ("SinaVideo=x", "only once")]:
+        assert message in adopt(canner.data, 2, [*renames, wrong])
+    assert uploads_and_database(canner.data) == before
+
+    printed = adopt(canner.data, 0, renames)
+    assert "Project files\n" in printed and "Project sina, which was SinaVideo" in printed
+    check_intact(canner.data)
+    server = make_server("--min-free-bytes", "1", env=ENV)
+    (workdir / "place").mkdir()
+    server.cli("project", "create", "sina", "--directory", str(workdir / "place"), check=0)
+    server.cli("park", "retry", "--all", "--waiting", check=0)
+    assert server.request("PATCH", partial.path, partial.content[400:], {**BODY, "Upload-Offset": "400"}).status == 204
+    for file in packaged, partial:
+        server.cli("artifact", file.id, "--wait", "60", check=0)
+        assert (workdir / "place" / file.id / file.name).read_bytes() == file.content
+    assert server.get(f"/api/v1/artifacts/{purged.id}").json["project"] == "example"
+
+
+@pytest.mark.parametrize("paused", [False, True])
+def test_waiting_files_take_the_packager_of_their_new_project(make_server, workdir, paused):
+    canner = Canner(workdir / "data", "packages")
+    files = [canner.accept(f"{n}.warc.zst", "retry_wait", local=n % 2, project="crawl", content=content)
+             for n, (content, _, _) in enumerate(warc_files(random.Random(1), workdir, 20))]
+    adopt(canner.stop().data)
+    if paused:
+        server = make_server("--no-deliver", env=ENV)
+        server.cli("sinks", "pause", check=0)
+        assert server.stop() == 0
+    server = make_server("--min-free-bytes", "1", env=ENV)
+    wait_for(lambda: "20 files: the project crawl has no destination" in server.get("/api/v1/status", unix=True).body.decode())
+    (workdir / "place").mkdir()
+    server.cli("project", "create", "crawl", "--directory", str(workdir / "place"), "--packager", "mergewarc",
+               "--package-target", "1GiB", "--package-trigger", "10GiB", "--package-max-wait", "24h", check=0)
+    server.cli(*(("sinks", "resume") if paused else ("park", "retry", "--all", "--waiting")), check=0)
+    server.cli("artifact", files[0].id, "--wait", "60", check=0)
+    package, = (workdir / "place").glob("*/*.warc.zst")
+    assert package.read_bytes() == b"".join(file.content for file in sorted(files, key=lambda file: file.id))

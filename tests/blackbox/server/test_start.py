@@ -117,7 +117,7 @@ def overlapping(data):
 
 @pytest.mark.parametrize("spoil, words", [
     (without_manifest, "manifest.jsonl is missing but there are events"), (future_format, "does not support"),
-    (sealed, "Parquet segments are not supported: segments/x.parquet"), (foreign_manifest, "not a format record"), (stray_name, "not a valid generation name"),
+    (sealed, "tallyman adopt --data"), (foreign_manifest, "not a format record"), (stray_name, "not a valid generation name"),
     (without_tail, "tail.ndjson is missing"), (overlapping, "overlap")])
 def test_L14_what_it_does_not_understand_it_does_not_touch(stopped, spoil, words):
     """Proves: a directory of which more than one history could be read is refused with exit 1 and stays as it is, byte for byte."""
