@@ -260,9 +260,9 @@ static void sweep(const struct told_op *ops, size_t n)
 
 static void test_opening(void **state)
 {
-    const struct told_op open[] = {{"open", begin, run_open, end_open, {QUIET}, false, 2, 6}};
+    const struct told_op open[] = {{"open", begin, run_open, end_open, {QUIET}, false, 2, 7}};
     const struct told_op torn[] = {
-        {"open a torn one", begin, run_open, end_open, {QUIET}, false, 2, 6}};
+        {"open a torn one", begin, run_open, end_open, {QUIET}, false, 2, 7}};
     (void)state;
     on(closed_disk, &closed_ledger, 0);
     SWEEP(open);
