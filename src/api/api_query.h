@@ -36,6 +36,7 @@ struct query_report {
     int64_t since_s, until_s; /* they enclose the times that it reads */
     unsigned cost;            /* of reading an event, in those of a trend */
     bool exact;
+    bool narrowed;  /* on_parts defines `parts` itself, from `all_parts` */
     unsigned share; /* the result: one in this many persons was counted */
 };
 /* Appends the whole statement: on `parts` (session_source), or on the events if that is NULL. */

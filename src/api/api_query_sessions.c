@@ -68,9 +68,8 @@ void query_report_put(struct buf *sql, const struct query_report *report, const 
         return;
     }
     derived_put_columns(&columns, report->columns);
-    sql_expand(sql,
-               sampled ? "parts AS {{once}}({{sampled parts}}),\n" : "parts AS ({{source}}),\n",
-               &scope);
+    buf_put_cstr(sql, report->narrowed ? "all_parts AS " : "parts AS ");
+    sql_expand(sql, sampled ? "{{once}}({{sampled parts}}),\n" : "({{source}}),\n", &scope);
     buf_put_slice(sql, in_memory ? report->in_memory : report->on_parts);
     buf_free(&columns);
 }

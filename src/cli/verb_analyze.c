@@ -4,14 +4,31 @@
 #include "cli/command.h"
 #include "cli/verbs.h"
 
-/* Prints one list of an operation's response. Its column `value` gets a heading, or is left out. */
+static bool is_unused(const struct field *column, struct slice rows)
+{
+    struct json_iter it = json_iter_array(rows);
+    bool unused = column->nullable || column->type == FIELD_TEXTS;
+
+    for (struct slice row, value; unused && json_next_element(&it, &row);) {
+        unused = !json_member(row, slice_cstr(column->name), &value) ||
+                 json_type_of(value) == JSON_NULL || slice_eq(value, SLICE("[]"));
+    }
+    return unused;
+}
+
+/* Prints one list of an operation's response. Its column `value` gets a heading, or is left out,
+ * and so are unused columns at the end. */
 static bool print_list(const struct field *members, struct slice rows, const char *heading)
 {
-    struct field columns[8] = {{0}};
+    struct field columns[10] = {{0}};
+    size_t count = 0;
 
     members += heading == NULL;
-    for (size_t i = 0; members[i].name != NULL && i + 1 < sizeof columns / sizeof *columns; i++) {
-        columns[i] = members[i];
+    for (; members[count].name != NULL && count + 1 < sizeof columns / sizeof *columns; count++) {
+        columns[count] = members[count];
+    }
+    while (count > 1 && is_unused(&columns[count - 1], rows)) {
+        columns[--count] = (struct field){0};
     }
     columns[0].column = heading;
     return command_print_table(columns, rows);
@@ -24,10 +41,14 @@ static bool has_text(struct slice object, const char *name)
     return json_member(object, slice_cstr(name), &value) && json_type_of(value) == JSON_STRING;
 }
 
-static void warn_if_sampled(struct slice body)
+static void warn_if_partial(struct slice body)
 {
-    struct slice share;
+    struct slice share, excluded = api_text(body, "exclusions");
 
+    if (excluded.len > 2) {
+        output_error("analyze", "the project's exclusions apply: %.*s", (int)excluded.len - 2,
+                     excluded.ptr + 1);
+    }
     if (json_member(body, SLICE("sample_share"), &share) && !slice_eq(share, SLICE("1"))) {
         output_error("analyze",
                      "the counts are estimates from a sample of %.3g%% of the persons; --exact "
@@ -56,7 +77,7 @@ static bool print_analysis(const char *operation, struct slice body)
 
         output_error("analyze", "%.*s", (int)hint.len, hint.ptr);
     }
-    warn_if_sampled(body);
+    warn_if_partial(body);
     return ok;
 }
 
@@ -75,6 +96,22 @@ static bool print_retention(struct slice body)
     return print_analysis("get-retention", body);
 }
 
+static bool has_number(struct slice object, const char *name)
+{
+    struct slice value;
+
+    return json_member(object, slice_cstr(name), &value) && json_type_of(value) == JSON_NUMBER;
+}
+
+static void print_rates(struct slice period)
+{
+    if (has_number(period, "bounce_rate")) {
+        output_printf("; %.0f%% bounce rate, %.0f seconds a session",
+                      100 * strtod(api_text(period, "bounce_rate").ptr, NULL),
+                      strtod(api_text(period, "session_seconds").ptr, NULL));
+    }
+}
+
 static bool print_traffic(struct slice body)
 {
     bool ok = true;
@@ -86,13 +123,18 @@ static bool print_traffic(struct slice body)
         if (f->type == FIELD_OBJECT) {
             api_print(value, has_text(value, "until") ? "{from} until {until}" : "{from} to {to}");
             api_print(value, ": {visitors} visitors, {views} views, {sessions} sessions; "
-                             "{events} events of {persons} persons\n");
+                             "{events} events of {persons} persons");
+            print_rates(value);
+            if (f == operation_find("get-traffic")->output && has_number(body, "live_visitors")) {
+                api_print(body, "; {live_visitors} visitors in the last five minutes");
+            }
+            output_put(SLICE("\n"));
         } else if (!slice_eq(value, SLICE("[]"))) {
             output_put(SLICE("\n"));
             ok = print_list(f->members, value, f->name);
         }
     }
-    warn_if_sampled(body);
+    warn_if_partial(body);
     return ok;
 }
 

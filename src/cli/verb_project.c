@@ -39,6 +39,10 @@ static void print_capture_settings(struct slice project, int width)
     if (api_text(project, "enrich").len > 0) {
         output_printf("%-*s on\n", width, "enrich");
     }
+    if (api_text(project, "exclude").len > 0) {
+        output_printf("%-*s ", width, "exclude");
+        api_print(project, "{exclude}\n");
+    }
 }
 
 /* A line of it, where there is one. */

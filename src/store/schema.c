@@ -16,6 +16,7 @@
 #include "store/projects/cookieless.h"
 #include "store/projects/enrichment.h"
 #include "store/projects/event_retention.h"
+#include "store/projects/exclusions.h"
 #include "store/projects/project_limits.h"
 #include "store/projects/saved_queries.h"
 #include "store/queue/event_row.h"
@@ -136,7 +137,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   SCHEMA_PROJECT_LIMITS SCHEMA_EVENT_RETENTION,
                                                   SCHEMA_SAVED_QUERIES,
                                                   SCHEMA_USER_ERASURES,
-                                                  SCHEMA_SUPPRESSIONS};
+                                                  SCHEMA_SUPPRESSIONS,
+                                                  SCHEMA_EXCLUSIONS};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

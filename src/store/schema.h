@@ -37,7 +37,7 @@
 
 #include "store/store.h"
 
-#define SCHEMA_VERSION        22
+#define SCHEMA_VERSION        23
 #define SCHEMA_EVENT_ROWS     12         /* the version that added checksums and compression */
 #define SCHEMA_APPLICATION_ID 0x544c4c59 /* "TLLY" */
 

@@ -6,23 +6,28 @@
 
 #include <stdio.h>
 
+#include "base/ensure.h"
 #include "events/clickhouse/statement.h"
+#include "events/query_table/session_table.h"
 #include "events/schema/derived.h"
-#include "events/schema/sql.h"
 
 SQL_FILE(analyses_sql, "src/api/operations/analyses.sql");
 
 #define STEPS_MAX               10
 #define TREND_INTERVALS_MAX     1000
 #define RETENTION_INTERVALS_MAX 100
+#define VALUES_MAX              24 /* of a statement */
+
+enum cohort { COHORT_FIRST_IN_PERIOD, COHORT_FIRST_EVER };
+static const char *const cohorts[] = {"first_in_period", "first_ever", NULL};
 
 enum source { SOURCE_EVENTS, SOURCE_EVENTS_OF_PARTS, SOURCE_PARTS };
 
 struct writer {
     struct call *call;
     enum source source;
-    bool needs_events, needs_each_event, needs_paths; /* what the properties so far need */
-    struct buf value, conditions;
+    bool needs_events, needs_each_event, needs_paths, needs_pages; /* for the properties so far */
+    struct buf value, profile_value, conditions;
     struct buf matches; /* the events of a part that have one of the names */
 };
 
@@ -33,6 +38,7 @@ static const struct {
     {"$current_url", "{{$current_url or context}}", NULL},
     {"$referrer", "{{$referrer or context}}", NULL},
     {"$pathname", "{{$pathname or context}}", "pathname"},
+    {"$page", "page", "page"},
     {"$host", "{{$host}}", "host"},
     {"$referring_domain", "{{$referring_domain or context}}", "referring_domain"},
     {"$browser", "{{$browser}}", "browser"},
@@ -43,24 +49,28 @@ static const struct {
     {"utm_medium", "{{utm_medium or context}}", "utm_medium"},
     {"utm_campaign", "{{utm_campaign or context}}", "utm_campaign"}};
 
-static void put_property(struct writer *w, struct buf *sql, struct slice key)
+/* Those with a column are the ones that the traffic report shows to every viewer. */
+static int put_property(struct writer *w, struct buf *sql, struct slice key, struct err *e)
 {
     size_t i = 0, count = sizeof usual_properties / sizeof *usual_properties;
 
     while (i < count && !slice_eq(key, slice_cstr(usual_properties[i].key))) {
         i++;
     }
-    w->needs_events |= i == count || usual_properties[i].column == NULL;
+    bool has_column = i < count && usual_properties[i].column != NULL;
+    w->needs_events |= !has_column;
     w->needs_paths |= slice_eq(key, SLICE("$pathname"));
+    w->needs_pages |= slice_eq(key, SLICE("$page"));
     if (i == count) {
-        buf_put_cstr(sql, "JSONExtractString(properties, ");
-        sql_put_string(sql, key);
-        buf_put_char(sql, ')');
+        filter_put_property(sql, "properties", key);
     } else if (w->source == SOURCE_EVENTS) {
         sql_expand(sql, usual_properties[i].on_events, &derived_from_json);
     } else {
         buf_put_cstr(sql, usual_properties[i].column);
     }
+    return has_column ? 0
+                      : analysis_refuse_viewer(
+                            w->call, "a property that the traffic report does not list", e);
 }
 
 /* Names are those of the catalog, and PostHog's names of views also match Segment's calls. Without
@@ -106,51 +116,79 @@ static struct slice optional_text(const struct call *call, const char *name)
 static int put_filters(struct writer *w, struct slice filters, struct err *e)
 {
     struct json_iter members = json_iter_object(filters.len != 0 ? filters : SLICE("{}"));
+    int r = 0;
 
-    for (struct slice name, value; json_next_member(&members, &name, &value);) {
+    for (struct slice name, test; r == 0 && json_next_member(&members, &name, &test);) {
         struct buf property = {0};
 
-        if (analysis_read_filter(w->call, &name, &value, e) != 0) {
-            return e->code;
-        }
-        put_property(w, &property, name);
+        r = filter_read_name(w->call, &name, e);
+        r = r != 0 ? r : put_property(w, &property, name, e);
+        buf_put_char(&property, '\0');
         buf_put_cstr(&w->conditions, w->source == SOURCE_PARTS ? " * " : " AND ");
-        analysis_put_equals(&w->conditions, buf_slice(&property), value);
         w->conditions.failed |= property.failed;
+        struct filter f = {.subject = property.failed ? "" : property.ptr};
+        r = r != 0 ? r : filter_put(w->call, &w->conditions, &f, test, e);
         buf_free(&property);
     }
-    return 0;
+    return r;
 }
 
-/* `names` are those that w->conditions defines, and a row is needed if `any` holds. */
-static int write_statement(struct writer *w, const char *report, const char *names, const char *any,
-                           const struct sql_value more[3], struct err *e)
+/* `more` has the report, its `extra`, the names that w->conditions defines, and the condition that
+ * a row is needed. */
+static int write_statement(struct writer *w, const struct sql_value *more, struct err *e)
 {
     static const char *const sources[] = {"{{matched events}}", "{{matched events of parts}}",
                                           "{{matched parts}}"};
     struct query_report *out = &((struct analysis *)w->call->state)->report;
+    bool by_profile = w->profile_value.len != 0;
+    struct sql_value values[VALUES_MAX] = {
+        {"source", .sql = sources[w->source]},
+        {"value", .text = &w->value},
+        {"profile value", .text = &w->profile_value},
+        {"conditions", .text = &w->conditions},
+        {"broken down", .sql = analysis_breakdown(w->call) != NULL ? "1" : "0"},
+        {"joined value", .sql = by_profile ? "profile_value" : "own_value"},
+        {"join persons and values",
+         .sql = by_profile ? "{{join profile values}}" : "{{join persons}}"},
+        {"with the place", .sql = w->needs_pages || out->narrowed ? "WITH {{place}}" : ""},
+        {"and the place is kept",
+         .sql = out->narrowed ? "\n      AND {{host is kept}} AND {{path is kept}}" : ""},
+        {"and paths", .sql = w->needs_paths ? ", pathnames AS pathname" : ""},
+        {"and pages", .sql = w->needs_pages ? ", pages AS page" : ""}};
 
-    return analysis_write(
-        w->call, analyses_sql, "{{source}}\n{{report}}",
-        SQL_VALUES({"source", .sql = sources[w->source]}, {"report", .sql = report},
-                   {"value", .text = &w->value}, {"conditions", .text = &w->conditions},
-                   {"condition names", .sql = names}, {"any condition", .sql = any},
-                   {"broken down", .sql = call_input(w->call, "breakdown")->given ? "1" : "0"},
-                   {"and paths", .sql = w->needs_paths ? ", pathnames AS pathname" : ""}, more[0],
-                   more[1], more[2]),
-        w->source == SOURCE_EVENTS ? &out->on_events : &out->on_parts, e);
+    for (size_t i = 0; more->name != NULL; i++) {
+        ensure(i + 1 < VALUES_MAX);
+        if (values[i].name == NULL) {
+            values[i] = *more++;
+        }
+    }
+    return analysis_write(w->call, analyses_sql, "{{source}}\n{{report}}", values,
+                          w->source == SOURCE_EVENTS ? &out->on_events : &out->on_parts, e);
 }
 
 static int write_trend(struct writer *w, struct err *e)
 {
-    bool many = call_input(w->call, "breakdown")->given && w->source != SOURCE_PARTS;
+    const struct input *sum = call_input(w->call, "sum");
+    bool many = w->profile_value.len != 0 ||
+                (call_input(w->call, "breakdown")->given && w->source != SOURCE_PARTS);
+    struct buf summed = {0};
 
+    if (sum->given) {
+        w->needs_events = true;
+        filter_put_property(&summed, "properties", sum->text);
+    }
     put_event(w, optional_text(w->call, "event"));
     int r = put_filters(w, call_input(w->call, "filters")->text, e);
     buf_put_cstr(&w->conditions, " AS hits");
-    const struct sql_value more[3] = {
-        {"counts", .sql = many ? "{{counts of the top values}}" : "{{counts of all values}}"}};
-    return r != 0 ? r : write_statement(w, "{{trend}}", "hits", "hits > 0", more, e);
+    const struct sql_value *more = SQL_VALUES(
+        {"report", .sql = "{{trend}}"}, {"condition names", .sql = "hits"},
+        {"any condition", .sql = "hits > 0"},
+        {"extra", .sql = sum->given ? "{{number}}" : "CAST(NULL, 'Nullable(Float64)')"},
+        {"summed", .text = &summed}, {"adds up", .sql = sum->given ? "1" : "0"},
+        {"counts", .sql = many ? "{{counts of the top values}}" : "{{counts of all values}}"});
+    r = r != 0 ? r : write_statement(w, more, e);
+    buf_free(&summed);
+    return r;
 }
 
 static int write_funnel(struct writer *w, struct err *e)
@@ -182,9 +220,13 @@ static int write_funnel(struct writer *w, struct err *e)
     buf_put_cstr(&w->conditions, ")) AS steps");
     (void)snprintf(window, sizeof window, "%lld",
                    (long long)call_input(w->call, "window_seconds")->number);
-    const struct sql_value more[3] = {
-        {"step names", .text = &names}, {"step tests", .text = &tests}, {"window", .sql = window}};
-    r = r != 0 ? r : write_statement(w, "{{funnel}}", "steps", "steps > 0", more, e);
+    bool lists = call_input(w->call, "list_dropped")->number != 0;
+    const struct sql_value *more = SQL_VALUES(
+        {"report", .sql = "{{funnel}}"}, {"condition names", .sql = "steps"},
+        {"any condition", .sql = "steps > 0"}, {"extra", .sql = lists ? "distinct_id" : "''"},
+        {"last ID", .sql = lists ? "argMax(extra, micros)" : "''"}, {"step names", .text = &names},
+        {"step tests", .text = &tests}, {"window", .sql = window});
+    r = r != 0 ? r : write_statement(w, more, e);
     buf_free(&names);
     buf_free(&tests);
     return r;
@@ -192,20 +234,26 @@ static int write_funnel(struct writer *w, struct err *e)
 
 static int write_retention(struct writer *w, struct err *e)
 {
-    bool broken_down = call_input(w->call, "breakdown")->given;
+    struct query_report *report = &((struct analysis *)w->call->state)->report;
+    bool broken_down = analysis_breakdown(w->call) != NULL;
+    bool ever = call_input(w->call, "cohort")->number == COHORT_FIRST_EVER;
     struct slice first = optional_text(w->call, "event");
     struct slice again = optional_text(w->call, "return_event");
 
-    w->needs_each_event |= broken_down;
+    report->since_s = ever ? SESSION_TIME_MIN : report->since_s;
+    w->needs_each_event |= call_input(w->call, "breakdown")->given;
     put_event(w, first);
     int r = put_filters(w, call_input(w->call, "filters")->text, e);
     buf_put_cstr(&w->conditions, " AS started,\n      ");
     put_event(w, again.ptr != NULL ? again : first);
     buf_put_cstr(&w->conditions, " AS came_back");
-    const struct sql_value more[3] = {{broken_down ? NULL : "first value", .sql = "''"}};
-    return r != 0 ? r
-                  : write_statement(w, "{{retention}}", "started, came_back",
-                                    "started > 0 OR came_back > 0", more, e);
+    const struct sql_value *more =
+        SQL_VALUES({"report", .sql = "{{retention}}"}, {"extra", .sql = "''"},
+                   {"condition names", .sql = "started, came_back"},
+                   {"any condition", .sql = "started > 0 OR came_back > 0"},
+                   {"earliest", .sql = ever ? "'1900-01-02'" : "since"},
+                   {broken_down ? NULL : "first value", .sql = "''"});
+    return r != 0 ? r : write_statement(w, more, e);
 }
 
 typedef int write_fn(struct writer *w, struct err *e);
@@ -213,20 +261,29 @@ typedef int write_fn(struct writer *w, struct err *e);
 static int write_for_source(struct writer *w, write_fn *writer, struct err *e)
 {
     const struct input *breakdown = call_input(w->call, "breakdown");
+    const struct input *by_profile = call_input(w->call, "person_breakdown");
     struct query_report *report = &((struct analysis *)w->call->state)->report;
+    int r = 0;
 
+    if (breakdown->given && by_profile->given) {
+        return err_set(e, ERR_INVALID_REQUEST, "give either breakdown or person_breakdown");
+    }
     if (breakdown->given) {
-        put_property(w, &w->value, breakdown->text);
+        r = put_property(w, &w->value, breakdown->text, e);
     } else {
         buf_put_cstr(&w->value, "''");
     }
-    int r = writer(w, e);
+    if (by_profile->given) {
+        filter_put_property(&w->profile_value, "profile", by_profile->text);
+    }
+    r = r != 0 ? r : writer(w, e);
     if (r == 0 && w->source == SOURCE_EVENTS && !w->matches.failed) {
         const char *copy = arena_copy(w->call->arena, buf_slice(&w->matches));
 
         report->matches = slice_of(copy, copy != NULL ? w->matches.len : 0);
     }
     buf_free(&w->value);
+    buf_free(&w->profile_value);
     buf_free(&w->conditions);
     buf_free(&w->matches);
     return r;
@@ -240,7 +297,9 @@ static int query_with(struct call *call, write_fn *writer, int64_t intervals_max
 
     r = r != 0 ? r : write_for_source(&w, writer, e);
     if (r == 0 && !w.needs_events) {
-        w.source = w.needs_each_event || w.needs_paths ? SOURCE_EVENTS_OF_PARTS : SOURCE_PARTS;
+        bool each_event = w.needs_each_event || w.needs_paths || w.needs_pages;
+
+        w.source = each_event ? SOURCE_EVENTS_OF_PARTS : SOURCE_PARTS;
         r = write_for_source(&w, writer, e);
         report->columns = report->on_parts;
     }
@@ -272,112 +331,22 @@ static int query_retention(struct call *call, struct err *e)
     return query_with(call, write_retention, RETENTION_INTERVALS_MAX, e);
 }
 
-static bool is_null(struct slice row, const char *column)
-{
-    struct slice value;
-
-    return json_member(row, slice_cstr(column), &value) && json_type_of(value) == JSON_NULL;
-}
-
-/* The members take the columns in order, without the `skipped` ones after the first. */
-static void put_row(struct call *call, const struct field *member, struct slice row, int skipped)
-{
-    struct json_iter columns = json_iter_object(row);
-    bool broken_down = call_input(call, "breakdown")->given;
-    struct slice name, value;
-
-    jw_object(call->out, NULL);
-    for (int i = 0; member->name != NULL && json_next_member(&columns, &name, &value); i++) {
-        if (i == 0 || i > skipped) {
-            jw_raw(call->out, member->name,
-                   member->nullable && !broken_down ? SLICE("null") : value);
-            member++;
-        }
-    }
-    jw_end_object(call->out);
-}
-
-/* True if the column holds a count above zero, or an array with one. */
-static bool counts_anyone(struct slice row, const char *column)
-{
-    struct slice value = {0};
-
-    (void)json_member(row, slice_cstr(column), &value);
-    for (size_t i = 0; i < value.len; i++) {
-        if (value.ptr[i] >= '1' && value.ptr[i] <= '9') {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* A misspelled name is not an error, and looks the same as no activity. */
-static void put_hint(struct call *call)
-{
-    struct json_iter rows = analysis_rows(call);
-    bool funnel = call->op->prepare == query_funnel;
-    bool returned = call->op->prepare != query_retention;
-    int64_t steps = funnel ? call_input(call, "steps")->number : 1, reached = 0, n = 0;
-    char cause[40] = "no matching events", hint[160];
-
-    for (struct slice row; json_next_element(&rows, &row); n++) {
-        reached += n % steps == reached &&
-                   (counts_anyone(row, "person_count") || counts_anyone(row, "event_count"));
-        returned = returned || counts_anyone(row, "returned");
-    }
-    if (reached == steps && returned) {
-        jw_raw(call->out, "hint", SLICE("null"));
-        return;
-    }
-    if (reached != 0 && funnel) {
-        (void)snprintf(cause, sizeof cause, "nobody reached step %d", (int)reached + 1);
-    } else if (reached != 0) {
-        (void)snprintf(cause, sizeof cause, "nobody sent the return event");
-    }
-    (void)snprintf(hint, sizeof hint,
-                   "%s in this period; names must be exactly as the project's catalog lists them",
-                   cause);
-    jw_cstr(call->out, "hint", hint);
-}
-
-/* The first list of the output takes the rows, and a second one takes the totals. */
-static int send_rows(struct call *call, struct err *e)
-{
-    struct slice count = SLICE("0");
-
-    (void)e;
-    for (const struct field *list = call->op->output; list->type == FIELD_OBJECTS; list++) {
-        struct json_iter rows = analysis_rows(call);
-
-        jw_array(call->out, list->name);
-        for (struct slice row; json_next_element(&rows, &row);) {
-            if (list == call->op->output && !is_null(row, "start")) {
-                put_row(call, list->members, row, 0);
-            } else if (list != call->op->output && !is_null(row, "total_events")) {
-                put_row(call, list->members, row, 4);
-            }
-            (void)json_member(row, SLICE("value_count"), &count);
-        }
-        jw_end_array(call->out);
-    }
-    jw_raw(call->out, "breakdown_values", count);
-    put_hint(call);
-    analysis_put_statement(call);
-    return 0;
-}
-
 // clang-format off
 #define NAME_FIELD(name, help) FIELD(TEXT, name, help, .max = ANALYSIS_TEXT_BYTES, .optional = true)
 #define SELECTION_FIELDS(event)                                                                    \
-    FIELD(OBJECT, "filters", "Properties that " event " must have, as text: {\"plan\":\"pro\"}",   \
-          .optional = true),                                                                       \
+    FIELD(OBJECT, "filters", "Properties that " event " must have: {\"plan\":\"pro\"}. "           \
+          FILTER_FORMS ". $page is the page of the traffic report", .optional = true),             \
     NAME_FIELD("breakdown", "A property of " event " by which to split the result"),               \
-    TOP_FIELD("Maximum number of breakdown values"), PERIOD_FIELDS, EXACT_FIELD
+    TOP_FIELD("Maximum number of breakdown values"), PERIOD_FIELDS, EXACT_FIELD,                   \
+    PERSON_FILTERS_FIELD, NAME_FIELD("person_breakdown", "Like breakdown, for a profile value")
 #define VALUE_FIELD \
     FIELD(TEXT, "value", "The breakdown property as text; empty if it is not set", .nullable = true)
 #define START_FIELD FIELD(TEXT, "start", "The interval's first day, or for an hour its local time")
-#define COUNT_FIELDS \
-    FIELD(INT, "events", "The number of events"), FIELD(INT, "persons", "The persons who sent them")
+#define COUNT_FIELDS                                                                               \
+    FIELD(INT, "events", "The number of events"),                                                  \
+    FIELD(INT, "persons", "The persons who sent them"),                                            \
+    FIELD(NUMBER, "sum", "Of the property named in sum", .nullable = true),                        \
+    FIELD(NUMBER, "mean", "Over the events in which it is a number", .nullable = true)
 #define CLOSING_FIELDS                                                                             \
     FIELD(INT, "breakdown_values", "How many values there are, including those beyond the limit"), \
     FIELD(TEXT, "hint", "Set if an event counts nobody, as after a typo", .nullable = true),       \
@@ -391,23 +360,29 @@ static const struct field step[] = {
     FIELD(TEXT, "event", "Its event name"),
     FIELD(INT, "persons", "The persons who reached it"),
     FIELD(NUMBER, "percent", "Their share of the first step"),
+    FIELD(INT, "dropped", "The persons who reached the step before, but not this one"),
+    FIELD(NUMBER, "median_seconds", "The median time since the step before", .nullable = true),
+    FIELD(TEXTS, "dropped_ids", "With list_dropped, the distinct IDs of up to limit of those"),
     {0}};
 static const struct field cohort[] = {
     VALUE_FIELD, START_FIELD,
     FIELD(INT, "persons", "The persons who first sent the event in this interval"),
     FIELD(INTS, "returned", "How many of them sent return_event 0, 1, 2... intervals later"),
+    FIELD(INT, "ended", "How many of those intervals have ended; the next one is running"),
     {0}};
 
 #define ANALYSIS(name, query)                                                                      \
     .id = "get-" name, .method = HTTP_POST, .path = PROJECT_PATH "/" name, .status = 200,          \
-    .command = "analyze " name, .access = ACCESS_PROJECT, .scopes = SCOPE_QUERY_READ,              \
+    .command = "analyze " name, .access = ACCESS_PROJECT,                                          \
+    .scopes = SCOPE_QUERY_READ | SCOPE_REPORTS_READ,                                               \
     .effect = EFFECT_READ, .state_size = sizeof(struct analysis), .prepare = (query),              \
-    .reply = send_rows
+    .reply = analysis_send_rows
 
 const struct operation analyses_operations[] = {
     {ANALYSIS("trend", query_trend), .summary = "Count events and persons over time",
      .input = FIELDS(NAME_FIELD("event", "An event name; the default is all events"),
-                     INTERVAL_FIELD, SELECTION_FIELDS("the event")),
+                     INTERVAL_FIELD, SELECTION_FIELDS("the event"),
+                     NAME_FIELD("sum", "A numeric property to add up and average, such as revenue")),
      .output = FIELDS(FIELD(OBJECTS, "points", "Every interval of each value", .members = point),
                       FIELD(OBJECTS, "totals", "The whole period, most persons first",
                             .members = total),
@@ -418,13 +393,16 @@ const struct operation analyses_operations[] = {
                            .max = STEPS_MAX, .optional = true),
                      FIELD(INT, "window_seconds", "The time allowed for all steps",
                            .min = 1, .max = 366 * 86400, .fallback = "1209600"),
-                     SELECTION_FIELDS("the first step")),
+                     SELECTION_FIELDS("the first step"),
+                     FIELD(BOOL, "list_dropped", "Name persons who dropped out", .optional = true)),
      .output = FIELDS(FIELD(OBJECTS, "steps", "Every step of each value", .members = step),
                       CLOSING_FIELDS)},
     {ANALYSIS("retention", query_retention), .summary = "Count the persons who come back",
      .input = FIELDS(NAME_FIELD("event", "The event that starts a cohort; the default is any"),
                      NAME_FIELD("return_event", "The event of a return; the default is the same"),
-                     INTERVAL_FIELD, SELECTION_FIELDS("the starting event")),
+                     INTERVAL_FIELD, SELECTION_FIELDS("the starting event"),
+                     FIELD(TEXT, "cohort", "first_ever leaves out those who started before the "
+                           "period", .choices = cohorts, .fallback = "first_in_period")),
      .output = FIELDS(FIELD(OBJECTS, "cohorts", "Those with any persons, for each value",
                             .members = cohort),
                       CLOSING_FIELDS)},

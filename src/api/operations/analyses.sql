@@ -3,35 +3,47 @@
 
 -- ---- The three sources ----
 
+-- `extra` is the number that a trend adds up, or the ID that a funnel lists.
 -- name: matched events
 matched AS (
-  SELECT {{actor}} AS actor, actor AS person, by_person, time, micros, value, {{condition names}}
+  SELECT {{actor}} AS actor, actor AS person, by_person, time, micros, {{joined value}} AS value, extra,
+    {{condition names}}
   FROM (
+    {{with the place}}
     SELECT cityHash64(distinct_id) AS sender, {{by a person}} AS by_person, timestamp AS time,
-      toUnixTimestamp64Micro(timestamp) AS micros, {{value}} AS value,
+      toUnixTimestamp64Micro(timestamp) AS micros, {{value}} AS own_value, {{extra}} AS extra,
       {{conditions}}
     FROM events
-    WHERE timestamp >= since AND timestamp < until AND ({{any condition}})) AS e
-  {{join persons}}
+    WHERE timestamp >= toDateTime64({{earliest}}, 6) AND timestamp < until AND ({{any condition}}){{and the place is kept}}) AS e
+  {{join persons and values}}
   WHERE {{in the sample}}),
 
 -- A condition is then the number of the part's events that meet it.
 -- name: matched parts
-matched AS (
+{{kept parts}}matched AS (
+  WITH {{value}} AS own_value
   SELECT {{actor}} AS actor, actor AS person, by_person, began AS time, toUnixTimestamp64Micro(began) AS micros,
-    {{value}} AS value,
+    {{joined value}} AS value, {{extra}} AS extra,
     {{conditions}}
-  FROM parts {{join persons}}
+  FROM parts {{join persons and values}}
   WHERE {{in the period}} AND ({{any condition}})),
 
 -- name: matched events of parts
-matched AS (
+{{kept parts}}matched AS (
+  WITH {{value}} AS own_value
   SELECT {{actor}} AS actor, actor AS person, by_person, began AS time, toUnixTimestamp64Micro(began) + delay AS micros,
-    {{value}} AS value,
+    {{joined value}} AS value, {{extra}} AS extra,
     {{conditions}}
-  FROM parts {{join persons}}
-  ARRAY JOIN names AS name, offsets AS delay{{and paths}}
+  FROM parts {{join persons and values}}
+  ARRAY JOIN names AS name, offsets AS delay{{and paths}}{{and pages}}
   WHERE {{in the period}} AND ({{any condition}})),
+
+-- name: join profile values
+LEFT ANY JOIN (
+    SELECT sender, linked, profile_value FROM links
+    LEFT ANY JOIN (
+      SELECT cityHash64(person_id) AS linked, {{profile value}} AS profile_value
+      FROM (SELECT person_id, properties AS profile FROM persons)) AS profiles USING (linked)) AS valued USING (sender)
 
 -- ---- Trend ----
 
@@ -41,41 +53,49 @@ matched AS (
 counted AS (
   {{counts}}
   UNION ALL
-  SELECT '', 0, 0, 0, 1 WHERE NOT {{broken down}}),
+  SELECT '', 0, 0, 0, NULL, 0, 1 WHERE NOT {{broken down}}),
 interval_of(until - 1, first_day) + 2 AS size,
 chosen AS (
   SELECT value AS item, sumMap(map(toUInt32(k), n)) AS event_counts, sumMap(map(toUInt32(k), u)) AS person_counts,
+    sumMap(map(toUInt32(k), ifNull(added, 0.))) AS sums, sumMap(map(toUInt32(k), numbers)) AS number_counts,
     greatest(max(known_values), count() OVER ()) AS value_count
   FROM counted
   GROUP BY value
   ORDER BY person_counts[0] DESC, value
   LIMIT wanted)
 SELECT label(item) AS value, if(k = 0, NULL, start_of(k - 1, first_day)) AS start,
-  n * share AS event_count, u * share AS person_count, value_count,
-  if(k = 1, all_n * share, NULL) AS total_events, if(k = 1, all_u * share, NULL) AS total_persons
+  n * share AS event_count, u * share AS person_count,
+  if({{adds up}}, round(added * share, 6), NULL) AS sum_value, round(added / nullIf(numbers, 0), 6) AS mean_value,
+  value_count,
+  if(k = 1, all_n * share, NULL) AS total_events, if(k = 1, all_u * share, NULL) AS total_persons,
+  if(k = 1 AND {{adds up}}, round(all_added * share, 6), NULL) AS total_sum,
+  if(k = 1, round(all_added / nullIf(all_numbers, 0), 6), NULL) AS total_mean
 FROM (
-  SELECT item, value_count, event_counts[0] AS all_n, person_counts[0] AS all_u,
-    filled(event_counts, size) AS ns, filled(person_counts, size) AS us
+  SELECT item, value_count, event_counts[0] AS all_n, person_counts[0] AS all_u, sums[0] AS all_added,
+    number_counts[0] AS all_numbers, filled(event_counts, size) AS ns, filled(person_counts, size) AS us,
+    filled(sums, size) AS added_each, filled(number_counts, size) AS numbers_each
   FROM chosen)
-ARRAY JOIN range(size) AS k, ns AS n, us AS u
+ARRAY JOIN range(size) AS k, ns AS n, us AS u, added_each AS added, numbers_each AS numbers
 WHERE k > 0 OR wanted * size <= 100000
 ORDER BY all_u DESC, item, k
 
 -- name: counts of all values
 SELECT value, interval_of(time, first_day) + 1 AS k, sum(hits) AS n, uniqExactIf(person, by_person) AS u,
-  0 AS known_values
+  sum(extra) AS added, count(extra) AS numbers, 0 AS known_values
 FROM matched
 GROUP BY value, k WITH ROLLUP
 HAVING grouping(value) = 0
 
 -- For a property that may have very many values: only the top ones get a series.
 -- name: counts of the top values
-SELECT value, cell.1 AS k, sum(cell.2) AS n, if(k = 0, any(total), sum(cell.3)) AS u, any(all_values) AS known_values
+SELECT value, cell.1 AS k, sum(cell.2) AS n, if(k = 0, any(total), sum(cell.3)) AS u,
+  sum(cell.4) AS added, sum(cell.5) AS numbers, any(all_values) AS known_values
 FROM (
-  SELECT value, uniqExactIf(person, by_person) AS total, groupArray((slot, sent, by_person)) AS cells,
+  SELECT value, uniqExactIf(person, by_person) AS total, groupArray((slot, sent, by_person, own_sum, own_numbers)) AS cells,
     count() OVER () AS all_values
   FROM (
-    SELECT value, person, by_person, interval_of(time, first_day) + 1 AS slot, sum(hits) AS sent
+    SELECT value, person, by_person, interval_of(time, first_day) + 1 AS slot, sum(hits) AS sent,
+      sum(extra) AS own_sum, count(extra) AS own_numbers
     FROM matched
     GROUP BY value, person, by_person, slot)
   GROUP BY value
@@ -84,6 +104,10 @@ FROM (
 ARRAY JOIN cells AS cell
 GROUP BY GROUPING SETS ((value), (value, k))
 
+-- A number, or a text that is one. Infinity and NaN are not.
+-- name: number
+ifNotFinite(toFloat64OrNull({{summed}}), NULL)
+
 -- ---- Funnel ----
 
 -- `steps` has a bit for each step that an event matches, and the event becomes a row for each. The low byte
@@ -91,31 +115,55 @@ GROUP BY GROUPING SETS ((value), (value, k))
 -- steps, and orders simultaneous events by their first step.
 -- name: funnel
 [{{step names}}] AS step_names,
+{{window}} * 256000000 + 200 AS span,
+tick -> 15 - bitAnd(tick, 15) AS step_of,
 reached AS (
-  SELECT argMinIf(value, micros, s = 0) AS first_value,
-    windowFunnel({{window}} * 256000000 + 200)(toUInt64(micros * 256 + lowest * 16 + 15 - s), {{step tests}})
-      AS level
+  SELECT argMinIf(value, micros, s = 0) AS first_value, {{last ID}} AS id,
+    windowFunnel({{window}} * 256000000 + 200)(tick, {{step tests}}) AS level,
+    groupArray(tick) AS all_ticks
   FROM (
-    SELECT person, micros, value, bitPositionsToArray(steps) AS matches, matches[1] AS lowest
-    FROM matched
-    WHERE by_person)
-  ARRAY JOIN matches AS s
+    SELECT person, micros, value, extra, s, toUInt64(micros * 256 + matches[1] * 16 + 15 - s) AS tick
+    FROM (SELECT person, micros, value, extra, bitPositionsToArray(steps) AS matches FROM matched WHERE by_person)
+    ARRAY JOIN matches AS s)
   GROUP BY person
   HAVING level > 0
   UNION ALL
-  SELECT '', 0 WHERE NOT {{broken down}}),
+  SELECT '', '', 0, [] WHERE NOT {{broken down}}),
+levels AS (
+  SELECT first_value AS item, level, count() AS people, arraySlice(arraySort(groupArrayIf(id, id != '')), 1, wanted) AS ids,
+    quantileExactInclusiveForEachState(0.5)(arrayPopFront(arrayDifference({{step times}}))) AS gaps
+  FROM (SELECT first_value, id, level, arraySort(if(level > 1, all_ticks, [])) AS ticks FROM reached)
+  GROUP BY item, level),
 chosen AS (
-  SELECT first_value AS item, sumForEach(arrayMap(n -> (level >= n) * people, arrayEnumerate(step_names))) AS counts,
+  SELECT item, sumForEach(arrayMap(n -> (level >= n) * people, arrayEnumerate(step_names))) AS counts,
+    quantileExactInclusiveForEachMerge(0.5)(gaps) AS medians,
+    mapFromArrays(groupArray(level + 1), groupArray(ids)) AS dropped_by_step,
     count() OVER () AS value_count
-  FROM (SELECT first_value, level, count() AS people FROM reached GROUP BY first_value, level)
+  FROM levels
   GROUP BY item
   ORDER BY counts[1] DESC, item
   LIMIT wanted)
 SELECT label(item) AS value, step, step_names[step] AS name, counts[step] * share AS person_count,
-  round(100 * counts[step] / greatest(counts[1], 1), 1) AS percent, value_count
+  round(100 * counts[step] / greatest(counts[1], 1), 1) AS percent,
+  if(step = 1, 0, counts[step - 1] - counts[step]) * share AS dropped,
+  if(step > 1 AND counts[step] > 0, round(medians[step - 1] / 1000000, 3), NULL) AS median_seconds,
+  dropped_by_step[step] AS dropped_ids, value_count
 FROM chosen
 ARRAY JOIN arrayEnumerate(counts) AS step
 ORDER BY counts[1] DESC, item, step
+
+-- The microseconds of each step, in the attempt that first took the person furthest.
+-- name: step times
+arrayMap(tick -> toInt64(intDiv(tick, 256)), arrayFold(
+      (taken, s) -> arrayPushBack(taken, arrayFirst(tick -> tick > taken[-1] AND step_of(tick) = s, ticks)),
+      range(1, level), [{{start of the attempt}}]))
+
+-- For each tick, `starts` has the latest start from which the step before `s` was reached by then.
+-- name: start of the attempt
+arrayFirst(start -> start > 0, arrayFold(
+        (starts, s) -> arrayMap((tick, start) -> if(step_of(tick) = s AND start + span >= tick, start, 0),
+          ticks, arrayFill(start -> start > 0, starts)),
+        range(1, level), arrayMap(tick -> if(step_of(tick) = 0, tick, 0), ticks)))
 
 -- ---- Retention ----
 
@@ -124,9 +172,12 @@ ORDER BY counts[1] DESC, item, step
 people AS (
   SELECT {{first value}} AS first_value, minIf(i, started > 0) AS cohort,
     groupBitOrIf(bitShiftLeft(toUInt128(1), i), came_back > 0) AS returns
-  FROM (SELECT person, micros, value, started, came_back, interval_of(time, first_day) AS i FROM matched WHERE by_person)
+  FROM (
+    SELECT person, micros, value, started, came_back, time < since AS early, interval_of(time, first_day) AS i
+    FROM matched
+    WHERE by_person AND (started > 0 OR NOT early))
   GROUP BY person
-  HAVING max(started) > 0),
+  HAVING max(started) > 0 AND NOT max(early)),
 cohorts AS (
   SELECT first_value AS item, cohort, sum(alike) AS members,
     sumMap(mapFromArrays(bitPositionsToArray(returns) AS seen, arrayWithConstant(length(seen), alike))) AS counts,
@@ -139,6 +190,7 @@ ranked AS (
   FROM cohorts)
 SELECT label(item) AS value, start_of(cohort, first_day) AS start, members * share AS person_count,
   arrayMap(n -> n * share, arraySlice(filled(counts, interval_of(until - 1, first_day) + 1), cohort + 1)) AS returned,
+  if(now() >= until, length(returned), greatest(interval_of(greatest(now(), since), first_day) - cohort, 0)) AS ended,
   value_count
 FROM ranked
 WHERE place <= wanted

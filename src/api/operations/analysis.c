@@ -4,7 +4,6 @@
 #include <stdio.h>
 
 #include "base/timefmt.h"
-#include "events/clickhouse/statement.h"
 #include "events/schema/derived.h"
 #include "os/os.h"
 
@@ -13,9 +12,6 @@ SQL_FILE(analysis_sql, "src/api/operations/analysis.sql");
 #define DAY_S            86400
 #define DAY_MS           86400000
 #define LABEL_CHARACTERS "200"
-#define LABEL_DIGITS     8 /* as in analysis.sql */
-#define LABEL_BYTES_MIN  200
-#define ELLIPSIS         "\xe2\x80\xa6"
 
 const struct sql_scope analysis_scope = {analysis_sql, NULL, &derived_from_json};
 const char *const analysis_intervals[] = {"hour", "day", "week", "month", NULL};
@@ -123,12 +119,77 @@ static void put_period(struct call *call, int64_t days, bool with_intervals)
     buf_put_char(&call->scratch, '\n');
 }
 
+static int put_selection(struct call *call, struct err *e)
+{
+    struct analysis *a = call->state;
+    const struct input *tests = call_input(call, "person_filters");
+    const char *stored = call_project(call)->exclude;
+    struct slice rules = slice_cstr(stored != NULL ? stored : "{}");
+    struct buf excluded[EXCLUSION_COUNT] = {{0}}, profile = {0};
+    int r = 0;
+
+    if (filter_read_exclusions(call, rules, excluded, e) != 0) {
+        r = err_set(e, ERR_CONFLICT,
+                    "cannot read the project's exclusions; set them again with tallyman project "
+                    "set --exclude");
+    } else if (tests->given) {
+        r = filter_put_profile(call, &profile, FILTER_ALL, tests->text, e);
+    }
+    for (size_t i = 0; i < EXCLUSION_COUNT; i++) {
+        a->excludes[i] = excluded[i].len != 0;
+        if (a->excludes[i] && i == EXCLUDED_PERSONS) {
+            buf_printf(&profile, "%sNOT (%.*s)", profile.len != 0 ? " AND " : "",
+                       (int)excluded[i].len, excluded[i].ptr);
+        } else if (a->excludes[i]) {
+            buf_printf(&call->scratch, "text -> %.*s AS is_excluded_%s,\n", (int)excluded[i].len,
+                       excluded[i].ptr, i == EXCLUDED_HOSTS ? "host" : "path");
+        }
+        buf_free(&excluded[i]);
+    }
+    a->report.narrowed = a->excludes[EXCLUDED_HOSTS] || a->excludes[EXCLUDED_PATHS];
+    a->tests_profiles = profile.len != 0;
+    if (a->tests_profiles) {
+        buf_printf(&call->scratch, "profile -> %.*s AS is_kept_profile,\n", (int)profile.len,
+                   profile.ptr);
+    }
+    call->scratch.failed |= profile.failed;
+    buf_free(&profile);
+    return r;
+}
+
+int analysis_refuse_viewer(const struct call *call, const char *what, struct err *e)
+{
+    return caller_is_viewer(call->caller)
+               ? err_set(e, ERR_FORBIDDEN, "%s needs the scope query:read", what)
+               : 0;
+}
+
+static int check_rights(const struct call *call, struct err *e)
+{
+    static const char *const closed[] = {"person_filters", "person_breakdown", "list_dropped",
+                                         "sum", "exact"};
+
+    for (const struct field *f = call->op->input; f->name != NULL; f++) {
+        const struct input *input = call_input(call, f->name);
+        bool used = f->type == FIELD_BOOL ? input->number != 0
+                                          : input->given && !slice_eq(input->text, SLICE("{}"));
+
+        for (size_t i = 0; used && i < sizeof closed / sizeof *closed; i++) {
+            if (strcmp(f->name, closed[i]) == 0 && analysis_refuse_viewer(call, f->name, e) != 0) {
+                return e->code;
+            }
+        }
+    }
+    return 0;
+}
+
 int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, struct err *e)
 {
     struct analysis *a = call->state;
     int64_t last = 0, days = 0;
-    int r = count_days(call, &last, &days, e);
+    int r = check_rights(call, e);
 
+    r = r != 0 ? r : count_days(call, &last, &days, e);
     if (r != 0) {
         return r;
     }
@@ -150,42 +211,36 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
         .cost = 1,
         .exact = call_input(call, "exact")->number != 0};
     put_period(call, days, intervals_max != 0);
-    return keep(call, &a->period, e);
+    r = put_selection(call, e);
+    return r != 0 ? r : keep(call, &a->period, e);
+}
+
+void analysis_expand(const struct call *call, struct buf *out, const char *file, const char *sql,
+                     const struct sql_value *values)
+{
+    const struct analysis *a = call->state;
+    bool hosts = a->excludes[EXCLUDED_HOSTS], paths = a->excludes[EXCLUDED_PATHS];
+    const struct sql_scope selection = {
+        NULL,
+        SQL_VALUES(
+            {"kept parts", .sql = a->report.narrowed ? "parts AS ({{narrowed parts}}),\n" : ""},
+            {"narrowed parts",
+             .sql = paths ? "{{parts without paths}}" : "{{parts of kept hosts}}"},
+            {"host is kept", .sql = hosts ? "NOT is_excluded_host(site)" : "1"},
+            {"path is kept", .sql = paths ? "NOT is_excluded_path(page)" : "1"},
+            {"and the profile is kept",
+             .sql = a->tests_profiles ? " AND {{profile is kept}}" : ""}),
+        &analysis_scope};
+
+    sql_expand(out, sql, &(struct sql_scope){file, values, &selection});
 }
 
 int analysis_write(struct call *call, const char *file, const char *sql,
                    const struct sql_value *values, struct slice *out, struct err *e)
 {
-    const struct analysis *a = call->state;
-
-    buf_put_slice(&call->scratch, a->period);
-    sql_expand(&call->scratch, sql, &(struct sql_scope){file, values, &analysis_scope});
+    buf_put_slice(&call->scratch, ((const struct analysis *)call->state)->period);
+    analysis_expand(call, &call->scratch, file, sql, values);
     return keep(call, out, e);
-}
-
-void analysis_put_equals(struct buf *sql, struct slice subject, struct slice value)
-{
-    bool shortened = value.len > LABEL_BYTES_MIN &&
-                     slice_starts(slice_from(value, value.len - LABEL_DIGITS - strlen(ELLIPSIS)),
-                                  SLICE(ELLIPSIS));
-
-    buf_printf(sql, shortened ? "(label(%.*s) = " : "(%.*s = ", (int)subject.len, subject.ptr);
-    statement_put_string(sql, value);
-    if (shortened) {
-        buf_printf(sql, " OR %.*s = ", (int)subject.len, subject.ptr);
-        statement_put_string(sql, value);
-    }
-    buf_put_char(sql, ')');
-}
-
-int analysis_read_filter(struct call *call, struct slice *name, struct slice *value, struct err *e)
-{
-    if (json_type_of(*value) != JSON_STRING) {
-        return err_set(e, ERR_INVALID_REQUEST,
-                       "a filter's value must be a string, such as \"pro\", \"42\" or \"true\"");
-    }
-    int r = call_unescape(call, slice_of(name->ptr - 1, name->len + 2), name, e);
-    return r != 0 ? r : call_unescape(call, *value, value, e);
 }
 
 int analysis_run(struct call *call, struct err *e)
@@ -219,11 +274,20 @@ void analysis_put_statement(struct call *call)
     struct buf sql = {0};
     char share[32];
 
-    query_report_put(&sql, &a->report, NULL);
+    if (!caller_is_viewer(call->caller)) { /* it has the exclusions' profile values */
+        query_report_put(&sql, &a->report, NULL);
+    }
     call->out->failed |= sql.failed;
     jw_text(call->out, "sql", buf_slice(&sql));
     buf_free(&sql);
     analysis_put_delivery(call);
     (void)snprintf(share, sizeof share, "%.12g", 1.0 / a->report.share);
     jw_raw(call->out, "sample_share", slice_cstr(share));
+    jw_array(call->out, "exclusions");
+    for (size_t i = 0; i < EXCLUSION_COUNT; i++) {
+        if (a->excludes[i]) {
+            jw_cstr(call->out, NULL, exclusion_names[i]);
+        }
+    }
+    jw_end_array(call->out);
 }

@@ -7,6 +7,7 @@
 #define API_OPERATIONS_ANALYSIS_H
 
 #include "api/api_query.h"
+#include "api/operations/filter.h"
 #include "events/schema/sql_file.h"
 
 #define ANALYSIS_DAYS_MAX   3660
@@ -31,30 +32,36 @@ extern const struct sql_scope analysis_scope; /* the parts of analysis.sql and d
 #define EXACT_FIELD                                                                                \
     FIELD(BOOL, "exact", "Never estimate from a sample; a large report may then time out",         \
           .optional = true)
+#define PERSON_FILTERS_FIELD                                                                       \
+    FIELD(OBJECT, "person_filters", "Like filters, for values of the person's current profile",    \
+          .optional = true)
 #define STATEMENT_FIELDS                                                                           \
     FIELD(TEXT, "sql", "A statement that gives this result from the events"), DELIVERY_FIELD,      \
     FIELD(NUMBER, "sample_share", "The share of persons that was read. Below 1, the counts are "   \
-          "estimates, already scaled up; exact turns that off")
+          "estimates, already scaled up; exact turns that off"),                                   \
+    FIELD(TEXTS, "exclusions", "Which of hosts, paths and persons the project leaves out")
 // clang-format on
 
 /* The operation's state. */
 struct analysis {
     struct query_report report;
     struct slice period; /* its part of the WITH clause, in the call's arena */
+    bool excludes[EXCLUSION_COUNT];
+    bool tests_profiles;
 };
 
 /* Checks the period, and the number of its intervals unless intervals_max is 0. The report reads
- * `periods` times as many days. */
+ * `periods` times as many days. Also reads person_filters and the project's exclusions. */
 int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods,
                    struct err *e) MUST_CHECK;
-/* Sets *out to the period and `sql`, expanded from `file` and analysis_scope. */
+/* Appends `sql`, expanded from `file` and analysis_scope. */
+void analysis_expand(const struct call *call, struct buf *out, const char *file, const char *sql,
+                     const struct sql_value *values);
+/* Sets *out to the period and that. If `sql` reads `parts`, it begins with {{kept parts}}. */
 int analysis_write(struct call *call, const char *file, const char *sql,
                    const struct sql_value *values, struct slice *out, struct err *e) MUST_CHECK;
-/* Appends a condition that `subject` is `value`, or has it as its shortened label. */
-void analysis_put_equals(struct buf *sql, struct slice subject, struct slice value);
-/* Reads one member of a filter object, whose name is still escaped. */
-int analysis_read_filter(struct call *call, struct slice *name, struct slice *value,
-                         struct err *e) MUST_CHECK;
+/* Returns ERR_FORBIDDEN, and names `what`, if the caller may only view reports. */
+int analysis_refuse_viewer(const struct call *call, const char *what, struct err *e) MUST_CHECK;
 
 /* Return this from prepare, once the report's statements are written. */
 int analysis_run(struct call *call, struct err *e) MUST_CHECK;
@@ -63,5 +70,9 @@ struct json_iter analysis_rows(const struct call *call);
 void analysis_put_delivery(struct call *call);
 /* Appends STATEMENT_FIELDS. */
 void analysis_put_statement(struct call *call);
+/* analysis_rows.c: the reply of a trend, a funnel or a retention table. */
+operation_fn analysis_send_rows;
+/* Its input breakdown or person_breakdown, or NULL. */
+const struct input *analysis_breakdown(const struct call *call);
 
 #endif

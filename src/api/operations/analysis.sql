@@ -38,9 +38,40 @@ if(linked = 0, sender, linked)
 -- name: join persons
 LEFT ANY JOIN links USING (sender)
 -- name: in the sample
-(share = 1 OR actor % share = 0)
+(share = 1 OR actor % share = 0){{and the profile is kept}}
+
+-- The set has those who differ from a person without a profile.
+-- name: profile is kept
+(actor IN (SELECT cityHash64(person_id) FROM persons WHERE is_kept_profile(properties) != is_kept_profile('{}')))
+  != is_kept_profile('{}')
 
 -- name: in the period
 began >= toDateTime64({{earliest}}, 6) AND began < toDateTime64(until, 6) AND {{in the sample}}
 -- name: earliest
 since
+
+-- ---- A project's exclusions ----
+
+-- name: parts of kept hosts
+SELECT * FROM all_parts WHERE {{host is kept}}
+
+-- A part keeps the events on its other pages.
+-- name: parts without paths
+SELECT * EXCEPT (began, ended, part_size, names, pathnames, pages, offsets, first_page, last_page, keep, delays, earliest,
+    kept_names, kept_pathnames, kept_pages, first_kept, last_kept),
+  addMicroseconds(earliest, arrayMin(delays)) AS began,
+  addMicroseconds(earliest, arrayMax(delays)) AS ended,
+  toUInt32(length(delays)) AS part_size,
+  kept_names AS names, kept_pathnames AS pathnames, kept_pages AS pages,
+  arrayMap((delay, least) -> delay - least, delays, arrayWithConstant(length(delays), arrayMin(delays))) AS offsets,
+  first_kept AS first_page, last_kept AS last_page
+FROM (
+  SELECT *, arrayMap(page -> {{path is kept}}, pages) AS keep, began AS earliest,
+    arrayFilter((element, kept) -> kept, offsets, keep) AS delays,
+    arrayFilter((element, kept) -> kept, names, keep) AS kept_names,
+    arrayFilter((element, kept) -> kept, pathnames, keep) AS kept_pathnames,
+    arrayFilter((element, kept) -> kept, pages, keep) AS kept_pages,
+    if(is_excluded_path(first_page), kept_pages[indexOf(delays, arrayMin(delays))], first_page) AS first_kept,
+    if(is_excluded_path(last_page), kept_pages[indexOf(delays, arrayMax(delays))], last_page) AS last_kept
+  FROM all_parts
+  WHERE {{host is kept}} AND notEmpty(delays))

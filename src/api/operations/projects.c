@@ -6,6 +6,7 @@
  * What it may say of its artifacts: api_settings.c. */
 #include "api/api.h"
 
+#include "api/operations/filter.h"
 #include "api/operations/status.h"
 #include "base/ensure.h"
 #include "base/log.h"
@@ -19,6 +20,7 @@
 #include "store/pipelines/exports.h"
 #include "store/projects/cookieless.h"
 #include "store/projects/enrichment.h"
+#include "store/projects/exclusions.h"
 #include "store/projects/project_deletion.h"
 #include "store/projects/review.h"
 #include "store/refusals.h"
@@ -61,6 +63,11 @@ static void put_project(struct call *call, const struct project *p)
     }
     json_put_name(b, "artifacts");
     manage_put_artifacts(b, &p->artifacts);
+    /* They hold profile values, and a report's SQL shows them too. */
+    if (p->exclude != NULL &&
+        auth_allows(call->m->store, call->caller, p, SCOPE_PROJECT_MANAGE | SCOPE_QUERY_READ)) {
+        jw_raw(b, "exclude", slice_cstr(p->exclude));
+    }
 }
 
 static int list_projects(struct call *call, struct err *e)
@@ -158,6 +165,26 @@ static int check_update(struct call *call, struct err *e)
     return 0;
 }
 
+static int save_exclusions(struct call *call, struct err *e)
+{
+    struct slice rules = call_input(call, "exclude")->text;
+    struct buf conditions[EXCLUSION_COUNT] = {{0}};
+    size_t length = 0;
+    int r = rules.len <= EXCLUSIONS_BYTES_MAX
+                ? filter_read_exclusions(call, rules, conditions, e)
+                : err_set(e, ERR_INVALID_REQUEST, "exclude can have at most %d bytes",
+                          EXCLUSIONS_BYTES_MAX);
+
+    for (size_t i = 0; i < EXCLUSION_COUNT; i++) {
+        length += conditions[i].len;
+        buf_free(&conditions[i]);
+    }
+    if (r != 0 || call_input(call, "dry_run")->number != 0) {
+        return r;
+    }
+    return exclusions_set(call->m->store, call->project, length != 0 ? rules : SLICE(""), e);
+}
+
 static int update_project(struct call *call, struct err *e)
 {
     const struct input *name = call_input(call, "name");
@@ -165,10 +192,15 @@ static int update_project(struct call *call, struct err *e)
     const struct input *cookieless = call_input(call, "cookieless");
     const struct input *day = call_input(call, "cookieless_day");
     const struct input *enrich = call_input(call, "enrich");
+    const struct input *exclude = call_input(call, "exclude");
 
-    if (!name->given && !artifacts->given && !cookieless->given && !day->given && !enrich->given) {
+    if (!name->given && !artifacts->given && !cookieless->given && !day->given && !enrich->given &&
+        !exclude->given) {
         return err_set(e, ERR_INVALID_REQUEST,
-                       "enrich, cookieless_day, cookieless, name or artifacts is missing");
+                       "exclude, enrich, cookieless_day, cookieless, name or artifacts is missing");
+    }
+    if (exclude->given && save_exclusions(call, e) != 0) {
+        return e->code;
     }
     if (call_input(call, "dry_run")->number != 0) {
         return control_check_project(call->m->store, call->project, e);
@@ -436,15 +468,17 @@ static const struct field settings[] = {
             "Accept uploads only with the scope artifacts:write; off by default"),
     {0}};
 
-#define PROJECT_FIELDS                                                                          \
-    FIELD(TEXT, "id", "The project's id"), FIELD(TEXT, "name", "The display name"),             \
-        FIELD(TIME, "created_at", "When it was created"),                                       \
-        FIELD(TEXT, "capture_token", "The public token for SDKs", .nullable = true),            \
-        FIELD(BOOL, "cookieless", "Present if cookieless mode is on", .optional = true),        \
-        FIELD(TEXT, "cookieless_day", "When cookieless IDs change", .choices = cookieless_days, \
-              .optional = true),                                                                \
-        FIELD(BOOL, "enrich", "Present if enrichment is on", .optional = true),                 \
-        FIELD(OBJECT, "artifacts", "File delivery", .members = settings, .nullable = true)
+#define PROJECT_FIELDS                                                                             \
+    FIELD(TEXT, "id", "The project's id"), FIELD(TEXT, "name", "The display name"),                \
+        FIELD(TIME, "created_at", "When it was created"),                                          \
+        FIELD(TEXT, "capture_token", "The public token for SDKs", .nullable = true),               \
+        FIELD(BOOL, "cookieless", "Present if cookieless mode is on", .optional = true),           \
+        FIELD(TEXT, "cookieless_day", "When cookieless IDs change", .choices = cookieless_days,    \
+              .optional = true),                                                                   \
+        FIELD(BOOL, "enrich", "Present if enrichment is on", .optional = true),                    \
+        FIELD(OBJECT, "artifacts", "File delivery", .members = settings, .nullable = true),        \
+        FIELD(OBJECT, "exclude", "What its reports leave out; needs project:manage or query:read", \
+              .optional = true)
 
 static const struct field project[] = {PROJECT_FIELDS, {0}};
 #define WARNING_FIELD \
@@ -493,6 +527,10 @@ static const struct field update_input[] = {
     CAPTURE_FIELDS,
     FIELD(OBJECT, "artifacts", "Settings to change; null restores a default", .members = settings,
           .member_options = true, .optional = true),
+    FIELD(OBJECT, "exclude",
+          "Replaces what the reports leave out: filter values for hosts and paths, and for persons "
+          "by profile value, as in {\"hosts\":\"localhost\",\"persons\":{\"staff\":\"true\"}}",
+          .optional = true),
     FIELD(BOOL, "dry_run", "Change nothing, and report what a retention would delete",
           .optional = true),
     {0}};
@@ -514,7 +552,7 @@ const struct operation projects_operations[] = {
      .work = check_update, .write = update_project, .reply = show_updated_project},
     {.id = "list-projects", .summary = "List the projects you can access",
      .method = HTTP_GET, .path = "/api/v1/projects", .status = 200, .command = "project list",
-     .access = ACCESS_FILTERED, .scopes = SCOPES_ALL, .effect = EFFECT_READ,
+     .access = ACCESS_FILTERED, .scopes = SCOPES_BUT_REPORTS, .effect = EFFECT_READ,
      .input = FIELDS(OPTIONAL_PAGE_FIELDS(ID, "projects")),
      .output = FIELDS(FIELD(OBJECTS, "projects", "Oldest first", .members = project),
                       NEXT_AFTER_FIELD(ID)),

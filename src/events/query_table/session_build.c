@@ -117,7 +117,8 @@ static bool update_project(struct script *s, const char *project, const struct b
     uint64_t until_ms = strtoull(b.plan.until, NULL, 10);
     bool changed = !s->failed;
     if (changed && !b.plan.intact) {
-        log_line(LOG_WARN, "query-table", "the session table has lost rows, and is rebuilt");
+        log_line(LOG_WARN, "query-table",
+                 "the session table has lost rows or is from another version, and is rebuilt");
         session_table_clear(s);
     } else if (changed && b.plan.needs_repair) {
         repair(&b);

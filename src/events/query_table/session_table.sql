@@ -1,5 +1,9 @@
 -- The session table. docs/internals/session-table.md explains the design.
 
+-- A state row holds this in first_id. Raise it when the definition of a part changes, to rebuild the table.
+-- name: edition
+1
+
 -- name: own state
 FROM tallyman.sessions_v1 WHERE project = {{project}} AND is_state = 1
 -- name: own parts
@@ -32,7 +36,7 @@ UNION ALL
 -- name: plan
 WITH
   (SELECT (max(version), toUnixTimestamp64Milli(argMax(received_at, version)), argMax(checked_ms, version),
-    argMax(part_count, version), argMax(stale_hours, version)) {{own state}}) AS state,
+    argMax(part_count, version), argMax(stale_hours, version), argMax(first_id, version)) {{own state}}) AS state,
   fromUnixTimestamp64Milli(state.2) AS stored_until,
   (SELECT groupUniqArray(toRelativeHourNum(received_at))
     {{own events}} AND received_at < stored_until AND inserted_at >= state.3) AS changed_hours,
@@ -44,7 +48,7 @@ SELECT state.1 AS last_version,
   if(too_many, toInt64(arrayMin(hours)) * 3600000, state.2) AS until_ms,
   if(too_many, '', arrayStringConcat(hours, ',')) AS stale,
   countIf(received_at < stored_until) AS parts_before,
-  toUInt8(counted = state.4) AS intact,
+  toUInt8(counted = state.4 AND (state.1 = 0 OR state.6 = {{edition}})) AS intact,
   toUInt8(notEmpty(hours) OR count() > counted) AS needs_repair,
   toUInt8(notEmpty(hours) OR (SELECT count() {{own events}} AND received_at >= stored_until
     AND timestamp >= toDateTime64({{since}}, 6) AND timestamp < toDateTime64({{before}}, 6)) > 0) AS incomplete,
@@ -111,11 +115,11 @@ SELECT {{part key}},
   argMin(first_id, {{by beginning}} AS place), argMax(last_id, place), count(),
   groupArray(names[1]), groupArray(pathnames[1]), groupArray(pages[1]),
   arrayMap(t -> toUInt32(t - toUnixTimestamp64Micro(earliest)), groupArray(toUnixTimestamp64Micro(began))),
-  argMin(site, place), argMin(referrer, place),
+  argMin(referrer, place),
   argMin(first_url, place), argMax(last_url, place), argMin(first_page, place), argMax(last_page, place),
   {{version}}
 FROM ({{event parts}})
-GROUP BY {{part key}}, first_url = '', first_page = '',
+GROUP BY {{part key}}, {{from an ad}}, first_url = '', first_page = '',
   floor(toUnixTimestamp64Micro(began) / 900000000), toRelativeHourNum(received_at)
 SETTINGS max_threads = 1, max_block_size = 8192, max_partitions_per_insert_block = 0,
   max_bytes_before_external_group_by = 268435456, do_not_merge_across_partitions_select_final = 1,
@@ -124,8 +128,8 @@ SETTINGS max_threads = 1, max_block_size = 8192, max_partitions_per_insert_block
 -- Writes nothing if the project's rows have been removed since {{last version}}. It does not count the rows
 -- of an insert that was given up and ended later, so those show as damage.
 -- name: insert state
-INSERT INTO tallyman.sessions_v1 (project, is_state, version, received_at, checked_ms, stale_hours, part_count)
-SELECT {{project}}, 1, {{version}}, fromUnixTimestamp64Milli(toInt64({{until}})), {{checked}}, [{{hours}}],
+INSERT INTO tallyman.sessions_v1 (project, is_state, first_id, version, received_at, checked_ms, stale_hours, part_count)
+SELECT {{project}}, 1, {{edition}}, {{version}}, fromUnixTimestamp64Milli(toInt64({{until}})), {{checked}}, [{{hours}}],
   countIf(is_state = 0 AND NOT {{stale}} AND (version <= {{last version}} OR version = {{version}}))
 FROM tallyman.sessions_v1
 WHERE project = {{project}}

@@ -41,7 +41,7 @@ event != '$groupidentify'
 if(empty(pathname) AND empty(url),
   if(viewed, {{page without a URL}}, ''),
   concat(
-    ifNull(nullIf(pathname, ''), ifNull(nullIf(path(url), ''), if(domain(url) = '', '', '/'))),
+    ifNull(nullIf(pathname, ''), ifNull(nullIf(path(url), ''), if(position(url, '//') = 0, '', '/'))),
     extract(url, '^[^#]*(#!?/[^?]*)')))
 -- name: page without a URL
 coalesce(nullIf(JSONExtractString(properties, 'path'), ''), nullIf(path(JSONExtractString(properties, 'url')), ''),
@@ -53,7 +53,7 @@ ifNull(nullIf({{$referrer or context}}, ''),
 
 -- The host that the visitor came from. The site's own counts as direct.
 -- name: origin
-if(nullIf(replaceRegexpAll(referring_host, '^www[.]|:.*', ''), '') = replaceRegexpOne(toLowCardinality(site), '^www[.]', ''),
+if(nullIf(replaceRegexpAll(referring_host, '^www[.]|:.*', ''), '') = replaceRegexpOne(site, '^www[.]', ''),
   '$direct', referring_host)
 -- name: referring host
 ifNull(nullIf(referring_domain, ''), if(referrer = '$direct', '$direct', domain(referrer)))
@@ -63,17 +63,40 @@ ifNull(nullIf(referring_domain, ''), if(referrer = '$direct', '$direct', domain(
 ifNull(nullIf(transform(
   extract(lower(origin), '^(?:(?:www|m|l|lm|out|old|web|[a-z]{2}|(?:[a-z]{2}[.])?search)[.])?([a-z]+)[.](?:com|(?:com?[.])?[a-z]{2})$'),
   ['google', 'bing', 'duckduckgo', 'yahoo', 'yandex', 'baidu', 'facebook', 'instagram', 'linkedin', 'reddit',
-    'youtube', 'pinterest', 'twitter'],
+    'youtube', 'pinterest', 'twitter', 'tiktok', 'chatgpt'],
   ['Google', 'Bing', 'DuckDuckGo', 'Yahoo', 'Yandex', 'Baidu', 'Facebook', 'Instagram', 'LinkedIn', 'Reddit',
-    'YouTube', 'Pinterest', 'X'],
+    'YouTube', 'Pinterest', 'X', 'TikTok', 'ChatGPT'],
   ''), ''), transform(origin,
   ['com.google.android.googlequicksearchbox', 'com.linkedin.android', 'lnkd.in', 'com.reddit.frontpage',
-    't.co', 'x.com', 'com.twitter.android'],
-  ['Google', 'LinkedIn', 'LinkedIn', 'Reddit', 'X', 'X', 'X']))
+    't.co', 'x.com', 'com.twitter.android', 'chat.openai.com'],
+  ['Google', 'LinkedIn', 'LinkedIn', 'Reddit', 'X', 'X', 'X', 'ChatGPT']))
+
+-- Ad networks add these parameters to the landing page. Facebook adds fbclid to every link.
+-- name: from an ad
+multiSearchAny(first_url, ['gclid=', 'gbraid=', 'wbraid=', 'dclid=', 'msclkid=', 'ttclid=', 'twclid=', 'li_fat_id='])
+
+-- The first that is known of the medium, the source and the referrer decides.
+-- name: channel
+if(endsWith(origins, '\'ad\']') OR match(lower(utm_medium), '^(.*cp[acmv]|ppc|paid.*|retargeting|display|banner)$'), 'paid',
+  ifNull(arrayFirstOrNull(kind -> kind != '', arrayMap(name -> {{channel of a name}},
+    arrayMap(name -> replaceRegexpOne(lower(name), '^www[.]', ''), [utm_medium, utm_source, {{origin's owner}}]))),
+  if(origin IN ('', '$direct') AND utm_source = '' AND utm_medium = '', 'direct', 'other')))
+-- name: channel of a name
+multiIf(
+  name IN ('email', 'e-mail', 'e_mail', 'newsletter', 'mailchimp', 'com.google.android.gm')
+    OR match(name, '^(mail|webmail|outlook)[.]'), 'email',
+  name IN ('chatgpt', 'chatgpt.com', 'openai', 'perplexity', 'perplexity.ai', 'claude', 'claude.ai', 'gemini.google.com',
+    'copilot.com', 'copilot.microsoft.com', 'chat.deepseek.com', 'chat.mistral.ai', 'grok.com', 'meta.ai'), 'ai',
+  name IN ('google', 'bing', 'duckduckgo', 'yahoo', 'yandex', 'baidu', 'ecosia.org', 'search.brave.com', 'kagi.com',
+    'startpage.com', 'qwant.com', 'search.naver.com', 'search.seznam.cz'), 'search',
+  name IN ('social', 'social-media', 'social_media', 'facebook', 'fb', 'instagram', 'ig', 'linkedin', 'reddit', 'youtube',
+    'pinterest', 'x', 'twitter', 'tiktok', 'bluesky', 'bsky.app', 'go.bsky.app', 'mastodon', 'mastodon.social',
+    'threads.com', 'l.threads.com', 'news.ycombinator.com', 't.me', 'vk.com'), 'social',
+  '')
 
 -- What a session takes from its first view, as one text, because each argMin of a text is slow.
 -- name: origins
-toString([origin, utm_source, utm_medium, utm_campaign, country, device_type, browser, os])
+toString([origin, utm_source, utm_medium, utm_campaign, country, device_type, browser, os, if({{from an ad}}, 'ad', '')])
 -- name: columns of origins
 CAST(origins, 'Array(String)') AS listed, listed[1] AS origin,
 listed[2] AS utm_source, listed[3] AS utm_medium, listed[4] AS utm_campaign,
@@ -82,29 +105,35 @@ listed[5] AS country, listed[6] AS device_type, listed[7] AS browser, listed[8] 
 -- A part holds events that have all of these in common.
 -- name: part key
 project, distinct_id, anonymous_id, session_id, sender, session_key, timed, type, viewed, by_person,
-host, referring_domain, origin, utm_source, utm_medium, utm_campaign, country, device_type, browser, os
+host, site, referring_domain, origin, utm_source, utm_medium, utm_campaign, country, device_type, browser, os
 
 -- The rest of a part's columns. The arrays have an element for each event, and `offsets` are microseconds
--- after `began`. `site` and `referrer` are those of the first event.
+-- after `began`. `referrer` is that of the first event.
 -- name: part columns
 {{part key}},
 origins, received_at, began, ended, first_id, last_id, part_size, names, pathnames, pages, offsets,
-site, referrer, first_url, last_url, first_page, last_page
+referrer, first_url, last_url, first_page, last_page
+
+-- Where an event happened. `site` is the host without a port.
+-- name: place
+{{$current_url or context}} AS url,
+  {{$pathname or context}} AS pathname,
+  event IN ('$pageview', '$screen') OR type IN ('page', 'screen') AS viewed,
+  {{page}} AS page,
+  toLowCardinality({{$host}}) AS host,
+  replaceRegexpAll(toLowCardinality(ifNull(nullIf(host, ''), extract(url, '^[a-zA-Z]*:?//([^/?#]*)'))),
+    '^.*@|:[0-9]*$', '') AS site
 
 -- Each of {{events}} as a part of its own. A `timed` session has no ID, and ends with a pause.
 -- ClickHouse plans only the aliases that are selected. They have the types of the stored columns,
 -- which a union would otherwise convert.
 -- name: event parts
-WITH {{$current_url or context}} AS url,
-  {{$pathname or context}} AS pathname,
-  {{page}} AS page,
+WITH {{place}},
   cityHash64(distinct_id) AS sender,
   multiIf(session_id != '', cityHash64(session_id), anonymous_id != '', cityHash64(anonymous_id) + 1, sender + 2)
     AS session_key,
   empty(session_id) AS timed,
-  event IN ('$pageview', '$screen') OR type IN ('page', 'screen') AS viewed,
   {{by a person}} AS by_person,
-  toLowCardinality({{$host}}) AS host,
   toLowCardinality({{$referring_domain or context}}) AS referring_domain,
   toLowCardinality({{referring host}}) AS referring_host,
   toLowCardinality({{origin}}) AS origin,
@@ -122,7 +151,6 @@ WITH {{$current_url or context}} AS url,
   CAST([pathname], 'Array(LowCardinality(String))') AS pathnames,
   CAST([page], 'Array(LowCardinality(String))') AS pages,
   [toUInt32(0)] AS offsets,
-  splitByChar(':', ifNull(nullIf(host, ''), domain(url)))[1] AS site,
   {{referrer}} AS referrer,
   url AS first_url, url AS last_url, page AS first_page, page AS last_page
 SELECT {{part columns}} FROM {{events}}
@@ -216,16 +244,30 @@ timed
 -- name: by entry
 {{by beginning}} - bitShiftLeft(toInt128(viewed), 126)
 
+-- Aggregates of a session's parts, and what follows from them.
+-- name: session figures
+min(began) AS started_at,
+  max(ended) AS ended_at,
+  sumIf(part_size, viewed) AS pageview_count,
+  max(has(names, '$autocapture')) AS clicked,
+  {{entry and exit}}
+-- name: entry and exit
+argMinIf(first_page, {{by beginning}} AS by_beginning, first_page != '') AS entry_path,
+  argMaxIf(last_page, {{by end}} AS by_end, last_page != '') AS exit_path
+-- name: duration
+intDiv(toUnixTimestamp64Micro(ended_at) - toUnixTimestamp64Micro(started_at), 1000000)
+-- name: bounced
+pageview_count = 1 AND NOT clicked AND duration < 10
+
 -- The view `sessions`, from {{rows}}. Events without a session ID or a device are a session only with a view.
 -- name: sessions
 SELECT project, id AS session_id, distinct_id,
   ifNull(linked, toUUID(UUIDNumToString(toFixedString(
     substring(SHA256(concat(project, char(0), distinct_id)), 1, 16), 16)))) AS person_id,
   started_at, ended_at,
-  intDiv(toUnixTimestamp64Micro(ended_at) - toUnixTimestamp64Micro(started_at), 1000000) AS duration,
+  {{duration}} AS duration,
   event_count, pageview_count,
-  CAST(if(pageview_count = 0, NULL, pageview_count = 1 AND NOT clicked AND duration < 10), 'Nullable(Bool)')
-    AS is_bounce,
+  CAST(if(pageview_count = 0, NULL, {{bounced}}), 'Nullable(Bool)') AS is_bounce,
   entry_url, entry_path, exit_url, exit_path, s_referrer AS referrer, s_origin AS referring_domain,
   s_source AS utm_source, s_medium AS utm_medium, s_campaign AS utm_campaign,
   s_browser AS browser, s_os AS os, s_device AS device_type, s_country AS country
@@ -237,16 +279,11 @@ LEFT ANY JOIN (SELECT project, distinct_id, toNullable(person_id) AS linked FROM
 SELECT project,
   any(if(NOT timed, p.session_id, concat(if(anonymous_id = '', p.distinct_id, anonymous_id), '-',
     toString(intDiv(opened, 1000))))) AS id,
-  argMax(p.distinct_id, {{by end}} AS by_end) AS distinct_id,
-  min(began) AS started_at,
-  max(ended) AS ended_at,
+  {{session figures}},
+  argMax(p.distinct_id, by_end) AS distinct_id,
   sum(part_size) AS event_count,
-  sumIf(part_size, viewed) AS pageview_count,
-  max(has(names, '$autocapture')) AS clicked,
-  argMinIf(first_url, {{by beginning}} AS by_beginning, first_url != '') AS entry_url,
-  argMinIf(first_page, by_beginning, first_page != '') AS entry_path,
+  argMinIf(first_url, by_beginning, first_url != '') AS entry_url,
   argMaxIf(last_url, by_end, last_url != '') AS exit_url,
-  argMaxIf(last_page, by_end, last_page != '') AS exit_path,
   argMin(referrer, {{by entry}} AS by_entry) AS s_referrer,
   argMin(origin, by_entry) AS s_origin,
   argMin(utm_source, by_entry) AS s_source,

@@ -99,6 +99,7 @@ static void free_snapshot(struct control_snapshot *c)
 {
     for (size_t i = 0; i < c->project_count; i++) {
         free((char *)(uintptr_t)c->project[i].artifacts.sink.ptr); /* ours; slices are const */
+        free(c->project[i].exclude);
     }
     free(c->project);
     free(c->key);
@@ -203,6 +204,10 @@ static int take_project(struct control_snapshot *c, struct sqlite3_stmt *st, str
         r = take_destination(&p->artifacts, st, e);
     }
     c->project_count += r == 0;
+    if (r == 0 && db_column(st, 10).len != 0) {
+        p->exclude = strndup(db_column(st, 10).ptr, db_column(st, 10).len);
+        r = p->exclude != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "read the projects: out of memory");
+    }
     return r;
 }
 
@@ -294,7 +299,9 @@ static int read_snapshot(struct sqlite3 *db, struct control_snapshot *out, struc
                      "SELECT id, name, title, created_ms, sink, directory, settings,"
                      " id IN (SELECT project FROM cookieless_projects),"
                      " id IN (SELECT project FROM cookieless_projects WHERE visitor_day),"
-                     " id IN enriched_projects FROM projects"
+                     " id IN enriched_projects,"
+                     " (SELECT iif(json_valid(rules), rules, '{\"damaged\":true}')"
+                     " FROM report_exclusions WHERE project = id) FROM projects"
                      " LEFT JOIN artifact_projects ON project = id"
                      " WHERE " PROJECT_IS_LIVE("id") " ORDER BY id",
                      &c, take_project, e);

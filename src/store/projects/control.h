@@ -90,6 +90,7 @@ struct project {
     struct artifact_destination artifacts;
     bool cookieless, cookieless_visitor_day;
     bool enrich;
+    char *exclude; /* as in exclusions.h, or NULL */
 };
 struct key {
     int64_t id;

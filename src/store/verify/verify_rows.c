@@ -132,6 +132,13 @@ struct walk {
         "c",                            \
         "'enrichment'") " FROM enriched_projects c WHERE project > ?1 ORDER BY project LIMIT ?3"
 
+#define EXCLUSIONS                                                                          \
+    "SELECT c.project, 0, " NO_PROJECT(                                                     \
+        "c", "'exclusions'") ", iif(json_valid(rules), NULL, "                              \
+                             "'exclusions of project ' || c.project || ': not JSON') FROM " \
+                             "report_exclusions c "                                         \
+                             "WHERE project > ?1 ORDER BY project LIMIT ?3"
+
 #define STATE                                                                                      \
     "SELECT s.project, 0, " NO_PROJECT(                                                            \
         "s", "'delivery state'") " FROM delivery_state s WHERE s.project > ?1 ORDER BY s.project " \
@@ -204,6 +211,7 @@ static const struct walk walks[] = {
     {"delivery_state", 1, INT32_MAX, 1, STATE, {K(PROJECT)}, 1},
     {"cookieless_projects", 11, INT32_MAX, 1, COOKIELESS, {K(PROJECT)}, 1},
     {"enriched_projects", 16, INT32_MAX, 1, ENRICHED, {K(PROJECT)}, 1},
+    {"report_exclusions", 23, INT32_MAX, 1, EXCLUSIONS, {K(PROJECT), K(PROJECT)}, 2},
     {"mutation_audit", 5, INT32_MAX, 1, VERIFY_MUTATION_AUDIT, {K(MUTATION)}, 1},
     {"mutation_outbox", 5, INT32_MAX, 1, VERIFY_MUTATION_OUTBOX, {K(MUTATION)}, 1},
     {"pipelines", 7, INT32_MAX, 1, VERIFY_PIPELINES, {K(PIPELINE)}, 1},

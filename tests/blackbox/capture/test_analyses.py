@@ -27,7 +27,7 @@ def client(request):
     with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", "--slow-query-ms", "0",
                  env=EAGER) as server:
         client, other = Client(server), Client(server)
-        client.empty, client.recent = Client(server), Client(server)
+        client.empty, client.recent, client.cookieless = Client(server), Client(server), Client(server)
         server.allow_queries()
         send(other, Sample(seed=2, people=30))
         send(client, SAMPLE)
@@ -39,13 +39,13 @@ def analyze(client, kind, request, status=200):
     return client.call(f"get-{kind}", kind, status, request)
 
 
-def check(client, kind, request):
+def check(client, kind, request, events=SAMPLE.events):
     response = analyze(client, kind, request)
     entered = {}
     for step in response.get("steps", []):
         share = step["persons"] / entered.setdefault(step["value"], step["persons"])
         assert step.pop("percent") == pytest.approx(100 * share, abs=0.051)
-    expected = getattr(sample_visits, kind)(SAMPLE.events, request)
+    expected = getattr(sample_visits, kind)(events, request)
     assert all(expected.values()), "the sample must have data for this request"
     assert {name: response[name] for name in expected} == expected
     return response
@@ -55,6 +55,10 @@ def check(client, kind, request):
     BERLIN,
     {"from": "2025-04-05", "to": "2025-04-07", "timezone": "Australia/Sydney", "interval": "hour", "limit": 2},
     {**BERLIN, "filters": {"page": "/" + ODD, "campaign": ODD, "event": "purchase"}},
+    {**BERLIN, "filters": {"entry_page": ["/", "Home"], "exit_page": {"is_not": "/"}, "event": {"is_not": "purchase"}},
+     "person_filters": {"tier": {"is_not": "team"}}},
+    {**BERLIN, "filters": {"host": {"contains": ".EXAMPLE", "is_not": "b.example"}, "channel": ["paid", "direct"],
+                           "page": {"starts_with": ["/d", "/it's"]}, "referrer": {"not_contains": "news"}}},
     pytest.param({**BERLIN, "interval": "week", "filters": {"referrer": "news.example", "device": "Mobile"}},
                  marks=slow),
     pytest.param({**ALL, "interval": "month", "timezone": "Pacific/Kiritimati", "filters": {"event": "invoice"}},
@@ -68,6 +72,9 @@ def test_traffic(client, request_):
     {"from": "2025-03-29", "to": "2025-03-31", "timezone": "Europe/Berlin", "interval": "hour"},
     {**ALL, "timezone": "America/New_York", "event": "$pageview", "breakdown": "plan", "limit": 3},
     {**ALL, "timezone": "Asia/Kathmandu", "interval": "week", "filters": {ODD: "true"}, "breakdown": "$pathname"},
+    {**ALL, "interval": "week", "event": "purchase", "sum": "revenue", "person_breakdown": "tier",
+     "filters": {"plan": {"is_not": ["3", ""]}}},
+    {**ALL, "interval": "month", "breakdown": "$page", "person_filters": {"email": {"contains": "person1"}}},
     *(pytest.param({**days, "timezone": zone, "interval": interval}, marks=slow)
       for zone in ("UTC", "America/Santiago", "America/New_York", "Asia/Kolkata", "Pacific/Pago_Pago")
       for interval, days in {"hour": {**ALL, "to": "2025-04-09"}, "day": ALL, "month": ALL}.items()),
@@ -82,6 +89,8 @@ def test_trend(client, request_):
      "filters": {"plan": "pro"}},
     {**ALL, "steps": ["$pageview", "$pageview"], "step_filters": [{}, {"$pathname": "/pricing"}],
      "window_seconds": 900},
+    {**ALL, "steps": ["$pageview"] * 3, "list_dropped": True, "person_breakdown": "tier", "limit": 4,
+     "step_filters": [{"$page": "/"}, {"$page": ["/pricing", "/docs"]}, {"$page": {"is_not": "/docs"}}]},
 ])
 def test_funnel(client, request_):
     check(client, "funnel", request_)
@@ -91,10 +100,43 @@ def test_funnel(client, request_):
     BERLIN,
     {**ALL, "timezone": "America/New_York", "interval": "week", "event": "signup", "return_event": "$pageview",
      "breakdown": "plan", "limit": 2},
+    {**BERLIN, "cohort": "first_ever", "event": "$pageview", "person_breakdown": "tier"},
+    {**BERLIN, "cohort": "first_ever", "interval": "week", "filters": {"plan": "pro"}},
     pytest.param({**ALL, "interval": "month", "event": "purchase", "filters": {"plan": "3"}}, marks=slow),
 ])
 def test_retention(client, request_):
     check(client, "retention", request_)
+
+
+def test_exclusions_apply_to_every_report_and_change_no_event(client):
+    def exclude(rules, status=200):
+        response = client.request("PATCH", f"/api/v1/projects/{client.name}", {"exclude": rules})
+        assert response.status == status, response.body
+        return response.json
+
+    def shown(scope):
+        return client.request("GET", "/api/v1/projects", None, client.key(scope)).json["projects"][0].get("exclude")
+
+    rules = {"hosts": {"is_not": ["a.example", "b.example"]}, "paths": {"is": "/" + ODD, "starts_with": "/d"},
+             "persons": {"email": {"starts_with": "Person1"}, "tier": "{{x}}"}}
+    left = sample_visits.without(SAMPLE.events, rules)
+    try:
+        assert exclude(rules)["exclude"] == shown("query:read") == rules and shown("history:read") is None
+        for kind, request in (("traffic", BERLIN), ("trend", {**ALL, "breakdown": "plan"}), ("retention", BERLIN),
+                              ("funnel", {**ALL, "steps": ["$pageview", "$pageview"]})):
+            assert check(client, kind, request, left)["exclusions"] == ["hosts", "paths", "persons"]
+        assert analyze(client.empty, "trend", {})["exclusions"] == []
+        count = client.call("query-events", "query", 200, {"sql": "SELECT count() AS n FROM events"})
+        assert count["data"] == [{"n": len(SAMPLE.events)}]
+        for wrong, cause in (({"host": "x"}, "only hosts"), ({"persons": "x"}, "profile values"),
+                             ({"paths": {"like": "x"}}, "operator"), ({"paths": "x" * 9000}, "8192 bytes")):
+            assert cause in exclude(wrong, 400)["message"]
+        assert "localhost" in client.server.cli(
+            "project", "set", client.name, "--exclude", '{"hosts":"localhost"}', check=0).stdout
+        check(client, "trend", ALL, sample_visits.without(SAMPLE.events, {"hosts": "localhost"}))
+        assert 'exclusions apply: "hosts"' in client.server.cli("analyze", "trend", client.name, check=0).stderr
+    finally:
+        assert "exclude" not in exclude({})
 
 
 def test_the_returned_sql_runs_as_it_is(client):
@@ -132,9 +174,30 @@ def test_a_running_period_is_compared_with_the_same_part_of_the_one_before(clien
     today, before, until = views(days=1)
     assert (today, before) == (1, 1) and until.startswith(f"{yesterday} 1")
     assert views(days=2)[:2] == (3, 1)
+    cohorts = analyze(client.recent, "retention", {"timezone": zone, "days": 3})["cohorts"]
+    assert [(cohort["returned"], cohort["ended"]) for cohort in cohorts] == [([1, 1, 1], 2)]
     assert f"until {yesterday}" in client.server.cli(
         "analyze", "traffic", client.recent.name, "--days", "1", "--timezone", zone, check=0).stdout
     assert views(days=1, to=yesterday) == (2, 2, None)
+
+
+def test_the_live_visitors_of_a_cookieless_site(client):
+    def view(browser, seconds, path):
+        time = dt.datetime.now(dt.UTC) - dt.timedelta(seconds=seconds)
+        return {"event": "$pageview", "distinct_id": "$posthog_cookieless", "timestamp": time.isoformat(),
+                "properties": {"$cookieless_mode": True, "$raw_user_agent": browser, "$host": "a.example",
+                               "$pathname": path, "$ip": "192.0.2.1"}}
+
+    site, zone = client.cookieless, f"Etc/GMT{dt.datetime.now(dt.UTC).hour - 12:+d}"
+    client.server.cli("project", "set", site.name, "--cookieless", check=0)
+    batch = [view("one", 660, "/"), view("one", 0, "/last"), view("two", 600, "/")]
+    assert site.request("POST", "/batch", {"api_key": site.token, "batch": batch}).status == 200
+    site.settle()
+    report = analyze(site, "traffic", {"timezone": zone, "days": 1})
+    assert (report["live_visitors"], report["current"]["visitors"], report["current"]["bounce_rate"]) == (1, 2, 0.5)
+    assert report["current"]["session_seconds"] == pytest.approx(330, abs=1)
+    assert [row["value"] for row in report["entry_pages"] + report["exit_pages"]] == ["/", "/", "/last"]
+    assert analyze(site, "traffic", ALL)["live_visitors"] is None
 
 
 @pytest.mark.parametrize("kind, request_, cause", [
@@ -149,6 +212,12 @@ def test_a_running_period_is_compared_with_the_same_part_of_the_one_before(clien
     ("trend", {"timezone": "../../etc/passwd"}, "timezone must be"),
     ("trend", {"timezone": "Mars/Olympus"}, "Mars/Olympus"),
     ("trend", {"filters": {"plan": 3}}, "must be a string"),
+    ("trend", {"filters": {"plan": []}}, "list must not be empty"),
+    ("trend", {"filters": {"plan": ["x"] * 101}}, "at most 100 values"),
+    ("trend", {"filters": {"plan": {"contains": ""}}}, "contains must not be empty"),
+    ("trend", {"person_filters": {"plan": {"not": "x"}}}, "operator must be is, is_not"),
+    ("trend", {"breakdown": "plan", "person_breakdown": "plan"}, "either breakdown or person_breakdown"),
+    ("traffic", {"filters": {"event": {"is": "a", "is_not": "b"}}}, "only one operator"),
     ("traffic", {"filters": {"plan": "pro"}}, "page, referrer"),
     ("funnel", {"steps": ["a"]}, "2 to 10"),
     ("funnel", {"steps": ["a", "b"], "step_filters": [{}]}, "one object for each step"),
@@ -167,7 +236,7 @@ def test_persons_are_found_by_id_or_email(client):
     person, = search(f" person{number}@EXAMPLE.com")
     assert person == {"person_id": person["person_id"], "email": f"Person{number}@example.com", "name": "",
                       "is_identified": True, "distinct_ids": [f"device-{number}", f"user-{number}"],
-                      "properties": {"email": f"Person{number}@example.com"}}
+                      "properties": next(event.profile for event in SAMPLE.events if event.person == number)}
     similar = search(f"user-{number}")
     assert similar[0] == person and len(similar) == sum(str(n).startswith(str(number)) for n in known)
     assert search(person["person_id"]) == [person]
@@ -190,7 +259,10 @@ def test_the_mcp_tools_give_the_same_answers(client):
         expected = getattr(sample_visits, kind)(SAMPLE.events, BERLIN)
         assert expected.items() <= use_tool(client, kind, **BERLIN, filters=None).items()
     steps = use_tool(client, "funnel", **ALL, steps=["$pageview", "invoice"])["steps"]
-    assert len(use_tool(client, "person", text="example.com", limit=100)["persons"]) == min(100, steps[1]["persons"])
+    assert steps[1]["persons"] == sample_visits.funnel(
+        SAMPLE.events, {**ALL, "steps": ["$pageview", "invoice"]})["steps"][1]["persons"]
+    assert len(use_tool(client, "person", text="example.com", limit=100)["persons"]) == min(
+        100, sum(event.name == "invoice" for event in SAMPLE.events))
     assert use_tool(client, "catalog", days=36500, limit=1)["events"][0]["name"] == "$pageview"
 
 
@@ -222,6 +294,7 @@ def test_a_command_says_when_nothing_matches(client):
     assert warning("trend", "--event", "signup") == ""
     for words in (("trend", "--event", "Signup"), ("funnel", "--steps", "x,signup"), ("retention", "--event", "x")):
         assert "no matching events" in warning(*words)
+    assert "own tier, and person_filters reads" in warning("trend", "--event", "purchase", "--filters", '{"tier":"team"}')
     assert "nobody reached step 2" in warning("funnel", "--steps", "signup,x")
 
 
@@ -231,6 +304,10 @@ def test_a_command_says_when_nothing_matches(client):
     ("funnel", {"steps": ["$pageview", "signup"], "breakdown": "plan"}, None),
     ("retention", {"event": "signup", "return_event": "Purchase"}, "nobody sent the return event"),
     ("retention", {"event": "signup", "return_event": "purchase"}, None),
+    ("trend", {"event": "purchase", "breakdown": "tier"},
+     "no matching event has the property tier; person_breakdown reads profile values"),
+    ("trend", {"person_breakdown": "plan"}, "no matching person has the profile value plan"),
+    ("trend", {"sum": "price"}, "no matching event has a number in the property price"),
 ])
 def test_a_misspelled_event_gets_a_hint(client, kind, request_, cause):
     hint = use_tool(client, kind, **ALL, **request_)["hint"]

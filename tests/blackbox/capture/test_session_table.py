@@ -18,7 +18,7 @@ integration, slow = pytest.mark.integration, pytest.mark.slow
 @pytest.fixture(scope="module", params=engines(integration))
 def server(request):
     with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as running:
-        running.sites = [Site(running) for _ in range(25)]  # an external server's readers are installed once
+        running.sites = [Site(running) for _ in range(27)]  # an external server's readers are installed once
         running.allow_queries()
         yield running
 
@@ -162,13 +162,36 @@ def test_pages_referrers_and_persons_as_sdks_send_them(server):
     report = check_against_events(site, PERIOD)
     pages = {"Home": 1, "/n": 1, "/#/pricing": 1, "/": 7, "/plans": 1, "Cart": 1, "/#!/old": 1, "/by-url": 1}
     assert listed(report, "pages") == pages == dict(site.query("SELECT entry_path, count() FROM sessions GROUP BY 1"))
+    assert listed(report, "entry_pages") == pages
     assert listed(report, "referrers") == {"Google": 3, "mail.google.com": 1, "Facebook": 1, "$direct": 1}
     assert site.query("SELECT distinct_id FROM sessions WHERE referring_domain = '$direct'") == [("www.shop.example",)]
     assert [site.report(filters={"referrer": name})["current"]["views"] for name in ("Google", google[0])] == [3, 1]
     assert [report["current"][name] for name in ("sessions", "persons", "events")] == [14, 14, 15]
-    assert site.report("trend")["totals"] == [{"value": None, "events": 15, "persons": 14}]
+    assert site.report("trend")["totals"] == [{"value": None, "events": 15, "persons": 14, "sum": None, "mean": None}]
     assert site.report("trend", event="$groupidentify")["hint"] is None
     assert site.report("retention")["cohorts"][0]["persons"] == 14
+
+
+def test_each_session_has_a_channel(server):
+    landings = {
+        "direct": [{}, {"$referring_domain": "$direct"}, {"$referring_domain": "shop.example"}],
+        "search": [{"$referring_domain": "www.google.de"}, {"$referring_domain": "www.ecosia.org"},
+                   {"$referring_domain": "duckduckgo.com"}, {"utm_source": "Bing"}],
+        "social": [{"$referring_domain": "t.co"}, {"utm_medium": "social", "utm_source": "forum"},
+                   {"$referring_domain": "l.facebook.com", "$current_url": "https://shop.example/?fbclid=1"}],
+        "email": [{"$referring_domain": "mail.google.com"}, {"utm_source": "newsletter"},
+                  {"utm_medium": "Email", "$referring_domain": "www.google.com"}],
+        "paid": [{"utm_medium": "CPC", "utm_source": "google"}, {"utm_medium": "paid_social"},
+                 {"$referring_domain": "www.google.com", "$current_url": "https://shop.example/?gclid=1"}],
+        "ai": [{"$referring_domain": "chatgpt.com"}, {"utm_source": "chatgpt.com"},
+               {"$referring_domain": "www.perplexity.ai"}, {"$referring_domain": "gemini.google.com"}],
+        "other": [{"$referring_domain": "blog.example"}, {"utm_source": "partner"}]}
+    site = server.sites.pop()
+    site.send(*(view(f"{channel}{n}", 100 + later, f"/{channel}", **{"$host": "shop.example"}, **sent)
+                for channel, kinds in landings.items() for n, landing in enumerate(kinds)
+                for later, sent in enumerate((landing, landing | {"$current_url": "https://shop.example/"}))))
+    assert listed(site.report(), "channels") == {channel: 2 * len(kinds) for channel, kinds in landings.items()}
+    assert listed(site.report(filters={"channel": ["paid", "ai"]}), "pages") == {"/paid": 6, "/ai": 8}
 
 
 def test_a_visit_without_ids_ends_with_a_pause_in_the_report_and_in_the_view(server):
@@ -199,7 +222,7 @@ def test_a_long_value_is_shortened_and_still_filters(server):
     assert listed(site.report(), "pages") == {label: 1, second: 1, "/" + "x" * 199: 1}
     assert site.report(filters={"page": label})["current"]["views"] == 1
     assert site.report("trend", breakdown="$pathname", filters={"$pathname": label})["totals"] == [
-        {"value": label, "events": 1, "persons": 1}]
+        {"value": label, "events": 1, "persons": 1, "sum": None, "mean": None}]
 
 
 @integration
@@ -272,6 +295,7 @@ def test_erasure_and_project_deletion_reach_the_table(server):
 
 @integration
 @pytest.mark.parametrize("loss", ["ALTER TABLE {} DELETE WHERE distinct_id = 'lost' SETTINGS mutations_sync = 1",
+                                  "ALTER TABLE {} UPDATE first_id = 0 WHERE is_state SETTINGS mutations_sync = 1",
                                   "DROP TABLE {} SYNC", "DROP VIEW q_columns.session_parts"])
 def test_what_is_missing_is_built_again(server, loss):
     site = server.sites.pop()
@@ -279,9 +303,9 @@ def test_what_is_missing_is_built_again(server, loss):
     site.sql(loss.format(STORED))
     assert site.totals() == (2, 2, 2)
     server.settle()
-    site.tamper("browser = 'stored', origins = toString(['', '', '', '', '', '', 'stored', ''])")
+    site.tamper("browser = 'stored', origins = toString(['', '', '', '', '', '', 'stored', '', ''])")
     assert listed(site.report(), "browsers") == {"stored": 2}
-    site.tamper("browser = '', origins = toString(arrayWithConstant(8, ''))")
+    site.tamper("browser = '', origins = toString(arrayWithConstant(9, ''))")
 
 
 def test_no_statement_of_a_project_reaches_another_project_s_rows(server):

@@ -1,20 +1,25 @@
-"""Seeded PostHog and Segment traffic, and the answers of the analyses worked out from it without SQL."""
+"""Seeded PostHog, Segment, mobile and cookieless traffic, and the analyses' answers worked out from it without SQL."""
 import collections
 import datetime as dt
 import itertools
 import random
+import statistics
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
+
+from pytest import approx
 
 # Clocks changed on 9 March 2025 in New York, on 30 March in Berlin, and on 6 April in Sydney and Santiago.
 BEGIN = dt.datetime(2025, 3, 5, tzinfo=dt.UTC)
 DAYS = 36
 ODD = "it's \\ \"odd\"); -- {x:String} <b>é"
 ORIGINS = {"referrer": "referrers", "source": "sources", "medium": "mediums", "campaign": "campaigns",
-           "country": "countries", "device": "devices", "browser": "browsers"}
+           "country": "countries", "device": "devices", "browser": "browsers", "os": "operating_systems",
+           "channel": "channels"}
+VIEWS = ("$pageview", "$screen")
 POSTHOG_KEYS = {"referrer": "$referring_domain", "source": "utm_source", "medium": "utm_medium",
                 "campaign": "utm_campaign", "country": "$geoip_country_code", "device": "$device_type",
-                "browser": "$browser"}
+                "browser": "$browser", "os": "$os"}
 
 
 class Event(NamedTuple):
@@ -25,6 +30,13 @@ class Event(NamedTuple):
     device: str  # Segment's anonymousId
     origin: dict
     properties: dict  # as text
+    host: str = ""
+    distinct_id: str = ""
+    profile: dict | None = None  # the person's latest
+
+    @property
+    def page(self):
+        return self.properties.get("$page", "")
 
 
 class Sample:
@@ -36,38 +48,47 @@ class Sample:
 
     def add_person(self, person):
         pick = self.random.choice
-        segment, user = person % 4 == 0, None
+        segment, mobile, cookieless, user = person % 4 == 0, person % 8 == 1, person % 8 == 2, None
+        first, profile = len(self.events), {"email": f"Person{person}@example.com", "tier": pick(["free", "team"])}
         time = BEGIN + dt.timedelta(seconds=self.random.uniform(0, DAYS * 86400))
         for visit in range(pick([1, 1, 2, 5, 9])):
             origin = {"referrer": pick(["$direct", "news.example", "search.example"]), "source": pick(["", "ads"]),
                       "medium": pick(["", "cpc"]), "campaign": pick(["", "spring", ODD]),
                       "device": pick(["Mobile", "Desktop"]), "country": "" if segment else pick(["DE", "NZ"]),
-                      "browser": "" if segment else pick(["Firefox", "Safari"])}
-            later = self.random.choices(["$pageview", "signup", "purchase"], [3, 1, 1], k=pick([0, 2, 6]))
+                      "browser": "" if segment else pick(["Firefox", "Safari"]), "os": pick(["Linux", "iOS"])}
+            session = "" if segment or cookieless else f"s{person}-{visit}"
+            later = self.random.choices(["$pageview", "signup", "purchase", "$autocapture"], [6, 2, 2, 1],
+                                        k=pick([0, 1, 2, 6]))
             for name in ["$pageview", *later]:
-                time += dt.timedelta(seconds=pick([1, 40, 900, 1800, 1801]))
-                self.add_event(time, person, name, user, "" if segment else f"s{person}-{visit}", origin)
-                if name == "signup" and not user:
+                time += dt.timedelta(seconds=pick([1, 9.5, 10, 40, 900, 1800, 1801]))
+                self.add_event(time, person, "$screen" if mobile and name in VIEWS else name, user, session, origin)
+                if name == "signup" and not user and not cookieless:
                     user = f"user-{person}"
                     time += dt.timedelta(seconds=1)
-                    self.add_event(time, person, "identify" if segment else "$identify", user,
-                                   "" if segment else f"s{person}-{visit}", origin)
+                    self.add_event(time, person, "identify" if segment else "$identify", user, session, origin, profile)
                 if segment:  # only the landing page has a campaign and an outside referrer
                     origin = {**origin, "referrer": "shop.example", "source": "", "medium": "", "campaign": ""}
             time += dt.timedelta(seconds=self.random.uniform(60, 2 * 86400))
         if user:
-            self.events.append(Event(time, person, "invoice", "", "", {}, {}))
+            self.events.append(Event(time, person, "invoice", "", "", {}, {}, "", user))
             self.posthog.append({"event": "invoice", "distinct_id": user, "timestamp": time.isoformat()})
+        self.events[first:] = [event._replace(profile=profile if user else {}) for event in self.events[first:]]
 
-    def add_event(self, time, person, name, user, session, origin):
-        path = self.random.choice(["/", "/", "/pricing", "/docs", "/" + ODD])
-        values = self.random.choice([{}, {"plan": "pro"}, {"plan": "pro"}, {"plan": 3}, {"plan": ODD, ODD: True}])
-        device, profile = f"device-{person}", {"email": f"Person{person}@example.com"}
-        if session:
+    def add_event(self, time, person, name, user, session, origin, profile=None):
+        pick, device = self.random.choice, f"device-{person}"
+        path, host = pick(["/", "/", "/pricing", "/docs", "/" + ODD]), pick(["a.example"] * 4 + ["b.example", "localhost"])
+        values = pick([{}, {"plan": "pro"}, {"plan": "pro"}, {"plan": 3}, {"plan": ODD, ODD: True}])
+        if name == "purchase":
+            values |= {"revenue": pick([19.99, 5, -5, "7.5", "free", "inf"])}
+        place = {"$pathname": path, "$host": f"{host}:3000"}
+        if person % 8 == 1:
+            path, host = path[1:] or "Home" if name in VIEWS else "", ""
+            place = {"$screen_name": path}
+        if person % 4:
             identity = {"$anon_distinct_id": device, "$set": profile} if name == "$identify" else {}
             self.posthog.append({
                 "event": name, "distinct_id": user or device, "timestamp": time.isoformat(), "properties": {
-                    "$session_id": session, "$pathname": path, **values, **identity,
+                    **({"$session_id": session} if session else {}), **place, **values, **identity,
                     **{key: origin[short] or None for short, key in POSTHOG_KEYS.items()}}})
         else:
             referrer = "" if origin["referrer"] == "$direct" else f"https://{origin['referrer']}/a"
@@ -78,11 +99,36 @@ class Sample:
             self.segment.append({
                 **call.get(name, {"type": "track", "event": name, "properties": values}), "anonymousId": device,
                 **({"userId": user} if user else {}), "timestamp": time.isoformat(), "context": {
-                    "page": {"path": path, "referrer": referrer}, "campaign": campaign,
-                    "device": {"type": origin["device"]}}})
+                    "page": {"path": path, "referrer": referrer, "url": f"https://{host}/?a"}, "campaign": campaign,
+                    "device": {"type": origin["device"]}, "os": {"name": origin["os"]}}})
         texts = {key: "true" if value is True else str(value) for key, value in values.items()}
-        texts["$pathname"] = path
-        self.events.append(Event(time, person, name, session, "" if session else device, origin, texts))
+        texts |= {"$page": path, "$pathname": place.get("$pathname", "")}
+        tagged = origin["source"] or origin["referrer"] != "$direct"
+        origin = origin | {"channel": "paid" if origin["medium"] else "other" if tagged else "direct"}
+        self.events.append(Event(time, person, name, session, "" if session else device, origin, texts, host,
+                                 user or device))
+
+
+def outcomes(test, value):
+    """What each operator of a filter says of the value."""
+    for operator, wanted in (test if isinstance(test, dict) else {"is": test}).items():
+        wanted = wanted if isinstance(wanted, list) else [wanted]
+        contained = any(text.lower() in value.lower() for text in wanted)
+        yield {"is": value in wanted, "is_not": value not in wanted, "contains": contained,
+               "not_contains": not contained, "starts_with": value.startswith(tuple(wanted))}[operator]
+
+
+def passes(tests, values):
+    return all(all(outcomes(test, values.get(key, ""))) for key, test in tests.items())
+
+
+def without(events, exclude):
+    def excluded(event):
+        tests = [(exclude.get("hosts"), event.host), (exclude.get("paths"), event.page),
+                 *((test, event.profile.get(key)) for key, test in exclude.get("persons", {}).items())]
+        return any(test and value and any(outcomes(test, value)) for test, value in tests)
+
+    return [event for event in events if not excluded(event)]
 
 
 def grouped(items, key):
@@ -99,6 +145,7 @@ def people(events):
 class Period:
     def __init__(self, request, earlier=False):
         first, last = (dt.date.fromisoformat(request[name]) for name in ("from", "to"))
+        self.person_filters = request.get("person_filters", {})
         shift = (last - first + dt.timedelta(1)) * earlier
         self.first, self.last = first - shift, last - shift
         self.zone, self.interval = ZoneInfo(request.get("timezone", "UTC")), request.get("interval", "day")
@@ -117,7 +164,7 @@ class Period:
                 "week": day - dt.timedelta(day.weekday()), "month": day.replace(day=1)}[self.interval].isoformat()
 
     def select(self, events):
-        return [event for event in events if self.has(event.time)]
+        return [event for event in events if self.has(event.time) and passes(self.person_filters, event.profile)]
 
 
 def sessions_of(events):
@@ -130,29 +177,61 @@ def sessions_of(events):
     return sessions
 
 
-def traffic_of(period, events, filters):
-    """Returns the period's figures, its views with their session's origin, and all its events."""
-    events, visits = period.select(events), []
+class Visit(NamedTuple):
+    views: list  # those that count, with the origin of the session's first
+    ends: dict
+    seconds: int
+    bounced: bool
+
+    @property
+    def person(self):
+        return self.views[0].person
+
+
+def visits_of(events, filters):
+    def those(*names):
+        return {name: filters[name] for name in names if name in filters}
+
     for session in sessions_of(events):
-        views = [event for event in session if event.name == "$pageview"]
-        if views and all(views[0].origin[name] == value for name, value in filters.items() if name in ORIGINS):
-            visits.append([view._replace(origin=views[0].origin) for view in views
-                           if filters.get("page") in (None, view.properties["$pathname"])])
-    kept = {event.person for event in events if filters.get("event") in (None, event.name)}
+        views, pages = [e for e in session if e.name in VIEWS], [e.page for e in session if e.page] or [""]
+        ends = {"entry_page": pages[0], "exit_page": pages[-1]}
+        counted = [view._replace(origin=views[0].origin) for view in views
+                   if passes(those("page", "host"), {"page": view.page, "host": view.host})]
+        if counted and passes(those(*ORIGINS, *ends), views[0].origin | ends):
+            seconds = int((session[-1].time - session[0].time).total_seconds())
+            clicked = any(event.name == "$autocapture" for event in session)
+            yield Visit(counted, ends, seconds, len(views) == 1 and seconds < 10 and not clicked)
+
+
+def mean(numbers, places):
+    return approx(statistics.fmean(numbers), abs=0.51 / 10**places) if numbers else None
+
+
+def traffic_of(period, events, filters):
+    """Returns the period's figures, its visits, and all its events."""
+    events = period.select(events)
+    visits, kept = list(visits_of(events, filters)), {event.person for event in events}
+    if "event" in filters:
+        keep = all if "not" in str(filters["event"]) else any
+        kept = {person for person, own in grouped(events, lambda event: event.person).items()
+                if keep(all(outcomes(filters["event"], event.name)) for event in own)}
     if filters.keys() - {"event"}:
-        kept &= {visit[0].person for visit in visits if visit}
-    visits = [visit for visit in visits if visit and visit[0].person in kept]
-    lists = ([view for visit in visits for view in visit], [visit[0] for visit in visits],
-             [event for event in events if event.person in kept])
+        kept &= {visit.person for visit in visits}
+    visits = [visit for visit in visits if visit.person in kept]
+    views, events = [view for visit in visits for view in visit.views], [e for e in events if e.person in kept]
 
-    def counts(views, firsts, everything):
-        return {"visitors": people(views), "views": len(views), "sessions": len(firsts),
-                "persons": people(everything), "events": len(everything)}
+    def counts(views, visits, everything):
+        return {"visitors": people(views), "views": len(views), "sessions": len(visits),
+                "persons": people(everything), "events": len(everything),
+                "bounce_rate": mean([visit.bounced for visit in visits], 4),
+                "session_seconds": mean([visit.seconds for visit in visits], 2)}
 
-    by_start = [grouped(items, lambda event: period.start(event.time)) for items in lists]
+    by_start = [grouped(views, lambda view: period.start(view.time)),
+                grouped(visits, lambda visit: period.start(visit.views[0].time)),
+                grouped(events, lambda event: period.start(event.time))]
     series = [{"start": start, **counts(*(items[start] for items in by_start))} for start in period.starts]
-    figures = {"from": str(period.first), "to": str(period.last), "until": None, **counts(*lists), "series": series}
-    return figures, lists[0], lists[2]
+    figures = {"from": str(period.first), "to": str(period.last), "until": None, "series": series}
+    return figures | counts(views, visits, events), visits, events
 
 
 def traffic(events, request):
@@ -161,23 +240,28 @@ def traffic(events, request):
                 for value, group in grouped(items, key).items() if value]
         return sorted(rows, key=lambda row: (-row["visitors"], -row["count"], row["value"]))[:request.get("limit", 10)]
 
-    current, views, everything = traffic_of(Period(request), events, request.get("filters", {}))
+    current, visits, everything = traffic_of(Period(request), events, request.get("filters", {}))
+    views = [view for visit in visits for view in visit.views]
     return {"current": current, "previous": traffic_of(Period(request, True), events, request.get("filters", {}))[0],
-            "pages": top(views, lambda view: view.properties["$pathname"]),
+            "pages": top(views, lambda view: view.page), "hosts": top(views, lambda view: view.host),
+            "entry_pages": top(visits, lambda visit: visit.ends["entry_page"]),
+            "exit_pages": top(visits, lambda visit: visit.ends["exit_page"]),
             **{plural: top(views, lambda view, name=name: view.origin[name]) for name, plural in ORIGINS.items()},
-            "events": top([event for event in everything if event.name != "$pageview"], lambda event: event.name)}
+            "events": top([event for event in everything if event.name not in VIEWS], lambda event: event.name)}
 
 
 def matches(event, name, *filters):
-    return name in (None, event.name) and all(
-        event.properties.get(key, "") == value for group in filters for key, value in group.items())
+    return name in (None, event.name) and all(passes(tests, event.properties) for tests in filters)
 
 
 def broken_down(events, request):
     """Returns the largest groups as (value, events), and how many groups there are."""
-    if "breakdown" not in request:
+    if "person_breakdown" in request:
+        groups = grouped(events, lambda event: event.profile.get(request["person_breakdown"], ""))
+    elif "breakdown" in request:
+        groups = grouped(events, lambda event: event.properties.get(request["breakdown"], ""))
+    else:
         return [(None, events)], 1
-    groups = grouped(events, lambda event: event.properties.get(request["breakdown"], ""))
     return sorted(groups.items(), key=lambda item: (-people(item[1]), item[0]))[:request.get("limit", 10)], len(groups)
 
 
@@ -186,15 +270,20 @@ def first_of_each_person(events):
 
 
 def trend(events, request):
+    def counts(group):
+        texts = [event.properties.get(request.get("sum"), "") for event in group]
+        numbers = [float(text) for text in texts if text[-1:].isdigit()]
+        return {"events": len(group), "persons": people(group),
+                "sum": approx(sum(numbers), abs=1e-6) if "sum" in request else None, "mean": mean(numbers, 6)}
+
     period, points = Period(request), []
     groups, count = broken_down(
         [e for e in period.select(events) if matches(e, request.get("event"), request.get("filters", {}))], request)
     for value, group in groups:
         by_start = grouped(group, lambda event: period.start(event.time))
-        points += [{"value": value, "start": start, "events": len(by_start[start]), "persons": people(by_start[start])}
-                   for start in period.starts]
+        points += [{"value": value, "start": start, **counts(by_start[start])} for start in period.starts]
     return {"points": points, "breakdown_values": count,
-            "totals": [{"value": value, "events": len(group), "persons": people(group)} for value, group in groups]}
+            "totals": [{"value": value, **counts(group)} for value, group in groups]}
 
 
 def funnel(events, request):
@@ -203,22 +292,42 @@ def funnel(events, request):
     window = dt.timedelta(seconds=request.get("window_seconds", 14 * 86400))
     timelines = grouped(events, lambda e: e.person)
     entries = [event for event in events if matches(event, names[0], filters[0], request.get("filters", {}))]
-    reached = collections.Counter()
+    attempts = collections.defaultdict(list)
     for entry in entries:
-        level = 1
+        times = [entry.time]
         for event in timelines[entry.person]:
+            level = len(times)
             if entry.time < event.time <= entry.time + window and level < len(names):
-                level += matches(event, names[level], filters[level])
-        reached[entry.person] = max(reached[entry.person], level)
+                times += [event.time] * matches(event, names[level], filters[level])
+        attempts[entry.person].append(times)
+    # The attempt that first got furthest, and of those that share its last step the shortest.
+    best = {person: min(own, key=lambda times: (-len(times), times[-1], times[-1] - times[0]))
+            for person, own in attempts.items()}
+
+    def last_id(person):
+        return [event.distinct_id for event in timelines[person] if event in entries or any(
+            matches(event, name, tests) for name, tests in zip(names[1:], filters[1:], strict=True))][-1]
+
+    def figures(group, step):
+        gaps = [(best[e.person][step - 1] - best[e.person][step - 2]).total_seconds()
+                for e in group if 1 < step <= len(best[e.person])]
+        dropped = [e.person for e in group if len(best[e.person]) == step - 1]
+        listed = sorted(map(last_id, dropped)) if request.get("list_dropped") else []
+        return {"persons": sum(len(best[e.person]) >= step for e in group), "dropped": len(dropped),
+                "median_seconds": approx(statistics.median(gaps), abs=0.001) if gaps else None,
+                "dropped_ids": listed[:request.get("limit", 10)]}
+
     groups, count = broken_down(first_of_each_person(entries), request)
-    return {"breakdown_values": count, "steps": [
-        {"value": value, "step": step, "event": name, "persons": sum(reached[e.person] >= step for e in group)}
-        for value, group in groups for step, name in enumerate(names, 1)]}
+    return {"breakdown_values": count, "steps": [{"value": value, "step": step, "event": name, **figures(group, step)}
+                                                 for value, group in groups for step, name in enumerate(names, 1)]}
 
 
 def retention(events, request):
     period = Period(request)
-    events, cohorts = period.select(events), []
+    known = {event.person for event in events if request.get("cohort") == "first_ever"
+             and event.time.astimezone(period.zone).date() < period.first
+             and matches(event, request.get("event"), request.get("filters", {}))}
+    events, cohorts = [event for event in period.select(events) if event.person not in known], []
     returns = {(event.person, period.start(event.time)) for event in events
                if matches(event, request.get("return_event", request.get("event")))}
     entries = [event for event in events if matches(event, request.get("event"), request.get("filters", {}))]
@@ -227,6 +336,6 @@ def retention(events, request):
         by_start = grouped(group, lambda event: period.start(event.time))
         cohorts += [{"value": value, "start": start, "persons": len(by_start[start]),
                      "returned": [sum((e.person, later) in returns for e in by_start[start])
-                                  for later in period.starts[n:]]}
+                                  for later in period.starts[n:]], "ended": len(period.starts) - n}
                     for n, start in enumerate(period.starts) if by_start[start]]
     return {"cohorts": cohorts, "breakdown_values": count if cohorts else 0}

@@ -1,6 +1,8 @@
 """Compares what a project reads from the session table with the same questions asked of its events."""
 STORED = "tallyman.sessions_v1"
-LISTS = ("pages", "referrers", "sources", "mediums", "campaigns", "countries", "devices", "browsers", "events")
+LISTS = ("pages", "referrers", "sources", "mediums", "campaigns", "countries", "devices", "browsers", "events",
+         "operating_systems", "channels", "hosts", "entry_pages", "exit_pages")
+RATES = ("bounce_rate", "session_seconds")
 
 
 def stored_events(client):
@@ -24,16 +26,17 @@ def check_against_events(client, period, filters=None, event="$pageview"):
         assert [tuple(row.values()) for row in traffic[name]] == [
             (row["value"], row["visitors"], row["amount"]) for row in rows if row["list"] == name]
     for name in ("current", "previous"):
-        assert [[point[key] for key in ("visitors", "views", "sessions", "persons", "events")]
+        assert [[point[key] for key in ("visitors", "views", "sessions", "persons", "events", *RATES)]
                 for point in (traffic[name], *traffic[name]["series"])] == [
-            [row[key] for key in ("visitors", "amount", "session_count", "person_count", "event_count")]
+            [row[key] for key in ("visitors", "amount", "session_count", "person_count", "event_count", *RATES)]
             for row in rows if row["list"] == name]
     trend, rows = both("trend", event=event, breakdown="$browser")
-    assert [tuple(point.values()) for point in trend["points"]] == [
+    assert [tuple(point.values())[:4] for point in trend["points"]] == [
         tuple(row.values())[:4] for row in rows if row["start"]]
     period = {key: value for key, value in period.items() if key != "interval"}
     funnel, rows = both("funnel", steps=[event, event], step_filters=[{}, {"$pathname": "/a"}], breakdown="$browser")
-    assert [step["persons"] for step in funnel["steps"]] == [row["person_count"] for row in rows]
+    assert [(step["persons"], step["median_seconds"]) for step in funnel["steps"]] == [
+        (row["person_count"], row["median_seconds"]) for row in rows]
     retention, rows = both("retention", event=event)
     assert [cohort["returned"] for cohort in retention["cohorts"]] == [row["returned"] for row in rows]
     sessions = "SELECT * FROM sessions ORDER BY session_id"

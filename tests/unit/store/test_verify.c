@@ -166,6 +166,8 @@ static const struct {
     {"INSERT INTO delivery_state VALUES(9, 1)", "delivery state: there is no project 9"},
     {"INSERT INTO cookieless_projects VALUES(9, 1)", "cookieless mode: there is no project 9"},
     {"INSERT INTO enriched_projects VALUES(9)", "enrichment: there is no project 9"},
+    {"INSERT INTO report_exclusions VALUES(9, '{}')", "exclusions: there is no project 9"},
+    {"INSERT INTO report_exclusions VALUES(1, '{')", "exclusions of project 1: not JSON"},
     {"INSERT INTO artifact_projects VALUES(9, 'directory', '/x', '{}')",
      "artifact destination of project 9: there is no project 9"},
     {"INSERT INTO artifact_projects VALUES(1, 'odd', '/x', '{}')",
@@ -188,8 +190,8 @@ static const struct {
     {"DROP TRIGGER events_removed", "schema: trigger events_removed is missing or different"},
     {"DROP INDEX keys_project", "schema: index keys_project is missing or different"},
     {"CREATE TABLE zoo(x)", "schema: table zoo is unexpected"},
-    {"PRAGMA user_version=999", "schema version 999; this program supports 1 to 22"},
-    {"PRAGMA user_version=0", "schema version 0; this program supports 1 to 22"},
+    {"PRAGMA user_version=999", "schema version 999; this program supports 1 to 23"},
+    {"PRAGMA user_version=0", "schema version 0; this program supports 1 to 23"},
     {"PRAGMA application_id=7", "tallyman.sqlite is another program's database"},
 };
 

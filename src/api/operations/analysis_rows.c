@@ -1,0 +1,176 @@
+/* The response of a trend, a funnel or a retention table, from the rows of its statement. */
+#include "api/operations/analysis.h"
+
+static bool is_operation(const struct call *call, const char *id)
+{
+    return strcmp(call->op->id, id) == 0;
+}
+
+const struct input *analysis_breakdown(const struct call *call)
+{
+    const struct input *own = call_input(call, "breakdown");
+    const struct input *profile = call_input(call, "person_breakdown");
+
+    if (own->given) {
+        return own;
+    }
+    return profile->given ? profile : NULL;
+}
+
+static bool is_null(struct slice row, const char *column)
+{
+    struct slice value;
+
+    return json_member(row, slice_cstr(column), &value) && json_type_of(value) == JSON_NULL;
+}
+
+static bool any_mean(const struct call *call)
+{
+    struct json_iter rows = analysis_rows(call);
+
+    for (struct slice row; json_next_element(&rows, &row);) {
+        if (!is_null(row, "mean_value")) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* The members take the columns in order, without the `skipped` ones after the first. */
+static void put_row(struct call *call, const struct field *member, struct slice row, int skipped)
+{
+    struct json_iter columns = json_iter_object(row);
+    struct slice name, value;
+
+    jw_object(call->out, NULL);
+    for (int i = 0; member->name != NULL && json_next_member(&columns, &name, &value); i++) {
+        if (i == 0 || i > skipped) {
+            jw_raw(call->out, member->name,
+                   i == 0 && analysis_breakdown(call) == NULL ? SLICE("null") : value);
+            member++;
+        }
+    }
+    jw_end_object(call->out);
+}
+
+/* True if the column holds a count above zero, or an array with one. */
+static bool counts_anyone(struct slice row, const char *column)
+{
+    struct slice value = {0};
+
+    (void)json_member(row, slice_cstr(column), &value);
+    for (size_t i = 0; i < value.len; i++) {
+        if (value.ptr[i] >= '1' && value.ptr[i] <= '9') {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Appends the names in a filter object, if any, after `opening`. */
+static void put_names(struct buf *hint, struct slice filters, const char **opening)
+{
+    struct json_iter members = json_iter_object(filters);
+
+    for (struct slice name, value; json_next_member(&members, &name, &value); *opening = ", ") {
+        buf_put_cstr(hint, *opening);
+        json_unescape(name, hint);
+    }
+}
+
+static void put_filter_advice(struct buf *hint, const struct call *call, int64_t step)
+{
+    const char *first = "; filters read the event's own ", *opening = first;
+    struct slice filters;
+
+    if (step == 0 && call_input(call, "filters")->given) {
+        put_names(hint, call_input(call, "filters")->text, &opening);
+    }
+    if (is_operation(call, "get-funnel") && call_input(call, "step_filters")->given) {
+        struct json_iter steps = json_iter_array(call_input(call, "step_filters")->text);
+
+        for (int64_t i = 0; json_next_element(&steps, &filters); i++) {
+            put_names(hint, i == step ? filters : SLICE("{}"), &opening);
+        }
+    }
+    if (opening != first) {
+        buf_put_cstr(hint, ", and person_filters reads profile values");
+    }
+}
+
+/* A misspelled name is not an error, and looks the same as no activity. */
+static void put_hint(struct call *call)
+{
+    struct json_iter rows = analysis_rows(call);
+    const struct input *breakdown = analysis_breakdown(call);
+    bool funnel = is_operation(call, "get-funnel");
+    bool returned = !is_operation(call, "get-retention"),
+         valued = breakdown == NULL || caller_is_viewer(call->caller);
+    int64_t steps = funnel ? call_input(call, "steps")->number : 1, reached = 0, n = 0;
+    struct buf hint = {0};
+
+    for (struct slice row, value; json_next_element(&rows, &row); n++) {
+        reached += n % steps == reached &&
+                   (counts_anyone(row, "person_count") || counts_anyone(row, "event_count"));
+        returned = returned || counts_anyone(row, "returned");
+        valued = valued || (json_member(row, SLICE("value"), &value) && value.len > 2) ||
+                 (json_member(row, SLICE("value_count"), &value) && !slice_eq(value, SLICE("1")));
+    }
+    if (reached < steps || !returned) {
+        if (reached == 0) {
+            buf_put_cstr(&hint, "no matching events");
+        } else if (funnel) {
+            buf_printf(&hint, "nobody reached step %d", (int)reached + 1);
+        } else {
+            buf_put_cstr(&hint, "nobody sent the return event");
+        }
+        buf_put_cstr(&hint, " in this period");
+        if (!caller_is_viewer(call->caller)) {
+            buf_put_cstr(&hint, "; names must be exactly as the project's catalog lists them");
+            put_filter_advice(&hint, call, reached);
+        }
+    } else if (!valued && breakdown == call_input(call, "breakdown")) {
+        buf_printf(&hint,
+                   "no matching event has the property %s; person_breakdown reads profile values",
+                   breakdown->text.ptr);
+    } else if (!valued) {
+        buf_printf(&hint, "no matching person has the profile value %s", breakdown->text.ptr);
+    } else if (is_operation(call, "get-trend") && call_input(call, "sum")->given &&
+               !any_mean(call)) {
+        buf_printf(&hint, "no matching event has a number in the property %s",
+                   call_input(call, "sum")->text.ptr);
+    }
+    call->out->failed |= hint.failed;
+    if (hint.len != 0) {
+        jw_text(call->out, "hint", buf_slice(&hint));
+    } else {
+        jw_raw(call->out, "hint", SLICE("null"));
+    }
+    buf_free(&hint);
+}
+
+/* The first list of the output takes the rows, and a second one takes the totals. */
+int analysis_send_rows(struct call *call, struct err *e)
+{
+    struct slice count = SLICE("0");
+
+    (void)e;
+    for (const struct field *list = call->op->output; list->type == FIELD_OBJECTS; list++) {
+        struct json_iter rows = analysis_rows(call);
+
+        jw_array(call->out, list->name);
+        for (struct slice row; json_next_element(&rows, &row);) {
+            if (list == call->op->output && !is_null(row, "start")) {
+                put_row(call, list->members, row, 0);
+            } else if (list != call->op->output && !is_null(row, "total_events")) {
+                put_row(call, list->members, row, 6);
+            }
+            (void)json_member(row, SLICE("value_count"), &count);
+        }
+        jw_end_array(call->out);
+    }
+    jw_raw(call->out, "breakdown_values", count);
+    put_hint(call);
+    analysis_put_statement(call);
+    return 0;
+}

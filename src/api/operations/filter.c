@@ -1,0 +1,233 @@
+#include "api/operations/filter.h"
+
+#include "events/clickhouse/statement.h"
+#include "events/schema/sql.h"
+
+#define VALUES_MAX      100
+#define LABEL_DIGITS    8 /* as in analysis.sql */
+#define LABEL_BYTES_MIN 200
+#define ELLIPSIS        "\xe2\x80\xa6"
+
+enum comparison { EQUALS, CONTAINS, STARTS_WITH };
+
+static const struct filter_operator {
+    const char *name;
+    enum comparison comparison;
+    bool negated;
+} operators[] = {{"is", EQUALS, false},
+                 {"is_not", EQUALS, true},
+                 {"contains", CONTAINS, false},
+                 {"not_contains", CONTAINS, true},
+                 {"starts_with", STARTS_WITH, false},
+                 {0}};
+
+const char *const exclusion_names[] = {"hosts", "paths", "persons", NULL};
+
+struct values {
+    struct slice text[VALUES_MAX];
+    size_t count;
+    bool shortened; /* one of them may be the label of a long value */
+};
+
+static int add_value(struct call *call, struct values *v, const struct filter_operator *op,
+                     struct slice json, struct err *e)
+{
+    struct slice text;
+
+    if (json_type_of(json) != JSON_STRING) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "a filter's value must be a string, such as \"pro\", \"42\" or \"true\"");
+    }
+    if (v->count == VALUES_MAX) {
+        return err_set(e, ERR_INVALID_REQUEST, "a filter can have at most %d values", VALUES_MAX);
+    }
+    if (call_unescape(call, json, &text, e) != 0) {
+        return e->code;
+    }
+    if (text.len == 0 && op->comparison != EQUALS) {
+        return err_set(e, ERR_INVALID_REQUEST, "the value of %s must not be empty", op->name);
+    }
+    v->text[v->count++] = text;
+    v->shortened |=
+        text.len > LABEL_BYTES_MIN &&
+        slice_starts(slice_from(text, text.len - LABEL_DIGITS - strlen(ELLIPSIS)), SLICE(ELLIPSIS));
+    return 0;
+}
+
+static int read_values(struct call *call, struct values *v, const struct filter_operator *op,
+                       struct slice json, struct err *e)
+{
+    if (json_type_of(json) != JSON_ARRAY) {
+        return add_value(call, v, op, json, e);
+    }
+    struct json_iter elements = json_iter_array(json);
+    while (json_next_element(&elements, &json)) {
+        if (add_value(call, v, op, json, e) != 0) {
+            return e->code;
+        }
+    }
+    return v->count != 0 ? 0 : err_set(e, ERR_INVALID_REQUEST, "a filter's list must not be empty");
+}
+
+static void put_list(struct buf *sql, const struct values *v)
+{
+    for (size_t i = 0; i < v->count; i++) {
+        buf_put_cstr(sql, i == 0 ? "[" : ", ");
+        statement_put_string(sql, v->text[i]);
+    }
+    buf_put_char(sql, ']');
+}
+
+static void put_comparison(struct buf *sql, const char *subject, enum comparison comparison,
+                           const struct values *v)
+{
+    if (comparison == CONTAINS) {
+        buf_printf(sql, "multiSearchAnyCaseInsensitiveUTF8(%s, ", subject);
+        put_list(sql, v);
+        buf_put_char(sql, ')');
+        return;
+    }
+    if (comparison == STARTS_WITH) {
+        for (size_t i = 0; i < v->count; i++) {
+            buf_printf(sql, "%sstartsWith(%s, ", i == 0 ? "" : " OR ", subject);
+            statement_put_string(sql, v->text[i]);
+            buf_put_char(sql, ')');
+        }
+        return;
+    }
+    if (v->shortened) {
+        buf_printf(sql, "label(%s) IN ", subject);
+        statement_put_strings(sql, v->text, v->count);
+        buf_put_cstr(sql, " OR ");
+    }
+    buf_printf(sql, v->count == 1 ? "%s = " : "%s IN ", subject);
+    statement_put_strings(sql, v->text, v->count);
+}
+
+static int put_operator(struct call *call, struct buf *sql, struct filter *f,
+                        const struct filter_operator *op, struct slice json, struct err *e)
+{
+    struct values v = {0};
+
+    if (read_values(call, &v, op, json, e) != 0) {
+        return e->code;
+    }
+    f->negated = op->negated;
+    buf_put_cstr(sql, op->negated && f->mode != FILTER_ONE ? "NOT (" : "(");
+    put_comparison(sql, f->subject, op->comparison, &v);
+    if (f->other != NULL) {
+        buf_put_cstr(sql, " OR ");
+        put_comparison(sql, f->other, op->comparison, &v);
+    }
+    buf_put_char(sql, ')');
+    return 0;
+}
+
+static int put_operators(struct call *call, struct buf *sql, struct filter *f, struct slice test,
+                         struct err *e)
+{
+    struct json_iter members = json_iter_object(test);
+    size_t count = 0;
+
+    for (struct slice name, value; json_next_member(&members, &name, &value); count++) {
+        const struct filter_operator *op = operators;
+
+        while (op->name != NULL && !json_string_is(name, slice_cstr(op->name))) {
+            op++;
+        }
+        if (op->name == NULL) {
+            count = 0;
+            break;
+        }
+        if (count != 0 && f->mode == FILTER_ONE) {
+            return err_set(e, ERR_INVALID_REQUEST, "the filter event can have only one operator");
+        }
+        if (count != 0) {
+            buf_put_cstr(sql, f->mode == FILTER_ANY ? " OR " : " AND ");
+        }
+        if (put_operator(call, sql, f, op, value, e) != 0) {
+            return e->code;
+        }
+    }
+    return count != 0 ? 0
+                      : err_set(e, ERR_INVALID_REQUEST,
+                                "a filter's operator must be is, is_not, contains, not_contains or "
+                                "starts_with, as in {\"is_not\":\"localhost\"}");
+}
+
+int filter_put(struct call *call, struct buf *sql, struct filter *f, struct slice test,
+               struct err *e)
+{
+    buf_put_char(sql, '(');
+    if (f->mode == FILTER_ANY) {
+        buf_printf(sql, "%s != '' AND ", f->subject);
+    }
+    buf_put_char(sql, '(');
+    int r = json_type_of(test) == JSON_OBJECT ? put_operators(call, sql, f, test, e)
+                                              : put_operator(call, sql, f, operators, test, e);
+    buf_put_cstr(sql, "))");
+    return r == 0 && sql->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the query") : r;
+}
+
+int filter_read_name(struct call *call, struct slice *name, struct err *e)
+{
+    return call_unescape(call, slice_of(name->ptr - 1, name->len + 2), name, e);
+}
+
+void filter_put_property(struct buf *sql, const char *json, struct slice key)
+{
+    buf_printf(sql, "JSONExtractString(%s, ", json);
+    sql_put_string(sql, key);
+    buf_put_char(sql, ')');
+}
+
+int filter_put_profile(struct call *call, struct buf *sql, enum filter_mode mode,
+                       struct slice tests, struct err *e)
+{
+    struct json_iter members = json_iter_object(tests);
+    struct buf subject = {0};
+    int r = 0;
+
+    for (struct slice name, test; r == 0 && json_next_member(&members, &name, &test);) {
+        if (subject.len != 0) {
+            buf_put_cstr(sql, mode == FILTER_ANY ? " OR " : " AND ");
+        }
+        r = filter_read_name(call, &name, e);
+        buf_clear(&subject);
+        filter_put_property(&subject, "profile", name);
+        buf_put_char(&subject, '\0');
+        sql->failed |= subject.failed;
+        struct filter f = {subject.failed ? "" : subject.ptr, NULL, mode, false};
+        r = r != 0 ? r : filter_put(call, sql, &f, test, e);
+    }
+    buf_free(&subject);
+    return r;
+}
+
+int filter_read_exclusions(struct call *call, struct slice rules,
+                           struct buf conditions[EXCLUSION_COUNT], struct err *e)
+{
+    struct json_iter members = json_iter_object(rules);
+    int r = 0;
+
+    for (struct slice name, test; r == 0 && json_next_member(&members, &name, &test);) {
+        size_t i = 0;
+
+        while (i < EXCLUSION_COUNT && !json_string_is(name, slice_cstr(exclusion_names[i]))) {
+            i++;
+        }
+        if (i == EXCLUSION_COUNT || conditions[i].len != 0) {
+            r = err_set(e, ERR_INVALID_REQUEST, "exclude can have only hosts, paths and persons");
+        } else if (i != EXCLUDED_PERSONS) {
+            r = filter_put(call, &conditions[i], &(struct filter){"text", NULL, FILTER_ANY, false},
+                           test, e);
+        } else if (json_type_of(test) == JSON_OBJECT) {
+            r = filter_put_profile(call, &conditions[i], FILTER_ANY, test, e);
+        } else {
+            r = err_set(e, ERR_INVALID_REQUEST,
+                        "persons in exclude must be an object of profile values, as in "
+                        "{\"email\":{\"contains\":\"@example.com\"}}");
+        }
+    }
+    return r;
+}

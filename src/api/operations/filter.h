@@ -1,0 +1,44 @@
+/* filter: a report's test of one value, from JSON to SQL.
+ *
+ * A test is a text, a list of texts, or an object whose members are operators with either. */
+#ifndef API_OPERATIONS_FILTER_H
+#define API_OPERATIONS_FILTER_H
+
+#include "api/call.h"
+
+#define FILTER_FORMS                                                                         \
+    "A value is a text, a list for one of several, or an object with is, is_not, contains, " \
+    "not_contains or starts_with"
+
+enum filter_mode {
+    FILTER_ALL, /* all operators must hold */
+    FILTER_ANY, /* one must hold, and an empty subject never matches */
+    FILTER_ONE  /* there must be one operator. Its negation is left to the caller. */
+};
+
+struct filter {
+    const char *subject;
+    const char *other; /* optional: it is enough that this one has the value */
+    enum filter_mode mode;
+    bool negated; /* the result of FILTER_ONE */
+};
+
+/* Appends a condition in parentheses. The subjects are copied as they are. */
+int filter_put(struct call *call, struct buf *sql, struct filter *f, struct slice test,
+               struct err *e) MUST_CHECK;
+/* Unescapes a name from json_next_member. */
+int filter_read_name(struct call *call, struct slice *name, struct err *e) MUST_CHECK;
+/* Appends the value of `key` in the JSON column `json`, as text. */
+void filter_put_property(struct buf *sql, const char *json, struct slice key);
+/* Appends a condition on the JSON text `profile`, from an object of tests by name. */
+int filter_put_profile(struct call *call, struct buf *sql, enum filter_mode mode,
+                       struct slice tests, struct err *e) MUST_CHECK;
+
+/* What a project leaves out of its reports, as conditions on `text` or `profile`. */
+enum exclusion { EXCLUDED_HOSTS, EXCLUDED_PATHS, EXCLUDED_PERSONS, EXCLUSION_COUNT };
+extern const char *const exclusion_names[];
+/* A condition stays empty if `rules` has none of its kind. The caller frees them in any case. */
+int filter_read_exclusions(struct call *call, struct slice rules,
+                           struct buf conditions[EXCLUSION_COUNT], struct err *e) MUST_CHECK;
+
+#endif
