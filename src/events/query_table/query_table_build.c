@@ -12,6 +12,7 @@
 
 #define FEED       QUERY_TABLE_FEED
 #define STEP_ROWS  "500000"
+#define QUICK_ROWS 500000u /* are compared within a few seconds */
 #define WAIT_MS    200u
 #define COLUMNS_MS 500u
 #define AUDIT_REST 50u /* times as long as an audit took */
@@ -322,8 +323,10 @@ static int maintain(struct job *job, const struct catalog *c, struct progress *p
     uint64_t start_ns = os_clock_mono_ns();
     bool just_built = t->state == TABLE_BUILDING;
     const struct baseline before = t->baseline;
+    /* After a start, queries need not wait for a slow comparison, just as at any other time. */
+    bool compares_later = t->state == TABLE_STARTING && before.known && before.rows > QUICK_ROWS;
 
-    if (!query_table_check_drift(s, job->db, c->bytes)) {
+    if (!compares_later && !query_table_check_drift(s, job->db, c->bytes)) {
         return JOB_AGAIN;
     }
     /* After inserts, the audit saves the baseline. */
@@ -345,7 +348,8 @@ static int maintain(struct job *job, const struct catalog *c, struct progress *p
         query_table_report_current();
         t->state = TABLE_READY;
     }
-    if (query_table_has_columns(t) && session_table_update(s, c->sessions_view != 0)) {
+    if (compares_later ||
+        (query_table_has_columns(t) && session_table_update(s, c->sessions_view != 0))) {
         return JOB_AGAIN;
     }
     if (s->failed && !s->target->embedded) {
