@@ -31,21 +31,20 @@ static const char *const tables[] = {
     "CREATE DATABASE IF NOT EXISTS " EVENTS_DATABASE " ENGINE = Atomic",
     "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." EVENTS_TABLE
     " (" EVENTS_COLUMNS(COLUMN_DEFINITION) EVENTS_TABLE_TAIL,
-    QUERY_TABLE_CREATE,
+    "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." QUERY_TABLE QUERY_TABLE_DEFINITION,
     "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." PERSONS_TABLE PERSONS_DEFINITION,
     "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." PERSON_IDS_TABLE PERSON_IDS_DEFINITION,
     "CREATE DATABASE IF NOT EXISTS q ENGINE = Atomic",
 };
 
 #define VIEW(name, list, table) VERSIONED("q", name, EMBEDDED_VIEW(name, list, table))
-#define VERSIONED(database, name, create)                                                          \
-    {                                                                                              \
-        "SELECT comment FROM system.tables WHERE database = '" database "' AND name = '" name "'", \
-            create " COMMENT '" VIEW_VERSION "'"                                                   \
+#define VERSIONED(database, name, create)                                 \
+    {                                                                     \
+        "\n" database "." name "\n", create " COMMENT '" VIEW_VERSION "'" \
     }
 
 struct view {
-    const char *read_version, *create;
+    const char *line, *create;
 };
 
 static const struct view views[] = {
@@ -112,13 +111,15 @@ static void add_event_id_index(struct engine *engine)
 
 static int make_views(struct engine *engine, const struct view *list, size_t count, struct err *e)
 {
-    struct buf comment = {0}, create = {0};
-    int r = 0;
+    struct buf current = {0}, create = {0};
 
+    buf_put_char(&current, '\n');
+    int r = boot_statement(engine,
+                           "SELECT concat(database, '.', name) FROM system.tables WHERE database "
+                           "IN ('q', '" PROPERTY_DATABASE "') AND comment = '" VIEW_VERSION "'",
+                           &current, e);
     for (size_t i = 0; r == 0 && i < count; i++) {
-        buf_clear(&comment);
-        r = boot_statement(engine, list[i].read_version, &comment, e);
-        if (r == 0 && !slice_eq(buf_slice(&comment), SLICE(VIEW_VERSION "\n"))) {
+        if (memmem(current.ptr, current.len, list[i].line, strlen(list[i].line)) == NULL) {
             buf_clear(&create);
             derived_put_line(&create, list[i].create, true);
             buf_put_char(&create, '\0');
@@ -127,7 +128,7 @@ static int make_views(struct engine *engine, const struct view *list, size_t cou
         }
     }
     buf_free(&create);
-    buf_free(&comment);
+    buf_free(&current);
     return r;
 }
 

@@ -62,7 +62,7 @@ static struct catalog read_catalog(struct script *s)
                "replica AND name = '" QUERY_TABLE
                "')) AS value FROM system.tables WHERE database IN ('q', '" PROPERTY_DATABASE
                "', '" EVENTS_DATABASE "') AND name IN ('events', '" EVENTS_TABLE "', '" QUERY_TABLE
-               "', '" FEED "', '" SESSIONS_TABLE "', '" SESSION_PARTS_VIEW "')",
+               "', '" FEED "', '" SESSIONS_TABLE "', '" SESSION_PARTS_VIEW "') SETTINGS " NO_JIT,
                t->last_restore);
     const char *cluster = script_numbers(s, (uint64_t *[]){&c.sessions, &c.sessions_view, &c.table,
                                                            &c.feed, &c.in_use, &c.replicated,
@@ -170,9 +170,7 @@ static void begin(struct script *s, const struct catalog *c, struct progress *p)
     *p = (struct progress){.origin = c->origin, .audited_ms = c->now_ms, .key = FIRST_KEY};
     query_table_clear(s);
     if (!c->table) {
-        script_run(s, s->target->embedded
-                          ? QUERY_TABLE_CREATE
-                          : "CREATE TABLE IF NOT EXISTS " BY_TIME EXTERNAL_QUERY_TABLE);
+        script_run(s, "CREATE TABLE IF NOT EXISTS " BY_TIME QUERY_TABLE_DEFINITION);
     }
     table_of(s)->columns.has_views = false;
     query_table_take_baseline(s);

@@ -15,7 +15,10 @@
 #define NOW_MS "toUnixTimestamp64Milli(now64(3))"
 
 /* These override the user's profile, and leave a core and most of the memory to queries. */
-#define READ_SETTINGS " SETTINGS final = 0, max_threads = 1"
+/* ClickHouse compiles an expression that it has seen three times, which takes longer than most of
+ * this job's statements. */
+#define NO_JIT        "compile_expressions = 0, compile_aggregate_expressions = 0"
+#define READ_SETTINGS " SETTINGS final = 0, max_threads = 1, " NO_JIT
 #define COPY_SETTINGS(within_partitions)                                               \
     READ_SETTINGS ", max_block_size = 8192, min_insert_block_size_bytes = 100000000, " \
                   "max_partitions_per_insert_block = 0, "                              \

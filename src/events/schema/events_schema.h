@@ -79,9 +79,6 @@
 
 /* The time-ordered copy (sink/query_table.h). `raw` and `original` stay empty. `inserted_at` is in
  * Unix milliseconds, and 0 in backfilled rows. */
-#define QUERY_TABLE_CREATE                                        \
-    "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." QUERY_TABLE \
-    " (" EVENTS_COLUMNS(COLUMN_DEFINITION) QUERY_TABLE_TAIL
 #define QUERY_TABLE_TAIL                                                                        \
     "inserted_at UInt64, "                                                                      \
     "INDEX i_time timestamp TYPE minmax GRANULARITY 8, "                                        \

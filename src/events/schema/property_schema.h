@@ -56,12 +56,12 @@
     " ADD COLUMN IF NOT EXISTS " PROPERTY_VERSION " UInt64 DEFAULT 0"
 // clang-format on
 
-/* An external server's query table has the columns from the start, so the usual ones are ready. */
+/* A new query table has the columns from the start, so the usual ones are ready. */
 #define USUAL_COLUMN(n, key)                                               \
     PROPERTY_PREFIX #n " " PROPERTY_TYPE " DEFAULT " PROPERTY_MAP "['" key \
                        "'] COMMENT '" COLUMN_READY ALL_PROJECTS " " key "', "
 #define SLOT_COLUMN(n) PROPERTY_PREFIX #n " " PROPERTY_TYPE ", "
-#define EXTERNAL_QUERY_TABLE                                           \
+#define QUERY_TABLE_DEFINITION                                         \
     " (" EVENTS_COLUMNS(COLUMN_DEFINITION) PROPERTY_SLOTS(SLOT_COLUMN) \
         USUAL_PROPERTIES(USUAL_COLUMN) PROPERTY_VERSION " UInt64 DEFAULT 0, " QUERY_TABLE_TAIL
 
