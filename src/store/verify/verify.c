@@ -23,6 +23,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/ensure.h"
+#include "base/thread.h"
 #include "os/os.h"
 #include "store/db.h"
 #include "store/node_state.h"
@@ -34,6 +36,9 @@
 #define PAUSE_MS_MAX 256
 #define VIEW_NS      UINT64_C(900000000)
 #define TEXT_MAX     400
+
+#define SCHEMA_BYTES_MAX (1u << 20)
+#define EXAMPLES_MAX     8
 
 /* ---- telling ---- */
 
@@ -247,46 +252,73 @@ static void compare_schema(struct verify_run *v, const struct buf *ours, const s
     }
 }
 
-/* Both schemas, listed into empty buffers; what differs is told. */
-static int check_schema(struct verify_run *v, struct sqlite3 *example,
-                        int (*make)(struct sqlite3 *db, struct err *e), struct buf *ours,
-                        struct buf *theirs)
+/* Making an example runs every migration, which takes longer than checking a small database. */
+static struct example {
+    int (*make)(struct sqlite3 *db, struct err *e);
+    struct buf listing;
+} examples[EXAMPLES_MAX];
+static pthread_mutex_t examples_lock = PTHREAD_MUTEX_INITIALIZER;
+bool verify_keeps_examples = true;
+
+static int list_example(int (*make)(struct sqlite3 *db, struct err *e), struct buf *out,
+                        struct err *e)
 {
-    int r = make(example, v->e);
-    if (r < 0) {
-        return r;
+    struct sqlite3 *db = NULL;
+    int r = db_open(":memory:", SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE, 256, &db, e);
+
+    buf_free(out);
+    buf_init(out, SCHEMA_BYTES_MAX);
+    if (r == 0) {
+        r = make(db, e);
     }
-    if (list_schema(example, ours) != SQLITE_DONE) {
-        return store_err(v->e, example, "read the expected schema");
+    if (r == 0 && list_schema(db, out) != SQLITE_DONE) {
+        r = store_err(e, db, "read the expected schema");
     }
-    if (list_schema(v->db, theirs) != SQLITE_DONE) {
-        return verify_failed(v, "read the schema");
+    if (r == 0 && out->failed) {
+        r = err_set(e, ERR_NO_MEMORY, "not enough memory for the expected schema");
     }
-    if (ours->failed || theirs->no_memory) {
-        return err_set(v->e, ERR_NO_MEMORY, "not enough memory to compare the schema");
+    (void)sqlite3_close(db);
+    return r;
+}
+
+static int find_example(int (*make)(struct sqlite3 *db, struct err *e), const struct buf **out,
+                        struct err *e)
+{
+    struct example *x = examples;
+
+    mutex_lock(&examples_lock);
+    while (x->make != NULL && x->make != make) {
+        x++;
+        ensure(x < examples + EXAMPLES_MAX);
     }
-    if (theirs->failed) {
-        verify_tell(v, VERIFY_KIND_SCHEMA, "schema: its size does not match the expected schema");
-    } else {
-        compare_schema(v, ours, theirs);
-    }
-    return 0;
+    int r = x->make == NULL ? list_example(make, &x->listing, e) : 0;
+    x->make = r == 0 ? make : NULL;
+    mutex_unlock(&examples_lock);
+    *out = &x->listing;
+    return r;
 }
 
 int verify_schema(struct verify_run *v, int (*make)(struct sqlite3 *db, struct err *e))
 {
-    struct sqlite3 *example = NULL;
-    struct buf ours;
-    struct buf theirs;
-    int r = db_open(":memory:", SQLITE_OPEN_READWRITE | SQLITE_OPEN_CREATE, 256, &example, v->e);
+    struct buf made = {0}, theirs;
+    const struct buf *ours = &made;
+    int r =
+        verify_keeps_examples ? find_example(make, &ours, v->e) : list_example(make, &made, v->e);
     if (r < 0) {
+        buf_free(&made);
         return r;
     }
-    buf_init(&ours, 1u << 20);
-    buf_init(&theirs, 1u << 20);
-    r = check_schema(v, example, make, &ours, &theirs);
-    (void)sqlite3_close(example);
-    buf_free(&ours);
+    buf_init(&theirs, SCHEMA_BYTES_MAX);
+    if (list_schema(v->db, &theirs) != SQLITE_DONE) {
+        r = verify_failed(v, "read the schema");
+    } else if (theirs.no_memory) {
+        r = err_set(v->e, ERR_NO_MEMORY, "not enough memory to compare the schema");
+    } else if (theirs.failed) {
+        verify_tell(v, VERIFY_KIND_SCHEMA, "schema: its size does not match the expected schema");
+    } else {
+        compare_schema(v, ours, &theirs);
+    }
+    buf_free(&made);
     buf_free(&theirs);
     return r;
 }

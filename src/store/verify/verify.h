@@ -25,4 +25,7 @@ struct store_verify_result {
 int store_verify(const char *data, void (*found)(void *ctx, const char *text), void *ctx,
                  struct store_verify_result *out, struct err *e) MUST_CHECK;
 
+/* Whether a process makes each expected schema only once. Tests that fail its making clear this. */
+extern bool verify_keeps_examples;
+
 #endif

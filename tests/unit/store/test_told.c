@@ -52,6 +52,7 @@ static int setup(void **state)
     char path[256];
     (void)state;
     log_set_level(LOG_ERROR + 1);
+    verify_keeps_examples = false;
     kit_start(&k);
     world.alpha = k.alpha;
     world.beta = k.beta;

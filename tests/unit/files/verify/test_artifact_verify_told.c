@@ -5,6 +5,7 @@
 #include "tests/unit/files/verify/artifact_verify_kit.h"
 
 #include "files/package/proof.h"
+#include "store/verify/verify.h"
 #include "tests/lib/faults.h"
 #include "tests/lib/told.h"
 
@@ -58,7 +59,9 @@ static void test_whole(void **state)
     (void)state;
     make_world(&world);
     look();
+    verify_keeps_examples = false; /* making them is the same in the other sweeps */
     told_sweep(&op, &world);
+    verify_keeps_examples = true;
     free_world(&world);
 }
 
