@@ -139,7 +139,7 @@ static void *kit_main(void *ctx)
 
 static void kit_start(struct kit *k)
 {
-    const struct journal_options jo = {0};
+    const struct journal_options jo = {.generation_bytes = 1 << 20};
     struct store_options so = store_options_default;
     struct err e = {0};
 
