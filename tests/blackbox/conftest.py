@@ -4,6 +4,7 @@ TALLYMAN names the binary (default build/tallyman). Every server that a test sta
 test ends; its log is shown when the test failed.
 """
 import contextlib
+import gc
 import http.client
 import json
 import os
@@ -26,8 +27,11 @@ BINARY = os.environ.get("TALLYMAN", str(ROOT / "build" / "tallyman"))
 SCRATCH = ROOT / "build" / "tmp" if len(bytes(ROOT)) <= 35 else pathlib.Path("/var/tmp")
 SCRATCH.mkdir(parents=True, exist_ok=True)
 # A file runs on one worker. These start first, so that none of them runs alone at the end.
-LONG_FILES = {"test_20aeac3.py", "test_capture_kill.py", "test_cli.py", "test_cluster.py", "test_console_browser.py",
-              "test_examples.py", "test_history.py", "test_http_front.py", "test_product_model.py"}
+LONG_FILES = {"test_20aeac3.py", "test_backup.py", "test_capture_kill.py", "test_cli.py", "test_cluster.py", "test_cold_tier.py",
+              "test_console_browser.py", "test_engine.py", "test_engine_damage.py", "test_engine_isolation.py",
+              "test_event_retention.py", "test_examples.py", "test_exports.py", "test_going_back.py", "test_history.py",
+              "test_http_front.py", "test_product_model.py", "test_property_columns.py", "test_query_table.py",
+              "test_session_table.py", "test_strace.py", "test_webhooks.py"}
 # The host must not change an answer, so every program that a test starts gets a zone far from UTC and a decimal comma.
 # The messages of other programs stay English.
 HOST = {"TZ": "Pacific/Chatham", "LANG": "de_DE.UTF-8", "LC_MESSAGES": "C"}
@@ -262,6 +266,15 @@ def pytest_configure(config):
 
 def pytest_collection_modifyitems(items):
     items.sort(key=lambda item: item.path.name not in LONG_FILES)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_collection():
+    """Collecting tests creates many objects that stay, so the garbage collector need not look at them."""
+    gc.disable()
+    yield
+    gc.freeze()
+    gc.enable()
 
 
 def pytest_itemcollected(item):
