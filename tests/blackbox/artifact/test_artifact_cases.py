@@ -554,11 +554,18 @@ def no_room(answer):
         assert answer.status in (429, 503, 507) and int(answer.headers["retry-after"]) > 0, answer.text
 
 
+def wait_for_spare(server):
+    """Every start removes the journal's next file and writes it again in the background, which changes the free space."""
+    spare = server.data / "journal" / "tail.next"
+    wait_for(lambda: spare.exists() and spare.stat().st_size == 1 << 20, "the journal's next file")
+
+
 def on_small_disk(small_disk, make_server, workdir):  # noqa: F811
     server = make_server(*ALONE, "--generation-bytes", "1MiB", "--upload-share-project", "100", env={**ENV, **UNTRACED},
                          name=str(small_disk / "data"), start=False)
     server.log_path = workdir / "serve.log"
-    return Cases(server.start(), workdir)
+    wait_for_spare(server.start())
+    return Cases(server, workdir)
 
 
 def test_T23_ten_uploads_of_a_fifth_of_the_disk(small_disk, make_server, workdir):  # noqa: F811
@@ -585,6 +592,7 @@ def test_T23_ten_uploads_of_a_fifth_of_the_disk(small_disk, make_server, workdir
         if rounds == 1:
             world.server.kill()
             world.server.start()
+            wait_for_spare(world.server)
             wait_for(lambda: world.server.metric("tallyman_artifact_reserved_bytes") >= fifth // 2 * len(under_way),
                      "the promises")
             late = world.create(world.new(os.urandom(fifth)))
