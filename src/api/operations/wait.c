@@ -12,7 +12,8 @@
 #include "store/sql.h"
 #include "worker/job.h"
 
-#define POLL_MS      10
+#define POLL_MS_MIN  10u
+#define POLL_MS_MAX  50u
 #define SLICE_NS     (200 * NS_PER_MS)
 #define RETRY_NS     (2 * NS_PER_S) /* between wake-ups of what is failing */
 #define PROBE_MS_MIN 1000u
@@ -150,6 +151,14 @@ static int check(struct call *call, struct sqlite3 *db, struct err *e)
     return MIN(left, 0);
 }
 
+/* A 30th of the time so far, so that a long wait takes little CPU time from the work. */
+static int pause_ms(const struct wait *w)
+{
+    uint64_t waited_ms = (os_clock_mono_ns() - w->began_ns) / NS_PER_MS;
+
+    return (int)MIN(MAX(waited_ms / 30, POLL_MS_MIN), POLL_MS_MAX);
+}
+
 static void poll_slice(void *ctx, struct http_body *body)
 {
     struct call *call = ctx;
@@ -167,7 +176,7 @@ static void poll_slice(void *ctx, struct http_body *body)
     }
     while (r == 0 && !w->done && os_clock_mono_ns() < until_ns) {
         r = check(call, store_reader_db(reader), &w->failure);
-        (void)os_poll(NULL, 0, w->done ? 0 : POLL_MS);
+        (void)os_poll(NULL, 0, w->done ? 0 : pause_ms(w));
     }
     if (r == 0 && !w->done && os_clock_mono_ns() >= w->deadline_ns) {
         w->expired = true;
