@@ -1,5 +1,5 @@
 /* In memory, postings are chained by bucket, newest first. A file lists the buckets in order, so
- * writing needs no sort, and the hash predicts the block to read. */
+ * the hash predicts the block to read. */
 #include "history/journal/index/index_postings.h"
 
 #include <stdlib.h>
@@ -42,10 +42,8 @@ static void lower(struct postings_starts *starts, uint32_t offset)
 static void add_posting(struct postings *p, uint32_t hash)
 {
     uint32_t *newest = &p->buckets[bucket_of(hash)];
-    uint64_t block_start = p->covered - p->covered % POSTINGS_BLOCK_BYTES;
 
-    for (uint32_t n = *newest; n != 0 && p->entries[n - 1].offset >= block_start;
-         n = p->entries[n - 1].older) {
+    for (uint32_t n = *newest; n > p->before_block; n = p->entries[n - 1].older) {
         if (p->entries[n - 1].hash == hash) {
             return;
         }
@@ -82,6 +80,9 @@ static bool add_line(struct postings *p, struct slice text)
     add_posting(p, postings_hash(POSTINGS_STREAM, l.stream));
     add_posting(p, postings_hash(POSTINGS_KIND, l.kind));
     add_posting(p, postings_hash(POSTINGS_SOURCE, l.source));
+    if (p->covered % POSTINGS_BLOCK_BYTES + text.len + 1 >= POSTINGS_BLOCK_BYTES) {
+        p->before_block = p->count;
+    }
     p->covered += text.len + 1;
     return true;
 }
@@ -133,33 +134,43 @@ uint32_t postings_file_blocks(const struct postings *p)
     return p->count / INDEX_BLOCK_POSTINGS + 1;
 }
 
-static int write_block(uint8_t *block, int fd, const struct index_postings *place, uint32_t number)
+/* A counting sort by bucket, after which entry i's `older` is the index of the i-th posting.
+ * Following the chains instead would wait for one cache miss after another. */
+static void sort_by_bucket(struct postings *p)
 {
-    index_sign_block(block, number, place->header_crc);
-    return os_pwrite_all(fd, block, INDEX_BLOCK_BYTES,
-                         place->at + (uint64_t)number * INDEX_BLOCK_BYTES, NULL);
+    memset(p->buckets, 0, BUCKETS * sizeof *p->buckets);
+    for (uint32_t i = 0; i < p->count; i++) {
+        p->buckets[bucket_of(p->entries[i].hash)]++;
+    }
+    for (uint32_t bucket = 1; bucket < BUCKETS; bucket++) {
+        p->buckets[bucket] += p->buckets[bucket - 1];
+    }
+    for (uint32_t i = 0; i < p->count; i++) {
+        p->entries[--p->buckets[bucket_of(p->entries[i].hash)]].older = i;
+    }
 }
 
-int postings_write(const struct postings *p, int fd, const struct index_postings *place)
+int postings_write(struct postings *p, int fd, const struct index_postings *place)
 {
     uint8_t block[INDEX_BLOCK_BYTES];
-    uint32_t number = 0;
-    size_t used = 0;
+    uint32_t i = 0;
     int r = 0;
 
-    for (uint32_t bucket = 0; p->count > 0 && bucket < BUCKETS; bucket++) {
-        for (uint32_t n = p->buckets[bucket]; r == 0 && n != 0; n = p->entries[n - 1].older) {
-            index_put_u32(block + used, p->entries[n - 1].hash);
-            index_put_u32(block + used + 4, p->entries[n - 1].offset);
-            used += INDEX_POSTING_BYTES;
-            if (used == INDEX_BLOCK_NUMBER_AT) {
-                r = write_block(block, fd, place, number++);
-                used = 0;
-            }
-        }
+    if (p->count > 0) {
+        sort_by_bucket(p);
     }
-    memset(block + used, 0xff, INDEX_BLOCK_NUMBER_AT - used);
-    return r != 0 ? r : write_block(block, fd, place, number);
+    for (uint32_t number = 0; r == 0 && number < place->blocks; number++) {
+        memset(block, 0xff, sizeof block);
+        for (size_t at = 0; at < INDEX_BLOCK_NUMBER_AT && i < p->count; at += INDEX_POSTING_BYTES) {
+            const struct posting *posting = &p->entries[p->entries[i++].older];
+            index_put_u32(block + at, posting->hash);
+            index_put_u32(block + at + 4, posting->offset);
+        }
+        index_sign_block(block, number, place->header_crc);
+        r = os_pwrite_all(fd, block, sizeof block, place->at + (uint64_t)number * sizeof block,
+                          NULL);
+    }
+    return r;
 }
 
 struct search {

@@ -24,9 +24,10 @@ struct postings {
     uint32_t *buckets; /* the newest entry of each, counted from 1 */
     struct posting *entries;
     uint32_t count, capacity;
-    uint64_t covered;   /* bytes of whole lines that have their postings */
-    struct buf partial; /* the bytes after those */
-    bool failed;        /* an invalid line, or no memory: `covered` no longer advances */
+    uint32_t before_block; /* entries of earlier blocks */
+    uint64_t covered;      /* bytes of whole lines that have their postings */
+    struct buf partial;    /* the bytes after those */
+    bool failed;           /* an invalid line, or no memory: `covered` no longer advances */
 };
 
 /* For each block, the offset from which lines may match, or POSTINGS_NONE. */
@@ -45,8 +46,8 @@ void postings_free(struct postings *p);
 void postings_find(const struct postings *p, uint32_t hash, struct postings_starts *starts);
 
 uint32_t postings_file_blocks(const struct postings *p);
-/* Returns 0 or -errno. */
-int postings_write(const struct postings *p, int fd, const struct index_postings *place) MUST_CHECK;
+/* Returns 0 or -errno. Afterwards p can only be freed. */
+int postings_write(struct postings *p, int fd, const struct index_postings *place) MUST_CHECK;
 /* Like postings_find, in a summary; usually one or two reads. False if it cannot be read. A damaged
  * summary is also removed, so that the next start rebuilds it. Any thread. */
 bool postings_find_stored(const char *dir, uint32_t generation, const struct index_postings *place,

@@ -153,7 +153,7 @@ static int index_read_generation(struct index_reading *r, const struct index_opt
 
 /* ---- the file ---- */
 
-static int index_summary_put(const struct index_reading *r, const char *dir, struct err *e)
+static int index_summary_put(struct index_reading *r, const char *dir, struct err *e)
 {
     struct index_file file = {.fd = -1};
     struct buf front = {0};
