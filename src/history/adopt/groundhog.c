@@ -9,7 +9,7 @@
 
 #include "base/log.h"
 #include "history/adopt/groundhog_segment.h"
-#include "history/journal/manifest.h"
+#include "history/journal/inventory.h"
 #include "history/journal/seal/seal.h"
 #include "history/journal/seal/seal_file.h"
 #include "os/file.h"
@@ -25,6 +25,7 @@ struct adoption {
     groundhog_read_fn *read;
     void *ctx;
     struct groundhog_segment segment;
+    struct buf known;      /* struct layout_generation: of segments, then of pending files */
     struct buf generation; /* verified lines that are not written yet */
     struct uuid first_id;  /* of those */
     struct journal_frontier *frontier;
@@ -91,6 +92,7 @@ static int convert_segment(struct adoption *a, struct err *e)
 {
     char path[OS_PATH_BYTES];
 
+    buf_put(&a->known, &a->segment.listed, sizeof a->segment.listed);
     int r = path_join(path, a->from.journal, a->segment.path, e);
     r = r != 0 ? r : seal_file_check(path, a->segment.listed.sha256, e);
     if (r != 0) {
@@ -183,6 +185,7 @@ static int copy_unsealed(struct adoption *a, struct err *e)
 
     int r = layout_list_pending(&a->from, &pending, &count, e);
     for (uint32_t i = 0; r == 0 && i < count; i++) {
+        buf_put(&a->known, &pending[i], sizeof *pending);
         if (uuid_cmp(&pending[i].last_id, &a->segment.last_id) > 0) {
             layout_generation_path(&a->from, &pending[i], source);
             layout_generation_path(&a->to, &pending[i], target);
@@ -190,6 +193,9 @@ static int copy_unsealed(struct adoption *a, struct err *e)
         }
     }
     free(pending);
+    const struct inventory known = {.closed = (void *)a->known.ptr,
+                                    .count = (uint32_t)(a->known.len / sizeof *pending)};
+    r = r != 0 ? r : inventory_check_segments(&a->from, &known, e);
     return r != 0 ? r : copy_file(a->from.tail, a->to.tail, e);
 }
 
@@ -232,15 +238,17 @@ static int build(struct adoption *a, struct err *e)
 static int adopt_locked(struct adoption *a, struct err *e)
 {
     const char *data = a->from.root;
-    struct manifest manifest;
+    struct inventory inventory;
     int r = 0;
 
     if (!os_is_missing(data, GROUNDHOG_KEPT)) {
         return err_set(e, ERR_REFUSED, GROUNDHOG_KEPT " exists already; move it away");
     }
     if (a->from.groundhog == LAYOUT_LOG_USED) {
-        r = manifest_read(&a->from, &manifest, e);
-        manifest_free(&manifest);
+        r = inventory_take_alone(&a->from, &inventory, e);
+        if (r == 0) {
+            inventory_free(&inventory);
+        }
         if (r != ERR_UNSUPPORTED || e->offset == 0) { /* at 0, the format itself is unknown */
             return r;
         }
@@ -289,5 +297,6 @@ int groundhog_adopt(const char *data, groundhog_read_fn *read, void *ctx,
     }
     groundhog_segment_free(&a.segment);
     buf_free(&a.generation);
+    buf_free(&a.known);
     return r == 1 && !out->complete && open_and_seal(data, out, e) != 0 ? e->code : r;
 }

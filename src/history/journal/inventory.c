@@ -4,6 +4,7 @@
 #include "history/journal/inventory.h"
 
 #include <errno.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -135,8 +136,14 @@ struct lost {
 static int find_lost(void *ctx, const char *name)
 {
     struct lost *lost = ctx;
+    char ours[LAYOUT_SEGMENT_NAME];
+    size_t stem = strcspn(name, ".");
     struct slice s = slice_cstr(name);
     struct layout_generation g;
+    if (strcmp(name + stem, ".parquet") == 0) { /* Groundhog's names differ only in the suffix */
+        (void)snprintf(ours, sizeof ours, "%.*s.ndjson.zst", (int)stem, name);
+        s = slice_cstr(ours);
+    }
     if (!layout_segment_parse(s, &g)) {
         return 0;
     }
@@ -147,7 +154,7 @@ static int find_lost(void *ctx, const char *name)
             return 0;
         }
     }
-    memcpy(lost->name, name, s.len + 1);
+    memcpy(lost->name, s.ptr, s.len + 1);
     return 1;
 }
 

@@ -48,7 +48,8 @@ def test_every_route_matches_its_description(server, workdir):
         response = server.request(method, path.format(**values) + "?" * bool(query) + "&".join(query), body, headers)
         assert response.status == status, response.body
         described = operation["responses"]["default" if status >= 400 else str(status)]
-        assert all(key.lower() in response.headers for key, header in described.get("headers", {}).items() if header.get("required"))
+        assert all(key.lower() in response.headers
+                   for key, header in described.get("headers", {}).items() if header.get("required"))
         if response.body:
             media_type = response.headers["content-type"].split(";")[0]
             schema = described["content"][media_type].get("schema", {})
@@ -59,11 +60,13 @@ def test_every_route_matches_its_description(server, workdir):
         return response
 
     call("read-events", 200)
-    guarded = batch("a", event(occurred_at="2026-01-01T00:00:00Z"), stream_precondition={"stream": "s", "expected_frontier": None})
+    guarded = batch("a", event(occurred_at="2026-01-01T00:00:00Z"),
+                    stream_precondition={"stream": "s", "expected_frontier": None})
     first = call("append-events", 200, guarded).json["first_event_id"]
     call("append-events", 409, {**guarded, "batch_id": "b"})
     assert call("read-events", 200, source=["x", "test"], stream=["s"], since="2020-01-01", last=1).json["events"]
-    call("read-events", 200, accept="application/x-ndjson", kind=["k"], record_key="k", after=first, limit=1, follow=False)
+    call("read-events", 200, accept="application/x-ndjson", kind=["k"], record_key="k", after=first,
+         limit=1, follow=False)
     assert call("read-streams", 200, source="test", through=first, after="a/a", limit=1).json["streams"]
     call("retire-source", 200, {"source": "test", "v": 1})
     call("read-head", 200, epoch=True)
@@ -83,6 +86,6 @@ def test_every_route_matches_its_description(server, workdir):
     assert "artifact-receipt" in call("send-upload", 204, b"b", **tus, id=kept, Upload_Offset=1).headers
     call("get-receipt", 200, id=kept)
     call("get-signed-receipt", 200, id=kept)
-    unwanted = call("create-upload", 201, **tus, project="files", Upload_Defer_Length=1).headers["location"].split("/")[-1]
-    call("cancel-upload", 204, **tus, id=unwanted)
+    unwanted = call("create-upload", 201, **tus, project="files", Upload_Defer_Length=1).headers["location"]
+    call("cancel-upload", 204, **tus, id=unwanted.split("/")[-1])
     assert succeeded == set(operations)

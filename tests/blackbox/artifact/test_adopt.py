@@ -256,7 +256,8 @@ def test_waiting_files_take_the_packager_of_their_new_project(make_server, workd
         server.cli("sinks", "pause", check=0)
         assert server.stop() == 0
     server = make_server("--min-free-bytes", "1", env=ENV)
-    wait_for(lambda: "20 files: the project crawl has no destination" in server.get("/api/v1/status", unix=True).body.decode())
+    wait_for(lambda: "20 files: the project crawl has no destination"
+             in server.get("/api/v1/status", unix=True).body.decode())
     (workdir / "place").mkdir()
     server.cli("project", "create", "crawl", "--directory", str(workdir / "place"), "--packager", "mergewarc",
                "--package-target", "1GiB", "--package-trigger", "10GiB", "--package-max-wait", "24h", check=0)

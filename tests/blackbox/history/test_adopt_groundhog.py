@@ -12,7 +12,8 @@ from conftest import BINARY, batch, event, replay_all, tallyman, verify
 from groundhog_dir import head_of, make, sha
 from groundhog_sealed import parquet, seal
 
-AWKWARD = {"stream": "s", "record_key": 'ü/"\\\0\x1f\x7f\u2028😀', "kind": "a\tb", "occurred_at": "2024-02-29T00:00:00.50Z",
+AWKWARD = {"stream": "s", "record_key": 'ü/"\\\0\x1f\x7f\u2028😀', "kind": "a\tb",
+           "occurred_at": "2024-02-29T00:00:00.50Z",
            "payload": {"text": "</\n\u2028é\\u0041", "n": [None, 9007199254740991]}}
 CUSTOMER = {"stream": "customers", "record_key": "cus_1", "kind": "upserted",
             "payload": {"id": "cus_1", "email": "kim@example.com", "balance": 12.5}}
@@ -28,11 +29,13 @@ def write_log(data, many=0):
 
 def lines_in(journal):
     segments = [subprocess.check_output(["zstd", "-dc", path]) for path in sorted(journal.glob("segments/*"))]
-    return b"".join([*segments, *(path.read_bytes() for path in [*sorted(journal.glob("pending/*")), journal / "tail.ndjson"])])
+    plain = [*sorted(journal.glob("pending/*")), journal / "tail.ndjson"]
+    return b"".join(segments + [path.read_bytes() for path in plain])
 
 
 def files_in(folder):
-    return {path.relative_to(folder): path.read_bytes() for path in folder.rglob("*") if path.is_file() and "lock" not in path.name}
+    return {path.relative_to(folder): path.read_bytes() for path in folder.rglob("*")
+            if path.is_file() and "lock" not in path.name}
 
 
 def adopt(data, code=0):
@@ -106,6 +109,19 @@ def test_a_wrong_row_or_record_changes_nothing(workdir, fault):
     assert files_in(workdir) == before
 
 
+@pytest.mark.parametrize("sealed", [1, 2])
+def test_a_segment_that_lost_its_record_is_not_dropped(workdir, sealed):
+    write_log(workdir)
+    seal(workdir / "log", sealed)
+    manifest = workdir / "log" / "manifest.jsonl"
+    manifest.write_bytes(manifest.read_bytes()[:-1])
+    assert "the only copy of its events" in adopt(workdir, 1)
+    assert tallyman("serve", "--data", str(workdir), "--listen", "", "--engine", "off", timeout=20).returncode == 1
+    with open(manifest, "ab") as file:
+        file.write(b"\n")
+    assert "Adopted" in adopt(workdir)
+
+
 def test_preconditions(workdir):
     write_log(workdir)
     seal(workdir / "log", 2)
@@ -132,7 +148,8 @@ def test_a_segment_larger_than_a_generation_is_split(workdir):
     seal(workdir / "log", 1)
     adopt(workdir)
     assert lines_in(workdir / "journal") == lines
-    assert [json.loads(line).get("events") for line in (workdir / "journal" / "manifest.jsonl").open()] == [None, 700, 100]
+    records = (workdir / "journal" / "manifest.jsonl").read_text().splitlines()
+    assert [json.loads(record).get("events") for record in records] == [None, 700, 100]
 
 
 @pytest.mark.slow
@@ -144,8 +161,9 @@ def test_an_interrupted_adoption_can_be_repeated(workdir, fault):
     for count in range(1, 200, 1 if "KILL" in fault else 5):
         shutil.rmtree(data, ignore_errors=True)
         shutil.copytree(workdir / "original", data)
-        result = subprocess.run(["strace", "-o", os.devnull, "-e", f"inject={fault}:when={count}+", BINARY, "adopt", "--data", data],
-                                capture_output=True, check=False, env={**os.environ, "ASAN_OPTIONS": "detect_leaks=0"})
+        result = subprocess.run(["strace", "-o", os.devnull, "-e", f"inject={fault}:when={count}+",
+                                 BINARY, "adopt", "--data", data], capture_output=True, check=False,
+                                env={**os.environ, "ASAN_OPTIONS": "detect_leaks=0"})
         adopt(data)
         assert lines_in(data / "journal") == lines and verify(data)["ok"]
         assert not (data / "log").exists() and not (data / "adopting").exists()

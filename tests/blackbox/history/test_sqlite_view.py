@@ -19,7 +19,8 @@ def test_the_view_survives_kills(server, workdir):
 
     def query(sql):
         with contextlib.closing(sqlite3.connect(workdir / "view.sqlite", isolation_level=None)) as db:
-            return db.execute(sql).fetchall() if db.execute("SELECT 1 FROM sqlite_master WHERE name = 'cursor'").fetchall() else []
+            created = db.execute("SELECT 1 FROM sqlite_master WHERE name = 'cursor'").fetchall()
+            return db.execute(sql).fetchall() if created else []
 
     def run_past(event_id):
         with subprocess.Popen(command) as process:
@@ -29,7 +30,8 @@ def test_the_view_survives_kills(server, workdir):
                 process.kill()
 
     for turn in range(5):
-        events = [{**event(n, key=f"k{chance.randrange(50)}"), "kind": chance.choices(["upserted", "deleted", "noted"], [500, 1, 50])[0]}
+        events = [{**event(n, key=f"k{chance.randrange(50)}"),
+                   "kind": chance.choices(["upserted", "deleted", "noted"], [500, 1, 50])[0]}
                   for n in range(10000)]
         for e in events:
             if e["kind"] == "deleted":

@@ -1,6 +1,6 @@
-"""Seals a directory of groundhog_dir.py as Groundhog's documentation describes: Parquet segments and their manifest records.
+"""Seals a directory of groundhog_dir.py as Groundhog's documentation describes: Parquet segments and their records.
 
-The Parquet writer is the test's own, so that the engine does not read what it wrote itself. Pages are PLAIN and compressed with zstd.
+The Parquet writer is the test's own, so that the engine does not read what it wrote itself.
 """
 import hashlib
 import itertools
@@ -11,8 +11,8 @@ import uuid
 
 from groundhog_dir import GENESIS, jcs, sha
 
-COLUMNS = ["event_id", "source", "stream", "record_key", "kind", "occurred_at", "observed_at", "payload", "content_hash",
-           "batch_id", "event_hash"]
+COLUMNS = ["event_id", "source", "stream", "record_key", "kind", "occurred_at", "observed_at", "payload",
+           "content_hash", "batch_id", "event_hash"]
 
 
 class Long(int):
@@ -39,7 +39,8 @@ def thrift(value):
 def page_of(name, events):
     if name == "event_id":
         return b"".join(uuid.UUID(e[name]).bytes for e in events)
-    values = [jcs(e[name]) if name == "payload" and not isinstance(e[name], bytes) else e[name] for e in events if name in e]
+    values = [jcs(e[name]) if name == "payload" and not isinstance(e[name], bytes) else e[name]
+              for e in events if name in e]
     values = [value if isinstance(value, bytes) else value.encode() for value in values]
     levels = b"".join(bytes([2, name in e]) for e in events)  # runs of one
     prefix = struct.pack("<I", len(levels)) + levels if name == "occurred_at" else b""
@@ -60,7 +61,8 @@ def parquet(events, group_rows=1000, annotate_uuid=True):
                 6: Long(len(header) + len(page)), 7: Long(len(header) + len(packed)), 9: Long(len(out))}})
             out += header + packed
         groups.append({1: chunks, 2: Long(sum(chunk[3][6] for chunk in chunks)), 3: Long(len(rows))})
-    schema = [{4: "event", 5: len(COLUMNS)}, {1: 7, 2: 16, 3: 0, 4: "event_id", **({10: {14: {}}} if annotate_uuid else {})},
+    schema = [{4: "event", 5: len(COLUMNS)},
+              {1: 7, 2: 16, 3: 0, 4: "event_id", **({10: {14: {}}} if annotate_uuid else {})},
               *({1: 6, 3: int(name == "occurred_at"), 4: name, 6: 0} for name in COLUMNS[1:])]
     footer = thrift({1: 1, 2: schema, 3: Long(len(events)), 4: groups})[1]
     return bytes(out) + footer + struct.pack("<I", len(footer)) + b"PAR1"
