@@ -16,7 +16,6 @@
 #define RARE              8u
 #define RETRY_SHARE       8u      /* times smaller, if the limit is met after all */
 #define SAMPLE_EVENTS_MIN 500000u /* with fewer, the size was not why a limit was met */
-#define ONE_PASS_EVENTS   10000000u
 #define SHARE_MAX         4096u
 
 #define CODE_TIMEOUT 159
@@ -145,10 +144,9 @@ static void run_report(struct manage_query *q)
     buf_free(&source.sql);
 }
 
-/* A session that meets a condition on its start has a part that began then. Up to ONE_PASS_EVENTS
- * there are few of them, and sorting all is quicker than planning a second pass. */
-#define SESSIONS_THAT_BEGAN                             \
-    "(SELECT * FROM ({{source}}) WHERE session_key IN " \
+/* A session that meets a condition on its start has a part that began then. */
+#define THAT_BEGAN(rows)                              \
+    "(SELECT * FROM (" rows ") WHERE session_key IN " \
     "(SELECT session_key FROM ({{starts}}) WHERE {{condition}}))"
 
 static bool run_on_sessions(struct manage_query *q)
@@ -165,12 +163,11 @@ static bool run_on_sessions(struct manage_query *q)
         const struct sql_value *values = SQL_VALUES(
             {"source", .sql = source.sql.ptr}, {"condition", .text = &condition},
             {"rest", .text = &rest}, {"starts", .text = &starts},
-            {"rows", .sql = condition.len != 0 ? SESSIONS_THAT_BEGAN : "({{source}})"},
-            {condition.len != 0 && source.stored < ONE_PASS_EVENTS ? "rows with sessions" : NULL,
-             .sql = "{{rows with pauses}}"},
-            {"may pause", .sql = "1"});
+            {"rows", .sql = condition.len != 0 ? THAT_BEGAN("{{source}}") : "({{source}})"},
+            {"times of rows",
+             .sql = condition.len != 0 ? THAT_BEGAN("{{starts}}") : "({{starts}})"});
 
-        buf_put_cstr(&columns, "session_key, began AS started_at");
+        buf_put_cstr(&columns, "project, session_key, timed, began, ended, began AS started_at");
         sql_expand(&starts, source.sql.ptr,
                    &(struct sql_scope){NULL, SQL_VALUES({"part columns", .text = &columns}), NULL});
         sql_expand(&sql, "WITH sessions AS ({{sessions}}){{rest}}",

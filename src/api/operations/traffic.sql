@@ -113,6 +113,8 @@ ARRAY JOIN keys AS key
 GROUP BY key
 -- name: rows
 tracked
+-- name: times of rows
+{{rows}}
 -- name: stream
 stream
 
@@ -137,7 +139,8 @@ candidates AS (
 -- name: kept sessions
 WITH {{entry and exit}}
 SELECT groupArrayIf({{mark}}, viewed) AS marks, any(person) AS who
-FROM ({{rows with pauses}})
+FROM ({{rows with sessions}})
+WHERE {{part matters}}
 GROUP BY stream, opened
 HAVING sum(views) > 0 AND argMinIf(wanted_origin, by_beginning, viewed) AND {{ends are kept}}
 

@@ -124,15 +124,19 @@ referrer, first_url, last_url, first_page, last_page
   replaceRegexpAll(toLowCardinality(ifNull(nullIf(host, ''), extract(url, '^[a-zA-Z]*:?//([^/?#]*)'))),
     '^.*@|:[0-9]*$', '') AS site
 
--- Each of {{events}} as a part of its own. A `timed` session has no ID, and ends with a pause.
+-- A `timed` session has no ID, and ends with a pause.
+-- name: identity
+cityHash64(distinct_id) AS sender,
+  multiIf(session_id != '', cityHash64(session_id), anonymous_id != '', cityHash64(anonymous_id) + 1, sender + 2)
+    AS session_key,
+  empty(session_id) AS timed
+
+-- Each of {{events}} as a part of its own.
 -- ClickHouse plans only the aliases that are selected. They have the types of the stored columns,
 -- which a union would otherwise convert.
 -- name: event parts
 WITH {{place}},
-  cityHash64(distinct_id) AS sender,
-  multiIf(session_id != '', cityHash64(session_id), anonymous_id != '', cityHash64(anonymous_id) + 1, sender + 2)
-    AS session_key,
-  empty(session_id) AS timed,
+  {{identity}},
   {{by a person}} AS by_person,
   toLowCardinality({{$referring_domain or context}}) AS referring_domain,
   toLowCardinality({{referring host}}) AS referring_host,
@@ -226,19 +230,21 @@ FROM (SELECT {{part columns}} FROM tallyman.sessions_v1 WHERE is_state = 0{{own 
 
 -- ---- Sessions ----
 
--- Adds `opened` to {{rows}}. With {{stream}} it identifies a session.
+-- Adds `opened` to {{rows}}: when the latest pause before the row ended, or 0. With {{stream}} it identifies a
+-- session. A window function would take three times as long.
 -- name: rows with sessions
-SELECT *, toInt64(0) AS opened FROM {{rows}} WHERE NOT timed
-UNION ALL
-{{rows with pauses}}
--- name: rows with pauses
-SELECT * EXCEPT opens, max(opens) OVER (PARTITION BY {{stream}} ORDER BY began) AS opened
-FROM (
-  SELECT *, timed * toUnixTimestamp64Micro(began) * (began > addMinutes(max(ended) OVER (
-    PARTITION BY {{stream}} ORDER BY began ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), 30)) AS opens
-  FROM {{rows}} WHERE {{may pause}})
--- name: may pause
-timed
+SELECT * FROM {{rows}} AS r
+ASOF LEFT JOIN (
+  SELECT {{stream}}, opening AS began, toUnixTimestamp64Micro(opening) AS opened FROM ({{openings}})) AS o
+  USING ({{stream}}, began)
+
+-- With beginnings and ends sorted separately, a pause lies between one end and the next beginning.
+-- name: openings
+SELECT {{stream}}, arrayJoin(arrayFilter((next, last) -> next > addMinutes(last, 30),
+    arrayPopFront(arraySort(groupArray(began))), arrayPopBack(arraySort(groupArray(ended))))) AS opening
+  FROM {{times of rows}}
+  WHERE timed
+  GROUP BY {{stream}}
 
 -- A session has the origin of its first view, or else of its first event.
 -- name: by entry
@@ -277,8 +283,8 @@ LEFT ANY JOIN (SELECT project, distinct_id, toNullable(person_id) AS linked FROM
 
 -- name: session rows
 SELECT project,
-  any(if(NOT timed, p.session_id, concat(if(anonymous_id = '', p.distinct_id, anonymous_id), '-',
-    toString(intDiv(opened, 1000))))) AS id,
+  concat(any(multiIf(NOT timed, p.session_id, anonymous_id = '', p.distinct_id, anonymous_id)),
+    if(any(timed), concat('-', toString(intDiv(toUnixTimestamp64Micro(started_at), 1000))), '')) AS id,
   {{session figures}},
   argMax(p.distinct_id, by_end) AS distinct_id,
   sum(part_size) AS event_count,
@@ -302,6 +308,8 @@ HAVING max(viewed OR NOT timed OR anonymous_id != '')
 project, session_key
 -- name: rows
 ({{event parts}})
+-- name: times of rows
+(WITH {{identity}} SELECT project, session_key, timed, timestamp AS began, timestamp AS ended FROM {{events}})
 -- name: events
 q.events
 
