@@ -68,7 +68,7 @@ static inline bool caller_is_viewer(const struct caller *caller)
     return caller_has(caller, SCOPE_REPORTS_READ) && !caller_has(caller, SCOPE_QUERY_READ);
 }
 
-/* Like caller_has, but also counts granted scopes that the access token lacks. Use it to decide which
+/* Like caller_has, but counts granted scopes that the access token lacks. Use it to decide which
  * projects a caller reaches, never what it may do there. */
 static inline bool caller_is_granted(const struct caller *caller, unsigned scopes)
 {

@@ -6,8 +6,8 @@
  * by bytes_max) before the first byte is sent, so that an error in the middle of it is a status and
  * not half an answer; it is then streamed from where it is.
  *
- * Viewers, who may be anyone with a link, have their own places: one of their queries runs at a time
- * in the whole server, and it starts only if no other query can.
+ * Viewers, who may be anyone with a link, have their own places: one of their queries runs at a
+ * time in the whole server, and it starts only if no other query can.
  *
  * The thread comes back by http_post_job and is joined by the loop. manage_end joins what is left;
  * what those posted is then taken by http_free, when their clients have gone. Nothing here is
@@ -28,7 +28,7 @@ static const char *const media_types[] = {MANAGE_QUERY_FORMATS(TYPE) NULL};
 
 /* A project may have this many queries waiting even if others have filled the queue. */
 #define WAITING_RESERVED 4u
-/* A project's viewers get a report a second, and a burst, so that a reader's quota outlasts them. */
+/* A project's viewers get a burst, then a report a second, which stays within a reader's quota. */
 #define VIEWER_BURST       60u
 #define VIEWER_WAITING_MAX 8u
 

@@ -155,6 +155,7 @@ def test_a_key_is_offered_only_the_tools_that_it_can_use(api):
     reader = offered("query:read", "events:read", "deliveries:read", "history:read", "metrics:read")
     assert set(reader) == general | analyses
     assert all(tool["annotations"]["readOnlyHint"] for tool in reader.values())
+    assert set(offered("reports:read")) == general | {"traffic", "trend", "funnel", "retention"}
     assert set(offered("events:edit")) == general | {"call"}
     assert set(offered(target="/mcp?read_only=1")) == general | analyses | {"problems"}
     schema = reader["sql"]["inputSchema"]
@@ -168,6 +169,13 @@ def test_a_key_is_offered_only_the_tools_that_it_can_use(api):
 def test_a_task_tool_checks_arguments_and_rights(api, tool, arguments, status, text):
     result = use_tool(api, new_key(api, "query:read")["token"], tool, **arguments)
     assert result[0] == status and text in result[1]["message"]
+
+
+@pytest.mark.parametrize("tool, arguments", [
+    ("sql", {"sql": "select 1"}), ("catalog", {}), ("person", {"text": "ann"}), ("trend", {"breakdown": "email"}),
+    ("traffic", {"project": "other"})])
+def test_reports_read_has_the_same_limits_over_mcp(api, tool, arguments):
+    assert use_tool(api, new_key(api, "reports:read")["token"], tool, **{"project": "shop", **arguments})[0] == 403
 
 
 def test_the_problems_tool_has_only_the_problems(api):

@@ -64,6 +64,8 @@ def test_a_session_has_the_rights_and_lifetime_of_its_key(server):
         paths = (shop.api + "/rejected", other.api + "/rejected", shop.api + "/keys", "/api/v1/activity")
         assert [server.get(path, headers=headers).status for path in paths] == [200, 403, 403, 403]
     assert sign_in(server, server.url, key=shop.token).status == 401
+    viewer = json.loads(server.cli("key", "create", "shop", "--scopes", "reports:read", "--json", check=0).stdout)
+    assert sign_in(server, server.url, key=viewer["token"]).status == 403
     server.request("DELETE", f"{shop.api}/keys/{key['id']}", unix=True)
     assert [server.get(SESSION, headers=each).status for each in sessions] == [401, 401]
     assert sign_in(server, server.url, code=unused).status == 401

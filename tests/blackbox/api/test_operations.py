@@ -125,6 +125,42 @@ def test_keys_cannot_widen_their_reach(api):
     assert api("create-instance-key", api.admin, {"scopes": ["query:read"]}).json["error"] == "invalid_key"
 
 
+REPORTS = {"get-traffic": {}, "get-trend": {}, "get-funnel": {"steps": ["a", "b"]}, "get-retention": {}}
+
+
+def test_reports_read_opens_only_the_reports(api):
+    """test_every_operation_refuses_missing_and_wrong_keys checks that each operation keeps to its scopes."""
+    opened = {name for name, operation in api.contract.operations.items() if "reports:read" in operation["x-scopes"]}
+    assert opened == {*REPORTS, "get-session"}
+    exclude = {"persons": {"email": "boss@example.com"}}
+    assert api("update-project", api.admin, {"exclude": exclude}, id="other").status == 200
+    api.server.settle("other")
+    viewer, analyst = api.key("reports:read", project="other"), api.key("reports:read", "query:read", project="other")
+    for name, body in REPORTS.items():
+        response = api(name, viewer, body, id="other")
+        assert (response.json["sql"], response.json["exclusions"]) == ("", ["persons"]) and b"boss" not in response.body
+        assert "boss" in api(name, analyst, body, id="other").json["sql"]
+        assert api(name, viewer, body).status == 403
+        failed = api(name, viewer, {**body, "timezone": "No/Where"}, id="other")
+        assert failed.status == 400 and b"DB::Exception" not in failed.body
+    assert api("update-project", api.admin, {"exclude": {}}, id="other").status == 200
+
+
+@pytest.mark.parametrize("name, body, allowed", [
+    *((name, {"person_filters": {"email": {"starts_with": "a"}}}, False) for name in REPORTS),
+    *((name, {"exact": True}, False) for name in REPORTS),
+    *((name, body, allowed) for name in ("get-trend", "get-funnel", "get-retention") for body, allowed in (
+        ({"person_breakdown": "email"}, False), ({"breakdown": "email"}, False), ({"breakdown": "$current_url"}, False),
+        ({"filters": {"$os": "iOS", "email": "a"}}, False), ({"breakdown": "$page", "filters": {"$os": "iOS"}}, True))),
+    ("get-trend", {"sum": "revenue"}, False), ("get-funnel", {"list_dropped": True}, False),
+    ("get-funnel", {"step_filters": [{}, {"email": "a"}]}, False),
+    ("get-funnel", {"step_filters": [{}, {"$page": "/"}]}, True),
+    ("get-traffic", {"filters": {"page": {"contains": "blog"}}}, True)])
+def test_reports_read_sees_no_persons_and_few_properties(api, name, body, allowed):
+    api.server.settle("files")
+    assert api(name, api.key("reports:read"), {**REPORTS[name], **body}).status == (200 if allowed else 403)
+
+
 def test_project_manage_sets_no_host_path(api):
     token = api.key("project:manage")
     assert api("update-project", token, {"artifacts": {"retention": "8d"}}).json["artifacts"]["retention"] == "8d"

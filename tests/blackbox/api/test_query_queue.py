@@ -28,13 +28,16 @@ def server():
 class Project(Client):
     def __init__(self, server):
         super().__init__(server)
-        self.secret = self.key("query:read")
+        self.secret, self.viewer = self.key("query:read"), self.key("reports:read")
 
     def send(self, stack, sql, protocol="api"):
-        """Returns the connection, without reading the response."""
+        """Returns the connection, without reading the response. A viewer sends a report's input as `sql`."""
         port, headers = self.server.port, {"Authorization": f"Bearer {self.secret}", "Content-Type": "application/json"}
         if protocol == "api":
             path, body = f"/api/v1/projects/{self.name}/query", json.dumps({"sql": sql})
+        elif protocol == "viewer":
+            path, body = f"/api/v1/projects/{self.name}/trend", json.dumps(sql)
+            headers["Authorization"] = f"Bearer {self.viewer}"
         elif protocol == "mcp":
             path, body = "/mcp", json.dumps(tool_call("sql", project=self.name, sql=sql))
         else:
@@ -73,3 +76,29 @@ def test_two_busy_projects_do_not_shut_out_a_third(server):
         assert panels[0].getresponse().status == 200
         assert len(responded(busy)) - before <= 8  # refusals on their way, and the two that were running
         assert [panel.getresponse().status for panel in panels[1:]] == [200] * 3
+
+
+def test_viewers_leave_the_owner_its_places_and_go_last(server):
+    project, other = Project(server), Project(server)
+    with contextlib.ExitStack() as stack:
+        for busy in [project, other] * 4:
+            busy.send(stack, SLOW)
+        viewers = [project.send(stack, {}, "viewer") for _ in range(30)]
+        assert responded(viewers, 60)  # their queue is full
+        owners = [project.send(stack, "SELECT 1") for _ in range(16)]
+        assert [owner.getresponse().status for owner in owners] == [200] * 16
+        refused = [response for response in (viewer.getresponse() for viewer in viewers) if response.status == 429]
+        assert 0 < len(refused) <= 22
+        assert refused[0].headers["Retry-After"] and b"too many viewers" in refused[0].read()
+
+
+def test_viewers_have_a_rate_limit_of_their_own(server):
+    project, other = Project(server), Project(server)
+
+    def status(sender, *request):
+        with contextlib.ExitStack() as stack:
+            return sender.send(stack, *request).getresponse().status
+
+    quick = {"timezone": "No/Where"}, "viewer"
+    assert next(n for n in range(600) if status(project, *quick) == 429) >= 60
+    assert (status(project, "SELECT 1"), status(other, *quick)) == (200, 400)
