@@ -15,8 +15,10 @@
     X(drafts, js) \
     X(erasure, js) \
     X(events, js) \
+    X(exclusions, js) \
     X(explore, js) \
     X(files, js) \
+    X(filters, js) \
     X(format, js) \
     X(history, js) \
     X(index, html) \
@@ -26,6 +28,7 @@
     X(logo, svg) \
     X(main, js) \
     X(overview, js) \
+    X(period, js) \
     X(persons, js) \
     X(pipeline_forms, js) \
     X(pipelines, js) \
@@ -38,6 +41,7 @@
     X(route, js) \
     X(saved, js) \
     X(setup, js) \
+    X(shared, js) \
     X(traffic, js)
 
 #define EMBED(name, extension) \

@@ -17,6 +17,18 @@ const shows = (locator, expected) => until(expected.join(), async () => {
 });
 const metrics = (...expected) => shows(page.locator('.metrics .value'), expected);
 const choose = (label, value) => page.getByRole('combobox', { name: label }).selectOption(value);
+async function addFilter(opener, property, condition, ...values) {
+  await click(opener);
+  if (property.profile) {
+    await choose('Property', 'Profile value…');
+    await page.getByLabel('Name in the profile').fill(property.profile);
+  } else await choose('Property', property);
+  await choose('Condition', condition);
+  for (const [at, value] of values.entries()) await dialog.locator('[name=value]').nth(at).fill(value);
+  await click('Apply');
+}
+const visitors = (expected) => shows(page.locator('.metrics .value').first(), [expected]);
+const cells = (title) => page.locator('section', { has: page.getByRole('heading', { name: title, exact: true }) }).locator('td');
 const follow = (name) => page.getByRole('link', { name, exact: true }).first().click();
 
 export function analyticsTests() {
@@ -45,26 +57,26 @@ export function analyticsTests() {
     await page.getByLabel('First day').fill('2025-03-24');
     await page.getByLabel('Last day').fill('2025-03-30');
     await click('Apply');
-    await metrics('2', '3', '3', '29');
+    await metrics('2', '3', '3', '100%', '0s', '29');
     await see('↑ 100% from 1');
     await page.locator('.chart rect').first().hover();
     await shows(page.locator('.tooltip :is(strong, span)'), ['Mon, Mar 24', 'Visitors, Mar 24 – Mar 30', '2', 'Mon, Mar 17', '0']);
     await choose('Time zone', 'UTC');
-    await metrics('3', '4', '4', '30');
+    await metrics('3', '4', '4', '100%', '0s', '30');
     await click('Browsers');
     await see('Firefox');
     await click('Germany');
-    await until('filtered', async () => (await page.locator('.metrics .value').first().textContent()) === '1');
+    await visitors('1');
     await audit('traffic');
     await page.goBack();
-    await metrics('3', '4', '4', '30');
+    await metrics('3', '4', '4', '100%', '0s', '30');
     await click(`/${MARKUP}`);
     await click(`Remove filter: Page is /${MARKUP}`);
-    await metrics('3', '4', '4', '30');
+    await metrics('3', '4', '4', '100%', '0s', '30');
 
     await open(`projects/backend?${WEEK}`);
     await metrics('1', '2');
-    await shows(rows.locator('td'), ['invoice', '1', '2']);
+    await shows(rows.locator('td'), ['invoice', '1', '2', '100%']);
     assert.equal(await page.locator('.chart .unfinished').count(), 0);
 
     const day = (offset) => new Date(Date.now() + offset * 864e5).toISOString().slice(0, 10);
@@ -89,10 +101,7 @@ export function analyticsTests() {
     await choose('Break down by', 'plan');
     await shows(rows.locator('td'), ['(not set)', '2', '2', MARKUP, '1', '1']);
     await audit('trends');
-    await click('Add filter');
-    await choose('Property', '$pathname');
-    await page.getByLabel('Equals').fill('/pricing');
-    await click('Apply');
+    await addFilter('Add filter', '$pathname', 'is', '/pricing');
     await shows(rows.locator('td'), ['(not set)', '1', '1']);
     await follow('Open as SQL');
     await see(/^[1-9]\d* rows? in /);
@@ -120,6 +129,119 @@ export function analyticsTests() {
       await open(`projects/site/${route}&${WEEK}`);
       await shows(page.getByText('No recent event'), ['No recent event is named “singup”. Check the spelling.']);
     }
+  });
+
+  test('sessions, entry pages, conversions and filters of every kind', async () => {
+    const visit = (user, time, path, properties) => view(user, time, path, { $session_id: user, $host: 'example.com', ...properties });
+    await post('/batch', { api_key: await server.project('blog'), batch: [
+      visit('old', '10T10:00', '/', { $session_id: 'earlier' }),
+      visit('old', '24T10:00', '/'),
+      visit('dev', '24T10:00', '/', { $host: 'localhost:3000' }),
+      visit('eve', '24T10:00', '/', { $referring_domain: 'www.google.de' }),
+      visit('eve', '24T10:02', '/caf%C3%A9'),
+      visit('fay', '25T10:00', '/'),
+      visit('fay', '25T10:06', '/caf%C3%A9'),
+      event('$identify', 'eve', '24T10:02', { $set: { plan: 'pro' } }),
+      ...['old', 'dev'].map((user) => event('$web_vitals', user, '24T10:00')),
+      ...[10, 30].map((revenue) => event('purchase', 'eve', '24T10:02', { revenue })),
+    ] });
+    await server.cli('wait');
+    await open(`projects/blog?${WEEK}`);
+    await metrics('4', '6', '4', '50%', '2m 0s', '11');
+    await shows(cells('Events'), ['purchase', '1', '2', '25%', '$web_vitals', '2', '2', '50%', '$identify', '1', '1', '25%']);
+    await click('Exit');
+    await shows(cells('Exit pages'), ['/', '2', '2', '/café', '2', '2']);
+    await click('Channels');
+    await click('Search');
+    await visitors('1');
+    await click('Remove filter: Channel is Search');
+    await addFilter('Add filter', 'Exit page', 'is not', '/café', '/other');
+    await visitors('2');
+    await click('Remove filter: Exit page is not /café or /other');
+    await addFilter('Add filter', { profile: 'plan' }, 'contains', 'PR');
+    await visitors('1');
+
+    await choose('Period', 'All time');
+    await see('0 visitors now');
+    await visitors('1');
+    assert.match(page.url(), /from=2025-03-01/);
+    await page.route(/traffic$/, (route) => route.abort()); // only the dates matter here
+    await page.clock.setFixedTime('2025-04-01T10:00:00Z');
+    for (const [range, from, to] of [['Last month', '03-01', '03-31'], ['Yesterday', '03-31', '03-31'], ['This month', '04-01', '04-01']]) {
+      const [request] = await Promise.all([page.waitForRequest(/traffic$/), choose('Period', range)]);
+      assert.deepEqual([request.postDataJSON().from, request.postDataJSON().to], [`2025-${from}`, `2025-${to}`]);
+    }
+    await page.unrouteAll();
+    await page.clock.setSystemTime(Date.now());
+  });
+
+  test('sums, profile values, funnels of pages and cohorts by first visit', async () => {
+    await open(`projects/blog/trends?event=purchase&${WEEK}`);
+    await choose('Measure', 'Sum');
+    await choose('Break down by', 'Profile value…');
+    await page.getByLabel('Name in the profile').fill('plan');
+    await click('Apply');
+    await shows(rows.locator('td'), ['pro', '1', '2', '40', '20']);
+
+    await open(`projects/blog/funnels?step=$pageview&step=purchase&step=$pageview&${WEEK}`);
+    await addFilter('Filter step 1', 'Page', 'is', '/');
+    await addFilter('Filter step 3', 'Page', 'is', '/café');
+    await click('Remove step 2');
+    await see('2. $pageview · Page is /café');
+    await see('median time 4m 0s');
+    await click('2 dropped off (50%)');
+    await until('the dropped persons', async () => (await dialog.getByRole('link').allTextContents()).sort().join() === 'dev,old');
+    await click('Close');
+
+    await open(`projects/blog/retention?interval=week&${WEEK}`);
+    await shows(rows.locator('td'), ['Week of Mar 24', '3', '100%']);
+    await choose('For the first time', 'In the period');
+    await shows(rows.locator('td'), ['Week of Mar 24', '4', '100%']);
+    assert.equal(await page.locator('.running').count(), 0);
+    await open('projects/backend/retention?days=1&interval=month&cohort=first_in_period');
+    await shows(page.locator('.running'), ['100%']);
+  });
+
+  test('exclusions apply to a shared link, which opens read-only until it is revoked', async () => {
+    await open('projects/blog/setup');
+    await addFilter('Add exclusion', 'Host', 'is', 'localhost');
+    await addFilter('Add exclusion', { profile: 'plan' }, 'is', 'pro');
+    await addFilter('Add exclusion', 'Path', 'starts with', '/');
+    await click('Remove filter: Path starts with /');
+    await shows(page.locator('.chip'), ['Host is localhost', 'Profile: plan is pro']);
+    await click('Share');
+    await click('Create link');
+    const url = await dialog.locator('pre').textContent();
+    const key = url.split('/').pop();
+    await click('Close');
+
+    const requests = [];
+    const record = (request) => requests.push(request.allHeaders().then((headers) => [request.url(), headers]));
+    await page.goto(`${url}?${WEEK}`);
+    await see('Shared reports, read-only');
+    page.on('request', record);
+    await visitors('2');
+    await see('This project excludes some hosts and persons');
+    await shows(page.getByRole('link'), ['Traffic', 'Trends', 'Funnels', 'Retention']);
+    await audit('shared');
+    await page.goto(`${url}/funnels?step=$pageview&step=$pageview&${WEEK}`);
+    await choose('Break down by', 'Page');
+    await see('1 dropped off (50%)');
+    page.off('request', record);
+    for (const [target, { authorization, ...others }] of await Promise.all(requests)) {
+      if (target.includes('/api/')) assert.deepEqual([authorization, others.cookie, others['x-tallyman-csrf']], [`Bearer ${key}`, undefined, undefined]);
+      assert.ok(!JSON.stringify([target, others]).includes(key));
+    }
+    assert.ok(!server.log.includes(key));
+
+    await open('projects/blog/keys');
+    await click('Revoke', rows.filter({ hasText: 'Shared link' }));
+    await click('Revoke key');
+    await see('Revoked');
+    await page.goto(url);
+    await see('This link does not work');
+    await open('projects/blog/keys');
+    await see('Revoked');
   });
 
   test('a person is found by email, and shown with all ids', async () => {

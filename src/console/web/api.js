@@ -14,7 +14,13 @@
 export const TOKEN_KEY = 'tallyman.csrf';
 const SESSION = '/api/v1/session';
 
-/** @type {{ name: string, project: string | null, scopes: string[] }} */
+/** The key of a shared link. It is in the fragment, which browsers send neither in requests nor as Referer. */
+export const keyInUrl = () => /^#\/shared\/(\w*)/.exec(location.hash)?.[1];
+/** A page is either shared or signed in for as long as it is loaded. */
+export const sharedKey = keyInUrl();
+export const isShared = sharedKey !== undefined;
+
+/** @type {{ name: string, project: string | null, project_name?: string, scopes: string[] }} */
 export const caller = { name: '', project: null, scopes: [] };
 
 /** Whether the caller has one of the scopes. @param {string[]} scopes */
@@ -29,12 +35,14 @@ export async function request(path, { method = 'GET', query = {}, body, signal, 
   for (const [name, value] of Object.entries(query)) {
     if (value != null && value !== '') url.searchParams.set(name, String(value));
   }
-  const token = localStorage.getItem(TOKEN_KEY);
+  const token = isShared ? null : localStorage.getItem(TOKEN_KEY);
   const headers = {
-    'X-Tallyman-CSRF': token ?? '', Accept: accept ?? '*/*', ...(body ? { 'Content-Type': 'application/json' } : {}),
+    ...(isShared ? { Authorization: `Bearer ${sharedKey}` } : { 'X-Tallyman-CSRF': token ?? '' }),
+    Accept: accept ?? '*/*', ...(body ? { 'Content-Type': 'application/json' } : {}),
   };
   const text = typeof body === 'object' ? JSON.stringify(body) : body;
-  const response = await fetch(url, { method, headers, signal, body: text }).catch(() => {
+  const credentials = isShared ? 'omit' : 'same-origin';
+  const response = await fetch(url, { method, headers, credentials, signal, body: text }).catch(() => {
     throw new Error('The server did not respond. Check that it is running.');
   });
   if (response.ok || response.status === allow) return response;
@@ -77,6 +85,9 @@ export const post = (path, body) => api(path, { method: 'POST', body });
 /** @param {string} project @param {string} sql @param {AbortSignal} signal @param {Json} [params] */
 export const runSql = (project, sql, signal, params) =>
   apiExact(`${projectPath(project)}/query`, { method: 'POST', body: { sql, params }, signal });
+
+/** @param {string} project @param {string} name @param {Json} body @param {AbortSignal} signal */
+export const report = (project, name, body, signal) => api(`${projectPath(project)}/${name}`, { method: 'POST', body, signal });
 
 /** An SQL string literal. @param {string} text */
 export const quote = (text) => `'${text.replace(/['\\]/g, '\\$&')}'`;

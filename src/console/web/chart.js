@@ -34,11 +34,12 @@ function roundUp(value) {
  * @param {import('./dom.js').Content} chart.axis
  * @param {number} [chart.least] The least height of the scale.
  * @param {number} [chart.unfinished] The index of a point that is still growing. The line to it is dotted.
+ * @param {(value: number) => string} [chart.format] For values that are not counts.
  */
-function plot({ xs, labels, series, axis, least = 0, unfinished = -1 }) {
+function plot({ xs, labels, series, axis, least = 0, unfinished = -1, format }) {
   const all = series.flatMap(({ values }) => values).filter(Number.isFinite);
   const low = 0 - roundUp(-Math.min(0, ...all));
-  const high = roundUp(Math.max(least, ...all)) || 2;
+  const high = roundUp(Math.max(least, ...all)) || (format ? 1 : 2);
   const y = (/** @type {number} */ value) => (100 * (high - value)) / (high - low);
   const style = (/** @type {number} */ index) => (series[index].labels ? 'earlier' : `series-${index}`);
 
@@ -60,14 +61,14 @@ function plot({ xs, labels, series, axis, least = 0, unfinished = -1 }) {
     const left = at ? (xs[at - 1] + x) / 2 : 0;
     const right = at + 1 < xs.length ? (xs[at + 1] + x) / 2 : 100;
     const rows = series.flatMap((each, index) =>
-      (Number.isFinite(each.values[at]) ? [[style(index), each.labels?.[at] ?? each.name, number(each.values[at])]] : []));
+      (Number.isFinite(each.values[at]) ? [[style(index), each.labels?.[at] ?? each.name, (format ?? number)(each.values[at])]] : []));
     return svg('rect', { x: left, width: right - left, height: 100, 'data-tip': JSON.stringify([labels[at], rows]) });
   });
   const summary = series.map(({ name, values }) =>
-    `${name}: peak ${compact(Math.max(...values.filter(Number.isFinite)))}`).join('; ');
+    `${name}: peak ${(format ?? compact)(Math.max(low, ...values.filter(Number.isFinite)))}`).join('; ');
 
   return div('chart',
-    div('y-axis', [high, (high + low) / 2, low].map((value) => h('span', {}, compact(value)))),
+    div('y-axis', [high, (high + low) / 2, low].map((value) => h('span', {}, (format ?? compact)(value)))),
     svg('svg', { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': summary },
       svg('path', { class: 'rules', d: 'M0 0H100M0 50H100M0 100H100' }), lines.reverse(), columns),
     axis,
@@ -87,8 +88,9 @@ export function lineChart({ times, series }) {
  * Counts for each interval of an analysis.
  * @param {string[]} starts @param {string} interval @param {Series[]} counts
  * @param {number} unfinished The index of the current interval, or -1. Later intervals without events are left blank.
+ * @param {(value: number) => string} [format] For values that are not counts.
  */
-export function intervalChart(starts, interval, counts, unfinished) {
+export function intervalChart(starts, interval, counts, unfinished, format) {
   const series = counts.map((each) => (unfinished < 0 ? each
     : { ...each, values: each.values.map((value, at) => (at > unfinished ? value || NaN : value)) }));
   const last = starts.length - 1;
@@ -99,7 +101,7 @@ export function intervalChart(starts, interval, counts, unfinished) {
     intervalLabel(start, interval, true))]));
   const labels = starts.map((start, at) => `${intervalLabel(start, interval)}${at === unfinished ? ' (so far)' : ''}`);
   const axis = svg('svg', { class: 'ticks', 'aria-hidden': 'true' }, ticks);
-  return div('tall', plot({ xs, labels, series, least: 2, unfinished, axis }));
+  return div('tall', plot({ xs, labels, series, least: format ? 0 : 2, unfinished, axis, format }));
 }
 
 /** A bar that fills part of its box. @param {number} share From 0 to 1. @param {number} [start] */

@@ -113,6 +113,12 @@ export function table(columns, rows, kind = 'list') {
     h('table', {}, h('thead', {}, h('tr', {}, headings)), h('tbody', {}, body)));
 }
 
+/** Marks a control that gets the focus back after a redraw. @template {Element} E @param {string} name @param {E} control */
+export function named(name, control) {
+  control.setAttribute('data-control', name);
+  return control;
+}
+
 /** @param {string} label @param {HTMLElement} control */
 export const field = (label, control) => h('label', { class: 'field' }, h('span', {}, label), control);
 

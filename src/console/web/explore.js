@@ -1,37 +1,70 @@
 // Trends, funnels and retention, built from the project's event names and properties.
-import {
-  analysis, choice, currentInterval, filterChange, filterChips, filtersOf, intervalOf, named, nothingFound, period, periodPicker,
-} from './analysis.js';
-import { api, projectPath } from './api.js';
+import { analysis, noEventsYet, nothingFound } from './analysis.js';
+import { api, isShared, projectPath, report } from './api.js';
 import { SERIES_MAX, bar, groupBy, intervalChart } from './chart.js';
-import { button, card, choiceField, empty, link, table, textField } from './components.js';
-import { ask } from './dialog.js';
+import { button, card, field, link, named, select, table } from './components.js';
+import { ask, showDetails } from './dialog.js';
 import { div, h } from './dom.js';
-import { capitalize, count, intervalLabel, number, percent } from './format.js';
+import { personRoute } from './events.js';
+import {
+  askFilter, describe, filterAddition, filterChange, filterChips, filterObject, filtersIn, profileLabel, profileNameField, valueLabel,
+} from './filters.js';
+import { capitalize, count, intervalLabel, number, percent, seconds } from './format.js';
+import { currentInterval, intervalOf } from './period.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./dom.js').Content} Content */
 /** @typedef {import('./analysis.js').Update} Update */
-/** @typedef {{ names: string[], properties: string[] }} Catalog */
+/**
+ * @typedef {object} Catalog
+ * @property {AbortSignal} signal
+ * @property {string} project
+ * @property {string[]} names Of events.
+ * @property {import('./filters.js').Labels} labels Of properties.
+ * @property {string[]} numbers The properties that can be added up.
+ * @property {(name: string) => Promise<Json[]>} suggest
+ */
 
 const STEPS_MAX = 10;
+const DROPPED_MAX = 100;
 const COHORTS_WANTED = 14;
 const CATALOG_DAYS = 90;
 const WINDOWS = { 3600: '1 hour', 86400: '1 day', 604800: '7 days', 1209600: '14 days', 2592000: '30 days' };
 const DEFAULT_WINDOW = '1209600';
+/** The properties that reports:read may use. */
+const SHARED_LABELS = new Map(Object.entries({
+  $page: 'Page', $host: 'Host', $referring_domain: 'Referring domain', utm_campaign: 'Campaign', utm_source: 'Source',
+  utm_medium: 'Medium', $geoip_country_code: 'Country code', $device_type: 'Device', $browser: 'Browser', $os: 'Operating system',
+}));
 
-/** @param {AbortSignal} signal @param {string} id @returns {Promise<Catalog>} */
-async function loadCatalog(signal, id) {
+/** A shared link cannot read the catalog, so it takes its names from the traffic report. @param {AbortSignal} signal @param {string} project @returns {Promise<Catalog>} */
+async function loadCatalog(signal, project) {
+  /** @type {Json | undefined} */
+  let traffic;
+  /** @param {number} days */
+  const loadTraffic = (days) => report(project, 'traffic', { days, interval: 'month', limit: 100 }, signal);
   /** @param {number} days @returns {Promise<Json[]>} */
-  const load = async (days) => (await api(`${projectPath(id)}/catalog`, { query: { days }, signal })).events;
+  async function load(days) {
+    if (!isShared) return (await api(`${projectPath(project)}/catalog`, { query: { days }, signal })).events;
+    traffic = await loadTraffic(Math.min(days, 3660));
+    return [...(traffic.current.views ? [{ value: '$pageview' }] : []), ...traffic.events]
+      .map(({ value }) => ({ name: value, properties: [] }));
+  }
   const recent = await load(CATALOG_DAYS);
   const events = recent.length ? recent : await load(36500);
-  const properties = events.flatMap((event) => event.properties)
-    .filter(({ type }) => !['object', 'array', 'null'].includes(type)).map(({ name }) => name);
   // The SDK adds about a hundred properties, which would bury the project's own.
-  const ownFirst = [...new Set(properties)].sort().sort((a, b) => Number(a.startsWith('$')) - Number(b.startsWith('$')));
-  return { names: [...new Set(events.map(({ name, type }) => name || type))], properties: ownFirst };
+  const ofTypes = (/** @type {string[]} */ ...types) =>
+    [...new Set(events.flatMap((event) => event.properties).filter(({ type }) => types.includes(type)).map(({ name }) => name))]
+      .filter(Boolean).sort().sort((a, b) => Number(a.startsWith('$')) - Number(b.startsWith('$')));
+  const labels = new Map([['$page', 'Page']]);
+  for (const name of ofTypes('string', 'number', 'boolean', 'mixed')) labels.set(name, name);
+  return { signal, project, names: [...new Set(events.map(({ name, type }) => name || type))],
+    labels: isShared ? SHARED_LABELS : labels, numbers: ofTypes('number', 'mixed'),
+    suggest: async (name) => (name === '$page' ? (traffic ??= await loadTraffic(30)).pages : []) };
 }
+
+/** @param {string} label @param {Parameters<typeof select>} args */
+const choice = (label, ...args) => field(label, named(label, select(...args)));
 
 /**
  * A choice of names, which also offers a name that only the URL has.
@@ -48,26 +81,33 @@ const intervalChoice = (params, update, interval = intervalOf(params)) =>
   choice('Interval', ['hour', 'day', 'week', 'month'].map((name) => [name, capitalize(name)]), interval,
     (value) => update({ interval: value }));
 
-/** @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update @param {Content[]} fields */
-function builder({ properties }, params, update, ...fields) {
-  const addFilter = () => ask({ title: 'Filter by a property', confirm: 'Apply',
-    action: async (data) => update(filterChange(String(data.get('name')), String(data.get('value')))) },
-  div('pair', choiceField('Property', 'name', Object.fromEntries(properties.map((name) => [name, name]))),
-    textField('Equals', 'value', { required: true })));
-  return [
-    div('toolbar', div('row', properties.length > 0 && named('filter', button('Add filter', addFilter)),
-      filterChips(params, update, (name, value) => `${name} is ${value}`)), periodPicker(params, update)),
-    div('card builder', ...fields,
-      nameChoice('Break down by', properties, params.get('breakdown'), (breakdown) => update({ breakdown }), 'Nothing')),
-  ];
+/** An option's value is the parameter that it sets. @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update */
+function breakdownChoice({ signal, project, labels }, params, update) {
+  const [property, profile] = [params.get('breakdown'), params.get('profile')];
+  const options = new Map([['', 'Nothing']]);
+  for (const [name, label] of labels) options.set(`breakdown=${name}`, label);
+  if (property) options.set(`breakdown=${property}`, labels.get(property) ?? property);
+  if (profile) options.set(`profile=${profile}`, profileLabel(profile));
+  if (!isShared) options.set('ask', 'Profile value…');
+  const current = profile ? `profile=${profile}` : property && `breakdown=${property}`;
+  const control = select([...options], current ?? '', (value) => {
+    if (value !== 'ask') return update({ breakdown: value.replace(/^breakdown=/, ''), profile: '' });
+    control.value = current ?? '';
+    return ask({ title: 'Break down by a profile value', confirm: 'Apply',
+      action: async (data) => update({ breakdown: '', profile: String(data.get('profile')) }) }, profileNameField(signal, project));
+  });
+  return field('Break down by', named('breakdown', control));
 }
+
+/** @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update @param {Content[]} fields */
+const builder = (catalog, params, update, ...fields) => div('card builder', ...fields, breakdownChoice(catalog, params, update));
 
 /** @param {URLSearchParams} params */
 const common = (params) =>
-  ({ ...period(params), filters: filtersOf(params), breakdown: params.get('breakdown') ?? undefined, limit: SERIES_MAX });
+  ({ breakdown: params.get('breakdown') ?? undefined, person_breakdown: params.get('profile') ?? undefined, limit: SERIES_MAX });
 
-/** @param {string | null} value @param {string} whole */
-const groupName = (value, whole) => (value === null ? whole : value || '(not set)');
+/** @param {string | null} value @param {string} whole @param {URLSearchParams} params */
+const groupName = (value, whole, params) => (value === null ? whole : valueLabel(params.get('breakdown') ?? '', value) || '(not set)');
 
 /** @param {Json[]} rows @returns {[string | null, Json[]][]} */
 const groups = (rows) => groupBy(rows, ({ value }) => value);
@@ -82,37 +122,46 @@ const unknownEvents = ({ names }, params) => [...new Set(['event', 'return', 'st
   .map((name) => div('muted', `No recent event is named “${name}”. Check the spelling.`));
 
 /**
- * @param {(catalog: Catalog) => Parameters<typeof analysis>[2]} page
+ * @param {(catalog: Catalog) => Omit<Parameters<typeof analysis>[2], 'filters'> & { filterNote?: string }} page
  * @returns {import('./projects.js').Tab}
  */
 const withCatalog = (page) => async (signal, { id }) => {
   const catalog = await loadCatalog(signal, id);
-  if (catalog.names.length === 0) {
-    return div('card', empty('No events yet', 'This page works with the events that you send.',
-      link('Connect an SDK', `projects/${id}/setup`, 'button primary')));
-  }
+  if (catalog.names.length === 0) return noEventsYet(id, 'This page works with the events that you send.');
   const view = page(catalog);
-  return analysis(signal, id, { ...view,
-    render: (result, params, update) => [result.hint && unknownEvents(catalog, params), view.render(result, params, update)].flat() });
+  return analysis(signal, id, { ...view, filters: { labels: catalog.labels, suggest: catalog.suggest, note: view.filterNote },
+    render: (result, params, ...rest) => [result.hint && unknownEvents(catalog, params), view.render(result, params, ...rest)].flat() });
 };
 
-/** @param {Json} result @param {URLSearchParams} params */
-function trend(result, params) {
+/** What a trend charts, and the property that a sum or mean needs. @param {Catalog} catalog @param {URLSearchParams} params */
+function measureOf({ numbers }, params) {
+  const [measure, sum] = [params.get('count') ?? '', params.get('of') ?? numbers[0]];
+  return sum && ['sum', 'mean'].includes(measure) ? { measure, sum } : { measure: measure === 'persons' ? measure : 'events' };
+}
+
+/** @param {number | null} value */
+const amount = (value) => (value === null ? '–' : value.toLocaleString('en', { maximumFractionDigits: Math.abs(value) < 1 ? 4 : 2 }));
+
+/** @param {Catalog} catalog @param {Json} result @param {URLSearchParams} params */
+function trend(catalog, result, params) {
   if (!result.totals.some((/** @type {Json} */ { events }) => events)) return div('card', nothingFound());
-  const measure = params.get('count') === 'persons' ? 'persons' : 'events';
+  const { measure, sum } = measureOf(catalog, params);
   const event = params.get('event') ?? 'All events';
+  const property = params.get('profile') ?? params.get('breakdown') ?? 'Event';
   const lines = groups(result.points);
   const starts = lines[0][1].map(({ start }) => start);
   const interval = intervalOf(params);
+  const series = lines.map(([value, points]) =>
+    ({ name: groupName(value, event, params), values: points.map((point) => point[measure] ?? NaN) }));
+  /** @param {string} name @returns {import('./components.js').Column} */
+  const column = (name) => [capitalize(name), (row) => amount(row[name]), 'number'];
   return [
-    card({ title: event, note: `${capitalize(measure)} per ${interval}` },
-      intervalChart(starts, interval,
-        lines.map(([value, points]) => ({ name: groupName(value, event), values: points.map((point) => point[measure]) })),
-        currentInterval(starts, params)),
+    card({ title: event, note: `${capitalize(measure)}${sum ? ` of ${sum}` : ''} per ${interval}` },
+      intervalChart(starts, interval, series, currentInterval(starts, params), measure === 'mean' ? amount : undefined),
       table([
-        [params.get('breakdown') ?? 'Event', (row) => groupName(row.value, event)],
-        ['Persons', (row) => number(row.persons), 'number'],
-        ['Events', (row) => number(row.events), 'number'],
+        [params.has('profile') ? profileLabel(property) : catalog.labels.get(property) ?? property,
+          (row) => groupName(row.value, event, params)],
+        ...['persons', 'events', ...(sum ? ['sum', 'mean'] : [])].map(column),
       ], result.totals, 'grid')),
     omitted(result),
   ];
@@ -120,68 +169,116 @@ function trend(result, params) {
 
 export const trendsTab = withCatalog((catalog) => ({
   operation: 'trend',
-  request: (params) => ({ ...common(params), interval: intervalOf(params), event: params.get('event') ?? undefined }),
-  controls: (params, update) => builder(catalog, params, update,
-    nameChoice('Event', catalog.names, params.get('event'), (event) => update({ event }), 'All events'),
-    choice('Count', [['events', 'Events'], ['persons', 'Persons']], params.get('count') ?? '', (value) => update({ count: value })),
-    intervalChoice(params, update)),
-  render: trend,
+  request: (params) =>
+    ({ ...common(params), interval: intervalOf(params), event: params.get('event') ?? undefined, sum: measureOf(catalog, params).sum }),
+  controls(params, update) {
+    const { measure, sum } = measureOf(catalog, params);
+    const measures = ['events', 'persons', ...(sum || catalog.numbers.length ? ['sum', 'mean'] : [])];
+    return builder(catalog, params, update,
+      nameChoice('Event', catalog.names, params.get('event'), (event) => update({ event }), 'All events'),
+      choice('Measure', measures.map((name) => [name, capitalize(name)]), measure, (value) => update({ count: value })),
+      sum && nameChoice('Of property', catalog.numbers, sum, (of) => update({ of })),
+      intervalChoice(params, update));
+  },
+  render: (result, params) => trend(catalog, result, params),
 }));
 
 /** The steps in the URL, or the commonest event followed by the commonest custom one. @param {Catalog} catalog @param {URLSearchParams} params */
 function stepsOf({ names: [first, ...others] }, params) {
   const steps = params.getAll('step');
-  return steps.length > 1 ? steps : [first, others.find((name) => !name.startsWith('$')) ?? others[0] ?? first];
+  return steps.length > 1 ? steps : [first, others.find((name) => !name.startsWith('$')) ?? first];
 }
 
-/** @param {[string | null, Json[]]} group */
-function funnel([value, steps]) {
+/** @param {URLSearchParams} params @param {number} at */
+const stepFilters = (params, at) => filtersIn(params, `step${at + 1}`);
+
+/** The filters of later steps move up with them. @param {URLSearchParams} params @param {string[]} steps @param {number} removed */
+function stepRemoval(params, steps, removed) {
+  const filters = steps.map((_, at) => stepFilters(params, at));
+  return Object.assign({ step: steps.toSpliced(removed, 1) }, ...filters.flat().map((filter) => filterChange(filter, [])),
+    ...filters.toSpliced(removed, 1).flatMap((own, at) => own.map((filter) => filterChange({ ...filter, scope: `step${at + 1}` }))));
+}
+
+/** @param {Catalog} catalog @param {URLSearchParams} params @param {Update} update @param {string[]} steps @param {number} at */
+function stepEditor({ signal, project, names, labels, suggest }, params, update, steps, at) {
+  const title = `Filter step ${at + 1}`;
+  const addFilter = () => askFilter(signal, project, { title, labels, suggest, scope: `step${at + 1}` },
+    (filter) => update({ step: steps, ...filterAddition(params, filter) }));
+  return div('step',
+    nameChoice(`Step ${at + 1}`, names, steps[at], (name) => update({ step: steps.with(at, name) })),
+    div('row', filterChips(stepFilters(params, at), labels, update),
+      named(title, h('button', { type: 'button', 'aria-label': title, onclick: addFilter }, 'Filter'))),
+    steps.length > 2 && h('button', { type: 'button', 'aria-label': `Remove step ${at + 1}`,
+      onclick: () => update(stepRemoval(params, steps, at)) }, '×'));
+}
+
+/** @param {Catalog} catalog @param {Json} request @param {Json} row */
+async function showDropped({ signal, project }, request, { value, step }) {
+  const { steps } = await report(project, 'funnel', { ...request, list_dropped: true, limit: DROPPED_MAX }, signal);
+  /** @type {{ dropped: number, dropped_ids: string[] }} */
+  const { dropped, dropped_ids: ids } =
+    steps.find((/** @type {Json} */ row) => row.value === value && row.step === step) ?? { dropped: 0, dropped_ids: [] };
+  showDetails(`Dropped off before step ${step}`, [
+    div('muted', `${ids.length < dropped ? `${ids.length} of ` : ''}${count(dropped, 'person')}`),
+    h('ul', { class: 'ids' }, ids.map((id) => h('li', {}, link(id, personRoute(project, id))))),
+  ]);
+}
+
+/** @param {Catalog} catalog @param {[string | null, Json[]]} group @param {URLSearchParams} params @param {Json} request */
+function funnel(catalog, [value, steps], params, request) {
   const entered = steps[0].persons;
   const converted = steps[steps.length - 1].persons;
   const note = `${percent(converted, entered)} converted: ${number(converted)} of ${count(entered, 'person')}`;
-  return card({ title: groupName(value, 'All persons'), note }, h('ol', { class: 'funnel' }, steps.map(({ event, persons }, at) => {
-    const lost = at && steps[at - 1].persons - persons;
+  return card({ title: groupName(value, 'All persons', params), note }, h('ol', { class: 'funnel' }, steps.map((row, at) => {
+    const { event, persons, dropped, median_seconds: median } = row;
+    const filters = [...(at ? [] : filtersIn(params, 'filter')), ...stepFilters(params, at)];
+    const lost = at > 0 && `${number(dropped)} dropped off (${percent(dropped, steps[at - 1].persons)})`;
     return h('li', {},
-      div('toolbar', h('strong', {}, `${at + 1}. ${event}`),
+      div('toolbar',
+        div('', h('strong', {}, `${at + 1}. ${event}`), filters.map((filter) => ` · ${describe(filter, catalog.labels)}`)),
         div('', h('strong', {}, percent(persons, entered)), h('span', { class: 'muted' }, ` · ${count(persons, 'person')}`))),
       bar(persons / entered),
-      at > 0 && div('muted', `${number(lost)} dropped off (${percent(lost, steps[at - 1].persons)})`));
+      lost && div('muted', dropped && !isShared ? button(lost, () => showDropped(catalog, request, row), 'link') : lost,
+        median !== null && ` · median time ${seconds(median)}`));
   })));
 }
 
 export const funnelsTab = withCatalog((catalog) => ({
   operation: 'funnel',
-  request: (params) =>
-    ({ ...common(params), steps: stepsOf(catalog, params), window_seconds: Number(params.get('window') ?? DEFAULT_WINDOW) }),
+  filterNote: 'A property is that of the first step. Each step also has its own filters.',
+  request(params) {
+    const steps = stepsOf(catalog, params);
+    return { ...common(params), steps, step_filters: steps.map((_, at) => filterObject(stepFilters(params, at)) ?? {}),
+      window_seconds: Number(params.get('window') ?? DEFAULT_WINDOW) };
+  },
   controls(params, update) {
     const steps = stepsOf(catalog, params);
     const next = catalog.names.find((name) => !steps.includes(name) && !name.startsWith('$')) ?? catalog.names[0];
     return builder(catalog, params, update,
-      div('steps',
-        steps.map((step, at) => div('step',
-          nameChoice(`Step ${at + 1}`, catalog.names, step, (name) => update({ step: steps.with(at, name) })),
-          steps.length > 2 && h('button', { type: 'button', 'aria-label': `Remove step ${at + 1}`,
-            onclick: () => update({ step: steps.toSpliced(at, 1) }) }, '×'))),
+      div('steps', steps.map((_, at) => stepEditor(catalog, params, update, steps, at)),
         steps.length < STEPS_MAX && named('add', button('Add step', () => update({ step: [...steps, next] })))),
       choice('Within', Object.entries(WINDOWS), params.get('window') ?? DEFAULT_WINDOW, (window) => update({ window })));
   },
-  render(result) {
+  render(result, params, _update, request) {
     const funnels = groups(result.steps).filter(([, [first]]) => first.persons);
     if (funnels.length === 0) return div('card', nothingFound());
-    return [div(funnels.length > 1 ? 'halves' : 'stack', funnels.map(funnel)), omitted(result)];
+    return [div(funnels.length > 1 ? 'halves' : 'stack', funnels.map((group) => funnel(catalog, group, params, request))), omitted(result)];
   },
 }));
 
-/** @param {[string | null, Json[]]} group @param {string} interval */
-function cohortTable([value, cohorts], interval) {
-  const width = Math.max(...cohorts.map(({ returned }) => returned.length));
+/** @param {[string | null, Json[]]} group @param {URLSearchParams} params @param {Json} request */
+function cohortTable([value, cohorts], params, { interval, cohort }) {
+  const width = Math.max(...cohorts.map(({ returned, ended }) => Math.min(returned.length, ended + 1)));
   // Nearly everyone is counted in the first interval, so the later ones set the scale.
   const best = Math.max(0.01, ...cohorts.map(({ persons, returned }) => Math.max(0, ...returned.slice(1)) / persons));
   /** @param {number} at @returns {import('./components.js').Column} */
-  const column = (at) => [`${capitalize(interval)} ${at}`, ({ persons, returned }) => at < returned.length &&
-    h('div', { class: `heat-${Math.min(5, Math.ceil((4 * returned[at]) / persons / best))}`, title: count(returned[at], 'person') },
-      percent(returned[at], persons)), 'heat'];
-  return card({ title: groupName(value, 'All persons'), note: `Grouped by their first ${interval} in the period` }, table([
+  const column = (at) => [`${capitalize(interval)} ${at}`, ({ persons, returned, ended }) => at < returned.length && at <= ended &&
+    h('div', { class: at === ended ? 'running' : `heat-${Math.min(5, Math.ceil((4 * returned[at]) / persons / best))}`,
+      title: `${count(returned[at], 'person')}${at === ended ? ' so far' : ''}` }, percent(returned[at], persons)), 'heat'];
+  const running = cohorts.some(({ returned, ended }) => ended < returned.length);
+  const note = `Grouped by their first ${interval} ${cohort === 'first_ever' ? 'ever' : 'in the period'}.` +
+    (running ? ` A dashed ${interval} is still running.` : '');
+  return card({ title: groupName(value, 'All persons', params), note }, table([
     ['Cohort', ({ start }) => intervalLabel(start, interval)],
     ['Persons', ({ persons }) => number(persons), 'number'],
     ...Array.from({ length: width }, (_, at) => column(at)),
@@ -190,12 +287,15 @@ function cohortTable([value, cohorts], interval) {
 
 export const retentionTab = withCatalog((catalog) => ({
   operation: 'retention',
-  request: (params) => ({ ...common(params), interval: intervalOf(params, COHORTS_WANTED),
+  filterNote: 'A property is that of the event that starts a cohort.',
+  request: (params) => ({ ...common(params), interval: intervalOf(params, COHORTS_WANTED), cohort: params.get('cohort') ?? 'first_ever',
     event: params.get('event') ?? undefined, return_event: params.get('return') ?? undefined }),
   controls: (params, update) => builder(catalog, params, update,
     nameChoice('First did', catalog.names, params.get('event'), (event) => update({ event }), 'Any event'),
+    choice('For the first time', [['', 'Ever'], ['first_in_period', 'In the period']], params.get('cohort') ?? '',
+      (cohort) => update({ cohort })),
     nameChoice('Came back and did', catalog.names, params.get('return'), (name) => update({ return: name }), 'The same'),
     intervalChoice(params, update, intervalOf(params, COHORTS_WANTED))),
-  render: (result, params) => (result.cohorts.length === 0 ? div('card', nothingFound())
-    : [...groups(result.cohorts).map((group) => cohortTable(group, intervalOf(params, COHORTS_WANTED))), omitted(result)]),
+  render: (result, params, _update, request) => (result.cohorts.length === 0 ? div('card', nothingFound())
+    : [...groups(result.cohorts).map((group) => cohortTable(group, params, request)), omitted(result)]),
 }));

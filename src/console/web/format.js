@@ -19,11 +19,29 @@ export function bytes(value = 0) {
 
 /** @param {number} ms */
 export function duration(ms) {
-  const seconds = Math.max(0, Math.floor(ms / 1000));
-  const minutes = Math.floor(seconds / 60);
-  if (seconds < 60) return `${seconds} s`;
+  const total = Math.max(0, Math.floor(ms / 1000));
+  const minutes = Math.floor(total / 60);
+  if (total < 60) return `${total} s`;
   if (minutes < 60) return `${minutes} min`;
   return minutes < 2880 ? `${Math.floor(minutes / 60)} h ${minutes % 60} min` : `${Math.floor(minutes / 1440)} days`;
+}
+
+/** A short time, in its two largest units. @param {number} value */
+export function seconds(value) {
+  const total = Math.round(value);
+  if (total < 60) return `${total}s`;
+  if (total < 3600) return `${Math.floor(total / 60)}m ${total % 60}s`;
+  if (total < 86400) return `${Math.floor(total / 3600)}h ${Math.floor(total / 60) % 60}m`;
+  return `${Math.floor(total / 86400)}d ${Math.floor(total / 3600) % 24}h`;
+}
+
+/** Control characters stay encoded. @param {string} path */
+export function decodedPath(path) {
+  try {
+    return decodeURI(path).replace(/\p{C}/gu, encodeURIComponent);
+  } catch {
+    return path;
+  }
 }
 
 /** Reads RFC 3339, or ClickHouse's form, which is in UTC. @param {string} text */

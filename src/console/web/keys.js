@@ -1,6 +1,6 @@
-// A project's keys: list, create and revoke.
+// A project's keys and shared links: list, create and revoke.
 import { api, post, projectPath } from './api.js';
-import { badge, button, card, code, codeBlock, empty, field, select, time } from './components.js';
+import { badge, button, card, code, codeBlock, empty, field, select, textField, time } from './components.js';
 import { ask, showDetails } from './dialog.js';
 import { h } from './dom.js';
 import { pageOf, pagedTable } from './live.js';
@@ -9,6 +9,7 @@ import { pageOf, pagedTable } from './live.js';
 const KINDS = { service: 'Service key', capture: 'Capture token', segment: 'Segment write key' };
 const SCOPES = {
   'query:read': 'Run SQL queries',
+  'reports:read': 'See only the reports',
   'events:write': 'Send events',
   'events:read': 'See rejected and quarantined events',
   'events:edit': 'Retry, correct and delete events',
@@ -34,21 +35,39 @@ function createKey(path) {
     field('Name', h('input', { name: 'name', required: true, autocapitalize: 'off' })), field('Kind', kind), scopes);
 }
 
+/** @param {import('./api.js').Json} key */
+const isLink = ({ scopes }) => scopes.join() === 'reports:read';
+
+/** @param {string} project */
+export function createLink(project) {
+  /** @param {FormData} data */
+  async function action(data) {
+    const { token } = await post(`${projectPath(project)}/keys`, { kind: 'service', name: data.get('name'), scopes: ['reports:read'] });
+    showDetails('Link created', [h('p', {}, 'Copy it now. It is not shown again. You can revoke it on the Keys tab.'),
+      codeBlock(`${location.origin}/console/#/shared/${token}`)]);
+  }
+  ask({ title: 'Share the reports', confirm: 'Create link', action },
+    h('p', {}, 'Anyone with the link can see traffic, trends, funnels and retention, including page paths and event names, ' +
+      'until you revoke it. They cannot see persons, run SQL or change anything.'),
+    textField('Name', 'name', { required: true, value: 'shared-link' }));
+}
+
 /** @param {string} path @param {import('./api.js').Json} key */
 function revokeKey(path, key) {
   const action = () => api(`${path}/${key.id}`, { method: 'DELETE' });
   ask({ title: `Revoke “${key.name}”?`, confirm: 'Revoke key', destructive: true, action },
-    h('p', {}, 'Requests that use this key fail from now on. This cannot be undone.'));
+    h('p', {}, `${isLink(key) ? 'The link stops working' : 'Requests that use this key fail from now on'}. This cannot be undone.`));
 }
 
 /** @type {import('./projects.js').Tab} */
 export function keysTab(signal, { id }) {
   const path = `${projectPath(id)}/keys`;
-  return card({ title: 'Keys', actions: button('New key', () => createKey(path), 'primary') }, pagedTable(signal, {
+  const actions = [button('New shared link', () => createLink(id)), button('New key', () => createKey(path), 'primary')];
+  return card({ title: 'Keys', actions }, pagedTable(signal, {
     load: async (start, current) => pageOf((await api(path, { signal: current })).keys.reverse(), start),
     columns: [
       ['Name', (key) => key.name],
-      ['Kind', (key) => KINDS[key.kind]],
+      ['Kind', (key) => (isLink(key) ? 'Shared link' : KINDS[key.kind])],
       ['Token or scopes', (key) => code(key.token ?? key.scopes.join(', '))],
       ['Created', (key) => time(key.created_at)],
       ['Actions', (key) => (key.revoked_at ? badge('Revoked') : button('Revoke', () => revokeKey(path, key), 'danger')),

@@ -1,5 +1,5 @@
 // The entry point: sign-in, navigation, and the view that the URL's fragment names.
-import { TOKEN_KEY, caller, can, loadCaller, signIn, signOut } from './api.js';
+import { TOKEN_KEY, caller, can, isShared, keyInUrl, loadCaller, sharedKey, signIn, signOut } from './api.js';
 import { button, codeBlock, empty, failure, field, form, link, loading, pageHeader } from './components.js';
 import { closeDialog } from './dialog.js';
 import { div, h, replace, svg } from './dom.js';
@@ -10,6 +10,7 @@ import { overviewView } from './overview.js';
 import { projectsView } from './projects.js';
 import { queryView } from './query.js';
 import { routePath } from './route.js';
+import { sharedView } from './shared.js';
 
 /** @typedef {(signal: AbortSignal, path: string[]) => Promise<import('./dom.js').Content>} View */
 
@@ -71,11 +72,12 @@ const unavailableView = async () => [
 async function showView(signal) {
   const [name, ...path] = routePath().slice(2).split('/');
   const section = SECTIONS.find((each) => each.allowed() && (!name || each.name === name));
+  const view = isShared ? sharedView : section?.view ?? unavailableView;
   const main = h('main', { tabindex: -1 }, loading());
-  replace(app, div('shell', sidebar(section?.name), main));
+  replace(app, isShared ? div('shared', main, h('footer', {}, brand())) : div('shell', sidebar(section?.name), main));
   main.focus();
   try {
-    replace(main, await (section?.view ?? unavailableView)(signal, path));
+    replace(main, await view(signal, path));
   } catch (error) {
     replace(main, pageHeader(capitalize(section?.name ?? ''), ''), failure(error, route));
   }
@@ -85,6 +87,8 @@ async function showView(signal) {
 
 async function route() {
   const signal = leaveView();
+  if (keyInUrl() !== sharedKey) return location.reload();
+  if (isShared) return showView(signal);
   const code = /^#(\w+)$/.exec(location.hash)?.[1];
   try {
     if (code) {
@@ -102,5 +106,5 @@ async function route() {
 addEventListener('hashchange', route);
 addEventListener('sessionend', () => showSignIn('Your session has ended. Sign in again to continue.'));
 // Another tab signed in or out.
-addEventListener('storage', (event) => event.key === TOKEN_KEY && location.reload());
+addEventListener('storage', (event) => event.key === TOKEN_KEY && !isShared && location.reload());
 route();

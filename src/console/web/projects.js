@@ -7,7 +7,7 @@ import { eventsTab } from './events.js';
 import { funnelsTab, retentionTab, trendsTab } from './explore.js';
 import { filesTab } from './files.js';
 import { capitalize, count, number, relative } from './format.js';
-import { keysTab } from './keys.js';
+import { createLink, keysTab } from './keys.js';
 import { live, pageOf, pagedTable } from './live.js';
 import { personsTab } from './persons.js';
 import { pipelinesTab } from './pipelines.js';
@@ -20,13 +20,18 @@ import { trafficTab } from './traffic.js';
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./dom.js').Content} Content */
 /** @typedef {(signal: AbortSignal, project: Json, path: string[]) => Content | Promise<Content>} Tab */
+/** @typedef {{ name: string, view: Tab, scopes?: string[], showsDelivery?: boolean }} TabEntry */
 
-/** @type {{ name: string, view: Tab, scopes?: string[], showsDelivery?: boolean }[]} */
-const TABS = [
+/** @type {TabEntry[]} */
+export const REPORT_TABS = [
   { name: 'traffic', view: trafficTab, scopes: ['query:read'] },
   { name: 'trends', view: trendsTab, scopes: ['query:read'] },
   { name: 'funnels', view: funnelsTab, scopes: ['query:read'] },
   { name: 'retention', view: retentionTab, scopes: ['query:read'] },
+];
+/** @type {TabEntry[]} */
+const TABS = [
+  ...REPORT_TABS,
   { name: 'persons', view: personsTab, scopes: ['query:read'] },
   { name: 'events', view: eventsTab, scopes: ['query:read'], showsDelivery: true },
   { name: 'rejected', view: rejectedTab, scopes: ['events:read'], showsDelivery: true },
@@ -103,6 +108,26 @@ async function hasOnlyFiles(signal, { id, artifacts }) {
   return !delivery.last_success && !delivery.pending;
 }
 
+/**
+ * The tabs below `route`, and the content of the wanted one.
+ * @param {AbortSignal} signal @param {Json} project @param {string} route @param {TabEntry[]} tabs
+ * @param {string | false} wanted @param {string[]} [path]
+ */
+export function tabbed(signal, project, route, tabs, wanted, path = []) {
+  const tab = tabs.find(({ name }) => name === wanted) ?? tabs[0];
+  const body = div('stack', loading());
+  /** @returns {Promise<void>} */
+  const show = () => Promise.resolve(tab.view(signal, project, path))
+    .catch((error) => failure(error, show)).then((content) => replace(body, content));
+  show();
+  return [
+    h('nav', { class: 'tabs', 'aria-label': 'Project' }, tabs.map(({ name }) =>
+      h('a', { href: `#/${route}/${name}`, 'aria-current': name === tab.name && 'page' }, capitalize(name)))),
+    tab.showsDelivery && div('summary', deliverySummary(signal, project.id)),
+    body,
+  ];
+}
+
 /** @type {import('./main.js').View} */
 export async function projectsView(signal, [named, tabName, ...path]) {
   const id = named || caller.project;
@@ -111,18 +136,10 @@ export async function projectsView(signal, [named, tabName, ...path]) {
   if (!project) throw new Error('This project does not exist, or your key does not open it.');
   const tabs = TABS.filter(({ scopes }) => !scopes || can(...scopes));
   const wanted = tabName || (await hasOnlyFiles(signal, project) && 'files');
-  const tab = tabs.find(({ name }) => name === wanted) ?? tabs[0];
-  const body = div('stack', loading());
-  /** @returns {Promise<void>} */
-  const show = () => Promise.resolve(tab.view(signal, project, path))
-    .catch((error) => failure(error, show)).then((content) => replace(body, content));
-  show();
   return [
     pageHeader(project.name || id, [can('instance:admin') ? link('Projects', 'projects') : 'Projects', ` / ${id}`],
+      can('project:manage') && button('Share', () => createLink(id)),
       can('query:read') && link('Query events', `query/${id}`, 'button')),
-    h('nav', { class: 'tabs', 'aria-label': 'Project' }, tabs.map(({ name }) =>
-      h('a', { href: `#/projects/${id}/${name}`, 'aria-current': name === tab.name && 'page' }, capitalize(name)))),
-    tab.showsDelivery && div('summary', deliverySummary(signal, id)),
-    body,
+    ...tabbed(signal, project, `projects/${id}`, tabs, wanted, path),
   ];
 }

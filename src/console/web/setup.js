@@ -1,6 +1,8 @@
-// SDK snippets with the project's token and this server's address.
+// SDK snippets with the project's token and this server's address, and the project's exclusions.
+import { can } from './api.js';
 import { card, codeBlock, empty, field, select } from './components.js';
 import { div, replace } from './dom.js';
+import { exclusionsCard } from './exclusions.js';
 
 /** @param {string} token @param {string} host @returns {Record<string, string>} */
 const snippets = (token, host) => ({
@@ -47,8 +49,9 @@ await analytics.closeAndFlush();`,
 });
 
 /** @type {import('./projects.js').Tab} */
-export function setupTab(_signal, { capture_token: token }) {
-  if (!token) return div('card', empty('No capture token', 'Create a capture token on the Keys tab.'));
+export function setupTab(signal, { id, capture_token: token }) {
+  const exclusions = can('project:manage') && exclusionsCard(signal, id);
+  if (!token) return [div('card', empty('No capture token', 'Create a capture token on the Keys tab.')), exclusions];
   const all = snippets(token, location.origin);
   const names = Object.keys(all);
   const snippet = div('padded', codeBlock(all[names[0]]));
@@ -59,5 +62,6 @@ export function setupTab(_signal, { capture_token: token }) {
       snippet),
     card({ title: 'Send a test event', note: 'It appears on the Events tab within seconds.' },
       div('padded', codeBlock(`curl ${location.origin}/capture \\\n  -d '${event}'`))),
+    exclusions,
   ];
 }

@@ -1,32 +1,38 @@
 // A project's traffic: totals, a chart against the period before, and top lists that filter on a click.
-import {
-  analysis, currentInterval, filterChange, filterChips, filtersOf, intervalOf, named, nothingFound, period, periodPicker,
-} from './analysis.js';
+import { analysis, noEventsYet, nothingFound } from './analysis.js';
+import { isShared, report } from './api.js';
 import { bar, intervalChart } from './chart.js';
-import { button, card, empty, link } from './components.js';
+import { button, card, empty, named } from './components.js';
 import { closeDialog, showDetails } from './dialog.js';
-import { div, h } from './dom.js';
-import { capitalize, compact, intervalLabel, number } from './format.js';
+import { div, h, replace } from './dom.js';
+import { filterChange, filterFields, valueLabel } from './filters.js';
+import { compact, count, intervalLabel, number, percent, seconds } from './format.js';
+import { currentInterval, intervalOf, period } from './period.js';
+import { routeParams } from './route.js';
 
 /** @typedef {import('./api.js').Json} Json */
 /** @typedef {import('./analysis.js').Update} Update */
-/** @typedef {[key: string, filter: string, title: string]} List */
+/** @typedef {[key: string, filter: string, title: string, tab?: string]} List */
 
 const ROWS_SHOWN = 8;
 const ROWS_MAX = 100;
-const REGIONS = new Intl.DisplayNames('en', { type: 'region' });
+const LIVE_REFRESH_MS = 60000;
 
 /** @type {List} */
 const EVENTS = ['events', 'event', 'Events'];
 /** Each card offers one or more lists. @type {List[][]} */
 const CARDS = [
-  [['pages', 'page', 'Pages']],
-  [['referrers', 'referrer', 'Referrers']],
+  [['pages', 'page', 'Pages', 'Top'], ['entry_pages', 'entry_page', 'Entry pages', 'Entry'],
+    ['exit_pages', 'exit_page', 'Exit pages', 'Exit'], ['hosts', 'host', 'Hosts']],
+  [['referrers', 'referrer', 'Referrers'], ['channels', 'channel', 'Channels']],
   [['campaigns', 'campaign', 'Campaigns'], ['sources', 'source', 'Sources'], ['mediums', 'medium', 'Mediums']],
   [['countries', 'country', 'Countries']],
-  [['devices', 'device', 'Devices'], ['browsers', 'browser', 'Browsers']],
+  [['devices', 'device', 'Devices'], ['browsers', 'browser', 'Browsers'], ['operating_systems', 'os', 'Operating systems', 'OS']],
   [EVENTS],
 ];
+const LABELS = new Map(CARDS.flat().map(([, filter, title]) => [filter, title.replace(/ies$/, 'y').replace(/s$/, '')]));
+/** What `count` means, where it is not views. @type {Record<string, string>} */
+const COUNTED = { events: 'Events', entry_pages: 'Sessions', exit_pages: 'Sessions' };
 /** @type {Record<string, string>} */
 const HINTS = {
   campaigns: 'Tag your links with `utm_campaign`.',
@@ -34,34 +40,33 @@ const HINTS = {
   mediums: 'Tag your links with `utm_medium`.',
   countries: 'Countries need enrichment: `tallyman project set ID --enrich`.',
 };
+/** @type {Record<string, { label: string, format?: (value: number) => string }>} */
+const METRICS = {
+  visitors: { label: 'Visitors' },
+  persons: { label: 'Persons' },
+  views: { label: 'Views' },
+  sessions: { label: 'Sessions' },
+  bounce_rate: { label: 'Bounce rate', format: (share) => `${Math.round(100 * share)}%` },
+  session_seconds: { label: 'Session length', format: seconds },
+  events: { label: 'Events' },
+};
 
-/** @param {string} path */
-function decoded(path) {
-  try {
-    return decodeURI(path).replace(/\p{C}/gu, encodeURIComponent);
-  } catch {
-    return path;
-  }
-}
-
-/** @param {string} filter @param {string} value */
-function valueLabel(filter, value) {
-  if (filter === 'page') return decoded(value);
-  if (filter === 'referrer' && value === '$direct') return 'Direct or unknown';
-  return filter === 'country' && /^[A-Z]{2}$/.test(value) ? REGIONS.of(value) : value;
-}
-
-/** @param {number} now @param {number} before @param {string | null} until */
-function change(now, before, until) {
-  if (!before) return div('muted', now ? 'None before' : 'No change');
-  const rounded = Math.round((100 * (now - before)) / before);
-  return h('div', { class: 'muted', title: `${number(before)} in the period before${until ? `, until ${until}` : ''}` },
-    h('span', { class: `change ${rounded > 0 ? 'good' : rounded < 0 ? 'bad' : 'neutral'}` },
-      `${rounded > 0 ? '↑' : rounded < 0 ? '↓' : ''} ${number(Math.abs(rounded))}%`), ` from ${compact(before)}`);
+/** A bounce rate changes by percentage points, and is better when it falls. @param {string} name @param {Json} result */
+function change(name, { current: { [name]: now }, previous: { [name]: before, until } }) {
+  const { format } = METRICS[name];
+  const rate = name === 'bounce_rate';
+  if (now === null) return div('muted', 'No sessions');
+  if (before === null || (!before && !rate)) return div('muted', now === before ? 'No change' : 'None before');
+  const rounded = rate ? Math.round(100 * now) - Math.round(100 * before) : Math.round((100 * (now - before)) / before);
+  const [arrow, tone] = rounded ? [rounded > 0 ? '↑' : '↓', rounded > 0 === rate ? 'bad' : 'good'] : ['', 'neutral'];
+  return h('div', { class: 'muted', title: `${(format ?? number)(before)} in the period before${until ? `, until ${until}` : ''}` },
+    h('span', { class: `change ${tone}` }, `${arrow} ${number(Math.abs(rounded))}${rate ? ' pt' : '%'}`),
+    ` from ${(format ?? compact)(before)}`);
 }
 
 /** @param {Json} result @param {string[]} metrics @param {URLSearchParams} params @param {Update} update */
-function overTime({ current, previous }, metrics, params, update) {
+function overTime(result, metrics, params, update) {
+  const { current, previous } = result;
   const metric = metrics.find((name) => name === params.get('metric')) ?? metrics[0];
   const interval = intervalOf(params);
   /** @type {Json[][]} */
@@ -72,33 +77,39 @@ function overTime({ current, previous }, metrics, params, update) {
   const [lastDay, lastTime] = previous.until?.split(' ') ?? [];
   const until = lastDay ? `, until ${lastDay === previous.to ? '' : `${intervalLabel(lastDay, 'day', true)} `}${lastTime.slice(0, 5)}` : '';
   const series = [
-    { name: `${capitalize(metric)}, ${dates(current)}`, values: now.map((point) => point[metric]) },
-    { name: dates(previous) + until, values: before.map((point) => point[metric]),
+    { name: `${METRICS[metric].label}, ${dates(current)}`, values: now.map((point) => point[metric] ?? NaN) },
+    { name: dates(previous) + until, values: before.map((point) => point[metric] ?? NaN),
       labels: before.map(({ start }) => intervalLabel(start, interval)) },
   ];
   return div('card',
     div('metrics', metrics.map((name) => named(name,
       h('button', { type: 'button', 'aria-pressed': String(name === metric), onclick: () => update({ metric: name }) },
-        div('label', capitalize(name)), div('value', number(current[name])),
-        change(current[name], previous[name], previous.until))))),
-    intervalChart(starts, interval, series.slice(0, previous[metric] ? 2 : 1), currentInterval(starts, params)));
+        div('label', METRICS[name].label),
+        div('value', current[name] === null ? '–' : (METRICS[name].format ?? number)(current[name])),
+        params.get('range') !== 'all' && change(name, result))))),
+    intervalChart(starts, interval, series.slice(0, previous[metric] ? 2 : 1), currentInterval(starts, params),
+      METRICS[metric].format));
 }
 
-/** @param {List} list @param {Json[]} rows @param {string} people @param {Update} update */
-function ranking([, filter], rows, people, update) {
+/** @param {List} list @param {Json[]} rows @param {Json} totals @param {string} people @param {Update} update */
+function ranking([key, name], rows, totals, people, update) {
   /** @param {string} value */
   function choose(value) {
     closeDialog();
-    update(filterChange(filter, value));
+    update(filterChange({ scope: 'filter', name, operator: 'is', values: [value] }));
   }
-  const headings = [capitalize(filter), people, filter === 'event' ? 'Events' : 'Views'];
+  const converts = key === 'events';
+  const most = Math.max(...rows.map(({ visitors }) => visitors));
+  const headings = [LABELS.get(name), people, COUNTED[key] ?? 'Views'];
   return h('table', { class: 'ranking' },
-    h('thead', {}, h('tr', {}, headings.map((text, index) => h('th', { class: index > 0 && 'number' }, text)))),
-    h('tbody', {}, rows.map(({ value, visitors, count }) => h('tr', {},
-      h('td', {}, bar(visitors / rows[0].visitors),
-        named(`${filter} ${value}`, h('button', { type: 'button', title: value, onclick: () => choose(value) },
-          valueLabel(filter, value)))),
-      h('td', { class: 'number' }, number(visitors)), h('td', { class: 'number muted' }, number(count))))));
+    h('thead', {}, h('tr', {}, headings.map((text, index) => h('th', { class: index > 0 && 'number' }, text)),
+      converts && h('th', { class: 'number', title: `Conversion rate, of ${count(totals.persons, 'person')}` }, 'Conv.'))),
+    h('tbody', {}, rows.map((row) => h('tr', {},
+      h('td', {}, bar(row.visitors / most),
+        named(`${name} ${row.value}`, h('button', { type: 'button', title: row.value, onclick: () => choose(row.value) },
+          valueLabel(name, row.value)))),
+      h('td', { class: 'number' }, number(row.visitors)), h('td', { class: 'number muted' }, number(row.count)),
+      converts && h('td', { class: 'number' }, percent(row.visitors, totals.persons))))));
 }
 
 /** @param {Json} result @param {List[]} lists @param {string} people @param {URLSearchParams} params @param {Update} update */
@@ -106,41 +117,63 @@ function listCard(result, lists, people, params, update) {
   const [[group]] = lists;
   const list = lists.find(([key]) => key === params.get(group)) ?? lists[0];
   const [key, , title] = list;
-  const rows = result[key];
-  const switches = lists.length === 1 ? [] : lists.map(([other, , label]) => named(other, h('button',
-    { type: 'button', class: 'switch', 'aria-pressed': String(other === key), onclick: () => update({ [group]: other }) }, label)));
-  const more = rows.length > ROWS_SHOWN && button(`${rows.length < ROWS_MAX ? 'All' : 'Top'} ${rows.length}`,
-    () => showDetails(title, ranking(list, rows, people, update)), 'switch');
+  const fromSdk = (/** @type {Json} */ { value }) => Number(key === 'events' && value.startsWith('$'));
+  const rows = [...result[key]].sort((a, b) => fromSdk(a) - fromSdk(b));
+  const switches = lists.length === 1 ? [] : lists.map(([other, , label, tab]) => named(other, h('button',
+    { type: 'button', class: 'switch', 'aria-pressed': String(other === key), onclick: () => update({ [group]: other }) }, tab ?? label)));
+  const more = rows.length > ROWS_SHOWN && button('Details',
+    () => showDetails(title, ranking(list, rows, result.current, people, update)), 'switch');
   return card({ title, actions: [...switches, more] }, rows.length
-    ? div('padded', ranking(list, rows.slice(0, ROWS_SHOWN), people, update))
-    : empty('None in this period', HINTS[key] ?? ''));
+    ? div('padded', ranking(list, rows.slice(0, ROWS_SHOWN), result.current, people, update))
+    : empty('None in this period', (!isShared && HINTS[key]) || ''));
 }
 
 /** @param {string} id @param {Json} result @param {URLSearchParams} params @param {Update} update */
 function render(id, result, params, update) {
   const { current, previous, delivery } = result;
   if (!delivery.last_success && !delivery.pending && !current.events && !previous.events) {
-    return div('card', empty('No events yet', 'Your traffic appears here within seconds of the first visit.',
-      link('Connect an SDK', `projects/${id}/setup`, 'button primary')));
+    return noEventsYet(id, 'Your traffic appears here within seconds of the first visit.');
   }
   if (!current.events && !previous.events) return div('card', nothingFound());
   if (!current.views && !previous.views) {
     return [overTime(result, ['persons', 'events'], params, update), listCard(result, [EVENTS], 'Persons', params, update)];
   }
   return [
-    overTime(result, ['visitors', 'views', 'sessions', 'events'], params, update),
+    overTime(result, ['visitors', 'views', 'sessions', 'bounce_rate', 'session_seconds', 'events'], params, update),
     div('halves', CARDS.map((lists) => listCard(result, lists, 'Visitors', params, update))),
   ];
 }
 
 /** @type {import('./projects.js').Tab} */
-export const trafficTab = (signal, { id }) => analysis(signal, id, {
-  operation: 'traffic',
-  request: (params) => ({ ...period(params), interval: intervalOf(params), filters: filtersOf(params), limit: ROWS_MAX }),
-  controls(params, update) {
-    const chips = filterChips(params, update, (name, value) => `${capitalize(name)} is ${valueLabel(name, value)}`);
-    return div('toolbar', div('row', chips.length ? chips : div('muted', 'Select a row below to filter by it.')),
-      periodPicker(params, update));
-  },
-  render: (...args) => render(id, ...args),
-});
+export function trafficTab(signal, { id }) {
+  const status = h('div', { class: 'live-visitors', title: 'Visitors in the last five minutes', hidden: true });
+  /** @type {Json} */
+  let latest = {};
+  /** @param {Json} result */
+  function showLive({ live_visitors: visitors }) {
+    status.hidden = visitors === null;
+    status.classList.toggle('good', visitors > 0);
+    replace(status, `${count(visitors ?? 0, 'visitor')} now`);
+  }
+  // Today's report is cheap enough to repeat. After a failure no count is better than an old one.
+  async function refreshLive() {
+    const [params, shown] = [routeParams(), latest];
+    if (document.hidden || shown.live_visitors == null) return;
+    const request = { ...filterFields(params), timezone: period(params).timezone, days: 1, limit: 1 };
+    const result = await report(id, 'traffic', request, signal).catch(() => ({ live_visitors: null }));
+    if (shown === latest) showLive(result);
+  }
+  const timer = setInterval(refreshLive, LIVE_REFRESH_MS);
+  signal.addEventListener('abort', () => clearInterval(timer));
+  return analysis(signal, id, {
+    operation: 'traffic',
+    request: (params) => ({ interval: intervalOf(params), limit: ROWS_MAX }),
+    filters: { labels: LABELS, suggest: (name) => latest[CARDS.flat().find(([, filter]) => filter === name)?.[0] ?? ''] },
+    status,
+    render(result, params, update) {
+      if (result !== latest) showLive(result);
+      latest = result;
+      return render(id, result, params, update);
+    },
+  });
+}

@@ -1,0 +1,112 @@
+// A report's period: its parameters in the URL, and the controls that choose it.
+import { report } from './api.js';
+import { named, select, textField, toast } from './components.js';
+import { ask } from './dialog.js';
+import { div } from './dom.js';
+import { errorText } from './format.js';
+
+/** @typedef {import('./api.js').Json} Json */
+
+const DAY_MS = 864e5;
+const DAYS_MAX = 3660;
+/** A number is the parameter `days`, and a word the parameter `range`. @type {[string, string][]} */
+const RANGES = [
+  ['1', 'Today'], ['yesterday', 'Yesterday'], ['7', 'Last 7 days'], ['30', 'Last 30 days'], ['90', 'Last 90 days'],
+  ['365', 'Last 365 days'], ['month', 'This month'], ['last-month', 'Last month'], ['all', 'All time'],
+];
+const NO_PERIOD = { range: '', days: '', from: '', to: '', interval: '' };
+
+const localZone = () => Intl.DateTimeFormat().resolvedOptions().timeZone;
+
+/** As YYYY-MM-DD. The server reports an unknown zone. @param {string} timeZone */
+function todayIn(timeZone) {
+  try {
+    return new Date().toLocaleDateString('sv', { timeZone });
+  } catch {
+    return new Date().toLocaleDateString('sv');
+  }
+}
+
+/** @param {string} day */
+const dayBefore = (day) => new Date(Date.parse(day) - DAY_MS).toISOString().slice(0, 10);
+
+/** @param {string} day */
+const monthStart = (day) => `${day.slice(0, 8)}01`;
+
+/** The request's fields for the period in the URL. @param {URLSearchParams} params */
+export function period(params) {
+  const timezone = params.get('timezone') ?? localZone();
+  const today = todayIn(timezone);
+  const monthEnd = dayBefore(monthStart(today));
+  const ranges = new Map([
+    ['yesterday', [dayBefore(today), dayBefore(today)]],
+    ['month', [monthStart(today), today]],
+    ['last-month', [monthStart(monthEnd), monthEnd]],
+    ['all', [params.get('from'), today]],
+  ]);
+  const [from, to] = ranges.get(params.get('range') ?? '') ?? [params.get('from'), params.get('to')];
+  return from && to ? { from, to, timezone } : { days: Number(params.get('days') ?? 30), timezone };
+}
+
+/**
+ * The chosen interval, or the shortest that gives at most `most` of them.
+ * @param {URLSearchParams} params @param {number} [most]
+ */
+export function intervalOf(params, most = 100) {
+  const { from, to, days } = period(params);
+  const length = from && to ? (Date.parse(to) - Date.parse(from)) / DAY_MS + 1 : Number(days);
+  return params.get('interval') ??
+    (24 * length <= most ? 'hour' : length <= most ? 'day' : length <= 7 * most ? 'week' : 'month');
+}
+
+/** The index of the interval that contains the current time, or -1. @param {string[]} starts @param {URLSearchParams} params */
+export function currentInterval(starts, params) {
+  const { to, timezone } = period(params);
+  const today = todayIn(timezone);
+  if (to && to < today) return -1;
+  return starts.findLastIndex((start) => (start.includes('T') ? Date.parse(start) <= Date.now() : start <= today));
+}
+
+/** The start of the first month with events. @param {AbortSignal} signal @param {string} project @param {string} timezone */
+async function firstMonth(signal, project, timezone) {
+  const days = DAYS_MAX - 31; // leaves room for the rest of that month
+  const { points } = await report(project, 'trend', { days, timezone, interval: 'month' }, signal);
+  return points.find((/** @type {Json} */ { events }) => events)?.start ?? monthStart(todayIn(timezone));
+}
+
+/** @param {AbortSignal} signal @param {string} project @param {URLSearchParams} params @param {import('./analysis.js').Update} update */
+export function periodPicker(signal, project, params, update) {
+  const { from, to, days, timezone } = period(params);
+  /** @param {FormData} data */
+  async function action(data) {
+    const [first, last] = [String(data.get('from')), String(data.get('to'))];
+    if (first > last) throw new Error('The first day must not be after the last.');
+    update({ ...NO_PERIOD, from: first, to: last });
+  }
+  /** @param {string} value */
+  async function choose(value) {
+    if (value === 'custom') {
+      range.value = current;
+      ask({ title: 'Custom period', confirm: 'Apply', action }, div('pair',
+        textField('First day', 'from', { type: 'date', required: true, value: from }),
+        textField('Last day', 'to', { type: 'date', required: true, value: to })));
+    } else if (value === 'all') {
+      const first = await firstMonth(signal, project, timezone);
+      if (range.isConnected) update({ ...NO_PERIOD, range: value, from: first });
+    } else {
+      update({ ...NO_PERIOD, [Number(value) ? 'days' : 'range']: value });
+    }
+  }
+  const ranges = new Map(RANGES);
+  const current = from ? params.get('range') ?? 'dates' : String(days);
+  if (!ranges.has(current)) ranges.set(current, from ? `${from} to ${to}` : `Last ${days} days`);
+  const range = select([...ranges, ['custom', 'Custom…']], current, (value) => choose(value).catch((error) => {
+    range.value = current;
+    if (!signal.aborted) toast(errorText(error), true);
+  }));
+  const zone = select([...new Set([timezone, localZone(), 'UTC'])].map((name) => [name, name]), timezone,
+    (value) => update({ timezone: value }));
+  range.ariaLabel = 'Period';
+  zone.ariaLabel = 'Time zone';
+  return div('row', zone.length > 1 && named('zone', zone), named('period', range));
+}

@@ -1,0 +1,23 @@
+// The read-only page that a shared link opens. It never touches the browser's own sign-in.
+import { caller, loadCaller, sharedKey } from './api.js';
+import { empty, failure, pageHeader } from './components.js';
+import { div } from './dom.js';
+import { REPORT_TABS, tabbed } from './projects.js';
+
+/** @param {string} reason */
+const unusable = (reason) => [pageHeader('Shared reports', ''), div('card', empty('This link does not work', reason))];
+
+/** @type {import('./main.js').View} */
+export async function sharedView(signal, [, tabName]) {
+  try {
+    await loadCaller();
+  } catch (error) {
+    if (error instanceof Error && error.cause === 401) return unusable('It was revoked, or is incomplete. Ask for a new one.');
+    return [pageHeader('Shared reports', ''), failure(error, () => location.reload())];
+  }
+  if (caller.scopes.join() !== 'reports:read') return unusable('A shared link needs a key with only the scope `reports:read`.');
+  return [
+    pageHeader(caller.project_name || String(caller.project), 'Shared reports, read-only'),
+    ...tabbed(signal, { id: caller.project }, `shared/${sharedKey}`, REPORT_TABS, tabName),
+  ];
+}
