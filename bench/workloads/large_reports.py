@@ -138,9 +138,9 @@ def measure(build: pathlib.Path, data: pathlib.Path, last_day: datetime.date) ->
         for name, report in reports.reports(last_day).items():
             if answers[name].get("sample_share", 1) < 1:
                 began, exact = time.monotonic(), report(server)
-                errors = [abs(a / b - 1) for a, b in zip(totals(answers[name]), totals(exact))]
-                print(f"{name:24}{time.monotonic() - began:8.2f} s with share {exact['sample_share']}; "
-                      f"the sampled totals differ by up to {max(errors):.2%}", flush=True)
+                errors = [(abs(a / b - 1), b) for a, b in zip(totals(answers[name]), totals(exact))]
+                print(f"{name:24}{time.monotonic() - began:8.2f} s with share {exact['sample_share']}; the sample's "
+                      f"errors: {', '.join(f'{error:.2%} of {count}' for error, count in errors)}", flush=True)
 
 
 def operate(build: pathlib.Path, data: pathlib.Path) -> None:

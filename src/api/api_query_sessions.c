@@ -1,6 +1,7 @@
 /* Runs a report, or a query of the view `sessions`, on the session table where it can. The
  * statement on the events gives the same result, and is run after any failure but a limit. */
 #include <stdio.h>
+#include <sys/param.h>
 
 #include "api/api_query.h"
 #include "base/log.h"
@@ -14,7 +15,9 @@
 #define EVENTS_PER_MS     2200u
 #define SAMPLE_MARGIN     4u
 #define RARE              8u
-#define RETRY_SHARE       8u      /* times smaller, if the limit is met after all */
+#define RETRY_SHARE       8u /* times smaller, if the limit is met after all */
+#define SAMPLE_TIME       3u /* times the limit, because it still scans the whole period */
+#define TIME_MS_MAX       3600000u
 #define SAMPLE_EVENTS_MIN 500000u /* with fewer, the size was not why a limit was met */
 #define SHARE_MAX         4096u
 
@@ -77,6 +80,10 @@ static void run_report_once(struct manage_query *q, const struct session_source 
 {
     struct buf sql = {0};
 
+    /* On an external server the reader's profile has the limit. */
+    if (q->report->share > 1 && q->m->clickhouse->embedded) {
+        q->time_ms = MIN(q->m->query.time_ms * SAMPLE_TIME, TIME_MS_MAX);
+    }
     if (source->sql.len != 0 && q->report->on_parts.len != 0 &&
         (source->stored != 0 || q->report->on_events.len == 0)) {
         query_report_put(&sql, q->report, source->sql.ptr);
@@ -113,8 +120,10 @@ static unsigned choose_share(const struct session_source *source, uint64_t event
 /* Without a code from ClickHouse, the server's own deadline has passed. */
 static bool was_too_large(const struct manage_query *q)
 {
-    return q->code == ERR_QUERY_LIMIT &&
-           (q->clickhouse == CODE_TIMEOUT || q->clickhouse == CODE_MEMORY || q->timed_out);
+    bool slow = q->clickhouse == CODE_TIMEOUT || q->timed_out;
+    bool had_longer = q->time_ms > q->m->query.time_ms;
+
+    return q->code == ERR_QUERY_LIMIT && (q->clickhouse == CODE_MEMORY || (slow && !had_longer));
 }
 
 static void run_report(struct manage_query *q)
@@ -184,6 +193,7 @@ static bool run_on_sessions(struct manage_query *q)
 
 void manage_query_choose(struct manage_query *q)
 {
+    q->time_ms = q->m->query.time_ms;
     if (q->report != NULL) {
         run_report(q);
     } else if (!run_on_sessions(q)) {

@@ -6,7 +6,7 @@
 SQL_FILE(traffic_sql, "src/api/operations/traffic.sql");
 
 #define INTERVALS_MAX 1000
-#define COST          3 /* times that of a trend */
+#define COST          4 /* times that of a trend */
 
 /* X(filter, list, SQL on the columns of `origins`, what it is). Lists are added at the end. */
 #define FIRST_ORIGINS(X)                                                                     \
