@@ -30,23 +30,10 @@ void database_of_views(const char *database, char out[DATABASE_NAME_BYTES])
                    database);
 }
 
-static bool is(const struct sql_token *token, const char *text)
-{
-    return slice_eq(token->text, slice_cstr(text));
-}
-
-/* Tools put names in quotes. */
-static bool is_name(const struct sql_token *token, const char *name)
-{
-    return token->kind == SQL_QUOTED
-               ? slice_eq(slice_of(token->text.ptr + 1, token->text.len - 2), slice_cstr(name))
-               : is(token, name);
-}
-
 static bool is_view(const struct sql_token *name)
 {
     for (const char *const *view = view_names; *view != NULL; view++) {
-        if (is_name(name, *view)) {
+        if (sql_is_name(name, *view)) {
             return true;
         }
     }
@@ -60,10 +47,10 @@ static bool names_database(const struct sql_token *before, struct sql_reader aft
     struct sql_token table = sql_next(&after);
 
     if (ours) {
-        return is(&dot, ".") || sql_is_word(before, "EXISTS");
+        return sql_is_text(&dot, ".") || sql_is_word(before, "EXISTS");
     }
-    return (sql_is_word(before, "FROM") || sql_is_word(before, "JOIN")) && is(&dot, ".") &&
-           (is_view(&table) || is_name(&table, SESSION_PARTS_VIEW));
+    return (sql_is_word(before, "FROM") || sql_is_word(before, "JOIN")) && sql_is_text(&dot, ".") &&
+           (is_view(&table) || sql_is_name(&table, SESSION_PARTS_VIEW));
 }
 
 /* What follows the database's own name in place of this token, or NULL if it names none of ours. */
@@ -103,9 +90,9 @@ static void put_renamed(struct buf *out, struct slice sql, const char *database,
             buf_printf(out, "%c%s%s%c", quote, database, suffix, quote);
             copied = sql.len - reader.rest.len;
         }
-        in_list = in_list ? literal || is(&t, "(") || is(&t, ",")
-                          : is(&before, "database") && sql_is_word(&t, "IN");
-        compared = in_list || (is(&before, "database") && is(&t, "="));
+        in_list = in_list ? literal || sql_is_text(&t, "(") || sql_is_text(&t, ",")
+                          : sql_is_text(&before, "database") && sql_is_word(&t, "IN");
+        compared = in_list || (sql_is_text(&before, "database") && sql_is_text(&t, "="));
         before = t;
     }
     buf_put_slice(out, slice_from(sql, copied));

@@ -6,25 +6,12 @@
 #include "events/schema/sql.h"
 #include "events/schema/views.h"
 
-static bool is_any(const struct sql_token *t, const char *const *words)
-{
-    while (*words != NULL && !sql_is_word(t, *words)) {
-        words++;
-    }
-    return *words != NULL;
-}
-
-static bool is_text(const struct sql_token *t, const char *text)
-{
-    return slice_eq(t->text, slice_cstr(text));
-}
-
 static bool ends_where(const struct sql_token *t)
 {
     static const char *const clauses[] = {"GROUP",   "ORDER",  "LIMIT", "HAVING",
                                           "QUALIFY", "WINDOW", NULL};
 
-    return t->kind == SQL_END || is_any(t, clauses);
+    return t->kind == SQL_END || sql_is_any(t, clauses);
 }
 
 /* `r` is behind WHERE or AND. */
@@ -32,7 +19,7 @@ static bool take_condition(struct sql_reader r, struct slice *literal)
 {
     struct sql_token column = sql_next(&r), equals = sql_next(&r), id = sql_next(&r);
     struct sql_token next = sql_next(&r);
-    bool found = is_text(&column, "distinct_id") && is_text(&equals, "=") &&
+    bool found = sql_is_text(&column, "distinct_id") && sql_is_text(&equals, "=") &&
                  id.kind == SQL_STRING && id.text.ptr[0] == '\'' &&
                  memchr(id.text.ptr + 1, '\'', id.text.len - 2) == NULL &&
                  memchr(id.text.ptr, '\\', id.text.len) == NULL &&
@@ -49,7 +36,7 @@ static bool precedes_column(const struct sql_token *t)
 {
     static const char *const words[] = {"SELECT", "WHERE", "AND", "BY", NULL};
 
-    return is_text(t, ",") || is_text(t, "(") || is_any(t, words);
+    return sql_is_text(t, ",") || sql_is_text(t, "(") || sql_is_any(t, words);
 }
 
 static bool find_user(struct slice sql, struct slice *id, const char **view)
@@ -68,18 +55,19 @@ static bool find_user(struct slice sql, struct slice *id, const char **view)
     for (struct sql_token t = sql_next(&r); t.kind != SQL_END; t = sql_next(&r)) {
         struct sql_reader ahead = r;
         struct sql_token next = sql_next(&ahead);
-        bool list = sql_is_word(&t, "IN") && (is_text(&next, "(") || is_text(&next, "[")) &&
+        bool list = sql_is_word(&t, "IN") && (sql_is_text(&next, "(") || sql_is_text(&next, "[")) &&
                     sql_next(&ahead).kind == SQL_STRING;
 
-        depth += is_text(&t, "(") + is_text(&t, "[") - is_text(&t, ")") - is_text(&t, "]");
-        if ((is_any(&t, nowhere) && !list) || t.kind == SQL_QUOTED || is_text(&t, "?") ||
-            (is_text(&t, "distinct_id") && !precedes_column(&before[0])) ||
-            (depth == 0 && is_any(&t, not_at_top))) {
+        depth += sql_is_text(&t, "(") + sql_is_text(&t, "[") - sql_is_text(&t, ")") -
+                 sql_is_text(&t, "]");
+        if ((sql_is_any(&t, nowhere) && !list) || t.kind == SQL_QUOTED || sql_is_text(&t, "?") ||
+            (sql_is_text(&t, "distinct_id") && !precedes_column(&before[0])) ||
+            (depth == 0 && sql_is_any(&t, not_at_top))) {
             return false;
         }
         if (depth == 0 && place == BEFORE && sql_is_word(&t, "WHERE")) {
-            place =
-                sql_is_word(&before[1], "FROM") && is_text(&before[0], "events") ? IN_WHERE : AFTER;
+            place = sql_is_word(&before[1], "FROM") && sql_is_text(&before[0], "events") ? IN_WHERE
+                                                                                         : AFTER;
             *view = before[0].text.ptr;
         } else if (depth == 0 && place == IN_WHERE && ends_where(&t)) {
             place = AFTER;

@@ -6,26 +6,6 @@
 
 #define LIST(...) ((const char *const[]){__VA_ARGS__, NULL})
 
-static bool is_any(const struct sql_token *t, const char *const *words)
-{
-    while (*words != NULL && !sql_is_word(t, *words)) {
-        words++;
-    }
-    return *words != NULL;
-}
-
-static bool is_text(const struct sql_token *t, const char *text)
-{
-    return slice_eq(t->text, slice_cstr(text));
-}
-
-static bool is_name(const struct sql_token *t, const char *name)
-{
-    return t->kind == SQL_QUOTED
-               ? slice_eq(slice_of(t->text.ptr + 1, t->text.len - 2), slice_cstr(name))
-               : is_text(t, name);
-}
-
 static bool is_number(const struct sql_token *t)
 {
     size_t digits = 0;
@@ -57,11 +37,11 @@ static bool is_constant_or_time(const struct sql_token *t, struct sql_reader aft
     if (t->kind == SQL_SIGN) {
         return strchr("()<>=!+-*/,", t->text.ptr[0]) != NULL;
     }
-    return t->kind == SQL_STRING || is_name(t, "started_at") || is_number(t) ||
-           is_any(t, LIST("AND", "OR", "BETWEEN")) ||
+    return t->kind == SQL_STRING || sql_is_name(t, "started_at") || is_number(t) ||
+           sql_is_any(t, LIST("AND", "OR", "BETWEEN")) ||
            (sql_is_word(t, "INTERVAL") && next.kind != SQL_SIGN) ||
-           is_any(t, LIST("SECOND", "MINUTE", "HOUR", "DAY", "WEEK", "MONTH", "YEAR")) ||
-           (is_text(&next, "(") && is_time_function(t));
+           sql_is_any(t, LIST("SECOND", "MINUTE", "HOUR", "DAY", "WEEK", "MONTH", "YEAR")) ||
+           (sql_is_text(&next, "(") && is_time_function(t));
 }
 
 /* `r` is behind WHERE. */
@@ -74,11 +54,11 @@ static void take_conditions(struct sql_reader r, struct buf *out)
         struct sql_token t = sql_next(&r);
         bool top = depth == 0;
         bool last = t.kind == SQL_END || t.kind == SQL_BROKEN ||
-                    (top && (is_text(&t, ")") || is_text(&t, ";") ||
-                             is_any(&t, LIST("GROUP", "ORDER", "LIMIT", "HAVING", "QUALIFY",
-                                             "WINDOW", "UNION", "EXCEPT", "INTERSECT"))));
+                    (top && (sql_is_text(&t, ")") || sql_is_text(&t, ";") ||
+                             sql_is_any(&t, LIST("GROUP", "ORDER", "LIMIT", "HAVING", "QUALIFY",
+                                                 "WINDOW", "UNION", "EXCEPT", "INTERSECT"))));
 
-        if (top && (is_any(&t, LIST("OR", "XOR", "CASE", "AS")) || is_text(&t, "?"))) {
+        if (top && (sql_is_any(&t, LIST("OR", "XOR", "CASE", "AS")) || sql_is_text(&t, "?"))) {
             buf_clear(out);
             return;
         }
@@ -95,15 +75,16 @@ static void take_conditions(struct sql_reader r, struct buf *out)
             named = false;
             continue;
         }
-        if (top && is_any(&t, LIST("BETWEEN", "AND"))) {
+        if (top && sql_is_any(&t, LIST("BETWEEN", "AND"))) {
             in_between = !in_between;
         }
-        depth += is_text(&t, "(") + is_text(&t, "[") - is_text(&t, ")") - is_text(&t, "]");
-        in_parameter |= is_text(&t, "{");
-        usable &=
-            in_parameter ? !is_any(&t, LIST("IDENTIFIER", "SELECT")) : is_constant_or_time(&t, r);
-        in_parameter &= !is_text(&t, "}");
-        named |= is_name(&t, "started_at");
+        depth += sql_is_text(&t, "(") + sql_is_text(&t, "[") - sql_is_text(&t, ")") -
+                 sql_is_text(&t, "]");
+        in_parameter |= sql_is_text(&t, "{");
+        usable &= in_parameter ? !sql_is_any(&t, LIST("IDENTIFIER", "SELECT"))
+                               : is_constant_or_time(&t, r);
+        in_parameter &= !sql_is_text(&t, "}");
+        named |= sql_is_name(&t, "started_at");
         end = r.rest.ptr;
     }
 }
@@ -111,8 +92,8 @@ static void take_conditions(struct sql_reader r, struct buf *out)
 /* Behind anything else, these words may be an alias. */
 static bool may_precede(const struct sql_token *t)
 {
-    return (t->kind == SQL_SIGN && !is_text(t, ")") && !is_text(t, "]")) ||
-           is_any(t, LIST("SELECT", "WHERE", "AND", "OR", "BY"));
+    return (t->kind == SQL_SIGN && !sql_is_text(t, ")") && !sql_is_text(t, "]")) ||
+           sql_is_any(t, LIST("SELECT", "WHERE", "AND", "OR", "BY"));
 }
 
 bool session_sql_split(struct slice sql, struct buf *rest, struct buf *condition)
@@ -123,7 +104,7 @@ bool session_sql_split(struct slice sql, struct buf *rest, struct buf *condition
     unsigned sources = 0, mentions = 0;
     bool aliased = false;
 
-    if (!is_any(&first, LIST("SELECT", "WITH")) ||
+    if (!sql_is_any(&first, LIST("SELECT", "WITH")) ||
         memmem(sql.ptr, sql.len, "sessions", 8) == NULL || !sql_is_plainly_lexed(sql)) {
         return false;
     }
@@ -132,27 +113,28 @@ bool session_sql_split(struct slice sql, struct buf *rest, struct buf *condition
     for (struct sql_token t = sql_next(&r); t.kind != SQL_END; before = t, t = sql_next(&r)) {
         struct sql_reader ahead = r;
         struct sql_token next = sql_next(&ahead), name = sql_next(&ahead);
-        bool source = is_any(&before, LIST("FROM", "JOIN"));
+        bool source = sql_is_any(&before, LIST("FROM", "JOIN"));
 
         if (t.kind == SQL_BROKEN || sql_is_word(&t, "RECURSIVE") ||
-            (is_name(&t, "sessions") && sql_is_word(&next, "AS") && is_text(&name, "("))) {
+            (sql_is_name(&t, "sessions") && sql_is_word(&next, "AS") && sql_is_text(&name, "("))) {
             return false;
         }
-        if (source && is_name(&t, "q") && is_text(&next, ".") && is_name(&name, "sessions")) {
+        if (source && sql_is_name(&t, "q") && sql_is_text(&next, ".") &&
+            sql_is_name(&name, "sessions")) {
             buf_printf(rest, "%.*s ", (int)(t.text.ptr - copied), copied);
             copied = name.text.ptr;
             t = name;
             r = ahead;
         }
-        if (is_name(&t, "sessions") && !sql_is_word(&before, "AS")) {
+        if (sql_is_name(&t, "sessions") && !sql_is_word(&before, "AS")) {
             ahead = r;
             next = sql_next(&ahead);
             sources += source;
-            mentions += source || is_text(&before, ",") || sql_is_word(&before, "IN") ||
-                        is_text(&before, "(");
+            mentions += source || sql_is_text(&before, ",") || sql_is_word(&before, "IN") ||
+                        sql_is_text(&before, "(");
             where = sql_is_word(&before, "FROM") && sql_is_word(&next, "WHERE") ? ahead : where;
         }
-        aliased |= is_name(&t, "started_at") && !may_precede(&before);
+        aliased |= sql_is_name(&t, "started_at") && !may_precede(&before);
         aliased |= sql_is_word(&t, "REPLACE");
     }
     buf_put(rest, copied, (size_t)(sql.ptr + sql.len - copied));

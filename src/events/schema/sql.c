@@ -123,6 +123,26 @@ struct sql_token sql_next(struct sql_reader *r)
     return n != 0 ? take(r, SQL_WORD, n) : take(r, SQL_SIGN, 1);
 }
 
+bool sql_is_any(const struct sql_token *t, const char *const *words)
+{
+    while (*words != NULL && !sql_is_word(t, *words)) {
+        words++;
+    }
+    return *words != NULL;
+}
+
+bool sql_is_text(const struct sql_token *t, const char *text)
+{
+    return slice_eq(t->text, slice_cstr(text));
+}
+
+bool sql_is_name(const struct sql_token *t, const char *name)
+{
+    return t->kind == SQL_QUOTED
+               ? slice_eq(slice_of(t->text.ptr + 1, t->text.len - 2), slice_cstr(name))
+               : sql_is_text(t, name);
+}
+
 bool sql_is_word(const struct sql_token *t, const char *upper)
 {
     size_t i = 0;

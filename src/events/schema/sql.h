@@ -33,6 +33,11 @@ struct sql_reader {
 struct sql_token sql_next(struct sql_reader *r);
 /* A word, whatever its case; `upper` in upper case. */
 bool sql_is_word(const struct sql_token *t, const char *upper);
+/* One of such words; the list ends with NULL. */
+bool sql_is_any(const struct sql_token *t, const char *const *words);
+bool sql_is_text(const struct sql_token *t, const char *text);
+/* That text, or the same in quotes. */
+bool sql_is_name(const struct sql_token *t, const char *name);
 
 /* True for ASCII letters, digits and underscores, not starting with a digit. */
 bool sql_is_identifier(struct slice text);
