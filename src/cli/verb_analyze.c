@@ -103,12 +103,22 @@ static bool has_number(struct slice object, const char *name)
     return json_member(object, slice_cstr(name), &value) && json_type_of(value) == JSON_NUMBER;
 }
 
-static void print_rates(struct slice period)
+static void print_rates(struct slice body)
 {
-    if (has_number(period, "bounce_rate")) {
-        output_printf("; %.0f%% bounce rate, %.0f seconds a session",
-                      100 * strtod(api_text(period, "bounce_rate").ptr, NULL),
-                      strtod(api_text(period, "session_seconds").ptr, NULL));
+    static const char *const periods[] = {"current", "previous"};
+
+    output_put(SLICE("\n"));
+    for (size_t i = 0; i < sizeof periods / sizeof *periods; i++) {
+        struct slice period = api_text(body, periods[i]);
+
+        if (has_number(period, "bounce_rate")) {
+            output_printf("%s period: %.0f%% bounce rate, %.0f seconds a session\n", periods[i],
+                          100 * strtod(api_text(period, "bounce_rate").ptr, NULL),
+                          strtod(api_text(period, "session_seconds").ptr, NULL));
+        }
+    }
+    if (has_number(body, "live_visitors")) {
+        api_print(body, "last five minutes: {live_visitors} visitors\n");
     }
 }
 
@@ -123,17 +133,13 @@ static bool print_traffic(struct slice body)
         if (f->type == FIELD_OBJECT) {
             api_print(value, has_text(value, "until") ? "{from} until {until}" : "{from} to {to}");
             api_print(value, ": {visitors} visitors, {views} views, {sessions} sessions; "
-                             "{events} events of {persons} persons");
-            print_rates(value);
-            if (f == operation_find("get-traffic")->output && has_number(body, "live_visitors")) {
-                api_print(body, "; {live_visitors} visitors in the last five minutes");
-            }
-            output_put(SLICE("\n"));
+                             "{events} events of {persons} persons\n");
         } else if (!slice_eq(value, SLICE("[]"))) {
             output_put(SLICE("\n"));
             ok = print_list(f->members, value, f->name);
         }
     }
+    print_rates(body);
     warn_if_partial(body);
     return ok;
 }

@@ -5,7 +5,7 @@ from urllib.parse import quote
 
 import pytest
 from conftest import tallyman
-from mutation_client import Client
+from mutation_client import Client, edit_database
 from waiting import wait_for
 
 pytestmark = pytest.mark.no_engine
@@ -50,14 +50,23 @@ def test_limits(server):
     assert names(client) == [f"{number:03}" for number in range(200)]
 
 
-def test_a_backup_has_them_and_deleting_the_project_removes_them(server, make_server, workdir):
-    client = Client(server)
+def test_a_backup_has_them_and_the_exclusions_and_deleting_the_project_removes_both(server, make_server, workdir):
+    client, rules = Client(server), {"persons": {"email": "ann@example.com"}}
+    project = f"/api/v1/projects/{client.name}"
     save(client, NAME, SQL)
+    assert client.request("PATCH", project, {"exclude": rules}).status == 200
     server.cli("backup", str(workdir / "backup"), check=0)
     server.cli("project", "delete", client.name, "--yes", check=0)
     with contextlib.closing(sqlite3.connect(f"file:{server.data}/tallyman.sqlite?mode=ro", uri=True)) as db:
-        wait_for(lambda: db.execute("SELECT count(*) FROM saved_queries").fetchall() == [(0,)])
+        wait_for(lambda: not db.execute("SELECT 1 FROM saved_queries UNION SELECT 1 FROM report_exclusions").fetchall())
 
     assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "restored")).returncode == 0
     client.server = make_server(name="restored")
     assert get(client, NAME)["sql"] == SQL
+    assert client.request("GET", project).json["exclude"] == rules
+
+    assert client.server.stop() == 0
+    edit_database(client.server, "UPDATE report_exclusions SET rules = '{\"persons'")
+    client.server.start()
+    assert "--exclude" in client.call("get-trend", "trend", 409, {})["message"]
+    assert "exclude" not in client.request("PATCH", project, {"exclude": {}}).json
