@@ -78,7 +78,7 @@ def test_two_busy_projects_do_not_shut_out_a_third(server):
         assert [panel.getresponse().status for panel in panels[1:]] == [200] * 3
 
 
-def test_viewers_leave_the_owner_its_places_and_go_last(server):
+def test_viewers_leave_the_owner_its_places(server):
     project, other = Project(server), Project(server)
     with contextlib.ExitStack() as stack:
         for busy in [project, other] * 4:
