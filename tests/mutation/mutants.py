@@ -1393,7 +1393,7 @@ MUTANTS = [
       ("src/server/spawner.c", "strcmp(argv[i], c->argv[i]) == 0) {", "argv[i][0] != 0) {")],
      ["spawner"]),
     ("segment-without-record", "a segment that is the only copy of its events is passed over when its record has lost its line feed",
-     [("src/history/journal/inventory.c", "    memcpy(lost->name, name, s.len + 1);\n    return 1;", "    return 0;")],
+     [("src/history/journal/inventory.c", "    memcpy(lost->name, s.ptr, s.len + 1);\n    return 1;", "    return 0;")],
      ["seal"]),
     ("payload-not-hashed", "a payload is taken for what its content_hash says without being hashed",
      [(SCAN, "    sha256_once(l->payload, got);\n    if (memcmp(want, got, SHA256_LEN) != 0 && !erasure_is_blank(l->payload)) {",

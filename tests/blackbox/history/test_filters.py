@@ -194,3 +194,18 @@ def test_commands_and_live_followers_take_the_same_filters(server):
     assert server.get("/v1/events?record_key=a&record_key=b").json["error"] == "invalid_request"
     assert server.stop() == 0
     assert [sources(response) for response in followers] == [["a", "c"], []]
+
+
+def test_the_index_belongs_to_no_project(make_server, workdir):
+    (workdir / "token").write_text("t" * 40)
+    (workdir / "token").chmod(0o600)
+    server = make_server("--generation-bytes", "64KiB", "--token-file", str(workdir / "token"))
+    server.cli("project", "create", "shop", check=0)
+    key = server.cli("key", "create", "shop", "--name", "reader", "--scopes", "events:read", "--json", check=0).stdout
+    for n in range(3):
+        assert server.append(batch(f"b{n}", *map(event, range(100)), source="shop"), unix=True).status == 200
+    target = "/v1/events?source=shop&last=1"
+    assert server.get(target, headers={"Authorization": "Bearer " + json.loads(key)["token"]}).status in (401, 403)
+    before = server.get(target, unix=True).json["events"]
+    server.cli("project", "delete", "shop", "--yes", check=0)
+    assert server.get(target, unix=True).json["events"] == before != []
