@@ -107,7 +107,6 @@ static void print_rates(struct slice body)
 {
     static const char *const periods[] = {"current", "previous"};
 
-    output_put(SLICE("\n"));
     for (size_t i = 0; i < sizeof periods / sizeof *periods; i++) {
         struct slice period = api_text(body, periods[i]);
 
@@ -122,9 +121,16 @@ static void print_rates(struct slice body)
     }
 }
 
+static bool print_all;
+static const struct arg_option traffic_options[] = {
+    {"all", ARG_FLAG, &print_all,
+     .help = "Also in a pipe, print the rates and the lists after events"},
+    {0}};
+
+/* Scripts may rely on the lines of a pipe, which end with the events. */
 static bool print_traffic(struct slice body)
 {
-    bool ok = true;
+    bool ok = true, all = print_all || output_is_terminal(1);
 
     for (const struct field *f = operation_find("get-traffic")->output; ok && f->members != NULL;
          f++) {
@@ -138,8 +144,13 @@ static bool print_traffic(struct slice body)
             output_put(SLICE("\n"));
             ok = print_list(f->members, value, f->name);
         }
+        if (all && strcmp(f->name, "previous") == 0) {
+            print_rates(body);
+        }
+        if (!all && strcmp(f->name, "events") == 0) {
+            break;
+        }
     }
-    print_rates(body);
     warn_if_partial(body);
     return ok;
 }
@@ -166,7 +177,7 @@ static bool print_saved_sql(struct slice body)
 }
 
 const struct command_style analyze_styles[] = {
-    {"get-traffic", .run = query_run_and_warn, .print = print_traffic},
+    {"get-traffic", .run = query_run_and_warn, .print = print_traffic, .options = traffic_options},
     {"get-trend", .run = query_run_and_warn, .print = print_trend},
     {"get-funnel", .run = query_run_and_warn, .print = print_funnel},
     {"get-retention", .run = query_run_and_warn, .print = print_retention},
