@@ -123,7 +123,7 @@ static void print_rates(struct slice body)
 
 static bool print_all;
 static const struct arg_option traffic_options[] = {
-    {"all", ARG_FLAG, &print_all,
+    {"all", ARG_SWITCH, &print_all,
      .help = "Also in a pipe, print the rates and the lists after events"},
     {0}};
 
