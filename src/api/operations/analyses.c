@@ -382,7 +382,7 @@ const struct operation analyses_operations[] = {
     {ANALYSIS("trend", query_trend), .summary = "Count events and persons over time",
      .input = FIELDS(NAME_FIELD("event", "An event name; the default is all events"),
                      INTERVAL_FIELD, SELECTION_FIELDS("the event"),
-                     NAME_FIELD("sum", "A numeric property to add up and average, such as revenue")),
+                     NAME_FIELD("sum", "A property to add up and average, such as revenue")),
      .output = FIELDS(FIELD(OBJECTS, "points", "Every interval of each value", .members = point),
                       FIELD(OBJECTS, "totals", "The whole period, most persons first",
                             .members = total),

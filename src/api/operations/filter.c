@@ -1,3 +1,4 @@
+/* Filters become SQL in which every value is an escaped literal. */
 #include "api/operations/filter.h"
 
 #include "events/clickhouse/statement.h"

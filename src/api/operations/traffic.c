@@ -26,7 +26,8 @@ SQL_FILE(traffic_sql, "src/api/operations/traffic.sql");
 #define FILTER_TEXT(filter, list, sql, ...) filter ", "
 #define FILTER_ROW(filter, list, sql, ...)  {filter, sql, ON_ORIGIN},
 #define LIST_ROW(filter, list, sql, ...)    "\n        ('" list "', " sql ", 0),"
-#define FILTER_NAMES                        "page, " ORIGINS(FILTER_TEXT) "host, entry_page, exit_page, event"
+
+#define FILTER_NAMES "page, " ORIGINS(FILTER_TEXT) "host, entry_page, exit_page, event"
 
 /* ON_ENDS tests a whole session, and ON_END_PART finds the parts that could make it pass. */
 enum condition { ON_ORIGIN, ON_PAGE, ON_HOST, ON_EVENT, ON_ENDS, ON_END_PART, CONDITION_COUNT };

@@ -1,3 +1,4 @@
+/* The table report_exclusions. */
 #include "store/projects/exclusions.h"
 
 #include "store/projects/control.h"

@@ -296,7 +296,8 @@ def test_a_command_says_when_nothing_matches(client):
     assert warning("trend", "--event", "signup") == ""
     for words in (("trend", "--event", "Signup"), ("funnel", "--steps", "x,signup"), ("retention", "--event", "x")):
         assert "no matching events" in warning(*words)
-    assert "own tier, and person_filters reads" in warning("trend", "--event", "purchase", "--filters", '{"tier":"team"}')
+    by_tier = warning("trend", "--event", "purchase", "--filters", '{"tier":"team"}')
+    assert "own tier, and person_filters reads" in by_tier
     assert "nobody reached step 2" in warning("funnel", "--steps", "signup,x")
 
 

@@ -76,7 +76,8 @@ class Sample:
 
     def add_event(self, time, person, name, user, session, origin, profile=None):
         pick, device = self.random.choice, f"device-{person}"
-        path, host = pick(["/", "/", "/pricing", "/docs", "/" + ODD]), pick(["a.example"] * 4 + ["b.example", "localhost"])
+        path = pick(["/", "/", "/pricing", "/docs", "/" + ODD])
+        host = pick(["a.example"] * 4 + ["b.example", "localhost"])
         values = pick([{}, {"plan": "pro"}, {"plan": "pro"}, {"plan": 3}, {"plan": ODD, ODD: True}])
         if name == "purchase":
             values |= {"revenue": pick([19.99, 5, -5, "7.5", "free", "inf"])}
