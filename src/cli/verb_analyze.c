@@ -1,4 +1,5 @@
 /* The output of `analyze` and `saved-query show`. Only --json has an analysis's SQL. */
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "cli/command.h"
@@ -41,13 +42,24 @@ static bool has_text(struct slice object, const char *name)
     return json_member(object, slice_cstr(name), &value) && json_type_of(value) == JSON_STRING;
 }
 
-static void warn_if_partial(struct slice body)
+static void print_warnings(struct slice body)
 {
-    struct slice share, excluded = api_text(body, "exclusions");
+    struct slice list = api_text(body, "exclusions");
+    struct json_iter kinds = json_iter_array(list.len != 0 ? list : SLICE("[]"));
+    struct slice share, kind, hint = api_text(body, "hint");
+    char excluded[64] = "";
 
-    if (excluded.len > 2) {
-        output_error("analyze", "the project's exclusions apply: %.*s", (int)excluded.len - 2,
-                     excluded.ptr + 1);
+    if (has_text(body, "hint")) {
+        output_error("analyze", "%.*s", (int)hint.len, hint.ptr);
+    }
+    while (json_next_element(&kinds, &kind) && kind.len > 2) {
+        size_t used = strlen(excluded);
+
+        (void)snprintf(excluded + used, sizeof excluded - used, "%s%.*s", used != 0 ? ", " : "",
+                       (int)kind.len - 2, kind.ptr + 1);
+    }
+    if (excluded[0] != '\0') {
+        output_error("analyze", "the project's exclusions apply: %s", excluded);
     }
     if (json_member(body, SLICE("sample_share"), &share) && !slice_eq(share, SLICE("1"))) {
         output_error("analyze",
@@ -72,12 +84,7 @@ static bool print_analysis(const char *operation, struct slice body)
         output_put(list != first ? SLICE("\n") : SLICE(""));
         ok = print_list(list->members, rows, broken_down ? "value" : NULL);
     }
-    if (ok && has_text(body, "hint")) {
-        struct slice hint = api_text(body, "hint");
-
-        output_error("analyze", "%.*s", (int)hint.len, hint.ptr);
-    }
-    warn_if_partial(body);
+    print_warnings(body);
     return ok;
 }
 
@@ -140,7 +147,7 @@ static bool print_traffic(struct slice body)
             api_print(value, has_text(value, "until") ? "{from} until {until}" : "{from} to {to}");
             api_print(value, ": {visitors} visitors, {views} views, {sessions} sessions; "
                              "{events} events of {persons} persons\n");
-        } else if (!slice_eq(value, SLICE("[]"))) {
+        } else if (value.len > 2) {
             output_put(SLICE("\n"));
             ok = print_list(f->members, value, f->name);
         }
@@ -151,7 +158,7 @@ static bool print_traffic(struct slice body)
             break;
         }
     }
-    warn_if_partial(body);
+    print_warnings(body);
     return ok;
 }
 

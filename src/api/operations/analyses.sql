@@ -132,7 +132,10 @@ reached AS (
 levels AS (
   SELECT first_value AS item, level, count() AS people, arraySlice(arraySort(groupArrayIf(id, id != '')), 1, wanted) AS ids,
     quantileExactInclusiveForEachState(0.5)(arrayPopFront(arrayDifference({{step times}}))) AS gaps
-  FROM (SELECT first_value, id, level, arraySort(if(level > 1, all_ticks, [])) AS ticks FROM reached)
+  FROM (
+    SELECT first_value, id, level, arraySort(if(level > 1, all_ticks, [])) AS ticks,
+      {{finish}} AS finish
+    FROM reached)
   GROUP BY item, level),
 chosen AS (
   SELECT item, sumForEach(arrayMap(n -> (level >= n) * people, arrayEnumerate(step_names))) AS counts,
@@ -152,15 +155,16 @@ FROM chosen
 ARRAY JOIN arrayEnumerate(counts) AS step
 ORDER BY counts[1] DESC, item, step
 
--- The microseconds of each step, in the attempt that first took the person furthest.
+-- The microseconds of each step, in the earliest attempt that took the person furthest.
 -- name: step times
 arrayMap(tick -> toInt64(intDiv(tick, 256)), arrayFold(
       (taken, s) -> arrayPushBack(taken, arrayFirst(tick -> tick > taken[-1] AND step_of(tick) = s, ticks)),
-      range(1, level), [{{start of the attempt}}]))
+      range(1, level), [arrayFirst(tick -> step_of(tick) = 0 AND tick + span >= finish, ticks)]))
 
--- For each tick, `starts` has the latest start from which the step before `s` was reached by then.
--- name: start of the attempt
-arrayFirst(start -> start > 0, arrayFold(
+-- When the person first got that far. For each tick, `starts` has the latest start from which the step before
+-- `s` was reached by then.
+-- name: finish
+arrayFirst((tick, start) -> start > 0, ticks, arrayFold(
         (starts, s) -> arrayMap((tick, start) -> if(step_of(tick) = s AND start + span >= tick, start, 0),
           ticks, arrayFill(start -> start > 0, starts)),
         range(1, level), arrayMap(tick -> if(step_of(tick) = 0, tick, 0), ticks)))

@@ -80,7 +80,7 @@ static void put_names(struct buf *hint, struct slice filters, const char **openi
 
 static void put_filter_advice(struct buf *hint, const struct call *call, int64_t step)
 {
-    const char *first = "; filters read the event's own ", *opening = first;
+    const char *first = "; a filter must match exactly the event's ", *opening = first;
     struct slice filters;
 
     if (step == 0 && call_input(call, "filters")->given) {
@@ -94,7 +94,12 @@ static void put_filter_advice(struct buf *hint, const struct call *call, int64_t
         }
     }
     if (opening != first) {
-        buf_put_cstr(hint, ", and person_filters reads profile values");
+        buf_put_cstr(hint, " (the traffic report's page is $page, and person_filters reads profile "
+                           "values)");
+    }
+    opening = "; a filter must match exactly the profile's ";
+    if (call_input(call, "person_filters")->given) {
+        put_names(hint, call_input(call, "person_filters")->text, &opening);
     }
 }
 
@@ -117,7 +122,10 @@ static void put_hint(struct call *call)
                  (json_member(row, SLICE("value_count"), &value) && !slice_eq(value, SLICE("1")));
     }
     if (reached < steps || !returned) {
-        if (reached == 0) {
+        if (reached == 0 && is_operation(call, "get-retention") &&
+            slice_eq(call_input(call, "cohort")->text, SLICE("first_ever"))) {
+            buf_put_cstr(&hint, "nobody has their first matching event ever");
+        } else if (reached == 0) {
             buf_put_cstr(&hint, "no matching events");
         } else if (funnel) {
             buf_printf(&hint, "nobody reached step %d", (int)reached + 1);
@@ -126,7 +134,10 @@ static void put_hint(struct call *call)
         }
         buf_put_cstr(&hint, " in this period");
         if (!caller_is_viewer(call->caller)) {
-            buf_put_cstr(&hint, "; names must be exactly as the project's catalog lists them");
+            bool named = funnel || reached != 0 || call_input(call, "event")->given;
+
+            buf_put_cstr(
+                &hint, named ? "; names must be exactly as the project's catalog lists them" : "");
             put_filter_advice(&hint, call, reached);
         }
     } else if (!valued && breakdown == call_input(call, "breakdown")) {

@@ -25,10 +25,52 @@ static const struct filter_operator {
 const char *const exclusion_names[] = {"hosts", "paths", "persons", NULL};
 
 struct values {
+    enum filter_kind kind;
     struct slice text[VALUES_MAX];
     size_t count;
     bool shortened; /* one of them may be the label of a long value */
 };
+
+static bool has_port(struct slice host)
+{
+    size_t end = host.len;
+
+    while (end > 0 && host.ptr[end - 1] >= '0' && host.ptr[end - 1] <= '9') {
+        end--;
+    }
+    return end > 0 && host.ptr[end - 1] == ':';
+}
+
+static int check_kind(enum filter_kind kind, enum comparison comparison, struct slice text,
+                      struct err *e)
+{
+    static const char *const channels[] = {"direct", "search", "social", "email",
+                                           "paid",   "ai",     "other",  NULL};
+    const char *const *channel = channels;
+    bool upper = false, starred = memchr(text.ptr, '*', text.len) != NULL;
+
+    for (size_t i = 0; i < text.len; i++) {
+        upper |= comparison != CONTAINS && text.ptr[i] >= 'A' && text.ptr[i] <= 'Z';
+    }
+    if (kind == FILTER_HOST &&
+        (upper || starred || has_port(text) || memchr(text.ptr, '/', text.len) != NULL)) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "write a host in lower case, without a scheme, a port or *, as in "
+                       "\"localhost\" or {\"contains\":\".example.com\"}");
+    }
+    if (kind == FILTER_EXCLUDED_PATH && (starred || memmem(text.ptr, text.len, "://", 3) != NULL)) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "write a path without a host or *, as in {\"starts_with\":\"/admin/\"}");
+    }
+    while (*channel != NULL && !slice_eq(text, slice_cstr(*channel))) {
+        channel++;
+    }
+    if (kind == FILTER_CHANNEL && comparison == EQUALS && *channel == NULL) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "channel must be direct, search, social, email, paid, ai or other");
+    }
+    return 0;
+}
 
 static int add_value(struct call *call, struct values *v, const struct filter_operator *op,
                      struct slice json, struct err *e)
@@ -42,7 +84,8 @@ static int add_value(struct call *call, struct values *v, const struct filter_op
     if (v->count == VALUES_MAX) {
         return err_set(e, ERR_INVALID_REQUEST, "a filter can have at most %d values", VALUES_MAX);
     }
-    if (call_unescape(call, json, &text, e) != 0) {
+    if (call_unescape(call, json, &text, e) != 0 ||
+        check_kind(v->kind, op->comparison, text, e) != 0) {
         return e->code;
     }
     if (text.len == 0 && op->comparison != EQUALS) {
@@ -108,7 +151,7 @@ static void put_comparison(struct buf *sql, const char *subject, enum comparison
 static int put_operator(struct call *call, struct buf *sql, struct filter *f,
                         const struct filter_operator *op, struct slice json, struct err *e)
 {
-    struct values v = {0};
+    struct values v = {.kind = f->kind};
 
     if (read_values(call, &v, op, json, e) != 0) {
         return e->code;
@@ -198,7 +241,7 @@ int filter_put_profile(struct call *call, struct buf *sql, enum filter_mode mode
         filter_put_property(&subject, "profile", name);
         buf_put_char(&subject, '\0');
         sql->failed |= subject.failed;
-        struct filter f = {subject.failed ? "" : subject.ptr, NULL, mode, false};
+        struct filter f = {.subject = subject.failed ? "" : subject.ptr, .mode = mode};
         r = r != 0 ? r : filter_put(call, sql, &f, test, e);
     }
     buf_free(&subject);
@@ -219,9 +262,18 @@ int filter_read_exclusions(struct call *call, struct slice rules,
         }
         if (i == EXCLUSION_COUNT || conditions[i].len != 0) {
             r = err_set(e, ERR_INVALID_REQUEST, "exclude can have only hosts, paths and persons");
-        } else if (i != EXCLUDED_PERSONS) {
-            r = filter_put(call, &conditions[i], &(struct filter){"text", NULL, FILTER_ANY, false},
-                           test, e);
+        } else if (i == EXCLUDED_HOSTS) {
+            struct filter f = {.subject = "lower(text)", .mode = FILTER_ANY, .kind = FILTER_HOST};
+
+            r = filter_put(call, &conditions[i], &f, test, e);
+        } else if (i == EXCLUDED_PATHS) {
+            /* A missing slash cannot be refused, because a screen's name has none. */
+            struct filter f = {.subject = "text",
+                               .other = "substring(text, 1 + startsWith(text, '/'))",
+                               .mode = FILTER_ANY,
+                               .kind = FILTER_EXCLUDED_PATH};
+
+            r = filter_put(call, &conditions[i], &f, test, e);
         } else if (json_type_of(test) == JSON_OBJECT) {
             r = filter_put_profile(call, &conditions[i], FILTER_ANY, test, e);
         } else {

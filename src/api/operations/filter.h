@@ -6,9 +6,7 @@
 
 #include "api/call.h"
 
-#define FILTER_FORMS                                                                         \
-    "A value is a text, a list for one of several, or an object with is, is_not, contains, " \
-    "not_contains or starts_with"
+#define FILTER_FORMS "Or a list, or {\"is_not\":...}, also with contains and starts_with"
 
 enum filter_mode {
     FILTER_ALL, /* all operators must hold */
@@ -16,10 +14,14 @@ enum filter_mode {
     FILTER_ONE  /* there must be one operator. Its negation is left to the caller. */
 };
 
+/* Values that the subject can never have are refused. */
+enum filter_kind { FILTER_TEXT, FILTER_HOST, FILTER_CHANNEL, FILTER_EXCLUDED_PATH };
+
 struct filter {
     const char *subject;
     const char *other; /* optional: it is enough that this one has the value */
     enum filter_mode mode;
+    enum filter_kind kind;
     bool negated; /* the result of FILTER_ONE */
 };
 

@@ -23,11 +23,11 @@ SQL_FILE(traffic_sql, "src/api/operations/traffic.sql");
       "channel (direct, search, social, email, paid, ai or other)")
 #define ORIGINS(X) FIRST_ORIGINS(X) LATER_ORIGINS(X)
 
-#define FILTER_TEXT(filter, list, sql, ...) filter ", "
-#define FILTER_ROW(filter, list, sql, ...)  {filter, sql, ON_ORIGIN},
-#define LIST_ROW(filter, list, sql, ...)    "\n        ('" list "', " sql ", 0),"
+#define FILTER_NAME_TEXT(filter, list, sql, ...) filter ", "
+#define FILTER_ROW(filter, list, sql, ...)       {filter, sql, ON_ORIGIN},
+#define LIST_ROW(filter, list, sql, ...)         "\n        ('" list "', " sql ", 0),"
 
-#define FILTER_NAMES "page, " ORIGINS(FILTER_TEXT) "host, entry_page, exit_page, event"
+#define FILTER_NAMES "page, " ORIGINS(FILTER_NAME_TEXT) "host, entry_page, exit_page, event"
 
 /* ON_ENDS tests a whole session, and ON_END_PART finds the parts that could make it pass. */
 enum condition { ON_ORIGIN, ON_PAGE, ON_HOST, ON_EVENT, ON_ENDS, ON_END_PART, CONDITION_COUNT };
@@ -60,6 +60,11 @@ static int add_condition(struct call *call, struct conditions *c, const struct t
     struct filter f = {.subject = subject.failed ? "" : subject.ptr,
                        .other = strcmp(t->name, "referrer") == 0 ? "origin" : NULL,
                        .mode = t->condition == ON_EVENT ? FILTER_ONE : FILTER_ALL};
+    if (t->condition == ON_HOST) {
+        f.kind = FILTER_HOST;
+    } else if (strcmp(t->name, "channel") == 0) {
+        f.kind = FILTER_CHANNEL;
+    }
     if (sql->len != 0) {
         buf_put_cstr(sql, t->condition == ON_END_PART ? " OR " : " AND ");
     }
@@ -214,6 +219,24 @@ static void put_list(struct buf *out, const struct field *field, struct json_ite
     jw_end_array(out);
 }
 
+static bool is_filtered(const struct call *call, const char *name)
+{
+    return call_input(call, name)->given && !slice_eq(call_input(call, name)->text, SLICE("{}"));
+}
+
+static void put_hint(struct call *call, struct slice current)
+{
+    struct slice events;
+    bool empty =
+        json_member(current, SLICE("event_count"), &events) && slice_eq(events, SLICE("0"));
+
+    jw_cstr(call->out, "hint",
+            empty && (is_filtered(call, "filters") || is_filtered(call, "person_filters"))
+                ? "nothing matches the filters in this period; values must be exactly as the "
+                  "report without them lists them"
+                : NULL);
+}
+
 /* A row's `list` is the name of its field in the output. A period's first row has its totals. */
 static int send_traffic(struct call *call, struct err *e)
 {
@@ -241,6 +264,7 @@ static int send_traffic(struct call *call, struct err *e)
         }
     }
     (void)put_columns(call->out, field, current, COLUMNS("live_visitors"));
+    put_hint(call, current);
     analysis_put_statement(call);
     return 0;
 }
@@ -292,7 +316,9 @@ const struct operation traffic_operations[] = {
                       LIST_FIELD("entry_pages", "By each session's first page"),
                       LIST_FIELD("exit_pages", "By each session's last page"),
                       FIELD(INT, "live_visitors", "Visitors of the last five minutes, if the "
-                            "period is running", .nullable = true), STATEMENT_FIELDS),
+                            "period is running", .nullable = true),
+                      FIELD(TEXT, "hint", "Set if the filters match nothing", .nullable = true),
+                      STATEMENT_FIELDS),
      .state_size = sizeof(struct analysis), .prepare = query_traffic, .reply = send_traffic},
     {0}};
 // clang-format on

@@ -129,12 +129,16 @@ def test_exclusions_apply_to_every_report_and_change_no_event(client):
         count = client.call("query-events", "query", 200, {"sql": "SELECT count() AS n FROM events"})
         assert count["data"] == [{"n": len(SAMPLE.events)}]
         for wrong, cause in (({"host": "x"}, "only hosts"), ({"persons": "x"}, "profile values"),
-                             ({"paths": {"like": "x"}}, "operator"), ({"paths": "x" * 9000}, "8192 bytes")):
+                             ({"paths": {"like": "x"}}, "operator"), ({"paths": "x" * 9000}, "8192 bytes"),
+                             ({"paths": "/admin/*"}, "starts_with"),
+                             *(({"hosts": host}, "lower case") for host in ("a:3000", "https://a", "A", "*.a"))):
             assert cause in exclude(wrong, 400)["message"]
         assert "localhost" in client.server.cli(
             "project", "set", client.name, "--exclude", '{"hosts":"localhost"}', check=0).stdout
         check(client, "trend", ALL, sample_visits.without(SAMPLE.events, {"hosts": "localhost"}))
-        assert 'exclusions apply: "hosts"' in client.server.cli("analyze", "trend", client.name, check=0).stderr
+        exclude({"hosts": "x", "paths": "docs"})
+        check(client, "trend", ALL, sample_visits.without(SAMPLE.events, {"paths": ["docs", "/docs"]}))
+        assert "exclusions apply: hosts" in client.server.cli("analyze", "trend", client.name, check=0).stderr
     finally:
         assert "exclude" not in exclude({})
 
@@ -218,6 +222,7 @@ def test_the_live_visitors_of_a_cookieless_site(client):
     ("trend", {"person_filters": {"plan": {"not": "x"}}}, "operator must be is, is_not"),
     ("trend", {"breakdown": "plan", "person_breakdown": "plan"}, "either breakdown or person_breakdown"),
     ("traffic", {"filters": {"event": {"is": "a", "is_not": "b"}}}, "only one operator"),
+    ("traffic", {"filters": {"channel": "organic"}}, "channel must be direct"),
     ("traffic", {"filters": {"plan": "pro"}}, "page, referrer"),
     ("funnel", {"steps": ["a"]}, "2 to 10"),
     ("funnel", {"steps": ["a", "b"], "step_filters": [{}]}, "one object for each step"),
@@ -297,7 +302,8 @@ def test_a_command_says_when_nothing_matches(client):
     for words in (("trend", "--event", "Signup"), ("funnel", "--steps", "x,signup"), ("retention", "--event", "x")):
         assert "no matching events" in warning(*words)
     by_tier = warning("trend", "--event", "purchase", "--filters", '{"tier":"team"}')
-    assert "own tier, and person_filters reads" in by_tier
+    assert "the event's tier (" in by_tier and "person_filters reads" in by_tier
+    assert "nothing matches the filters" in warning("traffic", "--filters", '{"page":"/Docs"}')
     assert "nobody reached step 2" in warning("funnel", "--steps", "signup,x")
 
 
@@ -310,6 +316,7 @@ def test_a_command_says_when_nothing_matches(client):
     ("trend", {"event": "purchase", "breakdown": "tier"},
      "no matching event has the property tier; person_breakdown reads profile values"),
     ("trend", {"person_breakdown": "plan"}, "no matching person has the profile value plan"),
+    ("retention", {"event": "x", "cohort": "first_ever"}, "nobody has their first matching event ever"),
     ("trend", {"sum": "price"}, "no matching event has a number in the property price"),
 ])
 def test_a_misspelled_event_gets_a_hint(client, kind, request_, cause):

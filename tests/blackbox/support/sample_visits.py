@@ -301,9 +301,7 @@ def funnel(events, request):
             if entry.time < event.time <= entry.time + window and level < len(names):
                 times += [event.time] * matches(event, names[level], filters[level])
         attempts[entry.person].append(times)
-    # The attempt that first got furthest, and of those that share its last step the shortest.
-    best = {person: min(own, key=lambda times: (-len(times), times[-1], times[-1] - times[0]))
-            for person, own in attempts.items()}
+    best = {person: max(own, key=len) for person, own in attempts.items()}  # the first of the longest
 
     def last_id(person):
         return [event.distinct_id for event in timelines[person] if event in entries or any(
