@@ -1,14 +1,18 @@
 /* tallyman adopt: converts a data directory of Canner or Groundhog in place. */
+#include <errno.h>
 #include <inttypes.h>
 #include <string.h>
+#include <sys/file.h>
 
 #include "base/log.h"
 #include "cli/verbs.h"
 #include "client/import_parquet.h"
 #include "config/config.h"
 #include "files/adopt/canner.h"
+#include "files/package/delivery.h"
 #include "history/adopt/groundhog.h"
 #include "os/file.h"
+#include "os/os.h"
 #include "os/owner.h"
 #include "store/store.h"
 #include "term/args.h"
@@ -17,7 +21,9 @@
 static int report_other_directory(const char *data)
 {
     if (os_is_missing(data, STORE_FILE) && os_is_missing(data, "journal/manifest.jsonl")) {
-        output_error("adopt", "%s is not a data directory of Canner or Groundhog; check --data",
+        output_error("adopt",
+                     "%s is not a data directory of Canner (with an intact " DELIVERY_FILE
+                     ") or Groundhog (with log/manifest.jsonl); check --data",
                      data);
         return EXIT_FAILED;
     }
@@ -25,13 +31,26 @@ static int report_other_directory(const char *data)
     return EXIT_DONE;
 }
 
-/* With a journal, verify and backup work before the first start. */
-static int create_journal(const char *data, struct err *e)
+static int take_lock(const char *data, const char *name, const char *holder, int *fd, struct err *e)
 {
-    struct journal *journal = NULL;
+    char path[OS_PATH_BYTES];
 
-    int r = journal_open(data, &(struct journal_options){.generation_bytes = 65536}, &journal, e);
-    return r != 0 ? r : journal_close(journal, e);
+    if (path_join(path, data, name, e) != 0) {
+        return e->code;
+    }
+    *fd = os_open(path, O_RDWR | O_CREAT, 0640);
+    int r = *fd < 0 ? *fd : os_flock(*fd, LOCK_EX | LOCK_NB);
+    if (r == -EWOULDBLOCK) {
+        return err_set(e, ERR_LOCKED, "%s is held; stop %s first", name, holder);
+    }
+    return r != 0 ? err_os(e, r, "lock", path) : 0;
+}
+
+static void release_lock(int fd)
+{
+    if (fd >= 0) {
+        (void)os_close(fd); /* nothing was written through it */
+    }
 }
 
 static int read_parquet(void *ctx, int fd, const char *columns, library_rows_fn *rows,
@@ -45,14 +64,19 @@ static int read_parquet(void *ctx, int fd, const char *columns, library_rows_fn 
 
 static int adopt_groundhog(const char *data, struct import_parquet *parquet)
 {
-    struct journal_frontier frontier;
+    struct journal_frontier frontier = {0};
     char head[SHA256_HEX_LEN];
     struct err e = {0};
+    int ours = -1, theirs = -1;
 
     log_set_level(LOG_WARN);
-    int r = groundhog_adopt(data, read_parquet, parquet, &frontier, &e);
+    int r = take_lock(data, "lock", "Tallyman", &ours, &e);
+    r = r != 0 ? r : take_lock(data, "log/.lock", "Groundhog", &theirs, &e);
+    r = r != 0 ? r : groundhog_adopt(data, read_parquet, parquet, &frontier, &e);
     import_parquet_close(parquet);
-    if (r < 0) {
+    release_lock(ours);
+    release_lock(theirs);
+    if (r < 0 || (r == 1 && !frontier.complete && adopt_open_and_seal(data, &frontier, &e) != 0)) {
         output_error("adopt", "%s", e.text);
         return EXIT_FAILED;
     }
@@ -62,14 +86,14 @@ static int adopt_groundhog(const char *data, struct import_parquet *parquet)
     }
     hex_encode(head, frontier.head, SHA256_LEN);
     output_printf("Adopted and verified %" PRIu64 " events. The chain head is %.64s.\n"
-                  "Groundhog's files are in " GROUNDHOG_KEPT "/, which you can delete.\n",
+                  "Groundhog's files are in " GROUNDHOG_KEPT
+                  "/. Delete it, as erasure does not reach it.\n",
                   frontier.events, head);
     return EXIT_DONE;
 }
 
-static void print_project(void *ctx, const char *name, const char *new_name)
+static void print_project(const char *name, const char *new_name)
 {
-    (void)ctx;
     if (strcmp(name, new_name) == 0) {
         output_printf("Project %s\n", name);
     } else {
@@ -79,11 +103,20 @@ static void print_project(void *ctx, const char *name, const char *new_name)
 
 static int adopt_canner(const char *data, const struct arg_texts *renames)
 {
-    const struct canner_options options = {renames->item, renames->count, print_project, NULL};
-    struct canner_counts counts;
+    const struct canner_options options = {renames->item, renames->count, print_project};
+    struct canner_counts counts = {0};
+    struct journal_frontier frontier;
     struct err e = {0};
+    int lock = -1;
 
-    if (canner_adopt(data, &options, &counts, &e) != 0 || create_journal(data, &e) != 0) {
+    int r = take_lock(data, DELIVERY_LOCK, "Canner", &lock, &e);
+    r = r != 0 ? r : canner_adopt(data, &options, &counts, &e);
+    release_lock(lock);
+    /* With a journal, verify and backup work before the first start. An existing one stays. */
+    if (r == 0 && os_is_missing(data, "journal") && os_is_missing(data, "log")) {
+        r = adopt_open_and_seal(data, &frontier, &e);
+    }
+    if (r != 0) {
         output_error("adopt", "%s", e.text);
         return e.code == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
     }

@@ -25,11 +25,10 @@ struct canner_options {
     const char *const *renames; /* of projects, as "OLD=NEW" */
     unsigned rename_count;
     /* Called for each project once all checks have passed. */
-    void (*project)(void *ctx, const char *name, const char *new_name);
-    void *ctx;
+    void (*project)(const char *name, const char *new_name);
 };
 /* Checks everything before its first change. Can be interrupted at any point and called again.
- * ERR_LOCKED: Canner is running. ERR_USAGE: a rename is wrong. */
+ * The caller holds DELIVERY_LOCK. ERR_LOCKED: Canner is running. ERR_USAGE: a rename is wrong. */
 int canner_adopt(const char *data, const struct canner_options *options, struct canner_counts *out,
                  struct err *e) MUST_CHECK;
 

@@ -5,12 +5,10 @@
  *
  * Canner has two schemas: a row for each file, or packages. In the second, a file leaves uploads/
  * as soon as it is in a package, so the files of undelivered packages are copied back. */
-#include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/file.h>
 
 #include "base/hash.h"
 #include "base/log.h"
@@ -97,6 +95,21 @@ static int copy_member(int from, uint64_t offset, int to, const struct receipt *
     return r < 0 ? err_os(e, r, "sync", "a file from a package") : 0;
 }
 
+static bool is_intact(const char *path, const struct receipt *receipt)
+{
+    struct err ignored;
+    char extra;
+    int fd = os_open(path, O_RDONLY, 0);
+
+    if (fd < 0) {
+        return false;
+    }
+    bool intact = copy_member(fd, 0, -1, receipt, &ignored) == 0 &&
+                  os_pread_full(fd, &extra, 1, receipt->size_bytes) == 0;
+    (void)os_close(fd); /* read only */
+    return intact;
+}
+
 static int unpack(struct adoption *a, struct sqlite3_stmt *row, const struct receipt *receipt,
                   struct err *e)
 {
@@ -104,7 +117,7 @@ static int unpack(struct adoption *a, struct sqlite3_stmt *row, const struct rec
     struct slice name = db_column(row, PACKAGE_FILE);
 
     upload_path(a->uploads, path, receipt->object_id, "");
-    if (!path_is_missing(path)) {
+    if (is_intact(path, receipt)) {
         return 0;
     }
     if (name.len == 0 || name.len > 255 || memchr(name.ptr, '/', name.len) != NULL) {
@@ -345,7 +358,7 @@ static int check(struct adoption *a, const char *index, struct err *e)
     }
     for (size_t at = 0; r == 0 && at < a->projects.len; at += strlen(a->projects.ptr + at) + 1) {
         const char *name = a->projects.ptr + at;
-        a->options->project(a->options->ctx, name, canner_projects_new_name(a->options, name));
+        a->options->project(name, canner_projects_new_name(a->options, name));
     }
     a->checking = false;
     return r;
@@ -385,26 +398,11 @@ int canner_adopt(const char *data, const struct canner_options *options, struct 
                          .projects.limit = PROJECT_BYTES_MAX,
                          .counts = out,
                          .e = e};
-    char path[OS_PATH_BYTES];
 
     *out = (struct canner_counts){0};
-    int r = path_join(path, data, DELIVERY_LOCK, e);
-    if (r != 0) {
-        return r;
-    }
-    int lock = os_open(path, O_RDWR | O_CREAT, UPLOAD_FILE_MODE);
-    if (lock < 0) {
-        return err_os(e, lock, "open", path);
-    }
-    r = os_flock(lock, LOCK_EX | LOCK_NB);
-    if (r < 0) {
-        r = r == -EWOULDBLOCK ? err_set(e, ERR_LOCKED, DELIVERY_LOCK " is held; stop Canner first")
-                              : err_os(e, r, "lock", path);
-    }
-    r = r != 0 ? r : uploads_open(&storage, &a.uploads, e);
+    int r = uploads_open(&storage, &a.uploads, e);
     r = r != 0 ? r : convert(&a, e);
     uploads_close(a.uploads);
     buf_free(&a.projects);
-    (void)os_close(lock); /* nothing was written through it */
     return r;
 }

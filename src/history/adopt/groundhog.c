@@ -4,7 +4,6 @@
  * over. Groundhog's files are only read. */
 #include "history/adopt/groundhog.h"
 
-#include <errno.h>
 #include <stdlib.h>
 
 #include "base/log.h"
@@ -32,8 +31,7 @@ struct adoption {
     struct err row_error;
 };
 
-/* Opening a journal verifies every file that it has not seen before. */
-static int open_and_seal(const char *data, struct journal_frontier *out, struct err *e)
+int adopt_open_and_seal(const char *data, struct journal_frontier *out, struct err *e)
 {
     const struct journal_options options = {.generation_bytes = 65536}; /* nothing is appended */
     struct journal_status status;
@@ -64,7 +62,7 @@ static int write_generation(struct adoption *a, struct err *e)
     layout_pending_path(&a->to, &a->first_id, &a->segment.last_id, path);
     int r = os_replace_in(a->to.pending, strrchr(path, '/') + 1, buf_slice(&a->generation), e);
     buf_clear(&a->generation);
-    return r != 0 ? r : open_and_seal(a->to.root, a->frontier, e);
+    return r != 0 ? r : adopt_open_and_seal(a->to.root, a->frontier, e);
 }
 
 static bool take_rows(void *ctx, struct slice rows)
@@ -218,10 +216,10 @@ static int build(struct adoption *a, struct err *e)
     const char *data = a->from.root;
 
     int r = os_remove_tree(data, STAGING, e);
-    r = r != 0 ? r : open_and_seal(a->to.root, a->frontier, e);
+    r = r != 0 ? r : adopt_open_and_seal(a->to.root, a->frontier, e);
     r = r != 0 ? r : convert_segments(a, e);
     r = r != 0 ? r : copy_unsealed(a, e);
-    r = r != 0 ? r : open_and_seal(a->to.root, a->frontier, e);
+    r = r != 0 ? r : adopt_open_and_seal(a->to.root, a->frontier, e);
     if (r != 0) {
         struct err left;
         if (os_remove_tree(data, STAGING, &left) != 0) {
@@ -261,42 +259,19 @@ static int adopt_locked(struct adoption *a, struct err *e)
     return r != 0 ? r : 1;
 }
 
-static int take_lock(const char *data, const char *name, const char *holder, int *fd, struct err *e)
-{
-    char path[OS_PATH_BYTES];
-
-    if (path_join(path, data, name, e) != 0) {
-        return e->code;
-    }
-    *fd = os_open(path, O_RDWR | O_CREAT, 0600);
-    int r = *fd < 0 ? *fd : os_flock(*fd, LOCK_EX | LOCK_NB);
-    if (r == -EWOULDBLOCK) {
-        return err_set(e, ERR_LOCKED, "%s is held; stop %s first", name, holder);
-    }
-    return r != 0 ? err_os(e, r, "lock", path) : 0;
-}
-
 int groundhog_adopt(const char *data, groundhog_read_fn *read, void *ctx,
                     struct journal_frontier *out, struct err *e)
 {
     struct adoption a = {.read = read, .ctx = ctx, .frontier = out};
     char staging[OS_PATH_BYTES];
-    int locks[2] = {-1, -1};
 
     *out = (struct journal_frontier){0};
-    int r = take_lock(data, "lock", "Tallyman", &locks[0], e);
-    r = r != 0 ? r : take_lock(data, "log/.lock", "Groundhog", &locks[1], e);
-    r = r != 0 ? r : layout_make(&a.from, data, e);
+    int r = layout_make(&a.from, data, e);
     r = r != 0 ? r : path_join(staging, data, STAGING, e);
     r = r != 0 ? r : layout_make(&a.to, staging, e);
     r = r != 0 ? r : adopt_locked(&a, e);
-    for (size_t i = 0; i < 2; i++) {
-        if (locks[i] >= 0) {
-            (void)os_close(locks[i]); /* nothing was written through it */
-        }
-    }
     groundhog_segment_free(&a.segment);
     buf_free(&a.generation);
     buf_free(&a.known);
-    return r == 1 && !out->complete && open_and_seal(data, out, e) != 0 ? e->code : r;
+    return r;
 }

@@ -12,6 +12,7 @@ import subprocess
 import pytest
 from artifact_world import BODY, ENV, TUS, File
 from conftest import BINARY, tallyman
+from test_full_disk import fill, small_disk  # noqa: F401 (a fixture)
 from test_merged_packages import warc_files
 from waiting import wait_for
 
@@ -173,6 +174,36 @@ def test_a_running_canner_or_a_damaged_package_stops_the_adoption(workdir):
     assert uploads_and_database(canner.data) == before
     package.write_bytes(content)
     assert "2 delivered" in adopt(canner.data)
+
+
+@pytest.mark.parametrize("size", [500, 1000, 1001])
+def test_a_damaged_upload_is_replaced_from_its_package(workdir, size):
+    canner = Canner(workdir / "data", "packages").stop()
+    path = canner.data / "uploads" / canner.waiting.id
+    path.write_bytes(bytes(size) if size == 1000 else (canner.waiting.content + b"x")[:size])
+    adopt(canner.data)
+    assert path.read_bytes() == canner.waiting.content
+
+
+@pytest.mark.parametrize("small_disk", ["tmpfs"], indirect=True)
+def test_too_little_space_changes_nothing(small_disk):  # noqa: F811
+    canner = Canner(small_disk / "data", "packages")
+    large = canner.accept("large.warc", "retry_wait", local=False, content=os.urandom(3 << 20))
+    before = uploads_and_database(canner.stop().data)
+    filler = small_disk / "filler"
+    fill(filler)
+    os.truncate(filler, filler.stat().st_size - (4 << 20))
+    assert "needs 6 MiB of free space" in adopt(canner.data, 1)
+    assert uploads_and_database(canner.data) == before
+    os.truncate(filler, filler.stat().st_size - (2 << 20))
+    adopt(canner.data)
+    assert (canner.data / "uploads" / large.id).read_bytes() == large.content
+
+
+def test_a_damaged_database_is_named(workdir):
+    canner = Canner(workdir / "data", "files").stop()
+    (canner.data / "delivery.sqlite").write_bytes(b"x" * 4096)
+    assert "intact delivery.sqlite" in adopt(canner.data, 1)
 
 
 def test_a_directory_without_a_database_is_adopted_and_any_other_is_refused(workdir):
