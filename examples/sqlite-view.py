@@ -16,7 +16,8 @@ import urllib.request
 from typing import Any
 
 SCHEMA = """
-CREATE TABLE IF NOT EXISTS records(source, record_key, payload, changes, PRIMARY KEY(source, record_key));
+CREATE TABLE IF NOT EXISTS records(source, record_key, payload, changes, event_id UNIQUE,
+                                   PRIMARY KEY(source, record_key));
 CREATE TABLE IF NOT EXISTS cursor AS SELECT NULL AS after;
 """
 
@@ -25,15 +26,19 @@ def apply(db: sqlite3.Connection, event: dict[str, Any]) -> None:
     key = event["source"], event["record_key"]
     if event["kind"] == "deleted":
         db.execute("DELETE FROM records WHERE source = ? AND record_key = ?", key)
-    else:
-        db.execute("INSERT INTO records VALUES(?, ?, ?, 1) ON CONFLICT DO UPDATE"
-                   " SET payload = excluded.payload, changes = changes + 1", (*key, json.dumps(event["payload"])))
+    elif event["kind"] == "upserted":
+        db.execute("INSERT INTO records VALUES(?, ?, ?, 1, ?) ON CONFLICT DO UPDATE"
+                   " SET payload = excluded.payload, changes = changes + 1, event_id = excluded.event_id",
+                   (*key, json.dumps(event["payload"]), event["event_id"]))
+    elif event["source"] == "system":
+        db.executemany("UPDATE records SET payload = 'null' WHERE event_id = ?", zip(event["payload"]["event_ids"]))
 
 
 def follow(db: sqlite3.Connection, url: str) -> None:
     after, = db.execute("SELECT after FROM cursor").fetchone()
     request = urllib.request.Request(
-        f"{url}/v1/events?follow=true&kind=upserted&kind=deleted" + (f"&after={after}" if after else ""))
+        f"{url}/v1/events?follow=true&kind=upserted&kind=deleted&kind=payloads_erased"
+        + (f"&after={after}" if after else ""))
     if token := os.environ.get("TALLYMAN_TOKEN"):
         request.add_header("Authorization", f"Bearer {token}")
     with urllib.request.urlopen(request) as response:

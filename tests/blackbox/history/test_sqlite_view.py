@@ -41,6 +41,10 @@ def test_the_view_survives_kills(server, workdir):
         receipt = server.append(batch(f"b{turn}", *events)).json
         run_past(receipt["first_event_id"])  # it is killed while it applies the rest
     run_past(receipt["last_event_id"])
+    erased = min(expected)
+    server.cli("erase", "--source", batch("b")["source"], "--record-key", erased, "--yes", check=0)
+    expected[erased] = None, expected[erased][1]
+    run_past(server.append(batch("last", {**event(), "kind": "payloads_erased"})).json["last_event_id"])
     assert {key: (json.loads(payload), changes) for key, payload, changes in
             query("SELECT record_key, payload, changes FROM records")} == expected
 
