@@ -159,7 +159,7 @@ static int read_all(const struct history *h, struct http_request *req, struct hi
         }
         bool repeatable = which == PARAM_source || which == PARAM_stream || which == PARAM_kind;
         if (!repeatable && (*seen & (1u << which)) != 0) {
-            return err_set(e, ERR_INVALID_REQUEST, "a query parameter is given twice");
+            return err_set(e, ERR_INVALID_REQUEST, "%.*s is given twice", (int)name.len, name.ptr);
         }
         *seen |= 1u << which;
         r = set_param(h, p, which, value, e);

@@ -85,7 +85,7 @@ static int read_params(struct streams_page *pg, struct http_request *req, struct
         unsigned bit = 0;
         r = set_param(pg, name, value, &bit, e);
         if (bit != 0 && (seen & bit) != 0) {
-            return err_set(e, ERR_INVALID_REQUEST, "a query parameter is given twice");
+            return err_set(e, ERR_INVALID_REQUEST, "%.*s is given twice", (int)name.len, name.ptr);
         }
         if (r != 0) {
             return r;

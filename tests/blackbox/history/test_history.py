@@ -621,6 +621,11 @@ def test_refused_replays(empty, query, code):
     assert answer.json["error"] == code
 
 
+@pytest.mark.parametrize("path, name", [("events", "record_key"), ("streams", "source")])
+def test_a_repeated_parameter_is_named(empty, path, name):
+    assert empty.get(f"/v1/{path}?{name}=a&{name}=b").json["message"] == f"{name} is given twice"
+
+
 def test_form_decoding(server):
     server.append(batch("b", event(key="a b&c=ü")))
     for spelled in ("a+b%26c%3D%c3%bc", urllib.parse.quote("a b&c=ü")):
