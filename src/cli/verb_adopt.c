@@ -31,6 +31,7 @@ static int report_other_directory(const char *data)
     return EXIT_DONE;
 }
 
+/* The lock lasts until *fd is closed or the command exits. */
 static int take_lock(const char *data, const char *name, const char *holder, int *fd, struct err *e)
 {
     char path[OS_PATH_BYTES];
@@ -44,13 +45,6 @@ static int take_lock(const char *data, const char *name, const char *holder, int
         return err_set(e, ERR_LOCKED, "%s is held; stop %s first", name, holder);
     }
     return r != 0 ? err_os(e, r, "lock", path) : 0;
-}
-
-static void release_lock(int fd)
-{
-    if (fd >= 0) {
-        (void)os_close(fd); /* nothing was written through it */
-    }
 }
 
 static int read_parquet(void *ctx, int fd, const char *columns, library_rows_fn *rows,
@@ -74,8 +68,10 @@ static int adopt_groundhog(const char *data, struct import_parquet *parquet)
     r = r != 0 ? r : take_lock(data, "log/.lock", "Groundhog", &theirs, &e);
     r = r != 0 ? r : groundhog_adopt(data, read_parquet, parquet, &frontier, &e);
     import_parquet_close(parquet);
-    release_lock(ours);
-    release_lock(theirs);
+    if (r == 1) {
+        (void)os_close(theirs); /* nothing was written through the locks */
+        (void)os_close(ours);   /* the journal takes it again */
+    }
     if (r < 0 || (r == 1 && !frontier.complete && adopt_open_and_seal(data, &frontier, &e) != 0)) {
         output_error("adopt", "%s", e.text);
         return EXIT_FAILED;
@@ -111,7 +107,6 @@ static int adopt_canner(const char *data, const struct arg_texts *renames)
 
     int r = take_lock(data, DELIVERY_LOCK, "Canner", &lock, &e);
     r = r != 0 ? r : canner_adopt(data, &options, &counts, &e);
-    release_lock(lock);
     /* With a journal, verify and backup work before the first start. An existing one stays. */
     if (r == 0 && os_is_missing(data, "journal") && os_is_missing(data, "log")) {
         r = adopt_open_and_seal(data, &frontier, &e);

@@ -7,7 +7,6 @@
  * as soon as it is in a package, so the files of undelivered packages are copied back. */
 #include <inttypes.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
 #include "base/hash.h"
@@ -130,15 +129,14 @@ static int unpack(struct adoption *a, struct sqlite3_stmt *row, const struct rec
         return err_os(e, from, "open", package);
     }
     uint64_t offset = (uint64_t)sqlite3_column_int64(row, PACKAGE_OFFSET);
+    int to = a->checking ? -1 : os_open(temp, O_WRONLY | O_CREAT | O_TRUNC, UPLOAD_FILE_MODE);
+    int r = to < 0 && !a->checking ? err_os(e, to, "create", temp) : 0;
+    r = r != 0 ? r : copy_member(from, offset, to, receipt, e);
+    (void)os_close(from); /* read only */
     if (a->checking) {
-        int r = copy_member(from, offset, -1, receipt, e);
-        (void)os_close(from); /* read only */
         a->needed_bytes += receipt->size_bytes + FILE_OVERHEAD_BYTES;
         return r;
     }
-    int to = os_open(temp, O_WRONLY | O_CREAT | O_TRUNC, UPLOAD_FILE_MODE);
-    int r = to < 0 ? err_os(e, to, "create", temp) : copy_member(from, offset, to, receipt, e);
-    (void)os_close(from); /* read only */
     if (to >= 0) {
         (void)os_close(to); /* synced, or removed below */
     }
