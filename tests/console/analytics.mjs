@@ -159,6 +159,8 @@ export function analyticsTests() {
     await visitors('2');
     await click('Remove filter: Exit page is not /café or /other');
     await addFilter('Add filter', { profile: 'plan' }, 'contains', 'PR');
+    await addFilter('Add filter', 'Channel', 'is not', 'AI assistants');
+    await until('the stored value', async () => /channel=ai\b/.test(page.url()));
     await visitors('1');
 
     await choose('Period', 'All time');

@@ -368,7 +368,7 @@ static const struct field cohort[] = {
     VALUE_FIELD, START_FIELD,
     FIELD(INT, "persons", "The persons who first sent the event in this interval"),
     FIELD(INTS, "returned", "How many of them sent return_event 0, 1, 2... intervals later"),
-    FIELD(INT, "ended", "How many of those intervals have ended; the next one is running"),
+    FIELD(INT, "ended", "How many of those intervals are over, and not cut off by the period"),
     {0}};
 
 #define ANALYSIS(name, query)                                                                      \

@@ -194,7 +194,7 @@ ranked AS (
   FROM cohorts)
 SELECT label(item) AS value, start_of(cohort, first_day) AS start, members * share AS person_count,
   arrayMap(n -> n * share, arraySlice(filled(counts, interval_of(until - 1, first_day) + 1), cohort + 1)) AS returned,
-  if(now() >= until, length(returned), greatest(interval_of(greatest(now(), since), first_day) - cohort, 0)) AS ended,
+  greatest(interval_of(least(greatest(now(), since), until), first_day) - cohort, 0) AS ended,
   value_count
 FROM ranked
 WHERE place <= wanted

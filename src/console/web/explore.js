@@ -2,14 +2,14 @@
 import { analysis, noEventsYet, nothingFound } from './analysis.js';
 import { api, isShared, projectPath, report } from './api.js';
 import { SERIES_MAX, bar, groupBy, intervalChart } from './chart.js';
-import { button, card, field, link, named, select, table } from './components.js';
+import { button, card, empty, field, link, named, select, table } from './components.js';
 import { ask, showDetails } from './dialog.js';
 import { div, h } from './dom.js';
 import { personRoute } from './events.js';
 import {
   askFilter, describe, filterAddition, filterChange, filterChips, filterObject, filtersIn, profileLabel, profileNameField, valueLabel,
 } from './filters.js';
-import { capitalize, count, intervalLabel, number, percent, seconds } from './format.js';
+import { capitalize, count, intervalLabel, isFromSdk, number, percent, seconds } from './format.js';
 import { currentInterval, intervalOf } from './period.js';
 
 /** @typedef {import('./api.js').Json} Json */
@@ -186,7 +186,7 @@ export const trendsTab = withCatalog((catalog) => ({
 /** The steps in the URL, or the commonest event followed by the commonest custom one. @param {Catalog} catalog @param {URLSearchParams} params */
 function stepsOf({ names: [first, ...others] }, params) {
   const steps = params.getAll('step');
-  return steps.length > 1 ? steps : [first, others.find((name) => !name.startsWith('$')) ?? first];
+  return steps.length > 1 ? steps : [first, others.find((name) => !isFromSdk(name)) ?? first];
 }
 
 /** @param {URLSearchParams} params @param {number} at */
@@ -253,7 +253,7 @@ export const funnelsTab = withCatalog((catalog) => ({
   },
   controls(params, update) {
     const steps = stepsOf(catalog, params);
-    const next = catalog.names.find((name) => !steps.includes(name) && !name.startsWith('$')) ?? catalog.names[0];
+    const next = catalog.names.find((name) => !steps.includes(name) && !isFromSdk(name)) ?? catalog.names[0];
     return builder(catalog, params, update,
       div('steps', steps.map((_, at) => stepEditor(catalog, params, update, steps, at)),
         steps.length < STEPS_MAX && named('add', button('Add step', () => update({ step: [...steps, next] })))),
@@ -277,13 +277,17 @@ function cohortTable([value, cohorts], params, { interval, cohort }) {
       title: `${count(returned[at], 'person')}${at === ended ? ' so far' : ''}` }, percent(returned[at], persons)), 'heat'];
   const running = cohorts.some(({ returned, ended }) => ended < returned.length);
   const note = `Grouped by their first ${interval} ${cohort === 'first_ever' ? 'ever' : 'in the period'}.` +
-    (running ? ` A dashed ${interval} is still running.` : '');
+    (running ? ` A dashed ${interval} is still running, or cut off by the period.` : '');
   return card({ title: groupName(value, 'All persons', params), note }, table([
     ['Cohort', ({ start }) => intervalLabel(start, interval)],
     ['Persons', ({ persons }) => number(persons), 'number'],
     ...Array.from({ length: width }, (_, at) => column(at)),
   ], cohorts, 'grid'));
 }
+
+/** @param {Json} request */
+const noCohorts = ({ cohort }) => (cohort === 'first_ever'
+  ? empty('Nobody is new in this period', 'Try a longer period, or count the first time in the period.') : nothingFound());
 
 export const retentionTab = withCatalog((catalog) => ({
   operation: 'retention',
@@ -296,6 +300,6 @@ export const retentionTab = withCatalog((catalog) => ({
       (cohort) => update({ cohort })),
     nameChoice('Came back and did', catalog.names, params.get('return'), (name) => update({ return: name }), 'The same'),
     intervalChoice(params, update, intervalOf(params, COHORTS_WANTED))),
-  render: (result, params, _update, request) => (result.cohorts.length === 0 ? div('card', nothingFound())
+  render: (result, params, _update, request) => (result.cohorts.length === 0 ? div('card', noCohorts(request))
     : [...groups(result.cohorts).map((group) => cohortTable(group, params, request)), omitted(result)]),
 }));

@@ -73,6 +73,11 @@ export function valueLabel(name, value) {
   return name === 'country' && /^[A-Z]{2}$/.test(value) ? String(REGIONS.of(value)) : value;
 }
 
+/** The reverse of valueLabel, for a text as the lists show it. @param {string} name @param {string} text @param {Json[]} rows */
+const valueOf = (name, text, rows) => [...rows.map(({ value }) => value), ...(name === 'channel' ? CHANNELS.keys() : []), '$direct']
+  .find((value) => !PATHS.includes(name) && valueLabel(name, value) !== value &&
+    valueLabel(name, value).toLowerCase() === text.toLowerCase()) ?? text;
+
 /** @param {string} name */
 export const profileLabel = (name) => `Profile: ${name}`;
 
@@ -131,17 +136,21 @@ export function askFilter(signal, project, { title, labels, note, scope = 'filte
   const suggestions = h('datalist', { id: 'filter-values' });
   const profile = profileNameField(signal, project);
   const subject = select(profiles ? [...labels, ['', 'Profile value…']] : [...labels], [...labels.keys()][0], change);
+  /** @type {Json[]} */
+  let suggested = [];
   /** @param {string} name */
   async function change(name) {
     profile.hidden = profile.disabled = name !== '';
     replace(suggestions);
     const rows = await Promise.resolve(name && suggest?.(name)).catch(() => null) || [];
     if (name !== subject.value) return;
+    suggested = rows;
     replace(suggestions, rows.map(({ value }) => h('option', { value }, valueLabel(name, value))));
   }
   /** @param {FormData} data */
   const action = async (data) => apply({ scope: subject.value ? scope : 'person', name: subject.value || String(data.get('profile')),
-    operator: String(data.get('operator')), values: data.getAll('value').map(String).filter(Boolean) });
+    operator: String(data.get('operator')),
+    values: data.getAll('value').map((text) => valueOf(subject.value, String(text), suggested)).filter(Boolean) });
   ask({ title, confirm: 'Apply', action }, note && h('p', { class: 'muted' }, note),
     div('pair', field('Property', subject), choiceField('Condition', 'operator', OPERATORS)),
     profile, valueInputs(suggestions.id), suggestions);

@@ -8,6 +8,12 @@ export const number = (value = 0) => value.toLocaleString('en');
 /** @param {number} value */
 export const compact = (value) => COMPACT.format(value);
 
+/** Exact as long as it fits a narrow column. @param {number} value */
+export const fitted = (value) => (value < 1e6 ? number(value) : compact(value));
+
+/** PostHog's own events, and Segment's calls other than track. @param {string} name */
+export const isFromSdk = (name) => /^(\$|(page|screen|identify|alias|group)$)/.test(name);
+
 /** @param {number} value @param {string} noun */
 export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? '' : 's'}`;
 

@@ -6,7 +6,7 @@ import { button, card, empty, named } from './components.js';
 import { closeDialog, showDetails } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { filterChange, filterFields, valueLabel } from './filters.js';
-import { compact, count, intervalLabel, number, percent, seconds } from './format.js';
+import { compact, count, fitted, intervalLabel, isFromSdk, number, percent, seconds } from './format.js';
 import { currentInterval, intervalOf, period } from './period.js';
 import { routeParams } from './route.js';
 
@@ -85,7 +85,8 @@ function overTime(result, metrics, params, update) {
     div('metrics', metrics.map((name) => named(name,
       h('button', { type: 'button', 'aria-pressed': String(name === metric), onclick: () => update({ metric: name }) },
         div('label', METRICS[name].label),
-        div('value', current[name] === null ? '–' : (METRICS[name].format ?? number)(current[name])),
+        h('div', { class: 'value', title: current[name] >= 1e6 && number(current[name]) },
+          current[name] === null ? '–' : (METRICS[name].format ?? fitted)(current[name])),
         params.get('range') !== 'all' && change(name, result))))),
     intervalChart(starts, interval, series.slice(0, previous[metric] ? 2 : 1), currentInterval(starts, params),
       METRICS[metric].format));
@@ -108,7 +109,7 @@ function ranking([key, name], rows, totals, people, update) {
       h('td', {}, bar(row.visitors / most),
         named(`${name} ${row.value}`, h('button', { type: 'button', title: row.value, onclick: () => choose(row.value) },
           valueLabel(name, row.value)))),
-      h('td', { class: 'number' }, number(row.visitors)), h('td', { class: 'number muted' }, number(row.count)),
+      h('td', { class: 'number' }, fitted(row.visitors)), h('td', { class: 'number muted' }, fitted(row.count)),
       converts && h('td', { class: 'number' }, percent(row.visitors, totals.persons))))));
 }
 
@@ -117,7 +118,7 @@ function listCard(result, lists, people, params, update) {
   const [[group]] = lists;
   const list = lists.find(([key]) => key === params.get(group)) ?? lists[0];
   const [key, , title] = list;
-  const fromSdk = (/** @type {Json} */ { value }) => Number(key === 'events' && value.startsWith('$'));
+  const fromSdk = (/** @type {Json} */ { value }) => Number(key === 'events' && isFromSdk(value));
   const rows = [...result[key]].sort((a, b) => fromSdk(a) - fromSdk(b));
   const switches = lists.length === 1 ? [] : lists.map(([other, , label, tab]) => named(other, h('button',
     { type: 'button', class: 'switch', 'aria-pressed': String(other === key), onclick: () => update({ [group]: other }) }, tab ?? label)));

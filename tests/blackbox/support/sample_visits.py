@@ -327,6 +327,7 @@ def retention(events, request):
              and event.time.astimezone(period.zone).date() < period.first
              and matches(event, request.get("event"), request.get("filters", {}))}
     events, cohorts = [event for event in period.select(events) if event.person not in known], []
+    cut_off = period.start(dt.datetime.combine(period.last + dt.timedelta(1), dt.time(), period.zone)) in period.starts
     returns = {(event.person, period.start(event.time)) for event in events
                if matches(event, request.get("return_event", request.get("event")))}
     entries = [event for event in events if matches(event, request.get("event"), request.get("filters", {}))]
@@ -335,6 +336,6 @@ def retention(events, request):
         by_start = grouped(group, lambda event: period.start(event.time))
         cohorts += [{"value": value, "start": start, "persons": len(by_start[start]),
                      "returned": [sum((e.person, later) in returns for e in by_start[start])
-                                  for later in period.starts[n:]], "ended": len(period.starts) - n}
+                                  for later in period.starts[n:]], "ended": len(period.starts) - n - cut_off}
                     for n, start in enumerate(period.starts) if by_start[start]]
     return {"cohorts": cohorts, "breakdown_values": count if cohorts else 0}
