@@ -132,6 +132,7 @@ static int write_statement(struct call *call, const struct conditions *c, bool i
                    {"ends are kept", "1", if_given(c, ON_ENDS)},
                    {"end of a part is kept", .text = &c->on[ON_END_PART]},
                    {"may be kept", .sql = candidate_condition(c)}, {"rows", .sql = "candidates"},
+                   {"times of rows", .sql = "{{times of all parts}}"},
                    {"part matters", .sql = by_ends ? "1" : "viewed"});
     const struct sql_value *values = SQL_VALUES(
         filters[0], filters[1], filters[2], filters[3], {"name is kept", .text = &c->on[ON_EVENT]},

@@ -136,6 +136,10 @@ candidates AS (
   FROM parts {{join persons}}
   WHERE {{in a period}}
     AND (share > 1 OR session_key IN (SELECT session_key FROM parts WHERE share = 1 AND {{may be kept}}))),
+-- The pauses of all sessions are found sooner than `candidates` is planned again.
+-- name: times of all parts
+(WITH {{counted columns}}
+  SELECT stream, timed, began, ended FROM parts {{join persons}} WHERE {{in a period}})
 -- name: kept sessions
 WITH {{entry and exit}}
 SELECT groupArrayIf({{mark}}, viewed) AS marks, any(person) AS who
