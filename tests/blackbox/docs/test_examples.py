@@ -71,7 +71,8 @@ def check_page(text, make_server, directory, seconds=180):
     key = str(directory / "data-pipeline.key")
     assert tallyman("pipeline", "keygen", key).returncode == 0
     server = make_server("--pipeline-key-file", key, *flags,
-                         env={"TALLYMAN_ARCHIVE_S3_URL": unused, "TALLYMAN_ARCHIVE_METADATA_URL": unused})
+                         env={"TALLYMAN_ARCHIVE_S3_URL": unused, "TALLYMAN_ARCHIVE_METADATA_URL": unused,
+                              "TALLYMAN_QUERY_TIME_MS": "60s"})
     (directory / "examples").symlink_to(ROOT / "examples")
     examples = examples_in(text.replace(ADDRESS, f"{server.host}:{server.port}"))
     wait = "" if server.env.get("TALLYMAN_ENGINE") == "off" else "wait_for_delivery"

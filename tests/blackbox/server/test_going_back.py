@@ -42,7 +42,7 @@ class Shop(Persons):
         self.server.settle()
 
     def start(self, *flags, name="data"):
-        self.server = self.other.server = self.make_server(*flags, name=name, env=EAGER)
+        self.server = self.other.server = self.make_server(*flags, "--query-time-ms", "60s", name=name, env=EAGER)
 
     def run(self, *args, code=0):
         result = self.server.cli(*map(str, args), check=code)

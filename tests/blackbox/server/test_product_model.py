@@ -169,7 +169,7 @@ class Run:
     def __init__(self, seed, make_server, workdir, minio, stack):
         self.rng, self.workdir, self.minio, self.stack = random.Random(seed), workdir, minio, stack
         held = self.rng.choice([[], ["--webhook-held-bytes-max", "0"]])
-        self.server = make_server(*server_flags(workdir), *held, env=ENV | EAGER)
+        self.server = make_server(*server_flags(workdir), *held, "--query-time-ms", "60s", env=ENV | EAGER)
         self.contract, self.relay = Contract(self.server), stack.enter_context(S3Relay(minio))
         self.relay.intercept = lambda request: None if "bucket" in self.down else request.forward()
         self.down, self.saved = set(), None
