@@ -417,7 +417,13 @@ static void damaged_remnant(bool both)
     fill(&f, 60);
     (void)pending(&f, 0, path);
     char *plain = fx_slurp(path, &n);
-    assert_int_equal(journal_seal(f.j, 0, NULL, NULL, &f.e), 0);
+    int r;
+    /* Another thread may still be writing the last summary. */
+    for (unsigned i = 0; (r = journal_seal(f.j, 0, NULL, NULL, &f.e)) == ERR_NOT_READY; i++) {
+        assert_true(i < 60000);
+        (void)usleep(1000);
+    }
+    assert_int_equal(r, 0);
     uint64_t events = fx_status(&f).frontier.events;
     fx_close(&f);
     fx_spill(path, plain, n);
