@@ -1,5 +1,5 @@
-/* The query of /v1/events (spec/history.md section 8): names and values are checked before
- * anything is read. What is wrong is an answer, 400. */
+/* The query parameters of /v1/events. Names and values are validated before anything is read, and
+ * an invalid one gets a 400 response. */
 #include <stdio.h>
 
 #include "base/timefmt.h"
