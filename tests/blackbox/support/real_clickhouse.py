@@ -23,10 +23,12 @@ USER = """<{name}><password/><networks><ip>127.0.0.1</ip></networks><profile>{na
 
 
 class RealClickHouse:
-    """A context manager. `profiles` maps additional user names to the XML of their settings profiles."""
+    """A context manager. `profiles` maps additional user names to the XML of their settings profiles.
+    Other servers connect to `tcp_port`. The server runs only on `cpu`, if that is given."""
 
-    def __init__(self, path, port, profiles=None, config=""):
+    def __init__(self, path, port, profiles=None, config="", tcp_port=None, cpu=None):
         self.path, self.port, self.process = pathlib.Path(path), port, None
+        self.tcp_port, self.cpu = tcp_port, cpu
         self.url = f"http://127.0.0.1:{port}"
         profiles = profiles or {}
         self.path.mkdir(parents=True, exist_ok=True)
@@ -43,8 +45,10 @@ class RealClickHouse:
 
     def start(self):
         log_path = self.path / "server.log"
+        pin = [] if self.cpu is None else ["taskset", "--cpu-list", str(self.cpu)]
+        ports = [str(port) for port in (self.port, self.tcp_port) if port]
         with open(log_path, "ab") as log:
-            self.process = subprocess.Popen([sys.executable, __file__, str(self.path), str(self.port)],
+            self.process = subprocess.Popen([*pin, sys.executable, __file__, str(self.path), *ports],
                                             stdin=subprocess.PIPE, stdout=log, stderr=log)
         deadline = time.monotonic() + 60
         while self.process.poll() is None and time.monotonic() < deadline:
@@ -98,7 +102,7 @@ class RealClickHouse:
         return int(self.sql(f"SELECT count() FROM {TABLE}")) if self.sql(f"EXISTS {TABLE}") == "1" else 0
 
 
-def serve(path, port):
+def serve(path, port, tcp_port=None):
     parent = os.dup(0)
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
 
@@ -107,9 +111,11 @@ def serve(path, port):
         os._exit(0)
 
     threading.Thread(target=exit_with_parent, daemon=True).start()
-    # The server listens for as long as the query runs.
+    # The server listens for as long as the query runs. HTTP comes last, since a response means that the server is up.
+    listen = "SYSTEM START LISTEN TCP; " if tcp_port else ""
     args = ["clickhouse", f"--path={path}/data", f"--config-file={path}/config.xml", "--listen_host=127.0.0.1",
-            f"--http_port={port}", "--query=SYSTEM START LISTEN HTTP; "
+            f"--http_port={port}", *([f"--tcp_port={tcp_port}"] if tcp_port else []),
+            f"--query={listen}SYSTEM START LISTEN HTTP; "
             "SELECT sleepEachRow(1) FROM numbers(86400) SETTINGS max_block_size = 1 FORMAT Null"]
     library = ctypes.CDLL(LIBCHDB)
     library.chdb_query_cmdline.restype = ctypes.c_void_p
