@@ -8,6 +8,7 @@
 #include "events/engine/property_plan.h"
 #include "events/engine/rewrite.h"
 #include "events/query_table/query_table.h"
+#include "events/schema/shard_sql.h"
 #include "events/schema/sql.h"
 #include "events/schema/views.h"
 #include "os/os.h"
@@ -58,6 +59,20 @@ static bool is_outage(int code)
     return code == 0 || code == 202 || code == 372 || code == 373 || code == 439 || code == 516;
 }
 
+/* ClickHouse's own message names hosts instead of shards. */
+static void blame_shard(struct manage_query *q)
+{
+    const struct script like = {.target = q->m->clickhouse, .cancel = &q->m->cancel};
+    struct sink_result result;
+    struct err e = {.text = "the connection to a shard was lost; try again"};
+
+    if (!shards_check(&like, &result)) {
+        shards_error(&result, &e);
+    }
+    q->clickhouse = 0;
+    manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, e.text);
+}
+
 /* Sends `verb` and the statement. True if a->response is a complete 200 of at most bytes_max.
  * Otherwise the query has failed. */
 static bool post(struct attempt *a, const char *verb, struct slice sql, const char *format,
@@ -86,6 +101,9 @@ static bool post(struct attempt *a, const char *verb, struct slice sql, const ch
         shorten_error(&a->response.body);
         manage_query_judge(q, &a->response);
         q->code = is_outage(q->clickhouse) ? ERR_ENGINE_UNAVAILABLE : q->code;
+        if (spans_shards(q->m->clickhouse) && shards_may_have_failed(q->clickhouse)) {
+            blame_shard(q);
+        }
     } else if (r != 0 || a->response.body.len > bytes_max) {
         q->too_long = r == 0 || (r == ERR_REFUSED && !atomic_load(&q->m->cancel));
         manage_query_judge_loss(q, r, spent_ms(a), &e);
@@ -114,7 +132,27 @@ static bool passes_gate(struct attempt *a, struct slice sql)
     return false;
 }
 
-/* The columns' comments are read as the writer. */
+/* Removes the lines that `other` lacks. */
+static void keep_common(struct buf *rows, struct slice other)
+{
+    struct slice rest = buf_slice(rows), row, same;
+
+    rows->len = 0;
+    while (statement_next_row(&rest, &row)) {
+        bool found = false;
+
+        for (struct slice left = other; !found && statement_next_row(&left, &same);) {
+            found = slice_eq(row, same);
+        }
+        if (found) {
+            memmove(rows->ptr + rows->len, row.ptr, row.len);
+            rows->len += row.len;
+            rows->ptr[rows->len++] = '\n';
+        }
+    }
+}
+
+/* The columns' comments are read as the writer. A column counts once every shard has filled it. */
 static bool ask_writer(void *ctx, struct slice sql, struct buf *rows)
 {
     const struct manage *m = ((struct attempt *)ctx)->q->m;
@@ -124,11 +162,17 @@ static bool ask_writer(void *ctx, struct slice sql, struct buf *rows)
                        .verbatim = true,
                        .unchecked = true};
 
-    buf_printf(&s.sql, "%.*s FORMAT TSVRaw", (int)sql.len, sql.ptr);
-    bool ok = script_send(&s);
-    buf_put_slice(rows, buf_slice(&s.output));
+    FOR_EACH_SHARD (&s, !s.failed) {
+        buf_printf(&s.sql, "%.*s FORMAT TSVRaw", (int)sql.len, sql.ptr);
+        (void)script_send(&s);
+        if (shard_index(s.target) == 0) {
+            buf_put_slice(rows, buf_slice(&s.output));
+        } else {
+            keep_common(rows, buf_slice(&s.output));
+        }
+    }
     script_end(&s);
-    return ok;
+    return !s.failed;
 }
 
 static bool ask_reader(void *ctx, struct slice sql, struct buf *rows)
@@ -187,8 +231,19 @@ static bool run_attempt(struct attempt *a, const char *format)
     struct manage_query *q = a->q;
     struct slice sql = sql_trim(buf_slice(&q->sql));
     struct property_plan plan = {0};
+    struct buf gathered = {0};
     bool needs_properties = false, admitted = true;
 
+    /* The strict run also repeats whatever ClickHouse cannot distribute. */
+    if (spans_shards(q->m->clickhouse) && (a->retry.strict || shard_sql_needs_gathering(sql))) {
+        shard_sql_gather(&gathered, sql);
+        if (gathered.failed) {
+            manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the query");
+            buf_free(&gathered);
+            return false;
+        }
+        sql = buf_slice(&gathered);
+    }
     q->code = q->clickhouse = 0;
     if (!a->retry.as_written && query_table_has_columns(q->m->clickhouse->query_table) &&
         property_plan_build(&plan, (struct property_source){ask_writer, a}, slice_cstr(q->project),
@@ -200,6 +255,7 @@ static bool run_attempt(struct attempt *a, const char *format)
         admitted = false;
     }
     buf_free(&plan.sql);
+    buf_free(&gathered);
     unsigned code = is_outage(q->clickhouse) ? 0 : (unsigned)q->clickhouse;
     return admitted && rewrite_for_retry(&a->retry, &q->sql, needs_properties, code,
                                          code != 0 && !q->text.failed ? q->text.ptr : "");

@@ -73,6 +73,7 @@ struct manage {
     struct sink *sink;       /* NULL: nothing is delivered */
     const char *sink_name;   /* of its adapter */
     const struct clickhouse_options *clickhouse; /* NULL when sink is */
+    struct readers *readers;                     /* even while queries do not use them */
     struct pipelines *pipelines;
     struct capture *capture;
     /* How the embedded engine is; NULL: there is none. */

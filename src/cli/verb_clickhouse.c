@@ -20,11 +20,15 @@ static bool print_and_free(struct buf *text)
 
 int verb_clickhouse(int argc, char **argv)
 {
-    const char *cluster = "", *database = EVENTS_DATABASE;
+    const char *cluster = "", *database = EVENTS_DATABASE, *shards_cluster = "";
+    uint64_t shard = 0;
     const struct arg_option options[] = {
         OPTION_TEXT("cluster", &cluster, "NAME", "the cluster, as in system.clusters"),
         OPTION_TEXT("database", &database, "NAME",
                     "the value of clickhouse_database (default " EVENTS_DATABASE ")"),
+        OPTION_U64("shard", &shard, "N", 1, SHARDS_MAX, "which shard these replicas are"),
+        OPTION_TEXT("clickhouse-cluster", &shards_cluster, "NAME",
+                    "with --shard, the value of clickhouse_cluster"),
     };
     const struct arg_verb verb = {
         .name = "clickhouse ddl",
@@ -53,7 +57,12 @@ int verb_clickhouse(int argc, char **argv)
                      cluster[0] == '\0' ? "--cluster is missing" : "--database " DATABASE_RULE);
         return EXIT_USAGE;
     }
-    clickhouse_put_ddl(&ddl, database, cluster);
+    if (shard != 0 ? !shards_name_is_valid(shards_cluster) : shards_cluster[0] != '\0') {
+        output_error(verb.name, "--shard goes with --clickhouse-cluster, which " CLUSTER_RULE);
+        return EXIT_USAGE;
+    }
+    clickhouse_put_ddl(&ddl,
+                       &(struct ddl_options){database, cluster, (unsigned)shard, shards_cluster});
     if (!print_and_free(&ddl)) {
         output_error(verb.name, "out of memory");
         return EXIT_FAILED;

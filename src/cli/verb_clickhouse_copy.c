@@ -8,6 +8,8 @@
 #include "cluster/membership.h"
 #include "config/config.h"
 #include "events/clickhouse/clickhouse_copy.h"
+#include "events/clickhouse/shards.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
 #include "store/paused.h"
@@ -146,8 +148,9 @@ static int conclude(const struct copy_command *c, const struct paused *before)
 
 static int copy(struct copy_command *c, const struct config *config)
 {
-    char socket[4200];
-    const struct copy_options options = {
+    static struct shards shards;
+    char socket[4200], count[16];
+    struct copy_options options = {
         .source = {.url = "http://engine", .unix_socket = socket, .user = "", .embedded = true},
         .destination = {.data = config->data,
                         .url = config->clickhouse_url,
@@ -169,6 +172,8 @@ static int copy(struct copy_command *c, const struct config *config)
     }
     (void)snprintf(socket, sizeof socket, "%s/engine/engine.sock", config->data);
     os_create_files_as_owner_of(config->data);
+    shards_init(&shards, &options.destination, config->shard_urls, config->shard_count,
+                config->clickhouse_cluster);
     if (!wait_for_engine(c, &options.source, &code)) {
         return code;
     }
@@ -182,7 +187,12 @@ static int copy(struct copy_command *c, const struct config *config)
     if (c->final && !stop_deliveries(c, &paused, &code)) {
         return code;
     }
-    if (clickhouse_copy(&options, &e) != 0) {
+    /* The server will send the events that are still queued to the same homes. */
+    (void)snprintf(count, sizeof count, "%u\n", config->shard_count);
+    int r = config->shard_count > 1
+                ? os_replace_in(config->data, COPIED_FILE, slice_cstr(count), &e)
+                : os_remove_in(config->data, COPIED_FILE, &e);
+    if (r != 0 || clickhouse_copy(&options, &e) != 0) {
         output_error(VERB, "%s. Run this again to resume the copy", e.text);
         return EXIT_FAILED;
     }
@@ -198,7 +208,9 @@ int verb_clickhouse_copy(int argc, char **argv)
     const struct arg_option options[] = {
         CLIENT_OPTION_DATA(c.server),
         OPTION_TEXT("clickhouse-url", &flags[CONFIG_CLICKHOUSE_URL], "URL",
-                    "the destination's HTTP endpoint (required)"),
+                    "the destination's HTTP endpoint (this or --clickhouse-shards)"),
+        SETTING_OPTION(flags, CONFIG_CLICKHOUSE_SHARDS, "URLS"),
+        SETTING_OPTION(flags, CONFIG_CLICKHOUSE_CLUSTER, "NAME"),
         SETTING_OPTION(flags, CONFIG_CLICKHOUSE_USER, "NAME"),
         SETTING_OPTION(flags, CONFIG_CLICKHOUSE_PASSWORD_FILE, "FILE"),
         SETTING_OPTION(flags, CONFIG_CLICKHOUSE_DATABASE, "NAME"),

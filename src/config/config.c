@@ -121,15 +121,10 @@ static int check_clickhouse_names(const struct config *c, struct err *e)
     return 0;
 }
 
-/* The URL holds no secret (it is shown in logs and errors), and a password needs its user. */
+/* A password needs its user. */
 static int check_clickhouse(struct config *c, struct err *e)
 {
     const char *url = c->clickhouse_url;
-    const char *origin = origin_names[c->origin[CONFIG_CLICKHOUSE_URL]];
-    if (url[0] != '\0' && strncmp(url, "http://", 7) != 0 && strncmp(url, "https://", 8) != 0) {
-        return err_set(e, ERR_USAGE, "clickhouse_url (from %s) must begin with http:// or https://",
-                       origin);
-    }
     if (check_cold(c, e) != 0 || check_clickhouse_names(c, e) != 0) {
         return e->code;
     }
@@ -137,13 +132,6 @@ static int check_clickhouse(struct config *c, struct err *e)
         strcmp(c->query_table, "off") != 0) {
         return err_set(e, ERR_USAGE, "query_table (from %s) must be on, off or auto",
                        origin_names[c->origin[CONFIG_QUERY_TABLE_MODE]]);
-    }
-    if (strpbrk(url, "@?# \t") != NULL) {
-        return err_set(
-            e, ERR_USAGE,
-            "clickhouse_url (from %s) must be http://HOST:PORT, without a user, a secret "
-            "or a query",
-            origin);
     }
     if (url[0] == '\0' &&
         (c->clickhouse_user[0] != '\0' || c->clickhouse_password_file[0] != '\0')) {
@@ -215,6 +203,9 @@ static int check_together(struct config *c, struct err *e)
                        origin_names[c->origin[CONFIG_REPLAY_DEFAULT_LIMIT]],
                        (unsigned long long)c->replay_max_limit,
                        origin_names[c->origin[CONFIG_REPLAY_MAX_LIMIT]]);
+    }
+    if (config_list_shards(c, origin_names, e) != 0) {
+        return e->code;
     }
     if (c->engine && c->clickhouse_url[0] == '\0' &&
         strlen(c->data) + strlen(ENGINE_SOCKET_IN_DATA) > SOCKET_PATH_MAX) {
@@ -324,6 +315,7 @@ size_t config_problems(const struct config *c, const struct problem_kind *out[CO
 
 void config_free(struct config *c)
 {
+    free(c->shard_text);
 #define FREE_TEXT(field) free(c->field);
 #define FREE_BYTES(field)
 #define FREE_UINT(field)

@@ -19,6 +19,7 @@
 #include "base/slice.h"
 #include "config/config_keys.h"
 #include "events/engine/budget.h"
+#include "store/shard_layout.h"
 
 enum config_key {
 #define X(sym, field, type, def, min, max, flag, env, help) CONFIG_##sym,
@@ -46,7 +47,11 @@ struct config {
     struct buf clickhouse_password; /* content of clickhouse_password_file */
     struct buf store_password;      /* content of store_password_file */
     struct budget engine_budget;    /* zero without the embedded engine */
-    char file[256]; /* --config FILE, cut to fit, for messages; "" when there is none */
+    /* From clickhouse_shards, or else clickhouse_url. That setting then holds the first one. */
+    const char *shard_urls[SHARDS_MAX];
+    unsigned shard_count;
+    char *shard_text; /* which they point into */
+    char file[256];   /* --config FILE, cut to fit, for messages; "" when there is none */
 };
 
 /* What a row of the table says, for documentation tests and help. */

@@ -13,4 +13,7 @@ void config_put_value(const struct config *c, enum config_key k, struct buf *out
 /* Reads the file at path and sets every key in it. Errors are complete texts. */
 int config_read_file(struct config *c, const char *path, struct err *e) MUST_CHECK;
 
+/* Validates the URLs of ClickHouse, and fills c->shard_urls. `origins` names each config_origin. */
+int config_list_shards(struct config *c, const char *const *origins, struct err *e) MUST_CHECK;
+
 #endif

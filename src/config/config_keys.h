@@ -103,6 +103,10 @@
       "capture-batch-events-max", "TALLYMAN_CAPTURE_BATCH_EVENTS_MAX", "maximum events per batch") \
     X(CLICKHOUSE_URL, clickhouse_url, TEXT, "", 0, 1000, "clickhouse-url",                         \
       "TALLYMAN_CLICKHOUSE_URL", "ClickHouse to deliver to; empty: the embedded engine")           \
+    X(CLICKHOUSE_SHARDS, clickhouse_shards, TEXT, "", 0, 8000, "clickhouse-shards",                \
+      "TALLYMAN_CLICKHOUSE_SHARDS", "in place of clickhouse_url: shards' URLs, with commas")       \
+    X(CLICKHOUSE_CLUSTER, clickhouse_cluster, TEXT, "", 0, 100, "clickhouse-cluster",              \
+      "TALLYMAN_CLICKHOUSE_CLUSTER", "name of those shards in ClickHouse's remote_servers")        \
     X(CLICKHOUSE_USER, clickhouse_user, TEXT, "", 0, 200, "clickhouse-user",                       \
       "TALLYMAN_CLICKHOUSE_USER", "user name for clickhouse_url")                                  \
     X(CLICKHOUSE_PASSWORD_FILE, clickhouse_password_file, TEXT, "", 0, 4000,                       \

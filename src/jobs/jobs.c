@@ -14,6 +14,7 @@
 #include "events/mutations/mutation_sender.h"
 #include "events/persons/person_sender.h"
 #include "events/query_table/query_table.h"
+#include "events/shards/shard_job.h"
 #include "pipeline/watch.h"
 
 #define SECOND      UINT64_C(1000)
@@ -24,7 +25,7 @@
 #define SENDER  (JOB_SENDS | JOB_ON_DEMAND | JOB_CONNECTED)
 #define AWAITED (JOB_AWAITED | JOB_ON_DEMAND)
 
-enum condition { ALWAYS, CLICKHOUSE, EMBEDDED, READERS, RECEIPTS_MAX, RESTORED };
+enum condition { ALWAYS, CLICKHOUSE, EMBEDDED, SHARDS, READERS, RECEIPTS_MAX, RESTORED };
 
 /* Puts their problems into the log even if nobody reads the status or the metrics. */
 static int check_databases(struct job *job, struct err *e)
@@ -43,6 +44,8 @@ static const struct job_kind {
     unsigned flags;
 } kinds[JOB_COUNT] = {
     // clang-format off
+    [JOB_SHARDS] =
+        {"shards", shard_job_step, SHARDS, USE_WRITE, 10 * SECOND, AWAITED | JOB_URGENT},
     [JOB_QUERY_TABLE] =
         {"query-table", query_table_step, CLICKHOUSE, USE_DELETE, 5 * SECOND,
          AWAITED | JOB_CONNECTED},
@@ -164,6 +167,7 @@ int jobs_start(const struct job_env *env, struct err *e)
     const bool holds[] = {[ALWAYS] = true,
                           [CLICKHOUSE] = target != NULL,
                           [EMBEDDED] = target != NULL && target->embedded,
+                          [SHARDS] = spans_shards(target),
                           [READERS] = env->readers != NULL,
                           [RECEIPTS_MAX] = target != NULL && env->receipts_max > 0,
                           [RESTORED] = env->restored};
@@ -184,7 +188,7 @@ void jobs_stop(void)
         job_register((enum job_id)id, NULL, NULL, 0);
         worker_stop(runner->worker);
         script_end(&runner->script);
-        buf_free(&runner->deleter.condition);
+        deleter_free(&runner->deleter);
         buf_free(&runner->job.kept);
         free(runner->job.state);
         *runner = (struct runner){0};

@@ -149,7 +149,7 @@ static int delete_rows(struct task *t, const struct buf *condition, struct err *
     bool polling = deleter_is_running(t->job->deleter, condition);
 
     if (external && d->abandons_events) {
-        t->job->deleter->table = polling ? NULL : t->job->deleter->table;
+        deleter_abandon(t->job->deleter, condition);
         return 0;
     }
     if (external && !d->reviewed && !polling && check_rows_are_ours(t, e) != 0) {

@@ -17,7 +17,7 @@
 #include <stdint.h>
 
 #define SANDBOX_RULES_MAX 40u
-#define SANDBOX_PORTS_MAX 8u
+#define SANDBOX_PORTS_MAX 40u
 #define SANDBOX_PATH_MAX  1024
 
 enum sandbox_right {

@@ -262,6 +262,7 @@ int serve_start_delivery(struct serve *sv, struct err *e)
     int r = delivery_start(&sv->delivery, sv->config, spawner_of(sv), sv->store, sv->server, e);
     sv->manage.sink = sv->delivery.sink;
     sv->manage.clickhouse = r == 0 && sv->delivery.sink != NULL ? &sv->delivery.target : NULL;
+    sv->manage.readers = &sv->delivery.readers;
     sv->manage.query.engine_socket = sv->delivery.embedded ? sv->delivery.socket : NULL;
     sv->manage.query.running_max = sv->config->engine_budget.queries;
     sv->manage.query.project_running_max = sv->config->engine_budget.project_queries;

@@ -222,13 +222,40 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
         .shares_disk = d->embedded,
         .starting = d->started,
     };
+    shards_init(&d->shards, &d->target, c->shard_urls, c->shard_count, c->clickhouse_cluster);
     int r = query_table_open(&d->target, c->query_table, store, e);
     if (r == 0 && d->embedded) {
         guard_attach(&d->target);
     }
-    r = r != 0 ? r : clickhouse_new(&d->target, &d->clickhouse, e);
-    if (r == 0) {
-        r = sink_start(&so, &clickhouse_adapter, d->clickhouse, store, server, &d->sink, e);
+    for (unsigned i = shard_count(&d->target); r == 0 && i-- > 0;) {
+        const struct clickhouse_options *shard = shard_at(&d->target, i);
+        struct sink *next = d->sink;
+
+        so.shard = shard->shard;
+        r = clickhouse_new(shard, &d->clickhouse[i], e);
+        if (r == 0) {
+            r = sink_start(&so, &clickhouse_adapter, d->clickhouse[i], store, server, &d->sink, e);
+        }
+        if (r == 0) {
+            sink_link(d->sink, next);
+        }
+    }
+    return r;
+}
+
+int delivery_check_shards(const struct config *c, struct sqlite3 *db, struct err *e)
+{
+    int r = shard_layout_check(db, c->shard_urls, c->shard_count, e);
+    const char *database = c->clickhouse_database;
+
+    /* One server has no layout, but its URL is known. */
+    for (unsigned i = 1; r == 0 && i < c->shard_count; i++) {
+        if (clickhouse_was_elsewhere(c->data, c->shard_urls[0], database) &&
+            !clickhouse_was_elsewhere(c->data, c->shard_urls[i], database)) {
+            r = err_set(e, ERR_USAGE,
+                        "%.100s has the earlier events, so it must be first in clickhouse_shards",
+                        c->shard_urls[i]);
+        }
     }
     return r;
 }
@@ -248,6 +275,7 @@ int delivery_start(struct delivery *d, const struct config *c, struct spawner *s
                    struct store *store, struct http_server *server, struct err *e)
 {
     int r = prepare(d, c, e);
+    r = r != 0 ? r : delivery_check_shards(c, store_db(store), e);
     if (r != 0) {
         return r;
     }
@@ -414,9 +442,9 @@ void delivery_stop(struct delivery *d)
         sink_stop(d->sink);
         d->sink = NULL;
     }
-    if (d->clickhouse != NULL) {
-        clickhouse_free(d->clickhouse);
-        d->clickhouse = NULL;
+    for (size_t i = 0; i < SHARDS_MAX; i++) {
+        clickhouse_free(d->clickhouse[i]);
+        d->clickhouse[i] = NULL;
     }
     query_table_free(d->target.query_table);
     if (d->started) {

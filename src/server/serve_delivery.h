@@ -33,15 +33,18 @@ struct delivery {
     char budget_args[3][24];
     char *argv[DELIVERY_ARGS_MAX];
     struct clickhouse_options target;
-    struct readers readers; /* queries may use it after delivery_stop */
-    bool has_readers;       /* clickhouse_readers is not off */
-    struct clickhouse *clickhouse;
+    struct shards shards;
+    struct readers readers;                    /* queries may use it after delivery_stop */
+    bool has_readers;                          /* clickhouse_readers is not off */
+    struct clickhouse *clickhouse[SHARDS_MAX]; /* of the sinks */
     struct sink *sink; /* NULL: nothing is delivered (engine off and no clickhouse_url) */
 };
 
 /* Names the engine, with each place where its library may be, to the spawner. ERR_IO,
  * ERR_NO_MEMORY. */
 int delivery_add_commands(const struct config *c, struct spawner *s, struct err *e) MUST_CHECK;
+/* ERR_USAGE if the settings remove or reorder shards. */
+int delivery_check_shards(const struct config *c, struct sqlite3 *db, struct err *e) MUST_CHECK;
 /* Starts what the settings ask for. c and spawner (may be NULL) are borrowed for the life of d.
  * ERR_NO_MEMORY, ERR_IO (a thread, the reader of the store). */
 int delivery_start(struct delivery *d, const struct config *c, struct spawner *spawner,

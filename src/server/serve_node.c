@@ -24,13 +24,15 @@ static int check_settings(const void *config, struct sqlite3 *db, struct err *e)
 {
     const struct config *c = config;
 
-    if (clickhouse_was_elsewhere(c->data, c->clickhouse_url, c->clickhouse_database)) {
+    if (c->shard_count <= 1 &&
+        clickhouse_was_elsewhere(c->data, c->clickhouse_url, c->clickhouse_database)) {
         problem_raise(&other_destination, "",
                       "the file " IDENTITY_FILE " names the active node's URL and database");
     } else {
         problem_clear(&other_destination, NULL);
     }
-    return pipeline_key_check(c->pipeline_key_file, db, e);
+    int r = delivery_check_shards(c, db, e);
+    return r != 0 ? r : pipeline_key_check(c->pipeline_key_file, db, e);
 }
 
 int serve_node_open(struct serve *sv, struct err *e)

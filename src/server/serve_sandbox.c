@@ -65,8 +65,10 @@ static void fill(struct sandbox *s, const struct config *c, char parent[PATH_BYT
     if (c->clickhouse_listen[0] != '\0') {
         s->bind[s->binds++] = port_behind(c->clickhouse_listen);
     }
-    if (c->clickhouse_url[0] != '\0') {
-        s->connect[s->connects++] = net_url_port(c->clickhouse_url);
+    for (unsigned i = 0; i < c->shard_count; i++) {
+        s->connect[s->connects++] = net_url_port(c->shard_urls[i]);
+    }
+    if (c->shard_count != 0) {
         s->connect[s->connects++] = PORT_DNS; /* long answers of a resolver come by TCP */
     }
     if (c->oauth_issuer[0] != '\0') {

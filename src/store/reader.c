@@ -9,6 +9,7 @@
 
 #include "base/ensure.h"
 #include "store/queue/queue.h"
+#include "store/shard_layout.h"
 
 #define CACHE_KIB 8192
 
@@ -33,6 +34,9 @@ int store_reader_open(const char *data, struct store_reader **out, struct err *e
     }
     snprintf(path, size, "%s/%s", data, STORE_FILE);
     code = db_open(path, SQLITE_OPEN_READONLY, CACHE_KIB, &r->db, e);
+    if (code == 0 && shard_layout_add_function(r->db) != SQLITE_OK) {
+        code = err_set(e, ERR_NO_MEMORY, "open a reader: out of memory");
+    }
     for (int i = 0; code == 0 && i < READ_COUNT; i++) {
         code = db_prepare(r->db, statement_text[i], &r->st[i], e);
     }

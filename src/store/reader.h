@@ -10,7 +10,8 @@
     X(PROJECT_NAME, "SELECT name FROM projects WHERE id = ?1")                               \
     X(ROWS, "SELECT e.id, e.project, " EVENT_ROW_COLUMNS                                     \
             " FROM delivery_ready r CROSS JOIN events e ON e.id = r.id"                      \
-            " WHERE r.project = ?1 AND r.id > ?2 AND r.id <= ?3 ORDER BY r.id LIMIT ?4")     \
+            " WHERE r.project = ?1 AND r.id > ?2 AND r.id <= ?3 AND (NOT ?5 OR"              \
+            " event_is_at(?6, e.id, e.distinct_id, e.received_ms)) ORDER BY r.id LIMIT ?4")  \
     X(CURSOR, "SELECT project, after_id FROM delivery_cursor WHERE one = 1")                 \
     X(COUNTERS, "SELECT pending_events, pending_bytes, quarantined, rejected, rejected_kept" \
                 " FROM project_counters WHERE project = ?1")                                 \

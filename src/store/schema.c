@@ -25,6 +25,7 @@
 #include "store/schema_exports.h"
 #include "store/schema_persons.h"
 #include "store/schema_pipelines.h"
+#include "store/shard_layout.h"
 
 /* STRICT: a column holds what its type says, whoever writes. */
 static const char version_1[] =
@@ -138,7 +139,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   SCHEMA_SAVED_QUERIES,
                                                   SCHEMA_USER_ERASURES,
                                                   SCHEMA_SUPPRESSIONS,
-                                                  SCHEMA_EXCLUSIONS};
+                                                  SCHEMA_EXCLUSIONS,
+                                                  SCHEMA_SHARDS};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

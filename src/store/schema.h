@@ -21,6 +21,7 @@
  *   person_refusals        person_refusals.h
  *   person_origins         person_origins.h
  *   person_id_index        person_index.h
+ *   shards                 shard_layout.h
  *   project_deletions      project_deletion.h
  *   receipts_pruned,
  *   receipt_filter         receipts_prune.h, pruned_filter.h
@@ -37,7 +38,7 @@
 
 #include "store/store.h"
 
-#define SCHEMA_VERSION        23
+#define SCHEMA_VERSION        24
 #define SCHEMA_EVENT_ROWS     12         /* the version that added checksums and compression */
 #define SCHEMA_APPLICATION_ID 0x544c4c59 /* "TLLY" */
 

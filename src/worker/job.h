@@ -2,8 +2,8 @@
  * the table in jobs/jobs.c, which runs it.
  *
  * A step does a bounded piece of work that is safe to repeat. It reaches ClickHouse only through
- * job->clickhouse and keeps its progress in job->state, so one step can serve several jobs, each
- * with a ClickHouse of its own. */
+ * job->clickhouse, which it moves from shard to shard where it must, and keeps its progress in
+ * job->state. */
 #ifndef WORKER_JOB_H
 #define WORKER_JOB_H
 
@@ -11,6 +11,7 @@
 
 /* Jobs start in this order, and stop in the opposite one. */
 enum job_id {
+    JOB_SHARDS,
     JOB_QUERY_TABLE,
     JOB_GUARD,
     JOB_MUTATIONS,

@@ -66,6 +66,7 @@ static int wake_sink(struct call *call, struct err *e)
 {
     (void)e;
     if (call->m->sink != NULL) {
+        sink_retry_now(call->m->sink);
         sink_wake(call->m->sink);
     }
     return 0;

@@ -23,6 +23,11 @@
 #define CONFIRM_MS           30000
 #define CONFIRM_PAUSE_MAX_NS (1800 * NS_PER_S)
 
+static struct deleter_shard *shard_of(const struct job *job)
+{
+    return &job->deleter->shard[shard_index(job->clickhouse->target)];
+}
+
 /* An insert can still be running after a timeout or a crash on our side. The embedded engine has
  * no system.processes, and ends together with the server. */
 static int await_inserts(struct job *job, const struct deletion *deletion, struct err *e)
@@ -83,22 +88,48 @@ static int send_delete(struct script *s, const char *table, const struct buf *co
 
 static int poll_later(struct job *job)
 {
-    uint64_t waited_ms = (os_clock_mono_ns() - job->deleter->sent_ns) / NS_PER_MS;
+    uint64_t waited_ms = (os_clock_mono_ns() - shard_of(job)->sent_ns) / NS_PER_MS;
 
     return job_waits(job, MIN(POLL_MS_MIN + waited_ms / 4, POLL_MS_MAX),
                      "ClickHouse is deleting rows");
 }
 
-bool deleter_is_running(const struct deleter *d, const struct buf *condition)
+static bool is_running(const struct deleter_shard *d, const struct buf *condition)
 {
     return d->table != NULL && slice_starts(buf_slice(&d->condition), buf_slice(condition));
+}
+
+bool deleter_is_running(const struct deleter *d, const struct buf *condition)
+{
+    bool running = false;
+
+    for (size_t i = 0; i < SHARDS_MAX; i++) {
+        running = running || is_running(&d->shard[i], condition);
+    }
+    return running;
+}
+
+void deleter_abandon(struct deleter *d, const struct buf *condition)
+{
+    for (size_t i = 0; i < SHARDS_MAX; i++) {
+        if (is_running(&d->shard[i], condition)) {
+            d->shard[i].table = NULL;
+        }
+    }
+}
+
+void deleter_free(struct deleter *d)
+{
+    for (size_t i = 0; i < SHARDS_MAX; i++) {
+        buf_free(&d->shard[i].condition);
+    }
 }
 
 /* Returns 0 once no statement is in progress. A stalled one may have been killed, or have missed a
  * late row, so it is repeated at doubling intervals. Another deletion's may be obsolete by then. */
 static int await_statement(struct job *job, const struct deletion *deletion, struct err *e)
 {
-    struct deleter *d = job->deleter;
+    struct deleter_shard *d = shard_of(job);
     int64_t rows = d->table != NULL ? count(job->clickhouse, d->table, &d->condition, e) : 0;
     uint64_t now_ns = os_clock_mono_ns();
 
@@ -111,7 +142,7 @@ static int await_statement(struct job *job, const struct deletion *deletion, str
         d->patience_ns = STALL_NS;
     }
     bool stalled = now_ns - d->progress_ns >= STALL_NS;
-    if (rows == 0 || (stalled && !deleter_is_running(d, deletion->condition))) {
+    if (rows == 0 || (stalled && !is_running(d, deletion->condition))) {
         d->table = NULL;
         return 0;
     }
@@ -140,7 +171,7 @@ static int put_condition(const struct deletion *deletion, const char *table, str
 static int start_statement(struct job *job, const char *table, struct buf *condition, int64_t rows,
                            struct err *e)
 {
-    struct deleter *d = job->deleter;
+    struct deleter_shard *d = shard_of(job);
 
     ensure(d->table == NULL);
     d->unconfirmed = true;
@@ -164,7 +195,7 @@ static int delete_sessions(struct job *job, const struct buf *condition, struct 
 {
     struct script *s = job->clickhouse;
 
-    job->deleter->unconfirmed = true;
+    shard_of(job)->unconfirmed = true;
     if (s->target->embedded) {
         disk_reserve_release();
     }
@@ -201,7 +232,7 @@ static int delete_from(struct job *job, const struct deletion *deletion, const c
  * limits, so the pause between attempts doubles. */
 static int confirm_on_replicas(struct job *job, const struct deletion *deletion, struct err *e)
 {
-    struct deleter *d = job->deleter;
+    struct deleter_shard *d = shard_of(job);
     struct script *s = job->clickhouse;
 
     if (os_clock_mono_ns() >= d->next_confirmation_ns) {
@@ -233,32 +264,48 @@ static int confirm_on_replicas(struct job *job, const struct deletion *deletion,
                    d->failure);
 }
 
-int deleter_run(struct job *job, const struct deletion *deletion, struct err *e)
+static int delete_on_shard(struct job *job, const struct deletion *deletion, struct err *e)
 {
-    struct deleter *d = job->deleter;
-    struct script *s = job->clickhouse;
-
-    ensure(s->use == USE_DELETE);
-    if (!script_may(s, USE_DELETE)) {
-        return JOB_AGAIN;
-    }
-    if (d->quiet_since_ns == 0) {
-        d->quiet_since_ns = os_clock_mono_ns();
-    }
     int r = await_inserts(job, deletion, e);
-    if (r == 0 && deleter_is_running(d, deletion->condition)) {
+
+    if (r == 0 && is_running(shard_of(job), deletion->condition)) {
         r = await_statement(job, deletion, e);
     }
     for (const char *const *table = deletion->tables; r == 0 && *table != NULL; table++) {
         r = delete_from(job, deletion, *table, e);
     }
-    if (r == 0 && s->replicated && (d->unconfirmed || !deletion->recurring)) {
-        r = confirm_on_replicas(job, deletion, e);
+    shard_of(job)->replicated = job->clickhouse->replicated;
+    return r;
+}
+
+int deleter_run(struct job *job, const struct deletion *deletion, struct err *e)
+{
+    struct script *s = job->clickhouse;
+    int r = 0;
+
+    ensure(s->use == USE_DELETE);
+    if (!script_may(s, USE_DELETE)) {
+        return JOB_AGAIN;
+    }
+    if (job->deleter->quiet_since_ns == 0) {
+        job->deleter->quiet_since_ns = os_clock_mono_ns();
+    }
+    FOR_EACH_SHARD (s, r >= 0) {
+        int left = delete_on_shard(job, deletion, e);
+
+        r = left != 0 ? left : r;
+    }
+    FOR_EACH_SHARD (s, r == 0) {
+        struct deleter_shard *d = shard_of(job);
+
+        if (d->replicated && (d->unconfirmed || !deletion->recurring)) {
+            r = confirm_on_replicas(job, deletion, e);
+        }
+        d->unconfirmed = d->unconfirmed && r != 0;
     }
     if (r == 0) {
-        ensure(!deleter_is_running(d, deletion->condition));
-        d->unconfirmed = false;
-        d->quiet_since_ns = 0;
+        ensure(!deleter_is_running(job->deleter, deletion->condition));
+        job->deleter->quiet_since_ns = 0;
     }
     return r;
 }

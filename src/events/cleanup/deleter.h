@@ -16,25 +16,31 @@ struct deletion {
     bool needs_processes; /* fail, instead of going on, if running inserts cannot be listed */
 };
 
-/* A job's deletions share this, and send one statement at a time. Zeros are always correct. Times
- * are monotonic. */
+/* A job's deletions share this, and send one statement at a time to each shard. Zeros are always
+ * correct. Times are monotonic. */
 struct deleter {
     /* No later insert holds rows to delete. Zero it when a deletion's senders have finished. */
     uint64_t quiet_since_ns;
-    /* The statement in progress, unless table is NULL. */
-    const char *table;
-    struct buf condition;
-    int64_t rows;
-    uint64_t sent_ns, progress_ns, patience_ns;
-    /* Whether replicas have yet to confirm a statement; since when they fail to, and why. */
-    bool unconfirmed;
-    uint64_t failing_since_ns, next_confirmation_ns;
-    char failure[100];
+    struct deleter_shard {
+        /* The statement in progress, unless table is NULL. */
+        const char *table;
+        struct buf condition;
+        int64_t rows;
+        uint64_t sent_ns, progress_ns, patience_ns;
+        /* Whether there are replicas that have yet to confirm; since when they fail to, and why. */
+        bool replicated, unconfirmed;
+        uint64_t failing_since_ns, next_confirmation_ns;
+        char failure[100];
+    } shard[SHARDS_MAX];
 };
 
-/* Returns 0 once no replica has such a row, JOB_AGAIN, or an error, which includes a stall. */
+/* Returns 0 once no replica of any shard has such a row, JOB_AGAIN, or an error, which includes a
+ * stall. `narrow` finds job->clickhouse on the shard in question. */
 int deleter_run(struct job *job, const struct deletion *deletion, struct err *e) MUST_CHECK;
-/* Whether the statement in progress belongs to the deletion with this condition. */
+/* Whether a statement in progress belongs to the deletion with this condition. */
 bool deleter_is_running(const struct deleter *d, const struct buf *condition);
+/* Stops waiting for those statements. */
+void deleter_abandon(struct deleter *d, const struct buf *condition);
+void deleter_free(struct deleter *d);
 
 #endif

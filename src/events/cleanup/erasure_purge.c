@@ -69,7 +69,7 @@ static int merge(struct script *s, const char *table, struct err *e)
     script_run(s,
                "OPTIMIZE TABLE " EVENTS_DATABASE ".%s FINAL"
                " SETTINGS optimize_throw_if_noop = 1, optimize_skip_merged_partitions = 0%s",
-               table, s->replicated ? ", alter_sync = 2" : "");
+               table, s->replicated || s->target->shard != 0 ? ", alter_sync = 2" : "");
     s->timeout_ms = 0;
     (void)script_allow(s, CODE_UNKNOWN_TABLE);
     return script_error(s, "cannot merge the person tables: ", e);
@@ -92,8 +92,11 @@ int erasure_purge_rows(struct job *job, struct erasure_purge *p, const struct us
     condition.len = project_only;
     r = r != 0 ? r : session_table_repair(job, &condition, false, e);
     buf_free(&condition);
-    r = r != 0 ? r : merge(job->clickhouse, PERSONS_TABLE, e);
-    return r != 0 ? r : merge(job->clickhouse, PERSON_IDS_TABLE, e);
+    FOR_EACH_SHARD (job->clickhouse, r == 0) {
+        r = merge(job->clickhouse, PERSONS_TABLE, e);
+        r = r != 0 ? r : merge(job->clickhouse, PERSON_IDS_TABLE, e);
+    }
+    return r;
 }
 
 /* ---- abandoned copies ---- */
@@ -186,9 +189,11 @@ static bool any_part_remains(const char *data, const struct buf *replaced)
 
 static int await_external(struct script *s, struct erasure_purge *p, struct err *e)
 {
-    if (!p->listed) {
+    int64_t *replaced_s = &p->replaced_s[shard_index(s->target)];
+
+    if (*replaced_s == 0) {
         p->listed = script_run(s, "SELECT toString(toUnixTimestamp(now())) AS value");
-        p->replaced_s = (int64_t)script_number(s);
+        *replaced_s = (int64_t)script_number(s);
     }
     buf_put_cstr(&s->sql, "SELECT count() AS n FROM system.parts WHERE NOT active AND database = ");
     statement_put_string(
@@ -197,7 +202,7 @@ static int await_external(struct script *s, struct erasure_purge *p, struct err 
                " AND table IN ('" EVENTS_TABLE "', '" QUERY_TABLE "', '" PERSONS_TABLE
                "', '" PERSON_IDS_TABLE "', '" SESSIONS_TABLE
                "') AND toUnixTimestamp(remove_time) <= %lld",
-               (long long)p->replaced_s);
+               (long long)*replaced_s);
     (void)script_send(s);
     return script_column(s, "n") != 0 ? JOB_AGAIN : script_error(s, "system.parts: ", e);
 }
@@ -211,7 +216,14 @@ int erasure_purge_parts(struct job *job, struct erasure_purge *p, struct err *e)
         }
     }
     if (!job->clickhouse->target->embedded) {
-        return await_external(job->clickhouse, p, e);
+        int r = 0;
+
+        FOR_EACH_SHARD (job->clickhouse, r >= 0) {
+            int left = await_external(job->clickhouse, p, e);
+
+            r = left != 0 ? left : r;
+        }
+        return r;
     }
     if (!p->listed && list_replaced(job->env->data, &job->kept, e) != 0) {
         return e->code;

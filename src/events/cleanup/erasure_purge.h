@@ -4,13 +4,14 @@
 #define CLEANUP_ERASURE_PURGE_H
 
 #include "store/queue/user_erasure.h"
+#include "store/shard_layout.h"
 #include "worker/job.h"
 
 /* Kept between calls, for one erasure. Starting again from zeros is always correct. */
 struct erasure_purge {
     int64_t began_ms;
-    bool listed;        /* job->kept holds the replaced parts of the embedded engine */
-    int64_t replaced_s; /* an external server's time, when all had been replaced */
+    bool listed;                    /* job->kept holds the replaced parts of the embedded engine */
+    int64_t replaced_s[SHARDS_MAX]; /* each external server's time, when all had been replaced */
 };
 
 /* Removes the rows of all the project's deleted events, and all outdated rows of persons. */

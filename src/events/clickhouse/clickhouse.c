@@ -48,7 +48,7 @@
 void clickhouse_put_query(const struct clickhouse *c, struct buf *out, struct slice sql)
 {
     struct buf renamed = {0};
-    database_rename(&renamed, sql, c->database);
+    database_rename(&renamed, sql, c->database, c->local_views);
     net_put_query(out, "query", buf_slice(&renamed));
     out->failed = out->failed || renamed.failed;
     buf_free(&renamed);
@@ -76,6 +76,8 @@ int clickhouse_new(const struct clickhouse_options *options, struct clickhouse *
     c->url = options->url;
     c->data = options->data;
     c->database = options->database != NULL ? options->database : EVENTS_DATABASE;
+    c->shard = options->shard;
+    c->local_views = options->shard != 0;
     c->embedded = options->embedded;
     c->query_table = options->query_table;
     c->insert_events = options->insert_events;
@@ -236,6 +238,7 @@ static void prepare(void *ctx, const atomic_bool *cancel, struct sink_result *re
     } else {
         clickhouse_check_table(c, cancel, result);
     }
+    clickhouse_name_shard(c->shard, result);
 }
 
 static void send_rows(void *ctx, struct slice body, size_t count, const atomic_bool *cancel,
@@ -247,6 +250,7 @@ static void send_rows(void *ctx, struct slice body, size_t count, const atomic_b
     const struct events_insert insert = {
         .query = c->insert.ptr, .rows = body, .count = count, .cancel = cancel};
     clickhouse_insert_events(c, &insert, result);
+    clickhouse_name_shard(c->shard, result);
 }
 
 const struct sink_adapter clickhouse_adapter = {

@@ -19,6 +19,7 @@ typedef void events_insert_fn(struct clickhouse *c, const struct events_insert *
                               struct sink_result *result);
 
 struct query_table;
+struct shards;
 /* Hears of each external table that passes its check, as a JSON object. Any thread. */
 typedef void table_checked_fn(struct query_table *t, struct slice description);
 
@@ -35,6 +36,8 @@ struct clickhouse_options {
     table_checked_fn *table_checked; /* set with it */
     const atomic_bool *recovering;   /* true while lost events are put back; may be NULL */
     const atomic_bool *starting;     /* true during the engine's first start; may be NULL */
+    struct shards *shards;           /* shards.h; NULL with one server */
+    unsigned shard;                  /* from 1; 0 with one server, and for all shards together */
 };
 
 /* While this holds, a failed statement is retried without being reported. Any thread. */

@@ -35,6 +35,7 @@ struct copy {
 
 struct digest {
     int64_t rows, checksum;
+    int64_t counted; /* the rows, with each tombstone on one shard only */
 };
 
 /* Gives the side c->sql, which is then empty. */
@@ -84,6 +85,19 @@ static void put_range(struct copy *c)
     }
 }
 
+/* The part of the range that concerns the shard at which the destination's script is. */
+static void put_share(struct copy *c, const struct side *side)
+{
+    const struct clickhouse_options *shard = c->destination.script.target;
+
+    put_range(c);
+    if (side == &c->source && shard->shard != 0) {
+        buf_printf(&c->sql,
+                   " AND (is_deleted = 1 OR jumpConsistentHash(" SHARD_ROUTE_SQL ", %u) = %u)",
+                   shard_count(shard), shard_index(shard));
+    }
+}
+
 /* The last range of a month has no upper bound, so the ranges cover every destination row too. */
 static int next_range(struct copy *c, struct err *e)
 {
@@ -120,17 +134,21 @@ static int next_range(struct copy *c, struct err *e)
 /* Hashing RowBinary covers NULLs and does not depend on LowCardinality or codecs. */
 static int read_digest(struct copy *c, struct side *side, struct digest *out, struct err *e)
 {
-    buf_printf(&c->sql,
-               "SELECT count() AS rows, 1 + bitShiftRight(sum(hash), 2) AS checksum FROM (SELECT"
-               " argMax(xxHash64(formatRow('RowBinary', %s)), " MERGE_RANK ") AS hash",
-               ALL_COLUMNS);
-    put_range(c);
+    buf_printf(
+        &c->sql,
+        "SELECT count() AS rows, countIf(NOT deleted) AS live,"
+        " 1 + bitShiftRight(sum(hash), 2) AS checksum FROM (SELECT max(is_deleted) AS deleted,"
+        " argMax(xxHash64(formatRow('RowBinary', %s)), " MERGE_RANK ") AS hash",
+        ALL_COLUMNS);
+    put_share(c, side);
     buf_put_cstr(&c->sql, " GROUP BY uuid)" READ_SETTINGS);
     int r = run(c, side, false, &c->output, e);
     if (r != 0) {
         return r;
     }
     out->rows = statement_number(buf_slice(&c->output), "rows");
+    out->counted = statement_number(buf_slice(&c->output),
+                                    c->destination.script.target->shard <= 1 ? "rows" : "live");
     out->checksum = statement_number(buf_slice(&c->output), "checksum");
     return out->checksum != 0 ? 0 : unexpected_result(side, e);
 }
@@ -140,20 +158,20 @@ static bool same(const struct digest *a, const struct digest *b)
     return a->rows == b->rows && a->checksum == b->checksum;
 }
 
-static int send_range(struct copy *c, int64_t rows, struct err *e)
+static int send_range(struct copy *c, const struct digest *source, struct err *e)
 {
     buf_printf(&c->sql, "SELECT %s", ALL_COLUMNS);
-    put_range(c);
+    put_share(c, &c->source);
     buf_put_cstr(&c->sql, " ORDER BY uuid, " MERGE_RANK " DESC LIMIT 1 BY uuid" READ_SETTINGS
                           " FORMAT RowBinary");
     int r = run(c, &c->source, true, &c->output, e);
     if (r != 0 || c->output.len == 0) {
         return r;
     }
-    c->month.sent_rows += rows;
+    c->month.sent_rows += source->counted;
     buf_printf(&c->sql, "INSERT INTO " TABLE_NAME " (%s) FORMAT RowBinary", ALL_COLUMNS);
     bool done = script_insert(prepare(c, &c->destination, false), buf_slice(&c->output),
-                              (size_t)rows, true);
+                              (size_t)source->rows, true);
     return done ? 0 : failure(&c->destination, e);
 }
 
@@ -164,11 +182,11 @@ static int copy_range(struct copy *c, struct err *e)
 
     r = r != 0 ? r : read_digest(c, &c->destination, &destination, e);
     if (r == 0 && source.rows != 0 && !same(&source, &destination)) {
-        r = send_range(c, source.rows, e);
+        r = send_range(c, &source, e);
         r = r != 0 ? r : read_digest(c, &c->destination, &destination, e);
     }
-    c->month.source_rows += source.rows;
-    c->month.destination_rows += destination.rows;
+    c->month.source_rows += source.counted;
+    c->month.destination_rows += destination.counted;
     c->month.differs |= !same(&source, &destination);
     return r;
 }
@@ -184,7 +202,9 @@ static int copy_month(struct copy *c, const struct side *side, struct slice row,
     c->scan_rows = SCAN_ROWS_MIN;
     do {
         r = next_range(c, e);
-        r = r != 0 ? r : copy_range(c, e);
+        FOR_EACH_SHARD (&c->destination.script, r == 0) {
+            r = copy_range(c, e);
+        }
     } while (r == 0 && c->through[0] != '\0');
     if (r == 0) {
         c->options->report(c->options->ctx, &c->month);
@@ -192,20 +212,27 @@ static int copy_month(struct copy *c, const struct side *side, struct slice row,
     return r;
 }
 
-/* Lists the side's months in *months, and copies those that are not in the list `done`. */
-static int copy_months(struct copy *c, struct side *side, struct slice done, struct buf *months,
-                       struct err *e)
+/* Copies the side's months that are not in the list `done`, and adds them to it. */
+static int copy_months(struct copy *c, struct side *side, struct buf *done, struct err *e)
 {
-    buf_put_cstr(&c->sql, "SELECT toYYYYMM(received_at) AS month, project FROM " TABLE_NAME
-                          " GROUP BY month, project ORDER BY month, project" READ_SETTINGS);
-    int r = run(c, side, false, months, e);
-    struct slice rest = buf_slice(months), row;
+    struct buf months = {0};
+    int r = 0;
 
+    FOR_EACH_SHARD (&side->script, r == 0) {
+        buf_put_cstr(&c->sql, "SELECT toYYYYMM(received_at) AS month, project FROM " TABLE_NAME
+                              " GROUP BY month, project ORDER BY month, project" READ_SETTINGS);
+        r = run(c, side, false, &c->output, e);
+        buf_put_slice(&months, buf_slice(&c->output));
+    }
+    struct slice rest = buf_slice(&months), row;
     while (r == 0 && statement_next_row(&rest, &row)) {
-        if (done.len == 0 || memmem(done.ptr, done.len, row.ptr, row.len) == NULL) {
+        if (done->len == 0 || memmem(done->ptr, done->len, row.ptr, row.len) == NULL) {
+            buf_put_slice(done, row);
             r = copy_month(c, side, row, e);
         }
     }
+    r = r == 0 && months.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the months") : r;
+    buf_free(&months);
     return r;
 }
 
@@ -215,33 +242,34 @@ int clickhouse_copy(const struct copy_options *options, struct err *e)
         .options = options,
         .source = {.name = "the embedded engine", .script.target = &options->source},
         .destination = {.name = "the destination", .script.target = &options->destination}};
-    struct buf source_months = {0}, destination_months = {0};
-    int r = copy_months(&c, &c.source, (struct slice){0}, &source_months, e);
+    struct buf done = {0};
+    int r = copy_months(&c, &c.source, &done, e);
 
-    if (r == 0) {
-        r = copy_months(&c, &c.destination, buf_slice(&source_months), &destination_months, e);
-    }
+    r = r != 0 ? r : copy_months(&c, &c.destination, &done, e);
     script_end(&c.source.script);
     script_end(&c.destination.script);
     buf_free(&c.sql);
     buf_free(&c.output);
-    buf_free(&source_months);
-    buf_free(&destination_months);
+    buf_free(&done);
     return r;
 }
 
 int clickhouse_copy_prepare(const struct clickhouse_options *side, struct sink_result *result,
                             struct err *e)
 {
-    struct clickhouse *connection = NULL;
-    int r = clickhouse_new(side, &connection, e);
+    *result = (struct sink_result){.verdict = SINK_DELIVERED};
+    for (unsigned i = 0; i < shard_count(side) && result->verdict == SINK_DELIVERED; i++) {
+        struct clickhouse *connection = NULL;
+        struct sink_result own = {0};
+        int r = clickhouse_new(shard_at(side, i), &connection, e);
 
-    if (r != 0) {
-        return r;
+        if (r != 0) {
+            return r;
+        }
+        clickhouse_adapter.prepare(connection, NULL, &own);
+        clickhouse_free(connection);
+        *result = own.verdict != SINK_DELIVERED || own.text[0] != '\0' ? own : *result;
     }
-    *result = (struct sink_result){0};
-    clickhouse_adapter.prepare(connection, NULL, result);
-    clickhouse_free(connection);
     return result->verdict == SINK_DELIVERED
                ? 0
                : err_set(e, ERR_ENGINE_UNAVAILABLE, "%s", result->text);

@@ -1,7 +1,10 @@
 /* clickhouse_copy: copies the events table of the embedded engine to an external ClickHouse.
  *
  * It keeps no state. Each range of rows is compared, sent if it differs and compared again, so a
- * run that is repeated after any interruption sends only what is missing. Nothing is deleted. */
+ * run that is repeated after any interruption sends only what is missing. Nothing is deleted.
+ *
+ * Each shard gets the events whose home it is. A tombstone no longer says which that was, so all
+ * shards get those. */
 #ifndef SINK_CLICKHOUSE_COPY_H
 #define SINK_CLICKHOUSE_COPY_H
 
@@ -16,13 +19,13 @@ struct copy_month {
 };
 
 struct copy_options {
-    struct clickhouse_options source, destination;
-    uint64_t batch_bytes; /* a batch holds at least one event */
+    struct clickhouse_options source, destination; /* the latter may stand for shards */
+    uint64_t batch_bytes;                          /* a batch holds at least one event */
     void (*report)(void *ctx, const struct copy_month *month);
     void *ctx;
 };
 
-/* Checks one side and creates its table. After success, result->text is a warning or "". */
+/* Checks one side and creates its tables. After success, result->text is a warning or "". */
 int clickhouse_copy_prepare(const struct clickhouse_options *side, struct sink_result *result,
                             struct err *e) MUST_CHECK;
 /* Reports each month of either side. A difference is not an error. ERR_ENGINE_UNAVAILABLE. */

@@ -5,6 +5,7 @@
 
 #include "events/clickhouse/database_name.h"
 #include "events/clickhouse/readers/reader_access.h"
+#include "events/clickhouse/shard_views.h"
 #include "events/clickhouse/statement.h"
 #include "events/schema/views.h"
 
@@ -64,35 +65,40 @@ static void put_create(struct buf *sql, const struct object *o)
 
 /* The definition has "MergeTree(" and ends with settings. The path has no {shard}, so every server
  * of the cluster holds all rows. */
-static void put_replicated(struct buf *sql, const struct object *o, const char *database,
-                           const char *cluster)
+static void put_replicated(struct buf *sql, const struct object *o,
+                           const struct ddl_options *options)
 {
+    char shard[16] = "";
     const char *engine = strstr(o->definition, "ENGINE = ") + strlen("ENGINE = ");
     const char *arguments = strchr(engine, '(') + 1;
 
+    if (options->shard > 1) {
+        (void)snprintf(shard, sizeof shard, "-%u", options->shard);
+    }
     buf_printf(sql,
-               "%.*sReplicated%.*s'/clickhouse/tables/%s/%s', '{replica}'%s%s, "
+               "%.*sReplicated%.*s'/clickhouse/tables/%s%s/%s', '{replica}'%s%s, "
                "min_compressed_bytes_to_fsync_after_fetch = 1",
                (int)(engine - o->definition), o->definition, (int)(arguments - engine), engine,
-               database, o->name, arguments[0] == ')' ? "" : ", ", arguments);
+               options->database, shard, o->name, arguments[0] == ')' ? "" : ", ", arguments);
     if (o->occasion == NEVER && strcmp(o->name, EVENTS_TABLE) != 0) {
         char comment[256];
 
         /* The job may insert the same rows again, and must repeat its DDL on every server. */
-        (void)snprintf(comment, sizeof comment, CLUSTER_COMMENT "%s", cluster);
+        (void)snprintf(comment, sizeof comment, CLUSTER_COMMENT "%s", options->cluster);
         buf_put_cstr(sql, ", replicated_deduplication_window = 0 COMMENT ");
         statement_put_string(sql, slice_cstr(comment));
     }
 }
 
-void clickhouse_put_ddl(struct buf *out, const char *database, const char *cluster)
+void clickhouse_put_ddl(struct buf *out, const struct ddl_options *options)
 {
-    struct buf sql = {0};
+    struct buf sql = {0}, on_cluster = {0};
 
+    buf_put_cstr(&on_cluster, " ON CLUSTER ");
+    statement_put_string(&on_cluster, slice_cstr(options->cluster));
     for (const struct object *o = objects; o < OBJECTS_END; o++) {
         put_create(&sql, o);
-        buf_put_cstr(&sql, " ON CLUSTER ");
-        statement_put_string(&sql, slice_cstr(cluster));
+        buf_put_slice(&sql, buf_slice(&on_cluster));
         if (is_table(o)) {
             struct buf definition = {0};
             struct object table = *o;
@@ -102,7 +108,7 @@ void clickhouse_put_ddl(struct buf *out, const char *database, const char *clust
             table.definition = definition.ptr;
             sql.failed |= definition.failed;
             if (!definition.failed) {
-                put_replicated(&sql, &table, database, cluster);
+                put_replicated(&sql, &table, options);
             }
             buf_free(&definition);
         } else {
@@ -110,8 +116,15 @@ void clickhouse_put_ddl(struct buf *out, const char *database, const char *clust
         }
         buf_put_cstr(&sql, ";\n");
     }
-    database_rename(out, buf_slice(&sql), database);
-    out->failed = out->failed || sql.failed;
+    database_rename(out, buf_slice(&sql), options->database, options->shard != 0);
+    buf_put_char(&on_cluster, '\0');
+    if (options->shard != 0 && !on_cluster.failed && !sql.failed) {
+        buf_clear(&sql);
+        shard_views_put(&sql, options->database, options->shards_cluster, on_cluster.ptr);
+        database_rename(out, buf_slice(&sql), options->database, false);
+    }
+    out->failed = out->failed || sql.failed || on_cluster.failed;
+    buf_free(&on_cluster);
     buf_free(&sql);
 }
 

@@ -7,8 +7,13 @@
 /* Starts the comment of a replicated query table. The name of its cluster follows. */
 #define CLUSTER_COMMENT "cluster "
 
-/* Appends CREATE ... IF NOT EXISTS ... ON CLUSTER for each replicated table, one per line. */
-void clickhouse_put_ddl(struct buf *out, const char *database, const char *cluster);
+struct ddl_options {
+    const char *database, *cluster; /* the latter lists the replicas */
+    unsigned shard;                 /* which they are, or 0 */
+    const char *shards_cluster;     /* then the setting clickhouse_cluster */
+};
+/* Appends CREATE ... ON CLUSTER for each replicated table and each view, one per line. */
+void clickhouse_put_ddl(struct buf *out, const struct ddl_options *options);
 /* Creates the tables of persons and the views, with `columns` also those of PROPERTY_DATABASE.
  * True if all exist. The script does not fail where they are left to an operator: if a statement is
  * denied, or a replicated table is missing. */

@@ -6,10 +6,13 @@
  * the setting is deliberate. Backups omit the file: a restored instance starts paused, and accepts
  * the table it finds when it is resumed.
  *
+ * Each further shard has one more line. A shard's line counts whatever its URL is.
+ *
  * The file is synced under a temporary name and renamed, so it is never partial. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/param.h>
 
 #include "base/log.h"
 #include "base/thread.h"
@@ -17,9 +20,10 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "store/node_state.h"
+#include "store/shard_layout.h"
 
 #define LOCATION_BYTES 1100
-#define FILE_BYTES_MAX 2048
+#define FILE_BYTES_MAX 4096
 
 static void name_location(const struct clickhouse *c, char out[LOCATION_BYTES])
 {
@@ -57,6 +61,18 @@ static int read_record(const char *data, struct record *out, struct err *e)
     return 0;
 }
 
+/* The identity in the line of this shard, or "". */
+static struct slice identity_of(const struct record *record, unsigned shard)
+{
+    const char *line = record->identity;
+
+    for (; shard > 1 && *line != '\0'; shard--) {
+        line += strcspn(line, "\n");
+        line += *line == '\n';
+    }
+    return slice_of(line, strcspn(line, "\n"));
+}
+
 int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX], struct err *e)
 {
     struct record record;
@@ -67,9 +83,9 @@ int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX],
     }
     int r = read_record(c->data, &record, e);
     name_location(c, location);
-    if (r == 0 && strcmp(record.location, location) == 0) {
-        (void)snprintf(out, IDENTITY_MAX, "%.*s", (int)strcspn(record.identity, "\n"),
-                       record.identity);
+    if (r == 0 && (c->shard != 0 || strcmp(record.location, location) == 0)) {
+        struct slice identity = identity_of(&record, c->shard);
+        (void)snprintf(out, IDENTITY_MAX, "%.*s", (int)identity.len, identity.ptr);
     }
     return r;
 }
@@ -77,16 +93,28 @@ int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX],
 static int commit_file(const struct clickhouse *c, const char *identity, struct err *e)
 {
     struct record before;
-    char text[FILE_BYTES_MAX];
+    struct buf text = {0};
     char location[LOCATION_BYTES];
+    unsigned own = MAX(c->shard, 1), lines = own;
     if (c->data == NULL) {
         return 0;
     }
+    if (read_record(c->data, &before, &(struct err){0}) != 0) {
+        before = (struct record){.identity = ""};
+    }
     name_location(c, location);
-    (void)snprintf(text, sizeof text, "%s\n%s\n", location, identity);
-    bool moved = read_record(c->data, &before, &(struct err){0}) == 0 &&
-                 before.location[0] != '\0' && strcmp(before.location, location) != 0;
-    int r = os_replace_in(c->data, IDENTITY_FILE, slice_cstr(text), e);
+    for (unsigned i = own; c->shard != 0 && i <= SHARDS_MAX; i++) {
+        lines = identity_of(&before, i).len != 0 ? i : lines;
+    }
+    buf_printf(&text, "%s\n", own == 1 ? location : before.location);
+    for (unsigned i = 1; i <= lines; i++) {
+        buf_put_slice(&text, i == own ? slice_cstr(identity) : identity_of(&before, i));
+        buf_put_char(&text, '\n');
+    }
+    bool moved = own == 1 && before.location[0] != '\0' && strcmp(before.location, location) != 0;
+    int r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory")
+                        : os_replace_in(c->data, IDENTITY_FILE, buf_slice(&text), e);
+    buf_free(&text);
     if (r == 0 && moved) {
         log_line(LOG_WARN, "clickhouse",
                  "events now go to \"%.200s\", but earlier ones went to \"%.200s\" and are not "

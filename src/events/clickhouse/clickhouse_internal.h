@@ -29,6 +29,8 @@ struct clickhouse {
     struct net *net;
     char *user;
     struct buf password;
+    unsigned shard;   /* as in the options */
+    bool local_views; /* `q` in a statement means the shard's own views */
     bool embedded;
     bool view_warned;
     bool replicated;             /* reads must wait for the replica */
@@ -85,6 +87,8 @@ void clickhouse_drop_ddl_output(struct net_answer *a, struct slice sql);
 bool clickhouse_written_rows(const struct net_answer *a, uint64_t *out);
 /* Adds the label and ClickHouse's message, which must hold no event data, to r->text. */
 void clickhouse_quote_error(const struct net_answer *a, const char *label, struct sink_result *r);
+/* Puts "shard N: " before the text, unless `shard` is 0. */
+void clickhouse_name_shard(unsigned shard, struct sink_result *r);
 /* Stops delivery until the table passes a check. The text continues the table's name. */
 void clickhouse_block(struct sink_result *r, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
@@ -95,7 +99,7 @@ bool clickhouse_table_sets(struct slice description, const char *setting);
 void clickhouse_table_identity(struct slice description, char out[IDENTITY_MAX]);
 
 /* ---- clickhouse_identity.c ---- */
-/* The identity remembered for this URL, or "". ERR_IO, ERR_CORRUPT. */
+/* The identity remembered for this URL or shard, or "". ERR_IO, ERR_CORRUPT. */
 int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX],
                              struct err *e) MUST_CHECK;
 int clickhouse_identity_commit(const struct clickhouse *c, const char *identity,

@@ -305,3 +305,12 @@ void clickhouse_judge(int outcome, const struct net_answer *a, const struct err 
         set(r, SINK_DELIVERED, 0, 0);
     }
 }
+
+void clickhouse_name_shard(unsigned shard, struct sink_result *r)
+{
+    const struct sink_result before = *r;
+
+    if (shard != 0 && before.text[0] != '\0') {
+        (void)snprintf(r->text, sizeof r->text, "shard %u: %.189s", shard % 100, before.text);
+    }
+}

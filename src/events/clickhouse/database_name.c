@@ -53,41 +53,46 @@ static bool names_database(const struct sql_token *before, struct sql_reader aft
            (is_view(&table) || sql_is_name(&table, SESSION_PARTS_VIEW));
 }
 
-/* What follows the database's own name in place of this token, or NULL if it names none of ours. */
-static const char *suffix_for(const struct sql_token *t, bool ours)
+enum { TABLES, VIEWS, COLUMNS, DATABASES };
+
+/* Which of our databases this token names, or DATABASES. */
+static size_t database_of(const struct sql_token *t, bool ours)
 {
-    static const char *const names[][2] = {
-        {EVENTS_DATABASE, ""}, {"q", "_q"}, {PROPERTY_DATABASE, "_q" PROPERTY_SUFFIX}};
+    static const char *const names[DATABASES] = {EVENTS_DATABASE, "q", PROPERTY_DATABASE};
     bool quoted = t->kind == SQL_STRING || (t->kind == SQL_QUOTED && !ours);
     struct slice name = quoted ? slice_of(t->text.ptr + 1, t->text.len - 2) : t->text;
+    size_t i = t->kind == SQL_QUOTED ? VIEWS : TABLES;
 
-    for (size_t i = t->kind == SQL_QUOTED; i < sizeof names / sizeof *names; i++) {
-        if (slice_eq(name, slice_cstr(names[i][0]))) {
-            return names[i][1];
-        }
+    while (i < DATABASES && !slice_eq(name, slice_cstr(names[i]))) {
+        i++;
     }
-    return NULL;
+    return i;
 }
 
-static void put_renamed(struct buf *out, struct slice sql, const char *database, bool ours)
+static void put_renamed(struct buf *out, struct slice sql, const char *database, bool ours,
+                        bool local)
 {
     struct sql_reader reader = {sql};
     struct sql_token before = {0};
     bool compared = false, in_list = false; /* within `database = x` or `database IN (x, y)` */
+    char views[DATABASE_NAME_BYTES];
     size_t copied = 0;
 
-    while (!database_is_default(database)) {
+    database_of_views(database, views);
+    while (local || !database_is_default(database)) {
         struct sql_token t = sql_next(&reader);
         if (t.kind == SQL_END || t.kind == SQL_BROKEN) {
             break;
         }
         bool literal = t.kind == SQL_STRING;
-        const char *suffix = suffix_for(&t, ours);
-        if (suffix != NULL && (literal ? compared : names_database(&before, reader, ours))) {
+        size_t which = database_of(&t, ours);
+        if (which != DATABASES && (literal ? compared : names_database(&before, reader, ours))) {
             char quote = literal ? '\'' : '`';
 
             buf_put(out, sql.ptr + copied, (size_t)(t.text.ptr - sql.ptr) - copied);
-            buf_printf(out, "%c%s%s%c", quote, database, suffix, quote);
+            buf_printf(out, "%c%s%s%s%c", quote, which == TABLES ? database : views,
+                       local && which != TABLES ? LOCAL_SUFFIX : "",
+                       which == COLUMNS ? PROPERTY_SUFFIX : "", quote);
             copied = sql.len - reader.rest.len;
         }
         in_list = in_list ? literal || sql_is_text(&t, "(") || sql_is_text(&t, ",")
@@ -98,12 +103,12 @@ static void put_renamed(struct buf *out, struct slice sql, const char *database,
     buf_put_slice(out, slice_from(sql, copied));
 }
 
-void database_rename(struct buf *out, struct slice sql, const char *database)
+void database_rename(struct buf *out, struct slice sql, const char *database, bool local)
 {
-    put_renamed(out, sql, database, true);
+    put_renamed(out, sql, database, true, local);
 }
 
 void database_rename_query(struct buf *out, struct slice sql, const char *database)
 {
-    put_renamed(out, sql, database, false);
+    put_renamed(out, sql, database, false, false);
 }

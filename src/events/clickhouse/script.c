@@ -21,6 +21,11 @@
     "&output_format_json_escape_forward_slashes=0&use_query_cache=0"                \
     "&result_overflow_mode=throw&read_overflow_mode=throw&timeout_overflow_mode=throw"
 
+/* A replica can only be told to catch up where it is reached by its URL. */
+#define SHARDS_SETTINGS                                                      \
+    "&skip_unavailable_shards=0&max_replica_delay_for_distributed_queries=1" \
+    "&fallback_to_stale_replicas_for_distributed_queries=0"
+
 /* False if an exception follows the first rows, or if something other than ClickHouse responded. */
 static bool holds_only_rows(struct slice body)
 {
@@ -41,10 +46,19 @@ static void execute(struct script *s, struct events_insert *insert, bool into_ev
     struct buf query = {0}, body = {0};
 
     buf_put_cstr(&query, insert != NULL ? INSERT_SETTINGS : QUERY_SETTINGS);
+    if (spans_shards(s->target)) {
+        struct buf sql = {.failed = s->sql.failed};
+
+        ensure(insert == NULL);
+        buf_put_cstr(&query, SHARDS_SETTINGS);
+        shards_put_statement(&sql, buf_slice(&s->sql), s->target->shards->cluster);
+        buf_free(&s->sql);
+        s->sql = sql;
+    }
     if (insert != NULL) {
         clickhouse_put_query(c, &query, buf_slice(&s->sql));
     } else {
-        database_rename(&body, buf_slice(&s->sql), c->database);
+        database_rename(&body, buf_slice(&s->sql), c->database, c->local_views && !s->outer);
     }
     buf_put_char(&query, '\0');
     if (query.failed || body.failed || s->sql.failed) {
@@ -89,11 +103,26 @@ static bool open_connection(struct script *s)
     }
     s->connection->timeout_ms = s->timeout_ms;
     s->connection->response_bytes_max = s->output_bytes_max;
+    if (!s->checked && spans_shards(s->target)) {
+        s->checked = shards_check(s, &s->result);
+        return s->checked;
+    }
     if (s->checked || s->unchecked || s->target->embedded) {
         return true;
     }
     s->checked = clickhouse_recheck_table(s->connection, s->cancel, &s->result);
     return s->checked;
+}
+
+/* The check names the shard that a statement has lost. */
+static void find_culprit(struct script *s)
+{
+    struct sink_result result;
+
+    if (s->checked && (s->result.code == 0 || shards_may_have_failed(s->result.code)) &&
+        !shards_check(s, &result)) {
+        s->result = result;
+    }
 }
 
 static bool send_statement(struct script *s, struct events_insert *insert, bool into_events)
@@ -106,6 +135,11 @@ static bool send_statement(struct script *s, struct events_insert *insert, bool 
             execute(s, insert, into_events);
         }
         s->failed = s->result.verdict != SINK_DELIVERED;
+        if (s->failed && spans_shards(s->target)) {
+            find_culprit(s);
+        } else if (s->failed && !s->borrowed) {
+            clickhouse_name_shard(s->target->shard, &s->result);
+        }
         s->unreachable = s->failed && s->result.code == 0;
         if (s->failed && clickhouse_is_starting(s->target)) {
             s->hold = HOLD_STARTING;
@@ -164,6 +198,19 @@ bool script_run(struct script *s, const char *format, ...)
     return !s->failed;
 }
 
+bool script_visit(struct script *s, unsigned index, bool wanted)
+{
+    unsigned count = shard_count(s->target);
+    bool visits = wanted && index < count;
+
+    if (count > 1) {
+        disconnect(s);
+        s->replicated = false;
+        s->target = visits ? shard_at(s->target, index) : s->target->shards->all;
+    }
+    return visits;
+}
+
 /* ---- results ---- */
 
 int64_t script_column(const struct script *s, const char *name)
@@ -217,6 +264,7 @@ void script_fail(struct script *s, const char *text)
         s->result = (struct sink_result){.verdict = SINK_RETRY};
         (void)snprintf(s->result.text, sizeof s->result.text, "%.*s",
                        (int)sizeof s->result.text - 1, text);
+        clickhouse_name_shard(s->target != NULL ? s->target->shard : 0, &s->result);
     }
 }
 

@@ -8,6 +8,7 @@
 #define CLICKHOUSE_SCRIPT_H
 
 #include "events/clickhouse/hold.h"
+#include "events/clickhouse/shards.h"
 #include "events/clickhouse/statement.h"
 
 #define SCRIPT_SLOW_MS 3600000u
@@ -26,6 +27,7 @@ struct script {
     uint64_t output_bytes_max; /* 0: 1 MiB */
     bool verbatim;             /* the SQL names another format, so the caller validates it */
     bool unchecked; /* skips the check of an external table, which could create or adopt it */
+    bool outer;     /* on a shard, `q` means the views of all shards instead of its own */
 
     struct buf sql; /* of the next statement, up to 256 KiB; sending clears it */
     /* The last result as JSONEachRow, with 64-bit integers unquoted and strings byte for byte. It
@@ -50,6 +52,11 @@ bool script_send(struct script *s);
 bool script_run(struct script *s, const char *format, ...) __attribute__((format(printf, 2, 3)));
 /* Sends s->sql, an INSERT ... FORMAT, with its rows. Those for events_v2 must say so. */
 bool script_insert(struct script *s, struct slice rows, size_t count, bool into_events);
+
+/* Runs the body with the script on each shard in turn, while the condition holds, and then puts it
+ * back on all of them. So the body must not leave the loop. */
+#define FOR_EACH_SHARD(s, condition) for (unsigned nth = 0; script_visit(s, nth, condition); nth++)
+bool script_visit(struct script *s, unsigned index, bool wanted);
 
 /* A non-negative integer column of the result's first row, or 0. */
 int64_t script_column(const struct script *s, const char *name);

@@ -101,6 +101,19 @@ uint64_t sink_backoff_ns(const struct sink *k, unsigned failures)
 
 /* ---- the destination's state ---- */
 
+/* The metric is 1 while no shard is failing. */
+static void note_connected(const struct sink *k, bool connected)
+{
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    static uint64_t failing;
+    uint64_t own = UINT64_C(1) << k->options.shard;
+
+    mutex_lock(&lock);
+    failing = connected ? failing & ~own : failing | own;
+    metric_set(METRIC_SINK_CONNECTED, failing == 0);
+    mutex_unlock(&lock);
+}
+
 void sink_note_failure(struct sink *k, const struct sink_result *r)
 {
     uint64_t wait_ns;
@@ -121,7 +134,7 @@ void sink_note_failure(struct sink *k, const struct sink_result *r)
     (void)snprintf(k->status.error, sizeof k->status.error, "%s", r->text);
     k->retry_at_ns = k->due_ns;
     sink_unlock(k);
-    metric_set(METRIC_SINK_CONNECTED, 0);
+    note_connected(k, false);
     metric_add(METRIC_SINK_FAILURES, 1);
     if (news) {
         log_line(LOG_WARN, k->adapter->name, "%s", r->text);
@@ -153,7 +166,7 @@ void sink_note_success(struct sink *k, size_t rows)
     k->status.delivered += rows;
     k->status.batches += rows != 0 ? 1 : 0;
     sink_unlock(k);
-    metric_set(METRIC_SINK_CONNECTED, 1);
+    note_connected(k, true);
     metric_add(METRIC_SINK_DELIVERED, rows);
     metric_add(METRIC_SINK_BATCHES, rows != 0 ? 1 : 0);
     if (news) {
@@ -173,7 +186,7 @@ static void prepare(struct sink *k)
         k->due_ns = os_clock_mono_ns() + STARTUP_POLL_MS * NS_PER_MS;
         return;
     }
-    sink_end_startup(k);
+    atomic_store(&k->starting, false);
     if (r.verdict != SINK_DELIVERED) {
         sink_note_failure(k, &r);
         return;
@@ -193,7 +206,7 @@ static void prepare(struct sink *k)
         log_line(LOG_WARN, k->adapter->name, "%s", r.text);
     }
     if (k->batch.tries == 0) {
-        metric_set(METRIC_SINK_CONNECTED, 1);
+        note_connected(k, true);
         k->failures = 0;
     }
 }
@@ -313,6 +326,7 @@ static void step(struct sink *k)
     if (retry_now) {
         k->due_ns = 0;
         k->failures = 0;
+        k->floor_id = k->batch.floor_id = 0; /* quarantined events may be ready again */
     }
     if (poisoned) {
         sink_wait_until(k, now + IDLE_MS * NS_PER_MS, WAIT_PLAIN);
@@ -408,6 +422,12 @@ static void signal_thread(struct sink *k)
     sink_unlock(k);
 }
 
+void sink_link(struct sink *k, struct sink *next)
+{
+    ensure(k->next == NULL);
+    k->next = next;
+}
+
 void sink_stop(struct sink *k)
 {
     if (k == NULL) {
@@ -415,6 +435,7 @@ void sink_stop(struct sink *k)
     }
     atomic_store(&k->stop, true);
     signal_thread(k);
+    sink_stop(k->next);
     thread_join(k->thread);
     records_finish(k);
     free_sink(k);
@@ -422,8 +443,10 @@ void sink_stop(struct sink *k)
 
 void sink_wake(struct sink *k)
 {
-    if (!atomic_exchange(&k->woken, true)) {
-        signal_thread(k);
+    for (; k != NULL; k = k->next) {
+        if (!atomic_exchange(&k->woken, true)) {
+            signal_thread(k);
+        }
     }
 }
 
@@ -432,6 +455,7 @@ bool sink_hurry(struct sink *k)
     if (!k->options.paced) {
         return false;
     }
+    ensure(k->next == NULL);
     if (atomic_load(&k->woken) && !atomic_exchange(&k->hurried, true)) {
         signal_thread(k);
     }
@@ -440,29 +464,38 @@ bool sink_hurry(struct sink *k)
 
 void sink_retry_now(struct sink *k)
 {
-    sink_lock(k);
-    k->retry_now = true;
-    sink_unlock(k);
-    signal_thread(k);
+    for (; k != NULL; k = k->next) {
+        sink_lock(k);
+        k->retry_now = true;
+        sink_unlock(k);
+        signal_thread(k);
+    }
 }
 
 void sink_recheck(struct sink *k)
 {
-    atomic_store(&k->recheck, true);
+    for (struct sink *each = k; each != NULL; each = each->next) {
+        atomic_store(&each->recheck, true);
+    }
     sink_retry_now(k);
     sink_wake(k);
 }
 
 void sink_fence(struct sink *k)
 {
-    atomic_store(&k->fence, true);
+    for (struct sink *each = k; each != NULL; each = each->next) {
+        atomic_store(&each->fence, true);
+    }
     sink_retry_now(k);
 }
 
 bool sink_passed_fence(struct sink *k)
 {
     sink_wake(k); /* each time, because a selection consumes the wake-up */
-    return !atomic_load(&k->fence);
+    while (k != NULL && !atomic_load(&k->fence)) {
+        k = k->next;
+    }
+    return k == NULL;
 }
 
 void sink_end_startup(struct sink *k)
@@ -472,16 +505,33 @@ void sink_end_startup(struct sink *k)
 
 void sink_pause(struct sink *k, bool paused)
 {
-    sink_lock(k);
-    bool resumed = k->paused && !paused;
-    k->paused = paused;
-    sink_unlock(k);
+    bool resumed = false;
+    for (struct sink *each = k; each != NULL; each = each->next) {
+        sink_lock(each);
+        resumed = each->paused && !paused;
+        each->paused = paused;
+        sink_unlock(each);
+    }
     if (resumed) {
         sink_retry_now(k);
     }
 }
 
 /* ---- status ---- */
+
+/* The error is that of the first shard that is failing, or else the first warning. */
+static void add_status(struct sink_status *out, const struct sink_status *later)
+{
+    if (later->error[0] != '\0' &&
+        (out->error[0] == '\0' || (out->connected && !later->connected))) {
+        memcpy(out->error, later->error, sizeof out->error);
+        out->retry_in_ms = later->retry_in_ms;
+    }
+    out->connected = out->connected && later->connected;
+    out->delivered += later->delivered;
+    out->batches += later->batches;
+    out->failures += later->failures;
+}
 
 void sink_get_status(struct sink *k, struct sink_status *out)
 {
@@ -499,17 +549,24 @@ void sink_get_status(struct sink *k, struct sink_status *out)
     if (out->error[0] == '\0' && waits_for_space(k)) {
         (void)snprintf(out->error, sizeof out->error, "delivery is waiting for disk space");
     }
+    if (k->next != NULL) {
+        struct sink_status later;
+        sink_get_status(k->next, &later);
+        add_status(out, &later);
+    }
 }
 
 void sink_project_error(struct sink *k, int64_t project, char out[200])
 {
-    bool found;
     out[0] = '\0';
-    sink_lock(k);
-    size_t i = solo_find(k, project, &found);
-    if (found) {
-        const struct solo *s = &k->solo[i];
-        memcpy(out, s->error[0] != '\0' ? s->error : s->refused, sizeof s->error);
+    for (; k != NULL && out[0] == '\0'; k = k->next) {
+        bool found;
+        sink_lock(k);
+        size_t i = solo_find(k, project, &found);
+        if (found) {
+            const struct solo *s = &k->solo[i];
+            memcpy(out, s->error[0] != '\0' ? s->error : s->refused, sizeof s->error);
+        }
+        sink_unlock(k);
     }
-    sink_unlock(k);
 }

@@ -9,6 +9,7 @@
  * memory is at most the selection's budget, one large event, and twice their encoded form. */
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "base/ensure.h"
 #include "base/log.h"
@@ -132,8 +133,11 @@ static enum batch_next select_rows(struct sink *k, const struct queue_selection 
     if (sel->only == 0) {
         k->last_full = b->rows.count >= sel->events_max || b->rows.bytes >= sel->bytes_soft / 2;
     }
+    bool unrestricted = sel->only == 0 && sel->skip_count == 0 && sel->behind_count == 0;
+    b->floor_id = unrestricted ? b->rows.complete_id : 0;
     drop_delivered(k, &b->rows);
     if (b->rows.count == 0) {
+        k->floor_id = MAX(k->floor_id, b->floor_id);
         batch_thaw(k);
         return *had_rows ? BATCH_WAIT : BATCH_NONE;
     }
@@ -149,7 +153,9 @@ static enum batch_next next_common(struct sink *k)
                                   .bytes_soft = k->options.batch_bytes_soft,
                                   .skip_count = k->solo_count,
                                   .behind = k->flight.last,
-                                  .behind_count = k->flight.count};
+                                  .behind_count = k->flight.count,
+                                  .shard = k->options.shard,
+                                  .floor_id = k->floor_id};
     bool had_rows = false;
     int64_t *skip = skip_list(k);
     if (skip == NULL) {
@@ -184,7 +190,8 @@ static enum batch_next next_solo(struct sink *k)
                                   .bytes_soft = k->options.batch_bytes_soft,
                                   .only = s->project,
                                   .behind = &passed,
-                                  .behind_count = s->passed != 0};
+                                  .behind_count = s->passed != 0,
+                                  .shard = k->options.shard};
     enum batch_next n = select_rows(k, &sel, &had_rows);
     if (n == BATCH_NONE && s->passed != 0) {
         s->due_ns = os_clock_mono_ns() + sink_backoff_ns(k, 1);

@@ -78,11 +78,13 @@ struct batch {
     struct queue_rows rows; /* grouped by project */
     struct buf body;        /* kept from batch to batch */
     int64_t solo;           /* the only project, or 0 */
+    int64_t floor_id;       /* of the sink, once they are delivered */
     unsigned tries;
     bool frozen;
 };
 
 struct sink {
+    struct sink *next; /* of the next shard */
     struct sink_options options;
     const struct sink_adapter *adapter;
     void *ctx;
@@ -112,6 +114,9 @@ struct sink {
     /* sink's thread only */
     struct store_reader *reader;
     struct queue_cursor from;
+    /* The shard has no ready event up to this id, so that the backlog of a shard that is down is
+     * not read at each selection. */
+    int64_t floor_id;
     uint32_t limit, limit_max;
     struct flight flight;
     unsigned in_a_row;  /* batches since nothing was on its way */

@@ -19,6 +19,7 @@
 #include "events/delivery/runner_internal.h"
 #include "os/os.h"
 #include "store/queue/quarantine.h"
+#include "store/shard_layout.h"
 
 /* ---- loop thread ---- */
 
@@ -37,10 +38,14 @@ static int run(struct store_job *job, struct store *s, struct err *e)
     } else if (rec->slice != 0) {
         r = queue_delivered(s, rec->ids + rec->at, rec->slice, (int64_t)os_clock_real_ms(), e);
     }
+    unsigned shard = rec->k->options.shard;
+    if (r == 0 && shard > 1 && rec->at == 0 && rec->count != 0) {
+        r = shard_layout_use(store_db(s), shard, e);
+    }
     if (r == 0 && rec->slice < left) {
         return STORE_AGAIN;
     }
-    if (r == 0 && rec->has_cursor) {
+    if (r == 0 && rec->has_cursor && shard <= 1) {
         r = queue_set_cursor(s, &rec->cursor, e);
     }
     return r;

@@ -63,6 +63,7 @@ static void on_delivered(struct sink *k, struct record *rec)
             k->from = b->rows.left_out;
         }
         record_take(k, rec, &k->from);
+        k->floor_id = b->floor_id > k->floor_id ? b->floor_id : k->floor_id;
         grow_limit(k);
     }
     sink_note_success(k, b->rows.count);

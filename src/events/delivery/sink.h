@@ -61,12 +61,15 @@ struct sink_options {
     bool paused;           /* from the start, until sink_pause says otherwise */
     bool shares_disk;      /* the destination writes to our disk, so it stops at the reserve */
     bool starting;         /* the destination is starting: wait for it without reporting an error */
+    unsigned shard;        /* it takes only the events of this one; 0: all */
 };
 
 struct sink;
 int sink_start(const struct sink_options *options, const struct sink_adapter *adapter, void *ctx,
                struct store *store, struct http_server *server, struct sink **out,
                struct err *e) MUST_CHECK;
+/* From now on, the functions below apply to `next` too when they are given `k`. */
+void sink_link(struct sink *k, struct sink *next);
 /* Ends the thread; a send under way is cancelled. Jobs it left with the store are finished first:
  * call while the loop can still run turns, or after the last. */
 void sink_stop(struct sink *k);

@@ -4,7 +4,7 @@
  *   1. read them, and their queued originals, from SQLite
  *   2. read the events' stored rows from ClickHouse. An original leaves the queue only after
  *      ClickHouse has it, so in this order one of the two reads finds it
- *   3. insert a row for each receipt time under which an event is stored
+ *   3. insert a row for each receipt time and shard at which an event is stored
  *   4. commit the outcome
  *
  * A crash before step 4 repeats the batch with the same revisions, which is harmless. A rejected
@@ -63,8 +63,13 @@ struct batch {
     struct slice project;
     struct entry *first, *last, *uncommitted;
     size_t count;
-    struct buf rows;
+    struct shard_layout layout;
+    struct {
+        struct buf rows;
+        size_t count;
+    } shard[SHARDS_MAX];
     size_t row_count;
+    bool lacks_memory;
     bool in_doubt; /* its one mutation failed, and may be at fault */
 };
 
@@ -158,17 +163,20 @@ static int find_copies(struct batch *b, struct err *e)
 
     script_recover(s);
     s->output_bytes_max = LOOKUP_BYTES_MAX;
-    buf_printf(&s->sql,
-               "SELECT toUnixTimestamp64Milli(received_at) AS received_ms, %s FROM " TABLE
-               " WHERE project = ",
-               b->first->m.deletion ? "uuid, revision, is_deleted" : "*");
+    buf_printf(
+        &s->sql,
+        "SELECT toUnixTimestamp64Milli(received_at) AS received_ms, %s AS shard, %s FROM " TABLE
+        " WHERE project = ",
+        spans_shards(s->target) ? "_shard_num" : "1",
+        b->first->m.deletion ? "uuid, revision, is_deleted" : "*");
     statement_put_string(&s->sql, b->project);
     for (const struct entry *entry = b->first; entry != NULL; entry = entry->next) {
         buf_put_cstr(&s->sql, entry == b->first ? " AND uuid IN (" : ",");
         statement_put_uuid(&s->sql, &entry->m.uuid);
     }
-    buf_put_cstr(&s->sql, ") ORDER BY revision DESC, received_at LIMIT 1 BY uuid, received_at"
-                          " SETTINGS final = 0");
+    buf_put_cstr(&s->sql,
+                 ") ORDER BY revision DESC, received_at LIMIT 1 BY uuid, received_at, shard"
+                 " SETTINGS final = 0");
     int r = script_send(s) ? 0 : script_error(s, "", e);
     for (struct slice rest = buf_slice(&s->output), row;
          r == 0 && statement_next_row(&rest, &row);) {
@@ -184,6 +192,18 @@ static struct slice newest_row(const struct entry *entry)
     return entry->copies != NULL ? entry->copies->row : SLICE("");
 }
 
+static void put_row(struct batch *b, int64_t shard, const struct mutation *m, int64_t received_ms,
+                    struct slice current)
+{
+    size_t i =
+        shard >= 1 && shard <= shard_count(b->job->clickhouse->target) ? (size_t)shard - 1 : 0;
+
+    mutation_row_put(&b->shard[i].rows, b->project, m, received_ms, current);
+    b->shard[i].count++;
+    b->row_count++;
+    b->lacks_memory = b->lacks_memory || b->shard[i].rows.failed;
+}
+
 static void put_rows(struct batch *b, const struct copy *copies, const struct mutation *m,
                      struct slice current)
 {
@@ -193,13 +213,11 @@ static void put_rows(struct batch *b, const struct copy *copies, const struct mu
         int64_t received_ms = statement_number(copy->row, "received_ms");
 
         covered = covered || received_ms == m->received_ms;
-        mutation_row_put(&b->rows, b->project, m, received_ms, current);
-        b->row_count++;
+        put_row(b, statement_number(copy->row, "shard"), m, received_ms, current);
     }
     /* An original that was queued at acceptance may still arrive. */
     if (!covered) {
-        mutation_row_put(&b->rows, b->project, m, m->received_ms, current);
-        b->row_count++;
+        put_row(b, shard_home(&b->layout, m->event_id, m->route), m, m->received_ms, current);
     }
 }
 
@@ -243,7 +261,7 @@ static int put_correction(struct batch *b, struct entry *entry, struct err *e)
 
 static int build_rows(struct batch *b, struct err *e)
 {
-    int r = 0;
+    int r = shard_layout_read(b->job->db, &b->layout, e);
 
     for (struct entry *entry = b->first; r == 0 && entry != NULL; entry = entry->next) {
         if (entry->m.deletion) {
@@ -252,7 +270,7 @@ static int build_rows(struct batch *b, struct err *e)
             r = put_correction(b, entry, e);
         }
     }
-    return r == 0 && b->rows.failed ? no_memory(e) : r;
+    return r == 0 && b->lacks_memory ? no_memory(e) : r;
 }
 
 static struct sink_result insert_once(struct batch *b)
@@ -260,8 +278,14 @@ static struct sink_result insert_once(struct batch *b)
     struct script *s = b->job->clickhouse;
 
     script_recover(s);
-    buf_put_cstr(&s->sql, "INSERT INTO " TABLE " FORMAT JSONEachRow");
-    (void)script_insert(s, buf_slice(&b->rows), b->row_count, true);
+    FOR_EACH_SHARD (s, !s->failed) {
+        unsigned i = shard_index(s->target);
+
+        if (b->shard[i].count != 0) {
+            buf_put_cstr(&s->sql, "INSERT INTO " TABLE " FORMAT JSONEachRow");
+            (void)script_insert(s, buf_slice(&b->shard[i].rows), b->shard[i].count, true);
+        }
+    }
     return s->result;
 }
 
@@ -435,6 +459,8 @@ int mutation_sender_step(struct job *job, struct err *e)
         report_rejected(job->db);
     }
     arena_free(&b.arena);
-    buf_free(&b.rows);
+    for (size_t i = 0; i < SHARDS_MAX; i++) {
+        buf_free(&b.shard[i].rows);
+    }
     return r;
 }

@@ -191,8 +191,11 @@ static int insert(struct person_sender *sender, struct batch *b, const struct ro
     if (rows->count == 0) {
         return 0;
     }
-    buf_put_cstr(&s->sql, rows == &b->ids ? INSERT(PERSON_IDS_TABLE) : INSERT(PERSONS_TABLE));
-    if (script_insert(s, buf_slice(&rows->text), rows->count, false)) {
+    FOR_EACH_SHARD (s, !s->failed) {
+        buf_put_cstr(&s->sql, rows == &b->ids ? INSERT(PERSON_IDS_TABLE) : INSERT(PERSONS_TABLE));
+        (void)script_insert(s, buf_slice(&rows->text), rows->count, false);
+    }
+    if (!s->failed) {
         doubt_succeeded(doubt);
     } else if (doubt_concerns_rows(&s->result)) {
         doubt_failed(doubt, b->last_mark);

@@ -47,6 +47,7 @@ static int run_all(struct script *s, const char *const *sql, struct err *e)
     return r;
 }
 
+/* Folds the identity of this shard's tables into *target. */
 static int find_tables(struct person_sender *sender, int64_t *target, struct err *e)
 {
     struct script *s = sender->job->clickhouse;
@@ -66,7 +67,8 @@ static int find_tables(struct person_sender *sender, int64_t *target, struct err
     if (r == 0 && script_column(s, "tables") != 2) {
         r = err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse does not list the person tables");
     }
-    *target = script_column(s, "target");
+    *target =
+        (int64_t)(((uint64_t)*target * 31 + (uint64_t)script_column(s, "target")) & INT64_MAX);
     return r;
 }
 
@@ -180,8 +182,10 @@ int person_tables_check(struct person_sender *sender, struct err *e)
     int r = db_number(sender->job->db, "SELECT value FROM meta WHERE name = 'persons_target'", 0,
                       &known, e);
 
-    r = r != 0 ? r : find_tables(sender, &resend.target, e);
-    if (r == 0 && !s->target->embedded && !sender->has_views) {
+    FOR_EACH_SHARD (s, r == 0) {
+        r = find_tables(sender, &resend.target, e);
+    }
+    if (r == 0 && !s->target->embedded && s->target->shards == NULL && !sender->has_views) {
         /* Event delivery may not have created these yet, or an operator may own them. */
         (void)run_all(s, create_events_view, e);
         sender->has_views = run_all(s, create_views, e) == 0;
@@ -194,7 +198,9 @@ int person_tables_check(struct person_sender *sender, struct err *e)
     if (r != 0 || resend.target == known) {
         return r;
     }
-    r = adopt_deletions(sender, e);
+    FOR_EACH_SHARD (s, r == 0) {
+        r = adopt_deletions(sender, e);
+    }
     r = r != 0
             ? r
             : sql_numbers(sender->job->db,

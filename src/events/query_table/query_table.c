@@ -1,5 +1,6 @@
 /* The query table's lifetime, and what other parts of the server ask of it. */
 #include <inttypes.h>
+#include <stdio.h>
 #include <time.h>
 
 #include "base/ensure.h"
@@ -42,11 +43,9 @@ void script_unlock(pthread_rwlock_t *lock)
     ensure(r == 0);
 }
 
-int query_table_open(struct clickhouse_options *target, const char *mode, struct store *store,
-                     struct err *e)
+static int open_table(struct query_table *t, struct clickhouse_options *target, const char *mode,
+                      struct store *store, struct err *e)
 {
-    static struct query_table table; /* static, because a request's thread may outlive delivery */
-    struct query_table *t = &table;
     bool automatic = !target->embedded && strcmp(mode, "auto") == 0;
 
     *t = (struct query_table){.target = target,
@@ -57,22 +56,41 @@ int query_table_open(struct clickhouse_options *target, const char *mode, struct
                               .maintenance = LOCK_INITIALIZER,
                               .inserts = LOCK_INITIALIZER,
                               .copying = LOCK_INITIALIZER};
+    if (target->shard != 0) {
+        (void)snprintf(t->subject, sizeof t->subject, "shard %u", target->shard % 100);
+    }
     target->query_table = t;
     target->insert_events = query_table_insert;
     target->table_checked = query_table_note_check;
     return store_each_gap(store_db(store), add_gap, t, e);
 }
 
+int query_table_open(struct clickhouse_options *target, const char *mode, struct store *store,
+                     struct err *e)
+{
+    /* Static, because a request's thread may outlive delivery. */
+    static struct query_table tables[SHARDS_MAX];
+    unsigned count = shard_count(target);
+    int r = 0;
+
+    for (unsigned i = 0; r == 0 && i < count; i++) {
+        r = open_table(&tables[i], count > 1 ? &target->shards->each[i] : target, mode, store, e);
+        tables[i].next = i + 1 < count ? &tables[i + 1] : NULL;
+    }
+    target->query_table = tables;
+    return r;
+}
+
 void query_table_stop(struct query_table *t)
 {
-    if (t != NULL) {
+    for (; t != NULL; t = t->next) {
         t->stopping = true;
     }
 }
 
 void query_table_free(struct query_table *t)
 {
-    if (t != NULL) {
+    for (; t != NULL; t = t->next) {
         buf_free(&t->gaps);
     }
 }
@@ -85,8 +103,14 @@ void query_table_set_damaged(struct query_table *t, bool damaged)
 const char *query_table_state(const struct query_table *t)
 {
     static const char *const names[] = {"off", "starting", "building", "ready"};
+    enum table_state least = t != NULL ? TABLE_READY : TABLE_OFF;
 
-    return names[t != NULL ? t->state : TABLE_OFF];
+    for (; t != NULL; t = t->next) {
+        enum table_state state = t->state;
+
+        least = state < least ? state : least;
+    }
+    return names[least];
 }
 
 /* Keeps the worker waiting until end_request. */
@@ -109,7 +133,7 @@ static int end_request(struct query_table *t, struct script *s, struct err *e)
     return script_error(s, "", e);
 }
 
-int query_table_rebuild(struct query_table *t, struct err *e)
+int query_table_rebuild_one(struct query_table *t, struct err *e)
 {
     struct script s = {0};
     int r = begin_request(t, &s, e);
@@ -122,7 +146,14 @@ int query_table_rebuild(struct query_table *t, struct err *e)
     return end_request(t, &s, e);
 }
 
-int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *events, struct err *e)
+int query_table_rebuild(struct query_table *t, struct err *e)
+{
+    int r = query_table_rebuild_one(t, e);
+
+    return r != 0 || t->next == NULL ? r : query_table_rebuild(t->next, e);
+}
+
+static int verify_one(struct query_table *t, struct sqlite3 *db, uint64_t *events, struct err *e)
 {
     struct script s = {0};
     uint64_t copied = 0;
@@ -159,6 +190,21 @@ int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *even
                     " events); run tallyman query-table rebuild",
                     copied, *events);
     }
+    return r;
+}
+
+int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *events, struct err *e)
+{
+    uint64_t later = 0;
+    int r = verify_one(t, db, events, e);
+
+    if (r == ERR_CONFLICT && t != NULL && t->target->shard != 0) {
+        const struct err cause = *e;
+
+        return err_set(e, r, "shard %u: %.240s", t->target->shard, cause.text);
+    }
+    r = r != 0 || t->next == NULL ? r : query_table_verify(t->next, db, &later, e);
+    *events += later;
     return r;
 }
 

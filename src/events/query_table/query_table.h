@@ -1,5 +1,7 @@
 /* query_table: maintains events_by_time, the time-ordered copy of events_v2 that the `events` view
- * reads once it is complete. docs/internals/query-table.md explains the design. */
+ * reads once it is complete. docs/internals/query-table.md explains the design.
+ *
+ * Each shard has one. The functions here that take the first apply to all of them. */
 #ifndef SINK_QUERY_TABLE_H
 #define SINK_QUERY_TABLE_H
 

@@ -3,6 +3,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "events/clickhouse/clickhouse_ddl.h"
 #include "events/query_table/query_table_internal.h"
@@ -343,11 +344,11 @@ static int maintain(struct job *job, const struct catalog *c, struct progress *p
     }
     bool columns_change = query_table_update_columns(s, t->replicated ? NULL : job->db);
     if (!s->failed) {
-        query_table_report_current();
+        query_table_report_current(t);
         t->state = TABLE_READY;
     }
     if (compares_later ||
-        (query_table_has_columns(t) && session_table_update(s, c->sessions_view != 0))) {
+        (table_has_columns(t) && session_table_update(s, c->sessions_view != 0))) {
         return JOB_AGAIN;
     }
     if (s->failed && !s->target->embedded) {
@@ -396,7 +397,7 @@ static int advance(struct job *job)
     return JOB_AGAIN;
 }
 
-int query_table_step(struct job *job, struct err *e)
+static int step_shard(struct job *job, struct err *e)
 {
     struct script *s = job->clickhouse;
     struct query_table *t = table_of(s);
@@ -438,4 +439,31 @@ int query_table_step(struct job *job, struct err *e)
         t->failed(s->result.code);
     }
     return s->failed ? script_error(s, "", e) : r;
+}
+
+/* Shards take turns. One that fails does not hold up the others' work. */
+int query_table_step(struct job *job, struct err *e)
+{
+    struct script *s = job->clickhouse;
+    int result = 0, failure = 0;
+    bool at_once = false;
+    uint64_t unset_ms = job->next_ms, next_ms = unset_ms;
+
+    FOR_EACH_SHARD (s, s->hold == HOLD_NONE) {
+        struct err cause = {0};
+
+        script_recover(s);
+        s->timeout_ms = 0;
+        job->next_ms = unset_ms;
+        int r = step_shard(job, &cause);
+        if (r < 0 && failure == 0) {
+            failure = r;
+            *e = cause;
+        }
+        result = MAX(result, r);
+        at_once = at_once || (r == JOB_AGAIN && job->next_ms == unset_ms && !s->failed);
+        next_ms = MIN(next_ms, job->next_ms);
+    }
+    job->next_ms = at_once && s->hold == HOLD_NONE ? 0 : next_ms;
+    return failure != 0 ? failure : result;
 }

@@ -341,9 +341,10 @@ static void fill(struct script *s, struct columns *c, const struct backfill *b)
     if (unfilled != w->unfilled || unfilled == 0) {
         w->unfilled = unfilled;
         w->progress_ns = now_ns;
-        problem_clear(&stalled, NULL);
+        problem_clear(&stalled, table_of(s)->subject);
     } else if (now_ns - w->progress_ns > STALLED_NS) {
-        problem_raise(&stalled, "", "the backfill has made no progress for 30 minutes");
+        problem_raise(&stalled, table_of(s)->subject,
+                      "the backfill has made no progress for 30 minutes");
     }
     if (unfilled == 0) {
         publish(s, c, b);
@@ -386,7 +387,7 @@ bool query_table_columns_differ(struct script *s)
     struct buf sql = {0};
     bool differ = false;
 
-    if (!query_table_has_columns(table_of(s))) {
+    if (!table_has_columns(table_of(s))) {
         return false;
     }
     read_columns(s, &c);
@@ -496,31 +497,42 @@ bool query_table_update_columns(struct script *s, struct sqlite3 *db)
 
 bool query_table_has_columns(const struct query_table *t)
 {
-    return t != NULL && t->enabled && !t->columns.denied;
+    return t != NULL && table_has_columns(t) &&
+           (t->next == NULL || query_table_has_columns(t->next));
 }
 
 bool query_table_has_slots(const struct query_table *t)
 {
-    return query_table_has_columns(t) && !t->replicated;
+    return query_table_has_columns(t) && !t->replicated &&
+           (t->next == NULL || query_table_has_slots(t->next));
+}
+
+static bool has_ready_column(const struct columns *c, struct slice project, struct slice key)
+{
+    bool ready = false;
+
+    for (size_t i = 0; i < PROPERTY_COLUMN_COUNT; i++) {
+        ready |=
+            is_ready(&c->comment[i], i < PROPERTY_SLOT_COUNT ? project : SLICE(ALL_PROJECTS), key);
+    }
+    return ready;
 }
 
 void query_table_find_ready_columns(struct query_table *t, struct slice project,
                                     struct property_state *list, size_t count)
 {
-    struct columns c = {0};
+    for (bool first = true; t != NULL; t = t->next, first = false) {
+        struct script s = {.target = t->target, .cancel = &t->stopping};
+        struct columns c = {0};
 
-    if (!query_table_has_columns(t) || t->state != TABLE_READY) {
-        return;
-    }
-    struct script s = {.target = t->target, .cancel = &t->stopping};
-    read_columns(&s, &c);
-    for (size_t i = 0; i < count; i++) {
-        for (size_t column = 0; !s.failed && column < PROPERTY_COLUMN_COUNT; column++) {
-            list[i].ready |=
-                is_ready(&c.comment[column],
-                         column < PROPERTY_SLOT_COUNT ? project : SLICE(ALL_PROJECTS), list[i].key);
+        if (table_has_columns(t) && t->state == TABLE_READY) {
+            read_columns(&s, &c);
         }
+        for (size_t i = 0; i < count; i++) {
+            list[i].ready =
+                (first || list[i].ready) && !s.failed && has_ready_column(&c, project, list[i].key);
+        }
+        free_columns(&c);
+        script_end(&s);
     }
-    free_columns(&c);
-    script_end(&s);
 }

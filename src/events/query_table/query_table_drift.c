@@ -179,7 +179,8 @@ static bool differ(struct script *s, struct sqlite3 *db)
 
 static void discard(struct script *s)
 {
-    problem_raise(&outdated, "", "rows of " EVENTS_TABLE " were deleted or changed directly");
+    problem_raise(&outdated, table_of(s)->subject,
+                  "rows of " EVENTS_TABLE " were deleted or changed directly");
     table_of(s)->state = TABLE_BUILDING;
     query_table_clear(s);
 }
@@ -217,9 +218,9 @@ bool query_table_check_drift(struct script *s, struct sqlite3 *db, uint64_t byte
     return true;
 }
 
-void query_table_report_current(void)
+void query_table_report_current(const struct query_table *t)
 {
-    problem_clear(&outdated, NULL);
+    problem_clear(&outdated, t->subject);
 }
 
 static bool shows_orphans(struct script *s, const char *project, const char *user)
@@ -234,13 +235,13 @@ static bool shows_orphans(struct script *s, const char *project, const char *use
     return script_number(s) != 0;
 }
 
-int query_table_drop_orphans(struct query_table *t, struct slice project,
-                             const struct slice *distinct_ids, size_t count, struct err *e)
+static int drop_orphans(struct query_table *t, struct slice project,
+                        const struct slice *distinct_ids, size_t count, struct err *e)
 {
     struct buf name = {0}, user = {0};
     bool found = false;
 
-    if (t == NULL || !t->enabled) {
+    if (!t->enabled) {
         return 0;
     }
     struct script s = {.target = t->target, .cancel = &t->stopping};
@@ -258,10 +259,23 @@ int query_table_drop_orphans(struct query_table *t, struct slice project,
     buf_free(&name);
     buf_free(&user);
     if (!script_allow(&s, CODE_UNKNOWN_TABLE)) {
-        return err_set(e, ERR_ENGINE_UNAVAILABLE, "cannot read the query table; see the status");
+        return t->target->shard != 0 ? shards_error(&s.result, e)
+                                     : err_set(e, ERR_ENGINE_UNAVAILABLE,
+                                               "cannot read the query table; see the status");
     }
     if (found) {
-        problem_raise(&outdated, "", "it holds events that " EVENTS_TABLE " lacks");
+        problem_raise(&outdated, t->subject, "it holds events that " EVENTS_TABLE " lacks");
     }
-    return found ? query_table_rebuild(t, e) : 0;
+    return found ? query_table_rebuild_one(t, e) : 0;
+}
+
+int query_table_drop_orphans(struct query_table *t, struct slice project,
+                             const struct slice *distinct_ids, size_t count, struct err *e)
+{
+    int r = 0;
+
+    for (; r == 0 && t != NULL; t = t->next) {
+        r = drop_orphans(t, project, distinct_ids, count, e);
+    }
+    return r;
 }

@@ -1,10 +1,14 @@
 /* What an external ClickHouse adds to the query table: consent, rights, and advice where either is
  * missing. The consent is kept in ClickHouse, and every table check reports it. */
+#include <stdio.h>
+
 #include "base/problem.h"
 #include "events/clickhouse/clickhouse_ddl.h"
+#include "events/clickhouse/shard_views.h"
 #include "events/query_table/query_table_internal.h"
 #include "os/os.h"
 
+#define SUBJECT_BYTES   48
 #define LARGE_ROWS      500000 /* reports take seconds from here on */
 #define RIGHTS_RETRY_NS (60 * NS_PER_S)
 #define RIGHTS          "the rights listed in docs/operations/query-table.md"
@@ -17,13 +21,22 @@ static const struct problem_kind unused = {
     .remedy = "As the detail says, set `query_table` to `on`, grant rights, or install the output "
               "of `tallyman clickhouse readers`. To do without, set `query_table` to `off`."};
 
+/* Each shard has problems of its own. */
+static const char *subject(const struct query_table *t, const char *what, char out[SUBJECT_BYTES])
+{
+    (void)snprintf(out, SUBJECT_BYTES, "%s%s%s", what, t->subject[0] != '\0' ? " on " : "",
+                   t->subject);
+    return out;
+}
+#define SUBJECT(t, what) subject(t, what, (char[SUBJECT_BYTES]){0})
+
 static void enable(struct query_table *t)
 {
     if (!atomic_exchange(&t->enabled, true)) {
         t->state = TABLE_STARTING;
         job_wake(JOB_QUERY_TABLE);
     }
-    problem_clear(&unused, "query_table");
+    problem_clear(&unused, SUBJECT(t, "query_table"));
 }
 
 void query_table_note_check(struct query_table *t, struct slice description)
@@ -39,7 +52,7 @@ void query_table_note_check(struct query_table *t, struct slice description)
             job_wake(JOB_QUERY_TABLE);
         }
     } else if (t->large && !t->enabled) {
-        problem_raise(&unused, "query_table",
+        problem_raise(&unused, SUBJECT(t, "query_table"),
                       "Tallyman did not create this database, so it adds the query table only if "
                       "query_table is on");
     }
@@ -57,7 +70,7 @@ void query_table_check_rights(struct script *s)
     if (script_column(s, "result") != 0) {
         enable(t);
     } else if (t->large) {
-        problem_raise(&unused, "query_table",
+        problem_raise(&unused, SUBJECT(t, "query_table"),
                       "grant clickhouse_user " RIGHTS "; before ClickHouse 24.11, also set "
                       "query_table to on");
     }
@@ -70,7 +83,10 @@ bool query_table_prepare_columns(struct script *s)
     if (w->denied && os_clock_mono_ns() < w->retry_ns) {
         return false;
     }
-    w->has_views = w->has_views || clickhouse_create_missing(s, true);
+    if (!w->has_views) {
+        w->has_views = clickhouse_create_missing(s, true);
+        shard_views_update(s);
+    }
     return true;
 }
 
@@ -85,9 +101,10 @@ void query_table_conclude_columns(struct script *s)
     w->denied = failed || !w->has_views;
     w->retry_ns = os_clock_mono_ns() + RIGHTS_RETRY_NS;
     if (w->denied) {
-        problem_raise(&unused, "columns", "for property columns, grant clickhouse_user " RIGHTS);
+        problem_raise(&unused, SUBJECT(table_of(s), "columns"),
+                      "for property columns, grant clickhouse_user " RIGHTS);
     } else {
-        problem_clear(&unused, "columns");
+        problem_clear(&unused, SUBJECT(table_of(s), "columns"));
     }
 }
 

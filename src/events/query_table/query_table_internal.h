@@ -65,6 +65,8 @@ struct session_work {
 
 struct query_table {
     const struct clickhouse_options *target;
+    struct query_table *next; /* of the next shard */
+    char subject[16];         /* of its problems: "shard N" or "" */
     atomic_bool enabled;
     /* `auto` on an external server, which is enabled once it has the consent and the rights. */
     bool automatic;
@@ -97,6 +99,12 @@ static inline struct query_table *table_of(const struct script *s)
     return s->borrowed ? s->connection->query_table : s->target->query_table;
 }
 
+/* Of this shard alone. */
+static inline bool table_has_columns(const struct query_table *t)
+{
+    return t->enabled && !t->columns.denied;
+}
+
 /* Takes the lock exclusively. False if the script has failed or is cancelled meanwhile. */
 bool script_lock(struct script *s, pthread_rwlock_t *lock);
 void script_unlock(pthread_rwlock_t *lock);
@@ -104,6 +112,7 @@ void script_unlock(pthread_rwlock_t *lock);
 /* Finds events that have several receipt times among the rows `FROM source`, and hides the copies
  * that events_v2 FINAL does not return. Only rows that meet the condition `scope` are hidden. */
 void query_table_hide_duplicates(struct script *s, const char *source, const char *scope);
+int query_table_rebuild_one(struct query_table *t, struct err *e) MUST_CHECK;
 /* Points the view at events_v2, stops feeding the table and empties it. */
 void query_table_clear(struct script *s);
 /* Leaves the number of events that meet the condition and their checksum in s->value. */
@@ -114,7 +123,7 @@ bool query_table_equal(struct script *s, struct sqlite3 *db, uint64_t *in_source
 void query_table_take_baseline(struct script *s);
 /* False if the table was outdated and has been emptied. `bytes` is the size of events_v2. */
 bool query_table_check_drift(struct script *s, struct sqlite3 *db, uint64_t bytes);
-void query_table_report_current(void);
+void query_table_report_current(const struct query_table *t);
 void query_table_store_suggestions(struct query_table *t, struct worker *worker);
 /* One step towards the property columns that `db` chooses, or none if it is NULL. True if more
  * steps follow. */

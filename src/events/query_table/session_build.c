@@ -4,6 +4,7 @@
 #include <sys/param.h>
 
 #include "base/log.h"
+#include "events/clickhouse/shard_views.h"
 #include "events/query_table/session_plan.h"
 #include "events/schema/views.h"
 #include "os/os.h"
@@ -186,6 +187,7 @@ static void create(struct script *s)
                embedded ? "DEFINER = viewer SQL SECURITY DEFINER " : "");
     derived_put_line(&s->sql, "AS {{stored parts}}", embedded);
     table_of(s)->sessions.exists = script_send(s);
+    shard_views_update(s);
 }
 
 static void repair_projects(struct script *s, const struct buf *scope, const struct buf *unwanted)
@@ -203,8 +205,9 @@ static bool round_is_due(const struct query_table *t)
     uint64_t rows = t->baseline.rows;
     uint64_t difference = rows > w->rows_seen ? rows - w->rows_seen : w->rows_seen - rows;
 
+    /* A report needs the table on every shard. With replicas, `clickhouse ddl` has it. */
     if (!w->exists) {
-        return rows >= rows_min() && t->on_cluster[0] == '\0'; /* else `clickhouse ddl` has it */
+        return (rows >= rows_min() || t->target->shard != 0) && t->on_cluster[0] == '\0';
     }
     if (rows_min() == 1) {
         return true;
@@ -259,9 +262,8 @@ bool session_table_update(struct script *s, bool has_view)
     return w->changed && w->exists;
 }
 
-int session_table_repair(struct job *job, const struct buf *scope, bool expired, struct err *e)
+static void repair_shard(struct script *s, const struct buf *scope, bool expired)
 {
-    struct script *s = job->clickhouse;
     struct query_table *t = table_of(s);
 
     if (t == NULL) {
@@ -277,6 +279,15 @@ int session_table_repair(struct job *job, const struct buf *scope, bool expired,
         if (locked) {
             script_unlock(&t->maintenance);
         }
+    }
+}
+
+int session_table_repair(struct job *job, const struct buf *scope, bool expired, struct err *e)
+{
+    struct script *s = job->clickhouse;
+
+    FOR_EACH_SHARD (s, !s->failed) {
+        repair_shard(s, scope, expired);
     }
     return script_error(s, "cannot update the session table: ", e);
 }

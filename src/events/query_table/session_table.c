@@ -89,81 +89,123 @@ static void await_start(const struct query_table *t, const atomic_bool *cancel)
 /* An external table keeps its place in the views while the job is held after a start. */
 static bool has_columns(const struct query_table *t)
 {
-    return query_table_has_columns(t) && !t->damaged &&
-           (t->state == TABLE_READY || (t->state == TABLE_STARTING && !t->target->embedded));
+    return t != NULL && table_has_columns(t) && !t->damaged &&
+           (t->state == TABLE_READY || (t->state == TABLE_STARTING && !t->target->embedded)) &&
+           (t->next == NULL || has_columns(t->next));
 }
 
-/* Without a script, all parts are made from the events. */
-static void put_source(struct buf *out, const struct script *s, const struct session_plan *plan)
+/* The plans of all shards. */
+struct reading {
+    struct script s;
+    struct session_plan plan; /* of the last one */
+    struct buf stale;
+    bool usable, stored, incomplete, replicated;
+};
+
+/* Without `stored`, all parts are made from the events. */
+static void put_source(struct buf *out, const struct reading *r, bool stored)
 {
     struct buf later = {0};
     char parts[NUMBER_BYTES];
 
     buf_put_cstr(&later, "{{part columns}}");
     session_plan_put(
-        out, plan, s != NULL ? "{{current parts}}" : "{{event parts}}",
-        SQL_VALUES({"part columns", .text = &later},
+        out, &r->plan, stored ? "{{current parts}}" : "{{event parts}}",
+        SQL_VALUES({"part columns", .text = &later}, {"stale", .text = &r->stale},
                    {"view", .sql = PROPERTY_DATABASE "." SESSION_PARTS_VIEW},
                    {"events", .sql = PROPERTY_DATABASE ".events"},
-                   {"parts before", .sql = number_text(parts, (int64_t)plan->parts)},
-                   {"if replicated",
-                    .sql = s != NULL && s->replicated ? " AND {{replica is current}}" : ""},
-                   {"if incomplete", .sql = plan->incomplete ? "{{and unstored events}}" : ""}));
+                   {"parts before", .sql = number_text(parts, (int64_t)r->plan.parts)},
+                   {"if replicated", .sql = r->replicated ? " AND {{replica is current}}" : ""},
+                   {"if incomplete", .sql = r->incomplete ? "{{and unstored events}}" : ""}));
     buf_put_char(out, '\0');
-    if (out->failed) {
+    if (out->failed || r->stale.failed) {
         buf_free(out);
     }
     buf_free(&later);
 }
 
+static void read_shard(struct reading *r, const struct session_period *period,
+                       struct session_source *out)
+{
+    struct script *s = &r->s;
+    struct query_table *t = table_of(s);
+    unsigned shard = s->target->shard;
+
+    if (t->sessions.suspect || (t->state == TABLE_READY && !t->sessions.exists)) {
+        r->usable = false;
+        return;
+    }
+    session_plan_read(s, &r->plan, period->project, period, NULL);
+    out->threads = shard <= 1 ? r->plan.threads : out->threads;
+    out->stored += r->plan.events;
+    if (!s->failed && !r->plan.intact) {
+        t->sessions.doubted = true;
+        job_wake(JOB_QUERY_TABLE);
+    } else if (s->failed && !s->unreachable && s->result.code != CODE_UNKNOWN_TABLE) {
+        t->sessions.doubted = true;
+    }
+    /* A query cannot tell which replica of another shard it reads. */
+    r->usable = r->usable && !s->failed && r->plan.intact && !(shard != 0 && t->replicated);
+    r->stored = r->stored || strcmp(r->plan.last_version, "0") != 0;
+    r->incomplete = r->incomplete || r->plan.incomplete;
+    r->replicated = s->replicated;
+    if (shard != 0) {
+        buf_printf(&r->stale, "%s_shard_num = %u AND ", shard == 1 ? "(" : " OR ", shard);
+    }
+    session_plan_put(&r->stale, &r->plan, "{{stale}}", NULL);
+    buf_put_cstr(&r->stale, shard != 0 && t->next == NULL ? ")" : "");
+}
+
+static unsigned count_deletions(const struct query_table *t)
+{
+    return t != NULL ? t->sessions.deletions + count_deletions(t->next) : 0;
+}
+
 void session_table_read(struct query_table *t, const struct session_period *period,
                         const atomic_bool *cancel, struct session_source *out)
 {
-    struct session_plan plan = {0};
-
     *out = (struct session_source){0};
     await_start(t, cancel);
     if (!has_columns(t)) {
         return;
     }
-    out->deletions = t->sessions.deletions;
-    if (t->sessions.suspect || (t->state == TABLE_READY && !t->sessions.exists)) {
-        put_source(&out->sql, NULL, &plan);
-        return;
+    struct reading r = {
+        .s = {.target = t->target, .cancel = cancel, .timeout_ms = PLAN_MS, .unchecked = true},
+        .usable = true};
+    out->deletions = count_deletions(t);
+    FOR_EACH_SHARD (&r.s, !r.s.failed) {
+        read_shard(&r, period, out);
     }
-    struct script s = {
-        .target = t->target, .cancel = cancel, .timeout_ms = PLAN_MS, .unchecked = true};
-    session_plan_read(&s, &plan, period->project, period, NULL);
-    out->threads = plan.threads;
-    out->stored = plan.events;
-    if (period->matches != NULL && plan.events > period->events_max * plan.threads &&
-        send_for_period(&s, &plan, "{{estimate}}", period,
-                        (struct sql_value){"matches", .text = period->matches})) {
-        out->events = (uint64_t)script_column(&s, "total");
-        out->matching = (uint64_t)script_column(&s, "matching");
+    bool large = period->matches != NULL && out->stored > period->events_max * out->threads;
+    FOR_EACH_SHARD (&r.s, large && !r.s.failed) {
+        (void)send_for_period(&r.s, &r.plan, "{{estimate}}", period,
+                              (struct sql_value){"matches", .text = period->matches});
+        out->events += (uint64_t)script_column(&r.s, "total");
+        out->matching += (uint64_t)script_column(&r.s, "matching");
+        if (r.s.failed && !r.s.unreachable) {
+            table_of(&r.s)->sessions.doubted = true;
+        }
     }
-    if (!s.failed && !plan.intact) {
-        t->sessions.doubted = true;
-        job_wake(JOB_QUERY_TABLE);
-    } else if (!s.failed && strcmp(plan.last_version, "0") != 0) {
-        put_source(&out->sql, &s, &plan);
-    } else if (s.failed && !s.unreachable && s.result.code != CODE_UNKNOWN_TABLE) {
-        t->sessions.doubted = true;
+    if (r.usable && r.stored && !r.s.failed) {
+        put_source(&out->sql, &r, true);
     }
     if (out->sql.len == 0) {
-        put_source(&out->sql, NULL, &plan);
+        put_source(&out->sql, &r, false);
     }
-    script_end(&s);
-    buf_free(&plan.project);
+    script_end(&r.s);
+    buf_free(&r.plan.project);
+    buf_free(&r.stale);
 }
 
 bool session_table_held(const struct query_table *t, const struct session_source *source)
 {
-    return t->sessions.deletions == source->deletions;
+    return count_deletions(t) == source->deletions;
 }
 
 void session_table_suspect(struct query_table *t)
 {
-    t->sessions.suspect = true;
+    for (; t != NULL; t = t->next) {
+        t->sessions.suspect = true;
+    }
     job_wake(JOB_QUERY_TABLE);
 }

@@ -22,7 +22,7 @@
 #define STRICT_SETTING  "use_skip_indexes"
 #define STRICT_QUERY_ID "tallyman-strict-"
 #define EMBEDDED_STRICT "NOT getSetting('" STRICT_SETTING "')"
-#define EXTERNAL_STRICT "startsWith(queryID(), '" STRICT_QUERY_ID "')"
+#define EXTERNAL_STRICT "startsWith(initialQueryID(), '" STRICT_QUERY_ID "')"
 
 /* The scalar subquery makes `strict` a constant, so that the planner removes the unused branch. */
 // clang-format off

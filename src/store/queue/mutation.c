@@ -6,6 +6,7 @@
 #include "os/os.h"
 #include "store/internal.h"
 #include "store/pipelines/held.h"
+#include "store/shard_layout.h"
 #include "store/sql.h"
 
 void event_head_merge(struct event_head *head, const struct event_head *remote)
@@ -15,21 +16,32 @@ void event_head_merge(struct event_head *head, const struct event_head *remote)
     head->deleted = head->deleted || remote->deleted;
 }
 
+static int read_queued(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct event_head *head = ctx;
+
+    (void)e;
+    head->queued = true;
+    head->received_ms = sqlite3_column_int64(row, 0);
+    head->route = shard_route(sqlite3_column_int64(row, 1), db_column(row, 2), head->received_ms);
+    head->quarantined = sqlite3_column_int(row, 3) != 0;
+    return 0;
+}
+
 int mutation_head(struct store *s, int64_t project, const struct uuid *uuid,
                   const struct event_head *remote, struct event_head *out, struct err *e)
 {
     enum { REVISION, EVENT_ID, DELETED, PENDING, REJECTED, AUDIT_COLUMNS };
-    enum { QUEUED, RECEIVED_MS, QUARANTINED, QUEUE_COLUMNS };
     int64_t audit[AUDIT_COLUMNS] = {0};
-    int64_t queue[QUEUE_COLUMNS] = {0};
+    struct event_head queue = {0};
     int64_t receipt = 0;
     int r = receipts_find(s, project, uuid, &receipt, e);
 
     if (r > 0) {
-        r = sql_numbers(s->db,
-                        "SELECT 1, received_ms, id IN (SELECT event_id FROM delivery_quarantine)"
-                        " FROM events WHERE id = ?1",
-                        SQL_ARGS(SQL_INT(receipt)), queue, e);
+        r = sql_each(s->db,
+                     "SELECT received_ms, id, distinct_id,"
+                     " id IN (SELECT event_id FROM delivery_quarantine) FROM events WHERE id = ?1",
+                     SQL_ARGS(SQL_INT(receipt)), read_queued, &queue, e);
     }
     if (r == 0) {
         r = sql_numbers(s->db,
@@ -40,9 +52,10 @@ int mutation_head(struct store *s, int64_t project, const struct uuid *uuid,
     }
     *out = (struct event_head){.event_id = receipt != 0 ? receipt : audit[EVENT_ID],
                                .revision = audit[REVISION],
-                               .received_ms = queue[RECEIVED_MS],
-                               .queued = queue[QUEUED] != 0,
-                               .quarantined = queue[QUARANTINED] != 0,
+                               .received_ms = queue.received_ms,
+                               .route = queue.route,
+                               .queued = queue.queued,
+                               .quarantined = queue.quarantined,
                                .deleted = audit[DELETED] != 0,
                                .pending = audit[PENDING] != 0,
                                .rejected = audit[REJECTED] != 0};
@@ -164,10 +177,10 @@ static int record(struct store *s, int64_t above_revision, struct mutation *m, s
     }
     if (r == 0) {
         r = sql_run(s->db,
-                    "INSERT INTO mutation_outbox(revision, project, received_ms, payload)"
-                    " VALUES(?1, ?2, nullif(?3, 0), ?4)",
+                    "INSERT INTO mutation_outbox(revision, project, received_ms, payload, route)"
+                    " VALUES(?1, ?2, nullif(?3, 0), ?4, ?5)",
                     SQL_ARGS(SQL_INT(m->revision), SQL_INT(m->project), SQL_INT(m->received_ms),
-                             SQL_BLOB(m->payload)),
+                             SQL_BLOB(m->payload), SQL_INT((int64_t)m->route)),
                     e);
     }
     return r;
@@ -205,6 +218,7 @@ int mutation_accept(struct store *s, const struct event_head *head, struct mutat
     }
     m->event_id = head->event_id;
     m->received_ms = head->received_ms;
+    m->route = head->route;
     m->accepted_ms = (int64_t)os_clock_real_ms();
     r = head->pending ? supersede(s, m, e) : check_room(s, m, e);
     if (r == 0 && m->deletion && head->queued) {

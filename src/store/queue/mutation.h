@@ -28,6 +28,7 @@ struct mutation {
     struct slice actor, reason, state;
     int64_t error_code, accepted_ms, applied_ms;
     int64_t received_ms;  /* of the original if it was queued at acceptance, else 0 */
+    uint64_t route;       /* likewise; see shard_layout.h */
     struct slice payload; /* of a correction in the outbox: the new content as a ClickHouse row */
 };
 
@@ -35,6 +36,7 @@ struct event_head {
     int64_t event_id; /* 0: the event is unknown */
     int64_t revision;
     int64_t received_ms; /* if queued */
+    uint64_t route;      /* likewise */
     bool queued, quarantined, deleted;
     bool pending, rejected; /* the revision is in the outbox; and it is set aside there */
 };

@@ -51,7 +51,8 @@ static int visit(void *ctx, struct sqlite3_stmt *row, struct err *e)
                          .accepted_ms = sqlite3_column_int64(row, 9),
                          .applied_ms = sqlite3_column_int64(row, 10),
                          .received_ms = sqlite3_column_int64(row, 11),
-                         .payload = db_column(row, 12)};
+                         .payload = db_column(row, 12),
+                         .route = (uint64_t)sqlite3_column_int64(row, 13)};
     int r = sql_column_uuid(row, 3, &m.uuid, e);
 
     return r != 0 ? r : visitor->fn(visitor->ctx, &m, e);
@@ -60,14 +61,15 @@ static int visit(void *ctx, struct sqlite3_stmt *row, struct err *e)
 int mutation_each(struct sqlite3 *db, const struct mutation_filter *filter, mutation_fn *fn,
                   void *ctx, struct err *e)
 {
-    static const char of_outbox[] = SELECT_MUTATION
-        ", received_ms, payload" FROM_OUTBOX " WHERE ?1 IN (0, o.project) AND ?2 IN (x'', uuid)"
-        " AND o.revision > ?3 AND ?4 IN ('', state) ORDER BY o.revision";
+    static const char of_outbox[] =
+        SELECT_MUTATION ", received_ms, payload, route" FROM_OUTBOX
+                        " WHERE ?1 IN (0, o.project) AND ?2 IN (x'', uuid)"
+                        " AND o.revision > ?3 AND ?4 IN ('', state) ORDER BY o.revision";
     static const char of_event[] =
-        SELECT_MUTATION ", 0, NULL FROM mutation_audit a WHERE project = ?1 AND uuid = ?2"
+        SELECT_MUTATION ", 0, NULL, 0 FROM mutation_audit a WHERE project = ?1 AND uuid = ?2"
                         " AND revision > ?3 AND ?4 IN ('', state) ORDER BY revision";
     static const char of_project[] =
-        SELECT_MUTATION ", 0, NULL FROM mutation_audit a WHERE project = ?1"
+        SELECT_MUTATION ", 0, NULL, 0 FROM mutation_audit a WHERE project = ?1"
                         " AND revision > ?3 AND ?4 IN ('', state) ORDER BY revision";
     const char *of_audit = filter->uuid != NULL ? of_event : of_project;
     struct slice uuid = slice_of(filter->uuid, filter->uuid != NULL ? sizeof *filter->uuid : 0);

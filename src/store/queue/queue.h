@@ -86,6 +86,8 @@ struct queue_selection {
      * their way already. */
     const struct queue_cursor *behind;
     size_t behind_count;
+    unsigned shard;   /* only events whose home it is (shard_layout.h); 0: all */
+    int64_t floor_id; /* no event up to it is wanted */
 };
 struct queue_rows {
     struct arena arena; /* zeroed: init by queue_select, freed by queue_rows_free */
@@ -98,6 +100,8 @@ struct queue_rows {
     /* Project 0, or the first project for which there was no room, or not in this month: where to
      * go on when these are delivered, so that everybody's turn comes. */
     struct queue_cursor left_out;
+    /* With a shard: no other event that was asked for has an id up to this one. 0: unknown. */
+    int64_t complete_id;
 };
 /* Rows of one receipt month, ready to be sent: projects in turn, each by id, beginning after
  * sel->from and wrapping around once. count 0: nothing is ready. Reads at most a second. */

@@ -14,11 +14,14 @@
  *
  * Bounds: events_max rows, bytes_soft bytes (all of a row's texts count; one row may pass), a
  * second. One snapshot, given up at the end. Answers: all errors, with nothing selected. */
+#include <sys/param.h>
+
 #include "base/ensure.h"
 #include "base/timefmt.h"
 #include "os/os.h"
 #include "store/queue/queue.h"
 #include "store/reader.h"
+#include "store/shard_layout.h"
 
 #define ROWS_MAX    65536u
 #define DAMAGED_MAX 256u
@@ -43,6 +46,7 @@ struct choice {
     uint64_t until_ns;
     int month; /* of the first row; -1: none yet */
     bool late; /* the second is over */
+    struct shard_filter filter;
 };
 
 /* Months since 1970, UTC. */
@@ -210,6 +214,8 @@ static int take(struct choice *c, struct visit *v, uint32_t rows, uint64_t bytes
     db_bind_int(st, 2, v->after);
     db_bind_int(st, 3, v->until);
     db_bind_int(st, 4, rows);
+    db_bind_int(st, 5, c->sel->shard != 0);
+    (void)sqlite3_bind_pointer(st, 6, &c->filter, SHARD_FILTER, NULL);
     while (taken < rows && !full(c) && (taken == 0 || c->out->bytes < bytes_until)) {
         r = db_step(st, "select a batch", e);
         if (r <= 0) {
@@ -263,9 +269,7 @@ static int list_ring(struct choice *c, struct visit **out, size_t *count, struct
             (struct visit){.project = project,
                            .after = !wrapped && project == from.project ? from.after_id : 0,
                            .until = wrapped && project == from.project ? from.after_id : INT64_MAX};
-        if (ring[n].after < behind(c->sel, project)) {
-            ring[n].after = behind(c->sel, project);
-        }
+        ring[n].after = MAX(ring[n].after, MAX(behind(c->sel, project), c->sel->floor_id));
         n++;
     }
     *out = ring;
@@ -332,6 +336,11 @@ static int choose(struct choice *c, struct err *e)
         set_next(c, ring, count);
         set_left_out(c, ring, sharing);
     }
+    bool complete = count <= c->events_max && c->out->damaged_count == 0;
+    for (size_t i = 0; i < count; i++) {
+        complete = complete && ring[i].ended;
+    }
+    c->out->complete_id = complete ? c->filter.last_id : 0;
     return r;
 }
 
@@ -343,7 +352,8 @@ int queue_select(struct store_reader *r, const struct queue_selection *sel, stru
                        .out = out,
                        .events_max = sel->events_max < ROWS_MAX ? sel->events_max : ROWS_MAX,
                        .until_ns = os_clock_mono_ns() + READ_NS,
-                       .month = -1};
+                       .month = -1,
+                       .filter.shard = sel->shard};
     int code;
 
     ensure(sel->events_max > 0);
@@ -357,7 +367,8 @@ int queue_select(struct store_reader *r, const struct queue_selection *sel, stru
     }
     code = reader_begin(r, e);
     if (code == 0) {
-        code = choose(&c, e);
+        code = sel->shard != 0 ? shard_layout_read(r->db, &c.filter.layout, e) : 0;
+        code = code != 0 ? code : choose(&c, e);
         reader_end(r);
     }
     if (code < 0) {

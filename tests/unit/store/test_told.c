@@ -521,7 +521,7 @@ static void test_going_forward(void **state)
         "DROP TABLE project_limits; DROP TABLE event_retention;"
         "DROP TABLE dead_letters; DROP TABLE events_held; DROP TABLE held_totals;"
         "DROP TABLE project_deletions; DROP TABLE receipts_pruned; DROP TABLE receipt_filter;"
-        "DROP TABLE mutation_audit; DROP TABLE mutation_outbox;"
+        "DROP TABLE mutation_audit; DROP TABLE mutation_outbox; DROP TABLE shards;"
         "ALTER TABLE events DROP COLUMN checksum; ALTER TABLE events DROP COLUMN text_bytes;"
         "DROP INDEX quarantine_damaged;"
         "DROP TABLE artifact_projects; PRAGMA user_version=2",

@@ -7,6 +7,7 @@
 #include <sys/param.h>
 
 #include "events/clickhouse/database_name.h"
+#include "events/clickhouse/shard_views.h"
 #include "events/schema/persons_schema.h"
 #include "events/schema/property_schema.h"
 #include "events/schema/sql.h"
@@ -59,6 +60,11 @@ bool reader_account_derive(struct reader_account *out, struct slice secret, cons
     }
     (void)snprintf(out->user, sizeof out->user, "tallyman_%.24s", name);
     return hmac_hex(secret, out->user, out->password);
+}
+
+bool reader_cluster_secret(struct slice secret, char out[HEX_BYTES])
+{
+    return hmac_hex(secret, "cluster", out);
 }
 
 static void put_password_hash(struct buf *out, const struct reader_account *a)
@@ -118,6 +124,11 @@ static void put_settings(struct buf *out, const struct reader_profile *profile, 
                    limits->time_ms % 1000);
     (void)snprintf(rows, sizeof rows, "%" PRIu64, MAX(limits->rows_max, TREE_ROWS));
     (void)snprintf(bytes, sizeof bytes, "%" PRIu64, MAX(limits->bytes_max, TREE_BYTES));
+    if (profile->sharded) {
+        put(out, "skip_unavailable_shards", "0");
+        put(out, "async_socket_for_remote", "0");       /* or one thread asks the shards in turn */
+        put(out, "distributed_product_mode", "global"); /* a subquery sees all shards */
+    }
     for (size_t i = 0; i < sizeof settings / sizeof *settings; i++) {
         if (server_has(profile, settings[i][0])) {
             put(out, settings[i][0], settings[i][1]);
@@ -134,7 +145,13 @@ static void put_grant(struct buf *out, const struct reader_account *a)
     for (const struct reader_table *t = reader_tables; t->name != NULL; t++) {
         buf_printf(out, "SELECT%s ON `%s`.%s, ", t->columns, a->database, t->name);
     }
+    if (a->sharded) {
+        buf_printf(out, "SELECT ON `%s`." SHARD_MARKERS ", ", a->database);
+    }
     for (const char *const *view = view_names; *view != NULL; view++) {
+        if (a->sharded) {
+            buf_printf(out, "SELECT ON `%s" LOCAL_SUFFIX "`.%s, ", views, *view);
+        }
         buf_printf(out, "SELECT ON `%s`.%s%s", views, *view, view[1] != NULL ? ", " : "");
     }
 }
@@ -147,6 +164,9 @@ static void put_columns_grant(struct buf *out, const struct reader_account *a)
     for (const char *const *view = property_view_names; *view != NULL; view++) {
         buf_printf(out, "%s SELECT ON `%s" PROPERTY_SUFFIX "`.%s",
                    view == property_view_names ? "GRANT" : ",", views, *view);
+        if (a->sharded) {
+            buf_printf(out, ", SELECT ON `%s" LOCAL_SUFFIX PROPERTY_SUFFIX "`.%s", views, *view);
+        }
     }
 }
 
@@ -285,11 +305,10 @@ void reader_put_file(struct buf *out, const struct reader_account *accounts, siz
     char name[DATABASE_NAME_BYTES + 16];
 
     if (count == 0) {
-        buf_put_cstr(out, "<clickhouse/>\n");
         return;
     }
     (void)snprintf(name, sizeof name, "readers_of_%s", accounts->database);
-    buf_printf(out, "<clickhouse>\n  <profiles>\n    <%s>\n", name);
+    buf_printf(out, "  <profiles>\n    <%s>\n", name);
     put_settings(out, profile, put_xml_setting);
     buf_put_cstr(out, "      <constraints>\n");
     put_settings(out, profile, put_xml_constraint);
@@ -304,5 +323,5 @@ void reader_put_file(struct buf *out, const struct reader_account *accounts, siz
     for (size_t i = 0; i < count; i++) {
         put_xml_user(out, &accounts[i], name);
     }
-    buf_put_cstr(out, "  </users>\n</clickhouse>\n");
+    buf_put_cstr(out, "  </users>\n");
 }

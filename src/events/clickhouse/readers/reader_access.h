@@ -20,11 +20,13 @@ struct reader_limits {
 struct reader_profile {
     struct reader_limits limits;
     struct slice server_settings; /* holds each name in double quotes; empty: assume all */
+    bool sharded;
     bool free_zone; /* SQL only: queries may set session_timezone. Some servers refuse this. */
 };
 
 struct reader_account {
     const char *database;
+    bool sharded;
     char project[PROJECT_NAME_MAX + 1];
     char user[40];
     char password[2 * SHA256_LEN + 1];
@@ -49,6 +51,10 @@ void reader_put_create(struct buf *out, const struct reader_account *a,
                        const struct reader_profile *profile, const char *writer);
 void reader_put_drop(struct buf *out, const struct reader_account *a);
 
+/* The secret with which shards run a query as its user. False if out of memory. */
+bool reader_cluster_secret(struct slice secret, char out[2 * SHA256_LEN + 1]) MUST_CHECK;
+
+/* Appends the elements inside <clickhouse>. */
 void reader_put_file(struct buf *out, const struct reader_account *accounts, size_t count,
                      const struct reader_profile *profile);
 

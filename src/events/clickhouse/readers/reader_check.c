@@ -4,6 +4,7 @@
 #include "base/log.h"
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/readers/readers.h"
+#include "events/clickhouse/shard_views.h"
 #include "events/clickhouse/statement.h"
 #include "os/os.h"
 
@@ -58,7 +59,7 @@ static void run(struct clickhouse *c, struct slice sql, const atomic_bool *cance
     if (output != NULL) {
         clickhouse_new_session(c);
     }
-    database_rename(&renamed, sql, c->database);
+    database_rename(&renamed, sql, c->database, false);
     const struct reader_request request = {.sql = buf_slice(&renamed),
                                            .format = "TSVRaw",
                                            .strict = true,
@@ -90,8 +91,18 @@ static int inconclusive(const struct sink_result *result, struct err *e)
                    "ClickHouse did not complete the reader's self-test; see the server's log");
 }
 
+/* Without the cluster's secret, other shards run a query as a user who sees the marker. */
+static const char cluster_faults[] =
+    "getSetting('skip_unavailable_shards') OR getSetting('distributed_product_mode') != 'global', "
+    "'it was made for one server; install the output of `tallyman clickhouse readers` again', "
+    "(SELECT count() FROM system.tables WHERE database = 'q' AND engine = 'Distributed') < 3, "
+    "'the views do not span the shards', "
+    "(SELECT count() FROM " EVENTS_DATABASE "." SHARD_MARKERS ") > 0, "
+    "'another shard does not run its queries as the reader; remote_servers needs a secret', ";
+
 static void find_faults(struct clickhouse *reader, const char *project, unsigned tables,
-                        const atomic_bool *cancel, struct buf *output, struct sink_result *result)
+                        bool cluster, const atomic_bool *cancel, struct buf *output,
+                        struct sink_result *result)
 {
     struct buf sql = {0};
 
@@ -101,6 +112,7 @@ static void find_faults(struct clickhouse *reader, const char *project, unsigned
                        "NOT " EXTERNAL_STRICT ", 'a proxy drops the parameter query_id', "
                        "(SELECT count()" OUTDATED_VIEWS ") > 0, 'the views are outdated; "
                        "grant clickhouse_user DROP VIEW on them, or drop and create them again', ");
+    buf_put_cstr(&sql, cluster ? cluster_faults : "");
     for (size_t i = 0; reader_tables[i].name != NULL; i++) {
         if ((tables >> i & 1) != 0) {
             buf_printf(&sql,
@@ -122,18 +134,18 @@ static void find_faults(struct clickhouse *reader, const char *project, unsigned
     buf_free(&sql);
 }
 
-int reader_check_rows(struct clickhouse *reader, const char *project, unsigned *tables,
+int reader_check_rows(struct clickhouse *reader, const char *project, uint8_t *tables, bool cluster,
                       const atomic_bool *cancel, struct err *e)
 {
     struct buf output = {0};
     struct sink_result result;
     int r = 0;
 
-    find_faults(reader, project, *tables, cancel, &output, &result);
+    find_faults(reader, project, *tables, cluster, cancel, &output, &result);
     if ((*tables & SESSIONS_BIT) != 0 &&
         (result.code == CODE_ACCESS_DENIED || result.code == CODE_UNKNOWN_TABLE)) {
-        *tables &= ~SESSIONS_BIT;
-        find_faults(reader, project, *tables, cancel, &output, &result);
+        *tables &= (uint8_t)~SESSIONS_BIT;
+        find_faults(reader, project, *tables, cluster, cancel, &output, &result);
     }
     if (result.verdict != SINK_DELIVERED) {
         r = inconclusive(&result, e);

@@ -9,6 +9,7 @@
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/database_name.h"
 #include "events/clickhouse/foreign_rows.h"
+#include "events/clickhouse/shard_views.h"
 #include "os/os.h"
 #include "store/projects/project_deletion.h"
 #include "store/projects/reader_secret.h"
@@ -76,6 +77,7 @@ static int load_account(struct setup *s, const char *project, struct err *e)
                                                    s->all->writer.database, project))) {
         r = err_set(e, ERR_NO_MEMORY, "out of memory for a reader");
     }
+    s->account.sharded = s->all->writer.shards != NULL;
     explicit_bzero(secret, sizeof secret);
     return r;
 }
@@ -89,14 +91,20 @@ static int find_project(struct setup *s, int64_t *id, struct err *e)
     return r == 0 && *id == 0 ? err_set(e, ERR_NOT_FOUND, "the project was deleted") : r;
 }
 
+static struct setup new_setup(struct readers *all, const atomic_bool *cancel, unsigned use)
+{
+    return (struct setup){
+        .all = all,
+        .cancel = cancel,
+        .writer = {
+            .target = &all->writer, .cancel = cancel, .use = use, .timeout_ms = STATEMENT_MS}};
+}
+
 static bool run_as_writer(struct setup *s, struct slice text, struct buf *output)
 {
     struct script *writer = &s->writer;
 
     script_recover(writer);
-    writer->target = &s->all->writer;
-    writer->cancel = s->cancel;
-    writer->timeout_ms = STATEMENT_MS;
     buf_put_slice(&writer->sql, text);
     if (script_send(writer) && output != NULL) {
         script_take_output(writer, output);
@@ -116,6 +124,9 @@ static int writer_failed(const struct setup *s, const char *action, struct err *
                        "ClickHouse does not let clickhouse_user %s (code %d); grant that, or set "
                        "clickhouse_readers to file",
                        action, s->writer.result.code);
+    }
+    if (s->all->writer.shards != NULL && s->writer.hold == HOLD_NONE) {
+        return shards_error(&s->writer.result, e);
     }
     return err_set(e, ERR_ENGINE_UNAVAILABLE, "cannot %s in ClickHouse; see the server's log",
                    action);
@@ -144,7 +155,7 @@ static bool load_profile(struct setup *s, struct buf *names, struct reader_profi
 {
     bool listed = run_as_writer(s, SLICE("SELECT name FROM system.settings"), names);
 
-    *profile = (struct reader_profile){.limits = s->all->limits};
+    *profile = (struct reader_profile){.limits = s->all->limits, .sharded = s->account.sharded};
     if (listed) {
         profile->server_settings = buf_slice(names);
     }
@@ -205,6 +216,9 @@ static int drop_outdated_views(struct setup *s, struct err *e)
 /* The query table's worker points a new `events` at its table again. */
 static int update_schema(struct setup *s, struct err *e)
 {
+    if (s->all->writer.shards != NULL) {
+        return shard_views_create(&s->writer) ? 0 : writer_failed(s, "create the views", e);
+    }
     if (!run_as_writer(s, SLICE("SELECT 1 WHERE 0"), NULL)) {
         return writer_failed(s, "check the table", e);
     }
@@ -221,9 +235,7 @@ static int update_schema(struct setup *s, struct err *e)
 
 int readers_step(struct job *job, struct err *e)
 {
-    struct setup s = {.all = job->env->readers,
-                      .cancel = job->clickhouse->cancel,
-                      .writer.use = job->clickhouse->use};
+    struct setup s = new_setup(job->env->readers, job->clickhouse->cancel, job->clickhouse->use);
     uint8_t secret[READER_SECRET_BYTES];
 
     if (reader_secret_read(job->db, secret, e) != 0 &&
@@ -231,7 +243,8 @@ int readers_step(struct job *job, struct err *e)
         return e->code;
     }
     /* This does not wait for a query, so that the status and `wait` hold from the start. */
-    if (update_schema(&s, &(struct err){0}) != 0 || problem_is_listed(views_outdated.code)) {
+    if (s.all->writer.shards == NULL &&
+        (update_schema(&s, &(struct err){0}) != 0 || problem_is_listed(views_outdated.code))) {
         job->next_ms = VIEWS_RETRY_MS;
     }
     script_end(&s.writer);
@@ -249,7 +262,8 @@ static int list_tables(struct setup *s, struct err *e)
     }
     buf_put_cstr(&sql, "0)) AS tables FROM system.tables WHERE database = '" EVENTS_DATABASE "'");
     bool listed = !sql.failed && run_as_writer(s, buf_slice(&sql), &row);
-    s->state.tables = (unsigned)statement_number(buf_slice(&row), "tables") | 3u;
+    s->state.tables[shard_index(s->writer.target)] =
+        (uint8_t)(statement_number(buf_slice(&row), "tables") | 3);
     buf_free(&sql);
     buf_free(&row);
     return listed ? 0 : writer_failed(s, "list the tables", e);
@@ -274,19 +288,52 @@ static int check_owner(struct setup *s, struct err *e)
                                           "restored project's ID; see tallyman status");
 }
 
-static int test_reader(struct setup *s, struct clickhouse *reader, struct err *e)
+/* Connects to the shard that s->writer is on, and tests the reader there. */
+static int test_shard(struct setup *s, bool full, struct clickhouse **out, struct err *e)
+{
+    const struct clickhouse_options *shard = s->writer.target;
+    const struct clickhouse_options options = {.url = shard->url,
+                                               .database = s->account.database,
+                                               .user = s->account.user,
+                                               .password = slice_cstr(s->account.password)};
+    uint8_t *tables = &s->state.tables[shard_index(shard)];
+    int r = clickhouse_new(&options, out, e);
+
+    r = r == 0 && full ? list_tables(s, e) : r;
+    if (r != 0) {
+        return r;
+    }
+    *tables |= s->reads_sessions ? SESSIONS_BIT : 0;
+    r = reader_check_rows(*out, s->account.project, tables, shard->shard == 1, s->cancel, e);
+    r = r == 0 && full ? reader_check_sharing(*out, s->cancel, e) : r;
+    r = r == 0 && full ? reader_check_rights(*out, s->cancel, e) : r;
+    if (r != 0 && shard->shard != 0) {
+        const struct err cause = *e;
+
+        err_set(e, r, "shard %u: %.240s", shard->shard, cause.text);
+    }
+    return r;
+}
+
+static int test_reader(struct setup *s, struct clickhouse **out, struct err *e)
 {
     bool first = s->state.tested_ns == 0;
     bool full = first || os_clock_mono_ns() - s->state.tested_ns > RETEST_NS;
     int r = first ? update_schema(s, e) : 0;
 
+    if (!first && s->account.sharded && !shards_check(&s->writer, &s->writer.result)) {
+        r = shards_error(&s->writer.result, e);
+    }
     r = r == 0 && full ? check_owner(s, e) : r;
-    r = r == 0 && first && s->all->managed ? create_user(s, e) : r;
-    r = r == 0 && full ? list_tables(s, e) : r;
-    s->state.tables |= s->reads_sessions ? SESSIONS_BIT : 0;
-    r = r == 0 ? reader_check_rows(reader, s->account.project, &s->state.tables, s->cancel, e) : r;
-    r = r == 0 && full ? reader_check_sharing(reader, s->cancel, e) : r;
-    r = r == 0 && full ? reader_check_rights(reader, s->cancel, e) : r;
+    FOR_EACH_SHARD (&s->writer, r == 0 && first && s->all->managed) {
+        r = create_user(s, e);
+    }
+    FOR_EACH_SHARD (&s->writer, r == 0) {
+        struct clickhouse *other = NULL;
+
+        r = test_shard(s, full, *out == NULL ? out : &other, e);
+        clickhouse_free(other);
+    }
     if (r == 0 && full) {
         s->state.tested_ns = os_clock_mono_ns();
     } else if (r != 0 && r != ERR_QUERY_LIMIT) {
@@ -298,20 +345,12 @@ static int test_reader(struct setup *s, struct clickhouse *reader, struct err *e
 static int connect_reader(struct setup *s, int64_t id, struct clickhouse **out, struct err *e)
 {
     struct reader_state *known = &s->all->known[id % READERS_REMEMBERED];
-    const struct clickhouse_options options = {.url = s->all->writer.url,
-                                               .database = s->account.database,
-                                               .user = s->account.user,
-                                               .password = slice_cstr(s->account.password)};
-    int r = clickhouse_new(&options, out, e);
 
-    if (r != 0) {
-        return r;
-    }
     mutex_lock(&state_lock);
     s->state = known->project == id ? *known : (struct reader_state){.project = id};
     mutex_unlock(&state_lock);
     uint64_t tested_ns = s->state.tested_ns;
-    r = test_reader(s, *out, e);
+    int r = test_reader(s, out, e);
     if (s->state.tested_ns != tested_ns) {
         mutex_lock(&state_lock);
         *known = s->state;
@@ -323,7 +362,7 @@ static int connect_reader(struct setup *s, int64_t id, struct clickhouse **out, 
 int reader_open(struct readers *all, const char *project, struct slice sql,
                 const atomic_bool *cancel, struct clickhouse **out, struct err *e)
 {
-    struct setup s = {.all = all, .cancel = cancel};
+    struct setup s = new_setup(all, cancel, 0);
     struct store_reader *store;
     int64_t id = 0;
     int r = store_reader_open(all->writer.data, &store, e);
@@ -351,14 +390,15 @@ int reader_open(struct readers *all, const char *project, struct slice sql,
 int reader_drop(struct readers *all, struct sqlite3 *db, const char *project,
                 const atomic_bool *cancel, struct err *e)
 {
-    struct setup s = {.all = all, .db = db, .cancel = cancel, .writer.use = USE_DELETE};
-    struct buf script = {0};
-
     if (all == NULL || !all->managed) {
         return 0;
     }
+    struct setup s = new_setup(all, cancel, USE_DELETE);
+    s.db = db;
     int r = load_account(&s, project, e);
-    if (r == 0) {
+    FOR_EACH_SHARD (&s.writer, r == 0) {
+        struct buf script = {0};
+
         reader_put_drop(&script, &s.account);
         mutex_lock(&access_lock);
         r = change_access(&s, &script, e);
@@ -382,37 +422,59 @@ static int add_account(void *ctx, struct sqlite3_stmt *row, struct err *e)
     return r;
 }
 
-int readers_print(struct readers *all, struct sqlite3 *db, bool sql, struct buf *out, struct err *e)
+static void put_readers(struct listing *l, bool sql, struct buf *out, struct buf *elements)
 {
-    struct listing l = {.setup = {.all = all, .db = db}};
-    uint8_t secret[READER_SECRET_BYTES];
+    const struct reader_account *accounts = (const void *)l->accounts.ptr;
+    size_t count = l->accounts.len / sizeof *accounts;
     struct reader_profile profile = {0};
     struct buf names = {0};
-    int r = read_secret(&l.setup, secret, e); /* it could not appear while the list is read */
 
-    r = r != 0
-            ? r
-            : sql_each(db, "SELECT name" LIVE_PROJECTS " ORDER BY name", NULL, add_account, &l, e);
-    const struct reader_account *accounts = (const void *)l.accounts.ptr;
-    size_t count = r == 0 ? l.accounts.len / sizeof *accounts : 0;
-    if (count != 0 && !load_profile(&l.setup, &names, &profile)) {
-        log_line(LOG_WARN, "readers", "cannot list the settings: %s", l.setup.writer.result.text);
+    (void)script_visit(&l->setup.writer, 0, true); /* the cluster may not be defined yet */
+    if (count != 0 && !load_profile(&l->setup, &names, &profile)) {
+        log_line(LOG_WARN, "readers", "cannot list the settings: %s", l->setup.writer.result.text);
         buf_printf(out,
                    "%s ClickHouse could not be asked for its settings. This needs "
                    "ClickHouse " READER_SETTINGS_RELEASE " or later%s\n",
                    sql ? "--" : "<!--", sql ? "." : "; an older one will not start with it. -->");
     }
     for (size_t i = 0; sql && i < count; i++) {
-        reader_put_create(out, &accounts[i], &profile, all->writer.user);
+        reader_put_create(out, &accounts[i], &profile, l->setup.all->writer.user);
     }
     if (!sql) {
-        reader_put_file(out, accounts, count, &profile);
+        reader_put_file(elements, accounts, count, &profile);
     }
-    if (r == 0 && (l.accounts.failed || out->failed)) {
+    buf_free(&names);
+}
+
+int readers_print(struct readers *all, struct sqlite3 *db, enum readers_format format,
+                  struct buf *out, struct err *e)
+{
+    struct listing l = {.setup = new_setup(all, NULL, 0)};
+    uint8_t secret[READER_SECRET_BYTES];
+    struct buf elements = {0};
+
+    l.setup.db = db;
+    int r = read_secret(&l.setup, secret, e); /* it could not appear while the list is read */
+    if (r == 0 && format != READERS_SQL && all->writer.shards != NULL) {
+        r = cluster_entry_put(&elements, &all->writer, slice_of(secret, sizeof secret), e);
+    }
+    if (r == 0 && format != READERS_CLUSTER) {
+        r = sql_each(db, "SELECT name" LIVE_PROJECTS " ORDER BY name", NULL, add_account, &l, e);
+    }
+    if (r == 0) {
+        put_readers(&l, format == READERS_SQL, out, &elements);
+    }
+    if (elements.len != 0) {
+        buf_printf(out, "<clickhouse>\n%.*s</clickhouse>\n", (int)elements.len, elements.ptr);
+    } else if (format != READERS_SQL) {
+        buf_put_cstr(out, "<clickhouse/>\n");
+    }
+    if (r == 0 && (l.accounts.failed || elements.failed || out->failed)) {
         r = err_set(e, ERR_NO_MEMORY, "out of memory for the readers");
     }
+    explicit_bzero(secret, sizeof secret);
     script_end(&l.setup.writer);
-    buf_free(&names);
+    buf_free(&elements);
     buf_free(&l.accounts);
     return r;
 }

@@ -1,0 +1,152 @@
+/* A view of events is a Distributed table over the shards' own views, so that they filter and
+ * aggregate. Every shard has all persons, and reads its own copy. */
+#include "events/clickhouse/shard_views.h"
+
+#include "base/thread.h"
+#include "events/clickhouse/clickhouse_ddl.h"
+#include "events/clickhouse/database_name.h"
+#include "events/clickhouse/readers/reader_access.h"
+#include "events/schema/views.h"
+
+enum form { DISTRIBUTED, OWN_COPY, DERIVED };
+
+static const struct object {
+    const char *database, *name;
+    enum form form;
+    const char *source; /* in the shard's own database; the SELECT if it is derived */
+} objects[] = {
+    {"q", "events", DISTRIBUTED, "events"},
+    {"q", "raw_events", DISTRIBUTED, "raw_events"},
+    {"q", "person_events", DISTRIBUTED, "person_events"},
+    {"q", "persons", OWN_COPY, "persons"},
+    {"q", "person_distinct_ids", OWN_COPY, "person_distinct_ids"},
+    {"q", "sessions", DERIVED, "{{sessions}}"},
+    {"q", "groups", DERIVED, "{{groups}}"},
+    {PROPERTY_DATABASE, "events", DISTRIBUTED, "events"},
+    {PROPERTY_DATABASE, "person_events", DISTRIBUTED, "person_events"},
+    {PROPERTY_DATABASE, SESSION_PARTS_VIEW, DISTRIBUTED, SESSION_PARTS_VIEW},
+    /* The self-test of a reader needs this, so it comes last. */
+    {EVENTS_DATABASE, SHARD_MARKERS, DISTRIBUTED, MARKER_VIEW},
+};
+#define OBJECT_COUNT (sizeof objects / sizeof *objects)
+
+static void put_source_database(struct buf *sql, const struct object *o, const char *database)
+{
+    char views[DATABASE_NAME_BYTES];
+
+    database_of_views(database, views);
+    if (strcmp(o->database, EVENTS_DATABASE) == 0) {
+        buf_put_cstr(sql, database);
+    } else {
+        buf_printf(sql, "%s" LOCAL_SUFFIX "%s", views, o->database + strlen("q"));
+    }
+}
+
+/* A Distributed table takes its columns from its source. */
+static void put_create(struct buf *sql, const struct object *o, const char *database,
+                       const char *cluster, const char *on_cluster)
+{
+    buf_printf(sql, "CREATE OR REPLACE %s %s.%s%s ", o->form == DISTRIBUTED ? "TABLE" : "VIEW",
+               o->database, o->name, on_cluster);
+    if (o->form == DISTRIBUTED) {
+        buf_printf(sql, "ENGINE = Distributed('%s', '", cluster);
+        put_source_database(sql, o, database);
+        buf_printf(sql, "', '%s')", o->source);
+    } else if (o->form == OWN_COPY) {
+        buf_put_cstr(sql, "AS SELECT * FROM `");
+        put_source_database(sql, o, database);
+        buf_printf(sql, "`.%s", o->source);
+    } else {
+        buf_put_cstr(sql, "AS ");
+        derived_put_line(sql, o->source, false);
+    }
+}
+
+void shard_views_put(struct buf *sql, const char *database, const char *cluster,
+                     const char *on_cluster)
+{
+    buf_printf(sql,
+               "CREATE DATABASE IF NOT EXISTS q%s;\n"
+               "CREATE DATABASE IF NOT EXISTS " PROPERTY_DATABASE "%s;\n",
+               on_cluster, on_cluster);
+    for (const struct object *o = objects; o < objects + OBJECT_COUNT; o++) {
+        put_create(sql, o, database, cluster, on_cluster);
+        buf_put_cstr(sql, ";\n");
+    }
+}
+
+enum state { EXISTS = 1, CURRENT = 2, HAS_SOURCE = 4, STATE_BITS = 3 };
+
+/* Returns the state of each object, the first in the lowest bits. */
+static uint64_t read_states(struct script *s)
+{
+    buf_put_cstr(&s->sql, "SELECT groupBitOr(0");
+    for (size_t i = 0; i < OBJECT_COUNT; i++) {
+        const struct object *o = &objects[i];
+
+        buf_printf(&s->sql,
+                   " + bitShiftLeft(toUInt64((database = '%s' AND name = '%s') * (1 + 2 * ",
+                   o->database, o->name);
+        if (o->form == DISTRIBUTED) {
+            buf_printf(&s->sql, "startsWith(engine_full, 'Distributed(\\'%s\\'')",
+                       s->target->shards->cluster);
+        } else {
+            buf_printf(&s->sql, "(position(as_select, '%s') > 0)",
+                       o->form == OWN_COPY ? LOCAL_SUFFIX : "FROM");
+        }
+        buf_printf(&s->sql, ") + 4 * (name = '%s' AND '",
+                   o->form == DERIVED ? "events" : o->source);
+        put_source_database(&s->sql, o, s->target->database);
+        buf_printf(&s->sql, "' = database)), %zu)", i * STATE_BITS);
+    }
+    buf_put_cstr(&s->sql, ") AS states FROM system.tables WHERE database != 'system'");
+    (void)script_send(s);
+    return (uint64_t)script_column(s, "states");
+}
+
+/* A view from the time of one server would show only this shard, so none may stay. */
+static void update_object(struct script *s, const struct object *o, uint64_t state)
+{
+    if ((state & CURRENT) != 0) {
+        return;
+    }
+    if ((state & HAS_SOURCE) != 0) {
+        if (strcmp(o->database, EVENTS_DATABASE) != 0) {
+            script_run(s, "CREATE DATABASE IF NOT EXISTS %s", o->database);
+        }
+        put_create(&s->sql, o, s->target->database, s->target->shards->cluster, "");
+        (void)script_send(s);
+    } else if ((state & EXISTS) != 0) {
+        script_run(s, "DROP TABLE IF EXISTS %s.%s", o->database, o->name);
+    }
+}
+
+void shard_views_update(struct script *s)
+{
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+
+    /* Until then, the operator can still go back to one server. */
+    if (s->target->shards == NULL || !s->target->shards->verified) {
+        return;
+    }
+    s->outer = true;
+    uint64_t states = read_states(s);
+    mutex_lock(&lock);
+    for (size_t i = 0; i < OBJECT_COUNT && !s->failed; i++) {
+        update_object(s, &objects[i], states >> (i * STATE_BITS));
+    }
+    mutex_unlock(&lock);
+    s->outer = false;
+}
+
+bool shard_views_create(struct script *s)
+{
+    script_run(s, "SELECT '' AS value");
+    FOR_EACH_SHARD (s, !s->failed) {
+        if (!clickhouse_create_missing(s, false)) {
+            script_fail(s, "tables or views are missing, and clickhouse_user cannot create them");
+        }
+        shard_views_update(s);
+    }
+    return !s->failed;
+}

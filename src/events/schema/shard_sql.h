@@ -1,0 +1,16 @@
+/* shard_sql: keeps a statement's joins on the first shard.
+ *
+ * ClickHouse sends a SELECT from a Distributed table to each shard with its joins. A join that
+ * returns unmatched rows of its right side, or one row for each key, would then do so once for each
+ * shard. It sends only a subquery, so the views of events are wrapped in one. */
+#ifndef SCHEMA_SHARD_SQL_H
+#define SCHEMA_SHARD_SQL_H
+
+#include "base/buf.h"
+
+/* Whether the statement has such a join. */
+bool shard_sql_needs_gathering(struct slice sql);
+/* Appends the statement with each of those views that follows FROM in a subquery. */
+void shard_sql_gather(struct buf *out, struct slice sql);
+
+#endif

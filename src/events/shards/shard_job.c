@@ -1,0 +1,105 @@
+/* Delivery and queries do not wait for this job, except that a new shard gets no events before it
+ * is in the layout. */
+#include "events/shards/shard_job.h"
+
+#include <stdlib.h>
+
+#include "base/problem.h"
+#include "events/clickhouse/shard_views.h"
+#include "os/file.h"
+#include "os/os.h"
+#include "store/projects/reader_secret.h"
+
+#define RETRY_MS 3000u
+
+static const struct problem_kind unavailable = {
+    .code = "shards_unavailable",
+    .title = "A shard is down, or the cluster is not set up",
+    .remedy = "Start the shard, or install the output of `tallyman clickhouse readers` on every "
+              "shard. Until then its events stay queued, and queries, exports and removals fail "
+              "or wait."};
+
+struct progress {
+    const struct shards *shards;
+    unsigned copied;
+    bool stored, used;
+};
+
+static int read_copied(const char *data, unsigned *count, struct err *e)
+{
+    char path[OS_PATH_BYTES], text[8] = "";
+    int r = path_join(path, data, COPIED_FILE, e);
+
+    if (r != 0 || path_is_missing(path)) {
+        return r;
+    }
+    int fd = os_open(path, O_RDONLY, 0);
+    int64_t size = fd < 0 ? fd : os_pread_full(fd, text, sizeof text - 1, 0);
+    if (fd >= 0) {
+        (void)os_close(fd);
+    }
+    *count = (unsigned)strtoul(text, NULL, 10);
+    return size < 0 ? err_os(e, (int)size, "read", path) : 0;
+}
+
+static int store_layout(void *ctx, struct store *s, struct err *e)
+{
+    const struct progress *p = ctx;
+    int r = reader_secret_create(store_db(s), e); /* the cluster's secret comes from it */
+
+    return r != 0
+               ? r
+               : shard_layout_update(store_db(s), p->shards->urls, p->shards->count, p->copied, e);
+}
+
+static int store_use(void *ctx, struct store *s, struct err *e)
+{
+    return shard_layout_use(store_db(s), ((const struct progress *)ctx)->shards->count, e);
+}
+
+static int update(struct job *job, struct progress *p, struct err *e)
+{
+    struct script *s = job->clickhouse;
+    bool may_write = hold_of(s->target, USE_WRITE) == HOLD_NONE;
+
+    s->use = USE_READ;
+    s->unchecked = !may_write;
+    if (!script_run(s, "SELECT '' AS value") || !may_write) {
+        return 0;
+    }
+    /* From here on, a correction or a view may depend on any shard. */
+    if (!p->used && worker_commit(job->worker, store_use, p, e) != 0) {
+        return e->code;
+    }
+    p->used = true;
+    s->use = USE_WRITE;
+    (void)shard_views_create(s);
+    return 0;
+}
+
+int shard_job_step(struct job *job, struct err *e)
+{
+    struct progress *p = JOB_STATE(job, struct progress);
+    struct script *s = job->clickhouse;
+
+    p->shards = s->target->shards;
+    if (!p->stored) {
+        if (read_copied(job->env->data, &p->copied, e) != 0 ||
+            worker_commit(job->worker, store_layout, p, e) != 0) {
+            return e->code;
+        }
+        p->stored = true;
+        sink_retry_now(job->env->sink); /* events of a shard that was taken away have new homes */
+        sink_wake(job->env->sink);
+    }
+    int r = update(job, p, e);
+    r = r != 0 ? r : script_error(s, "", e);
+    r = r != 0 ? r : shard_duplicates_remove(job, e);
+    if (r < 0 && s->hold == HOLD_NONE && !atomic_load(s->cancel)) {
+        problem_raise(&unavailable, "", "%s", e->text);
+        job->next_ms = RETRY_MS;
+    } else {
+        problem_clear(&unavailable, NULL);
+    }
+    return r;
+}
