@@ -139,6 +139,11 @@ struct walk {
                              "report_exclusions c "                                         \
                              "WHERE project > ?1 ORDER BY project LIMIT ?3"
 
+#define SHARDS                                                                                     \
+    "SELECT number, 0, iif(number = 1 OR first_event_id >= (SELECT first_event_id FROM shards p"   \
+    " WHERE p.number = s.number - 1), NULL, 'shard ' || number || ': it does not follow another')" \
+    " FROM shards s WHERE number > ?1 ORDER BY number LIMIT ?3"
+
 #define STATE                                                                                      \
     "SELECT s.project, 0, " NO_PROJECT(                                                            \
         "s", "'delivery state'") " FROM delivery_state s WHERE s.project > ?1 ORDER BY s.project " \
@@ -212,6 +217,7 @@ static const struct walk walks[] = {
     {"cookieless_projects", 11, INT32_MAX, 1, COOKIELESS, {K(PROJECT)}, 1},
     {"enriched_projects", 16, INT32_MAX, 1, ENRICHED, {K(PROJECT)}, 1},
     {"report_exclusions", 23, INT32_MAX, 1, EXCLUSIONS, {K(PROJECT), K(PROJECT)}, 2},
+    {"shards", 24, INT32_MAX, 1, SHARDS, {K(NEXT_ID)}, 1},
     {"mutation_audit", 5, INT32_MAX, 1, VERIFY_MUTATION_AUDIT, {K(MUTATION)}, 1},
     {"mutation_outbox", 5, INT32_MAX, 1, VERIFY_MUTATION_OUTBOX, {K(MUTATION)}, 1},
     {"pipelines", 7, INT32_MAX, 1, VERIFY_PIPELINES, {K(PIPELINE)}, 1},

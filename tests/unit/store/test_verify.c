@@ -166,6 +166,7 @@ static const struct {
     {"INSERT INTO delivery_state VALUES(9, 1)", "delivery state: there is no project 9"},
     {"INSERT INTO cookieless_projects VALUES(9, 1)", "cookieless mode: there is no project 9"},
     {"INSERT INTO enriched_projects VALUES(9)", "enrichment: there is no project 9"},
+    {"INSERT INTO shards VALUES(2, 'http://b', 0, 1)", "shard 2: it does not follow another"},
     {"INSERT INTO report_exclusions VALUES(9, '{}')", "exclusions: there is no project 9"},
     {"INSERT INTO report_exclusions VALUES(1, '{')", "exclusions of project 1: not JSON"},
     {"INSERT INTO artifact_projects VALUES(9, 'directory', '/x', '{}')",
