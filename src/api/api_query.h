@@ -37,6 +37,7 @@ struct query_report {
     unsigned cost;            /* of reading an event, in those of a trend */
     bool exact;
     bool narrowed;  /* on_parts defines `parts` itself, from `all_parts` */
+    bool on_shards; /* which must select a sample themselves, or they would send all parts */
     unsigned share; /* the result: one in this many persons was counted */
 };
 /* Appends the whole statement: on `parts` (session_source), or on the events if that is NULL. */

@@ -54,10 +54,12 @@ void query_report_put(struct buf *sql, const struct query_report *report, const 
     char share[16], period[128];
     const struct sql_scope scope = {
         NULL,
-        SQL_VALUES({"share", .sql = share}, {"part columns", .text = &columns},
-                   {"near the period", .sql = period},
-                   {"once", .sql = in_memory ? "MATERIALIZED " : ""},
-                   {"source", .sql = parts != NULL ? parts : "{{event parts}}"}),
+        SQL_VALUES(
+            {"share", .sql = share}, {"part columns", .text = &columns},
+            {"near the period", .sql = period},
+            {"and is wanted", .sql = sampled && report->on_shards ? " AND {{may be sampled}}" : ""},
+            {"once", .sql = in_memory ? "MATERIALIZED " : ""},
+            {"source", .sql = parts != NULL ? parts : "{{event parts}}"}),
         &derived_from_json};
 
     (void)snprintf(share, sizeof share, "%u", report->share);
@@ -143,6 +145,7 @@ static void run_report(struct manage_query *q)
     if (source.stored == 0 || !q->m->clickhouse->embedded) {
         report->in_memory.len = 0; /* AS MATERIALIZED needs a recent ClickHouse and a setting */
     }
+    report->on_shards = spans_shards(q->m->clickhouse);
     report->share = choose_share(&source, period.events_max * source.threads);
     run_report_once(q, &source);
     if (!report->exact && source.stored >= SAMPLE_EVENTS_MIN && was_too_large(q)) {
@@ -171,14 +174,17 @@ static bool run_on_sessions(struct manage_query *q)
     if (source.sql.len != 0) {
         const struct sql_value *values = SQL_VALUES(
             {"source", .sql = source.sql.ptr}, {"condition", .text = &condition},
-            {"rest", .text = &rest}, {"starts", .text = &starts},
+            {"rest", .text = &rest}, {"and is wanted", .sql = ""}, {"starts", .text = &starts},
             {"rows", .sql = condition.len != 0 ? THAT_BEGAN("{{source}}") : "({{source}})"},
             {"times of rows",
              .sql = condition.len != 0 ? THAT_BEGAN("{{starts}}") : "({{starts}})"});
 
         buf_put_cstr(&columns, "project, session_key, timed, began, ended, began AS started_at");
         sql_expand(&starts, source.sql.ptr,
-                   &(struct sql_scope){NULL, SQL_VALUES({"part columns", .text = &columns}), NULL});
+                   &(struct sql_scope){
+                       NULL,
+                       SQL_VALUES({"part columns", .text = &columns}, {"and is wanted", .sql = ""}),
+                       NULL});
         sql_expand(&sql, "WITH sessions AS ({{sessions}}){{rest}}",
                    &(struct sql_scope){NULL, values, &derived_from_json});
         done = try_stored(q, &sql, &source);

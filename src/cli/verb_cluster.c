@@ -176,6 +176,8 @@ int verb_cluster(int argc, char **argv)
         SETTING_OPTION(flags, CONFIG_STORE_PASSWORD_FILE, "FILE"),
         SETTING_OPTION(flags, CONFIG_INSTANCE, "NAME"),
         SETTING_OPTION(flags, CONFIG_CLICKHOUSE_URL, "URL"),
+        SETTING_OPTION(flags, CONFIG_CLICKHOUSE_SHARDS, "URLS"),
+        SETTING_OPTION(flags, CONFIG_CLICKHOUSE_CLUSTER, "NAME"),
         OPTION_SWITCH("capture", &capture,
                       "with adopt: also replicate projects, keys and captured events"),
         OPTION_TEXT("config", &file, "FILE", "read these settings from the server's settings file"),

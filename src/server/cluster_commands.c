@@ -106,7 +106,8 @@ int cluster_adopt(const struct config *c, bool capture, struct cluster_adopted *
     if (r == 0 && capture && c->clickhouse_url[0] == '\0') {
         r = err_set(
             e, ERR_USAGE,
-            "--capture needs clickhouse_url, because the embedded engine is not replicated");
+            "--capture needs clickhouse_url or clickhouse_shards, because the embedded engine is "
+            "not replicated");
     }
     if (r != 0) {
         return r;

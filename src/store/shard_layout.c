@@ -128,6 +128,28 @@ int shard_layout_use(struct sqlite3 *db, unsigned shard, struct err *e)
                    SQL_ARGS(SQL_INT(shard)), e);
 }
 
+int shard_layout_note_persons(struct sqlite3 *db, unsigned count, struct err *e)
+{
+    return sql_run(db, "REPLACE INTO meta(name, value) VALUES('persons_shards', ?1)",
+                   SQL_ARGS(SQL_INT(count)), e);
+}
+
+int shard_layout_check_persons(struct sqlite3 *db, unsigned count, struct err *e)
+{
+    int64_t filled = count;
+    int r = sql_numbers(db,
+                        "SELECT ifnull((SELECT value FROM meta WHERE name = 'persons_shards'), 0)"
+                        " WHERE EXISTS(SELECT 1 FROM person_ids)",
+                        NULL, &filled, e);
+
+    if (r == 0 && filled < count) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE,
+                       "the persons are still being copied to shard %u; see tallyman status",
+                       count);
+    }
+    return r;
+}
+
 static void event_is_at(sqlite3_context *context, int count, sqlite3_value **args)
 {
     struct shard_filter *filter = sqlite3_value_pointer(args[0], SHARD_FILTER);

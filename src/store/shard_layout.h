@@ -43,6 +43,11 @@ int shard_layout_update(struct sqlite3 *db, const char *const *urls, unsigned co
 /* From now on, the shards up to this one cannot be removed. */
 int shard_layout_use(struct sqlite3 *db, unsigned shard, struct err *e) MUST_CHECK;
 
+/* Notes that this many shards have received all persons. */
+int shard_layout_note_persons(struct sqlite3 *db, unsigned count, struct err *e) MUST_CHECK;
+/* ERR_ENGINE_UNAVAILABLE if one of `count` shards is new, and lacks some. */
+int shard_layout_check_persons(struct sqlite3 *db, unsigned count, struct err *e) MUST_CHECK;
+
 /* Bind its address with sqlite3_bind_pointer and the type SHARD_FILTER. */
 struct shard_filter {
     struct shard_layout layout;

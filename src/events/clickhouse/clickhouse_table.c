@@ -12,6 +12,7 @@
 
 #include "base/log.h"
 #include "events/clickhouse/clickhouse_internal.h"
+#include "events/clickhouse/shard_views.h"
 #include "events/schema/views.h"
 #include "os/os.h"
 #include "json/read.h"
@@ -31,6 +32,8 @@ static const char describe_sql[] =
     "toUInt32(least(ifNull(total_rows, 0), 4000000000)) AS rows, "
     "(SELECT toUInt8(count()) FROM system.tables WHERE database = 'q' AND name = 'events' AND "
     "position(as_select, '" QUERY_TABLE "') > 0) AS in_use, "
+    "(SELECT toUInt8(count()) FROM system.tables WHERE database = '" EVENTS_DATABASE "' AND "
+    "name = '" SHARD_MARKERS "') AS sharded, "
     "has(dependencies_table, '" QUERY_TABLE_FEED "') OR database IN "
     "(SELECT name FROM system.databases WHERE comment = " CREATED_HERE ") AS consent, "
     "timezone() AS zone, (SELECT groupArray(name) " FROM_COLUMNS ") AS columns, "
@@ -129,6 +132,11 @@ static void check_description(struct clickhouse *c, struct slice description, co
     if (changed && known[0] != '\0' && !replicated) {
         clickhouse_block(r, "is not the table that received earlier events. Several servers need a "
                             "replicated table; " ADOPT_HINT);
+        return;
+    }
+    /* A backup from before the second shard has no layout that would refuse the start. */
+    if (c->shard == 0 && statement_number(description, "sharded") != 0) {
+        clickhouse_block(r, "is one of several shards; list them all in clickhouse_shards");
         return;
     }
     if (c->wrote_nothing && clickhouse_table_sets(description, "async_insert")) {

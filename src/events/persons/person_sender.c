@@ -270,6 +270,12 @@ static void note_success(struct person_sender *s, const struct batch *b)
     }
 }
 
+static int note_shards(void *script, struct store *s, struct err *e)
+{
+    return shard_layout_note_persons(store_db(s), shard_count(((struct script *)script)->target),
+                                     e);
+}
+
 static uint64_t pause_ms(struct person_sender *s, bool sent)
 {
     uint64_t now_ns = os_clock_mono_ns();
@@ -305,6 +311,10 @@ int person_sender_step(struct job *job, struct err *e)
     buf_free(&b.properties);
     if (b.doubt != NULL && narrow(s, &b)) {
         return JOB_RETRY;
+    }
+    if (r == 0 && !b.full && !s->filled_shards && spans_shards(job->clickhouse->target)) {
+        r = worker_commit(job->worker, note_shards, job->clickhouse, e);
+        s->filled_shards = r == 0;
     }
     if (r != 0) {
         s->next_check_ns = 0;

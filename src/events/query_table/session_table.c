@@ -105,13 +105,15 @@ struct reading {
 /* Without `stored`, all parts are made from the events. */
 static void put_source(struct buf *out, const struct reading *r, bool stored)
 {
-    struct buf later = {0};
+    struct buf later = {0}, wanted = {0};
     char parts[NUMBER_BYTES];
 
     buf_put_cstr(&later, "{{part columns}}");
+    buf_put_cstr(&wanted, "{{and is wanted}}");
     session_plan_put(
         out, &r->plan, stored ? "{{current parts}}" : "{{event parts}}",
         SQL_VALUES({"part columns", .text = &later}, {"stale", .text = &r->stale},
+                   {"and is wanted", .text = &wanted},
                    {"view", .sql = PROPERTY_DATABASE "." SESSION_PARTS_VIEW},
                    {"events", .sql = PROPERTY_DATABASE ".events"},
                    {"parts before", .sql = number_text(parts, (int64_t)r->plan.parts)},
@@ -122,6 +124,7 @@ static void put_source(struct buf *out, const struct reading *r, bool stored)
         buf_free(out);
     }
     buf_free(&later);
+    buf_free(&wanted);
 }
 
 static void read_shard(struct reading *r, const struct session_period *period,

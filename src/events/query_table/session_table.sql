@@ -20,7 +20,7 @@ received_at < fromUnixTimestamp64Milli(toInt64({{until}})) AND {{stale}}
 
 -- The view or a row policy selects the project.
 -- name: current parts
-SELECT {{part columns}} FROM {{view}} WHERE NOT {{stale}}{{if replicated}}
+SELECT {{part columns}} FROM {{view}} WHERE NOT {{stale}}{{if replicated}}{{and is wanted}}
 {{if incomplete}}
 
 -- A query can run on a replica that lags behind the one that made the plan. It then fails.
@@ -31,7 +31,7 @@ NOT throwIf((SELECT count() FROM q_columns.session_parts
 -- The events that no part stands for, as parts of their own.
 -- name: and unstored events
 UNION ALL
-({{event parts}} WHERE {{stale}})
+({{event parts}} WHERE {{stale}}{{and is wanted}})
 
 -- name: plan
 WITH

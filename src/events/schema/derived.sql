@@ -328,7 +328,9 @@ links AS ({{person links}}
   WHERE sender % share = 0 OR linked % share = 0),
 -- name: sampled parts
 SELECT * FROM ({{source}})
-WHERE (sender % share = 0 OR sender IN (SELECT sender FROM links)) AND {{near the period}}
+WHERE {{may be sampled}}
+-- name: may be sampled
+(sender % share = 0 OR sender IN (SELECT sender FROM links)) AND {{near the period}}
 
 -- ---- Groups ----
 
