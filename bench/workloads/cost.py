@@ -15,6 +15,7 @@ import time
 import urllib.parse
 
 from bench.peers.engine_server import Server, data_directory, request, serve
+from bench.workloads import persons
 
 SMOKE = os.environ.get("SMOKE", "0") != "0"
 EVENTS = int(os.environ.get("EVENTS", 20_000 if SMOKE else 500_000))
@@ -31,18 +32,26 @@ BULK_INSERT = """INSERT INTO bench.bulk SETTINGS async_insert = 0, date_time_inp
 """
 
 
+def loop_seconds(server: Server) -> float:
+    """The event loop is the server's first thread."""
+    pid = server.process.pid
+    return int(pathlib.Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1e9
+
+
 def through_capture(build: pathlib.Path, server: Server) -> dict[str, float]:
     server.api("projects", {"id": "bench"})
     server.wait_until_idle()
     start, total, engine = time.monotonic(), server.cpu_seconds(), time.clock_gettime(server.engine_clock())
+    loop = loop_seconds(server)
     server.capture(build, *TRAFFIC, "--conns=64")
     server.wait_until_delivered()
     seconds = time.monotonic() - start
     server.wait_until_idle()
     total, engine = server.cpu_seconds() - total, time.clock_gettime(server.engine_clock()) - engine
+    loop = loop_seconds(server) - loop
     server.check_count(EVENTS)
     return {"cpu_us_per_event": total * 1e6 / EVENTS, "server_us": (total - engine) * 1e6 / EVENTS,
-            "engine_us": engine * 1e6 / EVENTS, "queryable_per_s": EVENTS / seconds}
+            "loop_us": loop * 1e6 / EVENTS, "engine_us": engine * 1e6 / EVENTS, "queryable_per_s": EVENTS / seconds}
 
 
 def in_bulk(build: pathlib.Path, server: Server) -> dict[str, float]:
@@ -63,16 +72,21 @@ def in_bulk(build: pathlib.Path, server: Server) -> dict[str, float]:
 
 
 def main(build: pathlib.Path) -> None:
-    paths, ratios = [("capture", through_capture), ("bulk", in_bulk)], []
+    paths = [("capture", through_capture), ("bulk", in_bulk)]
+    ratios: dict[str, list[float]] = {"cpu": [], "loop": []}
     for _ in range(ROUNDS):
         results = {}
         for name, path in paths:
             with data_directory(build) as data, serve(build, data, "--listen", "") as server:
                 results[name] = path(build, server)
             print(name, *(f"{key}={value:.1f}" for key, value in results[name].items()), flush=True)
-        ratios.append(results["capture"]["cpu_us_per_event"] / results["bulk"]["cpu_us_per_event"])
+        ratios["cpu"].append(results["capture"]["cpu_us_per_event"] / results["bulk"]["cpu_us_per_event"])
+        ratios["loop"].append(results["capture"]["loop_us"] / results["bulk"]["cpu_us_per_event"])
         paths.reverse()
-    print(f"ratio_cpu_to_bulk={statistics.median(ratios):.2f} [{min(ratios):.2f}..{max(ratios):.2f}]")
+    for name, values in ratios.items():
+        print(f"ratio_{name}_to_bulk={statistics.median(values):.2f} [{min(values):.2f}..{max(values):.2f}]", flush=True)
+    if "PERSONS" in os.environ:
+        persons.main()
 
 
 if __name__ == "__main__":
