@@ -39,6 +39,7 @@ struct columns {
     unsigned found; /* columns, including PROPERTY_VERSION */
     uint64_t version;
     bool started;
+    bool old_defaults; /* of the usual columns */
 };
 
 static bool next_line(struct slice *rest, struct line *line)
@@ -102,6 +103,7 @@ static void take_column(struct columns *c, struct slice row)
         c->started = hex.len != 0;
         return;
     }
+    c->old_defaults |= number >= PROPERTY_SLOT_COUNT && statement_number(row, "by_map") != 0;
     for (size_t i = 0; i + 1 < hex.len; i += 2) {
         buf_put_char(&c->comment[number],
                      (char)(hex_digit(hex.ptr[i]) * 16 + hex_digit(hex.ptr[i + 1])));
@@ -114,6 +116,7 @@ static void read_columns(struct script *s, struct columns *c)
 
     buf_put_cstr(&s->sql, "SELECT toUInt8OrDefault(replaceOne(name, '" PROPERTY_PREFIX
                           "', ''), toUInt8(255)) AS number, hex(comment) AS text, "
+                          "startsWith(default_expression, 'CAST(') AS by_map, "
                           "toUInt64OrZero(default_expression) AS version FROM " QUERY_TABLE_COLUMNS
                           " AND startsWith(name, '_')");
     (void)script_send(s);
@@ -483,6 +486,10 @@ bool query_table_update_columns(struct script *s, struct sqlite3 *db)
     } else if (db != NULL && find_backfill(&c, &b)) {
         busy = true;
         fill(s, &c, &b);
+    } else if (db != NULL && c.old_defaults && !table_of(s)->columns.keeps_defaults) {
+        busy = true;
+        table_of(s)->columns.keeps_defaults =
+            script_run(s, ALTER "%s", USUAL_COLUMNS_UPDATE) || script_allow(s, CODE_ACCESS_DENIED);
     } else {
         busy = redefine(s, db, &c);
     }

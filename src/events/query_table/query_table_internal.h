@@ -45,6 +45,7 @@ struct suggestions {
 };
 
 struct column_work {
+    bool keeps_defaults;   /* the usual columns have been updated, or the right is missing */
     pthread_mutex_t mutex; /* of the suggestions */
     struct suggestions suggestions;
     uint64_t unfilled, progress_ns; /* rows that the backfill has left, and when that changed */

@@ -41,13 +41,33 @@
 #define ALL_PROJECTS   "*"
 
 #define PROPERTY_TYPE "LowCardinality(String)"
-/* An insert parses each row once for all columns. Of duplicate keys the first counts, as in
+/* An insert parses each row once for all slots. Of duplicate keys the first counts, as in
  * JSONExtract. */
 #define PROPERTY_MAP "CAST(JSONExtractKeysAndValuesRaw(properties), 'Map(String, String)')"
 
-#define ADD_USUAL_COLUMN(n, key)                                                               \
-    " ADD COLUMN IF NOT EXISTS " PROPERTY_PREFIX #n " " PROPERTY_TYPE " DEFAULT " PROPERTY_MAP \
-    "['" key "'] COMMENT '" COLUMN_FILLING ALL_PROJECTS " " key "',"
+/* USUAL_VALUE(key) equals PROPERTY_MAP[key], but does not copy all the other properties. One parse
+ * gives the usual values without their quotes, and NULL only for an absent key, since `null` has
+ * been replaced. A value that may be no string, may have been replaced or needs escapes is read
+ * again, as is a text that may be an array. The fields are the keys of USUAL_PROPERTIES. */
+#define USUAL_FIELD(key) "`" key "` Nullable(String)"
+// clang-format off
+#define USUAL_TUPLE                                                                          \
+    "Tuple(" USUAL_FIELD("$current_url") ", " USUAL_FIELD("$pathname") ", "                  \
+    USUAL_FIELD("$host") ", " USUAL_FIELD("$referrer") ", " USUAL_FIELD("$referring_domain") \
+    ", " USUAL_FIELD("$browser") ", " USUAL_FIELD("$os") ", " USUAL_FIELD("$device_type")    \
+    ", " USUAL_FIELD("$geoip_country_code") ", " USUAL_FIELD("utm_source") ", "              \
+    USUAL_FIELD("utm_medium") ", " USUAL_FIELD("utm_campaign") ")"
+#define USUAL_TEXT(key) \
+    "tupleElement(JSONExtract(replaceAll(properties, 'null', 'true'), '" USUAL_TUPLE "'), '" key "')"
+#define USUAL_DOUBT "^[-0-9[{]|^false$|true|[[:cntrl:]\"\\\\\\\\]"
+#define USUAL_VALUE(key)                                                                    \
+    "ifNull(JSONExtractRaw(if(match(" USUAL_TEXT(key) ", '" USUAL_DOUBT "') OR "            \
+    "ascii(properties) != 123, properties, concat('{\"" key "\":\"', " USUAL_TEXT(key) ", '\"}')), '" key "'), '')"
+// clang-format on
+
+#define ADD_USUAL_COLUMN(n, key)                                      \
+    " ADD COLUMN IF NOT EXISTS " PROPERTY_PREFIX #n " " PROPERTY_TYPE \
+    " DEFAULT " USUAL_VALUE(key) " COMMENT '" COLUMN_FILLING ALL_PROJECTS " " key "',"
 #define ADD_SLOT_COLUMN(n) " ADD COLUMN IF NOT EXISTS " PROPERTY_PREFIX #n " " PROPERTY_TYPE ","
 // clang-format off
 #define PROPERTY_COLUMNS_ADD                                                \
@@ -56,10 +76,16 @@
     " ADD COLUMN IF NOT EXISTS " PROPERTY_VERSION " UInt64 DEFAULT 0"
 // clang-format on
 
+/* Replaces the slower default that earlier releases gave the usual columns. */
+#define MODIFY_USUAL_COLUMN(n, key) \
+    ", MODIFY COLUMN " PROPERTY_PREFIX #n " DEFAULT " USUAL_VALUE(key)
+#define USUAL_COLUMNS_UPDATE (&USUAL_PROPERTIES(MODIFY_USUAL_COLUMN)[1]) /* no first comma */
+
 /* A new query table has the columns from the start, so the usual ones are ready. */
-#define USUAL_COLUMN(n, key)                                               \
-    PROPERTY_PREFIX #n " " PROPERTY_TYPE " DEFAULT " PROPERTY_MAP "['" key \
-                       "'] COMMENT '" COLUMN_READY ALL_PROJECTS " " key "', "
+#define USUAL_COLUMN(n, key)                                                                       \
+    PROPERTY_PREFIX #n " " PROPERTY_TYPE                                                           \
+                       " DEFAULT " USUAL_VALUE(key) " COMMENT '" COLUMN_READY ALL_PROJECTS " " key \
+                                                    "', "
 #define SLOT_COLUMN(n) PROPERTY_PREFIX #n " " PROPERTY_TYPE ", "
 #define QUERY_TABLE_DEFINITION                                         \
     " (" EVENTS_COLUMNS(COLUMN_DEFINITION) PROPERTY_SLOTS(SLOT_COLUMN) \

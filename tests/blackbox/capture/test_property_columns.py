@@ -148,6 +148,7 @@ def test_responses_are_the_same_with_and_without_columns(either, count):
         project.add(key)
     project.wait()
     insert_documents(project, rng)
+    either.cli("query-table", "verify", check=0)
     project.correct(corrected, {"event": "fixed", "distinct_id": "ann", "properties": {"plan": "new"}})
     project.delete(deleted)
     project.wait()
@@ -167,6 +168,20 @@ def test_responses_are_the_same_with_and_without_columns(either, count):
     project.blank_properties()
     assert [sql for sql in FASTER if project.outcome(sql) != expected[sql]] == []
     assert [sql for sql in FASTER if project.without_columns(sql) == expected[sql]] == []
+
+
+@integration
+def test_the_defaults_of_an_earlier_release_are_replaced(either):
+    project = Project(either)
+    project.wait()
+    current = project.definition()
+    project.sql(f"ALTER TABLE {BY_TIME} MODIFY COLUMN _property_18 "
+                "DEFAULT CAST(JSONExtractKeysAndValuesRaw(properties), 'Map(String, String)')['$os']")
+    assert project.definition() != current
+    either.stop()
+    either.start()
+    project.wait()
+    wait_for(lambda: project.definition() == current)
 
 
 @integration
