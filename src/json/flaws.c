@@ -225,13 +225,18 @@ void flaws_list_add(struct flaws *f, struct flaws_list *list, uint64_t value)
     list->ptr[list->len++] = value;
 }
 
-int flaws_find(struct flaws *f, struct slice text, struct err *e)
+static void start(struct flaws *f)
 {
     f->found = 0;
     f->too_large = false;
     f->failed = false;
     list_init(&f->names);
     list_init(&f->dropped);
+}
+
+int flaws_find(struct flaws *f, struct slice text, struct err *e)
+{
+    start(f);
     int r = json_event_check(text, &f->value, e);
     if (r != 0) {
         return r;
@@ -246,6 +251,24 @@ int flaws_find(struct flaws *f, struct slice text, struct err *e)
     ensure(f->names.len == 0);
     flaws_sort(&f->dropped);
     return 0;
+}
+
+bool flaws_are_harmful(const struct flaws *f)
+{
+    return (f->found & ~(unsigned)(JSON_FLAW_NUL | JSON_FLAW_NUMBER)) != 0 || f->too_large;
+}
+
+bool json_is_sound(struct slice value)
+{
+    struct flaws f;
+    if (value.len > TEXT_MAX) {
+        return false;
+    }
+    start(&f);
+    f.value = value;
+    walk(&f);
+    flaws_free(&f);
+    return !f.failed && !flaws_are_harmful(&f);
 }
 
 void flaws_free(struct flaws *f)

@@ -33,6 +33,8 @@ struct flaws {
 /* Checks text and looks at everything in it. ERR_INVALID_JSON, ERR_JSON_DEPTH, ERR_NO_MEMORY.
  * flaws_free in any case. */
 int flaws_find(struct flaws *f, struct slice text, struct err *e) MUST_CHECK;
+/* Whether json_mend has to change the text. */
+bool flaws_are_harmful(const struct flaws *f);
 void flaws_free(struct flaws *f);
 
 /* flaws_names.c: the members from `first` on are one object's; notes those that are replaced and

@@ -130,8 +130,7 @@ int json_mend(struct slice value, struct buf *out, struct err *e)
     size_t start = out->len;
     int r = flaws_find(&f, value, e);
     if (r == 0) {
-        unsigned harmful = ~(unsigned)(JSON_FLAW_NUL | JSON_FLAW_NUMBER);
-        if ((f.found & harmful) == 0 && !f.too_large) {
+        if (!flaws_are_harmful(&f)) {
             buf_put_slice(out, f.value);
         } else {
             struct mend m = {.run = f.value.ptr, .end = f.value.ptr + f.value.len, .out = out};

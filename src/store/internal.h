@@ -30,10 +30,12 @@
     X(ROLLBACK_TO, "ROLLBACK TO job")                                                             \
     X(NEXT_ID, "UPDATE meta SET value = ?1 WHERE name = 'next_event_id'")                         \
     X(EVENT_ADD, "INSERT OR FAIL INTO events(id, project, " EVENT_ROW_COLUMNS ")"                 \
-                 " VALUES(?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?)")                            \
+                 " VALUES(?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?)")                          \
     X(EVENTS_SIZE, "SELECT project, " EVENT_ROW_BYTES " FROM events"                              \
                    " WHERE id BETWEEN ?1 AND ?2")                                                 \
     X(EVENTS_REMOVE, "DELETE FROM events WHERE id BETWEEN ?1 AND ?2")                             \
+    X(READY_REMOVE, "DELETE FROM delivery_ready WHERE project = ?3 AND id BETWEEN ?1 AND ?2")     \
+    X(QUARANTINE_REMOVE, "DELETE FROM delivery_quarantine WHERE event_id BETWEEN ?1 AND ?2")      \
     X(RECENT_ADD, "INSERT INTO receipts_recent(event_id, project, uuid) VALUES(?1, ?2, ?3)")      \
     X(RECENT_ALL, "SELECT event_id, project, uuid FROM receipts_recent ORDER BY event_id")        \
     X(RECENT_REMOVE, "DELETE FROM receipts_recent WHERE event_id <= ?1")                          \

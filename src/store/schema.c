@@ -117,6 +117,11 @@ static const char event_rows[] =
     "ALTER TABLE events_held ADD COLUMN checksum INTEGER;"
     "CREATE INDEX quarantine_damaged ON delivery_quarantine(code) WHERE code = 40;";
 
+/* queue_put.c removes an event's other rows by ranges of ids, which a trigger cannot. */
+static const char event_layout[] = "ALTER TABLE events ADD COLUMN layout INTEGER;"
+                                   "ALTER TABLE events_held ADD COLUMN layout INTEGER;"
+                                   "DROP TRIGGER IF EXISTS events_removed;";
+
 static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   version_2,
                                                   version_3,
@@ -140,7 +145,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   SCHEMA_USER_ERASURES,
                                                   SCHEMA_SUPPRESSIONS,
                                                   SCHEMA_EXCLUSIONS,
-                                                  SCHEMA_SHARDS};
+                                                  SCHEMA_SHARDS,
+                                                  event_layout};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

@@ -27,7 +27,7 @@
  *   receipt_filter         receipts_prune.h, pruned_filter.h
  *   meta                   next_event_id: all ids ever given are below it; last_revision: the
  *                          highest revision issued; partial: restored.h; others: review.h
- *   delivery_ready         derived, by triggers: (project, id) of events not in quarantine
+ *   delivery_ready         derived: (project, id) of events not in quarantine
  *   project_counters       derived: pending_* and receipts follow each job (account.c),
  *                          quarantined follows by trigger; rejected_* count rejected
  *
@@ -38,8 +38,9 @@
 
 #include "store/store.h"
 
-#define SCHEMA_VERSION        24
-#define SCHEMA_EVENT_ROWS     12         /* the version that added checksums and compression */
+#define SCHEMA_VERSION        25
+#define SCHEMA_EVENT_ROWS     12 /* the version that added checksums and compression */
+#define SCHEMA_EVENT_LAYOUT   25
 #define SCHEMA_APPLICATION_ID 0x544c4c59 /* "TLLY" */
 
 /* These two also serve delivery.sqlite. The first is schema_check for any file. The second runs

@@ -42,6 +42,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         "UPDATE events SET text = substr(text, 1, ?2) || ?1",
         "UPDATE events SET uuid = substr(?1, 1, ?2)",
         "UPDATE events SET distinct_id = ?1, received_ms = ?2",
+        "UPDATE events SET layout = ?2",
         "UPDATE events SET envelope = ?2, checksum = ?1"};
     struct sqlite3_stmt *insert = NULL;
     struct sqlite3 *db = NULL;
@@ -54,7 +55,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     ensure(sqlite3_open(":memory:", &db) == SQLITE_OK);
     ensure(event_row_add_functions(db) == SQLITE_OK);
     ensure(db_exec(db, "CREATE TABLE events(" COLUMNS ")", &e) == 0);
-    ensure(db_prepare(db, "INSERT INTO events VALUES(?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?)",
+    ensure(db_prepare(db, "INSERT INTO events VALUES(?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?)",
                       &insert, &e) == 0);
     ensure(event_row_insert(insert, 1, &ev, &e) == 0);
     ensure(reads_back(db, ev.text));

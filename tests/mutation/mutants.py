@@ -714,7 +714,7 @@ MUTANTS = [
     ("mutation-in-another-partition", "a mutation does not carry the original's receipt time",
      [("src/events/mutations/mutation_row.c", '"received_at", received_ms)', '"received_at", m->accepted_ms)')], ["mutation model"]),
     ("damaged-event-is-delivered", "a queued event is sent although its checksum is wrong",
-     [("src/store/queue/event_row.c", "COLUMN_CHECKSUM]) == checksum(row)", "COLUMN_CHECKSUM]) >= 0")], ["queue damage"]),
+     [("src/store/queue/event_row.c", "COLUMN_CHECKSUM]) == expected", "COLUMN_CHECKSUM]) >= 0 || expected")], ["queue damage"]),
     ("backlog-revives-a-person", "a change that waited in the backlog recreates an erased person",
      [("src/events/persons/person_rules.c", "&c->cache, event, true, e)", "&c->cache, event, false, e)")], ["person backlog"]),
     ("duplicate-changes-a-person", "a retried event overwrites a later value",

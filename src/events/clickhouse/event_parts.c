@@ -61,6 +61,18 @@ static const struct addition {
     {"screen", "category", MEMBER_CATEGORY, PROPERTY_WINS},
 };
 
+/* A layout is stored in the queue (docs/reference/queue-schema.md). Above its flags are the ranges
+ * of `properties` and `context`, each an offset and a length. An empty range stands for {}. */
+enum {
+    LAYOUT_SOUND = 1,  /* the text needs no repair */
+    LAYOUT_RANGES = 2, /* the columns are pieces of the text */
+    LAYOUT_RAW = 4,    /* with ranges: `raw` is the text */
+    NUMBER_BITS = 15,
+    NUMBER_MAX = (1 << NUMBER_BITS) - 1,
+    PROPERTIES_SHIFT = 3,
+    CONTEXT_SHIFT = PROPERTIES_SHIFT + 2 * NUMBER_BITS
+};
+
 struct reading {
     struct event_parts *parts;
     const struct queue_event *ev;
@@ -324,13 +336,16 @@ static struct slice raw_with_batch(struct buf *out, const struct queue_event *ev
     return buf_slice(out);
 }
 
-int event_parts_read(struct event_parts *parts, const struct queue_event *ev, struct err *e)
+/* ---- the whole event ---- */
+
+static int parse(struct event_parts *parts, const struct queue_event *ev, struct err *e)
 {
     struct reading g = {.parts = parts, .ev = ev};
     bool batch_needs_raw;
     struct slice envelope = read_json(&parts->memory.envelope, ev->envelope, &batch_needs_raw);
     struct slice batch_context = member_of(envelope, SLICE("context"));
-    g.event = read_json(&parts->memory.text, ev->text, &g.needs_raw);
+    bool sound = (ev->layout & LAYOUT_SOUND) != 0;
+    g.event = sound ? ev->text : read_json(&parts->memory.text, ev->text, &g.needs_raw);
     parts->damaged = g.event.len == 0 && ev->text.len != 0;
     if (g.event.len != 0) {
         find_members(&g, g.event, 0, FIRST_OPTION);
@@ -354,6 +369,58 @@ int event_parts_read(struct event_parts *parts, const struct queue_event *ev, st
         return err_set(e, ERR_NO_MEMORY, "not enough memory to encode an event");
     }
     return 0;
+}
+
+/* False if the range is outside the text. */
+static bool read_range(const struct queue_event *ev, int shift, struct slice *out)
+{
+    size_t offset = (size_t)ev->layout >> shift & NUMBER_MAX;
+    size_t len = (size_t)ev->layout >> (shift + NUMBER_BITS) & NUMBER_MAX;
+    if (offset + len > ev->text.len) {
+        return false;
+    }
+    *out = len == 0 ? SLICE("{}") : slice_of(ev->text.ptr + offset, len);
+    return true;
+}
+
+/* False if the part is not a piece of the text, or if a number would not fit. */
+static bool add_range(int64_t *layout, int shift, struct slice text, struct slice part)
+{
+    uintptr_t offset = (uintptr_t)part.ptr - (uintptr_t)text.ptr;
+    if (offset >= text.len || offset > NUMBER_MAX || part.len > NUMBER_MAX) {
+        return slice_eq(part, SLICE("{}"));
+    }
+    *layout |= (int64_t)(offset | part.len << NUMBER_BITS) << shift;
+    return true;
+}
+
+int event_parts_read(struct event_parts *parts, const struct queue_event *ev, struct err *e)
+{
+    if ((ev->layout & LAYOUT_RANGES) == 0 ||
+        !read_range(ev, PROPERTIES_SHIFT, &parts->properties) ||
+        !read_range(ev, CONTEXT_SHIFT, &parts->context)) {
+        return parse(parts, ev, e);
+    }
+    parts->raw = (ev->layout & LAYOUT_RAW) != 0 ? ev->text : SLICE("");
+    parts->damaged = false;
+    return 0;
+}
+
+int event_parts_locate(struct event_parts *parts, struct queue_event *ev, bool checked,
+                       struct err *e)
+{
+    struct slice value = ev->text;
+    bool sound = (checked || json_event_check(ev->text, &value, NULL) == 0) &&
+                 value.len == ev->text.len && json_is_sound(value);
+    ev->layout = sound ? LAYOUT_SOUND : 0;
+    int r = parse(parts, ev, e);
+    int64_t layout = LAYOUT_SOUND | LAYOUT_RANGES | (parts->raw.len != 0 ? LAYOUT_RAW : 0);
+    if (r == 0 && sound && (parts->raw.len == 0 || parts->raw.ptr == ev->text.ptr) &&
+        add_range(&layout, PROPERTIES_SHIFT, ev->text, parts->properties) &&
+        add_range(&layout, CONTEXT_SHIFT, ev->text, parts->context)) {
+        ev->layout = layout;
+    }
+    return r;
 }
 
 void event_parts_free(struct event_parts *parts)

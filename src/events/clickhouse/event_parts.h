@@ -16,9 +16,13 @@ struct event_parts {
     } memory;
 };
 
-/* Fails only with ERR_NO_MEMORY. */
+/* Parses the text only as far as ev->layout requires. Fails only with ERR_NO_MEMORY. */
 int event_parts_read(struct event_parts *parts, const struct queue_event *ev,
                      struct err *e) MUST_CHECK;
+/* The same for a new event, which gets its layout. `checked`: the text is a value that
+ * json_event_check has accepted. */
+int event_parts_locate(struct event_parts *parts, struct queue_event *ev, bool checked,
+                       struct err *e) MUST_CHECK;
 void event_parts_free(struct event_parts *parts);
 
 #endif

@@ -203,7 +203,9 @@ static int anonymize(struct capture_batch *b, struct store *s, struct hasher *h,
             r = assign_id(b, s, h, visitor_day(b, o.member[MEMBER_PROPERTIES]), &ev->ev, e);
         }
     }
-    return r != 0 ? r : remove_inputs(b, ev, e);
+    r = r != 0 ? r : remove_inputs(b, ev, e);
+    /* The prepared row still holds the inputs. */
+    return r != 0 ? r : capture_prepare(b, ev, 1, e);
 }
 
 int capture_apply_cookieless(struct capture_batch *b, struct store *s, struct err *e)

@@ -295,12 +295,11 @@ static bool enrich_event(struct enricher *n, struct capture_batch *b, struct que
     if (n->text.len > b->c->options.event_bytes_max) {
         return true;
     }
-    char *copy =
-        http_reserve(b->req, n->text.len) ? arena_copy(&b->arena, buf_slice(&n->text)) : NULL;
+    char *copy = arena_copy(&b->arena, buf_slice(&n->text));
     if (copy != NULL) {
         q->text = slice_of(copy, n->text.len);
     }
-    return copy != NULL;
+    return copy != NULL && capture_reserve(b, NULL) == 0;
 }
 
 int capture_enrich(struct capture_batch *b, struct err *e)

@@ -1,8 +1,7 @@
 /* finish: from parsed events to one job of the store, on the loop thread.
  *
  * The key says project and source; with those every event gets its identity: the client's UUID, a
- * message id that is one, else a UUIDv8 of (project, source, message id), else a new UUIDv7. Then
- * one job puts all events of the request under one savepoint: all of them are in the queue, or
+ * message id that is one, else a UUIDv8 of (project, source, message id), else a new UUIDv7. A worker makes the rows (prepare.c). Then one job puts all events of the request under one savepoint: all of them are in the queue, or
  * nothing is (a bad event of a batch counts as put when it is kept as rejected).
  *
  * Power failure: before the commit nothing of the request exists, and nobody was told otherwise;
@@ -17,6 +16,9 @@
 /* Past either a request has a turn of the store for itself. */
 #define LARGE_EVENTS 2000
 #define LARGE_BYTES  (4u << 20)
+
+/* Smaller requests are prepared on the loop, since a worker would not save it any time. */
+#define WORKER_BYTES (16u << 10)
 
 static_assert(offsetof(struct capture_batch, job) == 0, "a job is a batch");
 
@@ -128,6 +130,7 @@ static int put_events(struct capture_batch *b, struct store *s, struct err *e)
                 const struct person_event change = {.event_id = ev->receipt.event_id,
                                                     .project = b->project->name,
                                                     .ev = &ev->ev,
+                                                    .properties = ev->for_person,
                                                     .historical = b->historical};
                 b->deferred_through = person_cache_is_spent(&persons) ? change.event_id : 0;
                 r = person_rules_capture(s, &persons, change, e);
@@ -202,30 +205,52 @@ static void done(struct store_job *job, int code, const struct err *e)
     }
 }
 
-static void submit(struct capture_batch *b)
+static uint64_t text_bytes(const struct capture_batch *b)
 {
     uint64_t bytes = 0;
     for (size_t i = 0; i < b->count; i++) {
         bytes += b->event[i].ev.text.len + b->event[i].ev.envelope.len;
+    }
+    return bytes;
+}
+
+static int check_running(const struct capture_batch *b, struct err *e)
+{
+    return b->c->store == NULL ? err_set(e, ERR_STORE_BUSY, "the server is stopping") : 0;
+}
+
+static void prepare(void *ctx)
+{
+    struct capture_batch *b = ctx;
+    b->code = capture_prepare(b, b->event, b->count, &b->e);
+}
+
+static void submit(void *ctx, struct http_request *req)
+{
+    struct capture_batch *b = ctx;
+    int r = b->code != 0 ? b->code : check_running(b, &b->e);
+    (void)req;
+    r = r != 0 ? r : capture_reserve(b, &b->e);
+    if (r != 0) {
+        capture_answer(b, r, &b->e);
+        return;
     }
     if (b->count + b->persons.count == 0) {
         committed(b);
         capture_answer(b, 0, NULL);
         return;
     }
-    b->job = (struct store_job){
-        .run = run,
-        .done = done,
-        .weight = b->count + b->persons.ids > LARGE_EVENTS || bytes > LARGE_BYTES ? STORE_LARGE
-                                                                                  : STORE_SMALL};
+    bool large = b->count + b->persons.ids > LARGE_EVENTS || text_bytes(b) > LARGE_BYTES;
+    b->job =
+        (struct store_job){.run = run, .done = done, .weight = large ? STORE_LARGE : STORE_SMALL};
     store_submit(b->c->store, &b->job);
 }
 
 void capture_finish(struct capture_batch *b)
 {
     struct err e = {0};
-    int r = b->c->store == NULL ? err_set(&e, ERR_STORE_BUSY, "the server is stopping")
-                                : resolve(b, &e);
+    int r = check_running(b, &e);
+    r = r != 0 ? r : resolve(b, &e);
     for (size_t i = 0; r == 0 && i < b->count; i++) {
         check_size(b, &b->event[i]);
         r = identify(b, &b->event[i], &e);
@@ -238,7 +263,8 @@ void capture_finish(struct capture_batch *b)
     }
     if (r != 0) {
         capture_answer(b, r, &e);
-    } else {
-        submit(b);
+    } else if (text_bytes(b) < WORKER_BYTES || !http_work(b->req, prepare, submit, b)) {
+        prepare(b);
+        submit(b, b->req);
     }
 }

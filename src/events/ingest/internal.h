@@ -67,6 +67,7 @@ struct capture_event {
     const char *reason;      /* of REJECTED and DROPPED; static or in the arena */
     uint32_t index;          /* position in the request */
     struct slice given_uuid; /* v1: as the client wrote it */
+    struct slice for_person; /* from person_rules_prepare */
     bool generated_uuid, needs_lookup;
     int64_t asked; /* for receipts_need_lookup */
 };
@@ -173,6 +174,9 @@ bool capture_is_key_text(struct slice text);
 #define CAPTURE_INLINE_BYTES (64u << 10)
 void capture_start(struct capture *c, struct http_request *req, const struct capture_kind *kind);
 
+/* On the loop: reserves what the batch has allocated, or fails with ERR_OVERLOADED. */
+int capture_reserve(struct capture_batch *b, struct err *e) MUST_CHECK;
+
 /* batch.c: one more event slot, zeroed but for index; NULL: too many (ERR_TOO_MANY_EVENTS) or no
  * memory. Slots may move with the next one: use a slot before adding another. */
 struct capture_event *capture_add(struct capture_batch *b, uint32_t index, struct err *e);
@@ -205,6 +209,11 @@ struct slice capture_protocol_name(enum capture_dialect dialect);
 
 /* finish.c: on the loop, when parsing is done: key, identity, the job. */
 void capture_finish(struct capture_batch *b);
+
+/* prepare.c: makes the queue rows of the valid events, once nothing else of them changes. Any
+ * thread. Fails only with ERR_NO_MEMORY. */
+int capture_prepare(struct capture_batch *b, struct capture_event *events, size_t count,
+                    struct err *e) MUST_CHECK;
 
 /* backlog.c: has the person backlog applied in the background. */
 void capture_start_backlog(struct capture *c);

@@ -77,17 +77,24 @@ static void decode_and_parse(void *ctx)
     }
 }
 
+int capture_reserve(struct capture_batch *b, struct err *e)
+{
+    uint64_t used = b->arena.used_bytes + b->decoded.owned.cap + b->cap * sizeof *b->event;
+    if (used > b->reserved_bytes) {
+        if (!http_reserve(b->req, used - b->reserved_bytes)) {
+            return err_set(e, ERR_OVERLOADED, "the server is busy; nothing was stored");
+        }
+        b->reserved_bytes = used;
+    }
+    return 0;
+}
+
 static void parsed(void *ctx, struct http_request *req)
 {
     struct capture_batch *b = ctx;
-    uint64_t used = b->arena.used_bytes + b->decoded.owned.cap + b->cap * sizeof *b->event;
     ensure(b->req == req);
-    if (used > b->reserved_bytes) {
-        if (!http_reserve(req, used - b->reserved_bytes)) {
-            b->code = err_set(&b->e, ERR_OVERLOADED, "the server is busy; nothing was stored");
-        } else {
-            b->reserved_bytes = used;
-        }
+    if (capture_reserve(b, &b->e) != 0) {
+        b->code = ERR_OVERLOADED;
     }
     if (b->code != 0) {
         capture_answer(b, b->code, &b->e);

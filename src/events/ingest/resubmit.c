@@ -158,9 +158,9 @@ int resubmit_start(struct capture *c, struct http_request *carrier, struct resub
         b->dialect = CAPTURE_NATIVE;
         b->parse = native_parse;
     }
-    arena_init(&b->arena, ARENA_BYTES(r->entry.text.len));
-    return http_reserve(carrier, ARENA_BYTES(r->entry.text.len)) &&
-                   http_work(carrier, parse, submit, b)
+    b->reserved_bytes = ARENA_BYTES(r->entry.text.len);
+    arena_init(&b->arena, b->reserved_bytes);
+    return http_reserve(carrier, b->reserved_bytes) && http_work(carrier, parse, submit, b)
                ? 0
                : err_set(e, ERR_OVERLOADED, "the server is busy; nothing was stored");
 }

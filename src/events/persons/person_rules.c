@@ -6,7 +6,6 @@
 
 #include "base/log.h"
 #include "base/metrics.h"
-#include "events/clickhouse/event_parts.h"
 #include "events/persons/person_links.h"
 #include "os/os.h"
 #include "store/persons/person_origins.h"
@@ -27,6 +26,10 @@
 
 #define X(symbol, name) PROPERTY_##symbol,
 enum { PERSON_PROPERTIES(X) PROPERTY_COUNT };
+#undef X
+
+#define X(symbol, name) {name, sizeof(name) - 1},
+static const struct slice property_names[] = {PERSON_PROPERTIES(X)};
 #undef X
 
 enum kind {
@@ -162,16 +165,14 @@ static bool is_placeholder(struct slice id)
 
 static void find_properties(struct slice properties, struct slice found[PROPERTY_COUNT])
 {
-#define X(symbol, name) {name, sizeof(name) - 1},
-    static const struct slice names[] = {PERSON_PROPERTIES(X)};
-#undef X
     struct json_iter it = json_iter_object(properties);
 
     for (struct slice name, value; json_next_member(&it, &name, &value);) {
         bool escaped = memchr(name.ptr, '\\', name.len) != NULL;
 
         for (size_t i = 0; i < PROPERTY_COUNT; i++) {
-            if (escaped ? json_string_is(name, names[i]) : slice_eq(name, names[i])) {
+            if (escaped ? json_string_is(name, property_names[i])
+                        : slice_eq(name, property_names[i])) {
                 found[i] = value;
             }
         }
@@ -479,28 +480,47 @@ int person_rules_apply(struct store *s, struct person_cache *cache,
     return apply(s, cache, event, false, e);
 }
 
+bool person_rules_prepare(const struct queue_event *ev, struct slice properties,
+                          struct arena *arena, struct slice *out)
+{
+    enum kind kind = kind_of(ev);
+    struct slice found[PROPERTY_COUNT] = {0};
+    struct buf text = {0};
+
+    *out = kind == SEGMENT_CALL ? SLICE("{}") : SLICE("");
+    if (kind == IGNORED || kind == SEGMENT_CALL || (kind == UPDATE && !may_update(properties))) {
+        return true;
+    }
+    if (kind != SEGMENT_IDENTIFY) {
+        find_properties(properties, found);
+        buf_put_char(&text, '{');
+        for (size_t i = 0; i < PROPERTY_COUNT; i++) {
+            if (found[i].len != 0) {
+                buf_printf(&text, "%s\"%s\":", text.len > 1 ? "," : "", property_names[i].ptr);
+                buf_put_slice(&text, found[i]);
+            }
+        }
+        buf_put_char(&text, '}');
+        properties = buf_slice(&text);
+    }
+    *out = slice_of(text.failed ? NULL : arena_copy(arena, properties), properties.len);
+    buf_free(&text);
+    return out->ptr != NULL;
+}
+
 int person_rules_capture(struct store *s, struct person_cache *cache, struct person_event event,
                          struct err *e)
 {
-    const struct queue_event *ev = event.ev;
-    enum kind kind = kind_of(ev);
-    bool has_effect = kind != IGNORED && (kind != UPDATE || may_update(ev->text));
-
-    if (event.historical && exported_person_may_be_in(ev->text)) {
-        event.exported = ev->text;
-    } else if (!has_effect) {
+    if (event.historical && exported_person_may_be_in(event.ev->text)) {
+        event.exported = event.ev->text;
+    } else if (event.properties.len == 0) {
         return 0;
     }
-    struct event_parts parts = {.properties = SLICE("{}")};
-    int r = !has_effect || kind == SEGMENT_CALL ? 0 : event_parts_read(&parts, ev, e);
-    event.properties = parts.properties;
-    if (r == 0 && person_cache_is_spent(cache)) {
-        r = person_backlog_add(s, &event, e);
-    } else if (r == 0) {
-        r = apply(s, cache, &event, false, e);
+    if (event.properties.len == 0) {
+        event.properties = SLICE("{}");
     }
-    event_parts_free(&parts);
-    return r;
+    return person_cache_is_spent(cache) ? person_backlog_add(s, &event, e)
+                                        : apply(s, cache, &event, false, e);
 }
 
 struct catching_up {

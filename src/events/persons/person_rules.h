@@ -16,7 +16,11 @@
     "'$create_alias', '$merge_dangerously') OR "                                    \
     "multiSearchAny(properties, ['\"$set', '\"$unset', '\\\\u00'])))"
 
-/* Applies a newly queued event, or adds it to the backlog once the cache is spent. A historical one
+/* Any thread. Copies to the arena what the rules read of the column `properties`. *out is empty if
+ * the event has no effect. False if the arena is full. */
+bool person_rules_prepare(const struct queue_event *ev, struct slice properties,
+                          struct arena *arena, struct slice *out) MUST_CHECK;
+/* Applies a newly queued event with the properties from person_rules_prepare, or adds it to the backlog once the cache is spent. A historical one
  * never recreates a deleted person or overwrites a newer value. A change that is refused is
  * listed (person_refusals.h), and is not an error. */
 int person_rules_capture(struct store *s, struct person_cache *cache, struct person_event event,

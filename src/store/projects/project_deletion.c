@@ -159,15 +159,9 @@ static int again_if_changed(struct store *s, int r)
     return r == 0 && sqlite3_changes(s->db) > 0 ? STORE_AGAIN : r;
 }
 
-static int subtract_event(void *store, struct sqlite3_stmt *row, struct err *e)
+static int remove_event(void *store, struct sqlite3_stmt *row, struct err *e)
 {
-    struct account_project *account;
-    int r = account_project(store, sqlite3_column_int64(row, 0), &account, e);
-
-    if (r == 0) {
-        account_remove_event(store, account, sqlite3_column_int64(row, 1));
-    }
-    return r;
+    return queue_remove(store, sqlite3_column_int64(row, 0), e);
 }
 
 int project_deletion_clear_queue(struct store *s, struct project_deletion *d, struct err *e)
@@ -178,15 +172,14 @@ int project_deletion_clear_queue(struct store *s, struct project_deletion *d, st
                     e);
 
     r = r != 0 ? r : run_for(s, d->project, "DELETE FROM mutation_outbox WHERE project = ?1", e);
+    int64_t changes = sqlite3_total_changes64(s->db);
     if (r == 0) {
         r = sql_each(s->db,
-                     "DELETE FROM events WHERE id IN ("
                      "SELECT id FROM delivery_ready WHERE project = ?1 UNION ALL"
-                     " SELECT event_id FROM delivery_quarantine WHERE project = ?1" SLICE_LIMIT
-                     ") RETURNING project, " EVENT_ROW_BYTES,
-                     SQL_ARGS(SQL_INT(d->project)), subtract_event, s, e);
+                     " SELECT event_id FROM delivery_quarantine WHERE project = ?1" SLICE_LIMIT,
+                     SQL_ARGS(SQL_INT(d->project)), remove_event, s, e);
     }
-    return again_if_changed(s, r);
+    return r == 0 && sqlite3_total_changes64(s->db) != changes ? STORE_AGAIN : r;
 }
 
 static int clear_table(struct store *s, int64_t project, const char *table, const char *key,

@@ -28,6 +28,7 @@ enum column {
     COLUMN_TEXT,
     COLUMN_TEXT_BYTES,
     COLUMN_CHECKSUM,
+    COLUMN_LAYOUT,
     COLUMN_COUNT
 };
 
@@ -47,7 +48,20 @@ static struct slice *text_of(struct queue_event *ev, int i)
     return texts[i];
 }
 
-static uint32_t checksum(struct stored *row)
+/* The part of the checksum that does not depend on the event's id. */
+static uint32_t checksum_texts(struct queue_event *ev)
+{
+    uint32_t crc = crc32c(0, ev->uuid.byte, sizeof ev->uuid.byte);
+
+    for (int i = 0; i < TEXTS; i++) {
+        const struct slice *text = text_of(ev, i);
+
+        crc = text->len == 0 ? crc : crc32c(crc, text->ptr, text->len);
+    }
+    return crc;
+}
+
+static uint32_t checksum(struct stored *row, uint32_t of_texts)
 {
     struct queue_event *ev = &row->ev;
     const int64_t numbers[] = {row->id,
@@ -60,19 +74,16 @@ static uint32_t checksum(struct stored *row)
                                ev->has_sent_at ? ev->sent_at_ms : 0,
                                row->text_bytes};
     enum { NUMBERS = sizeof numbers / sizeof *numbers };
-    uint64_t words[NUMBERS + TEXTS];
-    uint32_t crc = crc32c(0, ev->uuid.byte, sizeof ev->uuid.byte);
+    uint64_t words[NUMBERS + TEXTS + 1];
 
     for (int i = 0; i < NUMBERS; i++) {
         words[i] = htole64((uint64_t)numbers[i]);
     }
     for (int i = 0; i < TEXTS; i++) {
-        const struct slice *text = text_of(ev, i);
-
-        words[NUMBERS + i] = htole64(text->len);
-        crc = text->len == 0 ? crc : crc32c(crc, text->ptr, text->len);
+        words[NUMBERS + i] = htole64(text_of(ev, i)->len);
     }
-    return crc32c(crc, words, sizeof words);
+    words[NUMBERS + TEXTS] = htole64((uint64_t)ev->layout);
+    return crc32c(of_texts, words, sizeof words - (ev->layout == 0 ? sizeof *words : 0));
 }
 
 /* ---- writing ---- */
@@ -85,23 +96,43 @@ static void prime(void)
     (void)LZ4_loadDict(&primed, event_dictionary, DICTIONARY_BYTES);
 }
 
-/* Leaves the text as it is unless that saves an eighth. */
-static void compress_text(struct stored *row, char memory[COMPRESSED_MAX])
+/* Empty unless compression saves an eighth. */
+static struct slice compress_text(struct slice text, char memory[COMPRESSED_MAX])
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    struct slice text = row->ev.text;
 
     if (text.len < COMPRESSED_MIN || text.len > COMPRESSED_MAX) {
-        return;
+        return SLICE("");
     }
     pthread_once(&once, prime);
     LZ4_stream_t stream = primed;
     int size = (int)text.len;
     int len = LZ4_compress_fast_continue(&stream, text.ptr, memory, size, COMPRESSED_MAX, 1);
-    if (len > 0 && len <= size - size / 8) {
-        row->text_bytes = size;
-        row->ev.text = slice_of(memory, (size_t)len);
+    return len > 0 && len <= size - size / 8 ? slice_of(memory, (size_t)len) : SLICE("");
+}
+
+static void pack(struct queue_event *ev, char memory[COMPRESSED_MAX])
+{
+    struct queue_event stored = *ev;
+
+    ev->packed.block = compress_text(ev->text, memory);
+    if (ev->packed.block.len != 0) {
+        stored.text = ev->packed.block;
     }
+    ev->packed.crc = checksum_texts(&stored);
+    ev->packed.done = true;
+}
+
+bool event_row_pack(struct queue_event *ev, struct arena *arena)
+{
+    char memory[COMPRESSED_MAX];
+
+    pack(ev, memory);
+    if (ev->packed.block.len != 0) {
+        ev->packed.block.ptr = arena_copy(arena, ev->packed.block);
+        ev->packed.done = ev->packed.block.ptr != NULL;
+    }
+    return ev->packed.done;
 }
 
 static void bind_optional(struct sqlite3_stmt *st, enum column column, bool present, int64_t value)
@@ -119,7 +150,13 @@ int event_row_insert(struct sqlite3_stmt *st, int64_t id, const struct queue_eve
     struct stored row = {.id = id, .ev = *ev};
     char memory[COMPRESSED_MAX];
 
-    compress_text(&row, memory);
+    if (!ev->packed.done) {
+        pack(&row.ev, memory);
+    }
+    if (row.ev.packed.block.len != 0) {
+        row.text_bytes = (int64_t)ev->text.len;
+        row.ev.text = row.ev.packed.block;
+    }
     db_bind_int(st, COLUMN_ID + 1, id);
     db_bind_int(st, COLUMN_PROJECT + 1, ev->project);
     db_bind_blob(st, COLUMN_UUID + 1, slice_of(ev->uuid.byte, sizeof ev->uuid.byte));
@@ -133,7 +170,8 @@ int event_row_insert(struct sqlite3_stmt *st, int64_t id, const struct queue_eve
     db_bind_blob(st, COLUMN_ENVELOPE + 1, ev->envelope);
     db_bind_blob(st, COLUMN_TEXT + 1, row.ev.text);
     bind_optional(st, COLUMN_TEXT_BYTES, row.text_bytes != 0, row.text_bytes);
-    db_bind_int(st, COLUMN_CHECKSUM + 1, checksum(&row));
+    db_bind_int(st, COLUMN_CHECKSUM + 1, checksum(&row, row.ev.packed.crc));
+    bind_optional(st, COLUMN_LAYOUT, ev->layout != 0, ev->layout);
     return db_run(st, "store an event", e);
 }
 
@@ -165,7 +203,8 @@ static bool parse(struct sqlite3_value **value, struct stored *row)
                .has_timestamp_sent = !is_null(value[COLUMN_TIMESTAMP_SENT_US]),
                .has_sent_at = !is_null(value[COLUMN_SENT_AT_MS]),
                .timestamp_sent_us = sqlite3_value_int64(value[COLUMN_TIMESTAMP_SENT_US]),
-               .sent_at_ms = sqlite3_value_int64(value[COLUMN_SENT_AT_MS])}};
+               .sent_at_ms = sqlite3_value_int64(value[COLUMN_SENT_AT_MS]),
+               .layout = sqlite3_value_int64(value[COLUMN_LAYOUT])}};
     if (uuid.len != sizeof row->ev.uuid.byte || row->text_bytes < 0 ||
         row->text_bytes > COMPRESSED_MAX) {
         return false;
@@ -174,10 +213,12 @@ static bool parse(struct sqlite3_value **value, struct stored *row)
     for (int i = 0; i < TEXTS; i++) {
         *text_of(&row->ev, i) = bytes_of(value[COLUMN_FIRST_TEXT + i]);
     }
-    /* Rows from before checksums were never compressed. */
-    return is_null(value[COLUMN_CHECKSUM])
-               ? row->text_bytes == 0
-               : sqlite3_value_int64(value[COLUMN_CHECKSUM]) == checksum(row);
+    if (is_null(value[COLUMN_CHECKSUM])) {
+        row->ev.layout = 0;          /* nothing vouches for it */
+        return row->text_bytes == 0; /* rows from before checksums were never compressed */
+    }
+    uint32_t expected = checksum(row, checksum_texts(&row->ev));
+    return sqlite3_value_int64(value[COLUMN_CHECKSUM]) == expected;
 }
 
 /* `size` is at most COMPRESSED_MAX. */

@@ -139,25 +139,6 @@ static int supersede(struct store *s, const struct mutation *m, struct err *e)
     return r < 0 ? r : 0;
 }
 
-/* The receipt stays, so a repeat of the event is still a duplicate. */
-static int drop_original(struct store *s, const struct mutation *m, struct err *e)
-{
-    struct account_project *account;
-    int64_t bytes = 0;
-    int r = account_project(s, m->project, &account, e);
-
-    if (r == 0) {
-        r = sql_numbers(s->db,
-                        "DELETE FROM events WHERE id = ?1"
-                        " RETURNING " EVENT_ROW_BYTES,
-                        SQL_ARGS(SQL_INT(m->event_id)), &bytes, e);
-    }
-    if (r == 0) {
-        account_remove_event(s, account, bytes);
-    }
-    return r;
-}
-
 static int record(struct store *s, int64_t above_revision, struct mutation *m, struct err *e)
 {
     int r = sql_numbers(s->db,
@@ -222,7 +203,7 @@ int mutation_accept(struct store *s, const struct event_head *head, struct mutat
     m->accepted_ms = (int64_t)os_clock_real_ms();
     r = head->pending ? supersede(s, m, e) : check_room(s, m, e);
     if (r == 0 && m->deletion && head->queued) {
-        r = drop_original(s, m, e);
+        r = queue_remove(s, m->event_id, e);
     }
     return r != 0 ? r : record(s, head->revision, m, e);
 }

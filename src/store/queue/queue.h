@@ -1,7 +1,7 @@
 /* queue: accepted events on their way to the sinks (spec/capture-delivery.md sections 2, 3, 7).
  *
  * Tables: events (payload and computed fields), receipts ((project, uuid) -> event id, for ever),
- * delivery_ready (kept by triggers: what may be sent; quarantined events are not in it),
+ * delivery_ready (derived: what may be sent; quarantined events are not in it),
  * delivery_quarantine, project_counters, rejected, delivery_cursor. Event ids rise and are never
  * used again.
  *
@@ -33,6 +33,13 @@ struct queue_event {
     struct slice library, library_version;
     struct slice envelope; /* "" or a JSON object with the batch's own context and integrations */
     struct slice text;     /* the event's JSON exactly as it came */
+    /* Both are optional, and must be cleared or made again if a field above changes. */
+    int64_t layout; /* where the columns lie in `text` (event_parts.h); 0: unknown */
+    struct {
+        bool done;
+        uint32_t crc;       /* of the UUID and the texts as stored */
+        struct slice block; /* empty if `text` is stored as it is */
+    } packed;               /* by event_row_pack */
 };
 
 struct queue_receipt {
@@ -116,6 +123,8 @@ void queue_rows_free(struct queue_rows *rows);
 #define QUEUE_SLICE 1000
 int queue_delivered(struct store *s, const int64_t *ids, size_t n, int64_t now_ms,
                     struct err *e) MUST_CHECK;
+/* Removes an event that was not delivered, if it is queued. Its receipt stays. */
+int queue_remove(struct store *s, int64_t id, struct err *e) MUST_CHECK;
 int queue_set_cursor(struct store *s, const struct queue_cursor *c, struct err *e) MUST_CHECK;
 int queue_get_cursor(struct store_reader *r, struct queue_cursor *out, struct err *e) MUST_CHECK;
 

@@ -173,46 +173,53 @@ static int record_success(struct store *s, struct account_project *p, int64_t no
     return db_run(st, "record a delivery", e);
 }
 
-/* Counts what is queued of a run of ids, whosoever events they are; *any: there are some. */
-static int count_run(struct store *s, int64_t from, int64_t to, int64_t now_ms, bool *any,
-                     struct err *e)
+static int run_on_range(struct sqlite3_stmt *st, int64_t from, int64_t to, struct err *e)
 {
-    struct sqlite3_stmt *st = s->st[ST_EVENTS_SIZE];
-    int r;
-
-    *any = false;
     db_bind_int(st, 1, from);
     db_bind_int(st, 2, to);
-    while ((r = db_step(st, "look up delivered events", e)) > 0) {
-        struct account_project *p;
-        int64_t bytes = sqlite3_column_int64(st, 1);
-        *any = true;
-        r = account_project(s, sqlite3_column_int64(st, 0), &p, e);
-        if (r == 0) {
-            account_remove_event(s, p, bytes);
-            r = p->success ? 0 : record_success(s, p, now_ms, e);
+    return db_run(st, "remove events from the queue", e);
+}
+
+/* Removes what is queued of a run of ids, with one statement for each table. delivered_ms is NULL
+ * unless the events were delivered. */
+static int remove_run(struct store *s, int64_t from, int64_t to, const int64_t *delivered_ms,
+                      struct err *e)
+{
+    struct sqlite3_stmt *st = s->st[ST_EVENTS_SIZE];
+    struct account_project *p = NULL;
+    int r;
+
+    db_bind_int(st, 1, from);
+    db_bind_int(st, 2, to);
+    while ((r = db_step(st, "look up queued events", e)) > 0) {
+        int64_t project = sqlite3_column_int64(st, 0);
+
+        if (p == NULL || p->id != project) {
+            db_bind_int(s->st[ST_READY_REMOVE], 3, project);
+            r = run_on_range(s->st[ST_READY_REMOVE], from, to, e);
+            r = r != 0 ? r : account_project(s, project, &p, e);
+        }
+        if (r >= 0 && delivered_ms != NULL && !p->success) {
+            r = record_success(s, p, *delivered_ms, e);
         }
         if (r < 0) {
             sqlite3_reset(st);
             return r;
         }
+        account_remove_event(s, p, sqlite3_column_int64(st, 1));
     }
-    return r;
-}
-
-/* Two statements for all ids that follow one another; those not queued any more are passed over. */
-static int remove_run(struct store *s, int64_t from, int64_t to, int64_t now_ms, struct err *e)
-{
-    struct sqlite3_stmt *st = s->st[ST_EVENTS_REMOVE];
-    bool any;
-    int r = count_run(s, from, to, now_ms, &any, e);
-
-    if (r < 0 || !any) {
+    if (r < 0 || p == NULL) {
         return r;
     }
-    db_bind_int(st, 1, from);
-    db_bind_int(st, 2, to);
-    return db_run(st, "remove delivered events", e);
+    /* The events first, or the quarantine's trigger would make them ready again. */
+    r = run_on_range(s->st[ST_EVENTS_REMOVE], from, to, e);
+    return r != 0 ? r : run_on_range(s->st[ST_QUARANTINE_REMOVE], from, to, e);
+}
+
+int queue_remove(struct store *s, int64_t id, struct err *e)
+{
+    ensure(s->in_job);
+    return remove_run(s, id, id, NULL, e);
 }
 
 int queue_delivered(struct store *s, const int64_t *ids, size_t n, int64_t now_ms, struct err *e)
@@ -224,7 +231,7 @@ int queue_delivered(struct store *s, const int64_t *ids, size_t n, int64_t now_m
     r = held_keep(s->db, ids, n, e);
     for (size_t i = 0, end; r == 0 && i < n; i = end) {
         end = run_end(ids, n, i);
-        r = remove_run(s, ids[i], ids[end - 1], now_ms, e);
+        r = remove_run(s, ids[i], ids[end - 1], &now_ms, e);
     }
     return r;
 }

@@ -75,10 +75,21 @@ struct walk {
                           " d.project = e.project AND d.id = e.id) THEN " EVENT                    \
                           " || ': neither in delivery_ready nor quarantined' END" FROM_EVENTS
 
-#define CHECKSUMS(table, name)                                                    \
-    "SELECT id, 0, iif((checksum IS NOT NULL OR text_bytes IS NOT NULL) AND"      \
-    " event_is_damaged(id, project, " EVENT_ROW_COLUMNS "), '" name " ' || id ||" \
+#define CHECKSUMS(table, name, layout)                                                            \
+    "SELECT id, 0, iif((checksum IS NOT NULL OR text_bytes IS NOT NULL) AND"                      \
+    " event_is_damaged(id, project, " EVENT_ROW_OLD_COLUMNS ", " layout "), '" name " ' || id ||" \
     " ': its checksum is wrong', NULL) FROM " table " WHERE id > ?1 ORDER BY id LIMIT ?3"
+#define CHECKSUM_WALKS(table, name)                                                                \
+    {table,                                                                                        \
+     SCHEMA_EVENT_ROWS,                                                                            \
+     SCHEMA_EVENT_LAYOUT - 1,                                                                      \
+     1,                                                                                            \
+     CHECKSUMS(table, name, "NULL"),                                                               \
+     {K(DAMAGE)},                                                                                  \
+     1},                                                                                           \
+    {                                                                                              \
+        table, SCHEMA_EVENT_LAYOUT, INT32_MAX, 1, CHECKSUMS(table, name, "layout"), {K(DAMAGE)}, 1 \
+    }
 
 #define RECEIPT "'receipt of event ' || r.event_id"
 #define RECEIPTS                                                                                   \
@@ -201,7 +212,7 @@ static const struct walk walks[] = {
      EVENTS_2,
      {K(PROJECT), K(IDENTITY), K(RECEIPT), K(NEXT_ID), K(READY)},
      5},
-    {"events", SCHEMA_EVENT_ROWS, INT32_MAX, 1, CHECKSUMS("events", "event"), {K(DAMAGE)}, 1},
+    CHECKSUM_WALKS("events", "event"),
     {"receipts", 1, INT32_MAX, 2, RECEIPTS, {K(PROJECT), K(IDENTITY), K(IDENTITY), K(NEXT_ID)}, 4},
     {"receipts",
      2,
@@ -236,13 +247,7 @@ static const struct walk walks[] = {
      VERIFY_EVENTS_HELD(EVENT_ROW_BYTES),
      {K(PIPELINE)},
      1},
-    {"events_held",
-     SCHEMA_EVENT_ROWS,
-     INT32_MAX,
-     1,
-     CHECKSUMS("events_held", "held event"),
-     {K(DAMAGE)},
-     1},
+    CHECKSUM_WALKS("events_held", "held event"),
     {"export_runs", 8, INT32_MAX, 1, VERIFY_EXPORT_RUNS, {K(PIPELINE)}, 1},
     {"deleted_exports", 8, INT32_MAX, 1, VERIFY_DELETED_EXPORTS, {K(PIPELINE)}, 1},
     {"persons", 10, INT32_MAX, 1, VERIFY_PERSONS, {K(PERSON)}, 1},

@@ -47,6 +47,9 @@ def test_compressed_events_count_and_read_as_they_were_sent(make_server):
     client.delete(sent[0]["uuid"])
     assert client.delivery()["pending_bytes"] == rows[1][1] + rows[2][1]
     assert verify(server.data)["ok"]
+    server.stop()
+    edit_database(server, "UPDATE events SET layout = iif(id = 2, layout + 8, NULL)")
+    assert all(f"event {n}: its checksum is wrong" in json.dumps(verify(server.data)) for n in (2, 3))
 
 
 def test_damaged_events_are_quarantined_and_the_rest_is_delivered(make_server):

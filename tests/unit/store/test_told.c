@@ -523,7 +523,7 @@ static void test_going_forward(void **state)
         "DROP TABLE project_deletions; DROP TABLE receipts_pruned; DROP TABLE receipt_filter;"
         "DROP TABLE mutation_audit; DROP TABLE mutation_outbox; DROP TABLE shards;"
         "ALTER TABLE events DROP COLUMN checksum; ALTER TABLE events DROP COLUMN text_bytes;"
-        "DROP INDEX quarantine_damaged;"
+        "DROP INDEX quarantine_damaged; ALTER TABLE events DROP COLUMN layout;"
         "DROP TABLE artifact_projects; PRAGMA user_version=2",
         "DELETE FROM delivery_ready; DELETE FROM project_counters",
     };

@@ -188,11 +188,11 @@ static const struct {
     {"UPDATE keys SET text = NULL WHERE id = 1", "key 1: only public keys are kept in clear"},
     {"UPDATE keys SET text = 'tms_x' WHERE id = 3", "key 3: only public keys are kept in clear"},
     {"UPDATE keys SET text = 'tmc_other' WHERE id = 1", "key 1: its hash does not match its text"},
-    {"DROP TRIGGER events_removed", "schema: trigger events_removed is missing or different"},
+    {"DROP TRIGGER events_added", "schema: trigger events_added is missing or different"},
     {"DROP INDEX keys_project", "schema: index keys_project is missing or different"},
     {"CREATE TABLE zoo(x)", "schema: table zoo is unexpected"},
-    {"PRAGMA user_version=999", "schema version 999; this program supports 1 to 24"},
-    {"PRAGMA user_version=0", "schema version 0; this program supports 1 to 24"},
+    {"PRAGMA user_version=999", "schema version 999; this program supports 1 to 25"},
+    {"PRAGMA user_version=0", "schema version 0; this program supports 1 to 25"},
     {"PRAGMA application_id=7", "tallyman.sqlite is another program's database"},
 };
 
@@ -243,7 +243,7 @@ static void a_version_before(void **state)
     struct fixture *f = *state;
     struct sqlite3 *db = fixture_db(f);
     fixture_sql(db, "INSERT INTO receipts SELECT project, uuid, event_id FROM receipts_recent;"
-                    "DROP TRIGGER events_added; DROP TRIGGER events_removed;"
+                    "DROP TRIGGER events_added;"
                     "DROP TRIGGER quarantine_added; DROP TRIGGER quarantine_removed;"
                     "DROP TABLE receipts_recent; DROP TABLE delivery_ready;"
                     "DROP TABLE project_counters; DROP TABLE artifact_projects; DELETE FROM meta;"

@@ -183,7 +183,7 @@ FIXTURE_MAY void fixture_sha256(sqlite3_context *ctx, int argc, sqlite3_value **
 #define FIXTURE_EVENT(id, project, text, envelope)                                              \
     "INSERT INTO events VALUES(" id ", " project ", randomblob(16), 1000, 1000000, NULL, NULL," \
     " '', 'capture', 'e', 'd', '', '', 'default', '', 'lib', '1', " envelope ", " text          \
-    ", NULL, NULL);"
+    ", NULL, NULL, NULL);"
 
 FIXTURE_MAY void fixture_make(struct fixture *f)
 {
@@ -292,6 +292,7 @@ enum fixture_server {
 
 #define FIXTURE_DELIVERY                                                                      \
     "BEGIN IMMEDIATE; DELETE FROM events WHERE id > 7 AND id < (SELECT value - 5 FROM meta);" \
+    "DELETE FROM delivery_ready WHERE id NOT IN (SELECT id FROM events);"                     \
     "UPDATE project_counters SET (pending_events, pending_bytes) = (SELECT count(*),"         \
     " sum(length(text) + length(envelope)) FROM events WHERE project = 1) WHERE project = 1;" \
     "INSERT INTO receipts SELECT project, uuid, event_id FROM receipts_recent"                \

@@ -8,6 +8,7 @@
 #include <cmocka.h>
 
 #include "events/clickhouse/clickhouse.h"
+#include "events/clickhouse/event_parts.h"
 #include "events/schema/events_schema.h"
 #include "json/read.h"
 #include "json/tolerant.h"
@@ -29,9 +30,31 @@ static struct queue_row row_of(const char *type, const char *text)
     return row;
 }
 
+/* Returns the layout that intake gives the row, which must not change what is sent. */
+static int64_t expect_same_with_layout(const struct queue_row *row, bool checked)
+{
+    struct queue_row located = *row;
+    struct event_parts parts = {0};
+    struct err e = {0};
+    assert_int_equal(event_parts_locate(&parts, &located.ev, checked, &e), 0);
+    event_parts_free(&parts);
+    for (enum rows_format format = ROWS_JSON; format <= ROWS_NATIVE; format++) {
+        struct buf parsed = {0};
+        struct buf copied = {0};
+        assert_int_equal(clickhouse_encode_rows(row, 1, format, &parsed, &e), 0);
+        assert_int_equal(clickhouse_encode_rows(&located, 1, format, &copied, &e), 0);
+        assert_int_equal(copied.len, parsed.len);
+        assert_memory_equal(copied.ptr, parsed.ptr, parsed.len);
+        buf_free(&parsed);
+        buf_free(&copied);
+    }
+    return located.ev.layout;
+}
+
 static void encode(const struct queue_row *row, struct buf *out)
 {
     struct err e = {0};
+    (void)expect_same_with_layout(row, false);
     buf_clear(out);
     assert_int_equal(clickhouse_encode_row(row, out, &e), 0);
     assert_true(out->len > 2);
@@ -453,6 +476,24 @@ static void test_no_memory(void **state)
     buf_free(&whole);
 }
 
+/* The format is stored in queues. Ranges hold an offset or a length of up to 32,767 bytes. */
+static void test_layout(void **state)
+{
+    struct queue_row row = row_of("track", "{\"properties\":{\"a\":1},\"context\":{ },\"x\":1}");
+    (void)state;
+    assert_int_equal(expect_same_with_layout(&row, true),
+                     7 | 14 << 3 | 7 << 18 | INT64_C(32) << 33 | INT64_C(3) << 48);
+    for (int size = 32740; size < 32770; size++) {
+        struct buf text = {0};
+        buf_printf(&text, "{\"properties\":{\"a\":\"%*s\"},\"context\":{\"b\":2}}", size, "");
+        row.ev.text = buf_slice(&text);
+        assert_int_equal(expect_same_with_layout(&row, true) & 7, size + 33 <= 32767 ? 3 : 1);
+        buf_free(&text);
+    }
+    row = row_of("track", "{\"properties\":{\"a\":1,\"a\":2}}");
+    assert_int_equal(expect_same_with_layout(&row, true), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {cmocka_unit_test(test_columns),
@@ -466,6 +507,7 @@ int main(void)
                                        cmocka_unit_test(test_text_that_is_no_json),
                                        cmocka_unit_test(test_times),
                                        cmocka_unit_test(test_hostile_columns),
+                                       cmocka_unit_test(test_layout),
                                        cmocka_unit_test(test_no_memory)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
