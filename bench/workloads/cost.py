@@ -84,7 +84,7 @@ def main(build: pathlib.Path) -> None:
         ratios["loop"].append(results["capture"]["loop_us"] / results["bulk"]["cpu_us_per_event"])
         paths.reverse()
     for name, values in ratios.items():
-        print(f"ratio_{name}_to_bulk={statistics.median(values):.2f} [{min(values):.2f}..{max(values):.2f}]", flush=True)
+        print(f"ratio_{name}_to_bulk={statistics.median(values):.2f} [{min(values):.2f}..{max(values):.2f}]")
     if "PERSONS" in os.environ:
         persons.main()
 

@@ -1,8 +1,10 @@
 /* finish: from parsed events to one job of the store, on the loop thread.
  *
  * The key says project and source; with those every event gets its identity: the client's UUID, a
- * message id that is one, else a UUIDv8 of (project, source, message id), else a new UUIDv7. A worker makes the rows (prepare.c). Then one job puts all events of the request under one savepoint: all of them are in the queue, or
- * nothing is (a bad event of a batch counts as put when it is kept as rejected).
+ * message id that is one, else a UUIDv8 of (project, source, message id), else a new UUIDv7. A
+ * worker makes the rows (prepare.c). Then one job puts all events of the request under one
+ * savepoint: all of them are in the queue, or nothing is (a bad event of a batch counts as put when
+ * it is kept as rejected).
  *
  * Power failure: before the commit nothing of the request exists, and nobody was told otherwise;
  * after it everything does, and the client that got no answer sends it again and gets the receipts.

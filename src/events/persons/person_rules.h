@@ -20,9 +20,9 @@
  * the event has no effect. False if the arena is full. */
 bool person_rules_prepare(const struct queue_event *ev, struct slice properties,
                           struct arena *arena, struct slice *out) MUST_CHECK;
-/* Applies a newly queued event with the properties from person_rules_prepare, or adds it to the backlog once the cache is spent. A historical one
- * never recreates a deleted person or overwrites a newer value. A change that is refused is
- * listed (person_refusals.h), and is not an error. */
+/* Applies a newly queued event with the properties from person_rules_prepare, or adds it to the
+ * backlog once the cache is spent. A historical one never recreates a deleted person or overwrites
+ * a newer value. A change that is refused is listed (person_refusals.h), and is not an error. */
 int person_rules_capture(struct store *s, struct person_cache *cache, struct person_event event,
                          struct err *e) MUST_CHECK;
 /* Applies a slice of a project's backlog, or a single entry. STORE_AGAIN: there may be more. */

@@ -57,12 +57,14 @@
     ", " USUAL_FIELD("$browser") ", " USUAL_FIELD("$os") ", " USUAL_FIELD("$device_type")    \
     ", " USUAL_FIELD("$geoip_country_code") ", " USUAL_FIELD("utm_source") ", "              \
     USUAL_FIELD("utm_medium") ", " USUAL_FIELD("utm_campaign") ")"
-#define USUAL_TEXT(key) \
-    "tupleElement(JSONExtract(replaceAll(properties, 'null', 'true'), '" USUAL_TUPLE "'), '" key "')"
+#define USUAL_TEXT(key)                                                                   \
+    "tupleElement(JSONExtract(replaceAll(properties, 'null', 'true'), '" USUAL_TUPLE "')" \
+    ", '" key "')"
 #define USUAL_DOUBT "^[-0-9[{]|^false$|true|[[:cntrl:]\"\\\\\\\\]"
-#define USUAL_VALUE(key)                                                                    \
-    "ifNull(JSONExtractRaw(if(match(" USUAL_TEXT(key) ", '" USUAL_DOUBT "') OR "            \
-    "ascii(properties) != 123, properties, concat('{\"" key "\":\"', " USUAL_TEXT(key) ", '\"}')), '" key "'), '')"
+#define USUAL_VALUE(key)                                                               \
+    "ifNull(JSONExtractRaw(if(match(" USUAL_TEXT(key) ", '" USUAL_DOUBT "') OR "       \
+    "ascii(properties) != 123, properties, concat('{\"" key "\":\"', " USUAL_TEXT(key) \
+    ", '\"}')), '" key "'), '')"
 // clang-format on
 
 #define ADD_USUAL_COLUMN(n, key)                                      \

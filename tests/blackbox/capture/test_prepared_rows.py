@@ -50,7 +50,8 @@ def send(client, rng):
         for segment in False, True:
             events = b"[" + b",".join(some_event(rng, segment) for _ in range(count)) + b"]"
             shared = [(b"context", some_object(rng))] * (segment and rng.random() < 0.5)
-            body = joined(rng, [(b"batch", events), *shared] + [(b"api_key", b'"%s"' % client.token.encode())] * (not segment))
+            token = [(b"api_key", b'"%s"' % client.token.encode())] * (not segment)
+            body = joined(rng, [(b"batch", events), *shared, *token])
             headers = {"Content-Type": "application/json"}
             if segment:
                 headers["Authorization"] = "Basic " + base64.b64encode(key.encode() + b":").decode()
@@ -72,8 +73,9 @@ def test_prepared_rows_and_those_of_the_first_release_store_the_same_columns(eng
             server.stop()
             with contextlib.closing(sqlite3.connect(server.data / "tallyman.sqlite")) as db, db:
                 db.create_function("queued_text", 2, queued_text)
-                count = db.execute("UPDATE events SET text = queued_text(text, text_bytes), text_bytes = NULL, checksum = NULL,"
-                                   " layout = NULL WHERE project = (SELECT id FROM projects WHERE name = ?)", [old.name]).rowcount
+                count = db.execute(
+                    "UPDATE events SET text = queued_text(text, text_bytes), text_bytes = NULL, checksum = NULL,"
+                    " layout = NULL WHERE project = (SELECT id FROM projects WHERE name = ?)", [old.name]).rowcount
                 flags = db.execute("SELECT DISTINCT layout & 7 FROM events WHERE checksum IS NOT NULL").fetchall()
             assert count > 500 and set(flags) == {(None,), (1,), (3,), (7,)}
             assert verify(server.data)["ok"]
