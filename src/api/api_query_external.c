@@ -53,6 +53,20 @@ static void shorten_error(struct buf *text)
     }
 }
 
+/* Removes each text that runs from `first` through `last`. */
+static void remove_all(struct buf *text, struct slice first, struct slice last)
+{
+    char *from, *to;
+
+    while (text->len != 0 && (from = memmem(text->ptr, text->len, first.ptr, first.len)) != NULL &&
+           (to = memmem(from, (size_t)(text->ptr + text->len - from), last.ptr, last.len)) !=
+               NULL) {
+        to += last.len;
+        memmove(from, to, (size_t)(text->ptr + text->len - to));
+        text->len -= (size_t)(to - from);
+    }
+}
+
 /* Errors that the query's author cannot fix: overload, a lost session, a removed user, a proxy. */
 static bool is_outage(int code)
 {
@@ -99,6 +113,10 @@ static bool post(struct attempt *a, const char *verb, struct slice sql, const ch
     buf_free(&text);
     if (r == 0 && a->response.status != 200) {
         shorten_error(&a->response.body);
+        if (spans_shards(q->m->clickhouse)) { /* the author wrote neither hosts nor this limit */
+            remove_all(&a->response.body, SLICE("Received from "), SLICE("DB::Exception: "));
+            remove_all(&a->response.body, SLICE(SHARD_SQL_NO_LIMIT), SLICE(SHARD_SQL_NO_LIMIT));
+        }
         manage_query_judge(q, &a->response);
         q->code = is_outage(q->clickhouse) ? ERR_ENGINE_UNAVAILABLE : q->code;
         if (spans_shards(q->m->clickhouse) && shards_may_have_failed(q->clickhouse)) {
@@ -236,7 +254,7 @@ static bool run_attempt(struct attempt *a, const char *format)
 
     /* The strict run also repeats whatever ClickHouse cannot distribute. */
     if (spans_shards(q->m->clickhouse) && (a->retry.strict || shard_sql_needs_gathering(sql))) {
-        shard_sql_gather(&gathered, sql);
+        shard_sql_gather(&gathered, sql, a->retry.strict);
         if (gathered.failed) {
             manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the query");
             buf_free(&gathered);

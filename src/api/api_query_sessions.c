@@ -63,9 +63,12 @@ void query_report_put(struct buf *sql, const struct query_report *report, const 
         &derived_from_json};
 
     (void)snprintf(share, sizeof share, "%u", report->share);
-    (void)snprintf(period, sizeof period,
-                   "began >= toDateTime64(%lld, 6) AND began < toDateTime64(%lld, 6)",
-                   (long long)report->since_s, (long long)report->until_s);
+    int n = snprintf(period, sizeof period, "began < toDateTime64(%lld, 6)",
+                     (long long)report->until_s);
+    if (report->since_s > SESSION_TIME_MIN) {
+        (void)snprintf(period + n, sizeof period - (size_t)n, " AND began >= toDateTime64(%lld, 6)",
+                       (long long)report->since_s);
+    }
     sql_expand(sql, sampled ? "{{sampled persons}}\n" : "{{all persons}}\n", &scope);
     if (parts == NULL && report->on_events.len != 0) {
         buf_put_slice(sql, report->on_events);

@@ -32,7 +32,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (size == 0) {
         return 0;
     }
-    shard_sql_gather(&gathered, sql);
+    shard_sql_gather(&gathered, sql, size % 2 != 0);
     struct shape before = shape_of(sql), after = shape_of(buf_slice(&gathered));
     ensure(before.strings == after.strings && before.depth == after.depth);
     ensure(before.joins == after.joins);

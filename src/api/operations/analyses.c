@@ -251,7 +251,8 @@ static int write_retention(struct writer *w, struct err *e)
         SQL_VALUES({"report", .sql = "{{retention}}"}, {"extra", .sql = "''"},
                    {"condition names", .sql = "started, came_back"},
                    {"any condition", .sql = "started > 0 OR came_back > 0"},
-                   {"earliest", .sql = ever ? "'1900-01-02'" : "since"},
+                   {"began late enough", .sql = ever ? "" : "{{began since}}"},
+                   {"sent late enough", .sql = ever ? "" : "{{sent since}}"},
                    {broken_down ? NULL : "first value", .sql = "''"});
     return r != 0 ? r : write_statement(w, more, e);
 }

@@ -14,7 +14,7 @@ matched AS (
       toUnixTimestamp64Micro(timestamp) AS micros, {{value}} AS own_value, {{extra}} AS extra,
       {{conditions}}
     FROM events
-    WHERE timestamp >= toDateTime64({{earliest}}, 6) AND timestamp < until AND ({{any condition}}){{and the place is kept}}) AS e
+    WHERE {{sent late enough}} timestamp < until AND ({{any condition}}){{and the place is kept}}) AS e
   {{join persons and values}}
   WHERE {{in the sample}}),
 

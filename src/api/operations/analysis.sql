@@ -46,7 +46,16 @@ LEFT ANY JOIN links USING (sender)
   != is_kept_profile('{}')
 
 -- name: in the period
-began >= toDateTime64({{earliest}}, 6) AND began < toDateTime64(until, 6) AND {{in the sample}}
+{{began late enough}} began < toDateTime64(until, 6) AND {{in the sample}}
+-- A report without a beginning leaves these out. ClickHouse cannot send a time before 1973 to a shard.
+-- name: began late enough
+{{began since}}
+-- name: sent late enough
+{{sent since}}
+-- name: began since
+began >= toDateTime64({{earliest}}, 6) AND
+-- name: sent since
+timestamp >= toDateTime64({{earliest}}, 6) AND
 -- name: earliest
 since
 

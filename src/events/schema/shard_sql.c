@@ -42,7 +42,8 @@ static bool is_alias(const struct sql_token *t)
 }
 
 /* `r` is behind FROM. If a view of events follows, this appends it as a subquery and moves on. */
-static void gather_view(struct buf *out, struct sql_reader *r, const char **copied)
+static void gather_view(struct buf *out, struct sql_reader *r, const char **copied,
+                        const char *limit)
 {
     struct sql_reader ahead = *r;
     struct sql_token first = sql_next(&ahead), name = first;
@@ -59,8 +60,8 @@ static void gather_view(struct buf *out, struct sql_reader *r, const char **copi
         sql_is_name(&first, PROPERTY_DATABASE) || sql_is_text(&next, "(")) {
         return;
     }
-    buf_printf(out, "%.*s(SELECT * FROM %.*s)", (int)(first.text.ptr - *copied), *copied,
-               (int)(behind.rest.ptr - first.text.ptr), first.text.ptr);
+    buf_printf(out, "%.*s(SELECT * FROM %.*s%s)", (int)(first.text.ptr - *copied), *copied,
+               (int)(behind.rest.ptr - first.text.ptr), first.text.ptr, limit);
     if (sql_is_word(&next, "FINAL")) { /* the views need none */
         behind = ahead;
         next = sql_next(&ahead);
@@ -72,7 +73,7 @@ static void gather_view(struct buf *out, struct sql_reader *r, const char **copi
     *copied = behind.rest.ptr;
 }
 
-void shard_sql_gather(struct buf *out, struct slice sql)
+void shard_sql_gather(struct buf *out, struct slice sql, bool unfiltered)
 {
     struct sql_reader r = {sql};
     struct sql_token before = {0};
@@ -87,7 +88,7 @@ void shard_sql_gather(struct buf *out, struct slice sql)
             depth--;
         } else if (sql_is_word(&t, "FROM") && !in_call[depth] &&
                    !sql_is_word(&before, "DISTINCT")) {
-            gather_view(out, &r, &copied);
+            gather_view(out, &r, &copied, unfiltered ? SHARD_SQL_NO_LIMIT : "");
         }
     }
     buf_put(out, copied, (size_t)(sql.ptr + sql.len - copied));

@@ -8,9 +8,12 @@
 
 #include "base/buf.h"
 
+#define SHARD_SQL_NO_LIMIT " LIMIT 9223372036854775807"
+
 /* Whether the statement has such a join. */
 bool shard_sql_needs_gathering(struct slice sql);
-/* Appends the statement with each of those views that follows FROM in a subquery. */
-void shard_sql_gather(struct buf *out, struct slice sql);
+/* Appends the statement with each of those views that follows FROM in a subquery. With
+ * `unfiltered`, the shards do not get its conditions either, some of which they cannot parse. */
+void shard_sql_gather(struct buf *out, struct slice sql, bool unfiltered);
 
 #endif

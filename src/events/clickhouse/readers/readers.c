@@ -288,29 +288,66 @@ static int check_owner(struct setup *s, struct err *e)
                                           "restored project's ID; see tallyman status");
 }
 
-/* Connects to the shard that s->writer is on, and tests the reader there. */
-static int test_shard(struct setup *s, bool full, struct clickhouse **out, struct err *e)
+struct shard_test {
+    struct setup *s;
+    const struct clickhouse_options *shard;
+    bool full, threaded;
+    pthread_t thread;
+    struct clickhouse *reader;
+    struct err e;
+};
+
+static void *test_shard(void *ctx)
 {
-    const struct clickhouse_options *shard = s->writer.target;
-    const struct clickhouse_options options = {.url = shard->url,
+    struct shard_test *t = ctx;
+    struct setup *s = t->s;
+    const struct clickhouse_options options = {.url = t->shard->url,
                                                .database = s->account.database,
                                                .user = s->account.user,
                                                .password = slice_cstr(s->account.password)};
-    uint8_t *tables = &s->state.tables[shard_index(shard)];
-    int r = clickhouse_new(&options, out, e);
+    uint8_t *tables = &s->state.tables[shard_index(t->shard)];
+    int r = clickhouse_new(&options, &t->reader, &t->e);
 
-    r = r == 0 && full ? list_tables(s, e) : r;
-    if (r != 0) {
-        return r;
-    }
     *tables |= s->reads_sessions ? SESSIONS_BIT : 0;
-    r = reader_check_rows(*out, s->account.project, tables, shard->shard == 1, s->cancel, e);
-    r = r == 0 && full ? reader_check_sharing(*out, s->cancel, e) : r;
-    r = r == 0 && full ? reader_check_rights(*out, s->cancel, e) : r;
-    if (r != 0 && shard->shard != 0) {
-        const struct err cause = *e;
+    r = r != 0 ? r
+               : reader_check_rows(t->reader, s->account.project, tables, t->shard->shard == 1,
+                                   s->cancel, &t->e);
+    r = r == 0 && t->full ? reader_check_sharing(t->reader, s->cancel, &t->e) : r;
+    r = r == 0 && t->full ? reader_check_rights(t->reader, s->cancel, &t->e) : r;
+    t->e.code = r;
+    return NULL;
+}
 
-        err_set(e, r, "shard %u: %.240s", shard->shard, cause.text);
+/* All at once, because each query waits for this. *out is the connection to the first shard. */
+static int test_shards(struct setup *s, bool full, struct clickhouse **out, struct err *e)
+{
+    struct shard_test tests[SHARDS_MAX];
+    unsigned count = shard_count(&s->all->writer);
+    int r = 0;
+
+    for (unsigned i = count; i-- > 0;) {
+        struct shard_test *t = &tests[i];
+
+        *t = (struct shard_test){.s = s, .shard = shard_at(&s->all->writer, i), .full = full};
+        t->threaded = i > 0 && thread_start(&t->thread, "reader-test", test_shard, t) == 0;
+        if (!t->threaded) {
+            (void)test_shard(t);
+        }
+    }
+    for (unsigned i = count; i-- > 0;) {
+        struct shard_test *t = &tests[i];
+
+        if (t->threaded) {
+            thread_join(t->thread);
+        }
+        if (t->e.code != 0 && count > 1) {
+            r = err_set(e, t->e.code, "shard %u: %.240s", i + 1, t->e.text);
+        } else if (t->e.code != 0) {
+            *e = t->e;
+            r = e->code;
+        }
+        clickhouse_free(i > 0 ? t->reader : NULL);
+        *out = t->reader;
     }
     return r;
 }
@@ -328,12 +365,10 @@ static int test_reader(struct setup *s, struct clickhouse **out, struct err *e)
     FOR_EACH_SHARD (&s->writer, r == 0 && first && s->all->managed) {
         r = create_user(s, e);
     }
-    FOR_EACH_SHARD (&s->writer, r == 0) {
-        struct clickhouse *other = NULL;
-
-        r = test_shard(s, full, *out == NULL ? out : &other, e);
-        clickhouse_free(other);
+    FOR_EACH_SHARD (&s->writer, r == 0 && full) {
+        r = list_tables(s, e);
     }
+    r = r != 0 ? r : test_shards(s, full, out, e);
     if (r == 0 && full) {
         s->state.tested_ns = os_clock_mono_ns();
     } else if (r != 0 && r != ERR_QUERY_LIMIT) {
