@@ -18,7 +18,7 @@ class ExternalCopy:
     def __init__(self, build: pathlib.Path, source: pathlib.Path, data: pathlib.Path) -> None:
         self.build, self.data = build, data
         with socket.create_server(("127.0.0.1", 0)) as listener:
-            self.clickhouse = RealClickHouse(data.with_name("clickhouse"), listener.getsockname()[1])
+            self.clickhouse = RealClickHouse(data.with_name("clickhouse").resolve(), listener.getsockname()[1])
         self.flags = "--listen", "", "--clickhouse-url", self.clickhouse.url, "--clickhouse-readers", "file"
         shutil.copytree(source, data, ignore=shutil.ignore_patterns("engine", "*.sock"))
         files = self.clickhouse.path / "data"
