@@ -61,16 +61,17 @@ class Server:
                 raise RuntimeError(f"the query table is not ready: {status}; see {self.data}.log")
             time.sleep(0.2)
 
-    def wait_until(self, what: str, condition: Callable[[], object]) -> None:
+    def wait_until(self, what: str, condition: Callable[[], object], pause: float = 0.2) -> None:
         deadline = time.monotonic() + 3600
         while not condition():
             if time.monotonic() > deadline:
                 raise RuntimeError(f"gave up waiting until {what}")
-            time.sleep(0.2)
+            time.sleep(pause)
 
-    def wait_until_delivered(self) -> None:
-        self.wait_until("the events are delivered", lambda: not self.api("status")["queue"]["pending"])
-        self.wait_until("the persons are delivered", lambda: not self.api("projects/bench/persons/status")["pending"])
+    def wait_until_delivered(self, pause: float = 0.2) -> None:
+        self.wait_until("the events are delivered", lambda: not self.api("status")["queue"]["pending"], pause)
+        self.wait_until("the persons are delivered", lambda: not self.api("projects/bench/persons/status")["pending"],
+                        pause)
 
     def check_count(self, expected: int) -> None:
         found = int(self.query("SELECT count() AS n FROM events")[0]["n"])

@@ -75,6 +75,10 @@ def age(server: Server) -> None:
     if server.sql("SELECT max(revision) FROM tallyman.events_v2") != "0":
         return
     server.sql("OPTIMIZE TABLE tallyman.events_by_time FINAL SETTINGS optimize_skip_merged_partitions = 1")
+    correct(server)
+
+
+def correct(server: Server) -> None:
     for row in server.query("SELECT uuid, distinct_id FROM events WHERE event = '$autocapture' "
                             f"ORDER BY cityHash64(uuid) LIMIT {CORRECTIONS}"):
         server.api(f"projects/bench/events/{row['uuid']}",

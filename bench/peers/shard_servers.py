@@ -1,0 +1,27 @@
+"""The shards of the tests, set up as an operator would, for the benchmark and `make run-cluster`."""
+
+import pathlib
+import sys
+from collections.abc import Sequence
+
+from tests.blackbox.support.patroni_kit import free_ports
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "tests/blackbox/support"))
+from tests.blackbox.support.real_shards import RealShards  # noqa: E402
+
+
+class Shards(RealShards):
+    """The servers do not know of each other until `install`."""
+
+    def __init__(self, path: pathlib.Path, count: int, cpus: Sequence[int] = ()) -> None:
+        super().__init__(path.resolve(), count, free_ports(2 * count).pop, cpus, defined=False)
+
+    @property
+    def serve_flags(self) -> list[str]:
+        return [*self.flags, "--clickhouse-readers", "file"]
+
+    def install(self, readers: str) -> None:
+        """Installs the output of `tallyman clickhouse readers` on every shard, and restarts them."""
+        for shard in self:
+            shard.write("users.d", readers)
+        self.define(readers)
