@@ -2,7 +2,7 @@
 #
 #   make            release binary build/tallyman
 #   make run        set up the machine, build, start the server, load real data
-#   make run-cluster                       an SDK sends events through a takeover, on three PostgreSQL servers
+#   make run-cluster                       an SDK sends events through a takeover and a stopped shard
 #   make test       set up the machine, build, run the quick tests (docs/internals/testing.md)
 #   make test-integration                  sanitizers, linters, real SDKs and servers
 #   make test-full  both, then exhaustive fault sweeps, power cuts, mutants and benchmark checks

@@ -24,9 +24,9 @@ class Node:
     def adopt(self) -> str:
         return self.cli("cluster", "adopt", *self.flags)
 
-    def adopt_with_project(self, project: str, clickhouse_url: str) -> str:
+    def adopt_with_project(self, project: str, *clickhouse_flags: str) -> str:
         """Creates a project on a single server and makes that the first node. Returns the capture token."""
-        single = Node(self.program, self.data, ["--clickhouse-url", clickhouse_url])
+        single = Node(self.program, self.data, list(clickhouse_flags))
         with single.running():
             token = single.create_project(project)
         self.flags = [*self.flags, *single.flags]
@@ -37,9 +37,11 @@ class Node:
         self.wait_until_active()
         return str(json.loads(self.cli("project", "create", project, "--json"))["capture_token"])
 
+    def status(self) -> dict[str, Any]:
+        return dict(json.loads(request(self.data / "tallyman.sock", "GET", "/api/v1/status", None)))
+
     def pending(self) -> int:
-        status = request(self.data / "tallyman.sock", "GET", "/api/v1/status", None)
-        return int(json.loads(status)["queue"]["pending"])
+        return int(self.status()["queue"]["pending"])
 
     def wait_until_delivered(self) -> None:
         wait_for(lambda: not self.pending(), "delivery", seconds=600)

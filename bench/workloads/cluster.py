@@ -120,7 +120,7 @@ def capture_servers(postgres: Patroni | None, clickhouse: RealClickHouse) -> Ite
         postgres.sql("DROP TABLE IF EXISTS tm_head, tm_entry, tm_snapshot, tm_snapshot_chunk")
         postgres.sql("CHECKPOINT")
         node = Node(PROGRAM, data, postgres.flags("bench"))
-        token = node.adopt_with_project("bench", clickhouse.url)
+        token = node.adopt_with_project("bench", "--clickhouse-url", clickhouse.url)
         process = stack.enter_context(node.running())
         node.wait_until_active()
         standby = node.standby("standby")

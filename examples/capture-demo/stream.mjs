@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// stream.mjs URL TOKEN: sends 20 events a second with the unmodified posthog-node SDK until its input ends.
+// stream.mjs URL TOKEN: sends 20 page views a second with the unmodified posthog-node SDK until its input ends.
 // Prints how many it sent. The exit status is 1 if the SDK reported an error.
 import { once } from 'node:events'
 import { PostHog } from 'posthog-node'
@@ -17,10 +17,12 @@ posthog.on('error', (/** @type {Error} */ error) => {
   process.exitCode = 1
 })
 
+const PAGES = ['/', '/', '/teas', '/teas/sencha', '/cart']
 let sent = 0
 const timer = setInterval(() => {
   sent += 1
-  posthog.capture({ distinctId: `customer-${sent % 10}`, event: 'order placed', properties: { order: sent } })
+  const properties = { $current_url: `https://shop.example${PAGES[sent % PAGES.length]}`, sequence: sent }
+  posthog.capture({ distinctId: `visitor-${sent % 101}`, event: '$pageview', properties })
 }, 50)
 await once(process.stdin.resume(), 'end')
 clearInterval(timer)
