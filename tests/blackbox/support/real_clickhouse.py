@@ -28,7 +28,7 @@ class RealClickHouse:
 
     def __init__(self, path, port, profiles=None, config="", tcp_port=None, cpu=None):
         self.path, self.port, self.process = pathlib.Path(path), port, None
-        self.tcp_port, self.cpu = tcp_port, cpu
+        self.tcp_port, self.cpu, self.env = tcp_port, cpu, {}
         self.url = f"http://127.0.0.1:{port}"
         profiles = profiles or {}
         self.path.mkdir(parents=True, exist_ok=True)
@@ -49,7 +49,7 @@ class RealClickHouse:
         ports = [str(port) for port in (self.port, self.tcp_port) if port]
         with open(log_path, "ab") as log:
             self.process = subprocess.Popen([*pin, sys.executable, __file__, str(self.path), *ports],
-                                            stdin=subprocess.PIPE, stdout=log, stderr=log)
+                                            stdin=subprocess.PIPE, stdout=log, stderr=log, env=os.environ | self.env)
         deadline = time.monotonic() + 60
         while self.process.poll() is None and time.monotonic() < deadline:
             try:

@@ -3,6 +3,7 @@ import concurrent.futures
 import contextlib
 import pathlib
 import signal
+import subprocess
 
 from real_clickhouse import RealClickHouse
 
@@ -23,6 +24,12 @@ def in_parallel(function, shards):
 
 
 class Shard(RealClickHouse):
+    def __init__(self, *args, **options):
+        super().__init__(*args, **options)
+        self.env = {"LD_PRELOAD": str(self.path.resolve() / "reset_as_eof.so")}
+        subprocess.run(["cc", "-shared", "-fPIC", f"-DTCP_PORT={self.tcp_port}", "-o", self.env["LD_PRELOAD"],
+                        pathlib.Path(__file__).with_name("reset_as_eof.c")], check=True, timeout=120)
+
     def write(self, folder, xml):
         """Takes effect at the next start. This build of ClickHouse does not reload its configuration."""
         (self.path / folder).mkdir(exist_ok=True)
@@ -121,3 +128,7 @@ class RealShards(list):
     def each(self, statement):
         """Runs a statement on every shard, and returns the outputs."""
         return [shard.sql(statement) for shard in self]
+
+    def everywhere(self, statement):
+        """The outputs of `each`, as one text."""
+        return "\n".join(filter(None, self.each(statement)))
