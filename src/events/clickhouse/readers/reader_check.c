@@ -112,7 +112,6 @@ static void find_faults(struct clickhouse *reader, const char *project, unsigned
                        "NOT " EXTERNAL_STRICT ", 'a proxy drops the parameter query_id', "
                        "(SELECT count()" OUTDATED_VIEWS ") > 0, 'the views are outdated; "
                        "grant clickhouse_user DROP VIEW on them, or drop and create them again', ");
-    buf_put_cstr(&sql, cluster ? cluster_faults : "");
     for (size_t i = 0; reader_tables[i].name != NULL; i++) {
         if ((tables >> i & 1) != 0) {
             buf_printf(&sql,
@@ -124,6 +123,7 @@ static void find_faults(struct clickhouse *reader, const char *project, unsigned
                        reader_tables[i].name);
         }
     }
+    buf_put_cstr(&sql, cluster ? cluster_faults : "");
     buf_put_cstr(&sql,
                  "(SELECT count() FROM system.tables WHERE database = '" EVENTS_DATABASE "') + "
                  "(SELECT count() FROM system.columns WHERE database = '" EVENTS_DATABASE "') > 0, "

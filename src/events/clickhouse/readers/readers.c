@@ -340,9 +340,10 @@ static int test_shards(struct setup *s, bool full, struct clickhouse **out, stru
         if (t->threaded) {
             thread_join(t->thread);
         }
-        if (t->e.code != 0 && count > 1) {
+        /* A later shard's fault comes first, because it makes the first one's test fail too. */
+        if (r == 0 && t->e.code != 0 && count > 1) {
             r = err_set(e, t->e.code, "shard %u: %.240s", i + 1, t->e.text);
-        } else if (t->e.code != 0) {
+        } else if (r == 0 && t->e.code != 0) {
             *e = t->e;
             r = e->code;
         }
