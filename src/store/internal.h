@@ -18,6 +18,10 @@
 #include "store/store.h"
 #include "store/turn_log.h"
 
+/* IDs from ?1 to ?2. Unless ?3 is NULL, it has a byte for each ID from ?4 on: 1 if wanted. */
+#define IN_RUN(id) \
+    id " BETWEEN ?1 AND ?2 AND (?3 IS NULL OR substr(?3, " id " - ?4 + 1, 1) = x'01')"
+
 /* X(symbol, text): the statements of the write connection, kept prepared. EVENT_ADD says OR FAIL,
  * not the usual ABORT: for a statement with a trigger, ABORT keeps copies of every page it changes,
  * to undo it alone; here the job's savepoint undoes it. */
@@ -31,11 +35,10 @@
     X(NEXT_ID, "UPDATE meta SET value = ?1 WHERE name = 'next_event_id'")                         \
     X(EVENT_ADD, "INSERT OR FAIL INTO events(id, project, " EVENT_ROW_COLUMNS ")"                 \
                  " VALUES(?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?)")                          \
-    X(EVENTS_SIZE, "SELECT project, " EVENT_ROW_BYTES " FROM events"                              \
-                   " WHERE id BETWEEN ?1 AND ?2")                                                 \
-    X(EVENTS_REMOVE, "DELETE FROM events WHERE id BETWEEN ?1 AND ?2")                             \
-    X(READY_REMOVE, "DELETE FROM delivery_ready WHERE project = ?3 AND id BETWEEN ?1 AND ?2")     \
-    X(QUARANTINE_REMOVE, "DELETE FROM delivery_quarantine WHERE event_id BETWEEN ?1 AND ?2")      \
+    X(EVENTS_SIZE, "SELECT project, " EVENT_ROW_BYTES ", id FROM events WHERE " IN_RUN("id"))     \
+    X(EVENTS_REMOVE, "DELETE FROM events WHERE " IN_RUN("id"))                                    \
+    X(READY_REMOVE, "DELETE FROM delivery_ready WHERE project = ?5 AND " IN_RUN("id"))            \
+    X(QUARANTINE_REMOVE, "DELETE FROM delivery_quarantine WHERE " IN_RUN("event_id"))             \
     X(RECENT_ADD, "INSERT INTO receipts_recent(event_id, project, uuid) VALUES(?1, ?2, ?3)")      \
     X(RECENT_ALL, "SELECT event_id, project, uuid FROM receipts_recent ORDER BY event_id")        \
     X(RECENT_REMOVE, "DELETE FROM receipts_recent WHERE event_id <= ?1")                          \

@@ -152,15 +152,34 @@ int queue_put_rejected(struct store *s, const struct queue_rejected *rej, struct
 
 /* ---- delivered ---- */
 
-/* Where the ids from first on stop to follow one another. */
-static size_t run_end(const int64_t *ids, size_t n, size_t first)
-{
-    size_t end = first + 1;
+/* Ids that lie close together. Those of one shard have gaps. */
+#define RUN_SPAN_MAX 2048
+#define RUN_GAP_MAX  64
+#define REMOVING     "remove events from the queue"
+struct run {
+    int64_t from, to;
+    const uint8_t *wanted; /* for each id from `from` on; NULL: all */
+};
 
-    while (end < n && ids[end] == ids[end - 1] + 1) {
-        end++;
+/* Takes the run that begins with ids[0], and returns the number of its ids. */
+static size_t take_run(const int64_t *ids, size_t n, uint8_t wanted[RUN_SPAN_MAX], struct run *out)
+{
+    size_t count = 1;
+
+    while (count < n && ids[count] > ids[count - 1] && ids[count] - ids[count - 1] <= RUN_GAP_MAX &&
+           ids[count] - ids[0] < RUN_SPAN_MAX) {
+        count++;
     }
-    return end;
+    *out = (struct run){ids[0], ids[count - 1], NULL};
+    size_t span = (size_t)(out->to - out->from) + 1;
+    if (span != count) {
+        memset(wanted, 0, span);
+        for (size_t i = 0; i < count; i++) {
+            wanted[ids[i] - ids[0]] = 1;
+        }
+        out->wanted = wanted;
+    }
+    return count;
 }
 
 static int record_success(struct store *s, struct account_project *p, int64_t now_ms, struct err *e)
@@ -173,31 +192,44 @@ static int record_success(struct store *s, struct account_project *p, int64_t no
     return db_run(st, "record a delivery", e);
 }
 
-static int run_on_range(struct sqlite3_stmt *st, int64_t from, int64_t to, struct err *e)
+static struct sqlite3_stmt *bind_run(struct sqlite3_stmt *st, const struct run *run)
 {
-    db_bind_int(st, 1, from);
-    db_bind_int(st, 2, to);
-    return db_run(st, "remove events from the queue", e);
+    db_bind_int(st, 1, run->from);
+    db_bind_int(st, 2, run->to);
+    (void)sqlite3_bind_blob(st, 3, run->wanted, (int)(run->to - run->from + 1), SQLITE_STATIC);
+    db_bind_int(st, 4, run->from);
+    return st;
 }
 
-/* Removes what is queued of a run of ids, with one statement for each table. delivered_ms is NULL
- * unless the events were delivered. */
-static int remove_run(struct store *s, int64_t from, int64_t to, const int64_t *delivered_ms,
-                      struct err *e)
+/* For the part of the run from `from` to `to`. */
+static int remove_ready(struct store *s, const struct run *run, int64_t project, int64_t from,
+                        int64_t to, struct err *e)
 {
-    struct sqlite3_stmt *st = s->st[ST_EVENTS_SIZE];
-    struct account_project *p = NULL;
-    int r;
+    struct sqlite3_stmt *st = bind_run(s->st[ST_READY_REMOVE], run);
 
     db_bind_int(st, 1, from);
     db_bind_int(st, 2, to);
+    db_bind_int(st, 5, project);
+    return db_run(st, REMOVING, e);
+}
+
+/* Removes what is queued of a run, with one statement for each table. delivered_ms is NULL unless
+ * the events were delivered. */
+static int remove_run(struct store *s, const struct run *run, const int64_t *delivered_ms,
+                      struct err *e)
+{
+    struct sqlite3_stmt *st = bind_run(s->st[ST_EVENTS_SIZE], run);
+    struct account_project *p = NULL;
+    int64_t first = run->from; /* of the latest rows, which are all of project p */
+    int r;
+
     while ((r = db_step(st, "look up queued events", e)) > 0) {
-        int64_t project = sqlite3_column_int64(st, 0);
+        int64_t project = sqlite3_column_int64(st, 0), id = sqlite3_column_int64(st, 2);
 
         if (p == NULL || p->id != project) {
-            db_bind_int(s->st[ST_READY_REMOVE], 3, project);
-            r = run_on_range(s->st[ST_READY_REMOVE], from, to, e);
+            r = p != NULL ? remove_ready(s, run, p->id, first, id - 1, e) : 0;
             r = r != 0 ? r : account_project(s, project, &p, e);
+            first = id;
         }
         if (r >= 0 && delivered_ms != NULL && !p->success) {
             r = record_success(s, p, *delivered_ms, e);
@@ -211,15 +243,16 @@ static int remove_run(struct store *s, int64_t from, int64_t to, const int64_t *
     if (r < 0 || p == NULL) {
         return r;
     }
+    r = remove_ready(s, run, p->id, first, run->to, e);
     /* The events first, or the quarantine's trigger would make them ready again. */
-    r = run_on_range(s->st[ST_EVENTS_REMOVE], from, to, e);
-    return r != 0 ? r : run_on_range(s->st[ST_QUARANTINE_REMOVE], from, to, e);
+    r = r != 0 ? r : db_run(bind_run(s->st[ST_EVENTS_REMOVE], run), REMOVING, e);
+    return r != 0 ? r : db_run(bind_run(s->st[ST_QUARANTINE_REMOVE], run), REMOVING, e);
 }
 
 int queue_remove(struct store *s, int64_t id, struct err *e)
 {
     ensure(s->in_job);
-    return remove_run(s, id, id, NULL, e);
+    return remove_run(s, &(struct run){id, id, NULL}, NULL, e);
 }
 
 int queue_delivered(struct store *s, const int64_t *ids, size_t n, int64_t now_ms, struct err *e)
@@ -229,9 +262,12 @@ int queue_delivered(struct store *s, const int64_t *ids, size_t n, int64_t now_m
     ensure(s->in_job);
     ensure(n <= QUEUE_SLICE);
     r = held_keep(s->db, ids, n, e);
-    for (size_t i = 0, end; r == 0 && i < n; i = end) {
-        end = run_end(ids, n, i);
-        r = remove_run(s, ids[i], ids[end - 1], &now_ms, e);
+    for (size_t i = 0; r == 0 && i < n;) {
+        uint8_t wanted[RUN_SPAN_MAX];
+        struct run run;
+
+        i += take_run(ids + i, n - i, wanted, &run);
+        r = remove_run(s, &run, &now_ms, e);
     }
     return r;
 }
