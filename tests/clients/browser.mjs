@@ -11,6 +11,8 @@ import { build, stop } from 'esbuild'
 import { intake } from './harness.mjs'
 
 const MODULES = path.join(path.dirname(createRequire(import.meta.url).resolve('playwright-core/package.json')), '..')
+// The full browser builds a window for each context, which takes five times the CPU time.
+export const CHROMIUM = process.env.CHROMIUM ?? '/usr/bin/chromium-headless-shell'
 const FLAGS = ['--headless', '--no-sandbox', '--disable-gpu', '--disable-quic', '--no-first-run',
   '--disable-background-networking', '--disable-component-update', '--disable-sync', '--no-proxy-server',
   '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1']
@@ -18,7 +20,7 @@ const FLAGS = ['--headless', '--no-sandbox', '--disable-gpu', '--disable-quic', 
 let running
 export const launched = () => {
   running ??= chromium.launch({
-    executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium', headless: true, args: FLAGS,
+    executablePath: CHROMIUM, headless: true, args: FLAGS,
     handleSIGINT: false, handleSIGTERM: false, handleSIGHUP: false,
   })
   return running

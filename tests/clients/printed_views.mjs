@@ -13,11 +13,15 @@ const NOT_AUTOMATED = 'delete Navigator.prototype.webdriver; delete Navigator.pr
 const VIEWS = `SELECT distinct_id, JSONExtractString(properties, if(type = 'page', 'path', '$pathname')) AS path
   FROM events WHERE event = '$pageview' OR type = 'page'`
 
+const scripts = new Map()
+
 async function markup(code) {
   if (code.trimStart().startsWith('<')) return code
   // One-line snippets leave out the import.
   const source = code.includes('import ') ? code : `import posthog from 'posthog-js'\n${code}`
-  return `<script src="data:text/javascript;base64,${Buffer.from(await bundle(source)).toString('base64')}"></script>`
+  const url = `/script-${scripts.size}.js`
+  scripts.set(url, await bundle(source))
+  return `<script src="${url}"></script>`
 }
 
 async function newVisitor(where, failures) {
@@ -45,6 +49,10 @@ standalone('printed snippets: each records every view of a single-page site and 
   }
 
   const site = http.createServer((req, res) => {
+    if (scripts.has(req.url)) {
+      res.writeHead(200, { 'Content-Type': 'text/javascript; charset=utf-8' }).end(scripts.get(req.url))
+      return
+    }
     res.setHeader('Content-Type', 'text/html; charset=utf-8')
     res.end(`<!doctype html><title>Shop</title>${snippets[req.url.split('/')[1]]?.html ?? ''}<h1>Shop</h1>`)
   })

@@ -8,6 +8,7 @@ import { spawn } from 'node:child_process'
 import fs from 'node:fs'
 import path from 'node:path'
 import { createClient } from '@clickhouse/client'
+import { CHROMIUM } from './browser.mjs'
 import { intakeOf } from './harness.mjs'
 import { standalone } from './standalone.mjs'
 import { sleep } from './server.mjs'
@@ -61,6 +62,7 @@ function drivers(what, least, runs, heavy) {
     async run(t) {
       const { world } = t
       const keys = (text) => text.replaceAll('phc_test', t.token).replaceAll('wk_test', t.token)
+        .replaceAll('/usr/bin/chromium', CHROMIUM)
       const dir = copy(world, t.project, keys)
       const logs = path.join(dir, 'logs')
       for (const [driver, env] of runs) {

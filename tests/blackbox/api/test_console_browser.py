@@ -12,8 +12,8 @@ from conftest import BINARY, ROOT
 @pytest.mark.integration
 @pytest.mark.no_asan
 def test_the_console_in_chromium(workdir):
-    browser = shutil.which(os.environ.get("CHROMIUM", "chromium"))
-    assert browser, "install chromium, or name the program in CHROMIUM"
+    browser = shutil.which(os.environ.get("CHROMIUM", "chromium-headless-shell"))
+    assert browser, "install chromium-headless-shell, or name the program in CHROMIUM"
     subprocess.run([ROOT / "scripts/npm-install", "build/console", "tests/console"], check=True, timeout=300)
     env = {**os.environ, **environment(), "TALLYMAN": str(BINARY), "CHROMIUM": browser, "WORK": str(workdir)}
     # timeout signals the whole process group, which includes the server.
