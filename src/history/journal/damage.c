@@ -32,6 +32,8 @@ static int shrunk(struct err *e)
 
 int damage_data_end(int fd, uint64_t from, uint64_t size, uint64_t *end, struct err *e)
 {
+    enum { ZEROS = 256 };
+    static const char zeros[ZEROS];
     static const uint64_t piece_max = 256u << 10;
     char *piece = malloc(piece_max);
     if (piece == NULL) {
@@ -46,7 +48,11 @@ int damage_data_end(int fd, uint64_t from, uint64_t size, uint64_t *end, struct 
             r = n < 0 ? err_os(e, (int)n, "read", "tail.ndjson") : shrunk(e);
             break;
         }
-        for (int64_t i = n; i > 0; i--) {
+        int64_t i = n;
+        while (i >= ZEROS && memcmp(piece + i - ZEROS, zeros, ZEROS) == 0) {
+            i -= ZEROS;
+        }
+        for (; i > 0; i--) {
             if (piece[i - 1] != '\0') {
                 *end = at + (uint64_t)i;
                 break;
