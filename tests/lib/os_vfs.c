@@ -396,6 +396,7 @@ static struct sqlite3_vfs os_vfs = {
 void os_vfs_register(void)
 {
     if (unix_vfs == NULL) {
+        (void)sqlite3_config(SQLITE_CONFIG_MEMSTATUS, 0); /* as db.c, which would come too late */
         unix_vfs = sqlite3_vfs_find("unix");
         ensure(unix_vfs != NULL);
         os_vfs.szOsFile = (int)sizeof(struct vfs_file);

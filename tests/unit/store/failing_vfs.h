@@ -187,6 +187,7 @@ static inline int failing_access(struct sqlite3_vfs *v, const char *name, int fl
 /* Makes it the default; files that are open keep theirs. */
 static inline int failing_register(void)
 {
+    (void)sqlite3_config(SQLITE_CONFIG_MEMSTATUS, 0); /* as db.c, which would come too late */
     failing_under = sqlite3_vfs_find(NULL);
     failing_vfs = *failing_under;
     failing_vfs.pNext = NULL;
