@@ -32,17 +32,27 @@ static char *trim(char *text)
     return text;
 }
 
+static struct slice without_slash(const char *url)
+{
+    size_t len = strlen(url);
+
+    return slice_of(url, len - (url[len - 1] == '/'));
+}
+
 static int add_shard(struct config *c, const char *url, const char *origin, struct err *e)
 {
     if (c->shard_count == SHARDS_MAX) {
         return err_set(e, ERR_USAGE, "clickhouse_shards (from %s) lists more than %u shards",
                        origin, SHARDS_MAX);
     }
+    if (url[0] == '\0') {
+        return err_set(e, ERR_USAGE, "clickhouse_shards (from %s) has an empty entry", origin);
+    }
     if (check_url(url, "each URL in clickhouse_shards", origin, e) != 0) {
         return e->code;
     }
     for (unsigned i = 0; i < c->shard_count; i++) {
-        if (strcmp(url, c->shard_urls[i]) == 0) {
+        if (slice_eq(without_slash(url), without_slash(c->shard_urls[i]))) {
             return err_set(e, ERR_USAGE, "clickhouse_shards (from %s) lists %.100s twice", origin,
                            url);
         }

@@ -92,11 +92,8 @@ int shard_layout_check(struct sqlite3 *db, const char *const *urls, unsigned cou
     if (r != 0 || exists == 0) {
         return r;
     }
-    return sql_each(db,
-                    "SELECT number, url FROM shards WHERE used"
-                    " AND EXISTS(SELECT 1 FROM shards WHERE used AND number > 1)"
-                    " ORDER BY number DESC",
-                    NULL, check_shard, &(struct listed){urls, count}, e);
+    return sql_each(db, "SELECT number, url FROM shards WHERE used ORDER BY number DESC", NULL,
+                    check_shard, &(struct listed){urls, count}, e);
 }
 
 int shard_layout_update(struct sqlite3 *db, const char *const *urls, unsigned count,
@@ -110,14 +107,14 @@ int shard_layout_update(struct sqlite3 *db, const char *const *urls, unsigned co
                : sql_run(db, "DELETE FROM shards WHERE number > ?1 AND NOT used",
                          SQL_ARGS(SQL_INT(count)), e);
     for (unsigned i = 1; r == 0 && i <= count; i++) {
-        bool from_start = i == 1 || (before.count == 0 && i <= copied);
+        bool filled = before.count == 0 && i <= copied;
 
-        r = sql_run(db,
-                    "INSERT INTO shards(number, url, first_event_id, used) VALUES(?1, ?2,"
-                    " iif(?3, 0, (SELECT value FROM meta WHERE name = 'next_event_id')), ?3)"
-                    " ON CONFLICT DO UPDATE SET url = ?2 WHERE url != ?2",
-                    SQL_ARGS(SQL_INT(i), SQL_TEXT(slice_cstr(urls[i - 1])), SQL_INT(from_start)),
-                    e);
+        r = sql_run(
+            db,
+            "INSERT INTO shards(number, url, first_event_id, used) VALUES(?1, ?2,"
+            " iif(?3 OR ?1 = 1, 0, (SELECT value FROM meta WHERE name = 'next_event_id')), ?3)"
+            " ON CONFLICT DO UPDATE SET url = ?2 WHERE NOT used",
+            SQL_ARGS(SQL_INT(i), SQL_TEXT(slice_cstr(urls[i - 1])), SQL_INT(filled)), e);
     }
     return r;
 }
@@ -128,24 +125,40 @@ int shard_layout_use(struct sqlite3 *db, unsigned shard, struct err *e)
                    SQL_ARGS(SQL_INT(shard)), e);
 }
 
+int shard_layout_confirm(struct sqlite3 *db, const char *const *urls, unsigned count, struct err *e)
+{
+    int r = 0;
+
+    for (unsigned i = 1; r == 0 && i <= count; i++) {
+        r = sql_run(db, "UPDATE shards SET used = 1, url = ?2 WHERE number = ?1",
+                    SQL_ARGS(SQL_INT(i), SQL_TEXT(slice_cstr(urls[i - 1]))), e);
+    }
+    return r;
+}
+
 int shard_layout_note_persons(struct sqlite3 *db, unsigned count, struct err *e)
 {
     return sql_run(db, "REPLACE INTO meta(name, value) VALUES('persons_shards', ?1)",
                    SQL_ARGS(SQL_INT(count)), e);
 }
 
+bool shard_layout_has_persons(struct sqlite3 *db, unsigned count)
+{
+    int64_t filled = 0;
+
+    return db_number(db, "SELECT value FROM meta WHERE name = 'persons_shards'", 0, &filled,
+                     &(struct err){0}) == 0 &&
+           filled == count;
+}
+
 int shard_layout_check_persons(struct sqlite3 *db, unsigned count, struct err *e)
 {
-    int64_t filled = count;
-    int r = sql_numbers(db,
-                        "SELECT ifnull((SELECT value FROM meta WHERE name = 'persons_shards'), 0)"
-                        " WHERE EXISTS(SELECT 1 FROM person_ids)",
-                        NULL, &filled, e);
+    int64_t any = 0;
+    int r = db_number(db, "SELECT 1 FROM person_ids LIMIT 1", 0, &any, e);
 
-    if (r == 0 && filled < count) {
+    if (r == 0 && any != 0 && !shard_layout_has_persons(db, count)) {
         return err_set(e, ERR_ENGINE_UNAVAILABLE,
-                       "the persons are still being copied to shard %u; see tallyman status",
-                       count);
+                       "the persons are still being copied to a new shard; see tallyman status");
     }
     return r;
 }

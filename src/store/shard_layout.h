@@ -36,15 +36,19 @@ int shard_layout_read(struct sqlite3 *db, struct shard_layout *out, struct err *
 int shard_layout_check(struct sqlite3 *db, const char *const *urls, unsigned count,
                        struct err *e) MUST_CHECK;
 
-/* These two run inside a job. The first makes the table list `urls`. If it has been empty, the
+/* These run inside a job. The first adds and removes rows to match `urls`. If there were none, the
  * first `copied` shards hold the earlier events, as `tallyman clickhouse copy` placed them. */
 int shard_layout_update(struct sqlite3 *db, const char *const *urls, unsigned count,
                         unsigned copied, struct err *e) MUST_CHECK;
 /* From now on, the shards up to this one cannot be removed. */
 int shard_layout_use(struct sqlite3 *db, unsigned shard, struct err *e) MUST_CHECK;
 
+/* The same for all, once their URLs are verified. Nothing else changes a used shard's URL. */
+int shard_layout_confirm(struct sqlite3 *db, const char *const *urls, unsigned count,
+                         struct err *e) MUST_CHECK;
 /* Notes that this many shards have received all persons. */
 int shard_layout_note_persons(struct sqlite3 *db, unsigned count, struct err *e) MUST_CHECK;
+bool shard_layout_has_persons(struct sqlite3 *db, unsigned count);
 /* ERR_ENGINE_UNAVAILABLE if one of `count` shards is new, and lacks some. */
 int shard_layout_check_persons(struct sqlite3 *db, unsigned count, struct err *e) MUST_CHECK;
 

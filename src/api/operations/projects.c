@@ -11,6 +11,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "events/clickhouse/clickhouse.h"
+#include "events/clickhouse/shards.h"
 #include "events/schema/events_schema.h"
 #include "files/package/deleted_project.h"
 #include "files/package/retention.h"
@@ -381,7 +382,10 @@ static int preview_deletion(struct call *call, struct err *e)
         return r != 0 ? r : err_set(e, ERR_NOT_FOUND, "there is no such project");
     }
     if (target != NULL && !target->embedded) {
-        jw_cstr(call->out, "clickhouse_url", target->url);
+        for (unsigned i = 0; i < shard_count(target); i++) {
+            buf_printf(&call->scratch, "%s%s", i != 0 ? "," : "", shard_at(target, i)->url);
+        }
+        jw_text(call->out, "clickhouse_url", buf_slice(&call->scratch));
         jw_cstr(call->out, "clickhouse_database",
                 target->database != NULL ? target->database : EVENTS_DATABASE);
     }
@@ -399,7 +403,7 @@ static const struct field export_fields[] = {
     {0}};
 
 static const struct field preview_output[] = {
-    FIELD(TEXT, "clickhouse_url", "The external ClickHouse, if any", .optional = true),
+    FIELD(TEXT, "clickhouse_url", "The external ClickHouse or shards, if any", .optional = true),
     FIELD(TEXT, "clickhouse_database", "Its database", .optional = true),
     FIELD(OBJECTS, "exports", "Current and deleted exports", .members = export_fields),
     {0}};

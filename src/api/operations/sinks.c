@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "base/thread.h"
 #include "events/clickhouse/clickhouse.h"
+#include "events/clickhouse/shards.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "store/carried.h"
@@ -112,13 +113,16 @@ static int forget_table(struct call *call, struct err *e)
 
 static int accept_rows(struct call *call, struct err *e)
 {
-    return review_drop_witness(store_db(call->m->store), 0, e);
+    struct sqlite3 *db = store_db(call->m->store);
+    int r = review_drop_witness(db, 0, e);
+
+    return r != 0 || !spans_shards(call->m->clickhouse) ? r : shard_layout_note_persons(db, 0, e);
 }
 
 static int adopt_table(struct call *call, struct err *e)
 {
     log_line(LOG_INFO, "sinks", "the ClickHouse table will be adopted at the next check");
-    job_wake(JOB_DELETIONS);
+    jobs_wake();
     if (call->m->sink != NULL) {
         sink_recheck(call->m->sink);
     }

@@ -24,6 +24,8 @@
 
 #define LOCATION_BYTES 1100
 #define FILE_BYTES_MAX 4096
+#define CLAIM_POLLS    100
+#define CLAIM_POLL_MS  20
 
 static void name_location(const struct clickhouse *c, char out[LOCATION_BYTES])
 {
@@ -88,6 +90,27 @@ int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX],
         (void)snprintf(out, IDENTITY_MAX, "%.*s", (int)identity.len, identity.ptr);
     }
     return r;
+}
+
+/* On a first start, shard 1 gets a moment to claim its table, because it cannot be taken away. */
+unsigned clickhouse_identity_owner(const struct clickhouse *c, const char *identity)
+{
+    struct record record = {.identity = ""};
+
+    if (c->shard == 0 || c->data == NULL || strcmp(identity, IDENTITY_REPLICATED) == 0) {
+        return 0;
+    }
+    for (int polls = 0; read_record(c->data, &record, &(struct err){0}) == 0 && c->shard > 1 &&
+                        identity_of(&record, 1).len == 0 && polls < CLAIM_POLLS;
+         polls++) {
+        (void)os_poll(NULL, 0, CLAIM_POLL_MS);
+    }
+    for (unsigned i = 1; i <= SHARDS_MAX; i++) {
+        if (i != c->shard && slice_eq(identity_of(&record, i), slice_cstr(identity))) {
+            return i;
+        }
+    }
+    return 0;
 }
 
 static int commit_file(const struct clickhouse *c, const char *identity, struct err *e)

@@ -102,6 +102,8 @@ void clickhouse_table_identity(struct slice description, char out[IDENTITY_MAX])
 /* The identity remembered for this URL or shard, or "". ERR_IO, ERR_CORRUPT. */
 int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX],
                              struct err *e) MUST_CHECK;
+/* The other shard whose table has this identity, or 0. */
+unsigned clickhouse_identity_owner(const struct clickhouse *c, const char *identity);
 int clickhouse_identity_commit(const struct clickhouse *c, const char *identity,
                                struct err *e) MUST_CHECK;
 

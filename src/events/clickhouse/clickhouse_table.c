@@ -129,6 +129,11 @@ static void check_description(struct clickhouse *c, struct slice description, co
     clickhouse_table_identity(description, identity);
     bool replicated = strcmp(identity, IDENTITY_REPLICATED) == 0;
     bool changed = strcmp(identity, known) != 0;
+    unsigned owner = changed ? clickhouse_identity_owner(c, identity) : 0;
+    if (owner != 0) {
+        clickhouse_block(r, "is the table of shard %u; correct clickhouse_shards", owner);
+        return;
+    }
     if (changed && known[0] != '\0' && !replicated) {
         clickhouse_block(r, "is not the table that received earlier events. Several servers need a "
                             "replicated table; " ADOPT_HINT);

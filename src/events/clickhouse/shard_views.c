@@ -25,7 +25,8 @@ static const struct object {
     {PROPERTY_DATABASE, "events", DISTRIBUTED, "events"},
     {PROPERTY_DATABASE, "person_events", DISTRIBUTED, "person_events"},
     {PROPERTY_DATABASE, SESSION_PARTS_VIEW, DISTRIBUTED, SESSION_PARTS_VIEW},
-    /* The self-test of a reader needs this, so it comes last. */
+    /* The self-test of a reader needs these, so they come last. */
+    {EVENTS_DATABASE, SHARD_DATABASES, DISTRIBUTED, "databases"},
     {EVENTS_DATABASE, SHARD_MARKERS, DISTRIBUTED, MARKER_VIEW},
 };
 #define OBJECT_COUNT (sizeof objects / sizeof *objects)
@@ -35,7 +36,9 @@ static void put_source_database(struct buf *sql, const struct object *o, const c
     char views[DATABASE_NAME_BYTES];
 
     database_of_views(database, views);
-    if (strcmp(o->database, EVENTS_DATABASE) == 0) {
+    if (strcmp(o->name, SHARD_DATABASES) == 0) {
+        buf_put_cstr(sql, "system");
+    } else if (strcmp(o->database, EVENTS_DATABASE) == 0) {
         buf_put_cstr(sql, database);
     } else {
         buf_printf(sql, "%s" LOCAL_SUFFIX "%s", views, o->database + strlen("q"));
@@ -99,7 +102,8 @@ static uint64_t read_states(struct script *s)
         put_source_database(&s->sql, o, s->target->database);
         buf_printf(&s->sql, "' = database)), %zu)", i * STATE_BITS);
     }
-    buf_put_cstr(&s->sql, ") AS states FROM system.tables WHERE database != 'system'");
+    buf_put_cstr(&s->sql,
+                 ") AS states FROM system.tables WHERE database != 'system' OR name = 'databases'");
     (void)script_send(s);
     return (uint64_t)script_column(s, "states");
 }

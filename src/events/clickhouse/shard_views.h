@@ -7,6 +7,8 @@
 
 /* The reader's marker (reader_access.h) on all shards. */
 #define SHARD_MARKERS "reader_markers"
+/* system.databases on all shards, which lists those that the user there has any right on. */
+#define SHARD_DATABASES "reader_databases"
 
 /* For a script on all shards: checks them, and creates the tables and views that any lacks. */
 bool shard_views_create(struct script *s);

@@ -127,13 +127,25 @@ static unsigned ask_cluster(struct script *s, int64_t tables[SHARDS_MAX])
     return count;
 }
 
+static bool lacks_entry(const struct script *like, unsigned index)
+{
+    struct script s = script_like(like, index);
+
+    script_run(&s, "SELECT toString(count()) AS value FROM system.clusters WHERE cluster = '%s'",
+               s.target->shards->cluster);
+    script_end(&s);
+    return !s.failed && script_number(&s) == 0;
+}
+
 static bool explain(const struct script *s, struct sink_result *r)
 {
     int code = s->result.code;
 
-    if (code == CODE_NO_CLUSTER) {
-        return fail(r, CLUSTER "remote_servers on shard 1 has no entry %s",
-                    s->target->shards->cluster);
+    for (unsigned i = 0; i < shard_count(s->target); i++) {
+        if (code == CODE_NO_CLUSTER || lacks_entry(s, i)) {
+            return fail(r, CLUSTER "remote_servers on shard %u has no entry %s", i + 1,
+                        s->target->shards->cluster);
+        }
     }
     if (code == CODE_ACCESS_DENIED) {
         return fail(r, CLUSTER "clickhouse_user needs the privilege REMOTE");

@@ -298,7 +298,11 @@ int person_sender_step(struct job *job, struct err *e)
         job->db, "SELECT EXISTS(SELECT 1 FROM person_ids), EXISTS(SELECT 1 FROM identity_dirty)",
         NULL, found, e);
 
+    unsigned shards = shard_count(job->clickhouse->target);
+    bool filling = shards > 1 && !shard_layout_has_persons(job->db, shards);
+
     s->job = job;
+    s->next_check_ns = filling ? 0 : s->next_check_ns;
     if (r == 0 && found[IN_USE] != 0) {
         if (!script_may(job->clickhouse, job->clickhouse->use)) {
             return found[UNSENT] != 0 ? JOB_AGAIN : 0;
@@ -312,9 +316,8 @@ int person_sender_step(struct job *job, struct err *e)
     if (b.doubt != NULL && narrow(s, &b)) {
         return JOB_RETRY;
     }
-    if (r == 0 && !b.full && !s->filled_shards && spans_shards(job->clickhouse->target)) {
+    if (r == 0 && !b.full && filling) {
         r = worker_commit(job->worker, note_shards, job->clickhouse, e);
-        s->filled_shards = r == 0;
     }
     if (r != 0) {
         s->next_check_ns = 0;

@@ -21,7 +21,6 @@ struct person_sender {
     char failure[WORKER_ERROR_BYTES]; /* of a row that is not blamed, until another passes */
     struct doubt doubts[2];           /* of each table */
     bool has_views, warned;
-    bool filled_shards; /* since the start */
 };
 
 job_step_fn person_sender_step;

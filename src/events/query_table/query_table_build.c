@@ -13,7 +13,8 @@
 
 #define FEED       QUERY_TABLE_FEED
 #define STEP_ROWS  "500000"
-#define QUICK_ROWS 500000u /* are compared within a few seconds */
+#define QUICK_ROWS 500000u        /* are compared within a few seconds */
+#define TURN_NS    (5 * NS_PER_S) /* of a shard that has more work */
 #define WAIT_MS    200u
 #define COLUMNS_MS 500u
 #define AUDIT_REST 50u /* times as long as an audit took */
@@ -451,17 +452,23 @@ int query_table_step(struct job *job, struct err *e)
 
     FOR_EACH_SHARD (s, s->hold == HOLD_NONE) {
         struct err cause = {0};
+        uint64_t until_ns = s->target->shard != 0 ? os_clock_mono_ns() + TURN_NS : 0;
+        bool more;
+        int r;
 
         script_recover(s);
-        s->timeout_ms = 0;
-        job->next_ms = unset_ms;
-        int r = step_shard(job, &cause);
+        do {
+            s->timeout_ms = 0;
+            job->next_ms = unset_ms;
+            r = step_shard(job, &cause);
+            more = r == JOB_AGAIN && job->next_ms == unset_ms && !s->failed;
+        } while (more && os_clock_mono_ns() < until_ns);
         if (r < 0 && failure == 0) {
             failure = r;
             *e = cause;
         }
         result = MAX(result, r);
-        at_once = at_once || (r == JOB_AGAIN && job->next_ms == unset_ms && !s->failed);
+        at_once = at_once || more;
         next_ms = MIN(next_ms, job->next_ms);
     }
     job->next_ms = at_once && s->hold == HOLD_NONE ? 0 : next_ms;

@@ -54,7 +54,9 @@ static int store_layout(void *ctx, struct store *s, struct err *e)
 
 static int store_use(void *ctx, struct store *s, struct err *e)
 {
-    return shard_layout_use(store_db(s), ((const struct progress *)ctx)->shards->count, e);
+    const struct shards *shards = ((const struct progress *)ctx)->shards;
+
+    return shard_layout_confirm(store_db(s), shards->urls, shards->count, e);
 }
 
 static int update(struct job *job, struct progress *p, struct err *e)

@@ -63,6 +63,11 @@ static void only_shards_that_were_never_used_can_be_taken_away(void **state)
     assert_int_equal(shard_layout_update(db, urls, 2, 0, &k.e), 0);
     assert_int_equal(shard_layout_read(db, &layout, &k.e), 0);
     assert_int_equal(layout.count, 2);
+    /* New URLs in the wrong order are not kept, so they can be corrected. */
+    assert_int_equal(shard_layout_update(db, (const char *const[]){"y", "x"}, 2, 0, &k.e), 0);
+    assert_int_equal(shard_layout_check(db, moved, 2, &k.e), 0);
+    assert_int_equal(shard_layout_confirm(db, moved, 2, &k.e), 0);
+    assert_int_equal(shard_layout_check(db, (const char *const[]){"y", "x"}, 2, &k.e), ERR_USAGE);
     kit_end(&k);
 }
 

@@ -146,7 +146,8 @@ static void put_grant(struct buf *out, const struct reader_account *a)
         buf_printf(out, "SELECT%s ON `%s`.%s, ", t->columns, a->database, t->name);
     }
     if (a->sharded) {
-        buf_printf(out, "SELECT ON `%s`." SHARD_MARKERS ", ", a->database);
+        buf_printf(out, "SELECT ON `%s`." SHARD_MARKERS ", SELECT ON `%s`." SHARD_DATABASES ", ",
+                   a->database, a->database);
     }
     for (const char *const *view = view_names; *view != NULL; view++) {
         if (a->sharded) {

@@ -91,17 +91,20 @@ static int inconclusive(const struct sink_result *result, struct err *e)
                    "ClickHouse did not complete the reader's self-test; see the server's log");
 }
 
-/* Without the cluster's secret, other shards run a query as a user who sees the marker. */
-static const char cluster_faults[] =
+static const char shard_faults[] =
     "getSetting('skip_unavailable_shards') OR getSetting('distributed_product_mode') != 'global', "
-    "'it was made for one server; install the output of `tallyman clickhouse readers` again', "
+    "'it was made for one server; install the output of `tallyman clickhouse readers` again', ";
+/* Without the cluster's secret, other shards run a query as their default user. */
+static const char cluster_faults[] =
     "(SELECT count() FROM system.tables WHERE database = 'q' AND engine = 'Distributed') < 3, "
     "'the views do not span the shards', "
     "(SELECT count() FROM " EVENTS_DATABASE "." SHARD_MARKERS ") > 0, "
+    "'it sees foreign rows through the cluster', "
+    "(SELECT count() FROM " EVENTS_DATABASE "." SHARD_DATABASES " WHERE name = 'default') > 0, "
     "'another shard does not run its queries as the reader; remote_servers needs a secret', ";
 
 static void find_faults(struct clickhouse *reader, const char *project, unsigned tables,
-                        bool cluster, const atomic_bool *cancel, struct buf *output,
+                        unsigned shard, const atomic_bool *cancel, struct buf *output,
                         struct sink_result *result)
 {
     struct buf sql = {0};
@@ -123,7 +126,8 @@ static void find_faults(struct clickhouse *reader, const char *project, unsigned
                        reader_tables[i].name);
         }
     }
-    buf_put_cstr(&sql, cluster ? cluster_faults : "");
+    buf_put_cstr(&sql, shard != 0 ? shard_faults : "");
+    buf_put_cstr(&sql, shard == 1 ? cluster_faults : "");
     buf_put_cstr(&sql,
                  "(SELECT count() FROM system.tables WHERE database = '" EVENTS_DATABASE "') + "
                  "(SELECT count() FROM system.columns WHERE database = '" EVENTS_DATABASE "') > 0, "
@@ -134,18 +138,18 @@ static void find_faults(struct clickhouse *reader, const char *project, unsigned
     buf_free(&sql);
 }
 
-int reader_check_rows(struct clickhouse *reader, const char *project, uint8_t *tables, bool cluster,
-                      const atomic_bool *cancel, struct err *e)
+int reader_check_rows(struct clickhouse *reader, const char *project, uint8_t *tables,
+                      unsigned shard, const atomic_bool *cancel, struct err *e)
 {
     struct buf output = {0};
     struct sink_result result;
     int r = 0;
 
-    find_faults(reader, project, *tables, cluster, cancel, &output, &result);
+    find_faults(reader, project, *tables, shard, cancel, &output, &result);
     if ((*tables & SESSIONS_BIT) != 0 &&
         (result.code == CODE_ACCESS_DENIED || result.code == CODE_UNKNOWN_TABLE)) {
         *tables &= (uint8_t)~SESSIONS_BIT;
-        find_faults(reader, project, *tables, cluster, cancel, &output, &result);
+        find_faults(reader, project, *tables, shard, cancel, &output, &result);
     }
     if (result.verdict != SINK_DELIVERED) {
         r = inconclusive(&result, e);

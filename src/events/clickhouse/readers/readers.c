@@ -310,7 +310,7 @@ static void *test_shard(void *ctx)
 
     *tables |= s->reads_sessions ? SESSIONS_BIT : 0;
     r = r != 0 ? r
-               : reader_check_rows(t->reader, s->account.project, tables, t->shard->shard == 1,
+               : reader_check_rows(t->reader, s->account.project, tables, t->shard->shard,
                                    s->cancel, &t->e);
     r = r == 0 && t->full ? reader_check_sharing(t->reader, s->cancel, &t->e) : r;
     r = r == 0 && t->full ? reader_check_rights(t->reader, s->cancel, &t->e) : r;
