@@ -1,6 +1,7 @@
 """Per-project readers on ClickHouse's own HTTP server: isolation, limits, the self-test and provisioning by SQL."""
 import concurrent.futures
 import contextlib
+import functools
 import hmac
 import os
 import re
@@ -17,6 +18,7 @@ from clickhouse_relay import Relay, forward
 from conftest import free_port, tallyman
 from mutation_client import Client
 from real_clickhouse import RealClickHouse
+from real_shards import cluster_entry
 from waiting import wait_for
 
 pytestmark = pytest.mark.integration
@@ -58,11 +60,11 @@ class Reader(Client):
         user = "tallyman_" + hmac.digest(secret, f"eu/{self.name}".encode(), "sha256").hex()[:24]
         return user, hmac.digest(secret, user.encode(), "sha256").hex()
 
-    def direct(self, sql, **parameters):
+    def direct(self, sql, on=None, **parameters):
         """Bypasses Tallyman and its gate. Returns the output, or the error's name."""
         headers = dict(zip(("X-ClickHouse-User", "X-ClickHouse-Key"), self.credentials()))
         target = "/?" + urllib.parse.urlencode({"wait_end_of_query": 1, **parameters})
-        status, text, _ = forward(self.server.clickhouse, target, headers, sql.encode())
+        status, text, _ = forward(on or self.server.nodes[0], target, headers, sql.encode())
         return text.strip() if status == 200 else re.findall(r"\(([A-Z_]+)\)", text)[-1]
 
 
@@ -72,12 +74,21 @@ def edit_user(xml, client, pattern, replacement):
     return xml.replace(block, re.sub(pattern, replacement, block, flags=re.S))
 
 
-@pytest.fixture(scope="module")
-def projects():
-    with serving("external", "--clickhouse-database", "eu", "--query-table", "on", "--query-rows-max", "5",
+def user_of_last_node(server):
+    probe = Client(server, server.nodes[-1].sql)
+    probe.capture_all([{"event": "probe", "distinct_id": str(n)} for n in range(32)])
+    server.settle()
+    return probe.rows("distinct_id", TABLE)[0]["distinct_id"]
+
+
+@pytest.fixture(scope="module", params=["external", pytest.param("shards", marks=pytest.mark.slow)])
+def projects(request):
+    """With shards, the first runs the queries and the second has the events."""
+    with serving(request.param, "--clickhouse-database", "eu", "--query-table", "on", "--query-rows-max", "5",
                  "--query-bytes-max", "64KiB", "--query-time-ms", "60s", env=EAGER) as server:
-        made = {name: Reader(server, server.sql)
-                for name in ["mine", "other", "greedy", "modest", "released", *MISTAKES]}
+        server.nodes = server.clickhouse if request.param == "shards" else [server.clickhouse]
+        last = server.nodes[-1]
+        made = {name: Reader(server, last.sql) for name in ["mine", "other", "greedy", "modest", "released", *MISTAKES]}
 
         def edit(xml):
             for name, (pattern, replacement, _) in MISTAKES.items():
@@ -91,18 +102,18 @@ def projects():
             return xml.replace(quota, quota + small)
 
         server.allow_queries(edit)
-        mine, other = made["mine"], made["other"]
-        server.sql(f"SYSTEM STOP MERGES {TABLE}")
+        mine, other, user = made["mine"], made["other"], user_of_last_node(server)
+        last.sql(f"SYSTEM STOP MERGES {TABLE}")
         with mine.paused():  # both projects share a part
-            other.capture("secret")
-            corrected, deleted = mine.capture("secret"), mine.capture("secret")
+            _, corrected, deleted = (client.capture("secret", distinct_id=user) for client in (other, mine, mine))
         mine.settle()
         mine.correct(corrected, {"event": "visible"})
         mine.delete(deleted)
         server.settle()
         assert other.query("SELECT event FROM events") == [{"event": "secret"}]
-        assert server.sql(f"SELECT names FROM eu.sessions_v1 WHERE project = '{other.name}' AND is_state = 0")
-        server.sql(f"INSERT INTO eu.persons_v1 (project, properties) VALUES ('{other.name}', 'secret')")
+        assert last.sql(f"SELECT names FROM eu.sessions_v1 WHERE project = '{other.name}' AND is_state = 0")
+        for node in server.nodes:
+            node.sql(f"INSERT INTO eu.persons_v1 (project, properties) VALUES ('{other.name}', 'secret')")
         yield made
 
 
@@ -150,7 +161,7 @@ def test_concurrent_queries_keep_to_their_projects(projects):
     "SELECT project FROM mergeTreeIndex('eu', 'events_v2')", "SELECT 1 IN mergeTreeIndex('eu', 'events_v2')",
     f"SELECT * FROM (SELECT event FROM {TABLE} SETTINGS final = 0)", f"SELECT event FROM {TABLE} PREWHERE revision = 0",
     f"WITH t AS (SELECT event FROM {TABLE}) SELECT 1 IN t", f"SELECT * FROM view(SELECT revision FROM {TABLE})",
-    "SELECT event FROM `eu`.`events_by_time`",
+    "SELECT event FROM `eu`.`events_by_time`", f"SELECT event FROM cluster('tallyman', {TABLE})",
     "SELECT event FROM merge('eu', 'events')", "SELECT * FROM information_schema.tables", "SELECT 1 IN system.settings",
     "SELECT hostName()", "SELECT * FROM (SELECT 1 SETTINGS final = 0)", "SELECT 1 FORMAT CSV", f"DROP TABLE {TABLE}",
 ])
@@ -164,20 +175,21 @@ def test_trailing_clauses_are_refused(mine):
 
 
 def test_the_row_policy_holds_without_the_gate(projects, mine):
-    other = projects["other"].name
-    for source in (TABLE, "eu.events_by_time", "eu_q.events", f"view(SELECT project, event FROM {TABLE})"):
-        assert mine.direct(f"SELECT event FROM {source} WHERE 1 OR project = '{other}'") == "visible"
-        assert mine.direct(f"SELECT count() FROM {source}") == "1"
-        assert mine.direct(f"SELECT count() FROM {source} WHERE NOT throwIf(project = '{other}')") == "1"
-    assert mine.direct(f"SELECT event, '{mine.name}' AS project FROM {TABLE}") == f"visible\t{mine.name}"
-    assert mine.direct(f"SELECT event FROM {TABLE} PREWHERE project = '{other}'") == ""
+    other, local = projects["other"].name, functools.partial(mine.direct, on=mine.server.nodes[-1])
+    tables = TABLE, "eu.events_by_time", f"view(SELECT project, event FROM {TABLE})"
+    for ask, source in (*((local, table) for table in tables), (mine.direct, "eu_q.events")):
+        assert ask(f"SELECT event FROM {source} WHERE 1 OR project = '{other}'") == "visible"
+        assert ask(f"SELECT count() FROM {source}") == "1"
+        assert ask(f"SELECT count() FROM {source} WHERE NOT throwIf(project = '{other}')") == "1"
+        assert ask(f"SELECT event, '{mine.name}' AS project FROM {source}") == f"visible\t{mine.name}"
+    assert local(f"SELECT event FROM {TABLE} PREWHERE project = '{other}'") == ""
     for source in ("merge('eu', '^events')", f"loop({TABLE})"):
-        seen = mine.direct(f"SELECT DISTINCT project FROM (SELECT project FROM {source} LIMIT 9)")
+        seen = local(f"SELECT DISTINCT project FROM (SELECT project FROM {source} LIMIT 9)")
         assert seen in (mine.name, "ACCESS_DENIED", "READONLY"), source
     for setting in ("final = 0", "readonly = 0", "additional_table_filters = {}", "apply_row_policy_after_final = 0"):
-        seen = mine.direct(f"SELECT DISTINCT * FROM (SELECT project FROM {TABLE} SETTINGS {setting})")
+        seen = local(f"SELECT DISTINCT * FROM (SELECT project FROM {TABLE} SETTINGS {setting})")
         assert seen in (mine.name, "READONLY")
-    assert mine.direct(f"SELECT original FROM {TABLE}") == "ACCESS_DENIED"
+    assert local(f"SELECT original FROM {TABLE}") == "ACCESS_DENIED"
 
 
 def test_errors_reveal_no_foreign_or_erased_values(mine):
@@ -189,7 +201,8 @@ def test_read_only_mode_holds_without_the_gate(mine):
     user = mine.credentials()[0]
     refused = ("READONLY", "ACCESS_DENIED", "SETTING_CONSTRAINT_VIOLATION")
     for sql in (f"INSERT INTO {TABLE} (project) VALUES ('x')", f"ALTER TABLE {TABLE} DELETE WHERE 1",
-                "DROP VIEW eu_q.events", "CREATE TEMPORARY TABLE t (a Int8)", f"SYSTEM START MERGES {TABLE}",
+                "DROP VIEW eu_q.persons", "DROP TABLE eu_q.events", "CREATE TEMPORARY TABLE t (a Int8)",
+                f"SYSTEM START MERGES {TABLE}",
                 f"GRANT ALL ON *.* TO {user}", f"DROP ROW POLICY {user} ON {TABLE}", "SET readonly = 0",
                 "SELECT 1 SETTINGS max_execution_time = 0", f"TRUNCATE {TABLE}"):
         assert mine.direct(sql) in refused, sql
@@ -225,6 +238,27 @@ def test_passwords_are_neither_printed_nor_logged(mine):
     assert ElementTree.fromstring(xml).find(f"users/{user}") is not None
     sql = mine.server.cli("clickhouse", "readers", "--format", "sql", check=0).stdout
     assert password not in xml + sql + mine.server.log
+
+
+def test_a_missing_secret_or_a_mistake_on_a_later_shard_fails_the_self_test():
+    """Without the secret, the second shard would run a query as its default user."""
+    sql, mistakes = "SELECT event FROM events", ("no user", "no policies", "open events")
+    with serving("shards", "--clickhouse-database", "eu", "--query-table", "off") as server:
+        shards = server.nodes = server.clickhouse
+        mine, *faulty = (Reader(server) for _ in range(1 + len(mistakes)))
+        user_of_last_node(server)  # "open events" needs foreign rows
+        server.allow_queries()
+        xml = (shards[1].path / "users.d/tallyman.xml").read_text()
+        for client, mistake in zip(faulty, mistakes):
+            xml = edit_user(xml, client, *MISTAKES[mistake][:2])
+        shards[1].write("users.d", xml)
+        shards[1].restart()
+        assert mine.query(sql) == []
+        for client, mistake in zip(faulty, mistakes):
+            message = client.query(sql, 503)["message"]
+            assert "shard 2" in message and MISTAKES[mistake][2] in message, mistake
+        shards.define(cluster_entry(shards, secret=None))
+        assert "needs a secret" in mine.query(sql, 503)["message"]
 
 
 @pytest.mark.slow

@@ -17,14 +17,16 @@ import pytest
 from both_engines import EAGER
 from capture_cluster import CaptureInstance
 from capture_world import Far, children, program
-from conftest import batch, replay_all, tallyman, verify
+from conftest import batch, free_port, replay_all, tallyman, verify
 from contract import Contract
 from export_client import ENV, Export, now, server_flags
 from mutation_client import TABLE, edit_database
 from person_client import Persons
 from real_minio import S3Relay
 from real_postgres import Postgres
+from real_shards import RealShards
 from session_checks import check_against_events, stored_events
+from shard_site import BUILD_SECONDS, remove_old_parts_soon, retry_now
 from stored_text import holders
 from test_webhooks import Hook, receiving
 from waiting import wait_for
@@ -110,7 +112,8 @@ class Project(Export, Persons):
 
     def check_tables(self):
         expected = {(key, *content) for key, content in self.model.events.items()}
-        for rows in self.rows(), self.rows(source="tallyman.events_by_time FINAL"), self.view("events"):
+        tables = [TABLE, "tallyman.events_by_time"] if self.run.has_query_table else [TABLE]
+        for rows in *(self.rows(source=f"{table} FINAL") for table in tables), self.view("events"):
             assert sorted(map(version, rows)) == sorted(expected)
         assert self.profiles() == {" ".join(sorted([user.name, user.device])): user.profile
                                    for user in self.model.users.values() if user.profile}
@@ -166,6 +169,8 @@ def explained(state):
 
 
 class Run:
+    has_query_table = True
+
     def __init__(self, seed, make_server, workdir, minio, stack):
         self.rng, self.workdir, self.minio, self.stack = random.Random(seed), workdir, minio, stack
         held = self.rng.choice([[], ["--webhook-held-bytes-max", "0"]])
@@ -444,7 +449,8 @@ class Run:
 
     def settle(self):
         self.server.settle()
-        assert self.server.get("/api/v1/query-table", unix=True).json["state"] == "ready"
+        assert self.server.get("/api/v1/query-table", unix=True).json["state"] == (
+            "ready" if self.has_query_table else "off")
 
     def check(self):
         self.recover()
@@ -453,11 +459,12 @@ class Run:
         for project in self.projects:
             project.check_keys()
             project.check_tables()
-            if not isinstance(self, ClusterRun):  # its ClickHouse has no readers
+            if self.has_query_table and not isinstance(self, ClusterRun):  # a cluster's ClickHouse has no readers
                 project.check_reports()
             project.check_receiver()
             project.check_bucket(until)
-        self.server.cli("query-table", "verify", check=0)
+        if self.has_query_table:
+            self.server.cli("query-table", "verify", check=0)
         assert {e["record_key"]: e["payload"] for e in replay_all(self.server, source="test")} == self.history
         assert self.server.stop() == 0
         assert verify(self.server.data)["ok"]
@@ -484,9 +491,7 @@ class ClusterRun(Run):
         super().__init__(seed, start_nodes, *more)
         Persons(self.server).send({"event": "e", "distinct_id": "d", "properties": {"$set": {"a": 1}}})
         self.settle()
-        for table in "events_v2", "events_by_time", "persons_v1", "person_ids_v1":
-            self.sql(f"ALTER TABLE tallyman.{table} MODIFY SETTING old_parts_lifetime = 1, cleanup_delay_period = 1, "
-                     "max_cleanup_delay_period = 1, cleanup_delay_period_random_add = 0")
+        remove_old_parts_soon(instance.clickhouse)
 
     def sql(self, statement):
         return self.instance.clickhouse.sql(statement)
@@ -510,6 +515,96 @@ class ClusterRun(Run):
         assert not any(marker in node.log for node in self.instance.nodes for marker in self.removed)
 
 
+class ShardRun(Run):
+    """Three shards, and later four. A lost shard stays down until a step needs it."""
+
+    def __init__(self, seed, query_table, make_server, workdir, minio, stack):
+        self.has_query_table = query_table == "on"
+        self.shards, self.lost = stack.enter_context(RealShards(workdir / "engine", 3, free_port)), None
+
+        def start(*flags, env):
+            self.flags = *flags, "--query-table", query_table, "--clickhouse-readers", "file"
+            return make_server(*self.flags, *self.shards.flags, env=env)
+
+        super().__init__(seed, start, workdir, minio, stack)
+        self.crowd = Persons(self.server, self.sql)
+        self.prepare_shards()
+
+    def prepare_shards(self):
+        """The crowd gives every shard all tables, whichever shards the model's few users have."""
+        self.shards.install_readers(self.server)
+        retry_now(self.server)
+        self.crowd.send(*({"event": "e", "distinct_id": self.text(), "properties": {"$set": {"a": 1}}}
+                          for _ in range(80)))
+        self.server.settle(self.crowd.name, BUILD_SECONDS)
+        assert all(self.shards.each(f"SELECT 1 FROM {TABLE} LIMIT 1"))
+        for shard in self.shards:
+            remove_old_parts_soon(shard)
+        self.shards.start()  # A restart wakes their cleanup, which may be asleep for minutes.
+        retry_now(self.server)
+
+    def sql(self, statement):
+        self.revive()
+        return self.shards.everywhere(statement)
+
+    def revive(self):
+        if self.lost:
+            self.lost()
+            self.lost = None
+            if "sinks" not in self.down:
+                retry_now(self.server)
+
+    def deliver(self):
+        self.revive()
+        super().deliver()
+
+    def pick_event(self, project, user):
+        self.revive()
+        return super().pick_event(project, user)
+
+    def pause(self, project, user):
+        self.revive()  # A later step may wait for the inserts in progress.
+        super().pause(project, user)
+
+    def lose_shard(self, project, user, frozen):
+        self.deliver()
+        shard = self.rng.choice(self.shards)
+        self.correct(project, user)
+        (shard.freeze if frozen else shard.kill)()
+        self.lost = self.rng.choice([shard.thaw, shard.restart]) if frozen else shard.start
+        for each in project.model.users.values():
+            self.capture(project, each)
+        self.identify(project, user)
+
+    def stop_shard(self, project, user):
+        self.lose_shard(project, user, frozen=True)
+
+    def kill_shard(self, project, user):
+        self.lose_shard(project, user, frozen=False)
+
+    def add_shard(self, project, user):
+        """Some events that were accepted before the change are still queued."""
+        self.pause(project, user)
+        self.capture(project, user)
+        self.server.kill()
+        self.shards.add()
+        self.server.args = [*self.flags, *self.shards.flags]
+        self.server.start()
+        self.deliver()
+        self.prepare_shards()
+
+    def restore(self, project, user, number=None):
+        """The shards are not rolled back, so the backup must be new."""
+        self.back_up(project, user)
+        super().restore(project, user)
+
+    def check_files(self):
+        assert not any(marker in self.server.log for marker in self.removed)
+        for folder in self.server.data, *(shard.path / "data" for shard in self.shards):
+            assert holders(folder, self.removed) == set()
+        assert holders(self.shards.path, [CANARY]) - holders(self.shards.path, [CANARY], expanded=False)
+
+
 WRITES = [Run.capture, Run.identify, Run.send_invalid, Run.import_file, Run.append_history, Run.correct, Run.delete]
 OTHERS = [Run.erase, Run.erase_physically, Run.send_old, Run.expire, Run.quarantine, Run.poison, Run.replay,
           Run.recreate, Run.back_up, Run.restore, Run.pause, Run.lose_receivers, Run.lose_bucket, Run.kill_engine,
@@ -517,12 +612,16 @@ OTHERS = [Run.erase, Run.erase_physically, Run.send_old, Run.expire, Run.quarant
 # The other steps edit or replace the data directory, which no single node of a cluster may do.
 IN_CLUSTER = [step for step in OTHERS if step not in (
     Run.send_old, Run.expire, Run.undo_retention, Run.back_up, Run.restore, Run.roll_back)]
+# The other steps need the embedded engine, or a backup that holds the events.
+ON_SHARDS = [step for step in OTHERS if step not in (Run.kill_engine, Run.back_up, Run.undo_retention, Run.roll_back)]
+OUTAGES = [ShardRun.stop_shard, ShardRun.kill_shard]
 SEEDS = [int(seed) for seed in os.environ.get("SEED", "").split()] or [
     1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 21))]
 
 
-def play(run, steps):
+def play(run, steps, halfway=()):
     run.rng.shuffle(steps)
+    steps[len(steps) // 2:len(steps) // 2] = halfway
     for step in [Run.identify, Run.capture] * 4 + steps:
         project = run.rng.choice(run.projects)
         user = project.model.users[run.rng.choice(USERS)]
@@ -536,6 +635,17 @@ def test_every_destination_agrees_with_the_model(seed, make_server, workdir, min
     """Every run has every kind of step, in an order of its own."""
     with contextlib.ExitStack() as stack:
         play(Run(seed, make_server, workdir, minio, stack), WRITES * 5 + OTHERS)
+
+
+@pytest.mark.parametrize("seed, query_table, steps", [
+    pytest.param(1, "off", WRITES + OUTAGES + [Run.erase, Run.quarantine, Run.replay, Run.crash], id="short"),
+    *(pytest.param(seed, "on", WRITES * 5 + OUTAGES * 3 + ON_SHARDS, id=str(seed), marks=pytest.mark.slow)
+      for seed in map(int, os.environ.get("SEED", "1 2 3").split()))])
+def test_shards_agree_with_the_model_through_outages_and_growth(seed, query_table, steps, make_server, workdir,
+                                                                minio):
+    """The query table and the reports would be most of the short run's time."""
+    with contextlib.ExitStack() as stack:
+        play(ShardRun(seed, query_table, make_server, workdir, minio, stack), list(steps), halfway=[ShardRun.add_shard])
 
 
 @pytest.mark.slow

@@ -8,6 +8,7 @@ from capture_kit import environment
 from capture_world import Far
 from conftest import SCRATCH, Server, free_port
 from real_clickhouse import RealClickHouse
+from real_shards import RealShards
 
 EAGER = {"TALLYMAN_SESSIONS_EAGER": "1"}  # stores sessions however few events there are
 
@@ -31,13 +32,18 @@ class EngineServer(Server):
 
 
 @contextlib.contextmanager
-def serving(engine, *flags, env=None):
+def serving(engine, *flags, env=None, shards=2):
+    """`engine` is "embedded", "external" or "shards"."""
     with contextlib.ExitStack() as stack:
         path = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(dir=SCRATCH)))
         server = EngineServer(path / "data", *flags, env=environment() | (env or {}))
         if engine == "external":
             server.clickhouse = stack.enter_context(RealClickHouse(path / "clickhouse", free_port()))
             server.args += ["--clickhouse-url", server.clickhouse.url, "--clickhouse-readers", "file"]
+            server.port = free_port()
+        if engine == "shards":
+            server.clickhouse = stack.enter_context(RealShards(path / "engine", shards, free_port))
+            server.args += [*server.clickhouse.flags, "--clickhouse-readers", "file"]
             server.port = free_port()
         stack.callback(server.stop)
         yield server.start()

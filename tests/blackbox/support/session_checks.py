@@ -6,7 +6,8 @@ RATES = ("bounce_rate", "session_seconds")
 
 
 def stored_events(client):
-    return int(client.sql(f"SELECT sum(part_size) FROM {STORED} WHERE project = '{client.name}'"))
+    by_shard = client.sql(f"SELECT sum(part_size) FROM {STORED} WHERE project = '{client.name}'")
+    return sum(map(int, by_shard.split()))
 
 
 def ask(client, path, body):

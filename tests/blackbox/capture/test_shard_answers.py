@@ -1,0 +1,232 @@
+"""Three shards and the embedded engine get the same events, and must give the same answers."""
+import contextlib
+import copy
+import datetime as dt
+import random
+import uuid
+
+import pytest
+from both_engines import EAGER, serving
+from export_client import server_flags
+from mutation_client import edit_database
+from shard_site import BUILD_SECONDS, Site
+from test_property_columns import FASTER, OTHERS
+from test_session_table import PERIOD, view
+
+pytestmark = pytest.mark.integration
+slow = pytest.mark.slow
+
+FIRST_DAY = dt.datetime.now(dt.UTC).replace(hour=0, minute=0, second=0, microsecond=0) - dt.timedelta(days=4)
+STEPS = ["$pageview", "signup", "paid"]
+REPORTS = [
+    ("traffic", {"interval": "hour", "limit": 100}),
+    ("traffic", {"filters": {"page": "/a", "event": "signup"}, "person_filters": {"plan": "pro"}}),
+    ("trend", {"event": "$pageview", "breakdown": "$browser"}),
+    ("trend", {"breakdown": "plan", "sum": "amount"}),
+    ("funnel", {"steps": STEPS, "breakdown": "$browser", "list_dropped": True, "limit": 100}),
+    ("retention", {"interval": "hour", "event": "$pageview", "return_event": "signup"}),
+    *(("traffic", {"filters": {name: value}}) for name, value in (
+        ("entry_page", "/a"), ("exit_page", "/b"), ("channel", "search"), ("browser", "Firefox"), ("page", "/none"))),
+    ("traffic", {"exact": True, "timezone": "America/St_Johns"}),
+    ("trend", {"person_breakdown": "plan", "filters": {"unlisted": {"is_not": "1"}}}),
+    ("trend", {"event": "misspelled"}),
+    ("funnel", {"steps": STEPS, "step_filters": [{}, {"plan": "pro"}, {}], "window_seconds": 3600}),
+    ("funnel", {"steps": STEPS[:2], "person_breakdown": "plan"}),
+    ("retention", {"cohort": "first_ever", "breakdown": "$browser"}),
+    ("retention", {"filters": {"unlisted": "1"}, "person_filters": {"plan": "pro"}})]
+VIEWS = ["events", "raw_events", "person_events", "sessions", "groups", "persons", "person_distinct_ids"]
+# Neighbours by event ID are mostly on different shards.
+NEIGHBOURS = ("SELECT a.event_id, b.event_id FROM events a {} JOIN {} b ON a.event_id = b.event_id + 1 ORDER BY ALL")
+SIGNUPS = "(SELECT event_id FROM events WHERE event = 'signup')"
+QUERIES = [
+    *(NEIGHBOURS.format(kind, "events") for kind in ("INNER", "LEFT", "RIGHT", "FULL")),
+    "SELECT count() FROM events a ANY INNER JOIN events b ON a.event = b.event",
+    "SELECT count(), uniqExact(p.distinct_id) FROM events e RIGHT JOIN person_distinct_ids p USING distinct_id",
+    "SELECT count() FROM events WHERE session_id IN (SELECT session_id FROM events WHERE event = 'paid')",
+    "SELECT count() FROM person_events WHERE person_id NOT IN "
+    "(SELECT person_id FROM person_events WHERE event = 'paid')",
+    "SELECT event_id, row_number() OVER w, lagInFrame(event) OVER w FROM person_events "
+    "WINDOW w AS (PARTITION BY person_id ORDER BY timestamp, event_id) ORDER BY event_id",
+    "SELECT event, event_id FROM events ORDER BY event_id DESC LIMIT 2 BY event",
+    "SELECT JSONExtractString(properties, 'plan') AS plan, JSONExtractString(properties, '$browser') AS browser, "
+    "uniqExact(person_id), quantileExact(0.5)(event_id) FROM person_events GROUP BY ALL WITH TOTALS ORDER BY ALL",
+    "SELECT count(), sum(duration) FROM sessions WHERE started_at >= '2025-03-02 19:00:00'"]
+MORE_QUERIES = [
+    *(NEIGHBOURS.format(kind, source) for source in (SIGNUPS, "raw_events", "person_events")
+      for kind in ("LEFT", "RIGHT", "FULL", "ANY LEFT", "ANY RIGHT", "LEFT SEMI", "RIGHT SEMI")),
+    *(f"SELECT count() FROM events a {kind} JOIN {SIGNUPS} b ON a.event_id = b.event_id + 1"
+      for kind in ("LEFT ANTI", "RIGHT ANTI", "full outer", "RIGHT /* */ OUTER", "GLOBAL RIGHT")),
+    *(f"SELECT count() FROM events a {kind} JOIN events b ON a.event = b.event"
+      for kind in ("ANY", "INNER ANY", "ANY LEFT", "ANY RIGHT", "RIGHT SEMI")),
+    "SELECT count() FROM events e FULL JOIN numbers(2000) n ON e.event_id = n.number",
+    "SELECT count() FROM (SELECT 1 FROM events e RIGHT JOIN numbers(2000) n ON e.event_id = n.number)",
+    "SELECT count() FROM events a, events b WHERE a.session_id = b.session_id AND a.event = 'paid'",
+    "SELECT count() FROM events a JOIN events b USING session_id JOIN events c ON c.event_id = b.event_id + 1",
+    "SELECT a.event_id, b.event_id FROM events a ASOF JOIN events b ON a.event = b.event AND a.event_id > b.event_id "
+    "ORDER BY ALL",
+    "SELECT * FROM (SELECT event_id FROM events ORDER BY 1 LIMIT 9) a PASTE JOIN numbers(9) b",
+    "SELECT p.person_id, count() FROM persons p LEFT JOIN person_events e USING person_id GROUP BY 1 ORDER BY 1",
+    "SELECT s.entry_path, count() FROM events e JOIN sessions s USING session_id GROUP BY 1 ORDER BY 1",
+    "SELECT count() FROM events WHERE session_id IN (SELECT session_id FROM sessions WHERE duration > 600)",
+    "SELECT count() FROM events WHERE distinct_id IN (SELECT distinct_id FROM person_distinct_ids)",
+    f"SELECT count() FROM events WHERE event_id + 1 IN (SELECT event_id FROM events WHERE event_id + 1 IN {SIGNUPS})",
+    f"WITH s AS {SIGNUPS} SELECT countIf(event_id + 1 IN s), countIf(event_id IN s) FROM events",
+    f"SELECT event_id, event_id + 1 IN {SIGNUPS} FROM events ORDER BY 1",
+    "SELECT event FROM events GROUP BY event HAVING count() > (SELECT count() / 10 FROM events) ORDER BY 1",
+    "SELECT count() FROM events WHERE event_id > (SELECT avg(event_id) FROM events)",
+    "SELECT count() FROM events WHERE EXISTS (SELECT 1 FROM events WHERE event_id = 7)",
+    *(f"SELECT * FROM (SELECT event_id + 1 AS n FROM events WHERE event = 'paid' {operator} {SIGNUPS}) ORDER BY n"
+      for operator in ("UNION ALL", "UNION DISTINCT", "INTERSECT", "EXCEPT")),
+    "SELECT DISTINCT event FROM events ORDER BY 1", "SELECT count(DISTINCT session_id) FROM events",
+    "SELECT DISTINCT ON (session_id) session_id, event_id FROM events ORDER BY session_id, event_id",
+    "SELECT event_id FROM events ORDER BY timestamp, event_id LIMIT 5 OFFSET 100",
+    "SELECT event FROM events ORDER BY event DESC LIMIT 1 WITH TIES",
+    "SELECT count() FROM (SELECT 1 FROM events LIMIT 10)",
+    "SELECT count() FROM (SELECT 1 FROM events LIMIT 1 BY event)",
+    "SELECT event, type, count() FROM events GROUP BY ROLLUP(event, type) ORDER BY ALL",
+    "SELECT toStartOfHour(timestamp) AS h, count() FROM events GROUP BY h ORDER BY h WITH FILL STEP 3600",
+    "SELECT key, count() FROM events ARRAY JOIN JSONExtractKeys(properties) AS key GROUP BY key ORDER BY key",
+    "SELECT event_id FROM events QUALIFY rank() OVER (PARTITION BY session_id ORDER BY event_id) = 2 ORDER BY 1",
+    "SELECT person_id, windowFunnel(9000)(toDateTime(timestamp), event = 'signup', event = 'paid') FROM person_events "
+    "GROUP BY 1 ORDER BY 1",
+    "SELECT toString(toDateTime(0)), toDate(toDateTime(toUnixTimestamp(timestamp))), count() FROM events "
+    "GROUP BY ALL ORDER BY ALL",
+    "SELECT count() FROM events WHERE event = 'none'", "SELECT missing FROM events",
+    "SELECT toUInt8(event) FROM events", "DESCRIBE events", "SHOW TABLES", *FASTER, *OTHERS]
+
+
+def visits(rng, first, count):
+    """Each visitor is a device that signs in as a user, so a session has two distinct IDs, and often two shards."""
+    events = []
+    for n in range(first, first + count):
+        device, user, minute = f"device{n}", f"user{n % 15}", rng.choice((0, 360, 1440)) + rng.uniform(0, 150)
+        session, plan = rng.choice((f"s{n}", f"s{n}", "")), rng.choice(("free", "pro"))
+        common = {"$browser": rng.choice(("Firefox", "Safari")), "plan": plan, "unlisted": str(n % 2),
+                  "$referring_domain": rng.choice(("www.google.com", "t.co", "$direct"))}
+        steps = [(device, "$pageview", {}), (device, "$pageview", {}),
+                 (user, "$identify", {"$anon_distinct_id": device, "$set": {"plan": plan}}), (user, "signup", {}),
+                 (user, "$groupidentify", {"$group_type": "firm", "$group_key": f"c{n % 3}", "$group_set": {"n": n}}),
+                 (user, "$pageview", {}), (user, "paid", {"amount": n})]
+        for sender, name, more in steps[:rng.randint(1, len(steps))]:
+            minute += rng.choice((0.1, 5, 20, 31)) + rng.random() / 100
+            events.append(view(sender, minute, rng.choice(("/", "/a", "/b")), session, name, **common, **more))
+    rng.shuffle(events)
+    return events
+
+
+def segment_visits():
+    """Sessions without an ID, which follow the anonymous ID across a sign-in."""
+    return [{"type": "page", "anonymousId": f"phone{n}", "messageId": str(uuid.uuid4()), "channel": "web",
+             "timestamp": view("", 100 + 20 * step + n / 7)["timestamp"], "properties": {"path": f"/{step}"},
+             **({"userId": f"member{n}"} if step % 2 else {})} for n in range(8) for step in range(4)]
+
+
+def fill(site, events, calls):
+    """The events arrive over a day, at the same times on each server. Some are then changed."""
+    server, events = site.server, copy.deepcopy(events)
+    if site.has_table:
+        site.call("add-property-column", "columns", 202, {"property": "plan"})
+    server.settle(seconds=BUILD_SECONDS)
+    server.cli("sinks", "pause", check=0)
+    site.send(*events)
+    assert site.request("POST", "/v1/batch", {"writeKey": site.token, "batch": calls}).status == 200
+    assert server.stop() == 0
+    edit_database(server, "UPDATE projects SET created_ms = 1; UPDATE events SET checksum = NULL, "
+                          f"received_ms = {int(FIRST_DAY.timestamp())} * 1000 + id * 300000")
+    server.start().cli("sinks", "resume", check=0)
+    server.settle(seconds=BUILD_SECONDS)
+    for n, item in enumerate(events[:8]):
+        site.change(item, distinct_id=f"user{n}", event="signup")
+    for item in events[8:12]:
+        site.delete(item["uuid"])
+    server.settle()
+    server.allow_queries()
+
+
+@pytest.fixture(scope="module", params=[("off", "eu"), pytest.param(("on", "tallyman"), marks=slow)], ids="-".join)
+def sites(request, tmp_path_factory):
+    table, database = request.param
+    flags = *server_flags(tmp_path_factory.mktemp("key")), "--query-table", table, "--query-time-ms", "60s"
+    events, calls = visits(random.Random(1), 0, 60), segment_visits()
+    with contextlib.ExitStack() as stack:
+        single = stack.enter_context(serving("embedded", *flags, env=EAGER))
+        sharded = stack.enter_context(serving("shards", *flags, "--clickhouse-database", database, env=EAGER, shards=3))
+        made = [Site(server, server.clickhouse, "shop") for server in (sharded, single)]
+        for site in made:
+            site.database, site.has_table = database, table == "on"
+            fill(site, events, calls)
+        yield made
+        assert "failed on the session table" not in sharded.log
+
+
+def compare(sites, requests):
+    """Of an error, only the code must be the same. The servers made their corrections at different times."""
+    def answer(site, method, path, body):
+        response = site.request(method, path, body, timeout=120)
+        if response.status != 200:
+            return response.status, response.json.get("code") or response.body
+        rows = [row | {"corrected_at": None} for row in response.json.get("data", [])]
+        return response.json | {"data": rows, "delivery": None, "statistics": None}
+
+    answers = [(request, *(answer(site, *request) for site in sites)) for request in requests]
+    differences = [f"{request}\n  {ours!s:.400}\n  {theirs!s:.400}" for request, ours, theirs in answers
+                   if ours != theirs]
+    assert not differences, "\n".join(differences)
+
+
+def queries(statements):
+    return [("POST", "query", {"sql": sql}) for sql in statements]
+
+
+def test_the_events_and_sessions_span_the_shards(sites):
+    site = sites[0]
+    for condition, key in ("session_id != ''", "session_id"), ("session_id = ''", "distinct_id"):
+        keys = [set(text.split()) for text in site.shards.each(
+            f"SELECT {key} FROM {site.database}.events_v2 WHERE {condition} AND is_deleted = 0")]
+        assert set.intersection(*keys)
+    if site.has_table:
+        parts = site.shards.each(f"SELECT sum(part_size) FROM {site.database}.sessions_v1")
+        assert list(map(int, parts)) == [int(count) for count in site.shards.each(
+            f"SELECT count() FROM {site.database}.events_v2 FINAL")]
+        assert {column["state"] for column in site.request("GET", "columns").json["columns"]} == {"ready"}
+        site.server.cli("query-table", "verify", check=0)
+
+
+@slow
+def test_views(sites):
+    for name in VIEWS:
+        ours, theirs = (sorted(site.query(f"SELECT * EXCEPT (corrected_at) FROM {name}"), key=str) for site in sites)
+        assert ours == theirs != [], name
+    compare(sites, [("GET", "schema", None), ("GET", "catalog?days=36500", None)])
+
+
+@slow
+def test_reports(sites):
+    assert sites[0].call("get-traffic", "traffic", 200, PERIOD)["current"]["sessions"] > 40
+    compare(sites, [("POST", kind, PERIOD | body) for kind, body in REPORTS])
+
+
+def test_sql(sites):
+    assert all(sites[1].query(sql) for sql in QUERIES)
+    compare(sites, queries(QUERIES))
+
+
+@slow
+def test_more_sql(sites):
+    compare(sites, queries(MORE_QUERIES))
+    correlated = "SELECT count() FROM events a WHERE EXISTS (SELECT 1 FROM events b WHERE b.event_id = a.event_id + 1)"
+    assert sites[0].call("query-events", "query", 400, {"sql": correlated})["code"] == 48  # a documented limit
+
+
+@slow
+@pytest.mark.parametrize("form", ["jsonl", "parquet"])
+def test_exports(sites, minio, form):
+    def exported(site):
+        site.export(minio, format=form, every="1d", start=str(FIRST_DAY.date()))
+        site.wait_status(lambda status: (status["cursor"] or "") >= str((FIRST_DAY + dt.timedelta(days=3)).date()))
+        return sorted((manifest["window_start"], row["uuid"], row | {"corrected_at": None})
+                      for manifest in site.manifests().values()
+                      for file in manifest["files"] for row in site.read_file(manifest, file))
+
+    ours, theirs = map(exported, sites)
+    assert ours == theirs and len(ours) == sites[1].query("SELECT count() FROM events")[0][0]
