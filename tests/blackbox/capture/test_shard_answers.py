@@ -13,8 +13,7 @@ from shard_site import BUILD_SECONDS, Site
 from test_property_columns import FASTER, OTHERS
 from test_session_table import PERIOD, view
 
-pytestmark = pytest.mark.integration
-slow = pytest.mark.slow
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 FIRST_DAY = dt.datetime.now(dt.UTC).replace(hour=0, minute=0, second=0, microsecond=0) - dt.timedelta(days=4)
 STEPS = ["$pageview", "signup", "paid"]
@@ -143,7 +142,7 @@ def fill(site, events, calls):
     server.allow_queries()
 
 
-@pytest.fixture(scope="module", params=[("off", "eu"), pytest.param(("on", "tallyman"), marks=slow)], ids="-".join)
+@pytest.fixture(scope="module", params=[("off", "eu"), ("on", "tallyman")], ids="-".join)
 def sites(request, tmp_path_factory):
     table, database = request.param
     flags = *server_flags(tmp_path_factory.mktemp("key")), "--query-table", table, "--query-time-ms", "60s"
@@ -192,7 +191,6 @@ def test_the_events_and_sessions_span_the_shards(sites):
         site.server.cli("query-table", "verify", check=0)
 
 
-@slow
 def test_views(sites):
     for name in VIEWS:
         ours, theirs = (sorted(site.query(f"SELECT * EXCEPT (corrected_at) FROM {name}"), key=str) for site in sites)
@@ -200,7 +198,6 @@ def test_views(sites):
     compare(sites, [("GET", "schema", None), ("GET", "catalog?days=36500", None)])
 
 
-@slow
 def test_reports(sites):
     assert sites[0].call("get-traffic", "traffic", 200, PERIOD)["current"]["sessions"] > 40
     compare(sites, [("POST", kind, PERIOD | body) for kind, body in REPORTS])
@@ -211,14 +208,12 @@ def test_sql(sites):
     compare(sites, queries(QUERIES))
 
 
-@slow
 def test_more_sql(sites):
     compare(sites, queries(MORE_QUERIES))
     correlated = "SELECT count() FROM events a WHERE EXISTS (SELECT 1 FROM events b WHERE b.event_id = a.event_id + 1)"
     assert sites[0].call("query-events", "query", 400, {"sql": correlated})["code"] == 48  # a documented limit
 
 
-@slow
 @pytest.mark.parametrize("form", ["jsonl", "parquet"])
 def test_exports(sites, minio, form):
     def exported(site):

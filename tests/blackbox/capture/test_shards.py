@@ -1,5 +1,6 @@
 """Events on three real shards: their homes, outages of a shard, and removals that every shard must confirm."""
 import contextlib
+import itertools
 import json
 import uuid
 
@@ -260,21 +261,22 @@ def project_deletion(site):
 
 
 @contextlib.contextmanager
-def refused_tombstones(site, number):
-    site.shards[number - 1].sql(f"ALTER TABLE {TABLE} ADD CONSTRAINT c_test CHECK is_deleted = 0")
+def refused_tombstone(site, number):
+    shard = site.shards[number - 1]
+    key = shard.sql(f"SELECT any(uuid) FROM {TABLE} WHERE project = '{site.name}' AND distinct_id LIKE 'user%'")
+    shard.sql(f"ALTER TABLE {TABLE} ADD CONSTRAINT c_test CHECK uuid != '{key}'")
     try:
         yield
         site.settle()
     finally:
-        site.shards[number - 1].sql(f"ALTER TABLE {TABLE} DROP CONSTRAINT c_test")
+        shard.sql(f"ALTER TABLE {TABLE} DROP CONSTRAINT c_test")
         site.call("erase-user", "user-erasures", 202, {"user": "ann"})
 
 
+@slow
 @pytest.mark.parametrize("removal, fault", [
-    (project_deletion, outage),
-    *(pytest.param(removal, fault, marks=slow) for removal, fault in [
-        (erasure, outage), (physical_erasure, outage), (retention, outage), (erasure, refused_tombstones),
-        (physical_erasure, stalled_mutations), (retention, stalled_mutations), (project_deletion, stalled_mutations)])])
+    *itertools.product([physical_erasure, retention, project_deletion], [outage, stalled_mutations]),
+    (erasure, outage), (erasure, refused_tombstone)])
 def test_a_removal_ends_only_when_every_shard_confirms_it(site, removal, fault):
     with removal(site) as ended:
         with fault(site, 3):
