@@ -103,6 +103,7 @@ static bool post(struct attempt *a, const char *verb, struct slice sql, const ch
         .format = format,
         .parameters = buf_slice(&q->parameters),
         .strict = a->retry.strict,
+        .unlimited = spans_shards(q->m->clickhouse),
         .timeout_ms = (unsigned)(spent < limit_ms ? limit_ms - spent : 0) + QUERY_GRACE_MS,
         .bytes_max = bytes_max > ERROR_BYTES_MAX ? bytes_max : ERROR_BYTES_MAX,
         .cancel = &q->m->cancel};

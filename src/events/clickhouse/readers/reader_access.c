@@ -130,7 +130,10 @@ static void put_settings(struct buf *out, const struct reader_profile *profile, 
         put(out, "distributed_product_mode", "global"); /* a subquery sees all shards */
     }
     for (size_t i = 0; i < sizeof settings / sizeof *settings; i++) {
-        if (server_has(profile, settings[i][0])) {
+        /* A shard would apply these to what it sends to the first one. */
+        bool dropped = profile->sharded && strncmp(settings[i][0], "max_result_", 11) == 0;
+
+        if (!dropped && server_has(profile, settings[i][0])) {
             put(out, settings[i][0], settings[i][1]);
         }
     }

@@ -23,8 +23,13 @@ static int post(struct clickhouse *c, const struct reader_request *request, bool
     struct buf query = {0};
 
     database_of_views(c->database, views);
-    buf_printf(&query, "wait_end_of_query=1&database=%s&default_format=%s&session_id=%s%s", views,
-               request->format, c->session, opens_session ? "" : "&session_check=1");
+    if (request->unlimited) { /* it starts to send, and is cut off, only beyond what we accept */
+        buf_printf(&query, "buffer_size=%" PRIu64, request->bytes_max + 1);
+    } else {
+        buf_put_cstr(&query, "wait_end_of_query=1");
+    }
+    buf_printf(&query, "&database=%s&default_format=%s&session_id=%s%s", views, request->format,
+               c->session, opens_session ? "" : "&session_check=1");
     if (request->strict) { /* ClickHouse refuses the id of a query that is still running */
         buf_printf(&query, "&query_id=" STRICT_QUERY_ID "%s-%" PRIu64, c->session,
                    os_clock_mono_ns());

@@ -49,6 +49,7 @@ struct reader_request {
     const char *format;
     struct slice parameters; /* param_NAME=VALUE pairs, as in a URL */
     bool strict;             /* as in views.h */
+    bool unlimited;          /* the reader's profile does not limit the result */
     unsigned timeout_ms;
     uint64_t bytes_max;
     const atomic_bool *cancel;
