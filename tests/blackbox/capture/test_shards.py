@@ -106,6 +106,18 @@ def test_every_revision_of_an_event_goes_to_its_home(site):
     assert dashboard(site, "SELECT count(), uniqExact(project) FROM events").data == b"%d\t1\n" % len(current)
 
 
+def test_result_limits_apply_to_the_result_and_not_to_a_shards_share(site):
+    site.shards[1].sql(f"INSERT INTO {TABLE} (project, uuid, received_at, timestamp, event) "
+                       f"SELECT '{site.name}', generateUUIDv4(), now(), now(), 'many' FROM numbers(100100)")
+    try:
+        assert site.query("SELECT uniqExact(uuid) FROM (SELECT uuid FROM events)") == [(100100,)]
+        for sql in ("SELECT 1 FROM events", "SELECT repeat('x', 100000) FROM events LIMIT 5000"):
+            assert site.call("query-events", "query", 422, {"sql": sql})["error"] == "query_limit"
+        assert b"more than" in dashboard(site, "SELECT 1 FROM events").data
+    finally:
+        site.server.cli("project", "delete", site.name, "--yes", "--reviewed", check=0)
+
+
 @slow
 def test_one_shard_quarantines_events_and_gets_them_later(site):
     events = crowd("bad")
