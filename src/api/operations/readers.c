@@ -12,7 +12,7 @@ static int print_readers(struct call *call, struct err *e)
     enum readers_format format = READERS_XML;
     struct store_reader *store;
 
-    while (!slice_eq(choice, slice_cstr(formats[format]))) {
+    while (format < READERS_CLUSTER && !slice_eq(choice, slice_cstr(formats[format]))) {
         format++;
     }
     if (call->m->query.readers == NULL && format == READERS_XML && spans_shards(target)) {

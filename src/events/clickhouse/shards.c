@@ -141,7 +141,7 @@ static bool explain(const struct script *s, struct sink_result *r)
 {
     int code = s->result.code;
 
-    for (unsigned i = 0; i < shard_count(s->target); i++) {
+    for (unsigned i = 0; i < s->target->shards->count; i++) {
         if (code == CODE_NO_CLUSTER || lacks_entry(s, i)) {
             return fail(r, CLUSTER "remote_servers on shard %u has no entry %s", i + 1,
                         s->target->shards->cluster);

@@ -38,12 +38,12 @@ static inline unsigned shard_count(const struct clickhouse_options *target)
 static inline const struct clickhouse_options *shard_at(const struct clickhouse_options *target,
                                                         unsigned index)
 {
-    return shard_count(target) > 1 ? &target->shards->each[index] : target;
+    return target->shards != NULL ? &target->shards->each[index] : target;
 }
 
 static inline unsigned shard_index(const struct clickhouse_options *target)
 {
-    return target != NULL && target->shard != 0 ? target->shard - 1 : 0;
+    return target->shard != 0 ? target->shard - 1 : 0;
 }
 
 static inline bool spans_shards(const struct clickhouse_options *target)

@@ -6,6 +6,10 @@
 #include <stddef.h>
 #include <sys/socket.h>
 
+#ifndef TCP_PORT
+#define TCP_PORT 9000
+#endif
+
 ssize_t recv(int fd, void *data, size_t size, int flags)
 {
     ssize_t received = recvfrom(fd, data, size, flags, NULL, NULL);
