@@ -118,6 +118,32 @@ def test_a_single_server_becomes_the_first_shard_and_the_layout_is_then_fixed(st
     assert site.server.stop() == 0 and verify(site.server.data)["ok"]
 
 
+@slow
+def test_mistakes_in_adding_a_shard_are_named_and_can_be_undone(start):
+    site = start(1, one_server)
+    events, (first,) = site.deliver(crowd()), site.shards
+    single = (first.path / "users.d/tallyman.xml").read_text()
+    restart(site, "--clickhouse-shards", f"{first.url},{first.url.replace('127.0.0.1', 'localhost')}",
+            "--clickhouse-cluster", CLUSTER)
+    wait_for(lambda: "is the table of shard 1" in site.problems().get("shards_unavailable", ""), site.problems)
+    queued = crowd()
+    site.send(*queued)
+    restart(site, *one_server(site.shards))
+    site.server.settle()
+    site.check_events(events + queued)
+
+    add_shard(site)
+    site.server.settle()
+    second = site.shards[1]
+    second.write("users.d", single)
+    second.restart()
+    message = site.failure("POST", "query", COUNT)
+    assert message.startswith("shard 2: ") and "tallyman clickhouse readers" in message
+    second.write("config.d", "<clickhouse/>")
+    second.restart()
+    wait_for(lambda: "shard 2 has no entry" in site.problems().get("shards_unavailable", ""), site.problems)
+
+
 def test_invalid_settings_are_refused(workdir):
     def urls(*ports):
         return "--clickhouse-shards", ",".join(f"http://127.0.0.1:{port}" for port in ports)

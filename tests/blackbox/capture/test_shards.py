@@ -338,3 +338,28 @@ def test_pruned_receipts_are_looked_up_on_every_shard(make_server, server):
     assert wait_for(lambda: (response := resend()).status == 200 and response).json["duplicates"] == len(events)
     assert [site.stored(shard, "eu.events_v2") for shard in shards] == homes and all(homes)
     assert sorted(shards.everywhere("SELECT uuid FROM eu.events_v2 FINAL").split()) == uuids(events[9:])
+
+
+@slow
+def test_a_large_report_samples_whole_persons_on_every_shard(site):
+    people = 320
+    site.deliver([item for n in range(people) for item in (
+        event(f"device{n}", "$pageview"), identify(f"user{n}", f"device{n}"))])
+
+    def traffic(**request):
+        return site.call("get-traffic", "traffic", 200, request)
+
+    def set_sizes(size):
+        site.shards.each(f"ALTER TABLE {STORED} UPDATE part_size = {size} WHERE project = '{site.name}' "
+                         "AND is_state = 0 SETTINGS mutations_sync = 1")
+
+    # The estimate is the sum of part_size. This is a little more than a minute allows.
+    set_sizes(50_000_000 * int(site.shards[0].sql("SELECT getSetting('max_threads')")) // (2 * people))
+    sampled = traffic()
+    [(expected,)] = site.query("SELECT uniqExact(person_id) * 8 FROM person_events WHERE cityHash64(person_id) % 8 = 0")
+    assert sampled["sample_share"] == 1 / 8
+    assert sampled["current"]["visitors"] == sampled["events"][0]["visitors"] == expected > 0
+    assert traffic(filters={"event": "$identify"})["current"]["visitors"] == expected
+    assert traffic(exact=True)["current"]["visitors"] == people
+    assert "failed on the session table" not in site.server.log
+    set_sizes("length(offsets)")
