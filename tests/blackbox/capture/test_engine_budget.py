@@ -3,9 +3,12 @@ import pytest
 from conftest import tallyman
 from engine_world import Engine
 from mutation_client import Client
+from test_full_disk import small_disk  # noqa: F401 (a fixture)
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_asan]
 
+DISK_MIB = 4096
+SMALL = ["--memory-bytes", str(1536 << 20), "--query-memory-bytes", str(256 << 20), "--threads", "2"]
 ROWS = 1_500_000
 SLOW = {"x-tallyman-time-ms": "55000"}
 WIDE = f"(SELECT number AS n, concat(repeat('x', 200), toString(number)) AS s FROM numbers({ROWS}))"
@@ -18,8 +21,7 @@ SPILLING = {
 
 @pytest.fixture(scope="module")
 def small(tmp_path_factory):
-    engine = Engine(tmp_path_factory.mktemp("budget") / "engine", "--memory-bytes", str(1536 << 20),
-                    "--query-memory-bytes", str(256 << 20), "--threads", "2").start()
+    engine = Engine(tmp_path_factory.mktemp("budget") / "engine", *SMALL).start()
     yield engine
     engine.stop()
 
@@ -29,10 +31,17 @@ def test_a_query_larger_than_its_memory_spills(small, kind):
     assert small.value(SPILLING[kind], project="p", headers=SLOW, default_format="CSV") == f"{ROWS}\n"
 
 
-@pytest.mark.parametrize("kind", ["group", "sort"])
-def test_spilling_stops_at_its_share_of_the_disk(small, kind):
-    no_room = small.ask(SPILLING[kind], project="p", headers={**SLOW, "x-tallyman-spill-bytes-max": "1"})
-    assert no_room.status != 200 and b"temporary" in no_room.body
+@pytest.mark.parametrize("small_disk", ["tmpfs"], indirect=True)
+def test_spilling_stops_at_its_share_of_the_disk(small_disk):  # noqa: F811
+    """A sort is limited through the free space, so no other test may free any on this disk."""
+    engine = Engine(small_disk / "engine", *SMALL).start()
+    try:
+        for kind in "group", "sort":
+            no_room = engine.ask(SPILLING[kind], project="p", headers={**SLOW, "x-tallyman-spill-bytes-max": "1"})
+            assert no_room.status != 200 and b"temporary" in no_room.body, kind
+        assert engine.value(SPILLING["sort"], project="p", headers=SLOW, default_format="CSV") == f"{ROWS}\n"
+    finally:
+        engine.stop()
 
 
 def test_errors_name_the_setting_and_inserts_go_on(make_server):
