@@ -95,6 +95,7 @@ def test_a_replaced_server_blocks_delivery_until_it_is_adopted(world, second):
     world.server.cli("sinks", "adopt", check=0)
     world.drained()
     world.check()
+    world.server.settle()  # until then, it creates tables in the database
     second.reset()
     world.put("demo", 1)
     wait_error(world, "is missing now")
