@@ -143,6 +143,8 @@ def test_responses_are_the_same_with_and_without_columns(either, count):
     project.request("POST", "/batch", {"api_key": project.token, "batch": [
         {"event": "$set", "distinct_id": "ann", "properties": {"$set": {"$browser": "of the person"}}}]})
     project.settle()
+    # A merge that drops a corrected row makes the server compare the tables, and so undo blank_properties.
+    project.sql(f"SYSTEM STOP MERGES {TABLE}")
     insert_documents(project, rng)
     for key in CHOSEN:
         project.add(key)
@@ -162,7 +164,8 @@ def test_responses_are_the_same_with_and_without_columns(either, count):
     calls.append(", ".join(f"JSONExtractRaw(properties, '{key}')" for key in VALUES))
     queries = FASTER + OTHERS + [f"SELECT {call} FROM events ORDER BY uuid" for call in calls]
     expected = {sql: project.without_columns(sql) for sql in queries}
-    assert [sql for sql in queries if project.outcome(sql) != expected[sql]] == []
+    for sql in queries:
+        assert project.outcome(sql) == expected[sql], sql
     assert sum(isinstance(outcome, tuple) for outcome in expected.values()) > len(queries) * 0.8
 
     project.blank_properties()
