@@ -10,6 +10,7 @@
 #define FREE_MIN       (16 * MIB) /* less is not worth shrinking */
 #define SPARE          (4 * MIB)  /* stays free, for the next events */
 #define VACUUM_MAX     (32 * MIB) /* in use, for a VACUUM that holds up the event loop */
+#define SLICED_MAX     (64 * MIB) /* free; see is_quicker_to_rewrite */
 #define BACKLOG_EVENTS 10000
 #define QUIET_TICKS    3
 #define RETRY_TICKS    60
@@ -51,7 +52,7 @@ static void log_failure(const struct err *e)
     log_line(LOG_WARN, "store", "cannot shrink %s: %s", STORE_FILE, e->text);
 }
 
-/* ---- older files ---- */
+/* ---- rewriting ---- */
 
 /* A VACUUM that runs out of space leaves a WAL that has filled the disk. */
 static bool has_room(const struct store *s, const struct usage *u)
@@ -60,6 +61,13 @@ static bool has_room(const struct store *s, const struct usage *u)
 
     return os_free_space(s->data, &disk_free) == 0 &&
            disk_free >= (uint64_t)(2 * u->used + u->used / 8); /* the copy, and the WAL */
+}
+
+/* A slice searches the free list for each page that it releases, so the slices' time grows with the
+ * square of the free space. A VACUUM reads only what is in use. */
+static bool is_quicker_to_rewrite(const struct store *s, const struct usage *u)
+{
+    return u->free > SLICED_MAX && u->used <= VACUUM_MAX && has_room(s, u);
 }
 
 static int vacuum(struct store *s, const struct usage *u, struct err *e)
@@ -220,7 +228,7 @@ void shrink_tick(struct store *s)
     }
     if (!is_due(&u) && !follows) {
         truncate_file(s, &u);
-    } else if (u.incremental) {
+    } else if (u.incremental && !is_quicker_to_rewrite(s, &u)) {
         shrink->job =
             (struct store_job){.run = run_slice, .done = slice_done, .weight = STORE_BACKGROUND};
         shrink->queued = true;

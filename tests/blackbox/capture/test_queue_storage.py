@@ -87,8 +87,14 @@ def test_damaged_events_are_quarantined_and_the_rest_is_delivered(make_server):
 
 
 def make_older(server, used_mib, free_mib):
-    """Leaves the file as a backlog left that of an earlier release. `meta` stands for data that stays."""
-    edit_database(server, f"""PRAGMA auto_vacuum=NONE; VACUUM; PRAGMA synchronous=OFF;
+    """Leaves the file as a backlog left that of an earlier release."""
+    edit_database(server, "PRAGMA auto_vacuum=NONE; VACUUM")
+    leave_backlog(server, used_mib, free_mib)
+
+
+def leave_backlog(server, used_mib, free_mib):
+    """`meta` stands for data that stays."""
+    edit_database(server, f"""PRAGMA synchronous=OFF;
         INSERT INTO meta VALUES(printf('%.*c', {used_mib * MIB + 1}, 'x'), 0);
         CREATE TABLE backlog AS SELECT zeroblob({free_mib * MIB}); DROP TABLE backlog""")
 
@@ -103,6 +109,25 @@ def test_the_file_shrinks_after_a_backlog(make_server):
         wait_for(lambda: ask(server, "PRAGMA page_count")[0][0] * 4096 > 22 * MIB and file_size(server) > 12 * MIB)
     assert client.settle()["pending"] == 0
     wait_for(lambda: file_size(server) < 8 * MIB)
+    client.capture()
+    assert verify(server.data)["ok"]
+
+
+@pytest.mark.integration
+@pytest.mark.no_engine
+@pytest.mark.parametrize(("used_mib", "rewrites"), [(0, 1), (33, 0)])
+def test_after_a_large_backlog_only_a_file_with_little_in_it_is_rewritten(make_server, used_mib, rewrites):
+    server = make_server()
+    client = Client(server)
+    queued = client.capture(**page_view(1))
+    server.stop()
+    leave_backlog(server, used_mib, 70)
+    assert file_size(server) > (used_mib + 70) * MIB
+    server.start()
+    wait_for(lambda: file_size(server) < (used_mib + 6) * MIB)
+    assert server.log.count("shrinking tallyman.sqlite") == rewrites
+    assert client.get(queued)["event"]["properties"]["n"] == 1
+    assert client.capture_all([{"event": "e", "uuid": queued}])[0]["status"] == "duplicate"
     client.capture()
     assert verify(server.data)["ok"]
 
