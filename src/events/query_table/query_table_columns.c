@@ -103,7 +103,7 @@ static void take_column(struct columns *c, struct slice row)
         c->started = hex.len != 0;
         return;
     }
-    c->old_defaults |= number >= PROPERTY_SLOT_COUNT && statement_number(row, "by_map") != 0;
+    c->old_defaults |= number >= PROPERTY_SLOT_COUNT && statement_number(row, "outdated") != 0;
     for (size_t i = 0; i + 1 < hex.len; i += 2) {
         buf_put_char(&c->comment[number],
                      (char)(hex_digit(hex.ptr[i]) * 16 + hex_digit(hex.ptr[i + 1])));
@@ -116,7 +116,7 @@ static void read_columns(struct script *s, struct columns *c)
 
     buf_put_cstr(&s->sql, "SELECT toUInt8OrDefault(replaceOne(name, '" PROPERTY_PREFIX
                           "', ''), toUInt8(255)) AS number, hex(comment) AS text, "
-                          "startsWith(default_expression, 'CAST(') AS by_map, "
+                          "NOT startsWith(default_expression, 'coalesce(') AS outdated, "
                           "toUInt64OrZero(default_expression) AS version FROM " QUERY_TABLE_COLUMNS
                           " AND startsWith(name, '_')");
     (void)script_send(s);
@@ -149,7 +149,7 @@ static void put_expression(struct buf *sql, const struct buf *comment)
         buf_put_cstr(sql, "''");
         return;
     }
-    buf_put_cstr(sql, PROPERTY_MAP "[transform(CAST(project, 'String')");
+    buf_put_cstr(sql, PROPERTY_OF "transform(CAST(project, 'String')");
     for (int keys = 0; keys <= 1; keys++) {
         const char *separator = ", [";
 
@@ -159,7 +159,7 @@ static void put_expression(struct buf *sql, const struct buf *comment)
         }
         buf_put_char(sql, ']');
     }
-    buf_put_cstr(sql, ", '')]");
+    buf_put_cstr(sql, ", '')" PROPERTY_END);
 }
 
 struct redefinition {
@@ -364,9 +364,9 @@ static void put_mismatch(struct buf *sql, unsigned column, const struct buf *com
 
     for (struct slice rest = buf_slice(comment); next_line(&rest, &line);) {
         if (line.ready && column >= PROPERTY_SLOT_COUNT) {
-            buf_printf(sql, " OR " PROPERTY_PREFIX "%u != " PROPERTY_MAP "[", column);
+            buf_printf(sql, " OR " PROPERTY_PREFIX "%u != " PROPERTY_OF, column);
             statement_put_string(sql, line.key);
-            buf_put_char(sql, ']');
+            buf_put_cstr(sql, PROPERTY_END);
         } else if (line.ready) {
             put_line(&ready, true, line.project, line.key);
             buf_put_cstr(&projects, projects.len != 0 ? ", " : "");

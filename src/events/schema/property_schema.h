@@ -41,14 +41,18 @@
 #define ALL_PROJECTS   "*"
 
 #define PROPERTY_TYPE "LowCardinality(String)"
-/* An insert parses each row once for all slots. Of duplicate keys the first counts, as in
- * JSONExtract. */
+/* PROPERTY_OF, a key and PROPERTY_END give that property. An insert parses each row once for all
+ * slots. Of duplicate keys the first counts, as in JSONExtract; which one map[key] finds depends on
+ * the row before. */
 #define PROPERTY_MAP "CAST(JSONExtractKeysAndValuesRaw(properties), 'Map(String, String)')"
+#define PROPERTY_OF  "mapValues(" PROPERTY_MAP ")[indexOf(mapKeys(" PROPERTY_MAP "), "
+#define PROPERTY_END ")]"
 
-/* USUAL_VALUE(key) equals PROPERTY_MAP[key], but does not copy all the other properties. One parse
+/* USUAL_VALUE(key) gives the same text, but does not copy all the other properties. One parse
  * gives the usual values without their quotes, and NULL only for an absent key, since `null` has
  * been replaced. A value that may be no string, may have been replaced or needs escapes is read
- * again, as is a text that may be an array. The fields are the keys of USUAL_PROPERTIES. */
+ * again, as is a text that may be an array. Any other only gets its quotes back, once for each
+ * distinct value of a block. The fields are the keys of USUAL_PROPERTIES. */
 #define USUAL_FIELD(key) "`" key "` Nullable(String)"
 // clang-format off
 #define USUAL_TUPLE                                                                          \
@@ -57,14 +61,14 @@
     ", " USUAL_FIELD("$browser") ", " USUAL_FIELD("$os") ", " USUAL_FIELD("$device_type")    \
     ", " USUAL_FIELD("$geoip_country_code") ", " USUAL_FIELD("utm_source") ", "              \
     USUAL_FIELD("utm_medium") ", " USUAL_FIELD("utm_campaign") ")"
-#define USUAL_TEXT(key)                                                                   \
-    "tupleElement(JSONExtract(replaceAll(properties, 'null', 'true'), '" USUAL_TUPLE "')" \
-    ", '" key "')"
-#define USUAL_DOUBT "^[-0-9[{]|^false$|true|[[:cntrl:]\"\\\\\\\\]"
-#define USUAL_VALUE(key)                                                               \
-    "ifNull(JSONExtractRaw(if(match(" USUAL_TEXT(key) ", '" USUAL_DOUBT "') OR "       \
-    "ascii(properties) != 123, properties, concat('{\"" key "\":\"', " USUAL_TEXT(key) \
-    ", '\"}')), '" key "'), '')"
+#define USUAL_TEXT(key)                                                                    \
+    "toLowCardinality(tupleElement(JSONExtract(replaceAll(properties, 'null', 'true'), '" \
+    USUAL_TUPLE "'), '" key "'))"
+#define USUAL_DOUBT "^[-0-9[{]|^false$|true|[[:cntrl:]\"\\\\\\\\\\\\p{Zl}\\\\p{Zp}]"
+#define USUAL_VALUE(key)                                                                \
+    "coalesce(nullIf(JSONExtractRaw(if(match(" USUAL_TEXT(key) ", '" USUAL_DOUBT "') " \
+    "OR ascii(properties) != 123, properties, ''), '" key "'), ''), "                  \
+    "if(ascii(properties) = 123, concat('\"', " USUAL_TEXT(key) ", '\"'), ''), '')"
 // clang-format on
 
 #define ADD_USUAL_COLUMN(n, key)                                      \

@@ -22,7 +22,10 @@ VALUES = {"$browser": TEXTS, "$os": TEXTS + NUMBERS, "$host": TEXTS + NUMBERS + 
           "utm_source": ["1e20"], "utm_medium": ["1.2345678901234567e18", "18446744073709551615"],
           "utm_campaign": ['{"a":1e20,"b":[-0.0]}'], "plan": TEXTS, "größe %s/\"x\"": TEXTS + NUMBERS + NESTED}
 CHOSEN = list(VALUES)[-2:]
-ODD_DOCUMENTS = ["", "{}", '["x"]', '"$browser"', '{"$browser":"a"', '{"$browser":"a","b":100000000000000000000}',
+# The second document has its duplicate keys where the first has the only ones.
+ODD_DOCUMENTS = ['{"x":1,"y":2,"$os":"a/b","plan":"a"}', '{"$os":"first","plan":"first","$os":"b","plan":"b"}',
+                 r'{"$os":"\u2029"}', ' {"$os":"after a space"}',
+                 "", "{}", '["x"]', '"$browser"', '{"$browser":"a"', '{"$browser":"a","b":100000000000000000000}',
                  '{"$browser":null,"$browser":"b"}', r'{"\u0024browser":"escaped","$browser":"plain"}',
                  '{"$set":{"$browser":"nested","plan":"nested"}}', '{ "$browser" : "spaced" }']
 TYPES = ["String", "Nullable(String)", "Array(String)", "Float64", "Nullable(Float64)", "Array(Float64)", "Int64",
@@ -118,7 +121,8 @@ def insert_documents(project, rng):
                  for key, values in VALUES.items() if i < len(values) or rng.random() < 0.5]
         rng.shuffle(pairs)
         documents.append("{" + ",".join(pairs + rng.sample([f'"plan":{text}' for text in TEXTS], i % 2)) + "}")
-    rows = [f"('{project.name}', '{uuid.uuid4()}', {1000 + i}, now(), now(), unhex('{text.encode().hex()}'))"
+    prefix = str(uuid.uuid4())[:-3]  # the rows stay in this order
+    rows = [f"('{project.name}', '{prefix}{i:03}', {1000 + i}, now(), now(), unhex('{text.encode().hex()}'))"
             for i, text in enumerate(documents)]
     project.sql(f"INSERT INTO {TABLE} (project, uuid, event_id, received_at, timestamp, properties) VALUES "
                 + ",".join(rows))
