@@ -102,8 +102,12 @@ SELECT concat(toString(greatest(end_ms, 0)), ' ', toString(arrayCount(t -> t < e
 FROM (SELECT received_at, inserted_at {{own events}} AND {{range}} ORDER BY received_at LIMIT {{rows max}})
 SETTINGS final = 0, max_threads = 1
 
+-- `properties` is most of the table, and only {{page without a URL}} reads it. The subquery is a constant, so
+-- the column is left out where no event needs it.
 -- name: events
-(SELECT * FROM tallyman.events_by_time FINAL
+(WITH (SELECT count() > 0 {{own events}} AND {{range}}
+    AND ({{is a view}}) AND {{$current_url}} = '' AND {{$pathname}} = '') AS lacks_urls
+  SELECT * REPLACE (if(lacks_urls, properties, '') AS properties) FROM tallyman.events_by_time FINAL
   WHERE project = {{project}} AND is_deleted = 0 AND {{range}})
 
 -- A part stays within a quarter of an hour, so it belongs to one day in every time zone, and within an

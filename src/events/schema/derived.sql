@@ -37,6 +37,9 @@ if(event = '', type, event)
 -- name: by a person
 event != '$groupidentify'
 
+-- name: is a view
+event IN ('$pageview', '$screen') OR type IN ('page', 'screen')
+
 -- name: page
 if(empty(pathname) AND empty(url),
   if(viewed, {{page without a URL}}, ''),
@@ -118,7 +121,7 @@ referrer, first_url, last_url, first_page, last_page
 -- name: place
 {{$current_url or context}} AS url,
   {{$pathname or context}} AS pathname,
-  event IN ('$pageview', '$screen') OR type IN ('page', 'screen') AS viewed,
+  {{is a view}} AS viewed,
   {{page}} AS page,
   toLowCardinality({{$host}}) AS host,
   replaceRegexpAll(toLowCardinality(ifNull(nullIf(host, ''), extract(url, '^[a-zA-Z]*:?//([^/?#]*)'))),
