@@ -55,6 +55,9 @@ static const char config_xml[] =
     "<merge_selector_base>10</merge_selector_base>\n"
     /* A compact part has a fifth of the files. This keeps every inserted part compact. */
     "<min_bytes_for_wide_part>33554432</min_bytes_for_wide_part>\n"
+    /* Merging one column at a time needs far less memory, and so fewer page faults. */
+    "<vertical_merge_algorithm_min_rows_to_activate>16384"
+    "</vertical_merge_algorithm_min_rows_to_activate>\n"
     "<auto_statistics_types></auto_statistics_types>\n"
     "<cleanup_delay_period>3</cleanup_delay_period>\n"
     "<max_cleanup_delay_period>3</max_cleanup_delay_period>\n"
