@@ -47,7 +47,15 @@ static const char project_settings[] =
     "use_query_condition_cache = 0, use_query_cache = 0, implicit_select = 0, "
     "allow_introspection_functions = 0, log_queries = 0, "
     "date_time_input_format = 'best_effort', cast_string_to_date_time_mode = 'best_effort', "
-    "output_format_write_statistics = 0, output_format_json_validate_utf8 = 1";
+    "output_format_write_statistics = 0, output_format_json_validate_utf8 = 1, " QUICK_PLANNING;
+
+/* The first is too new to offer to any statement. The others are slow rewrites that the reports,
+ * as they are written, do not need. */
+static const char report_settings[] =
+    ", enable_materialized_cte = 1, optimize_aggregators_of_group_by_keys = 0, "
+    "optimize_group_by_function_keys = 0, optimize_injective_functions_in_group_by = 0, "
+    "optimize_limit_by_function_keys = 0, optimize_truncate_order_by_after_group_by_keys = 0, "
+    "optimize_extract_common_expressions = 0";
 
 /* The filter only keeps internal views out of schema listings. The self-test inspects them. */
 #define LISTED                                                                                     \
@@ -189,8 +197,8 @@ static bool set_project(struct library_conn *c, const struct query *q, struct qu
     if (q->strict) {
         buf_put_cstr(&set, ", " STRICT_SETTING " = 0");
     }
-    if (q->report) { /* the feature is too new to offer to any statement */
-        buf_put_cstr(&set, ", enable_materialized_cte = 1");
+    if (q->report) {
+        buf_put_cstr(&set, report_settings);
     }
     if (q->tiered) { /* a filter on received_at must skip cold months */
         buf_put_cstr(&set, ", defer_partition_pruning_after_final = 0");

@@ -5,6 +5,9 @@
 #include "base/buf.h"
 #include "events/engine/run.h"
 
+/* These rewrites hash the whole subquery below each expression that they consider. */
+#define QUICK_PLANNING "optimize_and_compare_chain = 0, optimize_syntax_fuse_functions = 0"
+
 bool run_open(struct library_conn *c, struct query_error *e);
 /* True if the answer is an error. */
 bool run_failed(const struct library_answer *a, struct query_error *e);

@@ -44,6 +44,11 @@ struct catalog {
     uint64_t bytes; /* of events_v2 */
 };
 
+/* A statement of its own, because as_select parses the definition of each table that is listed. */
+#define USES_QUERY_TABLE                                                             \
+    "SELECT countIf(position(as_select, '" QUERY_TABLE "') > 0) FROM system.tables " \
+    "WHERE database = 'q' AND name = 'events'"
+
 static struct catalog read_catalog(struct script *s)
 {
     struct query_table *t = table_of(s);
@@ -53,8 +58,7 @@ static struct catalog read_catalog(struct script *s)
                "WITH startsWith(engine, 'Replicated') AS replica "
                "SELECT concat(arrayStringConcat([countIf(name = '" SESSIONS_TABLE
                "'), countIf(name = '" SESSION_PARTS_VIEW "'), countIf(name = '" QUERY_TABLE
-               "'), countIf(name = '" FEED
-               "'), countIf(database = 'q' AND position(as_select, '" QUERY_TABLE "') > 0), "
+               "'), countIf(name = '" FEED "'), ifNull((" USES_QUERY_TABLE "), 0), "
                "sumIf(2 * replica + startsWith(engine, 'Shared'), name = '" EVENTS_TABLE "'), "
                "sumIf(cityHash64(if(replica, '', toString(uuid)), '%" PRId64
                "'), name = '" EVENTS_TABLE "'), "
@@ -62,8 +66,8 @@ static struct catalog read_catalog(struct script *s)
                "')], ' '), ' ', maxIf(extract(comment, '^" CLUSTER_COMMENT
                "([[:word:].{}-]{1,100})$'), "
                "replica AND name = '" QUERY_TABLE
-               "')) AS value FROM system.tables WHERE database IN ('q', '" PROPERTY_DATABASE
-               "', '" EVENTS_DATABASE "') AND name IN ('events', '" EVENTS_TABLE "', '" QUERY_TABLE
+               "')) AS value FROM system.tables WHERE database IN ('" PROPERTY_DATABASE
+               "', '" EVENTS_DATABASE "') AND name IN ('" EVENTS_TABLE "', '" QUERY_TABLE
                "', '" FEED "', '" SESSIONS_TABLE "', '" SESSION_PARTS_VIEW "') SETTINGS " NO_JIT,
                t->last_restore);
     const char *cluster = script_numbers(s, (uint64_t *[]){&c.sessions, &c.sessions_view, &c.table,

@@ -108,6 +108,9 @@ static void put_settings(struct buf *out, const struct reader_profile *profile, 
         {"cancel_http_readonly_queries_on_client_close", "1"},
         {"use_query_cache", "0"},
         {"use_query_condition_cache", "0"},
+        /* These rewrites slow down the planning of reports. */
+        {"optimize_and_compare_chain", "0"},
+        {"optimize_syntax_fuse_functions", "0"},
         /* Read statistics would count other projects' rows. */
         {"output_format_write_statistics", "0"},
         /* The same results as from the embedded engine. */
