@@ -775,7 +775,7 @@ MUTANTS = [
      [("src/events/engine/run_owner.c", "os_sync_dir(q->sync_dirs[i]) != 0", "false")],
      ["engine disk"]),
     ("engine-merge-not-synced", "a merged part replaces its sources before it is on the disk",
-     [(SCHEMA, "\"min_rows_to_fsync_after_merge = 1, min_compressed_bytes_to_fsync_after_merge = 1, \"", "\"\"")],
+     [(SCHEMA, "SYNCED_MERGES PART_LIFETIME", "PART_LIFETIME")],
      ["engine disk"]),
     ("engine-merged-name-not-synced", "the sources of a merge go before the new part's name is synced",
      [("src/events/engine/part_sync.c", "r = os_sync_dir(dir);", "r = 0;")],

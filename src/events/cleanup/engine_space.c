@@ -1,8 +1,8 @@
 /* The job that sizes the disk reserve for the embedded engine, and lets the engine remove replaced
  * parts early. It changes no rows, so it also runs while deliveries are paused.
  *
- * Tables are created with the old_parts_lifetime that any ClickHouse needs. The embedded engine can
- * do with its own, much shorter default (engine/part_sync.h), so the table's setting is removed.
+ * An older table has the old_parts_lifetime that any ClickHouse needs. The embedded engine can do
+ * with its own, much shorter default (engine/part_sync.h), so the table's setting is removed.
  * Any other value is the operator's, and is left alone. */
 #include "base/metrics.h"
 #include "events/cleanup/cleanup.h"
@@ -10,7 +10,7 @@
 #include "events/schema/persons_schema.h"
 #include "store/disk_reserve.h"
 
-#define USUAL_LIFETIME "old_parts_lifetime = 480" /* as in DURABLE_SETTINGS */
+#define USUAL_LIFETIME "old_parts_lifetime = 480" /* as in PART_LIFETIME */
 #define RETRY_MS       1000u
 #define NEAR_FULL_MS   2000u
 #define TIMEOUT_MS     5000u

@@ -27,6 +27,10 @@
 
 #define VIEW_VERSION "tallyman view 4"
 
+/* The engine's configuration has the lifetime of replaced parts (files.c). */
+#undef PART_LIFETIME
+#define PART_LIFETIME ""
+
 static const char *const tables[] = {
     "CREATE DATABASE IF NOT EXISTS " EVENTS_DATABASE " ENGINE = Atomic",
     "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." EVENTS_TABLE

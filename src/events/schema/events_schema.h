@@ -43,10 +43,11 @@
     ") ENGINE = ReplacingMergeTree(revision, is_deleted) PARTITION BY toYYYYMM(received_at) " \
     "ORDER BY (project, uuid) " DURABLE_SETTINGS
 
-#define DURABLE_SETTINGS                                                                 \
-    "SETTINGS fsync_after_insert = 1, fsync_part_directory = 1, "                        \
-    "min_rows_to_fsync_after_merge = 1, min_compressed_bytes_to_fsync_after_merge = 1, " \
-    "old_parts_lifetime = 480"
+#define DURABLE_SETTINGS \
+    "SETTINGS fsync_after_insert = 1, fsync_part_directory = 1" SYNCED_MERGES PART_LIFETIME
+#define SYNCED_MERGES \
+    ", min_rows_to_fsync_after_merge = 1, min_compressed_bytes_to_fsync_after_merge = 1"
+#define PART_LIFETIME ", old_parts_lifetime = 480"
 
 /* What the view shows, in its order: D marks a LowCardinality(String) column, C any other. */
 // clang-format off

@@ -62,14 +62,24 @@ def long_lived_tables(server):
     return int(Far(server).ask("SELECT count() FROM system.tables WHERE engine_full LIKE '%old_parts_lifetime%'"))
 
 
+def test_an_older_table_gets_the_engines_lifetime_of_parts(make_server):
+    server = make_server()
+    server.settle()
+    assert long_lived_tables(server) == 0
+    for table, seconds in (("events_v2", 480), ("persons_v1", 4800)):  # the second is an operator's choice
+        Far(server).ask(f"ALTER TABLE tallyman.{table} MODIFY SETTING old_parts_lifetime = {seconds}")
+    server.stop()
+    server.start().settle()
+    wait_for(lambda: long_lived_tables(server) == 1)
+    assert "old_parts_lifetime = 4800" in Far(server).ask("SHOW CREATE tallyman.persons_v1")
+
+
 def two_projects(server):
     """Their events share the engine's parts."""
     flood, quiet = Client(server), Client(server)
     for _ in range(3):
         assert send(flood, events(500)).status == send(quiet, events(1)).status == 200
     wait_for(lambda: count(flood) == 1500 and count(quiet) == 3)
-    # If the disk fills during this change, the server releases the reserve, and the filler takes that too.
-    wait_for(lambda: long_lived_tables(server) == 0)
     return flood, quiet
 
 
