@@ -5,9 +5,11 @@
 scripts/bench lists the settings, and bench/README.md describes the method.
 """
 
+import contextlib
 import itertools
 import os
 import pathlib
+import sqlite3
 import statistics
 import subprocess
 import sys
@@ -22,6 +24,7 @@ EVENTS = int(os.environ.get("EVENTS", 20_000 if SMOKE else 500_000))
 ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 3))
 TRAFFIC = (f"--events={EVENTS}", "--days=0.01", f"--identify={os.environ.get('IDENTIFY', '0')}")
 BULK_ROWS = 10_000
+UNSTORED_EVENTS = 10_000  # the session table waits for this many
 
 # Defined here, so that the baseline stays the same when the server's own tables change.
 BULK_TABLE = """CREATE TABLE bench.bulk (uuid UUID, timestamp DateTime64(6, 'UTC'), event LowCardinality(String),
@@ -38,14 +41,30 @@ def loop_seconds(server: Server) -> float:
     return int(pathlib.Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1e9
 
 
+def wait_for_followers(server: Server) -> None:
+    """The last sessions and the shrinking of the queue's file follow delivery, and belong to its cost."""
+    def has_shrunk() -> bool:
+        with contextlib.closing(sqlite3.connect(f"file:{server.data}/tallyman.sqlite?mode=ro", uri=True)) as db:
+            pages, free = db.execute("SELECT * FROM pragma_page_count, pragma_freelist_count").fetchone()
+        return bool(free < max(4096, pages / 9))
+
+    def has_sessions() -> bool:
+        return int(server.sql("SELECT sum(part_size) FROM tallyman.sessions_v1")) > EVENTS - UNSTORED_EVENTS
+
+    server.wait_until("the queue's file has shrunk", has_shrunk, pause=1)
+    if EVENTS >= UNSTORED_EVENTS:
+        server.wait_until("the sessions are stored", has_sessions, pause=1)
+
+
 def through_capture(build: pathlib.Path, server: Server) -> dict[str, float]:
     server.api("projects", {"id": "bench"})
     server.wait_until_idle()
     start, total, engine = time.monotonic(), server.cpu_seconds(), time.clock_gettime(server.engine_clock())
     loop = loop_seconds(server)
     server.capture(build, *TRAFFIC, "--conns=64")
-    server.wait_until_delivered()
+    server.api("wait", {"timeout": 3600})
     seconds = time.monotonic() - start
+    wait_for_followers(server)
     server.wait_until_idle()
     total, engine = server.cpu_seconds() - total, time.clock_gettime(server.engine_clock()) - engine
     loop = loop_seconds(server) - loop
