@@ -100,9 +100,9 @@ $(B)/obj/%.o: src/%.c $(B)/flags
 	$(call say,CC,$@)
 	$(Q)$(CCACHE) $(CC) $(ALL_CFLAGS) -MMD -MP -c $< -o $@
 
-# Under a sanitizer, optimizing the layers above the three products takes longer than it saves.
+# Under a sanitizer, optimizing any but the busiest layers takes longer than it saves.
 ifneq ($(filter asan tsan,$(V)),)
-$(foreach l,$(filter-out $(call upto,files,$(LAYERS)),$(LAYERS)),$(B)/obj/$(l)/%.o): ALL_CFLAGS += -O0
+$(foreach l,$(filter-out base json history,$(LAYERS)),$(B)/obj/$(l)/%.o): ALL_CFLAGS += -O0
 endif
 
 # Neither -MMD nor ccache sees the files that the assembler embeds.
