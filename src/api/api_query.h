@@ -36,6 +36,7 @@ struct query_report {
     int64_t since_s, until_s; /* they enclose the times that it reads */
     unsigned cost;            /* of reading an event, in those of a trend */
     bool exact;
+    bool is_small;  /* the project has few events in the session table */
     bool narrowed;  /* on_parts defines `parts` itself, from `all_parts` */
     bool on_shards; /* which must select a sample themselves, or they would send all parts */
     unsigned share; /* the result: one in this many persons was counted */

@@ -495,6 +495,14 @@ static uint64_t spill_bytes_max(void)
     return 1 + (share < SPILL_BYTES_MAX ? share : SPILL_BYTES_MAX);
 }
 
+static struct slice kind_of_report(const struct query_report *report)
+{
+    if (report == NULL) {
+        return SLICE("0");
+    }
+    return report->is_small ? SLICE("small") : SLICE("1");
+}
+
 static void ask(struct manage_query *q, struct net *net)
 {
     const struct manage_query_options *limits = &q->m->query;
@@ -505,7 +513,7 @@ static void ask(struct manage_query *q, struct net *net)
         {ENGINE_ROWS_HEADER, limit_text(&text[1], limits->rows_max)},
         {ENGINE_BYTES_HEADER, limit_text(&text[2], limits->bytes_max)},
         {ENGINE_SPILL_HEADER, limit_text(&text[3], spill_bytes_max())},
-        {ENGINE_REPORT_HEADER, q->report != NULL ? SLICE("1") : SLICE("0")},
+        {ENGINE_REPORT_HEADER, kind_of_report(q->report)},
         {"Content-Type", SLICE("text/plain; charset=utf-8")}};
     struct net_answer answer = {0};
     struct buf settings = {0};

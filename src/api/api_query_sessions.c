@@ -148,10 +148,11 @@ static void run_report(struct manage_query *q)
     if (source.stored == 0 || !q->m->clickhouse->embedded) {
         report->in_memory.len = 0; /* AS MATERIALIZED needs a recent ClickHouse and a setting */
     }
+    report->is_small = source.stored < SAMPLE_EVENTS_MIN;
     report->on_shards = spans_shards(q->m->clickhouse);
     report->share = choose_share(&source, period.events_max * source.threads);
     run_report_once(q, &source);
-    if (!report->exact && source.stored >= SAMPLE_EVENTS_MIN && was_too_large(q)) {
+    if (!report->exact && !report->is_small && was_too_large(q)) {
         report->share *= RETRY_SHARE;
         run_report_once(q, &source);
     }

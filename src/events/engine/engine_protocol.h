@@ -48,7 +48,7 @@
 #define ENGINE_ROWS_HEADER    "x-tallyman-rows-max"
 #define ENGINE_BYTES_HEADER   "x-tallyman-bytes-max"
 #define ENGINE_SPILL_HEADER   "x-tallyman-spill-bytes-max" /* of temporary files */
-#define ENGINE_REPORT_HEADER  "x-tallyman-report"          /* 1: AS MATERIALIZED takes effect */
+#define ENGINE_REPORT_HEADER  "x-tallyman-report"          /* 0, 1 or "small"; see struct query */
 
 #define ENGINE_TIME_MS_DEFAULT     10000u
 #define ENGINE_ROWS_MAX_DEFAULT    100000u

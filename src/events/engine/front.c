@@ -266,8 +266,10 @@ static bool take_headers(struct http_request *req, struct exchange *x, struct qu
     if (!query_take_project(&x->query, value, &limits, e)) {
         return false;
     }
-    x->query.report =
-        http_header(req, ENGINE_REPORT_HEADER, &value, NULL) && slice_eq(value, SLICE("1"));
+    if (http_header(req, ENGINE_REPORT_HEADER, &value, NULL)) {
+        x->query.small = slice_eq(value, SLICE("small"));
+        x->query.report = x->query.small || slice_eq(value, SLICE("1"));
+    }
     if (!x->front->engine->open) {
         query_fail(e, CODE_SUPPORT_IS_DISABLED, "project queries are disabled: %s",
                    x->front->engine->closed_reason);

@@ -48,6 +48,7 @@ struct query {
     struct slice user; /* the distinct_id that TIMELINE_VIEW shows (views.h) */
     struct slice zone; /* session_timezone; empty: UTC */
     bool report;       /* the server wrote the statement */
+    bool small;        /* and compiling its expressions would take longer than running them */
     bool strict;       /* the query's conditions must not reach an index (views.h) */
 };
 

@@ -200,6 +200,9 @@ static bool set_project(struct library_conn *c, const struct query *q, struct qu
     if (q->report) {
         buf_put_cstr(&set, report_settings);
     }
+    if (q->small) {
+        buf_put_cstr(&set, ", " NO_COMPILING);
+    }
     if (q->tiered) { /* a filter on received_at must skip cold months */
         buf_put_cstr(&set, ", defer_partition_pruning_after_final = 0");
     }

@@ -5,6 +5,9 @@
 #include "base/buf.h"
 #include "events/engine/run.h"
 
+#define NO_COMPILING                                               \
+    "compile_expressions = 0, compile_aggregate_expressions = 0, " \
+    "compile_sort_description = 0"
 /* These rewrites hash the whole subquery below each expression that they consider. */
 #define QUICK_PLANNING "optimize_and_compare_chain = 0, optimize_syntax_fuse_functions = 0"
 

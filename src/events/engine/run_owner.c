@@ -27,9 +27,8 @@ static bool put_settings(struct library_conn *c, const struct query *q, struct q
     }
     /* The server's statements are small and repeat, so compiling them costs more than it saves. */
     buf_printf(&set,
-               "SET " QUICK_PLANNING
-               ", compile_expressions = 0, compile_aggregate_expressions = 0, "
-               "compile_sort_description = 0, max_result_bytes = " OWNER_RESULT_BYTES_MAX
+               "SET " QUICK_PLANNING ", " NO_COMPILING
+               ", max_result_bytes = " OWNER_RESULT_BYTES_MAX
                ", result_overflow_mode = 'throw', async_insert = 0, max_threads = %llu",
                (unsigned long long)q->budget->threads);
     for (size_t i = 0; i < q->setting_count; i++) {
