@@ -32,6 +32,8 @@ LONG_FILES = {"test_20aeac3.py", "test_backup.py", "test_capture_kill.py", "test
               "test_event_retention.py", "test_examples.py", "test_exports.py", "test_going_back.py", "test_history.py",
               "test_http_front.py", "test_product_model.py", "test_property_columns.py", "test_query_table.py",
               "test_session_table.py", "test_strace.py", "test_webhooks.py"}
+HISTORY_INTERFACE = {"test_erase", "test_filters", "test_groundhog", "test_head", "test_history", "test_proofs", "test_retire",
+                     "test_rollback"}
 # The host must not change an answer, so every program that a test starts gets a zone far from UTC and a decimal comma.
 # The messages of other programs stay English.
 HOST = {"TZ": "Pacific/Chatham", "LANG": "de_DE.UTF-8", "LC_MESSAGES": "C"}
@@ -231,8 +233,8 @@ def verify(data):
 
 @pytest.fixture(scope="module", autouse=True)
 def small_journal(request):
-    """A server preallocates two journal files. Only the history and upgrade tests pay for the default 64 MiB each."""
-    default_size = request.path.parent.name in ("history", "upgrade")
+    """A server preallocates two journal files. Only tests of its storage and of upgrades pay for the default 64 MiB each."""
+    default_size = request.path.parent.name in ("history", "upgrade") and request.path.stem not in HISTORY_INTERFACE
     Server.defaults = {} if default_size else {"TALLYMAN_GENERATION_BYTES": "4MiB"}
 
 

@@ -262,7 +262,8 @@ def test_the_document_is_valid_openapi(api):
 
     def check_object(pairs):
         assert len(dict(pairs)) == len(pairs), "a name occurs twice"
-        jsonschema.Draft202012Validator.check_schema(dict(pairs).get("schema", {}))
+        if "schema" in dict(pairs):
+            jsonschema.Draft202012Validator.check_schema(dict(pairs)["schema"])
         return dict(pairs)
 
     subprocess.run([ROOT / "scripts/npm-install", "build/openapi", "tests/openapi"], check=True, timeout=300)

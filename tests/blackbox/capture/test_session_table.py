@@ -7,7 +7,7 @@ import uuid
 import pytest
 from both_engines import EAGER, engines, serving
 from mutation_client import Client
-from session_checks import STORED, check_against_events, stored_events
+from session_checks import STORED, ask, check_against_events, stored_events
 from waiting import wait_for
 
 PERIOD = {"from": "2025-03-03", "to": "2025-03-04", "timezone": "Asia/Kathmandu"}
@@ -229,8 +229,7 @@ def test_a_long_value_is_shortened_and_still_filters(server):
 def test_the_longest_trend_with_the_most_values_is_answered(server):
     site = server.sites.pop()
     site.send(*(view("ann", 100, f"/{n}") for n in range(101)))
-    trend = site.call("get-trend", "trend", 200,
-                      {"to": "2025-03-04", "days": 1000, "limit": 100, "breakdown": "$pathname"})
+    trend = ask(site, "trend", {"to": "2025-03-04", "days": 1000, "limit": 100, "breakdown": "$pathname"})
     assert (len(trend["points"]), trend["breakdown_values"]) == (100_000, 101)
 
 

@@ -339,9 +339,7 @@ static void test_output(void **state)
 
 static int guards(void)
 {
-    (void)close(0);
-    (void)close(1);
-    (void)close(2);
+    closefrom(0); /* also what the test's own caller has left open */
     output_guard_descriptors();
     char c = 'x';
     int fd = open("/dev/null", O_RDONLY);

@@ -21,7 +21,6 @@ struct world {
     unsigned char *bytes; /* of a good store, closed */
     size_t size;
     int64_t alpha, beta, gamma; /* projects */
-    const char *sql;            /* what makes another file of it */
 };
 
 static struct world world;
@@ -45,11 +44,25 @@ static int make_rows(struct kit_job *j, struct store *s, struct err *e)
     return code < 0 ? code : queue_set_cursor(s, &cursor, e);
 }
 
+/* Closes and removes the store. Runs in `w` begin with a copy of its file. */
+static void keep_file(struct world *w, struct kit *k)
+{
+    struct stat st;
+    char path[256];
+    kit_close(k);
+    path_of(k, STORE_FILE, path);
+    int fd = open(path, O_RDONLY);
+    assert_int_equal(fstat(fd, &st), 0);
+    w->size = (size_t)st.st_size;
+    w->bytes = malloc(w->size);
+    assert_int_equal(read(fd, w->bytes, w->size), w->size);
+    assert_int_equal(close(fd), 0);
+    kit_remove_dir(k);
+}
+
 static int setup(void **state)
 {
     struct kit k;
-    struct stat st;
-    char path[256];
     (void)state;
     log_set_level(LOG_ERROR + 1);
     verify_keeps_examples = false;
@@ -60,15 +73,7 @@ static int setup(void **state)
         assert_int_equal(kit_put(&k, n % 2 == 0 ? k.alpha : k.beta, n, "{}", NULL), 0);
     }
     assert_int_equal(kit_do(&k, make_rows, &k.alpha), 0);
-    kit_close(&k);
-    path_of(&k, STORE_FILE, path);
-    int fd = open(path, O_RDONLY);
-    assert_int_equal(fstat(fd, &st), 0);
-    world.size = (size_t)st.st_size;
-    world.bytes = malloc(world.size);
-    assert_int_equal(read(fd, world.bytes, world.size), world.size);
-    assert_int_equal(close(fd), 0);
-    kit_remove_dir(&k);
+    keep_file(&world, &k);
     return 0;
 }
 
@@ -118,14 +123,6 @@ static void begin_merged(void *ctx)
     assert_int_equal(w->k.s->receipts.young.count, 0);
     assert_int_equal(kit_number(&w->k, "SELECT count(*) FROM receipts"), EVENTS);
     assert_non_null(w->k.s->receipts.filter);
-}
-
-static void begin_older(void *ctx)
-{
-    struct world *w = ctx;
-    begin_open(w);
-    assert_int_equal(db_exec(store_db(w->k.s), w->sql, &w->k.e), 0);
-    kit_close(&w->k);
 }
 
 /* As it is left, opened again: all of it holds, and there is what there was. */
@@ -527,12 +524,16 @@ static void test_going_forward(void **state)
         "DROP TABLE artifact_projects; PRAGMA user_version=2",
         "DELETE FROM delivery_ready; DELETE FROM project_counters",
     };
-    const struct told_op op = {"bring forward",         begin_older, run_open, end_same,
-                               {QUIET, FILTER, GAUGES}, false,       0,        2};
+    const struct told_op op = {"bring forward",         begin_file, run_open, end_same,
+                               {QUIET, FILTER, GAUGES}, false,      0,        2};
     (void)state;
     for (size_t i = 0; i < sizeof older / sizeof *older; i++) {
-        world.sql = older[i];
-        sweep(&op, 1);
+        struct world w = world;
+        begin_open(&w);
+        assert_int_equal(db_exec(store_db(w.k.s), older[i], &w.k.e), 0);
+        keep_file(&w, &w.k);
+        told_sweep(&op, &w);
+        free(w.bytes);
     }
 }
 
