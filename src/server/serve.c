@@ -133,6 +133,7 @@ static void on_stopping(void *ctx)
     capture_set_clickhouse(sv->capture, NULL);
     history_stopping(sv->history);
     manage_stopping(&sv->manage);
+    delivery_cancel(&sv->delivery); /* the loop ends only once the requests' threads have */
     if (sv->artifacts.door != NULL) {
         artifacts_stopping(&sv->artifacts);
     }

@@ -105,6 +105,20 @@ def test_corrections_and_deletions(site):
 
 
 @integration
+def test_a_verification_does_not_hold_up_a_shutdown(make_server, clickhouse):
+    site = Site(make_server, clickhouse)
+    clickhouse.process.send_signal(signal.SIGSTOP)
+    try:
+        connection = site.server.connection(unix=True)
+        connection.request("POST", "/api/v1/query-table/verify", "{}", {"Content-Type": "application/json"})
+        site.state()  # a later request, so the server has read the first
+        assert site.server.stop() == 0
+        assert connection.getresponse().status >= 500
+    finally:
+        clickhouse.process.send_signal(signal.SIGCONT)
+
+
+@integration
 @pytest.mark.parametrize("rows", [1000, pytest.param(600_000, marks=pytest.mark.slow)])
 def test_off_and_a_backfill_that_resumes_after_a_crash(site, rows):
     corrected, deleted = site.capture(**OLD), site.capture(**OLD)
