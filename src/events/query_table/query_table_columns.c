@@ -140,8 +140,9 @@ static void free_columns(struct columns *c)
 
 /* ---- defining slots ---- */
 
-/* The slot's value for a row: the property that the row's project has chosen. */
-static void put_expression(struct buf *sql, const struct buf *comment)
+/* The slot's value for a row: the property that the row's project has chosen. ClickHouse cannot
+ * share a parse below a `conditional` expression, such as a mutation's. */
+static void put_expression(struct buf *sql, const struct buf *comment, bool conditional)
 {
     struct line line;
 
@@ -149,7 +150,8 @@ static void put_expression(struct buf *sql, const struct buf *comment)
         buf_put_cstr(sql, "''");
         return;
     }
-    buf_put_cstr(sql, PROPERTY_OF "transform(CAST(project, 'String')");
+    buf_put_cstr(sql, conditional ? "JSONExtractRaw(properties, " : PROPERTY_OF);
+    buf_put_cstr(sql, "transform(CAST(project, 'String')");
     for (int keys = 0; keys <= 1; keys++) {
         const char *separator = ", [";
 
@@ -159,7 +161,7 @@ static void put_expression(struct buf *sql, const struct buf *comment)
         }
         buf_put_char(sql, ']');
     }
-    buf_put_cstr(sql, ", '')" PROPERTY_END);
+    buf_printf(sql, ", '')%s", conditional ? ")" : PROPERTY_END);
 }
 
 struct redefinition {
@@ -207,7 +209,7 @@ static bool redefine(struct script *s, struct sqlite3 *db, const struct columns 
                    ALTER "COMMENT COLUMN " PROPERTY_VERSION " '', MODIFY COLUMN " PROPERTY_PREFIX
                          "%u " PROPERTY_TYPE " DEFAULT ",
                    i);
-        put_expression(&sql, comment);
+        put_expression(&sql, comment, false);
         buf_put_cstr(&sql, " COMMENT ");
         statement_put_string(&sql, buf_slice(comment));
         run(s, &sql);
@@ -275,7 +277,7 @@ static void submit(struct script *s, const struct columns *c, const struct backf
         }
         buf_printf(&sql, ", " PROPERTY_PREFIX "%u = ", i);
         if (i < PROPERTY_SLOT_COUNT) {
-            put_expression(&sql, &c->comment[i]);
+            put_expression(&sql, &c->comment[i], true);
         } else { /* reading the missing columns computes them all from one parse */
             buf_printf(&sql, PROPERTY_PREFIX "%u", i);
         }
@@ -376,7 +378,7 @@ static void put_mismatch(struct buf *sql, unsigned column, const struct buf *com
     if (projects.len != 0) {
         buf_printf(sql, " OR (project IN (%.*s) AND " PROPERTY_PREFIX "%u != ", (int)projects.len,
                    projects.ptr, column);
-        put_expression(sql, &ready);
+        put_expression(sql, &ready, false);
         buf_put_char(sql, ')');
     }
     sql->failed |= ready.failed || projects.failed;
@@ -402,6 +404,7 @@ bool query_table_columns_differ(struct script *s)
         /* Each statement parses all events, so it takes as many columns as fit. */
         if (sql.len > VERIFY_SQL_BYTES || i + 1 == PROPERTY_COLUMN_COUNT) {
             buf_printf(&sql, ")) AS value FROM " BY_TIME " WHERE is_deleted = 0" COPY_SETTINGS(0));
+            buf_put_cstr(&sql, ", short_circuit_function_evaluation = 'disable'"); /* one parse */
             run(s, &sql);
             differ = !s->failed && script_number(s) != 0;
         }
