@@ -58,7 +58,8 @@ KIND(child_restarting, false, "A child process is not running",
 KIND(no_destination, false, "Events have no destination",
      "Turn `engine` on or set `clickhouse_url`, then restart.");
 KIND(event_delivery_failing, false, "Events or corrections are not reaching ClickHouse",
-     "Check ClickHouse, its credentials and the network. They stay queued and are retried.");
+     "Check the log of the embedded engine, or your own ClickHouse, its credentials and the "
+     "network. They stay queued and are retried.");
 KIND(person_delivery_failing, false, "Persons are not reaching ClickHouse",
      "Check ClickHouse and the permissions of its user. The changes are kept and retried.");
 KIND(oauth_keys_unavailable, false, "The OAuth issuer's keys cannot be fetched",
