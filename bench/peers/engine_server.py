@@ -73,8 +73,11 @@ class Server:
         self.wait_until("the persons are delivered", lambda: not self.api("projects/bench/persons/status")["pending"],
                         pause)
 
+    def count_events(self) -> int:
+        return int(self.query("SELECT count() AS n FROM events")[0]["n"])
+
     def check_count(self, expected: int) -> None:
-        found = int(self.query("SELECT count() AS n FROM events")[0]["n"])
+        found = self.count_events()
         if found != expected:
             raise RuntimeError(f"{expected} events were acknowledged, but {found} are queryable")
 

@@ -1,4 +1,4 @@
-"""A stopped server's events on an external ClickHouse: the HTTP server in the engine's library, as in the tests."""
+"""Servers with an external ClickHouse: the HTTP server in the engine's library, as in the tests."""
 
 import contextlib
 import os
@@ -6,19 +6,52 @@ import pathlib
 import shutil
 import socket
 import subprocess
+import time
 from collections.abc import Iterator
 
 from bench.peers.engine_server import Server, serve
 from tests.blackbox.support.real_clickhouse import RealClickHouse
 
 
+def clickhouse_beside(data: pathlib.Path) -> RealClickHouse:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return RealClickHouse(data.with_name("clickhouse").resolve(), listener.getsockname()[1])
+
+
+class ExternalServer(Server):
+    """ClickHouse's process counts as the server's engine."""
+
+    def __init__(self, server: Server, clickhouse: RealClickHouse) -> None:
+        super().__init__(server.process, server.data)
+        self.clickhouse = clickhouse
+
+    def sql(self, statement: str) -> str:
+        return str(self.clickhouse.sql(statement))
+
+    def count_events(self) -> int:
+        return int(self.sql("SELECT count() FROM q.events"))
+
+    def engine_clock(self) -> int:
+        assert self.clickhouse.process is not None
+        return ~int(self.clickhouse.process.pid) << 3 | 2
+
+    def cpu_seconds(self) -> float:
+        return super().cpu_seconds() + time.clock_gettime(self.engine_clock())
+
+
+@contextlib.contextmanager
+def serve_external(build: pathlib.Path, data: pathlib.Path, *flags: str) -> Iterator[Server]:
+    with (clickhouse_beside(data) as clickhouse,
+          serve(build, data, *flags, "--clickhouse-url", clickhouse.url, "--query-table", "on") as server):
+        yield ExternalServer(server, clickhouse)
+
+
 class ExternalCopy:
-    """ClickHouse gets hard links to the engine's parts, so both engines read the same files."""
+    """A stopped server's events. ClickHouse gets hard links to the engine's parts, so both read the same files."""
 
     def __init__(self, build: pathlib.Path, source: pathlib.Path, data: pathlib.Path) -> None:
         self.build, self.data = build, data
-        with socket.create_server(("127.0.0.1", 0)) as listener:
-            self.clickhouse = RealClickHouse(data.with_name("clickhouse").resolve(), listener.getsockname()[1])
+        self.clickhouse = clickhouse_beside(data)
         self.flags = "--listen", "", "--clickhouse-url", self.clickhouse.url, "--clickhouse-readers", "file"
         shutil.copytree(source, data, ignore=shutil.ignore_patterns("engine", "*.sock"))
         files = self.clickhouse.path / "data"

@@ -17,6 +17,7 @@ import time
 import urllib.parse
 
 from bench.peers.engine_server import Server, data_directory, request, serve
+from bench.peers.external_server import serve_external
 from bench.workloads import persons
 
 SMOKE = os.environ.get("SMOKE", "0") != "0"
@@ -91,16 +92,18 @@ def in_bulk(build: pathlib.Path, server: Server) -> dict[str, float]:
 
 
 def main(build: pathlib.Path) -> None:
-    paths = [("capture", through_capture), ("bulk", in_bulk)]
-    ratios: dict[str, list[float]] = {"cpu": [], "loop": []}
+    paths = [("capture", serve, through_capture), ("bulk", serve, in_bulk),
+             ("external", serve_external, through_capture)]
+    ratios: dict[str, list[float]] = {"cpu": [], "loop": [], "external": []}
     for _ in range(ROUNDS):
         results = {}
-        for name, path in paths:
-            with data_directory(build) as data, serve(build, data, "--listen", "") as server:
+        for name, start, path in paths:
+            with data_directory(build) as data, start(build, data, "--listen", "") as server:
                 results[name] = path(build, server)
             print(name, *(f"{key}={value:.1f}" for key, value in results[name].items()), flush=True)
         ratios["cpu"].append(results["capture"]["cpu_us_per_event"] / results["bulk"]["cpu_us_per_event"])
         ratios["loop"].append(results["capture"]["loop_us"] / results["bulk"]["cpu_us_per_event"])
+        ratios["external"].append(results["external"]["cpu_us_per_event"] / results["bulk"]["cpu_us_per_event"])
         paths.reverse()
     for name, values in ratios.items():
         print(f"ratio_{name}_to_bulk={statistics.median(values):.2f} [{min(values):.2f}..{max(values):.2f}]")
