@@ -165,7 +165,7 @@ static void poll_slice(void *ctx, struct http_body *body)
     struct wait *w = call->state;
     uint64_t until_ns = os_clock_mono_ns() + SLICE_NS;
     struct store_reader *reader = NULL;
-    int r = call_reader(call, &reader, &w->failure);
+    int r = store_reader_open(call->m->data, &reader, &w->failure);
 
     (void)body;
     if (r == 0 && !w->marked) {
@@ -183,6 +183,7 @@ static void poll_slice(void *ctx, struct http_body *body)
         r = check(call, store_reader_db(reader), &w->failure);
     }
     w->failure.code = r;
+    store_reader_close(reader);
 }
 
 /* ---- on the event loop ---- */
