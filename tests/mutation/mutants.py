@@ -1591,6 +1591,8 @@ MUTANTS = [
      [("src/backup/recover.c", "s->same_blocks = shared == 1;", "s->same_blocks = true;")], ["engine damage"]),
     ("recovery-of-deleted-projects", "a recovery gives a deleted project's events to a new one of its name",
      [("src/events/guard/guard_repair.c", "created_ms, 0)", "0, 0)")], ["engine damage"]),
+    ("recovery-drops-a-new-part", "a recovery drops a new part that has the name of a lost one",
+     [("src/events/guard/guard_repair.c", "return same_table && ", "return ")], ["engine damage"]),
     ("checksums-of-the-first-block", "blocks have checksums of other bytes",
      [("src/history/journal/index/index_summary_write.c", "crc32c(0, p + i, len);", "crc32c(0, p, len);")],
      ["rebuild"]),

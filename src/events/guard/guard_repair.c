@@ -74,19 +74,46 @@ static int remove_remains(struct guard *g, enum engine_table table, struct err *
     return r;
 }
 
-/* The engine goes on using a part whose directory was removed while it ran. */
+static bool engine_uses(struct script *s, const struct part *p)
+{
+    if (s->failed) {
+        return false;
+    }
+    if (script_run(s,
+                   "SELECT toString(count()) AS value FROM " EVENTS_DATABASE
+                   ".%s WHERE _part = '%s' SETTINGS apply_deleted_mask = 0",
+                   engine_table_names[p->table], p->name)) {
+        return script_number(s) != 0;
+    }
+    s->failed = !guard_is_damage(s->result.code, SLICE("store/"));
+    return !s->failed;
+}
+
+/* The engine goes on using a part whose directory was removed while it ran. After a restart, a new
+ * part can get a lost one's name at any moment, so the directory is checked last. */
+static bool has_vanished(struct guard *g, struct script *s, const struct part *loss)
+{
+    char local_dir[OS_PATH_BYTES], cold_dir[OS_PATH_BYTES];
+    struct part p = *loss;
+
+    p.place = PLACE_LOCAL;
+    part_path(local_dir, g->inventory.data, &p);
+    p.place = PLACE_COLD;
+    part_path(cold_dir, g->inventory.data, &p);
+    script_run(
+        s,
+        "SELECT toString(count()) AS value FROM system.tables WHERE database = '" EVENTS_DATABASE
+        "' AND toString(uuid) = '%s'",
+        p.table_id);
+    bool same_table = script_number(s) != 0;
+    return same_table && engine_uses(s, &p) && path_is_missing(local_dir) &&
+           path_is_missing(cold_dir);
+}
+
 static void drop_vanished(struct guard *g, struct script *s, enum engine_table table)
 {
-    char dir[OS_PATH_BYTES];
-
     FOR_EACH_PART (loss, &g->inventory.losses) {
-        struct part cold = *loss;
-
-        cold.place = PLACE_COLD;
-        part_path(dir, g->inventory.data, &cold);
-        bool gone = loss->table == table && !loss_is_unknown(loss) && path_is_missing(dir);
-        part_path(dir, g->inventory.data, loss);
-        if (gone && path_is_missing(dir) && !s->failed) {
+        if (loss->table == table && !loss_is_unknown(loss) && has_vanished(g, s, loss)) {
             script_run(s, "ALTER TABLE " EVENTS_DATABASE ".%s DROP PART '%s'",
                        engine_table_names[table], loss->name);
             (void)script_allow(s, CODE_NO_SUCH_PART);

@@ -129,7 +129,7 @@ def test_a_loss_is_recovered_from_a_bucket(site, minio, workdir, damage):
 
 
 @pytest.mark.parametrize("damage", [
-    cut, *(pytest.param(damage, marks=slow) for damage in (remove_engine, flip, shutil.rmtree))])
+    cut, remove_engine, *(pytest.param(damage, marks=slow) for damage in (flip, shutil.rmtree))])
 def test_a_loss_is_reported_until_it_is_recovered(site, damage):
     site.visit("ann")
     site.visit("bob")
@@ -161,6 +161,21 @@ def test_a_loss_is_reported_until_it_is_recovered(site, damage):
     site.expect_healthy()
     site.backup()
     assert tallyman("verify", "--backup", str(site.place)).returncode == 0
+
+
+@slow
+@pytest.mark.parametrize("damage", [remove_engine, shutil.rmtree, cut])
+def test_accepting_a_loss_keeps_a_new_part_with_the_lost_name(site, damage):
+    site.visit("ann")
+    site.stop()
+    lost, = site.parts()
+    damage(lost)
+    site.start()
+    site.visit("bob")
+    assert [part.name for part in site.parts()] == [lost.name]
+    site.run("engine", "accept-loss", "--yes")
+    site.expect(bob=10)
+    site.expect_healthy()
 
 
 def test_parts_that_vanish_while_the_engine_runs(site):
@@ -430,6 +445,7 @@ def test_an_older_engine_directory_and_putting_the_right_one_back(site, workdir)
 @slow
 def test_a_new_table_without_an_inventory_and_a_backup_of_another_instance(site, make_server, workdir):
     other = make_server(name="other")
+    other.settle()
     other.cli("backup", str(workdir / "foreign"), check=0)
     site.visit("ann")
     site.backup()
