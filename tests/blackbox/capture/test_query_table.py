@@ -71,7 +71,7 @@ class Site(Client):
         """Inserts events directly. Their UUIDs depend only on their position."""
         self.sql(f"INSERT INTO {TABLE} (project, uuid, revision, is_deleted, received_at, event) "
                  f"SELECT '{project or self.name}', reinterpretAsUUID(sipHash128(number)), {revision}, {deleted}, "
-                 f"toDateTime('{day}') + number % 100000, '{day}' FROM numbers({count})")
+                 f"toDateTime('{day}', 'UTC') + number % 100000, '{day}' FROM numbers({count})")
 
 
 @pytest.fixture(params=["embedded", pytest.param("external", marks=integration)])
