@@ -19,6 +19,7 @@
     "wait_end_of_query=1&default_format=JSONEachRow&date_time_output_format=simple" \
     "&output_format_json_quote_64bit_integers=0&output_format_json_validate_utf8=0" \
     "&output_format_json_escape_forward_slashes=0&use_query_cache=0"                \
+    "&output_format_parallel_formatting=0"                                          \
     "&result_overflow_mode=throw&read_overflow_mode=throw&timeout_overflow_mode=throw"
 
 /* A replica can only be told to catch up where it is reached by its URL. */
