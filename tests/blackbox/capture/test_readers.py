@@ -206,8 +206,9 @@ def test_read_only_mode_holds_without_the_gate(mine):
                 f"GRANT ALL ON *.* TO {user}", f"DROP ROW POLICY {user} ON {TABLE}", "SET readonly = 0",
                 "SELECT 1 SETTINGS max_execution_time = 0", f"TRUNCATE {TABLE}"):
         assert mine.direct(sql) in refused, sql
-    for setting in ("readonly", "final", "max_result_rows", "max_memory_usage"):
-        assert mine.direct("SELECT 1", **{setting: 0}) in refused
+    # ClickHouse accepts a value that changes nothing, and max_result_rows is 0 on shards.
+    for setting, value in {"readonly": 0, "final": 0, "max_result_rows": 10**12, "max_memory_usage": 0}.items():
+        assert mine.direct("SELECT 1", **{setting: value}) in refused
     assert mine.direct("SELECT getSetting('readonly')", profile="default") in ("1", *refused)
 
 
