@@ -11,6 +11,7 @@ from conftest import verify
 from live_files import live_contents
 from mutation_client import TABLE, edit_database
 from person_client import Persons, event, identify
+from shard_site import remove_old_parts_soon
 from waiting import wait_for
 
 
@@ -203,15 +204,15 @@ def test_a_physical_erasure_leaves_no_marker_in_any_file(client, erased_before):
     rng = random.Random(client.name)
     user, device, secret = markers = ["".join(rng.choices(string.ascii_letters, k=24)) for _ in range(3)]
     server, external = client.server, client.server.clickhouse
-    tables = ["events_v2", "persons_v1", "person_ids_v1"] + ([] if external else ["events_by_time"])
+    tables = ["events_v2", "persons_v1", "person_ids_v1", "events_by_time"]
     client.send(event(device, note=secret), identify(user, device, set={"email": secret}), event("bob", set={"a": 1}))
     client.request("POST", "/batch/", {"api_key": client.token,
                                        "batch": [{"distinct_id": user, "note": secret * 2000}]})
     client.correct(client.capture(distinct_id=user, properties={"note": secret}), {"event": "e", "distinct_id": user})
     client.settle()
-    assert external or len(client.rows("uuid", "tallyman.events_by_time FINAL")) == 4
-    for table in tables if external else ():
-        client.sql(f"ALTER TABLE tallyman.{table} MODIFY SETTING old_parts_lifetime = 1")
+    assert len(client.rows("uuid", "tallyman.events_by_time FINAL")) == 4
+    if external:
+        remove_old_parts_soon(external)
     if erased_before:
         client.erase_user(user)
     folder = server.data.parent

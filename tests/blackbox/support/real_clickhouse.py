@@ -16,7 +16,10 @@ import time
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 LIBCHDB = os.environ.get("LIBCHDB", str(ROOT / "build/engine/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so"))
 TABLE = "tallyman.events_v2"
-CONFIG = """<clickhouse><users_config>{path}/users.xml</users_config>{more}</clickhouse>"""
+# By default, a server looks for parts past their lifetime only every 30 to 300 seconds.
+CONFIG = """<clickhouse><users_config>{path}/users.xml</users_config><merge_tree>
+<cleanup_delay_period>2</cleanup_delay_period><max_cleanup_delay_period>2</max_cleanup_delay_period>
+<cleanup_delay_period_random_add>0</cleanup_delay_period_random_add></merge_tree>{more}</clickhouse>"""
 USERS = """<clickhouse><profiles><default/>{profiles}</profiles><quotas><default/></quotas><users>{users}</users>
 </clickhouse>"""
 USER = """<{name}><password/><networks><ip>127.0.0.1</ip></networks><profile>{name}</profile></{name}>"""

@@ -19,8 +19,7 @@ def remove_old_parts_soon(clickhouse):
     """A physical erasure waits for replaced parts, which a server keeps for eight minutes."""
     for table in clickhouse.sql("SELECT name FROM system.tables WHERE database = 'tallyman' "
                                 "AND engine LIKE '%MergeTree'").split():
-        clickhouse.sql(f"ALTER TABLE tallyman.{table} MODIFY SETTING old_parts_lifetime = 1, cleanup_delay_period = 1, "
-                       "max_cleanup_delay_period = 1, cleanup_delay_period_random_add = 0")
+        clickhouse.sql(f"ALTER TABLE tallyman.{table} MODIFY SETTING old_parts_lifetime = 1")
 
 
 def crowd(name="$pageview", **properties):
