@@ -113,6 +113,18 @@ const char *query_table_state(const struct query_table *t)
     return names[least];
 }
 
+bool query_table_is_building(const struct query_table *t)
+{
+    for (; t != NULL; t = t->next) {
+        enum table_state state = t->state;
+
+        if (state == TABLE_STARTING || state == TABLE_BUILDING) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Keeps the worker waiting until end_request. */
 static int begin_request(struct query_table *t, struct script *s, struct err *e)
 {

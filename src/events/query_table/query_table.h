@@ -21,6 +21,8 @@ void query_table_stop(struct query_table *t);
 void query_table_free(struct query_table *t);
 /* Returns "off", "starting", "building" or "ready". */
 const char *query_table_state(const struct query_table *t);
+/* Whether the table of any shard is being built, or may be about to. */
+bool query_table_is_building(const struct query_table *t);
 
 /* Offers the properties that the statement reads for automatic columns. NULL is allowed. */
 void query_table_note_slow_query(struct query_table *t, int64_t project, struct slice sql);

@@ -6,6 +6,7 @@
 
 #include "events/cleanup/deleter.h"
 #include "events/mutations/mutation_row.h"
+#include "events/query_table/query_table.h"
 #include "events/query_table/session_table.h"
 #include "events/schema/events_schema.h"
 #include "events/schema/sql_file.h"
@@ -16,7 +17,8 @@
 
 SQL_FILE(shard_duplicates_sql, "src/events/shards/shard_duplicates.sql");
 
-#define RANGE_EVENTS 500000
+#define RANGE_EVENTS  500000
+#define BUILD_POLL_MS 5000u
 
 struct search {
     struct script *s;
@@ -136,6 +138,13 @@ int shard_duplicates_remove(struct job *job, struct err *e)
 
     if (r != 0 || id[RESTORED] == 0 || after + 1 >= id[UNDELIVERED]) {
         return r;
+    }
+    /* A build, which follows every restore, would copy deleted rows back from events_v2. It also
+     * makes a statement in progress useless, so the deleter starts over. */
+    if (query_table_is_building(search.s->target->query_table)) {
+        deleter_free(job->deleter);
+        *job->deleter = (struct deleter){0};
+        return job_waits(job, BUILD_POLL_MS, "the query table is being built");
     }
     bool more = id[UNDELIVERED] - after > RANGE_EVENTS;
     int64_t through = more ? after + RANGE_EVENTS : id[UNDELIVERED] - 1;
