@@ -71,6 +71,7 @@ class Project(Export, Persons):
         self.model = Model({user: run.new_user(user) for user in USERS})
         self.versions = set()  # every (UUID, event, distinct_id, version) that was acknowledged
         self.optional = set()  # UUIDs that may have been removed before a pipeline reached them
+        self.needs_review = False  # it was restored, and its events are in an external ClickHouse
         self.add_key()
 
     def add_key(self):
@@ -107,8 +108,11 @@ class Project(Export, Persons):
         self.model.users[user.name] = self.run.new_user(user.name)
 
     def check_keys(self):
+        server = self.server.over_tcp() if isinstance(self.run, ClusterRun) else self.server
         for (_, token), valid in self.model.keys.items():
-            assert self.request("GET", "mutations", key=token).status == (200 if valid else 401)
+            response = server.get(f"/api/v1/projects/{self.name}/mutations",
+                                  headers={"Authorization": f"Bearer {token}"})
+            assert response.status == (200 if valid else 401)
 
     def check_tables(self):
         expected = {(key, *content) for key, content in self.model.events.items()}
@@ -363,7 +367,8 @@ class Run:
     def recreate(self, project, user):
         self.deliver()
         self.down.discard("bucket")
-        self.server.cli("project", "delete", project.name, "--yes", "--wait", "90", check=0)
+        review = ["--reviewed"] if project.needs_review else []
+        self.server.cli("project", "delete", project.name, *review, "--yes", "--wait", "90", check=0)
         assert project.bucket.keys() == []
         project.optional.update(key for key, *_ in project.versions)
         self.forget_keys(project)
@@ -540,8 +545,6 @@ class ShardRun(Run):
         assert all(self.shards.each(f"SELECT 1 FROM {TABLE} LIMIT 1"))
         for shard in self.shards:
             remove_old_parts_soon(shard)
-        self.shards.start()  # A restart wakes their cleanup, which may be asleep for minutes.
-        retry_now(self.server)
 
     def sql(self, statement):
         self.revive()
@@ -597,6 +600,8 @@ class ShardRun(Run):
         """The shards are not rolled back, so the backup must be new."""
         self.back_up(project, user)
         super().restore(project, user)
+        for restored in self.projects:
+            restored.needs_review = True
 
     def check_files(self):
         assert not any(marker in self.server.log for marker in self.removed)
