@@ -319,9 +319,15 @@ def test_no_space_for_the_log_is_told_undone_and_passes(make_world, error):
         with concurrent.futures.ThreadPoolExecutor(4) as pool:
             for status, _ in pool.map(world.send, [world.demo.native(world.items(3)) for _ in range(8)]):
                 assert status == 503
-        ready = world.server.get("/readyz")
-        assert ready.status == 503 and ready.json["cause"] == "no_space" and ready.json["store"] == "queue", ready.body
-        assert world.server.metric("tallyman_store_no_space") == 1
+
+        def refusal_is_reported():
+            """The disk is not really full, so the server's next check of it clears the state."""
+            assert world.send(requests[-1])[0] == 503
+            response = world.server.get("/readyz")
+            return response.status == 503 and world.server.metric("tallyman_store_no_space") == 1 and response
+
+        ready = wait_for(refusal_is_reported)
+        assert ready.json["cause"] == "no_space" and ready.json["store"] == "queue", ready.body
         assert Queue(world.server).counted() == before
         check_counters(world)
         # A repeat needs no space: its original is durable.

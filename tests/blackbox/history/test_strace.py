@@ -309,10 +309,14 @@ def test_L14_no_space_in_the_commit_is_told_undone_and_passes(world, error):
             answer = world.append(sent, want=429)
             assert answer.json["error"] == "overloaded" and answer.headers["retry-after"] == "60"
             time.sleep(0.25)  # past the pause in which the disk is not even tried
-        world.append(first_of_stream, want=429)
-        ready = server.get("/readyz")
-        assert ready.status == 503 and ready.json["cause"] == "no_space"
-        assert server.metric("tallyman_journal_no_space") == 1
+
+        def refusal_is_reported():
+            """The disk is not really full, so the server's next check of it clears the state."""
+            world.append(first_of_stream, want=429)
+            response = server.get("/readyz")
+            return response.status == 503 and server.metric("tallyman_journal_no_space") == 1 and response
+
+        assert wait_for(refusal_is_reported).json["cause"] == "no_space"
         assert len(replay_all(server)) == 6
         assert verify(server.data)["ok"]
         world.history.extend(server)
