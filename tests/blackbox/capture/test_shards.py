@@ -111,7 +111,7 @@ def test_result_limits_apply_to_the_result_and_not_to_a_shards_share(site):
                        f"SELECT '{site.name}', generateUUIDv4(), now(), now(), 'many' FROM numbers(100100)")
     try:
         assert site.query("SELECT uniqExact(uuid) FROM (SELECT uuid FROM events)") == [(100100,)]
-        for sql in ("SELECT 1 FROM events", "SELECT repeat('x', 100000) FROM events LIMIT 5000"):
+        for sql in ("SELECT 1 FROM events", "SELECT repeat('x', 1000) FROM events LIMIT 40000"):
             assert site.call("query-events", "query", 422, {"sql": sql})["error"] == "query_limit"
         assert b"more than" in dashboard(site, "SELECT 1 FROM events").data
     finally:
