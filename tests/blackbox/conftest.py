@@ -143,7 +143,9 @@ class Server:
             return UnixConnection(self.socket_path, timeout)
         return http.client.HTTPConnection(self.host, self.port, timeout=timeout)
 
-    def request(self, method, target, body=None, headers=None, unix=False, timeout=30):
+    def request(self, method, target, body=None, headers=None, unix=False, timeout=None):
+        if timeout is None:  # longer than any time that a test allows its queries
+            timeout = 150 if "--query-time-ms" in self.args or "TALLYMAN_QUERY_TIME_MS" in self.env else 30
         conn = self.connection(unix, timeout)
         try:
             conn.request(method, target, body=body, headers=headers or {})
