@@ -16,6 +16,7 @@ import tempfile
 from bench.workloads import history
 from bench.peers import peers as p
 from bench.workloads import w9
+from bench.workloads.run import begin_data
 
 
 class Small(w9.Run):
@@ -101,10 +102,18 @@ def said(question):
         return "fault"
 
 
+def keeps_other_files(run):
+    other = pathlib.Path(os.environ["DATA"]) / "other"
+    other.touch()
+    begin_data(run)
+    return other.exists()
+
+
 def cases(run):
     """name, what came, what must come."""
     rest = b"x\n" * (w9.BATCH - 2)
     in_flight = w9.CONNS * w9.BATCH
+    yield "other files in DATA are kept", keeps_other_files(run), True
     yield "restart", restarted(run, None) is None, True
     yield "restart without index", restarted(run, no_index) is None, True
     yield "tail cut", restarted(run, cut_tail) is not None, True

@@ -56,7 +56,7 @@ class Run:
         default = [name for name in what["peers"] if not (smoke and name == "postgres")]
         self.peers = setting("PEERS", default, words(str))
         data = setting("DATA", str(pathlib.Path(build) / "bench-data"), str)
-        self.data = pathlib.Path(data).resolve()
+        self.data = pathlib.Path(data).resolve() / "tallyman-bench"  # removed before and after the run
         self.faults = []
         self.results = []
 
