@@ -64,8 +64,9 @@ static void take_conditions(struct sql_reader r, struct buf *out)
         }
         if (last || (top && sql_is_word(&t, "AND") && !in_between)) {
             if (usable && named) {
-                buf_printf(out, "%s(%.*s)", out->len != 0 ? " AND " : "", (int)(end - start),
-                           start);
+                buf_put_cstr(out, out->len != 0 ? " AND (" : "(");
+                buf_put(out, start, (size_t)(end - start));
+                buf_put_cstr(out, ")");
             }
             if (last) {
                 return;
@@ -121,7 +122,8 @@ bool session_sql_split(struct slice sql, struct buf *rest, struct buf *condition
         }
         if (source && sql_is_name(&t, "q") && sql_is_text(&next, ".") &&
             sql_is_name(&name, "sessions")) {
-            buf_printf(rest, "%.*s ", (int)(t.text.ptr - copied), copied);
+            buf_put(rest, copied, (size_t)(t.text.ptr - copied));
+            buf_put_cstr(rest, " ");
             copied = name.text.ptr;
             t = name;
             r = ahead;

@@ -60,8 +60,10 @@ static void gather_view(struct buf *out, struct sql_reader *r, const char **copi
         sql_is_name(&first, PROPERTY_DATABASE) || sql_is_text(&next, "(")) {
         return;
     }
-    buf_printf(out, "%.*s(SELECT * FROM %.*s%s)", (int)(first.text.ptr - *copied), *copied,
-               (int)(behind.rest.ptr - first.text.ptr), first.text.ptr, limit);
+    buf_put(out, *copied, (size_t)(first.text.ptr - *copied));
+    buf_put_cstr(out, "(SELECT * FROM ");
+    buf_put(out, first.text.ptr, (size_t)(behind.rest.ptr - first.text.ptr));
+    buf_printf(out, "%s)", limit);
     if (sql_is_word(&next, "FINAL")) { /* the views need none */
         behind = ahead;
         next = sql_next(&ahead);
