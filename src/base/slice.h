@@ -48,6 +48,9 @@ static inline int slice_cmp(struct slice a, struct slice b)
 
 static inline struct slice slice_from(struct slice s, size_t start)
 {
+    if (s.len == 0) { /* its pointer may be null, which allows no arithmetic */
+        return s;
+    }
     return start >= s.len ? (struct slice){.ptr = s.ptr + s.len, .len = 0}
                           : (struct slice){.ptr = s.ptr + start, .len = s.len - start};
 }
