@@ -217,14 +217,15 @@ def test_a_physical_erasure_removes_abandoned_copies(site):
 
 def test_recovery_brings_back_nothing_that_was_deleted(site):
     gone, reused = Client(site.server, site.sql), Client(site.server, site.sql)
-    site.visit("ann")
-    for client in gone, reused:  # between other events, so that the lost part spans their blocks
+    for client in gone, reused:
         client.capture(distinct_id="old")
         client.settle()
-    for user in "bob", "o'hara":
+    for user in "ann", "bob", "o'hara":
         site.visit(user)
-    site.backup()
     site.sql("SYSTEM START MERGES")
+    site.sql(f"OPTIMIZE TABLE {TABLE} FINAL")
+    assert site.sql(f"SELECT uniqExact(_part) FROM {TABLE}") == "1"  # so the recovery reads all of these events
+    site.backup()
     site.erase("ann")
     site.settle()
     site.sql(f"ALTER TABLE {TABLE} DELETE WHERE distinct_id = 'o\\'hara' SETTINGS mutations_sync = 1")
@@ -233,7 +234,6 @@ def test_recovery_brings_back_nothing_that_was_deleted(site):
         site.server.settle()
         assert site.request("DELETE", f"/api/v1/projects/{client.name}").status == 204
     site.run("project", "create", reused.name)
-    site.sql(f"OPTIMIZE TABLE {TABLE} FINAL")
     site.stop()
     for part in site.parts():
         shutil.rmtree(part)
