@@ -116,8 +116,8 @@ int auth_bearer_caller(struct store *store, const struct http_request *req, stru
         return 0;
     }
     return err_set(e, ERR_UNAUTHORIZED,
-                   "this operation requires %sa service key: Authorization: Bearer tms_...",
-                   oauth_issuer() != NULL ? "an access token or " : "");
+                   "this operation requires a valid %sservice key: Authorization: Bearer tms_...",
+                   oauth_issuer() != NULL ? "access token or " : "");
 }
 
 int auth_caller(struct store *store, const struct http_request *req, struct caller *out,

@@ -190,7 +190,7 @@ static void add_common_options(struct parser *p)
 
     if (style_of(p->ops[0])->no_retry) {
         c->target.retry_s = 0;
-        options[0].help = "retry for this long when the server is busy or down (default 0)";
+        options[0].help = "retry a busy server or a broken connection for this long (default 0)";
     }
     for (size_t i = 0; i < sizeof options / sizeof *options; i++) {
         add_option(p, UINT32_MAX, options[i]);

@@ -43,7 +43,7 @@ struct client_target {
                    "abort an attempt after this long without data (default 60)")
 #define CLIENT_OPTION_RETRY(t)                                 \
     OPTION_SECONDS("retry", &(t).retry_s, "SECONDS", 0, 86400, \
-                   "retry for this long when the server is busy or down (default 120)")
+                   "retry a busy server or a broken connection for this long (default 120)")
 #define CLIENT_OPTIONS(t) \
     CLIENT_OPTION_DATA(t), CLIENT_OPTIONS_URL(t), CLIENT_OPTION_TIMEOUT(t), CLIENT_OPTION_RETRY(t)
 
