@@ -109,6 +109,9 @@ static void print_events(struct slice queue)
     put_count(queue, "quarantined", "quarantined");
     put_count(queue, "pending_mutations", "corrections or deletions waiting");
     put_count(queue, "rejected", "invalid");
+    if (field(queue, "events_lost").len > 0) {
+        output_printf(", some may be LOST (see the server's status)");
+    }
     put_text(", last delivered at ", queue, "last_success", "");
     output_printf("\n");
 }

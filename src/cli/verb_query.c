@@ -145,6 +145,10 @@ static void warn_if_stale(const struct command *c, struct slice delivery)
                      mutations == 1 ? "correction or deletion is" : "corrections or deletions are",
                      colon, reason);
     }
+    if (api_text(delivery, "events_lost").len != 0) {
+        output_error(c->target.verb, "the engine has lost events, so the result may be incomplete; "
+                                     "see `tallyman status`");
+    }
 }
 
 int query_run_and_warn(struct command *c)

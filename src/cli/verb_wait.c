@@ -1,16 +1,25 @@
 /* tallyman wait: --timeout is the server's, so the client allows a little more. */
-#include <stdlib.h>
+#include <stdio.h>
 #include <sys/param.h>
 
+#include "base/units.h"
 #include "cli/command.h"
 
 static int run(struct command *c)
 {
     const struct field *field = operation_input(c->op, 1);
-    const char *given = *command_value(c, field->name);
-    uint64_t seconds = strtoull(given != NULL ? given : field->fallback, NULL, 10);
+    const char **value = command_value(c, field->name);
+    static char digits[24];
+    uint64_t ms;
 
-    c->target.timeout_s += MIN(seconds, (uint64_t)field->max); /* the server validates it */
+    command_default(c, field->name, field->fallback);
+    if (units_parse_duration(slice_cstr(*value), 1000, &ms)) { /* the server refuses the rest */
+        uint64_t seconds = (ms + 999) / 1000;
+
+        (void)snprintf(digits, sizeof digits, "%llu", (unsigned long long)seconds);
+        *value = digits;
+        c->target.timeout_s += MIN(seconds, (uint64_t)field->max);
+    }
     return command_run(c);
 }
 

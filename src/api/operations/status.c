@@ -13,6 +13,7 @@
 #include "base/ensure.h"
 #include "base/metrics.h"
 #include "cluster/node.h"
+#include "events/guard/guard.h"
 #include "files/package/delivery.h"
 #include "history/journal/seal/seal.h"
 #include "os/os.h"
@@ -116,6 +117,9 @@ void manage_put_delivery(struct buf *b, const struct manage_delivery *d)
     }
     if (st->quarantined != 0) {
         jw_text(b, "repair", SLICE(REPAIR));
+    }
+    if (guard_has_lost_events()) {
+        jw_bool(b, "events_lost", true);
     }
     jw_end_object(b);
 }
@@ -528,6 +532,8 @@ const struct field manage_delivery_fields[] = {
     FIELD(TIME, "last_success", "The last successful delivery", .optional = true),
     FIELD(TEXT, "error", "Why events are waiting", .optional = true),
     FIELD(TEXT, "repair", "What to do about quarantined events", .optional = true),
+    FIELD(BOOL, "events_lost", "The engine has lost events, which may be this project's",
+          .optional = true),
     {0}};
 
 const struct field manage_problem_fields[] = {

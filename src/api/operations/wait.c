@@ -8,6 +8,8 @@
 
 #include "api/api.h"
 #include "events/clickhouse/script.h"
+#include "events/guard/guard.h"
+#include "events/guard/inventory.h"
 #include "os/os.h"
 #include "store/sql.h"
 #include "worker/job.h"
@@ -55,7 +57,7 @@ struct wait {
     const char *project; /* "" for all */
     uint64_t began_ns, deadline_ns, retry_ns;
     struct sink_status sink;
-    bool marked, ready, drained, done, expired;
+    bool marked, ready, drained, done, expired, lost;
     int64_t marks[BACKLOGS], counts[BACKLOGS];
     uint64_t begun[JOB_COUNT];       /* steps, when the backlogs were drained */
     char engine[WORKER_ERROR_BYTES]; /* why it is not ready */
@@ -229,17 +231,33 @@ static const char *sink_reason(struct call *call, char own[WORKER_ERROR_BYTES])
     return own[0] != '\0' ? own : w->sink.error;
 }
 
-static int describe_timeout(struct call *call, struct err *e)
+static void put_engine(struct call *call)
+{
+    const struct wait *w = call->state;
+    struct manage_engine engine = {0};
+
+    if (call->m->clickhouse->embedded && call->m->engine_status != NULL) {
+        call->m->engine_status(call->m->engine_ctx, &engine);
+    }
+    bool down = strcmp(engine.state, "running") != 0 && engine.detail[0] != '\0';
+    put_item(call, "ClickHouse", 0, down ? engine.detail : w->engine);
+}
+
+static int describe_failure(struct call *call, struct err *e)
 {
     struct wait *w = call->state;
     bool named[JOB_COUNT + 1] = {0};
     char own[WORKER_ERROR_BYTES];
 
-    (void)snprintf(w->message, sizeof w->message, "timed out after %lld s, waiting for",
-                   (long long)call_input(call, "timeout")->number);
+    if (w->done) {
+        (void)snprintf(w->message, sizeof w->message, "cannot wait for");
+    } else {
+        (void)snprintf(w->message, sizeof w->message, "timed out after %lld s, waiting for",
+                       (long long)call_input(call, "timeout")->number);
+    }
     jw_array(call->details, "waiting");
     if (!w->ready) {
-        put_item(call, "ClickHouse", 0, w->engine);
+        put_engine(call);
     }
     for (size_t i = 0; i < BACKLOGS; i++) {
         const struct backlog *b = &backlogs[i];
@@ -251,12 +269,15 @@ static int describe_timeout(struct call *call, struct err *e)
             named[b->job] = true;
         }
     }
-    for (enum job_id id = 0; w->drained && id < JOB_COUNT; id++) {
+    for (enum job_id id = 0; w->drained && !w->done && id < JOB_COUNT; id++) {
         const struct job_status job = job_status(id);
 
         if (!named[id] && is_awaited(w, id, &job)) {
             put_item(call, job.name, 0, reason_of(&job));
         }
+    }
+    if (w->lost) {
+        put_item(call, "lost events", 0, "they are missing or damaged. " LOSS_REMEDY);
     }
     jw_end_array(call->details);
     call->result.message = w->message;
@@ -294,8 +315,11 @@ static void after_slice(void *ctx, struct http_request *carrier)
     int r = e.code;
 
     (void)carrier;
+    w->lost = guard_has_lost_events();
     if (r == 0 && !w->done) {
-        r = w->expired && !call->m->stopping ? describe_timeout(call, &e) : start_slice(call, &e);
+        r = w->expired && !call->m->stopping ? describe_failure(call, &e) : start_slice(call, &e);
+    } else if (r == 0 && w->lost) {
+        r = describe_failure(call, &e);
     }
     if (r != CALL_PENDING) {
         call_resume(call, r, &e);
@@ -334,7 +358,7 @@ const struct operation wait_operations[] = {
      .method = HTTP_POST, .path = "/api/v1/wait", .status = 200, .command = "wait",
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
      .input = FIELDS(
-         FIELD(TEXT, "project", "Ignore the events, persons and erasures of other projects",
+         FIELD(TEXT, "project", "Ignore the events, corrections and erasures of other projects",
                .optional = true, .max = PROJECT_NAME_MAX),
          FIELD(INT, "timeout", "Fail after this many seconds, naming what still waits", .min = 1,
                .max = 86400, .fallback = "300", .placeholder = "SECONDS")),

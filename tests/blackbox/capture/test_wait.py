@@ -54,7 +54,7 @@ def test_everything_is_applied_when_it_returns(shop):
         "fixed", "$identify"]
     assert shop.request("GET", f"user-erasures/{erasure}").json["state"] == "done"
     assert (count(gone, "events_v2"), gone.request("DELETE", f"/api/v1/projects/{gone.name}").status) == (0, 204)
-    server.cli("wait", gone.name, check=0)
+    server.cli("wait", gone.name, "--timeout", "2m", check=0)
 
 
 def test_a_pause_is_named_with_all_that_it_holds(shop):
@@ -135,3 +135,9 @@ def test_it_fails_without_a_destination_and_names_an_outage(make_server):
     assert down.get("/healthz").status == 200
     assert down.stop() == 0
     connection.close()
+
+
+def test_a_missing_engine_library_is_named(make_server, workdir):
+    server = make_server("--engine", "on", "--engine-library", str(workdir / "missing.so"))
+    error = server.cli("wait", "--timeout", "1000ms", check=1).stderr
+    assert "after 1 s, waiting for ClickHouse: libchdb.so is missing" in error

@@ -32,13 +32,19 @@ class Site(Persons):
     def stop(self):
         assert self.server.stop() == 0
 
+    def wait(self):
+        """Waits for everything but lost events."""
+        response = self.server.cli("wait", "--timeout", "90")
+        if response.returncode != 0:
+            assert "cannot wait for lost events" in response.stderr and LOST in self.problems()
+
     def ready(self):
-        self.server.settle()
+        self.wait()
         assert self.server.get("/api/v1/query-table", unix=True).json == {"state": "ready"}
 
     def visit(self, user):
         self.send(*(event(user, "$pageview", set={"name": user}) for _ in range(10)))
-        self.server.settle()
+        self.wait()
 
     def query(self, sql):
         return self.request("POST", "query", {"sql": sql})
@@ -79,6 +85,8 @@ class Site(Persons):
     def expect_healthy(self):
         wait_for(lambda: set(self.problems()) <= {"backup_failing"})  # a refusal stays until the next backup
         self.run("verify")
+        self.server.settle()
+        assert "events_lost" not in self.delivery()
 
 
 @pytest.fixture
@@ -147,6 +155,11 @@ def test_a_loss_is_reported_until_it_is_recovered(site, damage):
     site.start()
     assert LOST in site.problems() and "engine recover" in site.server.log
     assert "engine recover" in site.run("status", code=1)
+    assert "engine recover" in site.run("wait", code=1)
+    failed = site.request("POST", "/api/v1/wait", {"project": site.name})
+    assert (failed.status, [item["what"] for item in failed.json["waiting"]]) == (409, ["lost events"])
+    assert site.delivery()["events_lost"] is True
+    assert "has lost events" in site.run("query", site.name, "SELECT 1")
     assert site.server.metric("tallyman_problems_critical") == 1
     assert not json.loads(site.server.cli("verify", "--json", check=3).stdout)["engine"]["ok"]
     site.backup(code=3)
