@@ -109,17 +109,19 @@ static bool is_redundant(const struct part_inventory *v, const struct buf *found
 {
     struct buf sources = {0};
     int64_t rows = 0;
+    /* An insert can have level 1. A part of that name is then a later insert, not its source. */
+    bool inserted = p->first == p->last && p->level <= 1 && p->mutation == 0;
 
     FOR_EACH_PART (other, found) {
-        if (other != p && other->place != PLACE_DETACHED && part_contains(p, other)) {
+        if (other != p && other->place != PLACE_DETACHED && part_contains(p, other) &&
+            (!inserted || other->level < p->level)) {
             parts_add(&sources, other);
         }
     }
     FOR_EACH_PART (source, &sources) {
         rows += part_is_active(&sources, source) ? part_rows(v->data, source) : 0;
     }
-    bool redundant = (p->level != 0 || p->mutation != 0) && !is_lost(v, p) &&
-                     parts_cover(&sources, p) && rows >= part_rows(v->data, p);
+    bool redundant = !is_lost(v, p) && parts_cover(&sources, p) && rows >= part_rows(v->data, p);
     buf_free(&sources);
     return redundant;
 }
@@ -262,7 +264,10 @@ int inventory_review(struct part_inventory *v, const atomic_bool *cancel, struct
 
         if (r == 0 && p != NULL && p->fingerprint == loss->fingerprint) {
             r = check(v, p, CHECK_CONTENTS, cancel, e);
-            loss->state = r == 0 ? PART_SOUND : loss->state;
+            /* A new part may have taken the name since the fingerprint was stored. */
+            if (r == 0 && part_fingerprint(v->data, p) == loss->fingerprint) {
+                loss->state = PART_SOUND;
+            }
             r = r == ERR_CORRUPT || r == ERR_NOT_FOUND ? 0 : r;
         }
     }

@@ -191,6 +191,23 @@ def test_accepting_a_loss_keeps_a_new_part_with_the_lost_name(site, damage):
     site.expect_healthy()
 
 
+@pytest.mark.parametrize("noticed", [True, False])
+def test_a_new_part_with_the_same_name_does_not_hide_a_loss(site, workdir, noticed):
+    """A starting engine can detach a broken part and use its name again between two checks."""
+    site.visit("ann")
+    site.visit("bob")
+    broken, new = site.parts()
+    if noticed:
+        cut(broken)
+        site.run("engine", "check", code=3)
+        shutil.copytree(new, broken, dirs_exist_ok=True)
+    else:
+        cut(shutil.copytree(broken, workdir / "part"))
+        (workdir / "part").rename(site.table() / "detached" / f"broken-on-start_{broken.name}")
+    site.run("engine", "check", code=3)
+    assert LOST in site.problems() and "no rows are lost" not in site.server.log
+
+
 def test_parts_that_vanish_while_the_engine_runs(site):
     site.visit("ann")
     site.visit("bob")
