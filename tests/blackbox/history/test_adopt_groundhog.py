@@ -12,6 +12,7 @@ from conftest import BINARY, batch, event, replay_all, tallyman, verify
 from groundhog_dir import head_of, make, sha
 from groundhog_sealed import parquet, seal
 
+reads_parquet = pytest.mark.no_asan  # the command loads libchdb, which crashes under a sanitizer
 AWKWARD = {"stream": "s", "record_key": 'ü/"\\\0\x1f\x7f\u2028😀', "kind": "a\tb",
            "occurred_at": "2024-02-29T00:00:00.50Z",
            "payload": {"text": "</\n\u2028é\\u0041", "n": [None, 9007199254740991]}}
@@ -46,6 +47,7 @@ def adopt(data, code=0):
 
 @pytest.mark.no_engine
 @pytest.mark.parametrize("many, annotate_uuid", [(1500, True), (0, False)])
+@reads_parquet
 def test_the_original_lines_come_back_and_the_history_continues(make_server, many, annotate_uuid):
     server = make_server(start=False)
     log = server.data / "log"
@@ -100,6 +102,7 @@ FAULTS = {
 
 @pytest.mark.integration
 @pytest.mark.parametrize("fault", FAULTS)
+@reads_parquet
 def test_a_wrong_row_or_record_changes_nothing(workdir, fault):
     options, message = FAULTS[fault]
     write_log(workdir)
@@ -110,6 +113,7 @@ def test_a_wrong_row_or_record_changes_nothing(workdir, fault):
 
 
 @pytest.mark.parametrize("sealed", [1, 2])
+@reads_parquet
 def test_a_segment_that_lost_its_record_is_not_dropped(workdir, sealed):
     write_log(workdir)
     seal(workdir / "log", sealed)
@@ -141,6 +145,7 @@ def test_preconditions(workdir):
 
 
 @pytest.mark.slow
+@reads_parquet
 def test_a_segment_larger_than_a_generation_is_split(workdir):
     big = [batch(f"b{n}", *({**event(k), "payload": f"{n}" * 50000} for k in range(100))) for n in range(10, 18)]
     make(workdir / "log", [big, []], random.Random(1))
@@ -154,6 +159,7 @@ def test_a_segment_larger_than_a_generation_is_split(workdir):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", ["rename:signal=KILL", "pwrite64:error=ENOSPC"])
+@reads_parquet
 def test_an_interrupted_adoption_can_be_repeated(workdir, fault):
     _, lines = write_log(workdir / "original")
     seal(workdir / "original" / "log", 2)
