@@ -119,17 +119,17 @@ def mask(command, output):
     return [code, *lines]
 
 
-def record_output(server, stored):
-    return {command: mask(command, piped_output.run(server, command.format(**stored))) for command in COMMANDS}
+def record_output(server, stored, commands):
+    return {command: mask(command, piped_output.run(server, command.format(**stored))) for command in commands}
 
 
-def record_responses(server, stored):
-    site = Site(server, stored).open()
+def record_responses(site, stored, commands):
+    server = site.server
     paths = [f"{SHOP}/{path}" for path in ("keys", "mutations", "user-erasures/" + stored["finished"], "saved-queries",
                                            "columns", "events/" + stored["queued"])] + ["/v1/events"]
     stored.update(reads={path: succeed(server, "GET", path).json for path in paths}, contents=site.contents(),
                   metrics=support.metric_types(server), operations=interface.operations(server))
-    stored["output"] = record_output(server, stored)
+    stored["output"] = record_output(server, stored, commands)
     site.finish_work()
     stored.update(final_contents=site.contents(), status=site.status_fields())
 
@@ -143,7 +143,7 @@ def main():
         pack("bbfbfa79", first, "pipeline.key", "backup.key", "bucket", "vkey.txt", "checkpoint.txt", "proof.json")
         support.unpack("bbfbfa79", second)
         with running(second, flags=proxy.flags) as server:
-            record_responses(server, stored)
+            record_responses(Site(server, stored).open(), stored, COMMANDS)
         assert_portable(json.dumps(stored).encode(), second)
     save("bbfbfa79", {**stored, "commands": dict(record_commands())})
 

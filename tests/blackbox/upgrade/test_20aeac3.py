@@ -11,7 +11,7 @@ import pytest
 import interface
 import upgrade_support as support
 from conftest import free_port
-from real_minio import Minio
+from real_minio import chosen_store
 from upgrade_support import assert_contains, send
 from world_20aeac3 import S3_ADDRESS, Shop, destinations
 
@@ -93,7 +93,7 @@ def test_released_data_is_complete_and_unfinished_work_resumes(upgraded, proxy):
 @pytest.mark.integration
 @both_copies
 def test_the_export_continues_after_its_last_manifest(upgraded, proxy, workdir):
-    minio = Minio(workdir / "minio", free_port())
+    minio = chosen_store()(workdir / "minio", free_port())
     minio.secret_key = RELEASED["s3_secret"]
     with minio:
         proxy.ports[S3_ADDRESS], bucket = minio.port, minio.bucket("exports")

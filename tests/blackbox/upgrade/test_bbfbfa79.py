@@ -29,23 +29,37 @@ def upgraded(workdir, request):
     print(server.log[-8000:])
 
 
-def open_whole(server):
+def open_whole(server, site_class, released):
     server.cli("verify", "--chain", check=0)
-    site = Site(server.start(), RELEASED).open()
-    for path, expected in RELEASED["reads"].items():
+    site = site_class(server.start(), released).open()
+    for path, expected in released["reads"].items():
         assert_contains(site.request("GET", path).json, expected, path)
-    assert_contains(site.contents(), RELEASED["contents"], "contents")
-    assert site.erasures()[RELEASED["unfinished"]] != "done"
+    assert_contains(site.contents(), released["contents"], "contents")
+    assert site.erasures()[released["unfinished"]] != "done"
     return site
 
 
-def check_work_finishes(site):
+def check_work_finishes(site, released):
     assert holders(site.server.data, ["device-2"])
     site.finish_work()
-    assert_contains(site.contents(), RELEASED["final_contents"], "contents")
+    assert_contains(site.contents(), released["final_contents"], "contents")
     site.find("bob", 404)
     site.server.cli("query-table", "verify", check=0)
     assert not holders(site.server.data, ["device-2"])
+
+
+def check_interface(server, released, later_scopes=()):
+    assert_contains(support.metric_types(server), released["metrics"], "metrics")
+    assert interface.breaking_changes(released["operations"], interface.operations(server), later_scopes) == []
+    changes = {command: piped_output.difference(piped_output.run(server, command.format(**released)), output,
+                                                may_grow=command.startswith(GROWING))
+               for command, output in released["output"].items()}
+    assert not any(changes.values()), "\n".join(f"{command}: {text}" for command, text in changes.items() if text)
+
+
+def check_status_fields(site, released):
+    for path, fields in site.status_fields().items():
+        assert set(released["status"][path]) - set(fields) == set(), path
 
 
 def check_history_continues(server):
@@ -62,18 +76,12 @@ def check_summaries_are_rewritten(server):
 
 
 def test_released_data_and_interface_are_whole_and_unfinished_work_resumes(upgraded):
-    site = open_whole(upgraded)
+    site = open_whole(upgraded, Site, RELEASED)
     check_summaries_are_rewritten(upgraded)
-    assert_contains(support.metric_types(upgraded), RELEASED["metrics"], "metrics")
-    assert interface.breaking_changes(RELEASED["operations"], interface.operations(upgraded), {"reports:read"}) == []
-    changes = {command: piped_output.difference(piped_output.run(upgraded, command.format(**RELEASED)), released,
-                                                may_grow=command.startswith(GROWING))
-               for command, released in RELEASED["output"].items()}
-    assert not any(changes.values()), "\n".join(f"{command}: {text}" for command, text in changes.items() if text)
-    check_work_finishes(site)
+    check_interface(upgraded, RELEASED, {"reports:read"})
+    check_work_finishes(site, RELEASED)
     check_history_continues(upgraded)
-    for path, fields in site.status_fields().items():
-        assert set(RELEASED["status"][path]) - set(fields) == set(), path
+    check_status_fields(site, RELEASED)
     upgraded.cli("backup", "backup", check=0)
 
 
@@ -83,7 +91,7 @@ def test_the_off_site_backup_restores_whole_and_continues(upgraded, minio, workd
     support.load_bucket(bucket, workdir)
     options = bucket_options(minio, bucket, workdir)
     upgraded.cli("restore", *options, "--verify", check=0)
-    check_work_finishes(open_whole(upgraded))
+    check_work_finishes(open_whole(upgraded, Site, RELEASED), RELEASED)
     check_history_continues(upgraded)
     assert json.loads(upgraded.cli("backup", *options, "--json", check=0).stdout)["number"] == 2
     for number in "12":

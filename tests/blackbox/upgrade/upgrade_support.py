@@ -5,6 +5,7 @@ import os
 import pathlib
 import re
 import subprocess
+import time
 
 from conftest import BINARY, Server, UnixConnection, tallyman
 from live_files import live_contents
@@ -37,9 +38,11 @@ def assert_contains(actual, expected, where):
 
 
 def unpack(release, directory):
-    # Old modification times would make the partial upload expire.
+    """The fixture must not age: its partial upload would expire, and its last backup would become stale."""
     archive = FIXTURES / f"{release}.tar.xz"
     subprocess.run(["tar", "-xf", archive, "-C", directory, "--touch", "--no-same-owner"], check=True)
+    for path in pathlib.Path(directory).glob("data/last-*-backup"):
+        path.write_text(re.sub(r'(?<="started_ms":)\d+', str(int(time.time() * 1000)), path.read_text()))
 
 
 def save_bucket(bucket, directory):
@@ -65,7 +68,7 @@ class FixtureServer(Server):
     """
 
     def __init__(self, directory, name="data", flags=(), env=None):
-        super().__init__(directory / name, *flags, env=env)
+        super().__init__(directory / name, *flags, env={"TALLYMAN_QUERY_TIME_MS": "60s", **(env or {})})
 
     def command(self):
         return ["env", "-C", self.data.parent, PROGRAM, "serve", "--data", self.data.name,

@@ -1,0 +1,49 @@
+"""The current build opens and restores the data of release edfd2b29 (0.3.0), and keeps what its commands print.
+
+make_edfd2b29.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
+"""
+import pytest
+
+import upgrade_support as support
+from test_bbfbfa79 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
+from world_20aeac3 import destinations
+from world_edfd2b29 import Site
+
+RELEASED = support.recording("edfd2b29")
+
+
+@pytest.fixture
+def upgraded(workdir, request):
+    """A server that is not yet started."""
+    support.unpack("edfd2b29", workdir)
+    with destinations() as proxy:
+        server = support.FixtureServer(workdir, getattr(request, "param", "data"), proxy.flags)
+        yield server
+        server.stop()
+    print(server.log[-8000:])
+
+
+def check_suppressions_hold(server):
+    server.cli("project", "create", "blog", check=0)
+    server.cli("engine", "recover", "older", "--project", "blog", "--into", "blog", "--yes", check=0)
+    assert server.cli("query", "blog", "select distinct_id from events", check=0).stdout == '{"distinct_id":"kept"}\n'
+
+
+def test_released_data_and_interface_are_whole(upgraded):
+    site = open_whole(upgraded, Site, RELEASED)
+    site.call("query-events", "query", 403, {"sql": "select 1"}, RELEASED["viewer"])
+    check_interface(upgraded, RELEASED)
+    assert "rebuilding the index" not in upgraded.log
+    check_work_finishes(site, RELEASED)
+    check_history_continues(upgraded)
+    check_status_fields(site, RELEASED)
+    check_suppressions_hold(upgraded)
+    upgraded.cli("backup", "backup", check=0)
+
+
+@pytest.mark.parametrize("upgraded", ["restored"], indirect=True)
+def test_the_backup_restores_whole_and_continues(upgraded):
+    upgraded.cli("restore", "backup", "--verify", check=0)
+    check_work_finishes(open_whole(upgraded, Site, RELEASED), RELEASED)
+    check_history_continues(upgraded)
+    check_suppressions_hold(upgraded)
