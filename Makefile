@@ -4,8 +4,8 @@
 #   make run        set up the machine, build, start the server, load real data
 #   make run-cluster                       an SDK sends events through a takeover and a stopped shard
 #   make test       set up the machine, build, run the quick tests (docs/internals/testing.md)
-#   make test-integration                  sanitizers, linters, real SDKs and servers
-#   make test-full  both, then exhaustive fault sweeps, power cuts, mutants and benchmark checks
+#   make test-integration                  also the costly tests, sanitizers, linters, real SDKs and servers
+#   make test-full  also exhaustive fault sweeps, power cuts, mutants and benchmark checks
 #   make deb        Debian packages        make install, make uninstall    with PREFIX and DESTDIR
 #   make unit       unit tests only        make V=asan unit    the same under ASan+UBSan
 #   make test-clients                      real SDKs and a browser against the server
@@ -26,12 +26,13 @@ AR ?= ar
 CCACHE := $(shell command -v ccache)
 PREFIX ?= /usr/local
 
-VERSION := 0.3.0
+VERSION := 0.4.0
 REVISION := $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 
 WARN := -Wall -Wextra $(if $(filter 1,$(WERROR)),-Werror) -Wshadow -Wconversion -Wstrict-prototypes -Wmissing-prototypes \
         -Wvla -Wcast-qual -Wswitch-enum -Wformat=2 -Wundef -Wpointer-arith
-CFLAGS_release := -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong
+# -g1 has the line numbers for stack traces, and compiles faster. For a debugger, add CFLAGS=-g3.
+CFLAGS_release := -O2 -g1 -D_FORTIFY_SOURCE=2 -fstack-protector-strong
 CFLAGS_asan := -O1 -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer
 CFLAGS_tsan := -O1 -g1 -fsanitize=thread -fno-omit-frame-pointer
 CFLAGS_cov := -O0 -g --coverage
@@ -248,6 +249,11 @@ $(B)/power/recorder.so: tests/power/recorder.c $(B)/flags
 	$(call say,LINK,$@)
 	$(Q)$(CC) -std=c17 -D_GNU_SOURCE -O2 -g $(WARN) $(CFLAGS) -fPIC -shared -o $@ $<
 
+# ---- preloaded to run the tests two years ahead ----
+$(B)/clock-ahead.so: tests/clock/ahead.c $(B)/flags
+	$(call say,LINK,$@)
+	$(Q)$(CC) -std=c17 -D_GNU_SOURCE -O2 -Wall -fPIC -shared -o $@ $<
+
 .PHONY: install uninstall deb
 install: all
 install uninstall:
@@ -265,7 +271,7 @@ run-cluster:
 	@scripts/npm-install build/capture-demo examples/capture-demo
 	@scripts/run-cluster $(B)/tallyman
 test:
-	@scripts/test
+	@scripts/test --tier $(or $(TIER),quick)
 test-integration:
 	@scripts/test --tier integration
 test-full:

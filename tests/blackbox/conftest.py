@@ -18,20 +18,17 @@ import sys
 import tempfile
 import time
 
+import cpu_time
 import pytest
 from waiting import wait_for
+
+pytest_plugins = ["tiers"]
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = os.environ.get("TALLYMAN", str(ROOT / "build" / "tallyman"))
 # Test data belongs on a real disk. A Unix socket path is limited to 107 bytes, so a deep clone cannot hold it.
 SCRATCH = ROOT / "build" / "tmp" if len(bytes(ROOT)) <= 35 else pathlib.Path("/var/tmp")
 SCRATCH.mkdir(parents=True, exist_ok=True)
-# A file runs on one worker. These start first, so that none of them runs alone at the end.
-LONG_FILES = {"test_20aeac3.py", "test_backup.py", "test_capture_kill.py", "test_cli.py", "test_cluster.py", "test_cold_tier.py",
-              "test_console_browser.py", "test_engine.py", "test_engine_damage.py", "test_engine_isolation.py",
-              "test_event_retention.py", "test_examples.py", "test_exports.py", "test_going_back.py", "test_history.py",
-              "test_http_front.py", "test_product_model.py", "test_property_columns.py", "test_query_table.py",
-              "test_session_table.py", "test_strace.py", "test_webhooks.py"}
 HISTORY_INTERFACE = {"test_erase", "test_filters", "test_groundhog", "test_head", "test_history", "test_proofs", "test_retire",
                      "test_rollback"}
 # The host must not change an answer, so every program that a test starts gets a zone far from UTC and a decimal comma.
@@ -134,6 +131,7 @@ class Server:
 
     def kill(self):
         """SIGKILL."""
+        cpu_time.before_kill(self.process.pid)
         self.process.kill()
         self.process.wait(10)
         self.process = None
@@ -268,10 +266,6 @@ def pytest_configure(config):
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def pytest_collection_modifyitems(items):
-    items.sort(key=lambda item: item.path.name not in LONG_FILES)
-
-
 @pytest.hookimpl(hookwrapper=True)
 def pytest_collection():
     """Collecting tests creates many objects that stay, so the garbage collector need not look at them."""
@@ -290,14 +284,11 @@ def pytest_itemcollected(item):
 
 def kill_with_children(process):
     """Left alone, a child would finish starting and write into the test's removed directory."""
-    pids = [process.pid] if process.poll() is None else []
-    for pid in pids:
-        with contextlib.suppress(OSError):
-            for listing in pathlib.Path(f"/proc/{pid}/task").glob("*/children"):
-                pids += map(int, listing.read_text().split())
-    for pid in pids:
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGKILL)
+    if process.poll() is None:
+        cpu_time.before_kill(process.pid)
+        for pid in cpu_time.family(process.pid):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
     process.wait(10)
 
 

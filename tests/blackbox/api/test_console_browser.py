@@ -11,6 +11,7 @@ from conftest import BINARY, ROOT
 
 @pytest.mark.integration
 @pytest.mark.no_asan
+@pytest.mark.costly
 def test_the_console_in_chromium(workdir):
     browser = shutil.which(os.environ.get("CHROMIUM", "chromium-headless-shell"))
     assert browser, "install chromium-headless-shell, or name the program in CHROMIUM"

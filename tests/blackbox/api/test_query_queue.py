@@ -92,6 +92,7 @@ def test_viewers_leave_the_owner_its_places(server):
         assert refused[0].headers["Retry-After"] and b"too many viewers" in refused[0].read()
 
 
+@pytest.mark.costly
 def test_viewers_have_a_rate_limit_of_their_own(server):
     project, other = Project(server), Project(server)
 

@@ -139,6 +139,7 @@ def compare_rows(world, copies):
 
 # ---- acknowledgements that are lost ----
 
+@pytest.mark.essential
 def test_a_lost_acknowledgement_makes_two_physical_rows_and_one_logical(make_world, workdir, engine):
     """Proves: an insert that was carried out and not told is sent again byte for byte: twice there as parts, once as an event."""
     engine.value(f"SYSTEM STOP MERGES {TABLE}")

@@ -198,6 +198,7 @@ VICTIMS = ("server", "engine", "both", "server", "stopping", "engine", "both", "
 
 @pytest.mark.no_asan
 @pytest.mark.parametrize("number", range((ROUNDS + ROUNDS_A_DIRECTORY - 1) // ROUNDS_A_DIRECTORY))
+@pytest.mark.costly
 def test_kill_of_server_and_engine_loses_and_doubles_nothing(number, make_server, workdir, capsys):
     """Proves: whatever is killed in intake, insert or merge, each acknowledged event is one logical row with its first bytes and the id
     that was told, and a retry settles the rest."""

@@ -60,6 +60,7 @@ class Site:
 
 
 @pytest.mark.parametrize("external", [False, pytest.param(True, marks=[pytest.mark.integration, pytest.mark.slow])])
+@pytest.mark.costly
 def test_expired_events_are_deleted(make_server, request, external):
     site = Site(make_server, request.getfixturevalue("clickhouse") if external else None, EAGER)
     shop, (corrected, deleted, plain, *_) = site.shop, site.events
@@ -146,6 +147,7 @@ def test_an_interrupted_deletion_is_finished_without_a_rebuild(make_server):
 
 
 @pytest.mark.integration
+@pytest.mark.costly
 def test_a_restore_or_a_jump_of_the_clock_holds_the_retention(make_server, workdir):
     site = Site(make_server)
     everything = site.ages()

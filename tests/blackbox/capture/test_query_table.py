@@ -74,7 +74,7 @@ class Site(Client):
                  f"toDateTime('{day}', 'UTC') + number % 100000, '{day}' FROM numbers({count})")
 
 
-@pytest.fixture(params=["embedded", pytest.param("external", marks=integration)])
+@pytest.fixture(params=["embedded", pytest.param("external", marks=pytest.mark.slow)])
 def site(request, make_server):
     return Site(make_server, request.getfixturevalue("clickhouse") if request.param == "external" else None)
 

@@ -15,7 +15,7 @@ START = dt.datetime(2025, 3, 2, 17, tzinfo=dt.UTC)  # the period begins 75 minut
 integration, slow = pytest.mark.integration, pytest.mark.slow
 
 
-@pytest.fixture(scope="module", params=engines(integration))
+@pytest.fixture(scope="module", params=engines(pytest.mark.slow))
 def server(request):
     with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as running:
         running.sites = [Site(running) for _ in range(27)]  # an external server's readers are installed once

@@ -119,6 +119,7 @@ def outcome(client, sql):
 
 @pytest.mark.parametrize("engine", engines(pytest.mark.integration))
 @pytest.mark.parametrize("count", [25, pytest.param(int(os.environ.get("QUERIES", 300)), marks=pytest.mark.slow)])
+@pytest.mark.costly
 def test_other_projects_change_no_response(engine, count):
     seed = int(os.environ.get("SEED", 1))
     print("SEED", seed)

@@ -51,7 +51,8 @@ def examples_in(text):
 
 def run_script(script, directory, seconds):
     """Returns the exit status, or None after a timeout. Ends any process that the script leaves behind."""
-    environment = {"PATH": f"{pathlib.Path(BINARY).resolve().parent}:{os.environ['PATH']}", "HOME": str(directory)}
+    environment = {"PATH": f"{pathlib.Path(BINARY).resolve().parent}:{os.environ['PATH']}", "HOME": str(directory),
+                   "LD_PRELOAD": os.environ.get("LD_PRELOAD", "")}
     with subprocess.Popen(["bash", "-c", script], cwd=directory, env=environment, stdin=subprocess.DEVNULL,
                           start_new_session=True) as shell:
         try:
@@ -94,10 +95,12 @@ def check_page(text, make_server, directory, seconds=180):
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/guides/*.md")), *sorted(ROOT.glob("docs/operations/*.md"))]
 WITHOUT_EVENTS = {"console", "erasure", "file-delivery", "history", "internet-archive", "ledger", "projects-and-keys",
                   "proofs", "s3-delivery", "signed-heads", "uploads"}
+ESSENTIAL = {"README", "analyses", "capture", "file-delivery", "history", "uploads"}
 
 
 @pytest.mark.parametrize("page", [
-    pytest.param(page, id=page.stem, marks=[pytest.mark.no_engine] * (page.stem in WITHOUT_EVENTS))
+    pytest.param(page, id=page.stem, marks=[pytest.mark.no_engine] * (page.stem in WITHOUT_EVENTS)
+                 + [pytest.mark.essential] * (page.stem in ESSENTIAL))
     for page in PAGES if examples_in(page.read_text())])
 def test_examples_work_as_written(page, make_server, workdir):
     check_page(page.read_text(), make_server, workdir)

@@ -343,6 +343,7 @@ def open_descriptors(server):
     return len(os.listdir(f"/proc/{server.process.pid}/fd"))
 
 
+@pytest.mark.costly
 def test_large_events_are_not_held_for_clients_that_stop(make_server):
     """Followers that stop inside an event of 6 MB: 64 MiB are kept for them in all, what is beyond is read again."""
     count, size = 40, 6 << 20

@@ -13,6 +13,7 @@ from waiting import wait_for
 pytestmark = pytest.mark.no_engine
 
 
+@pytest.mark.costly
 def test_the_view_survives_kills(server, workdir):
     command = [sys.executable, ROOT / "examples/sqlite-view.py", workdir / "view.sqlite", server.url]
     chance, expected = random.Random(1), {}

@@ -138,6 +138,7 @@ def test_a_loss_is_recovered_from_a_bucket(site, minio, workdir, damage):
 
 @pytest.mark.parametrize("damage", [
     cut, remove_engine, *(pytest.param(damage, marks=slow) for damage in (flip, shutil.rmtree))])
+@pytest.mark.costly
 def test_a_loss_is_reported_until_it_is_recovered(site, damage):
     site.visit("ann")
     site.visit("bob")
@@ -245,6 +246,7 @@ def test_a_physical_erasure_removes_abandoned_copies(site):
     site.backup()
 
 
+@pytest.mark.costly
 def test_recovery_brings_back_nothing_that_was_deleted(site):
     gone, reused = Client(site.server, site.sql), Client(site.server, site.sql)
     for client in gone, reused:

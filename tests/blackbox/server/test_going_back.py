@@ -168,6 +168,7 @@ def test_recovery_into_an_external_clickhouse(shop, clickhouse):
     assert "does not include the engine's data" in shop.recover("--yes", code=1)
 
 
+@pytest.mark.costly
 def test_a_restore_carries_erasures_and_revocations_forward(shop, workdir):
     leaked, kept = shop.key("events:read"), shop.key("events:read")
     shop.run("backup", *shop.place, "--keep", 2)

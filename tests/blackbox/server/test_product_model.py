@@ -646,6 +646,7 @@ def test_every_destination_agrees_with_the_model(seed, make_server, workdir, min
     pytest.param(1, "off", WRITES + OUTAGES + [Run.erase, Run.quarantine, Run.replay, Run.crash], id="short"),
     *(pytest.param(seed, "on", WRITES * 5 + OUTAGES * 3 + ON_SHARDS, id=str(seed), marks=pytest.mark.slow)
       for seed in map(int, os.environ.get("SEED", "1 2 3").split()))])
+@pytest.mark.costly
 def test_shards_agree_with_the_model_through_outages_and_growth(seed, query_table, steps, make_server, workdir,
                                                                 minio):
     """The query table and the reports would be most of the short run's time."""

@@ -219,7 +219,8 @@ def deployment(request, files, make_server):
     files.settings.write_text(json.dumps({"listen": f"127.0.0.1:{upstream}"}))
     command, authority = request.param(files, port)
     server = make_server("--config", str(files.settings), port=upstream)
-    with subprocess.Popen(command, env={"HOME": str(files.folder), "PATH": os.environ["PATH"]}) as proxy:
+    env = {"HOME": str(files.folder), "PATH": os.environ["PATH"], "LD_PRELOAD": os.environ.get("LD_PRELOAD", "")}
+    with subprocess.Popen(command, env=env) as proxy:
         try:
             public = Public(port, authority)
             wait_for(public.ready, "the proxy")

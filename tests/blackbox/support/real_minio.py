@@ -58,7 +58,8 @@ class Minio:
         self.path.mkdir(exist_ok=True)
         environment = {"HOME": str(self.path), "MINIO_UPDATE": "off", "MINIO_BROWSER": "off",
                        "MINIO_ROOT_USER": self.access_key, "MINIO_ROOT_PASSWORD": self.secret_key,
-                       "MINIO_SITE_REGION": self.region, "AWS_EC2_METADATA_DISABLED": "true"}
+                       "MINIO_SITE_REGION": self.region, "AWS_EC2_METADATA_DISABLED": "true",
+                       "LD_PRELOAD": os.environ.get("LD_PRELOAD", "")}
         command = self.command()
         with open(self.path / "log", "ab") as log:
             self.process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)

@@ -38,7 +38,8 @@ class Postgres:
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         self.primary = 0
         self.options = "sslmode=disable&connect_timeout=30"
-        self.as_owner: dict[str, Any] = {"cwd": self.root, "env": {"PATH": os.defpath}, "stdin": subprocess.DEVNULL}
+        env = {"PATH": os.defpath, "LD_PRELOAD": os.environ.get("LD_PRELOAD", "")}
+        self.as_owner: dict[str, Any] = {"cwd": self.root, "env": env, "stdin": subprocess.DEVNULL}
         if os.geteuid() == 0:
             shutil.chown(self.root, "postgres")
             self.as_owner.update(user="postgres", group="postgres", extra_groups=[])

@@ -1,6 +1,7 @@
 """Several of ClickHouse's own servers as the shards of one cluster, for tests of `clickhouse_shards`."""
 import concurrent.futures
 import contextlib
+import os
 import pathlib
 import signal
 import subprocess
@@ -26,8 +27,9 @@ def in_parallel(function, shards):
 class Shard(RealClickHouse):
     def __init__(self, *args, **options):
         super().__init__(*args, **options)
-        self.env = {"LD_PRELOAD": str(self.path.resolve() / "reset_as_eof.so")}
-        subprocess.run(["cc", "-shared", "-fPIC", f"-DTCP_PORT={self.tcp_port}", "-o", self.env["LD_PRELOAD"],
+        library = self.path.resolve() / "reset_as_eof.so"
+        self.env = {"LD_PRELOAD": f"{library} {os.environ.get('LD_PRELOAD', '')}"}
+        subprocess.run(["cc", "-shared", "-fPIC", f"-DTCP_PORT={self.tcp_port}", "-o", library,
                         pathlib.Path(__file__).with_name("reset_as_eof.c")], check=True, timeout=120)
 
     def write(self, folder, xml):

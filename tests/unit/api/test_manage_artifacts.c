@@ -1,5 +1,6 @@
 /* test_manage_artifacts: projects that take artifacts, what is told of one artifact, and the status
  * of the door, over a real server with real files. */
+/* test-marks: integration */
 #include <errno.h>
 #include <sys/stat.h>
 

@@ -1,6 +1,7 @@
 /* events and batches: finding events in NDJSON and arrays however the bytes arrive, naming lines in
  * mistakes, cutting the same batches every time, settling with what a server already holds, and
  * bounded memory on an endless input. */
+/* test-marks: costly */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,6 +1,7 @@
 /* Canon when memory runs out, and how much it keeps. Each case runs in a child whose address space
  * is limited, so that a growth of a known size fails. The sanitizers reserve the address space
  * themselves: under them only what must succeed runs here. */
+/* test-marks: costly */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,5 +1,6 @@
 /* json_mend: what it changes, what it leaves, its bounds, and that strict readers take the result.
  * The other opinion about the meaning is Python's: tests/json-diff/mend_diff.py. */
+/* test-marks: costly */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

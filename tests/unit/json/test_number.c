@@ -1,5 +1,6 @@
 /* Numbers both ways: ECMAScript text of doubles, and literals to the nearest double. The oracles
  * are vectors printed by V8, the C library's exact printf and strtod, and the rules themselves. */
+/* test-marks: integration */
 #include <float.h>
 #include <locale.h>
 #include <math.h>

@@ -4,6 +4,7 @@
  * A value is a function of a 64-bit number (`what`); its spelling (order of members, white space,
  * escapes, forms of numbers) comes from a random stream. Two spellings of one value must meet in
  * one canonical text. */
+/* test-marks: costly */
 #include <math.h>
 #include <setjmp.h>
 #include <stdarg.h>

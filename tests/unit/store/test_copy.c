@@ -1,6 +1,6 @@
 /* store_copy on the model disk: what it said is copied is there after a power cut, whichever call
  * on the copy failed. */
-/* test-marks: no-tsan */
+/* test-marks: costly no-tsan */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>

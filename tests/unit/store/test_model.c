@@ -1,4 +1,5 @@
 /* Random lives of a queue against a model that is nothing but arrays. SEED chooses the life. */
+/* test-marks: integration */
 #include "tests/unit/store/store_kit.h"
 
 #define UUIDS    600 /* few, so that repeats are common */

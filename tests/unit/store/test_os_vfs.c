@@ -1,7 +1,7 @@
 /* test_os_vfs: the VFS of the tests is itself right: plain SQLite on it keeps what it promised
  * through every power cut, and a disk that lies is noticed. Its locks keep connections apart as the
  * unix VFS does, and what it writes the unix VFS reads. */
-/* test-marks: no-tsan */
+/* test-marks: costly no-tsan */
 #include <errno.h>
 #include <setjmp.h>
 #include <sqlite3.h>

@@ -1,5 +1,5 @@
 /* The filter of pruned receipts: no false "no" across levels and reloads, and a stable hash. */
-/* test-marks: integration no-tsan */
+/* test-marks: costly no-tsan */
 #include "tests/unit/store/store_kit.h"
 
 #include "store/queue/pruned_filter.h"

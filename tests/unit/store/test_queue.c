@@ -1,5 +1,5 @@
 /* Putting, repeating, budgets, rejecting, delivering. */
-/* test-marks: no-tsan */
+/* test-marks: integration no-tsan */
 #include "tests/unit/store/store_kit.h"
 
 static void test_life(void **state)

@@ -1,5 +1,6 @@
 /* Receipts: the sets in memory, the filter, runs that move into the large table, and failures on
  * the way; ids stay what they were. */
+/* test-marks: costly */
 #include "tests/unit/store/store_kit.h"
 
 /* ---- sets and filter ---- */

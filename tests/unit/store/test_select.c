@@ -1,4 +1,5 @@
 /* Choosing batches: the ring of projects, shares, months, limits, the cursor; nothing is missed. */
+/* test-marks: integration */
 #include "tests/unit/store/store_kit.h"
 
 #define DAY_MS INT64_C(86400000)

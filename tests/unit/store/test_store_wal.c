@@ -1,4 +1,5 @@
 /* The limit of the WAL, with and without the thread that checkpoints; readers beside the writer. */
+/* test-marks: costly */
 #include "tests/unit/store/store_kit.h"
 
 #include <errno.h>

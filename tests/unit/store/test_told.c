@@ -1,7 +1,7 @@
 /* test_told: every call that an operation of the store makes fails once (tests/lib/told.h): of the
  * operating system, of SQLite, for memory. Whoever asked is told, nothing is half done, and the
  * next open finds a whole store. */
-/* test-marks: no-tsan */
+/* test-marks: costly no-tsan */
 #include "tests/unit/store/store_kit.h"
 
 #include <fcntl.h>

@@ -2,7 +2,7 @@
  * is broken by SQL on a copy of a good database, and exactly that violation is told. Beside a
  * server (a process of its own, because its locks are a process's), and with what a killed one
  * left. On the model disk each call to the system fails once. */
-/* test-marks: no-tsan */
+/* test-marks: costly no-tsan */
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>

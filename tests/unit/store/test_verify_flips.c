@@ -4,7 +4,7 @@
  * says that all is well the store opens, takes an event, and all is well afterwards.
  *
  *   SEED=N   takes a run back      FLIPS=N   so many changes (default 200) */
-/* test-marks: integration no-tsan */
+/* test-marks: costly no-tsan */
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>

@@ -1,7 +1,7 @@
 /* verify while calls of SQLite's own VFS fail, one at a time: beside a server, and after one that
  * was killed, with and without the index it left. Nothing that failed is passed over, and no damage
  * is made up. */
-/* test-marks: no-tsan */
+/* test-marks: costly no-tsan */
 #include "tests/unit/store/verify_fixture.h"
 
 #include "base/log.h"

@@ -1,4 +1,5 @@
 /* Isolation of rejected rows, on a real store with a scripted destination. */
+/* test-marks: integration */
 #include "store/queue/quarantine.h"
 #include "tests/unit/events/delivery/runner_kit.h"
 

@@ -1,5 +1,6 @@
 /* The sink runner on a real store and loop, with a far side that is played: freezing and repeating,
  * refused projects, the stored position, restarts, slowing down, recording. */
+/* test-marks: integration */
 #include "base/metrics.h"
 #include "store/internal.h"
 #include "tests/unit/events/delivery/runner_kit.h"

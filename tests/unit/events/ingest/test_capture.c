@@ -1,6 +1,7 @@
 /* test_capture: the whole door, from bytes on a socket to rows of the queue: routes, keys, shapes
  * of requests and answers, encodings, identity. Cases C01, C04, C05, C13, C14, C16, C50, C52 by
  * name. */
+/* test-marks: integration */
 #include <zlib.h>
 
 #include "tests/unit/events/ingest/capture_kit.h"

@@ -1,6 +1,7 @@
 /* Encoded bodies through the whole door: what each dialect takes, and what is refused with nothing
  * stored (cases C01, C02, C41, C43, C52; spec/client-wire.md 1.9). How bodies are decoded is in
  * test_decode.c. */
+/* test-marks: integration */
 #include "tests/unit/events/ingest/capture_kit.h"
 #include "tests/unit/events/ingest/decode_kit.h"
 

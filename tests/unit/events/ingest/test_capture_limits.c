@@ -1,5 +1,6 @@
 /* test_capture_limits: sizes, workers, full queues and broken stores, through the whole door. Cases
  * C41, C47, and what each dialect is told when nothing can be stored. */
+/* test-marks: integration essential */
 #include <zlib.h>
 
 #include "tests/unit/events/ingest/capture_kit.h"

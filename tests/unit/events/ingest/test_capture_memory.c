@@ -4,6 +4,7 @@
  *
  * The allocator is replaced by functions that count and then call glibc's own; sanitizers have an
  * allocator of their own, so under them nothing fails and the requests only run. */
+/* test-marks: integration */
 #include <zlib.h>
 
 #include "tests/unit/events/ingest/capture_kit.h"

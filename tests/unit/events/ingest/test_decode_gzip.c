@@ -1,5 +1,6 @@
 /* gzip and deflate bodies: whole, cut at every byte, with every byte changed, several members,
  * bombs (cases C01, C41, C43, C52). */
+/* test-marks: costly */
 #include "tests/unit/events/ingest/decode_kit.h"
 
 /* A body of its own, to be changed. */

@@ -4,6 +4,7 @@
  * body is decoded afterwards. No single allocation is larger than the body's limit allows. The
  * allocator is replaced by functions that count and then call glibc's own; sanitizers have an
  * allocator of their own, so under them nothing fails and the bodies are only decoded. */
+/* test-marks: costly */
 #include "tests/unit/events/ingest/decode_kit.h"
 
 #if defined(__SANITIZE_ADDRESS__) || defined(__SANITIZE_THREAD__)

@@ -1,5 +1,6 @@
 /* test_posthog: the rules of PostHog's v0 bodies (spec/capture.md A2 steps 7 and 8, A3), one by
  * one, by the parser alone. Cases C13 and C14 by name. */
+/* test-marks: integration */
 #include "os/os.h"
 #include "tests/unit/events/ingest/capture_kit.h"
 #include "json/write.h"

@@ -1,5 +1,6 @@
 /* The dates that SDKs write, and the clock rules of the capture door: cases C07, C08, C10, C23 of
  * the recorded ones. The C library's calendar is the other opinion. */
+/* test-marks: integration */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,6 +1,6 @@
 /* deliver: the whole process on one accepted file: with each single system call failing, and with
  * the end coming at each look for it, the next run delivers the file once and exactly. */
-/* test-marks: no-tsan */
+/* test-marks: costly no-tsan */
 #include <errno.h>
 #include <setjmp.h>
 #include <signal.h>

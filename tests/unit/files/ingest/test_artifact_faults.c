@@ -1,6 +1,7 @@
 /* test_artifact_faults: the artifact door on a disk that fails: every file call of a creation, an
  * append, an acceptance and a HEAD fails once, each in turn; what a client hears is true, and the
  * upload goes on or ends for good. */
+/* test-marks: integration */
 #include <errno.h>
 
 #include "tests/unit/files/ingest/artifact_kit.h"

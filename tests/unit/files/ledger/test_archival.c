@@ -1,5 +1,5 @@
 /* Release and archival on the model disk, with a power cut or a failure at each system call. */
-/* test-marks: integration no-tsan */
+/* test-marks: integration essential no-tsan */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>

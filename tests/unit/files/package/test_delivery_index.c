@@ -1,4 +1,5 @@
 /* delivery_index: what is due and in which order, steps out of order, a restart, a damaged file. */
+/* test-marks: integration */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

@@ -1,7 +1,7 @@
 /* test_told_delivery: while the deliverer's index is changed or asked, every file call, every call
  * of SQLite and every allocation fails once (tests/lib/told.h). Whoever asked is told; the rows are
  * those of before, or all of those of after; and the same call goes through afterwards. */
-/* test-marks: no-tsan */
+/* test-marks: costly no-tsan */
 #include <fcntl.h>
 #include <setjmp.h>
 #include <stdarg.h>

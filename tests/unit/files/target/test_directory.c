@@ -1,6 +1,6 @@
 /* directory: what arrives, what is refused, and that after any single fault of a system call the
  * next try delivers, with nothing half done and nothing of anybody else's touched. */
-/* test-marks: no-tsan */
+/* test-marks: integration no-tsan */
 #include <errno.h>
 #include <setjmp.h>
 #include <stdarg.h>

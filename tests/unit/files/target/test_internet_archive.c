@@ -1,5 +1,6 @@
 /* internet_archive: what is sent, in which order and with which words; what each answer means; and
  * that nothing is replaced, sent twice or told of the keys. */
+/* test-marks: costly */
 #include "files/target/internet_archive.h"
 
 #include <sys/stat.h>

@@ -1,6 +1,6 @@
 /* The upload store's way of success, on a real disk: files, receipts, requests of all sizes; and
  * the one refusal that is an answer, wrong bytes. */
-/* test-marks: no-tsan */
+/* test-marks: integration no-tsan */
 #include "files/upload/upload_internal.h"
 #include "upload_kit.h"
 

@@ -1,6 +1,6 @@
 /* Calls that fail under the upload store, one kind at a time (all of them at every call:
  * tests/crash/crash_artifact.c): what is told, what stays, and that it goes on afterwards. */
-/* test-marks: integration no-tsan */
+/* test-marks: costly no-tsan */
 #include "tests/lib/faults.h"
 #include "upload_kit.h"
 

@@ -1,6 +1,6 @@
 /* artifact_verify: a small data directory with an artifact of each kind is good; then one thing is
  * wrong with it, and exactly that is told. */
-/* test-marks: no-tsan */
+/* test-marks: costly no-tsan */
 #include "tests/unit/files/verify/artifact_verify_kit.h"
 
 #include <signal.h>

@@ -1,7 +1,7 @@
 /* test_artifact_verify_told: while `verify` looks at the artifact door's files, every file call,
  * every call of SQLite and every allocation fails once (tests/lib/told.h). It then ends with that
  * error, or tells of what it could not read; it never says less without a word. */
-/* test-marks: no-tsan */
+/* test-marks: costly no-tsan */
 #include "tests/unit/files/verify/artifact_verify_kit.h"
 
 #include "files/package/proof.h"

@@ -1,5 +1,6 @@
 /* Append and commit: receipts, duplicates, conflicts, preconditions, groups, generations,
  * reopening. On the model disk; the life of a journal once more on the kernel. */
+/* test-marks: integration */
 #include "tests/unit/history/journal/journal_fixture.h"
 
 #include "base/timefmt.h"

@@ -2,6 +2,7 @@
  * that rest between lines, generations that are sealed as they are closed, an index that is lost
  * and made again, a source that is retired. Every reading is whole: it ends at its snapshot's last
  * event and has its count. For TSan most of all. */
+/* test-marks: costly */
 #include "journal_fixture.h"
 
 #include <pthread.h>

@@ -1,4 +1,5 @@
 /* Erasure on the simulated disk: a power cut before each write, and a failure of each call. */
+/* test-marks: integration */
 #include "history/journal/bytes.h"
 #include "history/journal/manifest.h"
 #include "history/journal/replica.h"

@@ -1,7 +1,7 @@
 /* Directories of another program of the format (spec/history.md section 11): ids that are not
  * ours, tails without zeros at their end, the rule for their torn last batch; and who is taken for
  * whom. */
-/* test-marks: no-tsan */
+/* test-marks: integration no-tsan */
 #include "tests/unit/history/journal/journal_fixture.h"
 
 #include "base/timefmt.h"

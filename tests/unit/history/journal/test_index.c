@@ -1,6 +1,6 @@
 /* test_index: the index against a plain model: random keys, many generations and merges, reopening,
  * leftovers, generations that changed. */
-/* test-marks: no-tsan */
+/* test-marks: integration no-tsan */
 #include "history/journal/index/index_table.h"
 #include "index_kit.h"
 

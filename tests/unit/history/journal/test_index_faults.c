@@ -5,7 +5,7 @@
  * What must hold: no crash, no leak, no descriptor left open. A lookup says what is true or fails.
  * A generation whose run was durable is known after any power cut. Once faults are over, everything
  * is written after all. */
-/* test-marks: no-tsan */
+/* test-marks: integration no-tsan */
 #include <errno.h>
 
 #include "index_kit.h"

@@ -1,6 +1,7 @@
 /* test_index_mend: a run of keys that is damaged while the journal is open is made again beside it:
  * until then no batch that is there is taken for new, behind it all are known; whatever fails
  * meanwhile, and whenever the power goes. */
+/* test-marks: costly */
 #include "journal_fixture.h"
 
 #include "base/metrics.h"

@@ -1,6 +1,6 @@
 /* test_index_runs: the bytes of run files: known answers, and damage of every kind (each byte
  * flipped, lengths cut, checksums made to fit a lie), which must always be noticed. */
-/* test-marks: no-tsan */
+/* test-marks: costly no-tsan */
 #include "history/journal/index/index_filter.h"
 #include "index_kit.h"
 

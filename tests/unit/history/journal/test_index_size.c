@@ -1,7 +1,7 @@
 /* test_index_size: a million keys in eight runs and more. Not a test of speed (a shared machine
  * says little about that) but of size: tables that grow, runs of many blocks, merges of many steps.
  * The figures are printed. */
-/* test-marks: no-tsan */
+/* test-marks: costly no-tsan */
 #include "index_kit.h"
 
 static bool known[16];

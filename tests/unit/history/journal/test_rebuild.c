@@ -2,6 +2,7 @@
  * and a close in the middle. On the kernel, with threads; a gate in front of every pread of the
  * other threads holds them where the test wants them. Then what summaries are good for: generations
  * that filters skip, checksums of blocks, and the bound on keys that cannot be written. */
+/* test-marks: integration */
 #include "tests/unit/history/journal/journal_fixture.h"
 
 #include <pthread.h>

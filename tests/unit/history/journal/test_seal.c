@@ -2,6 +2,7 @@
  * any call leaves the plain file in force; what a cut seal leaves is cleared; damage is never
  * sealed in.
  */
+/* test-marks: costly */
 #include "journal_fixture.h"
 
 #include "base/metrics.h"

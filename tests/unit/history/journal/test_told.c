@@ -2,7 +2,7 @@
  * the operating system, for memory. Whoever asked is told, and the next open finds what was
  * promised. What may fail silently stands beside each operation: the index, which is made again;
  * the spare tail, which the next rotation makes. */
-/* test-marks: no-tsan */
+/* test-marks: costly no-tsan */
 #include "tests/unit/history/journal/journal_fixture.h"
 
 #include "history/journal/cut.h"

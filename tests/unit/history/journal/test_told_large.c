@@ -3,7 +3,7 @@
  * with and more padding than is read at a time, a retired source in a closed generation, an index
  * that nothing is held of in memory, and a verification that goes through the log more than once.
  * A second program because both take seconds. */
-/* test-marks: no-tsan */
+/* test-marks: costly no-tsan */
 #include "tests/unit/history/journal/journal_fixture.h"
 
 #include "base/metrics.h"
