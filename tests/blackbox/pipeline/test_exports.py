@@ -366,12 +366,13 @@ def test_a_window_is_written_again_if_its_files_changed_during_a_pause(export):
 
 
 def test_a_window_is_written_again_if_an_event_is_erased_before_its_manifest(export):
-    refused = threading.Event()
+    refused, reported = threading.Event(), threading.Event()
 
     def refuse_manifests_with_files(request):
         manifest = request.command == "PUT" and "manifest.json" in request.path
         if manifest and any("/part-" in key for key in export.bucket.keys()):
             refused.set()
+            reported.wait(60)  # A retry would discard the window before the erasure reports it.
             return 507, {}, b""
         return request.forward()
 
@@ -380,6 +381,7 @@ def test_a_window_is_written_again_if_an_event_is_erased_before_its_manifest(exp
     pipeline = export.create()["id"]
     assert refused.wait(60)
     report = json.loads(export.server.cli("person", "erase", export.name, "ann", "--yes", "--json", check=0).stdout)
+    reported.set()
     assert {(row["place"], row["state"]) for row in report["places"] if pipeline in row["detail"]} == {
         ("published_export", "kept"), ("unpublished_export", "pending")}
     export.relay.intercept = lambda request: request.forward()
