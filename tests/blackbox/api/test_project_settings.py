@@ -146,11 +146,12 @@ def test_names_at_the_destination(door):
 
 
 def test_tampered(door):
+    door.cli("project", "create", "tampered", "--directory", "files")
     door.server.stop()
     try:
         with contextlib.closing(sqlite3.connect(door.server.data / "tallyman.sqlite")) as db, db:
             db.execute("""UPDATE artifact_projects SET settings = '{"identifier":"same"}' WHERE project = (SELECT id FROM projects
-                          WHERE name = 'plain')""")
+                          WHERE name = 'tampered')""")
         result = tallyman("verify", "--data", str(door.server.data))
         assert result.returncode == 3 and "artifacts.identifier: it or remote_name must contain {{OBJECT_ID}}" in result.stdout, result
     finally:
