@@ -447,6 +447,7 @@ def test_the_row_policy_holds_without_the_view(fresh):
     assert fresh.value("SELECT groupArray(event_id) FROM events", project="p", default_format="TabSeparated") == "[1]\n"
 
 
+@pytest.mark.costly
 def test_kill_keeps_what_was_acknowledged(fresh):
     """kill -9 while two clients insert and merges run; acknowledged rows are there, each batch whole or not at all."""
     seed = int(os.environ.get("SEED", time.time_ns() % 1000000))

@@ -476,6 +476,7 @@ def test_a_project_asks_by_post(world):
     assert world.ask("SELECT 1", project=MINE, method="GET").status == 400
 
 
+@pytest.mark.costly
 def test_the_engines_rights_hold_without_the_gate(world, outside):
     """Table functions, tables and statements past the gate: the engine itself refuses them. (What only the gate holds
     back is left out: SET ROLE, and file() as a function of values.)"""

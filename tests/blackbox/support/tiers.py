@@ -5,7 +5,6 @@ docs/internals/testing.md describes the tiers and markers.
 import collections
 import fnmatch
 import math
-import os
 import pathlib
 import re
 import statistics
@@ -25,7 +24,8 @@ measured = []
 
 def pytest_addoption(parser):
     parser.addoption("--tiers", default=",".join(LIMITS), help="run only the cases of these tiers")
-    parser.addoption("--cpu-log", metavar="FILE", help="write each case's CPU time to this file")
+    parser.addoption("--affected", default="*", help="run only the costly cases of the files with these patterns")
+    parser.addoption("--cpu-log", type=pathlib.Path, help="write each case's CPU time to this file")
     parser.addoption("--record-costs", action="store_true", help="update costs.txt for the tests that pass")
 
 
@@ -51,7 +51,7 @@ def name_of(case):
 
 def guarantee_tests():
     """The first test of each guarantee, as `name` or `file.py::name`."""
-    return re.findall(r"^\|[^|]+\| `([\w.:]+)`[^|]*\|$", (TESTS / "COVERAGE.md").read_text(), re.M)
+    return re.findall(r"^\|[^|]+\| `([\w.:]+)`[^|]*\| *$", (TESTS / "COVERAGE.md").read_text(), re.M)
 
 
 def tier_of(markers, cost):
@@ -81,12 +81,14 @@ def pytest_collection_modifyitems(config, items):
     tiers = config.option.tiers.split(",")
     if not set(tiers) <= set(LIMITS):
         raise pytest.UsageError(f"--tiers takes any of {','.join(LIMITS)}")
-    patterns = os.environ.get("AFFECTED", "*").split()
+    patterns = config.option.affected.split()
 
-    def is_affected(item):
-        return any(fnmatch.fnmatch(item.nodeid.partition("::")[0], pattern) for pattern in patterns)
+    def is_selected(item):
+        affected = (fnmatch.fnmatch(item.nodeid.partition("::")[0], pattern) for pattern in patterns)
+        return item.tier in tiers and (item.tier != "costly" or any(affected))
 
-    items[:] = [item for item in items if item.tier in tiers and (item.tier != "costly" or is_affected(item))]
+    config.hook.pytest_deselected(items=[item for item in items if not is_selected(item)])
+    items[:] = filter(is_selected, items)
     # A file runs on one worker. The costliest start first, so that none of them runs alone at the end.
     totals = collections.Counter()
     for item in items:
@@ -125,7 +127,7 @@ def pytest_runtest_logreport(report):
 
 def pytest_sessionfinish(session, exitstatus):
     """The files that a change selects may have no costly case."""
-    if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and session.config.option.tiers == "costly":
+    if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and session.config.option.affected != "*":
         session.exitstatus = pytest.ExitCode.OK
 
 
@@ -147,11 +149,12 @@ def pytest_terminal_summary(terminalreporter, config):
         tests[name_of(report)].append(seconds)
     costs = {name: statistics.fmean(seconds) for name, seconds in tests.items()}
     if config.option.record_costs:
-        failed = {name_of(report) for kind in ("failed", "error") for report in terminalreporter.getreports(kind)}
-        record_costs(recorded_costs() | {name: cost for name, cost in costs.items() if name not in failed})
-    if config.option.cpu_log:
-        with open(config.option.cpu_log, "w") as log:
-            log.writelines(f"{seconds:.2f}\t{report.cpu['tier']}\t{report.nodeid}\n" for seconds, report in cases)
+        incomplete = {name_of(report) for kind in ("failed", "error", "skipped")
+                      for report in terminalreporter.getreports(kind)}
+        record_costs(recorded_costs() | {name: cost for name, cost in costs.items() if name not in incomplete})
+    if log := config.option.cpu_log:
+        log.parent.mkdir(parents=True, exist_ok=True)
+        log.write_text("".join(f"{seconds:.2f}\t{report.cpu['tier']}\t{report.nodeid}\n" for seconds, report in cases))
         for name, cpu in {name_of(report): report.cpu for _, report in cases}.items():
             if costs[name] > TOLERANCE * cpu["limit"]:
                 terminalreporter.write_line(f"too costly for the tier {cpu['tier']} ({costs[name]:.1f} CPU-seconds; "

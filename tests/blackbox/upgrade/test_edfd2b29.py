@@ -41,6 +41,7 @@ def test_released_data_and_interface_are_whole(upgraded):
     upgraded.cli("backup", "backup", check=0)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("upgraded", ["restored"], indirect=True)
 def test_the_backup_restores_whole_and_continues(upgraded):
     upgraded.cli("restore", "backup", "--verify", check=0)
