@@ -151,7 +151,7 @@ def test_a_flood_stops_at_the_reserve_and_can_be_cleaned_up(server, remedy):
 
 @pytest.mark.parametrize("small_disk, resource, restart", [
     ("ext4", "bytes", "engine"),
-    pytest.param("ext4", "bytes", "nothing", marks=pytest.mark.slow),
+    ("ext4", "bytes", "nothing"),
     pytest.param("ext4", "bytes", "server", marks=pytest.mark.slow),
     pytest.param("tmpfs", "bytes", "server", marks=pytest.mark.slow),
     pytest.param("ext4", "inodes", "engine", marks=pytest.mark.slow),
