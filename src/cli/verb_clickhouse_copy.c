@@ -62,8 +62,8 @@ static bool post(const struct copy_command *c, const char *path, struct slice bo
 /* An insert that began before the pause could otherwise reach the engine after the comparison. */
 static bool stop_deliveries(const struct copy_command *c, struct paused *paused, int *code)
 {
-    if (!post(c, "/api/v1/sinks/pause", SLICE("{\"reason\":\"moving to an external ClickHouse\"}"),
-              code)) {
+    if (!post(c, "/api/v1/sinks/pause",
+              SLICE("{\"reason\":\"" PAUSED_AFTER_COPY "; the copy is unfinished\"}"), code)) {
         return false;
     }
     paused_read(c->server.data, paused);
@@ -123,6 +123,7 @@ static bool wait_for_engine(const struct copy_command *c, const struct clickhous
 static int conclude(const struct copy_command *c, const struct paused *before)
 {
     struct paused now;
+    int code = EXIT_FAILED;
 
     if (!c->final) {
         output_printf("Sent %lld of %lld rows. Before you switch, run this again with --final.\n%s",
@@ -139,6 +140,9 @@ static int conclude(const struct copy_command *c, const struct paused *before)
         output_error(VERB, "the tables differ, so do not switch. The copy never removes rows or "
                            "higher revisions from the destination");
         return EXIT_VIOLATION;
+    }
+    if (!post(c, "/api/v1/sinks/pause", SLICE("{\"reason\":\"" PAUSED_AFTER_COPY "\"}"), &code)) {
+        return code;
     }
     output_printf("Sent %lld of %lld rows, and all match. Restart the server with these ClickHouse "
                   "settings, and only then resume deliveries.\n",

@@ -7,11 +7,11 @@
 #include "backup/data_loss.h"
 #include "cluster/membership.h"
 #include "cluster/snapshot_keeper.h"
-#include "events/guard/parts.h"
 #include "history/ingest/head_key.h"
 #include "os/owner.h"
 #include "server/serve.h"
 #include "server/serve_cluster.h"
+#include "server/serve_destination.h"
 #include "store/verify/verify.h"
 
 /* Returns `r`, or else the result of closing. */
@@ -46,15 +46,9 @@ static int verify_queue(const char *data, struct err *e)
 /* No node could query, erase or expire those events. */
 static int refuse_embedded_events(const char *data, struct err *e)
 {
-    struct buf parts = {0};
-    bool found = false;
-    int r = parts_list(data, ENGINE_EVENTS, &parts, e);
+    int r = engine_holds_events(data, e);
 
-    FOR_EACH_PART (part, &parts) {
-        found = found || part_rows(data, part) != 0;
-    }
-    buf_free(&parts);
-    if (r == 0 && found) {
+    if (r == 1) {
         r = err_set(e, ERR_REFUSED,
                     "engine/ holds delivered events, which a cluster cannot reach. Serve without "
                     "store and run `tallyman clickhouse copy --final`. Once they are copied, move "

@@ -18,6 +18,7 @@
 #include "events/guard/guard.h"
 #include "events/query_table/query_table.h"
 #include "os/os.h"
+#include "server/serve_destination.h"
 #include "store/disk_reserve.h"
 #include "store/paused.h"
 
@@ -276,6 +277,7 @@ int delivery_start(struct delivery *d, const struct config *c, struct spawner *s
 {
     int r = prepare(d, c, e);
     r = r != 0 ? r : delivery_check_shards(c, store_db(store), e);
+    r = r != 0 ? r : destination_check(c, store_db(store), e);
     if (r != 0) {
         return r;
     }

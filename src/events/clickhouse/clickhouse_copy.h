@@ -10,6 +10,9 @@
 
 #include "events/clickhouse/clickhouse.h"
 
+/* The reason of the pause after a final copy in which all rows matched. */
+#define PAUSED_AFTER_COPY "moving to an external ClickHouse"
+
 /* The rows that one project received in one month. Tombstones count as rows. */
 struct copy_month {
     char project[256];

@@ -110,7 +110,10 @@ def test_another_servers_database_is_not_cleared(shop, make_server):
 def test_a_deletion_does_not_finish_without_the_external_clickhouse(shop, make_server):
     args = shop.server.args
     shop.server.stop()
+    # Releases up to 0.3.0 did not refuse this start.
+    hidden = (shop.server.data / "clickhouse-identity").rename(shop.server.data.parent / "identity")
     shop.server = make_server()
+    hidden.rename(shop.server.data / "clickhouse-identity")
     assert "Set clickhouse_url" in wait_held(shop)
     shop.server.stop()
     shop.server = make_server(*args)

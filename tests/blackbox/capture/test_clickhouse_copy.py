@@ -235,3 +235,52 @@ def test_switch_then_restore_both_stores(make_server, workdir):
         assert [client.get(name)["state"] for name in (a, c, d)] == ["deleted"] * 3
         server.stop()
     assert verify(server.data)["ok"]
+
+
+def refusal(server, *flags):
+    server.stop()
+    return server.cli("serve", "--listen", "", *flags, check=2, timeout=30).stderr
+
+
+@pytest.mark.costly
+def test_a_start_without_the_external_clickhouse_is_refused_until_it_is_confirmed(make_server, clickhouse):
+    client = Client(make_server("--clickhouse-url", clickhouse.url))
+    client.capture()
+    client.settle()
+    for _ in range(2):
+        assert "clickhouse_url is not set" in refusal(client.server)
+    (client.server.data / "clickhouse-identity").unlink()
+    server = client.server = make_server()
+    client.capture("embedded")
+    client.settle()
+    server.cli("engine", "accept-loss", "--yes", check=0)
+    assert server.cli("query", client.name, "select event from events", check=0).stdout == '{"event":"embedded"}\n'
+    assert "move engine/" in refusal(server, "--clickhouse-url", clickhouse.url)
+    shutil.rmtree(server.data / "engine")
+    make_server("--clickhouse-url", clickhouse.url).settle()
+
+
+@pytest.mark.costly
+def test_only_a_complete_final_copy_allows_the_move(make_server, clickhouse):
+    external = "--clickhouse-url", clickhouse.url
+    server = make_server()
+    client = Client(server, clickhouse.sql)
+    client.capture()
+    client.settle()
+    copy(server, clickhouse.url)
+    clickhouse.sql(f"INSERT INTO {TABLE} SELECT * REPLACE (generateUUIDv4() AS uuid) FROM {TABLE}")
+    copy(server, clickhouse.url, "--final", check=3)
+    shards = "--clickhouse-shards", f"{clickhouse.url},http://127.0.0.1:{free_port()}", "--clickhouse-cluster", "c"
+    for flags in external, shards:
+        assert "clickhouse copy --final" in refusal(server, *flags)
+    clickhouse.sql(f"TRUNCATE {TABLE}")
+    copy(server.start(), clickhouse.url, "--final")
+    assert "clickhouse copy --final" in refusal(server, *external, "--clickhouse-database", "misspelt")
+    for flags in external, ():  # Until deliveries resume, the move can be cancelled.
+        make_server(*flags).stop()
+    client.server = make_server(*external)
+    client.server.cli("sinks", "resume", check=0)
+    client.capture()
+    client.settle()
+    assert len(client.rows()) == 2
+    assert "clickhouse_url is not set" in refusal(client.server)

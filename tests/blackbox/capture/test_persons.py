@@ -299,6 +299,7 @@ def test_persons_survive_a_live_backup_and_a_change_of_server(make_server, click
     wait_for(lambda: client.request("POST", "query", {"sql": "SELECT 1"}).status == 200)
     assert len(client.view("persons")) == 2100
     client.server.stop()
+    (workdir / "data/engine").rename(workdir / "old-engine")
     client.server, client.sql = make_server("--clickhouse-url", clickhouse.url), clickhouse.sql
     client.send(event("last", set={"v": 1}))
     client.settle()
