@@ -130,8 +130,8 @@ def test_an_interrupted_download_starts_again(instance, postgres, interruption):
     assert not (b.data / "snapshot.in").exists()
 
 
-@slow
-@pytest.mark.parametrize("damage", ["content", "frame"])
+@pytest.mark.costly
+@pytest.mark.parametrize("damage", ["content", pytest.param("frame", marks=slow)])
 @pytest.mark.parametrize("table", ["tm_entry", "tm_snapshot_chunk"])
 def test_damage_stops_only_the_node_that_reads_it(instance, postgres, table, damage):
     a = instance.first()

@@ -83,6 +83,7 @@ def test_every_report_reads_the_table_and_verify_notices_a_wrong_row(server):
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=slow) for seed in range(2, 7))])
+@pytest.mark.costly
 def test_the_answers_follow_every_change(server, seed):
     site, other, rng, sent = server.sites.pop(), server.sites.pop(), random.Random(seed), []
 
