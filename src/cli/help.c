@@ -115,7 +115,7 @@ static const char *const lines[] = {
     "check proof.json --vkey vkey.txt",
     "check tuesday.txt --vkey vkey.txt --since monday.txt",
     "retire crm",
-    "erase --source crm --record-key cus_1",
+    "erase --source crm --stream customers --record-key cus_1",
     "seal",
     "reindex --data /srv/tallyman",
     "cluster adopt --store postgres://tallyman@db1,db2,db3/tallyman --instance main",

@@ -14,13 +14,19 @@
 #define VERB    "erase"
 #define POLL_MS 100
 
+#define STREAMS_SHOWN_MAX 50
+
 struct erase {
     struct client_target target;
-    const char *source, *record_key;
+    const char *source, *stream, *record_key;
     uint64_t wait_s;
     bool yes;
     struct buf ids;                  /* UUID_TEXT_LEN bytes each */
     char erasure[UUID_TEXT_LEN + 1]; /* the one to wait for; erasures finish in order */
+    struct {
+        char name[256];
+        size_t events;
+    } streams[STREAMS_SHOWN_MAX + 1]; /* the last entry counts all further streams */
 };
 
 static bool is_id(struct slice text)
@@ -34,6 +40,30 @@ static int fail(int code, const char *message)
     return code;
 }
 
+static void count_stream(struct erase *x, struct slice name)
+{
+    size_t i = 0;
+
+    while (i < STREAMS_SHOWN_MAX && x->streams[i].events > 0 &&
+           !slice_eq(name, slice_cstr(x->streams[i].name))) {
+        i++;
+    }
+    (void)snprintf(x->streams[i].name, sizeof x->streams[i].name, "%.*s", (int)name.len, name.ptr);
+    x->streams[i].events++;
+}
+
+static void show_streams(const struct erase *x)
+{
+    if (x->streams[1].events > 0) {
+        output_error(VERB, "warning: this record key is in several streams; --stream selects one");
+    }
+    for (size_t i = 0; i <= STREAMS_SHOWN_MAX && x->streams[i].events > 0; i++) {
+        output_error(VERB, "events to erase in %s: %zu",
+                     i < STREAMS_SHOWN_MAX ? x->streams[i].name : "further streams",
+                     x->streams[i].events);
+    }
+}
+
 static int find_record(struct erase *x)
 {
     struct buf query = {0};
@@ -45,6 +75,9 @@ static int find_record(struct erase *x)
         buf_clear(&query);
         api_put_path(&query, "source=", slice_cstr(x->source));
         api_put_path(&query, "&record_key=", slice_cstr(x->record_key));
+        if (x->stream != NULL) {
+            api_put_path(&query, "&stream=", slice_cstr(x->stream));
+        }
         buf_printf(&query, "%s%s%c", after[0] != '\0' ? "&after=" : "", after, '\0');
         const struct client_request req = {
             .path = "/v1/events", .query = query.ptr, .repeatable = true};
@@ -55,6 +88,7 @@ static int find_record(struct erase *x)
             struct json_iter events = json_iter_array(api_text(page, "events"));
             for (struct slice event; json_next_element(&events, &event);) {
                 buf_put_slice(&x->ids, api_text(event, "event_id"));
+                count_stream(x, api_text(event, "stream"));
             }
             more = json_member_text(page, SLICE("next_after"), after, sizeof after) &&
                    slice_cmp(slice_cstr(after), api_text(page, "snapshot_through_event_id")) < 0;
@@ -143,6 +177,9 @@ static int run(struct erase *x, const struct args *args)
     if (by_record != (x->record_key != NULL) || by_record == (args->operand_count > 0)) {
         return fail(EXIT_USAGE, "give either event ids, or both --source and --record-key");
     }
+    if (x->stream != NULL && (!by_record || x->stream[0] == '\0')) {
+        return fail(EXIT_USAGE, "--stream needs a name, and goes with --source and --record-key");
+    }
     for (unsigned i = 0; i < args->operand_count; i++) {
         if (!is_id(slice_cstr(args->operand[i]))) {
             output_error(VERB, "\"%.60s\" is not an event id: expected a lower-case UUIDv7",
@@ -156,8 +193,9 @@ static int run(struct erase *x, const struct args *args)
     if (code == EXIT_DONE && (x->ids.failed || count == 0)) {
         code = fail(EXIT_FAILED, x->ids.failed ? "out of memory" : "the record has no events");
     }
-    if (code == EXIT_DONE && !x->yes && !confirm(count)) {
-        code = EXIT_USAGE;
+    if (code == EXIT_DONE) {
+        show_streams(x);
+        code = x->yes || confirm(count) ? EXIT_DONE : EXIT_USAGE;
     }
     char latest[sizeof x->erasure] = "";
     for (size_t at = 0; code == EXIT_DONE && at < count; at += ERASURE_IDS_MAX) {
@@ -181,8 +219,9 @@ int verb_erase(int argc, char **argv)
         .wait_s = 3600};
     const struct arg_option options[] = {
         OPTION_TEXT("source", &x.source, "NAME", "with --record-key: the record's source"),
-        OPTION_TEXT("record-key", &x.record_key, "KEY",
-                    "erase all events of this record, in every stream of the source"),
+        OPTION_TEXT("stream", &x.stream, "NAME",
+                    "with --record-key: only this stream (default: every stream of the source)"),
+        OPTION_TEXT("record-key", &x.record_key, "KEY", "erase all events of this record"),
         OPTION_SECONDS("wait", &x.wait_s, "SECONDS", 0, 86400,
                        "exit with 1 if it is still pending after this long (default 3600)"),
         OPTION_SWITCH("yes", &x.yes, "do not ask to confirm"),

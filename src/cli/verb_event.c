@@ -1,5 +1,6 @@
 /* tallyman person erase and event erase: request an erasure, and follow it to its report. */
 #include <stdio.h>
+#include <sys/stat.h>
 
 #include "cli/command.h"
 #include "os/os.h"
@@ -170,10 +171,53 @@ static int erase_events(struct command *c)
     return erase(&job, true);
 }
 
+/* Names the distinct IDs that are linked to `user`, since the erasure reaches all of them. */
+static void show_linked_ids(struct command *c, const char *user)
+{
+    struct command find = {.op = operation_find("find-person"), .target = c->target};
+    struct client_answer response = {0};
+    struct os_stat st;
+    bool piped_token = c->target.token_file != NULL && os_stat(c->target.token_file, &st) == 0 &&
+                       !S_ISREG(st.mode); /* it can be read only once */
+
+    *command_value(&find, "id") = *command_value(c, "id");
+    *command_value(&find, "distinct_id") = user;
+    *command_value(&find, "limit") = "50";
+    if (piped_token || command_send(&find, &response) != EXIT_DONE) {
+        output_error(c->target.verb, "cannot list the linked IDs; any that exist are erased too");
+        return;
+    }
+    struct json_iter ids = json_iter_array(api_text(buf_slice(&response.body), "distinct_ids"));
+    for (struct slice id; json_next_element(&ids, &id);) {
+        output_error(c->target.verb, "erases the events of %.*s", (int)id.len, id.ptr);
+    }
+    if (api_text(buf_slice(&response.body), "next_after").len > 0) {
+        output_error(c->target.verb, "and of further IDs, which `tallyman person find` lists");
+    }
+    client_answer_free(&response);
+}
+
+static void explain_user(struct command *c, bool confirmed)
+{
+    const char *by = *command_value(c, "by");
+
+    if (!confirmed && (by == NULL || strcmp(by, "distinct_id") != 0)) {
+        show_linked_ids(c, *command_value(c, "user"));
+    }
+}
+
+static void explain_events(struct command *c, bool confirmed)
+{
+    if (!confirmed && command_has(c, "person_id")) {
+        show_linked_ids(c, *command_value(c, "person_id"));
+    }
+}
+
 const struct command_style event_styles[] = {
     {.operation = "erase-events",
      .run = erase_events,
+     .explain = explain_events,
      .help = "`event erase --distinct-id` leaves the person's other IDs; `tallyman person erase` "
              "erases them\nall. Both wait until the erasure is done, and are safe to run again.\n"},
-    {.operation = "erase-user", .run = erase_user},
+    {.operation = "erase-user", .run = erase_user, .explain = explain_user},
     {0}};

@@ -41,8 +41,10 @@ static bool confirmed(const char *source)
         output_error(VERB, "retiring a source is permanent; add --yes to confirm");
         return false;
     }
-    output_error(VERB,
-                 "%s will permanently stop accepting events. Type its name to confirm:", source);
+    output_error(
+        VERB,
+        "%s will permanently stop accepting events in all its streams. Type its name to confirm:",
+        source);
     if (read_line(typed) && strcmp(typed, source) == 0) {
         return true;
     }

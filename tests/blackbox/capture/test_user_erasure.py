@@ -62,6 +62,8 @@ def test_a_user_is_erased_with_all_ids_and_every_place_is_reported(client):
     client.correct(client.capture(distinct_id="ann"), {"event": "e", "distinct_id": "bob"})
     client.request("POST", "/v1/batch", {"writeKey": client.token, "batch": [{"type": "track", "user_id": "pc"}]})
     client.settle()
+    shown = client.cli("erase", "ann", check=2).stderr
+    assert all(f'events of "{name}"' in shown for name in ("ann", "phone", "pc")) and "bob" not in shown
     report = client.erase_user("ann", "--reason", "request 7")
     assert (client.users(), client.refusals()) == (["bob"] * 3, [])
     assert client.profiles().keys() <= {"bob"}
