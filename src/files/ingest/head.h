@@ -102,6 +102,7 @@ struct metadata {
     char project[UPLOAD_PROJECT_MAX + 1];
     char checksum[BLAKE3_HEX_LEN + 1]; /* without "blake3:" */
     char filename[UPLOAD_FILENAME_MAX + 1];
+    char relative_path[UPLOAD_FILENAME_MAX + 1];
 };
 /* Checks the list and takes what we use from it. ERR_INVALID_METADATA names the key.
  *

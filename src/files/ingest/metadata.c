@@ -2,9 +2,9 @@
  * and T11).
  *
  * The whole list is checked, also the pairs that mean nothing to us: it is given back on HEAD as it
- * was sent. Used are project, checksum and filename. A filename is never a reason to refuse: one
- * that is too long counts as none, and a NUL or a byte that is not UTF-8 becomes '_'. Nothing here
- * gets near a path.
+ * was sent. Used are project, checksum, filename and relativePath. A filename is never a reason to
+ * refuse: one that is too long counts as none, and a NUL or a byte that is not UTF-8 becomes '_'.
+ * Nothing here gets near a path.
  *
  * Everything is an answer to a client. Cost: keys are compared with each other, so their number is
  * bounded. */
@@ -64,6 +64,18 @@ static void take(struct slice key, struct slice text, struct metadata *out)
         take_checksum(text, out->checksum);
     } else if (slice_eq(key, SLICE("filename"))) {
         take_filename(text, out->filename);
+    } else if (slice_eq(key, SLICE("relativePath"))) {
+        take_filename(text, out->relative_path);
+    }
+}
+
+/* Uppy sends the path within a dropped folder, and the text "null" for any other file. */
+static void name_by_path(struct metadata *m)
+{
+    const char *path = m->relative_path + strspn(m->relative_path, "/");
+    const char *slash = strrchr(path, '/');
+    if (slash != NULL && strcmp(slash + 1, m->filename) == 0) {
+        memcpy(m->filename, path, strlen(path) + 1);
     }
 }
 
@@ -128,6 +140,7 @@ int metadata_parse(struct slice list, struct metadata *out, struct err *e)
         more = comma != NULL;
         rest = slice_from(rest, n + (more ? 1 : 0));
     }
+    name_by_path(out);
     return 0;
 }
 

@@ -32,6 +32,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/md5_thread.h"
+#include "files/package/manifest_metadata.h"
 #include "files/package/package_internal.h"
 #include "os/os.h"
 
@@ -268,7 +269,7 @@ static int finish(struct package_job *job, struct delivery_plan *p, struct buf *
     return r;
 }
 
-static int make(struct package_job *job, struct delivery_plan *p, struct err *e)
+static int make(struct package_job *job, struct delivery_plan *p, bool planned, struct err *e)
 {
     const struct delivery_artifact *a = job->artifact;
     struct buf manifest = {0};
@@ -281,7 +282,12 @@ static int make(struct package_job *job, struct delivery_plan *p, struct err *e)
     if (r == 0) {
         p->file[0].size = a->size_bytes;
         delivery_manifest_put(&manifest, a, &p->file[0].digests);
-        r = finish(job, p, &manifest, e);
+        /* A planned manifest may have been sent, so it keeps its form. The Archive is public. */
+        if (planned ? p->file[1].size != manifest.len
+                    : strcmp(p->to.sink, "internet_archive") != 0) {
+            r = manifest_metadata_add(&manifest, job->data, a->object_id, e);
+        }
+        r = r != 0 ? r : finish(job, p, &manifest, e);
     }
     buf_free(&manifest);
     return r;
@@ -334,7 +340,7 @@ int package_build(struct package_job *job, struct delivery_plan *out, struct err
         return package_sync_folder(job->data, e);
     }
     if (r == 0) {
-        r = merged(job) ? make_merged(job, out, e) : make(job, out, e);
+        r = merged(job) ? make_merged(job, out, e) : make(job, out, planned, e);
         if (planned && r == ERR_CORRUPT && job->bad_count > 0) {
             package_job_free(job); /* all were good once, and it may have been sent */
             job->way_out = PACKAGE_WAY_OUT;

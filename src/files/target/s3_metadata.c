@@ -3,6 +3,7 @@
 
 #include "base/base64.h"
 #include "base/log.h"
+#include "files/package/manifest_metadata.h"
 #include "store/destination/template.h"
 #include "json/read.h"
 #include "json/write.h"
@@ -10,16 +11,10 @@
 /* Appends a value of an Upload-Metadata header, which was validated when it arrived. */
 static void put_upload_value(struct buf *out, struct slice header, struct slice key)
 {
-    while (header.len > 0) {
-        const char *comma = memchr(header.ptr, ',', header.len);
-        size_t length = comma == NULL ? header.len : (size_t)(comma - header.ptr);
-        struct slice pair = slice_trim(slice_of(header.ptr, length));
-        if (pair.len > key.len && slice_starts(pair, key) && ascii_space(pair.ptr[key.len])) {
-            (void)base64_put_decoded(out, slice_trim(slice_from(pair, key.len)),
-                                     BASE64_STANDARD_PADDED);
-            return;
+    for (struct slice name, value; manifest_metadata_next(&header, &name, &value);) {
+        if (slice_eq(name, key)) {
+            (void)base64_put_decoded(out, value, BASE64_STANDARD_PADDED);
         }
-        header = slice_from(header, length + (comma != NULL));
     }
 }
 

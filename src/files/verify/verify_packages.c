@@ -10,6 +10,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "files/package/manifest_metadata.h"
 #include "files/verify/verify_parts.h"
 
 /* The package's id in PACKAGE and a tail. */
@@ -74,7 +75,7 @@ static int compare_manifest(struct artifact_run *a, const struct delivery_plan *
         buf_free(&want);
         return err_set(a->e, ERR_NO_MEMORY, "not enough memory to compare a manifest");
     }
-    if (whole && !want.failed && !slice_eq(buf_slice(&want), text)) {
+    if (whole && !want.failed && !manifest_metadata_extends(text, buf_slice(&want))) {
         artifact_tell(a, ARTIFACT_KIND_PACKAGE, "package %s: its manifest contradicts the receipt",
                       plan->package_id);
     }

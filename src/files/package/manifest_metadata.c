@@ -1,0 +1,100 @@
+/* A missing or damaged ID.info does not stop a delivery; verify reports it. */
+#include "files/package/manifest_metadata.h"
+
+#include <stdio.h>
+
+#include "base/base64.h"
+#include "base/ensure.h"
+#include "files/package/package_internal.h"
+#include "files/upload/upload_internal.h"
+#include "json/write.h"
+
+#define FIELD_START ",\"metadata\":{"
+#define INPUT_END   "}\n{\"type\":\"output\""
+
+bool manifest_metadata_next(struct slice *header, struct slice *key, struct slice *value)
+{
+    if (header->len == 0) {
+        return false;
+    }
+    const char *comma = memchr(header->ptr, ',', header->len);
+    size_t length = comma == NULL ? header->len : (size_t)(comma - header->ptr);
+    struct slice pair = slice_trim(slice_of(header->ptr, length));
+
+    *key = slice_of(pair.ptr, 0);
+    while (key->len < pair.len && !ascii_space(pair.ptr[key->len])) {
+        key->len++;
+    }
+    *value = slice_trim(slice_from(pair, key->len));
+    *header = slice_from(*header, length + (comma != NULL));
+    return key->len > 0;
+}
+
+static void put_field(struct buf *out, struct slice header)
+{
+    char text[UPLOAD_METADATA_MAX];
+    bool any = false;
+
+    for (struct slice key, value; manifest_metadata_next(&header, &key, &value);) {
+        size_t length = 0;
+        if (slice_eq(key, SLICE("project")) || slice_eq(key, SLICE("checksum")) ||
+            slice_eq(key, SLICE("filename"))) {
+            continue;
+        }
+        buf_put_cstr(out, any ? "," : FIELD_START);
+        any = true;
+        json_put_string(out, key);
+        if (base64_decode(value, BASE64_STANDARD_PADDED, text, sizeof text, &length) &&
+            utf8_valid(slice_of(text, length), NULL)) {
+            buf_put_char(out, ':');
+            json_put_string(out, slice_of(text, length));
+        } else {
+            buf_put_cstr(out, ":{\"base64\":");
+            json_put_string(out, value);
+            buf_put_char(out, '}');
+        }
+    }
+    buf_put_cstr(out, any ? "}" : "");
+}
+
+static size_t field_offset(struct slice plain)
+{
+    const char *end = memmem(plain.ptr, plain.len, INPUT_END, sizeof INPUT_END - 1);
+
+    ensure(end != NULL);
+    return (size_t)(end - plain.ptr);
+}
+
+int manifest_metadata_add(struct buf *manifest, const char *data, const char *object_id,
+                          struct err *e)
+{
+    char name[DELIVERY_SOURCE_MAX];
+    struct upload_info info;
+    struct buf json = {0}, extended = {.limit = DELIVERY_TEXT_MAX};
+
+    (void)snprintf(name, sizeof name, "uploads/%s.info", object_id);
+    int r = package_text(data, name, UPLOAD_INFO_MAX, &json, e);
+    r = r != 0 ? r : upload_info_parse(buf_slice(&json), &info, e);
+    buf_free(&json);
+    if (r != 0 || manifest->failed) {
+        return r == ERR_NOT_FOUND || r == ERR_CORRUPT ? 0 : r;
+    }
+    size_t at = field_offset(buf_slice(manifest));
+    buf_put(&extended, manifest->ptr, at);
+    put_field(&extended, slice_cstr(info.metadata));
+    buf_put_slice(&extended, slice_from(buf_slice(manifest), at));
+    buf_free(manifest);
+    *manifest = extended;
+    return 0;
+}
+
+bool manifest_metadata_extends(struct slice manifest, struct slice plain)
+{
+    if (manifest.len <= plain.len) {
+        return slice_eq(manifest, plain);
+    }
+    size_t at = field_offset(plain), field_bytes = manifest.len - plain.len;
+    return slice_starts(manifest, slice_of(plain.ptr, at)) &&
+           slice_starts(slice_from(manifest, at), SLICE(FIELD_START)) &&
+           slice_eq(slice_from(manifest, at + field_bytes), slice_from(plain, at));
+}
