@@ -348,14 +348,15 @@ static bool open_to_ask(struct artifact_run *a)
     return a->delivery != NULL;
 }
 
-bool artifact_is_verified(struct artifact_run *a, const char *id)
+int artifact_is_purged(struct artifact_run *a, const char *id)
 {
+    char path[UPLOADS_PATH_MAX + DELIVERY_PACKAGE_LEN + 40];
     sqlite3_stmt *st = NULL;
     if (a->delivery_asked ? a->delivery == NULL : !open_to_ask(a)) {
-        return false;
+        return 0;
     }
     int rc = sqlite3_prepare_v2(a->delivery,
-                                "SELECT 1 FROM package_members m JOIN deliveries d"
+                                "SELECT m.package_id FROM package_members m JOIN deliveries d"
                                 " ON d.package_id = m.package_id"
                                 " WHERE m.object_id = ?1 AND +d.state = 'verified'",
                                 -1, &st, NULL);
@@ -363,7 +364,13 @@ bool artifact_is_verified(struct artifact_run *a, const char *id)
         rc = sqlite3_bind_text(st, 1, id, -1, SQLITE_STATIC);
     }
     rc = rc == SQLITE_OK ? sqlite3_step(st) : rc;
+    const char *package_id = rc == SQLITE_ROW ? (const char *)sqlite3_column_text(st, 0) : NULL;
+    int r = 0;
+    if (package_id != NULL) {
+        (void)snprintf(path, sizeof path, "%s/%.64s" PROOF_TAIL, a->proofs, package_id);
+        r = artifact_stat(a, path, &(struct os_stat){0});
+    }
     (void)sqlite3_finalize(st);
-    a->delivery_unread = rc != SQLITE_ROW && rc != SQLITE_DONE;
-    return rc == SQLITE_ROW;
+    a->delivery_unread = package_id == NULL && rc != SQLITE_DONE;
+    return r;
 }

@@ -55,7 +55,7 @@ static void tell_bytes(struct artifact_run *a, const char *id, const char *what)
     }
 }
 
-/* 1: the bytes may be gone, the far side was proven to have them; 0; or an error. */
+/* 1 if a purge or an adoption explains a missing file, 0 if not, or an error. */
 static int may_be_gone(struct artifact_run *a, const char *id)
 {
     struct upload_info info;
@@ -67,7 +67,7 @@ static int may_be_gone(struct artifact_run *a, const char *id)
     if (r == 0 && info.adopted[0] != '\0') {
         return 1; /* Canner delivered it */
     }
-    r = artifact_is_verified(a, id) ? 1 : artifact_is_archived(a, id);
+    r = artifact_is_archived(a, id);
     return r != 0 ? r : artifact_has_proof(a, id);
 }
 
@@ -175,9 +175,9 @@ static int check_bytes(struct artifact_run *a, const struct receipt *receipt)
         int proven = may_be_gone(a, receipt->object_id);
         if (proven == 0) {
             tell_bytes(a, receipt->object_id,
-                       a->delivery_unread
-                           ? "its local file is missing, and " DELIVERY_FILE " cannot be queried"
-                           : "its local file is missing and was never verified at a destination");
+                       a->delivery_unread ? "its local file is missing, and " DELIVERY_FILE
+                                            " cannot be queried"
+                                          : "its local file is missing and was not purged");
         }
         return proven < 0 ? proven : 0;
     }

@@ -96,8 +96,9 @@ int artifact_is_given_up(struct artifact_run *a, const char *id) MUST_CHECK;
 /* Reports that a package or proof names a file without a receipt, unless it was given up. */
 int artifact_no_receipt(struct artifact_run *a, enum artifact_kind kind, const char *package_id,
                         const char *id) MUST_CHECK;
-/* delivery.sqlite says that the artifact was verified at its destination. */
-bool artifact_is_verified(struct artifact_run *a, const char *id);
+/* 1 if the file's package in delivery.sqlite is verified and has a proof, 0 if not, or an error.
+ * This finds a concurrent purge without reading all proofs again. */
+int artifact_is_purged(struct artifact_run *a, const char *id) MUST_CHECK;
 /* verify_merged.c: a merged package by its plan: manifest, receipts, payload. */
 int artifact_check_merged(struct artifact_run *a, const struct delivery_plan *plan,
                           const char *name) MUST_CHECK;

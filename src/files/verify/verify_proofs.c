@@ -138,13 +138,13 @@ static int again(struct artifact_run *a)
 
 int artifact_has_proof(struct artifact_run *a, const char *id)
 {
-    int r = 0;
+    int r = known(a, id) ? 1 : artifact_is_purged(a, id);
 
-    if (!known(a, id) && a->proofs_again < ARTIFACT_TOLD_MAX) {
+    if (r == 0 && a->proofs_again < ARTIFACT_TOLD_MAX) {
         a->proofs_again++;
         r = again(a);
     }
-    return r < 0 ? r : known(a, id);
+    return r != 0 ? r : known(a, id);
 }
 
 void artifact_forget_proofs(struct artifact_run *a)

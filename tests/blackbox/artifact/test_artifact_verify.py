@@ -233,7 +233,7 @@ def flip(path, at=0):
 @pytest.mark.parametrize("damage, words", [
     (lambda d, i: flip(d / "uploads" / i, 5000), "its bytes have the BLAKE3 "),
     (lambda d, i: os.truncate(d / "uploads" / i, 9999), "its file has 9999 bytes, not 10000"),
-    (lambda d, i: ((d / "uploads" / i).unlink(), (d / "delivery.sqlite").unlink()), "was never verified at a destination"),
+    (lambda d, i: ((d / "uploads" / i).unlink(), (d / "delivery.sqlite").unlink()), "was not purged"),
     (lambda d, i: flip(d / "receipts" / f"{i}.json"), "the receipt is not a JSON object"),
     (lambda d, i: (d / "uploads" / f"{i}.info").unlink(), "its .info is missing"),
     (lambda d, i: [flip(p) for p in (d / "packages").glob("*.plan.json")], "its plan: not a valid delivery plan"),
@@ -250,8 +250,7 @@ def test_verify_tells(door, copy, damage, words):
     assert not result.stdout.endswith("ok\n")
 
 
-def test_verified_bytes_may_go_and_remnants_are_no_violation(door, copy):
-    (copy / "uploads" / door.id).unlink()
+def test_remnants_are_no_violation(door, copy):
     (copy / "receipts" / f".receipt-{ID}").write_text("{")
     (copy / "uploads" / f"{ID}.state").write_text("")
     report = report_of(copy, 0)

@@ -24,6 +24,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "files/package/delivery_index.h"
+#include "files/package/proof.h"
 #include "files/verify/verify.h"
 #include "os/os.h"
 
@@ -445,6 +446,30 @@ static inline void sql(const struct world *w, const char *text)
         fail_msg("%s", why);
     }
     assert_int_equal(sqlite3_close(db), SQLITE_OK);
+}
+
+/* A proof for the delivered artifact, as the deliverer makes it. */
+static inline void prove(struct world *w)
+{
+    static struct proof proof;
+    struct receipt receipt;
+    struct err e = {0};
+    char name[200];
+    size_t n;
+    memset(&proof, 0, sizeof proof);
+    snprintf(name, sizeof name, "receipts/%s.json", w->a);
+    char *json = read_file(w, name, &n);
+    assert_int_equal(receipt_parse(slice_of(json, n), &receipt, &e), 0);
+    free(json);
+    artifact_of(&receipt, 1, &proof.artifact);
+    snprintf(name, sizeof name, "packages/%s.plan.json", w->package);
+    char *plan = read_file(w, name, &n);
+    assert_int_equal(delivery_plan_parse(slice_of(plan, n), &proof.plan, &e), 0);
+    free(plan);
+    proof.sent_at = 1002;
+    proof.verified_at = 1003;
+    assert_int_equal(proof_folder(w->dir, &e), 0);
+    assert_int_equal(proof_write(w->dir, &proof, &e), 0);
 }
 
 #endif

@@ -44,11 +44,12 @@ static void bytes_are_not_the_receipts(void **state)
     assert_non_null(strstr(w->told, w->checksum_a));
     cut(w, "uploads/%A", SIZE_A - 1);
     expect(w, "receipt %A: its file has 2097156 bytes, not 2097157", "");
-    /* Verified at its destination: the bytes may go. */
     drop(w, "uploads/%A");
+    expect(w, "receipt %A: its local file is missing and was not purged", "");
+    prove(w);
     expect(w, "", "");
     drop(w, "uploads/%B");
-    expect(w, "receipt %B: its local file is missing and was never verified at a destination", "");
+    expect(w, "receipt %B: its local file is missing and was not purged", "");
     assert_int_equal(w->result.violations, 1);
 }
 
@@ -57,7 +58,7 @@ static void nobody_knows_of_the_bytes(void **state)
     struct world *w = *state;
     drop(w, "uploads/%A");
     drop(w, DELIVERY_FILE);
-    expect(w, "receipt %A: its local file is missing and was never verified at a destination",
+    expect(w, "receipt %A: its local file is missing and was not purged",
            DELIVERY_FILE "-wal\n" DELIVERY_FILE "-shm");
     drop(w, DELIVERY_FILE "-wal");
     drop(w, DELIVERY_FILE "-shm");
@@ -276,6 +277,7 @@ static void beside_a_deliverer(void **state)
     bool rebuilt;
     int fds[2];
     memset(more.checksum, '0', BLAKE3_HEX_LEN);
+    prove(w);
     drop(w, "uploads/%A");
     /* In a process of its own: see verify.h. */
     assert_int_equal(pipe(fds), 0);
@@ -352,30 +354,6 @@ static void calls_fail(void **state)
 
 /* ---- proofs ---- */
 
-/* A proof for the delivered artifact, as the deliverer makes it. */
-static void prove(struct world *w)
-{
-    static struct proof proof;
-    struct receipt receipt;
-    struct err e = {0};
-    char name[200];
-    size_t n;
-    memset(&proof, 0, sizeof proof);
-    snprintf(name, sizeof name, "receipts/%s.json", w->a);
-    char *json = read_file(w, name, &n);
-    assert_int_equal(receipt_parse(slice_of(json, n), &receipt, &e), 0);
-    free(json);
-    artifact_of(&receipt, 1, &proof.artifact);
-    snprintf(name, sizeof name, "packages/%s.plan.json", w->package);
-    char *plan = read_file(w, name, &n);
-    assert_int_equal(delivery_plan_parse(slice_of(plan, n), &proof.plan, &e), 0);
-    free(plan);
-    proof.sent_at = 1002;
-    proof.verified_at = 1003;
-    assert_int_equal(proof_folder(w->dir, &e), 0);
-    assert_int_equal(proof_write(w->dir, &proof, &e), 0);
-}
-
 static void proofs_speak(void **state)
 {
     static struct delivery_plan plan;
@@ -407,10 +385,10 @@ static void proofs_speak(void **state)
     flip(w, "proofs/%K.json", 30);
     expect(w,
            "proof %K: *\n"
-           "receipt %A: its local file is missing and was never verified at a destination",
+           "receipt %A: its local file is missing and was not purged",
            "");
     drop(w, "proofs/%K.json");
-    expect(w, "receipt %A: its local file is missing and was never verified at a destination", "");
+    expect(w, "receipt %A: its local file is missing and was not purged", "");
 }
 
 static void proofs_are_damaged(void **state)

@@ -83,12 +83,13 @@ static void test_leavings(void **state)
     free_world(&world);
 }
 
-/* The far side has them: the database says so, and is asked. */
+/* A purge has written its proof and removed the file. */
 static void test_bytes_are_gone(void **state)
 {
     const struct told_op op = {"verify gone bytes", nothing, run, end, {QUIET}, true, 0, 0};
     (void)state;
     make_world(&world);
+    prove(&world);
     drop(&world, "uploads/%A");
     look();
     assert_string_equal(usual, "");
@@ -106,7 +107,7 @@ static void test_bytes_are_lost(void **state)
     drop(&world, DELIVERY_FILE);
     drop(&world, "uploads/%B");
     look();
-    assert_non_null(strstr(usual, "never verified at a destination"));
+    assert_non_null(strstr(usual, "was not purged"));
     told_sweep(&op, &world);
     free_world(&world);
 }
@@ -126,6 +127,7 @@ static int drop_and_take(int fd)
     (void)snprintf(path, sizeof path, "%s/uploads/%s", world.dir, world.a);
     assert_int_equal(fstat(fd, &dropped), 0);
     if (stat(path, &kept) == 0 && dropped.st_ino == kept.st_ino) {
+        prove(&world);
         assert_int_equal(truncate(path, 5), 0);
         assert_int_equal(unlink(path), 0);
         taken = true;
