@@ -3,6 +3,7 @@
 #include "api/checks/checks.h"
 
 #include "base/thread.h"
+#include "files/package/delivery_index.h"
 #include "files/package/delivery_reader.h"
 #include "files/package/kept_copies.h"
 #include "store/pipelines/pipelines.h"
@@ -121,8 +122,12 @@ static const struct check checks[] = {
      "SELECT iif(scope = 'project', key, '') AS project, min(text) FROM holds"
      " WHERE ?1 IN ('', project) AND until_ms > 1000 * unixepoch() AND NOT EXISTS(SELECT 1"
      " FROM deliveries WHERE state IN ('retry_wait', 'sending') AND last_error = text)"
-     " GROUP BY project"},
+     " GROUP BY project UNION ALL SELECT '', 'all ' || n || ' holds are in use, so other failing'"
+     " || ' destinations are attempted once for each file; see tallyman deliveries'"
+     " FROM (SELECT count(*) AS n FROM holds WHERE until_ms > 1000 * unixepoch())"
+     " WHERE ?1 = '' AND n >= 64"},
 };
+_Static_assert(DELIVERY_HOLDS_MAX == 64, "the query of files_held has this limit");
 #define CHECKS (sizeof checks / sizeof *checks)
 
 /* Problems that other modules raise with a project as their subject. */

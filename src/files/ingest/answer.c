@@ -11,6 +11,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/problem.h"
 #include "files/ingest/internal.h"
 #include "os/os.h"
 
@@ -40,9 +41,19 @@ void outcome_broken(struct outcome *out, const char *id, const struct err *e, co
     }
 }
 
+#define REFUSAL_LISTED_NS (UINT64_C(600) * 1000000000)
+
+static const struct problem_kind reservation_refused = {
+    .code = "uploads_no_space",
+    .title = "An upload was refused for lack of disk space",
+    .remedy = "Free space, let other uploads finish, or change the setting named here. This clears "
+              "ten minutes after the last refusal."};
+
 void outcome_no_room(struct outcome *out, const char *id, const struct err *e)
 {
     if (e->code == ERR_LOW_SPACE) {
+        problem_raise_until(&reservation_refused, "upload reservations", e->text,
+                            os_clock_mono_ns() + REFUSAL_LISTED_NS);
         outcome_low_space(out, e->text);
         return;
     }

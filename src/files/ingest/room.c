@@ -204,10 +204,12 @@ static int short_of(struct err *e, const char *what)
     return err_set(e, ERR_LOW_SPACE, "%s", what);
 }
 
+/* A share does not limit its only upload, which no retry could make fit. */
 static bool within(const struct room_share *s, uint64_t bytes, uint64_t all, unsigned percent)
 {
     uint64_t part = all / 100 * percent;
-    return s == NULL || percent == 100 || (bytes <= part && s->promised <= part - bytes);
+    return s == NULL || percent == 100 || s->promised == 0 ||
+           (bytes <= part && s->promised <= part - bytes);
 }
 
 /* Whether s, which counts the newcomer, has no more than its part of the number of promises. */
@@ -246,17 +248,23 @@ static int admit(struct room *r, const struct room_promise *p, uint64_t stored, 
     uint64_t all = disk.free_bytes > least ? disk.free_bytes - least : 0;
     uint64_t inodes = room_least_inodes(disk.inodes) + (uint64_t)r->count * ROOM_INODES;
     if (bytes > all || r->promised > all - bytes) {
-        return short_of(
-            e, "this server has too little free space for this upload and those in progress");
+        return err_set(e, ERR_LOW_SPACE,
+                       "this server has too little free space: the upload needs %llu bytes, %llu "
+                       "are free above min_free_bytes, and other uploads reserve %llu",
+                       (unsigned long long)bytes, (unsigned long long)all,
+                       (unsigned long long)r->promised);
     }
     if (disk.inodes > 0 && disk.free_inodes < inodes) {
         return short_of(e, "this server's file system is running out of inodes");
     }
     if (shares && !within(p->share[0], stored + bytes, stored + all, r->project_percent)) {
-        return short_of(e, "this project's uploads have used their share of the free space");
+        return short_of(e, "this project's uploads have used their share of the free space "
+                           "(upload_share_project)");
     }
     if (shares && !within(p->share[1], stored + bytes, stored + all, r->address_percent)) {
-        return short_of(e, "this client's uploads have used their share of the free space");
+        return short_of(
+            e,
+            "this client's uploads have used their share of the free space (upload_share_address)");
     }
     return 0;
 }

@@ -2,8 +2,8 @@
  *
  * A hold names what a failed try had in common with others: the identifier at its sink, the
  * project, the credentials or the sink itself. One that is set again keeps its place; without room
- * the one that ends first is forgotten, which costs a try too many and no more. An end further
- * ahead than INDEX_FAR_MS comes from a clock that was set back: the hold is over.
+ * the narrowest one that ends first is dropped, and the status reports the full table. An end
+ * further ahead than INDEX_FAR_MS comes from a clock that was set back: the hold is over.
  *
  * Power failure: nothing is written; after a restart each is found out again by one try. Answers:
  * none. Aborts: work that is over twice, and more of it under way than there are workers. */
@@ -11,6 +11,7 @@
 
 #include "base/ensure.h"
 #include "files/package/delivery_index_internal.h"
+#include "os/os.h"
 
 /* ---- under way ---- */
 
@@ -76,10 +77,20 @@ static bool is_hold_of(const struct index_hold *h, enum delivery_scope scope,
            strcmp(h->sink, scope == DELIVERY_SCOPE_PROJECT ? "" : p->to.sink) == 0;
 }
 
+/* Scopes are ordered from narrow to wide. Many failing items must not end a sink's Retry-After. */
+static bool drops_before(const struct index_hold *a, const struct index_hold *b, int64_t now_ms)
+{
+    int width_a = in_force(a, now_ms) ? (int)a->scope : -1;
+    int width_b = in_force(b, now_ms) ? (int)b->scope : -1;
+
+    return width_a != width_b ? width_a < width_b : a->until_ms < b->until_ms;
+}
+
 void delivery_index_hold(struct delivery_index *ix, enum delivery_scope scope,
                          const struct delivery_plan *p, int64_t until_ms, const char *text)
 {
     struct index_hold *at = &ix->hold[0];
+    int64_t now_ms = (int64_t)os_clock_real_ms();
 
     ensure(scope >= 0);
     ensure(scope < DELIVERY_SCOPE_COUNT);
@@ -93,7 +104,7 @@ void delivery_index_hold(struct delivery_index *ix, enum delivery_scope scope,
             at = h;
             break;
         }
-        at = h->until_ms < at->until_ms ? h : at;
+        at = drops_before(h, at, now_ms) ? h : at;
     }
     memcpy(at->package_id, p->package_id, sizeof at->package_id);
     at->scope = scope;

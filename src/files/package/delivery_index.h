@@ -133,7 +133,7 @@ void delivery_index_stuck(struct delivery_index *ix, const char *package_id);
 /* ---- holds ----
  * Nothing of what a hold names is to be sent or verified before its end: it cannot arrive, and to
  * find that out once a package would cost as many tries as there are packages. Builds go on. In
- * memory only, DELIVERY_HOLDS_MAX of them; without room the one that ends first is forgotten. */
+ * memory only, DELIVERY_HOLDS_MAX of them; without room the narrowest one is dropped. */
 #define DELIVERY_HOLDS_MAX 64
 /* X(symbol, name in status) */
 #define DELIVERY_SCOPES(X) \

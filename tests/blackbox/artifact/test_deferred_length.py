@@ -114,6 +114,7 @@ def test_a_deferred_upload_keeps_to_the_free_space_and_its_share(small_disk, own
     """Of 24 MiB, 8 must stay free, and a project may reserve half of the rest."""
     world = own("--no-deliver", "--min-free-bytes", str(8 * MIB), "--upload-share-project", "50",
                 "--generation-bytes", "64KiB", name="disk/data")
+    world.make(b"competes for the share")
     Upload(world, 11 * MIB, 11 * MIB).created.fits(429, "low_space")
     upload = Upload(world, 11 * MIB)
     upload.patch(0, 11 * MIB).fits(429, "low_space")

@@ -231,7 +231,10 @@ static void test_shares(void **state)
     static const struct room_owner here = {.project = "three", .address = ""};
     struct room *r = room_new(10 * MIB, 60, 50);
     (void)state;
-    assert_false(create(r, 1, &a, 51 * MIB)); /* the address's */
+    assert_false(create(r, 1, &a, 101 * MIB));
+    assert_true(create(r, 1, &a, 90 * MIB)); /* a single upload may exceed both shares */
+    assert_false(create(r, 2, &a, MIB));
+    forget(r, 1);
     assert_true(create(r, 1, &a, 50 * MIB));
     assert_false(create(r, 2, &b, MIB));
     assert_false(create(r, 2, &one, 11 * MIB)); /* the project's */

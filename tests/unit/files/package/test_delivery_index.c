@@ -373,6 +373,23 @@ static void test_a_project_is_held(void **state)
     next_is(&sends, DELIVERY_SEND, "a", 1);
 }
 
+static void test_item_holds_do_not_displace_a_wider_hold(void **state)
+{
+    static struct delivery_plan p;
+    int64_t now_ms = (int64_t)os_clock_real_ms();
+    char item[16];
+
+    (void)state;
+    plan_to(&p, "a", 1, NULL, "");
+    delivery_index_hold(ix, DELIVERY_SCOPE_PROJECT, &p, now_ms + 600000, "unreachable");
+    for (unsigned i = 0; i < 2 * DELIVERY_HOLDS_MAX; i++) {
+        snprintf(item, sizeof item, "item%u", i);
+        plan_to(&p, "b", 1, item, "/keys/one");
+        delivery_index_hold(ix, DELIVERY_SCOPE_ITEM, &p, now_ms + 900000, "full");
+    }
+    assert_non_null(delivery_index_project_hold_cause(ix, "a", now_ms));
+}
+
 /* Each hold covers what it names, in whatever project, and nothing else. */
 static void test_scopes_of_holds(void **state)
 {
@@ -829,6 +846,7 @@ int main(void)
         T(test_under_way),
         T(test_small_builds),
         T(test_shares),
+        T(test_item_holds_do_not_displace_a_wider_hold),
         T(test_verifications_do_not_wait),
         T(test_a_backlog_costs_nothing),
         T(test_a_project_is_held),
