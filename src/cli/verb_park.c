@@ -19,7 +19,7 @@
 struct park_verb {
     struct client_target target;
     struct deliveries_list list;
-    bool all, waiting, kept, json;
+    bool all, waiting, kept, given_up, json;
     struct buf ids; /* of ID_LEN bytes and a NUL each */
     bool failed;
 };
@@ -142,6 +142,16 @@ static int ask_named(struct park_verb *v, const struct args *args)
     return result;
 }
 
+static int list_given_up(const struct park_verb *v)
+{
+    const struct command_style style = {0};
+    struct command c = {operation_find("list-given-up-artifacts"), &style, v->target,
+                        .json = v->json};
+
+    *command_value(&c, "project") = v->list.project;
+    return command_run(&c);
+}
+
 static int run(struct park_verb *v, const struct args *args)
 {
     const char *what = args->operand[0];
@@ -155,9 +165,13 @@ static int run(struct park_verb *v, const struct args *args)
         output_error(VERB, "--kept goes with list or retry --all, without --waiting");
         return EXIT_USAGE;
     }
+    if (v->given_up && (v->kept || strcmp(what, "list") != 0)) {
+        output_error(VERB, "--given-up goes with list, without --kept");
+        return EXIT_USAGE;
+    }
     v->list.state = v->kept ? "verified" : "parked";
     if (strcmp(what, "list") == 0 && ids == 0 && !v->all) {
-        return deliveries_each(&v->list, print_row, v);
+        return v->given_up ? list_given_up(v) : deliveries_each(&v->list, print_row, v);
     }
     if (strcmp(what, "retry") == 0 && !v->json && v->all && ids == 0) {
         return retry_all(v);
@@ -182,6 +196,7 @@ int verb_park(int argc, char **argv)
         OPTION_SWITCH(
             "kept", &v.kept,
             "list, retry --all: instead, verified files that are kept past their retention"),
+        OPTION_SWITCH("given-up", &v.given_up, "list: instead, files that were given up"),
         CLIENT_OPTIONS(v.target),
         OPTION_SWITCH("json", &v.json, "list: print JSON, one artifact per line"),
     };

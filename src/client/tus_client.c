@@ -311,12 +311,19 @@ static enum step finish(struct tus_upload *u, struct tus_answer *a, struct tus_a
     return send_rest(u, u->content->size, a, receipt);
 }
 
+/* The receipt still exists, but the file will not be delivered. */
+static enum step after_given_up(struct tus_upload *u)
+{
+    (void)err_set(&u->err, ERR_REFUSED, "%.40s was given up", u->session.object_id);
+    return GONE;
+}
+
 static enum step judge_head(struct tus_upload *u, struct tus_answer *a, struct tus_answer *receipt)
 {
     note_expiry(u, a);
     if (a->status == 404 || a->status == 410) {
         describe(u, "HEAD", a);
-        return after_gone(u, receipt);
+        return a->given_up ? after_given_up(u) : after_gone(u, receipt);
     }
     /* The receipt may be withheld. A PATCH waits for it, and its response gives the cause. */
     if (a->status == 503 && u->content->size == 0) {
@@ -415,7 +422,7 @@ static enum step judge_delivery(struct tus_upload *u, const struct tus_answer *a
         return FAILED;
     }
     if (json_member(buf_slice(&a->body), SLICE("given_up"), &cause)) {
-        (void)snprintf(state, sizeof state, "given up");
+        return after_given_up(u);
     }
     if (json_type_of(delivery) == JSON_OBJECT) {
         (void)json_member_text(delivery, SLICE("state"), state, sizeof state);
@@ -429,7 +436,7 @@ static enum step judge_delivery(struct tus_upload *u, const struct tus_answer *a
     }
     (void)err_set(&u->err, ERR_REFUSED, "accepted as %.40s, but its delivery is %s%s%.200s",
                   u->session.object_id, state, error[0] != '\0' ? ": " : "", error);
-    if (strcmp(state, "parked") == 0 || strcmp(state, "given up") == 0) {
+    if (strcmp(state, "parked") == 0) {
         return FAILED;
     }
     return strcmp(state, "verified") == 0 ? ACCEPTED : AT_ONCE;

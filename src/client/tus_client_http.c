@@ -46,6 +46,7 @@ static void forget_headers(struct tus_answer *a)
     a->has_offset = false;
     a->has_length = false;
     a->has_retry_after = false;
+    a->given_up = false;
     a->location[0] = '\0';
     a->expires[0] = '\0';
     buf_clear(&a->receipt);
@@ -74,6 +75,8 @@ static void take_header(struct tus_answer *a, struct slice name, struct slice va
         copy_value(value, a->location, sizeof a->location);
     } else if (IS("Upload-Expires")) {
         copy_value(value, a->expires, sizeof a->expires);
+    } else if (IS("Artifact-Given-Up")) {
+        a->given_up = true;
     } else if (IS("Artifact-Receipt")) {
         buf_clear(&a->receipt);
         buf_put_slice(&a->receipt, value);

@@ -9,14 +9,19 @@
  * are 429; a disk that fails is 500, and nothing was promised. */
 #include "api/api.h"
 
+#include <errno.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "base/log.h"
 #include "files/package/delivery.h"
 #include "files/package/given_up.h"
+#include "files/package/package_internal.h"
 #include "files/package/request.h"
+#include "os/os.h"
 
-#define SHOWN_ID 8
+#define SHOWN_ID             8
+#define LISTED_IDS_BYTES_MAX (64u << 20)
 
 /* If the delivery cannot be read now, the request is left and the deliverer decides. */
 static bool is_sent_alone(const char *data, struct slice id)
@@ -153,6 +158,65 @@ static int give_up(struct call *call, struct err *e)
     return r;
 }
 
+static int collect_id(void *ctx, const char *name)
+{
+    struct buf *ids = ctx;
+
+    if (upload_id_ok(slice_cstr(name))) {
+        buf_put_cstr(ids, name);
+    }
+    return ids->failed ? -ENOMEM : 0;
+}
+
+static int compare_ids(const void *a, const void *b)
+{
+    return memcmp(a, b, UPLOAD_ID_LEN);
+}
+
+static int list_given_up(struct call *call, struct err *e)
+{
+    const struct input *project = call_input(call, "project"), *after = call_input(call, "after");
+    struct buf ids = {.limit = LISTED_IDS_BYTES_MAX};
+    char folder[PACKAGE_PATH_BYTES];
+
+    package_path(folder, call->m->data, GIVEN_UP_FOLDER);
+    int r = os_list(folder, collect_id, &ids);
+    if (ids.len > 0) {
+        qsort(ids.ptr, ids.len / UPLOAD_ID_LEN, UPLOAD_ID_LEN, compare_ids);
+    }
+    jw_array(call->out, "files");
+    for (size_t at = 0; r == 0 && at < ids.len; at += UPLOAD_ID_LEN) {
+        struct slice id = slice_of(ids.ptr + at, UPLOAD_ID_LEN);
+        struct upload_info info;
+
+        if (after->given && slice_cmp(id, after->text) <= 0) {
+            continue;
+        }
+        bool known = call->m->uploads != NULL &&
+                     upload_load(call->m->uploads, id, &info, &(struct err){0}) == 0;
+        if (project->given && !(known && slice_eq(project->text, slice_cstr(info.project)))) {
+            continue;
+        }
+        if (!call_page_add_key(call, id)) {
+            break;
+        }
+        jw_object(call->out, NULL);
+        jw_text(call->out, "object_id", id);
+        jw_cstr(call->out, "project", known ? info.project : NULL);
+        jw_cstr(call->out, "filename", known ? info.filename : NULL);
+        jw_end_object(call->out);
+    }
+    call_page_end(call);
+    buf_free(&ids);
+    return r == 0 || r == -ENOENT ? 0 : err_os(e, r, "list", folder);
+}
+
+static const struct field given_up_file[] = {
+    FIELD(TEXT, "object_id", "The file's id"),
+    FIELD(TEXT, "project", "Null if the upload's metadata is lost", .nullable = true),
+    FIELD(TEXT, "filename", "The declared name", .nullable = true),
+    {0}};
+
 static const struct field input[] = {PATH_FIELD(TEXT, "object_id", "The file's id"), {0}};
 
 static const struct field output[] = {
@@ -179,5 +243,14 @@ const struct operation parked_operations[] = {
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_DESTRUCTIVE,
      .flags = OPERATION_IDEMPOTENT | OPERATION_WITHOUT_STORE,
      .input = input, .output = output, .work = give_up},
+    {.id = "list-given-up-artifacts", .summary = "List the files that were given up",
+     .method = HTTP_GET, .path = "/api/v1/given-up-artifacts", .status = 200,
+     .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
+     .flags = OPERATION_WITHOUT_STORE,
+     .input = FIELDS(LIMIT_FIELD, AFTER_FIELD(TEXT),
+                     QUERY_FIELD(TEXT, "project", "Only this project", .optional = true)),
+     .output = FIELDS(FIELD(OBJECTS, "files", "Ordered by id", .members = given_up_file),
+                      FIELD(TEXT, "next_after", "Null on the last page", .nullable = true)),
+     .cursor = "after", .work = list_given_up},
     // clang-format on
     {0}};

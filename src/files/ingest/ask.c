@@ -21,6 +21,7 @@
 #include "base/log.h"
 #include "base/note.h"
 #include "files/ingest/internal.h"
+#include "files/package/given_up.h"
 #include "os/os.h"
 #include "json/read.h"
 
@@ -131,6 +132,11 @@ static void ask_work(void *ctx, struct http_body *body)
     struct op *op = ctx;
     struct holder_seen seen = {.open = false};
     (void)body;
+    op->given_up = op->head && given_up_has(op->a->options.data, op->holder.id);
+    if (op->given_up) { /* a client that resumes must start a new upload */
+        outcome_fail(&op->out, ERR_GONE, "the file was given up; upload it again");
+        return;
+    }
     int r = op->brief ? 0 : registry_hold(&op->a->registry, &op->holder, &seen);
     if (r == 0) {
         ask_held(op);
@@ -172,6 +178,8 @@ static void head_done(void *ctx, struct http_request *req)
         if (op->has_info) {
             add_concat(req, &op->info);
         }
+    } else if (op->given_up) {
+        http_add_header(req, "Artifact-Given-Up", SLICE("1"));
     } else if (op->out.code == ERR_INTERNAL_ERROR) {
         op->out.status = 503; /* what was declared cannot be read: later, perhaps */
         op->out.retry_after_s = LOW_SPACE_RETRY_S;

@@ -93,6 +93,7 @@ struct op {
     /* POST: what is to be made. HEAD: what was found. */
     struct upload_info info;
     int64_t project;     /* of a POST */
+    bool given_up;       /* of a HEAD */
     bool project_in_url; /* of a POST: not in the metadata */
     bool has_info;
     bool info_unreadable;           /* of an accepted upload, for now */

@@ -778,7 +778,8 @@ def test_T40_hole_15_paths(door):
             with attached(door, calls=PATH_CALLS) as trace:
                 door.say(method, path + id, headers).fits(404)
             calls = [f"{c.name} {c.args}".replace(id, "ID") for c in trace.calls() if id in c.args]
-            assert calls and all(f"{door.data}/uploads/ID" in text or f"{door.data}/receipts/ID" in text for text in calls), calls
+            folders = ("uploads", "receipts", "given-up")
+            assert calls and all(any(f"{door.data}/{folder}/ID" in text for folder in folders) for text in calls), calls
             works.add((method, path, tuple(calls)))
     assert len(works) == 3, works
 

@@ -2,10 +2,11 @@
 import json
 import os
 import random
+import subprocess
 
 import pytest
 from artifact_world import ENV, Artifacts
-from conftest import tallyman
+from conftest import BINARY, tallyman
 from test_backup import flip
 from test_backup_offsite import problems
 from test_merged_packages import Warcs, warc_files
@@ -128,3 +129,57 @@ def test_giving_up_a_member_of_a_damaged_package_delivers_the_others(make_server
     assert problems(server) == {("backup_impaired", "local")} and not payload.exists()
     server.cli("verify", check=0)
     backup(server, workdir / "backup", 0)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("again", ["put", "put --verified", "resume"])
+def test_a_given_up_file_is_sent_again(make_server, workdir, again):
+    server = make_server(env=ENV)
+    server.cli("sinks", "pause", check=0)
+    files, scan = Artifacts(server, workdir), workdir / "scan.tif"
+    scan.write_bytes(os.urandom(5000))
+
+    def start(command):
+        operands = [] if command == "resume" else ["files", scan]
+        return subprocess.Popen(["timeout", "60", BINARY, *command.split(), *operands, "--data", server.data],
+                                env={**os.environ, "XDG_STATE_HOME": str(workdir / "state")}, stdout=subprocess.PIPE)
+
+    with start("put --verified") as put:
+        wait_for(lambda: list(server.data.glob("receipts/*.json")))
+        [lost] = [path.stem for path in server.data.glob("receipts/*.json")]
+        flip(server.data / "uploads" / lost)
+        server.cli("sinks", "resume", check=0)
+        assert put.wait() == 1
+    server.cli("park", "give-up", lost, check=0)
+    with start(again) as put:
+        sent = json.loads(put.communicate()[0])["object_id"]
+    assert put.returncode == 0 and sent != lost
+    server.cli("artifact", sent, "--wait", "60", check=0)
+    assert (files.place / sent / scan.name).read_bytes() == scan.read_bytes()
+
+
+@pytest.mark.costly
+def test_a_kept_file_that_vanishes_is_named_and_stays_in_a_backup(make_server, workdir):
+    server = make_server(env=ENV)
+    files, place = Artifacts(server, workdir), workdir / "backup"
+    returned, *lost = accept(files, 3)
+    files.wait_verified()
+    intact, _ = backup(server, place, 0)
+    for file in files.files:
+        (server.data / "uploads" / file.id).unlink()
+    for printed in server.cli("verify", check=3).stdout, backup(server, place, 4)[1]:
+        assert all(file.id in printed for file in files.files)
+    (server.data / "uploads" / returned.id).write_bytes((intact / "uploads" / returned.id).read_bytes())
+    assert server.cli("park", "list", "--given-up", "--json", check=0).stdout == ""
+    server.cli("park", "give-up", *(file.id for file in lost), check=0)
+    server.cli("verify", check=0)
+    backup(server, place, 0)
+
+    after = ""
+    for file in sorted(lost, key=lambda file: file.id):
+        page = server.get(f"/api/v1/given-up-artifacts?limit=1{after}", unix=True).json
+        assert page["files"] == [{"object_id": file.id, "project": "files", "filename": file.name}]
+        after = f"&after={page['next_after']}"
+    assert page["next_after"] is None
+    assert lost[0].name in server.cli("park", "list", "files", "--given-up", check=0).stdout
+    assert lost[0].id not in server.cli("park", "list", "other", "--given-up", check=0).stdout
