@@ -37,7 +37,7 @@ static const struct {
 } usual_properties[] = {
     {"$current_url", "{{$current_url or context}}", NULL},
     {"$referrer", "{{$referrer or context}}", NULL},
-    {"$pathname", "{{$pathname or context}}", "pathname"},
+    {"$pathname", "{{pathname}}", "pathname"},
     {"$page", "page", "page"},
     {"$host", "{{$host}}", "host"},
     {"$referring_domain", "{{$referring_domain or context}}", "referring_domain"},

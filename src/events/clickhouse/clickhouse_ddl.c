@@ -147,7 +147,7 @@ static bool all_exist(struct script *s, enum occasion occasion)
 void clickhouse_renew_sessions(struct script *s)
 {
     script_run(s, "SELECT toString(count()) AS value FROM system.tables WHERE database = 'q' AND "
-                  "name = 'sessions' AND position(as_select, 'session_key') = 0");
+                  "name = 'sessions' AND position(as_select, '" SESSIONS_VIEW_MARK "') = 0");
     if (script_number(s) != 0) {
         derived_put_line(&s->sql, "CREATE OR REPLACE VIEW q.sessions AS {{sessions}}", false);
         (void)(script_send(s) || script_allow(s, CODE_ACCESS_DENIED));

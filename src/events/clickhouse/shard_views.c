@@ -80,6 +80,11 @@ void shard_views_put(struct buf *sql, const char *database, const char *cluster,
 
 enum state { EXISTS = 1, CURRENT = 2, HAS_SOURCE = 4, STATE_BITS = 3 };
 
+static bool is_sessions(const struct object *o)
+{
+    return strcmp(o->name, "sessions") == 0;
+}
+
 /* Returns the state of each object, the first in the lowest bits. */
 static uint64_t read_states(struct script *s)
 {
@@ -93,6 +98,8 @@ static uint64_t read_states(struct script *s)
         if (o->form == DISTRIBUTED) {
             buf_printf(&s->sql, "startsWith(engine_full, 'Distributed(\\'%s\\'')",
                        s->target->shards->cluster);
+        } else if (is_sessions(o)) {
+            buf_put_cstr(&s->sql, "(position(as_select, '" SESSIONS_VIEW_MARK "') > 0)");
         } else {
             buf_printf(&s->sql, "(position(as_select, '%s') > 0)",
                        o->form == OWN_COPY ? LOCAL_SUFFIX : "FROM");
@@ -119,7 +126,9 @@ static void update_object(struct script *s, const struct object *o, uint64_t sta
             script_run(s, "CREATE DATABASE IF NOT EXISTS %s", o->database);
         }
         put_create(&s->sql, o, s->target->database, s->target->shards->cluster, "");
-        (void)script_send(s);
+        if (!script_send(s) && is_sessions(o) && (state & EXISTS) != 0) {
+            (void)script_allow(s, CODE_ACCESS_DENIED); /* an earlier release's view still works */
+        }
     } else if ((state & EXISTS) != 0) {
         script_run(s, "DROP TABLE IF EXISTS %s.%s", o->database, o->name);
     }

@@ -41,10 +41,11 @@ static const char *const tables[] = {
     "CREATE DATABASE IF NOT EXISTS q ENGINE = Atomic",
 };
 
-#define VIEW(name, list, table) VERSIONED("q", name, EMBEDDED_VIEW(name, list, table))
-#define VERSIONED(database, name, create)                                 \
-    {                                                                     \
-        "\n" database "." name "\n", create " COMMENT '" VIEW_VERSION "'" \
+#define VIEW(name, list, table)           VERSIONED("q", name, EMBEDDED_VIEW(name, list, table))
+#define VERSIONED(database, name, create) COMMENTED(database, name, create, VIEW_VERSION)
+#define COMMENTED(database, name, create, comment)                               \
+    {                                                                            \
+        "\n" database "." name " " comment "\n", create " COMMENT '" comment "'" \
     }
 
 struct view {
@@ -57,7 +58,8 @@ static const struct view views[] = {
     VIEW("persons", PERSONS_VIEW_LIST, PERSONS_TABLE),
     VIEW("person_distinct_ids", PERSON_IDS_VIEW_LIST, PERSON_IDS_TABLE),
     VERSIONED("q", "person_events", EMBEDDED_PERSON_EVENTS("q", "")),
-    VERSIONED("q", "sessions", EMBEDDED_DERIVED("sessions", "{{sessions}}")),
+    COMMENTED("q", "sessions", EMBEDDED_DERIVED("sessions", "{{sessions}}"),
+              VIEW_VERSION " " SESSIONS_VIEW_MARK),
     VERSIONED("q", "groups", EMBEDDED_DERIVED("groups", "{{groups}}")),
 };
 
@@ -119,8 +121,8 @@ static int make_views(struct engine *engine, const struct view *list, size_t cou
 
     buf_put_char(&current, '\n');
     int r = boot_statement(engine,
-                           "SELECT concat(database, '.', name) FROM system.tables WHERE database "
-                           "IN ('q', '" PROPERTY_DATABASE "') AND comment = '" VIEW_VERSION "'",
+                           "SELECT concat(database, '.', name, ' ', comment) FROM system.tables "
+                           "WHERE database IN ('q', '" PROPERTY_DATABASE "')",
                            &current, e);
     for (size_t i = 0; r == 0 && i < count; i++) {
         if (memmem(current.ptr, current.len, list[i].line, strlen(list[i].line)) == NULL) {

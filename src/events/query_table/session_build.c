@@ -299,7 +299,7 @@ bool session_table_differs(struct script *s, const struct buf *scope)
     bool differs = false;
 
     while (table_of(s)->sessions.exists && !differs &&
-           next_project(s, "{{next stored project}}", scope, project)) {
+           next_project(s, "{{next project to verify}}", scope, project)) {
         session_plan_read(s, &b.plan, project, NULL, NULL);
         run(&b, "{{checksum}}",
             SQL_VALUES({"rows", .sql = "(SELECT * {{own parts}} AND NOT {{stale}})"}));

@@ -2,7 +2,7 @@
 
 -- A state row holds this in first_id. Raise it when the definition of a part changes, to rebuild the table.
 -- name: edition
-1
+2
 
 -- name: own state
 FROM tallyman.sessions_v1 WHERE project = {{project}} AND is_state = 1
@@ -67,7 +67,8 @@ SELECT toUInt64(parts * ifNotFinite(avg(part_size), 0)) AS total,
   toUInt64(parts * ifNotFinite(avg({{matches}}), 0)) AS matching
 FROM (SELECT type, names, part_size {{own parts}} AND {{began in period}} LIMIT 100000)
 
--- The next project, in the order of their names, that has enough new events or a change to stored ones.
+-- The next project, in the order of their names, that has enough new events, a change to stored ones, or
+-- parts of another edition.
 -- name: next project
 SELECT project AS value
 FROM (
@@ -83,13 +84,19 @@ FROM (
   SELECT project FROM tallyman.sessions_v1
   WHERE project > {{project}} AND is_state = 1
   GROUP BY project
-  HAVING notEmpty(argMax(stale_hours, version)))
+  HAVING notEmpty(argMax(stale_hours, version)) OR argMax(first_id, version) != {{edition}})
 ORDER BY project
 LIMIT 1
 SETTINGS final = 0, max_threads = 1, join_use_nulls = 0, use_query_condition_cache = 0
 
 -- name: next stored project
 SELECT project AS value FROM tallyman.sessions_v1 WHERE project > {{project}} AND ({{scope}})
+GROUP BY project ORDER BY project LIMIT 1
+
+-- Parts of another edition are never read, and are not damage.
+-- name: next project to verify
+SELECT project AS value FROM tallyman.sessions_v1 WHERE project > {{project}} AND ({{scope}})
+  AND project NOT IN (SELECT project FROM tallyman.sessions_v1 WHERE is_state = 1 AND first_id != {{edition}})
 GROUP BY project ORDER BY project LIMIT 1
 
 -- Where the next stretch of {{range}} ends, and how many events it has. While events are arriving it

@@ -13,4 +13,7 @@ void derived_put_line(struct buf *out, const char *sql, bool embedded);
 /* Appends the list of those part columns whose names occur in `sql`. Each takes time to plan. */
 void derived_put_columns(struct buf *out, struct slice sql);
 
+/* Text that only the current definition of the view `sessions` contains. */
+#define SESSIONS_VIEW_MARK "sent_path"
+
 #endif

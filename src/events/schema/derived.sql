@@ -40,14 +40,24 @@ event != '$groupidentify'
 -- name: is a view
 event IN ('$pageview', '$screen') OR type IN ('page', 'screen')
 
+-- Arguments of replaceRegexpOne. Viewers see pages, and parameters can hold sign-in tokens. So this cuts at a query
+-- string, at NAME=VALUE after a delimiter, and at the first segment of a fragment that has that form.
+-- name: cut parameters
+'(?is)(?:[?][^ ]|(?:[;&]|%3F|%23|#(?:!?/)?|(#[^?]*?)[/#;&])[^/#;&? ]*(?:=|%3D)).*', '\\1'
+-- name: pathname
+replaceRegexpOne({{$pathname or context}}, {{cut parameters}})
+
+-- In a URL without a path, path() would begin at a slash in the query string or fragment.
 -- name: page
-if(empty(pathname) AND empty(url),
+replaceRegexpOne(if(empty(sent_path) AND empty(url),
   if(viewed, {{page without a URL}}, ''),
   concat(
-    ifNull(nullIf(pathname, ''), ifNull(nullIf(path(url), ''), if(position(url, '//') = 0, '', '/'))),
-    extract(url, '^[^#]*(#!?/[^?]*)')))
+    ifNull(nullIf(sent_path, ''),
+      ifNull(nullIf(path(cutQueryStringAndFragment(url)), ''), if(position(url, '//') = 0, '', '/'))),
+    extract(url, '^[^#]*(#!?/[^?]*)'))), {{cut parameters}})
 -- name: page without a URL
-coalesce(nullIf(JSONExtractString(properties, 'path'), ''), nullIf(path(JSONExtractString(properties, 'url')), ''),
+coalesce(nullIf(JSONExtractString(properties, 'path'), ''),
+  nullIf(path(cutQueryStringAndFragment(JSONExtractString(properties, 'url'))), ''),
   multiIf(event = '$screen', JSONExtractString(properties, '$screen_name'), type IN ('page', 'screen'), event, ''))
 
 -- name: referrer
@@ -120,7 +130,8 @@ referrer, first_url, last_url, first_page, last_page
 -- Where an event happened. `site` is the host without a port.
 -- name: place
 {{$current_url or context}} AS url,
-  {{$pathname or context}} AS pathname,
+  {{$pathname or context}} AS sent_path,
+  {{pathname}} AS pathname,
   {{is a view}} AS viewed,
   {{page}} AS page,
   toLowCardinality({{$host}}) AS host,
