@@ -28,10 +28,10 @@ export function printedSnippets() {
 }
 
 // The same for the console's Setup tab, with the token and the server's address already in place.
-export async function consoleSnippets(page, server, token) {
+export async function consoleSnippets(page, server, token, cookieless = false) {
   await page.goto(`${server.url}/console/`)
   const all = await page.evaluate(`import('./setup.js').then(({ setupTab }) => {
-    const [card] = setupTab(undefined, { capture_token: '${token}' })
+    const [card] = setupTab(undefined, { capture_token: '${token}', cookieless: ${cookieless} })
     const select = card.querySelector('select')
     return [...select.options].map(({ value }) => {
       select.value = value

@@ -43,6 +43,9 @@ standalone('printed snippets: each records every view of a single-page site and 
   await server.cli('project', 'set', 'shop', '--cookieless')
   const tab = await newVisitor('console', [])
   const snippets = [...printedSnippets().filter((x) => !isUpload(x)), ...await consoleSnippets(tab, server, token)]
+  const cookieless = (await consoleSnippets(tab, server, token, true)).filter(({ where }) => where.includes('PostHog'))
+  assert.deepEqual(cookieless.map(({ code }) => code.includes('cookieless_mode')), [true, true])
+  snippets.push(...cookieless)
   await tab.context().close()
   for (const place of ['README.md', 'docs/guides/capture.md', 'docs/guides/cookieless.md', 'scripts/run', 'console']) {
     assert.ok(snippets.some(({ where }) => where.startsWith(place)), `a snippet is found in ${place}`)
@@ -94,7 +97,9 @@ standalone('printed snippets: each records every view of a single-page site and 
     const paths = views.map(({ path }) => path.slice(snippet.root.length))
     assert.deepEqual({ [snippet.where]: paths.sort() }, { [snippet.where]: expected.toSorted() })
     // A cookieless ID changes at midnight; cookieless.mjs tests it.
-    if (!snippet.code.includes('cookieless_mode')) {
+    if (snippet.code.includes('cookieless_mode')) {
+      assert.deepEqual(await snippet.page.evaluate('[document.cookie, localStorage.length]'), ['', 0], snippet.where)
+    } else {
       assert.equal(new Set(views.map((view) => view.distinct_id)).size, 1, `${snippet.where}: one visitor`)
     }
     if (snippet.code.includes('capture_exceptions')) await snippet.page.waitForFunction('window.onerror')
