@@ -108,7 +108,8 @@ static void put_problems(struct buf *text)
         unsigned subjects = 0;
 
         for (unsigned k = i; kind != NULL && k < count; k++) {
-            if (listed[k].kind == kind) {
+            if (listed[k].kind != NULL && listed[k].kind->critical == kind->critical &&
+                strcmp(listed[k].kind->code, kind->code) == 0) {
                 listed[k].kind = NULL;
                 subjects++;
             }

@@ -164,6 +164,8 @@ struct http_pattern {
 
 struct http_server {
     struct http_config config;
+    void (*on_unmatched)(void *ctx, struct http_request *req); /* may be NULL */
+    void *unmatched_ctx;
     struct http_pattern *patterns; /* of config.routes, in their order */
     struct http_head_limits head_limits;
     int epoll_fd;

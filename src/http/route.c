@@ -16,6 +16,7 @@
 #include "base/hash.h"
 #include "http/conn.h"
 #include "http/forwarded.h"
+#include "http/unmatched.h"
 
 /* In the order of Allow. */
 static const struct {
@@ -227,6 +228,13 @@ static void look(struct http_request *req, bool literal, struct found *f)
     }
 }
 
+void http_observe_unmatched(struct http_server *s,
+                            void (*observe)(void *ctx, struct http_request *req), void *ctx)
+{
+    s->on_unmatched = observe;
+    s->unmatched_ctx = ctx;
+}
+
 int http_route_find(struct http_request *req, unsigned *allow)
 {
     struct found f = {0};
@@ -248,6 +256,9 @@ int http_route_find(struct http_request *req, unsigned *allow)
         (req->unavailable = config->unavailable(config->unavailable_ctx, f.of_path)) != NULL) {
         req->route = f.of_path;
         return ERR_CLUSTER_UNAVAILABLE;
+    }
+    if (f.of_path == NULL && req->method == HTTP_POST && req->server->on_unmatched != NULL) {
+        req->server->on_unmatched(req->server->unmatched_ctx, req);
     }
     enum http_auth auth = f.of_path != NULL ? f.of_path->auth : HTTP_AUTH_TOKEN;
     req->auth = auth;

@@ -36,6 +36,11 @@ static const struct {
                                 "run `tallyman rejected clear ID`.",
                                 false},
                                60},
+    [REFUSAL_ENDPOINT] = {{"capture_refused", "Capture requests are being refused",
+                           "Check the SDK's host setting. If an SDK upgrade caused this, upgrade "
+                           "Tallyman or return to the earlier SDK.",
+                           false},
+                          60},
 };
 
 int refusals_report(struct store *s, enum refusal_kind kind, int64_t project, const struct err *why)

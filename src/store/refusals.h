@@ -11,7 +11,8 @@ enum refusal_kind {
     REFUSAL_OUTBOX,
     REFUSAL_RATE,
     REFUSAL_STORAGE,
-    REFUSAL_REJECTED_LIST
+    REFUSAL_REJECTED_LIST,
+    REFUSAL_ENDPOINT
 };
 
 /* The problem's detail is why->text. Returns why->code. */

@@ -10,6 +10,8 @@ const isObject = (v) => typeof v === 'object' && v !== null && !Array.isArray(v)
 // The JSON text of a body: plain, gzip with a header or without, or a form with base64 in it.
 export function decode(r) {
   let body = r.body
+  if (r.headers['content-encoding'] === 'zstd') return zlib.zstdDecompressSync(body)
+  if (r.headers['content-encoding'] === 'deflate') return zlib.inflateSync(body)
   if (body[0] === 0x1f && body[1] === 0x8b) body = zlib.gunzipSync(body)
   if (body.subarray(0, 5).toString() === 'data=') {
     body = Buffer.from(decodeURIComponent(body.subarray(5).toString()), 'base64')

@@ -3,24 +3,20 @@
 // On a failure it tries 4 times in all; only the pause between is set here, by its option. Retry-After means something
 // to the second protocol alone. A 413 makes it halve its batches (first protocol), or give the batch up (second).
 import assert from 'node:assert/strict'
-import { PostHog } from 'posthog-node'
 import { intake } from './harness.mjs'
+import { MODES, newPostHog } from './posthog_versions.mjs'
 import { odd, seven } from './values.mjs'
 
-const MODES = ['v0', 'v1']
-
 function client(t, mode, options = {}) {
-  process.env.POSTHOG_CAPTURE_MODE = mode
-  const posthog = new PostHog(t.token, {
+  const posthog = newPostHog(mode, t.token, {
     host: t.url, flushAt: 100, flushInterval: 600000, fetchRetryDelay: 500, ...options,
   })
-  delete process.env.POSTHOG_CAPTURE_MODE
   t.errors = []
   posthog.on('error', (error) => t.errors.push(error))
   return posthog
 }
 
-const path = (mode) => (mode === 'v1' ? '/i/v1/analytics/events' : '/batch/')
+const path = (mode) => (mode !== 'v0' ? '/i/v1/analytics/events' : '/batch/')
 
 async function shapes(t, mode) {
   const posthog = client(t, mode)
@@ -41,7 +37,7 @@ async function shapes(t, mode) {
   posthog.captureException(new Error('boom'), distinctId, { extra: 1 })
   posthog.capture({ distinctId, event: '$ai_generation', properties: { $ai_model: 'm' } })
   posthog.capture({ distinctId, event: 'bigint', properties: { n: 123456789012345678901234567890n } })
-  await t.untilQueued(posthog, mode === 'v1' ? 9 : 10) // AI events have a queue of their own then
+  if (mode !== 'current') await t.untilQueued(posthog, mode === 'v1' ? 9 : 10) // AI events have a queue of their own then
   await posthog.flush()
   await posthog.captureImmediate({ distinctId, event: 'immediate' })
   posthog.capture({ distinctId, event: 'at shutdown' })
@@ -68,7 +64,7 @@ async function otherOptions(t) {
 async function through(t, mode, options) {
   const posthog = client(t, mode, options)
   seven.forEach((event) => posthog.capture({ distinctId: 'u', event }))
-  await t.untilQueued(posthog, 7)
+  if (mode !== 'current') await t.untilQueued(posthog, 7)
   await posthog.flush().catch(() => {})
   const statuses = t.requests.map((r) => r.answered ?? r.fault ?? r.status)
   posthog.capture({ distinctId: 'u', event: 'later' })
@@ -85,7 +81,7 @@ for (const mode of MODES) {
     t.rules({ times: 2, answer: 503, headers: { 'Retry-After': '5' } })
     assert.deepEqual(await through(t, mode), [503, 503, 200])
     const [first] = after(t)
-    assert.ok(mode === 'v1' ? first >= 4900 : first < 4900, `tried again after ${first} ms`)
+    assert.ok(mode !== 'v0' ? first >= 4900 : first < 4900, `tried again after ${first} ms`)
     t.wants(seven, 'later')
   })
   intake(name('429 with Retry-After'), async (t) => {
@@ -96,9 +92,9 @@ for (const mode of MODES) {
   intake(name('413'), async (t) => {
     t.rules({ times: 1, answer: 413 })
     const statuses = await through(t, mode)
-    assert.deepEqual(statuses, mode === 'v1' ? [413] : [413, 200, 200, 200])
-    assert.deepEqual(t.sizes(), mode === 'v1' ? [7, 1] : [7, 3, 3, 1, 1], 'events of each batch')
-    t.wants(mode === 'v1' ? [] : seven, 'later')
+    assert.deepEqual(statuses, mode !== 'v0' ? [413] : [413, 200, 200, 200])
+    assert.deepEqual(t.sizes(), mode !== 'v0' ? [7, 1] : [7, 3, 3, 1, 1], 'events of each batch')
+    t.wants(mode !== 'v0' ? [] : seven, 'later')
   })
   intake(name('the reply is dropped'), async (t) => {
     t.rules({ times: 1, drop: true })
@@ -142,4 +138,28 @@ intake('posthog-node v1: down for longer than its tries', async (t) => {
   assert.deepEqual(statuses, [503, 503, 503, 503])
   assert.ok(t.errors.length > 0, 'the SDK says that it lost them')
   t.wants('later')
+})
+
+intake('posthog-node current: every kind of compression, also for AI events', async (t) => {
+  for (const coding of ['none', 'gzip', 'deflate', 'zstd']) {
+    const posthog = client(t, 'current', { captureCompression: coding, captureAiCompression: coding })
+    posthog.capture({ distinctId: 'u', event: coding })
+    posthog.captureAi({ distinctId: 'u', event: '$ai_generation' })
+    await posthog.shutdown(10000)
+    assert.deepEqual(t.errors, [])
+    assert.deepEqual(t.requests.slice(-2).map((r) => [r.path, r.headers['content-encoding'] ?? 'none']).sort(),
+      [['/i/v1/ai/events', coding], ['/i/v1/analytics/events', coding]])
+    t.wants(coding, '$ai_generation')
+  }
+})
+
+intake('posthog-node current: a repeated UUID drops only the later copy', async (t) => {
+  const posthog = client(t, 'current')
+  const uuid = '0190a3c4-0000-7000-8000-000000000002'
+  posthog.capture({ distinctId: 'u', event: 'first', uuid })
+  seven.forEach((event) => posthog.capture({ distinctId: 'u', event }))
+  posthog.capture({ distinctId: 'u', event: 'copy', uuid })
+  await posthog.shutdown(10000)
+  assert.deepEqual(t.errors.flatMap((error) => error.drops), [{ uuid, details: 'duplicate_event_uuid' }])
+  t.wants('first', seven)
 })

@@ -17,7 +17,7 @@
 import http from 'node:http'
 
 const HOP = new Set(['connection', 'keep-alive', 'transfer-encoding', 'content-length', 'proxy-connection', 'upgrade'])
-const POSTHOG = /^\/(e|batch|capture|track|engage|i\/v0\/e|i\/v0\/ai\/batch|i\/v1\/analytics\/events)\/?$/
+const POSTHOG = /^\/(e|batch|capture|track|engage|i\/v0\/e|i\/v0\/ai\/batch|i\/v1\/(analytics|ai)\/events)\/?$/
 const SEGMENT = /^(\/beacon)?\/v1\/(batch\/v1\/batch|\w+)$/
 
 export const carriesEvents = (r) => r.method === 'POST' && (POSTHOG.test(r.path) || SEGMENT.test(r.path))

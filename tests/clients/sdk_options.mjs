@@ -1,7 +1,7 @@
 // Less common SDK options and calls: feature flags, other transports, wrong paths and invalid events.
 import assert from 'node:assert/strict'
 import { Analytics } from '@segment/analytics-node'
-import { PostHog } from 'posthog-node'
+import { PostHog } from 'posthog-node-5'
 import { inBrowser } from './browser.mjs'
 import { intake } from './harness.mjs'
 import { init, QUIET, source } from './posthog_js.mjs'

@@ -62,7 +62,7 @@ function drivers(what, least, runs, heavy) {
     async run(t) {
       const { world } = t
       const keys = (text) => text.replaceAll('phc_test', t.token).replaceAll('wk_test', t.token)
-        .replaceAll('/usr/bin/chromium', CHROMIUM)
+        .replaceAll('/usr/bin/chromium', CHROMIUM).replace("import('posthog-node'", "import('posthog-node-5'")
       const dir = copy(world, t.project, keys)
       const logs = path.join(dir, 'logs')
       for (const [driver, env] of runs) {

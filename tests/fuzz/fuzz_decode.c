@@ -229,6 +229,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct decoded got;
     (void)decode(how, &got);
     decoded_free(&got);
+    how.mode = DECODE_V1;
+    how.content_encoding = slice_cstr(data[2] % 2 == 0 ? "zstd" : "br");
+    (void)decode(how, &got);
+    decoded_free(&got);
     check_gzip(rest);
     check_roundtrips(rest);
     return 0;

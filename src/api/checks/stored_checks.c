@@ -135,6 +135,7 @@ static const struct {
     const char *code_prefix;
     unsigned scopes;
 } raised_elsewhere[] = {{"project_", SCOPES_ALL},
+                        {"capture_refused", SCOPES_ALL},
                         {"event_refused", SCOPES_ALL},
                         {"event_retention_held", SCOPES_ALL},
                         {"rejected_list_full", SCOPES_ALL},

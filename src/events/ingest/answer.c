@@ -158,12 +158,18 @@ static void refuse(const struct capture_batch *b, int code, const struct err *e)
         break;
     }
     if (code == ERR_UNSUPPORTED_MEDIA_TYPE) {
-        http_add_header(b->req, "Accept-Encoding", SLICE("gzip, deflate")); /* RFC 7694, C43 */
+        http_add_header(b->req, "Accept-Encoding", /* RFC 7694 */
+                        slice_cstr(b->dialect == CAPTURE_POSTHOG_V1 ? "gzip, deflate, br, zstd"
+                                                                    : "gzip, deflate"));
     }
     if (b->has_bad_index) {
         buf_printf(&extra, "\"index\":%u", b->bad_index);
     }
-    capture_record_refusal(b, code, text);
+    if (b->parse == unknown_endpoint_parse) {
+        unknown_endpoint_report(b->c, b->req, b->token);
+    } else {
+        capture_record_refusal(b, code, text);
+    }
     capture_refuse(b->req, b->dialect, code, text, buf_slice(&extra));
 }
 
@@ -236,12 +242,15 @@ static void put_results(const struct capture_batch *b, struct buf *out)
         buf_put_cstr(out, i == 0 ? "" : ",");
         json_put_string(out, ev->given_uuid);
         if (ev->outcome == CAPTURE_STORED) {
-            buf_put_cstr(out, ":{\"result\":\"ok\"}");
+            buf_put_cstr(out, ":{\"result\":\"ok\"");
         } else {
             buf_put_cstr(out, ":{\"result\":\"drop\",\"details\":");
             json_put_string(out, slice_cstr(ev->reason));
-            buf_put_char(out, '}');
         }
+        if (ev->copies > 1) {
+            buf_printf(out, ",\"duplicates_dropped\":%u", ev->copies - 1);
+        }
+        buf_put_char(out, '}');
     }
     buf_put_cstr(out, "}}");
 }

@@ -33,6 +33,10 @@
     X("/i/v0/ai", WRITE, POSTHOG, POSTHOG, "", posthog_parse, false)                \
     X("/i/v0/ai/batch", WRITE, POSTHOG, POSTHOG, "", posthog_parse, false)          \
     X("/i/v1/analytics/events", WRITE, POSTHOG_V1, V1, "", posthog_v1_parse, false) \
+    X("/i/v1/ai/events", WRITE, POSTHOG_V1, V1, "", posthog_v1_parse, false)        \
+    X("/i/*/*", BOTH, POSTHOG, POSTHOG, "", unknown_endpoint_parse, false)          \
+    X("/i/*/*/*", BOTH, POSTHOG, POSTHOG, "", unknown_endpoint_parse, false)        \
+    X("/i/*/*/*/*", BOTH, POSTHOG, POSTHOG, "", unknown_endpoint_parse, false)      \
     X("/v1/batch", WRITE, SEGMENT, SEGMENT, "", segment_parse, false)               \
     X("/v1/import", WRITE, SEGMENT, SEGMENT, "", segment_parse, false)              \
     X("/v1/b", WRITE, SEGMENT, SEGMENT, "", segment_parse, false)                   \

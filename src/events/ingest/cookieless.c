@@ -8,6 +8,7 @@
 #include "base/hash.h"
 #include "events/ingest/posthog_fields.h"
 #include "events/ingest/redact.h"
+#include "events/persons/flag.h"
 #include "store/projects/cookieless.h"
 #include "json/read.h"
 
@@ -191,7 +192,7 @@ static int anonymize(struct capture_batch *b, struct store *s, struct hasher *h,
     }
     posthog_read(ev->ev.text, &o);
     if (!slice_eq(o.property[PROPERTY_COOKIELESS_MODE], SLICE("true")) &&
-        !slice_eq(o.option[OPTION_COOKIELESS_MODE], SLICE("true"))) {
+        flag_read(o.option[OPTION_COOKIELESS_MODE]) != FLAG_TRUE) {
         return 0;
     }
     if (!b->import) { /* an imported event keeps the ID of its own day */

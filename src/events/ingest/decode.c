@@ -26,7 +26,15 @@
 #include "base/ensure.h"
 #include "events/ingest/decode_internal.h"
 
-enum coding { CODING_NONE, CODING_GZIP, CODING_DEFLATE, CODING_LZ64, CODING_BASE64 };
+enum coding {
+    CODING_NONE,
+    CODING_GZIP,
+    CODING_DEFLATE,
+    CODING_LZ64,
+    CODING_BASE64,
+    CODING_BROTLI,
+    CODING_ZSTD
+};
 
 struct decoding {
     const struct decode_request *how;
@@ -37,7 +45,8 @@ struct decoding {
     unsigned base64_left;
 };
 
-static const char supported[] = "gzip, deflate and identity are supported";
+static const char supported[] =
+    "gzip, deflate and identity are supported, and in PostHog v1 also br and zstd";
 
 bool decode_name_is(struct slice name, const char *lower)
 {
@@ -118,6 +127,7 @@ static int header_item(struct slice name, enum decode_mode mode, enum coding *ou
         {"gzip-js", CODING_GZIP},  {"lz64", CODING_LZ64},  {"lz-string", CODING_LZ64},
         {"base64", CODING_BASE64}, {"b64", CODING_BASE64},
     };
+    static const struct coding_name v1_names[] = {{"br", CODING_BROTLI}, {"zstd", CODING_ZSTD}};
     /* Registered codings that are not read here: guessing would only give a worse message. */
     static const struct coding_name others[] = {
         {"br", CODING_NONE},  {"zstd", CODING_NONE},         {"compress", CODING_NONE},
@@ -128,6 +138,8 @@ static int header_item(struct slice name, enum decode_mode mode, enum coding *ou
     enum coding other;
     *out = CODING_NONE;
     *known = find_coding(names, sizeof names / sizeof *names, name, out) ||
+             (mode == DECODE_V1 &&
+              find_coding(v1_names, sizeof v1_names / sizeof *v1_names, name, out)) ||
              (posthog &&
               find_coding(posthog_names, sizeof posthog_names / sizeof *posthog_names, name, out));
     if (*known) {
@@ -253,6 +265,17 @@ static int run_deflate(struct decoding *g, struct err *e)
     return r;
 }
 
+static int run_stream(struct decoding *g, enum compression format, struct err *e)
+{
+    struct buf made = {0};
+    int r = decode_stream(format, g->d->json, g->how->decoded_bytes_max, &made, e);
+    if (r == 0) {
+        take(g, &made);
+    }
+    buf_free(&made);
+    return r;
+}
+
 /* *undone: it was no base64 after all, and nobody had said that it is. */
 static int run_base64(struct decoding *g, bool *undone, struct err *e)
 {
@@ -326,6 +349,10 @@ static int by_header(struct decoding *g, struct err *e)
         return run_gzip(g, e);
     case CODING_DEFLATE:
         return run_deflate(g, e);
+    case CODING_BROTLI:
+        return run_stream(g, COMPRESSION_BROTLI, e);
+    case CODING_ZSTD:
+        return run_stream(g, COMPRESSION_ZSTD, e);
     case CODING_NONE:
         return 0;
     case CODING_LZ64:

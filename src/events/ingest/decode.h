@@ -15,7 +15,7 @@
 enum decode_mode {
     DECODE_POSTHOG,    /* all of A2, query parameter `data` too */
     DECODE_BASE64_TOO, /* the same, and base64 once more (step 6: /e, /capture, /engage, /track) */
-    DECODE_V1,         /* Content-Encoding only: gzip, deflate; else ERR_UNSUPPORTED_MEDIA_TYPE */
+    DECODE_V1,         /* Content-Encoding only: gzip, deflate, br, zstd */
     DECODE_SEGMENT,    /* Content-Encoding or gzip magic; never a form */
     DECODE_PLAIN       /* native: Content-Encoding identity, gzip, deflate */
 };

@@ -34,7 +34,7 @@ enum { FLAG_HCRC = 2, FLAG_EXTRA = 4, FLAG_NAME = 8, FLAG_COMMENT = 16, FLAG_RES
 
 struct inflater {
     z_stream z;
-    const char *stage; /* "gzip" or "deflate", for messages */
+    const char *stage; /* the format, for messages */
     struct slice in;
     size_t at; /* next byte of in */
     struct buf *out;
@@ -81,8 +81,8 @@ static int too_large(const struct inflater *f, struct err *e)
                    f->in.len, (unsigned long long)f->limit, RATIO_MAX);
 }
 
-static int start(struct inflater *f, const char *stage, struct slice in, uint64_t bytes_max,
-                 struct buf *out, struct err *e)
+static void set_bounds(struct inflater *f, const char *stage, struct slice in, uint64_t bytes_max,
+                       struct buf *out)
 {
     ensure(out->len == 0);
     uint64_t ratio = in.len > UINT64_MAX / RATIO_MAX ? UINT64_MAX : in.len * RATIO_MAX;
@@ -96,6 +96,12 @@ static int start(struct inflater *f, const char *stage, struct slice in, uint64_
     };
     static_assert(SIZE_MAX >= UINT64_MAX, "a limit is a size");
     out->limit = f->limit;
+}
+
+static int start(struct inflater *f, const char *stage, struct slice in, uint64_t bytes_max,
+                 struct buf *out, struct err *e)
+{
+    set_bounds(f, stage, in, bytes_max, out);
     /* Negative window bits: raw deflate. */
     int r = inflateInit2(&f->z, -MAX_WBITS);
     ensure(r == Z_OK || r == Z_MEM_ERROR);
@@ -403,6 +409,44 @@ int decode_deflate(struct slice in, uint64_t bytes_max, struct buf *out, struct 
     }
     buf_clear(out);
     return raw_deflate(in, bytes_max, out, NULL) == 0 ? 0 : r;
+}
+
+/* ---- zstd and Brotli ---- */
+
+static int stream_step(struct inflater *f, struct decompressor *d, struct slice *rest,
+                       struct err *e)
+{
+    unsigned char piece[STEP_BYTES];
+    size_t len = 0;
+    int r = decompressor_step(d, rest, piece, &len, sizeof piece, e);
+    if (r != 0) {
+        return r;
+    }
+    if (len > f->limit - f->out->len) {
+        return too_large(f, e);
+    }
+    if (d->in_stream && rest->len == 0 && len == 0) {
+        return inflate_failed(f, Z_BUF_ERROR, e);
+    }
+    if (!d->in_stream && rest->len > 0 && d->format == COMPRESSION_BROTLI) {
+        return err_set(e, ERR_INVALID_ENCODING, "Brotli: unexpected trailing data");
+    }
+    buf_put(f->out, piece, len);
+    return f->out->failed ? inflate_failed(f, Z_MEM_ERROR, e) : 0;
+}
+
+int decode_stream(enum compression format, struct slice in, uint64_t bytes_max, struct buf *out,
+                  struct err *e)
+{
+    struct decompressor d = {.format = format};
+    struct inflater f;
+    int r = 0;
+    set_bounds(&f, decompressor_name(&d), in, bytes_max, out);
+    while (r == 0 && (in.len > 0 || d.in_stream)) {
+        r = stream_step(&f, &d, &in, e);
+    }
+    decompressor_free(&d);
+    return r;
 }
 
 /* ---- gzip-js ---- */

@@ -6,12 +6,16 @@
 #define INGEST_CAPTURE_DECODE_INTERNAL_H
 
 #include "events/ingest/decode.h"
+#include "os/decompressor.h"
 
 /* decode_gzip.c. bytes_max bounds the output; see there for the bound on its ratio to the input.
  * ERR_INVALID_ENCODING, ERR_BODY_TOO_LARGE, ERR_NO_MEMORY. */
 int decode_gzip(struct slice in, uint64_t bytes_max, struct buf *out, struct err *e) MUST_CHECK;
 /* `deflate` of HTTP: zlib-wrapped, or raw as some clients send it. */
 int decode_deflate(struct slice in, uint64_t bytes_max, struct buf *out, struct err *e) MUST_CHECK;
+/* zstd or Brotli, within the same bounds. */
+int decode_stream(enum compression format, struct slice in, uint64_t bytes_max, struct buf *out,
+                  struct err *e) MUST_CHECK;
 /* gzip that was taken for Latin-1 text and sent as UTF-8 (gzip-js, case C02): back to bytes. */
 int decode_latin1(struct slice in, struct buf *out, struct err *e) MUST_CHECK;
 bool decode_is_gzip(struct slice in);        /* begins 1f 8b 08 */

@@ -4,6 +4,7 @@
  *
  * Invariant: nothing that the client sent is replaced, and no address is added. */
 #include "events/ingest/posthog_fields.h"
+#include "events/persons/flag.h"
 
 /* Enrichment must not push a profile over its size limit, which would refuse the client's own
  * changes too. Values beyond this many bytes for each of `$set` and `$set_once` are left out. */
@@ -162,7 +163,7 @@ static bool has_profile(const struct enricher *n, const struct queue_event *q)
         is_object(options)) {
         find_values(options, &SLICE("process_person_profile"), 1, &enabled);
     }
-    return !slice_eq(enabled, SLICE("false")) &&
+    return flag_read(enabled) != FLAG_FALSE &&
            !slice_eq(q->distinct_id, SLICE(POSTHOG_COOKIELESS_ID));
 }
 

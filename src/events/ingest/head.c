@@ -82,6 +82,12 @@ static bool basic_user(struct http_request *req, struct slice *user)
     return user->len > 0;
 }
 
+struct slice capture_header_token(struct http_request *req)
+{
+    struct slice token;
+    return credentials(req, "bearer", &token) || basic_user(req, &token) ? token : SLICE("");
+}
+
 /* ---- the native route ---- */
 
 static int native_access(const struct capture *c, struct http_request *req,

@@ -66,6 +66,7 @@ struct capture_event {
     enum capture_outcome outcome;
     const char *reason;      /* of REJECTED and DROPPED; static or in the arena */
     uint32_t index;          /* position in the request */
+    uint32_t copies;         /* v1: how many events of the request had this UUID */
     struct slice given_uuid; /* v1: as the client wrote it */
     struct slice for_person; /* from person_rules_prepare */
     bool generated_uuid, needs_lookup;
@@ -204,6 +205,12 @@ void capture_record_overflow(struct capture *c, struct http_request *req,
                              const struct capture_kind *kind);
 /* Adds the request to the rejected list if the refusal is permanent and the key is valid. */
 void capture_record_refusal(const struct capture_batch *b, int code, const char *reason);
+/* unknown_endpoint.c: the parser of paths that no protocol has. It returns ERR_NOT_FOUND. */
+capture_parse_fn unknown_endpoint_parse;
+/* Raises a problem if a header or `body_token` has a project's public key. */
+void unknown_endpoint_report(struct capture *c, struct http_request *req, struct slice body_token);
+/* head.c: the Bearer token or Basic user name, or an empty slice. */
+struct slice capture_header_token(struct http_request *req);
 /* The name shown in the rejected list. */
 struct slice capture_protocol_name(enum capture_dialect dialect);
 

@@ -66,7 +66,7 @@ static void decode_and_parse(void *ctx)
     if (b->code == ERR_JSON_DEPTH) {
         b->code = ERR_INVALID_JSON;
     }
-    if (b->code == 0) {
+    if (b->code == 0 || b->parse == unknown_endpoint_parse) {
         b->code = b->parse(b, json, &b->e);
     }
     if (b->code == ERR_INVALID_JSON || b->code == ERR_INVALID_ENCODING) {

@@ -1,10 +1,10 @@
-/* posthog_v1: the body of POST /i/v1/analytics/events (spec/capture.md A8).
+/* posthog_v1: the body of POST /i/v1/analytics/events and /i/v1/ai/events.
  *
  *   {"created_at":RFC 3339,"batch":[{"event","uuid","distinct_id","timestamp","session_id"?,
  *     "options"?:{},"properties"?:{}}...]}
  *
- * Every event has its own result, found by its UUID: so UUIDs that are missing, none, or there
- * twice refuse the batch (400), and everything else that is wrong with an event is a `drop` of that
+ * Every event has its own result, found by its UUID: so UUIDs that are missing or invalid
+ * refuse the batch (400), and everything else that is wrong with an event is a `drop` of that
  * event alone, which its client reports. `retry` is never answered: what cannot be stored now
  * cannot be stored for the whole request, and that is a 503, which these clients retry too. Ids
  * that mean nobody ("anonymous", "0") are taken; what to make of them is for queries.
@@ -15,6 +15,7 @@
 
 #include "events/ingest/identity.h"
 #include "events/ingest/posthog_fields.h"
+#include "events/persons/flag.h"
 #include "json/read.h"
 
 /* A string of 1 to max characters without the blanks around it, or what is wrong. */
@@ -49,12 +50,6 @@ static const char *take_text(struct capture_batch *b, struct slice value,
     return chars_of(*out) > rule->chars_max ? rule->long_ : NULL;
 }
 
-static bool is_bool(struct slice value)
-{
-    enum json_type type = json_type_of(value);
-    return type == JSON_TRUE || type == JSON_FALSE;
-}
-
 /* An object where there is anything, and flags that are flags. */
 static const char *check_types(const struct posthog_object *o)
 {
@@ -66,12 +61,10 @@ static const char *check_types(const struct posthog_object *o)
     if (!capture_is_map(options)) {
         return "options must be an object";
     }
-    struct slice mode = o->option[OPTION_COOKIELESS_MODE];
-    if (mode.len > 0 && !is_bool(mode)) {
+    if (flag_read(o->option[OPTION_COOKIELESS_MODE]) == FLAG_INVALID) {
         return "options.cookieless_mode must be true or false";
     }
-    struct slice skew = o->option[OPTION_DISABLE_SKEW_CORRECTION];
-    if (skew.len > 0 && !is_bool(skew)) {
+    if (flag_read(o->option[OPTION_DISABLE_SKEW_CORRECTION]) == FLAG_INVALID) {
         return "options.disable_skew_correction must be true or false";
     }
     return NULL;
@@ -79,7 +72,7 @@ static const char *check_types(const struct posthog_object *o)
 
 static bool is_true(struct slice value)
 {
-    return value.len > 0 && json_type_of(value) == JSON_TRUE;
+    return flag_read(value) == FLAG_TRUE;
 }
 
 static const char *take_fields(struct capture_batch *b, const struct posthog_object *o,
@@ -157,29 +150,40 @@ static int add_event(struct capture_batch *b, struct slice value, uint32_t index
     return 0;
 }
 
-static int compare(const void *a, const void *b)
+struct occurrence {
+    struct uuid uuid;
+    uint32_t index;
+};
+
+static int by_uuid_and_index(const void *left, const void *right)
 {
-    return uuid_cmp(a, b);
+    const struct occurrence *a = left, *b = right;
+    int order = uuid_cmp(&a->uuid, &b->uuid);
+    return order != 0 ? order : (a->index > b->index) - (a->index < b->index);
 }
 
-static int check_unique(struct capture_batch *b, struct err *e)
+/* The response has one result for each UUID, so only its first event stays in the batch. */
+static int drop_duplicates(struct capture_batch *b, struct err *e)
 {
-    struct uuid *all = arena_calloc(&b->arena, b->count, sizeof *all);
+    struct occurrence *all = arena_calloc(&b->arena, b->count, sizeof *all);
+    size_t kept = 0;
     if (all == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for a batch");
     }
-    for (size_t i = 0; i < b->count; i++) {
-        all[i] = b->event[i].ev.uuid;
+    for (uint32_t i = 0; i < b->count; i++) {
+        all[i] = (struct occurrence){b->event[i].ev.uuid, i};
     }
-    qsort(all, b->count, sizeof *all, compare);
-    for (size_t i = 1; i < b->count; i++) {
-        if (uuid_cmp(&all[i - 1], &all[i]) == 0) {
-            char text[UUID_TEXT_LEN];
-            uuid_text(text, &all[i]);
-            return err_set(e, ERR_INVALID_EVENT, "the uuid %.*s is in the batch twice",
-                           UUID_TEXT_LEN, text);
+    qsort(all, b->count, sizeof *all, by_uuid_and_index);
+    for (size_t i = 0, first = 0; i < b->count; i++) {
+        first = uuid_cmp(&all[first].uuid, &all[i].uuid) == 0 ? first : i;
+        b->event[all[first].index].copies++;
+    }
+    for (size_t i = 0; i < b->count; i++) {
+        if (b->event[i].copies > 0) {
+            b->event[kept++] = b->event[i];
         }
     }
+    b->count = kept;
     return 0;
 }
 
@@ -211,5 +215,5 @@ int posthog_v1_parse(struct capture_batch *b, struct slice json, struct err *e)
     for (uint32_t i = 0; r == 0 && json_next_element(&it, &value); i++) {
         r = add_event(b, value, i, e);
     }
-    return r == 0 && b->count > 0 ? check_unique(b, e) : r;
+    return r == 0 && b->count > 0 ? drop_duplicates(b, e) : r;
 }

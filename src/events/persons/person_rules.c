@@ -6,6 +6,7 @@
 
 #include "base/log.h"
 #include "base/metrics.h"
+#include "events/persons/flag.h"
 #include "events/persons/person_links.h"
 #include "os/os.h"
 #include "store/persons/person_origins.h"
@@ -222,7 +223,7 @@ static bool read_effect(struct effect *f, const struct queue_event *ev, struct s
         /* Server SDKs also send $identify just to set properties, even for anonymous ids. */
         f->identifies = f->kind == SEGMENT_IDENTIFY;
     }
-    return !slice_eq(found[PROPERTY_PROFILE], SLICE("false")) &&
+    return flag_read(found[PROPERTY_PROFILE]) != FLAG_FALSE &&
            (f->identifies || f->link.other_id.text.len != 0 ||
             !profile_change_is_empty(&f->link.change));
 }

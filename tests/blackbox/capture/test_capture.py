@@ -121,7 +121,7 @@ def test_errors_can_be_read_by_pages(project):
                                  {**ORIGIN, **v1_headers("tmc_nobody"), "Authorization": "Bearer tmc_nobody" if form == "v1" else
                                   basic("tmc_nobody")})),
                  (400, door.post(path, b"{\"a\":", {**headers, **ORIGIN})),
-                 (415, door.post(path, b"{}", {**headers, **ORIGIN, "Content-Encoding": "br"}))]
+                 (415, door.post(path, b"{}", {**headers, **ORIGIN, "Content-Encoding": "compress"}))]
         for want, answer in cases:
             assert answer.status == want, (path, want, answer.status, answer.body)
             assert_cors(answer)

@@ -1,5 +1,4 @@
 """tallyman import: the files and folders that PostHog and Segment export, and those it cannot read."""
-import ctypes
 import gzip
 import io
 import json
@@ -12,6 +11,7 @@ import zipfile
 import pytest
 
 from capture_kit import serving
+from compressors import brotli, zstd
 from test_import import SAMPLES, line, run
 
 # Written by pyarrow with the columns and types of PostHog's S3 batch export, and zstd compression.
@@ -24,17 +24,6 @@ INTERVAL = "2024-01-31T00:00:00+00:00-2024-02-01T00:00:00+00:00"
 def shared():
     with serving() as running:
         yield running
-
-
-def brotli(data):
-    out, size = ctypes.create_string_buffer(len(data) + 100), ctypes.c_size_t(len(data) + 100)
-    compress = ctypes.CDLL("libbrotlienc.so.1").BrotliEncoderCompress
-    assert compress(5, 22, 0, ctypes.c_size_t(len(data)), data, ctypes.byref(size), out)
-    return out.raw[:size.value]
-
-
-def zstd(data):
-    return subprocess.run(["zstd", "-c"], input=data, capture_output=True, check=True).stdout
 
 
 @pytest.mark.parametrize("suffix, name, compress", [("br", "Brotli", brotli), ("zst", "zstd", zstd)])

@@ -589,7 +589,7 @@ static void test_v1(void **state)
                      200);
     assert_int_equal(kit_queued(k), 2);
     (void)snprintf(headers, sizeof headers,
-                   "Authorization: Bearer %s\r\nContent-Encoding: br\r\n" V1_GOOD, k->token);
+                   "Authorization: Bearer %s\r\nContent-Encoding: compress\r\n" V1_GOOD, k->token);
     assert_int_equal(kit_ask(k, true, "POST", "/i/v1/analytics/events", headers, buf_slice(&z)),
                      415);
     buf_free(&z);
@@ -641,7 +641,8 @@ static void test_v1_refusals(void **state)
     assert_int_equal(
         kit_ask(k, true, "POST", "/i/v1/analytics/events", V1_GOOD, SLICE(V1_OF(V1_EVENT(U1, "")))),
         401);
-    assert_int_equal(post_v1(k->token, V1_GOOD, V1_OF(V1_EVENT(U1, "") "," V1_EVENT(U1, ""))), 400);
+    assert_int_equal(post_v1(k->token, V1_GOOD, V1_OF(V1_EVENT(U1, "") "," V1_EVENT("x", ""))),
+                     400);
     assert_has(k->body, "\"error\":\"invalid_event\"");
     assert_int_equal(post_v1(k->token, V1_GOOD, "{"), 400);
     assert_int_equal(kit_queued(k), 0);

@@ -182,11 +182,11 @@ static void test_refused_content_encodings(void **state)
     static const struct {
         const char *value, *says;
     } refused[] = {
-        {"br", "\"br\""},
-        {"zstd", "\"zstd\""},
+        {"dcb", "\"dcb\""},
+        {"dcz", "\"dcz\""},
         {"Compress", "\"Compress\""},
-        {"br, gzip", "\"br\""},
-        {"gzip, br;q=1", "\"br\""},
+        {"dcb, gzip", "\"dcb\""},
+        {"gzip, dcb;q=1", "\"dcb\""},
         {"gzip, gzip", "more than one"},
         {"gzip,gzip", "one at a"},
         {"deflate, gzip", "one at a"},

@@ -100,9 +100,6 @@ static void test_batches_refused(void **state)
     refuses(OF("{\"uuid\":\"\"}"), "uuid of event 0");
     refuses(OF("{\"uuid\":\"x\"}"), "uuid of event 0");
     refuses(OF("{\"uuid\":\"00000000-0000-0000-0000-000000000000\"}"), "uuid of event 0");
-    refuses(OF(WITH(U2, "") "," WITH(U1, "") "," WITH(U2, "")), U2 " is in the batch twice");
-    /* Twice in another spelling is twice. */
-    refuses(OF(WITH(U1, "") "," WITH("01890a5dac96774bbcceb302099a8051", "")), U1);
 }
 
 static void test_events_dropped(void **state)
@@ -122,9 +119,9 @@ static void test_events_dropped(void **state)
           "timestamp must be a time of RFC 3339");
     drops(",\"event\":\"x\",\"properties\":[1]", "properties must be an object");
     drops(",\"event\":\"x\",\"options\":[1]", "options must be an object");
-    drops(",\"event\":\"x\",\"options\":{\"cookieless_mode\":1}",
+    drops(",\"event\":\"x\",\"options\":{\"cookieless_mode\":[1]}",
           "options.cookieless_mode must be true or false");
-    drops(",\"event\":\"x\",\"options\":{\"disable_skew_correction\":\"no\"}",
+    drops(",\"event\":\"x\",\"options\":{\"disable_skew_correction\":\"maybe\"}",
           "options.disable_skew_correction must be true or false");
     (void)snprintf(name, sizeof name, ",\"event\":\"%0201d\"", 7);
     drops(name, "event has more than 200 characters");
