@@ -46,8 +46,9 @@ struct checkpointer {
     pthread_cond_t work, passed;
     /* behind lock */
     bool stop, want;
+    bool committed;       /* since the last pass began */
     bool held;            /* the loop was told to wait since it was last woken */
-    uint64_t frames;      /* in the WAL, as of the last commit */
+    uint64_t frames;      /* in the WAL, as of the last commit or pass */
     uint64_t moved;       /* of them, as of the last pass */
     uint64_t complete_at; /* frames when a pass last moved everything */
     int code;             /* of the last pass: 0, ERR_NO_SPACE, or the failure that stays */
@@ -73,7 +74,9 @@ static void note(struct checkpointer *c, int code, const struct err *why, int fr
     } else if (frames >= 0) { /* SQLite counts them only where nothing failed */
         c->moved = (uint64_t)moved;
         c->complete_at = frames == moved ? (uint64_t)frames : UINT64_MAX;
-        if (c->frames < (uint64_t)frames) {
+        /* The WAL also shrinks without a commit, when it is truncated or a transaction that reset
+         * it is rolled back. With the old count, no pass could ever be complete. */
+        if (!c->committed || c->frames < (uint64_t)frames) {
             c->frames = (uint64_t)frames;
         }
         metric_add(METRIC_STORE_CHECKPOINTS, 1);
@@ -94,6 +97,7 @@ static int pass(struct checkpointer *c, int mode, struct err *e)
 
     mutex_lock(&c->db_lock);
     mutex_lock(&c->lock);
+    c->committed = false;
     dead = c->code != 0 && c->code != ERR_NO_SPACE;
     if (dead) {
         why = c->why;
@@ -265,6 +269,7 @@ void checkpoint_committed(struct checkpointer *c, uint64_t frames)
         c->moved = 0;
     }
     c->frames = frames;
+    c->committed = true;
     c->complete_at = UINT64_MAX; /* a WAL that began anew may be as long as the one before */
     waiting = frames > c->moved ? frames - c->moved : 0;
     if (waiting >= c->frames_max / 4 || over_limit(c)) {

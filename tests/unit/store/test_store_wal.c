@@ -24,6 +24,23 @@ static void fill_wal(struct kit *k, uint64_t from)
     } while (st.wal_bytes <= k->options.wal_bytes_max);
 }
 
+/* An erasure empties the WAL after a VACUUM, which may have taken it past its limit. */
+static void emptying_a_wal_past_its_limit_holds_no_commit(void **state)
+{
+    struct kit k;
+    (void)state;
+    kit_start(&k);
+    k.options.wal_bytes_max = 512 * 1024;
+    kit_reopen(&k);
+    fill_wal(&k, 1);
+    assert_int_equal(store_checkpoint(k.s, &k.e), 0);
+    assert_int_equal(checkpoint_empty(k.s->checkpointer, &k.e), 0);
+    assert_int_equal(checkpoint_state(k.s->checkpointer, &k.e), CHECKPOINT_GO);
+    assert_int_equal(checkpoint_wal_bytes(k.s->checkpointer), 0);
+    assert_int_equal(kit_put(&k, k.beta, 1, "later", NULL), 0);
+    kit_end(&k);
+}
+
 static void test_wal_limit(void **state)
 {
     struct kit k;
@@ -430,6 +447,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_wal_limit),
+        cmocka_unit_test(emptying_a_wal_past_its_limit_holds_no_commit),
         cmocka_unit_test(test_a_clean_close_empties_the_log),
         cmocka_unit_test(test_wal_limit_with_thread),
         cmocka_unit_test(test_a_pass_without_space),
