@@ -7,6 +7,7 @@
 #include "api/api.h"
 #include "api/metrics_endpoint.h"
 #include "base/ensure.h"
+#include "base/stall.h"
 #include "cluster/node.h"
 
 static void healthz(void *ctx, struct http_request *req)
@@ -48,6 +49,7 @@ static void readyz(void *ctx, struct http_request *req)
     struct manage *m = ctx;
     struct journal_status j;
     struct store_status s = {0};
+    const char *stalled = stall_find();
 
     journal_get_status(m->journal, &j);
     if (m->store != NULL) {
@@ -62,6 +64,8 @@ static void readyz(void *ctx, struct http_request *req)
         not_ready(req, "writer_poisoned", "journal", j.cause);
     } else if (s.poisoned) {
         not_ready(req, "store_poisoned", "queue", s.cause);
+    } else if (stalled != NULL) {
+        not_ready(req, "store_stalled", stalled, "it has work but commits nothing");
     } else if (j.no_space) {
         not_ready(req, "no_space", "journal", j.cause);
     } else if (j.indexing || j.index_full) {

@@ -1,9 +1,9 @@
 /* os: the replaceable table of system calls, the wrappers around it, and a few composites.
  *
  * One plain pointer names the table in force. It is written by os_install() only, before other
- * threads start (tests install the model disk or a fault-injecting table; the daemon never installs
- * anything), so the wrappers may read it without atomics: a call costs one load and one indirect
- * jump beside the system call itself.
+ * threads start (tests install the model disk or a fault-injecting table; the server's watchdog
+ * times disk calls), so the wrappers may read it without atomics: a call costs one load and one
+ * indirect jump beside the system call itself.
  *
  * Power failure: nothing here is durable by itself. os_pwrite_all() leaves any subset of its bytes
  * on the disk until the caller's os_fdatasync(); os_sync_dir() has made the directory's entries

@@ -20,6 +20,7 @@
 #include "backup/data_loss.h"
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/stall.h"
 #include "base/thread.h"
 #include "cluster/membership.h"
 #include "history/journal/journal.h"
@@ -31,6 +32,7 @@
 #include "server/serve_disk.h"
 #include "server/serve_internal.h"
 #include "server/serve_sandbox.h"
+#include "server/watchdog.h"
 #include "store/disk_reserve.h"
 #include "store/projects/cookieless.h"
 #include "store/queue/mutation.h"
@@ -47,6 +49,7 @@ static void open_late(struct serve *sv)
     if (os_free_space(sv->config->data, &bytes) != 0 || bytes < OPEN_SPACE_BYTES) {
         return;
     }
+    stall_set_busy(STALL_LOOP, false); /* a migration may take long */
     if (serve_open_store(sv, &e) != 0) {
         sv->store_error = e;
         return;
@@ -75,15 +78,19 @@ static void start_delivery_late(struct serve *sv)
 static void on_turn(void *ctx)
 {
     struct serve *sv = ctx;
+    stall_set_busy(STALL_LOOP, false);
+    stall_set_busy(STALL_JOURNAL, true);
     history_turn(sv->history);
+    stall_set_busy(STALL_JOURNAL, false);
     http_flush(sv->server);
     if (sv->store != NULL && store_turn(sv->store)) {
         http_again(sv->server);
     }
     pipelines_turn(&sv->pipelines.all);
     if (sv->manage.node != NULL) {
-        serve_node_turn(sv);
+        serve_node_turn(sv); /* not timed, because a takeover opens the stores */
     }
+    stall_set_busy(STALL_LOOP, true);
 }
 
 static void on_tick(void *ctx)
@@ -130,6 +137,7 @@ static void on_stopping(void *ctx)
 {
     struct serve *sv = ctx;
     sv->manage.stopping = true;
+    watchdog_note_stopping();
     capture_set_clickhouse(sv->capture, NULL);
     history_stopping(sv->history);
     manage_stopping(&sv->manage);
@@ -396,6 +404,7 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
     }
     if (r == 0) {
         r = http_run(sv->server, e);
+        stall_set_busy(STALL_LOOP, false);
     }
     if (r == 0 && sv->spawner_lost) {
         r = err_set(e, ERR_IO,
@@ -484,6 +493,9 @@ static int serve(struct serve *sv, const struct config *c, struct err *e)
         os_create_files_as_owner_of(c->data);
         r = serve_sandbox(c, &sv->spawner, &sv->sandbox, e);
     }
+    if (r == 0) {
+        r = watchdog_start(c->grace_ms, e);
+    }
     if (r == 0 && !is_clustered(sv)) {
         disk_reserve_open(c->data, c->disk_reserve_bytes);
     }
@@ -496,9 +508,12 @@ static int serve(struct serve *sv, const struct config *c, struct err *e)
     r = is_clustered(sv) ? serve_node_open(sv, e) : open_single(sv, e);
     if (r == 0) {
         r = run(sv, c, e);
+        stall_set_busy(STALL_QUEUE, true);
         note_close(store_close(sv->store, &closing), "queue", &closing, &r, e);
+        stall_set_busy(STALL_QUEUE, false);
     }
     serve_cluster_close(&sv->cluster);
+    stall_set_busy(STALL_JOURNAL, true);
     note_close(journal_close(sv->journal, &closing), "journal", &closing, &r, e);
     serve_head_close(&sv->head);
     if (r == 0) {
@@ -518,6 +533,7 @@ int serve_run(const struct config *c, struct err *e)
         problem_raise(problems[i], "", "public_url is %s", c->public_url);
     }
     int r = serve(&sv, c, e);
+    watchdog_stop();
     spawner_stop(&sv.spawner);
     country_close(sv.capture_options.countries);
     return r;

@@ -19,6 +19,7 @@
  * memory, and a database found to be malformed. Answers: everything else. */
 #include "base/ensure.h"
 #include "base/metrics.h"
+#include "base/stall.h"
 #include "os/os.h"
 #include "store/internal.h"
 
@@ -74,6 +75,7 @@ static void tell(struct store *s, int turn_code, const struct err *turn_why)
         const struct err *why = turn_code < 0 ? turn_why : &t->why[at];
         TAILQ_REMOVE(&t->ran, job, link);
         at++;
+        stall_set_busy(STALL_QUEUE, false);
         job->code = code;
         if (code == STORE_AGAIN) {
             TAILQ_INSERT_TAIL(&s->waiting[job->weight], job, link);
@@ -363,7 +365,9 @@ bool store_turn(struct store *s)
     int r;
 
     ensure(!s->in_job);
+    stall_set_busy(STALL_QUEUE, any_waits(s) || s->log.waiting);
     if (held_by_log(s, &again)) {
+        stall_set_busy(STALL_QUEUE, false); /* the node reports an outage of PostgreSQL */
         return again;
     }
     control_turn(s->control);

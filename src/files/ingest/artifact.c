@@ -14,6 +14,7 @@
 
 #include "base/ensure.h"
 #include "base/metrics.h"
+#include "base/stall.h"
 #include "files/ingest/internal.h"
 
 #define TRAIL_THREADS 2 /* read back what was stored; more than the cores would help nobody */
@@ -45,9 +46,11 @@ struct op *op_new(struct artifact *a, struct http_request *req, const char *id)
 
 static void run_work(void *ctx, struct http_body *body)
 {
+    stall_thread_uploads = true;
     struct op *op = ctx;
     op->work(op, body);
     withhold_receipt(op);
+    stall_thread_uploads = false;
 }
 
 static void work_briefly(void *ctx)

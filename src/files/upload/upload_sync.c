@@ -17,6 +17,7 @@
 #include <sys/queue.h>
 
 #include "base/ensure.h"
+#include "base/stall.h"
 #include "base/thread.h"
 #include "os/os.h"
 
@@ -75,6 +76,7 @@ static void take_job(struct syncers *s, struct group *g)
 static void *run(void *ctx)
 {
     struct syncers *s = ctx;
+    stall_thread_uploads = true;
     mutex_lock(&s->lock);
     while (!s->stop) {
         struct group *g = TAILQ_FIRST(&s->queue);
