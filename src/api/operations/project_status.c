@@ -5,8 +5,11 @@
 #include "api/checks/checks.h"
 #include "api/operations/status.h"
 #include "base/ensure.h"
+#include "events/guard/guard.h"
+#include "events/guard/inventory.h"
 #include "files/package/backlog.h"
 #include "store/pipelines/pipelines.h"
+#include "store/queue/quarantine.h"
 #include "store/sql.h"
 
 static void put_files(struct call *call, const char *project)
@@ -46,6 +49,29 @@ static int put_pipelines(struct call *call, struct sqlite3 *db, struct err *e)
     return r;
 }
 
+static int put_losses(struct call *call, struct sqlite3 *db, struct err *e)
+{
+    static const struct problem_kind lost = {
+        "engine_events_lost", "Delivered events are missing or damaged", LOSS_REMEDY, true};
+    struct problem p = {.kind = &lost, .detail = "some of them may be this project's"};
+    int64_t damaged = 0;
+    int r = sql_numbers(
+        db, "SELECT count(*) FROM delivery_quarantine WHERE code = 40 AND +project = ?1",
+        SQL_ARGS(SQL_INT(call->project)), &damaged, e);
+
+    static_assert(QUARANTINE_DAMAGED == 40, "the index quarantine_damaged has this condition");
+    (void)snprintf(p.subject, sizeof p.subject, "%s", call_input(call, "id")->text.ptr);
+    if (guard_has_lost_events()) { /* projects share parts, so any of them may be affected */
+        manage_put_problem(&call->scratch, &p);
+    }
+    if (damaged != 0) {
+        p.kind = &quarantine_damaged;
+        (void)snprintf(p.detail, sizeof p.detail, "%lld of this project's", (long long)damaged);
+        manage_put_problem(&call->scratch, &p);
+    }
+    return r;
+}
+
 static int put_problems(struct call *call, struct sqlite3 *db, struct err *e)
 {
     static const struct problem_kind waiting = {
@@ -57,6 +83,7 @@ static int put_problems(struct call *call, struct sqlite3 *db, struct err *e)
     struct buf *out = &call->scratch;
 
     jw_array(out, "problems");
+    int r = put_losses(call, db, e);
     if ((d->status.pending != 0 || d->mutations.pending != 0) && d->error[0] != '\0') {
         struct problem p = {.kind = &waiting};
 
@@ -65,8 +92,9 @@ static int put_problems(struct call *call, struct sqlite3 *db, struct err *e)
         memcpy(p.detail, d->error, sizeof d->error);
         manage_put_problem(out, &p);
     }
-    int r =
-        checks_project(call->m->data, db, name, call->caller->scopes, manage_put_problem, out, e);
+    r = r != 0 ? r
+               : checks_project(call->m->data, db, name, call->caller->scopes, manage_put_problem,
+                                out, e);
     jw_end_array(out);
     return r == 0 && out->failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : r;
 }

@@ -61,15 +61,16 @@ int quarantine_add_damaged(struct store *s, int64_t event_id, int64_t now_ms, st
     return r != 0 ? r : quarantine_add(s, event_id, QUARANTINE_DAMAGED, now_ms, e);
 }
 
+const struct problem_kind quarantine_damaged = {
+    .code = "queued_events_damaged",
+    .title = "Queued events are damaged",
+    .remedy = "Check the disk and run `tallyman verify`. `tallyman quarantine list` shows the "
+              "events with code 40. Recover them from a backup, or remove them with "
+              "`tallyman event delete`.",
+    .critical = true};
+
 void quarantine_report_damaged(struct store *s)
 {
-    static const struct problem_kind damaged = {
-        .code = "queued_events_damaged",
-        .title = "Queued events are damaged",
-        .remedy = "Check the disk and run `tallyman verify`. `tallyman quarantine list` shows the "
-                  "events with code 40. Recover them from a backup, or remove them with "
-                  "`tallyman event delete`.",
-        .critical = true};
     int64_t count = 0;
     struct err e;
 
@@ -80,9 +81,9 @@ void quarantine_report_damaged(struct store *s)
         return;
     }
     if (count == 0) {
-        problem_clear(&damaged, NULL);
+        problem_clear(&quarantine_damaged, NULL);
     } else {
-        problem_raise(&damaged, "", "events in quarantine for a wrong checksum: %lld",
+        problem_raise(&quarantine_damaged, "", "events in quarantine for a wrong checksum: %lld",
                       (long long)count);
     }
 }

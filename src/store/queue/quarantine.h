@@ -21,6 +21,7 @@ int quarantine_add_damaged(struct store *s, int64_t event_id, int64_t now_ms,
                            struct err *e) MUST_CHECK;
 /* Between turns: raises or clears the problem for damaged events. */
 void quarantine_report_damaged(struct store *s);
+extern const struct problem_kind quarantine_damaged;
 /* *requeued is false if the event is queued but not quarantined. ERR_NOT_FOUND if it is not in this
  * project's queue. */
 int quarantine_retry(struct store *s, int64_t project, int64_t event_id, bool *requeued,

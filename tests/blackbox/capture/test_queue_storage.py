@@ -73,6 +73,8 @@ def test_damaged_events_are_quarantined_and_the_rest_is_delivered(make_server):
     assert [(row["uuid"], row["error_code"]) for row in listed] == [(event["uuid"], 40) for event in sent[:8]]
     wait_for(lambda: "queued_events_damaged" in problems(server))
     server.cli("status", check=1)
+    assert "Queued events are damaged" in server.cli("status", client.name, check=1).stderr
+    server.cli("status", other.name, check=0)
 
     server.stop()
     edit_database(server, "UPDATE events SET event = '$pageview'")

@@ -156,6 +156,7 @@ def test_a_loss_is_reported_until_it_is_recovered(site, damage):
     site.start()
     assert LOST in site.problems() and "engine recover" in site.server.log
     assert "engine recover" in site.run("status", code=1)
+    assert "engine recover" in site.run("status", "--project", site.name, code=1)
     assert "engine recover" in site.run("wait", code=1)
     failed = site.request("POST", "/api/v1/wait", {"project": site.name})
     assert (failed.status, [item["what"] for item in failed.json["waiting"]]) == (409, ["lost events"])
