@@ -1,4 +1,5 @@
-/* Turns a parsed command into a request, and prints the response. The server validates values. */
+/* Turns a parsed command into a request, and prints the response. The server validates all values
+ * but numbers. */
 #include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -171,6 +172,18 @@ static int put_member_options(const struct command *c, const struct field *objec
     return EXIT_DONE;
 }
 
+/* A bad number is a usage error, as it is in the commands that need no server. */
+static bool is_bad_number(const struct field *f, const char *value)
+{
+    uint64_t number;
+
+    if (f->type != FIELD_INT || f->in == IN_PATH || f->size || (f->nullable && value[0] == '\0')) {
+        return false;
+    }
+    return !args_u64(value, &number) || number < (uint64_t)f->min ||
+           (f->max != 0 && number > (uint64_t)f->max);
+}
+
 /* Fills parts[IN_PATH], parts[IN_QUERY] and parts[IN_BODY]. */
 static int build_request(const struct command *c, struct buf parts[3])
 {
@@ -191,6 +204,9 @@ static int build_request(const struct command *c, struct buf parts[3])
             }
         } else if (c->values[i] == NULL) {
             r = field_is_required(f) ? err_set(&e, ERR_USAGE, "must be given") : 0;
+        } else if (is_bad_number(f, c->values[i])) {
+            r = err_set(&e, ERR_USAGE, "must be a number from %lld to %lld", (long long)f->min,
+                        (long long)(f->max != 0 ? f->max : INT64_MAX));
         } else if (f->in == IN_PATH) {
             buf_put(&parts[IN_PATH], path, strcspn(path, "{"));
             api_put_path(&parts[IN_PATH], "", slice_cstr(c->values[i]));

@@ -13,7 +13,7 @@ static int run(struct command *c)
     uint64_t ms;
 
     command_default(c, field->name, field->fallback);
-    if (units_parse_duration(slice_cstr(*value), 1000, &ms)) { /* the server refuses the rest */
+    if (units_parse_duration(slice_cstr(*value), 1000, &ms)) { /* command_run refuses the rest */
         uint64_t seconds = (ms + 999) / 1000;
 
         (void)snprintf(digits, sizeof digits, "%llu", (unsigned long long)seconds);

@@ -116,3 +116,11 @@ def test_json_on_a_terminal_escapes_c1_controls(server):
     code, shown = on_terminal([BINARY, "replay", "--data", server.data])
     assert code == 0 and text in piped
     assert "Q\\u009b31m \u00a0\u00c2\\u0080" in shown.decode() and json.loads(shown) == json.loads(piped)
+
+
+@pytest.mark.parametrize("command", ["wait --timeout soon", "wait --timeout 0", "wait --timeout 99999999",
+                                     "status --timeout soon", "person erase shop ann --yes --timeout soon",
+                                     "event-retention set shop --yes --days -1", "analyze trend shop --limit x"])
+def test_a_bad_number_is_a_usage_error(server, command):
+    words = command.split()
+    assert words[-2] + ": " in server.cli(*words, check=2).stderr

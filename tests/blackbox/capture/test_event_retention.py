@@ -79,7 +79,7 @@ def test_expired_events_are_deleted(make_server, request, external):
 
     assert shop.call("preview-event-retention", "event-retention/preview?days=30", 200)["events"] == 3
     assert "deletes 3 events received before" in site.cli("set", "--days", "30", check=2).stderr
-    assert "days" in site.cli("set", "--days", "0", "--yes", check=1).stderr
+    assert "days" in site.cli("set", "--days", "0", "--yes", check=2).stderr
     assert site.state() == "off"
     with shop.paused():
         assert shop.call("set-event-retention", "event-retention", 200, {"days": 30})["events"] == 3
