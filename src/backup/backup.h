@@ -219,6 +219,11 @@ int backup_commit(struct backup *b, struct err *e) MUST_CHECK;
 void backup_give_up(struct backup *b);
 
 /* ---- restore.c ---- */
+struct restore_options {
+    bool verify;
+    /* Erasures and deletions from this time on are not carried forward. TIMEFMT_MS_END: all are. */
+    uint64_t undo_from_ms;
+};
 struct restore_result {
     struct backup_about about;
     uint64_t files, bytes, captured;
@@ -228,12 +233,13 @@ struct restore_result {
     struct carried carried;
     struct err unreviewed; /* why some of its decisions may not have been carried forward */
 };
-/* Makes `data` of a backup (number 0: the latest), paused. verify: also proves it. ERR_USAGE: data
- * exists, or lies in the backup. ERR_NOT_FOUND, ERR_CORRUPT: no whole, unchanged backup; e->text
- * names the file. After another failure the restore may be repeated; until it has ended no server
- * takes the directory. */
-int restore_run(const char *dir, uint64_t number, const char *data, bool verify,
-                struct restore_result *out, struct err *e) MUST_CHECK;
+/* Makes `data` of a backup (number 0: the latest), paused. ERR_USAGE: data exists, or lies in the
+ * backup, or the backup is from after undo_from_ms. ERR_NOT_FOUND, ERR_CORRUPT: no whole, unchanged
+ * backup; e->text names the file. After another failure the restore may be repeated; until it has
+ * ended no server takes the directory. */
+int restore_run(const char *dir, uint64_t number, const char *data,
+                const struct restore_options *options, struct restore_result *out,
+                struct err *e) MUST_CHECK;
 /* A backup that is not a directory. */
 struct restore_source {
     struct slice list; /* backup.json */
@@ -246,8 +252,8 @@ struct restore_source {
 };
 struct newest_backup;
 int restore_run_from(const struct restore_source *source, const struct newest_backup *newest,
-                     const char *data, bool verify, struct restore_result *out,
-                     struct err *e) MUST_CHECK;
+                     const char *data, const struct restore_options *options,
+                     struct restore_result *out, struct err *e) MUST_CHECK;
 /* Copies one file or directory of a backup to `path`, and checks its SHA-256. It reads `tree` if
  * `source` is NULL. */
 int restore_entry(const struct restore_source *source, const char *tree,

@@ -24,6 +24,7 @@ struct carry {
     char tree[BACKUP_FULL_MAX], scratch[BACKUP_FULL_MAX];
     char database[BACKUP_FULL_MAX]; /* "" unless it is ready */
     struct buf erased;              /* ids of history events */
+    uint64_t undo_from_ms;
     bool same_key;
 };
 
@@ -42,11 +43,22 @@ int carry_reset(const char *data, struct err *e)
 
 /* ---- reading the newest backup ---- */
 
+static uint64_t time_of(const struct uuid *id)
+{
+    uint64_t ms = 0;
+
+    for (size_t i = 0; i < 6; i++) {
+        ms = ms << 8 | id->byte[i];
+    }
+    return ms;
+}
+
 static int collect_line(void *ctx, const struct line *l)
 {
     struct carry *c = ctx;
 
-    if (!erasure_is_request(l) || uuid_cmp(&l->id, &c->out->about.last_id) <= 0) {
+    if (!erasure_is_request(l) || uuid_cmp(&l->id, &c->out->about.last_id) <= 0 ||
+        time_of(&l->id) >= c->undo_from_ms) {
         return 0;
     }
     if (!buf_reserve(&c->erased, ERASURE_IDS_MAX * sizeof(struct uuid))) {
@@ -111,7 +123,7 @@ static int read_entry(void *ctx, const struct backup_entry *entry, struct err *e
                : restore_entry(c->newest->dir == NULL ? &c->newest->source : NULL, c->tree, entry,
                                path, &why);
     if (r == 0) {
-        r = database ? store_prepare_newer(path, &why)
+        r = database ? store_prepare_newer(path, c->undo_from_ms, &why)
                      : collect_erasures(c, path, entry->size, &why);
     }
     if (r != 0) {
@@ -223,10 +235,10 @@ static int mark_unreviewed(const struct carry *c, struct err *e)
     return os_replace_in(c->data, UNREVIEWED_FILE, slice_cstr(text), e);
 }
 
-int carry_forward(const char *data, const struct newest_backup *newest, struct restore_result *out,
-                  struct err *e)
+int carry_forward(const char *data, const struct newest_backup *newest, uint64_t undo_from_ms,
+                  struct restore_result *out, struct err *e)
 {
-    struct carry c = {.data = data, .newest = newest, .out = out};
+    struct carry c = {.data = data, .newest = newest, .out = out, .undo_from_ms = undo_from_ms};
     struct err why = {0};
     int r = backup_join(c.scratch, data, SCRATCH_DIR, e);
 

@@ -16,7 +16,7 @@ struct newest_backup {
 int carry_reset(const char *data, struct err *e) MUST_CHECK;
 /* Fills the last part of *out. A newest backup that cannot be read is no error: it leaves
  * UNREVIEWED_FILE. */
-int carry_forward(const char *data, const struct newest_backup *newest, struct restore_result *out,
-                  struct err *e) MUST_CHECK;
+int carry_forward(const char *data, const struct newest_backup *newest, uint64_t undo_from_ms,
+                  struct restore_result *out, struct err *e) MUST_CHECK;
 
 #endif

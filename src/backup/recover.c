@@ -5,10 +5,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "backup/recover_database.h"
 #include "base/log.h"
 #include "events/guard/guard.h"
 #include "events/guard/inventory.h"
 #include "events/guard/part_check.h"
+#include "events/guard/project_recovery.h"
 #include "events/schema/events_schema.h"
 #include "net/net.h"
 #include "os/os.h"
@@ -32,7 +34,7 @@ struct staging {
     bool same_blocks;         /* see inventory_shares_blocks */
 };
 
-static int run(const struct recovery *recovery, const char *sql, struct err *e)
+int recovery_execute(const struct recovery *recovery, const char *sql, struct err *e)
 {
     const struct net_request request = {
         .post = true, .body = slice_cstr(sql), .total_ms = TIMEOUT_MS};
@@ -189,7 +191,7 @@ static int attach(struct staging *s, const struct part *p, struct err *e)
     }
     (void)snprintf(sql, sizeof sql, "ALTER TABLE " STAGED " ATTACH PART '%s'", p->name);
     s->out->parts++;
-    return run(s->out, sql, e);
+    return recovery_execute(s->out, sql, e);
 }
 
 /* Attaches the parts that were written before block `end` was, and that are not attached yet. */
@@ -249,7 +251,8 @@ static int repeat_mutation(struct staging *s, const char *dir, uint64_t number, 
         put_commands(&sql, commands);
         buf_put_cstr(&sql, " SETTINGS mutations_sync = 1");
         buf_put_char(&sql, '\0');
-        r = sql.failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : run(s->out, sql.ptr, e);
+        r = sql.failed ? err_set(e, ERR_NO_MEMORY, "out of memory")
+                       : recovery_execute(s->out, sql.ptr, e);
     }
     buf_free(&text);
     buf_free(&sql);
@@ -278,14 +281,16 @@ static int attach_all(struct staging *s, struct err *e)
 
 static int fill_table(struct staging *s, const char *dir, struct err *e)
 {
-    int r = run(s->out, DROP, e);
+    int r = recovery_execute(s->out, DROP, e);
 
-    r = r != 0 ? r : run(s->out, "CREATE DATABASE " RECOVERY_DATABASE " ENGINE = Atomic", e);
     r = r != 0
             ? r
-            : run(s->out,
-                  "CREATE TABLE " STAGED " (" EVENTS_COLUMNS(COLUMN_DEFINITION) EVENTS_TABLE_TAIL,
-                  e);
+            : recovery_execute(s->out, "CREATE DATABASE " RECOVERY_DATABASE " ENGINE = Atomic", e);
+    r = r != 0 ? r
+               : recovery_execute(s->out,
+                                  "CREATE TABLE " STAGED " (" EVENTS_COLUMNS(COLUMN_DEFINITION)
+                                      EVENTS_TABLE_TAIL,
+                                  e);
     r = r != 0 ? r : parts_find_table(s->data, RECOVERY_DATABASE, RECOVERY_TABLE, &s->target, e);
     s->target.place = PLACE_DETACHED;
     r = r != 0 ? r : backup_each_entry(dir, s->out->about.number, &s->out->about, copy_entry, s, e);
@@ -293,8 +298,20 @@ static int fill_table(struct staging *s, const char *dir, struct err *e)
         return r != 0 ? r : attach_all(s, e);
     }
     /* Later deletions are not repeated here, since one of them is the mistake. */
-    r = run(s->out, "SYSTEM STOP MERGES " STAGED, e);
+    r = recovery_execute(s->out, "SYSTEM STOP MERGES " STAGED, e);
     return r != 0 ? r : attach_before(s, UINT64_MAX, e);
+}
+
+static int read_database(void *ctx, const struct backup_entry *entry, struct err *e)
+{
+    struct staging *s = ctx;
+
+    if (strcmp(entry->path, STORE_FILE) != 0) {
+        return 0;
+    }
+    int r = backup_verify_file(s->tree, entry, e);
+    r = r != 0 ? r : recovery_execute(s->out, "CREATE TABLE " RECOVERY_QUEUED " AS " STAGED, e);
+    return r != 0 ? r : recovery_read_database(s->out, s->tree, e);
 }
 
 /* The server may have started a moment ago. */
@@ -302,10 +319,10 @@ static int wait_for_engine(struct staging *s, struct err *e)
 {
     int r = backup_open_engine(s->data, &s->out->engine, e);
 
-    r = r != 0 ? r : run(s->out, "SELECT 1", e);
+    r = r != 0 ? r : recovery_execute(s->out, "SELECT 1", e);
     for (int waits = 0; r == ERR_CONNECT && waits < POLLS_MAX; waits++) {
         pause_ms(POLL_MS);
-        r = run(s->out, "SELECT 1", e);
+        r = recovery_execute(s->out, "SELECT 1", e);
     }
     return r == ERR_CONNECT ? err_set(e, r, "the engine is not running; see tallyman status") : r;
 }
@@ -345,6 +362,11 @@ int recovery_stage(struct recovery *out, const char *dir, uint64_t number, struc
     r = r != 0 ? r : wait_for_engine(&s, e);
     r = r != 0 ? r : wait_for_lock(&s, e);
     r = r != 0 ? r : fill_table(&s, dir, e);
+    if (r == 0 && out->project != NULL) { /* a failure here does not keep the events back */
+        out->database_error.code =
+            backup_each_entry(dir, out->about.number, &(struct backup_about){0}, read_database, &s,
+                              &out->database_error);
+    }
     if (backup_lock >= 0) {
         (void)os_close(backup_lock);
     }
@@ -359,7 +381,7 @@ void recovery_end(struct recovery *recovery)
     struct err e;
 
     if (recovery->lock >= 0) {
-        if (run(recovery, DROP, &e) != 0) {
+        if (recovery_execute(recovery, DROP, &e) != 0) {
             log_line(LOG_WARN, "backup", "the staged events remain until the next recovery: %s",
                      e.text);
         }
@@ -367,5 +389,6 @@ void recovery_end(struct recovery *recovery)
     }
     net_close(recovery->engine);
     buf_free(&recovery->complete);
+    buf_free(&recovery->key_options);
     *recovery = (struct recovery){.lock = -1};
 }

@@ -13,10 +13,14 @@ struct recovery {
     const char *engine_data; /* the data directory of the engine that gets the table */
     /* If until_ms is 0, the lost parts are staged. Otherwise all of this period's months are. */
     uint64_t from_ms, until_ms;
+    const char *project; /* NULL if the lost parts are staged */
 
     struct backup_about about;
     uint64_t parts;      /* copied from the backup */
     struct buf complete; /* for guard_settle */
+    /* A line of options for `key create`, for each public key that only the backup has. */
+    struct buf key_options;
+    struct err database_error; /* why the project's keys and queued events are unknown */
     struct net *engine;
     int lock; /* keeps backups and other recoveries away from the engine */
 };
@@ -25,6 +29,8 @@ struct recovery {
  * another instance, or has no events. */
 int recovery_stage(struct recovery *out, const char *dir, uint64_t number,
                    struct err *e) MUST_CHECK;
+/* Runs a statement on the engine that has the table. */
+int recovery_execute(const struct recovery *recovery, const char *sql, struct err *e) MUST_CHECK;
 /* Drops the table. Call it in any case. */
 void recovery_end(struct recovery *recovery);
 

@@ -361,9 +361,17 @@ static int end(struct restore *t, struct err *e)
     return r < 0 ? err_os(e, r, "remove", path) : 0;
 }
 
-static int run(struct restore *t, bool verify, struct err *e)
+static int run(struct restore *t, const struct restore_options *options, struct err *e)
 {
+    uint64_t made_ms = 0;
     int r = each_entry(t, t->source == NULL ? check_one : NULL, e);
+    if (r == 0 && timefmt_parse_ms(slice_cstr(t->out->about.made_at), &made_ms) &&
+        made_ms > options->undo_from_ms) {
+        r = err_set(
+            e, ERR_USAGE,
+            "the backup of %s is later than --undo-from; choose an earlier one with --number",
+            t->out->about.made_at);
+    }
     if (r == 0) {
         r = make_data(t, e);
     }
@@ -391,11 +399,11 @@ static int run(struct restore *t, bool verify, struct err *e)
     if (r == 0) {
         r = record_backup(t, e);
     }
-    if (r == 0 && verify) {
+    if (r == 0 && options->verify) {
         r = backup_verify_contents(t->data, &t->out->about, e);
     }
     if (r == 0) {
-        r = carry_forward(t->data, t->newest, t->out, e);
+        r = carry_forward(t->data, t->newest, options->undo_from_ms, t->out, e);
     }
     if (r == 0 && t->source != NULL) {
         r = t->source->finish(t->source->ctx, t->data, e);
@@ -404,18 +412,19 @@ static int run(struct restore *t, bool verify, struct err *e)
 }
 
 int restore_run_from(const struct restore_source *source, const struct newest_backup *newest,
-                     const char *data, bool verify, struct restore_result *out, struct err *e)
+                     const char *data, const struct restore_options *options,
+                     struct restore_result *out, struct err *e)
 {
     struct restore t = {.source = source, .newest = newest, .data = data, .out = out};
     memset(out, 0, sizeof *out);
     os_create_files_as_owner_of(data);
-    int r = run(&t, verify, e);
+    int r = run(&t, options, e);
     buf_free(&t.directories);
     return r;
 }
 
-int restore_run(const char *dir, uint64_t number, const char *data, bool verify,
-                struct restore_result *out, struct err *e)
+int restore_run(const char *dir, uint64_t number, const char *data,
+                const struct restore_options *options, struct restore_result *out, struct err *e)
 {
     struct newest_backup newest = {0};
     struct backup_about latest;
@@ -437,7 +446,7 @@ int restore_run(const char *dir, uint64_t number, const char *data, bool verify,
         newest = (struct newest_backup){latest.number != number ? latest.number : 0, .dir = t.dir};
     }
     t.piece = malloc(PIECE_BYTES);
-    r = t.piece == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory") : run(&t, verify, e);
+    r = t.piece == NULL ? err_set(e, ERR_NO_MEMORY, "out of memory") : run(&t, options, e);
     if (lock >= 0) {
         (void)os_close(lock);
     }

@@ -5,6 +5,7 @@
 #include <ctype.h>
 
 #include "backup/backup.h"
+#include "events/ingest/times.h"
 #include "term/output.h"
 
 bool offsite_options_given(const struct offsite_target *target)
@@ -74,6 +75,18 @@ bool backup_location_check_new(const char *verb, const char *dir)
         return false;
     }
     return true;
+}
+
+bool backup_parse_time(const char *text, uint64_t *ms)
+{
+    int64_t us = 0;
+
+    if (text == NULL) {
+        return true;
+    }
+    bool valid = strcspn(text, "-") == 4 && times_parse(slice_cstr(text), &us);
+    *ms = us > 0 ? (uint64_t)us / 1000 : 0;
+    return valid;
 }
 
 int backup_exit_code(int error)

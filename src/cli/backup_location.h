@@ -27,6 +27,8 @@ bool backup_location_parse(const char *verb, const char *operand, struct offsite
  * like a remote destination or a subcommand, unless it holds a backup already. */
 bool backup_location_check_new(const char *verb, const char *dir);
 
+/* Reads a UTC date or an RFC 3339 time. NULL is valid, and leaves *ms unchanged. */
+bool backup_parse_time(const char *text, uint64_t *ms);
 int backup_exit_code(int error);
 
 #endif

@@ -1,17 +1,19 @@
-/* The server checks the request, counts the staged events and inserts them, in three calls. If it
- * delivers to an external ClickHouse, the command stages them in an engine of its own. */
+/* The server checks the request, counts the staged events and inserts them, in separate calls. If
+ * it delivers to an external ClickHouse, the command stages them in an engine of its own. */
 #include "cli/recover_project.h"
 
 #include <errno.h>
 #include <inttypes.h>
+#include <stdio.h>
 #include <unistd.h>
 
 #include "backup/offsite/offsite.h"
 #include "base/log.h"
+#include "cli/backup_location.h"
 #include "cli/command.h"
 #include "cli/verbs.h"
+#include "events/clickhouse/statement.h"
 #include "events/guard/guard.h"
-#include "events/ingest/times.h"
 #include "os/os.h"
 #include "os/owner.h"
 #include "server/serve_delivery.h"
@@ -36,7 +38,8 @@ int recover_stage(const struct recover_options *o, struct recovery *recovery)
     if (o->bucket.url == NULL) {
         e.code = recovery_stage(recovery, o->dir, o->number, &e);
     } else {
-        int r = offsite_fetch_engine(&fetched, &o->bucket, o->number, recovery->data, &e);
+        int r = offsite_fetch_engine(&fetched, &o->bucket, o->number, recovery->data,
+                                     o->project != NULL, &e);
 
         e.code = r != 0 ? r : recovery_stage(recovery, fetched.dir, 0, &e);
         recovery->about.number = fetched.number;
@@ -96,6 +99,66 @@ static bool confirm(const struct recover_options *o)
     return false;
 }
 
+/* Without persons, an erasure would miss a user's events from before signing in. */
+static int build_persons(const struct recover_options *o)
+{
+    char path[256];
+    const struct client_request request = {.path = path, .post = true, .body = SLICE("{}")};
+    struct client_answer response;
+    bool done = false, waiting = false;
+    int code = EXIT_FAILED;
+
+    (void)snprintf(path, sizeof path, "/api/v1/projects/%s/persons/build", o->into);
+    while (!done && !waiting && api_call(&o->server, &request, &response, &code)) {
+        done = slice_eq(api_text(buf_slice(&response.body), "done"), SLICE("true"));
+        waiting = number_in(buf_slice(&response.body), "undelivered") != 0;
+        client_answer_free(&response);
+    }
+    if (!done) {
+        output_error(RECOVER_VERB,
+                     "the persons are incomplete, so an erasure can miss events; run `tallyman "
+                     "person build %s`",
+                     o->into);
+        return EXIT_FAILED;
+    }
+    output_error(RECOVER_VERB,
+                 "built the persons of %s from its events; repeat any manual changes and deletions "
+                 "of persons",
+                 o->into);
+    return EXIT_DONE;
+}
+
+static int report_left_out(const struct recover_options *o, const struct recovery *recovery)
+{
+    struct counts queued = {0};
+
+    for (struct slice rest = buf_slice(&recovery->key_options), line;
+         o->into != NULL && statement_next_row(&rest, &line);) {
+        output_error(RECOVER_VERB,
+                     "a public key of %s no longer exists. If your apps still send it, run: "
+                     "tallyman key create %s %.*s",
+                     o->project, o->into, (int)line.len, line.ptr);
+    }
+    if (recovery->database_error.code != 0) {
+        output_error(
+            RECOVER_VERB,
+            "events that were queued in this backup are not recovered, and cannot be counted: %s",
+            recovery->database_error.text);
+        return EXIT_LEFT_OUT;
+    }
+    int code = send_step(o, recovery, "queued", &queued);
+    if (queued.missing != 0) {
+        output_error(
+            RECOVER_VERB,
+            "%" PRIu64
+            " events were not recovered, because they were still queued or quarantined in this "
+            "backup. Repeat this with a later backup, or restore the server from this one",
+            queued.missing);
+        return EXIT_LEFT_OUT;
+    }
+    return code;
+}
+
 static int count_and_insert(const struct recover_options *o, struct recovery *recovery)
 {
     struct counts n = {0};
@@ -115,17 +178,21 @@ static int count_and_insert(const struct recover_options *o, struct recovery *re
     }
     if (n.missing + n.present + n.suppressed == 0) {
         output_error(RECOVER_VERB, "the backup has no such events of %s", o->project);
+        (void)report_left_out(o, recovery);
         return EXIT_FAILED;
     }
     if (n.missing != 0 && !confirm(o)) {
         return EXIT_USAGE;
     }
     code = send_step(o, recovery, "insert", &n);
-    if (code == EXIT_DONE) {
-        output_printf("recovered %" PRIu64 " events into %s\n", n.missing,
-                      o->into != NULL ? o->into : o->project);
+    if (code != EXIT_DONE) {
+        return code;
     }
-    return code;
+    output_printf("recovered %" PRIu64 " events into %s\n", n.missing,
+                  o->into != NULL ? o->into : o->project);
+    int built = o->into != NULL && o->into[0] != '\0' ? build_persons(o) : EXIT_DONE;
+    code = report_left_out(o, recovery);
+    return built != EXIT_DONE ? built : code;
 }
 
 /* The lock on the data directory keeps erasures and other recoveries away from `dir`. */
@@ -176,24 +243,14 @@ static int recover_with_own_engine(const struct recover_options *o, struct recov
     return code;
 }
 
-static bool parse_time(const char *text, uint64_t *ms)
-{
-    int64_t us = 0;
-
-    if (text == NULL) {
-        return true;
-    }
-    bool valid = strcspn(text, "-") == 4 && times_parse(slice_cstr(text), &us);
-    *ms = us > 0 ? (uint64_t)us / 1000 : 0;
-    return valid;
-}
-
 int recover_project(const struct recover_options *o, struct recovery *recovery)
 {
     struct counts server = {0};
 
+    recovery->project = o->project;
     recovery->until_ms = TIMEFMT_MS_END;
-    if (!parse_time(o->from, &recovery->from_ms) || !parse_time(o->until, &recovery->until_ms) ||
+    if (!backup_parse_time(o->from, &recovery->from_ms) ||
+        !backup_parse_time(o->until, &recovery->until_ms) ||
         recovery->from_ms >= recovery->until_ms) {
         output_error(RECOVER_VERB, "--from and --until take a date such as 2026-03-01 or an RFC "
                                    "3339 time, and --from must be the earlier one");

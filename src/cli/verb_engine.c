@@ -114,7 +114,8 @@ int verb_engine(int argc, char **argv)
             "engine has lost or, with --project, those that a retention or a project's deletion\n"
             "removed. Newer events stay. Erased, deleted and corrected events do not return.\n"
             "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
-            "Exits with 3 if lost events may still be missing, or if the backup is damaged.\n",
+            "Exits with 3 if lost events may still be missing, or if the backup is damaged.\n"
+            "Exits with 4 if the project still lacks events that were queued in the backup.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};

@@ -50,7 +50,7 @@ static void report_work(const struct restored_work *work)
     }
 }
 
-static void report_decisions(const struct restore_result *t)
+static void report_decisions(const struct restore_result *t, uint64_t undo_from_ms)
 {
     const struct carried *c = &t->carried;
     bool complete = t->newest != 0 && t->unreviewed.code == 0;
@@ -61,6 +61,23 @@ static void report_decisions(const struct restore_result *t)
                      "IDs: %lld, deleted events: %lld, erased history payloads: %lld",
                      (unsigned long long)t->newest, (long long)c->keys, (long long)c->ids,
                      (long long)c->events, (long long)c->payloads);
+    }
+    if (c->public_keys + c->lost_keys != 0) {
+        output_error(VERB,
+                     "later public keys carried forward: %lld. Later service keys, grants and keys "
+                     "of later projects that no longer work: %lld",
+                     (long long)c->public_keys, (long long)c->lost_keys);
+    }
+    if (undo_from_ms < TIMEFMT_MS_END) {
+        char time[TIMEFMT_MS_LEN + 1];
+
+        timefmt_ms(time, undo_from_ms);
+        output_error(VERB,
+                     "erasures and deletions from %s on are undone, except in an external "
+                     "ClickHouse; repeat those that were intended",
+                     time);
+    } else if (c->ids + c->events + c->payloads != 0) {
+        output_error(VERB, "to undo erasures and deletions instead, restore with --undo-from TIME");
     }
     if (c->ids + c->events != 0) {
         output_error(VERB, "queries can show those events until deliveries resume");
@@ -82,28 +99,28 @@ static void report_decisions(const struct restore_result *t)
 }
 
 static int run(const char *dir, const struct offsite_target *bucket, uint64_t number,
-               const char *data, bool verify, bool json)
+               const char *data, const struct restore_options *how, bool json)
 {
     struct restore_result result;
     struct err e = {0};
-    int r = bucket->url != NULL ? offsite_restore(bucket, number, data, verify, &result, &e)
-                                : restore_run(dir, number, data, verify, &result, &e);
+    int r = bucket->url != NULL ? offsite_restore(bucket, number, data, how, &result, &e)
+                                : restore_run(dir, number, data, how, &result, &e);
     if (r != 0) {
         output_error(VERB, "%s", e.text);
         return backup_exit_code(r);
     }
     if (json) {
-        print_json(&result, data, verify);
+        print_json(&result, data, how->verify);
     } else {
         output_printf("restored %s%s: %llu files, %llu bytes, the backup of %s with %llu history "
                       "events and %llu captured events\n",
-                      data, verify ? ", verified" : "", (unsigned long long)result.files,
+                      data, how->verify ? ", verified" : "", (unsigned long long)result.files,
                       (unsigned long long)result.bytes, result.about.made_at,
                       (unsigned long long)result.about.events, (unsigned long long)result.captured);
         output_printf("deliveries are paused until you run: tallyman sinks resume --data %s\n",
                       data);
     }
-    report_decisions(&result);
+    report_decisions(&result, how->undo_from_ms);
     report_work(&result.work);
     if (strcmp(result.about.engine, "left_out") == 0) {
         output_error(VERB, "events that were delivered to the embedded engine are not in this "
@@ -125,15 +142,17 @@ int verb_restore(int argc, char **argv)
 {
     uint64_t number = 0;
     bool json = false;
-    bool verify = false;
+    struct restore_options how = {.undo_from_ms = TIMEFMT_MS_END};
     bool list = false;
-    const char *data = NULL;
+    const char *data = NULL, *undo_from = NULL;
     struct offsite_target bucket = {.retry_s = OFFSITE_RETRY_S};
     const struct arg_option options[] = {
         OPTION_TEXT("data", &data, "DIR", "the data directory to create; it must be new or empty"),
         OPTION_U64("number", &number, "N", 1, UINT32_MAX, "restore backup N instead of the latest"),
+        OPTION_TEXT("undo-from", &undo_from, "TIME",
+                    "undo the erasures and deletions from this UTC date or time on"),
         OPTION_SWITCH("list", &list, "only list the backups, without downloading them"),
-        OPTION_SWITCH("verify", &verify,
+        OPTION_SWITCH("verify", &how.verify,
                       "check the new directory with tallyman verify before making it usable"),
         OFFSITE_OPTIONS(bucket),
         OPTION_SWITCH("json", &json, "print one JSON object; with --list, one for each backup"),
@@ -145,7 +164,8 @@ int verb_restore(int argc, char **argv)
             "Restores a backup into a new data directory and checks every file's checksum. "
             "Deliveries\n"
             "are paused until `tallyman sinks resume`. An interrupted restore can be repeated.\n"
-            "Erasures, deletions and revocations are carried forward from the newest backup.\n"
+            "Erasures, deletions, revocations and public keys are carried forward from the\n"
+            "newest backup.\n"
             "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
             "Exits with 3 if the backup is incomplete or was modified.\n",
         ARG_OPTIONS(options),
@@ -160,9 +180,13 @@ int verb_restore(int argc, char **argv)
         output_error(VERB, "needs --data DIR");
         return EXIT_USAGE;
     }
+    if (!backup_parse_time(undo_from, &how.undo_from_ms)) {
+        output_error(VERB, "--undo-from takes a date such as 2026-03-01 or an RFC 3339 time");
+        return EXIT_USAGE;
+    }
     if (!backup_location_parse(VERB, args.operand[0], &bucket)) {
         return EXIT_USAGE;
     }
     return output_close(VERB, list ? restore_list(args.operand[0], &bucket, json)
-                                   : run(args.operand[0], &bucket, number, data, verify, json));
+                                   : run(args.operand[0], &bucket, number, data, &how, json));
 }

@@ -37,15 +37,24 @@
 #define NEW(kind_) SUPPRESSIONS " WHERE n.kind " kind_ " AND " IS_LIVE " AND" IS_NEW
 #define NEW_IDS    NEW(">= " SUPPRESSED_ID)
 
-int store_prepare_newer(const char *path, struct err *e)
+int store_prepare_newer(const char *path, uint64_t undo_from_ms, struct err *e)
 {
     struct sqlite3 *db = NULL;
+    const struct sql_arg *from = SQL_ARGS(SQL_INT((int64_t)undo_from_ms));
     int64_t version;
     int r = db_open(path, SQLITE_OPEN_READWRITE, CACHE_KIB, &db, e);
 
     r = r != 0 ? r : schema_open(db, &version, e);
     /* A trigger moves the rows to `suppressions`, as it did for deleted projects. */
     r = r != 0 ? r : db_exec(db, "DELETE FROM mutation_audit", e);
+    r = r != 0 ? r
+               : sql_run(db,
+                         "DELETE FROM suppressions WHERE until_ms >= ?1 AND kind "
+                         "<> " SUPPRESSED_CORRECTION,
+                         from, e);
+    r = r != 0 ? r
+               : sql_run(db, "UPDATE person_ids SET deleted_us = 0 WHERE deleted_us >= ?1 * 1000",
+                         from, e);
     sqlite3_close(db);
     return r;
 }
@@ -57,8 +66,33 @@ static int attach(struct sqlite3 *db, const char *newer, struct err *e)
 
 /* ---- keys, in any version of the schema ---- */
 
-static int revoke_keys(const char *path, const char *newer, struct carried *out, int64_t *more,
-                       struct err *e)
+/* A revoked token can have been adopted again, and then replaces its old row. */
+#define IS_LATER_KEY                                                                       \
+    " n.revoked_ms IS NULL AND NOT EXISTS(SELECT 1 FROM main.keys k WHERE k.hash = n.hash" \
+    " AND (k.revoked_ms IS NULL OR k.created_ms >= n.created_ms))"
+
+/* Apps already send the key that replaced a revoked one. A key keeps its id unless that was used
+ * here. Secret keys stay behind, since a leaked key may have created them. */
+static int add_public_keys(struct sqlite3 *db, struct carried *out, struct err *e)
+{
+    static const char sql[] =
+        "REPLACE INTO main.keys(id, project, kind, name, hash, text, scopes, created_ms) SELECT"
+        " iif(n.id > (SELECT seq FROM main.sqlite_sequence WHERE name = 'keys'), n.id, NULL), p.id,"
+        " n.kind, n.name, n.hash, n.text, n.scopes, n.created_ms FROM newer.keys n"
+        " JOIN newer.projects q ON q.id = n.project"
+        " JOIN main.projects p ON p.name = q.name AND p.created_ms = q.created_ms"
+        " WHERE n.kind IN ('capture', 'segment') AND p.id IN (SELECT project FROM main.keys)"
+        " AND" IS_LATER_KEY " ORDER BY n.id DESC";
+    int r = db_exec(db, sql, e);
+
+    out->public_keys = sqlite3_changes64(db);
+    return r != 0 ? r
+                  : db_number(db, "SELECT count(*) FROM newer.keys n WHERE" IS_LATER_KEY, 0,
+                              &out->lost_keys, e);
+}
+
+static int carry_keys(const char *path, const char *newer, struct carried *out, int64_t *more,
+                      struct err *e)
 {
     struct sqlite3 *db = NULL;
     int r = db_open(path, SQLITE_OPEN_READWRITE, CACHE_KIB, &db, e);
@@ -73,6 +107,9 @@ static int revoke_keys(const char *path, const char *newer, struct carried *out,
                          SQL_ARGS(SQL_INT((int64_t)os_clock_real_ms())), e);
     if (r == 0) {
         out->keys = sqlite3_total_changes64(db);
+        r = add_public_keys(db, out, e);
+    }
+    if (r == 0) {
         (void)sqlite3_db_config(db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 0, NULL);
         r = db_number(db,
                       "SELECT EXISTS(SELECT 1 FROM newer.suppressions)"
@@ -180,7 +217,7 @@ int store_carry_decisions(const char *data, const char *newer, struct carried *o
     int64_t more = 0;
     int r = path_join(path, data, STORE_FILE, e);
 
-    r = r != 0 ? r : revoke_keys(path, newer, out, &more, e);
+    r = r != 0 ? r : carry_keys(path, newer, out, &more, e);
     if (r != 0 || more == 0) {
         return r;
     }

@@ -1,5 +1,5 @@
-/* carried: repeats in a restored tallyman.sqlite the revocations, deletions and erasures that only
- * a newer copy of it has. No server may be running. */
+/* carried: repeats in a restored tallyman.sqlite the public keys, revocations, deletions and
+ * erasures that only a newer copy of it has. No server may be running. */
 #ifndef STORE_CARRIED_H
 #define STORE_CARRIED_H
 
@@ -9,13 +9,15 @@
 #define UNREVIEWED_FILE "restore-unreviewed"
 
 struct carried {
-    int64_t keys, events, ids, payloads;
+    int64_t keys, events, ids, payloads, public_keys;
+    int64_t lost_keys;   /* later keys and grants that are not carried forward */
     int64_t corrections; /* these are only counted, since their content is in ClickHouse */
 };
 
-/* Migrates and changes the newer copy, for store_carry_decisions. */
-int store_prepare_newer(const char *path, struct err *e) MUST_CHECK;
-/* Migrates DATA/tallyman.sqlite, unless only revocations have to be repeated. Durable on return. */
+/* Migrates and changes the newer copy, for store_carry_decisions. Its erasures and deletions from
+ * undo_from_ms on are removed. */
+int store_prepare_newer(const char *path, uint64_t undo_from_ms, struct err *e) MUST_CHECK;
+/* Migrates DATA/tallyman.sqlite, unless only keys have to be changed. Durable on return. */
 int store_carry_decisions(const char *data, const char *newer, struct carried *out,
                           struct err *e) MUST_CHECK;
 

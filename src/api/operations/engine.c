@@ -74,7 +74,13 @@ static int record_recovery(struct call *call, struct err *e)
         return 0;
     }
     int r = control_check_project(call->m->store, request->into_id, e);
-    r = r != 0 || request->into.len == 0 ? r : review_note_recovered(db, request->into_id, e);
+    if (r == 0 && request->into.len != 0) {
+        r = review_note_recovered(db, request->into_id, e);
+        /* An unfinished `person build` may be past the recovered events. */
+        r = r != 0 ? r
+                   : sql_run(db, "DELETE FROM person_builds WHERE project = ?1",
+                             SQL_ARGS(SQL_INT(request->into_id)), e);
+    }
     return r != 0 ? r
                   : sql_run(db,
                             "UPDATE project_limits SET measure_request = measure_request + 1"
@@ -95,7 +101,7 @@ static int report_recovery(struct call *call, struct err *e)
     return 0;
 }
 
-static const char *const steps[] = {"check", "count", "insert", NULL};
+static const char *const steps[] = {"check", "count", "insert", "queued", NULL};
 
 static const struct field output[] = {
     FIELD(INT, "parts", "Parts of events_v2 that hold rows"),
@@ -123,7 +129,8 @@ const struct operation engine_operations[] = {
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_SLOW_WORK | OPERATION_NO_MCP,
      .input = FIELDS(
-         FIELD(TEXT, "step", "`check` needs no staged events", .choices = steps),
+         FIELD(TEXT, "step", "`check` needs no staged events; `queued` counts the backup's queue",
+               .choices = steps),
          FIELD(TEXT, "project", "The project's id in the backup", .max = PROJECT_NAME_MAX),
          FIELD(TEXT, "into", "The project that gets the events", .optional = true,
                .max = PROJECT_NAME_MAX),

@@ -19,14 +19,17 @@ struct download {
     unsigned ready, taken; /* blocks of the batch */
     struct progress progress;
     uint64_t bytes;
-    bool engine_only; /* the stream skips all other files */
+    bool engine_only;   /* the stream skips all other files */
+    bool with_database; /* except this one */
+    uint64_t wanted_bytes;
     char tree[BACKUP_FULL_MAX];
 };
 
 /* Includes the record of repairs, which lies beside the engine's directory. */
-static bool is_of_engine(const struct backup_entry *entry)
+static bool is_wanted(const struct download *d, const struct backup_entry *entry)
 {
-    return slice_starts(slice_cstr(entry->path), SLICE("engine"));
+    return slice_starts(slice_cstr(entry->path), SLICE("engine")) ||
+           (d->with_database && strcmp(entry->path, STORE_FILE) == 0);
 }
 
 /* 1 if a block was added to the batch, 0 at the end of the list, or an error. */
@@ -39,7 +42,7 @@ static int request_next(struct download *d, struct err *e)
         if (r != 1) {
             return r;
         }
-        if (d->engine_only && !is_of_engine(&file)) {
+        if (d->engine_only && !is_wanted(d, &file)) {
             continue;
         }
         d->index_at = 0;
@@ -122,7 +125,8 @@ static int record_origin(void *ctx, const char *data, struct err *e)
 }
 
 int offsite_restore(const struct offsite_target *from, uint64_t number, const char *data,
-                    bool verify, struct restore_result *out, struct err *e)
+                    const struct restore_options *options, struct restore_result *out,
+                    struct err *e)
 {
     struct download d = {0};
     struct backup_about about;
@@ -137,7 +141,7 @@ int offsite_restore(const struct offsite_target *from, uint64_t number, const ch
             .list = d.snapshot.list, .read = read_block, .finish = record_origin, .ctx = &d};
         struct offsite_newest newest;
         offsite_newest_open(&newest, d.bucket, number);
-        r = restore_run_from(&source, &newest.backup, data, verify, out, e);
+        r = restore_run_from(&source, &newest.backup, data, options, out, e);
         offsite_newest_close(&newest);
         out->about.number = about.number;
     }
@@ -187,10 +191,10 @@ int offsite_verify(struct bucket *b, uint64_t number, struct backup_about *about
 
 static int add_size(void *ctx, const struct backup_entry *entry, struct err *e)
 {
-    uint64_t *bytes = ctx;
+    struct download *d = ctx;
 
     (void)e;
-    *bytes += is_of_engine(entry) && !entry->directory ? entry->size : 0;
+    d->wanted_bytes += is_wanted(d, entry) && !entry->directory ? entry->size : 0;
     return 0;
 }
 
@@ -202,7 +206,7 @@ static int fetch_entry(void *ctx, const struct backup_entry *entry, struct err *
     struct slice block = {0};
     int r = backup_join(path, d->tree, entry->path, e);
 
-    if (r != 0 || !is_of_engine(entry)) {
+    if (r != 0 || !is_wanted(d, entry)) {
         return r;
     }
     int fd = entry->directory ? os_mkdir_exist_ok(path, 0700)
@@ -224,8 +228,8 @@ static int fetch_entry(void *ctx, const struct backup_entry *entry, struct err *
 static int fetch_engine(struct download *d, const char *dir, const char *tree, struct err *e)
 {
     struct backup_about listed;
-    uint64_t bytes = 0, free_bytes = 0;
-    int r = backup_each_listed(d->snapshot.list, &listed, add_size, &bytes, e);
+    int r = backup_each_listed(d->snapshot.list, &listed, add_size, d, e);
+    uint64_t bytes = d->wanted_bytes, free_bytes = 0;
 
     r = r != 0 ? r : backup_join(d->tree, dir, tree, e);
     if (r != 0) {
@@ -272,9 +276,9 @@ static int claim(struct offsite_fetch *f, const char *data, bool wait, struct er
 }
 
 int offsite_fetch_engine(struct offsite_fetch *out, const struct offsite_target *from,
-                         uint64_t number, const char *data, struct err *e)
+                         uint64_t number, const char *data, bool with_database, struct err *e)
 {
-    struct download d = {.engine_only = true};
+    struct download d = {.engine_only = true, .with_database = with_database};
     struct backup_about about;
 
     *out = (struct offsite_fetch){.lock = -1};

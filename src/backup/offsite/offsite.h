@@ -37,11 +37,13 @@ int offsite_backup(const struct offsite_target *to, const char *data,
 
 /* ---- download.c; a number of 0 selects the latest backup ---- */
 int offsite_restore(const struct offsite_target *from, uint64_t number, const char *data,
-                    bool verify, struct restore_result *out, struct err *e) MUST_CHECK;
+                    const struct restore_options *options, struct restore_result *out,
+                    struct err *e) MUST_CHECK;
 /* Downloads a backup and checks the SHA-256 of every file, without writing anything. */
 int offsite_verify(struct bucket *b, uint64_t number, struct backup_about *about,
                    struct err *e) MUST_CHECK;
-/* A backup directory in DATA/offsite that holds only the engine's files, for recovery_stage. */
+/* A backup directory in DATA/offsite that holds only the engine's files and, if requested,
+ * tallyman.sqlite, for recovery_stage. */
 struct offsite_fetch {
     char dir[BACKUP_FULL_MAX];
     uint64_t number; /* in the bucket */
@@ -49,7 +51,8 @@ struct offsite_fetch {
 };
 /* Call offsite_fetch_end in any case, which removes the directory. */
 int offsite_fetch_engine(struct offsite_fetch *out, const struct offsite_target *from,
-                         uint64_t number, const char *data, struct err *e) MUST_CHECK;
+                         uint64_t number, const char *data, bool with_database,
+                         struct err *e) MUST_CHECK;
 void offsite_fetch_end(struct offsite_fetch *f);
 /* Removes what an interrupted recovery left, which may hold events that were erased since. */
 void offsite_fetch_sweep(const char *data);

@@ -6,6 +6,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "base/hash.h"
 #include "base/timefmt.h"
@@ -26,6 +27,7 @@
 struct candidate {
     struct uuid uuid; /* first, for compare_uuids */
     int64_t received_ms;
+    unsigned shard; /* its home, counted from 1 */
     bool present;
 };
 
@@ -39,8 +41,12 @@ struct run {
     int64_t expired_ms; /* the retention deletes older events */
     uint64_t month;
     bool has_after; /* event.uuid is the last one that was read in this month */
-    size_t count, row_count;
-    struct buf rows;
+    struct shard_layout layout;
+    size_t count, batch_bytes;
+    struct {
+        struct buf rows;
+        size_t count;
+    } batch[SHARDS_MAX];
     struct candidate page[PAGE_ROWS];
 };
 
@@ -91,6 +97,9 @@ static int check_destination(struct run *t, struct err *e)
     if (r == 0 && !script_may(&t->destination, t->destination.use)) {
         return err_set(e, ERR_CONFLICT, "%s", t->destination.result.text);
     }
+    r = r != 0 ? r : shard_layout_read(t->db, &t->layout, e);
+    /* The table can still list a shard that was taken away unused. */
+    t->layout.count = MIN(t->layout.count, shard_count(t->destination.target));
     return r != 0 ? r : event_retention_each(t->db, found[0], note_retention, t, e);
 }
 
@@ -115,18 +124,19 @@ static int check_age(const struct run *t, const struct candidate *c, struct err 
     return 0;
 }
 
-static void put_missing_uuids(const struct run *t, struct buf *sql)
+/* Appends a condition for one shard's missing events, or with 0 for all. Returns their number. */
+static size_t put_missing_uuids(const struct run *t, unsigned shard, struct buf *sql)
 {
-    const char *separator = " AND uuid IN (";
+    size_t count = 0;
 
     for (const struct candidate *c = t->page; c < t->page + t->count; c++) {
-        if (!c->present) {
-            buf_put_cstr(sql, separator);
+        if (!c->present && (shard == 0 || shard == c->shard)) {
+            buf_put_cstr(sql, count++ == 0 ? " AND uuid IN (" : ",");
             statement_put_uuid(sql, &c->uuid);
-            separator = ",";
         }
     }
     buf_put_char(sql, ')');
+    return count;
 }
 
 /* Returns the number of the page's events that the destination lacks, or an error. */
@@ -137,7 +147,7 @@ static int find_missing(struct run *t, struct err *e)
 
     buf_put_cstr(&s->sql, "SELECT DISTINCT " HEX_UUID " FROM " TABLE_NAME " WHERE project = ");
     statement_put_string(&s->sql, t->event.project[1]);
-    put_missing_uuids(t, &s->sql);
+    (void)put_missing_uuids(t, 0, &s->sql);
     buf_put_cstr(&s->sql, READ_SETTINGS);
     if (!script_send(s)) {
         return script_error(s, "", e);
@@ -156,7 +166,7 @@ static int find_missing(struct run *t, struct err *e)
     }
     for (const struct candidate *c = t->page; r == 0 && c < t->page + t->count; c++) {
         missing += !c->present;
-        r = check_age(t, c, e);
+        r = t->request->step == RECOVERY_COUNT_QUEUED ? 0 : check_age(t, c, e);
     }
     return r != 0 ? r : missing;
 }
@@ -165,13 +175,16 @@ static int insert_rows(struct run *t, struct err *e)
 {
     struct script *s = &t->destination;
 
-    if (t->row_count != 0) {
-        buf_printf(&s->sql, "INSERT INTO " TABLE_NAME " (%s) FORMAT RowBinary", ALL_COLUMNS);
-        s->sql.failed |= t->rows.failed;
-        (void)script_insert(s, buf_slice(&t->rows), t->row_count, true);
+    FOR_EACH_SHARD (s, !s->failed) {
+        if (t->batch[nth].count != 0) {
+            buf_printf(&s->sql, "INSERT INTO " TABLE_NAME " (%s) FORMAT RowBinary", ALL_COLUMNS);
+            s->sql.failed |= t->batch[nth].rows.failed;
+            (void)script_insert(s, buf_slice(&t->batch[nth].rows), t->batch[nth].count, true);
+        }
+        buf_free(&t->batch[nth].rows);
+        t->batch[nth].count = 0;
     }
-    buf_clear(&t->rows);
-    t->row_count = 0;
+    t->batch_bytes = 0;
     return script_error(s, "", e);
 }
 
@@ -182,7 +195,8 @@ static void put_staged(struct run *t, const char *comparison)
 {
     struct buf *sql = &t->source.sql;
 
-    buf_put_cstr(sql, " FROM " STAGED " FINAL WHERE is_deleted = 0 AND project = ");
+    buf_printf(sql, " FROM %s FINAL WHERE is_deleted = 0 AND project = ",
+               t->request->step == RECOVERY_COUNT_QUEUED ? RECOVERY_QUEUED : STAGED);
     statement_put_string(sql, t->event.project[0]);
     buf_printf(sql,
                " AND toYYYYMM(received_at) %s %" PRIu64 " AND toUnixTimestamp64Milli(received_at)"
@@ -203,7 +217,7 @@ static int select_page(struct run *t, struct err *e)
     buf_printf(sql,
                "SELECT " HEX_UUID
                ", revision, toUnixTimestamp64Milli(received_at) AS ms, byteSize(%s) AS "
-               "bytes",
+               "bytes, event_id, " SHARD_ROUTE_SQL " AS route",
                t->request->step == RECOVERY_INSERT ? ALL_COLUMNS : "uuid");
     for (int i = 0; i < 2; i++) {
         buf_put_cstr(sql, ", lower(hex(substring(SHA256(concat(");
@@ -241,8 +255,15 @@ static int read_page(struct run *t, struct err *e)
         event->revision = statement_number(row, "revision");
         event->received_ms = statement_number(row, "ms");
         r = suppression_covers(t->db, &t->suppression, event, e);
-        if (r == 0) {
-            t->page[t->count++] = (struct candidate){event->uuid, event->received_ms, false};
+        int64_t id = statement_number(row, "event_id"), still_queued = 0;
+        if (r == 0 && t->request->step == RECOVERY_COUNT_QUEUED) {
+            r = sql_numbers(t->db, "SELECT 1 FROM events WHERE id = ?1 AND project = ?2",
+                            SQL_ARGS(SQL_INT(id), SQL_INT(t->request->into_id)), &still_queued, e);
+        }
+        if (r == 0 && still_queued == 0) {
+            unsigned home = shard_home(&t->layout, id, (uint64_t)statement_number(row, "route"));
+
+            t->page[t->count++] = (struct candidate){event->uuid, event->received_ms, home, false};
             bytes += statement_number(row, "bytes");
         }
         t->request->suppressed += r == 1;
@@ -251,7 +272,7 @@ static int read_page(struct run *t, struct err *e)
     return r < 0 ? r : t->has_after;
 }
 
-static int fetch_missing(struct run *t, size_t count, struct err *e)
+static int fetch_missing(struct run *t, unsigned index, struct err *e)
 {
     struct script *s = &t->source;
 
@@ -259,14 +280,19 @@ static int fetch_missing(struct run *t, size_t count, struct err *e)
     statement_put_string(&s->sql, t->event.project[1]);
     buf_put_cstr(&s->sql, ", * EXCEPT project");
     put_staged(t, "=");
-    put_missing_uuids(t, &s->sql);
+    size_t count = put_missing_uuids(t, index + 1, &s->sql);
+    if (count == 0) {
+        buf_clear(&s->sql);
+        return 0;
+    }
     buf_put_cstr(&s->sql, READ_SETTINGS " FORMAT RowBinary");
     s->verbatim = true;
     int r = read_source(t, e);
     s->verbatim = false;
-    buf_put_slice(&t->rows, buf_slice(&s->output));
-    t->row_count += count;
-    return r != 0 || t->rows.len < BATCH_BYTES ? r : insert_rows(t, e);
+    buf_put_slice(&t->batch[index].rows, buf_slice(&s->output));
+    t->batch[index].count += count;
+    t->batch_bytes += s->output.len;
+    return r != 0 || t->batch_bytes < BATCH_BYTES ? r : insert_rows(t, e);
 }
 
 static int recover_month(struct run *t, struct err *e)
@@ -277,7 +303,9 @@ static int recover_month(struct run *t, struct err *e)
         r = t->count == 0 ? 0 : find_missing(t, e);
         t->request->missing += r > 0 ? (uint64_t)r : 0;
         if (r > 0 && t->request->step == RECOVERY_INSERT) {
-            r = fetch_missing(t, (size_t)r, e);
+            for (unsigned i = 0; r >= 0 && i < shard_count(t->destination.target); i++) {
+                r = fetch_missing(t, i, e);
+            }
         }
         if (r < 0) {
             return r;
@@ -336,7 +364,9 @@ int project_recovery_run(struct project_recovery *request, const struct clickhou
     sqlite3_finalize(t->suppression);
     script_end(&t->source);
     script_end(&t->destination);
-    buf_free(&t->rows);
+    for (unsigned i = 0; i < SHARDS_MAX; i++) {
+        buf_free(&t->batch[i].rows);
+    }
     free(t);
     return r;
 }

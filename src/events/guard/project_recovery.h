@@ -4,13 +4,18 @@
 #define GUARD_PROJECT_RECOVERY_H
 
 #include "events/clickhouse/clickhouse.h"
+#include "events/guard/guard.h"
 
-enum recovery_step { RECOVERY_CHECK, RECOVERY_COUNT, RECOVERY_INSERT };
+/* The project's events that were queued or quarantined in the backup, without their content. */
+#define RECOVERY_QUEUED RECOVERY_DATABASE ".queued"
+
+/* Each of the first three includes those before it. The last counts RECOVERY_QUEUED instead. */
+enum recovery_step { RECOVERY_CHECK, RECOVERY_COUNT, RECOVERY_INSERT, RECOVERY_COUNT_QUEUED };
 
 struct project_recovery {
-    enum recovery_step step; /* each includes those before it */
-    struct slice project;    /* in the backup */
-    struct slice into;       /* empty: the same project */
+    enum recovery_step step;
+    struct slice project; /* in the backup */
+    struct slice into;    /* empty: the same project */
     int64_t from_ms, until_ms;
     /* The results. */
     int64_t into_id;

@@ -13,7 +13,7 @@ from capture_world import Far
 from conftest import BINARY, replay_all, tallyman, verify
 from erasure_kit import holders as payload_holders, personal
 from mutation_client import TABLE, Client, edit_database
-from person_client import Persons, identify
+from person_client import Persons, event, identify
 from session_checks import ask, stored_events
 from stored_text import holders
 from test_backup_offsite import DAY_MS, Remote, append, problems, run
@@ -135,6 +135,34 @@ def test_a_wrong_retention_and_a_wrong_project_deletion_are_undone(shop, minio, 
     shop.run("verify")
 
 
+@pytest.mark.costly
+def test_a_recovery_builds_persons_and_reports_queued_events_and_keys(shop):
+    shop.capture("0", distinct_id="device")
+    shop.server.settle()
+    with shop.paused():
+        for _ in range(3):
+            shop.send(*(event("o'queued\\") for _ in range(500)), event(EVE))
+        shop.run("backup", *shop.place)
+    shop.run("person", "erase", shop.name, EVE, "--yes")
+    output = shop.recover("--into", shop.name, "--yes")  # The queued events were delivered since.
+    assert "not recovered" not in output and "key create" not in output
+
+    shop.delete_project()
+    shop.run("project", "create", shop.name)
+    output = shop.recover("--into", shop.name, "--yes", code=4)
+    assert "recovered 7 events" in output and ": 1500 events were not recovered" in output
+    [command] = [line.split("run: tallyman ")[1] for line in output.splitlines() if "key create" in line]
+    shop.run(*command.split())
+    shop.send(event("newer"))
+    shop.run("person", "erase", shop.name, ANN, "--yes")
+    assert shop.users() == ["bob", "bob", "deleted", "fixed", "newer"]
+
+    [database] = shop.place[0].glob("*/tallyman.sqlite")
+    database.unlink()
+    output = shop.recover("--into", shop.other.name, "--yes", code=4)
+    assert "recovered 4 events" in output and "cannot be counted: tallyman.sqlite is missing" in output
+
+
 @pytest.mark.slow
 def test_the_recovery_of_a_lost_engine_leaves_out_users_whose_events_had_expired(shop):
     shop.run("backup", *shop.place)
@@ -192,6 +220,59 @@ def test_a_restore_carries_erasures_and_revocations_forward(shop, workdir):
     [erasure] = shop.request("GET", "user-erasures").json["erasures"]
     assert (erasure["state"], erasure["physical"], erasure["erasure_id"]) == ("done", True, "3")
     assert holders(shop.server.data, [ANN, EVE]) == set() and problems(shop.server) == set()
+
+
+@pytest.mark.costly
+def test_a_restore_undoes_erasures_from_a_given_time(shop, workdir):
+    leaked = shop.key("events:read")
+    shop.server.append(personal("a"), unix=True)
+    shop.run("backup", *shop.place, "--keep", 3)
+    shop.run("person", "erase", shop.name, EVE, "--yes")
+    shop.run("backup", *shop.place)
+    leak = json.loads(run("restore", *shop.place, "--list", "--json").stdout.splitlines()[0])["made_at"]
+    shop.delete(shop.old["deleted"])
+    shop.run("person", "erase", shop.name, ANN, "--yes")
+    shop.run("erase", "--source", "test", "--record-key", "kim", "--yes")
+    shop.run("key", "revoke", shop.name, shop.request("GET", "keys").json["keys"][-1]["id"], "--yes")
+    shop.run("backup", *shop.place)
+    shop.server.stop()
+
+    command = "restore", *shop.place, "--data", workdir / "restored", "--undo-from"
+    assert "RFC 3339" in run(*command, "yesterday", code=2).stderr
+    assert "choose an earlier one" in run(*command, leak, code=2).stderr
+    assert "erased user IDs: 1, deleted events: 1, erased history payloads: 0" in run(
+        *command, leak, "--number", 1).stderr
+    shop.start(name="restored")
+    shop.run("sinks", "resume")
+    assert shop.users() == [ANN, ANN, "bob", "bob", "deleted", "fixed"] and shop.find("device")
+    assert payload_holders(shop.server.data) and shop.request("GET", "mutations", key=leaked).status == 401
+
+
+@pytest.mark.no_engine
+def test_a_restore_keeps_both_halves_of_a_key_rotation(make_server, workdir):
+    client, place = Client(make_server()), workdir / "backup"
+
+    def create(kind, **more):
+        return client.request("POST", "keys", {"kind": kind, "name": "k", **more}).json
+
+    readopted = create("capture")
+    client.server.cli("backup", str(place), "--keep", "2", check=0)
+    old, new = client.request("GET", "keys").json["keys"], create("capture")
+    for key in old:
+        assert client.request("DELETE", f"keys/{key['id']}").status == 204
+    create("capture", token=readopted["token"])
+    create("segment")
+    public = client.request("GET", "keys").json["keys"]
+    client.key("events:read")
+    later = Client(client.server)
+    client.server.cli("backup", str(place), check=0)
+    notes = run("restore", place, "--number", 1, "--data", workdir / "restored").stderr
+    assert "public keys carried forward: 3" in notes and "no longer work: 2" in notes
+    assert verify(workdir / "restored")["ok"]
+    client.server = make_server(name="restored")
+    assert client.request("GET", "keys").json["keys"] == public
+    assert [client.request("POST", "/batch", {"api_key": token, "batch": [event("ann")]}).status
+            for token in (new["token"], readopted["token"], client.token, later.token)] == [200, 200, 401, 401]
 
 
 @pytest.mark.no_engine

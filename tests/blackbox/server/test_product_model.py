@@ -526,14 +526,31 @@ class ShardRun(Run):
     def __init__(self, seed, query_table, make_server, workdir, minio, stack):
         self.has_query_table = query_table == "on"
         self.shards, self.lost = stack.enter_context(RealShards(workdir / "engine", 3, free_port)), None
+        self.erased = set()  # (project ID, user's name), which outlasts the project
 
         def start(*flags, env):
             self.flags = *flags, "--query-table", query_table, "--clickhouse-readers", "file"
-            return make_server(*self.flags, *self.shards.flags, env=env)
+            self.move_to_shards(make_server("--query-table", "off"))
+            server = make_server(*self.flags, *self.shards.flags, env=env)
+            server.cli("sinks", "resume", check=0)
+            return server
 
         super().__init__(seed, start, workdir, minio, stack)
         self.crowd = Persons(self.server, self.sql)
         self.prepare_shards()
+
+    def move_to_shards(self, embedded):
+        """Only a backup from before the move holds events. They are in a project of their own."""
+        self.archive = Persons(embedded)
+        self.archived = {str(uuid.UUID(int=self.rng.getrandbits(128), version=4)): ("quiet", name, self.text())
+                         for name in (*USERS, *(self.text() for _ in range(20)))}
+        self.archive.send(*({"uuid": key, "event": event, "distinct_id": name, "properties": {"version": text}}
+                            for key, (event, name, text) in self.archived.items()))
+        embedded.settle()
+        embedded.cli("backup", str(self.workdir / "embedded"), check=0)
+        embedded.cli("clickhouse", "copy", *self.shards.flags, "--final", check=0)
+        assert embedded.stop() == 0
+        shutil.rmtree(embedded.data / "engine")
 
     def prepare_shards(self):
         """The crowd gives every shard all tables, whichever shards the model's few users have."""
@@ -596,6 +613,25 @@ class ShardRun(Run):
         self.deliver()
         self.prepare_shards()
 
+    def erase(self, project, user, physical=False):
+        super().erase(project, user, physical)
+        self.erased.add((project.name, user.name))
+
+    def recover_project(self, project, user):
+        """Runs once. Each event must reach the shard to which the move sent its original."""
+        self.deliver()
+        back = {key: content for key, content in self.archived.items() if (project.name, content[1]) not in self.erased}
+        result = self.server.cli("engine", "recover", str(self.workdir / "embedded"), "--project", self.archive.name,
+                                 "--into", project.name, "--yes", check=0)
+        assert f"recovered {len(back)} events" in result.stdout
+        for shard in self.shards:
+            moved, recovered = (back.keys() & shard.sql(f"SELECT uuid FROM {TABLE} WHERE project = '{name}'").split()
+                                for name in (self.archive.name, project.name))
+            assert recovered == moved
+        for key, content in back.items():
+            project.record(key, *content)
+        project.optional.update(back)
+
     def restore(self, project, user, number=None):
         """The shards are not rolled back, so the backup must be new."""
         self.back_up(project, user)
@@ -619,6 +655,7 @@ IN_CLUSTER = [step for step in OTHERS if step not in (
     Run.send_old, Run.expire, Run.undo_retention, Run.back_up, Run.restore, Run.roll_back)]
 # The other steps need the embedded engine, or a backup that holds the events.
 ON_SHARDS = [step for step in OTHERS if step not in (Run.kill_engine, Run.back_up, Run.undo_retention, Run.roll_back)]
+ON_SHARDS.append(ShardRun.recover_project)
 OUTAGES = [ShardRun.stop_shard, ShardRun.kill_shard]
 SEEDS = [int(seed) for seed in os.environ.get("SEED", "").split()] or [
     1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 21))]
@@ -643,7 +680,8 @@ def test_every_destination_agrees_with_the_model(seed, make_server, workdir, min
 
 
 @pytest.mark.parametrize("seed, query_table, steps", [
-    pytest.param(1, "off", WRITES + OUTAGES + [Run.erase, Run.quarantine, Run.replay, Run.crash], id="short"),
+    pytest.param(1, "off", WRITES + OUTAGES + [Run.erase, Run.quarantine, Run.replay, Run.crash, Run.restore,
+                                               ShardRun.recover_project], id="short"),
     *(pytest.param(seed, "on", WRITES * 5 + OUTAGES * 3 + ON_SHARDS, id=str(seed), marks=pytest.mark.slow)
       for seed in map(int, os.environ.get("SEED", "1 2 3").split()))])
 @pytest.mark.costly
