@@ -175,7 +175,7 @@ static bool take_line(struct follow *f, struct slice line)
 /* --after may name any position, but an id that the server sent must still exist. */
 static bool check_cursor(struct follow *f)
 {
-    bool given = f->after != NULL && strcmp(f->after, f->last) == 0;
+    bool given = !f->answer.rolled_back && f->after != NULL && strcmp(f->after, f->last) == 0;
     if (!given || !f->warned) {
         f->warned = true;
         output_error(VERB, CLIENT_CURSOR_UNKNOWN, f->last);

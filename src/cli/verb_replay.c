@@ -43,6 +43,7 @@ struct replay {
     struct id last_id;  /* of the last event received */
     struct id end;      /* frontier the first page saw */
     /* of the current page */
+    struct client_answer answer;
     bool ended; /* its last record has come */
     struct id next_after;
     struct id snapshot;
@@ -139,6 +140,10 @@ static bool take_line(struct replay *p, struct slice line)
 static bool sink(void *ctx, struct slice bytes)
 {
     struct replay *p = ctx;
+    /* --after may be an invented position, but an ID that the server sent must still exist. */
+    if (p->answer.rolled_back || (p->answer.cursor_unknown && p->end.text[0] != '\0')) {
+        return false;
+    }
     while (bytes.len > 0) {
         const char *lf = memchr(bytes.ptr, '\n', bytes.len);
         size_t n = lf != NULL ? (size_t)(lf - bytes.ptr) : bytes.len;
@@ -198,10 +203,10 @@ static enum page get_page(struct replay *p, const char *after, uint64_t page_eve
 {
     struct err e = {0};
     struct buf query;
-    struct client_answer answer = {0};
     enum page out = PAGE_FAILED;
     buf_init(&query, 0);
     make_query(p, after, page_events, &query);
+    p->answer = (struct client_answer){0};
     p->ended = false;
     buf_clear(&p->partial);
     if (query.failed) {
@@ -214,8 +219,8 @@ static enum page get_page(struct replay *p, const char *after, uint64_t page_eve
                                        .repeatable = true,
                                        .sink = sink,
                                        .sink_ctx = p};
-    int r = client_do(p->client, &req, &answer, &e);
-    if (answer.cursor_unknown) {
+    int r = client_do(p->client, &req, &p->answer, &e);
+    if (p->answer.cursor_unknown) {
         output_error(VERB, CLIENT_CURSOR_UNKNOWN, after);
     }
     if (r != 0) {
@@ -224,20 +229,20 @@ static enum page get_page(struct replay *p, const char *after, uint64_t page_eve
         } else if (r != ERR_REFUSED) {
             print_broken(p, e.text);
         }
-    } else if (answer.status != 200) {
-        if (page_events > 0 && client_answer_is(&answer, 400, "invalid_replay_request")) {
+    } else if (p->answer.status != 200) {
+        if (page_events > 0 && client_answer_is(&p->answer, 400, "invalid_replay_request")) {
             out = PAGE_LIMIT_REFUSED;
         } else {
-            r = client_refusal(p->client, &answer, &e);
+            r = client_refusal(p->client, &p->answer, &e);
             ensure(r != 0);
             output_error(VERB, "%s", e.text);
         }
     } else if (!p->ended || p->partial.len > 0) {
         print_broken(p, "the response was truncated");
-    } else if (!answer.cursor_unknown || p->end.text[0] == '\0') { /* --after need not exist */
+    } else {
         out = PAGE_DONE;
     }
-    client_answer_free(&answer);
+    client_answer_free(&p->answer);
     buf_free(&query);
     return out;
 }

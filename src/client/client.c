@@ -76,9 +76,13 @@ static size_t on_header(char *p, size_t size, size_t n, void *ctx)
     static const char name[] = "retry-after:";
     static const char delivery[] = "tallyman-delivery:";
     static const char cursor[] = "tallyman-cursor: unknown";
+    static const char rollback[] = "tallyman-rolled-back: true";
     size_t len = size * n, skip = sizeof delivery - 1;
     if (len >= sizeof cursor - 1 && strncasecmp(p, cursor, sizeof cursor - 1) == 0) {
         t->answer->cursor_unknown = true;
+    }
+    if (len >= sizeof rollback - 1 && strncasecmp(p, rollback, sizeof rollback - 1) == 0) {
+        t->answer->rolled_back = true;
     }
     if (len > skip && strncasecmp(p, delivery, skip) == 0) {
         (void)snprintf(t->answer->delivery, sizeof t->answer->delivery, "%.*s", (int)(len - skip),

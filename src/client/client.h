@@ -75,6 +75,7 @@ struct client_answer {
     struct buf body;     /* what no sink took, at most CLIENT_BODY_MAX; of the last try */
     char delivery[1024]; /* the Tallyman-Delivery header, or "" */
     bool cursor_unknown; /* the Tallyman-Cursor header; set before a sink is called */
+    bool rolled_back;    /* likewise Tallyman-Rolled-Back */
 };
 #define CLIENT_CURSOR_UNKNOWN                                                                   \
     "the history has no event %s. If it was restored or rolled back, rebuild what you derived " \

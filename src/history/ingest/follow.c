@@ -59,9 +59,9 @@ static bool move_is_due(const struct follower *f, uint64_t now)
     return uuid_cmp(&f->cursor, &f->told) > 0 && now - f->said_ms >= FOLLOW_MOVE_MS;
 }
 
-static bool comment_is_due(const struct follower *f, uint64_t now)
+static bool heartbeat_is_due(const struct follower *f, uint64_t now)
 {
-    return f->sse && now - f->said_ms >= FOLLOW_QUIET_MS;
+    return now - f->said_ms >= FOLLOW_QUIET_MS;
 }
 
 /* Passes over what does not match, up to the first event that does, or to the end. False: the ring
@@ -99,7 +99,7 @@ static bool at_end(const struct follower *f)
 static bool has_news(struct follower *f, uint64_t now, uint32_t *cost)
 {
     return atomic_load(&f->h->stopping) || f->h->suspended || f->h->followers.poisoned ||
-           !pass_over(f, cost) || !at_end(f) || move_is_due(f, now) || comment_is_due(f, now);
+           !pass_over(f, cost) || !at_end(f) || move_is_due(f, now) || heartbeat_is_due(f, now);
 }
 
 /* Puts every event of the ring behind the cursor that matches, up to its end. */
@@ -203,8 +203,8 @@ static enum http_next next_live(struct follower *f, struct buf *out)
         follow_close_record(f, out, &f->cursor, &fs->recent.through);
         return HTTP_NEXT_SEND;
     }
-    if (comment_is_due(f, now)) {
-        follow_put_comment(f, out);
+    if (heartbeat_is_due(f, now)) {
+        follow_put_heartbeat(f, out);
         return HTTP_NEXT_SEND;
     }
     enlist(f);
@@ -215,6 +215,10 @@ static enum http_next follow_next(void *ctx, struct buf *out)
 {
     struct follower *f = ctx;
     delist(f);
+    if (f->sse && f->cursor_unknown) {
+        follow_put_cursor_unknown(f, out);
+        return HTTP_NEXT_SEND;
+    }
     if (f->out.len > f->sent || f->text_left > 0) {
         return HTTP_NEXT_READ; /* the rest of what did not fit into a piece */
     }
@@ -333,7 +337,7 @@ static void answer(struct follower *f, struct http_request *req)
     metric_add(METRIC_HISTORY_FOLLOWERS, 1);
     http_add_header(req, "Cache-Control", SLICE("no-store"));
     if (f->cursor_unknown) {
-        http_add_header(req, HISTORY_CURSOR_HEADER, SLICE("unknown"));
+        history_report_cursor(f->h->journal, req, &f->cursor);
     }
     if (f->sse) {
         http_add_header(req, "X-Accel-Buffering", SLICE("no"));

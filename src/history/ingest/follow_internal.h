@@ -5,7 +5,7 @@
 #include "history/ingest/internal.h"
 
 #define FOLLOW_MOVE_MS  10000u /* how often a client is told that events were passed over */
-#define FOLLOW_QUIET_MS 15000u /* of server-sent events, until a comment */
+#define FOLLOW_QUIET_MS 15000u /* of silence before a heartbeat */
 
 /* Fields are the worker's while a read runs, and the loop's otherwise. Ids are zero for none. */
 struct follower {
@@ -57,7 +57,8 @@ void follow_close_record(struct follower *f, struct buf *b, const struct uuid *t
                          const struct uuid *through);
 void follow_put_caught_up(struct follower *f, struct buf *b);
 void follow_put_end(struct follower *f, struct buf *b);
-void follow_put_comment(struct follower *f, struct buf *b);
+void follow_put_cursor_unknown(struct follower *f, struct buf *b);
+void follow_put_heartbeat(struct follower *f, struct buf *b);
 
 /* follow_rest.c: what is left of a piece. After a read, f->out holds no more than it needs; a large
  * event's text may have been let go. */

@@ -13,7 +13,7 @@
  *   data: E LF id: ID LF LF             an event
  *   id: ID LF LF                        events were passed over: the cursor moves, nothing is
  *                                       dispatched
- *   event: caught_up LF data: {…} LF LF and the same for end; without id
+ *   event: caught_up LF data: {…} LF LF and the same for end and cursor_unknown; without id
  *   : LF LF                             a comment against idle timeouts */
 #include "base/ensure.h"
 #include "history/ingest/follow_internal.h"
@@ -158,9 +158,21 @@ void follow_put_end(struct follower *f, struct buf *b)
     f->ended = true;
 }
 
-void follow_put_comment(struct follower *f, struct buf *b)
+/* EventSource cannot read the response header that reports this. */
+void follow_put_cursor_unknown(struct follower *f, struct buf *b)
 {
-    ensure(f->sse);
+    begin_named(f, b, "cursor_unknown");
+    put_id(b, "after", &f->cursor);
+    end_named(f, b);
+    f->cursor_unknown = false;
+}
+
+void follow_put_heartbeat(struct follower *f, struct buf *b)
+{
+    if (!f->sse) {
+        follow_close_record(f, b, &f->cursor, &f->h->followers.recent.through);
+        return;
+    }
     buf_put_cstr(b, ":\n\n");
     said(f);
 }

@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/thread.h"
 #include "history/ingest/internal.h"
+#include "history/journal/event_id.h"
 #include "history/journal/tree.h"
 #include "os/os.h"
 #include "json/write.h"
@@ -160,6 +161,20 @@ bool history_cursor_unknown(struct journal *j, const struct uuid *cursor)
         return order > 0 && !status.poisoned;
     }
     return journal_has_event(j, cursor, &ignored) == 0;
+}
+
+void history_report_cursor(struct journal *j, struct http_request *req, const struct uuid *cursor)
+{
+    struct journal_frontier now;
+    struct event_id_parts id = event_id_split(cursor);
+    /* An ID that was made from a time is padded with zeros or ones, which may equal the tag. */
+    bool padded = (id.tag == 0 && id.group == 0) || id.group == EVENT_ID_GROUP_MAX;
+
+    journal_get_frontier(j, &now);
+    http_add_header(req, "Tallyman-Cursor", SLICE("unknown"));
+    if (!now.empty && !padded && id.tag == event_id_split(&now.last_id).tag) {
+        http_add_header(req, "Tallyman-Rolled-Back", SLICE("true"));
+    }
 }
 
 struct slice history_json_string(struct arena *a, struct slice plain)

@@ -147,7 +147,8 @@ int history_signable(struct history *h, struct journal_frontier *f, char epoch[E
 void history_answer_unsigned(struct http_request *req, const struct err *e);
 /* True if no event has this id, as after a rollback. Blocks. */
 bool history_cursor_unknown(struct journal *j, const struct uuid *cursor);
-#define HISTORY_CURSOR_HEADER "Tallyman-Cursor"
+/* Adds the response headers for such a cursor. */
+void history_report_cursor(struct journal *j, struct http_request *req, const struct uuid *cursor);
 /* proofs.c */
 http_fn history_checkpoint_request, history_proof_request, history_consistency_request;
 

@@ -218,7 +218,7 @@ static void open_done(void *ctx, struct http_request *req)
         return;
     }
     if (rp->cursor_unknown) {
-        http_add_header(req, HISTORY_CURSOR_HEADER, SLICE("unknown"));
+        history_report_cursor(rp->h->journal, req, &rp->params.after);
     }
     http_answer_stream(req, 200, rp->ndjson ? "application/x-ndjson" : "application/json", &source,
                        rp);

@@ -52,7 +52,8 @@ class Silence:
         self.records, self.frames, self.unfiltered = (Follower(server, timeout=60, source="b"),
                                                       Follower(server, timeout=60, sse=True, source="b"),
                                                       Follower(server, timeout=60, sse=True))
-        for f in (self.records, self.frames, self.unfiltered):
+        self.idle = Follower(server, timeout=60)
+        for f in (self.records, self.frames, self.unfiltered, self.idle):
             f.until_caught_up()
         self.start = time.monotonic()
         self.second = append(server, "two", event(2), source="a")["last_event_id"]
@@ -606,7 +607,7 @@ def test_cli_says_where_to_go_on(make_server):
 
 
 def test_what_was_passed_over_and_silence_are_told_in_time(silence):
-    """A filtered follower's cursor moves, at most every 10 s; server-sent events have a comment every 15 s."""
+    """A filtered follower's cursor moves, at most every 10 s; an idle stream has a heartbeat every 15 s."""
     silence.thread.join(90)
     assert silence.failure is None and not silence.thread.is_alive()
     nd, sse = silence.records, silence.frames
@@ -614,6 +615,7 @@ def test_what_was_passed_over_and_silence_are_told_in_time(silence):
     assert nd.records[0]["next_after"] == silence.first
     assert nd.records[2] == {"type": "events", "phase": "live", "events": [], "next_after": silence.second,
                              "snapshot_through_event_id": silence.second}
+    assert silence.idle.until(lambda f: len(f.records) >= 4).records[3] == nd.records[2]
     assert sse.frames[-1] == {"id": silence.second} and sse.events == []
     assert silence.unfiltered.ids == [silence.first, silence.second]
     nd.close()

@@ -5,6 +5,7 @@ import subprocess
 
 import pytest
 from conftest import BINARY, replay_all, tallyman
+from follower import Follower
 from proof_kit import Auditor, fill
 from waiting import wait_for
 
@@ -109,7 +110,14 @@ def test_consumers_learn_that_their_cursor_is_gone(make_server, workdir):
         finally:
             follow.kill()
     assert printed.read_text().count("\n") == 8
-    for cursor, gone in (ids[2], False), (ids[4], False), (ids[5], True), (ids[7], True):
+    invented = ids[0][:14] + "7000-8000-000000000000"
+    for cursor in ids[2], ids[4], ids[5], ids[7], invented:
+        gone, lost = cursor not in ids[:5], cursor in ids[5:]
+        browser = Follower(server, sse=True, last_event_id=cursor).until_caught_up()
+        browser.close()
+        assert (browser.frames[0].get("event") == "cursor_unknown") == gone
+        assert ("tallyman-rolled-back" in browser.headers) == lost
         assert ("tallyman-cursor" in server.get(f"/v1/events?after={cursor}").headers) == gone
         for command in ["replay"], ["follow", "--until-caught-up"]:
-            assert ("has no event" in server.cli(*command, "--after", cursor, check=0).stderr) == gone
+            result = server.cli(*command, "--after", cursor, check=int(lost))
+            assert ("has no event" in result.stderr) == gone and (result.stdout == "") == lost

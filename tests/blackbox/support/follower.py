@@ -10,6 +10,7 @@ import urllib.parse
 RECORDS = {
     "events": {"type", "phase", "events", "last_event_id", "next_after", "snapshot_through_event_id"},
     "caught_up": {"type", "next_after", "snapshot_through_event_id", "snapshot"},
+    "cursor_unknown": {"type", "after"},
     "end": {"type", "reason", "last_event_id", "detail"},
 }
 OPTIONAL = {"last_event_id", "detail"}
@@ -156,6 +157,9 @@ class Follower:
         assert record["type"] == name
         names = RECORDS[name]
         assert set(record) <= names and names - set(record) <= OPTIONAL - ({"last_event_id"} if name == "end" else set())
+        if name == "cursor_unknown":
+            assert len(self.frames) == 1 and self.headers["tallyman-cursor"] == "unknown"
+            return
         if name == "caught_up":
             assert self.caught_up is None
             assert self.sse or self.records[0]["type"] == "events"
