@@ -64,6 +64,7 @@ static void put_field_schema(struct buf *b, const char *name, const struct field
 static void put_properties(struct buf *b, const struct field *fields, enum field_place in)
 {
     if (fields == NULL) {
+        jw_bool(b, "additionalProperties", true); /* or generators declare an empty object */
         return;
     }
     jw_object(b, "properties");
@@ -98,7 +99,7 @@ static void put_content(struct buf *b, const struct field *fields, const char *c
     fields_put_schema(b, "schema", fields, IN_BODY);
     jw_end_object(b);
     for (size_t i = 0; other_types != NULL && other_types[i] != NULL; i++) {
-        jw_raw(b, other_types[i], SLICE("{}"));
+        jw_raw(b, other_types[i], SLICE("{\"schema\":{\"type\":\"string\"}}"));
     }
     jw_end_object(b);
 }

@@ -1,10 +1,13 @@
 """The OpenAPI document describes the real requests and responses of the history and the uploads."""
 import base64
 import json
+import os
+import shutil
+import subprocess
 
 import jsonschema
 import pytest
-from conftest import batch, event
+from conftest import ROOT, batch, event
 from contract import closed
 
 pytestmark = pytest.mark.no_engine
@@ -42,7 +45,7 @@ def test_every_route_matches_its_description(server, workdir):
                 headers[key] = str(value)
         if body is not None:
             (headers["Content-Type"], content), = operation["requestBody"]["content"].items()
-            if "schema" in content:
+            if content["schema"].get("format") != "binary":
                 jsonschema.validate(body, content["schema"])
                 body = json.dumps(body).encode()
         response = server.request(method, path.format(**values) + "?" * bool(query) + "&".join(query), body, headers)
@@ -52,9 +55,10 @@ def test_every_route_matches_its_description(server, workdir):
                    for key, header in described.get("headers", {}).items() if header.get("required"))
         if response.body:
             media_type = response.headers["content-type"].split(";")[0]
-            schema = described["content"][media_type].get("schema", {})
+            schema = described["content"][media_type]["schema"]
             if media_type == "application/json":
-                jsonschema.validate(response.json, schema if status >= 400 else closed(schema))
+                complete = status < 400 or name == "append-events"
+                jsonschema.validate(response.json, closed(schema) if complete else schema)
         if status < 400:
             succeeded.add(name)
         return response
@@ -64,11 +68,13 @@ def test_every_route_matches_its_description(server, workdir):
                     stream_precondition={"stream": "s", "expected_frontier": None})
     first = call("append-events", 200, guarded).json["first_event_id"]
     call("append-events", 409, {**guarded, "batch_id": "b"})
+    call("append-events", 409, batch("a"))
+    call("append-events", 400, batch("c", event(occurred_at="2026-13-01T00:00:00Z")))
     assert call("read-events", 200, source=["x", "test"], stream=["s"], since="2020-01-01", last=1).json["events"]
-    call("read-events", 200, accept="application/x-ndjson", kind=["k"], record_key="k", after=first,
-         limit=1, follow=False)
+    call("read-events", 200, kind=["k"], record_key="k", after=first, limit=1, follow=False)
     assert call("read-streams", 200, source="test", through=first, after="a/a", limit=1).json["streams"]
     call("retire-source", 200, {"source": "test", "v": 1})
+    call("append-events", 409, batch("d"))
     call("read-head", 200, epoch=True)
     call("read-checkpoint", 200, size=1)
     for accept in "text/plain", "application/json":
@@ -89,3 +95,22 @@ def test_every_route_matches_its_description(server, workdir):
     unwanted = call("create-upload", 201, **tus, project="files", Upload_Defer_Length=1).headers["location"]
     call("cancel-upload", 204, **tus, id=unwanted.split("/")[-1])
     assert succeeded == set(operations)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("prefixes", [
+    pytest.param(("/v1/", "/api/v1/openapi"), id="history", marks=pytest.mark.essential),
+    pytest.param("/", id="all", marks=pytest.mark.costly)])
+def test_a_generated_typescript_client_appends_reads_and_handles_a_conflict(server, workdir, prefixes):
+    subprocess.run([ROOT / "scripts/npm-install", "build/openapi-client", "tests/openapi/generator"],
+                   env={**os.environ, "npm_config_prefer_offline": "true"}, check=True, timeout=300)
+    (workdir / "node_modules").symlink_to(ROOT / "build/openapi-client/node_modules")
+    document = server.get("/api/v1/openapi.json").json
+    document["paths"] = {path: methods for path, methods in document["paths"].items() if path.startswith(prefixes)}
+    (workdir / "openapi.json").write_text(json.dumps(document))
+    shutil.copy(ROOT / "tests/openapi/generator/client.mts", workdir)
+    for script in ROOT / "build/openapi-client/generate.mjs", "client.mjs":
+        output = subprocess.run(["node", script, server.url], cwd=workdir, capture_output=True, text=True, timeout=180)
+        assert output.returncode == 0, output.stdout + output.stderr
+    stored, = server.get("/v1/events").json["events"]
+    assert json.loads(output.stdout) == [stored["event_id"]] * 3 + ["2026-01-01T00:00:00.000Z"]

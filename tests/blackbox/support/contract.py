@@ -33,7 +33,7 @@ class Contract:
             if content is None:
                 assert response.body == b""
                 return response
-            schema = closed(content[response.headers["content-type"]].get("schema", {}))
-        if schema:
+            schema = closed(content[response.headers["content-type"]]["schema"])
+        if schema["type"] != "string":
             jsonschema.Draft202012Validator(schema).validate(response.json)
         return response

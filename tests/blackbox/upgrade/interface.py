@@ -60,7 +60,7 @@ def operation_changes(old, new, later_scopes):
         for field, facts in old[side].items():
             if field not in new[side]:
                 yield f"{side} field {field} is missing"
-            elif lost := set(facts) - set(new[side][field]):
+            elif lost := set(facts) - set(new[side][field]) - {""}:  # An untyped response may gain a type.
                 yield f"{side} field {field} lost {sorted(lost)}"
     known = {"", "query", *old["request"]}
     for field, facts in new["request"].items():
