@@ -1,6 +1,8 @@
 // scripts/lint copies this file next to its npm packages. Patterns are relative to the repository.
 import js from '@eslint/js';
+import { defineConfig } from 'eslint/config';
 import globals from 'globals';
+import typescript from 'typescript-eslint';
 
 export default [
   js.configs.recommended,
@@ -14,6 +16,7 @@ export default [
       'prefer-const': 'error',
     },
   },
+  ...defineConfig({ files: ['**/*.ts', '**/*.mts'], extends: [typescript.configs.recommended] }),
   { ignores: ['src/**'], languageOptions: { globals: globals.node } },
   // Tests and benchmarks contain functions that run in a page.
   { files: ['src/**', 'tests/**', 'bench/**'], languageOptions: { globals: globals.browser } },

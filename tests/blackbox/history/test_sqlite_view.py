@@ -14,7 +14,8 @@ pytestmark = pytest.mark.no_engine
 
 
 @pytest.mark.costly
-def test_the_view_survives_kills(server, workdir):
+def test_the_view_survives_kills(server, workdir, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(ROOT / "clients/python"))
     command = [sys.executable, ROOT / "examples/sqlite-view.py", workdir / "view.sqlite", server.url]
     chance, expected = random.Random(1), {}
 
@@ -31,23 +32,23 @@ def test_the_view_survives_kills(server, workdir):
                 process.kill()
 
     for turn in range(5):
-        events = [{**event(n, key=f"k{chance.randrange(50)}"),
+        events = [{**event(n, chance.choice(["customers", "orders"]), key=f"k{chance.randrange(50)}"),
                    "kind": chance.choices(["upserted", "deleted", "noted"], [500, 1, 50])[0]}
                   for n in range(10000)]
         for e in events:
+            key = e["stream"], e["record_key"]
             if e["kind"] == "deleted":
-                expected.pop(e["record_key"], None)
+                expected.pop(key, None)
             elif e["kind"] == "upserted":
-                expected[e["record_key"]] = e["payload"], expected.get(e["record_key"], (None, 0))[1] + 1
+                expected[key] = e["payload"], expected.get(key, (None, 0))[1] + 1
         receipt = server.append(batch(f"b{turn}", *events)).json
         run_past(receipt["first_event_id"])  # it is killed while it applies the rest
-    run_past(receipt["last_event_id"])
-    erased = min(expected)
-    server.cli("erase", "--source", batch("b")["source"], "--record-key", erased, "--yes", check=0)
-    expected[erased] = None, expected[erased][1]
+    run_past(server.append(batch("personal", event(key="erased"))).json["last_event_id"])
+    server.cli("erase", "--source", batch("b")["source"], "--record-key", "erased", "--yes", check=0)
+    expected["s", "erased"] = None, 1
     run_past(server.append(batch("last", {**event(), "kind": "payloads_erased"})).json["last_event_id"])
-    assert {key: (json.loads(payload), changes) for key, payload, changes in
-            query("SELECT record_key, payload, changes FROM records")} == expected
+    assert {(stream, key): (json.loads(payload), changes) for stream, key, payload, changes in
+            query("SELECT stream, record_key, payload, changes FROM records")} == expected
 
     query("UPDATE cursor SET after = '018f0000-0000-7000-8000-000000000000'")
     assert "rolled back" in subprocess.run(command, capture_output=True, text=True, timeout=30).stderr

@@ -1,0 +1,108 @@
+// The operations of the history API.
+import { FrontierConflict } from './errors.js';
+import type {
+  Abortable, AppendOptions, ClientOptions, Event, FollowOptions, NewEvent, Receipt, ReplayOptions, Retirement, Stream,
+} from './models.js';
+import { followPages, Reader, replayPages } from './reader.js';
+import { type Endpoint, Operation, type Query } from './transport.js';
+
+interface StreamPage {
+  streams: Stream[];
+  next_after: string | null;
+  snapshot_through_event_id: string | null;
+}
+
+function warn(cause: Error): void {
+  console.warn(`retrying a request to Tallyman: ${cause}`);
+}
+
+function asSubmitted({ stream, record_key, kind, payload, occurred_at }: Event): NewEvent {
+  return { stream, record_key, kind, payload, occurred_at };
+}
+
+/** A client for http://HOST, https://HOST or, in Node.js, unix:PATH. */
+export class Client {
+  readonly #endpoint: Endpoint;
+  readonly #deadlineMs: number;
+
+  constructor(url: string, { token, timeoutMs = 40_000, deadlineMs = 120_000, onRetry = warn }: ClientOptions = {}) {
+    if (!/^(unix:.+|https?:\/\/[^\s@/?#]+(\/[^\s?#]*)?)$/.test(url)) {
+      throw new TypeError('the URL must be http://HOST, https://HOST or unix:PATH, without credentials or a query');
+    }
+    if (token && !/^[!-~]+$/.test(token)) throw new TypeError('the token must consist of visible ASCII characters');
+    if (!(timeoutMs > 0 && deadlineMs > 0)) throw new TypeError('timeoutMs and deadlineMs must be positive');
+    const base = url.startsWith('unix:') ? url : new URL(url).href.replace(/\/$/, '');
+    this.#endpoint = { url: base, token, timeoutMs, onRetry };
+    this.#deadlineMs = deadlineMs;
+  }
+
+  #operation(signal?: AbortSignal, deadlineMs = this.#deadlineMs): Operation {
+    return new Operation(this.#endpoint, deadlineMs, signal);
+  }
+
+  /** Stores the events atomically, once for each `batchId`. */
+  async append(source: string, events: Iterable<NewEvent>, options: AppendOptions): Promise<Receipt> {
+    const { batchId, precondition, signal, ...others } = options;
+    const [misspelled] = Object.keys(others); // Ignoring it could drop a precondition.
+    if (misspelled) throw new TypeError(`append has no option ${misspelled}`);
+    const batch = { source, batch_id: batchId, events: [...events], stream_precondition: precondition };
+    return this.#operation(signal).call('/v1/events', {}, batch);
+  }
+
+  /** Iterates over the stored events that match. */
+  replay<P = unknown>({ after = null, last, recordKey, signal, ...filters }: ReplayOptions = {}): Reader<P> {
+    const operation = this.#operation(signal);
+    return new Reader(operation, replayPages<P>(operation, { record_key: recordKey, ...filters }, after, last), after);
+  }
+
+  /** Iterates over the stored events that match, then over new ones. */
+  follow<P = unknown>(options: FollowOptions = {}): Reader<P> {
+    const { after = null, deadlineMs = Infinity, onCaughtUp, recordKey, signal, ...filters } = options;
+    const operation = this.#operation(signal, deadlineMs);
+    const pages = followPages<P>(operation, { record_key: recordKey, ...filters }, after);
+    return new Reader(operation, pages, after, onCaughtUp);
+  }
+
+  /** Iterates over the streams as they were at the first request. */
+  async *streams({ source, signal }: { source?: string } & Abortable = {}): AsyncGenerator<Stream> {
+    const query: Query = { source, limit: 1000 };
+    do {
+      const page = await this.#operation(signal).call<StreamPage>('/v1/streams', query);
+      yield* page.streams;
+      query.after = page.next_after;
+      query.through = page.snapshot_through_event_id;
+    } while (query.after !== null);
+  }
+
+  /** Closes a source permanently. */
+  retire(source: string, { signal }: Abortable = {}): Promise<Retirement> {
+    return this.#operation(signal).call('/v1/sources/retire', {}, { source });
+  }
+
+  /**
+   * Loads a stream and appends what `decide` returns. Repeats both if the stream has changed meanwhile.
+   * Returns null if `decide` returns no events, and the original receipt if the stream already has the batch.
+   */
+  async update<P = unknown>(
+    source: string,
+    stream: string,
+    decide: (events: Event<P>[]) => NewEvent<P>[] | Promise<NewEvent<P>[]>,
+    { batchId, signal }: Omit<AppendOptions, 'precondition'>,
+  ): Promise<Receipt | null> {
+    const conflicts = this.#operation(signal);
+    for (;;) {
+      const stored: Event<P>[] = [];
+      for await (const event of this.replay<P>({ source, stream, signal })) stored.push(event);
+      const earlier = stored.filter((event) => event.batch_id === batchId);
+      if (earlier.length > 0) return this.append(source, earlier.map(asSubmitted), { batchId, signal });
+      const precondition = { stream, expected_frontier: stored.at(-1)?.event_id ?? null };
+      const events = await decide(stored);
+      if (events.length === 0) return null;
+      try {
+        return await this.append(source, events, { batchId, precondition, signal });
+      } catch (error) {
+        if (!(error instanceof FrontierConflict && await conflicts.backOff())) throw error;
+      }
+    }
+  }
+}

@@ -1,0 +1,90 @@
+// The API's objects, which keep the API's field names, and the client's options.
+export interface NewEvent<Payload = unknown> {
+  stream: string;
+  record_key: string;
+  kind: string;
+  payload: Payload;
+  occurred_at?: string;
+}
+
+export interface Event<Payload = unknown> extends NewEvent<Payload> {
+  event_id: string;
+  source: string;
+  batch_id: string;
+  observed_at: string;
+  content_hash: string;
+  event_hash: string;
+}
+
+export interface Precondition {
+  stream: string;
+  expected_frontier: string | null;
+}
+
+export interface Receipt {
+  status: 'committed' | 'duplicate';
+  batch_digest: string;
+  events: number;
+  first_event_id: string;
+  last_event_id: string;
+}
+
+export interface Stream {
+  source: string;
+  stream: string;
+  frontier_event_id: string;
+  event_count: number;
+}
+
+export interface Retirement {
+  status: 'retired' | 'already_retired';
+  source: string;
+  final_frontier: string;
+  retirement_event_id: string;
+}
+
+/** Events that arrived together, possibly none, and the cursor to store once they are processed. */
+export interface Page<Payload = unknown> {
+  events: Event<Payload>[];
+  cursor: string | null;
+  caughtUp: boolean;
+}
+
+export interface ClientOptions {
+  token?: string;
+  /** A connection that is silent for this long counts as lost. The default is 40 seconds. */
+  timeoutMs?: number;
+  /** How long requests are retried. The default is 120 seconds. */
+  deadlineMs?: number;
+  /** Called before each retry. The default writes a warning to the console. */
+  onRetry?: (cause: Error) => void;
+}
+
+export interface Abortable {
+  signal?: AbortSignal;
+}
+
+export interface AppendOptions extends Abortable {
+  /** Choose an ID that you can reproduce after a crash. */
+  batchId: string;
+  precondition?: Precondition;
+}
+
+export interface Filters {
+  source?: string | string[];
+  stream?: string | string[];
+  kind?: string | string[];
+  recordKey?: string;
+  since?: string;
+  after?: string | null;
+}
+
+export interface ReplayOptions extends Filters, Abortable {
+  last?: number;
+}
+
+export interface FollowOptions extends Filters, Abortable {
+  /** How long to try to reconnect. By default there is no limit. */
+  deadlineMs?: number;
+  onCaughtUp?: () => unknown;
+}

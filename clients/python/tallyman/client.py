@@ -1,0 +1,104 @@
+"""The operations of the history API."""
+import math
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, cast
+
+from .errors import FrontierConflict
+from .models import Event, NewEvent, Precondition, Receipt, Retirement, Stream
+from .reader import Reader, follow_pages, replay_pages
+from .transport import Endpoint, Operation, Query
+
+AnyOf = str | Sequence[str] | None
+
+
+def filters(**query: Any) -> Query:
+    for name in "source", "stream", "kind":
+        if query[name] is not None and len(query[name]) == 0:
+            raise ValueError(f"the filter {name} is empty; omit it to match every event")
+    return query
+
+
+def as_submitted(event: Event) -> NewEvent:
+    return cast(NewEvent, {name: value for name, value in event.items() if name in NewEvent.__annotations__})
+
+
+class Client:
+    """A client for http://HOST, https://HOST or unix:PATH. Threads may share it.
+
+    A connection that is silent for `timeout` seconds counts as lost. Requests are retried for `deadline` seconds.
+    """
+
+    def __init__(self, url: str, *, token: str | None = None, timeout: float = 40, deadline: float = 120) -> None:
+        if not (timeout > 0 and deadline > 0):
+            raise ValueError("timeout and deadline must be positive")
+        self._endpoint, self._deadline = Endpoint(url, token, timeout), deadline
+
+    def close(self) -> None:
+        """Closes the idle connections."""
+        self._endpoint.close()
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _operation(self) -> Operation:
+        return Operation(self._endpoint, self._deadline)
+
+    def append(self, source: str, events: Iterable[NewEvent], *, batch_id: str,
+               precondition: Precondition | None = None) -> Receipt:
+        """Stores the events atomically, once for each `batch_id`. Choose an ID that you can reproduce after a crash."""
+        batch: dict[str, object] = {"source": source, "batch_id": batch_id, "events": list(events)}
+        if precondition is not None:
+            batch["stream_precondition"] = precondition
+        return cast(Receipt, self._operation().call("/v1/events", {}, batch))
+
+    def replay(self, *, source: AnyOf = None, stream: AnyOf = None, kind: AnyOf = None, record_key: str | None = None,
+               since: str | None = None, after: str | None = None, last: int | None = None) -> Reader:
+        """Iterates over the stored events that match."""
+        query = filters(source=source, stream=stream, kind=kind, record_key=record_key, since=since, after=after)
+        operation = self._operation()
+        return Reader(operation, replay_pages(operation, {**query, "last": last}), after)
+
+    def follow(self, *, source: AnyOf = None, stream: AnyOf = None, kind: AnyOf = None, record_key: str | None = None,
+               since: str | None = None, after: str | None = None, deadline: float = math.inf,
+               on_caught_up: Callable[[], object] | None = None) -> Reader:
+        """Iterates over the stored events that match, then over new ones. Reconnects for `deadline` seconds."""
+        query = filters(source=source, stream=stream, kind=kind, record_key=record_key, since=since, after=after)
+        operation = Operation(self._endpoint, deadline)
+        return Reader(operation, follow_pages(operation, {**query, "follow": "true"}), after, on_caught_up)
+
+    def streams(self, *, source: str | None = None) -> Iterator[Stream]:
+        """Iterates over the streams as they were at the first request."""
+        query: Query = {"source": source, "limit": 1000}
+        while True:
+            page = self._operation().call("/v1/streams", query)
+            yield from page["streams"]
+            if page["next_after"] is None:
+                return
+            query.update(after=page["next_after"], through=page["snapshot_through_event_id"])
+
+    def retire(self, source: str) -> Retirement:
+        """Closes a source permanently."""
+        return cast(Retirement, self._operation().call("/v1/sources/retire", {}, {"source": source}))
+
+    def update(self, source: str, stream: str, decide: Callable[[list[Event]], Iterable[NewEvent]], *,
+               batch_id: str) -> Receipt | None:
+        """Loads a stream and appends what `decide` returns. Repeats both if the stream has changed meanwhile.
+
+        Returns None if `decide` returns no events, and the original receipt if the stream already has the batch.
+        """
+        conflicts = self._operation()
+        while True:
+            stored = list(self.replay(source=source, stream=stream))
+            if earlier := [as_submitted(event) for event in stored if event["batch_id"] == batch_id]:
+                return self.append(source, earlier, batch_id=batch_id)
+            unchanged = Precondition(stream=stream, expected_frontier=stored[-1]["event_id"] if stored else None)
+            if not (events := list(decide(stored))):
+                return None
+            try:
+                return self.append(source, events, batch_id=batch_id, precondition=unchanged)
+            except FrontierConflict:
+                if not conflicts.back_off():
+                    raise

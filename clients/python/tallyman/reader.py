@@ -1,0 +1,155 @@
+"""Replaying and following. Both resume after the last complete line, so no event is skipped or repeated."""
+import collections
+import concurrent.futures
+import contextlib
+import threading
+from collections.abc import AsyncIterator, Callable, Generator, Iterator
+
+from .errors import ReadFailed
+from .models import Event, Page
+from .transport import Operation, Query, Transient
+
+Pages = Generator[Page, None, None]
+
+
+def replay_pages(operation: Operation, query: Query) -> Pages:
+    end = None  # of the first complete response's snapshot, so that a replay ends while others append
+    left = query["last"]
+    while not operation.cancelled.is_set():
+        with operation.attempt():
+            trailer = None
+            for records in operation.records(query):
+                if "type" in records[-1]:
+                    trailer = records.pop()
+                if events := [event for event in records if end is None or event["event_id"] <= end][:left]:
+                    left = left and left - len(events)
+                    query.update(after=events[-1]["event_id"], last=None)
+                    yield Page(events, query["after"], False)
+            if trailer is None:
+                raise Transient(ConnectionError("the response was truncated"))
+            if trailer["type"] == "error":
+                raise ReadFailed(trailer["message"])
+            end = end or trailer["snapshot_through_event_id"]
+            if left == 0 or end is None or trailer["next_after"] >= end:
+                yield Page([], query["after"] if left == 0 else end, True)
+                return
+            query.update(after=trailer["next_after"], last=None)
+
+
+def follow_pages(operation: Operation, query: Query) -> Pages:
+    while not operation.cancelled.is_set():
+        with operation.attempt():
+            for records in operation.records(query):
+                for record in records:
+                    if record["type"] in ("events", "caught_up"):
+                        query["after"] = record["next_after"]
+                        yield Page(record.get("events", []), query["after"], record.get("phase") != "snapshot")
+                    elif record["type"] == "end":
+                        if record["reason"] == "replay_failed":
+                            raise ReadFailed(f"{record.get('detail')}; run `tallyman verify` on the server")
+                        raise Transient(ConnectionError(f"the server ended the stream: {record['reason']}"), 1)
+            raise Transient(ConnectionError("the response was truncated"))
+
+
+class Reader:
+    """Iterates over events with `for` or `async for`.
+
+    `cursor` covers the events returned so far: store it, and pass it as `after` to resume. `caught_up` is true once
+    the events that existed when the connection was made have been returned.
+    """
+
+    def __init__(self, operation: Operation, pages: Pages, after: str | None,
+                 on_caught_up: Callable[[], object] | None = None) -> None:
+        self.cursor, self.caught_up = after, False
+        self._operation, self._pages, self._on_caught_up = operation, pages, on_caught_up
+        self._events: collections.deque[Event] = collections.deque()
+        self._page_cursor = after
+        self._pending: concurrent.futures.Future[Page | None] | None = None
+
+    def close(self) -> None:
+        """Ends the iteration and closes the connection. Any thread may call it."""
+        self._operation.cancel()
+        with contextlib.suppress(ValueError):  # A thread that is reading ends the generator itself.
+            self._pages.close()
+
+    def __enter__(self) -> "Reader":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __iter__(self) -> "Reader":
+        return self
+
+    def __aiter__(self) -> "Reader":
+        return self
+
+    def __next__(self) -> Event:
+        while self._fill():
+            if self._events:
+                return self._take_event()
+        raise StopIteration
+
+    async def __anext__(self) -> Event:
+        while await self._fill_async():
+            if self._events:
+                return self._take_event()
+        raise StopAsyncIteration
+
+    def pages(self) -> Iterator[Page]:
+        """Iterates over groups of events, for consumers that commit each group with its cursor."""
+        while self._fill():
+            yield self._take_page()
+
+    async def apages(self) -> AsyncIterator[Page]:
+        """The same as pages(), for `async for`."""
+        while await self._fill_async():
+            yield self._take_page()
+
+    def _take_event(self) -> Event:
+        event = self._events.popleft()
+        self.cursor = event["event_id"] if self._events else self._page_cursor
+        return event
+
+    def _take_page(self) -> Page:
+        events, self.cursor = list(self._events), self._page_cursor
+        self._events.clear()
+        return Page(events, self.cursor, self.caught_up)
+
+    def _accept(self, page: Page | None) -> bool:
+        if page is None:
+            return False
+        self._events.extend(page.events)
+        self._page_cursor = page.cursor
+        if not page.events:
+            self.cursor = page.cursor
+        was_behind, self.caught_up = not self.caught_up, page.caught_up
+        if was_behind and self.caught_up and self._on_caught_up:
+            self._on_caught_up()
+        return True
+
+    def _fill(self) -> bool:
+        """Reads a page unless events are waiting. Returns False at the end."""
+        if self._operation.cancelled.is_set():
+            return False
+        return bool(self._events) or self._accept(next(self._pages, None))
+
+    async def _fill_async(self) -> bool:
+        """Reads in a thread. If the task is cancelled, the next call gets that thread's page."""
+        if self._events or self._operation.cancelled.is_set():
+            return self._fill()
+        import asyncio  # slow to import, and most programs do not need it
+        if self._pending is None:
+            self._pending = concurrent.futures.Future()
+            self._pending.set_running_or_notify_cancel()
+            # An executor's thread would keep the process from exiting while the stream is idle.
+            threading.Thread(target=self._read_into, args=[self._pending], daemon=True).start()
+        page = await asyncio.wrap_future(self._pending)
+        self._pending = None
+        return self._accept(page)
+
+    def _read_into(self, future: concurrent.futures.Future[Page | None]) -> None:
+        try:
+            future.set_result(next(self._pages, None))
+        except Exception as error:
+            future.set_exception(error)

@@ -1,0 +1,77 @@
+// Uses the installed JavaScript client for test_clients.py: driver.mjs COMMAND URL OPTIONS. driver.py is its twin.
+import assert from 'node:assert/strict';
+import { Client, TallymanError } from 'tallyman';
+
+const [command, url, json] = process.argv.slice(2);
+const { token, timeout = 40, deadline = 120, batches = 1, bytes = 0, ...filters } = JSON.parse(json);
+const client = new Client(url, { token, timeoutMs: timeout * 1000, deadlineMs: deadline * 1000 });
+const event = (n, stream = 's') => ({ stream, record_key: `k &+é${n}`, kind: 'noted', payload: n });
+
+async function list(items, pick = (e) => e.payload) {
+  const all = [];
+  for await (const item of items) all.push(await pick(item));
+  return all;
+}
+
+async function append() {
+  for (let n = 0; n < batches; n++) {
+    console.log((await client.append('test', [event('x'.repeat(bytes))], { batchId: `client-${n}` })).status);
+  }
+}
+
+const read = () => list(client[command](filters), (e) => console.log(e.event_id));
+
+async function api() {
+  assert.deepEqual([await list(client.replay()), await list(client.streams())], [[], []]);
+  const numbers = [...Array(2100).keys()];
+  let receipt = await client.append('a', numbers.map((n) => event(n, `s${n}`)), { batchId: '1' });
+  assert.equal(new Set(await list(client.streams({ source: 'a' }), (s) => s.stream)).size, 2100);
+  const large = { ...event(0), payload: '€\n'.repeat(300_000) };
+  let frontier, reader = client.replay();
+  assert.deepEqual(await list(reader, async (e) => {
+    frontier ??= (await client.append('b', [large], { batchId: '1' })).last_event_id;
+    assert.equal(reader.cursor, e.event_id);
+    return e.payload;
+  }), numbers);
+  assert.equal(reader.cursor, receipt.last_event_id);
+  assert.deepEqual(await list(client.replay({ last: 2 })), [2099, large.payload]);
+  assert.deepEqual(await list(client.replay({ stream: ['s3', 's5'], kind: 'noted', since: '2020-01-01' })), [3, 5]);
+  reader = client.follow({ recordKey: 'k &+é7', onCaughtUp: () => setTimeout(() => reader.close(), 50) });
+  assert.deepEqual(await list(reader, (e) => [e.payload, reader.caughtUp]), [[7, false]]);
+  assert.deepEqual([reader.caughtUp, reader.cursor], [true, frontier]);
+  // The process would not exit if either of these left its connection open.
+  for await (const page of client.follow().pages()) if (page.caughtUp) break;
+  await assert.rejects(list(client.follow({ signal: AbortSignal.timeout(200) })), { name: 'TimeoutError' });
+
+  const precondition = { stream: 's', expected_frontier: null };
+  await assert.rejects(client.append('b', [event(1)], { batchId: '2', precondition }),
+    { name: 'FrontierConflict', status: 409, actual_frontier: frontier });
+  await assert.rejects(client.append('a', [event(1)], { batchId: '1' }), { name: 'BatchIdConflict', events: 2100 });
+  await assert.rejects(client.append('a', [event(1), event(2, 'NO')], { batchId: '2' }),
+    (error) => error.name === 'InvalidEvents' && error.errors[0].index === 1);
+  await assert.rejects(client.append('a', [event(NaN)], { batchId: '2' }), TypeError);
+  await assert.rejects(client.append('a', [event(1)], { batchId: '2', stream_precondition: precondition }), TypeError);
+  await assert.rejects(list(client.replay({ source: [] })), TypeError);
+  await assert.rejects(list(client.replay({ sources: 'a' })), { status: 400 });
+  assert.throws(() => new Client('localhost:1'), TypeError);
+  assert.throws(() => new Client(url, { token: 'a\n' }), TypeError);
+
+  const decide = async (events) => {
+    if (events.length === 0) await client.append('d', [event('rival')], { batchId: 'rival' });
+    return [{ ...event(events.length), occurred_at: '2026-01-01T00:00:00.50Z' }];
+  };
+  receipt = await client.update('d', 's', decide, { batchId: '1' });
+  assert.deepEqual(await client.update('d', 's', decide, { batchId: '1' }), { ...receipt, status: 'duplicate' });
+  assert.equal(await client.update('d', 's', () => [], { batchId: '2' }), null);
+  assert.deepEqual(await list(client.replay({ source: 'd' })), ['rival', 1]);
+  assert.equal((await client.retire('d')).final_frontier, receipt.last_event_id);
+  await assert.rejects(client.append('d', [event(1)], { batchId: '2' }), { name: 'SourceRetired' });
+  console.log('passed');
+}
+
+try {
+  await { api, append, follow: read, replay: read }[command]();
+} catch (error) {
+  if (!(error instanceof TallymanError)) throw error;
+  console.log(error.name, error.status ?? '');
+}

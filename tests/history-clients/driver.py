@@ -1,0 +1,95 @@
+"""Uses the installed Python client for test_clients.py: driver.py COMMAND URL OPTIONS. driver.mjs is its twin."""
+import asyncio
+import json
+import sys
+import threading
+import unittest
+
+import tallyman
+
+command, url, options = sys.argv[1], sys.argv[2], json.loads(sys.argv[3])
+client = tallyman.Client(url, **{name: options.pop(name) for name in {"token", "timeout", "deadline"} & set(options)})
+raises = unittest.TestCase().assertRaises
+
+
+def event(n, stream="s"):
+    return {"stream": stream, "record_key": f"k &+é{n}", "kind": "noted", "payload": n}
+
+
+def append():
+    for n in range(options.get("batches", 1)):
+        print(client.append("test", [event("x" * options.get("bytes", 0))], batch_id=f"client-{n}")["status"])
+
+
+def replay():
+    for e in client.replay(**options):
+        print(e["event_id"])
+
+
+def follow():
+    for e in client.follow(**options):
+        print(e["event_id"])
+
+
+async def follow_async(after):
+    with client.follow(after=after) as reader:
+        with raises(asyncio.TimeoutError):
+            await asyncio.wait_for(anext(reader), 0.1)
+        receipt = client.append("c", [event(1), event(2)], batch_id="1")
+        async for e in reader:
+            assert e["event_id"] == reader.cursor == receipt["first_event_id"], "a cancelled wait loses nothing"
+            break
+        asyncio.get_running_loop().call_later(0.1, reader.close)
+        assert [e["payload"] async for page in reader.apages() for e in page.events] == [2]
+    with raises(tallyman.RolledBack):
+        await anext(client.follow(after="018f0000-0000-7000-8000-000000000000"))
+
+
+def api():
+    assert list(client.replay()) == list(client.streams()) == []
+    receipt = client.append("a", (event(n, f"s{n}") for n in range(2100)), batch_id="1")
+    assert len({s["stream"] for s in client.streams(source="a")}) == 2100
+    reader = client.replay()
+    assert next(reader)["event_id"] == reader.cursor == receipt["first_event_id"]
+    large = {**event(0), "payload": "€\n" * 300_000}
+    frontier = client.append("b", [large], batch_id="1")["last_event_id"]
+    assert [e["payload"] for e in reader] == list(range(1, 2100)) and reader.cursor == receipt["last_event_id"]
+    assert [e["payload"] for e in client.replay(last=2)] == [2099, large["payload"]]
+    assert [e["payload"] for e in client.replay(stream=["s3", "s5"], kind="noted", since="2020-01-01")] == [3, 5]
+    reader = client.follow(record_key="k &+é7", on_caught_up=lambda: threading.Timer(0.05, reader.close).start())
+    assert [(e["payload"], reader.caught_up) for e in reader] == [(7, False)]
+    assert reader.caught_up and reader.cursor == frontier
+    asyncio.run(follow_async(frontier))
+
+    with raises(tallyman.FrontierConflict) as caught:
+        client.append("b", [event(1)], batch_id="2", precondition={"stream": "s", "expected_frontier": None})
+    assert (caught.exception.status, caught.exception.actual_frontier) == (409, frontier)
+    with raises(tallyman.BatchIdConflict) as caught:
+        client.append("a", [event(1)], batch_id="1")
+    assert caught.exception.events == 2100
+    with raises(tallyman.InvalidEvents) as caught:
+        client.append("a", [event(1), event(2, "NO")], batch_id="2")
+    assert caught.exception.errors[0]["index"] == 1 and "event 1" in str(caught.exception)
+    raises(ValueError, client.append, "a", [event(float("nan"))], batch_id="2")
+    raises(ValueError, client.replay, source=[])
+    raises(ValueError, tallyman.Client, "localhost:1")
+    raises(ValueError, tallyman.Client, url, token="a\n")
+
+    def decide(events):
+        if not events:
+            client.append("d", [event("rival")], batch_id="rival")
+        return [{**event(len(events)), "occurred_at": "2026-01-01T00:00:00.50Z"}]
+
+    receipt = client.update("d", "s", decide, batch_id="1")
+    assert client.update("d", "s", decide, batch_id="1") == {**receipt, "status": "duplicate"}
+    assert client.update("d", "s", lambda _: [], batch_id="2") is None
+    assert [e["payload"] for e in client.replay(source="d")] == ["rival", 1]
+    assert client.retire("d")["final_frontier"] == receipt["last_event_id"]
+    raises(tallyman.SourceRetired, client.append, "d", [event(1)], batch_id="2")
+    print("passed")
+
+
+try:
+    globals()[command]()
+except tallyman.TallymanError as error:
+    print(type(error).__name__, getattr(error, "status", ""))
