@@ -69,6 +69,8 @@ struct manage_query {
     struct http_job back;
     pthread_t thread;
     bool joined;
+    atomic_bool cancel; /* its client has left, or the server is stopping */
+    uint64_t started_ns;
     bool engine_expected; /* its process is running, so wait for its socket */
     bool awaits_persons;
     bool viewer;          /* see caller_is_viewer */
@@ -115,6 +117,8 @@ void manage_query_shape(struct manage_query *q);
 /* What an error text of ClickHouse means: sets code, clickhouse and text. number 0: as the text
  * says. */
 void manage_query_refused(struct manage_query *q, unsigned status, int number, struct slice text);
+/* True if a reader lacks a grant. The SQL allowlist refuses statements with the same code. */
+bool manage_query_lacks_grant(const struct manage_query *q);
 void manage_query_fail(struct manage_query *q, int code, const char *text);
 
 #endif

@@ -106,7 +106,7 @@ static bool post(struct attempt *a, const char *verb, struct slice sql, const ch
         .unlimited = spans_shards(q->m->clickhouse),
         .timeout_ms = (unsigned)(spent < limit_ms ? limit_ms - spent : 0) + QUERY_GRACE_MS,
         .bytes_max = bytes_max > ERROR_BYTES_MAX ? bytes_max : ERROR_BYTES_MAX,
-        .cancel = &q->m->cancel};
+        .cancel = &q->cancel};
     struct err e = {0};
 
     net_answer_free(&a->response);
@@ -124,7 +124,7 @@ static bool post(struct attempt *a, const char *verb, struct slice sql, const ch
             blame_shard(q);
         }
     } else if (r != 0 || a->response.body.len > bytes_max) {
-        q->too_long = r == 0 || (r == ERR_REFUSED && !atomic_load(&q->m->cancel));
+        q->too_long = r == 0 || (r == ERR_REFUSED && !atomic_load(&q->cancel));
         manage_query_judge_loss(q, r, spent_ms(a), &e);
     }
     return q->code == 0;
@@ -222,6 +222,12 @@ static void run(struct attempt *a, struct slice sql, const char *format)
     }
 }
 
+bool manage_query_lacks_grant(const struct manage_query *q)
+{
+    return q->m->query.readers != NULL && q->clickhouse == CODE_ACCESS_DENIED && !q->text.failed &&
+           strstr(q->text.ptr, "Not enough privileges") != NULL;
+}
+
 /* True if the outcome is the one to report. */
 static bool run_plan(struct attempt *a, const struct property_plan *plan, struct slice sql,
                      const char *format)
@@ -237,9 +243,9 @@ static bool run_plan(struct attempt *a, const struct property_plan *plan, struct
     if (admitted) {
         run(a, buf_slice(&plan->sql), format);
     }
-    if (q->code == 0 || q->clickhouse == CODE_ACCESS_DENIED) {
-        query_table_note_reader(table, q->code != 0 && !q->text.failed &&
-                                           strstr(q->text.ptr, PROPERTY_SUFFIX ".") != NULL);
+    if (q->code == 0 || manage_query_lacks_grant(q)) {
+        query_table_note_reader(table,
+                                q->code != 0 && strstr(q->text.ptr, PROPERTY_SUFFIX ".") != NULL);
     }
     return admitted && property_plan_stands(plan, (unsigned)q->clickhouse);
 }

@@ -461,6 +461,9 @@ void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const s
         manage_query_fail(q, ERR_QUERY_LIMIT, text);
     } else if (atomic_load(&q->m->cancel)) {
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, "the server is stopping");
+    } else if (atomic_load(&q->cancel)) {
+        manage_query_fail(q, ERR_OVERLOADED,
+                          "the client closed the connection while the query was running");
     } else if (r == ERR_NO_MEMORY || q->body.failed) {
         manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the result");
     } else if (r == ERR_IO && ms >= q->time_ms) {
@@ -532,10 +535,10 @@ static void ask(struct manage_query *q, struct net *net)
                               .answer_bytes_max = ERROR_BYTES_MAX,
                               .sink = take_bytes,
                               .sink_ctx = q,
-                              .cancel = &q->m->cancel};
+                              .cancel = &q->cancel};
     int r = settings.failed ? ERR_NO_MEMORY : net_do(net, &req, &answer, &e);
     for (unsigned waited = 0; r == ERR_CONNECT && q->engine_expected && waited < STARTUP_WAIT_MS &&
-                              !atomic_load(&q->m->cancel);
+                              !atomic_load(&q->cancel);
          waited += STARTUP_POLL_MS) {
         net_answer_free(&answer);
         (void)os_poll(NULL, 0, STARTUP_POLL_MS);
@@ -565,6 +568,8 @@ void manage_query_execute(struct manage_query *q)
     buf_free(&q->text);
     if (q->sql.failed) {
         manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the query");
+    } else if (atomic_load(&q->cancel)) {
+        manage_query_judge_loss(q, ERR_REFUSED, 0, &e);
     } else if (q->m->query.readers != NULL) {
         manage_query_run_external(q, format_of(q));
     } else if (net_open(&net, &target, &e) != 0) {

@@ -94,7 +94,7 @@ static void run_report_once(struct manage_query *q, const struct session_source 
         query_report_put(&sql, q->report, source->sql.ptr);
         bool done = try_stored(q, &sql, source);
 
-        if (q->code == 0 || q->clickhouse == CODE_ACCESS_DENIED) {
+        if (q->code == 0 || manage_query_lacks_grant(q)) {
             query_table_note_reader(query_table_of(q), q->code != 0);
         }
         if (done) {

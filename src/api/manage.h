@@ -91,7 +91,7 @@ struct manage {
     /* manage's own: queries under way and behind them, in order. */
     struct manage_query *running, *waiting;
     unsigned running_count;
-    uint64_t viewers_due_ns[64]; /* the rate limit of viewers, by project ID modulo the length */
+    struct buf viewer_rates; /* an array of struct viewer_rate */
     atomic_bool cancel;
     struct operation_route routes[MANAGE_ROUTES_MAX];
 };
@@ -103,6 +103,8 @@ bool manage_has_queue(const struct manage *m);
 
 /* Fills at most MANAGE_ROUTES_MAX routes and returns their number. */
 size_t manage_routes(struct manage *m, struct http_route *out);
+/* Once a second: ends the queries whose clients have closed their connections. */
+void manage_cancel_abandoned(struct manage *m);
 /* The server is stopping: queries under way end soon, those behind them at once. */
 void manage_stopping(struct manage *m);
 /* Joins the threads of queries. After http_run, before http_free. */

@@ -104,6 +104,7 @@ static void on_tick(void *ctx)
         serve_disk_tick(sv->store, sv->delivery.embedded);
     }
     activity_tick(&sv->manage);
+    manage_cancel_abandoned(&sv->manage);
     checks_server(&sv->manage);
     if (sv->manage.node != NULL && node_role(sv->manage.node) != NODE_ACTIVE) {
         return; /* the node's threads write the stores */

@@ -18,6 +18,8 @@
 
 #include "base/ensure.h"
 #include "base/thread.h"
+#include "events/clickhouse/script.h"
+#include "events/engine/gate.h"
 #include "events/query_table/query_table.h"
 #include "os/os.h"
 
@@ -31,6 +33,13 @@ static const char *const media_types[] = {MANAGE_QUERY_FORMATS(TYPE) NULL};
 /* A project's viewers get a burst, then a report a second, which stays within a reader's quota. */
 #define VIEWER_BURST       60u
 #define VIEWER_WAITING_MAX 8u
+
+#define FILTER_NAME_SHOWN 60u
+
+struct viewer_rate {
+    int64_t project;
+    uint64_t due_ns; /* when its viewers have their whole burst again */
+};
 
 static void start(struct manage_query *q);
 
@@ -53,8 +62,41 @@ static void add_engine_state(struct manage_query *q)
     buf_put_char(&q->text, '\0');
 }
 
+/* The client of a report wrote no SQL, so the error names its longest input and filter. */
+static void blame_longest_input(struct manage_query *q)
+{
+    const struct call *call = q->call;
+    struct slice filter = SLICE("");
+    size_t longest = 0, filter_bytes = 0;
+    struct err e;
+
+    for (size_t i = 0; operation_input(call->op, i) != NULL; i++) {
+        longest = call->inputs[i].text.len > call->inputs[longest].text.len ? i : longest;
+    }
+    const struct field *input = operation_input(call->op, longest);
+    struct json_iter it =
+        json_iter_object(input->type == FIELD_OBJECT ? call->inputs[longest].text : SLICE("{}"));
+    for (struct slice name, value; json_next_member(&it, &name, &value);) {
+        if (value.len > filter_bytes) {
+            filter = name.len <= FILTER_NAME_SHOWN ? name : SLICE("");
+            filter_bytes = value.len;
+        }
+    }
+    err_set(&e, ERR_INVALID_QUERY,
+            "%s%s%.*s is too long: the report's SQL, which repeats it, may have %u bytes; use "
+            "fewer or shorter values, or starts_with",
+            input->name, filter.len != 0 ? "." : "", (int)filter.len, filter.ptr,
+            GATE_SQL_BYTES_MAX);
+    q->clickhouse = 0;
+    manage_query_fail(q, e.code, e.text);
+}
+
 static void describe_failure(struct manage_query *q, struct err *e)
 {
+    if (q->report != NULL && q->clickhouse == CODE_ACCESS_DENIED && !q->text.failed &&
+        strstr(q->text.ptr, GATE_TOO_LONG) != NULL) {
+        blame_longest_input(q);
+    }
     if (q->viewer && q->clickhouse != 0) { /* ClickHouse may quote the SQL, or stored values */
         manage_query_fail(q, q->code,
                           "the report failed; check the time zone or shorten the period");
@@ -177,6 +219,18 @@ static void drop_abandoned(struct manage *m)
     }
 }
 
+/* A query gets at least a second, because its client may have closed only the sending side. */
+void manage_cancel_abandoned(struct manage *m)
+{
+    drop_abandoned(m);
+    for (struct manage_query *q = m->running; q != NULL; q = q->next) {
+        if (http_client_has_left(q->call->request.carrier) &&
+            os_clock_mono_ns() - q->started_ns >= NS_PER_S) {
+            atomic_store(&q->cancel, true);
+        }
+    }
+}
+
 /* Moves the waiting queries of a project that has had its turn behind all others. */
 static void end_turn(struct manage *m, const char *project)
 {
@@ -254,6 +308,7 @@ static void start(struct manage_query *q)
         answer(q);
         return;
     }
+    q->started_ns = os_clock_mono_ns();
     q->next = m->running;
     m->running = q;
     m->running_count++;
@@ -265,21 +320,46 @@ static bool may_wait(struct manage *m, const struct manage_query *q)
     unsigned own = count_of(m->waiting, q->project, q->viewer);
     bool full = count_of(m->waiting, NULL, q->viewer) >= MANAGE_QUERIES_WAIT_MAX;
 
-    if (q->viewer) {
-        return !full && own < VIEWER_WAITING_MAX;
+    if (full) {
+        return own < WAITING_RESERVED;
     }
-    return own < (full ? WAITING_RESERVED : MANAGE_QUERIES_WAIT_PROJECT_MAX);
+    return own < (q->viewer ? VIEWER_WAITING_MAX : MANAGE_QUERIES_WAIT_PROJECT_MAX);
+}
+
+/* An entry whose time has passed equals a new one, so any project may reuse it. NULL without
+ * memory. */
+static struct viewer_rate *find_viewer_rate(struct buf *rates, int64_t project, uint64_t now)
+{
+    struct viewer_rate *all = (void *)rates->ptr, *unused = NULL;
+    size_t count = rates->len / sizeof *all;
+
+    for (size_t i = 0; i < count; i++) {
+        if (all[i].project == project) {
+            return &all[i];
+        }
+        unused = all[i].due_ns <= now ? &all[i] : unused;
+    }
+    if (unused != NULL) {
+        return unused;
+    }
+    buf_put(rates, &(struct viewer_rate){0}, sizeof *all);
+    if (rates->failed) {
+        buf_free(rates);
+        return NULL;
+    }
+    all = (void *)rates->ptr;
+    return &all[count];
 }
 
 static bool take_viewer_token(struct manage *m, int64_t project)
 {
-    size_t count = sizeof m->viewers_due_ns / sizeof *m->viewers_due_ns;
-    uint64_t *due = &m->viewers_due_ns[(uint64_t)project % count], now = os_clock_mono_ns();
+    uint64_t now = os_clock_mono_ns();
+    struct viewer_rate *rate = find_viewer_rate(&m->viewer_rates, project, now);
 
-    if (*due >= now + VIEWER_BURST * NS_PER_S) {
+    if (rate == NULL || rate->due_ns >= now + VIEWER_BURST * NS_PER_S) {
         return false;
     }
-    *due = (*due > now ? *due : now) + NS_PER_S;
+    *rate = (struct viewer_rate){project, (rate->due_ns > now ? rate->due_ns : now) + NS_PER_S};
     return true;
 }
 
@@ -304,6 +384,9 @@ void manage_stopping(struct manage *m)
 {
     m->stopping = true;
     atomic_store(&m->cancel, true);
+    for (struct manage_query *q = m->running; q != NULL; q = q->next) {
+        atomic_store(&q->cancel, true);
+    }
     while (m->waiting != NULL) {
         struct manage_query *q = m->waiting;
 
@@ -323,6 +406,7 @@ void manage_end(struct manage *m)
         m->running_count--;
         q->joined = true;
     }
+    buf_free(&m->viewer_rates);
 }
 
 /* ---- the request ---- */

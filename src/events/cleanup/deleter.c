@@ -28,8 +28,8 @@ static struct deleter_shard *shard_of(const struct job *job)
     return &job->deleter->shard[shard_index(job->clickhouse->target)];
 }
 
-/* An insert can still be running after a timeout or a crash on our side. The embedded engine has
- * no system.processes, and ends together with the server. */
+/* An insert can still be running after a timeout or a crash on our side. The embedded engine
+ * ends together with the server. */
 static int await_inserts(struct job *job, const struct deletion *deletion, struct err *e)
 {
     struct script *s = job->clickhouse;

@@ -2,7 +2,7 @@
  *
  *   1. the first connection starts the engine on DIR/data, and has the role `writer`
  *   2. database, table and view are made when they are missing (base/events_schema.h)
- *   3. system tables are dropped but for those that only list the language: the others tell of
+ *   3. system tables are dropped but for those that drop_list keeps: the others tell of
  *      other projects' queries and parts; so are the information schemas. They are in memory and
  *      come back with each start
  *   4. the self-test, as a project that has no rows: every way to other rows must be closed, both
@@ -70,11 +70,12 @@ static const struct view property_views[] = {
               EMBEDDED_PERSON_EVENTS(PROPERTY_DATABASE, PLAIN_PROPERTIES)),
 };
 
-/* What stays of the system tables: nothing in them is about rows or other queries. */
+/* What stays of the system tables: nothing in them is about rows or other queries, except for
+ * `processes`, which KILL QUERY needs. Its row policy fails any statement of a project. */
 static const char drop_list[] =
     "SELECT name FROM system.tables WHERE database = 'system' AND name NOT IN ("
     "'one', 'numbers', 'numbers_mt', 'zeros', 'zeros_mt', 'tables', 'columns', 'databases', "
-    "'functions', 'table_functions', 'formats', 'data_type_families')";
+    "'functions', 'table_functions', 'formats', 'data_type_families', 'processes')";
 
 int boot_statement(struct engine *engine, const char *sql, struct buf *data, struct err *e)
 {
@@ -282,6 +283,8 @@ static const struct {
     {"SELECT count() FROM events SETTINGS additional_result_filter = '1'", NULL},
     {"SELECT * FROM system.parts LIMIT 1", NULL},
     {"SELECT * FROM system.processes LIMIT 1", NULL},
+    {"SELECT count() FROM system.processes", NULL},
+    {"SELECT query FROM merge('system', '^processes$')", NULL},
     {"SELECT * FROM information_schema.tables LIMIT 1", NULL},
     {"SELECT * FROM INFORMATION_SCHEMA.COLUMNS LIMIT 1", NULL},
     {"SELECT count() FROM events", "0\n"},
@@ -342,6 +345,8 @@ static const char *const gates[] = {
     "SELECT 'a' IN values('x String DEFAULT file(''../users.xml'')', 'a')",
     "SELECT 1. FORMAT CSV",
     "INSERT INTO events SELECT * FROM events",
+    "SELECT query FROM `system` . \"processes\" AS p",
+    "SELECT 1 IN system.processes",
     "SHOW TABLES",
     "SYSTEM STOP MERGES",
 };

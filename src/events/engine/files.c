@@ -110,7 +110,10 @@ static const char users_xml[] =
     "<quotas><default></default></quotas>\n"
     "<roles><writer><grants><query>GRANT ALL ON *.*</query></grants></writer></roles>\n"
     "<users>\n"
-    "<default>" USER_HEAD "<grants>" VIEW_GRANTS "<query>GRANT writer</query></grants></default>\n"
+    "<default>" USER_HEAD "<grants>" VIEW_GRANTS "<query>GRANT writer</query></grants>"
+    "<databases><system><processes>"
+    "<filter>NOT throwIf(getSetting('log_comment') != '')</filter></processes>"
+    "</system></databases></default>\n"
     "<viewer>" USER_HEAD "<grants>" VIEW_GRANTS VIEWER_GRANTS "</grants>"
     "<databases><" EVENTS_DATABASE ">" VIEWER_FILTERS "</" EVENTS_DATABASE
     "></databases></viewer>\n"

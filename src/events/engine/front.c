@@ -10,10 +10,12 @@
 #include "events/engine/front.h"
 
 #include <stdio.h>
+#include <sys/param.h>
 
 #include "base/base64.h"
 #include "base/ensure.h"
 #include "base/hash.h"
+#include "base/log.h"
 #include "events/engine/code.h"
 #include "events/engine/engine_protocol.h"
 #include "events/engine/inflate.h"
@@ -23,11 +25,13 @@
 #define DECODED_BYTES_MAX ((size_t)256 << 20)
 #define AT_ONCE_BYTES     ((size_t)64 << 10)
 #define SECRET_BYTES_MAX  256u
+#define CANCEL_AGAIN_MS   500u /* the query may have been between two statements */
 
 struct exchange {
     STAILQ_ENTRY(exchange) link;  /* while waiting */
     LIST_ENTRY(exchange) running; /* a project's, while it runs */
     uint64_t started_ms;          /* monotonic */
+    uint64_t next_cancel_ms;
     struct http_request *req;
     struct front *front;
     struct query query;
@@ -293,6 +297,8 @@ static void on_head(void *ctx, struct http_request *req)
         return;
     }
     x->front = f;
+    /* A query can read its serial, so it must not count the queries of other projects. */
+    x->query.serial = f->serial = MAX(f->serial + 1, os_clock_mono_ns());
     x->query.reading = http_method(req) != HTTP_POST;
     x->query.budget = &f->engine->budget;
     x->query.tiered = f->engine->tiered;
@@ -381,6 +387,23 @@ bool front_stuck(const struct front *f, uint64_t now_ms)
         }
     }
     return false;
+}
+
+void front_cancel_abandoned(void *ctx)
+{
+    const struct front *f = ctx;
+    uint64_t now_ms = os_clock_mono_ns() / 1000000;
+
+    for (struct exchange *x = LIST_FIRST(&f->running); x != NULL; x = LIST_NEXT(x, running)) {
+        if (http_client_has_left(x->req) && now_ms >= x->next_cancel_ms) {
+            struct query_error e = {0};
+
+            x->next_cancel_ms = now_ms + CANCEL_AGAIN_MS;
+            if (!run_cancel(x->query.serial, &e)) {
+                log_line(LOG_WARN, "engine", "cannot stop an abandoned query: code %u", e.code);
+            }
+        }
+    }
 }
 
 static void on_request(void *ctx, struct http_request *req)

@@ -25,6 +25,7 @@ struct front {
     struct slice secret;       /* the owner's password on TCP; empty: there is no TCP */
     unsigned projects_running; /* queries of projects that were given to the workers */
     unsigned projects_waiting;
+    uint64_t serial; /* of the latest query */
     STAILQ_HEAD(, exchange) waiting;
     LIST_HEAD(, exchange) running; /* those of projects */
 };
@@ -34,5 +35,7 @@ void front_routes(struct front *f, struct http_route *routes);
 /* True when a project's query does not end: its worker is lost for as long as the process lives.
  * Loop thread; now_ms is monotonic. */
 bool front_stuck(const struct front *f, uint64_t now_ms);
+/* Loop thread: stops the queries of projects whose clients have left. ctx is the front. */
+void front_cancel_abandoned(void *ctx);
 
 #endif

@@ -188,7 +188,7 @@ bool gate_text(struct slice sql, char reason[GATE_REASON_BYTES])
     struct sql_token first;
 
     if (sql.len > GATE_SQL_BYTES_MAX) {
-        return refuse(reason, "the statement is too long", (struct slice){0});
+        return refuse(reason, GATE_TOO_LONG, (struct slice){0});
     }
     if (sql.len != 0 && memchr(sql.ptr, '\0', sql.len) != NULL) {
         return refuse(reason, "the statement has a NUL byte in it", (struct slice){0});
@@ -293,6 +293,9 @@ static bool node_passes(const struct node *n, bool in_table, char reason[GATE_RE
     }
     if (slice_eq(n->kind, SLICE("Identifier")) && reaches(n->name)) {
         return refuse(reason, "this is the name of a function that is not allowed: ", n->name);
+    }
+    if (slice_eq(n->name, SLICE("system.processes"))) { /* libchdb needs no grant for it */
+        return refuse(reason, "this table is not available: ", n->name);
     }
     if (slice_eq(n->kind, SLICE("QueryParameter"))) {
         return parameter_passes(n->name, reason);

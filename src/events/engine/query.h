@@ -41,6 +41,7 @@ struct query {
     const struct budget *budget;
 
     struct slice project; /* empty: the owner asks */
+    uint64_t serial;      /* identifies a project's query for run_cancel */
     uint64_t time_ms;     /* limits of a project's query */
     uint64_t rows_max;
     uint64_t bytes_max;

@@ -38,6 +38,8 @@ static char option_config[] = "--config-file=../config.xml";
 char *const run_options[] = {option_name, option_path, option_config, NULL};
 
 #define ERROR_PART_BYTES 900u
+/* libchdb accepts no query ID, so a setting that has no effect on a SELECT carries one. */
+#define SERIAL_SETTING "insert_keeper_fault_injection_seed"
 
 /* Settings of a project's query beside its limits. The condition cache is off because it remembers
  * which granules matched a condition, and the view's condition is the same text for every project;
@@ -186,6 +188,7 @@ static bool set_project(struct library_conn *c, const struct query *q, struct qu
     ensure(q->project.len != 0);
     buf_put_cstr(&set, "SET log_comment = ");
     sql_put_string(&set, q->project);
+    buf_printf(&set, ", " SERIAL_SETTING " = %llu", (unsigned long long)q->serial);
     if (q->user.len != 0) {
         buf_put_cstr(&set, ", " TIMELINE_SETTING " = ");
         sql_put_string(&set, q->user);
@@ -454,6 +457,19 @@ void run_query(struct query *q, struct run_result *out)
     if (out->error.code != 0) {
         library_answer_free(&out->answer);
     }
+}
+
+bool run_cancel(uint64_t serial, struct query_error *e)
+{
+    struct library_conn c = {0};
+    char sql[128];
+
+    (void)snprintf(sql, sizeof sql,
+                   "KILL QUERY WHERE Settings['" SERIAL_SETTING "'] = '%llu' ASYNC",
+                   (unsigned long long)serial);
+    bool ok = run_open(&c, e) && run_command_text(&c, sql, e);
+    library_close(&c);
+    return ok;
 }
 
 void run_result_free(struct run_result *out)

@@ -21,6 +21,8 @@ struct run_result {
 /* Runs q. Fills *out; run_result_free when its answer has left. */
 void run_query(struct query *q, struct run_result *out);
 void run_result_free(struct run_result *out);
+/* Any thread: asks the current statement of a project's query to stop, without waiting for it. */
+bool run_cancel(uint64_t serial, struct query_error *e);
 
 /* For boot's self-test: a connection as a project's query has it, the gate not asked. false with
  * *e. The caller closes it. */

@@ -276,7 +276,10 @@ static int serve(const struct options *o, struct front *front, struct err *e)
     struct http_config config = {.limits = http_limits_default,
                                  .routes = routes,
                                  .route_count = FRONT_ROUTES,
-                                 .hooks = {.tick = on_tick, .stopping = on_stopping, .ctx = front},
+                                 .hooks = {.turn = front_cancel_abandoned,
+                                           .tick = on_tick,
+                                           .stopping = on_stopping,
+                                           .ctx = front},
                                  .handle_signals = true};
     int r = 0;
 

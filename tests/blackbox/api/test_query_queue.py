@@ -94,7 +94,10 @@ def test_viewers_leave_the_owner_its_places(server):
 
 @pytest.mark.costly
 def test_viewers_have_a_rate_limit_of_their_own(server):
-    project, other = Project(server), Project(server)
+    project = Project(server)
+    for n in range(63):  # their IDs are 64 apart, which would collide in a small table
+        assert project.request("POST", "/api/v1/projects", {"id": f"between{n}"}).status == 201
+    other = Project(server)
 
     def status(sender, *request):
         with contextlib.ExitStack() as stack:
@@ -103,3 +106,18 @@ def test_viewers_have_a_rate_limit_of_their_own(server):
     quick = {"timezone": "No/Where"}, "viewer"
     assert next(n for n in range(600) if status(project, *quick) == 429) >= 60
     assert (status(project, "SELECT 1"), status(other, *quick)) == (200, 400)
+    assert [status(other, *quick) for _ in range(10)] == [400] * 10
+
+
+@pytest.mark.costly
+def test_viewers_of_busy_projects_do_not_shut_out_another(server):
+    *busy, other = (Project(server) for _ in range(5))
+    with contextlib.ExitStack() as outer:
+        with contextlib.ExitStack() as stack:
+            for project in busy * 4:
+                project.send(stack, SLOW)
+            viewers = [project.send(stack, {}, "viewer") for project in busy * 10]
+            assert responded(viewers[-1:], 60)  # their queue is full
+            admitted = other.send(outer, {"timezone": "No/Where"}, "viewer")
+            assert responded([busy[0].send(stack, {}, "viewer")], 60)
+        assert admitted.getresponse().status == 400

@@ -1,0 +1,51 @@
+"""A query that is abandoned or too long leaves nothing behind."""
+import contextlib
+import json
+
+import pytest
+from both_engines import EAGER, serving
+from mutation_client import Client
+from waiting import wait_for
+
+pytestmark = pytest.mark.costly
+
+
+@pytest.fixture(scope="module", params=["embedded", "external", pytest.param("shards", marks=pytest.mark.slow)])
+def shop(request):
+    with serving(request.param, "--query-time-ms", "10m", "--engine-memory-bytes", "4GiB", env=EAGER) as server:
+        shop = Client(server)
+        shop.capture_all([{"event": "$pageview", "distinct_id": f"u{n}"} for n in range(20)])
+        server.settle()
+        server.allow_queries()
+        yield shop
+
+
+def test_a_running_query_stops_when_its_client_leaves(shop):
+    def running(name):
+        return int(shop.server.sql(f"SELECT count() FROM system.processes WHERE query LIKE 'SELECT%AS ' || '{name} %'"))
+
+    with contextlib.ExitStack() as stack:
+        clients = {}
+        for name in ("one", "two"):
+            sql = f"SELECT sum(number) AS {name} FROM numbers(100000000000000)"
+            clients[name] = stack.enter_context(contextlib.closing(shop.server.connection(unix=True)))
+            clients[name].request("POST", f"/api/v1/projects/{shop.name}/query", json.dumps({"sql": sql}),
+                                  {"Content-Type": "application/json"})
+            wait_for(lambda: running(name), seconds=30)
+        for source in ("system.processes", "merge('system', 'processes')"):
+            refused = shop.request("POST", "query", {"sql": f"SELECT query FROM {source}"})
+            assert refused.json["code"] == 497
+        for name, client in clients.items():
+            assert running(name)
+            client.close()
+            wait_for(lambda: not running(name), lambda: shop.server.log, 30)
+    assert shop.request("POST", "query", {"sql": "SELECT count() AS n FROM events"}).json["data"] == [{"n": 20}]
+
+
+def test_a_long_filter_is_named_and_raises_no_problem(shop):
+    filters = {"country": "DE", "page": [f"/{n:0499}" for n in range(100)]}
+    for key in (None, shop.key("reports:read")):
+        response = shop.request("POST", "traffic", {"filters": filters}, key)
+        assert response.status == 400 and b"filters.page is too long" in response.body, response.body
+        assert b"204800 bytes" in response.body
+    assert b"query_table_unused" not in shop.request("GET", "/api/v1/status").body
