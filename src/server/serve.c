@@ -23,8 +23,10 @@
 #include "base/stall.h"
 #include "base/thread.h"
 #include "cluster/membership.h"
+#include "events/ingest/unknown_endpoint.h"
 #include "history/journal/journal.h"
 #include "http/http.h"
+#include "http/unmatched.h"
 #include "jobs/jobs.h"
 #include "os/os.h"
 #include "os/owner.h"
@@ -387,6 +389,7 @@ static int run(struct serve *sv, const struct config *c, struct err *e)
         r = make_server(sv, c, e);
     }
     if (r == 0) {
+        http_observe_unmatched(sv->server, unknown_endpoint_observe, sv->capture);
         r = serve_listen(sv->server, c, e);
     }
     if (r == 0 && captures(sv)) {
