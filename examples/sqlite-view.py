@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Keeps the current state of each record in SQLite: sqlite-view.py DATABASE [URL]
 
+It applies events of the kinds `upserted` and `deleted`, and erasures, until you stop it.
 The changes and the cursor commit in one transaction, so each event is applied exactly once,
 wherever the program is killed. To rebuild the view after a rollback, delete the database.
 It needs the client in clients/python. Set TALLYMAN_TOKEN if the server needs a token.
@@ -11,7 +12,7 @@ import os
 import sqlite3
 import sys
 
-from tallyman import Client, Event, TallymanError
+from tallyman import Client, Event, RolledBack, TallymanError
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS records(source, stream, record_key, payload, changes, event_id UNIQUE,
@@ -27,7 +28,7 @@ def apply(db: sqlite3.Connection, event: Event) -> None:
     elif event["kind"] == "upserted":
         db.execute("INSERT INTO records VALUES(?, ?, ?, ?, 1, ?) ON CONFLICT DO UPDATE"
                    " SET payload = excluded.payload, changes = changes + 1, event_id = excluded.event_id",
-                   (*key, json.dumps(event["payload"]), event["event_id"]))
+                   (*key, json.dumps(event["payload"], ensure_ascii=False), event["event_id"]))
     elif event["source"] == "system":
         db.executemany("UPDATE records SET payload = 'null' WHERE event_id = ?", zip(event["payload"]["event_ids"]))
 
@@ -49,5 +50,9 @@ if __name__ == "__main__":
         sys.exit(__doc__)
     try:
         main(*sys.argv[1:])
-    except TallymanError as error:
+    except RolledBack as error:
+        sys.exit(f"{error}: delete {sys.argv[1]} and run this again")
+    except (TallymanError, ValueError, sqlite3.Error) as error:
         sys.exit(str(error))
+    except KeyboardInterrupt:
+        sys.exit(130)

@@ -21,6 +21,25 @@ async function append() {
 
 const read = () => list(client[command](filters), (e) => console.log(e.event_id));
 
+async function checkArguments() {
+  const time = new Date('2001-01-01T12:00:00+02:00');
+  await new Client(new URL(url), { token }).append('times', [{ ...event(null), occurred_at: time }], { batchId: '1' });
+  const reader = client.replay({ source: 'times', since: time });
+  assert.deepEqual(await list(reader, (e) => e.occurred_at), ['2001-01-01T10:00:00.000Z']);
+  await assert.rejects(list(reader), /iterated once/);
+  for (const lost of [new Map([[1, 2]]), new Set([1]), Promise.resolve(1), new Error('x'), new Date(NaN), 1n]) {
+    await assert.rejects(client.append('a', [event({ lost })], { batchId: '2' }), /TypeError: lost: /);
+  }
+  await assert.rejects(client.append('a', [event(1)]), /takes the options/);
+  await assert.rejects(client.update('a', 's', () => {}, { batchId: '2' }), /array of events/);
+  await assert.rejects(client.update('a', 's', () => [], { batch_id: '2' }), /not batch_id/);
+  await assert.rejects(list(client.streams('a')), /takes the options/);
+  assert.throws(() => new Client(url, { deadline: 1 }), /not deadline/);
+  await assert.rejects(list(new Client('unix:missing.sock', { deadlineMs: 10 }).streams()), /at unix:missing.sock/);
+  Object.defineProperty(TallymanError, 'name', { value: 'minified' });
+  assert.equal(new TallymanError().name, 'TallymanError');
+}
+
 async function api() {
   assert.deepEqual([await list(client.replay()), await list(client.streams())], [[], []]);
   const numbers = [...Array(2100).keys()];
@@ -66,6 +85,7 @@ async function api() {
   assert.deepEqual(await list(client.replay({ source: 'd' })), ['rival', 1]);
   assert.equal((await client.retire('d')).final_frontier, receipt.last_event_id);
   await assert.rejects(client.append('d', [event(1)], { batchId: '2' }), { name: 'SourceRetired' });
+  await checkArguments();
   console.log('passed');
 }
 

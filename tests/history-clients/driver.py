@@ -4,6 +4,7 @@ import json
 import sys
 import threading
 import unittest
+from datetime import datetime, timedelta, timezone
 
 import tallyman
 
@@ -45,6 +46,21 @@ async def follow_async(after):
         await anext(client.follow(after="018f0000-0000-7000-8000-000000000000"))
 
 
+def arguments():
+    noon = datetime(2001, 1, 1, 12, tzinfo=timezone(timedelta(hours=2)))
+    client.append("times", [{**event(noon.date()), "occurred_at": noon}], batch_id="1")
+    stored, = client.replay(source="times", since=noon)
+    assert (stored["occurred_at"], stored["payload"]) == ("2001-01-01T10:00:00.000000Z", "2001-01-01")
+    raises(ValueError, client.replay, since=noon.replace(tzinfo=None))
+    raises(TypeError, client.append, "a", [event({1})], batch_id="2")
+    raises(TypeError, client.append, "a", event(1), batch_id="2")
+    raises(TypeError, client.update, "a", "s", lambda _: event(1), batch_id="2")
+    raises(ValueError, tallyman.Client, "http://127.0.0.1:port")
+    with raises(tallyman.Unavailable) as caught:
+        next(tallyman.Client("unix:missing.sock", deadline=0.01).streams())
+    assert "missing.sock" in str(caught.exception)
+
+
 def api():
     assert list(client.replay()) == list(client.streams()) == []
     receipt = client.append("a", (event(n, f"s{n}") for n in range(2100)), batch_id="1")
@@ -69,7 +85,7 @@ def api():
     assert caught.exception.events == 2100
     with raises(tallyman.InvalidEvents) as caught:
         client.append("a", [event(1), event(2, "NO")], batch_id="2")
-    assert caught.exception.errors[0]["index"] == 1 and "event 1" in str(caught.exception)
+    assert caught.exception.errors[0]["index"] == 1 and str(caught.exception).count("event 1") == 1
     raises(ValueError, client.append, "a", [event(float("nan"))], batch_id="2")
     raises(ValueError, client.replay, source=[])
     raises(ValueError, tallyman.Client, "localhost:1")
@@ -86,6 +102,7 @@ def api():
     assert [e["payload"] for e in client.replay(source="d")] == ["rival", 1]
     assert client.retire("d")["final_frontier"] == receipt["last_event_id"]
     raises(tallyman.SourceRetired, client.append, "d", [event(1)], batch_id="2")
+    arguments()
     print("passed")
 
 

@@ -16,6 +16,19 @@ function warn(cause: Error): void {
   console.warn(`retrying a request to Tallyman: ${cause}`);
 }
 
+/** Ignoring a misspelled option could drop a precondition, a filter or the token. */
+function checkOptions(method: string, options: object, names: string[]): void {
+  const usage = `${method} takes the options { ${names.join(', ')} }`;
+  if (typeof options !== 'object' || options === null) throw new TypeError(usage);
+  const unknown = Object.keys(options).find((name) => !names.includes(name));
+  if (unknown) throw new TypeError(`${usage}, not ${unknown}`);
+}
+
+function eventList(events: Iterable<NewEvent>): NewEvent[] {
+  if (typeof events !== 'object' || !events?.[Symbol.iterator]) throw new TypeError('expected an array of events');
+  return [...events];
+}
+
 function asSubmitted({ stream, record_key, kind, payload, occurred_at }: Event): NewEvent {
   return { stream, record_key, kind, payload, occurred_at };
 }
@@ -25,7 +38,10 @@ export class Client {
   readonly #endpoint: Endpoint;
   readonly #deadlineMs: number;
 
-  constructor(url: string, { token, timeoutMs = 40_000, deadlineMs = 120_000, onRetry = warn }: ClientOptions = {}) {
+  constructor(address: string | URL, options: ClientOptions = {}) {
+    checkOptions('Client', options, ['token', 'timeoutMs', 'deadlineMs', 'onRetry']);
+    const { token, timeoutMs = 40_000, deadlineMs = 120_000, onRetry = warn } = options;
+    const url = String(address);
     if (!/^(unix:.+|https?:\/\/[^\s@/?#]+(\/[^\s?#]*)?)$/.test(url)) {
       throw new TypeError('the URL must be http://HOST, https://HOST or unix:PATH, without credentials or a query');
     }
@@ -42,10 +58,9 @@ export class Client {
 
   /** Stores the events atomically, once for each `batchId`. */
   async append(source: string, events: Iterable<NewEvent>, options: AppendOptions): Promise<Receipt> {
-    const { batchId, precondition, signal, ...others } = options;
-    const [misspelled] = Object.keys(others); // Ignoring it could drop a precondition.
-    if (misspelled) throw new TypeError(`append has no option ${misspelled}`);
-    const batch = { source, batch_id: batchId, events: [...events], stream_precondition: precondition };
+    checkOptions('append', options, ['batchId', 'precondition', 'signal']);
+    const { batchId, precondition, signal } = options;
+    const batch = { source, batch_id: batchId, events: eventList(events), stream_precondition: precondition };
     return this.#operation(signal).call('/v1/events', {}, batch);
   }
 
@@ -64,7 +79,9 @@ export class Client {
   }
 
   /** Iterates over the streams as they were at the first request. */
-  async *streams({ source, signal }: { source?: string } & Abortable = {}): AsyncGenerator<Stream> {
+  async *streams(options: { source?: string } & Abortable = {}): AsyncGenerator<Stream> {
+    checkOptions('streams', options, ['source', 'signal']);
+    const { source, signal } = options;
     const query: Query = { source, limit: 1000 };
     do {
       const page = await this.#operation(signal).call<StreamPage>('/v1/streams', query);
@@ -87,8 +104,10 @@ export class Client {
     source: string,
     stream: string,
     decide: (events: Event<P>[]) => NewEvent<P>[] | Promise<NewEvent<P>[]>,
-    { batchId, signal }: Omit<AppendOptions, 'precondition'>,
+    options: Omit<AppendOptions, 'precondition'>,
   ): Promise<Receipt | null> {
+    checkOptions('update', options, ['batchId', 'signal']);
+    const { batchId, signal } = options;
     const conflicts = this.#operation(signal);
     for (;;) {
       const stored: Event<P>[] = [];
@@ -96,7 +115,7 @@ export class Client {
       const earlier = stored.filter((event) => event.batch_id === batchId);
       if (earlier.length > 0) return this.append(source, earlier.map(asSubmitted), { batchId, signal });
       const precondition = { stream, expected_frontier: stored.at(-1)?.event_id ?? null };
-      const events = await decide(stored);
+      const events = eventList(await decide(stored));
       if (events.length === 0) return null;
       try {
         return await this.append(source, events, { batchId, precondition, signal });

@@ -4,13 +4,14 @@ export interface NewEvent<Payload = unknown> {
   record_key: string;
   kind: string;
   payload: Payload;
-  occurred_at?: string;
+  occurred_at?: string | Date;
 }
 
 export interface Event<Payload = unknown> extends NewEvent<Payload> {
   event_id: string;
   source: string;
   batch_id: string;
+  occurred_at?: string;
   observed_at: string;
   content_hash: string;
   event_hash: string;
@@ -75,7 +76,7 @@ export interface Filters {
   stream?: string | string[];
   kind?: string | string[];
   recordKey?: string;
-  since?: string;
+  since?: string | Date;
   after?: string | null;
 }
 

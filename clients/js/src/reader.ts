@@ -74,6 +74,7 @@ export async function* followPages<P>(operation: Operation, query: Query, after:
 export class Reader<P = unknown> implements AsyncIterable<Event<P>> {
   /** True once the events that existed when the connection was made have been returned. */
   caughtUp = false;
+  private started = false;
 
   constructor(
     private operation: Operation,
@@ -94,6 +95,8 @@ export class Reader<P = unknown> implements AsyncIterable<Event<P>> {
   }
 
   private async *read(): AsyncGenerator<Page<P>> {
+    if (this.started) throw new TypeError('a reader can be iterated once; pass its cursor as `after` to a new one');
+    this.started = true;
     for await (const page of this.source) {
       if (this.stopped()) return;
       if (page.events.length === 0) this.cursor = page.cursor;

@@ -8,6 +8,7 @@ const RETRY_STATUSES = [408, 429, 502, 503, 504];
 const LINE_LENGTH_MAX = 256 << 20; // A 32 MiB event can be over five times as long in canonical form.
 const ERROR_LENGTH_MAX = 1 << 20;
 const TIMER_MS_MAX = 2 ** 31 - 1;
+const OPAQUE_TYPES = [Map, Set, Promise, Error, RegExp, ArrayBuffer, Blob];
 const ERROR_TYPES = new Map<string, typeof ApiError>([
   ['invalid_events', InvalidEvents],
   ['stream_frontier_conflict', FrontierConflict],
@@ -16,7 +17,7 @@ const ERROR_TYPES = new Map<string, typeof ApiError>([
   ['source_lineage_conflict', Conflict],
 ]);
 
-export type Query = Record<string, string | string[] | number | null | undefined>;
+export type Query = Record<string, string | string[] | number | Date | null | undefined>;
 
 export interface Endpoint {
   url: string;
@@ -61,14 +62,18 @@ function encode(query: Query): string {
     if (Array.isArray(value) && value.length === 0) {
       throw new TypeError(`the filter ${name} is empty; omit it to match every event`);
     }
-    return [value ?? []].flat().map((one) => [name, String(one)]);
+    return [value ?? []].flat().map((one) => [name, one instanceof Date ? one.toISOString() : String(one)]);
   });
   return pairs.length > 0 ? `?${new URLSearchParams(pairs)}` : '';
 }
 
-/** JSON.stringify would silently write null instead. */
-function rejectNonFinite(name: string, value: unknown): unknown {
+/** JSON.stringify would silently write null or {} instead. */
+function rejectLossy(this: Record<string, unknown>, name: string, value: unknown): unknown {
   if (typeof value === 'number' && !Number.isFinite(value)) throw new TypeError(`${name}: JSON cannot hold ${value}`);
+  if (typeof value === 'bigint') throw new TypeError(`${name}: JSON cannot hold a BigInt; send it as a string`);
+  if (value === null && this[name] instanceof Date) throw new TypeError(`${name}: the Date is invalid`);
+  const type = typeof value === 'object' && OPAQUE_TYPES.find((opaque) => value instanceof opaque);
+  if (type) throw new TypeError(`${name}: JSON cannot hold this ${type.name}; convert it first`);
   return value;
 }
 
@@ -142,7 +147,8 @@ export class Operation {
     if (!(failure instanceof Transient)) throw failure;
     if (this.closed) return;
     if (!await this.backOff(failure.retryAfterMs)) {
-      throw new Unavailable(`no success within ${this.deadlineMs} ms: ${failure.message}`, { cause: failure.cause });
+      throw new Unavailable(`no success within ${this.deadlineMs} ms at ${this.endpoint.url}: ${failure.message}`,
+        { cause: failure.cause });
     }
     if (!this.closed) this.endpoint.onRetry(failure.cause);
   }
@@ -192,7 +198,7 @@ export class Operation {
 
   /** Sends the same bytes until the server decides, and returns its JSON response. */
   async call<T>(path: string, query: Query, body?: object): Promise<T> {
-    const content = body && JSON.stringify(body, rejectNonFinite);
+    const content = body && JSON.stringify(body, rejectLossy);
     for (;;) {
       try {
         let text = '';

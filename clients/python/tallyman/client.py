@@ -1,21 +1,31 @@
 """The operations of the history API."""
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from datetime import date
 from typing import Any, cast
 
 from .errors import FrontierConflict
 from .models import Event, NewEvent, Precondition, Receipt, Retirement, Stream
 from .reader import Reader, follow_pages, replay_pages
-from .transport import Endpoint, Operation, Query
+from .transport import Endpoint, Operation, Query, format_time
 
 AnyOf = str | Sequence[str] | None
+Time = str | date | None
 
 
 def filters(**query: Any) -> Query:
     for name in "source", "stream", "kind":
         if query[name] is not None and len(query[name]) == 0:
             raise ValueError(f"the filter {name} is empty; omit it to match every event")
+    if isinstance(query["since"], date):
+        query["since"] = format_time(query["since"])
     return query
+
+
+def event_list(events: Iterable[NewEvent]) -> list[NewEvent]:
+    if isinstance(events, (Mapping, str)) or not isinstance(events, Iterable):
+        raise TypeError(f"expected a list of events, got {type(events).__name__}")
+    return list(events)
 
 
 def as_submitted(event: Event) -> NewEvent:
@@ -49,20 +59,20 @@ class Client:
     def append(self, source: str, events: Iterable[NewEvent], *, batch_id: str,
                precondition: Precondition | None = None) -> Receipt:
         """Stores the events atomically, once for each `batch_id`. Choose an ID that you can reproduce after a crash."""
-        batch: dict[str, object] = {"source": source, "batch_id": batch_id, "events": list(events)}
+        batch: dict[str, object] = {"source": source, "batch_id": batch_id, "events": event_list(events)}
         if precondition is not None:
             batch["stream_precondition"] = precondition
         return cast(Receipt, self._operation().call("/v1/events", {}, batch))
 
     def replay(self, *, source: AnyOf = None, stream: AnyOf = None, kind: AnyOf = None, record_key: str | None = None,
-               since: str | None = None, after: str | None = None, last: int | None = None) -> Reader:
+               since: Time = None, after: str | None = None, last: int | None = None) -> Reader:
         """Iterates over the stored events that match."""
         query = filters(source=source, stream=stream, kind=kind, record_key=record_key, since=since, after=after)
         operation = self._operation()
         return Reader(operation, replay_pages(operation, {**query, "last": last}), after)
 
     def follow(self, *, source: AnyOf = None, stream: AnyOf = None, kind: AnyOf = None, record_key: str | None = None,
-               since: str | None = None, after: str | None = None, deadline: float = math.inf,
+               since: Time = None, after: str | None = None, deadline: float = math.inf,
                on_caught_up: Callable[[], object] | None = None) -> Reader:
         """Iterates over the stored events that match, then over new ones. Reconnects for `deadline` seconds."""
         query = filters(source=source, stream=stream, kind=kind, record_key=record_key, since=since, after=after)
@@ -95,7 +105,7 @@ class Client:
             if earlier := [as_submitted(event) for event in stored if event["batch_id"] == batch_id]:
                 return self.append(source, earlier, batch_id=batch_id)
             unchanged = Precondition(stream=stream, expected_frontier=stored[-1]["event_id"] if stored else None)
-            if not (events := list(decide(stored))):
+            if not (events := event_list(decide(stored))):
                 return None
             try:
                 return self.append(source, events, batch_id=batch_id, precondition=unchanged)

@@ -36,7 +36,8 @@ class InvalidEvents(ApiError):
     errors: list[dict[str, Any]]
 
     def __str__(self) -> str:
-        return super().__str__() + "".join(f"; event {e['index']}: {e['message']}" for e in self.errors[:3])
+        # The server's message already describes the first one.
+        return super().__str__() + "".join(f"; event {e['index']}: {e['message']}" for e in self.errors[1:3])
 
 
 class Conflict(ApiError):

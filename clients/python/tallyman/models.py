@@ -1,19 +1,24 @@
 """The API's objects. All but Page are plain dictionaries with the API's field names."""
+from datetime import datetime
 from typing import Any, Literal, NamedTuple, TypedDict
 
 
-class _OptionalFields(TypedDict, total=False):
-    occurred_at: str
-
-
-class NewEvent(_OptionalFields):
+class _RequiredFields(TypedDict):
     stream: str
     record_key: str
     kind: str
     payload: Any
 
 
-class Event(NewEvent):
+class NewEvent(_RequiredFields, total=False):
+    occurred_at: str | datetime
+
+
+class _SubmittedFields(_RequiredFields, total=False):
+    occurred_at: str
+
+
+class Event(_SubmittedFields):
     event_id: str
     source: str
     batch_id: str

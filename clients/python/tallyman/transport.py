@@ -12,6 +12,7 @@ import threading
 import time
 import urllib.parse
 from collections.abc import Generator, Iterator
+from datetime import date, datetime, timezone
 from typing import Any
 
 from .errors import RolledBack, TallymanError, Unavailable, api_error
@@ -57,6 +58,17 @@ def parse(content: bytes | bytearray) -> Any:
         raise TallymanError("the response is not JSON; check that the URL is a Tallyman server's") from None
 
 
+def format_time(value: object) -> str:
+    """The format must never change: a batch that is sent again needs the same digest."""
+    if not isinstance(value, date):
+        raise TypeError(f"JSON cannot hold a {type(value).__name__}; convert it first")
+    if not isinstance(value, datetime):
+        return value.isoformat()
+    if value.utcoffset() is None:
+        raise ValueError("a datetime needs a time zone, as in datetime.now(timezone.utc)")
+    return value.astimezone(timezone.utc).isoformat(timespec="microseconds").replace("+00:00", "Z")
+
+
 class Endpoint:
     """A server's address and its idle connections. Threads may share it."""
 
@@ -67,6 +79,8 @@ class Endpoint:
             raise ValueError("the URL must be http://HOST, https://HOST or unix:PATH, without credentials or a query")
         if token and not re.fullmatch(r"[!-~]+", token):
             raise ValueError("the token must consist of visible ASCII characters")
+        if not self.socket_path and self.url.port == 0:  # Reading the port raises ValueError if it is malformed.
+            raise ValueError("the URL's port must not be 0")
         self.prefix = "" if self.socket_path else self.url.path.rstrip("/")
         self.headers = {"Authorization": f"Bearer {token}"} if token else {}
         self.idle: list[tuple[int, http.client.HTTPConnection]] = []
@@ -125,9 +139,10 @@ class Operation:
         except Transient as failure:
             if self.cancelled.is_set():
                 return
+            problem = f"{self.endpoint.url.geturl()}: {failure.cause}"
             if not self.back_off(failure.retry_after):
-                raise Unavailable(f"no success within {self.deadline} seconds: {failure.cause}") from failure.cause
-            logging.getLogger("tallyman").warning("retrying a request to Tallyman: %s", failure.cause)
+                raise Unavailable(f"no success within {self.deadline} seconds at {problem}") from failure.cause
+            logging.getLogger("tallyman").warning("retrying a request to Tallyman at %s", problem)
 
     def cancel(self) -> None:
         self.cancelled.set()
@@ -180,7 +195,7 @@ class Operation:
     def call(self, path: str, query: Query, body: object = None) -> Any:
         """Sends the same bytes until the server decides, and returns its JSON response."""
         content = b"" if body is None else json.dumps(
-            body, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
+            body, default=format_time, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
         while True:
             with self.attempt():
                 return parse(b"".join(self.chunks(path, query, content, "application/json")))

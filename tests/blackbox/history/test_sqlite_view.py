@@ -50,5 +50,10 @@ def test_the_view_survives_kills(server, workdir, monkeypatch):
     assert {(stream, key): (json.loads(payload), changes) for stream, key, payload, changes in
             query("SELECT stream, record_key, payload, changes FROM records")} == expected
 
+    run_past(server.append(batch("text", {**event(), "kind": "upserted", "payload": "Zoë"})).json["last_event_id"])
+    assert query("SELECT 1 FROM records WHERE payload LIKE '%Zoë%'")
+    mistyped = subprocess.run([*command[:-1], "localhost:1"], capture_output=True, text=True, timeout=30)
+    assert mistyped.stderr.startswith("the URL must be")
+
     query("UPDATE cursor SET after = '018f0000-0000-7000-8000-000000000000'")
     assert "rolled back" in subprocess.run(command, capture_output=True, text=True, timeout=30).stderr
