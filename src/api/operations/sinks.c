@@ -13,6 +13,7 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "store/carried.h"
+#include "store/node_state.h"
 #include "store/paused.h"
 #include "store/projects/project_deletion.h"
 #include "store/projects/review.h"
@@ -108,6 +109,9 @@ static int apply_change(struct call *call, struct err *e)
 
 static int forget_table(struct call *call, struct err *e)
 {
+    if (call->m->clickhouse == NULL || call->m->clickhouse->embedded) {
+        return os_remove_in(call->m->data, IDENTITY_FILE, e);
+    }
     return clickhouse_forget_table(call->m->data, e);
 }
 

@@ -27,6 +27,9 @@
 #define CLAIM_POLLS    100
 #define CLAIM_POLL_MS  20
 
+/* Connections on several threads share the temporary name. */
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+
 static void name_location(const struct clickhouse *c, char out[LOCATION_BYTES])
 {
     bool named = !database_is_default(c->database);
@@ -149,8 +152,6 @@ static int commit_file(const struct clickhouse *c, const char *identity, struct 
 
 int clickhouse_identity_commit(const struct clickhouse *c, const char *identity, struct err *e)
 {
-    /* Connections on several threads share the temporary name. */
-    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
     mutex_lock(&lock);
     int r = commit_file(c, identity, e);
     mutex_unlock(&lock);
@@ -166,7 +167,15 @@ bool clickhouse_was_elsewhere(const char *data, const char *url, const char *dat
            strcmp(record.location, location) != 0;
 }
 
+/* The location stays, because it shows that events went to an external ClickHouse. */
 int clickhouse_forget_table(const char *data, struct err *e)
 {
-    return os_remove_in(data, IDENTITY_FILE, e);
+    struct record record;
+
+    mutex_lock(&lock);
+    size_t length = read_record(data, &record, &(struct err){0}) == 0 ? strlen(record.location) : 0;
+    record.location[length] = '\n';
+    int r = os_replace_in(data, IDENTITY_FILE, slice_of(record.location, length + 1), e);
+    mutex_unlock(&lock);
+    return r;
 }

@@ -283,4 +283,6 @@ def test_only_a_complete_final_copy_allows_the_move(make_server, clickhouse):
     client.capture()
     client.settle()
     assert len(client.rows()) == 2
+    for command in "pause", "adopt":
+        client.server.cli("sinks", command, check=0)
     assert "clickhouse_url is not set" in refusal(client.server)
