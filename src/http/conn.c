@@ -217,6 +217,7 @@ static size_t consume(struct http_conn *c, const char *p, size_t n)
         default:
             used = n - at;
             c->dropped_bytes += used;
+            http_unmatched_feed(c, p + at, used);
             again = false;
             break;
         }
@@ -349,6 +350,7 @@ static void take_received(struct http_conn *c, enum source source, size_t n)
         take_kept(c);
     } else if (c->state == HTTP_CONN_DRAIN) {
         c->dropped_bytes += n;
+        http_unmatched_feed(c, c->server->read_buffer, n);
     } else {
         take_fresh(c, c->server->read_buffer, n);
     }

@@ -16,6 +16,7 @@
 #include "http/http.h"
 #include "http/pool.h"
 #include "http/thread.h"
+#include "http/unmatched.h"
 
 #define HTTP_READ_BYTES      (64u << 10)  /* the loop's read buffer, shared by all connections */
 #define HTTP_PIECE_BYTES     (256u << 10) /* of a stream */
@@ -127,6 +128,7 @@ struct http_conn {
     uint64_t wait_start_ms;
     uint64_t linger_start_ms;
     uint64_t dropped_bytes;
+    uint64_t sample_id;   /* see unmatched.c */
     uint32_t events;      /* what epoll watches for */
     unsigned blank_lines; /* ignored before a request line */
     uint16_t peer_bucket; /* a hash of the address; 0 until evict.c needs it */
@@ -164,8 +166,7 @@ struct http_pattern {
 
 struct http_server {
     struct http_config config;
-    void (*on_unmatched)(void *ctx, struct http_request *req); /* may be NULL */
-    void *unmatched_ctx;
+    struct http_unmatched unmatched;
     struct http_pattern *patterns; /* of config.routes, in their order */
     struct http_head_limits head_limits;
     int epoll_fd;

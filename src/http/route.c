@@ -228,13 +228,6 @@ static void look(struct http_request *req, bool literal, struct found *f)
     }
 }
 
-void http_observe_unmatched(struct http_server *s,
-                            void (*observe)(void *ctx, struct http_request *req), void *ctx)
-{
-    s->on_unmatched = observe;
-    s->unmatched_ctx = ctx;
-}
-
 int http_route_find(struct http_request *req, unsigned *allow)
 {
     struct found f = {0};
@@ -257,8 +250,8 @@ int http_route_find(struct http_request *req, unsigned *allow)
         req->route = f.of_path;
         return ERR_CLUSTER_UNAVAILABLE;
     }
-    if (f.of_path == NULL && req->method == HTTP_POST && req->server->on_unmatched != NULL) {
-        req->server->on_unmatched(req->server->unmatched_ctx, req);
+    if (f.of_path == NULL && req->method == HTTP_POST && req->server->unmatched.observe != NULL) {
+        http_unmatched_begin(req);
     }
     enum http_auth auth = f.of_path != NULL ? f.of_path->auth : HTTP_AUTH_TOKEN;
     req->auth = auth;

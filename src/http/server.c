@@ -254,6 +254,7 @@ void http_free(struct http_server *s)
     close_fd(s->epoll_fd);
     free(s->read_buffer);
     free(s->patterns);
+    buf_free(&s->unmatched.sample);
     free(s);
 }
 

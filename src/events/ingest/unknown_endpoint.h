@@ -2,9 +2,8 @@
 #ifndef INGEST_UNKNOWN_ENDPOINT_H
 #define INGEST_UNKNOWN_ENDPOINT_H
 
-#include "http/http.h"
+#include "http/unmatched.h"
 
-/* For http_observe_unmatched. Only the headers are searched for a token. */
-void unknown_endpoint_observe(void *capture, struct http_request *req);
+http_unmatched_fn unknown_endpoint_observe;
 
 #endif

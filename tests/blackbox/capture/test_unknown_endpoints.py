@@ -1,9 +1,20 @@
 """Data that is sent with a project's token to an unknown endpoint shows in the status."""
 from capture_kit import basic, packed, serving
+from waiting import wait_for
 
 
 def refusals(status):
     return [problem["detail"] for problem in status.get("problems", []) if problem["code"] == "capture_refused"]
+
+
+def test_a_token_in_the_body_is_found_under_any_path():
+    with serving() as running:
+        for path, key, encode in (("/ingest/batch/", "api_key", packed), ("/batch/batch/", "api_key", dict),
+                                  ("/api/capture", "token", dict), ("/v1/trak", "writeKey", dict),
+                                  ("/seg/v1/batch", "writeKey", packed)):
+            assert running.post(path, encode({"batch": ["x" * 100_000], key: running.project().token})).status == 404
+            detail = f"unknown endpoint {path} was"
+            wait_for(lambda detail=detail: detail in str(refusals(running.status())))
 
 
 def test_one_request_with_a_token_is_a_problem_of_its_project():
