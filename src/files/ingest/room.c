@@ -36,6 +36,7 @@ struct room_share {
     char name[NAME_MAX_]; /* its kind, then its name */
     unsigned users;
     uint64_t promised;
+    const struct room_promise *largest; /* NULL after it ends, until another one changes */
 };
 
 struct room_promise {
@@ -87,13 +88,25 @@ static size_t bucket_of(const char *name)
     return (size_t)(h % ROOM_BUCKETS);
 }
 
+static uint64_t largest_bytes(const struct room_share *s)
+{
+    return s != NULL && s->largest != NULL ? s->largest->bytes : 0;
+}
+
 static void set_bytes(struct room *r, struct room_promise *p, uint64_t bytes)
 {
     ensure(r->promised >= p->bytes);
     r->promised += bytes - p->bytes;
     for (size_t i = 0; i < 2; i++) {
-        if (p->share[i] != NULL) {
-            p->share[i]->promised += bytes - p->bytes;
+        struct room_share *s = p->share[i];
+        if (s == NULL) {
+            continue;
+        }
+        s->promised += bytes - p->bytes;
+        if (bytes > largest_bytes(s)) {
+            s->largest = p;
+        } else if (bytes == 0 && s->largest == p) {
+            s->largest = NULL;
         }
     }
     p->bytes = bytes;
@@ -204,12 +217,12 @@ static int short_of(struct err *e, const char *what)
     return err_set(e, ERR_LOW_SPACE, "%s", what);
 }
 
-/* A share does not limit its only upload, which no retry could make fit. */
+/* The largest upload is exempt, and the others get a share of the space that it leaves. */
 static bool within(const struct room_share *s, uint64_t bytes, uint64_t all, unsigned percent)
 {
-    uint64_t part = all / 100 * percent;
-    return s == NULL || percent == 100 || s->promised == 0 ||
-           (bytes <= part && s->promised <= part - bytes);
+    uint64_t exempt = bytes > largest_bytes(s) ? bytes : largest_bytes(s);
+    return s == NULL || percent == 100 ||
+           s->promised + bytes - exempt <= (all - exempt) / 100 * percent;
 }
 
 /* Whether s, which counts the newcomer, has no more than its part of the number of promises. */

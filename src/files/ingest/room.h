@@ -3,7 +3,7 @@
  * An upload that was created is promised the room for its missing bytes, so that what began can
  * end; one that does not fit beside all others is told "later" before a byte of it is sent. It is
  * an account, nothing is allocated: declared minus what the file has blocks for. No project and no
- * client may be promised more than its share of what there is (except for a single upload), or have
+ * client may be promised more than its share of what there is (except its largest upload), or have
  * more than that of the promises, so that nobody takes all of it with a few requests. Who brings no
  * byte for ROOM_IDLE_MS loses the promise, and gets it again with the next one, if there is room.
  *

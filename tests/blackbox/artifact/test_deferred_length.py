@@ -111,10 +111,10 @@ def test_uploads_survive_a_kill_and_a_restore(own, workdir):  # noqa: F811
 
 @pytest.mark.parametrize("small_disk", ["tmpfs"], indirect=True)
 def test_a_deferred_upload_keeps_to_the_free_space_and_its_share(small_disk, own):  # noqa: F811
-    """Of 24 MiB, 8 must stay free, and a project may reserve half of the rest."""
+    """Of 24 MiB, 8 must stay free, and a project may reserve half of what its largest upload leaves."""
     world = own("--no-deliver", "--min-free-bytes", str(8 * MIB), "--upload-share-project", "50",
                 "--generation-bytes", "64KiB", name="disk/data")
-    world.make(b"competes for the share")
+    competitor = world.make(bytes(4 * MIB))
     Upload(world, 11 * MIB, 11 * MIB).created.fits(429, "low_space")
     upload = Upload(world, 11 * MIB)
     upload.patch(0, 11 * MIB).fits(429, "low_space")
@@ -124,6 +124,7 @@ def test_a_deferred_upload_keeps_to_the_free_space_and_its_share(small_disk, own
     kept = upload.patch(0, 11 * MIB, stream=True).fits(429, "low_space").offset
     assert 4 * MIB <= kept < 8 * MIB and upload.state() == (kept, None)
     assert b"share" in upload.patch(kept, kept + 2 * MIB).fits(429).body
+    world.say("DELETE", competitor.path, TUS).fits(204)
     assert world.server.metric("tallyman_artifact_reserved_bytes") < MIB
 
     assert world.server.stop() == 0

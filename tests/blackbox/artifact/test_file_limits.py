@@ -16,7 +16,8 @@ def test_a_single_upload_may_exceed_its_share_and_refusals_are_listed(make_serve
     server = make_server("--upload-share-project", "1", "--min-free-bytes", "1MiB", "--upload-bytes-max", str(1 << 50),
                          env=ENV)
     files = Artifacts(server, workdir)
-    for size, setting in ((shutil.disk_usage(workdir).free // 10, None), (1, "upload_share_project"),
+    large = shutil.disk_usage(workdir).free // 10
+    for size, setting in ((10, None), (large, None), (10, None), (large, "upload_share_project"),
                           (1 << 50, "min_free_bytes")):
         file = files.new(b"x")
         response = files.ask(file, "POST", headers={**TUS, **file.creation(), "Upload-Length": str(size)})

@@ -233,20 +233,30 @@ static void test_shares(void **state)
     (void)state;
     assert_false(create(r, 1, &a, 101 * MIB));
     assert_true(create(r, 1, &a, 90 * MIB)); /* a single upload may exceed both shares */
-    assert_false(create(r, 2, &a, MIB));
+    assert_true(create(r, 2, &a, MIB));
     forget(r, 1);
+    assert_true(create(r, 1, &a, 90 * MIB)); /* also after a small one */
+    assert_false(create(r, 3, &a, 5 * MIB));
+    forget(r, 1);
+    forget(r, 2);
+    for (unsigned i = 1; i <= 6; i++) {
+        assert_int_equal(create(r, i, &a, 10 * MIB), i <= 5);
+    }
+    for (unsigned i = 1; i <= 5; i++) {
+        forget(r, i);
+    }
     assert_true(create(r, 1, &a, 50 * MIB));
-    assert_false(create(r, 2, &b, MIB));
-    assert_false(create(r, 2, &one, 11 * MIB)); /* the project's */
+    assert_false(create(r, 2, &b, 26 * MIB));   /* the address's */
+    assert_false(create(r, 2, &one, 31 * MIB)); /* the project's */
     assert_true(create(r, 2, &one, 10 * MIB));
-    assert_false(create(r, 3, &a, MIB));
+    assert_false(create(r, 3, &a, 21 * MIB));
     assert_true(create(r, 3, &c, 30 * MIB));
     assert_false(create(r, 4, &here, 11 * MIB)); /* all of it */
     assert_true(create(r, 4, &here, 10 * MIB));
     assert_int_equal(room_promised(r), 100 * MIB);
     forget(r, 1);
     assert_true(create(r, 5, &b, 30 * MIB)); /* 60 of the project */
-    assert_false(create(r, 6, &b, MIB));
+    assert_false(create(r, 6, &b, 13 * MIB));
     struct room_promise *p = again(r, 1, 20 * MIB); /* 30 of "one" */
     assert_non_null(p);
     room_drop(r, p);
