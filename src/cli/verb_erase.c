@@ -190,6 +190,10 @@ static int run(struct erase *x, const struct args *args)
     }
     int code = by_record ? find_record(x) : EXIT_DONE;
     size_t count = x->ids.len / UUID_TEXT_LEN;
+    if (code == EXIT_DONE && !x->ids.failed && count == 0 && x->stream != NULL) {
+        output_error(VERB, "the record has no events in the stream \"%s\"", x->stream);
+        return EXIT_FAILED;
+    }
     if (code == EXIT_DONE && (x->ids.failed || count == 0)) {
         code = fail(EXIT_FAILED, x->ids.failed ? "out of memory" : "the record has no events");
     }

@@ -74,7 +74,8 @@ static void name_by_path(struct metadata *m)
 {
     const char *path = m->relative_path + strspn(m->relative_path, "/");
     const char *slash = strrchr(path, '/');
-    if (slash != NULL && strcmp(slash + 1, m->filename) == 0) {
+    bool climbs = strncmp(path, "../", 3) == 0 || strstr(path, "/../") != NULL;
+    if (slash != NULL && !climbs && strcmp(slash + 1, m->filename) == 0) {
         memcpy(m->filename, path, strlen(path) + 1);
     }
 }

@@ -41,6 +41,9 @@ static void put_field(struct buf *out, struct slice header)
             slice_eq(key, SLICE("filename"))) {
             continue;
         }
+        if (slice_eq(key, SLICE("relativePath")) && slice_eq(value, SLICE("bnVsbA=="))) {
+            continue; /* Uppy sends "null" for a file outside a folder */
+        }
         buf_put_cstr(out, any ? "," : FIELD_START);
         any = true;
         json_put_string(out, key);

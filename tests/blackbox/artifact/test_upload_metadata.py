@@ -13,7 +13,8 @@ def test_the_manifest_keeps_the_path_and_metadata(make_server, workdir):
     server = make_server(env=ENV)
     files = Artifacts(server, workdir)
     for path, name in (("letters/box-1/p.tif", "letters/box-1/p.tif"), ("/letters/box-2/p.tif", "letters/box-2/p.tif"),
-                       ("null", "p.tif"), ("box/renamed.tif", "p.tif"), ("../../p.tif", "../../p.tif")):
+                       ("null", "p.tif"), ("box/renamed.tif", "p.tif"), ("../../p.tif", "p.tif"),
+                       ("a/../../p.tif", "p.tif")):
         meta = {"relativePath": path, "creator": 'Zoë }\n{"type":"output"', 'a"b': "", "long": "\0" * 5800}
         file = files.new(b"page", "p.tif")
         headers = {**TUS, **BODY, **file.creation()}
@@ -23,5 +24,7 @@ def test_the_manifest_keeps_the_path_and_metadata(make_server, workdir):
         server.cli("artifact", file.id, "--wait", "60", check=0)
         [manifest] = (files.place / file.id).glob("*.manifest.jsonl")
         line = json.loads(manifest.read_text().splitlines()[1])
+        if path == "null":
+            del meta["relativePath"]
         assert line["name"] == f"{file.id}/{name}" and line["metadata"] == {**meta, "raw": {"base64": "/w=="}}
     server.cli("verify", check=0)

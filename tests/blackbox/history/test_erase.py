@@ -92,7 +92,7 @@ def test_a_key_in_several_streams(server):
     shown = server.cli(*ERASE_KIM[:-1], check=2).stderr
     assert "several streams" in shown and "in customers: 1" in shown and "in orders: 2" in shown
     server.cli(*ERASE_KIM, "--stream", "", check=2)
-    server.cli(*ERASE_KIM, "--stream", "other", check=1)
+    assert 'in the stream "other"' in server.cli(*ERASE_KIM, "--stream", "other", check=1).stderr
     server.cli("erase", replay_all(server)[1]["event_id"], "--stream", "customers", "--yes", check=2)
     assert "orders" not in server.cli(*ERASE_KIM, "--stream", "customers", check=0).stderr
     assert [e["payload"] for e in replay_all(server, source="test")] == [None, SECRET, SECRET]
