@@ -36,6 +36,7 @@
 #include "base/ensure.h"
 #include "cluster/membership.h"
 #include "events/guard/inventory.h"
+#include "files/upload/upload.h"
 #include "history/journal/cut.h"
 #include "history/journal/epoch.h"
 #include "os/os.h"
@@ -272,12 +273,35 @@ static int copy_stores(struct backup *b, struct err *e)
     return r == 0 ? copy_key(b, e) : r;
 }
 
+/* Fails for a file of the last backup that a violation names and the new tree lacks or changed. */
+static int check_still_held(void *ctx, const struct backup_entry *entry, struct err *e)
+{
+    const struct backup *b = ctx;
+    const struct buf *text = &b->violations.text;
+    const char *slash = strchr(entry->path, '/');
+    size_t id_len = slash != NULL ? strcspn(slash + 1, "./") : 0;
+    bool named = !entry->directory && id_len >= UPLOAD_ID_LEN && text->len > 0 &&
+                 memmem(text->ptr, text->len, slash + 1, id_len) != NULL;
+    return named ? backup_verify_file(b->tree, entry, e) : 0;
+}
+
+/* The count alone misses a loss that coincides with a repair. */
+static bool has_new_loss(struct backup *b)
+{
+    struct backup_about last;
+    return b->violations.count > b->last.file_violations ||
+           backup_each_entry(b->dir, 0, &last, check_still_held, b, &(struct err){0}) != 0;
+}
+
 /* The last intact backup may have the only good copy of a damaged file. A bucket retains it too, as
  * its latest verified one. */
 static int check_files(struct backup *b, struct err *e)
 {
     int r = backup_prove_files(b->tree, b->options.quick, &b->violations, e);
     b->about.file_violations = b->violations.count;
+    if (b->violations.count > 0) {
+        b->about.losses = b->last.losses + has_new_loss(b);
+    }
     if (b->violations.count > 0 && !b->options.staging) {
         b->about.last_intact = b->last.last_intact != 0 ? b->last.last_intact : b->last.number;
     }

@@ -25,6 +25,8 @@
 
 #define BACKUP_SPARE_BYTES (UINT64_C(256) << 20) /* that a copy in the data directory leaves free */
 
+#define BACKUP_MOVED_HINT "After a move to an external ClickHouse, remove engine/"
+
 /* One file of the last backup: what may be kept of it. */
 struct backup_known {
     uint8_t name[16]; /* first half of the SHA-256 of its path */
@@ -206,6 +208,8 @@ int backup_lock_shared(const char *dir);
 int backup_retain_last(struct backup *b, struct err *e) MUST_CHECK;
 /* Has the previous backup retained, because the new one does not continue it. */
 void backup_retain_replaced(struct backup *b);
+/* Whether `older` may hold a file that the next backup reports as lost or damaged. */
+bool backup_precedes_loss(const struct backup_about *older, const struct backup_about *next);
 /* Removes the backups that `latest` does not retain, and the trees of interrupted runs. */
 int backup_prune(const char *dir, const struct backup_about *latest, struct err *e) MUST_CHECK;
 

@@ -133,6 +133,7 @@ static void put_about(struct buf *b, const struct backup_about *a)
     }
     if (a->file_violations > 0) {
         put_number(b, "file_violations", a->file_violations);
+        put_number(b, "losses", a->losses);
         put_number(b, "last_intact", a->last_intact);
     }
     if (a->captured != 0) {
@@ -293,6 +294,7 @@ static bool get_about(struct slice object, struct backup_about *a)
     (void)get_number(object, "replaced_first", &a->replaced_first);
     (void)get_number(object, "replaced_last", &a->replaced_last);
     (void)get_number(object, "file_violations", &a->file_violations);
+    (void)get_number(object, "losses", &a->losses);
     (void)get_number(object, "last_intact", &a->last_intact);
     return get_number(object, "number", &a->number) &&
            get_text(object, "tree", a->tree, sizeof a->tree) && tree_ok(a->tree) &&

@@ -39,6 +39,7 @@ struct backup_about {
     uint64_t files, bytes;
     uint64_t keep; /* backups that the directory retains; 0 and 1 both mean only this one */
     uint64_t file_violations; /* of uploads and their records, found when it was made */
+    uint64_t losses;          /* runs since the last intact one that found a new violation */
     uint64_t last_intact;     /* with violations: the last backup without any, which is retained */
     char engine[16];          /* "absent", "copied", "left_out" */
     uint64_t captured;        /* events that the projects had accepted; 0 in lists of 0.2.0 */

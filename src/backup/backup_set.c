@@ -139,6 +139,32 @@ void backup_retain_replaced(struct backup *b)
     a->replaced_last = b->last.number;
 }
 
+bool backup_precedes_loss(const struct backup_about *older, const struct backup_about *next)
+{
+    return next->file_violations > older->file_violations ||
+           (next->file_violations > 0 && next->losses != older->losses);
+}
+
+/* True also if a list cannot be read. */
+static bool may_hold_lost_file(const char *dir, const struct backup_about *latest, uint64_t number)
+{
+    struct backup_about older = {0}, next = *latest;
+    struct err e;
+    if (latest->file_violations == 0 || number < latest->last_intact) {
+        return false;
+    }
+    uint64_t following = latest->number, found = following;
+    int r = backup_each_entry(dir, number, &older, NULL, NULL, &e);
+    while (r == 0 && found > number) {
+        following = found;
+        r = backup_find_older(dir, following, &found, &e);
+    }
+    if (r == 0 && following != latest->number) {
+        r = backup_each_entry(dir, following, &next, NULL, NULL, &e);
+    }
+    return r != 0 || backup_precedes_loss(&older, &next);
+}
+
 static bool is_retained(const struct backup_about *latest, uint64_t number)
 {
     return number >= latest->number || latest->number - number < latest->keep ||
@@ -154,7 +180,8 @@ int backup_retain_last(struct backup *b, struct err *e)
     char path[BACKUP_FULL_MAX];
     struct backup_writer writer = {.fd = -1};
     struct backup_about last;
-    if (b->last.number == 0 || !is_retained(&b->about, b->last.number)) {
+    bool precedes_loss = !b->options.staging && backup_precedes_loss(&b->last, &b->about);
+    if (b->last.number == 0 || !(precedes_loss || is_retained(&b->about, b->last.number))) {
         return 0;
     }
     int r = backup_join(temp, b->tree, BACKUP_LIST, e);
@@ -181,7 +208,8 @@ static int remove_expired_list(void *ctx, const char *name)
     const struct pruning *p = ctx;
     char path[BACKUP_FULL_MAX];
     uint64_t number = backup_number_in(name, "backup-", ".json");
-    if (number == 0 || is_retained(p->latest, number)) {
+    if (number == 0 || is_retained(p->latest, number) ||
+        may_hold_lost_file(p->dir, p->latest, number)) {
         return 0;
     }
     if (backup_join(path, p->dir, name, p->e) != 0) {

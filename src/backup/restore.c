@@ -361,10 +361,34 @@ static int end(struct restore *t, struct err *e)
     return r < 0 ? err_os(e, r, "remove", path) : 0;
 }
 
+/* If the newest backup is unreadable, nothing is carried forward, so everything is undone. */
+static int check_undo_from(const struct restore *t, uint64_t undo_from_ms, struct err *e)
+{
+    const struct newest_backup *n = t->newest;
+    struct backup_about about = t->out->about;
+    uint64_t made_ms = 0;
+    int r = n->error.code;
+    if (undo_from_ms >= TIMEFMT_MS_END) {
+        return 0;
+    }
+    if (n->number != 0) {
+        r = n->dir != NULL ? backup_each_entry(n->dir, n->number, &about, NULL, NULL, e)
+                           : backup_each_listed(n->source.list, &about, NULL, NULL, e);
+    }
+    if (r == 0 && timefmt_parse_ms(slice_cstr(about.made_at), &made_ms) && undo_from_ms > made_ms) {
+        return err_set(e, ERR_USAGE,
+                       "--undo-from is later than the newest backup, of %s, so it would undo "
+                       "nothing; give the time in UTC, or omit the option",
+                       about.made_at);
+    }
+    return 0;
+}
+
 static int run(struct restore *t, const struct restore_options *options, struct err *e)
 {
     uint64_t made_ms = 0;
     int r = each_entry(t, t->source == NULL ? check_one : NULL, e);
+    r = r != 0 ? r : check_undo_from(t, options->undo_from_ms, e);
     if (r == 0 && timefmt_parse_ms(slice_cstr(t->out->about.made_at), &made_ms) &&
         made_ms > options->undo_from_ms) {
         r = err_set(

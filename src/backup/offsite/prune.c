@@ -16,7 +16,8 @@ struct pruning {
     struct name_set *used; /* NULL: only snapshots are deleted */
     struct buf index;
     /* Of the snapshot that was examined last. */
-    uint64_t newer_ms, newer_violations;
+    uint64_t newer_ms;
+    struct backup_about newer;
     bool newer_replaces;
 };
 
@@ -55,7 +56,7 @@ static bool is_retained(const struct pruning *p, const struct snapshot *s,
     bool last_of_hour = s->started_ms / HOUR_MS != p->newer_ms / HOUR_MS;
     uint64_t days = p->latest->keep_days;
 
-    return s->number == p->latest->verified || about->file_violations < p->newer_violations ||
+    return s->number == p->latest->verified || backup_precedes_loss(about, &p->newer) ||
            ((last_of_day || replaces) && is_within(p, s->started_ms, days)) ||
            (last_of_hour && is_within(p, s->started_ms, MIN(days, HOURLY_DAYS))) ||
            (p->newer_replaces && is_within(p, p->newer_ms, days));
@@ -77,7 +78,7 @@ static int examine(struct pruning *p, uint64_t number, size_t rank, struct err *
     if (s.list.len > 0) {
         p->newer_ms = s.started_ms;
         p->newer_replaces = about.replaced_ms != 0;
-        p->newer_violations = about.file_violations;
+        p->newer = about;
     }
     snapshot_free(&s);
     return r;

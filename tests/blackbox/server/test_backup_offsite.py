@@ -572,3 +572,43 @@ def test_a_kill_at_every_request_leaves_restorable_backups(server, remote, minio
                 break
             assert code == -9
     assert 5 < limit < 199
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("local", [True, False])
+def test_the_last_backup_of_each_lost_file_is_retained(make_server, remote, workdir, local):
+    server = make_server(env=ENV)
+    server.cli("sinks", "pause", check=0)
+    files, paths = Artifacts(server, workdir), []
+    place = [workdir / "backups"] if local else remote.args()
+    command = "backup", *place, "--data", server.data, *(() if local else ("--keep-days", 0))
+    for n in range(3):
+        file = files.new(b"%d" % n)
+        assert files.create(file, file.content).status == 201
+        run(*command, code=4 if n else 0)
+        paths.append(server.data / "uploads" / file.id)
+        paths[n].rename(workdir / file.id)
+    (workdir / paths[0].name).rename(paths[0])  # the number of lost files stays at two
+    for _ in range(3 if local else 13):
+        run(*command, code=4)
+    assert "no backup 4" in run("restore", *place, "--number", 4, "--data", workdir / "none", code=1).stderr
+    for n in (1, 2):
+        run("restore", *place, "--number", n + 1, "--data", workdir / f"r{n}")
+        shutil.copy(workdir / f"r{n}" / "uploads" / paths[n].name, paths[n])
+    run(*command)
+    if local:
+        assert len(list(place[0].glob("tree-*"))) == 1
+
+
+@pytest.mark.costly
+def test_undo_from_after_the_newest_backup_is_refused(server, remote, workdir):
+    for place, keep in (([workdir / "backups"], ["--keep", 2]), (remote.args(), [])):
+        for _ in range(2):
+            run("backup", *place, "--data", server.data, *keep)
+        newest = json.loads(run("restore", *place, "--list", "--json").stdout.splitlines()[0])["made_at"]
+        command = "restore", *place, "--data", workdir / "restored", "--undo-from"
+        for number in (1, 2):
+            assert newest in run(*command, "9000-01-01", "--number", number, code=2).stderr
+            assert not (workdir / "restored").exists()
+        run(*command, newest, "--number", 1)
+        shutil.rmtree(workdir / "restored")
