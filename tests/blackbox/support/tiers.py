@@ -15,7 +15,7 @@ import pytest
 TESTS = pathlib.Path(__file__).resolve().parents[2]
 COSTS = TESTS / "blackbox/costs.txt"
 # CPU-seconds for one case, with its share of its module's fixtures. A test's cost is the mean of its cases.
-LIMITS = {"quick": 0.3, "ci": 0.6, "costly": 12, "full": math.inf}
+LIMITS = {"quick": 0.3, "ci": 0.5, "costly": 12, "full": math.inf}
 TOLERANCE = 3  # A test is named when it exceeds its limit by this factor, which is more than machines differ.
 
 fixture_seconds = collections.Counter()  # of the current case, by scope
