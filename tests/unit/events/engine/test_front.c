@@ -487,7 +487,8 @@ static void test_projects(void **state)
     (void)state;
     has(a, "\r\n\r\nJSON");
     has(a, "\"read_rows\":\"0\",\"read_bytes\":\"0\"");
-    was_run("SET log_comment = 'demo', max_execution_time = '1.500', max_result_rows = '100000'");
+    was_run("SET log_comment = 'demo', insert_keeper_fault_injection_seed = ");
+    was_run(", max_execution_time = '1.500', max_result_rows = '100000'");
     was_run(", allow_ddl = 0, readonly = 1, additional_table_filters = {'system.tables': ");
     was_run("'}\nSET ROLE NONE\nUSE q\nSELECT length(currentRoles())");
     was_run("EXPLAIN AST SELECT 1\nSELECT 1\n");
