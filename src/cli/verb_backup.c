@@ -133,7 +133,7 @@ static int run(const char *dir, const char *data, const struct client_target *ta
             code = EXIT_LEFT_OUT;
         }
     }
-    if (b.live && b.engine_error.code == ERR_CONNECT) {
+    if (code != EXIT_DONE && b.live && b.engine_error.code == ERR_CONNECT) {
         output_error(VERB, BACKUP_MOVED_HINT " (docs/operations/clickhouse-copy.md)");
     }
     if (r != ERR_USAGE && r != ERR_LOCKED) {
