@@ -44,6 +44,9 @@ async function shapes(t, page, { burst, pad, atOnce, judge }) {
   await page.click('#b')
   const before = CALLED.length + 2
   await until('the calls', () => t.acknowledged().size >= before, 40)
+  if (atOnce) { // The SDK's flush timer must not take the events from its queue while the page is being left.
+    await page.evaluate('{ const set = setTimeout; window.setTimeout = (f, ms, ...a) => set(f, ms >= 1000 ? 600000 : ms, ...a); 0 }')
+  }
   await page.evaluate(`${JSON.stringify(names)}.forEach((x) => posthog.capture(x, { pad: 'z'.repeat(${pad}) }))`)
   if (!atOnce) {
     await t.untilAcknowledged(before + burst)

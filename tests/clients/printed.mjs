@@ -13,7 +13,8 @@ function ofPage(where) {
   const spans = [...text.replace(FENCE, '').matchAll(/`([^`]+)`/g)].map(([, code]) => ({ language: '', code }))
   return [...blocks, ...spans]
     .filter(({ language, code }) => BROWSER_LANGUAGE.test(language) || BROWSER_CODE.test(code))
-    .filter(({ code }) => !code.startsWith('new EventSource(')) // reads the history, and sends nothing
+    .filter(({ code }) => !code.includes('new EventSource(')) // reads the history, and sends nothing
+    .filter(({ code }) => !code.includes('from "tallyman"')) // the history client has tests of its own
     .map(({ code }) => ({ where, code }))
 }
 
