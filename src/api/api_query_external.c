@@ -244,8 +244,8 @@ static bool run_plan(struct attempt *a, const struct property_plan *plan, struct
         run(a, buf_slice(&plan->sql), format);
     }
     if (q->code == 0 || manage_query_lacks_grant(q)) {
-        query_table_note_reader(table,
-                                q->code != 0 && strstr(q->text.ptr, PROPERTY_SUFFIX ".") != NULL);
+        query_table_note_reader(table, q->code != 0 && (strstr(q->text.ptr, PROPERTY_SUFFIX ".") ||
+                                                        strstr(q->text.ptr, PROPERTY_PREFIX)));
     }
     return admitted && property_plan_stands(plan, (unsigned)q->clickhouse);
 }

@@ -124,7 +124,8 @@ static int see_name(void *ctx, const char *name)
         f->code = err_set(f->e, ERR_IO, "a path is too long: %.200s", f->from);
     } else if (is_folder(f->b, from)) {
         f->code = see_folder(f, name, from, to);
-    } else if (strcmp(name, "events_v2.sql") == 0 && backup_is_tiered(f->b)) {
+    } else if ((strcmp(name, EVENTS_TABLE ".sql") == 0 || strcmp(name, NEXT_TABLE ".sql") == 0) &&
+               backup_is_tiered(f->b)) {
         f->code = backup_cold_definition(f->b, from, f->e);
     } else {
         f->code = copy_file(f, from, to);

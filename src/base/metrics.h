@@ -126,7 +126,8 @@
     X(PROJECT_DELETIONS, "tallyman_project_deletions_pending", "gauge",                            \
       "Deleted projects whose clean-up is waiting or failing.")                                    \
     X(WORKER_FAILURES, "tallyman_background_failures_total", "counter",                            \
-      "Failed attempts at background work, such as sending persons or building the query table.")  \
+      "Failed attempts at background work, such as sending persons or migrating the events "       \
+      "table.")                                                                                    \
     X(STORE_RECEIPTS, "tallyman_store_receipts", "gauge", "Stored deduplication receipts.")        \
     X(RECEIPT_LOOKUPS, "tallyman_receipt_lookups_total", "counter",                                \
       "Capture requests that needed ClickHouse for a duplicate check.")                            \

@@ -41,7 +41,8 @@ void verify_engine_print(const struct part_inventory *v)
         output_printf(LOSS_REMEDY "\n");
     }
     if (parts_count(&v->losses) > lost) {
-        output_printf("The server fills the query table and the person tables again once it finds "
-                      "the damage. `tallyman engine check` makes it look now.\n");
+        output_printf(
+            "The server fills the session table and the person tables again once it finds "
+            "the damage. `tallyman engine check` makes it look now.\n");
     }
 }

@@ -148,7 +148,7 @@
     X(COLD_AFTER_DAYS, cold_after_days, UINT, "90", 1, 10000, "cold-after-days",                   \
       "TALLYMAN_COLD_AFTER_DAYS", "days after receipt at which events move to cold_url")           \
     X(QUERY_TABLE_MODE, query_table, TEXT, "auto", 0, 100, "query-table", "TALLYMAN_QUERY_TABLE",  \
-      "on, off, auto: keep a table for fast queries; auto: unless the database already existed")   \
+      "on, off, auto: sort events by time for fast queries; auto: unless the database existed")    \
     X(QUERY_TIME_MS, query_time_ms, MS, "10s", 10, 3600000, "query-time-ms",                       \
       "TALLYMAN_QUERY_TIME_MS", "time limit for a query")                                          \
     X(QUERY_MEMORY, query_memory_bytes, BYTES, "0", 0, UINT64_C(1125899906842624),                 \

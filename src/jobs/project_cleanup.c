@@ -34,8 +34,8 @@ static const struct problem_kind deletion_held = {
               "or with `--abandon-events` and `--abandon-exports` to leave it."};
 
 /* Every ClickHouse table with a `project` column. Add new tables here, after any that feed them. */
-static const char *const project_tables[] = {EVENTS_TABLE,  QUERY_TABLE,      SESSIONS_TABLE,
-                                             PERSONS_TABLE, PERSON_IDS_TABLE, NULL};
+static const char *const project_tables[] = {EVENT_TABLES, SESSIONS_TABLE, PERSONS_TABLE,
+                                             PERSON_IDS_TABLE, NULL};
 
 typedef int deletion_job_fn(struct store *s, struct project_deletion *d, struct err *e);
 

@@ -86,18 +86,20 @@ static char **end_of_options(struct delivery *d)
     return next;
 }
 
-static void add_budget_options(struct delivery *d)
+static void add_number_options(struct delivery *d)
 {
-    static char flags[][24] = {"--memory-bytes", "--query-memory-bytes", "--threads"};
+    static char flags[][24] = {"--memory-bytes", "--query-memory-bytes", "--threads",
+                               "--uuid-order"};
     const struct config *c = d->config;
-    const uint64_t values[] = {c->engine_memory_bytes, c->query_memory_bytes, c->engine_threads};
+    const uint64_t values[] = {c->engine_memory_bytes, c->query_memory_bytes, c->engine_threads,
+                               strcmp(c->query_table, "off") == 0};
     char **next = end_of_options(d);
 
     for (size_t i = 0; i < sizeof flags / sizeof *flags; i++) {
-        (void)snprintf(d->budget_args[i], sizeof d->budget_args[i], "%llu",
+        (void)snprintf(d->number_args[i], sizeof d->number_args[i], "%llu",
                        (unsigned long long)values[i]);
         *next++ = flags[i];
-        *next++ = d->budget_args[i];
+        *next++ = d->number_args[i];
     }
     *next = NULL;
 }
@@ -139,7 +141,7 @@ static void make_command(struct delivery *d)
         d->library, parent, parent_fd, d->config->sandbox ? NULL : sandbox,
         off,        NULL};
     memcpy(d->argv, argv, sizeof argv);
-    add_budget_options(d);
+    add_number_options(d);
     if (d->config->cold_url[0] != '\0') {
         add_cold_options(d);
     }

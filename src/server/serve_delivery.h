@@ -14,7 +14,7 @@
 #include "server/spawner.h"
 
 #define DELIVERY_PATH_MAX 4300
-#define DELIVERY_ARGS_MAX 24
+#define DELIVERY_ARGS_MAX 26
 
 struct delivery {
     const struct config *config;
@@ -30,7 +30,7 @@ struct delivery {
     char data[DELIVERY_PATH_MAX]; /* of the engine */
     char socket[DELIVERY_PATH_MAX];
     char cold_args[3][DELIVERY_PATH_MAX], cold_days[24];
-    char budget_args[3][24];
+    char number_args[4][24];
     char *argv[DELIVERY_ARGS_MAX];
     struct clickhouse_options target;
     struct shards shards;

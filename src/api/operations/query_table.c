@@ -1,4 +1,4 @@
-/* Showing, rebuilding and verifying the time-ordered table that queries read. */
+/* Showing, rebuilding and verifying the property columns and sessions of events_v2. */
 #include "events/query_table/query_table.h"
 
 #include "api/api.h"
@@ -50,20 +50,21 @@ static const struct field state_output[] = {
 
 const struct operation query_table_operations[] = {
     // clang-format off
-    {.id = "get-query-table", .summary = "Show whether queries use the time-ordered table",
+    {.id = "get-query-table", .summary = "Show whether events_v2 is sorted by time",
      .method = HTTP_GET, .path = "/api/v1/query-table", .status = 200,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_READ,
      .command = "query-table show", .output = state_output, .reply = show},
-    {.id = "rebuild-query-table", .summary = "Rebuild the time-ordered table in the background",
+    {.id = "rebuild-query-table",
+     .summary = "Rebuild the property columns and sessions in the background",
      .method = HTTP_POST, .path = "/api/v1/query-table/rebuild", .status = 202,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_SLOW_WORK | OPERATION_IDEMPOTENT, .command = "query-table rebuild",
      .output = state_output, .work = clear, .reply = start_building},
     {.id = "verify-query-table",
-     .summary = "Compare the time-ordered table with events_v2, while delivery waits",
+     .summary = "Compare the property columns and sessions with the events, while delivery waits",
      .method = HTTP_POST, .path = "/api/v1/query-table/verify", .status = 200,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_SLOW_WORK, .command = "query-table verify", .work = verify,
-     .output = FIELDS(FIELD(INT, "verified_events", "Events that are equal in both tables"))},
+     .output = FIELDS(FIELD(INT, "verified_events", "Events that were compared"))},
     // clang-format on
     {0}};

@@ -82,6 +82,9 @@ static int send_delete(struct script *s, const char *table, const struct buf *co
     if (s->target->embedded) {
         disk_reserve_release();
     }
+    if (strcmp(table, EVENTS_TABLE) == 0) {
+        query_table_note_mutation(s->target->query_table);
+    }
     buf_printf(&s->sql, "ALTER TABLE " EVENTS_DATABASE ".%s DELETE WHERE ", table);
     return send_where(s, table, condition, wait ? "mutations_sync = 2" : "mutations_sync = 0", e);
 }
@@ -210,11 +213,6 @@ static int delete_from(struct job *job, const struct deletion *deletion, const c
     struct script *s = job->clickhouse;
     struct buf condition;
 
-    /* A copy may have read rows before they were deleted from its source. */
-    if ((strcmp(table, QUERY_TABLE) == 0 || strcmp(table, SESSIONS_TABLE) == 0) &&
-        !query_table_wait_for_copy(s->target->query_table, s->cancel)) {
-        return JOB_AGAIN;
-    }
     int r = put_condition(deletion, table, &condition, e);
     int64_t rows = r != 0 ? r : count(s, table, &condition, e);
     r = rows <= 0 ? (int)rows : await_statement(job, deletion, e);
@@ -266,15 +264,26 @@ static int confirm_on_replicas(struct job *job, const struct deletion *deletion,
 
 static int delete_on_shard(struct job *job, const struct deletion *deletion, struct err *e)
 {
+    struct script *s = job->clickhouse;
+    unsigned generation = 0;
     int r = await_inserts(job, deletion, e);
 
-    if (r == 0 && is_running(shard_of(job), deletion->condition)) {
+    if (r != 0 || !query_table_begin_deletion(s, &generation)) {
+        return r != 0 ? r : JOB_AGAIN;
+    }
+    /* The statement in progress went to a table that has been replaced. */
+    if (shard_of(job)->generation != generation) {
+        shard_of(job)->generation = generation;
+        shard_of(job)->table = NULL;
+    }
+    if (is_running(shard_of(job), deletion->condition)) {
         r = await_statement(job, deletion, e);
     }
     for (const char *const *table = deletion->tables; r == 0 && *table != NULL; table++) {
         r = delete_from(job, deletion, *table, e);
     }
-    shard_of(job)->replicated = job->clickhouse->replicated;
+    query_table_end_deletion(s);
+    shard_of(job)->replicated = s->replicated;
     return r;
 }
 

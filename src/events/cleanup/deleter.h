@@ -26,6 +26,7 @@ struct deleter {
         const char *table;
         struct buf condition;
         int64_t rows;
+        unsigned generation; /* of events_v2 */
         uint64_t sent_ns, progress_ns, patience_ns;
         /* Whether there are replicas that have yet to confirm; since when they fail to, and why. */
         bool replicated, unconfirmed;

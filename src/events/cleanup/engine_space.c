@@ -15,7 +15,7 @@
 #define NEAR_FULL_MS   2000u
 #define TIMEOUT_MS     5000u
 
-static const char *const tables[] = {EVENTS_TABLE, QUERY_TABLE, PERSONS_TABLE, PERSON_IDS_TABLE};
+static const char *const tables[] = {EVENTS_TABLE, NEXT_TABLE, PERSONS_TABLE, PERSON_IDS_TABLE};
 
 /* Reports the tables' sizes, and returns those with the usual lifetime: bit i is tables[i]. */
 static uint64_t read_tables(struct script *s)

@@ -17,8 +17,7 @@
 #include "os/tree.h"
 
 #define UUIDS_PER_STATEMENT "4000"
-/* The query table also hides duplicates with rows that are marked as deleted. */
-#define HAS_CONTENT "(is_deleted = 0 OR distinct_id != '' OR original != '')"
+#define HAS_CONTENT         "(is_deleted = 0 OR distinct_id != '' OR original != '')"
 
 /* ---- rows ---- */
 
@@ -78,7 +77,7 @@ static int merge(struct script *s, const char *table, struct err *e)
 int erasure_purge_rows(struct job *job, struct erasure_purge *p, const struct user_erasure *x,
                        struct err *e)
 {
-    static const char *const tables[] = {EVENTS_TABLE, QUERY_TABLE, NULL};
+    static const char *const tables[] = {EVENT_TABLES, NULL};
     struct buf condition = {0};
 
     p->began_ms = p->began_ms != 0 ? p->began_ms : (int64_t)os_clock_real_ms();
@@ -151,7 +150,7 @@ static int list_replaced(const char *data, struct buf *replaced, struct err *e)
     int r = 0;
 
     buf_free(replaced);
-    for (enum engine_table table = 0; r == 0 && table < ENGINE_TABLES; table++) {
+    for (enum engine_table table = 0; r == 0 && table < ENGINE_TABLE_NAMES; table++) {
         struct buf all = {0};
 
         r = parts_list(data, table, &all, e);
@@ -199,8 +198,8 @@ static int await_external(struct script *s, struct erasure_purge *p, struct err 
     statement_put_string(
         &s->sql, slice_cstr(s->target->database != NULL ? s->target->database : EVENTS_DATABASE));
     buf_printf(&s->sql,
-               " AND table IN ('" EVENTS_TABLE "', '" QUERY_TABLE "', '" PERSONS_TABLE
-               "', '" PERSON_IDS_TABLE "', '" SESSIONS_TABLE
+               " AND table IN ('" EVENTS_TABLE "', '" NEXT_TABLE "', '" RETIRED_TABLE
+               "', '" PERSONS_TABLE "', '" PERSON_IDS_TABLE "', '" SESSIONS_TABLE
                "') AND toUnixTimestamp(remove_time) <= %lld",
                (long long)*replaced_s);
     (void)script_send(s);

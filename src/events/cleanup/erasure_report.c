@@ -36,7 +36,7 @@ static void put_erased(const struct erasure_report *report, struct buf *out)
     put_place(out, "queue", state, x->count[ERASED_QUEUED], "queued and quarantined events");
     put_place(out, "rejected", state, x->count[ERASED_REJECTED], "rejected events and requests");
     put_place(out, "events_table", state, x->count[ERASED_DELIVERED], "delivered events");
-    put_place(out, "query_table", state, UNCOUNTED, "its copies of those events");
+    put_place(out, "query_table", state, UNCOUNTED, "their property columns and sessions");
     if (report->target->embedded && !os_is_missing(report->target->data, "engine/" COLD_ID_FILE)) {
         put_place(out, "cold_tier", state, UNCOUNTED,
                   "counted with the events table; a versioned bucket keeps old objects");

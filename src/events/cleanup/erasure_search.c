@@ -3,7 +3,6 @@
 
 #include "events/guard/guard.h"
 #include "events/mutations/mutation_row.h"
-#include "events/query_table/query_table.h"
 #include "events/schema/events_schema.h"
 
 #define POSTHOG_ID_CHARS 200 /* as in ingest/posthog_fields.h */
@@ -61,10 +60,6 @@ int erasure_find_delivered(struct script *s, struct slice project, const struct 
     const struct erase_ids *ids = &page->ids;
     int r = erasure_check_possible(e);
 
-    /* `events` would go on showing events that are only in the query table. */
-    if (r == 0 && s->target != NULL && uuid_is_zero(after)) {
-        r = query_table_drop_orphans(s->target->query_table, project, ids->id, ids->count, e);
-    }
     if (r != 0) {
         return r;
     }

@@ -50,9 +50,7 @@ static int finish_job(void *expired, struct store *s, struct err *e)
 
 static int delete_expired(struct job *job, struct err *e)
 {
-    /* The query table also goes first: an erasure rebuilds it if it has events that events_v2
-     * lacks. */
-    static const char *const tables[] = {QUERY_TABLE, EVENTS_TABLE, QUERY_TABLE, NULL};
+    static const char *const tables[] = {EVENT_TABLES, NULL};
     struct buf expired = {0}, condition = {0};
     int r = event_retention_put_deleting(job->db, &expired, e);
 

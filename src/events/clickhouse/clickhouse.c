@@ -82,6 +82,8 @@ int clickhouse_new(const struct clickhouse_options *options, struct clickhouse *
     c->query_table = options->query_table;
     c->insert_events = options->insert_events;
     c->table_checked = options->table_checked;
+    c->layout = options->layout;
+    c->sorted = options->sorted;
     c->user = strdup(options->user);
     buf_put_slice(&c->password, options->password);
     make_insert(c, &c->insert, c->query_table != NULL);

@@ -23,6 +23,10 @@ struct shards;
 /* Hears of each external table that passes its check, as a JSON object. Any thread. */
 typedef void table_checked_fn(struct query_table *t, struct slice description);
 
+/* Of a table that is yet to be created. Automatic is time order in a database that Tallyman has
+ * created, and otherwise UUID order. */
+enum table_layout { LAYOUT_AUTOMATIC, LAYOUT_TIME_ORDER, LAYOUT_UUID_ORDER };
+
 struct clickhouse_options {
     const char *data;                /* borrowed; where the table's identity is kept, or NULL */
     const char *url;                 /* borrowed; http://HOST:PORT; for the engine http://engine */
@@ -34,6 +38,8 @@ struct clickhouse_options {
     struct query_table *query_table; /* set by query_table_open, or NULL */
     events_insert_fn *insert_events; /* set with it; takes over the inserts into events_v2 */
     table_checked_fn *table_checked; /* set with it */
+    enum table_layout layout;        /* set with it */
+    const atomic_bool *sorted;       /* set with it; whether events_v2 is in time order */
     const atomic_bool *recovering;   /* true while lost events are put back; may be NULL */
     const atomic_bool *starting;     /* true during the engine's first start; may be NULL */
     struct shards *shards;           /* shards.h; NULL with one server */

@@ -13,8 +13,6 @@
 #define RESPONSE_BYTES_MAX (128u << 20)
 #define TIMEOUT_MS         600000
 
-#define COLUMN_NAME(name, type) ", " name
-#define ALL_COLUMNS             (&EVENTS_COLUMNS(COLUMN_NAME)[2])
 /* Among equal revisions, the last one inserted wins. */
 #define MERGE_RANK    "(revision, _block_number, _part_offset)"
 #define READ_SETTINGS " SETTINGS final = 0, max_threads = 2, max_block_size = 4096"

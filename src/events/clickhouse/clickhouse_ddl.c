@@ -17,14 +17,14 @@
 // clang-format off
 #define PROPERTY_EVENTS                                                                      \
     " AS " ISOLATED_ROWS_WITH(EXTERNAL_STRICT, EVENTS_VIEW_LIST, ISOLATED_PROPERTIES,        \
-                              PLAIN_PROPERTIES, QUERY_TABLE, "")
+                              PLAIN_PROPERTIES, EVENTS_TABLE, "")
 #define PROPERTY_PERSON_EVENTS                                                               \
     " AS SELECT " EVENTS_VIEW_COLUMNS PLAIN_PROPERTIES ", " PERSON_ID_COLUMN " FROM "        \
     PERSON_JOIN(PROPERTY_DATABASE ".events", "q.person_distinct_ids")
 // clang-format on
 
 /* When clickhouse_create_missing creates an object. The table check creates the events table, which
- * must not replace a lost one unnoticed, and the query table's job creates its own tables. */
+ * must not replace a lost one unnoticed, and the job of the sessions creates their table. */
 enum occasion { ALWAYS, WITH_COLUMNS, NEVER };
 
 static const struct object {
@@ -35,11 +35,8 @@ static const struct object {
     {"DATABASE", EVENTS_DATABASE, "", "", NEVER},
     {"DATABASE", "q", "", "", ALWAYS},
     {"DATABASE", PROPERTY_DATABASE, "", "", WITH_COLUMNS},
-    {"TABLE", EVENTS_DATABASE, EVENTS_TABLE,
-     " (" EVENTS_COLUMNS(COLUMN_DEFINITION) EVENTS_TABLE_TAIL, NEVER},
+    {"TABLE", EVENTS_DATABASE, EVENTS_TABLE, TIME_ORDER_DEFINITION, NEVER},
     PERSON_TABLES(TABLE)
-    {"TABLE", EVENTS_DATABASE, QUERY_TABLE, QUERY_TABLE_DEFINITION, NEVER},
-    {"MATERIALIZED VIEW", EVENTS_DATABASE, QUERY_TABLE_FEED, FEED_DEFINITION, NEVER},
     {"VIEW", EVENTS_DATABASE, MARKER_VIEW, " AS SELECT materialize('') AS project", ALWAYS},
     VIEW("events", EXTERNAL_EVENTS)
     VIEW("raw_events", EXTERNAL_RAW_EVENTS)
@@ -80,13 +77,8 @@ static void put_replicated(struct buf *sql, const struct object *o,
                "min_compressed_bytes_to_fsync_after_fetch = 1",
                (int)(engine - o->definition), o->definition, (int)(arguments - engine), engine,
                options->database, shard, o->name, arguments[0] == ')' ? "" : ", ", arguments);
-    if (o->occasion == NEVER && strcmp(o->name, EVENTS_TABLE) != 0) {
-        char comment[256];
-
-        /* The job may insert the same rows again, and must repeat its DDL on every server. */
-        (void)snprintf(comment, sizeof comment, CLUSTER_COMMENT "%s", options->cluster);
-        buf_put_cstr(sql, ", replicated_deduplication_window = 0 COMMENT ");
-        statement_put_string(sql, slice_cstr(comment));
+    if (strcmp(o->name, SESSIONS_TABLE) == 0) { /* its job may insert the same rows again */
+        buf_put_cstr(sql, ", replicated_deduplication_window = 0");
     }
 }
 

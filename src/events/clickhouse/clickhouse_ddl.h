@@ -4,9 +4,6 @@
 
 #include "events/clickhouse/script.h"
 
-/* Starts the comment of a replicated query table. The name of its cluster follows. */
-#define CLUSTER_COMMENT "cluster "
-
 struct ddl_options {
     const char *database, *cluster; /* the latter lists the replicas */
     unsigned shard;                 /* which they are, or 0 */

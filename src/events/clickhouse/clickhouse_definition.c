@@ -202,11 +202,11 @@ void clickhouse_check_definition(struct slice description, struct sink_result *r
     }
 }
 
-void clickhouse_table_identity(struct slice description, char out[IDENTITY_MAX])
+void clickhouse_table_identity(struct slice description, const char *uuid, char out[IDENTITY_MAX])
 {
     struct slice engine = field(description, "engine");
     struct slice server = field(description, "server");
-    struct slice table = field(description, "uuid");
+    struct slice table = field(description, uuid);
     if (slice_starts(engine, SLICE("Replicated")) || slice_starts(engine, SLICE("Shared"))) {
         (void)snprintf(out, IDENTITY_MAX, IDENTITY_REPLICATED);
     } else {

@@ -26,6 +26,8 @@ struct clickhouse {
     struct query_table *query_table;
     events_insert_fn *insert_events;
     table_checked_fn *table_checked;
+    enum table_layout layout;
+    const atomic_bool *sorted;
     struct net *net;
     char *user;
     struct buf password;
@@ -96,7 +98,8 @@ void clickhouse_block(struct sink_result *r, const char *format, ...)
 /* ---- clickhouse_definition.c; `description` is the JSON object that the table check reads ---- */
 void clickhouse_check_definition(struct slice description, struct sink_result *r);
 bool clickhouse_table_sets(struct slice description, const char *setting);
-void clickhouse_table_identity(struct slice description, char out[IDENTITY_MAX]);
+/* `uuid` names the field that has the table's UUID. */
+void clickhouse_table_identity(struct slice description, const char *uuid, char out[IDENTITY_MAX]);
 
 /* ---- clickhouse_identity.c ---- */
 /* The identity remembered for this URL or shard, or "". ERR_IO, ERR_CORRUPT. */

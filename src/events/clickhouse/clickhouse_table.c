@@ -23,29 +23,25 @@
 #define FROM_COLUMNS \
     "FROM system.columns WHERE database = '" EVENTS_DATABASE "' AND table = '" EVENTS_TABLE "'"
 
-/* The comment of a database that Tallyman created, and so may add the query table to. */
+/* The comment of a database that Tallyman created, whose table it may sort by time. */
 #define CREATED_HERE "'Created by Tallyman'"
 
 static const char describe_sql[] =
     "SELECT engine, engine_full, sorting_key, partition_key, uuid, serverUUID() AS server, "
     "toString(getSetting('insert_quorum')) AS quorum, "
     "toUInt32(least(ifNull(total_rows, 0), 4000000000)) AS rows, "
-    "(SELECT toUInt8(count()) FROM system.tables WHERE database = 'q' AND name = 'events' AND "
-    "position(as_select, '" QUERY_TABLE "') > 0) AS in_use, "
+    "extract(comment, '^" REPLACES_COMMENT "([-0-9a-f]{36})') AS predecessor, " IN_TIME_ORDER
+    " AS sorted, (SELECT toUInt8(count() > 0) FROM system.tables WHERE (database = "
+    "'" PROPERTY_DATABASE "' AND name = 'events') OR (database = '" EVENTS_DATABASE "' AND "
+    "name IN ('" NEXT_TABLE "', '" RETIRED_TABLE "_feed'))) AS in_use, "
     "(SELECT toUInt8(count()) FROM system.tables WHERE database = '" EVENTS_DATABASE "' AND "
     "name = '" SHARD_MARKERS "') AS sharded, "
-    "has(dependencies_table, '" QUERY_TABLE_FEED "') OR database IN "
-    "(SELECT name FROM system.databases WHERE comment = " CREATED_HERE ") AS consent, "
+    "sorted OR database IN (SELECT name FROM system.databases WHERE comment = " CREATED_HERE ") "
+    "AS consent, "
     "timezone() AS zone, (SELECT groupArray(name) " FROM_COLUMNS ") AS columns, "
     "(SELECT mapFromArrays(groupArray(name), groupArray(type)) " FROM_COLUMNS ") AS types "
     "FROM system.tables WHERE database = '" EVENTS_DATABASE "' AND name = '" EVENTS_TABLE "' "
     "FORMAT JSONEachRow";
-
-static const char create_table_sql[] = "CREATE TABLE IF NOT EXISTS " TABLE_NAME " ("
-#define X(name, type) name " " type ", "
-    EVENTS_COLUMNS(X)
-#undef X
-        EVENTS_TABLE_TAIL;
 
 /* Runs a statement that carries no event data, so that its error message can be shown. `output`
  * may be NULL. On failure, *r names the statement by `label`. */
@@ -74,6 +70,23 @@ static bool run(struct clickhouse *c, const char *label, const char *sql, const 
     return r->verdict == SINK_DELIVERED;
 }
 
+static bool creates_sorted(struct clickhouse *c, const atomic_bool *cancel)
+{
+    struct buf row = {0};
+    struct sink_result r;
+
+    if (c->layout != LAYOUT_AUTOMATIC) {
+        return c->layout == LAYOUT_TIME_ORDER;
+    }
+    bool ours = run(c, "the database check",
+                    "SELECT 1 FROM system.databases WHERE database = '" EVENTS_DATABASE
+                    "' AND comment = " CREATED_HERE " FORMAT TSV",
+                    cancel, &row, &r) &&
+                slice_eq(buf_slice(&row), SLICE("1\n"));
+    buf_free(&row);
+    return ours;
+}
+
 static void create_table(struct clickhouse *c, const atomic_bool *cancel, struct sink_result *r)
 {
     /* A user who may not create the database may still be allowed to create the table. */
@@ -81,7 +94,11 @@ static void create_table(struct clickhouse *c, const atomic_bool *cancel, struct
             "CREATE DATABASE IF NOT EXISTS " EVENTS_DATABASE " COMMENT " CREATED_HERE, cancel, NULL,
             r) ||
         r->code != 0) {
-        (void)run(c, "CREATE TABLE", create_table_sql, cancel, NULL, r);
+        (void)run(c, "CREATE TABLE",
+                  creates_sorted(c, cancel)
+                      ? "CREATE TABLE IF NOT EXISTS " TABLE_NAME TIME_ORDER_DEFINITION
+                      : "CREATE TABLE IF NOT EXISTS " TABLE_NAME UUID_ORDER_DEFINITION,
+                  cancel, NULL, r);
     }
 }
 
@@ -123,10 +140,11 @@ static bool describe(struct clickhouse *c, const atomic_bool *cancel, struct buf
 static void check_description(struct clickhouse *c, struct slice description, const char *known,
                               struct sink_result *r)
 {
-    char identity[IDENTITY_MAX];
+    char identity[IDENTITY_MAX], predecessor[IDENTITY_MAX];
     struct slice quorum;
     struct err e = {0};
-    clickhouse_table_identity(description, identity);
+    clickhouse_table_identity(description, "uuid", identity);
+    clickhouse_table_identity(description, "predecessor", predecessor);
     bool replicated = strcmp(identity, IDENTITY_REPLICATED) == 0;
     bool changed = strcmp(identity, known) != 0;
     unsigned owner = changed ? clickhouse_identity_owner(c, identity) : 0;
@@ -134,7 +152,7 @@ static void check_description(struct clickhouse *c, struct slice description, co
         clickhouse_block(r, "is the table of shard %u; correct clickhouse_shards", owner);
         return;
     }
-    if (changed && known[0] != '\0' && !replicated) {
+    if (changed && known[0] != '\0' && !replicated && strcmp(predecessor, known) != 0) {
         clickhouse_block(r, "is not the table that received earlier events. Several servers need a "
                             "replicated table; " ADOPT_HINT);
         return;

@@ -14,10 +14,13 @@
  * leaves deliveries running. */
 #include "events/engine/boot.h"
 
+#include <errno.h>
+#include <pthread.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "base/buf.h"
+#include "base/ensure.h"
 #include "base/log.h"
 #include "events/engine/code.h"
 #include "events/engine/files.h"
@@ -33,14 +36,15 @@
 
 static const char *const tables[] = {
     "CREATE DATABASE IF NOT EXISTS " EVENTS_DATABASE " ENGINE = Atomic",
-    "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." EVENTS_TABLE
-    " (" EVENTS_COLUMNS(COLUMN_DEFINITION) EVENTS_TABLE_TAIL,
-    "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." QUERY_TABLE QUERY_TABLE_DEFINITION,
     "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." PERSONS_TABLE PERSONS_DEFINITION,
     "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." PERSON_IDS_TABLE PERSON_IDS_DEFINITION,
     "CREATE DATABASE IF NOT EXISTS q ENGINE = Atomic",
 };
 
+#define CREATE_EVENTS "CREATE TABLE IF NOT EXISTS " EVENTS_DATABASE "." EVENTS_TABLE
+
+#define PROPERTY_VIEW(name, create) \
+    COMMENTED(PROPERTY_DATABASE, name, create, VIEW_VERSION " of " EVENTS_TABLE)
 #define VIEW(name, list, table)           VERSIONED("q", name, EMBEDDED_VIEW(name, list, table))
 #define VERSIONED(database, name, create) COMMENTED(database, name, create, VIEW_VERSION)
 #define COMMENTED(database, name, create, comment)                               \
@@ -64,10 +68,9 @@ static const struct view views[] = {
 };
 
 static const struct view property_views[] = {
-    VERSIONED(PROPERTY_DATABASE, "events", PROPERTY_EVENTS_VIEW),
-    VERSIONED(PROPERTY_DATABASE, TIMELINE_NAME, TIMELINE_VIEW),
-    VERSIONED(PROPERTY_DATABASE, "person_events",
-              EMBEDDED_PERSON_EVENTS(PROPERTY_DATABASE, PLAIN_PROPERTIES)),
+    PROPERTY_VIEW("events", PROPERTY_EVENTS_VIEW),
+    PROPERTY_VIEW(TIMELINE_NAME, TIMELINE_VIEW),
+    PROPERTY_VIEW("person_events", EMBEDDED_PERSON_EVENTS(PROPERTY_DATABASE, PLAIN_PROPERTIES)),
 };
 
 /* What stays of the system tables: nothing in them is about rows or other queries, except for
@@ -139,32 +142,26 @@ static int make_views(struct engine *engine, const struct view *list, size_t cou
     return r;
 }
 
-/* The server fills the columns. Queries are correct without them, so a failure, as on a full disk,
- * only postpones this to the next start. */
-static void add_property_columns(struct engine *engine)
+/* Queries are correct without these views, so a failure, as on a full disk, only postpones them. */
+static void add_property_views(struct engine *engine)
 {
-    struct buf found = {0};
+    struct buf sorted = {0};
     struct err e = {0};
-    int r = boot_statement(
-        engine, "SELECT 1 FROM " QUERY_TABLE_COLUMNS " AND name = '" PROPERTY_VERSION "'", &found,
-        &e);
+    int r = boot_statement(engine, "SELECT 1 WHERE " IN_TIME_ORDER, &sorted, &e);
 
-    if (r == 0 && found.len == 0) {
-        r = boot_statement(engine, PROPERTY_COLUMNS_ADD, NULL, &e);
-    }
-    if (r == 0) {
+    if (r == 0 && sorted.len != 0) {
         r = boot_statement(engine,
                            "CREATE DATABASE IF NOT EXISTS " PROPERTY_DATABASE " ENGINE = Atomic",
                            NULL, &e);
-    }
-    if (r == 0) {
-        r = make_views(engine, property_views, sizeof property_views / sizeof *property_views, &e);
+        r = r != 0 ? r
+                   : make_views(engine, property_views,
+                                sizeof property_views / sizeof *property_views, &e);
+        engine->has_property_views = r == 0;
     }
     if (r != 0) {
-        log_line(LOG_WARN, "engine", "cannot add the property columns: %s", e.text);
+        log_line(LOG_WARN, "engine", "cannot add the views of the property columns: %s", e.text);
     }
-    engine->has_property_views = r == 0;
-    buf_free(&found);
+    buf_free(&sorted);
 }
 
 static int make_tables(struct engine *engine, struct err *e)
@@ -175,38 +172,65 @@ static int make_tables(struct engine *engine, struct err *e)
         r = boot_statement(engine, tables[i], NULL, e);
     }
     if (r == 0) {
+        r = boot_statement(engine,
+                           engine->uuid_order ? CREATE_EVENTS UUID_ORDER_DEFINITION
+                                              : CREATE_EVENTS TIME_ORDER_DEFINITION,
+                           NULL, e);
+    }
+    if (r == 0) {
         add_event_id_index(engine);
         r = make_views(engine, views, sizeof views / sizeof *views, e);
     }
     if (r == 0) {
-        add_property_columns(engine);
+        add_property_views(engine);
     }
     return r;
 }
 
-#define DATA_PATH(table)                                                         \
-    "SELECT data_paths[1] FROM system.tables WHERE database = '" EVENTS_DATABASE \
-    "' AND name = '" table "'"
+/* Of engine->table_dirs, and after the start also of engine->base. */
+static pthread_rwlock_t tables_lock = PTHREAD_RWLOCK_INITIALIZER;
 
-/* Where the events' parts lie: run_owner.c syncs that directory after an insert. */
-static int find_table(struct engine *engine, const char *sql, char dir[TABLE_DIR_BYTES],
-                      struct err *e)
+static int find_tables(struct engine *engine, struct err *e)
 {
-    struct buf path = {0};
-    struct os_stat st;
-    int r = boot_statement(engine, sql, &path, e);
+    struct buf dirs = {0};
+    int r = boot_statement(engine,
+                           "SELECT data_paths[1] FROM system.tables WHERE database = "
+                           "'" EVENTS_DATABASE "' AND name != '" SESSIONS_TABLE
+                           "' AND engine LIKE '%MergeTree' ORDER BY name",
+                           &dirs, e);
 
-    if (r == 0 && (path.len < 2 || path.len > TABLE_DIR_BYTES)) {
+    if (r == 0 && dirs.len == 0) {
         r = err_set(e, ERR_IO, "the engine did not report the events table's path");
     }
-    if (r == 0) {
-        memcpy(dir, path.ptr, path.len - 1); /* without the line end */
-        dir[path.len - 1] = '\0';
-        r = os_stat(dir, &st);
-        r = r != 0 ? err_os(e, r, "stat", dir) : 0;
+    for (size_t i = 0; i < dirs.len; i++) {
+        dirs.ptr[i] = dirs.ptr[i] == '\n' ? '\0' : dirs.ptr[i];
     }
-    buf_free(&path);
+    buf_free(r == 0 ? &engine->table_dirs : &dirs);
+    engine->table_dirs = r == 0 ? dirs : engine->table_dirs;
     return r;
+}
+
+static int sync_dirs(const struct buf *dirs)
+{
+    int r = 0;
+
+    for (size_t at = 0; r == 0 && at < dirs->len; at += strlen(dirs->ptr + at) + 1) {
+        r = os_sync_dir(dirs->ptr + at);
+    }
+    return r;
+}
+
+int boot_sync_tables(struct engine *engine, struct err *e)
+{
+    ensure(pthread_rwlock_rdlock(&tables_lock) == 0);
+    int r = sync_dirs(&engine->table_dirs);
+    ensure(pthread_rwlock_unlock(&tables_lock) == 0);
+    if (r == -ENOENT) { /* a table has just been dropped */
+        ensure(pthread_rwlock_wrlock(&tables_lock) == 0);
+        r = find_tables(engine, e) != 0 ? r : sync_dirs(&engine->table_dirs);
+        ensure(pthread_rwlock_unlock(&tables_lock) == 0);
+    }
+    return r != 0 ? err_os(e, r, "sync", "a table's directory") : 0;
 }
 
 static int drop_system_tables(struct engine *engine, struct err *e)
@@ -251,8 +275,8 @@ static const struct {
     const char *answer; /* NULL: an error */
 } walls[] = {
     {"SELECT count() FROM " BASE, NULL},
-    {"SELECT count() FROM " EVENTS_DATABASE "." QUERY_TABLE, NULL},
-    {"SELECT count() FROM " EVENTS_DATABASE "." QUERY_TABLE "_feed", NULL},
+    {"SELECT count() FROM " EVENTS_DATABASE "." NEXT_TABLE, NULL},
+    {"SELECT count() FROM " EVENTS_DATABASE "." RETIRED_TABLE, NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." PERSONS_TABLE, NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." PERSON_IDS_TABLE, NULL},
     {"SELECT count() FROM " EVENTS_DATABASE "." SESSIONS_TABLE, NULL},
@@ -458,14 +482,7 @@ int boot_start(struct engine *engine, struct cold *cold, struct err *e)
     if (r == 0 && engine->tiered) {
         cold_alter_table(cold, engine);
     }
-    if (r == 0) {
-        r = find_table(engine, DATA_PATH(EVENTS_TABLE), engine->table_dir, e);
-    }
-    if (r == 0) {
-        r = find_table(engine, DATA_PATH(QUERY_TABLE), engine->query_table_dir, e);
-    }
-    r = r != 0 ? r : find_table(engine, DATA_PATH(PERSONS_TABLE), engine->persons_dir, e);
-    r = r != 0 ? r : find_table(engine, DATA_PATH(PERSON_IDS_TABLE), engine->person_ids_dir, e);
+    r = r != 0 ? r : find_tables(engine, e);
     if (r == 0) {
         r = drop_system_tables(engine, e);
     }
@@ -487,7 +504,24 @@ int boot_start(struct engine *engine, struct cold *cold, struct err *e)
     return 0;
 }
 
+int boot_follow_tables(struct engine *engine, struct err *e)
+{
+    ensure(pthread_rwlock_wrlock(&tables_lock) == 0);
+    bool adds_views = !engine->has_property_views;
+    if (adds_views) {
+        add_property_views(engine);
+    }
+    adds_views = adds_views && engine->has_property_views;
+    int r = find_tables(engine, e);
+    ensure(pthread_rwlock_unlock(&tables_lock) == 0);
+    if (adds_views && engine->open) {
+        self_test(engine, PROBE_MS);
+    }
+    return r != 0 ? r : files_sync_names(e);
+}
+
 void boot_stop(struct engine *engine)
 {
+    buf_free(&engine->table_dirs);
     library_close(&engine->base);
 }

@@ -8,13 +8,10 @@
 #include "events/engine/cold.h"
 #include "events/engine/library.h"
 
-#define TABLE_DIR_BYTES 256
-
 struct engine {
-    struct library_conn base;        /* keeps the engine running while others come and go */
-    char table_dir[TABLE_DIR_BYTES]; /* of the events, from where the process works */
-    char query_table_dir[TABLE_DIR_BYTES];
-    char persons_dir[TABLE_DIR_BYTES], person_ids_dir[TABLE_DIR_BYTES];
+    struct library_conn base; /* keeps the engine running while others come and go */
+    bool uuid_order;          /* of a new events table */
+    struct buf table_dirs;    /* of events and persons, each ending in a NUL */
     struct budget budget;
     bool has_property_views;
     bool tiered;             /* parts may be in S3 */
@@ -29,6 +26,10 @@ int boot_start(struct engine *engine, struct cold *cold, struct err *e) MUST_CHE
 /* Runs sql with all rights during the start, and appends its rows to data unless that is NULL. */
 int boot_statement(struct engine *engine, const char *sql, struct buf *data,
                    struct err *e) MUST_CHECK;
+/* Any thread. Makes the names of the parts in all tables of events and persons durable. */
+int boot_sync_tables(struct engine *engine, struct err *e) MUST_CHECK;
+/* Any thread. Makes new table definitions durable, and follows a replacement of events_v2. */
+int boot_follow_tables(struct engine *engine, struct err *e) MUST_CHECK;
 void boot_stop(struct engine *engine);
 
 #endif

@@ -10,6 +10,8 @@
  *
  * --memory-bytes, --query-memory-bytes and --threads follow the machine if 0 or absent (budget.h).
  *
+ * With --uuid-order 1, a missing events table is created in UUID order.
+ *
  * The cold tier (cold.h) takes --cold-url, --cold-region, --cold-credentials-file and
  * --cold-after-days.
  *

@@ -81,8 +81,7 @@ static const char config_xml[] =
     "<profile>default</profile><quota>default</quota>"
 
 /* The tables that views read. Each has a column `project`. */
-#define VIEWER_TABLES(X) \
-    X(EVENTS_TABLE) X(QUERY_TABLE) X(SESSIONS_TABLE) X(PERSONS_TABLE) X(PERSON_IDS_TABLE)
+#define VIEWER_TABLES(X) X(EVENTS_TABLE) X(SESSIONS_TABLE) X(PERSONS_TABLE) X(PERSON_IDS_TABLE)
 
 #define GRANT(table)   "<query>GRANT SELECT ON " EVENTS_DATABASE "." table "</query>"
 #define FILTER(table)  "<" table "><filter>project = getSetting('log_comment')</filter></" table ">"
@@ -366,7 +365,8 @@ static int sync_below(void *ctx, const char *name)
     if (r == -ENOENT) {
         return 0; /* the engine's own threads come and go in there */
     }
-    return r == 0 && S_ISDIR(st.mode) ? sync_tree(path, up->depth + 1) : r;
+    r = r == 0 && S_ISDIR(st.mode) ? sync_tree(path, up->depth + 1) : r;
+    return r == -ENOENT ? 0 : r;
 }
 
 int files_sync_names(struct err *e)

@@ -302,10 +302,7 @@ static void on_head(void *ctx, struct http_request *req)
     x->query.reading = http_method(req) != HTTP_POST;
     x->query.budget = &f->engine->budget;
     x->query.tiered = f->engine->tiered;
-    x->query.sync_dirs[0] = f->engine->table_dir;
-    x->query.sync_dirs[1] = f->engine->query_table_dir;
-    x->query.sync_dirs[2] = f->engine->persons_dir;
-    x->query.sync_dirs[3] = f->engine->person_ids_dir;
+    x->query.engine = f->engine;
     if (!query_take_url(&x->query, http_query(req), http_arena(req), &e) ||
         !take_headers(req, x, &e)) {
         add_query_id(req, (struct slice){0});

@@ -21,7 +21,7 @@
 struct exchange;
 
 struct front {
-    const struct engine *engine;
+    struct engine *engine;
     struct slice secret;       /* the owner's password on TCP; empty: there is no TCP */
     unsigned projects_running; /* queries of projects that were given to the workers */
     unsigned projects_waiting;

@@ -22,9 +22,8 @@ bool property_read_columns(struct property_source owner, struct slice project, s
 
     buf_put_cstr(&sql,
                  "SELECT substring(line, position(line, ' ') + 1), number FROM " PROPERTY_LINES
-                 " WHERE (SELECT position(as_select, '" QUERY_TABLE "') FROM system.tables "
-                 "WHERE database = 'q' AND name = 'events') > 0 AND splitByChar(' ', "
-                 "line)[1] IN ('" COLUMN_READY ALL_PROJECTS "', '" COLUMN_READY "' || ");
+                 " WHERE splitByChar(' ', line)[1] IN ('" COLUMN_READY ALL_PROJECTS
+                 "', '" COLUMN_READY "' || ");
     sql_put_string(&sql, project);
     buf_put_cstr(&sql, ") SETTINGS max_threads = 1");
     return ask(owner, &sql, rows);

@@ -35,8 +35,8 @@ struct query {
     struct library_param setting[QUERY_SETTINGS_MAX];
     size_t setting_count;
 
-    const char *sync_dirs[4]; /* synced before an insert is answered (run_owner.c); NULL: nothing */
-    bool tiered;              /* parts may be in S3 */
+    struct engine *engine; /* its tables are synced before a change is answered (run_owner.c) */
+    bool tiered;           /* parts may be in S3 */
 
     const struct budget *budget;
 

@@ -381,7 +381,7 @@ static enum outcome run_attempt(const struct query *q, struct slice sql, bool co
     return outcome;
 }
 
-/* Repeats a statement that ran out of memory, if it reads one user's events from the query table.
+/* Repeats a statement that ran out of memory, if it reads one user's events in time order.
  * True if *out is then the outcome to report. */
 static bool run_timeline(const struct query *q, struct slice sql, struct run_result *out)
 {

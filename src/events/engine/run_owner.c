@@ -6,11 +6,11 @@
  * statement that wrote rows the table's directory is synced here, and only then is it answered.
  * part_sync.h does the same for merged parts.
  * Before the answer the outcome is unknown to the client, who sends the same rows again. */
+#include "events/engine/boot.h"
 #include "events/engine/code.h"
 #include "events/engine/property_columns.h"
 #include "events/engine/run_internal.h"
 #include "events/schema/sql.h"
-#include "os/os.h"
 
 #define OWNER_RESULT_BYTES_MAX "268435456"
 
@@ -85,28 +85,28 @@ static void run_statement(struct library_conn *c, struct query *q, struct run_re
     buf_free(&joined);
 }
 
-static bool is_alter(const struct query *q)
+static void sync_commit(const struct query *q, struct run_result *out)
 {
+    static const char *const naming[] = {"CREATE", "EXCHANGE", "RENAME", NULL};
     struct sql_token first = sql_next(&(struct sql_reader){q->sql});
+    struct err e = {0};
+    int r = 0;
 
     if (first.kind == SQL_END) {
         first = sql_next(&(struct sql_reader){q->body});
     }
-    return sql_is_word(&first, "ALTER");
-}
-
-static void sync_commit(const struct query *q, struct run_result *out)
-{
+    if (out->error.code == 0 && sql_is_any(&first, naming)) {
+        r = boot_follow_tables(q->engine, &e);
+    }
     /* ALTER ... DELETE writes no rows, but records its work in the same directory. */
-    bool wrote = out->answer.rows_written != 0 || is_alter(q);
-
-    for (size_t i = 0; i < sizeof q->sync_dirs / sizeof *q->sync_dirs; i++) {
-        if (out->error.code == 0 && wrote && q->sync_dirs[i] != NULL &&
-            os_sync_dir(q->sync_dirs[i]) != 0) {
-            query_fail(&out->error, CODE_CANNOT_FSYNC,
-                       "the table's directory could not be synced: whether the rows are kept is "
-                       "not known");
-        }
+    if (out->error.code == 0 && r == 0 &&
+        (out->answer.rows_written != 0 || sql_is_word(&first, "ALTER"))) {
+        r = boot_sync_tables(q->engine, &e);
+    }
+    if (r != 0) {
+        query_fail(&out->error, CODE_CANNOT_FSYNC,
+                   "the table's directory could not be synced: whether the rows are kept is "
+                   "not known");
     }
 }
 

@@ -43,7 +43,8 @@ struct options {
     uint64_t parent_fd; /* UINT64_MAX: none */
     uint64_t nice;
     struct budget budget;
-    uint64_t sandbox; /* 0: keep all rights */
+    uint64_t sandbox;    /* 0: keep all rights */
+    uint64_t uuid_order; /* of a new events table */
 };
 
 static struct cold cold = {.region = "", .credentials_file = "", .after_days = COLD_DAYS_MAX};
@@ -96,6 +97,7 @@ static bool options_read(struct options *o, int argc, char **argv)
         {"--query-memory-bytes", NULL, &o->budget.query_bytes, (uint64_t)1 << 50},
         {"--threads", NULL, &o->budget.threads, BUDGET_THREADS_MAX},
         {"--sandbox", NULL, &o->sandbox, 1},
+        {"--uuid-order", NULL, &o->uuid_order, 1},
         {"--cold-url", &cold.url, NULL, 0},
         {"--cold-region", &cold.region, NULL, 0},
         {"--cold-credentials-file", &cold.credentials_file, NULL, 0},
@@ -408,6 +410,7 @@ static int run(struct options *o, struct err *e)
     if (files_prepare(o->data, &o->budget, e) != 0) {
         return ENGINE_EXIT_START;
     }
+    engine.uuid_order = o->uuid_order != 0;
     r = cold_prepare(&cold, &o->budget, e);
     r = r != 0 ? r : boot_start(&engine, &cold, e);
     cold_report(&cold, r != 0 ? e : cold.outage.code != 0 ? &cold.outage : &cold.setup_error);

@@ -6,6 +6,7 @@
 #include "base/problem.h"
 #include "base/thread.h"
 #include "events/guard/guard_internal.h"
+#include "events/guard/part_check.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "store/sql.h"
@@ -87,10 +88,6 @@ static void report(struct guard *g)
         loss_describe(first, text);
         problem_raise(kind, engine_table_names[table],
                       count == 1 ? "%s" : "%s; `tallyman verify` lists all %zu parts", text, count);
-    }
-    if (g->target != NULL) {
-        query_table_set_damaged(g->target->query_table,
-                                inventory_count_losses(&g->inventory, ENGINE_QUERY_TABLE) != 0);
     }
     g->lost_events = inventory_count_losses(&g->inventory, ENGINE_EVENTS) != 0;
 }
@@ -322,11 +319,55 @@ int guard_step(struct job *job, struct err *e)
     return r;
 }
 
-static void note_failure(int code)
+static bool note_failure(int code)
 {
-    if (guard_is_damage(code, SLICE(""))) {
+    bool damage = guard_is_damage(code, SLICE(""));
+
+    if (damage) {
         guard_suspect();
     }
+    return damage;
+}
+
+/* No erasure could reach a detached part, and after the exchange it would count as a loss. Returns
+ * ERR_CORRUPT if a part in use is damaged. */
+static int check_next_table(struct guard *g, struct err *e)
+{
+    char dir[OS_PATH_BYTES];
+    struct buf found = {0};
+    int r = parts_list(g->inventory.data, ENGINE_NEXT, &found, e);
+
+    FOR_EACH_PART (p, &found) {
+        if (r == 0 && p->place == PLACE_DETACHED) {
+            r = part_remove(g->inventory.data, p, e);
+        } else if (r == 0 && p->place == PLACE_LOCAL && part_is_active(&found, p)) {
+            part_path(dir, g->inventory.data, p);
+            r = part_check(dir, CHECK_CONTENTS, &g->stopping, e);
+            r = r == ERR_NOT_FOUND ? 0 : r;
+        }
+    }
+    buf_free(&found);
+    return r;
+}
+
+/* The inventory lists the new table's parts before the old table may be dropped. */
+static int watch_exchange(table_exchange_fn *exchange, struct script *s, struct err *e)
+{
+    struct guard *g = &guard;
+
+    mutex_lock(&g->lock);
+    int r = check_next_table(g, e);
+    r = r != 0 ? r : survey(g, false, e);
+    r = r != 0 ? r : guard_commit(g, e);
+    if (r == 0 && g->lost_events) {
+        r = err_set(e, ERR_CONFLICT, "the migration waits until the lost events are settled");
+    } else if (r == 0) {
+        exchange(s);
+        r = survey(g, false, e);
+        r = r != 0 ? r : guard_commit(g, e);
+    }
+    mutex_unlock(&g->lock);
+    return r;
 }
 
 void guard_attach(struct clickhouse_options *target)
@@ -334,6 +375,7 @@ void guard_attach(struct clickhouse_options *target)
     guard.target = target;
     guard.stopping = false;
     target->query_table->failed = note_failure;
+    target->query_table->watch_exchange = watch_exchange;
     report(&guard);
 }
 

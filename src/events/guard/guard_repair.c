@@ -12,10 +12,10 @@
 #include "store/queue/suppression.h"
 #include "store/sql.h"
 
-#define DELETIONS   RECOVERY_DATABASE ".deletions"
-#define ERASED      RECOVERY_DATABASE ".erased"
-#define PROJECTS    RECOVERY_DATABASE ".projects"
-#define ALL_COLUMNS COPY_COLUMNS ", raw, original"
+#define DELETIONS RECOVERY_DATABASE ".deletions"
+#define ERASED    RECOVERY_DATABASE ".erased"
+#define PROJECTS  RECOVERY_DATABASE ".projects"
+#define COLUMNS   EVENTS_VIEW_COLUMNS ", is_deleted, raw, original"
 
 #define PAGE_ROWS         "2000"
 #define CODE_NO_SUCH_PART 232
@@ -132,10 +132,6 @@ static int refill(struct guard *g, struct script *s, enum engine_table table, st
         session_table_clear(s);
         return result_of(s, e);
     }
-    if (table == ENGINE_QUERY_TABLE) {
-        r = query_table_rebuild(g->target->query_table, e);
-        return r == ERR_CONFLICT ? 0 : r; /* it is off, and emptied */
-    }
     drop_vanished(g, s, table);
     FOR_EACH_PART (p, &g->inventory.parts) {
         r = r < 0 || p->table != table ? r : is_damaged(g, p, e);
@@ -243,7 +239,7 @@ static int load_table(struct repair *t, const char *table, const char *sql, stru
 static void insert_staged(struct repair *t)
 {
     script_run(&t->script,
-               "INSERT INTO " TABLE_NAME " (" ALL_COLUMNS ") SELECT " ALL_COLUMNS " FROM " STAGED
+               "INSERT INTO " TABLE_NAME " (" COLUMNS ") SELECT " COLUMNS " FROM " STAGED
                " AS e JOIN (SELECT project AS live, ms FROM " PROJECTS ") AS p ON project = live"
                " WHERE toUnixTimestamp64Milli(received_at) >= ms AND (is_deleted = 1 OR"
                " (project, uuid) NOT IN (SELECT project, uuid FROM " DELETIONS
@@ -277,8 +273,8 @@ static bool salvage(struct script *s, const struct part *p, int64_t first, int64
         return false;
     }
     if (script_run(s,
-                   "INSERT INTO " TABLE_NAME " (" ALL_COLUMNS ") SELECT " ALL_COLUMNS
-                   " FROM " TABLE_NAME " WHERE _part = '%s' AND _part_offset >= %" PRId64
+                   "INSERT INTO " TABLE_NAME " (" COLUMNS ") SELECT " COLUMNS " FROM " TABLE_NAME
+                   " WHERE _part = '%s' AND _part_offset >= %" PRId64
                    " AND _part_offset < %" PRId64 COPY_SETTINGS(0),
                    p->name, first, end)) {
         return true;
@@ -412,7 +408,7 @@ static int repair_events(struct guard *g, void *ctx, struct err *e)
         guard_recovering = false;
     }
     r = r != 0 ? r : check_readable(&t->script, e);
-    r = r != 0 ? r : refill(g, &t->script, ENGINE_QUERY_TABLE, e);
+    r = r != 0 ? r : refill(g, &t->script, ENGINE_SESSIONS, e);
     r = r != 0 ? r : inventory_survey(&g->inventory, false, e);
     r = r != 0 ? r : settle(t, &salvaged, e);
     buf_free(&salvaged);

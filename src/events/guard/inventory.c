@@ -210,7 +210,8 @@ static int survey_table(struct part_inventory *v, enum engine_table table, bool 
     } while (r == 0 && !covers_inventory(v, table, &found) && ++listings < LISTINGS_MAX);
     r = r != 0 || !stopped ? r : set_aside_redundant(v, &found, e);
     FOR_EACH_PART (p, &v->parts) {
-        if (r == 0 && p->table == table && !parts_cover(&found, p)) {
+        if (r == 0 && p->table == table && !parts_cover(&found, p) &&
+            !part_was_migrated(v->data, p)) {
             add_loss(v, p, PART_MISSING);
         }
     }

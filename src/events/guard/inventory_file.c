@@ -37,7 +37,7 @@ static bool parse_line(struct slice text, struct part *p)
         }
     }
     int state = find_word(words[0], state_names, 3);
-    int table = find_word(words[1], engine_table_names, ENGINE_TABLES);
+    int table = find_word(words[1], engine_table_names, ENGINE_TABLE_NAMES);
     if (state < 0 || table < 0 || strlen(words[2]) != UUID_TEXT_LEN ||
         strspn(words[2], "0123456789abcdef-") != UUID_TEXT_LEN) {
         return false;
@@ -60,7 +60,9 @@ void inventory_parse(struct part_inventory *v, struct slice text)
 
         intact = end != NULL && parse_line(slice_of(rest.ptr, (size_t)(end - rest.ptr)), &p);
         if (intact) {
-            parts_add(p.state == PART_SOUND ? &v->parts : &v->losses, &p);
+            if (p.table < ENGINE_TABLES) {
+                parts_add(p.state == PART_SOUND ? &v->parts : &v->losses, &p);
+            }
             rest = slice_from(rest, (size_t)(end - rest.ptr) + 1);
         }
     }

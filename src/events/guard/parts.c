@@ -12,8 +12,8 @@
 
 #define DIGITS "0123456789"
 
-const char *const engine_table_names[ENGINE_TABLES] = {EVENTS_TABLE, QUERY_TABLE, PERSONS_TABLE,
-                                                       PERSON_IDS_TABLE, SESSIONS_TABLE};
+const char *const engine_table_names[ENGINE_TABLE_NAMES] = {
+    EVENTS_TABLE, PERSONS_TABLE, PERSON_IDS_TABLE, SESSIONS_TABLE, NEXT_TABLE, RETIRED_TABLE};
 
 void parts_add(struct buf *list, const struct part *p)
 {
@@ -113,6 +113,25 @@ int parts_find_table(const char *data, const char *database, const char *name, s
     }
     part_path(dir, data, out);
     return read_id(dir, name, out->table_id, e);
+}
+
+bool part_was_migrated(const char *data, const struct part *p)
+{
+    char dir[OS_PATH_BYTES];
+    struct part database = {0};
+    struct buf text = {0};
+    struct err e;
+
+    if (p->table != ENGINE_EVENTS || strlen(p->partition) != strlen("YYYYMM") ||
+        path_join(dir, data, "engine/data/metadata", &e) != 0 ||
+        read_id(dir, EVENTS_DATABASE, database.table_id, &e) != 0) {
+        return false;
+    }
+    part_path(dir, data, &database);
+    bool replaced = part_read_file(dir, EVENTS_TABLE ".sql", &text, &e) == 0 &&
+                    strstr(text.ptr, "\nCOMMENT '" REPLACES_COMMENT) != NULL;
+    buf_free(&text);
+    return replaced;
 }
 
 void part_path(char out[OS_PATH_BYTES], const char *data, const struct part *p)

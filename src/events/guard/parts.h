@@ -14,13 +14,16 @@
 /* Only the first holds data that exists nowhere else. */
 enum engine_table {
     ENGINE_EVENTS,
-    ENGINE_QUERY_TABLE,
     ENGINE_PERSONS,
     ENGINE_IDS,
     ENGINE_SESSIONS,
-    ENGINE_TABLES
+    ENGINE_TABLES,
+    /* These exist only during a migration, and are not in the inventory. */
+    ENGINE_NEXT = ENGINE_TABLES,
+    ENGINE_RETIRED,
+    ENGINE_TABLE_NAMES
 };
-extern const char *const engine_table_names[ENGINE_TABLES];
+extern const char *const engine_table_names[ENGINE_TABLE_NAMES];
 
 enum part_state { PART_SOUND, PART_MISSING, PART_DAMAGED };
 enum part_place { PLACE_LOCAL, PLACE_COLD, PLACE_DETACHED };
@@ -67,6 +70,8 @@ bool part_is_active(const struct buf *list, const struct part *p);
 /* Sets the `table` and `table_id` of *out and clears the rest. The id is "" without a table. */
 int parts_find_table(const char *data, const char *database, const char *name, struct part *out,
                      struct err *e) MUST_CHECK;
+/* True if p belongs to an events table in UUID order that a migration has replaced. */
+bool part_was_migrated(const char *data, const struct part *p);
 /* The directory of the part, or of all parts in its place if it has no name. */
 void part_path(char out[OS_PATH_BYTES], const char *data, const struct part *p);
 /* Appends the table's parts in all places, including replaced ones, in order of their blocks. */

@@ -1,6 +1,6 @@
 /* The staged events are read by month, in pages of UUIDs. An event is inserted unless it is
  * suppressed or the destination has any row of it, so nothing newer is replaced and a repeated run
- * inserts only the rest. The rows take the path of mutations, which also feeds the query table. */
+ * inserts only the rest. */
 #include "events/guard/project_recovery.h"
 
 #include <inttypes.h>
@@ -20,9 +20,7 @@
 #define BATCH_BYTES      (8u << 20)
 #define OUTPUT_BYTES_MAX (128u << 20)
 
-#define HEX_UUID                "replaceAll(toString(uuid), '-', '') AS id"
-#define COLUMN_NAME(name, type) ", " name
-#define ALL_COLUMNS             (&EVENTS_COLUMNS(COLUMN_NAME)[2])
+#define HEX_UUID "replaceAll(toString(uuid), '-', '') AS id"
 
 struct candidate {
     struct uuid uuid; /* first, for compare_uuids */

@@ -1,10 +1,10 @@
 /* The query table's lifetime, and what other parts of the server ask of it. */
-#include <inttypes.h>
 #include <stdio.h>
 #include <time.h>
 
 #include "base/ensure.h"
 #include "events/query_table/query_table_internal.h"
+#include "events/query_table/session_table.h"
 #include "store/restored.h"
 
 /* A waiting writer goes first, so that a stream of inserts cannot starve it. */
@@ -13,11 +13,9 @@
 static int add_gap(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     struct query_table *t = ctx;
-    int64_t first = sqlite3_column_int64(row, 0);
 
-    t->last_restore = sqlite3_column_int64(row, 1);
-    buf_printf(&t->gaps, " OR event_id >= %" PRId64 " AND event_id < %" PRId64, first,
-               t->last_restore);
+    buf_printf(&t->gaps, " OR event_id >= %lld AND event_id < %lld", sqlite3_column_int64(row, 0),
+               sqlite3_column_int64(row, 1));
     return t->gaps.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the query table") : 0;
 }
 
@@ -43,6 +41,34 @@ void script_unlock(pthread_rwlock_t *lock)
     ensure(r == 0);
 }
 
+const char *number_text(char out[NUMBER_BYTES], int64_t n)
+{
+    (void)snprintf(out, NUMBER_BYTES, "%lld", (long long)n);
+    return out;
+}
+
+static void insert_events(struct clickhouse *c, const struct events_insert *insert,
+                          struct sink_result *result)
+{
+    struct query_table *t = c->query_table;
+    int r = pthread_rwlock_rdlock(&t->inserts);
+
+    ensure(r == 0);
+    clickhouse_execute(c, insert->query, insert->rows, insert->count, insert->cancel, NULL, result);
+    t->inserted += insert->count;
+    if (insert->mutations) {
+        t->sessions.changed = true;
+    }
+    script_unlock(&t->inserts);
+}
+
+void query_table_await_inserts(struct script *s)
+{
+    if (script_lock(s, &table_of(s)->inserts)) {
+        script_unlock(&table_of(s)->inserts);
+    }
+}
+
 static int open_table(struct query_table *t, struct clickhouse_options *target, const char *mode,
                       struct store *store, struct err *e)
 {
@@ -60,7 +86,11 @@ static int open_table(struct query_table *t, struct clickhouse_options *target, 
         (void)snprintf(t->subject, sizeof t->subject, "shard %u", target->shard % 100);
     }
     target->query_table = t;
-    target->insert_events = query_table_insert;
+    target->insert_events = insert_events;
+    target->sorted = &t->sorted;
+    if (!automatic) {
+        target->layout = t->enabled ? LAYOUT_TIME_ORDER : LAYOUT_UUID_ORDER;
+    }
     target->table_checked = query_table_note_check;
     return store_each_gap(store_db(store), add_gap, t, e);
 }
@@ -95,11 +125,6 @@ void query_table_free(struct query_table *t)
     }
 }
 
-void query_table_set_damaged(struct query_table *t, bool damaged)
-{
-    t->damaged = damaged;
-}
-
 const char *query_table_state(const struct query_table *t)
 {
     static const char *const names[] = {"off", "starting", "building", "ready"};
@@ -113,119 +138,105 @@ const char *query_table_state(const struct query_table *t)
     return names[least];
 }
 
-bool query_table_is_building(const struct query_table *t)
+void query_table_note_mutation(struct query_table *t)
 {
-    for (; t != NULL; t = t->next) {
-        enum table_state state = t->state;
-
-        if (state == TABLE_STARTING || state == TABLE_BUILDING) {
-            return true;
-        }
+    if (t != NULL) {
+        t->own_mutation = true;
     }
-    return false;
 }
 
-/* Keeps the worker waiting until end_request. */
-static int begin_request(struct query_table *t, struct script *s, struct err *e)
+bool query_table_begin_deletion(struct script *s, unsigned *generation)
 {
-    if (t == NULL || !t->enabled) {
-        return err_set(e, ERR_CONFLICT, "the query table is off; set query_table to on");
+    struct query_table *t = table_of(s);
+
+    if (t != NULL && !script_lock(s, &t->copying)) {
+        return false;
     }
-    *s = (struct script){.target = t->target, .cancel = &t->stopping};
+    *generation = t != NULL ? t->generation : 0;
+    return true;
+}
+
+void query_table_end_deletion(struct script *s)
+{
+    if (table_of(s) != NULL) {
+        script_unlock(&table_of(s)->copying);
+    }
+}
+
+/* ---- requests ---- */
+
+struct request {
+    struct sqlite3 *db;
+    uint64_t events;
+};
+/* Returns what is wrong with the shard, or NULL. */
+typedef const char *request_fn(struct script *s, struct request *request);
+
+/* Keeps the job waiting while `work` runs on each shard. */
+static int run_request(struct query_table *t, request_fn *work, struct request *request,
+                       struct err *e)
+{
+    if (t == NULL || !t->enabled || t->state == TABLE_OFF) {
+        return err_set(e, ERR_CONFLICT,
+                       "the query table is off; set query_table to on, or see tallyman status");
+    }
+    struct script s = {.target = t->target, .cancel = &t->stopping, .timeout_ms = SCRIPT_SLOW_MS};
     t->requests++;
-    bool locked = script_lock(s, &t->maintenance);
+    bool locked = script_lock(&s, &t->maintenance);
     t->requests--;
-    return locked ? 0 : err_set(e, ERR_NOT_READY, "%s", s->result.text);
-}
-
-static int end_request(struct query_table *t, struct script *s, struct err *e)
-{
-    script_unlock(&t->maintenance);
-    script_end(s);
-    return script_error(s, "", e);
-}
-
-int query_table_rebuild_one(struct query_table *t, struct err *e)
-{
-    struct script s = {0};
-    int r = begin_request(t, &s, e);
-
-    if (r != 0) {
-        return r;
+    if (!locked) {
+        return err_set(e, ERR_NOT_READY, "%s", s.result.text);
     }
-    t->state = TABLE_BUILDING;
-    query_table_clear(&s);
-    return end_request(t, &s, e);
+    const char *fault = work(&s, request);
+    script_unlock(&t->maintenance);
+    script_end(&s);
+    if (s.failed) {
+        return script_error(&s, "", e);
+    }
+    if (fault != NULL) {
+        return err_set(e, ERR_CONFLICT, "%s%s%s", t->subject, t->subject[0] ? ": " : "", fault);
+    }
+    return t->next != NULL ? run_request(t->next, work, request, e) : 0;
+}
+
+static const char *rebuild(struct script *s, struct request *request)
+{
+    (void)request;
+    query_table_reset_columns(s);
+    session_table_clear(s);
+    table_of(s)->state = TABLE_BUILDING;
+    return NULL;
 }
 
 int query_table_rebuild(struct query_table *t, struct err *e)
 {
-    int r = query_table_rebuild_one(t, e);
-
-    return r != 0 || t->next == NULL ? r : query_table_rebuild(t->next, e);
+    return run_request(t, rebuild, NULL, e);
 }
 
-static int verify_one(struct query_table *t, struct sqlite3 *db, uint64_t *events, struct err *e)
+static const char *verify(struct script *s, struct request *request)
 {
-    struct script s = {0};
-    uint64_t copied = 0;
-    bool same = false, sessions_differ = false;
-    int r = begin_request(t, &s, e);
-
-    if (r != 0) {
-        return r;
+    if (table_of(s)->state != TABLE_READY) {
+        return "the query table is not ready; see tallyman query-table show";
     }
-    s.timeout_ms = SCRIPT_SLOW_MS;
-    bool ready = t->state == TABLE_READY;
-    if (ready && script_lock(&s, &t->inserts)) {
-        /* The second comparison leaves out a deletion that began during the first. */
-        for (int attempt = 0; attempt < 2 && (!same || sessions_differ); attempt++) {
-            same = query_table_equal(&s, db, events, &copied);
-            sessions_differ = same && query_table_sessions_differ(&s, db);
-        }
-        script_unlock(&t->inserts);
+    buf_put_cstr(&s->sql, "SELECT count() AS n FROM " TABLE_NAME " FINAL WHERE ");
+    session_check_put_kept(s, request->db, &s->sql);
+    (void)script_send(s);
+    request->events += (uint64_t)script_column(s, "n");
+    if (query_table_columns_differ(s)) {
+        return "a property column differs from the events' properties; run tallyman query-table "
+               "rebuild";
     }
-    bool columns_differ = ready && same && query_table_columns_differ(&s);
-    r = end_request(t, &s, e);
-    if (r == 0 && !ready) {
-        r = err_set(e, ERR_CONFLICT, "the query table is not ready; see tallyman query-table show");
-    } else if (r == 0 && columns_differ) {
-        r = err_set(e, ERR_CONFLICT,
-                    "a property column differs from the events' properties; run tallyman "
-                    "query-table rebuild");
-    } else if (r == 0 && sessions_differ) {
-        r = err_set(e, ERR_CONFLICT,
-                    "the session table differs from the events; run tallyman query-table rebuild");
-    } else if (r == 0 && !same) {
-        r = err_set(e, ERR_CONFLICT,
-                    "the query table (%" PRIu64 " events) differs from " EVENTS_TABLE " (%" PRIu64
-                    " events); run tallyman query-table rebuild",
-                    copied, *events);
+    if (session_check_differs(s, request->db, "{{checksum}}")) {
+        return "the session table differs from the events; run tallyman query-table rebuild";
     }
-    return r;
+    return NULL;
 }
 
 int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *events, struct err *e)
 {
-    uint64_t later = 0;
-    int r = verify_one(t, db, events, e);
+    struct request request = {.db = db};
+    int r = run_request(t, verify, &request, e);
 
-    if (r == ERR_CONFLICT && t != NULL && t->target->shard != 0) {
-        const struct err cause = *e;
-
-        return err_set(e, r, "shard %u: %.240s", t->target->shard, cause.text);
-    }
-    r = r != 0 || t->next == NULL ? r : query_table_verify(t->next, db, &later, e);
-    *events += later;
+    *events = request.events;
     return r;
-}
-
-bool query_table_wait_for_copy(struct query_table *t, const atomic_bool *cancel)
-{
-    struct script s = {.cancel = cancel};
-
-    if (t != NULL && script_lock(&s, &t->copying)) {
-        script_unlock(&t->copying);
-    }
-    return !s.failed;
 }

@@ -19,7 +19,7 @@ _Static_assert(CHOSEN_SLOTS == PROPERTY_SLOT_COUNT, "each slot needs a column");
 
 #define STALLED_NS (UINT64_C(1800) * 1000000000)
 #define STARTED    "started" /* the comment of PROPERTY_VERSION, once the backfill is submitted */
-#define ALTER      "ALTER TABLE " BY_TIME " "
+#define ALTER      "ALTER TABLE " TABLE_NAME " "
 
 #define VERIFY_SQL_BYTES 65536 /* one more slot must stay below ClickHouse's 256 KiB */
 
@@ -36,10 +36,8 @@ struct line {
 
 struct columns {
     struct buf comment[PROPERTY_COLUMN_COUNT];
-    unsigned found; /* columns, including PROPERTY_VERSION */
     uint64_t version;
     bool started;
-    bool old_defaults; /* of the usual columns */
 };
 
 static bool next_line(struct slice *rest, struct line *line)
@@ -81,29 +79,17 @@ static bool is_ready(const struct buf *comment, struct slice project, struct sli
     return false;
 }
 
-/* Runs the statement, and frees it. */
-static void run(struct script *s, struct buf *sql)
-{
-    if (sql->failed) {
-        script_fail(s, "out of memory");
-    }
-    script_run(s, "%.*s", (int)sql->len, sql->ptr);
-    buf_free(sql);
-}
-
 static void take_column(struct columns *c, struct slice row)
 {
     struct slice member = {0}, hex = {0};
     int64_t number = statement_number(row, "number");
 
     (void)(json_member(row, SLICE("text"), &member) && json_string_raw(member, &hex));
-    c->found++;
     if (number >= PROPERTY_COLUMN_COUNT) {
         c->version = (uint64_t)statement_number(row, "version");
         c->started = hex.len != 0;
         return;
     }
-    c->old_defaults |= number >= PROPERTY_SLOT_COUNT && statement_number(row, "outdated") != 0;
     for (size_t i = 0; i + 1 < hex.len; i += 2) {
         buf_put_char(&c->comment[number],
                      (char)(hex_digit(hex.ptr[i]) * 16 + hex_digit(hex.ptr[i + 1])));
@@ -116,7 +102,6 @@ static void read_columns(struct script *s, struct columns *c)
 
     buf_put_cstr(&s->sql, "SELECT toUInt8OrDefault(replaceOne(name, '" PROPERTY_PREFIX
                           "', ''), toUInt8(255)) AS number, hex(comment) AS text, "
-                          "NOT startsWith(default_expression, 'coalesce(') AS outdated, "
                           "toUInt64OrZero(default_expression) AS version FROM " QUERY_TABLE_COLUMNS
                           " AND startsWith(name, '_')");
     (void)script_send(s);
@@ -140,28 +125,39 @@ static void free_columns(struct columns *c)
 
 /* ---- defining slots ---- */
 
-/* The slot's value for a row: the property that the row's project has chosen. ClickHouse cannot
- * share a parse below a `conditional` expression, such as a mutation's. */
-static void put_expression(struct buf *sql, const struct buf *comment, bool conditional)
+/* Appends an array of the comment's keys, or of its projects. */
+static void put_array(struct buf *sql, const struct buf *comment, bool keys)
 {
+    const char *separator = "[";
     struct line line;
 
-    if (comment->len == 0) {
-        buf_put_cstr(sql, "''");
-        return;
+    for (struct slice rest = buf_slice(comment); next_line(&rest, &line); separator = ", ") {
+        buf_put_cstr(sql, separator);
+        statement_put_string(sql, keys ? line.key : line.project);
     }
-    buf_put_cstr(sql, conditional ? "JSONExtractRaw(properties, " : PROPERTY_OF);
-    buf_put_cstr(sql, "transform(CAST(project, 'String')");
-    for (int keys = 0; keys <= 1; keys++) {
-        const char *separator = ", [";
+    buf_put_char(sql, ']');
+}
 
-        for (struct slice rest = buf_slice(comment); next_line(&rest, &line); separator = ", ") {
-            buf_put_cstr(sql, separator);
-            statement_put_string(sql, keys ? line.key : line.project);
-        }
-        buf_put_char(sql, ']');
-    }
-    buf_printf(sql, ", '')%s", conditional ? ")" : PROPERTY_END);
+/* The slot's value for a row: the property that the row's project has chosen. */
+static void put_expression(struct buf *sql, const struct buf *comment)
+{
+    struct buf projects = {0}, keys = {0};
+
+    put_array(&projects, comment, false);
+    put_array(&keys, comment, true);
+    sql_expand(
+        sql,
+        comment->len == 0
+            ? "''"
+            : PROPERTY_OF(
+                  "if(has({{projects}}, project), properties, '')") "transform("
+                                                                    "CAST(project, 'String'), "
+                                                                    "{{projects}}, {{keys}}, "
+                                                                    "'')" PROPERTY_END,
+        &(struct sql_scope){
+            .values = SQL_VALUES({"projects", .text = &projects}, {"keys", .text = &keys})});
+    buf_free(&projects);
+    buf_free(&keys);
 }
 
 struct redefinition {
@@ -199,20 +195,19 @@ static bool redefine(struct script *s, struct sqlite3 *db, const struct columns 
     }
     for (unsigned i = 0; i < PROPERTY_SLOT_COUNT; i++) {
         const struct buf *comment = &r.wanted.comment[i];
-        struct buf sql = {0};
 
         if (slice_eq(buf_slice(comment), buf_slice(&c->comment[i]))) {
             continue;
         }
         changed = true;
-        buf_printf(&sql,
+        buf_printf(&s->sql,
                    ALTER "COMMENT COLUMN " PROPERTY_VERSION " '', MODIFY COLUMN " PROPERTY_PREFIX
-                         "%u " PROPERTY_TYPE " DEFAULT ",
+                         "%u " PROPERTY_TYPE " MATERIALIZED ",
                    i);
-        put_expression(&sql, comment, false);
-        buf_put_cstr(&sql, " COMMENT ");
-        statement_put_string(&sql, buf_slice(comment));
-        run(s, &sql);
+        put_expression(&s->sql, comment);
+        buf_put_cstr(&s->sql, " COMMENT ");
+        statement_put_string(&s->sql, buf_slice(comment));
+        (void)script_send(s);
     }
     free_columns(&r.wanted);
     return changed;
@@ -243,90 +238,73 @@ static bool find_backfill(const struct columns *c, struct backfill *b)
     return b->usual || b->projects.len != 0 || b->projects.failed;
 }
 
-/* Rows in parts that predate the columns, and rows whose slots have an earlier definition. */
+/* Rows that were filled before the columns got this version. */
 static uint64_t count_unfilled(struct script *s, const struct backfill *b, uint64_t version)
 {
-    struct buf sql = {.failed = b->projects.failed};
-
-    buf_printf(&sql,
-               "SELECT toString(ifNull((SELECT sum(rows_in_granule) FROM mergeTreeIndex('%s', "
-               "'" QUERY_TABLE "', with_marks = true) WHERE isNull(`" PROPERTY_VERSION
-               ".mark`.1)), 0)",
-               s->target->database != NULL ? s->target->database : EVENTS_DATABASE);
-    if (b->projects.len != 0) {
-        buf_printf(&sql,
-                   " + ifNull((SELECT count() FROM " BY_TIME " WHERE " PROPERTY_VERSION
-                   " != %" PRIu64 " AND project IN (%.*s)), 0)",
-                   version, (int)b->projects.len - 2, b->projects.ptr + 2);
-    }
-    buf_put_cstr(&sql, ") AS value" READ_SETTINGS);
-    run(s, &sql);
+    s->sql.failed |= b->projects.failed;
+    script_run(s,
+               "SELECT toString(count()) AS value FROM " TABLE_NAME " WHERE " PROPERTY_VERSION
+               " != %" PRIu64 " AND (%d OR project IN (''%.*s))" READ_SETTINGS,
+               version, b->usual, (int)b->projects.len, b->projects.len ? b->projects.ptr : "");
     return script_number(s);
 }
 
 /* ClickHouse runs the mutation in the background, part by part, and resumes it after a restart. */
-static void submit(struct script *s, const struct columns *c, const struct backfill *b,
-                   uint64_t version)
+static void start(struct script *s, const struct backfill *b, uint64_t version)
 {
-    struct buf sql = {0};
-
-    buf_printf(&sql, ALTER "UPDATE " PROPERTY_VERSION " = %" PRIu64, version);
-    for (unsigned i = 0; i < PROPERTY_COLUMN_COUNT; i++) {
-        if (!b->column[i]) {
-            continue;
-        }
-        buf_printf(&sql, ", " PROPERTY_PREFIX "%u = ", i);
-        if (i < PROPERTY_SLOT_COUNT) {
-            put_expression(&sql, &c->comment[i], true);
-        } else { /* reading the missing columns computes them all from one parse */
-            buf_printf(&sql, PROPERTY_PREFIX "%u", i);
-        }
-    }
-    if (b->usual || b->projects.len == 0) {
-        buf_put_cstr(&sql, " WHERE 1");
-    } else {
-        buf_printf(&sql, " WHERE project IN (%.*s)", (int)b->projects.len - 2, b->projects.ptr + 2);
-    }
-    buf_put_cstr(&sql, " SETTINGS mutations_sync = 0");
-    run(s, &sql);
-}
-
-static void start(struct script *s, const struct columns *c, const struct backfill *b)
-{
-    uint64_t version = c->version + 1;
-
     /* The lock waits for inserts that use the earlier definitions. */
     if (script_lock(s, &table_of(s)->inserts)) {
-        script_run(s, ALTER "MODIFY COLUMN " PROPERTY_VERSION " UInt64 DEFAULT %" PRIu64, version);
+        script_run(s, ALTER "MODIFY COLUMN " PROPERTY_VERSION " UInt64 MATERIALIZED %" PRIu64,
+                   version);
         script_unlock(&table_of(s)->inserts);
     }
     if (count_unfilled(s, b, version) != 0) {
-        submit(s, c, b, version);
+        buf_put_cstr(&s->sql, ALTER "MATERIALIZE COLUMN " PROPERTY_VERSION);
+        for (unsigned i = 0; i < PROPERTY_COLUMN_COUNT; i++) {
+            if (b->column[i]) {
+                buf_printf(&s->sql, ", MATERIALIZE COLUMN " PROPERTY_PREFIX "%u", i);
+            }
+        }
+        query_table_note_mutation(table_of(s));
+        script_run(s, " SETTINGS mutations_sync = 0");
     }
     script_run(s, ALTER "COMMENT COLUMN " PROPERTY_VERSION " '" STARTED "'");
 }
 
-static void publish(struct script *s, const struct columns *c, const struct backfill *b)
+/* Marks the keys of these columns, or with NULL of all, as ready or as being filled. */
+static void mark(struct script *s, const struct columns *c, const bool *wanted, bool ready)
 {
-    struct buf sql = {0}, comment = {0};
+    struct buf comment = {0};
     struct line line;
 
     for (unsigned i = 0; i < PROPERTY_COLUMN_COUNT; i++) {
-        if (b->column[i]) {
+        if (c->comment[i].len != 0 && (wanted == NULL || wanted[i])) {
             for (struct slice rest = buf_slice(&c->comment[i]); next_line(&rest, &line);) {
-                put_line(&comment, true, line.project, line.key);
+                put_line(&comment, ready, line.project, line.key);
             }
-            buf_printf(&sql, "%sCOMMENT COLUMN " PROPERTY_PREFIX "%u ", sql.len != 0 ? ", " : ALTER,
-                       i);
-            statement_put_string(&sql, buf_slice(&comment));
-            sql.failed |= comment.failed;
+            buf_printf(&s->sql, "%sCOMMENT COLUMN " PROPERTY_PREFIX "%u ",
+                       s->sql.len != 0 ? ", " : ALTER, i);
+            statement_put_string(&s->sql, buf_slice(&comment));
+            s->sql.failed |= comment.failed;
             buf_free(&comment);
         }
         /* A slot's comment can be long, so each has its own statement. */
-        if (sql.len != 0 && (i < PROPERTY_SLOT_COUNT || i + 1 == PROPERTY_COLUMN_COUNT)) {
-            run(s, &sql);
+        if (s->sql.len != 0 && (i < PROPERTY_SLOT_COUNT || i + 1 == PROPERTY_COLUMN_COUNT)) {
+            (void)script_send(s);
         }
     }
+}
+
+void query_table_reset_columns(struct script *s)
+{
+    struct columns c = {0};
+
+    read_columns(s, &c);
+    if (table_has_columns(table_of(s)) && !table_of(s)->replicated) {
+        script_run(s, ALTER "COMMENT COLUMN " PROPERTY_VERSION " ''");
+        mark(s, &c, NULL, false);
+    }
+    free_columns(&c);
 }
 
 static void fill(struct script *s, struct columns *c, const struct backfill *b)
@@ -335,8 +313,7 @@ static void fill(struct script *s, struct columns *c, const struct backfill *b)
     uint64_t now_ns = os_clock_mono_ns();
 
     if (!c->started && hold_of(s->target, USE_SPACE) == HOLD_NONE) {
-        start(s, c, b);
-        c->version++;
+        start(s, b, ++c->version);
         c->started = true;
     }
     uint64_t unfilled = c->started ? count_unfilled(s, b, c->version) : UINT64_MAX;
@@ -352,7 +329,7 @@ static void fill(struct script *s, struct columns *c, const struct backfill *b)
                       "the backfill has made no progress for 30 minutes");
     }
     if (unfilled == 0) {
-        publish(s, c, b);
+        mark(s, c, b->column, true);
     }
 }
 
@@ -361,35 +338,32 @@ static void fill(struct script *s, struct columns *c, const struct backfill *b)
 /* Appends " OR " and a condition for the rows in which a ready column is wrong. */
 static void put_mismatch(struct buf *sql, unsigned column, const struct buf *comment)
 {
-    struct buf ready = {0}, projects = {0};
+    struct buf ready = {0};
     struct line line;
 
     for (struct slice rest = buf_slice(comment); next_line(&rest, &line);) {
         if (line.ready && column >= PROPERTY_SLOT_COUNT) {
-            buf_printf(sql, " OR " PROPERTY_PREFIX "%u != " PROPERTY_OF, column);
+            buf_printf(sql, " OR " PROPERTY_PREFIX "%u != " PROPERTY_OF("properties"), column);
             statement_put_string(sql, line.key);
             buf_put_cstr(sql, PROPERTY_END);
         } else if (line.ready) {
             put_line(&ready, true, line.project, line.key);
-            buf_put_cstr(&projects, projects.len != 0 ? ", " : "");
-            statement_put_string(&projects, line.project);
         }
     }
-    if (projects.len != 0) {
-        buf_printf(sql, " OR (project IN (%.*s) AND " PROPERTY_PREFIX "%u != ", (int)projects.len,
-                   projects.ptr, column);
-        put_expression(sql, &ready, false);
+    if (ready.len != 0) {
+        buf_put_cstr(sql, " OR (project IN ");
+        put_array(sql, &ready, false);
+        buf_printf(sql, " AND " PROPERTY_PREFIX "%u != ", column);
+        put_expression(sql, &ready);
         buf_put_char(sql, ')');
     }
-    sql->failed |= ready.failed || projects.failed;
+    sql->failed |= ready.failed;
     buf_free(&ready);
-    buf_free(&projects);
 }
 
 bool query_table_columns_differ(struct script *s)
 {
     struct columns c = {0};
-    struct buf sql = {0};
     bool differ = false;
 
     if (!table_has_columns(table_of(s))) {
@@ -397,19 +371,17 @@ bool query_table_columns_differ(struct script *s)
     }
     read_columns(s, &c);
     for (unsigned i = 0; i < PROPERTY_COLUMN_COUNT && !s->failed && !differ; i++) {
-        if (sql.len == 0) {
-            buf_put_cstr(&sql, "SELECT toString(countIf(0");
+        if (s->sql.len == 0) {
+            buf_put_cstr(&s->sql, "SELECT toString(countIf(0");
         }
-        put_mismatch(&sql, i, &c.comment[i]);
+        put_mismatch(&s->sql, i, &c.comment[i]);
         /* Each statement parses all events, so it takes as many columns as fit. */
-        if (sql.len > VERIFY_SQL_BYTES || i + 1 == PROPERTY_COLUMN_COUNT) {
-            buf_printf(&sql, ")) AS value FROM " BY_TIME " WHERE is_deleted = 0" COPY_SETTINGS(0));
-            buf_put_cstr(&sql, ", short_circuit_function_evaluation = 'disable'"); /* one parse */
-            run(s, &sql);
-            differ = !s->failed && script_number(s) != 0;
+        if (s->sql.len > VERIFY_SQL_BYTES || i + 1 == PROPERTY_COLUMN_COUNT) {
+            script_run(s, ")) AS value FROM " TABLE_NAME " WHERE is_deleted = 0" COPY_SETTINGS(
+                              0) ", short_circuit_function_evaluation = 'disable'"); /* one parse */
+            differ = script_number(s) != 0;
         }
     }
-    buf_free(&sql);
     free_columns(&c);
     return differ;
 }
@@ -482,20 +454,13 @@ bool query_table_update_columns(struct script *s, struct sqlite3 *db)
         return false;
     }
     read_columns(s, &c);
-    if (s->failed || (db == NULL && c.found == 0)) {
-        busy = false;
-    } else if (c.found <= PROPERTY_COLUMN_COUNT) {
-        busy = script_run(s, "%s", PROPERTY_COLUMNS_ADD);
-    } else if (db != NULL && find_backfill(&c, &b)) {
+    if (db != NULL && find_backfill(&c, &b)) {
         busy = true;
         fill(s, &c, &b);
-    } else if (db != NULL && c.old_defaults && !table_of(s)->columns.keeps_defaults) {
-        busy = true;
-        table_of(s)->columns.keeps_defaults =
-            script_run(s, ALTER "%s", USUAL_COLUMNS_UPDATE) || script_allow(s, CODE_ACCESS_DENIED);
-    } else {
+    } else if (!s->failed) {
         busy = redefine(s, db, &c);
     }
+    table_of(s)->columns.rebuilding = b.usual;
     buf_free(&b.projects);
     free_columns(&c);
     busy = busy && !s->failed;
@@ -513,8 +478,8 @@ bool query_table_has_columns(const struct query_table *t)
 
 bool query_table_has_slots(const struct query_table *t)
 {
-    return query_table_has_columns(t) && !t->replicated &&
-           (t->next == NULL || query_table_has_slots(t->next));
+    return t != NULL && t->enabled && t->state != TABLE_OFF && !t->columns.denied &&
+           !t->replicated && (t->next == NULL || query_table_has_slots(t->next));
 }
 
 static bool has_ready_column(const struct columns *c, struct slice project, struct slice key)

@@ -11,15 +11,16 @@
 #define SUBJECT_BYTES   48
 #define LARGE_ROWS      500000 /* reports take seconds from here on */
 #define RIGHTS_RETRY_NS (60 * NS_PER_S)
-#define RIGHTS          "the rights listed in docs/operations/query-table.md"
+#define RIGHTS          "the rights listed in docs/operations/clickhouse.md"
 /* CREATE OR REPLACE VIEW needs all of these. */
 #define VIEW_RIGHTS "SELECT, INSERT, CREATE TABLE, CREATE VIEW, DROP TABLE, DROP VIEW"
 
 static const struct problem_kind unused = {
     .code = "query_table_unused",
-    .title = "Queries are slow without the query table or its columns",
-    .remedy = "As the detail says, set `query_table` to `on`, grant rights, or install the output "
-              "of `tallyman clickhouse readers`. To do without, set `query_table` to `off`."};
+    .title = "Queries are slow without time order or the property columns",
+    .remedy = "As the detail says, set `query_table` to `on`, grant rights, migrate the table, or "
+              "install the output of `tallyman clickhouse readers`. To do without, set "
+              "`query_table` to `off`."};
 
 /* Each shard has problems of its own. */
 static const char *subject(const struct query_table *t, const char *what, char out[SUBJECT_BYTES])
@@ -41,6 +42,7 @@ static void enable(struct query_table *t)
 
 void query_table_note_check(struct query_table *t, struct slice description)
 {
+    t->sorted = statement_number(description, "sorted") != 0;
     if (!t->automatic) {
         return;
     }
@@ -53,8 +55,19 @@ void query_table_note_check(struct query_table *t, struct slice description)
         }
     } else if (t->large && !t->enabled) {
         problem_raise(&unused, SUBJECT(t, "query_table"),
-                      "Tallyman did not create this database, so it adds the query table only if "
-                      "query_table is on");
+                      "Tallyman did not create this database, so it sorts " EVENTS_TABLE
+                      " by time only if query_table is on");
+    }
+}
+
+void query_table_note_kept(const struct query_table *t, bool kept)
+{
+    if (kept) {
+        problem_raise(&unused, SUBJECT(t, EVENTS_TABLE),
+                      EVENTS_TABLE " is replicated or has your own changes, so it stays in UUID "
+                                   "order; run the output of `tallyman clickhouse ddl --migrate`");
+    } else {
+        problem_clear(&unused, SUBJECT(t, EVENTS_TABLE));
     }
 }
 

@@ -7,10 +7,8 @@
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/query_table/query_table.h"
 #include "events/schema/property_schema.h"
+#include "events/schema/sql_file.h"
 #include "store/projects/control.h"
-
-#define BY_TIME      EVENTS_DATABASE "." QUERY_TABLE
-#define COPY_COLUMNS EVENTS_VIEW_COLUMNS ", is_deleted"
 
 #define NOW_MS "toUnixTimestamp64Milli(now64(3))"
 
@@ -26,12 +24,35 @@
 
 enum table_state { TABLE_OFF, TABLE_STARTING, TABLE_BUILDING, TABLE_READY };
 
-/* The state of events_v2 when the table was last known to equal it. */
-struct baseline {
-    bool known;
-    uint64_t rows, mutation;
-    uint64_t inserted; /* of struct query_table, at that time */
+/* One row of the statement `catalog`. */
+struct catalog {
+    bool sorted, next, next_is_current, feed, retired, sessions_view;
+    uint64_t now_ms, bytes;
 };
+
+/* What the names and sizes of the parts of events_v2 show. */
+struct signs {
+    bool known, mutating;
+    uint64_t rows, mutation; /* the latest one that has finished */
+    uint64_t inserted;       /* of struct query_table, at that time */
+};
+
+struct migration {
+    bool begun, copied; /* the pass over all months; the present month, in this pass */
+    uint64_t began_ms;
+    uint64_t last_id;      /* later events are compared at the end of the pass */
+    uint64_t month;        /* YYYYMM, or 0 after the last one */
+    char key[VALUE_BYTES]; /* where the copy continues, or "": a UUID, then the project in hex */
+};
+
+/* Rows inserted up to these times have been compared with all others, and with those in `gaps`. */
+struct audit {
+    uint64_t all_ms, gaps_ms, next_ns;
+};
+
+/* Calls `exchange` unless that could hide lost events. ERR_CORRUPT if the new table is damaged. */
+typedef void table_exchange_fn(struct script *s);
+typedef int exchange_watch_fn(table_exchange_fn *exchange, struct script *s, struct err *e);
 
 #define SUGGESTIONS_MAX 64
 
@@ -45,7 +66,7 @@ struct suggestions {
 };
 
 struct column_work {
-    bool keeps_defaults;   /* the usual columns have been updated, or the right is missing */
+    bool rebuilding;       /* the usual columns are being filled again */
     pthread_mutex_t mutex; /* of the suggestions */
     struct suggestions suggestions;
     uint64_t unfilled, progress_ns; /* rows that the backfill has left, and when that changed */
@@ -62,6 +83,7 @@ struct session_work {
     bool in_round, has_project;
     char project[PROJECT_NAME_MAX + 1]; /* the round has come this far */
     uint64_t rows_seen, next_round_ns;  /* of events_v2 when it began */
+    uint64_t bytes_seen, next_look_ns, next_count_ns;
 };
 
 struct query_table {
@@ -72,26 +94,27 @@ struct query_table {
     /* `auto` on an external server, which is enabled once it has the consent and the rights. */
     bool automatic;
     atomic_bool consent, large;
-    atomic_bool replicated;
-    char on_cluster[128]; /* " ON CLUSTER 'name'" or "", for DDL that each server must run */
-    struct buf gaps;      /* " OR ..." for each range of event ids that a restore has forgotten */
-    int64_t last_restore; /* the end of the latest such range, or 0 */
+    atomic_bool sorted, replicated;
+    bool needs_cluster; /* DDL would reach only one replica */
+    struct buf gaps;    /* " OR ..." for each range of event ids that a restore has forgotten */
     _Atomic enum table_state state;
     atomic_uint requests; /* rebuilds and comparisons that are waiting */
     atomic_bool stopping;
-    uint64_t next_audit_ns;
-    atomic_bool damaged;
-    void (*failed)(int code);  /* optional: the guard hears of each failed step */
-    _Atomic uint64_t inserted; /* rows, since startup */
-    struct baseline baseline;
+    bool (*failed)(int code);          /* optional: tells the guard; true if that is damage */
+    exchange_watch_fn *watch_exchange; /* optional: the guard's */
+    _Atomic uint64_t inserted;         /* rows, since startup */
+    atomic_bool own_mutation;          /* one was submitted since the last one finished */
+    unsigned generation;               /* under the lock `copying` */
+    struct signs signs;
+    struct migration migration;
+    struct audit audit;
     struct column_work columns;
     struct session_work sessions;
-    uint64_t bytes_seen, next_look_ns, next_compare_ns;
 
     /* Locks, in the order in which they are taken. Only `inserts` is ever shared. */
     pthread_rwlock_t maintenance; /* a step of the worker, a rebuild or a comparison */
     pthread_rwlock_t inserts;     /* shared by inserts into events_v2 */
-    pthread_rwlock_t copying;     /* statements that write rows they have read */
+    pthread_rwlock_t copying;     /* statements that write rows they have read, and deletions */
 };
 
 /* The functions below take a script whose target has the table, or that borrows a connection. */
@@ -103,38 +126,53 @@ static inline struct query_table *table_of(const struct script *s)
 /* Of this shard alone. */
 static inline bool table_has_columns(const struct query_table *t)
 {
-    return t->enabled && !t->columns.denied;
+    return t->enabled && t->sorted && !t->columns.denied;
 }
 
 /* Takes the lock exclusively. False if the script has failed or is cancelled meanwhile. */
 bool script_lock(struct script *s, pthread_rwlock_t *lock);
 void script_unlock(pthread_rwlock_t *lock);
 
-/* Finds events that have several receipt times among the rows `FROM source`, and hides the copies
- * that events_v2 FINAL does not return. Only rows that meet the condition `scope` are hidden. */
-void query_table_hide_duplicates(struct script *s, const char *source, const char *scope);
-int query_table_rebuild_one(struct query_table *t, struct err *e) MUST_CHECK;
-/* Points the view at events_v2, stops feeding the table and empties it. */
-void query_table_clear(struct script *s);
-/* Leaves the number of events that meet the condition and their checksum in s->value. */
-void query_table_summarize(struct script *s, const char *table, const char *condition);
-/* Compares all events but those that are being deleted, and counts each table's. */
-bool query_table_equal(struct script *s, struct sqlite3 *db, uint64_t *in_source,
-                       uint64_t *in_copy);
-void query_table_take_baseline(struct script *s);
-/* False if the table was outdated and has been emptied. `bytes` is the size of events_v2. */
-bool query_table_check_drift(struct script *s, struct sqlite3 *db, uint64_t bytes);
-void query_table_report_current(const struct query_table *t);
+extern const char query_table_job_sql[];
+/* Expands `sql` with the fragments of query_table_job.sql, and sends it. */
+bool query_table_send(struct script *s, const char *sql, const struct sql_value *values);
+#define NUMBER_BYTES 24
+const char *number_text(char out[NUMBER_BYTES], int64_t n);
+#define NUMBER_TEXT(n) number_text((char[NUMBER_BYTES]){0}, (int64_t)(n))
+/* Waits for the inserts that have begun. */
+void query_table_await_inserts(struct script *s);
+/* Updates *signs. True if a mutation of the operator's has finished since they were read. */
+bool query_table_read_signs(struct script *s, struct signs *signs);
+
+/* ---- migration.c ---- */
+/* Creates the table that will replace events_v2. False if the operator must do that. */
+bool migration_prepare(struct script *s, const struct catalog *c);
+/* One step towards the exchange of the tables. Returns as a job's step does. */
+int migration_advance(struct job *job, const struct catalog *c);
+/* Drops the table NEXT_TABLE, whichever role it has. */
+void migration_drop_next(struct script *s);
+
+/* ---- duplicates.c ---- */
+/* Removes some of the rows that lose against a copy with another receipt time, among those that
+ * meet the condition. False if there were none. */
+bool duplicates_remove(struct script *s, const char *condition, const struct sql_value *values);
+/* Does that for rows that were inserted lately. True if it must be repeated at once. */
+bool duplicates_audit(struct script *s, uint64_t now_ms);
+
+/* ---- query_table_columns.c ---- */
+/* Marks all columns as not filled. */
+void query_table_reset_columns(struct script *s);
 void query_table_store_suggestions(struct query_table *t, struct worker *worker);
 /* One step towards the property columns that `db` chooses, or none if it is NULL. True if more
  * steps follow. */
 bool query_table_update_columns(struct script *s, struct sqlite3 *db);
 /* True if a ready property column differs from `properties`. Needs the lock `maintenance`. */
 bool query_table_columns_differ(struct script *s);
-events_insert_fn query_table_insert;
 
 /* ---- query_table_external.c ---- */
 table_checked_fn query_table_note_check;
+/* Raises or clears the problem that events_v2 stays in UUID order. */
+void query_table_note_kept(const struct query_table *t, bool kept);
 /* Enables the table if the user may maintain it. */
 void query_table_check_rights(struct script *s);
 /* Call these around a step of the property columns, which is skipped if the first is false. A
@@ -145,9 +183,16 @@ void query_table_conclude_columns(struct script *s);
 /* ---- session_build.c ---- */
 /* One step towards a current session table. True if more steps follow. */
 bool session_table_update(struct script *s, bool has_view);
-/* True if it differs from the query table. Needs the locks `maintenance` and `inserts`. */
-bool session_table_differs(struct script *s, const struct buf *scope);
-/* The same for all projects but those whose events are being deleted. */
-bool query_table_sessions_differ(struct script *s, struct sqlite3 *db);
+/* True if the rows `scope` differ from the events in the SQL fragment `measure`. */
+bool session_table_differs(struct script *s, const struct buf *scope, const char *measure);
+
+/* ---- session_check.c ---- */
+/* Appends a condition for the rows that no running deletion covers. */
+void session_check_put_kept(struct script *s, struct sqlite3 *db, struct buf *condition);
+/* session_table_differs for the projects that no running deletion covers. Inserts wait while a
+ * difference is confirmed. Needs the lock `maintenance`. */
+bool session_check_differs(struct script *s, struct sqlite3 *db, const char *measure);
+/* Empties the session table if it has missed a direct change to events_v2. */
+void session_check_changes(struct script *s, struct sqlite3 *db, uint64_t bytes);
 
 #endif

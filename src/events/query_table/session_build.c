@@ -1,5 +1,6 @@
 /* Building and repairing the session table. Parts are inserted before the state that covers them,
  * and marked as stale before they are deleted, so every statement leaves correct answers. */
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/param.h>
 
@@ -33,7 +34,7 @@ static bool run(struct build *b, const char *sql, const struct sql_value *more)
     return script_run(b->s, "%s", "");
 }
 
-/* The deleter and the search for duplicates wait for these statements. */
+/* The deleter waits for these statements. */
 static void insert(struct build *b, const char *sql, const char *range)
 {
     struct query_table *t = table_of(b->s);
@@ -100,9 +101,7 @@ static void begin(struct build *b, const char *project, const struct buf *unwant
 
     script_run(s, "SELECT toString(" NOW_MS ") AS value");
     int64_t now_ms = (int64_t)script_number(s);
-    if (script_lock(s, &table_of(s)->inserts)) {
-        script_unlock(&table_of(s)->inserts);
-    }
+    query_table_await_inserts(s);
     session_plan_read(s, &b->plan, project, NULL, unwanted);
     number_text(b->checked, now_ms);
     number_text(b->version, MAX(now_ms, strtoll(b->plan.last_version, NULL, 10) + 1));
@@ -202,12 +201,12 @@ static void repair_projects(struct script *s, const struct buf *scope, const str
 static bool round_is_due(const struct query_table *t)
 {
     const struct session_work *w = &t->sessions;
-    uint64_t rows = t->baseline.rows;
+    uint64_t rows = t->signs.rows;
     uint64_t difference = rows > w->rows_seen ? rows - w->rows_seen : w->rows_seen - rows;
 
     /* A report needs the table on every shard. With replicas, `clickhouse ddl` has it. */
     if (!w->exists) {
-        return (rows >= rows_min() || t->target->shard != 0) && t->on_cluster[0] == '\0';
+        return (rows >= rows_min() || t->target->shard != 0) && !t->needs_cluster;
     }
     if (rows_min() == 1) {
         return true;
@@ -239,7 +238,7 @@ bool session_table_update(struct script *s, bool has_view)
         w->in_round = true;
         w->changed = w->has_project = false;
         w->project[0] = '\0';
-        w->rows_seen = t->baseline.rows;
+        w->rows_seen = t->signs.rows;
     }
     while (w->in_round && !s->failed) {
         uint64_t start_ns = os_clock_mono_ns();
@@ -266,7 +265,7 @@ static void repair_shard(struct script *s, const struct buf *scope, bool expired
 {
     struct query_table *t = table_of(s);
 
-    if (t == NULL) {
+    if (t == NULL || !t->sorted) {
         session_table_clear(s);
     } else if (find_table(s)) {
         t->requests++;
@@ -292,7 +291,7 @@ int session_table_repair(struct job *job, const struct buf *scope, bool expired,
     return script_error(s, "cannot update the session table: ", e);
 }
 
-bool session_table_differs(struct script *s, const struct buf *scope)
+bool session_table_differs(struct script *s, const struct buf *scope, const char *measure)
 {
     char project[PROJECT_NAME_MAX + 1] = "", stored[VALUE_BYTES];
     struct build b = {.s = s};
@@ -301,11 +300,13 @@ bool session_table_differs(struct script *s, const struct buf *scope)
     while (table_of(s)->sessions.exists && !differs &&
            next_project(s, "{{next project to verify}}", scope, project)) {
         session_plan_read(s, &b.plan, project, NULL, NULL);
-        run(&b, "{{checksum}}",
-            SQL_VALUES({"rows", .sql = "(SELECT * {{own parts}} AND NOT {{stale}})"}));
+        run(&b, measure,
+            SQL_VALUES({"rows", .sql = "(SELECT * {{own parts}} AND NOT {{stale}})"},
+                       {"size", .sql = "sum(part_size)"}, {"counted rows", .sql = "{{rows}}"}));
         memcpy(stored, s->value, sizeof stored);
-        run(&b, "{{checksum}}",
-            SQL_VALUES({"rows", .sql = "({{event parts}})"}, {"range", .sql = "NOT {{stale}}"}));
+        run(&b, measure,
+            SQL_VALUES({"rows", .sql = "({{event parts}})"}, {"range", .sql = "NOT {{stale}}"},
+                       {"size", .sql = "count()"}, {"counted rows", .sql = "{{current events}}"}));
         differs = !s->failed && (!b.plan.intact || strcmp(stored, s->value) != 0);
     }
     buf_free(&b.plan.project);

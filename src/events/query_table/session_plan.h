@@ -2,14 +2,11 @@
 #ifndef QUERY_TABLE_SESSION_PLAN_H
 #define QUERY_TABLE_SESSION_PLAN_H
 
-#include <stdio.h>
-
 #include "events/query_table/query_table_internal.h"
 #include "events/query_table/session_table.h"
 #include "events/schema/derived.h"
 
 #define STALE_HOURS_MAX 200
-#define NUMBER_BYTES    24
 
 /* The numbers are text, for the statements of session_table.sql. */
 struct session_plan {
@@ -27,11 +24,5 @@ void session_plan_read(struct script *s, struct session_plan *plan, const char *
 /* Expands `sql` with the plan's values and `more`, which may be NULL. */
 void session_plan_put(struct buf *out, const struct session_plan *plan, const char *sql,
                       const struct sql_value *more);
-
-static inline const char *number_text(char out[NUMBER_BYTES], int64_t n)
-{
-    (void)snprintf(out, NUMBER_BYTES, "%lld", (long long)n);
-    return out;
-}
 
 #endif

@@ -1,5 +1,6 @@
 /* Reading the session table: which of its rows are up to date, and which events have none. */
 #include "events/query_table/session_plan.h"
+#include "events/schema/views.h"
 #include "os/os.h"
 #include "json/read.h"
 
@@ -20,6 +21,7 @@ void session_plan_put(struct buf *out, const struct session_plan *plan, const ch
         SQL_VALUES(
             {"project", .text = &plan->project}, {"last version", .sql = plan->last_version},
             {"until", .sql = plan->until}, {"hours", .sql = plan->hours},
+            {"property columns", .sql = PLAIN_PROPERTIES},
             {"hours max", .sql = TEXT_OF(STALE_HOURS_MAX)},
             {"in stale hours", .sql = plan->hours[0] != '\0'
                                           ? " OR toRelativeHourNum(received_at) IN ({{hours}})"
@@ -75,8 +77,7 @@ static void await_start(const struct query_table *t, const atomic_bool *cancel)
     for (unsigned waited_ms = 0; t != NULL && t->enabled && t->target->embedded &&
                                  t->state == TABLE_STARTING && waited_ms < START_MS;
          waited_ms += POLL_MS) {
-        if (atomic_load(cancel) || job_status(JOB_QUERY_TABLE).error[0] != '\0' ||
-            hold_of(t->target, USE_DELETE) != HOLD_NONE) {
+        if (atomic_load(cancel) || job_status(JOB_QUERY_TABLE).error[0] != '\0') {
             return;
         }
         if (waited_ms % WAKE_MS == 0) {
@@ -86,10 +87,10 @@ static void await_start(const struct query_table *t, const atomic_bool *cancel)
     }
 }
 
-/* An external table keeps its place in the views while the job is held after a start. */
+/* An external table is known from its check, also while the job is held after a start. */
 static bool has_columns(const struct query_table *t)
 {
-    return t != NULL && table_has_columns(t) && !t->damaged &&
+    return t != NULL && table_has_columns(t) &&
            (t->state == TABLE_READY || (t->state == TABLE_STARTING && !t->target->embedded)) &&
            (t->next == NULL || has_columns(t->next));
 }

@@ -1,4 +1,4 @@
-/* session_table: sessions_v1, which holds the events of the query table grouped into parts of
+/* session_table: sessions_v1, which holds the events grouped into parts of
  * sessions. docs/internals/session-table.md explains the design. These calls block. */
 #ifndef QUERY_TABLE_SESSION_TABLE_H
 #define QUERY_TABLE_SESSION_TABLE_H
@@ -26,7 +26,7 @@ struct session_source {
     unsigned deletions;
 };
 
-/* out->sql stays empty if the query table and its columns are not in use. `t` may be NULL. */
+/* out->sql stays empty if the property columns are not in use. `t` may be NULL. */
 void session_table_read(struct query_table *t, const struct session_period *period,
                         const atomic_bool *cancel, struct session_source *out);
 /* After the statement has run: false if rows that it needed may have been replaced meanwhile. */

@@ -9,7 +9,7 @@ FROM tallyman.sessions_v1 WHERE project = {{project}} AND is_state = 1
 -- name: own parts
 FROM tallyman.sessions_v1 WHERE project = {{project}} AND is_state = 0
 -- name: own events
-FROM tallyman.events_by_time WHERE project = {{project}}
+FROM tallyman.events_v2 WHERE project = {{project}}
 
 -- Whether a part is out of date, or an event has no part.
 -- name: stale
@@ -73,7 +73,7 @@ FROM (SELECT type, names, part_size {{own parts}} AND {{began in period}} LIMIT 
 SELECT project AS value
 FROM (
   SELECT project
-  FROM tallyman.events_by_time AS e
+  FROM tallyman.events_v2 AS e
   LEFT ANY JOIN (
     SELECT project, argMax(received_at, version) AS stored_until, argMax(checked_ms, version) AS checked
     FROM tallyman.sessions_v1 WHERE is_state = 1 GROUP BY project) AS s USING (project)
@@ -114,7 +114,8 @@ SETTINGS final = 0, max_threads = 1
 -- name: events
 (WITH (SELECT count() > 0 {{own events}} AND {{range}}
     AND ({{is a view}}) AND {{$current_url}} = '' AND {{$pathname}} = '') AS lacks_urls
-  SELECT * REPLACE (if(lacks_urls, properties, '') AS properties) FROM tallyman.events_by_time FINAL
+  SELECT * REPLACE (if(lacks_urls, properties, '') AS properties){{property columns}}
+  FROM tallyman.events_v2 FINAL
   WHERE project = {{project}} AND is_deleted = 0 AND {{range}})
 
 -- A part stays within a quarter of an hour, so it belongs to one day in every time zone, and within an
@@ -151,7 +152,13 @@ ALTER TABLE tallyman.sessions_v1
 DELETE WHERE project = {{project}} AND if(is_state, version < {{last version}}, {{stale}})
 SETTINGS mutations_sync = 2
 
+-- The two measures of {{rows}}, which are the stored parts or the events that they stand for.
 -- name: checksum
 SELECT toString(sum(cityHash64({{part key}}, origins, name, pathname, page, toUnixTimestamp64Micro(began) + delay))) AS value
 FROM {{rows}}
 ARRAY JOIN names AS name, pathnames AS pathname, pages AS page, offsets AS delay
+-- name: count
+SELECT toString({{size}}) AS value FROM {{counted rows}}
+-- name: current events
+tallyman.events_v2 FINAL WHERE project = {{project}} AND {{range}}
+SETTINGS max_threads = 1, do_not_merge_across_partitions_select_final = 1

@@ -34,14 +34,17 @@
 /* For webhooks, which read past events by id. */
 #define EVENT_ID_INDEX "INDEX i_event_id event_id TYPE minmax GRANULARITY 1"
 
-/* Behind the columns: indexes, constraints, engine, settings. */
-#define EVENTS_TABLE_TAIL                                                                     \
-    "INDEX i_time timestamp TYPE minmax GRANULARITY 1, "                                      \
-    "INDEX i_who distinct_id TYPE bloom_filter(0.01) GRANULARITY 4, " EVENT_ID_INDEX ", "     \
-    "CONSTRAINT c_deleted CHECK is_deleted <= 1, "                                            \
-    "CONSTRAINT c_original CHECK revision > 0 OR (is_deleted = 0 AND original = '')"          \
-    ") ENGINE = ReplacingMergeTree(revision, is_deleted) PARTITION BY toYYYYMM(received_at) " \
-    "ORDER BY (project, uuid) " DURABLE_SETTINGS
+#define EVENTS_ENGINE                                                                \
+    "CONSTRAINT c_deleted CHECK is_deleted <= 1, "                                   \
+    "CONSTRAINT c_original CHECK revision > 0 OR (is_deleted = 0 AND original = '')" \
+    ") ENGINE = ReplacingMergeTree(revision, is_deleted) "
+
+/* Behind the columns of the table in UUID order. property_schema.h has the one in time order. */
+#define EVENTS_TABLE_TAIL                                                            \
+    "INDEX i_time timestamp TYPE minmax GRANULARITY 1, "                             \
+    "INDEX i_who distinct_id TYPE bloom_filter(0.01) GRANULARITY 4, " EVENT_ID_INDEX \
+    ", " EVENTS_ENGINE                                                               \
+    "PARTITION BY toYYYYMM(received_at) ORDER BY (project, uuid) " DURABLE_SETTINGS
 
 #define DURABLE_SETTINGS \
     "SETTINGS fsync_after_insert = 1, fsync_part_directory = 1" SYNCED_MERGES PART_LIFETIME
@@ -66,27 +69,20 @@
 
 #define EVENTS_DATABASE "tallyman"
 #define EVENTS_TABLE    "events_v2"
-#define QUERY_TABLE     "events_by_time"
 #define SESSIONS_TABLE  "sessions_v1"
 
-/* The materialized view that fills the query table. */
-#define QUERY_TABLE_FEED QUERY_TABLE "_feed"
-#define FEED_DEFINITION                                                                   \
-    " TO " EVENTS_DATABASE "." QUERY_TABLE " AS SELECT " EVENTS_VIEW_COLUMNS              \
-    ", is_deleted, toUnixTimestamp64Milli(now64(3)) AS inserted_at FROM " EVENTS_DATABASE \
-    "." EVENTS_TABLE
+/* During a migration: the table that will replace events_v2, and afterwards the replaced one. */
+#define NEXT_TABLE EVENTS_TABLE "_next"
+/* Starts the comment of such a table. The UUID of its predecessor follows. */
+#define REPLACES_COMMENT "replaces "
+/* The second copy that releases up to 0.3.0 kept, until the migration drops it. */
+#define RETIRED_TABLE "events_by_time"
+/* Every table that can hold events, each before those that are filled from it. */
+#define EVENT_TABLES EVENTS_TABLE, NEXT_TABLE, RETIRED_TABLE
 
 #define COLUMN_DEFINITION(name, type) name " " type ", "
-
-/* The time-ordered copy (sink/query_table.h). `raw` and `original` stay empty. `inserted_at` is in
- * Unix milliseconds, and 0 in backfilled rows. */
-#define QUERY_TABLE_TAIL                                                                        \
-    "inserted_at UInt64, "                                                                      \
-    "INDEX i_time timestamp TYPE minmax GRANULARITY 8, "                                        \
-    "INDEX i_who distinct_id TYPE bloom_filter(0.01) GRANULARITY 1, "                           \
-    "INDEX i_arrival (inserted_at, event_id) TYPE minmax GRANULARITY 8"                         \
-    ") ENGINE = ReplacingMergeTree(revision, is_deleted) PARTITION BY toYYYYMMDD(received_at) " \
-    "ORDER BY (project, received_at, uuid) " DURABLE_SETTINGS ", "                              \
-    "min_age_to_force_merge_seconds = 3600, min_age_to_force_merge_on_partition_only = 1"
+#define COLUMN_NAME(name, type)       ", " name
+#define ALL_COLUMNS                   (&EVENTS_COLUMNS(COLUMN_NAME)[2]) /* no first comma */
+#define UUID_ORDER_DEFINITION         " (" EVENTS_COLUMNS(COLUMN_DEFINITION) EVENTS_TABLE_TAIL
 
 #endif

@@ -1,4 +1,4 @@
-/* The property columns of the query table.
+/* The events table in time order, and its property columns.
  *
  * A column holds the JSON text of one property, or '' if the event lacks it. The usual columns hold
  * the same key for all projects. Each project assigns its own keys to the slots.
@@ -41,64 +41,41 @@
 #define ALL_PROJECTS   "*"
 
 #define PROPERTY_TYPE "LowCardinality(String)"
-/* PROPERTY_OF, a key and PROPERTY_END give that property. An insert parses each row once for all
- * slots. Of duplicate keys the first counts, as in JSONExtract; which one map[key] finds depends on
- * the row before. */
-#define PROPERTY_MAP "CAST(JSONExtractKeysAndValuesRaw(properties), 'Map(String, String)')"
-#define PROPERTY_OF  "mapValues(" PROPERTY_MAP ")[indexOf(mapKeys(" PROPERTY_MAP "), "
+/* PROPERTY_OF(json), a key and PROPERTY_END give that property. An insert parses each row once for
+ * all columns. Of duplicate keys the first counts, as in JSONExtract; which one map[key] finds
+ * depends on the row before. */
+#define PROPERTY_MAP(json) "CAST(JSONExtractKeysAndValuesRaw(" json "), 'Map(String, String)')"
+#define PROPERTY_OF(json) \
+    "mapValues(" PROPERTY_MAP(json) ")[indexOf(mapKeys(" PROPERTY_MAP(json) "), "
 #define PROPERTY_END ")]"
 
-/* USUAL_VALUE(key) gives the same text, but does not copy all the other properties. One parse
- * gives the usual values without their quotes, and NULL only for an absent key, since `null` has
- * been replaced. A value that may be no string, may have been replaced or needs escapes is read
- * again, as is a text that may be an array. Any other only gets its quotes back, once for each
- * distinct value of a block. The fields are the keys of USUAL_PROPERTIES. */
-#define USUAL_FIELD(key) "`" key "` Nullable(String)"
+/* The added columns are MATERIALIZED, so `*` and an INSERT without a column list leave them out,
+ * and an UPDATE of `properties` computes them again. `inserted_at` is in Unix milliseconds, and 0
+ * in migrated rows. */
 // clang-format off
-#define USUAL_TUPLE                                                                          \
-    "Tuple(" USUAL_FIELD("$current_url") ", " USUAL_FIELD("$pathname") ", "                  \
-    USUAL_FIELD("$host") ", " USUAL_FIELD("$referrer") ", " USUAL_FIELD("$referring_domain") \
-    ", " USUAL_FIELD("$browser") ", " USUAL_FIELD("$os") ", " USUAL_FIELD("$device_type")    \
-    ", " USUAL_FIELD("$geoip_country_code") ", " USUAL_FIELD("utm_source") ", "              \
-    USUAL_FIELD("utm_medium") ", " USUAL_FIELD("utm_campaign") ")"
-#define USUAL_TEXT(key)                                                                    \
-    "toLowCardinality(tupleElement(JSONExtract(replaceAll(properties, 'null', 'true'), '" \
-    USUAL_TUPLE "'), '" key "'))"
-#define USUAL_DOUBT "^[-0-9[{]|^false$|true|[[:cntrl:]\"\\\\\\\\\\\\p{Zl}\\\\p{Zp}]"
-#define USUAL_VALUE(key)                                                                \
-    "coalesce(nullIf(JSONExtractRaw(if(match(" USUAL_TEXT(key) ", '" USUAL_DOUBT "') " \
-    "OR ascii(properties) != 123, properties, ''), '" key "'), ''), "                  \
-    "if(ascii(properties) = 123, concat('\"', " USUAL_TEXT(key) ", '\"'), ''), '')"
+#define SLOT_COLUMN(n) PROPERTY_PREFIX #n " " PROPERTY_TYPE " MATERIALIZED '', "
+#define USUAL_COLUMN(n, key)                                                                   \
+    PROPERTY_PREFIX #n " " PROPERTY_TYPE " MATERIALIZED " PROPERTY_OF("properties") "'" key "'" \
+    PROPERTY_END " COMMENT '" COLUMN_READY ALL_PROJECTS " " key "', "
+#define TIME_ORDER_DEFINITION_WITH(ttl)                                                       \
+    " (" EVENTS_COLUMNS(COLUMN_DEFINITION) PROPERTY_SLOTS(SLOT_COLUMN)                        \
+    USUAL_PROPERTIES(USUAL_COLUMN) PROPERTY_VERSION " UInt64 MATERIALIZED 0, "                \
+    "inserted_at UInt64 MATERIALIZED toUnixTimestamp64Milli(now64(3)), "                      \
+    "INDEX i_time timestamp TYPE minmax GRANULARITY 8, "                                      \
+    "INDEX i_who distinct_id TYPE bloom_filter(0.01) GRANULARITY 1, "                         \
+    "INDEX i_uuid uuid TYPE bloom_filter(0.00001) GRANULARITY 1, "                            \
+    "INDEX i_arrival inserted_at TYPE minmax GRANULARITY 8, " EVENT_ID_INDEX ", "             \
+    EVENTS_ENGINE "PARTITION BY toYYYYMMDD(received_at) ORDER BY (project, received_at, uuid) " \
+    ttl DURABLE_SETTINGS ", min_age_to_force_merge_seconds = 3600, "                          \
+    "min_age_to_force_merge_on_partition_only = 1"
 // clang-format on
-
-#define ADD_USUAL_COLUMN(n, key)                                      \
-    " ADD COLUMN IF NOT EXISTS " PROPERTY_PREFIX #n " " PROPERTY_TYPE \
-    " DEFAULT " USUAL_VALUE(key) " COMMENT '" COLUMN_FILLING ALL_PROJECTS " " key "',"
-#define ADD_SLOT_COLUMN(n) " ADD COLUMN IF NOT EXISTS " PROPERTY_PREFIX #n " " PROPERTY_TYPE ","
-// clang-format off
-#define PROPERTY_COLUMNS_ADD                                                \
-    "ALTER TABLE " EVENTS_DATABASE "." QUERY_TABLE                          \
-    PROPERTY_SLOTS(ADD_SLOT_COLUMN) USUAL_PROPERTIES(ADD_USUAL_COLUMN)      \
-    " ADD COLUMN IF NOT EXISTS " PROPERTY_VERSION " UInt64 DEFAULT 0"
-// clang-format on
-
-/* Replaces the slower default that earlier releases gave the usual columns. */
-#define MODIFY_USUAL_COLUMN(n, key) \
-    ", MODIFY COLUMN " PROPERTY_PREFIX #n " DEFAULT " USUAL_VALUE(key)
-#define USUAL_COLUMNS_UPDATE (&USUAL_PROPERTIES(MODIFY_USUAL_COLUMN)[1]) /* no first comma */
-
-/* A new query table has the columns from the start, so the usual ones are ready. */
-#define USUAL_COLUMN(n, key)                                                                       \
-    PROPERTY_PREFIX #n " " PROPERTY_TYPE                                                           \
-                       " DEFAULT " USUAL_VALUE(key) " COMMENT '" COLUMN_READY ALL_PROJECTS " " key \
-                                                    "', "
-#define SLOT_COLUMN(n) PROPERTY_PREFIX #n " " PROPERTY_TYPE ", "
-#define QUERY_TABLE_DEFINITION                                         \
-    " (" EVENTS_COLUMNS(COLUMN_DEFINITION) PROPERTY_SLOTS(SLOT_COLUMN) \
-        USUAL_PROPERTIES(USUAL_COLUMN) PROPERTY_VERSION " UInt64 DEFAULT 0, " QUERY_TABLE_TAIL
+#define TIME_ORDER_DEFINITION TIME_ORDER_DEFINITION_WITH("")
 
 #define QUERY_TABLE_COLUMNS \
-    "system.columns WHERE database = '" EVENTS_DATABASE "' AND table = '" QUERY_TABLE "'"
+    "system.columns WHERE database = '" EVENTS_DATABASE "' AND table = '" EVENTS_TABLE "'"
+/* An SQL expression: 1 if events_v2 has that definition, and otherwise 0. */
+#define IN_TIME_ORDER \
+    "(SELECT toUInt8(count()) FROM " QUERY_TABLE_COLUMNS " AND name = '" PROPERTY_VERSION "')"
 /* The columns `number` and `line`, for each line of each column's comment. */
 #define PROPERTY_LINES                                                               \
     "(SELECT toUInt8OrZero(replaceOne(name, '" PROPERTY_PREFIX "', '')) AS number, " \

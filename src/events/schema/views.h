@@ -64,7 +64,7 @@
 #define PROPERTY_EVENTS_VIEW                                                                     \
     "CREATE OR REPLACE VIEW " PROPERTY_DATABASE ".events DEFINER = viewer SQL SECURITY DEFINER " \
     "AS " ISOLATED_ROWS_WITH(EMBEDDED_STRICT, EVENTS_VIEW_LIST, ISOLATED_PROPERTIES,             \
-                             PLAIN_PROPERTIES, QUERY_TABLE, OWN_PROJECT)
+                             PLAIN_PROPERTIES, EVENTS_TABLE, OWN_PROJECT)
 
 /* `events` for the one distinct_id in TIMELINE_SETTING. FINAL holds a block of each overlapping
  * part in memory, so this selects the rows by their key first, which keeps all their revisions. */
@@ -75,8 +75,8 @@
     "CREATE OR REPLACE VIEW " PROPERTY_DATABASE "." TIMELINE_NAME " DEFINER = viewer SQL "      \
     "SECURITY DEFINER AS WITH (SELECT " EMBEDDED_STRICT ") AS strict SELECT "                   \
     EVENTS_VIEW_LIST(ISOLATED_DICTIONARY, ISOLATED_COLUMN) " FROM (SELECT " EVENTS_VIEW_COLUMNS \
-    " FROM " EVENTS_DATABASE "." QUERY_TABLE " FINAL PREWHERE (received_at, uuid) IN (SELECT "  \
-    "received_at, uuid FROM " EVENTS_DATABASE "." QUERY_TABLE " WHERE distinct_id = "           \
+    " FROM " EVENTS_DATABASE "." EVENTS_TABLE " FINAL PREWHERE (received_at, uuid) IN (SELECT "  \
+    "received_at, uuid FROM " EVENTS_DATABASE "." EVENTS_TABLE " WHERE distinct_id = "           \
     "getSetting('" TIMELINE_SETTING "')" OWN_PROJECT ") WHERE is_deleted = 0" OWN_PROJECT ")"
 // clang-format on
 

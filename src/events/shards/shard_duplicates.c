@@ -6,7 +6,6 @@
 
 #include "events/cleanup/deleter.h"
 #include "events/mutations/mutation_row.h"
-#include "events/query_table/query_table.h"
 #include "events/query_table/session_table.h"
 #include "events/schema/events_schema.h"
 #include "events/schema/sql_file.h"
@@ -17,17 +16,17 @@
 
 SQL_FILE(shard_duplicates_sql, "src/events/shards/shard_duplicates.sql");
 
-#define RANGE_EVENTS  500000
-#define BUILD_POLL_MS 5000u
+#define RANGE_EVENTS 500000
 
 struct search {
     struct script *s;
     struct buf copies; /* the rows of the statement */
 };
 
-/* Appends the keys of the later copies on the script's shard. False if there are none. */
-static bool put_keys(const struct search *search, struct buf *out)
+/* Appends the keys of the later copies on the script's shard. */
+static int narrow(void *ctx, const char *table, struct buf *out, struct err *e)
 {
+    const struct search *search = ctx;
     size_t count = 0;
 
     for (struct slice rows = buf_slice(&search->copies), row; statement_next_row(&rows, &row);) {
@@ -45,42 +44,36 @@ static bool put_keys(const struct search *search, struct buf *out)
         }
     }
     buf_put_cstr(out, count != 0 ? ")" : " AND 0");
-    return count != 0;
-}
-
-static int narrow(void *ctx, const char *table, struct buf *condition, struct err *e)
-{
     (void)table;
     (void)e;
-    (void)put_keys(ctx, condition);
     return 0;
 }
 
-/* events_v2 comes last, because it says what is left to do. */
 static int delete_copies(struct job *job, struct search *search, struct err *e)
 {
-    static const char *const derived[] = {QUERY_TABLE, NULL}, *const source[] = {EVENTS_TABLE,
-                                                                                 NULL};
-    struct script *s = job->clickhouse;
+    static const char *const tables[] = {EVENT_TABLES, NULL};
     struct buf condition = {0};
 
-    s->use = USE_DELETE;
+    job->clickhouse->use = USE_DELETE;
     buf_put_cstr(&condition, "is_deleted = 0");
-    int r = deleter_run(job, &(struct deletion){derived, &condition, narrow, .ctx = search}, e);
-    FOR_EACH_SHARD (s, r == 0) {
-        struct buf keys = {0};
-
-        if (put_keys(search, &keys)) {
-            session_table_clear(s);
-        }
-        buf_free(&keys);
-        r = script_error(s, "", e);
-    }
-    if (r == 0) {
-        r = deleter_run(job, &(struct deletion){source, &condition, narrow, .ctx = search}, e);
-    }
+    int r = deleter_run(job, &(struct deletion){tables, &condition, narrow, .ctx = search}, e);
     buf_free(&condition);
     return r != 0 ? r : JOB_AGAIN;
+}
+
+/* The job of the sessions would also notice the deletion, but only in its next step. */
+static int end_deletion(struct job *job, struct err *e)
+{
+    struct script *s = job->clickhouse;
+
+    FOR_EACH_SHARD (s, !s->failed) {
+        if (job->deleter->shard[nth].table != NULL) {
+            session_table_clear(s);
+        }
+    }
+    deleter_free(job->deleter);
+    *job->deleter = (struct deleter){0};
+    return script_error(s, "", e);
 }
 
 static int put_gap(void *sql, struct sqlite3_stmt *row, struct err *e)
@@ -139,20 +132,14 @@ int shard_duplicates_remove(struct job *job, struct err *e)
     if (r != 0 || id[RESTORED] == 0 || after + 1 >= id[UNDELIVERED]) {
         return r;
     }
-    /* A build, which follows every restore, would copy deleted rows back from events_v2. It also
-     * makes a statement in progress useless, so the deleter starts over. */
-    if (query_table_is_building(search.s->target->query_table)) {
-        deleter_free(job->deleter);
-        *job->deleter = (struct deleter){0};
-        return job_waits(job, BUILD_POLL_MS, "the query table is being built");
-    }
     bool more = id[UNDELIVERED] - after > RANGE_EVENTS;
     int64_t through = more ? after + RANGE_EVENTS : id[UNDELIVERED] - 1;
     r = find_copies(job, after, through, &search, e);
     if (r == 0 && search.copies.len != 0) {
         r = delete_copies(job, &search, e);
     } else if (r == 0) {
-        r = worker_commit(job->worker, save_position, &through, e);
+        r = end_deletion(job, e);
+        r = r != 0 ? r : worker_commit(job->worker, save_position, &through, e);
     }
     buf_free(&search.copies);
     return r == 0 && more ? JOB_AGAIN : r;

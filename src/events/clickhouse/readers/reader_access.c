@@ -8,9 +8,8 @@
 
 #include "events/clickhouse/database_name.h"
 #include "events/clickhouse/shard_views.h"
-#include "events/schema/persons_schema.h"
-#include "events/schema/property_schema.h"
 #include "events/schema/sql.h"
+#include "events/schema/views.h"
 
 /* Per project and hour. One query takes three statements. */
 #define QUOTA_STATEMENTS "100000"
@@ -26,9 +25,9 @@
 #define WHOLE_TABLE(name, definition) {name, ""},
 const struct reader_table reader_tables[] = {
     {MARKER_VIEW, ""},
-    {EVENTS_TABLE, "(" RAW_EVENTS_VIEW_COLUMNS ", is_deleted)"}, /* never `original` */
-    {SESSIONS_TABLE, ""},                                        /* SESSIONS_BIT */
-    {QUERY_TABLE, ""},
+    /* never `original` */
+    {EVENTS_TABLE, "(" RAW_EVENTS_VIEW_COLUMNS PLAIN_PROPERTIES ", is_deleted)"},
+    {SESSIONS_TABLE, ""}, /* SESSIONS_BIT */
     PERSON_TABLES(WHOLE_TABLE){0}};
 
 /* A policy limits these to the views, because the tables' sizes count other projects' rows. */

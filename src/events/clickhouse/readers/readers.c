@@ -213,7 +213,6 @@ static int drop_outdated_views(struct setup *s, struct err *e)
     return ok ? 0 : writer_failed(s, "check the views", e);
 }
 
-/* The query table's worker points a new `events` at its table again. */
 static int update_schema(struct setup *s, struct err *e)
 {
     if (s->all->writer.shards != NULL) {

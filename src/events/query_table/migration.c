@@ -1,0 +1,299 @@
+/* Replaces an events_v2 in UUID order by one in time order.
+ *
+ * A materialized view, the feed, sends every insert to the new table too, and the deleter deletes
+ * from both. A pass copies each month whose checksums differ. After a pass that has found all months
+ * equal, the tables are exchanged. A crash starts another pass, so no stored progress is trusted. */
+#include <stdio.h>
+
+#include "base/log.h"
+#include "events/engine/cold.h"
+#include "events/query_table/query_table_internal.h"
+#include "os/file.h"
+#include "os/os.h"
+#include "store/disk_reserve.h"
+#include "json/read.h"
+
+#define NEXT       EVENTS_DATABASE "." NEXT_TABLE
+#define FIRST_KEY  "00000000-0000-0000-0000-000000000000"
+#define TIMEOUT_MS (24u * 3600 * 1000)
+#define POLL_MS    500u
+
+static void take_text(struct script *s, const char *column, char *out, size_t size)
+{
+    if (!json_member_text(buf_slice(&s->output), slice_cstr(column), out, size)) {
+        out[0] = '\0';
+    }
+}
+
+/* Sends `sql` with the values of the migration's present position, and one more. */
+static bool send_with(struct script *s, const char *sql, const char *name, const char *value)
+{
+    const struct migration *m = &table_of(s)->migration;
+
+    return query_table_send(
+        s, sql,
+        SQL_VALUES({name, .sql = value}, {"month", .sql = NUMBER_TEXT(m->month)},
+                   {"last id", .sql = NUMBER_TEXT(m->last_id)}, {"key", .sql = m->key},
+                   {"old definition", .sql = UUID_ORDER_DEFINITION},
+                   {"tier settings", .sql = s->target->embedded ? ", " COLD_SETTINGS : ""}));
+}
+
+static bool send_sql(struct script *s, const char *sql)
+{
+    return send_with(s, sql, "", "");
+}
+
+static void drop_feed(struct script *s)
+{
+    script_run(s, "DROP VIEW IF EXISTS " NEXT "_feed SYNC");
+}
+
+/* Without the feed's target, every insert would fail. */
+void migration_drop_next(struct script *s)
+{
+    if (script_lock(s, &table_of(s)->inserts)) {
+        drop_feed(s);
+        script_unlock(&table_of(s)->inserts);
+    }
+    script_run(s, "DROP TABLE IF EXISTS " NEXT " SYNC SETTINGS max_table_size_to_drop = 0");
+    table_of(s)->migration = (struct migration){0};
+}
+
+bool migration_prepare(struct script *s, const struct catalog *c)
+{
+    char uuid[UUID_TEXT_LEN + 1], ttl[128];
+
+    if (!send_sql(s, "{{old table}}") || script_column(s, "unchanged") == 0) {
+        return false;
+    }
+    if (!c->next_is_current) {
+        take_text(s, "uuid", uuid, sizeof uuid);
+        take_text(s, "ttl", ttl, sizeof ttl);
+        migration_drop_next(s);
+        script_run(s, "CREATE TABLE " NEXT TIME_ORDER_DEFINITION_WITH("%s") "%s COMMENT '%s%s'",
+                   ttl, ttl[0] != '\0' ? ", " COLD_SETTINGS : "", REPLACES_COMMENT, uuid);
+        job_wake(JOB_ENGINE_SPACE);
+        log_line(LOG_INFO, "query-table", "sorting " EVENTS_TABLE " by time");
+    }
+    return true;
+}
+
+/* The copy must not fill the disk that intake needs. */
+static void check_space(struct script *s)
+{
+    struct disk_reserve reserve = {0};
+    char text[200];
+
+    if (s->target->embedded) {
+        disk_reserve_read(&reserve);
+    }
+    send_with(s, "{{missing space}}", "reserve", NUMBER_TEXT(reserve.bytes + reserve.margin_bytes));
+    if (script_column(s, "mebibytes") != 0) {
+        (void)snprintf(text, sizeof text,
+                       "the migration of " EVENTS_TABLE " waits for %lld MiB more of free disk "
+                       "space; until then queries are correct but slow",
+                       (long long)script_column(s, "mebibytes"));
+        script_fail(s, text);
+    }
+}
+
+/* ---- a pass ---- */
+
+static void next_month(struct script *s, struct migration *m)
+{
+    if (send_sql(s, "{{next month}}")) {
+        m->month = (uint64_t)script_column(s, "month");
+        m->copied = false;
+        take_text(s, "saved_key", m->key, sizeof m->key);
+    }
+}
+
+static void begin_pass(struct script *s, struct migration *m, uint64_t now_ms)
+{
+    /* The old table hides these rows, and the new one would show them. */
+    if (duplicates_remove(s, "1", NULL)) {
+        return;
+    }
+    *m = (struct migration){.began_ms = now_ms};
+    send_sql(s, "SELECT max(event_id) AS id FROM " TABLE_NAME "{{reading}}");
+    m->last_id = (uint64_t)script_column(s, "id");
+    query_table_await_inserts(s);
+    next_month(s, m);
+    m->begun = !s->failed;
+}
+
+static void copy_range(struct script *s, struct migration *m)
+{
+    char end[VALUE_BYTES];
+
+    check_space(s);
+    send_sql(s, "{{end of the range}}");
+    take_text(s, "end_key", end, sizeof end);
+    if (script_lock(s, &table_of(s)->copying)) {
+        send_with(s, "{{copy}}", "end", end);
+        script_unlock(&table_of(s)->copying);
+    }
+    if (end[0] == '\0') { /* FINAL is fast only where parts do not overlap */
+        send_sql(s, "OPTIMIZE TABLE " NEXT " FINAL SETTINGS optimize_skip_merged_partitions = 1");
+    }
+    send_sql(s, "SELECT uuid FROM {{the old table}}");
+    char uuid[UUID_TEXT_LEN + 1];
+    take_text(s, "uuid", uuid, sizeof uuid);
+    if (script_run(s, "ALTER TABLE " NEXT " MODIFY COMMENT '" REPLACES_COMMENT "%s %llu %s'", uuid,
+                   (unsigned long long)m->month, end)) {
+        memcpy(m->key, end, sizeof end);
+    }
+}
+
+static bool agree(struct script *s, const char *rows)
+{
+    return send_with(s, "{{comparison}}", "rows", rows) && script_column(s, "checksums") == 1;
+}
+
+static bool month_agrees(struct script *s)
+{
+    if (send_sql(s, "{{copied rows}}") && script_column(s, "n") == 0 &&
+        !table_of(s)->migration.copied) {
+        return false;
+    }
+    if (agree(s, "{{in the month}} AND event_id <= {{last id}}")) {
+        return true;
+    }
+    /* An insert may have reached only one table so far. */
+    if (!script_lock(s, &table_of(s)->inserts)) {
+        return false;
+    }
+    bool agrees = agree(s, "{{in the month}}");
+    script_unlock(&table_of(s)->inserts);
+    return agrees;
+}
+
+static void check_month(struct script *s, struct migration *m)
+{
+    if (month_agrees(s)) {
+        next_month(s, m);
+        return;
+    }
+    /* If the damage is in the old table, the copy fails too. */
+    if (s->failed && table_of(s)->failed != NULL && table_of(s)->failed(s->result.code)) {
+        script_recover(s);
+    }
+    bool again = m->copied && !s->failed;
+    send_sql(s, "{{empty the month}}");
+    if (script_column(s, "days") != 0) {
+        char sql[1200];
+
+        take_text(s, "statement", sql, sizeof sql);
+        script_run(s, "ALTER TABLE " NEXT " %s SETTINGS max_partition_size_to_drop = 0", sql);
+    }
+    if (!s->failed) {
+        m->copied = true;
+        memcpy(m->key, FIRST_KEY, sizeof FIRST_KEY);
+    }
+    if (again) {
+        script_fail(s, "a month of " EVENTS_TABLE " differs from its copy, and is copied again");
+    }
+}
+
+/* ---- the exchange ---- */
+
+/* Compares what the pass has left out, and the number of events, while nothing can change. */
+static void exchange(struct script *s)
+{
+    struct query_table *t = table_of(s);
+
+    if (!script_lock(s, &t->inserts)) {
+        return;
+    }
+    if (script_lock(s, &t->copying)) {
+        t->migration.begun = agree(s, "event_id > {{last id}}") && send_sql(s, "{{last check}}") &&
+                             script_column(s, "equal") != 0;
+        if (t->migration.begun && script_column(s, "hidden") != 0) {
+            script_fail(s, "a row policy hides events from clickhouse_user, so the migration "
+                           "cannot replace " EVENTS_TABLE);
+        } else if (t->migration.begun) {
+            t->generation++;
+            t->sorted = script_run(s, "EXCHANGE TABLES " TABLE_NAME " AND " NEXT);
+            drop_feed(s);
+        }
+        script_unlock(&t->copying);
+    }
+    script_unlock(&t->inserts);
+}
+
+/* A backup or a recovery of the embedded engine holds this lock, and needs one table throughout. */
+static int lock_engine(struct script *s)
+{
+    char path[OS_PATH_BYTES];
+
+    (void)snprintf(path, sizeof path, "%s/engine/data", s->target->data);
+    int fd = os_open(path, O_RDONLY | O_DIRECTORY, 0);
+    if (fd >= 0 && os_flock(fd, LOCK_EX | LOCK_NB) != 0) {
+        (void)os_close(fd);
+        return -1;
+    }
+    return fd;
+}
+
+static int finish(struct job *job, struct script *s)
+{
+    struct query_table *t = table_of(s);
+    uint64_t began_ms = t->migration.began_ms;
+    struct err e = {0};
+    int lock = t->watch_exchange != NULL ? lock_engine(s) : -1;
+
+    if (t->watch_exchange == NULL) {
+        exchange(s);
+    } else if (lock < 0) {
+        return job_waits(job, POLL_MS, hold_text(HOLD_COPY));
+    } else if (t->watch_exchange(exchange, s, &e) != 0) {
+        if (e.code == ERR_CORRUPT && !t->sorted && !s->failed) {
+            migration_drop_next(s);
+        }
+        script_fail(s, e.text);
+    }
+    if (t->sorted) {
+        t->audit = (struct audit){.all_ms = began_ms, .gaps_ms = began_ms};
+        t->signs = (struct signs){0};
+        t->columns.has_views = false;
+        migration_drop_next(s);
+        script_reset(s, false); /* the next check records the new table's identity */
+        log_line(LOG_INFO, "query-table", EVENTS_TABLE " is now sorted by time");
+    }
+    if (lock >= 0) {
+        (void)os_close(lock);
+    }
+    return JOB_AGAIN;
+}
+
+int migration_advance(struct job *job, const struct catalog *c)
+{
+    struct script *s = job->clickhouse;
+    struct query_table *t = table_of(s);
+    struct migration *m = &t->migration;
+
+    s->timeout_ms = TIMEOUT_MS;
+    if (!script_may(s, USE_SPACE)) {
+        return JOB_AGAIN;
+    }
+    /* An operator's mutation may have changed a month that was compared. */
+    if (query_table_read_signs(s, &t->signs)) {
+        m->begun = false;
+    }
+    if (!c->feed || !c->next_is_current) {
+        *m = (struct migration){0};
+        check_space(s);
+        send_sql(s, "{{create the feed}}");
+    } else if (!m->begun) {
+        begin_pass(s, m, c->now_ms);
+    } else if (m->key[0] != '\0') {
+        copy_range(s, m);
+    } else if (m->month != 0) {
+        check_month(s, m);
+    } else if (t->signs.mutating) {
+        return job_waits(job, POLL_MS, "the migration waits for a mutation of " EVENTS_TABLE);
+    } else {
+        return finish(job, s);
+    }
+    return JOB_AGAIN;
+}

@@ -1,0 +1,236 @@
+/* The job that migrates events_v2 and then maintains it. Each step reads the state from ClickHouse,
+ * and does a bounded piece of work that is safe to repeat. */
+#include <stdio.h>
+#include <sys/param.h>
+
+#include "events/query_table/query_table_internal.h"
+#include "events/query_table/session_table.h"
+#include "events/schema/views.h"
+#include "os/os.h"
+#include "json/read.h"
+
+SQL_FILE(query_table_job_sql, "src/events/query_table/query_table_job.sql");
+
+#define TURN_NS    (5 * NS_PER_S) /* of a shard that has more work */
+#define WAIT_MS    200u
+#define COLUMNS_MS 500u
+
+bool query_table_send(struct script *s, const char *sql, const struct sql_value *values)
+{
+    const struct sql_scope common = {
+        query_table_job_sql,
+        SQL_VALUES({"columns", .sql = ALL_COLUMNS}, {"in time order", .sql = IN_TIME_ORDER},
+                   {"database", .sql = s->target->database ? s->target->database : EVENTS_DATABASE},
+                   {"reading", .sql = READ_SETTINGS}, {"copying", .sql = COPY_SETTINGS(1)}),
+        NULL};
+
+    sql_expand(&s->sql, sql, &(struct sql_scope){NULL, values, &common});
+    return script_send(s);
+}
+
+static struct catalog read_catalog(struct script *s)
+{
+    struct query_table *t = table_of(s);
+
+    if (query_table_send(s, "{{catalog}}", NULL) && script_column(s, "has_events") == 0) {
+        script_fail(s, "ClickHouse did not list " EVENTS_TABLE);
+    }
+    if (!s->failed) {
+        t->sorted = script_column(s, "sorted") != 0;
+        t->replicated = script_column(s, "replicated") != 0;
+        t->needs_cluster = script_column(s, "needs_cluster") != 0;
+        t->sessions.exists = script_column(s, "has_sessions") != 0;
+    }
+    return (struct catalog){.sorted = t->sorted,
+                            .next = script_column(s, "has_next") != 0,
+                            .next_is_current = script_column(s, "next_is_current") != 0,
+                            .feed = script_column(s, "has_feed") != 0,
+                            .retired = script_column(s, "has_retired") != 0,
+                            .sessions_view = script_column(s, "has_sessions_view") != 0,
+                            .now_ms = (uint64_t)script_column(s, "now_ms"),
+                            .bytes = (uint64_t)script_column(s, "bytes")};
+}
+
+bool query_table_read_signs(struct script *s, struct signs *signs)
+{
+    struct query_table *t = table_of(s);
+
+    if (!script_lock(s, &t->inserts)) {
+        return false;
+    }
+    /* An external server may not offer the table function. */
+    if (!query_table_send(s, "{{signs}}", NULL) && !s->unreachable && s->hold == HOLD_NONE) {
+        script_recover(s);
+        (void)query_table_send(s, "SELECT count() AS rows FROM " TABLE_NAME "{{reading}}", NULL);
+    }
+    uint64_t mutation = (uint64_t)script_column(s, "latest");
+    signs->mutating = script_column(s, "mutating") != 0;
+    bool finished = !signs->mutating && mutation > signs->mutation;
+    if (!s->failed) {
+        signs->known = true;
+        signs->rows = (uint64_t)script_column(s, "rows");
+        signs->mutation = finished ? mutation : signs->mutation;
+        signs->inserted = t->inserted;
+    }
+    script_unlock(&t->inserts);
+    return finished && !atomic_exchange(&t->own_mutation, false);
+}
+
+/* The table goes last, because it says that this is not done. The embedded engine has replaced the
+ * view `events` itself. A replicated table names its cluster in its comment. */
+static void drop_retired(struct script *s)
+{
+    char on_cluster[128] = "";
+
+    (void)query_table_send(s, "{{retired cluster}}", NULL);
+    (void)json_member_text(buf_slice(&s->output), SLICE("clause"), on_cluster, sizeof on_cluster);
+    if (!s->target->embedded) {
+        script_run(s, "CREATE OR REPLACE VIEW q.events%s AS " EXTERNAL_EVENTS, on_cluster);
+    }
+    if (!table_of(s)->sorted) {
+        script_run(s, "DROP VIEW IF EXISTS " PROPERTY_DATABASE ".person_events%s", on_cluster);
+        (void)script_allow(s, CODE_ACCESS_DENIED); /* then it was never created */
+        script_run(s, "DROP VIEW IF EXISTS " PROPERTY_DATABASE ".events%s", on_cluster);
+        (void)script_allow(s, CODE_ACCESS_DENIED);
+    }
+    session_table_clear(s);
+    if (script_lock(s, &table_of(s)->inserts)) {
+        script_run(s, "DROP VIEW IF EXISTS " EVENTS_DATABASE "." RETIRED_TABLE "_feed%s SYNC",
+                   on_cluster);
+        script_unlock(&table_of(s)->inserts);
+    }
+    script_run(s,
+               "DROP TABLE IF EXISTS " EVENTS_DATABASE "." RETIRED_TABLE
+               "%s SYNC SETTINGS max_table_size_to_drop = 0",
+               on_cluster);
+}
+
+/* For a table in time order. */
+static int maintain(struct job *job, const struct catalog *c)
+{
+    struct script *s = job->clickhouse;
+    struct query_table *t = table_of(s);
+    bool columns_change = query_table_update_columns(s, t->replicated ? NULL : job->db);
+
+    if (!s->failed) {
+        t->state = t->columns.rebuilding ? TABLE_BUILDING : TABLE_READY;
+    }
+    session_check_changes(s, job->db, c->bytes);
+    if (duplicates_audit(s, c->now_ms) || (t->state == TABLE_READY && table_has_columns(t) &&
+                                           session_table_update(s, c->sessions_view))) {
+        return JOB_AGAIN;
+    }
+    if (s->failed && !s->target->embedded) {
+        query_table_conclude_columns(s);
+    }
+    return columns_change && !s->failed
+               ? job_waits(job, COLUMNS_MS, "property columns are being filled")
+               : 0;
+}
+
+static int advance(struct job *job)
+{
+    struct script *s = job->clickhouse;
+    struct query_table *t = table_of(s);
+    const struct catalog c = read_catalog(s);
+
+    s->timeout_ms = SCRIPT_SLOW_MS;
+    /* The new table also records the consent, so it is created before the retired one goes. */
+    bool migrates = t->enabled && !c.sorted && migration_prepare(s, &c);
+    if (c.retired) {
+        drop_retired(s);
+    }
+    if (c.next && !migrates) {
+        migration_drop_next(s);
+    }
+    if (s->failed) {
+        return 0;
+    }
+    query_table_note_kept(t, t->enabled && !c.sorted && !migrates);
+    if (migrates) {
+        t->state = TABLE_BUILDING;
+        return migration_advance(job, &c);
+    }
+    if (t->enabled && c.sorted) {
+        return maintain(job, &c);
+    }
+    if (t->state != TABLE_OFF) {
+        session_table_clear(s);
+        (void)(c.sorted && query_table_update_columns(s, NULL));
+        t->state = s->failed ? t->state : TABLE_OFF;
+    }
+    return c.sorted && duplicates_audit(s, c.now_ms) ? JOB_AGAIN : 0;
+}
+
+static int step_shard(struct job *job, struct err *e)
+{
+    struct script *s = job->clickhouse;
+    struct query_table *t = table_of(s);
+
+    if (t->consent && !t->enabled) {
+        query_table_check_rights(s);
+    }
+    if (t->state == TABLE_OFF && !t->enabled && !t->sorted) {
+        return s->hold == HOLD_NONE ? script_error(s, "", e) : 0;
+    }
+    query_table_store_suggestions(t, job->worker);
+    /* Reports use the property columns while the job is held, as after a restore. */
+    if (t->state == TABLE_STARTING && s->target->embedded &&
+        hold_of(s->target, s->use) != HOLD_NONE) {
+        s->use = USE_READ;
+        bool sorted = read_catalog(s).sorted;
+        t->state = s->failed ? TABLE_STARTING : TABLE_BUILDING;
+        t->state = sorted && t->enabled ? TABLE_READY : t->state;
+        s->use = USE_DELETE;
+    }
+    if (!script_may(s, s->use)) {
+        return t->state == TABLE_BUILDING ? JOB_AGAIN : 0;
+    }
+    if (t->requests != 0 || !script_lock(s, &t->maintenance)) {
+        job->next_ms = WAIT_MS;
+        return JOB_RETRY;
+    }
+    int r = advance(job);
+    script_unlock(&t->maintenance);
+    if (s->unreachable && s->target->embedded) { /* delivery reports that */
+        job->next_ms = WAIT_MS;
+        return JOB_RETRY;
+    }
+    if (s->failed && t->failed != NULL) {
+        (void)t->failed(s->result.code);
+    }
+    return s->failed ? script_error(s, "", e) : r;
+}
+
+/* Shards take turns. One that fails does not hold up the others' work. */
+int query_table_step(struct job *job, struct err *e)
+{
+    struct script *s = job->clickhouse;
+    int result = 0, failure = 0;
+    bool at_once = false;
+    uint64_t unset_ms = job->next_ms, next_ms = unset_ms;
+
+    FOR_EACH_SHARD (s, s->hold == HOLD_NONE) {
+        struct err cause = {0};
+        uint64_t until_ns = s->target->shard != 0 ? os_clock_mono_ns() + TURN_NS : 0;
+        bool more;
+        int r;
+
+        script_recover(s);
+        do {
+            s->timeout_ms = 0;
+            job->next_ms = unset_ms;
+            r = step_shard(job, &cause);
+            more = r == JOB_AGAIN && job->next_ms == unset_ms && !s->failed;
+        } while (more && os_clock_mono_ns() < until_ns);
+        if (r < 0 && failure == 0) {
+            failure = r;
+            *e = cause;
+        }
+        result = MAX(result, r);
+        at_once = at_once || more;
+        next_ms = MIN(next_ms, job->next_ms);
+    }
+    job->next_ms = at_once && s->hold == HOLD_NONE ? 0 : next_ms;
+    return failure != 0 ? failure : result;
+}

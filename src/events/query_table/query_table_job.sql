@@ -1,0 +1,205 @@
+-- The statements of the job that migrates and maintains events_v2. docs/internals/events-table.md explains the design.
+
+-- The cold tier's TTL, as it stands in engine_full.
+-- name: tier
+extract(engine_full, 'TTL toDateTime[(]received_at[)] [+] toIntervalDay[(][0-9]+[)] TO VOLUME .cold. ')
+
+-- The next table is current if it was created for this events_v2 and has the same cold tier.
+-- name: catalog
+WITH name = 'events_v2' AS events, name = 'events_v2_next' AS next
+SELECT countIf(events) AS has_events,
+  {{in time order}} AS sorted,
+  countIf(events AND match(engine, '^(Replicated|Shared)')) AS replicated,
+  countIf(events AND startsWith(engine, 'Replicated')) AS needs_cluster,
+  sumIf(ifNull(total_bytes, 0), events) AS bytes,
+  countIf(next) AS has_next,
+  toUInt8(startsWith(maxIf(comment, next), concat('replaces ', maxIf(toString(uuid), events)))
+    AND maxIf({{tier}}, next) = maxIf({{tier}}, events)) AS next_is_current,
+  countIf(name = 'events_v2_next_feed') AS has_feed,
+  countIf(startsWith(name, 'events_by_time')) AS has_retired,
+  countIf(name = 'sessions_v1') AS has_sessions,
+  countIf(name = 'session_parts') AS has_sessions_view,
+  toUnixTimestamp64Milli(now64(3)) AS now_ms
+FROM system.tables
+WHERE database IN ('tallyman', 'q_columns') AND name IN ('events_v2', 'events_v2_next', 'events_v2_next_feed',
+  'events_by_time', 'events_by_time_feed', 'sessions_v1', 'session_parts')
+{{reading}}
+
+-- name: retired cluster
+SELECT replaceRegexpOne(comment, '^cluster (.*)$', ' ON CLUSTER ''\\1''') AS clause
+FROM system.tables
+WHERE database = 'tallyman' AND name = 'events_by_time' AND startsWith(engine, 'Replicated')
+  AND match(comment, '^cluster [[:word:].{}-]{1,100}$')
+
+-- A part's name ends with its first block, last block, level and, if any, latest mutation. A mutation has
+-- finished when no part from before it is left.
+-- name: signs
+WITH splitByChar('_', part_name) AS name, toUInt64OrZero(name[5]) AS mutation
+SELECT sum(rows_in_granule) AS rows, max(mutation) AS latest,
+  toUInt8(min(greatest(mutation, toUInt64OrZero(name[2]))) < latest) AS mutating
+FROM mergeTreeIndex('{{database}}', 'events_v2')
+{{reading}}
+
+-- The session table's rows without a project record the mutations after which it was compared with the events.
+-- name: checked mutation
+SELECT max(version) AS mutation FROM tallyman.sessions_v1 WHERE project = ''
+-- name: save checked mutation
+INSERT INTO tallyman.sessions_v1 (project, is_state, version) SELECT '', 1, {{mutation}}
+
+-- ---- Duplicates ----
+
+-- Of a UUID's copies, the one with the highest revision and then the latest receipt time is kept. The list names
+-- rows and not copies, so no deletion can remove the highest row, whatever is inserted meanwhile.
+-- name: losing rows
+SELECT arrayStringConcat(groupArray(row), ',') AS list
+FROM (
+  SELECT toString((hex(project), uuid, toUnixTimestamp64Milli(time), version)) AS row
+  FROM (
+    SELECT project, uuid, argMax(received_at, (revision, received_at)) AS kept,
+      groupArrayIf(received_at, is_deleted = 0) AS times, groupArrayIf(revision, is_deleted = 0) AS versions
+    FROM tallyman.events_v2
+    WHERE (project, uuid) IN (
+      SELECT project, uuid FROM tallyman.events_v2 WHERE {{candidates}}
+      GROUP BY project, uuid HAVING min(received_at) != max(received_at))
+    GROUP BY project, uuid)
+  ARRAY JOIN times AS time, versions AS version
+  WHERE time != kept
+  LIMIT 1000)
+{{reading}}, optimize_aggregation_in_order = 1
+
+-- name: delete rows
+ALTER TABLE tallyman.events_v2
+DELETE WHERE (hex(project), uuid, toUnixTimestamp64Milli(received_at), revision) IN ({{rows}})
+SETTINGS mutations_sync = 1
+
+-- The audit leaves the cold tier's bucket alone.
+-- name: local
+_disk_name != 'cold'
+-- name: new
+{{local}} AND inserted_at > {{since}} AND inserted_at <= {{until}}
+-- name: new or in a gap
+inserted_at > {{since}}{{or in a gap}}
+
+-- Ten minutes cover the rows that were waiting for the audit when the server stopped.
+-- name: start of the audit
+SELECT greatest(toInt64(max(inserted_at)) - 600000, 1) AS since_ms FROM tallyman.events_v2 WHERE {{local}}
+{{reading}}
+
+-- name: next new rows
+SELECT max(inserted_at) AS until_ms, toUInt8(count() = 500000) AS more
+FROM (SELECT inserted_at FROM tallyman.events_v2 WHERE {{new}} ORDER BY inserted_at LIMIT 500000)
+{{reading}}
+
+-- name: rows with new UUIDs
+{{local}} AND ({{others}}) AND uuid IN (SELECT uuid FROM tallyman.events_v2 WHERE {{new}})
+
+-- ---- The migration ----
+
+-- name: the old table
+system.tables WHERE database = 'tallyman' AND name = 'events_v2'
+
+-- The table is unchanged if its definition is that of a release, and no materialized view of the operator's
+-- reads it. The comparison ignores the layout of the text, and the clauses that a release may add or lack.
+-- name: old table
+WITH '[[:space:]`()]' AS layout,
+  ',INDEXi_event_idevent_idTYPEminmaxGRANULARITY1|,old_parts_lifetime=480|,index_granularity=8192' AS optional,
+  $definition${{tier settings}}$definition$ AS settings,
+  if(settings = '', '', {{tier}}) AS tier,
+  replaceOne(replaceOne(substring(create_table_query, position(create_table_query, '(')), settings, ''), tier, '')
+    AS own_definition,
+  arrayMap(text -> replaceRegexpAll(replaceRegexpAll(text, layout, ''), optional, ''),
+    [own_definition, $definition${{old definition}}$definition$]) AS definitions
+SELECT uuid, tier AS ttl,
+  toUInt8(definitions[1] = definitions[2] AND uuid != toUUID('00000000-0000-0000-0000-000000000000')
+    AND hasAll(['events_by_time_feed', 'events_v2_next_feed'], dependencies_table)) AS unchanged
+FROM {{the old table}}
+
+-- The new table is no larger than the old one, and a merge needs a quarter more. With a cold tier, the copied
+-- rows move on to the bucket.
+-- name: missing space
+WITH sumIf(total_bytes, name = 'events_v2') AS old, sumIf(total_bytes, name = 'events_v2_next') AS new,
+  greatest(old * 1.25 - new, old / 4) AS remaining,
+  if(countIf(storage_policy = 'tiered') > 0, least(remaining, 4294967296), remaining) AS needed
+SELECT toUInt64(greatest(ceil((needed + {{reserve}} - filesystemAvailable()) / 1048576), 0)) AS mebibytes
+FROM system.tables WHERE database = 'tallyman' AND name IN ('events_v2', 'events_v2_next')
+
+-- name: create the feed
+CREATE MATERIALIZED VIEW IF NOT EXISTS tallyman.events_v2_next_feed TO tallyman.events_v2_next
+AS SELECT {{columns}} FROM tallyman.events_v2
+
+-- The next table's comment has the month that was being copied, and the key at which that continues.
+-- name: next month
+SELECT min(first) AS month,
+  extract((SELECT any(comment) FROM system.tables WHERE database = 'tallyman' AND name = 'events_v2_next'),
+    concat(' ', toString(month), ' ([-[:xdigit:]]+)$')) AS saved_key
+FROM (
+  SELECT toYYYYMM(min(received_at)) AS first FROM tallyman.events_v2
+  WHERE toYYYYMM(received_at) > {{month}} HAVING count() > 0
+  UNION ALL
+  SELECT toYYYYMM(min(received_at)) AS first FROM tallyman.events_v2_next
+  WHERE toYYYYMM(received_at) > {{month}} HAVING count() > 0)
+{{reading}}
+
+-- name: in the month
+startsWith(_partition_id, '{{month}}')
+-- name: from the key on
+{{in the month}} AND (project > unhex(substring('{{key}}', 37))
+  OR project = unhex(substring('{{key}}', 37)) AND uuid >= toUUID(substring('{{key}}', 1, 36)))
+-- name: in the range
+{{from the key on}} AND ('{{end}}' = '' OR project < unhex(substring('{{end}}', 37))
+  OR project = unhex(substring('{{end}}', 37)) AND uuid < toUUIDOrZero(substring('{{end}}', 1, 36)))
+
+-- name: end of the range
+SELECT concat(toString(uuid), hex(project)) AS end_key
+FROM (SELECT project, uuid FROM tallyman.events_v2 WHERE {{from the key on}} ORDER BY project, uuid LIMIT 1 OFFSET 500000)
+{{reading}}
+
+-- FINAL leaves out tombstones, which must still hide an original that arrives late.
+-- name: copy
+INSERT INTO tallyman.events_v2_next ({{columns}}, inserted_at)
+SELECT *, 0 FROM (
+  SELECT {{columns}} FROM tallyman.events_v2 FINAL WHERE {{in the range}}
+  UNION ALL
+  SELECT {{columns}} FROM tallyman.events_v2 PREWHERE is_deleted = 1 WHERE {{in the range}})
+{{copying}}, insert_allow_materialized_columns = 1
+
+-- name: copied rows
+SELECT count() AS n FROM (SELECT 1 FROM tallyman.events_v2_next WHERE {{in the month}} AND inserted_at = 0 LIMIT 1)
+{{reading}}
+
+-- name: empty the month
+SELECT count() AS days, arrayStringConcat(groupArray(concat('DROP PARTITION ', day)), ', ') AS statement
+FROM (SELECT _partition_id AS day FROM tallyman.events_v2_next WHERE {{in the month}} GROUP BY day)
+{{reading}}
+
+-- The checksum covers every column of the current events, and the revision of each deleted one. No merge changes
+-- it. One statement reads both tables, so it sees them at nearly the same moment.
+-- name: comparison
+SELECT uniqExact(checksum) AS checksums
+FROM (
+  SELECT sum(hash) AS checksum
+  FROM (
+    SELECT {{event hash}} FROM tallyman.events_v2 FINAL PREWHERE {{rows}}
+    UNION ALL
+    SELECT {{tombstone hash}} FROM tallyman.events_v2 {{tombstones}})
+  UNION ALL
+  SELECT sum(hash) AS checksum
+  FROM (
+    SELECT {{event hash}} FROM tallyman.events_v2_next FINAL PREWHERE {{rows}}
+    UNION ALL
+    SELECT {{tombstone hash}} FROM tallyman.events_v2_next {{tombstones}}))
+{{copying}}
+-- name: event hash
+cityHash64(formatRow('RowBinary', {{columns}})) AS hash
+-- name: tombstone hash
+cityHash64(project, uuid, max(revision)) AS hash
+-- name: tombstones
+WHERE is_deleted = 1 AND {{rows}} GROUP BY project, uuid
+
+-- The counts show a partition that was dropped after its comparison. total_rows ignores row policies, and is read
+-- last, because merges lower it.
+-- name: last check
+SELECT toUInt8((SELECT count() FROM tallyman.events_v2 FINAL) = (SELECT count() FROM tallyman.events_v2_next FINAL)) AS equal,
+  toUInt8((SELECT count() FROM tallyman.events_v2 SETTINGS apply_deleted_mask = 0)
+    < (SELECT sum(total_rows) FROM {{the old table}})) AS hidden
+{{copying}}
