@@ -273,9 +273,6 @@ int migration_advance(struct job *job, const struct catalog *c)
     struct migration *m = &t->migration;
 
     s->timeout_ms = TIMEOUT_MS;
-    if (!script_may(s, USE_SPACE)) {
-        return JOB_AGAIN;
-    }
     /* An operator's mutation may have changed a month that was compared. */
     if (query_table_read_signs(s, &t->signs)) {
         m->begun = false;
@@ -284,6 +281,8 @@ int migration_advance(struct job *job, const struct catalog *c)
         *m = (struct migration){0};
         check_space(s);
         send_sql(s, "{{create the feed}}");
+    } else if (!script_may(s, USE_SPACE)) {
+        return JOB_AGAIN;
     } else if (!m->begun) {
         begin_pass(s, m, c->now_ms);
     } else if (m->key[0] != '\0') {

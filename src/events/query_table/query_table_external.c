@@ -18,7 +18,8 @@
 static const struct problem_kind unused = {
     .code = "query_table_unused",
     .title = "Queries are slow without time order or the property columns",
-    .remedy = "As the detail says, set `query_table` to `on`, grant rights, migrate the table, or "
+    .remedy = "As the detail says, set `query_table` to `on`, grant rights, free disk space, "
+              "migrate the table, or "
               "install the output of `tallyman clickhouse readers`. To do without, set "
               "`query_table` to `off`."};
 
@@ -60,12 +61,10 @@ void query_table_note_check(struct query_table *t, struct slice description)
     }
 }
 
-void query_table_note_kept(const struct query_table *t, bool kept)
+void query_table_note_unsorted(const struct query_table *t, const char *reason)
 {
-    if (kept) {
-        problem_raise(&unused, SUBJECT(t, EVENTS_TABLE),
-                      EVENTS_TABLE " is replicated or has your own changes, so it stays in UUID "
-                                   "order; run the output of `tallyman clickhouse ddl --migrate`");
+    if (reason != NULL) {
+        problem_raise(&unused, SUBJECT(t, EVENTS_TABLE), "%s", reason);
     } else {
         problem_clear(&unused, SUBJECT(t, EVENTS_TABLE));
     }

@@ -171,8 +171,8 @@ bool query_table_columns_differ(struct script *s);
 
 /* ---- query_table_external.c ---- */
 table_checked_fn query_table_note_check;
-/* Raises or clears the problem that events_v2 stays in UUID order. */
-void query_table_note_kept(const struct query_table *t, bool kept);
+/* Raises the problem that events_v2 stays in UUID order, or with NULL clears it. */
+void query_table_note_unsorted(const struct query_table *t, const char *reason);
 /* Enables the table if the user may maintain it. */
 void query_table_check_rights(struct script *s);
 /* Call these around a step of the property columns, which is skipped if the first is false. A

@@ -14,6 +14,9 @@ SQL_FILE(query_table_job_sql, "src/events/query_table/query_table_job.sql");
 #define TURN_NS    (5 * NS_PER_S) /* of a shard that has more work */
 #define WAIT_MS    200u
 #define COLUMNS_MS 500u
+#define KEPT                                                                                   \
+    EVENTS_TABLE " is replicated or has your own changes, so it stays in UUID order; run the " \
+                 "output of `tallyman clickhouse ddl --migrate`"
 
 bool query_table_send(struct script *s, const char *sql, const struct sql_value *values)
 {
@@ -143,13 +146,17 @@ static int advance(struct job *job)
     if (c.next && !migrates) {
         migration_drop_next(s);
     }
-    if (s->failed) {
-        return 0;
-    }
-    query_table_note_kept(t, t->enabled && !c.sorted && !migrates);
     if (migrates) {
         t->state = TABLE_BUILDING;
-        return migration_advance(job, &c);
+    }
+    int r = migrates ? migration_advance(job, &c) : 0;
+    if (s->failed && !s->unreachable && s->hold == HOLD_NONE && (!t->sorted || c.retired)) {
+        query_table_note_unsorted(t, s->result.text);
+    } else if (!s->failed) {
+        query_table_note_unsorted(t, t->enabled && !c.sorted && !migrates ? KEPT : NULL);
+    }
+    if (migrates || s->failed) {
+        return r;
     }
     if (t->enabled && c.sorted) {
         return maintain(job, &c);

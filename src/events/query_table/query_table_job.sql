@@ -119,7 +119,7 @@ FROM {{the old table}}
 -- name: missing space
 WITH sumIf(total_bytes, name = 'events_v2') AS old, sumIf(total_bytes, name = 'events_v2_next') AS new,
   greatest(old * 1.25 - new, old / 4) AS remaining,
-  if(countIf(storage_policy = 'tiered') > 0, least(remaining, 4294967296), remaining) AS needed
+  if(countIf(storage_policy = 'tiered') > 0, least(remaining, 4e9), remaining) AS needed
 SELECT toUInt64(greatest(ceil((needed + {{reserve}} - filesystemAvailable()) / 1048576), 0)) AS mebibytes
 FROM system.tables WHERE database = 'tallyman' AND name IN ('events_v2', 'events_v2_next')
 
@@ -129,9 +129,9 @@ AS SELECT {{columns}} FROM tallyman.events_v2
 
 -- The next table's comment has the month that was being copied, and the key at which that continues.
 -- name: next month
-SELECT min(first) AS month,
-  extract((SELECT any(comment) FROM system.tables WHERE database = 'tallyman' AND name = 'events_v2_next'),
-    concat(' ', toString(month), ' ([-[:xdigit:]]+)$')) AS saved_key
+WITH splitByChar(' ', assumeNotNull(
+  (SELECT any(comment) FROM system.tables WHERE database = 'tallyman' AND name = 'events_v2_next'))) AS words
+SELECT min(first) AS month, if(words[3] = toString(month), extract(words[4], '^[-[:xdigit:]]+$'), '') AS saved_key
 FROM (
   SELECT toYYYYMM(min(received_at)) AS first FROM tallyman.events_v2
   WHERE toYYYYMM(received_at) > {{month}} HAVING count() > 0
@@ -156,12 +156,12 @@ FROM (SELECT project, uuid FROM tallyman.events_v2 WHERE {{from the key on}} ORD
 
 -- FINAL leaves out tombstones, which must still hide an original that arrives late.
 -- name: copy
-INSERT INTO tallyman.events_v2_next ({{columns}}, inserted_at)
+INSERT INTO tallyman.events_v2_next ({{columns}}, inserted_at) SETTINGS insert_allow_materialized_columns = 1
 SELECT *, 0 FROM (
   SELECT {{columns}} FROM tallyman.events_v2 FINAL WHERE {{in the range}}
   UNION ALL
   SELECT {{columns}} FROM tallyman.events_v2 PREWHERE is_deleted = 1 WHERE {{in the range}})
-{{copying}}, insert_allow_materialized_columns = 1
+{{copying}}
 
 -- name: copied rows
 SELECT count() AS n FROM (SELECT 1 FROM tallyman.events_v2_next WHERE {{in the month}} AND inserted_at = 0 LIMIT 1)
