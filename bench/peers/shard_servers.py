@@ -4,7 +4,7 @@ import pathlib
 import sys
 from collections.abc import Sequence
 
-from tests.blackbox.support.patroni_kit import free_ports
+from tests.blackbox.support.ports import free_port
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "tests/blackbox/support"))
 from tests.blackbox.support.real_shards import RealShards  # noqa: E402
@@ -14,7 +14,7 @@ class Shards(RealShards):
     """The servers do not know of each other until `install`."""
 
     def __init__(self, path: pathlib.Path, count: int, cpus: Sequence[int] = ()) -> None:
-        super().__init__(path.resolve(), count, free_ports(2 * count).pop, cpus, defined=False)
+        super().__init__(path.resolve(), count, free_port, cpus, defined=False)
 
     @property
     def serve_flags(self) -> list[str]:

@@ -20,7 +20,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from bench.peers.cluster_node import Node
-from tests.blackbox.support.patroni_kit import Patroni, children, free_ports
+from tests.blackbox.support.patroni_kit import Patroni, children
+from tests.blackbox.support.ports import free_port
 from tests.blackbox.support.real_clickhouse import TABLE, RealClickHouse
 from tests.blackbox.support.real_postgres import Postgres
 from tests.blackbox.support.waiting import wait_for
@@ -235,6 +236,6 @@ if __name__ == "__main__":
         history()
     if steps := [step for step in (capture, failover) if step.__name__ in STEPS]:
         with (Patroni("256MB", wal_mib=16, parent=DATA) as patroni, tempfile.TemporaryDirectory(dir=DATA) as folder,
-              RealClickHouse(folder, free_ports(1)[0]) as destination):
+              RealClickHouse(folder, free_port()) as destination):
             for step in steps:
                 step(patroni, destination)

@@ -9,7 +9,6 @@ import http.client
 import json
 import os
 import pathlib
-import random
 import shutil
 import signal
 import socket
@@ -20,6 +19,7 @@ import time
 
 import cpu_time
 import pytest
+from ports import free_port
 from waiting import wait_for
 
 pytest_plugins = ["tiers"]
@@ -185,21 +185,6 @@ class Server:
 def tallyman(*args, timeout=120, **kw):
     kw.setdefault("stdin", subprocess.DEVNULL) if "input" not in kw else None
     return subprocess.run([BINARY, *args], capture_output=True, text=True, timeout=timeout, **kw)
-
-
-def free_port():
-    """A port that nobody listens on, below those that the kernel gives to connections: between here and the server's bind no
-    client, of this process or of another, is given it. Parallel workers choose from disjoint sets."""
-    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:])
-    workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    while True:
-        port = random.randrange(20000 + worker, 32000, workers)
-        with socket.socket() as s:
-            try:
-                s.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-            return port
 
 
 def event(n=0, stream="s", key=None, **more):

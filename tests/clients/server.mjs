@@ -32,12 +32,37 @@ export async function until(what, ask, seconds = 30, pause = 50) {
   }
 }
 
+// Resolves to the listening server, or to null if the address is taken.
+function tryListen(address) {
+  return new Promise((resolve, reject) => {
+    const server = net.createServer().unref()
+    server.on('error', (error) => (error.code === 'EADDRINUSE' ? resolve(null) : reject(error)))
+    server.listen(address, () => resolve(server))
+  })
+}
+
+// Reserves blocks of ports until this process ends, as tests/blackbox/support/ports.py does.
+async function* reservePorts() {
+  const BLOCK = 50
+  const [low, high] = fs.readFileSync('/proc/sys/net/ipv4/ip_local_port_range', 'utf8').trim().split(/\s+/).map(Number)
+  for (let first = 10000; first < 65536 - BLOCK; first += BLOCK) {
+    if (first + BLOCK > low && first <= high) continue
+    if (!(await tryListen({ path: `\0tallyman-test-ports-${first}`.padEnd(108, '\0') }))) continue
+    for (let port = first; port < first + BLOCK; port++) {
+      const probe = await tryListen({ host: '127.0.0.1', port })
+      if (!probe) continue
+      await new Promise((done) => probe.close(done))
+      yield port
+    }
+  }
+}
+
+const ports = reservePorts()
+
 export async function freePort() {
-  const server = net.createServer()
-  await new Promise((done) => server.listen(0, '127.0.0.1', done))
-  const { port } = server.address()
-  await new Promise((done) => server.close(done))
-  return port
+  const { value } = await ports.next()
+  if (!value) throw new Error('no port is left outside net.ipv4.ip_local_port_range')
+  return value
 }
 
 // One request, its whole answer: { status, headers, body }. where is a URL, or { socketPath, path }.

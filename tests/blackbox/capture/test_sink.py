@@ -8,6 +8,7 @@ import pytest
 
 from capture_kit import skip_backoff
 from clickhouse_relay import Relay
+from conftest import free_port
 from fake_clickhouse import (BODY_200, CUT, DROP, DROP_AFTER_COMMIT, EXCEPTION_200, PROXY_503, TOO_LARGE, Error,
                              FakeClickHouse, Hang, first, script)
 from waiting import wait_for
@@ -265,9 +266,7 @@ def test_credentials_go_in_headers(make_server, workdir):
 
 
 def test_nobody_there_at_first(make_server):
-    probe = FakeClickHouse()
-    port = probe.port
-    probe.listener.close()
+    port = free_port()
     server = make_server("--clickhouse-url", f"http://127.0.0.1:{port}")
     world = World(server, None)
     world.project("demo")

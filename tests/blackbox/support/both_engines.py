@@ -40,10 +40,8 @@ def serving(engine, *flags, env=None, shards=2):
         if engine == "external":
             server.clickhouse = stack.enter_context(RealClickHouse(path / "clickhouse", free_port()))
             server.args += ["--clickhouse-url", server.clickhouse.url, "--clickhouse-readers", "file"]
-            server.port = free_port()
         if engine == "shards":
             server.clickhouse = stack.enter_context(RealShards(path / "engine", shards, free_port))
             server.args += [*server.clickhouse.flags, "--clickhouse-readers", "file"]
-            server.port = free_port()
         stack.callback(server.stop)
         yield server.start()

@@ -5,14 +5,13 @@ import http.client
 import json
 import os
 import pathlib
-import random
 import secrets
 import shutil
 import signal
-import socket
 import subprocess
 from typing import Any
 
+from tests.blackbox.support.ports import free_port
 from tests.blackbox.support.real_postgres import Postgres
 from tests.blackbox.support.waiting import wait_for
 
@@ -20,16 +19,6 @@ ROOT = pathlib.Path(__file__).resolve().parents[3]
 PATRONI = pathlib.Path("/usr/bin/patroni")
 ETCD = "etcd=3.4.16"
 SERVERS = range(3)
-
-
-def free_ports(count: int) -> list[int]:
-    """The range is below those of the other kits and of outgoing connections."""
-    ports: set[int] = set()
-    while len(ports) < count:
-        port = random.SystemRandom().randrange(10000, 12000)
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
-            ports.add(port)
-    return list(ports)
 
 
 def call(port: int, path: str, body: object = None) -> Any:
@@ -72,7 +61,7 @@ class Patroni(Postgres):
         self.options = "sslmode=disable"
         self.secret = secrets.token_hex()
         self.etcd: subprocess.Popen[bytes] | None = None
-        self.etcd_port, self.peer_port, *ports = free_ports(8)
+        self.etcd_port, self.peer_port, *ports = (free_port() for _ in range(8))
         self.ports, self.api_ports = ports[:3], ports[3:]
 
     def __exit__(self, *_: object) -> None:

@@ -10,7 +10,6 @@ import os
 import pathlib
 import secrets
 import shutil
-import socket
 import subprocess
 import threading
 import time
@@ -113,16 +112,16 @@ class SeaweedFS(Minio):
     lenient = ("bucket", "region")  # It creates a missing bucket for an administrator.
 
     def command(self):
+        from ports import free_port  # The benchmarks import this module by another path.
         install = [ROOT / "scripts" / "conda-install", "seaweedfs", "seaweedfs"]
         binary = subprocess.check_output(install, text=True).strip() + "/weed"
         identity = {"name": "test", "actions": ["Admin", "Read", "Write", "List"],
                     "credentials": [{"accessKey": self.access_key, "secretKey": self.secret_key}]}
         (self.path / "s3.json").write_text(json.dumps({"identities": [identity]}))
         ports = [f"-s3.port={self.port}", "-s3.port.iceberg=0"]
-        with contextlib.ExitStack() as stack:
-            for name in ("master.port", "master.port.grpc", "volume.port", "volume.port.grpc", "filer.port",
-                         "filer.port.grpc", "s3.port.grpc"):
-                ports.append(f"-{name}={stack.enter_context(socket.create_server(('127.0.0.1', 0))).getsockname()[1]}")
+        for name in ("master.port", "master.port.grpc", "volume.port", "volume.port.grpc", "filer.port",
+                     "filer.port.grpc", "s3.port.grpc"):
+            ports.append(f"-{name}={free_port()}")
         return [binary, "server", f"-dir={self.path}", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3.ip.bind=127.0.0.1",
                 "-master.telemetry=false", "-master.volumeSizeLimitMB=256", "-volume.max=2000",
                 "-volume.minFreeSpace=0", "-s3", f"-s3.config={self.path}/s3.json", *ports,

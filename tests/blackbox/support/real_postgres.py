@@ -5,7 +5,6 @@ PostgreSQL refuses to run as root, so root starts it as the user postgres, in a 
 import contextlib
 import os
 import pathlib
-import random
 import secrets
 import shutil
 import signal
@@ -14,6 +13,7 @@ import tempfile
 from collections.abc import Iterator
 from typing import Any, Self
 
+from tests.blackbox.support.ports import free_port
 from tests.blackbox.support.waiting import wait_for
 
 SETTINGS = """
@@ -104,7 +104,7 @@ class Postgres:
         wait_for(lambda: self.sql(f"SHOW {name}") == value, f"{name} to change")
 
     def start(self, n: int) -> None:
-        """A server keeps its first port, which is below those of the other tests and of outgoing connections."""
+        """A server keeps its first port."""
         def settled() -> bool:
             try:
                 status = (self.root / f"{n}/postmaster.pid").read_text().split()
@@ -113,7 +113,7 @@ class Postgres:
             return process.poll() is not None or status[:1] + status[-1:] == [str(process.pid), "ready"]
 
         for _ in range(5):
-            port = self.ports[n] or random.SystemRandom().randrange(12000, 20000)
+            port = self.ports[n] or free_port()
             with open(self.root / f"{n}.log", "ab") as log:
                 process = subprocess.Popen([self.bin / "postgres", "-D", str(n), "-p", str(port)],
                                            stdout=log, stderr=log, **self.as_owner)

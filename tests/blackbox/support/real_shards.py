@@ -69,11 +69,7 @@ class RealShards(list):
             self._append()
 
     def _append(self):
-        taken = {port for shard in self for port in (shard.port, shard.tcp_port)}
-        ports = set()
-        while len(ports) < 2:
-            ports |= {self.free_port()} - taken
-        self.append(Shard(self.path / f"shard{len(self) + 1}", ports.pop(), tcp_port=ports.pop(),
+        self.append(Shard(self.path / f"shard{len(self) + 1}", self.free_port(), tcp_port=self.free_port(),
                           cpu=self.cpus[len(self)] if self.cpus else None))
 
     def __enter__(self):

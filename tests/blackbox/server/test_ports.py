@@ -1,0 +1,30 @@
+"""The ports that tests give to their servers never collide."""
+import json
+import subprocess
+import sys
+
+import ports
+import pytest
+from conftest import ROOT
+
+
+def test_no_port_is_returned_twice():
+    taken = [ports.free_port() for _ in range(3 * ports.BLOCK)]
+    assert len(set(taken)) == len(taken)
+
+
+def test_another_process_skips_a_reserved_block():
+    first = ports.free_port() // ports.BLOCK * ports.BLOCK
+    script = f"import ports; print(list(ports.reserve([{first}])))"
+    assert subprocess.check_output([sys.executable, "-Bc", script], cwd=ROOT / "tests/blackbox/support",
+                                   text=True, timeout=60) == "[]\n"
+
+
+@pytest.mark.integration
+def test_a_block_of_the_javascript_tests_is_skipped():
+    script = ("import { freePort } from './tests/clients/server.mjs'; "
+              "console.log(JSON.stringify([await freePort(), await freePort()])); process.stdin.resume()")
+    with subprocess.Popen(["node", "--input-type=module", "-e", script], cwd=ROOT, stdin=subprocess.PIPE,
+                          stdout=subprocess.PIPE) as node:
+        one, two = json.loads(node.stdout.readline())
+        assert one != two and list(ports.reserve([one // ports.BLOCK * ports.BLOCK])) == []
