@@ -324,7 +324,8 @@ static bool check_row(const struct queue_row *row, const struct skit_ledger *l,
 static bool select_all(struct store_reader *r, const struct skit_ledger *l, bool seen[SKIT_EVENTS],
                        char why[SKIT_WHY])
 {
-    struct queue_selection sel = {.events_max = 2 * SKIT_EVENTS, .bytes_soft = UINT64_C(1) << 30};
+    struct queue_selection sel = {
+        .events_max = 2 * SKIT_EVENTS, .bytes_soft = UINT64_C(1) << 30, .read_ms = 3600000};
     struct queue_rows rows;
     struct err e = {0};
     int code = queue_select(r, &sel, &rows, &e);

@@ -95,6 +95,7 @@ struct queue_selection {
     size_t behind_count;
     unsigned shard;   /* only events whose home it is (shard_layout.h); 0: all */
     int64_t floor_id; /* no event up to it is wanted */
+    uint64_t read_ms; /* time limit for reading (0: one second) */
 };
 struct queue_rows {
     struct arena arena; /* zeroed: init by queue_select, freed by queue_rows_free */
@@ -111,7 +112,7 @@ struct queue_rows {
     int64_t complete_id;
 };
 /* Rows of one receipt month, ready to be sent: projects in turn, each by id, beginning after
- * sel->from and wrapping around once. count 0: nothing is ready. Reads at most a second. */
+ * sel->from and wrapping around once. count 0: nothing is ready. Reads for at most read_ms. */
 int queue_select(struct store_reader *r, const struct queue_selection *sel, struct queue_rows *out,
                  struct err *e) MUST_CHECK;
 void queue_rows_free(struct queue_rows *rows);

@@ -12,8 +12,8 @@
  * All rows are of one receipt month (UTC), that of the first row: a project is left where its next
  * row is of another. Quarantined events are not in delivery_ready and cost nothing.
  *
- * Bounds: events_max rows, bytes_soft bytes (all of a row's texts count; one row may pass), a
- * second. One snapshot, given up at the end. Answers: all errors, with nothing selected. */
+ * Bounds: events_max rows, bytes_soft bytes (all of a row's texts count; one row may pass),
+ * read_ms. One snapshot, given up at the end. Answers: all errors, with nothing selected. */
 #include <sys/param.h>
 
 #include "base/ensure.h"
@@ -25,7 +25,7 @@
 
 #define ROWS_MAX    65536u
 #define DAMAGED_MAX 256u
-#define READ_NS     UINT64_C(1000000000)
+#define READ_MS     1000u
 #define CLOCK_STEP  64u
 
 /* What one project has given so far. */
@@ -45,7 +45,7 @@ struct choice {
     uint32_t events_max;
     uint64_t until_ns;
     int month; /* of the first row; -1: none yet */
-    bool late; /* the second is over */
+    bool late; /* the time limit has passed */
     struct shard_filter filter;
 };
 
@@ -347,11 +347,12 @@ static int choose(struct choice *c, struct err *e)
 int queue_select(struct store_reader *r, const struct queue_selection *sel, struct queue_rows *out,
                  struct err *e)
 {
+    uint64_t read_ms = sel->read_ms == 0 ? READ_MS : sel->read_ms;
     struct choice c = {.reader = r,
                        .sel = sel,
                        .out = out,
                        .events_max = sel->events_max < ROWS_MAX ? sel->events_max : ROWS_MAX,
-                       .until_ns = os_clock_mono_ns() + READ_NS,
+                       .until_ns = os_clock_mono_ns() + read_ms * NS_PER_MS,
                        .month = -1,
                        .filter.shard = sel->shard};
     int code;

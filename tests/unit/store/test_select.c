@@ -1,8 +1,17 @@
 /* Choosing batches: the ring of projects, shares, months, limits, the cursor; nothing is missed. */
 /* test-marks: integration */
+#include "os/os.h"
 #include "tests/unit/store/store_kit.h"
 
 #define DAY_MS INT64_C(86400000)
+
+static uint64_t clock_ns, clock_step_ns;
+
+/* Time passes only where a test sets a step, so no selection depends on the machine's speed. */
+static uint64_t stepping_clock(void)
+{
+    return clock_ns += clock_step_ns;
+}
 
 static int one_more_project(struct kit_job *j, struct store *s, struct err *e)
 {
@@ -29,7 +38,13 @@ static void fill(struct kit *k, int64_t project, uint64_t from, uint64_t count, 
 static struct queue_rows choose(struct kit *k, const struct queue_selection *sel)
 {
     struct queue_rows rows;
-    if (queue_select(k->reader, sel, &rows, &k->e) != 0) {
+    const struct os_table *previous = os_current();
+    struct os_table table = *previous;
+    table.clock_mono_ns = stepping_clock;
+    os_install(&table);
+    int code = queue_select(k->reader, sel, &rows, &k->e);
+    os_install(previous);
+    if (code != 0) {
         fail_msg("select: %s", k->e.text);
     }
     for (size_t i = 1; i < rows.count; i++) {
@@ -336,6 +351,28 @@ static void test_damage(void **state)
     (void)state;
 }
 
+static void test_reading_stops_at_the_time_limit(void **state)
+{
+    static const struct {
+        uint64_t step_ms, read_ms;
+        size_t count;
+    } cases[] = {{0, 0, 200}, {1000, 0, 63}, {999, 0, 127}, {1000, 3000, 191}};
+    struct kit k;
+    kit_start(&k);
+    fill(&k, 1, 0, 200, KIT_NOW);
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        struct queue_selection sel = {
+            .events_max = 1000, .bytes_soft = 1u << 20, .only = 1, .read_ms = cases[i].read_ms};
+        clock_step_ns = cases[i].step_ms * NS_PER_MS;
+        struct queue_rows rows = choose(&k, &sel);
+        clock_step_ns = 0;
+        assert_int_equal(rows.count, cases[i].count);
+        queue_rows_free(&rows);
+    }
+    kit_end(&k);
+    (void)state;
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -348,6 +385,7 @@ int main(void)
         cmocka_unit_test(test_cursor_meets_everything),
         cmocka_unit_test(test_odd_cursors),
         cmocka_unit_test(test_damage),
+        cmocka_unit_test(test_reading_stops_at_the_time_limit),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

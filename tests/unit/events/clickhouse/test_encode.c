@@ -243,34 +243,66 @@ static void put_names(struct buf *out, const char *what, int from, int count)
     }
 }
 
-/* Contexts with very many names, of which some are in both, one of them spelt otherwise: the item's
- * win, and it does not take time by the square. */
-static void test_large_contexts(void **state)
+/* The item has so many names. Its batch has a quarter of those, and as many others. */
+static struct queue_row row_with_contexts(int names, struct buf *text, struct buf *envelope)
 {
-    enum { NAMES = 40000, SHARED = 10000 };
     struct queue_row row = row_of("track", "");
+    buf_put_cstr(text, "{\"context\":{\"\\u006e000000\":\"item\",");
+    put_names(text, "item", 1, names - 1);
+    buf_put_cstr(text, "}}");
+    buf_put_cstr(envelope, "{\"context\":{");
+    put_names(envelope, "b", 0, names / 4);
+    buf_put_cstr(envelope, ",");
+    put_names(envelope, "batch", names, names);
+    buf_put_cstr(envelope, "}}");
+    row.ev.text = buf_slice(text);
+    row.ev.envelope = buf_slice(envelope);
+    return row;
+}
+
+/* The CPU time of encoding so many rows with contexts of so many names. */
+static clock_t encoding_time(int rows, int names)
+{
     struct buf text = {0};
     struct buf envelope = {0};
     struct buf out = {0};
+    struct err e = {0};
+    struct queue_row row = row_with_contexts(names, &text, &envelope);
+    clock_t before = clock();
+    for (int i = 0; i < rows; i++) {
+        buf_clear(&out);
+        assert_int_equal(clickhouse_encode_row(&row, &out, &e), 0);
+    }
+    clock_t took = clock() - before;
+    buf_free(&text);
+    buf_free(&envelope);
+    buf_free(&out);
+    return took;
+}
+
+/* The same number of names in one row and in 200. With quadratic time, the one row would take 200
+ * times as long on any machine; with n log n, about twice as long. */
+static void test_merging_contexts_is_not_quadratic(void **state)
+{
+    (void)state;
+    clock_t spread = encoding_time(200, 200);
+    assert_in_range(encoding_time(1, 40000), 0, 15 * spread);
+}
+
+/* Some names are in both contexts, one of them with another spelling. The item's values win. */
+static void test_large_contexts(void **state)
+{
+    enum { NAMES = 40000 };
+    struct buf text = {0};
+    struct buf envelope = {0};
+    struct buf out = {0};
+    struct queue_row row = row_with_contexts(NAMES, &text, &envelope);
+    struct err e = {0};
     struct slice name;
     struct slice value;
     size_t of_item = 0;
     size_t of_batch = 0;
     (void)state;
-    buf_put_cstr(&text, "{\"context\":{\"\\u006e000000\":\"item\",");
-    put_names(&text, "item", 1, NAMES - 1);
-    buf_put_cstr(&text, "}}");
-    buf_put_cstr(&envelope, "{\"context\":{");
-    put_names(&envelope, "b", 0, SHARED);
-    buf_put_cstr(&envelope, ",");
-    put_names(&envelope, "batch", NAMES, NAMES);
-    buf_put_cstr(&envelope, "}}");
-    row.ev.text = buf_slice(&text);
-    row.ev.envelope = buf_slice(&envelope);
-    struct err e = {0};
-    clock_t before = clock();
-    assert_int_equal(clickhouse_encode_row(&row, &out, &e), 0);
-    assert_true(clock() - before < 2 * CLOCKS_PER_SEC);
     encode(&row, &out);
     struct slice context = slice_cstr(member(&out, "context"));
     unsigned flaws;
@@ -502,6 +534,7 @@ int main(void)
                                        cmocka_unit_test(test_segment_and_native),
                                        cmocka_unit_test(test_envelope),
                                        cmocka_unit_test(test_large_contexts),
+                                       cmocka_unit_test(test_merging_contexts_is_not_quadratic),
                                        cmocka_unit_test(test_c26_numbers),
                                        cmocka_unit_test(test_mended),
                                        cmocka_unit_test(test_not_mended),

@@ -308,10 +308,10 @@ static inline struct sink_status kit_status(struct kit *t)
     return st;
 }
 
-/* Waits until the condition holds; fails after ten seconds. */
+/* Waits until the condition holds; fails after a minute. */
 #define KIT_WAIT(cond)                                         \
     do {                                                       \
-        uint64_t until = kit_now_ns() + UINT64_C(10000000000); \
+        uint64_t until = kit_now_ns() + UINT64_C(60000000000); \
         while (!(cond)) {                                      \
             if (kit_now_ns() > until) {                        \
                 fail_msg("never: %s", #cond);                  \
@@ -373,11 +373,14 @@ static inline void kit_projects(struct kit *t, int count)
     }
 }
 
+/* No time limit ends a batch or a search, so their sizes do not depend on the machine. */
 static const struct sink_options kit_options = {.batch_events_max = 1000,
                                                 .batch_bytes_soft = 1u << 20,
                                                 .backoff_min_ms = 20,
                                                 .backoff_max_ms = 100,
-                                                .gather_ms = 10};
+                                                .gather_ms = 10,
+                                                .read_ms = 3600000,
+                                                .isolation_ms = 3600000};
 
 static void kit_sink_start(struct kit *t, void *arg)
 {

@@ -106,28 +106,21 @@ static void expect_settled(struct kit *t)
     assert_int_equal(listed, bad);
 }
 
-/* A batch ends after one second of reading, which a sanitized build can need for 10,000 events. */
-#if defined(__SANITIZE_THREAD__) || defined(__SANITIZE_ADDRESS__)
-#define LARGE_BATCH 2000
-#else
-#define LARGE_BATCH 10000
-#endif
-
 static void test_a_large_batch_is_finished_over_several_cycles(void **state)
 {
     struct kit *t = *state;
     struct sink_options options = kit_options;
-    options.batch_events_max = LARGE_BATCH;
+    options.batch_events_max = 10000;
     options.batch_bytes_soft = 16u << 20;
-    (void)kit_put(t, 0, LARGE_BATCH);
-    for (int id = 1; id <= LARGE_BATCH; id += LARGE_BATCH / 9) {
+    (void)kit_put(t, 0, 10000);
+    for (int id = 1; id <= 10000; id += 1111) {
         script.code[id] = CONSTRAINT;
     }
     kit_run_sink(t, options);
     expect_settled(t);
-    assert_int_equal(t->seen[0].count, LARGE_BATCH);
+    assert_int_equal(t->seen[0].count, 10000);
     assert_true(t->sends < 300);
-    for (int id = 1; id <= LARGE_BATCH; id++) {
+    for (int id = 1; id <= 10000; id++) {
         assert_int_equal(t->taken[id], script.code[id] == 0);
     }
     /* After a restart, only the new event is sent. */

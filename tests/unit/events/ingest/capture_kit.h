@@ -384,7 +384,7 @@ static inline unsigned kit_post_t(struct kit *k, const char *target, const char 
 /* Everything that is queued, in order of ids; queue_rows_free them. */
 static inline struct queue_rows kit_rows(struct kit *k)
 {
-    struct queue_selection sel = {.events_max = 100000, .bytes_soft = 1u << 30};
+    struct queue_selection sel = {.events_max = 100000, .bytes_soft = 1u << 30, .read_ms = 3600000};
     struct queue_rows rows = {0};
     struct store_reader *r = NULL;
     struct err e = {0};
