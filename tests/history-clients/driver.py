@@ -40,8 +40,12 @@ async def follow_async(after):
         async for e in reader:
             assert e["event_id"] == reader.cursor == receipt["first_event_id"], "a cancelled wait loses nothing"
             break
-        asyncio.get_running_loop().call_later(0.1, reader.close)
-        assert [e["payload"] async for page in reader.apages() for e in page.events] == [2]
+        payloads = []
+        async for page in reader.apages():
+            payloads += [e["payload"] for e in page.events]
+            if payloads:
+                asyncio.get_running_loop().call_later(0.1, reader.close)  # while it waits for more
+        assert payloads == [2]
     with raises(tallyman.RolledBack):
         await anext(client.follow(after="018f0000-0000-7000-8000-000000000000"))
 

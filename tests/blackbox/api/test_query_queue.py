@@ -109,9 +109,17 @@ def test_viewers_have_a_rate_limit_of_their_own(server):
     assert [status(other, *quick) for _ in range(10)] == [400] * 10
 
 
+@pytest.fixture
+def patient_server():
+    """Its slow queries end only when their clients leave."""
+    with serving("embedded", "--engine-memory-bytes", "2GiB", "--query-time-ms", "10m") as server:
+        server.settle()
+        yield server
+
+
 @pytest.mark.costly
-def test_viewers_of_busy_projects_do_not_shut_out_another(server):
-    *busy, other = (Project(server) for _ in range(5))
+def test_viewers_of_busy_projects_do_not_shut_out_another(patient_server):
+    *busy, other = (Project(patient_server) for _ in range(5))
     with contextlib.ExitStack() as outer:
         with contextlib.ExitStack() as stack:
             for project in busy * 4:
