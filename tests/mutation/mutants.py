@@ -139,6 +139,7 @@ SUITES = {
     "engine locks": engine("tests/blackbox/capture/test_engine.py", "-k", "row_policy or unless_the_self_test or replace_by_revision"),
     "clickhouse listener": engine("tests/blackbox/api/test_clickhouse_listener.py", "-m", "not integration and not slow"),
     "query": engine("tests/blackbox/api/test_query.py", "-k", "embedded and small_tables"),
+    "migration": engine("tests/blackbox/capture/test_migration.py", "-m", "not slow"),
     "session table": engine("tests/blackbox/capture/test_session_table.py", "-m", "not slow and not integration"),
     "derived views": engine("tests/blackbox/capture/test_derived_views.py"),
     "shared parts": engine("tests/blackbox/capture/test_shared_parts.py", "-m", "not slow"),
@@ -238,6 +239,7 @@ VERDICT = "src/events/clickhouse/clickhouse_verdict.c"
 SINK = "src/events/clickhouse/clickhouse.c"
 SEND = "src/events/delivery/runner_send.c"
 ENCODE = "src/events/clickhouse/clickhouse_encode.c"
+MIGRATION = "src/events/query_table/migration.c"
 SCHEMA = "src/events/schema/events_schema.h"
 VIEWS = "src/events/schema/views.h"
 BOOT = "src/events/engine/boot.c"
@@ -767,13 +769,13 @@ MUTANTS = [
      ["encode"]),
     # ---- the engine ----
     ("engine-repeats-are-two-events", "a row that was sent twice is two events",
-     [(SCHEMA, "ReplacingMergeTree(revision, is_deleted) PARTITION BY toYYYYMM(", "MergeTree PARTITION BY toYYYYMM(")],
+     [(SCHEMA, "ReplacingMergeTree(revision, is_deleted) ", "MergeTree ")],
      ["lost answer"]),
     ("engine-insert-not-synced", "an insert is answered while its files are in the page cache",
      [(SCHEMA, "SETTINGS fsync_after_insert = 1,", "SETTINGS fsync_after_insert = 0,")],
      ["engine disk"]),
     ("engine-name-not-synced", "the name of an inserted part is not synced before the answer",
-     [("src/events/engine/run_owner.c", "os_sync_dir(q->sync_dirs[i]) != 0", "false")],
+     [("src/events/engine/run_owner.c", "boot_sync_tables(q->engine, &e)", "0")],
      ["engine disk"]),
     ("engine-merge-not-synced", "a merged part replaces its sources before it is on the disk",
      [(SCHEMA, "SYNCED_MERGES PART_LIFETIME", "PART_LIFETIME")],
@@ -1382,10 +1384,20 @@ MUTANTS = [
     ("retention-drops-tombstones", "a deleted event can return after its tombstone expired",
      [("src/events/cleanup/expiry.c", '"is_deleted = 0 AND "', '""')],
      ["retention"]),
-    ("retention-rebuilds-query-table", "an unfinished deletion is taken for drift",
-     [("src/events/query_table/query_table_drift.c",
-       "    buf_put_slice(&condition, buf_slice(&expired));\n", "")],
-     ["retention"]),
+    ("migration-trusts-its-copy", "a copy that differs replaces the events",
+     [(MIGRATION, 'script_column(s, "checksums") == 1', 'script_column(s, "checksums") != 0')], ["migration"]),
+    ("migration-without-last-check", "a partition that was dropped during the migration comes back",
+     [(MIGRATION, 'script_column(s, "equal") != 0', "true")], ["migration"]),
+    ("migration-misses-mutations", "an update of a month that was compared is lost",
+     [(MIGRATION, "        m->begun = false;\n", "")], ["migration"]),
+    ("migration-replaces-any-table", "an operator's TTL or column is dropped",
+     [(MIGRATION, ' && script_column(s, "unchanged") != 0', "")], ["migration"]),
+    ("migration-during-a-backup", "a backup has one table's parts and the other's definition",
+     [(MIGRATION, "fd >= 0 && os_flock(fd, LOCK_EX | LOCK_NB) != 0", "false")], ["migration"]),
+    ("migration-hides-a-loss", "the new table replaces one that has lost events",
+     [("src/events/guard/guard.c", "r == 0 && g->lost_events", "false")], ["migration"]),
+    ("migration-keeps-erased-rows", "a physical erasure leaves the user in the new table",
+     [("src/events/cleanup/erasure_purge.c", "{EVENT_TABLES, NULL}", "{EVENTS_TABLE, NULL}")], ["migration"]),
     ("reserve-never-released", "no project can be deleted on a disk that something else filled",
      [("src/store/disk_reserve.c", "    bool removed = os_unlink(state.space) == 0;", "    bool removed = false;")],
      ["reserve"]),

@@ -4,9 +4,10 @@
 cuts: a workload of all three doors runs on a device that records every write and flush; images of what a power cut may leave are
 made from that, mounted, recovered and checked (tests/power/check.py says for what). eio: writes and flushes of the device fail
 while something is accepted (tests/power/eio.py). cold: power cuts while parts move to S3 (tests/power/cold.py).
+migration: power cuts while the events table is replaced (tests/power/migration.py).
 
   --images N     of each file system (100; 20 with QUICK=1); all: one at every flush, nothing beyond it
-  --only WORD    cuts, eio or cold, and ext4 or xfs; may be given more than once
+  --only WORD    cuts, eio, cold or migration, and ext4 or xfs; may be given more than once
   --seed N       of the workload and the images; SEED; by chance, and printed
   --record DIR   takes the recording in DIR (left by a failed run) instead of a new one; with --image N: that image alone
   --seconds S    length of the workload (2; 1 with QUICK=1)
@@ -28,7 +29,7 @@ sys.path.insert(0, str(HERE))
 
 import device  # noqa: E402
 
-WORDS = ("cuts", "eio", "cold", *device.SYSTEMS)
+WORDS = ("cuts", "eio", "cold", "migration", *device.SYSTEMS)
 
 
 def options():

@@ -14,6 +14,7 @@ import cold
 import device
 import eio
 import images
+import migration
 import workload
 from serving import BINARY
 
@@ -24,7 +25,7 @@ FAILURES_MAX = 5  # after so many the rest would say the same
 
 def wants(chosen, *words):
     """--only names some of what there is; a kind that it does not name at all is wanted whole."""
-    kinds = ({"cuts", "eio", "cold"}, set(device.SYSTEMS))
+    kinds = ({"cuts", "eio", "cold", "migration"}, set(device.SYSTEMS))
     return all(word in chosen.only or not kind & set(chosen.only) for word, kind in zip(words, kinds))
 
 
@@ -32,7 +33,7 @@ def run(chosen):
     passed = failed = 0
     print(f"power: SEED={chosen.seed} images={chosen.images}", flush=True)
     for kind in device.SYSTEMS:
-        for what, function in (("cuts", cuts), ("eio", failing), ("cold", cold_tier)):
+        for what, function in (("cuts", cuts), ("eio", failing), ("cold", cold_tier), ("migration", migrating)):
             if wants(chosen, what, kind):
                 good, bad = function(chosen, kind)
                 passed += good
@@ -47,6 +48,16 @@ def cold_tier(chosen, kind):
     except Exception:
         traceback.print_exc()
         print(f"FAILED {kind} cold SEED={chosen.seed}", flush=True)
+        return 0, 1
+    return 1, 0
+
+
+def migrating(chosen, kind):
+    try:
+        print(f"{kind} migration: {migration.run(chosen, kind, RECORDER)}", flush=True)
+    except Exception:
+        traceback.print_exc()
+        print(f"FAILED {kind} migration SEED={chosen.seed}", flush=True)
         return 0, 1
     return 1, 0
 

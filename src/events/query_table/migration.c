@@ -1,8 +1,8 @@
 /* Replaces an events_v2 in UUID order by one in time order.
  *
  * A materialized view, the feed, sends every insert to the new table too, and the deleter deletes
- * from both. A pass copies each month whose checksums differ. After a pass that has found all months
- * equal, the tables are exchanged. A crash starts another pass, so no stored progress is trusted. */
+ * from both. A pass copies each month whose checksums differ, and then the tables are exchanged. A
+ * crash starts another pass, so no stored progress is trusted. */
 #include <stdio.h>
 
 #include "base/log.h"
@@ -59,11 +59,16 @@ void migration_drop_next(struct script *s)
     table_of(s)->migration = (struct migration){0};
 }
 
+static bool is_unchanged(struct script *s)
+{
+    return send_sql(s, "{{old table}}") && script_column(s, "unchanged") != 0;
+}
+
 bool migration_prepare(struct script *s, const struct catalog *c)
 {
     char uuid[UUID_TEXT_LEN + 1], ttl[128];
 
-    if (!send_sql(s, "{{old table}}") || script_column(s, "unchanged") == 0) {
+    if (!is_unchanged(s)) {
         return false;
     }
     if (!c->next_is_current) {
@@ -206,8 +211,8 @@ static void exchange(struct script *s)
         return;
     }
     if (script_lock(s, &t->copying)) {
-        t->migration.begun = agree(s, "event_id > {{last id}}") && send_sql(s, "{{last check}}") &&
-                             script_column(s, "equal") != 0;
+        t->migration.begun = is_unchanged(s) && agree(s, "event_id > {{last id}}") &&
+                             send_sql(s, "{{last check}}") && script_column(s, "equal") != 0;
         if (t->migration.begun && script_column(s, "hidden") != 0) {
             script_fail(s, "a row policy hides events from clickhouse_user, so the migration "
                            "cannot replace " EVENTS_TABLE);

@@ -31,7 +31,7 @@ bool query_table_has_columns(const struct query_table *t);
 bool query_table_has_slots(const struct query_table *t);
 /* Any thread: whether an external server has just denied a reader the property columns. */
 void query_table_note_reader(const struct query_table *t, bool denied);
-/* Any thread: the next mutation of this shard's events_v2 is not the operator's. NULL is allowed. */
+/* Any thread: the next mutation of this shard's events_v2 is our own. NULL is allowed. */
 void query_table_note_mutation(struct query_table *t);
 
 /* ---- other threads; these block ---- */
@@ -44,7 +44,7 @@ struct property_state {
 /* Sets `ready` where the project's queries use the key's column. NULL is allowed. */
 void query_table_find_ready_columns(struct query_table *t, struct slice project,
                                     struct property_state *list, size_t count);
-/* Has the job fill the property columns and the session table again. ERR_CONFLICT if they are off. */
+/* Has the job fill the property columns and the session table again. ERR_CONFLICT if off. */
 int query_table_rebuild(struct query_table *t, struct err *e) MUST_CHECK;
 /* Compares the property columns and the sessions with the events, except for those that `db` says
  * are being deleted. ERR_CONFLICT if they differ, or are not ready. */

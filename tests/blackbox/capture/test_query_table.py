@@ -1,4 +1,4 @@
-"""The `events` view equals events_v2 FINAL while it reads the time-ordered table, on both kinds of ClickHouse."""
+"""The `events` view shows each event once while events_v2 is in time order, on both kinds of ClickHouse."""
 import json
 import os
 import signal
@@ -12,7 +12,6 @@ from fake_clickhouse import DROP_AFTER_COMMIT, script
 from mutation_client import MONTH_START_MS, TABLE, Client, edit_database
 from waiting import wait_for
 
-BY_TIME = "tallyman.events_by_time"
 COLUMNS = ("project, uuid, event_id, revision, received_at, timestamp, timestamp_sent, sent_at, time_note, type, "
            "event, distinct_id, anonymous_id, session_id, source, message_id, library, library_version, properties, "
            "context, corrected_at")
@@ -31,7 +30,7 @@ class Site(Client):
         self.flags = ["--clickhouse-url", url or clickhouse.url] if clickhouse else []
         self.start(mode)
         super().__init__(self.server, lambda sql: (clickhouse.sql if clickhouse else Far(self.server).ask)(sql).strip())
-        self.wait("off" if mode == "auto" else "ready")
+        self.wait("off" if mode in ("auto", "off") else "ready")
 
     def start(self, mode=None, name="data"):
         mode = mode or ("on" if self.clickhouse else "auto")
@@ -48,8 +47,8 @@ class Site(Client):
         self.server.settle(self.name)
         assert self.state() == {"state": state}
 
-    def uses_query_table(self):
-        return BY_TIME in self.sql("SHOW CREATE q.events")
+    def is_sorted(self):
+        return "ORDER BY (project, received_at, uuid)" in self.sql(f"SHOW CREATE {TABLE}")
 
     def query(self, select, condition="1"):
         if self.clickhouse:
@@ -58,9 +57,9 @@ class Site(Client):
         assert response.status == 200, response.body
         return str(*response.json["data"][0].values())
 
-    def check(self, count, in_use=True):
+    def check(self, count, is_sorted=True):
         self.settle()
-        assert self.uses_query_table() == in_use
+        assert self.is_sorted() == is_sorted
         for condition in CONDITIONS:
             expected = self.sql(f"{SUMMARY} FROM {TABLE} FINAL WHERE project = '{self.name}' AND {condition} "
                                 "SETTINGS use_skip_indexes = 0")
@@ -101,7 +100,7 @@ def test_corrections_and_deletions(site):
     site.check(2)
     assert site.query("SELECT count()", "distinct_id = 'ann'") == "1"
     assert site.call("verify-query-table", "/api/v1/query-table/verify", 200, {}) == {"verified_events": 2}
-    assert "fsync_after_insert = 1, fsync_part_directory = 1" in site.sql(f"SHOW CREATE {BY_TIME}")
+    assert "fsync_after_insert = 1, fsync_part_directory = 1" in site.sql(f"SHOW CREATE {TABLE}")
 
 
 @integration
@@ -119,135 +118,50 @@ def test_a_verification_does_not_hold_up_a_shutdown(make_server, clickhouse):
 
 
 @integration
-@pytest.mark.parametrize("rows", [1000, pytest.param(600_000, marks=pytest.mark.slow)])
-def test_off_and_a_backfill_that_resumes_after_a_crash(site, rows):
-    corrected, deleted = site.capture(**OLD), site.capture(**OLD)
+def test_released_sql_sees_the_released_columns(shared_site):
+    site = shared_site
+    site.capture(properties={"$os": "Linux"})
     site.settle()
+    [row] = site.rows()
+    assert len(row) == 24
+    site.sql(f"INSERT INTO {TABLE} SELECT * REPLACE (generateUUIDv4() AS uuid) FROM {TABLE} "
+             f"WHERE project = '{site.name}'")
+    assert site.rows("_property_18") == [{"_property_18": '"Linux"'}] * 2
+
+
+@integration
+def test_off_keeps_a_sorted_table(site):
+    site.capture(**OLD)
+    site.check(1)
     site.restart("off")
     site.wait("off")
     assert "query table is off" in site.server.cli("query-table", "rebuild", check=1).stderr
-    site.generate(30, "2025-01-31")
-    site.generate(20, "2025-01-05")
-    site.generate(10, "2025-03-01")
-    site.generate(5, "2025-02-01", revision=1, deleted=1)
-    site.generate(rows, "2025-02-01", project="large")
-    site.generate(3, "2025-02-01", revision=1, deleted=1, project="late")
-    site.check(27, in_use=False)
-    assert site.sql(f"SELECT count() FROM {BY_TIME}") == "0"
-
+    site.capture(**OLD)
+    site.check(2)
     site.restart()
-    wait_for(lambda: site.state()["state"] != "starting")
-    wait_for(lambda: site.sql(f"SELECT count() FROM {BY_TIME} WHERE event = '2025-01-05'") != "0")
-    site.request("POST", "/api/v1/sinks/pause", {})
-    assert site.query("SELECT count()") == "27"
-    feed = "SELECT uuid FROM system.tables WHERE name = 'events_by_time_feed'"
-    first_feed = site.sql(feed)
-    site.server.kill()
-    site.start()
-    site.correct(corrected, {"event": "fixed"})
-    site.delete(deleted)
-    site.capture()
-    site.server.cli("sinks", "resume", check=0)
     site.wait()
-    assert site.sql(feed) == first_feed, "the backfill started over"
-    site.check(27)
-    site.generate(3, "2025-02-01", project="late")
-    report = site.server.cli("query-table", "verify", "--json", check=0).stdout
-    assert json.loads(report)["verified_events"] == rows + 27
+    site.server.cli("query-table", "verify", check=0)
 
 
 @integration
-def test_verify_finds_a_manual_change_and_rebuild_repairs_it(shared_site):
+def test_verify_finds_a_wrong_column_and_rebuild_repairs_it(shared_site):
     site = shared_site
-    site.capture()
-    site.settle()
-    site.sql(f"ALTER TABLE {BY_TIME} UPDATE event = 'other' WHERE is_deleted = 0 SETTINGS mutations_sync = 1")
+    site.sql(f"INSERT INTO {TABLE} (project, received_at, properties, _property_18) "
+             f"SETTINGS insert_allow_materialized_columns = 1 SELECT '{site.name}', now(), '{{}}', 'wrong'")
     assert "query-table rebuild" in site.server.cli("query-table", "verify", check=1).stderr
     site.server.cli("query-table", "rebuild", check=0)
     site.wait()
-    site.check(1)
+    site.server.cli("query-table", "verify", check=0)
+    assert site.rows("_property_18") == [{"_property_18": ""}]
 
 
 @integration
-@pytest.mark.parametrize("change", [
-    f"ALTER TABLE {TABLE} DELETE WHERE event = '2025-01-01'",
-    *(pytest.param(change, marks=pytest.mark.slow) for change in [
-        f"DELETE FROM {TABLE} WHERE event = '2025-01-01'",
-        f"ALTER TABLE {TABLE} UPDATE event = '2025-01-02' WHERE event = '2025-01-01'",
-        f"ALTER TABLE {TABLE} DROP PARTITION 202501",
-        f"ALTER TABLE {TABLE} MODIFY TTL toDateTime(received_at) + INTERVAL 30 DAY"])])
-def test_an_operators_change_reaches_queries(site, change):
-    site.generate(3, "2025-01-01")
-    site.capture()
+def test_a_lightweight_update_reaches_queries(site):
+    site.capture("signup")
     site.settle()
-    site.server.cli("query-table", "rebuild", check=0)  # counts the generated rows
-    site.wait()
-    try:
-        site.sql(change)
-        site.restart()
-        wait_for(lambda: site.query("SELECT count()", "event = '2025-01-01'") == "0" and site.uses_query_table())
-        site.check(4 if "UPDATE" in change else 1)
-    finally:
-        if "TTL" in change:
-            site.sql(f"ALTER TABLE {TABLE} REMOVE TTL")
-
-
-@integration
-def test_erase_removes_what_only_the_query_table_holds(shared_site):
-    site = shared_site
-    site.capture(distinct_id="bob")
-    site.capture(distinct_id="ann")
-    site.settle()
-    with site.paused():
-        site.sql(f"ALTER TABLE {TABLE} DELETE WHERE distinct_id = 'bob' SETTINGS mutations_sync = 1")
-        site.erase("bob")
-        assert site.query("SELECT count()", "distinct_id = 'bob'") == "0"
-    site.wait()
-    site.check(1)
-
-
-@integration
-def test_a_crash_between_the_two_inserts(site):
-    """Each table is left with one row of a batch that was never acknowledged."""
-    with site.paused():
-        first, second = site.capture(**OLD), site.capture(**OLD)
-        site.server.stop()
-        queue = {path: path.read_bytes() for path in site.server.data.glob("tallyman.sqlite*")}
-        site.start()
-    site.settle()
-    for table, event in ((TABLE, first), (BY_TIME, second)):
-        site.sql(f"ALTER TABLE {table} DELETE WHERE uuid = '{event}' SETTINGS mutations_sync = 1")
-    site.server.kill()
-    for path in site.server.data.glob("tallyman.sqlite*"):
-        path.unlink()
-    for path, content in queue.items():
-        path.write_bytes(content)
-    site.start()
-    site.wait()
-    site.check(2)
-
-
-@integration
-def test_a_deleted_project_leaves_no_rows(site):
-    site.generate(7, "2025-01-01", project="other")
-    for rebuilding in (False, True):
-        site.generate(100, "2025-01-31")
-        site.check(100)
-        if rebuilding:
-            site.call("rebuild-query-table", "/api/v1/query-table/rebuild", 202, {})
-        site.delete_project()
-        site.wait()
-        assert site.sql(f"SELECT project, count() FROM {BY_TIME} WHERE project != '' GROUP BY ALL") == "other\t7"
-        assert site.request("POST", "/api/v1/projects", {"id": site.name}).status == 201
-        site.check(0)
-
-
-@integration
-def test_a_rejected_row_reaches_neither_table(shared_site):
-    site = shared_site
-    with site.constraint("event != 'bad'"):
-        site.capture_all([{"event": "good"}, {"event": "bad"}])
-        site.check(1)
+    site.sql(f"ALTER TABLE {TABLE} MODIFY SETTING enable_block_number_column = 1, enable_block_offset_column = 1")
+    site.sql(f"UPDATE {TABLE} SET event = 'renamed' WHERE event = 'signup'")
+    assert site.query("SELECT event") == "renamed"
 
 
 @integration
@@ -311,12 +225,11 @@ def test_uuids_accepted_again_after_a_restore(site, workdir):
     for event in (same_month, other_month):
         site.delete(event, site.get(event)["revision"])
     site.check(2)
-    site.sql(f"OPTIMIZE TABLE {BY_TIME} FINAL")
-    assert site.sql(f"SELECT count() FROM {BY_TIME} WHERE distinct_id = 'ann' OR event = 'again'") == "0"
+    site.sql(f"OPTIMIZE TABLE {TABLE} FINAL")
+    assert site.sql(f"SELECT count() FROM {TABLE} WHERE distinct_id = 'ann' OR event = 'again'") == "0"
 
 
 @integration
-@pytest.mark.slow
 def test_the_audit_finds_duplicates_that_no_restore_explains(make_server):
     site = Site(make_server)
     site.generate(20, "2025-01-20")
@@ -327,7 +240,7 @@ def test_the_audit_finds_duplicates_that_no_restore_explains(make_server):
 
 
 @integration
-def test_a_restored_backup_answers_at_once_and_rebuilds(make_server, workdir):
+def test_a_restored_backup_answers_at_once(make_server, workdir):
     site = Site(make_server)
     site.capture(**OLD)
     site.settle()
@@ -336,7 +249,7 @@ def test_a_restored_backup_answers_at_once_and_rebuilds(make_server, workdir):
     assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "new"), "--verify").returncode == 0
     site.start(name="new")
     wait_for(lambda: site.request("POST", "query", {"sql": "SELECT 1"}).status == 200)
-    site.check(1, in_use=False)
+    site.check(1)
     site.server.cli("sinks", "resume", check=0)
     site.wait()
     site.check(1)
@@ -348,13 +261,12 @@ def test_a_project_sees_only_its_own_rows(embedded):
     site.generate(3, "2025-01-01")
     site.generate(5, "2025-01-02", project="other")
     site.generate(5, "2025-01-01", project="other2")
-    site.sql(f"OPTIMIZE TABLE {BY_TIME} FINAL")
+    site.sql(f"OPTIMIZE TABLE {TABLE} FINAL")
     site.check(3)
     for probe in (f"project != '{site.name}'", "event != '2025-01-01'", "toSecond(received_at) = 4"):
         assert site.query("SELECT count()", f"NOT throwIf({probe})") == "3"
-    for table in (BY_TIME, f"{BY_TIME}_feed"):
-        response = site.request("POST", "query", {"sql": f"SELECT count() FROM {table}"})
-        assert 400 <= response.status < 500 and b"privileges" in response.body
+    response = site.request("POST", "query", {"sql": f"SELECT count() FROM {TABLE}"})
+    assert 400 <= response.status < 500 and b"privileges" in response.body
 
 
 def problems(server):
@@ -373,7 +285,7 @@ def test_an_existing_database_is_not_changed_without_consent(make_server, clickh
     site.restart("off")
     site.wait("off")
     assert problems(site.server) == {}
-    assert (clickhouse.sql(f"EXISTS {BY_TIME}"), clickhouse.sql("EXISTS DATABASE q_columns")) == ("0", "0")
+    assert not site.is_sorted() and clickhouse.sql("EXISTS DATABASE q_columns") == "0"
     clickhouse.sql(f"TRUNCATE {TABLE}")
     for mode in "on", "auto":
         site.restart(mode)
@@ -381,7 +293,7 @@ def test_an_existing_database_is_not_changed_without_consent(make_server, clickh
 
 
 @integration
-def test_a_database_that_tallyman_created_gets_the_table_from_any_server(make_server, clickhouse):
+def test_a_database_that_tallyman_created_is_sorted_by_any_server(make_server, clickhouse):
     flags = "--clickhouse-url", clickhouse.url, "--clickhouse-database", "eu"
     first = make_server(*flags, "--query-table", "off", name="first")
     first.settle()

@@ -116,8 +116,7 @@ class Project(Export, Persons):
 
     def check_tables(self):
         expected = {(key, *content) for key, content in self.model.events.items()}
-        tables = [TABLE, "tallyman.events_by_time"] if self.run.has_query_table else [TABLE]
-        for rows in *(self.rows(source=f"{table} FINAL") for table in tables), self.view("events"):
+        for rows in self.rows(), self.view("events"):
             assert sorted(map(version, rows)) == sorted(expected)
         assert self.profiles() == {" ".join(sorted([user.name, user.device])): user.profile
                                    for user in self.model.users.values() if user.profile}
@@ -178,7 +177,10 @@ class Run:
     def __init__(self, seed, make_server, workdir, minio, stack):
         self.rng, self.workdir, self.minio, self.stack = random.Random(seed), workdir, minio, stack
         held = self.rng.choice([[], ["--webhook-held-bytes-max", "0"]])
-        self.server = make_server(*server_flags(workdir), *held, "--query-time-ms", "60s", env=ENV | EAGER)
+        # Odd seeds start in UUID order, and migrate at the step `sort_by_time`.
+        self.unsorted = ["--query-table", "off"] if seed % 2 and type(self) is Run else []
+        self.server = make_server(*server_flags(workdir), *held, "--query-time-ms", "60s", *self.unsorted,
+                                  env=ENV | EAGER)
         self.contract, self.relay = Contract(self.server), stack.enter_context(S3Relay(minio))
         self.relay.intercept = lambda request: None if "bucket" in self.down else request.forward()
         self.down, self.saved = set(), None
@@ -319,14 +321,17 @@ class Run:
     def expire(self, project, user):
         if all(name != "old" for name, *_ in project.model.events.values()):
             self.send_old(project, user)
+        if self.unsorted:
+            self.sort_by_time(project, user)
         self.deliver()
         project.settle()  # Quarantined events may remain, so the server cannot settle.
-        wait_for(lambda: project.request("GET", "/api/v1/query-table").json["state"] == "ready")
+        # The constraint of the step `quarantine` keeps a table in UUID order.
+        state = wait_for(lambda: {project.request("GET", "/api/v1/query-table").json["state"]} & {"ready", "off"})
         expired = project.remove_events(lambda key, name, *_: name == "old")
         assert project.call("set-event-retention", "event-retention", 200, {"days": 30})["events"] == len(expired)
 
         def finished():
-            self.server.cli("query-table", "verify", check=0)
+            self.server.cli("query-table", "verify", check=0 if "ready" in state else 1)
             return project.call("get-event-retention", "event-retention", 200)["state"] == "active"
 
         wait_for(finished)
@@ -441,6 +446,14 @@ class Run:
     def crash(self, project, user):
         self.server.kill()
         self.server.start()
+
+    def sort_by_time(self, *_):
+        """The following steps meet the migration. It runs again after the restore of an earlier backup."""
+        if self.unsorted:
+            self.server.kill()
+            self.server.args = self.server.args[:-len(self.unsorted)]
+            self.unsorted = []
+            self.server.start()
 
     def recover(self, *_):
         self.deliver()
@@ -649,7 +662,7 @@ class ShardRun(Run):
 WRITES = [Run.capture, Run.identify, Run.send_invalid, Run.import_file, Run.append_history, Run.correct, Run.delete]
 OTHERS = [Run.erase, Run.erase_physically, Run.send_old, Run.expire, Run.quarantine, Run.poison, Run.replay,
           Run.recreate, Run.back_up, Run.restore, Run.pause, Run.lose_receivers, Run.lose_bucket, Run.kill_engine,
-          Run.crash, Run.recover, Run.revoke, Run.undo_retention, Run.roll_back]
+          Run.crash, Run.recover, Run.revoke, Run.undo_retention, Run.roll_back, Run.sort_by_time]
 # The other steps edit or replace the data directory, which no single node of a cluster may do.
 IN_CLUSTER = [step for step in OTHERS if step not in (
     Run.send_old, Run.expire, Run.undo_retention, Run.back_up, Run.restore, Run.roll_back)]

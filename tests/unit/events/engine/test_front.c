@@ -320,13 +320,11 @@ static int setup(void **state)
     if (library_load("", &e) != 0) {
         fail_msg("%s", e.text);
     }
+    buf_free(&engine.table_dirs);
     engine = (struct engine){
         .open = true,
-        .budget = {.query_bytes = 1u << 29, .threads = 2, .queries = 4, .project_queries = 3},
-        .table_dir = "/tmp",
-        .query_table_dir = "/tmp",
-        .persons_dir = "/tmp",
-        .person_ids_dir = "/tmp"};
+        .budget = {.query_bytes = 1u << 29, .threads = 2, .queries = 4, .project_queries = 3}};
+    buf_put(&engine.table_dirs, "/tmp", sizeof "/tmp");
     front = (struct front){.engine = &engine, .secret = SLICE("a secret")};
     no_connection = no_stream = wrong_look = false;
     stream_bad = NULL;
@@ -452,7 +450,7 @@ static void test_inserts(void **state)
 static void test_an_insert_that_cannot_be_synced(void **state)
 {
     (void)state;
-    (void)snprintf(engine.table_dir, sizeof engine.table_dir, "/nowhere/at/all");
+    buf_put(&engine.table_dirs, "/dev/null/table", sizeof "/dev/null/table");
     has(send_one("POST /?query=INSERT+INTO+t+FORMAT+CSV", OWNER, "1\n"),
         "HTTP/1.1 500 Internal Server Error");
     has(buf_slice(&wire.out), "X-ClickHouse-Exception-Code: 204\r\n");
@@ -470,7 +468,7 @@ static void test_an_alter_is_synced_however_it_is_written(void **state)
         {"POST /?query=--+why", "ALTER TABLE t DELETE WHERE 1"}};
 
     (void)state;
-    (void)snprintf(engine.table_dir, sizeof engine.table_dir, "/nowhere/at/all");
+    buf_put(&engine.table_dirs, "/dev/null/table", sizeof "/dev/null/table");
     for (size_t i = 0; i < sizeof requests / sizeof *requests; i++) {
         has(send_one(requests[i][0], OWNER, requests[i][1]), "Exception-Code: 204\r\n");
     }

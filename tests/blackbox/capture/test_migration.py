@@ -1,0 +1,215 @@
+"""An events_v2 in UUID order is replaced by one in time order, without losing or changing an event."""
+import contextlib
+import fcntl
+import os
+import random
+import re
+import shutil
+
+import pytest
+from clickhouse_relay import Relay
+from conftest import kill_with_children, tallyman
+from mutation_client import TABLE
+from old_events import fill, summary
+from stored_text import holders
+from test_query_table import OLD, Site, problems
+from waiting import wait_for
+
+NEXT = f"{TABLE}_next"
+pytestmark = pytest.mark.integration
+
+
+class OldSite(Site):
+    def __init__(self, make_server, clickhouse=None, url=None, rows=300):
+        super().__init__(make_server, clickhouse, url, mode="off")
+        assert not self.is_sorted()
+        fill(self.sql, rows)
+
+    def tables(self):
+        return self.sql("SELECT name FROM system.tables WHERE database = 'tallyman' AND name LIKE 'events%'").split()
+
+    def finish(self, expected):
+        self.wait()
+        assert self.is_sorted() and self.tables() == ["events_v2"]
+        assert summary(self.sql) == expected
+        assert problems(self.server) == {}
+
+    @contextlib.contextmanager
+    def before_the_exchange(self):
+        """Holds the lock of a backup, so the migration stops after it has compared every month."""
+        lock = os.open(self.server.data / "engine/data", os.O_RDONLY)
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            self.restart()
+            wait_for(lambda: b"is using a copy" in self.request("POST", "/api/v1/wait", {"timeout": 1}).body, seconds=90)
+            assert not self.is_sorted()
+            yield
+        finally:
+            os.close(lock)
+
+
+@pytest.mark.parametrize("engine, rows", [("embedded", 300), ("external", 300),
+                                          pytest.param("embedded", 1_200_000, marks=pytest.mark.slow)])
+@pytest.mark.essential
+def test_every_row_is_migrated(make_server, request, engine, rows):
+    site = OldSite(make_server, request.getfixturevalue("clickhouse") if engine == "external" else None, rows=rows)
+    corrected, deleted = site.capture(**OLD), site.capture(**OLD)
+    site.correct(corrected, {"event": "fixed"})
+    site.check(2, is_sorted=False)
+    expected = summary(site.sql)
+    assert expected.startswith(f"{rows - rows // 10 + 2}\t")
+    site.restart()
+    site.finish(expected)
+    assert site.sql(f"SELECT uniqExact(_property_18) FROM {TABLE} WHERE project = 'old'") == "3"
+    site.delete(deleted)
+    site.capture()
+    site.check(2)
+    site.restart()
+    site.wait()
+    site.server.cli("query-table", "verify", check=0)
+    assert problems(site.server) == {}
+
+
+def test_work_continues_during_a_migration(make_server):
+    site = OldSite(make_server)
+    marker = "only-ann-has-this-text"
+    corrected, deleted = site.capture(), site.capture()
+    site.capture(distinct_id="ann", properties={"$pathname": marker})
+    site.settle()
+    with site.before_the_exchange():
+        site.capture()
+        site.correct(corrected, {"event": "fixed"})
+        site.delete(deleted)
+        assert holders(site.server.data / "engine", [marker])
+        site.server.cli("person", "erase", site.name, "ann", "--physical", "--yes", check=0)
+        assert holders(site.server.data, [marker]) == set()
+        site.check(2, is_sorted=False)
+        expected = summary(site.sql)
+    site.finish(expected)
+
+
+@pytest.mark.parametrize("change, crash", [
+    (f"ALTER TABLE {TABLE} UPDATE raw = 'changed' WHERE event_id = 5 SETTINGS mutations_sync = 1", False),
+    (f"ALTER TABLE {TABLE} DROP PARTITION 202501", False),
+    (f"ALTER TABLE {NEXT} UPDATE raw = 'changed' WHERE event_id = 5 SETTINGS mutations_sync = 1", True),
+    pytest.param(f"ALTER TABLE {NEXT} DELETE WHERE is_deleted = 1 SETTINGS mutations_sync = 1", True,
+                 marks=pytest.mark.slow)], ids=["update", "drop", "wrong copy", "no tombstones"])
+def test_a_difference_is_copied_again(make_server, change, crash):
+    site = OldSite(make_server)
+    with site.before_the_exchange():
+        site.sql(change)
+        expected = summary(site.sql)
+        if crash:
+            site.server.kill()
+            site.start()
+    site.finish(expected)
+
+
+def test_a_table_with_lost_events_is_not_replaced(make_server):
+    site = OldSite(make_server)
+    assert site.server.stop() == 0
+    for part in site.server.data.glob("engine/data/store/*/*/202501_*"):
+        shutil.rmtree(part)
+    site.start()
+    wait_for(lambda: "lost events" in problems(site.server).get("query_table_unused", ""))
+    assert not site.is_sorted() and "engine_events_lost" in problems(site.server)
+    site.server.cli("engine", "accept-loss", "--yes", check=0)
+    site.finish(summary(site.sql))
+
+
+def test_a_backup_from_during_a_migration_restores(make_server, workdir):
+    site = OldSite(make_server)
+    expected = summary(site.sql)
+    with site.before_the_exchange():
+        site.server.cli("sinks", "pause", check=0)
+    site.server.cli("backup", str(workdir / "backup"), check=0)
+    site.server.stop()
+    assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "new")).returncode == 0
+    site.start(name="new")
+    site.server.cli("sinks", "resume", check=0)
+    site.finish(expected)
+    site.server.cli("backup", str(workdir / "backup"), check=0)
+
+
+def test_a_crash_after_each_statement(make_server, clickhouse):
+    """The server is killed the first time that it sends each statement that changes something."""
+    with Relay(clickhouse) as relay:
+        site = OldSite(make_server, clickhouse, relay.url)
+        expected, sent, killed = summary(site.sql), [], set()
+
+        def kill_once(parameters, body):
+            changes = re.match(rb"(CREATE|ALTER|INSERT|OPTIMIZE|EXCHANGE|DROP) .*events_v2", body, re.S)
+            if changes and (key := body[:48]) not in sent:
+                sent.append(key)
+                killed.add(site.server.process.pid)
+                site.server.process.kill()
+            return body
+
+        assert site.server.stop() == 0
+        relay.rewrite = kill_once
+        site.server.args[-1] = "on"
+
+        def finished():
+            if site.server.process is None or site.server.process.poll() is not None:
+                site.server.start(wait=False)
+            with contextlib.suppress(OSError):
+                return site.state() == {"state": "ready"} and site.server.process.pid not in killed
+
+        wait_for(finished, seconds=120)
+        relay.rewrite = lambda parameters, body: body
+        assert any(key.startswith(b"EXCHANGE") for key in sent) and len(killed) >= 8
+        site.finish(expected)
+        site.capture()
+        site.check(1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_kills_during_a_migration(make_server, seed):
+    """Each round captures an event, lets the job take a few statements, and kills the server with its engine."""
+    rng, site = random.Random(seed), OldSite(make_server, rows=30_000)
+    kept = f"SELECT count(), sum(cityHash64(formatRow('RowBinary', *))) FROM {TABLE} FINAL WHERE project = 'old'"
+    expected, rounds = site.sql(kept), 0
+    site.restart()
+    while site.state()["state"] != "ready":
+        site.capture()
+        rounds += 1
+        wait_for(lambda: site.request("POST", "query", {"sql": "SELECT 1"}).status == 200)
+        for _ in range(rng.randrange(3 * rounds)):
+            assert site.sql(kept) == expected
+        kill_with_children(site.server.process)
+        site.start()
+        wait_for(lambda: site.state()["state"] != "starting")
+    site.wait()
+    site.check(rounds)
+    assert rounds > 1 and site.sql(kept) == expected and problems(site.server) == {}
+
+
+def test_a_migration_waits_for_disk_space(make_server, clickhouse):
+    with Relay(clickhouse) as relay:
+        site = OldSite(make_server, clickhouse, relay.url)
+        relay.rewrite = lambda parameters, body: body.replace(b"filesystemAvailable()", b"0")
+        site.restart()
+        wait_for(lambda: "1 MiB more of free disk space" in problems(site.server).get("query_table_unused", ""))
+        site.capture(**OLD)
+        site.check(1, is_sorted=False)
+        expected = summary(site.sql)
+        relay.rewrite = lambda parameters, body: body
+        site.finish(expected)
+
+
+@pytest.mark.parametrize("change", [
+    f"ALTER TABLE {TABLE} MODIFY TTL toDateTime(received_at) + INTERVAL 50 YEAR",
+    f"ALTER TABLE {TABLE} ADD COLUMN own UInt8",
+    f"ALTER TABLE {TABLE} MODIFY SETTING parts_to_throw_insert = 5000",
+    f"CREATE MATERIALIZED VIEW tallyman.own ENGINE = Null AS SELECT event FROM {TABLE}"], ids=lambda sql: sql.split()[4])
+def test_an_operators_table_is_kept(make_server, clickhouse, change):
+    site = OldSite(make_server, clickhouse)
+    site.sql(change)
+    definition = site.sql(f"SHOW CREATE {TABLE}")
+    site.restart()
+    site.wait("off")
+    assert "clickhouse ddl --migrate" in problems(site.server)["query_table_unused"]
+    site.capture(**OLD)
+    site.check(1, is_sorted=False)
+    assert site.sql(f"SHOW CREATE {TABLE}") == definition and site.tables() == ["events_v2"]
