@@ -473,7 +473,7 @@ static uint64_t advance(struct task *t, struct err *failure)
     if (r == 0 || r == ERR_GONE) {
         return 0;
     }
-    /* Some statements, such as those of the query table, have a script of their own. */
+    /* Some statements have a script of their own. */
     if (r == ERR_ENGINE_UNAVAILABLE && clickhouse_is_starting(t->job->clickhouse->target)) {
         return SLOW_MS;
     }

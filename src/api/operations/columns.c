@@ -74,9 +74,9 @@ static int add_column(struct call *call, struct err *e)
     struct slice key = call_input(call, "property")->text;
 
     if (!query_table_has_slots(table_of(call))) {
-        return err_set(
-            e, ERR_CONFLICT,
-            "property columns need the query table, unreplicated and with the rights to alter it");
+        return err_set(e, ERR_CONFLICT,
+                       "property columns need events_v2 in time order, unreplicated, and the "
+                       "rights to alter it");
     }
     if (!property_key_is_valid(key)) {
         return err_set(e, ERR_INVALID_REQUEST,

@@ -61,7 +61,7 @@ const struct operation query_table_operations[] = {
      .flags = OPERATION_SLOW_WORK | OPERATION_IDEMPOTENT, .command = "query-table rebuild",
      .output = state_output, .work = clear, .reply = start_building},
     {.id = "verify-query-table",
-     .summary = "Compare the property columns and sessions with the events, while delivery waits",
+     .summary = "Compare the property columns and sessions with the events",
      .method = HTTP_POST, .path = "/api/v1/query-table/verify", .status = 200,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_SLOW_WORK, .command = "query-table verify", .work = verify,

@@ -78,11 +78,6 @@ int event_retention_put_deleting(struct sqlite3 *db, struct buf *sql, struct err
     return sql_each(db, CONDITION("deleting_ms", MAY_DELETE), SQL_ARGS(TODAY), put_row, sql, e);
 }
 
-int event_retention_put_expired(struct sqlite3 *db, struct buf *sql, struct err *e)
-{
-    return sql_each(db, CONDITION("expired_ms", "true"), NULL, put_row, sql, e);
-}
-
 int event_retention_set(struct store *s, int64_t project, int64_t days, int64_t cutoff_ms,
                         struct err *e)
 {

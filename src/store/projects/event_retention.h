@@ -33,10 +33,8 @@ int64_t event_retention_cutoff(int64_t days);
 typedef void event_retention_fn(void *ctx, const struct event_retention *retention);
 int event_retention_each(struct sqlite3 *db, int64_t project, event_retention_fn *fn, void *ctx,
                          struct err *e) MUST_CHECK;
-/* These append a ClickHouse condition for the rows that are being deleted, or that any deletion
- * has covered. They append nothing if there are none. */
+/* Appends a ClickHouse condition for the rows that are being deleted, unless there are none. */
 int event_retention_put_deleting(struct sqlite3 *db, struct buf *sql, struct err *e) MUST_CHECK;
-int event_retention_put_expired(struct sqlite3 *db, struct buf *sql, struct err *e) MUST_CHECK;
 
 /* ---- inside a job ---- */
 
