@@ -58,7 +58,7 @@ class Server:
                 return
             stuck = status["state"] == "starting" and time.monotonic() > starting_until
             if stuck or "error" in status or self.process.poll() is not None:
-                raise RuntimeError(f"the query table is not ready: {status}; see {self.data}.log")
+                raise RuntimeError(f"the events table is not ready: {status}; see {self.data}.log")
             time.sleep(0.2)
 
     def wait_until(self, what: str, condition: Callable[[], object], pause: float = 0.2) -> None:
@@ -145,7 +145,7 @@ def launch(program: str, data: pathlib.Path, *flags: str) -> Iterator[Server]:
 
 
 @contextlib.contextmanager
-def serve(build: pathlib.Path, data: pathlib.Path, *flags: str) -> Iterator[Server]:
-    with launch(os.environ.get("TALLYMAN", str(build / "tallyman")), data, *flags) as server:
+def serve(build: pathlib.Path, data: pathlib.Path, *flags: str, program: str = "") -> Iterator[Server]:
+    with launch(program or os.environ.get("TALLYMAN", str(build / "tallyman")), data, *flags) as server:
         server.wait_for_query_table()
         yield server

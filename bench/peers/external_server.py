@@ -40,9 +40,10 @@ class ExternalServer(Server):
 
 
 @contextlib.contextmanager
-def serve_external(build: pathlib.Path, data: pathlib.Path, *flags: str) -> Iterator[Server]:
+def serve_external(build: pathlib.Path, data: pathlib.Path, *flags: str, program: str = "") -> Iterator[Server]:
     with (clickhouse_beside(data) as clickhouse,
-          serve(build, data, *flags, "--clickhouse-url", clickhouse.url, "--query-table", "on") as server):
+          serve(build, data, *flags, "--clickhouse-url", clickhouse.url, "--query-table", "on",
+                program=program) as server):
         yield ExternalServer(server, clickhouse)
 
 

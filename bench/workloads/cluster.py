@@ -122,7 +122,7 @@ def capture_servers(postgres: Patroni | None, clickhouse: RealClickHouse) -> Ite
         postgres.sql("CHECKPOINT")
         node = Node(PROGRAM, data, postgres.flags("bench"))
         token = node.adopt_with_project("bench", "--clickhouse-url", clickhouse.url)
-        node.flags += ["--takeover-settle-ms", "0"]  # which would delay the query table
+        node.flags += ["--takeover-settle-ms", "0"]  # which would delay the table's maintenance
         process = stack.enter_context(node.running())
         node.wait_until_active()
         standby = node.standby("standby")
@@ -170,9 +170,8 @@ def capture_round(postgres: Patroni | None, clickhouse: RealClickHouse) -> dict[
         result["events_per_cpu_s"] = 1e6 / sum(result[f"{name}_cpu_us"] for name in groups)
         if postgres:
             result["log_bytes_per_event"] = int(postgres.sql("SELECT pg_total_relation_size('tm_entry')")) / EVENTS
-        for table in TABLE, "tallyman.events_by_time":
-            if int(clickhouse.sql(f"SELECT count() FROM {table} FINAL WHERE project = 'bench'")) != EVENTS:
-                sys.exit(f"{table} does not have exactly the acknowledged events")
+        if int(clickhouse.sql(f"SELECT count() FROM {TABLE} FINAL WHERE project = 'bench'")) != EVENTS:
+            sys.exit(f"{TABLE} does not have exactly the acknowledged events")
         return result
 
 

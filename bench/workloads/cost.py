@@ -1,6 +1,6 @@
 """CPU time of all processes per event, from the request until merges settle, against a bulk load into ClickHouse.
 
-    python3 -m bench.workloads.cost BUILD
+    [BASELINE=PROGRAM] python3 -m bench.workloads.cost BUILD
 
 scripts/bench lists the settings, and bench/README.md describes the method.
 """
@@ -70,8 +70,11 @@ def through_capture(build: pathlib.Path, server: Server) -> dict[str, float]:
     total, engine = server.cpu_seconds() - total, time.clock_gettime(server.engine_clock()) - engine
     loop = loop_seconds(server) - loop
     server.check_count(EVENTS)
+    stored = int(server.sql("SELECT sum(total_bytes) FROM system.tables WHERE database = 'tallyman' "
+                            "AND engine LIKE '%MergeTree' AND name NOT LIKE 'person%'"))
     return {"cpu_us_per_event": total * 1e6 / EVENTS, "server_us": (total - engine) * 1e6 / EVENTS,
-            "loop_us": loop * 1e6 / EVENTS, "engine_us": engine * 1e6 / EVENTS, "queryable_per_s": EVENTS / seconds}
+            "loop_us": loop * 1e6 / EVENTS, "engine_us": engine * 1e6 / EVENTS, "queryable_per_s": EVENTS / seconds,
+            "bytes_per_event": stored / EVENTS}
 
 
 def in_bulk(build: pathlib.Path, server: Server) -> dict[str, float]:
@@ -91,22 +94,41 @@ def in_bulk(build: pathlib.Path, server: Server) -> dict[str, float]:
     return {"cpu_us_per_event": cpu * 1e6 / EVENTS, "queryable_per_s": EVENTS / seconds}
 
 
+def summary(values: list[float]) -> str:
+    return f"{statistics.median(values):.2f} [{min(values):.2f}..{max(values):.2f}]"
+
+
+def compare_with_baseline(rounds: list[dict[str, dict[str, float]]]) -> None:
+    for name in "capture", "external":
+        for key in "bytes_per_event", "engine_us", "cpu_to_bulk":
+            ours, theirs = ([results[side][key] for results in rounds] for side in (name, f"baseline_{name}"))
+            print(f"{name} {key}: baseline {summary(theirs)}, this build {summary(ours)}, "
+                  f"ratio {summary([a / b for a, b in zip(ours, theirs)])}")
+
+
 def main(build: pathlib.Path) -> None:
-    paths = [("capture", serve, through_capture), ("bulk", serve, in_bulk),
-             ("external", serve_external, through_capture)]
-    ratios: dict[str, list[float]] = {"cpu": [], "loop": [], "external": []}
+    paths = [("capture", serve, through_capture, ""), ("bulk", serve, in_bulk, ""),
+             ("external", serve_external, through_capture, "")]
+    baseline = os.environ.get("BASELINE")
+    if baseline:
+        paths.insert(0, ("baseline_capture", serve, through_capture, baseline))
+        paths.append(("baseline_external", serve_external, through_capture, baseline))
+    rounds = []
     for _ in range(ROUNDS):
         results = {}
-        for name, start, path in paths:
-            with data_directory(build) as data, start(build, data, "--listen", "") as server:
+        for name, start, path, program in paths:
+            with data_directory(build) as data, start(build, data, "--listen", "", program=program) as server:
                 results[name] = path(build, server)
             print(name, *(f"{key}={value:.1f}" for key, value in results[name].items()), flush=True)
-        ratios["cpu"].append(results["capture"]["cpu_us_per_event"] / results["bulk"]["cpu_us_per_event"])
-        ratios["loop"].append(results["capture"]["loop_us"] / results["bulk"]["cpu_us_per_event"])
-        ratios["external"].append(results["external"]["cpu_us_per_event"] / results["bulk"]["cpu_us_per_event"])
+        for result in results.values():
+            result["cpu_to_bulk"] = result["cpu_us_per_event"] / results["bulk"]["cpu_us_per_event"]
+        rounds.append(results)
         paths.reverse()
-    for name, values in ratios.items():
-        print(f"ratio_{name}_to_bulk={statistics.median(values):.2f} [{min(values):.2f}..{max(values):.2f}]")
+    for label, name, key in (("cpu", "capture", "cpu_us_per_event"), ("loop", "capture", "loop_us"),
+                             ("external", "external", "cpu_us_per_event")):
+        print(f"ratio_{label}_to_bulk={summary([r[name][key] / r['bulk']['cpu_us_per_event'] for r in rounds])}")
+    if baseline:
+        compare_with_baseline(rounds)
     if "PERSONS" in os.environ:
         persons.main()
 

@@ -1,4 +1,4 @@
-"""Capture and delivery rates with and without the query table, compared with another build.
+"""Capture and delivery rates with query_table on and off, compared with another build.
 
     BASELINE=PROGRAM python3 -m bench.workloads.delivery BUILD
 
@@ -80,7 +80,7 @@ def measure(build: pathlib.Path, data: pathlib.Path, program: str, flags: tuple[
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
     common = ("--listen", f"127.0.0.1:{port}", "--query-time-ms", "10min", *LIMITS)
-    with launch(program, data, *common, *flags) as server:  # creates the tables, so that nothing is backfilled
+    with launch(program, data, *common, *flags) as server:  # creates the tables, so that nothing is migrated
         wait_for(server, lambda: server.sql("SELECT 1"))
         if flags:
             server.wait_for_query_table()

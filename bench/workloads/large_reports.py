@@ -39,8 +39,11 @@ def pick(values: list[str], number: str) -> str:
     return f"{values}[1 + {number} % {len(values)}]"
 
 
-def insert_events(server: Server, first: int, count: int, end_s: int) -> None:
-    """A session has ten events, half a minute apart. A tenth of the visitors use two IDs."""
+def insert_events(server: Server, first: int, count: int, end_s: int, in_uuid_order: bool = False) -> None:
+    """A session has ten events, half a minute apart. A tenth of the visitors use two IDs.
+
+    The property columns are given, because parsing the properties again would take most of the time. A table in UUID
+    order has none. It gets random UUIDs, so that its order is unrelated to time."""
     campaign = "intHash32(session + 2) % 10 = 0"
     properties = {
         "$pathname": "path", "$current_url": "concat('https://shop.example', path)", "$host": "'shop.example'",
@@ -51,34 +54,25 @@ def insert_events(server: Server, first: int, count: int, end_s: int) -> None:
         "$geoip_country_code": pick(["US", "US", "DE", "GB", "FR", "IN", "BR"], "intHash32(visitor)"),
         "$device_type": pick(["Desktop", "Mobile", "Mobile"], "visitor"),
         "$browser": pick(["Chrome", "Chrome", "Safari", "Firefox", "Edge"], "intHash32(visitor + 1)")}
-    members = ", ',', ".join(f"""'"{key}":', {column}""" for key, column in COLUMNS.items() if key in properties)
-    values = ", ".join(f"""concat('"', {properties[key]}, '"') AS {column}""" if key in properties else "''"
-                       for key, column in COLUMNS.items())
-    server.sql(f"""INSERT INTO bench.generated ({EVENT_COLUMNS}, {", ".join(COLUMNS.values())})
+    texts = {key: f"""concat('"', {value}, '"')""" for key, value in properties.items()}
+    members = ", ',', ".join(f"""'"{key}":', {texts[key]}""" for key in COLUMNS if key in texts)
+    given = {} if in_uuid_order else {column: texts.get(key, "''") for key, column in COLUMNS.items()}
+    values = "".join(f", {value}" for value in given.values())
+    uuid = "sipHash128(number, 3)" if in_uuid_order else "bitShiftLeft(toUInt128(number), 64) + intHash64(number)"
+    server.sql(f"""INSERT INTO tallyman.events_v2 ({", ".join([EVENT_COLUMNS, *given])})
+        SETTINGS insert_allow_materialized_columns = 1
         WITH intDiv(number, 10) AS session, intHash64(session) % {VISITORS} AS visitor, intHash32(number) % 100 AS kind,
             concat('/products/', toString(toUInt32(pow(2000, intHash64(number) % 1000 / 1000)))) AS path,
             fromUnixTimestamp64Milli(toInt64(({end_s - SPAN_S - 400} + session * {SPAN_S * 10 / EVENTS}
                 + number % 10 * 30) * 1000 + kind * 7)) AS time
-        SELECT 'bench', reinterpretAsUUID(bitShiftLeft(toUInt128(number), 64) + intHash64(number)), number + 1e12,
+        SELECT 'bench', reinterpretAsUUID({uuid}), number + 1e12,
             time + 1, time, 'capture',
             multiIf(number % 10 = 0 OR kind < 35, '$pageview', kind < 80, '$autocapture', kind < 96, '$pageleave',
                     kind < 99, 'signup', 'purchase'),
             if({LOGIN} AND session % 2 = 0, {USER_ID}, {DEVICE_ID}),
-            toString(reinterpretAsUUID(sipHash128(session, 1))), concat('{{', {members}, '}}'), '{{}}', {values}
+            toString(reinterpretAsUUID(sipHash128(session, 1))), concat('{{', {members}, '}}'), '{{}}'{values}
         FROM numbers({first}, {count})
         SETTINGS min_insert_block_size_rows = {count}, min_insert_block_size_bytes = 0""")
-
-
-def create_staging(server: Server) -> None:
-    """Fills both tables without parsing the properties again, which would take most of the time."""
-    for statement in (
-            "DATABASE IF NOT EXISTS bench",
-            "TABLE IF NOT EXISTS bench.generated AS tallyman.events_by_time ENGINE = Null",
-            "TABLE IF NOT EXISTS bench.events AS tallyman.events_v2",
-            f"MATERIALIZED VIEW IF NOT EXISTS bench.first TO bench.events "
-            f"AS SELECT {EVENT_COLUMNS} FROM bench.generated",
-            "MATERIALIZED VIEW IF NOT EXISTS bench.second TO tallyman.events_by_time AS SELECT * FROM bench.generated"):
-        server.sql(f"CREATE {statement}")
 
 
 def load(server: Server) -> int:
@@ -87,14 +81,10 @@ def load(server: Server) -> int:
         server.api("projects", {"id": "bench"})
     progress = server.data.with_name("loaded")
     loaded, end_s = map(int, progress.read_text().split()) if progress.exists() else (0, int(time.time()))
-    create_staging(server)
     for first in range(loaded, EVENTS, LOAD_STEP):
         count = min(LOAD_STEP, EVENTS - first)
         insert_events(server, first, count, end_s)
         progress.write_text(f"{first + count} {end_s}")
-    for month in server.sql("SELECT DISTINCT _partition_id FROM bench.events").split():
-        server.sql(f"ALTER TABLE bench.events MOVE PARTITION {month} TO TABLE tallyman.events_v2")
-    server.sql("DROP DATABASE bench SYNC")
     if server.sql("SELECT count() FROM tallyman.person_ids_v1") == "0":
         server.sql(f"""INSERT INTO tallyman.person_ids_v1 (project, id_hash, distinct_id, person_id, version)
             SELECT 'bench', reinterpretAsUUID(sipHash128(id)), arrayJoin([{DEVICE_ID}, {USER_ID}]) AS id,
@@ -151,7 +141,7 @@ def operate(build: pathlib.Path, data: pathlib.Path) -> None:
 
     began = time.monotonic()
     with data_directory(build) as backup, serve(build, data, "--listen", "") as server:
-        print(f"{'start, until the query table is in use':48}{time.monotonic() - began:8.1f} s", flush=True)
+        print(f"{'start, until the property columns are in use':48}{time.monotonic() - began:8.1f} s", flush=True)
         run("backup", backup)
         user = server.query("SELECT distinct_id FROM events WHERE distinct_id LIKE '%-%-%' LIMIT 1")[0]["distinct_id"]
         run("person", "erase", "bench", user, "--physical", "--yes")

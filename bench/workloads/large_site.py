@@ -16,6 +16,7 @@ SAMPLE = int(os.environ.get("SAMPLE", 20_000 if queries.SMOKE else 1_500_000))
 COPIES = int(os.environ.get("COPIES", 20))
 EVENTS = SAMPLE * COPIES
 LIMIT_S = 10  # the default of query_time_ms
+COLUMNS = ", ".join([*(f"_property_{number}" for number in range(24)), "_slots_version"])
 
 
 def renamed(column: str, copy: int) -> str:
@@ -43,11 +44,13 @@ def load_sample(build: pathlib.Path, server: Server) -> None:
 
 def add_copy(server: Server, copy: int) -> None:
     """Each copy has its own visitors, its own part of the month and its own day of receipt."""
-    server.sql(f"""INSERT INTO tallyman.events_by_time SELECT * REPLACE (
+    server.sql(f"""INSERT INTO tallyman.events_v2 (*, {COLUMNS}, inserted_at)
+        SETTINGS insert_allow_materialized_columns = 1
+        SELECT * REPLACE (
             {rehashed("uuid", copy)}, {renamed("distinct_id", copy)}, {renamed("session_id", copy)},
-            received_at - INTERVAL {copy} DAY AS received_at, '' AS properties, 0 AS inserted_at,
-            timestamp + INTERVAL {copy * 30 * 86400 // COPIES} SECOND AS timestamp)
-        FROM (SELECT * FROM tallyman.events_by_time WHERE project = 'bench' AND inserted_at != 0)
+            received_at - INTERVAL {copy} DAY AS received_at, '' AS properties, '' AS raw,
+            timestamp + INTERVAL {copy * 30 * 86400 // COPIES} SECOND AS timestamp), 0
+        FROM (SELECT *, {COLUMNS} FROM tallyman.events_v2 WHERE project = 'bench' AND inserted_at != 0)
         SETTINGS min_insert_block_size_rows = {SAMPLE}, min_insert_block_size_bytes = 0""")
     server.sql(f"""INSERT INTO tallyman.person_ids_v1 SELECT * REPLACE (
             {rehashed("id_hash", copy)}, {rehashed("person_id", copy)}, {renamed("distinct_id", copy)})
@@ -60,7 +63,7 @@ def main(build: pathlib.Path) -> None:
         load_sample(build, server)
         for copy in range(int(server.query("SELECT count() AS n FROM events")[0]["n"]) // SAMPLE, COPIES):
             add_copy(server, copy)
-        server.sql("OPTIMIZE TABLE tallyman.events_by_time FINAL SETTINGS optimize_skip_merged_partitions = 1")
+        server.sql("OPTIMIZE TABLE tallyman.events_v2 FINAL SETTINGS optimize_skip_merged_partitions = 1")
         server.wait_until_idle()
         server.check_count(EVENTS)
         print(server.query("SELECT count() AS events, uniq(distinct_id) AS distinct_ids FROM events")[0], flush=True)

@@ -74,7 +74,7 @@ def age(server: Server) -> None:
     """Past days are merged within an hour in normal use. Later corrections stay unmerged."""
     if server.sql("SELECT max(revision) FROM tallyman.events_v2") != "0":
         return
-    server.sql("OPTIMIZE TABLE tallyman.events_by_time FINAL SETTINGS optimize_skip_merged_partitions = 1")
+    server.sql("OPTIMIZE TABLE tallyman.events_v2 FINAL SETTINGS optimize_skip_merged_partitions = 1")
     correct(server)
 
 
@@ -115,7 +115,7 @@ def prepare(stack: contextlib.ExitStack, build: pathlib.Path, months: int) -> Se
         print(f"{EVENTS * months} events, {name}: {time.monotonic() - wall:.1f} s, "
               f"{server.cpu_seconds() - cpu:.1f} s of CPU", flush=True)
     print(server.sql("SELECT name, round(total_bytes / total_rows, 1), 'bytes per event in', active_parts, 'parts' "
-                     "FROM system.tables WHERE name IN ('events_v2', 'events_by_time')"), flush=True)
+                     "FROM system.tables WHERE name = 'events_v2'"), flush=True)
     return server
 
 

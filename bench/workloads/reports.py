@@ -52,7 +52,7 @@ def create_baseline(server: Server) -> None:
                  'Array(LowCardinality(String))') AS pages,
             CAST(groupArray(event), 'Array(LowCardinality(String))') AS names,
             groupArray(toDateTime(timestamp)) AS times
-        FROM tallyman.events_by_time FINAL WHERE is_deleted = 0 GROUP BY session_id""")
+        FROM tallyman.events_v2 FINAL WHERE is_deleted = 0 GROUP BY session_id""")
 
 
 def baselines(last_day: datetime.date) -> dict[str, list[str]]:

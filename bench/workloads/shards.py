@@ -103,7 +103,7 @@ class Site:
         took, cpu = time.monotonic() - began, server.cpu_seconds() - cpu
         print(f"{self.name}: delivered in {took:.0f} s, with {cpu:.2f} s of the server's CPU, "
               f"{cpu * 1e6 / EVENTS:.1f} us per event", flush=True)
-        self.shards.each("OPTIMIZE TABLE tallyman.events_by_time FINAL SETTINGS optimize_skip_merged_partitions = 1")
+        self.shards.each("OPTIMIZE TABLE tallyman.events_v2 FINAL SETTINGS optimize_skip_merged_partitions = 1")
         queries.correct(server)
         server.check_count(EVENTS)
         self.marker.touch()
@@ -113,8 +113,8 @@ class Site:
         rows = self.shards.each("SELECT count() FROM tallyman.events_v2 FINAL")
         sizes = {table: sum(map(int, self.shards.each(
             f"SELECT sum(total_bytes) FROM system.tables WHERE database = 'tallyman' AND name LIKE '{pattern}'")))
-            for table, pattern in (("in all", "%"), ("events_v2", "events_v2"), ("query table", "events_by_time"),
-                                   ("sessions", "sessions%"), ("persons", "person%"))}
+            for table, pattern in (("in all", "%"), ("events_v2", "events_v2"), ("sessions", "sessions%"),
+                                   ("persons", "person%"))}
         print(f"{self.name}: {' + '.join(rows)} events; bytes per event: " +
               ", ".join(f"{table} {size / EVENTS:.1f}" for table, size in sizes.items()), flush=True)
 
