@@ -9,7 +9,7 @@
 void property_change_begin(void);
 void property_change_end(void);
 
-/* Whether `events` reads the query table, so that the views of PROPERTY_DATABASE are complete. */
+/* Whether events_v2 is in time order, so that the views of PROPERTY_DATABASE are complete. */
 bool property_table_is_in_use(void);
 /* property_plan_build, with a connection of the owner. */
 bool property_plan_make(struct property_plan *plan, struct slice project, struct slice sql);

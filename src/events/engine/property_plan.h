@@ -19,7 +19,7 @@ struct property_plan {
     struct buf sql; /* the rewritten statement; the caller frees it */
 };
 
-/* Reads a line "KEY\tNUMBER" for each filled column, if `events` reads the query table. */
+/* Reads a line "KEY\tNUMBER" for each filled column, if events_v2 is in time order. */
 bool property_read_columns(struct property_source owner, struct slice project, struct buf *rows);
 /* False unless all the properties that `sql` reads have a filled column for this project. */
 bool property_plan_build(struct property_plan *plan, struct property_source owner,

@@ -4,7 +4,7 @@
  * the same key for all projects. Each project assigns its own keys to the slots.
  *
  * A column's comment has one line for each key: COLUMN_READY or COLUMN_FILLING, the project or
- * ALL_PROJECTS, a space and the key. docs/internals/property-columns.md explains the design. */
+ * ALL_PROJECTS, a space and the key. docs/internals/events-table.md explains the design. */
 #ifndef SCHEMA_PROPERTY_SCHEMA_H
 #define SCHEMA_PROPERTY_SCHEMA_H
 

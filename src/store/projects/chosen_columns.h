@@ -1,4 +1,4 @@
-/* The properties for which each project has a slot in the query table (property_schema.h). */
+/* The properties for which each project has a slot in events_v2 (property_schema.h). */
 #ifndef STORE_CHOSEN_COLUMNS_H
 #define STORE_CHOSEN_COLUMNS_H
 
