@@ -119,7 +119,8 @@ static void begin_pass(struct script *s, struct migration *m, uint64_t now_ms)
     if (duplicates_remove(s, "1", NULL)) {
         return;
     }
-    *m = (struct migration){.began_ms = now_ms};
+    table_of(s)->audit = (struct audit){.all_ms = now_ms, .gaps_ms = now_ms};
+    *m = (struct migration){0};
     send_sql(s, "SELECT max(event_id) AS id FROM " TABLE_NAME "{{reading}}");
     m->last_id = (uint64_t)script_column(s, "id");
     query_table_await_inserts(s);
@@ -243,7 +244,6 @@ static int lock_engine(struct script *s)
 static int finish(struct job *job, struct script *s)
 {
     struct query_table *t = table_of(s);
-    uint64_t began_ms = t->migration.began_ms;
     struct err e = {0};
     int lock = t->watch_exchange != NULL ? lock_engine(s) : -1;
 
@@ -258,9 +258,6 @@ static int finish(struct job *job, struct script *s)
         script_fail(s, e.text);
     }
     if (t->sorted) {
-        t->audit = (struct audit){.all_ms = began_ms, .gaps_ms = began_ms};
-        t->signs = (struct signs){0};
-        t->columns.has_views = false;
         migration_drop_next(s);
         script_reset(s, false); /* the next check records the new table's identity */
         log_line(LOG_INFO, "query-table", EVENTS_TABLE " is now sorted by time");

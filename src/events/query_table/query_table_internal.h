@@ -33,13 +33,13 @@ struct catalog {
 /* What the names and sizes of the parts of events_v2 show. */
 struct signs {
     bool known, mutating;
+    bool sorted;             /* the layout of the table that they are about */
     uint64_t rows, mutation; /* the latest one that has finished */
     uint64_t inserted;       /* of struct query_table, at that time */
 };
 
 struct migration {
-    bool begun, copied; /* the pass over all months; the present month, in this pass */
-    uint64_t began_ms;
+    bool begun, copied;    /* the pass over all months; the present month, in this pass */
     uint64_t last_id;      /* later events are compared at the end of the pass */
     uint64_t month;        /* YYYYMM, or 0 after the last one */
     char key[VALUE_BYTES]; /* where the copy continues, or "": a UUID, then the project in hex */

@@ -138,6 +138,10 @@ static int advance(struct job *job)
     const struct catalog c = read_catalog(s);
 
     s->timeout_ms = SCRIPT_SLOW_MS;
+    if (c.sorted != t->signs.sorted) {
+        t->signs = (struct signs){.sorted = c.sorted};
+        t->columns.has_views = false;
+    }
     /* The new table also records the consent, so it is created before the retired one goes. */
     bool migrates = t->enabled && !c.sorted && migration_prepare(s, &c);
     if (c.retired) {
