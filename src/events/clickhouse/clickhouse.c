@@ -17,7 +17,7 @@
 
 #include "base/ensure.h"
 #include "events/clickhouse/clickhouse_internal.h"
-#include "events/schema/events_schema.h"
+#include "events/schema/property_schema.h"
 #include "store/takeover.h"
 
 #define CONNECT_MS 5000
@@ -25,15 +25,14 @@
 #define ASK_MS     15000
 
 /* X(name, value) */
-#define INSERT_SETTINGS(X)                     \
-    X("async_insert", "0")                     \
-    X("wait_for_async_insert", "1")            \
-    X("wait_end_of_query", "1")                \
-    X("input_format_skip_unknown_fields", "0") \
-    X("input_format_allow_errors_num", "0")    \
-    X("input_format_allow_errors_ratio", "0")  \
-    X("input_format_null_as_default", "0")     \
-    X("input_format_parallel_parsing", "0")    \
+#define INSERT_SETTINGS(X)                    \
+    X("async_insert", "0")                    \
+    X("wait_for_async_insert", "1")           \
+    X("wait_end_of_query", "1")               \
+    X("input_format_allow_errors_num", "0")   \
+    X("input_format_allow_errors_ratio", "0") \
+    X("input_format_null_as_default", "0")    \
+    X("input_format_parallel_parsing", "0")   \
     X("date_time_input_format", "basic")
 
 /* The columns that clickhouse_encode writes, in its order: all but original and corrected_at, which
@@ -42,8 +41,7 @@
     "project,uuid,revision,is_deleted,event_id,received_at,timestamp,timestamp_sent,"  \
     "sent_at,time_note,type,event,distinct_id,anonymous_id,session_id,source,message_" \
     "id,library,library_version,properties,context,raw"
-#define INSERT_AS(format) \
-    SLICE("INSERT INTO " EVENTS_DATABASE "." EVENTS_TABLE " (" INSERT_COLUMNS ") FORMAT " format)
+#define USUAL_NAME(number, key) "," PROPERTY_PREFIX #number
 
 void clickhouse_put_query(const struct clickhouse *c, struct buf *out, struct slice sql)
 {
@@ -52,18 +50,6 @@ void clickhouse_put_query(const struct clickhouse *c, struct buf *out, struct sl
     net_put_query(out, "query", buf_slice(&renamed));
     out->failed = out->failed || renamed.failed;
     buf_free(&renamed);
-}
-
-static void make_insert(const struct clickhouse *c, struct buf *out, bool query_table)
-{
-    clickhouse_put_query(c, out, c->embedded ? INSERT_AS("Native") : INSERT_AS("JSONEachRow"));
-#define X(name, value) net_put_query(out, name, SLICE(value));
-    INSERT_SETTINGS(X)
-#undef X
-    if (query_table) { /* it has a partition for each day, and a backlog may span many */
-        net_put_query(out, "max_partitions_per_insert_block", SLICE("0"));
-    }
-    buf_put_char(out, '\0');
 }
 
 int clickhouse_new(const struct clickhouse_options *options, struct clickhouse **out, struct err *e)
@@ -86,9 +72,8 @@ int clickhouse_new(const struct clickhouse_options *options, struct clickhouse *
     c->sorted = options->sorted;
     c->user = strdup(options->user);
     buf_put_slice(&c->password, options->password);
-    make_insert(c, &c->insert, c->query_table != NULL);
     int r = net_open(&c->net, &target, e);
-    if (r == 0 && (c->user == NULL || c->password.failed || c->insert.failed)) {
+    if (r == 0 && (c->user == NULL || c->password.failed)) {
         r = err_set(e, ERR_NO_MEMORY, "out of memory for a sink");
     }
     if (r != 0) {
@@ -110,7 +95,6 @@ void clickhouse_free(struct clickhouse *c)
         explicit_bzero(c->password.ptr, c->password.cap);
     }
     buf_free(&c->password);
-    buf_free(&c->insert);
     free(c);
 }
 
@@ -216,7 +200,7 @@ static int encode(void *ctx, const struct queue_rows *rows, size_t first, size_t
     ensure(first <= rows->count);
     ensure(count <= rows->count - first);
     return clickhouse_encode_rows(rows->row + first, count, c->embedded ? ROWS_NATIVE : ROWS_JSON,
-                                  out, e);
+                                  c->sorted != NULL && *c->sorted, out, e);
 }
 
 /* The engine makes its tables itself: that it answers is all there is to see. */
@@ -243,15 +227,47 @@ static void prepare(void *ctx, const atomic_bool *cancel, struct sink_result *re
     clickhouse_name_shard(c->shard, result);
 }
 
+/* What an insert does with the usual property columns of its rows. */
+enum usual_columns { USUAL_ABSENT, USUAL_STORED, USUAL_SKIPPED };
+
+static void insert_rows(struct clickhouse *c, struct events_insert insert, enum usual_columns usual,
+                        struct sink_result *result)
+{
+    struct buf sql = {0}, query = {0};
+    buf_printf(&sql, "INSERT INTO " TABLE_NAME " (" INSERT_COLUMNS "%s) FORMAT %s",
+               usual == USUAL_STORED ? USUAL_PROPERTIES(USUAL_NAME) : "",
+               c->embedded ? "Native" : "JSONEachRow");
+    clickhouse_put_query(c, &query, buf_slice(&sql));
+#define X(name, value) net_put_query(&query, name, SLICE(value));
+    INSERT_SETTINGS(X)
+#undef X
+    buf_printf(&query, "&input_format_skip_unknown_fields=%d", usual == USUAL_SKIPPED);
+    buf_put_cstr(&query, usual == USUAL_STORED ? "&insert_allow_materialized_columns=1" : "");
+    if (c->query_table != NULL) { /* it has a partition for each day, and a backlog may span many */
+        net_put_query(&query, "max_partitions_per_insert_block", SLICE("0"));
+    }
+    buf_put_char(&query, '\0');
+    insert.query = query.ptr;
+    *result = (struct sink_result){.verdict = SINK_RETRY, .text = "out of memory"};
+    if (!sql.failed && !query.failed) {
+        clickhouse_insert_events(c, &insert, result);
+    }
+    buf_free(&sql);
+    buf_free(&query);
+}
+
 static void send_rows(void *ctx, struct slice body, size_t count, const atomic_bool *cancel,
                       struct sink_result *result)
 {
     struct clickhouse *c = ctx;
     ensure(count != 0);
     ensure(body.len != 0);
-    const struct events_insert insert = {
-        .query = c->insert.ptr, .rows = body, .count = count, .cancel = cancel};
-    clickhouse_insert_events(c, &insert, result);
+    const struct events_insert insert = {.rows = body, .count = count, .cancel = cancel};
+    bool usual = clickhouse_rows_have_usual(body);
+    insert_rows(c, insert, usual ? USUAL_STORED : USUAL_ABSENT, result);
+    if (usual && result->code == CODE_NO_SUCH_COLUMN) { /* the operator has changed the table */
+        insert_rows(c, insert, USUAL_SKIPPED, result);
+    }
     clickhouse_name_shard(c->shard, result);
 }
 

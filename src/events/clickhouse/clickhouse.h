@@ -67,8 +67,10 @@ int clickhouse_encode_row(const struct queue_row *row, struct buf *out, struct e
 /* Native is much cheaper for both sides. Only the embedded engine gets it, because its version and
  * column types are known. */
 enum rows_format { ROWS_JSON, ROWS_NATIVE };
-/* Many rows. Any thread. ERR_NO_MEMORY. */
+/* Many rows. `usual` adds the columns of USUAL_PROPERTIES, unless ClickHouse must compute one of
+ * their values. Any thread. ERR_NO_MEMORY. */
 int clickhouse_encode_rows(const struct queue_row *row, size_t count, enum rows_format format,
-                           struct buf *out, struct err *e) MUST_CHECK;
+                           bool usual, struct buf *out, struct err *e) MUST_CHECK;
+bool clickhouse_rows_have_usual(struct slice rows);
 
 #endif

@@ -16,7 +16,8 @@
 #include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/event_parts.h"
 #include "events/clickhouse/native_block.h"
-#include "events/schema/events_schema.h"
+#include "events/schema/property_schema.h"
+#include "json/read.h"
 #include "json/write.h"
 
 #define US_PER_SECOND INT64_C(1000000)
@@ -48,31 +49,82 @@ static int64_t us_of_ms(int64_t ms)
 
 /* ---- texts ---- */
 
-/* A JSON string whose bytes past ASCII are passed as they are, also where they are no UTF-8: a
- * ClickHouse String holds bytes. */
+/* A JSON string, escaped exactly as ClickHouse does it. Bytes that are not UTF-8 are passed as they
+ * are: a ClickHouse String holds bytes. */
 static void put_bytes(struct buf *out, struct slice s)
 {
-    static const char hex[] = "0123456789abcdef";
+    static const char letters['\\' + 1] = {['\b'] = 'b', ['\f'] = 'f', ['\n'] = 'n', ['\r'] = 'r',
+                                           ['\t'] = 't', ['"'] = '"',  ['\\'] = '\\'};
     size_t from = 0;
     buf_put_char(out, '"');
     for (size_t i = 0; i < s.len; i++) {
         unsigned char c = (unsigned char)s.ptr[i];
-        if (c >= 0x20 && c != '"' && c != '\\') {
+        bool separator = c == 0xE2 && (slice_starts(slice_from(s, i), SLICE("\u2028")) ||
+                                       slice_starts(slice_from(s, i), SLICE("\u2029")));
+        if (c >= 0x20 && c != '"' && c != '\\' && !separator) {
             continue;
         }
         buf_put(out, s.ptr + from, i - from);
-        from = i + 1;
-        if (c < 0x20) {
-            buf_put_cstr(out, "\\u00");
-            buf_put_char(out, hex[c >> 4]);
-            buf_put_char(out, hex[c & 15]);
+        if (separator) {
+            i += 2;
+            buf_put_cstr(out, s.ptr[i] == '\xA8' ? "\\u2028" : "\\u2029");
+        } else if (letters[c] != '\0') {
+            buf_put(out, (char[]){'\\', letters[c]}, 2);
         } else {
-            buf_put_char(out, '\\');
-            buf_put_char(out, (char)c);
+            buf_printf(out, "\\u%04X", c);
         }
+        from = i + 1;
     }
     buf_put(out, s.ptr + from, s.len - from);
     buf_put_char(out, '"');
+}
+
+/* ---- the usual property columns ---- */
+
+#define USUAL_COUNT (PROPERTY_COLUMN_COUNT - PROPERTY_SLOT_COUNT)
+
+/* False for floats, containers and -0, which only ClickHouse can spell as its columns have them. */
+static bool is_simple(struct slice value)
+{
+    struct slice digits = slice_from(value, value.ptr[0] == '-');
+    uint64_t n;
+    return strchr("\"tfn", value.ptr[0]) != NULL ||
+           (json_u64(digits, &n) && !slice_eq(value, SLICE("-0")));
+}
+
+/* Sets the values that are present. False if one is not simple. Names do not repeat. */
+static bool find_usual(struct slice properties, struct slice values[USUAL_COUNT])
+{
+#define X(number, key) {key, sizeof(key) - 1},
+    static const struct slice keys[USUAL_COUNT] = {USUAL_PROPERTIES(X)};
+#undef X
+    struct json_iter it = json_iter_object(properties);
+    for (struct slice name, value; json_next_member(&it, &name, &value);) {
+        bool escaped = memchr(name.ptr, '\\', name.len) != NULL;
+        for (size_t i = 0; i < USUAL_COUNT; i++) {
+            if (escaped ? json_string_is(name, keys[i]) : slice_eq(name, keys[i])) {
+                values[i] = value;
+                it.bad |= !is_simple(value);
+            }
+        }
+    }
+    return !it.bad;
+}
+
+/* What the column's expression gives for a simple or absent value. It may point into `memory`. */
+static struct slice respell(struct slice value, struct buf memory[2])
+{
+    struct slice inner;
+    if (value.len == 0 || !json_string_raw(value, &inner) ||
+        (memchr(inner.ptr, '\\', inner.len) == NULL &&
+         memchr(inner.ptr, 0xE2, inner.len) == NULL)) {
+        return value.len == 0 ? SLICE("") : value;
+    }
+    buf_clear(&memory[0]);
+    buf_clear(&memory[1]);
+    json_unescape(inner, &memory[0]);
+    put_bytes(&memory[1], buf_slice(&memory[0]));
+    return buf_slice(&memory[1]);
 }
 
 /* ---- JSONEachRow ---- */
@@ -83,13 +135,15 @@ static void put_named(struct buf *out, const char *name_and_colon, struct slice 
     json_put_string(out, text);
 }
 
+/* Continues an object. */
 static void put_json_row(struct buf *out, const struct queue_row *row,
                          const struct event_parts *parts)
 {
     const struct queue_event *ev = &row->ev;
     char uuid[UUID_TEXT_LEN];
     uuid_text(uuid, &ev->uuid);
-    put_named(out, "{\"project\":", row->project);
+    json_put_name(out, "project");
+    json_put_string(out, row->project);
     buf_put_cstr(out, ",\"uuid\":\"");
     buf_put(out, uuid, sizeof uuid);
     buf_put_cstr(out, "\",\"revision\":0,\"is_deleted\":0,\"event_id\":");
@@ -159,49 +213,80 @@ static void put_native_row(struct native_column *columns, const struct queue_row
 
 /* ---- either format ---- */
 
-static int read_parts(struct event_parts *parts, const struct queue_row *row, struct err *e)
+/* Begins a row with the first `count` usual columns. */
+static void put_usual(struct buf *out, struct native_column *columns, size_t count,
+                      const struct slice *values, enum rows_format format)
 {
-    int r = event_parts_read(parts, &row->ev, e);
-    if (r != 0) {
-        return r;
+    struct buf memory[2] = {0};
+    buf_put_cstr(out, format == ROWS_JSON ? "{" : "");
+    for (size_t i = 0; i < count; i++) {
+        struct slice text = respell(values[i], memory);
+        out->failed |= memory[0].failed || memory[1].failed;
+        if (format == ROWS_NATIVE) {
+            native_text(&columns[i], text);
+        } else {
+            json_put_name(out, columns[i].name);
+            json_put_string(out, text);
+        }
     }
-    if (parts->damaged) {
-        /* What the doors take is JSON. The rest of the row is good, and so are the others: they go
-         * out, but not in silence (cases C31). */
-        metric_add(METRIC_SINK_DAMAGED, 1);
-        log_line(LOG_ERROR, "clickhouse",
-                 "event %lld: its text in the queue is damaged; it is delivered as it is, in raw",
-                 (long long)row->id);
-    }
-    return 0;
+    buf_free(&memory[0]);
+    buf_free(&memory[1]);
 }
 
 int clickhouse_encode_rows(const struct queue_row *row, size_t count, enum rows_format format,
-                           struct buf *out, struct err *e)
+                           bool usual, struct buf *out, struct err *e)
 {
 #define X(column, definition) {.name = (column), .type = (definition)},
-    struct native_column columns[] = {EVENTS_COLUMNS(X)};
+#define Y(number, key)        X(PROPERTY_PREFIX #number, PROPERTY_TYPE)
+    struct native_column columns[] = {USUAL_PROPERTIES(Y) EVENTS_COLUMNS(X)};
 #undef X
+#undef Y
     struct event_parts parts = {0};
+    size_t start = out->len, filled = usual ? USUAL_COUNT : 0, i = 0;
     int r = 0;
-    for (size_t i = 0; i < count && (r = read_parts(&parts, &row[i], e)) == 0; i++) {
+    for (; i < count && (r = event_parts_read(&parts, &row[i].ev, e)) == 0; i++) {
+        struct slice values[USUAL_COUNT] = {0};
+        if (usual && (parts.damaged || !find_usual(parts.properties, values))) {
+            break;
+        }
+        if (parts.damaged) {
+            /* What the doors take is JSON. The rest of the row is good, and so are the others: they go
+             * out, but not in silence (cases C31). */
+            metric_add(METRIC_SINK_DAMAGED, 1);
+            log_line(
+                LOG_ERROR, "clickhouse",
+                "event %lld: its text in the queue is damaged; it is delivered as it is, in raw",
+                (long long)row[i].id);
+        }
+        put_usual(out, columns, filled, values, format);
         if (format == ROWS_NATIVE) {
-            put_native_row(columns, &row[i], &parts);
+            put_native_row(columns + USUAL_COUNT, &row[i], &parts);
         } else {
             put_json_row(out, &row[i], &parts);
         }
     }
     event_parts_free(&parts);
     if (format == ROWS_NATIVE) {
-        native_block_write(columns, NATIVE_COLUMNS, count, out);
+        native_block_write(columns + USUAL_COUNT - filled, filled + NATIVE_COLUMNS, count, out);
     }
     if (r == 0 && out->failed) {
         r = err_set(e, ERR_NO_MEMORY, "not enough memory to encode an event");
     }
+    if (r == 0 && i < count) {
+        out->len = start;
+        return clickhouse_encode_rows(row, count, format, false, out, e);
+    }
     return r;
+}
+
+/* A Native block begins with the number of its columns. */
+bool clickhouse_rows_have_usual(struct slice rows)
+{
+    return rows.ptr[0] == USUAL_COUNT + NATIVE_COLUMNS ||
+           slice_starts(rows, SLICE("{\"" PROPERTY_PREFIX));
 }
 
 int clickhouse_encode_row(const struct queue_row *row, struct buf *out, struct err *e)
 {
-    return clickhouse_encode_rows(row, 1, ROWS_JSON, out, e);
+    return clickhouse_encode_rows(row, 1, ROWS_JSON, false, out, e);
 }

@@ -15,6 +15,7 @@
 #define IDENTITY_MAX        128
 #define IDENTITY_REPLICATED "replicated"
 
+#define CODE_NO_SUCH_COLUMN        16
 #define CODE_SYNTAX_ERROR          62
 #define CODE_SESSION_NOT_FOUND     372
 #define CODE_SESSION_IS_LOCKED     373
@@ -42,7 +43,6 @@ struct clickhouse {
     bool saw_summary;            /* the last response had ClickHouse's summary header */
     bool wrote_nothing;          /* an insert succeeded but reported no rows */
     char session[48];            /* of the server that was checked; "" if any server will do */
-    struct buf insert;           /* the query part of an insert's URL, NUL behind; made once */
 };
 
 /* ClickHouse's exception code of an answer, from its header or its text; 0: none, -1: a header that

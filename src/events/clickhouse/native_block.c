@@ -28,13 +28,14 @@ static void put_string(struct buf *out, struct slice s)
     buf_put_slice(out, s);
 }
 
-static void put_utf8(struct buf *out, struct slice s)
+/* Returns the length of the text as it was written. */
+static size_t put_utf8(struct buf *out, struct slice s)
 {
     struct buf repaired = {0};
     size_t bad;
     if (s.len == 0 || utf8_valid(s, NULL)) {
         put_string(out, s);
-        return;
+        return s.len;
     }
     for (; !utf8_valid(s, &bad); s = slice_from(s, bad + 1)) {
         buf_put(&repaired, s.ptr, bad);
@@ -43,7 +44,9 @@ static void put_utf8(struct buf *out, struct slice s)
     buf_put_slice(&repaired, s);
     put_string(out, buf_slice(&repaired));
     out->failed |= repaired.failed;
+    size_t len = repaired.len;
     buf_free(&repaired);
+    return len;
 }
 
 void native_uint8(struct native_column *c, uint8_t value)
@@ -82,9 +85,9 @@ void native_text(struct native_column *c, struct slice text)
         put_utf8(&c->values, text);
         return;
     }
-    if (c->keys == 0 || !slice_eq(text, c->last_key)) {
-        put_utf8(&c->prefix, text);
-        c->last_key = text;
+    if (c->keys == 0 || c->prefix.failed ||
+        !slice_eq(text, slice_from(buf_slice(&c->prefix), c->prefix.len - c->last_key_len))) {
+        c->last_key_len = put_utf8(&c->prefix, text);
         c->keys++;
     }
     uint32_t index = htole32(c->keys - 1);

@@ -12,8 +12,8 @@ struct native_column {
     const char *type;  /* up to the first space */
     struct buf prefix; /* the null flags or the dictionary */
     struct buf values;
-    uint32_t keys; /* in the dictionary */
-    struct slice last_key;
+    uint32_t keys;       /* in the dictionary */
+    size_t last_key_len; /* the dictionary ends with that key */
 };
 
 void native_uint8(struct native_column *c, uint8_t value);
@@ -22,7 +22,7 @@ void native_nullable_int64(struct native_column *c, bool present, int64_t value)
 void native_uuid(struct native_column *c, const struct uuid *uuid);
 void native_bytes(struct native_column *c, struct slice bytes);
 /* For String and LowCardinality(String). Each byte that is not UTF-8 becomes U+FFFD, as in
- * json_put_string. The text must stay valid until the block is written. */
+ * json_put_string. */
 void native_text(struct native_column *c, struct slice text);
 
 /* Appends the block to `out` and frees the columns. */

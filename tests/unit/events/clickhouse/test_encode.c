@@ -41,8 +41,8 @@ static int64_t expect_same_with_layout(const struct queue_row *row, bool checked
     for (enum rows_format format = ROWS_JSON; format <= ROWS_NATIVE; format++) {
         struct buf parsed = {0};
         struct buf copied = {0};
-        assert_int_equal(clickhouse_encode_rows(row, 1, format, &parsed, &e), 0);
-        assert_int_equal(clickhouse_encode_rows(&located, 1, format, &copied, &e), 0);
+        assert_int_equal(clickhouse_encode_rows(row, 1, format, true, &parsed, &e), 0);
+        assert_int_equal(clickhouse_encode_rows(&located, 1, format, true, &copied, &e), 0);
         assert_int_equal(copied.len, parsed.len);
         assert_memory_equal(copied.ptr, parsed.ptr, parsed.len);
         buf_free(&parsed);
