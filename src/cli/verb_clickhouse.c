@@ -22,6 +22,7 @@ int verb_clickhouse(int argc, char **argv)
 {
     const char *cluster = "", *database = EVENTS_DATABASE, *shards_cluster = "";
     uint64_t shard = 0;
+    bool migrate = false;
     const struct arg_option options[] = {
         OPTION_TEXT("cluster", &cluster, "NAME", "the cluster, as in system.clusters"),
         OPTION_TEXT("database", &database, "NAME",
@@ -29,11 +30,16 @@ int verb_clickhouse(int argc, char **argv)
         OPTION_U64("shard", &shard, "N", 1, SHARDS_MAX, "which shard these replicas are"),
         OPTION_TEXT("clickhouse-cluster", &shards_cluster, "NAME",
                     "with --shard, the value of clickhouse_cluster"),
+        OPTION_SWITCH("migrate", &migrate, "sort an existing events_v2 by time"),
     };
     const struct arg_verb verb = {
         .name = "clickhouse ddl",
         .operands = "",
-        .about = "Prints the statements that create replicated tables and their views.\n",
+        .about = "Prints the statements that create replicated tables and their views.\n"
+                 "With --migrate, they sort events_v2 by time; leave out --cluster if it is not "
+                 "replicated.\n"
+                 "Add your own columns, TTL and settings to the CREATE TABLE, and pause deliveries "
+                 "first.\n",
         ARG_OPTIONS(options)};
     struct args args;
     struct buf ddl = {0};
@@ -52,17 +58,18 @@ int verb_clickhouse(int argc, char **argv)
     if (!args_begin(&verb, argc - 1, argv + 1, &args, &code)) {
         return code;
     }
-    if (cluster[0] == '\0' || !database_is_valid(database)) {
+    bool lacks_cluster = cluster[0] == '\0' && (!migrate || shard != 0);
+    if (lacks_cluster || !database_is_valid(database)) {
         output_error(verb.name,
-                     cluster[0] == '\0' ? "--cluster is missing" : "--database " DATABASE_RULE);
+                     lacks_cluster ? "--cluster is missing" : "--database " DATABASE_RULE);
         return EXIT_USAGE;
     }
     if (shard != 0 ? !shards_name_is_valid(shards_cluster) : shards_cluster[0] != '\0') {
         output_error(verb.name, "--shard goes with --clickhouse-cluster, which " CLUSTER_RULE);
         return EXIT_USAGE;
     }
-    clickhouse_put_ddl(&ddl,
-                       &(struct ddl_options){database, cluster, (unsigned)shard, shards_cluster});
+    clickhouse_put_ddl(
+        &ddl, &(struct ddl_options){database, cluster, (unsigned)shard, shards_cluster, migrate});
     if (!print_and_free(&ddl)) {
         output_error(verb.name, "out of memory");
         return EXIT_FAILED;

@@ -9,6 +9,8 @@
 #include "events/clickhouse/statement.h"
 #include "events/schema/views.h"
 
+SQL_FILE(clickhouse_ddl_sql, "src/events/clickhouse/clickhouse_ddl.sql");
+
 #define CODE_UNKNOWN_DATABASE 81
 
 #define TABLE(name, definition) {"TABLE", EVENTS_DATABASE, name, definition, ALWAYS},
@@ -61,7 +63,8 @@ static void put_create(struct buf *sql, const struct object *o)
 }
 
 /* The definition has "MergeTree(" and ends with settings. The path has no {shard}, so every server
- * of the cluster holds all rows. */
+ * of the cluster holds all rows. The events' path is the same for a new table and a migrated one,
+ * and differs from that of a table in UUID order. */
 static void put_replicated(struct buf *sql, const struct object *o,
                            const struct ddl_options *options)
 {
@@ -73,22 +76,58 @@ static void put_replicated(struct buf *sql, const struct object *o,
         (void)snprintf(shard, sizeof shard, "-%u", options->shard);
     }
     buf_printf(sql,
-               "%.*sReplicated%.*s'/clickhouse/tables/%s%s/%s', '{replica}'%s%s, "
+               "%.*sReplicated%.*s'/clickhouse/tables/%s%s/%s%s', '{replica}'%s%s, "
                "min_compressed_bytes_to_fsync_after_fetch = 1",
                (int)(engine - o->definition), o->definition, (int)(arguments - engine), engine,
-               options->database, shard, o->name, arguments[0] == ')' ? "" : ", ", arguments);
+               options->database, shard, o->name,
+               strcmp(o->name, EVENTS_TABLE) == 0 ? "_sorted" : "", arguments[0] == ')' ? "" : ", ",
+               arguments);
     if (strcmp(o->name, SESSIONS_TABLE) == 0) { /* its job may insert the same rows again */
         buf_put_cstr(sql, ", replicated_deduplication_window = 0");
     }
+}
+
+static void put_migration(struct buf *sql, const struct ddl_options *options,
+                          const struct buf *on_cluster)
+{
+    const struct object table = {.name = EVENTS_TABLE, .definition = TIME_ORDER_DEFINITION};
+    struct buf definition = {0}, text = {0};
+    const struct sql_value *values =
+        SQL_VALUES({"on cluster", .text = on_cluster}, {"definition", .text = &definition},
+                   {"replaces", .sql = REPLACES_COMMENT},
+                   {"sync", .sql = on_cluster->len != 0 ? "{{sync replicas}}" : ""});
+
+    if (on_cluster->len != 0) {
+        put_replicated(&definition, &table, options);
+    } else {
+        buf_put_cstr(&definition, table.definition);
+    }
+    sql_expand(&text, "{{migration}}", &(struct sql_scope){clickhouse_ddl_sql, values, NULL});
+    buf_put_char(&text, '\n');
+    for (size_t i = 0; i < text.len; i++) { /* one line for each statement */
+        if (text.ptr[i] != '\n' || text.ptr[i - 1] == ';') {
+            buf_put_char(sql, text.ptr[i]);
+        } else if (text.ptr[i - 1] != '\n') {
+            buf_put_char(sql, ' ');
+        }
+    }
+    sql->failed |= text.failed;
+    buf_free(&definition);
+    buf_free(&text);
 }
 
 void clickhouse_put_ddl(struct buf *out, const struct ddl_options *options)
 {
     struct buf sql = {0}, on_cluster = {0};
 
-    buf_put_cstr(&on_cluster, " ON CLUSTER ");
-    statement_put_string(&on_cluster, slice_cstr(options->cluster));
-    for (const struct object *o = objects; o < OBJECTS_END; o++) {
+    if (options->cluster[0] != '\0') {
+        buf_put_cstr(&on_cluster, " ON CLUSTER ");
+        statement_put_string(&on_cluster, slice_cstr(options->cluster));
+    }
+    if (options->migrate) {
+        put_migration(&sql, options, &on_cluster);
+    }
+    for (const struct object *o = objects; on_cluster.len != 0 && o < OBJECTS_END; o++) {
         put_create(&sql, o);
         buf_put_slice(&sql, buf_slice(&on_cluster));
         if (is_table(o)) {

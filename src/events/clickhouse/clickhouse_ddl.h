@@ -8,8 +8,10 @@ struct ddl_options {
     const char *database, *cluster; /* the latter lists the replicas */
     unsigned shard;                 /* which they are, or 0 */
     const char *shards_cluster;     /* then the setting clickhouse_cluster */
+    bool migrate;                   /* allows the cluster "", for one server */
 };
-/* Appends CREATE ... ON CLUSTER for each replicated table and each view, one per line. */
+/* Appends CREATE ... ON CLUSTER for each replicated table and each view, one per line. With
+ * `migrate`, the statements that sort events_v2 by time come first. */
 void clickhouse_put_ddl(struct buf *out, const struct ddl_options *options);
 /* Creates the tables of persons and the views, with `columns` also those of PROPERTY_DATABASE.
  * True if all exist. The script does not fail where they are left to an operator: if a statement is

@@ -14,6 +14,7 @@ from waiting import wait_for
 pytestmark = pytest.mark.integration
 
 KEEPER = "<zookeeper><implementation>testkeeper</implementation></zookeeper><macros><replica>a</replica></macros>"
+REPLICATION = r" ON CLUSTER 'main'|Replicated|'/clickhouse/[^']*', '{replica}'(, )?"
 
 
 @pytest.fixture(scope="module")
@@ -21,7 +22,7 @@ def replica(tmp_path_factory):
     profiles = {"strict": "<insert_quorum>3</insert_quorum>"}
     with RealClickHouse(tmp_path_factory.mktemp("replica"), free_port(), profiles, KEEPER) as started:
         create(started, "tallyman")
-        started.sql("DROP VIEW tallyman.events_by_time_feed")  # it would turn the query table on
+        started.sql("DROP VIEW q_columns.events")  # it would turn the query table on
         yield started
 
 
@@ -62,7 +63,8 @@ def test_readers_add_no_unreplicated_tables(make_server, replica):
 
 
 def test_ddl_refuses_bad_options():
-    for flags, cause in (([], "--cluster"), (["--cluster", "c", "--database", "a;b"], "--database")):
+    for flags, cause in (([], "--cluster"), (["--cluster", "c", "--database", "a;b"], "--database"),
+                         (["--migrate", "--shard", "1", "--clickhouse-cluster", "all"], "--cluster is missing")):
         result = tallyman("clickhouse", "ddl", *flags)
         assert (result.returncode, result.stdout) == (2, "") and cause in result.stderr
 
@@ -144,26 +146,43 @@ def test_a_project_is_deleted_only_once_every_replica_confirms(make_server, repl
         assert {b"tallyman.events_v2", b"tallyman.persons_v1", b"tallyman.person_ids_v1"} <= set(confirmed)
 
 
-def test_the_query_table_changes_its_views_on_the_whole_cluster(make_server, clickhouse):
-    """The printed tables are created unreplicated, and the proxy makes the query table's job take them for replicas."""
-    changes = []
+def test_the_printed_migration_gives_replicas_the_property_columns(make_server, clickhouse):
+    """The statements run unreplicated, and the proxy makes the server's job take the tables for replicas."""
+    drops = []
 
     def as_cluster(parameters, body):
-        if body.startswith((b"CREATE OR REPLACE", b"CREATE MATERIALIZED", b"DROP")):
-            changes.append(b" ON CLUSTER 'main'" in body)
-        return body.replace(b" ON CLUSTER 'main'", b"").replace(b"'Replicated') AS replica SELECT concat",
-                                                                b"'Replacing') AS replica SELECT concat")
+        if body.startswith(b"DROP") and b"events_by_time" in body:
+            drops.append(b" ON CLUSTER 'main'" in body)
+        return body.replace(b" ON CLUSTER 'main'", b"").replace(b"'Replicated')", b"'Replacing')").replace(
+            b"^(Replicated|Shared)')) AS replicated", b"^Replacing')) AS replicated")
 
-    for sql in tallyman("clickhouse", "ddl", "--cluster", "main").stdout.splitlines():
-        clickhouse.sql(re.sub(r" ON CLUSTER 'main'|Replicated|'/clickhouse/[^']*', '{replica}'(, )?", "", sql))
     with Relay(clickhouse) as relay:
         relay.rewrite = as_cluster
-        client = Client(make_server("--clickhouse-url", relay.url), clickhouse.sql)
+        client = Client(make_server("--clickhouse-url", relay.url, "--query-table", "off"), clickhouse.sql)
         client.capture(properties={"$os": "Linux"})
         client.server.settle()
-        client.server.cli("query-table", "rebuild", check=0)
-        client.server.settle()
-        assert client.request("GET", "/api/v1/query-table").json == {"state": "ready"}
-        assert "events_by_time" in clickhouse.sql("SHOW CREATE q.events") and set(changes) == {True}
+        client.server.stop()
+        clickhouse.sql("ALTER TABLE tallyman.events_v2 MODIFY SETTING min_compressed_bytes_to_fsync_after_fetch = 1")
+        clickhouse.sql("CREATE TABLE tallyman.events_by_time AS tallyman.events_v2 COMMENT 'cluster main'")
+        client.server.args[-1] = "on"
+        client.server.start()
+        wait_for(lambda: b"ddl --migrate" in client.request("GET", "/api/v1/status").body)
+        assert set(drops) == {True} and clickhouse.sql("EXISTS tallyman.events_by_time") == "0"
+
+        with client.paused():
+            for sql in tallyman("clickhouse", "ddl", "--migrate", "--cluster", "main").stdout.splitlines():
+                assert "ON CLUSTER main" in clickhouse.sql(f"SELECT formatQuery($s${sql}$s$)") or \
+                    sql.startswith(("INSERT", "SELECT"))
+                if not sql.startswith("SYSTEM SYNC"):
+                    clickhouse.sql(re.sub(REPLICATION, "", sql))
+            client.server.cli("sinks", "adopt", check=0)
+        wait_for(lambda: client.request("GET", "/api/v1/query-table").json == {"state": "ready"})
         assert clickhouse.sql("SELECT _property_18 FROM q_columns.events") == '"Linux"'
         assert client.request("POST", "columns", {"property": "plan"}).status == 409
+
+
+def test_a_migrated_table_has_the_keeper_path_of_a_new_one():
+    text = tallyman("clickhouse", "ddl", "--migrate", "--cluster", "second", "--shard", "2",
+                    "--clickhouse-cluster", "all").stdout
+    paths = re.findall(r"'(/clickhouse/[^']*events_v2[^']*)'", text)
+    assert paths == ["/clickhouse/tables/tallyman-2/events_v2_sorted"] * 2

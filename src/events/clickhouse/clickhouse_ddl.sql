@@ -1,0 +1,53 @@
+-- The statements of `tallyman clickhouse ddl --migrate`. Only the end of a statement may end a line with a semicolon.
+
+-- A TTL must not remove rows from one table before the comparison. The tombstones are copied because FINAL leaves
+-- them out.
+--
+-- A client may continue after an error. So the old table gets the name under which it is dropped only from a RENAME
+-- that first needs events_v2_equal, and CREATE OR REPLACE leaves no such table if the comparison fails.
+-- name: migration
+DROP TABLE IF EXISTS tallyman.events_v2_equal{{on cluster}} SYNC;
+CREATE TABLE tallyman.events_v2_sorted{{on cluster}}{{definition}} COMMENT '{{replaces}}the table in UUID order';
+SYSTEM STOP TTL MERGES{{on cluster}} tallyman.events_v2;
+SYSTEM STOP TTL MERGES{{on cluster}} tallyman.events_v2_sorted;
+{{sync}}
+INSERT INTO tallyman.events_v2_sorted (*, inserted_at)
+SELECT *, 0 FROM (
+SELECT * FROM tallyman.events_v2 FINAL UNION ALL SELECT * FROM tallyman.events_v2 WHERE is_deleted = 1)
+{{settings}}, insert_allow_materialized_columns = 1, max_partitions_per_insert_block = 0, insert_deduplicate = 0;
+{{sync}}
+SELECT throwIf({{different}}, 'events_v2_sorted differs from events_v2. Drop events_v2_sorted and start again')
+{{settings}};
+EXCHANGE TABLES tallyman.events_v2 AND tallyman.events_v2_sorted{{on cluster}};
+{{sync}}
+CREATE OR REPLACE TABLE tallyman.events_v2_equal{{on cluster}} ENGINE = Memory AS
+SELECT throwIf({{different}}, 'The tables differ. Keep both: the old table is now events_v2_sorted') AS failed
+{{settings}}, distributed_ddl_task_timeout = -1;
+RENAME TABLE tallyman.events_v2_equal TO tallyman.events_v2_checked,
+tallyman.events_v2_sorted TO tallyman.events_v2_replaced{{on cluster}};
+DROP TABLE tallyman.events_v2_checked{{on cluster}} SYNC;
+DROP TABLE tallyman.events_v2_replaced{{on cluster}} SYNC SETTINGS max_table_size_to_drop = 0;
+SYSTEM START TTL MERGES{{on cluster}} tallyman.events_v2;
+
+-- name: sync replicas
+SYSTEM SYNC REPLICA{{on cluster}} tallyman.events_v2;
+SYSTEM SYNC REPLICA{{on cluster}} tallyman.events_v2_sorted;
+
+-- name: settings
+SETTINGS final = 0, do_not_merge_across_partitions_select_final = 0, max_execution_time = 0
+
+-- `*` leaves out the operator's MATERIALIZED columns, so the names are compared too.
+-- name: different
+(SELECT sum({{event hash}}) FROM tallyman.events_v2 FINAL)
+!= (SELECT sum({{event hash}}) FROM tallyman.events_v2_sorted FINAL)
+OR (SELECT sum(hash) FROM (SELECT {{tombstone hash}} FROM tallyman.events_v2 {{tombstones}}))
+!= (SELECT sum(hash) FROM (SELECT {{tombstone hash}} FROM tallyman.events_v2_sorted {{tombstones}}))
+OR (SELECT count() != 2 * uniqExact(name) FROM system.columns
+WHERE database = 'tallyman' AND table IN ('events_v2', 'events_v2_sorted')
+AND NOT match(name, '^(_property_[0-9]+|_slots_version|inserted_at)$'))
+-- name: event hash
+cityHash64(formatRow('RowBinary', *))
+-- name: tombstone hash
+cityHash64(project, uuid, max(revision)) AS hash
+-- name: tombstones
+WHERE is_deleted = 1 GROUP BY project, uuid
