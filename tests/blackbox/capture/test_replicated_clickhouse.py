@@ -22,7 +22,6 @@ def replica(tmp_path_factory):
     profiles = {"strict": "<insert_quorum>3</insert_quorum>"}
     with RealClickHouse(tmp_path_factory.mktemp("replica"), free_port(), profiles, KEEPER) as started:
         create(started, "tallyman")
-        started.sql("DROP VIEW q_columns.events")  # it would turn the query table on
         yield started
 
 
@@ -84,7 +83,7 @@ def test_a_quorum_in_the_profile_is_kept(make_server, replica):
 
 
 def test_inserts_need_a_quorum_and_reads_a_replica_that_caught_up(make_server, replica, clickhouse):
-    plain = make_server("--clickhouse-url", clickhouse.url, name="plain")
+    plain = make_server("--clickhouse-url", clickhouse.url, "--query-table", "on", name="plain")
     wait_for(lambda: clickhouse.sql("EXISTS tallyman.events_v2") == "1")
     plain.stop()
     quorums, synced, reads, turns = [], set(), [], itertools.count(1)
@@ -104,7 +103,7 @@ def test_inserts_need_a_quorum_and_reads_a_replica_that_caught_up(make_server, r
     with Relay(clickhouse) as relay:
         relay.route = lambda sql: replica if "system.tables" in sql else clickhouse
         relay.rewrite, relay.faults = balance, [script(Error(code=285, status=500))]
-        client = Client(make_server("--clickhouse-url", relay.url), clickhouse.sql)
+        client = Client(make_server("--clickhouse-url", relay.url, "--query-table", "off"), clickhouse.sql)
         event, untouched = client.capture(), client.capture()
         client.settle()
         client.correct(event, {"event": "fixed"})
@@ -117,7 +116,7 @@ def test_inserts_need_a_quorum_and_reads_a_replica_that_caught_up(make_server, r
 
 
 def test_a_project_is_deleted_only_once_every_replica_confirms(make_server, replica, clickhouse):
-    plain = make_server("--clickhouse-url", clickhouse.url, name="plain")
+    plain = make_server("--clickhouse-url", clickhouse.url, "--query-table", "on", name="plain")
     wait_for(lambda: clickhouse.sql("EXISTS tallyman.events_v2") == "1")
     plain.stop()
     lagging, confirmed = [True], []
@@ -134,7 +133,7 @@ def test_a_project_is_deleted_only_once_every_replica_confirms(make_server, repl
     with Relay(clickhouse) as relay:
         relay.route = lambda sql: replica if "system.tables" in sql else clickhouse
         relay.rewrite = lag
-        client = Client(make_server("--clickhouse-url", relay.url), clickhouse.sql)
+        client = Client(make_server("--clickhouse-url", relay.url, "--query-table", "off"), clickhouse.sql)
         path = f"/api/v1/projects/{client.name}"
         client.capture()
         client.settle()

@@ -387,7 +387,7 @@ static void test_mended(void **state)
                 j += 5;
             } else if (c == '\\') {
                 j++;
-                c = inner.ptr[j];
+                c = "\b\f\n\r\t\"\\"[strcspn("bfnrt\"", (char[]){inner.ptr[j], 0})];
             }
             buf_put_char(&raw, c);
         }
