@@ -758,7 +758,7 @@ MUTANTS = [
      [(SEND, "    } else if (b->tries >= BATCH_TRIES_MAX && !r->prepare) {\n        let_go(k, r);", "    } else {\n        batch_thaw(k);")],
      ["runner", "delivery"]),
     ("delivery-without-waiting", "ClickHouse may answer before an insert is written",
-     [(SINK, "    X(\"async_insert\", \"0\")                     \\\n    X(\"wait_for_async_insert\", \"1\")            \\\n", "")],
+     [(SINK, "    X(\"async_insert\", \"0\")                    \\\n    X(\"wait_for_async_insert\", \"1\")           \\\n", "")],
      ["verdict", "delivery"]),
     ("delivery-another-receipt-time", "a retry changes the receipt time, and with it the partition",
      [(ENCODE, "    put_time(out, us_of_ms(ev->received_ms), 3);\n", "    put_time(out, (int64_t)os_clock_real_ms() * 1000, 3);\n"),

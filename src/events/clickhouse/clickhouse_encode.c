@@ -250,8 +250,8 @@ int clickhouse_encode_rows(const struct queue_row *row, size_t count, enum rows_
             break;
         }
         if (parts.damaged) {
-            /* What the doors take is JSON. The rest of the row is good, and so are the others: they go
-             * out, but not in silence (cases C31). */
+            /* What the doors take is JSON. The rest of the row is good, and so are the others: they
+             * go out, but not in silence (cases C31). */
             metric_add(METRIC_SINK_DAMAGED, 1);
             log_line(
                 LOG_ERROR, "clickhouse",
