@@ -94,6 +94,7 @@ struct query_table {
     /* `auto` on an external server, which is enabled once it has the consent and the rights. */
     bool automatic;
     atomic_bool consent, large;
+    atomic_bool looked; /* the job has read the catalog */
     atomic_bool sorted, replicated;
     bool needs_cluster; /* DDL would reach only one replica */
     struct buf gaps;    /* " OR ..." for each range of event ids that a restore has forgotten */

@@ -43,6 +43,7 @@ static struct catalog read_catalog(struct script *s)
         t->replicated = script_column(s, "replicated") != 0;
         t->needs_cluster = script_column(s, "needs_cluster") != 0;
         t->sessions.exists = script_column(s, "has_sessions") != 0;
+        t->looked = true;
     }
     return (struct catalog){.sorted = t->sorted,
                             .next = script_column(s, "has_next") != 0,
@@ -186,12 +187,11 @@ static int step_shard(struct job *job, struct err *e)
     }
     query_table_store_suggestions(t, job->worker);
     /* Reports use the property columns while the job is held, as after a restore. */
-    if (t->state == TABLE_STARTING && s->target->embedded &&
-        hold_of(s->target, s->use) != HOLD_NONE) {
+    if (!t->looked && s->target->embedded && hold_of(s->target, s->use) != HOLD_NONE) {
         s->use = USE_READ;
-        bool sorted = read_catalog(s).sorted;
-        t->state = s->failed ? TABLE_STARTING : TABLE_BUILDING;
-        t->state = sorted && t->enabled ? TABLE_READY : t->state;
+        if (read_catalog(s).sorted && t->enabled) {
+            t->state = TABLE_READY;
+        }
         s->use = USE_DELETE;
     }
     if (!script_may(s, s->use)) {

@@ -77,7 +77,8 @@ static void await_start(const struct query_table *t, const atomic_bool *cancel)
     for (unsigned waited_ms = 0; t != NULL && t->enabled && t->target->embedded &&
                                  t->state == TABLE_STARTING && waited_ms < START_MS;
          waited_ms += POLL_MS) {
-        if (atomic_load(cancel) || job_status(JOB_QUERY_TABLE).error[0] != '\0') {
+        if (atomic_load(cancel) || job_status(JOB_QUERY_TABLE).error[0] != '\0' ||
+            (t->looked && !(t->sorted && hold_of(t->target, USE_DELETE) == HOLD_NONE))) {
             return;
         }
         if (waited_ms % WAKE_MS == 0) {

@@ -185,6 +185,21 @@ def test_kills_during_a_migration(make_server, seed):
     assert rounds > 1 and site.sql(kept) == expected and problems(site.server) == {}
 
 
+def test_the_second_table_of_a_release_is_dropped_and_counts_as_consent(make_server, clickhouse):
+    site = OldSite(make_server, clickhouse)
+    assert site.server.stop() == 0
+    copy = "tallyman.events_by_time"
+    for statement in (f"CREATE TABLE {copy} AS {TABLE}",
+                      f"CREATE MATERIALIZED VIEW {copy}_feed TO {copy} AS SELECT * FROM {TABLE}",
+                      f"CREATE OR REPLACE VIEW q.events AS SELECT * FROM {copy}", "CREATE DATABASE q_columns",
+                      f"CREATE VIEW q_columns.events AS SELECT * FROM {copy}"):
+        site.sql(statement)
+    expected = summary(site.sql)
+    site.start("auto")
+    site.finish(expected)
+    assert site.sql("SELECT count() FROM q.events") == site.sql("SELECT count() FROM q_columns.events") == "270"
+
+
 def test_a_migration_waits_for_disk_space(make_server, clickhouse):
     with Relay(clickhouse) as relay:
         site = OldSite(make_server, clickhouse, relay.url)
