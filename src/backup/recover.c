@@ -3,7 +3,7 @@
 
 #include <inttypes.h>
 #include <stdio.h>
-#include <stdlib.h>
+#include <sys/param.h>
 
 #include "backup/recover_database.h"
 #include "base/log.h"
@@ -11,7 +11,7 @@
 #include "events/guard/inventory.h"
 #include "events/guard/part_check.h"
 #include "events/guard/project_recovery.h"
-#include "events/schema/events_schema.h"
+#include "events/schema/property_schema.h"
 #include "net/net.h"
 #include "os/os.h"
 #include "os/owner.h"
@@ -31,6 +31,7 @@ struct staging {
     struct buf found, chosen; /* parts of the backup */
     struct part source;       /* the backup's table */
     struct part target;       /* detached/ of the temporary table */
+    bool sorted;              /* the backup's table is in time order */
     bool same_blocks;         /* see inventory_shares_blocks */
 };
 
@@ -75,13 +76,21 @@ static int check_origin(struct staging *s, const char *dir, struct err *e)
     return backup_each_entry(dir, s->out->about.number, &s->out->about, check_key, s, e);
 }
 
+/* Each is a day, YYYYMMDD, or a month, YYYYMM. */
+static bool partitions_overlap(const char *a, const char *b)
+{
+    return strncmp(a, b, MIN(strlen(a), strlen(b))) == 0;
+}
+
 static bool may_hold(const struct staging *s, const struct part *p, const struct part *loss)
 {
     if (loss->table != ENGINE_EVENTS) {
         return false;
     }
-    return loss_is_unknown(loss) ||
-           (s->same_blocks ? part_overlaps(p, loss) : strcmp(p->partition, loss->partition) == 0);
+    if (s->same_blocks && strcmp(p->table_id, loss->table_id) == 0) {
+        return part_overlaps(p, loss);
+    }
+    return loss_is_unknown(loss) || partitions_overlap(p->partition, loss->partition);
 }
 
 /* The backup's list names the parts, so that one that has vanished from it is noticed. */
@@ -95,23 +104,26 @@ static int list_part(void *ctx, const struct backup_entry *entry, struct err *e)
     if (entry->directory && id != NULL && id[UUID_TEXT_LEN] == '/' &&
         part_parse_name(id + UUID_TEXT_LEN + 1, &p)) {
         parts_add(&s->found, &p);
+        s->sorted = strlen(p.partition) == strlen("YYYYMMDD");
     }
     return 0;
 }
 
-static uint64_t month_of(uint64_t ms)
+/* Compares a partition with the day or month that has this time. */
+static int compare_partition(const char *partition, uint64_t ms)
 {
-    uint64_t months = timefmt_months(ms);
+    char t[TIMEFMT_MS_LEN + 1], day[sizeof "YYYYMMDD"];
 
-    return (1970 + months / 12) * 100 + months % 12 + 1;
+    timefmt_ms(t, ms);
+    (void)snprintf(day, sizeof day, "%.4s%.2s%.2s", t, t + 5, t + 8);
+    return strncmp(partition, day, strlen(partition));
 }
 
 static int choose_period(struct staging *s, struct err *e)
 {
     FOR_EACH_PART (p, &s->found) {
-        uint64_t month = strtoull(p->partition, NULL, 10);
-
-        if (month >= month_of(s->out->from_ms) && month <= month_of(s->out->until_ms - 1) &&
+        if (compare_partition(p->partition, s->out->from_ms) >= 0 &&
+            compare_partition(p->partition, s->out->until_ms - 1) <= 0 &&
             part_is_active(&s->found, p)) {
             parts_add(&s->chosen, p);
         }
@@ -260,13 +272,13 @@ static int repeat_mutation(struct staging *s, const char *dir, uint64_t number, 
 }
 
 /* The engine keeps its latest mutations. Each is repeated on the parts that predate it. */
-static int attach_all(struct staging *s, struct err *e)
+static int replay(struct staging *s, const struct part *table, struct err *e)
 {
     char dir[OS_PATH_BYTES];
     struct search search = {0};
     int r = 0;
 
-    part_path(dir, s->data, &s->source);
+    part_path(dir, s->data, table);
     while (r == 0 && search.after != UINT64_MAX) {
         search.next = UINT64_MAX;
         (void)os_list(dir, consider_mutation, &search); /* the table may be gone */
@@ -279,6 +291,16 @@ static int attach_all(struct staging *s, struct err *e)
     return r;
 }
 
+/* A table that has replaced the backup's has its own block numbers, and all its mutations count. */
+static int attach_all(struct staging *s, struct err *e)
+{
+    struct part live;
+    int r = replay(s, &s->source, e);
+
+    r = r != 0 ? r : parts_find_table(s->data, EVENTS_DATABASE, EVENTS_TABLE, &live, e);
+    return r != 0 || strcmp(live.table_id, s->source.table_id) == 0 ? r : replay(s, &live, e);
+}
+
 static int fill_table(struct staging *s, const char *dir, struct err *e)
 {
     int r = recovery_execute(s->out, DROP, e);
@@ -288,8 +310,8 @@ static int fill_table(struct staging *s, const char *dir, struct err *e)
             : recovery_execute(s->out, "CREATE DATABASE " RECOVERY_DATABASE " ENGINE = Atomic", e);
     r = r != 0 ? r
                : recovery_execute(s->out,
-                                  "CREATE TABLE " STAGED " (" EVENTS_COLUMNS(COLUMN_DEFINITION)
-                                      EVENTS_TABLE_TAIL,
+                                  s->sorted ? "CREATE TABLE " STAGED TIME_ORDER_DEFINITION
+                                            : "CREATE TABLE " STAGED UUID_ORDER_DEFINITION,
                                   e);
     r = r != 0 ? r : parts_find_table(s->data, RECOVERY_DATABASE, RECOVERY_TABLE, &s->target, e);
     s->target.place = PLACE_DETACHED;

@@ -11,7 +11,7 @@
 struct recovery {
     const char *data;
     const char *engine_data; /* the data directory of the engine that gets the table */
-    /* If until_ms is 0, the lost parts are staged. Otherwise all of this period's months are. */
+    /* If until_ms is 0, the lost parts are staged. Otherwise this period's days or months are. */
     uint64_t from_ms, until_ms;
     const char *project; /* NULL if the lost parts are staged */
 

@@ -37,7 +37,8 @@ static int stage_event(void *ctx, struct sqlite3_stmt *row, struct err *e)
     }
     if (sql->len == 0) {
         buf_put_cstr(sql, "INSERT INTO " RECOVERY_QUEUED
-                          " (project, uuid, distinct_id, event_id, received_at) VALUES");
+                          " (project, uuid, distinct_id, event_id, received_at)"
+                          " SETTINGS max_partitions_per_insert_block = 0 VALUES");
     }
     buf_put_cstr(sql, " (");
     statement_put_string(sql, slice_cstr(t->recovery->project));

@@ -176,11 +176,12 @@ static int copy(struct copy_command *c, const struct config *config)
     }
     (void)snprintf(socket, sizeof socket, "%s/engine/engine.sock", config->data);
     os_create_files_as_owner_of(config->data);
-    shards_init(&shards, &options.destination, config->shard_urls, config->shard_count,
-                config->clickhouse_cluster);
     if (!wait_for_engine(c, &options.source, &code)) {
         return code;
     }
+    options.destination.layout = clickhouse_copy_layout(&options.source);
+    shards_init(&shards, &options.destination, config->shard_urls, config->shard_count,
+                config->clickhouse_cluster);
     if (clickhouse_copy_prepare(&options.destination, &prepared, &e) != 0) {
         output_error(VERB, "the destination: %s", e.text);
         return EXIT_FAILED;

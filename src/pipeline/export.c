@@ -83,7 +83,7 @@ static int upload_file(struct export_step *x, const struct export_file *file, st
     w->file_count++;
     w->rows += file->rows;
     w->bytes += (int64_t)body.size;
-    w->last_uuid = slice_cstr(file->last_uuid);
+    w->last_uuid = slice_cstr(file->cursor);
     pipeline_succeeded(x->run);
     return commit_text(x, &w->files, list, e);
 }

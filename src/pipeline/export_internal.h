@@ -2,6 +2,7 @@
 #ifndef PIPELINE_EXPORT_INTERNAL_H
 #define PIPELINE_EXPORT_INTERNAL_H
 
+#include "events/clickhouse/statement.h"
 #include "net/s3.h"
 #include "pipeline/export.h"
 #include "store/pipelines/exports.h"
@@ -32,8 +33,8 @@ struct export_step {
 
 struct export_file {
     struct buf bytes;
-    int64_t rows; /* 0: the window has no more */
-    char last_uuid[UUID_TEXT_LEN + 1];
+    int64_t rows;                    /* 0: the window has no more */
+    char cursor[2 * POSITION_BYTES]; /* for window.last_uuid */
 };
 
 /* ---- export_bucket.c ---- */

@@ -1,4 +1,8 @@
-/* Reads a window from ClickHouse one file at a time, in the table's order of UUIDs.
+/* Reads a window from ClickHouse one file at a time, in the table's order.
+ *
+ * The cursor has a position in UUID order, a space and a position in time order. Either may be
+ * empty, and releases stored only the first. The remaining rows lie after both, so the order can
+ * change in the middle of a window.
  *
  * One query measures the next range, and another encodes it. The rows in the encoded bytes must
  * equal the measured count. Memory depends on the size of a file, not on that of the window. */
@@ -40,6 +44,9 @@ struct reading {
     struct export_step *x;
     struct script script;
     int64_t earliest_ms;
+    bool sorted;
+    const char *at[2]; /* the cursor, indexed by `sorted` */
+    char through[POSITION_BYTES];
 };
 
 static int run_query(struct reading *q, bool verbatim, struct err *e)
@@ -59,12 +66,10 @@ static int run_query(struct reading *q, bool verbatim, struct err *e)
     return script_error(s, "ClickHouse: ", e);
 }
 
-static void put_comparison(struct reading *q, const char *left, struct slice value)
+static void put_project(struct reading *q)
 {
-    if (value.len > 0) {
-        buf_put_cstr(&q->script.sql, left);
-        statement_put_string(&q->script.sql, value);
-    }
+    buf_put_cstr(&q->script.sql, " AND project = ");
+    statement_put_string(&q->script.sql, slice_cstr(q->x->run->row.project_name));
 }
 
 /* Finds the oldest late row, so that the other queries can skip everything before it. */
@@ -81,7 +86,7 @@ static int find_earliest(struct reading *q, struct err *e)
                " WHERE event_id > %" PRId64 " AND event_id <= %" PRId64 " AND received_at >= " TIME
                " AND received_at < " TIME,
                w->previous_mark, w->mark, q->x->bucket.settings.start_ms, w->start_ms);
-    put_comparison(q, " AND project = ", slice_cstr(q->x->run->row.project_name));
+    put_project(q);
     int r = run_query(q, false, e);
     if (script_column(&q->script, "n") > 0) {
         q->earliest_ms = script_column(&q->script, "ms");
@@ -109,7 +114,7 @@ int export_is_outdated(struct export_step *x, bool *outdated, struct err *e)
                    ")",
                    w->revision, w->mark, x->bucket.settings.start_ms, w->end_ms, w->start_ms,
                    w->previous_mark);
-        put_comparison(&q, " AND project = ", slice_cstr(x->run->row.project_name));
+        put_project(&q);
         r = run_query(&q, false, e);
     }
     *outdated = r == 0 && script_column(&q.script, "n") != 0;
@@ -118,7 +123,7 @@ int export_is_outdated(struct export_step *x, bool *outdated, struct err *e)
 }
 
 /* All revisions of an event share its receipt time, so that may be filtered before FINAL. */
-static void put_window(struct reading *q, struct slice after_uuid)
+static void put_window(struct reading *q)
 {
     const struct export_run *w = &q->x->window;
 
@@ -127,13 +132,20 @@ static void put_window(struct reading *q, struct slice after_uuid)
                " WHERE is_deleted = 0 AND event_id <= %" PRId64 " AND (received_at >= " TIME
                " OR event_id > %" PRId64 ")",
                q->earliest_ms, w->end_ms, w->mark, w->start_ms, w->previous_mark);
-    /* Under FINAL, a condition on the time alone does not skip other months. */
+    /* Under FINAL, a condition on the time alone does not skip monthly partitions. */
     buf_printf(&q->script.sql,
-               " AND _partition_id >= toString(toYYYYMM(" TIME "))"
-               " AND _partition_id <= toString(toYYYYMM(" TIME "))",
+               " AND (length(_partition_id) != 6 OR _partition_id BETWEEN toString(toYYYYMM(" TIME
+               "))"
+               " AND toString(toYYYYMM(" TIME ")))",
                q->earliest_ms, w->end_ms);
-    put_comparison(q, " AND project = ", slice_cstr(q->x->run->row.project_name));
-    put_comparison(q, " AND uuid > ", after_uuid);
+    put_project(q);
+}
+
+static void put_remaining(struct reading *q)
+{
+    put_window(q);
+    statement_put_range(&q->script.sql, q->at[false], "");
+    statement_put_range(&q->script.sql, q->at[true], q->through);
 }
 
 /* Takes the longest range that fits a file, and at least one row. */
@@ -143,20 +155,22 @@ static int measure_range(struct reading *q, struct export_file *out, struct err 
 
     *limit = *limit > 0 && *limit < FILE_ROWS ? *limit : FILE_ROWS;
     buf_printf(&q->script.sql,
-               "SELECT count() AS n, max(uuid) AS last FROM ("
-               "SELECT uuid, sum(size) OVER (ORDER BY uuid) - size AS before FROM ("
-               "SELECT uuid, byteSize(" EVENTS_VIEW_COLUMNS ") + %d AS size",
-               ROW_OVERHEAD);
-    put_window(q, q->x->window.last_uuid);
+               "SELECT count() AS n, argMax(%s, before) AS last FROM ("
+               "SELECT *, sum(size) OVER (ORDER BY %s) - size AS before FROM ("
+               "SELECT received_at, uuid, byteSize(" EVENTS_VIEW_COLUMNS ") + %d AS size",
+               SCAN_POSITION(q->sorted), SCAN_KEY(q->sorted), ROW_OVERHEAD);
+    put_remaining(q);
     buf_printf(&q->script.sql,
-               " ORDER BY project, uuid LIMIT %" PRId64 ")) WHERE before < %" PRId64 SETTINGS,
-               *limit, FILE_BYTES);
+               " ORDER BY project, %s LIMIT %" PRId64 ")) WHERE before < %" PRId64 SETTINGS,
+               SCAN_KEY(q->sorted), *limit, FILE_BYTES);
     int r = run_query(q, false, e);
     out->rows = script_column(&q->script, "n");
-    if (r == 0 && !json_member_text(buf_slice(&q->script.output), SLICE("last"), out->last_uuid,
-                                    sizeof out->last_uuid)) {
+    if (r == 0 && !json_member_text(buf_slice(&q->script.output), SLICE("last"), q->through,
+                                    sizeof q->through)) {
         return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse: the result is malformed");
     }
+    (void)snprintf(out->cursor, sizeof out->cursor, "%s %s", q->sorted ? q->at[false] : q->through,
+                   q->sorted ? q->through : q->at[true]);
     return r;
 }
 
@@ -164,7 +178,7 @@ static int measure_range(struct reading *q, struct export_file *out, struct err 
 static int check_total(struct reading *q, struct err *e)
 {
     buf_put_cstr(&q->script.sql, "SELECT count() AS n");
-    put_window(q, SLICE(""));
+    put_window(q);
     buf_put_cstr(&q->script.sql, SETTINGS);
     int r = run_query(q, false, e);
     if (r == 0 && script_column(&q->script, "n") > q->x->window.rows) {
@@ -211,8 +225,7 @@ static int encode_range(struct reading *q, struct export_file *out, struct err *
     /* Parquet readers and ClickHouse versions disagree on the UUID type. */
     buf_put_cstr(&q->script.sql,
                  "SELECT * REPLACE(toString(uuid) AS uuid) FROM (SELECT " EVENTS_VIEW_COLUMNS);
-    put_window(q, q->x->window.last_uuid);
-    put_comparison(q, " AND uuid <= ", slice_cstr(out->last_uuid));
+    put_remaining(q);
     buf_printf(&q->script.sql, ")" SETTINGS "%s", parquet ? AS_PARQUET : AS_JSON_LINES);
     int r = run_query(q, true, e);
     if (r != 0) {
@@ -234,8 +247,13 @@ static int encode_range(struct reading *q, struct export_file *out, struct err *
 
 int export_next_file(struct export_step *x, struct export_file *out, struct err *e)
 {
-    struct reading q = {.x = x};
+    struct reading q = {.x = x, .sorted = scans_by_time(x->run->all->clickhouse)};
+    char cursor[sizeof out->cursor], *by_time = cursor;
 
+    (void)snprintf(cursor, sizeof cursor, "%.*s", (int)x->window.last_uuid.len,
+                   x->window.last_uuid.len != 0 ? x->window.last_uuid.ptr : "");
+    q.at[false] = strsep(&by_time, " ");
+    q.at[true] = by_time != NULL ? by_time : "";
     *out = (struct export_file){0};
     if (x->run->all->clickhouse == NULL) {
         return err_set(e, ERR_ENGINE_UNAVAILABLE,

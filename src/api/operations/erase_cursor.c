@@ -38,8 +38,14 @@ bool erase_cursor_parse(struct slice text, struct erase_cursor *out)
         return out->phase != ERASE_PHASES;
     }
     struct slice position = slice_from(text, name.len + 1);
-    if (out->phase == ERASE_DELIVERED) {
-        return identity_parse(position, &out->after_uuid);
+    if (out->phase == ERASE_DELIVERED) { /* UUID[:NUMBER] */
+        if (position.len <= UUID_TEXT_LEN || position.ptr[UUID_TEXT_LEN] != ':') {
+            return identity_parse(position, &out->after_uuid);
+        }
+        if (!identity_parse(slice_of(position.ptr, UUID_TEXT_LEN), &out->after_uuid)) {
+            return false;
+        }
+        position = slice_from(position, UUID_TEXT_LEN + 1);
     }
     bool valid = json_u64(position, &after) && after <= INT64_MAX;
     out->after = valid ? (int64_t)after : 0;
@@ -49,7 +55,7 @@ bool erase_cursor_parse(struct slice text, struct erase_cursor *out)
 const char *erase_cursor_next(const struct erase_cursor *cursor, bool more,
                               char text[ERASE_CURSOR_SIZE])
 {
-    char position[UUID_TEXT_LEN + 1] = "", index[25] = "";
+    char position[UUID_TEXT_LEN + 22] = "", index[25] = "";
     const char *phase = phase_names[cursor->phase + !more];
 
     if (phase == NULL) {
@@ -62,6 +68,9 @@ const char *erase_cursor_next(const struct erase_cursor *cursor, bool more,
     }
     if (cursor->phase == ERASE_DELIVERED) {
         uuid_text(position, &cursor->after_uuid);
+        if (cursor->after != 0) {
+            (void)snprintf(position + UUID_TEXT_LEN, 22, ":%lld", (long long)cursor->after);
+        }
     } else {
         (void)snprintf(position, sizeof position, "%lld", (long long)cursor->after);
     }

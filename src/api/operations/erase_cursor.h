@@ -7,14 +7,14 @@
 #include "base/slice.h"
 #include "base/uuid.h"
 
-#define ERASE_CURSOR_SIZE 80
+#define ERASE_CURSOR_SIZE 96
 
 enum erase_phase { ERASE_REJECTED, ERASE_QUEUED, ERASE_CORRECTED, ERASE_DELIVERED, ERASE_PHASES };
 
 struct erase_cursor {
     int64_t id_index, id_count; /* the count is 0 if it is not stated */
     enum erase_phase phase;
-    int64_t after;          /* the position in SQLite */
+    int64_t after;          /* the position in SQLite, or see erasure_find_delivered */
     struct uuid after_uuid; /* the position in ClickHouse */
 };
 

@@ -1,6 +1,8 @@
 /* Searches events_v2 for a group of distinct ids. */
 #include "events/cleanup/erasure_search.h"
 
+#include <stdio.h>
+
 #include "events/guard/guard.h"
 #include "events/mutations/mutation_row.h"
 #include "events/schema/events_schema.h"
@@ -58,12 +60,15 @@ int erasure_find_delivered(struct script *s, struct slice project, const struct 
                            struct erase_page *page, struct err *e)
 {
     const struct erase_ids *ids = &page->ids;
+    bool sorted = page->after != 0 || (uuid_is_zero(after) && scans_by_time(s->target));
+    char position[POSITION_BYTES] = "";
     int r = erasure_check_possible(e);
 
     if (r != 0) {
         return r;
     }
-    put_select(&s->sql, "uuid, event_id, revision", project);
+    put_select(&s->sql, "uuid, event_id, revision, toUnixTimestamp64Milli(received_at) AS ms",
+               project);
     if (ids->through_ms != 0) {
         buf_printf(&s->sql, "toUnixTimestamp64Milli(received_at) <= %lld AND ",
                    (long long)ids->through_ms);
@@ -73,14 +78,18 @@ int erasure_find_delivered(struct script *s, struct slice project, const struct 
     /* A correction that only removed the user's id left their data in the snapshot. */
     buf_put_cstr(&s->sql, " OR distinct_id = '' AND ");
     put_match(&s->sql, ORIGINAL_ID, ids);
-    buf_put_cstr(&s->sql, ") AND uuid > ");
-    statement_put_uuid(&s->sql, after);
-    buf_printf(&s->sql, " ORDER BY uuid LIMIT %d", ERASE_PAGE_MAX);
+    buf_put_char(&s->sql, ')');
+    int length =
+        sorted ? snprintf(position, sizeof position, "%lld/", (long long)page->after - 1) : 0;
+    uuid_text(position + length, after);
+    statement_put_range(&s->sql, position, "");
+    buf_printf(&s->sql, " ORDER BY %s LIMIT %d", SCAN_KEY(sorted), ERASE_PAGE_MAX);
     r = send_select(s, e);
     struct slice rows = buf_slice(&s->output);
     for (struct slice row; r == 0 && !page->more && statement_next_row(&rows, &row);) {
         struct erase_match *match = &page->matches[page->count++];
 
+        page->after = match->id = sorted ? statement_number(row, "ms") + 1 : 0;
         match->remote = (struct event_head){.event_id = statement_number(row, "event_id"),
                                             .revision = statement_number(row, "revision")};
         if (!mutation_row_uuid(row, &match->uuid)) {

@@ -1,17 +1,22 @@
-/* A range is an interval of UUIDs within one project and month, matching the table's partitions
- * and sorting key. Only the row that a merge would keep for each UUID is copied and compared, so
- * merges on either side change nothing. FINAL cannot select it, because FINAL hides tombstones. */
+/* A range is an interval of the sorting key within one project and month. Only the row that a merge
+ * would keep for each key is copied and compared, so merges on either side change nothing. FINAL
+ * cannot select it, because FINAL hides tombstones.
+ *
+ * If the sides are sorted differently, a range of one is spread over the whole month of the other.
+ * Then each side is read in its own ranges, and the month is compared and sent as a whole. */
 #include "events/clickhouse/clickhouse_copy.h"
 
 #include <stdio.h>
 
 #include "events/clickhouse/clickhouse_internal.h"
+#include "events/schema/property_schema.h"
 #include "json/read.h"
 
 #define SCAN_ROWS_MIN      1024
 #define SCAN_ROWS_MAX      200000
 #define RESPONSE_BYTES_MAX (128u << 20)
 #define TIMEOUT_MS         600000
+#define CHECKSUM_MASK      ((INT64_C(1) << 62) - 1)
 
 /* Among equal revisions, the last one inserted wins. */
 #define MERGE_RANK    "(revision, _block_number, _part_offset)"
@@ -20,6 +25,7 @@
 struct side {
     const char *name;
     struct script script;
+    bool sorted;
 };
 
 struct copy {
@@ -27,7 +33,8 @@ struct copy {
     struct side source, destination;
     struct buf sql, output;
     struct copy_month month;
-    char after[UUID_TEXT_LEN + 1], through[UUID_TEXT_LEN + 1]; /* the range; "" is unbounded */
+    bool mixed; /* some shard is sorted differently from the source */
+    char after[POSITION_BYTES], through[POSITION_BYTES]; /* the range; "" is unbounded */
     int64_t scan_rows;
 };
 
@@ -73,14 +80,7 @@ static void put_range(struct copy *c)
     buf_printf(&c->sql, " FROM " TABLE_NAME " WHERE toYYYYMM(received_at) = %lld AND project = ",
                (long long)c->month.month);
     statement_put_string(&c->sql, slice_cstr(c->month.project));
-    if (c->after[0] != '\0') {
-        buf_put_cstr(&c->sql, " AND uuid > ");
-        statement_put_string(&c->sql, slice_cstr(c->after));
-    }
-    if (c->through[0] != '\0') {
-        buf_put_cstr(&c->sql, " AND uuid <= ");
-        statement_put_string(&c->sql, slice_cstr(c->through));
-    }
+    statement_put_range(&c->sql, c->after, c->through);
 }
 
 /* The part of the range that concerns the shard at which the destination's script is. */
@@ -97,22 +97,26 @@ static void put_share(struct copy *c, const struct side *side)
 }
 
 /* The last range of a month has no upper bound, so the ranges cover every destination row too. */
-static int next_range(struct copy *c, struct err *e)
+static int next_range(struct copy *c, struct side *side, struct err *e)
 {
+    const char *key = SCAN_KEY(side->sorted);
+
     memcpy(c->after, c->through, sizeof c->after);
     c->through[0] = '\0';
-    buf_printf(&c->sql,
-               "SELECT count() AS scanned, countIf(fits) AS taken, maxIf(uuid, fits) AS through"
-               " FROM (SELECT uuid, sum(bytes) OVER (ORDER BY uuid) <= %llu"
-               " OR rank() OVER (ORDER BY uuid) = 1 AS fits"
-               " FROM (SELECT uuid, byteSize(%s) AS bytes",
-               (unsigned long long)c->options->batch_bytes, ALL_COLUMNS);
+    buf_printf(
+        &c->sql,
+        "SELECT count() AS scanned, countIf(fits) AS taken, argMaxIf(%s, place, fits) AS through"
+        " FROM (SELECT *, rank() OVER (ORDER BY %s) AS place,"
+        " sum(bytes) OVER (ORDER BY %s) <= %llu OR place = 1 AS fits"
+        " FROM (SELECT received_at, uuid, byteSize(%s) AS bytes",
+        SCAN_POSITION(side->sorted), key, key, (unsigned long long)c->options->batch_bytes,
+        ALL_COLUMNS);
     put_range(c);
-    buf_printf(&c->sql, " ORDER BY uuid LIMIT %lld))" READ_SETTINGS, (long long)c->scan_rows);
+    buf_printf(&c->sql, " ORDER BY %s LIMIT %lld))" READ_SETTINGS, key, (long long)c->scan_rows);
     /* These optimizations would hold the scanned rows in memory, instead of their sizes. */
     buf_put_cstr(&c->sql, ", query_plan_execute_functions_after_sorting = 0"
                           ", query_plan_optimize_lazy_materialization = 0");
-    int r = run(c, &c->source, false, &c->output, e);
+    int r = run(c, side, false, &c->output, e);
     if (r != 0) {
         return r;
     }
@@ -126,29 +130,42 @@ static int next_range(struct copy *c, struct err *e)
     c->scan_rows = next < SCAN_ROWS_MAX ? next : SCAN_ROWS_MAX;
     return json_member_text(row, SLICE("through"), c->through, sizeof c->through)
                ? 0
-               : unexpected_result(&c->source, e);
+               : unexpected_result(side, e);
 }
 
 /* Hashing RowBinary covers NULLs and does not depend on LowCardinality or codecs. */
-static int read_digest(struct copy *c, struct side *side, struct digest *out, struct err *e)
+static int add_digest(struct copy *c, struct side *side, struct digest *out, struct err *e)
 {
-    buf_printf(
-        &c->sql,
-        "SELECT count() AS rows, countIf(NOT deleted) AS live,"
-        " 1 + bitShiftRight(sum(hash), 2) AS checksum FROM (SELECT max(is_deleted) AS deleted,"
-        " argMax(xxHash64(formatRow('RowBinary', %s)), " MERGE_RANK ") AS hash",
-        ALL_COLUMNS);
+    buf_printf(&c->sql,
+               "SELECT count() AS rows, countIf(NOT deleted) AS live,"
+               " 1 + bitAnd(sum(hash), %lld) AS checksum FROM (SELECT max(is_deleted) AS deleted,"
+               " argMax(xxHash64(formatRow('RowBinary', %s)), " MERGE_RANK ") AS hash",
+               (long long)CHECKSUM_MASK, ALL_COLUMNS);
     put_share(c, side);
-    buf_put_cstr(&c->sql, " GROUP BY uuid)" READ_SETTINGS);
+    buf_printf(&c->sql, " GROUP BY %s)" READ_SETTINGS, SCAN_KEY(side->sorted));
     int r = run(c, side, false, &c->output, e);
     if (r != 0) {
         return r;
     }
-    out->rows = statement_number(buf_slice(&c->output), "rows");
-    out->counted = statement_number(buf_slice(&c->output),
-                                    c->destination.script.target->shard <= 1 ? "rows" : "live");
-    out->checksum = statement_number(buf_slice(&c->output), "checksum");
-    return out->checksum != 0 ? 0 : unexpected_result(side, e);
+    struct slice row = buf_slice(&c->output);
+    int64_t checksum = statement_number(row, "checksum") - 1;
+    out->rows += statement_number(row, "rows");
+    out->counted +=
+        statement_number(row, c->destination.script.target->shard <= 1 ? "rows" : "live");
+    out->checksum = (out->checksum + checksum) & CHECKSUM_MASK;
+    return checksum >= 0 ? 0 : unexpected_result(side, e);
+}
+
+static int read_digest(struct copy *c, struct side *side, struct digest *out, struct err *e)
+{
+    int r;
+
+    *out = (struct digest){0};
+    do {
+        r = c->mixed ? next_range(c, side, e) : 0;
+        r = r != 0 ? r : add_digest(c, side, out, e);
+    } while (r == 0 && c->mixed && c->through[0] != '\0');
+    return r;
 }
 
 static bool same(const struct digest *a, const struct digest *b)
@@ -158,10 +175,13 @@ static bool same(const struct digest *a, const struct digest *b)
 
 static int send_range(struct copy *c, const struct digest *source, struct err *e)
 {
+    const char *key = SCAN_KEY(c->source.sorted);
+
     buf_printf(&c->sql, "SELECT %s", ALL_COLUMNS);
     put_share(c, &c->source);
-    buf_put_cstr(&c->sql, " ORDER BY uuid, " MERGE_RANK " DESC LIMIT 1 BY uuid" READ_SETTINGS
-                          " FORMAT RowBinary");
+    buf_printf(&c->sql,
+               " ORDER BY %s, " MERGE_RANK " DESC LIMIT 1 BY %s" READ_SETTINGS " FORMAT RowBinary",
+               key, key);
     int r = run(c, &c->source, true, &c->output, e);
     if (r != 0 || c->output.len == 0) {
         return r;
@@ -173,14 +193,37 @@ static int send_range(struct copy *c, const struct digest *source, struct err *e
     return done ? 0 : failure(&c->destination, e);
 }
 
+static int send_month(struct copy *c, struct err *e)
+{
+    int r;
+
+    do {
+        struct digest range = {0};
+
+        r = next_range(c, &c->source, e);
+        r = r != 0 ? r : add_digest(c, &c->source, &range, e);
+        r = r != 0 ? r : send_range(c, &range, e);
+    } while (r == 0 && c->through[0] != '\0');
+    return r;
+}
+
+static int read_order(struct copy *c, struct side *side, struct err *e)
+{
+    buf_put_cstr(&c->sql, "SELECT " IN_TIME_ORDER " AS sorted");
+    int r = run(c, side, false, &c->output, e);
+    side->sorted = statement_number(buf_slice(&c->output), "sorted") != 0;
+    return r;
+}
+
 static int copy_range(struct copy *c, struct err *e)
 {
     struct digest source = {0}, destination = {0};
-    int r = read_digest(c, &c->source, &source, e);
+    int r = c->mixed ? read_order(c, &c->destination, e) : 0; /* of this shard */
 
+    r = r != 0 ? r : read_digest(c, &c->source, &source, e);
     r = r != 0 ? r : read_digest(c, &c->destination, &destination, e);
     if (r == 0 && source.rows != 0 && !same(&source, &destination)) {
-        r = send_range(c, &source, e);
+        r = c->mixed ? send_month(c, e) : send_range(c, &source, e);
         r = r != 0 ? r : read_digest(c, &c->destination, &destination, e);
     }
     c->month.source_rows += source.counted;
@@ -191,15 +234,19 @@ static int copy_range(struct copy *c, struct err *e)
 
 static int copy_month(struct copy *c, const struct side *side, struct slice row, struct err *e)
 {
-    int r;
-
     c->month = (struct copy_month){.month = statement_number(row, "month")};
     if (!json_member_text(row, SLICE("project"), c->month.project, sizeof c->month.project)) {
         return unexpected_result(side, e);
     }
     c->scan_rows = SCAN_ROWS_MIN;
+    c->mixed = false;
+    int r = read_order(c, &c->source, e);
+    FOR_EACH_SHARD (&c->destination.script, r == 0) {
+        r = read_order(c, &c->destination, e);
+        c->mixed |= c->destination.sorted != c->source.sorted;
+    }
     do {
-        r = next_range(c, e);
+        r = r != 0 || c->mixed ? r : next_range(c, &c->source, e);
         FOR_EACH_SHARD (&c->destination.script, r == 0) {
             r = copy_range(c, e);
         }
@@ -250,6 +297,16 @@ int clickhouse_copy(const struct copy_options *options, struct err *e)
     buf_free(&c.output);
     buf_free(&done);
     return r;
+}
+
+enum table_layout clickhouse_copy_layout(const struct clickhouse_options *source)
+{
+    struct script s = {.target = source};
+    bool unsorted =
+        script_run(&s, "SELECT toString(" IN_TIME_ORDER ") AS value") && script_number(&s) == 0;
+
+    script_end(&s);
+    return unsorted ? LAYOUT_UUID_ORDER : LAYOUT_AUTOMATIC;
 }
 
 int clickhouse_copy_prepare(const struct clickhouse_options *side, struct sink_result *result,

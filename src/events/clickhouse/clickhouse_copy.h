@@ -1,7 +1,8 @@
 /* clickhouse_copy: copies the events table of the embedded engine to an external ClickHouse.
  *
  * It keeps no state. Each range of rows is compared, sent if it differs and compared again, so a
- * run that is repeated after any interruption sends only what is missing. Nothing is deleted.
+ * run that is repeated after any interruption sends only what is missing, or the months that lack
+ * something if the two tables are sorted differently. Nothing is deleted.
  *
  * Each shard gets the events whose home it is. A tombstone no longer says which that was, so all
  * shards get those. */
@@ -31,6 +32,8 @@ struct copy_options {
 /* Checks one side and creates its tables. After success, result->text is a warning or "". */
 int clickhouse_copy_prepare(const struct clickhouse_options *side, struct sink_result *result,
                             struct err *e) MUST_CHECK;
+/* For a table that the copy creates: UUID order if the source has it. */
+enum table_layout clickhouse_copy_layout(const struct clickhouse_options *source);
 /* Reports each month of either side. A difference is not an error. ERR_ENGINE_UNAVAILABLE. */
 int clickhouse_copy(const struct copy_options *options, struct err *e) MUST_CHECK;
 

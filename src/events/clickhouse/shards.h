@@ -41,6 +41,12 @@ static inline const struct clickhouse_options *shard_at(const struct clickhouse_
     return target->shards != NULL ? &target->shards->each[index] : target;
 }
 
+/* Whether scans should go in time order. Either order gives right results on any table. */
+static inline bool scans_by_time(const struct clickhouse_options *target)
+{
+    return target != NULL && shard_at(target, 0)->sorted != NULL && *shard_at(target, 0)->sorted;
+}
+
 static inline unsigned shard_index(const struct clickhouse_options *target)
 {
     return target->shard != 0 ? target->shard - 1 : 0;

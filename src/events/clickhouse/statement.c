@@ -1,6 +1,8 @@
 /* Literals are escaped so that a statement is plain ASCII. */
 #include "events/clickhouse/statement.h"
 
+#include <stdlib.h>
+
 #include "json/read.h"
 
 void statement_put_string(struct buf *sql, struct slice text)
@@ -34,6 +36,34 @@ void statement_put_uuid(struct buf *sql, const struct uuid *uuid)
 
     uuid_text(text, uuid);
     statement_put_string(sql, slice_of(text, sizeof text));
+}
+
+/* The primary index cannot use a comparison of tuples. */
+static void put_bound(struct buf *sql, const char *position, bool lower)
+{
+    const char *slash = strchr(position, '/');
+
+    if (position[0] == '\0') {
+        return;
+    }
+    buf_put_cstr(sql, " AND (");
+    if (slash != NULL) {
+        long long ms = strtoll(position, NULL, 10);
+
+        buf_printf(sql,
+                   "received_at %c fromUnixTimestamp64Milli(toInt64(%lld)) OR "
+                   "received_at = fromUnixTimestamp64Milli(toInt64(%lld)) AND ",
+                   lower ? '>' : '<', ms, ms);
+    }
+    buf_put_cstr(sql, lower ? "uuid > " : "uuid <= ");
+    statement_put_string(sql, slice_cstr(slash != NULL ? slash + 1 : position));
+    buf_put_char(sql, ')');
+}
+
+void statement_put_range(struct buf *sql, const char *after, const char *through)
+{
+    put_bound(sql, after, true);
+    put_bound(sql, through, false);
 }
 
 bool statement_next_row(struct slice *rest, struct slice *row)

@@ -2,6 +2,7 @@
  * the loss stays in the inventory until the last step. */
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "base/log.h"
 #include "events/guard/guard_internal.h"
@@ -16,6 +17,7 @@
 #define ERASED    RECOVERY_DATABASE ".erased"
 #define PROJECTS  RECOVERY_DATABASE ".projects"
 #define COLUMNS   EVENTS_VIEW_COLUMNS ", is_deleted, raw, original"
+#define REVISED   "uuid IN (SELECT uuid FROM " TABLE_NAME " WHERE revision > 0)"
 
 #define PAGE_ROWS         "2000"
 #define CODE_NO_SUCH_PART 232
@@ -236,18 +238,27 @@ static int load_table(struct repair *t, const char *table, const char *sql, stru
     return r;
 }
 
+/* A backup from before a migration has whole months, of which only the lost days may return. The
+ * partition of an unknown loss is no number. */
 static void insert_staged(struct repair *t)
 {
-    script_run(&t->script,
-               "INSERT INTO " TABLE_NAME " (" COLUMNS ") SELECT " COLUMNS " FROM " STAGED
-               " AS e JOIN (SELECT project AS live, ms FROM " PROJECTS ") AS p ON project = live"
-               " WHERE toUnixTimestamp64Milli(received_at) >= ms AND (is_deleted = 1 OR"
-               " (project, uuid) NOT IN (SELECT project, uuid FROM " DELETIONS
-               ") AND (project, uuid) NOT IN (SELECT s.project, s.uuid FROM " STAGED
-               " AS s JOIN " ERASED
-               " AS x ON s.project = x.project AND x.uuid = toUUID(UUIDNumToString(toFixedString("
-               "substring(SHA256(concat(s.project, char(0), s.distinct_id)), 1, 16), 16)))"
-               " WHERE toUnixTimestamp64Milli(s.received_at) <= x.ms))" COPY_SETTINGS(0));
+    buf_put_cstr(&t->script.sql, "INSERT INTO " TABLE_NAME " (" COLUMNS ") WITH [1");
+    FOR_EACH_PART (loss, &t->guard->inventory.losses) {
+        if (loss->table == ENGINE_EVENTS) {
+            buf_printf(&t->script.sql, ",%lu", strtoul(loss->partition, NULL, 10));
+        }
+    }
+    script_run(
+        &t->script,
+        "] AS lost SELECT " COLUMNS " FROM " STAGED
+        " AS e JOIN (SELECT project AS live, ms FROM " PROJECTS ") AS p ON project = live"
+        " WHERE (0 IN lost OR toYYYYMM(received_at) IN lost OR toYYYYMMDD(received_at) IN lost)"
+        " AND toUnixTimestamp64Milli(received_at) >= ms AND (is_deleted = 1 OR"
+        " (project, uuid) NOT IN (SELECT project, uuid FROM " DELETIONS
+        ") AND (project, uuid) NOT IN (SELECT s.project, s.uuid FROM " STAGED " AS s JOIN " ERASED
+        " AS x ON s.project = x.project AND x.uuid = toUUID(UUIDNumToString(toFixedString("
+        "substring(SHA256(concat(s.project, char(0), s.distinct_id)), 1, 16), 16)))"
+        " WHERE toUnixTimestamp64Milli(s.received_at) <= x.ms))" COPY_SETTINGS(0));
 }
 
 /* A lost part may have held the tombstones of events whose originals have survived. */
@@ -350,6 +361,9 @@ static int write_rows(struct repair *t, struct buf *salvaged, struct err *e)
     if (r == 0) {
         drop_vanished(g, s, ENGINE_EVENTS);
         insert_tombstones(t);
+    }
+    /* In time order, no merge replaces a row with a revision under another receipt time. */
+    while (r == 0 && scans_by_time(g->target) && duplicates_remove(s, REVISED, NULL)) {
     }
     script_run(s, "DROP DATABASE " RECOVERY_DATABASE " SYNC");
     return r != 0 ? r : result_of(s, e);

@@ -1,6 +1,6 @@
-/* The staged events are read by month, in pages of UUIDs. An event is inserted unless it is
- * suppressed or the destination has any row of it, so nothing newer is replaced and a repeated run
- * inserts only the rest. */
+/* The staged events are read by month, in pages of their table's key. An event is inserted unless
+ * it is suppressed or the destination has any row of it, so nothing newer is replaced and a
+ * repeated run inserts only the rest. */
 #include "events/guard/project_recovery.h"
 
 #include <inttypes.h>
@@ -11,6 +11,7 @@
 #include "base/hash.h"
 #include "base/timefmt.h"
 #include "events/guard/guard_internal.h"
+#include "events/schema/property_schema.h"
 #include "store/projects/event_retention.h"
 #include "store/projects/project_deletion.h"
 #include "store/queue/suppression.h"
@@ -20,7 +21,8 @@
 #define BATCH_BYTES      (8u << 20)
 #define OUTPUT_BYTES_MAX (128u << 20)
 
-#define HEX_UUID "replaceAll(toString(uuid), '-', '') AS id"
+#define HEX_UUID  "replaceAll(toString(uuid), '-', '') AS id"
+#define REVISIONS RECOVERY_DATABASE ".revisions"
 
 struct candidate {
     struct uuid uuid; /* first, for compare_uuids */
@@ -38,7 +40,8 @@ struct run {
     int64_t created_ms; /* older events are of a deleted project */
     int64_t expired_ms; /* the retention deletes older events */
     uint64_t month;
-    bool has_after; /* event.uuid is the last one that was read in this month */
+    bool sorted;                                         /* the staged table is in time order */
+    char after[POSITION_BYTES], through[POSITION_BYTES]; /* the page's range */
     struct shard_layout layout;
     size_t count, batch_bytes;
     struct {
@@ -137,12 +140,27 @@ static size_t put_missing_uuids(const struct run *t, unsigned shard, struct buf 
     return count;
 }
 
+/* In time order, a backup can have a UUID under two receipt times. */
+static void sort_page(struct run *t)
+{
+    size_t kept = 0;
+
+    qsort(t->page, t->count, sizeof *t->page, compare_uuids);
+    for (size_t i = 0; i < t->count; i++) {
+        if (kept == 0 || compare_uuids(&t->page[kept - 1], &t->page[i]) != 0) {
+            t->page[kept++] = t->page[i];
+        }
+    }
+    t->count = kept;
+}
+
 /* Returns the number of the page's events that the destination lacks, or an error. */
 static int find_missing(struct run *t, struct err *e)
 {
     struct script *s = &t->destination;
     int missing = 0, r = 0;
 
+    sort_page(t);
     buf_put_cstr(&s->sql, "SELECT DISTINCT " HEX_UUID " FROM " TABLE_NAME " WHERE project = ");
     statement_put_string(&s->sql, t->event.project[1]);
     (void)put_missing_uuids(t, 0, &s->sql);
@@ -150,7 +168,6 @@ static int find_missing(struct run *t, struct err *e)
     if (!script_send(s)) {
         return script_error(s, "", e);
     }
-    qsort(t->page, t->count, sizeof *t->page, compare_uuids);
     for (struct slice rest = buf_slice(&s->output), row; statement_next_row(&rest, &row);) {
         struct uuid uuid;
         struct candidate *c = read_hex(row, "id", &uuid)
@@ -198,8 +215,10 @@ static void put_staged(struct run *t, const char *comparison)
     statement_put_string(sql, t->event.project[0]);
     buf_printf(sql,
                " AND toYYYYMM(received_at) %s %" PRIu64 " AND toUnixTimestamp64Milli(received_at)"
-               " BETWEEN %" PRId64 " AND %" PRId64,
+               " BETWEEN %" PRId64 " AND %" PRId64 " AND revision >= joinGet('" REVISIONS
+               "', 'newest', uuid)",
                comparison, t->month, t->request->from_ms, t->request->until_ms - 1);
+    statement_put_range(sql, t->after, t->through);
 }
 
 static int read_source(struct run *t, struct err *e)
@@ -212,10 +231,13 @@ static int select_page(struct run *t, struct err *e)
 {
     struct buf *sql = &t->source.sql;
 
+    memcpy(t->after, t->through, sizeof t->after);
+    t->through[0] = '\0';
     buf_printf(sql,
-               "SELECT " HEX_UUID
+               "SELECT %s AS position, " HEX_UUID
                ", revision, toUnixTimestamp64Milli(received_at) AS ms, byteSize(%s) AS "
                "bytes, event_id, " SHARD_ROUTE_SQL " AS route",
+               SCAN_POSITION(t->sorted),
                t->request->step == RECOVERY_INSERT ? ALL_COLUMNS : "uuid");
     for (int i = 0; i < 2; i++) {
         buf_put_cstr(sql, ", lower(hex(substring(SHA256(concat(");
@@ -226,12 +248,8 @@ static int select_page(struct run *t, struct err *e)
                    i);
     }
     put_staged(t, "=");
-    if (t->has_after) {
-        buf_put_cstr(sql, " AND uuid > ");
-        statement_put_uuid(sql, &t->event.uuid);
-    }
-    buf_printf(sql, " ORDER BY uuid LIMIT %d" READ_SETTINGS ", max_block_size = %d", PAGE_ROWS,
-               PAGE_ROWS);
+    buf_printf(sql, " ORDER BY %s LIMIT %d" READ_SETTINGS ", max_block_size = %d",
+               SCAN_KEY(t->sorted), PAGE_ROWS, PAGE_ROWS);
     return read_source(t, e);
 }
 
@@ -247,7 +265,8 @@ static int read_page(struct run *t, struct err *e)
     while (r >= 0 && t->count < PAGE_ROWS && bytes < BATCH_BYTES &&
            statement_next_row(&rest, &row)) {
         if (!read_hex(row, "id", &event->uuid) || !read_hex(row, "hash0", &event->id_hash[0]) ||
-            !read_hex(row, "hash1", &event->id_hash[1])) {
+            !read_hex(row, "hash1", &event->id_hash[1]) ||
+            !json_member_text(row, SLICE("position"), t->through, sizeof t->through)) {
             return unexpected_row(e);
         }
         event->revision = statement_number(row, "revision");
@@ -266,8 +285,7 @@ static int read_page(struct run *t, struct err *e)
         }
         t->request->suppressed += r == 1;
     }
-    t->has_after = t->source.output.len != 0;
-    return r < 0 ? r : t->has_after;
+    return r < 0 ? r : t->through[0] != '\0';
 }
 
 static int fetch_missing(struct run *t, unsigned index, struct err *e)
@@ -283,7 +301,7 @@ static int fetch_missing(struct run *t, unsigned index, struct err *e)
         buf_clear(&s->sql);
         return 0;
     }
-    buf_put_cstr(&s->sql, READ_SETTINGS " FORMAT RowBinary");
+    buf_put_cstr(&s->sql, " LIMIT 1 BY uuid" READ_SETTINGS " FORMAT RowBinary");
     s->verbatim = true;
     int r = read_source(t, e);
     s->verbatim = false;
@@ -312,11 +330,34 @@ static int recover_month(struct run *t, struct err *e)
     return r != 0 ? r : insert_rows(t, e);
 }
 
+/* FINAL does not hide a row whose next revision is in another partition or under another time. */
+static int prepare_source(struct run *t, struct err *e)
+{
+    struct script *s = &t->source;
+
+    buf_put_cstr(&s->sql, "CREATE OR REPLACE TABLE " REVISIONS
+                          " (uuid UUID, newest UInt64) ENGINE = Join(ANY, LEFT, uuid) AS SELECT"
+                          " uuid, max(revision) FROM " STAGED " WHERE revision > 0 AND project = ");
+    statement_put_string(&s->sql, t->event.project[0]);
+    script_run(s, " GROUP BY uuid");
+    buf_put_cstr(&s->sql,
+                 "SELECT count() AS sorted FROM system.columns WHERE database = '" RECOVERY_DATABASE
+                 "' AND name = '" PROPERTY_VERSION "'");
+    int r = read_source(t, e);
+    t->sorted = script_column(s, "sorted") != 0;
+    return r;
+}
+
 static int recover(struct run *t, struct err *e)
 {
     int r = check_destination(t, e);
 
-    while (r == 0 && t->request->step != RECOVERY_CHECK) {
+    if (r != 0 || t->request->step == RECOVERY_CHECK) {
+        return r;
+    }
+    r = prepare_source(t, e);
+    while (r == 0) {
+        t->after[0] = '\0';
         buf_put_cstr(&t->source.sql, "SELECT min(toYYYYMM(received_at)) AS month");
         put_staged(t, ">");
         r = read_source(t, e);

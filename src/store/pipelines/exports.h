@@ -13,7 +13,7 @@ struct export_run {
     int64_t marked_ms, published_ms; /* published_ms is 0 until the manifest was read back */
     int64_t rows, bytes, file_count;
     /* These are empty once the run is published. */
-    struct slice last_uuid; /* of the newest file */
+    struct slice last_uuid; /* where the files end; export_rows.c has the format */
     struct slice files;     /* the manifest's entries so far, separated by commas */
     struct slice manifest;  /* set once all files are written */
 };

@@ -28,9 +28,13 @@ def merged(sql, table=TABLE):
     return sorted(sql(f"SELECT hex(toString(tuple(*))) FROM {table}").split())
 
 
+def sorting_key(sql):
+    return sql("SELECT sorting_key FROM system.tables WHERE name = 'events_v2'").strip()
+
+
 @pytest.fixture(scope="module")
-def engine():
-    with serving("embedded", "--query-table", "off") as server:
+def engine(request):
+    with serving("embedded", "--query-table", getattr(request, "param", "off")) as server:
         server.settle()
         yield server
 
@@ -50,8 +54,13 @@ def source(engine, clickhouse):
     return engine
 
 
+both_orders = pytest.mark.parametrize("engine", ["off", "on"], ids=["by-uuid", "by-time"], indirect=True)
+
+
+@both_orders
 def test_an_interrupted_copy_resumes_in_bounded_batches(source, clickhouse):
     source.fill(3000)
+    clickhouse.reset()
     sizes = []
 
     def measure(parameters, body):
@@ -68,6 +77,24 @@ def test_an_interrupted_copy_resumes_in_bounded_batches(source, clickhouse):
         relay.route = lambda sql: clickhouse
         assert f"Sent {3000 - stored} of 3000 rows, and all match" in copy(source, *flags).stdout
     assert max(sizes) <= 1500000
+    assert merged(clickhouse.sql) == merged(source.sql)
+    assert sorting_key(clickhouse.sql) == sorting_key(source.sql)
+
+
+@both_orders
+def test_a_destination_in_the_other_order(source, clickhouse):
+    if sorting_key(source.sql) == "project, uuid":
+        with serving("embedded") as other:
+            other.settle()
+            clickhouse.sql(other.sql(f"SHOW CREATE {TABLE} FORMAT TSVRaw"))
+    source.sql(f"INSERT INTO {TABLE} (project, uuid, received_at, raw) SELECT 'shop', generateUUIDv4(), "
+               "toDateTime('2025-06-26', 'UTC') + number % 10 * 86400, randomString(1000) FROM numbers(600)")
+    flags = clickhouse.url, "--batch-bytes", "100000"
+    assert "Sent 600 of 600 rows" in copy(source, *flags).stdout
+    assert sorting_key(clickhouse.sql) != sorting_key(source.sql)
+    source.sql(f"INSERT INTO {TABLE} SELECT * REPLACE (1 AS revision) FROM {TABLE} ORDER BY received_at LIMIT 1")
+    output = copy(source, *flags, "--final").stdout
+    assert "202506 shop: 300 rows match, 300 sent" in output and "202507 shop: 300 rows match, 0 sent" in output
     assert merged(clickhouse.sql) == merged(source.sql)
 
 

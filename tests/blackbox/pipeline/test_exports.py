@@ -9,9 +9,10 @@ import tempfile
 import threading
 
 import pytest
+from capture_world import Far
 from conftest import SCRATCH, Server, tallyman, verify
 from export_client import ENV, Export, server_flags
-from mutation_client import Client, edit_database
+from mutation_client import TABLE, Client, edit_database
 from real_minio import S3Relay
 from waiting import wait_for
 
@@ -190,6 +191,38 @@ def test_late_events_go_to_a_later_window_that_is_split_into_files(external):
         external.server.start()
     external.check_exported([first, *late])
     assert [(run["rows"], run["files"]) for run in external.runs() if run["rows"]] == [(1, 1), (70, 2)]
+
+
+@pytest.mark.parametrize("after", ["off", "on"], ids=["by-uuid", "migrated"])
+def test_a_window_continues_from_the_cursor_of_a_release(make_server, workdir, minio, after):
+    flags, refused = server_flags(workdir), threading.Event()
+
+    def refuse_the_second_file(request):
+        if request.command == "PUT" and "part-00001" in request.path:
+            refused.set()
+            return 503, {}, b""
+        return request.forward()
+
+    with S3Relay(minio) as relay:
+        export = Export(make_server(*flags, "--query-table", "off", env=ENV), minio, relay,
+                        lambda sql: Far(export.server).ask(sql))
+        export.server.settle()
+        relay.intercept = refuse_the_second_file
+        export.sql(
+            f"INSERT INTO {TABLE} (project, uuid, received_at, properties) SELECT '{export.name}', generateUUIDv4(), "
+            f"parseDateTime64BestEffort('{export.settings['start']}'), repeat('x', 500000) FROM numbers(150)")
+        uuids = export.sql(f"SELECT uuid FROM {TABLE}").split()
+        export.create()
+        assert refused.wait(60)
+        export.server.stop()
+        edit_database(export.server, "UPDATE export_runs SET last_uuid = substr(last_uuid, 1, 36)")
+        export.server = make_server(*flags, "--query-table", after, env=ENV)
+        if after == "on":
+            wait_for(lambda: "now sorted by time" in export.server.log, seconds=90)
+        relay.reset()
+        export.resume()
+        export.check_exported(uuids)
+        assert [(run["rows"], run["files"]) for run in export.runs() if run["rows"]] == [(150, 3)]
 
 
 def test_each_event_is_exported_once_despite_bad_responses(external):

@@ -19,15 +19,15 @@ LOST = "engine_events_lost"
 
 
 class Site(Persons):
-    def __init__(self, make_server, workdir):
+    def __init__(self, make_server, workdir, *flags):
         self.make_server, self.place = make_server, workdir / "backup"
-        self.start()
+        self.start(*flags)
         super().__init__(self.server, lambda sql: Far(self.server).ask(sql).strip())
         self.ready()
         self.sql("SYSTEM STOP MERGES")
 
-    def start(self):
-        self.server = self.make_server()
+    def start(self, *flags):
+        self.server, self.by_uuid = self.make_server(*flags), "off" in flags
 
     def stop(self):
         assert self.server.stop() == 0
@@ -40,7 +40,7 @@ class Site(Persons):
 
     def ready(self):
         self.wait()
-        assert self.server.get("/api/v1/query-table", unix=True).json == {"state": "ready"}
+        assert self.server.get("/api/v1/query-table", unix=True).json == {"state": "off" if self.by_uuid else "ready"}
 
     def visit(self, user):
         self.send(*(event(user, "$pageview", set={"name": user}) for _ in range(10)))
@@ -286,6 +286,95 @@ def test_recovery_brings_back_nothing_that_was_deleted(site):
     site.backup()
 
 
+def insert_days(site, **days):
+    """Ten events for each user, received on that day of January 2025."""
+    for user, day in days.items():
+        site.sql(f"INSERT INTO {TABLE} (project, uuid, distinct_id, received_at) SELECT '{site.name}', "
+                 f"generateUUIDv4(), '{user}', '2025-01-{day:02}' FROM numbers(10)")
+
+
+def test_a_table_in_uuid_order_is_recovered(make_server, workdir):
+    site = Site(make_server, workdir, "--query-table", "off")
+    insert_days(site, ann=1, bob=2)
+    site.backup()
+    site.run("engine", "check")
+    shutil.rmtree(site.parts()[0])
+    assert "no events are missing" in site.recover()
+    site.expect(ann=10, bob=10)
+
+
+def test_a_backup_from_before_the_migration(make_server, workdir):
+    site = Site(make_server, workdir, "--query-table", "off")
+    insert_days(site, ann=1, bob=1, cy=2, dee=3)
+    site.backup()
+    site.stop()
+    site.start()
+    site.ready()
+    site.sql(f"ALTER TABLE {TABLE} DELETE WHERE distinct_id = 'bob' SETTINGS mutations_sync = 1")
+    site.sql(f"ALTER TABLE {TABLE} DROP PARTITION 20250102")
+    site.run("engine", "check")
+    site.stop()
+    for part in site.table().glob("20250101_*"):
+        shutil.rmtree(part)
+    site.start()
+    assert "may still be missing" in site.recover(code=3)
+    site.expect(ann=10, dee=10)
+    site.run("engine", "accept-loss", "--yes")
+    period = "--from", "2025-01-02", "--until", "2025-01-03"
+    assert "recovered 10 events" in site.run("engine", "recover", site.place, "--project", site.name, *period, "--yes")
+    site.expect(ann=10, cy=10, dee=10)
+
+
+def test_a_backup_from_after_the_migration_for_a_table_in_uuid_order(make_server, workdir):
+    site = Site(make_server, workdir, "--query-table", "off")
+    insert_days(site, ann=1, bob=2)
+    site.stop()
+    shutil.copytree(site.server.data, workdir / "copy", symlinks=True, ignore=shutil.ignore_patterns("*.sock"))
+    site.start()
+    site.ready()
+    site.backup()
+    site.stop()
+    site.make_server = lambda *flags: make_server(*flags, name="copy")
+    site.start("--query-table", "off")
+    site.run("engine", "check")
+    for part in site.parts():
+        shutil.rmtree(part)
+    assert "may still be missing" in site.recover(code=3)
+    site.expect(ann=10, bob=10)
+
+
+def test_a_recovered_row_does_not_undo_a_revision_under_another_receipt_time(site):
+    insert_days(site, ann=1)
+    site.backup()
+    site.sql("SYSTEM START MERGES")
+    site.run("engine", "check")
+    site.sql(f"CREATE TABLE default.later ENGINE = Memory AS SELECT * FROM {TABLE} LIMIT 1")
+    shutil.rmtree(site.parts()[0])
+    site.sql(f"INSERT INTO {TABLE} (project, uuid, revision, distinct_id, received_at) "
+             "SELECT project, uuid, 1, 'bob', '2025-02-01' FROM default.later")
+    site.recover()
+    assert site.users() == {"ann": 9, "bob": 1}
+
+
+@pytest.mark.parametrize("query_table", ["off", "on"])
+def test_a_project_is_recovered_and_erased_in_pages(make_server, workdir, query_table):
+    site = Site(make_server, workdir, "--query-table", query_table)
+    site.sql(f"INSERT INTO {TABLE} (project, uuid, event_id, distinct_id, received_at) SELECT '{site.name}', "
+             "generateUUIDv4(), number + 1, if(number < 1100, 'ann', 'bob'), "
+             "toDateTime('2025-01-30', 'UTC') + number % 7 * 30000 FROM numbers(9000)")
+    site.sql(f"INSERT INTO {TABLE} (project, uuid, revision, is_deleted, received_at) "
+             f"SELECT project, uuid, 1, 1, '2025-03-01' FROM {TABLE} WHERE event_id = 9000")
+    site.backup()
+    site.sql("SYSTEM START MERGES")
+    site.sql(f"TRUNCATE TABLE {TABLE}")
+    assert "recovered 8999 events" in site.run("engine", "recover", site.place, "--project", site.name, "--yes")
+    site.expect(ann=1100, bob=7899)
+    site.erase("ann")
+    site.expect(bob=7899)
+    site.run("person", "erase", site.name, "bob", "--yes")
+    site.expect()
+
+
 def test_a_query_that_hits_damage_and_the_rows_that_can_still_be_read(site):
     erased = site.capture(distinct_id="ann")
     site.settle()
@@ -316,12 +405,11 @@ def test_damaged_copies_are_filled_again(site):
     site.visit("bob")
     assert len(site.parts("persons_v1")) == 2
     site.stop()
-    cut(site.parts("events_by_time")[0])
     flip(site.parts("persons_v1")[0])
     shutil.rmtree(site.parts("person_ids_v1")[0])
-    assert site.run("verify", code=3).count("violation: engine") == 3
+    assert site.run("verify", code=3).count("violation: engine") == 2
     site.start()
-    wait_for(lambda: site.server.log.count("is being filled again") == 3)
+    wait_for(lambda: site.server.log.count("is being filled again") == 2)
     site.expect(ann=10, bob=10)
     assert site.users("person_distinct_ids") == {"ann": 1, "bob": 1}
     assert site.query("SELECT properties FROM persons").json.get("rows") == 2
@@ -335,7 +423,7 @@ def test_empty_definitions_of_copies_do_not_stop_the_engine(site):
     site.stop()
     engine = site.server.data / "engine/data"
     (engine / "metadata/recovery.sql").touch()
-    for name in "person_ids_v1", "events_by_time":
+    for name in "person_ids_v1", "persons_v1":
         next(engine.glob(f"store/*/*/{name}.sql")).write_text("")
     site.start()
     site.visit("bob")
@@ -352,8 +440,8 @@ def test_leftovers_and_deletions_raise_no_alarm(site):
         site.sql(f"INSERT INTO {TABLE} (project, received_at) VALUES ('x', '2025-0{month}-01')")
     site.run("engine", "check")
     site.sql("SYSTEM START MERGES")
-    site.sql(f"ALTER TABLE {TABLE} DROP PARTITION 202501")
-    site.sql(f"ALTER TABLE {TABLE} DETACH PARTITION 202502")
+    site.sql(f"ALTER TABLE {TABLE} DROP PARTITION 20250101")
+    site.sql(f"ALTER TABLE {TABLE} DETACH PARTITION 20250201")
     site.sql(f"ALTER TABLE {TABLE} DELETE WHERE project = 'x' SETTINGS mutations_sync = 1")
     site.visit("cy")
     site.visit("cy")
