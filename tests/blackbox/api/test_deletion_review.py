@@ -1,8 +1,10 @@
 """Deleting projects where another server's data may be at stake: after a restore, or with a wrong setting."""
 import pytest
+from both_engines import EAGER
 from both_engines import serving
 from conftest import tallyman, verify
 from mutation_client import Client, edit_database
+from session_checks import stored_events
 from waiting import wait_for
 
 pytestmark = pytest.mark.integration
@@ -152,8 +154,8 @@ def test_a_restored_project_does_not_read_a_later_project_of_its_id(make_server,
         assert query(shop, key).json["data"] == [{"event": "new"}, {"event": "restored"}]
 
 
-def test_a_paused_copy_does_not_empty_the_originals_query_table(make_server, workdir, clickhouse):
-    shop = Client(make_server("--clickhouse-url", clickhouse.url, "--query-table", "on"), clickhouse.sql)
+def test_a_paused_copy_does_not_empty_the_originals_session_table(make_server, workdir, clickhouse):
+    shop = Client(make_server("--clickhouse-url", clickhouse.url, "--query-table", "on", env=EAGER), clickhouse.sql)
     deliver(shop, 3)
     shop.server.settle()
     assert shop.request("GET", "/api/v1/query-table").json["state"] == "ready"
@@ -163,6 +165,7 @@ def test_a_paused_copy_does_not_empty_the_originals_query_table(make_server, wor
     shop.server = make_server("--clickhouse-url", clickhouse.url, "--query-table", "off", name="copy")
     wait_held(shop)  # by now the workers have run
     assert shop.request("GET", "/api/v1/query-table").json["state"] == "starting"
-    assert len(shop.rows(source="tallyman.events_by_time FINAL")) == 3
+    assert stored_events(shop) == 3
     shop.server.cli("sinks", "resume", check=0)
     wait_for(lambda: shop.request("GET", "/api/v1/query-table").json["state"] == "off")
+    assert stored_events(shop) == 0

@@ -453,18 +453,6 @@ def test_an_insert_is_on_the_disk_before_its_answer(traced_engine, workdir):
 
 
 @pytest.mark.integration
-def test_a_part_of_the_query_table_is_synced_before_the_response(traced_engine, workdir):
-    folder = traced_engine.value("SELECT toString(uuid) FROM system.tables WHERE name = 'events_by_time'").strip()
-    traced_engine.value("INSERT INTO tallyman.events_by_time (project) SELECT 'demo'")
-    assert traced_engine.stop() == 0
-    steps = engine_steps(workdir / "trace")
-    [part] = {m[1] for what, name, _ in steps if what == "rename" and (m := re.search(r"/(tmp_insert_[^/]+)", name))}
-    renamed = check_files(steps, workdir / "trace", part)
-    response = next(call for what, _, call in steps[renamed:] if what == "answer")
-    assert synced_between(steps, folder, steps[renamed][2], response)
-
-
-@pytest.mark.integration
 def test_a_merged_part_is_on_the_disk_before_its_sources_go(traced_engine, workdir):
     """Proves: a merge syncs all files of the new part before it takes its name, and the folder before any source of it is removed."""
     engine = traced_engine
@@ -477,7 +465,7 @@ def test_a_merged_part_is_on_the_disk_before_its_sources_go(traced_engine, workd
         assert engine.insert([row("demo", 10 * i + j) for j in range(5)]).status == 200
     engine.value(f"OPTIMIZE TABLE {TABLE} FINAL")
     trace = workdir / "trace"
-    source = re.compile(r"/(?:delete_tmp_)?\d{6}_(\d+)_(\d+)_1(?:/|$)")
+    source = re.compile(r"/(?:delete_tmp_)?\d{8}_(\d+)_(\d+)_1(?:/|$)")
     gone = lambda: [i for i, (what, name, _) in enumerate(steps) if what == "remove" and source.search(name)]
     wait_for(lambda: any(what == "remove" and source.search(name) for what, name, _ in engine_steps(trace)), "a removal")
     assert engine.stop() == 0

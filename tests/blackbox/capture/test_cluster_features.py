@@ -27,7 +27,7 @@ from test_webhooks import Hook, receiving
 from waiting import wait_for
 
 pytestmark = pytest.mark.integration
-TABLES = ("events_v2", "events_by_time", "persons_v1", "person_ids_v1")
+TABLES = ("events_v2", "persons_v1", "person_ids_v1")
 BODIES = dict.fromkeys(("query-artifacts", "release-artifacts"), {"object_ids": ["0" * 32]})
 SECRET = "kim-7f3a9c51@example.com"
 
@@ -213,7 +213,7 @@ def test_late_inserts_of_a_suspended_node_bring_nothing_back(instance, holder, m
     wait_for(lambda: shop.show(erasure)["step"] in ("replaced_parts", "free_pages", "database", "done"))
     wait_for(lambda: delete_project(doomed).status == 204)
     wait_for(lambda: shop.request("GET", "/api/v1/query-table").json["state"] == "ready")
-    wait_for(lambda: not stored("events_v2", "expired") and not stored("events_by_time", "expired"))
+    wait_for(lambda: not stored("events_v2", "expired"))
     assert not [(table, text) for table in TABLES for text in (SECRET, doomed.name) if stored(table, text)]
     assert shop.users() == ["bob"]
 

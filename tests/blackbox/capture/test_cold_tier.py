@@ -28,16 +28,15 @@ def cold_problem(client):
 class Site(Client):
     """A server that had two old captured events, 2,000 old rows and one recent event before it was tiered."""
 
-    def __init__(self, make_server, flags):
-        self.make_server, self.flags = make_server, flags
+    def __init__(self, make_server, flags, *always):
+        self.make_server, self.flags = make_server, [*flags, *always]
         super().__init__(make_server("--engine", "off"), lambda sql: Far(self.server).ask(sql).strip())
         self.old = [self.capture(), self.capture()]
         self.server.stop()
         edit_database(self.server, f"UPDATE events SET checksum = NULL, received_ms = {MONTH_START_MS}")
-        self.start([])
+        self.start(always)
         self.recent = self.capture()
         self.settle()
-        self.verify_query_table()  # A direct INSERT must not overlap the creation of the materialized view.
         self.sql(insert_old(self.name, 2000, "2025-01-01", raw_bytes=18000))  # large enough for a file per column
         self.expected = self.query()
         self.start()
@@ -101,7 +100,8 @@ def test_mutations_and_project_deletion_reach_cold_parts(site, bucket):
     site.server.kill()
     site.start()
     site.verify_query_table()
-    assert len(live_paths(site.server.data, "engine/data/store/*/*/mutation_*.txt")) == 1, "the TTL is applied once"
+    mutations = [path.read_text() for path in live_paths(site.server.data, "engine/data/store/*/*/mutation_*.txt")]
+    assert sum("MATERIALIZE TTL" in text for text in mutations) == 1
     for view in ("events", "raw_events"):
         assert (site.count(view), site.count(f"{view} WHERE event = 'fixed'")) == (2002, 2)
 
@@ -176,12 +176,36 @@ def test_a_backup_restores_without_the_bucket(site, bucket, workdir):
     site.server.cli("backup", backup, check=0)
 
 
+def test_a_tiered_table_in_uuid_order_is_migrated_and_stays_tiered(make_server, bucket, workdir):
+    flags, backup = cold_flags(bucket, workdir), str(workdir / "backup")
+    site = Site(make_server, flags, "--query-table", "off")
+    tables = "SELECT name, sorting_key, storage_policy FROM system.tables WHERE startsWith(name, 'events_v2')"
+    assert site.sql(tables) == "events_v2\tproject, uuid\ttiered"
+    old_objects = {key for key in bucket.keys() if not key.endswith("/marker")}
+    site.start(flags)
+    site.verify_query_table()
+    site.wait_cold()
+    assert site.sql(tables) == "events_v2\tproject, received_at, uuid\ttiered"
+    assert site.sql(f"SELECT _disk_name FROM {TABLE} WHERE uuid = '{site.recent}'") == "default"
+    assert site.query() == site.expected
+    wait_for(lambda: not old_objects & set(bucket.keys()))
+    site.server.cli("backup", backup, check=0)
+    site.start(flags)
+    assert site.query() == site.expected
+    site.server.cli("engine", "check", check=0)
+    assert site.request("GET", "/api/v1/status").json["problems"] == []
+    result = tallyman("restore", backup, "--verify", "--data", str(workdir / "restored"))
+    assert result.returncode == 0, result.stderr
+    site.start([], name="restored")
+    assert site.query() == site.expected
+
+
 @pytest.mark.slow
 def test_lost_cold_and_local_parts_are_recovered(site, workdir):
     backup = str(workdir / "backup")
     site.server.cli("backup", backup, check=0)
     site.server.stop()
-    for pattern in "disks/cold/store/*/*/20*", "store/*/*/20????_*":
+    for pattern in "disks/cold/store/*/*/20*", "store/*/*/20??????_*":
         for part in list((site.server.data / "engine/data").glob(pattern)):
             shutil.rmtree(part)
     site.start()
@@ -201,18 +225,21 @@ def test_an_outage_leaves_delivery_and_recent_queries_working(site, relay, workd
     site.capture()
     site.sql(insert_old(site.name, 1, "2025-03-01"))
     site.settle()
-    assert site.count("raw_events WHERE received_at > now() - INTERVAL 1 DAY") == 2
-    assert site.count("events") == 2005
+    for view in "events", "raw_events":
+        assert site.count(f"{view} WHERE received_at > now() - INTERVAL 1 DAY") == 2
     site.server.cli("backup", str(workdir / "backup"), check=1)
+    site.delete(site.old[0])  # waits for the bucket, and must not hold up new events
     site.start()
     site.capture()
-    site.settle()
+    wait_for(lambda: site.delivery()["pending"] == 0)
+    assert site.delivery()["pending_mutations"] == 1
     assert wait_for(site.problem)
     assert b"needs the cold tier's bucket" in site.request("POST", "query", {"sql": SUMMARY}).body
     relay.reset()
     wait_for(lambda: site.request("POST", "query", {"sql": SUMMARY}).status == 200 and not site.problem(), seconds=120)
+    site.settle()
     site.wait_cold()
-    assert site.count("raw_events") == 2006
+    assert site.count("events") == site.count("raw_events") == 2005
 
 
 @pytest.mark.slow
@@ -229,10 +256,10 @@ def test_delivery_survives_a_restart_in_an_outage_after_parts_were_rewritten_in_
 
     site.sql(insert_old("other", 5, "2024-01-01"))  # a compact part
     site.wait_cold()
-    site.sql(f"ALTER TABLE {TABLE} DELETE IN PARTITION 202401 WHERE event = '0' SETTINGS mutations_sync = 1")
-    cached(202401)
-    site.sql(f"OPTIMIZE TABLE {TABLE} PARTITION 202501 FINAL")
-    cached(202501)
+    site.sql(f"ALTER TABLE {TABLE} DELETE IN PARTITION 20240101 WHERE event = '0' SETTINGS mutations_sync = 1")
+    cached(20240101)
+    site.sql(f"OPTIMIZE TABLE {TABLE} PARTITION 20250101 FINAL")
+    cached(20250101)
     relay.intercept = lambda _: None
     for recent in "2", "3":
         site.server.kill()
@@ -248,10 +275,10 @@ def test_delivery_survives_a_restart_in_an_outage_after_parts_were_rewritten_in_
     assert site.count("raw_events") == 2005
     assert site.sql(f"SELECT count() FROM {TABLE} WHERE project = 'other'") == "4"
 
-    site.sql(f"OPTIMIZE TABLE {TABLE} PARTITION 202401 FINAL")
-    spare = cached(202401)
+    site.sql(f"OPTIMIZE TABLE {TABLE} PARTITION 20240101 FINAL")
+    spare = cached(20240101)
     site.sql(f"ALTER TABLE {TABLE} MODIFY SETTING old_parts_lifetime = 1")
-    site.sql(f"ALTER TABLE {TABLE} DROP PARTITION 202401")
+    site.sql(f"ALTER TABLE {TABLE} DROP PARTITION 20240101")
     wait_for(lambda: not spare.exists(), seconds=120)
 
 
@@ -386,8 +413,8 @@ def test_an_export_reads_cold_parts_over_verified_tls(make_server, bucket, relay
         server.cli("backup", str(workdir / "backup-of-an-empty-table"), check=0)
         event = export.capture()
         export.settle()
-        month = export.sql(f"SELECT _partition_id FROM {TABLE}")
-        export.sql(f"ALTER TABLE {TABLE} MOVE PARTITION {month} TO VOLUME 'cold'")
+        day = export.sql(f"SELECT _partition_id FROM {TABLE}")
+        export.sql(f"ALTER TABLE {TABLE} MOVE PARTITION {day} TO VOLUME 'cold'")
         export.create()
         export.check_exported([event])
         context = certificate("untrusted")

@@ -141,9 +141,8 @@ def test_a_flood_stops_at_the_reserve_and_can_be_cleaned_up(server, remedy):
     else:
         sql = Far(server).ask
         any_size = "SETTINGS max_partition_size_to_drop = 0"
-        for table in ("events_v2", "events_by_time"):
-            for partition in sql(f"SELECT DISTINCT _partition_id FROM tallyman.{table}").split():
-                sql(f"ALTER TABLE tallyman.{table} DROP PARTITION ID '{partition}' {any_size}")
+        for partition in sql("SELECT DISTINCT _partition_id FROM tallyman.events_v2").split():
+            sql(f"ALTER TABLE tallyman.events_v2 DROP PARTITION ID '{partition}' {any_size}")
     wait_for(lambda: free_bytes(server) > before + 20 * MIB)
     wait_for(lambda: send(quiet, events(1)).status == 200)
     wait_for(lambda: "disk_full" not in problems(server))

@@ -65,7 +65,8 @@ def test_ping_and_status(engine):
 def test_the_tables_are_made(engine):
     assert engine.value("SELECT count() FROM tallyman.events_v2") == "0\n"
     create = engine.value("SELECT create_table_query FROM system.tables WHERE name = 'events_v2' FORMAT TSVRaw")
-    for part in ("ReplacingMergeTree(revision, is_deleted)", "PARTITION BY toYYYYMM(received_at)", "ORDER BY (project, uuid)",
+    for part in ("ReplacingMergeTree(revision, is_deleted)", "PARTITION BY toYYYYMMDD(received_at)",
+                 "ORDER BY (project, received_at, uuid)",
                  "fsync_after_insert = 1", "fsync_part_directory = 1", "min_rows_to_fsync_after_merge = 1",
                  "min_compressed_bytes_to_fsync_after_merge = 1", "CHECK is_deleted <= 1"):
         assert part in create, create

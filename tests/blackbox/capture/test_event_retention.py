@@ -1,4 +1,4 @@
-"""A project's expired events leave both tables, and nothing else changes."""
+"""A project's expired events leave the events table and the session table, and nothing else changes."""
 import json
 
 import pytest
@@ -6,10 +6,9 @@ from both_engines import EAGER
 from capture_world import Far
 from conftest import tallyman, verify
 from mutation_client import TABLE, Client, edit_database
-from session_checks import stored_events
+from session_checks import stored_events, stored_versions
 from waiting import wait_for
 
-BY_TIME = "tallyman.events_by_time"
 DAY_MS = 86_400_000
 
 
@@ -46,9 +45,7 @@ class Site:
         return (client or self.shop).call("get-event-retention", "event-retention", 200)["state"]
 
     def ages(self, client=None):
-        v2, by_time = (sorted(int(row["event"]) for row in (client or self.shop).rows("event", f"{table} FINAL"))
-                       for table in (TABLE, BY_TIME))
-        return v2 if v2 == by_time else (v2, by_time)
+        return sorted(int(row["event"]) for row in (client or self.shop).rows("event"))
 
     def wait(self, ages, client=None):
         self.server.settle()
@@ -71,10 +68,10 @@ def test_expired_events_are_deleted(make_server, request, external):
     site.server.settle()
     assert not shop.call("get-project-limits", "limits", 200)["measuring"]
     size = shop.call("get-project-limits", "limits", 200)["stored_bytes"]
-    inserted = f"SELECT max(inserted_at) FROM {BY_TIME} WHERE project = '{site.other.name}'"
-    site.other.capture("0")  # a rebuild would reset its inserted_at
-    site.other.settle()
-    mark = site.sql(inserted)
+    site.other.capture("0")
+    site.server.settle()
+    recent = "received_at > now() - INTERVAL 1 DAY"
+    versions = [stored_versions(client, recent) for client in site.clients]
     assert stored_events(shop) == 5
 
     assert shop.call("preview-event-retention", "event-retention/preview?days=30", 200)["events"] == 3
@@ -103,47 +100,51 @@ def test_expired_events_are_deleted(make_server, request, external):
     site.restart()
     site.server.settle()
     site.server.cli("query-table", "verify", check=0)
-    assert site.sql(inserted) == mark != "0"
-    assert site.problems() == [] and "query_table_outdated" not in site.server.log_path.read_text()
+    assert [stored_versions(client, recent) for client in site.clients] == versions
+    assert site.problems() == []
     site.server.stop()
     assert verify(site.server.data)["ok"]
 
 
 @pytest.mark.integration
 def test_verify_leaves_out_events_that_are_being_deleted(make_server):
-    site = Site(make_server)
+    site = Site(make_server, env=EAGER)
+    third = Client(site.server, site.sql)
+    third.capture()
+    site.server.settle()
 
-    def delete_from_copy(client, condition):
-        site.sql(f"ALTER TABLE {BY_TIME} DELETE WHERE project = '{client.name}' AND {condition}"
+    def delete_but_keep_sessions(client, condition):
+        site.sql(f"ALTER TABLE {TABLE} DELETE WHERE project = '{client.name}' AND {condition}"
                  " SETTINGS mutations_sync = 1")
 
     with site.shop.paused():
         site.cli("set", "--days", "30", "--yes")
         assert site.other.request("DELETE", f"/api/v1/projects/{site.other.name}").status == 202
-        delete_from_copy(site.shop, "event = '100'")
-        delete_from_copy(site.other, "true")
-        assert json.loads(site.server.cli("query-table", "verify", "--json", check=0).stdout) == {"verified_events": 2}
-        delete_from_copy(site.shop, "event = '10'")
-        assert "(1 events) differs" in site.server.cli("query-table", "verify", check=1).stderr
+        delete_but_keep_sessions(site.shop, "event = '100'")
+        delete_but_keep_sessions(site.other, "true")
+        assert json.loads(site.server.cli("query-table", "verify", "--json", check=0).stdout) == {"verified_events": 3}
+        delete_but_keep_sessions(third, "true")
+        assert "session table differs" in site.server.cli("query-table", "verify", check=1).stderr
 
 
 @pytest.mark.slow
 def test_an_interrupted_deletion_is_finished_without_a_rebuild(make_server):
-    site = Site(make_server)
+    site = Site(make_server, env=EAGER)
+    versions = stored_versions(site.other)
     with site.shop.paused():
         site.cli("set", "--days", "30", "--yes")
         site.sql(f"ALTER TABLE {TABLE} DELETE WHERE project = '{site.shop.name}' AND event = '100'"
                  " SETTINGS mutations_sync = 1")
         site.server.stop()
-        # A held retention deletes nothing, so the next comparison finds the tables unequal.
+        # A held retention deletes nothing, so the next comparison finds sessions without events.
         edit_database(site.server, "REPLACE INTO meta VALUES('restored_project', 9);"
                                    "DELETE FROM meta WHERE name GLOB 'review_*'")
         site.server.start()
     site.wait_for_query_table()
-    assert site.ages() == ([0, 10, 50], [0, 10, 50, 100, 100, 100])
+    assert (site.ages(), stored_events(site.shop)) == ([0, 10, 50], 6)
     site.cli("set", "--days", "365", "--yes")
     site.wait([0, 10])
-    assert "query_table_outdated" not in site.server.log_path.read_text()
+    assert (stored_events(site.shop), stored_versions(site.other)) == (2, versions)
 
 
 @pytest.mark.integration

@@ -9,9 +9,9 @@ from both_engines import serving
 from capture_world import Far
 from conftest import tallyman
 from mutation_client import TABLE, Client
+from stored_rows import overwrite
 from waiting import wait_for
 
-BY_TIME = "tallyman.events_by_time"
 integration = pytest.mark.integration
 TEXTS = ['"a"', '""', '"1"', '"1.5"', '"null"', '"true"', r'"q\"\\\/\n\t\u0000\u001f"', r'"\u2028\ud83d\ude00é"',
          r'"\\"', '"[1]"', r'"{\"a\":1}"', '"2020-01-01"', "null", "true", "false"]
@@ -102,15 +102,14 @@ class Project(Client):
 
     def blank_properties(self):
         """From here on, only a query that reads columns finds any property."""
-        self.sql(f"ALTER TABLE {BY_TIME} UPDATE properties = '' WHERE project = '{self.name}' "
-                 "SETTINGS mutations_sync = 1")
+        overwrite(self.sql, self.name, properties="''")
 
     def values(self, key):
         rows = self.outcome(f"SELECT JSONExtractString(properties, '{key}') AS v FROM events ORDER BY v")[1]
         return [row["v"] for row in rows]
 
     def definition(self):
-        return self.sql(f"SHOW CREATE {BY_TIME}")
+        return self.sql(f"SHOW CREATE {TABLE}")
 
 
 def insert_documents(project, rng):
@@ -147,8 +146,6 @@ def test_responses_are_the_same_with_and_without_columns(either, count):
     project.request("POST", "/batch", {"api_key": project.token, "batch": [
         {"event": "$set", "distinct_id": "ann", "properties": {"$set": {"$browser": "of the person"}}}]})
     project.settle()
-    # A merge that drops a corrected row makes the server compare the tables, and so undo blank_properties.
-    project.sql(f"SYSTEM STOP MERGES {TABLE}")
     insert_documents(project, rng)
     for key in CHOSEN:
         project.add(key)
@@ -175,20 +172,6 @@ def test_responses_are_the_same_with_and_without_columns(either, count):
     project.blank_properties()
     assert [sql for sql in FASTER if project.outcome(sql) != expected[sql]] == []
     assert [sql for sql in FASTER if project.without_columns(sql) == expected[sql]] == []
-
-
-@integration
-def test_the_defaults_of_an_earlier_release_are_replaced(either):
-    project = Project(either)
-    project.wait()
-    current = project.definition()
-    project.sql(f"ALTER TABLE {BY_TIME} MODIFY COLUMN _property_18 "
-                "DEFAULT CAST(JSONExtractKeysAndValuesRaw(properties), 'Map(String, String)')['$os']")
-    assert project.definition() != current
-    either.stop()
-    either.start()
-    project.wait()
-    wait_for(lambda: project.definition() == current)
 
 
 @integration
@@ -239,37 +222,29 @@ def test_verify_finds_a_wrong_value_in_a_column(make_server):
         project.add(key)
         project.wait()
 
-    def update(assignment):
-        ours.sql(f"ALTER TABLE {BY_TIME} UPDATE {assignment} WHERE project = '{ours.name}' SETTINGS mutations_sync = 1")
-
     server.cli("query-table", "verify", check=0)
     for column, right in ("_property_0", "1.5"), ("_property_18", '"Linux"'):
-        update(f"{column} = ''")
+        overwrite(ours.sql, ours.name, **{column: "''"})
         assert "property column differs" in server.cli("query-table", "verify", check=1).stderr
-        update(f"{column} = '{right}'")
+        overwrite(ours.sql, ours.name, **{column: f"'{right}'"})
         server.cli("query-table", "verify", check=0)
 
 
 @integration
 @pytest.mark.slow
-def test_columns_are_added_to_an_earlier_table_and_survive_a_crash_a_rebuild_and_a_restore(make_server, workdir):
+def test_columns_survive_a_crash_a_rebuild_and_a_restore(make_server, workdir):
     project = Project(make_server())
     project.capture(properties={"$os": "Linux", "plan": "pro"})
     project.wait()
 
     def check():
         project.wait()
+        properties = project.rows("properties")[0]["properties"]
         project.blank_properties()
         assert (project.values("$os"), project.values("plan")) == (["Linux"], ["pro"])
+        overwrite(project.sql, project.name, properties=f"'{properties}'")
 
-    names = [f"_property_{n}" for n in range(24)] + ["_slots_version"]
-    project.sql("DROP DATABASE q_columns SYNC")
-    project.sql(f"ALTER TABLE {BY_TIME} " + ", ".join(f"DROP COLUMN {name}" for name in names))
-    assert project.server.stop() == 0
-    project.server = make_server()
-    project.wait()
-
-    project.sql(f"SYSTEM STOP MERGES {BY_TIME}")
+    project.sql(f"SYSTEM STOP MERGES {TABLE}")
     project.add("plan")
     wait_for(lambda: "started" in (text := project.definition()) and "plan" in text)
     assert project.columns()[-1] == {"property": "plan", "origin": "manual", "state": "building"}
@@ -278,6 +253,7 @@ def test_columns_are_added_to_an_earlier_table_and_survive_a_crash_a_rebuild_and
     project.server = make_server()
     check()
 
+    overwrite(project.sql, project.name, _property_0="'1'", _property_18="'1'")
     project.server.cli("query-table", "rebuild", check=0)
     check()
 
@@ -294,10 +270,10 @@ def test_a_timeline_fits_in_memory_while_many_days_have_corrections(make_server)
     server = make_server("--query-memory-bytes", "128MiB", "--query-time-ms", "60s", "--slow-query-ms", "0")
     project, other = Project(server), Project(server)
     project.wait()
-    project.sql(f"SYSTEM STOP MERGES {BY_TIME}")
+    project.sql(f"SYSTEM STOP MERGES {TABLE}")
 
     def insert(name, revision, user, condition, deleted=0):
-        project.sql(f"INSERT INTO {BY_TIME} (project, uuid, revision, is_deleted, received_at, distinct_id, event_id, "
+        project.sql(f"INSERT INTO {TABLE} (project, uuid, revision, is_deleted, received_at, distinct_id, event_id, "
                     f"context) SELECT '{name}', reinterpretAsUUID(sipHash128(number)), {revision}, {deleted}, "
                     f"toDateTime('2025-01-01') + 864 * number, {user}, number, repeat('x', 100000) "
                     f"FROM numbers(2000) WHERE {condition} SETTINGS max_block_size = 500, "

@@ -161,7 +161,7 @@ def test_concurrent_queries_keep_to_their_projects(projects):
     "SELECT project FROM mergeTreeIndex('eu', 'events_v2')", "SELECT 1 IN mergeTreeIndex('eu', 'events_v2')",
     f"SELECT * FROM (SELECT event FROM {TABLE} SETTINGS final = 0)", f"SELECT event FROM {TABLE} PREWHERE revision = 0",
     f"WITH t AS (SELECT event FROM {TABLE}) SELECT 1 IN t", f"SELECT * FROM view(SELECT revision FROM {TABLE})",
-    "SELECT event FROM `eu`.`events_by_time`", f"SELECT event FROM cluster('tallyman', {TABLE})",
+    "SELECT event FROM `eu`.`events_v2`", f"SELECT event FROM cluster('tallyman', {TABLE})",
     "SELECT event FROM merge('eu', 'events')", "SELECT * FROM information_schema.tables", "SELECT 1 IN system.settings",
     "SELECT hostName()", "SELECT * FROM (SELECT 1 SETTINGS final = 0)", "SELECT 1 FORMAT CSV", f"DROP TABLE {TABLE}",
 ])
@@ -176,7 +176,7 @@ def test_trailing_clauses_are_refused(mine):
 
 def test_the_row_policy_holds_without_the_gate(projects, mine):
     other, local = projects["other"].name, functools.partial(mine.direct, on=mine.server.nodes[-1])
-    tables = TABLE, "eu.events_by_time", f"view(SELECT project, event FROM {TABLE})"
+    tables = TABLE, f"view(SELECT project, event FROM {TABLE})"
     for ask, source in (*((local, table) for table in tables), (mine.direct, "eu_q.events")):
         assert ask(f"SELECT event FROM {source} WHERE 1 OR project = '{other}'") == "visible"
         assert ask(f"SELECT count() FROM {source}") == "1"
@@ -335,7 +335,7 @@ def test_missing_rights_leave_out_the_query_table_or_its_columns(make_server, cl
 
     client.capture(properties={"$os": "Linux"})
     assert state() == ({"state": "off"}, [])
-    assert clickhouse.sql("EXISTS tallyman.events_by_time") == clickhouse.sql("SELECT count() FROM q.persons") == "0"
+    assert clickhouse.sql("SELECT count() FROM q.persons") == "0"
     writer = clickhouse.path / "users.d/writer.xml"
     more = "INSERT, DROP VIEW, DROP TABLE, ALTER TABLE, TRUNCATE, OPTIMIZE"
     writer.write_text(writer.read_text().replace("CREATE VIEW", f"CREATE VIEW, {more}"))

@@ -6,8 +6,8 @@ import uuid
 
 import pytest
 from both_engines import EAGER, engines, serving
-from mutation_client import Client
-from session_checks import STORED, ask, check_against_events, stored_events
+from mutation_client import TABLE, Client
+from session_checks import STORED, ask, check_against_events, stored_events, stored_versions
 from waiting import wait_for
 
 PERIOD = {"from": "2025-03-03", "to": "2025-03-04", "timezone": "Asia/Kathmandu"}
@@ -18,7 +18,7 @@ integration, slow = pytest.mark.integration, pytest.mark.slow
 @pytest.fixture(scope="module", params=engines(pytest.mark.slow))
 def server(request):
     with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as running:
-        running.sites = [Site(running) for _ in range(27)]  # an external server's readers are installed once
+        running.sites = [Site(running) for _ in range(28)]  # an external server's readers are installed once
         running.allow_queries()
         yield running
 
@@ -282,8 +282,10 @@ def test_the_catalog_answers_with_millions_of_property_names():
 
 
 def test_erasure_and_project_deletion_reach_the_table(server):
-    site = server.sites.pop()
+    site, other = server.sites.pop(), server.sites.pop()
+    other.send(view("ann", 100))
     site.send(view("ann", 100, "/ann"), view("bob", 100))
+    versions = stored_versions(other)
     rows = f"SELECT count() FROM {STORED} WHERE project = '{site.name}'"
     assert site.sql(f"{rows} AND has(pages, '/ann')") == "1"
     if not server.clickhouse:  # an external server keeps replaced parts for minutes
@@ -291,6 +293,41 @@ def test_erasure_and_project_deletion_reach_the_table(server):
         assert (site.sql(f"{rows} AND has(pages, '/ann')"), site.totals(), stored_events(site)) == ("0", (1, 1, 1), 1)
     server.cli("project", "delete", site.name, "--yes", check=0)
     wait_for(lambda: site.sql(rows) == "0")
+    server.settle()
+    assert stored_versions(other) == versions
+
+
+@integration
+@pytest.mark.parametrize("engine", engines(slow))
+@pytest.mark.parametrize("unseen", [False, True], ids=["running", "stopped"])
+def test_an_operator_s_changes_reach_the_reports(engine, unseen):
+    with serving(engine, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as server:
+        site = Site(server)
+        server.allow_queries()
+        site.insert(2, "now64(3) - INTERVAL 3 DAY")
+        site.send(view("ann", 100, "/a"), view("bob", 100, "/b"))
+        oldest = site.sql(f"SELECT min(_partition_id) FROM {TABLE}")
+
+        def alter_unseen(statement):
+            """The embedded engine stops with the server, so there a pause hides the change until the restart."""
+            server.cli("sinks", "pause", check=0)
+            if not server.clickhouse:
+                site.sql(statement)
+            assert server.stop() == 0
+            if server.clickhouse:
+                site.sql(statement)
+            server.start().cli("sinks", "resume", check=0)
+
+        assert stored_events(site) == 4
+        for change, pages in (
+                ("UPDATE properties = '{\"$pathname\":\"/c\"}' WHERE distinct_id = 'ann'", {"/": 2, "/b": 1, "/c": 1}),
+                ("DELETE WHERE distinct_id = 'bob'", {"/": 2, "/c": 1}),
+                (f"DROP PARTITION {oldest}", {"/c": 1})):
+            (alter_unseen if unseen else site.sql)(f"ALTER TABLE {TABLE} {change} SETTINGS mutations_sync = 1")
+            wait_for(lambda: server.settle() or listed(site.report(), "pages") == pages)
+            server.settle()
+            assert stored_events(site) == sum(pages.values())
+            server.cli("query-table", "verify", check=0)
 
 
 @integration

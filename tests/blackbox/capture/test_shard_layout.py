@@ -267,14 +267,7 @@ def test_a_uuid_that_is_stored_twice_after_a_restore_counts_once(start, workdir,
     site.shards.start()
     if grown:
         site.shards.install_readers(site.server)
-    for shard in site.shards[:2]:
-        shard.sql("SYSTEM STOP MERGES tallyman.events_by_time")
     site.server.cli("sinks", "resume", check=0)
-    # The build, which ends with a merge, would copy the deleted rows back.
-    wait_for(lambda: "shards: the query table is being built" in site.server.cli("wait", "--timeout", "1").stderr)
-    assert "rows from events_by_time" not in site.server.log
-    for shard in site.shards[:2]:
-        shard.sql("SYSTEM START MERGES tallyman.events_by_time")
     site.server.settle(seconds=BUILD_SECONDS)
     # The first home keeps the event, or its tombstone. Only there does the second payload replace the first.
     current = {row.split()[0]: (number, row.split()[1]) for number, shard in enumerate(site.shards, 1)

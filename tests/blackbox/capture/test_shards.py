@@ -15,12 +15,12 @@ from shard_site import Site, crowd, remove_old_parts_soon, retry_now, uuids
 from stored_text import holders
 from test_clickhouse_listener import Project as Dashboard
 from test_webhooks import Hook, receiving
+from stored_rows import overwrite
 from waiting import wait_for
 
 pytestmark = pytest.mark.integration
 slow = pytest.mark.slow
 
-BY_TIME = "tallyman.events_by_time"
 REPORTS = {"traffic": {}, "trend": {}, "funnel": {"steps": ["$pageview", "signup"]}, "retention": {}}
 
 
@@ -202,17 +202,15 @@ def test_an_export_waits_for_a_shard(site, minio):
 @slow
 def test_reports_and_sql_read_each_shard_s_session_table_and_property_columns(site):
     """Only those hold the values that this test expects."""
-    def change(shard, table, assignment):
-        shard.sql(f"ALTER TABLE {table} UPDATE {assignment} WHERE project = '{site.name}' SETTINGS mutations_sync = 1")
-
     events, last = site.deliver(crowd(browser="Firefox", pathname="/a")), site.shards[-1]
     there = len(site.stored(last))
-    change(last, STORED, "browser = 'stored', origins = replaceOne(origins, 'Firefox', 'stored')")
+    last.sql(f"ALTER TABLE {STORED} UPDATE browser = 'stored', origins = replaceOne(origins, 'Firefox', 'stored') "
+             f"WHERE project = '{site.name}' SETTINGS mutations_sync = 1")
     browsers = site.call("get-traffic", "traffic", 200, {"days": 2})["browsers"]
     assert {row["value"]: row["count"] for row in browsers} == {"stored": there, "Firefox": len(events) - there}
     assert "session table differs" in site.server.cli("query-table", "verify", check=1).stderr
     for shard in site.shards:
-        change(shard, BY_TIME, "properties = ''")
+        overwrite(shard.sql, site.name, properties="''")
     sql = "SELECT JSONExtractString(properties, '$browser') AS browser, count() FROM events GROUP BY browser"
     assert site.query(sql) == [("Firefox", len(events))]
     site.delete_project()
@@ -269,7 +267,7 @@ def project_deletion(site):
     site.server.cli("sinks", "pause", check=0)
     assert site.request("DELETE", path).status == 202
     yield lambda: site.request("DELETE", path).status == 204
-    for table in ("events_v2", "events_by_time", "sessions_v1", "persons_v1", "person_ids_v1"):
+    for table in ("events_v2", "sessions_v1", "persons_v1", "person_ids_v1"):
         assert site.shards.each(f"SELECT count() FROM tallyman.{table} WHERE project = '{site.name}'") == ["0"] * 3
 
 

@@ -84,7 +84,7 @@ def insert(server, project, count, id, number, received, time, text, sparse, fla
                f"{', '.join([time] * 4 + [user or text] + [text] * 6 + [sparse] * 5)}, {properties} {rows}")
     server.sql(f"INSERT INTO tallyman.persons_v1 SELECT {project}, {id}, {flag}, {time}, {sparse}, 1, 0 {rows}")
     server.sql(f"INSERT INTO tallyman.person_ids_v1 SELECT {project}, {id}, {text}, {id}, 0, 1, 0 {rows}")
-    for table in ("events_v2", "events_by_time", "persons_v1", "person_ids_v1"):
+    for table in ("events_v2", "persons_v1", "person_ids_v1"):
         server.sql(f"OPTIMIZE TABLE tallyman.{table} FINAL")
 
 
@@ -132,7 +132,7 @@ def test_other_projects_change_no_response(engine, count):
         client.request("POST", "/api/v1/projects", {"id": "a-secret-project"})
         client.request("POST", "/api/v1/projects/a-secret-project/columns", {"property": "$secret"})
         server.settle()
-        assert "+a-secret-project" in server.sql("SHOW CREATE tallyman.events_by_time")
+        assert "+a-secret-project" in server.sql("SHOW CREATE tallyman.events_v2")
         insert(server, f"'{client.name}'", 1, ID, 1, "'2025-01-01'", "'2025-01-01'", "'1234'", "'1234'", 1, keys)
         choices = list(statements(client, views))
         queries = known + BYPASSES
@@ -156,7 +156,7 @@ def test_other_projects_change_no_response(engine, count):
                "777000 + number", "if(number < 10, '2020-01-01', '2025-01-01')", "'2290-01-01'",
                "concat('secret (', toString(number), '-!')", "''", 0, keys and [*keys, "$secret"],
                user="if(number % 7 = 0, '', concat('secret (', toString(number), '-!'))")
-        parts = server.sql("SELECT uniq(_part) FROM tallyman.events_by_time WHERE received_at = '2025-01-01'")
+        parts = server.sql("SELECT uniq(_part) FROM tallyman.events_v2 WHERE received_at = '2025-01-01'")
         assert parts.strip() == "1"
         shared = {sql: outcome(clients[sql], sql) for sql in queries}
         assert {sql: (alone[sql], shared[sql]) for sql in queries if alone[sql] != shared[sql]} == {}

@@ -206,13 +206,14 @@ def test_a_physical_erasure_leaves_no_marker_in_any_file(client, erased_before):
     rng = random.Random(client.name)
     user, device, secret = markers = ["".join(rng.choices(string.ascii_letters, k=24)) for _ in range(3)]
     server, external = client.server, client.server.clickhouse
-    tables = ["events_v2", "persons_v1", "person_ids_v1", "events_by_time"]
-    client.send(event(device, note=secret), identify(user, device, set={"email": secret}), event("bob", set={"a": 1}))
+    tables = ["events_v2", "persons_v1", "person_ids_v1"]
+    client.send(event(device, note=secret, utm_source=secret), identify(user, device, set={"email": secret}),
+                event("bob", set={"a": 1}))
     client.request("POST", "/batch/", {"api_key": client.token,
                                        "batch": [{"distinct_id": user, "note": secret * 2000}]})
     client.correct(client.capture(distinct_id=user, properties={"note": secret}), {"event": "e", "distinct_id": user})
     client.settle()
-    assert len(client.rows("uuid", "tallyman.events_by_time FINAL")) == 4
+    assert len(client.rows("uuid")) == 4
     if external:
         remove_old_parts_soon(external)
     if erased_before:
@@ -225,7 +226,8 @@ def test_a_physical_erasure_leaves_no_marker_in_any_file(client, erased_before):
     assert "sqlite_fragments" not in places(report, "kept")
     assert files_with(folder, markers) == set()
     for table in tables:  # compression could hide a marker from the search of the files
-        text = client.sql(f"SELECT * FROM tallyman.{table} FORMAT JSONEachRow")
+        text = client.sql(f"SELECT * FROM tallyman.{table} SETTINGS asterisk_include_materialized_columns = 1 "
+                          "FORMAT JSONEachRow")
         assert client.name in text and not any(marker in text for marker in markers)
     assert (client.users(), client.profiles()) == (["bob"], {"bob": {"a": 1}})
     assert sorted(row["is_deleted"] for row in client.rows("is_deleted", TABLE)) == [0, 1, 1, 1]

@@ -42,7 +42,7 @@ def test_everything_is_applied_when_it_returns(shop):
     fixed, deleted = shop.capture(), shop.capture()
     shop.send(identify("ann", "a1", set={"plan": "pro"}), event("bob", set={"plan": "free"}))
     assert server.cli("wait", check=0).stdout == ""
-    assert (count(shop, "events_v2"), count(shop, "events_by_time"), count(gone, "events_v2")) == (4, 4, 1)
+    assert (count(shop, "events_v2"), count(gone, "events_v2")) == (4, 1)
     assert count(shop, "persons_v1 FINAL", "is_deleted = 0") == 2
 
     shop.correct(fixed, {"event": "fixed"})

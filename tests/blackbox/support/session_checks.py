@@ -43,3 +43,11 @@ def check_against_events(client, period, filters=None, event="$pageview"):
     sessions = "SELECT * FROM sessions ORDER BY session_id"
     assert ask(client, "query", {"sql": sessions})["data"] == ask(client, "query", {"sql": f"({sessions})"})["data"]
     return traffic
+
+
+def stored_versions(client, condition="1"):
+    """When the project's parts were built."""
+    versions = client.sql(f"SELECT version FROM {STORED} WHERE project = '{client.name}' AND is_state = 0 "
+                          f"AND {condition} ORDER BY version").split()
+    assert versions
+    return versions
