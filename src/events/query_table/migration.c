@@ -1,8 +1,8 @@
 /* Replaces an events_v2 in UUID order by one in time order.
  *
  * A materialized view, the feed, sends every insert to the new table too, and the deleter deletes
- * from both. A pass copies each month whose checksums differ. After a pass that has found all months
- * equal, the tables are exchanged. A crash starts another pass, so no stored progress is trusted. */
+ * from both. A pass copies each month whose checksums differ, and then the tables are exchanged. A
+ * crash starts another pass, so no stored progress is trusted. */
 #include <stdio.h>
 
 #include "base/log.h"
@@ -59,11 +59,16 @@ void migration_drop_next(struct script *s)
     table_of(s)->migration = (struct migration){0};
 }
 
+static bool is_unchanged(struct script *s)
+{
+    return send_sql(s, "{{old table}}") && script_column(s, "unchanged") != 0;
+}
+
 bool migration_prepare(struct script *s, const struct catalog *c)
 {
     char uuid[UUID_TEXT_LEN + 1], ttl[128];
 
-    if (!send_sql(s, "{{old table}}") || script_column(s, "unchanged") == 0) {
+    if (!is_unchanged(s)) {
         return false;
     }
     if (!c->next_is_current) {
@@ -114,7 +119,8 @@ static void begin_pass(struct script *s, struct migration *m, uint64_t now_ms)
     if (duplicates_remove(s, "1", NULL)) {
         return;
     }
-    *m = (struct migration){.began_ms = now_ms};
+    table_of(s)->audit = (struct audit){.all_ms = now_ms, .gaps_ms = now_ms};
+    *m = (struct migration){0};
     send_sql(s, "SELECT max(event_id) AS id FROM " TABLE_NAME "{{reading}}");
     m->last_id = (uint64_t)script_column(s, "id");
     query_table_await_inserts(s);
@@ -206,8 +212,8 @@ static void exchange(struct script *s)
         return;
     }
     if (script_lock(s, &t->copying)) {
-        t->migration.begun = agree(s, "event_id > {{last id}}") && send_sql(s, "{{last check}}") &&
-                             script_column(s, "equal") != 0;
+        t->migration.begun = is_unchanged(s) && agree(s, "event_id > {{last id}}") &&
+                             send_sql(s, "{{last check}}") && script_column(s, "equal") != 0;
         if (t->migration.begun && script_column(s, "hidden") != 0) {
             script_fail(s, "a row policy hides events from clickhouse_user, so the migration "
                            "cannot replace " EVENTS_TABLE);
@@ -238,7 +244,6 @@ static int lock_engine(struct script *s)
 static int finish(struct job *job, struct script *s)
 {
     struct query_table *t = table_of(s);
-    uint64_t began_ms = t->migration.began_ms;
     struct err e = {0};
     int lock = t->watch_exchange != NULL ? lock_engine(s) : -1;
 
@@ -253,9 +258,6 @@ static int finish(struct job *job, struct script *s)
         script_fail(s, e.text);
     }
     if (t->sorted) {
-        t->audit = (struct audit){.all_ms = began_ms, .gaps_ms = began_ms};
-        t->signs = (struct signs){0};
-        t->columns.has_views = false;
         migration_drop_next(s);
         script_reset(s, false); /* the next check records the new table's identity */
         log_line(LOG_INFO, "query-table", EVENTS_TABLE " is now sorted by time");
