@@ -9,7 +9,7 @@
 #include "store/sql.h"
 
 #define LOOK_NS    (60 * NS_PER_S)
-#define COUNT_REST 50u /* times as long as a comparison took */
+#define COUNT_REST 50u /* times as long as a comparison that found no difference took */
 
 static int exclude_project(void *condition, struct sqlite3_stmt *row, struct err *e)
 {
@@ -82,8 +82,10 @@ void session_check_changes(struct script *s, struct sqlite3 *db, uint64_t bytes)
         if (session_check_differs(s, db, foreign ? "{{checksum}}" : "{{count}}")) {
             log_line(LOG_INFO, "query-table", "events were changed directly; rebuilding sessions");
             session_table_clear(s);
+            w->next_count_ns = 0;
+        } else {
+            w->next_count_ns = start_ns + (os_clock_mono_ns() - start_ns) * COUNT_REST;
         }
-        w->next_count_ns = start_ns + (os_clock_mono_ns() - start_ns) * COUNT_REST;
     }
     if (w->exists && mutated && hold_of(s->target, USE_SPACE) == HOLD_NONE) {
         (void)query_table_send(s, "{{save checked mutation}}",
