@@ -363,7 +363,8 @@ static int write_rows(struct repair *t, struct buf *salvaged, struct err *e)
         insert_tombstones(t);
     }
     /* In time order, no merge replaces a row with a revision under another receipt time. */
-    while (r == 0 && scans_by_time(g->target) && duplicates_remove(s, REVISED, NULL)) {
+    while (r == 0 && scans_by_time(g->target) &&
+           duplicates_remove(s, SQL_VALUES({"candidates", .sql = REVISED}))) {
     }
     script_run(s, "DROP DATABASE " RECOVERY_DATABASE " SYNC");
     return r != 0 ? r : result_of(s, e);

@@ -7,13 +7,12 @@
 
 #define AUDIT_REST 50u /* times as long as an audit took */
 
-bool duplicates_remove(struct script *s, const char *condition, const struct sql_value *values)
+bool duplicates_remove(struct script *s, const struct sql_value *values)
 {
-    struct buf candidates = {0}, rows = {0};
+    struct buf rows = {0};
     struct slice row, member, list = {0};
 
-    sql_expand(&candidates, condition, &(struct sql_scope){query_table_job_sql, values, NULL});
-    (void)query_table_send(s, "{{losing rows}}", SQL_VALUES({"candidates", .text = &candidates}));
+    (void)query_table_send(s, "{{losing rows}}", values);
     struct slice output = buf_slice(&s->output);
     (void)(statement_next_row(&output, &row) && json_member(row, SLICE("list"), &member) &&
            json_string_raw(member, &list));
@@ -24,7 +23,6 @@ bool duplicates_remove(struct script *s, const char *condition, const struct sql
         (void)query_table_send(s, "{{delete rows}}", SQL_VALUES({"rows", .text = &rows}));
         session_table_clear(s);
     }
-    buf_free(&candidates);
     buf_free(&rows);
     return found;
 }
@@ -35,7 +33,8 @@ static bool audit(struct script *s, uint64_t *since_ms, uint64_t now_ms, const c
     char until[NUMBER_BYTES];
     const struct sql_value *values =
         SQL_VALUES({"since", .sql = NUMBER_TEXT(*since_ms)}, {"until", .sql = until},
-                   {"others", .sql = others}, {"or in a gap", .text = &table_of(s)->gaps});
+                   {"candidates", .sql = "{{rows with new UUIDs}}"}, {"others", .sql = others},
+                   {"or in a gap", .text = &table_of(s)->gaps});
 
     number_text(until, (int64_t)now_ms - 1);
     query_table_await_inserts(s); /* those that began before now_ms */
@@ -43,7 +42,7 @@ static bool audit(struct script *s, uint64_t *since_ms, uint64_t now_ms, const c
     bool more = script_column(s, "more") != 0;
     int64_t until_ms = script_column(s, "until_ms");
     number_text(until, until_ms);
-    if (until_ms != 0 && duplicates_remove(s, "{{rows with new UUIDs}}", values)) {
+    if (until_ms != 0 && duplicates_remove(s, values)) {
         return true;
     }
     *since_ms = until_ms != 0 && !s->failed ? (uint64_t)until_ms : *since_ms;

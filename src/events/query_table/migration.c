@@ -116,7 +116,7 @@ static void next_month(struct script *s, struct migration *m)
 static void begin_pass(struct script *s, struct migration *m, uint64_t now_ms)
 {
     /* The old table hides these rows, and the new one would show them. */
-    if (duplicates_remove(s, "1", NULL)) {
+    if (duplicates_remove(s, SQL_VALUES({"candidates", .sql = "1"}))) {
         return;
     }
     table_of(s)->audit = (struct audit){.all_ms = now_ms, .gaps_ms = now_ms};

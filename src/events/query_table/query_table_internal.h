@@ -10,7 +10,9 @@
 #include "events/schema/sql_file.h"
 #include "store/projects/control.h"
 
-#define NOW_MS "toUnixTimestamp64Milli(now64(3))"
+/* An SQL condition for the rows that are not in the cold tier. */
+#define LOCAL_ROWS(embedded) ((embedded) ? "_disk_name != 'cold'" : "1")
+#define NOW_MS               "toUnixTimestamp64Milli(now64(3))"
 
 /* These override the user's profile, and leave a core and most of the memory to queries. */
 /* ClickHouse compiles an expression that it has seen three times, which takes longer than most of
@@ -34,6 +36,7 @@ struct catalog {
 struct signs {
     bool known, mutating;
     bool sorted;             /* the layout of the table that they are about */
+    uint64_t last_block;     /* of the inserts; 0 on an external server */
     uint64_t rows, mutation; /* the latest one that has finished */
     uint64_t inserted;       /* of struct query_table, at that time */
 };
@@ -83,6 +86,8 @@ struct session_work {
     bool in_round, has_project;
     char project[PROJECT_NAME_MAX + 1]; /* the round has come this far */
     uint64_t rows_seen, next_round_ns;  /* of events_v2 when it began */
+    uint64_t round_block;               /* signs.last_block when it began */
+    _Atomic uint64_t done_block;        /* the same for the last complete round */
     uint64_t bytes_seen, next_look_ns, next_count_ns;
 };
 
@@ -134,7 +139,6 @@ static inline bool table_has_columns(const struct query_table *t)
 bool script_lock(struct script *s, pthread_rwlock_t *lock);
 void script_unlock(pthread_rwlock_t *lock);
 
-extern const char query_table_job_sql[];
 /* Expands `sql` with the fragments of query_table_job.sql, and sends it. */
 bool query_table_send(struct script *s, const char *sql, const struct sql_value *values);
 #define NUMBER_BYTES 24
@@ -155,8 +159,8 @@ void migration_drop_next(struct script *s);
 
 /* ---- duplicates.c ---- */
 /* Removes some of the rows that lose against a copy with another receipt time, among those that
- * meet the condition. False if there were none. */
-bool duplicates_remove(struct script *s, const char *condition, const struct sql_value *values);
+ * meet the condition {{candidates}}. False if there were none. */
+bool duplicates_remove(struct script *s, const struct sql_value *values);
 /* Does that for rows that were inserted lately. True if it must be repeated at once. */
 bool duplicates_audit(struct script *s, uint64_t now_ms);
 

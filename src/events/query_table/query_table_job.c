@@ -24,6 +24,7 @@ bool query_table_send(struct script *s, const char *sql, const struct sql_value 
         query_table_job_sql,
         SQL_VALUES({"columns", .sql = ALL_COLUMNS}, {"in time order", .sql = IN_TIME_ORDER},
                    {"database", .sql = s->target->database ? s->target->database : EVENTS_DATABASE},
+                   {"local", .sql = LOCAL_ROWS(s->target->embedded)},
                    {"reading", .sql = READ_SETTINGS}, {"copying", .sql = COPY_SETTINGS(1)}),
         NULL};
 
@@ -72,6 +73,7 @@ bool query_table_read_signs(struct script *s, struct signs *signs)
     bool finished = !signs->mutating && mutation > signs->mutation;
     if (!s->failed) {
         signs->known = true;
+        signs->last_block = s->target->embedded ? (uint64_t)script_column(s, "last_block") : 0;
         signs->rows = (uint64_t)script_column(s, "rows");
         signs->mutation = finished ? mutation : signs->mutation;
         signs->inserted = t->inserted;

@@ -35,7 +35,7 @@ WHERE database = 'tallyman' AND name = 'events_by_time' AND startsWith(engine, '
 -- finished when no part from before it is left.
 -- name: signs
 WITH splitByChar('_', part_name) AS name, toUInt64OrZero(name[5]) AS mutation
-SELECT sum(rows_in_granule) AS rows, max(mutation) AS latest,
+SELECT sum(rows_in_granule) AS rows, max(toUInt64OrZero(name[3])) AS last_block, max(mutation) AS latest,
   toUInt8(min(greatest(mutation, toUInt64OrZero(name[2]))) < latest) AS mutating
 FROM mergeTreeIndex('{{database}}', 'events_v2')
 {{reading}}
@@ -73,8 +73,6 @@ DELETE WHERE (hex(project), uuid, toUnixTimestamp64Milli(received_at), revision)
 SETTINGS mutations_sync = 1
 
 -- The audit leaves the cold tier's bucket alone.
--- name: local
-_disk_name != 'cold'
 -- name: new
 {{local}} AND inserted_at > {{since}} AND inserted_at <= {{until}}
 -- name: new or in a gap

@@ -42,6 +42,7 @@ static void insert(struct build *b, const char *sql, const char *range)
     if (script_lock(b->s, &t->copying)) {
         run(b, sql,
             SQL_VALUES({"version", .sql = b->version}, {"checked", .sql = b->checked},
+                       {"block", .sql = NUMBER_TEXT(t->signs.last_block)},
                        {"range", .sql = range}));
         script_unlock(&t->copying);
     }
@@ -143,6 +144,8 @@ static bool next_project(struct script *s, const char *sql, const struct buf *sc
     statement_put_string(&b.plan.project, slice_cstr(project));
     run(&b, sql,
         SQL_VALUES({"rows min", .sql = number_text(least, (int64_t)rows_min())},
+                   {"local", .sql = LOCAL_ROWS(s->target->embedded)},
+                   {"block", .sql = NUMBER_TEXT(table_of(s)->sessions.done_block)},
                    {"scope", "1", scope}));
     buf_free(&b.plan.project);
     /* Only rows inserted by hand can have a longer name. They are passed over. */
@@ -166,6 +169,7 @@ void session_table_clear(struct script *s)
     if (t != NULL) {
         t->sessions.deletions++;
         t->sessions.changed = true;
+        t->sessions.done_block = 0;
     }
     if (find_table(s)) {
         script_run(s, "TRUNCATE TABLE " EVENTS_DATABASE "." SESSIONS_TABLE
@@ -239,6 +243,7 @@ bool session_table_update(struct script *s, bool has_view)
         w->changed = w->has_project = false;
         w->project[0] = '\0';
         w->rows_seen = t->signs.rows;
+        w->round_block = t->signs.last_block;
     }
     while (w->in_round && !s->failed) {
         uint64_t start_ns = os_clock_mono_ns();
@@ -257,6 +262,8 @@ bool session_table_update(struct script *s, bool has_view)
     w->in_round = false;
     if (s->failed) {
         w->changed = true;
+    } else if (!w->changed) {
+        w->done_block = w->round_block;
     }
     return w->changed && w->exists;
 }

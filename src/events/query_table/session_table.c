@@ -38,7 +38,8 @@ static bool send_for_period(struct script *s, const struct session_plan *plan, c
 
     session_plan_put(&s->sql, plan, sql,
                      SQL_VALUES({"since", .sql = number_text(since, period->since_s)},
-                                {"before", .sql = number_text(before, period->until_s)}, more));
+                                {"before", .sql = number_text(before, period->until_s)},
+                                {"local", .sql = LOCAL_ROWS(s->target->embedded)}, more));
     return script_send(s);
 }
 

@@ -33,13 +33,20 @@ NOT throwIf((SELECT count() FROM q_columns.session_parts
 UNION ALL
 ({{event parts}} WHERE {{stale}}{{and is wanted}})
 
+-- Rows that were inserted after a block are on the local disk, or in a part whose name has a later block. Conditions
+-- on these two need no file, so they keep a search for changes out of the cold tier's bucket.
+-- name: last block of the part
+toUInt64OrZero(splitByChar('_', _part)[3])
+
 -- name: plan
 WITH
   (SELECT (max(version), toUnixTimestamp64Milli(argMax(received_at, version)), argMax(checked_ms, version),
-    argMax(part_count, version), argMax(stale_hours, version), argMax(first_id, version)) {{own state}}) AS state,
+    argMax(part_count, version), argMax(stale_hours, version), argMax(first_id, version),
+    argMax(last_id, version)) {{own state}}) AS state,
   fromUnixTimestamp64Milli(state.2) AS stored_until,
   (SELECT groupUniqArray(toRelativeHourNum(received_at))
-    {{own events}} AND received_at < stored_until AND inserted_at >= state.3) AS changed_hours,
+    {{own events}} AND received_at < stored_until AND inserted_at >= state.3
+    AND ({{local}} OR {{last block of the part}} > state.7)) AS changed_hours,
   arrayFilter(hour -> hour > 0, groupUniqArray(if({{unwanted}}, toRelativeHourNum(received_at), 0))) AS unwanted_hours,
   arrayDistinct(arrayConcat(state.5, changed_hours, unwanted_hours)) AS hours,
   length(hours) > {{hours max}} AS too_many,
@@ -78,6 +85,7 @@ FROM (
     SELECT project, argMax(received_at, version) AS stored_until, argMax(checked_ms, version) AS checked
     FROM tallyman.sessions_v1 WHERE is_state = 1 GROUP BY project) AS s USING (project)
   WHERE project > {{project}} AND (received_at >= stored_until OR inserted_at >= checked)
+    AND ({{local}} OR {{last block of the part}} > {{block}})
   GROUP BY project
   HAVING count() >= {{rows min}} OR min(received_at) < any(stored_until)
   UNION ALL
@@ -140,8 +148,9 @@ SETTINGS max_threads = 1, max_block_size = 8192, max_partitions_per_insert_block
 -- Writes nothing if the project's rows have been removed since {{last version}}. It does not count the rows
 -- of an insert that was given up and ended later, so those show as damage.
 -- name: insert state
-INSERT INTO tallyman.sessions_v1 (project, is_state, first_id, version, received_at, checked_ms, stale_hours, part_count)
-SELECT {{project}}, 1, {{edition}}, {{version}}, fromUnixTimestamp64Milli(toInt64({{until}})), {{checked}}, [{{hours}}],
+INSERT INTO tallyman.sessions_v1 (project, is_state, first_id, last_id, version, received_at, checked_ms, stale_hours,
+  part_count)
+SELECT {{project}}, 1, {{edition}}, {{block}}, {{version}}, fromUnixTimestamp64Milli(toInt64({{until}})), {{checked}}, [{{hours}}],
   countIf(is_state = 0 AND NOT {{stale}} AND (version <= {{last version}} OR version = {{version}}))
 FROM tallyman.sessions_v1
 WHERE project = {{project}}

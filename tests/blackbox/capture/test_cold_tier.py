@@ -7,6 +7,7 @@ import subprocess
 import threading
 
 import pytest
+from both_engines import EAGER
 from capture_world import Far
 from cold_tier import DISKS, TABLE, cold_flags, insert_old
 from conftest import tallyman
@@ -240,6 +241,27 @@ def test_an_outage_leaves_delivery_and_recent_queries_working(site, relay, workd
     site.settle()
     site.wait_cold()
     assert site.count("events") == site.count("raw_events") == 2005
+
+
+def test_reports_on_stored_sessions_need_no_bucket(site, relay):
+    def events():
+        response = site.request("POST", "traffic", {"days": 2})
+        assert response.status == 200, response.body
+        return response.json["current"]["events"]
+
+    site.server.env |= EAGER
+    site.server.stop()
+    site.server.start().settle()
+    assert events() == 3
+    relay.intercept = lambda request: None
+    site.capture()
+    site.server.settle()
+    assert events() == 4
+    relay.reset()
+    site.delete(site.old[0])
+    site.settle()
+    site.wait_cold()
+    assert events() == 3
 
 
 @pytest.mark.slow
