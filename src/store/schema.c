@@ -122,6 +122,9 @@ static const char event_layout[] = "ALTER TABLE events ADD COLUMN layout INTEGER
                                    "ALTER TABLE events_held ADD COLUMN layout INTEGER;"
                                    "DROP TRIGGER IF EXISTS events_removed;";
 
+/* No table changes. It keeps out earlier releases, which misread an events_v2 in time order. */
+static const char one_events_table[] = "";
+
 static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   version_2,
                                                   version_3,
@@ -146,7 +149,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   SCHEMA_SUPPRESSIONS,
                                                   SCHEMA_EXCLUSIONS,
                                                   SCHEMA_SHARDS,
-                                                  event_layout};
+                                                  event_layout,
+                                                  one_events_table};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

@@ -8,6 +8,8 @@
 -- name: migration
 DROP TABLE IF EXISTS tallyman.events_v2_equal{{on cluster}} SYNC;
 CREATE TABLE tallyman.events_v2_sorted{{on cluster}}{{definition}} COMMENT '{{replaces}}the table in UUID order';
+SELECT throwIf({{lacks clauses}},
+'events_v2_sorted lacks the TTL or storage policy of events_v2. Drop it, and add them to its CREATE TABLE');
 SYSTEM STOP TTL MERGES{{on cluster}} tallyman.events_v2;
 SYSTEM STOP TTL MERGES{{on cluster}} tallyman.events_v2_sorted;
 {{sync}}
@@ -16,7 +18,8 @@ SELECT *, 0 FROM (
 SELECT * FROM tallyman.events_v2 FINAL UNION ALL SELECT * FROM tallyman.events_v2 WHERE is_deleted = 1)
 {{settings}}, insert_allow_materialized_columns = 1, max_partitions_per_insert_block = 0, insert_deduplicate = 0;
 {{sync}}
-SELECT throwIf({{different}}, 'events_v2_sorted differs from events_v2. Drop events_v2_sorted and start again')
+SELECT throwIf({{different}},
+'events_v2_sorted differs from events_v2. Pause deliveries, drop events_v2_sorted and start again')
 {{settings}};
 EXCHANGE TABLES tallyman.events_v2 AND tallyman.events_v2_sorted{{on cluster}};
 {{sync}}
@@ -45,6 +48,10 @@ OR (SELECT sum(hash) FROM (SELECT {{tombstone hash}} FROM tallyman.events_v2 {{t
 OR (SELECT count() != 2 * uniqExact(name) FROM system.columns
 WHERE database = 'tallyman' AND table IN ('events_v2', 'events_v2_sorted')
 AND NOT match(name, '^(_property_[0-9]+|_slots_version|inserted_at)$'))
+OR {{lacks clauses}}
+-- name: lacks clauses
+(SELECT uniqExact(position(engine_full, ' TTL ') > 0, storage_policy) > 1 FROM system.tables
+WHERE database = 'tallyman' AND name IN ('events_v2', 'events_v2_sorted'))
 -- name: event hash
 cityHash64(formatRow('RowBinary', *))
 -- name: tombstone hash

@@ -243,6 +243,7 @@ def test_an_outage_leaves_delivery_and_recent_queries_working(site, relay, workd
     assert site.count("events") == site.count("raw_events") == 2005
 
 
+@pytest.mark.costly
 def test_reports_on_stored_sessions_need_no_bucket(site, relay):
     def events():
         response = site.request("POST", "traffic", {"days": 2})

@@ -50,7 +50,6 @@ class OldSite(Site):
 
 @pytest.mark.parametrize("engine, rows", [("embedded", 300), ("external", 300),
                                           pytest.param("embedded", 1_200_000, marks=pytest.mark.slow)])
-@pytest.mark.essential
 def test_every_row_is_migrated(make_server, request, engine, rows):
     site = OldSite(make_server, request.getfixturevalue("clickhouse") if engine == "external" else None, rows=rows)
     corrected, deleted = site.capture(**OLD), site.capture(**OLD)
@@ -70,6 +69,7 @@ def test_every_row_is_migrated(make_server, request, engine, rows):
     assert problems(site.server) == {}
 
 
+@pytest.mark.costly
 def test_work_continues_during_a_migration(make_server):
     site = OldSite(make_server)
     marker = "only-ann-has-this-text"

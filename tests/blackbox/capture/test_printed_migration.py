@@ -90,7 +90,8 @@ def test_the_old_table_survives_a_client_that_ignores_a_failed_check():
         client = fill_own_table(server)
         before = client.rows()
         server.stop()
-        for statements in without("event = 'fixed'"), without("is_deleted"), printed(column=False):
+        no_ttl = [sql.replace(TTL, "") for sql in printed()]
+        for statements in without("event = 'fixed'"), without("is_deleted"), printed(column=False), no_ttl:
             errors = run_all(server, statements)
             assert "FUNCTION_THROW_IF" in errors[0] and "FUNCTION_THROW_IF" in errors[1]
             assert tables(server) == ["events_v2", "events_v2_sorted"]

@@ -194,6 +194,7 @@ def test_late_events_go_to_a_later_window_that_is_split_into_files(external):
 
 
 @pytest.mark.parametrize("after", ["off", "on"], ids=["by-uuid", "migrated"])
+@pytest.mark.costly
 def test_a_window_continues_from_the_cursor_of_a_release(make_server, workdir, minio, after):
     flags, refused = server_flags(workdir), threading.Event()
 
