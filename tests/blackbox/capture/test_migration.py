@@ -41,7 +41,7 @@ class OldSite(Site):
         try:
             fcntl.flock(lock, fcntl.LOCK_EX)
             self.restart()
-            wait_for(lambda: b"is using a copy" in self.request("POST", "/api/v1/wait", {"timeout": 1}).body, seconds=90)
+            wait_for(lambda: b"is using a copy" in self.request("POST", "/api/v1/wait", {"timeout": 1}).body)
             assert not self.is_sorted()
             yield
         finally:
@@ -217,7 +217,8 @@ def test_a_migration_waits_for_disk_space(make_server, clickhouse):
     f"ALTER TABLE {TABLE} MODIFY TTL toDateTime(received_at) + INTERVAL 50 YEAR",
     f"ALTER TABLE {TABLE} ADD COLUMN own UInt8",
     f"ALTER TABLE {TABLE} MODIFY SETTING parts_to_throw_insert = 5000",
-    f"CREATE MATERIALIZED VIEW tallyman.own ENGINE = Null AS SELECT event FROM {TABLE}"], ids=lambda sql: sql.split()[4])
+    f"CREATE MATERIALIZED VIEW tallyman.own ENGINE = Null AS SELECT event FROM {TABLE}"],
+    ids=["TTL", "column", "setting", "view"])
 def test_an_operators_table_is_kept(make_server, clickhouse, change):
     site = OldSite(make_server, clickhouse)
     site.sql(change)

@@ -1,5 +1,4 @@
 """The `events` view shows each event once while events_v2 is in time order, on both kinds of ClickHouse."""
-import json
 import os
 import signal
 
