@@ -39,7 +39,8 @@ def pick(values: list[str], number: str) -> str:
     return f"{values}[1 + {number} % {len(values)}]"
 
 
-def insert_events(server: Server, first: int, count: int, end_s: int, in_uuid_order: bool = False) -> None:
+def insert_events(server: Server, first: int, count: int, end_s: int, in_uuid_order: bool = False,
+                  total: int = EVENTS) -> None:
     """A session has ten events, half a minute apart. A tenth of the visitors use two IDs.
 
     The property columns are given, because parsing the properties again would take most of the time. A table in UUID
@@ -61,9 +62,10 @@ def insert_events(server: Server, first: int, count: int, end_s: int, in_uuid_or
     uuid = "sipHash128(number, 3)" if in_uuid_order else "bitShiftLeft(toUInt128(number), 64) + intHash64(number)"
     server.sql(f"""INSERT INTO tallyman.events_v2 ({", ".join([EVENT_COLUMNS, *given])})
         SETTINGS insert_allow_materialized_columns = 1
-        WITH intDiv(number, 10) AS session, intHash64(session) % {VISITORS} AS visitor, intHash32(number) % 100 AS kind,
+        WITH intDiv(number, 10) AS session, intHash64(session) % {total * 31 // 1000} AS visitor,
+            intHash32(number) % 100 AS kind,
             concat('/products/', toString(toUInt32(pow(2000, intHash64(number) % 1000 / 1000)))) AS path,
-            fromUnixTimestamp64Milli(toInt64(({end_s - SPAN_S - 400} + session * {SPAN_S * 10 / EVENTS}
+            fromUnixTimestamp64Milli(toInt64(({end_s - SPAN_S - 400} + session * {SPAN_S * 10 / total}
                 + number % 10 * 30) * 1000 + kind * 7)) AS time
         SELECT 'bench', reinterpretAsUUID({uuid}), number + 1e12,
             time + 1, time, 'capture',

@@ -30,16 +30,16 @@ enum manage_query_format {
 struct query_report {
     struct slice on_events;   /* empty: on_parts, with each event as a part */
     struct slice on_parts;    /* empty if the session table cannot serve */
-    struct slice in_memory;   /* if set, it replaces on_parts for a sample in the embedded engine */
     struct slice columns;     /* a text that names the part columns that it reads */
     struct slice matches;     /* as in struct session_period */
     int64_t since_s, until_s; /* they enclose the times that it reads */
     unsigned cost;            /* of reading an event, in those of a trend */
     bool exact;
-    bool is_small;  /* the project has few events in the session table */
-    bool narrowed;  /* on_parts defines `parts` itself, from `all_parts` */
-    bool on_shards; /* which must select a sample themselves, or they would send all parts */
-    unsigned share; /* the result: one in this many persons was counted */
+    bool is_small;    /* the project has few events in the session table */
+    bool narrowed;    /* on_parts defines `parts` itself, from `all_parts` */
+    bool joins_parts; /* on_events reads `parts` too */
+    bool on_shards;   /* which must select a sample themselves, or they would send all parts */
+    unsigned share;   /* the result: one in this many persons was counted */
 };
 /* Appends the whole statement: on `parts` (session_source), or on the events if that is NULL. */
 void query_report_put(struct buf *sql, const struct query_report *report, const char *parts);

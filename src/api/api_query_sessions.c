@@ -1,7 +1,6 @@
 /* Runs a report, or a query of the view `sessions`, on the session table where it can. The
  * statement on the events gives the same result, and is run after any failure but a limit. */
 #include <stdio.h>
-#include <sys/param.h>
 
 #include "api/api_query.h"
 #include "base/log.h"
@@ -15,11 +14,12 @@
 #define EVENTS_PER_MS     2200u
 #define SAMPLE_MARGIN     4u
 #define RARE              8u
-#define RETRY_SHARE       8u /* times smaller, if the limit is met after all */
-#define SAMPLE_TIME       3u /* times the limit, because it still scans the whole period */
-#define TIME_MS_MAX       3600000u
+#define RETRY_SHARE       8u      /* times smaller, if the limit is met after all */
 #define SAMPLE_EVENTS_MIN 500000u /* with fewer, the size was not why a limit was met */
 #define SHARE_MAX         4096u
+
+#define MAY_BE_SAMPLED \
+    "(sender % share = 0 OR sender IN (SELECT sender FROM links)) AND {{near the period}}"
 
 #define CODE_TIMEOUT 159
 #define CODE_MEMORY  241
@@ -49,7 +49,7 @@ static bool try_stored(struct manage_query *q, struct buf *sql, const struct ses
 void query_report_put(struct buf *sql, const struct query_report *report, const char *parts)
 {
     bool sampled = report->share > 1;
-    bool in_memory = sampled && parts != NULL && report->in_memory.len != 0;
+    bool on_events = parts == NULL && report->on_events.len != 0;
     struct buf columns = {0};
     char share[16], period[128];
     const struct sql_scope scope = {
@@ -57,8 +57,7 @@ void query_report_put(struct buf *sql, const struct query_report *report, const 
         SQL_VALUES(
             {"share", .sql = share}, {"part columns", .text = &columns},
             {"near the period", .sql = period},
-            {"and is wanted", .sql = sampled && report->on_shards ? " AND {{may be sampled}}" : ""},
-            {"once", .sql = in_memory ? "MATERIALIZED " : ""},
+            {"and is wanted", .sql = sampled && report->on_shards ? " AND " MAY_BE_SAMPLED : ""},
             {"source", .sql = parts != NULL ? parts : "{{event parts}}"}),
         &derived_from_json};
 
@@ -69,15 +68,16 @@ void query_report_put(struct buf *sql, const struct query_report *report, const 
         (void)snprintf(period + n, sizeof period - (size_t)n, " AND began >= toDateTime64(%lld, 6)",
                        (long long)report->since_s);
     }
-    sql_expand(sql, sampled ? "{{sampled persons}}\n" : "{{all persons}}\n", &scope);
-    if (parts == NULL && report->on_events.len != 0) {
-        buf_put_slice(sql, report->on_events);
-        return;
+    sql_expand(sql, "{{person links}}\n", &scope);
+    if (!on_events || report->joins_parts) {
+        derived_put_columns(&columns, report->columns);
+        buf_put_cstr(sql, report->narrowed ? "all_parts AS (" : "parts AS (");
+        sql_expand(sql,
+                   sampled ? "SELECT * FROM ({{source}})\nWHERE " MAY_BE_SAMPLED : "{{source}}",
+                   &scope);
+        buf_put_cstr(sql, "),\n");
     }
-    derived_put_columns(&columns, report->columns);
-    buf_put_cstr(sql, report->narrowed ? "all_parts AS " : "parts AS ");
-    sql_expand(sql, sampled ? "{{once}}({{sampled parts}}),\n" : "({{source}}),\n", &scope);
-    buf_put_slice(sql, in_memory ? report->in_memory : report->on_parts);
+    buf_put_slice(sql, on_events ? report->on_events : report->on_parts);
     buf_free(&columns);
 }
 
@@ -85,10 +85,6 @@ static void run_report_once(struct manage_query *q, const struct session_source 
 {
     struct buf sql = {0};
 
-    /* On an external server the reader's profile has the limit. */
-    if (q->report->share > 1 && q->m->clickhouse->embedded) {
-        q->time_ms = MIN(q->m->query.time_ms * SAMPLE_TIME, TIME_MS_MAX);
-    }
     if (source->sql.len != 0 && q->report->on_parts.len != 0 &&
         (source->stored != 0 || q->report->on_events.len == 0)) {
         query_report_put(&sql, q->report, source->sql.ptr);
@@ -125,10 +121,8 @@ static unsigned choose_share(const struct session_source *source, uint64_t event
 /* Without a code from ClickHouse, the server's own deadline has passed. */
 static bool was_too_large(const struct manage_query *q)
 {
-    bool slow = q->clickhouse == CODE_TIMEOUT || q->timed_out;
-    bool had_longer = q->time_ms > q->m->query.time_ms;
-
-    return q->code == ERR_QUERY_LIMIT && (q->clickhouse == CODE_MEMORY || (slow && !had_longer));
+    return q->code == ERR_QUERY_LIMIT &&
+           (q->clickhouse == CODE_MEMORY || q->clickhouse == CODE_TIMEOUT || q->timed_out);
 }
 
 static void run_report(struct manage_query *q)
@@ -145,9 +139,6 @@ static void run_report(struct manage_query *q)
         .matches = report->exact || matches.len == 0 ? NULL : &matches,
         .events_max = EVENTS_PER_MS * q->m->query.time_ms / report->cost};
     session_table_read(query_table_of(q), &period, &q->m->cancel, &source);
-    if (source.stored == 0 || !q->m->clickhouse->embedded) {
-        report->in_memory.len = 0; /* AS MATERIALIZED needs a recent ClickHouse and a setting */
-    }
     report->is_small = source.stored < SAMPLE_EVENTS_MIN;
     report->on_shards = spans_shards(q->m->clickhouse);
     report->share = choose_share(&source, period.events_max * source.threads);

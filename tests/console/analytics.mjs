@@ -143,7 +143,7 @@ export function analyticsTests() {
       visit('fay', '25T10:06', '/caf%C3%A9'),
       event('$identify', 'eve', '24T10:02', { $set: { plan: 'pro' } }),
       ...['old', 'dev'].map((user) => event('$web_vitals', user, '24T10:00')),
-      ...[10, 30].map((revenue) => event('purchase', 'eve', '24T10:02', { revenue })),
+      ...[[10, '49.90'], [30, '$5']].map(([revenue, price]) => event('purchase', 'eve', '24T10:02', { revenue, price })),
     ] });
     await server.cli('wait');
     await open(`projects/blog?${WEEK}`);
@@ -184,6 +184,10 @@ export function analyticsTests() {
     await page.getByLabel('Name in the profile').fill('plan');
     await click('Apply');
     await shows(rows.locator('td'), ['pro', '1', '2', '40', '20']);
+    await choose('Of property', 'price');
+    await choose('Break down by', 'Channel of the session');
+    await shows(rows.locator('td'), ['Search', '1', '2', '49.9', '49.9']);
+    await see('not numbers: 1 value of price');
 
     await open(`projects/blog/funnels?step=$pageview&step=purchase&step=$pageview&${WEEK}`);
     await addFilter('Filter step 1', 'Page', 'is', '/');

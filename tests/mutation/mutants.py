@@ -796,7 +796,7 @@ MUTANTS = [
     ("timeline-not-isolated", "the view of one user's events shows another project's values",
      [(VIEWS, "EVENTS_VIEW_LIST(ISOLATED_DICTIONARY, ISOLATED_COLUMN)", "EVENTS_VIEW_COLUMNS")], ["shared parts"]),
     ("derived-view-reads-all-projects", "the view of groups shows another project's groups",
-     [("src/events/schema/derived.sql", "FROM q.events\nWHERE type", "FROM tallyman.events_v2\nWHERE type"),
+     [("src/events/schema/derived.sql", "FROM q.events\n    WHERE type", "FROM tallyman.events_v2\n    WHERE type"),
       ("src/events/engine/files.c", "<filter>project = getSetting('log_comment')</filter>", "<filter>1</filter>")],
      ["derived views"]),
     ("listener-accepts-any-scope", "a key without query:read can query through clickhouse_listen",

@@ -16,7 +16,7 @@ SQL_FILE(analyses_sql, "src/api/operations/analyses.sql");
 #define STEPS_MAX               10
 #define TREND_INTERVALS_MAX     1000
 #define RETENTION_INTERVALS_MAX 100
-#define VALUES_MAX              24 /* of a statement */
+#define VALUES_MAX              32 /* of a statement */
 
 enum cohort { COHORT_FIRST_IN_PERIOD, COHORT_FIRST_EVER };
 static const char *const cohorts[] = {"first_in_period", "first_ever", NULL};
@@ -27,46 +27,57 @@ struct writer {
     struct call *call;
     enum source source;
     bool needs_events, needs_each_event, needs_paths, needs_pages; /* for the properties so far */
+    const char *session_value; /* the SQL of a breakdown by the session's origin, or NULL */
     struct buf value, profile_value, conditions;
     struct buf matches; /* the events of a part that have one of the names */
 };
 
-/* How the events and the session table give these properties. */
+/* Their names in {{event aliases}}, which are also those of the session table's columns. */
 static const struct {
-    const char *key, *on_events, *column;
-} usual_properties[] = {
-    {"$current_url", "{{$current_url or context}}", NULL},
-    {"$referrer", "{{$referrer or context}}", NULL},
-    {"$pathname", "{{pathname}}", "pathname"},
-    {"$page", "page", "page"},
-    {"$host", "{{$host}}", "host"},
-    {"$referring_domain", "{{$referring_domain or context}}", "referring_domain"},
-    {"$browser", "{{$browser}}", "browser"},
-    {"$os", "{{$os or context}}", "os"},
-    {"$device_type", "{{$device_type or context}}", "device_type"},
-    {"$geoip_country_code", "{{$geoip_country_code}}", "country"},
-    {"utm_source", "{{utm_source or context}}", "utm_source"},
-    {"utm_medium", "{{utm_medium or context}}", "utm_medium"},
-    {"utm_campaign", "{{utm_campaign or context}}", "utm_campaign"}};
+    const char *key, *alias;
+    bool has_column;
+} usual_properties[] = {{"$current_url", "url", false},
+                        {"$referrer", "sent_referrer", false},
+                        {"$pathname", "pathname", true},
+                        {"$page", "page", true},
+                        {"$host", "host", true},
+                        {"$referring_domain", "referring_domain", true},
+                        {"$browser", "browser", true},
+                        {"$os", "os", true},
+                        {"$device_type", "device_type", true},
+                        {"$geoip_country_code", "country", true},
+                        {"utm_source", "utm_source", true},
+                        {"utm_medium", "utm_medium", true},
+                        {"utm_campaign", "utm_campaign", true}};
+
+static const char *session_value_of(struct slice key)
+{
+    if (slice_eq(key, SLICE("$session_channel"))) {
+        return "{{channel}}";
+    }
+    return slice_eq(key, SLICE("$session_referrer")) ? "{{origin's owner}}" : NULL;
+}
 
 /* Those with a column are the ones that the traffic report shows to every viewer. */
 static int put_property(struct writer *w, struct buf *sql, struct slice key, struct err *e)
 {
     size_t i = 0, count = sizeof usual_properties / sizeof *usual_properties;
 
+    if (session_value_of(key) != NULL) {
+        return err_set(e, ERR_INVALID_REQUEST, "%.*s can be a breakdown, but not a filter",
+                       (int)key.len, key.ptr);
+    }
     while (i < count && !slice_eq(key, slice_cstr(usual_properties[i].key))) {
         i++;
     }
-    bool has_column = i < count && usual_properties[i].column != NULL;
+    bool has_column = i < count && usual_properties[i].has_column;
     w->needs_events |= !has_column;
     w->needs_paths |= slice_eq(key, SLICE("$pathname"));
     w->needs_pages |= slice_eq(key, SLICE("$page"));
     if (i == count) {
         filter_put_property(sql, "properties", key);
-    } else if (w->source == SOURCE_EVENTS) {
-        sql_expand(sql, usual_properties[i].on_events, &derived_from_json);
     } else {
-        buf_put_cstr(sql, usual_properties[i].column);
+        buf_put_cstr(sql, usual_properties[i].alias);
     }
     return has_column ? 0
                       : analysis_refuse_viewer(
@@ -88,12 +99,7 @@ static void put_name(struct buf *sql, enum source source, struct slice name)
     } else {
         buf_put_char(sql, '(');
     }
-    if (source == SOURCE_PARTS) {
-        buf_put_cstr(sql, "countEqual(names, ");
-    } else {
-        sql_expand(sql, source == SOURCE_EVENTS ? "equals({{event name}}, " : "equals(name, ",
-                   &derived_from_json);
-    }
+    buf_put_cstr(sql, source == SOURCE_PARTS ? "countEqual(names, " : "equals(name, ");
     statement_put_string(sql, name);
     buf_put_cstr(sql, "))");
 }
@@ -137,22 +143,30 @@ static int put_filters(struct writer *w, struct slice filters, struct err *e)
  * a row is needed. */
 static int write_statement(struct writer *w, const struct sql_value *more, struct err *e)
 {
-    static const char *const sources[] = {"{{matched events}}", "{{matched events of parts}}",
-                                          "{{matched parts}}"};
     struct query_report *out = &((struct analysis *)w->call->state)->report;
-    bool by_profile = w->profile_value.len != 0;
+    bool by_profile = w->profile_value.len != 0, by_session = w->session_value != NULL;
+    bool on_events = w->source == SOURCE_EVENTS, unfolded = w->source == SOURCE_EVENTS_OF_PARTS;
+    /* ClickHouse cannot send a time before 1973 to a shard. */
+    bool has_beginning = out->since_s > SESSION_TIME_MIN;
     struct sql_value values[VALUES_MAX] = {
-        {"source", .sql = sources[w->source]},
+        {"parts", .sql = !on_events || by_session ? "{{kept parts}}" : ""},
+        {"source", .sql = on_events ? "{{from events}}" : "{{from parts}}"},
+        {"sessions", .sql = by_session ? "{{attributed}}" : ""},
+        {"matched", .sql = by_session ? "attributed" : "selected"},
+        {"session value", .sql = w->session_value},
         {"value", .text = &w->value},
         {"profile value", .text = &w->profile_value},
         {"conditions", .text = &w->conditions},
+        {"late enough", .sql = has_beginning ? "time >= toDateTime64(since, 6)" : "1"},
         {"broken down", .sql = analysis_breakdown(w->call) != NULL ? "1" : "0"},
         {"joined value", .sql = by_profile ? "profile_value" : "own_value"},
-        {"join persons and values",
-         .sql = by_profile ? "{{join profile values}}" : "{{join persons}}"},
-        {"with the place", .sql = w->needs_pages || out->narrowed ? "WITH {{place}}" : ""},
-        {"and the place is kept",
-         .sql = out->narrowed ? "\n      AND {{host is kept}} AND {{path is kept}}" : ""},
+        {"links", .sql = by_profile ? "{{links with profile values}}" : "links"},
+        {"each event",
+         .sql = unfolded ? "ARRAY JOIN names AS name, offsets AS delay{{and paths}}{{and pages}}"
+                         : ""},
+        {"delay", .sql = unfolded ? "delay" : "0"},
+        {"and the page", .sql = w->needs_pages || out->narrowed ? ",\n{{page}} AS page" : ""},
+        {"and the session", .sql = by_session ? ", session_key" : ""},
         {"and paths", .sql = w->needs_paths ? ", pathnames AS pathname" : ""},
         {"and pages", .sql = w->needs_pages ? ", pages AS page" : ""}};
 
@@ -162,8 +176,13 @@ static int write_statement(struct writer *w, const struct sql_value *more, struc
             values[i] = *more++;
         }
     }
-    return analysis_write(w->call, analyses_sql, "{{source}}\n{{report}}", values,
-                          w->source == SOURCE_EVENTS ? &out->on_events : &out->on_parts, e);
+    struct slice *sql = on_events ? &out->on_events : &out->on_parts;
+    int r = analysis_write(w->call, analyses_sql, "{{parts}}\n{{source}}\n{{sessions}}\n{{report}}",
+                           values, sql, e);
+
+    out->columns = *sql;
+    out->joins_parts = by_session;
+    return r;
 }
 
 static int write_trend(struct writer *w, struct err *e)
@@ -182,9 +201,8 @@ static int write_trend(struct writer *w, struct err *e)
     buf_put_cstr(&w->conditions, " AS hits");
     const struct sql_value *more = SQL_VALUES(
         {"report", .sql = "{{trend}}"}, {"condition names", .sql = "hits"},
-        {"any condition", .sql = "hits > 0"},
-        {"extra", .sql = sum->given ? "{{number}}" : "CAST(NULL, 'Nullable(Float64)')"},
-        {"summed", .text = &summed}, {"adds up", .sql = sum->given ? "1" : "0"},
+        {"any condition", .sql = "hits > 0"}, {"extra", "''", sum->given ? &summed : NULL},
+        {"adds up", .sql = sum->given ? "1" : "0"},
         {"counts", .sql = many ? "{{counts of the top values}}" : "{{counts of all values}}"});
     r = r != 0 ? r : write_statement(w, more, e);
     buf_free(&summed);
@@ -242,18 +260,27 @@ static int write_retention(struct writer *w, struct err *e)
 
     report->since_s = ever ? SESSION_TIME_MIN : report->since_s;
     w->needs_each_event |= call_input(w->call, "breakdown")->given;
+    /* The filters of first_ever describe the person's first event. */
+    bool tests_first = ever && call_input(w->call, "filters")->given;
+    w->needs_each_event |= tests_first;
     put_event(w, first);
     int r = put_filters(w, call_input(w->call, "filters")->text, e);
     buf_put_cstr(&w->conditions, " AS started,\n      ");
+    if (tests_first) {
+        put_name(&w->conditions, w->source, first);
+    } else {
+        buf_put_cstr(&w->conditions, "started");
+    }
+    buf_put_cstr(&w->conditions, " AS began_with,\n      ");
     put_event(w, again.ptr != NULL ? again : first);
     buf_put_cstr(&w->conditions, " AS came_back");
-    const struct sql_value *more =
-        SQL_VALUES({"report", .sql = "{{retention}}"}, {"extra", .sql = "''"},
-                   {"condition names", .sql = "started, came_back"},
-                   {"any condition", .sql = "started > 0 OR came_back > 0"},
-                   {"began late enough", .sql = ever ? "" : "{{began since}}"},
-                   {"sent late enough", .sql = ever ? "" : "{{sent since}}"},
-                   {broken_down ? NULL : "first value", .sql = "''"});
+    const struct sql_value *more = SQL_VALUES(
+        {"report", .sql = "{{retention}}"}, {"extra", .sql = "''"},
+        {"condition names", .sql = "began_with, started, came_back"},
+        {"any condition", .sql = "began_with > 0 OR came_back > 0"},
+        {"first event starts",
+         .sql = tests_first ? "minIf(micros, started > 0) = minIf(micros, began_with > 0)" : "1"},
+        {"first value", .sql = broken_down ? "argMinIf(value, micros, started > 0)" : "''"});
     return r != 0 ? r : write_statement(w, more, e);
 }
 
@@ -269,7 +296,9 @@ static int write_for_source(struct writer *w, write_fn *writer, struct err *e)
     if (breakdown->given && by_profile->given) {
         return err_set(e, ERR_INVALID_REQUEST, "give either breakdown or person_breakdown");
     }
-    if (breakdown->given) {
+    w->session_value = breakdown->given ? session_value_of(breakdown->text) : NULL;
+    w->needs_each_event |= w->session_value != NULL;
+    if (breakdown->given && w->session_value == NULL) {
         r = put_property(w, &w->value, breakdown->text, e);
     } else {
         buf_put_cstr(&w->value, "''");
@@ -292,7 +321,6 @@ static int write_for_source(struct writer *w, write_fn *writer, struct err *e)
 
 static int query_with(struct call *call, write_fn *writer, int64_t intervals_max, struct err *e)
 {
-    struct query_report *report = &((struct analysis *)call->state)->report;
     struct writer w = {.call = call, .source = SOURCE_EVENTS};
     int r = analysis_begin(call, intervals_max, 1, e);
 
@@ -302,7 +330,6 @@ static int query_with(struct call *call, write_fn *writer, int64_t intervals_max
 
         w.source = each_event ? SOURCE_EVENTS_OF_PARTS : SOURCE_PARTS;
         r = write_for_source(&w, writer, e);
-        report->columns = report->on_parts;
     }
     return r != 0 ? r : analysis_run(call, e);
 }
@@ -337,7 +364,8 @@ static int query_retention(struct call *call, struct err *e)
 #define SELECTION_FIELDS(event)                                                                    \
     FIELD(OBJECT, "filters", "Properties that " event " must have: {\"plan\":\"pro\"}. "           \
           FILTER_FORMS ". $page is the page of the traffic report", .optional = true),             \
-    NAME_FIELD("breakdown", "A property of " event " by which to split the result"),               \
+    NAME_FIELD("breakdown", "A property of " event " by which to split the result. "               \
+               "$session_channel and $session_referrer are those of its session"),                 \
     TOP_FIELD("Maximum number of breakdown values"), PERIOD_FIELDS, EXACT_FIELD,                   \
     PERSON_FILTERS_FIELD, NAME_FIELD("person_breakdown", "Like breakdown, for a profile value")
 #define VALUE_FIELD \
@@ -387,6 +415,8 @@ const struct operation analyses_operations[] = {
      .output = FIELDS(FIELD(OBJECTS, "points", "Every interval of each value", .members = point),
                       FIELD(OBJECTS, "totals", "The whole period, most persons first",
                             .members = total),
+                      FIELD(INT, "not_numbers", "How many values of the property in sum were "
+                            "left out because they are not numbers"),
                       CLOSING_FIELDS)},
     {ANALYSIS("funnel", query_funnel), .summary = "Count the persons who take steps in order",
      .input = FIELDS(FIELD(TEXTS, "steps", "Two or more event names, in order", .max = STEPS_MAX),
@@ -402,8 +432,9 @@ const struct operation analyses_operations[] = {
      .input = FIELDS(NAME_FIELD("event", "The event that starts a cohort; the default is any"),
                      NAME_FIELD("return_event", "The event of a return; the default is the same"),
                      INTERVAL_FIELD, SELECTION_FIELDS("the starting event"),
-                     FIELD(TEXT, "cohort", "first_ever leaves out those who started before the "
-                           "period", .choices = cohorts, .fallback = "first_in_period")),
+                     FIELD(TEXT, "cohort", "first_ever leaves out those who sent the event before "
+                           "the period, and filters their first one",
+                           .choices = cohorts, .fallback = "first_in_period")),
      .output = FIELDS(FIELD(OBJECTS, "cohorts", "Those with any persons, for each value",
                             .members = cohort),
                       CLOSING_FIELDS)},

@@ -1,63 +1,80 @@
--- Trends, funnels and retention. Each reads `matched`, which has a row for each event or part of a
--- session. A result's columns are those of the response's rows, in order, and then value_count.
+-- Trends, funnels and retention. Each reads `selected` or `attributed`, which have a row for each event or part of a session.
 
--- ---- The three sources ----
+-- ---- The sources ----
 
--- `extra` is the number that a trend adds up, or the ID that a funnel lists.
--- name: matched events
-matched AS (
-  SELECT {{actor}} AS actor, actor AS person, by_person, time, micros, {{joined value}} AS value, extra,
+-- `extra` is the property that a trend adds up, or the ID that a funnel lists.
+-- name: from events
+selected AS (
+  SELECT if(linked = 0, sender, linked) AS actor, by_person, session_key, time, micros, {{joined value}} AS value, extra,
     {{condition names}}
   FROM (
-    {{with the place}}
-    SELECT cityHash64(distinct_id) AS sender, {{by a person}} AS by_person, timestamp AS time,
-      toUnixTimestamp64Micro(timestamp) AS micros, {{value}} AS own_value, {{extra}} AS extra,
+    WITH {{event aliases}}{{and the page}}
+    SELECT sender, by_person, session_key, timestamp AS time, toUnixTimestamp64Micro(timestamp) AS micros,
+      {{value}} AS own_value, {{extra}} AS extra,
       {{conditions}}
     FROM events
-    WHERE {{sent late enough}} timestamp < until AND ({{any condition}}){{and the place is kept}}) AS e
-  {{join persons and values}}
-  WHERE {{in the sample}}),
+    WHERE {{late enough}} AND timestamp < until AND ({{any condition}}) AND NOT is_crawler
+      AND {{host is kept}} AND {{path is kept}}) AS e
+  LEFT ANY JOIN {{links}} USING (sender)
+  WHERE (share = 1 OR actor % share = 0) AND {{profile is kept}}),
 
--- A condition is then the number of the part's events that meet it.
--- name: matched parts
-{{kept parts}}matched AS (
+-- Unless {{each event}} unfolds the parts, a condition is the number of the part's events that meet it.
+-- name: from parts
+selected AS (
   WITH {{value}} AS own_value
-  SELECT {{actor}} AS actor, actor AS person, by_person, began AS time, toUnixTimestamp64Micro(began) AS micros,
-    {{joined value}} AS value, {{extra}} AS extra,
+  SELECT if(linked = 0, sender, linked) AS actor, by_person, began AS time, toUnixTimestamp64Micro(began) + {{delay}} AS micros,
+    {{joined value}} AS value, {{extra}} AS extra{{and the session}},
     {{conditions}}
-  FROM parts {{join persons and values}}
-  WHERE {{in the period}} AND ({{any condition}})),
+  FROM parts LEFT ANY JOIN {{links}} USING (sender)
+  {{each event}}
+  WHERE {{late enough}} AND began < toDateTime64(until, 6) AND ({{any condition}}) AND device_type != '$crawler'
+    AND (share = 1 OR actor % share = 0) AND {{profile is kept}}),
 
--- name: matched events of parts
-{{kept parts}}matched AS (
-  WITH {{value}} AS own_value
-  SELECT {{actor}} AS actor, actor AS person, by_person, began AS time, toUnixTimestamp64Micro(began) + delay AS micros,
-    {{joined value}} AS value, {{extra}} AS extra,
-    {{conditions}}
-  FROM parts {{join persons and values}}
-  ARRAY JOIN names AS name, offsets AS delay{{and paths}}{{and pages}}
-  WHERE {{in the period}} AND ({{any condition}})),
-
--- name: join profile values
-LEFT ANY JOIN (
-    SELECT sender, linked, profile_value FROM links
+-- name: links with profile values
+(SELECT sender, linked, profile_value FROM links
     LEFT ANY JOIN (
       SELECT cityHash64(person_id) AS linked, {{profile value}} AS profile_value
-      FROM (SELECT person_id, properties AS profile FROM persons)) AS profiles USING (linked)) AS valued USING (sender)
+      FROM (SELECT person_id, properties AS profile FROM persons)) AS profiles USING (linked)) AS valued
+
+-- For a breakdown by the session's origin. As in traffic.sql, an event belongs to its own session if that has a view,
+-- and else to the person's latest such session before it.
+-- name: attributed
+tracked AS (
+  SELECT *, if(linked = 0, sender, linked) AS actor, intHash64(actor) + session_key AS stream
+  FROM parts LEFT ANY JOIN links USING (sender)
+  WHERE began >= toDateTime64(since, 6) AND began < toDateTime64(until, 6)),
+visits AS (
+  SELECT any(actor) AS visitor, stream, toUnixTimestamp64Micro(min(began)) AS start,
+    toUnixTimestamp64Micro(max(ended)) AS finish, argMinIf({{session value}}, {{by beginning}}, viewed) AS visit_value
+  FROM ({{rows with sessions}})
+  WHERE device_type != '$crawler'
+  GROUP BY stream, opened
+  HAVING max(viewed)),
+attributed AS (
+  SELECT * REPLACE (if(own_finish >= micros, own_visit_value, latest_value) AS value)
+  FROM (
+    SELECT * FROM (SELECT *, intHash64(actor) + session_key AS stream FROM selected) AS s
+    ASOF LEFT JOIN (SELECT stream, start AS micros, finish AS own_finish, visit_value AS own_visit_value FROM visits) AS own
+      USING (stream, micros)) AS o
+  ASOF LEFT JOIN (SELECT visitor AS actor, start AS micros, visit_value AS latest_value FROM visits) AS latest
+    USING (actor, micros)),
 
 -- ---- Trend ----
 
 -- k is 0 for the totals. They are a row, and also columns of the next one, because the longest trend has no
 -- rows to spare within the default limit. Without a breakdown, a row of zeros stands in for no events.
 -- name: trend
+text -> ifNotFinite(toFloat64OrNull(text), NULL) AS number_in,
 counted AS (
   {{counts}}
   UNION ALL
-  SELECT '', 0, 0, 0, NULL, 0, 1 WHERE NOT {{broken down}}),
+  SELECT '' AS value, 0 AS k, 0 AS n, 0 AS u, NULL AS added, 0 AS numbers, 0 AS texts, 1 AS known_values
+  WHERE NOT {{broken down}}),
 interval_of(until - 1, first_day) + 2 AS size,
 chosen AS (
   SELECT value AS item, sumMap(map(toUInt32(k), n)) AS event_counts, sumMap(map(toUInt32(k), u)) AS person_counts,
     sumMap(map(toUInt32(k), ifNull(added, 0.))) AS sums, sumMap(map(toUInt32(k), numbers)) AS number_counts,
+    sumIf(texts - numbers, k = 0) AS not_numbers,
     greatest(max(known_values), count() OVER ()) AS value_count
   FROM counted
   GROUP BY value
@@ -66,12 +83,12 @@ chosen AS (
 SELECT label(item) AS value, if(k = 0, NULL, start_of(k - 1, first_day)) AS start,
   n * share AS event_count, u * share AS person_count,
   if({{adds up}}, round(added * share, 6), NULL) AS sum_value, round(added / nullIf(numbers, 0), 6) AS mean_value,
-  value_count,
+  value_count, not_numbers * share AS not_number_count,
   if(k = 1, all_n * share, NULL) AS total_events, if(k = 1, all_u * share, NULL) AS total_persons,
   if(k = 1 AND {{adds up}}, round(all_added * share, 6), NULL) AS total_sum,
   if(k = 1, round(all_added / nullIf(all_numbers, 0), 6), NULL) AS total_mean
 FROM (
-  SELECT item, value_count, event_counts[0] AS all_n, person_counts[0] AS all_u, sums[0] AS all_added,
+  SELECT item, value_count, not_numbers, event_counts[0] AS all_n, person_counts[0] AS all_u, sums[0] AS all_added,
     number_counts[0] AS all_numbers, filled(event_counts, size) AS ns, filled(person_counts, size) AS us,
     filled(sums, size) AS added_each, filled(number_counts, size) AS numbers_each
   FROM chosen)
@@ -80,33 +97,30 @@ WHERE k > 0 OR wanted * size <= 100000
 ORDER BY all_u DESC, item, k
 
 -- name: counts of all values
-SELECT value, interval_of(time, first_day) + 1 AS k, sum(hits) AS n, uniqExactIf(person, by_person) AS u,
-  sum(extra) AS added, count(extra) AS numbers, 0 AS known_values
-FROM matched
+SELECT value, interval_of(time, first_day) + 1 AS k, sum(hits) AS n, uniqExactIf(actor, by_person) AS u,
+  sum(number_in(extra)) AS added, count(number_in(extra)) AS numbers, countIf(extra != '') AS texts, 0 AS known_values
+FROM {{matched}}
 GROUP BY value, k WITH ROLLUP
 HAVING grouping(value) = 0
 
 -- For a property that may have very many values: only the top ones get a series.
 -- name: counts of the top values
-SELECT value, cell.1 AS k, sum(cell.2) AS n, if(k = 0, any(total), sum(cell.3)) AS u,
-  sum(cell.4) AS added, sum(cell.5) AS numbers, any(all_values) AS known_values
+SELECT value, k, sum(own_events) AS n, if(k = 0, any(total), sum(is_person)) AS u, sum(own_sum) AS added,
+  sum(own_numbers) AS numbers, sum(own_texts) AS texts, any(all_values) AS known_values
 FROM (
-  SELECT value, uniqExactIf(person, by_person) AS total, groupArray((slot, sent, by_person, own_sum, own_numbers)) AS cells,
-    count() OVER () AS all_values
+  SELECT value, uniqExactIf(actor, by_person) AS total, count() OVER () AS all_values,
+    groupArray((slot, sent, by_person, summed, number_count, text_count)) AS cells
   FROM (
-    SELECT value, person, by_person, interval_of(time, first_day) + 1 AS slot, sum(hits) AS sent,
-      sum(extra) AS own_sum, count(extra) AS own_numbers
-    FROM matched
-    GROUP BY value, person, by_person, slot)
+    SELECT value, actor, by_person, interval_of(time, first_day) + 1 AS slot, sum(hits) AS sent,
+      sum(number_in(extra)) AS summed, count(number_in(extra)) AS number_count, countIf(extra != '') AS text_count
+    FROM {{matched}}
+    GROUP BY value, actor, by_person, slot)
   GROUP BY value
   ORDER BY total DESC, value
   LIMIT wanted)
-ARRAY JOIN cells AS cell
+ARRAY JOIN cells.1 AS k, cells.2 AS own_events, cells.3 AS is_person, cells.4 AS own_sum, cells.5 AS own_numbers,
+  cells.6 AS own_texts
 GROUP BY GROUPING SETS ((value), (value, k))
-
--- A number, or a text that is one. Infinity and NaN are not.
--- name: number
-ifNotFinite(toFloat64OrNull({{summed}}), NULL)
 
 -- ---- Funnel ----
 
@@ -122,19 +136,27 @@ reached AS (
     windowFunnel({{window}} * 256000000 + 200)(tick, {{step tests}}) AS level,
     groupArray(tick) AS all_ticks
   FROM (
-    SELECT person, micros, value, extra, s, toUInt64(micros * 256 + matches[1] * 16 + 15 - s) AS tick
-    FROM (SELECT person, micros, value, extra, bitPositionsToArray(steps) AS matches FROM matched WHERE by_person)
+    SELECT actor, micros, value, extra, s, toUInt64(micros * 256 + matches[1] * 16 + 15 - s) AS tick
+    FROM (SELECT actor, micros, value, extra, bitPositionsToArray(steps) AS matches FROM {{matched}} WHERE by_person)
     ARRAY JOIN matches AS s)
-  GROUP BY person
+  GROUP BY actor
   HAVING level > 0
   UNION ALL
-  SELECT '', '', 0, [] WHERE NOT {{broken down}}),
+  SELECT '' AS first_value, '' AS id, 0 AS level, [] AS all_ticks WHERE NOT {{broken down}}),
 levels AS (
   SELECT first_value AS item, level, count() AS people, arraySlice(arraySort(groupArrayIf(id, id != '')), 1, wanted) AS ids,
-    quantileExactInclusiveForEachState(0.5)(arrayPopFront(arrayDifference({{step times}}))) AS gaps
+    -- The times of the steps, in the earliest attempt that took the person furthest.
+    quantileExactInclusiveForEachState(0.5)(arrayPopFront(arrayDifference(arrayMap(tick -> toInt64(intDiv(tick, 256)), arrayFold(
+      (taken, s) -> arrayPushBack(taken, arrayFirst(tick -> tick > taken[-1] AND step_of(tick) = s, ticks)),
+      range(1, level), [arrayFirst(tick -> step_of(tick) = 0 AND tick + span >= finish, ticks)]))))) AS gaps
   FROM (
     SELECT first_value, id, level, arraySort(if(level > 1, all_ticks, [])) AS ticks,
-      {{finish}} AS finish
+      -- When the person first got that far. For each tick, `starts` has the latest start from which the step before
+      -- `s` was reached by then.
+      arrayFirst((tick, start) -> start > 0, ticks, arrayFold(
+        (starts, s) -> arrayMap((tick, start) -> if(step_of(tick) = s AND start + span >= tick, start, 0),
+          ticks, arrayFill(start -> start > 0, starts)),
+        range(1, level), arrayMap(tick -> if(step_of(tick) = 0, tick, 0), ticks))) AS finish
     FROM reached)
   GROUP BY item, level),
 chosen AS (
@@ -155,33 +177,20 @@ FROM chosen
 ARRAY JOIN arrayEnumerate(counts) AS step
 ORDER BY counts[1] DESC, item, step
 
--- The microseconds of each step, in the earliest attempt that took the person furthest.
--- name: step times
-arrayMap(tick -> toInt64(intDiv(tick, 256)), arrayFold(
-      (taken, s) -> arrayPushBack(taken, arrayFirst(tick -> tick > taken[-1] AND step_of(tick) = s, ticks)),
-      range(1, level), [arrayFirst(tick -> step_of(tick) = 0 AND tick + span >= finish, ticks)]))
-
--- When the person first got that far. For each tick, `starts` has the latest start from which the step before
--- `s` was reached by then.
--- name: finish
-arrayFirst((tick, start) -> start > 0, ticks, arrayFold(
-        (starts, s) -> arrayMap((tick, start) -> if(step_of(tick) = s AND start + span >= tick, start, 0),
-          ticks, arrayFill(start -> start > 0, starts)),
-        range(1, level), arrayMap(tick -> if(step_of(tick) = 0, tick, 0), ticks)))
-
 -- ---- Retention ----
 
 -- A period has at most 101 intervals, so the bits of one number hold those in which a person came back.
+-- `began_with` events decide when a person began, and the first must also be one that starts a cohort.
 -- name: retention
 people AS (
   SELECT {{first value}} AS first_value, minIf(i, started > 0) AS cohort,
     groupBitOrIf(bitShiftLeft(toUInt128(1), i), came_back > 0) AS returns
   FROM (
-    SELECT person, micros, value, started, came_back, time < since AS early, interval_of(time, first_day) AS i
-    FROM matched
-    WHERE by_person AND (started > 0 OR NOT early))
-  GROUP BY person
-  HAVING max(started) > 0 AND NOT max(early)),
+    SELECT actor, micros, value, began_with, started, came_back, time < since AS early, interval_of(time, first_day) AS i
+    FROM {{matched}}
+    WHERE by_person AND (began_with > 0 OR NOT early))
+  GROUP BY actor
+  HAVING max(started) > 0 AND NOT max(early) AND {{first event starts}}),
 cohorts AS (
   SELECT first_value AS item, cohort, sum(alike) AS members,
     sumMap(mapFromArrays(bitPositionsToArray(returns) AS seen, arrayWithConstant(length(seen), alike))) AS counts,
@@ -199,6 +208,3 @@ SELECT label(item) AS value, start_of(cohort, first_day) AS start, members * sha
 FROM ranked
 WHERE place <= wanted
 ORDER BY place, cohort
-
--- name: first value
-argMinIf(value, micros, started > 0)

@@ -9,20 +9,25 @@
 
 SQL_FILE(analysis_sql, "src/api/operations/analysis.sql");
 
-#define DAY_S            86400
-#define DAY_MS           86400000
-#define LABEL_CHARACTERS "200"
+#define DAY_S  86400
+#define DAY_MS 86400000
 
-const struct sql_scope analysis_scope = {analysis_sql, NULL, &derived_from_json};
 const char *const analysis_intervals[] = {"hour", "day", "week", "month", NULL};
 
+/* The number of the interval that has the time t, and the start of interval n, from the day d on.
+ * Hours count from local midnight, so a day has 23 or 25 when the clocks change. */
 static const struct {
     int64_t hours; /* the usual length */
     const char *number, *start;
-} intervals[] = {[INTERVAL_HOUR] = {1, "{{hour number}}", "{{hour start}}"},
-                 [INTERVAL_DAY] = {24, "{{day number}}", "{{day start}}"},
-                 [INTERVAL_WEEK] = {168, "{{week number}}", "{{week start}}"},
-                 [INTERVAL_MONTH] = {730, "{{month number}}", "{{month start}}"}};
+} intervals[] = {
+    [INTERVAL_HOUR] = {1, "intDiv(toUInt32(t) - toUInt32(toDateTime(d, zone)), 3600)",
+                       "replaceRegexpOne(formatDateTime(addHours(toDateTime(d, zone), n), "
+                       "'%FT%T%z'), '(..)$', ':\\\\1')"},
+    [INTERVAL_DAY] = {24, "toDate(t, zone) - d", "toString(addDays(d, n))"},
+    [INTERVAL_WEEK] = {168, "intDiv(toDate(t, zone) - toMonday(d), 7)",
+                       "toString(addWeeks(toMonday(d), n))"},
+    [INTERVAL_MONTH] = {730, "toRelativeMonthNum(t, zone) - toRelativeMonthNum(d)",
+                        "toString(addMonths(toStartOfMonth(d), n))"}};
 
 /* Leaves *day unchanged if the input is absent. */
 static int read_day(const struct call *call, const char *name, int64_t *day, struct err *e)
@@ -89,10 +94,9 @@ static int keep(struct call *call, struct slice *out, struct err *e)
     return out->ptr != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "out of memory for the query");
 }
 
-static void put_period(struct call *call, int64_t days, bool with_intervals)
+static void put_period(struct call *call, int64_t days, int64_t unit)
 {
     const struct input *from = call_input(call, "from"), *to = call_input(call, "to");
-    int64_t unit = with_intervals ? call_input(call, "interval")->number : INTERVAL_DAY;
     char zone[80], first[48], last[80], limit[24];
 
     (void)snprintf(zone, sizeof zone, "'%s'", call_input(call, "timezone")->text.ptr);
@@ -111,11 +115,10 @@ static void put_period(struct call *call, int64_t days, bool with_intervals)
     const struct sql_scope scope = {analysis_sql,
                                     SQL_VALUES({"zone", .sql = zone}, {"first day", .sql = first},
                                                {"last day", .sql = last}, {"limit", .sql = limit},
-                                               {"label characters", .sql = LABEL_CHARACTERS},
                                                {"interval number", .sql = intervals[unit].number},
                                                {"interval start", .sql = intervals[unit].start}),
                                     NULL};
-    sql_expand(&call->scratch, with_intervals ? "{{period}}\n{{intervals}}" : "{{period}}", &scope);
+    sql_expand(&call->scratch, "{{period}}", &scope);
     buf_put_char(&call->scratch, '\n');
 }
 
@@ -210,36 +213,29 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
         .until_s = (last + 1 + margin + !call_input(call, "to")->given) * DAY_S,
         .cost = 1,
         .exact = call_input(call, "exact")->number != 0};
-    put_period(call, days, intervals_max != 0);
+    put_period(call, days, unit);
     r = put_selection(call, e);
     return r != 0 ? r : keep(call, &a->period, e);
-}
-
-void analysis_expand(const struct call *call, struct buf *out, const char *file, const char *sql,
-                     const struct sql_value *values)
-{
-    const struct analysis *a = call->state;
-    bool hosts = a->excludes[EXCLUDED_HOSTS], paths = a->excludes[EXCLUDED_PATHS];
-    const struct sql_scope selection = {
-        NULL,
-        SQL_VALUES(
-            {"kept parts", .sql = a->report.narrowed ? "parts AS ({{narrowed parts}}),\n" : ""},
-            {"narrowed parts",
-             .sql = paths ? "{{parts without paths}}" : "{{parts of kept hosts}}"},
-            {"host is kept", .sql = hosts ? "NOT is_excluded_host(site)" : "1"},
-            {"path is kept", .sql = paths ? "NOT is_excluded_path(page)" : "1"},
-            {"and the profile is kept",
-             .sql = a->tests_profiles ? " AND {{profile is kept}}" : ""}),
-        &analysis_scope};
-
-    sql_expand(out, sql, &(struct sql_scope){file, values, &selection});
 }
 
 int analysis_write(struct call *call, const char *file, const char *sql,
                    const struct sql_value *values, struct slice *out, struct err *e)
 {
-    buf_put_slice(&call->scratch, ((const struct analysis *)call->state)->period);
-    analysis_expand(call, &call->scratch, file, sql, values);
+    const struct analysis *a = call->state;
+    bool hosts = a->excludes[EXCLUDED_HOSTS], paths = a->excludes[EXCLUDED_PATHS];
+    const char *parts = hosts ? "parts AS (SELECT * FROM all_parts WHERE {{host is kept}})," : "";
+    const struct sql_scope shared = {
+        analysis_sql,
+        SQL_VALUES({"kept parts", .sql = paths ? "{{parts without paths}}" : parts},
+                   {"host is kept", .sql = hosts ? "NOT is_excluded_host(site)" : "1"},
+                   {"path is kept", .sql = paths ? "NOT is_excluded_path(page)" : "1"},
+                   {"profile is kept", .sql = a->tests_profiles ? "{{profile test}}" : "1"},
+                   {"rows", .sql = "tracked"}, {"times of rows", .sql = "tracked"},
+                   {"stream", .sql = "stream"}),
+        &derived_from_json};
+
+    buf_put_slice(&call->scratch, a->period);
+    sql_expand(&call->scratch, sql, &(struct sql_scope){file, values, &shared});
     return keep(call, out, e);
 }
 
@@ -266,6 +262,18 @@ void analysis_put_delivery(struct call *call)
     if (json_member(buf_slice(&call->scratch), SLICE("delivery"), &delivery)) {
         jw_raw(call->out, "delivery", delivery);
     }
+}
+
+const struct field *analysis_put_columns(struct buf *out, const struct field *member,
+                                         struct slice row, const char *const *columns)
+{
+    for (; *columns != NULL; columns++, member++) {
+        struct slice value;
+
+        jw_raw(out, member->name,
+               json_member(row, slice_cstr(*columns), &value) ? value : SLICE("null"));
+    }
+    return member;
 }
 
 void analysis_put_statement(struct call *call)

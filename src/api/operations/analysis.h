@@ -15,7 +15,6 @@
 
 enum analysis_interval { INTERVAL_HOUR, INTERVAL_DAY, INTERVAL_WEEK, INTERVAL_MONTH };
 extern const char *const analysis_intervals[];
-extern const struct sql_scope analysis_scope; /* the parts of analysis.sql and derived.sql */
 
 // clang-format off
 #define PERIOD_FIELDS                                                                              \
@@ -54,10 +53,8 @@ struct analysis {
  * `periods` times as many days. Also reads person_filters and the project's exclusions. */
 int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods,
                    struct err *e) MUST_CHECK;
-/* Appends `sql`, expanded from `file` and analysis_scope. */
-void analysis_expand(const struct call *call, struct buf *out, const char *file, const char *sql,
-                     const struct sql_value *values);
-/* Sets *out to the period and that. If `sql` reads `parts`, it begins with {{kept parts}}. */
+/* Sets *out to the period and `sql`, expanded from `file`, analysis.sql and derived.sql. If `sql`
+ * reads `parts`, it begins with {{kept parts}}. */
 int analysis_write(struct call *call, const char *file, const char *sql,
                    const struct sql_value *values, struct slice *out, struct err *e) MUST_CHECK;
 /* Returns ERR_FORBIDDEN, and names `what`, if the caller may only view reports. */
@@ -68,11 +65,15 @@ int analysis_run(struct call *call, struct err *e) MUST_CHECK;
 /* In reply. */
 struct json_iter analysis_rows(const struct call *call);
 void analysis_put_delivery(struct call *call);
+#define COLUMNS(...) ((const char *const[]){__VA_ARGS__, NULL})
+/* Writes a row's columns under the names of the first members, and returns the next member. */
+const struct field *analysis_put_columns(struct buf *out, const struct field *member,
+                                         struct slice row, const char *const *columns);
 /* Appends STATEMENT_FIELDS. */
 void analysis_put_statement(struct call *call);
 /* analysis_rows.c: the reply of a trend, a funnel or a retention table. */
 operation_fn analysis_send_rows;
-/* Its input breakdown or person_breakdown, or NULL. */
+/* The request's breakdown or person_breakdown, or NULL. */
 const struct input *analysis_breakdown(const struct call *call);
 
 #endif

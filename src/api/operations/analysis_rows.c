@@ -1,6 +1,10 @@
 /* The response of a trend, a funnel or a retention table, from the rows of its statement. */
 #include "api/operations/analysis.h"
 
+#include <stdlib.h>
+
+#include "base/ensure.h"
+
 static bool is_operation(const struct call *call, const char *id)
 {
     return strcmp(call->op->id, id) == 0;
@@ -36,20 +40,30 @@ static bool any_mean(const struct call *call)
     return false;
 }
 
-/* The members take the columns in order, without the `skipped` ones after the first. */
-static void put_row(struct call *call, const struct field *member, struct slice row, int skipped)
+static void put_row(struct call *call, const struct field *list, struct slice row)
 {
-    struct json_iter columns = json_iter_object(row);
-    struct slice name, value;
+    /* The columns for each list's members after `value`. */
+    static const struct {
+        const char *list, *columns[8];
+    } lists[] = {
+        {"points", {"start", "event_count", "person_count", "sum_value", "mean_value"}},
+        {"totals", {"total_events", "total_persons", "total_sum", "total_mean"}},
+        {"steps",
+         {"step", "name", "person_count", "percent", "dropped", "median_seconds", "dropped_ids"}},
+        {"cohorts", {"start", "person_count", "returned", "ended"}}};
+    size_t i = 0;
+    struct slice value = SLICE("null");
 
-    jw_object(call->out, NULL);
-    for (int i = 0; member->name != NULL && json_next_member(&columns, &name, &value); i++) {
-        if (i == 0 || i > skipped) {
-            jw_raw(call->out, member->name,
-                   i == 0 && analysis_breakdown(call) == NULL ? SLICE("null") : value);
-            member++;
-        }
+    while (strcmp(lists[i].list, list->name) != 0) {
+        i++;
+        ensure(i < sizeof lists / sizeof *lists);
     }
+    if (analysis_breakdown(call) != NULL) {
+        (void)json_member(row, SLICE("value"), &value);
+    }
+    jw_object(call->out, NULL);
+    jw_raw(call->out, "value", value);
+    (void)analysis_put_columns(call->out, list->members + 1, row, lists[i].columns);
     jw_end_object(call->out);
 }
 
@@ -104,7 +118,7 @@ static void put_filter_advice(struct buf *hint, const struct call *call, int64_t
 }
 
 /* A misspelled name is not an error, and looks the same as no activity. */
-static void put_hint(struct call *call)
+static void put_hint(struct call *call, uint64_t not_numbers)
 {
     struct json_iter rows = analysis_rows(call);
     const struct input *breakdown = analysis_breakdown(call);
@@ -150,6 +164,9 @@ static void put_hint(struct call *call)
                !any_mean(call)) {
         buf_printf(&hint, "no matching event has a number in the property %s",
                    call_input(call, "sum")->text.ptr);
+    } else if (not_numbers != 0) {
+        buf_printf(&hint, "sum and mean leave out the values of %s that are not numbers: %llu",
+                   call_input(call, "sum")->text.ptr, (unsigned long long)not_numbers);
     }
     call->out->failed |= hint.failed;
     if (hint.len != 0) {
@@ -163,7 +180,8 @@ static void put_hint(struct call *call)
 /* The first list of the output takes the rows, and a second one takes the totals. */
 int analysis_send_rows(struct call *call, struct err *e)
 {
-    struct slice count = SLICE("0");
+    struct slice count = SLICE("0"), value;
+    uint64_t not_numbers = 0;
 
     (void)e;
     for (const struct field *list = call->op->output; list->type == FIELD_OBJECTS; list++) {
@@ -172,16 +190,22 @@ int analysis_send_rows(struct call *call, struct err *e)
         jw_array(call->out, list->name);
         for (struct slice row; json_next_element(&rows, &row);) {
             if (list == call->op->output && !is_null(row, "start")) {
-                put_row(call, list->members, row, 0);
+                put_row(call, list, row);
             } else if (list != call->op->output && !is_null(row, "total_events")) {
-                put_row(call, list->members, row, 6);
+                put_row(call, list, row);
+                if (json_member(row, SLICE("not_number_count"), &value)) {
+                    not_numbers += strtoull(value.ptr, NULL, 10);
+                }
             }
             (void)json_member(row, SLICE("value_count"), &count);
         }
         jw_end_array(call->out);
     }
+    if (is_operation(call, "get-trend")) {
+        jw_uint(call->out, "not_numbers", not_numbers);
+    }
     jw_raw(call->out, "breakdown_values", count);
-    put_hint(call);
+    put_hint(call, not_numbers);
     analysis_put_statement(call);
     return 0;
 }

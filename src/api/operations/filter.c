@@ -113,30 +113,21 @@ static int read_values(struct call *call, struct values *v, const struct filter_
     return v->count != 0 ? 0 : err_set(e, ERR_INVALID_REQUEST, "a filter's list must not be empty");
 }
 
-static void put_list(struct buf *sql, const struct values *v)
-{
-    for (size_t i = 0; i < v->count; i++) {
-        buf_put_cstr(sql, i == 0 ? "[" : ", ");
-        statement_put_string(sql, v->text[i]);
-    }
-    buf_put_char(sql, ']');
-}
-
+/* The subject's mentions do not grow with the list, because ClickHouse plans each of them. */
 static void put_comparison(struct buf *sql, const char *subject, enum comparison comparison,
                            const struct values *v)
 {
-    if (comparison == CONTAINS) {
-        buf_printf(sql, "multiSearchAnyCaseInsensitiveUTF8(%s, ", subject);
-        put_list(sql, v);
-        buf_put_char(sql, ')');
-        return;
-    }
-    if (comparison == STARTS_WITH) {
+    if (comparison != EQUALS) {
+        bool anywhere = comparison == CONTAINS;
+
+        buf_printf(sql, "%s(%s, ",
+                   anywhere ? "multiSearchAnyCaseInsensitiveUTF8" : "multiSearchFirstPosition",
+                   subject);
         for (size_t i = 0; i < v->count; i++) {
-            buf_printf(sql, "%sstartsWith(%s, ", i == 0 ? "" : " OR ", subject);
+            buf_put_cstr(sql, i == 0 ? "[" : ", ");
             statement_put_string(sql, v->text[i]);
-            buf_put_char(sql, ')');
         }
+        buf_put_cstr(sql, anywhere ? "])" : "]) = 1");
         return;
     }
     if (v->shortened) {

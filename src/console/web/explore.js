@@ -21,7 +21,7 @@ import { currentInterval, intervalOf } from './period.js';
  * @property {string} project
  * @property {string[]} names Of events.
  * @property {import('./filters.js').Labels} labels Of properties.
- * @property {string[]} numbers The properties that can be added up.
+ * @property {(event: string | null) => string[]} numbers The event's properties that may hold numbers, also as text.
  * @property {(name: string) => Promise<Json[]>} suggest
  */
 
@@ -36,6 +36,9 @@ const SHARED_LABELS = new Map(Object.entries({
   $page: 'Page', $host: 'Host', $referring_domain: 'Referring domain', utm_campaign: 'Campaign', utm_source: 'Source',
   utm_medium: 'Medium', $geoip_country_code: 'Country code', $device_type: 'Device', $browser: 'Browser', $os: 'Operating system',
 }));
+
+/** These can be a breakdown, but not a filter. */
+const SESSION_LABELS = new Map([['$session_channel', 'Channel of the session'], ['$session_referrer', 'Referrer of the session']]);
 
 /** A shared link cannot read the catalog, so it takes its names from the traffic report. @param {AbortSignal} signal @param {string} project @returns {Promise<Catalog>} */
 async function loadCatalog(signal, project) {
@@ -53,13 +56,17 @@ async function loadCatalog(signal, project) {
   const recent = await load(CATALOG_DAYS);
   const events = recent.length ? recent : await load(36500);
   // The SDK adds about a hundred properties, which would bury the project's own.
-  const ofTypes = (/** @type {string[]} */ ...types) =>
-    [...new Set(events.flatMap((event) => event.properties).filter(({ type }) => types.includes(type)).map(({ name }) => name))]
-      .filter(Boolean).sort().sort((a, b) => Number(a.startsWith('$')) - Number(b.startsWith('$')));
+  const ownFirst = (/** @type {string} */ a, /** @type {string} */ b) => Number(a.startsWith('$')) - Number(b.startsWith('$'));
+  /** @param {string[]} types @param {string | null} [event] */
+  const ofTypes = (types, event) => [...new Set(events.filter(({ name, type }) => !event || (name || type) === event)
+    .flatMap(({ properties }) => properties).filter(({ type }) => types.includes(type)).map(({ name }) => name))]
+    .filter(Boolean).sort().sort(ownFirst);
   const labels = new Map([['$page', 'Page']]);
-  for (const name of ofTypes('string', 'number', 'boolean', 'mixed')) labels.set(name, name);
+  for (const name of ofTypes(['string', 'number', 'boolean', 'mixed'])) labels.set(name, name);
   return { signal, project, names: [...new Set(events.map(({ name, type }) => name || type))],
-    labels: isShared ? SHARED_LABELS : labels, numbers: ofTypes('number', 'mixed'),
+    labels: isShared ? SHARED_LABELS : labels,
+    numbers: (event) => [...ofTypes(['number', 'mixed'], event),
+      ...ofTypes(['string'], event).filter((name) => !name.startsWith('$'))].sort(ownFirst),
     suggest: async (name) => (name === '$page' ? (traffic ??= await loadTraffic(30)).pages : []) };
 }
 
@@ -85,8 +92,8 @@ const intervalChoice = (params, update, interval = intervalOf(params)) =>
 function breakdownChoice({ signal, project, labels }, params, update) {
   const [property, profile] = [params.get('breakdown'), params.get('profile')];
   const options = new Map([['', 'Nothing']]);
-  for (const [name, label] of labels) options.set(`breakdown=${name}`, label);
-  if (property) options.set(`breakdown=${property}`, labels.get(property) ?? property);
+  for (const [name, label] of [...SESSION_LABELS, ...labels]) options.set(`breakdown=${name}`, label);
+  if (property) options.set(`breakdown=${property}`, options.get(`breakdown=${property}`) ?? property);
   if (profile) options.set(`profile=${profile}`, profileLabel(profile));
   if (!isShared) options.set('ask', 'Profile value…');
   const current = profile ? `profile=${profile}` : property && `breakdown=${property}`;
@@ -107,7 +114,8 @@ const common = (params) =>
   ({ breakdown: params.get('breakdown') ?? undefined, person_breakdown: params.get('profile') ?? undefined, limit: SERIES_MAX });
 
 /** @param {string | null} value @param {string} whole @param {URLSearchParams} params */
-const groupName = (value, whole, params) => (value === null ? whole : valueLabel(params.get('breakdown') ?? '', value) || '(not set)');
+const groupName = (value, whole, params) => (value === null ? whole
+  : valueLabel((params.get('breakdown') ?? '').replace(/^\$session_/, ''), value) || '(not set)');
 
 /** @param {Json[]} rows @returns {[string | null, Json[]][]} */
 const groups = (rows) => groupBy(rows, ({ value }) => value);
@@ -135,7 +143,7 @@ const withCatalog = (page) => async (signal, { id }) => {
 
 /** What a trend charts, and the property that a sum or mean needs. @param {Catalog} catalog @param {URLSearchParams} params */
 function measureOf({ numbers }, params) {
-  const [measure, sum] = [params.get('count') ?? '', params.get('of') ?? numbers[0]];
+  const [measure, sum] = [params.get('count') ?? '', params.get('of') ?? numbers(params.get('event'))[0]];
   return sum && ['sum', 'mean'].includes(measure) ? { measure, sum } : { measure: measure === 'persons' ? measure : 'events' };
 }
 
@@ -159,10 +167,11 @@ function trend(catalog, result, params) {
     card({ title: event, note: `${capitalize(measure)}${sum ? ` of ${sum}` : ''} per ${interval}` },
       intervalChart(starts, interval, series, currentInterval(starts, params), measure === 'mean' ? amount : undefined),
       table([
-        [params.has('profile') ? profileLabel(property) : catalog.labels.get(property) ?? property,
+        [params.has('profile') ? profileLabel(property) : SESSION_LABELS.get(property) ?? catalog.labels.get(property) ?? property,
           (row) => groupName(row.value, event, params)],
         ...['persons', 'events', ...(sum ? ['sum', 'mean'] : [])].map(column),
       ], result.totals, 'grid')),
+    result.not_numbers > 0 && div('muted', `Left out because they are not numbers: ${count(result.not_numbers, 'value')} of ${sum}.`),
     omitted(result),
   ];
 }
@@ -173,11 +182,12 @@ export const trendsTab = withCatalog((catalog) => ({
     ({ ...common(params), interval: intervalOf(params), event: params.get('event') ?? undefined, sum: measureOf(catalog, params).sum }),
   controls(params, update) {
     const { measure, sum } = measureOf(catalog, params);
-    const measures = ['events', 'persons', ...(sum || catalog.numbers.length ? ['sum', 'mean'] : [])];
+    const numbers = catalog.numbers(params.get('event'));
+    const measures = ['events', 'persons', ...(sum || numbers.length ? ['sum', 'mean'] : [])];
     return builder(catalog, params, update,
       nameChoice('Event', catalog.names, params.get('event'), (event) => update({ event }), 'All events'),
       choice('Measure', measures.map((name) => [name, capitalize(name)]), measure, (value) => update({ count: value })),
-      sum && nameChoice('Of property', catalog.numbers, sum, (of) => update({ of })),
+      sum && nameChoice('Of property', numbers, sum, (of) => update({ of })),
       intervalChoice(params, update));
   },
   render: (result, params) => trend(catalog, result, params),

@@ -117,7 +117,7 @@ SELECT concat(toString(greatest(end_ms, 0)), ' ', toString(arrayCount(t -> t < e
 FROM (SELECT received_at, inserted_at {{own events}} AND {{range}} ORDER BY received_at LIMIT {{rows max}})
 SETTINGS final = 0, max_threads = 1
 
--- `properties` is most of the table, and only {{page without a URL}} reads it. The subquery is a constant, so
+-- `properties` is most of the table, and only a page without a URL reads it. The subquery is a constant, so
 -- the column is left out where no event needs it.
 -- name: events
 (WITH (SELECT count() > 0 {{own events}} AND {{range}}

@@ -3,39 +3,51 @@
 --
 -- {{$key}} is a property as text, from its column or from the JSON (derived.c).
 
--- ---- Properties that Segment's SDKs send in the context ----
+-- ---- An event ----
 
--- ClickHouse plans an alias again at each mention, and a report reads the parts several times. So this file
--- says ifNull(nullIf(a, ''), b) for "a, or else b", which mentions each once.
-
--- name: $current_url or context
-ifNull(nullIf({{$current_url}}, ''), JSONExtractString(context, 'page', 'url'))
--- name: $pathname or context
-ifNull(nullIf({{$pathname}}, ''), JSONExtractString(context, 'page', 'path'))
--- name: $referrer or context
-ifNull(nullIf({{$referrer}}, ''), JSONExtractString(context, 'page', 'referrer'))
--- name: $referring_domain or context
-ifNull(nullIf({{$referring_domain}}, ''), if(JSONExtractRaw(context, 'page', 'referrer') = '""', '$direct',
-  domain(JSONExtractString(context, 'page', 'referrer'))))
--- name: $os or context
-ifNull(nullIf({{$os}}, ''), JSONExtractString(context, 'os', 'name'))
--- name: $device_type or context
-ifNull(nullIf({{$device_type}}, ''), JSONExtractString(context, 'device', 'type'))
--- name: utm_source or context
-ifNull(nullIf({{utm_source}}, ''), JSONExtractString(context, 'campaign', 'source'))
--- name: utm_medium or context
-ifNull(nullIf({{utm_medium}}, ''), JSONExtractString(context, 'campaign', 'medium'))
--- name: utm_campaign or context
-ifNull(nullIf({{utm_campaign}}, ''), JSONExtractString(context, 'campaign', 'name'))
-
--- ---- Parts of sessions ----
-
--- name: event name
-if(event = '', type, event)
-
--- Server SDKs send this event under an ID of the group.
--- name: by a person
-event != '$groupidentify'
+-- Aliases for the usual properties. Segment's SDKs send them in the context. `site` is the host without a port.
+-- Server SDKs send $groupidentify under an ID of the group. A `timed` session has no ID, and ends with a pause.
+--
+-- ClickHouse plans an alias only if it is selected, but then again at each mention. So this file says
+-- ifNull(nullIf(a, ''), b) for "a, or else b", which mentions each once.
+-- name: event aliases
+if(event = '', type, event) AS name,
+  event != '$groupidentify' AS by_person,
+  {{is a view}} AS viewed,
+  cityHash64(distinct_id) AS sender,
+  multiIf(session_id != '', cityHash64(session_id), anonymous_id != '', cityHash64(anonymous_id) + 1, sender + 2)
+    AS session_key,
+  empty(session_id) AS timed,
+  ifNull(nullIf({{$current_url}}, ''), JSONExtractString(context, 'page', 'url')) AS url,
+  ifNull(nullIf({{$pathname}}, ''), JSONExtractString(context, 'page', 'path')) AS sent_path,
+  replaceRegexpOne(sent_path, {{cut parameters}}) AS pathname,
+  toLowCardinality({{$host}}) AS host,
+  replaceRegexpAll(toLowCardinality(ifNull(nullIf(host, ''), extract(url, '^[a-zA-Z]*:?//([^/?#]*)'))),
+    '^.*@|:[0-9]*$', '') AS site,
+  ifNull(nullIf({{$referrer}}, ''), JSONExtractString(context, 'page', 'referrer')) AS sent_referrer,
+  toLowCardinality(ifNull(nullIf({{$referring_domain}}, ''), if(JSONExtractRaw(context, 'page', 'referrer') = '""',
+    '$direct', domain(JSONExtractString(context, 'page', 'referrer'))))) AS referring_domain,
+  toLowCardinality(ifNull(nullIf({{utm_source}}, ''), JSONExtractString(context, 'campaign', 'source'))) AS utm_source,
+  toLowCardinality(ifNull(nullIf({{utm_medium}}, ''), JSONExtractString(context, 'campaign', 'medium'))) AS utm_medium,
+  toLowCardinality(ifNull(nullIf({{utm_campaign}}, ''), JSONExtractString(context, 'campaign', 'name'))) AS utm_campaign,
+  toLowCardinality({{$geoip_country_code}}) AS country,
+  toLowCardinality(JSONExtractString(context, 'userAgent')) AS agent,
+  match(agent, '(?i)[a-z]bot[/-]|googlebot|google-inspectiontool|googleother|petalbot|crawler|spider|lighthouse|'
+    || 'facebookexternalhit|bingpreview') AS is_crawler,
+  toLowCardinality(if(is_crawler, '$crawler',
+    ifNull(nullIf({{$device_type}}, ''), ifNull(nullIf(JSONExtractString(context, 'device', 'type'), ''),
+      transform(multiSearchFirstIndex(replaceRegexpOne(agent, 'Android.*Mobile', 'Phone'),
+          ['Phone', 'iPad', 'Android', 'Windows', 'Macintosh', 'X11']),
+        [1, 2, 3, 4, 5, 6], ['Mobile', 'Tablet', 'Tablet', 'Desktop', 'Desktop', 'Desktop'], ''))))) AS device_type,
+  -- In these two patterns, the last known word of the user agent decides.
+  toLowCardinality(ifNull(nullIf({{$browser}}, ''),
+    transform(extract(agent, '.* (Chrome|CriOS|Firefox|FxiOS|Edg|OPR|Version)[A-Za-z]*/'),
+      ['Chrome', 'CriOS', 'Firefox', 'FxiOS', 'Edg', 'OPR', 'Version'],
+      ['Chrome', 'Chrome iOS', 'Firefox', 'Firefox iOS', 'Microsoft Edge', 'Opera', 'Safari'], ''))) AS browser,
+  toLowCardinality(ifNull(nullIf({{$os}}, ''), ifNull(nullIf(JSONExtractString(context, 'os', 'name'), ''),
+    transform(extract(agent, '.*(Windows|Macintosh|iPhone|iPad|Android|CrOS|Linux)'),
+      ['Windows', 'Macintosh', 'iPhone', 'iPad', 'Android', 'CrOS', 'Linux'],
+      ['Windows', 'Mac OS X', 'iOS', 'iOS', 'Android', 'Chrome OS', 'Linux'], '')))) AS os
 
 -- name: is a view
 event IN ('$pageview', '$screen') OR type IN ('page', 'screen')
@@ -44,32 +56,19 @@ event IN ('$pageview', '$screen') OR type IN ('page', 'screen')
 -- string, at NAME=VALUE after a delimiter, and at the first segment of a fragment that has that form.
 -- name: cut parameters
 '(?is)(?:[?][^ ]|(?:[;&]|%3F|%23|#(?:!?/)?|(#[^?]*?)[/#;&])[^/#;&? ]*(?:=|%3D)).*', '\\1'
--- name: pathname
-replaceRegexpOne({{$pathname or context}}, {{cut parameters}})
 
 -- In a URL without a path, path() would begin at a slash in the query string or fragment.
 -- name: page
 replaceRegexpOne(if(empty(sent_path) AND empty(url),
-  if(viewed, {{page without a URL}}, ''),
+  if(viewed, coalesce(nullIf(JSONExtractString(properties, 'path'), ''),
+    nullIf(path(cutQueryStringAndFragment(JSONExtractString(properties, 'url'))), ''),
+    multiIf(event = '$screen', JSONExtractString(properties, '$screen_name'), type IN ('page', 'screen'), event, '')), ''),
   concat(
     ifNull(nullIf(sent_path, ''),
       ifNull(nullIf(path(cutQueryStringAndFragment(url)), ''), if(position(url, '//') = 0, '', '/'))),
     extract(url, '^[^#]*(#!?/[^?]*)'))), {{cut parameters}})
--- name: page without a URL
-coalesce(nullIf(JSONExtractString(properties, 'path'), ''),
-  nullIf(path(cutQueryStringAndFragment(JSONExtractString(properties, 'url'))), ''),
-  multiIf(event = '$screen', JSONExtractString(properties, '$screen_name'), type IN ('page', 'screen'), event, ''))
 
--- name: referrer
-ifNull(nullIf({{$referrer or context}}, ''),
-  if({{$referrer as JSON}} = '""' OR JSONExtractRaw(context, 'page', 'referrer') = '""', '$direct', ''))
-
--- The host that the visitor came from. The site's own counts as direct.
--- name: origin
-if(nullIf(replaceRegexpAll(referring_host, '^www[.]|:.*', ''), '') = replaceRegexpOne(site, '^www[.]', ''),
-  '$direct', referring_host)
--- name: referring host
-ifNull(nullIf(referring_domain, ''), if(referrer = '$direct', '$direct', domain(referrer)))
+-- ---- Parts of sessions ----
 
 -- A name for all hosts and apps of a large source, or else `origin` itself.
 -- name: origin's owner
@@ -88,32 +87,27 @@ ifNull(nullIf(transform(
 -- name: from an ad
 multiSearchAny(first_url, ['gclid=', 'gbraid=', 'wbraid=', 'dclid=', 'msclkid=', 'ttclid=', 'twclid=', 'li_fat_id='])
 
--- The first that is known of the medium, the source and the referrer decides.
+-- The first that is known of the medium, the source and the referrer decides. A source can be a host.
 -- name: channel
 if(endsWith(origins, '\'ad\']') OR match(lower(utm_medium), '^(.*cp[acmv]|ppc|paid.*|retargeting|display|banner)$'), 'paid',
-  ifNull(arrayFirstOrNull(kind -> kind != '', arrayMap(name -> {{channel of a name}},
-    arrayMap(name -> replaceRegexpOne(lower(name), '^www[.]', ''), [utm_medium, utm_source, {{origin's owner}}]))),
+  ifNull(arrayFirstOrNull(kind -> kind != '', arrayMap(word -> multiIf(
+      word IN ('email', 'e-mail', 'e_mail', 'newsletter', 'mailchimp', 'com.google.android.gm')
+        OR match(word, '^(mail|webmail|outlook)[.]'), 'email',
+      word IN ('chatgpt', 'openai', 'perplexity', 'perplexity.ai', 'claude', 'claude.ai', 'gemini.google.com',
+        'chatgpt.com', 'copilot.com', 'copilot.microsoft.com', 'chat.deepseek.com', 'chat.mistral.ai', 'grok.com',
+        'meta.ai'), 'ai',
+      word IN ('ecosia.org', 'search.brave.com', 'kagi.com', 'startpage.com', 'qwant.com', 'search.naver.com',
+        'search.seznam.cz') OR match(word, '^(google|bing|duckduckgo|yahoo|yandex|baidu)([.]com)?$'), 'search',
+      word IN ('social', 'social-media', 'social_media', 'fb', 'ig', 'bluesky', 'bsky.app', 'go.bsky.app', 'mastodon',
+        'mastodon.social', 'threads.com', 'l.threads.com', 'news.ycombinator.com', 't.me', 't.co', 'vk.com')
+        OR match(word, '^(facebook|instagram|linkedin|reddit|youtube|pinterest|x|twitter|tiktok)([.]com)?$'), 'social',
+      ''),
+    arrayMap(word -> replaceRegexpOne(lower(word), '^www[.]', ''), [utm_medium, utm_source, {{origin's owner}}]))),
   if(origin IN ('', '$direct') AND utm_source = '' AND utm_medium = '', 'direct', 'other')))
--- name: channel of a name
-multiIf(
-  name IN ('email', 'e-mail', 'e_mail', 'newsletter', 'mailchimp', 'com.google.android.gm')
-    OR match(name, '^(mail|webmail|outlook)[.]'), 'email',
-  name IN ('chatgpt', 'chatgpt.com', 'openai', 'perplexity', 'perplexity.ai', 'claude', 'claude.ai', 'gemini.google.com',
-    'copilot.com', 'copilot.microsoft.com', 'chat.deepseek.com', 'chat.mistral.ai', 'grok.com', 'meta.ai'), 'ai',
-  name IN ('google', 'bing', 'duckduckgo', 'yahoo', 'yandex', 'baidu', 'ecosia.org', 'search.brave.com', 'kagi.com',
-    'startpage.com', 'qwant.com', 'search.naver.com', 'search.seznam.cz'), 'search',
-  name IN ('social', 'social-media', 'social_media', 'facebook', 'fb', 'instagram', 'ig', 'linkedin', 'reddit', 'youtube',
-    'pinterest', 'x', 'twitter', 'tiktok', 'bluesky', 'bsky.app', 'go.bsky.app', 'mastodon', 'mastodon.social',
-    'threads.com', 'l.threads.com', 'news.ycombinator.com', 't.me', 'vk.com'), 'social',
-  '')
 
 -- What a session takes from its first view, as one text, because each argMin of a text is slow.
 -- name: origins
 toString([origin, utm_source, utm_medium, utm_campaign, country, device_type, browser, os, if({{from an ad}}, 'ad', '')])
--- name: columns of origins
-CAST(origins, 'Array(String)') AS listed, listed[1] AS origin,
-listed[2] AS utm_source, listed[3] AS utm_medium, listed[4] AS utm_campaign,
-listed[5] AS country, listed[6] AS device_type, listed[7] AS browser, listed[8] AS os
 
 -- A part holds events that have all of these in common.
 -- name: part key
@@ -127,57 +121,30 @@ host, site, referring_domain, origin, utm_source, utm_medium, utm_campaign, coun
 origins, received_at, began, ended, first_id, last_id, part_size, names, pathnames, pages, offsets,
 referrer, first_url, last_url, first_page, last_page
 
--- Where an event happened. `site` is the host without a port.
--- name: place
-{{$current_url or context}} AS url,
-  {{$pathname or context}} AS sent_path,
-  {{pathname}} AS pathname,
-  {{is a view}} AS viewed,
-  {{page}} AS page,
-  toLowCardinality({{$host}}) AS host,
-  replaceRegexpAll(toLowCardinality(ifNull(nullIf(host, ''), extract(url, '^[a-zA-Z]*:?//([^/?#]*)'))),
-    '^.*@|:[0-9]*$', '') AS site
-
--- A `timed` session has no ID, and ends with a pause.
--- name: identity
-cityHash64(distinct_id) AS sender,
-  multiIf(session_id != '', cityHash64(session_id), anonymous_id != '', cityHash64(anonymous_id) + 1, sender + 2)
-    AS session_key,
-  empty(session_id) AS timed
-
--- Each of {{events}} as a part of its own.
--- ClickHouse plans only the aliases that are selected. They have the types of the stored columns,
--- which a union would otherwise convert.
+-- Each of {{events}} as a part of its own. The aliases have the types of the stored columns, which a union would
+-- otherwise convert. `origin` is the host that the visitor came from, and the site's own counts as direct.
 -- name: event parts
-WITH {{place}},
-  {{identity}},
-  {{by a person}} AS by_person,
-  toLowCardinality({{$referring_domain or context}}) AS referring_domain,
-  toLowCardinality({{referring host}}) AS referring_host,
-  toLowCardinality({{origin}}) AS origin,
-  toLowCardinality({{utm_source or context}}) AS utm_source,
-  toLowCardinality({{utm_medium or context}}) AS utm_medium,
-  toLowCardinality({{utm_campaign or context}}) AS utm_campaign,
-  toLowCardinality({{$geoip_country_code}}) AS country,
-  toLowCardinality({{$device_type or context}}) AS device_type,
-  toLowCardinality({{$browser}}) AS browser,
-  toLowCardinality({{$os or context}}) AS os,
+WITH {{event aliases}},
+  {{page}} AS page,
+  ifNull(nullIf(sent_referrer, ''),
+    if({{$referrer as JSON}} = '""' OR JSONExtractRaw(context, 'page', 'referrer') = '""', '$direct', '')) AS referrer,
+  toLowCardinality(ifNull(nullIf(referring_domain, ''), if(referrer = '$direct', '$direct', domain(referrer))))
+    AS referring_host,
+  toLowCardinality(if(nullIf(replaceRegexpAll(referring_host, '^www[.]|:.*', ''), '') = replaceRegexpOne(site, '^www[.]', ''),
+    '$direct', referring_host)) AS origin,
   toLowCardinality({{origins}}) AS origins,
   timestamp AS began, timestamp AS ended, event_id AS first_id, event_id AS last_id,
   toUInt32(1) AS part_size,
-  CAST([{{event name}}], 'Array(LowCardinality(String))') AS names,
+  CAST([name], 'Array(LowCardinality(String))') AS names,
   CAST([pathname], 'Array(LowCardinality(String))') AS pathnames,
   CAST([page], 'Array(LowCardinality(String))') AS pages,
   [toUInt32(0)] AS offsets,
-  {{referrer}} AS referrer,
   url AS first_url, url AS last_url, page AS first_page, page AS last_page
 SELECT {{part columns}} FROM {{events}}
 
--- Orders parts by their first or last event. argMin is much faster on a number than on a tuple.
+-- Orders parts by their first event. argMin is much faster on a number than on a tuple.
 -- name: by beginning
 bitShiftLeft(toInt128(toUnixTimestamp64Micro(began)), 64) + first_id
--- name: by end
-bitShiftLeft(toInt128(toUnixTimestamp64Micro(ended)), 64) + last_id
 
 -- ---- Stored parts ----
 
@@ -245,77 +212,65 @@ FROM (SELECT {{part columns}} FROM tallyman.sessions_v1 WHERE is_state = 0{{own 
 -- ---- Sessions ----
 
 -- Adds `opened` to {{rows}}: when the latest pause before the row ended, or 0. With {{stream}} it identifies a
--- session. A window function would take three times as long.
+-- session. With beginnings and ends sorted separately, a pause lies between one end and the next beginning.
+-- A window function would take three times as long.
 -- name: rows with sessions
 SELECT * FROM {{rows}} AS r
 ASOF LEFT JOIN (
-  SELECT {{stream}}, opening AS began, toUnixTimestamp64Micro(opening) AS opened FROM ({{openings}})) AS o
+  SELECT {{stream}}, opening AS began, toUnixTimestamp64Micro(opening) AS opened
+  FROM (
+    SELECT {{stream}}, arrayJoin(arrayFilter((next, last) -> next > addMinutes(last, 30),
+      arrayPopFront(arraySort(groupArray(began))), arrayPopBack(arraySort(groupArray(ended))))) AS opening
+    FROM {{times of rows}}
+    WHERE timed
+    GROUP BY {{stream}})) AS o
   USING ({{stream}}, began)
 
--- With beginnings and ends sorted separately, a pause lies between one end and the next beginning.
--- name: openings
-SELECT {{stream}}, arrayJoin(arrayFilter((next, last) -> next > addMinutes(last, 30),
-    arrayPopFront(arraySort(groupArray(began))), arrayPopBack(arraySort(groupArray(ended))))) AS opening
-  FROM {{times of rows}}
-  WHERE timed
-  GROUP BY {{stream}}
-
--- A session has the origin of its first view, or else of its first event.
--- name: by entry
-{{by beginning}} - bitShiftLeft(toInt128(viewed), 126)
-
--- Aggregates of a session's parts, and what follows from them.
+-- Aggregates of a session's parts.
 -- name: session figures
 min(began) AS started_at,
   max(ended) AS ended_at,
+  intDiv(toUnixTimestamp64Micro(ended_at) - toUnixTimestamp64Micro(started_at), 1000000) AS duration,
   sumIf(part_size, viewed) AS pageview_count,
-  max(has(names, '$autocapture')) AS clicked,
-  {{entry and exit}}
--- name: entry and exit
-argMinIf(first_page, {{by beginning}} AS by_beginning, first_page != '') AS entry_path,
-  argMaxIf(last_page, {{by end}} AS by_end, last_page != '') AS exit_path
--- name: duration
-intDiv(toUnixTimestamp64Micro(ended_at) - toUnixTimestamp64Micro(started_at), 1000000)
--- name: bounced
-pageview_count = 1 AND NOT clicked AND duration < 10
+  pageview_count = 1 AND NOT max(has(names, '$autocapture')) AND duration < 10 AS bounced,
+  argMinIf(first_page, {{by beginning}} AS by_beginning, first_page != '') AS entry_path,
+  argMaxIf(last_page, bitShiftLeft(toInt128(toUnixTimestamp64Micro(ended)), 64) + last_id AS by_end, last_page != '')
+    AS exit_path
 
 -- The view `sessions`, from {{rows}}. Events without a session ID or a device are a session only with a view.
+-- A session has the origin of its first view, or else of its first event.
 -- name: sessions
 SELECT project, id AS session_id, distinct_id,
   ifNull(linked, toUUID(UUIDNumToString(toFixedString(
     substring(SHA256(concat(project, char(0), distinct_id)), 1, 16), 16)))) AS person_id,
-  started_at, ended_at,
-  {{duration}} AS duration,
-  event_count, pageview_count,
-  CAST(if(pageview_count = 0, NULL, {{bounced}}), 'Nullable(Bool)') AS is_bounce,
+  started_at, ended_at, duration, event_count, pageview_count,
+  CAST(if(pageview_count = 0, NULL, bounced), 'Nullable(Bool)') AS is_bounce,
   entry_url, entry_path, exit_url, exit_path, s_referrer AS referrer, s_origin AS referring_domain,
   s_source AS utm_source, s_medium AS utm_medium, s_campaign AS utm_campaign,
   s_browser AS browser, s_os AS os, s_device AS device_type, s_country AS country
-FROM ({{session rows}}) AS s
+FROM (
+  SELECT project,
+    concat(any(multiIf(NOT timed, p.session_id, anonymous_id = '', p.distinct_id, anonymous_id)),
+      if(any(timed), concat('-', toString(intDiv(toUnixTimestamp64Micro(started_at), 1000))), '')) AS id,
+    {{session figures}},
+    argMax(p.distinct_id, by_end) AS distinct_id,
+    sum(part_size) AS event_count,
+    argMinIf(first_url, by_beginning, first_url != '') AS entry_url,
+    argMaxIf(last_url, by_end, last_url != '') AS exit_url,
+    argMin(referrer, by_beginning - bitShiftLeft(toInt128(viewed), 126) AS by_entry) AS s_referrer,
+    argMin(origin, by_entry) AS s_origin,
+    argMin(utm_source, by_entry) AS s_source,
+    argMin(utm_medium, by_entry) AS s_medium,
+    argMin(utm_campaign, by_entry) AS s_campaign,
+    argMin(browser, by_entry) AS s_browser,
+    argMin(os, by_entry) AS s_os,
+    argMin(device_type, by_entry) AS s_device,
+    argMin(country, by_entry) AS s_country
+  FROM ({{rows with sessions}}) AS p
+  GROUP BY project, session_key, opened
+  HAVING max(viewed OR NOT timed OR anonymous_id != '')) AS s
 LEFT ANY JOIN (SELECT project, distinct_id, toNullable(person_id) AS linked FROM q.person_distinct_ids) AS i
   USING (project, distinct_id)
-
--- name: session rows
-SELECT project,
-  concat(any(multiIf(NOT timed, p.session_id, anonymous_id = '', p.distinct_id, anonymous_id)),
-    if(any(timed), concat('-', toString(intDiv(toUnixTimestamp64Micro(started_at), 1000))), '')) AS id,
-  {{session figures}},
-  argMax(p.distinct_id, by_end) AS distinct_id,
-  sum(part_size) AS event_count,
-  argMinIf(first_url, by_beginning, first_url != '') AS entry_url,
-  argMaxIf(last_url, by_end, last_url != '') AS exit_url,
-  argMin(referrer, {{by entry}} AS by_entry) AS s_referrer,
-  argMin(origin, by_entry) AS s_origin,
-  argMin(utm_source, by_entry) AS s_source,
-  argMin(utm_medium, by_entry) AS s_medium,
-  argMin(utm_campaign, by_entry) AS s_campaign,
-  argMin(browser, by_entry) AS s_browser,
-  argMin(os, by_entry) AS s_os,
-  argMin(device_type, by_entry) AS s_device,
-  argMin(country, by_entry) AS s_country
-FROM ({{rows with sessions}}) AS p
-GROUP BY project, session_key, opened
-HAVING max(viewed OR NOT timed OR anonymous_id != '')
 
 -- These defaults make {{sessions}} read all events.
 -- name: stream
@@ -323,45 +278,21 @@ project, session_key
 -- name: rows
 ({{event parts}})
 -- name: times of rows
-(WITH {{identity}} SELECT project, session_key, timed, timestamp AS began, timestamp AS ended FROM {{events}})
+(WITH {{event aliases}} SELECT project, session_key, timed, timestamp AS began, timestamp AS ended FROM {{events}})
 -- name: events
 q.events
 
--- ---- The beginning of a report: one in `share` persons is counted ----
-
--- name: all persons
-WITH 1 AS share,
-links AS ({{person links}}),
+-- The beginning of a report, which counts one in `share` persons. Persons are 64-bit hashes, and are joined when
+-- reading, so a merge of two changes nothing stored. A sample's links select its parts before any join.
 -- name: person links
-SELECT cityHash64(distinct_id) AS sender, cityHash64(person_id) AS linked FROM person_distinct_ids
-
--- Only these links matter to a sample. They select its parts before any join.
--- name: sampled persons
 WITH {{share}} AS share,
-links AS ({{person links}}
-  WHERE sender % share = 0 OR linked % share = 0),
--- name: sampled parts
-SELECT * FROM ({{source}})
-WHERE {{may be sampled}}
--- name: may be sampled
-(sender % share = 0 OR sender IN (SELECT sender FROM links)) AND {{near the period}}
+links AS (
+  SELECT cityHash64(distinct_id) AS sender, cityHash64(person_id) AS linked FROM person_distinct_ids
+  WHERE share = 1 OR sender % share = 0 OR linked % share = 0),
 
 -- ---- Groups ----
 
 -- Each call adds a pair without a value, so that a group without properties has a row too.
--- name: group calls
-SELECT project, timestamp,
-  bitShiftLeft(toInt128(toUnixTimestamp64Micro(timestamp)), 64) + event_id AS place,
-  type = 'group' AS segment,
-  if(segment, 'segment_group', JSONExtractString(properties, '$group_type')) AS group_type,
-  if(segment, JSONExtractRaw(properties, 'groupId'), JSONExtractRaw(properties, '$group_key')) AS raw_key,
-  if(match(raw_key, '^[-0-9]'), raw_key, JSONExtractString(raw_key)) AS group_key,
-  arrayJoin(arrayPushBack(if(segment,
-    arrayFilter(p -> p.1 != 'groupId', JSONExtractKeysAndValuesRaw(properties)),
-    JSONExtractKeysAndValuesRaw(properties, '$group_set')), ('', ''))) AS pair
-FROM q.events
-WHERE type = 'group' OR event = '$groupidentify'
-
 -- name: groups
 SELECT project, group_type, group_key, min(earliest) AS created_at, max(latest) AS updated_at,
   concat('{', arrayStringConcat(arraySort(groupArrayIf(concat(toJSONString(name), ':', value), value != '')), ','), '}')
@@ -369,7 +300,18 @@ SELECT project, group_type, group_key, min(earliest) AS created_at, max(latest) 
 FROM (
   SELECT project, group_type, group_key, pair.1 AS name, argMaxIf(pair.2, place, pair.2 != '') AS value,
     min(timestamp) AS earliest, max(timestamp) AS latest
-  FROM ({{group calls}})
+  FROM (
+    SELECT project, timestamp,
+      bitShiftLeft(toInt128(toUnixTimestamp64Micro(timestamp)), 64) + event_id AS place,
+      type = 'group' AS segment,
+      if(segment, 'segment_group', JSONExtractString(properties, '$group_type')) AS group_type,
+      if(segment, JSONExtractRaw(properties, 'groupId'), JSONExtractRaw(properties, '$group_key')) AS raw_key,
+      if(match(raw_key, '^[-0-9]'), raw_key, JSONExtractString(raw_key)) AS group_key,
+      arrayJoin(arrayPushBack(if(segment,
+        arrayFilter(p -> p.1 != 'groupId', JSONExtractKeysAndValuesRaw(properties)),
+        JSONExtractKeysAndValuesRaw(properties, '$group_set')), ('', ''))) AS pair
+    FROM q.events
+    WHERE type = 'group' OR event = '$groupidentify')
   WHERE group_type != '' AND group_key != ''
   GROUP BY project, group_type, group_key, name)
 GROUP BY project, group_type, group_key

@@ -43,9 +43,9 @@ def test_a_running_query_stops_when_its_client_leaves(shop):
 
 
 def test_a_long_filter_is_named_and_raises_no_problem(shop):
-    filters = {"country": "DE", "page": [f"/{n:0499}" for n in range(100)]}
+    filters = {"country": "DE", "referrer": ["'" * 550 + str(n) for n in range(100)]}
     for key in (None, shop.key("reports:read")):
         response = shop.request("POST", "traffic", {"filters": filters}, key)
-        assert response.status == 400 and b"filters.page is too long" in response.body, response.body
+        assert response.status == 400 and b"filters.referrer is too long" in response.body, response.body
         assert b"204800 bytes" in response.body
     assert b"query_table_unused" not in shop.request("GET", "/api/v1/status").body

@@ -48,6 +48,7 @@ def check(client, kind, request, events=SAMPLE.events):
     expected = getattr(sample_visits, kind)(events, request)
     assert all(expected.values()), "the sample must have data for this request"
     assert {name: response[name] for name in expected} == expected
+    assert "failed on the session table" not in client.server.log
     return response
 
 
@@ -59,6 +60,7 @@ def check(client, kind, request, events=SAMPLE.events):
      "person_filters": {"tier": {"is_not": "team"}}},
     {**BERLIN, "filters": {"host": {"contains": ".EXAMPLE", "is_not": "b.example"}, "channel": ["paid", "direct"],
                            "page": {"starts_with": ["/d", "/it's"]}, "referrer": {"not_contains": "news"}}},
+    {"from": "2025-04-01", "to": "2025-04-30", "filters": {"channel": "paid", "event": "invoice"}},
     pytest.param({**BERLIN, "interval": "week", "filters": {"referrer": "news.example", "device": "Mobile"}},
                  marks=slow),
     pytest.param({**ALL, "interval": "month", "timezone": "Pacific/Kiritimati", "filters": {"event": "invoice"}},
@@ -75,6 +77,7 @@ def test_traffic(client, request_):
     {**ALL, "interval": "week", "event": "purchase", "sum": "revenue", "person_breakdown": "tier",
      "filters": {"plan": {"is_not": ["3", ""]}}},
     {**ALL, "interval": "month", "breakdown": "$page", "person_filters": {"email": {"contains": "person1"}}},
+    {**BERLIN, "breakdown": "$session_referrer"},
     *(pytest.param({**days, "timezone": zone, "interval": interval}, marks=slow)
       for zone in ("UTC", "America/Santiago", "America/New_York", "Asia/Kolkata", "Pacific/Pago_Pago")
       for interval, days in {"hour": {**ALL, "to": "2025-04-09"}, "day": ALL, "month": ALL}.items()),
@@ -89,6 +92,7 @@ def test_trend(client, request_):
      "filters": {"plan": "pro"}},
     {**ALL, "steps": ["$pageview", "$pageview"], "step_filters": [{}, {"$pathname": "/pricing"}],
      "window_seconds": 900},
+    {**ALL, "steps": ["signup", "invoice"], "breakdown": "$session_channel", "filters": {"plan": "pro"}},
     {**ALL, "steps": ["$pageview"] * 3, "list_dropped": True, "person_breakdown": "tier", "limit": 4,
      "step_filters": [{"$page": "/"}, {"$page": ["/pricing", "/docs"]}, {"$page": {"is_not": "/docs"}}]},
 ])
@@ -138,7 +142,13 @@ def test_exclusions_apply_to_every_report_and_change_no_event(client):
         check(client, "trend", ALL, sample_visits.without(SAMPLE.events, {"hosts": "localhost"}))
         exclude({"hosts": "x", "paths": "docs"})
         check(client, "trend", ALL, sample_visits.without(SAMPLE.events, {"paths": ["docs", "/docs"]}))
-        assert "exclusions apply: hosts" in client.server.cli("analyze", "trend", client.name, check=0).stderr
+        rules = {"paths": {"starts_with": [*(f"/ricing{n}" for n in range(97)), "icing", "/do", "/" + "x" * 300]}}
+        exclude(rules)
+        for kind, request in (("traffic", {"filters": {"channel": "paid"}}),
+                              ("trend", {"breakdown": "$session_channel"}),
+                              ("trend", {"breakdown": "$session_channel", "filters": {"plan": "pro"}})):
+            check(client, kind, BERLIN | request, sample_visits.without(SAMPLE.events, rules))
+        assert "exclusions apply: paths" in client.server.cli("analyze", "trend", client.name, check=0).stderr
     finally:
         assert "exclude" not in exclude({})
 
@@ -221,6 +231,7 @@ def test_the_live_visitors_of_a_cookieless_site(client):
     ("trend", {"filters": {"plan": {"contains": ""}}}, "contains must not be empty"),
     ("trend", {"person_filters": {"plan": {"not": "x"}}}, "operator must be is, is_not"),
     ("trend", {"breakdown": "plan", "person_breakdown": "plan"}, "either breakdown or person_breakdown"),
+    ("trend", {"filters": {"$session_channel": "paid"}}, "a breakdown, but not a filter"),
     ("traffic", {"filters": {"event": {"is": "a", "is_not": "b"}}}, "only one operator"),
     ("traffic", {"filters": {"channel": "organic"}}, "channel must be direct"),
     ("traffic", {"filters": {"plan": "pro"}}, "page, referrer"),

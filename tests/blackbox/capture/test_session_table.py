@@ -18,7 +18,7 @@ integration, slow = pytest.mark.integration, pytest.mark.slow
 @pytest.fixture(scope="module", params=engines(pytest.mark.slow))
 def server(request):
     with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as running:
-        running.sites = [Site(running) for _ in range(28)]  # an external server's readers are installed once
+        running.sites = [Site(running) for _ in range(34)]  # an external server's readers are installed once
         running.allow_queries()
         yield running
 
@@ -179,6 +179,7 @@ def test_each_session_has_a_channel(server):
         "search": [{"$referring_domain": "www.google.de"}, {"$referring_domain": "www.ecosia.org"},
                    {"$referring_domain": "duckduckgo.com"}, {"utm_source": "Bing"}],
         "social": [{"$referring_domain": "t.co"}, {"utm_medium": "social", "utm_source": "forum"},
+                   {"utm_source": "facebook.com"}, {"utm_source": "www.linkedin.com"},
                    {"$referring_domain": "l.facebook.com", "$current_url": "https://shop.example/?fbclid=1"}],
         "email": [{"$referring_domain": "mail.google.com"}, {"utm_source": "newsletter"},
                   {"utm_medium": "Email", "$referring_domain": "www.google.com"}],
@@ -193,6 +194,94 @@ def test_each_session_has_a_channel(server):
                 for later, sent in enumerate((landing, landing | {"$current_url": "https://shop.example/"}))))
     assert listed(site.report(), "channels") == {channel: 2 * len(kinds) for channel, kinds in landings.items()}
     assert listed(site.report(filters={"channel": ["paid", "ai"]}), "pages") == {"/paid": 6, "/ai": 8}
+
+
+def test_a_conversion_belongs_to_the_visit_that_led_to_it(server):
+    """A server's events come a few minutes before the newsletter's visit and during it."""
+    site, google, mail = server.sites.pop(), {"$referring_domain": "www.google.com"}, {"utm_medium": "email"}
+    site.send(*(view(f"u{n}", 100, **google) for n in range(10)), *(event for n in range(4) for event in (
+        view(f"u{n}", 101, event="signup"), view(f"u{n}", 601, session="", event="mailed"),
+        view(f"u{n}", 605, session="mail", **mail), view(f"u{n}", 610, session="", event="paid"),
+        view(f"u{n}", 900, session="later"))))
+    for channel, events in (("search", {"signup": 4, "mailed": 4}), ("email", {"paid": 4}), ("direct", {})):
+        assert listed(site.report(filters={"channel": channel}), "events") == events
+    assert listed(check_against_events(site, PERIOD, {"event": "signup"}), "channels") == {"search": 4}
+    assert listed(site.report(filters={"event": "paid"}), "channels") == {"email": 4}
+    assert listed(site.report(filters={"event": {"is_not": "signup"}}), "channels") == {
+        "search": 6, "email": 4, "direct": 4}
+    for event, breakdown, value in (("signup", "$session_referrer", "Google"), ("mailed", "$session_channel", "search"),
+                                    ("paid", "$session_channel", "email")):
+        totals = site.report("trend", event=event, breakdown=breakdown)["totals"]
+        assert [(row["value"], row["persons"]) for row in totals] == [(value, 4)]
+    steps = site.report("funnel", steps=["$pageview", "signup"], breakdown="$session_channel")["steps"]
+    assert [(step["value"], step["persons"]) for step in steps] == [("search", 10), ("search", 4)]
+
+
+def test_a_month_is_compared_with_the_month_before(server):
+    site = server.sites.pop()
+    site.send(*(view(day, 0) | {"timestamp": f"{day}T12:00:00Z"}
+                for day in ("2024-10-01", "2024-10-05", "2024-10-06", "2024-10-31", "2025-02-28")))
+
+    def previous(request):
+        period = ask(site, "traffic", request)["previous"]
+        return period["from"], period["to"], period["until"], period["visitors"], len(period["series"])
+
+    for first, last, expected in (("2024-11-01", "2024-11-30", ("2024-10-01", "2024-10-31", None, 4, 31)),
+                                  ("2024-11-01", "2024-11-05", ("2024-10-01", "2024-10-05", None, 2, 5)),
+                                  ("2025-03-01", "2025-03-30", ("2025-02-01", "2025-02-28", None, 1, 28)),
+                                  ("2025-01-01", "2025-03-31", ("2024-10-01", "2024-12-31", None, 4, 92)),
+                                  ("2024-11-01", "2024-11-01", ("2024-10-31", "2024-10-31", None, 1, 1))):
+        assert previous({"from": first, "to": last}) == expected
+    assert previous({"to": "2024-11-05", "days": 5}) == ("2024-10-27", "2024-10-31", None, 1, 5)
+
+
+def test_segment_s_user_agent_gives_the_device_and_crawlers_are_left_out(server):
+    webkit = "AppleWebKit/537.36 (KHTML, like Gecko)"
+    agents = {
+        f"(iPhone; CPU iPhone OS 17_5 like Mac OS X) {webkit} Version/17.5 Mobile/15E148 Safari/604.1":
+            ("Mobile", "Safari", "iOS"),
+        f"(Linux; Android 10; CUBOT X30) {webkit} Chrome/126.0 Mobile Safari/537.36": ("Mobile", "Chrome", "Android"),
+        "(Android 14; Tablet; rv:128.0) Gecko/128.0 Firefox/128.0": ("Tablet", "Firefox", "Android"),
+        f"(Windows NT 10.0; Win64; x64) {webkit} Chrome/126.0 Safari/537.36 Edg/126.0":
+            ("Desktop", "Microsoft Edge", "Windows")}
+    crawlers = [f"(Linux; Android 6.0.1) {webkit} Chrome/126.0 Mobile Safari/537.36 (compatible; Googlebot/2.1)",
+                "(compatible; bingbot/2.0)"]
+    site = server.sites.pop()
+    site.send(view("ann", 0), segment=[
+        {"type": "page", "anonymousId": f"a{n}", "timestamp": view("", 100 + n)["timestamp"],
+         "context": {"userAgent": f"Mozilla/5.0 {agent}"}} for n, agent in enumerate([*agents, *crawlers])])
+    report = check_against_events(site, PERIOD)
+    assert (report["current"]["visitors"], listed(report, "devices")) == (4, {"Mobile": 2, "Tablet": 1, "Desktop": 1})
+    assert [site.report("trend", filters=filters)["totals"][0]["persons"] for filters in ({}, {"plan": ""})] == [4, 4]
+    rows = site.query("SELECT device_type, browser, os FROM sessions WHERE distinct_id != 'ann' ORDER BY started_at")
+    assert rows[:4] == list(agents.values()) and [row[0] for row in rows[4:]] == ["$crawler"] * 2
+
+
+def test_a_sum_says_how_many_values_are_not_numbers(server):
+    site = server.sites.pop()
+    site.send(view("ann", 100), *(view("ann", 100, f"/{n % 2}", price=price)
+                                  for n, price in enumerate(("49.90", "1,299.00", "19,90", "$5", "10.10 ", 20))))
+    for request in ({}, {"breakdown": "$pathname"}):
+        trend = site.report("trend", sum="price", **request)
+        assert sum(row["sum"] for row in trend["totals"]) == pytest.approx(69.9)
+        assert trend["not_numbers"] == 4 and trend["hint"].endswith("price that are not numbers: 4")
+    assert site.report("trend")["not_numbers"] == 0
+
+
+def test_a_filter_makes_no_known_person_new(server):
+    site, mail = server.sites.pop(), {"utm_source": "newsletter"}
+    site.send(view("old", -5000), view("old", 100, **mail), view("new", 100, **mail),
+              view("direct", 100), view("direct", 101, **mail))
+    for cohort, persons in (("first_ever", 1), ("first_in_period", 3)):
+        assert site.report("retention", cohort=cohort, filters=mail)["cohorts"][0]["persons"] == persons
+
+
+def test_a_visitor_who_just_clicked_is_here_now(server):
+    site, now = server.sites.pop(), dt.datetime.now(dt.UTC)
+    site.send(*(view(user, 0, event=event) | {"timestamp": (now - dt.timedelta(minutes=ago)).isoformat()}
+                for user, event, ago in (("ann", "$pageview", 9), ("ann", "$autocapture", 0), ("bob", "$pageview", 9),
+                                         ("server", "paid", 0))))
+    assert ask(site, "traffic", {"days": 2})["live_visitors"] == 1
 
 
 def test_a_visit_without_ids_ends_with_a_pause_in_the_report_and_in_the_view(server):
@@ -251,6 +340,7 @@ def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
     assert sampled["current"]["persons"] == sampled["events"][0]["visitors"] == visitors
     assert site.report(filters={"page": "/", "event": "$identify"})["current"]["visitors"] == visitors
     assert site.report(filters={"country": ""})["current"] == sampled["current"]
+    assert "in the sample" in site.report(filters={"page": "/rare"})["hint"]
     assert "failed on the session table" not in server.log
     trend, retention = site.report("trend"), site.report("retention")
     assert trend["sample_share"] == retention["sample_share"] == 1

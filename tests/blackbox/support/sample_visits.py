@@ -143,16 +143,26 @@ def people(events):
     return len({event.person for event in events})
 
 
+def period_before(first, last):
+    day, months = dt.timedelta(1), 12 * (last.year - first.year) + last.month - first.month + 1
+    whole = (last + day).day == 1
+    if first.day != 1 or first == last or not (whole or months == 1):
+        return first - (last - first + day), first - day
+    start = first
+    for _ in range(months):
+        start = (start - day).replace(day=1)
+    return start, first - day if whole else min(start + (last - first), first - day)
+
+
 class Period:
     def __init__(self, request, earlier=False):
         first, last = (dt.date.fromisoformat(request[name]) for name in ("from", "to"))
         self.person_filters = request.get("person_filters", {})
-        shift = (last - first + dt.timedelta(1)) * earlier
-        self.first, self.last = first - shift, last - shift
+        self.first, self.last = period_before(first, last) if earlier else (first, last)
         self.zone, self.interval = ZoneInfo(request.get("timezone", "UTC")), request.get("interval", "day")
         # Every quarter of an hour, so that the calendar alone decides which intervals exist.
         origin = dt.datetime.combine(self.first - dt.timedelta(1), dt.time(), dt.UTC)
-        moments = (origin + dt.timedelta(minutes=15 * n) for n in range(((last - first).days + 4) * 96))
+        moments = (origin + dt.timedelta(minutes=15 * n) for n in range(((self.last - self.first).days + 4) * 96))
         self.starts = list(dict.fromkeys(self.start(time) for time in moments if self.has(time)))
 
     def has(self, time):
@@ -178,6 +188,15 @@ def sessions_of(events):
     return sessions
 
 
+def journeys_of(events):
+    """Each session with a view, and the events of viewless sessions that follow it. Some follow no session."""
+    for own in grouped(sessions_of(events), lambda session: session[0].person).values():
+        visits = sorted((s for s in own if any(e.name in VIEWS for e in s)), key=lambda session: session[0].time)
+        loose = grouped((event for session in own if session not in visits for event in session),
+                        lambda event: sum(visit[0].time <= event.time for visit in visits))
+        yield from ((session, loose[n]) for n, session in enumerate([[], *visits]))
+
+
 class Visit(NamedTuple):
     views: list  # those that count, with the origin of the session's first
     ends: dict
@@ -189,19 +208,30 @@ class Visit(NamedTuple):
         return self.views[0].person
 
 
-def visits_of(events, filters):
+def visit_of(session, filters):
+    """None unless the session has a view that passes the filters."""
     def those(*names):
         return {name: filters[name] for name in names if name in filters}
 
-    for session in sessions_of(events):
-        views, pages = [e for e in session if e.name in VIEWS], [e.page for e in session if e.page] or [""]
-        ends = {"entry_page": pages[0], "exit_page": pages[-1]}
-        counted = [view._replace(origin=views[0].origin) for view in views
-                   if passes(those("page", "host"), {"page": view.page, "host": view.host})]
-        if counted and passes(those(*ORIGINS, *ends), views[0].origin | ends):
-            seconds = int((session[-1].time - session[0].time).total_seconds())
-            clicked = any(event.name == "$autocapture" for event in session)
-            yield Visit(counted, ends, seconds, len(views) == 1 and seconds < 10 and not clicked)
+    views, pages = [e for e in session if e.name in VIEWS], [e.page for e in session if e.page] or [""]
+    ends = {"entry_page": pages[0], "exit_page": pages[-1]}
+    counted = [view._replace(origin=views[0].origin) for view in views
+               if passes(those("page", "host"), {"page": view.page, "host": view.host})]
+    if not counted or not passes(those(*ORIGINS, *ends), views[0].origin | ends):
+        return None
+    seconds = int((session[-1].time - session[0].time).total_seconds())
+    clicked = any(event.name == "$autocapture" for event in session)
+    return Visit(counted, ends, seconds, len(views) == 1 and seconds < 10 and not clicked)
+
+
+def with_session_values(events):
+    """Adds $session_channel and $session_referrer to the properties."""
+    result = []
+    for session, later in journeys_of(events):
+        origin = next((event.origin for event in session if event.name in VIEWS), {})
+        values = {f"$session_{name}": origin.get(name, "") for name in ("channel", "referrer")}
+        result += [event._replace(properties=event.properties | values) for event in session + later]
+    return sorted(result, key=lambda event: event.time)
 
 
 def mean(numbers, places):
@@ -210,16 +240,15 @@ def mean(numbers, places):
 
 def traffic_of(period, events, filters):
     """Returns the period's figures, its visits, and all its events."""
-    events = period.select(events)
-    visits, kept = list(visits_of(events, filters)), {event.person for event in events}
-    if "event" in filters:
-        keep = all if "not" in str(filters["event"]) else any
-        kept = {person for person, own in grouped(events, lambda event: event.person).items()
-                if keep(all(outcomes(filters["event"], event.name)) for event in own)}
-    if filters.keys() - {"event"}:
-        kept &= {visit.person for visit in visits}
-    visits = [visit for visit in visits if visit.person in kept]
-    views, events = [view for visit in visits for view in visit.views], [e for e in events if e.person in kept]
+    journeys, visits, events = journeys_of(period.select(events)), [], []
+    keep = all if "not" in str(filters.get("event")) else any
+    for session, later in journeys:
+        visit = visit_of(session, filters)
+        sent = "event" not in filters or keep(all(outcomes(filters["event"], e.name)) for e in session + later)
+        if sent and (visit or not filters.keys() - {"event"}):
+            visits += [visit] if visit else []
+            events += session + later
+    views = [view for visit in visits for view in visit.views]
 
     def counts(views, visits, everything):
         return {"visitors": people(views), "views": len(views), "sessions": len(visits),
@@ -279,7 +308,8 @@ def trend(events, request):
 
     period, points = Period(request), []
     groups, count = broken_down(
-        [e for e in period.select(events) if matches(e, request.get("event"), request.get("filters", {}))], request)
+        [e for e in with_session_values(period.select(events))
+         if matches(e, request.get("event"), request.get("filters", {}))], request)
     for value, group in groups:
         by_start = grouped(group, lambda event: period.start(event.time))
         points += [{"value": value, "start": start, **counts(by_start[start])} for start in period.starts]
@@ -288,7 +318,7 @@ def trend(events, request):
 
 
 def funnel(events, request):
-    events, names = Period(request).select(events), request["steps"]
+    events, names = with_session_values(Period(request).select(events)), request["steps"]
     filters = request.get("step_filters", [{}] * len(names))
     window = dt.timedelta(seconds=request.get("window_seconds", 14 * 86400))
     timelines = grouped(events, lambda e: e.person)
@@ -323,10 +353,10 @@ def funnel(events, request):
 
 def retention(events, request):
     period = Period(request)
-    known = {event.person for event in events if request.get("cohort") == "first_ever"
-             and event.time.astimezone(period.zone).date() < period.first
-             and matches(event, request.get("event"), request.get("filters", {}))}
-    events, cohorts = [event for event in period.select(events) if event.person not in known], []
+    firsts = first_of_each_person([event for event in events if matches(event, request.get("event"))])
+    known = {event.person for event in firsts if request.get("cohort") == "first_ever"
+             and not (period.has(event.time) and passes(request.get("filters", {}), event.properties))}
+    events, cohorts = [event for event in with_session_values(period.select(events)) if event.person not in known], []
     cut_off = period.start(dt.datetime.combine(period.last + dt.timedelta(1), dt.time(), period.zone)) in period.starts
     returns = {(event.person, period.start(event.time)) for event in events
                if matches(event, request.get("return_event", request.get("event")))}
