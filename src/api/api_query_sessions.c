@@ -35,6 +35,7 @@ static bool try_stored(struct manage_query *q, struct buf *sql, const struct ses
     struct buf original = q->sql;
 
     q->sql = *sql;
+    *sql = (struct buf){0};
     manage_query_execute(q);
     buf_free(&q->sql);
     q->sql = original;
@@ -81,7 +82,7 @@ void query_report_put(struct buf *sql, const struct query_report *report, const 
     buf_free(&columns);
 }
 
-static void run_report_once(struct manage_query *q, const struct session_source *source)
+static void run_report_once(struct manage_query *q, struct session_source *source)
 {
     struct buf sql = {0};
 
@@ -91,9 +92,12 @@ static void run_report_once(struct manage_query *q, const struct session_source 
     }
     if (source->sql.len != 0 && q->report->on_parts.len != 0 &&
         (source->stored != 0 || q->report->on_events.len == 0)) {
-        query_report_put(&sql, q->report, source->sql.ptr);
-        bool done = try_stored(q, &sql, source);
+        bool done;
 
+        do {
+            query_report_put(&sql, q->report, source->sql.ptr);
+            done = try_stored(q, &sql, source);
+        } while (!done && session_table_read_again(query_table_of(q), source));
         if (q->code == 0 || manage_query_lacks_grant(q)) {
             query_table_note_reader(query_table_of(q), q->code != 0);
         }
@@ -175,7 +179,7 @@ static bool run_on_sessions(struct manage_query *q)
     if (session_sql_split(buf_slice(&q->sql), &rest, &condition)) {
         session_table_read(query_table_of(q), &all, &q->m->cancel, &source);
     }
-    if (source.sql.len != 0) {
+    for (bool again = source.sql.len != 0; again;) {
         const struct sql_value *values = SQL_VALUES(
             {"source", .sql = source.sql.ptr}, {"condition", .text = &condition},
             {"rest", .text = &rest}, {"and is wanted", .sql = ""}, {"starts", .text = &starts},
@@ -183,6 +187,7 @@ static bool run_on_sessions(struct manage_query *q)
             {"times of rows",
              .sql = condition.len != 0 ? THAT_BEGAN("{{starts}}") : "({{starts}})"});
 
+        columns.len = starts.len = 0;
         buf_put_cstr(&columns, "project, session_key, timed, began, ended, began AS started_at");
         sql_expand(&starts, source.sql.ptr,
                    &(struct sql_scope){
@@ -192,6 +197,7 @@ static bool run_on_sessions(struct manage_query *q)
         sql_expand(&sql, "WITH sessions AS ({{sessions}}){{rest}}",
                    &(struct sql_scope){NULL, values, &derived_from_json});
         done = try_stored(q, &sql, &source);
+        again = !done && session_table_read_again(query_table_of(q), &source);
     }
     buf_free(&source.sql);
     buf_free(&rest);

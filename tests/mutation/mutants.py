@@ -821,7 +821,7 @@ MUTANTS = [
     ("insert-without-quorum", "an event leaves the queue while one replica has it",
      [("src/events/clickhouse/clickhouse.c", "&insert_quorum=auto", "")], ["replicas"]),
     ("sessions-miss-corrections", "a report reads stored sessions whose events were corrected since",
-     [("src/events/query_table/session_table.c", "plan->hours[0] != '\\0'", "false")], ["session table"]),
+     [("src/events/query_table/session_table.c", "    put_stale_ranges(&ranges, plan);", "    put_stale_ranges(&ranges, &(struct session_plan){0});")], ["session table"]),
     ("engine-no-isolation", "a project sees the events of all",
      [("src/events/engine/files.c", "<filter>project = getSetting('log_comment')</filter>", "<filter>1</filter>"),
       (VIEWS, " AND project = getSetting('log_comment')", "")],

@@ -11,7 +11,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
-#include "events/query_table/query_table.h"
+#include "events/query_table/session_table.h"
 #include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
@@ -192,8 +192,7 @@ static int start_statement(struct job *job, const char *table, struct buf *condi
     return poll_later(job);
 }
 
-/* The session table's job can add a project's state row after the statement was sent, and polling
- * would take that for a stall. The table is small, so this waits, and the next count repeats it. */
+/* The session table's job can add a project's state row afterwards. The next count finds it. */
 static int delete_sessions(struct job *job, const struct buf *condition, struct err *e)
 {
     struct script *s = job->clickhouse;
@@ -202,8 +201,9 @@ static int delete_sessions(struct job *job, const struct buf *condition, struct 
     if (s->target->embedded) {
         disk_reserve_release();
     }
-    buf_put_cstr(&s->sql, "ALTER TABLE " EVENTS_DATABASE "." SESSIONS_TABLE " DELETE WHERE ");
-    int r = send_where(s, SESSIONS_TABLE, condition, "mutations_sync = 1", e);
+    session_table_drop_projects(s, condition);
+    (void)script_allow(s, CODE_UNKNOWN_TABLE);
+    int r = script_error(s, "", e);
     return r != 0 ? r : job_waits(job, POLL_MS_MIN, "ClickHouse is deleting rows");
 }
 

@@ -6,7 +6,8 @@
 #include "worker/job.h"
 
 struct deletion {
-    /* In this order; ends with NULL. Any but events_v2 may be missing. */
+    /* In this order; ends with NULL. Any but events_v2 may be missing. The session table
+     * loses whole projects. */
     const char *const *tables;
     const struct buf *condition;
     /* Optional: appends " AND ..." to select the next rows of a table, or " AND 0" at its end. */

@@ -195,8 +195,8 @@ static int find_tables(struct engine *engine, struct err *e)
     struct buf dirs = {0};
     int r = boot_statement(engine,
                            "SELECT data_paths[1] FROM system.tables WHERE database = "
-                           "'" EVENTS_DATABASE "' AND name != '" SESSIONS_TABLE
-                           "' AND engine LIKE '%MergeTree' ORDER BY name",
+                           "'" EVENTS_DATABASE "' AND name NOT LIKE '" SESSIONS_TABLE
+                           "%' AND engine LIKE '%MergeTree' ORDER BY name",
                            &dirs, e);
 
     if (r == 0 && dirs.len == 0) {

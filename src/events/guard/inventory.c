@@ -145,11 +145,17 @@ static int set_aside_redundant(struct part_inventory *v, struct buf *found, stru
     return 0;
 }
 
+/* The session table drops and replaces partitions, and notices missing rows by its own count. */
+static bool is_missing(const struct part *p, enum engine_table table, const struct buf *found)
+{
+    return p->table == table && table != ENGINE_SESSIONS && !parts_cover(found, p);
+}
+
 static bool covers_inventory(const struct part_inventory *v, enum engine_table table,
                              const struct buf *found)
 {
     FOR_EACH_PART (p, &v->parts) {
-        if (p->table == table && !parts_cover(found, p)) {
+        if (is_missing(p, table, found)) {
             return false;
         }
     }
@@ -210,8 +216,7 @@ static int survey_table(struct part_inventory *v, enum engine_table table, bool 
     } while (r == 0 && !covers_inventory(v, table, &found) && ++listings < LISTINGS_MAX);
     r = r != 0 || !stopped ? r : set_aside_redundant(v, &found, e);
     FOR_EACH_PART (p, &v->parts) {
-        if (r == 0 && p->table == table && !parts_cover(&found, p) &&
-            !part_was_migrated(v->data, p)) {
+        if (r == 0 && is_missing(p, table, &found) && !part_was_migrated(v->data, p)) {
             add_loss(v, p, PART_MISSING);
         }
     }

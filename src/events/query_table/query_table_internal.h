@@ -78,11 +78,15 @@ struct column_work {
     uint64_t retry_ns;
 };
 
+#define REPAIR_COUNTERS 4096
+
 struct session_work {
     atomic_bool exists;
     atomic_bool suspect, doubted; /* a reader met damage; its plan failed or missed rows */
     atomic_bool changed;          /* events were corrected or deleted since the last round began */
-    atomic_uint deletions;        /* of rows, counted before each one begins */
+    atomic_bool lacks_condition_cache;
+    /* Each is counted before it begins. Repairs are counted by a hash of the project. */
+    atomic_uint clearings, repairs[REPAIR_COUNTERS];
     bool in_round, has_project;
     char project[PROJECT_NAME_MAX + 1]; /* the round has come this far */
     uint64_t rows_seen, next_round_ns;  /* of events_v2 when it began */
@@ -188,15 +192,16 @@ void query_table_conclude_columns(struct script *s);
 /* ---- session_build.c ---- */
 /* One step towards a current session table. True if more steps follow. */
 bool session_table_update(struct script *s, bool has_view);
-/* True if the rows `scope` differ from the events in the SQL fragment `measure`. */
-bool session_table_differs(struct script *s, const struct buf *scope, const char *measure);
+enum session_measure { SESSION_COUNT, SESSION_CHECKSUM };
+/* True if the rows `scope` differ from the events in this measure. */
+bool session_table_differs(struct script *s, const struct buf *scope, enum session_measure measure);
 
 /* ---- session_check.c ---- */
 /* Appends a condition for the rows that no running deletion covers. */
 void session_check_put_kept(struct script *s, struct sqlite3 *db, struct buf *condition);
 /* session_table_differs for the projects that no running deletion covers. Inserts wait while a
  * difference is confirmed. Needs the lock `maintenance`. */
-bool session_check_differs(struct script *s, struct sqlite3 *db, const char *measure);
+bool session_check_differs(struct script *s, struct sqlite3 *db, enum session_measure measure);
 /* Empties the session table if it has missed a direct change to events_v2. */
 void session_check_changes(struct script *s, struct sqlite3 *db, uint64_t bytes);
 

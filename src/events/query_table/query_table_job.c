@@ -35,8 +35,10 @@ bool query_table_send(struct script *s, const char *sql, const struct sql_value 
 static struct catalog read_catalog(struct script *s)
 {
     struct query_table *t = table_of(s);
+    const struct sql_value *values = SQL_VALUES(
+        {"has condition cache", .sql = s->target->embedded ? "1" : "{{lists condition cache}}"});
 
-    if (query_table_send(s, "{{catalog}}", NULL) && script_column(s, "has_events") == 0) {
+    if (query_table_send(s, "{{catalog}}", values) && script_column(s, "has_events") == 0) {
         script_fail(s, "ClickHouse did not list " EVENTS_TABLE);
     }
     if (!s->failed) {
@@ -44,6 +46,7 @@ static struct catalog read_catalog(struct script *s)
         t->replicated = script_column(s, "replicated") != 0;
         t->needs_cluster = script_column(s, "needs_cluster") != 0;
         t->sessions.exists = script_column(s, "has_sessions") != 0;
+        t->sessions.lacks_condition_cache = script_column(s, "has_condition_cache") == 0;
         t->looked = true;
     }
     return (struct catalog){.sorted = t->sorted,

@@ -19,11 +19,16 @@ SELECT countIf(events) AS has_events,
   countIf(startsWith(name, 'events_by_time')) AS has_retired,
   countIf(name = 'sessions_v1') AS has_sessions,
   countIf(name = 'session_parts') AS has_sessions_view,
+  {{has condition cache}} AS has_condition_cache,
   toUnixTimestamp64Milli(now64(3)) AS now_ms
 FROM system.tables
 WHERE database IN ('tallyman', 'q_columns') AND name IN ('events_v2', 'events_v2_next', 'events_v2_next_feed',
   'events_by_time', 'events_by_time_feed', 'sessions_v1', 'session_parts')
 {{reading}}
+
+-- ClickHouse has it since 25.3.
+-- name: lists condition cache
+(SELECT count() FROM system.settings WHERE name = 'use_query_condition_cache')
 
 -- name: retired cluster
 SELECT replaceRegexpOne(comment, '^cluster (.*)$', ' ON CLUSTER ''\\1''') AS clause

@@ -9,18 +9,22 @@
 #include "events/query_table/session_plan.h"
 #include "events/schema/views.h"
 #include "os/os.h"
+#include "json/read.h"
 
-#define ENV_EAGER  "TALLYMAN_SESSIONS_EAGER" /* for tests: stores every event at once */
-#define ROWS_MIN   10000u /* fewer events are quick to read, and not worth an insert */
-#define ROWS_MAX   "250000"
-#define QUIET_MS   "3000"
-#define ROUND_ROWS 2000u /* new events that start a round */
-#define ROUND_REST 20u   /* times as long as the search for a project took */
+#define ENV_EAGER       "TALLYMAN_SESSIONS_EAGER" /* for tests: stores every event at once */
+#define ROWS_MIN        10000u /* fewer events are quick to read, and not worth an insert */
+#define ROWS_MAX        "250000"
+#define SLICE_ROWS      "10000" /* a repair replaces about this many events for each change */
+#define CODE_UNFINISHED 341
+#define QUIET_MS        "3000"
+#define ROUND_ROWS      2000u /* new events that start a round */
+#define ROUND_REST      20u   /* times as long as the search for a project took */
 
 struct build {
     struct script *s;
     struct session_plan plan;
     char checked[NUMBER_BYTES], version[NUMBER_BYTES];
+    char partition[64]; /* its ID */
 };
 
 static uint64_t rows_min(void)
@@ -28,29 +32,38 @@ static uint64_t rows_min(void)
     return getenv(ENV_EAGER) != NULL ? 1 : ROWS_MIN;
 }
 
+static void put(struct build *b, const char *sql, const struct sql_value *more)
+{
+    const struct query_table *t = table_of(b->s);
+
+    b->plan.lacks_condition_cache = t != NULL && t->sessions.lacks_condition_cache;
+    session_plan_put(&b->s->sql, &b->plan, sql, more);
+}
+
 static bool run(struct build *b, const char *sql, const struct sql_value *more)
 {
-    session_plan_put(&b->s->sql, &b->plan, sql, more);
+    put(b, sql, more);
     return script_run(b->s, "%s", "");
 }
 
 /* The deleter waits for these statements. */
-static void insert(struct build *b, const char *sql, const char *range)
+static void insert(struct build *b, const char *sql, const char *range, const struct buf *starts)
 {
     struct query_table *t = table_of(b->s);
 
     if (script_lock(b->s, &t->copying)) {
         run(b, sql,
             SQL_VALUES({"version", .sql = b->version}, {"checked", .sql = b->checked},
-                       {"block", .sql = NUMBER_TEXT(t->signs.last_block)},
-                       {"range", .sql = range}));
+                       {"block", .sql = NUMBER_TEXT(t->signs.last_block)}, {"range", .sql = range},
+                       {"slice starts", "", starts}));
         script_unlock(&t->copying);
     }
 }
 
-static void save_state(struct build *b)
+/* `repaired` is a condition for the parts that have just been replaced. */
+static void save_state(struct build *b, const char *repaired)
 {
-    insert(b, "{{insert state}}", "");
+    insert(b, "{{insert state}}", repaired, NULL);
     memcpy(b->plan.last_version, b->version, sizeof b->version);
     number_text(b->version, strtoll(b->version, NULL, 10) + 1);
 }
@@ -68,31 +81,100 @@ static bool store_stretch(struct build *b, const char *condition, uint64_t *from
 
     run(b, "{{next stretch}}",
         SQL_VALUES({"range", .sql = range}, {"rows max", .sql = ROWS_MAX},
-                   {"quiet ms", .sql = quiet_ms}));
-    if (script_numbers(b->s, (uint64_t *[]){&end_ms, &rows, NULL}) == NULL || rows < least) {
+                   {"slice rows", .sql = SLICE_ROWS}, {"quiet ms", .sql = quiet_ms}));
+    const char *later = script_numbers(b->s, (uint64_t *[]){&end_ms, &rows, NULL});
+    if (later == NULL || later[strspn(later, "0123456789,")] != '\0' || rows < least) {
         return false;
     }
+    struct buf starts = {0};
+    buf_printf(&starts, ",%llu%s", (unsigned long long)*from_ms, later);
+    session_plan_put_starts(&starts, &b->plan);
     (void)snprintf(range + n, sizeof range - (size_t)n,
                    " AND received_at < fromUnixTimestamp64Milli(toInt64(%llu))",
                    (unsigned long long)end_ms);
-    insert(b, "{{insert parts}}", range);
+    insert(b, "{{insert parts}}", range, &starts);
+    buf_free(&starts);
     *from_ms = end_ms;
     return !b->s->failed;
 }
 
-static void repair(struct build *b)
+/* Advances b->partition to the result of `sql`. False at the end. */
+static bool next_partition(struct build *b, const char *sql, const struct buf *scope)
 {
+    const char *id = b->s->value;
+
+    run(b, sql, SQL_VALUES({"partition", .sql = b->partition}, {"scope", "1", scope}));
+    if (strlen(id) >= sizeof b->partition || id[strspn(id, "0123456789abcdef-")] != '\0') {
+        script_fail(b->s, "the session table has an unexpected partition");
+    }
+    (void)snprintf(b->partition, sizeof b->partition, "%.63s", id);
+    return !b->s->failed && id[0] != '\0';
+}
+
+static void run_on_partition(struct build *b, const char *sql)
+{
+    run(b, sql, SQL_VALUES({"partition", .sql = b->partition}));
+}
+
+static bool is_replicated(const struct script *s)
+{
+    return s->replicated || table_of(s)->replicated;
+}
+
+/* A crash can leave it behind, with rows that must go. A user who may not drop it never made it. */
+static void drop_repair_table(struct build *b)
+{
+    if (!b->s->failed && !run(b, "{{drop repair table}}", NULL)) {
+        (void)script_allow(b->s, CODE_ACCESS_DENIED);
+    }
+}
+
+static void delete_in_partition(struct build *b)
+{
+    struct query_table *t = table_of(b->s);
+
+    if (is_replicated(b->s)) {
+        /* ClickHouse waits for the active replicas, and then names the others. Until one of those
+         * has caught up, its count of parts is wrong, so no report reads them. */
+        run_on_partition(b, "{{delete on replicas}}");
+        (void)script_allow(b->s, CODE_UNFINISHED);
+    } else if (script_lock(b->s, &t->copying)) { /* or a deleted project's rows could return */
+        run_on_partition(b, "{{create repair table}}");
+        run_on_partition(b, "{{fill repair table}}");
+        run_on_partition(b, "{{delete in repair table}}");
+        run_on_partition(b, "{{replace from repair table}}");
+        drop_repair_table(b);
+        script_unlock(&t->copying);
+    }
+}
+
+static void repair(struct build *b, const char *project)
+{
+    struct buf repaired = {0};
     uint64_t from_ms = 0;
 
-    save_state(b);
-    table_of(b->s)->sessions.deletions++;
-    run(b, "{{delete stale parts}}", NULL);
-    if (b->plan.hours[0] != '\0') {
-        while (store_stretch(b, "{{in a stale hour}}", &from_ms, 1, "0")) {
-        }
-        b->plan.hours[0] = '\0';
-        save_state(b);
+    save_state(b, "0");
+    (*session_repairs(table_of(b->s), project))++;
+    if (!is_replicated(b->s)) {
+        drop_repair_table(b);
     }
+    while (next_partition(b, "{{next partition to repair}}", NULL)) {
+        delete_in_partition(b);
+    }
+    if (b->plan.hours[0] == '\0') {
+        return;
+    }
+    while (store_stretch(b, "{{in a stale range}}", &from_ms, 1, "0")) {
+    }
+    session_plan_put(&repaired, &b->plan, "{{stale}}", NULL);
+    buf_put_char(&repaired, '\0');
+    if (repaired.failed) {
+        script_fail(b->s, "out of memory");
+    } else {
+        b->plan.hours[0] = b->plan.slices[0] = '\0';
+        save_state(b, repaired.ptr);
+    }
+    buf_free(&repaired);
 }
 
 /* Every insert that began before b->checked has ended, so the plan takes account of it. */
@@ -122,11 +204,11 @@ static bool update_project(struct script *s, const char *project, const struct b
                  "the session table has lost rows or is from another version, and is rebuilt");
         session_table_clear(s);
     } else if (changed && b.plan.needs_repair) {
-        repair(&b);
+        repair(&b, project);
     } else if (extend && store_stretch(&b, "received_at <= now64(3)", &until_ms, rows_min(),
                                        rows_min() == 1 ? "0" : QUIET_MS)) {
         number_text(b.plan.until, (int64_t)until_ms);
-        save_state(&b);
+        save_state(&b, "0");
     } else {
         changed = false;
     }
@@ -167,13 +249,24 @@ void session_table_clear(struct script *s)
     struct query_table *t = table_of(s);
 
     if (t != NULL) {
-        t->sessions.deletions++;
+        t->sessions.clearings++;
         t->sessions.changed = true;
         t->sessions.done_block = 0;
     }
     if (find_table(s)) {
+        drop_repair_table(&(struct build){.s = s});
         script_run(s, "TRUNCATE TABLE " EVENTS_DATABASE "." SESSIONS_TABLE
                       " SETTINGS max_table_size_to_drop = 0");
+    }
+}
+
+void session_table_drop_projects(struct script *s, const struct buf *scope)
+{
+    struct build b = {.s = s};
+
+    drop_repair_table(&b);
+    while (next_partition(&b, "{{next partition to drop}}", scope)) {
+        run_on_partition(&b, "{{drop partition}}");
     }
 }
 
@@ -280,6 +373,9 @@ static void repair_shard(struct script *s, const struct buf *scope, bool expired
         t->requests--;
         s->timeout_ms = SCRIPT_SLOW_MS;
         repair_projects(s, scope, expired ? scope : NULL);
+        if (!expired && is_replicated(s)) {
+            run(&(struct build){.s = s}, "{{confirm on replicas}}", NULL);
+        }
         s->timeout_ms = 0;
         t->sessions.changed = true;
         if (locked) {
@@ -298,24 +394,37 @@ int session_table_repair(struct job *job, const struct buf *scope, bool expired,
     return script_error(s, "cannot update the session table: ", e);
 }
 
-bool session_table_differs(struct script *s, const struct buf *scope, const char *measure)
+bool session_table_differs(struct script *s, const struct buf *scope, enum session_measure measure)
 {
-    char project[PROJECT_NAME_MAX + 1] = "", stored[VALUE_BYTES];
+    const char *statement = measure == SESSION_COUNT ? "{{count}}" : "{{checksum}}";
+    char project[PROJECT_NAME_MAX + 1], stored[VALUE_BYTES];
     struct build b = {.s = s};
+    struct buf projects = {0};
     bool differs = false;
 
-    while (table_of(s)->sessions.exists && !differs &&
-           next_project(s, "{{next project to verify}}", scope, project)) {
+    if (table_of(s)->sessions.exists) {
+        put(&b, measure == SESSION_COUNT ? "{{projects to count}}" : "{{projects to verify}}",
+            SQL_VALUES({"scope", .text = scope},
+                       {"local", .sql = LOCAL_ROWS(s->target->embedded)}));
+        (void)script_send(s);
+        script_take_output(s, &projects);
+    }
+    for (struct slice rows = buf_slice(&projects), row;
+         !differs && !s->failed && statement_next_row(&rows, &row);) {
+        if (!json_member_text(row, SLICE("project"), project, sizeof project)) {
+            continue; /* only rows inserted by hand can have such a name */
+        }
         session_plan_read(s, &b.plan, project, NULL, NULL);
-        run(&b, measure,
+        run(&b, statement,
             SQL_VALUES({"rows", .sql = "(SELECT * {{own parts}} AND NOT {{stale}})"},
                        {"size", .sql = "sum(part_size)"}, {"counted rows", .sql = "{{rows}}"}));
         memcpy(stored, s->value, sizeof stored);
-        run(&b, measure,
+        run(&b, statement,
             SQL_VALUES({"rows", .sql = "({{event parts}})"}, {"range", .sql = "NOT {{stale}}"},
                        {"size", .sql = "count()"}, {"counted rows", .sql = "{{current events}}"}));
         differs = !s->failed && (!b.plan.intact || strcmp(stored, s->value) != 0);
     }
     buf_free(&b.plan.project);
+    buf_free(&projects);
     return differs;
 }

@@ -33,7 +33,7 @@ void session_check_put_kept(struct script *s, struct sqlite3 *db, struct buf *co
     }
 }
 
-static bool differs_once(struct script *s, struct sqlite3 *db, const char *measure)
+static bool differs_once(struct script *s, struct sqlite3 *db, enum session_measure measure)
 {
     struct buf scope = {0};
 
@@ -47,7 +47,7 @@ static bool differs_once(struct script *s, struct sqlite3 *db, const char *measu
 }
 
 /* The second comparison rules out an insert or a deletion that began during the first. */
-bool session_check_differs(struct script *s, struct sqlite3 *db, const char *measure)
+bool session_check_differs(struct script *s, struct sqlite3 *db, enum session_measure measure)
 {
     if (!differs_once(s, db, measure) || !script_lock(s, &table_of(s)->inserts)) {
         return false;
@@ -79,7 +79,7 @@ void session_check_changes(struct script *s, struct sqlite3 *db, uint64_t bytes)
         return;
     }
     if (w->exists && (!before.known || mutated || shrunk)) {
-        if (session_check_differs(s, db, foreign ? "{{checksum}}" : "{{count}}")) {
+        if (session_check_differs(s, db, foreign ? SESSION_CHECKSUM : SESSION_COUNT)) {
             log_line(LOG_INFO, "query-table", "events were changed directly; rebuilding sessions");
             session_table_clear(s);
             w->next_count_ns = 0;

@@ -1,4 +1,7 @@
 /* Reading the session table: which of its rows are up to date, and which events have none. */
+#include <stdlib.h>
+
+#include "base/hash.h"
 #include "events/query_table/session_plan.h"
 #include "events/schema/views.h"
 #include "os/os.h"
@@ -9,26 +12,90 @@ SQL_FILE(session_table_sql, "src/events/query_table/session_table.sql");
 #define PLAN_MS        5000u
 #define START_MS       5000u
 #define WAKE_MS        100u
+#define READINGS_MAX   3u
 #define POLL_MS        10
 #define TEXT_OF(macro) QUOTED(macro)
 #define QUOTED(text)   #text
 
+struct stale_slice {
+    unsigned long long hour, from_ms, before_ms;
+};
+
+/* The lists hold only digits and commas. */
+static unsigned long long next_number(const char **list)
+{
+    char *end;
+    unsigned long long number = strtoull(*list, &end, 10);
+
+    *list = end + (*end == ',');
+    return number;
+}
+
+static struct stale_slice next_slice(const char **list)
+{
+    struct stale_slice slice = {.hour = next_number(list)};
+
+    slice.from_ms = slice.hour * HOUR_MS + next_number(list);
+    slice.before_ms = slice.hour * HOUR_MS + next_number(list);
+    return slice;
+}
+
+/* These conditions can use the primary key of events_v2. */
+static void put_stale_ranges(struct buf *out, const struct session_plan *plan)
+{
+    bool any_whole = false;
+
+    for (const char *hours = plan->hours; *hours != '\0';) {
+        unsigned long long hour = next_number(&hours);
+        bool whole = true;
+
+        for (const char *slices = plan->slices; whole && *slices != '\0';) {
+            whole = next_slice(&slices).hour != hour;
+        }
+        if (whole) {
+            buf_printf(out, "%s%llu", any_whole ? "," : " OR toRelativeHourNum(received_at) IN (",
+                       hour);
+            any_whole = true;
+        }
+    }
+    buf_put_cstr(out, any_whole ? ")" : "");
+    for (const char *slices = plan->slices; *slices != '\0';) {
+        struct stale_slice slice = next_slice(&slices);
+
+        buf_printf(out,
+                   " OR (received_at >= fromUnixTimestamp64Milli(toInt64(%llu))"
+                   " AND received_at < fromUnixTimestamp64Milli(toInt64(%llu)))",
+                   slice.from_ms, slice.before_ms);
+    }
+}
+
+void session_plan_put_starts(struct buf *out, const struct session_plan *plan)
+{
+    for (const char *slices = plan->slices; *slices != '\0';) {
+        buf_printf(out, ",%llu", next_slice(&slices).from_ms);
+    }
+}
+
 void session_plan_put(struct buf *out, const struct session_plan *plan, const char *sql,
                       const struct sql_value *more)
 {
+    struct buf ranges = {0};
     const struct sql_scope own = {
         session_table_sql,
-        SQL_VALUES(
-            {"project", .text = &plan->project}, {"last version", .sql = plan->last_version},
-            {"until", .sql = plan->until}, {"hours", .sql = plan->hours},
-            {"property columns", .sql = PLAIN_PROPERTIES},
-            {"hours max", .sql = TEXT_OF(STALE_HOURS_MAX)},
-            {"in stale hours", .sql = plan->hours[0] != '\0'
-                                          ? " OR toRelativeHourNum(received_at) IN ({{hours}})"
-                                          : ""}),
+        SQL_VALUES({"project", .text = &plan->project}, {"last version", .sql = plan->last_version},
+                   {"until", .sql = plan->until}, {"hours", .sql = plan->hours},
+                   {"slices", .sql = plan->slices}, {"in stale ranges", .text = &ranges},
+                   {"property columns", .sql = PLAIN_PROPERTIES},
+                   {"hours max", .sql = TEXT_OF(STALE_HOURS_MAX)},
+                   {"slices max", .sql = TEXT_OF(STALE_SLICES_MAX)},
+                   {"no condition cache",
+                    .sql = plan->lacks_condition_cache ? "" : ", use_query_condition_cache = 0"}),
         &derived_from_columns};
 
+    put_stale_ranges(&ranges, plan);
+    out->failed |= ranges.failed;
     sql_expand(out, sql, &(struct sql_scope){NULL, more, &own});
+    buf_free(&ranges);
 }
 
 static bool send_for_period(struct script *s, const struct session_plan *plan, const char *sql,
@@ -43,25 +110,32 @@ static bool send_for_period(struct script *s, const struct session_plan *plan, c
     return script_send(s);
 }
 
+/* Copies the result's column `stale`. */
+static void read_stale(struct script *s, char *list, size_t size)
+{
+    struct slice rows = buf_slice(&s->output), row;
+
+    if (!statement_next_row(&rows, &row) || !json_member_text(row, SLICE("stale"), list, size) ||
+        list[strspn(list, "0123456789,")] != '\0') {
+        list[0] = '\0';
+        script_fail(s, "ClickHouse did not describe the session table");
+    }
+}
+
 void session_plan_read(struct script *s, struct session_plan *plan, const char *project,
                        const struct session_period *period, const struct buf *unwanted)
 {
-    struct slice row;
+    const struct session_period none = {0};
 
     buf_free(&plan->project);
-    *plan = (struct session_plan){0};
+    *plan =
+        (struct session_plan){.lacks_condition_cache = table_of(s)->sessions.lacks_condition_cache};
     statement_put_string(&plan->project, slice_cstr(project));
-    if (!send_for_period(s, plan, "{{plan}}", period != NULL ? period : &(struct session_period){0},
+    if (!send_for_period(s, plan, "{{plan}}", period != NULL ? period : &none,
                          (struct sql_value){"unwanted", "0", unwanted})) {
         return;
     }
-    struct slice rows = buf_slice(&s->output);
-    if (!statement_next_row(&rows, &row) ||
-        !json_member_text(row, SLICE("stale"), plan->hours, sizeof plan->hours) ||
-        plan->hours[strspn(plan->hours, "0123456789,")] != '\0') {
-        plan->hours[0] = '\0';
-        script_fail(s, "ClickHouse did not describe the session table");
-    }
+    read_stale(s, plan->hours, sizeof plan->hours);
     number_text(plan->last_version, script_column(s, "last_version"));
     number_text(plan->until, script_column(s, "until_ms"));
     plan->intact = script_column(s, "intact") != 0;
@@ -70,6 +144,10 @@ void session_plan_read(struct script *s, struct session_plan *plan, const char *
     plan->events = (uint64_t)script_column(s, "event_total");
     plan->parts = (uint64_t)script_column(s, "parts_before");
     plan->threads = (uint64_t)script_column(s, "threads");
+    if (plan->hours[0] != '\0' && plan->intact && unwanted == NULL &&
+        send_for_period(s, plan, "{{stale slices}}", &none, (struct sql_value){0})) {
+        read_stale(s, plan->slices, sizeof plan->slices);
+    }
 }
 
 /* Reading the events instead could take longer than the job needs to look at the tables. */
@@ -162,15 +240,25 @@ static void read_shard(struct reading *r, const struct session_period *period,
     buf_put_cstr(&r->stale, shard != 0 && t->next == NULL ? ")" : "");
 }
 
-static unsigned count_deletions(const struct query_table *t)
+atomic_uint *session_repairs(struct query_table *t, const char *project)
 {
-    return t != NULL ? t->sessions.deletions + count_deletions(t->next) : 0;
+    return &t->sessions.repairs[crc32c(0, project, strlen(project)) % REPAIR_COUNTERS];
+}
+
+static unsigned count_deletions(struct query_table *t, const char *project)
+{
+    unsigned count = 0;
+
+    for (; t != NULL; t = t->next) {
+        count += t->sessions.clearings + *session_repairs(t, project);
+    }
+    return count;
 }
 
 void session_table_read(struct query_table *t, const struct session_period *period,
                         const atomic_bool *cancel, struct session_source *out)
 {
-    *out = (struct session_source){0};
+    *out = (struct session_source){.period = *period, .cancel = cancel, .readings = 1};
     await_start(t, cancel);
     if (!has_columns(t)) {
         return;
@@ -178,7 +266,7 @@ void session_table_read(struct query_table *t, const struct session_period *peri
     struct reading r = {
         .s = {.target = t->target, .cancel = cancel, .timeout_ms = PLAN_MS, .unchecked = true},
         .usable = true};
-    out->deletions = count_deletions(t);
+    out->deletions = count_deletions(t, period->project);
     FOR_EACH_SHARD (&r.s, !r.s.failed) {
         read_shard(&r, period, out);
     }
@@ -203,9 +291,22 @@ void session_table_read(struct query_table *t, const struct session_period *peri
     buf_free(&r.stale);
 }
 
-bool session_table_held(const struct query_table *t, const struct session_source *source)
+bool session_table_held(struct query_table *t, const struct session_source *source)
 {
-    return count_deletions(t) == source->deletions;
+    return count_deletions(t, source->period.project) == source->deletions;
+}
+
+bool session_table_read_again(struct query_table *t, struct session_source *source)
+{
+    struct session_source old = *source;
+
+    if (session_table_held(t, source) || source->readings == READINGS_MAX) {
+        return false;
+    }
+    session_table_read(t, &old.period, old.cancel, source);
+    source->readings += old.readings;
+    buf_free(&old.sql);
+    return source->sql.len != 0;
 }
 
 void session_table_suspect(struct query_table *t)

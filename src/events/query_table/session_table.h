@@ -23,20 +23,29 @@ struct session_source {
     struct buf sql;
     uint64_t events, matching, threads; /* the first two are estimates, or 0 */
     uint64_t stored;                    /* events of the whole project in the table */
-    unsigned deletions;
+    struct session_period period;
+    const atomic_bool *cancel;
+    unsigned deletions, readings;
 };
 
 /* out->sql stays empty if the property columns are not in use. `t` may be NULL. */
 void session_table_read(struct query_table *t, const struct session_period *period,
                         const atomic_bool *cancel, struct session_source *out);
 /* After the statement has run: false if rows that it needed may have been replaced meanwhile. */
-bool session_table_held(const struct query_table *t, const struct session_source *source);
+bool session_table_held(struct query_table *t, const struct session_source *source);
+/* If the source has not held, replaces it, a few times at most. True if the statement should be
+ * made from it again. What its period points to must still exist. */
+bool session_table_read_again(struct query_table *t, struct session_source *source);
 /* Has the table rebuilt. The second empties it now, if it exists. */
 void session_table_suspect(struct query_table *t);
 void session_table_clear(struct script *s);
+/* Removes the projects that `scope` selects. Call it between query_table_begin_deletion and
+ * query_table_end_deletion. */
+void session_table_drop_projects(struct script *s, const struct buf *scope);
 
 /* For a job that has deleted events. In each project that has a part in `scope`, it replaces the
- * parts that are out of date, and with `expired` also those in `scope`. */
+ * parts that are out of date, and with `expired` also those in `scope`. Without `expired`, every
+ * replica must confirm that. */
 int session_table_repair(struct job *job, const struct buf *scope, bool expired,
                          struct err *e) MUST_CHECK;
 

@@ -13,9 +13,9 @@ FROM tallyman.events_v2 WHERE project = {{project}}
 
 -- Whether a part is out of date, or an event has no part.
 -- name: stale
-(received_at >= fromUnixTimestamp64Milli(toInt64({{until}})){{in stale hours}})
+(received_at >= fromUnixTimestamp64Milli(toInt64({{until}})){{in stale ranges}})
 
--- name: in a stale hour
+-- name: in a stale range
 received_at < fromUnixTimestamp64Milli(toInt64({{until}})) AND {{stale}}
 
 -- The view or a row policy selects the project.
@@ -62,7 +62,31 @@ SELECT state.1 AS last_version,
   sum(part_size) AS event_total,
   toUInt64(getSetting('max_threads')) AS threads
 {{own parts}}
-SETTINGS final = 0, use_query_condition_cache = 0
+SETTINGS final = 0{{no condition cache}}
+
+-- Narrows the plan's stale hours to the slices that have changed. A slice is the hour, and the milliseconds within it
+-- at which it begins and ends. An hour without a slice in the result is stale as a whole. A part has the start of its
+-- slice in checked_ms, and a state has its stale slices in `offsets`.
+-- name: stale slices
+WITH
+  (SELECT (any(checked_ms), any(last_id), any(stale_hours), any(offsets))
+    {{own state}} AND version = {{last version}}) AS state,
+  (SELECT arraySort(arrayDistinct(arrayConcat(groupUniqArray(toInt64(checked_ms)),
+      arrayFlatten(arrayMap(hour -> [toInt64(hour) * 3600000, toInt64(hour + 1) * 3600000], [{{hours}}])))))
+    {{own parts}} AND toRelativeHourNum(received_at) IN ({{hours}})) AS bounds,
+  (SELECT groupUniqArray({{hours max}} + {{slices max}} + 1)(roundDown(toUnixTimestamp64Milli(received_at), bounds))
+    {{own events}} AND toRelativeHourNum(received_at) IN ({{hours}})
+    AND received_at < fromUnixTimestamp64Milli(toInt64({{until}})) AND inserted_at >= state.1
+    AND ({{local}} OR {{last block of the part}} > state.2)) AS starts,
+  arrayMap(start -> [toUInt32(intDiv(start, 3600000)), toUInt32(start % 3600000),
+    toUInt32(bounds[indexOf(bounds, start) + 1] - start + start % 3600000)], starts) AS changed,
+  arrayMap(i -> arraySlice(state.4, i, 3), range(1, length(state.4), 3)) AS saved,
+  arrayConcat(arrayFilter(hour -> NOT arrayExists(slice -> slice[1] = hour, saved), state.3),
+    arrayMap(slice -> slice[1], arrayFilter(slice -> slice[3] - slice[2] = 3600000, changed))) AS whole_hours,
+  arrayFilter(slice -> NOT has(whole_hours, slice[1]), arrayDistinct(arrayConcat(saved, changed))) AS slices
+SELECT if(length(starts) > {{hours max}} + {{slices max}} OR length(slices) > {{slices max}}, '',
+  arrayStringConcat(arrayFlatten(slices), ',')) AS stale
+SETTINGS final = 0, max_threads = 1{{no condition cache}}
 
 -- name: began in period
 began >= toDateTime64({{since}}, 6) AND began < toDateTime64({{before}}, 6)
@@ -95,25 +119,55 @@ FROM (
   HAVING notEmpty(argMax(stale_hours, version)) OR argMax(first_id, version) != {{edition}})
 ORDER BY project
 LIMIT 1
-SETTINGS final = 0, max_threads = 1, join_use_nulls = 0, use_query_condition_cache = 0
+SETTINGS final = 0, max_threads = 1, join_use_nulls = 0{{no condition cache}}
 
 -- name: next stored project
 SELECT project AS value FROM tallyman.sessions_v1 WHERE project > {{project}} AND ({{scope}})
 GROUP BY project ORDER BY project LIMIT 1
 
 -- Parts of another edition are never read, and are not damage.
--- name: next project to verify
-SELECT project AS value FROM tallyman.sessions_v1 WHERE project > {{project}} AND ({{scope}})
+-- name: projects to verify
+SELECT DISTINCT project FROM tallyman.sessions_v1 WHERE project != '' AND ({{scope}})
   AND project NOT IN (SELECT project FROM tallyman.sessions_v1 WHERE is_state = 1 AND first_id != {{edition}})
-GROUP BY project ORDER BY project LIMIT 1
 
--- Where the next stretch of {{range}} ends, and how many events it has. While events are arriving it
--- stays two seconds behind them, since they do not arrive quite in order.
+-- Counts all projects at once. A pending change could cancel out a difference, so its project is listed too.
+-- name: projects to count
+WITH states AS (
+  SELECT project, argMax(received_at, version) AS stored_until, argMax(checked_ms, version) AS checked,
+    argMax(last_id, version) AS block, notEmpty(argMax(stale_hours, version)) AS in_repair
+  FROM tallyman.sessions_v1 WHERE is_state = 1 GROUP BY project)
+{{projects to verify}} AND project IN (
+  SELECT project FROM (
+    SELECT project, toInt64(sum(part_size)) AS events FROM tallyman.sessions_v1 WHERE is_state = 0 GROUP BY project
+    UNION ALL
+    SELECT project, -toInt64(count()) AS events
+    FROM (SELECT project, received_at FROM tallyman.events_v2 FINAL
+      WHERE project IN (SELECT project FROM states WHERE {{scope}})) AS e
+    INNER JOIN states USING (project)
+    WHERE received_at < stored_until GROUP BY project)
+  GROUP BY project HAVING sum(events) != 0
+  UNION ALL
+  SELECT DISTINCT project
+  FROM (SELECT project, received_at, inserted_at, {{last block of the part}} AS last_block, {{local}} AS is_local
+    FROM tallyman.events_v2
+    WHERE inserted_at >= (SELECT min(checked) FROM states WHERE project != '')
+      AND ({{local}} OR {{last block of the part}} > (SELECT min(block) FROM states WHERE project != ''))) AS e
+  INNER JOIN states USING (project)
+  WHERE received_at < stored_until AND inserted_at >= checked AND (is_local OR last_block > block)
+  UNION ALL
+  SELECT project FROM states WHERE in_repair)
+SETTINGS final = 0, max_threads = 1, do_not_merge_across_partitions_select_final = 1{{no condition cache}}
+
+-- Where the next stretch of {{range}} ends, how many events it has, and where its later slices begin. While events
+-- are arriving it stays two seconds behind them, since they do not arrive quite in order.
 -- name: next stretch
-WITH groupArray(toUnixTimestamp64Milli(received_at)) AS times,
+WITH arraySort(groupArray(toUnixTimestamp64Milli(received_at))) AS times,
   length(times) = {{rows max}} OR max(inserted_at) + {{quiet ms}} <= toUnixTimestamp64Milli(now64(3)) AS settled,
-  arrayMax(times) + if(settled, 1, -2000) AS end_ms
-SELECT concat(toString(greatest(end_ms, 0)), ' ', toString(arrayCount(t -> t < end_ms, times))) AS value
+  arrayMax(times) + if(settled, 1, -2000) AS end_ms,
+  arrayMap(i -> concat(',', toString(greatest(times[i * {{slice rows}} + 1], 0))),
+    range(1, toUInt32(round(length(times) / {{slice rows}})))) AS starts
+SELECT concat(toString(greatest(end_ms, 0)), ' ', toString(arrayCount(t -> t < end_ms, times)), ' ',
+  arrayStringConcat(starts)) AS value
 FROM (SELECT received_at, inserted_at {{own events}} AND {{range}} ORDER BY received_at LIMIT {{rows max}})
 SETTINGS final = 0, max_threads = 1
 
@@ -126,10 +180,10 @@ SETTINGS final = 0, max_threads = 1
   FROM tallyman.events_v2 FINAL
   WHERE project = {{project}} AND is_deleted = 0 AND {{range}})
 
--- A part stays within a quarter of an hour, so it belongs to one day in every time zone, and within an
--- hour of arrival, which is what a repair replaces.
+-- A part stays within a quarter of an hour, so it belongs to one day in every time zone, and within a
+-- slice of an hour of arrival, which is what a repair replaces.
 -- name: insert parts
-INSERT INTO tallyman.sessions_v1 ({{part columns}}, version)
+INSERT INTO tallyman.sessions_v1 ({{part columns}}, version, checked_ms)
 SELECT {{part key}},
   {{origins}}, min(received_at), min(began) AS earliest, max(ended),
   argMin(first_id, {{by beginning}} AS place), argMax(last_id, place), count(),
@@ -137,29 +191,64 @@ SELECT {{part key}},
   arrayMap(t -> toUInt32(t - toUnixTimestamp64Micro(earliest)), groupArray(toUnixTimestamp64Micro(began))),
   argMin(referrer, place),
   argMin(first_url, place), argMax(last_url, place), argMin(first_page, place), argMax(last_page, place),
-  {{version}}
+  {{version}}, slice_start
 FROM ({{event parts}})
 GROUP BY {{part key}}, {{from an ad}}, first_url = '', first_page = '',
-  floor(toUnixTimestamp64Micro(began) / 900000000), toRelativeHourNum(received_at)
+  floor(toUnixTimestamp64Micro(began) / 900000000),
+  greatest(toInt64(toRelativeHourNum(received_at)) * 3600000,
+    roundDown(toUnixTimestamp64Milli(received_at), CAST([0{{slice starts}}], 'Array(Int64)'))) AS slice_start
 SETTINGS max_threads = 1, max_block_size = 8192, max_partitions_per_insert_block = 0,
   max_bytes_before_external_group_by = 268435456, do_not_merge_across_partitions_select_final = 1,
   insert_deduplicate = 0
 
 -- Writes nothing if the project's rows have been removed since {{last version}}. It does not count the rows
--- of an insert that was given up and ended later, so those show as damage.
+-- of an insert that was given up and ended later, so those show as damage, as do old parts in the {{range}} that
+-- was just repaired. It counts no part of an hour that has a stale slice.
 -- name: insert state
 INSERT INTO tallyman.sessions_v1 (project, is_state, first_id, last_id, version, received_at, checked_ms, stale_hours,
-  part_count)
+  offsets, part_count)
 SELECT {{project}}, 1, {{edition}}, {{block}}, {{version}}, fromUnixTimestamp64Milli(toInt64({{until}})), {{checked}}, [{{hours}}],
-  countIf(is_state = 0 AND NOT {{stale}} AND (version <= {{last version}} OR version = {{version}}))
+  [{{slices}}],
+  countIf(is_state = 0 AND received_at < fromUnixTimestamp64Milli(toInt64({{until}}))
+    AND NOT has(CAST([{{hours}}], 'Array(UInt32)'), toRelativeHourNum(received_at))
+    AND (version = {{version}} OR (version <= {{last version}} AND NOT ({{range}}))))
 FROM tallyman.sessions_v1
 WHERE project = {{project}}
 HAVING {{last version}} = 0 OR countIf(is_state = 1 AND version = {{last version}}) > 0
 
--- name: delete stale parts
-ALTER TABLE tallyman.sessions_v1
-DELETE WHERE project = {{project}} AND if(is_state, version < {{last version}}, {{stale}})
+-- name: obsolete
+project = {{project}} AND if(is_state, version < {{last version}}, {{stale}})
+
+-- Old states do no harm, so they are deleted only once there are many.
+-- name: next partition to repair
+SELECT _partition_id AS value FROM tallyman.sessions_v1 WHERE {{obsolete}} AND _partition_id > '{{partition}}'
+GROUP BY value HAVING min(is_state) = 0 OR count() > 100
+ORDER BY value LIMIT 1
+
+-- name: delete on replicas
+ALTER TABLE tallyman.sessions_v1 DELETE IN PARTITION ID '{{partition}}' WHERE {{obsolete}}
 SETTINGS mutations_sync = 2
+-- name: confirm on replicas
+ALTER TABLE tallyman.sessions_v1 DELETE WHERE 0 SETTINGS mutations_sync = 2
+
+-- Without replication, a mutation visits every project's files even if it names a partition. So it runs in a table
+-- that has only this partition. ATTACH and REPLACE make hard links, and copy no data.
+-- name: create repair table
+CREATE TABLE tallyman.sessions_v1_repair AS tallyman.sessions_v1
+-- name: fill repair table
+ALTER TABLE tallyman.sessions_v1_repair ATTACH PARTITION ID '{{partition}}' FROM tallyman.sessions_v1
+-- name: delete in repair table
+ALTER TABLE tallyman.sessions_v1_repair DELETE WHERE {{obsolete}} SETTINGS mutations_sync = 1
+-- name: replace from repair table
+ALTER TABLE tallyman.sessions_v1 REPLACE PARTITION ID '{{partition}}' FROM tallyman.sessions_v1_repair
+-- name: drop repair table
+DROP TABLE IF EXISTS tallyman.sessions_v1_repair SYNC SETTINGS max_table_size_to_drop = 0
+
+-- name: next partition to drop
+SELECT _partition_id AS value FROM tallyman.sessions_v1 WHERE ({{scope}}) AND _partition_id > '{{partition}}'
+GROUP BY value ORDER BY value LIMIT 1
+-- name: drop partition
+ALTER TABLE tallyman.sessions_v1 DROP PARTITION ID '{{partition}}' SETTINGS max_partition_size_to_drop = 0
 
 -- The two measures of {{rows}}, which are the stored parts or the events that they stand for.
 -- name: checksum

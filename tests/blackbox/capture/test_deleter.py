@@ -1,16 +1,12 @@
 """A physical erasure needs the same proof from an external ClickHouse as a project's deletion."""
 import pytest
-from clickhouse_relay import Relay
+from clickhouse_relay import Relay, refusal
 from mutation_client import TABLE
 from person_client import Persons, event
 from test_replicated_clickhouse import replica  # noqa: F401 (a fixture)
 from waiting import wait_for
 
 pytestmark = pytest.mark.integration
-
-
-def refusal(code):
-    return b"SELECT throwIf(1, '', toInt32(%d)) SETTINGS allow_custom_error_code_in_throwif = 1" % code
 
 
 class Outside:

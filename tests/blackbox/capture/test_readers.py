@@ -14,7 +14,7 @@ from xml.etree import ElementTree
 
 import pytest
 from both_engines import EAGER, serving
-from clickhouse_relay import Relay, forward
+from clickhouse_relay import OldVersion, Relay, forward
 from conftest import free_port, tallyman
 from mutation_client import Client
 from real_clickhouse import RealClickHouse
@@ -381,9 +381,8 @@ def test_clickhouse_can_load_the_settings_that_it_stores(make_server, clickhouse
 
 def test_readers_name_only_the_settings_of_their_server(make_server, clickhouse):
     new = ("use_query_condition_cache", "cast_string_to_date_time_mode")
-    listing = b"SELECT name FROM system.settings"
     with Relay(clickhouse) as relay:
-        relay.rewrite = lambda _, body: body + f" WHERE name NOT IN {new}".encode() if body == listing else body
+        relay.rewrite = OldVersion(clickhouse)
         server = make_server("--clickhouse-url", relay.url, "--clickhouse-readers", "file")
         client = Reader(server)
         for form in ("xml", "sql"):

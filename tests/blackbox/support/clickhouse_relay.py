@@ -1,6 +1,7 @@
 """A reverse proxy in front of real ClickHouse servers that injects the faults of FakeClickHouse."""
 import http.client
 import json
+import re
 import urllib.parse
 
 from fake_clickhouse import Error, FakeClickHouse, Insert
@@ -46,6 +47,31 @@ class Relay(FakeClickHouse):
                 return self._send(conn, status, text, response_headers)
         conn.sendall(fault.data)
         return fault.keep
+
+
+def refusal(code):
+    """A statement that fails with this code."""
+    return b"SELECT throwIf(1, '', toInt32(%d)) SETTINGS allow_custom_error_code_in_throwif = 1" % code
+
+
+class OldVersion:
+    """A `rewrite` that neither lists nor accepts the settings that ClickHouse has added since 24.8."""
+
+    def __init__(self, backend):
+        self.refused = []
+        self.newer = backend.sql(
+            "SELECT change.name FROM system.settings_changes ARRAY JOIN changes AS change WHERE type = 'Session' "
+            "GROUP BY 1 HAVING min(CAST(splitByChar('.', version), 'Array(UInt16)')) > [24, 8, 99] "
+            "AND max(change.reason ILIKE '%new setting%')").split()
+        self.newer += ["use_query_condition_cache", "cast_string_to_date_time_mode"]
+
+    def __call__(self, parameters, body):
+        assigned = re.findall(r"(\w+) ?=", parameters.get("query", "") + body.decode(errors="replace"))
+        if unknown := {*assigned, *parameters}.intersection(self.newer):
+            self.refused += unknown
+            return refusal(115)
+        return body.replace(b"FROM system.settings",
+                            f"FROM (SELECT * FROM system.settings WHERE name NOT IN {self.newer})".encode())
 
 
 def forward(backend, target, headers, body):
