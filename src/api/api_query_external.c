@@ -4,24 +4,23 @@
 #include "events/clickhouse/database_name.h"
 #include "events/clickhouse/readers/readers.h"
 #include "events/clickhouse/script.h"
-#include "events/engine/gate.h"
-#include "events/engine/property_plan.h"
-#include "events/engine/rewrite.h"
+#include "events/query/gate.h"
+#include "events/query/loop.h"
+#include "events/query/shard_sql.h"
 #include "events/query_table/query_table.h"
-#include "events/schema/shard_sql.h"
-#include "events/schema/sql.h"
 #include "events/schema/views.h"
 #include "os/os.h"
 
-#define TREE_BYTES_MAX   (16u << 20)
-#define ERROR_BYTES_MAX  (1u << 20)
-#define ERROR_PART_BYTES ((size_t)900)
+#define TREE_BYTES_MAX  (16u << 20)
+#define ERROR_BYTES_MAX (1u << 20)
 
 struct attempt {
     struct manage_query *q;
     struct clickhouse *reader;
     uint64_t start_ns; /* all attempts share the query's time limit */
-    struct retry retry;
+    const char *format;
+    bool strict;
+    struct buf gathered; /* the statement, if it had to be rewritten for shards */
     struct net_answer response;
 };
 
@@ -30,24 +29,15 @@ static uint64_t spent_ms(const struct attempt *a)
     return (os_clock_mono_ns() - a->start_ns) / 1000000;
 }
 
-static size_t character_start(const struct buf *text, size_t at)
-{
-    while (at > 0 && ((unsigned char)text->ptr[at] & 0xc0) == 0x80) {
-        at--;
-    }
-    return at;
-}
-
-/* The middle of a long message quotes the query, and advice comes last. */
 static void shorten_error(struct buf *text)
 {
     struct buf kept = {0};
+    struct slice head, tail;
 
-    if (text->len > 2 * ERROR_PART_BYTES) {
-        buf_put(&kept, text->ptr, character_start(text, ERROR_PART_BYTES));
-        buf_put_cstr(&kept, " [...] ");
-        buf_put_slice(&kept, slice_from(buf_slice(text),
-                                        character_start(text, text->len - ERROR_PART_BYTES)));
+    if (query_split_error(buf_slice(text), &head, &tail)) {
+        buf_put_slice(&kept, head);
+        buf_put_cstr(&kept, ERROR_GAP);
+        buf_put_slice(&kept, tail);
         buf_free(text);
         *text = kept;
     }
@@ -102,7 +92,7 @@ static bool post(struct attempt *a, const char *verb, struct slice sql, const ch
         .sql = buf_slice(&text),
         .format = format,
         .parameters = buf_slice(&q->parameters),
-        .strict = a->retry.strict,
+        .strict = a->strict,
         .unlimited = spans_shards(q->m->clickhouse),
         .timeout_ms = (unsigned)(spent < limit_ms ? limit_ms - spent : 0) + QUERY_GRACE_MS,
         .bytes_max = bytes_max > ERROR_BYTES_MAX ? bytes_max : ERROR_BYTES_MAX,
@@ -130,8 +120,9 @@ static bool post(struct attempt *a, const char *verb, struct slice sql, const ch
     return q->code == 0;
 }
 
-static bool passes_gate(struct attempt *a, struct slice sql)
+static bool passes_gate(void *ctx, struct slice sql)
 {
+    struct attempt *a = ctx;
     char reason[GATE_REASON_BYTES], views[DATABASE_NAME_BYTES];
     struct buf message = {0};
 
@@ -203,13 +194,13 @@ static bool ask_reader(void *ctx, struct slice sql, struct buf *rows)
     return ok;
 }
 
-/* For a statement that has passed the gate. */
-static void run(struct attempt *a, struct slice sql, const char *format)
+static void run(void *ctx, struct slice sql)
 {
+    struct attempt *a = ctx;
     struct manage_query *q = a->q;
     struct slice header;
 
-    if (!post(a, "", sql, format, q->m->query.bytes_max)) {
+    if (!post(a, "", sql, a->format, q->m->query.bytes_max)) {
         return;
     }
     buf_free(&q->body);
@@ -228,67 +219,50 @@ bool manage_query_lacks_grant(const struct manage_query *q)
            strstr(q->text.ptr, "Not enough privileges") != NULL;
 }
 
-/* True if the outcome is the one to report. */
-static bool run_plan(struct attempt *a, const struct property_plan *plan, struct slice sql,
-                     const char *format)
+static bool begin(void *ctx, bool strict, struct slice *sql, bool *columns)
 {
+    struct attempt *a = ctx;
     struct manage_query *q = a->q;
-    const struct query_table *table = q->m->clickhouse->query_table;
-    bool admitted =
-        passes_gate(a, buf_slice(&plan->sql)) &&
-        (!plan->use.names_may_change ||
-         (passes_gate(a, sql) &&
-          property_plan_keeps_columns(plan, (struct property_source){ask_reader, a}, sql)));
 
-    if (admitted) {
-        run(a, buf_slice(&plan->sql), format);
-    }
-    if (q->code == 0 || manage_query_lacks_grant(q)) {
-        query_table_note_reader(table, q->code != 0 && (strstr(q->text.ptr, PROPERTY_SUFFIX ".") ||
-                                                        strstr(q->text.ptr, PROPERTY_PREFIX)));
-    }
-    return admitted && property_plan_stands(plan, (unsigned)q->clickhouse);
-}
-
-/* True if another attempt must follow. */
-static bool run_attempt(struct attempt *a, const char *format)
-{
-    struct manage_query *q = a->q;
-    struct slice sql = sql_trim(buf_slice(&q->sql));
-    struct property_plan plan = {0};
-    struct buf gathered = {0};
-    bool needs_properties = false, admitted = true;
-
+    a->strict = strict;
     /* The strict run also repeats whatever ClickHouse cannot distribute. */
-    if (spans_shards(q->m->clickhouse) && (a->retry.strict || shard_sql_needs_gathering(sql))) {
-        shard_sql_gather(&gathered, sql, a->retry.strict);
-        if (gathered.failed) {
+    if (spans_shards(q->m->clickhouse) && (strict || shard_sql_needs_gathering(*sql))) {
+        buf_free(&a->gathered);
+        shard_sql_gather(&a->gathered, *sql, strict);
+        if (a->gathered.failed) {
             manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the query");
-            buf_free(&gathered);
             return false;
         }
-        sql = buf_slice(&gathered);
+        *sql = buf_slice(&a->gathered);
     }
     q->code = q->clickhouse = 0;
-    if (!a->retry.as_written && query_table_has_columns(q->m->clickhouse->query_table) &&
-        property_plan_build(&plan, (struct property_source){ask_writer, a}, slice_cstr(q->project),
-                            sql)) {
-        needs_properties = !run_plan(a, &plan, sql, format);
-    } else if (passes_gate(a, sql)) {
-        run(a, sql, format);
-    } else {
-        admitted = false;
+    *columns = *columns && query_table_has_columns(q->m->clickhouse->query_table);
+    return true;
+}
+
+static struct query_outcome end(void *ctx, bool planned)
+{
+    struct manage_query *q = ((struct attempt *)ctx)->q;
+
+    if (planned && (q->code == 0 || manage_query_lacks_grant(q))) {
+        query_table_note_reader(q->m->clickhouse->query_table,
+                                q->code != 0 && (strstr(q->text.ptr, PROPERTY_SUFFIX ".") ||
+                                                 strstr(q->text.ptr, PROPERTY_PREFIX)));
     }
-    buf_free(&plan.sql);
-    buf_free(&gathered);
-    unsigned code = is_outage(q->clickhouse) ? 0 : (unsigned)q->clickhouse;
-    return admitted && rewrite_for_retry(&a->retry, &q->sql, needs_properties, code,
-                                         code != 0 && !q->text.failed ? q->text.ptr : "");
+    bool outage = is_outage(q->clickhouse);
+    return (struct query_outcome){(unsigned)q->clickhouse,
+                                  !outage && !q->text.failed ? q->text.ptr : "", outage};
 }
 
 void manage_query_run_external(struct manage_query *q, const char *format)
 {
-    struct attempt a = {.q = q};
+    static const struct query_backend external = {.begin = begin,
+                                                  .admit = passes_gate,
+                                                  .run = run,
+                                                  .end = end,
+                                                  .ask_reader = ask_reader,
+                                                  .ask_owner = ask_writer};
+    struct attempt a = {.q = q, .format = format};
     struct err e = {0};
     int r = reader_open(q->m->query.readers, q->project, buf_slice(&q->sql), &q->m->cancel,
                         &a.reader, &e);
@@ -298,10 +272,9 @@ void manage_query_run_external(struct manage_query *q, const char *format)
         return;
     }
     a.start_ns = os_clock_mono_ns();
-    rewrite_describe(&q->sql);
-    while (run_attempt(&a, format)) {
-    }
+    query_loop(&external, &a, slice_cstr(q->project), &q->sql, false);
     q->engine_ms = spent_ms(&a);
     net_answer_free(&a.response);
+    buf_free(&a.gathered);
     clickhouse_free(a.reader);
 }

@@ -6,9 +6,9 @@
 #include "api/api_query.h"
 #include "base/log.h"
 #include "events/clickhouse/script.h"
+#include "events/query/session_sql.h"
 #include "events/query_table/session_table.h"
 #include "events/schema/derived.h"
-#include "events/schema/session_sql.h"
 
 /* A report reads all persons up to this many events for each thread and millisecond of its time
  * limit, and beyond that a sample with a quarter as many. A rare event is always counted. */
@@ -20,9 +20,6 @@
 #define TIME_MS_MAX       3600000u
 #define SAMPLE_EVENTS_MIN 500000u /* with fewer, the size was not why a limit was met */
 #define SHARE_MAX         4096u
-
-#define CODE_TIMEOUT 159
-#define CODE_MEMORY  241
 
 static struct query_table *query_table_of(const struct manage_query *q)
 {
@@ -132,7 +129,8 @@ static bool was_too_large(const struct manage_query *q)
     bool slow = q->clickhouse == CODE_TIMEOUT || q->timed_out;
     bool had_longer = q->time_ms > q->m->query.time_ms;
 
-    return q->code == ERR_QUERY_LIMIT && (q->clickhouse == CODE_MEMORY || (slow && !had_longer));
+    return q->code == ERR_QUERY_LIMIT &&
+           (q->clickhouse == CODE_MEMORY_LIMIT || (slow && !had_longer));
 }
 
 static void run_report(struct manage_query *q)

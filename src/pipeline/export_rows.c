@@ -18,13 +18,12 @@
 #include "pipeline/parquet.h"
 #include "json/read.h"
 
-#define FILE_BYTES        (INT64_C(32) << 20) /* before compression */
-#define ROW_OVERHEAD      400                 /* the column names and punctuation of a JSON line */
-#define FILE_ROWS         (FILE_BYTES / ROW_OVERHEAD)
-#define READERS_MAX       2
-#define GZIP_LEVEL        3
-#define GZIP_WINDOW       (MAX_WBITS + 16)
-#define CODE_MEMORY_LIMIT 241
+#define FILE_BYTES   (INT64_C(32) << 20) /* before compression */
+#define ROW_OVERHEAD 400                 /* the column names and punctuation of a JSON line */
+#define FILE_ROWS    (FILE_BYTES / ROW_OVERHEAD)
+#define READERS_MAX  2
+#define GZIP_LEVEL   3
+#define GZIP_WINDOW  (MAX_WBITS + 16)
 
 #define TABLE EVENTS_DATABASE "." EVENTS_TABLE
 #define TIME  "fromUnixTimestamp64Milli(toInt64(%" PRId64 "), 'UTC')"

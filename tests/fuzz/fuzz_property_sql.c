@@ -1,8 +1,8 @@
 /* The input is a statement. One that passes the scan is rewritten into complete tokens, and no
  * longer reads `properties`. */
 #include "base/ensure.h"
-#include "events/engine/timeline.h"
-#include "events/schema/property_sql.h"
+#include "events/query/property_sql.h"
+#include "events/query/timeline.h"
 #include "events/schema/sql.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

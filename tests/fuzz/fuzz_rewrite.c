@@ -1,7 +1,7 @@
 /* The input is an error message, a line feed and a statement. Converting a time literal changes no
  * string, quoted name or semicolon, and a statement that is not rewritten stays as it is. */
 #include "base/ensure.h"
-#include "events/engine/rewrite.h"
+#include "events/query/rewrite.h"
 #include "events/schema/sql.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -1,7 +1,7 @@
 /* The input is a statement. Splitting it drops only WITH and the qualifier of `sessions`, and the
  * condition is text from it, without a subquery. */
 #include "base/ensure.h"
-#include "events/schema/session_sql.h"
+#include "events/query/session_sql.h"
 #include "events/schema/sql.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -1,7 +1,7 @@
 /* The input is a statement. Gathering only adds subqueries around views: it keeps every literal,
  * the balance of the parentheses, and the joins. */
 #include "base/ensure.h"
-#include "events/schema/shard_sql.h"
+#include "events/query/shard_sql.h"
 #include "events/schema/sql.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

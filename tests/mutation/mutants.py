@@ -809,7 +809,7 @@ MUTANTS = [
     ("listener-serves-every-route", "the history and the metrics are reachable on clickhouse_listen",
      [("src/http/route.c", "r->site != req->site", "r->site > req->site")], ["clickhouse listener"]),
     ("values-structure-unchecked", "a DEFAULT in values() calls a function that the allowlist refuses",
-     [("src/events/engine/gate.c", "return passes ||", "return passes || line.len != 0 ||")], ["query"]),
+     [("src/events/query/gate.c", "return passes ||", "return passes || line.len != 0 ||")], ["query"]),
     ("no-strict-run", "an error shows another project's index entries",
      [(VIEWS, "code != 0 && code != 159", "code == 1 && code != 159")], ["shared parts"]),
     ("reader-self-test-ignored", "a reader without a row policy is used",

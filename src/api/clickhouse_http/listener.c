@@ -9,8 +9,8 @@
 #include "api/clickhouse_http/encode.h"
 #include "api/clickhouse_http/request.h"
 #include "base/base64.h"
-#include "events/engine/code.h"
 #include "events/ingest/decode.h"
+#include "events/query/code.h"
 
 #define BODY_BYTES_MAX       (512u << 10)
 #define CREDENTIAL_BYTES_MAX 256u

@@ -6,9 +6,9 @@
 #include <stdio.h>
 
 #include "base/hash.h"
-#include "events/engine/code.h"
 #include "events/engine/engine_protocol.h"
-#include "events/engine/rewrite.h"
+#include "events/query/code.h"
+#include "events/query/rewrite.h"
 #include "events/schema/sql.h"
 #include "net/net.h"
 #include "os/os.h"

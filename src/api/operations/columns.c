@@ -1,7 +1,7 @@
 /* Listing, adding and removing a project's property columns. */
 #include "api/api.h"
+#include "events/query/property_sql.h"
 #include "events/query_table/query_table.h"
-#include "events/schema/property_sql.h"
 #include "store/projects/chosen_columns.h"
 #include "store/sql.h"
 #include "worker/job.h"

@@ -19,7 +19,7 @@
 #include "base/ensure.h"
 #include "base/thread.h"
 #include "events/clickhouse/script.h"
-#include "events/engine/gate.h"
+#include "events/query/gate.h"
 #include "events/query_table/query_table.h"
 #include "os/os.h"
 

@@ -11,8 +11,6 @@
 
 SQL_FILE(clickhouse_ddl_sql, "src/events/clickhouse/clickhouse_ddl.sql");
 
-#define CODE_UNKNOWN_DATABASE 81
-
 #define TABLE(name, definition) {"TABLE", EVENTS_DATABASE, name, definition, ALWAYS},
 #define VIEW(name, select)      {"VIEW", "q", name, " AS " select, ALWAYS},
 

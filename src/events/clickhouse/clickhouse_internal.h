@@ -15,13 +15,6 @@
 #define IDENTITY_MAX        128
 #define IDENTITY_REPLICATED "replicated"
 
-#define CODE_NO_SUCH_COLUMN        16
-#define CODE_SYNTAX_ERROR          62
-#define CODE_SESSION_NOT_FOUND     372
-#define CODE_SESSION_IS_LOCKED     373
-#define CODE_NO_ACCESS_STORAGE     514
-#define CODE_AUTHENTICATION_FAILED 516
-
 struct clickhouse {
     const char *url, *data, *database; /* as in the options */
     struct query_table *query_table;

@@ -6,9 +6,8 @@
 #include "events/schema/sql.h"
 #include "os/os.h"
 
-#define SESSION_TRIES       32
-#define SESSION_WAIT_MS     20
-#define CODE_NOT_REPLICATED 36 /* BAD_ARGUMENTS */
+#define SESSION_TRIES   32
+#define SESSION_WAIT_MS 20
 
 int clickhouse_post_to_session(struct clickhouse *c, const char *query, struct slice body,
                                const atomic_bool *cancel, struct net_answer *a, struct err *e)
@@ -47,7 +46,8 @@ static bool sync_table(struct clickhouse *c, struct slice table, const atomic_bo
         clickhouse_quote_error(&a, "SYSTEM SYNC REPLICA", r);
     }
     net_answer_free(&a);
-    if (r->code == CODE_NOT_REPLICATED && !slice_eq(table, SLICE(EVENTS_TABLE))) {
+    /* That code means that the table is not replicated. */
+    if (r->code == CODE_BAD_ARGUMENTS && !slice_eq(table, SLICE(EVENTS_TABLE))) {
         return true;
     }
     r->prepare = true;

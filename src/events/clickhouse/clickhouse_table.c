@@ -17,8 +17,6 @@
 #include "os/os.h"
 #include "json/read.h"
 
-#define CODE_NOT_IMPLEMENTED 48
-
 #define QUOTED_NAME(name, definition) "'" name "', "
 #define FROM_COLUMNS \
     "FROM system.columns WHERE database = '" EVENTS_DATABASE "' AND table = '" EVENTS_TABLE "'"

@@ -8,8 +8,6 @@
 #include "store/projects/review.h"
 #include "store/restored.h"
 
-#define CODE_UNKNOWN_DATABASE 81
-
 /* Counts the project's rows that meet the condition, which is consumed. Rows with event id 0 were
  * inserted by an operator. */
 static int count_rows(const struct foreign_search *s, struct buf *condition, const char *limit,

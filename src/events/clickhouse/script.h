@@ -10,12 +10,10 @@
 #include "events/clickhouse/hold.h"
 #include "events/clickhouse/shards.h"
 #include "events/clickhouse/statement.h"
+#include "events/query/code.h"
 
 #define SCRIPT_SLOW_MS 3600000u
 #define VALUE_BYTES    512
-
-#define CODE_UNKNOWN_TABLE 60
-#define CODE_ACCESS_DENIED 497
 
 /* Zero what is not needed, and end with script_end. */
 struct script {

@@ -11,10 +11,9 @@
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/schema/sql.h"
 
-#define CHECK_MS        15000u
-#define CODE_NO_CLUSTER 701
-#define CLUSTER         "the cluster of shards: "
-#define LETTERS         "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ_"
+#define CHECK_MS 15000u
+#define CLUSTER  "the cluster of shards: "
+#define LETTERS  "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ_"
 
 /* Replicas share their path. Tables created ON CLUSTER share their UUID. */
 #define TABLE_ID                                                                         \

@@ -22,9 +22,9 @@
 #include "base/buf.h"
 #include "base/ensure.h"
 #include "base/log.h"
-#include "events/engine/code.h"
 #include "events/engine/files.h"
 #include "events/engine/run.h"
+#include "events/query/code.h"
 #include "events/schema/views.h"
 #include "os/os.h"
 

@@ -16,10 +16,10 @@
 #include "base/ensure.h"
 #include "base/hash.h"
 #include "base/log.h"
-#include "events/engine/code.h"
 #include "events/engine/engine_protocol.h"
 #include "events/engine/inflate.h"
 #include "events/engine/run.h"
+#include "events/query/code.h"
 #include "os/os.h"
 
 #define DECODED_BYTES_MAX ((size_t)256 << 20)

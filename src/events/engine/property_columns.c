@@ -4,6 +4,7 @@
 
 #include "base/thread.h"
 #include "events/engine/run.h"
+#include "events/schema/property_schema.h"
 
 /* The last list of columns, which takes longer than a small query does. */
 static struct {
@@ -33,24 +34,19 @@ void property_change_end(void)
     note_change(false);
 }
 
-struct connection {
-    struct library_conn *c;
-    const struct library_params *params;
-};
-
-static bool ask(void *ctx, struct slice sql, struct buf *rows)
+bool property_ask(struct library_conn *c, const struct library_params *params, struct slice sql,
+                  struct buf *rows)
 {
-    const struct connection *connection = ctx;
     struct library_answer a;
 
-    library_run(connection->c, sql, SLICE("TSVRaw"), connection->params, &a);
+    library_run(c, sql, SLICE("TSVRaw"), params, &a);
     bool ok = a.error.len == 0;
     buf_put_slice(rows, a.data);
     library_answer_free(&a);
     return ok && !rows->failed;
 }
 
-static bool ask_owner(void *ctx, struct slice sql, struct buf *rows)
+bool property_ask_owner(void *ctx, struct slice sql, struct buf *rows)
 {
     struct library_conn c = {0};
 
@@ -65,7 +61,7 @@ static bool ask_owner(void *ctx, struct slice sql, struct buf *rows)
     if (known || library_open(&c, run_options, &(struct err){0}) != 0) {
         return known;
     }
-    bool ok = ask(&(struct connection){.c = &c}, sql, rows);
+    bool ok = property_ask(&c, NULL, sql, rows);
     library_close(&c);
     mutex_lock(&last.lock);
     if (ok && last.changing == 0 && last.changes == changes) {
@@ -79,26 +75,12 @@ static bool ask_owner(void *ctx, struct slice sql, struct buf *rows)
     return ok;
 }
 
-static const struct property_source owner = {.ask = ask_owner};
-
 bool property_table_is_in_use(void)
 {
     struct buf rows = {0};
-    bool in_use = property_read_columns(owner, SLICE(ALL_PROJECTS), &rows) && rows.len != 0;
+    bool in_use = property_read_columns(property_ask_owner, NULL, SLICE(ALL_PROJECTS), &rows) &&
+                  rows.len != 0;
 
     buf_free(&rows);
     return in_use;
-}
-
-bool property_plan_make(struct property_plan *plan, struct slice project, struct slice sql)
-{
-    return property_plan_build(plan, owner, project, sql);
-}
-
-bool property_plan_matches(const struct property_plan *plan, struct library_conn *c,
-                           struct slice sql, const struct library_params *params)
-{
-    struct connection reader = {c, params};
-
-    return property_plan_keeps_columns(plan, (struct property_source){ask, &reader}, sql);
 }

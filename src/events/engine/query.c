@@ -8,8 +8,8 @@
 
 #include <stdio.h>
 
-#include "events/engine/code.h"
 #include "events/engine/engine_protocol.h"
+#include "events/query/code.h"
 #include "http/http.h"
 
 void query_fail(struct query_error *e, unsigned code, const char *fmt, ...)

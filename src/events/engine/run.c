@@ -21,13 +21,12 @@
 
 #include "base/buf.h"
 #include "base/ensure.h"
-#include "events/engine/code.h"
 #include "events/engine/engine_protocol.h"
-#include "events/engine/gate.h"
 #include "events/engine/property_columns.h"
-#include "events/engine/rewrite.h"
 #include "events/engine/run_internal.h"
-#include "events/engine/timeline.h"
+#include "events/query/code.h"
+#include "events/query/gate.h"
+#include "events/query/timeline.h"
 #include "events/schema/sql.h"
 #include "events/schema/views.h"
 #include "os/os.h"
@@ -37,7 +36,6 @@ static char option_path[] = "--path=../data";
 static char option_config[] = "--config-file=../config.xml";
 char *const run_options[] = {option_name, option_path, option_config, NULL};
 
-#define ERROR_PART_BYTES 900u
 /* libchdb accepts no query ID, so a setting that has no effect on a SELECT carries one. */
 #define SERIAL_SETTING "insert_keeper_fault_injection_seed"
 
@@ -67,26 +65,16 @@ static const char report_settings[] =
 static const char restrictions[] = ", allow_ddl = 0, readonly = 1, additional_table_filters = "
                                    "{'system.tables': " LISTED ", 'system.columns': " LISTED "}";
 
-static size_t character_start(struct slice text, size_t at)
-{
-    while (at > 0 && ((unsigned char)text.ptr[at] & 0xc0) == 0x80) {
-        at--;
-    }
-    return at;
-}
-
 bool run_failed(const struct library_answer *a, struct query_error *e)
 {
+    struct slice head, tail;
+
     if (a->error.len == 0) {
         return false;
     }
-    if (a->error.len > 2 * ERROR_PART_BYTES) { /* the middle quotes the query; advice comes last */
-        struct slice end =
-            slice_from(a->error, character_start(a->error, a->error.len - ERROR_PART_BYTES));
-
-        query_fail(e, code_of(a->error), "%.*s [...] %.*s",
-                   (int)character_start(a->error, ERROR_PART_BYTES), a->error.ptr, (int)end.len,
-                   end.ptr);
+    if (query_split_error(a->error, &head, &tail)) {
+        query_fail(e, code_of(a->error), "%.*s" ERROR_GAP "%.*s", (int)head.len, head.ptr,
+                   (int)tail.len, tail.ptr);
         return true;
     }
     query_fail(e, code_of(a->error), "%.*s", (int)a->error.len, a->error.ptr);
@@ -295,15 +283,42 @@ bool run_join(const struct query *q, struct buf *sql, struct query_error *e)
     return false;
 }
 
+/* ---- the engine's side of loop.h ---- */
+
+/* Each attempt has a connection of its own. All share the query's time limit. */
+struct attempt {
+    struct query q; /* with the time that is left */
+    struct run_result *out;
+    struct library_params params;
+    struct library_conn c;
+    uint64_t start_ns, time_ms;
+};
+
+static bool begin(void *ctx, bool strict, struct slice *sql, bool *columns)
+{
+    struct attempt *a = ctx;
+
+    (void)sql;
+    (void)columns;
+    a->q.strict = strict;
+    library_answer_free(&a->out->answer);
+    a->out->error = (struct query_error){0};
+    return true;
+}
+
 /* The result limits also apply to the syntax tree. If it exceeds them, it is read again on a
  * connection with the default limits. */
-static bool admit(struct library_conn *c, const struct query *q, struct slice sql,
-                  const struct library_params *params, struct query_error *e)
+static bool admit(void *ctx, struct slice sql)
 {
+    struct attempt *a = ctx;
+    struct query_error *e = &a->out->error;
     struct library_conn second = {0};
-    struct query defaults = *q;
-    bool ok = run_gate(c, sql, params, e);
+    struct query defaults = a->q;
 
+    if (a->c.handle == NULL && !run_open_project(&a->c, &a->q, e)) {
+        return false;
+    }
+    bool ok = run_gate(&a->c, sql, &a->params, e);
     if (ok || e->code != CODE_TOO_MANY_ROWS_OR_BYTES) {
         return ok;
     }
@@ -311,133 +326,91 @@ static bool admit(struct library_conn *c, const struct query *q, struct slice sq
     defaults.rows_max = ENGINE_ROWS_MAX_DEFAULT;
     defaults.bytes_max = ENGINE_BYTES_MAX_DEFAULT;
     if (run_open_project(&second, &defaults, e)) {
-        ok = run_gate(&second, sql, params, e);
+        ok = run_gate(&second, sql, &a->params, e);
         library_close(&second);
     }
     return ok;
 }
 
-static bool admit_plan(struct library_conn *c, const struct query *q, struct slice sql,
-                       const struct property_plan *plan, struct query_error *e)
+static bool ask_reader(void *ctx, struct slice sql, struct buf *rows)
 {
-    struct library_params params = {q->param, q->param_count};
+    struct attempt *a = ctx;
 
-    return admit(c, q, buf_slice(&plan->sql), &params, e) &&
-           (!plan->use.names_may_change ||
-            (admit(c, q, sql, &params, e) && property_plan_matches(plan, c, sql, &params)));
+    ensure(a->c.handle != NULL);
+    return property_ask(&a->c, &a->params, sql, rows);
 }
 
-/* Runs the statement, or its plan unless that is NULL. True if it passed the gate. */
-static bool run_restricted(struct library_conn *c, const struct query *q, struct slice sql,
-                           const struct property_plan *plan, struct run_result *out)
+static void run_restricted(void *ctx, struct slice sql)
 {
-    struct library_params params = {q->param, q->param_count};
+    struct attempt *a = ctx;
+    struct run_result *out = a->out;
 
-    if (!(plan != NULL ? admit_plan(c, q, sql, plan, &out->error)
-                       : admit(c, q, sql, &params, &out->error))) {
-        return false;
-    }
-    library_run(c, plan != NULL ? buf_slice(&plan->sql) : sql, q->format, &params, &out->answer);
-    if (!run_failed(&out->answer, &out->error) && out->answer.data.len > q->bytes_max) {
+    ensure(a->c.handle != NULL);
+    library_run(&a->c, sql, a->q.format, &a->params, &out->answer);
+    if (!run_failed(&out->answer, &out->error) && out->answer.data.len > a->q.bytes_max) {
         query_fail(&out->error, CODE_TOO_MANY_ROWS_OR_BYTES,
                    "Limit for result exceeded: the response has %zu bytes, at most %llu",
-                   out->answer.data.len, (unsigned long long)q->bytes_max);
+                   out->answer.data.len, (unsigned long long)a->q.bytes_max);
     }
     out->answer.rows_read = 0; /* of all projects */
     out->answer.bytes_read = 0;
-    return true;
 }
 
-/* The same on a new connection. */
-static bool run_gated(const struct query *q, struct slice sql, const struct property_plan *plan,
-                      struct run_result *out)
+static struct query_outcome end(void *ctx, bool planned)
 {
-    struct library_conn c = {0};
-    bool admitted = false;
+    struct attempt *a = ctx;
 
-    if (run_open_project(&c, q, &out->error)) {
-        admitted = run_restricted(&c, q, sql, plan, out);
-        library_close(&c);
-    }
-    return admitted;
+    (void)planned;
+    library_close(&a->c);
+    uint64_t spent_ms = (os_clock_mono_ns() - a->start_ns) / 1000000;
+    a->q.time_ms = spent_ms < a->time_ms ? a->time_ms - spent_ms : 1;
+    return (struct query_outcome){.code = a->out->error.code, .text = a->out->error.text};
 }
 
-enum outcome { OUTCOME_REFUSED, OUTCOME_RAN, OUTCOME_NEEDS_PROPERTIES };
-
-static enum outcome run_attempt(const struct query *q, struct slice sql, bool columns,
-                                struct run_result *out)
+/* Repeats a statement that ran out of memory, if it reads one user's events in time order. */
+static bool run_timeline(void *ctx, struct slice sql)
 {
-    struct property_plan plan = {0};
-    enum outcome outcome;
-
-    if (columns && property_plan_make(&plan, q->project, sql)) {
-        bool stands = run_gated(q, sql, &plan, out) && property_plan_stands(&plan, out->error.code);
-
-        outcome = stands ? OUTCOME_RAN : OUTCOME_NEEDS_PROPERTIES;
-    } else {
-        outcome = run_gated(q, sql, NULL, out) ? OUTCOME_RAN : OUTCOME_REFUSED;
-    }
-    buf_free(&plan.sql);
-    return outcome;
-}
-
-/* Repeats a statement that ran out of memory, if it reads one user's events in time order.
- * True if *out is then the outcome to report. */
-static bool run_timeline(const struct query *q, struct slice sql, struct run_result *out)
-{
-    struct query attempt = *q;
+    struct attempt *first = ctx, a = *first;
     struct buf rewritten = {0};
-    struct run_result second = {.format = out->format};
-    bool stands = timeline_rewrite(sql, &attempt.user, &rewritten) && property_table_is_in_use() &&
-                  run_gated(&attempt, buf_slice(&rewritten), NULL, &second) &&
-                  !needs_strict_run(second.error.code);
+    struct run_result second = {.format = first->out->format};
 
-    library_answer_free(stands ? &out->answer : &second.answer);
+    if (first->out->error.code != CODE_MEMORY_LIMIT || first->q.strict) {
+        return false;
+    }
+    a.out = &second;
+    bool admitted = timeline_rewrite(sql, &a.q.user, &rewritten) && property_table_is_in_use() &&
+                    admit(&a, buf_slice(&rewritten));
+    if (admitted) {
+        run_restricted(&a, buf_slice(&rewritten));
+    }
+    bool stands = !needs_strict_run(end(&a, false).code) && admitted;
+    first->q.time_ms = a.q.time_ms;
+    library_answer_free(stands ? &first->out->answer : &second.answer);
     if (stands) {
-        *out = second;
+        *first->out = second;
     }
     buf_free(&rewritten);
     return stands;
 }
 
-static uint64_t time_left_ms(const struct query *q, uint64_t start_ns)
-{
-    uint64_t spent_ms = (os_clock_mono_ns() - start_ns) / 1000000;
-
-    return spent_ms < q->time_ms ? q->time_ms - spent_ms : 1;
-}
-
-/* All attempts share the query's time limit. */
 static void run_project(const struct query *q, struct run_result *out)
 {
-    uint64_t start_ns = os_clock_mono_ns();
-    struct query attempt = *q;
-    struct retry retry = {.strict = q->strict};
+    static const struct query_backend embedded = {.begin = begin,
+                                                  .admit = admit,
+                                                  .run = run_restricted,
+                                                  .end = end,
+                                                  .recover = run_timeline,
+                                                  .ask_reader = ask_reader,
+                                                  .ask_owner = property_ask_owner};
+    struct attempt a = {.q = *q,
+                        .out = out,
+                        .params = {q->param, q->param_count},
+                        .start_ns = os_clock_mono_ns(),
+                        .time_ms = q->time_ms};
     struct buf sql = {0};
 
-    if (!run_join(q, &sql, &out->error)) {
-        buf_free(&sql);
-        return;
-    }
-    rewrite_describe(&sql);
-    for (;;) {
-        enum outcome outcome =
-            run_attempt(&attempt, sql_trim(buf_slice(&sql)), !retry.as_written, out);
-
-        attempt.time_ms = time_left_ms(q, start_ns);
-        if (outcome == OUTCOME_REFUSED ||
-            (out->error.code == CODE_MEMORY_LIMIT && !attempt.strict && outcome == OUTCOME_RAN &&
-             run_timeline(&attempt, sql_trim(buf_slice(&sql)), out))) {
-            break;
-        }
-        if (!rewrite_for_retry(&retry, &sql, outcome == OUTCOME_NEEDS_PROPERTIES, out->error.code,
-                               out->error.text)) {
-            break;
-        }
-        attempt.strict = retry.strict;
-        attempt.time_ms = time_left_ms(q, start_ns);
-        library_answer_free(&out->answer);
-        out->error = (struct query_error){0};
+    if (run_join(q, &sql, &out->error)) {
+        query_loop(&embedded, &a, q->project, &sql, q->strict);
     }
     buf_free(&sql);
 }

@@ -7,9 +7,9 @@
  * part_sync.h does the same for merged parts.
  * Before the answer the outcome is unknown to the client, who sends the same rows again. */
 #include "events/engine/boot.h"
-#include "events/engine/code.h"
 #include "events/engine/property_columns.h"
 #include "events/engine/run_internal.h"
+#include "events/query/code.h"
 #include "events/schema/sql.h"
 
 #define OWNER_RESULT_BYTES_MAX "268435456"

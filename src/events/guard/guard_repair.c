@@ -19,8 +19,7 @@
 #define COLUMNS   EVENTS_VIEW_COLUMNS ", is_deleted, raw, original"
 #define REVISED   "uuid IN (SELECT uuid FROM " TABLE_NAME " WHERE revision > 0)"
 
-#define PAGE_ROWS         "2000"
-#define CODE_NO_SUCH_PART 232
+#define PAGE_ROWS "2000"
 /* A part is read in granules of up to this many rows, and a failed read is slow. */
 #define GRANULE_ROWS 8192
 

@@ -11,14 +11,13 @@
 #include "os/os.h"
 #include "json/read.h"
 
-#define ENV_EAGER       "TALLYMAN_SESSIONS_EAGER" /* for tests: stores every event at once */
-#define ROWS_MIN        10000u /* fewer events are quick to read, and not worth an insert */
-#define ROWS_MAX        "250000"
-#define SLICE_ROWS      "10000" /* a repair replaces about this many events for each change */
-#define CODE_UNFINISHED 341
-#define QUIET_MS        "3000"
-#define ROUND_ROWS      2000u /* new events that start a round */
-#define ROUND_REST      20u   /* times as long as the search for a project took */
+#define ENV_EAGER  "TALLYMAN_SESSIONS_EAGER" /* for tests: stores every event at once */
+#define ROWS_MIN   10000u /* fewer events are quick to read, and not worth an insert */
+#define ROWS_MAX   "250000"
+#define SLICE_ROWS "10000" /* a repair replaces about this many events for each change */
+#define QUIET_MS   "3000"
+#define ROUND_ROWS 2000u /* new events that start a round */
+#define ROUND_REST 20u   /* times as long as the search for a project took */
 
 struct build {
     struct script *s;

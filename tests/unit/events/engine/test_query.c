@@ -7,9 +7,9 @@
 
 #include <cmocka.h>
 
-#include "events/engine/code.h"
 #include "events/engine/engine_protocol.h"
 #include "events/engine/query.h"
+#include "events/query/code.h"
 
 static struct arena arena;
 static struct query q;

@@ -4,28 +4,38 @@
 
 #include "base/slice.h"
 
-/* Numbers this front gives itself. */
+/* The numbers that Tallyman gives itself, or acts on. */
 enum code {
+    CODE_NO_SUCH_COLUMN = 16,
     CODE_BAD_ARGUMENTS = 36,
     CODE_NOT_IMPLEMENTED = 48,
+    CODE_TYPE_MISMATCH = 53,
+    CODE_UNKNOWN_TABLE = 60,
     CODE_SYNTAX_ERROR = 62,
     CODE_UNKNOWN_FORMAT = 73,
     CODE_UNKNOWN_DATABASE = 81,
     CODE_UNKNOWN_SETTING = 115,
     CODE_INCORRECT_DATA = 117,
+    CODE_TIMEOUT = 159,
     CODE_READONLY = 164,
     CODE_REQUIRED_PASSWORD = 194,
     CODE_CANNOT_FSYNC = 204,
+    CODE_NO_SUCH_PART = 232,
     CODE_MEMORY_LIMIT = 241,
+    CODE_UNFINISHED = 341,
     CODE_SUPPORT_IS_DISABLED = 344,
+    CODE_SESSION_NOT_FOUND = 372,
+    CODE_SESSION_IS_LOCKED = 373,
     CODE_TOO_MANY_ROWS_OR_BYTES = 396,
     CODE_CANNOT_SCHEDULE_TASK = 439,
     CODE_ACCESS_DENIED = 497,
+    CODE_NO_ACCESS_STORAGE = 514,
     CODE_AUTHENTICATION_FAILED = 516,
+    CODE_NO_CLUSTER = 701,
     CODE_UNKNOWN_EXCEPTION = 1002
 };
 
-/* "BAD_ARGUMENTS" and so on; "UNKNOWN_EXCEPTION" for numbers that are not above. */
+/* "BAD_ARGUMENTS" and so on; "UNKNOWN_EXCEPTION" for numbers that Tallyman never gives. */
 const char *code_name(unsigned code);
 /* The number in "Code: N. DB::Exception: ...", 1002 when there is none. */
 unsigned code_of(struct slice error);

@@ -1,6 +1,6 @@
 /* property_sql: finds the properties that a statement reads, and makes it read their columns. */
-#ifndef SCHEMA_PROPERTY_SQL_H
-#define SCHEMA_PROPERTY_SQL_H
+#ifndef QUERY_PROPERTY_SQL_H
+#define QUERY_PROPERTY_SQL_H
 
 #include "base/buf.h"
 #include "events/schema/property_schema.h"

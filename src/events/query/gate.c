@@ -19,7 +19,7 @@
  * way round: only those that make numbers are let through, and `values` with plain types.
  *
  * Answers only: everything here says yes or no. */
-#include "events/engine/gate.h"
+#include "events/query/gate.h"
 
 #include "base/buf.h"
 #include "events/schema/property_schema.h"

@@ -3,8 +3,8 @@
  * ClickHouse sends a SELECT from a Distributed table to each shard with its joins. A join that
  * returns unmatched rows of its right side, or one row for each key, would then do so once for each
  * shard. It sends only a subquery, so the views of events are wrapped in one. */
-#ifndef SCHEMA_SHARD_SQL_H
-#define SCHEMA_SHARD_SQL_H
+#ifndef QUERY_SHARD_SQL_H
+#define QUERY_SHARD_SQL_H
 
 #include "base/buf.h"
 

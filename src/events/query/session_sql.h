@@ -1,6 +1,6 @@
 /* session_sql: recognizes a statement that reads the view `sessions`. */
-#ifndef SCHEMA_SESSION_SQL_H
-#define SCHEMA_SESSION_SQL_H
+#ifndef QUERY_SESSION_SQL_H
+#define QUERY_SESSION_SQL_H
 
 #include "base/buf.h"
 

@@ -1,12 +1,12 @@
 /* The rewritten statement passes the gate and runs with the project's rights, like any other. */
-#include "events/engine/rewrite.h"
+#include "events/query/rewrite.h"
 
-#include "events/engine/gate.h"
+#include "events/query/code.h"
+#include "events/query/gate.h"
 #include "events/schema/sql.h"
 #include "events/schema/views.h"
 
-#define REWRITES_MAX  8u
-#define TYPE_MISMATCH 53
+#define REWRITES_MAX 8u
 
 /* Consumes the next token if it is this word or sign. */
 static bool take(struct sql_reader *r, const char *text)
@@ -274,7 +274,7 @@ static bool rewrite_time_literal(struct buf *sql, const char *error)
 bool rewrite_for_retry(struct retry *retry, struct buf *sql, bool needs_properties, unsigned code,
                        const char *error)
 {
-    if (code == TYPE_MISMATCH && retry->rewrites < REWRITES_MAX &&
+    if (code == CODE_TYPE_MISMATCH && retry->rewrites < REWRITES_MAX &&
         rewrite_time_literal(sql, error)) {
         retry->rewrites++;
     } else if (needs_properties) {

@@ -1,5 +1,5 @@
 /* Wrapping changes no result, so a CTE that has the name of a view may be wrapped too. */
-#include "events/schema/shard_sql.h"
+#include "events/query/shard_sql.h"
 
 #include "events/schema/property_schema.h"
 #include "events/schema/sql.h"

@@ -2,7 +2,7 @@
  * `properties` appears only as the argument of JSON functions, and which has no asterisk, cannot
  * define another `properties` or pass it out of a subquery. The property columns are then visible
  * exactly where `properties` is. */
-#include "events/schema/property_sql.h"
+#include "events/query/property_sql.h"
 
 #include "base/ensure.h"
 #include "events/schema/sql.h"

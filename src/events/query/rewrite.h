@@ -1,6 +1,6 @@
 /* rewrite: adapts statements that analysts expect to work but the gate or the engine refuses. */
-#ifndef ENGINE_REWRITE_H
-#define ENGINE_REWRITE_H
+#ifndef QUERY_REWRITE_H
+#define QUERY_REWRITE_H
 
 #include "base/buf.h"
 

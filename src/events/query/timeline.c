@@ -1,7 +1,7 @@
 /* The condition must be a whole operand of AND at the top of WHERE, and `distinct_id` must be the
  * column. So the statement may have no operator that binds more loosely or has an AND of its own,
  * and no alias of that name. */
-#include "events/engine/timeline.h"
+#include "events/query/timeline.h"
 
 #include "events/schema/sql.h"
 #include "events/schema/views.h"

@@ -8,7 +8,7 @@
 #include <cmocka.h>
 
 #include "base/buf.h"
-#include "events/engine/gate.h"
+#include "events/query/gate.h"
 
 static void test_texts_that_pass(void **state)
 {

@@ -1,6 +1,6 @@
 /* A condition must be a whole operand of AND in the WHERE right after the only `FROM sessions`, and
  * `started_at` must be the column. */
-#include "events/schema/session_sql.h"
+#include "events/query/session_sql.h"
 
 #include "events/schema/sql.h"
 

@@ -6,7 +6,7 @@
 
 #include <cmocka.h>
 
-#include "events/engine/code.h"
+#include "events/query/code.h"
 
 static void test_numbers(void **state)
 {

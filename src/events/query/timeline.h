@@ -1,6 +1,6 @@
 /* timeline: recognizes a statement that reads only the events of one distinct_id. */
-#ifndef ENGINE_TIMELINE_H
-#define ENGINE_TIMELINE_H
+#ifndef QUERY_TIMELINE_H
+#define QUERY_TIMELINE_H
 
 #include <stdbool.h>
 
