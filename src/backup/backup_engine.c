@@ -154,6 +154,9 @@ static int copy_folder(const struct folder *f)
     if (r == -ENOENT && f->kind == WALK_PARTS && f->depth == 1) {
         return 0; /* an empty table has no parts to freeze */
     }
+    if (r == -ENOENT && f->kind == WALK_PLAIN && f->store) {
+        return 0; /* the session table's repair has dropped its table */
+    }
     return r < 0 ? err_os(f->e, r, "list", full) : r > 0 ? here.code : 0;
 }
 
