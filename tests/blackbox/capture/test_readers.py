@@ -388,7 +388,9 @@ def test_readers_name_only_the_settings_of_their_server(make_server, clickhouse)
         for form in ("xml", "sql"):
             text = server.cli("clickhouse", "readers", "--format", form, check=0).stdout
             assert "session_timezone" in text and not any(name in text for name in (*new, "25.6"))
-        clickhouse.install_readers(server)  # as if ClickHouse had been upgraded since
+        clickhouse.install_readers(server)
+        assert relay.rewrite.refused == []
+        relay.rewrite = lambda _, body: body  # ClickHouse has been upgraded since
         assert "use_query_condition_cache is on" in client.query("SELECT 1", 503)["message"]
 
         relay.route = lambda sql: None

@@ -39,6 +39,7 @@ def relayed(make_server, clickhouse):
         yield start
 
 
+@pytest.mark.costly
 def test_a_change_replaces_one_slice_of_an_import_and_no_file_of_another_project():
     with serving("embedded", "--query-time-ms", "60s", env=EAGER) as server:
         site, other = Site(server), Site(server)
