@@ -16,6 +16,7 @@
 #define ROWS_MAX   "250000"
 #define SLICE_ROWS "10000" /* a repair replaces about this many events for each change */
 #define QUIET_MS   "3000"
+#define START_MS   200u
 #define ROUND_ROWS 2000u /* new events that start a round */
 #define ROUND_REST 20u   /* times as long as the search for a project took */
 
@@ -387,6 +388,12 @@ int session_table_repair(struct job *job, const struct buf *scope, bool expired,
 {
     struct script *s = job->clickhouse;
 
+    /* Just after a start, a table in time order would pass for unsorted, and lose all sessions. */
+    for (const struct query_table *t = table_of(s); t != NULL; t = t->next) {
+        if (t->enabled && !t->looked && !t->sorted) {
+            return job_waits(job, START_MS, "the query table is starting");
+        }
+    }
     FOR_EACH_SHARD (s, !s->failed) {
         repair_shard(s, scope, expired);
     }

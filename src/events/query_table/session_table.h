@@ -45,7 +45,7 @@ void session_table_drop_projects(struct script *s, const struct buf *scope);
 
 /* For a job that has deleted events. In each project that has a part in `scope`, it replaces the
  * parts that are out of date, and with `expired` also those in `scope`. Without `expired`, every
- * replica must confirm that. */
+ * replica must confirm that. Returns as deleter_run does. */
 int session_table_repair(struct job *job, const struct buf *scope, bool expired,
                          struct err *e) MUST_CHECK;
 
