@@ -97,6 +97,28 @@ def test_a_report_is_repeated_only_after_its_own_repair_and_then_on_the_table(re
         assert (reports, stored_events(changed)) == (statements, 1)
 
 
+def test_an_interrupted_repair_continues_with_its_slices_and_the_next_change(relayed):
+    interruptions = []
+
+    def interrupt(parameters, body):
+        if body.startswith(b"INSERT INTO tallyman.sessions_v1 (project, distinct_id") and interruptions:
+            delete_directly(site, interruptions.pop())
+            return refusal(252)
+        return body
+
+    site, _ = relayed(interrupt)
+    site.send(view("ann", 100))
+    site.insert(30_000, f"{HOUR} + toIntervalMillisecond(number)")
+    wait_for(lambda: site.server.settle() or stored_events(site) == 30_001)
+    first_slice = "received_at < '2025-03-04' AND toUInt32OrZero(distinct_id) <= 10000"
+    versions = stored_versions(site, first_slice)
+    interruptions.append("event_id = 25000")
+    delete_directly(site, "event_id = 15000")
+    wait_for(lambda: site.server.settle() or (not interruptions and stored_events(site) == 29_999))
+    site.server.cli("query-table", "verify", check=0)
+    assert stored_versions(site, first_slice) == versions
+
+
 def test_a_mutation_of_the_events_does_not_plan_every_project(relayed):
     statements = []
     site, other = relayed(lambda parameters, body: statements.append(body) or body)
