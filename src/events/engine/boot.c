@@ -22,9 +22,9 @@
 #include "base/buf.h"
 #include "base/ensure.h"
 #include "base/log.h"
-#include "events/engine/code.h"
 #include "events/engine/files.h"
 #include "events/engine/run.h"
+#include "events/query/code.h"
 #include "events/schema/views.h"
 #include "os/os.h"
 
@@ -195,8 +195,8 @@ static int find_tables(struct engine *engine, struct err *e)
     struct buf dirs = {0};
     int r = boot_statement(engine,
                            "SELECT data_paths[1] FROM system.tables WHERE database = "
-                           "'" EVENTS_DATABASE "' AND name != '" SESSIONS_TABLE
-                           "' AND engine LIKE '%MergeTree' ORDER BY name",
+                           "'" EVENTS_DATABASE "' AND name NOT LIKE '" SESSIONS_TABLE
+                           "%' AND engine LIKE '%MergeTree' ORDER BY name",
                            &dirs, e);
 
     if (r == 0 && dirs.len == 0) {

@@ -14,7 +14,7 @@ from xml.etree import ElementTree
 
 import pytest
 from both_engines import EAGER, serving
-from clickhouse_relay import Relay, forward
+from clickhouse_relay import OldVersion, Relay, forward
 from conftest import free_port, tallyman
 from mutation_client import Client
 from real_clickhouse import RealClickHouse
@@ -381,15 +381,16 @@ def test_clickhouse_can_load_the_settings_that_it_stores(make_server, clickhouse
 
 def test_readers_name_only_the_settings_of_their_server(make_server, clickhouse):
     new = ("use_query_condition_cache", "cast_string_to_date_time_mode")
-    listing = b"SELECT name FROM system.settings"
     with Relay(clickhouse) as relay:
-        relay.rewrite = lambda _, body: body + f" WHERE name NOT IN {new}".encode() if body == listing else body
+        relay.rewrite = OldVersion(clickhouse)
         server = make_server("--clickhouse-url", relay.url, "--clickhouse-readers", "file")
         client = Reader(server)
         for form in ("xml", "sql"):
             text = server.cli("clickhouse", "readers", "--format", form, check=0).stdout
             assert "session_timezone" in text and not any(name in text for name in (*new, "25.6"))
-        clickhouse.install_readers(server)  # as if ClickHouse had been upgraded since
+        clickhouse.install_readers(server)
+        assert relay.rewrite.refused == []
+        relay.rewrite = lambda _, body: body  # ClickHouse has been upgraded since
         assert "use_query_condition_cache is on" in client.query("SELECT 1", 503)["message"]
 
         relay.route = lambda sql: None
