@@ -84,7 +84,6 @@ struct manage_query {
     struct buf sql, parameters;
     struct manage_delivery delivery;
     struct buf body;    /* of the engine's answer */
-    uint64_t time_ms;   /* the limit of the current attempt */
     uint64_t engine_ms; /* how long ClickHouse took */
     bool too_long, timed_out;
     bool damaged;    /* ClickHouse could not read stored data */

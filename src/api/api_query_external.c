@@ -245,9 +245,9 @@ static struct query_outcome end(void *ctx, bool planned)
     struct manage_query *q = ((struct attempt *)ctx)->q;
 
     if (planned && (q->code == 0 || manage_query_lacks_grant(q))) {
-        query_table_note_reader(q->m->clickhouse->query_table,
+        query_table_note_reader(q->m->clickhouse->query_table, "readers",
                                 q->code != 0 && (strstr(q->text.ptr, PROPERTY_SUFFIX ".") ||
-                                                 strstr(q->text.ptr, PROPERTY_PREFIX)));
+                                                 strstr(q->text.ptr, "." EVENTS_TABLE)));
     }
     bool outage = is_outage(q->clickhouse);
     return (struct query_outcome){(unsigned)q->clickhouse,

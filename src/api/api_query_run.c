@@ -466,11 +466,11 @@ void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const s
                           "the client closed the connection while the query was running");
     } else if (r == ERR_NO_MEMORY || q->body.failed) {
         manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the result");
-    } else if (r == ERR_IO && ms >= q->time_ms) {
+    } else if (r == ERR_IO && ms >= q->m->query.time_ms) {
         guard_suspect(); /* ClickHouse can search a damaged block for minutes before it fails */
         q->timed_out = true;
         (void)snprintf(text, sizeof text, "the query took longer than %llu ms",
-                       (unsigned long long)q->time_ms);
+                       (unsigned long long)q->m->query.time_ms);
         manage_query_fail(q, ERR_QUERY_LIMIT, text);
     } else if (r == ERR_CONNECT && q->engine_expected) {
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, "the analytics engine is still starting");
@@ -512,7 +512,7 @@ static void ask(struct manage_query *q, struct net *net)
     struct limit_text text[4];
     const struct net_header headers[] = {
         {ENGINE_PROJECT_HEADER, slice_cstr(q->project)},
-        {ENGINE_TIME_HEADER, limit_text(&text[0], q->time_ms)},
+        {ENGINE_TIME_HEADER, limit_text(&text[0], q->m->query.time_ms)},
         {ENGINE_ROWS_HEADER, limit_text(&text[1], limits->rows_max)},
         {ENGINE_BYTES_HEADER, limit_text(&text[2], limits->bytes_max)},
         {ENGINE_SPILL_HEADER, limit_text(&text[3], spill_bytes_max())},
@@ -531,7 +531,7 @@ static void ask(struct manage_query *q, struct net *net)
                               .body = buf_slice(&q->sql),
                               .headers = headers,
                               .header_count = sizeof headers / sizeof *headers,
-                              .total_ms = (unsigned)q->time_ms + QUERY_GRACE_MS,
+                              .total_ms = (unsigned)q->m->query.time_ms + QUERY_GRACE_MS,
                               .answer_bytes_max = ERROR_BYTES_MAX,
                               .sink = take_bytes,
                               .sink_ctx = q,

@@ -92,7 +92,7 @@ static void run_report_once(struct manage_query *q, struct session_source *sourc
             done = try_stored(q, &sql, source);
         } while (!done && session_table_read_again(query_table_of(q), source));
         if (q->code == 0 || manage_query_lacks_grant(q)) {
-            query_table_note_reader(query_table_of(q), q->code != 0);
+            query_table_note_reader(query_table_of(q), "readers of reports", q->code != 0);
         }
         if (done) {
             return;
@@ -197,7 +197,6 @@ static bool run_on_sessions(struct manage_query *q)
 
 void manage_query_choose(struct manage_query *q)
 {
-    q->time_ms = q->m->query.time_ms;
     if (q->report != NULL) {
         run_report(q);
     } else if (!run_on_sessions(q)) {

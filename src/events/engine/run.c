@@ -49,10 +49,9 @@ static const char project_settings[] =
     "date_time_input_format = 'best_effort', cast_string_to_date_time_mode = 'best_effort', "
     "output_format_write_statistics = 0, output_format_json_validate_utf8 = 1, " QUICK_PLANNING;
 
-/* The first is too new to offer to any statement. The others are slow rewrites that the reports,
- * as they are written, do not need. */
+/* These are slow rewrites that the reports, as they are written, do not need. */
 static const char report_settings[] =
-    ", enable_materialized_cte = 1, optimize_aggregators_of_group_by_keys = 0, "
+    ", optimize_aggregators_of_group_by_keys = 0, "
     "optimize_group_by_function_keys = 0, optimize_injective_functions_in_group_by = 0, "
     "optimize_limit_by_function_keys = 0, optimize_truncate_order_by_after_group_by_keys = 0, "
     "optimize_extract_common_expressions = 0";

@@ -29,8 +29,9 @@ void query_table_note_slow_query(struct query_table *t, int64_t project, struct 
 bool query_table_has_columns(const struct query_table *t);
 /* Any thread: whether projects may choose columns of their own. NULL is allowed. */
 bool query_table_has_slots(const struct query_table *t);
-/* Any thread: whether an external server has just denied a reader the property columns. */
-void query_table_note_reader(const struct query_table *t, bool denied);
+/* Any thread: whether an external server has just denied a reader the property columns.
+ * Queries and reports need different grants, so each names its own subject of the problem. */
+void query_table_note_reader(const struct query_table *t, const char *who, bool denied);
 /* Any thread: the next mutation of this shard's events_v2 is our own. NULL is allowed. */
 void query_table_note_mutation(struct query_table *t);
 

@@ -120,13 +120,13 @@ void query_table_conclude_columns(struct script *s)
     }
 }
 
-void query_table_note_reader(const struct query_table *t, bool denied)
+void query_table_note_reader(const struct query_table *t, const char *who, bool denied)
 {
     if (denied && query_table_has_columns(t)) {
-        problem_raise(&unused, "readers",
+        problem_raise(&unused, who,
                       "a reader may not read the property columns; install the output of "
                       "`tallyman clickhouse readers` again");
     } else {
-        problem_clear(&unused, "readers");
+        problem_clear(&unused, who);
     }
 }

@@ -344,6 +344,22 @@ def test_missing_rights_leave_out_the_query_table_or_its_columns(make_server, cl
     assert client.query("SELECT JSONExtractString(properties, '$os') AS os FROM person_events") == [{"os": "Linux"}]
 
 
+def test_readers_of_a_release_are_a_problem_until_they_may_read_the_property_columns():
+    def problems():
+        assert client.query("SELECT JSONExtractString(properties, '$os') AS os FROM events") == [{"os": "Linux"}]
+        assert client.request("POST", "traffic", {"days": 2}).json["current"]["events"] == 1
+        return [problem["code"] for problem in client.request("GET", "/api/v1/status").json["problems"]]
+
+    with serving("external", env=EAGER) as server:
+        client = Reader(server)
+        client.capture(properties={"$os": "Linux"})
+        server.allow_queries(lambda xml: re.sub(r", _property_\d+", "", xml))
+        server.settle()
+        assert set(problems()) == {"query_table_unused"}
+        server.allow_queries()
+        assert problems() == []
+
+
 def test_a_start_replaces_outdated_views_unless_deliveries_are_paused(make_server, clickhouse):
     server = make_server("--clickhouse-url", clickhouse.url, "--clickhouse-readers", "file")
     client = Reader(server)
