@@ -6,7 +6,7 @@
 SQL_FILE(traffic_sql, "src/api/operations/traffic.sql");
 
 #define INTERVALS_MAX 1000
-#define COST          4 /* times that of a trend */
+#define COST          6 /* times that of a trend */
 #define MONTH_S       (31 * 86400)
 
 /* The columns of `parts` that the statement reads, apart from those of a filter on the origin. */

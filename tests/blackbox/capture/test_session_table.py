@@ -332,7 +332,7 @@ def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
     assert "syntax error" not in server.log  # delivering persons also creates the views
     # The estimate is the sum of part_size. This is a little more than a minute allows for a traffic report.
     threads = int(site.sql("SELECT getSetting('max_threads')"))
-    site.tamper(f"part_size = {50_000_000 * threads // (2 * people)}")
+    site.tamper(f"part_size = {33_000_000 * threads // (2 * people)}")
     sampled = site.report()
     visitors = sampled["current"]["visitors"]
     assert site.query(f"SELECT max(visitors) FROM ({sampled['sql']})") == [(visitors,)]
@@ -349,7 +349,7 @@ def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
     command = ("analyze", "traffic", site.name, "--from", PERIOD["from"], "--to", PERIOD["to"])
     assert "sample of 12.5% of the persons" in server.cli(*command, check=0).stderr
     assert server.cli(*command, "--exact", check=0).stderr == ""
-    site.tamper("part_size = part_size * 3")
+    site.tamper("part_size = part_size * 5")
     assert site.report("trend")["totals"][0]["persons"] == site.report("retention")["cohorts"][0]["persons"] == visitors
     assert site.report("trend", filters={"plan": ""})["totals"][0]["persons"] == visitors
     assert site.report("funnel", steps=["$pageview", "$identify"])["sample_share"] == 1  # its events are rare
