@@ -345,6 +345,7 @@ static const char *const strict_probes[] = {
     "SELECT count() FROM raw_events WHERE accurateCast(event_id + 256, 'UInt8') > 0",
     "SELECT count() FROM person_events WHERE accurateCast(event_id + 256, 'UInt8') > 0",
     "SELECT count() FROM events WHERE intDiv(1, 0 * toYYYYMM(received_at)) > 0",
+    "SELECT count() FROM events WHERE intDiv(1, 0 * toYYYYMMDD(received_at)) > 0",
 };
 
 /* Statements that the gate must refuse: what the engine would let through. */
