@@ -30,13 +30,13 @@ class Project(Client):
         super().__init__(server)
         self.secret, self.viewer = self.key("query:read"), self.key("reports:read")
 
-    def send(self, stack, sql, protocol="api"):
+    def send(self, stack, sql, protocol="api", report="trend"):
         """Returns the connection, without reading the response. A viewer sends a report's input as `sql`."""
         port, headers = self.server.port, {"Authorization": f"Bearer {self.secret}", "Content-Type": "application/json"}
         if protocol == "api":
             path, body = f"/api/v1/projects/{self.name}/query", json.dumps({"sql": sql})
         elif protocol == "viewer":
-            path, body = f"/api/v1/projects/{self.name}/trend", json.dumps(sql)
+            path, body = f"/api/v1/projects/{self.name}/{report}", json.dumps(sql)
             headers["Authorization"] = f"Bearer {self.viewer}"
         elif protocol == "mcp":
             path, body = "/mcp", json.dumps(tool_call("sql", project=self.name, sql=sql))
@@ -93,17 +93,18 @@ def test_viewers_leave_the_owner_its_places(server):
 
 
 @pytest.mark.costly
-def test_viewers_have_a_rate_limit_of_their_own(server):
-    project = Project(server)
+def test_viewers_have_a_rate_limit_of_their_own(patient_server):
+    project = Project(patient_server)
     for n in range(63):  # their IDs are 64 apart, which would collide in a small table
         assert project.request("POST", "/api/v1/projects", {"id": f"between{n}"}).status == 201
-    other = Project(server)
+    other = Project(patient_server)
 
     def status(sender, *request):
         with contextlib.ExitStack() as stack:
             return sender.send(stack, *request).getresponse().status
 
-    quick = {"timezone": "No/Where"}, "viewer"
+    # The statement is too long, so it counts, but is refused before it is planned.
+    quick = {"filters": {"referrer": ["'" * 550 + str(n) for n in range(100)]}}, "viewer", "traffic"
     assert next(n for n in range(600) if status(project, *quick) == 429) >= 60
     assert (status(project, "SELECT 1"), status(other, *quick)) == (200, 400)
     assert [status(other, *quick) for _ in range(10)] == [400] * 10

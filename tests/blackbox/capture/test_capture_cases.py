@@ -779,7 +779,7 @@ def test_c49_one_row_an_event(engine):
     far.ask("OPTIMIZE TABLE tallyman.events_v2 FINAL")
     assert ask(project, "select count() as n, uniqExact(uuid) as u from events") == [{"n": 6, "u": 6}]
     key = far.ask("SELECT sorting_key FROM system.tables WHERE database = 'tallyman' AND name = 'events_v2'")
-    assert key.strip() == "project, uuid"
+    assert key.strip() == "project, received_at, uuid"
 
 
 def test_c50_no_silent_filters(project):

@@ -76,7 +76,8 @@ def test_a_deletion_leaves_only_a_tombstone(client):
     assert client.get(event) == {"uuid": event, "event_id": row["event_id"], "revision": revision, "state": "deleted"}
     assert client.delete(event, revision, 409)["error"] == "event_deleted"
     assert client.correct(event, secret, revision, 409)["error"] == "event_deleted"
-    client.sql(f"INSERT INTO {TABLE} (project, uuid, received_at) SELECT '{client.name}', '{event}', now()")
+    client.sql(f"INSERT INTO {TABLE} (project, uuid, received_at) "
+               f"SELECT '{client.name}', '{event}', '{row['received_at']}'")  # the first version arrives late
     assert client.rows() == []
 
 

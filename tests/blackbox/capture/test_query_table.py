@@ -236,6 +236,11 @@ def test_the_audit_finds_duplicates_that_no_restore_explains(make_server):
     site.generate(5, "2025-02-01")
     wait_for(lambda: site.query("SELECT count()") == "20")
     site.check(20)
+    deleted = site.capture()
+    site.delete(deleted)
+    site.settle()
+    site.sql(f"INSERT INTO {TABLE} (project, uuid, received_at) SELECT '{site.name}', '{deleted}', now() + 1")
+    wait_for(lambda: site.query("SELECT count()") == "20")
 
 
 @integration
