@@ -28,7 +28,7 @@ def test_a_single_upload_may_exceed_its_share_and_refusals_are_listed(make_serve
 
 @pytest.mark.costly
 def test_a_full_table_of_holds_is_a_problem(make_server, workdir):
-    server = make_server(env=ENV)
+    server = make_server(env=ENV | {"TALLYMAN_DELIVERY_BACKOFF_MS": "600000"})  # how long a hold lasts
     projects, mount = [f"p{i}" for i in range(65)], workdir / "mount"
     mount.mkdir()
     for project in projects:
