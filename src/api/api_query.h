@@ -108,6 +108,7 @@ void manage_query_execute(struct manage_query *q);
 /* Its part for an external ClickHouse. `format` is ClickHouse's name. */
 void manage_query_run_external(struct manage_query *q, const char *format);
 
+uint64_t manage_query_time_ms(const struct manage_query *q); /* its time limit */
 /* Classify a complete response, whose body is in q->body if it is a 200, or net_do's error `r`. */
 void manage_query_judge(struct manage_query *q, const struct net_answer *a);
 void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const struct err *e);

@@ -8,6 +8,7 @@
  * A result counts only when the status is 200, no exception is announced in the head or at the end
  * of the body, the body is whole, and it has the format that was asked for (clickhouse.md C8). */
 #include <stdio.h>
+#include <sys/param.h>
 
 #include "api/api_query.h"
 #include "base/ensure.h"
@@ -19,6 +20,8 @@
 #include "store/disk_reserve.h"
 #include "json/tolerant.h"
 
+#define SAMPLE_TIME     3u /* times the limit, because a sample still scans the whole period */
+#define TIME_MS_MAX     3600000u
 #define STARTUP_WAIT_MS 15000u
 #define STARTUP_POLL_MS 100
 #define ERROR_BYTES_MAX (64u << 10)
@@ -449,6 +452,17 @@ static struct slice limit_text(struct limit_text *t, uint64_t v)
     return slice_of(t->text, (size_t)n);
 }
 
+uint64_t manage_query_time_ms(const struct manage_query *q)
+{
+    const struct manage_query_options *limits = &q->m->query;
+
+    /* On an external server, the reader's profile has the limit. */
+    if (q->report == NULL || q->report->share <= 1 || limits->engine_socket == NULL) {
+        return limits->time_ms;
+    }
+    return MIN(limits->time_ms * SAMPLE_TIME, TIME_MS_MAX);
+}
+
 /* No whole answer came. */
 void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const struct err *e)
 {
@@ -466,11 +480,11 @@ void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const s
                           "the client closed the connection while the query was running");
     } else if (r == ERR_NO_MEMORY || q->body.failed) {
         manage_query_fail(q, ERR_NO_MEMORY, "out of memory for the result");
-    } else if (r == ERR_IO && ms >= q->m->query.time_ms) {
+    } else if (r == ERR_IO && ms >= manage_query_time_ms(q)) {
         guard_suspect(); /* ClickHouse can search a damaged block for minutes before it fails */
         q->timed_out = true;
         (void)snprintf(text, sizeof text, "the query took longer than %llu ms",
-                       (unsigned long long)q->m->query.time_ms);
+                       (unsigned long long)manage_query_time_ms(q));
         manage_query_fail(q, ERR_QUERY_LIMIT, text);
     } else if (r == ERR_CONNECT && q->engine_expected) {
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, "the analytics engine is still starting");
@@ -512,7 +526,7 @@ static void ask(struct manage_query *q, struct net *net)
     struct limit_text text[4];
     const struct net_header headers[] = {
         {ENGINE_PROJECT_HEADER, slice_cstr(q->project)},
-        {ENGINE_TIME_HEADER, limit_text(&text[0], q->m->query.time_ms)},
+        {ENGINE_TIME_HEADER, limit_text(&text[0], manage_query_time_ms(q))},
         {ENGINE_ROWS_HEADER, limit_text(&text[1], limits->rows_max)},
         {ENGINE_BYTES_HEADER, limit_text(&text[2], limits->bytes_max)},
         {ENGINE_SPILL_HEADER, limit_text(&text[3], spill_bytes_max())},
@@ -531,7 +545,7 @@ static void ask(struct manage_query *q, struct net *net)
                               .body = buf_slice(&q->sql),
                               .headers = headers,
                               .header_count = sizeof headers / sizeof *headers,
-                              .total_ms = (unsigned)q->m->query.time_ms + QUERY_GRACE_MS,
+                              .total_ms = (unsigned)manage_query_time_ms(q) + QUERY_GRACE_MS,
                               .answer_bytes_max = ERROR_BYTES_MAX,
                               .sink = take_bytes,
                               .sink_ctx = q,

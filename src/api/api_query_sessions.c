@@ -122,8 +122,11 @@ static unsigned choose_share(const struct session_source *source, uint64_t event
 /* Without a code from ClickHouse, the server's own deadline has passed. */
 static bool was_too_large(const struct manage_query *q)
 {
+    bool slow = q->clickhouse == CODE_TIMEOUT || q->timed_out;
+    bool had_longer = manage_query_time_ms(q) > q->m->query.time_ms;
+
     return q->code == ERR_QUERY_LIMIT &&
-           (q->clickhouse == CODE_MEMORY_LIMIT || q->clickhouse == CODE_TIMEOUT || q->timed_out);
+           (q->clickhouse == CODE_MEMORY_LIMIT || (slow && !had_longer));
 }
 
 static void run_report(struct manage_query *q)
