@@ -43,6 +43,10 @@ static void print_capture_settings(struct slice project, int width)
         output_printf("%-*s ", width, "exclude");
         api_print(project, "{exclude}\n");
     }
+    if (api_text(project, "timezone").len > 0) {
+        output_printf("%-*s ", width, "timezone");
+        api_print(project, "{timezone}\n");
+    }
 }
 
 /* A line of it, where there is one. */

@@ -19,6 +19,7 @@
 #include "store/projects/exclusions.h"
 #include "store/projects/project_limits.h"
 #include "store/projects/saved_queries.h"
+#include "store/projects/time_zone.h"
 #include "store/queue/event_row.h"
 #include "store/queue/suppression.h"
 #include "store/queue/user_erasure.h"
@@ -150,7 +151,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   SCHEMA_EXCLUSIONS,
                                                   SCHEMA_SHARDS,
                                                   event_layout,
-                                                  one_events_table};
+                                                  one_events_table,
+                                                  SCHEMA_TIME_ZONES};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

@@ -240,6 +240,11 @@ export function analyticsTests() {
     }
     assert.ok(!server.log.includes(key));
 
+    await server.cli('project', 'set', 'blog', '--timezone', 'Asia/Tokyo');
+    await page.reload();
+    await shows(page.getByLabel('Time zone').locator('option:checked'), ['Asia/Tokyo']);
+    await server.cli('project', 'set', 'blog', '--timezone', 'Europe/Berlin');
+
     await open('projects/blog/keys');
     await click('Revoke', rows.filter({ hasText: 'Shared link' }));
     await click('Revoke key');

@@ -50,12 +50,26 @@ static int read_day(const struct call *call, const char *name, int64_t *day, str
 }
 
 /* ClickHouse would also take the path of a file. */
-static bool is_zone_name(struct slice name)
+int analysis_check_zone(struct slice name, struct err *e)
 {
     static const char allowed[] =
         "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_+-/";
 
-    return name.ptr[0] >= 'A' && name.ptr[0] <= 'Z' && strspn(name.ptr, allowed) == name.len;
+    if (name.ptr[0] < 'A' || name.ptr[0] > 'Z' || strspn(name.ptr, allowed) != name.len) {
+        return err_set(e, ERR_INVALID_REQUEST, "timezone must be a name like Europe/Berlin or UTC");
+    }
+    return 0;
+}
+
+static struct slice zone_of(const struct call *call)
+{
+    const struct input *own = call_input(call, "timezone");
+    const char *stored = call_project(call)->time_zone;
+
+    if (own->given) {
+        return own->text;
+    }
+    return slice_cstr(stored[0] != '\0' ? stored : "UTC");
 }
 
 static int count_days(const struct call *call, int64_t *last, int64_t *days, struct err *e)
@@ -99,7 +113,7 @@ static void put_period(struct call *call, int64_t days, int64_t unit)
     const struct input *from = call_input(call, "from"), *to = call_input(call, "to");
     char zone[80], first[48], last[80], limit[24];
 
-    (void)snprintf(zone, sizeof zone, "'%s'", call_input(call, "timezone")->text.ptr);
+    (void)snprintf(zone, sizeof zone, "'%s'", zone_of(call).ptr);
     (void)snprintf(limit, sizeof limit, "%lld", (long long)call_input(call, "limit")->number);
     if (to->given) {
         (void)snprintf(last, sizeof last, "toDate('%s')", to->text.ptr);
@@ -193,11 +207,9 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
     int r = check_rights(call, e);
 
     r = r != 0 ? r : count_days(call, &last, &days, e);
+    r = r != 0 ? r : analysis_check_zone(zone_of(call), e);
     if (r != 0) {
         return r;
-    }
-    if (!is_zone_name(call_input(call, "timezone")->text)) {
-        return err_set(e, ERR_INVALID_REQUEST, "timezone must be a name like Europe/Berlin or UTC");
     }
     int64_t unit = intervals_max != 0 ? call_input(call, "interval")->number : INTERVAL_DAY;
     if (intervals_max != 0 && days * 24 > intervals_max * intervals[unit].hours) {
@@ -207,7 +219,7 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
     }
     /* Another time zone shifts the days by less than one, and its today by up to one more. */
     int64_t margin = call_input(call, "to")->given ? 1 : 2;
-    margin *= !slice_eq(call_input(call, "timezone")->text, SLICE("UTC"));
+    margin *= !slice_eq(zone_of(call), SLICE("UTC"));
     a->report = (struct query_report){
         .since_s = (last + 1 - periods * (days + margin)) * DAY_S,
         .until_s = (last + 1 + margin + !call_input(call, "to")->given) * DAY_S,

@@ -22,8 +22,8 @@ extern const char *const analysis_intervals[];
     FIELD(TEXT, "to", "The last day, as YYYY-MM-DD; the default is today", .optional = true),      \
     FIELD(INT, "days", "The number of days, instead of from", .min = 1, .max = ANALYSIS_DAYS_MAX,  \
           .fallback = "30"),                                                                       \
-    FIELD(TEXT, "timezone", "The time zone of the days, such as Europe/Berlin", .max = 64,         \
-          .fallback = "UTC")
+    FIELD(TEXT, "timezone", "The time zone of the days, such as Europe/Berlin; the default is "    \
+          "the project's, or else UTC", .max = PROJECT_ZONE_MAX, .optional = true)
 #define INTERVAL_FIELD                                                                             \
     FIELD(TEXT, "interval", "The unit of time; weeks start on Monday",                             \
           .choices = analysis_intervals, .fallback = "day")
@@ -49,6 +49,7 @@ struct analysis {
     bool tests_profiles;
 };
 
+int analysis_check_zone(struct slice name, struct err *e) MUST_CHECK; /* only its syntax */
 /* Checks the period, and the number of its intervals unless intervals_max is 0. The report reads
  * `periods` times as many days. Also reads person_filters and the project's exclusions. */
 int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods,

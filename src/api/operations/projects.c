@@ -6,7 +6,10 @@
  * What it may say of its artifacts: api_settings.c. */
 #include "api/api.h"
 
-#include "api/operations/filter.h"
+#include <stdio.h>
+#include <sys/stat.h>
+
+#include "api/operations/analysis.h"
 #include "api/operations/status.h"
 #include "base/ensure.h"
 #include "base/log.h"
@@ -24,8 +27,11 @@
 #include "store/projects/exclusions.h"
 #include "store/projects/project_deletion.h"
 #include "store/projects/review.h"
+#include "store/projects/time_zone.h"
 #include "store/refusals.h"
 #include "worker/job.h"
+
+#define ZONE_FILES "/usr/share/zoneinfo/"
 
 static const char *const cookieless_days[] = {"utc", "visitor", NULL};
 
@@ -68,6 +74,9 @@ static void put_project(struct call *call, const struct project *p)
     if (p->exclude != NULL &&
         auth_allows(call->m->store, call->caller, p, SCOPE_PROJECT_MANAGE | SCOPE_QUERY_READ)) {
         jw_raw(b, "exclude", slice_cstr(p->exclude));
+    }
+    if (p->time_zone[0] != '\0') {
+        jw_cstr(b, "timezone", p->time_zone);
     }
 }
 
@@ -138,6 +147,29 @@ static int create_project(struct call *call, struct err *e)
     return r != 0 ? r : save_capture_settings(call, project, e);
 }
 
+/* ClickHouse has its own list of zones, but may not be running. So a misspelled name is found in
+ * the system's list, if that is installed. */
+static int check_time_zone(const struct input *zone, struct err *e)
+{
+    char path[sizeof ZONE_FILES + PROJECT_ZONE_MAX];
+    struct os_stat st;
+
+    if (!zone->given) {
+        return 0;
+    }
+    if (analysis_check_zone(zone->text, e) != 0) {
+        return e->code;
+    }
+    (void)snprintf(path, sizeof path, ZONE_FILES "%s", zone->text.ptr);
+    if (os_stat(ZONE_FILES "Europe/Berlin", &st) == 0 &&
+        (os_stat(path, &st) != 0 || !S_ISREG(st.mode))) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "timezone %s is unknown; use a name like Europe/Berlin or UTC",
+                       zone->text.ptr);
+    }
+    return 0;
+}
+
 /* The count is advice. If it fails, the change is still made, and `complete` is false. */
 static int check_update(struct call *call, struct err *e)
 {
@@ -146,8 +178,9 @@ static int check_update(struct call *call, struct err *e)
     struct retention_effect effect;
     struct slice value;
     struct err why = {0};
-    int r = manage_settings_check(call, e);
+    int r = check_time_zone(call_input(call, "timezone"), e);
 
+    r = r != 0 ? r : manage_settings_check(call, e);
     if (r != 0 || !artifacts->given || !json_member(artifacts->text, SLICE("retention"), &value)) {
         return r;
     }
@@ -194,11 +227,13 @@ static int update_project(struct call *call, struct err *e)
     const struct input *day = call_input(call, "cookieless_day");
     const struct input *enrich = call_input(call, "enrich");
     const struct input *exclude = call_input(call, "exclude");
+    const struct input *zone = call_input(call, "timezone");
 
     if (!name->given && !artifacts->given && !cookieless->given && !day->given && !enrich->given &&
-        !exclude->given) {
-        return err_set(e, ERR_INVALID_REQUEST,
-                       "exclude, enrich, cookieless_day, cookieless, name or artifacts is missing");
+        !exclude->given && !zone->given) {
+        return err_set(
+            e, ERR_INVALID_REQUEST,
+            "timezone, exclude, enrich, cookieless_day, cookieless, name or artifacts is missing");
     }
     if (exclude->given && save_exclusions(call, e) != 0) {
         return e->code;
@@ -208,6 +243,9 @@ static int update_project(struct call *call, struct err *e)
     }
     int r = name->given ? control_rename_project(call->m->store, call->project, name->text, e) : 0;
     r = r != 0 ? r : save_capture_settings(call, call->project, e);
+    if (r == 0 && zone->given) {
+        r = time_zone_set(call->m->store, call->project, zone->text, e);
+    }
     if (r == 0 && artifacts->given) {
         r = control_set_artifacts(call->m->store, call->project, artifacts->text, e);
     }
@@ -482,7 +520,8 @@ static const struct field settings[] = {
         FIELD(BOOL, "enrich", "Present if enrichment is on", .optional = true),                    \
         FIELD(OBJECT, "artifacts", "File delivery", .members = settings, .nullable = true),        \
         FIELD(OBJECT, "exclude", "What its reports leave out; needs project:manage or query:read", \
-              .optional = true)
+              .optional = true),                                                                   \
+        FIELD(TEXT, "timezone", "The time zone of its reports, if one was set", .optional = true)
 
 static const struct field project[] = {PROJECT_FIELDS, {0}};
 #define WARNING_FIELD \
@@ -535,6 +574,8 @@ static const struct field update_input[] = {
           "Replaces what the reports leave out: filter values for hosts and paths, and for persons "
           "by profile value, as in {\"hosts\":\"localhost\",\"persons\":{\"staff\":\"true\"}}",
           .optional = true),
+    FIELD(TEXT, "timezone", "The default time zone of its reports, such as Europe/Berlin",
+          .max = PROJECT_ZONE_MAX, .optional = true),
     FIELD(BOOL, "dry_run", "Change nothing, and report what a retention would delete",
           .optional = true),
     {0}};

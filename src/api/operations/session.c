@@ -94,6 +94,9 @@ static int show_caller(struct call *call, struct err *e)
         jw_cstr(call->out, "project_name", project->title);
     }
     jw_words(call->out, "scopes", scopes_text(caller->scopes, " ", scopes));
+    if (project != NULL && project->time_zone[0] != '\0') {
+        jw_cstr(call->out, "project_timezone", project->time_zone);
+    }
     return 0;
 }
 
@@ -129,7 +132,9 @@ const struct operation session_operations[] = {
      .output = FIELDS(FIELD(TEXT, "name", "The credential's name"),
                       FIELD(TEXT, "project", "The project it belongs to", .nullable = true),
                       FIELD(TEXT, "project_name", "That project's display name", .optional = true),
-                      FIELD(TEXTS, "scopes", "Its scopes, including implied ones")),
+                      FIELD(TEXTS, "scopes", "Its scopes, including implied ones"),
+                      FIELD(TEXT, "project_timezone", "The project's time zone, if one was set",
+                            .optional = true)),
      .reply = show_caller},
     {.id = "delete-session", .summary = "Sign out of the web console",
      .method = HTTP_DELETE, .path = SESSION_PATH, .status = 204,

@@ -20,7 +20,7 @@ export const keyInUrl = () => /^#\/shared\/(\w*)/.exec(location.hash)?.[1];
 export const sharedKey = keyInUrl();
 export const isShared = sharedKey !== undefined;
 
-/** @type {{ name: string, project: string | null, project_name?: string, scopes: string[] }} */
+/** @type {{ name: string, project: string | null, project_name?: string, project_timezone?: string, scopes: string[] }} */
 export const caller = { name: '', project: null, scopes: [] };
 
 /** Whether the caller has one of the scopes. @param {string[]} scopes */

@@ -17,6 +17,12 @@ const RANGES = [
 const NO_PERIOD = { range: '', days: '', from: '', to: '', interval: '' };
 
 const localZone = () => Intl.DateTimeFormat().resolvedOptions().timeZone;
+let defaultZone = localZone();
+
+/** Reports use the open project's time zone, or else the browser's. @param {string | undefined} zone */
+export function setDefaultZone(zone) {
+  defaultZone = zone ?? localZone();
+}
 
 /** As YYYY-MM-DD. The server reports an unknown zone. @param {string} timeZone */
 function todayIn(timeZone) {
@@ -35,7 +41,7 @@ const monthStart = (day) => `${day.slice(0, 8)}01`;
 
 /** The request's fields for the period in the URL. @param {URLSearchParams} params */
 export function period(params) {
-  const timezone = params.get('timezone') ?? localZone();
+  const timezone = params.get('timezone') ?? defaultZone;
   const today = todayIn(timezone);
   const monthEnd = dayBefore(monthStart(today));
   const ranges = new Map([
@@ -104,7 +110,7 @@ export function periodPicker(signal, project, params, update) {
     range.value = current;
     if (!signal.aborted) toast(errorText(error), true);
   }));
-  const zone = select([...new Set([timezone, localZone(), 'UTC'])].map((name) => [name, name]), timezone,
+  const zone = select([...new Set([timezone, defaultZone, localZone(), 'UTC'])].map((name) => [name, name]), timezone,
     (value) => update({ timezone: value }));
   range.ariaLabel = 'Period';
   zone.ariaLabel = 'Time zone';

@@ -9,6 +9,7 @@ import { filesTab } from './files.js';
 import { capitalize, count, number, relative } from './format.js';
 import { createLink, keysTab } from './keys.js';
 import { live, pageOf, pagedTable } from './live.js';
+import { setDefaultZone } from './period.js';
 import { personsTab } from './persons.js';
 import { pipelinesTab } from './pipelines.js';
 import { concernsProject, problemList } from './problems.js';
@@ -114,6 +115,7 @@ async function hasOnlyFiles(signal, { id, artifacts }) {
  * @param {string | false} wanted @param {string[]} [path]
  */
 export function tabbed(signal, project, route, tabs, wanted, path = []) {
+  if (!signal.aborted) setDefaultZone(project.timezone);
   const tab = tabs.find(({ name }) => name === wanted) ?? tabs[0];
   const body = div('stack', loading());
   /** @returns {Promise<void>} */

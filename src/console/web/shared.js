@@ -18,6 +18,6 @@ export async function sharedView(signal, [, tabName]) {
   if (caller.scopes.join() !== 'reports:read') return unusable('A shared link needs a key with only the scope `reports:read`.');
   return [
     pageHeader(caller.project_name || String(caller.project), 'Shared reports, read-only'),
-    ...tabbed(signal, { id: caller.project }, `shared/${sharedKey}`, REPORT_TABS, tabName),
+    ...tabbed(signal, { id: caller.project, timezone: caller.project_timezone }, `shared/${sharedKey}`, REPORT_TABS, tabName),
   ];
 }

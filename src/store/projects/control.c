@@ -200,6 +200,9 @@ static int take_project(struct control_snapshot *c, struct sqlite3_stmt *st, str
     if (r == 0) {
         r = take_text(p->title, sizeof p->title, db_column(st, 2), e);
     }
+    if (r == 0 && db_column(st, 11).len != 0) {
+        r = take_text(p->time_zone, sizeof p->time_zone, db_column(st, 11), e);
+    }
     if (r == 0) {
         r = take_destination(&p->artifacts, st, e);
     }
@@ -301,7 +304,8 @@ static int read_snapshot(struct sqlite3 *db, struct control_snapshot *out, struc
                      " id IN (SELECT project FROM cookieless_projects WHERE visitor_day),"
                      " id IN enriched_projects,"
                      " (SELECT iif(json_valid(rules), rules, '{\"damaged\":true}')"
-                     " FROM report_exclusions WHERE project = id) FROM projects"
+                     " FROM report_exclusions WHERE project = id),"
+                     " (SELECT zone FROM project_time_zones WHERE project = id) FROM projects"
                      " LEFT JOIN artifact_projects ON project = id"
                      " WHERE " PROJECT_IS_LIVE("id") " ORDER BY id",
                      &c, take_project, e);

@@ -65,6 +65,7 @@ bool control_is_key_name(struct slice name);
 
 #define PROJECT_NONE      0 /* the project of an instance key */
 #define PROJECT_NAME_MAX  63
+#define PROJECT_ZONE_MAX  64
 #define PROJECT_TITLE_MAX 200
 #define KEY_NAME_MAX      64
 #define KEY_TEXT_MAX      64 /* "tmc_" or "tms_" and 40 random characters, ASCII */
@@ -90,7 +91,8 @@ struct project {
     struct artifact_destination artifacts;
     bool cookieless, cookieless_visitor_day;
     bool enrich;
-    char *exclude; /* as in exclusions.h, or NULL */
+    char time_zone[PROJECT_ZONE_MAX + 1]; /* empty if none was set */
+    char *exclude;                        /* as in exclusions.h, or NULL */
 };
 struct key {
     int64_t id;

@@ -38,6 +38,7 @@ static const struct {
     {"artifact_projects", "project"},
     {"cookieless_projects", "project"},
     {"enriched_projects", "project"},
+    {"project_time_zones", "project"},
     {"report_exclusions", "project"},
     {"project_limits", "project"},
     {"event_retention", "project"},

@@ -143,6 +143,11 @@ struct walk {
         "c",                            \
         "'enrichment'") " FROM enriched_projects c WHERE project > ?1 ORDER BY project LIMIT ?3"
 
+#define TIME_ZONES                      \
+    "SELECT c.project, 0, " NO_PROJECT( \
+        "c",                            \
+        "'time zone'") " FROM project_time_zones c WHERE project > ?1 ORDER BY project LIMIT ?3"
+
 #define EXCLUSIONS                                                                          \
     "SELECT c.project, 0, " NO_PROJECT(                                                     \
         "c", "'exclusions'") ", iif(json_valid(rules), NULL, "                              \
@@ -228,6 +233,7 @@ static const struct walk walks[] = {
     {"cookieless_projects", 11, INT32_MAX, 1, COOKIELESS, {K(PROJECT)}, 1},
     {"enriched_projects", 16, INT32_MAX, 1, ENRICHED, {K(PROJECT)}, 1},
     {"report_exclusions", 23, INT32_MAX, 1, EXCLUSIONS, {K(PROJECT), K(PROJECT)}, 2},
+    {"project_time_zones", 27, INT32_MAX, 1, TIME_ZONES, {K(PROJECT)}, 1},
     {"shards", 24, INT32_MAX, 1, SHARDS, {K(NEXT_ID)}, 1},
     {"mutation_audit", 5, INT32_MAX, 1, VERIFY_MUTATION_AUDIT, {K(MUTATION)}, 1},
     {"mutation_outbox", 5, INT32_MAX, 1, VERIFY_MUTATION_OUTBOX, {K(MUTATION)}, 1},

@@ -112,6 +112,29 @@ def test_retention(client, request_):
     check(client, "retention", request_)
 
 
+def test_a_project_has_a_default_time_zone(client):
+    def set_zone(zone, **more):
+        return client.request("PATCH", f"/api/v1/projects/{client.name}", {"timezone": zone, **more})
+
+    def points(**zone):
+        return analyze(client, "trend", {**ALL, **zone})["points"]
+
+    in_utc, in_tokyo = points(), points(timezone="Asia/Tokyo")
+    assert in_utc != in_tokyo
+    try:
+        assert set_zone("Asia/Tokyo").json["timezone"] == "Asia/Tokyo"
+        for wrong in ("Asia/Tokio", "Asia", "../UTC", "UTC'", ""):
+            assert set_zone(wrong).status == 400, wrong
+        assert set_zone("Europe/Berlin", dry_run=True).status == 200
+        assert points() == in_tokyo and points(timezone="UTC") == in_utc
+        assert "Asia/Tokyo" in client.server.cli("project", "show", client.name, check=0).stdout
+        viewer = client.request("GET", "/api/v1/session", None, client.key("reports:read"))
+        assert viewer.json["project_timezone"] == "Asia/Tokyo"
+    finally:
+        client.server.cli("project", "set", client.name, "--timezone", "UTC", check=0)
+    assert points() == in_utc
+
+
 def test_exclusions_apply_to_every_report_and_change_no_event(client):
     def exclude(rules, status=200):
         response = client.request("PATCH", f"/api/v1/projects/{client.name}", {"exclude": rules})

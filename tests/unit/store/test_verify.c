@@ -167,6 +167,7 @@ static const struct {
     {"INSERT INTO cookieless_projects VALUES(9, 1)", "cookieless mode: there is no project 9"},
     {"INSERT INTO enriched_projects VALUES(9)", "enrichment: there is no project 9"},
     {"INSERT INTO shards VALUES(2, 'http://b', 0, 1)", "shard 2: it does not follow another"},
+    {"INSERT INTO project_time_zones VALUES(9, 'UTC')", "time zone: there is no project 9"},
     {"INSERT INTO report_exclusions VALUES(9, '{}')", "exclusions: there is no project 9"},
     {"INSERT INTO report_exclusions VALUES(1, '{')", "exclusions of project 1: not JSON"},
     {"INSERT INTO artifact_projects VALUES(9, 'directory', '/x', '{}')",
@@ -191,8 +192,8 @@ static const struct {
     {"DROP TRIGGER events_added", "schema: trigger events_added is missing or different"},
     {"DROP INDEX keys_project", "schema: index keys_project is missing or different"},
     {"CREATE TABLE zoo(x)", "schema: table zoo is unexpected"},
-    {"PRAGMA user_version=999", "schema version 999; this program supports 1 to 26"},
-    {"PRAGMA user_version=0", "schema version 0; this program supports 1 to 26"},
+    {"PRAGMA user_version=999", "schema version 999; this program supports 1 to 27"},
+    {"PRAGMA user_version=0", "schema version 0; this program supports 1 to 27"},
     {"PRAGMA application_id=7", "tallyman.sqlite is another program's database"},
 };
 
