@@ -21,6 +21,7 @@ SMOKE = os.environ.get("SMOKE", "0") != "0"
 EVENTS = int(os.environ.get("EVENTS", 20_000 if SMOKE else 3_000_000))
 ROUNDS = int(os.environ.get("ROUNDS", 1 if SMOKE else 5))
 BASELINE = os.environ.get("BASELINE", "")
+UUID_BASELINE = os.environ.get("UUID_BASELINE", BASELINE)
 END_S = int(time.time())
 LAST_DAY = str(datetime.datetime.fromtimestamp(END_S, datetime.UTC).date())
 TINY = 500
@@ -33,14 +34,16 @@ Cost = tuple[float, float]  # seconds, and the engine's CPU seconds
 @contextlib.contextmanager
 def site(build: pathlib.Path, events: int, program: str = "", table: str = "on") -> Iterator[Server]:
     flags = ("--listen", "", "--query-table", table, "--query-time-ms", "2min")
-    with data_directory(build) as data:
-        with serve(build, data, *flags, program=program) as server:
-            server.api("projects", {"id": "bench"})
-            for first in range(0, events, large_reports.LOAD_STEP):
-                large_reports.insert_events(server, first, min(large_reports.LOAD_STEP, events - first), END_S,
-                                            in_uuid_order=table == "off" or bool(program), total=events)
+    with data_directory(build, f"costs-{events}-{table}{'-baseline' if program else ''}") as data:
+        if not data.exists():
+            with serve(build, data, *flags, program=program) as server:
+                server.api("projects", {"id": "bench"})
+                for first in range(0, events, large_reports.LOAD_STEP):
+                    large_reports.insert_events(server, first, min(large_reports.LOAD_STEP, events - first), END_S,
+                                                in_uuid_order=table == "off" or bool(program), total=events)
         with serve(build, data, *flags, program=program) as server:  # a start notices the inserted events
-            server.api("wait", {"timeout": 3600})
+            if table == "on":
+                server.api("wait", {"timeout": 3600})
             if table == "on" and events > TINY and server.sql("SELECT count() FROM tallyman.sessions_v1") == "0":
                 raise RuntimeError("the sessions were not stored")
             server.wait_until_idle()
@@ -63,19 +66,23 @@ def show(name: str, ours: Cost, theirs: Cost) -> None:
 def main(build: pathlib.Path) -> None:
     print(f"{'':58}{'seconds':>9}{'against':>9}{'ratio':>7}{'CPU':>9}{'against':>9}{'ratio':>7}")
     with site(build, TINY) as server:
+        server.api("projects/bench", {"exclude": {}}, "PATCH")
         trend = cost(server, "trend")
         for name, rules in ((f"{TINY} events", {}), (f"{TINY} events, exclusions", EXCLUSIONS)):
             server.api("projects/bench", {"exclude": rules}, "PATCH")
             show(f"{name}, against a plain trend", cost(server), trend)
             show("  with two filters", cost(server, filters=TWO_FILTERS), trend)
-    for events, table in ((EVENTS, "on"), (EVENTS * 15 // 100, "off")):
+    if BASELINE:
+        with site(build, TINY, BASELINE) as server:
+            show("that trend, against the baseline", trend, cost(server, "trend"))
+    for events, table, baseline in ((EVENTS, "on", BASELINE), (EVENTS * 15 // 100, "off", UUID_BASELINE)):
         with site(build, events, table=table) as server:
             plain = cost(server)
             show(f"{events} events, query_table {table}: one referrer, against all",
                  cost(server, filters={"referrer": reports.REFERRER}), plain)
-        if BASELINE:
-            with site(build, events, BASELINE, table) as server:
-                show("  no filter, against BASELINE", plain, cost(server))
+        if baseline:
+            with site(build, events, baseline, table) as server:
+                show("  no filter, against the baseline", plain, cost(server))
     print(f"load average {os.getloadavg()[0]:.1f}")
 
 
