@@ -274,6 +274,11 @@ static void explain_delete(struct command *c, bool confirmed)
                              (const char *[3]){"endpoint", "bucket", "prefix"},
                              waits ? " (restored from a backup; only with --reviewed)" : "");
             }
+            if (api_text(body, "restored").len > 0) {
+                output_error(
+                    "project",
+                    "leaves the objects of any export that was created after the restored backup");
+            }
         }
     }
     client_answer_free(&response);

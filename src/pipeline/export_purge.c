@@ -1,5 +1,6 @@
 /* Removes the exported objects of a deleted project, including those of pipelines deleted earlier.
  * A window's manifest sorts before its files, so no manifest is left that lists a missing file. */
+#include "base/log.h"
 #include "events/clickhouse/hold.h"
 #include "os/os.h"
 #include "pipeline/export_internal.h"
@@ -18,7 +19,8 @@ struct purge {
     struct arena arena;
     struct pipeline row; /* only project, id, name and settings; id is 0 once none is left */
     struct slice sealed;
-    bool running, needs_review, found_objects;
+    bool running, needs_review, unverified, found_objects;
+    bool refused; /* the bucket's latest response was an error */
     struct export_bucket bucket;
     int channel;
     uint64_t deadline_ns;
@@ -32,6 +34,7 @@ static int read_export(void *ctx, struct sqlite3_stmt *row, struct err *e)
     p->row.name = arena_copy(&p->arena, db_column(row, 1));
     p->row.settings = arena_copy(&p->arena, db_column(row, 2));
     p->needs_review = sqlite3_column_int(row, 4) != 0;
+    p->unverified = sqlite3_column_int(row, 5) != 0;
     if (p->row.name == NULL || p->row.settings == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory");
     }
@@ -43,11 +46,13 @@ static int read_export(void *ctx, struct sqlite3_stmt *row, struct err *e)
 static int pick_export(void *ctx, struct store *store, struct err *e)
 {
     struct purge *p = ctx;
-    int r = sql_each(store_db(store),
-                     "SELECT id, name, settings, sealed, " EXPORT_NEEDS_REVIEW(
-                         "?1", "x.id") " AS held FROM deleted_exports x"
-                                       " WHERE project = ?1 ORDER BY held, random() LIMIT 1",
-                     SQL_ARGS(SQL_INT(p->row.project)), read_export, p, e);
+    // clang-format off
+    static const char sql[] =
+        "SELECT id, name, settings, sealed, " EXPORT_NEEDS_REVIEW("?1", "x.id") " AS held, "
+        EXPORT_IS_UNVERIFIED("x.id") " FROM deleted_exports x"
+        " WHERE project = ?1 ORDER BY held, random() LIMIT 1";
+    // clang-format on
+    int r = sql_each(store_db(store), sql, SQL_ARGS(SQL_INT(p->row.project)), read_export, p, e);
 
     for (const struct pipeline_run *run = p->all->runs; run != NULL; run = run->next) {
         p->running = p->running || (run->id == p->row.id && !atomic_load(&run->finished));
@@ -68,9 +73,12 @@ static int send_request(void *ctx, const struct s3_message *message, struct net_
     struct relay_request request = export_relay_request(message);
 
     *response = (struct net_answer){0};
-    return takeover_allows_request(ERR_NOT_READY, e)
-               ? relay_exchange(p->channel, &request, worker_cancel(p->worker), response, e)
-               : ERR_NOT_READY;
+    if (!takeover_allows_request(ERR_NOT_READY, e)) {
+        return ERR_NOT_READY;
+    }
+    int r = relay_exchange(p->channel, &request, worker_cancel(p->worker), response, e);
+    p->refused = response->status >= 300;
+    return r;
 }
 
 static int delete_object(void *ctx, const char *key, struct err *e)
@@ -104,6 +112,15 @@ static int delete_objects(struct purge *p, struct err *e)
     r = r != 0 ? r : s3_list(p->bucket.s3, p->bucket.root, delete_object, p, e);
     s3_close(p->bucket.s3);
     (void)os_close(p->channel);
+    /* Keys or a bucket that never worked must not block the deletion. An outage still does. */
+    if (p->unverified && p->refused && !p->found_objects &&
+        (r == ERR_FORBIDDEN || r == ERR_USAGE)) {
+        log_line(LOG_WARN, "export",
+                 "cannot list the objects of restored export %s, which has no recorded success; "
+                 "delete any under %s yourself: %s",
+                 p->row.name, p->bucket.root, e->text);
+        return 0;
+    }
     return r;
 }
 

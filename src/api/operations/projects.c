@@ -405,7 +405,7 @@ static int put_export(void *out, struct sqlite3_stmt *row, struct err *e)
 static int preview_deletion(struct call *call, struct err *e)
 {
     const struct clickhouse_options *target = call->m->clickhouse;
-    int64_t project = 0;
+    int64_t project = 0, restored = 0;
 
     if (call->m->store == NULL) {
         return err_set(e, ERR_NOT_FOUND, "there is no such project");
@@ -430,6 +430,13 @@ static int preview_deletion(struct call *call, struct err *e)
     jw_array(call->out, "exports");
     r = exports_each_of_project(db, project, put_export, call->out, e);
     jw_end_array(call->out);
+    if (r == 0) {
+        r = sql_numbers(db, "SELECT " PROJECT_IS_RESTORED("?1"), SQL_ARGS(SQL_INT(project)),
+                        &restored, e);
+    }
+    if (restored != 0) {
+        jw_bool(call->out, "restored", true);
+    }
     return r;
 }
 
@@ -444,6 +451,8 @@ static const struct field preview_output[] = {
     FIELD(TEXT, "clickhouse_url", "The external ClickHouse or shards, if any", .optional = true),
     FIELD(TEXT, "clickhouse_database", "Its database", .optional = true),
     FIELD(OBJECTS, "exports", "Current and deleted exports", .members = export_fields),
+    FIELD(BOOL, "restored", "Present if it came from a backup, which lacks any later exports",
+          .optional = true),
     {0}};
 
 static const struct field delete_input[] = {

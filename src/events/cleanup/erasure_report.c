@@ -10,6 +10,7 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "store/backup_record.h"
+#include "store/projects/review.h"
 #include "store/takeover.h"
 #include "json/writer.h"
 
@@ -109,6 +110,13 @@ static int put_pipeline(void *out, struct sqlite3_stmt *row, struct err *e)
     } else if (slice_eq(db_column(row, 1), SLICE("deleted"))) {
         (void)snprintf(detail, sizeof detail, "%s: all files of this deleted export", name);
         put_place(out, "published_export", "kept", UNCOUNTED, detail);
+    } else if (slice_eq(db_column(row, 1), SLICE("unknown"))) {
+        put_place(out, "unknown_pipelines", "kept", UNCOUNTED,
+                  "any webhook or export that was created or redirected after the restored backup");
+    } else if (sqlite3_column_int(row, 4) != 0) {
+        (void)snprintf(detail, sizeof detail,
+                       "%s: all windows, including any from after the restored backup", name);
+        put_place(out, "published_export", "kept", UNCOUNTED, detail);
     } else if (published_ms != 0) {
         timefmt_ms(time, (uint64_t)published_ms % TIMEFMT_MS_END);
         (void)snprintf(detail, sizeof detail, "%s: windows up to %s", name, time);
@@ -123,16 +131,21 @@ static int put_pipeline(void *out, struct sqlite3_stmt *row, struct err *e)
     return 0;
 }
 
-/* A window whose manifest is ready counts as published, because the request may be under way. */
+/* A window whose manifest is ready counts as published, because the request may be under way.
+ * A restored export knows its last window once it has published past the time of the restore. */
 static int put_pipelines(const struct erasure_report *report, struct buf *out, struct err *e)
 {
-    return sql_each(report->db,
-                    "SELECT name, kind, (SELECT max(end_ms) FROM export_runs WHERE pipeline = p.id"
-                    "  AND (published_ms <> 0 OR manifest <> '')), (SELECT sum(file_count)"
-                    "  FROM export_runs WHERE pipeline = p.id AND published_ms = 0)"
-                    " FROM pipelines p WHERE project = ?1 AND source = 'events' UNION ALL"
-                    " SELECT name, 'deleted', 0, 0 FROM deleted_exports WHERE project = ?1",
-                    SQL_ARGS(SQL_INT(report->erasure->project)), put_pipeline, out, e);
+    return sql_each(
+        report->db,
+        "SELECT name, kind, (SELECT max(end_ms) FROM export_runs WHERE pipeline = p.id"
+        "  AND (published_ms <> 0 OR manifest <> '')), (SELECT sum(file_count)"
+        "  FROM export_runs WHERE pipeline = p.id AND published_ms = 0), " PIPELINE_IS_RESTORED
+        " AND (adopting OR NOT EXISTS(SELECT 1 FROM export_runs WHERE pipeline = p.id"
+        "  AND published_ms <> 0 AND end_ms * 1000 > " RESTORED_US "))"
+        " FROM pipelines p WHERE project = ?1 AND source = 'events' UNION ALL"
+        " SELECT name, 'deleted', 0, 0, 0 FROM deleted_exports WHERE project = ?1"
+        " UNION ALL SELECT '', 'unknown', 0, 0, 0 WHERE " PROJECT_IS_RESTORED("?1"),
+        SQL_ARGS(SQL_INT(report->erasure->project)), put_pipeline, out, e);
 }
 
 static void put_cluster(struct buf *out)

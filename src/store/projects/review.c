@@ -3,10 +3,9 @@
  *   restored_project     the highest project id in the backup
  *   review_DECISION_ID   the id of the project that the decision belongs to
  *   recovered_PROJECT    the id of the project
+ *   unverified_PIPELINE  the id of the project
  *   witness_PROJECT      an event id */
 #include "store/projects/review.h"
-
-#include "store/pipelines/pipelines.h"
 
 #define FIRST_VERSION_WITH_RECENT_RECEIPTS 2
 
@@ -43,13 +42,27 @@ int review_decide(struct sqlite3 *db, int64_t project, const char *decision, str
                    SQL_ARGS(SQL_INT(project), SQL_CSTR(decision)), e);
 }
 
+/* The trigger export_removed forgets an export that has no recorded success. A restored one may
+ * have written objects after the backup. */
+#define UNVERIFIED_EXPORTS                                                     \
+    " FROM pipelines l JOIN pipeline_secrets s ON s.pipeline = l.id"           \
+    " WHERE (project = ?1 OR id = ?2) AND kind = 's3' AND last_success_ms = 0" \
+    " AND id NOT IN (SELECT pipeline FROM export_runs) AND " PIPELINE_IS_RESTORED
+
 int review_carry_exports(struct sqlite3 *db, int64_t project, int64_t pipeline, struct err *e)
 {
-    return sql_run(db,
-                   "REPLACE INTO meta SELECT 'review_" REVIEW_EXPORT "_' || l.id, l.project"
-                   " FROM pipelines l WHERE (l.project = ?1 OR l.id = ?2) AND kind = 's3'"
-                   " AND paused <> '" PAUSED_RESTORED "' AND " PROJECT_IS_RESTORED("l.project"),
-                   SQL_ARGS(SQL_INT(project), SQL_INT(pipeline)), e);
+    static const char *const statements[] = {
+        "INSERT INTO deleted_exports SELECT id, project, name, settings, sealed" UNVERIFIED_EXPORTS,
+        "REPLACE INTO meta SELECT 'unverified_' || id, project" UNVERIFIED_EXPORTS,
+        "REPLACE INTO meta SELECT 'review_" REVIEW_EXPORT "_' || l.id, l.project"
+        " FROM pipelines l WHERE (l.project = ?1 OR l.id = ?2) AND kind = 's3'"
+        " AND paused <> '" PAUSED_RESTORED "' AND " PROJECT_IS_RESTORED("l.project")};
+    int r = 0;
+
+    for (size_t i = 0; r == 0 && i < sizeof statements / sizeof *statements; i++) {
+        r = sql_run(db, statements[i], SQL_ARGS(SQL_INT(project), SQL_INT(pipeline)), e);
+    }
+    return r;
 }
 
 int review_note_recovered(struct sqlite3 *db, int64_t project, struct err *e)
@@ -67,8 +80,8 @@ int review_drop_witness(struct sqlite3 *db, int64_t project, struct err *e)
 int review_end(struct sqlite3 *db, int64_t project, struct err *e)
 {
     int r = sql_run(db,
-                    "DELETE FROM meta WHERE (name GLOB 'recovered_*' OR name GLOB 'review_*')"
-                    " AND value = ?1",
+                    "DELETE FROM meta WHERE (name GLOB 'recovered_*' OR name GLOB 'review_*'"
+                    " OR name GLOB 'unverified_*') AND value = ?1",
                     SQL_ARGS(SQL_INT(project)), e);
 
     return r != 0 ? r : review_drop_witness(db, project, e);

@@ -6,13 +6,21 @@
 #ifndef STORE_REVIEW_H
 #define STORE_REVIEW_H
 
+#include "store/pipelines/pipelines.h"
 #include "store/sql.h"
 
+/* An SQL expression: the time of the latest restore in microseconds, or 0. */
+#define RESTORED_US "ifnull((SELECT value FROM meta WHERE name = 'persons_floor'), 0)"
 /* An SQL condition: the project came from a backup. Release 20aeac3 recorded only the time. */
 #define PROJECT_IS_RESTORED(id)                                                    \
     "coalesce(" id " <= (SELECT value FROM meta WHERE name = 'restored_project')," \
-    " (SELECT created_ms FROM projects WHERE projects.id = " id ") * 1000 <="      \
-    " (SELECT value FROM meta WHERE name = 'persons_floor'), 0)"
+    " (SELECT created_ms FROM projects WHERE projects.id = " id ") * 1000 <= " RESTORED_US ", 0)"
+/* An SQL condition on a row of pipelines: it may have sent more than this database records. */
+#define PIPELINE_IS_RESTORED \
+    "(paused = '" PAUSED_RESTORED "' OR created_ms * 1000 <= " RESTORED_US ")"
+/* For a row of deleted_exports: it was restored, and is not known to have reached its bucket. */
+#define EXPORT_IS_UNVERIFIED(id) \
+    "EXISTS(SELECT 1 FROM meta WHERE meta.name = 'unverified_' || " id ")"
 /* SQL conditions: the operator has made this decision since the latest restore. */
 #define REVIEW_HAS(decision, id) \
     "EXISTS(SELECT 1 FROM meta WHERE name = 'review_" decision "_' || " id ")"

@@ -376,6 +376,50 @@ def test_a_restored_copy_deletes_no_export_before_review(make_server, workdir, m
         assert export.bucket.keys() == (before if choice == "--abandon-exports" else [])
 
 
+@pytest.mark.parametrize("then", ["stays paused", "is deleted", "is resumed", "catches up"])
+def test_windows_from_after_the_backup_are_reported_and_deleted(make_server, workdir, minio, then):
+    def delete(query=""):
+        return export.call("delete-project", f"/api/v1/projects/{export.name}{query}", 202)
+
+    with S3Relay(minio) as relay:
+        export = Export(make_server(*server_flags(workdir), env=ENV), minio, relay)
+        export.server.settle()
+        export.server.cli("sinks", "pause", check=0)
+        broken = [export.create(bucket="never-worked")["id"], export.create(secret_access_key="never-worked")["id"]]
+        pipeline = export.create()["id"]
+        export.server.cli("backup", workdir / "backup", check=0)
+        export.server.cli("sinks", "resume", check=0)
+        export.check_exported([export.capture(distinct_id="ann")])
+        export.server.stop()
+        assert tallyman("restore", workdir / "backup", "--data", workdir / "copy").returncode == 0
+        copy = export.server = make_server(*export.server.args, name="copy", env=ENV)
+        copy.cli("sinks", "resume", check=0)
+        if then == "catches up":
+            export.resume(reviewed=True, adopt=True)
+            assert len(export.exported()) == 1
+        relay.intercept = lambda _: (503, {}, b"")
+        if then == "is resumed":
+            export.resume(reviewed=True, adopt=True)
+        elif then == "is deleted":
+            assert export.request("DELETE", export.path).status == 204
+
+        report = json.loads(copy.cli("person", "erase", export.name, "ann", "--yes", "--json", check=0).stdout)
+        extent = {"is deleted": "all files", "catches up": "windows up to"}.get(then, "all windows")
+        assert [row["place"] for row in report["places"] if f"{pipeline}: {extent}" in row["detail"]] == [
+            "published_export"]
+        assert "unknown_pipelines" in [row["place"] for row in report["places"]]
+
+        if then in ("stays paused", "is deleted"):
+            wait_for(lambda: delete().get("needs_review"))
+        wait_for(lambda: "503" in delete("?reviewed=true").get("last_error", ""))
+        assert "created after the restored backup" in copy.cli("project", "delete", export.name, check=2).stderr
+        relay.reset()
+        copy.cli("project", "delete", export.name, "--reviewed", "--yes", "--wait", "90", check=0)
+        assert export.bucket.keys() == []
+        assert all(f"cannot list the objects of restored export {name}" in copy.log for name in broken)
+        assert copy.stop() == 0 and verify(copy.data)["ok"]
+
+
 def test_a_window_is_written_again_if_its_files_changed_during_a_pause(export):
     refused = threading.Event()
 
