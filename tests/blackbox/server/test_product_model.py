@@ -11,6 +11,7 @@ import random
 import shutil
 import signal
 import string
+import sys
 import uuid
 
 import pytest
@@ -25,6 +26,7 @@ from person_client import Persons
 from real_minio import S3Relay
 from real_postgres import Postgres
 from real_shards import RealShards
+from released_tables import add_released_tables
 from session_checks import check_against_events, stored_events
 from shard_site import BUILD_SECONDS, remove_old_parts_soon, retry_now
 from stored_text import holders
@@ -35,6 +37,8 @@ USERS = ("ann", "bob", "cat")  # the same in all projects
 VIEW = "$pageview"
 SENT = [VIEW, "$identify", "imported", "old", "bad", "poison"]  # the webhooks' filter, which omits "quiet"
 CANARY = "not-erased-" * 20  # Any compression hides it from a plain search.
+# The tables that a run starts from, by the remainder of its seed divided by three.
+TIME_ORDER, RELEASED, UUID_ORDER = range(3)
 
 
 @dataclasses.dataclass
@@ -173,12 +177,13 @@ def explained(state):
 
 class Run:
     has_query_table = True
+    layouts = (RELEASED, UUID_ORDER)  # those that this kind of run supports, apart from TIME_ORDER
 
     def __init__(self, seed, make_server, workdir, minio, stack):
         self.rng, self.workdir, self.minio, self.stack = random.Random(seed), workdir, minio, stack
         held = self.rng.choice([[], ["--webhook-held-bytes-max", "0"]])
-        # Odd seeds start in UUID order, and migrate at the step `sort_by_time`.
-        self.unsorted = ["--query-table", "off"] if seed % 2 and type(self) is Run else []
+        self.layout = seed % 3 if seed % 3 in self.layouts else TIME_ORDER
+        self.unsorted = [] if self.layout == TIME_ORDER else ["--query-table", "off"]
         self.server = make_server(*server_flags(workdir), *held, "--query-time-ms", "60s", *self.unsorted,
                                   env=ENV | EAGER)
         self.contract, self.relay = Contract(self.server), stack.enter_context(S3Relay(minio))
@@ -294,11 +299,14 @@ class Run:
         for job in jobs:
             path = f"user-erasures/{job['erasure_id']}"
             with explained(lambda: project.request("GET", path).json):
-                wait_for(lambda: project.request("GET", path).json["state"] == "done")
+                wait_for(lambda: self.is_erased(project.request("GET", path).json))
         self.decide(lambda: project.remove_user(user))
         if physical:
             self.decide(lambda: self.removed.update(markers))
             assert holders(self.server.data, markers) == set()
+
+    def is_erased(self, erasure):
+        return erasure["state"] == "done"
 
     def erase_physically(self, project, user):
         self.capture(project, user)
@@ -451,9 +459,32 @@ class Run:
         """The following steps meet the migration. It runs again after the restore of an earlier backup."""
         if self.unsorted:
             self.server.kill()
-            self.server.args = self.server.args[:-len(self.unsorted)]
+            self.server.args = self.sorting_flags()
             self.unsorted = []
             self.server.start()
+
+    def sorting_flags(self):
+        return self.server.args[:-len(self.unsorted)]
+
+    def install_release(self, project, user):
+        add_released_tables(self.sql, on_shard=False)
+        self.back_up(project, user)
+
+    def event_tables(self):
+        return set(self.sql("SELECT name FROM system.tables WHERE database = 'tallyman' "
+                            "AND name LIKE 'events%'").split())
+
+    def upgrade(self, project, user):
+        """Starts the migration from the tables of release 0.3.0. Half the runs continue once it is copying."""
+        self.deliver()
+        self.server.settle()
+        self.pause(project, user)
+        self.install_release(project, user)
+        self.sort_by_time()
+        assert self.event_tables() == {"events_v2", "events_by_time", "events_by_time_feed"}
+        self.deliver()
+        if self.rng.random() < 0.5:
+            wait_for(lambda: "events_v2_next_feed" in (tables := self.event_tables()) or tables == {"events_v2"})
 
     def recover(self, *_):
         self.deliver()
@@ -474,6 +505,7 @@ class Run:
         self.recover()
         until = now()
         self.settle()
+        assert self.event_tables() == {"events_v2"}
         for project in self.projects:
             project.check_keys()
             project.check_tables()
@@ -497,6 +529,7 @@ class Run:
 
 class ClusterRun(Run):
     """Two nodes and an external ClickHouse. A crash is the loss of the active node."""
+    layouts = ()
 
     def __init__(self, seed, instance, *more):
         def start_nodes(*flags, env):
@@ -533,18 +566,31 @@ class ClusterRun(Run):
         assert not any(marker in node.log for node in self.instance.nodes for marker in self.removed)
 
 
+def shorten_default_lifetime(shard):
+    """Takes effect at the shard's next start."""
+    (shard.path / "config.d").mkdir(exist_ok=True)
+    (shard.path / "config.d/parts.xml").write_text(
+        "<clickhouse><merge_tree><old_parts_lifetime>1</old_parts_lifetime></merge_tree></clickhouse>")
+
+
 class ShardRun(Run):
     """Three shards, and later four. A lost shard stays down until a step needs it."""
 
     def __init__(self, seed, query_table, make_server, workdir, minio, stack):
         self.has_query_table = query_table == "on"
-        self.shards, self.lost = stack.enter_context(RealShards(workdir / "engine", 3, free_port)), None
+        self.layouts = (RELEASED,) if self.has_query_table else ()
+        shards = RealShards(workdir / "engine", 3, free_port)
+        for shard in shards:
+            shorten_default_lifetime(shard)
+        self.shards, self.lost = stack.enter_context(shards), None
         self.erased = set()  # (project ID, user's name), which outlasts the project
 
         def start(*flags, env):
-            self.flags = *flags, "--query-table", query_table, "--clickhouse-readers", "file"
+            common = *flags[:len(flags) - len(self.unsorted)], "--clickhouse-readers", "file"
+            self.flags = *common, "--query-table", query_table
             self.move_to_shards(make_server("--query-table", "off"))
-            server = make_server(*self.flags, *self.shards.flags, env=env)
+            server = make_server(*([*common, *self.unsorted] if self.unsorted else self.flags), *self.shards.flags,
+                                 env=env)
             server.cli("sinks", "resume", check=0)
             return server
 
@@ -573,8 +619,22 @@ class ShardRun(Run):
                           for _ in range(80)))
         self.server.settle(self.crowd.name, BUILD_SECONDS)
         assert all(self.shards.each(f"SELECT 1 FROM {TABLE} LIMIT 1"))
+
+    def is_erased(self, erasure):
+        """A physical erasure waits for replaced parts, and a migration can create a table at any time. It would not
+        replace a table with another lifetime in its definition, so the tables use the server's default."""
+        for shard in self.shards if erasure["physical"] else ():
+            for table in shard.sql("SELECT name FROM system.tables WHERE database = 'tallyman' AND name != "
+                                   "'events_v2_next' AND engine_full LIKE '%old_parts_lifetime%'").split():
+                shard.sql(f"ALTER TABLE tallyman.{table} RESET SETTING old_parts_lifetime")
+        return super().is_erased(erasure)
+
+    def sorting_flags(self):
+        return [*self.flags, *self.shards.flags]
+
+    def install_release(self, project, user):
         for shard in self.shards:
-            remove_old_parts_soon(shard)
+            add_released_tables(shard.sql, on_shard=True)
 
     def sql(self, statement):
         self.revive()
@@ -620,8 +680,8 @@ class ShardRun(Run):
         self.pause(project, user)
         self.capture(project, user)
         self.server.kill()
-        self.shards.add()
-        self.server.args = [*self.flags, *self.shards.flags]
+        shorten_default_lifetime(self.shards.add())
+        self.server.args = self.sorting_flags()
         self.server.start()
         self.deliver()
         self.prepare_shards()
@@ -670,22 +730,39 @@ IN_CLUSTER = [step for step in OTHERS if step not in (
 ON_SHARDS = [step for step in OTHERS if step not in (Run.kill_engine, Run.back_up, Run.undo_retention, Run.roll_back)]
 ON_SHARDS.append(ShardRun.recover_project)
 OUTAGES = [ShardRun.stop_shard, ShardRun.kill_shard]
-SEEDS = [int(seed) for seed in os.environ.get("SEED", "").split()] or [
-    1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 21))]
+NEW_SEEDS = dict(zip(("embedded", "shards", "cluster"), map(int, os.environ.get("NEW_SEEDS", "18 3 3").split())))
+# All pytest workers must draw the same seeds. They are consecutive, so each layout gets a third of them.
+FIRST_NEW_SEED = random.Random(os.environ.get("PYTEST_XDIST_TESTRUNUID")).randrange(1000, 10**9)
+
+
+def seeds(kind, *arguments, fixed=()):
+    """The parameters of a test: the seeds in SEED, or else the fixed ones and, in the full tier, new ones."""
+    chosen = [int(seed) for seed in os.environ.get("SEED", "").split()]
+    return [pytest.param(seed, *arguments, id=str(seed), marks=() if seed in fixed else pytest.mark.slow)
+            for seed in chosen or [*fixed, *range(FIRST_NEW_SEED, FIRST_NEW_SEED + NEW_SEEDS[kind])]]
+
+
+@pytest.fixture
+def repeatable(request, seed):
+    """pytest shows this output if the test fails."""
+    print(f"To repeat: SEED={seed} {sys.executable} -m pytest '{os.path.relpath(__file__)}::{request.node.name}'")
 
 
 def play(run, steps, halfway=()):
     run.rng.shuffle(steps)
     steps[len(steps) // 2:len(steps) // 2] = halfway
-    for step in [Run.identify, Run.capture] * 4 + steps:
+    upgrade = [*WRITES, Run.send_old, Run.upgrade] if run.layout == RELEASED else []
+    for step in [Run.identify, Run.capture] * 4 + upgrade + steps:
         project = run.rng.choice(run.projects)
         user = project.model.users[run.rng.choice(USERS)]
         print(now(), step.__name__, project.name, user)
         getattr(run, step.__name__)(project, user)
+    print(now(), "check")
     run.check()
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.usefixtures("repeatable")
+@pytest.mark.parametrize("seed", seeds("embedded", fixed=[1]))
 def test_every_destination_agrees_with_the_model(seed, make_server, workdir, minio):
     """Every run has every kind of step, in an order of its own."""
     with contextlib.ExitStack() as stack:
@@ -695,8 +772,8 @@ def test_every_destination_agrees_with_the_model(seed, make_server, workdir, min
 @pytest.mark.parametrize("seed, query_table, steps", [
     pytest.param(1, "off", WRITES + OUTAGES + [Run.erase, Run.quarantine, Run.replay, Run.crash, Run.restore,
                                                ShardRun.recover_project], id="short"),
-    *(pytest.param(seed, "on", WRITES * 5 + OUTAGES * 3 + ON_SHARDS, id=str(seed), marks=pytest.mark.slow)
-      for seed in map(int, os.environ.get("SEED", "1 2 3").split()))])
+    *seeds("shards", "on", WRITES * 5 + OUTAGES * 3 + ON_SHARDS)])
+@pytest.mark.usefixtures("repeatable")
 @pytest.mark.costly
 def test_shards_agree_with_the_model_through_outages_and_growth(seed, query_table, steps, make_server, workdir,
                                                                 minio):
@@ -705,8 +782,8 @@ def test_shards_agree_with_the_model_through_outages_and_growth(seed, query_tabl
         play(ShardRun(seed, query_table, make_server, workdir, minio, stack), list(steps), halfway=[ShardRun.add_shard])
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.usefixtures("repeatable")
+@pytest.mark.parametrize("seed", seeds("cluster"))
 def test_a_cluster_agrees_with_the_model_through_takeovers(seed, workdir, minio, clickhouse, monkeypatch):
     for name, value in (ENV | EAGER).items():
         monkeypatch.setenv(name, value)
