@@ -11,10 +11,10 @@ import pathlib
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 
 from bench.peers.engine_server import Server, data_directory, launch, request, serve
 from bench.workloads.large_reports import EVENTS, LOAD_STEP, insert_events
-from bench.workloads.reports import seconds
 
 FLAGS = ("--listen", "", "--query-time-ms", "10min", "--receipts-max", "1", "--receipts-min-age-ms", "1s")
 LOOKUPS = 100
@@ -23,8 +23,25 @@ END_S = int(time.time())
 TRAFFIC = (f"--events={CAPTURED}", f"--end={END_S}", "--identify=0", f"--batch={LOOKUPS}", "--conns=1")
 
 
-def show(name: str, took: float) -> None:
-    print(f"{name:40}{took:10.2f} s", flush=True)
+@contextlib.contextmanager
+def step(server: Server, name: str) -> Iterator[None]:
+    """Prints the elapsed time, and the CPU time of the server with its engine."""
+    cpu, began = server.cpu_seconds(), time.monotonic()
+    yield
+    print(f"{name:40}{time.monotonic() - began:10.2f} s{server.cpu_seconds() - cpu:10.2f} CPU-s", flush=True)
+
+
+def settle(server: Server) -> None:
+    """The sessions can take longer than one request may wait."""
+    while True:
+        try:
+            server.api("wait", {"timeout": 600})
+            return
+        except RuntimeError as error:
+            if ": 409 " not in str(error):
+                raise
+            print(error, file=sys.stderr, flush=True)
+            time.sleep(1)
 
 
 def disk_bytes(data: pathlib.Path) -> int:
@@ -53,24 +70,27 @@ def fill(build: pathlib.Path, server: Server) -> None:
 
 
 def migrate(server: Server) -> None:
-    began, status = time.monotonic(), {"state": "starting"}
+    status = {"state": "starting"}
     peak = before = disk_bytes(server.data)
-    while status["state"] != "ready":
-        if "error" in status or server.process.poll() is not None:
-            sys.exit(f"the migration has failed: {status}\n{server.data.with_suffix('.log').read_text()[-2000:]}")
-        time.sleep(1)
-        peak = max(peak, disk_bytes(server.data))
-        with contextlib.suppress(OSError):
-            status = server.api("query-table")
-    show("migration", time.monotonic() - began)
-    show("sessions", seconds(lambda: server.api("wait", {"timeout": 3600})))
+    with step(server, "migration"):
+        while status["state"] != "ready":
+            if "error" in status or server.process.poll() is not None:
+                sys.exit(f"the migration has failed: {status}\n{server.data.with_suffix('.log').read_text()[-2000:]}")
+            time.sleep(1)
+            peak = max(peak, disk_bytes(server.data))
+            with contextlib.suppress(OSError):
+                status = server.api("query-table")
+    print(f"disk space: {before / 1e9:.3f} GB before, {peak / 1e9:.3f} GB at the peak ({peak / before:.2f} times)",
+          flush=True)
+    with step(server, "sessions"):
+        settle(server)
     server.wait_until_idle()
-    print(f"disk space: {before / 1e9:.3f} GB before, {peak / 1e9:.3f} GB at the peak ({peak / before:.2f} times), "
-          f"{disk_bytes(server.data) / 1e9:.3f} GB with the sessions", flush=True)
+    print(f"disk space: {disk_bytes(server.data) / 1e9:.3f} GB with the sessions", flush=True)
 
 
 def look_up(build: pathlib.Path, server: Server) -> None:
-    show(f"lookup of {LOOKUPS} pruned receipts", seconds(lambda: server.capture(build, *TRAFFIC, f"--count={LOOKUPS}")))
+    with step(server, f"lookup of {LOOKUPS} pruned receipts"):
+        server.capture(build, *TRAFFIC, f"--count={LOOKUPS}")
     metrics = request(server.data / "tallyman.sock", "GET", "/metrics", None)
     if "\ntallyman_receipt_lookups_total 0\n" in metrics or "\ntallyman_capture_events_total 0\n" not in metrics:
         sys.exit("the resent events were not looked up, or were accepted again")
@@ -78,33 +98,36 @@ def look_up(build: pathlib.Path, server: Server) -> None:
 
 def correct(server: Server) -> None:
     row = server.query("SELECT uuid, distinct_id FROM events WHERE event_id = 1")[0]
-    began = time.monotonic()
-    server.api(f"projects/bench/events/{row['uuid']}",
-               {"expected_revision": "0", "reason": "benchmark",
-                "event": {"event": "corrected", "distinct_id": row["distinct_id"]}}, "PUT")
-    server.wait_until("the correction is applied",
-                      lambda: not server.api("projects/bench/mutations?state=pending")["mutations"], pause=0.01)
-    show("correction", time.monotonic() - began)
+    with step(server, "correction"):
+        server.api(f"projects/bench/events/{row['uuid']}",
+                   {"expected_revision": "0", "reason": "benchmark",
+                    "event": {"event": "corrected", "distinct_id": row["distinct_id"]}}, "PUT")
+        server.wait_until("the correction is applied",
+                          lambda: not server.api("projects/bench/mutations?state=pending")["mutations"], pause=0.01)
 
 
 def erase(program: str, server: Server) -> None:
     user = server.query(f"SELECT distinct_id FROM events WHERE event_id = {10**12 + EVENTS // 2}")[0]["distinct_id"]
     command = [program, "person", "erase", "bench", user, "--physical", "--yes", "--data", str(server.data)]
-    show("physical erasure", seconds(lambda: subprocess.run(command, check=True, stdout=subprocess.DEVNULL)))
-    show("background work after it", seconds(lambda: server.api("wait", {"timeout": 3600})))
+    with step(server, "physical erasure"):
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+    with step(server, "background work after it"):
+        settle(server)
 
 
 def main(build: pathlib.Path) -> None:
     program = os.environ.get("TALLYMAN", str(build / "tallyman"))
-    with data_directory(build) as data:
-        with serve(build, data, *FLAGS, "--query-table", "off") as server:
-            show(f"generating {EVENTS} events", seconds(lambda: fill(build, server)))
+    with data_directory(build, "migration") as data:
+        if data.exists():
+            sys.exit(f"{data} is left from an earlier run; remove it")
+        with serve(build, data, *FLAGS, "--query-table", "off") as server, step(server, f"generating {EVENTS} events"):
+            fill(build, server)
         with launch(program, data, *FLAGS) as server:
             migrate(server)
             server.check_count(EVENTS + CAPTURED)
             look_up(build, server)
             correct(server)
-            server.api("wait", {"timeout": 3600})
+            settle(server)
             erase(program, server)
 
 
