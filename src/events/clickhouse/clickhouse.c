@@ -199,8 +199,9 @@ static int encode(void *ctx, const struct queue_rows *rows, size_t first, size_t
     const struct clickhouse *c = ctx;
     ensure(first <= rows->count);
     ensure(count <= rows->count - first);
-    return clickhouse_encode_rows(rows->row + first, count, c->embedded ? ROWS_NATIVE : ROWS_JSON,
-                                  c->sorted != NULL && *c->sorted, out, e);
+    bool sorted = c->sorted != NULL && *c->sorted;
+    return clickhouse_encode_rows(rows->row + first, count,
+                                  sorted || c->embedded ? ROWS_NATIVE : ROWS_JSON, sorted, out, e);
 }
 
 /* The engine makes its tables itself: that it answers is all there is to see. */
@@ -236,7 +237,7 @@ static void insert_rows(struct clickhouse *c, struct events_insert insert, enum 
     struct buf sql = {0}, query = {0};
     buf_printf(&sql, "INSERT INTO " TABLE_NAME " (" INSERT_COLUMNS "%s) FORMAT %s",
                usual == USUAL_STORED ? USUAL_PROPERTIES(USUAL_NAME) : "",
-               c->embedded ? "Native" : "JSONEachRow");
+               insert.rows.ptr[0] == '{' ? "JSONEachRow" : "Native");
     clickhouse_put_query(c, &query, buf_slice(&sql));
 #define X(name, value) net_put_query(&query, name, SLICE(value));
     INSERT_SETTINGS(X)

@@ -64,11 +64,11 @@ extern const struct sink_adapter clickhouse_adapter; /* its ctx is a struct clic
 /* One JSONEachRow line (with '\n') of events_v2 for a row of the queue, at revision 0. properties
  * and context are always valid JSON; raw is the untouched text only where something was mended. */
 int clickhouse_encode_row(const struct queue_row *row, struct buf *out, struct err *e) MUST_CHECK;
-/* Native is much cheaper for both sides. Only the embedded engine gets it, because its version and
- * column types are known. */
+/* Native is much cheaper for both sides. Only an external table in UUID order gets JSON,
+ * because an operator may have defined it. */
 enum rows_format { ROWS_JSON, ROWS_NATIVE };
-/* Many rows. `usual` adds the columns of USUAL_PROPERTIES, unless ClickHouse must compute one of
- * their values. Any thread. ERR_NO_MEMORY. */
+/* Many rows. `usual` adds the columns of USUAL_PROPERTIES to Native rows, unless ClickHouse must
+ * compute one of their values. Any thread. ERR_NO_MEMORY. */
 int clickhouse_encode_rows(const struct queue_row *row, size_t count, enum rows_format format,
                            bool usual, struct buf *out, struct err *e) MUST_CHECK;
 bool clickhouse_rows_have_usual(struct slice rows);

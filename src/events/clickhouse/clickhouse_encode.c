@@ -135,15 +135,13 @@ static void put_named(struct buf *out, const char *name_and_colon, struct slice 
     json_put_string(out, text);
 }
 
-/* Continues an object. */
 static void put_json_row(struct buf *out, const struct queue_row *row,
                          const struct event_parts *parts)
 {
     const struct queue_event *ev = &row->ev;
     char uuid[UUID_TEXT_LEN];
     uuid_text(uuid, &ev->uuid);
-    json_put_name(out, "project");
-    json_put_string(out, row->project);
+    put_named(out, "{\"project\":", row->project);
     buf_put_cstr(out, ",\"uuid\":\"");
     buf_put(out, uuid, sizeof uuid);
     buf_put_cstr(out, "\",\"revision\":0,\"is_deleted\":0,\"event_id\":");
@@ -211,27 +209,19 @@ static void put_native_row(struct native_column *columns, const struct queue_row
     ensure(c == columns + NATIVE_COLUMNS);
 }
 
-/* ---- either format ---- */
-
-/* Begins a row with the first `count` usual columns. */
 static void put_usual(struct buf *out, struct native_column *columns, size_t count,
-                      const struct slice *values, enum rows_format format)
+                      const struct slice *values)
 {
     struct buf memory[2] = {0};
-    buf_put_cstr(out, format == ROWS_JSON ? "{" : "");
     for (size_t i = 0; i < count; i++) {
-        struct slice text = respell(values[i], memory);
+        native_text(&columns[i], respell(values[i], memory));
         out->failed |= memory[0].failed || memory[1].failed;
-        if (format == ROWS_NATIVE) {
-            native_text(&columns[i], text);
-        } else {
-            json_put_name(out, columns[i].name);
-            json_put_string(out, text);
-        }
     }
     buf_free(&memory[0]);
     buf_free(&memory[1]);
 }
+
+/* ---- either format ---- */
 
 int clickhouse_encode_rows(const struct queue_row *row, size_t count, enum rows_format format,
                            bool usual, struct buf *out, struct err *e)
@@ -258,8 +248,8 @@ int clickhouse_encode_rows(const struct queue_row *row, size_t count, enum rows_
                 "event %lld: its text in the queue is damaged; it is delivered as it is, in raw",
                 (long long)row[i].id);
         }
-        put_usual(out, columns, filled, values, format);
         if (format == ROWS_NATIVE) {
+            put_usual(out, columns, filled, values);
             put_native_row(columns + USUAL_COUNT, &row[i], &parts);
         } else {
             put_json_row(out, &row[i], &parts);
@@ -282,8 +272,7 @@ int clickhouse_encode_rows(const struct queue_row *row, size_t count, enum rows_
 /* A Native block begins with the number of its columns. */
 bool clickhouse_rows_have_usual(struct slice rows)
 {
-    return rows.ptr[0] == USUAL_COUNT + NATIVE_COLUMNS ||
-           slice_starts(rows, SLICE("{\"" PROPERTY_PREFIX));
+    return rows.ptr[0] == USUAL_COUNT + NATIVE_COLUMNS;
 }
 
 int clickhouse_encode_row(const struct queue_row *row, struct buf *out, struct err *e)

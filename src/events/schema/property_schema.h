@@ -49,6 +49,11 @@
     "mapValues(" PROPERTY_MAP(json) ")[indexOf(mapKeys(" PROPERTY_MAP(json) "), "
 #define PROPERTY_END ")]"
 
+/* An inserted part stays compact, with a fifth of the files, and a merge reads one column at a
+ * time. The embedded engine's configuration does the same for all its tables. */
+#define CHEAP_PARTS \
+    ", min_bytes_for_wide_part = 33554432, vertical_merge_algorithm_min_rows_to_activate = 16384"
+
 /* The added columns are MATERIALIZED, so `*` and an INSERT without a column list leave them out,
  * and an UPDATE of `properties` computes them again. `inserted_at` is in Unix milliseconds, and 0
  * in migrated rows. */
@@ -67,9 +72,12 @@
     "INDEX i_arrival inserted_at TYPE minmax GRANULARITY 8, " EVENT_ID_INDEX ", "             \
     EVENTS_ENGINE "PARTITION BY toYYYYMMDD(received_at) ORDER BY (project, received_at, uuid) " \
     ttl DURABLE_SETTINGS ", min_age_to_force_merge_seconds = 3600, "                          \
-    "min_age_to_force_merge_on_partition_only = 1"
+    "min_age_to_force_merge_on_partition_only = 1" CHEAP_PARTS
 // clang-format on
 #define TIME_ORDER_DEFINITION TIME_ORDER_DEFINITION_WITH("")
+
+/* The comment of a table that the output of `clickhouse ddl --migrate` has created. */
+#define PRINTED_COMMENT REPLACES_COMMENT "the table in UUID order"
 
 #define QUERY_TABLE_COLUMNS \
     "system.columns WHERE database = '" EVENTS_DATABASE "' AND table = '" EVENTS_TABLE "'"

@@ -130,8 +130,9 @@ def test_external_clickhouse(make_server, clickhouse):
 
 
 @pytest.mark.integration
-def test_both_insert_formats_store_the_same_rows(make_server, clickhouse, workdir):
-    """One queue goes to the embedded engine as Native, and to an external server as JSONEachRow."""
+@pytest.mark.parametrize("query_table", ["off", "on"])
+def test_both_insert_formats_store_the_same_rows(make_server, clickhouse, workdir, query_table):
+    """One queue goes to both kinds of engine. Only an external table in UUID order gets JSONEachRow."""
     generator = Generator(1)
     queue = make_server("--engine", "off", name="embedded")
     for dialect in ("posthog", "v1", "segment", "native"):
@@ -145,7 +146,7 @@ def test_both_insert_formats_store_the_same_rows(make_server, clickhouse, workdi
         (count,) = db.execute("SELECT count(*) FROM events").fetchone()
     shutil.copytree(workdir / "embedded", workdir / "external", ignore=shutil.ignore_patterns("*.sock"))
     embedded = make_server(name="embedded", env=environment())
-    external = make_server("--clickhouse-url", clickhouse.url, name="external")
+    external = make_server("--clickhouse-url", clickhouse.url, "--query-table", query_table, name="external")
     embedded.settle()
     external.settle()
     rows = "SELECT hex(formatRow('RowBinary', *)) FROM tallyman.events_v2 FINAL ORDER BY event_id"

@@ -448,10 +448,10 @@ def test_provisioning_statements_parse_and_run_in_a_safe_order(make_server, clic
     seen = []
 
     def parse_only(parameters, body):
-        seen.append(body.decode())
+        seen.append(body.decode(errors="replace"))
         if body.startswith(b"GRANT SELECT ON `q_columns`"):  # denied to this writer, which must do no harm
             return body
-        return b"SELECT formatQuery($s$%s$s$) FORMAT Null" % body if ACCESS.match(body.decode()) else body
+        return b"SELECT formatQuery($s$%s$s$) FORMAT Null" % body if ACCESS.match(body.decode("latin-1")) else body
 
     with Relay(clickhouse) as relay:
         server = make_server("--clickhouse-url", relay.url, "--clickhouse-user", "writer",
@@ -491,7 +491,7 @@ def test_a_server_without_changeable_settings_gets_a_reader_in_utc(make_server, 
         seen.append(body)
         if b"CHANGEABLE_IN_READONLY" in body:
             return body.replace(b"ALTER USER ", b"CREATE USER new_")
-        return b"SELECT 1 FORMAT Null" if ACCESS.match(body.decode()) else body
+        return b"SELECT 1 FORMAT Null" if ACCESS.match(body.decode(errors="replace")) else body
 
     old = ("<access_control_improvements><settings_constraints_replace_previous>0"
            "</settings_constraints_replace_previous></access_control_improvements>")

@@ -5,6 +5,7 @@ import re
 import urllib.parse
 
 from fake_clickhouse import Error, FakeClickHouse, Insert
+from native_rows import native_rows
 
 
 class Relay(FakeClickHouse):
@@ -29,8 +30,9 @@ class Relay(FakeClickHouse):
         if backend is None:
             return self._send(conn, 200)
         with self.lock:
-            if sql.startswith("INSERT") and sql.endswith("JSONEachRow"):
-                insert = Insert(body, [json.loads(row) for row in body.splitlines()])
+            if sql.startswith("INSERT") and sql.endswith(("JSONEachRow", "Native")):
+                rows = native_rows(body) if sql.endswith("Native") else [json.loads(row) for row in body.splitlines()]
+                insert = Insert(body, rows)
                 self.inserts.append(insert)
                 fault = next(filter(None, (choose(insert) for choose in self.faults)), None)
             else:
