@@ -92,7 +92,7 @@ static void put_migration(struct buf *sql, const struct ddl_options *options,
     struct buf definition = {0}, text = {0};
     const struct sql_value *values =
         SQL_VALUES({"on cluster", .text = on_cluster}, {"definition", .text = &definition},
-                   {"replaces", .sql = REPLACES_COMMENT},
+                   {"comment", .sql = PRINTED_COMMENT},
                    {"sync", .sql = on_cluster->len != 0 ? "{{sync replicas}}" : ""});
 
     if (on_cluster->len != 0) {

@@ -7,7 +7,7 @@
 -- that first needs events_v2_equal, and CREATE OR REPLACE leaves no such table if the comparison fails.
 -- name: migration
 DROP TABLE IF EXISTS tallyman.events_v2_equal{{on cluster}} SYNC;
-CREATE TABLE tallyman.events_v2_sorted{{on cluster}}{{definition}} COMMENT '{{replaces}}the table in UUID order';
+CREATE TABLE tallyman.events_v2_sorted{{on cluster}}{{definition}} COMMENT '{{comment}}';
 SELECT throwIf({{lacks clauses}},
 'events_v2_sorted lacks the TTL or storage policy of events_v2. Drop it, and add them to its CREATE TABLE');
 SYSTEM STOP TTL MERGES{{on cluster}} tallyman.events_v2;

@@ -28,6 +28,7 @@ static const char describe_sql[] =
     "SELECT engine, engine_full, sorting_key, partition_key, uuid, serverUUID() AS server, "
     "toString(getSetting('insert_quorum')) AS quorum, "
     "toUInt32(least(ifNull(total_rows, 0), 4000000000)) AS rows, "
+    "toUInt8(comment = '" PRINTED_COMMENT "') AS printed, "
     "extract(comment, '^" REPLACES_COMMENT "([-0-9a-f]{36})') AS predecessor, " IN_TIME_ORDER
     " AS sorted, (SELECT toUInt8(count() > 0) FROM system.tables WHERE (database = "
     "'" PROPERTY_DATABASE "' AND name = 'events') OR (database = '" EVENTS_DATABASE "' AND "
@@ -135,6 +136,15 @@ static bool describe(struct clickhouse *c, const atomic_bool *cancel, struct buf
     return r->verdict == SINK_DELIVERED;
 }
 
+/* The printed migration cannot name the table that it replaces, so only the server is compared. */
+static bool is_migrated(struct slice description, const char *known)
+{
+    char server[IDENTITY_MAX];
+    return statement_number(description, "printed") != 0 &&
+           json_member_text(description, SLICE("server"), server, sizeof server) &&
+           strstr(known, server) != NULL;
+}
+
 static void check_description(struct clickhouse *c, struct slice description, const char *known,
                               struct sink_result *r)
 {
@@ -151,8 +161,12 @@ static void check_description(struct clickhouse *c, struct slice description, co
         return;
     }
     if (changed && known[0] != '\0' && !replicated && strcmp(predecessor, known) != 0) {
-        clickhouse_block(r, "is not the table that received earlier events. Several servers need a "
-                            "replicated table; " ADOPT_HINT);
+        clickhouse_block(r, "%s",
+                         is_migrated(description, known)
+                             ? "was replaced by the output of `tallyman clickhouse ddl --migrate`; "
+                               "if all its statements succeeded, run tallyman sinks adopt"
+                             : "is not the table that received earlier events. Several servers "
+                               "need a replicated table; " ADOPT_HINT);
         return;
     }
     /* A backup from before the second shard has no layout that would refuse the start. */

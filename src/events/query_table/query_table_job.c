@@ -164,6 +164,8 @@ static int advance(struct job *job)
         query_table_note_unsorted(t, s->result.text);
     } else if (!s->failed) {
         query_table_note_unsorted(t, t->enabled && !c.sorted && !migrates ? KEPT : NULL);
+    } else if (s->result.prepare) { /* the table may have been replaced, which delivery reports */
+        query_table_note_unsorted(t, NULL);
     }
     if (migrates || s->failed) {
         return r;

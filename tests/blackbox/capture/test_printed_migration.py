@@ -81,6 +81,31 @@ def test_a_table_with_the_operators_changes_is_migrated(engine):
         assert problems(client) == [] and len(client.rows()) == 4
 
 
+def test_a_forgotten_adoption_is_named(make_server, clickhouse):
+    server = make_server("--clickhouse-url", clickhouse.url, "--query-table", "off")
+    server.sql = clickhouse.sql
+    client = fill_own_table(server)
+    server.stop()
+    server.args[server.args.index("off")] = "on"
+    server.start()
+    wait_for(lambda: "query_table_unused" in problems(client))
+    with client.paused():
+        assert run_all(server, printed()) == []
+        clickhouse.kill()  # ends the sessions, as an idle minute does, so that the table is checked again
+        clickhouse.start()
+    client.capture("later")
+
+    def details():
+        return [problem["detail"] for problem in client.request("GET", "/api/v1/status").json["problems"]]
+
+    advice = "if all its statements succeeded, run tallyman sinks adopt"
+    wait_for(lambda: {advice in detail for detail in details()} == {True}, details)
+    server.cli("sinks", "adopt", check=0)
+    server.settle()
+    wait_for(lambda: not details(), details)
+    assert len(client.rows()) == 4
+
+
 def test_the_old_table_survives_a_client_that_ignores_a_failed_check():
     def without(rows):
         return [sql.replace("SELECT *, 0 FROM", "SELECT *, 0 FROM (SELECT * FROM").replace(
