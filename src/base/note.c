@@ -3,6 +3,7 @@
 
 #include "base/base64.h"
 #include "base/hash.h"
+#include "base/text.h"
 
 #define NAME_PREFIX    "tallyman/"
 #define SIGNATURE_MARK "\xe2\x80\x94 " /* an em dash */
@@ -78,15 +79,6 @@ void note_sign(struct buf *out, size_t start, const struct ed25519_key *key)
     buf_put_char(out, '\n');
 }
 
-struct slice note_take_line(struct slice *rest)
-{
-    const char *end = rest->len > 0 ? memchr(rest->ptr, '\n', rest->len) : NULL;
-    struct slice line = slice_of(rest->ptr, end != NULL ? (size_t)(end - rest->ptr) : rest->len);
-
-    *rest = slice_from(*rest, line.len + 1);
-    return line;
-}
-
 /* Returns 1 for a valid signature of this key, and 0 for a signature of another key. */
 static int check_signature(struct slice line, struct slice text, const struct note_verifier *v,
                            struct err *e)
@@ -130,7 +122,7 @@ int note_open(struct slice note, const struct note_verifier *v, struct slice *te
         if (count == SIGNATURES_MAX) {
             return err_set(e, ERR_CORRUPT, "there are more than %d signatures", SIGNATURES_MAX);
         }
-        int r = check_signature(note_take_line(&rest), *text, v, e);
+        int r = check_signature(text_take_until(&rest, '\n'), *text, v, e);
         if (r < 0) {
             return r;
         }

@@ -29,7 +29,4 @@ void note_sign(struct buf *out, size_t start, const struct ed25519_key *key);
 int note_open(struct slice note, const struct note_verifier *v, struct slice *text,
               struct err *e) MUST_CHECK;
 
-/* Removes the first line from *rest and returns it without its line feed. */
-struct slice note_take_line(struct slice *rest);
-
 #endif

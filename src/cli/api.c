@@ -66,15 +66,8 @@ bool api_call_about(const struct client_target *target, const struct client_requ
 
 void api_put_path(struct buf *out, const char *prefix, struct slice name)
 {
-    struct buf encoded;
-    buf_init(&encoded, 0);
-    net_put_query(&encoded, "", name);
     buf_put_cstr(out, prefix);
-    if (encoded.len > 0) {
-        buf_put(out, encoded.ptr + 1, encoded.len - 1); /* without the '=' */
-    }
-    out->failed = out->failed || encoded.failed;
-    buf_free(&encoded);
+    net_put_encoded(out, name, false);
 }
 
 struct slice api_text(struct slice object, const char *name)

@@ -3,6 +3,7 @@
 
 #include <stdio.h>
 
+#include "base/text.h"
 #include "os/os.h"
 #include "term/args.h"
 
@@ -71,12 +72,9 @@ static int check_certificate(const char *certificate, const char *key, struct er
 /* Takes the next line from *text, without its comment. */
 static struct slice next_line(struct slice *text)
 {
-    const char *end = memchr(text->ptr, '\n', text->len);
-    struct slice line = slice_of(text->ptr, end != NULL ? (size_t)(end - text->ptr) : text->len);
-    const char *comment = memchr(line.ptr, '#', line.len);
+    struct slice line = text_take_until(text, '\n');
 
-    *text = slice_from(*text, line.len + (end != NULL));
-    return comment != NULL ? slice_of(line.ptr, (size_t)(comment - line.ptr)) : line;
+    return text_take_until(&line, '#');
 }
 
 static bool names_host(struct slice line, const char *host)

@@ -19,6 +19,7 @@
 #include <curl/curl.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 #include "client/client_internal.h"
 #include "config/config.h"
 #include "net/outbound.h"
@@ -54,20 +55,8 @@ struct attempt {
 
 uint64_t client_retry_after_s(struct slice value, uint64_t otherwise)
 {
-    uint64_t v = 0;
-    size_t i = 0;
-    size_t digits = 0;
-    while (i < value.len && (value.ptr[i] == ' ' || value.ptr[i] == '\t')) {
-        i++;
-    }
-    for (; i < value.len && value.ptr[i] >= '0' && value.ptr[i] <= '9' && digits < 9;
-         i++, digits++) {
-        v = v * 10 + (uint64_t)(value.ptr[i] - '0');
-    }
-    while (i < value.len && strchr(" \t\r\n", value.ptr[i]) != NULL) {
-        i++;
-    }
-    return digits > 0 && i == value.len ? v : otherwise;
+    uint64_t v;
+    return text_number(slice_trim(value), 9, &v) ? v : otherwise;
 }
 
 static size_t on_header(char *p, size_t size, size_t n, void *ctx)

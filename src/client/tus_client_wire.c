@@ -13,6 +13,7 @@
 #include <curl/curl.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 #include "client/tus_client_internal.h"
 #include "net/transfer.h"
 #include "json/canon.h"
@@ -149,18 +150,7 @@ bool tus_object_id(const char *url, char out[TUS_ID_MAX])
 
 bool tus_client_number(struct slice value, uint64_t *out)
 {
-    uint64_t v = 0;
-    if (value.len == 0 || value.len > 19) {
-        return false;
-    }
-    for (size_t i = 0; i < value.len; i++) {
-        if (value.ptr[i] < '0' || value.ptr[i] > '9') {
-            return false;
-        }
-        v = v * 10 + (uint64_t)(value.ptr[i] - '0'); /* 19 nines fit 64 bits */
-    }
-    *out = v;
-    return v <= INT64_MAX;
+    return text_number(value, 19, out) && *out <= INT64_MAX;
 }
 
 uint64_t tus_wait_ms(unsigned tries, bool lost, uint32_t random)

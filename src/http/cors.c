@@ -7,6 +7,7 @@
  * that sent none: a cache must not give that answer to a page. */
 #include "base/ensure.h"
 #include "base/metrics.h"
+#include "base/text.h"
 #include "http/conn.h"
 
 #define ORIGIN_BYTES_MAX  1024u
@@ -52,16 +53,13 @@ void http_cors_put(const struct http_request *req, struct buf *out)
 static void echo_names(struct slice list, struct buf *out)
 {
     while (list.len != 0) {
-        const char *comma = memchr(list.ptr, ',', list.len);
-        size_t n = comma != NULL ? (size_t)(comma - list.ptr) : list.len;
-        struct slice name = slice_trim(slice_of(list.ptr, n));
+        struct slice name = slice_trim(text_take_until(&list, ','));
 
         if (http_is_token(name) && !slice_eq(name, SLICE("*")) &&
             out->len + 2 + name.len <= HEADERS_BYTES_MAX) {
             buf_put_cstr(out, out->len == 0 ? "" : ", ");
             buf_put_slice(out, name);
         }
-        list = slice_from(list, comma != NULL ? n + 1 : n);
     }
 }
 

@@ -25,6 +25,7 @@
 #include <strings.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 #include "http/conn.h"
 #include "os/os.h"
 
@@ -222,12 +223,6 @@ static bool is_of_v6(char c)
     return (c >= 'a' && c <= 'f') || (c >= 'A' && c <= 'F') || (c >= '0' && c <= ':') || c == '.';
 }
 
-static bool is_of_name(char c)
-{
-    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '.' ||
-           c == '-' || c == '_';
-}
-
 /* A name or address, and perhaps a port; how much of it is in front of the port's colon. */
 static bool is_authority(struct slice s, size_t *host)
 {
@@ -238,7 +233,7 @@ static bool is_authority(struct slice s, size_t *host)
     }
     n = v6 ? 1 : 0;
     while (n < s.len && s.ptr[n] != (v6 ? ']' : ':')) {
-        if (!(v6 ? is_of_v6(s.ptr[n]) : is_of_name(s.ptr[n]))) {
+        if (!(v6 ? is_of_v6(s.ptr[n]) : ascii_alnum_or(s.ptr[n], ".-_"))) {
             return false;
         }
         n++;

@@ -20,6 +20,7 @@
 #include <http_parser.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 
 /* ---- libhttp-parser ---- */
 
@@ -90,17 +91,7 @@ static int split(struct take *t, http_parser *parser, const char *p, size_t n)
 
 static bool host_is_clean(struct slice host)
 {
-    static const char also[] = "-._~%!$&'()*+,;=:[]";
-
-    for (size_t i = 0; i < host.len; i++) {
-        char c = host.ptr[i];
-        bool plain = (c >= '0' && c <= '9') || (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z');
-
-        if (!plain && (c == '\0' || strchr(also, c) == NULL)) {
-            return false;
-        }
-    }
-    return true;
+    return host.len == 0 || text_is_name(host, SIZE_MAX, "-._~%!$&'()*+,;=:[]");
 }
 
 /* http://HOST/PATH is taken for PATH. HOST must be what Host says: with both there, a difference
@@ -174,14 +165,8 @@ static int take_length(struct http_head *h, struct slice value)
     uint64_t length = 0;
 
     /* 18 digits stay below 2^63: no sum of a length and a position can overflow. */
-    if (h->has_length || value.len == 0 || value.len > 18) {
+    if (h->has_length || !text_number(value, 18, &length)) {
         return ERR_BAD_REQUEST;
-    }
-    for (size_t i = 0; i < value.len; i++) {
-        if (value.ptr[i] < '0' || value.ptr[i] > '9') {
-            return ERR_BAD_REQUEST;
-        }
-        length = length * 10 + (uint64_t)(value.ptr[i] - '0');
     }
     h->has_length = true;
     h->length = length;

@@ -22,6 +22,7 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "base/metrics.h"
+#include "base/text.h"
 #include "http/conn.h"
 #include "os/os.h"
 
@@ -39,19 +40,10 @@ union address {
 
 static bool parse_port(const char *text, uint16_t *port)
 {
-    unsigned value = 0;
+    uint64_t value;
 
-    if (*text == '\0') {
+    if (!text_number(slice_cstr(text), SIZE_MAX, &value) || value > 65535) {
         return false;
-    }
-    for (; *text != '\0'; text++) {
-        if (*text < '0' || *text > '9') {
-            return false;
-        }
-        value = value * 10 + (unsigned)(*text - '0');
-        if (value > 65535) {
-            return false;
-        }
     }
     *port = (uint16_t)value;
     return true;

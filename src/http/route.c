@@ -14,6 +14,7 @@
  * nor on the Unix socket, unless config.proxy_authenticates is set. */
 #include "base/ensure.h"
 #include "base/hash.h"
+#include "base/text.h"
 #include "http/conn.h"
 #include "http/forwarded.h"
 #include "http/unmatched.h"
@@ -60,15 +61,9 @@ void http_allow_text(unsigned methods, struct buf *out)
 /* One decimal number of an IPv4 address. */
 static bool take_octet(struct slice *s)
 {
-    unsigned value = 0;
-    size_t digits = 0;
+    uint64_t value;
 
-    while (digits < s->len && s->ptr[digits] >= '0' && s->ptr[digits] <= '9' && digits < 3) {
-        value = value * 10 + (unsigned)(s->ptr[digits] - '0');
-        digits++;
-    }
-    *s = slice_from(*s, digits);
-    return digits != 0 && value <= 255;
+    return text_take_number(s, 3, &value) && value <= 255;
 }
 
 static bool is_loopback_v4(struct slice s)

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 #include "json/canon_internal.h"
 #include "json/scan.h"
 
@@ -35,10 +36,7 @@ static void add(struct path *p, const char *piece, size_t len)
     }
     if (len > room) {
         /* Never in the midst of a UTF-8 sequence. */
-        len = room;
-        while (len > 0 && ((unsigned char)piece[len] & 0xC0) == 0x80) {
-            len--;
-        }
+        len = text_shorten(slice_of(piece, len), room).len;
         p->cut = true;
     }
     memcpy(p->text + p->len, piece, len);

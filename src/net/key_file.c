@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "base/text.h"
 #include "os/os.h"
 #include "os/text_file.h"
 
@@ -19,17 +20,6 @@ const struct key_file_format key_file_archive = {"ia.ini", "[s3]", "access", "se
 struct fault {
     const char *at, *why;
 };
-
-/* The next line without its blanks. */
-static struct slice next_line(struct slice *text)
-{
-    const char *end = text->len == 0 ? NULL : memchr(text->ptr, '\n', text->len);
-    size_t n = end == NULL ? text->len : (size_t)(end - text->ptr);
-    struct slice line = slice_of(text->ptr, n);
-
-    *text = slice_from(*text, n + (end == NULL ? 0 : 1));
-    return slice_trim(line);
-}
 
 /* One word of printable ASCII. */
 static bool take_word(struct slice line, char *out, size_t size)
@@ -99,11 +89,12 @@ static bool is_bare_key(const char *key)
 static bool parse_two_lines(struct slice text, struct archive_keys *out, struct fault *fault)
 {
     fault->at = text.ptr;
-    if (!take_key(unquoted(next_line(&text)), out->access) || !is_bare_key(out->access)) {
+    if (!take_key(unquoted(slice_trim(text_take_until(&text, '\n'))), out->access) ||
+        !is_bare_key(out->access)) {
         return false;
     }
     fault->at = text.ptr;
-    bool ok = take_key(unquoted(next_line(&text)), out->secret);
+    bool ok = take_key(unquoted(slice_trim(text_take_until(&text, '\n'))), out->secret);
     fault->at = ok ? slice_trim(text).ptr : fault->at;
     return ok && slice_trim(text).len == 0;
 }
@@ -146,7 +137,7 @@ static bool parse(struct slice text, const struct key_file_format *format, struc
 
     out->token[0] = '\0';
     for (struct slice rest = text; rest.len > 0;) {
-        struct slice line = next_line(&rest);
+        struct slice line = slice_trim(text_take_until(&rest, '\n'));
         if (line.len > 0 && line.ptr[0] == '[' && line.ptr[line.len - 1] == ']') {
             if (section.len == 0) { /* options outside a section count only if there is none */
                 access = secret = token = (struct slice){0};

@@ -24,6 +24,7 @@
 #include <stdlib.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 #include "net/outbound.h"
 #include "os/os.h"
 
@@ -112,12 +113,7 @@ static bool refuse(struct exchange *x, const char *why)
 static void note_length(struct exchange *x, struct slice value)
 {
     uint64_t v = 0;
-    bool ok = value.len != 0 && value.len <= 18;
-    for (size_t i = 0; ok && i < value.len; i++) {
-        ok = value.ptr[i] >= '0' && value.ptr[i] <= '9';
-        v = v * 10 + (uint64_t)(value.ptr[i] - '0');
-    }
-    if (!ok || (x->lengths != 0 && v != x->length)) {
+    if (!text_number(value, 18, &v) || (x->lengths != 0 && v != x->length)) {
         x->length_bad = true;
     }
     x->length = v;

@@ -63,5 +63,7 @@ void net_answer_free(struct net_answer *a);
 bool net_header(const struct net_answer *a, const char *name, struct slice *value);
 /* Appends `&name=value`, percent-encoded (without '&' when out is empty). */
 void net_put_query(struct buf *out, const char *name, struct slice value);
+/* Appends the text with percent-encoding. A path keeps its slashes. */
+void net_put_encoded(struct buf *out, struct slice s, bool path);
 
 #endif

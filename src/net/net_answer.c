@@ -1,5 +1,6 @@
 /* net_answer: looking at answers and writing queries; what needs no connection. */
 #include "base/ensure.h"
+#include "base/text.h"
 #include "net/net.h"
 
 void net_answer_free(struct net_answer *a)
@@ -26,18 +27,12 @@ bool net_header(const struct net_answer *a, const char *name, struct slice *valu
     return false;
 }
 
-static bool is_unreserved(char c)
-{
-    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '-' ||
-           c == '.' || c == '_' || c == '~';
-}
-
-static void put_encoded(struct buf *out, struct slice s)
+void net_put_encoded(struct buf *out, struct slice s, bool path)
 {
     static const char hex[] = "0123456789ABCDEF";
     for (size_t i = 0; i < s.len; i++) {
         unsigned char c = (unsigned char)s.ptr[i];
-        if (is_unreserved((char)c)) {
+        if (ascii_alnum_or((char)c, path ? "-._~/" : "-._~")) {
             buf_put_char(out, (char)c);
         } else {
             buf_put_char(out, '%');
@@ -52,7 +47,7 @@ void net_put_query(struct buf *out, const char *name, struct slice value)
     if (out->len != 0) {
         buf_put_char(out, '&');
     }
-    put_encoded(out, slice_cstr(name));
+    net_put_encoded(out, slice_cstr(name), false);
     buf_put_char(out, '=');
-    put_encoded(out, value);
+    net_put_encoded(out, value, false);
 }

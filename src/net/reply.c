@@ -9,6 +9,7 @@
 #include "net/reply.h"
 
 #include "base/ensure.h"
+#include "base/text.h"
 
 void reply_begin(struct reply *r, struct net_answer *answer, uint64_t body_max)
 {
@@ -35,18 +36,13 @@ static char lower(char c)
 
 static bool read_status(struct reply *r, struct slice line)
 {
-    unsigned v = 0;
+    uint64_t v = 0;
 
-    if (!slice_starts(line, SLICE("HTTP/1.")) || line.len < 12 || line.ptr[8] != ' ') {
+    if (!slice_starts(line, SLICE("HTTP/1.")) || line.len < 12 || line.ptr[8] != ' ' ||
+        !text_number(slice_of(line.ptr + 9, 3), 3, &v)) {
         return false;
     }
-    for (size_t i = 9; i < 12; i++) {
-        if (line.ptr[i] < '0' || line.ptr[i] > '9') {
-            return false;
-        }
-        v = v * 10 + (unsigned)(line.ptr[i] - '0');
-    }
-    r->status = v;
+    r->status = (unsigned)v;
     return v >= 100 && v != 101 && (line.len == 12 || line.ptr[12] == ' ');
 }
 
@@ -54,16 +50,7 @@ static bool read_length(struct reply *r, struct slice value)
 {
     uint64_t v = 0;
 
-    if (value.len == 0 || value.len > 18) {
-        return false;
-    }
-    for (size_t i = 0; i < value.len; i++) {
-        if (value.ptr[i] < '0' || value.ptr[i] > '9') {
-            return false;
-        }
-        v = v * 10 + (uint64_t)(value.ptr[i] - '0');
-    }
-    if (r->has_length && v != r->left) {
+    if (!text_number(value, 18, &v) || (r->has_length && v != r->left)) {
         return false;
     }
     r->has_length = true;

@@ -5,12 +5,12 @@
 
 #include "base/base64.h"
 #include "base/timefmt.h"
+#include "net/net.h"
 #include "net/s3_internal.h"
 #include "net/transfer.h"
 
 #define ALGORITHM  "AWS4-HMAC-SHA256"
 #define DATE_LEN   8
-#define PATH_SAFE  "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~/"
 #define EMPTY_HASH "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 
 struct signing {
@@ -31,13 +31,7 @@ static void put_path(struct buf *out, const struct signing *s)
         buf_printf(out, "/%s", s->options->location->bucket);
     }
     buf_put_char(out, '/');
-    for (; key != NULL && *key != '\0'; key++) {
-        if (strchr(PATH_SAFE, *key) != NULL) {
-            buf_put_char(out, *key);
-        } else {
-            buf_printf(out, "%%%02X", (unsigned char)*key);
-        }
-    }
+    net_put_encoded(out, slice_cstr(key != NULL ? key : ""), true);
 }
 
 /* The signed headers in canonical order, one on each line. */

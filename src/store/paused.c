@@ -14,6 +14,7 @@
 
 #include "base/buf.h"
 #include "base/ensure.h"
+#include "base/text.h"
 #include "base/timefmt.h"
 #include "os/file.h"
 #include "os/os.h"
@@ -24,11 +25,7 @@
 
 static void set_reason(struct paused *p, struct slice reason)
 {
-    size_t n = reason.len < PAUSED_REASON_MAX ? reason.len : PAUSED_REASON_MAX;
-    /* Never in the middle of a character. */
-    while (n > 0 && n < reason.len && ((unsigned char)reason.ptr[n] & 0xc0) == 0x80) {
-        n--;
-    }
+    size_t n = text_shorten(reason, PAUSED_REASON_MAX).len;
     memcpy(p->reason, reason.ptr, n);
     p->reason[n] = '\0';
 }

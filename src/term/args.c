@@ -5,28 +5,14 @@
 #include <string.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 #include "base/units.h"
 #include "term/output.h"
 #include "term/suggest.h"
 
 bool args_u64(const char *text, uint64_t *out)
 {
-    uint64_t v = 0;
-    if (*text == '\0') {
-        return false;
-    }
-    for (const char *p = text; *p != '\0'; p++) {
-        if (*p < '0' || *p > '9') {
-            return false;
-        }
-        uint64_t digit = (uint64_t)(*p - '0');
-        if (v > (UINT64_MAX - digit) / 10) {
-            return false;
-        }
-        v = v * 10 + digit;
-    }
-    *out = v;
-    return true;
+    return text_number(slice_cstr(text), SIZE_MAX, out);
 }
 
 bool args_ask_for_help(int argc, char **argv)

@@ -2,6 +2,7 @@
  *
  * Every batch that is returned must consist of journal lines. */
 #include "base/ensure.h"
+#include "base/text.h"
 #include "history/adopt/groundhog_segment.h"
 #include "history/journal/filter.h"
 #include "history/journal/line.h"
@@ -14,7 +15,7 @@ static void check_lines(struct slice lines)
 
     ensure(lines.len > 0 && lines.ptr[lines.len - 1] == '\n');
     while (lines.len > 0) {
-        bool parsed = line_parse(filter_take(&lines), &l);
+        bool parsed = line_parse(text_take_until(&lines, '\n'), &l);
         ensure(parsed);
     }
 }
@@ -28,9 +29,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (size == 0) {
         return 0;
     }
-    int r = groundhog_segment_begin(&s, filter_take(&rest), &e);
+    int r = groundhog_segment_begin(&s, text_take_until(&rest, '\n'), &e);
     while (r >= 0 && rest.len > 0) {
-        r = groundhog_segment_row(&s, filter_take(&rest), &e);
+        r = groundhog_segment_row(&s, text_take_until(&rest, '\n'), &e);
         if (r == 1) {
             check_lines(buf_slice(&s.lines));
         }

@@ -4,6 +4,8 @@
 
 #include <endian.h>
 
+#include "base/text.h"
+
 #define DEPTH_MAX 32u
 
 /* Field 1, is_overflows, is false; field 2, bucket_num, is -1; 0 ends the fields. */
@@ -97,12 +99,9 @@ static bool is(struct type t, const char *name)
 
 static size_t leading_number(struct slice text)
 {
-    size_t n = 0;
+    uint64_t n;
 
-    for (size_t i = 0; i < text.len && i < 9 && text.ptr[i] >= '0' && text.ptr[i] <= '9'; i++) {
-        n = n * 10 + (size_t)(text.ptr[i] - '0');
-    }
-    return n;
+    return text_take_number(&text, 9, &n) ? (size_t)n : 0;
 }
 
 /* 0 unless all values of the type have the same size. */

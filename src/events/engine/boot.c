@@ -22,6 +22,7 @@
 #include "base/buf.h"
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/text.h"
 #include "events/engine/files.h"
 #include "events/engine/run.h"
 #include "events/query/code.h"
@@ -242,13 +243,10 @@ static int drop_system_tables(struct engine *engine, struct err *e)
 
     rest = buf_slice(&names);
     while (r == 0 && rest.len != 0) {
-        const char *end = memchr(rest.ptr, '\n', rest.len);
-        size_t n = end != NULL ? (size_t)(end - rest.ptr) : rest.len;
+        struct slice name = text_shorten(text_take_until(&rest, '\n'), 200);
 
-        (void)snprintf(sql, sizeof sql, "DROP TABLE system.`%.*s` SYNC", (int)(n < 200 ? n : 200),
-                       rest.ptr);
+        (void)snprintf(sql, sizeof sql, "DROP TABLE system.`%.*s` SYNC", (int)name.len, name.ptr);
         r = boot_statement(engine, sql, NULL, e);
-        rest = slice_from(rest, n + 1);
     }
     buf_free(&names);
     if (r == 0) {

@@ -8,6 +8,7 @@
 
 #include <stdio.h>
 
+#include "base/text.h"
 #include "events/engine/engine_protocol.h"
 #include "events/query/code.h"
 #include "http/http.h"
@@ -51,26 +52,10 @@ static bool is_among(struct slice s, const char *const *list, size_t count)
     return false;
 }
 
-static bool is_setting_name(struct slice s)
-{
-    if (s.len == 0 || s.len > 120) {
-        return false;
-    }
-    for (size_t i = 0; i < s.len; i++) {
-        char c = s.ptr[i];
-
-        if (!((c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') ||
-              c == '_')) {
-            return false;
-        }
-    }
-    return true;
-}
-
 static bool take_setting(struct query *q, struct slice name, struct slice value,
                          struct query_error *e)
 {
-    if (!is_setting_name(name)) {
+    if (!text_is_name(name, 120, "_")) {
         query_fail(e, CODE_UNKNOWN_SETTING, "a URL parameter is not a valid setting name");
         return false;
     }
@@ -96,24 +81,11 @@ static bool take_param(struct query *q, struct slice name, struct slice value,
 /* Digits to a number of at least 1; an absent one is the default. */
 static bool take_limit(struct slice text, uint64_t standard, uint64_t *out, struct query_error *e)
 {
-    uint64_t v = 0;
-
-    if (text.len == 0) {
-        *out = standard;
-        return true;
-    }
-    for (size_t i = 0; i < text.len; i++) {
-        if (text.ptr[i] < '0' || text.ptr[i] > '9' || i >= 15) {
-            v = 0;
-            break;
-        }
-        v = v * 10 + (uint64_t)(text.ptr[i] - '0');
-    }
-    if (v == 0) {
+    *out = standard;
+    if (text.len != 0 && (!text_number(text, 15, out) || *out == 0)) {
         query_fail(e, CODE_BAD_ARGUMENTS, "a limit of the query is not a number");
         return false;
     }
-    *out = v;
     return true;
 }
 

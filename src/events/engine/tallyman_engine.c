@@ -16,6 +16,7 @@
 #include "base/buf.h"
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/text.h"
 #include "base/thread.h"
 #include "events/engine/boot.h"
 #include "events/engine/engine_protocol.h"
@@ -56,18 +57,6 @@ struct option {
     uint64_t max;
 };
 
-static bool number_of(const char *text, uint64_t max, uint64_t *out)
-{
-    uint64_t v = 0;
-    size_t n = 0;
-
-    for (; text[n] >= '0' && text[n] <= '9' && n < 18; n++) {
-        v = v * 10 + (uint64_t)(text[n] - '0');
-    }
-    *out = v;
-    return n != 0 && text[n] == '\0' && v <= max;
-}
-
 static bool take_option(const struct option *known, size_t count, const char *name,
                         const char *value)
 {
@@ -77,7 +66,8 @@ static bool take_option(const struct option *known, size_t count, const char *na
                 *known[i].text = value;
                 return true;
             }
-            return number_of(value, known[i].max, known[i].number);
+            return text_number(slice_cstr(value), 18, known[i].number) &&
+                   *known[i].number <= known[i].max;
         }
     }
     return false;

@@ -7,6 +7,7 @@
  * Of a repeated field the first counts. A broken percent escape stays as it is, as browsers decode
  * it; whether the text then means anything is for the JSON reader to say. Answers: ERR_NO_MEMORY.
  * */
+#include "base/text.h"
 #include "events/ingest/decode_internal.h"
 
 #define SNIFF_BYTES 128
@@ -54,12 +55,9 @@ void decode_form_fields(struct slice in, struct decode_form *out)
 {
     *out = (struct decode_form){0};
     while (in.len > 0) {
-        const char *amp = memchr(in.ptr, '&', in.len);
-        size_t len = amp == NULL ? in.len : (size_t)(amp - in.ptr);
-        struct slice pair = slice_of(in.ptr, len);
+        struct slice pair = text_take_until(&in, '&');
         take_field(pair, "data=", &out->has_data, &out->data);
         take_field(pair, "compression=", &out->has_compression, &out->compression);
-        in = slice_from(in, amp == NULL ? len : len + 1);
     }
 }
 

@@ -10,6 +10,7 @@
 
 #include "auth/oauth.h"
 #include "base/base64.h"
+#include "base/text.h"
 #include "events/ingest/identity.h"
 #include "events/ingest/internal.h"
 #include "events/ingest/times.h"
@@ -27,18 +28,7 @@
 
 bool capture_is_key_text(struct slice text)
 {
-    if (text.len == 0 || text.len > KEY_TEXT_MAX) {
-        return false;
-    }
-    for (size_t i = 0; i < text.len; i++) {
-        char c = text.ptr[i];
-        bool plain = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') ||
-                     c == '-' || c == '_' || c == '.';
-        if (!plain) {
-            return false;
-        }
-    }
-    return true;
+    return text_is_name(text, KEY_TEXT_MAX, "-_.");
 }
 
 const struct key *capture_key(const struct capture *c, struct slice text, const struct project **p)
@@ -204,18 +194,12 @@ static int check(const struct capture *c, struct http_request *req, enum capture
 
 static bool parse_ms(struct slice s, int64_t *ms)
 {
-    int64_t v = 0;
-    if (s.len == 0 || s.len > 18) {
+    uint64_t v;
+    if (!text_number(s, 18, &v)) {
         return false;
     }
-    for (size_t i = 0; i < s.len; i++) {
-        if (s.ptr[i] < '0' || s.ptr[i] > '9') {
-            return false;
-        }
-        v = v * 10 + (s.ptr[i] - '0');
-    }
-    *ms = v;
-    return v >= QUERY_MS_MIN && v <= QUERY_MS_MAX;
+    *ms = (int64_t)v;
+    return *ms >= QUERY_MS_MIN && *ms <= QUERY_MS_MAX;
 }
 
 static void take_pair(struct capture_batch *b, struct slice name, struct slice value)
@@ -244,9 +228,7 @@ static int read_query(struct capture_batch *b, struct err *e)
 {
     struct slice rest = http_query(b->req);
     while (rest.len > 0) {
-        const char *end = memchr(rest.ptr, '&', rest.len);
-        size_t len = end == NULL ? rest.len : (size_t)(end - rest.ptr);
-        struct slice pair = slice_of(rest.ptr, len);
+        struct slice pair = text_take_until(&rest, '&');
         struct http_pairs one = {.rest = pair};
         struct slice name;
         struct slice value;
@@ -259,7 +241,6 @@ static int read_query(struct capture_batch *b, struct err *e)
             return err_set(e, ERR_INVALID_ENCODING,
                            "the query parameter data is not percent-encoded UTF-8");
         }
-        rest = slice_from(rest, end == NULL ? len : len + 1);
     }
     return 0;
 }

@@ -20,6 +20,7 @@
  * is kept as it came.
  *
  * The project is the path's; source is the body's, else the name of the key (finish.c). */
+#include "base/text.h"
 #include "events/ingest/identity.h"
 #include "events/ingest/internal.h"
 #include "events/ingest/times.h"
@@ -320,15 +321,7 @@ static int add_event(struct capture_batch *b, struct slice source, struct slice 
 
 static bool is_source(struct slice s)
 {
-    for (size_t i = 0; i < s.len; i++) {
-        char c = s.ptr[i];
-        bool plain = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') ||
-                     c == '_' || c == '.' || c == '-';
-        if (!plain) {
-            return false;
-        }
-    }
-    return s.len > 0 && s.len <= SOURCE_MAX;
+    return text_is_name(s, SOURCE_MAX, "_.-");
 }
 
 static int read_body(struct capture_batch *b, struct slice json, struct slice *source,

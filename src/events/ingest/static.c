@@ -11,6 +11,7 @@
 
 #include <strings.h>
 
+#include "base/text.h"
 #include "base/uuid.h"
 #include "events/ingest/identity.h"
 #include "events/ingest/internal.h"
@@ -46,12 +47,10 @@ static struct slice parameter(const struct http_request *req, struct slice name)
 {
     struct slice rest = http_query(req);
     while (rest.len > 0) {
-        const char *end = memchr(rest.ptr, '&', rest.len);
-        size_t len = end == NULL ? rest.len : (size_t)(end - rest.ptr);
-        if (len > name.len && slice_starts(rest, name) && rest.ptr[name.len] == '=') {
-            return slice_of(rest.ptr + name.len + 1, len - name.len - 1);
+        struct slice pair = text_take_until(&rest, '&');
+        if (pair.len > name.len && slice_starts(pair, name) && pair.ptr[name.len] == '=') {
+            return slice_from(pair, name.len + 1);
         }
-        rest = slice_from(rest, end == NULL ? len : len + 1);
     }
     return (struct slice){0};
 }
@@ -172,15 +171,7 @@ void static_config_js(void *ctx, struct http_request *req)
 /* A host name or address, perhaps with a port; nothing that means something in JSON. */
 static bool is_plain_host(struct slice host)
 {
-    for (size_t i = 0; i < host.len; i++) {
-        char c = host.ptr[i];
-        bool plain = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') ||
-                     c == '-' || c == '_' || c == '.' || c == ':' || c == '[' || c == ']';
-        if (!plain) {
-            return false;
-        }
-    }
-    return host.len > 0 && host.len <= 255;
+    return text_is_name(host, 255, "-_.:[]");
 }
 
 static bool is_loopback(struct slice host)

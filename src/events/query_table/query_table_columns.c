@@ -6,6 +6,7 @@
 
 #include "base/log.h"
 #include "base/problem.h"
+#include "base/text.h"
 #include "base/thread.h"
 #include "events/query/property_sql.h"
 #include "events/query_table/query_table_internal.h"
@@ -42,21 +43,13 @@ struct columns {
 
 static bool next_line(struct slice *rest, struct line *line)
 {
-    if (rest->len == 0) {
-        return false;
-    }
-    const char *end = memchr(rest->ptr, '\n', rest->len);
-    struct slice text = slice_of(rest->ptr, end != NULL ? (size_t)(end - rest->ptr) : rest->len);
-    const char *space = memchr(text.ptr, ' ', text.len);
+    struct slice text = text_take_until(rest, '\n');
+    struct slice owner = text_take_until(&text, ' ');
 
-    *rest = slice_from(*rest, text.len + (end != NULL));
-    if (space == NULL || space == text.ptr) {
-        return false;
-    }
-    *line = (struct line){.ready = slice_starts(text, SLICE(COLUMN_READY)),
-                          .project = slice_of(text.ptr + 1, (size_t)(space - text.ptr) - 1),
-                          .key = slice_from(text, (size_t)(space - text.ptr) + 1)};
-    return true;
+    *line = (struct line){.ready = slice_starts(owner, SLICE(COLUMN_READY)),
+                          .project = slice_from(owner, 1),
+                          .key = text};
+    return owner.len != 0 && text.len != 0;
 }
 
 static void put_line(struct buf *comment, bool ready, struct slice project, struct slice key)

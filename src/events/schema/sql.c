@@ -8,6 +8,8 @@
  * gate.c. Answers only: no text makes it fail; unfinished tokens are SQL_BROKEN. */
 #include "events/schema/sql.h"
 
+#include "base/text.h"
+
 static bool is_space(char c)
 {
     return c == ' ' || (c >= '\t' && c <= '\r') || c == '\0';
@@ -19,13 +21,6 @@ static bool is_word_byte(char c)
            c == '$' || (unsigned char)c >= 0x80;
 }
 
-static void skip_line(struct slice *s)
-{
-    const char *end = memchr(s->ptr, '\n', s->len);
-
-    *s = slice_from(*s, end != NULL ? (size_t)(end - s->ptr) + 1 : s->len);
-}
-
 /* False: a comment without an end. */
 static bool skip_space(struct slice *s)
 {
@@ -33,7 +28,7 @@ static bool skip_space(struct slice *s)
         if (is_space(s->ptr[0])) {
             *s = slice_from(*s, 1);
         } else if (slice_starts(*s, SLICE("--")) || s->ptr[0] == '#') {
-            skip_line(s);
+            (void)text_take_until(s, '\n');
         } else if (slice_starts(*s, SLICE("/*"))) {
             const char *end = s->len > 3 ? memmem(s->ptr + 2, s->len - 2, "*/", 2) : NULL;
 
@@ -145,20 +140,7 @@ bool sql_is_name(const struct sql_token *t, const char *name)
 
 bool sql_is_word(const struct sql_token *t, const char *upper)
 {
-    size_t i = 0;
-
-    if (t->kind != SQL_WORD) {
-        return false;
-    }
-    for (; i < t->text.len; i++) {
-        char c = t->text.ptr[i];
-
-        c = c >= 'a' && c <= 'z' ? (char)(c - 'a' + 'A') : c;
-        if (upper[i] == '\0' || c != upper[i]) {
-            return false;
-        }
-    }
-    return upper[i] == '\0';
+    return t->kind == SQL_WORD && slice_eq_fold(t->text, slice_cstr(upper));
 }
 
 bool sql_is_identifier(struct slice text)
@@ -202,14 +184,6 @@ static struct slice rows_behind(struct slice rest)
     return rest;
 }
 
-static bool is_any_word(const struct sql_token *t, const char *const *words)
-{
-    while (*words != NULL && !sql_is_word(t, *words)) {
-        words++;
-    }
-    return *words != NULL;
-}
-
 /* `format` is not reserved, so it may also be a column or an alias. The clause follows a complete
  * expression, and only SETTINGS can follow it. */
 static bool is_format_clause(const struct sql_token *before, const struct sql_token *name,
@@ -221,7 +195,7 @@ static bool is_format_clause(const struct sql_token *before, const struct sql_to
     struct sql_token next = sql_next(&after);
 
     return (before->kind != SQL_SIGN || strchr(")]}*;", before->text.ptr[0]) != NULL) &&
-           !is_any_word(before, need_operand) && !is_any_word(name, end_operand) &&
+           !sql_is_any(before, need_operand) && !sql_is_any(name, end_operand) &&
            (next.kind == SQL_END || is_sign(&next, ';') || sql_is_word(&next, "SETTINGS"));
 }
 

@@ -2,6 +2,7 @@
 #include "events/schema/sql_file.h"
 
 #include "base/ensure.h"
+#include "base/text.h"
 
 #define HEADING   "-- name: "
 #define DEPTH_MAX 16u
@@ -68,8 +69,7 @@ static void expand(struct buf *out, struct slice sql, const struct sql_scope *sc
 {
     ensure(depth < DEPTH_MAX);
     for (bool first = true; sql.len != 0;) {
-        const char *end = memchr(sql.ptr, '\n', sql.len);
-        struct slice line = slice_of(sql.ptr, end != NULL ? (size_t)(end - sql.ptr) : sql.len);
+        struct slice line = text_take_until(&sql, '\n');
         size_t indent = strspn(line.ptr, " ");
 
         if (indent < line.len && !slice_starts(slice_from(line, indent), SLICE("--"))) {
@@ -77,7 +77,6 @@ static void expand(struct buf *out, struct slice sql, const struct sql_scope *sc
             expand_line(out, line, scope, depth);
             first = false;
         }
-        sql = slice_from(sql, line.len + (end != NULL));
     }
 }
 

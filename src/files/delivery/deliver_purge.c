@@ -18,6 +18,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/text.h"
 #include "files/delivery/deliver_internal.h"
 #include "files/package/kept_copies.h"
 #include "files/package/purge.h"
@@ -171,10 +172,8 @@ static void describe_failure(const struct deliver_slot *s, char out[DELIVERY_ERR
     const char *cause = v->missing                      ? KEPT_MISSING
                         : v->outcome == ARTIFACT_PARKED ? KEPT_CHANGED
                                                         : KEPT_UNCHECKED;
-    size_t length = strnlen(v->text, DELIVERY_ERROR_MAX - sizeof KEPT_UNCHECKED - 2);
-    while (length > 0 && ((unsigned char)v->text[length] & 0xc0) == 0x80) {
-        length--; /* not inside a character */
-    }
+    size_t length =
+        text_shorten(slice_cstr(v->text), DELIVERY_ERROR_MAX - sizeof KEPT_UNCHECKED - 2).len;
     (void)snprintf(out, DELIVERY_ERROR_MAX, "%s: %.*s", cause, (int)length, v->text);
 }
 

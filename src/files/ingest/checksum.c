@@ -10,6 +10,7 @@
 
 #include "base/base64.h"
 #include "base/ensure.h"
+#include "base/text.h"
 #include "files/ingest/head.h"
 
 static const struct {
@@ -48,17 +49,14 @@ static enum checksum_algorithm find(struct slice name)
 
 int checksum_parse(struct slice value, struct checksum *out, struct err *e)
 {
-    const char *space = value.len == 0 ? NULL : memchr(value.ptr, ' ', value.len);
-    size_t n = space == NULL ? value.len : (size_t)(space - value.ptr);
     char digest[CHECKSUM_LEN_MAX];
     size_t len = 0;
-    *out = (struct checksum){.algorithm = find(slice_of(value.ptr, n))};
+    *out = (struct checksum){.algorithm = find(text_take_until(&value, ' '))};
     if (out->algorithm == CHECKSUM_NONE) {
         return err_set(e, ERR_INVALID_UPLOAD_CHECKSUM,
                        "Upload-Checksum: the algorithm must be one of %s", checksum_names());
     }
-    struct slice text = slice_from(value, space == NULL ? n : n + 1);
-    if (!base64_decode(text, BASE64_STANDARD_PADDED, digest, sizeof digest, &len) ||
+    if (!base64_decode(value, BASE64_STANDARD_PADDED, digest, sizeof digest, &len) ||
         len != algorithms[out->algorithm].len) {
         return err_set(e, ERR_INVALID_UPLOAD_CHECKSUM,
                        "Upload-Checksum: %s must be followed by a space and %zu bytes in base64",

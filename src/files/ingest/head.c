@@ -9,6 +9,7 @@
 #include <strings.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 
 #define NUMBER_DIGITS_MAX 19
 
@@ -25,18 +26,7 @@ const char *tus_field_name(enum tus_field f)
 
 bool tus_number(struct slice s, uint64_t *out)
 {
-    uint64_t v = 0;
-    if (s.len == 0 || s.len > NUMBER_DIGITS_MAX) {
-        return false;
-    }
-    for (size_t i = 0; i < s.len; i++) {
-        if (s.ptr[i] < '0' || s.ptr[i] > '9') {
-            return false;
-        }
-        v = v * 10 + (uint64_t)(s.ptr[i] - '0'); /* 19 nines fit into 64 bits */
-    }
-    *out = v;
-    return v <= INT64_MAX;
+    return text_number(s, NUMBER_DIGITS_MAX, out) && *out <= INT64_MAX;
 }
 
 static bool has(const struct tus_head *h, enum tus_field f)
@@ -182,10 +172,8 @@ static int read_parts(struct slice list, struct upload_parts *parts, struct err 
 {
     int r = 0;
     for (list = slice_trim(list); r == 0 && list.len > 0;) {
-        const char *space = memchr(list.ptr, ' ', list.len);
-        size_t n = space == NULL ? list.len : (size_t)(space - list.ptr);
-        r = add_part(slice_of(list.ptr, n), parts, e);
-        list = slice_trim(slice_from(list, n));
+        r = add_part(text_take_until(&list, ' '), parts, e);
+        list = slice_trim(list);
     }
     return r == 0 && parts->count == 0
                ? err_set(e, ERR_INVALID_REQUEST, "Upload-Concat names no parts")

@@ -12,6 +12,7 @@
 #include <string.h>
 
 #include "base/base64.h"
+#include "base/text.h"
 #include "files/ingest/head.h"
 #include "json/write.h"
 
@@ -151,15 +152,9 @@ int metadata_project(const struct metadata *m, struct err *e)
         return err_set(e, ERR_INVALID_PROJECT,
                        "Upload-Metadata has no project, and the URL has no valid ?project=NAME");
     }
-    for (const char *p = m->project; *p != '\0'; p++) {
-        bool fit = (*p >= 'a' && *p <= 'z') || (*p >= 'A' && *p <= 'Z') ||
-                   (*p >= '0' && *p <= '9') || strchr("._:-", *p) != NULL;
-        if (!fit) {
-            return err_set(e, ERR_INVALID_PROJECT, "the project name is invalid");
-        }
-    }
-    return m->project[0] != '\0' ? 0
-                                 : err_set(e, ERR_INVALID_PROJECT, "the project name is invalid");
+    return text_is_name(slice_cstr(m->project), SIZE_MAX, "._:-")
+               ? 0
+               : err_set(e, ERR_INVALID_PROJECT, "the project name is invalid");
 }
 
 int metadata_checksum(const struct metadata *m, struct err *e)

@@ -12,6 +12,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/text.h"
 #include "files/package/delivery_index_internal.h"
 #include "files/package/retention.h"
 
@@ -171,15 +172,7 @@ int delivery_index_skip(struct delivery_index *ix, const char *name, const char 
 /* At most DELIVERY_ERROR_MAX - 1 bytes, not cut inside a character. */
 static struct slice bounded(const char *text)
 {
-    size_t n = strlen(text);
-
-    if (n >= DELIVERY_ERROR_MAX) {
-        n = DELIVERY_ERROR_MAX - 1;
-        while (n > 0 && ((unsigned char)text[n] & 0xc0) == 0x80) {
-            n--;
-        }
-    }
-    return slice_of(text, n);
+    return text_shorten(slice_cstr(text), DELIVERY_ERROR_MAX - 1);
 }
 
 struct change {

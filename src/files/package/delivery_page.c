@@ -19,6 +19,7 @@
 #include <stdio.h>
 
 #include "base/ensure.h"
+#include "base/hash.h"
 #include "files/package/deleted_project.h"
 #include "files/package/delivery_listing.h"
 #include "files/package/delivery_plan.h"
@@ -83,12 +84,7 @@ static bool take_number(struct slice *s, int64_t *out)
 
 static bool is_hex(struct slice s, size_t len)
 {
-    bool ok = s.len == len;
-
-    for (size_t i = 0; ok && i < len; i++) {
-        ok = (s.ptr[i] >= '0' && s.ptr[i] <= '9') || (s.ptr[i] >= 'a' && s.ptr[i] <= 'f');
-    }
-    return ok;
+    return s.len == len && hex_is(s);
 }
 
 static int read_cursor(struct reading *rd, bool *restarted, struct err *e)

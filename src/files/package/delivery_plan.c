@@ -15,6 +15,7 @@
 #include <stdio.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 #include "store/destination/destination.h"
 #include "store/destination/filename.h"
 #include "store/destination/settings.h"
@@ -74,19 +75,13 @@ const char *delivery_plan_label(const struct delivery_plan *p)
     return p->members > 0 ? p->package_id : p->object_id;
 }
 
-static bool name_byte(char c)
-{
-    return (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '.' ||
-           c == '_' || c == '-';
-}
-
 void delivery_legacy_name(const struct delivery_artifact *a, char out[DELIVERY_NAME_MAX])
 {
     size_t n = 0;
 
     for (; a->filename[n] != '\0' && n < DELIVERY_FILENAME_MAX; n++) {
         out[n] = a->filename[n];
-        if (!name_byte(out[n])) {
+        if (!ascii_alnum_or(out[n], "._-")) {
             out[n] = '_';
         }
     }

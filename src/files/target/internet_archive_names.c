@@ -12,16 +12,11 @@
 #include <stdlib.h>
 
 #include "files/target/internet_archive_internal.h"
+#include "net/net.h"
 #include "store/destination/destination.h"
 #include "json/read.h"
 
 #define HEADERS_MAX (DESTINATION_HEADERS_MAX - DESTINATION_HEADERS_OTHER)
-
-static bool is_name_char(char c)
-{
-    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '.' ||
-           c == '_' || c == '-';
-}
 
 static bool is_plain(struct slice s)
 {
@@ -35,23 +30,12 @@ static bool is_plain(struct slice s)
 
 static void put_value(struct buf *out, struct slice s)
 {
-    static const char hex[] = "0123456789ABCDEF";
-
     if (is_plain(s)) {
         buf_put_slice(out, s);
         return;
     }
     buf_put_cstr(out, "uri(");
-    for (size_t i = 0; i < s.len; i++) {
-        unsigned char c = (unsigned char)s.ptr[i];
-        if (is_name_char((char)c) || c == '~' || c == '/') {
-            buf_put_char(out, (char)c);
-        } else {
-            buf_put_char(out, '%');
-            buf_put_char(out, hex[c >> 4]);
-            buf_put_char(out, hex[c & 15]);
-        }
-    }
+    net_put_encoded(out, s, true);
     buf_put_char(out, ')');
 }
 

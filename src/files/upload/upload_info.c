@@ -31,6 +31,7 @@
 
 #include "base/ensure.h"
 #include "base/hash.h"
+#include "base/text.h"
 #include "base/timefmt.h"
 #include "files/upload/upload_internal.h"
 #include "os/os.h"
@@ -216,13 +217,7 @@ int upload_set_size(struct upload *u, uint64_t size, struct err *e)
 
 static bool project_ok(const char *p)
 {
-    for (const char *at = p; *at != '\0'; at++) {
-        bool letter = (*at >= 'A' && *at <= 'Z') || (*at >= 'a' && *at <= 'z');
-        if (!letter && !(*at >= '0' && *at <= '9') && strchr("._:-", *at) == NULL) {
-            return false;
-        }
-    }
-    return *p != '\0';
+    return text_is_name(slice_cstr(p), SIZE_MAX, "._:-");
 }
 
 static bool is_true(struct slice object, struct slice name)

@@ -5,6 +5,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "base/text.h"
 #include "base/thread.h"
 #include "history/ingest/internal.h"
 #include "history/journal/event_id.h"
@@ -221,16 +222,5 @@ void history_put_id(struct buf *b, const char *name, bool none, const struct uui
 
 bool history_parse_limit(struct slice s, uint64_t max, uint64_t *out)
 {
-    if (s.len == 0 || s.len > 18 || s.ptr[0] == '0') {
-        return false;
-    }
-    uint64_t v = 0;
-    for (size_t i = 0; i < s.len; i++) {
-        if (s.ptr[i] < '0' || s.ptr[i] > '9') {
-            return false;
-        }
-        v = v * 10 + (uint64_t)(s.ptr[i] - '0');
-    }
-    *out = v;
-    return v <= max;
+    return !slice_starts(s, SLICE("0")) && text_number(s, 18, out) && *out <= max;
 }

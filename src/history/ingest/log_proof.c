@@ -4,6 +4,7 @@
 #include <inttypes.h>
 
 #include "base/base64.h"
+#include "base/text.h"
 #include "history/journal/chain.h"
 #include "os/text_file.h"
 #include "json/canon.h"
@@ -49,13 +50,7 @@ static int no_memory(struct err *e)
 bool log_proof_read_number(struct slice text, uint64_t *out)
 {
     *out = 0;
-    for (size_t i = 0; i < text.len; i++) {
-        if (text.ptr[i] < '0' || text.ptr[i] > '9') {
-            return false;
-        }
-        *out = *out * 10 + (uint64_t)(text.ptr[i] - '0');
-    }
-    return text.len > 0 && text.len < 20 && (text.len == 1 || text.ptr[0] != '0') &&
+    return text_number(text, 19, out) && (text.len == 1 || text.ptr[0] != '0') &&
            *out <= MERKLE_SIZE_MAX;
 }
 
@@ -70,14 +65,14 @@ static bool read_hash(struct slice line, struct merkle_hash *out)
 /* Reads the line with the position, the hashes and the empty line. */
 static int read_path(struct slice *rest, struct slice label, struct log_proof *p, struct err *e)
 {
-    struct slice line = note_take_line(rest);
+    struct slice line = text_take_until(rest, '\n');
 
     if (!slice_starts(line, label) ||
         !log_proof_read_number(slice_from(line, label.len), &p->position)) {
         return err_set(e, ERR_CORRUPT, "expected the line \"%.*sNUMBER\"", (int)label.len,
                        label.ptr);
     }
-    while ((line = note_take_line(rest)).len > 0) {
+    while ((line = text_take_until(rest, '\n')).len > 0) {
         if (p->path.count == MERKLE_PATH_MAX) {
             return err_set(e, ERR_CORRUPT, "the proof has more than %d hashes", MERKLE_PATH_MAX);
         }
@@ -102,10 +97,10 @@ static bool is_origin(struct slice line, const struct note_verifier *v)
 static int read_checkpoint(struct slice text, const struct note_verifier *v, struct log_proof *p,
                            struct err *e)
 {
-    struct slice origin = note_take_line(&text);
+    struct slice origin = text_take_until(&text, '\n');
 
-    if (!is_origin(origin, v) || !log_proof_read_number(note_take_line(&text), &p->size) ||
-        !read_hash(note_take_line(&text), &p->root) || text.len > 0) {
+    if (!is_origin(origin, v) || !log_proof_read_number(text_take_until(&text, '\n'), &p->size) ||
+        !read_hash(text_take_until(&text, '\n'), &p->root) || text.len > 0) {
         return refuse(e, "the signed text is not a checkpoint");
     }
     memcpy(p->origin, origin.ptr, origin.len);
@@ -120,7 +115,7 @@ static int read_lines(struct slice rest, const struct note_verifier *v, struct l
 
     if (slice_starts(rest, SLICE(INCLUSION_TAG))) {
         p->kind = PROOF_INCLUSION;
-        (void)note_take_line(&rest);
+        (void)text_take_until(&rest, '\n');
         r = read_path(&rest, SLICE("index "), p, e);
     } else if (slice_starts(rest, SLICE("old "))) {
         p->kind = PROOF_CONSISTENCY;
@@ -134,7 +129,7 @@ static int read_lines(struct slice rest, const struct note_verifier *v, struct l
     if (r != 0 || p->kind != PROOF_RECEIPT) {
         return r != 0 ? r : read_checkpoint(text, v, p, e);
     }
-    (void)note_take_line(&text);
+    (void)text_take_until(&text, '\n');
     buf_put_slice(&p->subject, slice_trim(text));
     return p->subject.failed ? no_memory(e) : 0;
 }
@@ -152,7 +147,7 @@ static int read_text(struct slice input, const struct note_verifier *v, struct l
         return refuse(e, "it is empty");
     }
     for (input = slice_trim(input); input.len > 0;) {
-        buf_put_slice(&lines, slice_trim(note_take_line(&input)));
+        buf_put_slice(&lines, slice_trim(text_take_until(&input, '\n')));
         buf_put_char(&lines, '\n');
     }
     int r = lines.failed ? no_memory(e) : read_lines(buf_slice(&lines), v, p, e);

@@ -2,6 +2,7 @@
  * an invalid one gets a 400 response. */
 #include <stdio.h>
 
+#include "base/text.h"
 #include "base/timefmt.h"
 #include "history/ingest/internal.h"
 #include "json/write.h"
@@ -45,7 +46,7 @@ static int set_filter(struct history_params *p, struct slice *list, struct slice
     struct buf b = {0};
     unsigned count = 0;
     for (struct slice rest = *list; rest.len > 0; count++) {
-        buf_put_slice(&b, filter_take(&rest));
+        buf_put_slice(&b, text_take_until(&rest, '\n'));
         buf_put_char(&b, '\n');
     }
     json_put_string(&b, value);

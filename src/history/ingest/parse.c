@@ -8,6 +8,7 @@
 
 #include "base/ensure.h"
 #include "base/hash.h"
+#include "base/text.h"
 #include "base/timefmt.h"
 #include "base/uuid.h"
 #include "history/journal/chain.h"
@@ -82,18 +83,6 @@ struct envelope {
     struct slice batch_id, events, source, precondition, v; /* ptr NULL: absent */
 };
 
-/* Bytes of valid UTF-8 that fit into max without ending inside of a character. */
-static size_t cut_length(struct slice s, size_t max)
-{
-    if (s.len <= max) {
-        return s.len;
-    }
-    while (max > 0 && ((unsigned char)s.ptr[max] & 0xc0) == 0x80) {
-        max--;
-    }
-    return max;
-}
-
 int parse_members(struct slice object, const char *const *names, struct slice *const *out,
                   size_t count, const char *where, struct err *e)
 {
@@ -107,7 +96,7 @@ int parse_members(struct slice object, const char *const *names, struct slice *c
         }
         if (i == count) {
             return err_set(e, ERR_INVALID_REQUEST, "unknown member \"%.*s\" in %s",
-                           (int)cut_length(name, 64), name.ptr, where);
+                           (int)text_shorten(name, 64).len, name.ptr, where);
         }
         *out[i] = value;
     }

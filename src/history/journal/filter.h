@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/slice.h"
+#include "base/text.h"
 
 /* Each field is a list of alternatives: canonical JSON strings with their quotes, separated by line
  * feeds, which such strings cannot contain. A NULL ptr allows any value. */
@@ -14,23 +15,13 @@ struct journal_filter {
     uint64_t since_ms; /* the earliest observed_at */
 };
 
-/* Removes the first value from a list that is not empty, and returns it. */
-static inline struct slice filter_take(struct slice *list)
-{
-    const char *lf = memchr(list->ptr, '\n', list->len);
-    struct slice value = lf != NULL ? slice_of(list->ptr, (size_t)(lf - list->ptr)) : *list;
-
-    *list = slice_from(*list, value.len + (lf != NULL));
-    return value;
-}
-
 static inline bool filter_allows(struct slice list, struct slice value)
 {
     if (list.ptr == NULL) {
         return true;
     }
     while (list.len > value.len) {
-        if (slice_eq(filter_take(&list), value)) {
+        if (slice_eq(text_take_until(&list, '\n'), value)) {
             return true;
         }
     }

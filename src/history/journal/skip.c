@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include "base/metrics.h"
+#include "base/text.h"
 #include "base/thread.h"
 #include "history/journal/internal.h"
 
@@ -27,7 +28,7 @@ static bool find_values(const struct lookup *in, enum postings_field field, stru
 {
     memset(starts->offset, 0xff, starts->blocks * sizeof *starts->offset);
     while (values.len > 0) {
-        uint32_t hash = postings_hash(field, filter_take(&values));
+        uint32_t hash = postings_hash(field, text_take_until(&values, '\n'));
         if (in->memory != NULL) {
             postings_find(in->memory, hash, starts);
         } else if (!postings_find_stored(in->dir, in->generation, in->stored, hash, starts)) {

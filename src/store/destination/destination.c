@@ -17,6 +17,7 @@
  * Power failure: nothing is stored here. Answers only. */
 #include "store/destination/destination.h"
 
+#include "base/text.h"
 #include "store/destination/filename.h"
 #include "json/write.h"
 
@@ -25,14 +26,9 @@ static bool is_archive(const char *sink)
     return strcmp(sink, DESTINATION_ARCHIVE) == 0;
 }
 
-static bool alnum(char c)
-{
-    return (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9');
-}
-
 static bool plain(char c)
 {
-    return alnum(c) || c == '.' || c == '_' || c == '-';
+    return ascii_alnum_or(c, "") || c == '.' || c == '_' || c == '-';
 }
 
 /* The rule that one file name breaks, or NULL. */
@@ -96,7 +92,7 @@ int destination_identifier(const char *sink, struct slice identifier, struct err
         return err_set(e, ERR_INVALID_PROJECT, "it must have %d to %d characters, not %zu",
                        DESTINATION_IDENTIFIER_MIN, DESTINATION_IDENTIFIER_MAX, identifier.len);
     }
-    if (!alnum(identifier.ptr[0])) {
+    if (!ascii_alnum_or(identifier.ptr[0], "")) {
         return say(e, "must begin with a letter or a digit");
     }
     for (size_t i = 0; i < identifier.len; i++) {

@@ -16,6 +16,7 @@
 #include <stdio.h>
 
 #include "base/ensure.h"
+#include "base/text.h"
 #include "net/s3_attributes.h"
 #include "store/destination/destination.h"
 #include "store/destination/settings.h"
@@ -241,12 +242,8 @@ void settings_merged_name(struct slice project, struct slice short_id,
     ensure(n > 0);
     ensure(n < SETTINGS_MERGED_NAME_MAX);
     for (size_t i = 0; i < project.len; i++) {
-        char c = out[i];
-        bool plain = (c >= 'A' && c <= 'Z') || (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') ||
-                     c == '_' || c == '-' || (c == '.' && i > 0);
-        out[i] = '_';
-        if (plain) {
-            out[i] = c;
+        if (!ascii_alnum_or(out[i], i > 0 ? "_-." : "_-")) {
+            out[i] = '_';
         }
     }
 }

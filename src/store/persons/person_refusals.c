@@ -1,6 +1,7 @@
 /* Entries are numbered within their project, so the oldest is found without counting. */
 #include "store/persons/person_refusals.h"
 
+#include "base/text.h"
 #include "store/internal.h"
 
 #define X(symbol, code, message) [REFUSAL_##symbol] = {code, message},
@@ -12,12 +13,7 @@ static const struct {
 /* Cuts between UTF-8 characters. */
 static struct slice shortened(struct slice id)
 {
-    size_t len = id.len < PERSON_ID_BYTES_MAX ? id.len : PERSON_ID_BYTES_MAX;
-
-    while (len != 0 && len < id.len && ((unsigned char)id.ptr[len] & 0xc0) == 0x80) {
-        len--;
-    }
-    return slice_of(id.ptr, len);
+    return text_shorten(id, PERSON_ID_BYTES_MAX);
 }
 
 int person_refusals_add(struct store *s, const struct person_event *event,

@@ -23,6 +23,7 @@
 #include <string.h>
 
 #include "base/buf.h"
+#include "base/text.h"
 #include "history/journal/index/index_format.h"
 #include "history/journal/tree_file.h"
 #include "os/os.h"
@@ -59,16 +60,11 @@ static bool index_scan_take(struct slice *s, struct slice expected)
 /* Takes eight decimal digits off the front of *s. */
 static bool index_scan_ordinal(struct slice *s, uint32_t *ordinal)
 {
-    *ordinal = 0;
-    if (s->len < 8) {
+    uint64_t value;
+    if (s->len < 8 || !text_number(slice_of(s->ptr, 8), 8, &value)) {
         return false;
     }
-    for (unsigned i = 0; i < 8; i++) {
-        if (s->ptr[i] < '0' || s->ptr[i] > '9') {
-            return false;
-        }
-        *ordinal = *ordinal * 10 + (uint32_t)(s->ptr[i] - '0');
-    }
+    *ordinal = (uint32_t)value;
     *s = slice_from(*s, 8);
     return true;
 }
