@@ -8,7 +8,7 @@
 
 #include "base/base64.h"
 #include "base/hash.h"
-#include "json/read.h"
+#include "json/field.h"
 #include "json/tolerant.h"
 #include "json/writer.h"
 
@@ -33,14 +33,6 @@ struct jwks {
     uint8_t verified[256][SHA256_LEN];
 };
 
-static bool member_is(struct slice object, const char *name, const char *text)
-{
-    char value[16];
-
-    return json_member_text(object, slice_cstr(name), value, sizeof value) &&
-           strcmp(value, text) == 0;
-}
-
 /* Copies a base64url integer of at most bytes_max bytes. Returns its bits, or 0 if it is bad. */
 static size_t copy_integer(struct buf *out, struct slice key, const char *name, size_t bytes_max)
 {
@@ -60,17 +52,18 @@ static size_t copy_integer(struct buf *out, struct slice key, const char *name, 
 
 static bool copy_public_members(struct buf *out, struct slice json, struct signing_key *key)
 {
-    key->elliptic = member_is(json, "kty", "EC");
+    key->elliptic = json_field_is(json, "kty", "EC");
     if (key->elliptic) {
         buf_put_cstr(out, "{\"kty\":\"EC\",\"crv\":\"P-256\"");
         key->signature_bytes = P256_BYTES + P256_BYTES;
-        return member_is(json, "crv", "P-256") && copy_integer(out, json, "x", P256_BYTES) != 0 &&
+        return json_field_is(json, "crv", "P-256") &&
+               copy_integer(out, json, "x", P256_BYTES) != 0 &&
                copy_integer(out, json, "y", P256_BYTES) != 0;
     }
     buf_put_cstr(out, "{\"kty\":\"RSA\"");
     size_t bits = copy_integer(out, json, "n", RSA_BYTES_MAX);
     key->signature_bytes = (bits + 7) / 8;
-    return member_is(json, "kty", "RSA") && bits >= RSA_BITS_MIN &&
+    return json_field_is(json, "kty", "RSA") && bits >= RSA_BITS_MIN &&
            copy_integer(out, json, "e", sizeof(uint64_t)) > 1;
 }
 
@@ -83,7 +76,7 @@ static bool import_key(struct slice json, struct signing_key *key)
 
     *key = (struct signing_key){0};
     if (!json_member_text(json, SLICE("kid"), key->id, sizeof key->id) ||
-        (json_member(json, SLICE("use"), &value) && !member_is(json, "use", "sig")) ||
+        (json_member(json, SLICE("use"), &value) && !json_field_is(json, "use", "sig")) ||
         (json_member(json, SLICE("alg"), &value) &&
          !json_member_text(json, SLICE("alg"), key->algorithm, sizeof key->algorithm)) ||
         !copy_public_members(&public, json, key)) {

@@ -19,8 +19,7 @@
 
 #include "base/ensure.h"
 #include "os/os.h"
-#include "json/read.h"
-#include "json/write.h"
+#include "json/field.h"
 
 #define FLUSH_BYTES (64u << 10)
 #define LINE_MAX    (16u << 10)               /* more than any line of ours; the last one too */
@@ -94,25 +93,13 @@ void backup_writer_put(struct backup_writer *w, const struct backup_entry *entry
     }
 }
 
-static void put_text(struct buf *b, const char *name, const char *text)
-{
-    json_put_name(b, name);
-    json_put_string(b, slice_cstr(text));
-}
-
-static void put_number(struct buf *b, const char *name, uint64_t n)
-{
-    json_put_name(b, name);
-    buf_put_u64(b, n);
-}
-
 static void put_about(struct buf *b, const struct backup_about *a)
 {
     char id[UUID_TEXT_LEN + 1] = "";
-    put_number(b, "number", a->number);
-    put_text(b, "tree", a->tree);
-    put_text(b, "made_at", a->made_at);
-    put_text(b, "made_by", a->version);
+    json_put_u64(b, "number", a->number);
+    json_put_text(b, "tree", a->tree);
+    json_put_text(b, "made_at", a->made_at);
+    json_put_text(b, "made_by", a->version);
     json_put_name(b, "position");
     buf_put_cstr(b, "{\"frontier_event_id\":");
     if (a->empty) {
@@ -121,28 +108,28 @@ static void put_about(struct buf *b, const struct backup_about *a)
         uuid_text(id, &a->last_id);
         json_put_string(b, slice_cstr(id));
     }
-    put_number(b, "frontier_event_count", a->events);
+    json_put_u64(b, "frontier_event_count", a->events);
     json_put_name(b, "chain_head");
     put_hex(b, a->head, SHA256_LEN);
     buf_put_char(b, '}');
-    put_number(b, "file_count", a->files);
-    put_number(b, "bytes", a->bytes);
-    put_text(b, "engine", a->engine);
+    json_put_u64(b, "file_count", a->files);
+    json_put_u64(b, "bytes", a->bytes);
+    json_put_text(b, "engine", a->engine);
     if (a->keep > 1) {
-        put_number(b, "keep", a->keep);
+        json_put_u64(b, "keep", a->keep);
     }
     if (a->file_violations > 0) {
-        put_number(b, "file_violations", a->file_violations);
-        put_number(b, "losses", a->losses);
-        put_number(b, "last_intact", a->last_intact);
+        json_put_u64(b, "file_violations", a->file_violations);
+        json_put_u64(b, "losses", a->losses);
+        json_put_u64(b, "last_intact", a->last_intact);
     }
     if (a->captured != 0) {
-        put_number(b, "captured_events", a->captured);
+        json_put_u64(b, "captured_events", a->captured);
     }
     if (a->replaced_ms != 0) {
-        put_number(b, "replaced_ms", a->replaced_ms);
-        put_number(b, "replaced_first", a->replaced_first);
-        put_number(b, "replaced_last", a->replaced_last);
+        json_put_u64(b, "replaced_ms", a->replaced_ms);
+        json_put_u64(b, "replaced_first", a->replaced_first);
+        json_put_u64(b, "replaced_last", a->replaced_last);
     }
 }
 
@@ -249,18 +236,9 @@ static bool get_text(struct slice object, const char *name, char *out, size_t si
     return ok;
 }
 
-static bool get_number(struct slice object, const char *name, uint64_t *out)
-{
-    struct slice value;
-    return json_member(object, slice_cstr(name), &value) && json_u64(value, out);
-}
-
 static bool get_hex(struct slice object, const char *name, uint8_t out[SHA256_LEN])
 {
-    struct slice value;
-    struct slice inner;
-    return json_member(object, slice_cstr(name), &value) && json_string_raw(value, &inner) &&
-           inner.len == SHA256_HEX_LEN && hex_decode(out, inner, SHA256_LEN);
+    return hex_decode(out, json_raw_or_empty(object, name), SHA256_LEN);
 }
 
 static bool get_position(struct slice object, struct backup_about *a)
@@ -275,7 +253,7 @@ static bool get_position(struct slice object, struct backup_about *a)
     }
     a->empty = json_type_of(value) == JSON_NULL;
     return (a->empty || (json_string_raw(value, &inner) && uuid7_parse(inner, &a->last_id))) &&
-           get_number(position, "frontier_event_count", &a->events) &&
+           json_field_u64(position, "frontier_event_count", &a->events) &&
            get_hex(position, "chain_head", a->head);
 }
 
@@ -288,19 +266,20 @@ static bool tree_ok(const char *tree)
 
 static bool get_about(struct slice object, struct backup_about *a)
 {
-    (void)get_number(object, "keep", &a->keep); /* these are optional */
-    (void)get_number(object, "captured_events", &a->captured);
-    (void)get_number(object, "replaced_ms", &a->replaced_ms);
-    (void)get_number(object, "replaced_first", &a->replaced_first);
-    (void)get_number(object, "replaced_last", &a->replaced_last);
-    (void)get_number(object, "file_violations", &a->file_violations);
-    (void)get_number(object, "losses", &a->losses);
-    (void)get_number(object, "last_intact", &a->last_intact);
-    return get_number(object, "number", &a->number) &&
+    (void)json_field_u64(object, "keep", &a->keep); /* these are optional */
+    (void)json_field_u64(object, "captured_events", &a->captured);
+    (void)json_field_u64(object, "replaced_ms", &a->replaced_ms);
+    (void)json_field_u64(object, "replaced_first", &a->replaced_first);
+    (void)json_field_u64(object, "replaced_last", &a->replaced_last);
+    (void)json_field_u64(object, "file_violations", &a->file_violations);
+    (void)json_field_u64(object, "losses", &a->losses);
+    (void)json_field_u64(object, "last_intact", &a->last_intact);
+    return json_field_u64(object, "number", &a->number) &&
            get_text(object, "tree", a->tree, sizeof a->tree) && tree_ok(a->tree) &&
            get_text(object, "made_at", a->made_at, sizeof a->made_at) &&
            get_text(object, "made_by", a->version, sizeof a->version) && get_position(object, a) &&
-           get_number(object, "file_count", &a->files) && get_number(object, "bytes", &a->bytes) &&
+           json_field_u64(object, "file_count", &a->files) &&
+           json_field_u64(object, "bytes", &a->bytes) &&
            get_text(object, "engine", a->engine, sizeof a->engine);
 }
 

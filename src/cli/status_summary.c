@@ -6,7 +6,7 @@
 
 #include "base/buf.h"
 #include "term/output.h"
-#include "json/read.h"
+#include "json/field.h"
 
 #define LABEL "%-10s"
 
@@ -193,24 +193,16 @@ void status_summary_print(struct slice status, struct slice problems, const char
     }
 }
 
-/* A string field as it was sent, so that control characters stay escaped. */
-static struct slice text_of(struct slice object, const char *name)
-{
-    struct slice value, text;
-
-    return json_member(object, slice_cstr(name), &value) && json_string_raw(value, &text)
-               ? text
-               : SLICE("");
-}
-
 bool status_report_problems(const char *verb, struct slice problems, bool quiet)
 {
     struct slice problem;
     bool critical = false;
 
     for (struct json_iter it = json_iter_array(problems); json_next_element(&it, &problem);) {
-        struct slice title = text_of(problem, "title"), subject = text_of(problem, "subject");
-        struct slice detail = text_of(problem, "detail"), remedy = text_of(problem, "remedy");
+        struct slice title = json_raw_or_empty(problem, "title"),
+                     subject = json_raw_or_empty(problem, "subject");
+        struct slice detail = json_raw_or_empty(problem, "detail"),
+                     remedy = json_raw_or_empty(problem, "remedy");
 
         if (!quiet) {
             output_error(verb, "%.*s%s%.*s: %.*s. %.*s", (int)subject.len, subject.ptr,

@@ -23,8 +23,7 @@
 #include "term/interrupt.h"
 #include "term/output.h"
 #include "term/progress.h"
-#include "json/read.h"
-#include "json/write.h"
+#include "json/field.h"
 
 #define VERB "append"
 /* Room in a request for ids and member names, however they have to be escaped. */
@@ -60,18 +59,6 @@ static unsigned long long last_line(const struct append *a, size_t count)
     return (unsigned long long)batches_line(&a->batches, count - 1);
 }
 
-static bool text_of(struct slice object, struct slice name, struct slice *inner)
-{
-    struct slice value;
-    return json_member(object, name, &value) && json_string_raw(value, inner);
-}
-
-static bool number_of(struct slice object, struct slice name, uint64_t *out)
-{
-    struct slice value;
-    return json_member(object, name, &value) && json_u64(value, out);
-}
-
 /* Prints the receipt of the first count events; false when it is none, or not for these. */
 static bool print_receipt(struct append *a, size_t count, struct slice receipt)
 {
@@ -80,11 +67,11 @@ static bool print_receipt(struct append *a, size_t count, struct slice receipt)
     struct slice last;
     struct slice digest;
     uint64_t events = 0;
-    bool whole = text_of(receipt, SLICE("status"), &status) &&
-                 text_of(receipt, SLICE("first_event_id"), &first) &&
-                 text_of(receipt, SLICE("last_event_id"), &last) &&
-                 text_of(receipt, SLICE("batch_digest"), &digest) &&
-                 number_of(receipt, SLICE("events"), &events);
+    bool whole = json_field_raw(receipt, "status", &status) &&
+                 json_field_raw(receipt, "first_event_id", &first) &&
+                 json_field_raw(receipt, "last_event_id", &last) &&
+                 json_field_raw(receipt, "batch_digest", &digest) &&
+                 json_field_u64(receipt, "events", &events);
     bool committed = whole && slice_eq(status, SLICE("committed"));
     bool duplicate = whole && slice_eq(status, SLICE("duplicate"));
     if ((!committed && !duplicate) || events != count) {
@@ -141,12 +128,12 @@ static bool print_bad_events(const struct append *a, size_t count, struct slice 
     while (json_next_element(&it, &item)) {
         struct slice inner;
         uint64_t index = 0;
-        if (!number_of(item, SLICE("index"), &index) || index >= count) {
+        if (!json_field_u64(item, "index", &index) || index >= count) {
             continue;
         }
         struct buf message;
         buf_init(&message, 0);
-        if (text_of(item, SLICE("message"), &inner)) {
+        if (json_field_raw(item, "message", &inner)) {
             json_unescape(inner, &message);
         }
         output_error(VERB, "%.150s:%llu: event %llu: %.*s", a->in.name,
@@ -195,7 +182,7 @@ static enum sent send_batch(struct append *a, size_t count, uint64_t *original)
         out = print_receipt(a, count, buf_slice(&answer.body)) ? SENT_RECEIPT : SENT_FAILED;
     } else if (client_answer_is(&answer, 409, "batch_id_conflict")) {
         *original = 0;
-        (void)number_of(buf_slice(&answer.body), SLICE("events"), original);
+        (void)json_field_u64(buf_slice(&answer.body), "events", original);
         out = SENT_CONFLICT;
     } else {
         print_refusal(a, count, &answer);

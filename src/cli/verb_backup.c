@@ -10,7 +10,7 @@
 #include "store/backup_record.h"
 #include "term/args.h"
 #include "term/output.h"
-#include "json/write.h"
+#include "json/field.h"
 
 #define VERB    "backup"
 #define RETRY_S 30
@@ -19,12 +19,6 @@
 static const char left_out[] =
     "the engine's data is NOT in this backup, and events that were delivered to the embedded "
     "engine have no other copy (docs/operations/backup.md)";
-
-static void put_member(struct buf *b, const char *name, uint64_t value)
-{
-    json_put_name(b, name);
-    buf_put_u64(b, value);
-}
 
 static bool shares_file_system(const struct backup *k)
 {
@@ -42,31 +36,28 @@ static void print_json(const struct backup *k)
     uuid_text(id, &a->last_id);
     buf_put_cstr(&b, "{\"backup\":");
     json_put_string(&b, slice_cstr(k->dir));
-    put_member(&b, "number", a->number);
-    json_put_name(&b, "tree");
-    json_put_string(&b, slice_cstr(a->tree));
-    json_put_name(&b, "made_at");
-    json_put_string(&b, slice_cstr(a->made_at));
+    json_put_u64(&b, "number", a->number);
+    json_put_text(&b, "tree", a->tree);
+    json_put_text(&b, "made_at", a->made_at);
     buf_put_cstr(&b, ",\"position\":{\"frontier_event_id\":");
     if (a->empty) {
         buf_put_cstr(&b, "null");
     } else {
         json_put_string(&b, slice_of(id, sizeof id));
     }
-    put_member(&b, "frontier_event_count", a->events);
+    json_put_u64(&b, "frontier_event_count", a->events);
     json_put_name(&b, "chain_head");
     json_put_string(&b, slice_of(hex, sizeof hex));
     buf_put_char(&b, '}');
-    put_member(&b, "keep", a->keep > 1 ? a->keep : 1);
-    put_member(&b, "files", a->files);
-    put_member(&b, "bytes", a->bytes);
-    put_member(&b, "copied_files", k->copied_files);
-    put_member(&b, "copied_bytes", k->copied_bytes);
-    put_member(&b, "kept_files", k->kept_files);
-    put_member(&b, "kept_bytes", k->kept_bytes);
-    put_member(&b, "file_violations", a->file_violations);
-    json_put_name(&b, "engine");
-    json_put_string(&b, slice_cstr(a->engine));
+    json_put_u64(&b, "keep", a->keep > 1 ? a->keep : 1);
+    json_put_u64(&b, "files", a->files);
+    json_put_u64(&b, "bytes", a->bytes);
+    json_put_u64(&b, "copied_files", k->copied_files);
+    json_put_u64(&b, "copied_bytes", k->copied_bytes);
+    json_put_u64(&b, "kept_files", k->kept_files);
+    json_put_u64(&b, "kept_bytes", k->kept_bytes);
+    json_put_u64(&b, "file_violations", a->file_violations);
+    json_put_text(&b, "engine", a->engine);
     json_put_name(&b, "same_file_system");
     buf_put_cstr(&b, shares_file_system(k) ? "true}\n" : "false}\n");
     output_put(buf_slice(&b));

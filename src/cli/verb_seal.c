@@ -21,7 +21,7 @@
 #include "term/args.h"
 #include "term/output.h"
 #include "term/pause.h"
-#include "json/read.h"
+#include "json/field.h"
 
 #define VERB    "seal"
 #define POLL_MS 200
@@ -40,12 +40,6 @@ static void tell(struct slice name, struct slice events, struct slice head)
 }
 
 /* ---- by the server ---- */
-
-static bool number(struct slice object, const char *name, uint64_t *out)
-{
-    struct slice v;
-    return json_member(object, slice_cstr(name), &v) && json_u64(v, out);
-}
 
 static bool is_set(struct slice object, const char *name)
 {
@@ -72,7 +66,7 @@ static int follow(struct seal_verb *v, uint64_t after)
         bool ok = json_member(body, SLICE("segments"), &rows);
         struct json_iter it = json_iter_array(ok ? rows : SLICE("[]"));
         while (ok && json_next_element(&it, &row)) {
-            ok = number(row, "number", &after);
+            ok = json_field_u64(row, "number", &after);
             tell(api_text(row, "name"), api_text(row, "events"), api_text(row, "head"));
             v->sealed++;
         }
@@ -107,7 +101,7 @@ static int ask(struct seal_verb *v)
     if (!api_call(&v->target, &req, &answer, &code)) {
         return code;
     }
-    bool ok = number(buf_slice(&answer.body), "sealed", &after);
+    bool ok = json_field_u64(buf_slice(&answer.body), "sealed", &after);
     client_answer_free(&answer);
     if (!ok) {
         output_error(VERB, "unexpected server response: not a sealing status");

@@ -12,7 +12,7 @@
 #include "net/net.h"
 #include "term/args.h"
 #include "term/output.h"
-#include "json/read.h"
+#include "json/field.h"
 
 #define VERB       "streams"
 #define PAGE_ROWS  "1000" /* the contract's maximum */
@@ -33,18 +33,12 @@ struct streams {
     char through[40];
 };
 
-static bool text_of(struct slice object, struct slice name, struct slice *inner)
-{
-    struct slice value;
-    return json_member(object, name, &value) && json_string_raw(value, inner);
-}
-
 static bool read_row(struct slice object, struct row *row)
 {
     struct slice count;
-    return text_of(object, SLICE("source"), &row->source) &&
-           text_of(object, SLICE("stream"), &row->stream) &&
-           text_of(object, SLICE("frontier_event_id"), &row->last_id) && row->source.len <= 128 &&
+    return json_field_raw(object, "source", &row->source) &&
+           json_field_raw(object, "stream", &row->stream) &&
+           json_field_raw(object, "frontier_event_id", &row->last_id) && row->source.len <= 128 &&
            row->stream.len <= 128 && row->last_id.len <= 36 &&
            json_member(object, SLICE("event_count"), &count) && json_u64(count, &row->events);
 }

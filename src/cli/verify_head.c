@@ -19,8 +19,7 @@
 #include "history/journal/chain.h"
 #include "os/text_file.h"
 #include "term/output.h"
-#include "json/read.h"
-#include "json/write.h"
+#include "json/field.h"
 
 #define FILE_BYTES_MAX (UINT64_C(256) << 20)
 
@@ -79,15 +78,6 @@ static int load_key(struct verify_head *v, const char *path, uint8_t key[ED25519
 
 /* ---- receipts ---- */
 
-static bool read_id(struct slice receipt, struct slice name, struct uuid *out)
-{
-    struct slice value;
-    struct slice inner;
-
-    return json_member(receipt, name, &value) && json_string_raw(value, &inner) &&
-           uuid7_parse(inner, out);
-}
-
 static bool read_receipt(struct slice text, struct verify_head_receipt *r)
 {
     struct slice value;
@@ -96,8 +86,8 @@ static bool read_receipt(struct slice text, struct verify_head_receipt *r)
     struct slice batch_id;
 
     *r = (struct verify_head_receipt){0};
-    if (!read_id(text, SLICE("first_event_id"), &r->first_id) ||
-        !read_id(text, SLICE("last_event_id"), &r->last_id) ||
+    if (!uuid7_parse(json_raw_or_empty(text, "first_event_id"), &r->first_id) ||
+        !uuid7_parse(json_raw_or_empty(text, "last_event_id"), &r->last_id) ||
         !json_member(text, SLICE("events"), &value) || !json_u64(value, &r->events) ||
         !json_member(text, SLICE("batch_digest"), &value) || !json_string_raw(value, &inner) ||
         !hex_decode(r->digest, inner, SHA256_LEN)) {

@@ -9,7 +9,7 @@
 #include "os/os.h"
 #include "term/output.h"
 #include "term/pause.h"
-#include "json/read.h"
+#include "json/field.h"
 
 #define BATCHES     4
 #define BATCH_LINES 1000
@@ -73,13 +73,6 @@ static void report_line(struct import *im, const struct batch *b, size_t index, 
     im->totals->invalid++;
 }
 
-static bool read_number(struct slice object, const char *name, uint64_t *out)
-{
-    struct slice value;
-
-    return json_member(object, slice_cstr(name), &value) && json_u64(value, out);
-}
-
 /* False unless the response accounts for every line. */
 static bool count_response(struct import *im, const struct batch *b)
 {
@@ -87,14 +80,14 @@ static bool count_response(struct import *im, const struct batch *b)
     uint64_t accepted, duplicates, index, invalid = 0;
     char reason[512];
 
-    if (!read_number(body, "accepted", &accepted) ||
-        !read_number(body, "duplicates", &duplicates)) {
+    if (!json_field_u64(body, "accepted", &accepted) ||
+        !json_field_u64(body, "duplicates", &duplicates)) {
         return false;
     }
     struct json_iter it =
         json_iter_array(json_member(body, SLICE("errors"), &errors) ? errors : SLICE("[]"));
     for (; json_next_element(&it, &item); invalid++) {
-        if (!read_number(item, "index", &index) || index >= b->size ||
+        if (!json_field_u64(item, "index", &index) || index >= b->size ||
             !json_member_text(item, SLICE("reason"), reason, sizeof reason)) {
             return false;
         }

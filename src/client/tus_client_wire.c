@@ -17,7 +17,7 @@
 #include "client/tus_client_internal.h"
 #include "net/transfer.h"
 #include "json/canon.h"
-#include "json/read.h"
+#include "json/field.h"
 
 #define WAIT_FIRST_MS      1000
 #define WAIT_FIRST_LOST_MS 100
@@ -174,14 +174,6 @@ void tus_first_line(struct slice body, char *out, size_t size)
     out[n] = '\0';
 }
 
-static bool text_is(struct slice object, struct slice name, const char *expected)
-{
-    struct slice value;
-    struct slice inner;
-    return json_member(object, name, &value) && json_string_raw(value, &inner) &&
-           json_string_is(inner, slice_cstr(expected));
-}
-
 static bool one_line(struct slice s)
 {
     for (size_t i = 0; i < s.len; i++) {
@@ -210,9 +202,9 @@ int tus_receipt_take(struct slice json, const struct tus_session *s, struct buf 
         (void)err_set(e, r, "out of memory");
     } else if (r != 0 || json_type_of(receipt) != JSON_OBJECT) {
         r = err_set(e, ERR_REFUSED, "the server sent an invalid receipt");
-    } else if (!text_is(receipt, SLICE("object_id"), s->object_id)) {
+    } else if (!json_field_is(receipt, "object_id", s->object_id)) {
         r = err_set(e, ERR_REFUSED, "the receipt is for another object");
-    } else if (!text_is(receipt, SLICE("checksum"), s->checksum)) {
+    } else if (!json_field_is(receipt, "checksum", s->checksum)) {
         r = err_set(e, ERR_REFUSED, "the receipt's checksum does not match the file");
     } else if (!json_member(receipt, SLICE("size_bytes"), &value) || !json_u64(value, &size) ||
                size != s->size_bytes) {

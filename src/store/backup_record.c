@@ -8,6 +8,7 @@
 #include "base/timefmt.h"
 #include "os/file.h"
 #include "os/os.h"
+#include "json/field.h"
 #include "json/read.h"
 #include "json/writer.h"
 
@@ -48,13 +49,9 @@ struct record {
 
 static uint64_t time_in(struct slice object, const char *name)
 {
-    struct slice value;
-    uint64_t ms = 0;
+    uint64_t ms = json_u64_or_zero(object, name);
 
-    return json_member(object, slice_cstr(name), &value) && json_u64(value, &ms) &&
-                   ms < TIMEFMT_MS_END
-               ? ms
-               : 0;
+    return ms < TIMEFMT_MS_END ? ms : 0;
 }
 
 static void load(const char *data, enum backup_place place, struct record *out)

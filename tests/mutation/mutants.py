@@ -836,7 +836,7 @@ MUTANTS = [
     ("archive-200-is-believed", "staged counts for arrived",
      [(ARCHIVE + ".c", "a.put ? ARTIFACT_SENT : ARTIFACT_VERIFIED", "ARTIFACT_VERIFIED")], ["archive"]),
     ("archive-digests-not-compared", "a file of the right name and size counts for ours",
-     [(ARCHIVE + "_look.c", "size == f->size && member_is(entry, SLICE(\"md5\"), f->md5) &&", "size == f->size &&")],
+     [(ARCHIVE + "_look.c", "size == f->size && json_field_is(entry, \"md5\", f->md5) &&", "size == f->size &&")],
      ["archive"]),
     ("archive-spam-is-sent-again", "what needs a letter is tried for ever",
      [(ARCHIVE + "_verdict.c", "X(503, \"\", \"appears to be spam\", SAYS, PARKED, ITEM, 0,",

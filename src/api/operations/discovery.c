@@ -5,6 +5,7 @@
 #include "api/api.h"
 #include "events/clickhouse/statement.h"
 #include "events/schema/sql_file.h"
+#include "json/field.h"
 
 SQL_FILE(discovery_sql, "src/api/operations/discovery.sql");
 
@@ -78,18 +79,11 @@ static struct slice member(struct slice object, const char *name)
     return json_member(object, slice_cstr(name), &value) ? value : SLICE("null");
 }
 
-static bool member_is(struct slice object, const char *name, const char *text)
-{
-    struct slice inner;
-
-    return json_string_raw(member(object, name), &inner) && json_string_is(inner, slice_cstr(text));
-}
-
 static const char *describe(struct slice row)
 {
     for (size_t i = 0; i < sizeof descriptions / sizeof *descriptions; i++) {
-        if (member_is(row, "name", descriptions[i].column) &&
-            (descriptions[i].table == NULL || member_is(row, "table", descriptions[i].table))) {
+        if (json_field_is(row, "name", descriptions[i].column) &&
+            (descriptions[i].table == NULL || json_field_is(row, "table", descriptions[i].table))) {
             return descriptions[i].text;
         }
     }
@@ -167,7 +161,7 @@ static int send_catalog(struct call *call, struct err *e)
         for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
             jw_raw(call->out, names[i], member(row, names[i]));
         }
-        if (member_is(row, "name", "")) {
+        if (json_field_is(row, "name", "")) {
             jw_raw(call->out, "type", member(row, "type"));
         }
         jw_end_object(call->out);

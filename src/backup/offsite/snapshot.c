@@ -8,7 +8,7 @@
 #include "backup/backup.h"
 #include "backup/offsite/bucket.h"
 #include "os/text_file.h"
-#include "json/read.h"
+#include "json/field.h"
 
 #define FOLDER       "backups/"
 #define DIGITS       10
@@ -74,14 +74,6 @@ int snapshot_build(struct snapshot *s, const char *list_path, struct err *e)
     return r != 0 ? r : snapshot_parse(s, e);
 }
 
-static uint64_t number_in(struct slice object, const char *name)
-{
-    struct slice value;
-    uint64_t number = 0;
-
-    return json_member(object, slice_cstr(name), &value) && json_u64(value, &number) ? number : 0;
-}
-
 int snapshot_parse(struct snapshot *s, struct err *e)
 {
     struct slice text = buf_slice(&s->text);
@@ -92,13 +84,13 @@ int snapshot_parse(struct snapshot *s, struct err *e)
     if (!slice_starts(text, SLICE(FORMAT))) {
         return err_set(e, ERR_CORRUPT, "the object %s is damaged", path_of(s->number, path));
     }
-    if (number_in(start, "version") > 1) {
+    if (json_u64_or_zero(start, "version") > 1) {
         return err_set(e, ERR_UNSUPPORTED, "backup %" PRIu64 " is from a later version of tallyman",
                        s->number);
     }
-    s->started_ms = number_in(start, "started_ms");
-    s->verified = number_in(start, "verified");
-    s->keep_days = number_in(start, "keep_days");
+    s->started_ms = json_u64_or_zero(start, "started_ms");
+    s->verified = json_u64_or_zero(start, "verified");
+    s->keep_days = json_u64_or_zero(start, "keep_days");
     struct slice header = header_of(s, expected);
     if (!slice_starts(text, header)) {
         return err_set(e, ERR_CORRUPT, "the object %s is damaged", path_of(s->number, path));

@@ -7,7 +7,7 @@
 #include "backup/offsite/offsite.h"
 #include "os/file.h"
 #include "os/os.h"
-#include "json/read.h"
+#include "json/field.h"
 
 #define STATE_MAX    512
 #define PLACE_LENGTH (sizeof "remote-" - 1 + 16)
@@ -34,14 +34,6 @@ static bool get_digest(struct slice object, const char *name, uint8_t out[SHA256
            hex_decode(out, slice_cstr(hex), SHA256_LEN);
 }
 
-static uint64_t get_number(struct slice object, const char *name)
-{
-    struct slice value;
-    uint64_t number = 0;
-
-    return json_member(object, slice_cstr(name), &value) && json_u64(value, &number) ? number : 0;
-}
-
 static int load(struct offsite_state *s, const char *dir, const char *file, struct err *e)
 {
     char path[BACKUP_FULL_MAX], text[STATE_MAX];
@@ -61,12 +53,12 @@ static int load(struct offsite_state *s, const char *dir, const char *file, stru
     }
     struct slice object = slice_of(text, (size_t)n);
     bool ok = get_digest(object, "last", s->last) && get_digest(object, "next", s->next);
-    s->full_ms = ok ? get_number(object, "full_ms") : 0;
-    s->full_runs = get_number(object, "full_runs");
-    s->backups = get_number(object, "backups");
-    s->reports = get_number(object, "reports");
-    s->faults = get_number(object, "faults");
-    s->read_all = get_number(object, "read_all");
+    s->full_ms = ok ? json_u64_or_zero(object, "full_ms") : 0;
+    s->full_runs = json_u64_or_zero(object, "full_runs");
+    s->backups = json_u64_or_zero(object, "backups");
+    s->reports = json_u64_or_zero(object, "reports");
+    s->faults = json_u64_or_zero(object, "faults");
+    s->read_all = json_u64_or_zero(object, "read_all");
     return 0;
 }
 

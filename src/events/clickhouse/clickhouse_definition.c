@@ -7,7 +7,7 @@
 #include <stdio.h>
 
 #include "events/clickhouse/clickhouse_internal.h"
-#include "json/read.h"
+#include "json/field.h"
 
 #define TYPE_MAX 160
 
@@ -22,16 +22,6 @@ static const struct column {
 static const char *const fsync_settings[] = {"fsync_after_insert", "fsync_part_directory",
                                              "min_rows_to_fsync_after_merge",
                                              "min_compressed_bytes_to_fsync_after_merge"};
-
-/* A string field of the description, still JSON-escaped; empty if it is missing. */
-static struct slice field(struct slice description, const char *name)
-{
-    struct slice value;
-    struct slice text;
-    bool found =
-        json_member(description, slice_cstr(name), &value) && json_string_raw(value, &text);
-    return found ? text : SLICE("");
-}
 
 static const char *find(struct slice text, const char *part)
 {
@@ -136,7 +126,7 @@ static bool key_has(struct slice key, const char *name)
 
 bool clickhouse_table_sets(struct slice description, const char *setting)
 {
-    struct slice engine = field(description, "engine_full");
+    struct slice engine = json_raw_or_empty(description, "engine_full");
     char prefix[80];
     (void)snprintf(prefix, sizeof prefix, " %s = ", setting);
     const char *at = find(engine, prefix);
@@ -158,12 +148,12 @@ static bool supports_revisions(struct slice description)
         const char *name = columns[i].name;
         bool fixed = strcmp(name, "project") == 0 || strcmp(name, "uuid") == 0 ||
                      strcmp(name, "received_at") == 0;
-        if (!fixed && (find(field(description, "sorting_key"), name) != NULL ||
-                       find(field(description, "partition_key"), name) != NULL)) {
+        if (!fixed && (find(json_raw_or_empty(description, "sorting_key"), name) != NULL ||
+                       find(json_raw_or_empty(description, "partition_key"), name) != NULL)) {
             return false;
         }
     }
-    return find(field(description, "engine_full"), "revision") != NULL;
+    return find(json_raw_or_empty(description, "engine_full"), "revision") != NULL;
 }
 
 static void add_warning(struct slice description, struct sink_result *r)
@@ -187,11 +177,11 @@ static void add_warning(struct slice description, struct sink_result *r)
 
 void clickhouse_check_definition(struct slice description, struct sink_result *r)
 {
-    struct slice key = field(description, "sorting_key");
+    struct slice key = json_raw_or_empty(description, "sorting_key");
     if (!check_columns(description, r)) {
         return;
     }
-    if (find(field(description, "engine"), "ReplacingMergeTree") == NULL) {
+    if (find(json_raw_or_empty(description, "engine"), "ReplacingMergeTree") == NULL) {
         clickhouse_block(r, "is not a ReplacingMergeTree");
     } else if (!key_has(key, "uuid") || !key_has(key, "project")) {
         clickhouse_block(r, "needs ORDER BY (project, uuid); its sorting key lacks %s",
@@ -204,9 +194,9 @@ void clickhouse_check_definition(struct slice description, struct sink_result *r
 
 void clickhouse_table_identity(struct slice description, const char *uuid, char out[IDENTITY_MAX])
 {
-    struct slice engine = field(description, "engine");
-    struct slice server = field(description, "server");
-    struct slice table = field(description, uuid);
+    struct slice engine = json_raw_or_empty(description, "engine");
+    struct slice server = json_raw_or_empty(description, "server");
+    struct slice table = json_raw_or_empty(description, uuid);
     if (slice_starts(engine, SLICE("Replicated")) || slice_starts(engine, SLICE("Shared"))) {
         (void)snprintf(out, IDENTITY_MAX, IDENTITY_REPLICATED);
     } else {

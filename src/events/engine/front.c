@@ -21,6 +21,7 @@
 #include "events/engine/run.h"
 #include "events/query/code.h"
 #include "os/os.h"
+#include "json/field.h"
 
 #define DECODED_BYTES_MAX ((size_t)256 << 20)
 #define AT_ONCE_BYTES     ((size_t)64 << 10)
@@ -429,29 +430,15 @@ static void on_ping(void *ctx, struct http_request *req)
     http_answer(req, 200, text_type, SLICE("Ok.\n"));
 }
 
-static void put_json(struct buf *out, const char *text)
-{
-    buf_put_char(out, '"');
-    for (const char *p = text; *p != '\0'; p++) {
-        if (*p == '"' || *p == '\\') {
-            buf_put_char(out, '\\');
-        }
-        buf_put_char(out, (unsigned char)*p < 0x20 ? ' ' : *p);
-    }
-    buf_put_char(out, '"');
-}
-
 static void on_status(void *ctx, struct http_request *req)
 {
     struct front *f = ctx;
     struct buf body = {0};
 
-    buf_put_cstr(&body, "{\"state\":\"ready\",\"version\":");
-    put_json(&body, library_version());
-    buf_put_cstr(&body, ",\"queries\":");
-    put_json(&body, f->engine->open ? "open" : "closed");
-    buf_put_cstr(&body, ",\"reason\":");
-    put_json(&body, f->engine->closed_reason);
+    buf_put_cstr(&body, "{\"state\":\"ready\"");
+    json_put_text(&body, "version", library_version());
+    json_put_text(&body, "queries", f->engine->open ? "open" : "closed");
+    json_put_text(&body, "reason", f->engine->closed_reason);
     buf_put_char(&body, '}');
     http_answer(req, 200, "application/json", buf_slice(&body));
     buf_free(&body);

@@ -5,7 +5,7 @@
 #include <string.h>
 
 #include "base/ensure.h"
-#include "json/write.h"
+#include "json/field.h"
 
 /* The row of the project; NULL: there is no room. */
 static struct partial *row_of(struct partials *p, const char *project)
@@ -51,12 +51,6 @@ void partials_add(struct partials *p, const struct upload_seen *seen, bool stale
     }
 }
 
-static void put_number(struct buf *b, const char *name, uint64_t v)
-{
-    json_put_name(b, name);
-    buf_put_u64(b, v);
-}
-
 void partials_put(const struct partials *p, struct buf *b)
 {
     json_put_name(b, "partial_projects");
@@ -64,15 +58,14 @@ void partials_put(const struct partials *p, struct buf *b)
     for (unsigned i = 0; i < p->count; i++) {
         const struct partial *row = &p->row[i];
         buf_put_cstr(b, i == 0 ? "{" : ",{");
-        json_put_name(b, "project");
-        json_put_string(b, slice_cstr(row->project));
-        put_number(b, "uploads", row->uploads);
-        put_number(b, "received_bytes", row->received_bytes);
-        put_number(b, "declared_bytes", row->declared_bytes);
-        put_number(b, "stale", row->stale);
-        put_number(b, "stale_bytes", row->stale_bytes);
+        json_put_text(b, "project", row->project);
+        json_put_u64(b, "uploads", row->uploads);
+        json_put_u64(b, "received_bytes", row->received_bytes);
+        json_put_u64(b, "declared_bytes", row->declared_bytes);
+        json_put_u64(b, "stale", row->stale);
+        json_put_u64(b, "stale_bytes", row->stale_bytes);
         buf_put_char(b, '}');
     }
     buf_put_char(b, ']');
-    put_number(b, "partial_left_out", p->left_out);
+    json_put_u64(b, "partial_left_out", p->left_out);
 }

@@ -21,8 +21,7 @@
 
 #include "base/ensure.h"
 #include "files/package/delivery_plan.h"
-#include "json/read.h"
-#include "json/write.h"
+#include "json/field.h"
 
 #define HEAD                                                                          \
     "{\"type\":\"tallyman-package\",\"version\":1,\"packager\":\"" DELIVERY_MERGEWARC \
@@ -56,12 +55,6 @@ uint64_t delivery_members_bytes(const struct delivery_members *m)
 
 /* ---- to text ---- */
 
-static void put_number(struct buf *b, const char *name, uint64_t value)
-{
-    json_put_name(b, name);
-    buf_put_u64(b, value);
-}
-
 static void put_input(struct buf *b, const struct delivery_artifact *a, uint64_t offset,
                       const struct delivery_member_facts *f)
 {
@@ -70,17 +63,15 @@ static void put_input(struct buf *b, const struct delivery_artifact *a, uint64_t
     (void)snprintf(name, sizeof name, "%s/%s", a->object_id,
                    a->filename[0] != '\0' ? a->filename : a->object_id);
     buf_put_cstr(b, "{\"type\":\"input\"");
-    json_put_name(b, "name");
-    json_put_string(b, slice_cstr(name));
+    json_put_text(b, "name", name);
     buf_printf(b, ",\"object_id\":\"%s\",\"receipt_id\":\"receipt:%s\"", a->object_id,
                a->object_id);
-    put_number(b, "offset", offset);
-    put_number(b, "size", a->size_bytes);
-    put_number(b, "records", f->records);
+    json_put_u64(b, "offset", offset);
+    json_put_u64(b, "size", a->size_bytes);
+    json_put_u64(b, "records", f->records);
     buf_printf(b, ",\"checksums\":[\"blake3:%s\",\"sha256:%s\",\"sha1:%s\"]", a->checksum,
                f->sha256, f->sha1);
-    json_put_name(b, "accepted_at");
-    buf_put_i64(b, a->accepted_at);
+    json_put_i64(b, "accepted_at", a->accepted_at);
     buf_put_cstr(b, "}\n");
 }
 
@@ -96,10 +87,10 @@ void delivery_manifest_put_merged(struct buf *b, const struct delivery_members *
         offset += m->item[i].size_bytes;
     }
     buf_put_cstr(b, "{\"type\":\"output\"");
-    put_number(b, "size", offset);
+    json_put_u64(b, "size", offset);
     buf_printf(b, ",\"checksums\":[\"blake3:%s\",\"sha256:%s\",\"sha1:%s\",\"md5:%s\"]",
                payload->blake3, sha256, payload->sha1, payload->md5);
-    put_number(b, "inputs", m->count);
+    json_put_u64(b, "inputs", m->count);
     buf_put_cstr(b, "}\n");
 }
 

@@ -20,7 +20,7 @@
 #include "store/destination/filename.h"
 #include "store/destination/settings.h"
 #include "store/destination/template.h"
-#include "json/write.h"
+#include "json/field.h"
 
 static_assert(DELIVERY_NAME_MAX > UPLOAD_FILENAME_MAX - 1, "a remote name holds a declared one");
 static_assert(DELIVERY_FILES_MAX == 2, "an artifact and its manifest");
@@ -347,18 +347,6 @@ int delivery_plan_revise(const struct delivery_plan *old, const struct delivery_
 
 /* ---- the manifest ---- */
 
-static void put_text(struct buf *b, const char *name, const char *value)
-{
-    json_put_name(b, name);
-    json_put_string(b, slice_cstr(value));
-}
-
-static void put_number(struct buf *b, const char *name, uint64_t value)
-{
-    json_put_name(b, name);
-    buf_put_u64(b, value);
-}
-
 static void put_checksums(struct buf *b, const struct delivery_digests *d)
 {
     json_put_name(b, "checksums");
@@ -376,17 +364,16 @@ void delivery_manifest_put(struct buf *b, const struct delivery_artifact *a,
     (void)snprintf(receipt, sizeof receipt, "receipt:%s", a->object_id);
     buf_put_cstr(b, "{\"type\":\"tallyman-package\",\"version\":1,\"packager\":\"" DELIVERY_PACKAGER
                     "\",\"format\":\"artifact\"}\n{\"type\":\"input\"");
-    put_text(b, "name", name);
-    put_text(b, "object_id", a->object_id);
-    put_text(b, "receipt_id", receipt);
-    put_number(b, "offset", 0);
-    put_number(b, "size", a->size_bytes);
+    json_put_text(b, "name", name);
+    json_put_text(b, "object_id", a->object_id);
+    json_put_text(b, "receipt_id", receipt);
+    json_put_u64(b, "offset", 0);
+    json_put_u64(b, "size", a->size_bytes);
     put_checksums(b, d);
-    json_put_name(b, "accepted_at");
-    buf_put_i64(b, a->accepted_at);
+    json_put_i64(b, "accepted_at", a->accepted_at);
     buf_put_cstr(b, "}\n{\"type\":\"output\"");
-    put_number(b, "size", a->size_bytes);
+    json_put_u64(b, "size", a->size_bytes);
     put_checksums(b, d);
-    put_number(b, "inputs", 1);
+    json_put_u64(b, "inputs", 1);
     buf_put_cstr(b, "}\n");
 }

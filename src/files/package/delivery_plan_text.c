@@ -21,45 +21,32 @@
 #include "store/destination/destination.h"
 #include "store/destination/settings.h"
 #include "store/destination/template.h"
-#include "json/read.h"
-#include "json/write.h"
-
-static void put_text(struct buf *b, const char *name, const char *value)
-{
-    json_put_name(b, name);
-    json_put_string(b, slice_cstr(value));
-}
-
-static void put_number(struct buf *b, const char *name, uint64_t value)
-{
-    json_put_name(b, name);
-    buf_put_u64(b, value);
-}
+#include "json/field.h"
 
 void delivery_plan_put(struct buf *b, const struct delivery_plan *p)
 {
     bool old = p->version == 1;
 
     buf_printf(b, "{\"version\":%u", p->version);
-    put_text(b, "package_id", p->package_id);
+    json_put_text(b, "package_id", p->package_id);
     if (p->version == 3) {
-        put_number(b, "members", p->members);
+        json_put_u64(b, "members", p->members);
     } else {
-        put_text(b, "object_id", p->object_id);
+        json_put_text(b, "object_id", p->object_id);
     }
-    put_text(b, "project", p->project);
+    json_put_text(b, "project", p->project);
     if (!old) {
-        put_text(b, "packager", p->packager);
+        json_put_text(b, "packager", p->packager);
     }
-    put_text(b, "sink", p->to.sink);
-    put_text(b, "directory", p->to.directory);
+    json_put_text(b, "sink", p->to.sink);
+    json_put_text(b, "directory", p->to.directory);
     if (!old) {
-        put_text(b, "credentials_file", p->to.credentials_file);
+        json_put_text(b, "credentials_file", p->to.credentials_file);
     }
     if (strcmp(p->to.sink, DESTINATION_S3) == 0) {
         settings_put_s3(b, &p->to.s3);
     }
-    put_text(b, "identifier", p->identifier);
+    json_put_text(b, "identifier", p->identifier);
     if (!old) {
         json_put_name(b, "metadata");
         buf_put_cstr(b, p->metadata);
@@ -75,12 +62,12 @@ void delivery_plan_put(struct buf *b, const struct delivery_plan *p)
     for (unsigned i = 0; i < DELIVERY_FILES_MAX; i++) {
         const struct delivery_plan_file *f = &p->file[i];
         buf_put_cstr(b, i == 0 ? "{" : ",{");
-        put_text(b, "name", f->name);
-        put_text(b, "source", f->source);
-        put_number(b, "size", f->size);
-        put_text(b, "md5", f->digests.md5);
-        put_text(b, "sha1", f->digests.sha1);
-        put_text(b, "blake3", f->digests.blake3);
+        json_put_text(b, "name", f->name);
+        json_put_text(b, "source", f->source);
+        json_put_u64(b, "size", f->size);
+        json_put_text(b, "md5", f->digests.md5);
+        json_put_text(b, "sha1", f->digests.sha1);
+        json_put_text(b, "blake3", f->digests.blake3);
         buf_put_char(b, '}');
     }
     buf_put_cstr(b, "]}\n");

@@ -10,7 +10,7 @@
 #include "files/package/delivery_listing.h"
 #include "files/package/delivery_reader.h"
 #include "os/os.h"
-#include "json/write.h"
+#include "json/field.h"
 
 #define TOTALS_NS    700000000u
 #define STEPS        10000 /* of SQLite's machine between two looks at the clock */
@@ -33,12 +33,6 @@ static int is_late(void *ctx)
     const uint64_t *end_ns = ctx;
 
     return os_clock_mono_ns() > *end_ns ? 1 : 0;
-}
-
-static void put_number(struct buf *b, const char *name, int64_t v)
-{
-    json_put_name(b, name);
-    buf_put_i64(b, v);
 }
 
 /* null of 0. */
@@ -92,18 +86,18 @@ static int put_sums(struct sqlite3 *db, int64_t version, struct buf *b, struct e
     }
     json_put_name(b, "packages");
     buf_put_char(b, '{');
-    put_number(b, "building", build[0]);
-    put_number(b, "waiting", build[1]);
+    json_put_i64(b, "building", build[0]);
+    json_put_i64(b, "waiting", build[1]);
     put_time(b, "next_build_at", build[2]);
-    put_number(b, "blocked", build[3]);
+    json_put_i64(b, "blocked", build[3]);
     buf_put_char(b, '}');
     put_time(b, "oldest_pending_at", oldest * 1000);
     json_put_name(b, "purge");
     buf_put_char(b, '{');
-    put_number(b, "awaited", purge[0]);
-    put_number(b, "awaited_bytes", purge[1]);
-    put_number(b, "due", purge[2]);
-    put_number(b, "due_bytes", purge[3]);
+    json_put_i64(b, "awaited", purge[0]);
+    json_put_i64(b, "awaited_bytes", purge[1]);
+    json_put_i64(b, "due", purge[2]);
+    json_put_i64(b, "due_bytes", purge[3]);
     buf_put_char(b, '}');
     return 0;
 }
@@ -156,8 +150,8 @@ static int put_projects(struct sqlite3 *db, int64_t version, struct buf *b, stru
     }
     sqlite3_finalize(st);
     buf_put_cstr(b, p.count > 0 && p.count <= PROJECTS_MAX ? "}]" : "]"); /* the last one told */
-    put_number(b, "projects_left_out",
-               p.count > PROJECTS_MAX ? (int64_t)(p.count - PROJECTS_MAX) : 0);
+    json_put_i64(b, "projects_left_out",
+                 p.count > PROJECTS_MAX ? (int64_t)(p.count - PROJECTS_MAX) : 0);
     return r;
 }
 
@@ -169,9 +163,9 @@ static void put_waiting_row(struct buf *b, struct sqlite3_stmt *st)
 
     json_put_name(b, "project");
     json_put_string(b, db_column(st, 0));
-    put_number(b, "artifacts", sqlite3_column_int64(st, 1));
-    put_number(b, "bytes", bytes);
-    put_number(b, "bytes_to_trigger", trigger > bytes ? trigger - bytes : 0);
+    json_put_i64(b, "artifacts", sqlite3_column_int64(st, 1));
+    json_put_i64(b, "bytes", bytes);
+    json_put_i64(b, "bytes_to_trigger", trigger > bytes ? trigger - bytes : 0);
     put_time(b, "until", sqlite3_column_int64(st, 4));
     json_put_name(b, "draining");
     buf_put_cstr(b, sqlite3_column_int64(st, 5) != 0 ? "true" : "false");

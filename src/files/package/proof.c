@@ -28,25 +28,12 @@
 #include "base/ensure.h"
 #include "files/upload/upload_internal.h"
 #include "os/os.h"
-#include "json/read.h"
-#include "json/write.h"
+#include "json/field.h"
 
 #define CHECKSUM_HEAD "blake3:"
 #define PATH_BYTES    4400
 
 /* ---- text ---- */
-
-static void put_text(struct buf *b, const char *name, const char *value)
-{
-    json_put_name(b, name);
-    json_put_string(b, slice_cstr(value));
-}
-
-static void put_time(struct buf *b, const char *name, int64_t value)
-{
-    json_put_name(b, name);
-    buf_put_i64(b, value);
-}
 
 unsigned proof_count(const struct proof *p)
 {
@@ -70,14 +57,12 @@ static void put_member(struct buf *b, const struct delivery_artifact *a, uint64_
 
     (void)snprintf(checksum, sizeof checksum, CHECKSUM_HEAD "%s", a->checksum);
     buf_put_char(b, '{');
-    put_text(b, "object_id", a->object_id);
-    put_text(b, "filename", a->filename);
-    put_text(b, "checksum", checksum);
-    json_put_name(b, "size");
-    buf_put_u64(b, a->size_bytes);
-    json_put_name(b, "offset");
-    buf_put_u64(b, offset);
-    put_time(b, "accepted_at", a->accepted_at);
+    json_put_text(b, "object_id", a->object_id);
+    json_put_text(b, "filename", a->filename);
+    json_put_text(b, "checksum", checksum);
+    json_put_u64(b, "size", a->size_bytes);
+    json_put_u64(b, "offset", offset);
+    json_put_i64(b, "accepted_at", a->accepted_at);
     buf_put_char(b, '}');
 }
 
@@ -86,9 +71,9 @@ void proof_put(struct buf *b, const struct proof *p)
     uint64_t offset = 0;
 
     buf_put_cstr(b, p->members.count > 0 ? "{\"version\":2" : "{\"version\":1");
-    put_text(b, "package_id", p->plan.package_id);
-    put_time(b, "sent_at", p->sent_at);
-    put_time(b, "verified_at", p->verified_at);
+    json_put_text(b, "package_id", p->plan.package_id);
+    json_put_i64(b, "sent_at", p->sent_at);
+    json_put_i64(b, "verified_at", p->verified_at);
     json_put_name(b, "members");
     buf_put_char(b, '[');
     for (unsigned i = 0; i < proof_count(p); i++) {

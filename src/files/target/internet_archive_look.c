@@ -12,7 +12,7 @@
 #include <stdio.h>
 
 #include "files/target/internet_archive_internal.h"
-#include "json/read.h"
+#include "json/field.h"
 #include "json/tolerant.h"
 
 #define LOOK_ANSWER_MS  60000
@@ -38,15 +38,6 @@ static uint64_t member_number(struct slice object, struct slice name)
     uint64_t n = 0;
 
     return json_member(object, name, &v) && number_of(v, &n) ? n : 0;
-}
-
-static bool member_is(struct slice object, struct slice name, const char *text)
-{
-    struct slice v;
-    struct slice inner;
-
-    return json_member(object, name, &v) && json_string_raw(v, &inner) &&
-           json_string_is(inner, slice_cstr(text));
 }
 
 /* The text, or the first of a list of texts, with nothing in it that a log would choke on. */
@@ -90,8 +81,8 @@ static enum archive_seen compare_file(struct slice entry, const struct artifact_
         !json_member(entry, SLICE("md5"), &v) || !json_member(entry, SLICE("sha1"), &v)) {
         return ARCHIVE_UNDESCRIBED;
     }
-    return size == f->size && member_is(entry, SLICE("md5"), f->md5) &&
-                   member_is(entry, SLICE("sha1"), f->sha1)
+    return size == f->size && json_field_is(entry, "md5", f->md5) &&
+                   json_field_is(entry, "sha1", f->sha1)
                ? ARCHIVE_SAME
                : ARCHIVE_OTHER;
 }
@@ -104,7 +95,7 @@ static void read_files(struct slice files, const struct artifact_job *job, struc
     while (json_next_element(&it, &entry)) {
         out->files++;
         for (unsigned i = 0; i < job->file_count; i++) {
-            if (member_is(entry, SLICE("name"), job->file[i].name)) {
+            if (json_field_is(entry, "name", job->file[i].name)) {
                 out->seen[i] = compare_file(entry, &job->file[i]);
             }
         }

@@ -35,19 +35,12 @@
 #include "base/timefmt.h"
 #include "files/upload/upload_internal.h"
 #include "os/os.h"
-#include "json/read.h"
+#include "json/field.h"
 #include "json/tolerant.h"
-#include "json/write.h"
 
 #define CHECKSUM_PREFIX "blake3:"
 
 /* ---- writing ---- */
-
-static void put_string_member(struct buf *b, const char *name, const char *value)
-{
-    json_put_name(b, name);
-    json_put_string(b, slice_cstr(value));
-}
 
 static void put_concatenation(struct buf *b, const struct upload_info *info)
 {
@@ -69,7 +62,7 @@ void upload_info_format(const struct uploads *us, const struct upload_info *info
     upload_path(us, info_path, info->id, ".info");
     timefmt_ms(created, (uint64_t)info->created_ms);
     buf_put_char(out, '{');
-    put_string_member(out, "ID", info->id);
+    json_put_text(out, "ID", info->id);
     buf_printf(out, ",\"Size\":%llu,\"SizeIsDeferred\":%s,\"Offset\":0,\"MetaData\":{",
                deferred ? 0 : (unsigned long long)info->size, deferred ? "true" : "false");
     if (info->checksum[0] != '\0') {
@@ -77,22 +70,22 @@ void upload_info_format(const struct uploads *us, const struct upload_info *info
         buf_printf(out, "\"" CHECKSUM_PREFIX "%s\"", info->checksum);
     }
     if (info->filename[0] != '\0') {
-        put_string_member(out, "filename", info->filename);
+        json_put_text(out, "filename", info->filename);
     }
     if (info->project[0] != '\0') {
-        put_string_member(out, "project", info->project);
+        json_put_text(out, "project", info->project);
     }
     buf_put_char(out, '}');
     put_concatenation(out, info);
     buf_put_cstr(out, ",\"Storage\":{");
-    put_string_member(out, "InfoPath", info_path);
-    put_string_member(out, "Path", path);
-    put_string_member(out, "Type", "filestore");
+    json_put_text(out, "InfoPath", info_path);
+    json_put_text(out, "Path", path);
+    json_put_text(out, "Type", "filestore");
     buf_put_cstr(out, "},\"Tallyman\":{");
-    put_string_member(out, "created_at", created);
-    put_string_member(out, "upload_metadata", info->metadata);
+    json_put_text(out, "created_at", created);
+    json_put_text(out, "upload_metadata", info->metadata);
     if (info->withhold_receipt) {
-        put_string_member(out, "receipt_after", "verified");
+        json_put_text(out, "receipt_after", "verified");
     }
     if (info->adopted[0] != '\0') {
         buf_printf(out, ",\"adopted\":%s", info->adopted);

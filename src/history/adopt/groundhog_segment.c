@@ -8,31 +8,14 @@
 #include "history/journal/erasure.h"
 #include "history/journal/journal.h"
 #include "history/journal/scan.h"
-#include "json/write.h"
-
-static struct slice get_text(struct slice object, const char *name)
-{
-    struct slice value, inner;
-
-    return json_member(object, slice_cstr(name), &value) && json_string_raw(value, &inner)
-               ? inner
-               : SLICE("");
-}
-
-/* 0 if it is missing. */
-static uint64_t get_number(struct slice object, const char *name)
-{
-    struct slice value;
-    uint64_t number;
-
-    return json_member(object, slice_cstr(name), &value) && json_u64(value, &number) ? number : 0;
-}
+#include "json/field.h"
 
 static bool get_range(struct slice object, struct layout_generation *out)
 {
-    out->events = get_number(object, "events");
-    return out->events > 0 && uuid7_parse(get_text(object, "first_event_id"), &out->first_id) &&
-           uuid7_parse(get_text(object, "last_event_id"), &out->last_id);
+    out->events = json_u64_or_zero(object, "events");
+    return out->events > 0 &&
+           uuid7_parse(json_raw_or_empty(object, "first_event_id"), &out->first_id) &&
+           uuid7_parse(json_raw_or_empty(object, "last_event_id"), &out->last_id);
 }
 
 int groundhog_segment_begin(struct groundhog_segment *s, struct slice record, struct err *e)
@@ -41,16 +24,16 @@ int groundhog_segment_begin(struct groundhog_segment *s, struct slice record, st
     struct slice batches = SLICE(""), replaces;
 
     bool valid = get_range(record, &s->listed) && json_member(record, SLICE("batches"), &batches) &&
-                 hex_decode(s->listed.head, get_text(record, "head"), SHA256_LEN) &&
-                 hex_decode(s->listed.sha256, get_text(record, "sha256"), SHA256_LEN);
-    if (get_number(record, "schema_version") > 1 ||
+                 hex_decode(s->listed.head, json_raw_or_empty(record, "head"), SHA256_LEN) &&
+                 hex_decode(s->listed.sha256, json_raw_or_empty(record, "sha256"), SHA256_LEN);
+    if (json_u64_or_zero(record, "schema_version") > 1 ||
         json_member(record, SLICE("replaces"), &replaces)) {
         return err_set(e, ERR_UNSUPPORTED, "it is newer than Groundhog's schema version 1");
     }
     layout_segment_name(&s->listed, name);
     (void)snprintf(s->path, sizeof s->path, "segments/%.*s.parquet", (int)strcspn(name, "."), name);
-    if (!valid || !slice_eq(get_text(record, "type"), SLICE("segment")) ||
-        !slice_eq(get_text(record, "path"), slice_cstr(s->path))) {
+    if (!valid || !slice_eq(json_raw_or_empty(record, "type"), SLICE("segment")) ||
+        !slice_eq(json_raw_or_empty(record, "path"), slice_cstr(s->path))) {
         return err_set(e, ERR_CORRUPT, "it is not a valid record of a Parquet segment");
     }
     s->batches = json_iter_array(batches);
@@ -77,7 +60,7 @@ static bool read_row(struct groundhog_segment *s, struct slice row, struct line 
         struct buf *out = &s->field[i];
         buf_clear(out);
         buf_clear(&s->text);
-        json_unescape(get_text(row, fields[i].name), fields[i].quoted ? &s->text : out);
+        json_unescape(json_raw_or_empty(row, fields[i].name), fields[i].quoted ? &s->text : out);
         if (s->text.len > 0) {
             json_put_string(out, buf_slice(&s->text));
         }
@@ -86,7 +69,7 @@ static bool read_row(struct groundhog_segment *s, struct slice row, struct line 
                 (out->len > 0 || fields[i].to == &l->occurred_at);
     }
     /* A scan would accept a blank without checking its hash. */
-    return valid && hex_decode(l->id.byte, get_text(row, "event_id"), sizeof l->id.byte) &&
+    return valid && hex_decode(l->id.byte, json_raw_or_empty(row, "event_id"), sizeof l->id.byte) &&
            l->content_hash.len == SHA256_HEX_LEN && l->event_hash.len == SHA256_HEX_LEN &&
            l->observed_at.len == TIMEFMT_MS_LEN && !erasure_is_blank(l->payload);
 }
@@ -131,7 +114,7 @@ int groundhog_segment_row(struct groundhog_segment *s, struct slice row, struct 
             s->batch = SLICE("");
         }
     }
-    l.batch_digest = get_text(s->batch, "batch_digest");
+    l.batch_digest = json_raw_or_empty(s->batch, "batch_digest");
     if (!get_range(s->batch, &listed) || listed.events > JOURNAL_BATCH_EVENTS_MAX ||
         l.batch_digest.len != SHA256_HEX_LEN) {
         return err_set(e, ERR_CORRUPT, "the manifest has no valid batch for row %" PRIu64, s->rows);

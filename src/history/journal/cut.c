@@ -29,7 +29,7 @@
 #include "history/journal/scan.h"
 #include "history/journal/verify/verify.h"
 #include "os/os.h"
-#include "json/read.h"
+#include "json/field.h"
 
 #define INVENTORY_NS UINT64_C(10000000000)
 #define MANIFEST_MAX (UINT64_C(1) << 30)
@@ -41,14 +41,6 @@ struct cut_segment {
 };
 
 /* ---- the manifest ---- */
-
-static bool member_id(struct slice record, struct slice name, struct uuid *out)
-{
-    struct slice value;
-    struct slice inner;
-    return json_member(record, name, &value) && json_string_raw(value, &inner) &&
-           uuid7_parse(inner, out);
-}
 
 static bool path_is_plain(struct slice s)
 {
@@ -68,8 +60,8 @@ static int see_record(struct journal_cut *c, size_t start, size_t end, struct er
     if (!json_member(record, SLICE("type"), &value) || !slice_eq(value, SLICE("\"segment\""))) {
         return 0;
     }
-    if (!member_id(record, SLICE("first_event_id"), &s.first_id) ||
-        !member_id(record, SLICE("last_event_id"), &s.last_id) ||
+    if (!uuid7_parse(json_raw_or_empty(record, "first_event_id"), &s.first_id) ||
+        !uuid7_parse(json_raw_or_empty(record, "last_event_id"), &s.last_id) ||
         !json_member(record, SLICE("path"), &value) || !json_string_raw(value, &path) ||
         !path_is_plain(path) ||
         (c->segment_count > 0 &&

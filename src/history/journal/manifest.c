@@ -20,7 +20,7 @@
 #include "base/timefmt.h"
 #include "os/file.h"
 #include "os/os.h"
-#include "json/read.h"
+#include "json/field.h"
 
 static const char format_record[] =
     "{\"format_id\":\"groundhog/log\",\"min_reader\":1,\"min_writer\":1,\"schema_version\":1,"
@@ -52,18 +52,6 @@ void manifest_put_segment(const struct layout_generation *g, struct slice sealed
                (int)sealed_at.len, sealed_at.ptr, sha256);
 }
 
-static bool get_text(struct slice record, struct slice name, struct slice *inner)
-{
-    struct slice v;
-    return json_member(record, name, &v) && json_string_raw(v, inner);
-}
-
-static bool get_number(struct slice record, struct slice name, uint64_t *out)
-{
-    struct slice v;
-    return json_member(record, name, &v) && json_u64(v, out);
-}
-
 /* A record that only another version could have written. */
 static bool of_another_version(struct slice record)
 {
@@ -72,14 +60,13 @@ static bool of_another_version(struct slice record)
     uint64_t schema = 0;
     uint64_t reader = 0;
     struct slice replaces;
-    if (!get_text(record, SLICE("type"), &type)) {
+    if (!json_field_raw(record, "type", &type)) {
         return false;
     }
     return !slice_eq(type, SLICE("segment")) ||
-           (get_number(record, SLICE("schema_version"), &schema) && schema != SEGMENT_READER) ||
-           (get_number(record, SLICE("min_reader"), &reader) && reader > SEGMENT_READER) ||
-           (get_text(record, SLICE("format"), &format) &&
-            !slice_eq(format, SLICE("ndjson+zstd"))) ||
+           (json_field_u64(record, "schema_version", &schema) && schema != SEGMENT_READER) ||
+           (json_field_u64(record, "min_reader", &reader) && reader > SEGMENT_READER) ||
+           (json_field_raw(record, "format", &format) && !slice_eq(format, SLICE("ndjson+zstd"))) ||
            json_member(record, SLICE("replaces"), &replaces);
 }
 
@@ -92,15 +79,15 @@ int manifest_parse_segment(struct slice record, struct layout_generation *g)
     struct slice sealed_at;
     uint64_t ms;
     *g = (struct layout_generation){.sealed = true};
-    bool ok =
-        get_number(record, SLICE("bytes"), &g->bytes) &&
-        get_number(record, SLICE("events"), &g->events) &&
-        get_text(record, SLICE("first_event_id"), &first) && uuid7_parse(first, &g->first_id) &&
-        get_text(record, SLICE("last_event_id"), &last) && uuid7_parse(last, &g->last_id) &&
-        get_text(record, SLICE("head"), &head) && hex_decode(g->head, head, SHA256_LEN) &&
-        get_text(record, SLICE("sha256"), &sha256) && hex_decode(g->sha256, sha256, SHA256_LEN) &&
-        get_text(record, SLICE("sealed_at"), &sealed_at) && timefmt_parse_ms(sealed_at, &ms) &&
-        uuid_cmp(&g->first_id, &g->last_id) <= 0 && g->events > 0 && g->bytes > 0;
+    bool ok = json_field_u64(record, "bytes", &g->bytes) &&
+              json_field_u64(record, "events", &g->events) &&
+              json_field_raw(record, "first_event_id", &first) &&
+              uuid7_parse(first, &g->first_id) && json_field_raw(record, "last_event_id", &last) &&
+              uuid7_parse(last, &g->last_id) && json_field_raw(record, "head", &head) &&
+              hex_decode(g->head, head, SHA256_LEN) && json_field_raw(record, "sha256", &sha256) &&
+              hex_decode(g->sha256, sha256, SHA256_LEN) &&
+              json_field_raw(record, "sealed_at", &sealed_at) && timefmt_parse_ms(sealed_at, &ms) &&
+              uuid_cmp(&g->first_id, &g->last_id) <= 0 && g->events > 0 && g->bytes > 0;
     if (ok) {
         struct buf again;
         buf_init(&again, MANIFEST_RECORD_MAX);
@@ -148,7 +135,7 @@ static int take_segment(struct manifest *m, struct slice record, struct err *e)
     }
     struct slice path;
     struct slice parquet = SLICE(".parquet");
-    if (r == ERR_UNSUPPORTED && get_text(record, SLICE("path"), &path) && path.len > parquet.len &&
+    if (r == ERR_UNSUPPORTED && json_field_raw(record, "path", &path) && path.len > parquet.len &&
         slice_eq(slice_from(path, path.len - parquet.len), parquet)) {
         return refuse_parquet(m, e);
     }

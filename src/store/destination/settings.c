@@ -8,8 +8,7 @@
  * be by themselves. */
 #include "store/destination/settings.h"
 
-#include "json/read.h"
-#include "json/write.h"
+#include "json/field.h"
 
 #define RETENTION_RULE                                                                            \
     "it must be a duration from 1s to 36500d, such as \"30d\", \"12h\" or \"1h30m\"; null keeps " \
@@ -311,16 +310,10 @@ int settings_apply(struct artifact_sink *to, struct slice object, struct err *e)
 
 /* ---- and back ---- */
 
-static void put_text(struct buf *b, const char *name, const char *value)
-{
-    json_put_name(b, name);
-    json_put_string(b, slice_cstr(value));
-}
-
 static void put_given(struct buf *b, const char *name, const char *value)
 {
     if (value[0] != '\0') {
-        put_text(b, name, value);
+        json_put_text(b, name, value);
     }
 }
 
@@ -397,7 +390,7 @@ void settings_put(struct buf *b, const struct artifact_sink *to)
 static void put_or_null(struct buf *b, const char *name, const char *value)
 {
     if (value[0] != '\0') {
-        put_text(b, name, value);
+        json_put_text(b, name, value);
     } else {
         json_put_name(b, name);
         buf_put_cstr(b, "null");
@@ -407,18 +400,20 @@ static void put_or_null(struct buf *b, const char *name, const char *value)
 void settings_put_all(struct buf *b, const struct artifact_sink *to)
 {
     buf_put_char(b, '{');
-    put_text(b, "sink", to->sink);
+    json_put_text(b, "sink", to->sink);
     put_or_null(b, "directory", to->directory);
     if (to->s3.bucket[0] != '\0') {
         settings_put_s3(b, &to->s3);
     }
     put_or_null(b, "credentials_file", to->credentials_file);
-    put_text(b, "identifier", to->identifier[0] != '\0' ? to->identifier : SETTINGS_IDENTIFIER);
-    put_text(b, "remote_name", to->remote_name[0] != '\0' ? to->remote_name : SETTINGS_REMOTE_NAME);
+    json_put_text(b, "identifier",
+                  to->identifier[0] != '\0' ? to->identifier : SETTINGS_IDENTIFIER);
+    json_put_text(b, "remote_name",
+                  to->remote_name[0] != '\0' ? to->remote_name : SETTINGS_REMOTE_NAME);
     json_put_name(b, "metadata");
     buf_put_cstr(b, to->metadata[0] != '\0' ? to->metadata : "{}");
     put_merging(b, to); /* what identity has none of is left out */
-    put_text(b, "packager", to->packager[0] != '\0' ? to->packager : DELIVERY_PACKAGER);
+    json_put_text(b, "packager", to->packager[0] != '\0' ? to->packager : DELIVERY_PACKAGER);
     if (to->retention_ms > 0) {
         put_duration(b, "retention", to->retention_ms);
     } else {
