@@ -25,6 +25,25 @@ int path_join(char out[OS_PATH_BYTES], const char *dir, const char *name, struct
     return join(out, dir, name, "", e);
 }
 
+int64_t os_read_file(const char *path, void *out, size_t size)
+{
+    int fd = os_open(path, O_RDONLY | O_NONBLOCK, 0); /* a FIFO must not block */
+
+    if (fd < 0) {
+        return fd;
+    }
+    int64_t n = os_pread_full(fd, out, size, 0);
+    (void)os_close(fd);
+    return n;
+}
+
+int64_t os_read_in(const char *dir, const char *name, void *out, size_t size)
+{
+    char path[OS_PATH_BYTES];
+
+    return path_join(path, dir, name, NULL) != 0 ? -ENAMETOOLONG : os_read_file(path, out, size);
+}
+
 static int write_new(const char *path, struct slice bytes, unsigned mode)
 {
     int fd = os_open(path, O_WRONLY | O_CREAT | O_EXCL, mode);

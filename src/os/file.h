@@ -15,6 +15,11 @@ int path_join(char out[OS_PATH_BYTES], const char *dir, const char *name, struct
 bool path_is_missing(const char *path);
 bool os_is_missing(const char *dir, const char *name);
 
+/* Reads up to `size` bytes from the start of a file. Returns their number or -errno. */
+int64_t os_read_file(const char *path, void *out, size_t size);
+/* The same for dir/name. */
+int64_t os_read_in(const char *dir, const char *name, void *out, size_t size);
+
 /* Writes and syncs temp, renames it to path, and syncs dir, which holds both. A crash leaves the
  * old file or the whole new one, and perhaps temp. A leftover temp is replaced, never followed or
  * reused. If only the last sync fails, the new file is in place but may not survive a power cut. */

@@ -14,14 +14,8 @@
 /* The text is empty if the file cannot be read. */
 static void read_text(const char *dir, const char *name, char text[TEXT_BYTES])
 {
-    char path[OS_PATH_BYTES];
-    int fd = path_join(path, dir, name, &(struct err){0}) == 0 ? os_open(path, O_RDONLY, 0) : -1;
-    int64_t n = 0;
+    int64_t n = os_read_in(dir, name, text, TEXT_BYTES - 1);
 
-    if (fd >= 0) {
-        n = os_pread_full(fd, text, TEXT_BYTES - 1, 0);
-        (void)os_close(fd);
-    }
     text[n > 0 ? n : 0] = '\0';
 }
 

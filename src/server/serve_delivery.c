@@ -17,6 +17,7 @@
 #include "events/engine/library.h"
 #include "events/guard/guard.h"
 #include "events/query_table/query_table.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "server/serve_destination.h"
 #include "store/disk_reserve.h"
@@ -333,15 +334,8 @@ static const struct problem_kind cold_failing = {
 
 static bool read_cold_error(const struct delivery *d, char *text, size_t size)
 {
-    char path[DELIVERY_PATH_MAX + sizeof COLD_ERROR_FILE];
+    int64_t length = os_read_in(d->data, COLD_ERROR_FILE, text, size - 1);
 
-    (void)snprintf(path, sizeof path, "%s/" COLD_ERROR_FILE, d->data);
-    int fd = os_open(path, O_RDONLY, 0);
-    if (fd < 0) {
-        return false;
-    }
-    int64_t length = os_pread_full(fd, text, size - 1, 0);
-    (void)os_close(fd);
     text[length > 0 ? length : 0] = '\0';
     return length > 0;
 }

@@ -22,6 +22,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "os/file.h"
 #include "os/os.h"
 
 #define END_TRIES        500
@@ -67,12 +68,8 @@ int spawner_add(struct spawner *s, const char *path, char *const *argv, struct e
 static void take_name(void)
 {
     char line[16384];
-    int fd = os_open("/proc/self/cmdline", O_RDONLY, 0);
-    int64_t n = fd < 0 ? 0 : os_pread_full(fd, line, sizeof line, 0);
+    int64_t n = os_read_file("/proc/self/cmdline", line, sizeof line);
 
-    if (fd >= 0) {
-        (void)os_close(fd);
-    }
     (void)pthread_setname_np(pthread_self(), SPAWNER_NAME);
     if (n > 0 && strncmp(line, program_invocation_name, (size_t)n) == 0) {
         memset(program_invocation_name, 0, (size_t)n);

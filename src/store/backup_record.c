@@ -56,16 +56,14 @@ static uint64_t time_in(struct slice object, const char *name)
 
 static void load(const char *data, enum backup_place place, struct record *out)
 {
-    char path[OS_PATH_BYTES], text[RECORD_MAX];
-    int fd = path_join(path, data, files[place], NULL) == 0 ? os_open(path, O_RDONLY, 0) : -1;
+    char text[RECORD_MAX];
+    int64_t n = os_read_in(data, files[place], text, sizeof text);
 
     *out = (struct record){0};
-    if (fd < 0) {
+    if (n < 0) {
         return;
     }
-    int64_t n = os_pread_full(fd, text, sizeof text, 0);
-    struct slice object = slice_of(text, n > 0 ? (size_t)n : 0);
-    (void)os_close(fd);
+    struct slice object = slice_of(text, (size_t)n);
     out->started_ms = time_in(object, "started_ms");
     out->stale_ms = time_in(object, "stale_ms");
     if (!json_member_text(object, SLICE("error"), out->error, sizeof out->error)) {

@@ -97,12 +97,8 @@ static int read_file(const char *data, const char *name, struct content *c, stru
 {
     char path[OS_PATH_BYTES];
     int r = path_join(path, data, name, e);
-    int fd = r != 0 ? -ENOENT : os_open(path, O_RDONLY | O_NONBLOCK, 0);
-    int64_t size = fd < 0 ? fd : os_pread_full(fd, c->bytes, sizeof c->bytes, 0);
+    int64_t size = r != 0 ? -ENOENT : os_read_file(path, c->bytes, sizeof c->bytes);
 
-    if (fd >= 0) {
-        (void)os_close(fd);
-    }
     c->exists = size >= 0;
     c->size = size >= 0 ? (size_t)size : 0;
     if (size == -EMFILE || size == -ENFILE) {

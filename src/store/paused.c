@@ -59,16 +59,10 @@ void paused_read(const char *data, struct paused *out)
         set_reason(out, SLICE("the path of the file " PAUSED_FILE " is too long"));
         return;
     }
-    int fd = os_open(path, O_RDONLY, 0);
-    if (fd == -ENOENT) {
+    int64_t n = os_read_file(path, text, sizeof text);
+    if (n == -ENOENT) {
         out->on = false;
-        return;
-    }
-    int64_t n = fd < 0 ? fd : os_pread_full(fd, text, sizeof text, 0);
-    if (fd >= 0) {
-        (void)os_close(fd);
-    }
-    if (n < 0) {
+    } else if (n < 0) {
         set_reason(out, SLICE("the file " PAUSED_FILE " cannot be read"));
     } else {
         understand(out, slice_of(text, (size_t)n));

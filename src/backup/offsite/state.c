@@ -42,14 +42,9 @@ static int load(struct offsite_state *s, const char *dir, const char *file, stru
     if (r != 0) {
         return r;
     }
-    int fd = os_open(path, O_RDONLY, 0);
-    if (fd < 0) {
-        return fd == -ENOENT ? 0 : err_os(e, fd, "open", path);
-    }
-    int64_t n = os_pread_full(fd, text, sizeof text, 0);
-    (void)os_close(fd);
+    int64_t n = os_read_file(path, text, sizeof text);
     if (n < 0) {
-        return err_os(e, (int)n, "read", path);
+        return n == -ENOENT ? 0 : err_os(e, (int)n, "read", path);
     }
     struct slice object = slice_of(text, (size_t)n);
     bool ok = get_digest(object, "last", s->last) && get_digest(object, "next", s->next);

@@ -48,14 +48,9 @@ static int read_record(const char *data, struct record *out, struct err *e)
     char path[OS_PATH_BYTES];
     *out = (struct record){.identity = ""};
     (void)snprintf(path, sizeof path, "%s/" IDENTITY_FILE, data);
-    int fd = os_open(path, O_RDONLY, 0);
-    if (fd < 0) {
-        return fd == -ENOENT ? 0 : err_os(e, fd, "open", path);
-    }
-    int64_t size = os_pread_full(fd, out->location, sizeof out->location - 1, 0);
-    (void)os_close(fd);
+    int64_t size = os_read_file(path, out->location, sizeof out->location - 1);
     if (size < 0) {
-        return err_os(e, (int)size, "read", path);
+        return size == -ENOENT ? 0 : err_os(e, (int)size, "read", path);
     }
     char *end = strchr(out->location, '\n');
     if (end == NULL) {

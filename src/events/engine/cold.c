@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "events/engine/files.h"
 #include "net/transfer.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "os/sync_flags.h"
 #include "os/text_file.h"
@@ -133,20 +134,18 @@ static int find_state(struct cold *c, struct err *e)
 {
     uint8_t random[COLD_ID_LEN / 2] = {0};
     struct os_stat st;
-    int fd = os_open("../" COLD_ID_FILE, O_RDONLY, 0);
+    int64_t n = os_read_file("../" COLD_ID_FILE, c->id, COLD_ID_LEN);
 
-    if (fd == -ENOENT && os_stat("../" COLD_TABLES_DIR, &st) != 0) {
+    if (n == -ENOENT && os_stat("../" COLD_TABLES_DIR, &st) != 0) {
         c->state = c->url == NULL ? COLD_OFF : is_paused() ? COLD_WAITING : COLD_NEW;
         int r = c->state == COLD_NEW ? os_random(random, sizeof random) : 0;
         hex_encode(c->id, random, sizeof random);
         return r != 0 ? err_os(e, r, "generate", COLD_ID_FILE) : 0;
     }
     c->state = COLD_IN_USE;
-    if (fd < 0) {
-        return err_os(e, fd, "open", "engine/" COLD_ID_FILE);
+    if (n < 0) {
+        return err_os(e, (int)n, "read", "engine/" COLD_ID_FILE);
     }
-    int64_t n = os_pread_full(fd, c->id, COLD_ID_LEN, 0);
-    (void)os_close(fd);
     return n == COLD_ID_LEN && strspn(c->id, "0123456789abcdef") == COLD_ID_LEN
                ? 0
                : err_set(e, ERR_CORRUPT, "engine/" COLD_ID_FILE " is unreadable or damaged");
@@ -222,7 +221,7 @@ static void remember_url(const struct cold *c)
 {
     struct err e = {0};
 
-    if (!url_was_verified(c) && files_write("..", COLD_URL_FILE, slice_cstr(c->url), &e) != 0) {
+    if (!url_was_verified(c) && os_replace_in("..", COLD_URL_FILE, slice_cstr(c->url), &e) != 0) {
         log_line(LOG_WARN, "engine", "%s", e.text);
     }
 }
@@ -285,7 +284,7 @@ int cold_claim(struct cold *c, struct err *e)
         if (r == 0) {
             remember_url(c);
         }
-        r = r != 0 ? r : files_write("..", COLD_ID_FILE, slice_cstr(c->id), e);
+        r = r != 0 ? r : os_replace_in("..", COLD_ID_FILE, slice_cstr(c->id), e);
         r = r != 0 ? r : files_sync_names(e);
     }
     c->state = r == 0 ? COLD_IN_USE : c->state;

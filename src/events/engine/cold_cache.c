@@ -160,7 +160,7 @@ static int download_file(void *ctx, const char *name)
     if (r == 0 && d.bytes.len != object.size) {
         r = err_set(job->e, ERR_CORRUPT, "the object %s has the wrong size", object.name);
     }
-    r = r != 0 ? r : files_write(UNFINISHED, object.key, buf_slice(&d.bytes), job->e);
+    r = r != 0 ? r : os_replace_in(UNFINISHED, object.key, buf_slice(&d.bytes), job->e);
     buf_free(&d.bytes);
     return r == 0 ? 0 : 1;
 }

@@ -7,6 +7,7 @@
 #include "events/engine/cold.h"
 #include "events/engine/files.h"
 #include "net/s3.h"
+#include "os/file.h"
 #include "os/os.h"
 
 #define STALL_MS    10000
@@ -82,7 +83,7 @@ void cold_report(const struct cold *c, const struct err *failure)
 
     if (failure == NULL || failure->code == 0 || c->state == COLD_OFF || c->state == COLD_WAITING) {
         (void)os_unlink("../" COLD_ERROR_FILE);
-    } else if (files_write("..", COLD_ERROR_FILE, slice_cstr(failure->text), &e) != 0) {
+    } else if (os_replace_in("..", COLD_ERROR_FILE, slice_cstr(failure->text), &e) != 0) {
         log_line(LOG_WARN, "engine", "%s", e.text);
     }
 }

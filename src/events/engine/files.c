@@ -24,9 +24,9 @@
 #include "events/engine/library.h"
 #include "events/schema/events_schema.h"
 #include "events/schema/views.h"
+#include "os/file.h"
 #include "os/os.h"
 
-#define PATH_BYTES     4096
 #define PART_BYTES_MAX (UINT64_C(150) << 30) /* ClickHouse's default */
 
 static const char config_xml[] =
@@ -119,82 +119,39 @@ static const char users_xml[] =
     "</users>\n"
     "</clickhouse>\n";
 
-static int path_of(char out[PATH_BYTES], const char *dir, const char *name, struct err *e)
-{
-    int n = snprintf(out, PATH_BYTES, "%s%s%s", dir, name[0] != '\0' ? "/" : "", name);
-
-    return n > 0 && n < PATH_BYTES ? 0
-                                   : err_set(e, ERR_USAGE,
-                                             "the data directory's path is too "
-                                             "long");
-}
-
 static int make_dir(const char *dir, const char *name, struct err *e)
 {
-    char path[PATH_BYTES];
-    int r = path_of(path, dir, name, e);
+    char path[OS_PATH_BYTES];
 
-    if (r != 0) {
-        return r;
+    if (path_join(path, dir, name, NULL) != 0) {
+        return err_set(e, ERR_USAGE, "the data directory's path is too long");
     }
-    r = os_mkdir_exist_ok(path, 0700);
+    int r = os_mkdir_exist_ok(path, 0700);
     return r != 0 ? err_os(e, r, "mkdir", path) : 0;
-}
-
-static int fill(int fd, struct slice text)
-{
-    int r = os_pwrite_all(fd, text.ptr, text.len, 0, NULL);
-
-    return r != 0 ? r : os_fsync(fd);
-}
-
-int files_write(const char *dir, const char *name, struct slice text, struct err *e)
-{
-    char path[PATH_BYTES];
-    char fresh[PATH_BYTES + 8];
-    int r = path_of(path, dir, name, e);
-    int fd;
-    int closed;
-
-    if (r != 0) {
-        return r;
-    }
-    (void)snprintf(fresh, sizeof fresh, "%s.new", path);
-    fd = os_open(fresh, O_WRONLY | O_CREAT | O_TRUNC, 0600);
-    if (fd < 0) {
-        return err_os(e, fd, "open", fresh);
-    }
-    r = fill(fd, text);
-    closed = os_close(fd);
-    r = r != 0 ? r : closed;
-    if (r != 0) {
-        return err_os(e, r, "write", fresh);
-    }
-    r = os_rename(fresh, path);
-    return r != 0 ? err_os(e, r, "rename", path) : 0;
 }
 
 /* For files that every start rewrites. On a full disk it reuses the old file's blocks. */
 static int write_generated(const char *dir, const char *name, struct slice text, struct err *e)
 {
-    char path[PATH_BYTES];
-    int r = files_write(dir, name, text, e);
+    char path[OS_PATH_BYTES];
+    int r = os_replace_in(dir, name, text, e);
 
-    if (r != ERR_NO_SPACE || path_of(path, dir, name, e) != 0) {
+    if (r != ERR_NO_SPACE || path_join(path, dir, name, e) != 0) {
         return r;
     }
     int fd = os_open(path, O_WRONLY, 0);
     if (fd < 0) {
         return r;
     }
-    bool written = fill(fd, text) == 0 && os_ftruncate(fd, text.len) == 0;
+    bool written = os_pwrite_all(fd, text.ptr, text.len, 0, NULL) == 0 && os_fsync(fd) == 0 &&
+                   os_ftruncate(fd, text.len) == 0;
     return os_close(fd) == 0 && written ? 0 : r;
 }
 
 /* Files in there are left by the owner's own statements (sqlite() makes the file it is named). */
 static int remove_one(void *ctx, const char *name)
 {
-    char path[PATH_BYTES + 300];
+    char path[OS_PATH_BYTES + 300];
 
     (void)snprintf(path, sizeof path, "%s/%s", (const char *)ctx, name);
     return os_unlink(path);
@@ -202,8 +159,8 @@ static int remove_one(void *ctx, const char *name)
 
 static int enter_empty(const char *dir, struct err *e)
 {
-    char path[PATH_BYTES];
-    int r = path_of(path, dir, "empty", e);
+    char path[OS_PATH_BYTES];
+    int r = path_join(path, dir, "empty", e);
 
     if (r != 0) {
         return r;
@@ -228,11 +185,10 @@ struct walk {
 static int remove_empty_definition(void *ctx, const char *name)
 {
     const struct walk *up = ctx;
-    char path[PATH_BYTES];
+    char path[OS_PATH_BYTES];
     struct os_stat st;
-    int n = snprintf(path, sizeof path, "%s/%s", up->path, name);
 
-    if (n < 0 || (size_t)n >= sizeof path) {
+    if (path_join(path, up->path, name, NULL) != 0) {
         return -ENAMETOOLONG;
     }
     if (up->depth > 0) {
@@ -330,10 +286,6 @@ int files_prepare(const char *dir, const struct budget *budget, struct err *e)
     if (r == 0) {
         r = write_generated(dir, "users.xml", slice_cstr(users_xml), e);
     }
-    if (r == 0) {
-        r = os_sync_dir(dir);
-        r = r != 0 ? err_os(e, r, "sync", dir) : 0;
-    }
     return r != 0 ? r : enter_empty(dir, e);
 }
 
@@ -353,12 +305,11 @@ static int sync_tree(const char *path, unsigned depth)
 static int sync_below(void *ctx, const char *name)
 {
     const struct walk *up = ctx;
-    char path[PATH_BYTES];
+    char path[OS_PATH_BYTES];
     struct os_stat st;
-    int n = snprintf(path, sizeof path, "%s/%s", up->path, name);
     int r;
 
-    if (n < 0 || (size_t)n >= sizeof path) {
+    if (path_join(path, up->path, name, NULL) != 0) {
         return -ENAMETOOLONG;
     }
     r = os_stat(path, &st);

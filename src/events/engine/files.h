@@ -14,8 +14,6 @@
  * ERR_REFUSED when a directory lies in DIR/empty (files there are removed). */
 int files_prepare(const char *dir, const struct budget *budget, struct err *e) MUST_CHECK;
 
-/* Replaces DIR/name atomically. The caller syncs DIR. */
-int files_write(const char *dir, const char *name, struct slice text, struct err *e) MUST_CHECK;
 /* Replaces DIR/config.xml, adding the XML elements in `extra`. */
 int files_write_config(const char *dir, const struct budget *budget, const char *extra,
                        struct err *e) MUST_CHECK;

@@ -25,6 +25,7 @@
 #include "events/engine/front.h"
 #include "http/http.h"
 #include "net/net.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
 #include "os/sandbox.h"
@@ -116,14 +117,8 @@ static bool options_read(struct options *o, int argc, char **argv)
 /* The owner's password: the file's text without its line end. */
 static int secret_read(const char *path, char out[SECRET_MAX], struct slice *secret, struct err *e)
 {
-    int fd = os_open(path, O_RDONLY, 0);
-    int64_t n;
+    int64_t n = os_read_file(path, out, SECRET_MAX);
 
-    if (fd < 0) {
-        return err_os(e, fd, "open", path);
-    }
-    n = os_pread_full(fd, out, SECRET_MAX, 0);
-    (void)os_close(fd);
     if (n < 0) {
         return err_os(e, (int)n, "read", path);
     }

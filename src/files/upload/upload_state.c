@@ -31,6 +31,7 @@
 #include "base/ensure.h"
 #include "base/hash.h"
 #include "files/upload/upload_internal.h"
+#include "os/file.h"
 #include "os/os.h"
 
 #define SLOT_BYTES   4096u
@@ -259,16 +260,11 @@ int upload_state_peek(const char *path, const struct upload_info *info, struct u
     unsigned char slots[STATE_BYTES] = {0};
     struct upload u = {.info = *info};
     memset(out, 0, sizeof *out);
-    int fd = os_open(path, O_RDONLY, 0);
-    if (fd == -ENOENT) {
+    int64_t got = os_read_file(path, slots, STATE_BYTES);
+    if (got == -ENOENT) {
         out->kind = UPLOAD_SAVED_NONE;
         return 0;
     }
-    if (fd < 0) {
-        return err_os(e, fd, "open", path);
-    }
-    int64_t got = os_pread_full(fd, slots, STATE_BYTES, 0);
-    (void)os_close(fd); /* nothing was written through it */
     if (got < 0) {
         return err_os(e, (int)got, "read", path);
     }

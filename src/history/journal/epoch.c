@@ -23,22 +23,12 @@ int epoch_renew(const char *data, struct err *e)
 
 int epoch_read(const char *data, char out[EPOCH_LEN + 1], struct err *e)
 {
-    char path[OS_PATH_BYTES];
     char text[2 * EPOCH_LEN];
-    int r = path_join(path, data, EPOCH_FILE, e);
+    int64_t size = os_read_in(data, EPOCH_FILE, text, sizeof text);
 
     out[0] = '\0';
-    if (r != 0) {
-        return r;
-    }
-    int fd = os_open(path, O_RDONLY | O_NONBLOCK, 0);
-    if (fd < 0) {
-        return fd == -ENOENT ? 0 : err_os(e, fd, "open", EPOCH_FILE);
-    }
-    int64_t size = os_pread_full(fd, text, sizeof text, 0);
-    (void)os_close(fd);
     if (size < 0) {
-        return err_os(e, (int)size, "read", EPOCH_FILE);
+        return size == -ENOENT ? 0 : err_os(e, (int)size, "read", EPOCH_FILE);
     }
     struct slice epoch = slice_trim(slice_of(text, (size_t)size));
     if (epoch.len != EPOCH_LEN || !hex_is(epoch)) {

@@ -339,12 +339,7 @@ int manifest_add_erasure(const struct layout *l, uint64_t *at, bool *uncertain, 
 
 static int read_exactly(const struct layout *l, char *text, uint64_t bytes)
 {
-    int fd = os_open(l->manifest, O_RDONLY, 0);
-    if (fd < 0) {
-        return fd;
-    }
-    int64_t n = os_pread_full(fd, text, (size_t)bytes, 0);
-    (void)os_close(fd);
+    int64_t n = os_read_file(l->manifest, text, (size_t)bytes);
     return n < 0 ? (int)n : (uint64_t)n == bytes ? 0 : -EIO;
 }
 

@@ -153,19 +153,12 @@ static int erase_in_generation(struct journal *j, const struct erasure_ids *set,
 /* A cursor that is not an event of this history is ignored. */
 static int load_cursor(struct journal *j, struct uuid *cursor, struct err *e)
 {
-    char path[OS_PATH_BYTES];
     char text[UUID_TEXT_LEN];
     struct uuid stored;
-    int r = path_join(path, j->layout.index, CURSOR_FILE, e);
-    int fd = r == 0 ? os_open(path, O_RDONLY | O_NONBLOCK, 0) : -1;
-
-    if (fd < 0) {
-        return r;
-    }
-    bool valid = os_pread_full(fd, text, sizeof text, 0) == (int64_t)sizeof text &&
-                 uuid7_parse(slice_of(text, sizeof text), &stored);
-    (void)os_close(fd);
-    r = valid ? journal_has_event(j, &stored, e) : 0;
+    bool valid =
+        os_read_in(j->layout.index, CURSOR_FILE, text, sizeof text) == (int64_t)sizeof text &&
+        uuid7_parse(slice_of(text, sizeof text), &stored);
+    int r = valid ? journal_has_event(j, &stored, e) : 0;
     if (r == 1) {
         *cursor = stored;
     }
