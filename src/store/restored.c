@@ -139,3 +139,18 @@ int store_is_partial(struct sqlite3 *db, bool *partial, struct err *e)
     *partial = value != 0;
     return r;
 }
+
+static int put_gap(void *condition, struct sqlite3_stmt *row, struct err *e)
+{
+    (void)e;
+    buf_printf(condition, " OR event_id >= %lld AND event_id < %lld", sqlite3_column_int64(row, 0),
+               sqlite3_column_int64(row, 1));
+    return 0;
+}
+
+int store_put_gaps(struct sqlite3 *db, struct buf *condition, struct err *e)
+{
+    int r = store_each_gap(db, put_gap, condition, e);
+
+    return r == 0 && condition->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a query") : r;
+}

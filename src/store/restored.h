@@ -2,6 +2,7 @@
 #ifndef STORE_RESTORED_H
 #define STORE_RESTORED_H
 
+#include "base/buf.h"
 #include "store/sql.h"
 #include "store/store.h"
 
@@ -23,5 +24,7 @@ int store_is_partial(struct sqlite3 *db, bool *partial, struct err *e) MUST_CHEC
 /* Calls fn with (first, end) for each range of event ids that a restore skipped, oldest first.
  * ClickHouse may hold events with these ids, but there are no receipts for them. */
 int store_each_gap(struct sqlite3 *db, sql_row_fn *fn, void *ctx, struct err *e) MUST_CHECK;
+/* Appends " OR " and an SQL condition on event_id for each of those ranges. */
+int store_put_gaps(struct sqlite3 *db, struct buf *condition, struct err *e) MUST_CHECK;
 
 #endif

@@ -7,6 +7,7 @@
 #include "events/schema/events_schema.h"
 #include "store/projects/review.h"
 #include "store/restored.h"
+#include "store/sql.h"
 
 /* Counts the project's rows that meet the condition, which is consumed. Rows with event id 0 were
  * inserted by an operator. */
@@ -35,19 +36,11 @@ static int count_rows(const struct foreign_search *s, struct buf *condition, con
     return script_error(&script, "", e);
 }
 
-static int put_gap(void *condition, struct sqlite3_stmt *row, struct err *e)
-{
-    (void)e;
-    buf_printf(condition, " OR event_id >= %lld AND event_id < %lld", sqlite3_column_int64(row, 0),
-               sqlite3_column_int64(row, 1));
-    return 0;
-}
-
 /* Adds the event ids that restores have skipped to the condition. */
 static int count_with_gaps(const struct foreign_search *s, struct buf *condition, int64_t *count,
                            struct err *e)
 {
-    int r = store_each_gap(s->db, put_gap, condition, e);
+    int r = store_put_gaps(s->db, condition, e);
 
     r = r != 0 ? r : count_rows(s, condition, "", count, e);
     buf_free(condition);

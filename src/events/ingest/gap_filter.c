@@ -11,14 +11,6 @@
 #define PAGE_ROWS     100000
 #define ROW_BYTES_MAX 100
 
-static int put_gap(void *sql, struct sqlite3_stmt *row, struct err *e)
-{
-    (void)e;
-    buf_printf(sql, " OR event_id >= %lld AND event_id < %lld", sqlite3_column_int64(row, 0),
-               sqlite3_column_int64(row, 1));
-    return 0;
-}
-
 static int add_rows(struct gap_filter *g, struct slice rows, struct err *e)
 {
     size_t count = 0;
@@ -50,7 +42,7 @@ int gap_filter_step(struct job *job, struct err *e)
     s->unchecked = true;
     buf_put_cstr(&s->sql,
                  "SELECT uuid, event_id FROM " EVENTS_DATABASE "." EVENTS_TABLE " WHERE (0");
-    int r = store_each_gap(job->db, put_gap, &s->sql, e);
+    int r = store_put_gaps(job->db, &s->sql, e);
     buf_printf(&s->sql, ") AND event_id > %lld ORDER BY event_id LIMIT %d SETTINGS final = 0",
                (long long)g->last_id, PAGE_ROWS);
     if (r == 0 && !script_send(s)) {

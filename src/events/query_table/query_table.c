@@ -10,15 +10,6 @@
 /* A waiting writer goes first, so that a stream of inserts cannot starve it. */
 #define LOCK_INITIALIZER PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP
 
-static int add_gap(void *ctx, struct sqlite3_stmt *row, struct err *e)
-{
-    struct query_table *t = ctx;
-
-    buf_printf(&t->gaps, " OR event_id >= %lld AND event_id < %lld", sqlite3_column_int64(row, 0),
-               sqlite3_column_int64(row, 1));
-    return t->gaps.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the query table") : 0;
-}
-
 bool script_lock(struct script *s, pthread_rwlock_t *lock)
 {
     while (!s->failed) {
@@ -92,7 +83,7 @@ static int open_table(struct query_table *t, struct clickhouse_options *target, 
         target->layout = t->enabled ? LAYOUT_TIME_ORDER : LAYOUT_UUID_ORDER;
     }
     target->table_checked = query_table_note_check;
-    return store_each_gap(store_db(store), add_gap, t, e);
+    return store_put_gaps(store_db(store), &t->gaps, e);
 }
 
 int query_table_open(struct clickhouse_options *target, const char *mode, struct store *store,

@@ -50,6 +50,15 @@ void delivery_index_undo(struct delivery_index *ix)
     }
 }
 
+int delivery_index_end(struct delivery_index *ix, int r, struct err *e)
+{
+    r = r != 0 ? r : delivery_index_commit(ix, e);
+    if (r != 0) {
+        delivery_index_undo(ix);
+    }
+    return r;
+}
+
 /* ---- additions ---- */
 
 int delivery_index_has(struct delivery_index *ix, const char *object_id, bool *has, struct err *e)
@@ -226,13 +235,7 @@ static int seal_rows(struct delivery_index *ix, const struct delivery_plan *p, s
         c.way_out = p->to.credentials_file;
         r = change(ix, INDEX_SEAL_SEND, &c, "schedule a package", e);
     }
-    if (r == 0) {
-        r = delivery_index_commit(ix, e);
-    }
-    if (r < 0) {
-        delivery_index_undo(ix);
-    }
-    return r;
+    return delivery_index_end(ix, r, e);
 }
 
 int delivery_index_seal(struct delivery_index *ix, const struct delivery_plan *p, int64_t now,
@@ -323,13 +326,7 @@ int delivery_index_verified(struct delivery_index *ix, const struct delivery_pla
         return r;
     }
     r = verified_rows(ix, p, now, e);
-    if (r == 0) {
-        r = delivery_index_commit(ix, e);
-    }
-    if (r < 0) {
-        delivery_index_undo(ix);
-    }
-    return r;
+    return delivery_index_end(ix, r, e);
 }
 
 int delivery_index_retry(struct delivery_index *ix, const struct delivery_plan *p, int64_t now,

@@ -224,11 +224,5 @@ int delivery_index_restart(struct delivery_index *ix, int64_t now_ms, struct err
         return r;
     }
     r = db_exec(ix->db, sql, e);
-    if (r == 0) {
-        r = delivery_index_commit(ix, e);
-    }
-    if (r < 0) {
-        delivery_index_undo(ix);
-    }
-    return r;
+    return delivery_index_end(ix, r, e);
 }

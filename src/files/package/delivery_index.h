@@ -29,6 +29,8 @@ int delivery_index_restart(struct delivery_index *ix, int64_t now_ms, struct err
 int delivery_index_begin(struct delivery_index *ix, struct err *e) MUST_CHECK;
 int delivery_index_commit(struct delivery_index *ix, struct err *e) MUST_CHECK;
 void delivery_index_undo(struct delivery_index *ix);
+/* Commits if the result r is 0, and otherwise rolls back. Returns r or the commit's error. */
+int delivery_index_end(struct delivery_index *ix, int r, struct err *e) MUST_CHECK;
 int delivery_index_has(struct delivery_index *ix, const char *object_id, bool *has,
                        struct err *e) MUST_CHECK;
 /* The artifact, which waits to be chosen for a merged package. */

@@ -32,18 +32,6 @@
 /* Artifacts cannot be from later than so much: a clock was wrong, and nobody waits for it. */
 #define AHEAD_MS (INT64_C(3600) * 1000)
 
-/* Ends the transaction that was begun. */
-static int end(struct delivery_index *ix, int r, struct err *e)
-{
-    if (r == 0) {
-        r = delivery_index_commit(ix, e);
-    }
-    if (r < 0) {
-        delivery_index_undo(ix);
-    }
-    return r;
-}
-
 int delivery_index_waiting(struct delivery_index *ix, const char *after,
                            char out[UPLOAD_PROJECT_MAX + 1], struct err *e)
 {
@@ -235,7 +223,7 @@ int delivery_index_choose(struct delivery_index *ix, const char *project,
     ensure(rule->target == 0 || rule->max_wait_ms > 0);
     r = rule->target > 0 ? choose_merged(ix, project, rule, now_ms, made, due_ms, e)
                          : choose_identity(ix, project, rule, now_ms, made, due_ms, e);
-    return end(ix, r, e);
+    return delivery_index_end(ix, r, e);
 }
 
 /* ---- packages that are none any more ---- */
@@ -283,7 +271,7 @@ int delivery_index_isolate(struct delivery_index *ix, const char *package_id,
             r = delivery_index_build_park(ix, id, now_ms / 1000, bad[i].text, bad[i].way_out, e);
         }
     }
-    return end(ix, r, e);
+    return delivery_index_end(ix, r, e);
 }
 
 int delivery_index_build_failed_with(struct delivery_index *ix, const char *package_id,
@@ -314,7 +302,7 @@ int delivery_index_regroup(struct delivery_index *ix, const char *text, struct e
         r = dissolve(ix, id, e);
     }
     sqlite3_reset(st);
-    return end(ix, r, e);
+    return delivery_index_end(ix, r, e);
 }
 
 /* The package that the artifact is in. */
@@ -400,7 +388,7 @@ int delivery_index_identity(struct delivery_index *ix, const char *data, const c
     if (r == 0 && found) {
         r = make_identity(ix, data, &a, now_ms, done, e);
     }
-    return end(ix, r, e);
+    return delivery_index_end(ix, r, e);
 }
 
 /* ---- packages that are there already ---- */

@@ -81,12 +81,7 @@ int delivery_index_show(struct delivery_index *ix, const struct delivery_running
     }
     if (r == 0) {
         r = replace(ix, running, count, now, e);
-        if (r == 0) {
-            r = delivery_index_commit(ix, e);
-        }
-        if (r < 0) {
-            delivery_index_undo(ix);
-        }
+        r = delivery_index_end(ix, r, e);
     }
     *usable = db_exec(ix->db, "PRAGMA synchronous=FULL", &why) == 0;
     if (!*usable) {

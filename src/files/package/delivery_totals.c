@@ -10,6 +10,7 @@
 #include "files/package/delivery_listing.h"
 #include "files/package/delivery_reader.h"
 #include "os/os.h"
+#include "store/sql.h"
 #include "json/field.h"
 
 #define TOTALS_NS    700000000u
@@ -49,37 +50,17 @@ static void put_time(struct buf *b, const char *name, int64_t ms)
     buf_printf(b, "\"%s\"", text);
 }
 
-/* The only row of a sum. */
-static int one_row(struct sqlite3 *db, const char *sql, int64_t now_ms, int64_t *out, int columns,
-                   struct err *e)
-{
-    struct sqlite3_stmt *st = NULL;
-    int r = db_prepare(db, sql, &st, e);
-
-    if (r == 0) {
-        if (now_ms != 0) {
-            db_bind_int(st, 1, now_ms);
-        }
-        r = db_step(st, "count deliveries by state", e);
-    }
-    for (int i = 0; r > 0 && i < columns; i++) {
-        out[i] = sqlite3_column_int64(st, i);
-    }
-    sqlite3_finalize(st);
-    return r < 0 ? r : 0;
-}
-
 static int put_sums(struct sqlite3 *db, int64_t version, struct buf *b, struct err *e)
 {
     int64_t now_ms = (int64_t)os_clock_real_ms();
     int64_t build[4] = {0}, oldest = 0, purge[4] = {0};
-    int r = one_row(db, LISTING_QUERY(version, PACKAGES_SQL), 0, build, 4, e);
+    int r = sql_numbers(db, LISTING_QUERY(version, PACKAGES_SQL), NULL, build, e);
 
     if (r == 0) {
-        r = one_row(db, LISTING_QUERY(version, OLDEST_SQL), 0, &oldest, 1, e);
+        r = sql_numbers(db, LISTING_QUERY(version, OLDEST_SQL), NULL, &oldest, e);
     }
     if (r == 0) {
-        r = one_row(db, LISTING_QUERY(version, PURGE_SQL), now_ms, purge, 4, e);
+        r = sql_numbers(db, LISTING_QUERY(version, PURGE_SQL), SQL_ARGS(SQL_INT(now_ms)), purge, e);
     }
     if (r < 0) {
         return r;

@@ -10,15 +10,6 @@
     "iif(json_valid(" plan "), json_extract(" plan ", '$.sink', '$.directory', '$.bucket'," \
     " '$.endpoint', '$.credentials_file'), NULL)"
 
-static int finish(struct delivery_index *ix, int r, struct err *e)
-{
-    r = r != 0 ? r : delivery_index_commit(ix, e);
-    if (r != 0) {
-        delivery_index_undo(ix);
-    }
-    return r;
-}
-
 static int add_name(void *names, struct sqlite3_stmt *row, struct err *e)
 {
     char name[UPLOAD_PROJECT_MAX + 1] = "";
@@ -69,7 +60,7 @@ int purge_schedule_apply(struct delivery_index *ix, const char *project,
     r = r != 0 ? r : delivery_index_begin(ix, e);
     r = r != 0 ? r : local_copies_next(ix->db, project, cursor, apply_to_copy, &a, e);
     sqlite3_finalize(a.update);
-    return finish(ix, r, e);
+    return delivery_index_end(ix, r, e);
 }
 
 /* Opens a transaction. */
@@ -98,7 +89,7 @@ int purge_schedule_set(struct delivery_index *ix, const char *package_id, int64_
                       "UPDATE deliveries SET next_attempt_ms = 0"
                       " WHERE package_id = ?1 AND +next_attempt_ms = " INDEX_CHECK_REQUESTED,
                       SQL_ARGS(ID(package_id)), e);
-    return finish(ix, r, e);
+    return delivery_index_end(ix, r, e);
 }
 
 int purge_schedule_postpone_all(struct delivery_index *ix, const char *package_id, int64_t due_ms,
@@ -129,5 +120,5 @@ int purge_schedule_redeliver(struct delivery_index *ix, const char *package_id, 
                       " WHERE package_id = ?1",
                       SQL_ARGS(ID(package_id), SQL_INT(due_ms), SQL_INT(now_ms / 1000), ID(text)),
                       e);
-    return finish(ix, r, e);
+    return delivery_index_end(ix, r, e);
 }

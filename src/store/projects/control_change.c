@@ -143,56 +143,25 @@ static int make_token(enum key_kind kind, char text[KEY_TEXT_MAX + 1], struct er
 
 /* ---- statements that are rare and not kept ---- */
 
-/* One number under one parameter; fallback without a row. */
-static int number_of(struct store *s, const char *sql, int64_t a, int64_t b, int64_t fallback,
-                     int64_t *out, struct err *e)
-{
-    struct sqlite3_stmt *st = NULL;
-    int r = db_prepare(s->db, sql, &st, e);
-
-    *out = fallback;
-    if (r == 0) {
-        db_bind_int(st, 1, a);
-        if (sqlite3_bind_parameter_count(st) > 1) {
-            db_bind_int(st, 2, b);
-        }
-        r = db_step(st, "look up projects and keys", e);
-        if (r > 0) {
-            *out = sqlite3_column_int64(st, 0);
-            r = 0;
-        }
-    }
-    sqlite3_finalize(st);
-    return r;
-}
-
 static int insert_key(struct store *s, const struct key *k, int64_t *id, struct err *e)
 {
-    struct sqlite3_stmt *st = NULL;
     char scopes[SCOPES_TEXT_SIZE];
     uint8_t hash[SHA256_LEN];
-    int r = db_prepare(s->db,
-                       "INSERT INTO keys(project, kind, name, hash, text, scopes, created_ms)"
-                       " VALUES(?1, ?2, ?3, ?4, ?5, ?6, ?7)",
-                       &st, e);
+    const char *public_text = k->kind != KEY_SERVICE ? k->text : "";
 
-    if (r == 0) {
-        sha256_once(slice_cstr(k->text), hash);
-        db_bind_int(st, 1, k->project);
-        db_bind_text(st, 2, slice_cstr(key_kind_name(k->kind)));
-        db_bind_text(st, 3, slice_cstr(k->name));
-        db_bind_blob(st, 4, slice_of(hash, sizeof hash));
-        if (k->kind != KEY_SERVICE) {
-            db_bind_text(st, 5, slice_cstr(k->text));
-        }
-        db_bind_text(st, 6, slice_cstr(scopes_text(k->scopes, " ", scopes)));
-        db_bind_int(st, 7, k->created_ms);
-        r = db_run(st, "store a key", e);
-    }
+    sha256_once(slice_cstr(k->text), hash);
+    int r = sql_run(s->db,
+                    "INSERT INTO keys(project, kind, name, hash, text, scopes, created_ms)"
+                    " VALUES(?1, ?2, ?3, ?4, nullif(?5, ''), ?6, ?7)",
+                    SQL_ARGS(SQL_INT(k->project), SQL_TEXT(slice_cstr(key_kind_name(k->kind))),
+                             SQL_TEXT(slice_cstr(k->name)), SQL_BLOB(slice_of(hash, sizeof hash)),
+                             SQL_TEXT(slice_cstr(public_text)),
+                             SQL_TEXT(slice_cstr(scopes_text(k->scopes, " ", scopes))),
+                             SQL_INT(k->created_ms)),
+                    e);
     if (r == 0) {
         *id = sqlite3_last_insert_rowid(s->db);
     }
-    sqlite3_finalize(st);
     return r;
 }
 
@@ -201,7 +170,7 @@ static int insert_key(struct store *s, const struct key *k, int64_t *id, struct 
 /* Validates a new key and fills in its name. */
 static int admit_key(struct store *s, struct key *k, struct slice name, struct err *e)
 {
-    int64_t keys;
+    int64_t keys = 0;
     int r = check_key(k->project, k->kind, name, k->scopes, e);
 
     ensure(s->in_job);
@@ -209,8 +178,9 @@ static int admit_key(struct store *s, struct key *k, struct slice name, struct e
         r = control_check_project(s, k->project, e);
     }
     if (r == 0) {
-        r = number_of(s, "SELECT count(*) FROM keys WHERE project = ?1 AND revoked_ms IS NULL",
-                      k->project, 0, 0, &keys, e);
+        r = sql_numbers(s->db,
+                        "SELECT count(*) FROM keys WHERE project = ?1 AND revoked_ms IS NULL",
+                        SQL_ARGS(SQL_INT(k->project)), &keys, e);
     }
     if (r == 0 && keys >= KEYS_PER_PROJECT_MAX) {
         r = err_set(e, ERR_INVALID_KEY,
@@ -282,70 +252,40 @@ int control_adopt_key(struct store *s, int64_t project, enum key_kind kind, stru
 
 static int project_exists(struct store *s, struct slice name, struct err *e)
 {
-    struct sqlite3_stmt *st = NULL;
-    int r =
-        db_prepare(s->db, "SELECT " PROJECT_IS_LIVE("id") " FROM projects WHERE name = ?1", &st, e);
+    int64_t live = -1;
+    int r = sql_numbers(s->db, "SELECT " PROJECT_IS_LIVE("id") " FROM projects WHERE name = ?1",
+                        SQL_ARGS(SQL_TEXT(name)), &live, e);
 
-    if (r == 0) {
-        db_bind_text(st, 1, name);
-        r = db_step(st, "look up a project", e);
-        if (r > 0 && sqlite3_column_int(st, 0) == 0) {
-            r = err_set(e, ERR_PROJECT_EXISTS, "project '%.*s' is still being deleted",
-                        (int)name.len, name.ptr);
-        } else if (r > 0) {
-            r = err_set(e, ERR_PROJECT_EXISTS, "project '%.*s' already exists", (int)name.len,
-                        name.ptr);
-        }
+    if (r != 0 || live < 0) {
+        return r;
     }
-    sqlite3_finalize(st);
-    return r;
+    return err_set(e, ERR_PROJECT_EXISTS, "project '%.*s' %s", (int)name.len, name.ptr,
+                   live != 0 ? "already exists" : "is still being deleted");
 }
 
 static int insert_project(struct store *s, struct slice name, struct slice title, int64_t now_ms,
                           int64_t *id, struct err *e)
 {
-    struct sqlite3_stmt *st = NULL, *counters = NULL;
-    int r = db_prepare(s->db, "INSERT INTO projects(name, title, created_ms) VALUES(?1, ?2, ?3)",
-                       &st, e);
+    int r = sql_run(s->db, "INSERT INTO projects(name, title, created_ms) VALUES(?1, ?2, ?3)",
+                    SQL_ARGS(SQL_TEXT(name), SQL_TEXT(title), SQL_INT(now_ms)), e);
 
-    if (r == 0) {
-        db_bind_text(st, 1, name);
-        db_bind_text(st, 2, title);
-        db_bind_int(st, 3, now_ms);
-        r = db_run(st, "store a project", e);
-        *id = sqlite3_last_insert_rowid(s->db);
+    if (r != 0) {
+        return r;
     }
-    if (r == 0) {
-        r = db_prepare(s->db, "INSERT INTO project_counters(project) VALUES(?1)", &counters, e);
-    }
-    if (r == 0) {
-        db_bind_int(counters, 1, *id);
-        r = db_run(counters, "store a project's counters", e);
-    }
-    sqlite3_finalize(counters);
-    sqlite3_finalize(st);
-    return r;
+    *id = sqlite3_last_insert_rowid(s->db);
+    return sql_run(s->db, "INSERT INTO project_counters(project) VALUES(?1)",
+                   SQL_ARGS(SQL_INT(*id)), e);
 }
 
 static int put_destination(struct store *s, int64_t project, const struct artifact_destination *d,
                            struct err *e)
 {
-    struct sqlite3_stmt *st = NULL;
-    int r =
-        db_prepare(s->db,
+    return sql_run(s->db,
                    "INSERT OR REPLACE INTO artifact_projects(project, sink, directory, settings)"
                    " VALUES(?1, ?2, ?3, ?4)",
-                   &st, e);
-
-    if (r == 0) {
-        db_bind_int(st, 1, project);
-        db_bind_text(st, 2, d->sink);
-        db_bind_text(st, 3, d->directory);
-        db_bind_text(st, 4, d->settings.len > 0 ? d->settings : SLICE("{}"));
-        r = db_run(st, "store a project's destination", e);
-    }
-    sqlite3_finalize(st);
-    return r;
+                   SQL_ARGS(SQL_INT(project), SQL_TEXT(d->sink), SQL_TEXT(d->directory),
+                            SQL_TEXT(d->settings.len > 0 ? d->settings : SLICE("{}"))),
+                   e);
 }
 
 int control_create_project(struct store *s, struct slice name, struct slice title,
@@ -501,12 +441,12 @@ static int forget_old_keys(struct store *s, int64_t project, int64_t key, struct
 
 int control_revoke_key(struct store *s, int64_t project, int64_t key, int64_t now_ms, struct err *e)
 {
-    struct sqlite3_stmt *st = NULL;
-    int64_t state, others;
-    int r = number_of(s,
-                      "SELECT CASE WHEN revoked_ms IS NOT NULL THEN 1 WHEN kind = 'capture' THEN 2"
-                      " ELSE 3 END FROM keys WHERE project = ?1 AND id = ?2 AND kind <> 'grant'",
-                      project, key, 0, &state, e);
+    int64_t state = 0, others = 0;
+    int r =
+        sql_numbers(s->db,
+                    "SELECT CASE WHEN revoked_ms IS NOT NULL THEN 1 WHEN kind = 'capture' THEN 2"
+                    " ELSE 3 END FROM keys WHERE project = ?1 AND id = ?2 AND kind <> 'grant'",
+                    SQL_ARGS(SQL_INT(project), SQL_INT(key)), &state, e);
 
     ensure(s->in_job);
     if (r < 0 || state == 1) {
@@ -515,22 +455,17 @@ int control_revoke_key(struct store *s, int64_t project, int64_t key, int64_t no
     if (state == 0) {
         return err_set(e, ERR_NOT_FOUND, "no such key");
     }
-    r = number_of(s,
-                  "SELECT count(*) FROM keys WHERE project = ?1 AND id <> ?2"
-                  " AND kind = 'capture' AND revoked_ms IS NULL",
-                  project, key, 0, &others, e);
+    r = sql_numbers(s->db,
+                    "SELECT count(*) FROM keys WHERE project = ?1 AND id <> ?2"
+                    " AND kind = 'capture' AND revoked_ms IS NULL",
+                    SQL_ARGS(SQL_INT(project), SQL_INT(key)), &others, e);
     if (r == 0 && state == 2 && others == 0) {
         return err_set(e, ERR_INVALID_KEY,
                        "cannot revoke the last capture key of a project; create another one first");
     }
     if (r == 0) {
-        r = db_prepare(s->db, "UPDATE keys SET revoked_ms = ?2 WHERE id = ?1", &st, e);
+        r = sql_run(s->db, "UPDATE keys SET revoked_ms = ?2 WHERE id = ?1",
+                    SQL_ARGS(SQL_INT(key), SQL_INT(now_ms > 0 ? now_ms : 1)), e);
     }
-    if (r == 0) {
-        db_bind_int(st, 1, key);
-        db_bind_int(st, 2, now_ms > 0 ? now_ms : 1);
-        r = db_run(st, "revoke a key", e);
-    }
-    sqlite3_finalize(st);
     return r != 0 ? r : forget_old_keys(s, project, key, e);
 }
