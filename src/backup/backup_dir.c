@@ -16,6 +16,7 @@
 #include <string.h>
 
 #include "backup/backup.h"
+#include "base/array.h"
 #include "base/ensure.h"
 #include "os/os.h"
 #include "os/owner.h"
@@ -141,14 +142,8 @@ static int add_known(void *ctx, const struct backup_entry *entry, struct err *e)
     if (entry->directory) {
         return 0;
     }
-    if (b->known_count == b->known_cap) {
-        size_t cap = b->known_cap == 0 ? 256 : b->known_cap * 2;
-        struct backup_known *grown = realloc(b->known, cap * sizeof *grown);
-        if (grown == NULL) {
-            return err_set(e, ERR_NO_MEMORY, "out of memory for the list of the last backup");
-        }
-        b->known = grown;
-        b->known_cap = cap;
+    if (!ARRAY_RESERVE(b->known, b->known_count, b->known_cap, 256)) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for the list of the last backup");
     }
     struct backup_known *k = &b->known[b->known_count++];
     sha256_once(slice_cstr(entry->path), digest);

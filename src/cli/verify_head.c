@@ -14,6 +14,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/array.h"
 #include "base/ensure.h"
 #include "client/events.h"
 #include "history/journal/chain.h"
@@ -103,14 +104,8 @@ static bool read_receipt(struct slice text, struct verify_head_receipt *r)
 
 static int add_receipt(struct verify_head *v, const struct verify_head_receipt *r, struct err *e)
 {
-    if (v->receipt_count == v->receipt_cap) {
-        uint64_t cap = v->receipt_cap == 0 ? 64 : v->receipt_cap * 2;
-        void *all = realloc(v->receipts, cap * sizeof *v->receipts);
-        if (all == NULL) {
-            return err_set(e, ERR_NO_MEMORY, "out of memory for receipts");
-        }
-        v->receipts = all;
-        v->receipt_cap = cap;
+    if (!ARRAY_RESERVE(v->receipts, v->receipt_count, v->receipt_cap, 64)) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for receipts");
     }
     v->receipts[v->receipt_count++] = *r;
     return 0;

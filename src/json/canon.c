@@ -16,6 +16,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/array.h"
 #include "base/ensure.h"
 #include "json/canon_internal.h"
 #include "json/scan.h"
@@ -80,14 +81,7 @@ static inline struct canon_cursor put_string(struct canon *c, struct canon_curso
 
 static bool grow_members(struct canon *c)
 {
-    size_t cap = c->member_cap == 0 ? 64 : c->member_cap * 2;
-    struct canon_member *members = realloc(c->members, cap * sizeof *members);
-    if (members == NULL) {
-        return false;
-    }
-    c->members = members;
-    c->member_cap = cap;
-    return true;
+    return array_grow(&c->members, sizeof *c->members, &c->member_cap, 64);
 }
 
 /* Reading past a short name is safe, here and in canon_name_key: it stands in the output, which

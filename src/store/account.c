@@ -11,6 +11,7 @@
 
 #include <stdlib.h>
 
+#include "base/array.h"
 #include "base/ensure.h"
 #include "store/disk_reserve.h"
 #include "store/internal.h"
@@ -59,14 +60,8 @@ int account_project(struct store *s, int64_t project, struct account_project **o
             return 0;
         }
     }
-    if (a->count == a->cap) {
-        size_t cap = a->cap == 0 ? 16 : a->cap * 2;
-        struct account_project *more = realloc(a->project, cap * sizeof *more);
-        if (more == NULL) {
-            return err_set(e, ERR_NO_MEMORY, "count for one more project: out of memory");
-        }
-        a->project = more;
-        a->cap = cap;
+    if (!ARRAY_RESERVE(a->project, a->count, a->cap, 16)) {
+        return err_set(e, ERR_NO_MEMORY, "count for one more project: out of memory");
     }
     r = load(s, project, &a->project[a->count], e);
     if (r < 0) {

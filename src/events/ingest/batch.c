@@ -2,6 +2,7 @@
  * configuration. Of memory, or past the bound: an answer, and nothing of the request is stored. */
 #include <stdlib.h>
 
+#include "base/array.h"
 #include "events/ingest/internal.h"
 
 struct capture_event *capture_add(struct capture_batch *b, uint32_t index, struct err *e)
@@ -11,15 +12,9 @@ struct capture_event *capture_add(struct capture_batch *b, uint32_t index, struc
                       b->c->options.batch_events_max);
         return NULL;
     }
-    if (b->count == b->cap) {
-        size_t cap = b->cap == 0 ? 1 : b->cap < 8 ? 16 : b->cap * 2;
-        struct capture_event *event = realloc(b->event, cap * sizeof *event);
-        if (event == NULL) {
-            (void)err_set(e, ERR_NO_MEMORY, "out of memory for the events of a request");
-            return NULL;
-        }
-        b->event = event;
-        b->cap = cap;
+    if (!ARRAY_RESERVE(b->event, b->count, b->cap, 1)) {
+        (void)err_set(e, ERR_NO_MEMORY, "out of memory for the events of a request");
+        return NULL;
     }
     struct capture_event *ev = &b->event[b->count++];
     *ev = (struct capture_event){.index = index};

@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/array.h"
 #include "files/package/proof.h"
 #include "files/verify/verify_parts.h"
 
@@ -24,14 +25,8 @@ static int remember(struct artifact_run *a, const char *id)
 {
     struct artifact_ids *ids = &a->proven;
 
-    if (ids->count == ids->room) {
-        size_t room = ids->room == 0 ? 1024 : 2 * ids->room;
-        void *more = reallocarray(ids->id, room, ARTIFACT_ID_BYTES);
-        if (more == NULL) {
-            return err_set(a->e, ERR_NO_MEMORY, "out of memory for the ids of proofs");
-        }
-        ids->id = more;
-        ids->room = room;
+    if (!ARRAY_RESERVE(ids->id, ids->count, ids->room, 1024)) {
+        return err_set(a->e, ERR_NO_MEMORY, "out of memory for the ids of proofs");
     }
     if (hex_decode(ids->id[ids->count], slice_of(id, UPLOAD_ID_LEN), ARTIFACT_ID_BYTES)) {
         ids->count++;

@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/array.h"
 #include "base/ensure.h"
 #include "base/log.h"
 #include "history/ingest/internal.h"
@@ -283,17 +284,7 @@ static bool remember_names(struct http_request *req, const struct journal_batch 
 /* Room for one more waiting request, before anything is staged for it. */
 bool history_reserve_waiting(struct history *h)
 {
-    if (h->waiting_count < h->waiting_cap) {
-        return true;
-    }
-    size_t cap = h->waiting_cap == 0 ? 256 : h->waiting_cap * 2;
-    struct waiting *w = realloc(h->waiting, cap * sizeof *w);
-    if (w == NULL) {
-        return false;
-    }
-    h->waiting = w;
-    h->waiting_cap = cap;
-    return true;
+    return ARRAY_RESERVE(h->waiting, h->waiting_count, h->waiting_cap, 256);
 }
 
 static int decide(struct history *h, const struct journal_batch *b, struct slice retired,

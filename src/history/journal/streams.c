@@ -6,6 +6,7 @@
 
 #include <stdlib.h>
 
+#include "base/array.h"
 #include "base/ensure.h"
 
 struct entry {
@@ -218,14 +219,8 @@ int streams_add(struct streams *s, struct slice source, struct slice stream, con
         return r;
     }
     if (e->span != s->span) {
-        if (s->saved_count == s->saved_cap) {
-            size_t cap = s->saved_cap == 0 ? 64 : s->saved_cap * 2;
-            struct saved *saved = realloc(s->saved, cap * sizeof *saved);
-            if (saved == NULL) {
-                return ERR_NO_MEMORY;
-            }
-            s->saved = saved;
-            s->saved_cap = cap;
+        if (!ARRAY_RESERVE(s->saved, s->saved_count, s->saved_cap, 64)) {
+            return ERR_NO_MEMORY;
         }
         s->saved[s->saved_count++] = (struct saved){e, e->total, e->active};
         e->span = s->span;

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/array.h"
 #include "base/ensure.h"
 #include "store/db.h"
 #include "store/queue/event_row.h"
@@ -68,14 +69,8 @@ static const struct source sources[] = {
 
 static int sums_add(struct sums *s, const struct project_sums *p)
 {
-    if (s->count == s->cap) {
-        size_t cap = s->cap == 0 ? 64 : s->cap * 2;
-        struct project_sums *grown = realloc(s->of, cap * sizeof *grown);
-        if (grown == NULL) {
-            return ERR_NO_MEMORY;
-        }
-        s->of = grown;
-        s->cap = cap;
+    if (!ARRAY_RESERVE(s->of, s->count, s->cap, 64)) {
+        return ERR_NO_MEMORY;
     }
     s->of[s->count++] = *p;
     return 0;

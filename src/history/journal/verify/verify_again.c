@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/array.h"
 #include "base/ensure.h"
 #include "history/journal/chain.h"
 #include "history/journal/internal.h"
@@ -23,14 +24,8 @@ int verify_add_key(struct verify *v, const struct scan_batch *b, struct err *e)
     if (first < v->key_low || first > v->key_high || v->key_count >= verify_keys_max) {
         return 0;
     }
-    if (v->key_count == v->key_cap) {
-        uint64_t cap = v->key_cap == 0 ? 4096 : v->key_cap * 2;
-        struct key16 *keys = realloc(v->keys, cap * sizeof *keys);
-        if (keys == NULL) {
-            return err_set(e, ERR_NO_MEMORY, "out of memory for batch keys");
-        }
-        v->keys = keys;
-        v->key_cap = cap;
+    if (!ARRAY_RESERVE(v->keys, v->key_count, v->key_cap, 4096)) {
+        return err_set(e, ERR_NO_MEMORY, "out of memory for batch keys");
     }
     v->keys[v->key_count++] = k;
     return 0;
