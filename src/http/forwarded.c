@@ -210,12 +210,7 @@ static bool is_scheme(struct slice s)
 
 static bool is_digits(struct slice s)
 {
-    for (size_t i = 0; i < s.len; i++) {
-        if (s.ptr[i] < '0' || s.ptr[i] > '9') {
-            return false;
-        }
-    }
-    return s.len > 0 && s.len <= 5;
+    return text_number(s, 5, &(uint64_t){0});
 }
 
 static bool is_of_v6(char c)

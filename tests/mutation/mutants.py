@@ -665,9 +665,10 @@ MUTANTS = [
      ["dialects"]),
     ("capture-no-key-at-all", "events without a key of ours go to the first project",
      [("src/events/ingest/finish.c", "    if (k == NULL) {\n        return capture_unknown_key(e);\n    }\n"
-       "    return keep_project(b, project, k, e);",
+       "    return capture_keep_project(b, project, slice_cstr(k->name), e);",
        "    static const struct key nobody = {.name = \"default\"};\n"
-       "    return keep_project(b, k != NULL ? project : control_project_at(b->c->control, 0), k != NULL ? k : &nobody, e);")],
+       "    return capture_keep_project(b, k != NULL ? project : control_project_at(b->c->control, 0),"
+       " slice_cstr((k != NULL ? k : &nobody)->name), e);")],
      ["capture"]),
     ("capture-gzip-bomb", "a small body may unpack to anything",
      [("src/events/ingest/decode_gzip.c", "        .limit = bytes_max < bound ? bytes_max : bound,", "        .limit = (uint64_t)1 << 33,")],

@@ -97,27 +97,37 @@ int boot_statement(struct engine *engine, const char *sql, struct buf *data, str
     return r;
 }
 
+int boot_has_rows(struct engine *engine, const char *query, struct err *e)
+{
+    struct buf rows = {0};
+    int r = boot_statement(engine, query, &rows, e);
+
+    r = r != 0 ? r : rows.len != 0;
+    buf_free(&rows);
+    return r;
+}
+
+int boot_run_if(struct engine *engine, const char *query, const char *sql, struct err *e)
+{
+    int r = boot_has_rows(engine, query, e);
+
+    return r == 1 ? boot_statement(engine, sql, NULL, e) : r;
+}
+
 /* Adds the index to a table that lacks it. Existing parts get it when they merge. Reads are correct
  * without it, so a failure, as on a full disk, only postpones this to the next start. */
 static void add_event_id_index(struct engine *engine)
 {
-    struct buf missing = {0};
     struct err e = {0};
-    int r = boot_statement(engine,
-                           "SELECT 1 FROM system.tables WHERE database = '" EVENTS_DATABASE
-                           "' AND name = '" EVENTS_TABLE
-                           "' AND position(create_table_query, '" EVENT_ID_INDEX "') = 0",
-                           &missing, &e);
+    int r = boot_run_if(engine,
+                        "SELECT 1 FROM system.tables WHERE database = '" EVENTS_DATABASE
+                        "' AND name = '" EVENTS_TABLE
+                        "' AND position(create_table_query, '" EVENT_ID_INDEX "') = 0",
+                        "ALTER TABLE " EVENTS_DATABASE "." EVENTS_TABLE " ADD " EVENT_ID_INDEX, &e);
 
-    if (r == 0 && missing.len != 0) {
-        r = boot_statement(engine,
-                           "ALTER TABLE " EVENTS_DATABASE "." EVENTS_TABLE " ADD " EVENT_ID_INDEX,
-                           NULL, &e);
-    }
     if (r != 0) {
         log_line(LOG_WARN, "engine", "cannot add the index on event_id: %s", e.text);
     }
-    buf_free(&missing);
 }
 
 static int make_views(struct engine *engine, const struct view *list, size_t count, struct err *e)
@@ -146,11 +156,10 @@ static int make_views(struct engine *engine, const struct view *list, size_t cou
 /* Queries are correct without these views, so a failure, as on a full disk, only postpones them. */
 static void add_property_views(struct engine *engine)
 {
-    struct buf sorted = {0};
     struct err e = {0};
-    int r = boot_statement(engine, "SELECT 1 WHERE " IN_TIME_ORDER, &sorted, &e);
+    int r = boot_has_rows(engine, "SELECT 1 WHERE " IN_TIME_ORDER, &e);
 
-    if (r == 0 && sorted.len != 0) {
+    if (r == 1) {
         r = boot_statement(engine,
                            "CREATE DATABASE IF NOT EXISTS " PROPERTY_DATABASE " ENGINE = Atomic",
                            NULL, &e);
@@ -162,7 +171,6 @@ static void add_property_views(struct engine *engine)
     if (r != 0) {
         log_line(LOG_WARN, "engine", "cannot add the views of the property columns: %s", e.text);
     }
-    buf_free(&sorted);
 }
 
 static int make_tables(struct engine *engine, struct err *e)
@@ -517,10 +525,4 @@ int boot_follow_tables(struct engine *engine, struct err *e)
         self_test(engine, PROBE_MS);
     }
     return r != 0 ? r : files_sync_names(e);
-}
-
-void boot_stop(struct engine *engine)
-{
-    buf_free(&engine->table_dirs);
-    library_close(&engine->base);
 }

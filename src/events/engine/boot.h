@@ -26,10 +26,13 @@ int boot_start(struct engine *engine, struct cold *cold, struct err *e) MUST_CHE
 /* Runs sql with all rights during the start, and appends its rows to data unless that is NULL. */
 int boot_statement(struct engine *engine, const char *sql, struct buf *data,
                    struct err *e) MUST_CHECK;
+/* 1 if the query returns a row, 0 if not, or an error. */
+int boot_has_rows(struct engine *engine, const char *query, struct err *e) MUST_CHECK;
+int boot_run_if(struct engine *engine, const char *query, const char *sql,
+                struct err *e) MUST_CHECK;
 /* Any thread. Makes the names of the parts in all tables of events and persons durable. */
 int boot_sync_tables(struct engine *engine, struct err *e) MUST_CHECK;
 /* Any thread. Makes new table definitions durable, and follows a replacement of events_v2. */
 int boot_follow_tables(struct engine *engine, struct err *e) MUST_CHECK;
-void boot_stop(struct engine *engine);
 
 #endif

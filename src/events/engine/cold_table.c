@@ -15,30 +15,13 @@
     "' AND table = '" EVENTS_TABLE "' AND "
 #define SQL_BYTES 1024
 
-/* 1 if the query returns a row, 0 if not, or an error. */
-static int has_rows(struct engine *engine, const char *query, struct err *e)
-{
-    struct buf rows = {0};
-    int r = boot_statement(engine, query, &rows, e);
-
-    r = r != 0 ? r : rows.len != 0;
-    buf_free(&rows);
-    return r;
-}
-
-static int run_if(struct engine *engine, const char *query, const char *sql, struct err *e)
-{
-    int r = has_rows(engine, query, e);
-
-    return r == 1 ? boot_statement(engine, sql, NULL, e) : r;
-}
-
 static int check_table(struct engine *engine, struct err *e)
 {
-    int r = has_rows(engine,
-                     FIND("tables") "replaceRegexpOne(engine_full, $$\\Q" COLD_TTL_START
-                                    "\\E\\d+\\Q" COLD_TTL_END " SETTINGS\\E$$, '') LIKE '% TTL %'",
-                     e);
+    int r =
+        boot_has_rows(engine,
+                      FIND("tables") "replaceRegexpOne(engine_full, $$\\Q" COLD_TTL_START
+                                     "\\E\\d+\\Q" COLD_TTL_END " SETTINGS\\E$$, '') LIKE '% TTL %'",
+                      e);
 
     if (r == 1) {
         return err_set(e, ERR_CONFLICT, EVENTS_TABLE " has a TTL that the tier would replace");
@@ -60,7 +43,7 @@ static int remove_empty_directories(void *parent, const char *name)
 static int set_policy(struct engine *engine, struct err *e)
 {
     char engine_dir[] = "..";
-    int r = has_rows(engine, FIND("tables") "storage_policy != 'tiered'", e);
+    int r = boot_has_rows(engine, FIND("tables") "storage_policy != 'tiered'", e);
 
     if (r != 1) {
         return r;
@@ -81,15 +64,15 @@ static int set_ttl(struct engine *engine, uint64_t days, struct err *e)
                    ALTER "MODIFY " COLD_TTL_START "%" PRIu64 COLD_TTL_END
                          " SETTINGS materialize_ttl_after_modify = 0",
                    days);
-    return run_if(engine, query, sql, e);
+    return boot_run_if(engine, query, sql, e);
 }
 
 /* A part moves only if it stores its expiry time under the current TTL. */
 static int update_parts(struct engine *engine, uint64_t days, struct err *e)
 {
     char query[SQL_BYTES];
-    int r =
-        has_rows(engine, FIND("mutations") "NOT is_done AND command LIKE '%MATERIALIZE TTL%'", e);
+    int r = boot_has_rows(engine,
+                          FIND("mutations") "NOT is_done AND command LIKE '%MATERIALIZE TTL%'", e);
 
     if (r != 0) {
         return r == 1 ? 0 : r;
@@ -98,7 +81,7 @@ static int update_parts(struct engine *engine, uint64_t days, struct err *e)
                    FIND("parts") "active AND rows > 0 AND disk_name = 'default' AND NOT match("
                                  "toString(move_ttl_info.expression), 'Day[(]%" PRIu64 "[)_]')",
                    days);
-    return run_if(engine, query, ALTER "MATERIALIZE TTL SETTINGS mutations_sync = 0", e);
+    return boot_run_if(engine, query, ALTER "MATERIALIZE TTL SETTINGS mutations_sync = 0", e);
 }
 
 static int alter_table(struct cold *c, struct engine *engine, struct err *e)

@@ -143,13 +143,8 @@ struct parent {
  * that runs cannot be interrupted, and nobody waits for its answer. */
 static void *end_later(void *ctx)
 {
-    struct epoll_event event;
-    int ep = os_epoll_create();
-
     (void)ctx;
-    if (ep >= 0) {
-        (void)os_epoll_wait(ep, &event, 1, END_MS); /* nothing is in it: a sleep */
-    }
+    (void)os_poll(NULL, 0, END_MS);
     _exit(0);
 }
 

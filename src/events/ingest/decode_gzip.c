@@ -333,21 +333,6 @@ static int end_here(const struct inflater *f, struct err *e)
                       f->at);
 }
 
-static int raw_deflate(struct slice in, uint64_t bytes_max, struct buf *out, struct err *e)
-{
-    struct inflater f;
-    int r = start(&f, "deflate", in, bytes_max, out, e);
-    if (r != 0) {
-        return r;
-    }
-    r = inflate_blocks(&f, e);
-    if (r == 0) {
-        r = end_here(&f, e);
-    }
-    (void)inflateEnd(&f.z);
-    return r;
-}
-
 /* The Adler-32 behind zlib-wrapped data, most significant byte first. */
 static int check_adler(struct inflater *f, struct err *e)
 {
@@ -369,17 +354,18 @@ static int check_adler(struct inflater *f, struct err *e)
     return end_here(f, e);
 }
 
-static int zlib_deflate(struct slice in, uint64_t bytes_max, struct buf *out, struct err *e)
+static int inflate_stream(struct slice in, bool zlib, uint64_t bytes_max, struct buf *out,
+                          struct err *e)
 {
     struct inflater f;
     int r = start(&f, "deflate", in, bytes_max, out, e);
     if (r != 0) {
         return r;
     }
-    f.at = 2;
+    f.at = zlib ? 2 : 0;
     r = inflate_blocks(&f, e);
     if (r == 0) {
-        r = check_adler(&f, e);
+        r = zlib ? check_adler(&f, e) : end_here(&f, e);
     }
     (void)inflateEnd(&f.z);
     return r;
@@ -401,14 +387,14 @@ static bool is_zlib(struct slice in)
 int decode_deflate(struct slice in, uint64_t bytes_max, struct buf *out, struct err *e)
 {
     if (!is_zlib(in)) {
-        return raw_deflate(in, bytes_max, out, e);
+        return inflate_stream(in, false, bytes_max, out, e);
     }
-    int r = zlib_deflate(in, bytes_max, out, e);
+    int r = inflate_stream(in, true, bytes_max, out, e);
     if (r != ERR_INVALID_ENCODING) {
         return r;
     }
     buf_clear(out);
-    return raw_deflate(in, bytes_max, out, NULL) == 0 ? 0 : r;
+    return inflate_stream(in, false, bytes_max, out, NULL) == 0 ? 0 : r;
 }
 
 /* ---- zstd and Brotli ---- */

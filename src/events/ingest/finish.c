@@ -24,22 +24,6 @@
 
 static_assert(offsetof(struct capture_batch, job) == 0, "a job is a batch");
 
-/* Pointers of control.h are good for this turn only, and the job may run in a later one. */
-static int keep_project(struct capture_batch *b, const struct project *project, const struct key *k,
-                        struct err *e)
-{
-    struct arena *a = http_arena(b->req);
-    struct project *p = arena_alloc(a, sizeof *p);
-    char *name = arena_copy(a, slice_cstr(k->name));
-    if (p == NULL || name == NULL) {
-        return err_set(e, ERR_NO_MEMORY, "out of memory for this request");
-    }
-    *p = *project;
-    b->project = p;
-    b->source = slice_cstr(name);
-    return 0;
-}
-
 static int resolve(struct capture_batch *b, struct err *e)
 {
     const struct project *project = NULL;
@@ -55,7 +39,7 @@ static int resolve(struct capture_batch *b, struct err *e)
     if (k == NULL) {
         return capture_unknown_key(e);
     }
-    return keep_project(b, project, k, e);
+    return capture_keep_project(b, project, slice_cstr(k->name), e);
 }
 
 static int identify(struct capture_batch *b, struct capture_event *ev, struct err *e)

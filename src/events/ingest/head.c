@@ -271,8 +271,8 @@ static int read_encoding(struct capture_batch *b, struct err *e)
 }
 
 /* For the use of a worker and of later turns, in which the key may be gone. */
-static int keep_native(struct capture_batch *b, const struct project *project, struct slice source,
-                       struct err *e)
+int capture_keep_project(struct capture_batch *b, const struct project *project,
+                         struct slice source, struct err *e)
 {
     struct arena *a = http_arena(b->req);
     struct project *p = arena_alloc(a, sizeof *p);
@@ -310,7 +310,7 @@ static int read_key(struct capture_batch *b, struct err *e)
         r = native_access(b->c, b->req, &project, &caller, e);
         source = caller.kind == CALLER_SOCKET ? SLICE("native") : slice_cstr(caller.name);
         b->may_delete = b->import && auth_allows(b->c->store, &caller, project, SCOPE_EVENTS_EDIT);
-        return r != 0 ? r : keep_native(b, project, source, e);
+        return r != 0 ? r : capture_keep_project(b, project, source, e);
     case CAPTURE_POSTHOG:
     default:
         return 0;

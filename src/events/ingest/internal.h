@@ -169,6 +169,9 @@ int capture_read_head(struct capture_batch *b, struct err *e) MUST_CHECK;
 const struct key *capture_key(const struct capture *c, struct slice text, const struct project **p);
 /* A token is printed in answers: letters, digits, '-', '_' and '.', 1 to KEY_TEXT_MAX of them. */
 bool capture_is_key_text(struct slice text);
+/* Gives the batch its own copies of the project and the source, which a reload may free. */
+int capture_keep_project(struct capture_batch *b, const struct project *project,
+                         struct slice source, struct err *e) MUST_CHECK;
 
 /* parse.c: what every dialect does. Decodes and parses the request's body (on a worker when it is
  * over CAPTURE_INLINE_BYTES or compressed), then resolves the key, submits the job, and answers. */

@@ -14,7 +14,7 @@
 #include "store/projects/chosen_columns.h"
 #include "store/projects/project_deletion.h"
 #include "store/sql.h"
-#include "json/read.h"
+#include "json/field.h"
 
 _Static_assert(CHOSEN_SLOTS == PROPERTY_SLOT_COUNT, "each slot needs a column");
 
@@ -74,10 +74,9 @@ static bool is_ready(const struct buf *comment, struct slice project, struct sli
 
 static void take_column(struct columns *c, struct slice row)
 {
-    struct slice member = {0}, hex = {0};
+    struct slice hex = json_raw_or_empty(row, "text");
     int64_t number = statement_number(row, "number");
 
-    (void)(json_member(row, SLICE("text"), &member) && json_string_raw(member, &hex));
     if (number >= PROPERTY_COLUMN_COUNT) {
         c->version = (uint64_t)statement_number(row, "version");
         c->started = hex.len != 0;

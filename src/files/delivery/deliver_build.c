@@ -21,7 +21,7 @@
 
 /* The receipts are looked at once more: one that its server took back, because it could not be
  * synced, may have been given again with another time. */
-static int receipt_again(struct deliver_slot *s, struct delivery_artifact *a)
+int deliver_reread_receipt(struct deliver_slot *s, struct delivery_artifact *a)
 {
     struct receipt receipt;
     int r = receipt_load(s->d->uploads, slice_cstr(a->object_id), &receipt, &s->why);
@@ -48,7 +48,7 @@ static int receipts_of_members(struct deliver_slot *s)
     int r = 0;
 
     for (unsigned i = 0; r == 0 && i < m->count; i++) {
-        r = receipt_again(s, &m->item[i]);
+        r = deliver_reread_receipt(s, &m->item[i]);
         if (!planned && (r == ERR_NOT_FOUND || r == ERR_CORRUPT)) {
             r = package_bad(&s->build, i, WAY_OUT_RECEIPT, s->why.text, &s->why);
         }
@@ -61,7 +61,7 @@ static int receipts_again(struct deliver_slot *s)
     int r;
 
     if (s->work.members.count == 0) {
-        return receipt_again(s, &s->work.artifact);
+        return deliver_reread_receipt(s, &s->work.artifact);
     }
     r = receipts_of_members(s);
     s->work.artifact = s->work.members.item[0];

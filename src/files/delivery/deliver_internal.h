@@ -57,7 +57,7 @@ struct deliver_slot {
     pthread_cond_t change;
     bool go, quit;
     /* Monotonic: of the work and of this step of it, and the end of its time. */
-    uint64_t first_ns, begun_ns, give_up_ns;
+    uint64_t first_ns, give_up_ns;
     int64_t begun_at; /* Unix seconds */
     uint64_t shown_bytes, shown_ns, bytes_per_s;
     /* What the thread tells. */
@@ -229,5 +229,7 @@ void deliver_remove_archived(struct deliver *d);
 extern const struct deliver_step deliver_purge_step;
 /* At the start: makes proofs/, and adds what the index does not know of them. */
 int deliver_proofs(struct deliver *d, struct err *e) MUST_CHECK;
+
+int deliver_reread_receipt(struct deliver_slot *s, struct delivery_artifact *a) MUST_CHECK;
 
 #endif

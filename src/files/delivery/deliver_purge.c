@@ -56,23 +56,6 @@ static int purge_begin(struct deliver_slot *s, bool *run, struct err *e)
     return 0;
 }
 
-/* What a proof says of an artifact is its receipt's, as it is now: one that its server took back
- * may have been given again with another time, and the index keeps the first. */
-static int receipt_again(struct deliver_slot *s, struct delivery_artifact *a)
-{
-    struct receipt receipt;
-    int r = receipt_load(s->d->uploads, slice_cstr(a->object_id), &receipt, &s->why);
-
-    if (r < 0) {
-        return r;
-    }
-    if (strcmp(receipt.checksum, a->checksum) != 0 || receipt.size_bytes != a->size_bytes) {
-        return err_set(&s->why, ERR_CORRUPT, "its receipt has changed since it was accepted");
-    }
-    a->accepted_at = receipt.accepted_at;
-    return 0;
-}
-
 /* The key file may have moved since the delivery. Only the same bucket gets the new keys. */
 static void check_destination(struct deliver_slot *s)
 {
@@ -141,9 +124,9 @@ static void purge_run(struct deliver_slot *s)
 
     s->why = (struct err){0};
     s->purge = PURGE_FAILED;
-    int r = receipt_again(s, &s->work.artifact);
+    int r = deliver_reread_receipt(s, &s->work.artifact);
     for (unsigned i = 0; r == 0 && i < m->count; i++) {
-        r = receipt_again(s, &m->item[i]);
+        r = deliver_reread_receipt(s, &m->item[i]);
     }
     proof.artifact = s->work.artifact;
     proof.members = *m; /* borrowed */

@@ -151,7 +151,7 @@ void deliver_slot_start(struct deliver_slot *s)
 
     ensure(s->used);
     s->stuck = false;
-    s->begun_ns = s->shown_ns = now_ns;
+    s->shown_ns = now_ns;
     s->give_up_ns = now_ns + s->d->options->try_ms * NS_PER_MS;
     s->begun_at = deliver_now_ms() / 1000;
     s->shown_bytes = s->bytes_per_s = 0;

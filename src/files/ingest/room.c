@@ -429,13 +429,6 @@ void room_forget(struct room *r, const char *id)
 
 /* ---- */
 
-void room_set_idle(struct room *r, uint64_t idle_ms)
-{
-    mutex_lock(&r->lock);
-    r->idle_ms = idle_ms;
-    mutex_unlock(&r->lock);
-}
-
 uint64_t room_promised(struct room *r)
 {
     mutex_lock(&r->lock);

@@ -56,8 +56,6 @@ struct room_owner {
 void room_init(struct room *r, const char *data, uint64_t min_free_bytes, unsigned project_percent,
                unsigned address_percent);
 void room_destroy(struct room *r);
-/* Any time: other bounds, for tests. */
-void room_set_idle(struct room *r, uint64_t idle_ms);
 uint64_t room_promised(struct room *r);
 unsigned room_count(struct room *r);
 

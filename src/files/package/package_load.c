@@ -26,16 +26,21 @@ static void path_of(char out[PATH_BYTES], const char *data, const char *package_
     ensure(n < PATH_BYTES);
 }
 
-bool package_plan_name(const char *name, char package_id[DELIVERY_PACKAGE_LEN + 1])
+bool package_id_of(const char *name, const char *tail, char id[DELIVERY_PACKAGE_LEN + 1])
 {
-    if (strlen(name) != DELIVERY_PACKAGE_LEN + sizeof DELIVERY_PLAN_TAIL - 1 ||
-        strcmp(name + DELIVERY_PACKAGE_LEN, DELIVERY_PLAN_TAIL) != 0 ||
+    if (strlen(name) != DELIVERY_PACKAGE_LEN + strlen(tail) ||
+        strcmp(name + DELIVERY_PACKAGE_LEN, tail) != 0 ||
         strspn(name, "0123456789abcdef") < DELIVERY_PACKAGE_LEN) {
         return false;
     }
-    memcpy(package_id, name, DELIVERY_PACKAGE_LEN);
-    package_id[DELIVERY_PACKAGE_LEN] = '\0';
+    memcpy(id, name, DELIVERY_PACKAGE_LEN);
+    id[DELIVERY_PACKAGE_LEN] = '\0';
     return true;
+}
+
+bool package_plan_name(const char *name, char package_id[DELIVERY_PACKAGE_LEN + 1])
+{
+    return package_id_of(name, DELIVERY_PLAN_TAIL, package_id);
 }
 
 bool package_planned(const char *data, const char *package_id)

@@ -7,6 +7,8 @@
 
 /* PACKAGE.plan.json -> the package's id; false: another name. */
 bool package_plan_name(const char *name, char package_id[DELIVERY_PACKAGE_LEN + 1]);
+/* The same for a name that ends with `tail`. */
+bool package_id_of(const char *name, const char *tail, char id[DELIVERY_PACKAGE_LEN + 1]);
 /* True when DATA/packages/ has a plan of the package: what it names may have been sent. True, too,
  * where that cannot be told now. */
 bool package_planned(const char *data, const char *package_id);

@@ -26,6 +26,7 @@
 #include <stdio.h>
 
 #include "base/ensure.h"
+#include "files/package/package_load.h"
 #include "files/upload/upload_internal.h"
 #include "os/os.h"
 #include "json/field.h"
@@ -233,14 +234,7 @@ static void file_name(char out[DELIVERY_PACKAGE_LEN + sizeof PROOF_TAIL], const 
 
 bool proof_name(const char *name, char package_id[DELIVERY_PACKAGE_LEN + 1])
 {
-    if (strlen(name) != DELIVERY_PACKAGE_LEN + sizeof PROOF_TAIL - 1 ||
-        strcmp(name + DELIVERY_PACKAGE_LEN, PROOF_TAIL) != 0 ||
-        strspn(name, "0123456789abcdef") < DELIVERY_PACKAGE_LEN) {
-        return false;
-    }
-    memcpy(package_id, name, DELIVERY_PACKAGE_LEN);
-    package_id[DELIVERY_PACKAGE_LEN] = '\0';
-    return true;
+    return package_id_of(name, PROOF_TAIL, package_id);
 }
 
 struct clean {

@@ -11,20 +11,8 @@
 #include <string.h>
 
 #include "files/package/manifest_metadata.h"
+#include "files/package/package_load.h"
 #include "files/verify/verify_parts.h"
-
-/* The package's id in PACKAGE and a tail. */
-static bool package_of(const char *name, const char *tail, char id[DELIVERY_PACKAGE_LEN + 1])
-{
-    if (strlen(name) != DELIVERY_PACKAGE_LEN + strlen(tail) ||
-        strcmp(name + DELIVERY_PACKAGE_LEN, tail) != 0 ||
-        strspn(name, "0123456789abcdef") < DELIVERY_PACKAGE_LEN) {
-        return false;
-    }
-    memcpy(id, name, DELIVERY_PACKAGE_LEN);
-    id[DELIVERY_PACKAGE_LEN] = '\0';
-    return true;
-}
 
 /* What the files say of the artifact. whole: the declared name and project are known too. */
 static int load_artifact(struct artifact_run *a, const char *id, struct delivery_artifact *out,
@@ -166,11 +154,11 @@ static int see_package(struct artifact_run *a, const char *name)
     char id[DELIVERY_PACKAGE_LEN + 1];
     char path[sizeof a->packages + DELIVERY_PACKAGE_LEN + 40];
     struct os_stat st;
-    if (package_of(name, DELIVERY_PLAN_TAIL, id)) {
+    if (package_id_of(name, DELIVERY_PLAN_TAIL, id)) {
         return see_plan(a, id, name);
     }
-    if (package_of(name, DELIVERY_MANIFEST_TAIL, id) ||
-        package_of(name, DELIVERY_PAYLOAD_TAIL, id)) {
+    if (package_id_of(name, DELIVERY_MANIFEST_TAIL, id) ||
+        package_id_of(name, DELIVERY_PAYLOAD_TAIL, id)) {
         (void)snprintf(path, sizeof path, "%s/%s" DELIVERY_PLAN_TAIL, a->packages, id);
         int r = artifact_stat(a, path, &st);
         if (r == 0) {

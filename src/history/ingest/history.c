@@ -178,20 +178,6 @@ void history_report_cursor(struct journal *j, struct http_request *req, const st
     }
 }
 
-struct slice history_json_string(struct arena *a, struct slice plain)
-{
-    struct buf b;
-    struct slice out = {0};
-    buf_init(&b, 0);
-    json_put_string(&b, plain);
-    if (!b.failed) {
-        char *p = arena_copy(a, buf_slice(&b));
-        out = p == NULL ? out : slice_of(p, b.len);
-    }
-    buf_free(&b);
-    return out;
-}
-
 void history_answer_err(struct http_request *req, const struct err *e)
 {
     ensure(e->code < 0);

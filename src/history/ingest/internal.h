@@ -152,8 +152,6 @@ void history_report_cursor(struct journal *j, struct http_request *req, const st
 /* proofs.c */
 http_fn history_checkpoint_request, history_proof_request, history_consistency_request;
 
-/* Canonical JSON string (quotes included) of plain text, in the arena. ptr NULL without memory. */
-struct slice history_json_string(struct arena *a, struct slice plain);
 /* Answers with the code and text of e; paths and internals of codes that are not the client's fault
  * stay out. */
 void history_answer_err(struct http_request *req, const struct err *e);

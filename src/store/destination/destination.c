@@ -105,25 +105,12 @@ int destination_identifier(const char *sink, struct slice identifier, struct err
 
 /* ---- remote names ---- */
 
-static bool same_letter(char a, char b)
-{
-    return a == b || (a >= 'A' && a <= 'Z' && (char)(a + ('a' - 'A')) == b);
-}
-
 /* tail in lower case. */
 static bool ends_with(struct slice s, const char *tail)
 {
     size_t n = strlen(tail);
 
-    if (s.len < n) {
-        return false;
-    }
-    for (size_t i = 0; i < n; i++) {
-        if (!same_letter(s.ptr[s.len - n + i], tail[i])) {
-            return false;
-        }
-    }
-    return true;
+    return s.len >= n && slice_eq_fold(slice_from(s, s.len - n), slice_cstr(tail));
 }
 
 bool destination_reserved(const char *sink, struct slice name)
