@@ -83,16 +83,22 @@ bool migration_prepare(struct script *s, const struct catalog *c)
     return true;
 }
 
-/* The copy must not fill the disk that intake needs. */
-static void check_space(struct script *s)
+/* The migration must not fill the disk that intake needs. */
+static uint64_t reserved_bytes(const struct script *s)
 {
     struct disk_reserve reserve = {0};
-    char text[200];
 
     if (s->target->embedded) {
         disk_reserve_read(&reserve);
     }
-    send_with(s, "{{missing space}}", "reserve", NUMBER_TEXT(reserve.bytes + reserve.margin_bytes));
+    return reserve.bytes + reserve.margin_bytes;
+}
+
+static void check_space(struct script *s)
+{
+    char text[200];
+
+    send_with(s, "{{missing space}}", "reserve", NUMBER_TEXT(reserved_bytes(s)));
     if (script_column(s, "mebibytes") != 0) {
         (void)snprintf(text, sizeof text,
                        "the migration of " EVENTS_TABLE " waits for %lld MiB more of free disk "
@@ -128,6 +134,26 @@ static void begin_pass(struct script *s, struct migration *m, uint64_t now_ms)
     m->begun = !s->failed;
 }
 
+/* FINAL is fast only where parts do not overlap. One OPTIMIZE for all days would keep every replaced
+ * part until it ends. A day without space for a second copy is left to ClickHouse's own merges. */
+static void merge_days(struct script *s)
+{
+    struct buf days = {0};
+    struct slice row;
+
+    send_sql(s, "{{days of the month}}");
+    script_take_output(s, &days);
+    for (struct slice rest = buf_slice(&days); statement_next_row(&rest, &row);) {
+        uint64_t needed = (uint64_t)statement_number(row, "bytes") + reserved_bytes(s);
+
+        if (send_sql(s, "SELECT filesystemAvailable() AS bytes") &&
+            (uint64_t)script_column(s, "bytes") >= needed) {
+            send_with(s, "{{merge the day}}", "day", NUMBER_TEXT(statement_number(row, "day")));
+        }
+    }
+    buf_free(&days);
+}
+
 static void copy_range(struct script *s, struct migration *m)
 {
     char end[VALUE_BYTES];
@@ -139,8 +165,8 @@ static void copy_range(struct script *s, struct migration *m)
         send_with(s, "{{copy}}", "end", end);
         script_unlock(&table_of(s)->copying);
     }
-    if (end[0] == '\0') { /* FINAL is fast only where parts do not overlap */
-        send_sql(s, "OPTIMIZE TABLE " NEXT " FINAL SETTINGS optimize_skip_merged_partitions = 1");
+    if (end[0] == '\0') {
+        merge_days(s);
     }
     send_sql(s, "SELECT uuid FROM {{the old table}}");
     char uuid[UUID_TEXT_LEN + 1];

@@ -166,6 +166,16 @@ SELECT *, 0 FROM (
   SELECT {{columns}} FROM tallyman.events_v2 PREWHERE is_deleted = 1 WHERE {{in the range}})
 {{copying}}
 
+-- name: days of the month
+WITH (SELECT sum(total_bytes) / sum(total_rows) FROM system.tables
+  WHERE database = 'tallyman' AND name = 'events_v2_next') AS row_bytes
+SELECT toUInt32(_partition_id) AS day, toUInt64(count() * row_bytes) AS bytes
+FROM tallyman.events_v2_next WHERE {{in the month}} GROUP BY _partition_id
+{{reading}}
+
+-- name: merge the day
+OPTIMIZE TABLE tallyman.events_v2_next PARTITION {{day}} FINAL SETTINGS optimize_skip_merged_partitions = 1
+
 -- name: copied rows
 SELECT count() AS n FROM (SELECT 1 FROM tallyman.events_v2_next WHERE {{in the month}} AND inserted_at = 0 LIMIT 1)
 {{reading}}

@@ -213,6 +213,24 @@ def test_a_migration_waits_for_disk_space(make_server, clickhouse):
         site.finish(expected)
 
 
+@pytest.mark.parametrize("fits", [True, False])
+def test_days_are_merged_one_at_a_time_if_they_fit(make_server, clickhouse, fits):
+    """A merge needs space for a second copy of its rows."""
+    merges = []
+
+    def rewrite(parameters, body):
+        merges.extend(re.findall(rb"^OPTIMIZE TABLE \S+_next (.*?)FINAL", body))
+        return body if fits else body.replace(b"SELECT filesystemAvailable()", b"SELECT 1")
+
+    with Relay(clickhouse) as relay:
+        site = OldSite(make_server, clickhouse, relay.url)
+        expected, relay.rewrite = summary(site.sql), rewrite
+        site.restart()
+        site.finish(expected)
+        days = site.sql(f"SELECT DISTINCT _partition_id FROM {TABLE} ORDER BY 1").split()
+        assert len(days) > 1 and sorted(merges) == [f"PARTITION {day} ".encode() for day in days if fits]
+
+
 @pytest.mark.parametrize("change", [
     f"ALTER TABLE {TABLE} MODIFY TTL toDateTime(received_at) + INTERVAL 50 YEAR",
     f"ALTER TABLE {TABLE} ADD COLUMN own UInt8",
