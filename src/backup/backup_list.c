@@ -96,10 +96,10 @@ void backup_writer_put(struct backup_writer *w, const struct backup_entry *entry
 static void put_about(struct buf *b, const struct backup_about *a)
 {
     char id[UUID_TEXT_LEN + 1] = "";
-    json_put_u64(b, "number", a->number);
-    json_put_text(b, "tree", a->tree);
-    json_put_text(b, "made_at", a->made_at);
-    json_put_text(b, "made_by", a->version);
+    jw_uint(b, "number", a->number);
+    jw_cstr(b, "tree", a->tree);
+    jw_cstr(b, "made_at", a->made_at);
+    jw_cstr(b, "made_by", a->version);
     json_put_name(b, "position");
     buf_put_cstr(b, "{\"frontier_event_id\":");
     if (a->empty) {
@@ -108,28 +108,28 @@ static void put_about(struct buf *b, const struct backup_about *a)
         uuid_text(id, &a->last_id);
         json_put_string(b, slice_cstr(id));
     }
-    json_put_u64(b, "frontier_event_count", a->events);
+    jw_uint(b, "frontier_event_count", a->events);
     json_put_name(b, "chain_head");
     put_hex(b, a->head, SHA256_LEN);
     buf_put_char(b, '}');
-    json_put_u64(b, "file_count", a->files);
-    json_put_u64(b, "bytes", a->bytes);
-    json_put_text(b, "engine", a->engine);
+    jw_uint(b, "file_count", a->files);
+    jw_uint(b, "bytes", a->bytes);
+    jw_cstr(b, "engine", a->engine);
     if (a->keep > 1) {
-        json_put_u64(b, "keep", a->keep);
+        jw_uint(b, "keep", a->keep);
     }
     if (a->file_violations > 0) {
-        json_put_u64(b, "file_violations", a->file_violations);
-        json_put_u64(b, "losses", a->losses);
-        json_put_u64(b, "last_intact", a->last_intact);
+        jw_uint(b, "file_violations", a->file_violations);
+        jw_uint(b, "losses", a->losses);
+        jw_uint(b, "last_intact", a->last_intact);
     }
     if (a->captured != 0) {
-        json_put_u64(b, "captured_events", a->captured);
+        jw_uint(b, "captured_events", a->captured);
     }
     if (a->replaced_ms != 0) {
-        json_put_u64(b, "replaced_ms", a->replaced_ms);
-        json_put_u64(b, "replaced_first", a->replaced_first);
-        json_put_u64(b, "replaced_last", a->replaced_last);
+        jw_uint(b, "replaced_ms", a->replaced_ms);
+        jw_uint(b, "replaced_first", a->replaced_first);
+        jw_uint(b, "replaced_last", a->replaced_last);
     }
 }
 

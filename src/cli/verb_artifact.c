@@ -61,16 +61,8 @@ static void print_files(struct slice delivery)
     struct json_iter it = json_iter_array(files);
     while (json_next_element(&it, &file)) {
         print_name("");
-        api_print_member(delivery, "sink");
-        output_put(SLICE(": "));
-        api_print_member(delivery, "identifier");
-        output_put(SLICE("/"));
-        api_print_member(file, "name");
-        output_put(SLICE("  "));
-        api_print_member(file, "size");
-        output_put(SLICE(" bytes, md5 "));
-        api_print_member(file, "md5");
-        output_put(SLICE("\n"));
+        api_print(delivery, "{sink}: {identifier}/");
+        api_print(file, "{name}  {size} bytes, md5 {md5}\n");
     }
 }
 

@@ -36,28 +36,27 @@ static void print_json(const struct backup *k)
     uuid_text(id, &a->last_id);
     buf_put_cstr(&b, "{\"backup\":");
     json_put_string(&b, slice_cstr(k->dir));
-    json_put_u64(&b, "number", a->number);
-    json_put_text(&b, "tree", a->tree);
-    json_put_text(&b, "made_at", a->made_at);
+    jw_uint(&b, "number", a->number);
+    jw_cstr(&b, "tree", a->tree);
+    jw_cstr(&b, "made_at", a->made_at);
     buf_put_cstr(&b, ",\"position\":{\"frontier_event_id\":");
     if (a->empty) {
         buf_put_cstr(&b, "null");
     } else {
         json_put_string(&b, slice_of(id, sizeof id));
     }
-    json_put_u64(&b, "frontier_event_count", a->events);
-    json_put_name(&b, "chain_head");
-    json_put_string(&b, slice_of(hex, sizeof hex));
+    jw_uint(&b, "frontier_event_count", a->events);
+    jw_text(&b, "chain_head", slice_of(hex, sizeof hex));
     buf_put_char(&b, '}');
-    json_put_u64(&b, "keep", a->keep > 1 ? a->keep : 1);
-    json_put_u64(&b, "files", a->files);
-    json_put_u64(&b, "bytes", a->bytes);
-    json_put_u64(&b, "copied_files", k->copied_files);
-    json_put_u64(&b, "copied_bytes", k->copied_bytes);
-    json_put_u64(&b, "kept_files", k->kept_files);
-    json_put_u64(&b, "kept_bytes", k->kept_bytes);
-    json_put_u64(&b, "file_violations", a->file_violations);
-    json_put_text(&b, "engine", a->engine);
+    jw_uint(&b, "keep", a->keep > 1 ? a->keep : 1);
+    jw_uint(&b, "files", a->files);
+    jw_uint(&b, "bytes", a->bytes);
+    jw_uint(&b, "copied_files", k->copied_files);
+    jw_uint(&b, "copied_bytes", k->copied_bytes);
+    jw_uint(&b, "kept_files", k->kept_files);
+    jw_uint(&b, "kept_bytes", k->kept_bytes);
+    jw_uint(&b, "file_violations", a->file_violations);
+    jw_cstr(&b, "engine", a->engine);
     json_put_name(&b, "same_file_system");
     buf_put_cstr(&b, shares_file_system(k) ? "true}\n" : "false}\n");
     output_put(buf_slice(&b));

@@ -16,7 +16,7 @@
 #include "term/args.h"
 #include "term/output.h"
 #include "term/progress.h"
-#include "json/write.h"
+#include "json/writer.h"
 
 static void on_progress(void *ctx, uint64_t done, uint64_t total)
 {
@@ -33,16 +33,14 @@ static void put_failure(struct buf *b, const struct verify_report *r)
     }
     buf_put_cstr(b, "{\"code\":");
     json_put_string(b, slice_cstr(verify_fault_name(r->fault)));
-    buf_put_cstr(b, ",\"file\":");
-    json_put_string(b, slice_cstr(r->fault_file));
+    jw_cstr(b, "file", r->fault_file);
     buf_put_cstr(b, ",\"offset\":");
     if (r->fault_has_offset) {
         buf_put_u64(b, r->fault_offset);
     } else {
         buf_put_cstr(b, "null");
     }
-    buf_put_cstr(b, ",\"message\":");
-    json_put_string(b, slice_cstr(r->fault_text));
+    jw_cstr(b, "message", r->fault_text);
     buf_put_char(b, '}');
 }
 
@@ -57,8 +55,7 @@ static void on_violation(void *ctx, const char *text)
 {
     struct queue_report *q = ctx;
     if (q->json) {
-        buf_put_cstr(&q->violations, q->violations.len > 0 ? "," : "");
-        json_put_string(&q->violations, slice_cstr(text));
+        jw_cstr(&q->violations, NULL, text);
     } else {
         buf_printf(&q->violations, "violation: %s: %s\n", STORE_FILE, text);
     }
@@ -91,8 +88,7 @@ static void on_artifact_violation(void *ctx, const char *text)
 {
     struct artifact_report *a = ctx;
     if (a->json) {
-        buf_put_cstr(&a->violations, a->violations.len > 0 ? "," : "");
-        json_put_string(&a->violations, slice_cstr(text));
+        jw_cstr(&a->violations, NULL, text);
     } else {
         buf_printf(&a->violations, "violation: artifacts: %s\n", text);
     }
@@ -102,8 +98,7 @@ static void on_artifact_remnant(void *ctx, const char *name)
 {
     struct artifact_report *a = ctx;
     if (a->json) {
-        buf_put_cstr(&a->remnants, a->remnants.len > 0 ? "," : "");
-        json_put_string(&a->remnants, slice_cstr(name));
+        jw_cstr(&a->remnants, NULL, name);
     } else {
         buf_printf(&a->remnants, "%s%s", a->remnants.len > 0 ? " " : "", name);
     }
@@ -238,12 +233,9 @@ static void put_json(struct buf *b, const struct reports *all, bool chain)
     uuid_text(id, &r->last_id);
     buf_put_cstr(b, all_ok(all) ? "{\"ok\":true" : "{\"ok\":false");
     buf_put_cstr(b, chain ? ",\"chain_checked\":true" : ",\"chain_checked\":false");
-    buf_put_cstr(b, ",\"segments_checked\":");
-    buf_put_u64(b, r->segments_checked);
-    buf_put_cstr(b, ",\"pending_checked\":");
-    buf_put_u64(b, r->pending_checked);
-    buf_put_cstr(b, ",\"events_checked\":");
-    buf_put_u64(b, r->events_checked);
+    jw_uint(b, "segments_checked", r->segments_checked);
+    jw_uint(b, "pending_checked", r->pending_checked);
+    jw_uint(b, "events_checked", r->events_checked);
     buf_put_cstr(b, ",\"orphans\":[");
     buf_put_slice(b, buf_slice(&r->orphans));
     buf_put_cstr(b, "],\"remnants\":[");
@@ -256,8 +248,7 @@ static void put_json(struct buf *b, const struct reports *all, bool chain)
     } else {
         json_put_string(b, slice_of(id, sizeof id));
     }
-    buf_put_cstr(b, ",\"chain_head\":");
-    json_put_string(b, slice_of(hex, sizeof hex));
+    jw_text(b, "chain_head", slice_of(hex, sizeof hex));
     put_queue_json(b, &all->queue);
     put_artifacts_json(b, &all->artifacts);
     verify_engine_put_json(b, &all->engine);

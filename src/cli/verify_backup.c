@@ -9,7 +9,7 @@
 #include "cli/verbs.h"
 #include "os/os.h"
 #include "term/output.h"
-#include "json/write.h"
+#include "json/writer.h"
 
 struct report {
     bool json, damaged;
@@ -25,14 +25,11 @@ static void put_json(struct buf *b, const struct backup_about *a, const char *vi
         "%s{\"number\":%llu,\"ok\":%s,\"frontier_event_count\":%llu,\"files\":%llu,\"bytes\":%llu",
         b->len > 0 ? "," : "", (unsigned long long)a->number, violation == NULL ? "true" : "false",
         (unsigned long long)a->events, (unsigned long long)a->files, (unsigned long long)a->bytes);
-    json_put_name(b, "made_at");
-    json_put_string(b, slice_cstr(a->made_at));
-    json_put_name(b, "engine");
-    json_put_string(b, slice_cstr(a->engine));
+    jw_cstr(b, "made_at", a->made_at);
+    jw_cstr(b, "engine", a->engine);
     buf_printf(b, ",\"file_violations\":%llu", (unsigned long long)a->file_violations);
     if (violation != NULL) {
-        json_put_name(b, "violation");
-        json_put_string(b, slice_cstr(violation));
+        jw_cstr(b, "violation", violation);
     }
     buf_put_char(b, '}');
 }
@@ -101,8 +98,7 @@ static int list_other(struct report *report, uint64_t number, struct err *e)
     if (r == 0 && report->json) {
         buf_printf(&report->others, "%s{\"number\":%llu", report->others.len > 0 ? "," : "",
                    (unsigned long long)number);
-        json_put_name(&report->others, "made_at");
-        json_put_string(&report->others, slice_cstr(a.made_at));
+        jw_cstr(&report->others, "made_at", a.made_at);
         buf_put_char(&report->others, '}');
     } else if (r == 0) {
         output_printf("backup %llu of %s: not checked\n", (unsigned long long)number, a.made_at);

@@ -188,8 +188,7 @@ __attribute__((format(printf, 2, 3))) static void violate(struct verify_head *v,
     va_end(ap);
     v->violation_count++;
     if (v->json) {
-        buf_put_cstr(&v->violations, v->violations.len > 0 ? "," : "");
-        json_put_string(&v->violations, slice_cstr(text));
+        jw_cstr(&v->violations, NULL, text);
     } else {
         buf_printf(&v->violations, "violation: head: %s\n", text);
     }

@@ -23,7 +23,7 @@
 #include "client/tus_client_internal.h"
 #include "os/os.h"
 #include "json/read.h"
-#include "json/write.h"
+#include "json/writer.h"
 
 #define SESSION_BYTES_MAX 65536
 #define SUBDIRECTORY      "tallyman/uploads"
@@ -83,8 +83,7 @@ void tus_session_name(const struct tus_session *s, char out[TUS_SESSION_NAME_LEN
 
 static void put_text(struct buf *b, const char *name, const char *text)
 {
-    json_put_name(b, name);
-    json_put_string(b, slice_cstr(text));
+    jw_cstr(b, name, text);
     if (!utf8_valid(slice_cstr(text), NULL)) {
         buf_printf(b, ",\"%s_base64\":\"", name);
         base64_put(b, slice_cstr(text), BASE64_STANDARD_PADDED);
@@ -102,8 +101,7 @@ static void put_session(struct buf *b, const struct tus_session *s)
         put_text(b, "filename", s->filename);
     }
     put_text(b, "checksum", s->checksum);
-    json_put_name(b, "size_bytes");
-    buf_put_u64(b, s->size_bytes);
+    jw_uint(b, "size_bytes", s->size_bytes);
     put_text(b, "server", s->server);
     put_text(b, "file", s->file);
     if (s->verified) {

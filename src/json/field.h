@@ -1,9 +1,9 @@
-/* field: reads or appends one field of a JSON object, by its name and type. */
+/* field: one field of a JSON object, by its name and type. writer.h appends the other types. */
 #ifndef JSON_FIELD_H
 #define JSON_FIELD_H
 
 #include "json/read.h"
-#include "json/write.h"
+#include "json/writer.h"
 
 /* These two return false if the field is absent or has another type. The string stays escaped. */
 static inline bool json_field_raw(struct slice object, const char *name, struct slice *inner)
@@ -39,18 +39,6 @@ static inline bool json_field_is(struct slice object, const char *name, const ch
     struct slice inner;
 
     return json_field_raw(object, name, &inner) && json_string_is(inner, slice_cstr(text));
-}
-
-static inline void json_put_text(struct buf *b, const char *name, const char *text)
-{
-    json_put_name(b, name);
-    json_put_string(b, slice_cstr(text));
-}
-
-static inline void json_put_u64(struct buf *b, const char *name, uint64_t value)
-{
-    json_put_name(b, name);
-    buf_put_u64(b, value);
 }
 
 static inline void json_put_i64(struct buf *b, const char *name, int64_t value)

@@ -19,7 +19,7 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "json/read.h"
-#include "json/write.h"
+#include "json/writer.h"
 
 #define FILE_MAX 4096
 
@@ -73,8 +73,7 @@ static void put_members(struct buf *b, const struct paused *p)
 {
     char since[TIMEFMT_MS_LEN + 1];
     timefmt_ms(since, p->since_ms < TIMEFMT_MS_END ? p->since_ms : 0);
-    json_put_name(b, "reason");
-    json_put_string(b, slice_cstr(p->reason));
+    jw_cstr(b, "reason", p->reason);
     json_put_name(b, "since");
     if (p->since_ms == 0) {
         buf_put_cstr(b, "null");

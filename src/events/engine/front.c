@@ -21,7 +21,7 @@
 #include "events/engine/run.h"
 #include "events/query/code.h"
 #include "os/os.h"
-#include "json/field.h"
+#include "json/writer.h"
 
 #define DECODED_BYTES_MAX ((size_t)256 << 20)
 #define AT_ONCE_BYTES     ((size_t)64 << 10)
@@ -436,9 +436,9 @@ static void on_status(void *ctx, struct http_request *req)
     struct buf body = {0};
 
     buf_put_cstr(&body, "{\"state\":\"ready\"");
-    json_put_text(&body, "version", library_version());
-    json_put_text(&body, "queries", f->engine->open ? "open" : "closed");
-    json_put_text(&body, "reason", f->engine->closed_reason);
+    jw_cstr(&body, "version", library_version());
+    jw_cstr(&body, "queries", f->engine->open ? "open" : "closed");
+    jw_cstr(&body, "reason", f->engine->closed_reason);
     buf_put_char(&body, '}');
     http_answer(req, 200, "application/json", buf_slice(&body));
     buf_free(&body);

@@ -230,6 +230,7 @@ extern const struct deliver_step deliver_purge_step;
 /* At the start: makes proofs/, and adds what the index does not know of them. */
 int deliver_proofs(struct deliver *d, struct err *e) MUST_CHECK;
 
+/* Updates the time of acceptance from the receipt, because the index keeps only the first one. */
 int deliver_reread_receipt(struct deliver_slot *s, struct delivery_artifact *a) MUST_CHECK;
 
 #endif

@@ -53,19 +53,18 @@ void partials_add(struct partials *p, const struct upload_seen *seen, bool stale
 
 void partials_put(const struct partials *p, struct buf *b)
 {
-    json_put_name(b, "partial_projects");
-    buf_put_char(b, '[');
+    jw_array(b, "partial_projects");
     for (unsigned i = 0; i < p->count; i++) {
         const struct partial *row = &p->row[i];
         buf_put_cstr(b, i == 0 ? "{" : ",{");
-        json_put_text(b, "project", row->project);
-        json_put_u64(b, "uploads", row->uploads);
-        json_put_u64(b, "received_bytes", row->received_bytes);
-        json_put_u64(b, "declared_bytes", row->declared_bytes);
-        json_put_u64(b, "stale", row->stale);
-        json_put_u64(b, "stale_bytes", row->stale_bytes);
+        jw_cstr(b, "project", row->project);
+        jw_uint(b, "uploads", row->uploads);
+        jw_uint(b, "received_bytes", row->received_bytes);
+        jw_uint(b, "declared_bytes", row->declared_bytes);
+        jw_uint(b, "stale", row->stale);
+        jw_uint(b, "stale_bytes", row->stale_bytes);
         buf_put_char(b, '}');
     }
     buf_put_char(b, ']');
-    json_put_u64(b, "partial_left_out", p->left_out);
+    jw_uint(b, "partial_left_out", p->left_out);
 }

@@ -12,7 +12,7 @@
 #include "base/timefmt.h"
 #include "files/package/delivery_listing.h"
 #include "files/package/delivery_reader.h"
-#include "json/write.h"
+#include "json/writer.h"
 
 const char *delivery_state_name(enum delivery_state s)
 {
@@ -118,8 +118,7 @@ int delivery_counts_read(const char *data, struct delivery_counts *out, struct e
 
 static void put_text(struct buf *b, const char *name, struct sqlite3_stmt *st, int column)
 {
-    json_put_name(b, name);
-    json_put_string(b, db_column(st, column));
+    jw_text(b, name, db_column(st, column));
 }
 
 static void put_number(struct buf *b, const char *name, struct sqlite3_stmt *st, int column)
@@ -149,8 +148,7 @@ static void put_running(struct buf *b, struct sqlite3_stmt *st)
     put_number(b, "size_bytes", st, 7);
     put_number(b, "bytes_per_s", st, 8);
     put_text(b, "file", st, 9);
-    json_put_name(b, "stuck");
-    buf_put_cstr(b, sqlite3_column_int64(st, 10) != 0 ? "true" : "false");
+    jw_bool(b, "stuck", sqlite3_column_int64(st, 10) != 0);
     put_time(b, "updated_at", sqlite3_column_int64(st, 11) * 1000);
 }
 
@@ -172,8 +170,7 @@ static int put_rows(struct sqlite3 *db, const char *name, const char *sql,
     bool first = true;
     int r = db == NULL ? 0 : db_prepare(db, sql, &st, e);
 
-    json_put_name(b, name);
-    buf_put_char(b, '[');
+    jw_array(b, name);
     if (r == 0 && db != NULL) {
         r = db_step(st, "read running tasks", e);
     }

@@ -63,12 +63,12 @@ static void put_input(struct buf *b, const struct delivery_artifact *a, uint64_t
     (void)snprintf(name, sizeof name, "%s/%s", a->object_id,
                    a->filename[0] != '\0' ? a->filename : a->object_id);
     buf_put_cstr(b, "{\"type\":\"input\"");
-    json_put_text(b, "name", name);
+    jw_cstr(b, "name", name);
     buf_printf(b, ",\"object_id\":\"%s\",\"receipt_id\":\"receipt:%s\"", a->object_id,
                a->object_id);
-    json_put_u64(b, "offset", offset);
-    json_put_u64(b, "size", a->size_bytes);
-    json_put_u64(b, "records", f->records);
+    jw_uint(b, "offset", offset);
+    jw_uint(b, "size", a->size_bytes);
+    jw_uint(b, "records", f->records);
     buf_printf(b, ",\"checksums\":[\"blake3:%s\",\"sha256:%s\",\"sha1:%s\"]", a->checksum,
                f->sha256, f->sha1);
     json_put_i64(b, "accepted_at", a->accepted_at);
@@ -87,10 +87,10 @@ void delivery_manifest_put_merged(struct buf *b, const struct delivery_members *
         offset += m->item[i].size_bytes;
     }
     buf_put_cstr(b, "{\"type\":\"output\"");
-    json_put_u64(b, "size", offset);
+    jw_uint(b, "size", offset);
     buf_printf(b, ",\"checksums\":[\"blake3:%s\",\"sha256:%s\",\"sha1:%s\",\"md5:%s\"]",
                payload->blake3, sha256, payload->sha1, payload->md5);
-    json_put_u64(b, "inputs", m->count);
+    jw_uint(b, "inputs", m->count);
     buf_put_cstr(b, "}\n");
 }
 

@@ -364,16 +364,16 @@ void delivery_manifest_put(struct buf *b, const struct delivery_artifact *a,
     (void)snprintf(receipt, sizeof receipt, "receipt:%s", a->object_id);
     buf_put_cstr(b, "{\"type\":\"tallyman-package\",\"version\":1,\"packager\":\"" DELIVERY_PACKAGER
                     "\",\"format\":\"artifact\"}\n{\"type\":\"input\"");
-    json_put_text(b, "name", name);
-    json_put_text(b, "object_id", a->object_id);
-    json_put_text(b, "receipt_id", receipt);
-    json_put_u64(b, "offset", 0);
-    json_put_u64(b, "size", a->size_bytes);
+    jw_cstr(b, "name", name);
+    jw_cstr(b, "object_id", a->object_id);
+    jw_cstr(b, "receipt_id", receipt);
+    jw_uint(b, "offset", 0);
+    jw_uint(b, "size", a->size_bytes);
     put_checksums(b, d);
     json_put_i64(b, "accepted_at", a->accepted_at);
     buf_put_cstr(b, "}\n{\"type\":\"output\"");
-    json_put_u64(b, "size", a->size_bytes);
+    jw_uint(b, "size", a->size_bytes);
     put_checksums(b, d);
-    json_put_u64(b, "inputs", 1);
+    jw_uint(b, "inputs", 1);
     buf_put_cstr(b, "}\n");
 }

@@ -28,25 +28,25 @@ void delivery_plan_put(struct buf *b, const struct delivery_plan *p)
     bool old = p->version == 1;
 
     buf_printf(b, "{\"version\":%u", p->version);
-    json_put_text(b, "package_id", p->package_id);
+    jw_cstr(b, "package_id", p->package_id);
     if (p->version == 3) {
-        json_put_u64(b, "members", p->members);
+        jw_uint(b, "members", p->members);
     } else {
-        json_put_text(b, "object_id", p->object_id);
+        jw_cstr(b, "object_id", p->object_id);
     }
-    json_put_text(b, "project", p->project);
+    jw_cstr(b, "project", p->project);
     if (!old) {
-        json_put_text(b, "packager", p->packager);
+        jw_cstr(b, "packager", p->packager);
     }
-    json_put_text(b, "sink", p->to.sink);
-    json_put_text(b, "directory", p->to.directory);
+    jw_cstr(b, "sink", p->to.sink);
+    jw_cstr(b, "directory", p->to.directory);
     if (!old) {
-        json_put_text(b, "credentials_file", p->to.credentials_file);
+        jw_cstr(b, "credentials_file", p->to.credentials_file);
     }
     if (strcmp(p->to.sink, DESTINATION_S3) == 0) {
         settings_put_s3(b, &p->to.s3);
     }
-    json_put_text(b, "identifier", p->identifier);
+    jw_cstr(b, "identifier", p->identifier);
     if (!old) {
         json_put_name(b, "metadata");
         buf_put_cstr(b, p->metadata);
@@ -57,17 +57,16 @@ void delivery_plan_put(struct buf *b, const struct delivery_plan *p)
             buf_put_i64(b, p->retention_ms);
         }
     }
-    json_put_name(b, "files");
-    buf_put_char(b, '[');
+    jw_array(b, "files");
     for (unsigned i = 0; i < DELIVERY_FILES_MAX; i++) {
         const struct delivery_plan_file *f = &p->file[i];
         buf_put_cstr(b, i == 0 ? "{" : ",{");
-        json_put_text(b, "name", f->name);
-        json_put_text(b, "source", f->source);
-        json_put_u64(b, "size", f->size);
-        json_put_text(b, "md5", f->digests.md5);
-        json_put_text(b, "sha1", f->digests.sha1);
-        json_put_text(b, "blake3", f->digests.blake3);
+        jw_cstr(b, "name", f->name);
+        jw_cstr(b, "source", f->source);
+        jw_uint(b, "size", f->size);
+        jw_cstr(b, "md5", f->digests.md5);
+        jw_cstr(b, "sha1", f->digests.sha1);
+        jw_cstr(b, "blake3", f->digests.blake3);
         buf_put_char(b, '}');
     }
     buf_put_cstr(b, "]}\n");

@@ -36,20 +36,6 @@ static int is_late(void *ctx)
     return os_clock_mono_ns() > *end_ns ? 1 : 0;
 }
 
-/* null of 0. */
-static void put_time(struct buf *b, const char *name, int64_t ms)
-{
-    char text[TIMEFMT_MS_LEN + 1];
-
-    json_put_name(b, name);
-    if (ms <= 0 || (uint64_t)ms >= TIMEFMT_MS_END) {
-        buf_put_cstr(b, "null");
-        return;
-    }
-    timefmt_ms(text, (uint64_t)ms);
-    buf_printf(b, "\"%s\"", text);
-}
-
 static int put_sums(struct sqlite3 *db, int64_t version, struct buf *b, struct err *e)
 {
     int64_t now_ms = (int64_t)os_clock_real_ms();
@@ -65,16 +51,14 @@ static int put_sums(struct sqlite3 *db, int64_t version, struct buf *b, struct e
     if (r < 0) {
         return r;
     }
-    json_put_name(b, "packages");
-    buf_put_char(b, '{');
+    jw_object(b, "packages");
     json_put_i64(b, "building", build[0]);
     json_put_i64(b, "waiting", build[1]);
-    put_time(b, "next_build_at", build[2]);
+    jw_time(b, "next_build_at", build[2]);
     json_put_i64(b, "blocked", build[3]);
     buf_put_char(b, '}');
-    put_time(b, "oldest_pending_at", oldest * 1000);
-    json_put_name(b, "purge");
-    buf_put_char(b, '{');
+    jw_time(b, "oldest_pending_at", oldest * 1000);
+    jw_object(b, "purge");
     json_put_i64(b, "awaited", purge[0]);
     json_put_i64(b, "awaited_bytes", purge[1]);
     json_put_i64(b, "due", purge[2]);
@@ -102,8 +86,7 @@ static void put_project_row(struct projects *p, struct sqlite3_stmt *st, struct 
         p->count++;
         if (p->count <= PROJECTS_MAX) {
             buf_put_cstr(b, p->count == 1 ? "{" : ",{");
-            json_put_name(b, "project");
-            json_put_string(b, project);
+            jw_text(b, "project", project);
         }
     }
     if (p->count <= PROJECTS_MAX) {
@@ -120,8 +103,7 @@ static int put_projects(struct sqlite3 *db, int64_t version, struct buf *b, stru
     struct sqlite3_stmt *st = NULL;
     int r = db_prepare(db, LISTING_QUERY(version, PROJECTS_SQL), &st, e);
 
-    json_put_name(b, "projects");
-    buf_put_char(b, '[');
+    jw_array(b, "projects");
     if (r == 0) {
         r = db_step(st, "count deliveries by project", e);
     }
@@ -142,14 +124,12 @@ static void put_waiting_row(struct buf *b, struct sqlite3_stmt *st)
     int64_t bytes = sqlite3_column_int64(st, 2);
     int64_t trigger = sqlite3_column_int64(st, 3);
 
-    json_put_name(b, "project");
-    json_put_string(b, db_column(st, 0));
+    jw_text(b, "project", db_column(st, 0));
     json_put_i64(b, "artifacts", sqlite3_column_int64(st, 1));
     json_put_i64(b, "bytes", bytes);
     json_put_i64(b, "bytes_to_trigger", trigger > bytes ? trigger - bytes : 0);
-    put_time(b, "until", sqlite3_column_int64(st, 4));
-    json_put_name(b, "draining");
-    buf_put_cstr(b, sqlite3_column_int64(st, 5) != 0 ? "true" : "false");
+    jw_time(b, "until", sqlite3_column_int64(st, 4));
+    jw_bool(b, "draining", sqlite3_column_int64(st, 5) != 0);
 }
 
 static int put_packaging(struct sqlite3 *db, struct buf *b, struct err *e)
@@ -161,8 +141,7 @@ static int put_packaging(struct sqlite3 *db, struct buf *b, struct err *e)
                        " FROM packaging WHERE artifacts > 0 ORDER BY project",
                        &st, e);
 
-    json_put_name(b, "packaging");
-    buf_put_char(b, '[');
+    jw_array(b, "packaging");
     if (r == 0) {
         r = db_step(st, "count waiting artifacts", e);
     }

@@ -58,11 +58,11 @@ static void put_member(struct buf *b, const struct delivery_artifact *a, uint64_
 
     (void)snprintf(checksum, sizeof checksum, CHECKSUM_HEAD "%s", a->checksum);
     buf_put_char(b, '{');
-    json_put_text(b, "object_id", a->object_id);
-    json_put_text(b, "filename", a->filename);
-    json_put_text(b, "checksum", checksum);
-    json_put_u64(b, "size", a->size_bytes);
-    json_put_u64(b, "offset", offset);
+    jw_cstr(b, "object_id", a->object_id);
+    jw_cstr(b, "filename", a->filename);
+    jw_cstr(b, "checksum", checksum);
+    jw_uint(b, "size", a->size_bytes);
+    jw_uint(b, "offset", offset);
     json_put_i64(b, "accepted_at", a->accepted_at);
     buf_put_char(b, '}');
 }
@@ -72,11 +72,10 @@ void proof_put(struct buf *b, const struct proof *p)
     uint64_t offset = 0;
 
     buf_put_cstr(b, p->members.count > 0 ? "{\"version\":2" : "{\"version\":1");
-    json_put_text(b, "package_id", p->plan.package_id);
+    jw_cstr(b, "package_id", p->plan.package_id);
     json_put_i64(b, "sent_at", p->sent_at);
     json_put_i64(b, "verified_at", p->verified_at);
-    json_put_name(b, "members");
-    buf_put_char(b, '[');
+    jw_array(b, "members");
     for (unsigned i = 0; i < proof_count(p); i++) {
         if (i > 0) {
             buf_put_char(b, ',');

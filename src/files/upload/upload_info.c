@@ -62,7 +62,7 @@ void upload_info_format(const struct uploads *us, const struct upload_info *info
     upload_path(us, info_path, info->id, ".info");
     timefmt_ms(created, (uint64_t)info->created_ms);
     buf_put_char(out, '{');
-    json_put_text(out, "ID", info->id);
+    jw_cstr(out, "ID", info->id);
     buf_printf(out, ",\"Size\":%llu,\"SizeIsDeferred\":%s,\"Offset\":0,\"MetaData\":{",
                deferred ? 0 : (unsigned long long)info->size, deferred ? "true" : "false");
     if (info->checksum[0] != '\0') {
@@ -70,22 +70,22 @@ void upload_info_format(const struct uploads *us, const struct upload_info *info
         buf_printf(out, "\"" CHECKSUM_PREFIX "%s\"", info->checksum);
     }
     if (info->filename[0] != '\0') {
-        json_put_text(out, "filename", info->filename);
+        jw_cstr(out, "filename", info->filename);
     }
     if (info->project[0] != '\0') {
-        json_put_text(out, "project", info->project);
+        jw_cstr(out, "project", info->project);
     }
     buf_put_char(out, '}');
     put_concatenation(out, info);
     buf_put_cstr(out, ",\"Storage\":{");
-    json_put_text(out, "InfoPath", info_path);
-    json_put_text(out, "Path", path);
-    json_put_text(out, "Type", "filestore");
+    jw_cstr(out, "InfoPath", info_path);
+    jw_cstr(out, "Path", path);
+    jw_cstr(out, "Type", "filestore");
     buf_put_cstr(out, "},\"Tallyman\":{");
-    json_put_text(out, "created_at", created);
-    json_put_text(out, "upload_metadata", info->metadata);
+    jw_cstr(out, "created_at", created);
+    jw_cstr(out, "upload_metadata", info->metadata);
     if (info->withhold_receipt) {
-        json_put_text(out, "receipt_after", "verified");
+        jw_cstr(out, "receipt_after", "verified");
     }
     if (info->adopted[0] != '\0') {
         buf_printf(out, ",\"adopted\":%s", info->adopted);

@@ -10,7 +10,7 @@
 
 #include "base/ensure.h"
 #include "json/read.h"
-#include "json/write.h"
+#include "json/writer.h"
 
 static void put_hex(struct buf *b, const char *name, const uint8_t *p, size_t n)
 {
@@ -18,8 +18,7 @@ static void put_hex(struct buf *b, const char *name, const uint8_t *p, size_t n)
 
     ensure(2 * n <= sizeof hex);
     hex_encode(hex, p, n);
-    json_put_name(b, name);
-    json_put_string(b, slice_of(hex, 2 * n));
+    jw_text(b, name, slice_of(hex, 2 * n));
 }
 
 void signed_head_key_id(const uint8_t key[ED25519_PUBLIC_LEN], char out[SHA256_HEX_LEN])
@@ -39,11 +38,9 @@ static void put(struct buf *b, const struct signed_head *h, const uint8_t *signa
     buf_put_char(b, '{');
     put_hex(b, "chain_head", h->head, sizeof h->head);
     if (h->epoch[0] != '\0') {
-        json_put_name(b, "epoch");
-        json_put_string(b, slice_cstr(h->epoch));
+        jw_cstr(b, "epoch", h->epoch);
     }
-    json_put_name(b, "frontier_event_count");
-    buf_put_u64(b, h->events);
+    jw_uint(b, "frontier_event_count", h->events);
     json_put_name(b, "frontier_event_id");
     if (h->empty) {
         buf_put_cstr(b, "null");
@@ -52,14 +49,12 @@ static void put(struct buf *b, const struct signed_head *h, const uint8_t *signa
         json_put_string(b, slice_of(id, sizeof id));
     }
     signed_head_key_id(h->public_key, key_id);
-    json_put_name(b, "key_id");
-    json_put_string(b, slice_of(key_id, sizeof key_id));
+    jw_text(b, "key_id", slice_of(key_id, sizeof key_id));
     put_hex(b, "public_key", h->public_key, sizeof h->public_key);
     if (signature != NULL) {
         put_hex(b, "signature", signature, ED25519_SIGNATURE_LEN);
     }
-    json_put_name(b, "signed_at");
-    json_put_string(b, slice_cstr(h->signed_at));
+    jw_cstr(b, "signed_at", h->signed_at);
     buf_put_cstr(b, ",\"type\":\"tallyman/head\",\"v\":1}");
 }
 

@@ -313,7 +313,7 @@ int settings_apply(struct artifact_sink *to, struct slice object, struct err *e)
 static void put_given(struct buf *b, const char *name, const char *value)
 {
     if (value[0] != '\0') {
-        json_put_text(b, name, value);
+        jw_cstr(b, name, value);
     }
 }
 
@@ -343,8 +343,7 @@ static void put_given_duration(struct buf *b, const char *name, int64_t ms)
 static void put_bytes(struct buf *b, const char *name, uint64_t bytes)
 {
     if (bytes > 0) {
-        json_put_name(b, name);
-        buf_put_u64(b, bytes);
+        jw_uint(b, name, bytes);
     }
 }
 
@@ -390,7 +389,7 @@ void settings_put(struct buf *b, const struct artifact_sink *to)
 static void put_or_null(struct buf *b, const char *name, const char *value)
 {
     if (value[0] != '\0') {
-        json_put_text(b, name, value);
+        jw_cstr(b, name, value);
     } else {
         json_put_name(b, name);
         buf_put_cstr(b, "null");
@@ -400,20 +399,18 @@ static void put_or_null(struct buf *b, const char *name, const char *value)
 void settings_put_all(struct buf *b, const struct artifact_sink *to)
 {
     buf_put_char(b, '{');
-    json_put_text(b, "sink", to->sink);
+    jw_cstr(b, "sink", to->sink);
     put_or_null(b, "directory", to->directory);
     if (to->s3.bucket[0] != '\0') {
         settings_put_s3(b, &to->s3);
     }
     put_or_null(b, "credentials_file", to->credentials_file);
-    json_put_text(b, "identifier",
-                  to->identifier[0] != '\0' ? to->identifier : SETTINGS_IDENTIFIER);
-    json_put_text(b, "remote_name",
-                  to->remote_name[0] != '\0' ? to->remote_name : SETTINGS_REMOTE_NAME);
+    jw_cstr(b, "identifier", to->identifier[0] != '\0' ? to->identifier : SETTINGS_IDENTIFIER);
+    jw_cstr(b, "remote_name", to->remote_name[0] != '\0' ? to->remote_name : SETTINGS_REMOTE_NAME);
     json_put_name(b, "metadata");
     buf_put_cstr(b, to->metadata[0] != '\0' ? to->metadata : "{}");
     put_merging(b, to); /* what identity has none of is left out */
-    json_put_text(b, "packager", to->packager[0] != '\0' ? to->packager : DELIVERY_PACKAGER);
+    jw_cstr(b, "packager", to->packager[0] != '\0' ? to->packager : DELIVERY_PACKAGER);
     if (to->retention_ms > 0) {
         put_duration(b, "retention", to->retention_ms);
     } else {
