@@ -86,7 +86,7 @@ WITH
   arrayFilter(slice -> NOT has(whole_hours, slice[1]), arrayDistinct(arrayConcat(saved, changed))) AS slices
 SELECT if(length(starts) > {{hours max}} + {{slices max}} OR length(slices) > {{slices max}}, '',
   arrayStringConcat(arrayFlatten(slices), ',')) AS stale
-SETTINGS final = 0, max_threads = 1{{no condition cache}}
+SETTINGS final = 0, {{in the background}}{{no condition cache}}
 
 -- name: began in period
 began >= toDateTime64({{since}}, 6) AND began < toDateTime64({{before}}, 6)
@@ -119,7 +119,7 @@ FROM (
   HAVING notEmpty(argMax(stale_hours, version)) OR argMax(first_id, version) != {{edition}})
 ORDER BY project
 LIMIT 1
-SETTINGS final = 0, max_threads = 1, join_use_nulls = 0{{no condition cache}}
+SETTINGS final = 0, {{in the background}}, join_use_nulls = 0{{no condition cache}}
 
 -- name: next stored project
 SELECT project AS value FROM tallyman.sessions_v1 WHERE project > {{project}} AND ({{scope}})
@@ -156,7 +156,7 @@ WITH states AS (
   WHERE received_at < stored_until AND inserted_at >= checked AND (is_local OR last_block > block)
   UNION ALL
   SELECT project FROM states WHERE in_repair)
-SETTINGS final = 0, max_threads = 1, do_not_merge_across_partitions_select_final = 1{{no condition cache}}
+SETTINGS final = 0, {{in the background}}, do_not_merge_across_partitions_select_final = 1{{no condition cache}}
 
 -- Where the next stretch of {{range}} ends, how many events it has, and where its later slices begin. While events
 -- are arriving it stays two seconds behind them, since they do not arrive quite in order.
@@ -169,7 +169,7 @@ WITH arraySort(groupArray(toUnixTimestamp64Milli(received_at))) AS times,
 SELECT concat(toString(greatest(end_ms, 0)), ' ', toString(arrayCount(t -> t < end_ms, times)), ' ',
   arrayStringConcat(starts)) AS value
 FROM (SELECT received_at, inserted_at {{own events}} AND {{range}} ORDER BY received_at LIMIT {{rows max}})
-SETTINGS final = 0, max_threads = 1
+SETTINGS final = 0, {{in the background}}
 
 -- `properties` is most of the table, and only a page without a URL reads it. The subquery is a constant, so
 -- the column is left out where no event needs it.
@@ -197,7 +197,7 @@ GROUP BY {{part key}}, {{from an ad}}, first_url = '', first_page = '',
   floor(toUnixTimestamp64Micro(began) / 900000000),
   greatest(toInt64(toRelativeHourNum(received_at)) * 3600000,
     roundDown(toUnixTimestamp64Milli(received_at), CAST([0{{slice starts}}], 'Array(Int64)'))) AS slice_start
-SETTINGS max_threads = 1, max_block_size = 8192, max_partitions_per_insert_block = 0,
+SETTINGS {{in the background}}, max_block_size = 8192, max_partitions_per_insert_block = 0,
   max_bytes_before_external_group_by = 268435456, do_not_merge_across_partitions_select_final = 1,
   insert_deduplicate = 0
 
@@ -259,4 +259,8 @@ ARRAY JOIN names AS name, pathnames AS pathname, pages AS page, offsets AS delay
 SELECT toString({{size}}) AS value FROM {{counted rows}}
 -- name: current events
 tallyman.events_v2 FINAL WHERE project = {{project}} AND {{range}}
-SETTINGS max_threads = 1, do_not_merge_across_partitions_select_final = 1
+SETTINGS {{in the background}}, do_not_merge_across_partitions_select_final = 1
+
+-- Compiling the job's repeated statements would cost an external server more than it saves.
+-- name: in the background
+max_threads = 1, compile_expressions = 0, compile_aggregate_expressions = 0, compile_sort_description = 0
