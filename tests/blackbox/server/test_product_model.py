@@ -5,6 +5,8 @@ Steps do not wait for deliveries unless they need them, so each meets the unfini
 import contextlib
 import copy
 import dataclasses
+import functools
+import itertools
 import json
 import os
 import random
@@ -364,10 +366,14 @@ class Run:
         project.model.events |= back
 
     def quarantine(self, project, user):
+        identities = "SELECT uuid FROM system.tables WHERE database = 'tallyman' AND name = 'events_v2'"
+        altered = self.sql(identities)
         self.sql(f"ALTER TABLE {TABLE} ADD CONSTRAINT IF NOT EXISTS c_test CHECK event != 'bad'")
         project.send(*(self.new_event(project, user, name) for name in (VIEW, "bad", VIEW)))
         self.deliver()
-        assert project.settle()["quarantined"] > 0
+        if project.settle()["quarantined"] == 0:
+            assert self.sql(identities) != altered  # A migration had begun the exchange, and replaced the table.
+            self.quarantine(project, user)
 
     def poison(self, project, user):
         self.down.add("poison")
@@ -584,6 +590,7 @@ class ShardRun(Run):
             shorten_default_lifetime(shard)
         self.shards, self.lost = stack.enter_context(shards), None
         self.erased = set()  # (project ID, user's name), which outlasts the project
+        self.polls = itertools.count()  # of erasures; listing the tables each time would be costly
 
         def start(*flags, env):
             common = *flags[:len(flags) - len(self.unsorted)], "--clickhouse-readers", "file"
@@ -591,6 +598,7 @@ class ShardRun(Run):
             self.move_to_shards(make_server("--query-table", "off"))
             server = make_server(*([*common, *self.unsorted] if self.unsorted else self.flags), *self.shards.flags,
                                  env=env)
+            server.settle = functools.partial(server.settle, seconds=BUILD_SECONDS)  # Any wait can meet a migration.
             server.cli("sinks", "resume", check=0)
             return server
 
@@ -617,13 +625,13 @@ class ShardRun(Run):
         retry_now(self.server)
         self.crowd.send(*({"event": "e", "distinct_id": self.text(), "properties": {"$set": {"a": 1}}}
                           for _ in range(80)))
-        self.server.settle(self.crowd.name, BUILD_SECONDS)
+        self.server.settle(self.crowd.name)
         assert all(self.shards.each(f"SELECT 1 FROM {TABLE} LIMIT 1"))
 
     def is_erased(self, erasure):
         """A physical erasure waits for replaced parts, and a migration can create a table at any time. It would not
         replace a table with another lifetime in its definition, so the tables use the server's default."""
-        for shard in self.shards if erasure["physical"] else ():
+        for shard in self.shards if erasure["physical"] and next(self.polls) % 20 == 0 else ():
             for table in shard.sql("SELECT name FROM system.tables WHERE database = 'tallyman' AND name != "
                                    "'events_v2_next' AND engine_full LIKE '%old_parts_lifetime%'").split():
                 shard.sql(f"ALTER TABLE tallyman.{table} RESET SETTING old_parts_lifetime")
