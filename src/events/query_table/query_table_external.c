@@ -88,6 +88,21 @@ void query_table_check_rights(struct script *s)
     }
 }
 
+/* Each row is then merged fewer times, as on the embedded engine. The table's definition cannot have
+ * the setting, because older servers lack it. A refusal only costs CPU time. */
+static void widen_merges(struct script *s)
+{
+    if (s->failed || table_of(s)->replicated) {
+        return;
+    }
+    if (query_table_send(s, "{{has default merges}}", NULL) && script_column(s, "n") != 0) {
+        script_run(s, "ALTER TABLE " TABLE_NAME " MODIFY SETTING merge_selector_base = 10");
+    }
+    if (s->failed && s->result.code != 0) {
+        script_recover(s);
+    }
+}
+
 bool query_table_prepare_columns(struct script *s)
 {
     struct column_work *w = &table_of(s)->columns;
@@ -98,6 +113,7 @@ bool query_table_prepare_columns(struct script *s)
     if (!w->has_views) {
         w->has_views = clickhouse_create_missing(s, true);
         shard_views_update(s);
+        widen_merges(s);
     }
     return true;
 }

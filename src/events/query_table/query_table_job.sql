@@ -30,6 +30,12 @@ WHERE database IN ('tallyman', 'q_columns') AND name IN ('events_v2', 'events_v2
 -- name: lists condition cache
 (SELECT count() FROM system.settings WHERE name = 'use_query_condition_cache')
 
+-- 1 if the server has the setting, and neither its configuration nor the table has a value for it.
+-- name: has default merges
+SELECT count() AS n FROM system.merge_tree_settings
+WHERE name = 'merge_selector_base' AND NOT changed AND 0 = (SELECT count() FROM system.tables
+  WHERE database = 'tallyman' AND name = 'events_v2' AND position(engine_full, 'merge_selector_base') > 0)
+
 -- name: retired cluster
 SELECT replaceRegexpOne(comment, '^cluster (.*)$', ' ON CLUSTER ''\\1''') AS clause
 FROM system.tables

@@ -1,11 +1,12 @@
 """The `events` view shows each event once while events_v2 is in time order, on both kinds of ClickHouse."""
 import os
+import re
 import signal
 
 import pytest
 from both_engines import serving
 from capture_world import Far, children, program
-from clickhouse_relay import Relay
+from clickhouse_relay import Relay, refusal
 from conftest import free_port, tallyman
 from fake_clickhouse import DROP_AFTER_COMMIT, script
 from mutation_client import MONTH_START_MS, TABLE, Client, edit_database
@@ -307,6 +308,24 @@ def test_a_database_that_tallyman_created_is_sorted_by_any_server(make_server, c
     assert second.get("/api/v1/query-table", unix=True).json == {"state": "ready"}
     for view in "eu_q.persons", "eu_q.sessions", "eu_q_columns.person_events":
         assert clickhouse.sql(f"SELECT count() FROM {view}") == "0"
+
+
+@pytest.mark.integration
+def test_merges_are_widened_unless_that_is_refused_or_the_operator_has_chosen(make_server, clickhouse):
+    def base_after_a_start():
+        site.restart()
+        site.wait()
+        assert problems(site.server) == {}
+        return re.findall(r"merge_selector_base = (\d+)", site.sql(f"SHOW CREATE {TABLE}"))
+
+    with Relay(clickhouse) as relay:
+        relay.rewrite = lambda parameters, body: refusal(497) if b"MODIFY SETTING merge_selector" in body else body
+        site = Site(make_server, clickhouse, relay.url)
+        assert base_after_a_start() == []
+        relay.rewrite = lambda parameters, body: body
+        assert base_after_a_start() == ["10"]
+        site.sql(f"ALTER TABLE {TABLE} MODIFY SETTING merge_selector_base = 3")
+        assert base_after_a_start() == ["3"]
 
 
 def test_an_unknown_mode_is_refused(workdir):
