@@ -134,8 +134,8 @@ static void begin_pass(struct script *s, struct migration *m, uint64_t now_ms)
     m->begun = !s->failed;
 }
 
-/* FINAL is fast only where parts do not overlap. One OPTIMIZE for all days would keep every replaced
- * part until it ends. A day without space for a second copy is left to ClickHouse's own merges. */
+/* FINAL is fast only where parts do not overlap. One OPTIMIZE for all days would keep all
+ * replaced parts until it ends. A day without space for a second copy is not merged here. */
 static void merge_days(struct script *s)
 {
     struct buf days = {0};

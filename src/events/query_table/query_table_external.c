@@ -88,8 +88,8 @@ void query_table_check_rights(struct script *s)
     }
 }
 
-/* Each row is then merged fewer times, as on the embedded engine. The table's definition cannot have
- * the setting, because older servers lack it. A refusal only costs CPU time. */
+/* Each row is then merged fewer times, as on the embedded engine. Older servers lack the
+ * setting, so it is not in the table's definition. A refusal only costs CPU time. */
 static void widen_merges(struct script *s)
 {
     if (s->failed || table_of(s)->replicated) {
