@@ -15,7 +15,7 @@ from tests.blackbox.support.real_clickhouse import RealClickHouse
 
 def clickhouse_beside(data: pathlib.Path) -> RealClickHouse:
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        return RealClickHouse(data.with_name("clickhouse").resolve(), listener.getsockname()[1])
+        return RealClickHouse(data.with_name("clickhouse").resolve(), listener.getsockname()[1], hostile=False)
 
 
 class ExternalServer(Server):

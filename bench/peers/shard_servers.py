@@ -13,6 +13,8 @@ from tests.blackbox.support.real_shards import RealShards  # noqa: E402
 class Shards(RealShards):
     """The servers do not know of each other until `install`."""
 
+    hostile = False
+
     def __init__(self, path: pathlib.Path, count: int, cpus: Sequence[int] = ()) -> None:
         super().__init__(path.resolve(), count, free_port, cpus, defined=False)
 

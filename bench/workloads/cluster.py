@@ -235,6 +235,6 @@ if __name__ == "__main__":
         history()
     if steps := [step for step in (capture, failover) if step.__name__ in STEPS]:
         with (Patroni("256MB", wal_mib=16, parent=DATA) as patroni, tempfile.TemporaryDirectory(dir=DATA) as folder,
-              RealClickHouse(folder, free_port()) as destination):
+              RealClickHouse(folder, free_port(), hostile=False) as destination):
             for step in steps:
                 step(patroni, destination)

@@ -1,9 +1,7 @@
 /* clickhouse: the adapter for ClickHouse's HTTP interface (spec/clickhouse.md C1 to C5).
  *
  * An insert is one POST: the statement with an explicit list of columns and all settings in the
- * URL, the rows in the body, credentials in headers. The settings (INSERT_SETTINGS) pin what a
- * profile of the server's could turn: asynchronous inserts, unknown or missing fields, skipped
- * rows, the parsing of times, and parallel parsing, which would cut a batch into several blocks.
+ * URL, the rows in the body, credentials in headers.
  *
  * There is no insert_deduplication_token. A batch is one block with the same bytes at every try, so
  * where a table deduplicates (Replicated ones do), its own hash of the block already tells a
@@ -17,23 +15,13 @@
 
 #include "base/ensure.h"
 #include "events/clickhouse/clickhouse_internal.h"
+#include "events/clickhouse/fixed_settings.h"
 #include "events/schema/property_schema.h"
 #include "store/takeover.h"
 
 #define CONNECT_MS 5000
 #define SEND_MS    110000
 #define ASK_MS     15000
-
-/* X(name, value) */
-#define INSERT_SETTINGS(X)                    \
-    X("async_insert", "0")                    \
-    X("wait_for_async_insert", "1")           \
-    X("wait_end_of_query", "1")               \
-    X("input_format_allow_errors_num", "0")   \
-    X("input_format_allow_errors_ratio", "0") \
-    X("input_format_null_as_default", "0")    \
-    X("input_format_parallel_parsing", "0")   \
-    X("date_time_input_format", "basic")
 
 /* The columns that clickhouse_encode writes, in its order: all but original and corrected_at, which
  * belong to corrections and keep their empty defaults at revision 0. */
@@ -154,6 +142,7 @@ static void execute_once(struct clickhouse *c, const char *query, struct slice b
     }
     clickhouse_take_output(&a, output);
     clickhouse_judge(outcome, &a, &e, count, r);
+    clickhouse_explain_refusal(&a, count != 0 ? "INSERT" : "a statement", r);
     if (r->verdict == SINK_DELIVERED && !c->saw_summary) {
         *r = (struct sink_result){.verdict = SINK_UNKNOWN, .prepare = true, .text = NO_SUMMARY};
     } else if (outcome == 0 && count != 0 && a.status == 200 && r->code == 0 &&
@@ -239,9 +228,8 @@ static void insert_rows(struct clickhouse *c, struct events_insert insert, enum 
                usual == USUAL_STORED ? USUAL_PROPERTIES(USUAL_NAME) : "",
                insert.rows.ptr[0] == '{' ? "JSONEachRow" : "Native");
     clickhouse_put_query(c, &query, buf_slice(&sql));
-#define X(name, value) net_put_query(&query, name, SLICE(value));
-    INSERT_SETTINGS(X)
-#undef X
+    fixed_settings_put(&query, FOR_ROWS, c->embedded);
+    buf_put_cstr(&query, "&input_format_null_as_default=0");
     buf_printf(&query, "&input_format_skip_unknown_fields=%d", usual == USUAL_SKIPPED);
     buf_put_cstr(&query, usual == USUAL_STORED ? "&insert_allow_materialized_columns=1" : "");
     if (c->query_table != NULL) { /* it has a partition for each day, and a backlog may span many */

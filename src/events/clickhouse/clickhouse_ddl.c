@@ -186,6 +186,7 @@ void clickhouse_renew_sessions(struct script *s)
 bool clickhouse_create_missing(struct script *s, bool columns)
 {
     enum occasion occasion = columns ? WITH_COLUMNS : ALWAYS;
+    struct sink_result refusal = {0};
 
     if (all_exist(s, occasion)) {
         return true;
@@ -194,9 +195,16 @@ bool clickhouse_create_missing(struct script *s, bool columns)
         if (o->occasion <= occasion && !(s->replicated && is_table(o))) {
             put_create(&s->sql, o);
             derived_put_line(&s->sql, o->definition, false);
-            (void)(script_send(s) || script_allow(s, CODE_ACCESS_DENIED) ||
-                   script_allow(s, CODE_UNKNOWN_TABLE) || script_allow(s, CODE_UNKNOWN_DATABASE));
+            if (!script_send(s) && s->result.code == CODE_ACCESS_DENIED && refusal.code == 0) {
+                refusal = s->result;
+            }
+            (void)(script_allow(s, CODE_ACCESS_DENIED) || script_allow(s, CODE_UNKNOWN_TABLE) ||
+                   script_allow(s, CODE_UNKNOWN_DATABASE));
         }
     }
-    return all_exist(s, occasion);
+    bool complete = all_exist(s, occasion);
+    if (!complete && !s->failed && refusal.code != 0) {
+        s->result = refusal;
+    }
+    return complete;
 }

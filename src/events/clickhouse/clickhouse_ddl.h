@@ -15,7 +15,7 @@ struct ddl_options {
 void clickhouse_put_ddl(struct buf *out, const struct ddl_options *options);
 /* Creates the tables of persons and the views, with `columns` also those of PROPERTY_DATABASE.
  * True if all exist. The script does not fail where they are left to an operator: if a statement is
- * denied, or a replicated table is missing. */
+ * denied, or a replicated table is missing. s->result then has the first denial, if any. */
 bool clickhouse_create_missing(struct script *s, bool columns);
 /* Replaces the view `sessions` of an earlier release, if the user may. */
 void clickhouse_renew_sessions(struct script *s);

@@ -82,6 +82,9 @@ void clickhouse_drop_ddl_output(struct net_answer *a, struct slice sql);
 bool clickhouse_written_rows(const struct net_answer *a, uint64_t *out);
 /* Adds the label and ClickHouse's message, which must hold no event data, to r->text. */
 void clickhouse_quote_error(const struct net_answer *a, const char *label, struct sink_result *r);
+/* The same for any statement, but only if the message names a setting or a grant. */
+void clickhouse_explain_refusal(const struct net_answer *a, const char *label,
+                                struct sink_result *r);
 /* Puts "shard N: " before the text, unless `shard` is 0. */
 void clickhouse_name_shard(unsigned shard, struct sink_result *r);
 /* Stops delivery until the table passes a check. The text continues the table's name. */

@@ -12,6 +12,7 @@
 
 #include "base/log.h"
 #include "events/clickhouse/clickhouse_internal.h"
+#include "events/clickhouse/fixed_settings.h"
 #include "events/clickhouse/shard_views.h"
 #include "events/schema/views.h"
 #include "os/os.h"
@@ -51,7 +52,7 @@ static bool run(struct clickhouse *c, const char *label, const char *sql, const 
     struct net_answer a = {0};
     struct err e = {.text = "out of memory"};
     clickhouse_put_query(c, &query, slice_cstr(sql));
-    net_put_query(&query, "wait_end_of_query", SLICE("1"));
+    fixed_settings_put(&query, FOR_TABLE_CHECK, c->embedded);
     if (sql == describe_sql && c->session[0] != '\0') {
         net_put_query(&query, "session_id", slice_cstr(c->session));
     }

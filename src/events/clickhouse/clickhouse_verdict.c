@@ -158,23 +158,49 @@ void clickhouse_drop_ddl_output(struct net_answer *a, struct slice sql)
     }
 }
 
-void clickhouse_quote_error(const struct net_answer *a, const char *label, struct sink_result *r)
+/* What follows `prefix` in the response's body; empty if it is not there. */
+static struct slice message_after(const struct net_answer *a, struct slice prefix)
 {
-    const struct slice prefix = SLICE("DB::Exception: ");
     struct slice body = buf_slice(&a->body);
     const char *at = body.len == 0 ? NULL : memmem(body.ptr, body.len, prefix.ptr, prefix.len);
+    return slice_from(body, at == NULL ? body.len : (size_t)(at - body.ptr) + prefix.len);
+}
+
+/* Only the grant, because the rest of the message may quote the statement. */
+static struct slice missing_grant(const struct net_answer *a, int code)
+{
+    struct slice rest = message_after(a, SLICE("necessary to have the "));
+    size_t n = 0;
+    while (code == CODE_ACCESS_DENIED && n < rest.len && rest.ptr[n] != ':' &&
+           !slice_starts(slice_from(rest, n), SLICE(". "))) {
+        n++;
+    }
+    return slice_of(rest.ptr, n);
+}
+
+void clickhouse_quote_error(const struct net_answer *a, const char *label, struct sink_result *r)
+{
+    struct slice grant = missing_grant(a, r->code);
+    struct slice rest = grant.len != 0 ? grant : message_after(a, SLICE("DB::Exception: "));
     size_t used = strlen(r->text);
     (void)snprintf(r->text + used, sizeof r->text - used, " in %s%s", label,
-                   at == NULL ? "" : ": ");
+                   rest.len == 0 ? "" : ": ");
     used = strlen(r->text);
-    struct slice rest =
-        slice_from(body, at == NULL ? body.len : (size_t)(at - body.ptr) + prefix.len);
     while (rest.len != 0 && used + 1 < sizeof r->text && rest.ptr[0] != '\n' &&
            !slice_starts(rest, SLICE(" (version "))) {
         r->text[used++] = rest.ptr[0] >= ' ' && rest.ptr[0] <= '~' ? rest.ptr[0] : '?';
         rest = slice_from(rest, 1);
     }
     r->text[used] = '\0';
+}
+
+void clickhouse_explain_refusal(const struct net_answer *a, const char *label,
+                                struct sink_result *r)
+{
+    const struct known *k = find_code(r->code);
+    if (k != NULL && ((k->flags & QUOTE) != 0 || missing_grant(a, r->code).len != 0)) {
+        clickhouse_quote_error(a, label, r);
+    }
 }
 
 void clickhouse_block(struct sink_result *r, const char *format, ...)
@@ -283,10 +309,6 @@ void clickhouse_judge(int outcome, const struct net_answer *a, const struct err 
     int code = clickhouse_code(a);
     if (code != 0) {
         judge_code(a, code, r);
-        const struct known *k = find_code(code);
-        if (count != 0 && k != NULL && (k->flags & QUOTE) != 0) {
-            clickhouse_quote_error(a, "INSERT", r);
-        }
     } else if (a->status != 200) {
         judge_status(a, r);
     } else if (a->body.len != 0) {

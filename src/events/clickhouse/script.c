@@ -7,24 +7,14 @@
 
 #include "base/ensure.h"
 #include "events/clickhouse/clickhouse_internal.h"
+#include "events/clickhouse/fixed_settings.h"
 #include "json/read.h"
 
-/* These override whatever the user's profile on an external server sets. */
-#define INSERT_SETTINGS                                                     \
-    "wait_end_of_query=1&async_insert=0&input_format_skip_unknown_fields=0" \
-    "&input_format_allow_errors_num=0&input_format_allow_errors_ratio=0"    \
-    "&input_format_parallel_parsing=0&date_time_input_format=basic"         \
-    "&max_partitions_per_insert_block=0"
-#define QUERY_SETTINGS                                                              \
-    "wait_end_of_query=1&default_format=JSONEachRow&date_time_output_format=simple" \
-    "&output_format_json_quote_64bit_integers=0&output_format_json_validate_utf8=0" \
-    "&output_format_json_escape_forward_slashes=0&use_query_cache=0"                \
-    "&output_format_parallel_formatting=0"                                          \
-    "&result_overflow_mode=throw&read_overflow_mode=throw&timeout_overflow_mode=throw"
+#define INSERT_SETTINGS "input_format_skip_unknown_fields=0&max_partitions_per_insert_block=0"
 
 /* A replica can only be told to catch up where it is reached by its URL. */
-#define SHARDS_SETTINGS                                                      \
-    "&skip_unavailable_shards=0&max_replica_delay_for_distributed_queries=1" \
+#define SHARDS_SETTINGS                            \
+    "&max_replica_delay_for_distributed_queries=1" \
     "&fallback_to_stale_replicas_for_distributed_queries=0"
 
 /* False if an exception follows the first rows, or if something other than ClickHouse responded. */
@@ -46,7 +36,8 @@ static void execute(struct script *s, struct events_insert *insert, bool into_ev
     struct clickhouse *c = s->connection;
     struct buf query = {0}, body = {0};
 
-    buf_put_cstr(&query, insert != NULL ? INSERT_SETTINGS : QUERY_SETTINGS);
+    buf_put_cstr(&query, insert != NULL ? INSERT_SETTINGS : "default_format=JSONEachRow");
+    fixed_settings_put(&query, insert != NULL ? FOR_ROWS : FOR_STATEMENTS, c->embedded);
     if (spans_shards(s->target)) {
         struct buf sql = {.failed = s->sql.failed};
 

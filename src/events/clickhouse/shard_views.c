@@ -31,12 +31,18 @@ static const struct object {
 };
 #define OBJECT_COUNT (sizeof objects / sizeof *objects)
 
+/* Every user may read system.databases, but cannot list or describe it without a grant. */
+static bool reads_system(const struct object *o)
+{
+    return strcmp(o->name, SHARD_DATABASES) == 0;
+}
+
 static void put_source_database(struct buf *sql, const struct object *o, const char *database)
 {
     char views[DATABASE_NAME_BYTES];
 
     database_of_views(database, views);
-    if (strcmp(o->name, SHARD_DATABASES) == 0) {
+    if (reads_system(o)) {
         buf_put_cstr(sql, "system");
     } else if (strcmp(o->database, EVENTS_DATABASE) == 0) {
         buf_put_cstr(sql, database);
@@ -52,6 +58,7 @@ static void put_create(struct buf *sql, const struct object *o, const char *data
     buf_printf(sql, "CREATE OR REPLACE %s %s.%s%s ", o->form == DISTRIBUTED ? "TABLE" : "VIEW",
                o->database, o->name, on_cluster);
     if (o->form == DISTRIBUTED) {
+        buf_put_cstr(sql, reads_system(o) ? "(name String) " : "");
         buf_printf(sql, "ENGINE = Distributed('%s', '", cluster);
         put_source_database(sql, o, database);
         buf_printf(sql, "', '%s')", o->source);
@@ -109,8 +116,7 @@ static uint64_t read_states(struct script *s)
         put_source_database(&s->sql, o, s->target->database);
         buf_printf(&s->sql, "' = database)), %zu)", i * STATE_BITS);
     }
-    buf_put_cstr(&s->sql,
-                 ") AS states FROM system.tables WHERE database != 'system' OR name = 'databases'");
+    buf_put_cstr(&s->sql, ") AS states FROM system.tables WHERE database != 'system'");
     (void)script_send(s);
     return (uint64_t)script_column(s, "states");
 }
@@ -121,7 +127,7 @@ static void update_object(struct script *s, const struct object *o, uint64_t sta
     if ((state & CURRENT) != 0) {
         return;
     }
-    if ((state & HAS_SOURCE) != 0) {
+    if ((state & HAS_SOURCE) != 0 || reads_system(o)) {
         if (strcmp(o->database, EVENTS_DATABASE) != 0) {
             script_run(s, "CREATE DATABASE IF NOT EXISTS %s", o->database);
         }
@@ -157,7 +163,12 @@ bool shard_views_create(struct script *s)
     script_run(s, "SELECT '' AS value");
     FOR_EACH_SHARD (s, !s->failed) {
         if (!clickhouse_create_missing(s, false)) {
+            const struct sink_result denial = s->result;
+
             script_fail(s, "tables or views are missing, and clickhouse_user cannot create them");
+            if (denial.code == CODE_ACCESS_DENIED) {
+                memcpy(s->result.text, denial.text, sizeof denial.text);
+            }
         }
         shard_views_update(s);
     }

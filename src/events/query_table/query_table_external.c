@@ -112,6 +112,7 @@ bool query_table_prepare_columns(struct script *s)
     }
     if (!w->has_views) {
         w->has_views = clickhouse_create_missing(s, true);
+        w->creation = s->result;
         shard_views_update(s);
         widen_merges(s);
     }
@@ -129,8 +130,11 @@ void query_table_conclude_columns(struct script *s)
     w->denied = failed || !w->has_views;
     w->retry_ns = os_clock_mono_ns() + RIGHTS_RETRY_NS;
     if (w->denied) {
+        const char *cause = w->has_views ? s->result.text : w->creation.text;
+
         problem_raise(&unused, SUBJECT(table_of(s), "columns"),
-                      "for property columns, grant clickhouse_user " RIGHTS);
+                      "for property columns, grant clickhouse_user " RIGHTS "%s%s",
+                      cause[0] != '\0' ? "; " : "", cause);
     } else {
         problem_clear(&unused, SUBJECT(table_of(s), "columns"));
     }

@@ -76,6 +76,7 @@ struct column_work {
     bool has_views;                 /* on an external server */
     atomic_bool denied;             /* its user lacks a right; tried again at retry_ns */
     uint64_t retry_ns;
+    struct sink_result creation; /* why it lacks views */
 };
 
 #define REPAIR_COUNTERS 4096

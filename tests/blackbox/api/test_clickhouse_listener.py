@@ -211,7 +211,7 @@ def test_native_blocks_and_frames_equal_those_of_clickhouse(shop):
         assert shop.send("SELECT 1", **GO).data == b"\x01\x00\x02\xff\xff\xff\xff\x00\x01\x01\x011\x05UInt8\x00\x01"
         assert shop.refusal("SELECT 1::Dynamic", **GO) == (400, 36)
         return
-    direct = {"login": "", "port": urllib.parse.urlsplit(shop.server.clickhouse.url).port}
+    direct = {"login": "operator:", "port": urllib.parse.urlsplit(shop.server.clickhouse.url).port}
     assert shop.send(TYPES, **GO).data == shop.send(TYPES, **GO, **direct).data
     assert shop.send(TYPES, **GO).status == 200
     for size in (1, 20, 300):  # the checksum has a case for each

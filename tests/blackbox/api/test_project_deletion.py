@@ -221,7 +221,8 @@ def test_the_clean_up_waits_for_an_insert_that_outlived_its_sender(make_server, 
     client.capture()
     client.settle()
     with concurrent.futures.ThreadPoolExecutor() as pool:
-        insert = pool.submit(clickhouse.sql, f"INSERT INTO {TABLE} (project,event_id) SELECT '{client.name}', sleep(2)")
+        insert = pool.submit(clickhouse.sql, f"INSERT INTO {TABLE} (project,event_id) SELECT '{client.name}', sleep(2)",
+                             user="default")
         wait_for(lambda: insert.done() or clickhouse.sql("SELECT 1 FROM system.processes WHERE query LIKE 'INSERT%'"))
         wait_deleted(server, client.name)
         insert.result()

@@ -33,7 +33,7 @@ MISTAKES = {
     "open persons": (r"<persons_v1>.*</persons_v1>", "", "foreign rows in persons_v1"),
     "open sessions": (r"<sessions_v1>.*</sessions_v1>", "", "foreign rows in sessions_v1"),
     "open sizes": (r"<columns>.*</columns>", "", "the sizes of the tables"),
-    "no profile": (r"<profile>\w+", "<profile>default", "readonly is not 1"),
+    "no profile": (r"<profile>\w+", "<profile>operator", "readonly is not 1"),
     "all columns": (r"SELECT\(.*?\)", "SELECT", "it can read the column original"),
 }
 
@@ -259,6 +259,10 @@ def test_a_missing_secret_or_a_mistake_on_a_later_shard_fails_the_self_test():
             message = client.query(sql, 503)["message"]
             assert "shard 2" in message and MISTAKES[mistake][2] in message, mistake
         shards.define(cluster_entry(shards, secret=None))
+        assert mine.query(sql) == []  # a default user with few rights goes unnoticed, but the row policies still apply
+        users = shards[1].path / "users.xml"
+        users.write_text(re.sub("<grants>.*</grants>", "", users.read_text()))
+        shards[1].restart()
         assert "needs a secret" in mine.query(sql, 503)["message"]
 
 
@@ -493,10 +497,9 @@ def test_a_server_without_changeable_settings_gets_a_reader_in_utc(make_server, 
             return body.replace(b"ALTER USER ", b"CREATE USER new_")
         return b"SELECT 1 FORMAT Null" if ACCESS.match(body.decode(errors="replace")) else body
 
-    old = ("<access_control_improvements><settings_constraints_replace_previous>0"
-           "</settings_constraints_replace_previous></access_control_improvements>")
+    old = "<settings_constraints_replace_previous>0</settings_constraints_replace_previous>"
     admin = "<admin><password/><access_management>1</access_management></admin>"
-    with RealClickHouse(workdir / "clickhouse", free_port(), config=old) as clickhouse, Relay(clickhouse) as relay:
+    with RealClickHouse(workdir / "clickhouse", free_port(), access=old) as clickhouse, Relay(clickhouse) as relay:
         (clickhouse.path / "users.d").mkdir()
         (clickhouse.path / "users.d/admin.xml").write_text(f"<clickhouse><users>{admin}</users></clickhouse>")
         server = make_server("--clickhouse-url", relay.url, "--clickhouse-user", "admin", "--clickhouse-readers", "sql")

@@ -14,7 +14,7 @@ class Relay(FakeClickHouse):
 
     def __init__(self, backend):
         super().__init__()
-        self.backend = backend
+        self.backend, self.longest_target = backend, 0
         self.route = lambda sql: self.backend
         self.rewrite = lambda parameters, body: body
 
@@ -23,7 +23,8 @@ class Relay(FakeClickHouse):
 
     def _answer(self, conn, line, headers, body):
         target = line.split(" ")[1]
-        parameters = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(target).query))
+        parameters = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(target).query, keep_blank_values=True))
+        self.longest_target = max(self.longest_target, len(target))
         sql, body = parameters.get("query", ""), self.rewrite(parameters, body)
         headers = {name: value for name, value in headers.items() if name.lower() != "content-length"}
         backend, insert, fault = self.route(sql), None, None
@@ -59,13 +60,16 @@ def refusal(code):
 class OldVersion:
     """A `rewrite` that neither lists nor accepts the settings that ClickHouse has added since 24.8."""
 
+    # The history does not tell a new setting from a new default, so a setting counts as new unless it is listed here.
+    NEW_DEFAULTS = ("async_insert", "compile_expressions", "date_time_input_format", "optimize_syntax_fuse_functions",
+                    "output_format_json_quote_64bit_integers", "join_algorithm", "enable_http_compression")
+
     def __init__(self, backend):
         self.refused = []
         self.newer = backend.sql(
             "SELECT change.name FROM system.settings_changes ARRAY JOIN changes AS change WHERE type = 'Session' "
             "GROUP BY 1 HAVING min(CAST(splitByChar('.', version), 'Array(UInt16)')) > [24, 8, 99] "
-            "AND max(change.reason ILIKE '%new setting%')").split()
-        self.newer += ["use_query_condition_cache", "cast_string_to_date_time_mode"]
+            f"AND change.name NOT IN {self.NEW_DEFAULTS}").split()
 
     def __call__(self, parameters, body):
         assigned = re.findall(r"(\w+) ?=", parameters.get("query", "") + body.decode(errors="replace"))

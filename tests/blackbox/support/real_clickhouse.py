@@ -2,16 +2,22 @@
 
 The engine library contains that server. This file, run as a program, starts it; `RealClickHouse` manages the process.
 Tests usually take the `clickhouse` fixture, which shares one server and empties it before each test.
+
+The server's default profile is hostile_profile.txt. The user `default`, which Tallyman uses unless a test names
+another, has the grants that the manual lists. `sql` runs as `operator`, with all rights and the usual settings.
 """
 import ctypes
 import http.client
 import json
 import os
 import pathlib
+import re
+import shlex
 import subprocess
 import sys
 import threading
 import time
+import urllib.parse
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 LIBCHDB = os.environ.get("LIBCHDB", str(ROOT / "build/engine/node_modules/@chdb/lib-linux-x64-gnu/libchdb.so"))
@@ -19,26 +25,52 @@ TABLE = "tallyman.events_v2"
 # By default, a server looks for parts past their lifetime only every 30 to 300 seconds.
 CONFIG = """<clickhouse><users_config>{path}/users.xml</users_config><merge_tree>
 <cleanup_delay_period>2</cleanup_delay_period><max_cleanup_delay_period>2</max_cleanup_delay_period>
-<cleanup_delay_period_random_add>0</cleanup_delay_period_random_add></merge_tree>{more}</clickhouse>"""
-USERS = """<clickhouse><profiles><default/>{profiles}</profiles><quotas><default/></quotas><users>{users}</users>
+<cleanup_delay_period_random_add>0</cleanup_delay_period_random_add></merge_tree>
+<access_control_improvements><table_engines_require_grant>1</table_engines_require_grant>
+<select_from_system_db_requires_grant>1</select_from_system_db_requires_grant>{access}</access_control_improvements>
+{more}</clickhouse>"""
+USERS = """<clickhouse><profiles>{profiles}</profiles><quotas><default/></quotas><users>{users}</users>
 </clickhouse>"""
-USER = """<{name}><password/><networks><ip>127.0.0.1</ip></networks><profile>{name}</profile></{name}>"""
+USER = "<{name}><password/><networks><ip>127.0.0.1</ip></networks><profile>{name}</profile>{grants}</{name}>"
+DATABASES = ("tallyman", "eu", "us", "order")  # the values of clickhouse_database that have grants
+PROFILE = [shlex.split(line) for line in pathlib.Path(__file__).with_name("hostile_profile.txt").read_text().split("\n")
+           if line and not line.startswith("#")]
+HOSTILE = {name: value for name, value, _ in PROFILE}
+USUAL = {name: value for name, _, value in PROFILE}
+
+
+def settings_xml(settings):
+    return "".join(f"<{name}>{value}</{name}>" for name, value in settings.items())
+
+
+def documented_grants(pages):
+    text = "".join((ROOT / "docs/operations" / page).read_text() for page in pages)
+    grants = re.findall(r"^(GRANT .*) TO tallyman;$", text, re.MULTILINE)
+    grants += [grant.replace(" ON q", f" ON {name}_q").replace(" ON tallyman.", f" ON {name}.")
+               for name in DATABASES[1:] for grant in grants]
+    grants.append("GRANT SYSTEM LISTEN ON *.*")  # `serve` runs as the same user
+    return f"<grants>{''.join(f'<query>{grant}</query>' for grant in dict.fromkeys(grants))}</grants>"
 
 
 class RealClickHouse:
     """A context manager. `profiles` maps additional user names to the XML of their settings profiles.
-    Other servers connect to `tcp_port`. The server runs only on `cpu`, if that is given."""
+    Other servers connect to `tcp_port`. The server runs only on `cpu`, if that is given.
+    Unless it is `hostile`, it has ClickHouse's default settings and rights."""
 
-    def __init__(self, path, port, profiles=None, config="", tcp_port=None, cpu=None):
+    pages = ("clickhouse.md",)
+
+    def __init__(self, path, port, profiles=None, config="", tcp_port=None, cpu=None, access="", hostile=True):
         self.path, self.port, self.process = pathlib.Path(path), port, None
         self.tcp_port, self.cpu, self.env = tcp_port, cpu, {}
         self.url = f"http://127.0.0.1:{port}"
-        profiles = profiles or {}
+        profiles = {"default": settings_xml(HOSTILE) if hostile else "", "operator": settings_xml(USUAL),
+                    **(profiles or {})}
+        grants = {"default": documented_grants(self.pages)} if hostile else {}
         self.path.mkdir(parents=True, exist_ok=True)
-        (self.path / "config.xml").write_text(CONFIG.format(path=self.path, more=config))
+        (self.path / "config.xml").write_text(CONFIG.format(path=self.path, more=config, access=access))
         (self.path / "users.xml").write_text(USERS.format(
             profiles="".join(f"<{name}>{xml}</{name}>" for name, xml in profiles.items()),
-            users="".join(USER.format(name=name) for name in ["default", *profiles])))
+            users="".join(USER.format(name=name, grants=grants.get(name, "")) for name in profiles)))
 
     def __enter__(self):
         return self.start()
@@ -69,11 +101,12 @@ class RealClickHouse:
         self.process.wait(30)
         self.process.stdin.close()
 
-    def sql(self, statement):
+    def sql(self, statement, user="operator"):
         """The output of a statement that must succeed, without its final newline."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
         try:
-            connection.request("POST", "/?wait_end_of_query=1", statement.encode())
+            usual = "" if user == "operator" else "&" + urllib.parse.urlencode(USUAL)
+            connection.request("POST", f"/?wait_end_of_query=1{usual}", statement.encode(), {"X-ClickHouse-User": user})
             response = connection.getresponse()
             body = response.read().decode()
         finally:
@@ -116,9 +149,10 @@ def serve(path, port, tcp_port=None):
     threading.Thread(target=exit_with_parent, daemon=True).start()
     # The server listens for as long as the query runs. HTTP comes last, since a response means that the server is up.
     listen = "SYSTEM START LISTEN TCP; " if tcp_port else ""
+    usual = ", ".join(f"{name} = '{value}'" for name, value in USUAL.items())
     args = ["clickhouse", f"--path={path}/data", f"--config-file={path}/config.xml", "--listen_host=127.0.0.1",
             f"--http_port={port}", *([f"--tcp_port={tcp_port}"] if tcp_port else []),
-            f"--query={listen}SYSTEM START LISTEN HTTP; "
+            f"--query=SET {usual}; {listen}SYSTEM START LISTEN HTTP; "
             "SELECT sleepEachRow(1) FROM numbers(86400) SETTINGS max_block_size = 1 FORMAT Null"]
     library = ctypes.CDLL(LIBCHDB)
     library.chdb_query_cmdline.restype = ctypes.c_void_p

@@ -25,6 +25,8 @@ def in_parallel(function, shards):
 
 
 class Shard(RealClickHouse):
+    pages = ("clickhouse.md", "shards.md")
+
     def __init__(self, *args, **options):
         super().__init__(*args, **options)
         library = self.path.resolve() / "reset_as_eof.so"
@@ -62,6 +64,8 @@ class RealShards(list):
     """A context manager, and the list of its shards. `free_port()` gives a port, and `cpus` has a CPU for each shard.
     The shards start with a `remote_servers` entry that lists them all, unless `defined` is false."""
 
+    hostile = True
+
     def __init__(self, path, count, free_port, cpus=(), defined=True):
         super().__init__()
         self.path, self.free_port, self.cpus, self.defined = pathlib.Path(path), free_port, cpus, defined
@@ -70,7 +74,7 @@ class RealShards(list):
 
     def _append(self):
         self.append(Shard(self.path / f"shard{len(self) + 1}", self.free_port(), tcp_port=self.free_port(),
-                          cpu=self.cpus[len(self)] if self.cpus else None))
+                          cpu=self.cpus[len(self)] if self.cpus else None, hostile=self.hostile))
 
     def __enter__(self):
         try:

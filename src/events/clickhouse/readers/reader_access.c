@@ -7,6 +7,7 @@
 #include <sys/param.h>
 
 #include "events/clickhouse/database_name.h"
+#include "events/clickhouse/fixed_settings.h"
 #include "events/clickhouse/shard_views.h"
 #include "events/schema/sql.h"
 #include "events/schema/views.h"
@@ -82,7 +83,7 @@ typedef void setting_fn(struct buf *out, const char *name, const char *value);
 static bool server_has(const struct reader_profile *profile, const char *setting)
 {
     struct slice names = profile->server_settings;
-    char quoted[80];
+    char quoted[128];
     int n = snprintf(quoted, sizeof quoted, "\"%s\"", setting);
 
     return names.len == 0 || memmem(names.ptr, names.len, quoted, (size_t)n) != NULL;
@@ -94,31 +95,18 @@ static void put_settings(struct buf *out, const struct reader_profile *profile, 
     const struct reader_limits *limits = &profile->limits;
     char time[32], rows[24], bytes[24];
     const char *const settings[][2] = {
-        {"final", "1"}, /* hides earlier revisions in the tables */
         {"allow_ddl", "0"},
         {"allow_introspection_functions", "0"},
         {"max_execution_time", time},
         {"max_result_rows", rows},
         {"max_result_bytes", bytes},
         {"max_memory_usage", "4294967296"},
-        {"result_overflow_mode", "throw"},
-        {"read_overflow_mode", "throw"},
-        {"timeout_overflow_mode", "throw"},
         {"cancel_http_readonly_queries_on_client_close", "1"},
-        {"use_query_cache", "0"},
-        {"use_query_condition_cache", "0"},
         /* These rewrites slow down the planning of reports. */
         {"optimize_and_compare_chain", "0"},
         {"optimize_syntax_fuse_functions", "0"},
         /* Read statistics would count other projects' rows. */
         {"output_format_write_statistics", "0"},
-        /* The same results as from the embedded engine. */
-        {"session_timezone", "UTC"},
-        {"date_time_input_format", "best_effort"},
-        {"cast_string_to_date_time_mode", "best_effort"},
-        {"date_time_output_format", "simple"},
-        {"output_format_json_quote_64bit_integers", "0"},
-        {"http_write_exception_in_output_format", "0"},
         {"readonly", "1"},
     };
 
@@ -126,8 +114,12 @@ static void put_settings(struct buf *out, const struct reader_profile *profile, 
                    limits->time_ms % 1000);
     (void)snprintf(rows, sizeof rows, "%" PRIu64, MAX(limits->rows_max, TREE_ROWS));
     (void)snprintf(bytes, sizeof bytes, "%" PRIu64, MAX(limits->bytes_max, TREE_BYTES));
+    for (const struct fixed_setting *s = fixed_settings; s->name != NULL; s++) {
+        if ((s->uses & FOR_READERS) != 0 && server_has(profile, s->name)) {
+            put(out, s->name, s->value);
+        }
+    }
     if (profile->sharded) {
-        put(out, "skip_unavailable_shards", "0");
         put(out, "async_socket_for_remote", "0");       /* or one thread asks the shards in turn */
         put(out, "distributed_product_mode", "global"); /* a subquery sees all shards */
     }

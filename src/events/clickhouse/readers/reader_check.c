@@ -3,6 +3,7 @@
 
 #include "base/log.h"
 #include "events/clickhouse/clickhouse_internal.h"
+#include "events/clickhouse/fixed_settings.h"
 #include "events/clickhouse/readers/readers.h"
 #include "events/clickhouse/shard_views.h"
 #include "events/clickhouse/statement.h"
@@ -15,6 +16,7 @@
 #define CODE_THROW_IF        395
 #define CODE_CONSTANT        452
 #define FAILED               "the project's ClickHouse reader failed its self-test: "
+#define REINSTALL            "install the output of `tallyman clickhouse readers` again"
 
 static int post(struct clickhouse *c, const struct reader_request *request, bool opens_session,
                 struct net_answer *response, struct err *e)
@@ -98,7 +100,7 @@ static int inconclusive(const struct sink_result *result, struct err *e)
 
 static const char shard_faults[] =
     "getSetting('skip_unavailable_shards') OR getSetting('distributed_product_mode') != 'global', "
-    "'it was made for one server; install the output of `tallyman clickhouse readers` again', ";
+    "'it was made for one server; " REINSTALL "', ";
 /* Without the cluster's secret, other shards run a query as their default user. */
 static const char cluster_faults[] =
     "(SELECT count() FROM system.tables WHERE database = 'q' AND engine = 'Distributed') < 3, "
@@ -108,6 +110,19 @@ static const char cluster_faults[] =
     "(SELECT count() FROM " EVENTS_DATABASE "." SHARD_DATABASES " WHERE name = 'default') > 0, "
     "'another shard does not run its queries as the reader; remote_servers needs a secret', ";
 
+/* A reader of an earlier release inherits these settings from the default profile. */
+static void put_setting_faults(struct buf *sql)
+{
+    buf_put_cstr(sql, "(multiIf(");
+    for (const struct fixed_setting *s = fixed_settings; s->name != NULL; s++) {
+        if ((s->uses & FOR_SELF_TEST) != 0) {
+            buf_printf(sql, "getSetting('%s') != '%s', '%s', ", s->name, s->value, s->name);
+        }
+    }
+    buf_put_cstr(sql, "'') AS inherited) != '', concat('its setting ', inherited, "
+                      "' changes results; " REINSTALL "'), ");
+}
+
 static void find_faults(struct clickhouse *reader, const char *project, unsigned tables,
                         unsigned shard, const atomic_bool *cancel, struct buf *output,
                         struct sink_result *result)
@@ -115,7 +130,9 @@ static void find_faults(struct clickhouse *reader, const char *project, unsigned
     struct buf sql = {0};
 
     *result = (struct sink_result){.verdict = SINK_RETRY, .text = "out of memory"};
-    buf_put_cstr(&sql, "SELECT multiIf(getSetting('readonly') != 1, 'readonly is not 1', "
+    buf_put_cstr(&sql, "SELECT multiIf(");
+    put_setting_faults(&sql);
+    buf_put_cstr(&sql, "getSetting('readonly') != 1, 'readonly is not 1', "
                        "NOT getSetting('final'), 'final is not 1', "
                        "NOT " EXTERNAL_STRICT ", 'a proxy drops the parameter query_id', "
                        "(SELECT count()" OUTDATED_VIEWS ") > 0, 'the views are outdated; "
@@ -158,8 +175,11 @@ int reader_check_rows(struct clickhouse *reader, const char *project, uint8_t *t
     }
     if (result.verdict != SINK_DELIVERED) {
         r = inconclusive(&result, e);
-    } else if (!reader->saw_summary || output.len == 0) {
+    } else if (!reader->saw_summary) {
         r = err_set(e, ERR_ENGINE_UNAVAILABLE, FAILED NO_SUMMARY);
+    } else if (output.len == 0) {
+        r = err_set(e, ERR_ENGINE_UNAVAILABLE,
+                    FAILED "a setting such as offset hides rows; " REINSTALL);
     } else if (!slice_eq(buf_slice(&output), SLICE("passed\n"))) {
         r = err_set(e, ERR_ENGINE_UNAVAILABLE, FAILED "%.*s", (int)output.len - 1, output.ptr);
     }
@@ -185,8 +205,7 @@ int reader_check_sharing(struct clickhouse *reader, const atomic_bool *cancel, s
     }
     if (result.code == CODE_THROW_IF) {
         return err_set(e, ERR_ENGINE_UNAVAILABLE,
-                       FAILED "use_query_condition_cache is on; install the output of `tallyman "
-                              "clickhouse readers` again");
+                       FAILED "use_query_condition_cache is on; " REINSTALL);
     }
     return result.verdict == SINK_DELIVERED ? 0 : inconclusive(&result, e);
 }

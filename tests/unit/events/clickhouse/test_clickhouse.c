@@ -218,7 +218,8 @@ static void test_the_request(void **state)
     char *line = strndup(f->insert_head, strcspn(f->insert_head, "\r"));
     assert_null(strstr(line, "s3cret")); /* never in the URL */
     assert_null(strstr(line, "tally&"));
-    assert_null(strstr(line, "dedup"));
+    assert_non_null(strstr(line, "&insert_deduplication_token=&"));
+    assert_null(strstr(strstr(line, "dedup") + 1, "dedup"));
     free(line);
     assert_string_equal(f->last_body, "{\"a\":1}\n{\"a\":2}\n{\"a\":3}\n");
 }
@@ -339,6 +340,10 @@ static void test_codes(void **state)
                  {500, 0, SINK_UNKNOWN, false, false, false},
                  {400, 0, SINK_RETRY, false, false, false}};
     struct far *f = *state;
+    const struct sink_result denied =
+        judge(f, 403, "",
+              "Code: 497. DB::Exception: it's necessary to have the grant INSERT ON a.b: 'v4lue'");
+    assert_string_equal(strstr(denied.text, " in "), " in INSERT: grant INSERT ON a.b");
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         char head[80] = "";
         char body[80] = "";
