@@ -151,6 +151,8 @@ int backup_lock_engine(const char *data, int *fd, struct err *e) MUST_CHECK;
 /* ---- backup_parts.c: each returns ERR_CORRUPT if delivered events are missing or damaged ---- */
 /* Of the data directory, by its inventory and the sizes of files. */
 int backup_check_engine(const struct backup *b, struct err *e) MUST_CHECK;
+/* Sets `captured` and `held` from a copy. `external`: its server used an external ClickHouse. */
+void backup_count_events(const char *tree, bool external, struct backup_about *about);
 /* Of a copy, by the checksums of every part. */
 int backup_prove_parts(const char *tree, struct err *e) MUST_CHECK;
 /* Says what to do, if *e came from one of these and the damage is in the data directory. */
@@ -230,7 +232,7 @@ struct restore_options {
 };
 struct restore_result {
     struct backup_about about;
-    uint64_t files, bytes, captured;
+    uint64_t files, bytes;
     struct restored_work work;
     uint64_t newest; /* the number of a newer backup at the same place, or 0 */
     char newest_made_at[TIMEFMT_MS_LEN + 1];

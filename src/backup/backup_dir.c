@@ -18,8 +18,10 @@
 #include "backup/backup.h"
 #include "base/array.h"
 #include "base/ensure.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
+#include "store/node_state.h"
 #include "term/output.h"
 
 #define LIST_TEMP   BACKUP_LIST ".tmp"
@@ -270,7 +272,7 @@ static int rename_list(struct backup *b, struct err *e)
 
 int backup_commit(struct backup *b, struct err *e)
 {
-    b->about.captured = store_count_captured(b->tree);
+    backup_count_events(b->tree, !os_is_missing(b->data, IDENTITY_FILE), &b->about);
     int r = backup_retain_last(b, e);
     if (r == 0) {
         r = sync_directories(b, e);

@@ -126,10 +126,19 @@ static void put_about(struct buf *b, const struct backup_about *a)
     if (a->captured != 0) {
         jw_uint(b, "captured_events", a->captured);
     }
+    backup_put_held(b, &a->held);
     if (a->replaced_ms != 0) {
         jw_uint(b, "replaced_ms", a->replaced_ms);
         jw_uint(b, "replaced_first", a->replaced_first);
         jw_uint(b, "replaced_last", a->replaced_last);
+    }
+}
+
+void backup_put_held(struct buf *b, const struct backup_held *held)
+{
+    if (held->known) {
+        jw_uint(b, "event_rows", held->rows);
+        buf_put_cstr(b, held->elsewhere ? ",\"events_elsewhere\":true" : "");
     }
 }
 
@@ -266,6 +275,10 @@ static bool tree_ok(const char *tree)
 
 static bool get_about(struct slice object, struct backup_about *a)
 {
+    struct slice flag;
+    a->held.known = json_field_u64(object, "event_rows", &a->held.rows);
+    a->held.elsewhere =
+        json_member(object, SLICE("events_elsewhere"), &flag) && slice_eq(flag, SLICE("true"));
     (void)json_field_u64(object, "keep", &a->keep); /* these are optional */
     (void)json_field_u64(object, "captured_events", &a->captured);
     (void)json_field_u64(object, "replaced_ms", &a->replaced_ms);

@@ -27,6 +27,13 @@ struct backup_entry {
 };
 
 /* What the backup is: the members behind the list. */
+/* The captured events that a backup holds. */
+struct backup_held {
+    bool known;     /* lists before 0.4.0 lack this */
+    bool elsewhere; /* the delivered events are in an external ClickHouse */
+    uint64_t rows;  /* in the queue and the engine, with unmerged revisions and tombstones */
+};
+
 struct backup_about {
     uint64_t number;            /* 1, 2, ... */
     char tree[BACKUP_TREE_MAX]; /* the folder beside backup.json that holds the files */
@@ -43,12 +50,16 @@ struct backup_about {
     uint64_t last_intact;     /* with violations: the last backup without any, which is retained */
     char engine[16];          /* "absent", "copied", "left_out" */
     uint64_t captured;        /* events that the projects had accepted; 0 in lists of 0.2.0 */
+    struct backup_held held;
     /* When --replace last started a new line of backups, or 0. A directory retains those from
      * `replaced_first` to `replaced_last` for REPLACED_KEEP_MS. */
     uint64_t replaced_ms, replaced_first, replaced_last;
 };
 
 /* ---- writing ---- */
+/* Appends JSON fields, each after a comma. */
+void backup_put_held(struct buf *b, const struct backup_held *held);
+
 struct backup_writer {
     int fd;
     struct buf buf;

@@ -64,3 +64,25 @@ int backup_prove_parts(const char *tree, struct err *e)
 
     return first_loss(&v, inventory_check_all(&v, true, NULL, e), e);
 }
+
+void backup_count_events(const char *tree, bool external, struct backup_about *about)
+{
+    const struct captured_counts counts = store_count_captured(tree);
+    struct backup_held *held = &about->held;
+    struct buf parts = {0};
+
+    about->captured = counts.accepted;
+    held->elsewhere = counts.any_delivered && (external || strcmp(about->engine, "absent") == 0);
+    held->rows = counts.undelivered;
+    held->known = parts_list(tree, ENGINE_EVENTS, &parts, &(struct err){0}) == 0;
+    FOR_EACH_PART (p, &parts) {
+        if (p->place != PLACE_DETACHED && part_is_active(&parts, p)) {
+            int64_t rows = part_rows(tree, p);
+
+            held->known = held->known && rows >= 0;
+            held->rows += (uint64_t)rows;
+        }
+    }
+    held->known = held->known && (counts.accepted != 0 || held->rows != 0);
+    buf_free(&parts);
+}

@@ -408,7 +408,7 @@ static int run(struct restore *t, const struct restore_options *options, struct 
         r = sync_directories(t, e);
     }
     if (r == 0) {
-        t->out->captured = store_count_captured(t->data);
+        backup_count_events(t->data, t->out->about.held.elsewhere, &t->out->about);
         r = store_commit_restored(t->data, &t->out->work, e);
     }
     if (r == 0) {

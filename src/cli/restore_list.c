@@ -35,6 +35,14 @@ static int print_backup(struct listing *l, uint64_t number, const struct backup_
         if (a->file_violations > 0) {
             output_printf("%s", l->json ? ",\"incomplete\":true" : ", without damaged files");
         }
+        if (a->held.known && (l->json || a->held.rows != a->captured)) {
+            output_printf(l->json ? ",\"event_rows\":%" PRIu64 : ", holds %" PRIu64 " event rows",
+                          a->held.rows);
+        }
+        if (a->held.elsewhere) {
+            output_printf("%s", l->json ? ",\"events_elsewhere\":true"
+                                        : ", without the events in an external ClickHouse");
+        }
         output_printf("%s\n", l->json ? "}" : "");
     }
     l->damaged = l->damaged || r == ERR_CORRUPT;

@@ -19,12 +19,27 @@ static void print_json(const struct restore_result *t, const char *data, bool ve
     json_put_string(&b, slice_cstr(data));
     buf_printf(&b,
                ",\"files\":%llu,\"bytes\":%llu,\"frontier_event_count\":%llu,\"chain_head\":"
-               "\"%.64s\",\"verified\":%s,\"engine\":\"%s\",\"captured_events\":%llu}\n",
+               "\"%.64s\",\"verified\":%s,\"engine\":\"%s\",\"captured_events\":%llu",
                (unsigned long long)t->files, (unsigned long long)t->bytes,
                (unsigned long long)t->about.events, hex, verified ? "true" : "false",
-               t->about.engine, (unsigned long long)t->captured);
+               t->about.engine, (unsigned long long)t->about.captured);
+    backup_put_held(&b, &t->about.held);
+    buf_put_cstr(&b, "}\n");
     output_put(buf_slice(&b));
     buf_free(&b);
+}
+
+static void report_events(const struct backup_about *a)
+{
+    if (a->held.known && a->held.rows != a->captured) {
+        output_error(
+            VERB, "the server had accepted %llu captured events; this backup holds %llu event rows",
+            (unsigned long long)a->captured, (unsigned long long)a->held.rows);
+    }
+    if (a->held.elsewhere) {
+        output_error(VERB, "events that were delivered to an external ClickHouse are not in this "
+                           "backup; start the server with clickhouse_url or clickhouse_shards");
+    }
 }
 
 static void report_work(const struct restored_work *work)
@@ -116,10 +131,12 @@ static int run(const char *dir, const struct offsite_target *bucket, uint64_t nu
                       "events and %llu captured events\n",
                       data, how->verify ? ", verified" : "", (unsigned long long)result.files,
                       (unsigned long long)result.bytes, result.about.made_at,
-                      (unsigned long long)result.about.events, (unsigned long long)result.captured);
+                      (unsigned long long)result.about.events,
+                      (unsigned long long)result.about.captured);
         output_printf("deliveries are paused until you run: tallyman sinks resume --data %s\n",
                       data);
     }
+    report_events(&result.about);
     report_decisions(&result, how->undo_from_ms);
     report_work(&result.work);
     if (strcmp(result.about.engine, "left_out") == 0) {

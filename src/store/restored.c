@@ -109,19 +109,22 @@ int store_commit_restored(const char *data, struct restored_work *out, struct er
     return r;
 }
 
-uint64_t store_count_captured(const char *data)
+struct captured_counts store_count_captured(const char *data)
 {
     char path[PATH_BYTES];
     struct sqlite3 *db = NULL;
     struct err ignored;
-    int64_t count = 0;
+    int64_t n[3] = {0};
 
     (void)snprintf(path, sizeof path, "%s/" STORE_FILE, data);
-    bool known =
-        verify_open_read_only(path, STORE_FILE, &db, &ignored) == 0 &&
-        db_number(db, "SELECT sum(receipts) FROM project_counters", 0, &count, &ignored) == 0;
+    bool known = verify_open_read_only(path, STORE_FILE, &db, &ignored) == 0 &&
+                 sql_numbers(db,
+                             "SELECT sum(receipts), sum(pending_events),"
+                             " EXISTS(SELECT 1 FROM delivery_state) FROM project_counters",
+                             NULL, n, &ignored) == 0;
     sqlite3_close(db);
-    return known ? (uint64_t)count : 0;
+    return known ? (struct captured_counts){(uint64_t)n[0], (uint64_t)n[1], n[2] != 0}
+                 : (struct captured_counts){0};
 }
 
 int store_each_gap(struct sqlite3 *db, sql_row_fn *fn, void *ctx, struct err *e)

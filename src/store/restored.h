@@ -15,8 +15,12 @@ struct restored_work {
 /* Marks DATA/tallyman.sqlite, if there is one, as restored, and raises its event id and revision
  * counters above anything issued after the backup. No server may be running. Durable on return. */
 int store_commit_restored(const char *data, struct restored_work *out, struct err *e) MUST_CHECK;
-/* The events that the projects of DATA/tallyman.sqlite have accepted, or 0 if that is unknown. */
-uint64_t store_count_captured(const char *data);
+struct captured_counts {
+    uint64_t accepted, undelivered;
+    bool any_delivered;
+};
+/* Of all projects in DATA/tallyman.sqlite. All are 0 if it cannot be read. */
+struct captured_counts store_count_captured(const char *data);
 /* Only the counters, in an open database. */
 int store_raise_counters(struct sqlite3 *db, struct err *e) MUST_CHECK;
 /* Whether ClickHouse may hold events or revisions that this database has no record of. */
