@@ -40,7 +40,7 @@ def pick(values: list[str], number: str) -> str:
 
 
 def insert_events(server: Server, first: int, count: int, end_s: int, in_uuid_order: bool = False,
-                  total: int = EVENTS) -> None:
+                  total: int = EVENTS, unread_properties: int = 0) -> None:
     """A session has ten events, half a minute apart. A tenth of the visitors use two IDs.
 
     The property columns are given, because parsing the properties again would take most of the time. A table in UUID
@@ -57,6 +57,7 @@ def insert_events(server: Server, first: int, count: int, end_s: int, in_uuid_or
         "$browser": pick(["Chrome", "Chrome", "Safari", "Firefox", "Edge"], "intHash32(visitor + 1)")}
     texts = {key: f"""concat('"', {value}, '"')""" for key, value in properties.items()}
     members = ", ',', ".join(f"""'"{key}":', {texts[key]}""" for key in COLUMNS if key in texts)
+    members += ", '" + "".join(f',"$other_{n}":"{n:025}"' for n in range(unread_properties)) + "'"
     given = {} if in_uuid_order else {column: texts.get(key, "''") for key, column in COLUMNS.items()}
     values = "".join(f", {value}" for value in given.values())
     uuid = "sipHash128(number, 3)" if in_uuid_order else "bitShiftLeft(toUInt128(number), 64) + intHash64(number)"

@@ -25,6 +25,7 @@ UUID_BASELINE = os.environ.get("UUID_BASELINE", BASELINE)
 END_S = int(time.time())
 LAST_DAY = str(datetime.datetime.fromtimestamp(END_S, datetime.UTC).date())
 TINY = 500
+UNREAD_PROPERTIES = 53  # gives an event the size of a browser's, which matters only where its JSON is parsed
 TWO_FILTERS = {"channel": "direct", "device": "Mobile"}
 EXCLUSIONS = {"hosts": ["localhost", "127.0.0.1"], "persons": {"email": {"contains": "@example.com"}},
               "paths": {"starts_with": [f"/admin{n}/" for n in range(10)]}}
@@ -38,9 +39,10 @@ def site(build: pathlib.Path, events: int, program: str = "", table: str = "on")
         if not data.exists():
             with serve(build, data, *flags, program=program) as server:
                 server.api("projects", {"id": "bench"})
-                for first in range(0, events, large_reports.LOAD_STEP):
-                    large_reports.insert_events(server, first, min(large_reports.LOAD_STEP, events - first), END_S,
-                                                in_uuid_order=table == "off" or bool(program), total=events)
+                step, unread = (20_000, UNREAD_PROPERTIES) if table == "off" else (large_reports.LOAD_STEP, 0)
+                for first in range(0, events, step):
+                    large_reports.insert_events(server, first, min(step, events - first), END_S, total=events,
+                                                in_uuid_order=table == "off" or bool(program), unread_properties=unread)
         with serve(build, data, *flags, program=program) as server:  # a start notices the inserted events
             if table == "on":
                 server.api("wait", {"timeout": 3600})

@@ -28,21 +28,27 @@ enum manage_query_format {
 
 /* A report's statements continue a WITH clause that defines `share`, `links` and `parts`. */
 struct query_report {
-    struct slice on_events;   /* empty: on_parts, with each event as a part */
-    struct slice on_parts;    /* empty if the session table cannot serve */
-    struct slice columns;     /* a text that names the part columns that it reads */
-    struct slice matches;     /* as in struct session_period */
-    int64_t since_s, until_s; /* they enclose the times that it reads */
-    unsigned cost;            /* of reading an event, in those of a trend */
+    /* With exclusions, these define `parts` from `all_parts`, the second for single events. */
+    struct slice kept_parts, kept_events;
+    struct slice period;        /* more of the WITH clause */
+    struct slice on_events;     /* empty: on_parts, with each event as a part */
+    struct slice on_parts;      /* empty if the session table cannot serve */
+    struct slice on_many_parts; /* optional: slower to plan, but faster on a large project */
+    struct slice columns;       /* a text that names the part columns that it reads */
+    struct slice matches;       /* as in struct session_period */
+    int64_t since_s, until_s;   /* they enclose the times that it reads */
+    unsigned cost;              /* of reading an event, in those of a trend */
     bool exact;
     bool is_small;    /* the project has few events in the session table */
-    bool narrowed;    /* on_parts defines `parts` itself, from `all_parts` */
+    bool parses_json; /* events_v2 has no property columns */
     bool joins_parts; /* on_events reads `parts` too */
     bool on_shards;   /* which must select a sample themselves, or they would send all parts */
     unsigned share;   /* the result: one in this many persons was counted */
 };
-/* Appends the whole statement: on `parts` (session_source), or on the events if that is NULL. */
-void query_report_put(struct buf *sql, const struct query_report *report, const char *parts);
+struct session_source;
+/* Appends the whole statement: on the source, or on the events if that is NULL. */
+void query_report_put(struct buf *sql, const struct query_report *report,
+                      const struct session_source *source);
 
 struct query_request {
     struct slice sql;

@@ -15,6 +15,7 @@
 #include "base/spreadsheet.h"
 #include "events/engine/engine_protocol.h"
 #include "events/guard/guard.h"
+#include "events/query/code.h"
 #include "net/net.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
@@ -195,6 +196,15 @@ static void add_hint(struct buf *message, bool embedded)
     }
 }
 
+#define UUID_ORDER_HINT                                                                    \
+    "reports are slow until events_v2 is migrated; set query_table = on and see tallyman " \
+    "query-table show, or raise the server's query_time_ms"
+
+static bool lacks_columns(const struct manage_query *q)
+{
+    return q->report != NULL && q->report->parses_json && !q->viewer;
+}
+
 void manage_query_refused(struct manage_query *q, unsigned status, int number, struct slice text)
 {
     number = number != 0 ? number : number_in(text);
@@ -222,7 +232,11 @@ void manage_query_refused(struct manage_query *q, unsigned status, int number, s
     put_message(&q->text, text.len != 0
                               ? text
                               : SLICE("the engine rejected the query without an error message"));
-    add_hint(&q->text, q->m->query.engine_socket != NULL);
+    if (number == CODE_TIMEOUT && lacks_columns(q) && !q->text.failed) {
+        put_hint(&q->text, UUID_ORDER_HINT);
+    } else {
+        add_hint(&q->text, q->m->query.engine_socket != NULL);
+    }
 }
 
 /* ---- results ---- */
@@ -486,6 +500,9 @@ void manage_query_judge_loss(struct manage_query *q, int r, uint64_t ms, const s
         (void)snprintf(text, sizeof text, "the query took longer than %llu ms",
                        (unsigned long long)manage_query_time_ms(q));
         manage_query_fail(q, ERR_QUERY_LIMIT, text);
+        if (lacks_columns(q) && !q->text.failed) {
+            put_hint(&q->text, UUID_ORDER_HINT);
+        }
     } else if (r == ERR_CONNECT && q->engine_expected) {
         manage_query_fail(q, ERR_ENGINE_UNAVAILABLE, "the analytics engine is still starting");
     } else {

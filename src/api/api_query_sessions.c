@@ -44,10 +44,13 @@ static bool try_stored(struct manage_query *q, struct buf *sql, const struct ses
            session_table_held(query_table_of(q), source);
 }
 
-void query_report_put(struct buf *sql, const struct query_report *report, const char *parts)
+void query_report_put(struct buf *sql, const struct query_report *report,
+                      const struct session_source *source)
 {
     bool sampled = report->share > 1;
-    bool on_events = parts == NULL && report->on_events.len != 0;
+    bool on_events = source == NULL && report->on_events.len != 0;
+    struct slice kept =
+        source != NULL && source->stored != 0 ? report->kept_parts : report->kept_events;
     struct buf columns = {0};
     char share[16], period[128];
     const struct sql_scope scope = {
@@ -56,8 +59,8 @@ void query_report_put(struct buf *sql, const struct query_report *report, const 
             {"share", .sql = share}, {"part columns", .text = &columns},
             {"near the period", .sql = period},
             {"and is wanted", .sql = sampled && report->on_shards ? " AND " MAY_BE_SAMPLED : ""},
-            {"source", .sql = parts != NULL ? parts : "{{event parts}}"}),
-        &derived_from_json};
+            {"source", .sql = source != NULL ? source->sql.ptr : "{{event parts}}"}),
+        &derived_from_one_parse};
 
     (void)snprintf(share, sizeof share, "%u", report->share);
     int n = snprintf(period, sizeof period, "began < toDateTime64(%lld, 6)",
@@ -67,15 +70,22 @@ void query_report_put(struct buf *sql, const struct query_report *report, const 
                        (long long)report->since_s);
     }
     sql_expand(sql, "{{person links}}\n", &scope);
+    buf_put_slice(sql, report->period);
     if (!on_events || report->joins_parts) {
-        derived_put_columns(&columns, report->columns);
-        buf_put_cstr(sql, report->narrowed ? "all_parts AS (" : "parts AS (");
+        derived_put_columns(&columns, report->columns, kept);
+        buf_put_cstr(sql, kept.len != 0 ? "all_parts AS (" : "parts AS (");
         sql_expand(sql,
                    sampled ? "SELECT * FROM ({{source}})\nWHERE " MAY_BE_SAMPLED : "{{source}}",
                    &scope);
         buf_put_cstr(sql, "),\n");
+        buf_put_slice(sql, kept);
     }
-    buf_put_slice(sql, on_events ? report->on_events : report->on_parts);
+    /* A sample would scan the whole period at each further mention of its parts. */
+    if (source != NULL && !report->is_small && !sampled && report->on_many_parts.len != 0) {
+        buf_put_slice(sql, report->on_many_parts);
+    } else {
+        buf_put_slice(sql, on_events ? report->on_events : report->on_parts);
+    }
     buf_free(&columns);
 }
 
@@ -88,7 +98,7 @@ static void run_report_once(struct manage_query *q, struct session_source *sourc
         bool done;
 
         do {
-            query_report_put(&sql, q->report, source->sql.ptr);
+            query_report_put(&sql, q->report, source);
             done = try_stored(q, &sql, source);
         } while (!done && session_table_read_again(query_table_of(q), source));
         if (q->code == 0 || manage_query_lacks_grant(q)) {
@@ -144,6 +154,7 @@ static void run_report(struct manage_query *q)
         .events_max = EVENTS_PER_MS * q->m->query.time_ms / report->cost};
     session_table_read(query_table_of(q), &period, &q->m->cancel, &source);
     report->is_small = source.stored < SAMPLE_EVENTS_MIN;
+    report->parses_json = source.sql.len == 0;
     report->on_shards = spans_shards(q->m->clickhouse);
     report->share = choose_share(&source, period.events_max * source.threads);
     run_report_once(q, &source);

@@ -149,7 +149,6 @@ static int write_statement(struct writer *w, const struct sql_value *more, struc
     /* ClickHouse cannot send a time before 1973 to a shard. */
     bool has_beginning = out->since_s > SESSION_TIME_MIN;
     struct sql_value values[VALUES_MAX] = {
-        {"parts", .sql = !on_events || by_session ? "{{kept parts}}" : ""},
         {"source", .sql = on_events ? "{{from events}}" : "{{from parts}}"},
         {"sessions", .sql = by_session ? "{{attributed}}" : ""},
         {"matched", .sql = by_session ? "attributed" : "selected"},
@@ -165,7 +164,8 @@ static int write_statement(struct writer *w, const struct sql_value *more, struc
          .sql = unfolded ? "ARRAY JOIN names AS name, offsets AS delay{{and paths}}{{and pages}}"
                          : ""},
         {"delay", .sql = unfolded ? "delay" : "0"},
-        {"and the page", .sql = w->needs_pages || out->narrowed ? ",\n{{page}} AS page" : ""},
+        {"and the page",
+         .sql = w->needs_pages || out->kept_parts.len != 0 ? ",\n{{page}} AS page" : ""},
         {"and the session", .sql = by_session ? ", session_key" : ""},
         {"and paths", .sql = w->needs_paths ? ", pathnames AS pathname" : ""},
         {"and pages", .sql = w->needs_pages ? ", pages AS page" : ""}};
@@ -177,8 +177,8 @@ static int write_statement(struct writer *w, const struct sql_value *more, struc
         }
     }
     struct slice *sql = on_events ? &out->on_events : &out->on_parts;
-    int r = analysis_write(w->call, analyses_sql, "{{parts}}\n{{source}}\n{{sessions}}\n{{report}}",
-                           values, sql, e);
+    int r = analysis_write(w->call, analyses_sql, "{{source}}\n{{sessions}}\n{{report}}", values,
+                           sql, e);
 
     out->columns = *sql;
     out->joins_parts = by_session;

@@ -46,7 +46,7 @@ tracked AS (
 visits AS (
   SELECT any(actor) AS visitor, stream, toUnixTimestamp64Micro(min(began)) AS start,
     toUnixTimestamp64Micro(max(ended)) AS finish, argMinIf({{session value}}, {{by beginning}}, viewed) AS visit_value
-  FROM ({{rows with sessions}})
+  FROM {{rows with sessions}}
   WHERE device_type != '$crawler'
   GROUP BY stream, opened
   HAVING max(viewed)),

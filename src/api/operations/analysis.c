@@ -163,7 +163,6 @@ static int put_selection(struct call *call, struct err *e)
         }
         buf_free(&excluded[i]);
     }
-    a->report.narrowed = a->excludes[EXCLUDED_HOSTS] || a->excludes[EXCLUDED_PATHS];
     a->tests_profiles = profile.len != 0;
     if (a->tests_profiles) {
         buf_printf(&call->scratch, "profile -> %.*s AS is_kept_profile,\n", (int)profile.len,
@@ -227,7 +226,16 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
         .exact = call_input(call, "exact")->number != 0};
     put_period(call, days, unit);
     r = put_selection(call, e);
-    return r != 0 ? r : keep(call, &a->period, e);
+    r = r != 0 ? r : keep(call, &a->report.period, e);
+    if (r == 0 && (a->excludes[EXCLUDED_HOSTS] || a->excludes[EXCLUDED_PATHS])) {
+        const char *stored =
+            a->excludes[EXCLUDED_PATHS] ? "{{parts without paths}}" : "{{whole parts}}";
+
+        r = analysis_write(call, NULL, stored, NULL, &a->report.kept_parts, e);
+        r = r != 0 ? r
+                   : analysis_write(call, NULL, "{{whole parts}}", NULL, &a->report.kept_events, e);
+    }
+    return r;
 }
 
 int analysis_write(struct call *call, const char *file, const char *sql,
@@ -235,18 +243,15 @@ int analysis_write(struct call *call, const char *file, const char *sql,
 {
     const struct analysis *a = call->state;
     bool hosts = a->excludes[EXCLUDED_HOSTS], paths = a->excludes[EXCLUDED_PATHS];
-    const char *parts = hosts ? "parts AS (SELECT * FROM all_parts WHERE {{host is kept}})," : "";
     const struct sql_scope shared = {
         analysis_sql,
-        SQL_VALUES({"kept parts", .sql = paths ? "{{parts without paths}}" : parts},
-                   {"host is kept", .sql = hosts ? "NOT is_excluded_host(site)" : "1"},
+        SQL_VALUES({"host is kept", .sql = hosts ? "NOT is_excluded_host(site)" : "1"},
                    {"path is kept", .sql = paths ? "NOT is_excluded_path(page)" : "1"},
                    {"profile is kept", .sql = a->tests_profiles ? "{{profile test}}" : "1"},
                    {"rows", .sql = "tracked"}, {"times of rows", .sql = "tracked"},
                    {"stream", .sql = "stream"}),
         &derived_from_json};
 
-    buf_put_slice(&call->scratch, a->period);
     sql_expand(&call->scratch, sql, &(struct sql_scope){file, values, &shared});
     return keep(call, out, e);
 }

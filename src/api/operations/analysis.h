@@ -44,7 +44,6 @@ extern const char *const analysis_intervals[];
 /* The operation's state. */
 struct analysis {
     struct query_report report;
-    struct slice period; /* its part of the WITH clause, in the call's arena */
     bool excludes[EXCLUSION_COUNT];
     bool tests_profiles;
 };
@@ -54,8 +53,7 @@ int analysis_check_zone(struct slice name, struct err *e) MUST_CHECK; /* only it
  * `periods` times as many days. Also reads person_filters and the project's exclusions. */
 int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods,
                    struct err *e) MUST_CHECK;
-/* Sets *out to the period and `sql`, expanded from `file`, analysis.sql and derived.sql. If `sql`
- * reads `parts`, it begins with {{kept parts}}. */
+/* Sets *out to `sql`, expanded from `file`, analysis.sql and derived.sql. */
 int analysis_write(struct call *call, const char *file, const char *sql,
                    const struct sql_value *values, struct slice *out, struct err *e) MUST_CHECK;
 /* Returns ERR_FORBIDDEN, and names `what`, if the caller may only view reports. */

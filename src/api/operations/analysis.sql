@@ -15,6 +15,10 @@ text -> if(lengthUTF8(text) <= 200, text, concat(leftUTF8(text, 200), '…', lef
 (actor IN (SELECT cityHash64(person_id) FROM persons WHERE is_kept_profile(properties) != is_kept_profile('{}')))
   != is_kept_profile('{}')
 
+-- For parts of one event each, or if only hosts are excluded.
+-- name: whole parts
+parts AS (WITH first_page AS page SELECT * FROM all_parts WHERE {{host is kept}} AND {{path is kept}}),
+
 -- A part keeps the events on its pages that are not excluded.
 -- name: parts without paths
 parts AS (

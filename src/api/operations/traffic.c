@@ -6,7 +6,7 @@
 SQL_FILE(traffic_sql, "src/api/operations/traffic.sql");
 
 #define INTERVALS_MAX 1000
-#define COST          6 /* times that of a trend */
+#define COST          4 /* times that of a trend */
 #define MONTH_S       (31 * 86400)
 
 /* The columns of `parts` that the statement reads, apart from those of a filter on the origin. */
@@ -103,7 +103,21 @@ static const struct buf *if_given(const struct conditions *c, enum condition whi
     return c->on[which].len != 0 ? &c->on[which] : NULL;
 }
 
-static int write_statement(struct call *call, const struct conditions *c, struct err *e)
+#define HAS_VIEW(condition) "person IN (SELECT person FROM tracked WHERE viewed AND " condition ")"
+
+/* Rules out most persons before their sessions are built. */
+static const char *person_may_pass(const struct conditions *c)
+{
+    if (if_given(c, ON_ORIGIN) != NULL) {
+        return HAS_VIEW("{{origin passes}}");
+    }
+    if (if_given(c, ON_PAGE) != NULL || if_given(c, ON_HOST) != NULL) {
+        return HAS_VIEW("{{host passes}} AND notEmpty({{passing pages}})");
+    }
+    return "1";
+}
+
+static int write_statement(struct call *call, const struct conditions *c, bool many, struct err *e)
 {
     struct query_report *report = &((struct analysis *)call->state)->report;
     const struct input *from = call_input(call, "from");
@@ -113,24 +127,35 @@ static int write_statement(struct call *call, const struct conditions *c, struct
     for (enum condition which = 0; which < CONDITION_COUNT; which++) {
         by_visit |= which != ON_EVENT && if_given(c, which) != NULL;
     }
+    bool filtered = by_visit || by_event;
     const struct sql_value *values = SQL_VALUES(
         {"from the first of a month", .sql = from_first ? "1" : "0"},
         {"origin passes", "1", if_given(c, ON_ORIGIN)}, {"page passes", "1", if_given(c, ON_PAGE)},
         {"host passes", "1", if_given(c, ON_HOST)}, {"ends pass", "1", if_given(c, ON_ENDS)},
         {"name passes", .text = &c->on[ON_EVENT]}, {"negated", .sql = c->without_event ? "1" : "0"},
+        {"passing pages", .sql = if_given(c, ON_PAGE) != NULL
+                                     ? "arrayFilter(page -> {{page passes}}, pages)"
+                                     : "pages"},
+        {"session is kept", .sql = by_event ? "events_pass" : "1"},
         {"visit passes", .sql = by_visit ? "visit_passes" : "1"},
         {"events pass", .sql = by_event ? "max(arrayExists(name -> {{name passes}}, sent)) "
                                           "OVER (PARTITION BY who, visit) != {{negated}}"
                                         : "1"},
-        {"sessions to count", .sql = by_visit || by_event ? "filtered_sessions" : "all_sessions"});
+        {"person may pass", .sql = many ? person_may_pass(c) : "1"},
+        {"counts",
+         .sql = many && !filtered ? "{{counts of many parts}}" : "{{counts of sessions}}"},
+        {"sessions to count", .sql = filtered ? "filtered_sessions" : "all_sessions"});
+    if (many) {
+        return analysis_write(call, traffic_sql, "{{traffic}}", values, &report->on_many_parts, e);
+    }
     int r = analysis_write(call, traffic_sql, "{{traffic}}", values, &report->on_parts, e);
 
     report->since_s -= from_first ? MONTH_S : 0;
     report->matches = SLICE("part_size");
     report->cost = COST;
     return r != 0 ? r
-                  : analysis_write(call, NULL, "{{kept parts}} {{origin passes}} " PART_COLUMNS,
-                                   values, &report->columns, e);
+                  : analysis_write(call, NULL, "{{origin passes}} " PART_COLUMNS, values,
+                                   &report->columns, e);
 }
 
 static int query_traffic(struct call *call, struct err *e)
@@ -139,7 +164,8 @@ static int query_traffic(struct call *call, struct err *e)
     int r = read_filters(call, &c, e);
 
     r = r != 0 ? r : analysis_begin(call, INTERVALS_MAX, 2, e);
-    r = r != 0 ? r : write_statement(call, &c, e);
+    r = r != 0 ? r : write_statement(call, &c, false, e);
+    r = r != 0 ? r : write_statement(call, &c, true, e);
     for (size_t i = 0; i < CONDITION_COUNT; i++) {
         buf_free(&c.on[i]);
     }

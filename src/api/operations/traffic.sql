@@ -1,8 +1,7 @@
--- The traffic report: two periods and all lists in one pass over the sessions, from `parts` (derived.sql).
+-- The traffic report: two periods and all lists, from `parts` (derived.sql).
 -- The periods are the lists 'current' and 'previous', in which k is 0 for the totals and then counts the intervals.
 
 -- name: traffic
-{{kept parts}}
 -- Whole months are compared with the months before, and the first days of a month with the same days of the last.
 toRelativeMonthNum(last_day) - toRelativeMonthNum(first_day) + 1 AS months,
 toDayOfMonth(last_day + 1) = 1 AS ends_month,
@@ -29,120 +28,144 @@ tracked AS (
 -- One row for each session. A visit is a session with a view. It has the origin of its first view, and counts in the
 -- interval of its first view that passes the filters.
 all_sessions AS (
-  WITH interval_of(began, if(recent, first_day, earlier_day)) + 1 AS slot,
-    arrayFilter(page -> {{page passes}}, pages) AS passing_pages,
-    viewed * {{host passes}} * length(passing_pages) AS passing_views
-  SELECT any(recent) AS is_current, any(person) AS who, max(by_person) AS is_person, {{session figures}},
+  WITH toUInt16(interval_of(began, if(recent, first_day, earlier_day)) + 1) AS slot,
+    {{passing pages}} AS passing_pages,
+    toUInt32(viewed * {{host passes}} * length(passing_pages)) AS passing_views
+  SELECT any(recent) AS is_current, any(person) AS who, {{session figures}},
     min(by_beginning) AS start,
     max(viewed) AS is_visit,
     sum(passing_views) AS views,
-    sum(part_size) AS events,
     minIf(slot, passing_views > 0) AS first_slot,
-    sumMap([slot], [passing_views], [part_size], [by_person]) AS by_slot,
     argMinIf(origins, by_beginning, viewed) AS first_origins,
+    groupArray((site, slot, passing_views, part_size, by_person)) AS own_parts,
     groupArrayArrayIf(passing_pages, recent AND passing_views > 0) AS seen,
-    groupArrayIf(site, recent AND passing_views > 0) AS sites,
-    groupArrayIf(passing_views, recent AND passing_views > 0) AS site_views,
     groupArrayArrayIf(names, NOT viewed) AS sent,
-    groupArrayArrayIf(arrayMap(delay -> addMicroseconds(began, delay), offsets), NOT viewed) AS sent_times,
+    groupArrayArrayIf(arrayMap(delay -> toUnixTimestamp64Micro(began) + delay, offsets), NOT viewed) AS sent_times,
     -- A minute allows for clocks that run ahead.
     max(ended >= toDateTime64(present - 300, 6) AND began < toDateTime64(present + 60, 6)) AS is_live,
     views > 0 AND argMinIf({{origin passes}}, by_beginning, viewed) AND {{ends pass}} AS passes
-  FROM ({{rows with sessions}})
-  WHERE device_type != '$crawler' AND {{profile is kept}}
+  FROM {{rows with sessions}}
+  WHERE device_type != '$crawler' AND {{profile is kept}} AND {{person may pass}}
   GROUP BY stream + intHash64(opened)),
 
 -- For the filters, each event of a session without a view, such as a server's, becomes a row of its own. It belongs
--- to the person's latest visit that began before it or at the same time.
+-- to the person's latest visit that began before it or at the same time. Only visits that pass keep their arrays,
+-- which are slow to repeat and to sort.
 attributed AS (
-  SELECT is_current, who, is_visit, views, first_slot, first_origins, entry_path, exit_path, bounced, duration,
-    seen, sites, site_views, is_live, own_names AS sent,
-    if(is_visit, all_by_person, own_names != ['$groupidentify']) AS is_person,
-    if(is_visit, all_events, 1) AS events,
-    interval_of(moment, if(is_current, first_day, earlier_day)) + 1 AS own_slot,
-    if(is_visit, own_slots, ([own_slot], [0], [1], [is_person])) AS by_slot,
+  SELECT * EXCEPT (moments, own_names), moment, own_name,
     sum(is_visit) OVER so_far AS visit,
     anyLastIf(passes, is_visit) OVER so_far AS visit_passes
   FROM (
-    SELECT * EXCEPT (sent, sent_times, by_slot, is_person, events), is_person AS all_by_person, events AS all_events,
-      moment, own_names, own_slots
-    FROM all_sessions
-    ARRAY JOIN if(is_visit, [started_at], sent_times) AS moment,
-      if(is_visit, [sent], arrayMap(name -> [name], sent)) AS own_names,
-      if(is_visit, [by_slot], arrayMap(name -> ([], [], [], []), sent)) AS own_slots)
+    SELECT is_current, who, is_visit, passes, start, views, first_slot, first_origins, entry_path, exit_path, bounced,
+      duration, is_live,
+      arrayResize(own_parts, passes * length(own_parts)) AS kept_parts,
+      if(passes, seen, []) AS kept_pages, if(passes, sent, []) AS kept_names,
+      if(is_visit, [toUnixTimestamp64Micro(started_at)], sent_times) AS moments, if(is_visit, [''], sent) AS own_names
+    FROM all_sessions)
+  ARRAY JOIN moments AS moment, own_names AS own_name
   WINDOW so_far AS (PARTITION BY who ORDER BY moment, NOT is_visit, start ROWS UNBOUNDED PRECEDING)),
 filtered_sessions AS (
-  SELECT * FROM (SELECT *, {{events pass}} AS events_pass FROM attributed WHERE {{visit passes}})
-  WHERE events_pass),
+  WITH toUInt16(interval_of(fromUnixTimestamp64Micro(moment), if(is_current, first_day, earlier_day)) + 1) AS own_slot
+  SELECT *, kept_pages AS seen, if(is_visit, kept_names, [own_name]) AS sent,
+    if(is_visit, kept_parts, [('', own_slot, 0, 1, own_name != '$groupidentify')]) AS own_parts,
+    {{events pass}} AS events_pass
+  FROM attributed
+  WHERE {{visit passes}}),
 
--- Each session adds entries to its period and to the lists.
-entries AS (
-  WITH if(is_current, 'current', 'previous') AS period,
-    is_current * views AS listed_views,
-    (list, item, amount) -> (list, item, 0, amount, 0, item != '$groupidentify' OR list != 'events') AS entry_of
-  SELECT who, first_slot, bounced, duration, is_live,
-    entry.1 AS list, entry.2 AS item, entry.3 AS k, entry.4 AS amount, entry.5 AS entry_events, entry.6 AS by_person,
-    entry_events > 0 AND amount > 0 AND (k = 0 OR k = first_slot) AS begins
-  FROM {{sessions to count}}
-  ARRAY JOIN arrayConcat(
-    [(period, '', 0, views, events, is_person),
-      entry_of('origins', first_origins, listed_views),
-      entry_of('entry_pages', entry_path, listed_views > 0),
-      entry_of('exit_pages', exit_path, listed_views > 0)],
-    arrayMap((slot, slot_views, slot_events, by_persons) -> (period, '', slot, slot_views, slot_events, by_persons > 0),
-      by_slot.1, by_slot.2, by_slot.3, by_slot.4),
-    arrayMap(page -> entry_of('pages', page, 1), seen),
-    arrayMap((site, n) -> entry_of('hosts', site, n), sites, site_views),
-    arrayMap(name -> entry_of('events', name, is_current), sent)) AS entry
-  WHERE entry_events > 0 OR (amount > 0 AND item != '')),
+-- `counted` has a row for each kind of entry and name, and for the first two kinds also for each interval (`slot`).
+['parts', 'visits', 'origins', 'entry_pages', 'exit_pages', 'pages', 'events'] AS kinds,
 counted AS (
-  SELECT list, item, k, groupArrayIf(who, amount > 0 AND by_person) AS visitor_hashes, sum(amount) AS amounts,
-    uniqExactIf(who, entry_events > 0 AND by_person) AS senders, sum(entry_events) AS all_events,
-    countIf(begins) AS visits, countIf(begins AND bounced) AS bounces, sumIf(duration, begins) AS seconds,
-    uniqExactIf(who, begins AND is_live) AS live
-  FROM entries
-  GROUP BY list, item, k
+  {{counts}}
   UNION ALL
   -- Every interval has a row, also without events.
-  SELECT list, '' AS item, k, [] AS visitor_hashes, 0 AS amounts, 0 AS senders, 0 AS all_events,
-    0 AS visits, 0 AS bounces, 0 AS seconds, 0 AS live
-  FROM (SELECT arrayJoin(['current', 'previous']) AS list)
-  ARRAY JOIN range(if(list = 'current', interval_of(until - 1, first_day), interval_of(earlier_until - 1, earlier_day)) + 2)
-    AS k),
+  SELECT is_current, 'parts' AS kind, '' AS name, slot, 0 AS by_person, [] AS people,
+    0 AS amounts, 0 AS sizes, 0 AS bounces, 0 AS seconds, [] AS live
+  FROM (SELECT arrayJoin([0, 1]) AS is_current)
+  ARRAY JOIN range(1, if(is_current, interval_of(until - 1, first_day), interval_of(earlier_until - 1, earlier_day)) + 2)
+    AS slot),
 
--- There are few different origins, so they are split into their lists only now.
+-- There are few groups, so each is added to its lists only now.
 listed AS (
-  WITH if(counted.list = 'origins', counted.item, '[]') AS origins,
+  WITH if(is_current, 'current', 'previous') AS period,
+    if(kind = 'origins' AND amounts > 0, name, '[]') AS origins,
     CAST(origins, 'Array(String)') AS fields,
     fields[1] AS origin, fields[2] AS utm_source, fields[3] AS utm_medium
-  SELECT row.1 AS list, row.2 AS item, k, visitor_hashes, amounts, senders, all_events, visits, bounces, seconds, live
+  SELECT row.1 AS list, row.2 AS item, row.3 AS k, kind = 'visits' AS of_visits,
+    is_current, by_person, people, amounts, sizes, bounces, seconds, live
   FROM counted
-  ARRAY JOIN if(counted.list != 'origins', [(counted.list, counted.item)], [
-    ('referrers', {{origin's owner}}),
-    ('sources', utm_source),
-    ('mediums', utm_medium),
-    ('campaigns', fields[4]),
-    ('countries', fields[5]),
-    ('devices', fields[6]),
-    ('browsers', fields[7]),
-    ('operating_systems', fields[8]),
-    ('channels', {{channel}})]) AS row)
+  ARRAY JOIN multiIf(
+    slot > 0, [(period, '', 0), (period, '', slot), ('hosts', name, 0)],
+    kind != 'origins', [(kind, name, 0)],
+    [('referrers', {{origin's owner}}, 0),
+      ('sources', utm_source, 0),
+      ('mediums', utm_medium, 0),
+      ('campaigns', fields[4], 0),
+      ('countries', fields[5], 0),
+      ('devices', fields[6], 0),
+      ('browsers', fields[7], 0),
+      ('operating_systems', fields[8], 0),
+      ('channels', {{channel}}, 0)]) AS row)
 
 SELECT list,
   if(k = 0, label(item), start_of(k - 1, if(list = 'current', first_day, earlier_day))) AS value,
-  uniqExactArray(visitor_hashes) * share AS visitors,
-  sum(amounts) * share AS amount,
-  sum(visits) * share AS session_count,
-  sum(senders) * share AS person_count,
-  sum(all_events) * share AS event_count,
-  round(sum(bounces) / nullIf(sum(visits), 0), 4) AS bounce_rate,
-  round(sum(seconds) / nullIf(sum(visits), 0), 2) AS session_seconds,
-  if(running, sum(live) * share, NULL) AS live_visitors,
+  arrayUniq(groupArrayArrayIf(people, amounts > 0 AND NOT of_visits AND (list, item) != ('events', '$groupidentify')))
+    * share AS visitors,
+  sumIf(amounts, NOT of_visits) * share AS amount,
+  (sumIf(amounts, of_visits) AS visits) * share AS session_count,
+  arrayUniq(groupArrayArrayIf(people, by_person AND item = '')) * share AS person_count,
+  sumIf(sizes, item = '') * share AS event_count,
+  round(sumIf(bounces, of_visits) / nullIf(visits, 0), 4) AS bounce_rate,
+  round(sumIf(seconds, of_visits) / nullIf(visits, 0), 2) AS session_seconds,
+  if(running, arrayUniq(groupArrayArrayIf(live, of_visits)) * share, NULL) AS live_visitors,
   if(list = 'previous', earlier_day, first_day) AS first_date,
   if(list = 'previous', earlier_last_day, last_day) AS last_date,
   if(list = 'previous' AND cut < earlier_until, formatDateTime(cut, '%F %T', zone), NULL) AS counted_until
 FROM listed
-WHERE list IN ('current', 'previous') OR item != ''
+WHERE list IN ('current', 'previous') OR (is_current AND amounts > 0 AND item != '')
 GROUP BY list, item, k
 ORDER BY list, k, visitors DESC, amount DESC, item
 LIMIT wanted BY list, k
+
+-- One pass, which is the quickest to plan. A session has entries in the order of `kinds`. Each of their fields is an array
+-- of its own, because an array of tuples is slow to build.
+-- name: counts of sessions
+WITH length(own_parts) + 4 + length(seen) + length(sent) AS entries
+SELECT is_current, kinds[kind_number] AS kind, any(entry_name) AS name, slot, by_person, groupArray(who) AS people,
+  sum(amount) AS amounts, sum(size) AS sizes, sum(bounced) AS bounces, sum(duration) AS seconds,
+  groupArrayIf(who, is_live) AS live
+FROM {{sessions to count}}
+ARRAY JOIN
+  arrayResize(arrayConcat(arrayWithConstant(length(own_parts), 1), [2, 3, 4, 5], arrayWithConstant(length(seen), 6)),
+    entries, 7) AS kind_number,
+  arrayConcat(own_parts.1, ['', first_origins, entry_path, exit_path], seen, sent) AS entry_name,
+  arrayResize(arrayPushBack(own_parts.2, first_slot), entries) AS slot,
+  arrayResize(arrayConcat(own_parts.3, [views > 0, views, views > 0, views > 0]), entries, 1) AS amount,
+  arrayResize(own_parts.4, entries) AS size,
+  arrayResize(own_parts.5, entries) AS by_person
+WHERE (is_current OR slot > 0) AND {{session is kept}}
+GROUP BY is_current, kind_number, cityHash64(entry_name), slot, by_person, amount > 0
+
+-- The same without filters. Reading many stored parts again is faster than collecting them in the sessions' arrays.
+-- name: counts of many parts
+SELECT is_current, kinds[kind_number] AS kind, any(entry_name) AS name, slot, 0 AS by_person, groupArray(who) AS people,
+  sum(amount) AS amounts, 0 AS sizes, sum(bounced) AS bounces, sum(duration) AS seconds, groupArrayIf(who, is_live) AS live
+FROM all_sessions
+ARRAY JOIN [2, 3, 4, 5] AS kind_number, ['', first_origins, entry_path, exit_path] AS entry_name,
+  [first_slot, 0, 0, 0] AS slot, [1, views, 1, 1] AS amount
+WHERE views > 0 AND (is_current OR slot > 0)
+GROUP BY is_current, kind_number, cityHash64(entry_name), slot
+UNION ALL
+SELECT recent AS is_current, 'parts' AS kind, site AS name, interval_of(began, if(recent, first_day, earlier_day)) + 1 AS slot,
+  by_person, groupUniqArray(person) AS people, sumIf(part_size, viewed) AS amounts, sum(part_size) AS sizes,
+  0 AS bounces, 0 AS seconds, [] AS live
+FROM tracked
+WHERE device_type != '$crawler' AND {{profile is kept}}
+GROUP BY recent, site, slot, by_person, viewed
+UNION ALL
+SELECT 1 AS is_current, if(viewed, 'pages', 'events') AS kind, name, 0 AS slot, 0 AS by_person, groupArray(person) AS people,
+  count() AS amounts, 0 AS sizes, 0 AS bounces, 0 AS seconds, [] AS live
+FROM (
+  SELECT person, viewed, if(viewed, pages, names) AS items FROM tracked
+  WHERE recent AND device_type != '$crawler' AND {{profile is kept}})
+ARRAY JOIN items AS name
+GROUP BY viewed, name

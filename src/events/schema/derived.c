@@ -10,12 +10,21 @@ SQL_FILE(derived_sql, "src/events/schema/derived.sql");
 #define FROM_COLUMN(n, key)                                    \
     {key, .sql = "JSONExtractString(" PROPERTY_PREFIX #n ")"}, \
         {key " as JSON", .sql = PROPERTY_PREFIX #n},
+#define FROM_TUPLE(n, key)  {key, .sql = "tupleElement(usual, '" key "')"},
+#define TUPLE_FIELD(n, key) ", `" key "` String"
 
+static const struct sql_value from_tuple[] = {
+    {"events",
+     .sql =
+         "(SELECT *, JSONExtract(properties, 'Tuple({{usual fields}})') AS usual FROM q.events)"},
+    {"usual fields", .sql = &USUAL_PROPERTIES(TUPLE_FIELD)[sizeof ", " - 1]},
+    USUAL_PROPERTIES(FROM_TUPLE){0}};
 static const struct sql_value from_json[] = {USUAL_PROPERTIES(FROM_JSON){0}};
 static const struct sql_value from_columns[] = {USUAL_PROPERTIES(FROM_COLUMN){0}};
 
 const struct sql_scope derived_from_json = {derived_sql, from_json, NULL};
 const struct sql_scope derived_from_columns = {derived_sql, from_columns, NULL};
+const struct sql_scope derived_from_one_parse = {NULL, from_tuple, &derived_from_json};
 
 void derived_put_line(struct buf *out, const char *sql, bool embedded)
 {
@@ -48,7 +57,7 @@ static bool has_word(struct slice text, struct slice word)
     return false;
 }
 
-void derived_put_columns(struct buf *out, struct slice sql)
+void derived_put_columns(struct buf *out, struct slice sql, struct slice more)
 {
     struct buf all = {0};
     size_t start = out->len;
@@ -58,7 +67,7 @@ void derived_put_columns(struct buf *out, struct slice sql)
     for (const char *name = all.failed ? "" : all.ptr; *name != '\0';) {
         size_t len = strcspn(name, ", \n");
 
-        if (has_word(sql, slice_of(name, len))) {
+        if (has_word(sql, slice_of(name, len)) || has_word(more, slice_of(name, len))) {
             buf_printf(out, "%s%.*s", out->len > start ? ", " : "", (int)len, name);
         }
         name += len + strspn(name + len, ", \n");

@@ -7,11 +7,13 @@
 
 /* The usual properties come from `properties`, or from their columns. */
 extern const struct sql_scope derived_from_json, derived_from_columns;
+/* For {{event parts}} on a table without property columns: it parses their JSON only once. */
+extern const struct sql_scope derived_from_one_parse;
 
 /* Expands a definition for one kind of engine, into one line. */
 void derived_put_line(struct buf *out, const char *sql, bool embedded);
-/* Appends the list of those part columns whose names occur in `sql`. Each takes time to plan. */
-void derived_put_columns(struct buf *out, struct slice sql);
+/* Lists the part columns whose names occur in `sql` or `more`. Each takes time to plan. */
+void derived_put_columns(struct buf *out, struct slice sql, struct slice more);
 
 /* Text that only the current definition of the view `sessions` contains. */
 #define SESSIONS_VIEW_MARK "sent_path"

@@ -215,7 +215,7 @@ FROM (SELECT {{part columns}} FROM tallyman.sessions_v1 WHERE is_state = 0{{own 
 -- session. With beginnings and ends sorted separately, a pause lies between one end and the next beginning.
 -- A window function would take three times as long.
 -- name: rows with sessions
-SELECT * FROM {{rows}} AS r
+{{rows}} AS r
 ASOF LEFT JOIN (
   SELECT {{stream}}, opening AS began, toUnixTimestamp64Micro(opening) AS opened
   FROM (
@@ -266,7 +266,7 @@ FROM (
     argMin(os, by_entry) AS s_os,
     argMin(device_type, by_entry) AS s_device,
     argMin(country, by_entry) AS s_country
-  FROM ({{rows with sessions}}) AS p
+  FROM (SELECT * FROM {{rows with sessions}}) AS p
   GROUP BY project, session_key, opened
   HAVING max(viewed OR NOT timed OR anonymous_id != '')) AS s
 LEFT ANY JOIN (SELECT project, distinct_id, toNullable(person_id) AS linked FROM q.person_distinct_ids) AS i

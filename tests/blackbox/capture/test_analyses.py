@@ -152,6 +152,12 @@ def test_exclusions_apply_to_every_report_and_change_no_event(client):
         for kind, request in (("traffic", BERLIN), ("trend", {**ALL, "breakdown": "plan"}), ("retention", BERLIN),
                               ("funnel", {**ALL, "steps": ["$pageview", "$pageview"]})):
             assert check(client, kind, request, left)["exclusions"] == ["hosts", "paths", "persons"]
+        traffic = analyze(client, "traffic", BERLIN)  # its `sql` applies them to the events, as in a small project
+        rows = client.call("query-events", "query", 200, {"sql": traffic["sql"]})["data"]
+        assert [(row["amount"], row["session_count"], row["event_count"]) for row in rows
+                if row["list"] == "current"] == [
+            (point["views"], point["sessions"], point["events"])
+            for point in (traffic["current"], *traffic["current"]["series"])]
         assert analyze(client.empty, "trend", {})["exclusions"] == []
         count = client.call("query-events", "query", 200, {"sql": "SELECT count() AS n FROM events"})
         assert count["data"] == [{"n": len(SAMPLE.events)}]

@@ -2,9 +2,11 @@
 import datetime as dt
 import hashlib
 import random
+import re
 import uuid
 
 import pytest
+import sample_visits
 from both_engines import EAGER, engines, serving
 from mutation_client import TABLE, Client
 from session_checks import STORED, ask, check_against_events, stored_events, stored_versions
@@ -18,7 +20,7 @@ integration, slow = pytest.mark.integration, pytest.mark.slow
 @pytest.fixture(scope="module", params=engines(pytest.mark.slow))
 def server(request):
     with serving(request.param, "--query-table", "on", "--query-time-ms", "60s", env=EAGER) as running:
-        running.sites = [Site(running) for _ in range(34)]  # an external server's readers are installed once
+        running.sites = [Site(running) for _ in range(35)]  # an external server's readers are installed once
         running.allow_queries()
         yield running
 
@@ -323,6 +325,39 @@ def test_the_longest_trend_with_the_most_values_is_answered(server):
     assert (len(trend["points"]), trend["breakdown_values"]) == (100_000, 101)
 
 
+def test_the_statements_for_a_large_project_agree_with_the_model(server):
+    site, sample = server.sites.pop(), sample_visits.Sample(seed=3, people=120)
+    site.send(view("early", -1_000_000), *sample.posthog, segment=sample.segment)
+    site.tamper("part_size = if(distinct_id = 'early', 500000, part_size)")  # a project's size is their sum
+    period = {"from": "2025-03-24", "to": "2025-04-08", "timezone": "Europe/Berlin"}
+    for more in ({}, {"person_filters": {"tier": {"is_not": "team"}}}, {"filters": {"channel": "paid", "page": "/"}},
+                 {"filters": {"host": {"is_not": "b.example"}, "page": {"starts_with": "/d"}}}):
+        report, expected = site.report(**period, **more), sample_visits.traffic(sample.events, period | more)
+        assert expected["current"]["visitors"] > 0
+        assert {name: report[name] for name in expected} == expected
+    # The statement for a small project counts the elements of `pages`, and would find one view.
+    assert site.report(**{"from": "2023-01-01", "to": "2023-12-31"})["current"]["views"] == 500000
+    assert "failed on the session table" not in server.log
+    site.tamper("part_size = length(offsets)")
+
+
+def test_a_sample_has_three_times_the_time_limit():
+    with serving("embedded", "--query-time-ms", "10ms", env=EAGER) as server:
+        site = Site(server)
+        site.send(view("ann", 100))
+        site.tamper("part_size = 10000000")
+        for exact, limit in ((True, 10), (False, 30)):
+            message = site.call("get-traffic", "traffic", None, PERIOD | {"exact": exact})["message"]
+            assert re.search(rf"(maximum:|longer than) {limit}(\.0+)? ms", message) and "query_table" not in message
+
+
+def test_a_report_that_times_out_in_uuid_order_advises_the_migration():
+    with serving("embedded", "--query-time-ms", "10ms", "--query-table", "off") as server:
+        site = Site(server)
+        site.send(view("ann", 100))
+        assert "set query_table = on" in site.call("get-traffic", "traffic", None, PERIOD)["message"]
+
+
 def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
     site, people = server.sites.pop(), 320
     site.send(*(event for n in range(people) for event in (
@@ -332,7 +367,7 @@ def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
     assert "syntax error" not in server.log  # delivering persons also creates the views
     # The estimate is the sum of part_size. This is a little more than a minute allows for a traffic report.
     threads = int(site.sql("SELECT getSetting('max_threads')"))
-    site.tamper(f"part_size = {33_000_000 * threads // (2 * people)}")
+    site.tamper(f"part_size = {50_000_000 * threads // (2 * people)}")
     sampled = site.report()
     visitors = sampled["current"]["visitors"]
     assert site.query(f"SELECT max(visitors) FROM ({sampled['sql']})") == [(visitors,)]
@@ -349,7 +384,7 @@ def test_a_large_report_reads_a_sample_of_whole_persons_and_says_so(server):
     command = ("analyze", "traffic", site.name, "--from", PERIOD["from"], "--to", PERIOD["to"])
     assert "sample of 12.5% of the persons" in server.cli(*command, check=0).stderr
     assert server.cli(*command, "--exact", check=0).stderr == ""
-    site.tamper("part_size = part_size * 5")
+    site.tamper("part_size = part_size * 3")
     assert site.report("trend")["totals"][0]["persons"] == site.report("retention")["cohorts"][0]["persons"] == visitors
     assert site.report("trend", filters={"plan": ""})["totals"][0]["persons"] == visitors
     assert site.report("funnel", steps=["$pageview", "$identify"])["sample_share"] == 1  # its events are rare

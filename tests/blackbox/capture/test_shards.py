@@ -353,7 +353,7 @@ def test_a_large_report_samples_whole_persons_on_every_shard(site):
                          "AND is_state = 0 SETTINGS mutations_sync = 1")
 
     # The estimate is the sum of part_size. This is a little more than a minute allows.
-    set_sizes(33_000_000 * int(site.shards[0].sql("SELECT getSetting('max_threads')")) // (2 * people))
+    set_sizes(50_000_000 * int(site.shards[0].sql("SELECT getSetting('max_threads')")) // (2 * people))
     sampled = traffic()
     [(expected,)] = site.query("SELECT uniqExact(person_id) * 8 FROM person_events WHERE cityHash64(person_id) % 8 = 0")
     assert sampled["sample_share"] == 1 / 8
