@@ -66,10 +66,7 @@ static struct slice zone_of(const struct call *call)
     const struct input *own = call_input(call, "timezone");
     const char *stored = call_project(call)->time_zone;
 
-    if (own->given) {
-        return own->text;
-    }
-    return slice_cstr(stored[0] != '\0' ? stored : "UTC");
+    return own->given || stored[0] == '\0' ? own->text : slice_cstr(stored);
 }
 
 static int count_days(const struct call *call, int64_t *last, int64_t *days, struct err *e)

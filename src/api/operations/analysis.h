@@ -22,8 +22,8 @@ extern const char *const analysis_intervals[];
     FIELD(TEXT, "to", "The last day, as YYYY-MM-DD; the default is today", .optional = true),      \
     FIELD(INT, "days", "The number of days, instead of from", .min = 1, .max = ANALYSIS_DAYS_MAX,  \
           .fallback = "30"),                                                                       \
-    FIELD(TEXT, "timezone", "The time zone of the days, such as Europe/Berlin; the default is "    \
-          "the project's, or else UTC", .max = PROJECT_ZONE_MAX, .optional = true)
+    FIELD(TEXT, "timezone", "The time zone of the days, such as Europe/Berlin; a project's own "   \
+          "zone replaces the default", .max = PROJECT_ZONE_MAX, .fallback = "UTC")
 #define INTERVAL_FIELD                                                                             \
     FIELD(TEXT, "interval", "The unit of time; weeks start on Monday",                             \
           .choices = analysis_intervals, .fallback = "day")

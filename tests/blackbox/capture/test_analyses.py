@@ -128,6 +128,7 @@ def test_a_project_has_a_default_time_zone(client):
         assert set_zone("Europe/Berlin", dry_run=True).status == 200
         assert points() == in_tokyo and points(timezone="UTC") == in_utc
         assert "Asia/Tokyo" in client.server.cli("project", "show", client.name, check=0).stdout
+        assert "Asia/Tokyo" in client.server.cli("analyze", "trend", client.name, "--json", check=0).stdout
         viewer = client.request("GET", "/api/v1/session", None, client.key("reports:read"))
         assert viewer.json["project_timezone"] == "Asia/Tokyo"
     finally:
