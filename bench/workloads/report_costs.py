@@ -46,8 +46,9 @@ def site(build: pathlib.Path, events: int, program: str = "", table: str = "on")
         with serve(build, data, *flags, program=program) as server:  # a start notices the inserted events
             if table == "on":
                 server.api("wait", {"timeout": 3600})
-            if table == "on" and events > TINY and server.sql("SELECT count() FROM tallyman.sessions_v1") == "0":
-                raise RuntimeError("the sessions were not stored")
+            if table == "on" and events > TINY:
+                if server.sql("SELECT sum(part_size) FROM tallyman.sessions_v1") != str(events):
+                    raise RuntimeError("not all sessions were stored")
             server.wait_until_idle()
             yield server
 
@@ -77,6 +78,7 @@ def main(build: pathlib.Path) -> None:
     if BASELINE:
         with site(build, TINY, BASELINE) as server:
             show("that trend, against the baseline", trend, cost(server, "trend"))
+    os.environ["TALLYMAN_SESSIONS_EAGER"] = "1"  # otherwise only one build may be left with unstored events
     for events, table, baseline in ((EVENTS, "on", BASELINE), (EVENTS * 15 // 100, "off", UUID_BASELINE)):
         with site(build, events, table=table) as server:
             plain = cost(server)
