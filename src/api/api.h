@@ -15,6 +15,7 @@ void operation_respond(void *ctx, struct call_result *result);
 struct manage_delivery {
     int64_t project;
     bool enabled;
+    bool lost;       /* ClickHouse lacks some of the project's events or corrections */
     bool paced;      /* events may have been held back until now */
     char error[200]; /* why rows do not go out now */
     struct queue_project_status status;
@@ -23,6 +24,8 @@ struct manage_delivery {
 void manage_delivery_begin(const struct call *call, struct manage_delivery *d);
 /* Any thread; blocks. */
 int manage_delivery_read(const char *data, struct manage_delivery *d, struct err *e) MUST_CHECK;
+int manage_delivery_read_with(struct store_reader *reader, struct manage_delivery *d,
+                              struct err *e) MUST_CHECK;
 void manage_put_delivery(struct buf *b, const struct manage_delivery *d); /* one JSON object */
 /* For a call that keeps a manage_delivery as its state. */
 operation_fn manage_delivery_prepare;

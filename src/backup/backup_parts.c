@@ -3,6 +3,7 @@
 #include "backup/backup.h"
 #include "events/guard/inventory.h"
 #include "events/schema/events_schema.h"
+#include "store/queue/delivered.h"
 
 #define PREFIX "engine: "
 
@@ -55,6 +56,13 @@ int backup_check_engine(const struct backup *b, struct err *e)
     r = r < 0 ? r : inventory_survey(&v, !b->live, e);
     r = r != 0 ? r : inventory_review(&v, NULL, e);
     r = first_loss(&v, r, e);
+    /* The previous backup of the embedded engine may have the events that the server misses. */
+    if (r == 0 && !os_is_missing(b->data, INVENTORY_FILE)) {
+        char loss[LOSS_DETAIL_BYTES];
+
+        delivered_read_loss(b->data, loss);
+        r = loss[0] != '\0' ? err_set(e, ERR_CORRUPT, PREFIX "%.110s", loss) : 0;
+    }
     return r == ERR_CORRUPT ? backup_add_remedy(e) : r;
 }
 

@@ -334,7 +334,7 @@ static int sync_directories(struct restore *t, struct err *e)
 static int pause_sinks(struct restore *t, struct err *e)
 {
     char reason[PAUSED_REASON_MAX];
-    (void)snprintf(reason, sizeof reason, "restored from the backup of %s", t->out->about.made_at);
+    (void)snprintf(reason, sizeof reason, PAUSED_BY_RESTORE "%s", t->out->about.made_at);
     return paused_write(t->data, slice_cstr(reason), NULL, e);
 }
 

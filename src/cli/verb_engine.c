@@ -1,4 +1,4 @@
-/* tallyman engine: checks the embedded engine's data, and recovers events from a backup. */
+/* tallyman engine: checks the delivered events, and recovers events from a backup. */
 #include "cli/backup_location.h"
 #include "cli/command.h"
 #include "cli/help.h"
@@ -6,17 +6,25 @@
 #include "cli/verbs.h"
 #include "config/config.h"
 #include "events/guard/inventory.h"
+#include "store/queue/delivered.h"
+#include "json/read.h"
 #include "json/writer.h"
 
 #define VERB      RECOVER_VERB
 #define TIMEOUT_S 86400 /* the server reads all parts before it responds */
 
-static bool has_losses(struct slice report)
+static bool has_lost_parts(struct slice report)
 {
     return !slice_eq(api_text(report, "lost_parts"), SLICE("0"));
 }
 
-static int post(const struct client_target *target, const char *path, struct slice body, bool *lost)
+static bool has_losses(struct slice report)
+{
+    return has_lost_parts(report) || json_member(report, SLICE("losses"), &(struct slice){0});
+}
+
+static int post(const struct client_target *target, const char *path, struct slice body,
+                struct buf *report)
 {
     const struct client_request request = {.path = path, .post = true, .body = body};
     struct client_answer response;
@@ -25,20 +33,22 @@ static int post(const struct client_target *target, const char *path, struct sli
     if (!api_call(target, &request, &response, &code)) {
         return code;
     }
-    *lost = has_losses(buf_slice(&response.body));
+    buf_free(report);
+    *report = response.body;
+    response.body = (struct buf){0};
     client_answer_free(&response);
     return EXIT_DONE;
 }
 
-static int insert_staged(const struct client_target *target, const struct recovery *recovery)
+static int insert_staged(const struct client_target *target, const struct recovery *recovery,
+                         struct buf *report)
 {
     struct buf body = {0};
-    bool lost = true;
 
     buf_put_char(&body, '{');
     jw_text(&body, "complete", buf_slice(&recovery->complete));
     buf_put_char(&body, '}');
-    int code = post(target, "/api/v1/engine/recover", buf_slice(&body), &lost);
+    int code = post(target, "/api/v1/engine/recover", buf_slice(&body), report);
     buf_free(&body);
     if (code != EXIT_DONE) {
         return code;
@@ -51,7 +61,57 @@ static int insert_staged(const struct client_target *target, const struct recove
         output_printf("recovered %llu part%s\n", (unsigned long long)recovery->parts,
                       recovery->parts == 1 ? "" : "s");
     }
-    if (lost) {
+    return EXIT_DONE;
+}
+
+/* Recovers each project's days that lack events. The last check decides whether that was enough. */
+static int recover_days(const struct recover_options *o, const char *data, struct buf *report)
+{
+    struct slice losses = SLICE("[]"), loss;
+    char project[PROJECT_NAME_MAX + 1], from[40], until[40];
+    struct recover_options one = *o;
+
+    one.project = project;
+    one.from = from;
+    one.until = until;
+    one.yes = true;
+    (void)json_member(buf_slice(report), SLICE("losses"), &losses);
+    for (struct json_iter it = json_iter_array(losses); json_next_element(&it, &loss);) {
+        struct recovery recovery = {.data = data, .engine_data = data, .lock = -1};
+
+        if (json_member_text(loss, SLICE("project"), project, sizeof project) &&
+            json_member_text(loss, SLICE("from"), from, sizeof from) &&
+            json_member_text(loss, SLICE("until"), until, sizeof until)) {
+            (void)recover_project(&one, &recovery);
+            recovery_end(&recovery);
+        }
+    }
+    return post(&o->server, "/api/v1/engine/check", SLICE("{}"), report);
+}
+
+static int recover_lost(const struct recover_options *o, struct recovery *recovery,
+                        struct buf *report)
+{
+    int code = post(&o->server, "/api/v1/engine/check", SLICE("{}"), report);
+
+    if (code != EXIT_DONE) {
+        return code;
+    }
+    if (!has_losses(buf_slice(report))) {
+        output_printf("no events are missing; nothing was changed\n");
+        output_error(VERB, "to get back events that a command deleted, add --project ID");
+        return EXIT_DONE;
+    }
+    if (has_lost_parts(buf_slice(report))) {
+        code = recover_stage(o, recovery);
+        code = code != EXIT_DONE ? code : insert_staged(&o->server, recovery, report);
+    } else {
+        code = recover_days(o, recovery->data, report);
+    }
+    if (code != EXIT_DONE) {
+        return code;
+    }
+    if (has_losses(buf_slice(report))) {
         output_error(VERB,
                      "events may still be missing, such as those delivered after this backup. "
                      "Try another one, or run `tallyman engine accept-loss`");
@@ -61,30 +121,19 @@ static int insert_staged(const struct client_target *target, const struct recove
     return EXIT_DONE;
 }
 
-static int recover_lost(const struct recover_options *o, struct recovery *recovery)
-{
-    bool lost = false;
-    int code = post(&o->server, "/api/v1/engine/check", SLICE("{}"), &lost);
-
-    if (code == EXIT_DONE && !lost) {
-        output_printf("no events are missing; nothing was changed\n");
-        output_error(VERB, "to get back events that a command deleted, add --project ID");
-        return EXIT_DONE;
-    }
-    code = code != EXIT_DONE ? code : recover_stage(o, recovery);
-    return code != EXIT_DONE ? code : insert_staged(&o->server, recovery);
-}
-
 static int recover(const struct recover_options *o)
 {
     const char *data = o->server.data != NULL ? o->server.data : config_default_data();
     struct recovery recovery = {.data = data, .engine_data = data, .lock = -1};
+    struct buf report = {0};
 
     if (o->project == NULL && (o->into != NULL || o->from != NULL || o->until != NULL)) {
         output_error(VERB, "--into, --from and --until need --project");
         return EXIT_USAGE;
     }
-    int code = o->project != NULL ? recover_project(o, &recovery) : recover_lost(o, &recovery);
+    int code =
+        o->project != NULL ? recover_project(o, &recovery) : recover_lost(o, &recovery, &report);
+    buf_free(&report);
     recovery_end(&recovery);
     return code;
 }
@@ -109,13 +158,12 @@ int verb_engine(int argc, char **argv)
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "BACKUP",
-        .about =
-            "Copies events back from a backup while the server runs: those that the embedded\n"
-            "engine has lost or, with --project, those that a retention or a project's deletion\n"
-            "removed. Newer events stay. Erased, deleted and corrected events do not return.\n"
-            "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
-            "Exits with 3 if lost events may still be missing, or if the backup is damaged.\n"
-            "Exits with 4 if the project still lacks events that were queued in the backup.\n",
+        .about = "Copies events back from a backup while the server runs: those that ClickHouse\n"
+                 "has lost or, with --project, those that a retention or a project's deletion\n"
+                 "removed. Newer events stay. Erased, deleted and corrected events do not return.\n"
+                 "BACKUP is a directory or s3://BUCKET/PREFIX.\n"
+                 "Exits with 3 if lost events may still be missing, or if the backup is damaged.\n"
+                 "Exits with 4 if the project still lacks events that were queued in the backup.\n",
         ARG_OPTIONS(options),
         .operands_min = 1,
         .operands_max = 1};
@@ -148,7 +196,9 @@ static int run_and_judge(struct command *c)
     }
     code = command_print(c, buf_slice(&response.body));
     if (code == EXIT_DONE && has_losses(buf_slice(&response.body))) {
-        code = command_fail(c, EXIT_VIOLATION, "events are missing or damaged. " LOSS_REMEDY);
+        code =
+            command_fail(c, EXIT_VIOLATION, "events are missing or damaged. %s",
+                         has_lost_parts(buf_slice(&response.body)) ? LOSS_REMEDY : MISSING_REMEDY);
     }
     client_answer_free(&response);
     return code;

@@ -214,14 +214,14 @@ struct reports {
     struct verify_report journal;
     struct queue_report queue;
     struct artifact_report artifacts;
-    struct part_inventory engine;
+    struct engine_report engine;
 };
 
 static bool all_ok(const struct reports *all)
 {
     return all->journal.ok && all->queue.result.violations == 0 &&
-           all->artifacts.result.violations == 0 && all->engine.losses.len == 0 &&
-           (all->head == NULL || all->head->violation_count == 0);
+           all->artifacts.result.violations == 0 && all->engine.inventory.losses.len == 0 &&
+           all->engine.missing[0] == '\0' && (all->head == NULL || all->head->violation_count == 0);
 }
 
 static void put_json(struct buf *b, const struct reports *all, bool chain)
@@ -343,7 +343,7 @@ static int run(const char *data, bool chain, bool json, struct verify_head *head
         code = all_ok(&all) ? EXIT_DONE : EXIT_VIOLATION;
         verify_report_free(&all.journal);
     }
-    inventory_close(&all.engine);
+    inventory_close(&all.engine.inventory);
     buf_free(&all.queue.violations);
     buf_free(&all.artifacts.violations);
     buf_free(&all.artifacts.remnants);

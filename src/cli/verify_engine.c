@@ -4,29 +4,40 @@
 #include "term/output.h"
 #include "json/write.h"
 
-int verify_engine(struct part_inventory *v, const char *data, bool live, struct err *e)
+int verify_engine(struct engine_report *report, const char *data, bool live, struct err *e)
 {
+    struct part_inventory *v = &report->inventory;
     int r = inventory_load(v, data, e);
 
-    return r < 0 ? r : inventory_check_all(v, !live, NULL, e);
+    r = r < 0 ? r : inventory_check_all(v, !live, NULL, e);
+    if (v->losses.len == 0) {
+        delivered_read_loss(data, report->missing);
+    }
+    return r;
 }
 
-void verify_engine_put_json(struct buf *b, const struct part_inventory *v)
+void verify_engine_put_json(struct buf *b, const struct engine_report *report)
 {
+    const struct part_inventory *v = &report->inventory;
     char text[LOSS_TEXT_BYTES];
 
     buf_printf(b, ",\"engine\":{\"ok\":%s,\"parts\":%zu,\"violations\":[",
-               v->losses.len == 0 ? "true" : "false", parts_count(&v->parts));
+               v->losses.len == 0 && report->missing[0] == '\0' ? "true" : "false",
+               parts_count(&v->parts));
     FOR_EACH_PART (loss, &v->losses) {
         loss_describe(loss, text);
         buf_put_cstr(b, loss == parts_begin(&v->losses) ? "" : ",");
         json_put_string(b, slice_cstr(text));
     }
+    if (report->missing[0] != '\0') {
+        json_put_string(b, slice_cstr(report->missing));
+    }
     buf_put_cstr(b, "]}");
 }
 
-void verify_engine_print(const struct part_inventory *v)
+void verify_engine_print(const struct engine_report *report)
 {
+    const struct part_inventory *v = &report->inventory;
     char text[LOSS_TEXT_BYTES];
     size_t lost = inventory_count_losses(v, ENGINE_EVENTS);
 
@@ -36,6 +47,9 @@ void verify_engine_print(const struct part_inventory *v)
     FOR_EACH_PART (loss, &v->losses) {
         loss_describe(loss, text);
         output_printf("violation: engine: %s\n", text);
+    }
+    if (report->missing[0] != '\0') {
+        output_printf("violation: engine: %s\n" MISSING_REMEDY "\n", report->missing);
     }
     if (lost != 0) {
         output_printf(LOSS_REMEDY "\n");

@@ -14,6 +14,7 @@
 #include "events/mutations/mutation_sender.h"
 #include "events/persons/person_sender.h"
 #include "events/query_table/query_table.h"
+#include "events/reconcile/reconcile.h"
 #include "events/shards/shard_job.h"
 #include "pipeline/watch.h"
 
@@ -56,6 +57,8 @@ static const struct job_kind {
     [JOB_PERSONS] =
         {"persons", person_sender_step, CLICKHOUSE, USE_WRITE | USE_SPACE, SECOND,
          SENDER | JOB_AWAITED},
+    [JOB_RECONCILE] =
+        {"reconcile", reconcile_step, CLICKHOUSE, USE_READ, 10 * SECOND, AWAITED | JOB_CONNECTED},
     [JOB_RETENTION] =
         {"retention", expiry_step, CLICKHOUSE, USE_DELETE, HOUR, AWAITED},
     [JOB_ENGINE_SPACE] =

@@ -15,6 +15,7 @@
 #include "events/cleanup/erasure_purge.h"
 #include "events/cleanup/erasure_report.h"
 #include "events/cleanup/erasure_search.h"
+#include "events/clickhouse/reconcile_request.h"
 #include "jobs/jobs.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
@@ -39,6 +40,7 @@ static const struct problem_kind stalled = {
 struct purging {
     int64_t id, version;
     struct erasure_purge purge;
+    unsigned rollbacks; /* of ClickHouse, before the rows were purged */
     bool fenced, filling, scrubbing;
 };
 
@@ -171,6 +173,9 @@ static int await_tombstones(struct task *t, struct err *e)
 {
     int r = await_backlog(t, e);
 
+    /* ClickHouse may have lost tombstones since it confirmed them. */
+    r = r != 0 ? r : reconcile_now(RECONCILE_CHANGES, worker_cancel(t->job->worker), e);
+    r = r != 0 ? r : await_backlog(t, e);
     if (r != 0) {
         return r;
     }
@@ -207,7 +212,12 @@ static int delete_match(struct task *t, struct store *s, const struct erase_matc
         x->count[ERASED_HELD] += held;
         x->revision = m.revision;
     }
-    return r == ERR_EVENT_DELETED ? 0 : r;
+    /* The search has found it although it is deleted, so ClickHouse may lack the tombstone. */
+    if (r == ERR_EVENT_DELETED && x->step == ERASURE_DELIVERED) {
+        r = mutation_resend(s, head.revision, e);
+        x->count[ERASED_DELIVERED] += r > 0;
+    }
+    return r == ERR_EVENT_DELETED || r > 0 ? 0 : r;
 }
 
 static int end_page(struct task *t, struct store *s, struct err *e)
@@ -321,6 +331,7 @@ static int purge_rows(struct task *t, struct err *e)
     if (!p->fenced) {
         sink_fence(t->job->env->sink);
         t->job->deleter->quiet_since_ns = 0;
+        p->rollbacks = reconcile_rollbacks();
         p->fenced = true;
     }
     if (!sink_passed_fence(t->job->env->sink)) {
@@ -330,10 +341,24 @@ static int purge_rows(struct task *t, struct err *e)
     return r != 0 ? r : commit(t, next_step_job, e);
 }
 
+static int purge_again_job(void *ctx, struct store *s, struct err *e)
+{
+    (void)s;
+    (void)e;
+    ((struct task *)ctx)->x.step = ERASURE_TOMBSTONES;
+    return 0;
+}
+
 static int await_parts(struct task *t, struct err *e)
 {
-    int r = erasure_purge_parts(t->job, &t->all->purging.purge, e);
+    struct purging *p = &t->all->purging;
+    int r = erasure_purge_parts(t->job, &p->purge, e);
 
+    r = r != 0 ? r : reconcile_now(RECONCILE_CHANGES, worker_cancel(t->job->worker), e);
+    if (r == 0 && p->rollbacks != reconcile_rollbacks()) {
+        *p = (struct purging){0};
+        return commit(t, purge_again_job, e);
+    }
     return r != 0 ? r : commit(t, next_step_job, e);
 }
 
@@ -414,7 +439,7 @@ static const struct {
     [ERASURE_DELIVERED]  = {"delivered events", search_page,      USE_SEARCH, ERASURE_REJECTED},
     [ERASURE_TOMBSTONES] = {"tombstones",       await_tombstones, USE_READ,   ERASURE_DONE},
     [ERASURE_ROWS]       = {"rows",             purge_rows,       USE_DELETE, ERASURE_ROWS},
-    [ERASURE_PARTS]      = {"replaced parts",   await_parts,      USE_WRITE,  ERASURE_PARTS},
+    [ERASURE_PARTS]      = {"replaced parts",   await_parts,      USE_WRITE,  ERASURE_TOMBSTONES},
     [ERASURE_FREE_PAGES] = {"free pages",       fill_pages,       USE_WRITE,  ERASURE_FREE_PAGES},
     [ERASURE_DATABASE]   = {"database",         scrub_database,   USE_WRITE,  ERASURE_FREE_PAGES},
     // clang-format on

@@ -248,7 +248,8 @@ int account_job_keep(struct store *s, struct err *e)
         db_bind_int(st, 6, p->d_kept);
         db_bind_int(st, 7, p->d_kept_bytes);
         r = db_run(st, "write a project's counters", e);
-        if (r == 0 && p->d_receipts > 0) {
+        r = r != 0 ? r : delivered_save(s, p->id, &p->delivered, e);
+        if (r == 0 && (p->d_receipts > 0 || p->d_events > 0)) {
             r = project_limits_save(s, p->id, &p->limits, e);
         }
         if (r < 0) {

@@ -10,6 +10,7 @@
 #include <stddef.h>
 
 #include "store/projects/project_limits.h"
+#include "store/queue/delivered.h"
 #include "store/store.h"
 
 struct account_sums {
@@ -23,8 +24,9 @@ struct account_project {
     int64_t events, bytes, kept, kept_bytes;
     /* Changed by this job. */
     int64_t d_events, d_bytes, d_receipts, d_rejected, d_kept, d_kept_bytes;
-    struct project_limits limits; /* with this job's events charged */
-    bool importing;               /* the rate limit does not apply */
+    struct project_limits limits;   /* with this job's events charged */
+    bool importing;                 /* the rate limit does not apply */
+    struct delivered_day delivered; /* not saved yet */
     bool made_rejected_room;
     bool deleted; /* it accepts nothing new */
     bool success; /* its delivery is recorded */

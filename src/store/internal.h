@@ -35,7 +35,8 @@
     X(NEXT_ID, "UPDATE meta SET value = ?1 WHERE name = 'next_event_id'")                         \
     X(EVENT_ADD, "INSERT OR FAIL INTO events(id, project, " EVENT_ROW_COLUMNS ")"                 \
                  " VALUES(?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?,?)")                          \
-    X(EVENTS_SIZE, "SELECT project, " EVENT_ROW_BYTES ", id FROM events WHERE " IN_RUN("id"))     \
+    X(EVENTS_SIZE, "SELECT project, " EVENT_ROW_BYTES                                             \
+                   ", id, received_ms, timestamp_us FROM events WHERE " IN_RUN("id"))             \
     X(EVENTS_REMOVE, "DELETE FROM events WHERE " IN_RUN("id"))                                    \
     X(READY_REMOVE, "DELETE FROM delivery_ready WHERE project = ?5 AND " IN_RUN("id"))            \
     X(QUARANTINE_REMOVE, "DELETE FROM delivery_quarantine WHERE " IN_RUN("event_id"))             \
@@ -67,6 +68,7 @@
                     " VALUES(?1, ?2, ?3, ?4, ?5, ?6)")                                            \
     X(SUCCESS, "INSERT INTO delivery_state(project, last_success_ms) VALUES(?1, ?2)"              \
                " ON CONFLICT DO UPDATE SET last_success_ms = max(last_success_ms, ?2)")           \
+    DELIVERED_STATEMENTS(X)                                                                       \
     PERSON_STATEMENTS(X)                                                                          \
     X(CURSOR_SET, "INSERT INTO delivery_cursor(one, project, after_id) VALUES(1, ?1, ?2)"         \
                   " ON CONFLICT DO UPDATE SET project = ?1, after_id = ?2")

@@ -13,7 +13,8 @@
 #include "base/slice.h"
 
 #define PAUSED_FILE       "paused"
-#define PAUSED_REASON_MAX 300 /* bytes of a reason */
+#define PAUSED_BY_RESTORE "restored from the backup of " /* begins the reason */
+#define PAUSED_REASON_MAX 300                            /* bytes of a reason */
 
 struct paused {
     bool on;

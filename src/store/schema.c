@@ -20,6 +20,7 @@
 #include "store/projects/project_limits.h"
 #include "store/projects/saved_queries.h"
 #include "store/projects/time_zone.h"
+#include "store/queue/delivered.h"
 #include "store/queue/event_row.h"
 #include "store/queue/suppression.h"
 #include "store/queue/user_erasure.h"
@@ -152,7 +153,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   SCHEMA_SHARDS,
                                                   event_layout,
                                                   one_events_table,
-                                                  SCHEMA_TIME_ZONES};
+                                                  SCHEMA_TIME_ZONES,
+                                                  SCHEMA_DELIVERED};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

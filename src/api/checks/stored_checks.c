@@ -3,11 +3,13 @@
 #include "api/checks/checks.h"
 
 #include "base/thread.h"
+#include "events/guard/guard.h"
 #include "files/package/delivery_index.h"
 #include "files/package/delivery_reader.h"
 #include "files/package/kept_copies.h"
 #include "store/pipelines/pipelines.h"
 #include "store/projects/project_deletion.h"
+#include "store/queue/delivered.h"
 #include "store/sql.h"
 
 #define FIRST_SCHEMA_WITH_HOLDS 2
@@ -43,6 +45,19 @@ struct check {
     " WHERE ?1 IN ('', t.project) GROUP BY t.project"
 
 static const struct check checks[] = {
+    {{"engine_events_lost", "Delivered events are missing or damaged", MISSING_REMEDY, true},
+     QUEUE,
+     SCOPES_ALL,
+     DELIVERED_LOSSES},
+    {{"events_removed", "A mutation or a TTL has removed events from ClickHouse",
+      "If that was not intended, insert them from a backup. This warning ends after a day, or with "
+      "`tallyman engine accept-loss`.",
+      false},
+     QUEUE,
+     SCOPES_ALL,
+     "SELECT p.name, printf('%d of the events that were received %s', sum(removed), " DAYS_IN_WORDS
+     ")" OF_PROJECTS("delivered_days") " AND removed > 0 AND removed_ms > (unixepoch() - 86400) * "
+                                       "1000 GROUP BY +p.name"},
     {{"events_quarantined", "Events are in quarantine",
       "`tallyman quarantine list PROJECT` shows why. Fix the cause and run `tallyman quarantine "
       "retry PROJECT --all`, or correct or delete them.",
@@ -204,8 +219,11 @@ void checks_stored(const char *data)
     }
     uint64_t sweep = problem_sweep_begin();
     for (const struct check *c = checks; c < checks + CHECKS; c++) {
-        if (readable[c->database] &&
-            run_check(c, db[c->database], "", raise_found, NULL, &e) == 0) {
+        /* The guard lists a lost part, and its events are no second problem. */
+        bool listed = guard_has_lost_events() && strcmp(c->kind.code, "engine_events_lost") == 0;
+
+        if (listed || (readable[c->database] &&
+                       run_check(c, db[c->database], "", raise_found, NULL, &e) == 0)) {
             problem_sweep_end(sweep, &c->kind);
         }
     }

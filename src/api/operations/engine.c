@@ -1,35 +1,76 @@
-/* Checking the embedded engine's data, settling a loss, and recovering a project's events. */
+/* Checking the delivered events, settling a loss, and recovering a project's events. */
 #include "api/api.h"
 #include "base/timefmt.h"
+#include "events/clickhouse/reconcile_request.h"
 #include "events/guard/guard.h"
 #include "events/guard/project_recovery.h"
 #include "store/projects/review.h"
+#include "store/queue/delivered.h"
 #include "worker/job.h"
 
 #define COMPLETE_BYTES_MAX (4u << 20)
 
-static int put_report(struct call *call, int r, const struct guard_report *report)
+static int put_loss(void *out, struct sqlite3_stmt *row, struct err *e)
 {
+    (void)e;
+    jw_object(out, NULL);
+    jw_text(out, "project", db_column(row, LOSS_PROJECT));
+    jw_uint(out, "events", (uint64_t)sqlite3_column_int64(row, LOSS_EVENTS));
+    jw_uint(out, "corrections", (uint64_t)sqlite3_column_int64(row, LOSS_CORRECTIONS));
+    if (sqlite3_column_int64(row, LOSS_EVENTS) != 0) {
+        jw_time(out, "from", sqlite3_column_int64(row, LOSS_FIRST) * DELIVERED_DAY_MS);
+        jw_time(out, "until", (sqlite3_column_int64(row, LOSS_LAST) + 1) * DELIVERED_DAY_MS);
+    }
+    jw_end_object(out);
+    return 0;
+}
+
+static int put_report(struct call *call, struct err *e)
+{
+    const struct guard_report *report = call->state;
+    struct sqlite3 *db = store_db(call->m->store);
+    char loss[LOSS_DETAIL_BYTES];
+    int r = delivered_find_loss(db, "", loss, e);
+
     jw_uint(call->out, "parts", report->parts);
     jw_uint(call->out, "lost_parts", report->lost_parts);
+    if (r == 0 && loss[0] != '\0') {
+        jw_array(call->out, "losses");
+        r = sql_each(db, DELIVERED_LOSSES, SQL_ARGS(SQL_TEXT(SLICE(""))), put_loss, call->out, e);
+        jw_end_array(call->out);
+    }
     return r;
+}
+
+static bool is_external(const struct call *call)
+{
+    return call->m->clickhouse != NULL && !call->m->clickhouse->embedded;
+}
+
+/* An engine with lost parts may not start, so their report does not depend on it. */
+static int count_events(struct call *call, enum reconcile_scope scope, struct err *e)
+{
+    const struct guard_report *report = call->state;
+
+    return report->lost_parts != 0 ? 0 : reconcile_now(scope, &call->m->cancel, e);
 }
 
 static int check(struct call *call, struct err *e)
 {
-    struct guard_report report = {0};
+    int r = is_external(call) ? 0 : guard_check(call->state, e);
 
-    return put_report(call, guard_check(&report, e), &report);
+    return r != 0 ? r : count_events(call, RECONCILE_ALL, e);
 }
 
 static int settle(struct call *call, const char *complete, struct err *e)
 {
-    struct guard_report report = {0};
     struct store_reader *reader;
     int r = call_reader(call, &reader, e);
 
-    r = r != 0 ? r : guard_settle(store_reader_db(reader), complete, &report, e);
-    return put_report(call, r, &report);
+    if (r == 0 && (complete != NULL || !is_external(call))) {
+        r = guard_settle(store_reader_db(reader), complete, call->state, e);
+    }
+    return r != 0 ? r : count_events(call, RECONCILE_CHANGES, e);
 }
 
 static int recover(struct call *call, struct err *e)
@@ -42,6 +83,11 @@ static int recover(struct call *call, struct err *e)
 static int accept_loss(struct call *call, struct err *e)
 {
     return settle(call, NULL, e);
+}
+
+static int record_acceptance(struct call *call, struct err *e)
+{
+    return delivered_accept_losses(call->m->store, e);
 }
 
 static int recover_project(struct call *call, struct err *e)
@@ -70,6 +116,11 @@ static int record_recovery(struct call *call, struct err *e)
     const struct project_recovery *request = call->state;
     struct sqlite3 *db = store_db(call->m->store);
 
+    /* Before they are inserted, so that they are not taken for rows that a restore brought back. */
+    if (request->step == RECOVERY_COUNT && request->missing != 0) {
+        return sql_run(db, "UPDATE project_deletions SET purged_below = -1 WHERE name = ?1",
+                       SQL_ARGS(SQL_TEXT(request->into)), e);
+    }
     if (request->step != RECOVERY_INSERT) {
         return 0;
     }
@@ -94,6 +145,7 @@ static int report_recovery(struct call *call, struct err *e)
 
     (void)e;
     job_wake(JOB_RETENTION); /* it measures the stored size */
+    reconcile_soon(RECONCILE_CHANGES);
     jw_bool(call->out, "embedded", call->m->clickhouse->embedded);
     jw_uint(call->out, "missing", request->missing);
     jw_uint(call->out, "present", request->present);
@@ -104,17 +156,21 @@ static int report_recovery(struct call *call, struct err *e)
 static const char *const steps[] = {"check", "count", "insert", "queued", NULL};
 
 static const struct field output[] = {
-    FIELD(INT, "parts", "Parts of events_v2 that hold rows"),
+    FIELD(INT, "parts", "Parts of events_v2 that hold rows; 0 with an external ClickHouse"),
     FIELD(INT, "lost_parts", "Parts of events_v2 that are missing or damaged"),
+    FIELD(OBJECTS, "losses",
+          "For each project, the missing events and corrections, and the period of receipt",
+          .optional = true),
     {0}};
 
 const struct operation engine_operations[] = {
     // clang-format off
-    {.id = "check-engine", .summary = "Read all of the embedded engine's data and report damage",
+    {.id = "check-engine", .summary = "Check whether delivered events are missing or damaged",
      .method = HTTP_POST, .path = "/api/v1/engine/check", .status = 200,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
      .flags = OPERATION_SLOW_WORK | OPERATION_IDEMPOTENT, .command = "engine check",
-     .output = output, .work = check},
+     .state_size = sizeof(struct guard_report), .output = output, .work = check,
+     .reply = put_report},
     {.id = "recover-engine-events",
      .summary = "Insert the rows that `tallyman engine recover` has read from a backup",
      .method = HTTP_POST, .path = "/api/v1/engine/recover", .status = 200,
@@ -122,7 +178,8 @@ const struct operation engine_operations[] = {
      .flags = OPERATION_SLOW_WORK | OPERATION_NO_MCP, .body_bytes_max = COMPLETE_BYTES_MAX,
      .input = FIELDS(FIELD(TEXT, "complete", "The lost parts that the backup holds in full",
                            .max = COMPLETE_BYTES_MAX)),
-     .output = output, .work = recover},
+     .state_size = sizeof(struct guard_report), .output = output, .work = recover,
+     .reply = put_report},
     {.id = "recover-project-events",
      .summary = "Count or insert a project's events that `tallyman engine recover` has staged",
      .method = HTTP_POST, .path = "/api/v1/engine/recover-project", .status = 200,
@@ -143,10 +200,11 @@ const struct operation engine_operations[] = {
          FIELD(INT, "suppressed", "Events that were erased, deleted or corrected since")),
      .state_size = sizeof(struct project_recovery), .work = recover_project,
      .write = record_recovery, .reply = report_recovery},
-    {.id = "accept-engine-loss", .summary = "Give up the events that the embedded engine has lost",
+    {.id = "accept-engine-loss", .summary = "Give up the events that ClickHouse has lost",
      .method = HTTP_POST, .path = "/api/v1/engine/accept-loss", .status = 200,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_DESTRUCTIVE,
      .flags = OPERATION_SLOW_WORK | OPERATION_NO_MCP, .command = "engine accept-loss",
-     .output = output, .work = accept_loss},
+     .state_size = sizeof(struct guard_report), .output = output, .work = accept_loss,
+     .write = record_acceptance, .reply = put_report},
     // clang-format on
     {0}};

@@ -129,7 +129,12 @@ static int erase_match(struct call *call, const struct erase_match *match, struc
     r = mutation_head(call->m->store, call->project, &m.uuid, &match->remote, &head, e);
     r = r != 0 ? r : mutations_accept(call, &head, &m, e);
     c->deleted += r == 0;
-    return r == ERR_EVENT_DELETED ? 0 : r;
+    /* The search has found it although it is deleted, so ClickHouse may lack the tombstone. */
+    if (r == ERR_EVENT_DELETED && c->cursor.phase == ERASE_DELIVERED) {
+        r = mutation_resend(call->m->store, head.revision, e);
+        c->deleted += r > 0;
+    }
+    return r == ERR_EVENT_DELETED || r > 0 ? 0 : r;
 }
 
 /* The profile goes too, because it holds values from the erased events. */

@@ -11,6 +11,7 @@
 #include "events/persons/person_rules.h"
 #include "os/os.h"
 #include "store/projects/project_deletion.h"
+#include "store/queue/delivered.h"
 #include "store/sql.h"
 #include "json/tolerant.h"
 
@@ -270,9 +271,14 @@ static int write_slice(struct call *call, struct err *e)
 static int start_rebuild(struct call *call, struct err *e)
 {
     struct build *b = call->state;
+    char loss[LOSS_DETAIL_BYTES];
 
     b->stage = STARTING;
-    return guard_has_lost_events()
+    if (delivered_find_loss(store_db(call->m->store), call_input(call, "id")->text.ptr, loss, e) !=
+        0) {
+        return e->code;
+    }
+    return guard_has_lost_events() || loss[0] != '\0'
                ? err_set(e, ERR_CONFLICT,
                          "a rebuild needs all events, but some are missing or damaged; see "
                          "`tallyman status`")

@@ -61,7 +61,8 @@ static int put_losses(struct call *call, struct sqlite3 *db, struct err *e)
 
     static_assert(QUARANTINE_DAMAGED == 40, "the index quarantine_damaged has this condition");
     (void)snprintf(p.subject, sizeof p.subject, "%s", call_input(call, "id")->text.ptr);
-    if (guard_has_lost_events()) { /* projects share parts, so any of them may be affected */
+    /* Projects share parts, so any of them may be affected. A counted loss is listed later. */
+    if (guard_has_lost_events() && !((const struct manage_delivery *)call->state)->lost) {
         manage_put_problem(&call->scratch, &p);
     }
     if (damaged != 0) {
@@ -105,8 +106,7 @@ int manage_read_project_state(struct call *call, struct err *e)
     struct store_reader *reader;
     int r = call_reader(call, &reader, e);
 
-    r = r != 0 ? r : queue_project_status(reader, call->project, &d->status, e);
-    r = r != 0 ? r : mutation_count(store_reader_db(reader), call->project, &d->mutations, e);
+    r = r != 0 ? r : manage_delivery_read_with(reader, d, e);
     return r != 0 ? r : put_problems(call, store_reader_db(reader), e);
 }
 

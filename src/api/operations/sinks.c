@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "base/thread.h"
 #include "events/clickhouse/clickhouse.h"
+#include "events/clickhouse/reconcile_request.h"
 #include "events/clickhouse/shards.h"
 #include "os/file.h"
 #include "os/os.h"
@@ -126,6 +127,7 @@ static int accept_rows(struct call *call, struct err *e)
 static int adopt_table(struct call *call, struct err *e)
 {
     log_line(LOG_INFO, "sinks", "the ClickHouse table will be adopted at the next check");
+    reconcile_soon(RECONCILE_ALL);
     jobs_wake();
     if (call->m->sink != NULL) {
         sink_recheck(call->m->sink);

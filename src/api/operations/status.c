@@ -20,6 +20,8 @@
 #include "store/backup_record.h"
 #include "store/paused.h"
 #include "store/projects/project_deletion.h"
+#include "store/queue/delivered.h"
+#include "store/sql.h"
 #include "worker/job.h"
 
 #define REPAIR                                                                           \
@@ -74,14 +76,29 @@ void manage_delivery_begin(const struct call *call, struct manage_delivery *d)
     d->error[sizeof d->error - 1] = '\0';
 }
 
+int manage_delivery_read_with(struct store_reader *reader, struct manage_delivery *d, struct err *e)
+{
+    struct sqlite3 *db = store_reader_db(reader);
+    int64_t lost = 0;
+    int r = queue_project_status(reader, d->project, &d->status, e);
+
+    r = r != 0 ? r : mutation_count(db, d->project, &d->mutations, e);
+    if (r == 0) {
+        r = sql_numbers(
+            db, "SELECT 1 FROM (" DELIVERED_LOSSES ") JOIN projects USING (name) WHERE id = ?2",
+            SQL_ARGS(SQL_TEXT(SLICE("")), SQL_INT(d->project)), &lost, e);
+    }
+    d->lost = lost != 0;
+    return r;
+}
+
 int manage_delivery_read(const char *data, struct manage_delivery *d, struct err *e)
 {
     struct store_reader *reader = NULL;
     int r = store_reader_open(data, &reader, e);
 
     if (r == 0) {
-        r = queue_project_status(reader, d->project, &d->status, e);
-        r = r != 0 ? r : mutation_count(store_reader_db(reader), d->project, &d->mutations, e);
+        r = manage_delivery_read_with(reader, d, e);
         store_reader_close(reader);
     }
     return r;
@@ -118,7 +135,7 @@ void manage_put_delivery(struct buf *b, const struct manage_delivery *d)
     if (st->quarantined != 0) {
         jw_text(b, "repair", SLICE(REPAIR));
     }
-    if (guard_has_lost_events()) {
+    if (d->lost || guard_has_lost_events()) {
         jw_bool(b, "events_lost", true);
     }
     jw_end_object(b);

@@ -7,10 +7,12 @@
 #include <sys/param.h>
 
 #include "api/api.h"
+#include "events/clickhouse/reconcile_request.h"
 #include "events/clickhouse/script.h"
 #include "events/guard/guard.h"
 #include "events/guard/inventory.h"
 #include "os/os.h"
+#include "store/queue/delivered.h"
 #include "store/sql.h"
 #include "worker/job.h"
 
@@ -25,7 +27,7 @@
 #define OWN(table) table " WHERE project IN (SELECT id FROM projects WHERE ?2 IN ('', name))"
 #define MUTATIONS(state)                                                 \
     OWN("mutation_outbox JOIN mutation_audit USING (revision, project)") \
-    " AND revision <= ?1 AND state " state
+    " AND (revision <= ?1 OR applied_ms IS NOT NULL) AND state " state
 #define LAST_EVENT    "SELECT max(id) FROM events"
 #define LAST_MUTATION "SELECT max(revision) FROM mutation_outbox"
 
@@ -43,9 +45,15 @@ static const struct backlog {
     {"rejected corrections and deletions", LAST_MUTATION, MUTATIONS("= 'rejected'"), JOB_MUTATIONS,
      "see `tallyman mutation list PROJECT --state rejected`"},
     {"changes to persons", "SELECT max(version) FROM identity_dirty",
-     OWN("identity_dirty") " AND version <= ?1", JOB_PERSONS, NULL},
+     OWN("identity_dirty") " AND version <= max(?1,"
+     " ifnull((SELECT value FROM meta WHERE name = 'persons_sent'), 0))", JOB_PERSONS, NULL},
+    {"projects whose persons are sent again", "SELECT 0",
+     "projects WHERE ?2 IN ('', name) AND " PERSONS_ARE_SUSPECT, JOB_PERSONS, NULL},
+    {"days to search for erased users", "SELECT 0",
+     OWN("delivered_days INDEXED BY delivered_suspect") " AND suspect > 0", JOB_RECONCILE, NULL},
     {"erasures", "SELECT max(id) FROM user_erasures",
-     OWN("user_erasures") " AND id <= ?1 AND finished_ms = 0", JOB_ERASURES, NULL},
+     OWN("user_erasures") " AND (id <= ?1 OR subject = zeroblob(16)) AND finished_ms = 0",
+     JOB_ERASURES, NULL},
     {"project deletions", "SELECT max(requested_ms) FROM project_deletions",
      OWN("project_deletions") " AND requested_ms <= ?1 AND finished_ms IS NULL", JOB_DELETIONS,
      NULL},
@@ -61,6 +69,7 @@ struct wait {
     int64_t marks[BACKLOGS], counts[BACKLOGS];
     uint64_t begun[JOB_COUNT];       /* steps, when the backlogs were drained */
     char engine[WORKER_ERROR_BYTES]; /* why it is not ready */
+    char loss[LOSS_DETAIL_BYTES];
     struct err failure;
     char message[2000];
     unsigned items; /* in the message */
@@ -91,7 +100,7 @@ static int count_backlogs(struct wait *w, struct sqlite3 *db, struct err *e)
     int r = db_exec(db, "BEGIN", e);
 
     for (size_t i = 0; r == 0 && i < BACKLOGS; i++) {
-        char sql[300];
+        char sql[400];
 
         (void)snprintf(sql, sizeof sql, "SELECT count(*) FROM (SELECT 1 FROM %s LIMIT %d)",
                        backlogs[i].rows, w->expired ? -1 : 1);
@@ -135,6 +144,9 @@ static int check(struct call *call, struct sqlite3 *db, struct err *e)
     if (left != 0 || !w->ready) {
         w->drained = false;
         return MIN(left, 0);
+    }
+    if (!w->drained) {
+        reconcile_soon(RECONCILE_CHANGES);
     }
     w->done = true;
     for (enum job_id id = 0; id < JOB_COUNT; id++) {
@@ -183,6 +195,9 @@ static void poll_slice(void *ctx, struct http_body *body)
     if (r == 0 && !w->done && os_clock_mono_ns() >= w->deadline_ns) {
         w->expired = true;
         r = check(call, store_reader_db(reader), &w->failure);
+    }
+    if (r == 0 && (w->done || w->expired)) {
+        r = delivered_find_loss(store_reader_db(reader), w->project, w->loss, &w->failure);
     }
     w->failure.code = r;
     store_reader_close(reader);
@@ -277,7 +292,11 @@ static int describe_failure(struct call *call, struct err *e)
         }
     }
     if (w->lost) {
-        put_item(call, "lost events", 0, "they are missing or damaged. " LOSS_REMEDY);
+        char reason[LOSS_DETAIL_BYTES + 2 + sizeof MISSING_REMEDY];
+
+        (void)snprintf(reason, sizeof reason, "%s. " MISSING_REMEDY, w->loss);
+        put_item(call, "lost events", 0,
+                 guard_has_lost_events() ? "they are missing or damaged. " LOSS_REMEDY : reason);
     }
     jw_end_array(call->details);
     call->result.message = w->message;
@@ -315,7 +334,7 @@ static void after_slice(void *ctx, struct http_request *carrier)
     int r = e.code;
 
     (void)carrier;
-    w->lost = guard_has_lost_events();
+    w->lost = guard_has_lost_events() || w->loss[0] != '\0';
     if (r == 0 && !w->done) {
         r = w->expired && !call->m->stopping ? describe_failure(call, &e) : start_slice(call, &e);
     } else if (r == 0 && w->lost) {

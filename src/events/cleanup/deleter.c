@@ -11,6 +11,7 @@
 
 #include "base/ensure.h"
 #include "base/log.h"
+#include "events/clickhouse/reconcile_request.h"
 #include "events/query_table/session_table.h"
 #include "events/schema/events_schema.h"
 #include "os/os.h"
@@ -168,7 +169,9 @@ static int put_condition(const struct deletion *deletion, const char *table, str
 {
     *out = (struct buf){.failed = deletion->condition->failed};
     buf_put_slice(out, buf_slice(deletion->condition));
-    return deletion->narrow != NULL ? deletion->narrow(deletion->ctx, table, out, e) : 0;
+    int r = deletion->narrow != NULL ? deletion->narrow(deletion->ctx, table, out, e) : 0;
+    buf_put_cstr(out, deletion->lowers_counts ? "" : OWN_MUTATION);
+    return r;
 }
 
 static int start_statement(struct job *job, const char *table, struct buf *condition, int64_t rows,

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "base/log.h"
+#include "events/clickhouse/reconcile_request.h"
 #include "events/guard/guard_internal.h"
 #include "events/guard/part_check.h"
 #include "events/query_table/session_table.h"
@@ -422,6 +423,8 @@ static int repair_events(struct guard *g, void *ctx, struct err *e)
         guard_recovering = false;
     }
     r = r != 0 ? r : check_readable(&t->script, e);
+    /* Once the loss is settled, a dropped part would look like the operator's own deletion. */
+    r = r != 0 ? r : reconcile_now(RECONCILE_CHANGES, &g->stopping, e);
     r = r != 0 ? r : refill(g, &t->script, ENGINE_SESSIONS, e);
     r = r != 0 ? r : inventory_survey(&g->inventory, false, e);
     r = r != 0 ? r : settle(t, &salvaged, e);

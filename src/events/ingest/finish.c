@@ -14,6 +14,7 @@
 #include "events/ingest/identity.h"
 #include "events/ingest/internal.h"
 #include "events/persons/person_rules.h"
+#include "store/queue/delivered.h"
 
 /* Past either a request has a turn of the store for itself. */
 #define LARGE_EVENTS 2000
@@ -111,8 +112,12 @@ static int put_events(struct capture_batch *b, struct store *s, struct err *e)
     for (size_t i = 0; r == 0 && i < b->count; i++) {
         struct capture_event *ev = &b->event[i];
         if (ev->outcome == CAPTURE_STORED) {
-            r = ev->receipt.repeat ? 0 : queue_put(s, &ev->ev, &ev->receipt, e);
-            if (r == 0 && !ev->receipt.repeat) {
+            if (ev->lost_id != 0 && !ev->receipt.repeat) {
+                r = delivered_forget(s, &ev->ev, ev->lost_id, e);
+            }
+            r = r != 0 || ev->receipt.repeat ? r : queue_put(s, &ev->ev, &ev->receipt, e);
+            /* A lost event has changed its person already. */
+            if (r == 0 && !ev->receipt.repeat && ev->lost_id == 0) {
                 const struct person_event change = {.event_id = ev->receipt.event_id,
                                                     .project = b->project->name,
                                                     .ev = &ev->ev,

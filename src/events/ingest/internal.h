@@ -70,7 +70,8 @@ struct capture_event {
     struct slice given_uuid; /* v1: as the client wrote it */
     struct slice for_person; /* from person_rules_prepare */
     bool generated_uuid, needs_lookup;
-    int64_t asked; /* for receipts_need_lookup */
+    int64_t asked;   /* for receipts_need_lookup */
+    int64_t lost_id; /* in its receipt, if ClickHouse may have lost the event */
 };
 
 /* All of one request between its parsing and its answer. It lives in the request's arena; what the
@@ -95,7 +96,7 @@ struct capture_batch {
     size_t count, cap;
     bool correction;      /* the one event replaces a stored one */
     size_t lookups;       /* events with needs_lookup */
-    bool lookup_required; /* a receipt may have been pruned, so a failed lookup refuses */
+    bool lookup_required; /* a receipt may be pruned or its event lost, so a failure refuses */
     bool gaps_checked;
     int64_t deferred_through; /* the last event id that may be in the person backlog, or 0 */
     int64_t received_ms;

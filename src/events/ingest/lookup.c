@@ -1,9 +1,11 @@
-/* Asks ClickHouse about UUIDs whose receipts may have been pruned, or lost in a restore.
+/* Asks ClickHouse about UUIDs whose receipts may have been pruned, or lost in a restore, and about
+ * those whose events it may have lost.
  *
  * A request that has such UUIDs stores nothing in its first job. It waits on its own thread, and
  * its job then runs again with the results. Tombstones count, so a deleted event stays deleted.
  * If only a restore is the reason, a failed lookup does not refuse the request. */
 #include <stdlib.h>
+#include <sys/param.h>
 
 #include "base/log.h"
 #include "base/metrics.h"
@@ -12,6 +14,7 @@
 #include "events/mutations/mutation_row.h"
 #include "events/schema/events_schema.h"
 #include "os/os.h"
+#include "store/queue/delivered.h"
 #include "store/queue/receipts_prune.h"
 
 #define LOOKUPS_MAX         16 /* at a time; uploads and management calls share the threads */
@@ -28,20 +31,36 @@ struct lookup {
     struct capture_event *event[]; /* by UUID */
 };
 
+/* Returns 1 if the event needs a lookup. An earlier one counts only if it was for this receipt. */
+static int check_lost(struct capture_batch *b, struct store *s, struct capture_event *ev,
+                      struct err *e)
+{
+    int64_t asked_id = ev->lost_id;
+    int r = delivered_may_be_lost(s, slice_cstr(b->project->name), &ev->ev, &ev->lost_id, e);
+
+    return r != 0 ? r : ev->lost_id != 0 && ev->lost_id != asked_id;
+}
+
 int capture_plan_lookup(struct capture_batch *b, struct store *s, struct err *e)
 {
     const struct capture *c = b->c;
     bool gaps = c->gaps.active && !b->gaps_checked && os_clock_mono_ns() >= c->gap_retry_ns;
+    int lost = delivered_ever_lost(s, b->project->id, e);
+    int64_t lost_below = 1;
 
     b->lookups = 0;
     b->lookup_required = false;
-    if (store_pruned_filter(s)->keys == 0 && !gaps) {
-        return 0;
+    if (lost < 0 || (store_pruned_filter(s)->keys == 0 && !gaps && lost == 0)) {
+        return lost;
     }
     for (struct capture_event *ev = b->event; ev < b->event + b->count; ev++) {
         bool open = ev->outcome == CAPTURE_STORED && !ev->generated_uuid && !ev->receipt.repeat;
         int r = open ? receipts_need_lookup(s, b->project->id, &ev->ev.uuid, &ev->asked, e) : 0;
 
+        if (r == 0 && open && lost != 0) {
+            r = check_lost(b, s, ev, e);
+            lost_below = MAX(lost_below, ev->lost_id + 1);
+        }
         b->lookup_required |= r > 0;
         if (r == 0 && open && gaps && gap_filter_maybe(&c->gaps, &ev->ev.uuid)) {
             int64_t event_id;
@@ -56,7 +75,7 @@ int capture_plan_lookup(struct capture_batch *b, struct store *s, struct err *e)
         b->lookups += ev->needs_lookup;
     }
     b->gaps_checked |= gaps;
-    return 0;
+    return b->lookups == 0 ? receipts_flush(s, &lost_below) : 0;
 }
 
 /* Rows and events are in the same order. A request may hold a UUID more than once. */

@@ -20,6 +20,7 @@
 #include "events/mutations/mutation_row.h"
 #include "events/schema/events_schema.h"
 #include "os/os.h"
+#include "store/queue/delivered.h"
 #include "store/sql.h"
 
 #define CORRECTIONS_MAX  32u   /* in a batch; each may need megabytes */
@@ -168,7 +169,7 @@ static int find_copies(struct batch *b, struct err *e)
         "SELECT toUnixTimestamp64Milli(received_at) AS received_ms, %s AS shard, %s FROM " TABLE
         " WHERE project = ",
         spans_shards(s->target) ? "_shard_num" : "1",
-        b->first->m.deletion ? "uuid, revision, is_deleted" : "*");
+        b->first->m.deletion ? "uuid, revision, is_deleted, event_id" : "*");
     statement_put_string(&s->sql, b->project);
     for (const struct entry *entry = b->first; entry != NULL; entry = entry->next) {
         buf_put_cstr(&s->sql, entry == b->first ? " AND uuid IN (" : ",");
@@ -211,9 +212,12 @@ static void put_rows(struct batch *b, const struct copy *copies, const struct mu
 
     for (const struct copy *copy = copies; copy != NULL; copy = copy->next) {
         int64_t received_ms = statement_number(copy->row, "received_ms");
+        struct mutation of_copy = *m;
 
+        /* Events are counted by ID, so a row keeps the ID of the one that it replaces. */
+        of_copy.event_id = statement_number(copy->row, "event_id");
         covered = covered || received_ms == m->received_ms;
-        put_row(b, statement_number(copy->row, "shard"), m, received_ms, current);
+        put_row(b, statement_number(copy->row, "shard"), &of_copy, received_ms, current);
     }
     /* An original that was queued at acceptance may still arrive. */
     if (!covered) {
@@ -221,7 +225,7 @@ static void put_rows(struct batch *b, const struct copy *copies, const struct mu
     }
 }
 
-static void put_deletion(struct batch *b, const struct entry *entry)
+static int put_deletion(struct batch *b, const struct entry *entry, struct err *e)
 {
     struct mutation m = entry->m;
     int64_t stored_revision = statement_number(newest_row(entry), "revision");
@@ -232,9 +236,15 @@ static void put_deletion(struct batch *b, const struct entry *entry)
     }
     /* ClickHouse has lost the event. The tombstone still hides it if it is recovered later. */
     if (entry->copies == NULL && m.received_ms == 0) {
-        m.received_ms = m.accepted_ms;
+        int64_t day = 0;
+
+        if (delivered_lost_day(b->job->db, m.project, m.event_id, &day, e) != 0) {
+            return e->code;
+        }
+        m.received_ms = day != 0 ? day * DELIVERED_DAY_MS : m.accepted_ms;
     }
     put_rows(b, entry->copies, &m, SLICE(""));
+    return 0;
 }
 
 static int put_correction(struct batch *b, struct entry *entry, struct err *e)
@@ -264,8 +274,12 @@ static int build_rows(struct batch *b, struct err *e)
     int r = shard_layout_read(b->job->db, &b->layout, e);
 
     for (struct entry *entry = b->first; r == 0 && entry != NULL; entry = entry->next) {
+        int64_t stored_revision = statement_number(newest_row(entry), "revision");
+
+        entry->m.stored_ms = statement_number(newest_row(entry), "received_ms");
+        entry->m.stored_revision = stored_revision < entry->m.revision ? stored_revision : 0;
         if (entry->m.deletion) {
-            put_deletion(b, entry);
+            r = put_deletion(b, entry, e);
         } else {
             r = put_correction(b, entry, e);
         }

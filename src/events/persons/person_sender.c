@@ -15,6 +15,7 @@
 #include "os/os.h"
 #include "store/persons/persons.h"
 #include "store/projects/project_deletion.h"
+#include "store/queue/delivered.h"
 #include "json/writer.h"
 
 #define INTERVAL_MS     1000u
@@ -290,19 +291,20 @@ static uint64_t pause_ms(struct person_sender *s, bool sent)
 
 int person_sender_step(struct job *job, struct err *e)
 {
-    enum { IN_USE, UNSENT, COLUMNS };
+    enum { IN_USE, UNSENT, SUSPECT, COLUMNS };
     struct person_sender *s = JOB_STATE(job, struct person_sender);
     struct batch b = {0};
     int64_t found[COLUMNS] = {0};
-    int r = sql_numbers(
-        job->db, "SELECT EXISTS(SELECT 1 FROM person_ids), EXISTS(SELECT 1 FROM identity_dirty)",
-        NULL, found, e);
+    int r = sql_numbers(job->db,
+                        "SELECT EXISTS(SELECT 1 FROM person_ids), EXISTS(SELECT 1 FROM "
+                        "identity_dirty), " PERSONS_ARE_SUSPECT,
+                        NULL, found, e);
 
     unsigned shards = shard_count(job->clickhouse->target);
     bool filling = shards > 1 && !shard_layout_has_persons(job->db, shards);
 
     s->job = job;
-    s->next_check_ns = filling ? 0 : s->next_check_ns;
+    s->next_check_ns = filling || found[SUSPECT] != 0 ? 0 : s->next_check_ns;
     if (r == 0 && found[IN_USE] != 0) {
         if (!script_may(job->clickhouse, job->clickhouse->use)) {
             return found[UNSENT] != 0 ? JOB_AGAIN : 0;

@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "base/log.h"
+#include "events/clickhouse/reconcile_request.h"
 #include "events/engine/cold.h"
 #include "events/query_table/query_table_internal.h"
 #include "os/file.h"
@@ -303,6 +304,7 @@ int migration_advance(struct job *job, const struct catalog *c)
     s->timeout_ms = TIMEOUT_MS;
     /* An operator's mutation may have changed a month that was compared. */
     if (query_table_read_signs(s, &t->signs)) {
+        reconcile_soon(RECONCILE_CHANGES); /* the new table will not list the mutation */
         m->begun = false;
     }
     if (!c->feed || !c->next_is_current) {

@@ -56,7 +56,9 @@ static int delete_copies(struct job *job, struct search *search, struct err *e)
 
     job->clickhouse->use = USE_DELETE;
     buf_put_cstr(&condition, "is_deleted = 0");
-    int r = deleter_run(job, &(struct deletion){tables, &condition, narrow, .ctx = search}, e);
+    int r = deleter_run(
+        job, &(struct deletion){tables, &condition, narrow, .ctx = search, .lowers_counts = true},
+        e);
     buf_free(&condition);
     return r != 0 ? r : JOB_AGAIN;
 }

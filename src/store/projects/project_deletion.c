@@ -45,6 +45,7 @@ static const struct {
     {"chosen_columns", "project, property"},
     {"saved_queries", "project, name"},
     {"deleted_exports", "id"},
+    {"delivered_days", "project, day"},
     {"delivery_state", "project"},
     {"delivery_cursor", "one"},
 
@@ -212,9 +213,9 @@ static int clear_receipts(struct store *s, struct project_deletion *d, struct er
     return r;
 }
 
-static int finish(struct store *s, int64_t project, struct err *e)
+static int finish(struct store *s, const struct project_deletion *d, struct err *e)
 {
-    int64_t rejected = 0;
+    int64_t project = d->project, rejected = 0;
     int r = sql_numbers(s->db, "DELETE FROM project_counters WHERE project = ?1 RETURNING rejected",
                         SQL_ARGS(SQL_INT(project)), &rejected, e);
 
@@ -226,8 +227,12 @@ static int finish(struct store *s, int64_t project, struct err *e)
     if (r != 0) {
         return r;
     }
-    return sql_run(s->db, "UPDATE project_deletions SET finished_ms = ?2 WHERE project = ?1",
-                   SQL_ARGS(SQL_INT(project), SQL_INT((int64_t)os_clock_real_ms())), e);
+    return sql_run(
+        s->db,
+        "UPDATE project_deletions SET finished_ms = ?2, purged_below = ?3 WHERE project = ?1",
+        SQL_ARGS(SQL_INT(project), SQL_INT((int64_t)os_clock_real_ms()),
+                 SQL_INT(d->abandons_events ? -1 : s->next_id)),
+        e);
 }
 
 int project_deletion_clear_tables(struct store *s, struct project_deletion *d, struct err *e)
@@ -241,5 +246,5 @@ int project_deletion_clear_tables(struct store *s, struct project_deletion *d, s
             r = clear_table(s, d->project, project_tables[i].name, project_tables[i].key, e);
         }
     }
-    return r != 0 ? r : finish(s, d->project, e);
+    return r != 0 ? r : finish(s, d, e);
 }

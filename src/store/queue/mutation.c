@@ -210,6 +210,21 @@ int mutation_accept(struct store *s, const struct event_head *head, struct mutat
 
 /* ---- outcomes ---- */
 
+/* The tombstone of a queued original is its first row that ClickHouse has confirmed. */
+static int count_applied(struct store *s, const struct mutation *m, struct err *e)
+{
+    int64_t day = (m->received_ms != 0 ? m->received_ms : m->stored_ms) / DELIVERED_DAY_MS;
+    const struct delivered_day change = {.day = day,
+                                         .events = m->deletion && m->received_ms != 0,
+                                         .revisions = (int64_t)(uint32_t)m->revision -
+                                                      (uint32_t)m->stored_revision,
+                                         .first_id = m->event_id,
+                                         .last_id = m->event_id,
+                                         .oldest_day = day};
+
+    return delivered_save(s, m->project, &change, e);
+}
+
 int mutation_applied(struct store *s, const struct mutation *m, struct err *e)
 {
     int64_t now_ms = (int64_t)os_clock_real_ms();
@@ -221,6 +236,7 @@ int mutation_applied(struct store *s, const struct mutation *m, struct err *e)
     db_bind_int(s->st[ST_SUCCESS], 1, m->project);
     db_bind_int(s->st[ST_SUCCESS], 2, now_ms);
     r = db_run(s->st[ST_SUCCESS], "record a delivery", e);
+    r = r != 0 ? r : count_applied(s, m, e);
     /* The correction carried a snapshot of the original, which therefore counts as delivered. */
     bool was_queued = !m->deletion && m->received_ms != 0;
     r = r == 0 && was_queued ? queue_delivered(s, &m->event_id, 1, now_ms, e) : r;
@@ -233,6 +249,24 @@ int mutation_rejected(struct store *s, const struct mutation *m, struct err *e)
                    "UPDATE mutation_audit SET state = 'rejected', error_code = ?2"
                    " WHERE revision = ?1 AND state = 'pending'",
                    SQL_ARGS(SQL_INT(m->revision), SQL_INT(m->error_code)), e);
+}
+
+int mutation_resend(struct store *s, int64_t revision, struct err *e)
+{
+    int64_t project = 0;
+    int r = sql_numbers(s->db,
+                        "UPDATE mutation_audit AS a SET state = 'pending' WHERE revision = ?1"
+                        " AND kind = 'deletion' AND state = 'applied' AND " MUTATION_IS_NEWEST
+                        " AND " PROJECT_IS_LIVE("project") " RETURNING project",
+                        SQL_ARGS(SQL_INT(revision)), &project, e);
+
+    if (r != 0 || project == 0) {
+        return r;
+    }
+    r = sql_run(s->db,
+                "INSERT INTO mutation_outbox(revision, project, payload) VALUES(?1, ?2, x'')",
+                SQL_ARGS(SQL_INT(revision), SQL_INT(project)), e);
+    return r != 0 ? r : 1;
 }
 
 static int check_rejected(struct store *s, int64_t project, int64_t revision, bool cancel,

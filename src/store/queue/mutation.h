@@ -6,6 +6,7 @@
  *   state       in the outbox   next
  *   pending     yes             applied, rejected, superseded (a correction, by a deletion)
  *   rejected    yes             pending (retry), cancelled or superseded (a correction)
+ *   applied     no              pending (a deletion that ClickHouse has lost)
  *   the others  no
  *
  * Functions that take a store and write must run inside a store job. */
@@ -20,6 +21,8 @@
 /* Positive error codes are ClickHouse's. */
 #define MUTATION_ERROR_NO_ORIGINAL (-1) /* neither the queue nor ClickHouse has the event */
 #define MUTATION_ERROR_OUTDATED    (-2) /* ClickHouse has a tombstone or a newer revision */
+#define MUTATION_ERROR_LOST        (-3) /* of an applied correction: ClickHouse no longer has it */
+#define MUTATION_ERROR_GIVEN_UP    (-4) /* the same, and the operator has accepted that */
 
 struct mutation {
     int64_t revision, project, event_id;
@@ -27,8 +30,10 @@ struct mutation {
     bool deletion;
     struct slice actor, reason, state;
     int64_t error_code, accepted_ms, applied_ms;
-    int64_t received_ms;  /* of the original if it was queued at acceptance, else 0 */
-    uint64_t route;       /* likewise; see shard_layout.h */
+    int64_t received_ms; /* of the original if it was queued at acceptance, else 0 */
+    uint64_t route;      /* likewise; see shard_layout.h */
+    int64_t stored_ms,
+        stored_revision;  /* the receipt time and revision of the row that it replaces */
     struct slice payload; /* of a correction in the outbox: the new content as a ClickHouse row */
 };
 
@@ -55,6 +60,9 @@ int mutation_accept(struct store *s, const struct event_head *head, struct mutat
 /* These two do nothing if the mutation has left the outbox meanwhile. */
 int mutation_applied(struct store *s, const struct mutation *m, struct err *e) MUST_CHECK;
 int mutation_rejected(struct store *s, const struct mutation *m, struct err *e) MUST_CHECK;
+/* Puts an applied deletion into the outbox again, whatever its limit. Returns 1, 0 if the revision
+ * is no such deletion, or an error. */
+int mutation_resend(struct store *s, int64_t revision, struct err *e) MUST_CHECK;
 /* ERR_NOT_FOUND, or ERR_CONFLICT unless the mutation is rejected (and, to cancel, a correction). */
 int mutation_retry(struct store *s, int64_t project, int64_t revision, struct err *e) MUST_CHECK;
 int mutation_cancel(struct store *s, int64_t project, int64_t revision, struct err *e) MUST_CHECK;

@@ -234,6 +234,10 @@ static int remove_run(struct store *s, const struct run *run, const int64_t *del
         if (r >= 0 && delivered_ms != NULL && !p->success) {
             r = record_success(s, p, *delivered_ms, e);
         }
+        if (r >= 0 && delivered_ms != NULL) {
+            r = delivered_count(s, project, &p->delivered, id, sqlite3_column_int64(st, 3),
+                                sqlite3_column_int64(st, 4), e);
+        }
         if (r < 0) {
             sqlite3_reset(st);
             return r;

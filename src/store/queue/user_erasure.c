@@ -7,6 +7,7 @@
 #include "store/node_state.h"
 #include "store/persons/person_refusals.h"
 #include "store/projects/project_deletion.h"
+#include "store/queue/delivered.h"
 #include "store/queue/suppression.h"
 
 /* The column `search`. */
@@ -130,16 +131,19 @@ int user_erasure_backlog(struct sqlite3 *db, const struct user_erasure *x,
     if (r != 0 || out->deletions != 0 || x->step != ERASURE_TOMBSTONES) {
         return r;
     }
-    /* A person's UUID is the hash of one of its ids, also for those that were merged into it. */
+    /* A person's UUID is the hash of one of its ids, also for those that were merged into it.
+     * An erasure that does not know all ids waits for every row that is sent again. */
     return sql_numbers(
         db,
         "WITH own AS (SELECT hash FROM user_erasure_ids WHERE erasure = ?2)"
         " SELECT 1 FROM identity_dirty d WHERE project = ?1 AND ("
         " ifnull((SELECT hash FROM person_ids WHERE id = d.id),"
         "  (SELECT uuid FROM persons WHERE id = d.person)) IN own"
-        " OR person IN (SELECT person FROM erased_id_links WHERE project = ?1 AND hash IN own))"
-        " LIMIT 1",
-        SQL_ARGS(SQL_INT(x->project), SQL_INT(x->id)), &out->persons, e);
+        " OR person IN (SELECT person FROM erased_id_links WHERE project = ?1 AND hash IN own)"
+        " OR (?3 OR NOT EXISTS(SELECT 1 FROM own))"
+        " AND version <= (SELECT value FROM meta WHERE name = 'persons_sent'))"
+        " UNION ALL SELECT 1 WHERE " PERSONS_ARE_SUSPECT " LIMIT 1",
+        SQL_ARGS(SQL_INT(x->project), SQL_INT(x->id), SQL_INT(x->carried)), &out->persons, e);
 }
 
 /* ---- persons ---- */

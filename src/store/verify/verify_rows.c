@@ -9,6 +9,7 @@
 #include "base/ensure.h"
 #include "base/hash.h"
 #include "store/destination/settings.h"
+#include "store/queue/delivered.h"
 #include "store/queue/event_row.h"
 #include "store/schema.h"
 #include "store/schema_exports.h"
@@ -230,6 +231,7 @@ static const struct walk walks[] = {
     {"quarantine", 1, INT32_MAX, 1, QUARANTINE, {K(QUARANTINE)}, 1},
     {"rejected", 1, INT32_MAX, 1, REJECTED, {K(PROJECT)}, 1},
     {"delivery_state", 1, INT32_MAX, 1, STATE, {K(PROJECT)}, 1},
+    {"delivered_days", 28, INT32_MAX, 1, VERIFY_DELIVERED, {K(PROJECT)}, 1},
     {"cookieless_projects", 11, INT32_MAX, 1, COOKIELESS, {K(PROJECT)}, 1},
     {"enriched_projects", 16, INT32_MAX, 1, ENRICHED, {K(PROJECT)}, 1},
     {"report_exclusions", 23, INT32_MAX, 1, EXCLUSIONS, {K(PROJECT), K(PROJECT)}, 2},

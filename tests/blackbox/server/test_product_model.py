@@ -20,6 +20,7 @@ import pytest
 from both_engines import EAGER
 from capture_cluster import CaptureInstance
 from capture_world import Far, children, program
+from clickhouse_faults import Snapshot, lose_parts
 from conftest import batch, free_port, replay_all, tallyman, verify
 from contract import Contract
 from export_client import ENV, Export, now, server_flags
@@ -77,6 +78,7 @@ class Project(Export, Persons):
         self.model = Model({user: run.new_user(user) for user in USERS})
         self.versions = set()  # every (UUID, event, distinct_id, version) that was acknowledged
         self.optional = set()  # UUIDs that may have been removed before a pipeline reached them
+        self.resent = set()  # UUIDs that ClickHouse lost, and that may be exported twice
         self.needs_review = False  # it was restored, and its events are in an external ClickHouse
         self.add_key()
 
@@ -159,7 +161,8 @@ class Project(Export, Persons):
         rows = [version(row) for manifest in self.manifests().values() for file in manifest["files"]
                 for row in self.read_file(manifest, file)]
         keys = {row[0] for row in rows}
-        assert len(keys) == len(rows) and set(rows) <= self.versions
+        assert len(keys - self.resent) == sum(row[0] not in self.resent for row in rows)
+        assert set(rows) <= self.versions
         assert self.model.events.keys() - self.optional <= keys
 
 
@@ -507,8 +510,44 @@ class Run:
         assert self.server.get("/api/v1/query-table", unix=True).json["state"] == (
             "ready" if self.has_query_table else "off")
 
+    def clickhouse_servers(self):
+        return []
+
+    def logs(self):
+        return self.server.log
+
+    def lose_events(self):
+        """Nothing so far may have looked like a loss. A snapshot that is put back and a dropped part always do."""
+        project = self.rng.choice(self.projects)
+        erased, user = self.rng.sample(list(project.model.users.values()), 2)
+        events = []
+
+        def deliver():
+            events[:] = (self.new_event(project, user, VIEW) for _ in range(3))
+            project.send(*events)
+            self.server.settle()
+
+        def resend():
+            assert "lacks 3 of the events" in self.server.cli("wait", "--timeout", "110", check=1).stderr
+            project.send(*events, *events)
+            project.resent.update(event["uuid"] for event in events)
+            self.server.settle()
+
+        self.capture(project, erased)
+        self.settle()
+        self.server.cli("status", check=0)
+        assert "engine_events_lost" not in self.logs() and "events_removed" not in self.logs()
+        lose_parts(self.clickhouse_servers() or [self], deliver)
+        resend()
+        snapshot = Snapshot(self.server, self.clickhouse_servers(), self.workdir / "snapshot")
+        self.erase(project, erased)
+        deliver()
+        snapshot.put_back()
+        resend()
+
     def check(self):
         self.recover()
+        self.lose_events()
         until = now()
         self.settle()
         assert self.event_tables() == {"events_v2"}
@@ -552,6 +591,12 @@ class ClusterRun(Run):
 
     def sql(self, statement):
         return self.instance.clickhouse.sql(statement)
+
+    def clickhouse_servers(self):
+        return [self.instance.clickhouse]
+
+    def logs(self):
+        return "".join(node.log for node in self.instance.nodes)
 
     def kill_engine(self, project, user):
         self.instance.clickhouse.kill()
@@ -647,6 +692,9 @@ class ShardRun(Run):
     def sql(self, statement):
         self.revive()
         return self.shards.everywhere(statement)
+
+    def clickhouse_servers(self):
+        return self.shards
 
     def revive(self):
         if self.lost:

@@ -1,0 +1,36 @@
+/* reconcile_request: asks the job of events/reconcile to compare ClickHouse with what it has
+ * confirmed. */
+#ifndef CLICKHOUSE_RECONCILE_REQUEST_H
+#define CLICKHOUSE_RECONCILE_REQUEST_H
+
+#include "worker/job.h"
+
+/* In the condition of a mutation, it shows that the mutation explains no missing event. */
+#define OWN_MUTATION_TEXT "sent by Tallyman"
+#define OWN_MUTATION      " AND notEmpty('" OWN_MUTATION_TEXT "')"
+
+enum reconcile_scope {
+    RECONCILE_CHANGES,
+    RECONCILE_ALL /* every day, as if ClickHouse had restarted */
+};
+
+/* ---- any thread ---- */
+
+/* The job's next step makes a pass, and the job is not idle until one has succeeded. */
+void reconcile_soon(enum reconcile_scope scope);
+/* Also blocks until that pass has ended. Returns its error. */
+int reconcile_now(enum reconcile_scope scope, const atomic_bool *cancel, struct err *e) MUST_CHECK;
+/* Rises whenever a pass finds that ClickHouse may have gone back to an earlier state. */
+unsigned reconcile_rollbacks(void);
+
+/* ---- for the job ---- */
+
+/* Requests are numbered in order. This is static, because a request may outlive the job. */
+extern struct reconcile_requests {
+    _Atomic uint64_t asked, asked_for_all, done, failed;
+    atomic_uint rollbacks;
+} reconcile_requests;
+/* Ends the requests up to `asked` with this error. */
+void reconcile_fail(uint64_t asked, const struct err *e);
+
+#endif

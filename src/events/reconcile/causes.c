@@ -1,0 +1,123 @@
+/* Finds out whether the operator has deleted events. The embedded engine has no system.mutations,
+ * so its files are read instead. They also show a dropped partition, as an empty part. */
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/param.h>
+
+#include "base/timefmt.h"
+#include "events/guard/guard.h"
+#include "events/guard/part_check.h"
+#include "events/guard/parts.h"
+#include "events/reconcile/pass.h"
+#include "os/os.h"
+
+#define MUTATION_FILE "mutation_"
+
+struct search {
+    char dir[OS_PATH_BYTES];
+    int64_t latest;
+};
+
+static int read_mutation(void *ctx, const char *name)
+{
+    struct search *search = ctx;
+    struct buf text = {0};
+
+    if (slice_starts(slice_cstr(name), SLICE(MUTATION_FILE)) &&
+        part_read_file(search->dir, name, &text, &(struct err){0}) == 0 &&
+        strstr(text.ptr, OWN_MUTATION_TEXT) == NULL &&
+        (strstr(text.ptr, "DELETE ") != NULL || strstr(text.ptr, "_row_exists") != NULL ||
+         strstr(text.ptr, "MATERIALIZE TTL") != NULL)) {
+        search->latest = MAX(search->latest, strtoll(name + strlen(MUTATION_FILE), NULL, 10));
+    }
+    buf_free(&text);
+    return 0;
+}
+
+static int read_embedded(const char *data, struct direct_deletions *out, struct err *e)
+{
+    struct search search = {0};
+    struct buf parts = {0};
+    struct part table;
+    int r = parts_find_table(data, EVENTS_DATABASE, EVENTS_TABLE, &table, e);
+
+    if (r != 0 || table.table_id[0] == '\0') {
+        return r;
+    }
+    part_path(search.dir, data, &table);
+    (void)os_list(search.dir, read_mutation, &search); /* a migration may have just dropped it */
+    out->latest = search.latest;
+    r = search.latest != 0 ? parts_list(data, ENGINE_EVENTS, &parts, e) : 0;
+    FOR_EACH_PART (part, &parts) {
+        out->running |= (int64_t)MAX(part->mutation, part->first) < search.latest &&
+                        part->place != PLACE_DETACHED && part_is_active(&parts, part);
+    }
+    buf_free(&parts);
+    return r;
+}
+
+int causes_read_deletions(struct pass *p, struct direct_deletions *out, struct err *e)
+{
+    struct script *s = p->s;
+    int r = 0;
+
+    *out = (struct direct_deletions){0};
+    if (s->target->embedded) {
+        return read_embedded(s->target->data, out, e);
+    }
+    FOR_EACH_SHARD (s, r == 0) {
+        r = pass_send(p, "{{direct deletions}}", NULL, e);
+        out->latest = MAX(out->latest, script_column(s, "latest"));
+        if (r != 0 && script_allow(s, CODE_ACCESS_DENIED)) {
+            r = pass_send(p, "{{mutated parts}}", NULL, e);
+            out->latest += script_column(s, "latest");
+        }
+        out->running |= script_column(s, "running") != 0;
+    }
+    return r;
+}
+
+int causes_read(struct pass *p, struct causes *out, struct err *e)
+{
+    struct script *s = p->s;
+    struct direct_deletions deletions;
+
+    if (guard_has_lost_events()) {
+        return 0;
+    }
+    int r = causes_read_deletions(p, &deletions, e);
+    out->mutation = deletions.latest > p->seen_deletion;
+    FOR_EACH_SHARD (s, r == 0) {
+        r = pass_send(p, "{{TTL}}", NULL, e);
+        out->received_before = MAX(out->received_before, script_column(s, "received_before"));
+        out->happened_before = MAX(out->happened_before, script_column(s, "happened_before"));
+    }
+    if (r == 0 && s->target->embedded) {
+        r = parts_list(s->target->data, ENGINE_EVENTS, &out->parts, e);
+    }
+    return r;
+}
+
+/* Events that arrive after the drop are in later parts. */
+static bool partition_was_dropped(const char *data, const struct buf *parts, int64_t day)
+{
+    char time[TIMEFMT_MS_LEN + 1], name[sizeof "YYYYMMDD"];
+
+    timefmt_ms(time, (uint64_t)(day * DELIVERED_DAY_MS));
+    (void)snprintf(name, sizeof name, "%.4s%.2s%.2s", time, time + 5, time + 8);
+    FOR_EACH_PART (part, parts) {
+        if (slice_starts(slice_cstr(name), slice_cstr(part->partition)) &&
+            part->place != PLACE_DETACHED && part_is_active(parts, part)) {
+            return part_rows(data, part) == 0;
+        }
+    }
+    return false;
+}
+
+bool causes_explain(const struct pass *p, const struct causes *causes, int64_t day,
+                    int64_t oldest_day, bool lacks_first_event)
+{
+    return causes->mutation || day < causes->received_before ||
+           MAX(oldest_day, 0) < causes->happened_before ||
+           (lacks_first_event && partition_was_dropped(p->s->target->data, &causes->parts, day));
+}

@@ -1,0 +1,189 @@
+"""ClickHouse loses rows or goes back in time. The server reports that, and puts right what it can."""
+import concurrent.futures
+import json
+
+import pytest
+from both_engines import serving
+from clickhouse_faults import Snapshot, lose_parts
+from mutation_client import TABLE, edit_database
+from person_client import event
+from real_shards import RealShards
+from shard_site import Site, remove_old_parts_soon, uuids
+from waiting import wait_for
+
+pytestmark = pytest.mark.costly
+LOST = "engine_events_lost"
+EVERYWHERE = pytest.mark.parametrize("server", ["embedded", "external", "shards"], indirect=True)
+ON_BOTH = pytest.mark.parametrize("server", ["embedded", "external"], indirect=True)
+
+
+@pytest.fixture
+def server(request):
+    with serving(getattr(request, "param", "external")) as started:
+        yield started
+
+
+def externals(server):
+    return list(server.clickhouse) if isinstance(server.clickhouse, RealShards) else [server.clickhouse] * bool(
+        server.clickhouse)
+
+
+def column(server, statement):
+    return sorted(line for each in externals(server) or [server] for line in each.sql(statement).split())
+
+
+def visible(site):
+    return column(site.server, f"SELECT uuid FROM {TABLE} FINAL WHERE project = '{site.name}'")
+
+
+def users(count):
+    return [event(f"user{n}") for n in range(count)]
+
+
+def check_loss(site, text):
+    assert text in site.server.cli("wait", "--timeout", "90", check=1).stderr
+    assert text in site.problems()[LOST] and site.delivery()["events_lost"]
+
+
+def check_clean(site):
+    site.server.settle()
+    assert not site.problems().keys() & {LOST, "events_removed", "engine_unchecked"}
+
+
+@EVERYWHERE
+def test_a_restore_is_reported_and_put_right(server, workdir):
+    site, other, deleted = Site(server), Site(server), Site(server)
+    kept, doomed, corrected = site.deliver(users(3))
+    site.deliver([event("ann", set={"mail": "ann"}), event("ann")])
+    other.deliver(users(2))
+    deleted.deliver([event("old", set={"a": 1})])
+    server.allow_queries()
+    for each in externals(server):
+        remove_old_parts_soon(each)
+    snapshot = Snapshot(server, externals(server), workdir / "snapshot")
+    erased, *lost = site.deliver([event("ann"), event("bob", set={"a": 1}), *users(9)])
+    site.delete(doomed["uuid"])
+    revision = site.change(corrected, event="right")
+    site.cli("erase", "ann", "--physical", "--yes")
+    deleted.delete_project()
+    successor = Site(server, name=deleted.name)
+    check_clean(site)
+
+    snapshot.put_back()
+    later = [event("new", set={"a": 2})]
+    successor.send(*later)
+    check_loss(site, "lacks 10 of the events")
+    assert f"lacks 1 of the corrections from revision {revision}" in site.problems()[LOST]
+    assert [row["revision"] for row in site.mutations() if "error" in row] == [revision]
+    assert site.request("POST", "query", {"sql": "SELECT 1"}).json["delivery"]["events_lost"]
+    server.cli("status", check=1)
+    server.cli("verify", check=3)
+    server.settle(other.name)
+    assert "events_lost" not in other.delivery() and site.name not in other.request("GET", "status").body.decode()
+    assert visible(site) == uuids([kept, corrected]) and visible(successor) == uuids(later)
+    assert column(server, f"SELECT uuid FROM {TABLE} WHERE distinct_id = 'ann'") == []
+    assert set(column(server, "SELECT distinct_id FROM tallyman.person_ids_v1")) == {"bob", "new"}
+
+    with concurrent.futures.ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda _: site.send(kept, doomed, erased, *lost[:4], lost[0]), range(4)))
+    check_loss(site, "lacks 6 of the events")
+    path = workdir / "events.jsonl"
+    path.write_text("".join(json.dumps(item | {"timestamp": "2024-01-01T00:00:00Z"}) + "\n" for item in lost))
+    server.cli("import", "--project", site.name, str(path), check=0)
+    site.change(corrected, revision)
+    check_clean(site)
+    site.check_events([kept, corrected, *lost])
+    server.cli("verify", check=0)
+
+
+def test_an_erasure_deletes_rows_whose_tombstones_are_lost(server):
+    site = Site(server)
+    site.deliver([event("ann"), event("ann")])
+    lose_parts([server], lambda: site.cli("erase", "ann", "--yes"))
+    site.cli("erase", "ann", "--yes")
+    assert visible(site) == []
+    check_clean(site)
+
+
+def test_a_broken_part_is_reported_without_a_request(server):
+    site = Site(server)
+    lost = site.deliver(users(5))
+    server.clickhouse.kill()
+    for path in server.clickhouse.path.glob("data/store/*/*/2*_*/*"):
+        path.write_bytes(b"")
+    server.clickhouse.start()
+    assert "lacks 5" in wait_for(lambda: site.problems().get(LOST))
+    server.kill()
+    server.start()
+    [loss] = json.loads(server.cli("engine", "check", "--json", check=3).stdout)["losses"]
+    assert (loss["project"], loss["events"]) == (site.name, 5)
+    server.cli("engine", "accept-loss", "--yes", check=0)
+    check_clean(site)
+    assert uuids(site.deliver(lost)) == visible(site)
+
+
+@EVERYWHERE
+def test_rows_that_return_are_stored_once_and_stay_erased(server):
+    site = Site(server)
+    kept, lost = site.deliver(users(20)), users(6)
+    parts = lose_parts(externals(server) or [server], lambda: site.deliver([*lost, event("ann")]), "DETACH")
+    check_loss(site, "lacks 7")
+    site.cli("erase", "ann", "--yes")
+    site.send(*lost[:2])
+    check_loss(site, "lacks 5")
+    for each, part in parts:
+        each.sql(f"ALTER TABLE {TABLE} ATTACH PART '{part}'")
+    check_clean(site)
+    assert visible(site) == uuids(kept, lost)
+
+
+@pytest.mark.parametrize("server", ["embedded"], indirect=True)
+def test_counted_losses_are_recovered_from_a_backup(server, workdir):
+    site, backup = Site(server), str(workdir / "backup")
+    kept, lost = site.deliver(users(2)), users(3)
+    lose_parts([server], lambda: site.deliver(lost) and server.cli("backup", backup, check=0))
+    check_loss(site, "lacks 3")
+    server.cli("backup", "--replace", backup, check=3)
+    assert "recovered 3 events" in server.cli("engine", "recover", backup, check=0).stdout
+    check_clean(site)
+    assert visible(site) == uuids(kept, lost)
+
+
+@ON_BOTH
+def test_the_operators_own_deletions_are_warnings_and_excuse_no_later_loss(server):
+    site = Site(server)
+    events = site.deliver([*users(5), event("old", at=1_600_000_000)])
+    for count, statement in enumerate([f"ALTER TABLE {TABLE} DELETE WHERE distinct_id = 'user0'",
+                                       f"DELETE FROM {TABLE} WHERE distinct_id = 'user1'"], 1):
+        server.sql(f"{statement} SETTINGS mutations_sync = 1")
+        site.deliver(events)
+        server.cli("status", check=0)
+        assert f"{count} of the events" in site.problems()["events_removed"] and len(visible(site)) == 6 - count
+    server.sql(f"ALTER TABLE {TABLE} MODIFY TTL toDateTime(received_at) + INTERVAL 1 YEAR SETTINGS mutations_sync = 1")
+    server.settle()
+    lose_parts([server], lambda: site.deliver(users(2)))
+    check_loss(site, "lacks 2")
+    server.cli("engine", "accept-loss", "--yes", check=0)
+    server.sql(f"ALTER TABLE {TABLE} MODIFY TTL toDateTime(timestamp) + INTERVAL 1 YEAR "
+               "SETTINGS materialize_ttl_after_modify = 0")
+    site.deliver([event("old", at=1_600_000_000)])
+    server.sql(f"OPTIMIZE TABLE {TABLE} FINAL")
+    server.settle()
+    assert "2 of the events" in site.problems()["events_removed"]
+
+
+def test_events_from_before_the_upgrade_are_counted_from_clickhouse(server):
+    site = Site(server)
+
+    def deliver_and_upgrade():
+        site.deliver(users(4))
+        assert server.stop() == 0
+        edit_database(server, "DROP TABLE delivered_days; DROP TABLE compared_days; DROP INDEX mutation_lost; "
+                              "ALTER TABLE project_deletions DROP purged_below; "
+                              "ALTER TABLE project_deletions DROP returned; PRAGMA user_version = 27")
+        server.start()
+        check_clean(site)
+
+    server.settle()
+    lose_parts([server], deliver_and_upgrade)
+    check_loss(site, "lacks 4")
