@@ -11,7 +11,7 @@ import sqlite3
 import sys
 import time
 
-from bench.peers.engine_server import Server, data_directory, launch, serve
+from bench.peers.engine_server import Server, data_directory, serve
 from bench.workloads.large_reports import EVENTS, LOAD_STEP, insert_events
 
 DAY_EVENTS = min(EVENTS, 2 * 86400)  # a day of the small site
@@ -49,12 +49,12 @@ def large_table(build: pathlib.Path) -> None:
                 for first in range(0, EVENTS, LOAD_STEP):
                     insert_events(server, first, min(LOAD_STEP, EVENTS - first), int(time.time()))
         (data / "paused").touch()  # keeps other background work out of the measurement
-        with launch(str(build / "tallyman"), data, "--listen", "") as server:
-            server.wait_until("the engine has started", (data / "engine/engine.sock").exists)
+        with serve(build, data, "--listen", "") as server:
+            server.api("wait", {"timeout": 3600})
         # The generated events count as delivered before an upgrade.
         with contextlib.closing(sqlite3.connect(data / "tallyman.sqlite")) as db:
-            db.executescript("REPLACE INTO delivered_days SELECT id, 0, 0, 0, 1, 1 << 62, 0, 0, 0, 0, 0, 0, 0 "
-                             "FROM projects")
+            db.executescript("REPLACE INTO delivered_days(project, day, events, revisions, first_id, last_id, "
+                             "oldest_day, changed) SELECT id, 0, 0, 0, 1, 1 << 62, 0, 0 FROM projects")
             with serve(build, data, "--listen", "") as server:
                 server.api("wait", {"timeout": 3600})
                 cost = full_pass(server, 1)

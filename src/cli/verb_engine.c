@@ -70,6 +70,7 @@ static int recover_days(const struct recover_options *o, const char *data, struc
     struct slice losses = SLICE("[]"), loss;
     char project[PROJECT_NAME_MAX + 1], from[40], until[40];
     struct recover_options one = *o;
+    bool failed = false;
 
     one.project = project;
     one.from = from;
@@ -82,11 +83,11 @@ static int recover_days(const struct recover_options *o, const char *data, struc
         if (json_member_text(loss, SLICE("project"), project, sizeof project) &&
             json_member_text(loss, SLICE("from"), from, sizeof from) &&
             json_member_text(loss, SLICE("until"), until, sizeof until)) {
-            (void)recover_project(&one, &recovery);
+            failed |= recover_project(&one, &recovery) == EXIT_FAILED;
             recovery_end(&recovery);
         }
     }
-    return post(&o->server, "/api/v1/engine/check", SLICE("{}"), report);
+    return failed ? EXIT_FAILED : post(&o->server, "/api/v1/engine/check", SLICE("{}"), report);
 }
 
 static int recover_lost(const struct recover_options *o, struct recovery *recovery,

@@ -102,7 +102,7 @@ static void put_error(struct buf *b, int64_t code)
     } else if (code == MUTATION_ERROR_OUTDATED) {
         jw_cstr(b, "error", "ClickHouse has a tombstone or a newer revision");
     } else if (code == MUTATION_ERROR_LOST || code == MUTATION_ERROR_GIVEN_UP) {
-        jw_cstr(b, "error", "ClickHouse has lost this correction; repeat it");
+        jw_cstr(b, "error", "ClickHouse lost this correction");
     } else if (code > 0) {
         jw_cstr(b, "error", text);
         jw_uint(b, "error_code", (uint64_t)code);

@@ -154,7 +154,7 @@ static int check_time_zone(const struct input *zone, struct err *e)
     char path[sizeof ZONE_FILES + PROJECT_ZONE_MAX];
     struct os_stat st;
 
-    if (!zone->given) {
+    if (zone->text.len == 0) { /* an empty one removes the setting */
         return 0;
     }
     if (analysis_check_zone(zone->text, e) != 0) {

@@ -84,7 +84,7 @@ UPDATE delivered_days AS d SET missing = missing + ?3, lost_through = last_id
 WHERE project = ?1 AND day = ?2 AND NOT {{has expired}}
 
 -- name: save a removal
-UPDATE delivered_days AS d SET removed = removed + ?3, removed_ms = unixepoch() * 1000
+UPDATE delivered_days AS d SET removed = removed + ?3, removed_ms = unixepoch() * 1000, removed_through = last_id
 WHERE project = ?1 AND day = ?2 AND NOT {{has expired}}
 
 -- ---- ClickHouse: the counts ----
@@ -171,7 +171,7 @@ SELECT value FROM json_each(?1, '$.outdated')
 UNION ALL
 SELECT value FROM json_each(?1, '$.absent') CROSS JOIN mutation_audit m ON m.revision = value
 WHERE EXISTS(SELECT 1 FROM delivered_days d WHERE d.project = m.project AND lost_through > 0 AND missing > 0
-  AND m.event_id BETWEEN first_id AND lost_through)
+  AND m.event_id BETWEEN first_id AND lost_through AND m.event_id > max(removed_through, accepted_through))
 
 -- The error -3 is MUTATION_ERROR_LOST.
 -- name: mark lost corrections

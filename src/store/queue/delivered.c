@@ -11,10 +11,10 @@
 #include "store/sql.h"
 #include "store/verify/verify_internal.h"
 
-_Static_assert(MUTATION_ERROR_LOST == -3, "the index mutation_lost has this condition");
-
-#define LOST_DAY \
-    "(SELECT day FROM " LOST_DAYS " AND missing > 0 AND ?2 BETWEEN first_id AND lost_through)"
+/* An event that may have been removed or given up earlier must not make up for this loss. */
+#define LOST_DAY                                                                              \
+    "(SELECT day FROM " LOST_DAYS " AND missing > 0 AND ?2 BETWEEN first_id AND lost_through" \
+    " AND ?2 > max(removed_through, accepted_through))"
 
 int delivered_save(struct store *s, int64_t project, const struct delivered_day *sum, struct err *e)
 {
@@ -89,7 +89,10 @@ int delivered_lost_day(struct sqlite3 *db, int64_t project, int64_t event_id, in
 int delivered_accept_losses(struct store *s, struct err *e)
 {
     int r = db_exec(
-        s->db, "UPDATE delivered_days SET missing = 0, removed = 0 WHERE missing + removed > 0", e);
+        s->db,
+        "UPDATE delivered_days SET missing = 0, removed = 0, accepted_through = lost_through"
+        " WHERE missing + removed > 0",
+        e);
 
     return r != 0
                ? r

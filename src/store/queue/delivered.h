@@ -9,18 +9,22 @@
 #define DELIVERED_DAY_MS INT64_C(86400000)
 #define DELIVERED_DAYS   65535 /* the range of ClickHouse's Date */
 
-/* Day 0 has only the range of a project's event IDs from before this migration. */
+/* Day 0 has only the range of a project's event IDs from before this migration.
+ * The error code -3 is MUTATION_ERROR_LOST. */
 #define SCHEMA_DELIVERED                                                                        \
     "CREATE TABLE delivered_days(project INTEGER NOT NULL, day INTEGER NOT NULL,"               \
     " events INTEGER NOT NULL, revisions INTEGER NOT NULL, first_id INTEGER NOT NULL,"          \
     " last_id INTEGER NOT NULL, oldest_day INTEGER NOT NULL, changed INTEGER NOT NULL,"         \
     " suspect INTEGER NOT NULL DEFAULT 0, missing INTEGER NOT NULL DEFAULT 0,"                  \
     " lost_through INTEGER NOT NULL DEFAULT 0, removed INTEGER NOT NULL DEFAULT 0,"             \
-    " removed_ms INTEGER NOT NULL DEFAULT 0, PRIMARY KEY(project, day)) STRICT, WITHOUT ROWID;" \
+    " removed_ms INTEGER NOT NULL DEFAULT 0, removed_through INTEGER NOT NULL DEFAULT 0,"       \
+    " accepted_through INTEGER NOT NULL DEFAULT 0, PRIMARY KEY(project, day)) STRICT, WITHOUT " \
+    "ROWID;"                                                                                    \
     "CREATE INDEX delivered_lost ON delivered_days(project) WHERE lost_through > 0;"            \
     "CREATE INDEX delivered_suspect ON delivered_days(project) WHERE suspect > 0;"              \
     "CREATE INDEX delivered_removed ON delivered_days(removed_ms) WHERE removed > 0;"           \
-    "INSERT INTO delivered_days SELECT project, 0, 0, 0, 1, value - 1, 0, 0, 0, 0, 0, 0, 0"     \
+    "INSERT INTO delivered_days(project, day, events, revisions, first_id, last_id,"            \
+    " oldest_day, changed) SELECT project, 0, 0, 0, 1, value - 1, 0, 0"                         \
     " FROM delivery_state, meta WHERE name = 'next_event_id';"                                  \
     "CREATE TABLE compared_days(day INTEGER PRIMARY KEY, parts INTEGER NOT NULL) STRICT;"       \
     "CREATE INDEX mutation_lost ON mutation_audit(project) WHERE error_code = -3;"              \
@@ -63,10 +67,10 @@
 #define DAYS_IN_WORDS                                                     \
     "iif(count(*) = 1, 'on ', printf('on %d days from %s to ', count(*)," \
     " date(min(day) * 86400, 'unixepoch'))) || date(max(day) * 86400, 'unixepoch')"
-#define MISSING_REMEDY                                                                        \
-    "Resend or import the events, insert them from a backup of ClickHouse, or run `tallyman " \
-    "engine "                                                                                 \
-    "recover BACKUP`. Repeat lost corrections. `tallyman engine accept-loss` gives up the rest."
+#define MISSING_REMEDY                                                                             \
+    "Resend or import the events, or insert them from a backup; `tallyman engine recover BACKUP` " \
+    "reads one of the embedded engine. Repeat lost corrections. `tallyman engine accept-loss` "    \
+    "gives up the rest."
 enum loss_column {
     LOSS_PROJECT,
     LOSS_DETAIL,
@@ -87,11 +91,12 @@ enum loss_column {
     X(EVER_LOST, "SELECT 1 FROM " LOST_DAYS)                                                     \
     X(MAY_BE_LOST,                                                                               \
       "SELECT 1 FROM " LOST_DAYS " AND ?2 BETWEEN first_id AND lost_through"                     \
+      " AND ?2 > removed_through"                                                                \
       " AND NOT " DAY_HAS_EXPIRED " AND NOT EXISTS(SELECT 1 FROM events WHERE id = ?2)"          \
       " AND NOT EXISTS(SELECT 1 FROM mutation_audit INDEXED BY mutation_heads"                   \
       "  WHERE project = ?1 AND uuid = ?3 AND kind = 'deletion')"                                \
       " AND NOT EXISTS(SELECT 1 FROM suppressions WHERE project_name = ?4 AND hash = ?5"         \
-      "  AND kind >= 2 AND until_ms >= day * 86400000)")
+      "  AND kind >= 2 AND iif(revision = 0, until_ms >= day * 86400000, ?2 < revision))")
 // clang-format on
 #define LOST_DAYS \
     "delivered_days d INDEXED BY delivered_lost WHERE project = ?1 AND lost_through > 0"

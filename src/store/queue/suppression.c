@@ -8,7 +8,8 @@ int suppression_add_id(struct sqlite3 *db, int64_t project, const struct uuid *h
 {
     return sql_run(db,
                    "INSERT INTO suppressions SELECT name, ?2, created_ms, " SUPPRESSED_ID
-                   " + ?3, 0, ?4 FROM projects WHERE id = ?1" SUPPRESSION_UPSERT,
+                   " + ?3, (SELECT value FROM meta WHERE meta.name = 'next_event_id'), ?4"
+                   " FROM projects WHERE id = ?1" SUPPRESSION_UPSERT,
                    SQL_ARGS(SQL_INT(project), SQL_UUID(hash), SQL_INT(physical),
                             SQL_INT((int64_t)os_clock_real_ms())),
                    e);

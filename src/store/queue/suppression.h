@@ -20,7 +20,8 @@
 
 /* A row covers the events received up to until_ms, and of one event the revisions below its own. A
  * mutation that is cancelled without an error was pending when its project was deleted. Earlier
- * erasures left hashes only for the ids of persons. */
+ * erasures left hashes only for the ids of persons. An id's `revision` is the next event ID at its
+ * erasure, or 0 if that is unknown. */
 #define SCHEMA_SUPPRESSIONS                                                                        \
     "CREATE TABLE suppressions(project_name TEXT NOT NULL, hash BLOB NOT NULL,"                    \
     " created_ms INTEGER NOT NULL, kind INTEGER NOT NULL, revision INTEGER NOT NULL,"              \

@@ -123,7 +123,7 @@ def test_a_project_has_a_default_time_zone(client):
     assert in_utc != in_tokyo
     try:
         assert set_zone("Asia/Tokyo").json["timezone"] == "Asia/Tokyo"
-        for wrong in ("Asia/Tokio", "Asia", "../UTC", "UTC'", ""):
+        for wrong in ("Asia/Tokio", "Asia", "../UTC", "UTC'"):
             assert set_zone(wrong).status == 400, wrong
         assert set_zone("Europe/Berlin", dry_run=True).status == 200
         assert points() == in_tokyo and points(timezone="UTC") == in_utc
@@ -132,8 +132,8 @@ def test_a_project_has_a_default_time_zone(client):
         viewer = client.request("GET", "/api/v1/session", None, client.key("reports:read"))
         assert viewer.json["project_timezone"] == "Asia/Tokyo"
     finally:
-        client.server.cli("project", "set", client.name, "--timezone", "UTC", check=0)
-    assert points() == in_utc
+        client.server.cli("project", "set", client.name, "--timezone", "", check=0)
+    assert points() == in_utc and "timezone" not in client.request("GET", f"/api/v1/projects/{client.name}").json
 
 
 def test_exclusions_apply_to_every_report_and_change_no_event(client):

@@ -95,6 +95,8 @@ def test_a_replaced_server_blocks_delivery_until_it_is_adopted(world, second):
     world.server.cli("sinks", "adopt", check=0)
     world.drained()
     world.check()
+    assert "lacks 5 of the events" in world.server.cli("wait", check=1).stderr
+    world.server.cli("engine", "accept-loss", "--yes", check=0)
     world.server.settle()  # until then, it creates tables in the database
     second.reset()
     world.put("demo", 1)

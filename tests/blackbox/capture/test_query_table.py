@@ -292,6 +292,7 @@ def test_an_existing_database_is_not_changed_without_consent(make_server, clickh
     assert problems(site.server) == {}
     assert not site.is_sorted() and clickhouse.sql("EXISTS DATABASE q_columns") == "0"
     clickhouse.sql(f"TRUNCATE {TABLE}")
+    site.server.cli("engine", "accept-loss", "--yes", check=0)
     for mode in "on", "auto":
         site.restart(mode)
         site.wait()

@@ -105,6 +105,15 @@ def test_an_erasure_deletes_rows_whose_tombstones_are_lost(server):
     check_clean(site)
 
 
+def test_events_from_after_an_erasure_can_be_resent(server):
+    site, lost = Site(server), [event("ann")]
+    site.deliver([event("ann")])
+    site.cli("erase", "ann", "--yes")
+    lose_parts([server], lambda: site.deliver(lost))
+    check_loss(site, "lacks 1")
+    assert uuids(site.deliver(lost)) == visible(site)
+
+
 def test_a_broken_part_is_reported_without_a_request(server):
     site = Site(server)
     lost = site.deliver(users(5))
@@ -163,6 +172,9 @@ def test_the_operators_own_deletions_are_warnings_and_excuse_no_later_loss(serve
     server.settle()
     lose_parts([server], lambda: site.deliver(users(2)))
     check_loss(site, "lacks 2")
+    site.send(*events)
+    check_loss(site, "lacks 2")
+    assert len(visible(site)) == 4
     server.cli("engine", "accept-loss", "--yes", check=0)
     server.sql(f"ALTER TABLE {TABLE} MODIFY TTL toDateTime(timestamp) + INTERVAL 1 YEAR "
                "SETTINGS materialize_ttl_after_modify = 0")

@@ -183,6 +183,8 @@ class FakeClickHouse:
             sql = query.get("query", "")
             if sql.startswith("INSERT INTO"):
                 return self._insert(conn, sql, query, body)
+            if b"uptime()" in body:  # The server's count of the events begins with this, and needs a real ClickHouse.
+                return self._send(conn, 503, "busy")
             if b"persons_v1" in body:  # like an account that may only use the events table
                 raise Error(497, "Not enough privileges")
             return self._send(conn, 200, self._statement(sql, body))

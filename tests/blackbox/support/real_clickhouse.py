@@ -32,7 +32,7 @@ CONFIG = """<clickhouse><users_config>{path}/users.xml</users_config><merge_tree
 USERS = """<clickhouse><profiles>{profiles}</profiles><quotas><default/></quotas><users>{users}</users>
 </clickhouse>"""
 USER = "<{name}><password/><networks><ip>127.0.0.1</ip></networks><profile>{name}</profile>{grants}</{name}>"
-DATABASES = ("tallyman", "eu", "us", "order")  # the values of clickhouse_database that have grants
+DATABASES = ("tallyman", "eu", "us", "order", "misspelt")  # the values of clickhouse_database that have grants
 PROFILE = [shlex.split(line) for line in pathlib.Path(__file__).with_name("hostile_profile.txt").read_text().split("\n")
            if line and not line.startswith("#")]
 HOSTILE = {name: value for name, value, _ in PROFILE}
