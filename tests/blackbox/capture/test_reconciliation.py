@@ -161,7 +161,7 @@ def test_counted_losses_are_recovered_from_a_backup(server, workdir):
 @ON_BOTH
 def test_the_operators_own_deletions_are_warnings_and_excuse_no_later_loss(server):
     site = Site(server)
-    events = site.deliver([*users(5), event("old", at=1_600_000_000)])
+    events = site.deliver(users(6))
     for count, statement in enumerate([f"ALTER TABLE {TABLE} DELETE WHERE distinct_id = 'user0'",
                                        f"DELETE FROM {TABLE} WHERE distinct_id = 'user1'"], 1):
         server.sql(f"{statement} SETTINGS mutations_sync = 1")
@@ -181,7 +181,7 @@ def test_the_operators_own_deletions_are_warnings_and_excuse_no_later_loss(serve
     site.deliver([event("old", at=1_600_000_000)])
     server.sql(f"OPTIMIZE TABLE {TABLE} FINAL")
     server.settle()
-    assert "2 of the events" in site.problems()["events_removed"]
+    assert "1 of the events" in site.problems()["events_removed"] and len(visible(site)) == 4
 
 
 def test_events_from_before_the_upgrade_are_counted_from_clickhouse(server):
