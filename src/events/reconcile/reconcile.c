@@ -6,6 +6,7 @@
 
 #include "base/problem.h"
 #include "events/guard/guard.h"
+#include "events/query_table/session_table.h"
 #include "events/reconcile/pass.h"
 #include "events/reconcile/reconcile.h"
 #include "os/os.h"
@@ -193,6 +194,9 @@ static int make_pass(struct pass *p, bool all, int64_t known_start_s, struct err
     int r = causes_read_deletions(p, &before, e);
 
     r = r != 0 ? r : compare(p, all, e);
+    if (p->went_back && p->s->target->query_table != NULL) {
+        session_table_suspect(p->s->target->query_table); /* it may still have the lost events */
+    }
     bool rollback = p->went_back || (p->restarted && !p->s->target->embedded);
     int64_t seen = before.running ? p->seen_deletion : before.latest;
     reconcile_requests.rollbacks += rollback;

@@ -185,9 +185,10 @@ UPDATE delivered_days SET suspect = (?2 - 1) * EXISTS(SELECT 1 FROM {{erased}}) 
 
 -- ---- Erased users who have returned ----
 
--- The kinds 2 and 3 are an ID's erasure, and its physical erasure.
+-- The kinds 2 and 3 are an ID's erasure, and its physical erasure. After a restore, the table also has those of later
+-- projects with the same name, which say nothing about this project's users.
 -- name: erased
-suppressions WHERE project_name = (SELECT name FROM projects WHERE id = ?1) AND kind >= 2
+suppressions WHERE (project_name, created_ms) = (SELECT name, created_ms FROM projects WHERE id = ?1) AND kind >= 2
 
 -- A physical erasure removes the rows that tombstones hide, so those must have been sent again.
 -- name: project with suspect erasures

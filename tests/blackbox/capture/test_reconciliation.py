@@ -5,6 +5,7 @@ import json
 import pytest
 from both_engines import serving
 from clickhouse_faults import Snapshot, lose_parts
+from conftest import tallyman
 from mutation_client import TABLE, edit_database
 from person_client import event
 from real_shards import RealShards
@@ -112,6 +113,22 @@ def test_events_from_after_an_erasure_can_be_resent(server):
     lose_parts([server], lambda: site.deliver(lost))
     check_loss(site, "lacks 1")
     assert uuids(site.deliver(lost)) == visible(site)
+
+
+def test_an_erasure_in_a_later_project_of_the_same_id_is_not_repeated(make_server, workdir):
+    server, backup = make_server(), str(workdir / "backup")
+    site = Site(server)
+    kept = site.deliver([event("ann")])
+    server.cli("backup", "--keep", "2", backup, check=0)
+    site.delete_project()
+    Site(server, name=site.name).cli("erase", "ann", "--yes")
+    server.cli("backup", "--keep", "2", backup, check=0)
+    assert tallyman("restore", backup, "--number", "1", "--data", str(workdir / "restored")).returncode == 0
+    site.server = make_server(name="restored")
+    site.server.cli("sinks", "resume", check=0)
+    site.server.cli("engine", "check", check=0)
+    check_clean(site)
+    site.check_events(kept)
 
 
 def test_a_broken_part_is_reported_without_a_request(server):
