@@ -17,6 +17,7 @@ from bench.peers.engine_server import Server, data_directory, launch, request, s
 from bench.workloads.large_reports import EVENTS, LOAD_STEP, insert_events
 
 FLAGS = ("--listen", "", "--query-time-ms", "10min", "--receipts-max", "1", "--receipts-min-age-ms", "1s")
+SORTED = os.environ.get("SORTED", "0") != "0"
 LOOKUPS = 100
 CAPTURED = LOOKUPS + 1  # the newest receipt may stay
 END_S = int(time.time())
@@ -65,7 +66,7 @@ def fill(build: pathlib.Path, server: Server) -> None:
             "DROP DATABASE bench SYNC"):
         server.sql(statement)
     for first in range(0, EVENTS, LOAD_STEP):
-        insert_events(server, first, min(LOAD_STEP, EVENTS - first), END_S, in_uuid_order=True)
+        insert_events(server, first, min(LOAD_STEP, EVENTS - first), END_S, in_uuid_order=not SORTED)
     server.wait_until_idle()
 
 
@@ -120,7 +121,8 @@ def main(build: pathlib.Path) -> None:
     with data_directory(build, "migration") as data:
         if data.exists():
             sys.exit(f"{data} is left from an earlier run; remove it")
-        with serve(build, data, *FLAGS, "--query-table", "off") as server, step(server, f"generating {EVENTS} events"):
+        order = () if SORTED else ("--query-table", "off")
+        with serve(build, data, *FLAGS, *order) as server, step(server, f"generating {EVENTS} events"):
             fill(build, server)
         with launch(program, data, *FLAGS) as server:
             migrate(server)
