@@ -173,8 +173,7 @@ static bool ask_writer(void *ctx, struct slice sql, struct buf *rows)
                        .unchecked = true};
 
     FOR_EACH_SHARD (&s, !s.failed) {
-        buf_printf(&s.sql, "%.*s FORMAT TSVRaw", (int)sql.len, sql.ptr);
-        (void)script_send(&s);
+        script_run(&s, "%.*s FORMAT TSVRaw", (int)sql.len, sql.ptr);
         if (shard_index(s.target) == 0) {
             buf_put_slice(rows, buf_slice(&s.output));
         } else {

@@ -32,6 +32,7 @@ bool buf_reserve(struct buf *b, size_t n);
 void buf_put_u64(struct buf *b, uint64_t v);
 void buf_put_i64(struct buf *b, int64_t v);
 void buf_printf(struct buf *b, const char *fmt, ...) __attribute__((format(printf, 2, 3)));
+void buf_vprintf(struct buf *b, const char *fmt, va_list ap) __attribute__((format(printf, 2, 0)));
 
 /* The common case of appending costs no call, and little for a text of known length. */
 static inline void buf_put(struct buf *b, const void *p, size_t n)

@@ -25,8 +25,7 @@
 #define GZIP_LEVEL   3
 #define GZIP_WINDOW  (MAX_WBITS + 16)
 
-#define TABLE EVENTS_DATABASE "." EVENTS_TABLE
-#define TIME  "fromUnixTimestamp64Milli(toInt64(%" PRId64 "), 'UTC')"
+#define TIME "fromUnixTimestamp64Milli(toInt64(%" PRId64 "), 'UTC')"
 #define SETTINGS                                        \
     " SETTINGS max_threads = 1, max_block_size = 4096," \
     " do_not_merge_across_partitions_select_final = 0"
@@ -80,11 +79,12 @@ static int find_earliest(struct reading *q, struct err *e)
     if (w->mark == w->previous_mark || w->start_ms == q->x->bucket.settings.start_ms) {
         return 0;
     }
-    buf_printf(&q->script.sql,
-               "SELECT count() AS n, toUnixTimestamp64Milli(min(received_at)) AS ms FROM " TABLE
-               " WHERE event_id > %" PRId64 " AND event_id <= %" PRId64 " AND received_at >= " TIME
-               " AND received_at < " TIME,
-               w->previous_mark, w->mark, q->x->bucket.settings.start_ms, w->start_ms);
+    buf_printf(
+        &q->script.sql,
+        "SELECT count() AS n, toUnixTimestamp64Milli(min(received_at)) AS ms FROM " TABLE_NAME
+        " WHERE event_id > %" PRId64 " AND event_id <= %" PRId64 " AND received_at >= " TIME
+        " AND received_at < " TIME,
+        w->previous_mark, w->mark, q->x->bucket.settings.start_ms, w->start_ms);
     put_project(q);
     int r = run_query(q, false, e);
     if (script_column(&q->script, "n") > 0) {
@@ -107,7 +107,7 @@ int export_is_outdated(struct export_step *x, bool *outdated, struct err *e)
 
     if (r == 0 && mutated != 0) {
         buf_printf(&q.script.sql,
-                   "SELECT count() AS n FROM " TABLE " WHERE revision > %" PRId64
+                   "SELECT count() AS n FROM " TABLE_NAME " WHERE revision > %" PRId64
                    " AND event_id <= %" PRId64 " AND received_at >= " TIME
                    " AND received_at < " TIME " AND (received_at >= " TIME " OR event_id > %" PRId64
                    ")",
@@ -127,7 +127,7 @@ static void put_window(struct reading *q)
     const struct export_run *w = &q->x->window;
 
     buf_printf(&q->script.sql,
-               " FROM " TABLE " FINAL PREWHERE received_at >= " TIME " AND received_at < " TIME
+               " FROM " TABLE_NAME " FINAL PREWHERE received_at >= " TIME " AND received_at < " TIME
                " WHERE is_deleted = 0 AND event_id <= %" PRId64 " AND (received_at >= " TIME
                " OR event_id > %" PRId64 ")",
                q->earliest_ms, w->end_ms, w->mark, w->start_ms, w->previous_mark);
@@ -164,8 +164,7 @@ static int measure_range(struct reading *q, struct export_file *out, struct err 
                SCAN_KEY(q->sorted), *limit, FILE_BYTES);
     int r = run_query(q, false, e);
     out->rows = script_column(&q->script, "n");
-    if (r == 0 && !json_member_text(buf_slice(&q->script.output), SLICE("last"), q->through,
-                                    sizeof q->through)) {
+    if (r == 0 && !script_text(&q->script, "last", q->through, sizeof q->through)) {
         return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse: the result is malformed");
     }
     (void)snprintf(out->cursor, sizeof out->cursor, "%s %s", q->sorted ? q->at[false] : q->through,

@@ -136,17 +136,8 @@ static int read_local(struct page *page, int64_t *through, struct err *e)
 
 /* ---- ClickHouse ---- */
 
-/* Selects every stored revision, each event's newest first. FINAL would defeat the index on
- * event_id, because it also reads all parts whose UUID ranges overlap. */
-static void put_range(struct buf *sql, const struct page *page, int64_t through)
-{
-    buf_put_cstr(sql, " FROM " EVENTS_DATABASE "." EVENTS_TABLE " WHERE project = ");
-    statement_put_string(sql, slice_cstr(page->pipeline->project_name));
-    buf_printf(sql, " AND event_id > %lld AND event_id <= %lld ORDER BY event_id, revision DESC",
-               (long long)id_of(&page->after), (long long)through);
-}
-
-/* Reads the events up to *through, and lowers it if they are too many. */
+/* Reads the events up to *through, and lowers it if they are too many. It selects every stored
+ * revision, each event's newest first, because FINAL would defeat the index on event_id. */
 static int query_remote(const struct page *page, int64_t *through, struct buf *rows, struct err *e)
 {
     struct script s = {.target = page->all->clickhouse, .cancel = page->cancel};
@@ -157,10 +148,12 @@ static int query_remote(const struct page *page, int64_t *through, struct buf *r
     for (; limit > 0; limit /= 10) {
         script_recover(&s);
         s.output_bytes_max = limit > 1 ? REMOTE_BYTES_MAX : REMOTE_ROW_BYTES_MAX;
-        buf_put_cstr(&s.sql, "SELECT " EVENT_ITEM_SELECT ", is_deleted");
-        put_range(&s.sql, page, *through);
-        buf_printf(&s.sql, " LIMIT %zu", limit);
-        if (script_send(&s)) {
+        if (script_run(
+                &s,
+                "SELECT %s, is_deleted FROM " TABLE_NAME " WHERE project = %s AND event_id > %lld"
+                " AND event_id <= %lld ORDER BY event_id, revision DESC LIMIT %zu",
+                EVENT_ITEM_SELECT, script_quote(&s, slice_cstr(page->pipeline->project_name)),
+                (long long)id_of(&page->after), (long long)*through, limit)) {
             break;
         }
     }

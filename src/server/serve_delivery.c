@@ -227,10 +227,11 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
         .starting = d->started,
     };
     shards_init(&d->shards, &d->target, c->shard_urls, c->shard_count, c->clickhouse_cluster);
-    int r = query_table_open(&d->target, c->query_table, store, e);
-    if (r == 0 && d->embedded) {
+    query_table_open(&d->target, c->query_table);
+    if (d->embedded) {
         guard_attach(&d->target);
     }
+    int r = 0;
     for (unsigned i = shard_count(&d->target); r == 0 && i-- > 0;) {
         const struct clickhouse_options *shard = shard_at(&d->target, i);
         struct sink *next = d->sink;
@@ -444,7 +445,6 @@ void delivery_stop(struct delivery *d)
         clickhouse_free(d->clickhouse[i]);
         d->clickhouse[i] = NULL;
     }
-    query_table_free(d->target.query_table);
     if (d->started) {
         child_end(&d->child);
         d->started = false;

@@ -127,13 +127,6 @@ struct captured_counts store_count_captured(const char *data)
                  : (struct captured_counts){0};
 }
 
-int store_each_gap(struct sqlite3 *db, sql_row_fn *fn, void *ctx, struct err *e)
-{
-    return sql_each(
-        db, "SELECT substr(name, 5), value FROM meta WHERE name GLOB 'gap_*' ORDER BY value", NULL,
-        fn, ctx, e);
-}
-
 int store_is_partial(struct sqlite3 *db, bool *partial, struct err *e)
 {
     int64_t value;
@@ -153,7 +146,9 @@ static int put_gap(void *condition, struct sqlite3_stmt *row, struct err *e)
 
 int store_put_gaps(struct sqlite3 *db, struct buf *condition, struct err *e)
 {
-    int r = store_each_gap(db, put_gap, condition, e);
+    int r = sql_each(
+        db, "SELECT substr(name, 5), value FROM meta WHERE name GLOB 'gap_*' ORDER BY value", NULL,
+        put_gap, condition, e);
 
     return r == 0 && condition->failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a query") : r;
 }

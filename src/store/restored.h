@@ -25,10 +25,8 @@ struct captured_counts store_count_captured(const char *data);
 int store_raise_counters(struct sqlite3 *db, struct err *e) MUST_CHECK;
 /* Whether ClickHouse may hold events or revisions that this database has no record of. */
 int store_is_partial(struct sqlite3 *db, bool *partial, struct err *e) MUST_CHECK;
-/* Calls fn with (first, end) for each range of event ids that a restore skipped, oldest first.
+/* Appends " OR " and an SQL condition for each range of event ids that a restore skipped.
  * ClickHouse may hold events with these ids, but there are no receipts for them. */
-int store_each_gap(struct sqlite3 *db, sql_row_fn *fn, void *ctx, struct err *e) MUST_CHECK;
-/* Appends " OR " and an SQL condition on event_id for each of those ranges. */
 int store_put_gaps(struct sqlite3 *db, struct buf *condition, struct err *e) MUST_CHECK;
 
 #endif

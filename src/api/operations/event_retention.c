@@ -69,17 +69,15 @@ static int count_expired(struct call *call, struct err *e)
         return err_set(e, ERR_CONFLICT, "an event retention needs the engine or clickhouse_url");
     }
     p->cutoff_ms = event_retention_cutoff(call_input(call, "days")->number);
-    buf_put_cstr(&s.sql, "SELECT count() AS n FROM " EVENTS_DATABASE "." EVENTS_TABLE
-                         " FINAL WHERE is_deleted = 0 AND project = ");
-    statement_put_string(&s.sql, call_input(call, "id")->text);
-    buf_printf(&s.sql, " AND received_at < fromUnixTimestamp64Milli(toInt64(%lld))",
-               (long long)p->cutoff_ms);
-    bool done = script_send(&s);
-    p->events = script_column(&s, "n");
+    p->events = script_count(
+        &s,
+        "SELECT count() AS n FROM " TABLE_NAME " FINAL WHERE is_deleted = 0 AND project = %s"
+        " AND received_at < fromUnixTimestamp64Milli(toInt64(%lld))",
+        script_quote(&s, call_input(call, "id")->text), (long long)p->cutoff_ms);
     script_end(&s);
-    if (!done || (!call->m->clickhouse->embedded && count_foreign_rows(call, p, e) != 0)) {
+    if (s.failed || (!call->m->clickhouse->embedded && count_foreign_rows(call, p, e) != 0)) {
         /* The cause can name paths and URLs. */
-        bool explain = !done && caller_has(call->caller, SCOPE_INSTANCE_ADMIN);
+        bool explain = s.failed && caller_has(call->caller, SCOPE_INSTANCE_ADMIN);
 
         return err_set(e, ERR_ENGINE_UNAVAILABLE, "cannot count the events in ClickHouse: %s",
                        explain ? s.result.text : "retry later");

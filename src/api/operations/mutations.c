@@ -26,17 +26,12 @@ int mutations_select(struct call *call, const char *columns, bool final, struct 
     struct script s = {.target = call->m->clickhouse,
                        .cancel = &call->m->cancel,
                        .timeout_ms = LOOKUP_MS,
-                       .output_bytes_max = LOOKUP_BYTES_MAX,
-                       .sql.failed = rest->failed};
+                       .output_bytes_max = LOOKUP_BYTES_MAX};
 
-    buf_printf(&s.sql,
-               "SELECT %s FROM " EVENTS_DATABASE "." EVENTS_TABLE "%s WHERE project = ", columns,
-               final ? " FINAL" : "");
-    statement_put_string(&s.sql, call_input(call, "id")->text);
-    buf_put_cstr(&s.sql, " AND ");
-    buf_put_slice(&s.sql, buf_slice(rest));
-    buf_put_cstr(&s.sql, " SETTINGS final = 0");
-    bool done = script_send(&s);
+    bool done = script_run(
+        &s, "SELECT %s FROM " TABLE_NAME "%s WHERE project = %s AND %s SETTINGS final = 0", columns,
+        final ? " FINAL" : "", script_quote(&s, call_input(call, "id")->text),
+        script_embed(&s, rest));
     script_take_output(&s, &call->scratch);
     script_end(&s);
     buf_free(rest);

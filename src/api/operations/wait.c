@@ -125,7 +125,7 @@ static void probe_engine(struct call *call)
     if (!s.target->embedded && !w->sink.connected && !w->sink.paused && w->sink.failures == 0) {
         script_fail(&s, "its tables are being checked");
     }
-    w->ready = script_run(&s, "SELECT '' AS value");
+    w->ready = script_run(&s, "SELECT 1 AS n");
     (void)snprintf(w->engine, sizeof w->engine, "%s",
                    s.hold != HOLD_NONE ? hold_text(s.hold) : s.result.text);
     script_end(&s);

@@ -59,10 +59,8 @@ static int send_where(struct script *s, const char *table, const struct buf *con
                       const char *settings, struct err *e)
 {
     ensure(condition->len != 0 || condition->failed);
-    s->sql.failed |= condition->failed;
-    buf_put_slice(&s->sql, buf_slice(condition));
-    buf_printf(&s->sql, " SETTINGS %s", settings);
-    if (!script_send(s) && strcmp(table, EVENTS_TABLE) != 0) {
+    if (!script_run(s, "%s SETTINGS %s", script_embed(s, condition), settings) &&
+        strcmp(table, EVENTS_TABLE) != 0) {
         (void)script_allow(s, CODE_UNKNOWN_TABLE);
     }
     return script_error(s, "", e);
@@ -170,7 +168,7 @@ static int put_condition(const struct deletion *deletion, const char *table, str
     *out = (struct buf){.failed = deletion->condition->failed};
     buf_put_slice(out, buf_slice(deletion->condition));
     int r = deletion->narrow != NULL ? deletion->narrow(deletion->ctx, table, out, e) : 0;
-    buf_put_cstr(out, deletion->lowers_counts ? "" : OWN_MUTATION);
+    buf_put_cstr(out, OWN_MUTATION);
     return r;
 }
 

@@ -15,7 +15,6 @@ struct deletion {
     void *ctx;
     bool recurring;       /* it will run again, so replicas are asked only if it found rows */
     bool needs_processes; /* fail, instead of going on, if running inserts cannot be listed */
-    bool lowers_counts;   /* it removes events that the reconciliation still expects */
 };
 
 /* A job's deletions share this, and send one statement at a time to each shard. Zeros are always

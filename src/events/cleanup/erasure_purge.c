@@ -35,17 +35,15 @@ static int find_hidden(void *ctx, const char *table, struct buf *condition, stru
     struct script *s = search->script;
     size_t count = 0;
 
-    buf_printf(&s->sql, "SELECT DISTINCT uuid FROM " EVENTS_DATABASE ".%s WHERE ", table);
-    s->sql.failed |= condition->failed;
-    buf_put_slice(&s->sql, buf_slice(condition));
-    buf_put_cstr(&s->sql, " AND uuid IN (SELECT uuid FROM " EVENTS_DATABASE "." EVENTS_TABLE
-                          " WHERE is_deleted = 1 AND project = ");
-    statement_put_string(&s->sql, slice_cstr(search->erasure->project_name));
-    buf_printf(&s->sql,
+    script_run(s,
+               "SELECT DISTINCT uuid FROM " EVENTS_DATABASE ".%s WHERE %s AND uuid IN"
+               " (SELECT uuid FROM " TABLE_NAME " WHERE is_deleted = 1 AND project = %s"
                " AND (revision <= %lld OR toUnixTimestamp64Milli(corrected_at) <= %lld))"
                " LIMIT " UUIDS_PER_STATEMENT " SETTINGS final = 0",
+               table, script_embed(s, condition),
+               script_quote(s, slice_cstr(search->erasure->project_name)),
                (long long)search->erasure->revision, (long long)search->began_ms);
-    if (!script_send(s) && strcmp(table, EVENTS_TABLE) != 0) {
+    if (s->failed && strcmp(table, EVENTS_TABLE) != 0) {
         (void)script_allow(s, CODE_UNKNOWN_TABLE);
     }
     for (struct slice rows = buf_slice(&s->output), row; statement_next_row(&rows, &row);) {
@@ -191,19 +189,16 @@ static int await_external(struct script *s, struct erasure_purge *p, struct err 
     int64_t *replaced_s = &p->replaced_s[shard_index(s->target)];
 
     if (*replaced_s == 0) {
-        p->listed = script_run(s, "SELECT toString(toUnixTimestamp(now())) AS value");
-        *replaced_s = (int64_t)script_number(s);
+        *replaced_s = script_count(s, "SELECT toUnixTimestamp(now()) AS n");
+        p->listed = !s->failed;
     }
-    buf_put_cstr(&s->sql, "SELECT count() AS n FROM system.parts WHERE NOT active AND database = ");
-    statement_put_string(
-        &s->sql, slice_cstr(s->target->database != NULL ? s->target->database : EVENTS_DATABASE));
-    buf_printf(&s->sql,
-               " AND table IN ('" EVENTS_TABLE "', '" NEXT_TABLE "', '" RETIRED_TABLE
-               "', '" PERSONS_TABLE "', '" PERSON_IDS_TABLE "', '" SESSIONS_TABLE
-               "') AND toUnixTimestamp(remove_time) <= %lld",
-               (long long)*replaced_s);
-    (void)script_send(s);
-    return script_column(s, "n") != 0 ? JOB_AGAIN : script_error(s, "system.parts: ", e);
+    int64_t parts = script_count(
+        s,
+        "SELECT count() AS n FROM system.parts WHERE NOT active AND database = '" EVENTS_DATABASE
+        "' AND table IN ('" EVENTS_TABLE "', '" NEXT_TABLE "', '" RETIRED_TABLE "', '" PERSONS_TABLE
+        "', '" PERSON_IDS_TABLE "', '" SESSIONS_TABLE "') AND toUnixTimestamp(remove_time) <= %lld",
+        (long long)*replaced_s);
+    return parts != 0 ? JOB_AGAIN : script_error(s, "system.parts: ", e);
 }
 
 int erasure_purge_parts(struct job *job, struct erasure_purge *p, struct err *e)

@@ -34,8 +34,7 @@ int erasure_check_possible(struct err *e)
 
 static void put_select(struct buf *sql, const char *columns, struct slice project)
 {
-    buf_printf(
-        sql, "SELECT %s FROM " EVENTS_DATABASE "." EVENTS_TABLE " FINAL WHERE project = ", columns);
+    buf_printf(sql, "SELECT %s FROM " TABLE_NAME " FINAL WHERE project = ", columns);
     statement_put_string(sql, project);
     buf_put_cstr(sql, " AND is_deleted = 0 AND ");
 }

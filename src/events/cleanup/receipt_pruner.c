@@ -45,12 +45,11 @@ static int find_newest_old_enough(struct sweep *sweep, struct err *e)
 {
     struct script *s = sweep->job->clickhouse;
 
-    buf_printf(&s->sql,
-               "SELECT max(event_id) AS id FROM " EVENTS_DATABASE "." EVENTS_TABLE
-               " WHERE received_at <= fromUnixTimestamp64Milli(toInt64(%lld)) SETTINGS final = 0",
-               (long long)os_clock_real_ms() - (long long)sweep->job->env->receipts_min_age_ms);
-    (void)script_send(s);
-    sweep->through_id = script_column(s, "id");
+    sweep->through_id = script_count(
+        s,
+        "SELECT max(event_id) AS n FROM " TABLE_NAME
+        " WHERE received_at <= fromUnixTimestamp64Milli(toInt64(%lld)) SETTINGS final = 0",
+        (long long)os_clock_real_ms() - (long long)sweep->job->env->receipts_min_age_ms);
     return script_error(s, "cannot prune: ", e);
 }
 

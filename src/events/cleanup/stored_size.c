@@ -21,15 +21,12 @@ static int read_request(void *ctx, struct sqlite3_stmt *row, struct err *e)
     m->project = sqlite3_column_int64(row, 0);
     m->request = sqlite3_column_int64(row, 1);
     m->change = sqlite3_column_int64(row, 2);
-    buf_put_cstr(&m->script.sql,
-                 "SELECT sum(byteSize(uuid, timestamp, event, distinct_id, anonymous_id,"
-                 " session_id, message_id, properties, context)) AS bytes"
-                 " FROM " EVENTS_DATABASE "." EVENTS_TABLE " WHERE project = ");
-    statement_put_string(&m->script.sql, db_column(row, 3));
     buf_printf(&m->script.sql,
-               " AND is_deleted = 0 AND event_id < %lld"
+               "SELECT sum(byteSize(uuid, timestamp, event, distinct_id, anonymous_id,"
+               " session_id, message_id, properties, context)) AS bytes FROM " TABLE_NAME
+               " WHERE project = %s AND is_deleted = 0 AND event_id < %lld"
                " SETTINGS final = 0, max_threads = 1, max_block_size = 8192",
-               sqlite3_column_int64(row, 4));
+               script_quote(&m->script, db_column(row, 3)), sqlite3_column_int64(row, 4));
     return 1;
 }
 

@@ -34,7 +34,7 @@
 void clickhouse_put_query(const struct clickhouse *c, struct buf *out, struct slice sql)
 {
     struct buf renamed = {0};
-    database_rename(&renamed, sql, c->database, c->local_views);
+    database_rename(&renamed, sql, c->to.database, c->to.shard != 0);
     net_put_query(out, "query", buf_slice(&renamed));
     out->failed = out->failed || renamed.failed;
     buf_free(&renamed);
@@ -47,17 +47,8 @@ int clickhouse_new(const struct clickhouse_options *options, struct clickhouse *
     if (c == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for a sink");
     }
-    c->url = options->url;
-    c->data = options->data;
-    c->database = options->database != NULL ? options->database : EVENTS_DATABASE;
-    c->shard = options->shard;
-    c->local_views = options->shard != 0;
-    c->embedded = options->embedded;
-    c->query_table = options->query_table;
-    c->insert_events = options->insert_events;
-    c->table_checked = options->table_checked;
-    c->layout = options->layout;
-    c->sorted = options->sorted;
+    c->to = *options;
+    c->to.database = options->database != NULL ? options->database : EVENTS_DATABASE;
     c->user = strdup(options->user);
     buf_put_slice(&c->password, options->password);
     int r = net_open(&c->net, &target, e);
@@ -170,15 +161,19 @@ void clickhouse_execute(struct clickhouse *c, const char *query, struct slice bo
     }
 }
 
-void clickhouse_insert_events(struct clickhouse *c, const struct events_insert *insert,
-                              struct sink_result *result)
+void clickhouse_insert_events(struct clickhouse *c, const char *query, struct slice rows,
+                              size_t count, bool changes, const atomic_bool *cancel,
+                              struct sink_result *r)
 {
-    *result = (struct sink_result){.verdict = SINK_UNKNOWN};
-    if (c->insert_events != NULL) {
-        c->insert_events(c, insert, result);
-    } else {
-        clickhouse_execute(c, insert->query, insert->rows, insert->count, insert->cancel, NULL,
-                           result);
+    struct events_table *table = c->to.table;
+    ensure(table == NULL || pthread_rwlock_rdlock(&table->inserts) == 0);
+    clickhouse_execute(c, query, rows, count, cancel, NULL, r);
+    if (table != NULL) {
+        table->inserted += count;
+        if (changes) {
+            table->changed = true;
+        }
+        ensure(pthread_rwlock_unlock(&table->inserts) == 0);
     }
 }
 
@@ -188,9 +183,10 @@ static int encode(void *ctx, const struct queue_rows *rows, size_t first, size_t
     const struct clickhouse *c = ctx;
     ensure(first <= rows->count);
     ensure(count <= rows->count - first);
-    bool sorted = c->sorted != NULL && *c->sorted;
+    bool sorted = c->to.table != NULL && c->to.table->sorted;
     return clickhouse_encode_rows(rows->row + first, count,
-                                  sorted || c->embedded ? ROWS_NATIVE : ROWS_JSON, sorted, out, e);
+                                  sorted || c->to.embedded ? ROWS_NATIVE : ROWS_JSON, sorted, out,
+                                  e);
 }
 
 /* The engine makes its tables itself: that it answers is all there is to see. */
@@ -209,37 +205,38 @@ static void ping(struct clickhouse *c, const atomic_bool *cancel, struct sink_re
 static void prepare(void *ctx, const atomic_bool *cancel, struct sink_result *result)
 {
     struct clickhouse *c = ctx;
-    if (c->embedded) {
+    if (c->to.embedded) {
         ping(c, cancel, result);
     } else {
         clickhouse_check_table(c, cancel, result);
     }
-    clickhouse_name_shard(c->shard, result);
+    clickhouse_name_shard(c->to.shard, result);
 }
 
 /* What an insert does with the usual property columns of its rows. */
 enum usual_columns { USUAL_ABSENT, USUAL_STORED, USUAL_SKIPPED };
 
-static void insert_rows(struct clickhouse *c, struct events_insert insert, enum usual_columns usual,
+static void insert_rows(struct clickhouse *c, struct slice rows, size_t count,
+                        enum usual_columns usual, const atomic_bool *cancel,
                         struct sink_result *result)
 {
     struct buf sql = {0}, query = {0};
     buf_printf(&sql, "INSERT INTO " TABLE_NAME " (" INSERT_COLUMNS "%s) FORMAT %s",
                usual == USUAL_STORED ? USUAL_PROPERTIES(USUAL_NAME) : "",
-               insert.rows.ptr[0] == '{' ? "JSONEachRow" : "Native");
+               rows.ptr[0] == '{' ? "JSONEachRow" : "Native");
     clickhouse_put_query(c, &query, buf_slice(&sql));
-    fixed_settings_put(&query, FOR_ROWS, c->embedded);
+    fixed_settings_put(&query, FOR_ROWS, c->to.embedded);
     buf_put_cstr(&query, "&input_format_null_as_default=0");
     buf_printf(&query, "&input_format_skip_unknown_fields=%d", usual == USUAL_SKIPPED);
     buf_put_cstr(&query, usual == USUAL_STORED ? "&insert_allow_materialized_columns=1" : "");
-    if (c->query_table != NULL) { /* it has a partition for each day, and a backlog may span many */
+    if (c->to.query_table !=
+        NULL) { /* it has a partition for each day, and a backlog may span many */
         net_put_query(&query, "max_partitions_per_insert_block", SLICE("0"));
     }
     buf_put_char(&query, '\0');
-    insert.query = query.ptr;
     *result = (struct sink_result){.verdict = SINK_RETRY, .text = "out of memory"};
     if (!sql.failed && !query.failed) {
-        clickhouse_insert_events(c, &insert, result);
+        clickhouse_insert_events(c, query.ptr, rows, count, false, cancel, result);
     }
     buf_free(&sql);
     buf_free(&query);
@@ -251,13 +248,12 @@ static void send_rows(void *ctx, struct slice body, size_t count, const atomic_b
     struct clickhouse *c = ctx;
     ensure(count != 0);
     ensure(body.len != 0);
-    const struct events_insert insert = {.rows = body, .count = count, .cancel = cancel};
     bool usual = clickhouse_rows_have_usual(body);
-    insert_rows(c, insert, usual ? USUAL_STORED : USUAL_ABSENT, result);
+    insert_rows(c, body, count, usual ? USUAL_STORED : USUAL_ABSENT, cancel, result);
     if (usual && result->code == CODE_NO_SUCH_COLUMN) { /* the operator has changed the table */
-        insert_rows(c, insert, USUAL_SKIPPED, result);
+        insert_rows(c, body, count, USUAL_SKIPPED, cancel, result);
     }
-    clickhouse_name_shard(c->shard, result);
+    clickhouse_name_shard(c->to.shard, result);
 }
 
 const struct sink_adapter clickhouse_adapter = {

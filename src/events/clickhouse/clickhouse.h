@@ -4,19 +4,19 @@
 #ifndef SINK_CLICKHOUSE_H
 #define SINK_CLICKHOUSE_H
 
+#include <pthread.h>
+
 #include "events/delivery/sink.h"
 
 struct clickhouse;
 
-struct events_insert {
-    const char *query; /* the URL's query string */
-    struct slice rows;
-    size_t count;
-    bool mutations;
-    const atomic_bool *cancel;
+/* What the inserts into events_v2 share with the job that maintains it. */
+struct events_table {
+    pthread_rwlock_t inserts;  /* each holds it shared */
+    _Atomic uint64_t inserted; /* rows, since startup */
+    atomic_bool changed;       /* events were corrected or deleted since the job has looked */
+    atomic_bool sorted;        /* it is in time order */
 };
-typedef void events_insert_fn(struct clickhouse *c, const struct events_insert *insert,
-                              struct sink_result *result);
 
 struct query_table;
 struct shards;
@@ -36,10 +36,9 @@ struct clickhouse_options {
     struct slice password;           /* borrowed; empty: none */
     bool embedded;                   /* the engine makes database, table and views itself */
     struct query_table *query_table; /* set by query_table_open, or NULL */
-    events_insert_fn *insert_events; /* set with it; takes over the inserts into events_v2 */
+    struct events_table *table;      /* set with it */
     table_checked_fn *table_checked; /* set with it */
     enum table_layout layout;        /* set with it */
-    const atomic_bool *sorted;       /* set with it; whether events_v2 is in time order */
     const atomic_bool *recovering;   /* true while lost events are put back; may be NULL */
     const atomic_bool *starting;     /* true during the engine's first start; may be NULL */
     struct shards *shards;           /* shards.h; NULL with one server */

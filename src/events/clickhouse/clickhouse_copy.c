@@ -6,8 +6,6 @@
  * Then each side is read in its own ranges, and the month is compared and sent as a whole. */
 #include "events/clickhouse/clickhouse_copy.h"
 
-#include <stdio.h>
-
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/schema/property_schema.h"
 #include "json/read.h"
@@ -16,6 +14,7 @@
 #define SCAN_ROWS_MAX      200000
 #define RESPONSE_BYTES_MAX (128u << 20)
 #define TIMEOUT_MS         600000
+#define UNEXPECTED         "it returned an unexpected result"
 #define CHECKSUM_MASK      ((INT64_C(1) << 62) - 1)
 
 /* Among equal revisions, the last one inserted wins. */
@@ -23,7 +22,6 @@
 #define READ_SETTINGS " SETTINGS final = 0, max_threads = 2, max_block_size = 4096"
 
 struct side {
-    const char *name;
     struct script script;
     bool sorted;
 };
@@ -31,7 +29,6 @@ struct side {
 struct copy {
     const struct copy_options *options;
     struct side source, destination;
-    struct buf sql, output;
     struct copy_month month;
     bool mixed; /* some shard is sorted differently from the source */
     char after[POSITION_BYTES], through[POSITION_BYTES]; /* the range; "" is unbounded */
@@ -43,129 +40,93 @@ struct digest {
     int64_t counted; /* the rows, with each tombstone on one shard only */
 };
 
-/* Gives the side c->sql, which is then empty. */
-static struct script *prepare(struct copy *c, struct side *side, bool verbatim)
+/* A failed script skips its later statements. */
+static bool may_continue(const struct copy *c)
 {
-    side->script.sql = c->sql;
-    c->sql = (struct buf){0};
-    side->script.verbatim = verbatim;
-    side->script.output_bytes_max = RESPONSE_BYTES_MAX;
-    side->script.timeout_ms = TIMEOUT_MS;
-    return &side->script;
+    return !c->source.script.failed && !c->destination.script.failed;
 }
 
-static int failure(const struct side *side, struct err *e)
+static void put_range(const struct copy *c, struct script *s)
 {
-    const struct sink_result *result = &side->script.result;
-
-    return err_set(e, ERR_ENGINE_UNAVAILABLE, "%s: %s%s", side->name, result->text,
-                   result->smaller ? "; try a smaller --batch-bytes" : "");
-}
-
-static int run(struct copy *c, struct side *side, bool verbatim, struct buf *output, struct err *e)
-{
-    buf_free(output);
-    bool done = script_send(prepare(c, side, verbatim));
-    script_take_output(&side->script, output);
-    return done ? 0 : failure(side, e);
-}
-
-static int unexpected_result(const struct side *side, struct err *e)
-{
-    return err_set(e, ERR_ENGINE_UNAVAILABLE, "%s returned an unexpected result", side->name);
-}
-
-static void put_range(struct copy *c)
-{
-    buf_printf(&c->sql, " FROM " TABLE_NAME " WHERE toYYYYMM(received_at) = %lld AND project = ",
-               (long long)c->month.month);
-    statement_put_string(&c->sql, slice_cstr(c->month.project));
-    statement_put_range(&c->sql, c->after, c->through);
+    buf_printf(&s->sql, " FROM " TABLE_NAME " WHERE toYYYYMM(received_at) = %lld AND project = %s",
+               (long long)c->month.month, script_quote(s, slice_cstr(c->month.project)));
+    statement_put_range(&s->sql, c->after, c->through);
 }
 
 /* The part of the range that concerns the shard at which the destination's script is. */
-static void put_share(struct copy *c, const struct side *side)
+static void put_share(const struct copy *c, struct script *s)
 {
     const struct clickhouse_options *shard = c->destination.script.target;
 
-    put_range(c);
-    if (side == &c->source && shard->shard != 0) {
-        buf_printf(&c->sql,
+    put_range(c, s);
+    if (s == &c->source.script && shard->shard != 0) {
+        buf_printf(&s->sql,
                    " AND (is_deleted = 1 OR jumpConsistentHash(" SHARD_ROUTE_SQL ", %u) = %u)",
                    shard_count(shard), shard_index(shard));
     }
 }
 
 /* The last range of a month has no upper bound, so the ranges cover every destination row too. */
-static int next_range(struct copy *c, struct side *side, struct err *e)
+static void next_range(struct copy *c, struct side *side)
 {
+    struct script *s = &side->script;
     const char *key = SCAN_KEY(side->sorted);
 
     memcpy(c->after, c->through, sizeof c->after);
     c->through[0] = '\0';
-    buf_printf(
-        &c->sql,
-        "SELECT count() AS scanned, countIf(fits) AS taken, argMaxIf(%s, place, fits) AS through"
-        " FROM (SELECT *, rank() OVER (ORDER BY %s) AS place,"
-        " sum(bytes) OVER (ORDER BY %s) <= %llu OR place = 1 AS fits"
-        " FROM (SELECT received_at, uuid, byteSize(%s) AS bytes",
-        SCAN_POSITION(side->sorted), key, key, (unsigned long long)c->options->batch_bytes,
-        ALL_COLUMNS);
-    put_range(c);
-    buf_printf(&c->sql, " ORDER BY %s LIMIT %lld))" READ_SETTINGS, key, (long long)c->scan_rows);
+    buf_printf(&s->sql,
+               "SELECT count() AS scanned, countIf(fits) AS n, argMaxIf(%s, place, fits) AS through"
+               " FROM (SELECT *, rank() OVER (ORDER BY %s) AS place,"
+               " sum(bytes) OVER (ORDER BY %s) <= %llu OR place = 1 AS fits"
+               " FROM (SELECT received_at, uuid, byteSize(%s) AS bytes",
+               SCAN_POSITION(side->sorted), key, key, (unsigned long long)c->options->batch_bytes,
+               ALL_COLUMNS);
+    put_range(c, s);
+    buf_printf(&s->sql, " ORDER BY %s LIMIT %lld))" READ_SETTINGS, key, (long long)c->scan_rows);
     /* These optimizations would hold the scanned rows in memory, instead of their sizes. */
-    buf_put_cstr(&c->sql, ", query_plan_execute_functions_after_sorting = 0"
-                          ", query_plan_optimize_lazy_materialization = 0");
-    int r = run(c, side, false, &c->output, e);
-    if (r != 0) {
-        return r;
-    }
-    struct slice row = buf_slice(&c->output);
-    int64_t taken = statement_number(row, "taken");
-    if (taken == statement_number(row, "scanned") && taken < c->scan_rows) {
-        return 0;
+    int64_t taken = script_count(s, ", query_plan_execute_functions_after_sorting = 0"
+                                    ", query_plan_optimize_lazy_materialization = 0");
+    if (taken == script_column(s, "scanned") && taken < c->scan_rows) {
+        return;
     }
     /* Scanning far more rows than fit would read each of them many times. */
     int64_t next = taken == c->scan_rows ? 8 * taken : taken + taken / 4 + 1;
     c->scan_rows = next < SCAN_ROWS_MAX ? next : SCAN_ROWS_MAX;
-    return json_member_text(row, SLICE("through"), c->through, sizeof c->through)
-               ? 0
-               : unexpected_result(side, e);
+    if (!script_text(s, "through", c->through, sizeof c->through)) {
+        script_fail(s, UNEXPECTED);
+    }
 }
 
 /* Hashing RowBinary covers NULLs and does not depend on LowCardinality or codecs. */
-static int add_digest(struct copy *c, struct side *side, struct digest *out, struct err *e)
+static void add_digest(struct copy *c, struct side *side, struct digest *out)
 {
-    buf_printf(&c->sql,
-               "SELECT count() AS rows, countIf(NOT deleted) AS live,"
+    struct script *s = &side->script;
+
+    buf_printf(&s->sql,
+               "SELECT count() AS n, countIf(NOT deleted) AS live,"
                " 1 + bitAnd(sum(hash), %lld) AS checksum FROM (SELECT max(is_deleted) AS deleted,"
                " argMax(xxHash64(formatRow('RowBinary', %s)), " MERGE_RANK ") AS hash",
                (long long)CHECKSUM_MASK, ALL_COLUMNS);
-    put_share(c, side);
-    buf_printf(&c->sql, " GROUP BY %s)" READ_SETTINGS, SCAN_KEY(side->sorted));
-    int r = run(c, side, false, &c->output, e);
-    if (r != 0) {
-        return r;
+    put_share(c, s);
+    out->rows += script_count(s, " GROUP BY %s)" READ_SETTINGS, SCAN_KEY(side->sorted));
+    out->counted += script_column(s, c->destination.script.target->shard <= 1 ? "n" : "live");
+    out->checksum = (out->checksum + script_column(s, "checksum") - 1) & CHECKSUM_MASK;
+    if (script_column(s, "checksum") == 0) {
+        script_fail(s, UNEXPECTED);
     }
-    struct slice row = buf_slice(&c->output);
-    int64_t checksum = statement_number(row, "checksum") - 1;
-    out->rows += statement_number(row, "rows");
-    out->counted +=
-        statement_number(row, c->destination.script.target->shard <= 1 ? "rows" : "live");
-    out->checksum = (out->checksum + checksum) & CHECKSUM_MASK;
-    return checksum >= 0 ? 0 : unexpected_result(side, e);
 }
 
-static int read_digest(struct copy *c, struct side *side, struct digest *out, struct err *e)
+static struct digest read_digest(struct copy *c, struct side *side)
 {
-    int r;
+    struct digest digest = {0};
 
-    *out = (struct digest){0};
     do {
-        r = c->mixed ? next_range(c, side, e) : 0;
-        r = r != 0 ? r : add_digest(c, side, out, e);
-    } while (r == 0 && c->mixed && c->through[0] != '\0');
-    return r;
+        if (c->mixed) {
+            next_range(c, side);
+        }
+        add_digest(c, side, &digest);
+    } while (may_continue(c) && c->mixed && c->through[0] != '\0');
+    return digest;
 }
 
 static bool same(const struct digest *a, const struct digest *b)
@@ -173,137 +134,135 @@ static bool same(const struct digest *a, const struct digest *b)
     return a->rows == b->rows && a->checksum == b->checksum;
 }
 
-static int send_range(struct copy *c, const struct digest *source, struct err *e)
+static void send_range(struct copy *c, const struct digest *source)
 {
+    struct script *from = &c->source.script, *to = &c->destination.script;
     const char *key = SCAN_KEY(c->source.sorted);
 
-    buf_printf(&c->sql, "SELECT %s", ALL_COLUMNS);
-    put_share(c, &c->source);
-    buf_printf(&c->sql,
+    buf_printf(&from->sql, "SELECT %s", ALL_COLUMNS);
+    put_share(c, from);
+    from->verbatim = true;
+    script_run(from,
                " ORDER BY %s, " MERGE_RANK " DESC LIMIT 1 BY %s" READ_SETTINGS " FORMAT RowBinary",
                key, key);
-    int r = run(c, &c->source, true, &c->output, e);
-    if (r != 0 || c->output.len == 0) {
-        return r;
+    from->verbatim = false;
+    if (from->output.len != 0) {
+        c->month.sent_rows += source->counted;
+        buf_printf(&to->sql, "INSERT INTO " TABLE_NAME " (%s) FORMAT RowBinary", ALL_COLUMNS);
+        (void)script_insert(to, buf_slice(&from->output), (size_t)source->rows, true);
     }
-    c->month.sent_rows += source->counted;
-    buf_printf(&c->sql, "INSERT INTO " TABLE_NAME " (%s) FORMAT RowBinary", ALL_COLUMNS);
-    bool done = script_insert(prepare(c, &c->destination, false), buf_slice(&c->output),
-                              (size_t)source->rows, true);
-    return done ? 0 : failure(&c->destination, e);
 }
 
-static int send_month(struct copy *c, struct err *e)
+static void send_month(struct copy *c)
 {
-    int r;
-
     do {
         struct digest range = {0};
 
-        r = next_range(c, &c->source, e);
-        r = r != 0 ? r : add_digest(c, &c->source, &range, e);
-        r = r != 0 ? r : send_range(c, &range, e);
-    } while (r == 0 && c->through[0] != '\0');
-    return r;
+        next_range(c, &c->source);
+        add_digest(c, &c->source, &range);
+        send_range(c, &range);
+    } while (may_continue(c) && c->through[0] != '\0');
 }
 
-static int read_order(struct copy *c, struct side *side, struct err *e)
+static bool is_sorted(struct script *s)
 {
-    buf_put_cstr(&c->sql, "SELECT " IN_TIME_ORDER " AS sorted");
-    int r = run(c, side, false, &c->output, e);
-    side->sorted = statement_number(buf_slice(&c->output), "sorted") != 0;
-    return r;
+    return script_count(s, "SELECT " IN_TIME_ORDER " AS n") != 0;
 }
 
-static int copy_range(struct copy *c, struct err *e)
+static void copy_range(struct copy *c)
 {
-    struct digest source = {0}, destination = {0};
-    int r = c->mixed ? read_order(c, &c->destination, e) : 0; /* of this shard */
-
-    r = r != 0 ? r : read_digest(c, &c->source, &source, e);
-    r = r != 0 ? r : read_digest(c, &c->destination, &destination, e);
-    if (r == 0 && source.rows != 0 && !same(&source, &destination)) {
-        r = c->mixed ? send_month(c, e) : send_range(c, &source, e);
-        r = r != 0 ? r : read_digest(c, &c->destination, &destination, e);
+    c->destination.sorted = c->mixed ? is_sorted(&c->destination.script) : c->source.sorted;
+    const struct digest source = read_digest(c, &c->source);
+    struct digest destination = read_digest(c, &c->destination);
+    if (may_continue(c) && source.rows != 0 && !same(&source, &destination)) {
+        if (c->mixed) {
+            send_month(c);
+        } else {
+            send_range(c, &source);
+        }
+        destination = read_digest(c, &c->destination);
     }
     c->month.source_rows += source.counted;
     c->month.destination_rows += destination.counted;
     c->month.differs |= !same(&source, &destination);
-    return r;
 }
 
-static int copy_month(struct copy *c, const struct side *side, struct slice row, struct err *e)
+static void copy_month(struct copy *c, struct script *lister, struct slice row)
 {
     c->month = (struct copy_month){.month = statement_number(row, "month")};
     if (!json_member_text(row, SLICE("project"), c->month.project, sizeof c->month.project)) {
-        return unexpected_result(side, e);
+        script_fail(lister, UNEXPECTED);
+        return;
     }
     c->scan_rows = SCAN_ROWS_MIN;
     c->mixed = false;
-    int r = read_order(c, &c->source, e);
-    FOR_EACH_SHARD (&c->destination.script, r == 0) {
-        r = read_order(c, &c->destination, e);
-        c->mixed |= c->destination.sorted != c->source.sorted;
+    c->source.sorted = is_sorted(&c->source.script);
+    FOR_EACH_SHARD (&c->destination.script, may_continue(c)) {
+        c->mixed |= is_sorted(&c->destination.script) != c->source.sorted;
     }
     do {
-        r = r != 0 || c->mixed ? r : next_range(c, &c->source, e);
-        FOR_EACH_SHARD (&c->destination.script, r == 0) {
-            r = copy_range(c, e);
+        if (!c->mixed) {
+            next_range(c, &c->source);
         }
-    } while (r == 0 && c->through[0] != '\0');
-    if (r == 0) {
+        FOR_EACH_SHARD (&c->destination.script, may_continue(c)) {
+            copy_range(c);
+        }
+    } while (may_continue(c) && c->through[0] != '\0');
+    if (may_continue(c)) {
         c->options->report(c->options->ctx, &c->month);
     }
-    return r;
 }
 
-/* Copies the side's months that are not in the list `done`, and adds them to it. */
-static int copy_months(struct copy *c, struct side *side, struct buf *done, struct err *e)
+/* Copies the months of one side that are not in the list `done`, and adds them to it. */
+static void copy_months(struct copy *c, struct script *s, struct buf *done)
 {
     struct buf months = {0};
-    int r = 0;
 
-    FOR_EACH_SHARD (&side->script, r == 0) {
-        buf_put_cstr(&c->sql, "SELECT toYYYYMM(received_at) AS month, project FROM " TABLE_NAME
-                              " GROUP BY month, project ORDER BY month, project" READ_SETTINGS);
-        r = run(c, side, false, &c->output, e);
-        buf_put_slice(&months, buf_slice(&c->output));
+    FOR_EACH_SHARD (s, may_continue(c)) {
+        script_run(s, "SELECT toYYYYMM(received_at) AS month, project FROM " TABLE_NAME
+                      " GROUP BY month, project ORDER BY month, project" READ_SETTINGS);
+        buf_put_slice(&months, buf_slice(&s->output));
     }
-    struct slice rest = buf_slice(&months), row;
-    while (r == 0 && statement_next_row(&rest, &row)) {
+    if (months.failed) {
+        script_fail(s, "out of memory for the months");
+    }
+    for (struct slice rest = buf_slice(&months), row;
+         may_continue(c) && statement_next_row(&rest, &row);) {
         if (done->len == 0 || memmem(done->ptr, done->len, row.ptr, row.len) == NULL) {
             buf_put_slice(done, row);
-            r = copy_month(c, side, row, e);
+            copy_month(c, s, row);
         }
     }
-    r = r == 0 && months.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for the months") : r;
     buf_free(&months);
-    return r;
 }
 
 int clickhouse_copy(const struct copy_options *options, struct err *e)
 {
-    struct copy c = {
-        .options = options,
-        .source = {.name = "the embedded engine", .script.target = &options->source},
-        .destination = {.name = "the destination", .script.target = &options->destination}};
+    const struct script limits = {.timeout_ms = TIMEOUT_MS, .output_bytes_max = RESPONSE_BYTES_MAX};
+    struct copy c = {.options = options, .source.script = limits, .destination.script = limits};
+    struct script *from = &c.source.script, *to = &c.destination.script;
     struct buf done = {0};
-    int r = copy_months(&c, &c.source, &done, e);
 
-    r = r != 0 ? r : copy_months(&c, &c.destination, &done, e);
-    script_end(&c.source.script);
-    script_end(&c.destination.script);
-    buf_free(&c.sql);
-    buf_free(&c.output);
+    from->target = &options->source;
+    to->target = &options->destination;
+    copy_months(&c, from, &done);
+    copy_months(&c, to, &done);
+    script_end(from);
+    script_end(to);
     buf_free(&done);
-    return r;
+    if (may_continue(&c)) {
+        return 0;
+    }
+    const struct sink_result *result = from->failed ? &from->result : &to->result;
+    return err_set(e, ERR_ENGINE_UNAVAILABLE, "%s: %s%s",
+                   from->failed ? "the embedded engine" : "the destination", result->text,
+                   result->smaller ? "; try a smaller --batch-bytes" : "");
 }
 
 enum table_layout clickhouse_copy_layout(const struct clickhouse_options *source)
 {
     struct script s = {.target = source};
-    bool unsorted =
-        script_run(&s, "SELECT toString(" IN_TIME_ORDER ") AS value") && script_number(&s) == 0;
+    bool unsorted = !is_sorted(&s) && !s.failed;
 
     script_end(&s);
     return unsorted ? LAYOUT_UUID_ORDER : LAYOUT_AUTOMATIC;

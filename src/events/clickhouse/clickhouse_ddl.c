@@ -169,15 +169,14 @@ static bool all_exist(struct script *s, enum occasion occasion)
             wanted++;
         }
     }
-    buf_put_char(&s->sql, ')');
-    return script_send(s) && script_column(s, "n") == wanted;
+    return script_count(s, ")") == wanted;
 }
 
 void clickhouse_renew_sessions(struct script *s)
 {
-    script_run(s, "SELECT toString(count()) AS value FROM system.tables WHERE database = 'q' AND "
-                  "name = 'sessions' AND position(as_select, '" SESSIONS_VIEW_MARK "') = 0");
-    if (script_number(s) != 0) {
+    if (script_count(s, "SELECT count() AS n FROM system.tables WHERE database = 'q' AND "
+                        "name = 'sessions' AND position(as_select, '" SESSIONS_VIEW_MARK
+                        "') = 0") != 0) {
         derived_put_line(&s->sql, "CREATE OR REPLACE VIEW q.sessions AS {{sessions}}", false);
         (void)(script_send(s) || script_allow(s, CODE_ACCESS_DENIED));
     }

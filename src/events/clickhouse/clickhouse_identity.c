@@ -32,9 +32,9 @@ static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 
 static void name_location(const struct clickhouse *c, char out[LOCATION_BYTES])
 {
-    bool named = !database_is_default(c->database);
-    (void)snprintf(out, LOCATION_BYTES, "%s%s%s", c->url, named ? " " : "",
-                   named ? c->database : "");
+    bool named = !database_is_default(c->to.database);
+    (void)snprintf(out, LOCATION_BYTES, "%s%s%s", c->to.url, named ? " " : "",
+                   named ? c->to.database : "");
 }
 
 /* Both strings are empty if there is no record. */
@@ -78,13 +78,13 @@ int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX],
     struct record record;
     char location[LOCATION_BYTES];
     out[0] = '\0';
-    if (c->data == NULL) {
+    if (c->to.data == NULL) {
         return 0;
     }
-    int r = read_record(c->data, &record, e);
+    int r = read_record(c->to.data, &record, e);
     name_location(c, location);
-    if (r == 0 && (c->shard != 0 || strcmp(record.location, location) == 0)) {
-        struct slice identity = identity_of(&record, c->shard);
+    if (r == 0 && (c->to.shard != 0 || strcmp(record.location, location) == 0)) {
+        struct slice identity = identity_of(&record, c->to.shard);
         (void)snprintf(out, IDENTITY_MAX, "%.*s", (int)identity.len, identity.ptr);
     }
     return r;
@@ -95,16 +95,16 @@ unsigned clickhouse_identity_owner(const struct clickhouse *c, const char *ident
 {
     struct record record = {.identity = ""};
 
-    if (c->shard == 0 || c->data == NULL || strcmp(identity, IDENTITY_REPLICATED) == 0) {
+    if (c->to.shard == 0 || c->to.data == NULL || strcmp(identity, IDENTITY_REPLICATED) == 0) {
         return 0;
     }
-    for (int polls = 0; read_record(c->data, &record, &(struct err){0}) == 0 && c->shard > 1 &&
-                        identity_of(&record, 1).len == 0 && polls < CLAIM_POLLS;
+    for (int polls = 0; read_record(c->to.data, &record, &(struct err){0}) == 0 &&
+                        c->to.shard > 1 && identity_of(&record, 1).len == 0 && polls < CLAIM_POLLS;
          polls++) {
         (void)os_poll(NULL, 0, CLAIM_POLL_MS);
     }
     for (unsigned i = 1; i <= SHARDS_MAX; i++) {
-        if (i != c->shard && slice_eq(identity_of(&record, i), slice_cstr(identity))) {
+        if (i != c->to.shard && slice_eq(identity_of(&record, i), slice_cstr(identity))) {
             return i;
         }
     }
@@ -116,15 +116,15 @@ static int commit_file(const struct clickhouse *c, const char *identity, struct 
     struct record before;
     struct buf text = {0};
     char location[LOCATION_BYTES];
-    unsigned own = MAX(c->shard, 1), lines = own;
-    if (c->data == NULL) {
+    unsigned own = MAX(c->to.shard, 1), lines = own;
+    if (c->to.data == NULL) {
         return 0;
     }
-    if (read_record(c->data, &before, &(struct err){0}) != 0) {
+    if (read_record(c->to.data, &before, &(struct err){0}) != 0) {
         before = (struct record){.identity = ""};
     }
     name_location(c, location);
-    for (unsigned i = own; c->shard != 0 && i <= SHARDS_MAX; i++) {
+    for (unsigned i = own; c->to.shard != 0 && i <= SHARDS_MAX; i++) {
         lines = identity_of(&before, i).len != 0 ? i : lines;
     }
     buf_printf(&text, "%s\n", own == 1 ? location : before.location);
@@ -134,7 +134,7 @@ static int commit_file(const struct clickhouse *c, const char *identity, struct 
     }
     bool moved = own == 1 && before.location[0] != '\0' && strcmp(before.location, location) != 0;
     int r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory")
-                        : os_replace_in(c->data, IDENTITY_FILE, buf_slice(&text), e);
+                        : os_replace_in(c->to.data, IDENTITY_FILE, buf_slice(&text), e);
     buf_free(&text);
     if (r == 0 && moved) {
         log_line(LOG_WARN, "clickhouse",
@@ -157,7 +157,7 @@ bool clickhouse_was_elsewhere(const char *data, const char *url, const char *dat
 {
     struct record record;
     char location[LOCATION_BYTES];
-    name_location(&(struct clickhouse){.url = url, .database = database}, location);
+    name_location(&(struct clickhouse){.to = {.url = url, .database = database}}, location);
     return read_record(data, &record, &(struct err){0}) == 0 && record.location[0] != '\0' &&
            strcmp(record.location, location) != 0;
 }

@@ -4,10 +4,8 @@
 
 #include "events/clickhouse/database_name.h"
 #include "events/clickhouse/script.h"
-#include "events/schema/events_schema.h"
 #include "net/net.h"
 
-#define TABLE_NAME EVENTS_DATABASE "." EVENTS_TABLE
 #define ADOPT_HINT "after a deliberate replacement, run tallyman sinks adopt"
 #define NO_SUMMARY \
     "the response has no valid X-ClickHouse-Summary header, so it may come from a proxy"
@@ -16,18 +14,10 @@
 #define IDENTITY_REPLICATED "replicated"
 
 struct clickhouse {
-    const char *url, *data, *database; /* as in the options */
-    struct query_table *query_table;
-    events_insert_fn *insert_events;
-    table_checked_fn *table_checked;
-    enum table_layout layout;
-    const atomic_bool *sorted;
+    struct clickhouse_options to; /* with a database; the credentials are copied below */
     struct net *net;
     char *user;
     struct buf password;
-    unsigned shard;   /* as in the options */
-    bool local_views; /* `q` in a statement means the shard's own views */
-    bool embedded;
     bool view_warned;
     bool replicated;             /* reads must wait for the replica */
     bool needs_quorum;           /* replicated, and the user's profile sets no insert_quorum */
@@ -58,8 +48,10 @@ bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
  * number of rows it must write. `output`, unless NULL, is replaced by the result of a query. */
 void clickhouse_execute(struct clickhouse *c, const char *query, struct slice body, size_t count,
                         const atomic_bool *cancel, struct buf *output, struct sink_result *r);
-/* Every insert into events_v2 must go through here. */
-events_insert_fn clickhouse_insert_events;
+/* Every insert into events_v2 must go through here. `changes`: the rows are not new events. */
+void clickhouse_insert_events(struct clickhouse *c, const char *query, struct slice rows,
+                              size_t count, bool changes, const atomic_bool *cancel,
+                              struct sink_result *r);
 /* Picks a name that no server has seen, so only the one that receives it next has the session. */
 void clickhouse_new_session(struct clickhouse *c);
 

@@ -38,7 +38,7 @@ static bool sync_table(struct clickhouse *c, struct slice table, const atomic_bo
     }
     (void)snprintf(query, sizeof query, "wait_end_of_query=1&session_id=%s%s", c->session,
                    first ? "" : "&session_check=1");
-    (void)snprintf(sql, sizeof sql, "SYSTEM SYNC REPLICA `%s`.%.*s LIGHTWEIGHT", c->database,
+    (void)snprintf(sql, sizeof sql, "SYSTEM SYNC REPLICA `%s`.%.*s LIGHTWEIGHT", c->to.database,
                    (int)table.len, table.ptr);
     int outcome = clickhouse_post_to_session(c, query, slice_cstr(sql), cancel, &a, &e);
     clickhouse_judge(outcome, &a, &e, 0, r);

@@ -52,7 +52,7 @@ static bool run(struct clickhouse *c, const char *label, const char *sql, const 
     struct net_answer a = {0};
     struct err e = {.text = "out of memory"};
     clickhouse_put_query(c, &query, slice_cstr(sql));
-    fixed_settings_put(&query, FOR_TABLE_CHECK, c->embedded);
+    fixed_settings_put(&query, FOR_TABLE_CHECK, c->to.embedded);
     if (sql == describe_sql && c->session[0] != '\0') {
         net_put_query(&query, "session_id", slice_cstr(c->session));
     }
@@ -75,8 +75,8 @@ static bool creates_sorted(struct clickhouse *c, const atomic_bool *cancel)
     struct buf row = {0};
     struct sink_result r;
 
-    if (c->layout != LAYOUT_AUTOMATIC) {
-        return c->layout == LAYOUT_TIME_ORDER;
+    if (c->to.layout != LAYOUT_AUTOMATIC) {
+        return c->to.layout == LAYOUT_TIME_ORDER;
     }
     bool ours = run(c, "the database check",
                     "SELECT 1 FROM system.databases WHERE database = '" EVENTS_DATABASE
@@ -171,7 +171,7 @@ static void check_description(struct clickhouse *c, struct slice description, co
         return;
     }
     /* A backup from before the second shard has no layout that would refuse the start. */
-    if (c->shard == 0 && statement_number(description, "sharded") != 0) {
+    if (c->to.shard == 0 && statement_number(description, "sharded") != 0) {
         clickhouse_block(r, "is one of several shards; list them all in clickhouse_shards");
         return;
     }
@@ -235,7 +235,7 @@ static void rename_in_message(const struct clickhouse *c, struct sink_result *r)
     const char *rest = r->text;
     for (const char *at; (at = strstr(rest, " " TABLE_NAME)) != NULL;
          rest = at + sizeof EVENTS_DATABASE) {
-        buf_printf(&text, "%.*s %s", (int)(at - rest), rest, c->database);
+        buf_printf(&text, "%.*s %s", (int)(at - rest), rest, c->to.database);
     }
     buf_put(&text, rest, strlen(rest) + 1);
     if (!text.failed) {
@@ -249,8 +249,8 @@ bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
 {
     struct buf description = {0};
     check(c, cancel, &description, r);
-    if (r->verdict == SINK_DELIVERED && c->table_checked != NULL) {
-        c->table_checked(c->query_table, buf_slice(&description));
+    if (r->verdict == SINK_DELIVERED && c->to.table_checked != NULL) {
+        c->to.table_checked(c->to.query_table, buf_slice(&description));
     }
     buf_free(&description);
     rename_in_message(c, r);

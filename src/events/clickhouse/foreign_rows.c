@@ -14,23 +14,18 @@
 static int count_rows(const struct foreign_search *s, struct buf *condition, const char *limit,
                       int64_t *count, struct err *e)
 {
-    struct script script = {.target = s->target,
-                            .cancel = s->cancel,
-                            .unchecked = true,
-                            .sql.failed = condition->failed};
+    struct script script = {.target = s->target, .cancel = s->cancel, .unchecked = true};
 
-    buf_put_cstr(&script.sql, "SELECT count() AS n FROM (SELECT 1 FROM " EVENTS_DATABASE
-                              "." EVENTS_TABLE " WHERE project = ");
-    statement_put_string(&script.sql, slice_cstr(s->name));
-    buf_put_cstr(&script.sql, " AND event_id > 0 AND (");
-    buf_put_slice(&script.sql, buf_slice(condition));
-    buf_printf(&script.sql, ")%s) SETTINGS final = 0", limit);
-    if (script_send(&script) && script.output.len == 0) {
+    *count = script_count(&script,
+                          "SELECT count() AS n FROM (SELECT 1 FROM " TABLE_NAME
+                          " WHERE project = %s AND event_id > 0 AND (%s)%s) SETTINGS final = 0",
+                          script_quote(&script, slice_cstr(s->name)),
+                          script_embed(&script, condition), limit);
+    if (!script.failed && script.output.len == 0) {
         script_fail(&script, "ClickHouse returned no count");
     }
     (void)script_allow(&script, CODE_UNKNOWN_TABLE);
     (void)script_allow(&script, CODE_UNKNOWN_DATABASE);
-    *count = script_column(&script, "n");
     script_end(&script);
     buf_free(condition);
     return script_error(&script, "", e);

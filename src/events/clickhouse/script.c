@@ -1,9 +1,7 @@
 /* One statement is one POST. The SQL travels in the body, except for an insert, whose rows do. */
 #include "events/clickhouse/script.h"
 
-#include <stdarg.h>
 #include <stdio.h>
-#include <stdlib.h>
 
 #include "base/ensure.h"
 #include "events/clickhouse/clickhouse_internal.h"
@@ -31,13 +29,19 @@ static bool holds_only_rows(struct slice body)
     return body.len == 0;
 }
 
-static void execute(struct script *s, struct events_insert *insert, bool into_events)
+struct insert {
+    struct slice rows;
+    size_t count;
+    bool into_events;
+};
+
+static void execute(struct script *s, const struct insert *insert)
 {
     struct clickhouse *c = s->connection;
     struct buf query = {0}, body = {0};
 
     buf_put_cstr(&query, insert != NULL ? INSERT_SETTINGS : "default_format=JSONEachRow");
-    fixed_settings_put(&query, insert != NULL ? FOR_ROWS : FOR_STATEMENTS, c->embedded);
+    fixed_settings_put(&query, insert != NULL ? FOR_ROWS : FOR_STATEMENTS, c->to.embedded);
     if (spans_shards(s->target)) {
         struct buf sql = {.failed = s->sql.failed};
 
@@ -50,14 +54,14 @@ static void execute(struct script *s, struct events_insert *insert, bool into_ev
     if (insert != NULL) {
         clickhouse_put_query(c, &query, buf_slice(&s->sql));
     } else {
-        database_rename(&body, buf_slice(&s->sql), c->database, c->local_views && !s->outer);
+        database_rename(&body, buf_slice(&s->sql), c->to.database, c->to.shard != 0 && !s->outer);
     }
     buf_put_char(&query, '\0');
     if (query.failed || body.failed || s->sql.failed) {
         script_fail(s, "out of memory");
-    } else if (insert != NULL && into_events) {
-        insert->query = query.ptr;
-        clickhouse_insert_events(c, insert, &s->result);
+    } else if (insert != NULL && insert->into_events) {
+        clickhouse_insert_events(c, query.ptr, insert->rows, insert->count, true, s->cancel,
+                                 &s->result);
     } else if (insert != NULL) {
         clickhouse_execute(c, query.ptr, insert->rows, insert->count, s->cancel, NULL, &s->result);
     } else if (!c->replicated ||
@@ -79,11 +83,9 @@ static void execute(struct script *s, struct events_insert *insert, bool into_ev
 
 static void disconnect(struct script *s)
 {
-    if (!s->borrowed) {
-        clickhouse_free(s->connection);
-        s->connection = NULL;
-        s->checked = false;
-    }
+    clickhouse_free(s->connection);
+    s->connection = NULL;
+    s->checked = false;
 }
 
 /* An external table is checked once for each connection. */
@@ -117,19 +119,19 @@ static void find_culprit(struct script *s)
     }
 }
 
-static bool send_statement(struct script *s, struct events_insert *insert, bool into_events)
+static bool send_statement(struct script *s, const struct insert *insert)
 {
     if (insert == NULL) {
         buf_free(&s->output);
     }
-    if (!s->failed && (s->borrowed || script_may(s, s->use))) {
-        if (s->borrowed || open_connection(s)) {
-            execute(s, insert, into_events);
+    if (!s->failed && script_may(s, s->use)) {
+        if (open_connection(s)) {
+            execute(s, insert);
         }
         s->failed = s->result.verdict != SINK_DELIVERED;
         if (s->failed && spans_shards(s->target)) {
             find_culprit(s);
-        } else if (s->failed && !s->borrowed) {
+        } else if (s->failed) {
             clickhouse_name_shard(s->target->shard, &s->result);
         }
         s->unreachable = s->failed && s->result.code == 0;
@@ -144,50 +146,57 @@ static bool send_statement(struct script *s, struct events_insert *insert, bool 
         buf_free(&s->output);
     }
     buf_free(&s->sql);
+    arena_free(&s->arguments);
     return !s->failed;
 }
 
 bool script_send(struct script *s)
 {
-    return send_statement(s, NULL, false);
+    return send_statement(s, NULL);
 }
 
 bool script_insert(struct script *s, struct slice rows, size_t count, bool into_events)
 {
-    struct events_insert insert = {
-        .rows = rows, .count = count, .mutations = true, .cancel = s->cancel};
-
     ensure(s->use != USE_READ);
-    return send_statement(s, &insert, into_events);
+    return send_statement(s, &(struct insert){rows, count, into_events});
 }
 
 bool script_run(struct script *s, const char *format, ...)
 {
-    struct slice row, member, value;
     va_list args;
-    char *text;
 
     va_start(args, format);
-    if (vasprintf(&text, format, args) < 0) {
-        s->sql.failed = true;
-    } else {
-        buf_put_cstr(&s->sql, text);
-        free(text);
-    }
+    buf_vprintf(&s->sql, format, args);
     va_end(args);
-    s->value[0] = '\0';
-    (void)script_send(s);
-    struct slice output = buf_slice(&s->output);
-    if (!statement_next_row(&output, &row)) {
-        return !s->failed;
-    }
-    if (json_member(row, SLICE("value"), &member) && json_string_raw(member, &value) &&
-        value.len < sizeof s->value) {
-        (void)snprintf(s->value, sizeof s->value, "%.*s", (int)value.len, value.ptr);
-    } else {
-        script_fail(s, "ClickHouse returned an unexpected row");
-    }
-    return !s->failed;
+    return script_send(s);
+}
+
+int64_t script_count(struct script *s, const char *format, ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    buf_vprintf(&s->sql, format, args);
+    va_end(args);
+    return script_send(s) ? script_column(s, "n") : 0;
+}
+
+const char *script_embed(struct script *s, const struct buf *sql)
+{
+    const char *copy = arena_copy(&s->arguments, buf_slice(sql));
+
+    s->sql.failed |= sql->failed || copy == NULL;
+    return copy != NULL ? copy : "";
+}
+
+const char *script_quote(struct script *s, struct slice text)
+{
+    struct buf literal = {0};
+
+    statement_put_string(&literal, text);
+    const char *copy = script_embed(s, &literal);
+    buf_free(&literal);
+    return copy;
 }
 
 bool script_visit(struct script *s, unsigned index, bool wanted)
@@ -210,23 +219,14 @@ int64_t script_column(const struct script *s, const char *name)
     return statement_number(buf_slice(&s->output), name);
 }
 
-uint64_t script_number(const struct script *s)
+bool script_text(const struct script *s, const char *name, char *out, size_t size)
 {
-    return strtoull(s->value, NULL, 10);
-}
-
-const char *script_numbers(struct script *s, uint64_t *const *numbers)
-{
-    char *rest = s->value;
-
-    for (; *numbers != NULL; numbers++) {
-        if (*rest < '0' || *rest > '9') {
-            return NULL;
-        }
-        **numbers = strtoull(rest, &rest, 10);
-        rest += *rest == ' ';
+    if (s->output.len != 0 &&
+        json_member_text(buf_slice(&s->output), slice_cstr(name), out, size)) {
+        return true;
     }
-    return rest;
+    out[0] = '\0';
+    return false;
 }
 
 void script_take_output(struct script *s, struct buf *out)
@@ -286,6 +286,7 @@ void script_reset(struct script *s, bool keep_connection)
     }
     buf_free(&s->sql);
     buf_free(&s->output);
+    arena_free(&s->arguments);
     *s = (struct script){.target = s->target,
                          .cancel = s->cancel,
                          .connection = s->connection,
@@ -297,4 +298,5 @@ void script_end(struct script *s)
     disconnect(s);
     buf_free(&s->sql);
     buf_free(&s->output);
+    arena_free(&s->arguments);
 }

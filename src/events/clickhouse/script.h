@@ -7,13 +7,14 @@
 #ifndef CLICKHOUSE_SCRIPT_H
 #define CLICKHOUSE_SCRIPT_H
 
+#include "base/arena.h"
 #include "events/clickhouse/hold.h"
 #include "events/clickhouse/shards.h"
 #include "events/clickhouse/statement.h"
 #include "events/query/code.h"
+#include "events/schema/events_schema.h"
 
 #define SCRIPT_SLOW_MS 3600000u
-#define VALUE_BYTES    512
 
 /* Zero what is not needed, and end with script_end. */
 struct script {
@@ -31,23 +32,26 @@ struct script {
     /* The last result as JSONEachRow, with 64-bit integers unquoted and strings byte for byte. It
      * is empty after a failure, and an insert leaves it alone. */
     struct buf output;
-    char value[VALUE_BYTES]; /* see script_run */
     bool failed;
     bool unreachable;          /* a statement failed without an error code from ClickHouse */
     enum hold hold;            /* if that is the reason */
     struct sink_result result; /* its text holds no row data, but can name paths and URLs */
 
     struct clickhouse *connection;
-    bool borrowed; /* the caller's connection, which is used as it is, without a target */
+    struct arena arguments;
     bool checked;
     bool replicated; /* some statement has found events_v2 to be */
 };
 
 /* Sends s->sql. */
 bool script_send(struct script *s);
-/* Appends to s->sql and sends it. A result must have the String column `value`, whose first row
- * goes to s->value. */
+/* These append to s->sql and send it. The second returns the result's column `n`, or 0. */
 bool script_run(struct script *s, const char *format, ...) __attribute__((format(printf, 2, 3)));
+int64_t script_count(struct script *s, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
+/* Arguments for %s, which last until the next statement is sent: a string literal, and SQL. */
+const char *script_quote(struct script *s, struct slice text);
+const char *script_embed(struct script *s, const struct buf *sql);
 /* Sends s->sql, an INSERT ... FORMAT, with its rows. Those for events_v2 must say so. */
 bool script_insert(struct script *s, struct slice rows, size_t count, bool into_events);
 
@@ -58,9 +62,8 @@ bool script_visit(struct script *s, unsigned index, bool wanted);
 
 /* A non-negative integer column of the result's first row, or 0. */
 int64_t script_column(const struct script *s, const char *name);
-uint64_t script_number(const struct script *s);
-/* Reads numbers separated by spaces from s->value. Returns the rest, or NULL if one is missing. */
-const char *script_numbers(struct script *s, uint64_t *const *numbers);
+/* Copies a text column of the first row. False, with "", if it is absent or too long. */
+bool script_text(const struct script *s, const char *name, char *out, size_t size);
 /* Replaces *out with the result, so that it outlives the next statement. */
 void script_take_output(struct script *s, struct buf *out);
 

@@ -116,9 +116,7 @@ static uint64_t read_states(struct script *s)
         put_source_database(&s->sql, o, s->target->database);
         buf_printf(&s->sql, "' = database)), %zu)", i * STATE_BITS);
     }
-    buf_put_cstr(&s->sql, ") AS states FROM system.tables WHERE database != 'system'");
-    (void)script_send(s);
-    return (uint64_t)script_column(s, "states");
+    return (uint64_t)script_count(s, ") AS n FROM system.tables WHERE database != 'system'");
 }
 
 /* A view from the time of one server would show only this shard, so none may stay. */
@@ -160,7 +158,7 @@ void shard_views_update(struct script *s)
 
 bool shard_views_create(struct script *s)
 {
-    script_run(s, "SELECT '' AS value");
+    script_run(s, "SELECT 1 AS n");
     FOR_EACH_SHARD (s, !s->failed) {
         if (!clickhouse_create_missing(s, false)) {
             const struct sink_result denial = s->result;

@@ -95,8 +95,7 @@ static bool ask_shard(const struct script *like, unsigned index, int64_t *table,
 {
     struct script s = script_like(like, index);
 
-    buf_put_cstr(&s.sql, TABLE_ID);
-    (void)script_send(&s);
+    script_run(&s, TABLE_ID);
     *table = script_column(&s, "id");
     script_end(&s);
     if (s.failed) {
@@ -114,11 +113,10 @@ static unsigned ask_cluster(struct script *s, int64_t tables[SHARDS_MAX])
     unsigned count = 0;
 
     s->unchecked = true;
-    buf_printf(&s->sql,
+    script_run(s,
                "SELECT id FROM cluster('%s', view(" TABLE_ID ")) ORDER BY _shard_num"
                " SETTINGS skip_unavailable_shards = 0",
                s->target->shards->cluster);
-    (void)script_send(s);
     for (struct slice rows = buf_slice(&s->output), row; statement_next_row(&rows, &row); count++) {
         tables[MIN(count, SHARDS_MAX - 1)] = statement_number(row, "id");
     }
@@ -130,10 +128,11 @@ static bool lacks_entry(const struct script *like, unsigned index)
 {
     struct script s = script_like(like, index);
 
-    script_run(&s, "SELECT toString(count()) AS value FROM system.clusters WHERE cluster = '%s'",
-               s.target->shards->cluster);
+    int64_t hosts =
+        script_count(&s, "SELECT count() AS n FROM system.clusters WHERE cluster = '%s'",
+                     s.target->shards->cluster);
     script_end(&s);
-    return !s.failed && script_number(&s) == 0;
+    return !s.failed && hosts == 0;
 }
 
 static bool explain(const struct script *s, struct sink_result *r)

@@ -44,7 +44,8 @@ static inline const struct clickhouse_options *shard_at(const struct clickhouse_
 /* Whether scans should go in time order. Either order gives right results on any table. */
 static inline bool scans_by_time(const struct clickhouse_options *target)
 {
-    return target != NULL && shard_at(target, 0)->sorted != NULL && *shard_at(target, 0)->sorted;
+    return target != NULL && shard_at(target, 0)->table != NULL &&
+           shard_at(target, 0)->table->sorted;
 }
 
 static inline unsigned shard_index(const struct clickhouse_options *target)

@@ -76,16 +76,20 @@ static int remove_remains(struct guard *g, enum engine_table table, struct err *
     return r;
 }
 
+static int64_t count_rows(struct script *s, const struct part *p)
+{
+    return script_count(s,
+                        "SELECT count() AS n FROM " EVENTS_DATABASE
+                        ".%s WHERE _part = '%s' SETTINGS apply_deleted_mask = 0",
+                        engine_table_names[p->table], p->name);
+}
+
 static bool engine_uses(struct script *s, const struct part *p)
 {
-    if (s->failed) {
-        return false;
-    }
-    if (script_run(s,
-                   "SELECT toString(count()) AS value FROM " EVENTS_DATABASE
-                   ".%s WHERE _part = '%s' SETTINGS apply_deleted_mask = 0",
-                   engine_table_names[p->table], p->name)) {
-        return script_number(s) != 0;
+    int64_t rows = count_rows(s, p);
+
+    if (!s->failed) {
+        return rows != 0;
     }
     s->failed = !guard_is_damage(s->result.code, SLICE("store/"));
     return !s->failed;
@@ -102,12 +106,11 @@ static bool has_vanished(struct guard *g, struct script *s, const struct part *l
     part_path(local_dir, g->inventory.data, &p);
     p.place = PLACE_COLD;
     part_path(cold_dir, g->inventory.data, &p);
-    script_run(
-        s,
-        "SELECT toString(count()) AS value FROM system.tables WHERE database = '" EVENTS_DATABASE
-        "' AND toString(uuid) = '%s'",
-        p.table_id);
-    bool same_table = script_number(s) != 0;
+    bool same_table =
+        script_count(s,
+                     "SELECT count() AS n FROM system.tables WHERE database = '" EVENTS_DATABASE
+                     "' AND toString(uuid) = '%s'",
+                     p.table_id) != 0;
     return same_table && engine_uses(s, &p) && path_is_missing(local_dir) &&
            path_is_missing(cold_dir);
 }
@@ -159,7 +162,7 @@ static void set_states(struct part_inventory *v, enum engine_table table, enum p
 
 static int repair_copy(struct guard *g, struct script *s, enum engine_table table, struct err *e)
 {
-    script_run(s, "SELECT '' AS value"); /* a starting engine may still detach parts */
+    script_run(s, "SELECT 1 AS n"); /* a starting engine may still detach parts */
     int r = result_of(s, e);
     r = r != 0 ? r : inventory_survey(&g->inventory, false, e);
     r = r != 0 ? r : refill(g, s, table, e);
@@ -324,11 +327,7 @@ static void retire_part(struct repair *t, const struct part *p, struct buf *salv
     struct script *s = &t->script;
 
     if (loss == NULL || !is_restored(t, loss)) {
-        script_run(s,
-                   "SELECT toString(count()) AS value FROM " TABLE_NAME
-                   " WHERE _part = '%s' SETTINGS apply_deleted_mask = 0",
-                   p->name);
-        if (salvage(s, p, 0, (int64_t)script_number(s)) && loss != NULL && part_contains(p, loss)) {
+        if (salvage(s, p, 0, count_rows(s, p)) && loss != NULL && part_contains(p, loss)) {
             parts_add(salvaged, p);
         }
     }
@@ -373,7 +372,7 @@ static int write_rows(struct repair *t, struct buf *salvaged, struct err *e)
 /* Opens every part that the engine uses, which its files alone do not show. */
 static int check_readable(struct script *s, struct err *e)
 {
-    script_run(s, "SELECT toString(sum(is_deleted)) AS value FROM " TABLE_NAME READ_SETTINGS);
+    script_run(s, "SELECT sum(is_deleted) AS n FROM " TABLE_NAME READ_SETTINGS);
     return script_error(s, "the events cannot be read; restart the server and repeat this: ", e);
 }
 

@@ -164,8 +164,7 @@ static int find_missing(struct run *t, struct err *e)
     buf_put_cstr(&s->sql, "SELECT DISTINCT " HEX_UUID " FROM " TABLE_NAME " WHERE project = ");
     statement_put_string(&s->sql, t->event.project[1]);
     (void)put_missing_uuids(t, 0, &s->sql);
-    buf_put_cstr(&s->sql, READ_SETTINGS);
-    if (!script_send(s)) {
+    if (!script_run(s, READ_SETTINGS)) {
         return script_error(s, "", e);
     }
     for (struct slice rest = buf_slice(&s->output), row; statement_next_row(&rest, &row);) {
@@ -210,20 +209,19 @@ static void put_staged(struct run *t, const char *comparison)
 {
     struct buf *sql = &t->source.sql;
 
-    buf_printf(sql, " FROM %s FINAL WHERE is_deleted = 0 AND project = ",
-               t->request->step == RECOVERY_COUNT_QUEUED ? RECOVERY_QUEUED : STAGED);
-    statement_put_string(sql, t->event.project[0]);
     buf_printf(sql,
+               " FROM %s FINAL WHERE is_deleted = 0 AND project = %s"
                " AND toYYYYMM(received_at) %s %" PRIu64 " AND toUnixTimestamp64Milli(received_at)"
                " BETWEEN %" PRId64 " AND %" PRId64 " AND revision >= joinGet('" REVISIONS
                "', 'newest', uuid)",
-               comparison, t->month, t->request->from_ms, t->request->until_ms - 1);
+               t->request->step == RECOVERY_COUNT_QUEUED ? RECOVERY_QUEUED : STAGED,
+               script_quote(&t->source, t->event.project[0]), comparison, t->month,
+               t->request->from_ms, t->request->until_ms - 1);
     statement_put_range(sql, t->after, t->through);
 }
 
-static int read_source(struct run *t, struct err *e)
+static int source_error(const struct run *t, struct err *e)
 {
-    (void)script_send(&t->source);
     return script_error(&t->source, "cannot read the backup's events: ", e);
 }
 
@@ -240,17 +238,16 @@ static int select_page(struct run *t, struct err *e)
                SCAN_POSITION(t->sorted),
                t->request->step == RECOVERY_INSERT ? ALL_COLUMNS : "uuid");
     for (int i = 0; i < 2; i++) {
-        buf_put_cstr(sql, ", lower(hex(substring(SHA256(concat(");
-        statement_put_string(sql, t->event.project[i]);
-        buf_printf(sql,
-                   ", char(0), if(distinct_id = '', simpleJSONExtractString(original, "
-                   "'distinct_id'), distinct_id))), 1, 16))) AS hash%d",
-                   i);
+        buf_printf(
+            sql,
+            ", lower(hex(substring(SHA256(concat(%s, char(0), if(distinct_id = '', "
+            "simpleJSONExtractString(original, 'distinct_id'), distinct_id))), 1, 16))) AS hash%d",
+            script_quote(&t->source, t->event.project[i]), i);
     }
     put_staged(t, "=");
-    buf_printf(sql, " ORDER BY %s LIMIT %d" READ_SETTINGS ", max_block_size = %d",
+    script_run(&t->source, " ORDER BY %s LIMIT %d" READ_SETTINGS ", max_block_size = %d",
                SCAN_KEY(t->sorted), PAGE_ROWS, PAGE_ROWS);
-    return read_source(t, e);
+    return source_error(t, e);
 }
 
 /* Fills the page with events that may return. Returns 1, 0 at the end of the month, or an error. */
@@ -292,23 +289,20 @@ static int fetch_missing(struct run *t, unsigned index, struct err *e)
 {
     struct script *s = &t->source;
 
-    buf_put_cstr(&s->sql, "SELECT ");
-    statement_put_string(&s->sql, t->event.project[1]);
-    buf_put_cstr(&s->sql, ", * EXCEPT project");
+    buf_printf(&s->sql, "SELECT %s, * EXCEPT project", script_quote(s, t->event.project[1]));
     put_staged(t, "=");
     size_t count = put_missing_uuids(t, index + 1, &s->sql);
     if (count == 0) {
         buf_clear(&s->sql);
         return 0;
     }
-    buf_put_cstr(&s->sql, " LIMIT 1 BY uuid" READ_SETTINGS " FORMAT RowBinary");
     s->verbatim = true;
-    int r = read_source(t, e);
+    script_run(s, " LIMIT 1 BY uuid" READ_SETTINGS " FORMAT RowBinary");
     s->verbatim = false;
     buf_put_slice(&t->batch[index].rows, buf_slice(&s->output));
     t->batch[index].count += count;
     t->batch_bytes += s->output.len;
-    return r != 0 || t->batch_bytes < BATCH_BYTES ? r : insert_rows(t, e);
+    return s->failed || t->batch_bytes < BATCH_BYTES ? source_error(t, e) : insert_rows(t, e);
 }
 
 static int recover_month(struct run *t, struct err *e)
@@ -335,17 +329,14 @@ static int prepare_source(struct run *t, struct err *e)
 {
     struct script *s = &t->source;
 
-    buf_put_cstr(&s->sql, "CREATE OR REPLACE TABLE " REVISIONS
-                          " (uuid UUID, newest UInt64) ENGINE = Join(ANY, LEFT, uuid) AS SELECT"
-                          " uuid, max(revision) FROM " STAGED " WHERE revision > 0 AND project = ");
-    statement_put_string(&s->sql, t->event.project[0]);
-    script_run(s, " GROUP BY uuid");
-    buf_put_cstr(&s->sql,
-                 "SELECT count() AS sorted FROM system.columns WHERE database = '" RECOVERY_DATABASE
-                 "' AND name = '" PROPERTY_VERSION "'");
-    int r = read_source(t, e);
-    t->sorted = script_column(s, "sorted") != 0;
-    return r;
+    script_run(s,
+               "CREATE OR REPLACE TABLE " REVISIONS
+               " (uuid UUID, newest UInt64) ENGINE = Join(ANY, LEFT, uuid) AS SELECT uuid,"
+               " max(revision) FROM " STAGED " WHERE revision > 0 AND project = %s GROUP BY uuid",
+               script_quote(s, t->event.project[0]));
+    t->sorted = script_count(s, "SELECT count() AS n FROM system.columns WHERE database = "
+                                "'" RECOVERY_DATABASE "' AND name = '" PROPERTY_VERSION "'") != 0;
+    return source_error(t, e);
 }
 
 static int recover(struct run *t, struct err *e)
@@ -358,12 +349,11 @@ static int recover(struct run *t, struct err *e)
     r = prepare_source(t, e);
     while (r == 0) {
         t->after[0] = '\0';
-        buf_put_cstr(&t->source.sql, "SELECT min(toYYYYMM(received_at)) AS month");
+        buf_put_cstr(&t->source.sql, "SELECT min(toYYYYMM(received_at)) AS n");
         put_staged(t, ">");
-        r = read_source(t, e);
-        t->month = (uint64_t)script_column(&t->source, "month");
-        if (r != 0 || t->month == 0) {
-            break;
+        t->month = (uint64_t)script_count(&t->source, READ_SETTINGS);
+        if (t->month == 0) {
+            return source_error(t, e);
         }
         r = recover_month(t, e);
     }

@@ -40,8 +40,7 @@ int gap_filter_step(struct job *job, struct err *e)
     }
     s->output_bytes_max = (uint64_t)PAGE_ROWS * ROW_BYTES_MAX;
     s->unchecked = true;
-    buf_put_cstr(&s->sql,
-                 "SELECT uuid, event_id FROM " EVENTS_DATABASE "." EVENTS_TABLE " WHERE (0");
+    buf_put_cstr(&s->sql, "SELECT uuid, event_id FROM " TABLE_NAME " WHERE (0");
     int r = store_put_gaps(job->db, &s->sql, e);
     buf_printf(&s->sql, ") AND event_id > %lld ORDER BY event_id LIMIT %d SETTINGS final = 0",
                (long long)g->last_id, PAGE_ROWS);
@@ -52,19 +51,13 @@ int gap_filter_step(struct job *job, struct err *e)
     return r != 0 || g->complete ? r : JOB_AGAIN;
 }
 
-static int note_gap(void *found, struct sqlite3_stmt *row, struct err *e)
-{
-    (void)row;
-    (void)e;
-    *(bool *)found = true;
-    return 0;
-}
-
 int capture_find_gaps(struct capture *c, bool *found, struct err *e)
 {
-    int r = store_each_gap(store_db(c->store), note_gap, &c->gaps.active, e);
+    struct buf gaps = {0};
+    int r = store_put_gaps(store_db(c->store), &gaps, e);
 
-    *found = c->gaps.active;
+    *found = c->gaps.active = gaps.len != 0;
+    buf_free(&gaps);
     return r;
 }
 

@@ -109,8 +109,7 @@ static bool ask(struct lookup *l, struct capture_event **event, size_t count)
 
     s->timeout_ms = l->batch->lookup_required ? LOOKUP_MS : GAP_LOOKUP_MS;
     s->unchecked = !l->batch->lookup_required;
-    buf_put_cstr(&s->sql, "SELECT uuid, min(event_id) AS id FROM " EVENTS_DATABASE "." EVENTS_TABLE
-                          " WHERE project = ");
+    buf_put_cstr(&s->sql, "SELECT uuid, min(event_id) AS id FROM " TABLE_NAME " WHERE project = ");
     statement_put_string(&s->sql, slice_cstr(l->batch->project->name));
     for (size_t i = 0; i < count; i++) {
         buf_put_cstr(&s->sql, i == 0 ? " AND uuid IN (" : ",");

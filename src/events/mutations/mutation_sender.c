@@ -28,7 +28,6 @@
 #define LOOKUP_BYTES_MAX (128u << 20)
 #define COMMIT_SLICE_NS  UINT64_C(5000000)
 #define RECORD_LAG_MS    2000 /* a delivery recorded sooner may have preceded the failure */
-#define TABLE            EVENTS_DATABASE "." EVENTS_TABLE
 
 static const struct problem_kind rejected = {
     .code = "mutation_rejected",
@@ -164,12 +163,11 @@ static int find_copies(struct batch *b, struct err *e)
 
     script_recover(s);
     s->output_bytes_max = LOOKUP_BYTES_MAX;
-    buf_printf(
-        &s->sql,
-        "SELECT toUnixTimestamp64Milli(received_at) AS received_ms, %s AS shard, %s FROM " TABLE
-        " WHERE project = ",
-        spans_shards(s->target) ? "_shard_num" : "1",
-        b->first->m.deletion ? "uuid, revision, is_deleted, event_id" : "*");
+    buf_printf(&s->sql,
+               "SELECT toUnixTimestamp64Milli(received_at) AS received_ms, %s AS shard, %s "
+               "FROM " TABLE_NAME " WHERE project = ",
+               spans_shards(s->target) ? "_shard_num" : "1",
+               b->first->m.deletion ? "uuid, revision, is_deleted, event_id" : "*");
     statement_put_string(&s->sql, b->project);
     for (const struct entry *entry = b->first; entry != NULL; entry = entry->next) {
         buf_put_cstr(&s->sql, entry == b->first ? " AND uuid IN (" : ",");
@@ -296,7 +294,7 @@ static struct sink_result insert_once(struct batch *b)
         unsigned i = shard_index(s->target);
 
         if (b->shard[i].count != 0) {
-            buf_put_cstr(&s->sql, "INSERT INTO " TABLE " FORMAT JSONEachRow");
+            buf_put_cstr(&s->sql, "INSERT INTO " TABLE_NAME " FORMAT JSONEachRow");
             (void)script_insert(s, buf_slice(&b->shard[i].rows), b->shard[i].count, true);
         }
     }

@@ -3,38 +3,41 @@
 #include "events/query_table/query_table_internal.h"
 #include "events/query_table/session_table.h"
 #include "os/os.h"
-#include "json/read.h"
+#include "store/restored.h"
+#include "json/field.h"
 
 #define AUDIT_REST 50u /* times as long as an audit took */
 
+void duplicates_delete(struct script *s, struct slice row)
+{
+    struct slice condition = json_raw_or_empty(row, "condition");
+
+    query_table_note_mutation(table_of(s));
+    script_run(s, "ALTER TABLE " TABLE_NAME " DELETE WHERE %.*s SETTINGS mutations_sync = 1",
+               (int)condition.len, condition.ptr);
+    session_table_clear(s);
+}
+
 bool duplicates_remove(struct script *s, const struct sql_value *values)
 {
-    struct buf rows = {0};
-    struct slice row, member, list = {0};
+    bool found = query_table_send(s, "{{losing rows}}", values) && s->output.len != 0;
 
-    (void)query_table_send(s, "{{losing rows}}", values);
-    struct slice output = buf_slice(&s->output);
-    (void)(statement_next_row(&output, &row) && json_member(row, SLICE("list"), &member) &&
-           json_string_raw(member, &list));
-    bool found = list.len != 0;
     if (found) {
-        buf_put_slice(&rows, list);
-        query_table_note_mutation(table_of(s));
-        (void)query_table_send(s, "{{delete rows}}", SQL_VALUES({"rows", .text = &rows}));
-        session_table_clear(s);
+        duplicates_delete(s, buf_slice(&s->output));
     }
-    buf_free(&rows);
     return found;
 }
 
-/* Compares the next rows that were inserted after *since_ms with `others`. True if more follow. */
-static bool audit(struct script *s, uint64_t *since_ms, uint64_t now_ms, const char *others)
+/* Compares the next rows that were inserted after *since_ms with all rows, or with
+ * only the new ones and those of `gaps`. True if more follow. */
+static bool audit(struct script *s, uint64_t *since_ms, uint64_t now_ms, const struct buf *gaps)
 {
     char until[NUMBER_BYTES];
     const struct sql_value *values =
         SQL_VALUES({"since", .sql = NUMBER_TEXT(*since_ms)}, {"until", .sql = until},
-                   {"candidates", .sql = "{{rows with new UUIDs}}"}, {"others", .sql = others},
-                   {"or in a gap", .text = &table_of(s)->gaps});
+                   {"candidates", .sql = "{{rows with new UUIDs}}"},
+                   {"others", .sql = gaps != NULL ? "{{new or in a gap}}" : "1"},
+                   {"or in a gap", .text = gaps});
 
     number_text(until, (int64_t)now_ms - 1);
     query_table_await_inserts(s); /* those that began before now_ms */
@@ -50,8 +53,11 @@ static bool audit(struct script *s, uint64_t *since_ms, uint64_t now_ms, const c
 }
 
 /* The comparison with all rows can read the whole column `uuid`, so it takes 2% of the time. */
-bool duplicates_audit(struct script *s, uint64_t now_ms)
+bool duplicates_audit(struct job *job, uint64_t now_ms)
 {
+    struct script *s = job->clickhouse;
+    struct buf gaps = {0};
+    struct err e;
     struct audit *a = &table_of(s)->audit;
     uint64_t start_ns = os_clock_mono_ns();
     bool more = false;
@@ -60,12 +66,15 @@ bool duplicates_audit(struct script *s, uint64_t now_ms)
         a->all_ms = a->gaps_ms = (uint64_t)script_column(s, "since_ms");
     }
     if (start_ns >= a->next_ns) {
-        more = audit(s, &a->all_ms, now_ms, "1");
+        more = audit(s, &a->all_ms, now_ms, NULL);
         a->next_ns = more ? 0 : start_ns + (os_clock_mono_ns() - start_ns) * AUDIT_REST;
     }
-    if (table_of(s)->gaps.len != 0 && a->gaps_ms < a->all_ms) {
-        a->gaps_ms = a->all_ms;
+    if (store_put_gaps(job->db, &gaps, &e) != 0) {
+        script_fail(s, e.text);
+    } else if (gaps.len != 0) {
+        a->gaps_ms = a->gaps_ms > a->all_ms ? a->gaps_ms : a->all_ms;
+        more |= audit(s, &a->gaps_ms, now_ms, &gaps);
     }
-    return (table_of(s)->gaps.len != 0 && audit(s, &a->gaps_ms, now_ms, "{{new or in a gap}}")) ||
-           more;
+    buf_free(&gaps);
+    return more;
 }

@@ -12,19 +12,11 @@
 #include "os/file.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
-#include "json/read.h"
 
 #define NEXT       EVENTS_DATABASE "." NEXT_TABLE
 #define FIRST_KEY  "00000000-0000-0000-0000-000000000000"
 #define TIMEOUT_MS (24u * 3600 * 1000)
 #define POLL_MS    500u
-
-static void take_text(struct script *s, const char *column, char *out, size_t size)
-{
-    if (!json_member_text(buf_slice(&s->output), slice_cstr(column), out, size)) {
-        out[0] = '\0';
-    }
-}
 
 /* Sends `sql` with the values of the migration's present position, and one more. */
 static bool send_with(struct script *s, const char *sql, const char *name, const char *value)
@@ -52,9 +44,9 @@ static void drop_feed(struct script *s)
 /* Without the feed's target, every insert would fail. */
 void migration_drop_next(struct script *s)
 {
-    if (script_lock(s, &table_of(s)->inserts)) {
+    if (script_lock(s, &table_of(s)->events.inserts)) {
         drop_feed(s);
-        script_unlock(&table_of(s)->inserts);
+        script_unlock(&table_of(s)->events.inserts);
     }
     script_run(s, "DROP TABLE IF EXISTS " NEXT " SYNC SETTINGS max_table_size_to_drop = 0");
     table_of(s)->migration = (struct migration){0};
@@ -73,8 +65,8 @@ bool migration_prepare(struct script *s, const struct catalog *c)
         return false;
     }
     if (!c->next_is_current) {
-        take_text(s, "uuid", uuid, sizeof uuid);
-        take_text(s, "ttl", ttl, sizeof ttl);
+        script_text(s, "uuid", uuid, sizeof uuid);
+        script_text(s, "ttl", ttl, sizeof ttl);
         migration_drop_next(s);
         script_run(s, "CREATE TABLE " NEXT TIME_ORDER_DEFINITION_WITH("%s") "%s COMMENT '%s%s'",
                    ttl, ttl[0] != '\0' ? ", " COLD_SETTINGS : "", REPLACES_COMMENT, uuid);
@@ -116,7 +108,7 @@ static void next_month(struct script *s, struct migration *m)
     if (send_sql(s, "{{next month}}")) {
         m->month = (uint64_t)script_column(s, "month");
         m->copied = false;
-        take_text(s, "saved_key", m->key, sizeof m->key);
+        script_text(s, "saved_key", m->key, sizeof m->key);
     }
 }
 
@@ -128,8 +120,8 @@ static void begin_pass(struct script *s, struct migration *m, uint64_t now_ms)
     }
     table_of(s)->audit = (struct audit){.all_ms = now_ms, .gaps_ms = now_ms};
     *m = (struct migration){0};
-    send_sql(s, "SELECT max(event_id) AS id FROM " TABLE_NAME "{{reading}}");
-    m->last_id = (uint64_t)script_column(s, "id");
+    m->last_id =
+        (uint64_t)script_count(s, "SELECT max(event_id) AS n FROM " TABLE_NAME READ_SETTINGS);
     query_table_await_inserts(s);
     next_month(s, m);
     m->begun = !s->failed;
@@ -147,8 +139,7 @@ static void merge_days(struct script *s)
     for (struct slice rest = buf_slice(&days); statement_next_row(&rest, &row);) {
         uint64_t needed = (uint64_t)statement_number(row, "bytes") + reserved_bytes(s);
 
-        if (send_sql(s, "SELECT filesystemAvailable() AS bytes") &&
-            (uint64_t)script_column(s, "bytes") >= needed) {
+        if ((uint64_t)script_count(s, "SELECT filesystemAvailable() AS n") >= needed) {
             send_with(s, "{{merge the day}}", "day", NUMBER_TEXT(statement_number(row, "day")));
         }
     }
@@ -157,11 +148,11 @@ static void merge_days(struct script *s)
 
 static void copy_range(struct script *s, struct migration *m)
 {
-    char end[VALUE_BYTES];
+    char end[KEY_BYTES];
 
     check_space(s);
     send_sql(s, "{{end of the range}}");
-    take_text(s, "end_key", end, sizeof end);
+    script_text(s, "end_key", end, sizeof end);
     if (script_lock(s, &table_of(s)->copying)) {
         send_with(s, "{{copy}}", "end", end);
         script_unlock(&table_of(s)->copying);
@@ -171,7 +162,7 @@ static void copy_range(struct script *s, struct migration *m)
     }
     send_sql(s, "SELECT uuid FROM {{the old table}}");
     char uuid[UUID_TEXT_LEN + 1];
-    take_text(s, "uuid", uuid, sizeof uuid);
+    script_text(s, "uuid", uuid, sizeof uuid);
     if (script_run(s, "ALTER TABLE " NEXT " MODIFY COMMENT '" REPLACES_COMMENT "%s %llu %s'", uuid,
                    (unsigned long long)m->month, end)) {
         memcpy(m->key, end, sizeof end);
@@ -193,11 +184,11 @@ static bool month_agrees(struct script *s)
         return true;
     }
     /* An insert may have reached only one table so far. */
-    if (!script_lock(s, &table_of(s)->inserts)) {
+    if (!script_lock(s, &table_of(s)->events.inserts)) {
         return false;
     }
     bool agrees = agree(s, "{{in the month}}");
-    script_unlock(&table_of(s)->inserts);
+    script_unlock(&table_of(s)->events.inserts);
     return agrees;
 }
 
@@ -216,7 +207,7 @@ static void check_month(struct script *s, struct migration *m)
     if (script_column(s, "days") != 0) {
         char sql[1200];
 
-        take_text(s, "statement", sql, sizeof sql);
+        script_text(s, "statement", sql, sizeof sql);
         script_run(s, "ALTER TABLE " NEXT " %s SETTINGS max_partition_size_to_drop = 0", sql);
     }
     if (!s->failed) {
@@ -235,7 +226,7 @@ static void exchange(struct script *s)
 {
     struct query_table *t = table_of(s);
 
-    if (!script_lock(s, &t->inserts)) {
+    if (!script_lock(s, &t->events.inserts)) {
         return;
     }
     if (script_lock(s, &t->copying)) {
@@ -246,12 +237,12 @@ static void exchange(struct script *s)
                            "cannot replace " EVENTS_TABLE);
         } else if (t->migration.begun) {
             t->generation++;
-            t->sorted = script_run(s, "EXCHANGE TABLES " TABLE_NAME " AND " NEXT);
+            t->events.sorted = script_run(s, "EXCHANGE TABLES " TABLE_NAME " AND " NEXT);
             drop_feed(s);
         }
         script_unlock(&t->copying);
     }
-    script_unlock(&t->inserts);
+    script_unlock(&t->events.inserts);
 }
 
 /* A backup or a recovery of the embedded engine holds this lock, and needs one table throughout. */
@@ -279,12 +270,12 @@ static int finish(struct job *job, struct script *s)
     } else if (lock < 0) {
         return job_waits(job, POLL_MS, hold_text(HOLD_COPY));
     } else if (t->watch_exchange(exchange, s, &e) != 0) {
-        if (e.code == ERR_CORRUPT && !t->sorted && !s->failed) {
+        if (e.code == ERR_CORRUPT && !t->events.sorted && !s->failed) {
             migration_drop_next(s);
         }
         script_fail(s, e.text);
     }
-    if (t->sorted) {
+    if (t->events.sorted) {
         migration_drop_next(s);
         script_reset(s, false); /* the next check records the new table's identity */
         log_line(LOG_INFO, "query-table", EVENTS_TABLE " is now sorted by time");

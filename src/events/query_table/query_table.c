@@ -5,7 +5,6 @@
 #include "base/ensure.h"
 #include "events/query_table/query_table_internal.h"
 #include "events/query_table/session_table.h"
-#include "store/restored.h"
 
 /* A waiting writer goes first, so that a stream of inserts cannot starve it. */
 #define LOCK_INITIALIZER PTHREAD_RWLOCK_WRITER_NONRECURSIVE_INITIALIZER_NP
@@ -38,30 +37,14 @@ const char *number_text(char out[NUMBER_BYTES], int64_t n)
     return out;
 }
 
-static void insert_events(struct clickhouse *c, const struct events_insert *insert,
-                          struct sink_result *result)
-{
-    struct query_table *t = c->query_table;
-    int r = pthread_rwlock_rdlock(&t->inserts);
-
-    ensure(r == 0);
-    clickhouse_execute(c, insert->query, insert->rows, insert->count, insert->cancel, NULL, result);
-    t->inserted += insert->count;
-    if (insert->mutations) {
-        t->sessions.changed = true;
-    }
-    script_unlock(&t->inserts);
-}
-
 void query_table_await_inserts(struct script *s)
 {
-    if (script_lock(s, &table_of(s)->inserts)) {
-        script_unlock(&table_of(s)->inserts);
+    if (script_lock(s, &table_of(s)->events.inserts)) {
+        script_unlock(&table_of(s)->events.inserts);
     }
 }
 
-static int open_table(struct query_table *t, struct clickhouse_options *target, const char *mode,
-                      struct store *store, struct err *e)
+static void open_table(struct query_table *t, struct clickhouse_options *target, const char *mode)
 {
     bool automatic = !target->embedded && strcmp(mode, "auto") == 0;
 
@@ -71,48 +54,36 @@ static int open_table(struct query_table *t, struct clickhouse_options *target, 
                               .state = automatic ? TABLE_OFF : TABLE_STARTING,
                               .columns.mutex = PTHREAD_MUTEX_INITIALIZER,
                               .maintenance = LOCK_INITIALIZER,
-                              .inserts = LOCK_INITIALIZER,
+                              .events.inserts = LOCK_INITIALIZER,
                               .copying = LOCK_INITIALIZER};
     if (target->shard != 0) {
         (void)snprintf(t->subject, sizeof t->subject, "shard %u", target->shard % 100);
     }
     target->query_table = t;
-    target->insert_events = insert_events;
-    target->sorted = &t->sorted;
+    target->table = &t->events;
     if (!automatic) {
         target->layout = t->enabled ? LAYOUT_TIME_ORDER : LAYOUT_UUID_ORDER;
     }
     target->table_checked = query_table_note_check;
-    return store_put_gaps(store_db(store), &t->gaps, e);
 }
 
-int query_table_open(struct clickhouse_options *target, const char *mode, struct store *store,
-                     struct err *e)
+void query_table_open(struct clickhouse_options *target, const char *mode)
 {
     /* Static, because a request's thread may outlive delivery. */
     static struct query_table tables[SHARDS_MAX];
     unsigned count = shard_count(target);
-    int r = 0;
 
-    for (unsigned i = 0; r == 0 && i < count; i++) {
-        r = open_table(&tables[i], count > 1 ? &target->shards->each[i] : target, mode, store, e);
+    for (unsigned i = 0; i < count; i++) {
+        open_table(&tables[i], count > 1 ? &target->shards->each[i] : target, mode);
         tables[i].next = i + 1 < count ? &tables[i + 1] : NULL;
     }
     target->query_table = tables;
-    return r;
 }
 
 void query_table_stop(struct query_table *t)
 {
     for (; t != NULL; t = t->next) {
         t->stopping = true;
-    }
-}
-
-void query_table_free(struct query_table *t)
-{
-    for (; t != NULL; t = t->next) {
-        buf_free(&t->gaps);
     }
 }
 

@@ -13,12 +13,10 @@
 
 /* `mode` is the setting query_table. Sets target->query_table, so call it before anything else
  * connects to the target. */
-int query_table_open(struct clickhouse_options *target, const char *mode, struct store *store,
-                     struct err *e) MUST_CHECK;
+void query_table_open(struct clickhouse_options *target, const char *mode);
 job_step_fn query_table_step;
-/* Cancels requests. Free it after the threads that insert have ended. These three accept NULL. */
+/* Cancels requests. These two accept NULL. */
 void query_table_stop(struct query_table *t);
-void query_table_free(struct query_table *t);
 /* Returns "off", "starting", "building" or "ready". */
 const char *query_table_state(const struct query_table *t);
 

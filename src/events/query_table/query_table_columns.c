@@ -20,6 +20,7 @@ _Static_assert(CHOSEN_SLOTS == PROPERTY_SLOT_COUNT, "each slot needs a column");
 
 #define STALLED_NS (UINT64_C(1800) * 1000000000)
 #define STARTED    "started" /* the comment of PROPERTY_VERSION, once the backfill is submitted */
+#define PARSE_ONCE COPY_SETTINGS(0) ", short_circuit_function_evaluation = 'disable'"
 #define ALTER      "ALTER TABLE " TABLE_NAME " "
 
 #define VERIFY_SQL_BYTES 65536 /* one more slot must stay below ClickHouse's 256 KiB */
@@ -72,36 +73,20 @@ static bool is_ready(const struct buf *comment, struct slice project, struct sli
     return false;
 }
 
-static void take_column(struct columns *c, struct slice row)
-{
-    struct slice hex = json_raw_or_empty(row, "text");
-    int64_t number = statement_number(row, "number");
-
-    if (number >= PROPERTY_COLUMN_COUNT) {
-        c->version = (uint64_t)statement_number(row, "version");
-        c->started = hex.len != 0;
-        return;
-    }
-    for (size_t i = 0; i + 1 < hex.len; i += 2) {
-        buf_put_char(&c->comment[number],
-                     (char)(hex_digit(hex.ptr[i]) * 16 + hex_digit(hex.ptr[i + 1])));
-    }
-}
-
 static void read_columns(struct script *s, struct columns *c)
 {
-    struct slice row;
+    (void)query_table_send(s, "{{property columns}}", NULL);
+    for (struct slice rest = buf_slice(&s->output), row; statement_next_row(&rest, &row);) {
+        struct slice comment = json_raw_or_empty(row, "comment");
+        int64_t number = statement_number(row, "number");
 
-    buf_put_cstr(&s->sql, "SELECT toUInt8OrDefault(replaceOne(name, '" PROPERTY_PREFIX
-                          "', ''), toUInt8(255)) AS number, hex(comment) AS text, "
-                          "toUInt64OrZero(default_expression) AS version FROM " QUERY_TABLE_COLUMNS
-                          " AND startsWith(name, '_')");
-    (void)script_send(s);
-    for (struct slice rest = buf_slice(&s->output); statement_next_row(&rest, &row);) {
-        take_column(c, row);
-    }
-    for (size_t i = 0; i < PROPERTY_COLUMN_COUNT; i++) {
-        if (c->comment[i].failed) {
+        if (number >= PROPERTY_COLUMN_COUNT) {
+            c->version = (uint64_t)statement_number(row, "version");
+            c->started = comment.len != 0;
+            continue;
+        }
+        json_unescape(comment, &c->comment[number]);
+        if (c->comment[number].failed) {
             script_fail(s, "out of memory");
         }
     }
@@ -116,6 +101,10 @@ static void free_columns(struct columns *c)
 }
 
 /* ---- defining slots ---- */
+
+#define SLOT_KEY "transform(CAST(project, 'String'), {{projects}}, {{keys}}, '')"
+#define SLOT_VALUE \
+    PROPERTY_OF("if(has({{projects}}, project), properties, '')") SLOT_KEY PROPERTY_END
 
 /* Appends an array of the comment's keys, or of its projects. */
 static void put_array(struct buf *sql, const struct buf *comment, bool keys)
@@ -134,20 +123,12 @@ static void put_array(struct buf *sql, const struct buf *comment, bool keys)
 static void put_expression(struct buf *sql, const struct buf *comment)
 {
     struct buf projects = {0}, keys = {0};
+    const struct sql_value *values =
+        SQL_VALUES({"projects", .text = &projects}, {"keys", .text = &keys});
 
     put_array(&projects, comment, false);
     put_array(&keys, comment, true);
-    sql_expand(
-        sql,
-        comment->len == 0
-            ? "''"
-            : PROPERTY_OF(
-                  "if(has({{projects}}, project), properties, '')") "transform("
-                                                                    "CAST(project, 'String'), "
-                                                                    "{{projects}}, {{keys}}, "
-                                                                    "'')" PROPERTY_END,
-        &(struct sql_scope){
-            .values = SQL_VALUES({"projects", .text = &projects}, {"keys", .text = &keys})});
+    sql_expand(sql, comment->len == 0 ? "''" : SLOT_VALUE, &(struct sql_scope){.values = values});
     buf_free(&projects);
     buf_free(&keys);
 }
@@ -197,9 +178,7 @@ static bool redefine(struct script *s, struct sqlite3 *db, const struct columns 
                          "%u " PROPERTY_TYPE " MATERIALIZED ",
                    i);
         put_expression(&s->sql, comment);
-        buf_put_cstr(&s->sql, " COMMENT ");
-        statement_put_string(&s->sql, buf_slice(comment));
-        (void)script_send(s);
+        script_run(s, " COMMENT %s", script_quote(s, buf_slice(comment)));
     }
     free_columns(&r.wanted);
     return changed;
@@ -233,22 +212,20 @@ static bool find_backfill(const struct columns *c, struct backfill *b)
 /* Rows that were filled before the columns got this version. */
 static uint64_t count_unfilled(struct script *s, const struct backfill *b, uint64_t version)
 {
-    s->sql.failed |= b->projects.failed;
-    script_run(s,
-               "SELECT toString(count()) AS value FROM " TABLE_NAME " WHERE " PROPERTY_VERSION
-               " != %" PRIu64 " AND (%d OR project IN (''%.*s))" READ_SETTINGS,
-               version, b->usual, (int)b->projects.len, b->projects.len ? b->projects.ptr : "");
-    return script_number(s);
+    return (uint64_t)script_count(s,
+                                  "SELECT count() AS n FROM " TABLE_NAME " WHERE " PROPERTY_VERSION
+                                  " != %" PRIu64 " AND (%d OR project IN (''%s))" READ_SETTINGS,
+                                  version, b->usual, script_embed(s, &b->projects));
 }
 
 /* ClickHouse runs the mutation in the background, part by part, and resumes it after a restart. */
 static void start(struct script *s, const struct backfill *b, uint64_t version)
 {
     /* The lock waits for inserts that use the earlier definitions. */
-    if (script_lock(s, &table_of(s)->inserts)) {
+    if (script_lock(s, &table_of(s)->events.inserts)) {
         script_run(s, ALTER "MODIFY COLUMN " PROPERTY_VERSION " UInt64 MATERIALIZED %" PRIu64,
                    version);
-        script_unlock(&table_of(s)->inserts);
+        script_unlock(&table_of(s)->events.inserts);
     }
     if (count_unfilled(s, b, version) != 0) {
         buf_put_cstr(&s->sql, ALTER "MATERIALIZE COLUMN " PROPERTY_VERSION);
@@ -364,14 +341,13 @@ bool query_table_columns_differ(struct script *s)
     read_columns(s, &c);
     for (unsigned i = 0; i < PROPERTY_COLUMN_COUNT && !s->failed && !differ; i++) {
         if (s->sql.len == 0) {
-            buf_put_cstr(&s->sql, "SELECT toString(countIf(0");
+            buf_put_cstr(&s->sql, "SELECT countIf(0");
         }
         put_mismatch(&s->sql, i, &c.comment[i]);
         /* Each statement parses all events, so it takes as many columns as fit. */
         if (s->sql.len > VERIFY_SQL_BYTES || i + 1 == PROPERTY_COLUMN_COUNT) {
-            script_run(s, ")) AS value FROM " TABLE_NAME " WHERE is_deleted = 0" COPY_SETTINGS(
-                              0) ", short_circuit_function_evaluation = 'disable'"); /* one parse */
-            differ = script_number(s) != 0;
+            differ =
+                script_count(s, ") AS n FROM " TABLE_NAME " WHERE is_deleted = 0" PARSE_ONCE) != 0;
         }
     }
     free_columns(&c);

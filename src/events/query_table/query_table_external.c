@@ -43,7 +43,7 @@ static void enable(struct query_table *t)
 
 void query_table_note_check(struct query_table *t, struct slice description)
 {
-    t->sorted = statement_number(description, "sorted") != 0;
+    t->events.sorted = statement_number(description, "sorted") != 0;
     if (!t->automatic) {
         return;
     }

@@ -2,8 +2,6 @@
 #ifndef SINK_QUERY_TABLE_INTERNAL_H
 #define SINK_QUERY_TABLE_INTERNAL_H
 
-#include <pthread.h>
-
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/query_table/query_table.h"
 #include "events/schema/property_schema.h"
@@ -12,7 +10,6 @@
 
 /* An SQL condition for the rows that are not in the cold tier. */
 #define LOCAL_ROWS(embedded) ((embedded) ? "_disk_name != 'cold'" : "1")
-#define NOW_MS               "toUnixTimestamp64Milli(now64(3))"
 
 /* These override the user's profile, and leave a core and most of the memory to queries. */
 /* ClickHouse compiles an expression that it has seen three times, which takes longer than most of
@@ -38,17 +35,19 @@ struct signs {
     bool sorted;             /* the layout of the table that they are about */
     uint64_t last_block;     /* of the inserts; 0 on an external server */
     uint64_t rows, mutation; /* the latest one that has finished */
-    uint64_t inserted;       /* of struct query_table, at that time */
+    uint64_t inserted;       /* of struct events_table, at that time */
 };
+
+#define KEY_BYTES 512
 
 struct migration {
-    bool begun, copied;    /* the pass over all months; the present month, in this pass */
-    uint64_t last_id;      /* later events are compared at the end of the pass */
-    uint64_t month;        /* YYYYMM, or 0 after the last one */
-    char key[VALUE_BYTES]; /* where the copy continues, or "": a UUID, then the project in hex */
+    bool begun, copied;  /* the pass over all months; the present month, in this pass */
+    uint64_t last_id;    /* later events are compared at the end of the pass */
+    uint64_t month;      /* YYYYMM, or 0 after the last one */
+    char key[KEY_BYTES]; /* where the copy continues, or "": a UUID, then the project in hex */
 };
 
-/* Rows inserted up to these times have been compared with all others, and with those in `gaps`. */
+/* Rows inserted up to these times have been compared with all others, and with those of a gap. */
 struct audit {
     uint64_t all_ms, gaps_ms, next_ns;
 };
@@ -84,7 +83,6 @@ struct column_work {
 struct session_work {
     atomic_bool exists;
     atomic_bool suspect, doubted; /* a reader met damage; its plan failed or missed rows */
-    atomic_bool changed;          /* events were corrected or deleted since the last round began */
     atomic_bool lacks_condition_cache;
     /* Each is counted before it begins. Repairs are counted by a hash of the project. */
     atomic_uint clearings, repairs[REPAIR_COUNTERS];
@@ -105,15 +103,13 @@ struct query_table {
     bool automatic;
     atomic_bool consent, large;
     atomic_bool looked; /* the job has read the catalog */
-    atomic_bool sorted, replicated;
+    atomic_bool replicated;
     bool needs_cluster; /* DDL would reach only one replica */
-    struct buf gaps;    /* " OR ..." for each range of event ids that a restore has forgotten */
     _Atomic enum table_state state;
     atomic_uint requests; /* rebuilds and comparisons that are waiting */
     atomic_bool stopping;
     bool (*failed)(int code);          /* optional: tells the guard; true if that is damage */
     exchange_watch_fn *watch_exchange; /* optional: the guard's */
-    _Atomic uint64_t inserted;         /* rows, since startup */
     atomic_bool own_mutation;          /* one was submitted since the last one finished */
     unsigned generation;               /* under the lock `copying` */
     struct signs signs;
@@ -124,20 +120,20 @@ struct query_table {
 
     /* Locks, in the order in which they are taken. Only `inserts` is ever shared. */
     pthread_rwlock_t maintenance; /* a step of the worker, a rebuild or a comparison */
-    pthread_rwlock_t inserts;     /* shared by inserts into events_v2 */
+    struct events_table events;   /* has the lock `inserts` */
     pthread_rwlock_t copying;     /* statements that write rows they have read, and deletions */
 };
 
-/* The functions below take a script whose target has the table, or that borrows a connection. */
+/* The functions below take a script whose target has the table. */
 static inline struct query_table *table_of(const struct script *s)
 {
-    return s->borrowed ? s->connection->query_table : s->target->query_table;
+    return s->target->query_table;
 }
 
 /* Of this shard alone. */
 static inline bool table_has_columns(const struct query_table *t)
 {
-    return t->enabled && t->sorted && !t->columns.denied;
+    return t->enabled && t->events.sorted && !t->columns.denied;
 }
 
 /* Takes the lock exclusively. False if the script has failed or is cancelled meanwhile. */
@@ -163,11 +159,13 @@ int migration_advance(struct job *job, const struct catalog *c);
 void migration_drop_next(struct script *s);
 
 /* ---- duplicates.c ---- */
+/* Deletes what the column `condition` of this result row selects, and empties the session table. */
+void duplicates_delete(struct script *s, struct slice row);
 /* Removes some of the rows that lose against a copy with another receipt time, among those that
  * meet the condition {{candidates}}. False if there were none. */
 bool duplicates_remove(struct script *s, const struct sql_value *values);
 /* Does that for rows that were inserted lately. True if it must be repeated at once. */
-bool duplicates_audit(struct script *s, uint64_t now_ms);
+bool duplicates_audit(struct job *job, uint64_t now_ms);
 
 /* ---- query_table_columns.c ---- */
 /* Marks all columns as not filled. */

@@ -1,13 +1,11 @@
 /* The job that migrates events_v2 and then maintains it. Each step reads the state from ClickHouse,
  * and does a bounded piece of work that is safe to repeat. */
-#include <stdio.h>
 #include <sys/param.h>
 
 #include "events/query_table/query_table_internal.h"
 #include "events/query_table/session_table.h"
 #include "events/schema/views.h"
 #include "os/os.h"
-#include "json/read.h"
 
 SQL_FILE(query_table_job_sql, "src/events/query_table/query_table_job.sql");
 
@@ -42,14 +40,14 @@ static struct catalog read_catalog(struct script *s)
         script_fail(s, "ClickHouse did not list " EVENTS_TABLE);
     }
     if (!s->failed) {
-        t->sorted = script_column(s, "sorted") != 0;
+        t->events.sorted = script_column(s, "sorted") != 0;
         t->replicated = script_column(s, "replicated") != 0;
         t->needs_cluster = script_column(s, "needs_cluster") != 0;
         t->sessions.exists = script_column(s, "has_sessions") != 0;
         t->sessions.lacks_condition_cache = script_column(s, "has_condition_cache") == 0;
         t->looked = true;
     }
-    return (struct catalog){.sorted = t->sorted,
+    return (struct catalog){.sorted = t->events.sorted,
                             .next = script_column(s, "has_next") != 0,
                             .next_is_current = script_column(s, "next_is_current") != 0,
                             .feed = script_column(s, "has_feed") != 0,
@@ -63,7 +61,7 @@ bool query_table_read_signs(struct script *s, struct signs *signs)
 {
     struct query_table *t = table_of(s);
 
-    if (!script_lock(s, &t->inserts)) {
+    if (!script_lock(s, &t->events.inserts)) {
         return false;
     }
     /* An external server may not offer the table function. */
@@ -79,9 +77,9 @@ bool query_table_read_signs(struct script *s, struct signs *signs)
         signs->last_block = s->target->embedded ? (uint64_t)script_column(s, "last_block") : 0;
         signs->rows = (uint64_t)script_column(s, "rows");
         signs->mutation = finished ? mutation : signs->mutation;
-        signs->inserted = t->inserted;
+        signs->inserted = t->events.inserted;
     }
-    script_unlock(&t->inserts);
+    script_unlock(&t->events.inserts);
     return finished && !atomic_exchange(&t->own_mutation, false);
 }
 
@@ -92,21 +90,21 @@ static void drop_retired(struct script *s)
     char on_cluster[128] = "";
 
     (void)query_table_send(s, "{{retired cluster}}", NULL);
-    (void)json_member_text(buf_slice(&s->output), SLICE("clause"), on_cluster, sizeof on_cluster);
+    (void)script_text(s, "clause", on_cluster, sizeof on_cluster);
     if (!s->target->embedded) {
         script_run(s, "CREATE OR REPLACE VIEW q.events%s AS " EXTERNAL_EVENTS, on_cluster);
     }
-    if (!table_of(s)->sorted) {
+    if (!table_of(s)->events.sorted) {
         script_run(s, "DROP VIEW IF EXISTS " PROPERTY_DATABASE ".person_events%s", on_cluster);
         (void)script_allow(s, CODE_ACCESS_DENIED); /* then it was never created */
         script_run(s, "DROP VIEW IF EXISTS " PROPERTY_DATABASE ".events%s", on_cluster);
         (void)script_allow(s, CODE_ACCESS_DENIED);
     }
     session_table_clear(s);
-    if (script_lock(s, &table_of(s)->inserts)) {
+    if (script_lock(s, &table_of(s)->events.inserts)) {
         script_run(s, "DROP VIEW IF EXISTS " EVENTS_DATABASE "." RETIRED_TABLE "_feed%s SYNC",
                    on_cluster);
-        script_unlock(&table_of(s)->inserts);
+        script_unlock(&table_of(s)->events.inserts);
     }
     script_run(s,
                "DROP TABLE IF EXISTS " EVENTS_DATABASE "." RETIRED_TABLE
@@ -125,8 +123,8 @@ static int maintain(struct job *job, const struct catalog *c)
         t->state = t->columns.rebuilding ? TABLE_BUILDING : TABLE_READY;
     }
     session_check_changes(s, job->db, c->bytes);
-    if (duplicates_audit(s, c->now_ms) || (t->state == TABLE_READY && table_has_columns(t) &&
-                                           session_table_update(s, c->sessions_view))) {
+    if (duplicates_audit(job, c->now_ms) || (t->state == TABLE_READY && table_has_columns(t) &&
+                                             session_table_update(s, c->sessions_view))) {
         return JOB_AGAIN;
     }
     if (s->failed && !s->target->embedded) {
@@ -160,7 +158,7 @@ static int advance(struct job *job)
         t->state = TABLE_BUILDING;
     }
     int r = migrates ? migration_advance(job, &c) : 0;
-    if (s->failed && !s->unreachable && s->hold == HOLD_NONE && (!t->sorted || c.retired)) {
+    if (s->failed && !s->unreachable && s->hold == HOLD_NONE && (!t->events.sorted || c.retired)) {
         query_table_note_unsorted(t, s->result.text);
     } else if (!s->failed) {
         query_table_note_unsorted(t, t->enabled && !c.sorted && !migrates ? KEPT : NULL);
@@ -178,7 +176,7 @@ static int advance(struct job *job)
         (void)(c.sorted && query_table_update_columns(s, NULL));
         t->state = s->failed ? t->state : TABLE_OFF;
     }
-    return c.sorted && duplicates_audit(s, c.now_ms) ? JOB_AGAIN : 0;
+    return c.sorted && duplicates_audit(job, c.now_ms) ? JOB_AGAIN : 0;
 }
 
 static int step_shard(struct job *job, struct err *e)
@@ -189,7 +187,7 @@ static int step_shard(struct job *job, struct err *e)
     if (t->consent && !t->enabled) {
         query_table_check_rights(s);
     }
-    if (t->state == TABLE_OFF && !t->enabled && !t->sorted) {
+    if (t->state == TABLE_OFF && !t->enabled && !t->events.sorted) {
         return s->hold == HOLD_NONE ? script_error(s, "", e) : 0;
     }
     query_table_store_suggestions(t, job->worker);

@@ -36,6 +36,12 @@ SELECT count() AS n FROM system.merge_tree_settings
 WHERE name = 'merge_selector_base' AND NOT changed AND 0 = (SELECT count() FROM system.tables
   WHERE database = 'tallyman' AND name = 'events_v2' AND position(engine_full, 'merge_selector_base') > 0)
 
+-- _slots_version gets the number 255.
+-- name: property columns
+SELECT toUInt8OrDefault(replaceOne(name, '_property_', ''), toUInt8(255)) AS number, comment,
+  toUInt64OrZero(default_expression) AS version
+FROM system.columns WHERE database = 'tallyman' AND table = 'events_v2' AND startsWith(name, '_')
+
 -- name: retired cluster
 SELECT replaceRegexpOne(comment, '^cluster (.*)$', ' ON CLUSTER ''\\1''') AS clause
 FROM system.tables
@@ -62,7 +68,8 @@ INSERT INTO tallyman.sessions_v1 (project, is_state, version) SELECT '', 1, {{mu
 -- Of a UUID's copies, the one with the highest revision and then the latest receipt time is kept. The list names
 -- rows and not copies, so no deletion can remove the highest row, whatever is inserted meanwhile.
 -- name: losing rows
-SELECT arrayStringConcat(groupArray(row), ',') AS list
+SELECT concat('(hex(project), uuid, toUnixTimestamp64Milli(received_at), revision) IN (',
+  arrayStringConcat(groupArray(row), ','), ')') AS condition
 FROM (
   SELECT toString((hex(project), uuid, toUnixTimestamp64Milli(time), version)) AS row
   FROM (
@@ -76,12 +83,8 @@ FROM (
   ARRAY JOIN times AS time, versions AS version
   WHERE time != kept
   LIMIT 1000)
+HAVING count() > 0
 {{reading}}, optimize_aggregation_in_order = 1
-
--- name: delete rows
-ALTER TABLE tallyman.events_v2
-DELETE WHERE (hex(project), uuid, toUnixTimestamp64Milli(received_at), revision) IN ({{rows}})
-SETTINGS mutations_sync = 1
 
 -- The audit leaves the cold tier's bucket alone.
 -- name: new

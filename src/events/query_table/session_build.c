@@ -9,16 +9,17 @@
 #include "events/query_table/session_plan.h"
 #include "events/schema/views.h"
 #include "os/os.h"
-#include "json/read.h"
+#include "json/field.h"
 
-#define ENV_EAGER  "TALLYMAN_SESSIONS_EAGER" /* for tests: stores every event at once */
-#define ROWS_MIN   10000u /* fewer events are quick to read, and not worth an insert */
-#define ROWS_MAX   "250000"
-#define SLICE_ROWS "10000" /* a repair replaces about this many events for each change */
-#define QUIET_MS   "3000"
-#define START_MS   200u
-#define ROUND_ROWS 2000u /* new events that start a round */
-#define ROUND_REST 20u   /* times as long as the search for a project took */
+#define ENV_EAGER   "TALLYMAN_SESSIONS_EAGER" /* for tests: stores every event at once */
+#define ROWS_MIN    10000u /* fewer events are quick to read, and not worth an insert */
+#define ROWS_MAX    "250000"
+#define SLICE_ROWS  "10000" /* a repair replaces about this many events for each change */
+#define QUIET_MS    "3000"
+#define VALUE_BYTES 512
+#define START_MS    200u
+#define ROUND_ROWS  2000u /* new events that start a round */
+#define ROUND_REST  20u   /* times as long as the search for a project took */
 
 struct build {
     struct script *s;
@@ -32,18 +33,13 @@ static uint64_t rows_min(void)
     return getenv(ENV_EAGER) != NULL ? 1 : ROWS_MIN;
 }
 
-static void put(struct build *b, const char *sql, const struct sql_value *more)
+static bool run(struct build *b, const char *sql, const struct sql_value *more)
 {
     const struct query_table *t = table_of(b->s);
 
     b->plan.lacks_condition_cache = t != NULL && t->sessions.lacks_condition_cache;
     session_plan_put(&b->s->sql, &b->plan, sql, more);
-}
-
-static bool run(struct build *b, const char *sql, const struct sql_value *more)
-{
-    put(b, sql, more);
-    return script_run(b->s, "%s", "");
+    return script_send(b->s);
 }
 
 /* The deleter waits for these statements. */
@@ -73,8 +69,7 @@ static void save_state(struct build *b, const char *repaired)
 static bool store_stretch(struct build *b, const char *condition, uint64_t *from_ms, uint64_t least,
                           const char *quiet_ms)
 {
-    char range[256];
-    uint64_t end_ms = 0, rows = 0;
+    char range[256], later[VALUE_BYTES];
     int n = snprintf(range, sizeof range,
                      "%s AND received_at >= fromUnixTimestamp64Milli(toInt64(%llu))", condition,
                      (unsigned long long)*from_ms);
@@ -82,8 +77,9 @@ static bool store_stretch(struct build *b, const char *condition, uint64_t *from
     run(b, "{{next stretch}}",
         SQL_VALUES({"range", .sql = range}, {"rows max", .sql = ROWS_MAX},
                    {"slice rows", .sql = SLICE_ROWS}, {"quiet ms", .sql = quiet_ms}));
-    const char *later = script_numbers(b->s, (uint64_t *[]){&end_ms, &rows, NULL});
-    if (later == NULL || later[strspn(later, "0123456789,")] != '\0' || rows < least) {
+    uint64_t end_ms = (uint64_t)script_column(b->s, "end_ms");
+    if (!script_text(b->s, "later_starts", later, sizeof later) ||
+        later[strspn(later, "0123456789,")] != '\0' || (uint64_t)script_column(b->s, "n") < least) {
         return false;
     }
     struct buf starts = {0};
@@ -101,13 +97,13 @@ static bool store_stretch(struct build *b, const char *condition, uint64_t *from
 /* Advances b->partition to the result of `sql`. False at the end. */
 static bool next_partition(struct build *b, const char *sql, const struct buf *scope)
 {
-    const char *id = b->s->value;
+    char *id = b->partition;
 
     run(b, sql, SQL_VALUES({"partition", .sql = b->partition}, {"scope", "1", scope}));
-    if (strlen(id) >= sizeof b->partition || id[strspn(id, "0123456789abcdef-")] != '\0') {
+    if ((!script_text(b->s, "value", id, sizeof b->partition) && b->s->output.len != 0) ||
+        id[strspn(id, "0123456789abcdef-")] != '\0') {
         script_fail(b->s, "the session table has an unexpected partition");
     }
-    (void)snprintf(b->partition, sizeof b->partition, "%.63s", id);
     return !b->s->failed && id[0] != '\0';
 }
 
@@ -182,8 +178,7 @@ static void begin(struct build *b, const char *project, const struct buf *unwant
 {
     struct script *s = b->s;
 
-    script_run(s, "SELECT toString(" NOW_MS ") AS value");
-    int64_t now_ms = (int64_t)script_number(s);
+    int64_t now_ms = script_count(s, "SELECT toUnixTimestamp64Milli(now64(3)) AS n");
     query_table_await_inserts(s);
     session_plan_read(s, &b->plan, project, NULL, unwanted);
     number_text(b->checked, now_ms);
@@ -221,27 +216,26 @@ static bool next_project(struct script *s, const char *sql, const struct buf *sc
                          char project[PROJECT_NAME_MAX + 1])
 {
     struct build b = {.s = s};
-    char least[NUMBER_BYTES];
 
     statement_put_string(&b.plan.project, slice_cstr(project));
     run(&b, sql,
-        SQL_VALUES({"rows min", .sql = number_text(least, (int64_t)rows_min())},
+        SQL_VALUES({"rows min", .sql = NUMBER_TEXT(rows_min())},
                    {"local", .sql = LOCAL_ROWS(s->target->embedded)},
                    {"block", .sql = NUMBER_TEXT(table_of(s)->sessions.done_block)},
                    {"scope", "1", scope}));
     buf_free(&b.plan.project);
     /* Only rows inserted by hand can have a longer name. They are passed over. */
-    bool whole = strlen(s->value) <= PROJECT_NAME_MAX;
-    (void)snprintf(project, PROJECT_NAME_MAX + 1, "%.*s%s", PROJECT_NAME_MAX - !whole, s->value,
-                   whole ? "" : "\x7f");
+    struct slice name = json_raw_or_empty(buf_slice(&s->output), "value");
+    bool whole = name.len <= PROJECT_NAME_MAX;
+    (void)snprintf(project, PROJECT_NAME_MAX + 1, "%.*s%s",
+                   whole ? (int)name.len : PROJECT_NAME_MAX - 1, name.ptr, whole ? "" : "\x7f");
     return !s->failed && project[0] != '\0';
 }
 
 static bool find_table(struct script *s)
 {
-    script_run(s, "SELECT toString(count()) AS value FROM system.tables WHERE database = "
-                  "'" EVENTS_DATABASE "' AND name = '" SESSIONS_TABLE "'");
-    return script_number(s) != 0;
+    return script_count(s, "SELECT count() AS n FROM system.tables WHERE database = "
+                           "'" EVENTS_DATABASE "' AND name = '" SESSIONS_TABLE "'") != 0;
 }
 
 void session_table_clear(struct script *s)
@@ -250,7 +244,7 @@ void session_table_clear(struct script *s)
 
     if (t != NULL) {
         t->sessions.clearings++;
-        t->sessions.changed = true;
+        t->events.changed = true;
         t->sessions.done_block = 0;
     }
     if (find_table(s)) {
@@ -308,7 +302,8 @@ static bool round_is_due(const struct query_table *t)
     if (rows_min() == 1) {
         return true;
     }
-    return w->changed || (difference >= ROUND_ROWS && os_clock_mono_ns() >= w->next_round_ns);
+    return t->events.changed ||
+           (difference >= ROUND_ROWS && os_clock_mono_ns() >= w->next_round_ns);
 }
 
 bool session_table_update(struct script *s, bool has_view)
@@ -333,7 +328,7 @@ bool session_table_update(struct script *s, bool has_view)
             create(s);
         }
         w->in_round = true;
-        w->changed = w->has_project = false;
+        t->events.changed = w->has_project = false;
         w->project[0] = '\0';
         w->rows_seen = t->signs.rows;
         w->round_block = t->signs.last_block;
@@ -354,18 +349,18 @@ bool session_table_update(struct script *s, bool has_view)
     }
     w->in_round = false;
     if (s->failed) {
-        w->changed = true;
-    } else if (!w->changed) {
+        t->events.changed = true;
+    } else if (!t->events.changed) {
         w->done_block = w->round_block;
     }
-    return w->changed && w->exists;
+    return t->events.changed && w->exists;
 }
 
 static void repair_shard(struct script *s, const struct buf *scope, bool expired)
 {
     struct query_table *t = table_of(s);
 
-    if (t == NULL || !t->sorted) {
+    if (t == NULL || !t->events.sorted) {
         session_table_clear(s);
     } else if (find_table(s)) {
         t->requests++;
@@ -377,7 +372,7 @@ static void repair_shard(struct script *s, const struct buf *scope, bool expired
             run(&(struct build){.s = s}, "{{confirm on replicas}}", NULL);
         }
         s->timeout_ms = 0;
-        t->sessions.changed = true;
+        t->events.changed = true;
         if (locked) {
             script_unlock(&t->maintenance);
         }
@@ -390,7 +385,7 @@ int session_table_repair(struct job *job, const struct buf *scope, bool expired,
 
     /* Just after a start, a table in time order would pass for unsorted, and lose all sessions. */
     for (const struct query_table *t = table_of(s); t != NULL; t = t->next) {
-        if (t->enabled && !t->looked && !t->sorted) {
+        if (t->enabled && !t->looked && !t->events.sorted) {
             return job_waits(job, START_MS, "the query table is starting");
         }
     }
@@ -403,16 +398,15 @@ int session_table_repair(struct job *job, const struct buf *scope, bool expired,
 bool session_table_differs(struct script *s, const struct buf *scope, enum session_measure measure)
 {
     const char *statement = measure == SESSION_COUNT ? "{{count}}" : "{{checksum}}";
-    char project[PROJECT_NAME_MAX + 1], stored[VALUE_BYTES];
+    char project[PROJECT_NAME_MAX + 1];
     struct build b = {.s = s};
     struct buf projects = {0};
     bool differs = false;
 
     if (table_of(s)->sessions.exists) {
-        put(&b, measure == SESSION_COUNT ? "{{projects to count}}" : "{{projects to verify}}",
+        run(&b, measure == SESSION_COUNT ? "{{projects to count}}" : "{{projects to verify}}",
             SQL_VALUES({"scope", .text = scope},
                        {"local", .sql = LOCAL_ROWS(s->target->embedded)}));
-        (void)script_send(s);
         script_take_output(s, &projects);
     }
     for (struct slice rows = buf_slice(&projects), row;
@@ -424,11 +418,11 @@ bool session_table_differs(struct script *s, const struct buf *scope, enum sessi
         run(&b, statement,
             SQL_VALUES({"rows", .sql = "(SELECT * {{own parts}} AND NOT {{stale}})"},
                        {"size", .sql = "sum(part_size)"}, {"counted rows", .sql = "{{rows}}"}));
-        memcpy(stored, s->value, sizeof stored);
+        int64_t stored = script_column(s, "n");
         run(&b, statement,
             SQL_VALUES({"rows", .sql = "({{event parts}})"}, {"range", .sql = "NOT {{stale}}"},
                        {"size", .sql = "count()"}, {"counted rows", .sql = "{{current events}}"}));
-        differs = !s->failed && (!b.plan.intact || strcmp(stored, s->value) != 0);
+        differs = !s->failed && (!b.plan.intact || stored != script_column(s, "n"));
     }
     buf_free(&b.plan.project);
     buf_free(&projects);

@@ -49,11 +49,11 @@ static bool differs_once(struct script *s, struct sqlite3 *db, enum session_meas
 /* The second comparison rules out an insert or a deletion that began during the first. */
 bool session_check_differs(struct script *s, struct sqlite3 *db, enum session_measure measure)
 {
-    if (!differs_once(s, db, measure) || !script_lock(s, &table_of(s)->inserts)) {
+    if (!differs_once(s, db, measure) || !script_lock(s, &table_of(s)->events.inserts)) {
         return false;
     }
     bool differs = differs_once(s, db, measure);
-    script_unlock(&table_of(s)->inserts);
+    script_unlock(&table_of(s)->events.inserts);
     return differs;
 }
 

@@ -5,7 +5,6 @@
 #include "events/query_table/session_plan.h"
 #include "events/schema/views.h"
 #include "os/os.h"
-#include "json/read.h"
 
 SQL_FILE(session_table_sql, "src/events/query_table/session_table.sql");
 
@@ -101,11 +100,9 @@ void session_plan_put(struct buf *out, const struct session_plan *plan, const ch
 static bool send_for_period(struct script *s, const struct session_plan *plan, const char *sql,
                             const struct session_period *period, struct sql_value more)
 {
-    char since[NUMBER_BYTES], before[NUMBER_BYTES];
-
     session_plan_put(&s->sql, plan, sql,
-                     SQL_VALUES({"since", .sql = number_text(since, period->since_s)},
-                                {"before", .sql = number_text(before, period->until_s)},
+                     SQL_VALUES({"since", .sql = NUMBER_TEXT(period->since_s)},
+                                {"before", .sql = NUMBER_TEXT(period->until_s)},
                                 {"local", .sql = LOCAL_ROWS(s->target->embedded)}, more));
     return script_send(s);
 }
@@ -113,10 +110,7 @@ static bool send_for_period(struct script *s, const struct session_plan *plan, c
 /* Copies the result's column `stale`. */
 static void read_stale(struct script *s, char *list, size_t size)
 {
-    struct slice rows = buf_slice(&s->output), row;
-
-    if (!statement_next_row(&rows, &row) || !json_member_text(row, SLICE("stale"), list, size) ||
-        list[strspn(list, "0123456789,")] != '\0') {
+    if (!script_text(s, "stale", list, size) || list[strspn(list, "0123456789,")] != '\0') {
         list[0] = '\0';
         script_fail(s, "ClickHouse did not describe the session table");
     }
@@ -157,7 +151,7 @@ static void await_start(const struct query_table *t, const atomic_bool *cancel)
                                  t->state == TABLE_STARTING && waited_ms < START_MS;
          waited_ms += POLL_MS) {
         if (atomic_load(cancel) || job_status(JOB_QUERY_TABLE).error[0] != '\0' ||
-            (t->looked && !(t->sorted && hold_of(t->target, USE_DELETE) == HOLD_NONE))) {
+            (t->looked && !(t->events.sorted && hold_of(t->target, USE_DELETE) == HOLD_NONE))) {
             return;
         }
         if (waited_ms % WAKE_MS == 0) {
@@ -187,7 +181,6 @@ struct reading {
 static void put_source(struct buf *out, const struct reading *r, bool stored)
 {
     struct buf later = {0}, wanted = {0};
-    char parts[NUMBER_BYTES];
 
     buf_put_cstr(&later, "{{part columns}}");
     buf_put_cstr(&wanted, "{{and is wanted}}");
@@ -197,7 +190,7 @@ static void put_source(struct buf *out, const struct reading *r, bool stored)
                    {"and is wanted", .text = &wanted},
                    {"view", .sql = PROPERTY_DATABASE "." SESSION_PARTS_VIEW},
                    {"events", .sql = PROPERTY_DATABASE ".events"},
-                   {"parts before", .sql = number_text(parts, (int64_t)r->plan.parts)},
+                   {"parts before", .sql = NUMBER_TEXT(r->plan.parts)},
                    {"if replicated", .sql = r->replicated ? " AND {{replica is current}}" : ""},
                    {"if incomplete", .sql = r->incomplete ? "{{and unstored events}}" : ""}));
     buf_put_char(out, '\0');

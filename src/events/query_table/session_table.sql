@@ -166,8 +166,7 @@ WITH arraySort(groupArray(toUnixTimestamp64Milli(received_at))) AS times,
   arrayMax(times) + if(settled, 1, -2000) AS end_ms,
   arrayMap(i -> concat(',', toString(greatest(times[i * {{slice rows}} + 1], 0))),
     range(1, toUInt32(round(length(times) / {{slice rows}})))) AS starts
-SELECT concat(toString(greatest(end_ms, 0)), ' ', toString(arrayCount(t -> t < end_ms, times)), ' ',
-  arrayStringConcat(starts)) AS value
+SELECT end_ms, arrayCount(t -> t < end_ms, times) AS n, arrayStringConcat(starts) AS later_starts
 FROM (SELECT received_at, inserted_at {{own events}} AND {{range}} ORDER BY received_at LIMIT {{rows max}})
 SETTINGS final = 0, {{in the background}}
 
@@ -252,11 +251,11 @@ ALTER TABLE tallyman.sessions_v1 DROP PARTITION ID '{{partition}}' SETTINGS max_
 
 -- The two measures of {{rows}}, which are the stored parts or the events that they stand for.
 -- name: checksum
-SELECT toString(sum(cityHash64({{part key}}, origins, name, pathname, page, toUnixTimestamp64Micro(began) + delay))) AS value
+SELECT sum(cityHash64({{part key}}, origins, name, pathname, page, toUnixTimestamp64Micro(began) + delay)) DIV 4 AS n
 FROM {{rows}}
 ARRAY JOIN names AS name, pathnames AS pathname, pages AS page, offsets AS delay
 -- name: count
-SELECT toString({{size}}) AS value FROM {{counted rows}}
+SELECT {{size}} AS n FROM {{counted rows}}
 -- name: current events
 tallyman.events_v2 FINAL WHERE project = {{project}} AND {{range}}
 SETTINGS {{in the background}}, do_not_merge_across_partitions_select_final = 1

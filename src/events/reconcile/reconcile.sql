@@ -239,13 +239,15 @@ SELECT 0, printf('project = %Q AND toDate(received_at) = toDate(%d) AND event_id
 FROM delivered_days JOIN projects ON id = project WHERE project = ?1 AND day = ?2
 
 -- name: find replaced events
-SELECT groupArray(10000)(first_id) AS ids
+SELECT concat($sql${{rows}} AND notEmpty('{{own mutation}}') AND revision = 0 AND event_id IN $sql$,
+  toString(groupArray(10000)(first_id))) AS condition
 FROM (
   SELECT minIf(event_id, {{rows}} AND revision = 0) AS first_id
   FROM tallyman.events_v2
   WHERE toDate(received_at) >= toDate({{day}})
     AND (project, uuid) GLOBAL IN (SELECT project, uuid FROM tallyman.events_v2 WHERE {{rows}})
   GROUP BY uuid HAVING first_id != 0 AND max(event_id) > first_id)
+HAVING count() > 0
 {{reading}}, max_bytes_before_external_group_by = 200000000
 
 -- ---- Deleted projects that have returned ----

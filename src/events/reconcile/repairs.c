@@ -6,7 +6,6 @@
 #include "events/reconcile/pass.h"
 #include "events/schema/persons_schema.h"
 #include "store/queue/mutation.h"
-#include "json/read.h"
 
 #define PAGE_ROWS 1500 /* they fit in one statement twice */
 #define POLL_MS   1000u
@@ -20,13 +19,6 @@ struct repair {
     int64_t project;
     struct slice result; /* ClickHouse's only row */
 };
-
-static void clear_sessions(struct script *s)
-{
-    FOR_EACH_SHARD (s, !s->failed) {
-        session_table_clear(s);
-    }
-}
 
 /* ---- events and users ---- */
 
@@ -133,7 +125,7 @@ int repairs_remove_replaced(struct pass *p, int64_t project, int64_t day, struct
 {
     struct script *s = p->s;
     struct sql_list rows = {0};
-    struct slice ids;
+    struct buf found = {0};
     int r =
         pass_list(p, "{{rows of a lost day}}", SQL_ARGS(SQL_INT(project), SQL_INT(day)), &rows, e);
 
@@ -141,23 +133,17 @@ int repairs_remove_replaced(struct pass *p, int64_t project, int64_t day, struct
         r = pass_send(p, "{{find replaced events}}",
                       SQL_VALUES({"rows", .text = &rows.text}, {"day", .sql = NUMBER_TEXT(day)}),
                       e);
+        script_take_output(s, &found);
     }
-    bool found = r == 0 && rows.count != 0 &&
-                 json_member(buf_slice(&s->output), SLICE("ids"), &ids) && ids.len > strlen("[]");
-    if (found) {
-        buf_printf(&rows.text, " AND revision = 0 AND event_id IN %.*s", (int)ids.len, ids.ptr);
-        s->use = USE_DELETE;
-        FOR_EACH_SHARD (s, r == 0) {
-            r = pass_send(p,
-                          "ALTER TABLE " TABLE_NAME " DELETE WHERE {{rows}}" OWN_MUTATION
-                          " SETTINGS mutations_sync = 1",
-                          SQL_VALUES({"rows", .text = &rows.text}), e);
-        }
-        clear_sessions(s);
-        s->use = USE_READ;
+    s->use = USE_DELETE;
+    FOR_EACH_SHARD (s, found.len != 0 && r >= 0) {
+        duplicates_delete(s, buf_slice(&found));
+        r = s->failed ? script_error(s, "", e) : 1;
     }
+    s->use = USE_READ;
     buf_free(&rows.text);
-    return r != 0 ? r : found;
+    buf_free(&found);
+    return r;
 }
 
 /* ---- deleted projects ---- */
@@ -242,7 +228,9 @@ int repairs_purge_project(struct pass *p, struct err *e)
     if (r != 0 || project.count == 0) {
         return r;
     }
-    clear_sessions(p->s);
+    FOR_EACH_SHARD (p->s, !p->s->failed) {
+        session_table_clear(p->s);
+    }
     r = script_error(p->s, "", e);
     if (r == 0) {
         log_line(LOG_WARN, p->job->name,

@@ -1,7 +1,11 @@
+-- name: range
+event_id > {{after}} AND event_id <= {{through}}
+
 -- The shards that hold a later copy of an event in {{range}}. The copy that was received first is kept:
 -- it has every correction, and no correction changes which one it is.
 -- name: later copies
-SELECT shard, project, uuid
+SELECT shard, concat('is_deleted = 0 AND (hex(project), uuid) IN (',
+  arrayStringConcat(groupArray(1000)(toString((hex(project), uuid))), ','), ')') AS condition
 FROM (
   SELECT project, uuid, groupUniqArrayIf(_shard_num, is_deleted = 0) AS shards,
     argMin(_shard_num, (received_at, _shard_num)) AS first_shard
@@ -11,6 +15,5 @@ FROM (
   GROUP BY project, uuid)
 ARRAY JOIN shards AS shard
 WHERE shard != first_shard
-ORDER BY project, uuid
-LIMIT 1000
+GROUP BY shard
 SETTINGS final = 0, max_threads = 1

@@ -2,6 +2,7 @@
  * is in the layout. */
 #include "events/shards/shard_job.h"
 
+#include <errno.h>
 #include <stdlib.h>
 
 #include "base/problem.h"
@@ -27,19 +28,11 @@ struct progress {
 
 static int read_copied(const char *data, unsigned *count, struct err *e)
 {
-    char path[OS_PATH_BYTES], text[8] = "";
-    int r = path_join(path, data, COPIED_FILE, e);
+    char text[8] = "";
+    int64_t size = os_read_in(data, COPIED_FILE, text, sizeof text - 1);
 
-    if (r != 0 || path_is_missing(path)) {
-        return r;
-    }
-    int fd = os_open(path, O_RDONLY, 0);
-    int64_t size = fd < 0 ? fd : os_pread_full(fd, text, sizeof text - 1, 0);
-    if (fd >= 0) {
-        (void)os_close(fd);
-    }
     *count = (unsigned)strtoul(text, NULL, 10);
-    return size < 0 ? err_os(e, (int)size, "read", path) : 0;
+    return size < 0 && size != -ENOENT ? err_os(e, (int)size, "read", COPIED_FILE) : 0;
 }
 
 static int store_layout(void *ctx, struct store *s, struct err *e)
@@ -66,7 +59,7 @@ static int update(struct job *job, struct progress *p, struct err *e)
 
     s->use = USE_READ;
     s->unchecked = !may_write;
-    if (!script_run(s, "SELECT '' AS value") || !may_write) {
+    if (!script_run(s, "SELECT 1 AS n") || !may_write) {
         return 0;
     }
     /* From here on, a correction or a view may depend on any shard. */

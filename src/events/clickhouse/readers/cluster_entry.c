@@ -31,12 +31,11 @@ int cluster_entry_put(struct buf *out, const struct clickhouse_options *all, str
         struct slice host = host_of(s.target->url);
         bool secure = strncmp(s.target->url, "https:", 6) == 0;
 
-        script_run(&s, "SELECT toString(%s) AS value",
-                   secure ? "getServerPort('tcp_port_secure')" : "tcpPort()");
+        int64_t port = script_count(&s, "SELECT %s AS n",
+                                    secure ? "getServerPort('tcp_port_secure')" : "tcpPort()");
         buf_printf(out,
                    "      <shard><replica><host>%.*s</host><port>%u</port>%s</replica></shard>\n",
-                   (int)host.len, host.ptr, (unsigned)script_number(&s),
-                   secure ? "<secure>1</secure>" : "");
+                   (int)host.len, host.ptr, (unsigned)port, secure ? "<secure>1</secure>" : "");
     }
     buf_printf(out, "    </%s>\n  </remote_servers>\n", all->shards->cluster);
     script_end(&s);

@@ -24,7 +24,7 @@ static int post(struct clickhouse *c, const struct reader_request *request, bool
     char views[DATABASE_NAME_BYTES];
     struct buf query = {0};
 
-    database_of_views(c->database, views);
+    database_of_views(c->to.database, views);
     if (request->unlimited) { /* it starts to send, and is cut off, only beyond what we accept */
         buf_printf(&query, "buffer_size=%" PRIu64, request->bytes_max + 1);
     } else {
@@ -66,7 +66,7 @@ static void run(struct clickhouse *c, struct slice sql, const atomic_bool *cance
     if (output != NULL) {
         clickhouse_new_session(c);
     }
-    database_rename(&renamed, sql, c->database, false);
+    database_rename(&renamed, sql, c->to.database, false);
     const struct reader_request request = {.sql = buf_slice(&renamed),
                                            .format = "TSVRaw",
                                            .strict = true,
