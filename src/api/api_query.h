@@ -113,6 +113,8 @@ void manage_query_choose(struct manage_query *q);
 void manage_query_execute(struct manage_query *q);
 /* Its part for an external ClickHouse. `format` is ClickHouse's name. */
 void manage_query_run_external(struct manage_query *q, const char *format);
+/* A query_ask_fn for the rows that all shards return. */
+bool manage_ask_writer(void *manage, struct slice sql, struct buf *rows);
 
 uint64_t manage_query_time_ms(const struct manage_query *q); /* its time limit */
 /* Classify a complete response, whose body is in q->body if it is a 200, or net_do's error `r`. */

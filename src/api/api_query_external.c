@@ -163,9 +163,9 @@ static void keep_common(struct buf *rows, struct slice other)
 }
 
 /* The columns' comments are read as the writer. A column counts once every shard has filled it. */
-static bool ask_writer(void *ctx, struct slice sql, struct buf *rows)
+bool manage_ask_writer(void *manage, struct slice sql, struct buf *rows)
 {
-    const struct manage *m = ((struct attempt *)ctx)->q->m;
+    const struct manage *m = manage;
     struct script s = {.target = m->clickhouse,
                        .cancel = &m->cancel,
                        .timeout_ms = (unsigned)m->query.time_ms,
@@ -182,6 +182,11 @@ static bool ask_writer(void *ctx, struct slice sql, struct buf *rows)
     }
     script_end(&s);
     return !s.failed;
+}
+
+static bool ask_writer(void *attempt, struct slice sql, struct buf *rows)
+{
+    return manage_ask_writer(((struct attempt *)attempt)->q->m, sql, rows);
 }
 
 static bool ask_reader(void *ctx, struct slice sql, struct buf *rows)

@@ -146,7 +146,12 @@ int backup_engine(struct backup *b, struct err *e) MUST_CHECK;
  * until *fd is closed. */
 struct net;
 int backup_open_engine(const char *data, struct net **n, struct err *e) MUST_CHECK;
-int backup_lock_engine(const char *data, int *fd, struct err *e) MUST_CHECK;
+int backup_lock_engine(const char *data, uint64_t wait_s, int *fd, struct err *e) MUST_CHECK;
+/* Runs a statement. `out` may be NULL, or gets the start of the result. */
+#define ENGINE_RESULT_BYTES 200
+#define ENGINE_SLOW_MS      (24u * 3600 * 1000)
+int backup_ask_engine(struct net *n, const char *sql, unsigned timeout_ms, char *out,
+                      struct err *e) MUST_CHECK;
 
 /* ---- backup_parts.c: each returns ERR_CORRUPT if delivered events are missing or damaged ---- */
 /* Of the data directory, by its inventory and the sizes of files. */

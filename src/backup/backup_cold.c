@@ -12,7 +12,6 @@
 #include "os/text_file.h"
 
 #define SNAPSHOTS      "engine/" COLD_BACKUP_DIR
-#define TIMEOUT_MS     (24u * 3600 * 1000)
 #define DEFINITION_MAX (1u << 20)
 
 /* The snapshot must not fill the disk that intake needs. */
@@ -38,33 +37,15 @@ void backup_cold_remove_snapshots(const struct backup *b)
     }
 }
 
-#define RESPONSE_BYTES 200
-
-static int run(struct net *engine, const char *sql, char out[RESPONSE_BYTES], struct err *e)
-{
-    const struct net_request request = {
-        .post = true, .body = slice_cstr(sql), .total_ms = TIMEOUT_MS};
-    struct net_answer response;
-    int r = net_do(engine, &request, &response, e);
-
-    (void)snprintf(out, RESPONSE_BYTES, "%.*s", (int)response.body.len,
-                   response.body.len != 0 ? response.body.ptr : "");
-    if (r == 0 && response.status != 200) {
-        r = err_set(e, ERR_REFUSED, "%s", out);
-    }
-    net_answer_free(&response);
-    return r;
-}
-
 int backup_cold_snapshot(struct backup *b, struct net *engine, struct cold_snapshot *out,
                          struct err *e)
 {
     /* The engine may still be writing the snapshot of a backup that was killed. */
     uint64_t name = os_clock_mono_ns();
-    char response[RESPONSE_BYTES], sql[256];
+    char response[ENGINE_RESULT_BYTES], sql[256];
 
     backup_cold_remove_snapshots(b);
-    int r = run(engine, find_table, response, e);
+    int r = backup_ask_engine(engine, find_table, ENGINE_SLOW_MS, response, e);
     if (r != 0) {
         return r;
     }
@@ -79,7 +60,7 @@ int backup_cold_snapshot(struct backup *b, struct net *engine, struct cold_snaps
                    "BACKUP TABLE " EVENTS_DATABASE "." EVENTS_TABLE " TO File('%" PRIu64
                    "/') SETTINGS deduplicate_files = 0",
                    name);
-    r = run(engine, sql, response, e);
+    r = backup_ask_engine(engine, sql, ENGINE_SLOW_MS, response, e);
     if (r != 0) {
         return r;
     }

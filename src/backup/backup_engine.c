@@ -27,6 +27,7 @@
 #include "base/ensure.h"
 #include "events/schema/persons_schema.h"
 #include "net/net.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "term/pause.h"
 
@@ -56,18 +57,23 @@ struct folder {
     struct err *e;
 };
 
-static bool is_folder(struct backup *b, const char *path)
+/* 1: there is such a folder. What is there and cannot be looked into is not absent. */
+static int find_folder(struct backup *b, const char *path, struct err *e)
 {
     char full[BACKUP_FULL_MAX];
-    struct err ignored;
-    if (backup_join(full, b->data, path, &ignored) != 0) {
-        return false;
+    int r = backup_join(full, b->data, path, e);
+    if (r != 0) {
+        return r;
     }
     int fd = os_open(full, O_RDONLY | O_DIRECTORY | O_NOFOLLOW, 0);
     if (fd >= 0) {
         (void)os_close(fd);
+        return 1;
     }
-    return fd >= 0;
+    if (fd == -ENOENT) {
+        return 0;
+    }
+    return err_os(e, fd, "open", full);
 }
 
 static int copy_file(const struct folder *f, const char *from, const char *to)
@@ -122,7 +128,7 @@ static int see_name(void *ctx, const char *name)
     int m = snprintf(to, sizeof to, "%s/%s", f->to, name);
     if (n < 0 || (size_t)n >= sizeof from || m < 0 || (size_t)m >= sizeof to) {
         f->code = err_set(f->e, ERR_IO, "a path is too long: %.200s", f->from);
-    } else if (is_folder(f->b, from)) {
+    } else if (find_folder(f->b, from, NULL) == 1) {
         f->code = see_folder(f, name, from, to);
     } else if ((strcmp(name, EVENTS_TABLE ".sql") == 0 || strcmp(name, NEXT_TABLE ".sql") == 0) &&
                backup_is_tiered(f->b)) {
@@ -182,16 +188,15 @@ static int copy_frozen(struct backup *b, struct err *e)
 
 /* ---- a running engine ---- */
 
-static int ask(struct net *n, const char *statement, struct err *e)
+int backup_ask_engine(struct net *n, const char *sql, unsigned timeout_ms, char *out, struct err *e)
 {
+    char own[ENGINE_RESULT_BYTES], *text = out != NULL ? out : own;
     struct net_answer a;
-    const struct net_request req = {
-        .post = true, .body = slice_cstr(statement), .total_ms = ANSWER_MS};
+    const struct net_request req = {.post = true, .body = slice_cstr(sql), .total_ms = timeout_ms};
     int r = net_do(n, &req, &a, e);
+    (void)snprintf(text, sizeof own, "%.*s", (int)a.body.len, a.body.len != 0 ? a.body.ptr : "");
     if (r == 0 && a.status != 200) {
-        int len = a.body.len > 200 ? 200 : (int)a.body.len;
-        r = err_set(e, ERR_REFUSED, "the engine returned %u: %.*s", a.status, len,
-                    len > 0 ? a.body.ptr : "");
+        r = err_set(e, ERR_REFUSED, "the engine returned %u: %s", a.status, text);
     }
     net_answer_free(&a);
     return r;
@@ -209,7 +214,7 @@ static int alter_tables(struct net *n, const char *action, struct err *e)
         (void)snprintf(sql, sizeof sql,
                        "ALTER TABLE " EVENTS_DATABASE ".%s %s WITH NAME '" FROZEN "'", tables[i],
                        action);
-        int r = ask(n, sql, i == 0 ? e : &ignored);
+        int r = backup_ask_engine(n, sql, ANSWER_MS, NULL, i == 0 ? e : &ignored);
         if (r != 0 && i == 0) {
             return r;
         }
@@ -223,7 +228,7 @@ static int freeze(struct backup *b, struct net *n, struct err *e)
     struct err ignored;
     (void)alter_tables(n, "UNFREEZE", &ignored);
     /* An engine becomes tiered before it responds; copy_tiered takes its own snapshot. */
-    int r = ask(n, "SELECT 1", e);
+    int r = backup_ask_engine(n, "SELECT 1", ANSWER_MS, NULL, e);
     return r != 0 || backup_is_tiered(b) ? r : alter_tables(n, "FREEZE", e);
 }
 
@@ -258,22 +263,19 @@ static bool freeze_running(struct backup *b, struct net **n)
     return r == 0;
 }
 
-int backup_lock_engine(const char *data, int *fd, struct err *e)
+/* A scheduled off-site backup takes this lock every few minutes. */
+int backup_lock_engine(const char *data, uint64_t wait_s, int *fd, struct err *e)
 {
-    char path[BACKUP_FULL_MAX];
-    int r = backup_join(path, data, ENGINE_DATA, e);
-    if (r != 0) {
-        return r;
+    uint64_t deadline_ns = os_clock_mono_ns() + wait_s * 1000000000u;
+
+    while ((*fd = os_lock_dir(data, ENGINE_DATA)) == -EWOULDBLOCK) {
+        if (os_clock_mono_ns() >= deadline_ns) {
+            return err_set(e, ERR_LOCKED,
+                           "another backup or a recovery is using the engine's data");
+        }
+        pause_ms(POLL_MS);
     }
-    *fd = os_open(path, O_RDONLY | O_DIRECTORY, 0);
-    if (*fd < 0) {
-        return err_os(e, *fd, "open", path);
-    }
-    r = os_flock(*fd, LOCK_EX | LOCK_NB);
-    if (r == -EWOULDBLOCK) {
-        return err_set(e, ERR_LOCKED, "another backup or a recovery is using the engine's data");
-    }
-    return r < 0 ? err_os(e, r, "lock", path) : 0;
+    return *fd < 0 ? err_os(e, *fd, "lock", ENGINE_DATA) : 0;
 }
 
 static int copy_tiered(struct backup *b, struct net *n, struct err *e)
@@ -320,25 +322,6 @@ static int copy_engine(struct backup *b, const char **word, struct err *e)
     return r;
 }
 
-/* 1: there is a folder of the engine's. What is there and cannot be looked into is not absent. */
-static int find_data(struct backup *b, struct err *e)
-{
-    char full[BACKUP_FULL_MAX];
-    int r = backup_join(full, b->data, ENGINE_DATA, e);
-    if (r != 0) {
-        return r;
-    }
-    int fd = os_open(full, O_RDONLY | O_DIRECTORY | O_NOFOLLOW, 0);
-    if (fd >= 0) {
-        (void)os_close(fd);
-        return 1;
-    }
-    if (fd == -ENOENT) {
-        return 0;
-    }
-    return err_os(e, fd, "open", full);
-}
-
 /* An engine directory that is gone is left to backup_lineage.c. */
 static int keep_last(const struct backup *b, const char *word, struct err *e)
 {
@@ -352,34 +335,17 @@ static int keep_last(const struct backup *b, const char *word, struct err *e)
         b->engine_error.text);
 }
 
-/* A scheduled off-site backup takes this lock every few minutes. */
-static int wait_for_lock(const struct backup *b, int *fd, struct err *e)
-{
-    uint64_t deadline_ns = os_clock_mono_ns() + b->target.retry_s * 1000000000u;
-    int r = backup_lock_engine(b->data, fd, e);
-
-    while (r == ERR_LOCKED && os_clock_mono_ns() < deadline_ns) {
-        (void)os_close(*fd);
-        *fd = -1;
-        pause_ms(POLL_MS);
-        r = backup_lock_engine(b->data, fd, e);
-    }
-    return r;
-}
-
 int backup_engine(struct backup *b, struct err *e)
 {
     const char *word = "copied";
     int fd = -1;
-    int r = find_data(b, e);
+    int r = find_folder(b, ENGINE_DATA, e);
     if (r == 0) {
         word = "absent";
     } else if (r == 1) {
-        r = wait_for_lock(b, &fd, e);
+        r = backup_lock_engine(b->data, b->target.retry_s, &fd, e);
         if (r == 0) {
             r = copy_engine(b, &word, e);
-        }
-        if (fd >= 0) {
             (void)os_close(fd);
         }
     }

@@ -17,11 +17,11 @@
 #include "os/owner.h"
 #include "term/pause.h"
 
-#define STAGED     RECOVERY_DATABASE "." RECOVERY_TABLE
-#define DROP       "DROP DATABASE IF EXISTS " RECOVERY_DATABASE " SYNC"
-#define TIMEOUT_MS (24u * 3600 * 1000)
-#define POLL_MS    100
-#define POLLS_MAX  600
+#define STAGED    RECOVERY_DATABASE "." RECOVERY_TABLE
+#define DROP      "DROP DATABASE IF EXISTS " RECOVERY_DATABASE " SYNC"
+#define LOCK_S    60
+#define POLL_MS   100
+#define POLLS_MAX 600
 
 struct staging {
     struct recovery *out;
@@ -37,18 +37,7 @@ struct staging {
 
 int recovery_execute(const struct recovery *recovery, const char *sql, struct err *e)
 {
-    const struct net_request request = {
-        .post = true, .body = slice_cstr(sql), .total_ms = TIMEOUT_MS};
-    struct net_answer response;
-    int r = net_do(recovery->engine, &request, &response, e);
-
-    if (r == 0 && response.status != 200) {
-        r = err_set(e, ERR_REFUSED, "the engine returned %u: %.*s", response.status,
-                    (int)(response.body.len < 200 ? response.body.len : 200),
-                    response.body.len != 0 ? response.body.ptr : "");
-    }
-    net_answer_free(&response);
-    return r;
+    return backup_ask_engine(recovery->engine, sql, ENGINE_SLOW_MS, NULL, e);
 }
 
 /* ---- choosing parts ---- */
@@ -109,22 +98,11 @@ static int list_part(void *ctx, const struct backup_entry *entry, struct err *e)
     return 0;
 }
 
-/* Compares a partition with the day or month that has this time. */
-static int compare_partition(const char *partition, uint64_t ms)
-{
-    char t[TIMEFMT_MS_LEN + 1], day[sizeof "YYYYMMDD"];
-
-    timefmt_ms(t, ms);
-    (void)snprintf(day, sizeof day, "%.4s%.2s%.2s", t, t + 5, t + 8);
-    return strncmp(partition, day, strlen(partition));
-}
-
 static int choose_period(struct staging *s, struct err *e)
 {
     FOR_EACH_PART (p, &s->found) {
-        if (compare_partition(p->partition, s->out->from_ms) >= 0 &&
-            compare_partition(p->partition, s->out->until_ms - 1) <= 0 &&
-            part_is_active(&s->found, p)) {
+        if (part_compare_time(p, s->out->from_ms) >= 0 &&
+            part_compare_time(p, s->out->until_ms - 1) <= 0 && part_is_active(&s->found, p)) {
             parts_add(&s->chosen, p);
         }
     }
@@ -191,13 +169,12 @@ static int copy_entry(void *ctx, const struct backup_entry *entry, struct err *e
 
 static int attach(struct staging *s, const struct part *p, struct err *e)
 {
-    char dir[OS_PATH_BYTES], sql[256];
+    char sql[256];
     struct part copy = s->target;
     struct err why;
 
     memcpy(copy.name, p->name, sizeof copy.name);
-    part_path(dir, s->data, &copy);
-    int r = part_check(dir, CHECK_CONTENTS, NULL, &why);
+    int r = part_check_files(s->data, &copy, CHECK_CONTENTS, NULL, &why);
     if (r != 0) {
         return err_set(e, r, "part %s in the backup: %.150s", p->name, why.text);
     }
@@ -303,16 +280,13 @@ static int attach_all(struct staging *s, struct err *e)
 
 static int fill_table(struct staging *s, const char *dir, struct err *e)
 {
+    const char *database = "CREATE DATABASE " RECOVERY_DATABASE " ENGINE = Atomic";
+    const char *table = s->sorted ? "CREATE TABLE " STAGED TIME_ORDER_DEFINITION
+                                  : "CREATE TABLE " STAGED UUID_ORDER_DEFINITION;
     int r = recovery_execute(s->out, DROP, e);
 
-    r = r != 0
-            ? r
-            : recovery_execute(s->out, "CREATE DATABASE " RECOVERY_DATABASE " ENGINE = Atomic", e);
-    r = r != 0 ? r
-               : recovery_execute(s->out,
-                                  s->sorted ? "CREATE TABLE " STAGED TIME_ORDER_DEFINITION
-                                            : "CREATE TABLE " STAGED UUID_ORDER_DEFINITION,
-                                  e);
+    r = r != 0 ? r : recovery_execute(s->out, database, e);
+    r = r != 0 ? r : recovery_execute(s->out, table, e);
     r = r != 0 ? r : parts_find_table(s->data, RECOVERY_DATABASE, RECOVERY_TABLE, &s->target, e);
     s->target.place = PLACE_DETACHED;
     r = r != 0 ? r : backup_each_entry(dir, s->out->about.number, &s->out->about, copy_entry, s, e);
@@ -349,23 +323,6 @@ static int wait_for_engine(struct staging *s, struct err *e)
     return r == ERR_CONNECT ? err_set(e, r, "the engine is not running; see tallyman status") : r;
 }
 
-/* A scheduled backup holds the lock for a moment. */
-static int wait_for_lock(struct staging *s, struct err *e)
-{
-    int *lock = &s->out->lock;
-    int r = ERR_LOCKED;
-
-    for (int waits = 0; r == ERR_LOCKED && waits < POLLS_MAX; waits++) {
-        pause_ms(waits == 0 ? 0 : POLL_MS);
-        r = backup_lock_engine(s->data, lock, e);
-        if (r != 0 && *lock >= 0) {
-            (void)os_close(*lock);
-            *lock = -1;
-        }
-    }
-    return r;
-}
-
 int recovery_stage(struct recovery *out, const char *dir, uint64_t number, struct err *e)
 {
     struct staging s = {.out = out, .data = out->engine_data};
@@ -382,7 +339,7 @@ int recovery_stage(struct recovery *out, const char *dir, uint64_t number, struc
         r = out->until_ms == 0 ? choose_lost(&s, e) : choose_period(&s, e);
     }
     r = r != 0 ? r : wait_for_engine(&s, e);
-    r = r != 0 ? r : wait_for_lock(&s, e);
+    r = r != 0 ? r : backup_lock_engine(s.data, LOCK_S, &out->lock, e);
     r = r != 0 ? r : fill_table(&s, dir, e);
     if (r == 0 && out->project != NULL) { /* a failure here does not keep the events back */
         out->database_error.code =

@@ -37,6 +37,26 @@ bool api_call(const struct client_target *target, const struct client_request *r
     return api_call_about(target, req, SLICE(""), answer, code);
 }
 
+int api_post(const struct client_target *target, const char *path, struct slice body,
+             struct buf *response)
+{
+    const struct client_request req = {
+        .path = path, .post = true, .body = body, .repeatable = true};
+    struct client_answer answer;
+    int code = EXIT_FAILED;
+
+    if (!api_call(target, &req, &answer, &code)) {
+        return code;
+    }
+    if (response != NULL) {
+        buf_free(response);
+        *response = answer.body;
+        answer.body = (struct buf){0};
+    }
+    client_answer_free(&answer);
+    return EXIT_DONE;
+}
+
 bool api_call_about(const struct client_target *target, const struct client_request *req,
                     struct slice operands, struct client_answer *answer, int *code)
 {

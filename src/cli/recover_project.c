@@ -14,9 +14,11 @@
 #include "cli/verbs.h"
 #include "events/clickhouse/statement.h"
 #include "events/guard/guard.h"
+#include "os/file.h"
 #include "os/os.h"
 #include "os/owner.h"
 #include "server/serve_delivery.h"
+#include "json/field.h"
 #include "json/writer.h"
 
 struct counts {
@@ -48,19 +50,10 @@ int recover_stage(const struct recover_options *o, struct recovery *recovery)
     return e.code == 0 ? EXIT_DONE : fail(&e);
 }
 
-static uint64_t number_in(struct slice object, const char *name)
-{
-    uint64_t number = 0;
-
-    return json_u64(api_text(object, name), &number) ? number : 0;
-}
-
 static int send_step(const struct recover_options *o, const struct recovery *recovery,
                      const char *step, struct counts *out)
 {
-    struct client_answer response;
-    struct buf body = {0};
-    int code = EXIT_FAILED;
+    struct buf body = {0}, response = {0};
 
     buf_put_char(&body, '{');
     jw_cstr(&body, "step", step);
@@ -69,17 +62,15 @@ static int send_step(const struct recover_options *o, const struct recovery *rec
     jw_uint(&body, "from_ms", recovery->from_ms);
     jw_uint(&body, "until_ms", recovery->until_ms);
     buf_put_char(&body, '}');
-    const struct client_request request = {
-        .path = "/api/v1/engine/recover-project", .post = true, .body = buf_slice(&body)};
-    if (api_call(&o->server, &request, &response, &code)) {
-        struct slice text = buf_slice(&response.body);
+    int code = api_post(&o->server, "/api/v1/engine/recover-project", buf_slice(&body), &response);
+    if (code == EXIT_DONE) {
+        struct slice text = buf_slice(&response);
 
-        *out = (struct counts){number_in(text, "missing"), number_in(text, "present"),
-                               number_in(text, "suppressed"),
+        *out = (struct counts){json_u64_or_zero(text, "missing"), json_u64_or_zero(text, "present"),
+                               json_u64_or_zero(text, "suppressed"),
                                slice_eq(api_text(text, "embedded"), SLICE("true"))};
-        client_answer_free(&response);
-        code = EXIT_DONE;
     }
+    buf_free(&response);
     buf_free(&body);
     return code;
 }
@@ -103,16 +94,14 @@ static bool confirm(const struct recover_options *o)
 static int build_persons(const struct recover_options *o)
 {
     char path[256];
-    const struct client_request request = {.path = path, .post = true, .body = SLICE("{}")};
-    struct client_answer response;
+    struct buf response = {0};
     bool done = false, waiting = false;
-    int code = EXIT_FAILED;
 
     (void)snprintf(path, sizeof path, "/api/v1/projects/%s/persons/build", o->into);
-    while (!done && !waiting && api_call(&o->server, &request, &response, &code)) {
-        done = slice_eq(api_text(buf_slice(&response.body), "done"), SLICE("true"));
-        waiting = number_in(buf_slice(&response.body), "undelivered") != 0;
-        client_answer_free(&response);
+    while (!done && !waiting && api_post(&o->server, path, SLICE("{}"), &response) == EXIT_DONE) {
+        done = slice_eq(api_text(buf_slice(&response), "done"), SLICE("true"));
+        waiting = json_u64_or_zero(buf_slice(&response), "undelivered") != 0;
+        buf_free(&response);
     }
     if (!done) {
         output_error(RECOVER_VERB,
@@ -199,8 +188,7 @@ static int count_and_insert(const struct recover_options *o, struct recovery *re
 static int claim(const char *data, const char *dir, int *lock, struct err *e)
 {
     os_create_files_as_owner_of(data);
-    *lock = os_open(data, O_RDONLY | O_DIRECTORY, 0);
-    int r = *lock < 0 ? *lock : os_flock(*lock, LOCK_EX | LOCK_NB);
+    int r = *lock = os_lock_dir(data, ".");
     if (r < 0) {
         return r == -EWOULDBLOCK ? err_set(e, ERR_LOCKED, "another recovery is running")
                                  : err_os(e, r, "lock", data);

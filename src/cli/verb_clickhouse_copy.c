@@ -18,6 +18,7 @@
 #define VERB                "clickhouse copy"
 #define BATCH_BYTES_DEFAULT (32u << 20)
 #define BATCH_BYTES_MAX     (64u << 20)
+#define REASON(more)        SLICE("{\"reason\":\"" PAUSED_AFTER_COPY more "\"}")
 #define ENGINE_POLL_MS      250
 #define ENGINE_WAIT_S       60
 
@@ -46,30 +47,19 @@ static void print_month(void *ctx, const struct copy_month *m)
     }
 }
 
-static bool post(const struct copy_command *c, const char *path, struct slice body, int *code)
-{
-    const struct client_request request = {
-        .path = path, .post = true, .body = body, .repeatable = true};
-    struct client_answer response;
-    bool done = api_call(&c->server, &request, &response, code);
-
-    if (done) {
-        client_answer_free(&response);
-    }
-    return done;
-}
-
 /* An insert that began before the pause could otherwise reach the engine after the comparison. */
-static bool stop_deliveries(const struct copy_command *c, struct paused *paused, int *code)
+static int stop_deliveries(const struct copy_command *c, struct paused *paused)
 {
-    if (!post(c, "/api/v1/sinks/pause",
-              SLICE("{\"reason\":\"" PAUSED_AFTER_COPY "; the copy is unfinished\"}"), code)) {
-        return false;
+    int code =
+        api_post(&c->server, "/api/v1/sinks/pause", REASON("; the copy is unfinished"), NULL);
+
+    if (code != EXIT_DONE) {
+        return code;
     }
     paused_read(c->server.data, paused);
     output_printf("Deliveries are paused until you run tallyman sinks resume.\n");
     (void)output_flush();
-    return post(c, "/api/v1/sinks/wait", SLICE("{}"), code);
+    return api_post(&c->server, "/api/v1/sinks/wait", SLICE("{}"), NULL);
 }
 
 /* Asks the server whether its engine is starting. If not, it prints why the engine is unusable. */
@@ -123,7 +113,6 @@ static bool wait_for_engine(const struct copy_command *c, const struct clickhous
 static int conclude(const struct copy_command *c, const struct paused *before)
 {
     struct paused now;
-    int code = EXIT_FAILED;
 
     if (!c->final) {
         output_printf("Sent %lld of %lld rows. Before you switch, run this again with --final.\n%s",
@@ -141,7 +130,8 @@ static int conclude(const struct copy_command *c, const struct paused *before)
                            "higher revisions from the destination");
         return EXIT_VIOLATION;
     }
-    if (!post(c, "/api/v1/sinks/pause", SLICE("{\"reason\":\"" PAUSED_AFTER_COPY "\"}"), &code)) {
+    int code = api_post(&c->server, "/api/v1/sinks/pause", REASON(""), NULL);
+    if (code != EXIT_DONE) {
         return code;
     }
     output_printf("Sent %lld of %lld rows, and all match. Restart the server with these ClickHouse "
@@ -189,7 +179,7 @@ static int copy(struct copy_command *c, const struct config *config)
     if (prepared.text[0] != '\0') {
         output_error(VERB, "%s", prepared.text);
     }
-    if (c->final && !stop_deliveries(c, &paused, &code)) {
+    if (c->final && (code = stop_deliveries(c, &paused)) != EXIT_DONE) {
         return code;
     }
     /* The server will send the events that are still queued to the same homes. */

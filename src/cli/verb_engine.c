@@ -23,23 +23,6 @@ static bool has_losses(struct slice report)
     return has_lost_parts(report) || json_member(report, SLICE("losses"), &(struct slice){0});
 }
 
-static int post(const struct client_target *target, const char *path, struct slice body,
-                struct buf *report)
-{
-    const struct client_request request = {.path = path, .post = true, .body = body};
-    struct client_answer response;
-    int code = EXIT_FAILED;
-
-    if (!api_call(target, &request, &response, &code)) {
-        return code;
-    }
-    buf_free(report);
-    *report = response.body;
-    response.body = (struct buf){0};
-    client_answer_free(&response);
-    return EXIT_DONE;
-}
-
 static int insert_staged(const struct client_target *target, const struct recovery *recovery,
                          struct buf *report)
 {
@@ -48,7 +31,7 @@ static int insert_staged(const struct client_target *target, const struct recove
     buf_put_char(&body, '{');
     jw_text(&body, "complete", buf_slice(&recovery->complete));
     buf_put_char(&body, '}');
-    int code = post(target, "/api/v1/engine/recover", buf_slice(&body), report);
+    int code = api_post(target, "/api/v1/engine/recover", buf_slice(&body), report);
     buf_free(&body);
     if (code != EXIT_DONE) {
         return code;
@@ -87,13 +70,13 @@ static int recover_days(const struct recover_options *o, const char *data, struc
             recovery_end(&recovery);
         }
     }
-    return failed ? EXIT_FAILED : post(&o->server, "/api/v1/engine/check", SLICE("{}"), report);
+    return failed ? EXIT_FAILED : api_post(&o->server, "/api/v1/engine/check", SLICE("{}"), report);
 }
 
 static int recover_lost(const struct recover_options *o, struct recovery *recovery,
                         struct buf *report)
 {
-    int code = post(&o->server, "/api/v1/engine/check", SLICE("{}"), report);
+    int code = api_post(&o->server, "/api/v1/engine/check", SLICE("{}"), report);
 
     if (code != EXIT_DONE) {
         return code;

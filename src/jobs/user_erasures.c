@@ -331,7 +331,7 @@ static int purge_rows(struct task *t, struct err *e)
     if (!p->fenced) {
         sink_fence(t->job->env->sink);
         t->job->deleter->quiet_since_ns = 0;
-        p->rollbacks = reconcile_rollbacks();
+        p->rollbacks = reconcile_rollbacks;
         p->fenced = true;
     }
     if (!sink_passed_fence(t->job->env->sink)) {
@@ -355,7 +355,7 @@ static int await_parts(struct task *t, struct err *e)
     int r = erasure_purge_parts(t->job, &p->purge, e);
 
     r = r != 0 ? r : reconcile_now(RECONCILE_CHANGES, worker_cancel(t->job->worker), e);
-    if (r == 0 && p->rollbacks != reconcile_rollbacks()) {
+    if (r == 0 && p->rollbacks != reconcile_rollbacks) {
         *p = (struct purging){0};
         return commit(t, purge_again_job, e);
     }

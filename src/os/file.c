@@ -147,3 +147,16 @@ int os_rename_unhooked(const char *from, const char *to)
 {
     return renameat(AT_FDCWD, from, AT_FDCWD, to);
 }
+
+int os_lock_dir(const char *dir, const char *name)
+{
+    char path[OS_PATH_BYTES];
+    int fd = path_join(path, dir, name, NULL) != 0 ? -ENAMETOOLONG
+                                                   : os_open(path, O_RDONLY | O_DIRECTORY, 0);
+    int r = fd < 0 ? 0 : os_flock(fd, LOCK_EX | LOCK_NB);
+
+    if (r != 0) {
+        (void)os_close(fd);
+    }
+    return r != 0 ? r : fd;
+}

@@ -30,6 +30,10 @@ int os_replace_in(const char *dir, const char *name, struct slice bytes, struct 
 /* Removes dir/name if it exists, and syncs dir. */
 int os_remove_in(const char *dir, const char *name, struct err *e) MUST_CHECK;
 
+/* Locks the directory dir/name exclusively until the returned descriptor is closed. Otherwise it
+ * returns -errno, which is -EWOULDBLOCK if the lock is held. */
+int os_lock_dir(const char *dir, const char *name) MUST_CHECK;
+
 /* Copies a regular file into an anonymous one in memory. Returns its descriptor or -errno. */
 int os_copy_to_memory(const char *path, uint64_t bytes_max) MUST_CHECK;
 

@@ -25,7 +25,8 @@
 #define GZIP_LEVEL   3
 #define GZIP_WINDOW  (MAX_WBITS + 16)
 
-#define TIME "fromUnixTimestamp64Milli(toInt64(%" PRId64 "), 'UTC')"
+#define TIME       "fromUnixTimestamp64Milli(toInt64(%" PRId64 "), 'UTC')"
+#define PROJECT(q) script_quote(&(q)->script, slice_cstr((q)->x->run->row.project_name))
 #define SETTINGS                                        \
     " SETTINGS max_threads = 1, max_block_size = 4096," \
     " do_not_merge_across_partitions_select_final = 0"
@@ -64,12 +65,6 @@ static int run_query(struct reading *q, bool verbatim, struct err *e)
     return script_error(s, "ClickHouse: ", e);
 }
 
-static void put_project(struct reading *q)
-{
-    buf_put_cstr(&q->script.sql, " AND project = ");
-    statement_put_string(&q->script.sql, slice_cstr(q->x->run->row.project_name));
-}
-
 /* Finds the oldest late row, so that the other queries can skip everything before it. */
 static int find_earliest(struct reading *q, struct err *e)
 {
@@ -83,9 +78,8 @@ static int find_earliest(struct reading *q, struct err *e)
         &q->script.sql,
         "SELECT count() AS n, toUnixTimestamp64Milli(min(received_at)) AS ms FROM " TABLE_NAME
         " WHERE event_id > %" PRId64 " AND event_id <= %" PRId64 " AND received_at >= " TIME
-        " AND received_at < " TIME,
-        w->previous_mark, w->mark, q->x->bucket.settings.start_ms, w->start_ms);
-    put_project(q);
+        " AND received_at < " TIME " AND project = %s",
+        w->previous_mark, w->mark, q->x->bucket.settings.start_ms, w->start_ms, PROJECT(q));
     int r = run_query(q, false, e);
     if (script_column(&q->script, "n") > 0) {
         q->earliest_ms = script_column(&q->script, "ms");
@@ -110,10 +104,9 @@ int export_is_outdated(struct export_step *x, bool *outdated, struct err *e)
                    "SELECT count() AS n FROM " TABLE_NAME " WHERE revision > %" PRId64
                    " AND event_id <= %" PRId64 " AND received_at >= " TIME
                    " AND received_at < " TIME " AND (received_at >= " TIME " OR event_id > %" PRId64
-                   ")",
+                   ") AND project = %s",
                    w->revision, w->mark, x->bucket.settings.start_ms, w->end_ms, w->start_ms,
-                   w->previous_mark);
-        put_project(&q);
+                   w->previous_mark, PROJECT(&q));
         r = run_query(&q, false, e);
     }
     *outdated = r == 0 && script_column(&q.script, "n") != 0;
@@ -135,9 +128,8 @@ static void put_window(struct reading *q)
     buf_printf(&q->script.sql,
                " AND (length(_partition_id) != 6 OR _partition_id BETWEEN toString(toYYYYMM(" TIME
                "))"
-               " AND toString(toYYYYMM(" TIME ")))",
-               q->earliest_ms, w->end_ms);
-    put_project(q);
+               " AND toString(toYYYYMM(" TIME "))) AND project = %s",
+               q->earliest_ms, w->end_ms, PROJECT(q));
 }
 
 static void put_remaining(struct reading *q)

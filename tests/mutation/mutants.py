@@ -1401,7 +1401,7 @@ MUTANTS = [
     ("migration-replaces-any-table", "an operator's TTL or column is dropped",
      [(MIGRATION, ' && script_column(s, "unchanged") != 0', "")], ["migration"]),
     ("migration-during-a-backup", "a backup has one table's parts and the other's definition",
-     [(MIGRATION, "fd >= 0 && os_flock(fd, LOCK_EX | LOCK_NB) != 0", "false")], ["migration"]),
+     [(MIGRATION, "else if (lock < 0)", "else if (false)")], ["migration"]),
     ("migration-hides-a-loss", "the new table replaces one that has lost events",
      [("src/events/guard/guard.c", "r == 0 && g->lost_events", "false")], ["migration"]),
     ("migration-keeps-erased-rows", "a physical erasure leaves the user in the new table",

@@ -1,5 +1,7 @@
 /* Listing, adding and removing a project's property columns. */
 #include "api/api.h"
+#include "api/api_query.h"
+#include "events/query/loop.h"
 #include "events/query/property_sql.h"
 #include "events/query_table/query_table.h"
 #include "store/projects/chosen_columns.h"
@@ -7,10 +9,8 @@
 #include "worker/job.h"
 
 struct listing {
-    struct arena *arena;
-    struct property_state item[PROPERTY_COLUMN_COUNT];
-    const char *origin[PROPERTY_COLUMN_COUNT];
-    size_t count;
+    struct call *call;
+    struct buf filled;
 };
 
 static struct query_table *table_of(const struct call *call)
@@ -18,48 +18,49 @@ static struct query_table *table_of(const struct call *call)
     return call->m->clickhouse != NULL ? call->m->clickhouse->query_table : NULL;
 }
 
-static int add_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
+static void put_column(const struct listing *l, struct slice key, const char *origin)
 {
-    struct listing *l = ctx;
+    const char *otherwise = query_table_has_slots(table_of(l->call)) ? "building" : "off";
+    bool ready = property_find_column(buf_slice(&l->filled), key, &(unsigned){0});
 
-    if (l->count == PROPERTY_COLUMN_COUNT) {
-        return 1;
-    }
-    l->origin[l->count] = sqlite3_column_int64(row, 1) != 0 ? "automatic" : "manual";
-    return sql_column_copy(row, 0, l->arena, &l->item[l->count++].key, e);
+    jw_object(l->call->out, NULL);
+    jw_text(l->call->out, "property", key);
+    jw_cstr(l->call->out, "origin", origin);
+    jw_cstr(l->call->out, "state", ready ? "ready" : otherwise);
+    jw_end_object(l->call->out);
+}
+
+static int put_chosen(void *listing, struct sqlite3_stmt *row, struct err *e)
+{
+    (void)e;
+    put_column(listing, db_column(row, 0), sqlite3_column_int(row, 1) ? "automatic" : "manual");
+    return 0;
 }
 
 static int list_columns(struct call *call, struct err *e)
 {
 #define KEY(n, key) key,
     static const char *const usual[] = {USUAL_PROPERTIES(KEY)};
-    struct listing l = {.arena = call->arena};
+    struct listing l = {.call = call};
     struct store_reader *reader;
 
-    for (; l.count < sizeof usual / sizeof *usual; l.count++) {
-        l.item[l.count].key = slice_cstr(usual[l.count]);
-        l.origin[l.count] = "built-in";
+    if (call_reader(call, &reader, e) != 0) {
+        return e->code;
     }
-    int r = call_reader(call, &reader, e);
-    r = r != 0 ? r
-               : sql_each(store_reader_db(reader),
-                          "SELECT property, automatic FROM chosen_columns WHERE project = ?1",
-                          SQL_ARGS(SQL_INT(call->project)), add_row, &l, e);
-    if (r != 0) {
-        return r;
+    if (!query_table_has_columns(table_of(call)) ||
+        !property_read_columns(manage_ask_writer, call->m, slice_cstr(call->state), &l.filled)) {
+        buf_free(&l.filled);
     }
-    query_table_find_ready_columns(table_of(call), slice_cstr(call->state), l.item, l.count);
-    const char *otherwise = query_table_has_slots(table_of(call)) ? "building" : "off";
     jw_array(call->out, "columns");
-    for (size_t i = 0; i < l.count; i++) {
-        jw_object(call->out, NULL);
-        jw_text(call->out, "property", l.item[i].key);
-        jw_cstr(call->out, "origin", l.origin[i]);
-        jw_cstr(call->out, "state", l.item[i].ready ? "ready" : otherwise);
-        jw_end_object(call->out);
+    for (size_t i = 0; i < sizeof usual / sizeof *usual; i++) {
+        put_column(&l, slice_cstr(usual[i]), "built-in");
     }
+    int r = sql_each(store_reader_db(reader),
+                     "SELECT property, automatic FROM chosen_columns WHERE project = ?1",
+                     SQL_ARGS(SQL_INT(call->project)), put_chosen, &l, e);
     jw_end_array(call->out);
-    return 0;
+    buf_free(&l.filled);
+    return r;
 }
 
 static int copy_project_name(struct call *call, struct err *e)

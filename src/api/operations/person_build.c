@@ -7,7 +7,6 @@
 #include "api/operations/mutations.h"
 #include "events/clickhouse/statement.h"
 #include "events/guard/guard.h"
-#include "events/mutations/mutation_row.h"
 #include "events/persons/person_rules.h"
 #include "os/os.h"
 #include "store/projects/project_deletion.h"
@@ -154,7 +153,7 @@ static int apply_row(struct call *call, struct person_cache *persons, struct sli
                                            .historical = true};
 
         keep_order(call->state, &ev);
-        r = mutation_row_uuid(row, &ev.uuid)
+        r = statement_uuid(row, "uuid", &ev.uuid)
                 ? person_rules_apply(call->m->store, persons, &event, e)
                 : err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned an unexpected row");
     }

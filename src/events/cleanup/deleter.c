@@ -12,8 +12,8 @@
 #include "base/ensure.h"
 #include "base/log.h"
 #include "events/clickhouse/reconcile_request.h"
+#include "events/query_table/query_table_internal.h"
 #include "events/query_table/session_table.h"
-#include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
 
@@ -82,7 +82,7 @@ static int send_delete(struct script *s, const char *table, const struct buf *co
         disk_reserve_release();
     }
     if (strcmp(table, EVENTS_TABLE) == 0) {
-        query_table_note_mutation(s->target->query_table);
+        table_of(s)->own_mutation = true;
     }
     buf_printf(&s->sql, "ALTER TABLE " EVENTS_DATABASE ".%s DELETE WHERE ", table);
     return send_where(s, table, condition, wait ? "mutations_sync = 2" : "mutations_sync = 0", e);
@@ -266,15 +266,16 @@ static int confirm_on_replicas(struct job *job, const struct deletion *deletion,
 static int delete_on_shard(struct job *job, const struct deletion *deletion, struct err *e)
 {
     struct script *s = job->clickhouse;
-    unsigned generation = 0;
+    struct query_table *t = table_of(s);
     int r = await_inserts(job, deletion, e);
 
-    if (r != 0 || !query_table_begin_deletion(s, &generation)) {
+    /* Meanwhile, no rows are copied to another table, and events_v2 is not replaced. */
+    if (r != 0 || !script_lock(s, &t->copying)) {
         return r != 0 ? r : JOB_AGAIN;
     }
     /* The statement in progress went to a table that has been replaced. */
-    if (shard_of(job)->generation != generation) {
-        shard_of(job)->generation = generation;
+    if (shard_of(job)->generation != t->generation) {
+        shard_of(job)->generation = t->generation;
         shard_of(job)->table = NULL;
     }
     if (is_running(shard_of(job), deletion->condition)) {
@@ -283,7 +284,7 @@ static int delete_on_shard(struct job *job, const struct deletion *deletion, str
     for (const char *const *table = deletion->tables; r == 0 && *table != NULL; table++) {
         r = delete_from(job, deletion, *table, e);
     }
-    query_table_end_deletion(s);
+    script_unlock(&t->copying);
     shard_of(job)->replicated = s->replicated;
     return r;
 }

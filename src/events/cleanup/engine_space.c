@@ -15,24 +15,12 @@
 #define NEAR_FULL_MS   2000u
 #define TIMEOUT_MS     5000u
 
-static const char *const tables[] = {EVENTS_TABLE, NEXT_TABLE, PERSONS_TABLE, PERSON_IDS_TABLE};
-
-/* Reports the tables' sizes, and returns those with the usual lifetime: bit i is tables[i]. */
-static uint64_t read_tables(struct script *s)
-{
-    buf_put_cstr(&s->sql, "SELECT ifNull(max(total_bytes), 0) AS bytes, sumIf(0");
-    for (size_t i = 0; i < sizeof tables / sizeof *tables; i++) {
-        buf_printf(&s->sql, " + (name = '%s') * %u", tables[i], 1u << i);
-    }
-    buf_put_cstr(&s->sql, ", match(engine_full, '" USUAL_LIFETIME "(,|$)')) AS found,"
-                          " ifNull(sum(total_bytes), 0) AS all_bytes"
-                          " FROM system.tables WHERE database = '" EVENTS_DATABASE "'");
-    if (script_send(s)) {
-        disk_reserve_set_table_bytes((uint64_t)script_column(s, "bytes"));
-        metric_set(METRIC_ENGINE_BYTES, (uint64_t)script_column(s, "all_bytes"));
-    }
-    return (uint64_t)script_column(s, "found");
-}
+/* The sizes, and one table that has the usual lifetime. */
+#define TABLES_SQL                                                                           \
+    "SELECT ifNull(max(total_bytes), 0) AS bytes, ifNull(sum(total_bytes), 0) AS all_bytes," \
+    " minIf(name, name IN ('" EVENTS_TABLE "', '" NEXT_TABLE "', '" PERSONS_TABLE            \
+    "', '" PERSON_IDS_TABLE "') AND match(engine_full, '" USUAL_LIFETIME "(,|$)')) AS found" \
+    " FROM system.tables WHERE database = '" EVENTS_DATABASE "'"
 
 int engine_space_step(struct job *job, struct err *e)
 {
@@ -42,12 +30,15 @@ int engine_space_step(struct job *job, struct err *e)
     (void)e;
     disk_reserve_read(&reserve);
     s->timeout_ms = TIMEOUT_MS;
-    uint64_t found = read_tables(s);
-    for (size_t i = 0; i < sizeof tables / sizeof *tables; i++) {
-        if ((found >> i & 1u) != 0) {
-            script_run(s, "ALTER TABLE " EVENTS_DATABASE ".%s RESET SETTING old_parts_lifetime",
-                       tables[i]);
+    while (script_run(s, TABLES_SQL)) {
+        char table[32];
+
+        disk_reserve_set_table_bytes((uint64_t)script_column(s, "bytes"));
+        metric_set(METRIC_ENGINE_BYTES, (uint64_t)script_column(s, "all_bytes"));
+        if (!script_text(s, "found", table, sizeof table) || table[0] == '\0') {
+            break;
         }
+        script_run(s, "ALTER TABLE " EVENTS_DATABASE ".%s RESET SETTING old_parts_lifetime", table);
     }
     /* A failure means that the engine is down or the disk is full. Both are reported elsewhere. */
     if (s->failed && reserve.reached) {

@@ -9,7 +9,6 @@
 #include "events/engine/cold.h"
 #include "events/guard/guard.h"
 #include "events/guard/parts.h"
-#include "events/mutations/mutation_row.h"
 #include "events/query_table/session_table.h"
 #include "events/schema/persons_schema.h"
 #include "os/file.h"
@@ -49,7 +48,7 @@ static int find_hidden(void *ctx, const char *table, struct buf *condition, stru
     for (struct slice rows = buf_slice(&s->output), row; statement_next_row(&rows, &row);) {
         struct uuid uuid;
 
-        if (!mutation_row_uuid(row, &uuid)) {
+        if (!statement_uuid(row, "uuid", &uuid)) {
             script_fail(s, "ClickHouse returned an unexpected row");
             break;
         }
@@ -113,31 +112,29 @@ static const struct copy {
 
 static int remove_copy(struct job *job, const struct copy *copy, struct err *e)
 {
-    char dir[OS_PATH_BYTES], lock[OS_PATH_BYTES];
+    char dir[OS_PATH_BYTES];
     struct script *s = job->clickhouse;
     int r = path_join(dir, job->env->data, copy->dir, e);
 
-    r = r != 0 ? r : path_join(lock, job->env->data, copy->lock, e);
     if (r != 0 || os_is_missing(dir, copy->name) ||
         (copy->statement != NULL && !s->target->embedded)) {
         return r;
     }
-    int fd = os_open(lock, O_RDONLY | O_DIRECTORY, 0);
-    r = fd < 0 ? fd : os_flock(fd, LOCK_EX | LOCK_NB);
-    if (r == -EWOULDBLOCK) {
+    int fd = os_lock_dir(job->env->data, copy->lock);
+    if (fd == -EWOULDBLOCK) {
         s->hold = HOLD_COPY;
-        r = JOB_AGAIN;
-    } else if (r < 0) {
-        r = err_os(e, r, "lock", copy->lock);
-    } else if (copy->statement != NULL) {
+        return JOB_AGAIN;
+    }
+    if (fd < 0) {
+        return err_os(e, fd, "lock", copy->lock);
+    }
+    if (copy->statement != NULL) {
         script_run(s, "%s", copy->statement);
         r = script_error(s, "", e);
     } else {
         r = os_remove_tree(dir, copy->name, e);
     }
-    if (fd >= 0) {
-        (void)os_close(fd);
-    }
+    (void)os_close(fd);
     return r;
 }
 

@@ -4,10 +4,11 @@
 #include <stdio.h>
 
 #include "events/guard/guard.h"
-#include "events/mutations/mutation_row.h"
 #include "events/schema/events_schema.h"
 
 #define POSTHOG_ID_CHARS 200 /* as in ingest/posthog_fields.h */
+#define UNREADABLE       "delivered events cannot be read from ClickHouse: "
+#define CURRENT          " FROM " TABLE_NAME " FINAL WHERE project = %s AND is_deleted = 0 AND "
 #define ORIGINAL_ID      "simpleJSONExtractString(original, 'distinct_id')"
 
 void erasure_set_id(struct erase_ids *ids, struct slice text)
@@ -32,13 +33,6 @@ int erasure_check_possible(struct err *e)
                : 0;
 }
 
-static void put_select(struct buf *sql, const char *columns, struct slice project)
-{
-    buf_printf(sql, "SELECT %s FROM " TABLE_NAME " FINAL WHERE project = ", columns);
-    statement_put_string(sql, project);
-    buf_put_cstr(sql, " AND is_deleted = 0 AND ");
-}
-
 static void put_match(struct buf *sql, const char *column, const struct erase_ids *ids)
 {
     buf_printf(sql,
@@ -47,12 +41,6 @@ static void put_match(struct buf *sql, const char *column, const struct erase_id
                    : "lower(hex(substring(SHA256(concat(project, char(0), %s)), 1, 16))) IN ",
                column);
     statement_put_strings(sql, ids->id, ids->count);
-}
-
-static int send_select(struct script *s, struct err *e)
-{
-    (void)script_send(s);
-    return script_error(s, "delivered events cannot be read from ClickHouse: ", e);
 }
 
 int erasure_find_delivered(struct script *s, struct slice project, const struct uuid *after,
@@ -66,8 +54,9 @@ int erasure_find_delivered(struct script *s, struct slice project, const struct 
     if (r != 0) {
         return r;
     }
-    put_select(&s->sql, "uuid, event_id, revision, toUnixTimestamp64Milli(received_at) AS ms",
-               project);
+    buf_printf(&s->sql,
+               "SELECT uuid, event_id, revision, toUnixTimestamp64Milli(received_at) AS ms" CURRENT,
+               script_quote(s, project));
     if (ids->through_ms != 0) {
         buf_printf(&s->sql, "toUnixTimestamp64Milli(received_at) <= %lld AND ",
                    (long long)ids->through_ms);
@@ -82,8 +71,8 @@ int erasure_find_delivered(struct script *s, struct slice project, const struct 
         sorted ? snprintf(position, sizeof position, "%lld/", (long long)page->after - 1) : 0;
     uuid_text(position + length, after);
     statement_put_range(&s->sql, position, "");
-    buf_printf(&s->sql, " ORDER BY %s LIMIT %d", SCAN_KEY(sorted), ERASE_PAGE_MAX);
-    r = send_select(s, e);
+    script_run(s, " ORDER BY %s LIMIT %d", SCAN_KEY(sorted), ERASE_PAGE_MAX);
+    r = script_error(s, UNREADABLE, e);
     struct slice rows = buf_slice(&s->output);
     for (struct slice row; r == 0 && !page->more && statement_next_row(&rows, &row);) {
         struct erase_match *match = &page->matches[page->count++];
@@ -91,7 +80,7 @@ int erasure_find_delivered(struct script *s, struct slice project, const struct 
         page->after = match->id = sorted ? statement_number(row, "ms") + 1 : 0;
         match->remote = (struct event_head){.event_id = statement_number(row, "event_id"),
                                             .revision = statement_number(row, "revision")};
-        if (!mutation_row_uuid(row, &match->uuid)) {
+        if (!statement_uuid(row, "uuid", &match->uuid)) {
             r = err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned an unexpected row");
         }
         page->more = page->count == ERASE_PAGE_MAX;
@@ -102,12 +91,10 @@ int erasure_find_delivered(struct script *s, struct slice project, const struct 
 int erasure_count_reassigned(struct script *s, struct slice project, const struct erase_ids *ids,
                              int64_t *count, struct err *e)
 {
-    put_select(&s->sql, "count() AS n", project);
-    buf_put_cstr(&s->sql, "distinct_id != '' AND " ORIGINAL_ID " IN ");
+    buf_printf(&s->sql, "SELECT count() AS n" CURRENT ORIGINAL_ID " IN ", script_quote(s, project));
     statement_put_strings(&s->sql, ids->id, ids->count);
     buf_put_cstr(&s->sql, " AND distinct_id NOT IN ");
     statement_put_strings(&s->sql, ids->id, ids->count);
-    int r = send_select(s, e);
-    *count += script_column(s, "n");
-    return r;
+    *count += script_count(s, " AND distinct_id != ''");
+    return script_error(s, UNREADABLE, e);
 }

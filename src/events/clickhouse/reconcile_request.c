@@ -7,6 +7,7 @@
 #define WAITING_MS 5
 
 struct reconcile_requests reconcile_requests;
+atomic_uint reconcile_rollbacks;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct err failure;
 
@@ -41,9 +42,4 @@ int reconcile_now(enum reconcile_scope scope, const atomic_bool *cancel, struct 
         (void)os_poll(NULL, 0, WAITING_MS);
     }
     return 0;
-}
-
-unsigned reconcile_rollbacks(void)
-{
-    return reconcile_requests.rollbacks;
 }

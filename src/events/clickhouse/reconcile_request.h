@@ -21,14 +21,13 @@ void reconcile_soon(enum reconcile_scope scope);
 /* Also blocks until that pass has ended. Returns its error. */
 int reconcile_now(enum reconcile_scope scope, const atomic_bool *cancel, struct err *e) MUST_CHECK;
 /* Rises whenever a pass finds that ClickHouse may have gone back to an earlier state. */
-unsigned reconcile_rollbacks(void);
+extern atomic_uint reconcile_rollbacks;
 
 /* ---- for the job ---- */
 
 /* Requests are numbered in order. This is static, because a request may outlive the job. */
 extern struct reconcile_requests {
     _Atomic uint64_t asked, asked_for_all, done, failed;
-    atomic_uint rollbacks;
 } reconcile_requests;
 /* Ends the requests up to `asked` with this error. */
 void reconcile_fail(uint64_t asked, const struct err *e);

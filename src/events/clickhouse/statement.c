@@ -3,7 +3,8 @@
 
 #include <stdlib.h>
 
-#include "json/read.h"
+#include "base/hash.h"
+#include "json/field.h"
 
 void statement_put_string(struct buf *sql, struct slice text)
 {
@@ -80,12 +81,22 @@ bool statement_next_row(struct slice *rest, struct slice *row)
 
 int64_t statement_number(struct slice row, const char *column)
 {
-    struct slice value;
-    uint64_t number = 0;
+    uint64_t number = row.len != 0 ? json_u64_or_zero(row, column) : 0;
 
-    if (row.len == 0 || !json_member(row, slice_cstr(column), &value) ||
-        !json_u64(value, &number) || number >= INT64_MAX) {
-        return 0;
+    return number < INT64_MAX ? (int64_t)number : 0;
+}
+
+bool statement_uuid(struct slice row, const char *column, struct uuid *out)
+{
+    struct slice text = json_raw_or_empty(row, column);
+    char digits[2 * sizeof out->byte];
+    size_t count = 0;
+
+    for (size_t i = 0; i < text.len && count < sizeof digits; i++) {
+        if (text.ptr[i] != '-') {
+            digits[count++] = text.ptr[i];
+        }
     }
-    return (int64_t)number;
+    return count == sizeof digits &&
+           hex_decode(out->byte, slice_of(digits, count), sizeof out->byte);
 }

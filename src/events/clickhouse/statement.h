@@ -25,5 +25,7 @@ void statement_put_range(struct buf *sql, const char *after, const char *through
 bool statement_next_row(struct slice *rest, struct slice *row);
 /* A non-negative integer column of a row, or 0 if it is absent. */
 int64_t statement_number(struct slice row, const char *column);
+/* A column of 32 hexadecimal digits, with or without hyphens. False if it is anything else. */
+bool statement_uuid(struct slice row, const char *column, struct uuid *out);
 
 #endif

@@ -4,7 +4,6 @@
 
 #include "base/thread.h"
 #include "events/engine/run.h"
-#include "events/schema/property_schema.h"
 
 /* The last list of columns, which takes longer than a small query does. */
 static struct {
@@ -73,14 +72,4 @@ bool property_ask_owner(void *ctx, struct slice sql, struct buf *rows)
     }
     mutex_unlock(&last.lock);
     return ok;
-}
-
-bool property_table_is_in_use(void)
-{
-    struct buf rows = {0};
-    bool in_use = property_read_columns(property_ask_owner, NULL, SLICE(ALL_PROJECTS), &rows) &&
-                  rows.len != 0;
-
-    buf_free(&rows);
-    return in_use;
 }

@@ -9,8 +9,6 @@
 void property_change_begin(void);
 void property_change_end(void);
 
-/* Whether events_v2 is in time order, so that the views of PROPERTY_DATABASE are complete. */
-bool property_table_is_in_use(void);
 /* Answers property_read_columns on a connection of the owner. It ignores `ctx`. */
 query_ask_fn property_ask_owner;
 /* A query_ask_fn on this connection. */

@@ -366,7 +366,8 @@ static struct query_outcome end(void *ctx, bool planned)
     return (struct query_outcome){.code = a->out->error.code, .text = a->out->error.text};
 }
 
-/* Repeats a statement that ran out of memory, if it reads one user's events in time order. */
+/* Repeats a statement that ran out of memory, if it reads one user's events. A table in UUID order
+ * has no such view, so the first error stands. */
 static bool run_timeline(void *ctx, struct slice sql)
 {
     struct attempt *first = ctx, a = *first;
@@ -377,8 +378,8 @@ static bool run_timeline(void *ctx, struct slice sql)
         return false;
     }
     a.out = &second;
-    bool admitted = timeline_rewrite(sql, &a.q.user, &rewritten) && property_table_is_in_use() &&
-                    admit(&a, buf_slice(&rewritten));
+    bool admitted =
+        timeline_rewrite(sql, &a.q.user, &rewritten) && admit(&a, buf_slice(&rewritten));
     if (admitted) {
         run_restricted(&a, buf_slice(&rewritten));
     }

@@ -6,7 +6,6 @@
 #include "base/problem.h"
 #include "base/thread.h"
 #include "events/guard/guard_internal.h"
-#include "events/guard/part_check.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "store/sql.h"
@@ -333,16 +332,14 @@ static bool note_failure(int code)
  * ERR_CORRUPT if a part in use is damaged. */
 static int check_next_table(struct guard *g, struct err *e)
 {
-    char dir[OS_PATH_BYTES];
     struct buf found = {0};
     int r = parts_list(g->inventory.data, ENGINE_NEXT, &found, e);
 
     FOR_EACH_PART (p, &found) {
         if (r == 0 && p->place == PLACE_DETACHED) {
             r = part_remove(g->inventory.data, p, e);
-        } else if (r == 0 && p->place == PLACE_LOCAL && part_is_active(&found, p)) {
-            part_path(dir, g->inventory.data, p);
-            r = part_check(dir, CHECK_CONTENTS, &g->stopping, e);
+        } else if (r == 0 && part_is_active(&found, p)) {
+            r = part_check_files(g->inventory.data, p, CHECK_CONTENTS, &g->stopping, e);
             r = r == ERR_NOT_FOUND ? 0 : r;
         }
     }

@@ -7,7 +7,6 @@
 #include "base/log.h"
 #include "events/clickhouse/reconcile_request.h"
 #include "events/guard/guard_internal.h"
-#include "events/guard/part_check.h"
 #include "events/query_table/session_table.h"
 #include "os/os.h"
 #include "store/projects/project_deletion.h"
@@ -51,13 +50,10 @@ static bool overlaps_loss(const struct part_inventory *v, const struct part *p, 
 /* 1 if the engine uses the part although it is damaged, 0 if not, or an error. */
 static int is_damaged(struct guard *g, const struct part *p, struct err *e)
 {
-    char dir[OS_PATH_BYTES];
-
     if (p->place != PLACE_LOCAL || !overlaps_loss(&g->inventory, p, false)) {
         return 0;
     }
-    part_path(dir, g->inventory.data, p);
-    int r = part_check(dir, CHECK_CONTENTS, &g->stopping, e);
+    int r = part_check_files(g->inventory.data, p, CHECK_CONTENTS, &g->stopping, e);
     return r == ERR_CORRUPT ? 1 : r == ERR_NOT_FOUND ? 0 : r;
 }
 

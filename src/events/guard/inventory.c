@@ -4,8 +4,6 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#include "events/guard/part_check.h"
-
 #define UNKNOWN_ID "00000000-0000-0000-0000-000000000000"
 /* A listing is not atomic, so one can miss both a merged part and its sources. */
 #define LISTINGS_MAX 3
@@ -94,15 +92,6 @@ void loss_describe(const struct part *loss, char out[LOSS_TEXT_BYTES])
 
 /* ---- the survey ---- */
 
-static int check(const struct part_inventory *v, const struct part *p, enum part_depth depth,
-                 const atomic_bool *cancel, struct err *e)
-{
-    char dir[OS_PATH_BYTES];
-
-    part_path(dir, v->data, p);
-    return p->place == PLACE_COLD ? 0 : part_check(dir, depth, cancel, e);
-}
-
 /* True if a broken part came from a merge or mutation whose sources are all still there. */
 static bool is_redundant(const struct part_inventory *v, const struct buf *found,
                          const struct part *p)
@@ -131,7 +120,7 @@ static int set_aside_redundant(struct part_inventory *v, struct buf *found, stru
 {
     for (size_t i = 0; i < parts_count(found);) {
         struct part *p = &parts_begin(found)[i++];
-        int r = part_is_active(found, p) ? check(v, p, CHECK_SIZES, NULL, e) : 0;
+        int r = part_is_active(found, p) ? part_check_files(v->data, p, CHECK_SIZES, NULL, e) : 0;
 
         if (r == ERR_CORRUPT && is_redundant(v, found, p)) {
             parts_add(&v->leftovers, p);
@@ -190,7 +179,7 @@ static int judge_active(struct part_inventory *v, struct part *p, bool stopped, 
 {
     const struct part *known = find_same(&v->parts, p);
     bool seen = known != NULL && !stopped;
-    int r = seen ? 0 : check(v, p, CHECK_SIZES, NULL, e);
+    int r = seen ? 0 : part_check_files(v->data, p, CHECK_SIZES, NULL, e);
 
     if (known == NULL && part_rows(v->data, p) == 0) {
         return 0;
@@ -253,7 +242,7 @@ int inventory_survey(struct part_inventory *v, bool stopped, struct err *e)
 int inventory_check_part(struct part_inventory *v, const struct part *p, const atomic_bool *cancel,
                          struct err *e)
 {
-    int r = check(v, p, CHECK_CONTENTS, cancel, e);
+    int r = part_check_files(v->data, p, CHECK_CONTENTS, cancel, e);
 
     if (r == ERR_CORRUPT) {
         add_loss(v, p, PART_DAMAGED);
@@ -269,7 +258,7 @@ int inventory_review(struct part_inventory *v, const atomic_bool *cancel, struct
         const struct part *p = find_same(&v->parts, loss);
 
         if (r == 0 && p != NULL && p->fingerprint == loss->fingerprint) {
-            r = check(v, p, CHECK_CONTENTS, cancel, e);
+            r = part_check_files(v->data, p, CHECK_CONTENTS, cancel, e);
             /* A new part may have taken the name since the fingerprint was stored. */
             if (r == 0 && part_fingerprint(v->data, p) == loss->fingerprint) {
                 loss->state = PART_SOUND;

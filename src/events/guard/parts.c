@@ -5,7 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "events/guard/part_check.h"
+#include "base/timefmt.h"
 #include "events/schema/persons_schema.h"
 #include "os/os.h"
 #include "os/tree.h"
@@ -223,4 +223,22 @@ int part_remove(const char *data, const struct part *p, struct err *e)
     place.name[0] = '\0';
     part_path(dir, data, &place);
     return os_remove_tree(dir, p->name, e);
+}
+
+int part_compare_time(const struct part *p, uint64_t ms)
+{
+    char t[TIMEFMT_MS_LEN + 1], day[sizeof "YYYYMMDD"];
+
+    timefmt_ms(t, ms);
+    (void)snprintf(day, sizeof day, "%.4s%.2s%.2s", t, t + 5, t + 8);
+    return strncmp(p->partition, day, strlen(p->partition));
+}
+
+int part_check_files(const char *data, const struct part *p, enum part_depth depth,
+                     const atomic_bool *cancel, struct err *e)
+{
+    char dir[OS_PATH_BYTES];
+
+    part_path(dir, data, p);
+    return p->place == PLACE_COLD ? 0 : part_check(dir, depth, cancel, e);
 }

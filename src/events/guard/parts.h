@@ -9,6 +9,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/uuid.h"
+#include "events/guard/part_check.h"
 #include "os/file.h"
 
 /* Only the first holds data that exists nowhere else. */
@@ -81,5 +82,10 @@ int parts_list(const char *data, enum engine_table table, struct buf *out,
 int64_t part_rows(const char *data, const struct part *p);
 uint64_t part_fingerprint(const char *data, const struct part *p);
 int part_remove(const char *data, const struct part *p, struct err *e) MUST_CHECK;
+/* Compares the part's day or month with the one that has this time, as strcmp does. */
+int part_compare_time(const struct part *p, uint64_t ms);
+/* part_check, which a part in the cold tier passes unread. */
+int part_check_files(const char *data, const struct part *p, enum part_depth depth,
+                     const atomic_bool *cancel, struct err *e) MUST_CHECK;
 
 #endif

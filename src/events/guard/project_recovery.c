@@ -8,7 +8,6 @@
 #include <stdlib.h>
 #include <sys/param.h>
 
-#include "base/hash.h"
 #include "base/timefmt.h"
 #include "events/guard/guard_internal.h"
 #include "events/schema/property_schema.h"
@@ -21,7 +20,6 @@
 #define BATCH_BYTES      (8u << 20)
 #define OUTPUT_BYTES_MAX (128u << 20)
 
-#define HEX_UUID  "replaceAll(toString(uuid), '-', '') AS id"
 #define REVISIONS RECOVERY_DATABASE ".revisions"
 
 struct candidate {
@@ -54,14 +52,6 @@ struct run {
 static int compare_uuids(const void *a, const void *b)
 {
     return uuid_cmp(a, b);
-}
-
-static bool read_hex(struct slice row, const char *name, struct uuid *out)
-{
-    char hex[2 * sizeof *out + 1];
-
-    return json_member_text(row, slice_cstr(name), hex, sizeof hex) &&
-           hex_decode(out->byte, slice_cstr(hex), sizeof *out);
 }
 
 static int unexpected_row(struct err *e)
@@ -161,7 +151,7 @@ static int find_missing(struct run *t, struct err *e)
     int missing = 0, r = 0;
 
     sort_page(t);
-    buf_put_cstr(&s->sql, "SELECT DISTINCT " HEX_UUID " FROM " TABLE_NAME " WHERE project = ");
+    buf_put_cstr(&s->sql, "SELECT DISTINCT uuid FROM " TABLE_NAME " WHERE project = ");
     statement_put_string(&s->sql, t->event.project[1]);
     (void)put_missing_uuids(t, 0, &s->sql);
     if (!script_run(s, READ_SETTINGS)) {
@@ -169,7 +159,7 @@ static int find_missing(struct run *t, struct err *e)
     }
     for (struct slice rest = buf_slice(&s->output), row; statement_next_row(&rest, &row);) {
         struct uuid uuid;
-        struct candidate *c = read_hex(row, "id", &uuid)
+        struct candidate *c = statement_uuid(row, "uuid", &uuid)
                                   ? bsearch(&uuid, t->page, t->count, sizeof *c, compare_uuids)
                                   : NULL;
         if (c == NULL) {
@@ -232,9 +222,8 @@ static int select_page(struct run *t, struct err *e)
     memcpy(t->after, t->through, sizeof t->after);
     t->through[0] = '\0';
     buf_printf(sql,
-               "SELECT %s AS position, " HEX_UUID
-               ", revision, toUnixTimestamp64Milli(received_at) AS ms, byteSize(%s) AS "
-               "bytes, event_id, " SHARD_ROUTE_SQL " AS route",
+               "SELECT %s AS position, uuid, revision, toUnixTimestamp64Milli(received_at) AS ms,"
+               " byteSize(%s) AS bytes, event_id, " SHARD_ROUTE_SQL " AS route",
                SCAN_POSITION(t->sorted),
                t->request->step == RECOVERY_INSERT ? ALL_COLUMNS : "uuid");
     for (int i = 0; i < 2; i++) {
@@ -261,8 +250,9 @@ static int read_page(struct run *t, struct err *e)
     t->count = 0;
     while (r >= 0 && t->count < PAGE_ROWS && bytes < BATCH_BYTES &&
            statement_next_row(&rest, &row)) {
-        if (!read_hex(row, "id", &event->uuid) || !read_hex(row, "hash0", &event->id_hash[0]) ||
-            !read_hex(row, "hash1", &event->id_hash[1]) ||
+        if (!statement_uuid(row, "uuid", &event->uuid) ||
+            !statement_uuid(row, "hash0", &event->id_hash[0]) ||
+            !statement_uuid(row, "hash1", &event->id_hash[1]) ||
             !json_member_text(row, SLICE("position"), t->through, sizeof t->through)) {
             return unexpected_row(e);
         }

@@ -4,7 +4,6 @@
  * memory and is read again at each start. It ignores projects; the lookup does not. */
 #include "events/clickhouse/script.h"
 #include "events/ingest/internal.h"
-#include "events/mutations/mutation_row.h"
 #include "events/schema/events_schema.h"
 #include "store/restored.h"
 
@@ -17,7 +16,7 @@ static int add_rows(struct gap_filter *g, struct slice rows, struct err *e)
 
     for (struct slice row; statement_next_row(&rows, &row); count++) {
         struct uuid uuid;
-        int r = mutation_row_uuid(row, &uuid)
+        int r = statement_uuid(row, "uuid", &uuid)
                     ? pruned_filter_add(&g->uuids, 0, &uuid, e)
                     : err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned an invalid UUID");
 

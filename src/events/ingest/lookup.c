@@ -11,7 +11,6 @@
 #include "base/metrics.h"
 #include "events/clickhouse/script.h"
 #include "events/ingest/internal.h"
-#include "events/mutations/mutation_row.h"
 #include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "store/queue/delivered.h"
@@ -89,7 +88,7 @@ static bool apply_rows(struct slice rows, struct capture_event **event, size_t c
         struct uuid uuid;
         bool matched = false;
 
-        if (!mutation_row_uuid(row, &uuid) || receipt.event_id == 0) {
+        if (!statement_uuid(row, "uuid", &uuid) || receipt.event_id == 0) {
             return false;
         }
         for (; i < count && uuid_cmp(&event[i]->ev.uuid, &uuid) <= 0; i++) {

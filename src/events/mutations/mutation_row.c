@@ -3,7 +3,6 @@
  * same row, even from the row that its own earlier attempt wrote. */
 #include "events/mutations/mutation_row.h"
 
-#include "base/hash.h"
 #include "base/timefmt.h"
 #include "events/clickhouse/statement.h"
 #include "json/read.h"
@@ -34,26 +33,11 @@ static const struct {
 };
 #define COLUMN_COUNT (sizeof columns / sizeof *columns)
 
-struct slice mutation_row_column(struct slice row, const char *name)
+static struct slice column_of(struct slice row, const char *name)
 {
     struct slice value;
 
     return row.len != 0 && json_member(row, slice_cstr(name), &value) ? value : SLICE("");
-}
-
-bool mutation_row_uuid(struct slice row, struct uuid *out)
-{
-    struct slice text = mutation_row_column(row, "uuid");
-    char digits[2 * sizeof out->byte];
-    size_t count = 0;
-
-    for (size_t i = 0; i < text.len && count < sizeof digits; i++) {
-        if (text.ptr[i] != '"' && text.ptr[i] != '-') {
-            digits[count++] = text.ptr[i];
-        }
-    }
-    return count == sizeof digits &&
-           hex_decode(out->byte, slice_of(digits, count), sizeof out->byte);
 }
 
 static bool replaces(struct slice correction, const char *name)
@@ -67,9 +51,9 @@ static bool replaces(struct slice correction, const char *name)
     case REPLACE:
         return true;
     case REPLACE_IF_SET:
-        return !slice_eq(mutation_row_column(correction, name), SLICE("\"\""));
+        return !slice_eq(column_of(correction, name), SLICE("\"\""));
     case REPLACE_WITH_TIMESTAMP:
-        return json_type_of(mutation_row_column(correction, "timestamp_sent")) == JSON_STRING;
+        return json_type_of(column_of(correction, "timestamp_sent")) == JSON_STRING;
     case KEEP:
         break;
     }
@@ -78,7 +62,7 @@ static bool replaces(struct slice correction, const char *name)
 
 struct slice mutation_row_corrected(struct slice current, struct slice correction, const char *name)
 {
-    return mutation_row_column(replaces(correction, name) ? correction : current, name);
+    return column_of(replaces(correction, name) ? correction : current, name);
 }
 
 static void put_time(struct buf *out, const char *name, int64_t ms)
@@ -94,12 +78,12 @@ static void put_snapshot(struct buf *out, struct slice row)
 {
     json_put_name(out, "original");
     if (statement_number(row, "revision") != 0) {
-        buf_put_slice(out, mutation_row_column(row, "original"));
+        buf_put_slice(out, column_of(row, "original"));
         return;
     }
     buf_put_cstr(out, "\"{");
     for (size_t i = 0; i < COLUMN_COUNT; i++) {
-        struct slice value = mutation_row_column(row, columns[i].name);
+        struct slice value = column_of(row, columns[i].name);
 
         buf_printf(out, "%s\\\"%s\\\":", i == 0 ? "" : ",", columns[i].name);
         /* Not json_put_string: `raw` may hold bytes that are not UTF-8, and they must survive. */

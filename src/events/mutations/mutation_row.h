@@ -6,13 +6,9 @@
 #include "base/buf.h"
 #include "store/queue/mutation.h"
 
-/* The JSON value of a column, or an empty slice. */
-struct slice mutation_row_column(struct slice row, const char *name);
 /* The value that a column of `current` has after the correction, which may be empty for none. */
 struct slice mutation_row_corrected(struct slice current, struct slice correction,
                                     const char *name);
-/* False if the row has no valid uuid. */
-bool mutation_row_uuid(struct slice row, struct uuid *out);
 
 /* Appends m's row for the copy of the event with that receipt time. `current` is the event's newest
  * row, which a deletion does not need. */

@@ -137,7 +137,7 @@ static int select_batch(struct batch *b, struct err *e)
 static int add_copy(struct batch *b, struct slice row, struct err *e)
 {
     struct uuid uuid;
-    struct entry *entry = mutation_row_uuid(row, &uuid) ? b->first : NULL;
+    struct entry *entry = statement_uuid(row, "uuid", &uuid) ? b->first : NULL;
 
     while (entry != NULL && uuid_cmp(&entry->m.uuid, &uuid) != 0) {
         entry = entry->next;
@@ -173,10 +173,9 @@ static int find_copies(struct batch *b, struct err *e)
         buf_put_cstr(&s->sql, entry == b->first ? " AND uuid IN (" : ",");
         statement_put_uuid(&s->sql, &entry->m.uuid);
     }
-    buf_put_cstr(&s->sql,
-                 ") ORDER BY revision DESC, received_at LIMIT 1 BY uuid, received_at, shard"
-                 " SETTINGS final = 0");
-    int r = script_send(s) ? 0 : script_error(s, "", e);
+    script_run(s, ") ORDER BY revision DESC, received_at LIMIT 1 BY uuid, received_at, shard"
+                  " SETTINGS final = 0");
+    int r = script_error(s, "", e);
     for (struct slice rest = buf_slice(&s->output), row;
          r == 0 && statement_next_row(&rest, &row);) {
         r = add_copy(b, row, e);

@@ -111,15 +111,13 @@ static int adopt_deletions(struct person_sender *sender, struct err *e)
     int r;
 
     do {
-        buf_put_cstr(&s->sql, "SELECT project, replaceAll(toString(id_hash), '-', '') AS hash, "
-                              "max(deleted_us) AS deleted FROM " EVENTS_DATABASE
-                              "." PERSON_IDS_TABLE " WHERE deleted_us > 0 AND (project, hash) > (");
-        statement_put_string(&s->sql, slice_cstr(d.project));
-        buf_printf(&s->sql,
-                   ", '%s') GROUP BY project, hash ORDER BY project, hash LIMIT " SLICE_ROWS
-                   " SETTINGS final = 0",
-                   d.hash);
-        r = run(s, "", e);
+        script_run(s,
+                   "SELECT project, replaceAll(toString(id_hash), '-', '') AS hash,"
+                   " max(deleted_us) AS deleted FROM " EVENTS_DATABASE "." PERSON_IDS_TABLE
+                   " WHERE deleted_us > 0 AND (project, hash) > (%s, '%s') GROUP BY project, hash"
+                   " ORDER BY project, hash LIMIT " SLICE_ROWS " SETTINGS final = 0",
+                   script_quote(s, slice_cstr(d.project)), d.hash);
+        r = script_error(s, PERSON_TABLES_FAILED, e);
         d.rows = buf_slice(&s->output);
         if (d.rows.len != 0) {
             r = worker_commit(sender->job->worker, adopt_slice, &d, e);

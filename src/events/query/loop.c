@@ -47,7 +47,7 @@ bool property_read_columns(query_ask_fn *owner, void *ctx, struct slice project,
     return ask(owner, ctx, &sql, rows);
 }
 
-static bool find_column(struct slice rows, struct slice key, unsigned *column)
+bool property_find_column(struct slice rows, struct slice key, unsigned *column)
 {
     const char *end;
 
@@ -67,7 +67,7 @@ static bool find_columns(const struct loop *l, const struct property_use *use, u
     bool found = property_read_columns(l->backend->ask_owner, l->ctx, l->project, &rows);
 
     for (size_t i = 0; found && i < use->count; i++) {
-        found = find_column(buf_slice(&rows), use->key[i], &column[i]);
+        found = property_find_column(buf_slice(&rows), use->key[i], &column[i]);
     }
     buf_free(&rows);
     return found;

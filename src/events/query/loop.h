@@ -36,6 +36,7 @@ void query_loop(const struct query_backend *backend, void *ctx, struct slice pro
 
 /* Reads a line "KEY\tNUMBER" for each filled column, if events_v2 is in time order. */
 bool property_read_columns(query_ask_fn *owner, void *ctx, struct slice project, struct buf *rows);
+bool property_find_column(struct slice rows, struct slice key, unsigned *column);
 
 #define ERROR_GAP " [...] "
 /* False if an error message is short enough. Otherwise ERROR_GAP replaces its middle, which quotes

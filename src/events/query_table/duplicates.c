@@ -12,7 +12,7 @@ void duplicates_delete(struct script *s, struct slice row)
 {
     struct slice condition = json_raw_or_empty(row, "condition");
 
-    query_table_note_mutation(table_of(s));
+    table_of(s)->own_mutation = true;
     script_run(s, "ALTER TABLE " TABLE_NAME " DELETE WHERE %.*s SETTINGS mutations_sync = 1",
                (int)condition.len, condition.ptr);
     session_table_clear(s);

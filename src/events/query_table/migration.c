@@ -36,19 +36,16 @@ static bool send_sql(struct script *s, const char *sql)
     return send_with(s, sql, "", "");
 }
 
-static void drop_feed(struct script *s)
-{
-    script_run(s, "DROP VIEW IF EXISTS " NEXT "_feed SYNC");
-}
-
 /* Without the feed's target, every insert would fail. */
-void migration_drop_next(struct script *s)
+void migration_drop(struct script *s, const char *table, const char *on_cluster)
 {
     if (script_lock(s, &table_of(s)->events.inserts)) {
-        drop_feed(s);
+        script_run(s, "DROP VIEW IF EXISTS " EVENTS_DATABASE ".%s_feed%s SYNC", table, on_cluster);
         script_unlock(&table_of(s)->events.inserts);
     }
-    script_run(s, "DROP TABLE IF EXISTS " NEXT " SYNC SETTINGS max_table_size_to_drop = 0");
+    script_run(
+        s, "DROP TABLE IF EXISTS " EVENTS_DATABASE ".%s%s SYNC SETTINGS max_table_size_to_drop = 0",
+        table, on_cluster);
     table_of(s)->migration = (struct migration){0};
 }
 
@@ -59,15 +56,15 @@ static bool is_unchanged(struct script *s)
 
 bool migration_prepare(struct script *s, const struct catalog *c)
 {
-    char uuid[UUID_TEXT_LEN + 1], ttl[128];
+    char *uuid = table_of(s)->uuid, ttl[128];
 
     if (!is_unchanged(s)) {
         return false;
     }
+    script_text(s, "uuid", uuid, UUID_TEXT_LEN + 1);
     if (!c->next_is_current) {
-        script_text(s, "uuid", uuid, sizeof uuid);
         script_text(s, "ttl", ttl, sizeof ttl);
-        migration_drop_next(s);
+        migration_drop(s, NEXT_TABLE, "");
         script_run(s, "CREATE TABLE " NEXT TIME_ORDER_DEFINITION_WITH("%s") "%s COMMENT '%s%s'",
                    ttl, ttl[0] != '\0' ? ", " COLD_SETTINGS : "", REPLACES_COMMENT, uuid);
         job_wake(JOB_ENGINE_SPACE);
@@ -160,11 +157,8 @@ static void copy_range(struct script *s, struct migration *m)
     if (end[0] == '\0') {
         merge_days(s);
     }
-    send_sql(s, "SELECT uuid FROM {{the old table}}");
-    char uuid[UUID_TEXT_LEN + 1];
-    script_text(s, "uuid", uuid, sizeof uuid);
-    if (script_run(s, "ALTER TABLE " NEXT " MODIFY COMMENT '" REPLACES_COMMENT "%s %llu %s'", uuid,
-                   (unsigned long long)m->month, end)) {
+    if (script_run(s, "ALTER TABLE " NEXT " MODIFY COMMENT '" REPLACES_COMMENT "%s %llu %s'",
+                   table_of(s)->uuid, (unsigned long long)m->month, end)) {
         memcpy(m->key, end, sizeof end);
     }
 }
@@ -238,32 +232,19 @@ static void exchange(struct script *s)
         } else if (t->migration.begun) {
             t->generation++;
             t->events.sorted = script_run(s, "EXCHANGE TABLES " TABLE_NAME " AND " NEXT);
-            drop_feed(s);
+            script_run(s, "DROP VIEW IF EXISTS " NEXT "_feed SYNC");
         }
         script_unlock(&t->copying);
     }
     script_unlock(&t->events.inserts);
 }
 
-/* A backup or a recovery of the embedded engine holds this lock, and needs one table throughout. */
-static int lock_engine(struct script *s)
-{
-    char path[OS_PATH_BYTES];
-
-    (void)snprintf(path, sizeof path, "%s/engine/data", s->target->data);
-    int fd = os_open(path, O_RDONLY | O_DIRECTORY, 0);
-    if (fd >= 0 && os_flock(fd, LOCK_EX | LOCK_NB) != 0) {
-        (void)os_close(fd);
-        return -1;
-    }
-    return fd;
-}
-
 static int finish(struct job *job, struct script *s)
 {
     struct query_table *t = table_of(s);
     struct err e = {0};
-    int lock = t->watch_exchange != NULL ? lock_engine(s) : -1;
+    /* A backup or a recovery holds this lock, and needs one table throughout. */
+    int lock = t->watch_exchange != NULL ? os_lock_dir(s->target->data, "engine/data") : -1;
 
     if (t->watch_exchange == NULL) {
         exchange(s);
@@ -271,12 +252,12 @@ static int finish(struct job *job, struct script *s)
         return job_waits(job, POLL_MS, hold_text(HOLD_COPY));
     } else if (t->watch_exchange(exchange, s, &e) != 0) {
         if (e.code == ERR_CORRUPT && !t->events.sorted && !s->failed) {
-            migration_drop_next(s);
+            migration_drop(s, NEXT_TABLE, "");
         }
         script_fail(s, e.text);
     }
     if (t->events.sorted) {
-        migration_drop_next(s);
+        migration_drop(s, NEXT_TABLE, "");
         script_reset(s, false); /* the next check records the new table's identity */
         log_line(LOG_INFO, "query-table", EVENTS_TABLE " is now sorted by time");
     }

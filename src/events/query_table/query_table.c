@@ -100,31 +100,6 @@ const char *query_table_state(const struct query_table *t)
     return names[least];
 }
 
-void query_table_note_mutation(struct query_table *t)
-{
-    if (t != NULL) {
-        t->own_mutation = true;
-    }
-}
-
-bool query_table_begin_deletion(struct script *s, unsigned *generation)
-{
-    struct query_table *t = table_of(s);
-
-    if (t != NULL && !script_lock(s, &t->copying)) {
-        return false;
-    }
-    *generation = t != NULL ? t->generation : 0;
-    return true;
-}
-
-void query_table_end_deletion(struct script *s)
-{
-    if (table_of(s) != NULL) {
-        script_unlock(&table_of(s)->copying);
-    }
-}
-
 /* ---- requests ---- */
 
 struct request {
@@ -182,8 +157,7 @@ static const char *verify(struct script *s, struct request *request)
     }
     buf_put_cstr(&s->sql, "SELECT count() AS n FROM " TABLE_NAME " FINAL WHERE ");
     session_check_put_kept(s, request->db, &s->sql);
-    (void)script_send(s);
-    request->events += (uint64_t)script_column(s, "n");
+    request->events += (uint64_t)script_count(s, " SETTINGS " NO_JIT);
     if (query_table_columns_differ(s)) {
         return "a property column differs from the events' properties; run tallyman query-table "
                "rebuild";

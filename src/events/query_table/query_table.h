@@ -30,28 +30,15 @@ bool query_table_has_slots(const struct query_table *t);
 /* Any thread: whether an external server has just denied a reader the property columns.
  * Queries and reports need different grants, so each names its own subject of the problem. */
 void query_table_note_reader(const struct query_table *t, const char *who, bool denied);
-/* Any thread: the next mutation of this shard's events_v2 is our own. NULL is allowed. */
-void query_table_note_mutation(struct query_table *t);
 
 /* ---- other threads; these block ---- */
 
 struct script;
-struct property_state {
-    struct slice key;
-    bool ready;
-};
-/* Sets `ready` where the project's queries use the key's column. NULL is allowed. */
-void query_table_find_ready_columns(struct query_table *t, struct slice project,
-                                    struct property_state *list, size_t count);
 /* Has the job fill the property columns and the session table again. ERR_CONFLICT if off. */
 int query_table_rebuild(struct query_table *t, struct err *e) MUST_CHECK;
 /* Compares the property columns and the sessions with the events, except for those that `db` says
  * are being deleted. ERR_CONFLICT if they differ, or are not ready. */
 int query_table_verify(struct query_table *t, struct sqlite3 *db, uint64_t *events,
                        struct err *e) MUST_CHECK;
-/* Between these calls, no rows of the script's shard are copied to another table, and events_v2 is
- * not replaced. *generation changes with each replacement. False if the script is cancelled. */
-bool query_table_begin_deletion(struct script *s, unsigned *generation) MUST_CHECK;
-void query_table_end_deletion(struct script *s);
 
 #endif

@@ -234,7 +234,7 @@ static void start(struct script *s, const struct backfill *b, uint64_t version)
                 buf_printf(&s->sql, ", MATERIALIZE COLUMN " PROPERTY_PREFIX "%u", i);
             }
         }
-        query_table_note_mutation(table_of(s));
+        table_of(s)->own_mutation = true;
         script_run(s, " SETTINGS mutations_sync = 0");
     }
     script_run(s, ALTER "COMMENT COLUMN " PROPERTY_VERSION " '" STARTED "'");
@@ -448,34 +448,4 @@ bool query_table_has_slots(const struct query_table *t)
 {
     return t != NULL && t->enabled && t->state != TABLE_OFF && !t->columns.denied &&
            !t->replicated && (t->next == NULL || query_table_has_slots(t->next));
-}
-
-static bool has_ready_column(const struct columns *c, struct slice project, struct slice key)
-{
-    bool ready = false;
-
-    for (size_t i = 0; i < PROPERTY_COLUMN_COUNT; i++) {
-        ready |=
-            is_ready(&c->comment[i], i < PROPERTY_SLOT_COUNT ? project : SLICE(ALL_PROJECTS), key);
-    }
-    return ready;
-}
-
-void query_table_find_ready_columns(struct query_table *t, struct slice project,
-                                    struct property_state *list, size_t count)
-{
-    for (bool first = true; t != NULL; t = t->next, first = false) {
-        struct script s = {.target = t->target, .cancel = &t->stopping};
-        struct columns c = {0};
-
-        if (table_has_columns(t) && t->state == TABLE_READY) {
-            read_columns(&s, &c);
-        }
-        for (size_t i = 0; i < count; i++) {
-            list[i].ready =
-                (first || list[i].ready) && !s.failed && has_ready_column(&c, project, list[i].key);
-        }
-        free_columns(&c);
-        script_end(&s);
-    }
 }

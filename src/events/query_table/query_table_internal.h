@@ -1,4 +1,4 @@
-/* What the files of the query table share. */
+/* The query table's state, for its own files and for the jobs that change events_v2. */
 #ifndef SINK_QUERY_TABLE_INTERNAL_H
 #define SINK_QUERY_TABLE_INTERNAL_H
 
@@ -111,7 +111,8 @@ struct query_table {
     bool (*failed)(int code);          /* optional: tells the guard; true if that is damage */
     exchange_watch_fn *watch_exchange; /* optional: the guard's */
     atomic_bool own_mutation;          /* one was submitted since the last one finished */
-    unsigned generation;               /* under the lock `copying` */
+    unsigned generation;               /* counts exchanges, under the lock `copying` */
+    char uuid[UUID_TEXT_LEN + 1];      /* of the table that is being migrated */
     struct signs signs;
     struct migration migration;
     struct audit audit;
@@ -155,8 +156,8 @@ bool query_table_read_signs(struct script *s, struct signs *signs);
 bool migration_prepare(struct script *s, const struct catalog *c);
 /* One step towards the exchange of the tables. Returns as a job's step does. */
 int migration_advance(struct job *job, const struct catalog *c);
-/* Drops the table NEXT_TABLE, whichever role it has. */
-void migration_drop_next(struct script *s);
+/* Drops NEXT_TABLE or RETIRED_TABLE with its feed. `on_cluster` is that clause, or "". */
+void migration_drop(struct script *s, const char *table, const char *on_cluster);
 
 /* ---- duplicates.c ---- */
 /* Deletes what the column `condition` of this result row selects, and empties the session table. */

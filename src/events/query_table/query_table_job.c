@@ -101,15 +101,7 @@ static void drop_retired(struct script *s)
         (void)script_allow(s, CODE_ACCESS_DENIED);
     }
     session_table_clear(s);
-    if (script_lock(s, &table_of(s)->events.inserts)) {
-        script_run(s, "DROP VIEW IF EXISTS " EVENTS_DATABASE "." RETIRED_TABLE "_feed%s SYNC",
-                   on_cluster);
-        script_unlock(&table_of(s)->events.inserts);
-    }
-    script_run(s,
-               "DROP TABLE IF EXISTS " EVENTS_DATABASE "." RETIRED_TABLE
-               "%s SYNC SETTINGS max_table_size_to_drop = 0",
-               on_cluster);
+    migration_drop(s, RETIRED_TABLE, on_cluster);
 }
 
 /* For a table in time order. */
@@ -152,7 +144,7 @@ static int advance(struct job *job)
         drop_retired(s);
     }
     if (c.next && !migrates) {
-        migration_drop_next(s);
+        migration_drop(s, NEXT_TABLE, "");
     }
     if (migrates) {
         t->state = TABLE_BUILDING;

@@ -35,9 +35,7 @@ static uint64_t rows_min(void)
 
 static bool run(struct build *b, const char *sql, const struct sql_value *more)
 {
-    const struct query_table *t = table_of(b->s);
-
-    b->plan.lacks_condition_cache = t != NULL && t->sessions.lacks_condition_cache;
+    b->plan.lacks_condition_cache = table_of(b->s)->sessions.lacks_condition_cache;
     session_plan_put(&b->s->sql, &b->plan, sql, more);
     return script_send(b->s);
 }
@@ -225,7 +223,8 @@ static bool next_project(struct script *s, const char *sql, const struct buf *sc
                    {"scope", "1", scope}));
     buf_free(&b.plan.project);
     /* Only rows inserted by hand can have a longer name. They are passed over. */
-    struct slice name = json_raw_or_empty(buf_slice(&s->output), "value");
+    struct slice name =
+        s->output.len != 0 ? json_raw_or_empty(buf_slice(&s->output), "value") : SLICE("");
     bool whole = name.len <= PROJECT_NAME_MAX;
     (void)snprintf(project, PROJECT_NAME_MAX + 1, "%.*s%s",
                    whole ? (int)name.len : PROJECT_NAME_MAX - 1, name.ptr, whole ? "" : "\x7f");
@@ -242,11 +241,9 @@ void session_table_clear(struct script *s)
 {
     struct query_table *t = table_of(s);
 
-    if (t != NULL) {
-        t->sessions.clearings++;
-        t->events.changed = true;
-        t->sessions.done_block = 0;
-    }
+    t->sessions.clearings++;
+    t->events.changed = true;
+    t->sessions.done_block = 0;
     if (find_table(s)) {
         drop_repair_table(&(struct build){.s = s});
         script_run(s, "TRUNCATE TABLE " EVENTS_DATABASE "." SESSIONS_TABLE
@@ -360,7 +357,7 @@ static void repair_shard(struct script *s, const struct buf *scope, bool expired
 {
     struct query_table *t = table_of(s);
 
-    if (t == NULL || !t->events.sorted) {
+    if (!t->events.sorted) {
         session_table_clear(s);
     } else if (find_table(s)) {
         t->requests++;

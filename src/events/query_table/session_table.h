@@ -39,8 +39,7 @@ bool session_table_read_again(struct query_table *t, struct session_source *sour
 /* Has the table rebuilt. The second empties it now, if it exists. */
 void session_table_suspect(struct query_table *t);
 void session_table_clear(struct script *s);
-/* Removes the projects that `scope` selects. Call it between query_table_begin_deletion and
- * query_table_end_deletion. */
+/* Removes the projects that `scope` selects. Needs the lock `copying`. */
 void session_table_drop_projects(struct script *s, const struct buf *scope);
 
 /* For a job that has deleted events. In each project that has a part in `scope`, it replaces the

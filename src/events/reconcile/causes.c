@@ -1,10 +1,8 @@
 /* Finds out whether the operator has deleted events. The embedded engine has no system.mutations,
  * so its files are read instead. They also show a dropped partition, as an empty part. */
-#include <stdio.h>
 #include <stdlib.h>
 #include <sys/param.h>
 
-#include "base/timefmt.h"
 #include "events/guard/guard.h"
 #include "events/guard/part_check.h"
 #include "events/guard/parts.h"
@@ -50,7 +48,7 @@ static int read_embedded(const char *data, struct direct_deletions *out, struct 
     r = search.latest != 0 ? parts_list(data, ENGINE_EVENTS, &parts, e) : 0;
     FOR_EACH_PART (part, &parts) {
         out->running |= (int64_t)MAX(part->mutation, part->first) < search.latest &&
-                        part->place != PLACE_DETACHED && part_is_active(&parts, part);
+                        part_is_active(&parts, part);
     }
     buf_free(&parts);
     return r;
@@ -101,13 +99,9 @@ int causes_read(struct pass *p, struct causes *out, struct err *e)
 /* Events that arrive after the drop are in later parts. */
 static bool partition_was_dropped(const char *data, const struct buf *parts, int64_t day)
 {
-    char time[TIMEFMT_MS_LEN + 1], name[sizeof "YYYYMMDD"];
-
-    timefmt_ms(time, (uint64_t)(day * DELIVERED_DAY_MS));
-    (void)snprintf(name, sizeof name, "%.4s%.2s%.2s", time, time + 5, time + 8);
     FOR_EACH_PART (part, parts) {
-        if (slice_starts(slice_cstr(name), slice_cstr(part->partition)) &&
-            part->place != PLACE_DETACHED && part_is_active(parts, part)) {
+        if (part_compare_time(part, (uint64_t)(day * DELIVERED_DAY_MS)) == 0 &&
+            part_is_active(parts, part)) {
             return part_rows(data, part) == 0;
         }
     }

@@ -194,12 +194,12 @@ static int make_pass(struct pass *p, bool all, int64_t known_start_s, struct err
     int r = causes_read_deletions(p, &before, e);
 
     r = r != 0 ? r : compare(p, all, e);
-    if (p->went_back && p->s->target->query_table != NULL) {
+    if (p->went_back) {
         session_table_suspect(p->s->target->query_table); /* it may still have the lost events */
     }
     bool rollback = p->went_back || (p->restarted && !p->s->target->embedded);
     int64_t seen = before.running ? p->seen_deletion : before.latest;
-    reconcile_requests.rollbacks += rollback;
+    reconcile_rollbacks += rollback;
     if (r == 0 && (rollback || seen != p->seen_deletion || p->started_s > known_start_s + 1)) {
         r = pass_commit(p, "{{end the pass}}",
                         SQL_ARGS(SQL_INT(p->started_s), SQL_INT(seen), SQL_INT(rollback)), e);
@@ -244,7 +244,7 @@ static int advance(struct pass *p, struct schedule *schedule, uint64_t asked, st
         schedule->compared_all = for_all;
     }
     r = r != 0 ? r : repairs_repeat_deletions(p, e);
-    reconcile_requests.rollbacks += p->resent;
+    reconcile_rollbacks += p->resent;
     /* A tombstone makes up for a lost event that was deleted, so the days are counted again. */
     if (r == 0 && p->resent && hold_of(p->s->target, USE_WRITE) == HOLD_NONE) {
         schedule->next_pass_ns = 0;
