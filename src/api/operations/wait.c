@@ -93,13 +93,14 @@ static int take_marks(struct call *call, struct sqlite3 *db, struct err *e)
     return r == 0 && !known ? err_set(e, ERR_NOT_FOUND, "there is no such project") : r;
 }
 
-/* One transaction, because work moves between the tables. Returns 1 if any is left. */
+/* One transaction, because work moves between the tables. Returns 1 if any is left. All are
+ * counted only for the message after a timeout. */
 static int count_backlogs(struct wait *w, struct sqlite3 *db, struct err *e)
 {
     bool any = false;
     int r = db_exec(db, "BEGIN", e);
 
-    for (size_t i = 0; r == 0 && i < BACKLOGS; i++) {
+    for (size_t i = 0; r == 0 && i < BACKLOGS && (w->expired || !any); i++) {
         char sql[400];
 
         (void)snprintf(sql, sizeof sql, "SELECT count(*) FROM (SELECT 1 FROM %s LIMIT %d)",

@@ -215,7 +215,8 @@ static void check_month(struct script *s, struct migration *m)
 
 /* ---- the exchange ---- */
 
-/* Compares what the pass has left out, and the number of events, while nothing can change. */
+/* Compares what the pass has left out, and the number of events, while nothing can change.
+ * No lock stops the operator's ALTER, so the definition is checked last. */
 static void exchange(struct script *s)
 {
     struct query_table *t = table_of(s);
@@ -224,12 +225,12 @@ static void exchange(struct script *s)
         return;
     }
     if (script_lock(s, &t->copying)) {
-        t->migration.begun = is_unchanged(s) && agree(s, "event_id > {{last id}}") &&
-                             send_sql(s, "{{last check}}") && script_column(s, "equal") != 0;
+        t->migration.begun = agree(s, "event_id > {{last id}}") && send_sql(s, "{{last check}}") &&
+                             script_column(s, "equal") != 0;
         if (t->migration.begun && script_column(s, "hidden") != 0) {
             script_fail(s, "a row policy hides events from clickhouse_user, so the migration "
                            "cannot replace " EVENTS_TABLE);
-        } else if (t->migration.begun) {
+        } else if (t->migration.begun && is_unchanged(s)) {
             t->generation++;
             t->events.sorted = script_run(s, "EXCHANGE TABLES " TABLE_NAME " AND " NEXT);
             script_run(s, "DROP VIEW IF EXISTS " NEXT "_feed SYNC");
