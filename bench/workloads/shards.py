@@ -40,7 +40,7 @@ Question = Callable[[Server], object]
 class Site:
     """A server with its shards, which run until `stack` is closed."""
 
-    def __init__(self, stack: contextlib.ExitStack, build: pathlib.Path, cpus: list[int]) -> None:
+    def __init__(self, stack: contextlib.ExitStack, build: pathlib.Path, cpus: list[int], program: str = "") -> None:
         self.build, self.name = build, "two shards" if cpus[1:] else "one shard"
         data = stack.enter_context(data_directory(build, f"shards-{EVENTS}-on-{len(cpus)}"))
         self.marker = data.with_name("loaded")
@@ -51,7 +51,7 @@ class Site:
             (shard.path / "users.d").mkdir(exist_ok=True)
             (shard.path / "users.d/threads.xml").write_text(PROFILE.format(THREADS))
         stack.enter_context(self.shards)
-        program = os.environ.get("TALLYMAN", str(build / "tallyman"))
+        program = program or os.environ.get("TALLYMAN", str(build / "tallyman"))
         start = functools.partial(launch, program, data, *FLAGS, *self.shards.serve_flags)
         with start() as server:
             wait_for(lambda: server.process.poll() is not None or (data / "tallyman.sock").exists(), "the server")

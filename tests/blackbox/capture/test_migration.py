@@ -247,3 +247,17 @@ def test_an_operators_table_is_kept(make_server, clickhouse, change):
     site.capture(**OLD)
     site.check(1, is_sorted=False)
     assert site.sql(f"SHOW CREATE {TABLE}") == definition and site.tables() == ["events_v2"]
+
+
+def test_a_column_that_is_added_during_the_last_comparison_is_kept(make_server, clickhouse):
+    def rewrite(parameters, body):
+        if b" AS hidden" in body:
+            clickhouse.sql(f"ALTER TABLE {TABLE} ADD COLUMN own UInt8")
+        return body
+
+    with Relay(clickhouse) as relay:
+        site = OldSite(make_server, clickhouse, relay.url)
+        relay.rewrite = rewrite
+        site.restart()
+        site.wait("off")
+        assert site.sql(f"SELECT max(own) FROM {TABLE}") == "0" and site.tables() == ["events_v2"]

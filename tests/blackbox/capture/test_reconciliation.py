@@ -3,7 +3,7 @@ import concurrent.futures
 import json
 
 import pytest
-from both_engines import serving
+from both_engines import EAGER, serving
 from clickhouse_faults import Snapshot, lose_parts
 from conftest import tallyman
 from mutation_client import TABLE, edit_database
@@ -199,6 +199,32 @@ def test_the_operators_own_deletions_are_warnings_and_excuse_no_later_loss(serve
     server.sql(f"OPTIMIZE TABLE {TABLE} FINAL")
     server.settle()
     assert "1 of the events" in site.problems()["events_removed"] and len(visible(site)) == 4
+
+
+def test_deletions_and_losses_are_told_apart_without_the_right_to_list_mutations(server):
+    server.clickhouse.kill()
+    rights = server.clickhouse.path / "users.xml"
+    rights.write_text(rights.read_text().replace("SELECT ON system.mutations, ", ""))
+    server.clickhouse.start()
+    assert server.clickhouse.sql("CHECK GRANT SELECT ON system.mutations", user="default") == "0"
+    site = Site(server)
+    site.deliver(users(3))
+    server.sql(f"ALTER TABLE {TABLE} DELETE WHERE distinct_id = 'user0' SETTINGS mutations_sync = 1")
+    server.settle()
+    assert site.problems().keys() == {"events_removed"}
+    lose_parts([server], lambda: site.deliver(users(2)))
+    check_loss(site, "lacks 2")
+
+
+def test_sessions_forget_lost_events_although_as_many_are_resent():
+    with serving("embedded", env=EAGER) as server:
+        site, lost = Site(server), users(3)
+        site.deliver(users(2))
+        lose_parts([server], lambda: site.deliver(lost))
+        check_loss(site, "lacks 3")
+        site.deliver(lost)
+        server.cli("query-table", "verify", check=0)
+        assert column(server, "SELECT sum(part_size) FROM tallyman.sessions_v1") == ["5"]
 
 
 def test_events_from_before_the_upgrade_are_counted_from_clickhouse(server):
