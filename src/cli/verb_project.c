@@ -277,7 +277,8 @@ static void explain_delete(struct command *c, bool confirmed)
             if (api_text(body, "restored").len > 0) {
                 output_error(
                     "project",
-                    "leaves the objects of any export that was created after the restored backup");
+                    "leaves the objects of any export that was created after the restored backup, "
+                    "or that first worked after it and whose keys are now rejected");
             }
         }
     }

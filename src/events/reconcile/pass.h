@@ -18,6 +18,7 @@ struct pass {
     struct script *s;
     bool restarted;    /* since the last complete pass */
     bool is_first;     /* since the server started, so it searches all days for deleted projects */
+    bool is_drill;     /* restored and not resumed, so this may be a copy of ClickHouse */
     bool went_back;    /* this pass has found something missing */
     bool resent;       /* this pass has queued deletions */
     int64_t started_s; /* of ClickHouse */

@@ -27,7 +27,7 @@ static const struct problem_kind unchecked = {
 struct schedule {
     uint64_t next_pass_ns, probed_ns, resend_until_ns;
     uint64_t compared_all; /* for the requests up to this one */
-    bool restarted;
+    bool restarted, searched;
 };
 
 /* ---- statements ---- */
@@ -182,7 +182,7 @@ static int compare(struct pass *p, bool all, struct err *e)
     while (!p->restarted && !p->is_first && first < DELIVERED_DAYS && !p->days[first].due) {
         first++;
     }
-    r = r != 0 ? r : repairs_find_projects(p, first, e);
+    r = r != 0 || p->is_drill ? r : repairs_find_projects(p, first, e);
     r = r != 0 ? r : counts_compare(p, e);
     free(p->days);
     return r;
@@ -232,7 +232,7 @@ static int advance(struct pass *p, struct schedule *schedule, uint64_t asked, st
     p->s->output_bytes_max = 8u << 20;
     if (r == 0 && (due || schedule->restarted)) {
         p->restarted = schedule->restarted || for_all > schedule->compared_all;
-        p->is_first = schedule->next_pass_ns == 0 && !p->job->env->tiered;
+        p->is_first = !schedule->searched && !p->job->env->tiered;
         p->seen_deletion = known[DELETION];
         r = make_pass(p, for_all > schedule->compared_all, known[STARTED], e);
         if (r != 0) {
@@ -241,6 +241,7 @@ static int advance(struct pass *p, struct schedule *schedule, uint64_t asked, st
         uint64_t rest_ns = MIN((os_clock_mono_ns() - began_ns) * REST, REST_MAX_NS);
         schedule->next_pass_ns = began_ns + MAX(rest_ns, PERIOD_NS);
         schedule->restarted = false;
+        schedule->searched = !p->is_drill;
         schedule->compared_all = for_all;
     }
     r = r != 0 ? r : repairs_repeat_deletions(p, e);
@@ -266,11 +267,10 @@ int reconcile_step(struct job *job, struct err *e)
                       " WHERE name = 'persons_target' UNION ALL SELECT 1 FROM project_deletions",
                       0, &in_use, e);
 
-    /* Until a restored server is resumed, it may be a rehearsal without the real ClickHouse. */
     paused_read(job->env->data, &paused);
     s->unchecked = paused.on;
-    if (in_use != 0 &&
-        !(paused.on && slice_starts(slice_cstr(paused.reason), SLICE(PAUSED_BY_RESTORE)))) {
+    p.is_drill = paused.on && slice_starts(slice_cstr(paused.reason), SLICE(PAUSED_BY_RESTORE));
+    if (in_use != 0) {
         r = advance(&p, JOB_STATE(job, struct schedule), asked, e);
     }
     /* The guard reports damaged parts, which cannot be counted. */

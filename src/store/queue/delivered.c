@@ -12,9 +12,8 @@
 #include "store/verify/verify_internal.h"
 
 /* An event that may have been removed or given up earlier must not make up for this loss. */
-#define LOST_DAY                                                                              \
-    "(SELECT day FROM " LOST_DAYS " AND missing > 0 AND ?2 BETWEEN first_id AND lost_through" \
-    " AND ?2 > max(removed_through, accepted_through))"
+#define HAS_EVENT \
+    " AND ?2 BETWEEN first_id AND lost_through AND ?2 > max(removed_through, accepted_through)"
 
 int delivered_save(struct store *s, int64_t project, const struct delivered_day *sum, struct err *e)
 {
@@ -82,8 +81,8 @@ void delivered_read_loss(const char *data, char out[LOSS_DETAIL_BYTES])
 int delivered_lost_day(struct sqlite3 *db, int64_t project, int64_t event_id, int64_t *day,
                        struct err *e)
 {
-    return sql_numbers(db, "SELECT " LOST_DAY, SQL_ARGS(SQL_INT(project), SQL_INT(event_id)), day,
-                       e);
+    return sql_numbers(db, "SELECT day FROM " LOST_DAYS " AND missing > 0" HAS_EVENT,
+                       SQL_ARGS(SQL_INT(project), SQL_INT(event_id)), day, e);
 }
 
 int delivered_accept_losses(struct store *s, struct err *e)
@@ -156,9 +155,13 @@ int delivered_forget(struct store *s, const struct queue_event *ev, int64_t even
     s->account.job.receipts--;
     /* A later deletion would not reach a webhook's copy under the old ID. */
     r = sql_run(s->db, "DELETE FROM events_held WHERE id = ?1", SQL_ARGS(SQL_INT(event_id)), e);
-    return r != 0 ? r
-                  : sql_run(s->db,
-                            "UPDATE delivered_days SET missing = missing - 1"
-                            " WHERE project = ?1 AND day = " LOST_DAY,
-                            SQL_ARGS(SQL_INT(ev->project), SQL_INT(event_id)), e);
+    if (r != 0) {
+        return r;
+    }
+    /* If nothing is missing, the day has lost events again, and they are still expected. */
+    return sql_run(s->db,
+                   "UPDATE delivered_days SET missing = max(missing - 1, 0), changed = changed + 1,"
+                   " events = max(events - (missing = 0), 0) WHERE project = ?1 AND day ="
+                   " (SELECT day FROM " LOST_DAYS HAS_EVENT " ORDER BY missing DESC)",
+                   SQL_ARGS(SQL_INT(ev->project), SQL_INT(event_id)), e);
 }

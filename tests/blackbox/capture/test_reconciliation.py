@@ -115,6 +115,20 @@ def test_events_from_after_an_erasure_can_be_resent(server):
     assert uuids(site.deliver(lost)) == visible(site)
 
 
+def test_a_second_loss_can_be_made_up_for_before_it_is_counted(server):
+    site, first, second = Site(server), users(2), users(3)
+    site.deliver(second)
+    lose_parts([server], lambda: site.deliver(first))
+    check_loss(site, "lacks 2")
+    server.sql(f"SYSTEM STOP MERGES {TABLE}")
+    [part] = column(server, f"SELECT DISTINCT _part FROM {TABLE}")
+    site.deliver(first)
+    server.sql(f"ALTER TABLE {TABLE} DROP PART '{part}'")
+    site.send(*second)
+    check_clean(site)
+    assert visible(site) == uuids(first, second)
+
+
 def test_an_erasure_in_a_later_project_of_the_same_id_is_not_repeated(make_server, workdir):
     server, backup = make_server(), str(workdir / "backup")
     site = Site(server)

@@ -54,4 +54,7 @@ def test_the_drill_runs_on_a_copy_of_clickhouse(engine, make_server, workdir):
         site.server = make_server(*flags, "--clickhouse-readers", "file", name="drill")
         spare.install_readers(site.server)
         assert site.query("SELECT count() FROM events") == [(48,)]
+        site.server.cli("engine", "check", check=0)
         assert "engine_events_lost" not in site.problems()
+        copy.sql("TRUNCATE TABLE tallyman.events_v2")
+        site.server.cli("engine", "check", check=3)
