@@ -17,7 +17,6 @@
 #include "os/owner.h"
 #include "term/pause.h"
 
-#define STAGED    RECOVERY_DATABASE "." RECOVERY_TABLE
 #define DROP      "DROP DATABASE IF EXISTS " RECOVERY_DATABASE " SYNC"
 #define LOCK_S    60
 #define POLL_MS   100

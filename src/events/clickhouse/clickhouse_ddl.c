@@ -63,11 +63,11 @@ static void put_create(struct buf *sql, const struct object *o)
 /* The definition has "MergeTree(" and ends with settings. The path has no {shard}, so every server
  * of the cluster holds all rows. The events' path is the same for a new table and a migrated one,
  * and differs from that of a table in UUID order. */
-static void put_replicated(struct buf *sql, const struct object *o,
+static void put_replicated(struct buf *sql, const char *table, const char *definition,
                            const struct ddl_options *options)
 {
     char shard[16] = "";
-    const char *engine = strstr(o->definition, "ENGINE = ") + strlen("ENGINE = ");
+    const char *engine = strstr(definition, "ENGINE = ") + strlen("ENGINE = ");
     const char *arguments = strchr(engine, '(') + 1;
 
     if (options->shard > 1) {
@@ -76,11 +76,10 @@ static void put_replicated(struct buf *sql, const struct object *o,
     buf_printf(sql,
                "%.*sReplicated%.*s'/clickhouse/tables/%s%s/%s%s', '{replica}'%s%s, "
                "min_compressed_bytes_to_fsync_after_fetch = 1",
-               (int)(engine - o->definition), o->definition, (int)(arguments - engine), engine,
-               options->database, shard, o->name,
-               strcmp(o->name, EVENTS_TABLE) == 0 ? "_sorted" : "", arguments[0] == ')' ? "" : ", ",
-               arguments);
-    if (strcmp(o->name, SESSIONS_TABLE) == 0) { /* its job may insert the same rows again */
+               (int)(engine - definition), definition, (int)(arguments - engine), engine,
+               options->database, shard, table, strcmp(table, EVENTS_TABLE) == 0 ? "_sorted" : "",
+               arguments[0] == ')' ? "" : ", ", arguments);
+    if (strcmp(table, SESSIONS_TABLE) == 0) { /* its job may insert the same rows again */
         buf_put_cstr(sql, ", replicated_deduplication_window = 0");
     }
 }
@@ -88,7 +87,6 @@ static void put_replicated(struct buf *sql, const struct object *o,
 static void put_migration(struct buf *sql, const struct ddl_options *options,
                           const struct buf *on_cluster)
 {
-    const struct object table = {.name = EVENTS_TABLE, .definition = TIME_ORDER_DEFINITION};
     struct buf definition = {0}, text = {0};
     const struct sql_value *values =
         SQL_VALUES({"on cluster", .text = on_cluster}, {"definition", .text = &definition},
@@ -96,9 +94,9 @@ static void put_migration(struct buf *sql, const struct ddl_options *options,
                    {"sync", .sql = on_cluster->len != 0 ? "{{sync replicas}}" : ""});
 
     if (on_cluster->len != 0) {
-        put_replicated(&definition, &table, options);
+        put_replicated(&definition, EVENTS_TABLE, TIME_ORDER_DEFINITION, options);
     } else {
-        buf_put_cstr(&definition, table.definition);
+        buf_put_cstr(&definition, TIME_ORDER_DEFINITION);
     }
     sql_expand(&text, "{{migration}}", &(struct sql_scope){clickhouse_ddl_sql, values, NULL});
     buf_put_char(&text, '\n');
@@ -116,7 +114,7 @@ static void put_migration(struct buf *sql, const struct ddl_options *options,
 
 void clickhouse_put_ddl(struct buf *out, const struct ddl_options *options)
 {
-    struct buf sql = {0}, on_cluster = {0};
+    struct buf sql = {0}, on_cluster = {0}, definition = {0};
 
     if (options->cluster[0] != '\0') {
         buf_put_cstr(&on_cluster, " ON CLUSTER ");
@@ -128,21 +126,13 @@ void clickhouse_put_ddl(struct buf *out, const struct ddl_options *options)
     for (const struct object *o = objects; on_cluster.len != 0 && o < OBJECTS_END; o++) {
         put_create(&sql, o);
         buf_put_slice(&sql, buf_slice(&on_cluster));
-        if (is_table(o)) {
-            struct buf definition = {0};
-            struct object table = *o;
-
-            derived_put_line(&definition, o->definition, false);
-            buf_put_char(&definition, '\0');
-            table.definition = definition.ptr;
-            sql.failed |= definition.failed;
-            if (!definition.failed) {
-                put_replicated(&sql, &table, options);
-            }
-            buf_free(&definition);
-        } else {
-            derived_put_line(&sql, o->definition, false);
+        derived_put_line(is_table(o) ? &definition : &sql, o->definition, false);
+        buf_put_char(&definition, '\0');
+        sql.failed |= definition.failed;
+        if (is_table(o) && !sql.failed) {
+            put_replicated(&sql, o->name, definition.ptr, options);
         }
+        buf_free(&definition);
         buf_put_cstr(&sql, ";\n");
     }
     database_rename(out, buf_slice(&sql), options->database, options->shard != 0);

@@ -8,6 +8,7 @@
 
 #define RECOVERY_DATABASE "recovery" /* `engine recover` attaches a backup's parts here */
 #define RECOVERY_TABLE    "events"
+#define STAGED            RECOVERY_DATABASE "." RECOVERY_TABLE
 #define RECOVERY_DIR      "recovery" /* in DATA: its own engine, if the server has none */
 
 /* ---- event loop ---- */

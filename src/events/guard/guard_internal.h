@@ -7,7 +7,6 @@
 #include "events/query_table/query_table_internal.h"
 #include "store/projects/review.h"
 
-#define STAGED RECOVERY_DATABASE "." RECOVERY_TABLE
 /* An SQL condition on `projects`: events from before it, with its name, are a deleted project's. */
 #define PROJECT_ID_WAS_USED                                                         \
     "(name IN (SELECT name FROM project_deletions) AND NOT " PROJECT_HAS_RECOVERED( \

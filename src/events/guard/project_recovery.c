@@ -315,7 +315,7 @@ static int recover_month(struct run *t, struct err *e)
 }
 
 /* FINAL does not hide a row whose next revision is in another partition or under another time. */
-static int prepare_source(struct run *t, struct err *e)
+static void prepare_source(struct run *t)
 {
     struct script *s = &t->source;
 
@@ -326,7 +326,6 @@ static int prepare_source(struct run *t, struct err *e)
                script_quote(s, t->event.project[0]));
     t->sorted = script_count(s, "SELECT count() AS n FROM system.columns WHERE database = "
                                 "'" RECOVERY_DATABASE "' AND name = '" PROPERTY_VERSION "'") != 0;
-    return source_error(t, e);
 }
 
 static int recover(struct run *t, struct err *e)
@@ -336,7 +335,7 @@ static int recover(struct run *t, struct err *e)
     if (r != 0 || t->request->step == RECOVERY_CHECK) {
         return r;
     }
-    r = prepare_source(t, e);
+    prepare_source(t);
     while (r == 0) {
         t->after[0] = '\0';
         buf_put_cstr(&t->source.sql, "SELECT min(toYYYYMM(received_at)) AS n");

@@ -133,10 +133,7 @@ static void run_lookup(void *ctx, struct http_body *body)
     qsort(l->event, l->count, sizeof(struct capture_event *), compare_uuids);
     l->succeeded = true;
     for (size_t i = 0; l->succeeded && i < l->count; i += UUIDS_PER_STATEMENT) {
-        size_t left = l->count - i;
-
-        l->succeeded =
-            ask(l, l->event + i, left < UUIDS_PER_STATEMENT ? left : UUIDS_PER_STATEMENT);
+        l->succeeded = ask(l, l->event + i, MIN(l->count - i, UUIDS_PER_STATEMENT));
     }
     script_end(&l->script);
 }

@@ -274,6 +274,7 @@ int migration_advance(struct job *job, const struct catalog *c)
     struct query_table *t = table_of(s);
     struct migration *m = &t->migration;
 
+    t->state = TABLE_BUILDING;
     s->timeout_ms = TIMEOUT_MS;
     /* An operator's mutation may have changed a month that was compared. */
     if (query_table_read_signs(s, &t->signs)) {

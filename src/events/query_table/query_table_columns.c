@@ -97,7 +97,6 @@ static void free_columns(struct columns *c)
     for (size_t i = 0; i < PROPERTY_COLUMN_COUNT; i++) {
         buf_free(&c->comment[i]);
     }
-    *c = (struct columns){0};
 }
 
 /* ---- defining slots ---- */
@@ -251,9 +250,8 @@ static void mark(struct script *s, const struct columns *c, const bool *wanted, 
             for (struct slice rest = buf_slice(&c->comment[i]); next_line(&rest, &line);) {
                 put_line(&comment, ready, line.project, line.key);
             }
-            buf_printf(&s->sql, "%sCOMMENT COLUMN " PROPERTY_PREFIX "%u ",
-                       s->sql.len != 0 ? ", " : ALTER, i);
-            statement_put_string(&s->sql, buf_slice(&comment));
+            buf_printf(&s->sql, "%sCOMMENT COLUMN " PROPERTY_PREFIX "%u %s",
+                       s->sql.len != 0 ? ", " : ALTER, i, script_quote(s, buf_slice(&comment)));
             s->sql.failed |= comment.failed;
             buf_free(&comment);
         }

@@ -74,9 +74,9 @@ void query_table_check_rights(struct script *s)
 {
     struct query_table *t = table_of(s);
 
-    buf_put_cstr(&s->sql, "CHECK GRANT " VIEW_RIGHTS " ON q.*, " VIEW_RIGHTS ", ALTER TABLE, "
-                          "TRUNCATE, OPTIMIZE ON " EVENTS_DATABASE ".*");
-    if (!script_send(s) && (s->hold != HOLD_NONE || !script_allow(s, CODE_SYNTAX_ERROR))) {
+    script_run(s, "CHECK GRANT " VIEW_RIGHTS " ON q.*, " VIEW_RIGHTS ", ALTER TABLE, "
+                  "TRUNCATE, OPTIMIZE ON " EVENTS_DATABASE ".*");
+    if (s->failed && (s->hold != HOLD_NONE || !script_allow(s, CODE_SYNTAX_ERROR))) {
         return;
     }
     if (script_column(s, "result") != 0) {

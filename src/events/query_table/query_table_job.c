@@ -146,9 +146,6 @@ static int advance(struct job *job)
     if (c.next && !migrates) {
         migration_drop(s, NEXT_TABLE, "");
     }
-    if (migrates) {
-        t->state = TABLE_BUILDING;
-    }
     int r = migrates ? migration_advance(job, &c) : 0;
     if (s->failed && !s->unreachable && s->hold == HOLD_NONE && (!t->events.sorted || c.retired)) {
         query_table_note_unsorted(t, s->result.text);

@@ -161,13 +161,8 @@ static void repair(struct build *b, const char *project)
     while (store_stretch(b, "{{in a stale range}}", &from_ms, 1, "0")) {
     }
     session_plan_put(&repaired, &b->plan, "{{stale}}", NULL);
-    buf_put_char(&repaired, '\0');
-    if (repaired.failed) {
-        script_fail(b->s, "out of memory");
-    } else {
-        b->plan.hours[0] = b->plan.slices[0] = '\0';
-        save_state(b, repaired.ptr);
-    }
+    b->plan.hours[0] = b->plan.slices[0] = '\0';
+    save_state(b, script_embed(b->s, &repaired));
     buf_free(&repaired);
 }
 

@@ -92,7 +92,6 @@ void session_plan_put(struct buf *out, const struct session_plan *plan, const ch
         &derived_from_columns};
 
     put_stale_ranges(&ranges, plan);
-    out->failed |= ranges.failed;
     sql_expand(out, sql, &(struct sql_scope){NULL, more, &own});
     buf_free(&ranges);
 }
