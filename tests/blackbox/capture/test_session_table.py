@@ -129,9 +129,9 @@ def test_the_answers_do_not_wait_for_the_table(server):
         assert site.totals() == (4, 4, 4)
         site.insert(1, "now64(3) - INTERVAL 3 DAY", first=2)
         assert site.totals() == (5, 5, 5)
-        site.sql("INSERT INTO tallyman.events_v2 (project, uuid, received_at, revision, is_deleted) SELECT project, "
-                 f"uuid, received_at, 1, 1 FROM tallyman.events_v2 WHERE project = '{site.name}' "
-                 "AND distinct_id = 'ann'")
+        site.sql("INSERT INTO tallyman.events_v2 (project, uuid, event_id, received_at, revision, is_deleted) "
+                 "SELECT project, uuid, event_id, received_at, 1, 1 FROM tallyman.events_v2 "
+                 f"WHERE project = '{site.name}' AND distinct_id = 'ann'")
         site.sql(f"INSERT INTO {STORED} SELECT * REPLACE (now64(3) AS received_at) FROM {STORED} "
                  f"WHERE project = '{site.name}' AND is_state = 0")
         assert site.totals() == (4, 4, 4) and stored_events(site) == 6
