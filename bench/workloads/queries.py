@@ -95,16 +95,17 @@ def tune(server: Server) -> None:
             server.sql(statement)
 
 
-def prepare(stack: contextlib.ExitStack, build: pathlib.Path, months: int) -> Server:
-    data = stack.enter_context(data_directory(build, f"queries-{EVENTS}-{VISITORS}-{IDENTIFY:g}x{months}"))
-    server = stack.enter_context(serve(build, data, "--listen", ""))
+def prepare(stack: contextlib.ExitStack, build: pathlib.Path, months: int, program: str = "") -> Server:
+    name = f"queries-{EVENTS}-{VISITORS}-{IDENTIFY:g}x{months}{'-baseline' if program else ''}"
+    data = stack.enter_context(data_directory(build, name))
+    server = stack.enter_context(serve(build, data, "--listen", "", program=program))
 
     def rebuild() -> None:
         server.api("query-table/rebuild", {})
         server.wait_for_query_table()
 
     steps: dict[str, Callable[[], object]] = {"load": lambda: load(build, server, months), "age": lambda: age(server)}
-    if MONTHS == 1:
+    if MONTHS == 1 and not program:
         steps["tuned table"] = lambda: tune(server)
     if "rebuild" in STEPS:
         steps |= {"rebuild": rebuild, "verify": lambda: server.api("query-table/verify", {})}
@@ -202,14 +203,22 @@ def measure_months(short: Server, long: Server) -> bool:
     return section((f"{MONTHS} months", "1 month"), {name: (as_user(long, sql), as_user(short, sql), None)})
 
 
+def measure_builds(own: Server, other: Server) -> bool:
+    statements = {name: questions.on_view(question) for name, question in questions.EVERYDAY.items()}
+    return section(("this build", "BASELINE"),
+                   {name: (as_user(own, sql), as_user(other, sql), None) for name, sql in statements.items()})
+
+
 def main(build: pathlib.Path) -> None:
     with contextlib.ExitStack() as stack:
         servers = [prepare(stack, build, months) for months in sorted({1, MONTHS})]
+        others = [prepare(stack, build, 1, os.environ["BASELINE"])] if "BASELINE" in os.environ else []
         if "measure" not in STEPS:
             return
-        for server in servers:
+        for server in servers + others:
             warm_up(server)
-        if not (measure(servers[0]) if MONTHS == 1 else measure_months(*servers)):
+        answered = measure(servers[0]) if MONTHS == 1 else measure_months(*servers)
+        if not (answered and all(measure_builds(servers[0], other) for other in others)):
             sys.exit("some questions were refused")
 
 

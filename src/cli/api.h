@@ -12,8 +12,8 @@ bool api_call(const struct client_target *target, const struct client_request *r
 /* The same. If the server finds nothing, the error quotes `operands`. */
 bool api_call_about(const struct client_target *target, const struct client_request *req,
                     struct slice operands, struct client_answer *answer, int *code);
-/* A POST, which is repeated for target->retry_s. It replaces *response, unless that is NULL, with the body. Returns
- * the exit code. */
+/* A POST, which is repeated for target->retry_s. Its result replaces *response, unless that is
+ * NULL. Returns the exit code. */
 int api_post(const struct client_target *target, const char *path, struct slice body,
              struct buf *response);
 

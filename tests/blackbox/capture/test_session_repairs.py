@@ -15,8 +15,8 @@ HOUR = "toDateTime64('2025-03-03 13:00:00', 3, 'UTC')"
 
 
 def delete_directly(site, condition):
-    site.sql(f"INSERT INTO {TABLE} (project, uuid, received_at, revision, is_deleted) SELECT project, uuid, "
-             f"received_at, 1, 1 FROM {TABLE} WHERE project = '{site.name}' AND {condition}")
+    site.sql(f"INSERT INTO {TABLE} (project, uuid, event_id, received_at, revision, is_deleted) SELECT project, uuid, "
+             f"event_id, received_at, 1, 1 FROM {TABLE} WHERE project = '{site.name}' AND {condition}")
 
 
 def files(site):
