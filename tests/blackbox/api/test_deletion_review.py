@@ -145,7 +145,7 @@ def test_a_restored_project_does_not_read_a_later_project_of_its_id(make_server,
         refusal = query(shop, key)
         assert refusal.status == 503 and "later project" in refusal.json["message"]
         assert query(kept).json["data"] == [{"event": "new"}, {"event": "old"}]
-        wait_for(lambda: problems(shop) == [("project_id_reused", shop.name)])
+        wait_for(lambda: dict(problems(shop)) == {"engine_events_lost": shop.name, "project_id_reused": shop.name})
         shop.server.cli("sinks", "resume", check=0)
         deliver(shop, 1, "restored")
         assert query(shop, key).status == 503
