@@ -64,7 +64,8 @@ def small_site(build: pathlib.Path, engine: str) -> None:
         own, *baseline = pool.map(lambda site: intake(build, site), sites)
         sites[0][0].api("sinks/pause", {})
         cost = full_pass(sites[0], 10)
-    print(f"{engine}, {DAY_EVENTS} events: {cost:.3f} CPU-s a pass, {cost / PERIOD_S:.2%} of a core, {cost / own:.2%} "
+    period_s = PERIOD_S * (2 if engine == "shards" else 1)
+    print(f"{engine}, {DAY_EVENTS} events: {cost:.3f} CPU-s a pass, {cost / period_s:.2%} of a core, {cost / own:.2%} "
           f"of their intake's {own:.1f} CPU-s", *(f"({own / other:.3f} times the baseline's)" for other in baseline),
           flush=True)
 

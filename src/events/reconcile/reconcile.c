@@ -14,8 +14,8 @@
 
 SQL_FILE(reconcile_sql, "src/events/reconcile/reconcile.sql");
 
-#define PERIOD_NS   (60 * NS_PER_S)
-#define REST        100u /* times as long as a pass took */
+#define PERIOD_NS   (60 * NS_PER_S) /* twice that on shards, where a pass costs more */
+#define REST        100u            /* times as long as a pass took */
 #define REST_MAX_NS (3600 * NS_PER_S)
 #define RESEND_NS   (30 * NS_PER_S) /* that a pass waits for the deletions that it has queued */
 #define POLL_MS     50u
@@ -110,8 +110,10 @@ static int probe(struct pass *p, struct schedule *schedule, int64_t known_start_
 {
     struct script *s = p->s;
     uint64_t began_ns = os_clock_mono_ns();
+    bool was_unchecked = s->unchecked;
     int r = 0;
 
+    s->unchecked = true; /* checking each shard's table would cost more than the probe */
     FOR_EACH_SHARD (s, r == 0) {
         r = pass_send(p, "{{probe}}", NULL, e);
         p->partitioned[nth] = script_column(s, "partitioned") != 0;
@@ -124,6 +126,7 @@ static int probe(struct pass *p, struct schedule *schedule, int64_t known_start_
                 (known_start_s != 0 && p->started_s > known_start_s + 1);
         }
     }
+    s->unchecked = was_unchecked;
     if (r == 0) {
         schedule->probed_ns = began_ns;
     }
@@ -239,7 +242,8 @@ static int advance(struct pass *p, struct schedule *schedule, uint64_t asked, st
             return r;
         }
         uint64_t rest_ns = MIN((os_clock_mono_ns() - began_ns) * REST, REST_MAX_NS);
-        schedule->next_pass_ns = began_ns + MAX(rest_ns, PERIOD_NS);
+        schedule->next_pass_ns =
+            began_ns + MAX(rest_ns, PERIOD_NS * (spans_shards(p->s->target) ? 2 : 1));
         schedule->restarted = false;
         schedule->searched = !p->is_drill;
         schedule->compared_all = for_all;
