@@ -249,6 +249,7 @@ def test_an_operators_table_is_kept(make_server, clickhouse, change):
     assert site.sql(f"SHOW CREATE {TABLE}") == definition and site.tables() == ["events_v2"]
 
 
+@pytest.mark.costly
 def test_a_column_that_is_added_during_the_last_comparison_is_kept(make_server, clickhouse):
     def rewrite(parameters, body):
         if b" AS hidden" in body:
