@@ -166,12 +166,15 @@ FROM (
 {{reading}}
 
 -- ?1 is the result of `find revisions`. An absent event has expired or was removed, unless its day lacks events.
+-- The ID ranges of two days overlap if the clock was set back.
 -- name: lost revisions
 SELECT value FROM json_each(?1, '$.outdated')
 UNION ALL
 SELECT value FROM json_each(?1, '$.absent') CROSS JOIN mutation_audit m ON m.revision = value
 WHERE EXISTS(SELECT 1 FROM delivered_days d WHERE d.project = m.project AND lost_through > 0 AND missing > 0
   AND m.event_id BETWEEN first_id AND lost_through AND m.event_id > max(removed_through, accepted_through))
+  AND NOT EXISTS(SELECT 1 FROM delivered_days d WHERE d.project = m.project AND day > 0
+    AND m.event_id BETWEEN first_id AND last_id AND {{has expired}})
 
 -- The error -3 is MUTATION_ERROR_LOST.
 -- name: mark lost corrections

@@ -129,6 +129,29 @@ def test_a_second_loss_can_be_made_up_for_before_it_is_counted(server):
     assert visible(site) == uuids(first, second)
 
 
+def test_the_correction_of_an_expired_event_is_no_part_of_a_later_loss(server):
+    """The expired event's ID is within today's range, as after a wrong clock."""
+    site, old, lost = Site(server), event("old"), users(2)
+    site.deliver(users(1))
+    server.cli("sinks", "pause", check=0)
+    site.send(old)
+    assert server.stop() == 0
+    edit_database(server, "UPDATE events SET checksum = NULL, received_ms = received_ms - 100 * 86400000; "
+                          "UPDATE projects SET created_ms = 1")
+    server.start()
+    server.cli("sinks", "resume", check=0)
+    server.settle()
+    site.change(old, event="right")
+    server.settle()
+    server.cli("event-retention", "set", site.name, "--days", "30", "--yes", check=0)
+    wait_for(lambda: len(visible(site)) == 1)
+    server.settle()
+    lose_parts([server], lambda: site.deliver(lost))
+    check_loss(site, "lacks 2")
+    site.send(*lost)
+    check_clean(site)
+
+
 def test_an_erasure_in_a_later_project_of_the_same_id_is_not_repeated(make_server, workdir):
     server, backup = make_server(), str(workdir / "backup")
     site = Site(server)
