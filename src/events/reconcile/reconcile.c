@@ -11,6 +11,7 @@
 #include "events/reconcile/reconcile.h"
 #include "os/os.h"
 #include "store/paused.h"
+#include "store/projects/review.h"
 
 SQL_FILE(reconcile_sql, "src/events/reconcile/reconcile.sql");
 
@@ -39,7 +40,7 @@ static void expand(struct buf *out, const char *sql, const struct sql_value *val
         reconcile_sql,
         SQL_VALUES({"database", .sql = database != NULL ? database : EVENTS_DATABASE},
                    {"reading", .sql = READ_SETTINGS}, {"own mutation", .sql = OWN_MUTATION_TEXT},
-                   {"has expired", .sql = DAY_HAS_EXPIRED},
+                   {"has expired", .sql = DAY_HAS_EXPIRED}, {"restored", .sql = RESTORED_US},
                    {"is newest", .sql = MUTATION_IS_NEWEST},
                    {"is live", .sql = PROJECT_IS_LIVE("project")}),
         NULL};

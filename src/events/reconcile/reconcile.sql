@@ -257,15 +257,24 @@ HAVING count() > 0
 
 -- Rows may be deleted again only if this server has seen them gone, since its own latest restore.
 -- name: was purged
-purged_below >= ifnull((SELECT value FROM meta WHERE name = 'persons_floor'), 1)
+(purged_below > 0 AND max(purged_below, ifnull((SELECT value FROM meta WHERE name = 'purged_' || project), 0)) >= {{restored}})
 -- name: is watched
 project > ?1 AND finished_ms >= ?2 * 86400000 AND purged_below >= 0
--- name: next event ID
-(SELECT value FROM meta WHERE name = 'next_event_id')
+
+-- An event ID above those of the deleted project `d`. A later project of the same name has no lower one, whatever the clock says.
+-- A deletion from before the upgrade has not recorded it.
+-- name: end of its IDs
+iif(purged_below > 0, purged_below, (
+  SELECT min(id) FROM (SELECT value AS id FROM meta WHERE name = 'next_event_id'
+    UNION ALL SELECT min(id) FROM delivery_ready WHERE {{of the later project}}
+    UNION ALL SELECT min(event_id) FROM delivery_quarantine WHERE {{of the later project}}
+    UNION ALL SELECT min(first_id) FROM delivered_days WHERE {{of the later project}} AND day > 0 AND events > 0)))
+-- name: of the later project
+project = (SELECT id FROM projects WHERE name = d.name)
 
 -- name: deleted projects
-SELECT project, printf('(%Q,%d,%d,%d)', name, project, finished_ms, iif({{was purged}}, purged_below, {{next event ID}}))
-FROM project_deletions WHERE {{is watched}} ORDER BY project LIMIT 500
+SELECT project, printf('(%Q,%d,%d,%d)', name, project, finished_ms, {{end of its IDs}})
+FROM project_deletions d WHERE {{is watched}} ORDER BY project LIMIT 500
 
 -- name: with the deletion
 WITH [{{page}}] AS deletions, deletions[indexOf(deletions.1, project)] AS deletion,
@@ -283,10 +292,16 @@ WHERE project IN (SELECT arrayJoin([{{page}}]).1) AND version < finished_ms * 10
 {{reading}})
 
 -- ?4 lists the projects up to ?3 that have rows. Only a search of all days shows that the others have none.
+-- name: has rows
+project IN (SELECT value FROM json_each(?4))
+-- name: is seen gone
+?2 = 0 AND NOT {{has rows}} AND NOT {{was purged}}
 -- name: mark deleted projects
-UPDATE project_deletions SET returned = {{was purged}}, purged_below = iif({{was purged}}, purged_below, {{next event ID}})
-WHERE {{is watched}} AND project <= ?3
-  AND iif(project IN (SELECT value FROM json_each(?4)), {{was purged}}, ?2 = 0 AND NOT {{was purged}})
+UPDATE project_deletions AS d SET returned = {{was purged}}, purged_below = {{end of its IDs}}
+WHERE {{is watched}} AND project <= ?3 AND ({{has rows}} AND {{was purged}} OR {{is seen gone}})
+-- name: mark those from before a restore
+REPLACE INTO meta SELECT 'purged_' || project, {{restored}} FROM project_deletions
+WHERE {{is watched}} AND project <= ?3 AND {{is seen gone}}
 
 -- name: returned project
 SELECT project, printf('project = %Q', name) FROM project_deletions WHERE returned AND {{was purged}} LIMIT 1

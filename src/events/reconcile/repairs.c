@@ -170,12 +170,10 @@ static int check_projects(struct pass *p, const struct sql_list *page, int64_t a
         }
     }
     buf_put_char(&found, ']');
-    if (r == 0) {
-        r = pass_commit(p, "{{mark deleted projects}}",
-                        SQL_ARGS(SQL_INT(after), SQL_INT(first_day), SQL_INT(page->last),
-                                 SQL_TEXT(buf_slice(&found))),
-                        e);
-    }
+    const struct sql_arg *args = SQL_ARGS(SQL_INT(after), SQL_INT(first_day), SQL_INT(page->last),
+                                          SQL_TEXT(buf_slice(&found)));
+    r = r != 0 ? r : pass_commit(p, "{{mark deleted projects}}", args, e);
+    r = r != 0 ? r : pass_commit(p, "{{mark those from before a restore}}", args, e);
     buf_free(&found);
     return r;
 }

@@ -113,7 +113,8 @@ int person_each_id(struct store *s, const struct person *p, int64_t offset, int6
 
 /* ---- saving ---- */
 
-/* Gives a row its next version, and removes the mark of the previous one. */
+/* Gives a row its next version, and removes the mark of the previous one. A version from before
+ * a project's deletion would be taken for a row of the deleted project. */
 static int next_version(struct store *s, int64_t *version, struct err *e)
 {
     int64_t now_us = (int64_t)os_clock_real_ms() * 1000;
@@ -123,6 +124,7 @@ static int next_version(struct store *s, int64_t *version, struct err *e)
         r = sql_numbers(
             s->db,
             "SELECT max(v) FROM (SELECT ?1 v UNION SELECT max(version) FROM identity_dirty"
+            " UNION SELECT max(finished_ms) * 1000 FROM project_deletions"
             " UNION SELECT value FROM meta WHERE name IN ('persons_sent', 'persons_floor'))",
             SQL_ARGS(SQL_INT(*version)), &s->person_version, e);
     }

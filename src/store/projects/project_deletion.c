@@ -220,6 +220,7 @@ static int finish(struct store *s, const struct project_deletion *d, struct err 
                         SQL_ARGS(SQL_INT(project)), &rejected, e);
 
     s->account.job.rejected -= rejected;
+    s->person_version = 0; /* the next one must be later than finished_ms */
     r = r != 0 ? r : run_for(s, project, "DELETE FROM receipts_pruned WHERE project = ?1", e);
     r = r != 0 ? r : review_end(s->db, project, e);
     r = r != 0 ? r : node_state_note_erasure(s->db, e);

@@ -1,6 +1,7 @@
 """ClickHouse loses rows or goes back in time. The server reports that, and puts right what it can."""
 import concurrent.futures
 import json
+import shutil
 
 import pytest
 from both_engines import EAGER, serving
@@ -166,6 +167,37 @@ def test_an_erasure_in_a_later_project_of_the_same_id_is_not_repeated(make_serve
     site.server.cli("engine", "check", check=0)
     check_clean(site)
     site.check_events(kept)
+
+
+@pytest.mark.parametrize("history", ["none", "restore", "upgrade"])
+def test_a_later_project_of_the_same_id_keeps_its_rows_after_the_clock_is_set_back(server, workdir, history):
+    deleted, later = Site(server), [event("new", set={"a": 2})]
+    deleted.deliver([event("old", set={"a": 1})])
+    server.sql(f"CREATE TABLE default.saved ENGINE = Memory AS SELECT * FROM {TABLE}")
+    deleted.delete_project()
+    server.cli("sinks", "pause", check=0)
+    assert server.stop() == 0
+    edit_database(server, "UPDATE project_deletions SET finished_ms = finished_ms + 3600000")
+    server.start()
+    site = Site(server, name=deleted.name)
+    site.send(*later)
+    server.cli("backup", str(workdir / "backup"), check=0)
+    assert server.stop() == 0
+    if history == "restore":
+        shutil.rmtree(server.data)
+        assert tallyman("restore", str(workdir / "backup"), "--data", str(server.data)).returncode == 0
+        for verb in "resume", "pause":  # The restore's own pause would put off the search for deleted projects.
+            server.cli("sinks", verb, check=0)
+    elif history == "upgrade":
+        edit_database(server, "UPDATE project_deletions SET purged_below = 0")
+    server.start()
+    server.cli("engine", "check", check=0)
+    server.cli("sinks", "resume", check=0)
+    server.settle()
+    server.sql(f"INSERT INTO {TABLE} SELECT * FROM default.saved")
+    check_clean(site)
+    assert visible(site) == uuids(later)
+    assert column(server, "SELECT DISTINCT distinct_id FROM tallyman.person_ids_v1") == ["new"]
 
 
 def test_a_broken_part_is_reported_without_a_request(server):
