@@ -794,8 +794,8 @@ FIRST_NEW_SEED = random.Random(os.environ.get("PYTEST_XDIST_TESTRUNUID")).randra
 def seeds(kind, *arguments, fixed=()):
     """The parameters of a test: the seeds in SEED, or else the fixed ones and, in the full tier, new ones."""
     chosen = [int(seed) for seed in os.environ.get("SEED", "").split()]
-    return [pytest.param(seed, *arguments, id=str(seed), marks=() if seed in fixed else pytest.mark.slow)
-            for seed in chosen or [*fixed, *range(FIRST_NEW_SEED, FIRST_NEW_SEED + NEW_SEEDS[kind])]]
+    return [pytest.param(seed, *arguments, id=str(seed), marks=() if seed in fixed and not chosen else pytest.mark.slow)
+            for seed in chosen or [*fixed, *range(FIRST_NEW_SEED, FIRST_NEW_SEED + NEW_SEEDS.get(kind, 0))]]
 
 
 @pytest.fixture
