@@ -273,12 +273,16 @@ static void explain_delete(struct command *c, bool confirmed)
                 explain_line(item, "deletes every object under",
                              (const char *[3]){"endpoint", "bucket", "prefix"},
                              waits ? " (restored from a backup; only with --reviewed)" : "");
+                if (api_text(item, "unverified").len > 0) {
+                    explain_line(item, "check afterwards that nothing is left under",
+                                 (const char *[3]){"prefix"},
+                                 " (it is skipped if the keys from the backup are rejected)");
+                }
             }
             if (api_text(body, "restored").len > 0) {
                 output_error(
                     "project",
-                    "leaves the objects of any export that was created after the restored backup, "
-                    "or that first worked after it and whose keys are now rejected");
+                    "leaves the objects of any export that was created after the restored backup");
             }
         }
     }

@@ -60,7 +60,8 @@ static void report_work(const struct restored_work *work)
     if (work->pipelines != 0) {
         output_error(VERB,
                      "paused webhooks and exports: %lld. Stop the original server, then run "
-                     "`tallyman pipeline resume PROJECT ID --reviewed` for each",
+                     "`tallyman pipeline resume PROJECT ID --reviewed` for each, with `--adopt` "
+                     "for an export",
                      (long long)work->pipelines);
     }
 }

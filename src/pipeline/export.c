@@ -159,9 +159,9 @@ static int publish(struct export_step *x, const char *key, struct buf *found, st
         }
     }
     if (r == 0 && !slice_eq(buf_slice(found), x->window.manifest)) {
-        return err_set(e, ERR_CONFLICT,
-                       "another writer published this window; stop it, then resume with adopt: %s",
-                       key);
+        return err_set(
+            e, ERR_CONFLICT,
+            "another writer published this window; stop it, then resume with --adopt: %s", key);
     }
     return r != 0 ? r : commit_published(x, x->window.manifest, e);
 }

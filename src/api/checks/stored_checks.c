@@ -97,7 +97,7 @@ static const struct check checks[] = {
      PIPELINES("paused = '' AND error <> ''", "printf(' (failed attempts: %d)', attempts)")},
     {{"pipeline_halted", "A webhook or export has paused itself",
       "`tallyman pipeline show PROJECT ID` has the cause. Fix it, then run `tallyman pipeline "
-      "resume PROJECT ID`.",
+      "resume PROJECT ID`. After a restore, add `--reviewed`, and for an export `--adopt`.",
       false},
      QUEUE,
      SCOPES_PIPELINE_STATUS,

@@ -396,6 +396,9 @@ static int put_export(void *out, struct sqlite3_stmt *row, struct err *e)
         jw_cstr(out, "bucket", settings.location.bucket);
         jw_cstr(out, "prefix", root);
         jw_bool(out, "needs_review", sqlite3_column_int(row, 2) != 0);
+        if (sqlite3_column_int(row, 3) != 0) {
+            jw_bool(out, "unverified", true);
+        }
         jw_end_object(out);
     }
     return r;
@@ -445,6 +448,9 @@ static const struct field export_fields[] = {
     FIELD(TEXT, "bucket", "The bucket"),
     FIELD(TEXT, "prefix", "Every object with this prefix is deleted"),
     FIELD(BOOL, "needs_review", "It was restored from a backup and has not been reviewed"),
+    FIELD(BOOL, "unverified",
+          "Present if its restored keys are untested; if they are rejected, its objects stay",
+          .optional = true),
     {0}};
 
 static const struct field preview_output[] = {

@@ -160,11 +160,16 @@ static void put_cluster(struct buf *out)
               "backups; this report covers the active node's files only");
 }
 
-static void put_backups(const struct erasure_report *report, struct buf *out)
+/* A restore records only the backup that it has read. */
+static int put_backups(const struct erasure_report *report, struct buf *out, struct err *e)
 {
     static const char *const places[BACKUP_PLACES] = {"local_backups", "offsite_backups"};
     static const char *const copies[BACKUP_PLACES] = {"", ", and offsite/ in the data directory"};
     char detail[200], time[TIMEFMT_MS_LEN + 1];
+    int64_t restored_ms = 0;
+    int r =
+        sql_numbers(report->db, "SELECT " RESTORED_US " / 1000 WHERE " PROJECT_IS_RESTORED("?1"),
+                    SQL_ARGS(SQL_INT(report->erasure->project)), &restored_ms, e);
 
     for (enum backup_place place = 0; place < BACKUP_PLACES; place++) {
         uint64_t started_ms = backup_record_last(report->target->data, place);
@@ -172,11 +177,15 @@ static void put_backups(const struct erasure_report *report, struct buf *out)
         timefmt_ms(time, started_ms);
         (void)snprintf(detail, sizeof detail, "those up to the latest, of %s%s", time,
                        copies[place]);
-        if (started_ms != 0 || place == BACKUP_LOCAL) {
+        if (started_ms < (uint64_t)restored_ms) {
+            put_place(out, places[place], "kept", UNCOUNTED,
+                      "any that exist, including those from after the restored backup");
+        } else if (started_ms != 0 || place == BACKUP_LOCAL) {
             put_place(out, places[place], "kept", UNCOUNTED,
                       started_ms != 0 ? detail : "any that exist; this server has recorded none");
         }
     }
+    return r;
 }
 
 int erasure_report_put(const struct erasure_report *report, struct buf *out, struct err *e)
@@ -195,7 +204,7 @@ int erasure_report_put(const struct erasure_report *report, struct buf *out, str
     }
     int r = put_bytes(report, out, e);
     r = r != 0 ? r : put_pipelines(report, out, e);
-    put_backups(report, out);
+    r = r != 0 ? r : put_backups(report, out, e);
     if (takeover_is_clustered()) {
         put_cluster(out);
     }

@@ -122,9 +122,10 @@ int exports_each_of_project(struct sqlite3 *db, int64_t project, sql_row_fn *fn,
 {
     // clang-format off
     static const char sql[] =
-        "SELECT name, settings, held AND " EXPORT_NEEDS_REVIEW("?1", "x.id") " FROM"
-        " (SELECT id, name, settings, true AS held FROM deleted_exports WHERE project = ?1"
-        "  UNION ALL SELECT id, name, settings, paused = '" PAUSED_RESTORED "' FROM pipelines"
+        "SELECT name, settings, held AND " EXPORT_NEEDS_REVIEW("?1", "x.id") ", unverified FROM"
+        " (SELECT id, name, settings, true AS held, " EXPORT_IS_UNVERIFIED("id") " AS unverified"
+        "  FROM deleted_exports WHERE project = ?1 UNION ALL SELECT id, name, settings,"
+        "  paused = '" PAUSED_RESTORED "', " PIPELINE_IS_UNVERIFIED " FROM pipelines"
         "  WHERE project = ?1 AND kind = 's3') x ORDER BY id";
     // clang-format on
 

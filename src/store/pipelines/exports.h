@@ -25,7 +25,7 @@ int export_run_latest(struct sqlite3 *db, int64_t pipeline, struct arena *arena,
 int export_run_obstacle(struct sqlite3 *db, int64_t project, const struct export_run *run,
                         const char **out, struct err *e) MUST_CHECK;
 
-/* Calls fn with (name, settings, needs review) for a project's current and deleted exports. */
+/* Calls fn with (name, settings, needs review, unverified) for current and deleted exports. */
 int exports_each_of_project(struct sqlite3 *db, int64_t project, sql_row_fn *fn, void *ctx,
                             struct err *e) MUST_CHECK;
 

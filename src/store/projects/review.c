@@ -44,10 +44,9 @@ int review_decide(struct sqlite3 *db, int64_t project, const char *decision, str
 
 /* The trigger export_removed forgets an export that has no recorded success. A restored one may
  * have written objects after the backup. */
-#define UNVERIFIED_EXPORTS                                                     \
-    " FROM pipelines l JOIN pipeline_secrets s ON s.pipeline = l.id"           \
-    " WHERE (project = ?1 OR id = ?2) AND kind = 's3' AND last_success_ms = 0" \
-    " AND id NOT IN (SELECT pipeline FROM export_runs) AND " PIPELINE_IS_RESTORED
+#define UNVERIFIED_EXPORTS                                           \
+    " FROM pipelines l JOIN pipeline_secrets s ON s.pipeline = l.id" \
+    " WHERE (project = ?1 OR id = ?2) AND kind = 's3' AND " PIPELINE_IS_UNVERIFIED
 
 int review_carry_exports(struct sqlite3 *db, int64_t project, int64_t pipeline, struct err *e)
 {

@@ -18,7 +18,10 @@
 /* An SQL condition on a row of pipelines: it may have sent more than this database records. */
 #define PIPELINE_IS_RESTORED \
     "(paused = '" PAUSED_RESTORED "' OR created_ms * 1000 <= " RESTORED_US ")"
-/* For a row of deleted_exports: it was restored, and is not known to have reached its bucket. */
+/* For an export in pipelines, and one in deleted_exports: it was restored, and is not known to have reached its bucket. */
+#define PIPELINE_IS_UNVERIFIED                                              \
+    "last_success_ms = 0 AND id NOT IN (SELECT pipeline FROM export_runs) " \
+    "AND " PIPELINE_IS_RESTORED
 #define EXPORT_IS_UNVERIFIED(id) \
     "EXISTS(SELECT 1 FROM meta WHERE meta.name = 'unverified_' || " id ")"
 /* SQL conditions: the operator has made this decision since the latest restore. */

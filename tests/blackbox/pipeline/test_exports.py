@@ -4,6 +4,7 @@ import datetime
 import json
 import os
 import pathlib
+import re
 import signal
 import tempfile
 import threading
@@ -381,6 +382,17 @@ def test_windows_from_after_the_backup_are_reported_and_deleted(make_server, wor
     def delete(query=""):
         return export.call("delete-project", f"/api/v1/projects/{export.name}{query}", 202)
 
+    def erase():
+        return json.loads(copy.cli("person", "erase", export.name, "ann", "--yes", "--json", check=0).stdout)
+
+    def backups_of_unknown_age(report):
+        return [row["place"] for row in report["places"] if "those from after the restored backup" in row["detail"]]
+
+    def exports_to_check():
+        preview = copy.cli("project", "delete", export.name, check=2).stderr
+        assert "created after the restored backup" in preview
+        return set(re.findall(r"check afterwards .*(pl_\w+)/", preview))
+
     with S3Relay(minio) as relay:
         export = Export(make_server(*server_flags(workdir), env=ENV), minio, relay)
         export.server.settle()
@@ -403,16 +415,21 @@ def test_windows_from_after_the_backup_are_reported_and_deleted(make_server, wor
         elif then == "is deleted":
             assert export.request("DELETE", export.path).status == 204
 
-        report = json.loads(copy.cli("person", "erase", export.name, "ann", "--yes", "--json", check=0).stdout)
+        report = erase()
         extent = {"is deleted": "all files", "catches up": "windows up to"}.get(then, "all windows")
         assert [row["place"] for row in report["places"] if f"{pipeline}: {extent}" in row["detail"]] == [
             "published_export"]
         assert "unknown_pipelines" in [row["place"] for row in report["places"]]
+        assert backups_of_unknown_age(report) == ["local_backups", "offsite_backups"]
+        copy.cli("backup", workdir / "later", check=0)
+        assert backups_of_unknown_age(erase()) == ["offsite_backups"]
+        unverified = {*broken} if then == "catches up" else {*broken, pipeline}
+        assert exports_to_check() == unverified
 
         if then in ("stays paused", "is deleted"):
             wait_for(lambda: delete().get("needs_review"))
         wait_for(lambda: "503" in delete("?reviewed=true").get("last_error", ""))
-        assert "created after the restored backup" in copy.cli("project", "delete", export.name, check=2).stderr
+        assert exports_to_check() == unverified
         relay.reset()
         copy.cli("project", "delete", export.name, "--reviewed", "--yes", "--wait", "90", check=0)
         assert export.bucket.keys() == []
