@@ -203,9 +203,12 @@ WHERE suspect > 0 AND {{is live}}
     WHERE applied_ms IS NOT NULL)
 GROUP BY project LIMIT 1
 
+-- Each hash with two times: until when its events were erased, and until when physically. An ID keeps the kind 3
+-- when it is erased again, so the project's latest physical erasure limits the second time.
 -- name: erased IDs
-SELECT row_number() OVER (ORDER BY hash), hex(hash) || (max(kind) = 3) || max(until_ms)
-FROM {{erased}} GROUP BY hash ORDER BY hash LIMIT ?3 OFFSET ?2
+SELECT row_number() OVER (ORDER BY hash), printf('%s%013d%d', hex(hash), until_ms,
+  (kind = 3) * ifnull((SELECT max(max(requested_ms, finished_ms)) FROM user_erasures WHERE project = ?1 AND physical), until_ms))
+FROM {{erased}} ORDER BY hash LIMIT ?3 OFFSET ?2
 
 -- A user has returned if an event from before the erasure is visible or, after a physical erasure, is only hidden.
 -- name: find erased users
@@ -220,7 +223,7 @@ FROM (
 LEFT ANY JOIN (
   SELECT uuid, max(revision) AS newest, max(is_deleted) AS deleted
   FROM tallyman.events_v2 WHERE {{rows}} AND revision > 0 GROUP BY uuid) AS r USING (uuid)
-WHERE ms <= toInt64OrZero(substring(item, 34)) AND if(deleted, substring(item, 33, 1) = '1', revision >= newest)
+WHERE ms <= toInt64OrZero(substring(item, 33, 13)) AND if(deleted, ms <= toInt64OrZero(substring(item, 46)), revision >= newest)
 {{reading}}
 
 -- name: returned IDs

@@ -107,6 +107,18 @@ def test_an_erasure_deletes_rows_whose_tombstones_are_lost(server):
     check_clean(site)
 
 
+def test_rows_that_a_later_erasure_hides_have_not_returned(server):
+    site = Site(server)
+    site.deliver([event("ann"), event("bob")])
+    remove_old_parts_soon(server.clickhouse)
+    site.cli("erase", "ann", "--physical", "--yes")
+    server.sql("SYSTEM STOP MERGES")
+    site.deliver([event("ann")])
+    site.cli("erase", "ann", "--yes")
+    server.cli("engine", "check", check=0)
+    assert [row["actor"] for row in site.request("GET", "user-erasures").json["erasures"]] == ["socket"] * 2
+
+
 def test_events_from_after_an_erasure_can_be_resent(server):
     site, lost = Site(server), [event("ann")]
     site.deliver([event("ann")])
