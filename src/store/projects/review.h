@@ -18,7 +18,7 @@
 /* An SQL condition on a row of pipelines: it may have sent more than this database records. */
 #define PIPELINE_IS_RESTORED \
     "(paused = '" PAUSED_RESTORED "' OR created_ms * 1000 <= " RESTORED_US ")"
-/* For an export in pipelines, and one in deleted_exports: it was restored, and is not known to have reached its bucket. */
+/* For rows of pipelines and deleted_exports: restored, and not known to have reached a bucket. */
 #define PIPELINE_IS_UNVERIFIED                                              \
     "last_success_ms = 0 AND id NOT IN (SELECT pipeline FROM export_runs) " \
     "AND " PIPELINE_IS_RESTORED
