@@ -38,7 +38,17 @@ static bool print_resumed(struct slice state)
 
 static bool print_adopted(struct slice state)
 {
+    struct slice list = SLICE("[]"), removal;
+
     output_printf("the next check accepts the table it finds; tallyman status shows the result\n");
+    (void)json_member(state, SLICE("removals"), &list);
+    for (struct json_iter it = json_iter_array(list); json_next_element(&it, &removal);) {
+        api_print(removal, "will delete in project {project}: {detail}\n");
+    }
+    if (slice_eq(api_text(state, "removals_complete"), SLICE("false"))) {
+        output_error("sinks adopt",
+                     "could not list all that will be deleted; the log will show it");
+    }
     return !slice_eq(api_text(state, "paused"), SLICE("true")) || print_state(state);
 }
 
@@ -115,13 +125,21 @@ static int run(struct command *c)
     return r == ERR_LOCKED ? command_run(c) : code;
 }
 
+/* The server searches the whole table before it responds. */
+static int run_adopt(struct command *c)
+{
+    c->target.timeout_s = c->target.timeout_s == CLIENT_TIMEOUT_S ? 86400 : c->target.timeout_s;
+    return command_run(c);
+}
+
 const struct command_style sinks_styles[] = {
     {"get-sinks", .run = run, .print = print_state},
     {"pause-sinks", .run = run, .print = print_state,
      .help = "A pause lasts across restarts. Ingestion and transfers in progress continue.\n"},
     {"resume-sinks", .run = run, .print = print_resumed},
     {"wait-for-sinks", .print = print_state},
-    {"adopt-clickhouse-table", .print = print_adopted,
+    {"adopt-clickhouse-table", .run = run_adopt, .print = print_adopted,
      .help =
-         "A missing table is created. Events that were already delivered are not sent again.\n"},
+         "A missing table is created. Events that were already delivered are not sent again.\n"
+         "Recorded deletions, erasures and retentions then apply to it; the command lists them.\n"},
     {0}};

@@ -155,7 +155,7 @@ static int start(enum job_id id, struct err *e)
                                       .clickhouse = &runner->script,
                                       .deleter = &runner->deleter,
                                       .state = calloc(1, JOB_STATE_BYTES)},
-                              .script.target = environment.clickhouse};
+                              .script = {.target = environment.clickhouse, .job = &runner->job}};
     if (runner->job.state == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory for the %s job", kind->name);
     }

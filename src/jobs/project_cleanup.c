@@ -158,12 +158,18 @@ static int delete_rows(struct task *t, const struct buf *condition, struct err *
     if (!script_may(t->job->clickhouse, USE_DELETE)) {
         return JOB_AGAIN;
     }
+    if (!polling && !script_require_adopted(t->job->clickhouse)) {
+        return script_error(t->job->clickhouse, "", e);
+    }
     if (!polling &&
         reader_drop(t->env->readers, t->job->db, d->name, worker_cancel(t->job->worker), e) != 0) {
         return e->code;
     }
-    return deleter_run(t->job,
-                       &(struct deletion){project_tables, condition, .needs_processes = true}, e);
+    return deleter_run(
+        t->job,
+        &(struct deletion){
+            {REMOVAL_PROJECT, d->project}, project_tables, condition, .needs_processes = true},
+        e);
 }
 
 static int clear_clickhouse(struct task *t, struct err *e)
@@ -260,6 +266,9 @@ static int run_step(struct task *t, size_t i, struct err *e)
     }
     if (hold == HOLD_NONE) {
         return r;
+    }
+    if (hold == HOLD_UNADOPTED) {
+        return err_set(e, ERR_REFUSED, DELETION_HELD "%s", hold_text(hold));
     }
     return hold_ends_by_itself(hold) ? job_waits(t->job, POLL_MS, hold_text(hold))
                                      : err_set(e, ERR_NOT_READY, "%s", hold_text(hold));

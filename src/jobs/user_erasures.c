@@ -149,6 +149,9 @@ static int await_backlog(struct task *t, struct err *e)
     if (job_status(backlog.deletions != 0 ? JOB_MUTATIONS : JOB_PERSONS).error[0] != '\0') {
         return wait_for(t, "ClickHouse does not accept the tombstones; `tallyman status` says why");
     }
+    if (strcmp(job_status(JOB_MUTATIONS).waiting, hold_text(HOLD_UNADOPTED)) == 0) {
+        return wait_for(t, hold_text(HOLD_UNADOPTED));
+    }
     /* The sender of persons can rest for half a minute. */
     if (backlog.persons != 0 && os_clock_mono_ns() >= t->all->next_wake_ns) {
         t->all->next_wake_ns = os_clock_mono_ns() + WAKE_NS;
@@ -173,6 +176,9 @@ static int await_tombstones(struct task *t, struct err *e)
 {
     int r = await_backlog(t, e);
 
+    if (r == 0 && !script_require_adopted(t->job->clickhouse)) {
+        return script_error(t->job->clickhouse, "", e);
+    }
     /* ClickHouse may have lost tombstones since it confirmed them. */
     r = r != 0 ? r : reconcile_now(RECONCILE_CHANGES, worker_cancel(t->job->worker), e);
     r = r != 0 ? r : await_backlog(t, e);
@@ -202,10 +208,14 @@ static int delete_match(struct task *t, struct store *s, const struct erase_matc
         x->count[ERASED_REJECTED] += r > 0;
         return r < 0 ? r : 0;
     }
-    r = mutation_head(s, x->project, &m.uuid, &match->remote, &head, e);
-    r = r != 0 ? r
-               : sql_numbers(store_db(s), "SELECT 1 FROM events_held WHERE id = ?1 AND uuid = ?2",
-                             SQL_ARGS(SQL_INT(head.event_id), SQL_UUID(&m.uuid)), &held, e);
+    r = erase_judge(s, &t->page, match, x->step == ERASURE_DELIVERED, &head, e);
+    if (r == ERASE_BEING_REASSIGNED) {
+        return err_set(e, ERR_CONFLICT, "a pending correction gives an event to another user");
+    }
+    r = r != ERASE_DELETE
+            ? r
+            : sql_numbers(store_db(s), "SELECT 1 FROM events_held WHERE id = ?1 AND uuid = ?2",
+                          SQL_ARGS(SQL_INT(head.event_id), SQL_UUID(&m.uuid)), &held, e);
     r = r != 0 ? r : mutation_accept(s, &head, &m, e);
     if (r == 0) {
         x->count[head.queued ? ERASED_QUEUED : ERASED_DELIVERED]++;
@@ -254,6 +264,10 @@ static int delete_page_job(void *ctx, struct store *s, struct err *e)
         const struct erase_match *match = &t->page.matches[t->handled];
         int r = delete_match(t, s, match, e);
 
+        if (r == ERR_CONFLICT) {
+            (void)wait_for(t, e->text);
+            return 0;
+        }
         if (r == ERR_OUTBOX_FULL) {
             if (t->handled == 0) {
                 (void)wait_for(t, "too many mutations are waiting for ClickHouse");

@@ -212,6 +212,7 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
         .user = c->clickhouse_user,
         .password = buf_slice(&c->clickhouse_password),
         .embedded = d->embedded,
+        .adoption = d->embedded ? NULL : &d->adoption,
         .starting = &d->starting,
         .recovering = &guard_recovering,
     };
@@ -231,7 +232,7 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
     if (d->embedded) {
         guard_attach(&d->target);
     }
-    int r = 0;
+    int r = d->embedded ? 0 : adoption_open(&d->adoption, c->data, store_db(store), e);
     for (unsigned i = shard_count(&d->target); r == 0 && i-- > 0;) {
         const struct clickhouse_options *shard = shard_at(&d->target, i);
         struct sink *next = d->sink;
@@ -355,6 +356,10 @@ static void report_cold_tier(const struct delivery *d)
 void delivery_tick(struct delivery *d)
 {
     struct sink_status st;
+    if (d->changes_seen != d->adoption.changes) { /* an idle sink reports a replaced table too */
+        d->changes_seen = d->adoption.changes;
+        sink_recheck(d->sink);
+    }
     if (!d->embedded) {
         return;
     }

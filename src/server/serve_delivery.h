@@ -34,6 +34,8 @@ struct delivery {
     char *argv[DELIVERY_ARGS_MAX];
     struct clickhouse_options target;
     struct shards shards;
+    struct adoption adoption;
+    unsigned changes_seen;                     /* of the adoption */
     struct readers readers;                    /* queries may use it after delivery_stop */
     bool has_readers;                          /* clickhouse_readers is not off */
     struct clickhouse *clickhouse[SHARDS_MAX]; /* of the sinks */

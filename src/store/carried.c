@@ -29,7 +29,8 @@
     " ON p.name = n.project_name AND p.created_ms = n.created_ms"
 #define IS_NEW                                                                                \
     " NOT EXISTS(SELECT 1 FROM main.suppressions s WHERE s.project_name = n.project_name"     \
-    "  AND s.hash = n.hash AND s.created_ms = n.created_ms AND s.until_ms >= n.until_ms)"     \
+    "  AND s.hash = n.hash AND s.created_ms = n.created_ms AND s.until_ms >= n.until_ms"      \
+    "  AND s.revision >= n.revision)"                                                         \
     " AND NOT EXISTS(SELECT 1 FROM main.mutation_audit a INDEXED BY mutation_heads"           \
     "  WHERE a.project = p.id AND a.uuid = n.hash AND (a.kind = 'deletion' OR a.revision >= " \
     "n.revision))"
@@ -173,6 +174,15 @@ static const char erasures_sql[] =
     "INSERT INTO main.user_erasure_ids SELECT NULL, p.id, (SELECT max(id) FROM main.user_erasures x"
     " WHERE x.project = p.id), randomblob(16), lower(hex(n.hash)), 0, 0" NEW_IDS;
 
+/* If the clock was set back, the newer copy's counters can be ahead of the restored ones. */
+static const char suppressions_sql[] =
+    "INSERT INTO main.suppressions SELECT n.project_name, n.hash, n.created_ms, n.kind,"
+    " iif(n.kind < " SUPPRESSED_ID ", n.revision,"
+    "  min(n.revision, (SELECT value - 1 FROM main.meta WHERE name = 'next_event_id'))), "
+    "n.until_ms,"
+    " min(n.below_revision, (SELECT value + 1 FROM main.meta WHERE name = "
+    "'last_revision'))" SUPPRESSIONS " WHERE" IS_NEW SUPPRESSION_MERGE;
+
 static int carry_job(struct store_job *job, struct store *s, struct err *e)
 {
     static const char persons_sql[] =
@@ -191,11 +201,7 @@ static int carry_job(struct store_job *job, struct store *s, struct err *e)
     r = r != 0 ? r
                : db_number(db, "SELECT count(*)" NEW("= " SUPPRESSED_CORRECTION), 0,
                            &c->out->corrections, e);
-    return r != 0 ? r
-                  : db_exec(db,
-                            "INSERT INTO main.suppressions SELECT n.*" SUPPRESSIONS
-                            " WHERE" IS_NEW SUPPRESSION_UPSERT,
-                            e);
+    return r != 0 ? r : db_exec(db, suppressions_sql, e);
 }
 
 static void carry_done(struct store_job *job, int code, const struct err *e)

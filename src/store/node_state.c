@@ -10,7 +10,7 @@
 #include "store/paused.h"
 #include "store/restored.h"
 
-#define FILE_BYTES_MAX 4096
+#define FILE_BYTES_MAX 8192
 #define POSITION_BYTES (sizeof(uint64_t) + SHA256_LEN)
 #define IF_CHANGED                                      \
     " ON CONFLICT DO UPDATE SET value = excluded.value" \

@@ -34,4 +34,9 @@ int paused_remove(const char *data, struct err *e) MUST_CHECK;
 struct buf;
 void paused_put_json(struct buf *b, const struct paused *p);
 
+static inline bool paused_by_restore(const struct paused *p)
+{
+    return p->on && slice_starts(slice_cstr(p->reason), SLICE(PAUSED_BY_RESTORE));
+}
+
 #endif

@@ -127,6 +127,9 @@ static const char event_layout[] = "ALTER TABLE events ADD COLUMN layout INTEGER
 /* No table changes. It keeps out earlier releases, which misread an events_v2 in time order. */
 static const char one_events_table[] = "";
 
+static const char removal_bounds[] =
+    SCHEMA_SUPPRESSION_BOUNDS SCHEMA_DELIVERED_COPIES SCHEMA_RETENTION_BOUNDS;
+
 static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   version_2,
                                                   version_3,
@@ -154,7 +157,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   event_layout,
                                                   one_events_table,
                                                   SCHEMA_TIME_ZONES,
-                                                  SCHEMA_DELIVERED};
+                                                  SCHEMA_DELIVERED,
+                                                  removal_bounds};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

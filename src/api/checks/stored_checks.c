@@ -49,10 +49,8 @@ static const struct check checks[] = {
      QUEUE,
      SCOPES_ALL,
      DELIVERED_LOSSES},
-    {{"events_removed", "A mutation or a TTL has removed events from ClickHouse",
-      "If that was not intended, insert them from a backup. This warning ends after a day, or with "
-      "`tallyman engine accept-loss`.",
-      false},
+    {{"events_removed", "A mutation, a TTL or a dropped partition has removed events",
+      "If that was not intended, insert them from a backup. This warning ends after a day.", false},
      QUEUE,
      SCOPES_ALL,
      "SELECT p.name, printf('%d of the events that were received %s', sum(removed), " DAYS_IN_WORDS

@@ -1,5 +1,6 @@
 /* Checking the delivered events, settling a loss, and recovering a project's events. */
 #include "api/api.h"
+#include "base/log.h"
 #include "base/timefmt.h"
 #include "events/clickhouse/reconcile_request.h"
 #include "events/guard/guard.h"
@@ -80,14 +81,49 @@ static int recover(struct call *call, struct err *e)
     return settle(call, complete.len != 0 ? complete.ptr : "", e);
 }
 
+struct acceptance_report {
+    struct guard_report report; /* first, for the functions above */
+    struct slice given_up;      /* a JSON array */
+};
+
 static int accept_loss(struct call *call, struct err *e)
 {
     return settle(call, NULL, e);
 }
 
+static int give_up(void *out, struct sqlite3_stmt *row, struct err *e)
+{
+    log_line(LOG_WARN, "engine", "accepting the loss in project %s: %s",
+             sqlite3_column_text(row, LOSS_PROJECT), sqlite3_column_text(row, LOSS_DETAIL));
+    return put_loss(out, row, e);
+}
+
 static int record_acceptance(struct call *call, struct err *e)
 {
-    return delivered_accept_losses(call->m->store, e);
+    struct acceptance_report *a = call->state;
+    struct buf list = {0};
+
+    buf_put_char(&list, '[');
+    int r = sql_each(store_db(call->m->store), DELIVERED_LOSSES, SQL_ARGS(SQL_TEXT(SLICE(""))),
+                     give_up, &list, e);
+    jw_end_array(&list);
+    a->given_up = slice_of(arena_copy(call->arena, buf_slice(&list)), list.len);
+    if (r == 0 && (list.failed || a->given_up.ptr == NULL)) {
+        r = err_set(e, ERR_NO_MEMORY, "out of memory");
+    }
+    buf_free(&list);
+    return r != 0 ? r : delivered_accept_losses(call->m->store, e);
+}
+
+static int report_acceptance(struct call *call, struct err *e)
+{
+    const struct acceptance_report *a = call->state;
+    int r = put_report(call, e);
+
+    if (!slice_eq(a->given_up, SLICE("[]"))) {
+        jw_raw(call->out, "given_up", a->given_up);
+    }
+    return r;
 }
 
 static int recover_project(struct call *call, struct err *e)
@@ -161,6 +197,8 @@ static const struct field output[] = {
     FIELD(OBJECTS, "losses",
           "For each project, the missing events and corrections, and the period of receipt",
           .optional = true),
+    FIELD(OBJECTS, "given_up", "The same for the losses that this request has accepted",
+          .optional = true),
     {0}};
 
 const struct operation engine_operations[] = {
@@ -204,7 +242,7 @@ const struct operation engine_operations[] = {
      .method = HTTP_POST, .path = "/api/v1/engine/accept-loss", .status = 200,
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_DESTRUCTIVE,
      .flags = OPERATION_SLOW_WORK | OPERATION_NO_MCP, .command = "engine accept-loss",
-     .state_size = sizeof(struct guard_report), .output = output, .work = accept_loss,
-     .write = record_acceptance, .reply = put_report},
+     .state_size = sizeof(struct acceptance_report), .output = output, .work = accept_loss,
+     .write = record_acceptance, .reply = report_acceptance},
     // clang-format on
     {0}};

@@ -126,8 +126,8 @@ static int erase_match(struct call *call, const struct erase_match *match, struc
         c->rejected_removed += r > 0;
         return r < 0 ? r : 0;
     }
-    r = mutation_head(call->m->store, call->project, &m.uuid, &match->remote, &head, e);
-    r = r != 0 ? r : mutations_accept(call, &head, &m, e);
+    r = erase_judge(call->m->store, &c->page, match, c->cursor.phase == ERASE_DELIVERED, &head, e);
+    r = r != ERASE_DELETE ? r : mutations_accept(call, &head, &m, e);
     c->deleted += r == 0;
     /* The search has found it although it is deleted, so ClickHouse may lack the tombstone. */
     if (r == ERR_EVENT_DELETED && c->cursor.phase == ERASE_DELIVERED) {

@@ -46,14 +46,9 @@ static int show(struct call *call, struct err *e)
     return r;
 }
 
-static int count_foreign_rows(struct call *call, struct preview *p, struct err *e)
+static int count_foreign_rows(struct call *call, struct store_reader *reader, struct preview *p,
+                              struct err *e)
 {
-    struct store_reader *reader;
-    int r = call_reader(call, &reader, e);
-
-    if (r != 0) {
-        return r;
-    }
     const struct foreign_search search = {call->m->clickhouse, store_reader_db(reader),
                                           &call->m->cancel, call->project,
                                           call_input(call, "id")->text.ptr};
@@ -69,13 +64,22 @@ static int count_expired(struct call *call, struct err *e)
         return err_set(e, ERR_CONFLICT, "an event retention needs the engine or clickhouse_url");
     }
     p->cutoff_ms = event_retention_cutoff(call_input(call, "days")->number);
+    struct store_reader *reader;
+    int64_t below_id = 0;
+    if (call_reader(call, &reader, e) != 0 ||
+        event_retention_bound(store_reader_db(reader), call->project, p->cutoff_ms, &below_id, e) !=
+            0) {
+        return e->code;
+    }
     p->events = script_count(
         &s,
         "SELECT count() AS n FROM " TABLE_NAME " FINAL WHERE is_deleted = 0 AND project = %s"
-        " AND received_at < fromUnixTimestamp64Milli(toInt64(%lld))",
-        script_quote(&s, call_input(call, "id")->text), (long long)p->cutoff_ms);
+        " AND received_at < fromUnixTimestamp64Milli(toInt64(%lld)) AND event_id < %lld",
+        script_quote(&s, call_input(call, "id")->text), (long long)p->cutoff_ms,
+        (long long)below_id);
     script_end(&s);
-    if (s.failed || (!call->m->clickhouse->embedded && count_foreign_rows(call, p, e) != 0)) {
+    if (s.failed ||
+        (!call->m->clickhouse->embedded && count_foreign_rows(call, reader, p, e) != 0)) {
         /* The cause can name paths and URLs. */
         bool explain = s.failed && caller_has(call->caller, SCOPE_INSTANCE_ADMIN);
 

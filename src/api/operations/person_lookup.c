@@ -3,6 +3,7 @@
 #include "api/operations/persons.h"
 #include "events/clickhouse/statement.h"
 #include "events/ingest/identity.h"
+#include "events/schema/persons_schema.h"
 
 static int find_hash(struct call *call, const char *input, struct person_id *id, struct err *e)
 {
@@ -74,8 +75,7 @@ int persons_search_events(struct call *call, const struct slice *text, const str
         statement_put_string(&rest, *text);
     }
     if (hash != NULL) {
-        buf_put_cstr(&rest, " OR substring(SHA256(concat(project, char(0), distinct_id)), 1, 16)"
-                            " = unhex('");
+        buf_put_cstr(&rest, " OR " ID_HASH("project", "distinct_id") " = unhex('");
         for (size_t i = 0; i < sizeof hash->byte; i++) {
             buf_printf(&rest, "%02x", hash->byte[i]);
         }

@@ -7,6 +7,7 @@
 #include "api/api.h"
 
 #include "base/log.h"
+#include "base/problem.h"
 #include "base/thread.h"
 #include "events/clickhouse/clickhouse.h"
 #include "events/clickhouse/reconcile_request.h"
@@ -108,12 +109,56 @@ static int apply_change(struct call *call, struct err *e)
     return show_state(call, e);
 }
 
-static int forget_table(struct call *call, struct err *e)
+/* The server's problems once the table has been searched, and before anything is removed. */
+struct preview {
+    bool complete;
+    unsigned count;
+    struct problem problems[PROBLEMS_MAX];
+};
+
+static int accept_table(struct call *call, struct err *e)
 {
-    if (call->m->clickhouse == NULL || call->m->clickhouse->embedded) {
-        return os_remove_in(call->m->data, IDENTITY_FILE, e);
+    const struct clickhouse_options *target = call->m->clickhouse;
+    struct preview *p = call->state;
+    bool external = target != NULL && !target->embedded;
+    bool deletes = call_input(call, "reviewed")->number != 0;
+    bool keeps = call_input(call, "abandon_events")->number != 0;
+
+    if (deletes && keeps) {
+        return err_set(e, ERR_INVALID_REQUEST, "give either reviewed or abandon_events, not both");
     }
-    return clickhouse_forget_table(call->m->data, e);
+    int r = external ? clickhouse_accept_table(target, ACCEPT_FOR_DELIVERY, e)
+                     : os_remove_in(call->m->data, IDENTITY_FILE, e);
+    p->complete = r == 0 && (!external ||
+                             reconcile_now(RECONCILE_ALL, &call->m->cancel, &(struct err){0}) == 0);
+    p->count = problem_list(p->problems);
+    if (r == 0 && external) {
+        r = clickhouse_accept_table(target, ACCEPT_FOR_REMOVALS, e);
+    }
+    if (r == 0 && (deletes || keeps)) {
+        reconcile_decision = deletes ? DECISION_DELETE : DECISION_KEEP;
+        r = reconcile_now(RECONCILE_ALL, &call->m->cancel, e);
+        reconcile_decision = DECISION_NONE;
+    }
+    return r;
+}
+
+static void put_preview(struct call *call)
+{
+    const struct preview *p = call->state;
+
+    jw_array(call->out, "removals");
+    for (const struct problem *x = p->problems; x < p->problems + p->count; x++) {
+        if (x->kind->remedy == adoption_remedy ||
+            (x->kind->remedy == decision_remedy && call_input(call, "reviewed")->number != 0)) {
+            jw_object(call->out, NULL);
+            jw_cstr(call->out, "project", x->subject);
+            jw_cstr(call->out, "detail", x->detail);
+            jw_end_object(call->out);
+        }
+    }
+    jw_end_array(call->out);
+    jw_bool(call->out, "removals_complete", p->complete && p->count < PROBLEMS_MAX);
 }
 
 static int accept_rows(struct call *call, struct err *e)
@@ -132,6 +177,7 @@ static int adopt_table(struct call *call, struct err *e)
     if (call->m->sink != NULL) {
         sink_recheck(call->m->sink);
     }
+    put_preview(call);
     return show_state(call, e);
 }
 
@@ -160,6 +206,9 @@ static const struct field output[] = {
     FIELD(TIME, "since", "When they were paused", .optional = true, .nullable = true),
     FIELD(OBJECTS, "held_deletions", "On resuming, the project deletions that wait for review",
           .optional = true),
+    FIELD(OBJECTS, "removals", "On adopting, what will be deleted in each project",
+          .optional = true),
+    FIELD(BOOL, "removals_complete", "Whether that list has everything", .optional = true),
     {0}};
 
 const struct operation sinks_operations[] = {
@@ -183,11 +232,16 @@ const struct operation sinks_operations[] = {
      .input = FIELDS(QUERY_FIELD(BOOL, "reviewed", "Confirm that what a restore undid was repeated",
                                  .optional = true)),
      .state_size = sizeof(struct err), .work = change_file, .reply = apply_change},
-    {.id = "adopt-clickhouse-table", .summary = "Deliver to a replaced ClickHouse server or table",
+    {.id = "adopt-clickhouse-table", .summary = "Deliver to and delete from this ClickHouse table",
      .method = HTTP_POST, .path = "/api/v1/sinks/adopt", .status = 202, .command = "sinks adopt",
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,
-     .flags = OPERATION_HIDDEN | OPERATION_IDEMPOTENT, .output = output,
-     .work = forget_table, .write = accept_rows, .reply = adopt_table},
+     .flags = OPERATION_HIDDEN | OPERATION_IDEMPOTENT | OPERATION_SLOW_WORK, .output = output,
+     .input = FIELDS(
+         QUERY_FIELD(BOOL, "reviewed", "Also delete the events that the status lists as uncertain",
+                     .optional = true),
+         QUERY_FIELD(BOOL, "abandon_events", "Keep those events permanently", .optional = true)),
+     .state_size = sizeof(struct preview),
+     .work = accept_table, .write = accept_rows, .reply = adopt_table},
     {.id = "wait-for-sinks", .summary = "Wait for the event and mutation inserts in progress",
      .method = HTTP_POST, .path = "/api/v1/sinks/wait", .status = 200, .command = "sinks wait",
      .access = ACCESS_INSTANCE, .scopes = SCOPE_INSTANCE_ADMIN, .effect = EFFECT_WRITE,

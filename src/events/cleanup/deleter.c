@@ -10,8 +10,6 @@
 #include <sys/param.h>
 
 #include "base/ensure.h"
-#include "base/log.h"
-#include "events/clickhouse/reconcile_request.h"
 #include "events/query_table/query_table_internal.h"
 #include "events/query_table/session_table.h"
 #include "os/os.h"
@@ -54,13 +52,9 @@ static int await_inserts(struct job *job, const struct deletion *deletion, struc
     return script_error(s, "", e);
 }
 
-/* Ends the statement in s->sql with the condition, and sends it. */
-static int send_where(struct script *s, const char *table, const struct buf *condition,
-                      const char *settings, struct err *e)
+static int result_on(struct script *s, const char *table, struct err *e)
 {
-    ensure(condition->len != 0 || condition->failed);
-    if (!script_run(s, "%s SETTINGS %s", script_embed(s, condition), settings) &&
-        strcmp(table, EVENTS_TABLE) != 0) {
+    if (s->failed && strcmp(table, EVENTS_TABLE) != 0) {
         (void)script_allow(s, CODE_UNKNOWN_TABLE);
     }
     return script_error(s, "", e);
@@ -70,22 +64,24 @@ static int send_where(struct script *s, const char *table, const struct buf *con
 static int64_t count(struct script *s, const char *table, const struct buf *condition,
                      struct err *e)
 {
-    buf_printf(&s->sql, "SELECT count() AS n FROM " EVENTS_DATABASE ".%s WHERE ", table);
-    int r = send_where(s, table, condition, "final = 0", e);
-    return r != 0 ? r : script_column(s, "n");
+    int64_t rows = script_count(
+        s, "SELECT count() AS n FROM " EVENTS_DATABASE ".%s WHERE %s SETTINGS final = 0", table,
+        script_embed(s, condition));
+
+    return result_on(s, table, e) != 0 ? e->code : rows;
 }
 
-static int send_delete(struct script *s, const char *table, const struct buf *condition, bool wait,
-                       struct err *e)
+/* With no rows left, the statement is a confirmation, and waits for all replicas. */
+static int send_delete(struct script *s, const struct deletion *deletion, const char *table,
+                       const struct buf *condition, int64_t rows, struct err *e)
 {
+    ensure(condition->len != 0 && !condition->failed);
     if (s->target->embedded) {
         disk_reserve_release();
     }
-    if (strcmp(table, EVENTS_TABLE) == 0) {
-        table_of(s)->own_mutation = true;
-    }
-    buf_printf(&s->sql, "ALTER TABLE " EVENTS_DATABASE ".%s DELETE WHERE ", table);
-    return send_where(s, table, condition, wait ? "mutations_sync = 2" : "mutations_sync = 0", e);
+    (void)removal_run(s, &(struct removal){deletion->request, REMOVE_ROWS, table,
+                                           buf_slice(condition), rows, rows == 0 ? 2 : 0});
+    return result_on(s, table, e);
 }
 
 static int poll_later(struct job *job)
@@ -152,7 +148,7 @@ static int await_statement(struct job *job, const struct deletion *deletion, str
         return poll_later(job);
     }
     if (now_ns - d->progress_ns >= d->patience_ns) {
-        if (send_delete(job->clickhouse, d->table, &d->condition, false, e) != 0) {
+        if (send_delete(job->clickhouse, deletion, d->table, &d->condition, rows, e) != 0) {
             return e->code;
         }
         d->patience_ns *= 2;
@@ -168,21 +164,19 @@ static int put_condition(const struct deletion *deletion, const char *table, str
     *out = (struct buf){.failed = deletion->condition->failed};
     buf_put_slice(out, buf_slice(deletion->condition));
     int r = deletion->narrow != NULL ? deletion->narrow(deletion->ctx, table, out, e) : 0;
-    buf_put_cstr(out, OWN_MUTATION);
-    return r;
+    return r == 0 && out->failed ? err_set(e, ERR_NO_MEMORY, "out of memory") : r;
 }
 
-static int start_statement(struct job *job, const char *table, struct buf *condition, int64_t rows,
-                           struct err *e)
+static int start_statement(struct job *job, const struct deletion *deletion, const char *table,
+                           struct buf *condition, int64_t rows, struct err *e)
 {
     struct deleter_shard *d = shard_of(job);
 
     ensure(d->table == NULL);
     d->unconfirmed = true;
-    if (send_delete(job->clickhouse, table, condition, false, e) != 0) {
+    if (send_delete(job->clickhouse, deletion, table, condition, rows, e) != 0) {
         return e->code;
     }
-    log_line(LOG_INFO, job->name, "deleting %lld rows from %s", (long long)rows, table);
     buf_free(&d->condition);
     d->condition = *condition;
     *condition = (struct buf){0};
@@ -220,7 +214,7 @@ static int delete_from(struct job *job, const struct deletion *deletion, const c
     if (rows > 0 && r == 0 && strcmp(table, SESSIONS_TABLE) == 0) {
         r = delete_sessions(job, &condition, e);
     } else if (rows > 0 && r == 0) {
-        r = start_statement(job, table, &condition, rows, e);
+        r = start_statement(job, deletion, table, &condition, rows, e);
     }
     buf_free(&condition);
     return r;
@@ -242,7 +236,7 @@ static int confirm_on_replicas(struct job *job, const struct deletion *deletion,
 
             r = put_condition(deletion, *table, &condition, e);
             s->timeout_ms = CONFIRM_MS;
-            r = r != 0 ? r : send_delete(s, *table, &condition, true, e);
+            r = r != 0 ? r : send_delete(s, deletion, *table, &condition, 0, e);
             s->timeout_ms = 0;
             buf_free(&condition);
         }
@@ -267,8 +261,12 @@ static int delete_on_shard(struct job *job, const struct deletion *deletion, str
 {
     struct script *s = job->clickhouse;
     struct query_table *t = table_of(s);
-    int r = await_inserts(job, deletion, e);
 
+    /* That another table has no such rows does not finish a deletion. */
+    if (!deletion->recurring && !script_require_adopted(s)) {
+        return script_error(s, "", e);
+    }
+    int r = await_inserts(job, deletion, e);
     /* Meanwhile, no rows are copied to another table, and events_v2 is not replaced. */
     if (r != 0 || !script_lock(s, &t->copying)) {
         return r != 0 ? r : JOB_AGAIN;

@@ -2,10 +2,11 @@
 #ifndef CLEANUP_DELETER_H
 #define CLEANUP_DELETER_H
 
-#include "events/clickhouse/script.h"
+#include "events/query_table/removal.h"
 #include "worker/job.h"
 
 struct deletion {
+    struct removal_request request;
     /* In this order; ends with NULL. Any but events_v2 may be missing. The session table
      * loses whole projects. */
     const char *const *tables;

@@ -84,7 +84,10 @@ int erasure_purge_rows(struct job *job, struct erasure_purge *p, const struct us
     size_t project_only = condition.len;
     buf_put_cstr(&condition, " AND " HAS_CONTENT);
     int r =
-        deleter_run(job, &(struct deletion){tables, &condition, find_hidden, .ctx = &search}, e);
+        deleter_run(job,
+                    &(struct deletion){
+                        {REMOVAL_ERASURE, x->id}, tables, &condition, find_hidden, .ctx = &search},
+                    e);
     condition.len = project_only;
     r = r != 0 ? r : session_table_repair(job, &condition, false, e);
     buf_free(&condition);

@@ -4,12 +4,11 @@
 #include <stdio.h>
 
 #include "events/guard/guard.h"
-#include "events/schema/events_schema.h"
+#include "events/schema/persons_schema.h"
 
 #define POSTHOG_ID_CHARS 200 /* as in ingest/posthog_fields.h */
 #define UNREADABLE       "delivered events cannot be read from ClickHouse: "
 #define CURRENT          " FROM " TABLE_NAME " FINAL WHERE project = %s AND is_deleted = 0 AND "
-#define ORIGINAL_ID      "simpleJSONExtractString(original, 'distinct_id')"
 
 void erasure_set_id(struct erase_ids *ids, struct slice text)
 {
@@ -33,13 +32,15 @@ int erasure_check_possible(struct err *e)
                : 0;
 }
 
-static void put_match(struct buf *sql, const char *column, const struct erase_ids *ids)
+static void put_match(struct buf *sql, const struct erase_ids *ids)
 {
-    buf_printf(sql,
-               ids->hashed_in.len == 0
-                   ? "%s IN "
-                   : "lower(hex(substring(SHA256(concat(project, char(0), %s)), 1, 16))) IN ",
-               column);
+    if (ids->hashed_in.len != 0) {
+        buf_put_cstr(sql, "lower(hex(" ID_HASH("project", USER_OF_ROW) ")) IN ");
+    } else { /* the first condition lets ClickHouse use its index */
+        buf_put_cstr(sql, "(distinct_id = '' OR distinct_id IN ");
+        statement_put_strings(sql, ids->id, ids->count);
+        buf_put_cstr(sql, ") AND " USER_OF_ROW " IN ");
+    }
     statement_put_strings(sql, ids->id, ids->count);
 }
 
@@ -54,19 +55,13 @@ int erasure_find_delivered(struct script *s, struct slice project, const struct 
     if (r != 0) {
         return r;
     }
-    buf_printf(&s->sql,
-               "SELECT uuid, event_id, revision, toUnixTimestamp64Milli(received_at) AS ms" CURRENT,
-               script_quote(s, project));
-    if (ids->through_ms != 0) {
-        buf_printf(&s->sql, "toUnixTimestamp64Milli(received_at) <= %lld AND ",
-                   (long long)ids->through_ms);
-    }
-    buf_put_char(&s->sql, '(');
-    put_match(&s->sql, "distinct_id", ids);
-    /* A correction that only removed the user's id left their data in the snapshot. */
-    buf_put_cstr(&s->sql, " OR distinct_id = '' AND ");
-    put_match(&s->sql, ORIGINAL_ID, ids);
-    buf_put_char(&s->sql, ')');
+    (void)script_require_adopted(s);
+    buf_printf(
+        &s->sql,
+        "SELECT uuid, event_id, revision, toUnixTimestamp64Milli(received_at) AS ms, " CHANGED_MS
+        " AS changed_ms" CURRENT,
+        script_quote(s, project));
+    put_match(&s->sql, ids);
     int length =
         sorted ? snprintf(position, sizeof position, "%lld/", (long long)page->after - 1) : 0;
     uuid_text(position + length, after);
@@ -78,6 +73,7 @@ int erasure_find_delivered(struct script *s, struct slice project, const struct 
         struct erase_match *match = &page->matches[page->count++];
 
         page->after = match->id = sorted ? statement_number(row, "ms") + 1 : 0;
+        match->changed_ms = statement_number(row, "changed_ms");
         match->remote = (struct event_head){.event_id = statement_number(row, "event_id"),
                                             .revision = statement_number(row, "revision")};
         if (!statement_uuid(row, "uuid", &match->uuid)) {

@@ -1,7 +1,5 @@
 /* The job that deletes expired events, and measures projects that have a size limit. One statement
- * covers all projects, because each one makes a new version of every part.
- *
- * Tombstones stay, since they hold no event data and must still hide a copy that arrives later. */
+ * covers all projects, because each one makes a new version of every part. */
 #include <stdio.h>
 
 #include "base/hash.h"
@@ -32,14 +30,14 @@ static const struct problem_kind stalled = {
               "`ALTER DELETE`. The server retries."};
 
 struct expiry {
-    uint64_t due_ns;
+    uint64_t due_ns, clock_ns;
     uint32_t held_crc; /* of the projects that are reported as held */
 };
 
 struct pass {
     struct job *job;
     struct expiry *expiry;
-    bool any_active, any_deleting, report_held;
+    bool any, any_active, any_deleting, report_held;
     uint32_t held_crc;
 };
 
@@ -52,14 +50,16 @@ static int delete_expired(struct job *job, struct err *e)
 {
     static const char *const tables[] = {EVENT_TABLES, NULL};
     struct buf expired = {0}, condition = {0};
-    int r = event_retention_put_deleting(job->db, &expired, e);
+    int r = event_retention_put_events(job->db, &condition, e);
 
-    if (r == 0 && expired.len != 0) {
-        buf_put_cstr(&condition, "is_deleted = 0 AND ");
-        buf_put_slice(&condition, buf_slice(&expired));
-        r = deleter_run(job, &(struct deletion){tables, &condition, .recurring = true}, e);
+    r = r != 0 ? r : event_retention_put_deleting(job->db, &expired, e);
+    if (r == 0 && condition.len != 0 && expired.len != 0) {
+        r = deleter_run(job,
+                        &(struct deletion){
+                            {.reason = REMOVAL_RETENTION}, tables, &condition, .recurring = true},
+                        e);
         r = r != 0 ? r : session_table_repair(job, &expired, true, e);
-        r = r != 0 ? r : worker_commit(job->worker, finish_job, &expired, e);
+        r = r != 0 ? r : worker_commit(job->worker, finish_job, &condition, e);
     }
     buf_free(&expired);
     buf_free(&condition);
@@ -72,7 +72,13 @@ static void survey_project(void *ctx, const struct event_retention *retention)
 {
     struct pass *p = ctx;
     char name[PROJECT_NAME_MAX + 1];
+    static const char *const causes[] = {
+        [RETENTION_HELD_RESTORED] = "it was restored from a backup",
+        [RETENTION_HELD_CLOCK] = "the clock is over 30 days past the last deletion",
+        [RETENTION_HELD_FOR_A_DAY] = ("the clock has advanced by over two days at once. It "
+                                      "continues after a day of running time")};
 
+    p->any = true;
     if (retention->hold == RETENTION_NOT_HELD) {
         p->any_active = true;
         p->any_deleting = p->any_deleting || retention->deleting_ms > 0;
@@ -82,10 +88,7 @@ static void survey_project(void *ctx, const struct event_retention *retention)
     p->held_crc = crc32c(p->held_crc, name, strlen(name) + 1);
     if (p->report_held) {
         problem_raise(&held, name, "its retention of %lld days deletes nothing, because %s",
-                      (long long)retention->days,
-                      retention->hold == RETENTION_HELD_RESTORED
-                          ? "it was restored from a backup"
-                          : "the clock is over 30 days past the last deletion");
+                      (long long)retention->days, causes[retention->hold]);
     }
 }
 
@@ -102,6 +105,27 @@ static int survey(struct pass *p, struct err *e)
     r = event_retention_each(p->job->db, 0, survey_project, p, e);
     p->expiry->held_crc = p->held_crc;
     return r;
+}
+
+static int clock_job(void *ran_ms, struct store *s, struct err *e)
+{
+    return event_retention_note_clock(s, *(int64_t *)ran_ms, e);
+}
+
+/* Also while deliveries are paused, so that a long pause does not look like a jump. */
+static int watch_clock(struct pass *p, struct err *e)
+{
+    uint64_t now_ns = os_clock_mono_ns(), last_ns = p->expiry->clock_ns;
+    int64_t ran_ms = last_ns != 0 ? (int64_t)((now_ns - last_ns) / NS_PER_MS) : 0;
+
+    if (!p->any || (last_ns != 0 && now_ns - last_ns < CHECK_NS)) {
+        p->expiry->clock_ns = p->any ? last_ns : 0;
+        return 0;
+    }
+    int r = worker_commit(p->job->worker, clock_job, &ran_ms, e);
+    p->expiry->clock_ns = r == 0 ? now_ns : last_ns;
+    *p = (struct pass){.job = p->job, .expiry = p->expiry};
+    return r != 0 ? r : survey(p, e);
 }
 
 static int begin_job(void *job, struct store *s, struct err *e)
@@ -135,8 +159,9 @@ int expiry_step(struct job *job, struct err *e)
     struct script *s = job->clickhouse;
     struct err size_error = {0};
     int r = survey(&p, e);
-    int postponed = p.any_deleting ? JOB_AGAIN : 0;
 
+    r = r != 0 ? r : watch_clock(&p, e);
+    int postponed = p.any_deleting ? JOB_AGAIN : 0;
     if (r != 0 || !script_may(s, USE_WRITE)) {
         return r != 0 ? r : postponed;
     }

@@ -149,11 +149,14 @@ static void execute_once(struct clickhouse *c, const char *query, struct slice b
 void clickhouse_execute(struct clickhouse *c, const char *query, struct slice body, size_t count,
                         const atomic_bool *cancel, struct buf *output, struct sink_result *r)
 {
+    bool was_adopted = c->adopted;
     execute_once(c, query, body, count, cancel, output, r);
     /* Sessions also end after an idle minute and at a restart, which are not failures. */
     if ((r->code == CODE_SESSION_NOT_FOUND || r->code == CODE_SESSION_IS_LOCKED) &&
         clickhouse_recheck_table(c, cancel, r)) {
-        if (c->replicated && count == 0) { /* a read needs a replica that has caught up */
+        if (was_adopted && !c->adopted) {
+            *r = (struct sink_result){.verdict = SINK_RETRY, .text = "the table has changed"};
+        } else if (c->replicated && count == 0) { /* a read needs a replica that has caught up */
             *r = (struct sink_result){.verdict = SINK_RETRY, .text = "the replica was not reached"};
         } else {
             execute_once(c, query, body, count, cancel, output, r);
@@ -249,7 +252,9 @@ static void send_rows(void *ctx, struct slice body, size_t count, const atomic_b
     ensure(count != 0);
     ensure(body.len != 0);
     bool usual = clickhouse_rows_have_usual(body);
-    insert_rows(c, body, count, usual ? USUAL_STORED : USUAL_ABSENT, cancel, result);
+    if (!clickhouse_check_is_outdated(c) || clickhouse_recheck_table(c, cancel, result)) {
+        insert_rows(c, body, count, usual ? USUAL_STORED : USUAL_ABSENT, cancel, result);
+    }
     if (usual && result->code == CODE_NO_SUCH_COLUMN) { /* the operator has changed the table */
         insert_rows(c, body, count, USUAL_SKIPPED, cancel, result);
     }

@@ -6,6 +6,7 @@
 
 #include <pthread.h>
 
+#include "events/clickhouse/adoption.h"
 #include "events/delivery/sink.h"
 
 struct clickhouse;
@@ -41,6 +42,7 @@ struct clickhouse_options {
     enum table_layout layout;        /* set with it */
     const atomic_bool *recovering;   /* true while lost events are put back; may be NULL */
     const atomic_bool *starting;     /* true during the engine's first start; may be NULL */
+    struct adoption *adoption;       /* NULL: the embedded engine, or not a server */
     struct shards *shards;           /* shards.h; NULL with one server */
     unsigned shard;                  /* from 1; 0 with one server, and for all shards together */
 };
@@ -57,7 +59,11 @@ void clickhouse_free(struct clickhouse *c);
 /* Whether the latest deliveries went to another URL or database. Any thread; blocks. */
 bool clickhouse_was_elsewhere(const char *data, const char *url, const char *database);
 /* Makes the next check accept, or create, the table it finds. Any thread; blocks. ERR_IO. */
-int clickhouse_forget_table(const char *data, struct err *e) MUST_CHECK;
+enum acceptance { ACCEPT_FOR_DELIVERY, ACCEPT_FOR_REMOVALS };
+int clickhouse_accept_table(const struct clickhouse_options *target, enum acceptance acceptance,
+                            struct err *e) MUST_CHECK;
+/* Of the URL and the database; positive. */
+int64_t clickhouse_location_hash(const struct clickhouse_options *target);
 extern const struct sink_adapter clickhouse_adapter; /* its ctx is a struct clickhouse */
 
 /* One JSONEachRow line (with '\n') of events_v2 for a row of the queue, at revision 0. properties

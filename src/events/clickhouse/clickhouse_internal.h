@@ -19,6 +19,8 @@ struct clickhouse {
     char *user;
     struct buf password;
     bool view_warned;
+    bool adopted;                /* at the last check */
+    unsigned changes;            /* of struct adoption, before that check */
     bool replicated;             /* reads must wait for the replica */
     bool needs_quorum;           /* replicated, and the user's profile sets no insert_quorum */
     unsigned timeout_ms;         /* 0: the default */
@@ -27,6 +29,11 @@ struct clickhouse {
     bool wrote_nothing;          /* an insert succeeded but reported no rows */
     char session[48];            /* of the server that was checked; "" if any server will do */
 };
+
+static inline bool clickhouse_check_is_outdated(const struct clickhouse *c)
+{
+    return c->to.adoption != NULL && c->changes != c->to.adoption->changes;
+}
 
 /* ClickHouse's exception code of an answer, from its header or its text; 0: none, -1: a header that
  * is no number above 0. */
@@ -43,6 +50,9 @@ int clickhouse_post(struct clickhouse *c, const char *query, struct slice body,
 void clickhouse_check_table(struct clickhouse *c, const atomic_bool *cancel, struct sink_result *r);
 /* The same without creating the view. True if the table may be used. */
 bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
+                              struct sink_result *r);
+/* Only sets c->adopted: nothing is created or recorded. False if ClickHouse did not respond. */
+bool clickhouse_inspect_table(struct clickhouse *c, const atomic_bool *cancel,
                               struct sink_result *r);
 /* Sends a request to the server that was checked, and classifies the response. `count` is the
  * number of rows it must write. `output`, unless NULL, is replaced by the result of a query. */
@@ -95,7 +105,9 @@ int clickhouse_identity_read(const struct clickhouse *c, char out[IDENTITY_MAX],
                              struct err *e) MUST_CHECK;
 /* The other shard whose table has this identity, or 0. */
 unsigned clickhouse_identity_owner(const struct clickhouse *c, const char *identity);
-int clickhouse_identity_commit(const struct clickhouse *c, const char *identity,
+bool clickhouse_would_adopt(const struct clickhouse *c, struct slice description);
+/* Records a table that has passed its check, and sets c->adopted even if that fails. */
+int clickhouse_identity_commit(struct clickhouse *c, struct slice description, bool created,
                                struct err *e) MUST_CHECK;
 
 #endif

@@ -147,7 +147,7 @@ static bool is_migrated(struct slice description, const char *known)
 }
 
 static void check_description(struct clickhouse *c, struct slice description, const char *known,
-                              struct sink_result *r)
+                              bool created, struct sink_result *r)
 {
     char identity[IDENTITY_MAX], predecessor[IDENTITY_MAX];
     struct slice quorum;
@@ -190,8 +190,8 @@ static void check_description(struct clickhouse *c, struct slice description, co
     }
     clickhouse_check_definition(description, r);
     /* A full disk must not stop delivery, which is what frees space. The next check tries again. */
-    if (r->verdict == SINK_DELIVERED && changed &&
-        clickhouse_identity_commit(c, identity, &e) != 0) {
+    if (r->verdict == SINK_DELIVERED &&
+        clickhouse_identity_commit(c, description, created, &e) != 0) {
         (void)snprintf(r->text, sizeof r->text, "warning: %.180s", e.text);
     }
 }
@@ -207,6 +207,10 @@ static void check(struct clickhouse *c, const atomic_bool *cancel, struct buf *d
         return;
     }
     if (known[0] == '\0') {
+        if (c->to.adoption != NULL && describe(c, cancel, description, r) &&
+            description->len == 0) {
+            c->to.adoption->was_missing[shard_index(&c->to)] = true;
+        }
         create_table(c, cancel, &created);
     }
     if (created.verdict != SINK_DELIVERED && created.code == 0) {
@@ -214,7 +218,9 @@ static void check(struct clickhouse *c, const atomic_bool *cancel, struct buf *d
     } else if (!describe(c, cancel, description, r)) {
         return;
     } else if (description->len != 0 && json_type_of(buf_slice(description)) == JSON_OBJECT) {
-        check_description(c, buf_slice(description), known, r);
+        bool is_new = c->to.adoption != NULL && c->to.adoption->was_missing[shard_index(&c->to)] &&
+                      statement_number(buf_slice(description), "rows") == 0;
+        check_description(c, buf_slice(description), known, is_new, r);
     } else if (created.verdict != SINK_DELIVERED) {
         *r = created;
     } else if (!c->saw_summary) {
@@ -248,7 +254,15 @@ bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
                               struct sink_result *r)
 {
     struct buf description = {0};
+    struct adoption *a = c->to.adoption;
+    c->adopted = false;
+    c->changes = a != NULL ? a->changes : 0;
     check(c, cancel, &description, r);
+    /* The other connections must not go on with a table that this one refuses. */
+    bool blocked = slice_starts(slice_cstr(r->text), SLICE("blocked"));
+    if (a != NULL && !atomic_exchange(&a->blocked[shard_index(&c->to)], blocked) && blocked) {
+        a->changes++;
+    }
     if (r->verdict == SINK_DELIVERED && c->to.table_checked != NULL) {
         c->to.table_checked(c->to.query_table, buf_slice(&description));
     }
@@ -262,6 +276,18 @@ bool clickhouse_recheck_table(struct clickhouse *c, const atomic_bool *cancel,
             c); /* the session of a server that failed the check must not be used */
     }
     return r->verdict == SINK_DELIVERED;
+}
+
+bool clickhouse_inspect_table(struct clickhouse *c, const atomic_bool *cancel,
+                              struct sink_result *r)
+{
+    struct buf description = {0};
+    bool responded = describe(c, cancel, &description, r);
+    c->adopted =
+        responded && description.len != 0 && clickhouse_would_adopt(c, buf_slice(&description));
+    c->session[0] = '\0';
+    buf_free(&description);
+    return responded;
 }
 
 /* Yields the warning, or an empty line. */

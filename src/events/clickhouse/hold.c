@@ -43,6 +43,8 @@ const char *hold_text(enum hold hold)
         [HOLD_OFF] = "the engine is off and clickhouse_url is not set",
         [HOLD_PAUSED] = "deliveries are paused; run `tallyman sinks resume`",
         [HOLD_DISK] = "the disk is full up to its reserve",
+        [HOLD_UNADOPTED] = ("this server has not adopted the ClickHouse table; check the settings, "
+                            "then run `tallyman sinks adopt`"),
         [HOLD_TAKEOVER] = ("the previous active node's inserts may still arrive; it continues "
                            "takeover_settle_ms after the takeover"),
         [HOLD_RECOVERY] = "`tallyman engine recover` is running",

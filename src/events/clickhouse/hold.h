@@ -20,6 +20,7 @@ enum hold {
     HOLD_OFF,
     HOLD_PAUSED,
     HOLD_DISK,
+    HOLD_UNADOPTED, /* set by script_require_adopted */
     /* These end by themselves. */
     HOLD_TAKEOVER,
     HOLD_RECOVERY,

@@ -6,8 +6,16 @@
 
 #define WAITING_MS 5
 
+const char adoption_remedy[] =
+    "Check `clickhouse_url` and `clickhouse_database`. If this is the server's own table, run "
+    "`tallyman sinks adopt`, which deletes these events.";
+const char decision_remedy[] =
+    "`tallyman sinks adopt --reviewed` deletes the uncertain events of all projects, and `tallyman "
+    "sinks adopt --abandon-events` keeps them.";
+
 struct reconcile_requests reconcile_requests;
 atomic_uint reconcile_rollbacks;
+_Atomic enum review_decision reconcile_decision;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct err failure;
 

@@ -5,9 +5,13 @@
 
 #include "worker/job.h"
 
-/* In the condition of a mutation, it shows that the mutation explains no missing event. */
-#define OWN_MUTATION_TEXT "sent by Tallyman"
-#define OWN_MUTATION      " AND notEmpty('" OWN_MUTATION_TEXT "')"
+/* Of the problems that list the removals which wait for `tallyman sinks adopt`. */
+extern const char adoption_remedy[], decision_remedy[];
+
+/* The operator's decision on rows that a request may cover, although no event ID shows that. */
+enum review_decision { DECISION_NONE, DECISION_DELETE, DECISION_KEEP };
+/* It applies to the passes that begin while it is set. */
+extern _Atomic enum review_decision reconcile_decision;
 
 enum reconcile_scope {
     RECONCILE_CHANGES,

@@ -40,6 +40,9 @@ static void execute(struct script *s, const struct insert *insert)
     struct clickhouse *c = s->connection;
     struct buf query = {0}, body = {0};
 
+    if (c->replicated && !s->same_replica) {
+        c->session[0] = '\0';
+    }
     buf_put_cstr(&query, insert != NULL ? INSERT_SETTINGS : "default_format=JSONEachRow");
     fixed_settings_put(&query, insert != NULL ? FOR_ROWS : FOR_STATEMENTS, c->to.embedded);
     if (spans_shards(s->target)) {
@@ -68,10 +71,7 @@ static void execute(struct script *s, const struct insert *insert)
                clickhouse_sync_replica(c, buf_slice(&s->sql), s->cancel, &s->result)) {
         clickhouse_execute(c, query.ptr, buf_slice(&body), 0, s->cancel, &s->output, &s->result);
     }
-    if (c->replicated) {
-        s->replicated = true;
-        c->session[0] = '\0';
-    }
+    s->replicated |= c->replicated;
     buf_free(&query);
     buf_free(&body);
     if (s->result.verdict == SINK_DELIVERED && insert == NULL && !s->verbatim &&
@@ -100,6 +100,9 @@ static bool open_connection(struct script *s)
     if (!s->checked && spans_shards(s->target)) {
         s->checked = shards_check(s, &s->result);
         return s->checked;
+    }
+    if (!spans_shards(s->target) && clickhouse_check_is_outdated(s->connection)) {
+        s->checked = false;
     }
     if (s->checked || s->unchecked || s->target->embedded) {
         return true;
@@ -249,6 +252,44 @@ bool script_may(struct script *s, unsigned use)
     return hold == HOLD_NONE;
 }
 
+static bool shard_is_adopted(struct script *s)
+{
+    if (s->failed || !script_may(s, s->use) || s->target->embedded) {
+        return !s->failed;
+    }
+    s->checked = s->checked && !s->unchecked;
+    if (open_connection(s) &&
+        (s->checked || clickhouse_inspect_table(s->connection, s->cancel, &s->result))) {
+        return s->connection->adopted;
+    }
+    s->failed = true;
+    s->unreachable = s->result.code == 0;
+    clickhouse_name_shard(s->target->shard, &s->result);
+    return false;
+}
+
+bool script_is_adopted(struct script *s)
+{
+    bool adopted = true;
+
+    if (!spans_shards(s->target)) {
+        return shard_is_adopted(s);
+    }
+    FOR_EACH_SHARD (s, adopted) {
+        adopted = shard_is_adopted(s);
+    }
+    return adopted;
+}
+
+bool script_require_adopted(struct script *s)
+{
+    if (!script_is_adopted(s) && !s->failed) {
+        script_fail(s, hold_text(HOLD_UNADOPTED));
+        s->hold = HOLD_UNADOPTED;
+    }
+    return !s->failed;
+}
+
 void script_fail(struct script *s, const char *text)
 {
     if (!s->failed) {
@@ -289,6 +330,7 @@ void script_reset(struct script *s, bool keep_connection)
     arena_free(&s->arguments);
     *s = (struct script){.target = s->target,
                          .cancel = s->cancel,
+                         .job = s->job,
                          .connection = s->connection,
                          .checked = s->checked};
 }

@@ -20,13 +20,15 @@
 struct script {
     const struct clickhouse_options *target; /* NULL: there is no ClickHouse, so statements fail */
     const atomic_bool *cancel;
-    unsigned use; /* enum clickhouse_use: a statement fails while that has a hold */
+    struct job *job; /* NULL on a request's thread */
+    unsigned use;    /* enum clickhouse_use: a statement fails while that has a hold */
     /* These may change between statements. */
     unsigned timeout_ms;       /* 0: 110 s */
     uint64_t output_bytes_max; /* 0: 1 MiB */
     bool verbatim;             /* the SQL names another format, so the caller validates it */
-    bool unchecked; /* skips the check of an external table, which could create or adopt it */
-    bool outer;     /* on a shard, `q` means the views of all shards instead of its own */
+    bool unchecked;    /* skips the check of an external table, which could create or adopt it */
+    bool same_replica; /* as the latest statement that has read a table */
+    bool outer;        /* on a shard, `q` means the views of all shards instead of its own */
 
     struct buf sql; /* of the next statement, up to 256 KiB; sending clears it */
     /* The last result as JSONEachRow, with 64-bit integers unquoted and strings byte for byte. It
@@ -69,6 +71,10 @@ void script_take_output(struct script *s, struct buf *out);
 
 /* False, and the script fails, if this use has a hold. */
 bool script_may(struct script *s, unsigned use);
+/* Whether events may be removed from the target's tables (adoption.h). False if the script fails,
+ * which the second function also makes it do if they are not adopted. */
+bool script_is_adopted(struct script *s);
+bool script_require_adopted(struct script *s);
 void script_fail(struct script *s, const char *text);
 /* Forgets a failure, so that statements run again. */
 void script_recover(struct script *s);
@@ -77,7 +83,7 @@ bool script_allow(struct script *s, int code);
 /* Returns 0, or ERR_ENGINE_UNAVAILABLE with the prefix and the cause. */
 int script_error(const struct script *s, const char *prefix, struct err *e) MUST_CHECK;
 
-/* Starts again with only the target, `cancel` and, if asked, the connection. */
+/* Starts again with only the target, `cancel`, `job` and, if asked, the connection. */
 void script_reset(struct script *s, bool keep_connection);
 /* Frees the buffers and the connection. The outcome can still be read. */
 void script_end(struct script *s);

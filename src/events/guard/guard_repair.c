@@ -7,7 +7,9 @@
 #include "base/log.h"
 #include "events/clickhouse/reconcile_request.h"
 #include "events/guard/guard_internal.h"
+#include "events/query_table/removal.h"
 #include "events/query_table/session_table.h"
+#include "events/schema/persons_schema.h"
 #include "os/os.h"
 #include "store/projects/project_deletion.h"
 #include "store/queue/suppression.h"
@@ -111,12 +113,22 @@ static bool has_vanished(struct guard *g, struct script *s, const struct part *l
            path_is_missing(cold_dir);
 }
 
+static void drop_part(struct script *s, const struct part *p)
+{
+    char clause[sizeof p->name + 16];
+
+    (void)snprintf(clause, sizeof clause, "DROP PART '%s'", p->name);
+    (void)removal_run(s, &(struct removal){{.reason = REMOVAL_DAMAGE},
+                                           REMOVE_PARTS,
+                                           engine_table_names[p->table],
+                                           .what = slice_cstr(clause)});
+}
+
 static void drop_vanished(struct guard *g, struct script *s, enum engine_table table)
 {
     FOR_EACH_PART (loss, &g->inventory.losses) {
         if (loss->table == table && !loss_is_unknown(loss) && has_vanished(g, s, loss)) {
-            script_run(s, "ALTER TABLE " EVENTS_DATABASE ".%s DROP PART '%s'",
-                       engine_table_names[table], loss->name);
+            drop_part(s, loss);
             (void)script_allow(s, CODE_NO_SUCH_PART);
         }
     }
@@ -137,7 +149,7 @@ static int refill(struct guard *g, struct script *s, enum engine_table table, st
     FOR_EACH_PART (p, &g->inventory.parts) {
         r = r < 0 || p->table != table ? r : is_damaged(g, p, e);
         if (r == 1) {
-            script_run(s, "ALTER TABLE " EVENTS_DATABASE ".%s DROP PART '%s'", name, p->name);
+            drop_part(s, p);
             r = 0;
         }
     }
@@ -189,17 +201,20 @@ int guard_repair_copies(struct guard *g, struct script *s, struct err *e)
 /* ---- what must not come back ---- */
 
 static const char projects_sql[] =
-    "SELECT id, name, x'', iif(" PROJECT_ID_WAS_USED ", created_ms, 0)"
+    "SELECT id, name, x'', iif(" PROJECT_ID_WAS_USED ", created_ms, 0),"
+    " iif(" PROJECT_ID_WAS_USED ", (SELECT purged_below FROM project_deletions d"
+    " WHERE d.name = projects.name), 0), 0"
     " FROM projects WHERE id > ?1 AND " PROJECT_IS_LIVE("id") " ORDER BY id LIMIT " PAGE_ROWS;
 static const char deletions_sql[] =
-    "SELECT a.revision, p.name, a.uuid, a.accepted_ms FROM mutation_audit a CROSS JOIN projects p"
+    "SELECT a.revision, p.name, a.uuid, a.accepted_ms, 0, 0"
+    " FROM mutation_audit a CROSS JOIN projects p"
     " WHERE a.revision > ?1 AND p.id = a.project AND a.kind = 'deletion'"
     " AND a.state <> 'cancelled' ORDER BY a.revision LIMIT " PAGE_ROWS;
 /* No deletion names an erased user's events that had expired before. */
 static const char erased_sql[] =
     "SELECT row_number() OVER (ORDER BY project_name, hash, created_ms), project_name, hash,"
-    " until_ms FROM suppressions WHERE kind >= " SUPPRESSED_ID " ORDER BY 1 LIMIT " PAGE_ROWS
-    " OFFSET ?1";
+    " until_ms, revision, below_revision FROM suppressions WHERE kind >= " SUPPRESSED_ID
+    " ORDER BY 1 LIMIT " PAGE_ROWS " OFFSET ?1";
 
 static int add_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
@@ -212,7 +227,8 @@ static int add_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
     buf_put_char(&t->page, ',');
     int r = db_column(row, 2).len == 0 ? 0 : sql_column_uuid(row, 2, &uuid, e);
     statement_put_uuid(&t->page, &uuid);
-    buf_printf(&t->page, ",%lld),", sqlite3_column_int64(row, 3));
+    buf_printf(&t->page, ",%lld,%lld,%lld),", sqlite3_column_int64(row, 3),
+               sqlite3_column_int64(row, 4), sqlite3_column_int64(row, 5));
     return r;
 }
 
@@ -220,8 +236,10 @@ static int load_table(struct repair *t, const char *table, const char *sql, stru
 {
     int r = 0;
 
+    script_run(&t->script, "DROP TABLE IF EXISTS %s SYNC", table);
     script_run(&t->script,
-               "CREATE OR REPLACE TABLE %s (id UInt64, project String, uuid UUID, ms Int64) "
+               "CREATE TABLE %s (id UInt64, project String, uuid UUID, ms Int64, "
+               "below_id Int64, below_revision Int64) "
                "ENGINE = MergeTree ORDER BY (project, uuid)",
                table);
     t->after = 0;
@@ -237,6 +255,16 @@ static int load_table(struct repair *t, const char *table, const char *sql, stru
     return r;
 }
 
+/* Only an event's newest row says whose it is. */
+// clang-format off
+#define ERASED_EVENTS                                                                            \
+    "SELECT project, uuid FROM (SELECT project, uuid, event_id, revision,"                       \
+    " " CHANGED_MS " AS changed_ms, " ID_HASH("project", USER_OF_ROW) " AS hash"                 \
+    " FROM " STAGED " FINAL) AS event JOIN (SELECT project, below_id, below_revision,"           \
+    " ms AS until_ms, unhex(replaceAll(toString(uuid), '-', '')) AS hash FROM " ERASED ")"       \
+    " AS erased USING (project, hash) WHERE " ERASURE_COVERS
+// clang-format on
+
 /* A backup from before a migration has whole months, of which only the lost days may return. The
  * partition of an unknown loss is no number. */
 static void insert_staged(struct repair *t)
@@ -250,14 +278,12 @@ static void insert_staged(struct repair *t)
     script_run(
         &t->script,
         "] AS lost SELECT " COLUMNS " FROM " STAGED
-        " AS e JOIN (SELECT project AS live, ms FROM " PROJECTS ") AS p ON project = live"
+        " AS e JOIN (SELECT project AS live, ms, below_id FROM " PROJECTS ") AS p ON project = live"
         " WHERE (0 IN lost OR toYYYYMM(received_at) IN lost OR toYYYYMMDD(received_at) IN lost)"
-        " AND toUnixTimestamp64Milli(received_at) >= ms AND (is_deleted = 1 OR"
+        " AND if(below_id > 0 AND event_id > 0, event_id >= below_id,"
+        " toUnixTimestamp64Milli(received_at) >= ms) AND (is_deleted = 1 OR"
         " (project, uuid) NOT IN (SELECT project, uuid FROM " DELETIONS
-        ") AND (project, uuid) NOT IN (SELECT s.project, s.uuid FROM " STAGED " AS s JOIN " ERASED
-        " AS x ON s.project = x.project AND x.uuid = toUUID(UUIDNumToString(toFixedString("
-        "substring(SHA256(concat(s.project, char(0), s.distinct_id)), 1, 16), 16)))"
-        " WHERE toUnixTimestamp64Milli(s.received_at) <= x.ms))" COPY_SETTINGS(0));
+        ") AND (project, uuid) NOT IN (" ERASED_EVENTS "))" COPY_SETTINGS(0));
 }
 
 /* A lost part may have held the tombstones of events whose originals have survived. */
@@ -327,7 +353,7 @@ static void retire_part(struct repair *t, const struct part *p, struct buf *salv
             parts_add(salvaged, p);
         }
     }
-    script_run(s, "ALTER TABLE " TABLE_NAME " DROP PART '%s'", p->name);
+    drop_part(s, p);
 }
 
 /* ---- events ---- */

@@ -10,6 +10,7 @@
 
 #include "base/timefmt.h"
 #include "events/guard/guard_internal.h"
+#include "events/schema/persons_schema.h"
 #include "events/schema/property_schema.h"
 #include "store/projects/event_retention.h"
 #include "store/projects/project_deletion.h"
@@ -223,15 +224,13 @@ static int select_page(struct run *t, struct err *e)
     t->through[0] = '\0';
     buf_printf(sql,
                "SELECT %s AS position, uuid, revision, toUnixTimestamp64Milli(received_at) AS ms,"
-               " byteSize(%s) AS bytes, event_id, " SHARD_ROUTE_SQL " AS route",
+               " byteSize(%s) AS bytes, " CHANGED_MS " AS changed_ms, event_id, " SHARD_ROUTE_SQL
+               " AS route",
                SCAN_POSITION(t->sorted),
                t->request->step == RECOVERY_INSERT ? ALL_COLUMNS : "uuid");
     for (int i = 0; i < 2; i++) {
-        buf_printf(
-            sql,
-            ", lower(hex(substring(SHA256(concat(%s, char(0), if(distinct_id = '', "
-            "simpleJSONExtractString(original, 'distinct_id'), distinct_id))), 1, 16))) AS hash%d",
-            script_quote(&t->source, t->event.project[i]), i);
+        buf_printf(sql, ", lower(hex(" ID_HASH("%s", USER_OF_ROW) ")) AS hash%d",
+                   script_quote(&t->source, t->event.project[i]), i);
     }
     put_staged(t, "=");
     script_run(&t->source, " ORDER BY %s LIMIT %d" READ_SETTINGS ", max_block_size = %d",
@@ -258,8 +257,10 @@ static int read_page(struct run *t, struct err *e)
         }
         event->revision = statement_number(row, "revision");
         event->received_ms = statement_number(row, "ms");
+        event->changed_ms = statement_number(row, "changed_ms");
+        event->id = statement_number(row, "event_id");
         r = suppression_covers(t->db, &t->suppression, event, e);
-        int64_t id = statement_number(row, "event_id"), still_queued = 0;
+        int64_t id = event->id, still_queued = 0;
         if (r == 0 && t->request->step == RECOVERY_COUNT_QUEUED) {
             r = sql_numbers(t->db, "SELECT 1 FROM events WHERE id = ?1 AND project = ?2",
                             SQL_ARGS(SQL_INT(id), SQL_INT(t->request->into_id)), &still_queued, e);
@@ -319,8 +320,9 @@ static void prepare_source(struct run *t)
 {
     struct script *s = &t->source;
 
+    script_run(s, "DROP TABLE IF EXISTS " REVISIONS " SYNC");
     script_run(s,
-               "CREATE OR REPLACE TABLE " REVISIONS
+               "CREATE TABLE " REVISIONS
                " (uuid UUID, newest UInt64) ENGINE = Join(ANY, LEFT, uuid) AS SELECT uuid,"
                " max(revision) FROM " STAGED " WHERE revision > 0 AND project = %s GROUP BY uuid",
                script_quote(s, t->event.project[0]));

@@ -18,6 +18,7 @@
 #include "events/clickhouse/script.h"
 #include "events/delivery/doubt.h"
 #include "events/mutations/mutation_row.h"
+#include "events/query_table/removal.h"
 #include "events/schema/events_schema.h"
 #include "os/os.h"
 #include "store/queue/delivered.h"
@@ -39,8 +40,9 @@ struct mutation_sender {
     int64_t after_revision; /* the next batch starts after this one */
     size_t batch_max;       /* lowered by failures; 0: no limit of its own */
     struct doubt doubt;
-    int64_t doubted_ms; /* when doubt.failed last rose */
-    unsigned misses;    /* failures since the last backoff */
+    int64_t doubted_ms;   /* when doubt.failed last rose */
+    unsigned misses;      /* failures since the last backoff */
+    bool skips_deletions; /* they wait for the table's adoption, and corrections do not */
 };
 
 /* The newest row of an event under one receipt time. Only a restore makes more than one. */
@@ -84,6 +86,9 @@ static int add_entry(void *ctx, const struct mutation *m, struct err *e)
 {
     struct batch *b = ctx;
 
+    if (m->deletion && b->sender->skips_deletions) {
+        return 0;
+    }
     if (b->first != NULL &&
         (m->project != b->first->m.project || m->deletion != b->first->m.deletion)) {
         return 0;
@@ -117,7 +122,8 @@ static int select_batch(struct batch *b, struct err *e)
         .outbox = true, .state = SLICE("pending"), .after_revision = b->sender->after_revision};
     int r = mutation_each(db, &filter, add_entry, b, e);
 
-    if (r == 0 && b->first == NULL && filter.after_revision != 0) {
+    if (r == 0 && b->first == NULL && (filter.after_revision != 0 || b->sender->skips_deletions)) {
+        b->sender->skips_deletions = false;
         filter.after_revision = b->sender->after_revision = 0;
         r = mutation_each(db, &filter, add_entry, b, e);
     }
@@ -292,7 +298,13 @@ static struct sink_result insert_once(struct batch *b)
     FOR_EACH_SHARD (s, !s->failed) {
         unsigned i = shard_index(s->target);
 
-        if (b->shard[i].count != 0) {
+        if (b->shard[i].count != 0 && b->first->m.deletion) {
+            (void)removal_run(s, &(struct removal){{REMOVAL_DELETION, b->first->m.revision},
+                                                   REMOVE_BY_TOMBSTONES,
+                                                   EVENTS_TABLE,
+                                                   buf_slice(&b->shard[i].rows),
+                                                   .rows = (int64_t)b->shard[i].count});
+        } else if (b->shard[i].count != 0) {
             buf_put_cstr(&s->sql, "INSERT INTO " TABLE_NAME " FORMAT JSONEachRow");
             (void)script_insert(s, buf_slice(&b->shard[i].rows), b->shard[i].count, true);
         }
@@ -379,8 +391,12 @@ static bool is_at_fault(const struct batch *b, const struct sink_result *result)
 static int send_batch(struct batch *b, struct err *e)
 {
     struct mutation_sender *sender = b->sender;
-    int r = find_copies(b, e);
 
+    if (b->first->m.deletion && !script_require_adopted(b->job->clickhouse)) {
+        sender->skips_deletions = b->job->clickhouse->hold == HOLD_UNADOPTED;
+        return script_error(b->job->clickhouse, "", e);
+    }
+    int r = find_copies(b, e);
     r = r != 0 ? r : build_rows(b, e);
     r = r != 0 ? r : note_deliveries(b, e);
     if (r != 0) {

@@ -77,6 +77,7 @@ struct batch {
     char subject[160];   /* of the first row */
     struct doubt *doubt; /* of the table whose insert failed, if a row may be at fault */
     bool full;
+    bool skips_deleted; /* the table is not adopted. Once it is, all persons are sent again */
 };
 
 static int put_uuid(struct buf *out, const char *name, struct sqlite3_stmt *row, enum column column,
@@ -145,7 +146,8 @@ static int add_mark(void *ctx, struct sqlite3_stmt *row, struct err *e)
     struct batch *b = ctx;
     bool gone = sqlite3_column_type(row, PROJECT) == SQLITE_NULL ||
                 sqlite3_column_type(row, PERSON_UUID) == SQLITE_NULL;
-    int r = gone ? 0 : put_row(b, row, e);
+    bool deleted = sqlite3_column_int(row, DELETED) || sqlite3_column_int64(row, DELETED_US) != 0;
+    int r = gone || (deleted && b->skips_deleted) ? 0 : put_row(b, row, e);
 
     if (!gone && b->subject[0] == '\0') {
         describe_row(b, row);
@@ -214,6 +216,7 @@ static int send_batch(struct person_sender *sender, struct sqlite3 *db, struct b
         r = person_tables_check(sender, e);
         sender->next_check_ns = os_clock_mono_ns() + CHECK_NS;
     }
+    b->skips_deleted = !sender->adopted;
     r = r != 0 ? r : read_batch(db, b, e);
     /* Ids go first, because a restore learns of deletions from them. */
     r = r != 0 ? r : insert(sender, b, &b->ids, e);

@@ -9,6 +9,7 @@
 #include "worker/job.h"
 
 struct person_sender {
+    bool adopted; /* the tables, at their last check */
     struct job *job;
     uint64_t next_check_ns;
     struct pace pace; /* for the embedded engine; job_wake overrides it */

@@ -180,9 +180,12 @@ int person_tables_check(struct person_sender *sender, struct err *e)
     int r = db_number(sender->job->db, "SELECT value FROM meta WHERE name = 'persons_target'", 0,
                       &known, e);
 
+    sender->adopted = true;
     FOR_EACH_SHARD (s, r == 0) {
         r = find_tables(sender, &resend.target, e);
+        sender->adopted = sender->adopted && script_is_adopted(s);
     }
+    resend.target ^= !sender->adopted;
     if (r == 0 && !s->target->embedded && s->target->shards == NULL && !sender->has_views) {
         /* Event delivery may not have created these yet, or an operator may own them. */
         (void)run_all(s, create_events_view, e);
@@ -196,7 +199,7 @@ int person_tables_check(struct person_sender *sender, struct err *e)
     if (r != 0 || resend.target == known) {
         return r;
     }
-    FOR_EACH_SHARD (s, r == 0) {
+    FOR_EACH_SHARD (s, r == 0 && sender->adopted) {
         r = adopt_deletions(sender, e);
     }
     r = r != 0

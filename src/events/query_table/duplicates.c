@@ -1,31 +1,78 @@
 /* A table in time order keeps one row for each UUID and receipt time. A UUID gets a second receipt
  * time if it is accepted again after a restore, so the copy that loses is deleted here. */
 #include "events/query_table/query_table_internal.h"
+#include "events/query_table/removal.h"
 #include "events/query_table/session_table.h"
 #include "os/os.h"
+#include "store/queue/delivered.h"
 #include "store/restored.h"
 #include "json/field.h"
 
 #define AUDIT_REST 50u /* times as long as an audit took */
 
-void duplicates_delete(struct script *s, struct slice row)
-{
-    struct slice condition = json_raw_or_empty(row, "condition");
+atomic_uint duplicates_deletions;
+/* Two searches at once could each rely on the copy that the other one deletes. */
+static pthread_rwlock_t searching = PTHREAD_RWLOCK_INITIALIZER;
 
-    table_of(s)->own_mutation = true;
-    script_run(s, "ALTER TABLE " TABLE_NAME " DELETE WHERE %.*s SETTINGS mutations_sync = 1",
-               (int)condition.len, condition.ptr);
-    session_table_clear(s);
+static int expect_removal(void *row, struct store *s, struct err *e)
+{
+    return delivered_expect_removal(s, *(struct slice *)row, e);
+}
+
+static void delete_on_shard(struct script *s, struct slice rows)
+{
+    for (struct slice row; !s->failed && statement_next_row(&rows, &row);) {
+        int64_t shard = statement_number(row, "shard");
+        struct err e = {0};
+
+        if (shard != 0 && shard != s->target->shard) {
+            continue;
+        }
+        if (s->job != NULL && worker_commit(s->job->worker, expect_removal, &row, &e) != 0) {
+            script_fail(s, e.text);
+        }
+        (void)removal_run(s, &(struct removal){{.reason = REMOVAL_COPY},
+                                               REMOVE_ROWS,
+                                               EVENTS_TABLE,
+                                               json_raw_or_empty(row, "condition"),
+                                               statement_number(row, "rows"),
+                                               .mutations_sync = 1});
+        session_table_clear(s);
+    }
+}
+
+bool duplicates_delete(struct script *s)
+{
+    struct buf rows = {0};
+    unsigned use = s->use;
+    bool locked = script_lock(s, &searching);
+    bool found = script_send(s) && s->output.len != 0;
+
+    script_take_output(s, &rows);
+    if (found) {
+        duplicates_deletions++;
+        s->use = s->job != NULL ? USE_DELETE : use;
+        if (spans_shards(s->target)) {
+            FOR_EACH_SHARD (s, !s->failed) {
+                delete_on_shard(s, buf_slice(&rows));
+            }
+        } else {
+            delete_on_shard(s, buf_slice(&rows));
+        }
+        s->use = use;
+        duplicates_deletions++;
+    }
+    if (locked) {
+        script_unlock(&searching);
+    }
+    buf_free(&rows);
+    return found;
 }
 
 bool duplicates_remove(struct script *s, const struct sql_value *values)
 {
-    bool found = query_table_send(s, "{{losing rows}}", values) && s->output.len != 0;
-
-    if (found) {
-        duplicates_delete(s, buf_slice(&s->output));
-    }
-    return found;
+    query_table_put(s, "{{losing rows}}", values);
+    return duplicates_delete(s);
 }
 
 /* Compares the next rows that were inserted after *since_ms with all rows, or with
@@ -64,6 +111,9 @@ bool duplicates_audit(struct job *job, uint64_t now_ms)
 
     if (a->all_ms == 0 && query_table_send(s, "{{start of the audit}}", NULL)) {
         a->all_ms = a->gaps_ms = (uint64_t)script_column(s, "since_ms");
+    }
+    if (!script_is_adopted(s)) {
+        return false;
     }
     if (start_ns >= a->next_ns) {
         more = audit(s, &a->all_ms, now_ms, NULL);

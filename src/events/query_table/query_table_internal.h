@@ -141,7 +141,8 @@ static inline bool table_has_columns(const struct query_table *t)
 bool script_lock(struct script *s, pthread_rwlock_t *lock);
 void script_unlock(pthread_rwlock_t *lock);
 
-/* Expands `sql` with the fragments of query_table_job.sql, and sends it. */
+/* Expands `sql` with the fragments of query_table_job.sql. The second also sends it. */
+void query_table_put(struct script *s, const char *sql, const struct sql_value *values);
 bool query_table_send(struct script *s, const char *sql, const struct sql_value *values);
 #define NUMBER_BYTES 24
 const char *number_text(char out[NUMBER_BYTES], int64_t n);
@@ -160,8 +161,12 @@ int migration_advance(struct job *job, const struct catalog *c);
 void migration_drop(struct script *s, const char *table, const char *on_cluster);
 
 /* ---- duplicates.c ---- */
-/* Deletes what the column `condition` of this result row selects, and empties the session table. */
-void duplicates_delete(struct script *s, struct slice row);
+/* Sends the search in s->sql, and deletes what it finds. False if that was nothing. A row of its
+ * result has a `condition`, the number of `rows`, and optionally their `shard` and `counted`: the
+ * project, day and id of those that delivered_days may include. */
+bool duplicates_delete(struct script *s);
+/* Rises before and after each such deletion, so it is odd during one. */
+extern atomic_uint duplicates_deletions;
 /* Removes some of the rows that lose against a copy with another receipt time, among those that
  * meet the condition {{candidates}}. False if there were none. */
 bool duplicates_remove(struct script *s, const struct sql_value *values);

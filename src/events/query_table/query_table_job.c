@@ -16,7 +16,7 @@ SQL_FILE(query_table_job_sql, "src/events/query_table/query_table_job.sql");
     EVENTS_TABLE " is replicated or has your own changes, so it stays in UUID order; run the " \
                  "output of `tallyman clickhouse ddl --migrate`"
 
-bool query_table_send(struct script *s, const char *sql, const struct sql_value *values)
+void query_table_put(struct script *s, const char *sql, const struct sql_value *values)
 {
     const struct sql_scope common = {
         query_table_job_sql,
@@ -27,6 +27,11 @@ bool query_table_send(struct script *s, const char *sql, const struct sql_value 
         NULL};
 
     sql_expand(&s->sql, sql, &(struct sql_scope){NULL, values, &common});
+}
+
+bool query_table_send(struct script *s, const char *sql, const struct sql_value *values)
+{
+    query_table_put(s, sql, values);
     return script_send(s);
 }
 

@@ -65,22 +65,24 @@ INSERT INTO tallyman.sessions_v1 (project, is_state, version) SELECT '', 1, {{mu
 
 -- ---- Duplicates ----
 
--- Of a UUID's copies, the one with the highest revision and then the latest receipt time is kept. The list names
+-- Of a UUID's copies, the one with the highest revision, event ID and receipt time is kept. The list names
 -- rows and not copies, so no deletion can remove the highest row, whatever is inserted meanwhile.
 -- name: losing rows
 SELECT concat('(hex(project), uuid, toUnixTimestamp64Milli(received_at), revision) IN (',
-  arrayStringConcat(groupArray(row), ','), ')') AS condition
+  arrayStringConcat(groupArray(row), ','), ')') AS condition, count() AS rows,
+  groupArray(map('project', project, 'day', toString(toUInt16(toDate(time))), 'id', toString(id))) AS counted
 FROM (
-  SELECT toString((hex(project), uuid, toUnixTimestamp64Milli(time), version)) AS row
+  SELECT project, time, id, toString((hex(project), uuid, toUnixTimestamp64Milli(time), version)) AS row
   FROM (
-    SELECT project, uuid, argMax(received_at, (revision, received_at)) AS kept,
-      groupArrayIf(received_at, is_deleted = 0) AS times, groupArrayIf(revision, is_deleted = 0) AS versions
+    SELECT project, uuid, argMax(received_at, (revision, event_id, received_at)) AS kept,
+      groupArrayIf(received_at, is_deleted = 0) AS times, groupArrayIf(revision, is_deleted = 0) AS versions,
+      groupArrayIf(event_id, is_deleted = 0) AS ids
     FROM tallyman.events_v2
     WHERE (project, uuid) IN (
       SELECT project, uuid FROM tallyman.events_v2 WHERE {{candidates}}
       GROUP BY project, uuid HAVING min(received_at) != max(received_at))
     GROUP BY project, uuid)
-  ARRAY JOIN times AS time, versions AS version
+  ARRAY JOIN times AS time, versions AS version, ids AS id
   WHERE time != kept
   LIMIT 1000)
 HAVING count() > 0

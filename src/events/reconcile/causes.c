@@ -6,6 +6,7 @@
 #include "events/guard/guard.h"
 #include "events/guard/part_check.h"
 #include "events/guard/parts.h"
+#include "events/query_table/removal.h"
 #include "events/reconcile/pass.h"
 #include "os/os.h"
 
@@ -13,7 +14,7 @@
 
 struct search {
     char dir[OS_PATH_BYTES];
-    int64_t latest;
+    int64_t latest, latest_direct;
 };
 
 static int read_mutation(void *ctx, const char *name)
@@ -23,10 +24,14 @@ static int read_mutation(void *ctx, const char *name)
 
     if (slice_starts(slice_cstr(name), SLICE(MUTATION_FILE)) &&
         part_read_file(search->dir, name, &text, &(struct err){0}) == 0 &&
-        strstr(text.ptr, OWN_MUTATION_TEXT) == NULL &&
         (strstr(text.ptr, "DELETE ") != NULL || strstr(text.ptr, "_row_exists") != NULL ||
          strstr(text.ptr, "MATERIALIZE TTL") != NULL)) {
-        search->latest = MAX(search->latest, strtoll(name + strlen(MUTATION_FILE), NULL, 10));
+        int64_t number = strtoll(name + strlen(MUTATION_FILE), NULL, 10);
+
+        search->latest = MAX(search->latest, number);
+        if (strstr(text.ptr, OWN_MUTATION_TEXT) == NULL) {
+            search->latest_direct = MAX(search->latest_direct, number);
+        }
     }
     buf_free(&text);
     return 0;
@@ -44,11 +49,15 @@ static int read_embedded(const char *data, struct direct_deletions *out, struct 
     }
     part_path(search.dir, data, &table);
     (void)os_list(search.dir, read_mutation, &search); /* a migration may have just dropped it */
-    out->latest = search.latest;
+    out->latest = search.latest_direct;
     r = search.latest != 0 ? parts_list(data, ENGINE_EVENTS, &parts, e) : 0;
     FOR_EACH_PART (part, &parts) {
-        out->running |= (int64_t)MAX(part->mutation, part->first) < search.latest &&
-                        part_is_active(&parts, part);
+        int64_t applied = (int64_t)MAX(part->mutation, part->first);
+
+        if (applied < search.latest && part_is_active(&parts, part)) {
+            out->any_running = true;
+            out->running |= applied < search.latest_direct;
+        }
     }
     buf_free(&parts);
     return r;
@@ -71,6 +80,8 @@ int causes_read_deletions(struct pass *p, struct direct_deletions *out, struct e
             out->latest += script_column(s, "latest");
         }
         out->running |= script_column(s, "running") != 0;
+        out->any_running |= script_column(s, "any_running") != 0;
+        out->replicated |= s->replicated;
     }
     return r;
 }
@@ -84,7 +95,7 @@ int causes_read(struct pass *p, struct causes *out, struct err *e)
         return 0;
     }
     int r = causes_read_deletions(p, &deletions, e);
-    out->mutation = deletions.latest > p->seen_deletion;
+    out->mutation = !p->moved && deletions.latest > p->before.deletion;
     FOR_EACH_SHARD (s, r == 0) {
         r = pass_send(p, "{{TTL}}", NULL, e);
         out->received_before = MAX(out->received_before, script_column(s, "received_before"));
@@ -114,4 +125,32 @@ bool causes_explain(const struct pass *p, const struct causes *causes, int64_t d
     return causes->mutation || day < causes->received_before ||
            MAX(oldest_day, 0) < causes->happened_before ||
            (lacks_first_event && partition_was_dropped(p->s->target->data, &causes->parts, day));
+}
+
+static int read_what_is_left(struct pass *p, struct err *e)
+{
+    int64_t compared_id = 0;
+    bool is_emptied = false;
+    int r = pass_each(p->job->db, "{{last compared ID}}", NULL, pass_copy_numbers, &compared_id, e);
+
+    p->left.known = true;
+    p->left.first_day = DELIVERED_DAYS;
+    FOR_EACH_SHARD (p->s, r == 0 && !is_emptied) {
+        r = pass_send(p, "{{what is left}}",
+                      SQL_VALUES({"last compared ID", .sql = NUMBER_TEXT(compared_id)}), e);
+        int64_t id = script_column(p->s, "surviving_id");
+        is_emptied = id == 0;
+        p->left.first_day = MIN(p->left.first_day, script_column(p->s, "first_day"));
+        p->left.surviving_id = is_emptied ? 0 : MAX(p->left.surviving_id, id);
+    }
+    return r;
+}
+
+int causes_is_trimmed(struct pass *p, int64_t day, int64_t first_id, struct err *e)
+{
+    if (p->moved || guard_has_lost_events()) {
+        return 0;
+    }
+    int r = p->left.known ? 0 : read_what_is_left(p, e);
+    return r != 0 ? r : day < p->left.first_day && first_id < p->left.surviving_id;
 }

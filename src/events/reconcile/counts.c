@@ -8,6 +8,7 @@
 #include "base/ensure.h"
 #include "events/reconcile/pass.h"
 #include "os/os.h"
+#include "store/restored.h"
 
 #define WINDOW_DAYS     31
 #define PAGE_PROJECTS   200
@@ -15,18 +16,22 @@
 #define REPLICA_LAG_MS  2000 /* a statement on all shards refuses replicas that lag a second */
 
 struct cell {
-    int64_t events, revisions, oldest_day, changed, first_id; /* in SQLite */
-    bool ever_lost, explained;
+    int64_t events, revisions, oldest_day, changed, first_id, missing; /* in SQLite */
+    bool resent, has_copies, has_expired;
     struct delivered_day found;
+    int64_t first_live_id; /* of those found; a tombstone can be on another day than its event */
+    bool explained;
 };
 
 struct page {
     struct pass *pass;
     int64_t first_day, last_revision;
-    struct buf days;
-    struct sql_list projects, undelivered, gaps;
-    bool unsettled; /* a surplus in this window could not be adopted */
-    size_t saved;   /* projects */
+    struct buf days, gaps, undelivered;
+    size_t undelivered_count;
+    struct sql_list projects;
+    bool replaced_are_gone; /* in all windows */
+    bool unsettled;         /* a surplus in this window could not be adopted */
+    size_t saved;           /* projects */
     int64_t project[PAGE_PROJECTS];
     struct cell cell[PAGE_PROJECTS * WINDOW_DAYS]; /* by project, and then by day */
 };
@@ -46,7 +51,20 @@ static int cell_count(const struct page *page)
 
 static int add_expected(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
-    enum { SLOT, PROJECT, DAY, EVENTS, REVISIONS, OLDEST_DAY, CHANGED, EVER_LOST, FIRST_ID };
+    enum {
+        SLOT,
+        PROJECT,
+        DAY,
+        EVENTS,
+        REVISIONS,
+        OLDEST_DAY,
+        CHANGED,
+        FIRST_ID,
+        MISSING,
+        RESENT,
+        HAS_COPIES,
+        HAS_EXPIRED
+    };
     struct page *page = ctx;
     int64_t slot = sqlite3_column_int64(row, SLOT);
     int64_t offset = sqlite3_column_int64(row, DAY) - page->first_day;
@@ -61,8 +79,21 @@ static int add_expected(void *ctx, struct sqlite3_stmt *row, struct err *e)
                           .oldest_day = sqlite3_column_int64(row, OLDEST_DAY),
                           .changed = sqlite3_column_int64(row, CHANGED),
                           .first_id = sqlite3_column_int64(row, FIRST_ID),
-                          .ever_lost = sqlite3_column_int(row, EVER_LOST)};
+                          .missing = sqlite3_column_int64(row, MISSING),
+                          .resent = sqlite3_column_int(row, RESENT),
+                          .has_copies = sqlite3_column_int(row, HAS_COPIES),
+                          .has_expired = sqlite3_column_int(row, HAS_EXPIRED)};
     }
+    return 0;
+}
+
+static int add_undelivered(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct page *page = ctx;
+
+    (void)e;
+    buf_printf(&page->undelivered, "%s%lld", page->undelivered_count++ == 0 ? "" : ",",
+               sqlite3_column_int64(row, 0));
     return 0;
 }
 
@@ -81,8 +112,10 @@ static int read_expected(struct page *page, struct err *e)
                       add_expected, page, e);
     }
     if (r == 0) {
-        r = pass_list(p, "{{undelivered IDs}}", SQL_ARGS(after, limit, SQL_INT(UNDELIVERED_MAX)),
-                      &page->undelivered, e);
+        buf_clear(&page->undelivered);
+        page->undelivered_count = 0;
+        r = pass_each(db, "{{undelivered IDs}}", SQL_ARGS(after, limit, SQL_INT(UNDELIVERED_MAX)),
+                      add_undelivered, page, e);
     }
     if (r == 0) {
         r = db_number(db, "SELECT max(revision) FROM mutation_audit WHERE applied_ms IS NOT NULL",
@@ -96,13 +129,13 @@ static int read_expected(struct page *page, struct err *e)
 static int read_found(struct page *page, struct err *e)
 {
     bool too_few = false;
-    int r = pass_send(page->pass, "{{count}}",
-                      SQL_VALUES({"projects", .text = &page->projects.text},
-                                 {"undelivered", .text = &page->undelivered.text},
-                                 {"outside gaps", .text = &page->gaps.text},
-                                 {"days", .text = &page->days},
-                                 {"last revision", .sql = NUMBER_TEXT(page->last_revision)}),
-                      e);
+    int r =
+        pass_send(page->pass, "{{count}}",
+                  SQL_VALUES({"page", .text = &page->projects.text},
+                             {"undelivered", .text = &page->undelivered},
+                             {"or in a gap", .text = &page->gaps}, {"days", .text = &page->days},
+                             {"last revision", .sql = NUMBER_TEXT(page->last_revision)}),
+                  e);
 
     for (int i = 0; i < cell_count(page); i++) {
         page->cell[i].found = (struct delivered_day){0};
@@ -115,11 +148,12 @@ static int read_found(struct page *page, struct err *e)
         if (slot >= page->projects.count || !is_due(page, offset)) {
             return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned an unexpected row");
         }
-        page->cell[slot * WINDOW_DAYS + (size_t)offset].found =
-            (struct delivered_day){.events = statement_number(row, "events"),
-                                   .revisions = statement_number(row, "revisions"),
-                                   .first_id = statement_number(row, "first_id"),
-                                   .last_id = statement_number(row, "last_id")};
+        struct cell *c = &page->cell[slot * WINDOW_DAYS + (size_t)offset];
+        c->first_live_id = statement_number(row, "first_live_id");
+        c->found = (struct delivered_day){.events = statement_number(row, "events"),
+                                          .revisions = statement_number(row, "revisions"),
+                                          .first_id = statement_number(row, "first_id"),
+                                          .last_id = statement_number(row, "last_id")};
     }
     for (int i = 0; i < cell_count(page); i++) {
         too_few |= page->cell[i].found.events < page->cell[i].events;
@@ -127,21 +161,32 @@ static int read_found(struct page *page, struct err *e)
     return r != 0 ? r : too_few;
 }
 
-/* Returns 1 if rows were deleted, so that the count is out of date. */
+/* Deletes lost events that came back after they had been accepted again. One search serves the
+ * whole pass. Returns 1 if there were any, so that the count is out of date. */
 static int remove_replaced(struct page *page, struct err *e)
 {
-    for (int i = 0; i < cell_count(page); i++) {
-        const struct cell *c = &page->cell[i];
+    struct pass *p = page->pass;
+    struct sql_list ranges = {0};
+    bool needed = false, removed = false;
+    int r;
 
-        if (c->ever_lost && c->found.events > c->events) {
-            int r = repairs_remove_replaced(page->pass, page->project[i / WINDOW_DAYS],
-                                            page->first_day + i % WINDOW_DAYS, e);
-            if (r != 0) {
-                return r;
-            }
-        }
+    for (const struct cell *c = page->cell; c < page->cell + cell_count(page); c++) {
+        needed |= c->resent && c->found.events > c->events;
     }
-    return 0;
+    if (!needed || page->replaced_are_gone || !p->adopted) {
+        return 0;
+    }
+    page->replaced_are_gone = true;
+    do {
+        r = pass_list(p, "{{resent ranges}}", SQL_ARGS(SQL_INT(ranges.last)), &ranges, e);
+        for (bool found = ranges.count != 0; r == 0 && found; removed |= found) {
+            pass_put(p, "{{find replaced events}}", SQL_VALUES({"page", .text = &ranges.text}));
+            found = duplicates_delete(p->s);
+            r = script_error(p->s, "", e);
+        }
+    } while (r == 0 && ranges.count != 0);
+    buf_free(&ranges.text);
+    return r != 0 ? r : removed;
 }
 
 static int explain(struct page *page, struct err *e)
@@ -149,55 +194,93 @@ static int explain(struct page *page, struct err *e)
     struct causes causes = {0};
     int r = causes_read(page->pass, &causes, e);
 
-    for (int i = 0; i < cell_count(page); i++) {
+    for (int i = 0; r >= 0 && i < cell_count(page); i++) {
         struct cell *c = &page->cell[i];
+        int64_t day = page->first_day + i % WINDOW_DAYS;
 
-        c->explained = c->found.events < c->events &&
-                       causes_explain(page->pass, &causes, page->first_day + i % WINDOW_DAYS,
-                                      c->oldest_day, c->found.first_id != c->first_id);
+        if (c->found.events >= c->events || c->has_expired) {
+            continue;
+        }
+        c->explained = causes_explain(page->pass, &causes, day, c->oldest_day,
+                                      c->found.first_id != c->first_id);
+        if (!c->explained && c->found.events == 0) {
+            r = causes_is_trimmed(page->pass, day, c->first_id, e);
+            c->explained = r == 1;
+        }
     }
     buf_free(&causes.parts);
-    return r;
+    return MIN(r, 0);
 }
 
 /* ---- saving ---- */
 
+/* The part of a surplus that is added to the expected events. */
+static int64_t adopt_surplus(struct page *page, const struct cell *c, int64_t surplus)
+{
+    const struct pass *p = page->pass;
+
+    /* It may be of undelivered events that the list has left out, or of rows that another replica
+     * has already deleted. */
+    if (page->undelivered_count == UNDELIVERED_MAX ||
+        (p->deletions.replicated && p->deletions.any_running)) {
+        page->unsettled = true;
+        return 0;
+    }
+    /* Another server's rows must not be expected in our own table. */
+    if (!p->adopted) {
+        return c->resent ? 0 : MIN(surplus, c->missing);
+    }
+    return surplus;
+}
+
+/* True if no second copy can have gone since the count, or be about to. */
+static bool copies_are_settled(const struct pass *p)
+{
+    return p->adopted && !p->deletions.any_running && p->copy_deletions % 2 == 0 &&
+           p->copy_deletions == duplicates_deletions;
+}
+
 static int save_cell(struct page *page, struct store *s, int offset, struct err *e)
 {
     const struct cell *c = &page->cell[page->saved * WINDOW_DAYS + (size_t)offset];
-    int64_t project = page->project[page->saved], live = 0;
+    struct pass *p = page->pass;
     struct delivered_day change = c->found;
+    int64_t copies = -1; /* stays if the project is gone */
 
     change.day = page->first_day + offset;
     change.events -= c->events;
     change.revisions -= c->revisions;
-    /* A surplus may be of undelivered events that the list has left out. */
-    if (change.events > 0 && page->undelivered.count == UNDELIVERED_MAX) {
-        page->unsettled = true;
-        change.events = 0;
-    }
-    bool suspect = change.events != 0 || change.revisions != 0 ||
-                   (page->pass->restarted && c->found.events != 0);
-    if (!suspect && c->changed == 0) {
+    change.first_id = p->adopted && c->first_live_id != 0 ? c->first_live_id : INT64_MAX;
+    change.last_id = p->adopted ? change.last_id : 0;
+    bool suspect =
+        change.events != 0 || change.revisions != 0 || (p->restarted && c->found.events != 0);
+    if (!suspect && c->changed == 0 && !c->has_copies) {
         return 0;
     }
-    const struct sql_arg key[] = {SQL_INT(project), SQL_INT(change.day)};
-    int r = sql_numbers(store_db(s), "SELECT 1 FROM projects WHERE id = ?1", SQL_ARGS(key[0]),
-                        &live, e);
-    if (r != 0 || live == 0) {
+    if (change.events > 0) {
+        change.events = adopt_surplus(page, c, change.events);
+    }
+    const struct sql_arg project = SQL_INT(page->project[page->saved]), day = SQL_INT(change.day);
+    int r = sql_numbers(store_db(s),
+                        "SELECT (SELECT copies FROM delivered_days WHERE project = ?1 AND day = ?2)"
+                        " FROM projects WHERE id = ?1",
+                        SQL_ARGS(project, day), &copies, e);
+    if (r != 0 || copies < 0) {
         return r;
     }
-    r = delivered_save(s, project, &change, e);
+    int64_t shortfall = MAX(-change.events, 0), gone = MAX(shortfall - copies, 0);
+    copies = copies_are_settled(p) ? 0 : MAX(copies - shortfall, 0);
+    r = delivered_save(s, project.number, &change, e);
     if (r == 0) {
         r = pass_each(store_db(s), "{{save the comparison}}",
-                      SQL_ARGS(key[0], key[1], SQL_INT(change.events), SQL_INT(c->changed + 1),
-                               SQL_INT(suspect)),
+                      SQL_ARGS(project, day, SQL_INT(change.events), SQL_INT(c->changed + 1),
+                               SQL_INT(suspect && p->adopted), SQL_INT(copies)),
                       NULL, NULL, e);
     }
-    if (r == 0 && change.events < 0) {
+    if (r == 0 && gone != 0) {
         r = pass_each(store_db(s), c->explained ? "{{save a removal}}" : "{{save a loss}}",
-                      SQL_ARGS(key[0], key[1], SQL_INT(-change.events)), NULL, NULL, e);
-        page->pass->went_back |= !c->explained && sqlite3_changes(store_db(s)) != 0;
+                      SQL_ARGS(project, day, SQL_INT(gone)), NULL, NULL, e);
+        p->went_back |= !c->explained && sqlite3_changes(store_db(s)) != 0;
     }
     return r;
 }
@@ -275,7 +358,7 @@ int counts_compare(struct pass *p, struct err *e)
         return err_set(e, ERR_NO_MEMORY, "out of memory");
     }
     page->pass = p;
-    int r = pass_list(p, "{{conditions of gaps}}", NULL, &page->gaps, e);
+    int r = store_put_gaps(p->job->db, &page->gaps, e);
     for (; r == 0 && page->first_day < DELIVERED_DAYS; page->first_day++) {
         if (is_due(page, 0)) {
             r = compare_window(page, e);
@@ -284,8 +367,8 @@ int counts_compare(struct pass *p, struct err *e)
     }
     buf_free(&page->days);
     buf_free(&page->projects.text);
-    buf_free(&page->undelivered.text);
-    buf_free(&page->gaps.text);
+    buf_free(&page->undelivered);
+    buf_free(&page->gaps);
     free(page);
     return r;
 }

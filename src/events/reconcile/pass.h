@@ -2,27 +2,56 @@
 #ifndef RECONCILE_PASS_H
 #define RECONCILE_PASS_H
 
+#include "base/problem.h"
 #include "events/clickhouse/reconcile_request.h"
 #include "events/query_table/query_table_internal.h"
 #include "store/queue/delivered.h"
 #include "store/sql.h"
 
-/* The operator's mutations that delete events. */
+#define REVIEW_KIND(remedy)                                                                    \
+    {                                                                                          \
+        "deletion_needs_review", "The deletion of events is waiting for review", remedy, false \
+    }
+
+/* The mutations that delete events. */
 struct direct_deletions {
-    int64_t latest; /* a later one has a higher number */
-    bool running;
+    int64_t latest;   /* of the operator's; a later one has a higher number */
+    bool running;     /* one of the operator's */
+    bool any_running; /* or one of the server's */
+    bool replicated;
+};
+
+/* What SQLite has recorded of the last complete pass. */
+struct position {
+    int64_t started_s; /* of ClickHouse */
+    int64_t deletion;  /* the latest direct deletion that it covered */
+    int64_t table;     /* the hash of its location, negated if the table was not adopted */
+    bool is_resending, has_reviews;
 };
 
 struct pass {
     struct job *job;
     struct script *s;
+    struct position before;
+    enum review_decision decision;
+    bool adopted;      /* the table is; otherwise the pass repairs nothing */
+    bool moved;        /* the last complete pass compared another table */
     bool restarted;    /* since the last complete pass */
-    bool is_first;     /* since the server started, so it searches all days for deleted projects */
     bool is_drill;     /* restored and not resumed, so this may be a copy of ClickHouse */
-    bool went_back;    /* this pass has found something missing */
-    bool resent;       /* this pass has queued deletions */
     int64_t started_s; /* of ClickHouse */
-    int64_t seen_deletion; /* the latest direct deletion that the last complete pass covered */
+    struct direct_deletions deletions; /* when the pass began */
+    unsigned copy_deletions;           /* duplicates_deletions at that time */
+
+    /* What this pass has found or done. */
+    bool went_back;       /* something is missing */
+    bool resent;          /* it has queued deletions */
+    bool awaits_adoption; /* requests cover rows of a table that is not adopted */
+    bool keeps_projects;  /* rows of deleted projects wait for the operator */
+    struct {
+        bool known;
+        int64_t first_day;
+        int64_t surviving_id; /* that an earlier pass saw too; 0 if a shard has none */
+    } left;
     bool partitioned[SHARDS_MAX]; /* by the day or month of receipt */
     struct {
         int64_t parts; /* a checksum of their names */
@@ -30,20 +59,23 @@ struct pass {
     } * days; /* DELIVERED_DAYS of them */
 };
 
-/* ---- reconcile.c: these expand `sql` with the fragments of reconcile.sql ---- */
+/* ---- pass_clickhouse.c and pass_sqlite.c: these expand `sql` with their own .sql file ---- */
 
+void pass_put(struct pass *p, const char *sql, const struct sql_value *values);
 int pass_send(struct pass *p, const char *sql, const struct sql_value *values,
               struct err *e) MUST_CHECK;
 /* Runs a statement on SQLite. fn may be NULL. */
 int pass_each(struct sqlite3 *db, const char *sql, const struct sql_arg *args, sql_row_fn *fn,
               void *ctx, struct err *e) MUST_CHECK;
+/* Stores the first row in an array of int64_t. */
+sql_row_fn pass_copy_numbers;
 /* Commits a statement that returns no rows. */
 int pass_commit(struct pass *p, const char *sql, const struct sql_arg *args,
                 struct err *e) MUST_CHECK;
 
 /* Rows of SQLite for a statement of ClickHouse. Free `text`. */
 struct sql_list {
-    struct buf text; /* the second columns, separated by commas */
+    struct buf text; /* an array of tuples, whose fields are named after the columns */
     size_t count;
     int64_t last; /* the first column of the last row */
 };
@@ -68,17 +100,22 @@ int causes_read_deletions(struct pass *p, struct direct_deletions *out, struct e
 int causes_read(struct pass *p, struct causes *out, struct err *e) MUST_CHECK;
 bool causes_explain(const struct pass *p, const struct causes *causes, int64_t day,
                     int64_t oldest_day, bool lacks_first_event);
+/* Returns 1 if the table lacks this day and all before it, and still has later events; else 0 or an
+ * error. That is how operators free space. */
+int causes_is_trimmed(struct pass *p, int64_t day, int64_t first_id, struct err *e) MUST_CHECK;
 
 /* ---- repairs.c ---- */
 
-/* Marks the deleted projects that have rows from this day on. */
-int repairs_find_projects(struct pass *p, int64_t first_day, struct err *e) MUST_CHECK;
-/* Repeats the deletions and erasures of the days that are marked as suspect. */
-int repairs_repeat_deletions(struct pass *p, struct err *e) MUST_CHECK;
+/* Ends a pass: repeats the deletions and erasures of the suspect days, or reports those that wait. */
+int repairs_search(struct pass *p, struct err *e) MUST_CHECK;
+/* Between passes: goes on with the days that had to wait for other jobs. */
+int repairs_continue(struct pass *p, struct err *e) MUST_CHECK;
+
+/* ---- deleted_projects.c ---- */
+
+/* Marks or reports the deleted projects that have rows from this day on. */
+int deleted_projects_find(struct pass *p, int64_t first_day, struct err *e) MUST_CHECK;
 /* Deletes the rows of one marked project. Returns as deleter_run does. */
-int repairs_purge_project(struct pass *p, struct err *e) MUST_CHECK;
-/* Deletes the day's events that came back after they had been accepted again. Returns 1 if there
- * were any, 0, or an error. */
-int repairs_remove_replaced(struct pass *p, int64_t project, int64_t day, struct err *e) MUST_CHECK;
+int deleted_projects_purge(struct pass *p, struct err *e) MUST_CHECK;
 
 #endif

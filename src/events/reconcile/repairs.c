@@ -1,26 +1,100 @@
 /* Repeats what a ClickHouse that went back has undone. Deletions return to the outbox and erasures
- * to their own job, so the usual code sends them and reports their failures. */
-#include "base/log.h"
-#include "events/cleanup/deleter.h"
-#include "events/query_table/session_table.h"
+ * to their own job, so the usual code sends them and reports their failures. In a table that is not
+ * adopted, the same searches only count. */
+#include <stdio.h>
+
+#include "base/ensure.h"
 #include "events/reconcile/pass.h"
-#include "events/schema/persons_schema.h"
-#include "store/queue/mutation.h"
+#include "store/projects/event_retention.h"
+#include "store/queue/user_erasure.h"
 
-#define PAGE_ROWS 1500 /* they fit in one statement twice */
-#define POLL_MS   1000u
+#define PAGE_ROWS  800 /* they fit in one statement twice */
+#define FOUND_ROWS 5000
+#define POLL_MS    1000u
 
-/* The column `suspect` of delivered_days counts down. */
-enum stage { STAGE_ERASURES = 1, STAGE_MUTATIONS };
+static const struct problem_kind unadopted = REVIEW_KIND(adoption_remedy);
+static const struct problem_kind uncertain = REVIEW_KIND(decision_remedy);
 
+/* The search of one project. */
 struct repair {
     struct pass *pass;
     struct store *store;
-    int64_t project;
-    struct slice result; /* ClickHouse's only row */
+    int64_t project, first_day, last_day;
+    char name[PROJECT_NAME_MAX + 1];
+    struct sql_list page;
+    int64_t deleted, erased, uncertain, persons; /* that were found */
+    struct {
+        struct uuid hash;
+        int64_t last_id, first_uncertain_id;
+        bool has_returned;
+    } user; /* whose rows are being read */
 };
 
-/* ---- events and users ---- */
+typedef int repair_fn(struct repair *t, struct err *e);
+
+static int search(struct repair *t, const char *sql, struct err *e)
+{
+    struct buf name = {0};
+    char hash[UUID_TEXT_LEN + 1] = "";
+
+    statement_put_string(&name, slice_cstr(t->name));
+    uuid_text(hash, &t->user.hash);
+    int r = pass_send(t->pass, sql,
+                      SQL_VALUES({"project", .text = &name}, {"page", .text = &t->page.text},
+                                 {"first day", .sql = NUMBER_TEXT(t->first_day)},
+                                 {"last day", .sql = NUMBER_TEXT(t->last_day)},
+                                 {"after hash", .sql = hash},
+                                 {"after ID", .sql = NUMBER_TEXT(t->user.last_id)},
+                                 {"limit", .sql = NUMBER_TEXT(FOUND_ROWS)}),
+                      e);
+    buf_free(&name);
+    return r;
+}
+#define RESULT_ARGS(t) SQL_ARGS(SQL_INT((t)->project), SQL_TEXT(buf_slice(&(t)->pass->s->output)))
+
+static int each_page(struct repair *t, const char *records, repair_fn *fn, struct err *e)
+{
+    int r;
+
+    t->page.last = 0;
+    do {
+        r = pass_list(t->pass, records,
+                      SQL_ARGS(SQL_INT(t->project), SQL_INT(t->page.last), SQL_INT(PAGE_ROWS)),
+                      &t->page, e);
+        r = r != 0 || t->page.count == 0 ? r : fn(t, e);
+    } while (r == 0 && t->page.count == PAGE_ROWS);
+    return r;
+}
+
+static int read_project(void *ctx, struct sqlite3_stmt *row, struct err *e)
+{
+    struct repair *t = ctx;
+
+    (void)e;
+    t->project = sqlite3_column_int64(row, 0);
+    (void)snprintf(t->name, sizeof t->name, "%s", sqlite3_column_text(row, 1));
+    t->first_day = sqlite3_column_int64(row, 2);
+    t->last_day = sqlite3_column_int64(row, 3);
+    return 1;
+}
+
+static int each_project(struct pass *p, const char *next, repair_fn *fn, struct err *e)
+{
+    int64_t after = 0;
+    int r;
+
+    do {
+        struct repair t = {.pass = p};
+
+        r = pass_each(p->job->db, next, SQL_ARGS(SQL_INT(after)), read_project, &t, e);
+        r = r != 0 || t.project == 0 ? r : fn(&t, e);
+        after = t.project;
+        buf_free(&t.page.text);
+    } while (r == 0 && after != 0);
+    return r;
+}
+
+/* ---- deletions and corrections ---- */
 
 static int resend(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
@@ -34,207 +108,220 @@ static int resend(void *ctx, struct sqlite3_stmt *row, struct err *e)
 static int save_mutations(void *ctx, struct store *s, struct err *e)
 {
     struct repair *t = ctx;
-    const struct sql_arg *args = SQL_ARGS(SQL_TEXT(t->result));
-    int r = pass_each(store_db(s), "{{mark lost corrections}}", args, NULL, NULL, e);
+    int r = pass_each(store_db(s), "{{mark lost corrections}}", RESULT_ARGS(t), NULL, NULL, e);
 
     t->store = s;
-    return r != 0 ? r : pass_each(store_db(s), "{{lost revisions}}", args, resend, t, e);
+    return r != 0 ? r : pass_each(store_db(s), "{{lost revisions}}", RESULT_ARGS(t), resend, t, e);
 }
 
-static int add_erased_id(void *ctx, struct sqlite3_stmt *row, struct err *e)
+static int repeat_mutations(struct repair *t, struct err *e)
+{
+    int r = search(t, "{{find revisions}}", e);
+
+    r = r != 0 ? r : worker_commit(t->pass->job->worker, save_mutations, t, e);
+    job_wake(JOB_MUTATIONS);
+    return r;
+}
+
+static int check_mutations(struct repair *t, struct err *e)
+{
+    int r = each_page(t, "{{applied mutations}}", repeat_mutations, e);
+
+    return r != 0 ? r
+                  : pass_commit(t->pass, "{{end the check of mutations}}",
+                                SQL_ARGS(SQL_INT(t->project)), e);
+}
+
+/* ---- erased users ---- */
+
+static int add_erasure(void *ctx, struct store *s, struct err *e)
 {
     const struct repair *t = ctx;
-    const struct sql_arg *args = SQL_ARGS(SQL_INT(t->project), SQL_BLOB(db_column(row, 0)));
-    int r = pass_each(store_db(t->store), "{{add an erasure}}", args, NULL, NULL, e);
+    const struct sql_arg project = SQL_INT(t->project), hash = SQL_UUID(&t->user.hash);
+    int r = pass_each(store_db(s), "{{add an erasure}}",
+                      SQL_ARGS(project, hash, SQL_INT(ERASURE_DELIVERED)), NULL, NULL, e);
 
-    return r != 0 ? r : pass_each(store_db(t->store), "{{add its ID}}", args, NULL, NULL, e);
-}
-
-static int save_erasures(void *ctx, struct store *s, struct err *e)
-{
-    struct repair *t = ctx;
-
-    t->store = s;
-    return pass_each(store_db(s), "{{returned IDs}}",
-                     SQL_ARGS(SQL_INT(t->project), SQL_TEXT(t->result)), add_erased_id, t, e);
-}
-
-/* A stage looks up pages of SQLite's records in ClickHouse, and saves each result. */
-static const struct {
-    const char *project, *page, *lookup;
-    worker_job_fn *save;
-    enum job_id job; /* that does the saved work */
-} stages[] = {
-    [STAGE_MUTATIONS] = {"{{project with suspect mutations}}", "{{applied mutations}}",
-                         "{{find revisions}}", save_mutations, JOB_MUTATIONS},
-    [STAGE_ERASURES] = {"{{project with suspect erasures}}", "{{erased IDs}}",
-                        "{{find erased users}}", save_erasures, JOB_ERASURES},
-};
-
-static int repair_project(struct pass *p, enum stage stage, const struct sql_list *project,
-                          struct err *e)
-{
-    struct repair t = {.pass = p, .project = project->last};
-    struct sql_list page = {0};
-    int r;
-
-    do {
-        r = pass_list(p, stages[stage].page,
-                      SQL_ARGS(SQL_INT(t.project), SQL_INT(page.last), SQL_INT(PAGE_ROWS)), &page,
-                      e);
-        if (r == 0 && page.count != 0) {
-            r = pass_send(
-                p, stages[stage].lookup,
-                SQL_VALUES({"rows", .text = &project->text}, {"page", .text = &page.text},
-                           {"shard", .sql = spans_shards(p->s->target) ? "_shard_num" : "1"}),
-                e);
-            t.result = buf_slice(&p->s->output);
-            r = r != 0 ? r : worker_commit(p->job->worker, stages[stage].save, &t, e);
-            job_wake(stages[stage].job);
-        }
-    } while (r == 0 && page.count == PAGE_ROWS);
-    buf_free(&page.text);
     return r != 0
                ? r
-               : pass_commit(p, "{{end a stage}}", SQL_ARGS(SQL_INT(t.project), SQL_INT(stage)), e);
+               : pass_each(store_db(s), "{{add its ID}}", SQL_ARGS(project, hash), NULL, NULL, e);
 }
 
-int repairs_repeat_deletions(struct pass *p, struct err *e)
+/* An erasure would also delete the user's uncertain events, so it waits for the decision. */
+static int end_user(struct repair *t, struct err *e)
 {
-    struct sql_list project = {0};
-    int64_t waiting = 0;
+    struct pass *p = t->pass;
+    bool is_uncertain = t->user.first_uncertain_id != 0;
     int r = 0;
 
-    for (enum stage stage = STAGE_MUTATIONS; r == 0 && stage >= STAGE_ERASURES; stage--) {
-        do {
-            r = pass_list(p, stages[stage].project, NULL, &project, e);
-            r = r != 0 || project.count == 0 ? r : repair_project(p, stage, &project, e);
-        } while (r == 0 && project.count != 0);
+    if (p->adopted && is_uncertain && p->decision == DECISION_KEEP) {
+        r = pass_commit(p, "{{keep the user's events}}",
+                        SQL_ARGS(SQL_INT(t->project), SQL_UUID(&t->user.hash),
+                                 SQL_INT(t->user.first_uncertain_id)),
+                        e);
+        is_uncertain = false;
     }
-    buf_free(&project.text);
-    if (r == 0) {
-        r = db_number(p->job->db, "SELECT 1 FROM delivered_days WHERE suspect > 0", 0, &waiting, e);
+    if (r == 0 && p->adopted && t->user.has_returned && !is_uncertain) {
+        r = worker_commit(p->job->worker, add_erasure, t, e);
+        job_wake(JOB_ERASURES);
     }
-    if (waiting != 0) {
-        (void)job_waits(p->job, POLL_MS, "deletions, erasures or persons must be sent first");
-    }
+    memset(&t->user, 0, sizeof t->user);
     return r;
 }
 
-int repairs_remove_replaced(struct pass *p, int64_t project, int64_t day, struct err *e)
+static int read_erased_row(struct repair *t, struct slice row, struct err *e)
 {
-    struct script *s = p->s;
-    struct sql_list rows = {0};
-    struct buf found = {0};
-    int r =
-        pass_list(p, "{{rows of a lost day}}", SQL_ARGS(SQL_INT(project), SQL_INT(day)), &rows, e);
+    struct uuid hash, uuid;
+    int64_t outdated = 0;
 
-    if (r == 0 && rows.count != 0) {
-        r = pass_send(p, "{{find replaced events}}",
-                      SQL_VALUES({"rows", .text = &rows.text}, {"day", .sql = NUMBER_TEXT(day)}),
-                      e);
-        script_take_output(s, &found);
+    if (!statement_uuid(row, "hash", &hash) || !statement_uuid(row, "uuid", &uuid)) {
+        return err_set(e, ERR_ENGINE_UNAVAILABLE, "ClickHouse returned an unexpected row");
     }
-    s->use = USE_DELETE;
-    FOR_EACH_SHARD (s, found.len != 0 && r >= 0) {
-        duplicates_delete(s, buf_slice(&found));
-        r = s->failed ? script_error(s, "", e) : 1;
+    if (uuid_cmp(&hash, &t->user.hash) != 0 && end_user(t, e) != 0) {
+        return e->code;
     }
-    s->use = USE_READ;
-    buf_free(&rows.text);
-    buf_free(&found);
-    return r;
-}
-
-/* ---- deleted projects ---- */
-
-static int check_projects(struct pass *p, const struct sql_list *page, int64_t after,
-                          int64_t first_day, struct err *e)
-{
-    const struct sql_value *values =
-        SQL_VALUES({"page", .text = &page->text}, {"day", .sql = NUMBER_TEXT(first_day)});
-    struct script *s = p->s;
-    struct buf found = {0};
-    int r = 0;
-
-    buf_put_cstr(&found, "[0");
-    FOR_EACH_SHARD (s, r == 0) {
-        r = pass_send(p, "{{events of deleted projects}} UNION ALL {{persons of deleted projects}}",
-                      values, e);
-        if (r != 0 &&
-            (script_allow(s, CODE_UNKNOWN_TABLE) || script_allow(s, CODE_ACCESS_DENIED))) {
-            r = pass_send(p, "{{events of deleted projects}}", values, e);
-        }
-        for (struct slice rest = buf_slice(&s->output), row; statement_next_row(&rest, &row);) {
-            buf_printf(&found, ",%lld", (long long)statement_number(row, "id"));
-        }
-    }
-    buf_put_char(&found, ']');
-    const struct sql_arg *args = SQL_ARGS(SQL_INT(after), SQL_INT(first_day), SQL_INT(page->last),
-                                          SQL_TEXT(buf_slice(&found)));
-    r = r != 0 ? r : pass_commit(p, "{{mark deleted projects}}", args, e);
-    r = r != 0 ? r : pass_commit(p, "{{mark those from before a restore}}", args, e);
-    buf_free(&found);
-    return r;
-}
-
-int repairs_find_projects(struct pass *p, int64_t first_day, struct err *e)
-{
-    struct sql_list page = {0};
-    int r;
-
-    do {
-        int64_t after = page.last;
-
-        r = pass_list(p, "{{deleted projects}}", SQL_ARGS(SQL_INT(after), SQL_INT(first_day)),
-                      &page, e);
-        r = r != 0 || page.count == 0 ? r : check_projects(p, &page, after, first_day, e);
-    } while (r == 0 && page.count != 0);
-    buf_free(&page.text);
-    return r;
-}
-
-/* A later project can have the same ID. */
-static int keep_later_rows(void *ctx, const char *table, struct buf *condition, struct err *e)
-{
-    const struct repair *t = ctx;
-    bool persons = strcmp(table, PERSONS_TABLE) == 0 || strcmp(table, PERSON_IDS_TABLE) == 0;
-    struct sql_list rows = {0};
-    int r = pass_list(t->pass, "{{rows of a deleted project}}",
-                      SQL_ARGS(SQL_INT(t->project), SQL_INT(persons)), &rows, e);
-
-    buf_put_cstr(condition, " AND ");
-    buf_put_slice(condition, rows.count != 0 ? buf_slice(&rows.text) : SLICE("0"));
-    condition->failed |= rows.text.failed;
-    buf_free(&rows.text);
-    return r;
-}
-
-int repairs_purge_project(struct pass *p, struct err *e)
-{
-    static const char *const tables[] = {EVENT_TABLES, PERSONS_TABLE, PERSON_IDS_TABLE, NULL};
-    struct sql_list project = {0};
-    int r = pass_list(p, "{{returned project}}", NULL, &project, e);
-    struct repair t = {.pass = p, .project = project.last};
-
-    if (r == 0 && project.count != 0) {
-        p->s->use = USE_DELETE;
-        r = deleter_run(p->job,
-                        &(struct deletion){tables, &project.text, keep_later_rows, .ctx = &t}, e);
-    }
-    buf_free(&project.text);
-    if (r != 0 || project.count == 0) {
+    t->user.hash = hash;
+    t->user.last_id = statement_number(row, "event_id");
+    int r = pass_each(
+        t->pass->job->db, "{{is outdated}}",
+        SQL_ARGS(SQL_INT(t->project), SQL_UUID(&uuid), SQL_INT(statement_number(row, "newest"))),
+        pass_copy_numbers, &outdated, e);
+    if (r != 0 || outdated != 0) {
         return r;
     }
-    FOR_EACH_SHARD (p->s, !p->s->failed) {
-        session_table_clear(p->s);
+    if (statement_number(row, "certain") != 0 || t->pass->decision == DECISION_DELETE) {
+        t->user.has_returned = true;
+        t->erased++;
+    } else {
+        t->uncertain += t->pass->decision == DECISION_NONE;
+        if (t->user.first_uncertain_id == 0) {
+            t->user.first_uncertain_id = t->user.last_id;
+        }
     }
-    r = script_error(p->s, "", e);
+    return 0;
+}
+
+static int find_erased_users(struct repair *t, struct err *e)
+{
+    int r = 0;
+
+    for (int count = FOUND_ROWS; r == 0 && count == FOUND_ROWS;) {
+        r = search(t, "{{find erased users}}", e);
+        struct slice rest = buf_slice(&t->pass->s->output), row;
+        for (count = 0; r == 0 && statement_next_row(&rest, &row); count++) {
+            r = read_erased_row(t, row, e);
+        }
+    }
+    return r != 0 ? r : end_user(t, e);
+}
+
+static int search_erasures(struct repair *t, struct err *e)
+{
+    int r = each_page(t, "{{erased IDs}}", find_erased_users, e);
+
+    if (r == 0 && t->uncertain != 0) {
+        problem_raise(
+            &uncertain, t->name,
+            "%lld events of users whom an earlier release erased; it is uncertain whether "
+            "they came before the erasure",
+            (long long)t->uncertain);
+    }
+    return r;
+}
+
+static int check_erasures(struct repair *t, struct err *e)
+{
+    int r = search_erasures(t, e);
+
+    return r != 0 ? r
+                  : pass_commit(t->pass, "{{end the check of erasures}}",
+                                SQL_ARGS(SQL_INT(t->project), SQL_INT(t->uncertain)), e);
+}
+
+/* ---- a table that is not adopted ---- */
+
+static int count_deleted(struct repair *t, struct err *e)
+{
+    int64_t count = 0;
+    int r = search(t, "{{find revisions}}", e);
+
     if (r == 0) {
-        log_line(LOG_WARN, p->job->name,
-                 "a deleted project's rows had returned, and are deleted again");
-        r = pass_commit(p, "UPDATE project_deletions SET returned = 0 WHERE project = ?1",
-                        SQL_ARGS(SQL_INT(t.project)), e);
+        r = pass_each(t->pass->job->db, "{{count waiting deletions}}", RESULT_ARGS(t),
+                      pass_copy_numbers, &count, e);
     }
-    return r != 0 ? r : JOB_AGAIN;
+    t->deleted += count;
+    return r;
+}
+
+/* Every shard has all persons. */
+static int count_persons(struct repair *t, struct err *e)
+{
+    struct script *s = t->pass->s;
+
+    FOR_EACH_SHARD (s, nth == 0) {
+        if (search(t, "{{count deleted persons}}", e) != 0) {
+            (void)script_allow(s, CODE_UNKNOWN_TABLE);
+        }
+        t->persons += script_column(s, "n");
+    }
+    return script_error(s, "", e);
+}
+
+static int survey_project(struct repair *t, struct err *e)
+{
+    int64_t expired = 0;
+    int r = each_page(t, "{{deletions}}", count_deleted, e);
+
+    r = r != 0 ? r : search_erasures(t, e);
+    r = r != 0 ? r : each_page(t, "{{deleted persons}}", count_persons, e);
+    buf_clear(&t->page.text);
+    r = r != 0 ? r : event_retention_put_expired(t->pass->job->db, t->project, &t->page.text, e);
+    if (r == 0 && t->page.text.len != 0) {
+        r = search(t, "{{count expired events}}", e);
+        expired = script_column(t->pass->s, "n");
+    }
+    if (r == 0 && t->deleted + t->erased + expired + t->persons != 0) {
+        t->pass->awaits_adoption = true;
+        problem_raise(
+            &unadopted, t->name,
+            "%lld deleted or erased events, %lld expired events and %lld IDs of deleted persons",
+            (long long)t->deleted + t->erased, (long long)expired, (long long)t->persons);
+    }
+    return r;
+}
+
+/* ---- all projects ---- */
+
+int repairs_continue(struct pass *p, struct err *e)
+{
+    enum { UNCHECKED, IN_REVIEW, COLUMNS };
+    int64_t days[COLUMNS] = {0};
+
+    ensure(p->adopted);
+    int r = each_project(p, "{{project with suspect mutations}}", check_mutations, e);
+    r = r != 0 ? r : each_project(p, "{{project with suspect erasures}}", check_erasures, e);
+    r = r != 0 ? r : pass_each(p->job->db, "{{unchecked days}}", NULL, pass_copy_numbers, days, e);
+    if (days[UNCHECKED] != 0) {
+        (void)job_waits(p->job, POLL_MS,
+                        days[IN_REVIEW] != 0 ? "events need a review; see `tallyman status`"
+                                             : "deletions, erasures or persons must be sent first");
+    }
+    return r;
+}
+
+int repairs_search(struct pass *p, struct err *e)
+{
+    uint64_t sweep = problem_sweep_begin();
+    int r;
+
+    if (p->adopted) {
+        r = p->before.has_reviews ? pass_commit(p, "{{reopen reviews}}", NULL, e) : 0;
+        r = r != 0 ? r : repairs_continue(p, e);
+    } else {
+        r = each_project(p, "{{any project}}", survey_project, e);
+    }
+    if (r == 0) {
+        problem_sweep_end(sweep, &unadopted);
+        problem_sweep_end(sweep, &uncertain);
+    }
+    return r;
 }

@@ -22,8 +22,11 @@ static const struct sql_value from_tuple[] = {
 static const struct sql_value from_json[] = {USUAL_PROPERTIES(FROM_JSON){0}};
 static const struct sql_value from_columns[] = {USUAL_PROPERTIES(FROM_COLUMN){0}};
 
-const struct sql_scope derived_from_json = {derived_sql, from_json, NULL};
-const struct sql_scope derived_from_columns = {derived_sql, from_columns, NULL};
+static const struct sql_value hash[] = {{"ID hash", .sql = ID_HASH("project", "distinct_id")}, {0}};
+static const struct sql_scope common = {derived_sql, hash, NULL};
+
+const struct sql_scope derived_from_json = {NULL, from_json, &common};
+const struct sql_scope derived_from_columns = {NULL, from_columns, &common};
 const struct sql_scope derived_from_one_parse = {NULL, from_tuple, &derived_from_json};
 
 void derived_put_line(struct buf *out, const char *sql, bool embedded)

@@ -242,7 +242,7 @@ min(began) AS started_at,
 -- name: sessions
 SELECT project, id AS session_id, distinct_id,
   ifNull(linked, toUUID(UUIDNumToString(toFixedString(
-    substring(SHA256(concat(project, char(0), distinct_id)), 1, 16), 16)))) AS person_id,
+    {{ID hash}}, 16)))) AS person_id,
   started_at, ended_at, duration, event_count, pageview_count,
   CAST(if(pageview_count = 0, NULL, bounced), 'Nullable(Bool)') AS is_bounce,
   entry_url, entry_path, exit_url, exit_path, s_referrer AS referrer, s_origin AS referring_domain,

@@ -28,11 +28,19 @@
 // clang-format on
 #define PERSON_IDS_VIEW_LIST(D, C) D("project") ", " C("distinct_id") ", " C("person_id")
 
+/* ClickHouse's form of person_id_hash. */
+#define ID_HASH(project, id) "substring(SHA256(concat(" project ", char(0), " id ")), 1, 16)"
+/* The user to whom a row of events belongs. A correction that only removed the ID has left the
+ * user's data in `original`. */
+#define ORIGINAL_ID "simpleJSONExtractString(original, 'distinct_id')"
+#define USER_OF_ROW "if(distinct_id = '', " ORIGINAL_ID ", distinct_id)"
+#define CHANGED_MS  "toUnixTimestamp64Milli(ifNull(corrected_at, received_at))"
+
 /* Adds person_id to rows with a project and a distinct_id. `ids` is the view person_distinct_ids.
  * An id without a person gets its own hash, as in person_id_hash. */
-#define PERSON_ID_COLUMN                                   \
-    "ifNull(linked, toUUID(UUIDNumToString(toFixedString(" \
-    "substring(SHA256(concat(project, char(0), distinct_id)), 1, 16), 16)))) AS person_id"
+#define PERSON_ID_COLUMN                                            \
+    "ifNull(linked, toUUID(UUIDNumToString(toFixedString(" ID_HASH( \
+        "project", "distinct_id") ", 16)))) AS person_id"
 #define PERSON_JOIN(rows, ids)                                \
     rows " AS e LEFT ANY JOIN (SELECT project, distinct_id, " \
          "toNullable(person_id) AS linked FROM " ids ") AS i USING (project, distinct_id)"

@@ -14,7 +14,7 @@ SQL_FILE(shard_duplicates_sql, "src/events/shards/shard_duplicates.sql");
 static int remove_copies(struct job *job, int64_t after, int64_t through, struct err *e)
 {
     struct script *s = job->clickhouse;
-    struct buf gaps = {0}, copies = {0};
+    struct buf gaps = {0};
     const struct sql_value *values =
         SQL_VALUES({"after", .sql = NUMBER_TEXT(after)}, {"through", .sql = NUMBER_TEXT(through)},
                    {"or in a gap", .text = &gaps});
@@ -25,19 +25,9 @@ static int remove_copies(struct job *job, int64_t after, int64_t through, struct
     sql_expand(&s->sql, "{{later copies}}",
                &(struct sql_scope){shard_duplicates_sql, values, NULL});
     s->timeout_ms = SCRIPT_SLOW_MS;
-    s->output_bytes_max = (uint64_t)SHARDS_MAX << 18;
-    bool found = script_send(s) && s->output.len != 0;
-    script_take_output(s, &copies);
-    s->use = USE_DELETE;
-    FOR_EACH_SHARD (s, found && !s->failed) {
-        for (struct slice rows = buf_slice(&copies), row; statement_next_row(&rows, &row);) {
-            if (statement_number(row, "shard") == s->target->shard) {
-                duplicates_delete(s, row);
-            }
-        }
-    }
+    s->output_bytes_max = (uint64_t)SHARDS_MAX << 19;
+    bool found = duplicates_delete(s);
     buf_free(&gaps);
-    buf_free(&copies);
     return found && !s->failed ? JOB_AGAIN
                                : script_error(s, "cannot compare the shards after a restore: ", e);
 }

@@ -85,6 +85,21 @@ int delivered_lost_day(struct sqlite3 *db, int64_t project, int64_t event_id, in
                        SQL_ARGS(SQL_INT(project), SQL_INT(event_id)), day, e);
 }
 
+/* The IDs that a restore has skipped are not counted. */
+int delivered_expect_removal(struct store *s, struct slice found, struct err *e)
+{
+    return sql_run(s->db,
+                   "WITH copy AS (SELECT DISTINCT value ->> 'project' AS name,"
+                   " 0 + (value ->> 'day') AS day, 0 + (value ->> 'id') AS id"
+                   " FROM json_each(?1, '$.counted'))"
+                   " UPDATE delivered_days AS d SET copies = copies + c.events FROM"
+                   " (SELECT p.id, day, count(*) AS events FROM copy JOIN projects p USING (name)"
+                   "  WHERE NOT EXISTS(SELECT 1 FROM meta m WHERE m.name GLOB 'gap_*'"
+                   "   AND copy.id >= 0 + substr(m.name, 5) AND copy.id < m.value) GROUP BY 1, 2) c"
+                   " WHERE d.project = c.id AND d.day = c.day",
+                   SQL_ARGS(SQL_TEXT(found)), e);
+}
+
 int delivered_accept_losses(struct store *s, struct err *e)
 {
     int r = db_exec(
@@ -161,7 +176,8 @@ int delivered_forget(struct store *s, const struct queue_event *ev, int64_t even
     /* If nothing is missing, the day has lost events again, and they are still expected. */
     return sql_run(s->db,
                    "UPDATE delivered_days SET missing = max(missing - 1, 0), changed = changed + 1,"
-                   " events = max(events - (missing = 0), 0) WHERE project = ?1 AND day ="
+                   " resent = 1, events = max(events - (missing = 0), 0)"
+                   " WHERE project = ?1 AND day ="
                    " (SELECT day FROM " LOST_DAYS HAS_EVENT " ORDER BY missing DESC)",
                    SQL_ARGS(SQL_INT(ev->project), SQL_INT(event_id)), e);
 }

@@ -31,6 +31,16 @@
     "ALTER TABLE project_deletions ADD COLUMN purged_below INTEGER NOT NULL DEFAULT 0;"         \
     "ALTER TABLE project_deletions ADD COLUMN returned INTEGER NOT NULL DEFAULT 0;"
 
+/* For a deletion from before it, release 0.4.0 could set purged_below above the first events of a
+ * later project with the same name. */
+#define SCHEMA_DELIVERED_COPIES                                                             \
+    "ALTER TABLE delivered_days ADD COLUMN resent INTEGER NOT NULL DEFAULT 0;"              \
+    "ALTER TABLE delivered_days ADD COLUMN copies INTEGER NOT NULL DEFAULT 0;"              \
+    "UPDATE delivered_days SET resent = 1 WHERE lost_through > 0;"                          \
+    "UPDATE project_deletions AS d SET purged_below = 0, returned = 0 WHERE purged_below >" \
+    " (SELECT min(first_id) FROM delivered_days JOIN projects p ON p.id = project"          \
+    "  WHERE p.name = d.name);"
+
 #define VERIFY_DELIVERED                                                               \
     "SELECT project, 0, 'delivered events of project ' || project || ': ' || CASE"     \
     " WHEN project NOT IN (SELECT id FROM projects) THEN 'the project does not exist'" \
@@ -40,7 +50,7 @@
 /* An SQL condition on a row `d` of delivered_days: the project's retention may have deleted it. */
 #define DAY_HAS_EXPIRED                                                  \
     "EXISTS(SELECT 1 FROM event_retention r WHERE r.project = d.project" \
-    " AND (d.day < expired_ms / 86400000 OR days > 0 AND d.day < unixepoch() / 86400 - days))"
+    " AND d.day < expired_ms / 86400000 AND min(d.first_id, d.last_id) < below_id)"
 /* An SQL condition on a row `a` of mutation_audit: no later mutation has replaced it. */
 #define MUTATION_IS_NEWEST                                                         \
     "NOT EXISTS(SELECT 1 FROM mutation_audit n INDEXED BY mutation_heads"          \
@@ -135,6 +145,9 @@ int delivered_may_be_lost(struct store *s, struct slice project, const struct qu
  * receipt must have been flushed. Does nothing if it has another event ID by now. */
 int delivered_forget(struct store *s, const struct queue_event *ev, int64_t event_id,
                      struct err *e) MUST_CHECK;
+/* Records that second copies are about to be deleted, so that they will not count as lost. `found`
+ * is a JSON object whose array `counted` has the project's name, the day and the id of each. */
+int delivered_expect_removal(struct store *s, struct slice found, struct err *e) MUST_CHECK;
 int delivered_accept_losses(struct store *s, struct err *e) MUST_CHECK;
 
 #endif

@@ -5,13 +5,12 @@
 
 #include "base/hash.h"
 #include "store/persons/persons.h"
+#include "store/queue/suppression.h"
 #include "store/sql.h"
+#include "json/field.h"
 #include "json/read.h"
 
 #define SCAN_ROWS_MAX 100000 /* a long read would hold up checkpoints */
-#define IN_TIME       "(?3 = 0 OR received_ms <= ?3)"
-#define PAGE_ARGS(page) \
-    SQL_ARGS(SQL_INT((page)->project), SQL_INT((page)->after), SQL_INT((page)->ids.through_ms))
 
 static const char *const id_names[] = {"distinct_id", "$distinct_id", "userId", "anonymousId"};
 #define ID_NAME_COUNT (sizeof id_names / sizeof *id_names)
@@ -162,16 +161,19 @@ static int visit_rejected(void *ctx, struct sqlite3_stmt *row, struct err *e)
 
 int erase_find_rejected(struct sqlite3 *db, struct erase_page *page, struct err *e)
 {
-    return sql_each(db,
-                    "SELECT id, text FROM rejected WHERE project = ?1 AND id > ?2 AND " IN_TIME
-                    " ORDER BY id",
-                    PAGE_ARGS(page), visit_rejected, page, e);
+    return sql_each(
+        db,
+        "SELECT id, text FROM rejected WHERE project = ?1 AND id > ?2"
+        " AND (?3 = 0 OR received_ms <= ?3) ORDER BY id",
+        SQL_ARGS(SQL_INT(page->project), SQL_INT(page->after), SQL_INT(page->ids.until_ms)),
+        visit_rejected, page, e);
 }
 
 static int visit_queued(void *ctx, struct sqlite3_stmt *row, struct err *e)
 {
     struct erase_page *page = ctx;
-    struct erase_match match = {.id = sqlite3_column_int64(row, 0)};
+    struct erase_match match = {.id = sqlite3_column_int64(row, 0),
+                                .changed_ms = sqlite3_column_int64(row, 3)};
     int r = sql_column_uuid(row, 1, &match.uuid, e);
 
     match.remote.event_id = match.id; /* a held event's receipt may have been pruned */
@@ -182,23 +184,21 @@ int erase_find_queued(struct sqlite3 *db, struct erase_page *page, struct err *e
 {
     return sql_each(
         db,
-        "SELECT id, uuid, iif(project = ?1 AND " IN_TIME
-        ", distinct_id, '') FROM events WHERE id > ?2"
+        "SELECT id, uuid, iif(project = ?1, distinct_id, ''), received_ms FROM events WHERE id > ?2"
         " UNION ALL SELECT id, uuid, iif(EXISTS(SELECT 1 FROM mutation_audit a"
         "  WHERE a.project = ?1 AND a.uuid = h.uuid AND a.state <> 'cancelled'), '', distinct_id)"
-        " FROM events_held h WHERE project = ?1 AND id > ?2 AND " IN_TIME " ORDER BY 1",
-        PAGE_ARGS(page), visit_queued, page, e);
+        ", received_ms FROM events_held h WHERE project = ?1 AND id > ?2 ORDER BY 1",
+        SQL_ARGS(SQL_INT(page->project), SQL_INT(page->after)), visit_queued, page, e);
 }
 
 static int visit_mutation(void *ctx, const struct mutation *m, struct err *e)
 {
     struct erase_page *page = ctx;
+    const struct erase_match match = {
+        m->revision, m->uuid, {.event_id = m->event_id, .revision = m->revision}, m->accepted_ms};
 
     (void)e;
-    return add_row(page, (struct erase_match){.id = m->revision, .uuid = m->uuid},
-                   !m->deletion &&
-                       (page->ids.through_ms == 0 || m->accepted_ms <= page->ids.through_ms) &&
-                       has_distinct_id(m->payload, &page->ids));
+    return add_row(page, match, !m->deletion && has_distinct_id(m->payload, &page->ids));
 }
 
 int erase_find_corrected(struct sqlite3 *db, struct erase_page *page, struct err *e)
@@ -207,6 +207,74 @@ int erase_find_corrected(struct sqlite3 *db, struct erase_page *page, struct err
         .outbox = true, .project = page->project, .after_revision = page->after};
 
     return mutation_each(db, &filter, visit_mutation, page, e);
+}
+
+/* Returns 1 if the row came before the erasure that is being repeated, 0, or an error. */
+static int came_first(struct store *s, const struct erase_ids *ids, const struct erase_match *match,
+                      struct err *e)
+{
+    int64_t covered = 0;
+    int r =
+        sql_numbers(store_db(s),
+                    "SELECT " ERASURE_COVERS
+                    " FROM (SELECT ?1 AS below_id, ?2 AS below_revision, ?3 AS until_ms) erased,"
+                    " (SELECT ?4 AS event_id, ?5 AS revision, ?6 AS changed_ms) event",
+                    SQL_ARGS(SQL_INT(ids->below_id), SQL_INT(ids->below_revision),
+                             SQL_INT(ids->until_ms), SQL_INT(match->remote.event_id),
+                             SQL_INT(match->remote.revision), SQL_INT(match->changed_ms)),
+                    &covered, e);
+
+    return r != 0 ? r : covered != 0;
+}
+
+static int judge_pending(struct store *s, const struct erase_ids *ids, int64_t revision,
+                         struct err *e)
+{
+    struct arena arena = {0};
+    struct slice row;
+    int r = mutation_payload(store_db(s), revision, &arena, &row, e);
+
+    if (r == 0 && !has_distinct_id(row, ids) && json_raw_or_empty(row, "distinct_id").len != 0) {
+        r = ERASE_BEING_REASSIGNED;
+    }
+    arena_free(&arena);
+    return r;
+}
+
+/* The content of an applied correction is not kept. Once it is given up, the older row counts. */
+static int judge_lost(struct store *s, int64_t revision, struct err *e)
+{
+    int64_t error = 0;
+    int r = sql_numbers(store_db(s), "SELECT error_code FROM mutation_audit WHERE revision = ?1",
+                        SQL_ARGS(SQL_INT(revision)), &error, e);
+
+    if (r != 0 || error == MUTATION_ERROR_GIVEN_UP) {
+        return r;
+    }
+    return err_set(e, ERR_CONFLICT,
+                   "ClickHouse lacks revision %lld, which may give an event to another user; "
+                   "repeat that correction, delete its event or accept the loss",
+                   (long long)revision);
+}
+
+int erase_judge(struct store *s, const struct erase_page *page, const struct erase_match *match,
+                bool delivered, struct event_head *head, struct err *e)
+{
+    int r = page->ids.until_ms != 0 ? came_first(s, &page->ids, match, e) : 1;
+
+    if (r <= 0) {
+        return r < 0 ? r : ERASE_LEAVE;
+    }
+    r = mutation_head(s, page->project, &match->uuid, &match->remote, head, e);
+    if (r != 0 || head->deleted || head->rejected || head->revision == match->remote.revision) {
+        return r < 0 ? r : ERASE_DELETE;
+    }
+    /* A correction has replaced the row that matched. */
+    if (head->pending) {
+        return judge_pending(s, &page->ids, head->revision, e);
+    }
+    bool is_repeated = page->ids.hashed_in.len != 0, searched_later = !delivered && !head->queued;
+    return is_repeated || searched_later ? ERASE_LEAVE : judge_lost(s, head->revision, e);
 }
 
 int erase_remove_rejected(struct store *s, int64_t project, int64_t id, struct err *e)

@@ -15,14 +15,16 @@ struct erase_ids {
     size_t count;
     struct slice id[ERASE_IDS_MAX];
     struct slice hashed_in; /* a project's name, if these are the ids' hashes in hex */
-    int64_t through_ms;     /* unless it is 0, what was received later is left alone */
+    /* Of an erasure that is repeated, as in ERASURE_COVERS. Otherwise they are 0. */
+    int64_t below_id, below_revision, until_ms;
 };
 void erase_ids_sort(struct erase_ids *ids);
 
 struct erase_match {
     int64_t id; /* the row that matched */
     struct uuid uuid;
-    struct event_head remote; /* if it was found in ClickHouse */
+    struct event_head remote; /* the event ID and revision of the row */
+    int64_t changed_ms;       /* when it was received or corrected */
 };
 
 struct erase_page {
@@ -43,6 +45,11 @@ int erase_body_names_user(struct slice body, const struct erase_ids *ids, struct
 int erase_find_queued(struct sqlite3 *db, struct erase_page *page, struct err *e) MUST_CHECK;
 /* Events that a correction in the outbox assigns to the user. */
 int erase_find_corrected(struct sqlite3 *db, struct erase_page *page, struct err *e) MUST_CHECK;
+/* In a store job: what to do with the event of a match. Fills *head, and returns one of these, or an
+ * error. That is ERR_CONFLICT if nobody can tell whose event it is. */
+enum erase_verdict { ERASE_DELETE, ERASE_LEAVE, ERASE_BEING_REASSIGNED };
+int erase_judge(struct store *s, const struct erase_page *page, const struct erase_match *match,
+                bool delivered, struct event_head *head, struct err *e) MUST_CHECK;
 /* In a store job. Returns 1, or 0 if the entry is gone already. */
 int erase_remove_rejected(struct store *s, int64_t project, int64_t id, struct err *e) MUST_CHECK;
 

@@ -8,8 +8,9 @@ int suppression_add_id(struct sqlite3 *db, int64_t project, const struct uuid *h
 {
     return sql_run(db,
                    "INSERT INTO suppressions SELECT name, ?2, created_ms, " SUPPRESSED_ID
-                   " + ?3, (SELECT value FROM meta WHERE meta.name = 'next_event_id'), ?4"
-                   " FROM projects WHERE id = ?1" SUPPRESSION_UPSERT,
+                   " + ?3, (SELECT value FROM meta WHERE meta.name = 'next_event_id'), ?4,"
+                   " 1 + ifnull((SELECT value FROM meta WHERE meta.name = 'last_revision'), 0)"
+                   " FROM projects WHERE id = ?1" SUPPRESSION_MERGE,
                    SQL_ARGS(SQL_INT(project), SQL_UUID(hash), SQL_INT(physical),
                             SQL_INT((int64_t)os_clock_real_ms())),
                    e);
@@ -27,8 +28,11 @@ int suppression_covers(struct sqlite3 *db, struct sqlite3_stmt **kept,
                        const struct returning_event *event, struct err *e)
 {
     static const char sql[] =
-        "SELECT 1 FROM suppressions WHERE project_name IN (?1, ?2) AND hash IN (?3, ?4, ?5)"
-        " AND (kind >= " SUPPRESSED_ID " OR revision > ?6) AND until_ms >= ?7"
+        "SELECT 1 FROM (SELECT *, revision AS below_id FROM suppressions) AS erased,"
+        " (SELECT ?6 AS revision, ?7 AS changed_ms, ?8 AS event_id) AS event"
+        " WHERE project_name IN (?1, ?2) AND hash IN (?3, ?4, ?5)"
+        " AND iif(kind >= " SUPPRESSED_ID ", " ERASURE_COVERS
+        ", erased.revision > ?6 AND until_ms >= ?9)"
         " UNION ALL SELECT 1 FROM projects p CROSS JOIN mutation_audit a INDEXED BY mutation_heads"
         " WHERE p.name IN (?1, ?2) AND a.project = p.id AND uuid = ?5 AND revision > ?6"
         " AND (kind = 'deletion' OR state <> 'cancelled')";
@@ -41,6 +45,7 @@ int suppression_covers(struct sqlite3 *db, struct sqlite3_stmt **kept,
                                 SQL_ARGS(SQL_TEXT(event->project[0]), SQL_TEXT(event->project[1]),
                                          SQL_UUID(&event->id_hash[0]), SQL_UUID(&event->id_hash[1]),
                                          SQL_UUID(&event->uuid), SQL_INT(event->revision),
+                                         SQL_INT(event->changed_ms), SQL_INT(event->id),
                                          SQL_INT(event->received_ms)),
                                 note_found, &found, e);
     return r != 0 ? r : found;

@@ -37,6 +37,27 @@
     " AND i.deleted_us / 1000 BETWEEN x.requested_ms AND iif(x.finished_ms, x.finished_ms, "       \
     "1e15)" SUPPRESSION_UPSERT ";"
 
+/* An id's below_revision is the next revision at its erasure, or 0 if that is unknown. */
+#define SCHEMA_SUPPRESSION_BOUNDS                                                                  \
+    "ALTER TABLE suppressions ADD COLUMN below_revision INTEGER NOT NULL DEFAULT 0;"               \
+    "DROP TRIGGER mutation_suppressed;"                                                            \
+    "CREATE TRIGGER mutation_suppressed AFTER DELETE ON mutation_audit WHEN old.kind = 'deletion'" \
+    " OR old.state <> 'cancelled' OR old.error_code IS NULL BEGIN INSERT INTO suppressions"        \
+    " SELECT name, old.uuid, created_ms, old.kind = 'deletion', old.revision, old.accepted_ms, 0"  \
+    " FROM projects WHERE id = old.project" SUPPRESSION_UPSERT "; END;"
+#define SUPPRESSION_MERGE \
+    SUPPRESSION_UPSERT ", below_revision = max(below_revision, excluded.below_revision)"
+
+/* Conditions for SQLite and ClickHouse, on a user's row `event` and that user's erasure `erased`.
+ * The second holds if the row came first. Unless the first holds too, only the clock says so. */
+#define ERASURE_IS_BOUNDED                        \
+    "(erased.below_id > 0 AND event.event_id > 0" \
+    " AND (event.revision = 0 OR erased.below_revision > 0 OR event.event_id >= erased.below_id))"
+#define ERASURE_COVERS                                                        \
+    "(CASE WHEN " ERASURE_IS_BOUNDED " THEN event.event_id < erased.below_id" \
+    " AND (event.revision = 0 OR event.revision < erased.below_revision)"     \
+    " ELSE event.changed_ms <= erased.until_ms END)"
+
 #define VERIFY_SUPPRESSIONS                                                                   \
     "SELECT project_name, hash, 0, 'suppression of project ' || project_name || ': ' || CASE" \
     " WHEN length(hash) <> 16 OR max(kind NOT BETWEEN 0 AND 3) THEN 'it is damaged'"          \
@@ -52,7 +73,7 @@ struct returning_event {
     struct slice project[2];
     struct uuid id_hash[2]; /* of its distinct id, in each of them */
     struct uuid uuid;
-    int64_t revision, received_ms;
+    int64_t id, revision, received_ms, changed_ms;
 };
 /* Returns 1 if either project has erased, deleted or corrected it, 0 if not, or an error. *kept
  * starts as NULL, and the caller finalizes it. */

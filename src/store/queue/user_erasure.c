@@ -7,6 +7,7 @@
 #include "store/node_state.h"
 #include "store/persons/person_refusals.h"
 #include "store/projects/project_deletion.h"
+#include "store/projects/review.h"
 #include "store/queue/delivered.h"
 #include "store/queue/suppression.h"
 
@@ -102,19 +103,42 @@ static int copy_id(void *ctx, struct sqlite3_stmt *row, struct err *e)
     return sql_column_copy(row, 0, g->arena, &g->ids->id[g->ids->count++], e);
 }
 
+/* An erasure is repeated if it is carried, or was requested before the latest restore. */
+static int read_bounds(struct sqlite3 *db, const struct user_erasure *x, struct erase_ids *out,
+                       struct err *e)
+{
+#define BOUNDS(pick)                                                                      \
+    "SELECT " pick "(revision) AS below_id, " pick "(below_revision), " pick "(until_ms)" \
+    " FROM suppressions WHERE kind >= " SUPPRESSED_ID " AND (project_name, created_ms)"   \
+    " = (SELECT name, created_ms FROM projects WHERE id = ?2) AND "
+#define OF_GROUP " FROM user_erasure_ids WHERE erasure = ?1 AND search = " IN_GROUP ")"
+    enum { BELOW_ID, BELOW_REVISION, UNTIL_MS, COLUMNS };
+    int64_t bounds[COLUMNS] = {0};
+    int r = sql_numbers(db,
+                        x->carried
+                            ? BOUNDS("min") "lower(hex(hash)) IN (SELECT distinct_id" OF_GROUP
+                            : BOUNDS("max") "hash IN (SELECT hash" OF_GROUP
+                                            " GROUP BY project_name HAVING below_id < " RESTORED_US,
+                        SQL_ARGS(SQL_INT(x->id), SQL_INT(x->project)), bounds, e);
+
+    out->below_id = bounds[BELOW_ID];
+    out->below_revision = bounds[BELOW_REVISION];
+    out->until_ms = x->carried && bounds[UNTIL_MS] == 0 ? x->requested_ms : bounds[UNTIL_MS];
+    return r;
+}
+
 int user_erasure_group(struct sqlite3 *db, const struct user_erasure *x, struct arena *arena,
                        struct erase_ids *out, struct err *e)
 {
     out->count = 0;
     out->hashed_in = slice_cstr(x->carried ? x->project_name : "");
-    out->through_ms = x->carried ? x->requested_ms : 0;
     int r = sql_each(db,
                      "SELECT distinct_id FROM user_erasure_ids WHERE erasure = ?1"
                      " AND search = " IN_GROUP " LIMIT ?2",
                      SQL_ARGS(SQL_INT(x->id), SQL_INT(ERASE_IDS_MAX)), copy_id,
                      &(struct group){arena, out}, e);
     erase_ids_sort(out);
-    return r;
+    return r != 0 ? r : read_bounds(db, x, out, e);
 }
 
 int user_erasure_backlog(struct sqlite3 *db, const struct user_erasure *x,
@@ -193,14 +217,22 @@ int user_erasure_remove_id(struct store *s, int64_t project, const struct uuid *
 struct change {
     struct store *s;
     struct user_erasure *x;
+    bool is_request;
 };
 
 /* The text is empty if only the hash is known. */
 static int add_id(struct change *c, const struct uuid *hash, struct slice text, bool root,
                   struct err *e)
 {
-    int r = suppression_add_id(store_db(c->s), c->x->project, hash, c->x->physical, e);
+    int64_t known = 0;
+    int r = sql_numbers(store_db(c->s),
+                        "SELECT 1 FROM user_erasure_ids WHERE erasure = ?1 AND hash = ?2",
+                        SQL_ARGS(SQL_INT(c->x->id), SQL_UUID(hash)), &known, e);
 
+    /* Later steps must not extend the record to events that arrived after the request. */
+    if (r == 0 && (c->is_request || known == 0)) {
+        r = suppression_add_id(store_db(c->s), c->x->project, hash, c->x->physical, e);
+    }
     return r != 0
                ? r
                : sql_run(store_db(c->s),
@@ -315,7 +347,14 @@ static int remove_id(void *ctx, struct sqlite3_stmt *row, struct err *e)
     struct uuid hash;
     int r = sql_column_uuid(row, 0, &hash, e);
 
-    r = r != 0 ? r : suppression_add_id(store_db(c->s), c->x->project, &hash, c->x->physical, e);
+    int64_t recorded = 0; /* release 0.2.0 had no such records */
+    r = r != 0 ? r
+               : sql_numbers(store_db(c->s),
+                             "SELECT 1 FROM suppressions WHERE project_name = ?1 AND hash = ?2",
+                             SQL_ARGS(SQL_CSTR(c->x->project_name), SQL_UUID(&hash)), &recorded, e);
+    if (r == 0 && recorded == 0) {
+        r = suppression_add_id(store_db(c->s), c->x->project, &hash, c->x->physical, e);
+    }
     r = r != 0 ? r : user_erasure_remove_id(c->s, c->x->project, &hash, e);
     c->x->count[ERASED_PROFILES] += r > 0;
     return r < 0 ? r : 0;
@@ -353,7 +392,7 @@ static int note_revision(struct store *s, struct user_erasure *x, struct err *e)
 
 int user_erasure_end_group(struct store *s, struct user_erasure *x, struct err *e)
 {
-    struct change c = {s, x};
+    struct change c = {s, x, false};
     int r = sql_run(store_db(s),
                     "UPDATE user_erasure_ids SET search = " SEARCHED
                     " WHERE erasure = ?1 AND search = " IN_GROUP,
@@ -431,7 +470,7 @@ int user_erasure_request(struct store *s, struct user_erasure *x, const struct e
     const struct uuid subject =
         ids->count == 0 ? *person
                         : person_id_hash(slice_cstr(x->project_name), ids->id[ids->count - 1]);
-    struct change c = {s, x};
+    struct change c = {s, x, true};
     int r = open_row(s, x, &subject, e);
 
     for (size_t i = 0; r == 0 && i < ids->count; i++) {

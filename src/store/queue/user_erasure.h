@@ -74,7 +74,7 @@ struct user_erasure {
     enum erasure_step step;
     bool whole, physical;
     /* A restore added it, with a subject of zeros. Its ids are hashes in hex, it covers only what
-     * was received up to requested_ms, and the restore has changed the persons. */
+     * came before their first erasure, and the restore has changed the persons. */
     bool carried;
     bool blocked; /* it does not continue without an operator */
     char project_name[PROJECT_NAME_MAX + 1];
