@@ -12,6 +12,7 @@ import pathlib
 import shutil
 import signal
 import socket
+import stat
 import subprocess
 import sys
 import tempfile
@@ -27,8 +28,11 @@ pytest_plugins = ["tiers"]
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = os.environ.get("TALLYMAN", str(ROOT / "build" / "tallyman"))
 # Test data belongs on a real disk. A Unix socket path is limited to 107 bytes, so a deep clone cannot hold it.
-SCRATCH = ROOT / "build" / "tmp" if len(bytes(ROOT)) <= 35 else pathlib.Path("/var/tmp")
+# Nor can a clone in a private folder, because some tests act as another user.
+SCRATCH = ROOT / "build" / "tmp"
 SCRATCH.mkdir(parents=True, exist_ok=True)
+if len(bytes(ROOT)) > 35 or not all(path.stat().st_mode & stat.S_IXOTH for path in (SCRATCH, *SCRATCH.parents)):
+    SCRATCH = pathlib.Path("/var/tmp")
 HISTORY_INTERFACE = {"test_erase", "test_filters", "test_groundhog", "test_head", "test_history", "test_proofs", "test_retire",
                      "test_rollback"}
 # The host must not change an answer, so every program that a test starts gets a zone far from UTC and a decimal comma.
