@@ -32,7 +32,7 @@ PLANS = ("select JSONExtractString(properties, 'plan') as plan, count() as event
          "from events group by plan order by plan")
 # By command, the start of each line whose rest is an explanation, or depends on the clock, the machine or the build.
 VOLATILE = {"status$": r"\S+", "engine check": "parts", "schema": r"[a-z_]+ +\S+", "person search": "delivery",
-            "person erasure ": r"\w+ +(erased|kept)|waiting_for", "verify --chain": "queue:|engine:",
+            "person erasure ": r"\w+ +(erased|kept)|waiting_for", "verify --chain": "queue:|engine:|Resend",
             "saved-query save": "updated_at"}
 
 
@@ -52,7 +52,7 @@ def write_history(server, directory):
     return proven
 
 
-def write_finished_work(server, stored):
+def write_finished_work(server, stored, wait_for_columns=True):
     site = Site(server, stored).open()
     key = site.key("project:manage", "query:read")
     hook = Hook(site, f"http://{WEBHOOK_ADDRESS}/hooks/shop", key, names=["refused"])
@@ -71,7 +71,8 @@ def write_finished_work(server, stored):
     stored["finished"], = site.erasures()
     stored["file"] = write_file(server, "films", "reel.txt", b"reel")["object_id"]
     server.cli("artifact", stored["file"], "--wait", "90", check=0)
-    site.wait_for_columns()
+    if wait_for_columns:
+        site.wait_for_columns()
 
 
 def write_pending_work(site, stored):

@@ -29,8 +29,8 @@ def upgraded(workdir, request):
     print(server.log[-8000:])
 
 
-def open_whole(server, site_class, released):
-    server.cli("verify", "--chain", check=0)
+def open_whole(server, site_class, released, verify_code=0):
+    server.cli("verify", "--chain", check=verify_code)
     site = site_class(server.start(), released).open()
     for path, expected in released["reads"].items():
         assert_contains(site.request("GET", path).json, expected, path)

@@ -1,0 +1,63 @@
+"""The current build opens and restores the data of release 17d18e1b (0.4.0), and keeps what its commands print.
+
+make_17d18e1b.py recorded the expected values from the released binary. Additions pass; removals and changes fail.
+"""
+import pytest
+
+import upgrade_support as support
+from test_bbfbfa79 import check_history_continues, check_interface, check_status_fields, check_work_finishes, open_whole
+from upgrade_support import assert_contains
+from world_17d18e1b import LOST, Site
+from world_20aeac3 import destinations
+
+RELEASED = support.recording("17d18e1b")
+
+
+@pytest.fixture
+def upgraded(workdir, request):
+    """A server that is not yet started."""
+    support.unpack("17d18e1b", workdir)
+    with destinations() as proxy:
+        server = support.FixtureServer(workdir, getattr(request, "param", "data"), proxy.flags)
+        yield server
+        server.stop()
+    print(server.log[-8000:])
+
+
+def check_later_events_survive(site, contents, erasures):
+    """Carl returned after his erasure, and `blog` has the ID of a deleted project."""
+    site.server.cli("engine", "check", check=0)
+    site.server.settle()
+    site.server.cli("backup", "backup", check=0)  # Otherwise the status reports the age of the restored backup.
+    site.server.cli("status", check=0)
+    site.server.cli("verify", "--chain", check=0)
+    assert site.is_sorted_by_time()
+    assert site.table("SELECT event FROM tallyman.events_v2 FINAL WHERE project = 'blog' OR distinct_id = 'carl' "
+                      "ORDER BY event_id") == ["later", "returned", "lost", "lost"]
+    assert site.erasures() == {RELEASED[name]: "done" for name in erasures}
+    assert_contains(site.contents(), contents, "contents")
+
+
+@pytest.mark.costly
+def test_released_data_and_interface_are_whole_and_the_loss_can_be_made_up(upgraded):
+    site = open_whole(upgraded, Site, RELEASED, verify_code=3)
+    assert not site.is_sorted_by_time()
+    check_interface(upgraded, RELEASED)
+    loss, = site.losses()
+    assert "blog" in loss and f"lacks {len(LOST)} of the events" in loss
+    check_work_finishes(site, RELEASED)
+    check_status_fields(site, RELEASED)
+    site.send_to_blog(LOST)  # They are duplicates now.
+    check_later_events_survive(site, RELEASED["final_contents"], ["finished", "unfinished"])
+    check_history_continues(upgraded)
+
+
+@pytest.mark.parametrize("upgraded", ["restored"], indirect=True)
+def test_the_backup_restores_whole_and_continues(upgraded):
+    upgraded.cli("restore", "backup", "--verify", check=0)
+    site = Site(upgraded.start(), RELEASED).open()
+    assert_contains(site.contents(), RELEASED["backup_contents"], "contents")
+    upgraded.cli("sinks", "resume", "--reviewed", check=0)
+    site.finish_work()
+    check_later_events_survive(site, RELEASED["backup_contents"], ["finished"])
+    check_history_continues(upgraded)
