@@ -99,11 +99,11 @@ listed AS (
     [('referrers', {{origin's owner}}, 0),
       ('sources', utm_source, 0),
       ('mediums', utm_medium, 0),
-      ('campaigns', fields[4], 0),
-      ('countries', fields[5], 0),
-      ('devices', fields[6], 0),
-      ('browsers', fields[7], 0),
-      ('operating_systems', fields[8], 0),
+      ('campaigns', {{campaign field}}, 0),
+      ('countries', {{country field}}, 0),
+      ('devices', {{device field}}, 0),
+      ('browsers', {{browser field}}, 0),
+      ('operating_systems', {{system field}}, 0),
       ('channels', {{channel}}, 0)]) AS row)
 
 SELECT list,
@@ -137,11 +137,11 @@ FROM {{sessions to count}}
 ARRAY JOIN
   arrayResize(arrayConcat(arrayWithConstant(length(own_parts), 1), [2, 3, 4, 5], arrayWithConstant(length(seen), 6)),
     entries, 7) AS kind_number,
-  arrayConcat(own_parts.1, ['', first_origins, entry_path, exit_path], seen, sent) AS entry_name,
-  arrayResize(arrayPushBack(own_parts.2, first_slot), entries) AS slot,
-  arrayResize(arrayConcat(own_parts.3, [views > 0, views, views > 0, views > 0]), entries, 1) AS amount,
-  arrayResize(own_parts.4, entries) AS size,
-  arrayResize(own_parts.5, entries) AS by_person
+  arrayConcat({{parts' hosts}}, ['', first_origins, entry_path, exit_path], seen, sent) AS entry_name,
+  arrayResize(arrayPushBack({{parts' slots}}, first_slot), entries) AS slot,
+  arrayResize(arrayConcat({{parts' views}}, [views > 0, views, views > 0, views > 0]), entries, 1) AS amount,
+  arrayResize({{parts' sizes}}, entries) AS size,
+  arrayResize({{parts' person flags}}, entries) AS by_person
 WHERE (is_current OR slot > 0) AND {{session is kept}}
 GROUP BY is_current, kind_number, cityHash64(entry_name), slot, by_person, amount > 0
 
@@ -169,3 +169,25 @@ FROM (
   WHERE recent AND device_type != '$crawler' AND {{profile is kept}})
 ARRAY JOIN items AS name
 GROUP BY viewed, name
+
+-- The fields of the arrays and tuples above. An alias for each would add to the time that planning takes.
+-- name: campaign field
+fields[4]
+-- name: country field
+fields[5]
+-- name: device field
+fields[6]
+-- name: browser field
+fields[7]
+-- name: system field
+fields[8]
+-- name: parts' hosts
+own_parts.1
+-- name: parts' slots
+own_parts.2
+-- name: parts' views
+own_parts.3
+-- name: parts' sizes
+own_parts.4
+-- name: parts' person flags
+own_parts.5

@@ -40,22 +40,23 @@ toUInt64OrZero(splitByChar('_', _part)[3])
 
 -- name: plan
 WITH
-  (SELECT (max(version), toUnixTimestamp64Milli(argMax(received_at, version)), argMax(checked_ms, version),
-    argMax(part_count, version), argMax(stale_hours, version), argMax(first_id, version),
-    argMax(last_id, version)) {{own state}}) AS state,
-  fromUnixTimestamp64Milli(state.2) AS stored_until,
+  (SELECT CAST((max(version), toUnixTimestamp64Milli(argMax(received_at, version)), argMax(checked_ms, version),
+      argMax(part_count, version), argMax(stale_hours, version), argMax(first_id, version), argMax(last_id, version)),
+    'Tuple(version UInt64, until_ms Int64, checked_ms UInt64, parts UInt64, hours Array(UInt32), edition UInt64, block UInt64)')
+    {{own state}}) AS state,
+  fromUnixTimestamp64Milli(state.until_ms) AS stored_until,
   (SELECT groupUniqArray(toRelativeHourNum(received_at))
-    {{own events}} AND received_at < stored_until AND inserted_at >= state.3
-    AND ({{local}} OR {{last block of the part}} > state.7)) AS changed_hours,
+    {{own events}} AND received_at < stored_until AND inserted_at >= state.checked_ms
+    AND ({{local}} OR {{last block of the part}} > state.block)) AS changed_hours,
   arrayFilter(hour -> hour > 0, groupUniqArray(if({{unwanted}}, toRelativeHourNum(received_at), 0))) AS unwanted_hours,
-  arrayDistinct(arrayConcat(state.5, changed_hours, unwanted_hours)) AS hours,
+  arrayDistinct(arrayConcat(state.hours, changed_hours, unwanted_hours)) AS hours,
   length(hours) > {{hours max}} AS too_many,
-  countIf(received_at < stored_until AND (empty(state.5) OR NOT has(state.5, toRelativeHourNum(received_at)))) AS counted
-SELECT state.1 AS last_version,
-  if(too_many, toInt64(arrayMin(hours)) * 3600000, state.2) AS until_ms,
+  countIf(received_at < stored_until AND (empty(state.hours) OR NOT has(state.hours, toRelativeHourNum(received_at)))) AS counted
+SELECT state.version AS last_version,
+  if(too_many, toInt64(arrayMin(hours)) * 3600000, state.until_ms) AS until_ms,
   if(too_many, '', arrayStringConcat(hours, ',')) AS stale,
   countIf(received_at < stored_until) AS parts_before,
-  toUInt8(counted = state.4 AND (state.1 = 0 OR state.6 = {{edition}})) AS intact,
+  toUInt8(counted = state.parts AND (state.version = 0 OR state.edition = {{edition}})) AS intact,
   toUInt8(notEmpty(hours) OR count() > counted) AS needs_repair,
   toUInt8(notEmpty(hours) OR (SELECT count() {{own events}} AND received_at >= stored_until
     AND timestamp >= toDateTime64({{since}}, 6) AND timestamp < toDateTime64({{before}}, 6)) > 0) AS incomplete,
@@ -69,24 +70,29 @@ SETTINGS final = 0{{no condition cache}}
 -- slice in checked_ms, and a state has its stale slices in `offsets`.
 -- name: stale slices
 WITH
-  (SELECT (any(checked_ms), any(last_id), any(stale_hours), any(offsets))
+  (SELECT CAST((any(checked_ms), any(last_id), any(stale_hours), any(offsets)),
+      'Tuple(checked_ms UInt64, block UInt64, hours Array(UInt32), slices Array(UInt32))')
     {{own state}} AND version = {{last version}}) AS state,
   (SELECT arraySort(arrayDistinct(arrayConcat(groupUniqArray(toInt64(checked_ms)),
       arrayFlatten(arrayMap(hour -> [toInt64(hour) * 3600000, toInt64(hour + 1) * 3600000], [{{hours}}])))))
     {{own parts}} AND toRelativeHourNum(received_at) IN ({{hours}})) AS bounds,
   (SELECT groupUniqArray({{hours max}} + {{slices max}} + 1)(roundDown(toUnixTimestamp64Milli(received_at), bounds))
     {{own events}} AND toRelativeHourNum(received_at) IN ({{hours}})
-    AND received_at < fromUnixTimestamp64Milli(toInt64({{until}})) AND inserted_at >= state.1
-    AND ({{local}} OR {{last block of the part}} > state.2)) AS starts,
+    AND received_at < fromUnixTimestamp64Milli(toInt64({{until}})) AND inserted_at >= state.checked_ms
+    AND ({{local}} OR {{last block of the part}} > state.block)) AS starts,
   arrayMap(start -> [toUInt32(intDiv(start, 3600000)), toUInt32(start % 3600000),
     toUInt32(bounds[indexOf(bounds, start) + 1] - start + start % 3600000)], starts) AS changed,
-  arrayMap(i -> arraySlice(state.4, i, 3), range(1, length(state.4), 3)) AS saved,
-  arrayConcat(arrayFilter(hour -> NOT arrayExists(slice -> slice[1] = hour, saved), state.3),
-    arrayMap(slice -> slice[1], arrayFilter(slice -> slice[3] - slice[2] = 3600000, changed))) AS whole_hours,
-  arrayFilter(slice -> NOT has(whole_hours, slice[1]), arrayDistinct(arrayConcat(saved, changed))) AS slices
+  arrayMap(i -> arraySlice(state.slices, i, 3), range(1, length(state.slices), 3)) AS saved,
+  arrayConcat(arrayFilter(hour -> NOT arrayExists(slice -> {{slice's hour}} = hour, saved), state.hours),
+    arrayMap(slice -> {{slice's hour}}, arrayFilter(slice -> {{slice's length}} = 3600000, changed))) AS whole_hours,
+  arrayFilter(slice -> NOT has(whole_hours, {{slice's hour}}), arrayDistinct(arrayConcat(saved, changed))) AS slices
 SELECT if(length(starts) > {{hours max}} + {{slices max}} OR length(slices) > {{slices max}}, '',
   arrayStringConcat(arrayFlatten(slices), ',')) AS stale
 SETTINGS final = 0, {{in the background}}{{no condition cache}}
+-- name: slice's hour
+slice[1]
+-- name: slice's length
+slice[3] - slice[2]
 
 -- name: began in period
 began >= toDateTime64({{since}}, 6) AND began < toDateTime64({{before}}, 6)
