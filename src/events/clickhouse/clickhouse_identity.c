@@ -136,7 +136,7 @@ static uint64_t invitation(const char *location)
 /* The tables of an Ordinary database have no UUID. */
 static uint64_t key_of(struct slice identity, const char *location)
 {
-    bool has_uuid = memmem(identity.ptr, identity.len, " 00000000-0000-", 15) == NULL;
+    bool has_uuid = memmem(identity.ptr, identity.len, "table 00000000-", 15) == NULL;
 
     return adopted_key(identity, has_uuid ? "" : location);
 }

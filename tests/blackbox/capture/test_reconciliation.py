@@ -207,6 +207,10 @@ def test_a_later_project_of_the_same_id_keeps_its_rows_after_the_clock_is_set_ba
     server.cli("sinks", "resume", check=0)
     server.settle()
     server.sql(f"INSERT INTO {TABLE} SELECT * FROM default.saved")
+    if history == "upgrade":
+        server.settle()
+        assert "1 events" in site.problems()["deletion_needs_review"] and len(visible(site)) == 2
+        server.cli("sinks", "adopt", "--reviewed", check=0)
     check_clean(site)
     assert visible(site) == uuids(later)
     assert column(server, "SELECT DISTINCT distinct_id FROM tallyman.person_ids_v1") == ["new"]
@@ -316,6 +320,8 @@ def test_events_from_before_the_upgrade_are_counted_from_clickhouse(server):
         assert server.stop() == 0
         edit_database(server, "DROP TABLE delivered_days; DROP TABLE compared_days; DROP INDEX mutation_lost; "
                               "ALTER TABLE project_deletions DROP purged_below; "
+                              "ALTER TABLE suppressions DROP below_revision; ALTER TABLE event_retention DROP below_id;"
+                              "ALTER TABLE event_retention DROP trusted_ms; ALTER TABLE event_retention DROP waited_ms;"
                               "ALTER TABLE project_deletions DROP returned; PRAGMA user_version = 27")
         server.start()
         check_clean(site)

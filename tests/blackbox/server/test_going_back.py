@@ -88,7 +88,7 @@ def test_a_wrong_retention_and_a_wrong_project_deletion_are_undone(shop, minio, 
     shop.run("backup", *shop.place)
     assert "8 captured events" in run("restore", *shop.place, "--list").stdout
     # A held retention stands in for a deletion that has not reached the rows yet.
-    edit_database(shop.server, "INSERT INTO event_retention SELECT id, 3, 0, 0 FROM projects"
+    edit_database(shop.server, "INSERT INTO event_retention SELECT id, 3, 0, 0, 0, 0, 0 FROM projects"
                                f" WHERE name = '{shop.name}'")
     assert "still deleting" in shop.recover("--yes", code=1)
     shop.decide()
