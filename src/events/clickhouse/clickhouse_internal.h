@@ -84,6 +84,8 @@ void clickhouse_drop_ddl_output(struct net_answer *a, struct slice sql);
 bool clickhouse_written_rows(const struct net_answer *a, uint64_t *out);
 /* Adds the label and ClickHouse's message, which must hold no event data, to r->text. */
 void clickhouse_quote_error(const struct net_answer *a, const char *label, struct sink_result *r);
+/* Appends the statement's first keywords, and the error's name or, if that is safe, its message. */
+void clickhouse_name_error(const struct net_answer *a, struct slice sql, struct sink_result *r);
 /* The same for any statement, but only if the message names a setting or a grant. */
 void clickhouse_explain_refusal(const struct net_answer *a, const char *label,
                                 struct sink_result *r);

@@ -132,6 +132,7 @@ static void update_object(struct script *s, const struct object *o, uint64_t sta
         put_create(&s->sql, o, s->target->database, s->target->shards->cluster, "");
         if (!script_send(s) && is_sessions(o) && (state & EXISTS) != 0) {
             (void)script_allow(s, CODE_ACCESS_DENIED); /* an earlier release's view still works */
+            (void)script_allow(s, CODE_UNSUPPORTED_METHOD);
         }
     } else if ((state & EXISTS) != 0) {
         script_run(s, "DROP TABLE IF EXISTS %s.%s", o->database, o->name);

@@ -338,7 +338,10 @@ static int check_next_table(struct guard *g, struct err *e)
     FOR_EACH_PART (p, &found) {
         if (r == 0 && p->place == PLACE_DETACHED) {
             r = part_remove(g->inventory.data, p, e);
-        } else if (r == 0 && part_is_active(&found, p)) {
+        }
+    }
+    FOR_EACH_PART (p, &found) {
+        if (r == 0 && part_is_active(&found, p)) {
             r = part_check_files(g->inventory.data, p, CHECK_CONTENTS, &g->stopping, e);
             r = r == ERR_NOT_FOUND ? 0 : r;
         }

@@ -6,6 +6,7 @@
 
 /* The numbers that Tallyman gives itself, or acts on. */
 enum code {
+    CODE_UNSUPPORTED_METHOD = 1,
     CODE_NO_SUCH_COLUMN = 16,
     CODE_BAD_ARGUMENTS = 36,
     CODE_NOT_IMPLEMENTED = 48,

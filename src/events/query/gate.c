@@ -294,7 +294,9 @@ static bool node_passes(const struct node *n, bool in_table, char reason[GATE_RE
     if (slice_eq(n->kind, SLICE("Identifier")) && reaches(n->name)) {
         return refuse(reason, "this is the name of a function that is not allowed: ", n->name);
     }
-    if (slice_eq(n->name, SLICE("system.processes"))) { /* libchdb needs no grant for it */
+    /* libchdb needs no grant for these. */
+    if (slice_eq(n->name, SLICE("system.processes")) ||
+        slice_eq(n->name, SLICE("system.detached_parts"))) {
         return refuse(reason, "this table is not available: ", n->name);
     }
     if (slice_eq(n->kind, SLICE("QueryParameter"))) {
