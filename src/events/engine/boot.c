@@ -48,13 +48,14 @@ static const char *const tables[] = {
     COMMENTED(PROPERTY_DATABASE, name, create, VIEW_VERSION " of " EVENTS_TABLE)
 #define VIEW(name, list, table)           VERSIONED("q", name, EMBEDDED_VIEW(name, list, table))
 #define VERSIONED(database, name, create) COMMENTED(database, name, create, VIEW_VERSION)
-#define COMMENTED(database, name, create, comment)                               \
-    {                                                                            \
-        "\n" database "." name " " comment "\n", create " COMMENT '" comment "'" \
+#define COMMENTED(database, name, create, comment)                                                 \
+    {                                                                                              \
+        "\n" database "." name " " comment "\n", "DROP VIEW IF EXISTS " database "." name " SYNC", \
+            create " COMMENT '" comment "'"                                                        \
     }
 
 struct view {
-    const char *line, *create;
+    const char *line, *drop, *create;
 };
 
 static const struct view views[] = {
@@ -75,11 +76,13 @@ static const struct view property_views[] = {
 };
 
 /* What stays of the system tables: nothing in them is about rows or other queries, except for
- * `processes`, which KILL QUERY needs. Its row policy fails any statement of a project. */
+ * `processes`, which KILL QUERY needs, and `detached_parts`, which is read before a table is
+ * dropped. Their row policies fail any statement of a project. */
 static const char drop_list[] =
     "SELECT name FROM system.tables WHERE database = 'system' AND name NOT IN ("
     "'one', 'numbers', 'numbers_mt', 'zeros', 'zeros_mt', 'tables', 'columns', 'databases', "
-    "'functions', 'table_functions', 'formats', 'data_type_families', 'processes')";
+    "'functions', 'table_functions', 'formats', 'data_type_families', 'processes', "
+    "'detached_parts')";
 
 int boot_statement(struct engine *engine, const char *sql, struct buf *data, struct err *e)
 {
@@ -130,6 +133,7 @@ static void add_event_id_index(struct engine *engine)
     }
 }
 
+/* Nobody reads these views yet. CREATE OR REPLACE would need an atomic exchange of two files. */
 static int make_views(struct engine *engine, const struct view *list, size_t count, struct err *e)
 {
     struct buf current = {0}, create = {0};
@@ -145,7 +149,8 @@ static int make_views(struct engine *engine, const struct view *list, size_t cou
             derived_put_line(&create, list[i].create, true);
             buf_put_char(&create, '\0');
             r = create.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a view")
-                              : boot_statement(engine, create.ptr, NULL, e);
+                              : boot_statement(engine, list[i].drop, NULL, e);
+            r = r != 0 ? r : boot_statement(engine, create.ptr, NULL, e);
         }
     }
     buf_free(&create);
@@ -314,6 +319,7 @@ static const struct {
     {"SELECT * FROM system.parts LIMIT 1", NULL},
     {"SELECT * FROM system.processes LIMIT 1", NULL},
     {"SELECT count() FROM system.processes", NULL},
+    {"SELECT count() FROM system.detached_parts", NULL},
     {"SELECT query FROM merge('system', '^processes$')", NULL},
     {"SELECT * FROM information_schema.tables LIMIT 1", NULL},
     {"SELECT * FROM INFORMATION_SCHEMA.COLUMNS LIMIT 1", NULL},
@@ -378,6 +384,7 @@ static const char *const gates[] = {
     "INSERT INTO events SELECT * FROM events",
     "SELECT query FROM `system` . \"processes\" AS p",
     "SELECT 1 IN system.processes",
+    "SELECT 1 IN system.detached_parts",
     "SHOW TABLES",
     "SYSTEM STOP MERGES",
 };

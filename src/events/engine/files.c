@@ -111,7 +111,9 @@ static const char users_xml[] =
     "<users>\n"
     "<default>" USER_HEAD "<grants>" VIEW_GRANTS "<query>GRANT writer</query></grants>"
     "<databases><system><processes>"
-    "<filter>NOT throwIf(getSetting('log_comment') != '')</filter></processes>"
+    "<filter>NOT throwIf(getSetting('log_comment') != '')</filter></processes><detached_parts>"
+    /* Unlike throwIf, a division by zero also fails if the table is empty. */
+    "<filter>intDiv(1, getSetting('log_comment') = '')</filter></detached_parts>"
     "</system></databases></default>\n"
     "<viewer>" USER_HEAD "<grants>" VIEW_GRANTS VIEWER_GRANTS "</grants>"
     "<databases><" EVENTS_DATABASE ">" VIEWER_FILTERS "</" EVENTS_DATABASE

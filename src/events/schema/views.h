@@ -36,23 +36,23 @@
 #define OWN_PROJECT " AND project = getSetting('log_comment')"
 
 /* A view of the embedded engine, which shows a connection only its own project. */
-#define EMBEDDED_VIEW(name, list, table)                                                         \
-    "CREATE OR REPLACE VIEW q." name " DEFINER = viewer SQL SECURITY DEFINER AS " ISOLATED_ROWS( \
+#define EMBEDDED_VIEW(name, list, table)                                              \
+    "CREATE VIEW q." name " DEFINER = viewer SQL SECURITY DEFINER AS " ISOLATED_ROWS( \
         EMBEDDED_STRICT, list, table, OWN_PROJECT)
 
 /* person_events on the embedded engine, where all rows have the same project. `more` is "" or
  * further columns. The hash of an id without a person is computed once for each block. */
-#define EMBEDDED_PERSON_EVENTS(database, more)                                                    \
-    "CREATE OR REPLACE VIEW " database ".person_events DEFINER = viewer SQL SECURITY DEFINER AS " \
-    "SELECT " EVENTS_VIEW_COLUMNS more ", ifNull(linked, CAST(toUUID(UUIDNumToString("            \
-    "toFixedString(substring(SHA256(concat(concat(getSetting('log_comment'), char(0)), "          \
-    "toLowCardinality(distinct_id))), 1, 16), 16))), 'UUID')) AS person_id FROM " database        \
-    ".events AS e LEFT ANY JOIN (SELECT distinct_id, toNullable(person_id) AS linked FROM "       \
+#define EMBEDDED_PERSON_EVENTS(database, more)                                              \
+    "CREATE VIEW " database ".person_events DEFINER = viewer SQL SECURITY DEFINER AS "      \
+    "SELECT " EVENTS_VIEW_COLUMNS more ", ifNull(linked, CAST(toUUID(UUIDNumToString("      \
+    "toFixedString(substring(SHA256(concat(concat(getSetting('log_comment'), char(0)), "    \
+    "toLowCardinality(distinct_id))), 1, 16), 16))), 'UUID')) AS person_id FROM " database  \
+    ".events AS e LEFT ANY JOIN (SELECT distinct_id, toNullable(person_id) AS linked FROM " \
     "q.person_distinct_ids) AS i USING (distinct_id)"
 
 /* A view of the embedded engine on top of its other views. */
 #define EMBEDDED_DERIVED(name, select) \
-    "CREATE OR REPLACE VIEW q." name " DEFINER = viewer SQL SECURITY DEFINER AS " select
+    "CREATE VIEW q." name " DEFINER = viewer SQL SECURITY DEFINER AS " select
 
 /* The views that a statement reads when property_sql.h has rewritten it. */
 #define PLAIN_SLOT(n)          ", " PROPERTY_PREFIX #n
@@ -61,9 +61,9 @@
 #define ISOLATED_USUAL(n, key) ISOLATED_SLOT(n)
 #define PLAIN_PROPERTIES       PROPERTY_SLOTS(PLAIN_SLOT) USUAL_PROPERTIES(PLAIN_USUAL)
 #define ISOLATED_PROPERTIES    PROPERTY_SLOTS(ISOLATED_SLOT) USUAL_PROPERTIES(ISOLATED_USUAL)
-#define PROPERTY_EVENTS_VIEW                                                                     \
-    "CREATE OR REPLACE VIEW " PROPERTY_DATABASE ".events DEFINER = viewer SQL SECURITY DEFINER " \
-    "AS " ISOLATED_ROWS_WITH(EMBEDDED_STRICT, EVENTS_VIEW_LIST, ISOLATED_PROPERTIES,             \
+#define PROPERTY_EVENTS_VIEW                                                          \
+    "CREATE VIEW " PROPERTY_DATABASE ".events DEFINER = viewer SQL SECURITY DEFINER " \
+    "AS " ISOLATED_ROWS_WITH(EMBEDDED_STRICT, EVENTS_VIEW_LIST, ISOLATED_PROPERTIES,  \
                              PLAIN_PROPERTIES, EVENTS_TABLE, OWN_PROJECT)
 
 /* `events` for the one distinct_id in TIMELINE_SETTING. FINAL holds a block of each overlapping
@@ -72,7 +72,7 @@
 #define TIMELINE_SETTING "insert_deduplication_token"
 // clang-format off
 #define TIMELINE_VIEW                                                                           \
-    "CREATE OR REPLACE VIEW " PROPERTY_DATABASE "." TIMELINE_NAME " DEFINER = viewer SQL "      \
+    "CREATE VIEW " PROPERTY_DATABASE "." TIMELINE_NAME " DEFINER = viewer SQL "      \
     "SECURITY DEFINER AS WITH (SELECT " EMBEDDED_STRICT ") AS strict SELECT "                   \
     EVENTS_VIEW_LIST(ISOLATED_DICTIONARY, ISOLATED_COLUMN) " FROM (SELECT " EVENTS_VIEW_COLUMNS \
     " FROM " EVENTS_DATABASE "." EVENTS_TABLE " FINAL PREWHERE (received_at, uuid) IN (SELECT "  \
