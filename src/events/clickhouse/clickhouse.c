@@ -134,6 +134,9 @@ static void execute_once(struct clickhouse *c, const char *query, struct slice b
     clickhouse_take_output(&a, output);
     clickhouse_judge(outcome, &a, &e, count, r);
     clickhouse_explain_refusal(&a, count != 0 ? "INSERT" : "a statement", r);
+    if (count == 0 && r->unclassified) {
+        clickhouse_name_error(&a, body, r);
+    }
     if (r->verdict == SINK_DELIVERED && !c->saw_summary) {
         *r = (struct sink_result){.verdict = SINK_UNKNOWN, .prepare = true, .text = NO_SUMMARY};
     } else if (outcome == 0 && count != 0 && a.status == 200 && r->code == 0 &&

@@ -203,6 +203,37 @@ void clickhouse_explain_refusal(const struct net_answer *a, const char *label,
     }
 }
 
+static struct slice leading_capitals(struct slice text)
+{
+    size_t n = 0;
+    while (n < text.len && ((text.ptr[n] >= 'A' && text.ptr[n] <= 'Z') || text.ptr[n] == '_' ||
+                            text.ptr[n] == ' ')) {
+        n++;
+    }
+    return sql_trim(slice_of(text.ptr, n));
+}
+
+void clickhouse_name_error(const struct net_answer *a, struct slice sql, struct sink_result *r)
+{
+    struct slice keywords = leading_capitals(sql), name = SLICE("no error name");
+    char label[48];
+    (void)snprintf(label, sizeof label, "%.*s", (int)keywords.len, keywords.ptr);
+    if (strstr(label, "EXCHANGE") != NULL || strstr(label, "DROP") != NULL ||
+        strstr(label, "VIEW") != NULL) {
+        clickhouse_quote_error(a, label, r);
+        return;
+    }
+    /* The name comes last, after any values of rows. */
+    for (struct slice rest = buf_slice(&a->body); rest.len != 0; rest = slice_from(rest, 1)) {
+        if (slice_starts(rest, SLICE(". ("))) {
+            name = leading_capitals(slice_from(rest, 3));
+        }
+    }
+    size_t used = strlen(r->text);
+    (void)snprintf(r->text + used, sizeof r->text - used, " in %s: %.*s", label, (int)name.len,
+                   name.ptr);
+}
+
 void clickhouse_block(struct sink_result *r, const char *format, ...)
 {
     va_list args;
