@@ -88,10 +88,11 @@ static void put_migration(struct buf *sql, const struct ddl_options *options,
                           const struct buf *on_cluster)
 {
     struct buf definition = {0}, text = {0};
-    const struct sql_value *values =
-        SQL_VALUES({"on cluster", .text = on_cluster}, {"definition", .text = &definition},
-                   {"comment", .sql = PRINTED_COMMENT},
-                   {"sync", .sql = on_cluster->len != 0 ? "{{sync replicas}}" : ""});
+    const struct sql_value *values = SQL_VALUES(
+        {"on cluster", .text = on_cluster}, {"definition", .text = &definition},
+        {"comment", .sql = PRINTED_COMMENT},
+        {"drop", .sql = on_cluster->len != 0 ? "{{drop on a cluster}}" : "{{drop on one server}}"},
+        {"sync", .sql = on_cluster->len != 0 ? "{{sync replicas}}" : ""});
 
     if (on_cluster->len != 0) {
         put_replicated(&definition, EVENTS_TABLE, TIME_ORDER_DEFINITION, options);
@@ -168,8 +169,24 @@ void clickhouse_renew_sessions(struct script *s)
                         "name = 'sessions' AND position(as_select, '" SESSIONS_VIEW_MARK
                         "') = 0") != 0) {
         derived_put_line(&s->sql, "CREATE OR REPLACE VIEW q.sessions AS {{sessions}}", false);
-        (void)(script_send(s) || script_allow(s, CODE_ACCESS_DENIED));
+        (void)(script_send(s) || script_allow(s, CODE_ACCESS_DENIED) ||
+               script_allow(s, CODE_UNSUPPORTED_METHOD));
     }
+}
+
+enum detached_parts clickhouse_detached_parts(struct script *s, const char *table)
+{
+    if (s->failed) {
+        return DETACHED_UNKNOWN;
+    }
+    if (!script_run(s,
+                    "SELECT count() AS n FROM system.detached_parts "
+                    "WHERE database = '" EVENTS_DATABASE "' AND table = '%s'",
+                    table)) {
+        (void)script_allow(s, CODE_ACCESS_DENIED);
+        return DETACHED_UNKNOWN;
+    }
+    return script_column(s, "n") != 0 ? DETACHED_SOME : DETACHED_NONE;
 }
 
 bool clickhouse_create_missing(struct script *s, bool columns)

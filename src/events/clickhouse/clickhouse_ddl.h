@@ -20,4 +20,8 @@ bool clickhouse_create_missing(struct script *s, bool columns);
 /* Replaces the view `sessions` of an earlier release, if the user may. */
 void clickhouse_renew_sessions(struct script *s);
 
+/* DROP TABLE deletes these too. Unknown if the script fails, or if the user may not list them. */
+enum detached_parts { DETACHED_NONE, DETACHED_SOME, DETACHED_UNKNOWN };
+enum detached_parts clickhouse_detached_parts(struct script *s, const char *table);
+
 #endif

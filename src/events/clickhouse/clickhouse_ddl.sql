@@ -3,10 +3,11 @@
 -- A TTL must not remove rows from one table before the comparison. The tombstones are copied because FINAL leaves
 -- them out.
 --
--- A client may continue after an error. So the old table gets the name under which it is dropped only from a RENAME
--- that first needs events_v2_equal, and CREATE OR REPLACE leaves no such table if the comparison fails.
+-- A client may continue after an error. So the old table is dropped only through a statement that first needs
+-- events_v2_equal, and CREATE OR REPLACE leaves no such table if the comparison fails.
 -- name: migration
 DROP TABLE IF EXISTS tallyman.events_v2_equal{{on cluster}} SYNC;
+SELECT {{refuse detached parts}};
 CREATE TABLE tallyman.events_v2_sorted{{on cluster}}{{definition}} COMMENT '{{comment}}';
 SELECT throwIf({{lacks clauses}},
 'events_v2_sorted lacks the TTL or storage policy of events_v2. Drop it, and add them to its CREATE TABLE');
@@ -24,13 +25,26 @@ SELECT throwIf({{different}},
 EXCHANGE TABLES tallyman.events_v2 AND tallyman.events_v2_sorted{{on cluster}};
 {{sync}}
 CREATE OR REPLACE TABLE tallyman.events_v2_equal{{on cluster}} ENGINE = Memory AS
-SELECT throwIf({{different}}, 'The tables differ. Keep both: the old table is now events_v2_sorted') AS failed
+SELECT throwIf({{different}}, 'The tables differ. Keep both: the old table is now events_v2_sorted') AS failed,
+{{refuse detached parts}} AS detached
 {{settings}}, distributed_ddl_task_timeout = -1;
+{{drop}}
+SYSTEM START TTL MERGES{{on cluster}} tallyman.events_v2;
+
+-- ClickHouse Cloud and Replicated databases refuse a RENAME of two tables.
+-- name: drop on one server
+DROP TABLE tallyman.events_v2_equal, tallyman.events_v2_sorted SYNC SETTINGS max_table_size_to_drop = 0;
+-- With ON CLUSTER, a DROP of two tables would not stop at the first error.
+-- name: drop on a cluster
 RENAME TABLE tallyman.events_v2_equal TO tallyman.events_v2_checked,
 tallyman.events_v2_sorted TO tallyman.events_v2_replaced{{on cluster}};
 DROP TABLE tallyman.events_v2_checked{{on cluster}} SYNC;
 DROP TABLE tallyman.events_v2_replaced{{on cluster}} SYNC SETTINGS max_table_size_to_drop = 0;
-SYSTEM START TTL MERGES{{on cluster}} tallyman.events_v2;
+
+-- name: refuse detached parts
+throwIf((SELECT count() FROM system.detached_parts
+WHERE database = 'tallyman' AND table IN ('events_v2', 'events_v2_sorted')) > 0,
+'The old table has detached parts. Attach or drop those in system.detached_parts')
 
 -- name: sync replicas
 SYSTEM SYNC REPLICA{{on cluster}} tallyman.events_v2;

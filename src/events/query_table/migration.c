@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "base/log.h"
+#include "events/clickhouse/clickhouse_ddl.h"
 #include "events/clickhouse/reconcile_request.h"
 #include "events/engine/cold.h"
 #include "events/query_table/query_table_internal.h"
@@ -18,6 +19,9 @@
 #define TIMEOUT_MS (24u * 3600 * 1000)
 #define POLL_MS    500u
 
+#define COMPARISON_REST 50u /* times as long as it took to compare a kept table */
+#define HAS_DETACHED    " has detached parts; attach or drop those in system.detached_parts"
+
 /* Sends `sql` with the values of the migration's present position, and one more. */
 static bool send_with(struct script *s, const char *sql, const char *name, const char *value)
 {
@@ -27,6 +31,7 @@ static bool send_with(struct script *s, const char *sql, const char *name, const
         s, sql,
         SQL_VALUES({name, .sql = value}, {"month", .sql = NUMBER_TEXT(m->month)},
                    {"last id", .sql = NUMBER_TEXT(m->last_id)}, {"key", .sql = m->key},
+                   {"view columns", .sql = EVENTS_VIEW_COLUMNS},
                    {"old definition", .sql = UUID_ORDER_DEFINITION},
                    {"tier settings", .sql = s->target->embedded ? ", " COLD_SETTINGS : ""}));
 }
@@ -36,17 +41,88 @@ static bool send_sql(struct script *s, const char *sql)
     return send_with(s, sql, "", "");
 }
 
-/* Without the feed's target, every insert would fail. */
-void migration_drop(struct script *s, const char *table, const char *on_cluster)
+static bool has_no_detached_parts(struct script *s, const char *table)
 {
-    if (script_lock(s, &table_of(s)->events.inserts)) {
-        script_run(s, "DROP VIEW IF EXISTS " EVENTS_DATABASE ".%s_feed%s SYNC", table, on_cluster);
-        script_unlock(&table_of(s)->events.inserts);
+    enum detached_parts parts = clickhouse_detached_parts(s, table);
+
+    if (parts == DETACHED_SOME) {
+        query_table_note_kept(table_of(s), table, "it" HAS_DETACHED);
+    } else if (parts == DETACHED_UNKNOWN && !s->failed) {
+        query_table_note_kept(
+            table_of(s), table,
+            "it may have detached parts; grant clickhouse_user SELECT ON system.detached_parts");
     }
-    script_run(
+    return parts == DETACHED_NONE;
+}
+
+/* True if events_v2 has every event of the table. */
+static bool is_redundant(struct script *s, const char *table)
+{
+    struct leftover *l = leftover_of(table_of(s), table);
+    uint64_t began_ns = os_clock_mono_ns();
+    char reason[300];
+
+    send_with(s, "{{stored rows}}", "table", table);
+    uint64_t rows = (uint64_t)script_column(s, "n");
+    if (s->failed || (l->kept && rows == l->rows && began_ns < l->next_ns)) {
+        return false;
+    }
+    if (rows == 0 ||
+        (send_with(s, "{{missing events}}", "table", table) && script_column(s, "missing") == 0)) {
+        return true;
+    }
+    if (!s->failed) {
+        (void)snprintf(reason, sizeof reason,
+                       "it has %lld events that " EVENTS_TABLE " lacks; insert them there",
+                       (long long)script_column(s, "missing"));
+    } else if (s->result.code != 0) {
+        (void)snprintf(reason, sizeof reason, "its comparison failed: %s", s->result.text);
+        script_recover(s);
+    } else {
+        return false;
+    }
+    l->rows = rows;
+    l->next_ns = began_ns + (os_clock_mono_ns() - began_ns) * COMPARISON_REST;
+    query_table_note_kept(table_of(s), table, reason);
+    return false;
+}
+
+/* Without the feed's target, every insert would fail. Detached parts are looked for twice: to save
+ * the comparison, and because one may be detached during it. */
+bool migration_drop(struct script *s, const char *table, const char *on_cluster,
+                    enum comparison comparison)
+{
+    struct query_table *t = table_of(s);
+
+    if (!leftover_of(t, table)->kept && script_lock(s, &t->events.inserts)) {
+        script_run(s, "DROP VIEW IF EXISTS " EVENTS_DATABASE ".%s_feed%s SYNC", table, on_cluster);
+        script_unlock(&t->events.inserts);
+        t->migration = (struct migration){0};
+    }
+    if (comparison == COMPARE_FIRST &&
+        !(has_no_detached_parts(s, table) && is_redundant(s, table))) {
+        return false;
+    }
+    if (!has_no_detached_parts(s, table)) {
+        return false;
+    }
+    query_table_note_kept(t, table, NULL);
+    return script_run(
         s, "DROP TABLE IF EXISTS " EVENTS_DATABASE ".%s%s SYNC SETTINGS max_table_size_to_drop = 0",
         table, on_cluster);
-    table_of(s)->migration = (struct migration){0};
+}
+
+/* A detached month could not be attached to the new table. If the user may not list detached parts,
+ * the migration goes ahead, and the old table is kept. */
+const char *migration_obstacle(struct script *s)
+{
+    struct query_table *t = table_of(s);
+
+    if (clickhouse_detached_parts(s, EVENTS_TABLE) == DETACHED_SOME) {
+        t->migration.begun = false;
+        return "the migration waits, because " EVENTS_TABLE HAS_DETACHED;
+    }
+    return t->no_exchange[0] != '\0' ? t->no_exchange : NULL;
 }
 
 static bool is_unchanged(struct script *s)
@@ -64,7 +140,9 @@ bool migration_prepare(struct script *s, const struct catalog *c)
     script_text(s, "uuid", uuid, UUID_TEXT_LEN + 1);
     if (!c->next_is_current) {
         script_text(s, "ttl", ttl, sizeof ttl);
-        migration_drop(s, NEXT_TABLE, "");
+        if (c->next && !migration_drop(s, NEXT_TABLE, "", COMPARE_FIRST)) {
+            return false;
+        }
         script_run(s, "CREATE TABLE " NEXT TIME_ORDER_DEFINITION_WITH("%s") "%s COMMENT '%s%s'",
                    ttl, ttl[0] != '\0' ? ", " COLD_SETTINGS : "", REPLACES_COMMENT, uuid);
         job_wake(JOB_ENGINE_SPACE);
@@ -230,9 +308,16 @@ static void exchange(struct script *s)
         if (t->migration.begun && script_column(s, "hidden") != 0) {
             script_fail(s, "a row policy hides events from clickhouse_user, so the migration "
                            "cannot replace " EVENTS_TABLE);
-        } else if (t->migration.begun && is_unchanged(s)) {
+        } else if (t->migration.begun && migration_obstacle(s) == NULL && is_unchanged(s)) {
             t->generation++;
             t->events.sorted = script_run(s, "EXCHANGE TABLES " TABLE_NAME " AND " NEXT);
+            if (s->result.code == CODE_UNSUPPORTED_METHOD) {
+                (void)snprintf(t->no_exchange, sizeof t->no_exchange,
+                               "the migration needs a file system with atomic exchange, and tries "
+                               "again at the next start: %s",
+                               s->result.text);
+                script_recover(s);
+            }
             script_run(s, "DROP VIEW IF EXISTS " NEXT "_feed SYNC");
         }
         script_unlock(&t->copying);
@@ -253,12 +338,12 @@ static int finish(struct job *job, struct script *s)
         return job_waits(job, POLL_MS, hold_text(HOLD_COPY));
     } else if (t->watch_exchange(exchange, s, &e) != 0) {
         if (e.code == ERR_CORRUPT && !t->events.sorted && !s->failed) {
-            migration_drop(s, NEXT_TABLE, "");
+            migration_drop(s, NEXT_TABLE, "", JUST_COMPARED);
         }
         script_fail(s, e.text);
     }
     if (t->events.sorted) {
-        migration_drop(s, NEXT_TABLE, "");
+        migration_drop(s, NEXT_TABLE, "", JUST_COMPARED);
         script_reset(s, false); /* the next check records the new table's identity */
         log_line(LOG_INFO, "query-table", EVENTS_TABLE " is now sorted by time");
     }

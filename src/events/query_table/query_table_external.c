@@ -23,6 +23,12 @@ static const struct problem_kind unused = {
               "install the output of `tallyman clickhouse readers`. To do without, set "
               "`query_table` to `off`."};
 
+static const struct problem_kind kept = {
+    .code = "query_table_unused",
+    .title = "An unused table is kept, because dropping it could lose events",
+    .remedy = "Do what the detail says, or drop the table if you need nothing in it. See \"Kept "
+              "tables\" in docs/operations/events-table.md."};
+
 /* Each shard has problems of its own. */
 static const char *subject(const struct query_table *t, const char *what, char out[SUBJECT_BYTES])
 {
@@ -67,6 +73,16 @@ void query_table_note_unsorted(const struct query_table *t, const char *reason)
         problem_raise(&unused, SUBJECT(t, EVENTS_TABLE), "%s", reason);
     } else {
         problem_clear(&unused, SUBJECT(t, EVENTS_TABLE));
+    }
+}
+
+void query_table_note_kept(struct query_table *t, const char *table, const char *reason)
+{
+    leftover_of(t, table)->kept = reason != NULL;
+    if (reason != NULL) {
+        problem_raise(&kept, SUBJECT(t, table), "%s", reason);
+    } else {
+        problem_clear(&kept, SUBJECT(t, table));
     }
 }
 

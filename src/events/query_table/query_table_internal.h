@@ -25,7 +25,8 @@ enum table_state { TABLE_OFF, TABLE_STARTING, TABLE_BUILDING, TABLE_READY };
 
 /* One row of the statement `catalog`. */
 struct catalog {
-    bool sorted, next, next_is_current, feed, retired, sessions_view;
+    bool sorted, next, next_is_current, feed, retired, retired_feed, sessions_view;
+    bool printed_leftover;
     uint64_t now_ms, bytes;
 };
 
@@ -45,6 +46,12 @@ struct migration {
     uint64_t last_id;    /* later events are compared at the end of the pass */
     uint64_t month;      /* YYYYMM, or 0 after the last one */
     char key[KEY_BYTES]; /* where the copy continues, or "": a UUID, then the project in hex */
+};
+
+/* A table that a migration no longer needs. */
+struct leftover {
+    atomic_bool kept;
+    uint64_t rows, next_ns; /* it is compared again when its rows change, or at that time */
 };
 
 /* Rows inserted up to these times have been compared with all others, and with those of a gap. */
@@ -115,6 +122,8 @@ struct query_table {
     char uuid[UUID_TEXT_LEN + 1];      /* of the table that is being migrated */
     struct signs signs;
     struct migration migration;
+    struct leftover next_table, retired_table, printed_table;
+    char no_exchange[320]; /* the refusal, if the file system cannot exchange tables */
     struct audit audit;
     struct column_work columns;
     struct session_work sessions;
@@ -129,6 +138,19 @@ struct query_table {
 static inline struct query_table *table_of(const struct script *s)
 {
     return s->target->query_table;
+}
+
+static inline struct leftover *leftover_of(struct query_table *t, const char *table)
+{
+    if (strcmp(table, SORTED_TABLE) == 0) {
+        return &t->printed_table;
+    }
+    return strcmp(table, NEXT_TABLE) == 0 ? &t->next_table : &t->retired_table;
+}
+
+static inline bool keeps_leftover(const struct query_table *t)
+{
+    return t->next_table.kept || t->retired_table.kept || t->printed_table.kept;
 }
 
 /* Of this shard alone. */
@@ -153,12 +175,17 @@ void query_table_await_inserts(struct script *s);
 bool query_table_read_signs(struct script *s, struct signs *signs);
 
 /* ---- migration.c ---- */
-/* Creates the table that will replace events_v2. False if the operator must do that. */
+/* Creates the table that will replace events_v2. False if the operator must act first. */
 bool migration_prepare(struct script *s, const struct catalog *c);
 /* One step towards the exchange of the tables. Returns as a job's step does. */
 int migration_advance(struct job *job, const struct catalog *c);
-/* Drops NEXT_TABLE or RETIRED_TABLE with its feed. `on_cluster` is that clause, or "". */
-void migration_drop(struct script *s, const char *table, const char *on_cluster);
+/* Drops NEXT_TABLE or RETIRED_TABLE with its feed. If that could lose events, it keeps and reports
+ * the table, and returns false. `on_cluster` is that clause, or "". */
+enum comparison { COMPARE_FIRST, JUST_COMPARED };
+bool migration_drop(struct script *s, const char *table, const char *on_cluster,
+                    enum comparison comparison);
+/* Why a prepared migration must wait for the operator, or NULL. */
+const char *migration_obstacle(struct script *s);
 
 /* ---- duplicates.c ---- */
 /* Sends the search in s->sql, and deletes what it finds. False if that was nothing. A row of its
@@ -187,6 +214,8 @@ bool query_table_columns_differ(struct script *s);
 table_checked_fn query_table_note_check;
 /* Raises the problem that events_v2 stays in UUID order, or with NULL clears it. */
 void query_table_note_unsorted(const struct query_table *t, const char *reason);
+/* The same for a table that is not dropped. */
+void query_table_note_kept(struct query_table *t, const char *table, const char *reason);
 /* Enables the table if the user may maintain it. */
 void query_table_check_rights(struct script *s);
 /* Call these around a step of the property columns, which is skipped if the first is false. A

@@ -15,6 +15,10 @@ SQL_FILE(query_table_job_sql, "src/events/query_table/query_table_job.sql");
 #define KEPT                                                                                   \
     EVENTS_TABLE " is replicated or has your own changes, so it stays in UUID order; run the " \
                  "output of `tallyman clickhouse ddl --migrate`"
+#define UNFINISHED                                                                 \
+    "the output of `tallyman clickhouse ddl --migrate` has not finished, and has " \
+    "left " SORTED_TABLE " or " REPLACED_TABLE "; compare it with " EVENTS_TABLE ", and drop it"
+#define REPLACE_EVENTS_VIEW "CREATE OR REPLACE VIEW q.events%s AS " EXTERNAL_EVENTS
 
 void query_table_put(struct script *s, const char *sql, const struct sql_value *values)
 {
@@ -57,6 +61,8 @@ static struct catalog read_catalog(struct script *s)
                             .next_is_current = script_column(s, "next_is_current") != 0,
                             .feed = script_column(s, "has_feed") != 0,
                             .retired = script_column(s, "has_retired") != 0,
+                            .retired_feed = script_column(s, "has_retired_feed") != 0,
+                            .printed_leftover = script_column(s, "has_printed_leftover") != 0,
                             .sessions_view = script_column(s, "has_sessions_view") != 0,
                             .now_ms = (uint64_t)script_column(s, "now_ms"),
                             .bytes = (uint64_t)script_column(s, "bytes")};
@@ -88,16 +94,13 @@ bool query_table_read_signs(struct script *s, struct signs *signs)
     return finished && !atomic_exchange(&t->own_mutation, false);
 }
 
-/* The table goes last, because it says that this is not done. The embedded engine has replaced the
- * view `events` itself. A replicated table names its cluster in its comment. */
-static void drop_retired(struct script *s)
+/* The embedded engine has replaced the view `events` itself. */
+static void stop_reading_retired(struct script *s, const char *on_cluster)
 {
-    char on_cluster[128] = "";
-
-    (void)query_table_send(s, "{{retired cluster}}", NULL);
-    (void)script_text(s, "clause", on_cluster, sizeof on_cluster);
-    if (!s->target->embedded) {
-        script_run(s, "CREATE OR REPLACE VIEW q.events%s AS " EXTERNAL_EVENTS, on_cluster);
+    if (!s->target->embedded && !script_run(s, REPLACE_EVENTS_VIEW, on_cluster) &&
+        script_allow(s, CODE_UNSUPPORTED_METHOD)) { /* no atomic exchange */
+        script_run(s, "DROP VIEW q.events%s", on_cluster);
+        script_run(s, REPLACE_EVENTS_VIEW, on_cluster);
     }
     if (!table_of(s)->events.sorted) {
         script_run(s, "DROP VIEW IF EXISTS " PROPERTY_DATABASE ".person_events%s", on_cluster);
@@ -106,7 +109,34 @@ static void drop_retired(struct script *s)
         (void)script_allow(s, CODE_ACCESS_DENIED);
     }
     session_table_clear(s);
-    migration_drop(s, RETIRED_TABLE, on_cluster);
+}
+
+/* A replicated table names its cluster in its comment. The printed migration's tables are only
+ * reported, because they may have the operator's own columns. */
+static void drop_leftovers(struct script *s, const struct catalog *c, bool needs_next)
+{
+    struct query_table *t = table_of(s);
+    char on_cluster[128];
+
+    if (s->failed) {
+        return;
+    }
+    query_table_note_kept(t, SORTED_TABLE, c->printed_leftover ? UNFINISHED : NULL);
+    if (c->retired) {
+        (void)query_table_send(s, "{{retired cluster}}", NULL);
+        (void)script_text(s, "clause", on_cluster, sizeof on_cluster);
+        if (!t->retired_table.kept && (c->retired_feed || !c->sorted)) {
+            stop_reading_retired(s, on_cluster);
+        }
+        migration_drop(s, RETIRED_TABLE, on_cluster, COMPARE_FIRST);
+    } else {
+        query_table_note_kept(t, RETIRED_TABLE, NULL);
+    }
+    if (c->next && !needs_next) {
+        migration_drop(s, NEXT_TABLE, "", COMPARE_FIRST);
+    } else {
+        query_table_note_kept(t, NEXT_TABLE, NULL);
+    }
 }
 
 /* For a table in time order. */
@@ -144,18 +174,21 @@ static int advance(struct job *job)
         t->columns.has_views = false;
     }
     /* The new table also records the consent, so it is created before the retired one goes. */
-    bool migrates = t->enabled && !c.sorted && migration_prepare(s, &c);
-    if (c.retired) {
-        drop_retired(s);
+    bool wanted = t->enabled && !c.sorted, prepared = wanted && migration_prepare(s, &c);
+    drop_leftovers(s, &c, prepared);
+    const char *obstacle = NULL;
+    if (prepared) {
+        obstacle = migration_obstacle(s);
+    } else if (wanted) {
+        obstacle =
+            t->next_table.kept ? "the migration waits until " NEXT_TABLE " is dropped" : KEPT;
     }
-    if (c.next && !migrates) {
-        migration_drop(s, NEXT_TABLE, "");
-    }
+    bool migrates = prepared && obstacle == NULL;
     int r = migrates ? migration_advance(job, &c) : 0;
     if (s->failed && !s->unreachable && s->hold == HOLD_NONE && (!t->events.sorted || c.retired)) {
         query_table_note_unsorted(t, s->result.text);
     } else if (!s->failed) {
-        query_table_note_unsorted(t, t->enabled && !c.sorted && !migrates ? KEPT : NULL);
+        query_table_note_unsorted(t, obstacle);
     } else if (s->result.prepare) { /* the table may have been replaced, which delivery reports */
         query_table_note_unsorted(t, NULL);
     }
@@ -181,7 +214,7 @@ static int step_shard(struct job *job, struct err *e)
     if (t->consent && !t->enabled) {
         query_table_check_rights(s);
     }
-    if (t->state == TABLE_OFF && !t->enabled && !t->events.sorted) {
+    if (t->state == TABLE_OFF && !t->enabled && !t->events.sorted && !keeps_leftover(t)) {
         return s->hold == HOLD_NONE ? script_error(s, "", e) : 0;
     }
     query_table_store_suggestions(t, job->worker);

@@ -17,13 +17,15 @@ SELECT countIf(events) AS has_events,
     AND maxIf({{tier}}, next) = maxIf({{tier}}, events)) AS next_is_current,
   countIf(name = 'events_v2_next_feed') AS has_feed,
   countIf(startsWith(name, 'events_by_time')) AS has_retired,
+  countIf(name = 'events_by_time_feed') AS has_retired_feed,
+  countIf(name IN ('events_v2_sorted', 'events_v2_replaced')) AS has_printed_leftover,
   countIf(name = 'sessions_v1') AS has_sessions,
   countIf(name = 'session_parts') AS has_sessions_view,
   {{has condition cache}} AS has_condition_cache,
   toUnixTimestamp64Milli(now64(3)) AS now_ms
 FROM system.tables
 WHERE database IN ('tallyman', 'q_columns') AND name IN ('events_v2', 'events_v2_next', 'events_v2_next_feed',
-  'events_by_time', 'events_by_time_feed', 'sessions_v1', 'session_parts')
+  'events_by_time', 'events_by_time_feed', 'events_v2_sorted', 'events_v2_replaced', 'sessions_v1', 'session_parts')
 {{reading}}
 
 -- ClickHouse has it since 25.3.
@@ -227,3 +229,33 @@ SELECT toUInt8((SELECT count() FROM tallyman.events_v2 FINAL) = (SELECT count() 
   toUInt8((SELECT count() FROM tallyman.events_v2 SETTINGS apply_deleted_mask = 0)
     < (SELECT sum(total_rows) FROM {{the old table}})) AS hidden
 {{copying}}
+
+-- ---- A table that is no longer needed ----
+
+-- name: stored rows
+SELECT sum(ifNull(total_rows, 1)) AS n FROM system.tables WHERE database = 'tallyman' AND name = '{{table}}'
+
+-- Counts the events that events_v2 has in neither the same nor a later revision, and the rows that a row policy hides.
+-- To save memory, only minutes whose checksums differ are searched. Reading the content also shows damage.
+-- name: missing events
+WITH minutes AS (
+  SELECT minute FROM (
+    SELECT {{minute}} AS minute, {{content}} AS hash, 1 AS own FROM tallyman.{{table}}
+    UNION ALL
+    SELECT {{minute}} AS minute, {{content}} AS hash, 0 AS own FROM tallyman.events_v2)
+  GROUP BY minute HAVING max(own) = 1 AND sumIf(hash, own = 1) != sumIf(hash, own = 0)),
+doubtful AS (
+  SELECT project, uuid, revision FROM tallyman.{{table}} FINAL WHERE is_deleted = 0 AND {{minute}} IN (SELECT * FROM minutes))
+SELECT count() - least(0,
+  (SELECT count() FROM tallyman.{{table}} SETTINGS apply_deleted_mask = 0) - ({{stored rows}})) AS missing
+FROM (
+  SELECT 1 FROM (
+    SELECT *, 0 AS present FROM doubtful
+    UNION ALL
+    SELECT project, uuid, revision, 1 AS present FROM tallyman.events_v2 WHERE uuid IN (SELECT uuid FROM doubtful))
+  GROUP BY project, uuid HAVING max((revision, present)).2 = 0)
+{{copying}}
+-- name: minute
+intDiv(toUnixTimestamp64Milli(received_at), 60000)
+-- name: content
+cityHash64(formatRow('RowBinary', {{view columns}}))

@@ -78,8 +78,11 @@
 #define REPLACES_COMMENT "replaces "
 /* The second copy that releases up to 0.3.0 kept, until the migration drops it. */
 #define RETIRED_TABLE "events_by_time"
+/* The printed migration leaves a table under one of these names if it is interrupted. */
+#define SORTED_TABLE   EVENTS_TABLE "_sorted"
+#define REPLACED_TABLE EVENTS_TABLE "_replaced"
 /* Every table that can hold events, each before those that are filled from it. */
-#define EVENT_TABLES EVENTS_TABLE, NEXT_TABLE, RETIRED_TABLE
+#define EVENT_TABLES EVENTS_TABLE, NEXT_TABLE, RETIRED_TABLE, SORTED_TABLE, REPLACED_TABLE
 
 #define COLUMN_DEFINITION(name, type) name " " type ", "
 #define COLUMN_NAME(name, type)       ", " name
