@@ -195,8 +195,9 @@ static int await_external(struct script *s, struct erasure_purge *p, struct err 
     int64_t parts = script_count(
         s,
         "SELECT count() AS n FROM system.parts WHERE NOT active AND database = '" EVENTS_DATABASE
-        "' AND table IN ('" EVENTS_TABLE "', '" NEXT_TABLE "', '" RETIRED_TABLE "', '" PERSONS_TABLE
-        "', '" PERSON_IDS_TABLE "', '" SESSIONS_TABLE "') AND toUnixTimestamp(remove_time) <= %lld",
+        "' AND table IN ('" EVENTS_TABLE "', '" NEXT_TABLE "', '" RETIRED_TABLE "', '" SORTED_TABLE
+        "', '" REPLACED_TABLE "', '" PERSONS_TABLE "', '" PERSON_IDS_TABLE "', '" SESSIONS_TABLE
+        "') AND toUnixTimestamp(remove_time) <= %lld",
         (long long)*replaced_s);
     return parts != 0 ? JOB_AGAIN : script_error(s, "system.parts: ", e);
 }

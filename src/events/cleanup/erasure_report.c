@@ -7,6 +7,7 @@
 #include "base/timefmt.h"
 #include "events/engine/cold.h"
 #include "events/guard/parts.h"
+#include "events/query_table/query_table_internal.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "store/backup_record.h"
@@ -55,7 +56,7 @@ static int put_detached(const struct erasure_report *report, struct buf *out, st
     int64_t detached = 0;
     int r = 0;
 
-    for (enum engine_table table = 0; r == 0 && table < ENGINE_TABLES; table++) {
+    for (enum engine_table table = 0; r == 0 && table < ENGINE_TABLE_NAMES; table++) {
         r = parts_list(report->target->data, table, &parts, e);
     }
     FOR_EACH_PART (part, &parts) {
@@ -83,6 +84,13 @@ static int put_bytes(const struct erasure_report *report, struct buf *out, struc
         put_place(out, "sqlite_fragments", "kept", UNCOUNTED,
                   "pages in use can hold remnants of moved rows, and the file is too large to "
                   "rewrite while serving; stop the server and run VACUUM on it");
+    }
+    for (const struct query_table *t = target->query_table; t != NULL; t = t->next) {
+        if (keeps_leftover(t)) {
+            put_place(out, "unused_table", "kept", UNCOUNTED,
+                      "a migration has left a table; events that only it holds were not searched");
+            break;
+        }
     }
     if (target->embedded) {
         return put_detached(report, out, e);

@@ -19,9 +19,11 @@ enum engine_table {
     ENGINE_IDS,
     ENGINE_SESSIONS,
     ENGINE_TABLES,
-    /* These exist only during a migration, and are not in the inventory. */
+    /* These belong to a migration, and are not in the inventory. */
     ENGINE_NEXT = ENGINE_TABLES,
     ENGINE_RETIRED,
+    ENGINE_SORTED,
+    ENGINE_REPLACED,
     ENGINE_TABLE_NAMES
 };
 extern const char *const engine_table_names[ENGINE_TABLE_NAMES];
