@@ -81,6 +81,25 @@ def test_a_table_with_the_operators_changes_is_migrated(engine):
         assert problems(client) == [] and len(client.rows()) == 4
 
 
+@pytest.mark.costly
+@pytest.mark.parametrize("engine", engines(pytest.mark.integration))
+def test_detached_parts_survive(engine):
+    with serving(engine, "--query-table", "off") as server:
+        client = fill_own_table(server)
+        server.sql(f"INSERT INTO {TABLE} (project, received_at) VALUES ('old', '2025-01-15')")
+        server.sql(f"ALTER TABLE {TABLE} DETACH PARTITION 202501")
+        with client.paused():
+            errors = run_all(server, printed())
+            server.sql(f"ALTER TABLE {TABLE}_sorted ATTACH PARTITION 202501")
+            assert server.sql(f"SELECT count() FROM {TABLE}_sorted WHERE project = 'old'").strip() == "1"
+            assert "Exception: The old table has detached parts" in errors[0]
+
+
+def test_no_statement_renames_two_tables():
+    """ClickHouse Cloud and Replicated databases refuse that."""
+    assert not [sql for sql in printed() if sql.startswith("RENAME") and "," in sql]
+
+
 def test_a_forgotten_adoption_is_named(make_server, clickhouse):
     server = make_server("--clickhouse-url", clickhouse.url, "--query-table", "off")
     server.sql = clickhouse.sql
