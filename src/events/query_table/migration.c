@@ -10,6 +10,7 @@
 #include "events/clickhouse/reconcile_request.h"
 #include "events/engine/cold.h"
 #include "events/query_table/query_table_internal.h"
+#include "events/query_table/removal.h"
 #include "os/file.h"
 #include "os/os.h"
 #include "store/disk_reserve.h"
@@ -107,9 +108,9 @@ bool migration_drop(struct script *s, const char *table, const char *on_cluster,
         return false;
     }
     query_table_note_kept(t, table, NULL);
-    return script_run(
-        s, "DROP TABLE IF EXISTS " EVENTS_DATABASE ".%s%s SYNC SETTINGS max_table_size_to_drop = 0",
-        table, on_cluster);
+    return removal_run(
+        s, &(struct removal){
+               {.reason = REMOVAL_COPY}, REMOVE_TABLE, table, .what = slice_cstr(on_cluster)});
 }
 
 /* A detached month could not be attached to the new table. If the user may not list detached parts,
@@ -280,7 +281,9 @@ static void check_month(struct script *s, struct migration *m)
         char sql[1200];
 
         script_text(s, "statement", sql, sizeof sql);
-        script_run(s, "ALTER TABLE " NEXT " %s SETTINGS max_partition_size_to_drop = 0", sql);
+        (void)removal_run(
+            s, &(struct removal){
+                   {.reason = REMOVAL_COPY}, REMOVE_PARTS, NEXT_TABLE, .what = slice_cstr(sql)});
     }
     if (!s->failed) {
         m->copied = true;

@@ -174,11 +174,16 @@ static int advance(struct job *job)
         t->columns.has_views = false;
     }
     /* The new table also records the consent, so it is created before the retired one goes. */
-    bool wanted = t->enabled && !c.sorted, prepared = wanted && migration_prepare(s, &c);
-    drop_leftovers(s, &c, prepared);
+    bool wanted = t->enabled && !c.sorted, adopted = script_is_adopted(s);
+    bool prepared = wanted && adopted && migration_prepare(s, &c);
+    if (adopted) {
+        drop_leftovers(s, &c, prepared);
+    }
     const char *obstacle = NULL;
     if (prepared) {
         obstacle = migration_obstacle(s);
+    } else if (wanted && !adopted) {
+        obstacle = hold_text(HOLD_UNADOPTED);
     } else if (wanted) {
         obstacle =
             t->next_table.kept ? "the migration waits until " NEXT_TABLE " is dropped" : KEPT;

@@ -100,13 +100,13 @@ int causes_read_deletions(struct pass *p, struct direct_deletions *out, struct e
 int causes_read(struct pass *p, struct causes *out, struct err *e) MUST_CHECK;
 bool causes_explain(const struct pass *p, const struct causes *causes, int64_t day,
                     int64_t oldest_day, bool lacks_first_event);
-/* Returns 1 if the table lacks this day and all before it, and still has later events; else 0 or an
+/* Returns 1 if the table lacks this day and all before it, but has later events; else 0 or an
  * error. That is how operators free space. */
 int causes_is_trimmed(struct pass *p, int64_t day, int64_t first_id, struct err *e) MUST_CHECK;
 
 /* ---- repairs.c ---- */
 
-/* Ends a pass: repeats the deletions and erasures of the suspect days, or reports those that wait. */
+/* Ends a pass: repeats the deletions and erasures of suspect days, or reports those that wait. */
 int repairs_search(struct pass *p, struct err *e) MUST_CHECK;
 /* Between passes: goes on with the days that had to wait for other jobs. */
 int repairs_continue(struct pass *p, struct err *e) MUST_CHECK;

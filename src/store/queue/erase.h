@@ -45,7 +45,7 @@ int erase_body_names_user(struct slice body, const struct erase_ids *ids, struct
 int erase_find_queued(struct sqlite3 *db, struct erase_page *page, struct err *e) MUST_CHECK;
 /* Events that a correction in the outbox assigns to the user. */
 int erase_find_corrected(struct sqlite3 *db, struct erase_page *page, struct err *e) MUST_CHECK;
-/* In a store job: what to do with the event of a match. Fills *head, and returns one of these, or an
+/* In a store job: what to do with a match's event. Fills *head, and returns one of these, or an
  * error. That is ERR_CONFLICT if nobody can tell whose event it is. */
 enum erase_verdict { ERASE_DELETE, ERASE_LEAVE, ERASE_BEING_REASSIGNED };
 int erase_judge(struct store *s, const struct erase_page *page, const struct erase_match *match,
