@@ -251,6 +251,11 @@ int carry_forward(const char *data, const struct newest_backup *newest, uint64_t
     if (r == 0 && c.database[0] != '\0' && !os_is_missing(data, STORE_FILE)) {
         r = store_carry_decisions(data, c.database, &out->carried, e);
     }
+    if (r == ERR_REFUSED) {
+        out->unreviewed = *e;
+        buf_clear(&c.erased);
+        r = 0;
+    }
     r = r != 0 || c.erased.len == 0 ? r : erase_payloads(&c, e);
     r = r != 0 || out->unreviewed.code == 0 ? r : mark_unreviewed(&c, e);
     buf_free(&c.erased);

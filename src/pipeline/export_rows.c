@@ -253,7 +253,9 @@ int export_next_file(struct export_step *x, struct export_file *out, struct err 
         atomic_fetch_sub(&readers, 1);
         (void)os_poll_in(-1, 20);
     }
-    int r = find_earliest(&q, e);
+    int r = adoption_check_readable(x->run->all->clickhouse, x->run->db, x->run->row.project,
+                                    x->window.previous_mark, e);
+    r = r != 0 ? r : find_earliest(&q, e);
     r = r != 0 ? r : measure_range(&q, out, e);
     if (r == 0 && out->rows > 0) {
         r = encode_range(&q, out, e);

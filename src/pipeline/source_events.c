@@ -144,6 +144,10 @@ static int query_remote(const struct page *page, int64_t *through, struct buf *r
     struct slice row = {0};
     size_t limit = REMOTE_ROWS_MAX, count = 0;
 
+    if (adoption_check_readable(s.target, page->db, page->pipeline->project, id_of(&page->after),
+                                e) != 0) {
+        return e->code;
+    }
     /* A result that is too large fails, so try again with fewer rows. */
     for (; limit > 0; limit /= 10) {
         script_recover(&s);

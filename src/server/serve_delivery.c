@@ -232,7 +232,7 @@ static int start_sink(struct delivery *d, struct store *store, struct http_serve
     if (d->embedded) {
         guard_attach(&d->target);
     }
-    int r = d->embedded ? 0 : adoption_open(&d->adoption, c->data, store_db(store), e);
+    int r = d->embedded ? 0 : adoption_open(&d->target, store_db(store), e);
     for (unsigned i = shard_count(&d->target); r == 0 && i-- > 0;) {
         const struct clickhouse_options *shard = shard_at(&d->target, i);
         struct sink *next = d->sink;

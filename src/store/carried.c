@@ -92,6 +92,23 @@ static int add_public_keys(struct sqlite3 *db, struct carried *out, struct err *
                               &out->lost_keys, e);
 }
 
+/* A staging copy has the same head.key, but its requests were made for another database. */
+static int check_same_clickhouse(struct sqlite3 *db, struct err *e)
+{
+    int64_t differs = 0;
+    int r = db_number(db,
+                      "SELECT 1 FROM main.meta m JOIN newer.meta n USING (name)"
+                      " WHERE name = 'adopted_location' AND m.value <> n.value AND EXISTS"
+                      "(SELECT 1 FROM newer.meta WHERE name GLOB 'gap_*'"
+                      " AND value NOT IN (SELECT value FROM main.meta))",
+                      0, &differs, e);
+
+    return r != 0 || differs == 0
+               ? r
+               : err_set(e, ERR_REFUSED,
+                         "it is of a restored copy with another ClickHouse database");
+}
+
 static int carry_keys(const char *path, const char *newer, struct carried *out, int64_t *more,
                       struct err *e)
 {
@@ -99,6 +116,7 @@ static int carry_keys(const char *path, const char *newer, struct carried *out, 
     int r = db_open(path, SQLITE_OPEN_READWRITE, CACHE_KIB, &db, e);
 
     r = r != 0 ? r : attach(db, newer, e);
+    r = r != 0 ? r : check_same_clickhouse(db, e);
     r = r != 0 ? r
                : db_exec(db, "DELETE FROM main.keys AS k WHERE kind = 'grant' AND " IS_REVOKED, e);
     r = r != 0 ? r

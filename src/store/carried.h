@@ -17,7 +17,8 @@ struct carried {
 /* Migrates and changes the newer copy, for store_carry_decisions. Its erasures and deletions from
  * undo_from_ms on are removed. */
 int store_prepare_newer(const char *path, uint64_t undo_from_ms, struct err *e) MUST_CHECK;
-/* Migrates DATA/tallyman.sqlite, unless only keys have to be changed. Durable on return. */
+/* Migrates DATA/tallyman.sqlite, unless only keys have to be changed. Durable on return.
+ * ERR_REFUSED, with nothing changed, if the newer copy is another server's. */
 int store_carry_decisions(const char *data, const char *newer, struct carried *out,
                           struct err *e) MUST_CHECK;
 

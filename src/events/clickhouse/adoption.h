@@ -12,12 +12,20 @@
 struct adoption {
     uint64_t requests;       /* a checksum of the requests to remove events, at startup; never 0 */
     atomic_bool takes_first; /* a new or restored directory adopts the first table it uses */
+    bool moved;              /* the previous run used another URL or database */
+    atomic_bool refused;     /* a removal was, in this run */
     atomic_uint changes;     /* when this rises, every connection checks its table again */
     atomic_bool blocked[SHARDS_MAX];
     atomic_bool was_missing[SHARDS_MAX]; /* so an empty table there is one that this run created */
 };
-int adoption_open(struct adoption *a, const char *data, struct sqlite3 *db,
+struct clickhouse_options;
+/* Fills target->adoption. */
+int adoption_open(const struct clickhouse_options *target, struct sqlite3 *db,
                   struct err *e) MUST_CHECK;
+/* For pipelines, which read an event once. ERR_ENGINE_UNAVAILABLE if the project's events after
+ * this ID may have been left in another database, so that they would be skipped. */
+int adoption_check_readable(const struct clickhouse_options *target, struct sqlite3 *db,
+                            int64_t project, int64_t after_id, struct err *e) MUST_CHECK;
 
 #define ADOPTED_HEADING "adopted"
 #define ADOPTED_MAX     128

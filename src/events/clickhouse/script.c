@@ -6,6 +6,7 @@
 #include "base/ensure.h"
 #include "events/clickhouse/clickhouse_internal.h"
 #include "events/clickhouse/fixed_settings.h"
+#include "events/clickhouse/reconcile_request.h"
 #include "json/read.h"
 
 #define INSERT_SETTINGS "input_format_skip_unknown_fields=0&max_partitions_per_insert_block=0"
@@ -286,6 +287,9 @@ bool script_require_adopted(struct script *s)
     if (!script_is_adopted(s) && !s->failed) {
         script_fail(s, hold_text(HOLD_UNADOPTED));
         s->hold = HOLD_UNADOPTED;
+        if (!atomic_exchange(&s->target->adoption->refused, true)) {
+            reconcile_soon(RECONCILE_CHANGES); /* it lists what waits in the status */
+        }
     }
     return !s->failed;
 }

@@ -163,7 +163,9 @@ project IN (SELECT arrayJoin(deletions.name))
 
 -- name: events of deleted projects
 ({{with the deletion}}
-SELECT deletion.id AS id, groupBitmap(event_id) AS events, max(event_id) AS last_id FROM tallyman.events_v2
+SELECT deletion.id AS id, toUInt64(groupBitmap(event_id) - groupBitmapIf(event_id, is_deleted = 1)) AS events,
+  max(event_id) AS last_id
+FROM tallyman.events_v2
 WHERE {{is deleted}} AND toDate(received_at) >= toDate({{first day}}) AND event_id > 0 AND event_id < deletion.below_id
   AND (deletion.bounded OR toUnixTimestamp64Milli(received_at) < deletion.finished_ms)
 GROUP BY id

@@ -150,7 +150,7 @@ static int begin_pass(struct pass *p, struct err *e)
     return s->failed ? script_error(s, "", e) : causes_read_deletions(p, &p->deletions, e);
 }
 
-static int save_position(struct pass *p, int64_t table, bool rollback, struct err *e)
+static int save_position(struct pass *p, int64_t table, bool rollback, bool is_first, struct err *e)
 {
     int64_t deletion = p->deletions.latest;
     int r = p->moved ? pass_commit(p, "{{extend open losses}}", NULL, e) : 0;
@@ -160,11 +160,12 @@ static int save_position(struct pass *p, int64_t table, bool rollback, struct er
         deletion = MIN(p->before.deletion, deletion - 1);
     }
     if (r == 0 && (rollback || deletion != p->before.deletion || table != p->before.table ||
-                   p->started_s > p->before.started_s + 1)) {
-        r = pass_commit(
-            p, "{{save the position}}",
-            SQL_ARGS(SQL_INT(p->started_s), SQL_INT(deletion), SQL_INT(table), SQL_INT(rollback)),
-            e);
+                   p->started_s > p->before.started_s + 1 || is_first)) {
+        r = pass_commit(p, "{{save the position}}",
+                        SQL_ARGS(SQL_INT(p->started_s), SQL_INT(deletion), SQL_INT(table),
+                                 SQL_INT(rollback), SQL_INT(p->moved),
+                                 SQL_INT(p->adopted && !p->is_drill)),
+                        e);
         job_wake(JOB_PERSONS);
     }
     return r;
@@ -180,7 +181,8 @@ static int run_pass(struct pass *p, struct schedule *schedule, struct err *e)
         return r;
     }
     int64_t table = clickhouse_location_hash(target) * (p->adopted ? 1 : -1);
-    p->moved = p->before.table != 0 ? table != p->before.table : !p->adopted;
+    p->moved = p->before.table != 0 ? table != p->before.table
+                                    : !p->adopted || (!target->embedded && target->adoption->moved);
     bool all = p->moved || for_all > schedule->compared_all;
     p->restarted = all || schedule->restarted;
     r = compare(p, schedule, all, e);
@@ -190,7 +192,7 @@ static int run_pass(struct pass *p, struct schedule *schedule, struct err *e)
     }
     bool rollback = p->went_back || (p->restarted && !target->embedded);
     reconcile_rollbacks += rollback;
-    r = r != 0 ? r : save_position(p, table, rollback, e);
+    r = r != 0 ? r : save_position(p, table, rollback, !schedule->searched, e);
     r = r != 0 ? r : repairs_search(p, e);
     if (r != 0) {
         return r;

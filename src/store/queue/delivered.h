@@ -80,7 +80,8 @@
 #define MISSING_REMEDY                                                                             \
     "Resend or import the events, or insert them from a backup; `tallyman engine recover BACKUP` " \
     "reads one of the embedded engine. Repeat lost corrections. `tallyman engine accept-loss` "    \
-    "gives up the rest."
+    "gives up the rest. With your own ClickHouse, first check that the settings name the right "   \
+    "database."
 enum loss_column {
     LOSS_PROJECT,
     LOSS_DETAIL,

@@ -5,6 +5,7 @@
 
 #include "base/hash.h"
 #include "store/persons/persons.h"
+#include "store/projects/review.h"
 #include "store/queue/suppression.h"
 #include "store/sql.h"
 #include "json/field.h"
@@ -257,6 +258,29 @@ static int judge_lost(struct store *s, int64_t revision, struct err *e)
                    (long long)revision);
 }
 
+/* The restore of an older backup undoes later corrections, and records only that there were some. */
+static int judge_undone(struct store *s, int64_t project, const struct uuid *uuid, int64_t revision,
+                        struct err *e)
+{
+    char text[UUID_TEXT_LEN];
+    int64_t undone = 0;
+    int r =
+        sql_numbers(store_db(s),
+                    "SELECT 1 FROM suppressions WHERE (project_name, created_ms) ="
+                    " (SELECT name, created_ms FROM projects WHERE id = ?1) AND hash = ?2"
+                    " AND kind = " SUPPRESSED_CORRECTION " AND ?3 < min(revision, " RESTORED_US ")",
+                    SQL_ARGS(SQL_INT(project), SQL_UUID(uuid), SQL_INT(revision)), &undone, e);
+
+    if (r != 0 || undone == 0) {
+        return r;
+    }
+    uuid_text(text, uuid);
+    return err_set(e, ERR_CONFLICT,
+                   "a restore undid a correction of event %.*s, which may give it to another user; "
+                   "repeat that correction or delete the event",
+                   UUID_TEXT_LEN, text);
+}
+
 int erase_judge(struct store *s, const struct erase_page *page, const struct erase_match *match,
                 bool delivered, struct event_head *head, struct err *e)
 {
@@ -266,6 +290,9 @@ int erase_judge(struct store *s, const struct erase_page *page, const struct era
         return r < 0 ? r : ERASE_LEAVE;
     }
     r = mutation_head(s, page->project, &match->uuid, &match->remote, head, e);
+    if (r == 0 && !head->deleted && page->ids.until_ms != 0) {
+        r = judge_undone(s, page->project, &match->uuid, head->revision, e);
+    }
     if (r != 0 || head->deleted || head->rejected || head->revision == match->remote.revision) {
         return r < 0 ? r : ERASE_DELETE;
     }

@@ -3,6 +3,7 @@ import shutil
 
 import pytest
 from conftest import free_port, tallyman
+from export_client import ENV, now, server_flags
 from mock_replicas import MockReplicas
 from mutation_client import TABLE, Client, edit_database
 from person_client import event
@@ -73,6 +74,39 @@ def test_a_staging_copy_removes_nothing_from_production(start, clickhouse, workd
     move(staging, "eu")
     staging.settle()
     assert blog.problems() == {}
+
+
+def test_a_backup_of_a_staging_copy_removes_nothing_from_production(start, clickhouse, workdir):
+    def restore(name, number, database):
+        assert site.server.stop() == 0
+        assert tallyman("restore", workdir / "backup", "--number", number, "--data", workdir / name).returncode == 0
+        site.server = start(name, database)
+        site.server.cli("sinks", "resume", check=0)
+        site.server.cli("engine", "check")
+
+    site = Site(start())
+    site.deliver([event("ann")])
+    site.server.cli("backup", "--keep", "2", workdir / "backup", check=0)
+    restore("staging", "1", "eu")
+    site.cli("erase", "ann", "--yes")
+    site.server.cli("backup", "--keep", "2", workdir / "backup", check=0)
+    restore("second staging", "2", "tallyman")
+    assert "1 deleted or erased events" in reviews(site.server)[site.name]
+    restore("production", "1", "tallyman")
+    site.server.settle()
+    assert site.problems().keys() == {"restore_unreviewed"} and users(clickhouse) == ["ann"]
+
+
+def test_an_export_skips_no_event_in_a_misspelt_database(make_server, clickhouse, minio, workdir):
+    site = Site(make_server(*server_flags(workdir), "--clickhouse-url", clickhouse.url,
+                            "--clickhouse-database", "tallyman", env=ENV))
+    began = now()
+    [sent] = site.deliver([event("ann")])
+    move(site.server, "misspelt")
+    site.export(minio, format="jsonl", every="1s", start=began)
+    site.wait("last_error", "may lack events")
+    move(site.server, "tallyman")
+    site.check_exported([sent["uuid"]])
 
 
 def test_requests_wait_in_a_new_table_until_it_is_adopted(start, clickhouse):

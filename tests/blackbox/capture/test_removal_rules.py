@@ -5,7 +5,7 @@ import shutil
 import pytest
 from both_engines import serving
 from clickhouse_faults import lose_parts
-from conftest import ROOT
+from conftest import ROOT, tallyman
 from mutation_client import TABLE, Client, edit_database
 from person_client import event
 from shard_site import Site, uuids
@@ -85,6 +85,24 @@ def test_an_outdated_row_is_no_evidence_for_an_erasure(server):
     path = "user-erasures/" + str(site.call("erase-user", "user-erasures", 202, {"user": "ann"})["erasure_id"])
     wait_for(lambda: b"lacks revision 1" in site.request("GET", path).body)
     site.change(given, "1")
+    check_clean(site)
+    assert column(server, f"SELECT distinct_id FROM {TABLE} FINAL") == ["bob"]
+
+
+@EMBEDDED
+def test_a_carried_erasure_waits_for_a_correction_that_the_restore_undid(server, workdir):
+    site = Site(server)
+    given, _ = site.deliver([event("ann"), event("ann")])
+    server.cli("backup", "--keep", "2", workdir / "backup", check=0)
+    site.change(given, distinct_id="bob")
+    site.cli("erase", "ann", "--yes")
+    server.cli("backup", workdir / "backup", check=0)
+    server.stop()
+    shutil.rmtree(server.data)
+    assert tallyman("restore", workdir / "backup", "--number", "1", "--data", server.data).returncode == 0
+    server.start().cli("sinks", "resume", check=0)
+    wait_for(lambda: given["uuid"] in server.cli("wait", "--timeout", "1", check=1).stderr)
+    site.change(given)
     check_clean(site)
     assert column(server, f"SELECT distinct_id FROM {TABLE} FINAL") == ["bob"]
 
