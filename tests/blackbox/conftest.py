@@ -24,6 +24,7 @@ from ports import free_port
 from waiting import wait_for
 
 pytest_plugins = ["tiers"]
+pytest.register_assert_rewrite("model_external", "model_mistakes", "model_project", "model_run")
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = os.environ.get("TALLYMAN", str(ROOT / "build" / "tallyman"))

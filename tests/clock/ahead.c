@@ -1,5 +1,5 @@
-/* Preloaded into a test and everything that it starts, this moves the real-time clock and the times
- * of files AHEAD seconds forward. Monotonic clocks stay as they are.
+/* Moves the real-time clock and the times of files by AHEAD seconds, which may be negative, in the
+ * programs into which it is preloaded. Monotonic clocks stay as they are.
  *
  * libfaketime does not reach libchdb, which reads the clock without libc, and it is configured
  * through variables that the server does not pass to its children. Statically linked programs keep
