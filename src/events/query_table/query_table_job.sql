@@ -98,7 +98,8 @@ inserted_at > {{since}}{{or in a gap}}
 
 -- Ten minutes cover the rows that were waiting for the audit when the server stopped.
 -- name: start of the audit
-SELECT greatest(toInt64(max(inserted_at)) - 600000, 1) AS since_ms FROM tallyman.events_v2 WHERE {{local}}
+SELECT greatest(toInt64(max(inserted_at)) - 600000, 1) AS since_ms FROM tallyman.events_v2
+WHERE {{local}} AND inserted_at <= toUnixTimestamp64Milli(now64(3))
 {{reading}}
 
 -- name: next new rows

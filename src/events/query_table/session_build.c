@@ -189,7 +189,8 @@ static bool update_project(struct script *s, const char *project, const struct b
     bool changed = !s->failed;
     if (changed && !b.plan.intact) {
         log_line(LOG_WARN, "query-table",
-                 "the session table has lost rows or is from another version, and is rebuilt");
+                 "the session table has lost rows or is from another version or a later time, "
+                 "and is rebuilt");
         session_table_clear(s);
     } else if (changed && b.plan.needs_repair) {
         repair(&b, project);

@@ -38,6 +38,11 @@ UNION ALL
 -- name: last block of the part
 toUInt64OrZero(splitByChar('_', _part)[3])
 
+-- Later times are from before the clock was set back. Such a row would count as changed again and again, and such a
+-- state would miss changes. The margin allows for replicas' clocks.
+-- name: present
+toUInt64(toUnixTimestamp64Milli(now64(3)) + 5000)
+
 -- name: plan
 WITH
   (SELECT CAST((max(version), toUnixTimestamp64Milli(argMax(received_at, version)), argMax(checked_ms, version),
@@ -46,7 +51,7 @@ WITH
     {{own state}}) AS state,
   fromUnixTimestamp64Milli(state.until_ms) AS stored_until,
   (SELECT groupUniqArray(toRelativeHourNum(received_at))
-    {{own events}} AND received_at < stored_until AND inserted_at >= state.checked_ms
+    {{own events}} AND received_at < stored_until AND inserted_at BETWEEN state.checked_ms AND {{present}}
     AND ({{local}} OR {{last block of the part}} > state.block)) AS changed_hours,
   arrayFilter(hour -> hour > 0, groupUniqArray(if({{unwanted}}, toRelativeHourNum(received_at), 0))) AS unwanted_hours,
   arrayDistinct(arrayConcat(state.hours, changed_hours, unwanted_hours)) AS hours,
@@ -56,7 +61,8 @@ SELECT state.version AS last_version,
   if(too_many, toInt64(arrayMin(hours)) * 3600000, state.until_ms) AS until_ms,
   if(too_many, '', arrayStringConcat(hours, ',')) AS stale,
   countIf(received_at < stored_until) AS parts_before,
-  toUInt8(counted = state.parts AND (state.version = 0 OR state.edition = {{edition}})) AS intact,
+  toUInt8(counted = state.parts AND (state.version = 0 OR state.edition = {{edition}})
+    AND state.checked_ms <= {{present}}) AS intact,
   toUInt8(notEmpty(hours) OR count() > counted) AS needs_repair,
   toUInt8(notEmpty(hours) OR (SELECT count() {{own events}} AND received_at >= stored_until
     AND timestamp >= toDateTime64({{since}}, 6) AND timestamp < toDateTime64({{before}}, 6)) > 0) AS incomplete,
@@ -78,7 +84,7 @@ WITH
     {{own parts}} AND toRelativeHourNum(received_at) IN ({{hours}})) AS bounds,
   (SELECT groupUniqArray({{hours max}} + {{slices max}} + 1)(roundDown(toUnixTimestamp64Milli(received_at), bounds))
     {{own events}} AND toRelativeHourNum(received_at) IN ({{hours}})
-    AND received_at < fromUnixTimestamp64Milli(toInt64({{until}})) AND inserted_at >= state.checked_ms
+    AND received_at < fromUnixTimestamp64Milli(toInt64({{until}})) AND inserted_at BETWEEN state.checked_ms AND {{present}}
     AND ({{local}} OR {{last block of the part}} > state.block)) AS starts,
   arrayMap(start -> [toUInt32(intDiv(start, 3600000)), toUInt32(start % 3600000),
     toUInt32(bounds[indexOf(bounds, start) + 1] - start + start % 3600000)], starts) AS changed,
@@ -114,7 +120,7 @@ FROM (
   LEFT ANY JOIN (
     SELECT project, argMax(received_at, version) AS stored_until, argMax(checked_ms, version) AS checked
     FROM tallyman.sessions_v1 WHERE is_state = 1 GROUP BY project) AS s USING (project)
-  WHERE project > {{project}} AND (received_at >= stored_until OR inserted_at >= checked)
+  WHERE project > {{project}} AND (received_at >= stored_until OR inserted_at BETWEEN checked AND {{present}})
     AND ({{local}} OR {{last block of the part}} > {{block}})
   GROUP BY project
   HAVING count() >= {{rows min}} OR min(received_at) < any(stored_until)
@@ -122,7 +128,8 @@ FROM (
   SELECT project FROM tallyman.sessions_v1
   WHERE project > {{project}} AND is_state = 1
   GROUP BY project
-  HAVING notEmpty(argMax(stale_hours, version)) OR argMax(first_id, version) != {{edition}})
+  HAVING notEmpty(argMax(stale_hours, version)) OR argMax(first_id, version) != {{edition}}
+    OR argMax(checked_ms, version) > {{present}})
 ORDER BY project
 LIMIT 1
 SETTINGS final = 0, {{in the background}}, join_use_nulls = 0{{no condition cache}}
@@ -168,7 +175,7 @@ SETTINGS final = 0, {{in the background}}, do_not_merge_across_partitions_select
 -- are arriving it stays two seconds behind them, since they do not arrive quite in order.
 -- name: next stretch
 WITH arraySort(groupArray(toUnixTimestamp64Milli(received_at))) AS times,
-  length(times) = {{rows max}} OR max(inserted_at) + {{quiet ms}} <= toUnixTimestamp64Milli(now64(3)) AS settled,
+  length(times) = {{rows max}} OR maxIf(inserted_at, inserted_at <= {{present}}) + {{quiet ms}} <= toUnixTimestamp64Milli(now64(3)) AS settled,
   arrayMax(times) + if(settled, 1, -2000) AS end_ms,
   arrayMap(i -> concat(',', toString(greatest(times[i * {{slice rows}} + 1], 0))),
     range(1, toUInt32(round(length(times) / {{slice rows}})))) AS starts

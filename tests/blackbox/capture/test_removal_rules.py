@@ -3,7 +3,7 @@ import json
 import shutil
 
 import pytest
-from both_engines import serving
+from both_engines import EAGER, serving
 from clickhouse_faults import lose_parts
 from conftest import ROOT, tallyman
 from mutation_client import TABLE, Client, edit_database
@@ -161,6 +161,17 @@ def test_events_that_a_slow_clock_has_dated_outlive_the_retention(server):
     restart_with_clock(server, 0)
     assert (retention(site), visible(site)) == ("active", uuids(young))
     assert site.call("preview-event-retention", "event-retention/preview?days=90", 200)["events"] == 0
+
+
+def test_sessions_follow_erasures_under_any_clock():
+    with serving("embedded", env=EAGER) as server:
+        site = Site(server)
+        site.deliver(users(4))
+        for number, seconds in enumerate([7200, 0, -7200]):
+            restart_with_clock(server, seconds)
+            site.cli("erase", f"user{number}", "--yes")
+            server.settle(seconds=60)
+            assert f"user{number}" not in column(server, "SELECT distinct_id FROM tallyman.sessions_v1")
 
 
 def test_a_clock_that_jumps_ahead_holds_the_retention_for_a_day(server):
