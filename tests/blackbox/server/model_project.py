@@ -2,6 +2,7 @@
 import contextlib
 import dataclasses
 import json
+import re
 
 from export_client import Export, now
 from person_client import Persons
@@ -91,8 +92,10 @@ class Project(Export, Persons):
         return [key for key, (name, *_) in self.model.events.items() if name == "old"]
 
     def remove_user(self, user, erased):
-        """A restore may have undone the corrections that gave the user some of the events in `erased`."""
-        erased = {*erased, *self.events_of(user)}
+        """A restore may have undone the corrections that gave the user some of the events in `erased`.
+
+        It may also have undone those that gave unmarked events to others. These events must stay."""
+        erased = {*erased, *set(self.events_of(user)) - self.unmarked}
         self.model.gone |= dict.fromkeys(self.remove_events(lambda key, *_: key in erased), len(self.receiver.requests))
         self.model.users[user.name] = self.run.new_user(user.name)
         self.erased_names.add(user.name)
@@ -106,6 +109,23 @@ class Project(Export, Persons):
         assert response.status == 202, response.body
         self.record(key, name, distinct_id, text)
         return response.json["revision"]
+
+    def finish_carried_erasures(self):
+        """They wait for a decision on each event whose correction the restore has undone."""
+        decided = set()
+
+        def finished():
+            erasures = self.request("GET", "user-erasures").json["erasures"]
+            for key in set(re.findall(r"undid a correction of event ([-0-9a-f]+)", str(erasures))) - decided:
+                revision = self.get(key)["revision"]
+                if key not in self.model.events:
+                    self.delete(key, revision)
+                elif not self.rewrite(key, revision, VIEW, "dan", self.model.events[key][2]):
+                    continue
+                decided.add(key)
+            return all(erasure["state"] == "done" for erasure in erasures)
+
+        wait_for(finished)
 
     def set_retention(self, days, expiring=0):
         assert self.call("set-event-retention", "event-retention", 200, {"days": days})["events"] == expiring

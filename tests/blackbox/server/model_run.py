@@ -322,8 +322,7 @@ class Run(Mistakes):
         self.deliver()
         for restored in self.projects:
             restored.check_keys()
-            wait_for(lambda: all(erasure["state"] == "done"
-                                 for erasure in restored.request("GET", "user-erasures").json["erasures"]))
+            restored.finish_carried_erasures()
             restored.hook.do("resume", reviewed=True)
             restored.resume(reviewed=True, adopt=True)
         self.confirm_retentions()
