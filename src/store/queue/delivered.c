@@ -70,8 +70,13 @@ void delivered_read_loss(const char *data, char out[LOSS_DETAIL_BYTES])
     struct sqlite3 *db = NULL;
     struct err e;
 
+    /* The view supplies a column that schema version 28 lacks. */
     if (path_join(path, data, STORE_FILE, &e) != 0 || path_is_missing(path) ||
         verify_open_read_only(path, STORE_FILE, &db, &e) != 0 ||
+        db_exec(db,
+                "CREATE TEMP VIEW event_retention AS"
+                " SELECT *, 1 << 62 AS below_id FROM main.event_retention",
+                &e) != 0 ||
         delivered_find_loss(db, "", out, &e) != 0) {
         out[0] = '\0';
     }

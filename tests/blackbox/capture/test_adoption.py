@@ -104,7 +104,7 @@ def test_an_export_skips_no_event_in_a_misspelt_database(make_server, clickhouse
     [sent] = site.deliver([event("ann")])
     move(site.server, "misspelt")
     site.export(minio, format="jsonl", every="1s", start=began)
-    site.wait("last_error", "may lack events")
+    site.wait("error", "may lack events")
     move(site.server, "tallyman")
     site.check_exported([sent["uuid"]])
 

@@ -145,7 +145,7 @@ def test_a_second_loss_can_be_made_up_for_before_it_is_counted(server):
 def test_the_correction_of_an_expired_event_is_no_part_of_a_later_loss(server):
     """The expired event's ID is within today's range, as after a wrong clock."""
     site, old, lost = Site(server), event("old"), users(2)
-    site.deliver(users(1))
+    server.settle()
     server.cli("sinks", "pause", check=0)
     site.send(old)
     assert server.stop() == 0
@@ -153,12 +153,15 @@ def test_the_correction_of_an_expired_event_is_no_part_of_a_later_loss(server):
                           "UPDATE projects SET created_ms = 1")
     server.start()
     server.cli("sinks", "resume", check=0)
-    server.settle()
+    site.deliver(users(1))
     site.change(old, event="right")
     server.settle()
     server.cli("event-retention", "set", site.name, "--days", "30", "--yes", check=0)
     wait_for(lambda: len(visible(site)) == 1)
     server.settle()
+    assert server.stop() == 0
+    edit_database(server, "UPDATE delivered_days SET first_id = 1")
+    server.start()
     lose_parts([server], lambda: site.deliver(lost))
     check_loss(site, "lacks 2")
     site.send(*lost)
