@@ -212,6 +212,10 @@ static int send_batch(struct person_sender *sender, struct sqlite3 *db, struct b
 {
     int r = 0;
 
+    /* The deleted persons follow as soon as the tables are adopted. */
+    if (!sender->adopted && script_is_adopted(sender->job->clickhouse)) {
+        sender->next_check_ns = 0;
+    }
     if (guard_take_persons_stale() || os_clock_mono_ns() >= sender->next_check_ns) {
         r = person_tables_check(sender, e);
         sender->next_check_ns = os_clock_mono_ns() + CHECK_NS;
