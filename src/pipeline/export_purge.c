@@ -19,7 +19,7 @@ struct purge {
     struct arena arena;
     struct pipeline row; /* only project, id, name and settings; id is 0 once none is left */
     struct slice sealed;
-    bool running, needs_review, unverified, found_objects;
+    bool running, needs_review, unverified, unused, found_objects;
     bool refused; /* the bucket's latest response was an error */
     struct export_bucket bucket;
     int channel;
@@ -35,6 +35,7 @@ static int read_export(void *ctx, struct sqlite3_stmt *row, struct err *e)
     p->row.settings = arena_copy(&p->arena, db_column(row, 2));
     p->needs_review = sqlite3_column_int(row, 4) != 0;
     p->unverified = sqlite3_column_int(row, 5) != 0;
+    p->unused = sqlite3_column_int(row, 6) != 0;
     if (p->row.name == NULL || p->row.settings == NULL) {
         return err_set(e, ERR_NO_MEMORY, "out of memory");
     }
@@ -49,8 +50,8 @@ static int pick_export(void *ctx, struct store *store, struct err *e)
     // clang-format off
     static const char sql[] =
         "SELECT id, name, settings, sealed, " EXPORT_NEEDS_REVIEW("?1", "x.id") " AS held, "
-        EXPORT_IS_UNVERIFIED("x.id") " FROM deleted_exports x"
-        " WHERE project = ?1 ORDER BY held, random() LIMIT 1";
+        EXPORT_IS_UNVERIFIED("x.id") ", " EXPORT_IS_UNVERIFIED("'unused_' || x.id")
+        " FROM deleted_exports x WHERE project = ?1 ORDER BY held, random() LIMIT 1";
     // clang-format on
     int r = sql_each(store_db(store), sql, SQL_ARGS(SQL_INT(p->row.project)), read_export, p, e);
 
@@ -112,6 +113,11 @@ static int delete_objects(struct purge *p, struct err *e)
     r = r != 0 ? r : s3_list(p->bucket.s3, p->bucket.root, delete_object, p, e);
     s3_close(p->bucket.s3);
     (void)os_close(p->channel);
+    /* An export without a success has written no event, so one attempt is enough. */
+    if (p->unused && r < 0 && !atomic_load(worker_cancel(p->worker))) {
+        p->found_objects = false;
+        return 0;
+    }
     /* Keys or a bucket that never worked must not block the deletion. An outage still does. */
     if (p->unverified && p->refused && !p->found_objects &&
         (r == ERR_FORBIDDEN || r == ERR_USAGE)) {

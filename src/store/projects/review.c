@@ -48,11 +48,19 @@ int review_decide(struct sqlite3 *db, int64_t project, const char *decision, str
     " FROM pipelines l JOIN pipeline_secrets s ON s.pipeline = l.id" \
     " WHERE (project = ?1 OR id = ?2) AND kind = 's3' AND " PIPELINE_IS_UNVERIFIED
 
+/* Any other can have left its test object, if a crash or the deletion interrupted that test. */
+#define UNUSED_EXPORTS                                                       \
+    " FROM pipelines l JOIN pipeline_secrets s ON s.pipeline = l.id"         \
+    " WHERE project = ?1 AND ?2 = 0 AND kind = 's3' AND last_success_ms = 0" \
+    " AND id NOT IN (SELECT pipeline FROM export_runs) AND NOT " PIPELINE_IS_RESTORED
+
 int review_carry_exports(struct sqlite3 *db, int64_t project, int64_t pipeline, struct err *e)
 {
     static const char *const statements[] = {
         "INSERT INTO deleted_exports SELECT id, project, name, settings, sealed" UNVERIFIED_EXPORTS,
         "REPLACE INTO meta SELECT 'unverified_' || id, project" UNVERIFIED_EXPORTS,
+        "INSERT INTO deleted_exports SELECT id, project, name, settings, sealed" UNUSED_EXPORTS,
+        "REPLACE INTO meta SELECT 'unverified_unused_' || id, project" UNUSED_EXPORTS,
         "REPLACE INTO meta SELECT 'review_" REVIEW_EXPORT "_' || l.id, l.project"
         " FROM pipelines l WHERE (l.project = ?1 OR l.id = ?2) AND kind = 's3'"
         " AND paused <> '" PAUSED_RESTORED "' AND " PROJECT_IS_RESTORED("l.project")};

@@ -489,3 +489,16 @@ def test_abandoned_exports_do_not_block_the_deletion(export):
     export.relay.intercept = lambda _: (503, {}, b"")
     wait_for(lambda: export.request("DELETE", f"/api/v1/projects/{export.name}?abandon_exports=true").status == 204)
     assert export.manifests()
+
+
+@pytest.mark.parametrize("reachable", [True, False])
+def test_a_deletion_tries_once_to_remove_an_interrupted_test_object(export, reachable):
+    export.relay.intercept = lambda request: request.forward() if request.command == "PUT" else None
+    export.create()
+    wait_for(lambda: export.show()["error"])
+    export.call("pause-pipeline", f"{export.path}/pause", 200, {})
+    [probe] = export.bucket.keys()
+    if reachable:
+        export.relay.reset()
+    export.delete_project()
+    assert export.bucket.keys() == ([] if reachable else [probe])
