@@ -258,7 +258,7 @@ static int judge_lost(struct store *s, int64_t revision, struct err *e)
                    (long long)revision);
 }
 
-/* The restore of an older backup undoes later corrections, and records only that there were some. */
+/* Restoring an older backup undoes later corrections, and records only that there were some. */
 static int judge_undone(struct store *s, int64_t project, const struct uuid *uuid, int64_t revision,
                         struct err *e)
 {
