@@ -153,8 +153,11 @@ static void read_adopted(const struct clickhouse_options *to, struct record *rec
         const char *location = i == 0 ? record->location : configured;
 
         name_location(shard_at(to, i), configured);
-        if (slice_eq(identity, SLICE(IDENTITY_REPLICATED)) ||
-            (identity.len == 0 && i == 0 && location[0] != '\0')) {
+        /* For all shards at once, because the server may restart before it has reached each. */
+        if (to->adoption != NULL && to->adoption->takes_first) {
+            adopted_add(&record->adopted, invitation(configured));
+        } else if (slice_eq(identity, SLICE(IDENTITY_REPLICATED)) ||
+                   (identity.len == 0 && i == 0 && location[0] != '\0')) {
             adopted_add(&record->adopted, invitation(location));
         } else if (identity.len != 0) {
             adopted_add(&record->adopted, key_of(identity, location));
@@ -192,8 +195,7 @@ static bool adopt(const struct clickhouse *c, struct slice description, bool cre
     char location[LOCATION_BYTES];
     uint64_t keys[KEYS];
     bool is_first = identity_of(record, c->to.shard).len == 0, in_use = false;
-    bool adopted = created || (is_first && statement_number(description, "rows") == 0) ||
-                   (is_first && a->takes_first);
+    bool adopted = created || (is_first && statement_number(description, "rows") == 0);
 
     name_location(&c->to, location);
     find_keys(description, location, keys);

@@ -247,3 +247,21 @@ def test_removing_a_second_copy_is_no_loss_and_excuses_none(server, crash):
     check_clean(site)
     lose_parts([server], lambda: site.deliver(users(2)))
     check_loss(site, "lacks 2")
+
+
+@pytest.mark.parametrize("server", ["shards"], indirect=True)
+def test_a_restored_server_adopts_a_shard_that_it_first_reaches_after_a_restart(server, workdir):
+    site = Site(server)
+    _, *kept = site.deliver(users(30))
+    server.cli("backup", workdir / "backup", check=0)
+    server.stop()
+    shutil.rmtree(server.data)
+    assert tallyman("restore", workdir / "backup", "--data", server.data).returncode == 0
+    server.clickhouse[1].kill()
+    server.start().cli("sinks", "resume", check=0)
+    wait_for((server.data / "clickhouse-identity").exists)
+    server.kill()
+    server.clickhouse[1].start()
+    server.start()
+    site.cli("erase", "user0", "--yes")
+    assert visible(site) == uuids(kept)
