@@ -45,13 +45,21 @@ GROUP BY label
 ORDER BY n DESC, event
 LIMIT wanted + 1 OFFSET skipped
 
--- There can be millions of names, if they contain IDs. So each has only a count and a bit for each JSON type.
+-- There can be millions of names, if they contain IDs. So events with the same names and types count twice at most,
+-- and the event names share a budget of properties. `kinds` has a bit for each JSON type.
 -- name: frequent properties
-SELECT event, pair.1 AS key,
-  groupBitOr(toUInt8(transform(substring(pair.2, 1, 1), ['n', '"', '{', '[', 't', 'f'], [0, 2, 4, 8, 16, 16], 1)))
-    AS kinds
-FROM (SELECT toLowCardinality(event) AS event, JSONExtractKeysAndValuesRaw(properties) AS pairs FROM sampled)
-ARRAY JOIN pairs AS pair
+SELECT event, key, groupBitOr(kind) AS kinds
+FROM (
+  SELECT event, key, kind
+  FROM (
+    WITH JSONExtractKeysAndValuesRaw(properties) AS pairs
+    SELECT toLowCardinality(event) AS event, pairs.1 AS keys,
+      arrayMap(json -> toUInt8(transform(left(json, 1), ['n', '"', '{', '[', 't', 'f'], [0, 2, 4, 8, 16, 16], 1)), pairs.2)
+        AS key_kinds
+    FROM sampled
+    LIMIT 2 BY event, cityHash64(keys, key_kinds))
+  ARRAY JOIN keys AS key, key_kinds AS kind
+  LIMIT (SELECT intDiv(500000, greatest(count(), 1)) FROM totals)::UInt64 BY event)
 GROUP BY event, key
 ORDER BY event, count() DESC, key
 LIMIT {{properties max}} BY event

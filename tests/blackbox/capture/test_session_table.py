@@ -400,7 +400,7 @@ def test_the_catalog_answers_with_millions_of_property_names():
                  f"distinct_id, properties, context) SELECT '{site.name}', generateUUIDv4(), number + 1, now(), "
                  "now() - number % 20 * 86400, 'capture', concat('e', toString(intDiv(number, 2000))), 'ann', "
                  "concat('{\"plan\":1', arrayStringConcat(arrayMap(n -> format(',\"seen_{}_{}\":true', number, n), "
-                 "range(100))), '}'), '{}' FROM numbers(20000)")
+                 "range(200))), '}'), '{}' FROM numbers(20000)")
         events = site.request("GET", "catalog").json["events"]
         assert [(event["count"], len(event["properties"])) for event in events] == [(2000, 500)] * 10
         assert events[0]["properties"][0] == {"name": "plan", "type": "number"}
