@@ -30,6 +30,8 @@ enum manage_query_format {
 struct query_report {
     /* With exclusions, these define `parts` from `all_parts`, the second for single events. */
     struct slice kept_parts, kept_events;
+    /* Optional. If this search of `parts` finds no row, the second can replace on_events. */
+    struct slice random_id_search, without_random_ids;
     struct slice period;        /* more of the WITH clause */
     struct slice on_events;     /* empty: on_parts, with each event as a part */
     struct slice on_parts;      /* empty if the session table cannot serve */
@@ -38,6 +40,7 @@ struct query_report {
     struct slice matches;       /* as in struct session_period */
     int64_t since_s, until_s;   /* they enclose the times that it reads */
     unsigned cost;              /* of reading an event, in those of a trend */
+    char zone[PROJECT_ZONE_MAX + 1];
     bool exact;
     bool is_small;    /* the project has few events in the session table */
     bool parses_json; /* events_v2 has no property columns */

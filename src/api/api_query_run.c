@@ -196,6 +196,7 @@ static void add_hint(struct buf *message, bool embedded)
     }
 }
 
+#define NO_ZONE "Exception: Cannot load time zone"
 #define UUID_ORDER_HINT                                                                    \
     "reports are slow until events_v2 is migrated; set query_table = on and see tallyman " \
     "query-table show, or raise the server's query_time_ms"
@@ -223,6 +224,14 @@ void manage_query_refused(struct manage_query *q, unsigned status, int number, s
         q->code = ERR_INVALID_QUERY;
     } else {
         q->code = status >= 400 && status < 500 ? ERR_INVALID_QUERY : ERR_ENGINE_UNAVAILABLE;
+    }
+    if (q->report != NULL && text.len != 0 &&
+        memmem(text.ptr, text.len, NO_ZONE, strlen(NO_ZONE)) != NULL) {
+        buf_clear(&q->text);
+        buf_printf(&q->text, "unknown time zone %s; use a name such as Europe/Berlin",
+                   q->report->zone);
+        buf_put_char(&q->text, '\0');
+        return;
     }
     char twice[80]; /* the embedded engine repeats the prefix of an error in SETTINGS */
     int n = snprintf(twice, sizeof twice,

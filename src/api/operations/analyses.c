@@ -16,7 +16,8 @@ SQL_FILE(analyses_sql, "src/api/operations/analyses.sql");
 #define STEPS_MAX               10
 #define TREND_INTERVALS_MAX     1000
 #define RETENTION_INTERVALS_MAX 100
-#define VALUES_MAX              32 /* of a statement */
+#define VALUES_MAX              32           /* of a statement */
+#define LOOK_BACK_S             (31 * 86400) /* as in {{attributed}} */
 
 enum cohort { COHORT_FIRST_IN_PERIOD, COHORT_FIRST_EVER };
 static const char *const cohorts[] = {"first_in_period", "first_ever", NULL};
@@ -149,6 +150,8 @@ static int write_statement(struct writer *w, const struct sql_value *more, struc
     /* ClickHouse cannot send a time before 1973 to a shard. */
     bool has_beginning = out->since_s > SESSION_TIME_MIN;
     struct sql_value values[VALUES_MAX] = {
+        {"has a random ID", .sql = "0"}, /* only for without_random_ids */
+        {"matches", .text = &w->matches},
         {"source", .sql = on_events ? "{{from events}}" : "{{from parts}}"},
         {"sessions", .sql = by_session ? "{{attributed}}" : ""},
         {"matched", .sql = by_session ? "attributed" : "selected"},
@@ -177,9 +180,15 @@ static int write_statement(struct writer *w, const struct sql_value *more, struc
         }
     }
     struct slice *sql = on_events ? &out->on_events : &out->on_parts;
-    int r = analysis_write(w->call, analyses_sql, "{{source}}\n{{sessions}}\n{{report}}", values,
-                           sql, e);
+    const char *whole = "{{source}}\n{{sessions}}\n{{report}}";
+    int r = analysis_write(w->call, analyses_sql, whole, values + 1, sql, e);
 
+    if (r == 0 && w->needs_events && !by_session) {
+        r = analysis_write(w->call, analyses_sql, whole, values, &out->without_random_ids, e);
+        r = r != 0 ? r
+                   : analysis_write(w->call, analyses_sql, "{{search for random IDs}}", values,
+                                    &out->random_id_search, e);
+    }
     out->columns = *sql;
     out->joins_parts = by_session;
     return r;
@@ -239,7 +248,10 @@ static int write_funnel(struct writer *w, struct err *e)
     (void)snprintf(window, sizeof window, "%lld",
                    (long long)call_input(w->call, "window_seconds")->number);
     bool lists = call_input(w->call, "list_dropped")->number != 0;
+    bool broken_down = analysis_breakdown(w->call) != NULL;
     const struct sql_value *more = SQL_VALUES(
+        {"values by start", .sql = broken_down ? "groupArrayIf((tick, value), s = 0)" : "[]"},
+        {"value of the attempt", .sql = broken_down ? "{{value at the counted start}}" : "''"},
         {"report", .sql = "{{funnel}}"}, {"condition names", .sql = "steps"},
         {"any condition", .sql = "steps > 0"}, {"extra", .sql = lists ? "distinct_id" : "''"},
         {"last ID", .sql = lists ? "argMax(extra, micros)" : "''"}, {"step names", .text = &names},
@@ -330,6 +342,10 @@ static int query_with(struct call *call, write_fn *writer, int64_t intervals_max
 
         w.source = each_event ? SOURCE_EVENTS_OF_PARTS : SOURCE_PARTS;
         r = write_for_source(&w, writer, e);
+    }
+    struct query_report *report = &((struct analysis *)call->state)->report;
+    if (report->joins_parts && report->since_s > SESSION_TIME_MIN) {
+        report->since_s -= LOOK_BACK_S;
     }
     return r != 0 ? r : analysis_run(call, e);
 }

@@ -5,8 +5,8 @@
 -- `extra` is the property that a trend adds up, or the ID that a funnel lists.
 -- name: from events
 selected AS (
-  SELECT if(linked = 0, sender, linked) AS actor, by_person, session_key, time, micros, {{joined value}} AS value, extra,
-    {{condition names}}
+  SELECT if(linked = 0, sender, linked) AS actor, by_person AND NOT {{stands for nobody}} AS personal,
+    session_key, time, micros, {{joined value}} AS value, extra, {{condition names}}
   FROM (
     WITH {{event aliases}}{{and the page}}
     SELECT sender, by_person, session_key, timestamp AS time, toUnixTimestamp64Micro(timestamp) AS micros,
@@ -22,7 +22,8 @@ selected AS (
 -- name: from parts
 selected AS (
   WITH {{value}} AS own_value
-  SELECT if(linked = 0, sender, linked) AS actor, by_person, began AS time, toUnixTimestamp64Micro(began) + {{delay}} AS micros,
+  SELECT if(linked = 0, sender, linked) AS actor, by_person AND NOT {{stands for nobody}} AS personal,
+    began AS time, toUnixTimestamp64Micro(began) + {{delay}} AS micros,
     {{joined value}} AS value, {{extra}} AS extra{{and the session}},
     {{conditions}}
   FROM parts LEFT ANY JOIN {{links}} USING (sender)
@@ -36,27 +37,41 @@ selected AS (
       SELECT cityHash64(person_id) AS linked, {{profile value}} AS profile_value
       FROM (SELECT person_id, properties AS profile FROM persons)) AS profiles USING (linked)) AS valued
 
+-- Has a row if the report may meet a random ID. If not, it need not read the events' JSON to recognize one.
+-- name: search for random IDs
+search AS (
+  SELECT 1 FROM parts
+  WHERE by_person = 2 AND {{matches}} > 0 AND (began AS time) < toDateTime64(until, 6) AND {{late enough}})
+SELECT 1 AS random_id FROM search LIMIT 1
+
 -- For a breakdown by the session's origin. As in traffic.sql, an event belongs to its own session if that has a view,
--- and else to the person's latest such session before it.
+-- also one of another person. Otherwise it belongs to the person's latest visit that began in the 30 days before it.
+-- One more day is read, so that such a visit is whole.
 -- name: attributed
 tracked AS (
   SELECT *, if(linked = 0, sender, linked) AS actor, intHash64(actor) + session_key AS stream
   FROM parts LEFT ANY JOIN links USING (sender)
-  WHERE began >= toDateTime64(since, 6) AND began < toDateTime64(until, 6)),
-visits AS (
-  SELECT any(actor) AS visitor, stream, toUnixTimestamp64Micro(min(began)) AS start,
-    toUnixTimestamp64Micro(max(ended)) AS finish, argMinIf({{session value}}, {{by beginning}}, viewed) AS visit_value
+  WHERE began >= toDateTime64(since - 31 * 86400, 6) AND began < toDateTime64(until, 6)),
+all_sessions AS (
+  SELECT any(actor) AS visitor, stream, any(if(timed, stream + intHash64(opened), session_key)) AS shared_key,
+    max(viewed) AS is_visit, toUnixTimestamp64Micro(min(began)) AS start,
+    argMinIf({{session value}}, {{by beginning}}, viewed) AS visit_value
   FROM {{rows with sessions}}
   WHERE device_type != '$crawler'
-  GROUP BY stream, opened
-  HAVING max(viewed)),
+  GROUP BY stream, opened),
 attributed AS (
-  SELECT * REPLACE (if(own_finish >= micros, own_visit_value, latest_value) AS value)
+  SELECT * REPLACE (multiIf(has_view, own_visit_value, micros - latest_start <= 30 * 86400000000, latest_value, '') AS value)
   FROM (
     SELECT * FROM (SELECT *, intHash64(actor) + session_key AS stream FROM selected) AS s
-    ASOF LEFT JOIN (SELECT stream, start AS micros, finish AS own_finish, visit_value AS own_visit_value FROM visits) AS own
+    ASOF LEFT JOIN (
+      SELECT stream, start AS micros, max(is_visit) OVER same_id AS has_view,
+        if(is_visit, visit_value, argMinIf(visit_value, start, is_visit) OVER same_id) AS own_visit_value
+      FROM all_sessions
+      WINDOW same_id AS (PARTITION BY shared_key)) AS own
       USING (stream, micros)) AS o
-  ASOF LEFT JOIN (SELECT visitor AS actor, start AS micros, visit_value AS latest_value FROM visits) AS latest
+  ASOF LEFT JOIN (
+    SELECT visitor AS actor, start AS micros, start AS latest_start, visit_value AS latest_value
+    FROM all_sessions WHERE is_visit) AS latest
     USING (actor, micros)),
 
 -- ---- Trend ----
@@ -97,7 +112,7 @@ WHERE k > 0 OR wanted * size <= 100000
 ORDER BY all_u DESC, item, k
 
 -- name: counts of all values
-SELECT value, interval_of(time, first_day) + 1 AS k, sum(hits) AS n, uniqExactIf(actor, by_person) AS u,
+SELECT value, interval_of(time, first_day) + 1 AS k, sum(hits) AS n, uniqExactIf(actor, personal) AS u,
   sum(number_in(extra)) AS added, count(number_in(extra)) AS numbers, countIf(extra != '') AS texts, 0 AS known_values
 FROM {{matched}}
 GROUP BY value, k WITH ROLLUP
@@ -108,13 +123,13 @@ HAVING grouping(value) = 0
 SELECT value, k, sum(own_events) AS n, if(k = 0, any(total), sum(is_person)) AS u, sum(own_sum) AS added,
   sum(own_numbers) AS numbers, sum(own_texts) AS texts, any(all_values) AS known_values
 FROM (
-  SELECT value, uniqExactIf(actor, by_person) AS total, count() OVER () AS all_values,
-    groupArray((slot, sent, by_person, summed, number_count, text_count)) AS cells
+  SELECT value, uniqExactIf(actor, personal) AS total, count() OVER () AS all_values,
+    groupArray((slot, sent, personal, summed, number_count, text_count)) AS cells
   FROM (
-    SELECT value, actor, by_person, interval_of(time, first_day) + 1 AS slot, sum(hits) AS sent,
+    SELECT value, actor, personal, interval_of(time, first_day) + 1 AS slot, sum(hits) AS sent,
       sum(number_in(extra)) AS summed, count(number_in(extra)) AS number_count, countIf(extra != '') AS text_count
     FROM {{matched}}
-    GROUP BY value, actor, by_person, slot)
+    GROUP BY value, actor, personal, slot)
   GROUP BY value
   ORDER BY total DESC, value
   LIMIT wanted)
@@ -132,25 +147,26 @@ GROUP BY GROUPING SETS ((value), (value, k))
 {{window}} * 256000000 + 200 AS span,
 tick -> 15 - bitAnd(tick, 15) AS step_of,
 reached AS (
-  SELECT argMinIf(value, micros, s = 0) AS first_value, {{last ID}} AS id,
+  SELECT {{values by start}} AS start_values, {{last ID}} AS id,
     windowFunnel({{window}} * 256000000 + 200)(tick, {{step tests}}) AS level,
     groupArray(tick) AS all_ticks
   FROM (
     SELECT actor, micros, value, extra, s, toUInt64(micros * 256 + matches[1] * 16 + 15 - s) AS tick
-    FROM (SELECT actor, micros, value, extra, bitPositionsToArray(steps) AS matches FROM {{matched}} WHERE by_person)
+    FROM (SELECT actor, micros, value, extra, bitPositionsToArray(steps) AS matches FROM {{matched}} WHERE personal)
     ARRAY JOIN matches AS s)
   GROUP BY actor
   HAVING level > 0
   UNION ALL
-  SELECT '' AS first_value, '' AS id, 0 AS level, [] AS all_ticks WHERE NOT {{broken down}}),
+  SELECT [] AS start_values, '' AS id, 0 AS level, [] AS all_ticks WHERE NOT {{broken down}}),
 levels AS (
-  SELECT first_value AS item, level, count() AS people, arraySlice(arraySort(groupArrayIf(id, id != '')), 1, wanted) AS ids,
+  SELECT {{value of the attempt}} AS item,
+    level, count() AS people, arraySlice(arraySort(groupArrayIf(id, id != '')), 1, wanted) AS ids,
     -- The times of the steps, in the earliest attempt that took the person furthest.
     quantileExactInclusiveForEachState(0.5)(arrayPopFront(arrayDifference(arrayMap(tick -> toInt64(intDiv(tick, 256)), arrayFold(
       (taken, s) -> arrayPushBack(taken, arrayFirst(tick -> tick > taken[-1] AND step_of(tick) = s, ticks)),
       range(1, level), [arrayFirst(tick -> step_of(tick) = 0 AND tick + span >= finish, ticks)]))))) AS gaps
   FROM (
-    SELECT first_value, id, level, arraySort(if(level > 1, all_ticks, [])) AS ticks,
+    SELECT start_values, id, level, arraySort(if(level > 1, all_ticks, [])) AS ticks,
       -- When the person first got that far. For each tick, `starts` has the latest start from which the step before
       -- `s` was reached by then.
       arrayFirst((tick, start) -> start > 0, ticks, arrayFold(
@@ -177,6 +193,10 @@ FROM chosen
 ARRAY JOIN arrayEnumerate(counts) AS step
 ORDER BY counts[1] DESC, item, step
 
+-- The value of the attempt that is timed. With only the first step, `finish` is 0, and that is the first attempt.
+-- name: value at the counted start
+arrayMin(arrayFilter(start -> start.1 + span >= finish, start_values)).2
+
 -- ---- Retention ----
 
 -- A period has at most 101 intervals, so the bits of one number hold those in which a person came back.
@@ -188,7 +208,7 @@ people AS (
   FROM (
     SELECT actor, micros, value, began_with, started, came_back, time < since AS early, interval_of(time, first_day) AS i
     FROM {{matched}}
-    WHERE by_person AND (began_with > 0 OR NOT early))
+    WHERE personal AND (began_with > 0 OR NOT early))
   GROUP BY actor
   HAVING max(started) > 0 AND NOT max(early) AND {{first event starts}}),
 cohorts AS (

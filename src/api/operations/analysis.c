@@ -221,6 +221,7 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
         .until_s = (last + 1 + margin + !call_input(call, "to")->given) * DAY_S,
         .cost = 1,
         .exact = call_input(call, "exact")->number != 0};
+    (void)snprintf(a->report.zone, sizeof a->report.zone, "%s", zone_of(call).ptr);
     put_period(call, days, unit);
     r = put_selection(call, e);
     r = r != 0 ? r : keep(call, &a->report.period, e);

@@ -154,6 +154,10 @@ static void put_hint(struct call *call, uint64_t not_numbers)
                 &hint, named ? "; names must be exactly as the project's catalog lists them" : "");
             put_filter_advice(&hint, call, reached);
         }
+    } else if (!valued && ((const struct analysis *)call->state)->report.joins_parts) {
+        buf_put_cstr(&hint,
+                     "no matching event belongs to a visit with a known origin; it needs the "
+                     "visit's session ID, or a visit of the same person in the 30 days before it");
     } else if (!valued && breakdown == call_input(call, "breakdown")) {
         buf_printf(&hint,
                    "no matching event has the property %s; person_breakdown reads profile values",

@@ -34,8 +34,8 @@ enum condition { ON_ORIGIN, ON_PAGE, ON_HOST, ON_EVENT, ON_ENDS, CONDITION_COUNT
     X("channels", "channel", "{{channel}}", ON_ORIGIN,                                            \
       BY_ORIGIN("channel (direct, search, social, email, paid, ai or other)"))                    \
     X("hosts", "host", "site", ON_HOST, "By the host of each view")                               \
-    X("entry_pages", "entry_page", "entry_path", ON_ENDS, "By each session's first page")         \
-    X("exit_pages", "exit_page", "exit_path", ON_ENDS, "By each session's last page")
+    X("entry_pages", "entry_page", "entry_path", ON_ENDS, "By each session's first view")         \
+    X("exit_pages", "exit_page", "exit_path", ON_ENDS, "By each session's last view")
 // clang-format on
 #define FILTER_NAME(list, filter, ...)                     filter ", "
 #define FILTER_ROW(list, filter, subject, condition, help) {filter, subject, condition},
@@ -103,20 +103,6 @@ static const struct buf *if_given(const struct conditions *c, enum condition whi
     return c->on[which].len != 0 ? &c->on[which] : NULL;
 }
 
-#define HAS_VIEW(condition) "person IN (SELECT person FROM tracked WHERE viewed AND " condition ")"
-
-/* Rules out most persons before their sessions are built. */
-static const char *person_may_pass(const struct conditions *c)
-{
-    if (if_given(c, ON_ORIGIN) != NULL) {
-        return HAS_VIEW("{{origin passes}}");
-    }
-    if (if_given(c, ON_PAGE) != NULL || if_given(c, ON_HOST) != NULL) {
-        return HAS_VIEW("{{host passes}} AND notEmpty({{passing pages}})");
-    }
-    return "1";
-}
-
 static int write_statement(struct call *call, const struct conditions *c, bool many, struct err *e)
 {
     struct query_report *report = &((struct analysis *)call->state)->report;
@@ -127,7 +113,8 @@ static int write_statement(struct call *call, const struct conditions *c, bool m
     for (enum condition which = 0; which < CONDITION_COUNT; which++) {
         by_visit |= which != ON_EVENT && if_given(c, which) != NULL;
     }
-    bool filtered = by_visit || by_event;
+    bool filtered = by_visit || by_event, by_origin = if_given(c, ON_ORIGIN) != NULL;
+    bool by_view = by_origin || if_given(c, ON_PAGE) != NULL || if_given(c, ON_HOST) != NULL;
     const struct sql_value *values = SQL_VALUES(
         {"from the first of a month", .sql = from_first ? "1" : "0"},
         {"origin passes", "1", if_given(c, ON_ORIGIN)}, {"page passes", "1", if_given(c, ON_PAGE)},
@@ -139,9 +126,11 @@ static int write_statement(struct call *call, const struct conditions *c, bool m
         {"session is kept", .sql = by_event ? "events_pass" : "1"},
         {"visit passes", .sql = by_visit ? "visit_passes" : "1"},
         {"events pass", .sql = by_event ? "max(arrayExists(name -> {{name passes}}, sent)) "
-                                          "OVER (PARTITION BY who, visit) != {{negated}}"
+                                          "OVER (PARTITION BY visitor, visit) != {{negated}}"
                                         : "1"},
-        {"person may pass", .sql = many ? person_may_pass(c) : "1"},
+        {"session may pass", .sql = many && by_view ? "{{of a person who may pass}}" : "1"},
+        {"view passes", .sql = by_origin ? "{{origin passes}}"
+                                         : "{{host passes}} AND notEmpty({{passing pages}})"},
         {"counts",
          .sql = many && !filtered ? "{{counts of many parts}}" : "{{counts of sessions}}"},
         {"sessions to count", .sql = filtered ? "filtered_sessions" : "all_sessions"});

@@ -19,7 +19,8 @@ least(if(running, toStartOfFifteenMinutes(addDays(present, earlier_day - first_d
 tracked AS (
   SELECT *, began >= toDateTime64(since, 6) AS recent,
     if(linked = 0, sender, linked) AS actor,
-    actor + recent AS person,
+    {{stands for nobody}} AS nobody,
+    actor + recent + 2 * nobody AS person,
     intHash64(person) + session_key AS stream
   FROM parts LEFT ANY JOIN links USING (sender)
   WHERE began >= toDateTime64(toDateTime(earlier_day, zone), 6) AND began < toDateTime64(until, 6)
@@ -31,7 +32,8 @@ all_sessions AS (
   WITH toUInt16(interval_of(began, if(recent, first_day, earlier_day)) + 1) AS slot,
     {{passing pages}} AS passing_pages,
     toUInt32(viewed * {{host passes}} * length(passing_pages)) AS passing_views
-  SELECT any(recent) AS is_current, any(person) AS who, {{session figures}},
+  SELECT any(recent) AS is_current, any(person) AS who, NOT any(nobody) AS is_somebody, {{session figures}},
+    any(if(timed, stream + intHash64(opened), session_key + recent)) AS shared_key,
     min(by_beginning) AS start,
     max(viewed) AS is_visit,
     sum(passing_views) AS views,
@@ -45,25 +47,30 @@ all_sessions AS (
     max(ended >= toDateTime64(present - 300, 6) AND began < toDateTime64(present + 60, 6)) AS is_live,
     views > 0 AND argMinIf({{origin passes}}, by_beginning, viewed) AND {{ends pass}} AS passes
   FROM {{rows with sessions}}
-  WHERE device_type != '$crawler' AND {{profile is kept}} AND {{person may pass}}
+  WHERE device_type != '$crawler' AND {{profile is kept}} AND {{session may pass}}
   GROUP BY stream + intHash64(opened)),
 
 -- For the filters, each event of a session without a view, such as a server's, becomes a row of its own. It belongs
--- to the person's latest visit that began before it or at the same time. Only visits that pass keep their arrays,
--- which are slow to repeat and to sort.
+-- to another person's visit with its session ID, or else to the person's latest visit that began before it or at the
+-- same time. Only visits that pass keep their arrays, which are slow to repeat and to sort.
 attributed AS (
   SELECT * EXCEPT (moments, own_names), moment, own_name,
+    if(is_visit OR host_person = 0, who, host_person) AS visitor,
     sum(is_visit) OVER so_far AS visit,
     anyLastIf(passes, is_visit) OVER so_far AS visit_passes
   FROM (
-    SELECT is_current, who, is_visit, passes, start, views, first_slot, first_origins, entry_path, exit_path, bounced,
-      duration, is_live,
-      arrayResize(own_parts, passes * length(own_parts)) AS kept_parts,
-      if(passes, seen, []) AS kept_pages, if(passes, sent, []) AS kept_names,
-      if(is_visit, [toUnixTimestamp64Micro(started_at)], sent_times) AS moments, if(is_visit, [''], sent) AS own_names
-    FROM all_sessions)
+    SELECT *, argMinIf(who, start, is_visit) OVER same_id AS host_person, minIf(moments[1], is_visit) OVER same_id AS host_moment
+    FROM (
+      SELECT is_current, who, is_somebody, shared_key, is_visit, passes, start, views, first_slot, first_origins, entry_path,
+        exit_path, bounced, duration, is_live,
+        arrayResize(own_parts, passes * length(own_parts)) AS kept_parts,
+        if(passes, seen, []) AS kept_pages, if(passes, sent, []) AS kept_names,
+        if(is_visit, [toUnixTimestamp64Micro(started_at)], sent_times) AS moments, if(is_visit, [''], sent) AS own_names
+      FROM all_sessions)
+    WINDOW same_id AS (PARTITION BY shared_key))
   ARRAY JOIN moments AS moment, own_names AS own_name
-  WINDOW so_far AS (PARTITION BY who ORDER BY moment, NOT is_visit, start ROWS UNBOUNDED PRECEDING)),
+  WINDOW so_far AS (
+    PARTITION BY visitor ORDER BY if(visitor = who, moment, host_moment), NOT is_visit, start ROWS UNBOUNDED PRECEDING)),
 filtered_sessions AS (
   WITH toUInt16(interval_of(fromUnixTimestamp64Micro(moment), if(is_current, first_day, earlier_day)) + 1) AS own_slot
   SELECT *, kept_pages AS seen, if(is_visit, kept_names, [own_name]) AS sent,
@@ -130,7 +137,8 @@ LIMIT wanted BY list, k
 -- of its own, because an array of tuples is slow to build.
 -- name: counts of sessions
 WITH length(own_parts) + 4 + length(seen) + length(sent) AS entries
-SELECT is_current, kinds[kind_number] AS kind, any(entry_name) AS name, slot, by_person, groupArray(who) AS people,
+SELECT is_current, kinds[kind_number] AS kind, any(entry_name) AS name, slot, by_person,
+  groupArrayIf(who, is_somebody) AS people,
   sum(amount) AS amounts, sum(size) AS sizes, sum(bounced) AS bounces, sum(duration) AS seconds,
   groupArrayIf(who, is_live) AS live
 FROM {{sessions to count}}
@@ -156,19 +164,23 @@ WHERE views > 0 AND (is_current OR slot > 0)
 GROUP BY is_current, kind_number, cityHash64(entry_name), slot
 UNION ALL
 SELECT recent AS is_current, 'parts' AS kind, site AS name, interval_of(began, if(recent, first_day, earlier_day)) + 1 AS slot,
-  by_person, groupUniqArray(person) AS people, sumIf(part_size, viewed) AS amounts, sum(part_size) AS sizes,
-  0 AS bounces, 0 AS seconds, [] AS live
+  by_person, groupUniqArrayIf(person, NOT nobody) AS people, sumIf(part_size, viewed) AS amounts,
+  sum(part_size) AS sizes, 0 AS bounces, 0 AS seconds, [] AS live
 FROM tracked
 WHERE device_type != '$crawler' AND {{profile is kept}}
 GROUP BY recent, site, slot, by_person, viewed
 UNION ALL
-SELECT 1 AS is_current, if(viewed, 'pages', 'events') AS kind, name, 0 AS slot, 0 AS by_person, groupArray(person) AS people,
-  count() AS amounts, 0 AS sizes, 0 AS bounces, 0 AS seconds, [] AS live
+SELECT 1 AS is_current, if(viewed, 'pages', 'events') AS kind, name, 0 AS slot, 0 AS by_person,
+  groupArrayIf(person, NOT nobody) AS people, count() AS amounts, 0 AS sizes, 0 AS bounces, 0 AS seconds, [] AS live
 FROM (
-  SELECT person, viewed, if(viewed, pages, names) AS items FROM tracked
+  SELECT person, nobody, viewed, if(viewed, pages, names) AS items FROM tracked
   WHERE recent AND device_type != '$crawler' AND {{profile is kept}})
 ARRAY JOIN items AS name
 GROUP BY viewed, name
+
+-- Rules out most sessions before they are built. Those of a person with a matching view stay, with others' parts of them.
+-- name: of a person who may pass
+session_key IN (SELECT arrayJoin(groupArray(session_key)) FROM tracked GROUP BY person HAVING max(viewed AND {{view passes}}))
 
 -- The fields of the arrays and tuples above. An alias for each would add to the time that planning takes.
 -- name: campaign field

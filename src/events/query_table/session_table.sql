@@ -2,7 +2,7 @@
 
 -- A state row holds this in first_id. Raise it when the definition of a part changes, to rebuild the table.
 -- name: edition
-2
+3
 
 -- name: own state
 FROM tallyman.sessions_v1 WHERE project = {{project}} AND is_state = 1
@@ -183,12 +183,12 @@ SELECT end_ms, arrayCount(t -> t < end_ms, times) AS n, arrayStringConcat(starts
 FROM (SELECT received_at, inserted_at {{own events}} AND {{range}} ORDER BY received_at LIMIT {{rows max}})
 SETTINGS final = 0, {{in the background}}
 
--- `properties` is most of the table, and only a page without a URL reads it. The subquery is a constant, so
--- the column is left out where no event needs it.
+-- `properties` is most of the table, and is read only for a view without a URL, or a random ID. The subquery is a
+-- constant, so the column is left out where no event needs it.
 -- name: events
 (WITH (SELECT count() > 0 {{own events}} AND {{range}}
-    AND ({{is a view}}) AND {{$current_url}} = '' AND {{$pathname}} = '') AS lacks_urls
-  SELECT * REPLACE (if(lacks_urls, properties, '') AS properties){{property columns}}
+    AND (({{is a view}}) AND {{$current_url}} = '' AND {{$pathname}} = '' OR {{may have a random ID}})) AS needs_json
+  SELECT * REPLACE (if(needs_json, properties, '') AS properties){{property columns}}
   FROM tallyman.events_v2 FINAL
   WHERE project = {{project}} AND is_deleted = 0 AND {{range}})
 

@@ -6,20 +6,22 @@
 -- ---- An event ----
 
 -- Aliases for the usual properties. Segment's SDKs send them in the context. `site` is the host without a port.
--- Server SDKs send $groupidentify under an ID of the group. A `timed` session has no ID, and ends with a pause.
+-- `by_person` is 0 for $groupidentify, which server SDKs send under an ID of the group, 2 for a random ID, and else 1.
+-- A `timed` session has no ID, and ends with a pause.
 --
 -- ClickHouse plans an alias only if it is selected, but then again at each mention. So this file says
 -- ifNull(nullIf(a, ''), b) for "a, or else b", which mentions each once.
 -- name: event aliases
 if(event = '', type, event) AS name,
-  event != '$groupidentify' AS by_person,
+  multiIf(event = '$groupidentify', 0, {{has a random ID}}, 2, 1) AS by_person,
   {{is a view}} AS viewed,
   cityHash64(distinct_id) AS sender,
   multiIf(session_id != '', cityHash64(session_id), anonymous_id != '', cityHash64(anonymous_id) + 1, sender + 2)
     AS session_key,
   empty(session_id) AS timed,
   ifNull(nullIf({{$current_url}}, ''), JSONExtractString(context, 'page', 'url')) AS url,
-  ifNull(nullIf({{$pathname}}, ''), JSONExtractString(context, 'page', 'path')) AS sent_path,
+  if(viewed OR {{may be a browser's}}, ifNull(nullIf({{$pathname}}, ''), JSONExtractString(context, 'page', 'path')), '')
+    AS sent_path,
   replaceRegexpOne(sent_path, {{cut parameters}}) AS pathname,
   toLowCardinality({{$host}}) AS host,
   replaceRegexpAll(toLowCardinality(ifNull(nullIf(host, ''), extract(url, '^[a-zA-Z]*:?//([^/?#]*)'))),
@@ -33,7 +35,7 @@ if(event = '', type, event) AS name,
   toLowCardinality({{$geoip_country_code}}) AS country,
   toLowCardinality(JSONExtractString(context, 'userAgent')) AS agent,
   match(agent, '(?i)[a-z]bot[/-]|googlebot|google-inspectiontool|googleother|petalbot|crawler|spider|lighthouse|'
-    || 'facebookexternalhit|bingpreview') AS is_crawler,
+    || 'facebookexternalhit|bingpreview|headlesschrome|phantomjs') AS is_crawler,
   toLowCardinality(if(is_crawler, '$crawler',
     ifNull(nullIf({{$device_type}}, ''), ifNull(nullIf(JSONExtractString(context, 'device', 'type'), ''),
       transform(multiSearchFirstIndex(replaceRegexpOne(agent, 'Android.*Mobile', 'Phone'),
@@ -52,14 +54,34 @@ if(event = '', type, event) AS name,
 -- name: is a view
 event IN ('$pageview', '$screen') OR type IN ('page', 'screen')
 
+-- Middleware gives a server's events the URL of the request, which can be a secret. So only views have a page, and
+-- these events if they name a path.
+-- name: may be a browser's
+library IN ('', 'web', 'js', 'posthog-js-lite', 'analytics.js', 'RudderLabs JavaScript SDK')
+
+-- For a call without a user, PostHog's server SDKs make up a UUID and turn the profile off.
+-- name: has a random ID
+{{may have a random ID}} AND JSONExtractRaw(properties, '$process_person_profile') = 'false'
+
+-- A UUID of version 7 begins with its time. One that is older than the event is a device's.
+-- name: may have a random ID
+empty(session_id) AND library != 'web' AND event NOT IN ('$pageview', '$screen')
+  AND distinct_id LIKE '________-____-____-____-____________'
+  AND (substring(distinct_id, 15, 1) != '7'
+    OR upper(replaceOne(distinct_id, '-', '')) > hex(toUnixTimestamp64Milli(timestamp) - 5000))
+
+-- After the join with `links`. An ID that has a profile only looked random.
+-- name: stands for nobody
+(by_person = 2 AND linked = 0)
+
 -- Arguments of replaceRegexpOne. Viewers see pages, and parameters can hold sign-in tokens. So this cuts at a query
--- string, at NAME=VALUE after a delimiter, and at the first segment of a fragment that has that form.
+-- string, and at the first NAME=VALUE of a path or a fragment. A name ends at %23 and %3F too.
 -- name: cut parameters
-'(?is)(?:[?][^ ]|(?:[;&]|%3F|%23|#(?:!?/)?|(#[^?]*?)[/#;&])[^/#;&? ]*(?:=|%3D)).*', '\\1'
+'(?is)(?:[?][^ ]|(?:^(/?)|[/;&]|%3F|%23|#(?:!?/)?)(?:[^/#;&? %]|%[^23]|%2[^3]|%3[^F])*(?:%[23]?)?(?:=|%3D)).*', '\\1'
 
 -- In a URL without a path, path() would begin at a slash in the query string or fragment.
 -- name: page
-replaceRegexpOne(if(empty(sent_path) AND empty(url),
+replaceRegexpOne(if(empty(sent_path) AND (empty(url) OR NOT viewed),
   if(viewed, coalesce(nullIf(JSONExtractString(properties, 'path'), ''),
     nullIf(path(cutQueryStringAndFragment(JSONExtractString(properties, 'url'))), ''),
     multiIf(event = '$screen', JSONExtractString(properties, '$screen_name'), type IN ('page', 'screen'), event, '')), ''),
@@ -121,8 +143,14 @@ host, site, referring_domain, origin, utm_source, utm_medium, utm_campaign, coun
 origins, received_at, began, ended, first_id, last_id, part_size, names, pathnames, pages, offsets,
 referrer, first_url, last_url, first_page, last_page
 
+-- The pattern for a host's registered domain. Under the listed endings, each name has an owner of its own.
+-- name: domain of a host
+concat('([^.]+[.](?:(?:ac|co|com|edu|go|gov|ne|net|or|org)[.][a-z]{2}|git(?:hub|lab)[.]io|(?:netlify|vercel|web)[.]app|',
+  '(?:fly|pages|workers)[.]dev|(?:blogspot|herokuapp|medium|myshopify|onrender|substack|wordpress)[.]com|[a-z][^.:]*)|',
+  '^[^.:]+|^[0-9.]+)(?::[0-9]*)?$')
+
 -- Each of {{events}} as a part of its own. The aliases have the types of the stored columns, which a union would
--- otherwise convert. `origin` is the host that the visitor came from, and the site's own counts as direct.
+-- otherwise convert. `origin` is the host that the visitor came from, and the site's own domain counts as direct.
 -- name: event parts
 WITH {{event aliases}},
   {{page}} AS page,
@@ -130,7 +158,7 @@ WITH {{event aliases}},
     if({{$referrer as JSON}} = '""' OR JSONExtractRaw(context, 'page', 'referrer') = '""', '$direct', '')) AS referrer,
   toLowCardinality(ifNull(nullIf(referring_domain, ''), if(referrer = '$direct', '$direct', domain(referrer))))
     AS referring_host,
-  toLowCardinality(if(nullIf(replaceRegexpAll(referring_host, '^www[.]|:.*', ''), '') = replaceRegexpOne(site, '^www[.]', ''),
+  toLowCardinality(if(nullIf(extract(referring_host, {{domain of a host}}), '') = extract(site, {{domain of a host}}),
     '$direct', referring_host)) AS origin,
   toLowCardinality({{origins}}) AS origins,
   timestamp AS began, timestamp AS ended, event_id AS first_id, event_id AS last_id,
@@ -233,9 +261,9 @@ min(began) AS started_at,
   intDiv(toUnixTimestamp64Micro(ended_at) - toUnixTimestamp64Micro(started_at), 1000000) AS duration,
   sumIf(part_size, viewed) AS pageview_count,
   pageview_count = 1 AND NOT max(has(names, '$autocapture')) AND duration < 10 AS bounced,
-  argMinIf(first_page, {{by beginning}} AS by_beginning, first_page != '') AS entry_path,
-  argMaxIf(last_page, bitShiftLeft(toInt128(toUnixTimestamp64Micro(ended)), 64) + last_id AS by_end, last_page != '')
-    AS exit_path
+  argMinIf(first_page, {{by beginning}} AS by_beginning, viewed AND first_page != '') AS entry_path,
+  argMaxIf(last_page, bitShiftLeft(toInt128(toUnixTimestamp64Micro(ended)), 64) + last_id AS by_end,
+    viewed AND last_page != '') AS exit_path
 
 -- The view `sessions`, from {{rows}}. Events without a session ID or a device are a session only with a view.
 -- A session has the origin of its first view, or else of its first event.
@@ -255,8 +283,8 @@ FROM (
     {{session figures}},
     argMax(p.distinct_id, by_end) AS distinct_id,
     sum(part_size) AS event_count,
-    argMinIf(first_url, by_beginning, first_url != '') AS entry_url,
-    argMaxIf(last_url, by_end, last_url != '') AS exit_url,
+    argMinIf(first_url, by_beginning, viewed AND first_url != '') AS entry_url,
+    argMaxIf(last_url, by_end, viewed AND last_url != '') AS exit_url,
     argMin(referrer, by_beginning - bitShiftLeft(toInt128(viewed), 126) AS by_entry) AS s_referrer,
     argMin(origin, by_entry) AS s_origin,
     argMin(utm_source, by_entry) AS s_source,

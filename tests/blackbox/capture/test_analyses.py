@@ -254,7 +254,7 @@ def test_the_live_visitors_of_a_cookieless_site(client):
     ("trend", {"days": 60, "interval": "hour"}, "more than 1000 hours"),
     ("trend", {"timezone": "UTC' AS zone, '"}, "timezone must be"),
     ("trend", {"timezone": "../../etc/passwd"}, "timezone must be"),
-    ("trend", {"timezone": "Mars/Olympus"}, "Mars/Olympus"),
+    ("trend", {"timezone": "Berlin"}, "unknown time zone Berlin; use a name such as Europe/Berlin"),
     ("trend", {"filters": {"plan": 3}}, "must be a string"),
     ("trend", {"filters": {"plan": []}}, "list must not be empty"),
     ("trend", {"filters": {"plan": ["x"] * 101}}, "at most 100 values"),

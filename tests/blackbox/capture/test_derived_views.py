@@ -52,9 +52,9 @@ COLUMNS = ("session_id, distinct_id, duration, event_count, pageview_count, is_b
 SESSIONS = [
     ["s1", "ann", 150, 3, 2, False, "/", "/pay", "news.example", "news \"é\"", "", "NZ"],
     ["s2", "device", 9, 2, 1, True, "/a", "/a", "$direct", "", "", "NZ"],
-    ["s3", "bob", 0, 2, 1, False, "/b", "/c", "$direct", "", "", "NZ"],
+    ["s3", "bob", 0, 2, 1, False, "/b", "/b", "$direct", "", "", "NZ"],
     ["s4", "bob", 0, 1, 0, None, "", "", "", "", "", ""],
-    ["phone-1768039200000", "phone", 1800, 2, 1, False, "/x", "/y", "www.search.example", "ads", "winter", ""],
+    ["phone-1768039200000", "phone", 1800, 2, 1, False, "/x", "/x", "www.search.example", "ads", "winter", ""],
     ["phone-1768042801000", "phone", 0, 1, 1, True, "/z", "/z", "$direct", "", "", ""],
 ]
 

@@ -4,6 +4,7 @@ import datetime as dt
 import itertools
 import random
 import statistics
+import uuid
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
@@ -33,6 +34,7 @@ class Event(NamedTuple):
     host: str = ""
     distinct_id: str = ""
     profile: dict | None = None  # the person's latest
+    nobody: bool = False  # a server made up the ID
 
     @property
     def page(self):
@@ -44,6 +46,8 @@ class Sample:
         self.random, self.events, self.posthog, self.segment = random.Random(seed), [], [], []
         for person in range(people):
             self.add_person(person)
+        for n, view in enumerate([event for event in self.events if event.name == "$pageview"][::9]):
+            self.add_request(view, people + n)
         self.events.sort(key=lambda event: event.time)
 
     def add_person(self, person):
@@ -73,6 +77,21 @@ class Sample:
             self.events.append(Event(time, person, "invoice", "", "", {}, {}, "", user))
             self.posthog.append({"event": "invoice", "distinct_id": user, "timestamp": time.isoformat()})
         self.events[first:] = [event._replace(profile=profile if user else {}) for event in self.events[first:]]
+
+    def add_request(self, view, stranger):
+        """What a server with PostHog's middleware captures after a view."""
+        time = view.time + dt.timedelta(seconds=0.25)
+        random_id = str(uuid.UUID(int=self.random.getrandbits(128), version=4))
+        event = self.random.choice([
+            Event(time, stranger, "$exception", "", "", {}, {}, "", random_id, {}, nobody=True),
+            Event(time, stranger, "purchase", view.session, "", {}, {}, "", f"buyer-{stranger}", {}),
+            view._replace(time=time, name="request", origin={}, properties={}, host="")])
+        if not event.device:
+            self.events.append(event)
+            self.posthog.append({
+                "event": event.name, "distinct_id": event.distinct_id, "timestamp": time.isoformat(), "properties": {
+                    "$lib": "posthog-node", "$current_url": "/docs/api/7", "$session_id": event.session or None,
+                    "$process_person_profile": not event.nobody}})
 
     def add_event(self, time, person, name, user, session, origin, profile=None):
         pick, device = self.random.choice, f"device-{person}"
@@ -140,7 +159,7 @@ def grouped(items, key):
 
 
 def people(events):
-    return len({event.person for event in events})
+    return len({event.person for event in events if not event.nobody})
 
 
 def period_before(first, last):
@@ -188,13 +207,17 @@ def sessions_of(events):
     return sessions
 
 
-def journeys_of(events):
-    """Each session with a view, and the events of viewless sessions that follow it. Some follow no session."""
-    for own in grouped(sessions_of(events), lambda session: session[0].person).values():
-        visits = sorted((s for s in own if any(e.name in VIEWS for e in s)), key=lambda session: session[0].time)
-        loose = grouped((event for session in own if session not in visits for event in session),
-                        lambda event: sum(visit[0].time <= event.time for visit in visits))
-        yield from ((session, loose[n]) for n, session in enumerate([[], *visits]))
+def journeys_of(events, look_back=dt.timedelta.max):
+    """Each session with a view, and the events of viewless sessions that belong to it. Some belong to none."""
+    sessions = sorted(sessions_of(events), key=lambda session: session[0].time)
+    kinds = grouped(sessions, lambda session: any(event.name in VIEWS for event in session))
+    journeys, strays = [(visit, []) for visit in kinds[True]], []
+    by_id, by_person = (grouped(journeys, lambda j, key=key: getattr(j[0][0], key)) for key in ("session", "person"))
+    for event in itertools.chain(*kinds[False]):
+        owners = by_id[event.session or None] or [journey for journey in reversed(by_person[event.person])
+                                                  if dt.timedelta() <= event.time - journey[0][0].time <= look_back]
+        (owners[0][1] if owners else strays).append(event)
+    return journeys + [([], own) for own in grouped(strays, lambda event: event.person).values()]
 
 
 class Visit(NamedTuple):
@@ -202,6 +225,7 @@ class Visit(NamedTuple):
     ends: dict
     seconds: int
     bounced: bool
+    nobody = False
 
     @property
     def person(self):
@@ -213,7 +237,8 @@ def visit_of(session, filters):
     def those(*names):
         return {name: filters[name] for name in names if name in filters}
 
-    views, pages = [e for e in session if e.name in VIEWS], [e.page for e in session if e.page] or [""]
+    views = [event for event in session if event.name in VIEWS]
+    pages = [view.page for view in views if view.page] or [""]
     ends = {"entry_page": pages[0], "exit_page": pages[-1]}
     counted = [view._replace(origin=views[0].origin) for view in views
                if passes(those("page", "host"), {"page": view.page, "host": view.host})]
@@ -227,7 +252,7 @@ def visit_of(session, filters):
 def with_session_values(events):
     """Adds $session_channel and $session_referrer to the properties."""
     result = []
-    for session, later in journeys_of(events):
+    for session, later in journeys_of(events, dt.timedelta(30)):
         origin = next((event.origin for event in session if event.name in VIEWS), {})
         values = {f"$session_{name}": origin.get(name, "") for name in ("channel", "referrer")}
         result += [event._replace(properties=event.properties | values) for event in session + later]
@@ -296,7 +321,7 @@ def broken_down(events, request):
 
 
 def first_of_each_person(events):
-    return [group[0] for group in grouped(events, lambda event: event.person).values()]
+    return [group[0] for group in grouped(events, lambda event: event.person).values() if not group[0].nobody]
 
 
 def trend(events, request):
@@ -308,7 +333,7 @@ def trend(events, request):
 
     period, points = Period(request), []
     groups, count = broken_down(
-        [e for e in with_session_values(period.select(events))
+        [e for e in period.select(with_session_values(events))
          if matches(e, request.get("event"), request.get("filters", {}))], request)
     for value, group in groups:
         by_start = grouped(group, lambda event: period.start(event.time))
@@ -318,7 +343,7 @@ def trend(events, request):
 
 
 def funnel(events, request):
-    events, names = with_session_values(Period(request).select(events)), request["steps"]
+    events, names = Period(request).select(with_session_values(events)), request["steps"]
     filters = request.get("step_filters", [{}] * len(names))
     window = dt.timedelta(seconds=request.get("window_seconds", 14 * 86400))
     timelines = grouped(events, lambda e: e.person)
@@ -346,7 +371,7 @@ def funnel(events, request):
                 "median_seconds": approx(statistics.median(gaps), abs=0.001) if gaps else None,
                 "dropped_ids": listed[:request.get("limit", 10)]}
 
-    groups, count = broken_down(first_of_each_person(entries), request)
+    groups, count = broken_down(first_of_each_person([e for e in entries if e.time == best[e.person][0]]), request)
     return {"breakdown_values": count, "steps": [{"value": value, "step": step, "event": name, **figures(group, step)}
                                                  for value, group in groups for step, name in enumerate(names, 1)]}
 
@@ -356,7 +381,7 @@ def retention(events, request):
     firsts = first_of_each_person([event for event in events if matches(event, request.get("event"))])
     known = {event.person for event in firsts if request.get("cohort") == "first_ever"
              and not (period.has(event.time) and passes(request.get("filters", {}), event.properties))}
-    events, cohorts = [event for event in with_session_values(period.select(events)) if event.person not in known], []
+    events, cohorts = [event for event in period.select(with_session_values(events)) if event.person not in known], []
     cut_off = period.start(dt.datetime.combine(period.last + dt.timedelta(1), dt.time(), period.zone)) in period.starts
     returns = {(event.person, period.start(event.time)) for event in events
                if matches(event, request.get("return_event", request.get("event")))}
