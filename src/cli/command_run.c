@@ -131,7 +131,9 @@ static int put_member(struct buf *body, const struct field *f, const char *value
         struct err why;
 
         if (r == 0 && json_tolerant_check(text, &text, &why) != 0) {
-            r = err_set(e, why.code, "invalid JSON: %s", why.text);
+            r = err_set(e, why.code, "invalid JSON: %s%s", why.text,
+                        f->type == FIELD_OBJECT ? "; an object looks like {\"country\":\"DE\"}"
+                                                : "");
         }
         jw_raw(body, f->name, text);
     } else if (f->size && units_parse_size(text, &number)) {

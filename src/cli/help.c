@@ -170,6 +170,26 @@ static const char *const lines[] = {
 };
 #define LINE_COUNT (sizeof lines / sizeof *lines)
 
+/* Summaries for the short overview, of the commands that have only subcommands. */
+static const char *const parents[][2] = {
+    {"sinks", "Pause and resume deliveries, or adopt a ClickHouse table"},
+    {"project", "Create, change and delete projects"},
+    {"limit", "Limit a project's event rate or stored size"},
+    {"event-retention", "Set how long a project keeps its events"},
+    {"key", "Create, list and revoke keys"},
+    {"grant", "Manage the rights of OAuth users"},
+    {"analyze", "Show a traffic, trend, funnel or retention report"},
+    {"saved-query", "Manage saved SQL queries"},
+    {"column", "Manage the property columns that speed up queries"},
+    {"query-table", "Verify or rebuild the property columns and sessions"},
+    {"quarantine", "List and retry the events that ClickHouse rejected"},
+    {"event", "Show, correct and delete events"},
+    {"mutation", "List, retry and cancel corrections and deletions"},
+    {"person", "Find, change and merge persons, or erase a user"},
+    {"ledger", "Show the archived records of delivered files"},
+    {"dead-letters", "List, retry and discard the items that a webhook set aside"},
+};
+
 static bool same_first_word(const char *a, const char *b)
 {
     size_t length = strcspn(a, " ");
@@ -188,23 +208,26 @@ static bool is_selected(const char *command, const char *example)
     return example == NULL || same_first_word(command, example);
 }
 
-static void print_summary(const char *command, const char *summary, const char *example)
+static void print_summary(const char *command, const char *summary, const char *example, bool brief)
 {
-    if (command != NULL && is_selected(command, example)) {
-        output_printf("  %-24s  %s\n", command, summary);
+    if (command != NULL && is_selected(command, example) && !(brief && strchr(command, ' '))) {
+        output_printf("  %-*s %s\n", brief ? 15 : 25, command, summary);
     }
 }
 
-static void print_summaries(const char *example)
+static void print_summaries(const char *example, bool brief)
 {
-#define X(name, summary) print_summary(#name, summary, example);
+    for (size_t i = 0; brief && i < sizeof parents / sizeof *parents; i++) {
+        print_summary(parents[i][0], parents[i][1], example, brief);
+    }
+#define X(name, summary) print_summary(#name, summary, example, brief);
     VERBS(X)
 #undef X
-#define X(command, summary) print_summary(command, summary, example);
+#define X(command, summary) print_summary(command, summary, example, brief);
     LOCAL_SUBCOMMANDS(X)
 #undef X
     for (size_t i = 0; operation_at(i) != NULL; i++) {
-        print_summary(operation_at(i)->command, operation_at(i)->summary, example);
+        print_summary(operation_at(i)->command, operation_at(i)->summary, example, brief);
     }
 }
 
@@ -212,12 +235,12 @@ void help_print_overview(void)
 {
     output_printf("usage: tallyman COMMAND [OPTIONS]\n\n"
                   "A durable ingestion server for analytics events, history and large files.\n");
-    print_summaries(NULL);
+    print_summaries(NULL, false);
     for (size_t i = 0; i < LINE_COUNT; i++) {
         if (lines[i][strlen(lines[i]) - 1] == ':') {
             output_printf("\n%s\n", lines[i]);
         } else if (i == 0 || !same_first_word(lines[i], lines[i - 1])) {
-            print_summaries(lines[i]);
+            print_summaries(lines[i], output_is_terminal(1));
         }
     }
     output_printf("\n`tallyman help COMMAND` prints a command's options and examples.\n"
@@ -229,7 +252,7 @@ void help_print_overview(void)
 void help_print_subcommands(const char *command)
 {
     output_printf("usage: tallyman %s SUBCOMMAND [OPTIONS]\n\n", command);
-    print_summaries(command);
+    print_summaries(command, false);
     output_printf("\n`tallyman %s SUBCOMMAND --help` prints its options.\n", command);
 }
 

@@ -32,7 +32,7 @@
     X(seal, "Compress closed generations of the history")                     \
     X(backup, "Back up a data directory, even while the server runs")         \
     X(restore, "Restore a backup into a new data directory")                  \
-    X(engine, "Check the embedded engine's data, or recover lost events")     \
+    X(engine, "Check ClickHouse for lost events, and recover them")           \
     X(reindex, "Rebuild the history's index while the server is stopped")     \
     X(adopt, "Convert a data directory of Canner or Groundhog")               \
     X(cluster, "Create or leave a cluster, or request its snapshot")          \

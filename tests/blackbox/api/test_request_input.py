@@ -24,6 +24,11 @@ def create_webhook(server, *options, check=0):
     return server.cli("pipeline", "create", "shop", "--url-file", url_file, "--json", *options, check=check)
 
 
+def test_an_invalid_object_gets_an_example(shop):
+    error = shop.cli("analyze", "traffic", "shop", "--filters", "country=DE", check=2).stderr
+    assert "--filters: invalid JSON" in error and '{"country":"DE"}' in error
+
+
 def test_lists_of_names_are_split_only_at_commas(shop):
     for given, names in [("Order Completed", ["Order Completed"]),
                          ("Signed Up, café opened,", ["Signed Up", "café opened"]),

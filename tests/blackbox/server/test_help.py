@@ -1,9 +1,13 @@
 """Every command's help ends with examples, which are listed in src/cli/help.c."""
 import functools
+import os
+import pty
 import re
+import subprocess
 
 import pytest
 
+from conftest import BINARY
 from test_cli import run
 
 pytestmark = pytest.mark.no_engine
@@ -31,6 +35,22 @@ def test_every_command_is_listed_once_under_a_heading():
     grouped = commands_in("".join(re.findall(r"^[A-Z].*:\n(?:  .*\n)+", overview, re.M)))
     assert {"serve", "project create"} <= set(grouped)
     assert sorted(set(grouped)) == sorted(commands_in(overview))
+
+
+def test_a_terminal_gets_one_line_for_each_top_level_command():
+    master, slave = pty.openpty()
+    with open(master) as screen, subprocess.Popen([BINARY, "--help"], stdout=slave):
+        os.close(slave)
+        shown = ""
+        while not shown.endswith(help_of("")[-40:]):
+            shown += screen.readline()
+    names_and_headings = re.compile(r"^  [a-z-]+|^[A-Z].*:$", re.M).findall
+    assert names_and_headings(shown) == list(dict.fromkeys(names_and_headings(help_of(""))))
+    assert max(map(len, shown.splitlines())) <= 80
+
+
+def test_engine_help_applies_to_any_clickhouse():
+    assert "Check ClickHouse" in help_of("engine") and "embedded" not in help_of("engine")
 
 
 def test_every_help_ends_with_examples_that_use_its_options():
