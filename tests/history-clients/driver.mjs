@@ -1,5 +1,6 @@
 // Uses the installed JavaScript client for test_clients.py: driver.mjs COMMAND URL OPTIONS. driver.py is its twin.
 import assert from 'node:assert/strict';
+import { runInNewContext } from 'node:vm';
 import { Client, TallymanError } from 'tallyman';
 
 const [command, url, json] = process.argv.slice(2);
@@ -38,6 +39,35 @@ async function checkArguments() {
   await assert.rejects(list(new Client('unix:missing.sock', { deadlineMs: 10 }).streams()), /at unix:missing.sock/);
   Object.defineProperty(TallymanError, 'name', { value: 'minified' });
   assert.equal(new TallymanError().name, 'TallymanError');
+}
+
+async function checkTypes() {
+  class Hidden {
+    #total = 1;
+    get total() { return this.#total; }
+  }
+  for (const lost of [new FormData(), new Map([[1, 2]]).values(), new Hidden(), new URLSearchParams('a=1'), new Headers(),
+    new WeakMap(), new Blob(['a']), /a/, new ArrayBuffer(1), Object.assign(new Error('x'), { code: 1 }), Symbol('a'),
+    [() => 1], runInNewContext('new Set([1])')]) {
+    await assert.rejects(client.append('types', [event({ lost })], { batchId: '1' }), /TypeError: .*JSON cannot hold/);
+  }
+  const kept = [{}, [], Object.create(null), runInNewContext('({})'), new class { a = 1; }(), new URL('http://a/'),
+    Object(1), Uint8Array.of(1)];
+  await client.append('types', [{ ...event(0), payload: kept, record_key: '7' }], { batchId: '1' });
+  for (const recordKey of [7, { toJSON: () => '7' }]) {
+    assert.deepEqual(await list(client.replay({ recordKey })), [[{}, [], {}, {}, { a: 1 }, 'http://a/', 1, { 0: 1 }]]);
+  }
+  for (const kind of [new Set(['noted']), [undefined], [['a', 'b']], {}, Promise.resolve('noted'), NaN]) {
+    await assert.rejects(list(client.follow({ kind })), /TypeError: the filter kind/);
+  }
+  for (const names of [['a', undefined], [null, 's'], ['a', ['s1', 's2']]]) {
+    await assert.rejects(client.update(...names, () => [], { batchId: '2' }), /one source and one stream/);
+  }
+  const absent = new Client('unix:missing.sock', { deadlineMs: 10 });
+  for (const items of [absent.replay(), absent.replay().pages(), absent.streams()]) {
+    await assert.rejects(list(items), { name: 'Unavailable' });
+    await assert.rejects(list(items), TypeError);
+  }
 }
 
 async function api() {
@@ -86,6 +116,7 @@ async function api() {
   assert.equal((await client.retire('d')).final_frontier, receipt.last_event_id);
   await assert.rejects(client.append('d', [event(1)], { batchId: '2' }), { name: 'SourceRetired' });
   await checkArguments();
+  await checkTypes();
   console.log('passed');
 }
 

@@ -1,9 +1,11 @@
 """Uses the installed Python client for test_clients.py: driver.py COMMAND URL OPTIONS. driver.mjs is its twin."""
 import asyncio
+import enum
 import json
 import sys
 import threading
 import unittest
+import uuid
 from datetime import datetime, timedelta, timezone
 
 import tallyman
@@ -65,6 +67,56 @@ def arguments():
     assert "missing.sock" in str(caught.exception)
 
 
+def filter_types():
+    kinds, key = enum.Enum("Kind", {"PLACED": "placed", "PAID": "paid"}, type=str), uuid.uuid4()
+    client.append("enums", [{**event(1), "kind": kinds.PLACED, "record_key": "7"},
+                            {**event(2), "kind": kinds.PAID, "record_key": str(key)}], batch_id="1")
+    for kind in list(kinds), set(kinds):
+        assert [e["payload"] for e in client.replay(kind=kind)] == [1, 2]
+    assert next(client.follow(kind=[kinds.PAID]))["payload"] == 2
+    assert [next(client.replay(record_key=one))["payload"] for one in (7, b"7", key)] == [1, 1, 2]
+    for wrong in enum.Enum("Plain", {"A": "a"}).A, [None], [["a"]], iter("a"), True:
+        raises(TypeError, client.replay, kind=wrong)
+        raises(TypeError, client.follow, record_key=wrong)
+        raises(TypeError, client.streams, source=wrong)
+    raises(ValueError, client.replay, record_key=[])
+    raises(tallyman.ApiError, list, client.replay(record_key=""))
+    for names in ("a", None), (None, "s"), ("a", ["s1", "s2"]):
+        raises(TypeError, client.update, *names, lambda _: [], batch_id="2")
+
+
+async def async_callback():
+    async def stop():
+        await asyncio.sleep(0)
+        reader.close()
+
+    async with client.follow(source="enums", on_caught_up=stop) as reader:
+        assert [e["payload"] async for e in reader] == [1, 2]
+    async with client.follow(source="enums", on_caught_up=stop) as reader:
+        raises(TypeError, list, reader)
+    assert list(reader) == []
+
+
+def again():
+    """Iterates over the same object again after an error."""
+    way, reader = options.pop("way"), client.replay(**options)
+    items = {"events": reader, "pages": reader.pages(), "apages": reader.apages(), "streams": client.streams()}[way]
+
+    def show(item):
+        print(*(e.get("event_id") or e["frontier_event_id"] for e in getattr(item, "events", [item])))
+
+    async def consume():
+        if way == "apages":
+            async for item in items:
+                show(item)
+        else:
+            for item in items:
+                show(item)
+
+    raises(tallyman.Unavailable, asyncio.run, consume())
+    asyncio.run(consume())
+
+
 def api():
     assert list(client.replay()) == list(client.streams()) == []
     receipt = client.append("a", (event(n, f"s{n}") for n in range(2100)), batch_id="1")
@@ -107,6 +159,8 @@ def api():
     assert client.retire("d")["final_frontier"] == receipt["last_event_id"]
     raises(tallyman.SourceRetired, client.append, "d", [event(1)], batch_id="2")
     arguments()
+    filter_types()
+    asyncio.run(async_callback())
     print("passed")
 
 

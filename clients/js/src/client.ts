@@ -3,7 +3,7 @@ import { FrontierConflict } from './errors.js';
 import type {
   Abortable, AppendOptions, ClientOptions, Event, FollowOptions, NewEvent, Receipt, ReplayOptions, Retirement, Stream,
 } from './models.js';
-import { followPages, Reader, replayPages } from './reader.js';
+import { followPages, keepFailure, Reader, replayPages } from './reader.js';
 import { type Endpoint, Operation, type Query } from './transport.js';
 
 interface StreamPage {
@@ -79,7 +79,11 @@ export class Client {
   }
 
   /** Iterates over the streams as they were at the first request. */
-  async *streams(options: { source?: string } & Abortable = {}): AsyncGenerator<Stream> {
+  streams(options: { source?: string } & Abortable = {}): AsyncGenerator<Stream> {
+    return keepFailure(this.#streams(options));
+  }
+
+  async *#streams(options: { source?: string } & Abortable): AsyncGenerator<Stream> {
     checkOptions('streams', options, ['source', 'signal']);
     const { source, signal } = options;
     const query: Query = { source, limit: 1000 };
@@ -107,6 +111,9 @@ export class Client {
     options: Omit<AppendOptions, 'precondition'>,
   ): Promise<Receipt | null> {
     checkOptions('update', options, ['batchId', 'signal']);
+    if ([source, stream].some((name) => !name || Array.isArray(name))) {
+      throw new TypeError('update needs one source and one stream, as strings');
+    }
     const { batchId, signal } = options;
     const conflicts = this.#operation(signal);
     for (;;) {

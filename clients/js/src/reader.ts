@@ -70,6 +70,16 @@ export async function* followPages<P>(operation: Operation, query: Query, after:
   }
 }
 
+/** A generator that has thrown would appear finished to a second loop. */
+export function keepFailure<T>(generator: AsyncGenerator<T>): AsyncGenerator<T> {
+  const next = generator.next.bind(generator);
+  generator.next = () => next().catch((cause) => {
+    generator.next = () => Promise.reject(new TypeError('this iterator has failed; create a new one', { cause }));
+    throw cause;
+  });
+  return generator;
+}
+
 /** Iterates over events once, with `for await`. Leaving the loop closes the connection. */
 export class Reader<P = unknown> implements AsyncIterable<Event<P>> {
   /** True once the events that existed when the connection was made have been returned. */
@@ -109,7 +119,11 @@ export class Reader<P = unknown> implements AsyncIterable<Event<P>> {
   }
 
   /** Iterates over groups of events, for consumers that commit each group with its cursor. */
-  async *pages(): AsyncGenerator<Page<P>> {
+  pages(): AsyncGenerator<Page<P>> {
+    return keepFailure(this.readPages());
+  }
+
+  private async *readPages(): AsyncGenerator<Page<P>> {
     for await (const page of this.read()) {
       this.cursor = page.cursor;
       yield page;

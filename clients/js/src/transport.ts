@@ -8,7 +8,6 @@ const RETRY_STATUSES = [408, 429, 502, 503, 504];
 const LINE_LENGTH_MAX = 256 << 20; // A 32 MiB event can be over five times as long in canonical form.
 const ERROR_LENGTH_MAX = 1 << 20;
 const TIMER_MS_MAX = 2 ** 31 - 1;
-const OPAQUE_TYPES = [Map, Set, Promise, Error, RegExp, ArrayBuffer, Blob];
 const ERROR_TYPES = new Map<string, typeof ApiError>([
   ['invalid_events', InvalidEvents],
   ['stream_frontier_conflict', FrontierConflict],
@@ -57,14 +56,34 @@ async function send(url: string, target: string, request: HttpRequest): Promise<
   };
 }
 
+function typeName(value: unknown): string {
+  return Object.prototype.toString.call(value).slice('[object '.length, -1);
+}
+
+/** Returns the text that an append would store. String() would accept anything, and match nothing. */
+function filterText(name: string, value: unknown): string {
+  const json = (value as { toJSON?: () => unknown } | null)?.toJSON?.() ?? value;
+  if (typeof json === 'string' || typeof json === 'bigint' || Number.isFinite(json)) return String(json);
+  throw new TypeError(`the filter ${name} takes strings, not this ${typeName(value)}`);
+}
+
 function encode(query: Query): string {
   const pairs = Object.entries(query).flatMap(([name, value]) => {
-    if (Array.isArray(value) && value.length === 0) {
-      throw new TypeError(`the filter ${name} is empty; omit it to match every event`);
-    }
-    return [value ?? []].flat().map((one) => [name, one instanceof Date ? one.toISOString() : String(one)]);
+    if (value === undefined || value === null) return [];
+    const values = Array.isArray(value) ? [...value] : [value];
+    if (values.length === 0) throw new TypeError(`the filter ${name} is empty; omit it to match every event`);
+    return values.map((one) => [name, filterText(name, one)]);
   });
   return pairs.length > 0 ? `?${new URLSearchParams(pairs)}` : '';
+}
+
+/** True if an object keeps its content elsewhere than in enumerable properties, as most built-in types do. */
+function isOpaque(value: object): boolean {
+  if (Array.isArray(value) || 'BYTES_PER_ELEMENT' in value) return false;
+  const type = typeName(value);
+  if (type !== 'Object' && type in globalThis) return !['String', 'Number', 'Boolean'].includes(type);
+  const prototype = Object.getPrototypeOf(value); // It may be another frame's Object.prototype.
+  return prototype !== null && Object.getPrototypeOf(prototype) !== null && Object.keys(value).length === 0;
 }
 
 /** JSON.stringify would silently write null or {} instead. */
@@ -72,8 +91,10 @@ function rejectLossy(this: Record<string, unknown>, name: string, value: unknown
   if (typeof value === 'number' && !Number.isFinite(value)) throw new TypeError(`${name}: JSON cannot hold ${value}`);
   if (typeof value === 'bigint') throw new TypeError(`${name}: JSON cannot hold a BigInt; send it as a string`);
   if (value === null && this[name] instanceof Date) throw new TypeError(`${name}: the Date is invalid`);
-  const type = typeof value === 'object' && OPAQUE_TYPES.find((opaque) => value instanceof opaque);
-  if (type) throw new TypeError(`${name}: JSON cannot hold this ${type.name}; convert it first`);
+  if (typeof value === 'symbol' || (typeof value === 'function' && Array.isArray(this))
+      || (typeof value === 'object' && value !== null && isOpaque(value))) {
+    throw new TypeError(`${name}: JSON cannot hold this ${typeName(value)}; convert it first`);
+  }
   return value;
 }
 

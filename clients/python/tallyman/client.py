@@ -1,24 +1,41 @@
 """The operations of the history API."""
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import date
+from functools import partial
 from typing import Any, cast
+from uuid import UUID
 
 from .errors import FrontierConflict
 from .models import Event, NewEvent, Precondition, Receipt, Retirement, Stream
-from .reader import Reader, follow_pages, replay_pages
+from .reader import Bounds, Reader, follow_pages, replay_pages
 from .transport import Endpoint, Operation, Query, format_time
 
 AnyOf = str | Sequence[str] | None
 Time = str | date | None
 
 
+def filter_text(name: str, value: object) -> str:
+    """Returns the text that an append would store. For an enum, str() would return the member's name."""
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, bytes):
+        return value.decode()
+    if isinstance(value, date):
+        return format_time(value)
+    if type(value) is int or isinstance(value, UUID):
+        return str(value)
+    raise TypeError(f"the filter {name} takes strings, not {type(value).__name__}")
+
+
 def filters(**query: Any) -> Query:
-    for name in "source", "stream", "kind":
-        if query[name] is not None and len(query[name]) == 0:
+    for name, value in query.items():
+        if isinstance(value, Collection) and not isinstance(value, (str, bytes)):
+            query[name] = [filter_text(name, one) for one in value]
+        elif value is not None:
+            query[name] = filter_text(name, value)
+        if query[name] == [] or (query[name] == "" and name in ("source", "stream", "kind")):
             raise ValueError(f"the filter {name} is empty; omit it to match every event")
-    if isinstance(query["since"], date):
-        query["since"] = format_time(query["since"])
     return query
 
 
@@ -69,7 +86,7 @@ class Client:
         """Iterates over the stored events that match."""
         query = filters(source=source, stream=stream, kind=kind, record_key=record_key, since=since, after=after)
         operation = self._operation()
-        return Reader(operation, replay_pages(operation, {**query, "last": last}), after)
+        return Reader(operation, partial(replay_pages, operation, {**query, "last": last}, Bounds(last)), after)
 
     def follow(self, *, source: AnyOf = None, stream: AnyOf = None, kind: AnyOf = None, record_key: str | None = None,
                since: Time = None, after: str | None = None, deadline: float = math.inf,
@@ -77,17 +94,24 @@ class Client:
         """Iterates over the stored events that match, then over new ones. Reconnects for `deadline` seconds."""
         query = filters(source=source, stream=stream, kind=kind, record_key=record_key, since=since, after=after)
         operation = Operation(self._endpoint, deadline)
-        return Reader(operation, follow_pages(operation, {**query, "follow": "true"}), after, on_caught_up)
+        return Reader(operation, partial(follow_pages, operation, {**query, "follow": "true"}), after, on_caught_up)
 
     def streams(self, *, source: str | None = None) -> Iterator[Stream]:
         """Iterates over the streams as they were at the first request."""
-        query: Query = {"source": source, "limit": 1000}
-        while True:
-            page = self._operation().call("/v1/streams", query)
-            yield from page["streams"]
-            if page["next_after"] is None:
-                return
-            query.update(after=page["next_after"], through=page["snapshot_through_event_id"])
+        query = filters(source=source, limit=1000)
+        waiting: list[Stream] = []
+        more = True
+
+        def take() -> Stream | None:
+            nonlocal more
+            while more and not waiting:
+                page = self._operation().call("/v1/streams", query)
+                waiting.extend(reversed(page["streams"]))
+                query.update(after=page["next_after"], through=page["snapshot_through_event_id"])
+                more = page["next_after"] is not None
+            return waiting.pop() if waiting else None
+
+        return iter(take, None)  # A generator would appear finished after an error.
 
     def retire(self, source: str) -> Retirement:
         """Closes a source permanently."""
@@ -99,6 +123,8 @@ class Client:
 
         Returns None if `decide` returns no events, and the original receipt if the stream already has the batch.
         """
+        if not (isinstance(source, str) and isinstance(stream, str)):
+            raise TypeError("update needs one source and one stream, as strings")
         conflicts = self._operation()
         while True:
             stored = list(self.replay(source=source, stream=stream))

@@ -3,7 +3,7 @@ import collections
 import concurrent.futures
 import contextlib
 import threading
-from collections.abc import AsyncIterator, Callable, Generator, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterator
 
 from .errors import ReadFailed
 from .models import Event, Page
@@ -12,9 +12,16 @@ from .transport import Operation, Query, Transient
 Pages = Generator[Page, None, None]
 
 
-def replay_pages(operation: Operation, query: Query) -> Pages:
-    end = None  # of the first complete response's snapshot, so that a replay ends while others append
-    left = query["last"]
+class Bounds:
+    """Where a replay ends. Like the query, it outlives a generator that has failed."""
+
+    def __init__(self, left: int | None) -> None:
+        self.left = left
+        self.end: str | None = None  # of the first complete response's snapshot, because others may keep appending
+
+
+def replay_pages(operation: Operation, query: Query, bounds: Bounds) -> Pages:
+    end, left = bounds.end, bounds.left
     while not operation.cancelled.is_set():
         with operation.attempt():
             trailer = None
@@ -22,14 +29,14 @@ def replay_pages(operation: Operation, query: Query) -> Pages:
                 if "type" in records[-1]:
                     trailer = records.pop()
                 if events := [event for event in records if end is None or event["event_id"] <= end][:left]:
-                    left = left and left - len(events)
+                    bounds.left = left = left and left - len(events)
                     query.update(after=events[-1]["event_id"], last=None)
                     yield Page(events, query["after"], False)
             if trailer is None:
                 raise Transient(ConnectionError("the response was truncated"))
             if trailer["type"] == "error":
                 raise ReadFailed(trailer["message"])
-            end = end or trailer["snapshot_through_event_id"]
+            bounds.end = end = end or trailer["snapshot_through_event_id"]
             if left == 0 or end is None or trailer["next_after"] >= end:
                 yield Page([], query["after"] if left == 0 else end, True)
                 return
@@ -51,17 +58,29 @@ def follow_pages(operation: Operation, query: Query) -> Pages:
             raise Transient(ConnectionError("the response was truncated"))
 
 
+class AsyncPages(AsyncIterator[Page]):
+    """Unlike a generator, it continues after an error or a cancelled wait."""
+
+    def __init__(self, fill: Callable[[], Awaitable[bool]], take: Callable[[], Page]) -> None:
+        self._fill, self._take = fill, take
+
+    async def __anext__(self) -> Page:
+        if await self._fill():
+            return self._take()
+        raise StopAsyncIteration
+
+
 class Reader:
-    """Iterates over events with `for` or `async for`.
+    """Iterates over events with `for` or `async for`. After an error, iterating again continues at the cursor.
 
     `cursor` covers the events returned so far: store it, and pass it as `after` to resume. `caught_up` is true once
     the events that existed when the connection was made have been returned.
     """
 
-    def __init__(self, operation: Operation, pages: Pages, after: str | None,
+    def __init__(self, operation: Operation, start: Callable[[], Pages], after: str | None,
                  on_caught_up: Callable[[], object] | None = None) -> None:
         self.cursor, self.caught_up = after, False
-        self._operation, self._pages, self._on_caught_up = operation, pages, on_caught_up
+        self._operation, self._start, self._pages, self._on_caught_up = operation, start, start(), on_caught_up
         self._events: collections.deque[Event] = collections.deque()
         self._page_cursor = after
         self._pending: concurrent.futures.Future[Page | None] | None = None
@@ -76,6 +95,12 @@ class Reader:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self.close()
+
+    async def __aenter__(self) -> "Reader":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
         self.close()
 
     def __iter__(self) -> "Reader":
@@ -98,13 +123,11 @@ class Reader:
 
     def pages(self) -> Iterator[Page]:
         """Iterates over groups of events, for consumers that commit each group with its cursor."""
-        while self._fill():
-            yield self._take_page()
+        return iter(lambda: self._take_page() if self._fill() else None, None)
 
-    async def apages(self) -> AsyncIterator[Page]:
+    def apages(self) -> AsyncIterator[Page]:
         """The same as pages(), for `async for`."""
-        while await self._fill_async():
-            yield self._take_page()
+        return AsyncPages(self._fill_async, self._take_page)
 
     def _take_event(self) -> Event:
         event = self._events.popleft()
@@ -116,23 +139,43 @@ class Reader:
         self._events.clear()
         return Page(events, self.cursor, self.caught_up)
 
-    def _accept(self, page: Page | None) -> bool:
+    def _accept(self, page: Page | None) -> object:
+        """Returns the result of on_caught_up, if it was called."""
         if page is None:
-            return False
+            return None
         self._events.extend(page.events)
         self._page_cursor = page.cursor
         if not page.events:
             self.cursor = page.cursor
         was_behind, self.caught_up = not self.caught_up, page.caught_up
-        if was_behind and self.caught_up and self._on_caught_up:
-            self._on_caught_up()
-        return True
+        return self._on_caught_up() if was_behind and self.caught_up and self._on_caught_up else None
+
+    def _read(self) -> Page | None:
+        try:
+            return next(self._pages, None)
+        except BaseException:
+            self._operation.reset()
+            self._pages = self._start()  # The failed generator would appear finished.
+            raise
+
+    def _next_page(self) -> Page | None:
+        if (pending := self._pending) is None:
+            return self._read()
+        concurrent.futures.wait([pending])
+        self._pending = None
+        return pending.result()
 
     def _fill(self) -> bool:
         """Reads a page unless events are waiting. Returns False at the end."""
         if self._operation.cancelled.is_set():
             return False
-        return bool(self._events) or self._accept(next(self._pages, None))
+        if self._events:
+            return True
+        page = self._next_page()
+        if isinstance(result := self._accept(page), Coroutine):
+            result.close()
+            raise TypeError("an asynchronous on_caught_up needs `async for`")
+        return page is not None
 
     async def _fill_async(self) -> bool:
         """Reads in a thread. If the task is cancelled, the next call gets that thread's page."""
@@ -144,12 +187,15 @@ class Reader:
             self._pending.set_running_or_notify_cancel()
             # An executor's thread would keep the process from exiting while the stream is idle.
             threading.Thread(target=self._read_into, args=[self._pending], daemon=True).start()
-        page = await asyncio.wrap_future(self._pending)
-        self._pending = None
-        return self._accept(page)
+        with contextlib.suppress(Exception):  # _next_page raises it.
+            await asyncio.wrap_future(self._pending)
+        page = self._next_page()
+        if isinstance(result := self._accept(page), Coroutine):
+            await result
+        return page is not None
 
     def _read_into(self, future: concurrent.futures.Future[Page | None]) -> None:
         try:
-            future.set_result(next(self._pages, None))
+            future.set_result(self._read())
         except Exception as error:
             future.set_exception(error)

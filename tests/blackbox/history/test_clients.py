@@ -23,8 +23,8 @@ postgres = cluster_kit.postgres
 PIP = f"{sys.executable} -m pip --disable-pip-version-check --no-cache-dir"
 INSTALL = {
     "python": f"{PIP} wheel --no-index --no-build-isolation ./source && {PIP} install --no-index --target . *.whl",
-    "js": "(cd source && npm ci --prefer-offline --no-audit && npm pack) && "
-          "npm install --prefix . --offline --no-audit ./source/tallyman-*.tgz"}
+    "js": "npm install --prefix . --prefer-offline --no-audit ./source && node -e 'import(\"tallyman\")' && "
+          "npm pack ./source && npm install --prefix . --offline --no-audit ./tallyman-*.tgz"}
 INTERPRETERS = {"python": ([sys.executable, "-u", "-E", "-S"], "py"), "js": (["node"], "mjs")}
 
 
@@ -197,6 +197,14 @@ def test_reads_resume_after_a_cut_and_after_silence(package, server, relay, star
     relay.silence()
     server.append(batch("b"))
     assert followed(2501) == ids(server)
+
+
+def test_a_python_reader_continues_after_an_error(install, server, relay):
+    server.append(batch("a", *map(event, range(2500))))
+    stored = ids(server)
+    for way, last, count in ("events", None, 2500), ("pages", 1500, 1500), ("apages", None, 2500), ("streams", None, 1):
+        relay.faults = [1 if way == "streams" else 50_000, response(503, "Retry-After: 999")]
+        assert install("python").run("again", relay.url, way=way, last=last) == stored[-count:]
 
 
 def test_appending_and_following_survive_kills(package, server, start):
