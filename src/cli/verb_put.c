@@ -152,6 +152,7 @@ static int put_operands(struct tus_job *j, struct client *c, const struct args *
     }
     int code = r == ERR_USAGE ? EXIT_USAGE : EXIT_FAILED;
     if (r == 0) {
+        put_input_warn_of_same_names(buf_slice(&files), count);
         interrupt_catch();
         code = count == 1 ? put_one(j, c, buf_slice(&files))
                           : put_files(j, c, buf_slice(&files), count);

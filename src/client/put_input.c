@@ -132,6 +132,32 @@ int put_input_add(struct buf *files, const char *operand, const char *session_di
     return r == 0 ? 0 : err_os(e, r, "list", w.path);
 }
 
+void put_input_warn_of_same_names(struct slice files, size_t count)
+{
+    struct {
+        const char *name, *path; /* compare_names reads the first field */
+    } *all = calloc(count, sizeof *all);
+
+    if (all == NULL) {
+        return;
+    }
+    for (size_t i = 0; i < count; i++) {
+        (void)put_input_next(&files, &all[i].path, &all[i].name);
+    }
+    qsort(all, count, sizeof *all, compare_names);
+    for (size_t i = 1; i < count; i++) {
+        if (strcmp(all[i - 1].name, all[i].name) == 0 &&
+            !is_same_file(all[i - 1].path, all[i].path)) {
+            output_error("put",
+                         "warning: different files get the same name, such as %s and %s; to keep "
+                         "the folders' names, run `tallyman put PARENT`, not `put PARENT/*`",
+                         all[i - 1].path, all[i].path);
+            break;
+        }
+    }
+    free(all);
+}
+
 static int copy_stdin(int fd, const char *path, struct client *c, struct sha256 *hash,
                       struct err *e)
 {

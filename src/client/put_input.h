@@ -13,6 +13,8 @@ bool put_input_next(struct slice *files, const char **path, const char **filenam
  * within the folder. Skips session_dir, links to folders and special files. */
 int put_input_add(struct buf *files, const char *operand, const char *session_dir,
                   struct err *e) MUST_CHECK;
+/* Prints one warning if different files among the `count` entries have the same name. */
+void put_input_warn_of_same_names(struct slice files, size_t count);
 
 /* Copies standard input to a file in dir: the server needs its size and checksum up front. The
  * file is named after *target and the content, so a repeated command continues the same upload. */

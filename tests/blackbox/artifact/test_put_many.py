@@ -314,3 +314,14 @@ def test_verified_fails_for_a_parked_delivery(sender):
         assert (result.returncode, result.stdout) == (1, b"") and b"parked: no such bucket" in result.stderr
         assert receipts(sender.run("resume")) == [upload.receipt for upload in fake.accepted]
     assert len(fake.accepted) == 1 and sender.left() == []
+
+
+def test_different_files_with_one_name_cause_a_warning(sender):
+    for box in "a", "b":
+        (sender.path / "scans" / box).mkdir(parents=True)
+        for page in "1", "2":
+            sender.file(f"scans/{box}/{page}")
+    with FakeTus() as fake:
+        for operands, count in ("scans/a scans/b", 1), ("scans/a/1 scans/b/1", 1), ("scans", 0), ("scans/a scans/a/1", 0):
+            result = sender.put(fake, *operands.split(), cwd=sender.path)
+            assert (result.returncode, result.stderr.count(b"`tallyman put PARENT`")) == (0, count), result.stderr
