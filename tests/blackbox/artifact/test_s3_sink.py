@@ -387,6 +387,7 @@ def test_receipt_after_verified_withholds_the_receipt_until_the_bucket_has_the_f
     assert request(world, "GET", receipt).status == 200
     late = request(world, "PATCH", path, b"?", {**BODY, "Upload-Offset": "6"})
     assert (late.status, late.headers["upload-offset"]) == (204, "7")
+    assert request(world, "PATCH", path, b"??", {**BODY, "Upload-Offset": "6"}).status == 413
 
 
 @pytest.mark.slow
