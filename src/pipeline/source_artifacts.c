@@ -7,6 +7,7 @@
 
 #include "files/package/deleted_project.h"
 #include "files/package/delivery_view_internal.h"
+#include "files/package/manifest_metadata.h"
 #include "pipeline/source.h"
 #include "store/projects/control.h"
 
@@ -60,7 +61,7 @@ static bool is_position(const char *text)
     return valid;
 }
 
-static void put_data(struct buf *b, const struct delivery_view *v)
+static int put_data(struct buf *b, const char *data, const struct delivery_view *v, struct err *e)
 {
     buf_put_char(b, '{');
     jw_cstr(b, "object_id", v->object_id);
@@ -74,7 +75,9 @@ static void put_data(struct buf *b, const struct delivery_view *v)
     jw_cstr(b, "identifier", v->identifier);
     jw_cstr(b, "remote_name", v->file[0].name);
     jw_uint(b, "offset", v->offset);
+    int r = manifest_metadata_put(b, data, v->object_id, e);
     jw_end_object(b);
+    return r == ERR_CORRUPT ? 0 : r; /* one damaged file must not block the notices after it */
 }
 
 static int add_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
@@ -95,7 +98,7 @@ static int add_row(void *ctx, struct sqlite3_stmt *row, struct err *e)
     if (r == 0) {
         page_begin_item(page, "artifact.verified", slice_cstr(view.object_id),
                         view.verified_at * 1000);
-        put_data(&page->text, &view);
+        r = put_data(&page->text, page->all->data, &view, e);
         page_end_item(page);
     }
     return r == ERR_NOT_FOUND ? 0 : r;

@@ -10,10 +10,12 @@
 
 #define BATCH \
     "SELECT DISTINCT package_id FROM (SELECT package_id FROM removals ORDER BY 1 LIMIT 500)"
+#define BATCH_FILES "SELECT object_id FROM removals WHERE package_id IN (" BATCH ")"
 
 struct removal {
     struct delivery_index *index;
     int64_t packages;
+    const char *suffix;
     char folder[LEDGER_PATH_SIZE];
 };
 
@@ -45,14 +47,15 @@ static int delete_file(void *ctx, struct sqlite3_stmt *row, struct err *e)
     char id[DELIVERY_PACKAGE_LEN + 1], path[LEDGER_PATH_SIZE + sizeof id + 8];
 
     delivery_reader_take(id, sizeof id, db_column(row, 0));
-    (void)snprintf(path, sizeof path, "%s/%s.json", removal->folder, id);
+    (void)snprintf(path, sizeof path, "%s/%s%s", removal->folder, id, removal->suffix);
     int r = hex_is(slice_cstr(id)) ? os_unlink(path) : -EINVAL;
     return r == 0 || r == -ENOENT ? 0 : err_os(e, r, "remove a file in", removal->folder);
 }
 
 static int delete_files(struct ledger *l, struct removal *removal, const char *folder,
-                        const char *ids, struct err *e)
+                        const char *suffix, const char *ids, struct err *e)
 {
+    removal->suffix = suffix;
     (void)snprintf(removal->folder, sizeof removal->folder, "%s/%s", l->data, folder);
     int r = sql_each(l->db, ids, NULL, delete_file, removal, e);
     int synced = r != 0 ? 0 : os_sync_dir(removal->folder);
@@ -73,10 +76,9 @@ int archival_remove(struct ledger *l, struct delivery_index *index, struct err *
         delivery_index_undo(index);
         return r;
     }
-    r = delete_files(l, &removal, PROOF_FOLDER, BATCH, e);
-    r = r != 0 ? r
-               : delete_files(l, &removal, "receipts",
-                              "SELECT object_id FROM removals WHERE package_id IN (" BATCH ")", e);
+    r = delete_files(l, &removal, PROOF_FOLDER, ".info", BATCH_FILES, e);
+    r = r != 0 ? r : delete_files(l, &removal, PROOF_FOLDER, PROOF_TAIL, BATCH, e);
+    r = r != 0 ? r : delete_files(l, &removal, "receipts", ".json", BATCH_FILES, e);
     r = r != 0 ? r : db_exec(l->db, "DELETE FROM removals WHERE package_id IN (" BATCH ")", e);
     return r != 0 ? r : 1;
 }

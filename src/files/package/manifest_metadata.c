@@ -6,6 +6,7 @@
 #include "base/base64.h"
 #include "base/ensure.h"
 #include "files/package/package_internal.h"
+#include "files/package/proof.h"
 #include "files/upload/upload_internal.h"
 #include "json/write.h"
 
@@ -30,7 +31,8 @@ bool manifest_metadata_next(struct slice *header, struct slice *key, struct slic
     return key->len > 0;
 }
 
-static void put_field(struct buf *out, struct slice header)
+/* Writes nothing and returns false if the uploader sent no keys of its own. */
+static bool put_field(struct buf *out, struct slice header)
 {
     char text[UPLOAD_METADATA_MAX];
     bool any = false;
@@ -58,6 +60,19 @@ static void put_field(struct buf *out, struct slice header)
         }
     }
     buf_put_cstr(out, any ? "}" : "");
+    return any;
+}
+
+/* Replaces *json with FOLDER/ID.info, and parses it. Free *json in every case. */
+static int read_info(const char *data, const char *folder, const char *object_id, struct buf *json,
+                     struct upload_info *info, struct err *e)
+{
+    char name[DELIVERY_SOURCE_MAX];
+
+    buf_free(json);
+    (void)snprintf(name, sizeof name, "%s/%s.info", folder, object_id);
+    int r = package_text(data, name, UPLOAD_INFO_MAX, json, e);
+    return r != 0 ? r : upload_info_parse(buf_slice(json), info, e);
 }
 
 static size_t field_offset(struct slice plain)
@@ -71,13 +86,10 @@ static size_t field_offset(struct slice plain)
 int manifest_metadata_add(struct buf *manifest, const char *data, const char *object_id,
                           struct err *e)
 {
-    char name[DELIVERY_SOURCE_MAX];
     struct upload_info info;
     struct buf json = {0}, extended = {.limit = DELIVERY_TEXT_MAX};
 
-    (void)snprintf(name, sizeof name, "uploads/%s.info", object_id);
-    int r = package_text(data, name, UPLOAD_INFO_MAX, &json, e);
-    r = r != 0 ? r : upload_info_parse(buf_slice(&json), &info, e);
+    int r = read_info(data, "uploads", object_id, &json, &info, e);
     buf_free(&json);
     if (r != 0 || manifest->failed) {
         return r == ERR_NOT_FOUND || r == ERR_CORRUPT ? 0 : r;
@@ -100,4 +112,39 @@ bool manifest_metadata_extends(struct slice manifest, struct slice plain)
     return slice_starts(manifest, slice_of(plain.ptr, at)) &&
            slice_starts(slice_from(manifest, at), SLICE(FIELD_START)) &&
            slice_eq(slice_from(manifest, at + field_bytes), slice_from(plain, at));
+}
+
+int manifest_metadata_keep(const char *data, const char *package_id, const char *object_id,
+                           struct err *e)
+{
+    struct upload_info info;
+    struct buf json = {0}, field = {0};
+    char name[DELIVERY_SOURCE_MAX];
+    int r = read_info(data, "uploads", object_id, &json, &info, e);
+
+    if (r == 0 && put_field(&field, slice_cstr(info.metadata))) {
+        (void)snprintf(name, sizeof name, "%s.info", object_id);
+        r = proof_commit_file(data, package_id, name, buf_slice(&json), e);
+    } else if (r == ERR_NOT_FOUND || r == ERR_CORRUPT) {
+        r = 0;
+    }
+    buf_free(&field);
+    buf_free(&json);
+    return r;
+}
+
+int manifest_metadata_put(struct buf *out, const char *data, const char *object_id, struct err *e)
+{
+    struct upload_info info;
+    struct buf json = {0};
+    int r = read_info(data, "uploads", object_id, &json, &info, e);
+
+    if (r == ERR_NOT_FOUND) { /* in this order, a concurrent purge cannot hide both */
+        r = read_info(data, PROOF_FOLDER, object_id, &json, &info, e);
+    }
+    buf_free(&json);
+    if (r != 0 || !put_field(out, slice_cstr(info.metadata))) {
+        buf_put_cstr(out, r == ERR_CORRUPT ? ",\"metadata\":null" : FIELD_START "}");
+    }
+    return r == ERR_NOT_FOUND ? 0 : r;
 }

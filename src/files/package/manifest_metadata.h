@@ -1,5 +1,5 @@
-/* The uploader's own Upload-Metadata keys, as the last field of an identity manifest's input line.
- * A purge deletes ID.info, so the manifest is their only lasting copy. */
+/* The uploader's own Upload-Metadata keys, as the last field of an identity manifest's input line
+ * and of a webhook's file notice. After a purge they are in proofs/ID.info, until archival. */
 #ifndef FILES_PACKAGE_MANIFEST_METADATA_H
 #define FILES_PACKAGE_MANIFEST_METADATA_H
 
@@ -13,5 +13,11 @@ int manifest_metadata_add(struct buf *manifest, const char *data, const char *ob
                           struct err *e) MUST_CHECK;
 /* True if `manifest` equals `plain`, the output of delivery_manifest_put, apart from the field. */
 bool manifest_metadata_extends(struct slice manifest, struct slice plain);
+/* Before a purge, copies ID.info durably to proofs/ if it has such keys. Can be repeated. */
+int manifest_metadata_keep(const char *data, const char *package_id, const char *object_id,
+                           struct err *e) MUST_CHECK;
+/* Appends a comma and the field, even if it is empty. With ERR_CORRUPT, its value is null. */
+int manifest_metadata_put(struct buf *out, const char *data, const char *object_id,
+                          struct err *e) MUST_CHECK;
 
 #endif

@@ -1,7 +1,7 @@
 /* purge: steps, in this order; each may be repeated. uploads/ID is that of each member.
  *
  *   1  the proof is read, and fits; the receipts are there               (else nothing is done)
- *   2  uploads/ID -> uploads/.purge/ID
+ *   2  uploads/ID.info copied to proofs/ if it has metadata; uploads/ID -> uploads/.purge/ID
  *   3  uploads/ID.info, .state, .gone removed; uploads/.purge/ and uploads/ synced
  *   4  uploads/.purge/ID freed step by step and removed, the folder synced
  *   5  merged: packages/PACKAGE.warc.zst -> packages/.purge-PACKAGE.warc.zst, packages/ synced,
@@ -25,6 +25,7 @@
 #include <stdio.h>
 
 #include "base/ensure.h"
+#include "files/package/manifest_metadata.h"
 #include "files/package/package_build.h"
 #include "files/upload/upload_internal.h"
 #include "os/os.h"
@@ -170,6 +171,10 @@ static int hide(const char *data, const struct proof *proof, struct err *e)
 {
     int r = 0;
 
+    for (unsigned i = 0; r == 0 && i < proof_count(proof); i++) {
+        r = manifest_metadata_keep(data, proof->plan.package_id, proof_member(proof, i)->object_id,
+                                   e);
+    }
     for (unsigned i = 0; r == 0 && i < proof_count(proof); i++) {
         r = move_bytes(data, proof_member(proof, i)->object_id, e);
     }

@@ -13,6 +13,7 @@
 #include <string.h>
 
 #include "base/array.h"
+#include "files/package/manifest_metadata.h"
 #include "files/package/proof.h"
 #include "files/verify/verify_parts.h"
 
@@ -60,12 +61,31 @@ static int check_member(struct artifact_run *a, const struct proof *p,
     return remember(a, m->object_id);
 }
 
+static int check_metadata(struct artifact_run *a, const char *name)
+{
+    char id[UPLOAD_ID_LEN + 1] = "";
+    struct buf field = {0};
+    struct err e = {0};
+
+    memcpy(id, name, UPLOAD_ID_LEN);
+    int r = manifest_metadata_put(&field, a->data, id, &e);
+    buf_free(&field);
+    if (r == ERR_CORRUPT) {
+        artifact_tell(a, ARTIFACT_KIND_PROOF, PROOF_FOLDER "/%s: %s", name, e.text);
+    }
+    return r == 0 || r == ERR_CORRUPT ? 0 : err_set(a->e, r, "%s", e.text);
+}
+
 static int see_proof(struct artifact_run *a, const char *name)
 {
     static struct proof proof; /* large; verify has one thread */
     char id[DELIVERY_PACKAGE_LEN + 1];
     struct err e = {0};
 
+    if (strspn(name, "0123456789abcdef") == UPLOAD_ID_LEN &&
+        strcmp(name + UPLOAD_ID_LEN, ".info") == 0) {
+        return check_metadata(a, name);
+    }
     if (!proof_name(name, id)) {
         artifact_remnant(a, PROOF_FOLDER, name);
         return 0;
