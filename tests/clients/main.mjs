@@ -25,6 +25,7 @@ import './migration.mjs'
 import './clickhouse.mjs'
 import './tus_node.mjs'
 import './tus_browser.mjs'
+import './tus_backend.mjs'
 import './uppy.mjs'
 import { notes } from './shared_drivers.mjs'
 

@@ -15,6 +15,7 @@ function ofPage(where) {
     .filter(({ language, code }) => BROWSER_LANGUAGE.test(language) || BROWSER_CODE.test(code))
     .filter(({ code }) => !code.includes('new EventSource(')) // reads the history, and sends nothing
     .filter(({ code }) => !code.includes('from "tallyman"')) // the history client has tests of its own
+    .filter(({ code }) => !/createUpload|sendUpload/.test(code)) // tus_backend.mjs runs these
     .map(({ code }) => ({ where, code }))
 }
 
