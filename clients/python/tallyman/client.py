@@ -8,7 +8,7 @@ from uuid import UUID
 
 from .errors import FrontierConflict
 from .models import Event, NewEvent, Precondition, Receipt, Retirement, Stream
-from .reader import Bounds, Reader, follow_pages, replay_pages
+from .reader import Reader, follow_pages, replay_pages
 from .transport import Endpoint, Operation, Query, format_time
 
 AnyOf = str | Sequence[str] | None
@@ -86,7 +86,7 @@ class Client:
         """Iterates over the stored events that match."""
         query = filters(source=source, stream=stream, kind=kind, record_key=record_key, since=since, after=after)
         operation = self._operation()
-        return Reader(operation, partial(replay_pages, operation, {**query, "last": last}, Bounds(last)), after)
+        return Reader(operation, partial(replay_pages, operation, {**query, "last": last}, {}), after)
 
     def follow(self, *, source: AnyOf = None, stream: AnyOf = None, kind: AnyOf = None, record_key: str | None = None,
                since: Time = None, after: str | None = None, deadline: float = math.inf,

@@ -12,16 +12,10 @@ from .transport import Operation, Query, Transient
 Pages = Generator[Page, None, None]
 
 
-class Bounds:
-    """Where a replay ends. Like the query, it outlives a generator that has failed."""
-
-    def __init__(self, left: int | None) -> None:
-        self.left = left
-        self.end: str | None = None  # of the first complete response's snapshot, because others may keep appending
-
-
-def replay_pages(operation: Operation, query: Query, bounds: Bounds) -> Pages:
-    end, left = bounds.end, bounds.left
+def replay_pages(operation: Operation, query: Query, bounds: Query) -> Pages:
+    """Keeps its progress in `query` and `bounds`, so that a new generator can continue after a failure."""
+    end = bounds.get("end")  # of the first complete response's snapshot, so that a replay ends while others append
+    left = bounds.get("left", query["last"])
     while not operation.cancelled.is_set():
         with operation.attempt():
             trailer = None
@@ -29,14 +23,14 @@ def replay_pages(operation: Operation, query: Query, bounds: Bounds) -> Pages:
                 if "type" in records[-1]:
                     trailer = records.pop()
                 if events := [event for event in records if end is None or event["event_id"] <= end][:left]:
-                    bounds.left = left = left and left - len(events)
+                    bounds["left"] = left = left and left - len(events)
                     query.update(after=events[-1]["event_id"], last=None)
                     yield Page(events, query["after"], False)
             if trailer is None:
                 raise Transient(ConnectionError("the response was truncated"))
             if trailer["type"] == "error":
                 raise ReadFailed(trailer["message"])
-            bounds.end = end = end or trailer["snapshot_through_event_id"]
+            bounds["end"] = end = end or trailer["snapshot_through_event_id"]
             if left == 0 or end is None or trailer["next_after"] >= end:
                 yield Page([], query["after"] if left == 0 else end, True)
                 return

@@ -19,31 +19,23 @@ static void refuse_offset(struct op *op, uint64_t offset, const char *text)
     outcome_fail(&op->out, ERR_MISMATCHED_OFFSET, text);
 }
 
-/* Discards up to `allowed` bytes, and returns true if the body has more. */
-static bool body_exceeds(struct http_body *body, uint64_t allowed)
-{
-    unsigned char byte;
-    if (http_body_left(body) != UINT64_MAX && http_body_left(body) > allowed) {
-        return true;
-    }
-    for (uint64_t n = 0; http_body_left(body) != 0 && http_body_read(body, &byte, 1) > 0; n++) {
-        if (n == allowed) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* There is a receipt: to go on from its end is fine, and tells it again. */
 static void append_accepted(struct op *op, struct http_body *body)
 {
     uint64_t size = op->out.receipt.size_bytes;
     ensure(op->out.accepted);
-    /* The last byte was reported as missing while the receipt was withheld. */
-    bool repeats_last = op->has_info && op->info.withhold_receipt && op->offset + 1 == size;
-    if (op->offset != size && !repeats_last) {
+    unsigned char byte;
+    if (op->has_info && op->info.withhold_receipt && op->offset + 1 == size) {
+        /* The last byte was reported as missing while the receipt was withheld. */
+        if (http_body_left(body) != 0 && http_body_read(body, &byte, 1) < 0) {
+            return;
+        }
+    } else if (op->offset != size) {
         outcome_fail(&op->out, ERR_MISMATCHED_OFFSET, "the upload is complete and accepted");
-    } else if (body_exceeds(body, size - op->offset)) {
+        return;
+    }
+    uint64_t left = http_body_left(body);
+    if (left == UINT64_MAX ? http_body_read(body, &byte, 1) > 0 : left > 0) {
         op_refuse_excess(op, size);
     }
 }

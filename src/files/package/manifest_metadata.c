@@ -119,12 +119,15 @@ int manifest_metadata_keep(const char *data, const char *package_id, const char 
 {
     struct upload_info info;
     struct buf json = {0}, field = {0};
-    char name[DELIVERY_SOURCE_MAX];
+    char temp[PACKAGE_PATH_BYTES], path[PACKAGE_PATH_BYTES], folder[PACKAGE_PATH_BYTES];
     int r = read_info(data, "uploads", object_id, &json, &info, e);
 
     if (r == 0 && put_field(&field, slice_cstr(info.metadata))) {
-        (void)snprintf(name, sizeof name, "%s.info", object_id);
-        r = proof_commit_file(data, package_id, name, buf_slice(&json), e);
+        (void)snprintf(temp, sizeof temp, "%s/proofs/" PROOF_TEMP "%s" PROOF_TAIL, data,
+                       package_id);
+        (void)snprintf(path, sizeof path, "%s/proofs/%s.info", data, object_id);
+        package_path(folder, data, PROOF_FOLDER);
+        r = upload_commit_file(temp, path, folder, buf_slice(&json), e);
     } else if (r == ERR_NOT_FOUND || r == ERR_CORRUPT) {
         r = 0;
     }

@@ -327,23 +327,10 @@ static int keep(const char *data, const char *path, const struct proof *old, con
     return r;
 }
 
-int proof_commit_file(const char *data, const char *package_id, const char *name, struct slice text,
-                      struct err *e)
-{
-    char proof[DELIVERY_PACKAGE_LEN + sizeof PROOF_TAIL];
-    char path[PATH_BYTES], temp[PATH_BYTES], folder[PATH_BYTES];
-
-    file_name(proof, package_id);
-    path_of(temp, data, PROOF_TEMP, proof);
-    path_of(path, data, "", name);
-    path_of(folder, data, "", "");
-    return upload_commit_file(temp, path, folder, text, e);
-}
-
 int proof_write(const char *data, const struct proof *p, struct err *e)
 {
     char name[DELIVERY_PACKAGE_LEN + sizeof PROOF_TAIL];
-    char path[PATH_BYTES];
+    char path[PATH_BYTES], temp[PATH_BYTES], folder[PATH_BYTES];
     struct buf text = {0};
     struct proof old;
     int r = proof_read(data, p->plan.package_id, &old, e);
@@ -358,9 +345,11 @@ int proof_write(const char *data, const struct proof *p, struct err *e)
     if (r != ERR_NOT_FOUND) {
         return r;
     }
+    path_of(temp, data, PROOF_TEMP, name);
+    path_of(folder, data, "", "");
     proof_put(&text, p);
     r = text.failed ? err_set(e, ERR_NO_MEMORY, "out of memory for a proof")
-                    : proof_commit_file(data, p->plan.package_id, name, buf_slice(&text), e);
+                    : upload_commit_file(temp, path, folder, buf_slice(&text), e);
     buf_free(&text);
     return r;
 }

@@ -37,9 +37,6 @@ bool proof_name(const char *name, char package_id[DELIVERY_PACKAGE_LEN + 1]);
 /* Makes DATA/proofs/ where it is missing (0750), synced, and removes temporary names in it.
  * ERR_IO, ERR_NO_SPACE. */
 int proof_folder(const char *data, struct err *e) MUST_CHECK;
-/* Writes DATA/proofs/NAME atomically and durably, through the package's temporary name. */
-int proof_commit_file(const char *data, const char *package_id, const char *name, struct slice text,
-                      struct err *e) MUST_CHECK;
 /* Writes it, synced under its name; one that is there already with the same artifact and plan is
  * kept, synced again. ERR_CORRUPT: there is another one of that name. ERR_IO, ERR_NO_SPACE,
  * ERR_NO_MEMORY. */

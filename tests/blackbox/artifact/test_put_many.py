@@ -322,6 +322,7 @@ def test_different_files_with_one_name_cause_a_warning(sender):
         for page in "1", "2":
             sender.file(f"scans/{box}/{page}")
     with FakeTus() as fake:
-        for operands, count in ("scans/a scans/b", 1), ("scans/a/1 scans/b/1", 1), ("scans", 0), ("scans/a scans/a/1", 0):
+        for operands, count in [("scans/a scans/b", 1), ("scans/a/1 scans/b/1", 1), ("scans", 0),
+                                ("scans/a scans/a/1", 0)]:
             result = sender.put(fake, *operands.split(), cwd=sender.path)
             assert (result.returncode, result.stderr.count(b"`tallyman put PARENT`")) == (0, count), result.stderr

@@ -28,7 +28,8 @@ def test_metadata_lasts_until_archival(start, receiver, workdir, merged):
 
     contents = [content for content, _, _ in warc_files(random.Random(1), workdir, len(METADATA))]
     size = sum(map(len, contents))
-    merging = ["--packager", "mergewarc", "--package-target", size, "--package-trigger", size, "--package-max-wait", "1h"]
+    merging = ["--packager", "mergewarc", "--package-target", size, "--package-trigger", size,
+               "--package-max-wait", "1h"]
     (workdir / "out").mkdir()
     cli("project", "set", client.name, "--directory", workdir / "out", "--no-require-checksum", *merging * merged)
     hook, expected = test_webhooks.Hook(client, receiver.url, source="artifacts"), {}
