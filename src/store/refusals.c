@@ -41,6 +41,12 @@ static const struct {
                            "Tallyman or return to the earlier SDK.",
                            false},
                           60},
+    [REFUSAL_COOKIELESS] =
+        {{"project_not_cookieless", "All cookieless visitors count as one",
+          "Run `tallyman project set ID --cookieless`, or remove `cookieless_mode` "
+          "from the site's snippet. Earlier visitors cannot be separated.",
+          false},
+         24 * 60},
 };
 
 int refusals_report(struct store *s, enum refusal_kind kind, int64_t project, const struct err *why)
@@ -61,6 +67,22 @@ void refusals_forget(struct store *s, enum refusal_kind kind, int64_t project)
     if (p != NULL) {
         problem_clear(&kinds[kind].problem, p->name);
     }
+}
+
+static void find_hint(void *hint, const struct problem *p)
+{
+    if (p->kind == &kinds[REFUSAL_COOKIELESS].problem) {
+        *(const char **)hint = "all cookieless visitors count as one, because the project's "
+                               "cookieless mode is off; run `tallyman project set ID --cookieless`";
+    }
+}
+
+const char *refusals_report_hint(const char *name)
+{
+    const char *hint = NULL;
+
+    problem_each(name, find_hint, &hint);
+    return hint;
 }
 
 void refusals_forget_project(const char *name)

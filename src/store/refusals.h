@@ -12,7 +12,8 @@ enum refusal_kind {
     REFUSAL_RATE,
     REFUSAL_STORAGE,
     REFUSAL_REJECTED_LIST,
-    REFUSAL_ENDPOINT
+    REFUSAL_ENDPOINT,
+    REFUSAL_COOKIELESS /* the events are stored, but get no visitor ID */
 };
 
 /* The problem's detail is why->text. Returns why->code. */
@@ -21,5 +22,7 @@ int refusals_report(struct store *s, enum refusal_kind kind, int64_t project,
 /* Call it when the operator has applied the remedy. */
 void refusals_forget(struct store *s, enum refusal_kind kind, int64_t project);
 void refusals_forget_project(const char *name);
+/* A warning for the project's reports while REFUSAL_COOKIELESS is listed, or NULL. */
+const char *refusals_report_hint(const char *name);
 
 #endif

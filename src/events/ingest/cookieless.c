@@ -10,6 +10,7 @@
 #include "events/ingest/redact.h"
 #include "events/persons/flag.h"
 #include "store/projects/cookieless.h"
+#include "store/refusals.h"
 #include "json/read.h"
 
 #define ID_PREFIX     "cookieless_"
@@ -209,12 +210,30 @@ static int anonymize(struct capture_batch *b, struct store *s, struct hasher *h,
     return r != 0 ? r : capture_prepare(b, ev, 1, e);
 }
 
+static void report_shared_id(const struct capture_batch *b, struct store *s)
+{
+    static const struct err why = {
+        .text = "the site sends cookieless events, but the project's cookieless mode is off, so "
+                "they are stored with one ID and with their user agents"};
+
+    for (size_t i = 0; i < b->count; i++) {
+        if (b->event[i].outcome == CAPTURE_STORED &&
+            slice_eq(b->event[i].ev.distinct_id, SLICE(POSTHOG_COOKIELESS_ID))) {
+            (void)refusals_report(s, REFUSAL_COOKIELESS, b->project->id, &why);
+            return;
+        }
+    }
+}
+
 int capture_apply_cookieless(struct capture_batch *b, struct store *s, struct err *e)
 {
     bool posthog = b->dialect == CAPTURE_POSTHOG || b->dialect == CAPTURE_POSTHOG_V1;
     struct hasher h = {0};
     int r = 0;
 
+    if (!b->project->cookieless && posthog && !b->import) {
+        report_shared_id(b, s);
+    }
     if (!b->project->cookieless || !(posthog || b->import)) {
         return 0;
     }

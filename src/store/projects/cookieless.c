@@ -4,6 +4,7 @@
 #include "os/os.h"
 #include "store/node_state.h"
 #include "store/projects/control.h"
+#include "store/refusals.h"
 #include "store/sql.h"
 
 #define DAY_MS  INT64_C(86400000)
@@ -15,6 +16,7 @@ int cookieless_set_mode(struct store *s, int64_t project, bool enabled, struct e
                               : "DELETE FROM cookieless_projects WHERE project = ?1";
     int r = control_check_project(s, project, e);
 
+    refusals_forget(s, REFUSAL_COOKIELESS, project);
     return r != 0 ? r : sql_run(store_db(s), sql, SQL_ARGS(SQL_INT(project)), e);
 }
 

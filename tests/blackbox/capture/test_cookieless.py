@@ -55,6 +55,23 @@ def test_the_id_is_a_keyed_hash_of_every_input(shared):
     assert normal["distinct_id"] == "member"
 
 
+def test_cookieless_events_without_the_mode_are_reported_until_it_is_on(shared):
+    project, other = shared.project(), shared.project()
+    command = "`tallyman project set ID --cookieless`"
+
+    def problems(of):
+        return [(p["code"], command in p["remedy"]) for p in shared.call("GET", f"{of.api}/status").json["problems"]]
+
+    ordinary = {"event": "$pageview", "distinct_id": "member"}
+    no_inputs = dict.fromkeys(INPUTS)  # another test searches this server's files for them
+    project.batch([ordinary, visit(no_inputs)])
+    other.batch([ordinary, visit(no_inputs, event="")])
+    assert (problems(project), problems(other)) == ([("project_not_cookieless", True)], [])
+    shared.server.cli("project", "set", project.name, "--cookieless", check=0)
+    project.batch([visit()])
+    assert problems(project) == []
+
+
 def test_hosts_of_one_registrable_domain_share_an_id(shared):
     project = cookieless(shared)
     domains = {"example.com": "example.com", "WWW.Example.com": "example.com", "a.b.example.co.uk": "example.co.uk",
