@@ -291,6 +291,56 @@ export function analyticsTests() {
     await see('Erasure 1');
   });
 
+  test('the reports share the period, and each keeps its choices', async () => {
+    const params = () => Object.fromEntries(new URLSearchParams(page.url().split('?')[1]));
+    async function tab(name) {
+      await follow(name);
+      await shows(page.locator('.tabs [aria-current]'), [name]);
+    }
+    await open('projects/site/trends?days=7&interval=hour&event=signup');
+    await page.reload();
+    await tab('Funnels');
+    await choose('Period', 'Last 90 days');
+    await click('Add step');
+    const funnel = page.url();
+    await tab('Traffic');
+    assert.deepEqual(params(), { days: '90' });
+    await tab('Keys');
+    assert.deepEqual(params(), {});
+    await tab('Funnels');
+    await page.getByRole('combobox', { name: 'Step 3' }).waitFor();
+    assert.equal(page.url(), funnel);
+    await tab('Trends');
+    assert.deepEqual(params(), { days: '90', event: 'signup' });
+  });
+
+  test('cookieless mode has a switch, and traffic warns while it is off', async () => {
+    await open('projects');
+    await click('New project');
+    await dialog.getByLabel('ID', { exact: true }).fill('journal');
+    await dialog.getByLabel('Cookieless mode').check();
+    await click('Create project');
+    await see("cookieless_mode: 'always'");
+    await click('Turn off');
+    await click('Turn off', dialog);
+    await see('Cookieless mode is off');
+    const { capture_token: token } = await server.api('/api/v1/projects/journal');
+    await post('/capture', { api_key: token, ...view('$posthog_cookieless', '25T10:00', '/', { $cookieless_mode: true }) });
+    await server.drained();
+    await open(`projects/journal/traffic?${WEEK}`);
+    await see('tallyman project set ID --cookieless');
+    await see('Segment and other events must send');
+    await audit('cookieless');
+    const hint = async (id) => JSON.parse(await server.cli('analyze', 'traffic', id, '--json')).hint;
+    assert.equal(await hint('site'), null);
+    await follow('Events');
+    await follow('Open setup');
+    await click('Turn on');
+    await click('Turn on', dialog);
+    await see("cookieless_mode: 'always'");
+    assert.equal(await hint('journal'), null);
+  });
+
   test('a query is saved and linked, and a draft is never lost', async () => {
     const editor = page.getByLabel('SQL');
     const name = `${MARKUP} 50% & more/?`;

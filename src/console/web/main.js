@@ -7,7 +7,7 @@ import { filesView } from './files.js';
 import { capitalize } from './format.js';
 import { historyView } from './history.js';
 import { overviewView } from './overview.js';
-import { projectsView } from './projects.js';
+import { forgetChoices, projectsView } from './projects.js';
 import { queryView } from './query.js';
 import { routePath } from './route.js';
 import { sharedView } from './shared.js';
@@ -40,6 +40,7 @@ const brand = () => div('brand', h('img', { src: 'logo.svg', alt: '', width: 28,
 /** @param {unknown} [reason] */
 function showSignIn(reason) {
   leaveView();
+  forgetChoices();
   caller.scopes = [];
   const problem = div('', reason ? failure(reason) : null);
   const key = h('input', { type: 'password', required: true, placeholder: 'tms_…', autocomplete: 'off' });

@@ -55,6 +55,19 @@ export function period(params) {
 }
 
 /**
+ * A copy of `params` with the period of `source`. As in the picker, another period resets the interval.
+ * @param {URLSearchParams} [source] @param {URLSearchParams} [params]
+ */
+export function withPeriodOf(source, params) {
+  const merged = new URLSearchParams(params);
+  for (const name of ['range', 'days', 'from', 'to', 'timezone']) {
+    if (name !== 'timezone' && merged.get(name) !== source?.get(name)) merged.delete('interval');
+    merged.set(name, source?.get(name) ?? '');
+  }
+  return merged;
+}
+
+/**
  * The chosen interval, or the shortest that gives at most `most` of them.
  * @param {URLSearchParams} params @param {number} [most]
  */

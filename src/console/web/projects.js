@@ -1,6 +1,6 @@
 // The list of projects, and the frame around one project's tabs.
 import { api, caller, can, listProjects, post, projectPath } from './api.js';
-import { badge, button, empty, failure, field, link, loading, pageHeader, stats, time } from './components.js';
+import { badge, button, checkbox, empty, failure, field, link, loading, pageHeader, stats, time } from './components.js';
 import { ask } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { eventsTab } from './events.js';
@@ -9,12 +9,13 @@ import { filesTab } from './files.js';
 import { capitalize, count, number, relative } from './format.js';
 import { createLink, keysTab } from './keys.js';
 import { live, pageOf, pagedTable } from './live.js';
-import { setDefaultZone } from './period.js';
+import { setDefaultZone, withPeriodOf } from './period.js';
 import { personsTab } from './persons.js';
 import { pipelinesTab } from './pipelines.js';
 import { concernsProject, problemList } from './problems.js';
 import { quarantineTab } from './quarantine.js';
 import { rejectedTab } from './rejected.js';
+import { routeParams, withParams } from './route.js';
 import { setupTab } from './setup.js';
 import { trafficTab } from './traffic.js';
 
@@ -46,12 +47,14 @@ const TABS = [
 function createProject() {
   /** @param {FormData} data */
   async function action(data) {
-    const { id } = await post('/api/v1/projects', { id: data.get('id'), name: data.get('name') || undefined });
+    const { id } = await post('/api/v1/projects',
+      { id: data.get('id'), name: data.get('name') || undefined, cookieless: data.has('cookieless') });
     location.hash = `#/projects/${id}/setup`;
   }
   ask({ title: 'New project', confirm: 'Create project', action },
     field('ID', h('input', { name: 'id', required: true, placeholder: 'shop', autocapitalize: 'off' })),
-    field('Display name (optional)', h('input', { name: 'name' })));
+    field('Display name (optional)', h('input', { name: 'name' })),
+    checkbox('Cookieless mode: identify PostHog visitors by a daily hash of their address and user agent', 'cookieless', false));
 }
 
 /** @param {Json} delivery */
@@ -109,6 +112,29 @@ async function hasOnlyFiles(signal, { id, artifacts }) {
   return !delivery.last_success && !delivery.pending;
 }
 
+/** The last parameters of each report tab by its route, and of each project's latest report. @type {Map<string, URLSearchParams>} */
+const choices = new Map();
+
+/**
+ * A report's link has the choices last made on its tab, and the period last chosen on any.
+ * @param {AbortSignal} signal @param {string} route @param {TabEntry[]} tabs @param {TabEntry} current
+ */
+function tabLinks(signal, route, tabs, current) {
+  const links = tabs.map((tab) => h('a', { 'aria-current': tab === current && 'page' }, capitalize(tab.name)));
+  function update() {
+    if (REPORT_TABS.includes(current)) choices.set(route, routeParams()).set(`${route}/${current.name}`, routeParams());
+    for (const [at, tab] of tabs.entries()) {
+      const path = `${route}/${tab.name}`;
+      links[at].href = withParams(`#/${path}`, REPORT_TABS.includes(tab) ? withPeriodOf(choices.get(route), choices.get(path)) : {});
+    }
+  }
+  if (!signal.aborted) update();
+  addEventListener('paramschange', update, { signal });
+  return links;
+}
+
+export const forgetChoices = () => choices.clear();
+
 /**
  * The tabs below `route`, and the content of the wanted one.
  * @param {AbortSignal} signal @param {Json} project @param {string} route @param {TabEntry[]} tabs
@@ -123,8 +149,7 @@ export function tabbed(signal, project, route, tabs, wanted, path = []) {
     .catch((error) => failure(error, show)).then((content) => replace(body, content));
   show();
   return [
-    h('nav', { class: 'tabs', 'aria-label': 'Project' }, tabs.map(({ name }) =>
-      h('a', { href: `#/${route}/${name}`, 'aria-current': name === tab.name && 'page' }, capitalize(name)))),
+    h('nav', { class: 'tabs', 'aria-label': 'Project' }, tabLinks(signal, route, tabs, tab)),
     tab.showsDelivery && div('summary', deliverySummary(signal, project.id)),
     body,
   ];

@@ -23,4 +23,5 @@ export function setParams(changes) {
   }
   const hash = withParams(routePath(), params);
   if (hash !== location.hash) history.pushState(null, '', hash);
+  dispatchEvent(new Event('paramschange'));
 }

@@ -1,24 +1,29 @@
 // SDK snippets with the project's token and this server's address, and the project's exclusions.
-import { can } from './api.js';
-import { card, codeBlock, empty, field, select } from './components.js';
-import { div, replace } from './dom.js';
+import { api, can, projectPath } from './api.js';
+import { button, card, codeBlock, empty, field, select } from './components.js';
+import { ask } from './dialog.js';
+import { div, h, replace } from './dom.js';
 import { exclusionsCard } from './exclusions.js';
 
-const COOKIELESS_OPTION = ", cookieless_mode: 'always'";
-const COOKIELESS_ATTRIBUTE = `\n  data-config='{"cookieless_mode":"always"}'`;
 const COOKIE_WARNING = '// This SDK has no cookieless mode: it stores a lasting ID in a cookie.\n';
 const COOKIELESS_NOTE = ' Cookieless mode is on, so the PostHog snippets store nothing in the browser.';
 
-/** @param {string} token @param {string} host @param {boolean} cookieless @returns {Record<string, string>} */
-const snippets = (token, host, cookieless) => ({
+/** Options of posthog-js, as JavaScript and as JSON. @typedef {[code: string, json: string]} Option */
+/** @type {Option} */
+const COOKIELESS = ["cookieless_mode: 'always'", '"cookieless_mode":"always"'];
+/** Not the default, because posthog-js then also counts a jump to an anchor as a view. @type {Option} */
+const HASH_ROUTES = ['capture_pageview: { path: true, hash: true }', '"capture_pageview":{"path":true,"hash":true}'];
+
+/** @param {string} token @param {string} host @param {Option[]} options @returns {Record<string, string>} */
+const snippets = (token, host, options) => ({
   'PostHog, browser': `import posthog from 'posthog-js';
 
-posthog.init('${token}', { api_host: '${host}', defaults: '2025-05-24'${cookieless ? COOKIELESS_OPTION : ''} });
+posthog.init('${token}', { api_host: '${host}', defaults: '2025-05-24'${options.map(([code]) => `, ${code}`).join('')} });
 posthog.capture('signup', { plan: 'pro' });`,
   'PostHog, HTML': `<script src="${host}/static/loader.js"
   data-project-token="${token}"
   data-api-host="${host}"
-  data-defaults="2025-05-24"${cookieless ? COOKIELESS_ATTRIBUTE : ''}></script>`,
+  data-defaults="2025-05-24"${options.length ? `\n  data-config='{${options.map(([, json]) => json)}}'` : ''}></script>`,
   'PostHog, Node.js': `import { PostHog } from 'posthog-node';
 
 const posthog = new PostHog('${token}', { host: '${host}' });
@@ -31,14 +36,18 @@ posthog.capture('signup', distinct_id='u1')
 posthog.shutdown()`,
   'Segment, browser': `import { AnalyticsBrowser } from '@segment/analytics-next';
 
-${cookieless ? COOKIE_WARNING : ''}const analytics = AnalyticsBrowser.load({ writeKey: '${token}', cdnURL: '${host}' });
+${options.includes(COOKIELESS) ? COOKIE_WARNING : ''}const analytics = AnalyticsBrowser.load({ writeKey: '${token}', cdnURL: '${host}' });
 analytics.track('signup', { plan: 'pro' });
 
 // Record the first page, and each later page of a single-page app.
-let path;
+let lastPage;
 function recordView() {
-  if (path !== location.pathname) analytics.page();
-  path = location.pathname;
+  const { origin, pathname, search, hash } = location;
+  const route = hash.match('^#!?/[^?#]+')?.[0] ?? ''; // #/pricing is a page, but #faq is not
+  if (lastPage === pathname + route) return;
+  lastPage = pathname + route;
+  // Without these values, the SDK would use the canonical link.
+  analytics.page({ path: pathname, url: origin + pathname + search + route });
 }
 for (const method of ['pushState', 'replaceState']) {
   const original = history[method].bind(history);
@@ -53,20 +62,40 @@ analytics.track({ userId: 'u1', event: 'signup' });
 await analytics.closeAndFlush();`,
 });
 
+/** @param {string} id @param {boolean} enabled */
+function cookielessCard(id, enabled) {
+  const confirm = enabled ? 'Turn off' : 'Turn on';
+  async function action() {
+    await api(projectPath(id), { method: 'PATCH', body: { cookieless: !enabled } });
+    dispatchEvent(new Event('hashchange')); // loads the project and its snippets again
+  }
+  const change = () => ask({ title: `${confirm} cookieless mode?`, confirm, action }, h('p', {}, enabled
+    ? 'Until you replace the snippet on your site, all cookieless visitors count as one, and their user agents are stored.'
+    : 'This applies to new events. Your site must also use the cookieless snippet, which this tab will show.'));
+  return card({ title: `Cookieless mode is ${enabled ? 'on' : 'off'}`, actions: button(confirm, change) },
+    div('padded muted', 'This mode identifies PostHog visitors by a daily hash of their address and user agent, and stores neither.'));
+}
+
 /** @type {import('./projects.js').Tab} */
 export function setupTab(signal, { id, capture_token: token, cookieless }) {
-  const exclusions = can('project:manage') && exclusionsCard(signal, id);
-  if (!token) return [div('card', empty('No capture token', 'Create a capture token on the Keys tab.')), exclusions];
-  const all = snippets(token, location.origin, cookieless);
+  const settings = can('project:manage') ? [cookielessCard(id, cookieless), exclusionsCard(signal, id)] : [];
+  if (!token) return [div('card', empty('No capture token', 'Create a capture token on the Keys tab.')), ...settings];
+  const options = cookieless ? [COOKIELESS] : [];
+  const all = snippets(token, location.origin, options);
+  const withHashRoutes = snippets(token, location.origin, [...options, HASH_ROUTES]);
   const names = Object.keys(all);
   const snippet = div('padded', codeBlock(all[names[0]]));
-  const sdk = select(names.map((name) => [name, name]), names[0], (name) => replace(snippet, codeBlock(all[name])));
+  const sdk = select(names.map((name) => [name, name]), names[0], showSnippet);
+  const routes = select([['path', '/pricing'], ['hash', '/#/pricing']], 'path', showSnippet);
+  function showSnippet() {
+    replace(snippet, codeBlock((routes.value === 'hash' ? withHashRoutes : all)[sdk.value]));
+  }
   const event = JSON.stringify({ api_key: token, event: 'hello', distinct_id: 'u1' });
   const note = `The token is public: it can only send events.${cookieless ? COOKIELESS_NOTE : ''}`;
   return [
-    card({ title: 'Connect an SDK', note, actions: field('SDK', sdk) }, snippet),
+    card({ title: 'Connect an SDK', note, actions: [field('SDK', sdk), field('URL style', routes)] }, snippet),
     card({ title: 'Send a test event', note: 'It appears on the Events tab within seconds.' },
       div('padded', codeBlock(`curl ${location.origin}/capture \\\n  -d '${event}'`))),
-    exclusions,
+    ...settings,
   ];
 }

@@ -2,11 +2,11 @@
 import { analysis, noEventsYet, nothingFound } from './analysis.js';
 import { isShared, report } from './api.js';
 import { bar, intervalChart } from './chart.js';
-import { button, card, empty, named } from './components.js';
+import { button, card, empty, named, prose } from './components.js';
 import { closeDialog, showDetails } from './dialog.js';
 import { div, h, replace } from './dom.js';
 import { filterChange, filterFields, valueLabel } from './filters.js';
-import { compact, count, fitted, intervalLabel, isFromSdk, number, percent, seconds } from './format.js';
+import { capitalize, compact, count, fitted, intervalLabel, isFromSdk, number, percent, seconds } from './format.js';
 import { currentInterval, intervalOf, period } from './period.js';
 import { routeParams } from './route.js';
 
@@ -38,7 +38,8 @@ const HINTS = {
   campaigns: 'Tag your links with `utm_campaign`.',
   sources: 'Tag your links with `utm_source`.',
   mediums: 'Tag your links with `utm_medium`.',
-  countries: 'Countries need enrichment: `tallyman project set ID --enrich`.',
+  countries: 'PostHog events get a country after `tallyman project set ID --enrich`, if the server has `country_header` or ' +
+    '`country_database`. Segment and other events must send the property `$geoip_country_code`.',
 };
 /** @type {Record<string, { label: string, format?: (value: number) => string }>} */
 const METRICS = {
@@ -140,6 +141,8 @@ function render(id, result, params, update) {
     return [overTime(result, ['persons', 'events'], params, update), listCard(result, [EVENTS], 'Persons', params, update)];
   }
   return [
+    !isShared && current.events > 0 && result.hint &&
+      h('ul', { class: 'card problems' }, h('li', { class: 'warn' }, div('', prose(`${capitalize(result.hint)}.`)))),
     overTime(result, ['visitors', 'views', 'sessions', 'bounce_rate', 'session_seconds', 'events'], params, update),
     div('halves', CARDS.map((lists) => listCard(result, lists, 'Visitors', params, update))),
   ];
