@@ -11,12 +11,15 @@ function ofPage(where) {
   const text = read(where)
   const blocks = [...text.matchAll(FENCE)].map(([, language, code]) => ({ language, code }))
   const spans = [...text.replace(FENCE, '').matchAll(/`([^`]+)`/g)].map(([, code]) => ({ language: '', code }))
-  return [...blocks, ...spans]
+  const snippets = [...blocks, ...spans]
     .filter(({ language, code }) => BROWSER_LANGUAGE.test(language) || BROWSER_CODE.test(code))
     .filter(({ code }) => !code.includes('new EventSource(')) // reads the history, and sends nothing
     .filter(({ code }) => !code.includes('from "tallyman"')) // the history client has tests of its own
     .filter(({ code }) => !/createUpload|sendUpload/.test(code)) // tus_backend.mjs runs these
-    .map(({ code }) => ({ where, code }))
+  // The manual prints the code that records views once, for the SDKs that need it.
+  const router = snippets.find(({ code }) => code.includes('function recordView'))
+  return snippets.filter((snippet) => snippet !== router)
+    .map(({ code }) => ({ where, code: code.includes('const analytics =') ? code + router.code : code }))
 }
 
 // [{ where, code }] of the README, the manual and `make run`.
@@ -34,12 +37,17 @@ export async function consoleSnippets(page, server, token, cookieless = false) {
   await page.goto(`${server.url}/console/`)
   const all = await page.evaluate(`import('./setup.js').then(({ setupTab }) => {
     const [card] = setupTab(undefined, { capture_token: '${token}', cookieless: ${cookieless} })
-    const select = card.querySelector('select')
-    return [...select.options].map(({ value }) => {
-      select.value = value
-      select.dispatchEvent(new Event('change'))
-      return { where: 'console: ' + value, code: card.querySelector('pre').textContent }
-    })
+    const [sdk, routes] = card.querySelectorAll('select')
+    const found = new Map()
+    for (const { value } of sdk.options) {
+      for (const route of routes.options) {
+        sdk.value = value
+        routes.value = route.value
+        routes.dispatchEvent(new Event('change'))
+        found.set(card.querySelector('pre').textContent, 'console: ' + value)
+      }
+    }
+    return [...found].map(([code, where]) => ({ where, code }))
   })`)
   return all.filter(({ where }) => !/, (Node\.js|Python)$/.test(where))
 }

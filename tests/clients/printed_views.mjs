@@ -1,38 +1,18 @@
-// Every printed analytics snippet runs on a single-page site, in its own browser profile and under its own path.
+// Every printed analytics snippet runs in a React Router app, in its own browser profile and under its own path.
 import assert from 'node:assert/strict'
-import http from 'node:http'
-import { bundle, launched } from './browser.mjs'
 import { consoleSnippets, isUpload, printedSnippets, withAddress } from './printed.mjs'
+import { follow, newVisitor, startApp } from './router_app.mjs'
 import { Tallyman, until } from './server.mjs'
 import { standalone } from './standalone.mjs'
 
-// posthog-js ignores browsers that look automated.
-const USER_AGENT = 'Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36'
-const NOT_AUTOMATED = 'delete Navigator.prototype.webdriver; delete Navigator.prototype.userAgentData'
-
+const SITES_PER_REPORT = 10 // a list has at most 100 rows
 const VIEWS = `SELECT distinct_id, JSONExtractString(properties, if(type = 'page', 'path', '$pathname')) AS path
   FROM events WHERE event = '$pageview' OR type = 'page'`
 
-const scripts = new Map()
-
-async function markup(code) {
-  if (code.trimStart().startsWith('<')) return code
-  // One-line snippets leave out the import.
-  const source = code.includes('import ') ? code : `import posthog from 'posthog-js'\n${code}`
-  const url = `/script-${scripts.size}.js`
-  scripts.set(url, await bundle(source))
-  return `<script src="${url}"></script>`
-}
-
-async function newVisitor(where, failures) {
-  const context = await (await launched()).newContext({ userAgent: USER_AGENT })
-  await context.addInitScript(NOT_AUTOMATED)
-  const page = await context.newPage()
-  page.setDefaultTimeout(120000)
-  page.on('pageerror', (error) => failures.push(`${where}: ${error.message}`))
-  page.on('request', (r) => /^(data:|http:\/\/127\.0\.0\.1:)/.test(r.url()) || failures.push(`${where}: ${r.url()}`))
-  page.on('response', (r) => r.status() >= 400 && failures.push(`${where}: ${r.status()} for ${r.url()}`))
-  return page
+// posthog-js ignores canonical links, and has a snippet of its own for hash routes.
+function routingsOf({ code }) {
+  if (code.includes('recordView')) return ['path', 'fixed', 'hash']
+  return /hash"?: ?true/.test(code) ? ['hash'] : ['path']
 }
 
 standalone('printed snippets: each records every view of a single-page site and of a second visit', async (world) => {
@@ -42,30 +22,24 @@ standalone('printed snippets: each records every view of a single-page site and 
   const token = await server.project('shop')
   await server.cli('project', 'set', 'shop', '--cookieless')
   const tab = await newVisitor('console', [])
-  const snippets = [...printedSnippets().filter((x) => !isUpload(x)), ...await consoleSnippets(tab, server, token)]
+  const printed = [...printedSnippets().filter((x) => !isUpload(x)), ...await consoleSnippets(tab, server, token)]
   const cookieless = (await consoleSnippets(tab, server, token, true)).filter(({ where }) => where.includes('PostHog'))
-  assert.deepEqual(cookieless.map(({ code }) => code.includes('cookieless_mode')), [true, true])
-  snippets.push(...cookieless)
+  assert.deepEqual(cookieless.map(({ code }) => code.includes('cookieless_mode')), [true, true, true, true])
+  printed.push(...cookieless)
   await tab.context().close()
   for (const place of ['README.md', 'docs/guides/capture.md', 'docs/guides/cookieless.md', 'scripts/run', 'console']) {
-    assert.ok(snippets.some(({ where }) => where.startsWith(place)), `a snippet is found in ${place}`)
+    assert.ok(printed.some(({ where }) => where.startsWith(place)), `a snippet is found in ${place}`)
   }
 
-  const site = http.createServer((req, res) => {
-    if (scripts.has(req.url)) {
-      res.writeHead(200, { 'Content-Type': 'text/javascript; charset=utf-8' }).end(scripts.get(req.url))
-      return
-    }
-    res.setHeader('Content-Type', 'text/html; charset=utf-8')
-    res.end(`<!doctype html><title>Shop</title>${snippets[req.url.split('/')[1]]?.html ?? ''}<h1>Shop</h1>`)
-  })
-  await new Promise((done) => site.listen(0, '127.0.0.1', done))
-  world.closing.push(() => site.close().closeAllConnections())
+  const { url, addSite } = await startApp(world)
   const failures = []
+  const snippets = printed.flatMap((snippet) =>
+    routingsOf(snippet).map((routing) => ({ ...snippet, routing, where: `${snippet.where} (${routing})` })))
   for (const [number, snippet] of snippets.entries()) {
-    snippet.html = await markup(withAddress(snippet.code, server.url).replace(/tmc_…|\$token/g, token))
+    await addSite(`/${number}`, withAddress(snippet.code, server.url).replace(/tmc_…|\$token/g, token), snippet.routing)
     snippet.page = await newVisitor(snippet.where, failures)
     snippet.root = `/${number}/`
+    snippet.pathOf = (name) => snippet.root + (name && snippet.routing === 'hash' ? '#/' : '') + name
   }
 
   // All visitors take each step together, so that one query serves them all.
@@ -73,7 +47,7 @@ standalone('printed snippets: each records every view of a single-page site and 
   let rows = []
   const viewsOf = ({ root }) => rows.filter(({ path }) => path.startsWith(root))
   const step = async (action, ...paths) => {
-    await Promise.all(snippets.map(({ page, root }) => action(page, `http://127.0.0.1:${site.address().port}${root}`)))
+    await Promise.all(snippets.map(action))
     expected.push(...paths)
     await until('the views are stored', async () => {
       rows = await server.query(VIEWS, 'shop')
@@ -82,20 +56,18 @@ standalone('printed snippets: each records every view of a single-page site and 
       return true
     }, 90, 500)
   }
-  await step((page, url) => page.goto(`${url}home`), 'home')
-  await step(async (page) => {
-    await page.evaluate("history.pushState(null, '', 'pricing')")
-    await page.evaluate("history.replaceState({ scroll: 1 }, '', 'pricing')")
-    await page.evaluate("history.pushState(null, '', 'signup')")
-    await page.evaluate("history.replaceState(null, '', 'app')")
+  await step(({ page, root }) => page.goto(url + root), '')
+  await step(async ({ page, routing, code }) => {
+    await follow(page, 'pricing', 'pricing')
+    // With hash routes, posthog-js counts an anchor as a view, as the manual says.
+    if (routing !== 'hash' || code.includes('recordView')) await follow(page, 'faq')
+    await follow(page, 'signup', 'app')
     await page.goBack()
   }, 'pricing', 'signup', 'app', 'pricing')
-  await step((page, url) => page.goto(`${url}return`), 'return')
+  await step(({ page }) => page.reload(), 'pricing')
 
   for (const snippet of snippets) {
     const views = viewsOf(snippet)
-    const paths = views.map(({ path }) => path.slice(snippet.root.length))
-    assert.deepEqual({ [snippet.where]: paths.sort() }, { [snippet.where]: expected.toSorted() })
     // A cookieless ID changes at midnight; cookieless.mjs tests it.
     if (snippet.code.includes('cookieless_mode')) {
       assert.deepEqual(await snippet.page.evaluate('[document.cookie, localStorage.length]'), ['', 0], snippet.where)
@@ -105,7 +77,17 @@ standalone('printed snippets: each records every view of a single-page site and 
     if (snippet.code.includes('capture_exceptions')) await snippet.page.waitForFunction('window.onerror')
     await snippet.page.context().close()
   }
+  const pages = []
+  for (let first = 0; first < snippets.length; first += SITES_PER_REPORT) {
+    const roots = snippets.slice(first, first + SITES_PER_REPORT).map(({ root }) => root)
+    const filters = JSON.stringify({ page: { starts_with: roots } })
+    pages.push(...JSON.parse(await server.cli('analyze', 'traffic', 'shop', '--filters', filters, '--limit', '100', '--json')).pages)
+  }
+  for (const { where, root, pathOf } of snippets) {
+    const paths = pages.filter(({ value }) => value.startsWith(root)).flatMap(({ value, count }) => Array(count).fill(value))
+    assert.deepEqual({ [where]: paths.sort() }, { [where]: expected.map(pathOf).sort() })
+  }
   assert.deepEqual(failures, [])
-  world.notes.push(`${snippets.length} printed analytics snippets were run`)
+  world.notes.push(`${printed.length} printed analytics snippets were run`)
   await server.stop()
 }, { seconds: 400, pool: 'browser' })
