@@ -66,7 +66,7 @@ BLAKE3_OBJ := $(patsubst %,$(B)/obj/blake3/%.o,$(BLAKE3_NAMES))
 BLAKE3_CFLAGS += -I$(BLAKE3_DIR)
 endif
 
-LIBS := $(BLAKE3_LIBS) -lcjose -lcrypto -lhttp_parser -lcurl -lpq -lsqlite3 -llz4 -lmaxminddb -lpsl -lzstd -lbrotlidec -lz -ldl
+LIBS := $(BLAKE3_LIBS) -lcjose -lcrypto -lhttp_parser -lcurl -lpq -lsqlite3 -llz4 -lmaxminddb -lpsl -lcsv -lzip -lzstd -lbrotlidec -lz -ldl
 
 # One short line a step; VERBOSE=1 shows the commands.
 Q := $(if $(VERBOSE),,@)
