@@ -173,7 +173,9 @@ static void committed(struct capture_batch *b)
     }
     metric_add(METRIC_CAPTURE_EVENTS, stored);
     metric_add(METRIC_CAPTURE_REPEATS, repeats);
-    metric_add(METRIC_CAPTURE_REJECTED, b->count - stored - repeats);
+    if (!b->import) { /* the status would point to the rejected list, which lacks these */
+        metric_add(METRIC_CAPTURE_REJECTED, b->count - stored - repeats);
+    }
     if (stored + b->persons.changed > 0 && b->c->on_committed != NULL) {
         b->c->on_committed(b->c->ctx);
     }
