@@ -12,7 +12,7 @@
 struct run {
     struct client_target target;
     const char *project, *source;
-    bool json;
+    bool json, dry_run;
     struct import_totals totals;
     struct import_files files;
 };
@@ -30,8 +30,12 @@ static int import_files(struct run *run, const struct args *args)
         output_error(VERB, "only manifests were given; import the files that they list");
         files->unreadable++;
     }
-    bool complete = !files->stopped && import_finish(files->import) && files->unreadable == 0;
-    if (run->json) {
+    bool complete =
+        !files->stopped && (run->dry_run || import_finish(files->import)) && files->unreadable == 0;
+    if (run->dry_run) {
+        complete &= import_preview_print(files->preview, run->json, t->invalid, complete);
+        buf_free(&files->preview->example);
+    } else if (run->json) {
         output_printf("{\"imported\":%" PRIu64 ",\"duplicates\":%" PRIu64 ",\"invalid\":%" PRIu64
                       ",\"complete\":%s}\n",
                       t->imported, t->duplicates, t->invalid, complete ? "true" : "false");
@@ -39,10 +43,13 @@ static int import_files(struct run *run, const struct args *args)
         output_printf(IMPORT_TOTALS "\n", t->imported, t->duplicates, t->invalid);
     }
     if (!complete) {
-        output_error(VERB, "the import is incomplete; running it again creates no duplicates");
+        output_error(VERB,
+                     run->dry_run
+                         ? "the import would be incomplete"
+                         : "the import is incomplete; running it again creates no duplicates");
         return EXIT_FAILED;
     }
-    return t->invalid > 0 ? EXIT_LEFT_OUT : EXIT_DONE;
+    return t->invalid + files->left_out > 0 ? EXIT_LEFT_OUT : EXIT_DONE;
 }
 
 static int connect_and_import(struct run *run, const struct args *args)
@@ -80,17 +87,19 @@ int verb_import(int argc, char **argv)
     const struct arg_option options[] = {
         OPTION_TEXT("project", &run.project, "ID", "the project, instead of the argument PROJECT"),
         OPTION_TEXT("source", &run.source, "NAME",
-                    "source of PostHog and Segment events (default import)"),
+                    "source of events from other services (default import)"),
         OPTION_TEXT("engine-library", &run.files.parquet.library, "FILE",
                     "path of libchdb.so, for Parquet (default: found as by serve)"),
+        OPTION_SWITCH("dry-run", &run.dry_run, "show what the files hold, and store nothing"),
         CLIENT_OPTIONS(run.target),
         OPTION_SWITCH("json", &run.json, "print the totals as JSON"),
     };
     const struct arg_verb verb = {
         .name = VERB,
         .operands = "PROJECT FILE...",
-        .about = "Imports PostHog, Segment and Tallyman exports: JSON Lines (plain, gzip, Brotli\n"
-                 "or zstd), Parquet and API pages. FILE may be a folder, or - for standard input.\n"
+        .about = "Imports CSV files and the exports of PostHog, Segment, Mixpanel, Amplitude,\n"
+                 "Umami and Tallyman. FILE may be compressed, a ZIP archive, a folder, or - for\n"
+                 "standard input. An import cannot be undone, so try --dry-run first.\n"
                  "Running it again creates no duplicates. Invalid lines are reported and skipped,\n"
                  "and make the exit status 4.\n",
         ARG_OPTIONS(options),
@@ -104,6 +113,12 @@ int verb_import(int argc, char **argv)
     }
     if (!command_take_project_before_files(VERB, &args, &run.project)) {
         return EXIT_USAGE;
+    }
+    if (run.dry_run) {
+        static struct import_preview preview;
+
+        run.files.preview = &preview;
+        return output_close(VERB, import_files(&run, &args));
     }
     return output_close(VERB, connect_and_import(&run, &args));
 }

@@ -5,19 +5,22 @@
 
 #include "client/import.h"
 #include "client/import_parquet.h"
+#include "client/import_preview.h"
 
-/* Set the first three fields and parquet.library, and zero the others. */
+/* Set the first four fields and parquet.library, and zero the others. */
 struct import_files {
     const char *verb;
     struct import *import;
+    struct import_preview *preview; /* instead of `import`, for a dry run */
     struct import_totals *totals;
     struct import_parquet parquet; /* the caller closes it */
     uint64_t files, manifests, unreadable;
+    uint64_t left_out; /* rows that belong to an export, but cannot be imported */
     uint64_t logged_ns;
     bool stopped; /* the import cannot continue */
 };
 
-/* `path` is a file, a folder with files at any depth, or - for standard input. */
+/* `path` is a file, a ZIP archive, a folder with files at any depth, or - for standard input. */
 void import_files_read(struct import_files *run, const char *path);
 
 #endif

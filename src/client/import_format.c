@@ -1,13 +1,11 @@
 /* Detection looks at the first record's field names. A file that may hold records is accepted. */
 #include "client/import_format.h"
 
+#include "base/text.h"
 #include "json/read.h"
 
 #define TAR_MAGIC_AT       257u
 #define BINARY_CHECK_BYTES 512u
-
-#define CONVERT_CSV \
-    "python3 -c 'import csv,json,sys; [print(json.dumps(r)) for r in csv.DictReader(sys.stdin)]'"
 
 static bool contains(struct slice text, const char *part)
 {
@@ -52,9 +50,13 @@ static struct slice first_element(struct slice array)
     return slice_trim(slice_from(array, 1));
 }
 
+/* After a line that is long enough for a header, control characters belong to cells. */
 static bool is_binary(struct slice text)
 {
     for (size_t i = 0; i < text.len && i < BINARY_CHECK_BYTES; i++) {
+        if (text.ptr[i] == '\n' && i >= strlen("event,distinct_id,timestamp")) {
+            break;
+        }
         if ((unsigned char)text.ptr[i] < ' ' && !ascii_space(text.ptr[i])) {
             return true;
         }
@@ -62,9 +64,9 @@ static bool is_binary(struct slice text)
     return false;
 }
 
-/* Functions that return text return NULL, or what the file is and how to convert it. */
+/* Functions that return text return NULL, or what the file is and what to do. */
 
-static const char *check_other(const char *name, struct slice text)
+static const char *check_other(const char *name, struct slice text, enum import_format *out)
 {
     const char *slash = strrchr(name, '/'), *base = slash != NULL ? slash : name;
 
@@ -78,29 +80,38 @@ static const char *check_other(const char *name, struct slice text)
     if (is_binary(text)) {
         return "binary data in an unknown format; if it is Brotli, give it a name that ends in .br";
     }
-    if (strcasestr(base, ".csv") != NULL || strcasestr(base, ".tsv") != NULL ||
-        (!contains(text, "\n{") && contains(text, "distinct_id"))) {
-        return "CSV or TSV; export JSON Lines or Parquet, or convert comma-separated columns "
-               "with: " CONVERT_CSV;
-    }
-    if (contains(text, "\n{\n") || contains(text, "\n[\n")) {
+    bool named_csv = strcasestr(base, ".csv") != NULL || strcasestr(base, ".tsv") != NULL;
+    if (!named_csv && (contains(text, "\n{\n") || contains(text, "\n[\n"))) {
         return "JSON with other text before it; remove that text";
     }
     /* A damaged first line does not cost the other lines. */
-    return contains(text, "\n{") ? NULL : "not JSON; export JSON Lines or Parquet";
+    *out = !named_csv && (contains(text, "\n{\"") || contains(text, "\n{ ")) ? IMPORT_LINES
+                                                                             : IMPORT_CSV;
+    return NULL;
+}
+
+const char *import_format_service(struct slice record, import_convert_fn **convert)
+{
+    if (has(record, "distinct_id")) {
+        return has(record, "type") && has(record, "received_at") ? "Tallyman" : "PostHog";
+    }
+    if (has(record, "type") || has(record, "userId") || has(record, "anonymousId")) {
+        return "Segment";
+    }
+    if (has(record, "event") && has(field(record, "properties"), "time") &&
+        !has(record, "timestamp")) {
+        *convert = import_mixpanel;
+        return "Mixpanel";
+    }
+    if (has(record, "event_type") && has(record, "event_time") && !has(record, "event")) {
+        *convert = import_amplitude;
+        return "Amplitude";
+    }
+    return has(record, "timestamp") || has(record, "distinct_ids") ? "PostHog" : NULL;
 }
 
 static const char *check_record(struct slice record)
 {
-    if (has(record, "event") && has(field(record, "properties"), "time") &&
-        !has(record, "timestamp") && !has(record, "distinct_id") && !has(record, "type")) {
-        return "a Mixpanel export; convert it with: jq -c '. + {timestamp: .properties.time}'";
-    }
-    if (has(record, "event_type") && has(record, "event_time") && !has(record, "event")) {
-        return "an Amplitude export; convert it with: jq -c '. + {event: .event_type, distinct_id: "
-               "(.user_id // .device_id), timestamp: .event_time, properties: .event_properties} "
-               "| del(.event_properties)'";
-    }
     if (has(record, "session_id") && has(record, "start_timestamp") && !has(record, "event")) {
         return "an export of PostHog's sessions model; export the events model instead";
     }
@@ -114,8 +125,8 @@ static const char *check_record(struct slice record)
 /* Whether the text could hold an event or a person. One long line may have its fields later. */
 static bool may_have_records(struct slice text, bool whole)
 {
-    static const char *const names[] = {"\"event\"", "\"type\"", "distinct_id", "\"userId\"",
-                                        "\"anonymousId\""};
+    static const char *const names[] = {"\"event\"",  "\"type\"",        "distinct_id",
+                                        "\"userId\"", "\"anonymousId\"", "\"event_time\""};
     const char *newline = memchr(text.ptr, '\n', text.len);
 
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
@@ -140,8 +151,7 @@ static const char *check_json(struct slice text, bool whole, enum import_format 
         *out = IMPORT_PAGES;
         record = first_element(results);
         if (is_array(record)) {
-            return "a response of PostHog's query API; convert it with: jq -c '.columns as $c | "
-                   ".results[] | [$c, .] | transpose | map({(.[0]): .[1]}) | add'";
+            return "a response of PostHog's query API; export the query's result as CSV instead";
         }
     } else if (is_array(text)) {
         record = first_element(text);
@@ -167,10 +177,13 @@ const char *import_format_detect(const char *name, struct slice start, enum impo
         slice_starts(slice_from(start, TAR_MAGIC_AT), SLICE("ustar"))) {
         return "a tar archive; extract it with tar -xf and import the folder";
     }
-    if (slice_starts(text, SLICE("{")) || is_array(text)) {
+    /* A title above a table may start with a bracket too. */
+    bool is_title =
+        is_array(text) && text.len > 1 && ascii_alnum_or(text.ptr[1], "") && !contains(text, "\n{");
+    if (slice_starts(text, SLICE("{")) || (is_array(text) && !is_title)) {
         return check_json(text, start.len < IMPORT_FORMAT_START_BYTES, out);
     }
-    return text.len > 0 ? check_other(name, text) : NULL;
+    return text.len > 0 ? check_other(name, text, out) : NULL;
 }
 
 bool import_format_has_cr_lines(struct slice start)

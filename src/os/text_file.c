@@ -19,7 +19,9 @@ struct stage {
 
 struct text_file {
     const char *name;
-    int fd; /* -1 when reading from `memory` */
+    int fd; /* -1 when reading from `memory` or `source` */
+    text_file_source_fn *source;
+    void *ctx;
     struct slice memory;
     uint64_t offset;
     enum { ENCODING_UNKNOWN, ENCODING_UTF8, ENCODING_UTF16LE, ENCODING_UTF16BE } encoding;
@@ -54,8 +56,9 @@ static void consume(struct stage *s, size_t n)
 static void read_input(struct text_file *f)
 {
     size_t n = CHUNK_BYTES - f->raw.len;
-    if (f->fd >= 0) {
-        int64_t got = os_read(f->fd, f->raw.bytes + f->raw.len, n);
+    if (f->fd >= 0 || f->source != NULL) {
+        unsigned char *to = f->raw.bytes + f->raw.len;
+        int64_t got = f->source != NULL ? f->source(f->ctx, to, n) : os_read(f->fd, to, n);
         if (got < 0) {
             (void)err_os(&f->error, (int)got, "read", f->name);
             return;
@@ -211,6 +214,12 @@ int text_file_open(struct text_file **out, int fd, const char *name, struct err 
     (*out)->fd = fd;
     (*out)->name = name;
     return 0;
+}
+
+void text_file_set_source(struct text_file *f, text_file_source_fn *source, void *ctx)
+{
+    f->source = source;
+    f->ctx = ctx;
 }
 
 void text_file_close(struct text_file *f)

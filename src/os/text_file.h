@@ -25,6 +25,9 @@ int text_file_decode(struct slice bytes, const char *name, size_t bytes_max, str
 /* A streaming reader with constant memory use. It borrows fd, which may be a pipe, and name. */
 struct text_file;
 int text_file_open(struct text_file **out, int fd, const char *name, struct err *e) MUST_CHECK;
+/* Reads from `source` instead of fd. It returns a count, 0 at the end, or a negative errno. */
+typedef int64_t text_file_source_fn(void *ctx, void *bytes, size_t size);
+void text_file_set_source(struct text_file *f, text_file_source_fn *source, void *ctx);
 /* Wipes and frees the reader but does not close fd. Accepts NULL. */
 void text_file_close(struct text_file *f);
 /* Returns 1 and the next chunk, 0 at the end, or an error. The chunk may be empty and is valid

@@ -1,12 +1,9 @@
 """tallyman import: the files and folders that PostHog and Segment export, and those it cannot read."""
 import gzip
-import io
 import json
 import pathlib
 import random
 import shutil
-import subprocess
-import zipfile
 
 import pytest
 
@@ -115,27 +112,9 @@ def test_folders_are_read_at_any_depth_without_their_manifests(shared, workdir):
     assert "only manifests" in run(shared.server, project, top / "web/manifest.json", check=1)[1]
 
 
-@pytest.mark.parametrize("name, text", [
-    ("Mixpanel", '{"event":"e","properties":{"time":1706702400,"distinct_id":"u"}}\n'),
-    ("Amplitude", '{"event_type":"e","event_time":"2024-01-31 12:00:00.000000","user_id":null,"device_id":"u"}\n'),
-    ("query API", '{"columns":["event","distinct_id","timestamp"],"results":[["e","u","2024-01-31T12:00:00Z"]]}'),
-    ("CSV", 'event,distinct_id,timestamp,properties\ne,u,2024-01-31 12:00:00,"{""a"":1}"\n')])
-def test_the_printed_command_converts_the_file(shared, name, text):
-    project = shared.project()
-    totals, messages = run(shared.server, project, "-", input=text, check=1)
-    assert totals == (0, 0, 0) and name in messages
-    command = messages.splitlines()[0].split(" with: ")[1]
-    converted = subprocess.run(command, shell=True, input=text, text=True, capture_output=True, check=True).stdout
-    assert run(shared.server, project, "-", input=converted)[0] == (1, 0, 0)
-    row = project.row()
-    assert (row["event"], row["distinct_id"], row["timestamp"]) == ("e", "u", "2024-01-31 12:00:00.000000")
-
-
 def test_any_other_file_is_named_once(shared, workdir):
-    archive = io.BytesIO()
-    with zipfile.ZipFile(archive, "w") as writer:
-        writer.writestr("events.jsonl", line())
-    files = {"unzip": archive.getvalue(), "ends in .br": random.Random(1).randbytes(99999), "not JSON": b"notes\n" * 99,
+    files = {"query API": b'{"columns":["event","distinct_id"],"results":[["e","u"]]}',
+             "ends in .br": random.Random(1).randbytes(99999), "not JSON": b"notes\n" * 99,
              "without events": b'{"name":"x"}\n' * 9999, "decompress it first": gzip.compress(PARQUET.read_bytes()),
              "other text": b'// export\n{\n "results": []\n}',
              "error response": b'{"type":"throttled_error","code":"throttled","detail":"Request was throttled."}',

@@ -1,0 +1,143 @@
+/* Amplitude's event export. Fields that have no place in an event become its context. */
+#include "base/text.h"
+#include "client/import_convert.h"
+#include "events/ingest/posthog_fields.h"
+
+/* X(symbol, Amplitude's field, the property that it becomes) */
+#define FIELDS(X)                                \
+    X(UUID, "uuid", NULL)                        \
+    X(EVENT, "event_type", NULL)                 \
+    X(TIME, "event_time", NULL)                  \
+    X(USER_ID, "user_id", NULL)                  \
+    X(DEVICE_ID, "device_id", NULL)              \
+    X(SESSION_ID, "session_id", NULL)            \
+    X(PROPERTIES, "event_properties", NULL)      \
+    X(USER_PROPERTIES, "user_properties", NULL)  \
+    X(LIBRARY, "library", NULL)                  \
+    X(SYSTEM, "os_name", NULL)                   \
+    X(PLATFORM, "platform", "platform")          \
+    X(FAMILY, "device_family", "$device")        \
+    X(ADDRESS, "ip_address", "$ip")              \
+    X(COUNTRY, "country", "$geoip_country_name") \
+    X(CITY, "city", "$geoip_city_name")          \
+    X(VERSION, "version_name", "$app_version")
+
+#define X(symbol, name, property) symbol,
+enum { FIELDS(X) COUNT };
+#undef X
+#define X(symbol, name, property) {name, sizeof(name) - 1},
+static const struct slice names[] = {FIELDS(X)};
+#undef X
+#define X(symbol, name, property) property,
+static const char *const property_names[] = {FIELDS(X)};
+#undef X
+
+static void read_fields(struct slice record, struct slice *fields, struct buf *context)
+{
+    struct json_iter it = json_iter_object(record);
+
+    buf_put_char(context, '{');
+    for (struct slice name, value; json_next_member(&it, &name, &value);) {
+        size_t i = 0;
+
+        if (slice_eq(value, SLICE("null")) || slice_eq(value, SLICE("{}"))) {
+            continue;
+        }
+        while (i < COUNT && !slice_eq(name, names[i])) {
+            i++;
+        }
+        if (i < COUNT) {
+            fields[i] = i == PROPERTIES || i == USER_PROPERTIES ? value : import_text(value);
+        } else {
+            import_put_comma(context);
+            buf_put_slice(context, slice_of(name.ptr - 1, name.len + 2));
+            buf_put_char(context, ':');
+            buf_put_slice(context, value);
+        }
+    }
+    buf_put_char(context, '}');
+}
+
+static void put_properties(struct buf *b, const struct slice *f, bool is_view)
+{
+    const struct slice from[] = {SLICE("referrer"),
+                                 SLICE("referring_domain"),
+                                 SLICE("[Amplitude] Page URL"),
+                                 SLICE("[Amplitude] Page Location"),
+                                 SLICE("[Amplitude] Page Path"),
+                                 SLICE("[Amplitude] Page Domain"),
+                                 SLICE("[Amplitude] Screen Name")};
+    enum { REFERRER, REFERRING_DOMAIN, URL, LOCATION, PATH, HOST, SCREEN };
+    struct slice p[IMPORT_COUNT(from)] = {0};
+
+    posthog_find_members(f[PROPERTIES], from, IMPORT_COUNT(from), p);
+    jw_object(b, "properties");
+    import_put_text(b, "$current_url", import_text(import_either(p[LOCATION], p[URL])));
+    import_put_text(b, "$pathname", import_text(p[PATH]));
+    import_put_text(b, "$host", import_text(p[HOST]));
+    import_put_text(b, "$screen_name", import_text(p[SCREEN]));
+    if (is_view) {
+        import_put_text(b, "$referrer", import_either(import_text(p[REFERRER]), SLICE("$direct")));
+        import_put_text(b, "$referring_domain", import_text(p[REFERRING_DOMAIN]));
+    }
+    if (slice_eq_fold(slice_trim(f[PLATFORM]), SLICE("Web"))) { /* there, os_name is the browser */
+        import_put_device(b, f[SYSTEM], f[FAMILY], f[FAMILY]);
+    } else {
+        import_put_device(b, SLICE(""), f[SYSTEM], f[FAMILY]);
+    }
+    for (size_t i = 0; i < COUNT; i++) {
+        if (property_names[i] != NULL) {
+            import_put_text(b, property_names[i], f[i]);
+        }
+    }
+    import_put_fields(b, f[PROPERTIES]);
+    jw_end_object(b);
+}
+
+const char *import_amplitude(struct slice record, struct import_line *out)
+{
+    struct slice f[COUNT] = {[PROPERTIES] = SLICE("{}"), [USER_PROPERTIES] = SLICE("{}")};
+    struct buf *b = &out->text;
+
+    read_fields(record, f, &out->scratch);
+    struct import_call call = {SLICE("track"), f[EVENT], f[USER_ID], f[DEVICE_ID], 0};
+    bool is_view = slice_eq(f[EVENT], SLICE("[Amplitude] Page Viewed"));
+    if (is_view || slice_eq(f[EVENT], SLICE("[Amplitude] Screen Viewed"))) {
+        call.event = is_view ? SLICE("$pageview") : SLICE("$screen");
+    }
+    if (!slice_starts(f[PROPERTIES], SLICE("{")) || !slice_starts(f[USER_PROPERTIES], SLICE("{"))) {
+        return "event_properties and user_properties must be objects";
+    }
+    const char *invalid =
+        import_time(f[TIME], &call.time_us) ? import_open_call(b, &call) : IMPORT_BAD_TIME;
+    if (invalid != NULL) {
+        return invalid;
+    }
+    /* A session's ID is the time at which it began, which two devices can share. */
+    if (f[SESSION_ID].len > 0 && f[SESSION_ID].ptr[0] != '-') {
+        jw_raw(b, "session_id", SLICE("\""));
+        buf_put_slice(b, import_either(call.device, call.user));
+        buf_put_char(b, '-');
+        buf_put_slice(b, text_take_until(&f[SESSION_ID], '.'));
+        buf_put_char(b, '"');
+    }
+    import_put_text(b, "library", f[LIBRARY]);
+    put_properties(b, f, is_view);
+    jw_raw(b, "context", buf_slice(&out->scratch));
+    if (!slice_eq(f[USER_PROPERTIES], SLICE("{}"))) {
+        jw_object(b, "person");
+        jw_array(b, "distinct_ids");
+        import_put_text(b, NULL, import_either(call.user, call.device));
+        jw_end_array(b);
+        jw_raw(b, "properties", f[USER_PROPERTIES]);
+        jw_end_object(b);
+    }
+    import_put_text(b, "uuid", f[UUID]);
+    if (f[UUID].len == 0) {
+        out->scratch.len = 0;
+        buf_put_slice(&out->scratch, record);
+        import_put_uuid(out, "amplitude");
+    }
+    jw_end_object(b);
+    return NULL;
+}

@@ -1,0 +1,81 @@
+/* What could be an ID or a code stays text: 007, +49, 12e4, and integers of over 15 digits. */
+#include "client/import_cell.h"
+
+#include "base/text.h"
+#include "json/tolerant.h"
+#include "json/write.h"
+
+static bool is_number(struct slice cell, bool decimal_comma)
+{
+    struct slice digits = slice_from(cell, cell.ptr[0] == '-'), rest = digits;
+    uint64_t n;
+
+    if (!text_take_number(&rest, 15, &n) || (digits.ptr[0] == '0' && digits.len - rest.len > 1)) {
+        return false;
+    }
+    /* In 1,234 the comma could separate thousands. */
+    if (slice_starts(rest, SLICE(".")) ||
+        (decimal_comma && slice_starts(rest, SLICE(",")) && (rest.len != 4 || n == 0))) {
+        rest = slice_from(rest, 1);
+        if (!text_take_number(&rest, 24, &n)) {
+            return false;
+        }
+    }
+    return rest.len == 0 ||
+           (rest.len > 2 && ascii_lower(rest.ptr[0]) == 'e' &&
+            (rest.ptr[1] == '-' || rest.ptr[1] == '+') && text_number(slice_from(rest, 2), 2, &n));
+}
+
+static void replace(struct buf *out, size_t start, char from, char to)
+{
+    for (size_t i = start; i < out->len; i++) {
+        if (out->ptr[i] == from) {
+            out->ptr[i] = to;
+        }
+    }
+}
+
+void import_cell_put(struct buf *out, struct slice cell, bool decimal_comma)
+{
+    size_t start = out->len;
+
+    if (is_number(cell, decimal_comma)) {
+        buf_put_slice(out, cell);
+        replace(out, start, ',', '.');
+    } else if (slice_eq_fold(cell, SLICE("true")) || slice_eq_fold(cell, SLICE("false"))) {
+        buf_put_cstr(out, ascii_lower(cell.ptr[0]) == 't' ? "true" : "false");
+    } else if ((cell.ptr[0] == '{' || cell.ptr[0] == '[') && json_mend(cell, out, NULL) == 0) {
+        replace(out, start, '\n', ' ');
+    } else {
+        json_put_string(out, cell);
+    }
+}
+
+bool import_cell_has_thousands(struct slice cell)
+{
+    struct slice rest = slice_from(cell, cell.ptr[0] == '-');
+    uint64_t n;
+
+    if (!text_take_number(&rest, 3, &n) || rest.len < 4 ||
+        memchr(rest.ptr, ',', rest.len) == NULL) {
+        return false;
+    }
+    /* The separators include the bytes of both no-break spaces. */
+    while (rest.len > 0 && strchr(",. \xc2\xa0\xe2\x80\xaf", rest.ptr[0]) != NULL) {
+        rest = slice_from(rest, 1);
+        (void)text_take_number(&rest, 3, &n);
+    }
+    return rest.len == 0;
+}
+
+struct slice import_cell_shortest(struct slice value)
+{
+    if (value.len > 0 && memchr(value.ptr, '.', value.len) != NULL &&
+        memchr(value.ptr, 'e', value.len) == NULL && memchr(value.ptr, 'E', value.len) == NULL) {
+        while (value.ptr[value.len - 1] == '0') {
+            value.len--;
+        }
+        value.len -= value.ptr[value.len - 1] == '.';
+    }
+    return value;
+}

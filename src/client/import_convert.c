@@ -1,0 +1,133 @@
+/* The parts of a line that several formats share. */
+#include "client/import_convert.h"
+
+#include "base/timefmt.h"
+#include "events/ingest/identity.h"
+#include "events/ingest/times.h"
+
+#define ID_BYTES_MAX 1024
+
+struct spelling {
+    const char *prefix, *name;
+};
+
+// clang-format off
+static const struct spelling browsers[] = {
+    {"chrome ios", "Chrome iOS"}, {"crios", "Chrome iOS"}, {"chrome", "Chrome"},
+    {"firefox ios", "Firefox iOS"}, {"fxios", "Firefox iOS"}, {"firefox", "Firefox"},
+    {"safari", "Safari"}, {"ios", "Mobile Safari"}, {"edge", "Microsoft Edge"}, {"opera", "Opera"},
+    {"samsung", "Samsung Internet"}, {0}};
+static const struct spelling systems[] = {
+    {"windows", "Windows"}, {"mac", "Mac OS X"}, {"android", "Android"}, {"ios", "iOS"},
+    {"apple ip", "iOS"}, {0}};
+static const struct spelling devices[] = {
+    {"desktop", "Desktop"}, {"laptop", "Desktop"}, {"tablet", "Tablet"}, {"mobile", "Mobile"},
+    {"ipad", "Tablet"}, {"apple ipad", "Tablet"}, {"apple ip", "Mobile"}, {"ios", "Mobile"},
+    {"iphone", "Mobile"}, {"android", "Mobile"}, {"windows", "Desktop"}, {"mac", "Desktop"},
+    {"linux", "Desktop"}, {"chrome os", "Desktop"}, {0}};
+// clang-format on
+
+static struct slice respell(const struct spelling *table, struct slice text)
+{
+    for (; text.len > 0 && table->prefix != NULL; table++) {
+        struct slice prefix = slice_cstr(table->prefix);
+
+        if (text.len >= prefix.len && slice_eq_fold(slice_of(text.ptr, prefix.len), prefix)) {
+            return slice_cstr(table->name);
+        }
+    }
+    return SLICE("");
+}
+
+void import_put_device(struct buf *out, struct slice browser, struct slice os, struct slice device)
+{
+    import_put_text(out, "$browser", import_either(respell(browsers, browser), browser));
+    import_put_text(out, "$os", import_either(respell(systems, os), os));
+    import_put_text(out, "$device_type",
+                    import_either(respell(devices, device), respell(devices, os)));
+}
+
+bool import_time(struct slice text, int64_t *us)
+{
+    text = slice_trim(text);
+    return text.len > 3 && memchr(text.ptr, '/', 3) == NULL && times_parse(text, us);
+}
+
+void import_put_time(struct buf *out, int64_t us)
+{
+    char text[TIMEFMT_US_LEN + 1];
+
+    timefmt_us(text, us);
+    json_put_string(out, slice_of(text, TIMEFMT_US_LEN));
+}
+
+struct slice import_text(struct slice value)
+{
+    struct slice inner;
+
+    if (value.len == 0 || json_type_of(value) == JSON_NUMBER) {
+        return value;
+    }
+    return json_string_raw(value, &inner) ? inner : SLICE("");
+}
+
+void import_put_text(struct buf *out, const char *name, struct slice escaped)
+{
+    if (escaped.len > 0) {
+        jw_raw(out, name, SLICE("\""));
+        buf_put_slice(out, escaped);
+        buf_put_char(out, '"');
+    }
+}
+
+void import_put_comma(struct buf *out)
+{
+    if (out->len > 0 && out->ptr[out->len - 1] != '{' && out->ptr[out->len - 1] != '[') {
+        buf_put_char(out, ',');
+    }
+}
+
+void import_put_fields(struct buf *out, struct slice object)
+{
+    struct slice fields = slice_trim(slice_of(object.ptr + 1, object.len - 2));
+
+    if (fields.len > 0) {
+        import_put_comma(out);
+        buf_put_slice(out, fields);
+    }
+}
+
+void import_put_uuid(struct import_line *out, const char *format)
+{
+    char text[UUID_TEXT_LEN];
+    struct uuid uuid;
+
+    identity_derive(SLICE(""), slice_cstr(format), buf_slice(&out->scratch), &uuid);
+    uuid_text(text, &uuid);
+    import_put_text(&out->text, "uuid", slice_of(text, sizeof text));
+}
+
+const char *import_open_call(struct buf *out, const struct import_call *call)
+{
+    char when[TIMEFMT_US_LEN + 1];
+
+    if (call->event.len == 0) {
+        return "the event has no name";
+    }
+    if (call->user.len + call->device.len == 0) {
+        return "the event has neither a user ID nor a device ID";
+    }
+    if (call->user.len > ID_BYTES_MAX || call->device.len > ID_BYTES_MAX) {
+        return "the user ID or device ID is longer than 1024 bytes";
+    }
+    timefmt_us(when, call->time_us);
+    buf_put_char(out, '{');
+    import_put_text(out, "event", call->event);
+    import_put_text(out, "distinct_id", import_either(call->user, call->device));
+    import_put_text(out, "anonymous_id", call->device);
+    import_put_text(out, "timestamp", slice_cstr(when));
+    /* The endpoint recognises a row of the view by these two. */
+    import_put_text(out, "type", call->type);
+    import_put_text(out, "received_at", slice_cstr(when));
+    return NULL;
+}

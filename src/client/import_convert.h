@@ -1,0 +1,51 @@
+/* Converts other services' records to lines for the import endpoint. A line depends only on its
+ * record. The inputs of a derived UUID must never change, or a repeated import doubles events. */
+#ifndef CLIENT_IMPORT_CONVERT_H
+#define CLIENT_IMPORT_CONVERT_H
+
+#include "json/field.h"
+
+#define IMPORT_COUNT(array) (sizeof(array) / sizeof *(array))
+#define IMPORT_BAD_TIME \
+    "the time is missing, unreadable or ambiguous; write it as 2024-01-31T12:00:00Z"
+
+struct import_line {
+    struct buf text;
+    struct buf scratch; /* such as the input of a derived UUID */
+};
+
+/* `record` is a valid JSON object, and `out` is empty. Returns NULL, or why it is invalid. */
+typedef const char *import_convert_fn(struct slice record, struct import_line *out);
+import_convert_fn import_mixpanel, import_amplitude;
+
+static inline struct slice import_either(struct slice first, struct slice second)
+{
+    return first.len > 0 ? first : second;
+}
+
+/* False for an unreadable time, or an ambiguous one such as 01/02/2024. */
+bool import_time(struct slice text, int64_t *us);
+/* Appends such a time as a JSON string. */
+void import_put_time(struct buf *out, int64_t us);
+/* The escaped text of a JSON string or number; empty for any other value. */
+struct slice import_text(struct slice value);
+/* Appends a string field from escaped text, unless that is empty. */
+void import_put_text(struct buf *out, const char *name, struct slice escaped);
+/* Appends a comma, unless an object or array has just been opened. */
+void import_put_comma(struct buf *out);
+/* Appends the fields of a valid JSON object. They override earlier ones of the same name. */
+void import_put_fields(struct buf *out, struct slice object);
+/* Appends the field `uuid`, derived from out->scratch. */
+void import_put_uuid(struct import_line *out, const char *format);
+/* Appends $browser, $os and $device_type as posthog-js spells them, from escaped text. */
+void import_put_device(struct buf *out, struct slice browser, struct slice os, struct slice device);
+
+/* Escaped texts. With the type `track`, the user claims the device as in a Segment call. */
+struct import_call {
+    struct slice type, event, user, device;
+    int64_t time_us;
+};
+/* Opens a row of the `events` view. Returns NULL, or why it is invalid. */
+const char *import_open_call(struct buf *out, const struct import_call *call);
+
+#endif

@@ -1,0 +1,140 @@
+/* Mixpanel's raw event export: `event`, and everything else in `properties`. */
+#include "client/import_convert.h"
+#include "events/ingest/posthog_fields.h"
+
+/* X(symbol, Mixpanel's property, the property that gets a copy) */
+#define PROPERTIES(X)                                    \
+    X(TIME, "time", NULL)                                \
+    X(DISTINCT_ID, "distinct_id", NULL)                  \
+    X(SENT_ID, "$distinct_id_before_identity", NULL)     \
+    X(INSERT_ID, "$insert_id", NULL)                     \
+    X(USER_ID, "$user_id", NULL)                         \
+    X(DEVICE_ID, "$device_id", NULL)                     \
+    X(IDENTIFIED_ID, "$identified_id", NULL)             \
+    X(ANON_ID, "$anon_id", NULL)                         \
+    X(ANON_DISTINCT_ID, "$anon_distinct_id", NULL)       \
+    X(MERGED_IDS, "$distinct_ids", NULL)                 \
+    X(LIBRARY, "mp_lib", NULL)                           \
+    X(SYSTEM, "$os", NULL)                               \
+    X(DEVICE, "$device", NULL)                           \
+    X(REFERRER, "$referrer", NULL)                       \
+    X(HOST, "current_domain", "$host")                   \
+    X(PATH, "current_url_path", "$pathname")             \
+    X(COUNTRY, "mp_country_code", "$geoip_country_code") \
+    X(CITY, "$city", "$geoip_city_name")
+
+#define X(symbol, name, copy) symbol,
+enum { PROPERTIES(X) COUNT };
+#undef X
+#define X(symbol, name, copy) {name, sizeof(name) - 1},
+static const struct slice names[] = {PROPERTIES(X)};
+#undef X
+#define X(symbol, name, copy) copy,
+static const char *const copies[] = {PROPERTIES(X)};
+#undef X
+
+static bool is_device(struct slice id)
+{
+    return slice_starts(id, SLICE("$device:"));
+}
+
+static struct slice without_prefix(struct slice id)
+{
+    return is_device(id) ? slice_from(id, strlen("$device:")) : id;
+}
+
+/* After a merge, distinct_id is any of the person's IDs, even another device's. So the ID that the
+ * event was sent with is preferred. */
+static void read_ids(const struct slice *p, struct import_call *call)
+{
+    struct slice sent = import_either(p[SENT_ID], p[DISTINCT_ID]);
+    struct slice user = is_device(sent) ? p[DISTINCT_ID] : sent;
+    struct slice device = is_device(sent) ? sent : p[DEVICE_ID];
+
+    user = import_either(p[IDENTIFIED_ID], import_either(p[USER_ID], user));
+    call->user = is_device(user) ? SLICE("") : user;
+    call->device =
+        without_prefix(import_either(p[ANON_ID], import_either(p[ANON_DISTINCT_ID], device)));
+}
+
+/* Mixpanel's rule for duplicates. An export has seconds or milliseconds, so seconds count. */
+static void put_uuid(struct import_line *out, struct slice event, const struct slice *p,
+                     int64_t time_us, struct slice properties)
+{
+    const struct slice parts[] = {event, import_either(p[SENT_ID], p[DISTINCT_ID]), p[INSERT_ID]};
+
+    for (size_t i = 0; i < IMPORT_COUNT(parts); i++) {
+        json_unescape(import_either(parts[i], SLICE("")), &out->scratch);
+        buf_put_char(&out->scratch, '\0');
+    }
+    buf_put_i64(&out->scratch, time_us / 1000000);
+    if (p[INSERT_ID].len == 0) {
+        buf_put_slice(&out->scratch, properties);
+    }
+    import_put_uuid(out, "mixpanel");
+}
+
+/* Turns $merge into PostHog's equivalent, and returns its `alias`. */
+static struct slice read_merge(struct slice ids, struct import_call *call)
+{
+    struct json_iter it = json_iter_array(import_either(ids, SLICE("[]")));
+    struct slice first, second;
+
+    if (!json_next_element(&it, &first) || !json_next_element(&it, &second)) {
+        return SLICE("");
+    }
+    call->type = SLICE("capture");
+    call->event = SLICE("$merge_dangerously");
+    call->user = without_prefix(import_text(first));
+    return without_prefix(import_text(second));
+}
+
+const char *import_mixpanel(struct slice record, struct import_line *out)
+{
+    const struct slice field_names[] = {SLICE("event"), SLICE("properties")};
+    struct slice fields[2] = {0}, values[COUNT] = {0}, p[COUNT], alias = {0};
+    struct buf *b = &out->text;
+
+    posthog_find_members(record, field_names, 2, fields);
+    struct slice event = import_text(fields[0]), properties = fields[1];
+    struct import_call call = {.type = SLICE("track"), .event = event};
+    if (!slice_starts(properties, SLICE("{"))) {
+        return "properties must be an object";
+    }
+    posthog_find_members(properties, names, COUNT, values);
+    for (size_t i = 0; i < COUNT; i++) {
+        p[i] = import_text(values[i]);
+    }
+    if (!import_time(p[TIME], &call.time_us)) {
+        return IMPORT_BAD_TIME;
+    }
+    read_ids(p, &call);
+    bool is_view = slice_eq(event, SLICE("$mp_web_page_view"));
+    if (is_view) {
+        call.event = SLICE("$pageview");
+    } else if (slice_eq(event, SLICE("$create_alias"))) {
+        call.type = SLICE("capture");
+    } else if (slice_eq(event, SLICE("$merge"))) {
+        alias = read_merge(values[MERGED_IDS], &call);
+    }
+    const char *invalid = import_open_call(b, &call);
+    if (invalid != NULL) {
+        return invalid;
+    }
+    put_uuid(out, event, p, call.time_us, properties);
+    import_put_text(b, "library", p[LIBRARY]);
+    jw_object(b, "properties");
+    for (size_t i = 0; i < COUNT; i++) {
+        if (copies[i] != NULL) {
+            import_put_text(b, copies[i], p[i]);
+        }
+    }
+    if (is_view && p[REFERRER].len == 0) {
+        jw_cstr(b, "$referrer", "$direct");
+    }
+    import_put_device(b, SLICE(""), SLICE(""), import_either(p[DEVICE], p[SYSTEM]));
+    import_put_text(b, "alias", alias);
+    import_put_fields(b, properties);
+    buf_put_cstr(b, "}}");
+    return NULL;
+}

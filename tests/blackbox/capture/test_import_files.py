@@ -1,0 +1,109 @@
+"""tallyman import --dry-run: CSV as people save it, and ZIP archives."""
+import gzip
+import io
+import json
+import zipfile
+
+import pytest
+
+from conftest import ROOT, tallyman
+
+SAMPLES = ROOT / "tests/fuzz/corpus/import_convert"
+HEADER = "event,distinct_id,timestamp,note\n"
+ROW = "order,007,2024-01-31 12:00:00,Zoë\n"
+
+
+def archive(members, method=zipfile.ZIP_DEFLATED):
+    out = io.BytesIO()
+    with zipfile.ZipFile(out, "w", method) as writer:
+        for name, content in members.items():
+            writer.writestr(name, content)
+    return out.getvalue()
+
+
+@pytest.fixture
+def preview(workdir):
+    def run(content, check=0):
+        (workdir / "export").write_bytes(content.encode() if isinstance(content, str) else content)
+        result = tallyman("import", "shop", "--dry-run", "--json", workdir / "export")
+        assert result.returncode == check, result.stderr
+        return json.loads(result.stdout), result.stderr
+    return run
+
+
+def test_every_way_to_save_a_table_gives_the_same_event(preview):
+    text = HEADER + ROW
+    expected = preview(text)
+    assert expected[0]["example"] == {
+        "event": "order", "distinct_id": "007", "timestamp": "2024-01-31T12:00:00.000000Z",
+        "properties": {"note": "Zoë"}, "uuid": "5de9c3c0-746a-82cf-bd30-1bc87d844435"}
+    for saved in (text.encode("utf-8-sig"), text.replace(",", "\t").encode("utf-16"), text.replace(",", " ; "),
+                  text.replace("\n", "\r"), text.replace("\n", ",,\r\n\r\n"), text.strip(),
+                  'sep=,\nOrders; all "shops"\n,,,\n' + text + "\ufeff" + HEADER, "[Draft] Orders\n" + text,
+                  archive({"a/": "", "a/b": text}), gzip.compress(text.encode()),
+                  ",note,TIMESTAMP,Distinct ID,Event,x\n0,Zoë,1706702400,007,order,\n"):
+        assert preview(saved) == expected, saved
+
+
+def test_derived_ids_never_change(preview):
+    shown = preview((SAMPLES / "mixpanel.jsonl").read_text())[0]
+    assert shown["example"]["uuid"] == "d802c64b-9427-8f9e-9635-5c8e605b82f2"
+    ids = [preview(header + ROW.replace("Zoë", cell))[0]["example"]["uuid"]
+           for header, cell in ((HEADER, "9.50"), (HEADER.upper(), "9.5"), (HEADER, "95"))]
+    assert ids[0] == ids[1] != ids[2]
+
+
+def test_cells_get_types(preview):
+    cells = {"zip": ("01067", "01067"), "order_id": ("5", "5"), "n": ("-5", -5), "price": ("9,50", 9.5),
+             "unclear": ("1,234", "1,234"), "long": ("1" * 19, "1" * 19), "Paid": ("TRUE", True),
+             "big": ("1.2E+03", 1200), "a.b": ("12e4", "12e4"),
+             "size": ('5" disk', '5" disk'), "lines": ('"a;\n\n{b"', "a;\n\n{b"), "list": ('"[1,\n2]"', [1, 2])}
+    text = f"event;distinct_id;timestamp;{';'.join(cells)}\n1;2;2024-01-31;{';'.join(c for c, _ in cells.values())}"
+    assert preview(text)[0]["example"]["properties"] == {name: value for name, (_, value) in cells.items()}
+    text = HEADER.replace("note", "PROPERTIES.$SET.Name") + ROW
+    assert preview(text)[0]["example"]["properties"] == {"$set": {"Name": "Zoë"}}
+
+
+@pytest.mark.parametrize("row, cause", [
+    (b"e,u,01/02/2024,", '"01/02/2024": the time is missing, unreadable or ambiguous'), (b"e,u,45322.5,", "45322.5"),
+    (b"e,1.23457E+17,2024-01-31,", "a spreadsheet has rounded"), (b"e,Zo\xeb,2024-01-31,", "not UTF-8"),
+    (b"e,u,2024-01-31", "this row has 3"), (b"e,u,2024-01-31,a,b", "this row has 5"),
+    (b"e,,2024-01-31,", "distinct_id"),
+    (b'e,u,2024-01-31,"a\ne,u,2024-01-31,"b"', "skipped to the end of line 6"), (b"," * 20000, "16384 cells")],
+    ids=lambda value: value[:20])
+def test_a_doubtful_row_is_named_with_its_cause(preview, row, cause):
+    shown, messages = preview(f'{HEADER}e,u,2024-01-31,"two\nlines"\n\n'.encode() + row + b"\n" + ROW.encode(), 4)
+    assert (shown["events"], shown["invalid"]) == (2, 1) and "export:5: " in messages and cause in messages
+
+
+def test_a_file_that_cannot_be_imported_is_named_with_its_cause(preview):
+    totals = '"date","visitors","pageviews"\n"2024-01-31",1,3\n'
+    for content, cause in ((archive({"imported_visitors.csv": totals}), "daily totals"), (archive({}), "has no files"),
+                           ("event,user,timestamp\n", "without the column distinct_id"),
+                           ("Event," + HEADER, "two columns"), (archive({"[Content_Types].xml": ""}), "save it as CSV"),
+                           (archive({"a": HEADER + ROW})[:-30], "truncated")):
+        shown, messages = preview(content, 1)
+        assert shown["events"] == 0 and not shown["complete"] and cause in messages
+    assert "ends inside a quoted cell" in preview(HEADER + 'e,u,2024-01-31,"cut', 4)[1]
+    for number in ('"1,209.50"', '"1\xa0209,50"'):
+        assert "thousands separators" in preview(HEADER + ROW.replace("Zoë", number))[1]
+    assert "may have rounded" in preview(HEADER + ROW.replace("007", "123456789012345000"))[1]
+
+
+def test_every_member_that_is_not_imported_is_named(preview):
+    others = {"damaged": HEADER + ROW.replace("order", "intact") * 9000, "notes": "Hello", "empty": "",
+              "__MACOSX/._good": "\0\5", "inner": archive({"a": HEADER + ROW}), "manifest": '{"files":[]}',
+              "cut": gzip.compress(HEADER.encode())[:-9]}
+    content = archive(others | {".good": HEADER + ROW}, zipfile.ZIP_STORED).replace(b"intact", b"broken", 1)
+    shown, messages = preview(content, 1)
+    assert shown["counts"] == {"order": 1} and "export/damaged is damaged" in messages
+    assert all(f"export/{name}" in messages for name in others), messages
+
+
+def test_the_summary_is_bounded_and_masks_control_characters():
+    rows = "a\x1b[2J,u,2024-03-01,\n" + ROW * 2 + "".join(f"e{n},u,2024-02-01,\n" for n in range(1005))
+    out = tallyman("import", "shop", "--dry-run", "-", input=HEADER + rows).stdout
+    lines = [" ".join(line.split()) for line in out.splitlines()]
+    assert lines[:5] == ["Format: CSV", "Period: 2024-01-31T12:00:00Z to 2024-03-01T00:00:00Z",
+                         "Events, including duplicates:", "2 order", "1 a?[2J"]
+    assert lines[-3] == "7 (other names)" and lines[-1].startswith("1008 events") and "\x1b" not in out
