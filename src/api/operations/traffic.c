@@ -2,6 +2,7 @@
 #include "api/operations/analysis.h"
 
 #include "events/schema/derived.h"
+#include "store/refusals.h"
 
 SQL_FILE(traffic_sql, "src/api/operations/traffic.sql");
 
@@ -206,8 +207,9 @@ static void put_hint(struct call *call, struct slice current)
         hint = "nobody in the sample of persons matches the filters; exact counts everyone";
     }
     jw_cstr(call->out, "hint",
-            empty && (is_filtered(call, "filters") || is_filtered(call, "person_filters")) ? hint
-                                                                                           : NULL);
+            empty && (is_filtered(call, "filters") || is_filtered(call, "person_filters"))
+                ? hint
+                : refusals_report_hint(call_input(call, "id")->text.ptr));
 }
 
 /* A row's `list` is the name of its field in the output. A period's first row has its totals. */
@@ -283,7 +285,8 @@ const struct operation traffic_operations[] = {
                       LISTS(LIST_FIELD)
                       FIELD(INT, "live_visitors", "Visitors with an event in the last five "
                             "minutes, if the period is running", .nullable = true),
-                      FIELD(TEXT, "hint", "Set if the filters match nothing", .nullable = true),
+                      FIELD(TEXT, "hint", "Set if the filters match nothing, or if cookieless "
+                            "visitors count as one", .nullable = true),
                       STATEMENT_FIELDS),
      .state_size = sizeof(struct analysis), .prepare = query_traffic, .reply = send_traffic},
     {0}};
