@@ -54,7 +54,7 @@ async function checkTypes() {
   const kept = [{}, [], Object.create(null), runInNewContext('({})'), new class { a = 1; }(), new URL('http://a/'),
     Object(1), Uint8Array.of(1)];
   await client.append('types', [{ ...event(0), payload: kept, record_key: '7' }], { batchId: '1' });
-  for (const recordKey of [7, { toJSON: () => '7' }]) {
+  for (const recordKey of [7, { toJSON: () => '7' }, { toString: () => '7' }]) {
     assert.deepEqual(await list(client.replay({ recordKey })), [[{}, [], {}, {}, { a: 1 }, 'http://a/', 1, { 0: 1 }]]);
   }
   for (const kind of [new Set(['noted']), [undefined], [['a', 'b']], {}, Promise.resolve('noted'), NaN]) {

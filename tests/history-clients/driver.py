@@ -75,6 +75,11 @@ def filter_types():
         assert [e["payload"] for e in client.replay(kind=kind)] == [1, 2]
     assert next(client.follow(kind=[kinds.PAID]))["payload"] == 2
     assert [next(client.replay(record_key=one))["payload"] for one in (7, b"7", key)] == [1, 1, 2]
+    own_id = type("ObjectId", (), {"__str__": lambda _: "7"})()
+    assert next(client.replay(record_key=own_id))["payload"] == 1
+    for items in client.replay().pages(), client.streams():
+        items.close()
+        assert list(items) == []
     for wrong in enum.Enum("Plain", {"A": "a"}).A, [None], [["a"]], iter("a"), True:
         raises(TypeError, client.replay, kind=wrong)
         raises(TypeError, client.follow, record_key=wrong)

@@ -64,6 +64,8 @@ function typeName(value: unknown): string {
 function filterText(name: string, value: unknown): string {
   const json = (value as { toJSON?: () => unknown } | null)?.toJSON?.() ?? value;
   if (typeof json === 'string' || typeof json === 'bigint' || Number.isFinite(json)) return String(json);
+  const hasOwnText = typeName(value) === 'Object' && String(value) !== '[object Object]'; // such as a database's ID
+  if (hasOwnText) return String(value);
   throw new TypeError(`the filter ${name} takes strings, not this ${typeName(value)}`);
 }
 

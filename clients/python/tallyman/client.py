@@ -2,13 +2,13 @@
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import date
+from enum import Enum
 from functools import partial
 from typing import Any, cast
-from uuid import UUID
 
 from .errors import FrontierConflict
 from .models import Event, NewEvent, Precondition, Receipt, Retirement, Stream
-from .reader import Reader, follow_pages, replay_pages
+from .reader import Reader, Resumable, follow_pages, replay_pages
 from .transport import Endpoint, Operation, Query, format_time
 
 AnyOf = str | Sequence[str] | None
@@ -23,7 +23,8 @@ def filter_text(name: str, value: object) -> str:
         return value.decode()
     if isinstance(value, date):
         return format_time(value)
-    if type(value) is int or isinstance(value, UUID):
+    has_own_text = type(value).__str__ is not object.__str__  # such as a UUID or a database's ID
+    if type(value) is int or (has_own_text and not isinstance(value, Enum)):
         return str(value)
     raise TypeError(f"the filter {name} takes strings, not {type(value).__name__}")
 
@@ -111,7 +112,7 @@ class Client:
                 more = page["next_after"] is not None
             return waiting.pop() if waiting else None
 
-        return iter(take, None)  # A generator would appear finished after an error.
+        return Resumable(take)
 
     def retire(self, source: str) -> Retirement:
         """Closes a source permanently."""

@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterator
+from typing import TypeVar
 
 from .errors import ReadFailed
 from .models import Event, Page
@@ -52,14 +53,33 @@ def follow_pages(operation: Operation, query: Query) -> Pages:
             raise Transient(ConnectionError("the response was truncated"))
 
 
+T = TypeVar("T")
+
+
+class Resumable(Iterator[T]):
+    """Calls `take` until it returns None. Unlike a generator, it continues after an error."""
+
+    def __init__(self, take: Callable[[], T | None]) -> None:
+        self._items: Iterator[T] = iter(take, None)
+
+    def __next__(self) -> T:
+        return next(self._items)
+
+    def close(self) -> None:
+        self._items = iter(())
+
+
 class AsyncPages(AsyncIterator[Page]):
     """Unlike a generator, it continues after an error or a cancelled wait."""
 
     def __init__(self, fill: Callable[[], Awaitable[bool]], take: Callable[[], Page]) -> None:
-        self._fill, self._take = fill, take
+        self._fill, self._take, self._open = fill, take, True
+
+    async def aclose(self) -> None:
+        self._open = False
 
     async def __anext__(self) -> Page:
-        if await self._fill():
+        if self._open and await self._fill():
             return self._take()
         raise StopAsyncIteration
 
@@ -117,7 +137,7 @@ class Reader:
 
     def pages(self) -> Iterator[Page]:
         """Iterates over groups of events, for consumers that commit each group with its cursor."""
-        return iter(lambda: self._take_page() if self._fill() else None, None)
+        return Resumable(lambda: self._take_page() if self._fill() else None)
 
     def apages(self) -> AsyncIterator[Page]:
         """The same as pages(), for `async for`."""
