@@ -47,6 +47,10 @@ static void print_capture_settings(struct slice project, int width)
         output_printf("%-*s ", width, "timezone");
         api_print(project, "{timezone}\n");
     }
+    if (api_text(project, "page_groups").len > 0) {
+        output_printf("%-*s ", width, "page_groups");
+        api_print(project, "{page_groups}\n");
+    }
 }
 
 /* A line of it, where there is one. */

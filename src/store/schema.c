@@ -17,6 +17,7 @@
 #include "store/projects/enrichment.h"
 #include "store/projects/event_retention.h"
 #include "store/projects/exclusions.h"
+#include "store/projects/page_groups.h"
 #include "store/projects/project_limits.h"
 #include "store/projects/saved_queries.h"
 #include "store/projects/time_zone.h"
@@ -129,6 +130,7 @@ static const char one_events_table[] = "";
 
 static const char removal_bounds[] =
     SCHEMA_SUPPRESSION_BOUNDS SCHEMA_DELIVERED_COPIES SCHEMA_RETENTION_BOUNDS;
+static const char kept_reports[] = SCHEMA_SAVED_REPORTS SCHEMA_PAGE_GROUPS;
 
 static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   version_2,
@@ -158,7 +160,8 @@ static const char *const steps[SCHEMA_VERSION] = {version_1,
                                                   one_events_table,
                                                   SCHEMA_TIME_ZONES,
                                                   SCHEMA_DELIVERED,
-                                                  removal_bounds};
+                                                  removal_bounds,
+                                                  kept_reports};
 
 int schema_apply(struct sqlite3 *db, const char *const *scripts, int64_t count, int application_id,
                  int64_t version, struct err *e)

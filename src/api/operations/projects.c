@@ -25,6 +25,7 @@
 #include "store/projects/cookieless.h"
 #include "store/projects/enrichment.h"
 #include "store/projects/exclusions.h"
+#include "store/projects/page_groups.h"
 #include "store/projects/project_deletion.h"
 #include "store/projects/review.h"
 #include "store/projects/time_zone.h"
@@ -77,6 +78,9 @@ static void put_project(struct call *call, const struct project *p)
     }
     if (p->time_zone[0] != '\0') {
         jw_cstr(b, "timezone", p->time_zone);
+    }
+    if (p->page_groups != NULL) {
+        jw_raw(b, "page_groups", slice_cstr(p->page_groups));
     }
 }
 
@@ -228,12 +232,16 @@ static int update_project(struct call *call, struct err *e)
     const struct input *enrich = call_input(call, "enrich");
     const struct input *exclude = call_input(call, "exclude");
     const struct input *zone = call_input(call, "timezone");
+    const struct input *groups = call_input(call, "page_groups");
 
     if (!name->given && !artifacts->given && !cookieless->given && !day->given && !enrich->given &&
-        !exclude->given && !zone->given) {
-        return err_set(
-            e, ERR_INVALID_REQUEST,
-            "timezone, exclude, enrich, cookieless_day, cookieless, name or artifacts is missing");
+        !exclude->given && !zone->given && !groups->given) {
+        return err_set(e, ERR_INVALID_REQUEST,
+                       "page_groups, timezone, exclude, enrich, cookieless_day, cookieless, name "
+                       "or artifacts is missing");
+    }
+    if (groups->given && page_groups_check(groups->text, e) != 0) {
+        return e->code;
     }
     if (exclude->given && save_exclusions(call, e) != 0) {
         return e->code;
@@ -245,6 +253,9 @@ static int update_project(struct call *call, struct err *e)
     r = r != 0 ? r : save_capture_settings(call, call->project, e);
     if (r == 0 && zone->given) {
         r = time_zone_set(call->m->store, call->project, zone->text, e);
+    }
+    if (r == 0 && groups->given) {
+        r = page_groups_set(call->m->store, call->project, groups->text, e);
     }
     if (r == 0 && artifacts->given) {
         r = control_set_artifacts(call->m->store, call->project, artifacts->text, e);
@@ -536,7 +547,9 @@ static const struct field settings[] = {
         FIELD(OBJECT, "artifacts", "File delivery", .members = settings, .nullable = true),        \
         FIELD(OBJECT, "exclude", "What its reports leave out; needs project:manage or query:read", \
               .optional = true),                                                                   \
-        FIELD(TEXT, "timezone", "The time zone of its reports, if one was set", .optional = true)
+        FIELD(TEXT, "timezone", "The time zone of its reports, if one was set", .optional = true), \
+        FIELD(TEXTS, "page_groups", "The patterns that name pages in its reports",                 \
+              .optional = true)
 
 static const struct field project[] = {PROJECT_FIELDS, {0}};
 #define WARNING_FIELD \
@@ -591,6 +604,10 @@ static const struct field update_input[] = {
           .optional = true),
     FIELD(TEXT, "timezone", "The default time zone of its reports, such as Europe/Berlin",
           .max = PROJECT_ZONE_MAX, .optional = true),
+    FIELD(TEXTS, "page_groups",
+          "Replaces the patterns that name pages in reports, as in [\"/orders/:id\",\"/docs/*\"]; "
+          "[] removes them",
+          .max = PAGE_GROUPS_MAX, .optional = true),
     FIELD(BOOL, "dry_run", "Change nothing, and report what a retention would delete",
           .optional = true),
     {0}};

@@ -17,6 +17,7 @@
 #include "store/destination/settings.h"
 #include "store/internal.h"
 #include "store/projects/control_memory.h"
+#include "store/projects/page_groups.h"
 #include "store/projects/project_deletion.h"
 
 static const char *const scope_names[SCOPE_COUNT] = {
@@ -100,6 +101,7 @@ static void free_snapshot(struct control_snapshot *c)
     for (size_t i = 0; i < c->project_count; i++) {
         free((char *)(uintptr_t)c->project[i].artifacts.sink.ptr); /* ours; slices are const */
         free(c->project[i].exclude);
+        free((char *)(uintptr_t)c->project[i].page_groups);
     }
     free(c->project);
     free(c->key);
@@ -179,6 +181,21 @@ static int take_destination(struct artifact_destination *to, struct sqlite3_stmt
     return 0;
 }
 
+/* Damaged patterns become one that matches every page, so viewers still see no original path. */
+static int take_page_groups(struct project *p, struct slice patterns, struct err *e)
+{
+    if (page_groups_check(patterns, &(struct err){0}) != 0) {
+        log_line(LOG_WARN, "store",
+                 "cannot read the page groups of project %s; set them again with tallyman project "
+                 "set --page-groups",
+                 p->name);
+        patterns = SLICE("[\"/*\"]");
+    }
+    p->page_groups = strndup(patterns.ptr, patterns.len);
+    return p->page_groups != NULL ? 0
+                                  : err_set(e, ERR_NO_MEMORY, "read the projects: out of memory");
+}
+
 static int take_project(struct control_snapshot *c, struct sqlite3_stmt *st, struct err *e)
 {
     void *array = c->project;
@@ -210,6 +227,9 @@ static int take_project(struct control_snapshot *c, struct sqlite3_stmt *st, str
     if (r == 0 && db_column(st, 10).len != 0) {
         p->exclude = strndup(db_column(st, 10).ptr, db_column(st, 10).len);
         r = p->exclude != NULL ? 0 : err_set(e, ERR_NO_MEMORY, "read the projects: out of memory");
+    }
+    if (r == 0 && db_column(st, 12).len != 0) {
+        r = take_page_groups(p, db_column(st, 12), e);
     }
     return r;
 }
@@ -305,7 +325,9 @@ static int read_snapshot(struct sqlite3 *db, struct control_snapshot *out, struc
                      " id IN enriched_projects,"
                      " (SELECT iif(json_valid(rules), rules, '{\"damaged\":true}')"
                      " FROM report_exclusions WHERE project = id),"
-                     " (SELECT zone FROM project_time_zones WHERE project = id) FROM projects"
+                     " (SELECT zone FROM project_time_zones WHERE project = id),"
+                     " (SELECT iif(json_valid(patterns), patterns, 'null')"
+                     " FROM page_groups WHERE project = id) FROM projects"
                      " LEFT JOIN artifact_projects ON project = id"
                      " WHERE " PROJECT_IS_LIVE("id") " ORDER BY id",
                      &c, take_project, e);

@@ -93,6 +93,7 @@ struct project {
     bool enrich;
     char time_zone[PROJECT_ZONE_MAX + 1]; /* empty if none was set */
     char *exclude;                        /* as in exclusions.h, or NULL */
+    const char *page_groups;              /* a JSON array that passes page_groups_check, or NULL */
 };
 struct key {
     int64_t id;

@@ -18,7 +18,7 @@ int saved_query_put(struct store *s, const struct saved_query *q, bool replace, 
                : sql_numbers(store_db(s),
                              "SELECT (SELECT count(*) FROM saved_queries WHERE project = ?1 AND"
                              " name != ?2), (SELECT count(*) FROM saved_queries WHERE project = ?1"
-                             " AND name = ?2 AND sql != ?3)",
+                             " AND name = ?2 AND text != ?3)",
                              SQL_ARGS(SQL_INT(q->project), SQL_TEXT(q->name), SQL_TEXT(q->sql)),
                              found, e);
     if (r != 0) {
@@ -32,7 +32,7 @@ int saved_query_put(struct store *s, const struct saved_query *q, bool replace, 
                        SAVED_QUERIES_MAX);
     }
     return sql_run(
-        store_db(s), "INSERT OR REPLACE INTO saved_queries VALUES(?1, ?2, ?3, ?4)",
+        store_db(s), "INSERT OR REPLACE INTO saved_queries VALUES(?1, ?2, ?3, ?4, 'sql')",
         SQL_ARGS(SQL_INT(q->project), SQL_TEXT(q->name), SQL_INT(q->updated_ms), SQL_TEXT(q->sql)),
         e);
 }
@@ -71,7 +71,7 @@ int saved_query_load(struct sqlite3 *db, struct saved_query *q, struct arena *ar
 {
     struct loading l = {.query = q, .arena = arena};
     int r =
-        sql_each(db, "SELECT updated_ms, sql FROM saved_queries WHERE project = ?1 AND name = ?2",
+        sql_each(db, "SELECT updated_ms, text FROM saved_queries WHERE project = ?1 AND name = ?2",
                  SQL_ARGS(SQL_INT(q->project), SQL_TEXT(q->name)), load_row, &l, e);
 
     return r == 0 && !l.found ? not_found(e) : r;

@@ -13,6 +13,14 @@
     "CREATE TABLE saved_queries(project INTEGER NOT NULL, name TEXT NOT NULL," \
     " updated_ms INTEGER NOT NULL, sql TEXT NOT NULL, PRIMARY KEY(project, name)) STRICT;"
 
+/* Reports have their own names, so that callers who know only SQL cannot collide with them. */
+#define SCHEMA_SAVED_REPORTS                                                             \
+    "CREATE TABLE old_queries AS SELECT * FROM saved_queries; DROP TABLE saved_queries;" \
+    "CREATE TABLE saved_queries(project INTEGER NOT NULL, name TEXT NOT NULL,"           \
+    " updated_ms INTEGER NOT NULL, text TEXT NOT NULL, kind TEXT NOT NULL,"              \
+    " PRIMARY KEY(project, name, kind)) STRICT;"                                         \
+    "INSERT INTO saved_queries SELECT *, 'sql' FROM old_queries; DROP TABLE old_queries;"
+
 struct saved_query {
     int64_t project, updated_ms;
     struct slice name, sql;

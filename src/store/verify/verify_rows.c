@@ -156,6 +156,13 @@ struct walk {
                              "report_exclusions c "                                         \
                              "WHERE project > ?1 ORDER BY project LIMIT ?3"
 
+#define PAGE_GROUPS                                                                           \
+    "SELECT c.project, 0, " NO_PROJECT(                                                       \
+        "c", "'page groups'") ", iif(json_valid(patterns), NULL, "                            \
+                              "'page groups of project ' || c.project || ': not JSON') FROM " \
+                              "page_groups c "                                                \
+                              "WHERE project > ?1 ORDER BY project LIMIT ?3"
+
 #define SHARDS                                                                                     \
     "SELECT number, 0, iif(number = 1 OR first_event_id >= (SELECT first_event_id FROM shards p"   \
     " WHERE p.number = s.number - 1), NULL, 'shard ' || number || ': it does not follow another')" \
@@ -235,6 +242,7 @@ static const struct walk walks[] = {
     {"cookieless_projects", 11, INT32_MAX, 1, COOKIELESS, {K(PROJECT)}, 1},
     {"enriched_projects", 16, INT32_MAX, 1, ENRICHED, {K(PROJECT)}, 1},
     {"report_exclusions", 23, INT32_MAX, 1, EXCLUSIONS, {K(PROJECT), K(PROJECT)}, 2},
+    {"page_groups", 30, INT32_MAX, 1, PAGE_GROUPS, {K(PROJECT), K(PROJECT)}, 2},
     {"project_time_zones", 27, INT32_MAX, 1, TIME_ZONES, {K(PROJECT)}, 1},
     {"shards", 24, INT32_MAX, 1, SHARDS, {K(NEXT_ID)}, 1},
     {"mutation_audit", 5, INT32_MAX, 1, VERIFY_MUTATION_AUDIT, {K(MUTATION)}, 1},

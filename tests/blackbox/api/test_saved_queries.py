@@ -55,20 +55,24 @@ def test_a_backup_has_them_and_the_exclusions_and_deleting_the_project_removes_b
     project = f"/api/v1/projects/{client.name}"
     save(client, NAME, SQL)
     assert client.request("PATCH", project, {"exclude": rules, "timezone": "Asia/Tokyo"}).status == 200
+    server.cli("project", "set", client.name, "--page-groups", '["/orders/:id"]', check=0)
     server.cli("backup", str(workdir / "backup"), check=0)
     server.cli("project", "delete", client.name, "--yes", check=0)
     with contextlib.closing(sqlite3.connect(f"file:{server.data}/tallyman.sqlite?mode=ro", uri=True)) as db:
         wait_for(lambda: not db.execute("SELECT 1 FROM saved_queries UNION SELECT 1 FROM report_exclusions").fetchall())
-        wait_for(lambda: not db.execute("SELECT 1 FROM project_time_zones").fetchall())
+        wait_for(lambda: not db.execute("SELECT 1 FROM project_time_zones UNION SELECT 1 FROM page_groups").fetchall())
 
     assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "restored")).returncode == 0
     client.server = make_server(name="restored")
     assert get(client, NAME)["sql"] == SQL
     assert client.request("GET", project).json["exclude"] == rules
     assert client.request("GET", project).json["timezone"] == "Asia/Tokyo"
+    assert client.request("GET", project).json["page_groups"] == ["/orders/:id"]
 
     assert client.server.stop() == 0
     edit_database(client.server, "UPDATE report_exclusions SET rules = '{\"persons'")
+    edit_database(client.server, "UPDATE page_groups SET patterns = '[\"/ord'")
     client.server.start()
+    assert client.request("GET", project).json["page_groups"] == ["/*"]
     assert "--exclude" in client.call("get-trend", "trend", 409, {})["message"]
     assert "exclude" not in client.request("PATCH", project, {"exclude": {}}).json

@@ -511,7 +511,7 @@ static void test_going_forward(void **state)
         "DROP TABLE person_backlog; DROP TABLE person_builds; DROP TABLE person_id_index;"
         "DROP TABLE person_rebuilds; DROP TABLE person_refusals; DROP TABLE person_origins;"
         "DROP TABLE export_runs; DROP TABLE deleted_exports; DROP TABLE project_time_zones;"
-        "DROP TABLE delivered_days; DROP TABLE compared_days;"
+        "DROP TABLE delivered_days; DROP TABLE compared_days; DROP TABLE page_groups;"
         "DROP TABLE cookieless_projects; DROP TABLE cookieless_keys; DROP TABLE enriched_projects;"
         "DROP TABLE chosen_columns; DROP TABLE saved_queries; DROP TABLE report_exclusions;"
         "DROP TABLE webhook_failures; DROP TABLE user_erasures; DROP TABLE user_erasure_ids;"

@@ -168,6 +168,8 @@ static const struct {
     {"INSERT INTO enriched_projects VALUES(9)", "enrichment: there is no project 9"},
     {"INSERT INTO shards VALUES(2, 'http://b', 0, 1)", "shard 2: it does not follow another"},
     {"INSERT INTO project_time_zones VALUES(9, 'UTC')", "time zone: there is no project 9"},
+    {"INSERT INTO page_groups VALUES(9, '[]')", "page groups: there is no project 9"},
+    {"INSERT INTO page_groups VALUES(1, '[')", "page groups of project 1: not JSON"},
     {"INSERT INTO report_exclusions VALUES(9, '{}')", "exclusions: there is no project 9"},
     {"INSERT INTO report_exclusions VALUES(1, '{')", "exclusions of project 1: not JSON"},
     {"INSERT INTO artifact_projects VALUES(9, 'directory', '/x', '{}')",
@@ -192,8 +194,8 @@ static const struct {
     {"DROP TRIGGER events_added", "schema: trigger events_added is missing or different"},
     {"DROP INDEX keys_project", "schema: index keys_project is missing or different"},
     {"CREATE TABLE zoo(x)", "schema: table zoo is unexpected"},
-    {"PRAGMA user_version=999", "schema version 999; this program supports 1 to 29"},
-    {"PRAGMA user_version=0", "schema version 0; this program supports 1 to 29"},
+    {"PRAGMA user_version=999", "schema version 999; this program supports 1 to 30"},
+    {"PRAGMA user_version=0", "schema version 0; this program supports 1 to 30"},
     {"PRAGMA application_id=7", "tallyman.sqlite is another program's database"},
 };
 
