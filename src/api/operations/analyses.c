@@ -40,7 +40,7 @@ static const struct {
 } usual_properties[] = {{"$current_url", "url", false},
                         {"$referrer", "sent_referrer", false},
                         {"$pathname", "pathname", true},
-                        {"$page", "page", true},
+                        {"$page", "page_group(page)", true},
                         {"$host", "host", true},
                         {"$referring_domain", "referring_domain", true},
                         {"$browser", "browser", true},
@@ -77,6 +77,9 @@ static int put_property(struct writer *w, struct buf *sql, struct slice key, str
     w->needs_pages |= slice_eq(key, SLICE("$page"));
     if (i == count) {
         filter_put_property(sql, "properties", key);
+    } else if (slice_eq(key, SLICE("$pathname")) && call_project(w->call)->page_groups != NULL) {
+        w->needs_pages = true; /* a pattern may match only with the fragment */
+        buf_put_cstr(sql, "if(page_group(page) = page, pathname, page_group(page))");
     } else {
         buf_put_cstr(sql, usual_properties[i].alias);
     }
@@ -108,6 +111,11 @@ static void put_name(struct buf *sql, enum source source, struct slice name)
 static void put_event(struct writer *w, struct slice name)
 {
     put_name(&w->conditions, w->source, name);
+    /* The name of a Segment page call can be its path. */
+    if (name.len != 0 && name.ptr[0] == '/' && caller_is_viewer(w->call->caller) &&
+        call_project(w->call)->page_groups != NULL) {
+        buf_put_cstr(&w->conditions, " * (NOT viewed)");
+    }
     buf_put_cstr(&w->matches, w->matches.len != 0 ? " + " : "");
     put_name(&w->matches, SOURCE_PARTS, name);
 }

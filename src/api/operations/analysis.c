@@ -224,6 +224,7 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods, st
     (void)snprintf(a->report.zone, sizeof a->report.zone, "%s", zone_of(call).ptr);
     put_period(call, days, unit);
     r = put_selection(call, e);
+    r = r != 0 ? r : analysis_put_page_groups(call, &call->scratch, e);
     r = r != 0 ? r : keep(call, &a->report.period, e);
     if (r == 0 && (a->excludes[EXCLUDED_HOSTS] || a->excludes[EXCLUDED_PATHS])) {
         const char *stored =

@@ -56,6 +56,8 @@ int analysis_begin(struct call *call, int64_t intervals_max, int64_t periods,
 /* Sets *out to `sql`, expanded from `file`, analysis.sql and derived.sql. */
 int analysis_write(struct call *call, const char *file, const char *sql,
                    const struct sql_value *values, struct slice *out, struct err *e) MUST_CHECK;
+/* analysis_pages.c: appends the definition of page_group(text) to a WITH clause. */
+int analysis_put_page_groups(struct call *call, struct buf *sql, struct err *e) MUST_CHECK;
 /* Returns ERR_FORBIDDEN, and names `what`, if the caller may only view reports. */
 int analysis_refuse_viewer(const struct call *call, const char *what, struct err *e) MUST_CHECK;
 

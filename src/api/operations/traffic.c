@@ -21,7 +21,7 @@ enum condition { ON_ORIGIN, ON_PAGE, ON_HOST, ON_EVENT, ON_ENDS, CONDITION_COUNT
 // clang-format off
 #define BY_ORIGIN(what) "By the " what " of each session's first view"
 #define LISTS(X)                                                                                  \
-    X("pages", "page", "page", ON_PAGE, "By path, most visitors first")                           \
+    X("pages", "page", "page_group(page)", ON_PAGE, "By path, most visitors first")               \
     X("referrers", "referrer", "{{origin's owner}}", ON_ORIGIN,                                   \
       BY_ORIGIN("referring host, or its owner's name,"))                                          \
     X("sources", "source", "utm_source", ON_ORIGIN, BY_ORIGIN("utm_source"))                      \
@@ -35,8 +35,9 @@ enum condition { ON_ORIGIN, ON_PAGE, ON_HOST, ON_EVENT, ON_ENDS, CONDITION_COUNT
     X("channels", "channel", "{{channel}}", ON_ORIGIN,                                            \
       BY_ORIGIN("channel (direct, search, social, email, paid, ai or other)"))                    \
     X("hosts", "host", "site", ON_HOST, "By the host of each view")                               \
-    X("entry_pages", "entry_page", "entry_path", ON_ENDS, "By each session's first view")         \
-    X("exit_pages", "exit_page", "exit_path", ON_ENDS, "By each session's last view")
+    X("entry_pages", "entry_page", "page_group(entry_path)", ON_ENDS,                             \
+      "By each session's first view")                                                             \
+    X("exit_pages", "exit_page", "page_group(exit_path)", ON_ENDS, "By each session's last view")
 // clang-format on
 #define FILTER_NAME(list, filter, ...)                     filter ", "
 #define FILTER_ROW(list, filter, subject, condition, help) {filter, subject, condition},

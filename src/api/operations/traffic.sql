@@ -102,7 +102,7 @@ listed AS (
   FROM counted
   ARRAY JOIN multiIf(
     slot > 0, [(period, '', 0), (period, '', slot), ('hosts', name, 0)],
-    kind != 'origins', [(kind, name, 0)],
+    kind != 'origins', [(kind, if(kind = 'events', name, page_group(name)), 0)],
     [('referrers', {{origin's owner}}, 0),
       ('sources', utm_source, 0),
       ('mediums', utm_medium, 0),

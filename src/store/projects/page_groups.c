@@ -18,6 +18,9 @@ static const char *find_mistake(struct slice pattern)
         if (c < ' ' || c == 0x7f || (c == 0xc2 && (unsigned char)at[1] < 0xa0)) {
             return "must be a path without control characters, as in /orders/:id";
         }
+        if (c == '\\') {
+            return "must be a path without a backslash, as in /orders/:id";
+        }
         if (c == '?') {
             return "must be a path without ? or a query, as in /orders/:id";
         }

@@ -1,0 +1,85 @@
+/* A project's page groups as the SQL function page_group. Each pattern is one replacement, which
+ * ClickHouse runs once for each distinct page. A mark keeps later patterns from matching again. */
+#include "api/operations/analysis.h"
+
+#include "events/clickhouse/statement.h"
+
+#define MARK "\x01"
+
+/* Browsers send some characters percent-encoded, and other clients do not. */
+static void put_literal(struct buf *regex, struct slice segment, bool encoded)
+{
+    for (size_t i = 0; i < segment.len; i++) {
+        unsigned char c = (unsigned char)segment.ptr[i];
+
+        if (encoded && (c >= 0x80 || strchr(" \"<>`", c) != NULL)) {
+            buf_printf(regex, "(?i:%%%02X)", c);
+        } else {
+            buf_printf(regex, "%s%c", strchr("\\.+?*^$|()[]{}", c) != NULL ? "\\" : "", c);
+        }
+    }
+}
+
+/* A final slash or a fragment does not make another page. `pattern` ends in a NUL. */
+static void put_regex(struct buf *regex, const char *pattern)
+{
+    buf_put_cstr(regex, "(?s)^");
+    if (strcmp(pattern, "/") == 0 || strcmp(pattern, "/*") == 0) { /* these must not match "" */
+        buf_put_cstr(regex, pattern[1] == '*' ? "/.*" : "/$");
+        return;
+    }
+    while (pattern[0] == '/' && pattern[1] != '\0') {
+        struct slice segment = slice_of(pattern, 1 + strcspn(pattern + 1, "/"));
+
+        if (pattern[1] == '*') {
+            buf_put_cstr(regex, "(?:/.*)?");
+        } else if (pattern[1] == ':') {
+            buf_put_cstr(regex, "/[^/#]+");
+        } else {
+            buf_put_cstr(regex, "(?:");
+            put_literal(regex, segment, false);
+            buf_put_char(regex, '|');
+            put_literal(regex, segment, true);
+            buf_put_char(regex, ')');
+        }
+        pattern += segment.len;
+    }
+    buf_put_cstr(regex, "/?(?:#.*)?$");
+}
+
+static void put_replacement(struct buf *sql, struct slice pattern)
+{
+    struct buf regex = {0}, name = {0};
+
+    put_regex(&regex, pattern.ptr);
+    buf_printf(&name, MARK "%s", pattern.ptr); /* it has no backslash, which would be special */
+    buf_put_cstr(sql, ",\n  ");
+    statement_put_string(sql, buf_slice(&regex));
+    buf_put_cstr(sql, ", ");
+    statement_put_string(sql, buf_slice(&name));
+    buf_put_char(sql, ')');
+    sql->failed |= regex.failed || name.failed;
+    buf_free(&regex);
+    buf_free(&name);
+}
+
+int analysis_put_page_groups(struct call *call, struct buf *sql, struct err *e)
+{
+    const char *stored = call_project(call)->page_groups;
+    struct json_iter patterns = json_iter_array(slice_cstr(stored != NULL ? stored : "[]"));
+    struct slice pattern;
+
+    buf_put_cstr(sql, stored != NULL ? "text -> replaceRegexpOne(" : "text -> ");
+    for (struct json_iter all = patterns; json_next_element(&all, &pattern);) {
+        buf_put_cstr(sql, "replaceRegexpOne(");
+    }
+    buf_put_cstr(sql, "text");
+    while (json_next_element(&patterns, &pattern)) {
+        if (call_unescape(call, pattern, &pattern, e) != 0) {
+            return e->code;
+        }
+        put_replacement(sql, pattern);
+    }
+    buf_printf(sql, "%s AS page_group,\n", stored != NULL ? ", '^\\x01', '')" : "");
+    return 0;
+}
