@@ -44,6 +44,7 @@ struct query_report {
     bool exact;
     bool is_small;    /* the project has few events in the session table */
     bool parses_json; /* events_v2 has no property columns */
+    bool uses_view;   /* of {{event parts}}, which is quicker to plan below a long statement */
     bool joins_parts; /* on_events reads `parts` too */
     bool on_shards;   /* which must select a sample themselves, or they would send all parts */
     unsigned share;   /* the result: one in this many persons was counted */

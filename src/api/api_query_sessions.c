@@ -8,6 +8,8 @@
 #include "events/query/session_sql.h"
 #include "events/query_table/session_table.h"
 #include "events/schema/derived.h"
+#include "events/schema/property_schema.h"
+#include "os/os.h"
 
 /* A report reads all persons up to this many events for each thread and millisecond of its time
  * limit, and beyond that a sample with a quarter as many. A rare event is always counted. */
@@ -20,6 +22,9 @@
 
 #define MAY_BE_SAMPLED \
     "(sender % share = 0 OR sender IN (SELECT sender FROM links)) AND {{near the period}}"
+
+#define VIEW_RETRY_NS (600 * NS_PER_S)
+static _Atomic uint64_t view_retry_ns;
 
 static struct query_table *query_table_of(const struct manage_query *q)
 {
@@ -53,6 +58,12 @@ void query_report_put(struct buf *sql, const struct query_report *report,
         source != NULL && source->stored != 0 ? report->kept_parts : report->kept_events;
     struct buf columns = {0};
     char share[16], period[128];
+    const struct sql_scope view = {
+        NULL,
+        SQL_VALUES({"event parts",
+                    .sql = "SELECT {{part columns}} FROM " PROPERTY_DATABASE "." EVENT_PARTS_VIEW}),
+        &derived_from_column_view};
+    const struct sql_scope *of_source = report->uses_view ? &view : view.outer;
     const struct sql_scope scope = {
         NULL,
         SQL_VALUES(
@@ -60,7 +71,7 @@ void query_report_put(struct buf *sql, const struct query_report *report,
             {"near the period", .sql = period},
             {"and is wanted", .sql = sampled && report->on_shards ? " AND " MAY_BE_SAMPLED : ""},
             {"source", .sql = source != NULL ? source->sql.ptr : "{{event parts}}"}),
-        &derived_from_one_parse};
+        source != NULL ? of_source : &derived_from_one_parse};
 
     (void)snprintf(share, sizeof share, "%u", report->share);
     int n = snprintf(period, sizeof period, "began < toDateTime64(%lld, 6)",
@@ -110,6 +121,18 @@ static void skip_random_ids_if_none(struct manage_query *q, const struct session
     }
 }
 
+/* An external server's views, or its readers' rights, can be those of an earlier release. */
+static bool give_up_view(struct manage_query *q)
+{
+    if (!q->report->uses_view ||
+        (q->clickhouse != CODE_UNKNOWN_TABLE && q->clickhouse != CODE_ACCESS_DENIED)) {
+        return false;
+    }
+    q->report->uses_view = false;
+    view_retry_ns = os_clock_mono_ns() + VIEW_RETRY_NS;
+    return true;
+}
+
 static void run_report_once(struct manage_query *q, struct session_source *source)
 {
     struct buf sql = {0};
@@ -121,7 +144,7 @@ static void run_report_once(struct manage_query *q, struct session_source *sourc
         do {
             query_report_put(&sql, q->report, source);
             done = try_stored(q, &sql, source);
-        } while (!done && session_table_read_again(query_table_of(q), source));
+        } while (!done && (give_up_view(q) || session_table_read_again(query_table_of(q), source)));
         if (q->code == 0 || manage_query_lacks_grant(q)) {
             query_table_note_reader(query_table_of(q), "readers of reports", q->code != 0);
         }
@@ -177,6 +200,9 @@ static void run_report(struct manage_query *q)
     report->is_small = source.stored < SAMPLE_EVENTS_MIN;
     report->parses_json = source.sql.len == 0;
     report->on_shards = spans_shards(q->m->clickhouse);
+    /* A view would hide _shard_num. */
+    report->uses_view =
+        report->on_many_parts.len != 0 && !report->on_shards && os_clock_mono_ns() >= view_retry_ns;
     report->share = choose_share(&source, period.events_max * source.threads);
     skip_random_ids_if_none(q, &source);
     run_report_once(q, &source);
@@ -217,9 +243,9 @@ static bool run_on_sessions(struct manage_query *q)
                    &(struct sql_scope){
                        NULL,
                        SQL_VALUES({"part columns", .text = &columns}, {"and is wanted", .sql = ""}),
-                       NULL});
+                       &derived_from_column_view});
         sql_expand(&sql, "WITH sessions AS ({{sessions}}){{rest}}",
-                   &(struct sql_scope){NULL, values, &derived_from_json});
+                   &(struct sql_scope){NULL, values, &derived_from_column_view});
         done = try_stored(q, &sql, &source);
         again = !done && session_table_read_again(query_table_of(q), &source);
     }

@@ -24,8 +24,9 @@ SQL_FILE(clickhouse_ddl_sql, "src/events/clickhouse/clickhouse_ddl.sql");
 // clang-format on
 
 /* When clickhouse_create_missing creates an object. The table check creates the events table, which
- * must not replace a lost one unnoticed, and the job of the sessions creates their table. */
-enum occasion { ALWAYS, WITH_COLUMNS, NEVER };
+ * must not replace a lost one unnoticed, and the job of the sessions creates their table. An OPTIONAL
+ * one is created with the columns, but only saves time. */
+enum occasion { ALWAYS, WITH_COLUMNS, OPTIONAL, NEVER };
 
 static const struct object {
     const char *kind, *database, *name, *definition; /* a database has the name "" */
@@ -43,6 +44,7 @@ static const struct object {
     PERSON_VIEWS(VIEW)
     {"VIEW", PROPERTY_DATABASE, "events", PROPERTY_EVENTS, WITH_COLUMNS},
     {"VIEW", PROPERTY_DATABASE, "person_events", PROPERTY_PERSON_EVENTS, WITH_COLUMNS},
+    {"VIEW", PROPERTY_DATABASE, EVENT_PARTS_VIEW, " AS {{event parts from columns}}", OPTIONAL},
     {"TABLE", EVENTS_DATABASE, SESSIONS_TABLE, " {{session table}}", NEVER},
     {"VIEW", PROPERTY_DATABASE, SESSION_PARTS_VIEW, " AS {{stored parts}}", NEVER},
     // clang-format on
@@ -191,7 +193,7 @@ enum detached_parts clickhouse_detached_parts(struct script *s, const char *tabl
 
 bool clickhouse_create_missing(struct script *s, bool columns)
 {
-    enum occasion occasion = columns ? WITH_COLUMNS : ALWAYS;
+    enum occasion occasion = columns ? OPTIONAL : ALWAYS;
     struct sink_result refusal = {0};
 
     if (all_exist(s, occasion)) {
@@ -208,7 +210,7 @@ bool clickhouse_create_missing(struct script *s, bool columns)
                    script_allow(s, CODE_UNKNOWN_DATABASE));
         }
     }
-    bool complete = all_exist(s, occasion);
+    bool complete = all_exist(s, columns ? WITH_COLUMNS : ALWAYS);
     if (!complete && !s->failed && refusal.code != 0) {
         s->result = refusal;
     }

@@ -71,6 +71,8 @@ static const struct view views[] = {
 
 static const struct view property_views[] = {
     PROPERTY_VIEW("events", PROPERTY_EVENTS_VIEW),
+    PROPERTY_VIEW(EVENT_PARTS_VIEW, "CREATE VIEW " PROPERTY_DATABASE "." EVENT_PARTS_VIEW
+                                    " AS {{event parts from columns}}"),
     PROPERTY_VIEW(TIMELINE_NAME, TIMELINE_VIEW),
     PROPERTY_VIEW("person_events", EMBEDDED_PERSON_EVENTS(PROPERTY_DATABASE, PLAIN_PROPERTIES)),
 };

@@ -99,7 +99,8 @@ static const char config_xml[] =
     VIEWS(GRANT_VIEW)                \
     GRANT_REWRITTEN("events")        \
     GRANT_REWRITTEN("person_events") \
-    GRANT_REWRITTEN(TIMELINE_NAME) GRANT_REWRITTEN(SESSION_PARTS_VIEW)
+    GRANT_REWRITTEN(TIMELINE_NAME)   \
+    GRANT_REWRITTEN(SESSION_PARTS_VIEW) GRANT_REWRITTEN(EVENT_PARTS_VIEW)
 
 static const char users_xml[] =
     "<clickhouse>\n"

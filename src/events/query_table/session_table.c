@@ -179,8 +179,9 @@ struct reading {
 /* Without `stored`, all parts are made from the events. */
 static void put_source(struct buf *out, const struct reading *r, bool stored)
 {
-    struct buf later = {0}, wanted = {0};
+    struct buf later = {0}, wanted = {0}, events = {0};
 
+    buf_put_cstr(&events, "{{event parts}}");
     buf_put_cstr(&later, "{{part columns}}");
     buf_put_cstr(&wanted, "{{and is wanted}}");
     session_plan_put(
@@ -188,7 +189,7 @@ static void put_source(struct buf *out, const struct reading *r, bool stored)
         SQL_VALUES({"part columns", .text = &later}, {"stale", .text = &r->stale},
                    {"and is wanted", .text = &wanted},
                    {"view", .sql = PROPERTY_DATABASE "." SESSION_PARTS_VIEW},
-                   {"events", .sql = PROPERTY_DATABASE ".events"},
+                   {"event parts", .text = &events},
                    {"parts before", .sql = NUMBER_TEXT(r->plan.parts)},
                    {"if replicated", .sql = r->replicated ? " AND {{replica is current}}" : ""},
                    {"if incomplete", .sql = r->incomplete ? "{{and unstored events}}" : ""}));
@@ -198,6 +199,7 @@ static void put_source(struct buf *out, const struct reading *r, bool stored)
     }
     buf_free(&later);
     buf_free(&wanted);
+    buf_free(&events);
 }
 
 static void read_shard(struct reading *r, const struct session_period *period,

@@ -18,8 +18,8 @@ struct session_period {
 };
 
 struct session_source {
-    /* A SELECT that a project may run, with {{part columns}} and {{and is wanted}} still to expand.
-     * It ends in a NUL, and the caller frees it. */
+    /* A SELECT that a project may run, with {{part columns}}, {{event parts}} and {{and is wanted}}
+     * still to expand. It ends in a NUL, and the caller frees it. */
     struct buf sql;
     uint64_t events, matching, threads; /* the first two are estimates, or 0 */
     uint64_t stored;                    /* events of the whole project in the table */

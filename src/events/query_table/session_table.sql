@@ -1,6 +1,7 @@
 -- The session table. docs/internals/session-table.md explains the design.
 
 -- A state row holds this in first_id. Raise it when the definition of a part changes, to rebuild the table.
+-- EVENT_PARTS_VIEW has the same number.
 -- name: edition
 3
 

@@ -27,16 +27,22 @@ static const struct sql_scope common = {derived_sql, hash, NULL};
 
 const struct sql_scope derived_from_json = {NULL, from_json, &common};
 const struct sql_scope derived_from_columns = {NULL, from_columns, &common};
+static const struct sql_value column_view[] = {{"events", .sql = PROPERTY_DATABASE ".events"}, {0}};
+const struct sql_scope derived_from_column_view = {NULL, column_view, &derived_from_columns};
 const struct sql_scope derived_from_one_parse = {NULL, from_tuple, &derived_from_json};
 
 void derived_put_line(struct buf *out, const char *sql, bool embedded)
 {
+    struct buf parts = {0};
     const struct sql_value *engine =
-        SQL_VALUES({"strict", .sql = embedded ? EMBEDDED_STRICT : EXTERNAL_STRICT},
+        SQL_VALUES({"event parts from columns", .text = &parts},
+                   {"strict", .sql = embedded ? EMBEDDED_STRICT : EXTERNAL_STRICT},
                    {"own project", .sql = embedded ? OWN_PROJECT : ""});
     size_t start = out->len;
 
+    sql_expand(&parts, "{{event parts}}", &derived_from_column_view);
     sql_expand(out, sql, &(struct sql_scope){NULL, engine, &derived_from_json});
+    buf_free(&parts);
     for (size_t i = start; i < out->len; i++) {
         if (out->ptr[i] == '\n') {
             out->ptr[i] = ' ';

@@ -7,6 +7,8 @@
 
 /* The usual properties come from `properties`, or from their columns. */
 extern const struct sql_scope derived_from_json, derived_from_columns;
+/* The latter, with a project's view of those columns as {{events}}. */
+extern const struct sql_scope derived_from_column_view;
 /* For {{event parts}} on a table without property columns: it parses their JSON only once. */
 extern const struct sql_scope derived_from_one_parse;
 

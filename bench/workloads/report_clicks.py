@@ -1,0 +1,89 @@
+"""The time of each report against another build, on a tiny site and a large one, and with page groups.
+
+    BASELINE=BIN python3 -m bench.workloads.report_clicks BUILD
+
+It takes the settings of `report_costs`, and bench/README.md describes the method.
+"""
+
+import contextlib
+import os
+import pathlib
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from typing import Any
+
+from bench.peers.engine_server import Server, data_directory, serve
+from bench.peers.external_server import serve_external
+from bench.workloads import large_reports, reports
+from bench.workloads.report_costs import BASELINE, END_S, EVENTS, LAST_DAY, ROUNDS, TINY
+
+ENGINES = os.environ.get("STEPS", "embedded external").split()
+GROUPS = [*(f"/section{n}/:id/*" for n in range(9)), "/products/:id"]
+REQUESTS: dict[str, tuple[str, dict[str, Any]]] = {
+    "traffic": ("traffic", {}), "traffic, one referrer": ("traffic", {"filters": {"referrer": reports.REFERRER}}),
+    "trend": ("trend", {"event": "$pageview", "breakdown": "$browser"}),
+    "funnel": ("funnel", {"steps": reports.STEPS}), "retention": ("retention", {"interval": "week"})}
+
+
+@contextlib.contextmanager
+def site(build: pathlib.Path, engine: str, stored: int, name: str, program: str) -> Iterator[Server]:
+    """`stored` events in the session table, and TINY recent ones as browsers send them."""
+    start = serve if engine == "embedded" else serve_external
+    flags = ["--listen", "", "--query-time-ms", "2min", *(["--clickhouse-readers", "file"] * (engine == "external"))]
+    with data_directory(build, f"clicks-{engine}-{stored}-{name}") as data:
+        if is_new := not data.exists():
+            with start(build, data, *flags, program=program) as server:
+                server.api("projects", {"id": "bench"})
+                server.api("wait", {})
+                for first in range(0, stored, large_reports.LOAD_STEP):
+                    count = min(large_reports.LOAD_STEP, stored - first)
+                    large_reports.insert_events(server, first, count, END_S, total=stored)
+                if engine == "external":
+                    users = data.with_name("clickhouse") / "users.d/tallyman.xml"
+                    users.parent.mkdir()
+                    users.write_bytes(subprocess.check_output([program, "clickhouse", "readers", "--data", data]))
+        with start(build, data, *flags, program=program) as server:  # a start notices the inserted events
+            server.api("wait", {"timeout": 3600})
+            if is_new:
+                server.capture(build, f"--events={TINY}", "--days=0.5", "--seed=1")
+                server.api("wait", {"timeout": 3600})
+            if stored and not 0 <= stored - int(server.sql("SELECT sum(part_size) FROM tallyman.sessions_v1")) < 10_000:
+                raise RuntimeError("the session table must have all events but the recent ones")
+            yield server
+
+
+def cost(server: Server, name: str, groups: list[str] | None = None) -> tuple[float, float]:
+    """Seconds, and the engine's CPU seconds."""
+    if groups is not None:
+        server.api("projects/bench", {"page_groups": groups}, "PATCH")
+    (kind, request), clock = REQUESTS[name], server.engine_clock()
+    began, cpu = time.monotonic(), time.clock_gettime(clock)
+    server.api(f"projects/bench/{kind}", {"to": LAST_DAY, "days": 30, **request})
+    return time.monotonic() - began, time.clock_gettime(clock) - cpu
+
+
+def show(name: str, rounds: list[tuple[float, ...]]) -> None:
+    took, cpu, their_took, their_cpu = (statistics.median(column) for column in zip(*rounds[1:], strict=True))
+    print(f"  {name:32}{took:9.3f}{their_took:9.3f}{took / their_took:7.2f}{cpu / their_cpu:11.2f}", flush=True)
+
+
+def main(build: pathlib.Path) -> None:
+    program = str(build / "tallyman")
+    for engine, stored in ((engine, stored) for stored in sorted({0, EVENTS}) for engine in ENGINES):
+        with (site(build, engine, stored, "ours", program) as ours,
+              site(build, engine, stored, "baseline", BASELINE or program) as theirs):
+            ours.wait_until_idle()
+            theirs.wait_until_idle()
+            print(f"{f'{engine}, {stored + TINY} events':34}{'seconds':>9}{'against':>9}{'ratio':>7}{'CPU ratio':>11}")
+            for name in REQUESTS:
+                show(name, [cost(ours, name) + cost(theirs, name) for _ in range(1 + ROUNDS)])
+            show("ten page groups, against none",
+                 [cost(ours, "traffic", GROUPS) + cost(ours, "traffic", []) for _ in range(1 + ROUNDS)])
+    print(f"load average {os.getloadavg()[0]:.1f}")
+
+
+if __name__ == "__main__":
+    main(pathlib.Path(sys.argv[1]))
