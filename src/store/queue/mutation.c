@@ -272,11 +272,11 @@ int mutation_resend(struct store *s, int64_t revision, struct err *e)
 static int check_rejected(struct store *s, int64_t project, int64_t revision, bool cancel,
                           struct err *e)
 {
-    enum { FOUND, REJECTED, DELETION, COLUMNS };
+    enum { FOUND, REJECTED, DELETION, PENDING, COLUMNS };
     int64_t row[COLUMNS] = {0};
     int r = sql_numbers(s->db,
-                        "SELECT 1, state = 'rejected', kind = 'deletion' FROM mutation_audit"
-                        " WHERE revision = ?1 AND project = ?2",
+                        "SELECT 1, state = 'rejected', kind = 'deletion', state = 'pending'"
+                        " FROM mutation_audit WHERE revision = ?1 AND project = ?2",
                         SQL_ARGS(SQL_INT(revision), SQL_INT(project)), row, e);
 
     if (r != 0) {
@@ -287,6 +287,13 @@ static int check_rejected(struct store *s, int64_t project, int64_t revision, bo
     }
     if (cancel && row[DELETION] != 0) {
         return err_set(e, ERR_CONFLICT, "a deletion cannot be cancelled, only retried");
+    }
+    if (row[PENDING] != 0) {
+        return err_set(
+            e, ERR_CONFLICT,
+            "only a rejected mutation can be retried or cancelled, and this one is still being "
+            "sent; see `tallyman status`. After an unknown ClickHouse error, it is rejected once "
+            "another event or mutation is delivered, so send an event to any project");
     }
     if (row[REJECTED] == 0) {
         return err_set(e, ERR_CONFLICT, "only a rejected mutation can be retried or cancelled");

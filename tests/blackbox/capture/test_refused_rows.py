@@ -53,6 +53,20 @@ def test_a_mutation_with_an_unclassified_error_is_set_aside_once_another_passes(
     wait_for(lambda: not problem(a, "mutation_rejected"))
 
 
+@pytest.mark.costly
+def test_cancel_says_what_a_failing_correction_waits_for_on_a_quiet_site(clients):
+    a, b = clients
+    [sent] = a.capture_all(numbered("1"))
+    a.settle()
+    with a.constraint(NUMERIC):
+        revision = a.correct(sent["uuid"], numbered("abc")[0])["revision"]
+        for action in "cancel", "retry":
+            assert "send an event to any project" in a.resolve(action, revision, 409)["message"]
+        wait_for(lambda: b.capture_all(numbered("1")) and b.settle() and a.mutations()[0]["state"] == "rejected")
+        a.resolve("cancel", revision)
+    assert "still being sent" not in a.resolve("cancel", revision, 409)["message"]
+
+
 @pytest.mark.parametrize("condition", ["properties NOT LIKE '%abc%'", NUMERIC])
 def test_a_refused_profile_is_named_and_other_persons_pass(clients, condition):
     a, b = clients
