@@ -430,7 +430,7 @@ def test_an_operator_s_changes_reach_the_reports(engine, unseen):
         site = Site(server)
         server.allow_queries()
         server.settle()
-        site.insert(2, "now64(3) - INTERVAL 3 DAY")
+        site.insert(2, "now64(3) - INTERVAL 3 DAY", first=1000)  # IDs that no delivered event has
         site.send(view("ann", 100, "/a"), view("bob", 100, "/b"))
         oldest = site.sql(f"SELECT min(_partition_id) FROM {TABLE}")
 
