@@ -15,4 +15,7 @@ int reused_names_check(struct job *job, struct err *e) MUST_CHECK;
 /* Clears the problem of a project that is being deleted. */
 void reused_names_forget(const char *name);
 
+/* Call it while a retention is deleting, once the rows are gone. It can block for a minute. */
+int empty_parts_remove(struct job *job, struct err *e) MUST_CHECK;
+
 #endif

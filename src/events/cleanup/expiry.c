@@ -46,7 +46,7 @@ static int finish_job(void *expired, struct store *s, struct err *e)
     return event_retention_finish(s, buf_slice(expired), e);
 }
 
-static int delete_expired(struct job *job, struct err *e)
+static int delete_expired(struct job *job, struct expiry *x, struct err *e)
 {
     static const char *const tables[] = {EVENT_TABLES, NULL};
     struct buf expired = {0}, condition = {0};
@@ -59,7 +59,14 @@ static int delete_expired(struct job *job, struct err *e)
                             {.reason = REMOVAL_RETENTION}, tables, &condition, .recurring = true},
                         e);
         r = r != 0 ? r : session_table_repair(job, &expired, true, e);
+        struct err cause = {0};
+        int removed = r != 0 ? 0 : empty_parts_remove(job, &cause);
         r = r != 0 ? r : worker_commit(job->worker, finish_job, &condition, e);
+        if (r == 0 && removed != 0) { /* retried in a new round, so that the cutoff advances */
+            x->due_ns = 0;
+            *e = cause;
+            r = removed;
+        }
     }
     buf_free(&expired);
     buf_free(&condition);
@@ -144,7 +151,7 @@ static int expire(struct pass *p, struct err *e)
         r = worker_commit(p->job->worker, begin_job, p->job, e);
         x->due_ns = r != 0 ? 0 : os_clock_mono_ns() + CHECK_NS;
     }
-    r = r != 0 ? r : delete_expired(p->job, e);
+    r = r != 0 ? r : delete_expired(p->job, x, e);
     if (r == 0) {
         problem_clear(&stalled, NULL);
     } else if (r < 0 && r != ERR_NOT_READY && !s->unreachable && s->hold == HOLD_NONE) {

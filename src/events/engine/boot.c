@@ -180,6 +180,18 @@ static void add_property_views(struct engine *engine)
     }
 }
 
+/* A crash or a backup can preserve the setting. A full disk must not stop the start, and the
+ * retention tries again. */
+static void keep_empty_parts(struct engine *engine)
+{
+    struct err e = {0};
+    int r = boot_has_rows(engine, REMOVES_EMPTY_PARTS, &e);
+
+    if (r < 0 || (r == 1 && boot_statement(engine, KEEP_EMPTY_PARTS, NULL, &e) != 0)) {
+        log_line(LOG_WARN, "engine", "cannot reset remove_empty_parts: %s", e.text);
+    }
+}
+
 static int make_tables(struct engine *engine, struct err *e)
 {
     int r = 0;
@@ -194,6 +206,7 @@ static int make_tables(struct engine *engine, struct err *e)
                            NULL, e);
     }
     if (r == 0) {
+        keep_empty_parts(engine);
         add_event_id_index(engine);
         r = make_views(engine, views, sizeof views / sizeof *views, e);
     }

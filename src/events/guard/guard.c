@@ -423,6 +423,21 @@ int guard_request(guard_work_fn *work, void *ctx, struct guard_report *out, stru
     return r;
 }
 
+int guard_count_needed_parts(enum engine_table table, int64_t *count, struct err *e)
+{
+    struct guard *g = &guard;
+
+    mutex_lock(&g->lock);
+    int r = survey(g, false, e);
+    r = r != 0 ? r : guard_commit(g, e);
+    *count = g->lost_events ? INT32_MAX : 0;
+    FOR_EACH_PART (p, &g->inventory.parts) {
+        *count += p->table == table;
+    }
+    mutex_unlock(&g->lock);
+    return r;
+}
+
 int guard_check(struct guard_report *out, struct err *e)
 {
     return guard_request(NULL, NULL, out, e);

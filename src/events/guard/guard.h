@@ -4,6 +4,7 @@
 #define GUARD_GUARD_H
 
 #include "events/clickhouse/clickhouse.h"
+#include "events/guard/parts.h"
 #include "worker/job.h"
 
 #define RECOVERY_DATABASE "recovery" /* `engine recover` attaches a backup's parts here */
@@ -40,6 +41,9 @@ bool guard_has_lost_events(void);
 bool guard_take_persons_stale(void);
 
 /* ---- other threads; these block, and return ERR_CONFLICT without an embedded engine ---- */
+
+/* Saves the inventory, and counts the table's parts in it. During a loss, all parts are needed. */
+int guard_count_needed_parts(enum engine_table table, int64_t *count, struct err *e) MUST_CHECK;
 
 struct guard_report {
     uint64_t parts, lost_parts; /* of events_v2 */

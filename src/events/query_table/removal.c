@@ -88,6 +88,11 @@ bool removal_run(struct script *s, const struct removal *removal)
             s, "ALTER TABLE " EVENTS_DATABASE ".%s %.*s SETTINGS max_partition_size_to_drop = 0",
             table, length, what);
         break;
+    case REMOVE_EMPTY_PARTS:
+        (void)snprintf(amount, sizeof amount, "empty parts");
+        script_run(s, "ALTER TABLE " EVENTS_DATABASE ".%s MODIFY SETTING remove_empty_parts = 1",
+                   table);
+        break;
     case REMOVE_TABLE:
         script_run(s,
                    "DROP TABLE IF EXISTS " EVENTS_DATABASE ".%s%.*s SYNC"

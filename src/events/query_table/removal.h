@@ -24,7 +24,13 @@ struct removal_request {
     int64_t id;
 };
 
-enum removal_unit { REMOVE_BY_TOMBSTONES, REMOVE_ROWS, REMOVE_PARTS, REMOVE_TABLE };
+enum removal_unit {
+    REMOVE_BY_TOMBSTONES,
+    REMOVE_ROWS,
+    REMOVE_PARTS,
+    REMOVE_TABLE,
+    REMOVE_EMPTY_PARTS
+};
 
 struct removal {
     struct removal_request request;

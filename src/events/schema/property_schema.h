@@ -81,6 +81,12 @@
 /* The comment of a table that the output of `clickhouse ddl --migrate` has created. */
 #define PRINTED_COMMENT REPLACES_COMMENT "the table in UUID order"
 
+/* The query yields a row while cleanup/empty_parts.c has the setting on. */
+#define REMOVES_EMPTY_PARTS                                               \
+    "SELECT 1 AS n FROM system.tables WHERE database = '" EVENTS_DATABASE \
+    "' AND name = '" EVENTS_TABLE "' AND position(engine_full, 'remove_empty_parts') > 0"
+#define KEEP_EMPTY_PARTS "ALTER TABLE " TABLE_NAME " RESET SETTING remove_empty_parts"
+
 #define QUERY_TABLE_COLUMNS \
     "system.columns WHERE database = '" EVENTS_DATABASE "' AND table = '" EVENTS_TABLE "'"
 /* An SQL expression: 1 if events_v2 has that definition, and otherwise 0. */
