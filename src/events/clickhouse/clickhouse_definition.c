@@ -192,12 +192,17 @@ void clickhouse_check_definition(struct slice description, struct sink_result *r
     }
 }
 
-void clickhouse_table_identity(struct slice description, const char *uuid, char out[IDENTITY_MAX])
+bool clickhouse_is_replicated(struct slice description)
 {
     struct slice engine = json_raw_or_empty(description, "engine");
+    return slice_starts(engine, SLICE("Replicated")) || slice_starts(engine, SLICE("Shared"));
+}
+
+void clickhouse_table_identity(struct slice description, const char *uuid, char out[IDENTITY_MAX])
+{
     struct slice server = json_raw_or_empty(description, "server");
     struct slice table = json_raw_or_empty(description, uuid);
-    if (slice_starts(engine, SLICE("Replicated")) || slice_starts(engine, SLICE("Shared"))) {
+    if (clickhouse_is_replicated(description)) {
         (void)snprintf(out, IDENTITY_MAX, IDENTITY_REPLICATED);
     } else {
         (void)snprintf(out, IDENTITY_MAX, "server %.*s table %.*s", (int)server.len, server.ptr,

@@ -100,6 +100,7 @@ void clickhouse_check_definition(struct slice description, struct sink_result *r
 bool clickhouse_table_sets(struct slice description, const char *setting);
 /* `uuid` names the field that has the table's UUID. */
 void clickhouse_table_identity(struct slice description, const char *uuid, char out[IDENTITY_MAX]);
+bool clickhouse_is_replicated(struct slice description);
 
 /* ---- clickhouse_identity.c ---- */
 /* The identity remembered for this URL or shard, or "". ERR_IO, ERR_CORRUPT. */

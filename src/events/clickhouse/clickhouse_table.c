@@ -285,6 +285,8 @@ bool clickhouse_inspect_table(struct clickhouse *c, const atomic_bool *cancel,
     bool responded = describe(c, cancel, &description, r);
     c->adopted =
         responded && description.len != 0 && clickhouse_would_adopt(c, buf_slice(&description));
+    c->replicated =
+        responded && description.len != 0 && clickhouse_is_replicated(buf_slice(&description));
     c->session[0] = '\0';
     buf_free(&description);
     return responded;

@@ -261,6 +261,7 @@ static bool shard_is_adopted(struct script *s)
     s->checked = s->checked && !s->unchecked;
     if (open_connection(s) &&
         (s->checked || clickhouse_inspect_table(s->connection, s->cancel, &s->result))) {
+        s->replicated |= s->connection->replicated;
         return s->connection->adopted;
     }
     s->failed = true;

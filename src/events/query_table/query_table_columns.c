@@ -403,7 +403,8 @@ void query_table_store_suggestions(struct query_table *t, struct worker *worker)
     t->columns.suggestions.count = 0;
     mutex_unlock(&t->columns.mutex);
     /* The next slow query suggests them again. */
-    if (list.count != 0 && worker_commit(worker, store_suggestions, &list, &e) != 0) {
+    if (list.count != 0 && !t->columns.sparse &&
+        worker_commit(worker, store_suggestions, &list, &e) != 0) {
         log_line(LOG_WARN, "query-table", "cannot choose property columns: %s", e.text);
     }
 }

@@ -49,6 +49,9 @@ static void enable(struct query_table *t)
 
 void query_table_note_check(struct query_table *t, struct slice description)
 {
+    if (clickhouse_is_replicated(description)) { /* reports can precede the job's first step */
+        t->replicated = true;
+    }
     t->events.sorted = statement_number(description, "sorted") != 0;
     if (!t->automatic) {
         return;

@@ -30,7 +30,7 @@ struct catalog {
     uint64_t now_ms, bytes;
 };
 
-/* What the names and sizes of the parts of events_v2 show. */
+/* What the parts and the mutations of events_v2 show. */
 struct signs {
     bool known, mutating;
     bool sorted;             /* the layout of the table that they are about */
@@ -75,6 +75,7 @@ struct suggestions {
 };
 
 struct column_work {
+    bool sparse;           /* events_v2 has too few rows in each part for automatic columns */
     bool rebuilding;       /* the usual columns are being filled again */
     pthread_mutex_t mutex; /* of the suggestions */
     struct suggestions suggestions;

@@ -3,6 +3,7 @@
 #include <sys/param.h>
 
 #include "events/query_table/query_table_internal.h"
+#include "events/query_table/removal.h"
 #include "events/query_table/session_table.h"
 #include "events/schema/views.h"
 #include "os/os.h"
@@ -18,6 +19,7 @@ SQL_FILE(query_table_job_sql, "src/events/query_table/query_table_job.sql");
 #define UNFINISHED                                                                 \
     "the output of `tallyman clickhouse ddl --migrate` has not finished, and has " \
     "left " SORTED_TABLE " or " REPLACED_TABLE "; compare it with " EVENTS_TABLE ", and drop it"
+#define LISTED_MUTATION_MIN UINT64_C(1000000000000000)
 #define REPLACE_EVENTS_VIEW "CREATE OR REPLACE VIEW q.events%s AS " EXTERNAL_EVENTS
 
 void query_table_put(struct script *s, const char *sql, const struct sql_value *values)
@@ -54,6 +56,7 @@ static struct catalog read_catalog(struct script *s)
         t->needs_cluster = script_column(s, "needs_cluster") != 0;
         t->sessions.exists = script_column(s, "has_sessions") != 0;
         t->sessions.lacks_condition_cache = script_column(s, "has_condition_cache") == 0;
+        t->columns.sparse = script_column(s, "sparse") != 0;
         t->looked = true;
     }
     return (struct catalog){.sorted = t->events.sorted,
@@ -75,14 +78,25 @@ bool query_table_read_signs(struct script *s, struct signs *signs)
     if (!script_lock(s, &t->events.inserts)) {
         return false;
     }
+    bool listed = !s->target->embedded;
+    if (listed && !query_table_send(s, "{{listed signs}}",
+                                    SQL_VALUES({"own mutation", .sql = OWN_MUTATION_TEXT}))) {
+        listed = t->replicated || !script_allow(s, CODE_ACCESS_DENIED);
+    }
     /* An external server may not offer the table function. */
-    if (!query_table_send(s, "{{signs}}", NULL) && !s->unreachable && s->hold == HOLD_NONE) {
+    if (!listed && !query_table_send(s, "{{signs}}", NULL) && !s->unreachable &&
+        s->hold == HOLD_NONE) {
         script_recover(s);
         (void)query_table_send(s, "SELECT count() AS rows FROM " TABLE_NAME "{{reading}}", NULL);
     }
     uint64_t mutation = (uint64_t)script_column(s, "latest");
     signs->mutating = script_column(s, "mutating") != 0;
+    /* A number from system.mutations cannot be compared with one from a part's name. */
+    if (!listed && signs->mutation > LISTED_MUTATION_MIN) {
+        signs->mutation = 0;
+    }
     bool finished = !signs->mutating && mutation > signs->mutation;
+    bool direct = (uint64_t)script_column(s, "latest_direct") > signs->mutation;
     if (!s->failed) {
         signs->known = true;
         signs->last_block = s->target->embedded ? (uint64_t)script_column(s, "last_block") : 0;
@@ -91,7 +105,7 @@ bool query_table_read_signs(struct script *s, struct signs *signs)
         signs->inserted = t->events.inserted;
     }
     script_unlock(&t->events.inserts);
-    return finished && !atomic_exchange(&t->own_mutation, false);
+    return finished && (listed ? direct : !atomic_exchange(&t->own_mutation, false));
 }
 
 /* The embedded engine has replaced the view `events` itself. */
@@ -150,6 +164,9 @@ static int maintain(struct job *job, const struct catalog *c)
         t->state = t->columns.rebuilding ? TABLE_BUILDING : TABLE_READY;
     }
     session_check_changes(s, job->db, c->bytes);
+    if (s->failed && t->replicated) { /* without system.mutations, reports must read the events */
+        query_table_conclude_columns(s);
+    }
     if (duplicates_audit(job, c->now_ms) || (t->state == TABLE_READY && table_has_columns(t) &&
                                              session_table_update(s, c->sessions_view))) {
         return JOB_AGAIN;

@@ -12,6 +12,7 @@ SELECT countIf(events) AS has_events,
   countIf(events AND match(engine, '^(Replicated|Shared)')) AS replicated,
   countIf(events AND startsWith(engine, 'Replicated')) AS needs_cluster,
   sumIf(ifNull(total_bytes, 0), events) AS bytes,
+  countIf(events AND {{is sparse}}) AS sparse,
   countIf(next) AS has_next,
   toUInt8(startsWith(maxIf(comment, next), concat('replaces ', maxIf(toString(uuid), events)))
     AND maxIf({{tier}}, next) = maxIf({{tier}}, events)) AS next_is_current,
@@ -27,6 +28,10 @@ FROM system.tables
 WHERE database IN ('tallyman', 'q_columns') AND name IN ('events_v2', 'events_v2_next', 'events_v2_next_feed',
   'events_by_time', 'events_by_time_feed', 'events_v2_sorted', 'events_v2_replaced', 'sessions_v1', 'session_parts')
 {{reading}}
+
+-- Queries on such a table spend their time opening parts. A property column would save little, and rewrite them all.
+-- name: is sparse
+ifNull(active_parts > 30 AND total_rows < active_parts * 1000, 0)
 
 -- ClickHouse has it since 25.3.
 -- name: lists condition cache
@@ -51,13 +56,22 @@ WHERE database = 'tallyman' AND name = 'events_by_time' AND startsWith(engine, '
   AND match(comment, '^cluster [[:word:].{}-]{1,100}$')
 
 -- A part's name ends with its first block, last block, level and, if any, latest mutation. A mutation has
--- finished when no part from before it is left.
+-- finished when no part from before it is left. This does not work on a replicated table, which numbers each
+-- partition separately.
 -- name: signs
 WITH splitByChar('_', part_name) AS name, toUInt64OrZero(name[5]) AS mutation
 SELECT sum(rows_in_granule) AS rows, max(toUInt64OrZero(name[3])) AS last_block, max(mutation) AS latest,
   toUInt8(min(greatest(mutation, toUInt64OrZero(name[2]))) < latest) AS mutating
 FROM mergeTreeIndex('{{database}}', 'events_v2')
 {{reading}}
+
+-- The same for an external server. A mutation's number orders those of one second.
+-- name: listed signs
+WITH toUInt64(create_time) * 1000000 + toUInt64OrZero(extract(mutation_id, '[0-9]+')) % 1000000 AS mutation
+SELECT (SELECT count() FROM tallyman.events_v2) AS rows, max(mutation) AS latest, max(is_done = 0) AS mutating,
+  maxIf(mutation, NOT match(command, '{{own mutation}}|MATERIALIZE COLUMN .?_(property_|slots_version)')) AS latest_direct
+FROM system.mutations WHERE database = 'tallyman' AND table = 'events_v2'
+{{reading}}, apply_deleted_mask = 0
 
 -- The session table's rows without a project record the mutations after which it was compared with the events.
 -- name: checked mutation

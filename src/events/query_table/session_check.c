@@ -3,6 +3,7 @@
  * there are fewer rows than the inserts account for. */
 #include "base/log.h"
 #include "events/query_table/query_table_internal.h"
+#include "events/query_table/removal.h"
 #include "events/query_table/session_table.h"
 #include "os/os.h"
 #include "store/projects/event_retention.h"
@@ -57,6 +58,20 @@ bool session_check_differs(struct script *s, struct sqlite3 *db, enum session_me
     return differs;
 }
 
+/* The comparison and the rebuild can read any replica. Each runs mutations in order, so one that
+ * deletes nothing waits for the operator's. ClickHouse does not wait for inactive replicas. */
+static void await_replicas(struct script *s)
+{
+    if (table_of(s)->replicated && script_is_adopted(s)) {
+        (void)removal_run(s, &(struct removal){{.reason = REMOVAL_COPY},
+                                               REMOVE_ROWS,
+                                               EVENTS_TABLE,
+                                               SLICE("0"),
+                                               .mutations_sync = 2});
+        (void)script_allow(s, CODE_UNFINISHED);
+    }
+}
+
 void session_check_changes(struct script *s, struct sqlite3 *db, uint64_t bytes)
 {
     struct query_table *t = table_of(s);
@@ -77,6 +92,9 @@ void session_check_changes(struct script *s, struct sqlite3 *db, uint64_t bytes)
     bool shrunk = now.rows < before.rows + (now.inserted - before.inserted);
     if (before.known && !mutated && shrunk && start_ns < w->next_count_ns) {
         return;
+    }
+    if (w->exists && foreign) {
+        await_replicas(s);
     }
     if (w->exists && (!before.known || mutated || shrunk)) {
         if (session_check_differs(s, db, foreign ? SESSION_CHECKSUM : SESSION_COUNT)) {

@@ -186,13 +186,15 @@ static void put_source(struct buf *out, const struct reading *r, bool stored)
     buf_put_cstr(&wanted, "{{and is wanted}}");
     session_plan_put(
         out, &r->plan, stored ? "{{current parts}}" : "{{event parts}}",
-        SQL_VALUES({"part columns", .text = &later}, {"stale", .text = &r->stale},
-                   {"and is wanted", .text = &wanted},
-                   {"view", .sql = PROPERTY_DATABASE "." SESSION_PARTS_VIEW},
-                   {"event parts", .text = &events},
-                   {"parts before", .sql = NUMBER_TEXT(r->plan.parts)},
-                   {"if replicated", .sql = r->replicated ? " AND {{replica is current}}" : ""},
-                   {"if incomplete", .sql = r->incomplete ? "{{and unstored events}}" : ""}));
+        SQL_VALUES(
+            {"part columns", .text = &later}, {"stale", .text = &r->stale},
+            {"and is wanted", .text = &wanted},
+            {"view", .sql = PROPERTY_DATABASE "." SESSION_PARTS_VIEW},
+            {"event parts", .text = &events},
+            {"parts before", .sql = NUMBER_TEXT(r->plan.parts)},
+            /* A subquery is evaluated even if the replica has no rows to filter. */
+            {"if replicated", .sql = r->replicated ? " AND (SELECT {{replica is current}})" : ""},
+            {"if incomplete", .sql = r->incomplete ? "{{and unstored events}}" : ""}));
     buf_put_char(out, '\0');
     if (out->failed || r->stale.failed) {
         buf_free(out);
@@ -226,7 +228,7 @@ static void read_shard(struct reading *r, const struct session_period *period,
     r->usable = r->usable && !s->failed && r->plan.intact && !(shard != 0 && t->replicated);
     r->stored = r->stored || strcmp(r->plan.last_version, "0") != 0;
     r->incomplete = r->incomplete || r->plan.incomplete;
-    r->replicated = s->replicated;
+    r->replicated = t->replicated;
     if (shard != 0) {
         buf_printf(&r->stale, "%s_shard_num = %u AND ", shard == 1 ? "(" : " OR ", shard);
     }

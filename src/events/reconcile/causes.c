@@ -76,7 +76,7 @@ int causes_read_deletions(struct pass *p, struct direct_deletions *out, struct e
         r = pass_send(p, "{{direct deletions}}", NULL, e);
         out->latest = MAX(out->latest, script_column(s, "latest"));
         if (r != 0 && script_allow(s, CODE_ACCESS_DENIED)) {
-            r = pass_send(p, "{{mutated parts}}", NULL, e);
+            r = s->replicated ? 0 : pass_send(p, "{{mutated parts}}", NULL, e);
             out->latest += script_column(s, "latest");
         }
         out->running |= script_column(s, "running") != 0;

@@ -77,6 +77,7 @@ FROM system.mutations
 WHERE database = 'tallyman' AND table = 'events_v2' AND match(command, 'DELETE |_row_exists|MATERIALIZE TTL')
 
 -- Without the right to read system.mutations, any mutation counts. Its number is the fifth field of a part's name.
+-- This does not work on a replicated table, which numbers each partition separately.
 -- name: mutated parts
 WITH splitByChar('_', part) AS fields, toUInt64OrZero(fields[2]) AS first_block, toUInt64OrZero(fields[5]) AS mutation
 SELECT max(mutation) AS latest, toUInt8(min(greatest(mutation, first_block)) < latest) AS running
