@@ -138,7 +138,7 @@ static void run_report_once(struct manage_query *q, struct session_source *sourc
     struct buf sql = {0};
 
     if (source->sql.len != 0 && q->report->on_parts.len != 0 &&
-        (source->stored != 0 || q->report->on_events.len == 0)) {
+        (source->stored != 0 || q->report->on_events.len == 0 || q->report->joins_parts)) {
         bool done;
 
         do {
@@ -201,8 +201,7 @@ static void run_report(struct manage_query *q)
     report->parses_json = source.sql.len == 0;
     report->on_shards = spans_shards(q->m->clickhouse);
     /* A view would hide _shard_num. */
-    report->uses_view =
-        report->on_many_parts.len != 0 && !report->on_shards && os_clock_mono_ns() >= view_retry_ns;
+    report->uses_view = !report->on_shards && os_clock_mono_ns() >= view_retry_ns;
     report->share = choose_share(&source, period.events_max * source.threads);
     skip_random_ids_if_none(q, &source);
     run_report_once(q, &source);

@@ -1,5 +1,6 @@
 """Reports on a site with a backend: whom an event stands for, and which visit gets the credit."""
 import datetime as dt
+import re
 import uuid
 
 import pytest
@@ -110,3 +111,16 @@ def test_a_site_is_not_its_own_referrer_and_a_headless_browser_no_visitor(server
                                           for referrer, host in (own | others).items()))("traffic")
     assert column(traffic["referrers"], "visitors") == {"$direct": 3} | dict.fromkeys(others, 1)
     assert traffic["current"]["visitors"] == 7
+
+
+def test_a_reader_without_the_right_to_the_view_of_event_parts_still_gets_reports():
+    def as_released(xml):
+        older, count = re.subn(r", SELECT ON `q_columns`\.event_parts_v3", "", xml)
+        assert count
+        return older
+
+    with serving("external", "--query-table", "on", "--query-time-ms", "60s") as server:
+        server.sites = [site := Client(server)]
+        server.allow_queries(as_released)
+        assert reports_of(server, view("ann", at(2)))("traffic")["current"]["visitors"] == 1
+        assert site.request("GET", "/api/v1/status").json["problems"] == []
