@@ -26,20 +26,22 @@ enum manage_query_format {
 
 #define QUERY_PARAMETER_BYTES_MAX 15000u /* so that they fit into a URL to the engine */
 
+enum { REPORT_MANY_PARTS = 1, REPORT_NO_PAUSES = 2, REPORT_VARIANTS = 4 };
+
 /* A report's statements continue a WITH clause that defines `share`, `links` and `parts`. */
 struct query_report {
     /* With exclusions, these define `parts` from `all_parts`, the second for single events. */
     struct slice kept_parts, kept_events;
     /* Optional. If this search of `parts` finds no row, the second can replace on_events. */
     struct slice random_id_search, without_random_ids;
-    struct slice period;        /* more of the WITH clause */
-    struct slice on_events;     /* empty: on_parts, with each event as a part */
-    struct slice on_parts;      /* empty if the session table cannot serve */
-    struct slice on_many_parts; /* optional: slower to plan, but faster on a large project */
-    struct slice columns;       /* a text that names the part columns that it reads */
-    struct slice matches;       /* as in struct session_period */
-    int64_t since_s, until_s;   /* they enclose the times that it reads */
-    unsigned cost;              /* of reading an event, in those of a trend */
+    struct slice period;                    /* more of the WITH clause */
+    struct slice on_events;                 /* empty: on_parts, with each event as a part */
+    struct slice on_parts;                  /* empty if the session table cannot serve */
+    struct slice variants[REPORT_VARIANTS]; /* optional: faster forms of on_parts, by those flags */
+    struct slice columns;                   /* a text that names the part columns that it reads */
+    struct slice matches;                   /* as in struct session_period */
+    int64_t since_s, until_s;               /* they enclose the times that it reads */
+    unsigned cost;                          /* of reading an event, in those of a trend */
     char zone[PROJECT_ZONE_MAX + 1];
     bool exact;
     bool is_small;    /* the project has few events in the session table */

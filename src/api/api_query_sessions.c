@@ -92,8 +92,10 @@ void query_report_put(struct buf *sql, const struct query_report *report,
         buf_put_slice(sql, kept);
     }
     /* A sample would scan the whole period at each further mention of its parts. */
-    if (source != NULL && !report->is_small && !sampled && report->on_many_parts.len != 0) {
-        buf_put_slice(sql, report->on_many_parts);
+    unsigned variant = !report->is_small && !sampled ? REPORT_MANY_PARTS : 0;
+    if (source != NULL && report->variants[variant].len != 0) {
+        buf_put_slice(sql,
+                      report->variants[variant | (source->views_have_ids ? REPORT_NO_PAUSES : 0)]);
     } else {
         buf_put_slice(sql, on_events ? report->on_events : report->on_parts);
     }

@@ -105,10 +105,12 @@ static const struct buf *if_given(const struct conditions *c, enum condition whi
     return c->on[which].len != 0 ? &c->on[which] : NULL;
 }
 
-static int write_statement(struct call *call, const struct conditions *c, bool many, struct err *e)
+static int write_statement(struct call *call, const struct conditions *c, unsigned variant,
+                           struct err *e)
 {
     struct query_report *report = &((struct analysis *)call->state)->report;
     const struct input *from = call_input(call, "from");
+    bool many = (variant & REPORT_MANY_PARTS) != 0, pauses = (variant & REPORT_NO_PAUSES) == 0;
     bool from_first = from->given && slice_eq(slice_from(from->text, 7), SLICE("-01"));
     bool by_event = if_given(c, ON_EVENT) != NULL, by_visit = false;
 
@@ -135,18 +137,21 @@ static int write_statement(struct call *call, const struct conditions *c, bool m
                                          : "{{host passes}} AND notEmpty({{passing pages}})"},
         {"counts",
          .sql = many && !filtered ? "{{counts of many parts}}" : "{{counts of sessions}}"},
+        {"parts of sessions", .sql = pauses ? "{{rows with sessions}}" : "tracked"},
+        {"session", .sql = pauses ? "stream + intHash64(opened)" : "stream"},
+        {"for filters", .sql = filtered ? "{{filtered sessions}}" : ""},
         {"sessions to count", .sql = filtered ? "filtered_sessions" : "all_sessions"});
-    if (many) {
-        return analysis_write(call, traffic_sql, "{{traffic}}", values, &report->on_many_parts, e);
-    }
-    int r = analysis_write(call, traffic_sql, "{{traffic}}", values, &report->on_parts, e);
+    int r = analysis_write(call, traffic_sql, "{{traffic}}", values, &report->variants[variant], e);
 
+    if (r != 0 || variant != 0) {
+        return r;
+    }
+    report->on_parts = report->variants[0];
     report->since_s -= from_first ? MONTH_S : 0;
     report->matches = SLICE("part_size");
     report->cost = COST;
-    return r != 0 ? r
-                  : analysis_write(call, NULL, "{{origin passes}} " PART_COLUMNS, values,
-                                   &report->columns, e);
+    return analysis_write(call, NULL, "{{origin passes}} " PART_COLUMNS, values, &report->columns,
+                          e);
 }
 
 static int query_traffic(struct call *call, struct err *e)
@@ -155,8 +160,9 @@ static int query_traffic(struct call *call, struct err *e)
     int r = read_filters(call, &c, e);
 
     r = r != 0 ? r : analysis_begin(call, INTERVALS_MAX, 2, e);
-    r = r != 0 ? r : write_statement(call, &c, false, e);
-    r = r != 0 ? r : write_statement(call, &c, true, e);
+    for (unsigned variant = 0; r == 0 && variant < REPORT_VARIANTS; variant++) {
+        r = write_statement(call, &c, variant, e);
+    }
     for (size_t i = 0; i < CONDITION_COUNT; i++) {
         buf_free(&c.on[i]);
     }

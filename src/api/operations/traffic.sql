@@ -33,7 +33,7 @@ all_sessions AS (
     {{passing pages}} AS passing_pages,
     toUInt32(viewed * {{host passes}} * length(passing_pages)) AS passing_views
   SELECT any(recent) AS is_current, any(person) AS who, NOT any(nobody) AS is_somebody, {{session figures}},
-    any(if(timed, stream + intHash64(opened), session_key + recent)) AS shared_key,
+    any(if(timed, {{session}}, session_key + recent)) AS shared_key,
     min(by_beginning) AS start,
     max(viewed) AS is_visit,
     sum(passing_views) AS views,
@@ -46,38 +46,10 @@ all_sessions AS (
     -- A minute allows for clocks that run ahead.
     max(ended >= toDateTime64(present - 300, 6) AND began < toDateTime64(present + 60, 6)) AS is_live,
     views > 0 AND argMinIf({{origin passes}}, by_beginning, viewed) AND {{ends pass}} AS passes
-  FROM {{rows with sessions}}
+  FROM {{parts of sessions}}
   WHERE device_type != '$crawler' AND {{profile is kept}} AND {{session may pass}}
-  GROUP BY stream + intHash64(opened)),
-
--- For the filters, each event of a session without a view, such as a server's, becomes a row of its own. It belongs
--- to another person's visit with its session ID, or else to the person's latest visit that began before it or at the
--- same time. Only visits that pass keep their arrays, which are slow to repeat and to sort.
-attributed AS (
-  SELECT * EXCEPT (moments, own_names), moment, own_name,
-    if(is_visit OR host_person = 0, who, host_person) AS visitor,
-    sum(is_visit) OVER so_far AS visit,
-    anyLastIf(passes, is_visit) OVER so_far AS visit_passes
-  FROM (
-    SELECT *, argMinIf(who, start, is_visit) OVER same_id AS host_person, minIf(moments[1], is_visit) OVER same_id AS host_moment
-    FROM (
-      SELECT is_current, who, is_somebody, shared_key, is_visit, passes, start, views, first_slot, first_origins, entry_path,
-        exit_path, bounced, duration, is_live,
-        arrayResize(own_parts, passes * length(own_parts)) AS kept_parts,
-        if(passes, seen, []) AS kept_pages, if(passes, sent, []) AS kept_names,
-        if(is_visit, [toUnixTimestamp64Micro(started_at)], sent_times) AS moments, if(is_visit, [''], sent) AS own_names
-      FROM all_sessions)
-    WINDOW same_id AS (PARTITION BY shared_key))
-  ARRAY JOIN moments AS moment, own_names AS own_name
-  WINDOW so_far AS (
-    PARTITION BY visitor ORDER BY if(visitor = who, moment, host_moment), NOT is_visit, start ROWS UNBOUNDED PRECEDING)),
-filtered_sessions AS (
-  WITH toUInt16(interval_of(fromUnixTimestamp64Micro(moment), if(is_current, first_day, earlier_day)) + 1) AS own_slot
-  SELECT *, kept_pages AS seen, if(is_visit, kept_names, [own_name]) AS sent,
-    if(is_visit, kept_parts, [('', own_slot, 0, 1, own_name != '$groupidentify')]) AS own_parts,
-    {{events pass}} AS events_pass
-  FROM attributed
-  WHERE {{visit passes}}),
+  GROUP BY {{session}}),
+{{for filters}}
 
 -- `counted` has a row for each kind of entry and name, and for the first two kinds also for each interval (`slot`).
 ['parts', 'visits', 'origins', 'entry_pages', 'exit_pages', 'pages', 'events'] AS kinds,
@@ -132,6 +104,36 @@ WHERE list IN ('current', 'previous') OR (is_current AND amounts > 0 AND item !=
 GROUP BY list, item, k
 ORDER BY list, k, visitors DESC, amount DESC, item
 LIMIT wanted BY list, k
+
+-- For the filters, each event of a session without a view, such as a server's, becomes a row of its own. It belongs
+-- to another person's visit with its session ID, or else to the person's latest visit that began before it or at the
+-- same time. Only visits that pass keep their arrays, which are slow to repeat and to sort.
+-- name: filtered sessions
+attributed AS (
+  SELECT * EXCEPT (moments, own_names), moment, own_name,
+    if(is_visit OR host_person = 0, who, host_person) AS visitor,
+    sum(is_visit) OVER so_far AS visit,
+    anyLastIf(passes, is_visit) OVER so_far AS visit_passes
+  FROM (
+    SELECT *, argMinIf(who, start, is_visit) OVER same_id AS host_person, minIf(moments[1], is_visit) OVER same_id AS host_moment
+    FROM (
+      SELECT is_current, who, is_somebody, shared_key, is_visit, passes, start, views, first_slot, first_origins, entry_path,
+        exit_path, bounced, duration, is_live,
+        arrayResize(own_parts, passes * length(own_parts)) AS kept_parts,
+        if(passes, seen, []) AS kept_pages, if(passes, sent, []) AS kept_names,
+        if(is_visit, [toUnixTimestamp64Micro(started_at)], sent_times) AS moments, if(is_visit, [''], sent) AS own_names
+      FROM all_sessions)
+    WINDOW same_id AS (PARTITION BY shared_key))
+  ARRAY JOIN moments AS moment, own_names AS own_name
+  WINDOW so_far AS (
+    PARTITION BY visitor ORDER BY if(visitor = who, moment, host_moment), NOT is_visit, start ROWS UNBOUNDED PRECEDING)),
+filtered_sessions AS (
+  WITH toUInt16(interval_of(fromUnixTimestamp64Micro(moment), if(is_current, first_day, earlier_day)) + 1) AS own_slot
+  SELECT *, kept_pages AS seen, if(is_visit, kept_names, [own_name]) AS sent,
+    if(is_visit, kept_parts, [('', own_slot, 0, 1, own_name != '$groupidentify')]) AS own_parts,
+    {{events pass}} AS events_pass
+  FROM attributed
+  WHERE {{visit passes}}),
 
 -- One pass, which is the quickest to plan. A session has entries in the order of `kinds`. Each of their fields is an array
 -- of its own, because an array of tuples is slow to build.

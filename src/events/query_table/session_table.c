@@ -134,6 +134,7 @@ void session_plan_read(struct script *s, struct session_plan *plan, const char *
     plan->intact = script_column(s, "intact") != 0;
     plan->needs_repair = script_column(s, "needs_repair") != 0;
     plan->incomplete = script_column(s, "incomplete") != 0;
+    plan->has_timed_views = script_column(s, "has_timed_views") != 0;
     plan->events = (uint64_t)script_column(s, "event_total");
     plan->parts = (uint64_t)script_column(s, "parts_before");
     plan->threads = (uint64_t)script_column(s, "threads");
@@ -173,7 +174,7 @@ struct reading {
     struct script s;
     struct session_plan plan; /* of the last one */
     struct buf stale;
-    bool usable, stored, incomplete, replicated;
+    bool usable, stored, incomplete, has_timed_views, replicated;
 };
 
 /* Without `stored`, all parts are made from the events. */
@@ -190,8 +191,7 @@ static void put_source(struct buf *out, const struct reading *r, bool stored)
             {"part columns", .text = &later}, {"stale", .text = &r->stale},
             {"and is wanted", .text = &wanted},
             {"view", .sql = PROPERTY_DATABASE "." SESSION_PARTS_VIEW},
-            {"event parts", .text = &events},
-            {"parts before", .sql = NUMBER_TEXT(r->plan.parts)},
+            {"event parts", .text = &events}, {"parts before", .sql = NUMBER_TEXT(r->plan.parts)},
             /* A subquery is evaluated even if the replica has no rows to filter. */
             {"if replicated", .sql = r->replicated ? " AND (SELECT {{replica is current}})" : ""},
             {"if incomplete", .sql = r->incomplete ? "{{and unstored events}}" : ""}));
@@ -228,6 +228,7 @@ static void read_shard(struct reading *r, const struct session_period *period,
     r->usable = r->usable && !s->failed && r->plan.intact && !(shard != 0 && t->replicated);
     r->stored = r->stored || strcmp(r->plan.last_version, "0") != 0;
     r->incomplete = r->incomplete || r->plan.incomplete;
+    r->has_timed_views = r->has_timed_views || r->plan.has_timed_views;
     r->replicated = t->replicated;
     if (shard != 0) {
         buf_printf(&r->stale, "%s_shard_num = %u AND ", shard == 1 ? "(" : " OR ", shard);
@@ -276,6 +277,7 @@ void session_table_read(struct query_table *t, const struct session_period *peri
             table_of(&r.s)->sessions.doubted = true;
         }
     }
+    out->views_have_ids = r.usable && !r.replicated && !r.has_timed_views && !r.s.failed;
     if (r.usable && r.stored && !r.s.failed) {
         put_source(&out->sql, &r, true);
     }

@@ -23,6 +23,7 @@ struct session_source {
     struct buf sql;
     uint64_t events, matching, threads; /* the first two are estimates, or 0 */
     uint64_t stored;                    /* events of the whole project in the table */
+    bool views_have_ids;                /* of their sessions, so that no pause ends a visit */
     struct session_period period;
     const atomic_bool *cancel;
     unsigned deletions, readings;
