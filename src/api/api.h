@@ -50,4 +50,7 @@ extern const struct field manage_key_fields[];
 struct project_deletion;
 void manage_put_deletion(struct buf *b, const struct project_deletion *d);
 
+/* In work: refuses a time zone that the system does not know. */
+int manage_check_time_zone(const struct input *zone, struct err *e) MUST_CHECK;
+
 #endif

@@ -49,6 +49,9 @@ int command_send(struct command *c, struct client_answer *response);
 int command_print(const struct command *c, struct slice body);
 /* Like command_run, and then warns of events that the result lacks. In verb_query.c. */
 int query_run_and_warn(struct command *c);
+void query_warn_if_stale(const struct command *c, struct slice delivery);
+/* Prints CSV, and warns of cells that a spreadsheet would run as formulas. */
+void query_print_csv(const struct command *c, struct slice csv);
 /* Reads the reply to a question from standard input. */
 bool command_read_yes(void);
 #define command_fail(c, exit_code, ...) (output_error((c)->target.verb, __VA_ARGS__), exit_code)

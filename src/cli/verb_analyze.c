@@ -1,8 +1,9 @@
-/* The output of `analyze` and `saved-query show`. Only --json has an analysis's SQL. */
+/* The output of `analyze`, `saved-report run` and `saved-query show`. */
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "cli/command.h"
+#include "cli/command_form.h"
+#include "cli/report_csv.h"
 #include "cli/verbs.h"
 
 static bool is_unused(const struct field *column, struct slice rows)
@@ -69,9 +70,9 @@ static void print_warnings(struct slice body)
     }
 }
 
-static bool print_analysis(const char *operation, struct slice body)
+static bool print_analysis(const struct operation *report, struct slice body)
 {
-    const struct field *first = operation_find(operation)->output;
+    const struct field *first = report->output;
     bool ok = true;
 
     for (const struct field *list = first; ok && list->type == FIELD_OBJECTS; list++) {
@@ -84,23 +85,7 @@ static bool print_analysis(const char *operation, struct slice body)
         output_put(list != first ? SLICE("\n") : SLICE(""));
         ok = print_list(list->members, rows, broken_down ? "value" : NULL);
     }
-    print_warnings(body);
     return ok;
-}
-
-static bool print_trend(struct slice body)
-{
-    return print_analysis("get-trend", body);
-}
-
-static bool print_funnel(struct slice body)
-{
-    return print_analysis("get-funnel", body);
-}
-
-static bool print_retention(struct slice body)
-{
-    return print_analysis("get-retention", body);
 }
 
 static bool has_number(struct slice object, const char *name)
@@ -129,10 +114,15 @@ static void print_rates(struct slice body)
 }
 
 static bool print_all;
+static const char *format = "table", *table;
 static const struct arg_option traffic_options[] = {
     {"all", ARG_SWITCH, &print_all,
      .help = "Also in a pipe, print the rates and the lists after events"},
+    {"format", ARG_TEXT, &format, .value = "FORMAT", .help = "table, json, csv or spreadsheet"},
+    {"table", ARG_TEXT, &table, .value = "NAME",
+     .help = "The table to print as CSV, such as totals or pages; the default is the first"},
     {0}};
+#define FORMAT_OPTIONS (traffic_options + 1)
 
 /* Scripts may rely on the lines of a pipe, which end with the events. */
 static bool print_traffic(struct slice body)
@@ -158,8 +148,60 @@ static bool print_traffic(struct slice body)
             break;
         }
     }
-    print_warnings(body);
     return ok;
+}
+
+static int print_report(const struct command *c, struct slice body, bool as_csv)
+{
+    const struct operation *report = c->op;
+    bool ok = true;
+    int code = EXIT_DONE;
+
+    if (strcmp(report->id, "run-saved-report") == 0) {
+        struct slice kind = api_text(body, "kind");
+        char id[COMMAND_NAME_SIZE];
+
+        (void)snprintf(id, sizeof id, "get-%.*s", (int)kind.len, kind.ptr);
+        report = operation_find(id);
+        body = api_text(body, "result");
+        print_all = true;
+    }
+    if (report == NULL || !command_matches(report, "analyze", NULL)) {
+        ok = false;
+    } else if (as_csv) {
+        code = report_csv_print(c, report, body, table, strcmp(format, "spreadsheet") == 0);
+    } else {
+        ok = strcmp(report->id, "get-traffic") == 0 ? print_traffic(body)
+                                                    : print_analysis(report, body);
+    }
+    print_warnings(body);
+    query_warn_if_stale(c, api_text(body, "delivery"));
+    return ok ? code : command_fail(c, EXIT_FAILED, "the server's response is malformed");
+}
+
+static int run_report(struct command *c)
+{
+    bool as_csv = strcmp(format, "csv") == 0 || strcmp(format, "spreadsheet") == 0;
+    struct client_answer response;
+
+    if (strcmp(format, "json") == 0) {
+        c->json = true;
+    } else if (!as_csv && strcmp(format, "table") != 0) {
+        return command_fail(c, EXIT_USAGE, "--format: must be table, json, csv or spreadsheet");
+    }
+    if (table != NULL && !as_csv) {
+        return command_fail(c, EXIT_USAGE, "--table needs --format csv or --format spreadsheet");
+    }
+    if (c->json && !as_csv) {
+        return command_run(c);
+    }
+    int code = command_send(c, &response);
+    if (code == EXIT_DONE) {
+        code =
+            print_report(c, response.body.len > 0 ? buf_slice(&response.body) : SLICE(""), as_csv);
+    }
+    client_answer_free(&response);
+    return code;
 }
 
 /* Exact in a pipe. On a terminal, control characters other than line feeds and tabs are masked. */
@@ -184,9 +226,10 @@ static bool print_saved_sql(struct slice body)
 }
 
 const struct command_style analyze_styles[] = {
-    {"get-traffic", .run = query_run_and_warn, .print = print_traffic, .options = traffic_options},
-    {"get-trend", .run = query_run_and_warn, .print = print_trend},
-    {"get-funnel", .run = query_run_and_warn, .print = print_funnel},
-    {"get-retention", .run = query_run_and_warn, .print = print_retention},
+    {"get-traffic", .run = run_report, .options = traffic_options},
+    {"get-trend", .run = run_report, .options = FORMAT_OPTIONS},
+    {"get-funnel", .run = run_report, .options = FORMAT_OPTIONS},
+    {"get-retention", .run = run_report, .options = FORMAT_OPTIONS},
+    {"run-saved-report", .run = run_report, .options = FORMAT_OPTIONS},
     {"get-saved-query", .print = print_saved_sql},
     {0}};

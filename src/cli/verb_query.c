@@ -121,7 +121,7 @@ static bool print_catalog(struct slice body)
     return !events.bad;
 }
 
-static void warn_if_stale(const struct command *c, struct slice delivery)
+void query_warn_if_stale(const struct command *c, struct slice delivery)
 {
     uint64_t pending = 0, quarantined = 0, mutations = 0;
     char reason[256];
@@ -159,7 +159,7 @@ int query_run_and_warn(struct command *c)
 
     code = code == EXIT_DONE ? command_print(c, body) : code;
     if (code == EXIT_DONE && !c->json) {
-        warn_if_stale(c, api_text(body, "delivery"));
+        query_warn_if_stale(c, api_text(body, "delivery"));
     }
     client_answer_free(&response);
     return code;
@@ -206,6 +206,24 @@ static bool pass(void *ctx, struct slice bytes)
     return output_flush();
 }
 
+static void warn_of_formulas(const struct command *c, const struct passing *p)
+{
+    if (p->scan.formulas > 0) {
+        output_error(c->target.verb,
+                     "warning: a spreadsheet would run %llu of these values as a formula; use "
+                     "--format spreadsheet",
+                     (unsigned long long)p->scan.formulas);
+    }
+}
+
+void query_print_csv(const struct command *c, struct slice csv)
+{
+    struct passing passing = {.terminal = output_is_terminal(STDOUT_FILENO), .csv = true};
+
+    (void)pass(&passing, csv);
+    warn_of_formulas(c, &passing);
+}
+
 static int run_and_stream(struct command *c, const char *format)
 {
     struct passing passing = {.last = '\n',
@@ -217,14 +235,9 @@ static int run_and_stream(struct command *c, const char *format)
     int code = command_send(c, &response);
     if (code == EXIT_DONE) {
         output_put(passing.last == '\n' ? SLICE("") : SLICE("\n"));
-        warn_if_stale(c, slice_cstr(response.delivery));
+        query_warn_if_stale(c, slice_cstr(response.delivery));
     }
-    if (passing.scan.formulas > 0) {
-        output_error(c->target.verb,
-                     "warning: a spreadsheet would run %llu of these values as a formula; use "
-                     "--format spreadsheet",
-                     (unsigned long long)passing.scan.formulas);
-    }
+    warn_of_formulas(c, &passing);
     client_answer_free(&response);
     return code;
 }

@@ -153,7 +153,7 @@ static int create_project(struct call *call, struct err *e)
 
 /* ClickHouse has its own list of zones, but may not be running. So a misspelled name is found in
  * the system's list, if that is installed. */
-static int check_time_zone(const struct input *zone, struct err *e)
+int manage_check_time_zone(const struct input *zone, struct err *e)
 {
     char path[sizeof ZONE_FILES + PROJECT_ZONE_MAX];
     struct os_stat st;
@@ -182,7 +182,7 @@ static int check_update(struct call *call, struct err *e)
     struct retention_effect effect;
     struct slice value;
     struct err why = {0};
-    int r = check_time_zone(call_input(call, "timezone"), e);
+    int r = manage_check_time_zone(call_input(call, "timezone"), e);
 
     r = r != 0 ? r : manage_settings_check(call, e);
     if (r != 0 || !artifacts->given || !json_member(artifacts->text, SLICE("retention"), &value)) {

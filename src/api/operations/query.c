@@ -437,6 +437,9 @@ static bool engine_is_running(const struct manage *m)
 
 int manage_query_submit(struct call *call, const struct query_request *request, struct err *e)
 {
+    if (call->request.carrier == NULL) { /* a report that is only checked, before it is saved */
+        return 0;
+    }
     if (request->parameters.len > QUERY_PARAMETER_BYTES_MAX) {
         return err_set(e, ERR_INVALID_QUERY, "the parameters exceed %u bytes when URL-encoded",
                        QUERY_PARAMETER_BYTES_MAX);

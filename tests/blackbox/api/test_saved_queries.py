@@ -54,6 +54,7 @@ def test_a_backup_has_them_and_the_exclusions_and_deleting_the_project_removes_b
     client, rules = Client(server), {"persons": {"email": "ann@example.com"}}
     project = f"/api/v1/projects/{client.name}"
     save(client, NAME, SQL)
+    client.call("save-report", "saved-reports", 200, {"name": NAME, "kind": "trend", "request": {"days": 7}})
     assert client.request("PATCH", project, {"exclude": rules, "timezone": "Asia/Tokyo"}).status == 200
     server.cli("project", "set", client.name, "--page-groups", '["/orders/:id"]', check=0)
     server.cli("backup", str(workdir / "backup"), check=0)
@@ -65,6 +66,7 @@ def test_a_backup_has_them_and_the_exclusions_and_deleting_the_project_removes_b
     assert tallyman("restore", str(workdir / "backup"), "--data", str(workdir / "restored")).returncode == 0
     client.server = make_server(name="restored")
     assert get(client, NAME)["sql"] == SQL
+    assert client.call("list-saved-reports", "saved-reports", 200)["reports"][0]["request"] == {"days": 7}
     assert client.request("GET", project).json["exclude"] == rules
     assert client.request("GET", project).json["timezone"] == "Asia/Tokyo"
     assert client.request("GET", project).json["page_groups"] == ["/orders/:id"]
@@ -72,7 +74,10 @@ def test_a_backup_has_them_and_the_exclusions_and_deleting_the_project_removes_b
     assert client.server.stop() == 0
     edit_database(client.server, "UPDATE report_exclusions SET rules = '{\"persons'")
     edit_database(client.server, "UPDATE page_groups SET patterns = '[\"/ord'")
+    edit_database(client.server, "UPDATE saved_queries SET text = '{' WHERE kind = 'trend'")
     client.server.start()
+    assert client.call("list-saved-reports", "saved-reports", 200)["reports"][0]["request"] is None
+    assert "replace or delete" in client.server.cli("saved-report", "run", client.name, NAME, check=1).stderr
     assert client.request("GET", project).json["page_groups"] == ["/*"]
     assert "--exclude" in client.call("get-trend", "trend", 409, {})["message"]
     assert "exclude" not in client.request("PATCH", project, {"exclude": {}}).json

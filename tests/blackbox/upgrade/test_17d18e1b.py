@@ -61,3 +61,13 @@ def test_the_backup_restores_whole_and_continues(upgraded):
     site.finish_work()
     check_later_events_survive(site, RELEASED["backup_contents"], ["finished"])
     check_history_continues(upgraded)
+
+
+@pytest.mark.costly
+def test_a_report_can_take_the_name_of_a_released_query(upgraded):
+    upgraded.start()
+    upgraded.cli("saved-report", "save", "shop", "plans", "trend", "--request", "{}", check=0)
+    assert upgraded.cli("saved-query", "list", "shop", check=0).stdout.split()[2:] == [
+        "plans", "2026-12-30T08:14:11.939Z"]
+    upgraded.cli("saved-report", "delete", "shop", "plans", "--yes", check=0)
+    assert "group by plan" in upgraded.cli("saved-query", "show", "shop", "plans", check=0).stdout

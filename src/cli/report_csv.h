@@ -1,0 +1,12 @@
+/* One table of a report as CSV, in the forms that `query` has. */
+#ifndef CLI_REPORT_CSV_H
+#define CLI_REPORT_CSV_H
+
+#include "cli/command.h"
+
+/* `body` is a response of the operation `report`. A NULL table is the first one. Reports errors
+ * and returns an exit code. */
+int report_csv_print(const struct command *c, const struct operation *report, struct slice body,
+                     const char *table, bool spreadsheet);
+
+#endif
